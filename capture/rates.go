@@ -6,7 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
-	"github.com/moldtape/moldtape/moldcast/linestats"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -29,7 +29,7 @@ func (c *Channel) sample(now moldcast.Instant) {
 
 // lineSamples let a new fault of a line show after days without one.
 type lineSamples struct {
-	older, newer [MaxLines]linestats.Counters
+	older, newer [MaxLines]measure.LineCounters
 	due          moldcast.Instant
 }
 
@@ -41,7 +41,7 @@ func (s *lineSamples) take(now moldcast.Instant, arb *arbiter.Arbiter) {
 	s.older = s.newer
 	lines := arb.Stats().Lines
 	for i := range min(len(lines), MaxLines) {
-		s.newer[i] = lines[i].Counters
+		s.newer[i] = lines[i].LineCounters
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gate"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/senders"
 )
 
 // This file connects a channel with the gate that keeps strangers away.
@@ -38,7 +37,7 @@ func (c *Channel) openGate(archive *store.Archive) {
 	if c.feed.Counts == feed.CountsArrivals {
 		return
 	}
-	stored, err := senders.Read(archive, c.Name())
+	stored, err := store.ReadSenders(archive, c.Name())
 	if err != nil {
 		c.log.Error("the known senders cannot be read, so the next one is trusted; name the venue with source=", "err", err)
 	}
@@ -105,9 +104,9 @@ func (c *Channel) storeSenders(now moldcast.Instant) {
 	f.stale = false
 	f.result = result
 	go func() {
-		err := senders.Write(c.sink.archive, c.Name(), list)
+		err := store.WriteSenders(c.sink.archive, c.Name(), list)
 		for _, s := range takeovers {
-			if err := senders.AuditTakeover(c.sink.archive, c.Name(), s); err != nil {
+			if err := store.AuditTakeover(c.sink.archive, c.Name(), s); err != nil {
 				c.log.Error("the audit log cannot be written", "err", err)
 			}
 		}

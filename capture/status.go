@@ -10,8 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/hist"
-	"github.com/moldtape/moldtape/moldcast/linestats"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
 )
@@ -48,7 +47,7 @@ type Status struct {
 	Strangers []SessionStatus `json:"strangers,omitempty"`
 
 	// Measured has the histograms behind Lines and Repair.
-	Measured *linestats.Totals `json:"-"`
+	Measured *measure.LineTotals `json:"-"`
 }
 
 // SenderStatus describes a known sender or a substitute.
@@ -76,7 +75,7 @@ type LineStatus struct {
 	Addr       string     `json:"addr"`
 	State      string     `json:"state,omitempty"`
 	LastPacket *time.Time `json:"last_packet,omitempty"`
-	linestats.Counters
+	measure.LineCounters
 
 	// RecentLoss is the LossShare of the last one to two minutes. Lossy means that
 	// it or the share since the start has reached 1 %. Neither degrades the channel.
@@ -90,7 +89,7 @@ type LineStatus struct {
 const lossyShare = 0.01
 
 // TotalLoss returns the share of messages that the line has missed since the start.
-func (l LineStatus) TotalLoss() float64 { return l.LossShare(linestats.Counters{}) }
+func (l LineStatus) TotalLoss() float64 { return l.LossShare(measure.LineCounters{}) }
 
 // The states of a line.
 const (
@@ -113,11 +112,11 @@ type (
 	Messages = Distribution[int64]
 )
 
-func messagesOf(h *hist.Histogram) Messages {
+func messagesOf(h *measure.Histogram) Messages {
 	return Messages{h.Count(), h.Quantile(0.5), h.Quantile(0.99), h.Max()}
 }
 
-func secondsOf(h *hist.Histogram) Seconds {
+func secondsOf(h *measure.Histogram) Seconds {
 	ns := messagesOf(h)
 	return Seconds{ns.Count, float64(ns.P50) / 1e9, float64(ns.P99) / 1e9, float64(ns.Max) / 1e9}
 }
@@ -335,14 +334,14 @@ func (c *Channel) addSenders(st *Status, now moldcast.Instant) {
 }
 
 // lineStatus also extends measured to the lines that have delivered nothing.
-func (c *Channel) lineStatus(measured *linestats.Totals) (lines []LineStatus) {
+func (c *Channel) lineStatus(measured *measure.LineTotals) (lines []LineStatus) {
 	for i, addr := range c.Lines() {
 		if i == len(measured.Lines) {
-			measured.Lines = append(measured.Lines, linestats.Stats{})
+			measured.Lines = append(measured.Lines, measure.LineStats{})
 		}
 		l := &measured.Lines[i]
 		lines = append(lines, LineStatus{
-			Line: moldcast.LineName(i), Addr: addr, Counters: l.Counters, Skew: secondsOf(&l.Skew), Disorder: messagesOf(&l.Disorder),
+			Line: moldcast.LineName(i), Addr: addr, LineCounters: l.LineCounters, Skew: secondsOf(&l.Skew), Disorder: messagesOf(&l.Disorder),
 		})
 	}
 	return lines

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/hist"
+	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
 // Report summarizes a replay.
@@ -76,7 +76,7 @@ type Window struct {
 // recorder measures lateness and rates in a fixed amount of memory.
 type recorder struct {
 	paced   bool
-	late    hist.Histogram
+	late    measure.Histogram
 	windows [4]struct{ due, sent window }
 	line    timeline
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/counters"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -32,7 +32,7 @@ type Report struct {
 // Stats returns the sums of all servers.
 func (servers Servers) Stats() (sum Stats) {
 	for _, s := range servers {
-		counters.Add(&sum, s.Stats())
+		measure.Add(&sum, s.Stats())
 	}
 	return sum
 }
@@ -72,7 +72,7 @@ func (servers StreamServers) Report() *StreamReport {
 	}
 	r := &StreamReport{List: []ReaderInfo{}}
 	for _, s := range servers {
-		counters.Add(&r.StreamStats, s.Stats())
+		measure.Add(&r.StreamStats, s.Stats())
 		r.List = append(r.List, s.Readers()...)
 	}
 	r.Ended = byName[StreamEnd](r.Ends[:])

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/counters"
+	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
 // Reason says why a request was not answered.
@@ -70,7 +70,7 @@ type Stats struct {
 
 // Totals returns the counters that only grow, including one for each Reason.
 func (s Stats) Totals() map[string]uint64 {
-	totals := counters.Totals(s)
+	totals := measure.Totals(s)
 	maps.Copy(totals, byName[Reason](s.Unanswered[:]))
 	return totals
 }
@@ -125,7 +125,7 @@ type StreamStats struct {
 
 // Totals returns the counters that only grow, including one for each StreamEnd.
 func (s StreamStats) Totals() map[string]uint64 {
-	totals := counters.Totals(s)
+	totals := measure.Totals(s)
 	maps.Copy(totals, byName[StreamEnd](s.Ends[:]))
 	return totals
 }

@@ -21,7 +21,7 @@
 //	--------------------------------------------------------------------------
 //	store    Archive, Recording, View, Cursor, the writer, the sealer, holds, [Select];
 //	         a directory as a Backend
-//	         verdict, info and writeloop are its parts that need no Archive
+//	         verdict and writeloop are its parts that need no Archive
 //	--------------------------------------------------------------------------
 //	formats  journal     the file that is appended to, and its two slots
 //	         segment     one sealed Pebble table; its blocks are those of package block

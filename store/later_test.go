@@ -17,7 +17,6 @@ import (
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/record"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
-	"github.com/moldtape/moldtape/store/senders"
 )
 
 // These tests act as a later version; see "Versions" in FORMAT.md.
@@ -145,8 +144,8 @@ func TestAdditionsAreSkippedAndKept(t *testing.T) {
 	a := d.Writer()
 	AddSegment(a, Named("c", "OTHER"), 1, 101)
 	known := []moldcast.LineSender{{Addr: netip.MustParseAddr("10.0.0.2")}, {Addr: netip.MustParseAddr("10.0.0.1")}}
-	Check(senders.Write(a, "c", known))
-	Equal(t, "senders", Must(senders.Read(a, "c")), known)
+	Check(store.WriteSenders(a, "c", known))
+	Equal(t, "senders", Must(store.ReadSenders(a, "c")), known)
 	Equal(t, "messages", ReadAll(t, Must(a.View(Day1))).Ranges(), []moldcast.Range{Between(1, SampleEnd)})
 	Check(a.Release(Day1, "closed", "test"))
 	PruneOldest(a)

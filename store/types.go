@@ -7,7 +7,6 @@ import (
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
-	"github.com/moldtape/moldtape/store/internal/info"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 	"github.com/moldtape/moldtape/store/internal/writeloop"
@@ -36,15 +35,6 @@ type (
 	// Break is a line of the audit log or of a manifest that was changed, or that
 	// does not follow the line before it.
 	Break = history.Break
-
-	// Info describes a recording. It is an element of `sessions --json`.
-	Info = info.Info
-
-	// Summary is Info with the holes that are not awaited.
-	Summary = info.Summary
-
-	// State says whether a recording still grows.
-	State = info.State
 
 	// Verdict says whether a recording is complete.
 	Verdict = verdict.Verdict
@@ -80,13 +70,6 @@ func ParseRef(name string) (r Ref, ok bool) { return disk.ParseRef(name) }
 // . _ : - and is neither "." nor "..".
 func ValidChannel(name string) bool { return disk.ValidChannel(name) }
 
-// The states of a recording. Package info defines them.
-const (
-	Live    = info.Live
-	Ended   = info.Ended
-	Stopped = info.Stopped
-)
-
 // The states of a Clock, from the best to the worst.
 const (
 	Synchronized   = ledger.Synchronized
@@ -104,9 +87,6 @@ const (
 
 // Verdicts lists all verdicts from the best to the worst.
 func Verdicts() []Verdict { return slices.Clone(verdict.All) }
-
-// WorstOf returns the verdict of several recordings. Nothing at all is not complete.
-func WorstOf(list []Summary) Verdict { return info.WorstOf(list) }
 
 // NewFault describes a problem with a file of a recording. The range may be zero.
 func NewFault(ref Ref, file string, r moldcast.Range, problem string) Fault {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/linestats"
+	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
 const (
@@ -44,7 +44,7 @@ type Arbiter struct {
 	reserveBytes int // in the reserves of all takes
 	requests     []Request
 	nextReview   moldcast.Instant
-	closed       linestats.Totals // of closed takes
+	closed       measure.LineTotals // of closed takes
 	sawEnd       bool
 	stopping     bool // see BeginStop
 

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/counters"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
 // Config configures an Arbiter. A zero field selects its default.
@@ -171,4 +171,4 @@ type Counters struct {
 }
 
 // Add adds the counters of another channel.
-func (c *Counters) Add(o Counters) { counters.Add(c, o) }
+func (c *Counters) Add(o Counters) { measure.Add(c, o) }

@@ -8,7 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/linestats"
+	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
 // Take is an open recording. Only the owner of the Arbiter may use it.
@@ -67,7 +67,7 @@ type Take struct {
 	fills      []moldcast.Range // the newest stored answers of batch servers
 	reserve    reserve
 	forClients gap.Ration // see requestBelow
-	lines      linestats.Lines
+	lines      measure.Lines
 }
 
 // A claim is a heartbeat above the head, or an End of Session. It has no bytes

@@ -28,7 +28,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/hist"
+	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
 // Defaults and limits of a Config.
@@ -171,7 +171,7 @@ func (s *Schedule) Busy(now moldcast.Instant) bool {
 }
 
 // RepairTimes holds how long the recovered gaps were open, in ns.
-func (s *Schedule) RepairTimes() *hist.Histogram { return &s.repairTimes }
+func (s *Schedule) RepairTimes() *measure.Histogram { return &s.repairTimes }
 
 // RoundTrip is the smoothed round trip of the server that answered last, or 0.
 func (s *Schedule) RoundTrip() time.Duration {

@@ -9,7 +9,7 @@ import (
 	"github.com/google/btree"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/hist"
+	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
 // maxParts bounds a table to about 60 MB. Beyond it the lowest range is lost
@@ -132,7 +132,7 @@ type Schedule struct {
 	open, settling uint64       // messages
 	settledBelow   moldcast.Seq // no part below is settling
 	overtaken      moldcast.Seq // messages below are counted in OutOfOrder
-	repairTimes    hist.Histogram
+	repairTimes    measure.Histogram
 
 	sources        []source
 	preferredBatch int              // the batch server that last completed a request

@@ -18,7 +18,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/linestats"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
@@ -209,7 +209,7 @@ func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {
 		{
 			Channel: "itch", State: capture.StateOK, Rate: capture.Rate{Messages: 12345.6},
 			Lines: []capture.LineStatus{
-				{Line: "A", Addr: "239.0.0.1:1", State: "live", Counters: linestats.Counters{Packets: 1500, Messages: 2000, Repeated: 10, Lost: 10, Compared: 1000, First: 750}, Skew: capture.Seconds{Count: 250, P50: 12e-6, P99: 345.6e-6, Max: 0.0123}},
+				{Line: "A", Addr: "239.0.0.1:1", State: "live", LineCounters: measure.LineCounters{Packets: 1500, Messages: 2000, Repeated: 10, Lost: 10, Compared: 1000, First: 750}, Skew: capture.Seconds{Count: 250, P50: 12e-6, P99: 345.6e-6, Max: 0.0123}},
 				{Line: "B", Addr: "239.0.0.2:1", State: "silent"},
 			},
 			Sessions: []capture.SessionStatus{

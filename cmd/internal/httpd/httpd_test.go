@@ -33,7 +33,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/linestats"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/quota"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/testenv"
@@ -74,7 +74,7 @@ func sample(name string, from uint64) capture.Status {
 		},
 		Sockets:  []capture.SocketStatus{{Addr: "239.255.0.1:1", Line: "A", Received: 7}},
 		Storage:  capture.Storage{State: "ok", WaitingBytes: 77},
-		Measured: &linestats.Totals{Lines: make([]linestats.Stats, 2)},
+		Measured: &measure.LineTotals{Lines: make([]measure.LineStats, 2)},
 		Sessions: []capture.SessionStatus{
 			{Session: moldcast.Session{'D', 'A', 'Y', 0xFF}, Take: 2, State: "live", FirstSeq: 1, NextSeq: 90, DurableSeq: 80, HeadSeq: 100, Holes: 1, Lag: 20, LagSeconds: 0.25, Timing: &capture.Timing{Settle: 0.0002}},
 			{Session: moldcast.Session{'O', 'L', 'D'}, Take: 1, State: "ended"},

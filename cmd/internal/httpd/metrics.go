@@ -15,7 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
-	"github.com/moldtape/moldtape/moldcast/hist"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -200,7 +200,7 @@ func (e emitter) venue(v receiver.VenueStatus) {
 	}
 }
 
-func (e emitter) line(l capture.LineStatus, skew *hist.Histogram) {
+func (e emitter) line(l capture.LineStatus, skew *measure.Histogram) {
 	if l.State != capture.LineStandby {
 		e.flag("line_up", "1 if the line delivered a packet within three heartbeat intervals.", l.State == capture.LineLive)
 	}
@@ -256,7 +256,7 @@ func (e emitter) flag(name, help string, on bool) {
 // buckets are the powers of two from 2^from to 2^to nanoseconds.
 type buckets struct{ from, to int }
 
-func (e emitter) histogram(name, help string, h *hist.Histogram, b buckets) {
+func (e emitter) histogram(name, help string, h *measure.Histogram, b buckets) {
 	counts := map[float64]uint64{}
 	h.Octaves(b.from, b.to+1, func(top int64, n uint64) { counts[float64(top)/nanosPerSecond] = n })
 	e.out <- prometheus.MustNewConstHistogram(e.desc(name, help), h.Count(), float64(h.Sum())/nanosPerSecond, counts)

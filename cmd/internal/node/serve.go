@@ -8,7 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/counters"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -107,7 +107,7 @@ func (n *Server) Counters() map[string]uint64 {
 		}
 	}
 	if n.live != nil {
-		for name, total := range counters.Totals(n.live.Stats()) {
+		for name, total := range measure.Totals(n.live.Stats()) {
 			totals["live_"+name] = total
 		}
 	}

@@ -1,6 +1,4 @@
-// Package hist provides histograms for measurements such as latencies. Its buckets
-// are log-linear, so a quantile is at most 1/32 too high. It does not allocate.
-package hist
+package measure
 
 import (
 	"math"
@@ -30,7 +28,8 @@ func top(i int) int64 {
 	return int64(i-shift<<subBits+1)<<shift - 1
 }
 
-// Histogram counts values in 9 KB of memory. The zero value is empty. It is not
+// Histogram counts values in 9 KB of memory, and does not allocate. Its buckets are log-linear,
+// so a quantile is at most 1/32 too high. The zero value is empty. It is not
 // safe for concurrent use.
 type Histogram struct {
 	counts [buckets]uint64

@@ -1,14 +1,10 @@
-// Package linestats measures the quality of the lines of a take: what each line
-// has delivered, repeated and lost, and which line is faster. It decides nothing.
-package linestats
+package measure
 
 import (
 	"cmp"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/counters"
-	"github.com/moldtape/moldtape/moldcast/hist"
 )
 
 const (
@@ -17,9 +13,9 @@ const (
 	maxSkew    = 10 * time.Second
 )
 
-// Counters describe the accepted packets of one line. All except Missing
+// LineCounters describe the accepted packets of one line. All except Missing
 // only grow.
-type Counters struct {
+type LineCounters struct {
 	Packets    uint64 `json:"packets"`    // packets received on the line
 	Heartbeats uint64 `json:"heartbeats"` // packets without messages received on the line
 	Messages   uint64 `json:"messages"`   // messages received on the line
@@ -33,7 +29,7 @@ type Counters struct {
 }
 
 // LossShare returns the share of messages that the line has lost since it had earlier counters.
-func (c Counters) LossShare(earlier Counters) float64 {
+func (c LineCounters) LossShare(earlier LineCounters) float64 {
 	if c.Lost <= earlier.Lost {
 		return 0
 	}
@@ -42,16 +38,16 @@ func (c Counters) LossShare(earlier Counters) float64 {
 	return lost / (lost + max(delivered, 0))
 }
 
-// Stats describe the quality of one line.
-type Stats struct {
-	Counters
-	Skew     hist.Histogram // how much later than on another line packets arrived, in ns
-	Disorder hist.Histogram // how far below its highest message late packets began
+// LineStats describe the quality of one line.
+type LineStats struct {
+	LineCounters
+	Skew     Histogram // how much later than on another line packets arrived, in ns
+	Disorder Histogram // how far below its highest message late packets began
 }
 
 // Add adds the measurements of the same line in another take.
-func (s *Stats) Add(o *Stats) {
-	counters.Add(&s.Counters, o.Counters)
+func (s *LineStats) Add(o *LineStats) {
+	Add(&s.LineCounters, o.LineCounters)
 	s.Skew.Merge(&o.Skew)
 	s.Disorder.Merge(&o.Disorder)
 }
@@ -73,7 +69,7 @@ type Lines struct {
 
 // A line measures one line of a take.
 type line struct {
-	Stats
+	LineStats
 	next    moldcast.Seq // one past its highest message
 	skipped moldcast.Set
 	aged    moldcast.Seq // next at the instant agedAt
@@ -94,11 +90,11 @@ type leader struct {
 }
 
 // Stats returns a copy of the measurements, up to the highest line that has delivered a packet.
-func (ls *Lines) Stats() (all []Stats) {
+func (ls *Lines) Stats() (all []LineStats) {
 	for i := range ls.lines {
 		l := &ls.lines[i]
 		l.Missing = l.skipped.Count()
-		all = append(all, l.Stats)
+		all = append(all, l.LineStats)
 	}
 	return all
 }
@@ -197,5 +193,22 @@ func (ls *Lines) measureSkew(p *Arrival) {
 		first.First++
 		later.Compared++
 		later.Skew.Add(int64(skew.Abs()))
+	}
+}
+
+// LineTotals describe one take, or all takes of a channel.
+type LineTotals struct {
+	Lines  []LineStats // up to the highest line that has delivered a packet
+	Repair Histogram   // how long recovered gaps were open, in ns
+}
+
+// Add adds the totals of another take.
+func (t *LineTotals) Add(o *LineTotals) {
+	t.Repair.Merge(&o.Repair)
+	for i := range o.Lines {
+		if i == len(t.Lines) {
+			t.Lines = append(t.Lines, LineStats{})
+		}
+		t.Lines[i].Add(&o.Lines[i])
 	}
 }

@@ -1,4 +1,4 @@
-package linestats
+package measure
 
 import (
 	"testing"
@@ -20,16 +20,16 @@ func TestSkippedMessagesAreLostUnlessTheyArriveSoon(t *testing.T) {
 	ls.Add(arrival(0, 41, 41, 0))
 	ls.Age(second)
 	ls.Add(arrival(0, 6, 21, 0)) // It repeats 5 messages, and 10 are late.
-	want := Counters{Packets: 4, Heartbeats: 1, Messages: 35, Repeated: 5, Missing: 10}
-	if s := ls.Stats()[0]; s.Counters != want || s.Disorder.Max() != 35 {
-		t.Errorf("%+v, disorder %d", s.Counters, s.Disorder.Max())
+	want := LineCounters{Packets: 4, Heartbeats: 1, Messages: 35, Repeated: 5, Missing: 10}
+	if s := ls.Stats()[0]; s.LineCounters != want || s.Disorder.Max() != 35 {
+		t.Errorf("%+v, disorder %d", s.LineCounters, s.Disorder.Max())
 	}
 	ls.Age(2 * second)
-	if c := ls.Stats()[0].Counters; c.Lost != 10 || c.Missing != 0 {
+	if c := ls.Stats()[0].LineCounters; c.Lost != 10 || c.Missing != 0 {
 		t.Errorf("after a second: %+v", c)
 	}
 	ls.Close(44)
-	if c := ls.Stats()[0].Counters; c.Lost != 13 {
+	if c := ls.Stats()[0].LineCounters; c.Lost != 13 {
 		t.Errorf("after the end: %+v", c)
 	}
 }
@@ -46,7 +46,7 @@ func TestTheKernelsTimeDecidesWhichLineIsFirst(t *testing.T) {
 	stats := ls.Stats()
 	for line, skew := range []int64{7, 5} {
 		if s := &stats[line]; s.Compared != 2 || s.First != 1 || s.Skew.Max() != skew {
-			t.Errorf("line %d: %+v, skew %d", line, s.Counters, s.Skew.Max())
+			t.Errorf("line %d: %+v, skew %d", line, s.LineCounters, s.Skew.Max())
 		}
 	}
 }

@@ -1,12 +1,14 @@
-// Package counters adds and lists structs of counters, so that each counter is declared
-// in one place. An unsigned field is a total, which only grows. A signed field is a
-// level, which may also fall. These tags describe a field:
+// Package measure counts and times what a node does. It decides nothing. It has histograms,
+// the quality of the lines of a take, and functions for structs of counters.
+//
+// In a struct of counters, each counter is declared once. An unsigned field is a total, which
+// only grows. A signed field is a level, which may also fall. These tags describe a field:
 //
 //	json     its name in /status; "-" keeps it out of all lists
 //	total    its name in the totals of a stopped node, if that is not its name in /status
 //
-// The package uses reflection. Do not call it for each datagram.
-package counters
+// [Add] and [Totals] use reflection. Do not call them for each datagram.
+package measure
 
 import (
 	"cmp"

@@ -1,5 +1,4 @@
-// Package info has the description of a recording, as commands print it.
-package info
+package store
 
 import (
 	"strings"
@@ -7,7 +6,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
@@ -71,9 +69,9 @@ type Info struct {
 }
 
 // Ref names the recording.
-func (i Info) Ref() disk.Ref {
+func (i Info) Ref() Ref {
 	session, _ := moldcast.ParseSession(i.Session) // It was printed from a Session.
-	return disk.Ref{Channel: i.Channel, Session: session, Take: i.Take}
+	return Ref{Channel: i.Channel, Session: session, Take: i.Take}
 }
 
 // Properties describes the feed. Of an unknown feed it has only the name.
@@ -110,7 +108,7 @@ type Summary struct {
 	HoleList []moldcast.Hole `json:"hole_list"`
 }
 
-// WorstOf returns the verdict of several recordings.
+// WorstOf returns the verdict of several recordings. Nothing at all is not complete.
 func WorstOf(list []Summary) verdict.Verdict {
 	var verdicts []verdict.Verdict
 	for _, s := range list {
