@@ -115,14 +115,14 @@ func (e *env) findRecording(a *store.Archive, name string) (store.Ref, error) {
 	return selection.Refs[0], a.TakeInventory(selection.Refs...)
 }
 
-// findRecordings loads the recordings that the names mean.
+// findRecordings returns the recordings that the names mean.
 func (e *env) findRecordings(a *store.Archive, scope store.Scope, names ...string) (store.Selection, error) {
 	selection, err := store.Select(a, e.zone.Now(), scope, names...)
 	if err != nil {
 		return selection, err
 	}
 	e.noteSelected(a, names, selection)
-	return selection, a.TakeInventory(selection.Refs...) // Only the audit log shows that the last segments were deleted.
+	return selection, nil
 }
 
 // noteSelected says what a name such as "yesterday" has selected. It may be weeks old.

@@ -169,6 +169,9 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 		return nil, err
 	}
 	refs := selection.Refs
+	if err := a.TakeInventory(refs...); err != nil { // Only the audit log shows that the last segments were deleted.
+		return nil, err
+	}
 	if n := len(c.AsSession); n != 0 && n != len(refs) {
 		return nil, usagef("--as-session: want one name for each recording (%d), not %d", len(refs), n)
 	}
