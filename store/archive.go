@@ -267,7 +267,7 @@ func (a *Archive) TakeInventory(refs ...Ref) error {
 			return err
 		}
 	}
-	_ = a.backend.ReadHolds() // The inventory reports an unreadable audit log.
+	_ = a.backend.ReadHolds()                          // The inventory reports an unreadable audit log.
 	return a.backend.TakeInventory(slices.Clone(refs)) // The backend may sort them.
 }
 

@@ -43,9 +43,9 @@ func (s sample) detect(f moldcast.Feed) (*fields.Protocol, itch.Calendar) {
 	return fields.Detect(f, slices.Concat(s[:]...))
 }
 
-// NoteDoubts names each doubt about some messages. The output of a reader cannot show them.
+// NoteDoubts says so if some messages are in doubt, because the output of a reader cannot show that.
 func NoteDoubts(v *store.View, seqs moldcast.Range, notef func(format string, args ...any)) {
-	for _, d := range verify.OfRange(v, seqs).Doubts {
-		notef("%v: the messages are in doubt: %s; see `moldtape verify`", v.Ref(), d.Describe())
+	if doubts := verify.OfRange(v, seqs).Doubts; len(doubts) > 0 {
+		notef("%v: the messages are in doubt: %s; `moldtape verify` lists all doubts", v.Ref(), doubts[0].Describe())
 	}
 }
