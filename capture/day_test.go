@@ -22,11 +22,11 @@ import (
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -143,7 +143,7 @@ var (
 // runDay runs fn with a venue that has not sent anything yet, and a node that is down.
 func runDay(t *testing.T, seed uint64, lines int, fn func(*day)) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &day{t: t, rng: testenv.Rand(seed, 32), disk: newDayDisk(vfs.NewCrashableMem()), senders: []sent{{next: 1}}}
+		d := &day{t: t, rng: envtest.Rand(seed, 32), disk: newDayDisk(vfs.NewCrashableMem()), senders: []sent{{next: 1}}}
 		d.net = must(mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay}))
 		for i := range lines {
 			d.lines = append(d.lines, must(d.net.Dial(mcast.SendConfig{Addr: group(i)})))

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // node runs channels that were opened together.
@@ -87,7 +87,7 @@ func send(t *testing.T, c *net.UDPConn, b []byte) {
 // Each datagram counts on one channel. One from an unknown source counts on the
 // first.
 func TestChannelsShareASocketBySource(t *testing.T) {
-	addr := netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))
+	addr := netip.MustParseAddrPort("127.0.0.1:" + envtest.ReservePort(t))
 	own := netip.MustParseAddrPort("127.0.0.1:0")
 	var cfgs []Config
 	for i, src := range []string{"127.0.0.2", "127.0.0.3"} {
@@ -126,7 +126,7 @@ func TestChannelsShareASocketBySource(t *testing.T) {
 }
 
 func TestTwoChannelsCannotHaveTheSameLine(t *testing.T) {
-	l := []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))}}
+	l := []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:" + envtest.ReservePort(t))}}
 	_, err := Open([]Config{{Channel: "a", Lines: l}, {Channel: "b", Lines: l}}...)
 	if !errors.Is(err, mcast.ErrSameLine) {
 		t.Fatalf("%v, want ErrSameLine", err)
@@ -185,7 +185,7 @@ func TestFailedOpenLeavesNothingOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer taken.Close()
-	free := netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))
+	free := netip.MustParseAddrPort("127.0.0.1:" + envtest.ReservePort(t))
 	cfgs := []Config{
 		{Channel: "a", Lines: []Line{{Addr: free}}},
 		{Channel: "b", Lines: []Line{{Addr: netip.MustParseAddrPort(taken.LocalAddr().String())}}},

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // outcome returns the recordings and the states of a timeline, without their names.
@@ -19,8 +19,8 @@ func outcome(t *testing.T, script string) string {
 // Whatever the group on line C repeats, the result is that of lines without loss.
 func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testenv.Size(96, 8)) {
-		random := testenv.Rand(seed, 36)
+	for seed := range uint64(envtest.Size(96, 8)) {
+		random := envtest.Rand(seed, 36)
 		name, first, host := []string{"nyse", "1"}[seed%2], []int{1, 5001}[seed/2%2], 1+seed/4%2
 		var lines, lost string
 		for _, line := range []string{"", "B"} {
@@ -96,8 +96,8 @@ func TestResentMessagesNeedEvidence(t *testing.T) {
 // However much a Cboe line resembles a retransmission group, none of its messages is lost.
 func TestNoMessageOfASlowLineIsLost(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testenv.Size(120, 8)) {
-		random := testenv.Rand(seed, 37)
+	for seed := range uint64(envtest.Size(120, 8)) {
+		random := envtest.Rand(seed, 37)
 		lag, last := 150+random.IntN(900), []int{400, 450, 2000}[random.IntN(3)]
 		script := "0s 1 1 1..200 for=1s\n1100ms 1 1 221..400 for=900ms\n"
 		script += fmt.Sprintf("%dms %d 1 1..%d for=%dms B\n", lag, 1+seed%2, last, 5*last)

@@ -19,11 +19,11 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -51,7 +51,7 @@ func TestSenders(t *testing.T) {
 func TestStrangersNeverChangeTheVenuesRecording(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(10) {
-		random := testenv.Rand(seed, 34)
+		random := envtest.Rand(seed, 34)
 		script := "0s 1 DAY 1..500 for=1s\n1s 1 DAY beat=501 for=4s\n5s 1 DAY 501..1000 end for=2s\n8s stop\n"
 		for range 12 {
 			first := []int{1, 491, 501, 501, 1001, 1 + random.IntN(1100), 1 << 40}[random.IntN(7)]
@@ -324,7 +324,7 @@ func TestFullSessionTableDegrades(t *testing.T) {
 }
 
 func TestStrangerStoresOnlyItsShare(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	got := playTimeline(t, "0s 1 DAY 1..1000 end for=20s\n1s 9 TEST 1..20000 x end size=6000 for=18s", false)
 	if !regexp.MustCompile(`test/DAY complete .*\ntest/TEST incomplete x\[1\.\.11\d\d\d\]`).MatchString(got) {
 		t.Errorf("want about 64 MiB of the stranger, and its loss:\n%s", got)
@@ -333,7 +333,7 @@ func TestStrangerStoresOnlyItsShare(t *testing.T) {
 
 // The waiting packets exceed their memory: those of the venue itself, or those of strangers.
 func TestMoveLosesNothingWhenMemoryIsShort(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for script, want := range map[string]string{
 		"0s 1 DAY 1..3000 size=6000\n300ms 2 DAY 3001..18000 size=6000 end\n9s stop":                                        "test/DAY complete a[1..18000]",
 		"0s 1 DAY 1..1000 for=3s\n1s 9 F 1..10 x size=6000 names=1000 hosts=1000\n3s 2 DAY 1001..5000 size=6000 end for=4s": "test/DAY complete a[1..5000]",

@@ -6,15 +6,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // Two units share both lines. Line A also loses packets at the start and after pauses, when
 // line B does not follow the take. B is 2 ms late, or reorders within that time, or its reader stalls.
 func TestLossOnOneLineOpensNoGap(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testenv.Size(100, 6)) {
-		random := testenv.Rand(seed, 37)
+	for seed := range uint64(envtest.Size(100, 6)) {
+		random := envtest.Rand(seed, 37)
 		var script string
 		var onA, onB time.Duration
 		next := [2]int{1, 1}

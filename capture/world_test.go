@@ -19,13 +19,13 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -632,7 +632,7 @@ func (w *world) verdict() {
 // scenarioSize returns the number of messages in a session, and the number of
 // seeds.
 func scenarioSize() (n moldcast.Seq, seeds int) {
-	if testenv.Long() {
+	if envtest.Long() {
 		return 20_000, 3
 	}
 	return 12_000, 1
@@ -643,7 +643,7 @@ func TestCaptureIsCorrectInEveryScenario(t *testing.T) {
 	n, seeds := scenarioSize()
 	for _, x := range scenarios() {
 		for seed := range seeds {
-			t.Run(fmt.Sprintf("%s/%d", x.name, seed+1), func(t *testing.T) { x.run(t, testenv.Seed()+uint64(seed+1), n) })
+			t.Run(fmt.Sprintf("%s/%d", x.name, seed+1), func(t *testing.T) { x.run(t, envtest.Seed()+uint64(seed+1), n) })
 		}
 	}
 }

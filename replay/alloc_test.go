@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
@@ -69,7 +69,7 @@ func runningConductor(t testing.TB, c Config) *conductor {
 }
 
 func TestSendingDoesNotAllocate(t *testing.T) {
-	if testenv.Race {
+	if envtest.Race {
 		t.Log("the race detector allocates, so this test runs only without it")
 		return
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
@@ -33,7 +33,7 @@ func text(channel int, seq moldcast.Seq) string {
 
 // Busy and nearly empty channels are replayed twice. Equal times keep the order of the channels.
 func TestChannelsInSegmentsAreMergedByTime(t *testing.T) {
-	channels := testenv.Size(64, 12)
+	channels := envtest.Size(64, 12)
 	a, err := store.OpenWriter(t.TempDir(), store.Options{BlockSize: 4 << 10, Batch: true})
 	if err != nil {
 		t.Fatal(err)

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/impair"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
@@ -212,7 +212,7 @@ func TestRetriedPacketIsImpairedOnce(t *testing.T) {
 }
 
 func TestImpairedDoesNotAllocate(t *testing.T) {
-	if testenv.Race {
+	if envtest.Race {
 		t.Log("the race detector allocates, so this test runs only without it")
 		return
 	}

@@ -5,15 +5,15 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/impair"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
 // Each line lacks exactly its drops, whatever the packets are. Only what both lack is counted.
 func TestDropsLoseExactlyTheirMessages(t *testing.T) {
 	for round := range uint64(60) {
-		random := testenv.Rand(37, round)
+		random := envtest.Rand(37, round)
 		tp := new(tape).add(1, 3, 0, 12)
 		for i := range int64(20) {
 			tp.add(tp.head, 1+random.IntN(8), i*ms, 12)
@@ -94,7 +94,7 @@ func TestDroppedTailOfAVenueIsShownByHeartbeats(t *testing.T) {
 
 // In any order of seeks, a message needs a request only if no packet or answer has carried it.
 func TestLossesSurviveSeeks(t *testing.T) {
-	random := testenv.Rand(37, 0)
+	random := envtest.Rand(37, 0)
 	s := newSpace(sessionA, 1)
 	var offered, passed moldcast.Set
 	for range 300 {

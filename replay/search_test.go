@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
 )
@@ -79,7 +79,7 @@ func TestSearchesIgnoreOutliers(t *testing.T) {
 
 func TestRecordedTimesAreFoundInAnyDisorder(t *testing.T) {
 	const packets = 100
-	random := rand.New(rand.NewPCG(testenv.Seed(), 0))
+	random := rand.New(rand.NewPCG(envtest.Seed(), 0))
 	seconds := make([]int, packets)
 	for i := 1; i < packets; i++ {
 		seconds[i] = seconds[i-1] + 1

@@ -7,9 +7,9 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 type joinedView struct{ *memView }
@@ -98,7 +98,7 @@ func TestFirstAnswerToOurClientHasTheDoubt(t *testing.T) {
 	}
 	client.Send(0, []arbiter.Request{{Session: s1, Range: moldcast.Range{First: 55, Next: 56}}})
 	var answer *mcast.Datagram
-	testenv.Eventually(t, "the answer arrives", func() bool {
+	envtest.Eventually(t, "the answer arrives", func() bool {
 		answer = inbox.Pop()
 		return answer != nil
 	})

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/moldcast/soup"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // Each chunk is read and encoded once, wherever the readers begin.
@@ -147,7 +147,7 @@ func tcp(t *testing.T, cfg StreamConfig) *StreamServer {
 // Each reader gets exactly its messages up to the next hole, whatever the sizes
 // of the messages, the other readers and the state of the cache.
 func TestEachOfManyReadersGetsExactlyItsMessages(t *testing.T) {
-	for seed := range uint64(testenv.Size(200, 12)) {
+	for seed := range uint64(envtest.Size(200, 12)) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		padding := []int{0, 100, 1400, 65_000}[seed%4]
 		n := moldcast.Seq(min(8000, 4<<20/(padding+1)))

@@ -18,8 +18,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -311,7 +311,7 @@ func (c failingConn) ReadBatch([]mcast.Datagram) (int, error) { return 0, c.err 
 
 // This holds for every request that needs no disk read, even if it is refused.
 func TestHotPathDoesNotAllocate(t *testing.T) {
-	if testenv.Race {
+	if envtest.Race {
 		return // the race detector allocates
 	}
 	v := newMemView(1, 100_000, func(i int) int { return 20 + i%40 })

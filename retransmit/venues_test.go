@@ -19,11 +19,11 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	framing "github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 )
@@ -172,7 +172,7 @@ func captureFrom(t *testing.T, peer net.Addr, takes []venueTake, done func([]*st
 			must(t, err)
 		}
 	}
-	testenv.Eventually(t, "the capture is done", func() bool { return done(a.Views()) })
+	envtest.Eventually(t, "the capture is done", func() bool { return done(a.Views()) })
 	return a.Views()
 }
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 )
@@ -51,7 +51,7 @@ func BenchmarkRequest(b *testing.B) {
 	a, r := benchRecording(b, packets, messages)
 	run := func(name string, depth uint64) {
 		b.Run(name, func(b *testing.B) {
-			buf, random := make([]byte, 0, 1400), testenv.Rand(1, 1)
+			buf, random := make([]byte, 0, 1400), envtest.Rand(1, 1)
 			for b.Loop() {
 				_, _, err := r.View().Append(buf, packets*messages-Seq(random.Uint64N(depth)), 100, cap(buf), true)
 				Check(err)

@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
@@ -35,7 +35,7 @@ type promise struct {
 
 // crashes runs a life of an archive and returns a crash before each write.
 func crashes(round uint64) (all []crash) {
-	d, random := NewDisk(), testenv.Rand(13, round)
+	d, random := NewDisk(), envtest.Rand(13, round)
 	d.Options.SegmentSize, d.Options.Sync = store.MinSegmentSize, time.Millisecond
 	var mu sync.Mutex
 	var open []*store.Recording
@@ -91,9 +91,9 @@ func crashes(round uint64) (all []crash) {
 // TestCrash cuts the power during writing, rolling, sealing, pruning and repair.
 func TestCrash(t *testing.T) {
 	t.Parallel()
-	for round, left := uint64(0), testenv.Size(500, 50); left > 0; round++ {
+	for round, left := uint64(0), envtest.Size(500, 50); left > 0; round++ {
 		all := crashes(round)
-		for _, i := range testenv.Rand(14, round).Perm(len(all))[:min(left, len(all))] {
+		for _, i := range envtest.Rand(14, round).Perm(len(all))[:min(left, len(all))] {
 			all[i].check(t)
 			left--
 		}

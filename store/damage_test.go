@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -78,8 +78,8 @@ func TestFlippedBits(t *testing.T) {
 		{journalFile, 0, 100}, {journalFile, journal.SlotSize, journal.SlotSize + 100},
 		{journalFile, journal.FirstRecord, 0}, {journalFile, journal.FirstRecord, journal.FirstRecord + 200}, {journalFile, size(journalFile) - 200, 0},
 	}
-	random := testenv.Rand(15, 0)
-	for i := range testenv.Size(700, 105) {
+	random := envtest.Rand(15, 0)
+	for i := range envtest.Size(700, 105) {
 		r := regions[i%len(regions)]
 		bit := 8*r.from + random.IntN(8*(cmp.Or(r.to, size(r.file))-r.from))
 		t.Run(fmt.Sprintf("%s bit %d", path.Base(r.file), bit), func(t *testing.T) {

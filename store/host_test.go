@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/formattest"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
@@ -17,7 +17,7 @@ import (
 )
 
 func TestLocksOfAReaderHaveNoEffect(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for _, how := range []int{unix.LOCK_SH, unix.LOCK_EX} {
 		dir, o := t.TempDir(), store.Options{MinFree: 1}
 		a := Must(store.OpenWriter(dir, o))

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 	"github.com/moldtape/moldtape/store/evidence"
@@ -40,7 +40,7 @@ var oddFiles = map[string]func(name string) error{
 
 // The test hangs if a job does.
 func TestNoOddFileHangsAJobOrPassesForTheRightOne(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	o := store.Options{MinFree: 1, Batch: true}
 	signing := evidence.SignOptions{Key: Must(evidence.ReadKey(tsatest.NewKey(t)))}
 	original := t.TempDir()

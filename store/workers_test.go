@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 )
@@ -74,7 +74,7 @@ func transcript(t *testing.T, until Seq, next func() ([]moldcast.Piece, error)) 
 func TestReadsDoNotDependOnTheWorkers(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for seed := range uint64(5) {
-		random := testenv.Rand(35, seed)
+		random := envtest.Rand(35, seed)
 		d := patchwork(random)
 		from := Seq(1 + random.IntN(2000))
 		until := Seq(8000 + random.IntN(8000))

@@ -16,8 +16,8 @@ import (
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // cboeOf returns a Cboe packet. The number 0 makes it unsequenced, and no text a heartbeat.
@@ -101,7 +101,7 @@ func TestCorpusSamplesAreDetectedAndExportedUnchanged(t *testing.T) {
 		"iextp": "iex-tp", "memx": "memx", "cboe": "cboe-pitch", "nyse": "nyse-pillar", "cme": "cme-mdp3", "cta": "cta",
 		"utp": "moldudp64", "asx": "moldudp64",
 	}
-	files, _ := filepath.Glob(filepath.Join(testenv.Corpus(t), "..", "feeds", "*", "*.pcap"))
+	files, _ := filepath.Glob(filepath.Join(envtest.Corpus(t), "..", "feeds", "*", "*.pcap"))
 	if len(files) < 60 {
 		t.Fatalf("there are only %d samples", len(files))
 	}

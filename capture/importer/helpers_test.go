@@ -18,8 +18,8 @@ import (
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
@@ -189,7 +189,7 @@ func sampler(n int) (selects func() bool) {
 	cases := -1
 	return func() bool {
 		cases++
-		return cases%testenv.Size(1, n) == 0
+		return cases%envtest.Size(1, n) == 0
 	}
 }
 

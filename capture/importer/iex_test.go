@@ -14,8 +14,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // iexOf returns an IEX-TP packet. Without messages, it is a heartbeat.
@@ -153,9 +153,9 @@ func TestImportReportsATruncatedIEXPacket(t *testing.T) {
 }
 
 func TestCorpusAnHourOfIEXIsExportedUnchanged(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for _, name := range []string{"deep.pcap.zst", "tops.pcap.zst"} {
-		file := filepath.Join(testenv.Corpus(t), "..", "feeds", "iex-2026", name)
+		file := filepath.Join(envtest.Corpus(t), "..", "feeds", "iex-2026", name)
 		roundTrip(t, datagramsOf(t, file), config{}, file)
 	}
 }

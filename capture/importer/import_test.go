@@ -18,8 +18,8 @@ import (
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 func TestImportMergesLines(t *testing.T) {
@@ -340,7 +340,7 @@ func TestImportReadsITCHTimesInNewYork(t *testing.T) {
 }
 
 func TestCorpusImportAcceptsOnlyKnownProtocols(t *testing.T) {
-	files, err := filepath.Glob(filepath.Join(testenv.Corpus(t), "mold64-singles", "*", "*.pcap"))
+	files, err := filepath.Glob(filepath.Join(envtest.Corpus(t), "mold64-singles", "*", "*.pcap"))
 	if err != nil || len(files) != 18 {
 		t.Fatal(len(files), err)
 	}
@@ -369,12 +369,12 @@ func TestCorpusImportAcceptsOnlyKnownProtocols(t *testing.T) {
 		t.Error(d)
 	}
 	for _, f := range []string{"old-moldudp-32bit.pcap"} {
-		_, errs := importFaulty(t, archiveDir(t), config{}, filepath.Join(testenv.Corpus(t), "not-mold64", f))
+		_, errs := importFaulty(t, archiveDir(t), config{}, filepath.Join(envtest.Corpus(t), "not-mold64", f))
 		if strings.Count(errs, "\n") != 1 || !strings.Contains(errs, "no stream of a known feed") {
 			t.Error(f, errs)
 		}
 	}
-	s = mustImport(t, archiveDir(t), config{}, filepath.Join(testenv.Corpus(t), "iex-tops-2017", "TOPS16.pcap.gz"))
+	s = mustImport(t, archiveDir(t), config{}, filepath.Join(envtest.Corpus(t), "iex-tops-2017", "TOPS16.pcap.gz"))
 	if r := s.Sessions[0]; r.Session != "43cd0000" || r.Messages != 57674 || r.FirstSeq != 1 || r.Holes != 0 {
 		t.Errorf("%+v", r)
 	}
@@ -382,12 +382,12 @@ func TestCorpusImportAcceptsOnlyKnownProtocols(t *testing.T) {
 
 // Detectable damage in a real file is a fault, and its position is reported.
 func TestCorpusImportReportsDamage(t *testing.T) {
-	orig, err := os.ReadFile(filepath.Join(testenv.Corpus(t), "nasdaq-totalview-2016", "nasdaq.pcap"))
+	orig, err := os.ReadFile(filepath.Join(envtest.Corpus(t), "nasdaq-totalview-2016", "nasdaq.pcap"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	rng := testenv.Rand(3, 4)
-	rounds := testenv.Size(200, 12)
+	rng := envtest.Rand(3, 4)
+	rounds := envtest.Size(200, 12)
 	seen := 0
 	for range rounds {
 		b := bytes.Clone(orig)

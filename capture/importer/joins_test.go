@@ -14,7 +14,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -56,7 +56,7 @@ func importTwice(t *testing.T, files ...string) (dir string) {
 func TestWrongTimeDoesNotJoinTwoDays(t *testing.T) {
 	t.Parallel()
 	const day = moldcast.Stamp(24 * time.Hour)
-	for _, outlier := range []int{50, 1, 98}[:testenv.Size(3, 1)] {
+	for _, outlier := range []int{50, 1, 98}[:envtest.Size(3, 1)] {
 		t.Run(fmt.Sprint("packet ", outlier), func(t *testing.T) {
 			first, second := timeline(t, "A a1..1000"), timeline(t, "@24h, A b1001..2000")
 			early, late := slices.Clone(first), slices.Clone(second)
@@ -96,8 +96,8 @@ func TestPartsInAnyOrderLeaveNoJoin(t *testing.T) {
 // Both lines lose packets of a slow feed, but never the same one. Their hosts may have different clocks.
 func TestOtherLineEndsTheJoinsOfALossyFile(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testenv.Size(200, 3)) {
-		random := testenv.Rand(seed, 1)
+	for seed := range uint64(envtest.Size(200, 3)) {
+		random := envtest.Rand(seed, 1)
 		offset := []time.Duration{0, -3 * time.Second, 3 * time.Second}[seed%3]
 		var a, b []dgram
 		for i, d := range timeline(t, "/2s, A a1..2000") {
@@ -165,7 +165,7 @@ func TestOwnExportProvesNoJoinAfterDamage(t *testing.T) {
 	t.Parallel()
 	withHole := captureFile(t, "1.pcap", timeline(t, "A a1..10000, A a20001..30000")...)
 	later := captureFile(t, "2.pcap", timeline(t, "@1m, A b10001..20000")...)
-	for seed := range uint64(testenv.Size(60, 2)) {
+	for seed := range uint64(envtest.Size(60, 2)) {
 		dir := archiveDir(t)
 		mustImport(t, dir, config{Channel: "c"}, withHole)
 		mustImport(t, dir, config{Channel: "c"}, later)
@@ -182,7 +182,7 @@ func TestOwnExportProvesNoJoinAfterDamage(t *testing.T) {
 }
 
 func flipBitOfASegment(t *testing.T, dir string, seed uint64) {
-	random := testenv.Rand(seed, 1)
+	random := envtest.Rand(seed, 1)
 	var segments []string
 	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if filepath.Ext(path) == ".sst" {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -88,7 +88,7 @@ func recordingsIn(t *testing.T, ar string) []store.Info {
 func TestPartsWithAnyLinesInAnyOrderAreOneRecordingOrNoted(t *testing.T) {
 	selects := sampler(7)
 	choices := [][]netip.AddrPort{{lineA, lineB}, {lineB, lineA}, {lineA}, {lineB}}
-	for _, name := range []string{"cboe-pitch", "moldudp64", "cme-mdp3"}[:testenv.Size(3, 1)] {
+	for _, name := range []string{"cboe-pitch", "moldudp64", "cme-mdp3"}[:envtest.Size(3, 1)] {
 		for i := range 16 {
 			one, three := choices[i/4], choices[i%4]
 			if !selects() {
@@ -125,7 +125,7 @@ func importInEveryWay(t *testing.T, cfg config, files []string) map[string]strin
 
 // Each line loses packets, so the two may have nothing in common at the edge of a file.
 func TestLossyPartsInAnyOrderAreOneRecording(t *testing.T) {
-	for seed := range uint64(testenv.Size(60, 3)) {
+	for seed := range uint64(envtest.Size(60, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 1))
@@ -158,7 +158,7 @@ func TestLossyPartsInAnyOrderAreOneRecording(t *testing.T) {
 
 func TestOneFileForEachLineIsOneRecording(t *testing.T) {
 	t.Parallel()
-	for _, name := range slices.Sorted(maps.Keys(packetMakers))[:testenv.Size(len(packetMakers), 2)] {
+	for _, name := range slices.Sorted(maps.Keys(packetMakers))[:envtest.Size(len(packetMakers), 2)] {
 		packet := packetMakers[name]
 		files := []string{part(t, packet, 1, 100, lineA), part(t, packet, 40, 150, lineB)}
 		for how, notes := range importInEveryWay(t, config{Feed: feedNamed(name)}, files) {
@@ -292,7 +292,7 @@ func TestAGroupThatCannotBeExaminedIsAFault(t *testing.T) {
 }
 
 func TestGroupsOfAnUnknownFeedGetOneNote(t *testing.T) {
-	file := filepath.Join(testenv.Corpus(t), "..", "feeds", "real", "nasdaq-many-groups.pcap.zst")
+	file := filepath.Join(envtest.Corpus(t), "..", "feeds", "real", "nasdaq-many-groups.pcap.zst")
 	notes := importEach(t, archiveDir(t), config{}, file)
 	if strings.Count(notes, "--feed raw") != 1 || !strings.Contains(notes, "and 21 more") {
 		t.Error(notes)
@@ -300,7 +300,7 @@ func TestGroupsOfAnUnknownFeedGetOneNote(t *testing.T) {
 }
 
 func TestFilesOfHeartbeatsAreExportedInTheOrderOfTime(t *testing.T) {
-	for seed := range uint64(testenv.Size(48, 2)) {
+	for seed := range uint64(envtest.Size(48, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 0))
@@ -368,7 +368,7 @@ func TestPartsAroundARollOverLeaveNoFalseHole(t *testing.T) {
 }
 
 func TestPartsAroundARollOverInAnyOrderAreStoredOnce(t *testing.T) {
-	for seed := range uint64(testenv.Size(60, 2)) {
+	for seed := range uint64(envtest.Size(60, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 2))

@@ -11,8 +11,8 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // The group is lower than the lines, and must not give the channel its name.
@@ -55,8 +55,8 @@ func outcomeOf(r *importer.Report) string {
 // Whatever a retransmission group repeats, the result is that of a line without loss.
 func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testenv.Size(90, 6)) {
-		random := testenv.Rand(seed, 36)
+	for seed := range uint64(envtest.Size(90, 6)) {
+		random := envtest.Rand(seed, 36)
 		v, first := resendingVenues[seed%3], []int{1, 5001}[seed%2]
 		var line, lost, group []dgram
 		group = append(group, v.packet(resendGroup, 1200, first, 10, v.resent)) // This can be compared.

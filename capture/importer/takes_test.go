@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // timeline builds packets from steps that are separated by commas:
@@ -168,9 +168,9 @@ func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
 // import is cut short anywhere, completed and repeated.
 func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testenv.Size(300, 3)) {
+	for seed := range uint64(envtest.Size(300, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			rng := testenv.Rand(seed, 15)
+			rng := envtest.Rand(seed, 15)
 			pause := []time.Duration{time.Second, time.Minute, 24 * time.Hour}[seed%3]
 			var all []dgram
 			var want []string

@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
 func TestBucketKeepsTheEvidenceOfALostNode(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s, authority := s3test.Start(t), tsatest.New(t)
 	node := onBucket(t, s, lockedURL)
@@ -63,7 +63,7 @@ func TestBucketKeepsTheEvidenceOfALostNode(t *testing.T) {
 }
 
 func TestStatementsFollowThePrunesAndTheLossesOfABucket(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	node, reader := onBucket(t, s, plainURL), onBucket(t, s, plainURL)
@@ -99,14 +99,14 @@ func TestStatementsFollowThePrunesAndTheLossesOfABucket(t *testing.T) {
 }
 
 func TestMessagesThatAreNotSealedHaveNotVanishedFromABucket(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	node, reader := onBucket(t, s, plainURL), onBucket(t, s, plainURL)
 	importRanges(t, node, 1, 1001)
 	StartRecorder(t, node, "--channel", "live").Store(1, 101)
 	key := tsatest.NewKey(t)
-	testenv.Eventually(t, "a statement with the live messages", func() bool {
+	envtest.Eventually(t, "a statement with the live messages", func() bool {
 		return strings.Contains(Run(t, node, 0, "evidence", "sign", "--key", key), "100 messages left for a later statement")
 	})
 	if r := verdict(t, reader, 0); r.Statements == nil {

@@ -7,12 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 )
 
 func TestGoldenBucketKeepsItsMessagesAndVerdicts(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const url = "s3://" + s3test.Plain + "/moved" // It was written under another prefix.
 	s := s3test.Start(t)

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 )
 
@@ -47,7 +47,7 @@ func killAfterEachWrite(t *testing.T, s *s3test.Server, prepare func(dir, url st
 		countWrites(s, n)
 		p := Start(t, dir, args...)
 		// The audit log is uploaded in pieces, so a run may need fewer writes than the first one.
-		testenv.Eventually(t, "the write stalls", func() bool { return s.Stalled() > 0 || p.HasExited() })
+		envtest.Eventually(t, "the write stalls", func() bool { return s.Stalled() > 0 || p.HasExited() })
 		if s.Stalled() > 0 {
 			p.Signal(syscall.SIGKILL)
 			p.Exit(-1)
@@ -61,7 +61,7 @@ func killAfterEachWrite(t *testing.T, s *s3test.Server, prepare func(dir, url st
 }
 
 func TestRepairOfABucketSurvivesAKill(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	peer := t.TempDir()
 	importRanges(t, peer, 1, 301)
@@ -79,7 +79,7 @@ func TestRepairOfABucketSurvivesAKill(t *testing.T) {
 }
 
 func TestPruneOfABucketSurvivesAKill(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	args := []string{"prune", "--keep", "0s"}
 	prepare := func(dir, _ string) { importRanges(t, dir, 1, 101, 101, 201) }

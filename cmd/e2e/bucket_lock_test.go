@@ -9,7 +9,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/retention"
 )
@@ -21,7 +21,7 @@ func prune(t *testing.T, dir string) retention.Report {
 }
 
 func TestBucketPruneDeletesVersionsAndKeepsLockedSegments(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	node, dir := onBucket(t, s, lockedURL), onBucket(t, s, lockedURL)
@@ -55,7 +55,7 @@ func TestBucketPruneDeletesVersionsAndKeepsLockedSegments(t *testing.T) {
 }
 
 func TestBucketHoldProtectsARecordingUntilItsRelease(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	for bucket, url := range map[string]string{s3test.Plain: plainURL, s3test.Locked: lockedURL} {
@@ -83,7 +83,7 @@ func TestBucketHoldProtectsARecordingUntilItsRelease(t *testing.T) {
 }
 
 func TestBucketPruneKeepsAnotherToolsLegalHold(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	dir := onBucket(t, s, lockedURL)
@@ -100,7 +100,7 @@ func TestBucketPruneKeepsAnotherToolsLegalHold(t *testing.T) {
 
 // No capture runs, so the command itself has to upload the hold.
 func TestBucketKeepsARecordingThatItsNodeHolds(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	node, key := machine(t, s), "bucket="+plainURL
@@ -112,7 +112,7 @@ func TestBucketKeepsARecordingThatItsNodeHolds(t *testing.T) {
 }
 
 func TestBucketHoldFailsUnlessItArrives(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	node, key := machine(t, s), "bucket="+plainURL

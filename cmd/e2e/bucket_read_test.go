@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 )
@@ -63,7 +63,7 @@ func replayReport(p *Process) replay.Report {
 }
 
 func TestBucketReadsOfALargeSegmentAreFew(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	largeSegment(t, s)
@@ -95,7 +95,7 @@ func checkReadAhead(t *testing.T, s *s3test.Server) {
 		return delayed(r)
 	})
 	p := startReplay(t, onBucket(t, s, plainURL))
-	testenv.Eventually(t, "the reads overlap", func() bool { return s.Stalled() >= overlap })
+	envtest.Eventually(t, "the reads overlap", func() bool { return s.Stalled() >= overlap })
 	s.Intercept(delayed) // This cuts the stalled reads, so the replay must repeat them.
 	if r := replayReport(p); r.Messages != 60_000 || r.Holes > 0 {
 		t.Errorf("%d messages were replayed, with %d holes", r.Messages, r.Holes)
@@ -108,7 +108,7 @@ func checkReadAhead(t *testing.T, s *s3test.Server) {
 }
 
 func TestSoakReplayFromABucketNeverStarves(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := s3test.Start(t)
 	node := largeSegment(t, s)
 	s.Intercept(delayed)
@@ -121,7 +121,7 @@ func TestSoakReplayFromABucketNeverStarves(t *testing.T) {
 }
 
 func TestBucketShowsNewSegmentsToARunningServer(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	importRanges(t, onBucket(t, s, plainURL), 1, 1001)
@@ -149,7 +149,7 @@ func cacheFiles(t *testing.T, dir string) (names []string, size int64) {
 }
 
 func TestBucketCacheIsBoundedSharedAndChecked(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	node := onBucket(t, s, plainURL)

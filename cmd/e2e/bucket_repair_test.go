@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 )
@@ -46,7 +46,7 @@ func wantVerdict(t *testing.T, dir string, want store.Verdict) {
 }
 
 func TestRepairEndsEachFaultOfABucket(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	peer := t.TempDir()
 	recordDay(t, peer)
@@ -102,7 +102,7 @@ func TestRepairEndsEachFaultOfABucket(t *testing.T) {
 }
 
 func TestALostCopyIsAFaultUntilAnotherNodeProvesIt(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	recordDay(t, machine(t, s), "--set", "bucket="+plainURL)
@@ -129,7 +129,7 @@ func importWithJoin(t *testing.T, dir string) {
 }
 
 func TestRepairEndsTheDoubtsOfABucket(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	peer := t.TempDir()
 	importRanges(t, peer, 1, 301)
@@ -150,7 +150,7 @@ func TestRepairEndsTheDoubtsOfABucket(t *testing.T) {
 }
 
 func TestAnAcceptanceSurvivesAKill(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	prepare := func(_, url string) {
@@ -171,12 +171,12 @@ func TestAnAcceptanceSurvivesAKill(t *testing.T) {
 
 // The bucket has the only copies, and the manifest says where they are.
 func TestRepairRebuildsEachLineOfAManifestWithoutLocalCopies(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	node, keys := machine(t, s), []string{"--set", "bucket=" + plainURL, "--set", "keep_local=1ms"}
 	recordDay(t, node, keys...)
-	testenv.Eventually(t, "the local copies are deleted", func() bool {
+	envtest.Eventually(t, "the local copies are deleted", func() bool {
 		Run(t, node, 0, append([]string{"repair", "E2E"}, keys...)...)
 		return len(SegmentFiles(t, node)) == 0
 	})

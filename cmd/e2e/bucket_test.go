@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/verify"
@@ -73,11 +73,11 @@ func verdict(t *testing.T, dir string, code int) verify.Report {
 }
 
 func TestBucketServesAnEmptyMachineAfterTheLocalArchiveIsDeleted(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const n = 100_000
 	s := s3test.Start(t)
-	node, group, server := machine(t, s), "239.255.79.1:"+testenv.ReservePort(t), "127.0.0.1:"+testenv.ReservePort(t)
+	node, group, server := machine(t, s), "239.255.79.1:"+envtest.ReservePort(t), "127.0.0.1:"+envtest.ReservePort(t)
 	writeFile(t, filepath.Join(node, "in.bin"), BinaryFile(1, n+1))
 	capture := Start(t, node, "capture", "--interface", "lo", "--line", group, "--rerequest", server, "--nak-budget", "1h",
 		"--until-end", "--strict", "--segment-size", "512KiB", "--set", "bucket="+plainURL)
@@ -95,7 +95,7 @@ func TestBucketServesAnEmptyMachineAfterTheLocalArchiveIsDeleted(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	dir, group := onBucket(t, s, plainURL), "239.255.79.2:"+testenv.ReservePort(t)
+	dir, group := onBucket(t, s, plainURL), "239.255.79.2:"+envtest.ReservePort(t)
 	listen := Start(t, dir, "listen", "--interface", "lo", "--group", group, "--rerequest", server, "--nak-budget", "1h",
 		"--from-seq", "1", "--output", "got.bin", "--strict", "--json")
 	listen.Event("ready")
@@ -122,7 +122,7 @@ func startRetransmit(t *testing.T, dir string) (addr string) {
 }
 
 func TestBucketJoinsTwoNodesWithDifferentLosses(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	var nodes []string
@@ -148,7 +148,7 @@ func TestBucketJoinsTwoNodesWithDifferentLosses(t *testing.T) {
 }
 
 func TestBucketIsRepairedFromALocalArchive(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	peer, dir := t.TempDir(), onBucket(t, s, plainURL)
@@ -160,7 +160,7 @@ func TestBucketIsRepairedFromALocalArchive(t *testing.T) {
 }
 
 func TestRepairOfABucketFailsIfVerifyStillDoes(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for _, suffix := range []string{".log", "-101-201.seal"} {
 		s := s3test.Start(t)
@@ -178,7 +178,7 @@ func TestRepairOfABucketFailsIfVerifyStillDoes(t *testing.T) {
 }
 
 func TestBucketJoinsTakesOnlyIfTheirMessagesAreEqual(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	a, b, dir := onBucket(t, s, plainURL), onBucket(t, s, plainURL), onBucket(t, s, plainURL)
@@ -198,7 +198,7 @@ func TestBucketJoinsTakesOnlyIfTheirMessagesAreEqual(t *testing.T) {
 }
 
 func TestBucketReportsADamagedObjectAndUsesAnotherCopy(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for name, damage := range map[string]func([]byte) []byte{
 		"truncated": func(b []byte) []byte { return b[:len(b)/2] },
@@ -230,7 +230,7 @@ func TestBucketReportsADamagedObjectAndUsesAnotherCopy(t *testing.T) {
 }
 
 func TestBucketProblemsAreErrorsAndNotEmptyLists(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	importRanges(t, onBucket(t, s, plainURL), 1, 101)
@@ -249,7 +249,7 @@ func TestBucketProblemsAreErrorsAndNotEmptyLists(t *testing.T) {
 }
 
 func TestBucketIsReachedInEachWay(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	secure, certificate := s.TLS()

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 )
@@ -28,7 +28,7 @@ func wantCarefulWrites(t *testing.T, requests []s3test.Request) {
 }
 
 func TestBucketUploadResumesAfterAKill(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		next         moldcast.Seq // A message has 1,000 bytes, and a part has 16 MiB.
@@ -52,7 +52,7 @@ func TestBucketUploadResumesAfterAKill(t *testing.T) {
 			node, reader := onBucket(t, s, plainURL), onBucket(t, s, plainURL)
 			args := ImportArgs(t, node, 1, c.next)
 			p := Start(t, node, args...)
-			testenv.Eventually(t, "the upload stalls", func() bool { return s.Stalled() > 0 })
+			envtest.Eventually(t, "the upload stalls", func() bool { return s.Stalled() > 0 })
 			p.Signal(syscall.SIGKILL)
 			p.Exit(-1)
 			s.Intercept(nil)
@@ -77,7 +77,7 @@ func TestBucketUploadResumesAfterAKill(t *testing.T) {
 }
 
 func TestBucketGetsNothingFromASecondImport(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	node := onBucket(t, s, plainURL)
@@ -103,7 +103,7 @@ func storeSegments(c *Recorder, first, next moldcast.Seq) {
 	c.T.Helper()
 	for q := first; q < next; q += 1000 {
 		c.Store(q, q+1000)
-		testenv.Eventually(c.T, "a segment is sealed", func() bool {
+		envtest.Eventually(c.T, "a segment is sealed", func() bool {
 			list := Decoded[[]store.Info](c.T, Run(c.T, c.Dir, 0, "sessions", "--all", "--json"))
 			return len(list) == 1 && list[0].Segments > int(q/1000)
 		})
@@ -111,7 +111,7 @@ func storeSegments(c *Recorder, first, next moldcast.Seq) {
 }
 
 func TestBucketOutageDelaysNoCapture(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	s.Intercept(func(s3test.Request) s3test.Fate { return s3test.Cut })
@@ -119,7 +119,7 @@ func TestBucketOutageDelaysNoCapture(t *testing.T) {
 	args := []string{"--segment-size", "16KiB", "--set", "bucket=" + plainURL, "--set", "keep_local=1ms", "--set", "heartbeat_interval=1m"}
 	c := StartRecorder(t, machine(t, s), args...)
 	storeSegments(c, 1, 3001)
-	testenv.Eventually(t, "the status has the backlog and its cause", func() bool {
+	envtest.Eventually(t, "the status has the backlog and its cause", func() bool {
 		b := backlog(c)
 		return Number(t, b, "segments") >= 3 && Number(t, b, "bytes") > 0 && b["error"] != nil
 	})
@@ -131,7 +131,7 @@ func TestBucketOutageDelaysNoCapture(t *testing.T) {
 	}
 
 	s.Intercept(nil)
-	testenv.Eventually(t, "the backlog is uploaded", func() bool {
+	envtest.Eventually(t, "the backlog is uploaded", func() bool {
 		b := backlog(c)
 		return Number(t, b, "segments") == 0 && b["error"] == nil
 	})
@@ -144,7 +144,7 @@ func TestBucketOutageDelaysNoCapture(t *testing.T) {
 		return s3test.Pass
 	})
 	storeSegments(c, 3001, 5001)
-	testenv.Eventually(t, "an upload stalls", func() bool { return s.Stalled() > 0 })
+	envtest.Eventually(t, "an upload stalls", func() bool { return s.Stalled() > 0 })
 	c.Signal(syscall.SIGTERM)
 	c.Exit(0)
 
@@ -157,14 +157,14 @@ func TestBucketOutageDelaysNoCapture(t *testing.T) {
 }
 
 func TestBucketReplacesLocalCopies(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	node, reader := machine(t, s), onBucket(t, s, plainURL)
 	c := StartRecorder(t, node, "--segment-size", "16KiB", "--retransmit-listen", "127.0.0.1:0", "--until-end",
 		"--set", "bucket="+plainURL, "--set", "keep_local=1ms")
 	storeSegments(c, 1, 3001)
-	testenv.Eventually(t, "the local copies are removed", func() bool { return len(SegmentFiles(t, node)) == 0 })
+	envtest.Eventually(t, "the local copies are removed", func() bool { return len(SegmentFiles(t, node)) == 0 })
 	CheckAnswers(t, c.Ready["retransmit"].(string), 100, 3001)
 	c.Ended(3001, c.Line)
 	c.Exit(0)
@@ -181,7 +181,7 @@ func TestBucketReplacesLocalCopies(t *testing.T) {
 }
 
 func TestBucketKeepsEachPieceOfTheAuditLog(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	s := s3test.Start(t)
 	node := machine(t, s)

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // exchangeWith sends a request over TCP, and returns all that the server sends.
@@ -38,7 +38,7 @@ func exchangeWith(t *testing.T, ready map[string]any, request []byte) []byte {
 
 func awaitDatagrams(t *testing.T, line *RawLine, n int) (all []string) {
 	t.Helper()
-	testenv.Eventually(t, "the replay has sent its packets", func() bool {
+	envtest.Eventually(t, "the replay has sent its packets", func() bool {
 		got, _ := line.Take(t)
 		all = append(all, got...)
 		return len(all) >= n
@@ -47,7 +47,7 @@ func awaitDatagrams(t *testing.T, line *RawLine, n int) (all []string) {
 }
 
 func TestCMESnapshotsAreReplayedOnTheClockOfTheFeed(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	const node = `channels:
@@ -67,7 +67,7 @@ func TestCMESnapshotsAreReplayedOnTheClockOfTheFeed(t *testing.T) {
 			_, _ = line.Write(d.bytes)
 			sent = append(sent, string(d.bytes))
 		}
-		testenv.Eventually(t, "the packets are received", func() bool {
+		envtest.Eventually(t, "the packets are received", func() bool {
 			_, status := MustGet(t, ready["http"].(string), "/status")
 			received := 0
 			for _, channel := range status["channels"].([]any) {
@@ -103,7 +103,7 @@ func TestCMESnapshotsAreReplayedOnTheClockOfTheFeed(t *testing.T) {
 }
 
 func TestNYSERequestsAreAnsweredFromTheRightTake(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	c, v := captureTwoLines(t, t.TempDir(), "nyse-pillar"), newVenue("nyse-pillar", 1)
 	var takes [2][]datagram

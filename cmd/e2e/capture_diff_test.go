@@ -6,12 +6,12 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/compare"
 )
 
 func TestDiffNamesTheLossesAndTheChangeOfTwoCaptures(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	record := func(lost, changed moldcast.Seq) (dir string) {
 		message := func(b []byte, q moldcast.Seq) []byte {

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // nested is set if the test has started itself again in its own namespaces.
@@ -132,7 +132,7 @@ func (d *fillingDisk) start(more ...string) {
 
 // waitDurable returns when everything sent is durable and the node is healthy.
 func (d *fillingDisk) waitDurable() {
-	testenv.Eventually(d.t, "everything is durable", func() bool {
+	envtest.Eventually(d.t, "everything is durable", func() bool {
 		d.heartbeat()
 		code, _ := MustGet(d.t, d.http, "/healthz")
 		return code == 200 && DurableAt(d.t, d.http) == int(d.next)
@@ -145,7 +145,7 @@ func (d *fillingDisk) overflow() {
 	dropped := Number(t, onlyChannel(t, d.http), "queue_dropped")
 	ballast(t, filepath.Join(d.dir, "ballast"))
 	WaitStatus(t, d.http, func(s map[string]any) bool { return storageState(s) == "failing" })
-	d.send(testenv.Size(3000, 1000), 11)
+	d.send(envtest.Size(3000, 1000), 11)
 	WaitStatus(t, d.http, func(s map[string]any) bool { return Number(t, s, "queue_dropped") > dropped })
 	if s := onlyChannel(t, d.http); durableSeq(t, s) != stored || s["state"] != "degraded" {
 		t.Errorf("status after %d stored messages: %v", stored-1, s)
@@ -173,7 +173,7 @@ func (d *fillingDisk) makeRoom() {
 // On a full disk a capture still receives and answers. It requests the dropped
 // messages when there is room. After a stop the next capture requests them.
 func TestCaptureSurvivesAFullDisk(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, ok := tmpfs(t, 64<<20)
 	if !ok {
@@ -218,7 +218,7 @@ func TestCaptureSurvivesAFullDisk(t *testing.T) {
 // The messages that an import reports as new are on the disk. It reports the others as not
 // stored, and a second import stores them.
 func TestImportReportsWhatAFullDiskLost(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const next = 28_001 // 28 MB
 	dir, ok := tmpfs(t, 24<<20)
@@ -275,7 +275,7 @@ func TestImportReportsWhatAFullDiskLost(t *testing.T) {
 // A capture whose archive is removed or moved exits with one line. It creates
 // nothing in its place.
 func TestCaptureExitsIfItsArchiveVanishes(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for name, vanish := range map[string]func(string) error{
 		"removed": os.RemoveAll,
@@ -285,7 +285,7 @@ func TestCaptureExitsIfItsArchiveVanishes(t *testing.T) {
 			t.Parallel()
 			c := StartRecorder(t, t.TempDir(), "--log-level", "error")
 			c.Store(1, 201)
-			testenv.Eventually(t, "the messages are durable", func() bool { return DurableAt(t, c.HTTP) == 201 })
+			envtest.Eventually(t, "the messages are durable", func() bool { return DurableAt(t, c.HTTP) == 201 })
 			archive := filepath.Join(c.Dir, "archive")
 			if err := vanish(archive); err != nil {
 				t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 	"github.com/google/gopacket/pcapgo"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/report"
 )
 
@@ -221,7 +221,7 @@ func wantRecorded(t *testing.T, dir, channel string, takes ...[]datagram) {
 }
 
 func TestVenueDayWithAResetIsRecordedAndReplayedByteForByte(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
 		c, v := captureTwoLines(t, t.TempDir(), feed), newVenue(feed, 1)
 		takes := [][]datagram{slices.Concat(c.both(v.startOfDay()...), c.lossy(v.burst(40)), c.quiet(v), c.lossy(v.burst(40)), c.quiet(v))}
@@ -241,7 +241,7 @@ func TestVenueDayWithAResetIsRecordedAndReplayedByteForByte(t *testing.T) {
 
 // Packets without a number may belong to either day, so the two replays are compared as one.
 func TestNextDayBeginsAnotherRecording(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
 		c, v := captureTwoLines(t, t.TempDir(), feed), newVenue(feed, 1)
 		var sent []datagram
@@ -265,7 +265,7 @@ var datedFeeds = venueFeeds[2:] // They also have 32-bit numbers.
 
 // The reset follows so soon that its numbers are also those after the roll-over.
 func TestRollOverContinuesARecordingAndAResetBeginsAnother(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	forFeeds(t, datedFeeds, func(t *testing.T, feed string) {
 		// The roll-over lies within a packet, or in a quiet period.
 		for _, below := range []int{26, numbersIn(newVenue(feed, 1).burst(30))} {
@@ -279,7 +279,7 @@ func TestRollOverContinuesARecordingAndAResetBeginsAnother(t *testing.T) {
 }
 
 func TestUntilEndNamesAUnitThatItDoesNotWaitFor(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	c := captureTwoLines(t, t.TempDir(), "cboe-pitch", "--until-end", "--set", "heartbeat_interval=1s")
 	busy, idle := newVenue("cboe-pitch", 1), newVenue("cboe-pitch", 1)
@@ -293,7 +293,7 @@ func TestUntilEndNamesAUnitThatItDoesNotWaitFor(t *testing.T) {
 }
 
 func TestCboeUnitsOnOneGroupAreSeparateChannels(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	c := captureTwoLines(t, t.TempDir(), "cboe-pitch", "--channel", "bzx")
 	one, two := newVenue("cboe-pitch", 1), newVenue("cboe-pitch", 1)
@@ -318,7 +318,7 @@ func TestCboeUnitsOnOneGroupAreSeparateChannels(t *testing.T) {
 
 // Only heartbeats reveal the second loss, so its range shows how their number is understood.
 func TestPacketThatBothLinesLoseIsAHoleWithoutRetransmission(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
 		c, v := captureTwoLines(t, t.TempDir(), feed, "--nak-budget", "1ms"), newVenue(feed, 1)
 		var want []moldcast.Hole
@@ -350,7 +350,7 @@ func TestPacketThatBothLinesLoseIsAHoleWithoutRetransmission(t *testing.T) {
 
 // A replay has packets of both lines, and parts of them. Each must have the right stream offset.
 func TestIEXLinesMayPackDifferently(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const messages = 4 * 21 // In a round of 21 messages, both lines end with a whole packet.
 	c := captureTwoLines(t, t.TempDir(), "iex-tp")
@@ -383,12 +383,12 @@ func TestIEXLinesMayPackDifferently(t *testing.T) {
 }
 
 func TestKilledCaptureContinuesADatedRecordingAfterItsRollOver(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	forFeeds(t, datedFeeds, func(t *testing.T, feed string) {
 		const first = highest32 - 20
 		c, v := captureTwoLines(t, t.TempDir(), feed), newVenue(feed, first)
 		sent := slices.Concat(c.lossy(v.burst(30)), c.quiet(v), c.lossy(v.burst(10)))
-		testenv.Eventually(t, "all messages are durable", func() bool { return DurableAt(t, c.http) == first+numbersIn(sent) })
+		envtest.Eventually(t, "all messages are durable", func() bool { return DurableAt(t, c.http) == first+numbersIn(sent) })
 		c.Signal(syscall.SIGKILL)
 		c.Exit(-1)
 		c = captureTwoLines(t, c.dir, feed)
@@ -399,14 +399,14 @@ func TestKilledCaptureContinuesADatedRecordingAfterItsRollOver(t *testing.T) {
 }
 
 func TestListenReceivesAVenueRecordingAsMoldUDP64(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
 		c, v := captureTwoLines(t, t.TempDir(), feed), newVenue(feed, 1)
 		c.both(v.startOfDay()...)
 		c.lossy(v.burst(30))
 		c.quiet(v)
 		c.stop()
-		name, group := Recordings(t, c.dir, c.channel, 1)[0].Ref().String(), "239.255.69.1:"+testenv.ReservePort(t)
+		name, group := Recordings(t, c.dir, c.channel, 1)[0].Ref().String(), "239.255.69.1:"+envtest.ReservePort(t)
 		listen := Start(t, c.dir, "listen", "--group", group, "--interface", "lo", "--count", fmt.Sprint(v.last), "-o", "got.bin", "--strict", "--json")
 		listen.Event("ready")
 		Run(t, c.dir, 0, "replay", name, "--as", "moldudp64", "--group", group, "--interface", "lo", "--speed", "max", "--linger", "0s")
@@ -431,7 +431,7 @@ func sameDay(record func()) {
 }
 
 func TestRawRecordsAnyDatagramsOfEachLine(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	var c *twoLines
 	sameDay(func() {
@@ -449,7 +449,7 @@ func TestRawRecordsAnyDatagramsOfEachLine(t *testing.T) {
 }
 
 func TestLinesAreReplayedAsReceived(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	forFeeds(t, []string{"moldudp64", "cboe-pitch"}, func(t *testing.T, feed string) {
 		all := newVenue("cboe-pitch", 1).burst(60)
 		for i := range all {
@@ -480,7 +480,7 @@ func TestLinesAreReplayedAsReceived(t *testing.T) {
 func TestCorpusIEXCapturedFromAReplayEqualsItsImport(t *testing.T) {
 	t.Parallel()
 	imported := t.TempDir()
-	Run(t, imported, 0, "import", filepath.Join(testenv.Corpus(t), "iex-tops-2017", "TOPS16.pcap.gz"), "--channel", "default")
+	Run(t, imported, 0, "import", filepath.Join(envtest.Corpus(t), "iex-tops-2017", "TOPS16.pcap.gz"), "--channel", "default")
 	name := Recordings(t, imported, "default", 1)[0].Ref().String()
 	// A replay has no flow control. It is repeated more slowly if the kernel has dropped a packet.
 	var live string

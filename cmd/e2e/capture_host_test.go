@@ -12,12 +12,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // The test stands for a writer that is suspended while it holds a lock.
 func TestAStalledCaptureIsDegradedAndEndsOnSIGTERM(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := StartRecorder(t, dir)
@@ -32,7 +32,7 @@ func TestAStalledCaptureIsDegradedAndEndsOnSIGTERM(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Store(1, 101)
-	testenv.Eventually(t, "the node is degraded", func() bool {
+	envtest.Eventually(t, "the node is degraded", func() bool {
 		code, _ := MustGet(t, c.HTTP, "/healthz")
 		return code == http.StatusServiceUnavailable
 	})

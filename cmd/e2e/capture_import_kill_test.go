@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -39,10 +39,10 @@ func killed(t *testing.T, dir string, after time.Duration, args ...string) bool 
 // Imports into one archive are killed repeatedly at random moments. A final import
 // completes, and the archive equals that of an undisturbed import.
 func TestKilledImportResumes(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
-	n := moldcast.Seq(testenv.Size(30_000, 6000))
-	rng := testenv.Rand(1, 1)
+	n := moldcast.Seq(envtest.Size(30_000, 6000))
+	rng := envtest.Rand(1, 1)
 	files := t.TempDir()
 	a, b := ImportArgs(t, files, 1, n*2/3), ImportArgs(t, files, n/3, n+1)
 
@@ -58,7 +58,7 @@ func TestKilledImportResumes(t *testing.T) {
 
 	hits := 0
 	const least = 3 // Some imports must be killed, even if the machine was slower when took was measured.
-	for round := 0; round < testenv.Size(5, 2) || hits < least && round < 20; round++ {
+	for round := 0; round < envtest.Size(5, 2) || hits < least && round < 20; round++ {
 		dir := t.TempDir()
 		order := [][]string{a, b}
 		if round%2 == 1 {

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 func journalFiles(t *testing.T, dir string) []string { return Glob(t, dir, "archive/journal/*") }
@@ -26,13 +26,13 @@ func wantFiles(t *testing.T, dir string, journals, segments int) {
 }
 
 func TestOtherProcessesSeeARunningSession(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := StartRecorder(t, dir)
 	server := Start(t, dir, "retransmit", "--listen", "127.0.0.1:0").Event("ready")["retransmit"].(string)
 	visible := func(text string) {
-		testenv.Eventually(t, "sessions shows "+text, func() bool { return strings.Contains(Run(t, dir, 0, "sessions", "--json"), text) })
+		envtest.Eventually(t, "sessions shows "+text, func() bool { return strings.Contains(Run(t, dir, 0, "sessions", "--json"), text) })
 	}
 	c.Store(1, 101)
 	c.Store(121, 201)
@@ -67,7 +67,7 @@ func TestOtherProcessesSeeARunningSession(t *testing.T) {
 }
 
 func TestSIGTERMLeavesAJournalAndCtrlCSeals(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := StartRecorder(t, dir, "--sync", "1h")
@@ -89,7 +89,7 @@ func TestSIGTERMLeavesAJournalAndCtrlCSeals(t *testing.T) {
 	if refused := fmt.Sprint(Status(t, c.HTTP)["requests"].(map[string]any)["refused"]); strings.Contains(refused, "unknown_session:1") {
 		t.Errorf("the first request did not wait for the old journal: %s", refused)
 	}
-	testenv.Eventually(t, "the old journal is sealed", func() bool { _, err := os.Stat(left); return err != nil })
+	envtest.Eventually(t, "the old journal is sealed", func() bool { _, err := os.Stat(left); return err != nil })
 	c.Store(501, 1001)
 	c.Signal(syscall.SIGINT)
 	c.Exit(0)
@@ -98,7 +98,7 @@ func TestSIGTERMLeavesAJournalAndCtrlCSeals(t *testing.T) {
 }
 
 func TestSIGTERMOnALineThatNeverFallsSilent(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	c := StartRecorder(t, t.TempDir(), "--segment-size", "256KiB")
 	var sender sync.WaitGroup
@@ -121,7 +121,7 @@ func TestSIGTERMOnALineThatNeverFallsSilent(t *testing.T) {
 }
 
 func TestFailingSealLosesNothing(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := StartRecorder(t, dir, "--segment-size", "16KiB", "--until-end")
@@ -139,7 +139,7 @@ func TestFailingSealLosesNothing(t *testing.T) {
 		t.Errorf("healthz: %d %v", code, m)
 	}
 	c.Store(1001, 2001)
-	testenv.Eventually(t, "the later messages are durable", func() bool { return DurableAt(t, c.HTTP) == 2001 })
+	envtest.Eventually(t, "the later messages are durable", func() bool { return DurableAt(t, c.HTTP) == 2001 })
 	c.Ended(2001, c.Line)
 	c.Exit(1)
 	if err := os.RemoveAll(obstacle); err != nil {

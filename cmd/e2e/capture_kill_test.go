@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // A capture is killed under load. The durable messages survive, and the next capture
@@ -65,18 +65,18 @@ func TestKilledCaptureResumes(t *testing.T) {
 // segments of 1 MiB. After each kill, every message below the last reported durable
 // watermark is intact. In the end, the session is complete.
 func TestDurableMessagesSurviveFiveKillsUnderLoad(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const (
 		first = moldcast.Seq(484311999)
 		rate  = 75_000 // messages of 38 bytes on average
 	)
-	n := moldcast.Seq(testenv.Size(900_000, 150_000))
+	n := moldcast.Seq(envtest.Size(900_000, 150_000))
 	last := first + n
 	dir := t.TempDir()
 	src := NewSource(t, int(last), 0)
 	src.Published(first)
-	line := "127.0.0.1:" + testenv.ReservePort(t)
+	line := "127.0.0.1:" + envtest.ReservePort(t)
 	start := func() (*Process, string) {
 		p := Start(t, dir, "capture", "--line", line, "--rerequest", src.Addr(), "--start", "live", "--until-end",
 			"--http", "127.0.0.1:0", "--segment-size", "1MiB", "--sync", "20ms", "--nak-budget", "1h", "--log-level", "warn")
@@ -130,7 +130,7 @@ func TestDurableMessagesSurviveFiveKillsUnderLoad(t *testing.T) {
 		}
 	}()
 
-	rng := testenv.Rand(1, 1)
+	rng := envtest.Rand(1, 1)
 	durable := int(first)
 	for kill := range 5 {
 		moment := time.After(time.Duration(50+rng.IntN(500)) * time.Millisecond)
@@ -189,7 +189,7 @@ func wantFile(stream []byte, first, next moldcast.Seq) []byte {
 // A session may begin above 1, and may have only heartbeats so far. After a kill, it
 // resumes at the right sequence. No earlier message is requested or reported as missing.
 func TestKilledSessionsResumeAtTheirSequence(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name     string
@@ -199,7 +199,7 @@ func TestKilledSessionsResumeAtTheirSequence(t *testing.T) {
 			const first = moldcast.Seq(484311999)
 			dir := t.TempDir()
 			src := NewSource(t, 1<<30, 0)
-			line := "127.0.0.1:" + testenv.ReservePort(t)
+			line := "127.0.0.1:" + envtest.ReservePort(t)
 			start := func() (*Process, string) {
 				p := Start(t, dir, "capture", "--line", line, "--rerequest", src.Addr(), "--start", "live", "--until-end",
 					"--http", "127.0.0.1:0", "--sync", "5ms", "--nak-budget", "1h")
@@ -216,7 +216,7 @@ func TestKilledSessionsResumeAtTheirSequence(t *testing.T) {
 				q += 10
 			}
 			src.Published(q)
-			testenv.Eventually(t, "the journal has the session", func() bool {
+			envtest.Eventually(t, "the journal has the session", func() bool {
 				send(moldcast.AppendHeader(nil, Session, q, 0))
 				return DurableAt(t, http) == int(q) && strings.Contains(Run(t, dir, 0, "sessions", "--json"), fmt.Sprintf(`"durable_seq":%d,`, q))
 			})

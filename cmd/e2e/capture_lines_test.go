@@ -9,20 +9,20 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // The feed loses, repeats and reorders packets, and the request server ignores one request
 // in five. The archive still holds every byte.
 func TestLossyFeedIsCapturedWhole(t *testing.T) {
 	t.Parallel()
-	n := moldcast.Seq(testenv.Size(60_000, 12_000))
+	n := moldcast.Seq(envtest.Size(60_000, 12_000))
 	dir := t.TempDir()
 	src := NewSource(t, int(n), 0.2)
 	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.Addr(), "--until-end", "--strict", "--nak-budget", "1h")
 	out := DialLines(t, capture.Event("ready"))[0]
 
-	rng := testenv.Rand(9, 9)
+	rng := envtest.Rand(9, 9)
 	var late [][]byte
 	p := Pacer{Rate: 30_000}
 	send := func(b []byte) {
@@ -75,9 +75,9 @@ func TestLossyFeedIsCapturedWhole(t *testing.T) {
 // Two lines are packed differently, and each loses a different 8 % of its packets. There
 // is no request server.
 func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
-	n := moldcast.Seq(testenv.Size(60_000, 12_000))
+	n := moldcast.Seq(envtest.Size(60_000, 12_000))
 	dir := t.TempDir()
 	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--http", "127.0.0.1:0", "--until-end", "--strict", "--nak-budget", "1h")
 	ready := capture.Event("ready")
@@ -126,9 +126,9 @@ func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
 
 // A stopping capture also stores the datagrams that are still in its socket buffer.
 func TestStopReadsOutTheSocket(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
-	n := testenv.Size(3000, 600) // The sample fits into the smallest socket buffer.
+	n := envtest.Size(3000, 600) // The sample fits into the smallest socket buffer.
 	dir := t.TempDir()
 	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	ready := capture.Event("ready")
@@ -156,13 +156,13 @@ func TestStopReadsOutTheSocket(t *testing.T) {
 
 // No later packet shows what the kernel has dropped, and the capture must not call that complete.
 func TestDropsAtTheCloseFailAStrictCapture(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := StartRecorder(t, dir, "--strict")
 	c.Store(1, 101)
 	c.Signal(syscall.SIGSTOP)
-	testenv.Eventually(t, "the process is paused", func() bool {
+	envtest.Eventually(t, "the process is paused", func() bool {
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", c.Cmd.Process.Pid))
 		return bytes.Contains(stat, []byte(") T "))
 	})

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // One process records 64 channels with two lossy lines each. All recordings are complete,
@@ -24,15 +24,15 @@ import (
 // differ in the source address. They also share one request server, which may answer late
 // on a busy machine, so the test waits for its answers.
 func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const channels = 64
-	total := moldcast.Seq(testenv.Size(20_000, 2000))
+	total := moldcast.Seq(envtest.Size(20_000, 2000))
 	dir := t.TempDir()
 	src := NewSource(t, int(total), 0)
 	src.Published(total + 1)
 
-	port := "127.0.0.1:" + testenv.ReservePort(t)
+	port := "127.0.0.1:" + envtest.ReservePort(t)
 	var file strings.Builder
 	fmt.Fprintf(&file, "archive: a\nhttp: 127.0.0.1:0\nuntil_end: true\nstrict: true\nretransmit_listen: 127.0.0.1:0\ndefaults:\n  nak_budget: 1h\n  rerequest: [%s]\nchannels:\n", src.Addr())
 	sender := func(i int) net.IP { return net.IPv4(127, 0, 1, byte(i+1)) }
@@ -95,7 +95,7 @@ func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
 			}
 		})
 	}
-	testenv.Eventually(t, "all sessions have messages on disk", func() bool {
+	envtest.Eventually(t, "all sessions have messages on disk", func() bool {
 		out := Run(t, dir, 0, "sessions", "--archive", "a", "--json")
 		return strings.Count(out, `"state":"live"`) == channels && !strings.Contains(out, `"messages":0,`)
 	})
@@ -157,7 +157,7 @@ func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
 // The directory of one channel is not writable. The other channels are still recorded, and
 // /status names the failing one.
 func TestUnwritableChannelDoesNotAffectOthers(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	const file = "archive: a\nhttp: 127.0.0.1:0\ndefaults: {start: beginning}\nchannels:\n  - {name: bad, lines: ['127.0.0.1:0']}\n  - {name: good, lines: ['127.0.0.1:0']}\n"

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // A quorumRig runs captures that acknowledge to a publisher.
@@ -23,9 +23,9 @@ type quorumRig struct {
 
 func newQuorumRig(t *testing.T) *quorumRig {
 	r := &quorumRig{t: t, dir: t.TempDir(), nodes: map[string]*Process{}, http: map[string]string{}}
-	r.requests = "127.0.0.1:" + testenv.ReservePort(t)
-	r.ack = "127.0.0.1:" + testenv.ReservePort(t)
-	r.group = "239.255.78.1:" + testenv.ReservePort(t)
+	r.requests = "127.0.0.1:" + envtest.ReservePort(t)
+	r.ack = "127.0.0.1:" + envtest.ReservePort(t)
+	r.group = "239.255.78.1:" + envtest.ReservePort(t)
 	return r
 }
 
@@ -129,7 +129,7 @@ func (r *quorumRig) summary(p *Process, code int) (s published) {
 // A quorum of two among three archives survives one kill and stops at the second.
 // End of Session then waits until an archive returns.
 func TestGateNeedsTheQuorumOfArchives(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const n = 12_000
 	r := newQuorumRig(t)
@@ -190,7 +190,7 @@ func TestGateNeedsTheQuorumOfArchives(t *testing.T) {
 
 // An archive restarts without its recording, or a new archive takes its place.
 func TestQuorumDoesNotCountMessagesThatAnArchiveLost(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const n = 6000
 	for what, lose := range map[string][]string{"session": {"a1/recordings/default", "a1/journal/000001"}, "archive": {"a1"}} {

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
@@ -19,7 +19,7 @@ import (
 // everything, and writing commands name the cause. When the file system is writable again,
 // the capture continues.
 func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, ok := tmpfs(t, 256<<20)
 	if !ok {
@@ -39,7 +39,7 @@ func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
 		f.heartbeat()
 		return Number(t, s, "messages") == 1500 && durableSeq(t, s) == 1501
 	})
-	testenv.Eventually(t, "there is a segment to prune", func() bool {
+	envtest.Eventually(t, "there is a segment to prune", func() bool {
 		return !strings.Contains(Run(t, work, 0, "sessions", "--archive", archive, "--json"), `"segments":0`)
 	})
 	remount := func(flags uintptr) error { return unix.Mount("tmpfs", dir, "tmpfs", unix.MS_REMOUNT|flags, "") }

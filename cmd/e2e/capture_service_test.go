@@ -15,8 +15,8 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -97,7 +97,7 @@ func (m *manager) start(args ...string) (p *Process, ready map[string]any) {
 	p.Cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+m.conn.LocalAddr().String(), "WATCHDOG_USEC=400000",
 		fmt.Sprint("LISTEN_FDS=", len(names)), "LISTEN_FDNAMES="+strings.Join(names, ":"))
 	ready = p.Start(false).Event("ready")
-	testenv.Eventually(m.t, "READY=1", func() bool { return m.count("READY=1") > starts })
+	envtest.Eventually(m.t, "READY=1", func() bool { return m.count("READY=1") > starts })
 	return p, ready
 }
 
@@ -138,11 +138,11 @@ func (f *steadyFeed) send(packets int, rate float64) {
 
 // restartUnderLoad restarts a capture three times while packets arrive. No server could repair a loss.
 func restartUnderLoad(t *testing.T, feed, rx string) (dir string, next moldcast.Seq) {
-	if !testenv.Long() {
+	if !envtest.Long() {
 		t.Parallel()
 	}
 	// The sample fits into the smallest socket buffer and into the ring, however long a restart takes.
-	packets, ring := testenv.Size(30_000, 100), testenv.Size(1024, 64)
+	packets, ring := envtest.Size(30_000, 100), envtest.Size(1024, 64)
 	args := []string{"capture", "--feed", feed, "--interface", "lo", "--line", "239.255.71.1:0", "--line", "239.255.71.2:0",
 		"--http", "127.0.0.1:0", "--set", "heartbeat_interval=1m", "--set", "rx=" + rx, "--set", fmt.Sprintf("rx_ring=%dMiB", ring)}
 	m := newManager(t)
@@ -173,7 +173,7 @@ func restartUnderLoad(t *testing.T, feed, rx string) (dir string, next moldcast.
 }
 
 func TestStoredSocketsBridgeARestartUnderLoad(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for _, rx := range []string{"udp", "auto"} { // Only root gets a ring.
 		t.Run("numbered-"+rx, func(t *testing.T) {
@@ -201,7 +201,7 @@ func TestStoredSocketsBridgeARestartUnderLoad(t *testing.T) {
 }
 
 func TestPacketsOfARestartMayExceedTheWriteBuffer(t *testing.T) {
-	testenv.LongOnly(t)                  // It needs a large socket buffer.
+	envtest.LongOnly(t)                  // It needs a large socket buffer.
 	const packets, messages = 10_000, 30 // about 11 MB
 	args := []string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "queue_bytes=4MiB"}
 	m := newManager(t)
@@ -229,9 +229,9 @@ func TestPacketsOfARestartMayExceedTheWriteBuffer(t *testing.T) {
 }
 
 func TestCaptureFeedsTheWatchdog(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	m := newManager(t)
 	m.start("capture", "--line", "127.0.0.1:0")
-	testenv.Eventually(t, "WATCHDOG=1", func() bool { return m.count("WATCHDOG=1") >= 2 })
+	envtest.Eventually(t, "WATCHDOG=1", func() bool { return m.count("WATCHDOG=1") >= 2 })
 }

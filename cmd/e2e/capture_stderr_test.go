@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // fullPipe returns a pipe in which the next write blocks.
@@ -30,7 +30,7 @@ func fullPipe(t *testing.T) (r, w *os.File) {
 }
 
 func TestCaptureDoesNotDependOnTheReaderOfStderr(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for _, reader := range []string{"stalls", "closes", "returns"} {
 		for _, stop := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, 0} {
@@ -46,7 +46,7 @@ func TestCaptureDoesNotDependOnTheReaderOfStderr(t *testing.T) {
 				c := &Recorder{Process: p, HTTP: ready["http"].(string), Line: DialLines(t, ready)[0]}
 				c.Store(1, 501)
 				CheckAnswers(t, ready["retransmit"].(string), 20, 501)
-				testenv.Eventually(t, "only a closed reader costs lines", func() bool {
+				envtest.Eventually(t, "only a closed reader costs lines", func() bool {
 					return (Metric(t, c.HTTP, "moldtape_log_dropped_total") > 0) == (reader == "closes")
 				})
 				if reader == "returns" {

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 func renamed(packet []byte, session string) []byte {
@@ -25,7 +25,7 @@ func renamed(packet []byte, session string) []byte {
 }
 
 func TestVenueMovesToAnotherAddress(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := startServingCapture(t, dir, "--set", "heartbeat_interval=100ms")
@@ -128,7 +128,7 @@ func (a *attack) withLocks(archive string) {
 }
 
 func TestCaptureIsCompleteUnderAllAttacksAtOnce(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	const messages, rate = 1_000_000, 100_000
 	dir := t.TempDir()
 	c := startServingCapture(t, dir, "--until-end", "--segment-size", "16MiB", "--set", "heartbeat_interval=3s")

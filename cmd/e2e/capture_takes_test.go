@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -49,7 +49,7 @@ func (c servingCapture) stop() {
 }
 
 func TestForgedPacketsChangeNoRecording(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir, end := t.TempDir(), moldcast.AppendHeader(nil, Session, 1001, moldcast.EndCount)
 	c := startServingCapture(t, dir, "--until-end", "--set", "heartbeat_interval=1m")
@@ -68,7 +68,7 @@ func TestForgedPacketsChangeNoRecording(t *testing.T) {
 }
 
 func TestStandbyContinuesTheTake(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := startServingCapture(t, dir)
@@ -85,7 +85,7 @@ func TestStandbyContinuesTheTake(t *testing.T) {
 
 // The sender uses the same name every day, and the node joins day 2 at 1501.
 func TestReusedNameIsAnotherTake(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for _, ended := range []bool{false, true} {
 		dir := t.TempDir()
@@ -110,7 +110,7 @@ func TestReusedNameIsAnotherTake(t *testing.T) {
 
 // Without a source of repairs, nothing can show whether the sender has restarted.
 func TestUncheckedJoinIsInTheAuditLogAndInAReplay(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	for _, first := range []moldcast.Seq{1, 1501} {
@@ -122,10 +122,10 @@ func TestUncheckedJoinIsInTheAuditLogAndInAReplay(t *testing.T) {
 	if out := Run(t, dir, 0, "audit"); !regexp.MustCompile(` unchecked +default/E2E +1000\.\.1501`).MatchString(out) {
 		t.Errorf("audit prints %s", out)
 	}
-	replay := Start(t, dir, "replay", "E2E", "--interface", "lo", "--group", "239.255.87.1:"+testenv.ReservePort(t),
+	replay := Start(t, dir, "replay", "E2E", "--interface", "lo", "--group", "239.255.87.1:"+envtest.ReservePort(t),
 		"--to-seq", "1000", "--speed", "max", "--retransmit-listen", "127.0.0.1:0", "--linger", "1h")
 	server, answer := Dial(t, replay.Event("ready")["retransmit"].(string)), make([]byte, moldcast.MaxDatagram)
-	testenv.Eventually(t, "the replay declares the join", func() bool {
+	envtest.Eventually(t, "the replay declares the join", func() bool {
 		_, _ = server.Write(Request(1, moldcast.AskCount))
 		_ = server.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
 		n, _ := server.Read(answer)
@@ -135,13 +135,13 @@ func TestUncheckedJoinIsInTheAuditLogAndInAReplay(t *testing.T) {
 }
 
 func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := startServingCapture(t, dir, "--set", "heartbeat_interval=100ms")
 	SendAll(c.line, Packet, 1, 1000)
 	c.waitFor(1000)
-	testenv.Eventually(t, "another process sees the hole", func() bool {
+	envtest.Eventually(t, "another process sees the hole", func() bool {
 		_, _ = c.line.Write(moldcast.AppendHeader(nil, Session, 1101, 0))
 		return strings.Contains(Run(t, dir, 0, "sessions", "--json"), `"missing":100,`)
 	})
@@ -153,7 +153,7 @@ func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {
 }
 
 func TestSinglePacketIsDurable(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := startServingCapture(t, dir)
@@ -166,7 +166,7 @@ func TestSinglePacketIsDurable(t *testing.T) {
 }
 
 func TestNodeThatMissedAMillionMessagesJoinsByAStream(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const last = 1_002_000
 	dir, peerDir, all := t.TempDir(), t.TempDir(), BinaryFile(1, last+1)
@@ -191,7 +191,7 @@ func TestNodeThatMissedAMillionMessagesJoinsByAStream(t *testing.T) {
 
 // Two nodes see the same restart of a sender. Neither may take the other's word for the join.
 func TestPeerWithTheSameJoinProvesNothing(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	wantVerdict := func(dir string, want store.Verdict) {
 		t.Helper()

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // openTerminal returns a pseudo-terminal, and the file that shows what is written to it.
@@ -40,7 +40,7 @@ func openTerminal(t *testing.T) (terminal, screen *os.File) {
 }
 
 func TestCaptureOnATerminalEndsWithFiveLines(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	terminal, screen := openTerminal(t)
 	p := Prepare(t, t.TempDir(), "capture", "--line", "127.0.0.1:0", "--until-end", "--nak-budget", "1ms", "--set", "heartbeat_interval=20ms")
@@ -73,7 +73,7 @@ func TestCaptureOnATerminalEndsWithFiveLines(t *testing.T) {
 }
 
 func TestSIGHUPStopsACaptureCleanly(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := Prepare(t, t.TempDir(), "capture", "--line", "127.0.0.1:0")
 	runUnder(t, p, "env", "--default-signal=HUP") // The tests themselves may run under nohup.
@@ -84,7 +84,7 @@ func TestSIGHUPStopsACaptureCleanly(t *testing.T) {
 }
 
 func TestSIGHUPIsIgnoredUnderNohup(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := Prepare(t, t.TempDir(), "capture", "--line", "127.0.0.1:0", "--until-end", "--set", "heartbeat_interval=20ms")
 	runUnder(t, p, "nohup")
@@ -115,7 +115,7 @@ func runUnder(t *testing.T, p *Process, wrapper ...string) {
 }
 
 func TestCtrlCStopsAnImportThatWaitsForStdin(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	p := Launch(t, t.TempDir(), true, "import", "-")
 	// The pipe holds less than this, so the import is reading when Write returns.

@@ -20,7 +20,7 @@ import (
 	"github.com/google/gopacket/pcapgo"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/replay/conformance"
 )
 
@@ -94,7 +94,7 @@ func wantText(t *testing.T, report conformance.Report, pattern string) {
 }
 
 func TestEachSwitchFailsItsScenarioAtTheRightMessage(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	cases := map[string]string{
 		"clean":         `1 should be message 1, but is message 2 `,
@@ -136,7 +136,7 @@ func wantPasses(t *testing.T, cases map[string]int) {
 }
 
 func TestRightHandlersPass(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const early = "clean,gap,long-gap,late-join,tail-gap,end-gap,duplicate,reorder,overlap" // Two halves are faster.
 	wantPasses(t, map[string]int{
@@ -156,7 +156,7 @@ func TestRightHandlersPass(t *testing.T) {
 
 func TestRightHandlersPassWithTheCorpus(t *testing.T) {
 	t.Parallel()
-	corpus := testenv.Corpus(t)
+	corpus := envtest.Corpus(t)
 	feeds := corpus + "/../feeds/"
 	wantPasses(t, map[string]int{
 		corpus + "/nasdaq-totalview-2016/nasdaq.pcap -- " + listen:                          18,
@@ -170,7 +170,7 @@ func TestRightHandlersPassWithTheCorpus(t *testing.T) {
 
 // Each handler passes with its second try.
 func TestHostAndHasteCauseNoFailure(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	wantPasses(t, map[string]int{
 		"--only duplicate -- HANDLER moldudp64 burst":                                1,
@@ -180,7 +180,7 @@ func TestHostAndHasteCauseNoFailure(t *testing.T) {
 
 // The handler loses the end of its output, but only in its first start.
 func TestSecondTryExcusesOnlyASlowHandler(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const script = `test -e first && exec "$0" HANDLER moldudp64
 		MOLDTAPE_OUTPUT=first "$0" HANDLER moldudp64; head -c 100000 first >{output}; sleep 1000`
@@ -193,7 +193,7 @@ func TestSecondTryExcusesOnlyASlowHandler(t *testing.T) {
 }
 
 func TestSoakRightHandlersPassBesideBusyLoops(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for range 2 {
 		loop := exec.CommandContext(t.Context(), "sh", "-c", "while :; do :; done")
 		if err := loop.Start(); err != nil {
@@ -204,13 +204,13 @@ func TestSoakRightHandlersPassBesideBusyLoops(t *testing.T) {
 	rounds := map[string]int{"HANDLER moldudp64": 20, listen: 20, "HANDLER moldudp64 slow": 3}
 	sideBySide(t, rounds, func(t *testing.T, command string, rounds int) {
 		for i := range uint64(rounds) {
-			judge(t, t.TempDir(), 0, fmt.Sprint("--seed ", testenv.Seed()+i+1, " -- ", command))
+			judge(t, t.TempDir(), 0, fmt.Sprint("--seed ", envtest.Seed()+i+1, " -- ", command))
 		}
 	})
 }
 
 func TestRequestsAndOtherOutputsAreJudged(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const silent = " -- HANDLER moldudp64 {group} {requests} no-output "
 	const text = " --against-clean -- HANDLER moldudp64 text "
@@ -230,7 +230,7 @@ func TestRequestsAndOtherOutputsAreJudged(t *testing.T) {
 }
 
 func TestBrokenCommandsGetAResultAndLeaveNothing(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const right = `"$0" HANDLER moldudp64`
 	sideBySide(t, map[string]string{
@@ -253,7 +253,7 @@ func TestBrokenCommandsGetAResultAndLeaveNothing(t *testing.T) {
 
 // The handler writes only at SIGTERM, so each process behind it must outlive that.
 func TestPipelinesLoseNoOutput(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const handler = `"$0" HANDLER moldudp64 continues buffered`
 	sideBySide(t, map[string]string{
@@ -270,12 +270,12 @@ func TestPipelinesLoseNoOutput(t *testing.T) {
 }
 
 func TestNoProcessOutlivesConformance(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for signal, code := range map[syscall.Signal]int{syscall.SIGINT: 130, syscall.SIGKILL: -1} {
 		dir := t.TempDir()
 		p := startJudge(t, dir, "--wait 1h --junit report.xml -- sh -c", "trap '' TERM; (setsid sleep 1000 &); touch ready; sleep 1000")
-		testenv.Eventually(t, "the handler runs", func() bool { return len(must(filepath.Glob(dir+"/ready"))) > 0 })
+		envtest.Eventually(t, "the handler runs", func() bool { return len(must(filepath.Glob(dir+"/ready"))) > 0 })
 		p.Signal(signal)
 		p.Exit(code)
 		if signal == syscall.SIGINT {
@@ -284,7 +284,7 @@ func TestNoProcessOutlivesConformance(t *testing.T) {
 				t.Error("the report of an interrupted run has no error")
 			}
 		}
-		testenv.Eventually(t, "all processes have ended", func() bool { return len(processesIn(dir)) == 0 })
+		envtest.Eventually(t, "all processes have ended", func() bool { return len(processesIn(dir)) == 0 })
 	}
 }
 
@@ -307,7 +307,7 @@ func readDialog(name string) (line []byte, unicast int) {
 }
 
 func TestFailureKeepsItsFilesAndTheSameSeedSendsTheSamePackets(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	var lines [][]byte
 	for _, seed := range []string{"5", "5", "6"} {
@@ -334,7 +334,7 @@ func TestFailureKeepsItsFilesAndTheSameSeedSendsTheSamePackets(t *testing.T) {
 
 // The handler in the guide passes, and fails as shown there without one of its lines.
 func TestHandlerOfTheGuide(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	guide := string(must(os.ReadFile("../../replay/conformance/README.md")))
 	program := regexp.MustCompile("(?s)```python\n(.*?)```").FindStringSubmatch(guide)[1]

@@ -14,14 +14,14 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // awaitMissing waits until a node reports n missing messages in its archive.
 func awaitMissing(t *testing.T, addr string, n int) {
 	t.Helper()
 	want := fmt.Sprintf("moldtape_missing_messages{channel=\"default\"} %d\n", n)
-	testenv.Eventually(t, want, func() bool { return strings.Contains(Scrape(t, addr), want) })
+	envtest.Eventually(t, want, func() bool { return strings.Contains(Scrape(t, addr), want) })
 }
 
 // captureWithHole starts a capture that has the messages 1..100 without 41..50.
@@ -45,7 +45,7 @@ func TestMetricsShowAHoleAfterARestartUntilItIsRepaired(t *testing.T) {
 	dir := t.TempDir()
 	p, ready := captureWithHole(t, dir)
 	addr := ready["http"].(string)
-	testenv.Eventually(t, "the time of the loss", func() bool { return Metric(t, addr, lastLoss) > Metric(t, addr, "moldtape_start_time_seconds") })
+	envtest.Eventually(t, "the time of the loss", func() bool { return Metric(t, addr, lastLoss) > Metric(t, addr, "moldtape_start_time_seconds") })
 	Run(t, dir, 1, "status", addr)
 	p.Signal(syscall.SIGTERM)
 	p.Exit(0)
@@ -162,7 +162,7 @@ func checkQuery(t *testing.T, q query, metrics string) {
 }
 
 func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	_, capture := captureWithHole(t, dir)
@@ -179,10 +179,10 @@ func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
 	var nodes []string
 	for _, ready := range []map[string]any{capture, server, signer, withQuota} {
 		addr := ready["http"].(string)
-		testenv.Eventually(t, "the disk is measured", func() bool { return strings.Contains(Scrape(t, addr), "moldtape_disk_") })
+		envtest.Eventually(t, "the disk is measured", func() bool { return strings.Contains(Scrape(t, addr), "moldtape_disk_") })
 		nodes = append(nodes, Scrape(t, addr))
 	}
-	testenv.Eventually(t, "the node with a key reports that it has no statement", func() bool {
+	envtest.Eventually(t, "the node with a key reports that it has no statement", func() bool {
 		nodes[2] = Scrape(t, signer["http"].(string))
 		return strings.Contains(nodes[2], "moldtape_evidence_signed_timestamp_seconds 0\n")
 	})

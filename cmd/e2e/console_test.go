@@ -18,8 +18,8 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
@@ -161,7 +161,7 @@ const (
 
 // One browser follows a recording from its capture to its replay, because a browser starts slowly.
 func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	b, dir, feed := newBrowser(t), t.TempDir(), &consoleFeed{next: consoleFirst}
 	var answering atomic.Bool
@@ -230,7 +230,7 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 }
 
 func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	b, dir := newBrowser(t), t.TempDir()
 	ready := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "100ms").Event("ready")
@@ -350,7 +350,7 @@ func checkEvidence(b *browser, dir, http string) {
 	if err := os.Remove(filepath.Join(dir, "archive", "evidence", "000001.txt")); err != nil {
 		b.t.Fatal(err)
 	}
-	testenv.Eventually(b.t, "the metric of a broken chain", func() bool {
+	envtest.Eventually(b.t, "the metric of a broken chain", func() bool {
 		return strings.Contains(Scrape(b.t, http), "moldtape_evidence_chain_broken 1\n")
 	})
 	if Metric(b.t, http, "moldtape_evidence_stamped_timestamp_seconds") == 0 {

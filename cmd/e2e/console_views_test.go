@@ -14,13 +14,13 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // The checks share a browser, because it starts slowly.
 func TestConsoleAsANewUserSeesIt(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	b, dir := newBrowser(t), t.TempDir()
 	day := itch.Day{Messages: 1 << 30, Symbols: 30}.Generator()

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -175,7 +175,7 @@ func fourDays(t *testing.T) *audit {
 }
 
 func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	honest := fourDays(t)
 	honest.check(0, []string{
@@ -360,19 +360,19 @@ func withStatusText(t *testing.T, answer []byte, text string) []byte {
 }
 
 func TestKillAtAnyTimeLeavesAChainThatContinues(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	dir, key, authority := t.TempDir(), tsatest.NewKey(t), tsatest.New(t)
 	sign := []string{"evidence", "sign", "--key", key, "--tsa", authority.URL}
 	Run(t, dir, 0, ImportArgs(t, dir, 1, 101)...)
 	began := time.Now()
 	Run(t, dir, 0, sign...)
-	whole, rounds := time.Since(began), testenv.Size(40, 3)
+	whole, rounds := time.Since(began), envtest.Size(40, 3)
 	for i := range moldcast.Seq(rounds) {
 		Run(t, dir, 0, ImportArgs(t, dir, 101+100*i, 201+100*i)...)
 		p := Start(t, dir, sign...)
 		time.Sleep(whole * time.Duration(i+1) / time.Duration(rounds)) // Each point must pass, so this decides no result.
 		_ = p.Cmd.Process.Signal(syscall.SIGKILL)                      // It may have ended.
-		testenv.Eventually(t, "the end of the process", p.HasExited)
+		envtest.Eventually(t, "the end of the process", p.HasExited)
 	}
 	Run(t, dir, 0, sign...)
 	report := Decoded[verify.Report](t, Run(t, dir, 0, "verify", "--json"))

@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/gopacket/pcapgo"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
@@ -80,7 +80,7 @@ func TestGoldenScriptUsesEveryCommand(t *testing.T) {
 }
 
 func TestPythonOfTheGuideReadsTheGoldenArchive(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	UnpackGolden(t, dir)

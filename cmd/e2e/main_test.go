@@ -2,10 +2,10 @@
 // feed, and reads its status and its archive. The files harness_*_test.go have the tools.
 //
 // It is one package, because each package would link the whole program. Its tests run at
-// the same time, so they listen on port 0 or on a port from testenv.ReservePort.
+// the same time, so they listen on port 0 or on a port from envtest.ReservePort.
 //
 // Without MOLDTAPE_LONG, only the README's tour, the golden archive and one test for each
-// job run. Any other test calls testenv.LongOnly, or is a script in testdata/long.
+// job run. Any other test calls envtest.LongOnly, or is a script in testdata/long.
 package e2e
 
 import (

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // The README's blocks print what its text promises.
@@ -34,7 +34,7 @@ func TestReadmeTourWorks(t *testing.T) {
 
 // This command takes too long for the test of the blocks.
 func TestReadmeTestsAHandler(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	text, blocks := readme(t)
 	command := regexp.MustCompile(`(?s)\./moldtape conformance .*?\n\n`).FindString(text)
@@ -45,7 +45,7 @@ func TestReadmeTestsAHandler(t *testing.T) {
 
 // These commands need OpenSSH and OpenSSL, so they are not among the blocks.
 func TestReadmeHandsADayToAnAuditor(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	text, blocks := readme(t)
 	commands := regexp.MustCompile(`(?s)ssh-keygen .*?\n\n`).FindString(text)
@@ -57,7 +57,7 @@ func TestReadmeHandsADayToAnAuditor(t *testing.T) {
 // The README's last two blocks deliver all messages of a real capture file.
 func TestReadmeWithCorpus(t *testing.T) {
 	t.Parallel()
-	testenv.Corpus(t)
+	envtest.Corpus(t)
 	_, blocks := readme(t)
 	dir := t.TempDir()
 	out := runBlocks(t, dir, append([]string{`PCAP=$MOLDTAPE_CORPUS/nasdaq-totalview-2016/nasdaq.pcap`}, blocks[len(blocks)-2:]...))
@@ -92,7 +92,7 @@ func runBlocks(t *testing.T, dir string, blocks []string) string {
 	t.Helper()
 	script := strings.Join(blocks, "\n")
 	for _, port := range []string{":26400", ":26401", ":26402", ":26403"} {
-		script = strings.ReplaceAll(script, port, ":"+testenv.ReservePort(t))
+		script = strings.ReplaceAll(script, port, ":"+envtest.ReservePort(t))
 	}
 	program, err := exec.LookPath("moldtape") // TestMain has put it first on the path.
 	if err != nil {

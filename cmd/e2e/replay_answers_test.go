@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // tapeOf imports n messages from first on, step apart.
@@ -162,7 +162,7 @@ func TestReplayAnswersForWhatWasPublished(t *testing.T) {
 }
 
 func TestReplayAnswersOnlyWithinItsRequestWindow(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	tapeOf(t, dir, 1, 60, time.Hour)

@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/replay"
 )
 
 func TestPausedReplayOfAFileCountsWhatWasNeverRequested(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	tapeOf(t, dir, 1, 60, time.Millisecond)
@@ -44,7 +44,7 @@ func TestPausedReplayOfAFileCountsWhatWasNeverRequested(t *testing.T) {
 
 func TestCorpusReplaySeeksBeforeItsFirstMessage(t *testing.T) {
 	t.Parallel()
-	file := testenv.Corpus(t) + "/../feeds/iex-2026/deep.pcap.zst"
+	file := envtest.Corpus(t) + "/../feeds/iex-2026/deep.pcap.zst"
 	p := Start(t, t.TempDir(), "replay", file, "--group", "239.255.78.4:26400", "--interface", "lo", "--http", "127.0.0.1:0", "--tz", "UTC")
 	d := &driven{t: t, proc: p, http: p.Event("ready")["http"].(string)}
 	d.awaitState("playing")
@@ -58,12 +58,12 @@ func TestCorpusReplaySeeksBeforeItsFirstMessage(t *testing.T) {
 }
 
 func (d *driven) awaitState(state string) {
-	testenv.Eventually(d.t, state, func() bool { return Status(d.t, d.http)["state"] == state })
+	envtest.Eventually(d.t, state, func() bool { return Status(d.t, d.http)["state"] == state })
 }
 
 func TestCorpusReplayWarnsIfItCannotDropTheLastPacket(t *testing.T) {
 	t.Parallel()
-	file := testenv.Corpus(t) + "/../feeds/real/cme-ab.pcap.zst"
+	file := envtest.Corpus(t) + "/../feeds/real/cme-ab.pcap.zst"
 	for drop, want := range map[string]bool{"17352810..17352813": false, "17352810..17352814": true} {
 		p := Start(t, t.TempDir(), "replay", file, "--group", "239.255.78.5:26400", "--interface", "lo", "--speed", "max",
 			"--impair", "drop="+drop, "--retransmit-listen", "127.0.0.1:0", "--linger", "1ms")

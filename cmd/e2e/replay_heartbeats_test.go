@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // describe summarizes datagrams for a readable diff.
@@ -29,7 +29,7 @@ func describe(all []string) (out []string) {
 // A busy machine may delay any packet, so the expectation follows from the times of this
 // run. The tests of package replay check exact times.
 func TestReplaySendsRecordedHeartbeatsAndRepairedMessages(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	const (
 		step      = 80 * time.Millisecond

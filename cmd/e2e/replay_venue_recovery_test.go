@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 type realVenue struct {
@@ -31,8 +31,8 @@ var realVenues = []realVenue{
 // Two captures record a replay whose lines both lose packets. One requests the gaps, and is
 // then killed. The other one is repaired afterwards.
 func TestARealCaptureSurvivesTwoLossyLines(t *testing.T) {
-	testenv.LongOnly(t)
-	feeds := filepath.Join(testenv.Corpus(t), "../feeds")
+	envtest.LongOnly(t)
+	feeds := filepath.Join(envtest.Corpus(t), "../feeds")
 	for _, v := range realVenues {
 		t.Run(v.feed, func(t *testing.T) {
 			dir := t.TempDir()
@@ -55,9 +55,9 @@ func TestARealCaptureSurvivesTwoLossyLines(t *testing.T) {
 }
 
 func (v realVenue) recordAndRepair(t *testing.T, dir string) {
-	port := testenv.ReservePort(t)
+	port := envtest.ReservePort(t)
 	lineA, lineB := "239.255.86.1:"+port, "239.255.86.2:"+port
-	server := freeAddress(t) + strings.Replace(v.options, "GROUP", "239.255.86.9:"+testenv.ReservePort(t), 1)
+	server := freeAddress(t) + strings.Replace(v.options, "GROUP", "239.255.86.9:"+envtest.ReservePort(t), 1)
 	capture := func(more ...string) (*Process, string) {
 		args := fmt.Sprintf("capture --channel v --feed %s --interface lo --line %s --line %s --start live --http 127.0.0.1:0", v.feed, lineA, lineB)
 		p := Start(t, dir, append(strings.Fields(args), more...)...)
@@ -81,7 +81,7 @@ func (v realVenue) recordAndRepair(t *testing.T, dir string) {
 	live.Signal(syscall.SIGKILL)
 	live.Exit(-1)
 	live, http = capture("--archive", "live", "--rerequest", server)
-	testenv.Eventually(t, "the quota of the killed capture", func() bool { return dayQuota(t, http) <= left })
+	envtest.Eventually(t, "the quota of the killed capture", func() bool { return dayQuota(t, http) <= left })
 	WaitStatus(t, laterHTTP, func(c map[string]any) bool { return ofSession(c, "head_seq") == head })
 	for _, p := range []*Process{live, later} {
 		p.Signal(syscall.SIGTERM)

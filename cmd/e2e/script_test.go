@@ -18,8 +18,8 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
@@ -29,7 +29,7 @@ func TestScripts(t *testing.T) {
 }
 
 func TestLongScripts(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	runScripts(t, "long")
 }
@@ -45,8 +45,8 @@ func runScripts(t *testing.T, folder string) {
 		Dir: filepath.Join("testdata", folder),
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("MOLDTAPE_CORPUS", os.Getenv("MOLDTAPE_CORPUS"))
-			e.Setenv("RESERVED1", testenv.ReservePort(t))
-			e.Setenv("RESERVED2", testenv.ReservePort(t))
+			e.Setenv("RESERVED1", envtest.ReservePort(t))
+			e.Setenv("RESERVED2", envtest.ReservePort(t))
 			return nil
 		},
 		Condition: func(cond string) (bool, error) {

@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // Every server that listens on all addresses answers from the address that a
 // request was sent to. The clients use connected sockets, which drop other answers.
 func TestAnswersLeaveFromTheRequestedAddress(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for _, command := range []string{
 		"capture --archive a --channel other --line 127.0.0.1:0 --retransmit-listen",

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // switchedServer is a request server that answers only while enabled is set. It counts the
@@ -73,7 +73,7 @@ func isRightBeginning(answer []byte, r moldcast.Range) bool {
 // in 50 ms to the sender. It stores the answer and then serves the clients. The same
 // applies to the messages before a late join.
 func TestClientsShareOneRequestForMissingMessages(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	src := newSwitchedServer(t)
@@ -152,9 +152,9 @@ func TestClientsShareOneRequestForMissingMessages(t *testing.T) {
 // One client floods the request port. Another client is still answered, the answers stay
 // within the budget, and the capture loses nothing. The status names the flooding client.
 func TestFloodingClientIsLimitedAndHarmsNoOther(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
-	d := time.Duration(testenv.Size(20, 1)) * time.Second
+	d := time.Duration(envtest.Size(20, 1)) * time.Second
 	dir := t.TempDir()
 	const perClient = 2000
 	node := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "rate_per_client="+fmt.Sprint(perClient))
@@ -280,7 +280,7 @@ func TestFloodingClientIsLimitedAndHarmsNoOther(t *testing.T) {
 
 // A channel with its own request port answers there only for its own sessions.
 func TestRequestPortOfAChannelServesOnlyThatChannel(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	const file = "archive: a\nhttp: 127.0.0.1:0\nretransmit_listen: 127.0.0.1:0\ndefaults: {start: beginning}\nchannels:\n" +

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // crowdReader reads a whole recovery stream, and keeps only counts and a checksum.
@@ -88,7 +88,7 @@ func (r *crowdReader) run(addr string) {
 // receives every byte, and the capture loses nothing. The node reads and encodes each
 // message about once for all clients. The test logs how much the load delays durability.
 func TestManyReadersGetTheSessionWhileCaptureLosesNothing(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	crowd, history := 300, moldcast.Seq(200_000)
 	if s := os.Getenv("MOLDTAPE_CROWD"); s != "" { // READERS,MESSAGES

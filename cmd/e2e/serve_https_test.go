@@ -26,7 +26,7 @@ import (
 	"github.com/gorilla/websocket"
 	"golang.org/x/crypto/bcrypt"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 const password = "SECRET-of-ops"
@@ -45,7 +45,7 @@ type site struct {
 }
 
 func newSite(t *testing.T) site {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := site{t, t.TempDir(), &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "tape.example.com"}}
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	self := &x509.Certificate{DNSNames: []string{s.trust.ServerName}, IPAddresses: []net.IP{{127, 0, 0, 1}}, NotAfter: time.Now().Add(24 * time.Hour)}
@@ -85,7 +85,7 @@ func (s site) client() *http.Client {
 }
 
 func TestEveryCommandProtectsItsPort(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := newSite(t)
 	for _, command := range []string{
 		"capture --line 127.0.0.1:0 --archive other", "retransmit",
@@ -108,7 +108,7 @@ func TestEveryCommandProtectsItsPort(t *testing.T) {
 }
 
 func TestARelayLogsInAndShowsNoSecret(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := newSite(t)
 	_, origin := s.start("retransmit --http 127.0.0.1:0 --set http_config=web.yaml")
 	for relay, want := range map[string]string{
@@ -131,12 +131,12 @@ func TestARelayLogsInAndShowsNoSecret(t *testing.T) {
 }
 
 func TestARelayTriesItsUpstreamAtItsStart(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := newSite(t)
 	_, origin := s.start("retransmit --http 127.0.0.1:0 --set http_config=web.yaml")
 	for upstream, want := range map[string]string{origin: "401 Unauthorized", "127.0.0.1:1": "connection refused"} {
 		p, addr := s.start("retransmit --http 127.0.0.1:0 --set http_ca=tape.pem --relay wss://" + upstream + "/live")
-		testenv.Eventually(t, "the failure is shown", func() bool {
+		envtest.Eventually(t, "the failure is shown", func() bool {
 			return strings.Contains(Run(t, s.dir, 0, "status", addr), want)
 		})
 		p.Signal(syscall.SIGTERM)
@@ -148,7 +148,7 @@ func TestARelayTriesItsUpstreamAtItsStart(t *testing.T) {
 }
 
 func TestNginxWorksAsTheGuideShows(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := newSite(t)
 	_, addr := s.start("retransmit --http 127.0.0.1:0 --set http_hosts=tape.example.com")
 	socket := filepath.Join(s.dir, "s")
@@ -174,7 +174,7 @@ func TestNginxWorksAsTheGuideShows(t *testing.T) {
 		answer.Body.Read(make([]byte, 1)) // An event must not wait in a buffer.
 		return answer.StatusCode
 	}
-	testenv.Eventually(t, "nginx answers", func() bool { return codeOf("tape.example.com/") == 200 })
+	envtest.Eventually(t, "nginx answers", func() bool { return codeOf("tape.example.com/") == 200 })
 	if events, foreign := codeOf("tape.example.com/events"), codeOf("evil.example/status"); events != 200 || foreign != 403 {
 		t.Error(events, foreign)
 	}
@@ -194,7 +194,7 @@ func TestNginxWorksAsTheGuideShows(t *testing.T) {
 }
 
 func TestAFloodOfHandshakesAndGuessesFillsNeitherMemoryNorTheLog(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := newSite(t)
 	p, addr := s.start("capture --line 127.0.0.1:0 --archive other --http 127.0.0.1:0 --set http_config=web.yaml")
 	codeFor := func(ctx context.Context, password string) int {
@@ -227,7 +227,7 @@ func TestAFloodOfHandshakesAndGuessesFillsNeitherMemoryNorTheLog(t *testing.T) {
 	for attempts.Load() < 200 {
 		monitor()
 	}
-	if memory := ResidentMemory(t, p); memory > 200 && !testenv.Race {
+	if memory := ResidentMemory(t, p); memory > 200 && !envtest.Race {
 		t.Errorf("the node needs %.0f MB", memory)
 	}
 	p.Signal(syscall.SIGTERM)

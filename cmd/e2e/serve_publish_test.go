@@ -9,14 +9,14 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // Without these limits, publish would be a traffic amplifier.
 func TestPublishAnswersOnlyAllowedClientsAtALimitedRate(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
-	p := Start(t, t.TempDir(), "publish", "--json", "--interface", "lo", "--group", "239.255.78.2:"+testenv.ReservePort(t),
+	p := Start(t, t.TempDir(), "publish", "--json", "--interface", "lo", "--group", "239.255.78.2:"+envtest.ReservePort(t),
 		"--session", "E2E", "--generate", "1000", "--ring", "500", "--linger", "1h", "--retransmit-listen", "127.0.0.1:0", "--allow", "127.0.0.1/32")
 	addr := p.Event("ready")["retransmit"].(string)
 	allowed, stranger, tooOld := Dial(t, addr), DialFrom(t, 9, addr), Dial(t, addr)
@@ -28,20 +28,20 @@ func TestPublishAnswersOnlyAllowedClientsAtALimitedRate(t *testing.T) {
 		answer, err := moldcast.Parse(buf[:n])
 		return err == nil && answer.First == first
 	}
-	testenv.Eventually(t, "the last message is answered", func() bool { return answered(allowed, 1000) })
+	envtest.Eventually(t, "the last message is answered", func() bool { return answered(allowed, 1000) })
 	// The second round would read a late answer to the first.
 	for _, q := range []moldcast.Seq{501, 502} {
 		if answered(stranger, 600) || answered(tooOld, 500) {
 			t.Error("a request from outside --allow or --ring was answered")
 		}
-		testenv.Eventually(t, "the ring is answered", func() bool { return answered(allowed, q) })
+		envtest.Eventually(t, "the ring is answered", func() bool { return answered(allowed, q) })
 	}
 
 	began := time.Now()
 	for i := range 50_000 {
 		_, _ = tooOld.Write(Request(moldcast.Seq(501+i%400), uint16(1+i/400)))
 	}
-	testenv.Eventually(t, "the flood is over", func() bool { return answered(allowed, 999) })
+	envtest.Eventually(t, "the flood is over", func() bool { return answered(allowed, 999) })
 	most := admit.DefaultLoopback * (0.3 + time.Since(began).Seconds()) // with its burst
 	p.Signal(syscall.SIGTERM)
 	var summary struct{ Requests, Answered float64 }

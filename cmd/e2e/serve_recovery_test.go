@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // throttle is a TCP proxy whose target can change. It limits the bytes per second from the
@@ -103,7 +103,7 @@ func (n *throttle) allow(bytes int) {
 // share it, also dead ones and those that repair live gaps.
 func (n *throttle) advanceUntil(what string, ok func() bool) {
 	n.t.Helper()
-	testenv.Eventually(n.t, what, func() bool {
+	envtest.Eventually(n.t, what, func() bool {
 		if ok() {
 			return true
 		}
@@ -193,7 +193,7 @@ func (f *feedNodes) head() moldcast.Seq {
 // then the peer are killed, while both lines continue. The node ends with the complete
 // session. So does the peer, which fetches its own gap from the node.
 func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dirs := map[string]string{"early": t.TempDir(), "late": t.TempDir()}
 	src := NewSource(t, 2000, 0)
@@ -205,7 +205,7 @@ func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
 		args := []string{"capture", "--rerequest", src.Addr(), "--recovery-listen", "127.0.0.1:0", "--recovery", peer.l.Addr().String(),
 			"--set", "recovery_threshold=1000", "--nak-budget", "1h", "--http", "127.0.0.1:0", "--sync", "20ms", "--log-level", "warn"}
 		if lines[name] == nil {
-			lines[name] = []any{"127.0.0.1:" + testenv.ReservePort(t), "127.0.0.2:" + testenv.ReservePort(t)}
+			lines[name] = []any{"127.0.0.1:" + envtest.ReservePort(t), "127.0.0.2:" + envtest.ReservePort(t)}
 		}
 		for _, l := range lines[name] {
 			args = append(args, "--line", l.(string))

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // A receiver misses the first half of a session. Its line loses one packet in five, and it
@@ -18,7 +18,7 @@ import (
 // losses. The output equals the publisher's input, even if the capture is killed and
 // replaced during the recovery.
 func TestLateListenerRecoversEveryMessage(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	for _, kill := range []bool{false, true} {
 		t.Run(fmt.Sprintf("kill=%v", kill), func(t *testing.T) {
@@ -35,9 +35,9 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 				}
 				return int(st.Size())
 			}
-			line := "239.255.67.1:" + testenv.ReservePort(t)
+			line := "239.255.67.1:" + envtest.ReservePort(t)
 			server := newThrottle(t, 1_500_000)
-			answers := "127.0.0.1:" + testenv.ReservePort(t)
+			answers := "127.0.0.1:" + envtest.ReservePort(t)
 			capture := func() (*Process, string) {
 				p := Start(t, dir, "capture", "--interface", "lo", "--line", line, "--rerequest", answers,
 					"--recovery-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1h", "--log-level", "warn")
@@ -56,7 +56,7 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 				"--rate", "15000", "--impair", "loss=0.2", "--packet-messages", "3", "--ring", fmt.Sprint(total),
 				"--retransmit-listen", answers, "--linger", "5m", "--log-level", "warn") // The publisher answers requests until the capture is complete.
 			publisher.Event("ready")
-			testenv.Eventually(t, "half of the session is sent", func() bool { return head() > total/2 })
+			envtest.Eventually(t, "half of the session is sent", func() bool { return head() > total/2 })
 			if kill {
 				server.allow(oneStep) // The recovery must still be running when the capture is killed.
 			}

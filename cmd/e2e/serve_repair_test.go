@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 const (
@@ -83,7 +83,7 @@ func parseReport(t *testing.T, out string) (r repairReport) {
 // A sender's ring has only the newest messages. The repair must not wait a whole
 // budget for each older hole.
 func TestRepairFillsWhatAServerStillHas(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := holedArchive(t)
 	const from = 4503 // in the middle of a hole
@@ -113,7 +113,7 @@ func TestRepairFillsWhatAServerStillHas(t *testing.T) {
 }
 
 func TestInterruptedRepairKeepsWhatItFilled(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Parallel()
 	dir := holedArchive(t)
 	// The repair compares, fetches, compares again, stores, and fetches more. Then the server falls silent.

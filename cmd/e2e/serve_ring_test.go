@@ -6,15 +6,15 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // The sender's ring holds 500 messages. The archive answers for all published messages,
 // during the capture and after a restart.
 func TestArchiveAnswersBeyondTheRing(t *testing.T) {
 	t.Parallel()
-	n := moldcast.Seq(testenv.Size(50_000, 15_000))
-	requests := testenv.Size(300, 100)
+	n := moldcast.Seq(envtest.Size(50_000, 15_000))
+	requests := envtest.Size(300, 100)
 	dir := t.TempDir()
 	src := NewSource(t, 500, 0)
 	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.Addr(), "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--segment-size", "256KiB", "--nak-budget", "1h")

@@ -17,8 +17,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books/live"
 )
 
@@ -27,7 +27,7 @@ var liveSymbols = flag.Int("live-symbols", 5000, "the symbols in the soak test o
 // The test asserts nothing that a busy machine could break. There, even a fast session
 // may be conflated or closed. The stopped one has so many trades that it is closed early.
 func TestLiveClientsGetEveryUpdateOrTheNewestBook(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	runLiveLoad(t, liveLoad{
 		rate: 25_000, symbols: 600, clients: 200, stoppedSymbols: 500,
 		calm: time.Second, busy: 5 * time.Second, settle: 1200 * time.Millisecond,
@@ -36,7 +36,7 @@ func TestLiveClientsGetEveryUpdateOrTheNewestBook(t *testing.T) {
 
 // The test needs two idle cores. It runs for longer than the 30 s after which a stopped session is closed.
 func TestSoakThousandLiveClientsDoNotDelayTheCapture(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	runLiveLoad(t, liveLoad{
 		rate: 50_000, symbols: *liveSymbols, clients: 1000, stoppedSymbols: 20,
 		calm: 30 * time.Second, busy: 30 * time.Second, settle: 5 * time.Second, timed: true,
@@ -80,7 +80,7 @@ func runLiveLoad(t *testing.T, load liveLoad) {
 
 	peak := peakMemory(t, r.server.Cmd.Process.Pid)
 	t.Logf("the server's peak memory is %d MB; %v", peak/1e6, r.stats())
-	if peak > 500e6 && !testenv.Race {
+	if peak > 500e6 && !envtest.Race {
 		t.Error("want at most 500 MB")
 	}
 	channel := r.channel()
@@ -98,8 +98,8 @@ func runLiveLoad(t *testing.T, load liveLoad) {
 
 func newLiveRig(t *testing.T, load liveLoad) *liveRig {
 	r := &liveRig{
-		liveLoad: load, t: t, rng: testenv.Rand(20, 4), ends: []int{0}, want: map[string]*history{},
-		generator: itch.Day{Messages: 1 << 30, Seed: testenv.Seed(), Symbols: load.symbols, Orders: 40 * load.symbols}.Generator(),
+		liveLoad: load, t: t, rng: envtest.Rand(20, 4), ends: []int{0}, want: map[string]*history{},
+		generator: itch.Day{Messages: 1 << 30, Seed: envtest.Seed(), Symbols: load.symbols, Orders: 40 * load.symbols}.Generator(),
 	}
 	dir := t.TempDir()
 	r.source = NewSourceOf(t, 1<<40, 0, 30, r.packet)
@@ -199,7 +199,7 @@ func (r *liveRig) histories() map[string]*history {
 
 // statusOf repeats the request if the node was too busy to answer in time.
 func (r *liveRig) statusOf(addr string) (status map[string]any) {
-	testenv.Eventually(r.t, "the node has a status", func() bool {
+	envtest.Eventually(r.t, "the node has a status", func() bool {
 		code, m, err := Get(addr, "/status")
 		status = m
 		return err == nil && code == http.StatusOK
@@ -259,7 +259,7 @@ func (r *liveRig) connect(c *liveCrowd, addr string) {
 }
 
 func (r *liveRig) await(c *liveCrowd, seq moldcast.Seq) {
-	testenv.Eventually(r.t, "all clients have caught up", func() bool {
+	envtest.Eventually(r.t, "all clients have caught up", func() bool {
 		return !slices.ContainsFunc(c.screens, func(s *screen) bool { return !s.reached(seq) })
 	})
 }
@@ -328,7 +328,7 @@ func (r *liveRig) serveCrowd(calm time.Duration) {
 
 func (r *liveRig) checkStopped(one, others *liveCrowd) {
 	closed := len(slices.DeleteFunc(slices.Clone(others.screens), func(s *screen) bool { return !s.closedAsSlow() }))
-	testenv.Eventually(r.t, "the stopped session is closed", func() bool {
+	envtest.Eventually(r.t, "the stopped session is closed", func() bool {
 		stats := r.stats()
 		return Number(r.t, stats, "closed_slow") > closed || Number(r.t, stats, "clients") == 0
 	})

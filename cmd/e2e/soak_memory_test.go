@@ -12,19 +12,19 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // A node records 64 channels of two lines, at 150,000 messages/s in all, in less
 // than 600 MB. With CAP_NET_RAW, "auto" uses receive rings.
 func Test64ChannelsStayWithinTheMemoryBudget(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for _, rx := range []string{"auto", "udp"} {
 		t.Run(rx, func(t *testing.T) {
 			peak := recordChannels(t, rx)
 			t.Logf("peak resident memory: %d MB", peak/1e6)
-			if peak >= 600e6 && !testenv.Race {
+			if peak >= 600e6 && !envtest.Race {
 				t.Error("want less than 600 MB")
 			}
 		})
@@ -34,7 +34,7 @@ func Test64ChannelsStayWithinTheMemoryBudget(t *testing.T) {
 // recordChannels returns the peak memory of the capture, in bytes.
 func recordChannels(t *testing.T, rx string) int {
 	const channels, rate, each, perPacket = 64, 150_000, 72_000, 4
-	dir, port, server := t.TempDir(), testenv.ReservePort(t), NewSource(t, each, 0)
+	dir, port, server := t.TempDir(), envtest.ReservePort(t), NewSource(t, each, 0)
 	server.Published(each + 1)
 	config := fmt.Sprintf("archive: a\nrx: %s\nhttp: 127.0.0.1:0\nretransmit_listen: 127.0.0.1:0\n"+
 		"defaults:\n  interface: lo\n  nak_budget: 1h\n  rerequest: [%s]\nchannels:\n", rx, server.Addr())
@@ -69,7 +69,7 @@ func recordChannels(t *testing.T, rx string) int {
 		pace.Wait(q * channels)
 	}
 	t.Logf("sent %.0f messages/s", channels*each/time.Since(start).Seconds())
-	testenv.Eventually(t, "every message is received", func() bool {
+	envtest.Eventually(t, "every message is received", func() bool {
 		send(moldcast.AppendHeader(nil, Session, each+1, 0))
 		received := 0
 		for _, c := range Status(t, http)["channels"].([]any) {

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // rateRig publishes at chosen rates to a node with one line.
@@ -122,7 +122,7 @@ func (r *rateRig) kernelDrops() string {
 // dropped messages, and the recording is complete. If the sender cannot overload the node,
 // the test suspends the node briefly.
 func TestSoakRecoversDropsAboveTheHighestRate(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	dir := t.TempDir()
 	r := &rateRig{t: t, next: 1, src: NewSourceOf(t, 1<<40, 0, 30, soakPacket)}
 	r.node = Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", r.src.Addr(), "--until-end", "--strict", "--nak-budget", "1h",

@@ -25,7 +25,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 var (
@@ -148,7 +148,7 @@ func (s *soak) start() {
 
 // send publishes until stop is closed, and then sends End of Session.
 func (s *soak) send(rate float64) {
-	rng := testenv.Rand(1, 2)
+	rng := envtest.Rand(1, 2)
 	p := Pacer{Rate: rate}
 	q := moldcast.Seq(1)
 	burst := 0 // packets that line B will still lose
@@ -196,7 +196,7 @@ func (s *soak) ask() {
 		return
 	}
 	defer conn.Close()
-	rng := testenv.Rand(3, 4)
+	rng := envtest.Rand(3, 4)
 	buf := make([]byte, 65536)
 	for {
 		select {
@@ -351,7 +351,7 @@ func flat(t *testing.T, name string, all []usage, of func(usage) float64, share,
 }
 
 func TestSoakLosesNothingAndLeaksNothing(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	t.Run("steady", func(t *testing.T) { runSoak(t, *soakFor, 0) })
 	t.Run("restarts", func(t *testing.T) { runSoak(t, *soakFor/2, max(*soakFor/12, 500*time.Millisecond)) })
 }
@@ -382,7 +382,7 @@ func runSoak(t *testing.T, d, restart time.Duration) {
 	beside := max(d/10, time.Second)
 	var samples []usage
 	nextBeside, nextRestart, restarts, exports := beside, restart, 0, 0
-	rng := testenv.Rand(5, 6)
+	rng := envtest.Rand(5, 6)
 	for since() < d && s.fault.Load() == nil {
 		<-time.After(tick)
 		u := s.usage()

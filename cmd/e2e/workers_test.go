@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // importDayWithHole imports 300,000 ITCH messages without the 50,001st to 60,000th.
@@ -63,7 +63,7 @@ func outputWith(t *testing.T, dir, command string, workers int) string {
 }
 
 func TestOutputDoesNotDependOnTheCores(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	dir := t.TempDir()
 	importDayWithHole(t, dir)
 	if err := os.CopyFS(filepath.Join(dir, "other"), os.DirFS(filepath.Join(dir, "archive"))); err != nil {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // A sender publishes a take on some lines, and answers requests as source 0.
@@ -192,7 +192,7 @@ func TestTakesOnLossyLines(t *testing.T) {
 			if strings.Contains(s.want, "b[") && !strings.Contains(s.name, "standby") {
 				takes = 2
 			}
-			for seed := range uint64(testenv.Size(200, 10)) {
+			for seed := range uint64(envtest.Size(200, 10)) {
 				w := lossyWorld(t, seed)
 				if s.play(w); !want.MatchString(fmt.Sprint(w.takes)) || len(w.takes) != takes {
 					t.Fatalf("seed %d: %d takes %v, want %s", seed, len(w.takes), w.takes, s.want)
@@ -207,7 +207,7 @@ func TestTakesOnLossyLines(t *testing.T) {
 // also have a request server that holds another take.
 func TestHostileHour(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testenv.Size(30, 2)) {
+	for seed := range uint64(envtest.Size(30, 2)) {
 		w := lossyWorld(t, seed)
 		if seed%4 == 1 || seed%4 == 2 {
 			w.stop()
@@ -373,7 +373,7 @@ func TestFloodOfNamesDoesNotBlockASession(t *testing.T) {
 // Any series of packets and faults ends without a panic, and with every message
 // under its own number.
 func FuzzArbiter(f *testing.F) {
-	random := testenv.Rand(1, 2)
+	random := envtest.Rand(1, 2)
 	for range 200 {
 		seed := make([]byte, 400)
 		for i := range seed {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // reset sends the packet with which a venue announces a new number. One line always
@@ -46,7 +46,7 @@ func TestResetsOnTwoLossyLines(t *testing.T) {
 		{"cboe-pitch", 7_000_000, 7_001_000, 1},
 	} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
-			for seed := range uint64(testenv.Size(300, 10)) {
+			for seed := range uint64(envtest.Size(300, 10)) {
 				w := newWorld(t, arbiter.Config{Feed: propertiesOf(t, c.feed)}, seed)
 				w.loss, w.repeat, w.late = 0.03, 0.02, 0.02
 				s := w.sender('a', 0, 1)

@@ -17,9 +17,9 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 type (
@@ -85,7 +85,7 @@ type server struct {
 }
 
 func newWorld(t testing.TB, cfg arbiter.Config, seed uint64) *world {
-	w := &world{t: t, cfg: cfg, random: testenv.Rand(seed, 1), now: 1, servers: make([]server, len(cfg.Gap.Sources))}
+	w := &world{t: t, cfg: cfg, random: envtest.Rand(seed, 1), now: 1, servers: make([]server, len(cfg.Gap.Sources))}
 	w.cfg.Unchecked = func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).addJoin(d) }
 	w.cfg.Proved = func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) }
 	w.events = btree.NewG(8, func(a, b event) bool { return a.at < b.at || a.at == b.at && a.serial < b.serial })

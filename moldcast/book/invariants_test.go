@@ -13,8 +13,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // checkInvariants checks what must hold for any messages. The books are saved before the message cut.
@@ -165,8 +165,8 @@ func randomStream(rng *rand.Rand, protocol book.Protocol) stream {
 }
 
 func TestEventsShardsAndSavedBooksAgreeWithTheWhole(t *testing.T) {
-	for i := range testenv.Size(400, 30) {
-		rng := testenv.Rand(uint64(i), 20)
+	for i := range envtest.Size(400, 30) {
+		rng := envtest.Rand(uint64(i), 20)
 		s := randomStream(rng, protocols[i%3])
 		checkInvariants(t, s, rng.IntN(len(s.messages)+1))
 	}
@@ -223,7 +223,7 @@ func FuzzLoad(f *testing.F) {
 
 func TestGeneratedDayPassesAllChecks(t *testing.T) {
 	for _, day := range []itch.Day{{}, {Symbols: 1, Orders: 2}, {Symbols: 8000, Orders: 2_000_000}} {
-		day.Messages, day.Seed = testenv.Size(150_000, 15_000), testenv.Seed()
+		day.Messages, day.Seed = envtest.Size(150_000, 15_000), envtest.Seed()
 		books, g := book.New(stream{protocol: book.ITCH}.config(nil)), day.Generator()
 		for seq := range moldcast.Seq(day.Messages) {
 			m, _ := g.Next()
@@ -241,7 +241,7 @@ func TestGeneratedDayPassesAllChecks(t *testing.T) {
 }
 
 func TestExcessOfALimitDegradesTheBook(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	var levels, event []string
 	for price := range 1<<16 + 1 {
 		levels = append(levels, fmt.Sprint("bid A 100 ", price+1))
@@ -262,7 +262,7 @@ func TestExcessOfALimitDegradesTheBook(t *testing.T) {
 }
 
 func TestLevelsEqualAMap(t *testing.T) {
-	rng := testenv.Rand(20, 2)
+	rng := envtest.Rand(20, 2)
 	for _, side := range []book.Side{book.Bid, book.Ask} {
 		var levels book.Levels
 		sizes := map[book.Price]uint64{}
@@ -291,7 +291,7 @@ func TestLevelsEqualAMap(t *testing.T) {
 
 // Each new price is the worst of its side. With quadratic time, this test would take minutes.
 func TestHostileOrdersTakeMemoryOnlyWhileTheyAreOpen(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	const orders = 200_000
 	heap := func() int64 {
 		var stats runtime.MemStats

@@ -10,7 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
+	_ "github.com/moldtape/moldtape/moldcast/envtest" // fixes the seed
 )
 
 func readMessages(r *BinaryReader) (msgs [][]byte, err error) {

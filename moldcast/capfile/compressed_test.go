@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 func writeCompressed(name string, content []byte) error {
@@ -37,7 +37,7 @@ func compressible(size int) []byte {
 }
 
 func TestACompressedOutputIsTheSameWithAnyNumberOfCores(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, suffix := range []string{".gz", ".zst"} {
 		for _, content := range [][]byte{nil, compressible(100), compressible(30 << 20)} {
@@ -67,7 +67,7 @@ func TestACompressedOutputIsTheSameWithAnyNumberOfCores(t *testing.T) {
 }
 
 func TestACompressedOutputReportsAFullDevice(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for _, suffix := range []string{".gz", ".zst"} {
 		name := filepath.Join(t.TempDir(), "out"+suffix)
 		if err := os.Symlink("/dev/full", name); err != nil {

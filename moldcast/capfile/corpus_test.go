@@ -10,12 +10,12 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 func corpusFile(t testing.TB, name string) []byte {
-	b, err := os.ReadFile(filepath.Join(testenv.Corpus(t), name))
+	b, err := os.ReadFile(filepath.Join(envtest.Corpus(t), name))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func TestCorpusSinglePacketsAgreeWithTshark(t *testing.T) {
 		ntp + "Seconds.pcap":                               "1567326030 3524316+2",
 		ntp + "TradeExecutedMessage.pcap":                  "1567326030 3781390+8",
 	}
-	files, err := filepath.Glob(filepath.Join(testenv.Corpus(t), "mold64-singles", "*", "*.pcap"))
+	files, err := filepath.Glob(filepath.Join(envtest.Corpus(t), "mold64-singles", "*", "*.pcap"))
 	if err != nil || len(files) != len(want) {
 		t.Fatalf("%d files, want %d, %v", len(files), len(want), err)
 	}
@@ -143,8 +143,8 @@ func TestCorpusKeepsEveryFrameBeforeDamage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rng := testenv.Rand(1, 2)
-	rounds := testenv.Size(1000, 60)
+	rng := envtest.Rand(1, 2)
+	rounds := envtest.Size(1000, 60)
 	for range rounds {
 		b := bytes.Clone(file)
 		at := 24 + rng.IntN(len(b)-24)

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
+	_ "github.com/moldtape/moldtape/moldcast/envtest" // fixes the seed
 )
 
 func TestNDJSONHasTheDocumentedForm(t *testing.T) {

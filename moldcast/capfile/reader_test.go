@@ -17,7 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 const noon = moldcast.Stamp(1473799831523595123)
@@ -228,7 +228,7 @@ func TestFragmentsAreReassembledInAnyOrder(t *testing.T) {
 				for i := range n {
 					p := bytes.Clone(big)
 					p[30] = byte(i)
-					all = append(all, fragments(t, dst, uint16(i), p, rapid.SampledFrom([]int{testenv.Size(8, 256), 512, 1480}).Draw(rt, "size"))...)
+					all = append(all, fragments(t, dst, uint16(i), p, rapid.SampledFrom([]int{envtest.Size(8, 256), 512, 1480}).Draw(rt, "size"))...)
 				}
 				all = rapid.Permutation(all).Draw(rt, "order")
 				var rs []record
@@ -455,7 +455,7 @@ func TestWrongLengthAllocatesLittle(t *testing.T) {
 }
 
 func TestNextDoesNotAllocate(t *testing.T) {
-	if testenv.Race {
+	if envtest.Race {
 		return
 	}
 	f := ethernet(t, ipUDP(t, groupA, mold("S", 1, "one", "two")), 141)

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // feedFile returns a capture file of at least size bytes. The argument per is the average
@@ -149,7 +149,7 @@ func BenchmarkSum(b *testing.B) {
 }
 
 func TestImportDoesNotAllocate(t *testing.T) {
-	if testenv.Race {
+	if envtest.Race {
 		return
 	}
 	file := feedFile(t, Pcap, 1.35, 4<<20)

@@ -19,7 +19,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 type sent struct {
@@ -204,7 +204,7 @@ func TestWriterNeverWritesChecksumZero(t *testing.T) {
 }
 
 func TestWriterDoesNotAllocate(t *testing.T) {
-	if testenv.Race {
+	if envtest.Race {
 		return
 	}
 	for _, f := range []Format{Pcap, Pcapng} {

@@ -18,8 +18,8 @@ import (
 	"github.com/google/gopacket/pcapgo"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // A sample is a file of real packets.
@@ -32,7 +32,7 @@ type sample struct {
 
 // samples returns the files that the README of the sample packets lists.
 func samples(t *testing.T) (all []sample) {
-	dir := filepath.Join(testenv.Corpus(t), "..", "feeds")
+	dir := filepath.Join(envtest.Corpus(t), "..", "feeds")
 	readme, err := os.ReadFile(filepath.Join(dir, "README.md"))
 	if err != nil {
 		t.Fatal(err)
@@ -141,7 +141,7 @@ const iexRun = "iextp/run-tops16.pcap"
 
 func TestCorpusRunOfIEXHasConsecutiveNumbersAndOffsets(t *testing.T) {
 	next, offset, heartbeats := moldcast.Seq(1), uint64(0), 0
-	for _, d := range payloads(t, filepath.Join(testenv.Corpus(t), "..", "feeds", iexRun)) {
+	for _, d := range payloads(t, filepath.Join(envtest.Corpus(t), "..", "feeds", iexRun)) {
 		p := parse(t, "iex-tp", d)
 		if p.Kind == moldcast.Heartbeat {
 			heartbeats++

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 func openAll(t testing.TB, backend Backend, channels ...[]ListenConfig) []*Inbox {
@@ -252,7 +252,7 @@ func TestDatagramsDoNotAllocate(t *testing.T) {
 				in.Wait(time.Microsecond)
 				in.Counters()
 			})
-			if allocs != 0 && !testenv.Race {
+			if allocs != 0 && !envtest.Race {
 				t.Errorf("line %d: %v allocations for a batch", line, allocs)
 			}
 		}

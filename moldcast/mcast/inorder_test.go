@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 func TestFrameHeaderIsValidForAnyPayload(t *testing.T) {
@@ -356,7 +356,7 @@ func TestInOrderReportsExactlyWhatWasSent(t *testing.T) {
 }
 
 func TestInOrderDoesNotAllocate(t *testing.T) {
-	if testenv.Race {
+	if envtest.Race {
 		t.Skip("the race detector allocates")
 	}
 	in := must[*Conn](t)(Listen(ListenConfig{Addr: loopback}))

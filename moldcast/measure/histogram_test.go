@@ -5,11 +5,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 func TestQuantilesAndOctavesMatchTheValues(t *testing.T) {
-	random := testenv.Rand(1, 1)
+	random := envtest.Rand(1, 1)
 	var h, other Histogram
 	var values []int64
 	for i := range 10_000 {

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
+	_ "github.com/moldtape/moldtape/moldcast/envtest" // fixes the seed
 )
 
 var ackSession = moldcast.Session{'A', 'C', 'K', ' ', ' ', ' ', ' ', ' ', ' ', ' '}

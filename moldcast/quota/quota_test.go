@@ -8,9 +8,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	_ "github.com/moldtape/moldtape/moldcast/envtest" // fixes the seed
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/quota"
-	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
 const (

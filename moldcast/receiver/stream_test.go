@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // The line continues meanwhile, and nothing that the stream delivers is requested.
@@ -52,7 +52,7 @@ func TestRecoveryRequestsNothingThatIsStreamed(t *testing.T) {
 
 // The next connection fetches only what is still missing.
 func TestRecoveryResumesAfterACutAtAnyByte(t *testing.T) {
-	step := testenv.Size(1, 11)
+	step := envtest.Size(1, 11)
 	for cut := 1; cut < 33+60*17; cut += step {
 		p := &receivertest.Peer{First: 9941, Head: 10003, Cuts: []int{cut}}
 		virtual(t, false, func(c *receiver.Config) { c.Arbiter.Gap.Threshold = 20; c.Arbiter.From = 0 }, func(l *late) {

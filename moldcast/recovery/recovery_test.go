@@ -15,13 +15,13 @@ import (
 	"testing/iotest"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 func TestPacketsOfTheCorpusAreWrittenAgain(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(testenv.Corpus(t), "../feeds/real/recovery-packets.txt"))
+	text, err := os.ReadFile(filepath.Join(envtest.Corpus(t), "../feeds/real/recovery-packets.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,8 +15,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
@@ -62,7 +62,7 @@ func newDay(t *testing.T, messages int) *day {
 	var err error
 	d.writer, err = d.archive.RecordNew("itch", session)
 	check(t, err)
-	g := itch.Day{Messages: messages, Seed: testenv.Seed(), Symbols: 10, Orders: 300}.Generator()
+	g := itch.Day{Messages: messages, Seed: envtest.Seed(), Symbols: 10, Orders: 300}.Generator()
 	for m, ok := g.Next(); ok; m, ok = g.Next() {
 		d.messages = append(d.messages, slices.Clone(m))
 		itch.PutTimestamp(d.messages[len(d.messages)-1], timeOfDay(moldcast.Seq(len(d.messages))))

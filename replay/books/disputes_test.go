@@ -8,8 +8,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books"
 )
 
@@ -32,10 +32,10 @@ func (d *day) wantDoubt(q moldcast.Seq, doubted bool) {
 }
 
 func TestATimeThatOccursTwiceIsDegraded(t *testing.T) {
-	random := rand.New(rand.NewPCG(testenv.Seed(), 0))
+	random := rand.New(rand.NewPCG(envtest.Seed(), 0))
 	places := []moldcast.Seq{16_001, 15_999, 16_000, 16_002, 20_001, 32_001, 9000 + moldcast.Seq(random.IntN(20_000))}
-	for _, first := range places[:testenv.Size(len(places), 1)] {
-		for _, late := range []moldcast.Seq{longDay + 1 - first, 2, 500, 5000}[:testenv.Size(4, 1)] {
+	for _, first := range places[:envtest.Size(len(places), 1)] {
+		for _, late := range []moldcast.Seq{longDay + 1 - first, 2, 500, 5000}[:envtest.Size(4, 1)] {
 			like := 1000 + moldcast.Seq(random.IntN(1000))
 			t.Logf("%d messages from %d on have the times from %d on", late, first, like)
 			d := newDay(t, longDay)
@@ -53,7 +53,7 @@ func TestATimeThatOccursTwiceIsDegraded(t *testing.T) {
 }
 
 func TestADisputeIsFoundWhenItIsStoredLater(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	d := newDay(t, longDay)
 	d.setBack(moldcast.Range{First: 9000, Next: 9100}, 1000)
 	d.setBack(moldcast.Range{First: 30_000, Next: longDay + 1}, 3000)
@@ -69,7 +69,7 @@ func TestADisputeIsFoundWhenItIsStoredLater(t *testing.T) {
 }
 
 func TestASearchForDisputesContinuesWhereTheLastHasStopped(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	d := newDay(t, longDay)
 	d.store(1, longDay+1)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -93,7 +93,7 @@ func TestASearchForDisputesContinuesWhereTheLastHasStopped(t *testing.T) {
 }
 
 func TestCorpusHasNoDisputes(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for _, file := range []string{"../feeds/iex-2026/deep.pcap.zst", "../feeds/iex-2026/tops.pcap.zst", "iex-tops-2017/TOPS16.pcap.gz", "../feeds/real/01302020.aapl.itch.zst"} {
 		rec, err := books.Open(imported(t, file))
 		check(t, err)

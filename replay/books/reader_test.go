@@ -7,14 +7,14 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/replay/books"
 )
 
 func TestARunHasTheEffectOfItsSingleMessages(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	const messages = 30_000
-	random := rand.New(rand.NewPCG(testenv.Seed(), 0))
+	random := rand.New(rand.NewPCG(envtest.Seed(), 0))
 	for _, offset := range []int{0, 1, 2, 6, 11, 19, 24} { // type, stock locate, time, order, side, symbol
 		d := newDay(t, messages)
 		for changed := 0; changed < 3; {

@@ -17,8 +17,8 @@ import (
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )
@@ -150,7 +150,7 @@ func messagesOf(t *testing.T, v *store.View) (all []message) {
 // just before it or just after it. It returns the statuses that it has seen.
 func compareWithReference(t *testing.T, rec *books.Recording, all []message, moments int) map[book.Status]int {
 	t.Helper()
-	rng := testenv.Rand(20, uint64(len(all)))
+	rng := envtest.Rand(20, uint64(len(all)))
 	var times []moldcast.Stamp
 	for range moments {
 		at := all[rng.IntN(len(all))].time + moldcast.Stamp(rng.IntN(3)-1)
@@ -186,7 +186,7 @@ func compareWithReference(t *testing.T, rec *books.Recording, all []message, mom
 }
 
 func TestBooksOfAGeneratedDayEqualAMapOfOrders(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	const moments = 1000
 	d := newDay(t, 100_000)
 	d.store(1, 100_001)
@@ -209,7 +209,7 @@ func TestCorpusBooksEqualAMapOfOrders(t *testing.T) {
 			v := imported(t, file)
 			rec, err := books.Open(v)
 			check(t, err)
-			moments := testenv.Size(1000, 30)
+			moments := envtest.Size(1000, 30)
 			if seen := compareWithReference(t, rec, messagesOf(t, v), moments); seen[status] < moments*9/10 {
 				t.Errorf("statuses: %v", seen)
 			}
@@ -219,7 +219,7 @@ func TestCorpusBooksEqualAMapOfOrders(t *testing.T) {
 
 // imported returns the recording of a file below $MOLDTAPE_CORPUS.
 func imported(t *testing.T, file string) *store.View {
-	return importFile(t, filepath.Join(testenv.Corpus(t), file))
+	return importFile(t, filepath.Join(envtest.Corpus(t), file))
 }
 
 func importFile(t *testing.T, file string) *store.View {
@@ -261,7 +261,7 @@ func roundLot(levels []book.Level) (quote book.Level) {
 // IEX publishes its best prices in a second feed, TOPS. The test takes every quote up to
 // the end of the DEEP file, except the empty ones before the first level of a symbol.
 func TestCorpusBestPricesOfDEEPEqualTheQuotesOfTOPS(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	type state struct {
 		time     moldcast.Stamp
 		bid, ask book.Level
@@ -306,7 +306,7 @@ func TestCorpusBestPricesOfDEEPEqualTheQuotesOfTOPS(t *testing.T) {
 }
 
 func TestCorpusBooksOfTOPSRepeatItsMessages(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for _, file := range []string{"../feeds/iex-2026/tops.pcap.zst", "iex-tops-2017/TOPS16.pcap.gz"} {
 		v := imported(t, file)
 		rec, err := books.Open(v)

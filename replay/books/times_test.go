@@ -10,8 +10,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books"
 )
 
@@ -73,7 +73,7 @@ func nights() (all []night) {
 }
 
 func TestTimesContinueOverMidnight(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for _, n := range nights() {
 		for _, delay := range []moldcast.Stamp{-37e9, 37e9} {
 			d := n.day(t)
@@ -89,7 +89,7 @@ func TestTimesContinueOverMidnight(t *testing.T) {
 }
 
 func TestImportedTimesContinueOverMidnight(t *testing.T) {
-	for _, n := range nights()[:testenv.Size(20, 2)] {
+	for _, n := range nights()[:envtest.Size(20, 2)] {
 		d := n.day(t)
 		var content []byte
 		for _, m := range d.messages {
@@ -122,14 +122,14 @@ func TestAWrongTimeGivesTheRightBookOrADegradedOne(t *testing.T) {
 	const messages, ms = 300, time.Millisecond
 	right := newDay(t, messages)
 	right.store(1, messages+1)
-	random := testenv.Rand(5, 6)
+	random := envtest.Rand(5, 6)
 	amounts := []time.Duration{700 * ms, -700 * ms, 13 * time.Hour, -time.Hour, 45 * ms, -45 * ms, time.Minute, -10 * time.Hour}
-	for _, amount := range amounts[:testenv.Size(len(amounts), 4)] {
+	for _, amount := range amounts[:envtest.Size(len(amounts), 4)] {
 		place := moldcast.Seq(50 + random.IntN(200))
 		wrong := newDay(t, messages)
 		itch.PutTimestamp(wrong.messages[place-1], timeOfDay(place)+amount)
 		wrong.store(1, messages+1)
-		for q := moldcast.Seq(40); q <= messages; q += moldcast.Seq(1 + random.IntN(testenv.Size(4, 30))) {
+		for q := moldcast.Seq(40); q <= messages; q += moldcast.Seq(1 + random.IntN(envtest.Size(4, 30))) {
 			got, want := wrong.bestPrices(q), right.bestPrices(q)
 			mayBeDisputed := timeOfDay(q) >= timeOfDay(place-1)+min(amount, 0) && timeOfDay(q) < timeOfDay(place+1)
 			if isDegraded := !strings.Contains(got, " ok "); got != want && !(isDegraded && mayBeDisputed) {

@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 )
 
 func TestOutputsAreTheSameWithAnyNumberOfCores(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	d := newDay(t, 60_000)
 	d.store(1, 30_000)

@@ -21,8 +21,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
@@ -191,7 +191,7 @@ func TestOnlyHolesInTheRangeFail(t *testing.T) {
 
 // disorderedDay has four symbols, whose times lag by up to 0.9 s, and a hole near the end.
 func disorderedDay(t *testing.T) (*books.Recording, moldcast.Range) {
-	random, lines := testenv.Rand(20, 1), []string{"1ns start"}
+	random, lines := envtest.Rand(20, 1), []string{"1ns start"}
 	for i := range 400 {
 		symbol := random.IntN(4)
 		since := time.Duration(1000+i*25-symbol*300) * time.Millisecond
@@ -320,7 +320,7 @@ func TestQuotesOfAllCoresEqualThoseOfOneMessageAtATime(t *testing.T) {
 
 // The script compares each cell that pyarrow, fastparquet and DuckDB read with our CSV.
 func TestThreeReadersReadParquet(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	small, smallRange := recordDEEP(t, append(slices.Clone(smallDay), `3s trade A,"B 1 2`)...)
 	empty, emptyRange := recordDEEP(t, "1s start", "2s start")
 	large, largeRange := recordITCH(t, itch.Day{Messages: 200_000, Orders: 100}) // Its quotes fill two row groups.

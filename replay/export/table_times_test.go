@@ -10,8 +10,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
@@ -48,7 +48,7 @@ func sampledLooks(t *testing.T, rec *books.Recording, all moldcast.Range, symbol
 
 // Each second, the size of A becomes the number of that second. The update at 4 s has the fault.
 func TestAnIEXBookIsRightOrDegraded(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for _, fault := range []string{"1h@4s", "2.6s@4s", "1.5s@4s", "0.1s@4s", "lost"} {
 		for _, step := range []time.Duration{time.Second, 20 * ms} {
 			t.Run(fmt.Sprint(fault, " every ", step), func(t *testing.T) {
@@ -85,7 +85,7 @@ func TestAnIEXBookIsRightOrDegraded(t *testing.T) {
 }
 
 func TestSamplesOfITCHEqualLooksDespiteAWrongTime(t *testing.T) {
-	for _, amount := range []time.Duration{700 * ms, -1070 * ms, time.Hour, -170 * ms, -time.Hour}[:testenv.Size(5, 2)] {
+	for _, amount := range []time.Duration{700 * ms, -1070 * ms, time.Hour, -170 * ms, -time.Hour}[:envtest.Size(5, 2)] {
 		rec, all := record(t, func(w *store.Recording) {
 			for q := moldcast.Seq(1); q < 40; q++ {
 				m := fmt.Appendf(nil, "A\x00\x01..tttttt%8dB\x00\x00\x00\x01A       \x00\x00\x00\x01", q)
@@ -109,7 +109,7 @@ func TestSamplesOfITCHEqualLooksDespiteAWrongTime(t *testing.T) {
 
 // The times run from 1 s to 10 s, and then again from 2 s to 11 s.
 func TestATableSaysThatItsTimesOccurAgain(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	const each = 9000
 	lines := []string{"1ns start"}
 	for i := range 2 * each {
@@ -132,8 +132,8 @@ func TestATableSaysThatItsTimesOccurAgain(t *testing.T) {
 
 // The clock of the venue steps at random, by small and large amounts, and the send times follow it.
 func TestATableHasEachMessageOfItsRangeOrWarns(t *testing.T) {
-	testenv.LongOnly(t)
-	random := rand.New(rand.NewPCG(testenv.Seed(), 0))
+	envtest.LongOnly(t)
+	random := rand.New(rand.NewPCG(envtest.Seed(), 0))
 	for _, step := range []time.Duration{time.Second, 1900 * ms, 20 * time.Second} {
 		lines, times := []string{"1ns start"}, []time.Duration{}
 		for now := 10 * time.Minute; len(times) < 12_000; now += 10 * ms {

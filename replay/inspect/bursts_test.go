@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -68,9 +68,9 @@ func TestBurstsAreTheBusiestRuns(t *testing.T) {
 	a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true, MinFree: 1})
 	check(t, err)
 	defer a.Close()
-	for round := range testenv.Size(20, 2) {
+	for round := range envtest.Size(20, 2) {
 		maxBack := []int64{100e3, 2e9}[round%2]
-		pieces := roughDay(testenv.Rand(4, uint64(round)), maxBack)
+		pieces := roughDay(envtest.Rand(4, uint64(round)), maxBack)
 		r, err := a.Record(store.Ref{Channel: fmt.Sprint(round)})
 		check(t, err)
 		for _, p := range pieces {
@@ -101,7 +101,7 @@ func TestBurstsAreTheBusiestRuns(t *testing.T) {
 }
 
 func TestWindowIsBoundedAtAnyRate(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	const packets = 3 * exactStarts
 	w := window{width: time.Second}
 	var at position

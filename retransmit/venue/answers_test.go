@@ -10,8 +10,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
 	"github.com/moldtape/moldtape/store"
@@ -217,8 +217,8 @@ func TestIEXAnswersOnlyValidRequests(t *testing.T) {
 
 // An offset is known if no hole separates it from a header or from the start of the session.
 func TestIEXOffsetsAreRightAfterAnyRepair(t *testing.T) {
-	random := testenv.Rand(1, 2)
-	for range testenv.Size(30, 2) {
+	random := envtest.Rand(1, 2)
+	for range envtest.Size(30, 2) {
 		const packets = 150
 		k := madeTake(t, iex, 1, 1, packets)
 		var want [][]byte
@@ -259,7 +259,7 @@ func TestAFloodOfIEXRequestsCannotExceedTheRate(t *testing.T) {
 	for first := range uint64(64) {
 		c.send(k.iexRequest(first+1, math.MaxInt64))
 	}
-	testenv.Eventually(t, "all requests are counted", func() bool { return w.Stats().Requests == 64 })
+	envtest.Eventually(t, "all requests are counted", func() bool { return w.Stats().Requests == 64 })
 	const burst, inProgress = 64 * 1500, 4 * 501 * 56
 	if s := w.Stats(); s.Bytes > burst+inProgress || s.Answered == 0 || s.Answered+s.Unanswered[retransmit.ClientRate] != 64 {
 		t.Errorf("%+v", s)

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
 )
@@ -189,7 +189,7 @@ func TestRatesDelayACboeResponseWithoutAHeartbeat(t *testing.T) {
 }
 
 func TestQuotasBelongToALoginAndRenew(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	now := new(clock)
 	unlimited := admit.Config{Client: admit.Unlimited, Total: admit.Unlimited}
 	virtual(t, venue.Config{Feed: cboe, Clock: now, Admit: unlimited}, func(w world, p pipes) {

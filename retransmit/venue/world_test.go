@@ -15,9 +15,9 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
 	"github.com/moldtape/moldtape/store"
@@ -63,7 +63,7 @@ func (k *take) add(t *testing.T, datagram []byte, first uint64, at moldcast.Stam
 
 // realTake reads the first line of a capture.
 func realTake(t *testing.T, name, file string) take {
-	f, err := os.Open(filepath.Join(testenv.Corpus(t), "../feeds", file))
+	f, err := os.Open(filepath.Join(envtest.Corpus(t), "../feeds", file))
 	must(t, err)
 	defer f.Close()
 	r, err := capfile.NewReader(f, capfile.Options{})
@@ -71,7 +71,7 @@ func realTake(t *testing.T, name, file string) take {
 	defer r.Close()
 	k := take{feed: moldcast.Feed{Name: name}}
 	var line netip.AddrPort
-	for len(k.pieces) < testenv.Size(1e6, 2500) {
+	for len(k.pieces) < envtest.Size(1e6, 2500) {
 		p, err := r.Next()
 		if err == io.EOF {
 			break
@@ -236,7 +236,7 @@ func run(t *testing.T, cfg venue.Config) world {
 
 func (w world) awaitRefused(why retransmit.Reason, n uint64) {
 	w.t.Helper()
-	testenv.Eventually(w.t, "the server has counted "+why.String(), func() bool { return w.Stats().Unanswered[why] >= n })
+	envtest.Eventually(w.t, "the server has counted "+why.String(), func() bool { return w.Stats().Unanswered[why] >= n })
 }
 
 func wantPackets(t *testing.T, got, want [][]byte) {

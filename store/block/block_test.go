@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 var be = binary.BigEndian
@@ -127,7 +127,7 @@ func roundTrip(t rapid.TB, b *Builder, pieces []moldcast.Piece) int {
 }
 
 func TestAnyPacketsSurvive(t *testing.T) {
-	b := builderFor(market(testenv.Rand(1, 1), 500, 20))
+	b := builderFor(market(envtest.Rand(1, 1), 500, 20))
 	rapid.Check(t, func(t *rapid.T) {
 		want := make([]moldcast.Piece, rapid.IntRange(1, 20).Draw(t, "packets"))
 		next := moldcast.Seq(1)
@@ -179,7 +179,7 @@ func FuzzAnyPlan(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
-		random := testenv.Rand(seed, 2)
+		random := envtest.Rand(seed, 2)
 		plan := randomPlan(random)
 		values, shares := noise(random, maxLength), noise(random, maxLength)
 		pieces := packetsOf(1+random.IntN(4000>>random.IntN(8)), 1+random.IntN(5), func(int) []byte {
@@ -205,7 +205,7 @@ func FuzzAnyPlan(f *testing.F) {
 }
 
 func TestExtremeBlocksSurvive(t *testing.T) {
-	random := testenv.Rand(1, 3)
+	random := envtest.Rand(1, 3)
 	for name, pieces := range map[string][]moldcast.Piece{
 		"no packets":       nil,
 		"empty messages":   packetsOf(MaxSize/2, 512, func(int) []byte { return nil }),
@@ -223,7 +223,7 @@ func TestExtremeBlocksSurvive(t *testing.T) {
 }
 
 func TestColumnsAreSmallerThanRows(t *testing.T) {
-	random := testenv.Rand(1, 4)
+	random := envtest.Rand(1, 4)
 	b := builderFor(market(random, 3000, 100))
 	pieces := market(random, 5000, 100)
 	if columns, rows := roundTrip(t, b, pieces), roundTrip(t, NewBuilder(Plan{}), pieces); columns > rows*55/100 {
@@ -233,7 +233,7 @@ func TestColumnsAreSmallerThanRows(t *testing.T) {
 
 // Only the send time costs anything. Its noise is that of the arrival time and 7 bits more.
 func TestHeadersAreCheap(t *testing.T) {
-	random := testenv.Rand(1, 10)
+	random := envtest.Rand(1, 10)
 	pieces := market(random, 3000, 100)
 	for _, b := range []*Builder{builderFor(pieces), NewBuilder(Plan{})} {
 		if extra := roundTrip(t, b, withHeaders(random, pieces)) - roundTrip(t, b, pieces); extra > 2*len(pieces) {
@@ -244,7 +244,7 @@ func TestHeadersAreCheap(t *testing.T) {
 
 // The feed changes in the middle of a segment to messages that suit only zstd.
 func TestRowsAreTheFallback(t *testing.T) {
-	random := testenv.Rand(1, 5)
+	random := envtest.Rand(1, 5)
 	usual, text := market(random, 3000, 100), noise(random, 20_000)
 	for name, period := range map[string]int{"larger columns": 5000, "smaller columns": 50} {
 		b := builderFor(usual)
@@ -264,7 +264,7 @@ func TestRowsAreTheFallback(t *testing.T) {
 
 // A capture must stop within a second, also while it seals.
 func TestLearnCanBeInterrupted(t *testing.T) {
-	sample, stop := [][]moldcast.Piece{market(testenv.Rand(1, 9), 60, 5)}, errors.New("stop")
+	sample, stop := [][]moldcast.Piece{market(envtest.Rand(1, 9), 60, 5)}, errors.New("stop")
 	steps := 0
 	must(Learn(sample, func() error { steps++; return nil }))
 	for _, left := range []int{1, steps / 2, steps} {
@@ -281,7 +281,7 @@ func TestLearnCanBeInterrupted(t *testing.T) {
 }
 
 func TestDecodeKeepsEarlierResults(t *testing.T) {
-	pieces := market(testenv.Rand(1, 6), 2000, 20)
+	pieces := market(envtest.Rand(1, 6), 2000, 20)
 	b := builderFor(pieces)
 	var got []moldcast.Piece
 	for part := range slices.Chunk(pieces, 500) {

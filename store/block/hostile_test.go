@@ -13,7 +13,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // parts are the header and the three sections of a block, before zstd. A change to
@@ -41,7 +41,7 @@ func (p parts) join() []byte {
 }
 
 func validBlocks() [][]byte {
-	random := testenv.Rand(1, 7)
+	random := envtest.Rand(1, 7)
 	b := builderFor(market(random, 2000, 8))
 	cme := inParts(piecesOf(cmePackets(random, 10)))
 	return [][]byte{cme, encode(b, market(random, 3, 8)), encode(b, withHeaders(random, market(random, 60, 4))), encode(b, market(random, 250, 8))}
@@ -98,7 +98,7 @@ func survive(t *testing.T, d *Decoder, data []byte, limit int) bool {
 }
 
 func TestHostileBlocks(t *testing.T) {
-	random, rounds := testenv.Rand(1, 8), testenv.Size(1_000_002, 30_000)
+	random, rounds := envtest.Rand(1, 8), envtest.Size(1_000_002, 30_000)
 	var d Decoder
 	blocks := validBlocks()
 	for _, original := range blocks {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // cmePackets returns datagrams of MDP 3.0 with levels and orders.
@@ -40,7 +40,7 @@ func piecesOf(messages [][]byte) []moldcast.Piece {
 	return packetsOf(len(messages), 1, func(i int) []byte { return messages[i] })
 }
 
-var cmeBuilder = sync.OnceValue(func() *Builder { return builderFor(piecesOf(cmePackets(testenv.Rand(2, 1), 300))) })
+var cmeBuilder = sync.OnceValue(func() *Builder { return builderFor(piecesOf(cmePackets(envtest.Rand(2, 1), 300))) })
 
 // inParts encodes a block in parts, even if rows would be smaller.
 func inParts(pieces []moldcast.Piece) []byte {
@@ -78,14 +78,14 @@ func joinAsDocumented(parts moldcast.Messages) (framed []byte) {
 }
 
 func TestOnlyCMEIsStoredInParts(t *testing.T) {
-	pieces := piecesOf(cmePackets(testenv.Rand(2, 2), 1000))
+	pieces := piecesOf(cmePackets(envtest.Rand(2, 2), 1000))
 	if parts, rows := roundTrip(t, builderFor(pieces), pieces), roundTrip(t, NewBuilder(Plan{}), pieces); parts > rows*6/10 {
 		t.Errorf("parts take %d bytes, and rows %d", parts, rows)
 	}
 	if !bytes.Equal(encode(cmeBuilder(), pieces), encode(NewBuilder(cmeBuilder().plan), pieces)) {
 		t.Error("a block depends on the earlier use of its Builder")
 	}
-	other := market(testenv.Rand(2, 3), 500, 8)
+	other := market(envtest.Rand(2, 3), 500, 8)
 	if encode(builderFor(other), other)[0] != format {
 		t.Error("another feed is stored in parts")
 	}
@@ -94,7 +94,7 @@ func TestOnlyCMEIsStoredInParts(t *testing.T) {
 }
 
 func TestAnyBytesSurviveInParts(t *testing.T) {
-	random, rounds, cut := testenv.Rand(2, 4), testenv.Size(5000, 200), 0
+	random, rounds, cut := envtest.Rand(2, 4), envtest.Size(5000, 200), 0
 	for round := range rounds {
 		packets := cmePackets(random, 1+random.IntN(10))
 		for i := range packets {
@@ -113,7 +113,7 @@ func TestAnyBytesSurviveInParts(t *testing.T) {
 }
 
 func FuzzParts(f *testing.F) {
-	packets := cmePackets(testenv.Rand(2, 5), 2)
+	packets := cmePackets(envtest.Rand(2, 5), 2)
 	f.Add(packets[0], packets[1])
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		pieces := piecesOf([][]byte{a[:min(len(a), math.MaxUint16)], packets[0], b[:min(len(b), math.MaxUint16)]})

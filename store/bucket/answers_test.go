@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/s3"
@@ -51,7 +51,7 @@ func movedNode(url string) *node {
 }
 
 func TestNewVersionIDsAreNoDamage(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	const url = "s3://" + s3test.Locked
 	old := startBucket(t)
 	n := movedNode(url)
@@ -87,7 +87,7 @@ func wantNoDamage(t *testing.T, name string, o Options) {
 }
 
 func TestAnOddAnswerIsNeverDamage(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	n := movedNode(plainURL)
 	for name, odd := range map[string]func(*http.Response){
@@ -156,7 +156,7 @@ func noiseIn(suffix string) func(s3test.Request, *http.Response) {
 }
 
 func TestAStoreThatContradictsItselfLeavesNoDamage(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	n := movedNode(plainURL)
 	for _, suffix := range []string{".sst", ".seal", ".log"} {
@@ -199,7 +199,7 @@ func TestNoiseIsNoLossOfUnsequencedPackets(t *testing.T) {
 }
 
 func TestAnErrorNamesAnAnswerThatIsNotOfS3(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	b := Must(s3.Open(plainURL, nil, s3.Protection{}))
 	s.Alter(func(request s3test.Request, r *http.Response) {
@@ -282,7 +282,7 @@ func TestANameSavesTheRequestsForOtherRecordings(t *testing.T) {
 }
 
 func TestBundlesSaveRequestsAndAreNotTrusted(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	for i := range 30 {

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -354,7 +354,7 @@ func deletions(s *s3test.Server, prefix string) (sets [][]string) {
 
 // A chain does not show that its end is missing. A hold must stay all the same.
 func TestDeletedObjectsEndNoHold(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	for name, placeHold := range holdHistories {
 		prefix := strings.ReplaceAll(name, " ", "-")

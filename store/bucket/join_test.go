@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
@@ -70,8 +70,8 @@ func senderOf(t *testing.T, v *store.View) (sender int, held moldcast.Set) {
 // follows the bucket never mixes the senders, and ends with one take for each.
 func TestNodesWithRandomLossesGiveOneTakeForEachSender(t *testing.T) {
 	startBucket(t)
-	for round := range uint64(testenv.Size(6, 2)) {
-		rng, url := testenv.Rand(19, round), fmt.Sprintf("s3://%s/%d", s3test.Plain, round)
+	for round := range uint64(envtest.Size(6, 2)) {
+		rng, url := envtest.Rand(19, round), fmt.Sprintf("s3://%s/%d", s3test.Plain, round)
 		var nodes []*store.Archive
 		var orders [][]int
 		for range 3 {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -114,8 +114,8 @@ func TestNoChangeOfObjectsGivesAFalseVerdict(t *testing.T) {
 	original := objectsBelow(s, "p")
 	keys := original.with("")
 	Equal(t, "the verdict before", verified(t, n.url).Verdict, store.Complete)
-	for seed := range uint64(testenv.Size(80, 12)) {
-		rng, changed := testenv.Rand(32, seed), maps.Clone(original)
+	for seed := range uint64(envtest.Size(80, 12)) {
+		rng, changed := envtest.Rand(32, seed), maps.Clone(original)
 		var steps []string
 		for range 1 + rng.IntN(3) {
 			key, other := keys[rng.IntN(len(keys))], keys[rng.IntN(len(keys))]
@@ -172,7 +172,7 @@ func checkChanged(t *testing.T, what, url string, original, changed objects) {
 
 // The listing alone shows these losses, before any verification.
 func TestDeletedObjectsAreHolesWithAFault(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL + "/p")
 	n.uploadDays(Day1, Day2)
@@ -250,7 +250,7 @@ func TestNoStepOfAnUploadIsAFault(t *testing.T) {
 
 // A node fails at each write in turn, and starts again. It then still confirms each segment.
 func TestAnInterruptedUploadIsConfirmedLater(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	for failAt, failed := int64(1), true; failed; failAt++ {
 		prefix := fmt.Sprint(failAt)
@@ -383,7 +383,7 @@ func awaitNextSecond(t *testing.T, s *s3test.Server) {
 		return s.Objects(s3test.Plain, "clock")[0].LastModified
 	}
 	began := now()
-	testenv.Eventually(t, "the clock of the store advances", func() bool { return now().After(began) })
+	envtest.Eventually(t, "the clock of the store advances", func() bool { return now().After(began) })
 }
 
 func TestForgedObjectsTakeNeitherTheNameNorThePlaceOfARecording(t *testing.T) {

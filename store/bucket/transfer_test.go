@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -95,7 +95,7 @@ func TestALocalCopyIsDeletedOnlyIfTheBucketHasAllOfIt(t *testing.T) {
 }
 
 func TestALocalCopyStaysIfTheBucketCannotReplaceIt(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	harms := map[string]func(*node, s3test.Object){
 		"the version that readers use is damaged": func(_ *node, o s3test.Object) {
@@ -147,7 +147,7 @@ func TestALocalCopyStaysIfTheBucketCannotReplaceIt(t *testing.T) {
 
 // A read costs the whole segment, so a retry must not repeat it.
 func TestAnObjectThatDiffersIsNotReadAtEachRetry(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	n := newNode("s3://" + s3test.Locked + "/1")
 	Check(n.upload(1, 3001))
@@ -180,7 +180,7 @@ func TestAPrunedSegmentOfAnotherArchiveDeletesNoLocalCopy(t *testing.T) {
 }
 
 func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	for i, c := range []struct {
 		method, suffix string

@@ -20,7 +20,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
@@ -479,7 +479,7 @@ func TestANewSegmentThatWasChangedIsNotCalledComplete(t *testing.T) {
 	base := newNode(t)
 	base.addWhole(Day1, 1001)
 	size := len(base.Read(firstSegment))
-	for at := 0; at < size; at += size / testenv.Size(200, 20) {
+	for at := 0; at < size; at += size / envtest.Size(200, 20) {
 		n := base.on(base.Crash(100))
 		n.Flip(firstSegment, 8*at)
 		wantText(t, n.facts(), "verdict itch/DAY1@1 1..1000 incomplete")

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
@@ -158,7 +158,7 @@ func TestTimelineIsBoundedForAnyTimesAndHoles(t *testing.T) {
 	defer a.Close()
 	r := Must(a.Record(Day1))
 	Equal(t, "steps of an empty recording", len(TimelineOf(r.View(), Window{}).Messages), 0)
-	holes, random := testenv.Size(100_000, 5000), testenv.Rand(1, 2)
+	holes, random := envtest.Size(100_000, 5000), envtest.Rand(1, 2)
 	for i := range Seq(holes + 1) {
 		p := answerOf(2*i+1, 2*i+2)
 		p.Time = Stamp(0) - moldcast.Stamp(random.Int64N(int64(50*365*day)))

@@ -145,27 +145,21 @@ func TestPurePackagesDoNoIO(t *testing.T) {
 	}
 }
 
-// A helper would link the test libraries into the program. A package is a helper if it
-// imports "testing", or if its name ends in "test".
+// Support for tests lies in packages whose names end in "test". It would link the test
+// libraries into the program.
 func TestOnlyTestsImportHelpers(t *testing.T) {
-	edges := importsOf(programFiles(t))
-	importsTesting := map[string]bool{}
-	for _, e := range edges {
-		if matches("testing/...", e.to) {
-			importsTesting[e.from] = true
-		}
-	}
-	isHelper := func(pkg string) bool { return importsTesting[pkg] || strings.HasSuffix(pkg, "test") }
-	for _, e := range edges {
-		if e.ours && isHelper(e.to) && !isHelper(e.from) {
+	isHelper := func(pkg string) bool { return strings.HasSuffix(pkg, "test") }
+	for _, e := range importsOf(programFiles(t)) {
+		isForTests := e.ours && isHelper(e.to) || matches("testing/...", e.to)
+		if isForTests && !isHelper(e.from) {
 			t.Errorf("%v, which is only for tests", e)
 		}
 	}
 }
 
-// Property tests draw a random seed unless their package imports testenv.
+// Property tests draw a random seed unless their package imports envtest.
 func TestPropertyTestsHaveFixedSeeds(t *testing.T) {
-	const testenv = module + "/moldcast/testenv"
+	const envtest = module + "/moldcast/envtest"
 	folders := map[string]bool{}
 	for _, name := range repositoryFiles(t, "_test.go") {
 		folders[path.Dir(name)] = true
@@ -176,8 +170,8 @@ func TestPropertyTestsHaveFixedSeeds(t *testing.T) {
 			t.Fatal(err)
 		}
 		inTests := slices.Concat(pkg.TestImports, pkg.XTestImports)
-		if slices.Contains(inTests, "pgregory.net/rapid") && !slices.Contains(inTests, testenv) {
-			t.Errorf("%s has property tests with a random seed: import %s in one test file", folder, testenv)
+		if slices.Contains(inTests, "pgregory.net/rapid") && !slices.Contains(inTests, envtest) {
+			t.Errorf("%s has property tests with a random seed: import %s in one test file", folder, envtest)
 		}
 	}
 }

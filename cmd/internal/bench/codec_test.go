@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/block"
 )
@@ -38,7 +38,7 @@ func check(t testing.TB, err error) {
 }
 
 func realFeed(t testing.TB, path string) *Feed {
-	f, err := ReadFile(filepath.Join(testenv.Corpus(t), path), math.MaxInt)
+	f, err := ReadFile(filepath.Join(envtest.Corpus(t), path), math.MaxInt)
 	check(t, err)
 	return f
 }
@@ -193,7 +193,7 @@ func BenchmarkSegment(b *testing.B) {
 			v, err := a.View(store.Ref{Channel: "bench", Session: Session, Take: 1})
 			check(b, err)
 			var times []time.Duration
-			for _, i := range testenv.Rand(1, 1).Perm(messages / apart) {
+			for _, i := range envtest.Rand(1, 1).Perm(messages / apart) {
 				start := time.Now()
 				_, _, err := v.Append(nil, moldcast.Seq(1+i*apart), 100, 1400, true)
 				check(b, err)

@@ -18,7 +18,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // A second decoder, which shares no code with package fields. It goes by the offsets of the
@@ -150,7 +150,7 @@ func wantDecoded(t *testing.T, archive string, offsets map[byte]string) map[stri
 
 func TestCatDecodesEveryType(t *testing.T) {
 	t.Parallel()
-	random := testenv.Rand(3, 1)
+	random := envtest.Rand(3, 1)
 	messages := func(offsets map[byte]string, types string) (all []string) {
 		for _, code := range []byte(strings.Repeat(types, 10)) {
 			msg := []byte{code}
@@ -182,12 +182,12 @@ func moldOf(at time.Duration, first int, msgs ...string) dgram {
 
 func importReal(t *testing.T, file string, flags ...string) string {
 	archive := archiveDir(t)
-	mustExit(t, 0, archive, append([]string{"import", filepath.Join(testenv.Corpus(t), file)}, flags...)...)
+	mustExit(t, 0, archive, append([]string{"import", filepath.Join(envtest.Corpus(t), file)}, flags...)...)
 	return archive
 }
 
 func TestCatDecodesRealFiles(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for _, file := range []string{"../feeds/iex-2026/deep.pcap.zst", "../feeds/iex-2026/tops.pcap.zst", "iex-tops-2017/TOPS16.pcap.gz"} {
 		t.Log(file, wantDecoded(t, importReal(t, file), iexOffsets))
 	}
@@ -198,7 +198,7 @@ func TestCatDecodesRealFiles(t *testing.T) {
 }
 
 func TestCountsOfRealAAPL(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	const file = "../feeds/real/01302020.aapl.itch.zst"
 	wantLines := func(archive string, want int, args ...string) {
 		t.Helper()
@@ -211,7 +211,7 @@ func TestCountsOfRealAAPL(t *testing.T) {
 	wantLines(archive, 10_000, "cat", "20200130", "--symbol", "AAPL")
 	wantLines(archive, 1089, "cat", "20200130", "--type", "E,C,P,Q")
 
-	compressed, err := os.ReadFile(filepath.Join(testenv.Corpus(t), file))
+	compressed, err := os.ReadFile(filepath.Join(envtest.Corpus(t), file))
 	noError(t, err)
 	r, _, free, err := capfile.Decompress(bytes.NewReader(compressed))
 	noError(t, err)

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -140,7 +140,7 @@ func TestFollowWaitsForGapsAndPrintsLateRepairs(t *testing.T) {
 	var out, errs watchedBuffer
 	code := startFollow(archive, &out, &errs, "")
 	await := func(want string) {
-		testenv.Eventually(t, want, func() bool { return len(seqsIn(out.String())) >= len(want) })
+		envtest.Eventually(t, want, func() bool { return len(seqsIn(out.String())) >= len(want) })
 		if got := seqsIn(out.String()); got != want {
 			t.Fatalf("got %s, want %s", got, want)
 		}
@@ -164,7 +164,7 @@ func TestFollowWaitsForItsRange(t *testing.T) {
 		archive, _, add := liveRecording(t)
 		var out, errs watchedBuffer
 		code := startFollow(archive, &out, &errs, flags)
-		testenv.Eventually(t, "cat runs", func() bool { return errs.String() != "" })
+		envtest.Eventually(t, "cat runs", func() bool { return errs.String() != "" })
 		add(2, 3, 4, 5, 6)
 		if <-code != 0 || seqsIn(out.String()) != "3 4" {
 			t.Errorf("%s: %v%v", flags, &out, &errs)

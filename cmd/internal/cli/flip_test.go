@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
@@ -183,9 +183,9 @@ func TestFlippedBitNeverChangesAMessage(t *testing.T) {
 		flipDir + "000001.sst", flipDir + "000002.sst", flipDir + "manifest.jsonl", flipDir + "snapshots/1001",
 		"journal/000003", "journal/000003", "audit.log", "archive.json",
 	}
-	for try := range testenv.Size(200, len(files)) {
+	for try := range envtest.Size(200, len(files)) {
 		t.Run(fmt.Sprint(try), func(t *testing.T) {
-			file, rnd := files[try%len(files)], testenv.Rand(7, uint64(try))
+			file, rnd := files[try%len(files)], envtest.Rand(7, uint64(try))
 			bad := flipped(t, good, file, func(b []byte) int { return usedBit(rnd, b) })
 			size := 0
 			if strings.HasSuffix(file, ".sst") {
@@ -217,7 +217,7 @@ func TestRepairCorrectsEachNewlineOfALog(t *testing.T) {
 		}
 		end := 0
 		lines := slices.Collect(bytes.Lines(content))
-		for _, line := range lines[:testenv.Size(len(lines), 2)] {
+		for _, line := range lines[:envtest.Size(len(lines), 2)] {
 			end += len(line)
 			checkRepair(t, flipped(t, good, file, func([]byte) int { return 8*end - 3 }), good, all)
 		}

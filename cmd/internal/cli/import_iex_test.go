@@ -13,7 +13,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // sameAgain exports an IEX-TP session as a MoldUDP64 capture file and imports that.
@@ -123,7 +123,7 @@ func replayed(t *testing.T, ar, session string, want []capfile.Packet) {
 
 // A real IEX file survives an import and an export.
 func TestCorpusIEXSurvivesExport(t *testing.T) {
-	file := filepath.Join(testenv.Corpus(t), "iex-tops-2017", "TOPS16.pcap.gz")
+	file := filepath.Join(envtest.Corpus(t), "iex-tops-2017", "TOPS16.pcap.gz")
 	ar := archiveDir(t)
 	s, errs := importJSON(t, ar, 0, file, "--strict")
 	if errs != "" || len(s.Sessions) != 1 || s.Sessions[0].Messages != 57_674 || s.Holes != 0 || s.Streams[0].Feed != "iex-tp" {

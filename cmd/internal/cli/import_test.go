@@ -20,8 +20,8 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/itch"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
 )
@@ -126,7 +126,7 @@ func TestExportKeepsOrReportsUnsequencedPackets(t *testing.T) {
 // One import accepts any number of sessions, and leaves all of them sealed.
 func TestImportSealsAnyNumberOfSessions(t *testing.T) {
 	t.Parallel()
-	sessions := testenv.Size(300, 20)
+	sessions := envtest.Size(300, 20)
 	var ds []dgram
 	for i := range 5 * sessions {
 		ds = append(ds, dataOf(fmt.Sprint("S", i%sessions), lineA, moldcast.Stamp(i), 1+i/sessions, 1, "m"))
@@ -245,7 +245,7 @@ func TestImportExplainsWrongUsage(t *testing.T) {
 }
 
 func TestCorpusImportAndExportKeepEveryPacket(t *testing.T) {
-	orig := filepath.Join(testenv.Corpus(t), "nasdaq-totalview-2016", "nasdaq.pcap")
+	orig := filepath.Join(envtest.Corpus(t), "nasdaq-totalview-2016", "nasdaq.pcap")
 	ar := archiveDir(t)
 	s, _ := importJSON(t, ar, 0, orig)
 	if len(s.Sessions) != 1 {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -355,10 +355,10 @@ func TestSourceCannotProveAJoinWithASideThatItHasSupplied(t *testing.T) {
 
 func TestCorpusIsIntactAndEachPeriodInsideIsComplete(t *testing.T) {
 	t.Parallel()
-	corpus := testenv.Corpus(t)
+	corpus := envtest.Corpus(t)
 	files, err := filepath.Glob(filepath.Join(corpus, "../feeds/real/*.pcap.zst"))
 	noError(t, err)
-	random := testenv.Rand(32, 1)
+	random := envtest.Rand(32, 1)
 	for _, file := range append(files, corpus+"/nasdaq-totalview-2016/nasdaq.pcap", corpus+"/../feeds/iex-2026/deep.pcap.zst") {
 		archive := archiveDir(t)
 		out, _ := mustExit(t, 0, archive, "import", file)
@@ -371,7 +371,7 @@ func TestCorpusIsIntactAndEachPeriodInsideIsComplete(t *testing.T) {
 		noError(t, a.Close())
 		for _, info := range infos {
 			first, length := *info.FirstTime, int64(info.LastTime.Sub(*info.FirstTime))
-			for i := range testenv.Size(20, 3) {
+			for i := range envtest.Size(20, 3) {
 				from := random.Int64N(length)
 				to := from + 1 + random.Int64N(length-from)
 				if i == 0 {

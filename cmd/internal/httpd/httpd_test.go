@@ -33,10 +33,10 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/quota"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -383,7 +383,7 @@ func gauges(t *testing.T, url, prefix string) string {
 func TestStatusReportsTheDisk(t *testing.T) {
 	url := serve(t, Config{Describe: always(capturing())})
 	var d Document
-	testenv.Eventually(t, "the status reports the disk", func() bool {
+	envtest.Eventually(t, "the status reports the disk", func() bool {
 		_, body := get(t, url+"/status")
 		return json.Unmarshal([]byte(body), &d) == nil && d.Disk != nil
 	})

@@ -7,11 +7,11 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/moldcast/recovery/venuetest"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // Only NYSE has limits that these days can reach, and each whole day costs about 10 s.
@@ -54,7 +54,7 @@ var days = map[string]func(w *world, minutes int){
 		w.wantState(receiver.VenueFailing, capture.ReasonRequestServer)
 	},
 	"5 % are lost": func(w *world, minutes int) {
-		random, perSecond := testenv.Rand(36, 1), 2
+		random, perSecond := envtest.Rand(36, 1), 2
 		if w.config.Feed == recovery.NYSE {
 			perSecond = 12 // These gaps exceed the published limit of a day.
 		}
@@ -106,7 +106,7 @@ func runDays(t *testing.T, feeds []string, minutes int) {
 func TestTheFirstMinutesOfATradingDay(t *testing.T) { runDays(t, allFeeds, 2) }
 
 func TestATradingDayExceedsNoPublishedLimit(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	runDays(t, []string{recovery.NYSE}, 390)
 	runDays(t, []string{recovery.Cboe, recovery.CME, recovery.IEX}, *otherMinutes)
 }

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/recovery/venuetest"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // sendTake sends messages of the first unit from the venue's address. The take 0 is the recorded one.
@@ -38,7 +38,7 @@ func (w *world) wantForeignDoubted() {
 
 // The venue's address sends another day. Neither a capture nor any repair calls that ours.
 func TestAnAddressAloneIsNoEvidence(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	ways := map[string]func(w *world, delay time.Duration){
 		"no neighbours": func(w *world, delay time.Duration) {
 			w.start()
@@ -104,7 +104,7 @@ func TestAnAddressAloneIsNoEvidence(t *testing.T) {
 
 // An honest server lacks neighbours. The hole is 21..3020.
 func TestRepairGetsWhatAServerHolds(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	lacks := func(match func(uint64) bool) func(*world) {
 		return func(w *world) { w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return match(q) }}) }
 	}
@@ -133,7 +133,7 @@ func TestRepairGetsWhatAServerHolds(t *testing.T) {
 }
 
 func TestRepairKeepsThePartThatAServerHolds(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	each(t, allFeeds, func(w *world) {
 		_, stop := w.capture("test")
 		w.gap(3000, 15*time.Second)

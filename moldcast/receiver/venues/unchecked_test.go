@@ -12,10 +12,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/retransmit/venue"
 	"github.com/moldtape/moldtape/store"
 )
@@ -90,7 +90,7 @@ func (w *world) wantDoubt(q moldcast.Seq) {
 
 // However the messages 21 to 2520 come from a moldtape server, its doubt about them comes, too.
 func TestADoubtOfOurServerIsInheritedAndNeverProved(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	ways := map[string]func(*world){
 		"gap":       func(w *world) { w.start(); w.gap(2500, 20*time.Second) },
 		"late join": func(w *world) { w.from = 1; w.lose(2520); w.start(); w.run(20 * time.Second) },

@@ -18,12 +18,12 @@ import (
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/moldcast/recovery/venuetest"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -39,7 +39,7 @@ func (w *world) realLine() (datagrams [][]byte) {
 	name := map[string]string{
 		recovery.Cboe: "real/cboe-edgx-ab", recovery.NYSE: "real/nyse-arca-ab", recovery.CME: "real/cme-ab", recovery.IEX: "iex-2026/deep",
 	}[w.config.Feed]
-	file := must(os.Open(filepath.Join(testenv.Corpus(w), "../feeds", name+".pcap.zst")))
+	file := must(os.Open(filepath.Join(envtest.Corpus(w), "../feeds", name+".pcap.zst")))
 	defer file.Close()
 	reader := must(capfile.NewReader(file, capfile.Options{}))
 	defer reader.Close()
@@ -56,9 +56,9 @@ func (w *world) realLine() (datagrams [][]byte) {
 }
 
 func TestMessagesOfTheCorpusAreRecovered(t *testing.T) {
-	testenv.Corpus(t)
+	envtest.Corpus(t)
 	each(t, allFeeds, func(w *world) {
-		datagrams, random := w.realLine(), testenv.Rand(36, 2)
+		datagrams, random := w.realLine(), envtest.Rand(36, 2)
 		w.start()
 		for i, d := range datagrams {
 			isLost := random.IntN(10) == 0 || i/300 == 1
@@ -121,7 +121,7 @@ func TestAWrongNYSEChannelCostsOneRefusal(t *testing.T) {
 }
 
 func TestALateJoinLeavesHalfOfTheQuota(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	each(t, []string{recovery.NYSE}, func(w *world) {
 		w.config.Percent = 1 // 100 requests
 		w.from = 1
@@ -134,7 +134,7 @@ func TestALateJoinLeavesHalfOfTheQuota(t *testing.T) {
 }
 
 func TestALongGapWaitsForTheNextMinute(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	each(t, []string{recovery.Cboe}, func(w *world) {
 		w.config.Percent = 1 // 15 requests a minute
 		w.start()
@@ -170,7 +170,7 @@ func TestARefusalForRatePausesTheSource(t *testing.T) {
 }
 
 func TestAnOutageCostsNoTryAndNoLogin(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	each(t, allFeeds, func(w *world) {
 		w.config.Percent = 2
 		w.unreachable.Store(true)
@@ -256,10 +256,10 @@ func TestAnswersToOthersFillWhatOurRequestsLeave(t *testing.T) {
 // The address of the venue also sends another channel or day. Whenever that hits a gap, and whichever
 // packets are lost, no foreign message is stored without a doubt.
 func TestForeignAnswersAreNeverStoredUnnoticed(t *testing.T) {
-	for seed := range uint64(testenv.Size(20, 1)) {
+	for seed := range uint64(envtest.Size(20, 1)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			each(t, groupFeeds, func(w *world) {
-				random := testenv.Rand(seed, 36)
+				random := envtest.Rand(seed, 36)
 				w.start()
 				w.gap(1, time.Second)
 				w.loseEvery.Store(int64(seed % 2))
@@ -438,7 +438,7 @@ func TestRepairNeedsAboutOneRequestForAHole(t *testing.T) {
 }
 
 func TestRepairSaysWhyAServerIsUseless(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	for text, prepare := range map[string]func(*world){
 		"refuses the login": func(w *world) { w.SetFaults(venuetest.Faults{RefusesLogin: true}) },
 		"cannot be reached": func(w *world) { w.unreachable.Store(true) },
@@ -472,7 +472,7 @@ func TestRepairStoresNothingOfAStranger(t *testing.T) {
 }
 
 func TestASlowServerStillRepairs(t *testing.T) {
-	testenv.LongOnly(t)
+	envtest.LongOnly(t)
 	each(t, allFeeds, func(w *world) {
 		w.delay.Store(int64(1500 * time.Millisecond))
 		w.start()

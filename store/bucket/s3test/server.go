@@ -29,7 +29,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 // The buckets of a server.
@@ -77,7 +77,7 @@ func Start(t testing.TB) *Server {
 	t.Helper()
 	// An abstract socket needs no free port and no short path.
 	socket := "@moldtape-s3-" + rand.Text()
-	if testenv.Long() {
+	if envtest.Long() {
 		launch(t, socket)
 	} else {
 		serveFromMemory(t, socket)
@@ -93,7 +93,7 @@ func Start(t testing.TB) *Server {
 	})
 	s.check(err)
 	s.check(s.Client.MakeBucket(t.Context(), Plain, minio.MakeBucketOptions{}))
-	if testenv.Long() {
+	if envtest.Long() {
 		s.check(s.Client.MakeBucket(t.Context(), Locked, minio.MakeBucketOptions{ObjectLocking: true}))
 	}
 	return s

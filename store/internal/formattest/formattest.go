@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
@@ -102,7 +102,7 @@ func RealDir(t *testing.T) disk.Dir {
 // Crash returns a result of NewDir after a power failure. So many percent of the
 // unsynced pages and names survive.
 func Crash(d disk.Dir, percent int) disk.Dir {
-	config := vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: testenv.Rand(1, uint64(percent))}
+	config := vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: envtest.Rand(1, uint64(percent))}
 	return disk.Dir{FS: d.FS.(*vfs.MemFS).CrashClone(config), Root: d.Root}
 }
 

@@ -5,12 +5,12 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
 func TestBoundedDoubtsStillCoverEveryJoin(t *testing.T) {
-	random := testenv.Rand(32, 2)
+	random := envtest.Rand(32, 2)
 	reasons := []moldcast.DoubtReason{moldcast.Skipped, moldcast.Late, moldcast.Source, moldcast.Conflict}
 	var doubts ledger.Doubts
 	var added []moldcast.Range

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	. "github.com/moldtape/moldtape/store/internal/formattest"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
@@ -85,7 +85,7 @@ func TestFlippedBitCostsExactlyItsRecord(t *testing.T) {
 func TestScanFindsEveryIntactRecord(t *testing.T) {
 	var file []byte
 	var want, got []int64
-	m, random := record.NewMagic(), testenv.Rand(16, 0)
+	m, random := record.NewMagic(), envtest.Rand(16, 0)
 	for range 60 {
 		if random.IntN(5) == 0 {
 			file = append(file, make([]byte, random.IntN(3*record.MaxSize))...)

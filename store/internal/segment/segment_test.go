@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/formattest"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -175,7 +175,7 @@ func TestComparerFindsEachKindOfDifference(t *testing.T) {
 }
 
 func TestRangeListOfAnyLengthSurvivesJSON(t *testing.T) {
-	random := testenv.Rand(31, 0)
+	random := envtest.Rand(31, 0)
 	for _, count := range []int{1, 100, 101, 1000} {
 		var want, got segment.Summary
 		for range count {

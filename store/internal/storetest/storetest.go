@@ -22,7 +22,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/formattest"
@@ -136,7 +136,7 @@ func (d *Disk) Reader() *store.Archive { return Must(store.Open("/a", d.Options)
 // Crash returns the disk after a power failure. So many percent of the unsynced
 // pages and names survive. With 100 it is the disk after kill -9.
 func (d *Disk) Crash(percent int) *Disk {
-	return DiskOf(d.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: testenv.Rand(1, uint64(percent))}))
+	return DiskOf(d.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: envtest.Rand(1, uint64(percent))}))
 }
 
 func (d *Disk) Read(name string) []byte {

@@ -1,4 +1,4 @@
-// Package testenv holds the settings and helpers that all tests share. Only
+// Package envtest holds the settings and helpers that all tests share. Only
 // tests import it. It reads three environment variables:
 //
 //	MOLDTAPE_LONG=1       runs the long tests too, and all tests at their full size
@@ -7,7 +7,7 @@
 //
 // Importing the package fixes the seed of all property tests, so that a commit
 // is tested with the same inputs in every run.
-package testenv
+package envtest
 
 import (
 	"cmp"

@@ -1,6 +1,6 @@
-//go:build !race
+//go:build race
 
-package testenv
+package envtest
 
 // Race reports whether the race detector is on. It allocates and slows tests down.
-const Race = false
+const Race = true
