@@ -104,7 +104,8 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 	out.Sender = p.Src
 	out.Stamp = p.Stamp
 	if p.Stamp == 0 {
-		out.Stamp = cmp.Or(c.file.firstTime, moldcast.StampOf(c.file.modified))
+		modified := moldcast.StampOf(c.file.modified)
+		out.Stamp = cmp.Or(c.file.firstTime, modified)
 	}
 	switch {
 	case err != nil:

@@ -109,7 +109,8 @@ func (s *sampler) writeBefore(one *sampled, end moldcast.Stamp) {
 	for ; one.next < end; one.next += s.every {
 		s.books.Flush()
 		fault := one.book.Fault
-		one.book.Fault = cmp.Or(fault, s.disputes.Fault(one.next))
+		disputed := s.disputes.Fault(one.next)
+		one.book.Fault = cmp.Or(fault, disputed)
 		s.write(one.book, one.next)
 		one.book.Fault = fault // A dispute concerns only its samples.
 		one.last = one.next
