@@ -26,7 +26,7 @@ func newConfigCommand(e *env) command {
 		}, {
 			use:         "check FILE",
 			short:       "Check the configuration file of a capture.",
-			long:        "It lists the faults with line and column. It does not try ports, interfaces, hosts or other files.\nWith --json, it prints all settings, including the defaults.",
+			long:        "It lists the faults with line and column. It does not look for interfaces, hosts or other files.\nWith --json, it prints all settings, including the defaults.",
 			example:     "moldtape config check node.yaml\nmoldtape config check node.yaml --json",
 			run:         func(_ context.Context, args []string) error { return configCheck(e, args[0]) },
 			loadsItself: true,

@@ -116,3 +116,41 @@ func (c *Config) checkFeed(channel *Channel, faultf func(key, format string, arg
 		}
 	}
 }
+
+// checkListeners finds ports that are used twice, which would stop the node at its start.
+func (c *Config) checkListeners() (faults Faults) {
+	type listener struct {
+		network, host, path string
+		port                uint16
+	}
+	var taken []listener
+	check := func(network, path string, addr Address) listener {
+		host, port, _ := splitAddress(string(addr))
+		all := func(host string) bool { return host == "" || host == "0.0.0.0" || host == "::" }
+		for _, other := range taken {
+			samePort := port != 0 && other.port == port && other.network == network
+			hostsOverlap := other.host == host || all(other.host) || all(host)
+			if samePort && hostsOverlap {
+				faults = append(faults, c.faultf(path, ": %s already uses port %d", other.path, port))
+			}
+		}
+		return listener{network, host, path, port}
+	}
+	add := func(network, path string, addr Address) { taken = append(taken, check(network, path, addr)) }
+	add("tcp", "http", c.HTTP)
+	add("udp", "retransmit_listen", c.RetransmitListen.Address())
+	add("tcp", "recovery_listen", c.RecoveryListen)
+	for i, channel := range c.Channels {
+		add("udp", channelPath(i, "retransmit_listen"), channel.RetransmitListen)
+		add("tcp", channelPath(i, "recovery_listen"), channel.RecoveryListen)
+	}
+	// Unicast lines may share a port with each other, but not with a server.
+	for i, channel := range c.Channels {
+		for _, line := range channel.Lines {
+			if !line.Addr.Addr().IsMulticast() {
+				check("udp", channelPath(i, "lines"), Address(line.Addr.String()))
+			}
+		}
+	}
+	return faults
+}

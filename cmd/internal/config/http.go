@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"regexp"
 
@@ -17,6 +18,20 @@ type HostName string
 func init() {
 	valid := regexp.MustCompile(`^\w[\w.-]*$`)
 	addKind("NAME", "a host name without a port, such as tape.example.com", func(s string) (HostName, bool) { return HostName(s), valid.MatchString(s) })
+}
+
+// ErrExposed means that --http is open to other hosts, and nothing says who may use it.
+var ErrExposed = errors.New("other hosts can reach this address; name their networks with --allow, or set passwords with http_config")
+
+// checkExposure finds ErrExposed where that needs no other file and no DNS. The start finds the other cases.
+func (c *Config) checkExposure() Faults {
+	host, _, isSet := splitAddress(string(c.HTTP))
+	ip, err := netip.ParseAddr(host)
+	isExposed := host == "" || err == nil && !ip.IsLoopback()
+	if isSet && isExposed && len(c.Allow) == 0 && c.HTTPConfig == "" {
+		return Faults{c.faultf("http", ": %v", ErrExposed)}
+	}
+	return nil
 }
 
 // HTTPClient returns what a client needs to reach the URL of a node. It removes a

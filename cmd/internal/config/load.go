@@ -98,7 +98,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 		} else if len(c.Channels) == 0 {
 			c.Channels = []Channel{c.Defaults}
 		}
-		faults = slices.Concat(faults, c.checkChannels())
+		faults = slices.Concat(faults, c.checkChannels(), c.checkListeners(), c.checkExposure())
 	}
 	return c, faults.err()
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -107,7 +106,7 @@ func ListenHTTP(c *config.Config, log *slog.Logger, ready *Ready) (*httpd.Port, 
 		}
 	case !security.HasPasswords && len(c.Allow) == 0:
 		l.Close()
-		return nil, c.Wrong("http", errors.New("other hosts can reach this address; name their networks with --allow, or set passwords with http_config"))
+		return nil, c.Wrong("http", config.ErrExposed)
 	case security.HasPasswords && !security.HasTLS:
 		log.Warn("passwords of the HTTP port are sent in clear text; add tls_server_config to the file http_config")
 	}
