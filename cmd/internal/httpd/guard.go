@@ -92,10 +92,6 @@ func (g *guard) logIn(w http.ResponseWriter, r *http.Request) {
 }
 
 func (g *guard) serveLoggedIn(w http.ResponseWriter, r *http.Request) {
-	if g.Security.hasLostPasswords() {
-		g.refuse(w, http.StatusServiceUnavailable, "the file http_config has no users any more; add one, or restart the node")
-		return
-	}
 	login, _ := loginOf(r)
 	g.known.Add(login, struct{}{})
 	g.next.ServeHTTP(w, r)

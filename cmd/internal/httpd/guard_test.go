@@ -98,18 +98,19 @@ rate_limit: {interval: 1s, burst: 5}`)
 	}
 }
 
-func TestAChangedFileAppliesAtOnceAndNeverOpensThePort(t *testing.T) {
+// An editor or a full disk may leave the file empty or cut.
+func TestAChangedFileHasNoEffectUntilARestart(t *testing.T) {
 	port := &Port{Security: withPassword(t)}
 	url := serve(t, Config{Port: port, Describe: always(capturing())})
 	if right, wrong := codeFor(t, url, "right"), codeFor(t, url, "wrong"); right != 200 || wrong != 401 || port.refused.Load() != 1 {
 		t.Errorf("the right password gets %d and a wrong one %d, with %d refusals", right, wrong, port.refused.Load())
 	}
-	for text, want := range map[string]int{usersWith("new"): 401, "": 503, "basic_auth_users: SECRET": 500} {
-		if err := os.WriteFile(port.Security.file, []byte(text), 0o600); err != nil {
+	for _, text := range []string{usersWith("new"), "", "basic_auth_users: SECRET"} {
+		if err := os.WriteFile(port.Security.frozen.Name(), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if code := codeFor(t, url, "right"); code != want {
-			t.Errorf("%q: got %d, want %d", text, code, want)
+		if right, wrong := codeFor(t, url, "right"), codeFor(t, url, "new"); right != 200 || wrong != 401 {
+			t.Errorf("%q: the right password gets %d, and a wrong one %d", text, right, wrong)
 		}
 	}
 }

@@ -2,7 +2,7 @@
 //
 //	GET /              the web console; see ConsoleHandler
 //	GET /status        a Document as JSON; with ?all, it lists all recordings
-//	GET /metrics       the same numbers for Prometheus
+//	GET /metrics       the main figures, for Prometheus
 //	GET /healthz       200 if the process works, else 503
 //	GET /debug/pprof/  Go profiles, if Config.Pprof is set
 //

@@ -1,60 +1,111 @@
 package httpd
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 
 	toolkit "github.com/prometheus/exporter-toolkit/web"
 	"go.yaml.in/yaml/v4"
+	"golang.org/x/crypto/bcrypt"
+	"golang.org/x/sys/unix"
 )
 
-// Security describes a web configuration file of Prometheus, which the exporter-toolkit
-// applies. The zero value has neither TLS nor passwords.
+// Security is a web configuration file of Prometheus, which the exporter-toolkit applies.
+// The zero value has neither TLS nor passwords.
 type Security struct {
-	file                 string
 	HasTLS, HasPasswords bool
+
+	// The toolkit reads its file for each request, and a file that is being edited would
+	// admit everybody. So it gets this copy in memory, which never changes.
+	frozen *os.File
 }
 
-// ReadSecurity checks a file, unless its name is empty. No error repeats a secret.
-func ReadSecurity(name string) (Security, error) {
+// webConfig has what moldtape needs to know of the file, and keeps the rest as it is.
+type webConfig struct {
+	TLS   map[string]yaml.Node `yaml:"tls_server_config,omitempty"`
+	Other map[string]yaml.Node `yaml:",inline"`
+}
+
+// ReadSecurity reads and checks a file, unless its name is empty. No error repeats a secret.
+func ReadSecurity(name string) (s Security, err error) {
 	if name == "" {
-		return Security{}, nil
+		return s, nil
 	}
-	if err := toolkit.Validate(name); err != nil {
+	s, text, err := peekSecurity(name)
+	if err != nil {
+		return Security{}, err
+	}
+	err = toolkit.Validate(name)
+	if errors.Is(err, bcrypt.ErrHashTooShort) {
+		err = errors.New("a user has no bcrypt hash; htpasswd -nBC 10 USER prints one")
+	}
+	if err != nil {
 		return Security{}, faultIn(name, err)
 	}
-	return peekSecurity(name)
+	s.frozen, err = freeze(name, text)
+	return s, err
 }
 
 // DemandsTLS reports whether the file can be read and enables TLS. It does not need the private key.
 func DemandsTLS(name string) bool {
-	s, _ := peekSecurity(name) // A client may not be allowed to read it.
+	s, _, _ := peekSecurity(name) // A client may not be allowed to read it.
 	return s.HasTLS
 }
 
-// hasLostPasswords reports whether the file had users at the start, and has none now.
-// The toolkit reads it for each request, and would then admit everybody.
-func (s Security) hasLostPasswords() bool {
-	if !s.HasPasswords {
-		return false
-	}
-	current, _ := peekSecurity(s.file) // An unreadable file has no users.
-	return !current.HasPasswords
-}
-
-func peekSecurity(name string) (Security, error) {
-	text, err := os.ReadFile(name)
+func peekSecurity(name string) (_ Security, text []byte, err error) {
+	text, err = os.ReadFile(name)
 	if err != nil {
-		return Security{}, err
+		return Security{}, nil, err
 	}
 	var file toolkit.Config
 	if err := yaml.Unmarshal(text, &file); err != nil {
-		return Security{}, faultIn(name, err)
+		return Security{}, nil, faultIn(name, err)
 	}
-	return Security{file: name, HasTLS: file.TLSConfig.IsEnabled(), HasPasswords: len(file.Users) > 0}, nil
+	return Security{HasTLS: file.TLSConfig.IsEnabled(), HasPasswords: len(file.Users) > 0}, text, nil
+}
+
+// freeze copies the text of a file into memory. Its paths are relative to the folder of the
+// file, so the copy has absolute ones.
+func freeze(name string, text []byte) (*os.File, error) {
+	var file webConfig
+	if err := yaml.Unmarshal(text, &file); err != nil {
+		return nil, faultIn(name, err)
+	}
+	folder, err := filepath.Abs(filepath.Dir(name))
+	if err != nil {
+		return nil, err
+	}
+	for key, node := range file.TLS {
+		isRelativePath := strings.HasSuffix(key, "_file") && node.Value != "" && !filepath.IsAbs(node.Value)
+		if isRelativePath {
+			node.SetString(filepath.Join(folder, node.Value))
+			file.TLS[key] = node
+		}
+	}
+	fd, err := unix.MemfdCreate("http_config", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, err
+	}
+	frozen := os.NewFile(uintptr(fd), name)
+	text, err = yaml.Marshal(file)
+	if err != nil {
+		return nil, err
+	}
+	_, err = frozen.Write(text)
+	return frozen, err
+}
+
+// path returns the name under which the toolkit can read the copy, or "" for no file.
+func (s Security) path() string {
+	if s.frozen == nil {
+		return ""
+	}
+	return fmt.Sprint("/proc/self/fd/", s.frozen.Fd())
 }
 
 func faultIn(name string, err error) error {
@@ -74,7 +125,7 @@ func (log logWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// toolkitLog passes on only errors, such as a file that has become unreadable.
+// toolkitLog passes on only errors.
 func toolkitLog(log *slog.Logger) *slog.Logger {
 	return slog.New(slog.NewTextHandler(logWriter(log.Error), &slog.HandlerOptions{Level: slog.LevelError}))
 }

@@ -72,7 +72,7 @@ func (p *Port) Serve(ctx context.Context, h http.Handler) error {
 	defer listener.Close()
 	failed := make(chan error, 1)
 	go func() {
-		failed <- toolkit.Serve(listener, s, &toolkit.FlagConfig{WebConfigFile: &p.Security.file}, toolkitLog(p.Log))
+		failed <- toolkit.Serve(listener, s, &toolkit.FlagConfig{WebConfigFile: new(p.Security.path())}, toolkitLog(p.Log))
 	}()
 	select {
 	case err := <-failed:
