@@ -142,6 +142,9 @@ func (r *steadyReader) correct(p *moldcast.Piece) timeFault {
 func (r *steadyReader) judge(p *moldcast.Piece) moldcast.TimeFault {
 	if !r.seen {
 		second, third := cmp.Or(r.follower(p, 1), p.Time), cmp.Or(r.follower(p, 2), p.Time)
+		if p.Time > second { // This cannot be a pause.
+			return moldcast.JudgeTime(second, p.Time, third, Tolerance)
+		}
 		return moldcast.JudgeTime(second, p.Time, third, edgeTolerance)
 	}
 	isRepairedEarlier := p.Time < r.high && p.Flags&moldcast.Repaired != 0

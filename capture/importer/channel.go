@@ -31,10 +31,10 @@ type channel struct {
 	now, nextPoll moldcast.Instant
 
 	// These describe the current file.
-	latest     moldcast.Stamp // the highest time
-	offered    moldcast.Stamp // of the last packet, even if the file has no times
-	lastOnLine [moldcast.AnswerLine]moldcast.Stamp
-	held       *arbiter.Packet // see add
+	latest, previous moldcast.Stamp // the highest time, and that of the last packet
+	offered          moldcast.Stamp // of the last packet, even if the file has no times
+	lastOnLine       [moldcast.AnswerLine]position
+	held             []*arbiter.Packet // see outlier.go
 }
 
 // channel finds or adds a channel. Each feed has its own, even under the same name.
@@ -65,47 +65,18 @@ func lineIn(groups *[]string, group string) uint8 {
 	return uint8(len(*groups) - 1)
 }
 
-// add imports a packet, which must have an Origin. An error ends the import.
-//
-// A silence of arbiter.NewDay begins a new take, but one wrong time must not. So a packet
-// that is so far from its predecessor is held until the next one shows which it is.
-func (c *channel) add(p *arbiter.Packet) error {
-	c.release(p.Stamp)
-	isFar := time.Duration(p.Stamp-c.offered).Abs() >= arbiter.NewDay
-	if isFar && c.latest != 0 {
-		c.held = new(p.Clone())
-	} else {
-		c.offer(p)
-	}
-	return c.im.err
-}
-
-// release offers the held packet, if there is one. The time of the next packet is 0 at the end of a file.
-func (c *channel) release(next moldcast.Stamp) {
-	p := c.held
-	if p == nil {
-		return
-	}
-	c.held = nil
-	if moldcast.JudgeTime(c.offered, p.Stamp, cmp.Or(next, p.Stamp), arbiter.NewDay/2) == moldcast.Outlier {
-		c.im.report.notef("%s: channel %s: the packet at sequence %d has the wrong time %s, so it gets that of its predecessor",
-			c.im.current.Name, c.name, p.First, p.Stamp.Time().UTC().Format(time.RFC3339))
-		p.Stamp = c.offered
-	}
-	c.offer(p)
-}
-
 // offer advances the clock to a packet and passes it to the arbiter.
 func (c *channel) offer(p *arbiter.Packet) {
 	if p.Origin.Untimed {
 		c.advance(untimedStep)
 	} else {
-		if time.Duration(c.lastOnLine[p.Line]-p.Stamp) > maxRewind {
+		if time.Duration(c.lastOnLine[p.Line].stamp-p.Stamp) > maxRewind {
 			c.decideAll()
 		}
 		c.advance(time.Duration(p.Stamp - cmp.Or(c.latest, p.Stamp)))
 		c.latest = max(c.latest, p.Stamp)
-		c.lastOnLine[p.Line] = p.Stamp
+		c.previous = p.Stamp
+		c.lastOnLine[p.Line] = positionOf(p)
 	}
 	c.offered = p.Stamp
 	c.arbiter.Offer(c.now, p)
@@ -113,7 +84,7 @@ func (c *channel) offer(p *arbiter.Packet) {
 
 // addAnswer is add for the answer of a request server.
 func (c *channel) addAnswer(p *arbiter.Packet) error {
-	c.release(p.Stamp)
+	c.releaseAll()
 	c.arbiter.Repair(c.now, &arbiter.Answer{Packet: *p, Source: gap.Live})
 	return c.im.err
 }
@@ -129,7 +100,7 @@ func (c *channel) advance(step time.Duration) {
 
 // endFile must be called after the last packet of each file.
 func (c *channel) endFile() {
-	c.release(0)
+	c.releaseAll()
 	c.decideAll()
 }
 
@@ -138,7 +109,7 @@ func (c *channel) endFile() {
 func (c *channel) decideAll() {
 	c.arbiter.Close(c.now)
 	c.now = c.now.Add(c.arbiter.Silence())
-	c.latest = 0
+	c.latest, c.previous = 0, 0
 	clear(c.lastOnLine[:])
 	if n := c.arbiter.Counters.QueueDropped; n > 0 {
 		c.im.fail(fmt.Errorf("channel %s: %d messages could not be assigned to a take; import each group alone with --filter", c.name, n))

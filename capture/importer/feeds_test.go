@@ -188,7 +188,7 @@ func TestImportContinuesAWeekFromDailyFiles(t *testing.T) {
 	wantDatagrams(t, exportAll(t, daily, whole), all)
 }
 
-// The first packets of the second day have no numbers. The last one has a wrong time, which costs a take.
+// The first packets of the second day have no numbers, and one has a wrong time.
 func TestImportRepeatsNoPacketBetweenTwoDays(t *testing.T) {
 	var all []dgram
 	for _, start := range []time.Duration{0, 10 * time.Hour} {
@@ -199,7 +199,7 @@ func TestImportRepeatsNoPacketBetweenTwoDays(t *testing.T) {
 	}
 	all[len(all)-1].at += moldcast.Stamp(100 * time.Hour)
 	_, r := roundTrip(t, all, config{Channel: "c"}, captureFile(t, "x.pcap", all...))
-	wantTakes(t, r, "c.1/160913.1@1 1..30", "c.1/160914.1@1 1..29", "c.1/160918.1@1 30..30")
+	wantTakes(t, r, "c.1/160913.1@1 1..30", "c.1/160914.1@1 1..30")
 }
 
 func TestImportRawKeepsEachMulticastDestination(t *testing.T) {

@@ -47,7 +47,10 @@ func TestAddDoesNotAllocate(t *testing.T) {
 func TestRefusesSessionThatIsWritten(t *testing.T) {
 	dir := t.TempDir()
 	first, second := start(t, dir), start(t, dir)
-	firstErr, secondErr := first(), second()
+	var firstErr, secondErr error
+	for range maxHeld { // The first packets of a file wait.
+		firstErr, secondErr = first(), second()
+	}
 	if firstErr != nil || !errors.Is(secondErr, store.ErrLocked) {
 		t.Error(firstErr, secondErr)
 	}

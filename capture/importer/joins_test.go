@@ -56,7 +56,7 @@ func importTwice(t *testing.T, files ...string) (dir string) {
 func TestWrongTimeDoesNotJoinTwoDays(t *testing.T) {
 	t.Parallel()
 	const day = moldcast.Stamp(24 * time.Hour)
-	for _, outlier := range []int{50, 1, 98}[:envtest.Size(3, 1)] {
+	for _, outlier := range []int{0, 50, 99} {
 		t.Run(fmt.Sprint("packet ", outlier), func(t *testing.T) {
 			first, second := timeline(t, "A a1..1000"), timeline(t, "@24h, A b1001..2000")
 			early, late := slices.Clone(first), slices.Clone(second)

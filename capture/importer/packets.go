@@ -44,7 +44,8 @@ func (im *importer) importCapture(ctx context.Context, f *file, s *streams) erro
 	c := captureReader{im: im, file: f, streams: s, out: arbiter.Packet{Origin: new(arbiter.Origin)}}
 	err := im.readPackets(ctx, f, c.add)
 	if bad, ok := errors.AsType[*capfile.FormatError](err); ok {
-		im.faultAt(Fault{Position: bad.Pos, Frame: bad.Frame}, strings.TrimSuffix(bad.Err.Error()+": "+bad.Detail, ": "))
+		problem := strings.TrimSuffix(bad.Err.Error()+": "+bad.Detail, ": ")
+		im.faultAt(Fault{Position: bad.Pos, Frame: bad.Frame}, problem+"; nothing after this byte is imported")
 		return nil
 	}
 	return err
@@ -102,10 +103,10 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 	out.Unit = cmp.Or(to.unit, out.Unit)
 	out.Line = int(to.line)
 	out.Sender = p.Src
-	out.Stamp = p.Stamp
-	if p.Stamp == 0 {
-		modified := moldcast.StampOf(c.file.modified)
-		out.Stamp = cmp.Or(c.file.firstTime, modified)
+	out.Stamp = cmp.Or(p.Stamp, c.file.firstTime)
+	isUntimed := out.Stamp == 0
+	if isUntimed {
+		out.Stamp = moldcast.StampOf(c.file.modified)
 	}
 	switch {
 	case err != nil:
@@ -126,7 +127,7 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 		c.file.mayBeExport = true
 	}
 	c.session = out.Session
-	*out.Origin = arbiter.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: p.Stamp == 0, Arrival: out.Stamp, Line: to.line}
+	*out.Origin = arbiter.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: isUntimed, Arrival: out.Stamp, Line: to.line}
 	out.Resent = (out.Resent || c.flow.Resends) && !to.isOrphan
 	if out.Resent && out.Reset {
 		return nil // It is the group's own.

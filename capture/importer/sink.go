@@ -2,6 +2,7 @@ package importer
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -107,6 +108,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		history := t.history()
 		history.Pruned = held.Floor
 		held.Floor = 0 // Pruned messages reach Append, which counts them as duplicates.
+		t.ignoreOutliers(&held, &history)
 		stored = append(stored, arbiter.Stored{Recording: t, Session: ref.Session, Held: held, History: history})
 	}
 	return stored, nil
@@ -207,7 +209,7 @@ func timesOf(v *store.View) (from, to moldcast.Stamp) {
 
 func (t *take) holds(p *arbiter.Packet) bool {
 	stored, err := t.View().Cursor(p.First).Next()
-	return err == nil && stored.Time == p.Stamp && t.Compare(p.First, p.Msgs) == arbiter.Same
+	return err == nil && stored.Time == cmp.Or(p.Origin.Time, p.Stamp) && t.Compare(p.First, p.Msgs) == arbiter.Same
 }
 
 // line converts a line of the channel, because the take may have other groups.

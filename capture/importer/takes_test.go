@@ -212,7 +212,13 @@ func TestImportIsNotSplitByAWrongTime(t *testing.T) {
 		wrong []int // indexes of the packets whose time is 18 h off
 		want  string
 	}{
+		{"AB a1..500", []int{0}, "a1..500"},
 		{"AB a1..500", []int{1}, "a1..500"},
+		{"AB a1..500", []int{98}, "a1..500"},
+		{"AB a1..500", []int{99}, "a1..500"},
+		{"A a31..40, B a1..30, AB a41..500, B a31..40", []int{0}, "a1..500"},
+		{"A a1..10, A a21..500", []int{0}, "a1..10 a21..500"},
+		{"A a1..480, A a491..500", []int{48}, "a1..480 a491..500"},
 		{"A a1..500", []int{20, 22}, "a1..500"},
 		{"A a1..500, @42h, A b501..900", []int{53}, "a1..500 | b501..900"},
 		{"A a1..500, @24h, A b1501..1510", nil, "a1..500 | b1501..1510"},
@@ -241,13 +247,28 @@ func TestImportIsNotSplitByAWrongTime(t *testing.T) {
 	}
 }
 
-// The first and the last packet of a file have only one neighbour, so they may be of another day.
-func TestAWrongTimeAtAnEndOfAFileCostsOnlyATake(t *testing.T) {
+// Wherever one time is wrong or missing, the next day's file continues no take of this day.
+func TestAWrongTimeAnywhereLeavesTwoDaysApart(t *testing.T) {
 	t.Parallel()
-	for wrong, want := range map[int]string{0: "a1..10 | a11..500", 49: "a1..490 | a491..500"} {
-		ds := timeline(t, "A a1..500")
-		ds[wrong].at += moldcast.Stamp(18 * time.Hour)
-		checkTakes(t, importTwice(t, captureFile(t, "x.pcap", ds...)), want)
+	const day, packets = moldcast.Stamp(24 * time.Hour), 5
+	selects := sampler(7)
+	for _, second := range []string{"b11..60", "b41..90", "b51..100"} {
+		for wrong := range 2 * packets {
+			for _, off := range []moldcast.Stamp{day, -day, 0} {
+				if !selects() {
+					continue
+				}
+				t.Run(fmt.Sprint(second, " ", wrong, " ", off), func(t *testing.T) {
+					ds := timeline(t, "A a1..50, @24h, A "+second)
+					ds[wrong].at += off
+					if off == 0 {
+						ds[wrong].at = 0
+					}
+					dir := importTwice(t, captureFile(t, "1.pcap", ds[:packets]...), captureFile(t, "2.pcap", ds[packets:]...))
+					checkTakes(t, dir, "a1..50 | "+second)
+				})
+			}
+		}
 	}
 }
 

@@ -17,6 +17,7 @@ type Origin struct {
 	Untimed    bool  // the file has no times, so Packet.Stamp does not show an order
 
 	// These are stored with the messages.
+	Time    moldcast.Stamp // replaces Packet.Stamp, unless it is 0
 	Arrival moldcast.Stamp
 	Line    uint8
 	Flags   moldcast.PieceFlags

@@ -339,7 +339,7 @@ func (t *Take) noteSender(snd *sender, stored bool) {
 
 func (p *Packet) piece() moldcast.Piece {
 	if o := p.Origin; o != nil {
-		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Arrival: o.Arrival, Line: o.Line, Flags: o.Flags, Header: p.Header}
+		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: cmp.Or(o.Time, p.Stamp), Arrival: o.Arrival, Line: o.Line, Flags: o.Flags, Header: p.Header}
 	}
 	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Arrival: p.Stamp, Line: uint8(p.Line), Header: p.Header}
 }

@@ -1,0 +1,137 @@
+package importer
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+)
+
+// A silence of arbiter.NewDay begins a new take, but one wrong time must neither split a day
+// nor join two. So a packet that is so far from its predecessor waits for its followers, and
+// moldcast.JudgeTime compares it with its neighbours. The arbiter judges an outlier by the time
+// of a neighbour, but its own time is stored.
+//
+// The first and the last packet of a file have neighbours on one side only. They belong to
+// the day of those neighbours if the sequence numbers of their line continue.
+
+const (
+	maxHeld = 16  // packets; enough to include the next one of the same line
+	maxLost = 256 // messages between two packets that continue each other; a few full packets
+)
+
+// A position describes a packet of a line. The zero value continues with nothing.
+type position struct {
+	stamp moldcast.Stamp
+	id    arbiter.ID
+	next  moldcast.Seq // 0 if the packet has no number
+}
+
+func positionOf(p *arbiter.Packet) position {
+	return position{p.Stamp, arbiter.ID{Session: p.Session, Unit: p.Unit}, p.Range().Next}
+}
+
+func (at position) continuesWith(p *arbiter.Packet) bool {
+	isNear := at.next <= p.First && p.First-at.next <= maxLost
+	return at.next != 0 && at.id == positionOf(p).id && isNear
+}
+
+func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < arbiter.NewDay }
+
+// add imports a packet, which must have an Origin. An error ends the import.
+func (c *channel) add(p *arbiter.Packet) error {
+	if len(c.held) == 0 && !c.isSuspicious(p) {
+		c.offer(p)
+		return c.im.err
+	}
+	c.held = append(c.held, new(p.Clone()))
+	for len(c.held) == maxHeld || len(c.held) > 0 && !c.isSuspicious(c.held[0]) {
+		c.releaseFirst()
+	}
+	return c.im.err
+}
+
+// isSuspicious is also true for the first packet of a file.
+func (c *channel) isSuspicious(p *arbiter.Packet) bool {
+	return !p.Origin.Untimed && (c.previous == 0 || !sameDay(c.previous, p.Stamp))
+}
+
+// releaseAll offers the packets that wait, because no other one follows.
+func (c *channel) releaseAll() {
+	for len(c.held) > 0 {
+		c.releaseFirst()
+	}
+}
+
+func (c *channel) releaseFirst() {
+	p := c.held[0]
+	c.held = c.held[1:]
+	before, after := c.neighboursOf(p)
+	isFar := c.isSuspicious(p) && !sameDay(before, p.Stamp)
+	if isFar && moldcast.JudgeTime(before, p.Stamp, after, arbiter.NewDay/2) == moldcast.Outlier {
+		c.im.report.notef("%s: channel %s: the packet at sequence %d has the wrong time %s; it is stored, but begins no new take",
+			c.im.current.Name, c.name, p.First, p.Stamp.Time().UTC().Format(time.RFC3339))
+		p.Origin.Time = p.Stamp
+		p.Stamp = before
+	}
+	c.offer(p)
+}
+
+// neighboursOf returns two times to compare p with. Both are its own if it has no neighbours.
+func (c *channel) neighboursOf(p *arbiter.Packet) (before, after moldcast.Stamp) {
+	continuesP := func(q *arbiter.Packet) bool { return q.Line == p.Line && positionOf(p).continuesWith(q) }
+	isFirst, isLast := c.previous == 0, len(c.held) == 0
+	switch {
+	case !isFirst && !isLast:
+		return c.previous, c.held[0].Stamp
+	case isFirst && slices.ContainsFunc(c.held, continuesP):
+		return c.held[0].Stamp, c.held[min(1, len(c.held)-1)].Stamp
+	case isLast && c.lastOnLine[p.Line].continuesWith(p):
+		return c.previous, c.previous
+	}
+	return p.Stamp, p.Stamp
+}
+
+// ignoreOutliers corrects the times of a stored take. An outlier keeps its own time in the
+// archive, so the take would otherwise seem to reach into another day.
+func (t *take) ignoreOutliers(held *moldcast.Held, h *arbiter.History) {
+	const reach = maxHeld * maxLost // messages that hold maxHeld packets
+	coverage := t.View().Coverage()
+	if len(coverage) == 0 {
+		return
+	}
+	lowest, highest := coverage[0], coverage[len(coverage)-1]
+	lowest.Next = lowest.First + min(lowest.Next-lowest.First, reach)
+	highest.First = highest.Next - min(highest.Next-highest.First, reach)
+	first, last := t.timesOf(lowest), t.timesOf(highest)
+	if len(first) == 0 || len(last) == 0 {
+		return
+	}
+	begin, end := median(first[:min(len(first), maxHeld)]), median(last[max(0, len(last)-maxHeld):])
+	if h.From < begin && !sameDay(h.From, begin) {
+		h.From = begin
+	}
+	if h.To > end && !sameDay(h.To, end) {
+		h.To = end
+	}
+	if !sameDay(held.HeadTime, end) {
+		held.HeadTime = end
+	}
+}
+
+// timesOf returns the times of the stored packets in r, as far as they can be read.
+func (t *take) timesOf(r moldcast.Range) (times []moldcast.Stamp) {
+	for cursor := t.View().Cursor(r.First); cursor.Seq() < r.Next; {
+		piece, err := cursor.Next()
+		if err != nil {
+			break
+		}
+		times = append(times, piece.Time)
+	}
+	return times
+}
+
+func median(times []moldcast.Stamp) moldcast.Stamp {
+	return slices.Sorted(slices.Values(times))[len(times)/2]
+}
