@@ -57,7 +57,7 @@ func (d *day) recover() {
 func TestCompleteMeansAllThatOneSenderSent(t *testing.T) {
 	t.Parallel()
 	seen := map[store.Verdict]int{}
-	for seed := range uint64(envtest.Size(1000, 30)) {
+	for seed := range uint64(envtest.Size(1000, 10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runDay(t, seed, 1+int(seed%2), func(d *day) {
 				d.hasServer = d.rng.IntN(4) > 0

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -263,7 +264,7 @@ func TestServerMayPauseWithinItsBudget(t *testing.T) {
 	t.Parallel()
 	const budget = time.Minute
 	for _, outage := range []time.Duration{budget / 2, time.Hour} {
-		for answers := range 30 {
+		for answers := 0; answers < 30; answers += envtest.Size(1, 7) {
 			synctest.Test(t, func(t *testing.T) {
 				w, began, left := holed(t), time.Now(), answers
 				src := answerInBubble(t, func(r moldcast.Request) [][]byte {
@@ -293,7 +294,7 @@ func TestServerThatRestartsIsRefused(t *testing.T) {
 		"a late join": {{First: 150, Next: 201}},
 	} {
 		for _, outage := range []time.Duration{0, 100 * time.Millisecond, 2 * time.Second} {
-			for answers := 1; answers < 30; answers++ {
+			for answers := 1; answers < 30; answers += envtest.Size(1, 7) {
 				synctest.Test(t, func(t *testing.T) {
 					w, began, left := recording(t, held...), time.Now(), answers
 					src := answerInBubble(t, func(r moldcast.Request) [][]byte {

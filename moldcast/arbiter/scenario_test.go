@@ -207,7 +207,7 @@ func TestTakesOnLossyLines(t *testing.T) {
 // also have a request server that holds another take.
 func TestHostileHour(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Size(30, 2)) {
+	for seed := range uint64(envtest.Size(30, 1)) {
 		w := lossyWorld(t, seed)
 		if seed%4 == 1 || seed%4 == 2 {
 			w.stop()

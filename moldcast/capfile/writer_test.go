@@ -281,6 +281,7 @@ func BenchmarkWriter(b *testing.B) {
 
 // Wireshark decodes the file, reassembles its fragments and accepts its checksums.
 func TestWiresharkAcceptsWrittenFiles(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	tshark, err := exec.LookPath("tshark")
 	if err != nil {

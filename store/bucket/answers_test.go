@@ -185,6 +185,7 @@ func TestAStoreThatContradictsItselfLeavesNoDamage(t *testing.T) {
 }
 
 func TestNoiseIsNoLossOfUnsequencedPackets(t *testing.T) {
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	a := n.Writer()
@@ -257,6 +258,7 @@ func TestAnErrorNamesTheMissingFeature(t *testing.T) {
 }
 
 func TestANameSavesTheRequestsForOtherRecordings(t *testing.T) {
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	a := n.Writer()

@@ -203,6 +203,7 @@ func TestAHoldAndAReleaseConcernOnlyTheirOwnTake(t *testing.T) {
 
 // The parts of two nodes are joined by one segment. Without it, they look like two takes.
 func TestAHoldProtectsEachTakeThatIsNotProvedToDiffer(t *testing.T) {
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	for name, harm := range map[string]func(key string){
 		"deleted": func(key string) { s.Remove(s3test.Plain, key) },
@@ -421,6 +422,7 @@ func TestAMissingCopyOfAHoldIsNotedAndWrittenAgain(t *testing.T) {
 }
 
 func TestANodeReplacesAnyDeletedPiecesOfItsLog(t *testing.T) {
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	Check(errors.Join(n.upload(1, 101), n.hold(Day1)))

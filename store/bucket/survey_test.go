@@ -297,6 +297,7 @@ func TestADifferenceCountsOnlyIfItLasts(t *testing.T) {
 }
 
 func TestSegmentsThatNeverReachedABucketAreNoFault(t *testing.T) {
+	envtest.LongOnly(t)
 	startBucket(t)
 	for name, c := range map[string]struct {
 		afterFirstSegment func(*node)
@@ -341,6 +342,7 @@ func TestALocalPruneExplainsNoLossInTheBucket(t *testing.T) {
 }
 
 func TestTheWorkForAPieceDoesNotGrowWithTheLog(t *testing.T) {
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	a := uploadingNode(t, plainURL)
 	sealDay(a, Day1, func() { Check(Upload(Ctx, a, nil)) })
@@ -387,6 +389,7 @@ func awaitNextSecond(t *testing.T, s *s3test.Server) {
 }
 
 func TestForgedObjectsTakeNeitherTheNameNorThePlaceOfARecording(t *testing.T) {
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL + "/p")
 	n.uploadDays(Day1)
@@ -445,6 +448,7 @@ func TestALaterUploadWithEarlierTimesRanksLast(t *testing.T) {
 }
 
 func TestFoundDamageIsStoredUntilItEnds(t *testing.T) {
+	envtest.LongOnly(t)
 	s := startBucket(t)
 	url := plainURL + "/p"
 	newNode(url).uploadDays(Day1)

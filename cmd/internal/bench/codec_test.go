@@ -108,7 +108,10 @@ func checkSize(t *testing.T, f *Feed, goal float64) {
 	}
 }
 
-func TestSizeOfGenerated(t *testing.T) { checkSize(t, Generate(200_000, 4), 5.85) }
+func TestSizeOfGenerated(t *testing.T) {
+	envtest.LongOnly(t)
+	checkSize(t, Generate(200_000, 4), 5.85)
+}
 
 func TestSizeOfCorpus(t *testing.T) {
 	for _, f := range realFeeds {
@@ -119,6 +122,7 @@ func TestSizeOfCorpus(t *testing.T) {
 // The plan must also suit messages that occur only late in a segment, even if a
 // repair has added an old sequence to it.
 func TestSizeAfterChangeOfFeed(t *testing.T) {
+	envtest.LongOnly(t)
 	size := func(f *Feed) int {
 		s, err := f.Store(t.Context(), t.TempDir(), store.Options{BlockSize: 64 << 10}, f.Messages)
 		check(t, err)

@@ -103,7 +103,7 @@ func runDays(t *testing.T, feeds []string, minutes int) {
 	}
 }
 
-func TestTheFirstMinutesOfATradingDay(t *testing.T) { runDays(t, allFeeds, 2) }
+func TestTheFirstMinutesOfATradingDay(t *testing.T) { runDays(t, allFeeds, envtest.Size(2, 1)) }
 
 func TestATradingDayExceedsNoPublishedLimit(t *testing.T) {
 	envtest.LongOnly(t)
