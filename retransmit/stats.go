@@ -50,7 +50,7 @@ func (r Reason) String() string {
 }
 
 // Stats holds the counters of a Server. While the server is idle, Requests is
-// the sum of Answered, Unanswered and Pending. Package counters explains the tags.
+// the sum of Answered, Unanswered and Pending. Package measure explains the tags.
 type Stats struct {
 	Requests uint64 `json:"received" total:"requests"` // retransmission requests received
 	Answered uint64 `json:"answered"`                  // requests answered

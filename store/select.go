@@ -33,8 +33,8 @@ type Selection struct {
 	Refs []Ref // each one once
 	Days []Day // one for each name that is a date or "yesterday"
 
-	// Dates has the day on which a time of day lies. It lacks a recording for which that is
-	// the first such time in it.
+	// Dates says to which day of a recording a time of day refers. Without an entry, such a
+	// time means its first occurrence in the recording.
 	Dates map[Ref]string
 
 	// Shadowed has the names that mean a time, although a session has that name too.

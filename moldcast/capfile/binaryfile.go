@@ -22,20 +22,20 @@ const maxBinaryMessage = 65535
 
 // The errors of reading and writing.
 var (
-	ErrCutMessage   = errors.New("the file ends inside a message")
-	ErrEmptyMessage = errors.New("BinaryFILE cannot hold an empty message, because length 0 ends the file; use --format ndjson")
+	errCutMessage   = errors.New("the file ends inside a message")
+	errEmptyMessage = errors.New("BinaryFILE cannot hold an empty message, because length 0 ends the file; use --format ndjson")
 )
 
-// BinaryError is a read error with its position. Err is ErrCutMessage or the error of the
+// binaryError is a read error with its position. Err is errCutMessage or the error of the
 // underlying reader.
-type BinaryError struct {
+type binaryError struct {
 	Pos int64 // of the length field, in bytes from the start
 	Err error
 }
 
-func (e *BinaryError) Error() string { return fmt.Sprintf("byte %d: %v", e.Pos, e.Err) }
+func (e *binaryError) Error() string { return fmt.Sprintf("byte %d: %v", e.Pos, e.Err) }
 
-func (e *BinaryError) Unwrap() error { return e.Err }
+func (e *binaryError) Unwrap() error { return e.Err }
 
 // BinaryReader reads messages. It allocates nothing per message.
 type BinaryReader struct {
@@ -57,7 +57,7 @@ func (r *BinaryReader) Pos() int64 { return r.pos }
 func (r *BinaryReader) Ended() bool { return r.ended }
 
 // Next returns the next message, which is valid until the next call. The error
-// is io.EOF or an *BinaryError, and all later calls return it again.
+// is io.EOF or an *binaryError, and all later calls return it again.
 func (r *BinaryReader) Next() ([]byte, error) {
 	if r.err != nil {
 		return nil, r.err
@@ -88,9 +88,9 @@ func (r *BinaryReader) fail(got int, err error) error {
 	case err == io.EOF && got == 0:
 		r.err = io.EOF
 	case err == io.EOF:
-		r.err = &BinaryError{Pos: r.pos, Err: ErrCutMessage}
+		r.err = &binaryError{Pos: r.pos, Err: errCutMessage}
 	default:
-		r.err = &BinaryError{Pos: r.pos, Err: err}
+		r.err = &binaryError{Pos: r.pos, Err: err}
 	}
 	return r.err
 }

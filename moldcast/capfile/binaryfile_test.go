@@ -38,11 +38,11 @@ func TestBinaryReaderStopsAtTheEndOrAFault(t *testing.T) {
 		{"two messages", []byte{0, 1, 'a', 0, 2, 'b', 'c'}, 2, 7, false, nil},
 		{"with an end", []byte{0, 1, 'a', 0, 0}, 1, 5, true, nil},
 		{"bytes after the end", []byte{0, 1, 'a', 0, 0, 9, 9}, 1, 5, true, nil},
-		{"cut length", []byte{0, 1, 'a', 0}, 1, 3, false, ErrCutMessage},
-		{"cut message", []byte{0, 1, 'a', 0, 4, 'b', 'c'}, 1, 3, false, ErrCutMessage},
-		{"cut before its first byte", []byte{0, 1}, 0, 0, false, ErrCutMessage},
+		{"cut length", []byte{0, 1, 'a', 0}, 1, 3, false, errCutMessage},
+		{"cut message", []byte{0, 1, 'a', 0, 4, 'b', 'c'}, 1, 3, false, errCutMessage},
+		{"cut before its first byte", []byte{0, 1}, 0, 0, false, errCutMessage},
 		{"longest", long, 1, 65537, false, nil},
-		{"longest, cut", long[:65536], 0, 0, false, ErrCutMessage},
+		{"longest, cut", long[:65536], 0, 0, false, errCutMessage},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, in := range []io.Reader{bytes.NewReader(c.in), iotest.OneByteReader(bytes.NewReader(c.in)), iotest.DataErrReader(bytes.NewReader(c.in))} {
@@ -51,7 +51,7 @@ func TestBinaryReaderStopsAtTheEndOrAFault(t *testing.T) {
 				if len(msgs) != c.msgs || r.Pos() != c.pos || r.Ended() != c.ended {
 					t.Errorf("%d messages, at byte %d, ended %v; want %d, %d, %v", len(msgs), r.Pos(), r.Ended(), c.msgs, c.pos, c.ended)
 				}
-				var at *BinaryError
+				var at *binaryError
 				switch {
 				case c.err == nil && err != io.EOF:
 					t.Errorf("got %v, want io.EOF", err)
@@ -110,7 +110,7 @@ func FuzzBinaryReader(f *testing.F) {
 		if !bytes.HasPrefix(in, again) {
 			t.Fatalf("read %x from the input %x", again, in)
 		}
-		if bad := (*BinaryError)(nil); err != io.EOF && (!errors.As(err, &bad) || bad.Pos != int64(n) || !errors.Is(err, ErrCutMessage)) {
+		if bad := (*binaryError)(nil); err != io.EOF && (!errors.As(err, &bad) || bad.Pos != int64(n) || !errors.Is(err, errCutMessage)) {
 			t.Fatalf("%v at byte %d", err, n)
 		}
 		if r.Ended() {

@@ -39,7 +39,7 @@ func NewMessageWriter(w io.Writer, format Format) (m *MessageWriter, err error) 
 }
 
 // Write writes the messages of p. In pcap and pcapng they become one MoldUDP64 packet.
-// If a message is empty and the format is BinaryFile, Write stops there with ErrEmptyMessage.
+// If a message is empty and the format is BinaryFile, Write stops there with errEmptyMessage.
 func (m *MessageWriter) Write(p moldcast.Piece) error { return m.write(&p) }
 
 // WriteBlock is Write for many pieces.
@@ -63,11 +63,11 @@ func (m *MessageWriter) write(p *moldcast.Piece) error {
 		switch m.format {
 		case BinaryFile:
 			if len(out) == 0 {
-				return fmt.Errorf("message %d: %w", seq, ErrEmptyMessage)
+				return fmt.Errorf("message %d: %w", seq, errEmptyMessage)
 			}
 			out = framed[:moldcast.LengthSize+len(out)] // BinaryFILE has the framing of MoldUDP64.
 		case NDJSON:
-			m.scratch = AppendNDJSON(m.scratch[:0], Message{
+			m.scratch = appendNDJSON(m.scratch[:0], Message{
 				Seq: seq, Time: p.Time, Arrival: p.Arrival, Line: p.Line, Flags: p.Flags, More: rest.Len() > 0, Data: out,
 			})
 			out = m.scratch

@@ -26,7 +26,7 @@ import (
 //	flags    "repaired" if it answered a request; "more" if the next message is in the same packet
 //	data     the message in standard base64
 //
-// The NDJSONReader requires only data, and ignores unknown fields. It restores everything that AppendNDJSON wrote.
+// The NDJSONReader requires only data, and ignores unknown fields. It restores everything that appendNDJSON wrote.
 
 // Message is one line.
 type Message struct {
@@ -39,8 +39,8 @@ type Message struct {
 	Data    []byte
 }
 
-// AppendNDJSON appends m as one line.
-func AppendNDJSON(dst []byte, m Message) []byte {
+// appendNDJSON appends m as one line.
+func appendNDJSON(dst []byte, m Message) []byte {
 	dst = append(dst, `{"seq":`...)
 	dst = strconv.AppendUint(dst, uint64(m.Seq), 10)
 	dst = append(dst, `,"time":`...)
@@ -96,9 +96,9 @@ func (e *LineError) Unwrap() error { return e.Err }
 
 // The faults of a line, apart from invalid JSON.
 var (
-	ErrLineTooLong = errors.New("the line is longer than 256 KiB")
-	ErrCutLine     = errors.New("the file ends inside a line")
-	ErrNoData      = errors.New(`the field "data" is missing`)
+	errLineTooLong = errors.New("the line is longer than 256 KiB")
+	errCutLine     = errors.New("the file ends inside a line")
+	errNoData      = errors.New(`the field "data" is missing`)
 	ErrTime        = errors.New("the time is outside the years 1679..2261")
 	ErrTimeZero    = errors.New("the time 1970-01-01T00:00:00Z cannot be stored; omit it or use another")
 )
@@ -138,7 +138,7 @@ func (r *NDJSONReader) Next() (Message, error) {
 		r.line++
 		switch {
 		case err == bufio.ErrBufferFull:
-			r.err = &LineError{at, r.line, ErrLineTooLong}
+			r.err = &LineError{at, r.line, errLineTooLong}
 			continue
 		case err == io.EOF && len(b) == 0:
 			r.err = io.EOF
@@ -160,7 +160,7 @@ func (r *NDJSONReader) Next() (Message, error) {
 		m, bad := parseLine(text)
 		if bad != nil {
 			if err == io.EOF { // A last line without a newline was probably truncated.
-				bad = fmt.Errorf("%w (%v)", ErrCutLine, bad)
+				bad = fmt.Errorf("%w (%v)", errCutLine, bad)
 			}
 			r.err = &LineError{at, r.line, bad}
 			continue
@@ -190,7 +190,7 @@ func parseLine(b []byte) (m Message, err error) {
 		m.Line = uint8(n)
 	}
 	if !given(w.Data) {
-		return Message{}, ErrNoData
+		return Message{}, errNoData
 	}
 	var text string
 	if err := json.Unmarshal(w.Data, &text); err != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// parseFast reads a line that has exactly the form that AppendNDJSON writes, and returns
+// parseFast reads a line that has exactly the form that appendNDJSON writes, and returns
 // false for any other. It is about five times as fast as parseLine.
 func parseFast(b []byte) (m Message, ok bool) {
 	s := scanner{rest: b}

@@ -15,12 +15,12 @@ import (
 )
 
 func TestNDJSONHasTheDocumentedForm(t *testing.T) {
-	got := string(AppendNDJSON(nil, Message{Seq: 484311999, Time: 1473799831523595000, Arrival: 1473799831523595000, Data: []byte{0, 1, 2}}))
+	got := string(appendNDJSON(nil, Message{Seq: 484311999, Time: 1473799831523595000, Arrival: 1473799831523595000, Data: []byte{0, 1, 2}}))
 	want := `{"seq":484311999,"time":"2016-09-13T20:50:31.523595Z","flags":[],"data":"AAEC"}` + "\n"
 	if got != want {
 		t.Errorf("got  %swant %s", got, want)
 	}
-	got = string(AppendNDJSON(nil, Message{Seq: 1, Time: 1, Arrival: 2, Line: 255, Flags: moldcast.Repaired, More: true}))
+	got = string(appendNDJSON(nil, Message{Seq: 1, Time: 1, Arrival: 2, Line: 255, Flags: moldcast.Repaired, More: true}))
 	want = `{"seq":1,"time":"1970-01-01T00:00:00.000000001Z","arrival":"1970-01-01T00:00:00.000000002Z","line":255,"flags":["repaired","more"],"data":""}` + "\n"
 	if got != want {
 		t.Errorf("got  %swant %s", got, want)
@@ -47,7 +47,7 @@ func TestNDJSONIsReadBackUnchanged(t *testing.T) {
 		}), 0, 20).Draw(t, "messages")
 		var b []byte
 		for _, m := range want {
-			b = AppendNDJSON(b, m)
+			b = appendNDJSON(b, m)
 		}
 		r := NewNDJSONReader(bytes.NewReader(b))
 		for _, w := range want {
@@ -72,9 +72,9 @@ func TestFaultsOfNDJSONNameTheirPosition(t *testing.T) {
 		want     error
 		pos      int64
 	}{
-		{"cut", good + `{"seq":2,"ti`, ErrCutLine, 47},
-		{"no data", good + "\n" + `{"seq":2}` + "\n", ErrNoData, 48},
-		{"long", good + strings.Repeat("x", maxLine+1), ErrLineTooLong, 47},
+		{"cut", good + `{"seq":2,"ti`, errCutLine, 47},
+		{"no data", good + "\n" + `{"seq":2}` + "\n", errNoData, 48},
+		{"long", good + strings.Repeat("x", maxLine+1), errLineTooLong, 47},
 		{"time zero", good + `{"seq":2,"time":"1970-01-01T01:00:00+01:00","data":""}` + "\n", ErrTimeZero, 47},
 		{"time", good + `{"seq":2,"time":"0001-01-01T00:00:00Z","data":""}` + "\n", ErrTime, 47},
 		{"flag", good + `{"seq":2,"flags":["new"],"data":""}` + "\n", nil, 47},
@@ -102,7 +102,7 @@ func TestFaultsOfNDJSONNameTheirPosition(t *testing.T) {
 }
 
 func FuzzNDJSONReader(f *testing.F) {
-	f.Add(AppendNDJSON(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")}))
+	f.Add(appendNDJSON(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")}))
 	f.Add([]byte("{}\n{\"seq\":-1}\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := NewNDJSONReader(bytes.NewReader(b))
@@ -114,7 +114,7 @@ func FuzzNDJSONReader(f *testing.F) {
 				}
 				return
 			}
-			again, err := NewNDJSONReader(bytes.NewReader(AppendNDJSON(nil, m))).Next()
+			again, err := NewNDJSONReader(bytes.NewReader(appendNDJSON(nil, m))).Next()
 			if err != nil || !cmp.Equal(m, again) {
 				t.Fatalf("%+v became %+v, %v", m, again, err)
 			}
@@ -124,7 +124,7 @@ func FuzzNDJSONReader(f *testing.F) {
 
 // Both parsers give the same result for every line that parseFast accepts.
 func FuzzParseFast(f *testing.F) {
-	f.Add(bytes.TrimSpace(AppendNDJSON(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")})))
+	f.Add(bytes.TrimSpace(appendNDJSON(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")})))
 	f.Add([]byte(`{"seq":0,"time":null,"arrival":"2016-09-13T20:50:31.5Z","flags":["more"],"data":""}`))
 	f.Add([]byte(`{"seq":1,"time":"1970-01-01T00:00:00Z","flags":[],"data":""}`))
 	f.Add([]byte(`{"seq":07,"time":null,"flags":[],"data":"AA=="}`))
@@ -148,7 +148,7 @@ func TestParseFastReadsWhatIsWritten(t *testing.T) {
 		{Seq: 1 << 60, Time: 1, Arrival: 2, Line: 255, Flags: moldcast.Repaired, More: true, Data: []byte("a")},
 		{Seq: 2, Time: 1, Arrival: 1, More: true, Data: []byte("ab")},
 	} {
-		if got, ok := parseFast(bytes.TrimSpace(AppendNDJSON(nil, m))); !ok || !cmp.Equal(got, m) {
+		if got, ok := parseFast(bytes.TrimSpace(appendNDJSON(nil, m))); !ok || !cmp.Equal(got, m) {
 			t.Errorf("%+v, %v, want %+v", got, ok, m)
 		}
 	}

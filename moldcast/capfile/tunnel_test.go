@@ -14,6 +14,8 @@ import (
 	"github.com/google/gopacket"
 	"github.com/google/gopacket/layers"
 	"pgregory.net/rapid"
+
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
 var collector = netip.MustParseAddrPort("10.0.0.9:4789")
@@ -110,6 +112,7 @@ func TestEveryWrappingIsRemovedAndNoCutFrameVanishes(t *testing.T) {
 
 // Wireshark confirms that the frames of these tests are real.
 func TestWiresharkFindsTheDatagramInEveryWrapping(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	tshark, err := exec.LookPath("tshark")
 	if err != nil {

@@ -33,7 +33,6 @@ import (
 
 // Defaults and limits of a Config.
 const (
-	DefaultRetry     = 2 * time.Millisecond
 	DefaultBudget    = 10 * time.Second
 	DefaultThreshold = 10_000
 	DefaultRate      = 20_000
@@ -46,7 +45,6 @@ const (
 // Config configures a Schedule. A zero field selects its default.
 type Config struct {
 	Sources   []Limits      // at most MaxSources
-	Retry     time.Duration // the least time before a request is repeated
 	Budget    time.Duration // a gap without progress for this long is lost
 	Patience  time.Duration // the most that outages of a stream add to Budget
 	Threshold uint64        // a gap of more messages goes to a stream first
@@ -70,7 +68,6 @@ const MaxSettleRounds = 10
 
 // EnsureDefaults fills the fields that are zero.
 func (c *Config) EnsureDefaults() {
-	c.Retry = cmp.Or(c.Retry, DefaultRetry)
 	c.Budget = cmp.Or(c.Budget, DefaultBudget)
 	c.Threshold = cmp.Or(c.Threshold, DefaultThreshold)
 	if c.Pace == nil {

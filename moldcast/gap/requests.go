@@ -9,6 +9,7 @@ import (
 )
 
 const (
+	minRetry    = 2 * time.Millisecond
 	maxRetry    = 250 * time.Millisecond
 	maxTimeout  = 2 * time.Second
 	searchTries = 10 // after this many tries, requests begin at random places
@@ -195,7 +196,7 @@ func (s *Schedule) request(p *part, source int) {
 // for a server that is so slow that retries would flood it.
 func (s *Schedule) timeout(source int) time.Duration {
 	roundTrip := s.sources[source].roundTrip
-	return max(s.cfg.Retry, min(4*roundTrip, maxRetry), min(2*roundTrip, maxTimeout))
+	return max(minRetry, min(4*roundTrip, maxRetry), min(2*roundTrip, maxTimeout))
 }
 
 // fail handles a request that was not answered.
@@ -247,7 +248,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part) {
 	if expired && p.tries > 2 || s.isHopeless(p) || nowhere && s.cfg.Budget != Forever {
 		s.becomeLost(p)
 	}
-	wait := Backoff(s.timeout(p.source), max(maxRetry, s.cfg.Retry), p.tries-1)
+	wait := Backoff(s.timeout(p.source), maxRetry, p.tries-1)
 	if p.refused && s.sources[p.source].IsStream() {
 		wait *= 4 // Each try costs the peer a login.
 	}

@@ -67,12 +67,13 @@ func (f *disputeFinder) add(r *Reader, m Message) {
 		last.To = max(last.To, m.Time)
 	}
 	own := r.OwnTime()
-	f.isOpen = r.HasWrongTime()
-	if own != 0 && !f.isOpen && !r.ahead.inOrder() {
-		f.isOpen = own < f.ofStream[r.stream()]
+	isWrong := r.HasWrongTime()
+	if own != 0 && !isWrong && !r.ahead.inOrder() {
+		isWrong = own < f.ofStream[r.stream()]
 		f.ofStream[r.stream()] = own
 	}
-	if f.isOpen {
+	f.isOpen = isWrong
+	if isWrong {
 		f.found = f.found.add(Dispute{m.Seq, min(own, m.Time), max(m.Time, r.Clock)})
 	}
 }

@@ -140,11 +140,13 @@ func (s *Server) segments(client netip.Addr, a *answer, r *recovery.IEXRequest, 
 func (c *conn) serveIEX() error {
 	var r recovery.IEXRequest
 	var next moldcast.Seq // Ranges must rise across all requests of a connection.
-	for wait := stepTime; ; wait = iexNextRequest {
+	wait, hasRequested := stepTime, false
+	for {
 		frame, err := c.read(time.Now().Add(wait))
-		if err == errSilent && wait == iexNextRequest {
+		if err == errSilent && hasRequested {
 			return nil
 		}
+		wait, hasRequested = iexNextRequest, true
 		if err != nil {
 			return err
 		}

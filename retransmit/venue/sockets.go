@@ -114,13 +114,14 @@ func inBursts[T any](datagrams []T, send func([]T) (int, error)) error {
 
 // beat sends heartbeats to the answer groups. Some clients connect only after the first one.
 func (s *Server) beat(ctx context.Context) error {
-	for pause := time.Duration(0); mcast.Sleep(ctx, pause) == nil; pause = time.Second {
+	for ctx.Err() == nil {
 		for _, rec := range s.cfg.Recordings() {
 			err := s.multicast(rec.unit(), s.protocol.beat(rec.unit()))
 			if err != nil && ctx.Err() == nil && s.MayLog(retransmit.SendFailed) {
 				s.cfg.Log.Warn("a heartbeat could not be sent to an answer group", "error", err)
 			}
 		}
+		_ = mcast.Sleep(ctx, time.Second) // The loop checks ctx.
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ type Lead struct {
 const maxLeads = 1 << 15
 
 // leads counts messages by their lead in ns. It is exact until the table is full, and then
-// keeps fewer leading bits of each value. Package hist does not fit: it has no negative
+// keeps fewer leading bits of each value. measure.Histogram does not fit: it has no negative
 // values, and would be wrong by 17 s if a clock is wrong by 10 minutes.
 type leads struct {
 	counts  map[int64]uint64

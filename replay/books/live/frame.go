@@ -81,4 +81,7 @@ func encode(v any) []byte {
 }
 
 // inner returns the content of an encoded list or object, without its brackets.
-func inner(encoded []byte, brackets string) []byte { return bytes.Trim(encoded, brackets) }
+func inner(encoded []byte, brackets string) []byte {
+	encoded = bytes.TrimPrefix(encoded, []byte(brackets[:1]))
+	return bytes.TrimSuffix(encoded, []byte(brackets[1:]))
+}
