@@ -41,6 +41,7 @@ import (
 // With the argument "cboe", SESSION is the unit. The SESSION "nyse" selects that feed, which
 // has the options flag=N and reset. The option C selects a third line.
 func TestSenders(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	datadriven.RunTest(t, "testdata/senders", func(t *testing.T, d *datadriven.TestData) string {
 		return playTimeline(t, d.Input, d.HasArg("cboe"))

@@ -641,7 +641,11 @@ func scenarioSize() (n moldcast.Seq, seeds int) {
 func TestCaptureIsCorrectInEveryScenario(t *testing.T) {
 	t.Parallel()
 	n, seeds := scenarioSize()
+	selects := envtest.Sampler(4)
 	for _, x := range scenarios() {
+		if !selects() {
+			continue
+		}
 		for seed := range seeds {
 			t.Run(fmt.Sprintf("%s/%d", x.name, seed+1), func(t *testing.T) { x.run(t, envtest.Seed()+uint64(seed+1), n) })
 		}

@@ -246,6 +246,7 @@ func TestUnmountedArchiveIsNoDamage(t *testing.T) {
 
 // A loss that the journal has recorded must outlast any one flipped bit, and the seal.
 func TestFlippedBitErasesNoRecordedLoss(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	losses := map[string]func(*store.Recording){
 		"hole at the end": func(r *store.Recording) {

@@ -18,7 +18,6 @@ import (
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
@@ -181,16 +180,6 @@ func tempFile(t testing.TB, name string, b []byte) string {
 		t.Fatal(err)
 	}
 	return path
-}
-
-// sampler returns a function that selects every n-th case of a test, or each one with MOLDTAPE_LONG.
-// The cases are a product of several lists, so n should share no factor with their lengths.
-func sampler(n int) (selects func() bool) {
-	cases := -1
-	return func() bool {
-		cases++
-		return cases%envtest.Size(1, n) == 0
-	}
 }
 
 func archiveDir(t testing.TB) string { return filepath.Join(t.TempDir(), "archive") }

@@ -69,7 +69,7 @@ func TestWrongTimeDoesNotJoinTwoDays(t *testing.T) {
 }
 
 func TestPartsInAnyOrderLeaveNoJoin(t *testing.T) {
-	selects := sampler(5)
+	selects := envtest.Sampler(5)
 	var parts []string
 	for _, steps := range []string{"/1s, AB a1..500", "@1m, /1s, AB a501..1000", "@1h, /1s, AB a1001..1500", "@2h, /1s, AB a1501..2000"} {
 		parts = append(parts, captureFile(t, "x.pcap", timeline(t, steps)...))
@@ -128,7 +128,7 @@ func TestFileThatFillsAHoleLaterLeavesAJoin(t *testing.T) {
 
 // An export repeats both sides of each join with equal bytes, whoever has sent them.
 func TestOwnExportProvesNoJoin(t *testing.T) {
-	selects := sampler(5)
+	selects := envtest.Sampler(5)
 	recordings := map[string][]string{
 		"skip":        {"A a1..1000, @1m, A b1501..3000"},
 		"late fill":   {"A a1..1000, A a2001..3000", "@1m, A b1001..2000"},

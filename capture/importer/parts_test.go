@@ -86,7 +86,7 @@ func recordingsIn(t *testing.T, ar string) []store.Info {
 
 // Parts are one recording if their groups show it. Otherwise a note reports the split.
 func TestPartsWithAnyLinesInAnyOrderAreOneRecordingOrNoted(t *testing.T) {
-	selects := sampler(7)
+	selects := envtest.Sampler(7)
 	choices := [][]netip.AddrPort{{lineA, lineB}, {lineB, lineA}, {lineA}, {lineB}}
 	for _, name := range []string{"cboe-pitch", "moldudp64", "cme-mdp3"}[:envtest.Size(3, 1)] {
 		for i := range 16 {
@@ -328,7 +328,7 @@ func TestFilesOfHeartbeatsAreExportedInTheOrderOfTime(t *testing.T) {
 }
 
 func TestPartsAroundARollOverLeaveNoFalseHole(t *testing.T) {
-	selects := sampler(5)
+	selects := envtest.Sampler(5)
 	const lap = feed.Lap
 	for _, framing := range feed.All {
 		props := framing.Properties()

@@ -103,7 +103,7 @@ func checkTakes(t *testing.T, dir, want string) {
 // The takes do not depend on how the parts are spread over files and imports, or
 // on an earlier import that was cut short. A repetition changes nothing.
 func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
-	selects := sampler(7)
+	selects := envtest.Sampler(13)
 	for _, c := range []struct{ name, parts, want string }{
 		{"next day", "A a1..1000; @24h, A b1..1400", "a1..1000 | b1..1400"},
 		{"previous day", "@24h, A b1..1400; A a1..1000", "b1..1400 | a1..1000"},
@@ -205,7 +205,7 @@ func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
 }
 
 func TestImportIsNotSplitByAWrongTime(t *testing.T) {
-	selects := sampler(3)
+	selects := envtest.Sampler(3)
 	t.Parallel()
 	for _, c := range []struct {
 		steps string
@@ -251,7 +251,7 @@ func TestImportIsNotSplitByAWrongTime(t *testing.T) {
 func TestAWrongTimeAnywhereLeavesTwoDaysApart(t *testing.T) {
 	t.Parallel()
 	const day, packets = moldcast.Stamp(24 * time.Hour), 5
-	selects := sampler(7)
+	selects := envtest.Sampler(7)
 	for _, second := range []string{"b11..60", "b41..90", "b51..100"} {
 		for wrong := range 2 * packets {
 			for _, off := range []moldcast.Stamp{day, -day, 0} {

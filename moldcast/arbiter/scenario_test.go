@@ -276,6 +276,7 @@ func (s *sender) suffer() string {
 // The fewest requests are one for each full answer of each gap, and one more for
 // each request that is lost. A gap after a pause also needs a check.
 func TestRepairsAreCompleteAndCheap(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name              string
@@ -374,7 +375,7 @@ func TestFloodOfNamesDoesNotBlockASession(t *testing.T) {
 // under its own number.
 func FuzzArbiter(f *testing.F) {
 	random := envtest.Rand(1, 2)
-	for range 200 {
+	for range envtest.Size(200, 20) {
 		seed := make([]byte, 400)
 		for i := range seed {
 			seed[i] = byte(random.Uint32())

@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	_ "pgregory.net/rapid" // registers the flag that init sets
+	_ "pgregory.net/rapid" // registers the flags that init sets
 )
 
 func init() {
@@ -30,6 +30,10 @@ func init() {
 	const offset = 20161130
 	if err := flag.Set("rapid.seed", strconv.FormatUint(offset+Seed(), 10)); err != nil {
 		log.Fatal(err)
+	}
+	// The long tests try rapid's default of 100 cases. With the race detector, -short selects a fifth.
+	if !Long() && !Race {
+		_ = flag.Set("rapid.checks", "25") // The value is valid.
 	}
 	// The heaps of tests are small, so the collector would take a third of their time.
 	// A test binary that runs under the name moldtape keeps the program's setting.
@@ -61,6 +65,16 @@ func Size(full, sample int) int {
 		return full
 	}
 	return sample
+}
+
+// Sampler returns a function that selects every n-th case of a test, or each one with MOLDTAPE_LONG.
+// If the cases are a product of several lists, n should share no factor with their lengths.
+func Sampler(n int) (selects func() bool) {
+	cases := -1
+	return func() bool {
+		cases++
+		return cases%Size(1, n) == 0
+	}
 }
 
 // LongOnly skips the test unless MOLDTAPE_LONG is set. Call it directly in the

@@ -178,6 +178,7 @@ func TestIdleSeesTheKernel(t *testing.T) {
 }
 
 func TestHundredsOfGroupsCanBeReceived(t *testing.T) {
+	envtest.LongOnly(t)
 	onBothBackends(t, func(t *testing.T, b Backend) {
 		files := func() int { return len(must[[]os.DirEntry](t)(os.ReadDir("/proc/self/fd"))) }
 		before := files()

@@ -63,6 +63,7 @@ func cutLines(t *testing.T, file, text string) {
 }
 
 func TestDeletedFilesAreNamedUntilTheyAreRestored(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	unsealed := flippable(t)
 	sealed := copyOf(t, unsealed)
