@@ -19,7 +19,7 @@ func outcome(t *testing.T, script string) string {
 // Whatever the group on line C repeats, the result is that of lines without loss.
 func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Size(96, 8)) {
+	for seed := range uint64(envtest.Scaled(96, 8)) {
 		random := envtest.Rand(seed, 36)
 		name, first, host := []string{"nyse", "1"}[seed%2], []int{1, 5001}[seed/2%2], 1+seed/4%2
 		var lines, lost string
@@ -96,7 +96,7 @@ func TestResentMessagesNeedEvidence(t *testing.T) {
 // However much a Cboe line resembles a retransmission group, none of its messages is lost.
 func TestNoMessageOfASlowLineIsLost(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Size(120, 8)) {
+	for seed := range uint64(envtest.Scaled(120, 8)) {
 		random := envtest.Rand(seed, 37)
 		lag, last := 150+random.IntN(900), []int{400, 450, 2000}[random.IntN(3)]
 		script := "0s 1 1 1..200 for=1s\n1100ms 1 1 221..400 for=900ms\n"

@@ -57,7 +57,7 @@ func (d *day) recover() {
 func TestCompleteMeansAllThatOneSenderSent(t *testing.T) {
 	t.Parallel()
 	seen := map[store.Verdict]int{}
-	for seed := range uint64(envtest.Size(1000, 10)) {
+	for seed := range uint64(envtest.Scaled(1000, 10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runDay(t, seed, 1+int(seed%2), func(d *day) {
 				d.hasServer = d.rng.IntN(4) > 0
@@ -107,7 +107,7 @@ func (d *day) wantNothingForgotten(before verify.Report) {
 
 func TestOrdinaryBadDayIsComplete(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Size(200, 4)) {
+	for seed := range uint64(envtest.Scaled(200, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runDay(t, seed, 2, func(d *day) {
 				d.hasServer = true
@@ -326,7 +326,7 @@ func TestRestartedSenderNeverCompletesAnEmptyTake(t *testing.T) {
 
 func TestPowerFailureNeverKeepsMessagesWithoutTheirDoubt(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(envtest.Size(400, 50)) {
+	for seed := range uint64(envtest.Scaled(400, 50)) {
 		runDay(t, seed, 1, func(d *day) {
 			d.start()
 			d.send(50 + int(seed))

@@ -80,17 +80,22 @@ func (c *channel) releaseFirst() {
 
 // neighboursOf returns two times to compare p with. Both are its own if it has no neighbours.
 func (c *channel) neighboursOf(p *arbiter.Packet) (before, after moldcast.Stamp) {
-	continuesP := func(q *arbiter.Packet) bool { return q.Line == p.Line && positionOf(p).continuesWith(q) }
 	isFirst, isLast := c.previous == 0, len(c.held) == 0
 	switch {
 	case !isFirst && !isLast:
 		return c.previous, c.held[0].Stamp
-	case isFirst && slices.ContainsFunc(c.held, continuesP):
+	case isFirst && c.isContinued(p):
 		return c.held[0].Stamp, c.held[min(1, len(c.held)-1)].Stamp
 	case isLast && c.lastOnLine[p.Line].continuesWith(p):
 		return c.previous, c.previous
 	}
 	return p.Stamp, p.Stamp
+}
+
+// isContinued reports whether the next packet on the line of p continues its numbers.
+func (c *channel) isContinued(p *arbiter.Packet) bool {
+	i := slices.IndexFunc(c.held, func(q *arbiter.Packet) bool { return q.Line == p.Line && q.Unit == p.Unit })
+	return i >= 0 && positionOf(p).continuesWith(c.held[i])
 }
 
 // ignoreOutliers corrects the times of a stored take. An outlier keeps its own time in the

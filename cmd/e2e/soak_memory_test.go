@@ -20,14 +20,19 @@ import (
 // than 600 MB. With CAP_NET_RAW, "auto" uses receive rings.
 func Test64ChannelsStayWithinTheMemoryBudget(t *testing.T) {
 	envtest.LongOnly(t)
-	for _, rx := range []string{"auto", "udp"} {
-		t.Run(rx, func(t *testing.T) {
-			peak := recordChannels(t, rx)
-			t.Logf("peak resident memory: %d MB", peak/1e6)
-			if peak >= 600e6 && !envtest.Race {
-				t.Error("want less than 600 MB")
-			}
-		})
+	checkMemory(t, "auto")
+}
+
+func TestSoak64ChannelsWithoutRingsStayWithinTheMemoryBudget(t *testing.T) {
+	envtest.LongOnly(t)
+	checkMemory(t, "udp")
+}
+
+func checkMemory(t *testing.T, rx string) {
+	peak := recordChannels(t, rx)
+	t.Logf("peak resident memory: %d MB", peak/1e6)
+	if peak >= 600e6 && !envtest.Race {
+		t.Error("want less than 600 MB")
 	}
 }
 

@@ -50,7 +50,7 @@ func (t *take) unseenBorders() (borders []Range) {
 func TestForeignRepairsHaveAnOpenJoin(t *testing.T) {
 	t.Parallel()
 	mixed := 0
-	for seed := range uint64(envtest.Size(10_000, 500)) {
+	for seed := range uint64(envtest.Scaled(10_000, 500)) {
 		sources := [][]gap.Limits{{{}}, {{Reports: true}}, {{}, {}}, {{}, {Reports: true}}}[seed%4]
 		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: sources, Seed: seed}}, seed)
 		w.isDirect = w.random.IntN(4) > 0

@@ -11,7 +11,7 @@ import (
 
 // A peer has its own lines, so it may change its take while ours continues.
 func TestAPeerThatChangesItsTakeLeavesAnOpenJoin(t *testing.T) {
-	for seed := range uint64(envtest.Size(2000, 100)) {
+	for seed := range uint64(envtest.Scaled(2000, 100)) {
 		isStream := seed%2 == 0
 		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: isStream}}}}, seed)
 		changesAt, gapEvery := w.random.IntN(150), oneOf(w, 2, 10, 30)
@@ -63,7 +63,7 @@ func (w *world) serveFromPeer(r arbiter.Request) {
 // Two nodes inherit each other's joins, so even a brief one could stay. They lose adjacent
 // packets, at the beginning and after pauses. Their link may be down for some seconds.
 func TestPeersThatRepairEachOtherKeepNoJoin(t *testing.T) {
-	for seed := range uint64(envtest.Size(400, 20)) {
+	for seed := range uint64(envtest.Scaled(400, 20)) {
 		cfg := arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: seed%2 == 0}}}}
 		nodes := []*world{newWorld(t, cfg, seed), newWorld(t, cfg, seed)}
 		lossEvery, downFor := 3+nodes[0].random.IntN(100), oneOf(nodes[0], 0, 250)

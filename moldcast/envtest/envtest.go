@@ -2,7 +2,7 @@
 // tests import it. It reads three environment variables:
 //
 //	MOLDTAPE_LONG=1       runs the long tests too, and all tests at their full size
-//	MOLDTAPE_SEED=N       selects other random inputs; the default is 0
+//	MOLDTAPE_SEED=N       selects other random inputs, and more of them; the default is 0
 //	MOLDTAPE_CORPUS=DIR   names the folder of real capture files
 //
 // Importing the package fixes the seed of all property tests, so that a commit
@@ -65,6 +65,15 @@ func Size(full, sample int) int {
 		return full
 	}
 	return sample
+}
+
+// Scaled is Size for an expensive number of random trials or messages. Only a search with a new
+// MOLDTAPE_SEED gets the full number. The long tests of each commit get a fifth, or the sample.
+func Scaled(full, sample int) int {
+	if Seed() == 0 {
+		full = max(full/5, sample)
+	}
+	return Size(full, sample)
 }
 
 // Sampler returns a function that selects every n-th case of a test, or each one with MOLDTAPE_LONG.

@@ -107,6 +107,6 @@ func TestTheFirstMinutesOfATradingDay(t *testing.T) { runDays(t, allFeeds, envte
 
 func TestATradingDayExceedsNoPublishedLimit(t *testing.T) {
 	envtest.LongOnly(t)
-	runDays(t, []string{recovery.NYSE}, 390)
-	runDays(t, []string{recovery.Cboe, recovery.CME, recovery.IEX}, *otherMinutes)
+	runDays(t, []string{recovery.NYSE}, envtest.Scaled(390, 60))
+	runDays(t, []string{recovery.Cboe, recovery.CME, recovery.IEX}, envtest.Scaled(*otherMinutes, 10))
 }
