@@ -111,9 +111,11 @@ func (f *fetch) Deliver(now moldcast.Instant, answers []arbiter.Answer) arbiter.
 	}
 	for i := 0; i < len(answers) && f.err == nil; i++ {
 		p := &answers[i]
-		missing, _ := f.schedule.Missing(p.Range())
-		isUseful := !missing.Empty() || f.inspectsAll
-		if p.Session != f.request.Session || p.Kind != moldcast.Data || !isUseful {
+		if p.Session != f.request.Session || p.Kind != moldcast.Data {
+			continue
+		}
+		f.schedule.Answered(now, p.Source, p.Range())
+		if missing, _ := f.schedule.Missing(p.Range()); missing.Empty() && !f.inspectsAll {
 			continue
 		}
 		f.schedule.Fill(now, gap.Arrival{Range: p.Range(), Source: p.Source})

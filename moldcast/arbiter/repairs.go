@@ -165,6 +165,7 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 	if same > 0 && c.match == Same && t.renew(p) {
 		t.noteEqual(t.supplierOf(p.Source), p.Range())
 	}
+	t.gaps.Answered(now, p.Source, p.Range())
 	stored := t.repair(p)
 	if stream {
 		a.Counters.Streamed += stored

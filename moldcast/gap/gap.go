@@ -13,6 +13,10 @@
 // Gaps of the live stream are requested oldest first. Gaps from before the
 // start follow newest first, because senders forget old messages first.
 //
+// Each request includes the message before its range and the one after it, so that
+// the owner can compare the answer. A request server may lack the lower one, or end its
+// answer after it. The range is then requested without it.
+//
 // A request server answers from the first requested message or not at all. So
 // if a range gets no answer, every second retry requests only its end. The
 // length of that end doubles after an answer and shrinks after none. This finds
@@ -86,7 +90,7 @@ type Owner interface {
 	Room(first moldcast.Seq) bool
 
 	// Stored returns the bounds of the messages that an answer can be compared with.
-	// If they are empty, the requests to a batch server include no neighbour.
+	// If they are empty, requests include no neighbour.
 	Stored() moldcast.Range
 
 	// OnItsWay reports whether a slower line may still deliver r. Unlike Config.Awaited,
@@ -172,8 +176,5 @@ func (s *Schedule) RepairTimes() *measure.Histogram { return &s.repairTimes }
 
 // RoundTrip is the smoothed round trip of the server that answered last, or 0.
 func (s *Schedule) RoundTrip() time.Duration {
-	if len(s.sources) == 0 {
-		return 0
-	}
-	return s.sources[s.preferred].roundTrip
+	return s.cfg.Pace.roundTrips[s.preferred]
 }

@@ -16,6 +16,8 @@ const unansweredRate = 1000
 type Pace struct {
 	unanswered, channel, process *rate.Limiter
 	credit                       int // answers that have not permitted a request yet
+
+	roundTrips [MaxSources]time.Duration // smoothed; 0 before the first answer
 }
 
 // NewLimit allows perSecond requests, and a quarter of them at once.
@@ -47,6 +49,19 @@ func (p *Pace) Allow(now moldcast.Instant) bool {
 }
 
 func (p *Pace) answered() { p.credit = min(p.credit+1, MaxOutstanding) }
+
+// timeout is how long the answer of a source may take. It exceeds maxRetry only
+// for a server that is so slow that retries would flood it.
+func (p *Pace) timeout(source int) time.Duration {
+	roundTrip := p.roundTrips[source]
+	return max(minRetry, min(4*roundTrip, maxRetry), min(2*roundTrip, maxTimeout))
+}
+
+// Retry returns how long to wait for an answer of a source before the next try. tries is the
+// number of requests so far, including the one that waits. It is for requests outside a Schedule.
+func (p *Pace) Retry(source, tries int) time.Duration {
+	return Backoff(p.timeout(source), maxTimeout, tries-1)
+}
 
 // Backoff returns least, doubled for each failure, but no more than most.
 func Backoff(least, most time.Duration, failures int) time.Duration {

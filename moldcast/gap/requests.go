@@ -29,7 +29,6 @@ type source struct {
 	Limits
 	outstanding int // parts
 	batches     []*batch
-	roundTrip   time.Duration // smoothed; 0 before the first answer
 }
 
 func (s *Schedule) streaming(p *part) bool {
@@ -173,30 +172,44 @@ func (p *part) becomeRequested(source int) {
 	p.source = source
 	p.due = moldcast.Never
 	p.continues = false
+	p.answered = false
 	p.batch = nil
 	p.tries++
 }
 
 func (s *Schedule) request(p *part, source int) {
-	src, r := &s.sources[source], p.Range
+	src := &s.sources[source]
 	p.becomeRequested(source)
+	p.request = s.withNeighbours(p, src)
 	if !src.Reports {
-		if p.fromEnd {
-			p.step = min(cmp.Or(p.step, 4*s.perAnswer), p.Len())
-			r.First = r.Next - moldcast.Seq(p.step)
-		}
-		r.First = max(r.First, src.oldest(s.head))
-		r.Next = r.First + moldcast.Seq(min(r.Len(), cmp.Or(src.MaxMessages, moldcast.MaxCount)))
-		p.due = p.sent.Add(s.timeout(source))
+		p.request = s.forServer(p, src)
+		p.due = p.sent.Add(s.cfg.Pace.timeout(source))
 	}
-	s.owner.Request(source, r, p.isSpare())
+	s.owner.Request(source, p.request, p.isSpare())
 }
 
-// timeout is how long the answer of a source may take. It exceeds maxRetry only
-// for a server that is so slow that retries would flood it.
-func (s *Schedule) timeout(source int) time.Duration {
-	roundTrip := s.sources[source].roundTrip
-	return max(minRetry, min(4*roundTrip, maxRetry), min(2*roundTrip, maxTimeout))
+// withNeighbours returns p with the message before it and the one after it.
+func (s *Schedule) withNeighbours(p *part, src *source) moldcast.Range {
+	r, stored := p.Range, s.owner.Stored()
+	if !stored.Empty() && !p.bare && p.First > max(stored.First, src.oldest(s.head)) {
+		r.First--
+	}
+	if !stored.Empty() && p.Next < stored.Next {
+		r.Next++
+	}
+	return r
+}
+
+// forServer cuts the request of p to what a request server should receive now.
+func (s *Schedule) forServer(p *part, src *source) moldcast.Range {
+	r := p.request
+	if p.fromEnd {
+		p.step = min(cmp.Or(p.step, s.perAnswer/4+1), p.Len())
+		r.First = p.Next - moldcast.Seq(p.step)
+	}
+	r.First = max(r.First, src.oldest(s.head))
+	r.Next = r.First + moldcast.Seq(min(r.Len(), cmp.Or(src.MaxMessages, moldcast.MaxCount)))
+	return r
 }
 
 // fail handles a request that was not answered.
@@ -205,6 +218,7 @@ func (s *Schedule) fail(now moldcast.Instant, p *part) {
 	case p.source != s.preferred && len(s.sources) > 1 && s.random.IntN(2) == 0:
 		// Otherwise one of two sources would get only the requests for the end.
 	case !p.fromEnd:
+		p.bare = !p.bare
 		p.fromEnd = p.Len() > s.perAnswer || p.tries >= quickTries || p.lost
 	case p.tries < searchTries:
 		p.fromEnd, p.step = false, max(1, p.step/4)
@@ -248,7 +262,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part) {
 	if expired && p.tries > 2 || s.isHopeless(p) || nowhere && s.cfg.Budget != Forever {
 		s.becomeLost(p)
 	}
-	wait := Backoff(s.timeout(p.source), maxRetry, p.tries-1)
+	wait := Backoff(s.cfg.Pace.timeout(p.source), maxRetry, p.tries-1)
 	if p.refused && s.sources[p.source].IsStream() {
 		wait *= 4 // Each try costs the peer a login.
 	}
@@ -287,21 +301,41 @@ func (s *Schedule) becomeLost(p *part) {
 	}
 }
 
-// learn updates what is known of the server that has answered for p.
-func (s *Schedule) learn(now moldcast.Instant, p *part, a Arrival) {
-	src := &s.sources[a.Source]
-	if src.Reports {
+// Answered notes an answer that the owner believes. r is its whole range, including the
+// stored messages. Call it before Fill. The answer to a request of another Schedule is harmless.
+func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) {
+	if s.sources[source].Reports {
 		return
 	}
-	s.preferred = a.Source
+	s.each(moldcast.Range{First: r.First, Next: r.Next + 1}, func(p *part) {
+		isForPart := p.request.First == r.First
+		if isForPart {
+			s.learn(now, p, source, r)
+		}
+		if p.Overlaps(r) {
+			// A part that waits for another answer sends no second request.
+			p.answered = isForPart || p.state != requested
+		} else if isForPart {
+			// The answer has ended after the lower neighbour.
+			p.bare = true
+			p.fromEnd = false
+			s.becomeGap(now, p)
+		}
+	})
+}
+
+// learn updates what is known of the server that has answered for p.
+func (s *Schedule) learn(now moldcast.Instant, p *part, source int, r moldcast.Range) {
+	s.preferred = source
 	s.cfg.Pace.answered()
-	if a.Next < p.Next {
-		s.perAnswer = (s.perAnswer + a.Len()) / 2
+	if p.Overlaps(r) && r.Next < p.Next {
+		s.perAnswer = (s.perAnswer + r.Len()) / 2
 	}
 	// After a retry the answer may belong to an earlier request. The sample is
 	// then only a lower bound.
-	if sample := now.Sub(p.sent); p.tries == 1 || p.tries > 1 && sample > src.roundTrip {
-		src.roundTrip = (7*cmp.Or(src.roundTrip, sample) + sample) / 8
+	roundTrip := &s.cfg.Pace.roundTrips[source]
+	if sample := now.Sub(p.sent); p.tries == 1 || p.tries > 1 && sample > *roundTrip {
+		*roundTrip = (7*cmp.Or(*roundTrip, sample) + sample) / 8
 	}
 }
 
@@ -317,29 +351,39 @@ const (
 	Deferred                // The server has not handled the request, so it is no try.
 )
 
-// Finish notes that a source delivers no more of r.
+// Finish notes that a source delivers no more of r, which is a request or a part of one.
+// The request of another Schedule is harmless, so the owner may call Finish on all of them.
 func (s *Schedule) Finish(now moldcast.Instant, source int, r moldcast.Range, outcome Outcome) {
 	if s.sources[source].IsBatch() {
 		s.finishBatch(now, source, r, outcome)
 		return
 	}
-	s.split(r.First)
-	s.split(r.Next)
 	if s.find(r) == nil {
 		s.cfg.Pace.answered()
 	}
-	s.each(r, func(p *part) {
-		if p.state == requested && p.source == source {
-			p.tries = max(p.tries, 1)
-			p.refused = p.refused || outcome != Failed && outcome != Deferred
-			if outcome == Failed {
-				p.failed = now
-			}
-			if outcome == Lacking || outcome == Ended {
-				p.lacking |= 1 << source
-			}
-			s.rest(now, p)
+	for rest, p := r, s.find(r); p != nil; p = s.find(rest) {
+		rest.First = p.Next
+		// A part that is only the neighbour in this request waits for its own.
+		if p.state == requested && p.source == source && p.request.Intersect(r) == r {
+			s.finishPart(now, p.Intersect(r), outcome)
 		}
+	}
+}
+
+// finishPart lets r rest, which lies within one part that a stream was to deliver.
+func (s *Schedule) finishPart(now moldcast.Instant, r moldcast.Range, outcome Outcome) {
+	s.split(r.First)
+	s.split(r.Next)
+	s.each(r, func(p *part) {
+		p.tries = max(p.tries, 1)
+		p.refused = p.refused || outcome != Failed && outcome != Deferred
+		if outcome == Failed {
+			p.failed = now
+		}
+		if outcome == Lacking || outcome == Ended {
+			p.lacking |= 1 << p.source
+		}
+		s.rest(now, p)
 	})
 }
 

@@ -175,6 +175,9 @@ func (w *world) wait(d time.Duration) {
 }
 
 func (w *world) fill(r moldcast.Range, source int) {
+	if source != gap.Live {
+		w.schedule.Answered(w.now, source, r)
+	}
 	w.stored = moldcast.Range{First: min(cmp.Or(w.stored.First, r.First), r.First), Next: max(w.stored.Next, r.Next)}
 	w.schedule.Fill(w.now, gap.Arrival{Range: r, Time: moldcast.Stamp(w.now), Source: source, Head: w.head})
 }

@@ -59,9 +59,12 @@ type part struct {
 	lacking uint64           // a bit for each source that does not hold it
 	refused bool             // a stream has reported that it does not hold it
 
-	continues bool   // it follows directly on an answer
-	fromEnd   bool   // the next or outstanding request is only for its end
-	step      uint64 // the length of that end
+	request   moldcast.Range // the last one to a request server or stream
+	answered  bool           // the Fill that follows is its answer
+	bare      bool           // the next or outstanding request lacks the lower neighbour
+	continues bool           // it follows directly on an answer
+	fromEnd   bool           // the next or outstanding request is only for its end
+	step      uint64         // the length of that end
 
 	// These are for batch servers.
 	batch     *batch // of the last request, or nil
@@ -362,10 +365,8 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 	}
 	s.each(a.Range, func(p *part) {
 		s.countFill(now, p, a)
-		answered := a.Source != Live && !s.streaming(p) && !s.sources[a.Source].IsBatch()
-		if answered {
-			s.learn(now, p, a)
-		}
+		answered := p.answered
+		p.answered = false
 		if p.deadline != 0 {
 			p.deadline = now.Add(s.cfg.Budget)
 		}
@@ -374,13 +375,14 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 			p.batches = 0
 		}
 		if answered {
+			p.bare = false
 			s.becomeGap(now, p)
 		}
 		if p.First < a.First {
 			lower := *p
 			lower.Next, lower.after = a.First, a.Time
 			lower.continues = false
-			lower.fromEnd, lower.step = answered, 2*uint64(p.Next-a.First)
+			lower.fromEnd, lower.step = answered, max(s.perAnswer-1, 2*uint64(p.Next-a.First))
 			s.insert(&lower)
 		}
 		p.First, p.before = min(a.Next, p.Next), a.Time
