@@ -23,8 +23,6 @@ const (
 	reviewEvery = 500 * time.Millisecond
 	warnEvery   = 10 * time.Second // A lasting problem is logged at this interval.
 
-	strangerWarnEvery = 10 * time.Minute // A stranger must not be able to fill the log.
-
 	// catchUpLimit is how long after its start a channel lets packets wait for the disk.
 	catchUpLimit = 30 * time.Second
 )
@@ -32,17 +30,15 @@ const (
 // Channel captures one channel. The goroutine of Run owns its fields, and any
 // goroutine may call the other exported methods.
 type Channel struct {
-	cfg       Config
-	clock     mcast.Clock
-	log       *slog.Logger
-	inbox     *mcast.Inbox
-	receiver  *receiver.Receiver
-	feed      feed.Properties
-	sink      *sink
-	copies    *sink  // of the lines as received, or nil
-	strangers *sink  // nil for a raw feed
-	acks      *acker // or nil
-	senders   senderFile
+	cfg      Config
+	clock    mcast.Clock
+	log      *slog.Logger
+	inbox    *mcast.Inbox
+	receiver *receiver.Receiver
+	feed     feed.Properties
+	sink     *sink
+	copies   *sink  // of the lines as received, or nil
+	acks     *acker // or nil
 
 	began, nextReview moldcast.Instant
 	congestedAt       moldcast.Instant // see congested
@@ -123,7 +119,6 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	if c.copies != nil {
 		c.copies.archive = archive
 	}
-	c.openGate(archive)
 	if c.cfg.UntilEnd && c.feed.Endless {
 		c.log.Warn("--until-end will not stop the capture, because this feed has no end; set end_timeout, or send a signal", "feed", c.feed.Name)
 	}
@@ -135,7 +130,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	err := c.receiver.Run(ctx, c.step)
 	c.noteDrops(c.clock.Now())
 	c.inbox.Close()
-	err = errors.Join(err, c.closeGate(), c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies))
+	err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies))
 	if err != nil {
 		err = fmt.Errorf("channel %s: %w", c.Name(), err)
 	}
@@ -160,11 +155,7 @@ func (c *Channel) step(now moldcast.Instant) error {
 		c.nextReview = now.Add(reviewEvery)
 		c.review(now)
 	}
-	gate := c.receiver.Gate
-	if gate != nil && now >= c.senders.due {
-		c.storeSenders(now)
-	}
-	if c.cfg.UntilEnd && arb.Ended() && (gate == nil || !gate.Busy()) && !c.sink.storage().Failing() {
+	if c.cfg.UntilEnd && arb.Ended() && !c.sink.storage().Failing() {
 		c.warnOfUnstarted()
 		return receiver.ErrDone
 	}

@@ -115,7 +115,7 @@ func (r *recording) reportJoins() {
 	const text = "nothing shows that these messages belong to one take; the sender may have restarted"
 	since := r.unreported
 	r.unreported = 0
-	if since == 0 || r.sink.isOfStrangers() {
+	if since == 0 {
 		return
 	}
 	r.sink.background.Go(func() {

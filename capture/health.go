@@ -9,7 +9,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/gate"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
@@ -104,9 +103,7 @@ type health struct {
 
 	quota, requestServer venueCondition
 
-	stranger, sessionLimit condition
-	lastStranger           gate.Sighting
-	strangerAt             moldcast.Instant // when lastStranger was noticed
+	sessionLimit condition
 
 	warned   arbiter.Counters // at the last warning about counters
 	warnedAt moldcast.Instant
@@ -115,13 +112,12 @@ type health struct {
 // watchGaps runs after every batch, so that it also counts short gaps.
 func (c *Channel) watchGaps(now moldcast.Instant) {
 	open := false
-	g := c.receiver.Gate
 	for t := range c.receiver.Arbiter.Takes {
 		open = open || t.Repairing()
 		if rec := recordingOf(t); now >= rec.lag.due {
 			rec.lag.note(now, rec.Recording)
 			rec.noteTail(t)
-			rec.noteUndecided(t.Undecided() || g != nil && g.Undecided(t))
+			rec.noteUndecided(t.Undecided())
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {
@@ -149,7 +145,6 @@ func (c *Channel) watch(now moldcast.Instant) {
 	}
 	c.watchLines(now)
 	c.watchConflicts(now)
-	c.watchStrangers(now)
 	c.watchSessionLimit(now)
 	c.watchVenues(now, &h.quota, ReasonQuota, receiver.VenueSpent)
 	c.watchVenues(now, &h.requestServer, ReasonRequestServer, receiver.VenueRefused, receiver.VenueFailing)
@@ -252,7 +247,7 @@ func (c *Channel) watchCounters(now moldcast.Instant) {
 		c.log.Error("messages were dropped; they are requested when the disk has caught up", "queue_dropped", n.QueueDropped)
 		h.warnedAt = now
 	}
-	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 && !h.stranger.on {
+	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 {
 		c.log.Warn("packets arrive, but none is recorded; check --session and the source= of each line", "wrong_session", n.WrongSession)
 		h.warnedAt = now
 	}
@@ -308,7 +303,6 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	for i := range h.lines {
 		add(&h.conflicts[i], ReasonLineConflict, moldcast.LineName(i), "line "+moldcast.LineName(i)+" carries other messages than another line")
 	}
-	add(&h.stranger, ReasonStranger, moldcast.LineName(h.lastStranger.Line), c.describeStranger())
 	add(&h.sessionLimit, ReasonSessionLimit, "", sessionLimitText)
 	add(&h.quota.condition, ReasonQuota, "", h.quota.text)
 	add(&h.requestServer.condition, ReasonRequestServer, "", h.requestServer.text)

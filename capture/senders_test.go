@@ -48,26 +48,6 @@ func TestSenders(t *testing.T) {
 	})
 }
 
-// While the venue is alive, nothing that other addresses send changes its recording.
-func TestStrangersNeverChangeTheVenuesRecording(t *testing.T) {
-	t.Parallel()
-	for seed := range uint64(10) {
-		random := envtest.Rand(seed, 34)
-		script := "0s 1 DAY 1..500 for=1s\n1s 1 DAY beat=501 for=4s\n5s 1 DAY 501..1000 end for=2s\n8s stop\n"
-		for range 12 {
-			first := []int{1, 491, 501, 501, 1001, 1 + random.IntN(1100), 1 << 40}[random.IntN(7)]
-			script += fmt.Sprintf("%dms %d %s %d..%d %s for=%dms %s\n", 10+random.IntN(5000), 2+random.IntN(3),
-				[]string{"DAY", "DAY", "TEST"}[random.IntN(3)], first, first+random.IntN(400), []string{"a", "x", "x"}[random.IntN(3)],
-				1+random.IntN(1500), []string{"", "", "end", "names=20", "names=20 hosts=20"}[random.IntN(5)])
-		}
-		got := playTimeline(t, script, false)
-		ofVenue := regexp.MustCompile(`(?m)^test/.*[^)]$`).FindAllString(got, -1)
-		if !slices.Equal(ofVenue, []string{"test/DAY complete a[1..1000] current"}) || strings.Contains(got, "substitute") {
-			t.Fatalf("the script\n%sgives\n%s", script, got)
-		}
-	}
-}
-
 type timeline struct {
 	t       *testing.T
 	cboe    bool
@@ -321,14 +301,6 @@ func TestFullSessionTableDegrades(t *testing.T) {
 	got := playTimeline(t, "0s 1 OLD 1..100 end\n1s 1 F beat=1 names=300 for=3s\n4s status", false)
 	if status, _, _ := strings.Cut(got, "\n"); status != "4s: session_limit" {
 		t.Errorf("the status at %s", status)
-	}
-}
-
-func TestStrangerStoresOnlyItsShare(t *testing.T) {
-	envtest.LongOnly(t)
-	got := playTimeline(t, "0s 1 DAY 1..1000 end for=20s\n1s 9 TEST 1..20000 x end size=6000 for=18s", false)
-	if !regexp.MustCompile(`test/DAY complete .*\ntest/TEST incomplete x\[1\.\.11\d\d\d\]`).MatchString(got) {
-		t.Errorf("want about 64 MiB of the stranger, and its loss:\n%s", got)
 	}
 }
 

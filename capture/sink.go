@@ -74,21 +74,6 @@ func (s *sink) place(unit uint32) (channel string, f moldcast.Feed) {
 	return s.feed.Channel(s.channel.Name(), unit), moldcast.Feed{Name: s.feed.Name, Unit: unit, LineCopy: s == s.channel.copies}
 }
 
-func (s *sink) isOfStrangers() bool { return s == s.channel.strangers }
-
-// sinks returns the sinks whose recordings can pass from one to the other.
-func (c *Channel) sinks() []*sink {
-	return slices.DeleteFunc([]*sink{c.sink, c.strangers}, func(s *sink) bool { return s == nil })
-}
-
-// closed lists the recordings that are closed, or are being closed.
-func (c *Channel) closed() (list []*recording) {
-	for _, s := range c.sinks() {
-		list = append(list, s.closed...)
-	}
-	return list
-}
-
 // Load works in the background, because it may have to scan a whole journal.
 func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	if s.feed.Counts == feed.CountsArrivals {
@@ -98,7 +83,7 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	if result == nil {
 		result = make(chan loaded, 1)
 		s.loads[id] = result
-		closing := s.channel.closed()
+		closing := slices.Clone(s.closed)
 		s.loadBegan[id] = time.Now()
 		s.background.Go(func() {
 			result <- s.load(id, closing)
@@ -116,7 +101,7 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 		return nil, l.err
 	}
 	r := s.wrap(l.rec, id, l.held)
-	r.acknowledge()
+	s.channel.acks.follow(l.rec)
 	return []arbiter.Stored{{Recording: r, Session: l.rec.Ref().Session, Held: l.held}}, nil
 }
 
@@ -131,53 +116,30 @@ func (s *sink) loading() bool {
 }
 
 func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
-	channel, _ := s.place(id.Unit)
+	channel, f := s.place(id.Unit)
 	for _, r := range closing {
 		if r.Ref().Channel == channel && (r.Ref().Session == id.Session || s.feed.Dated()) {
 			<-r.released
 		}
 	}
-	c, err := s.choose(id)
-	if err == nil && c.replaces != nil {
-		err = s.retire(c.replaces.Ref())
+	current, err := currentView(s.archive, channel, id.Session)
+	if s.feed.Dated() && current == nil && err == nil {
+		current, err = newestTake(s.archive, channel, f) // The session may have begun on an earlier day.
 	}
-	if err != nil || c.take == nil {
+	if current == nil {
 		return loaded{err: err}
 	}
-	rec, err := s.archive.Record(c.take.Ref())
+	rec, err := s.archive.Record(current.Ref())
 	if err != nil {
 		return loaded{err: err}
-	}
-	isPromoted := c.take.Activity().Stranger && !c.stranger
-	if isPromoted {
-		rec.SetProvenance(provenanceOf(id.Sender, false))
-	}
-	if isPromoted || c.replaces != nil {
-		rec.SetCurrent(true)
 	}
 	return loaded{rec: rec, held: rec.Held()}
 }
 
-// retire makes a stored take stop answering for its session name.
-func (s *sink) retire(ref store.Ref) error {
-	rec, err := s.archive.Record(ref)
-	if err != nil {
-		return err
-	}
-	rec.SetCurrent(false)
-	return rec.Close()
-}
-
-func provenanceOf(s moldcast.LineSender, stranger bool) moldcast.Provenance {
-	if stranger || s.IsSubstitute() {
-		return moldcast.Provenance{Sender: s.Addr, Stranger: stranger}
-	}
-	return moldcast.Provenance{}
-}
-
 func (s *sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
+	channel, _ := s.place(id.Unit)
 	s.channel.creating.Store(true)
-	rec, err := s.create(id)
+	rec, err := s.archive.RecordNew(channel, id.Session)
 	s.channel.creating.Store(false)
 	s.noteOpen(err)
 	if err != nil {
@@ -189,24 +151,8 @@ func (s *sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
 	return s.wrap(rec, id, moldcast.Held{}), nil
 }
 
-func (s *sink) create(id arbiter.ID) (*store.Recording, error) {
-	channel, _ := s.place(id.Unit)
-	apart, err := s.keepsApart(id)
-	if err != nil {
-		return nil, err
-	}
-	rec, err := s.archive.RecordNew(channel, id.Session)
-	if err == nil {
-		rec.SetProvenance(provenanceOf(id.Sender, apart))
-	}
-	return rec, err
-}
-
-// logOf returns the log of a recording. Strangers must not be able to fill it.
+// logOf returns the log of a recording.
 func (s *sink) logOf(rec *store.Recording) *slog.Logger {
-	if s.isOfStrangers() {
-		return slog.New(slog.DiscardHandler)
-	}
 	return s.channel.log.With("session", rec.Ref().Session, "take", rec.Ref().Take)
 }
 
@@ -222,17 +168,11 @@ func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *re
 	rec.Lines(c.Lines())
 	_, f := s.place(id.Unit)
 	rec.Feed(f)
-	for _, other := range c.sinks() {
-		other.closed = slices.DeleteFunc(other.closed, func(o *recording) bool { return o.Ref() == rec.Ref() })
-	}
+	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == rec.Ref() })
 	log := s.logOf(rec)
-	args := []any{"stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes)}
-	if id.Sender.Addr.IsValid() {
-		args = append(args, "sender", id.Sender.Addr)
-	}
-	log.Info("recording a session", args...)
+	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
 	r := &recording{
-		Adapter: Adapter{rec, s.archive}, sink: s, log: log, ended: held.Ended, provenance: rec.View().Activity().Provenance,
+		Adapter: Adapter{rec, s.archive}, sink: s, log: log, ended: held.Ended,
 		began: c.clock.Wall(), released: make(chan struct{}),
 		statsAt: c.clock.Now().Add(-statsEvery), // The first statistics are due at once, because they mark a restart.
 	}
@@ -261,7 +201,6 @@ type recording struct {
 	log      *slog.Logger
 	released chan struct{} // is closed when the archive has closed it
 
-	provenance      moldcast.Provenance
 	ended, replaced bool
 	undecided       bool           // see noteUndecided
 	unreported      moldcast.Stamp // of the oldest join that is not reported yet, or 0
@@ -320,23 +259,9 @@ func (r *recording) Withdraw() {
 func (r *recording) SetCurrent(current bool) {
 	r.Recording.SetCurrent(current)
 	r.replaced = !current
-	if current {
-		r.acknowledge()
-	}
-}
-
-// acknowledge makes the acknowledgements follow r, if it is the venue's.
-func (r *recording) acknowledge() {
-	if c := r.sink.channel; r.sink == c.sink && !r.provenance.Stranger {
+	if c := r.sink.channel; current && r.sink == c.sink {
 		c.acks.follow(r.Recording)
 	}
-}
-
-func (r *recording) Provenance() moldcast.Provenance { return r.provenance }
-
-func (r *recording) SetProvenance(p moldcast.Provenance) {
-	r.provenance = p
-	r.Recording.SetProvenance(p)
 }
 
 func (r *recording) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
@@ -386,7 +311,7 @@ func (r *recording) hintFor(lost moldcast.Range, reason moldcast.HoleReason) str
 // Close works in the background, because it waits for a sync.
 func (r *recording) Close(t, next *arbiter.Take) {
 	s := r.sink
-	if next != nil && !recordingOf(next).provenance.Stranger {
+	if next != nil {
 		r.replaced = true
 		r.Supersede(recordingOf(next).Ref().String())
 		if !r.ended && next.Session() != t.Session() && !s.feed.Dated() {

@@ -286,9 +286,6 @@ func (c *Channel) status() Status {
 	if c.copies != nil {
 		st.LineCopies = c.copies.sessions(c.receiver.LineCopies, now)
 	}
-	if c.receiver.Gate != nil {
-		c.addSenders(&st, now)
-	}
 	n := &arb.Counters
 	st.Verdicts = Verdicts{
 		InOrder: n.Messages - n.Early - n.Late, Early: n.Early, Fill: n.Late - min(n.Late, n.Stale), Stale: n.Stale,
@@ -314,23 +311,6 @@ func (c *Channel) status() Status {
 	}
 	c.addHealth(&st, now)
 	return st
-}
-
-// addSenders adds what the gate knows. A substitute's takes may have become a stranger's.
-func (c *Channel) addSenders(st *Status, now moldcast.Instant) {
-	gate := c.receiver.Gate
-	for _, s := range gate.AppendSenders(nil) {
-		st.Senders = append(st.Senders, SenderStatus{s.Addr, moldcast.LineName(s.Line), s.Since.TimeOrNil()})
-	}
-	all := append(st.Sessions, c.strangers.sessions(gate.Strangers, now)...)
-	st.Sessions = []SessionStatus{}
-	for _, s := range all {
-		if s.Stranger {
-			st.Strangers = append(st.Strangers, s)
-		} else {
-			st.Sessions = append(st.Sessions, s)
-		}
-	}
 }
 
 // lineStatus also extends measured to the lines that have delivered nothing.
@@ -363,7 +343,7 @@ func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionSta
 }
 
 func (r *recording) status() SessionStatus {
-	st := SessionStatus{Channel: r.Ref().Channel, Session: r.Ref().Session, Take: r.Ref().Take, State: "live", Provenance: r.provenance, view: r.View()}
+	st := SessionStatus{Channel: r.Ref().Channel, Session: r.Ref().Session, Take: r.Ref().Take, State: "live", Provenance: r.View().Activity().Provenance, view: r.View()}
 	if r.ended || r.replaced {
 		st.State = StateEnded
 	}

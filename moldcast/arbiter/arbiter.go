@@ -47,10 +47,6 @@ type Arbiter struct {
 	closed       measure.LineTotals // of closed takes
 	sawEnd       bool
 	stopping     bool // see BeginStop
-
-	// A Gate sets these.
-	mayCreate func(first *Packet) bool // is asked before each new take
-	bySender  bool                     // each address has its own sessions
 }
 
 // A session is everything that arrives under one name and unit. In a dated feed
@@ -63,7 +59,6 @@ type session struct {
 	early            queue
 	admitted, loaded bool
 	retryAt          moldcast.Instant // after an error of the sink
-	createFailed     bool             // The next take is then a retry, which mayCreate must not count.
 
 	takes   []*Take // oldest first
 	current *Take
@@ -104,11 +99,7 @@ func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 		a.offerResent(p)
 		return
 	}
-	id := p.ID()
-	if a.bySender {
-		id.Sender.Addr = p.Sender.Addr()
-	}
-	s := a.session(id)
+	s := a.session(p.ID())
 	switch {
 	case s == nil:
 		a.Counters.WrongSession++
@@ -218,7 +209,6 @@ func (a *Arbiter) load(s *session) {
 		for _, st := range stored {
 			s.current = a.newTake(s, st.Recording, cmp.Or(st.Session, id.Session))
 			s.current.resume(st.Held)
-			s.current.chosenFor = id.Sender.Addr
 			s.current.history = st.History
 			s.current.lowestStamp = st.History.From
 		}

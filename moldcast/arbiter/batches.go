@@ -194,3 +194,10 @@ func (t *Take) extendForClient(p *Answer) {
 		t.extendDown(p.First, p.First, t.firstStamp)
 	}
 }
+
+// isFollowedBy reports whether a take of s has received packets of an address.
+func (s *session) isFollowedBy(addr netip.Addr) bool {
+	return slices.ContainsFunc(s.senders, func(snd *sender) bool {
+		return snd.addr == addr && (snd.take != nil || snd.last.take != nil)
+	})
+}

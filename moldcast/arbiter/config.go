@@ -33,7 +33,7 @@ type Config struct {
 
 	// Unchecked, if set, receives each unchecked join before the messages behind it are
 	// stored. Proved receives the same reason and range when the join has ended.
-	// Without Proved, no proofs are requested. Unchecked also receives the losses that a Gate causes.
+	// Without Proved, no proofs are requested.
 	Unchecked, Proved func(Recording, moldcast.Doubt)
 }
 
@@ -46,8 +46,7 @@ type Packet struct {
 	Age    time.Duration  // how long it has waited since then
 	Origin *Origin        // nil unless it is from a file
 
-	from   moldcast.LineSender // is set by a Gate
-	proved bool                // it has waited in a run, and a comparison has shown that it belongs to its take
+	proved bool // it has waited in a run, and a comparison has shown that it belongs to its take
 }
 
 // Errors with which a Sink controls the Arbiter. After any other error the
@@ -62,10 +61,6 @@ var (
 type ID struct {
 	Session moldcast.Session
 	Unit    uint32 // see feed.Packet
-
-	// Behind a Gate, these describe the packet that causes the call of the Sink.
-	Sender moldcast.LineSender
-	First  moldcast.Seq
 }
 
 // Sink provides the recordings. No method of a Sink or Recording may change the

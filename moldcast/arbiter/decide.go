@@ -415,19 +415,14 @@ func (a *Arbiter) createTake(s *session, first *Packet, cause string) (*Take, er
 		}
 		a.closeTake(s.takes[i])
 	}
-	if a.mayCreate != nil && !s.createFailed && !a.mayCreate(first) {
-		return nil, ErrUnwanted
-	}
 	id := a.idOf(s, first)
 	rec, err := a.sink.Create(id, cause)
-	s.createFailed = err != nil
 	if err != nil {
 		return nil, err
 	}
 	s.distrust()
 	t := a.newTake(s, rec, id.Session)
 	t.floor = a.cfg.From
-	t.creator = first.from.Addr
 	if s.current == nil {
 		s.current = t
 	}

@@ -75,11 +75,6 @@
 // has repeated a message of the lines, it cannot raise the head, and is stored behind an
 // unchecked join. It also leaves such a join if the lines are silent.
 //
-// # Strangers
-//
-// A capture puts a gate before its Arbiter, so that only the venue reaches it. Package gate
-// has those rules, and uses a [Control].
-//
 // # Limits
 //
 // MoldUDP64 has no authentication. A packet with the sender's address and with

@@ -129,7 +129,7 @@ func (t *Take) acceptResent(p *Packet, final bool) bool {
 	case match == Same && p.Range().Intersect(t.uncompared).Empty():
 		t.proveResender(by, p)
 	}
-	mayFill := by.match == Same || by.match == Unknown && !p.from.IsSubstitute()
+	mayFill := by.match == Same || by.match == Unknown
 	if !mayFill || t.BeginsFarAbove(p) {
 		a.ignoreResent(p)
 		return true
@@ -209,9 +209,6 @@ func (t *Take) noteResent(by *resender, p *Packet, match Match) {
 		links = new(supplier) // The venue may have restarted.
 	}
 	t.linkOrDoubt(links, supplied, moldcast.Range{})
-	if p.from.IsSubstitute() {
-		t.noteSubstitute(p)
-	}
 }
 
 // fillFrom stores the messages of p that t lacks, also beyond its ends.

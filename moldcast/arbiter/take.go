@@ -2,7 +2,6 @@ package arbiter
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -18,8 +17,6 @@ type Take struct {
 	name    moldcast.Session
 	rec     Recording
 	gaps    *gap.Schedule
-
-	creator, chosenFor netip.Addr // the member of a Gate for which it was created, or loaded
 
 	first        moldcast.Seq // where the recording begins
 	floor        moldcast.Seq // nothing below is wanted
@@ -148,6 +145,12 @@ func (t *Take) Repairing() bool { return t.active != 0 && t.gaps.Open() > 0 }
 
 // Current reports whether the take answers for its session name.
 func (t *Take) Current() bool { return t == t.session.current }
+
+// Ended reports whether the End of Session is confirmed.
+func (t *Take) Ended() bool { return t.ended }
+
+// HasMessages reports whether a message is stored.
+func (t *Take) HasMessages() bool { return t.lowest != 0 }
 
 // Forget stops requesting and storing the messages below floor.
 func (t *Take) Forget(floor moldcast.Seq) {
@@ -296,9 +299,6 @@ func (t *Take) accept(snd *sender, p *Packet) {
 		t.advance(snd, p)
 	}
 	t.link(snd, p, t.repeatsStored(p, same))
-	if p.from.IsSubstitute() {
-		t.noteSubstitute(p)
-	}
 	switch {
 	case p.Kind != moldcast.Data:
 		t.mark(snd, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})

@@ -35,10 +35,6 @@ func (a *Arbiter) idOf(s *session, p *Packet) ID {
 	if a.cfg.Feed.Dated() {
 		id.Session = a.cfg.Feed.DateName(id.Unit, p.Stamp)
 	}
-	if p.from.Addr.IsValid() {
-		id.Sender = p.from
-		id.First = p.First
-	}
 	return id
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/gate"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
@@ -43,9 +42,6 @@ func (*discarder) Create(arbiter.ID, string) (arbiter.Recording, error) { return
 func (*discarder) Start(moldcast.Seq)                                   {}
 func (*discarder) SetCurrent(bool)                                      {}
 
-func (*discarder) Provenance() (p moldcast.Provenance) { return p }
-func (*discarder) SetProvenance(moldcast.Provenance)   {}
-
 func (*discarder) Compare(moldcast.Seq, moldcast.Messages) arbiter.Match { return arbiter.Same }
 
 func (*discarder) CompareRecent(_ moldcast.Seq, m moldcast.Messages) (same, different int) {
@@ -60,7 +56,6 @@ func TestDatagramsDoNotAllocate(t *testing.T) {
 	inbox := mcast.NewInbox()
 	defer inbox.Close()
 	r := must(New(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}, inbox, new(discarder)))
-	r.Gate = gate.New(r.cfg.Clock.Now(), r.Arbiter, gate.Config{Named: make([]netip.Addr, 2)})
 	d, garbage, q := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}, mcast.Datagram{Data: []byte{1}}, uint64(1)
 	twoLines := func() {
 		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)

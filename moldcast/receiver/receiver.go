@@ -19,7 +19,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/gate"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
@@ -109,7 +108,6 @@ func (c *Config) EnsureDefaults() {
 type Receiver struct {
 	*Sources
 	Arbiter    *arbiter.Arbiter
-	Gate       *gate.Gate       // if set before Run, it judges the senders of the lines
 	LineCopies *arbiter.Arbiter // nil without Config.LineCopies
 
 	packet     arbiter.Packet // is reused for each datagram
@@ -186,12 +184,7 @@ func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 	}
 	r.RunCalls()
 	now = r.cfg.Clock.Now()
-	gateDue := moldcast.Never
-	if r.Gate != nil {
-		gateDue = r.Gate.Poll(now)
-	}
 	requests, next := r.Arbiter.Poll(now)
-	next = min(next, gateDue)
 	r.Send(now, requests)
 	if r.LineCopies != nil {
 		_, due := r.LineCopies.Poll(now)
@@ -242,17 +235,10 @@ func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
 	if r.unitByLine {
 		p.Unit = uint32(d.Line + 1)
 	}
-	ofVenue := true
-	switch {
-	case r.receiveOnGroup(now):
-	case r.Gate != nil:
-		ofVenue = r.Gate.Offer(now, p)
-	default:
+	if !r.receiveOnGroup(now) {
 		r.Arbiter.Offer(now, p)
 	}
-	if ofVenue {
-		r.lastPacket[d.Line] = now
-	}
+	r.lastPacket[d.Line] = now
 }
 
 // finish stores what the kernel has received, and repairs the last gaps.
@@ -297,7 +283,7 @@ func (r *Receiver) workUntil(limit time.Duration, done func(now moldcast.Instant
 	}
 }
 
-// LastPacket is when a line last delivered a valid packet that is not of a stranger, or 0.
+// LastPacket is when a line last delivered a valid packet, or 0.
 func (r *Receiver) LastPacket(line int) moldcast.Instant { return r.lastPacket[line] }
 
 // Malformed returns why the last malformed datagram of a line was refused, or nil.

@@ -122,7 +122,6 @@ var pure = []string{
 	"moldcast/feed",
 	"moldcast/fields",
 	"moldcast/gap",
-	"moldcast/gate",
 	"moldcast/impair",
 	"moldcast/measure",
 	"moldcast/quorum",
