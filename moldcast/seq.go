@@ -39,6 +39,9 @@ func (r Range) Overlaps(o Range) bool { return !r.Intersect(o).Empty() }
 // Includes reports whether o lies within r.
 func (r Range) Includes(o Range) bool { return r.First <= o.First && o.Next <= r.Next }
 
+// Only returns the range of the one message q.
+func Only(q Seq) Range { return Range{First: q, Next: q + 1} }
+
 // Span returns the smallest range that includes r and o. The zero Range adds nothing.
 func (r Range) Span(o Range) Range {
 	if r == (Range{}) || o == (Range{}) {

@@ -122,6 +122,7 @@ var pure = []string{
 	"moldcast/feed",
 	"moldcast/fields",
 	"moldcast/gap",
+	"moldcast/joins",
 	"moldcast/impair",
 	"moldcast/measure",
 	"moldcast/quorum",

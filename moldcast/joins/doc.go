@@ -1,0 +1,24 @@
+// Package joins knows which messages of a recording are not yet shown to be of one take.
+// It does no I/O, and has no clock.
+//
+// A seam is the border between two messages, and has the number of the upper one. An unchecked
+// join is a range whose seams may divide two takes. It is reported before its messages are
+// stored, so a crash cannot lose it.
+//
+// # The rule for all sources
+//
+// One answer comes from one take. So each request includes the stored neighbours of its gap.
+//
+//	the answer                                                 its new messages
+//	repeats the upper neighbour                                need no join
+//	repeats the lower one, and closes the hole or its tail     need no join
+//	repeats a stored message with other bytes                  are not stored
+//	is any other one                                           are stored behind a join
+//
+// That join reaches the upper neighbour, or else the lower one. If the neighbour is in doubt
+// itself, the new join includes that doubt. Messages inside an open join need no second one.
+// A join ends when equal answers have shown all its seams. So the repair is the proof.
+// A server ends each answer at an open join of its own, so two nodes cannot prove each other's doubt.
+//
+// A [Source] says what an answer shows. A [Table] holds the joins of one recording.
+package joins
