@@ -115,8 +115,8 @@ func (s *Space) Await(next moldcast.Seq) {
 	}
 }
 
-// Unchecked is store.View.Unchecked.
-func (s *Space) Unchecked() moldcast.Range { return s.view.Unchecked() }
+// UpToJoin is store.View.UpToJoin.
+func (s *Space) UpToJoin(r moldcast.Range) moldcast.Range { return s.view.UpToJoin(r) }
 
 // Block is store.View.Block.
 func (s *Space) Block(q moldcast.Seq) any { return s.view.Block(q) }

@@ -6,6 +6,10 @@
 // hole. A larger message is sent alone. Every other request is counted under
 // exactly one Reason.
 //
+// A receiver relies on all messages of an answer being of one take. So an answer
+// has at most one message of each unchecked join. A recovery stream cannot end
+// there, so it announces the joins instead.
+//
 // A StreamServer sends recovery streams over SoupBinTCP: an optional snapshot,
 // then stored messages, then live ones. Nothing is queued for a reader. A slow
 // reader reads the archive later, so it delays neither a capture nor other

@@ -56,7 +56,7 @@ type reader struct {
 	session   moldcast.Session // the client's name for the recording
 	chunk     *chunk
 	offset    int            // of the next message in chunk
-	unchecked moldcast.Range // that the client was told
+	unchecked moldcast.Range // that was announced last
 
 	// The owner changes these only under the mutex of the server.
 	info   ReaderInfo
@@ -215,7 +215,7 @@ func (r *reader) sendMessages(moved bool) {
 	switch missing, lost := r.holeAt(r.info.Next, err); {
 	case err == nil:
 		s.locked(func() { r.info.State = ReaderHistory })
-		r.declareJoins()
+		r.announceJoins(moldcast.Range{First: r.info.Next, Next: c.next})
 		if r.write(c.frames) {
 			s.locked(func() {
 				s.stats.Chunks++
@@ -238,9 +238,10 @@ func (r *reader) sendMessages(moved bool) {
 	}
 }
 
-// declareJoins keeps a client from using the next messages as a proof, if they are in doubt here.
-func (r *reader) declareJoins() {
-	if unchecked := r.feed.rec.Unchecked(); unchecked != r.unchecked && !unchecked.Empty() {
+// announceJoins precedes messages that have been read. A client must not take them
+// for a proof if they are in doubt here.
+func (r *reader) announceJoins(messages moldcast.Range) {
+	if unchecked := r.feed.rec.JoinsIn(messages); unchecked != r.unchecked {
 		r.unchecked = unchecked
 		r.write(soup.AppendUnchecked(nil, unchecked))
 	}

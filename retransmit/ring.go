@@ -36,5 +36,5 @@ func (r *ringView) Append(dst []byte, first moldcast.Seq, count, size int, _ boo
 // Block is never called, because nothing is on disk.
 func (r *ringView) Block(moldcast.Seq) any { return nil }
 
-// Unchecked is empty, because a ring holds what its sender has sent.
-func (r *ringView) Unchecked() moldcast.Range { return moldcast.Range{} }
+// UpToJoin returns r, because a ring holds what its sender has sent.
+func (*ringView) UpToJoin(r moldcast.Range) moldcast.Range { return r }

@@ -27,14 +27,14 @@ type Held interface {
 	// Append has the contract of store.View.Append. Unless cold is set, it must
 	// not wait: it returns store.ErrCold and the number of messages in memory.
 	Append(dst []byte, first moldcast.Seq, count, size int, cold bool) (out []byte, n int, err error)
-
-	// Unchecked returns a range with all unchecked joins of the take, or the zero range.
-	Unchecked() moldcast.Range
 }
 
 // View is a take from which requests are answered.
 type View interface {
 	Held
+
+	// UpToJoin has the contract of store.View.UpToJoin.
+	UpToJoin(r moldcast.Range) moldcast.Range
 
 	// Block names the disk read that message q needs. Requests share a read if
 	// their names print alike. It is called only after store.ErrCold.
@@ -56,7 +56,7 @@ func Listen(addr netip.AddrPort, log *slog.Logger) (*mcast.Conn, error) {
 	if addr.Addr().IsMulticast() {
 		return nil, fmt.Errorf("%w %v: requests are unicast", mcast.ErrAddress, addr)
 	}
-	return mcast.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: recvSize, ReadsTTL: true, Log: log})
+	return mcast.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: recvSize, Log: log})
 }
 
 // Config configures a Server. Only Conn and Sessions are required.
@@ -78,8 +78,6 @@ type Server struct {
 	*Meter
 	cfg      Config
 	deferred deferred
-	askers   askers  // Run owns it.
-	doubtLog rareLog // has one kind, because an answer is no Reason
 }
 
 // New returns a Server that does nothing until Run.
@@ -92,7 +90,7 @@ func New(cfg Config) (*Server, error) {
 		cfg.Clock = mcast.NewClock()
 	}
 	meter := NewMeter(cfg.Conn.LocalAddr(), cfg.Admit, cfg.Clock, cfg.Log)
-	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores), askers: askers{}, doubtLog: newRareLog(cfg.Log, 1)}, nil
+	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores)}, nil
 }
 
 // Stats returns the counters. Any goroutine may call it.
@@ -151,8 +149,6 @@ type request struct {
 	moldcast.Request
 	from  netip.AddrPort
 	local netip.Addr // the address of this host that it was sent to
-
-	hasAsked bool // see askers
 }
 
 // handle reports whether it has put an answer into out.
@@ -163,7 +159,6 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 		_, result.err = moldcast.ParseRequest(in.Data)
 	}
 	if why == NoReason {
-		r.hasAsked = s.askers.note(r) || moldcast.HasAskTTL(in.TTL)
 		v, ok := s.cfg.Sessions.Lookup(r.Session)
 		if !ok {
 			s.count(now, r, outcome{why: UnknownSession})
@@ -210,8 +205,6 @@ type outcome struct {
 	messages int   // in the answer; for onDisk, those in memory
 	bytes    int   // of the answer
 	err      error // of the View
-
-	joins moldcast.Range // of the recording that has answered
 }
 
 func (o outcome) exchange(r request) Exchange {
@@ -235,27 +228,30 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	header := moldcast.AppendHeader(out.Data[:0], r.Session, r.First, 0)
 	room := moldcast.PayloadSize(s.cfg.MTU) - len(header)
 	packet, n, err := v.Append(header, r.First, count, room, cold)
-	joins := v.Unchecked() // A join is stored before its messages, so it is read after them.
-	if r.hasAsked && n > 0 && !joins.Empty() && !errors.Is(err, store.ErrCold) {
-		packet, n, err = v.Append(header, r.First, n, room-moldcast.UncheckedSize, cold)
-		packet = moldcast.AppendUnchecked(packet, joins)
-	}
 	switch {
 	case !cold && errors.Is(err, store.ErrCold):
 		return outcome{why: onDisk, messages: n}
 	case len(packet) > moldcast.MaxDatagram:
 		return outcome{why: ReadFailed, err: errors.New("the message does not fit a datagram")}
 	case n > 0:
+		packet, n = endAtJoin(v, packet, r.First, n)
 		moldcast.AppendHeader(packet[:0], r.Session, r.First, uint16(n))
 		out.Data = packet
 		out.Dst = r.from
 		out.Local = r.local
-		return outcome{why: NoReason, messages: n, bytes: len(packet), joins: joins}
+		return outcome{why: NoReason, messages: n, bytes: len(packet)}
 	}
 	if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
 		return outcome{why: Missing, err: err}
 	}
 	return outcome{why: ReadFailed, err: err}
+}
+
+// endAtJoin shortens a packet with n messages, so that its receiver can rely on all being of one take.
+func endAtJoin(v View, packet []byte, first moldcast.Seq, n int) (shorter []byte, kept int) {
+	kept = int(v.UpToJoin(moldcast.Range{First: first, Next: first + moldcast.Seq(n)}).Len())
+	_, rest := moldcast.MessagesOf(packet[moldcast.HeaderSize:], n).Split(kept)
+	return packet[:len(packet)-len(rest.Framed())], kept
 }
 
 // count records the final outcome of a request. It reports whether there is an answer to send.
@@ -267,9 +263,6 @@ func (s *Server) count(now moldcast.Instant, r request, o outcome) bool {
 	case o.why == NotAllowed && s.log.due(int(o.why)):
 		s.log.Warn("request from outside the allow-list is not answered", "from", r.from, "session", r.Session,
 			"help", "to answer this client, add its network to the key allow")
-	case !o.joins.Empty() && !r.hasAsked && s.doubtLog.due(0):
-		s.doubtLog.Warn("a client has received messages without the doubt about their recording", "from", r.from, "session", r.Session,
-			"unchecked", o.joins, "help", "if that client records them, compare both copies with a third source, whatever their verdicts are")
 	case o.why == ReadFailed && s.log.due(int(o.why)):
 		s.log.Error("archive cannot be read for a request", "session", r.Session, "range", r.Range(), "error", o.err)
 	}

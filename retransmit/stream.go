@@ -26,6 +26,9 @@ import (
 type Recording interface {
 	Held
 
+	// JoinsIn has the contract of store.View.JoinsIn.
+	JoinsIn(r moldcast.Range) moldcast.Range
+
 	// Pieces has the contract of store.View.Pieces.
 	Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error)
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/snapshot"
@@ -30,6 +31,7 @@ type tape struct {
 	end         moldcast.Seq // 0: not ended
 	growing     bool
 	holes       []moldcast.Hole
+	joins       []moldcast.Range
 	padding     int // the most spaces after a message
 	fail        error
 	cold        moldcast.Seq  // the messages below it are on disk
@@ -656,4 +658,49 @@ func TestReaderAtAGapLeavesAReplacedTake(t *testing.T) {
 	})
 }
 
-func (v *tape) Unchecked() moldcast.Range { return moldcast.Range{} }
+func (v *tape) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, join := range v.joins {
+		if join.Overlaps(r) {
+			bounds = bounds.Span(join)
+		}
+	}
+	return bounds
+}
+
+// The connection stays open while joins begin and end. Each step stores ten messages.
+func TestAStreamAnnouncesEachJoinBeforeItsMessages(t *testing.T) {
+	old, short, long := moldcast.Range{First: 4, Next: 6}, moldcast.Range{First: 20, Next: 22}, moldcast.Range{First: 35, Next: 99}
+	steps := []struct {
+		joins []moldcast.Range
+		want  moldcast.Range
+	}{
+		{[]moldcast.Range{old}, old},
+		{[]moldcast.Range{old}, moldcast.Range{}},
+		{[]moldcast.Range{old, short}, short},
+		{[]moldcast.Range{old, short, long}, long},
+		{[]moldcast.Range{old, short, long}, long},
+		{[]moldcast.Range{old, short}, moldcast.Range{}},
+	}
+	v := &tape{first: 1, head: 1, growing: true}
+	world(t, v, StreamConfig{}, func(t *testing.T, _ *StreamServer, p *pipes) {
+		peers := receiver.Peers{Dial: func(context.Context, string) (net.Conn, error) { return p.dial(), nil }}
+		cfg := receiver.Config{Peers: peers, Clock: mcast.NewClock()}
+		conn, err := cfg.Connect(t.Context(), "", peers.Login(day1, 1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		for i, step := range steps {
+			head := moldcast.Seq(11 + 10*i)
+			v.set(func() { v.joins, v.head = step.joins, head })
+			for conn.Next() < head {
+				e, err := conn.Read(head, time.Minute)
+				if err != nil || e.Kind == soup.Data && conn.Unchecked() != step.want {
+					t.Fatalf("message %d comes with the joins %v, want %v: %v", e.First, conn.Unchecked(), step.want, err)
+				}
+			}
+		}
+	})
+}

@@ -107,4 +107,4 @@ func session(name string) moldcast.Session {
 	return s
 }
 
-func (v *memView) Unchecked() moldcast.Range { return moldcast.Range{} }
+func (*memView) UpToJoin(r moldcast.Range) moldcast.Range { return r }

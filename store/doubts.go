@@ -51,14 +51,21 @@ func (r *Recording) SettleDoubt(d moldcast.Doubt) {
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Settle(d)) })
 }
 
-// Unchecked returns a range with all joins that are not proved, or the zero range.
-func (v *View) Unchecked() (r moldcast.Range) {
-	v.locked(func(h *holdings) { r = h.ledger.Doubts.JoinBounds() })
-	return r
+// JoinsIn returns the bounds of the unchecked joins that have a message in r, or the zero range.
+// A join counts until it is proved, even if it is accepted.
+func (v *View) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
+	v.locked(func(h *holdings) { bounds = h.ledger.Doubts.JoinsIn(r) })
+	return bounds
 }
 
-// IsUnchecked reports whether one of those joins has a message in r.
-func (v *View) IsUnchecked(r moldcast.Range) (found bool) {
-	v.locked(func(h *holdings) { found = h.ledger.Doubts.HasJoinIn(r) })
-	return found
+// UpToJoin returns the leading part of r that is known to be of one take. It has at most one
+// message of each unchecked join, and it is empty only if r is.
+//
+// A join is stored before its messages. So call UpToJoin and JoinsIn after reading the messages.
+func (v *View) UpToJoin(r moldcast.Range) (part moldcast.Range) {
+	v.locked(func(h *holdings) { part = h.ledger.Doubts.UpToJoin(r) })
+	return part
 }
+
+// IsUnchecked reports whether an unchecked join has a message in r.
+func (v *View) IsUnchecked(r moldcast.Range) bool { return !v.JoinsIn(r).Empty() }

@@ -435,11 +435,11 @@ func TestAJoinThatAServerGetsDuringTheRepairIsInherited(t *testing.T) {
 		w, hasJoin := holed(t), false
 		src := answerInBubble(t, func(r moldcast.Request) [][]byte {
 			hasJoin = hasJoin || r.First > 60 && r.First < 140
-			p := packet(r.Session, r.First, min(int(r.Count), 7), message)
-			if hasJoin && r.Count == moldcast.AskCount {
-				p = moldcast.AppendUnchecked(p, moldcast.Range{First: 100, Next: 102})
+			count := min(int(r.Count), 7)
+			if hasJoin && r.First <= 100 { // The join is 100..101.
+				count = min(count, int(101-r.First))
 			}
-			return [][]byte{p}
+			return [][]byte{packet(r.Session, r.First, count, message)}
 		})
 		_, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 		if info := w.View().Info(); err != nil || info.Messages != 200 || info.Verdict != store.Unverified {

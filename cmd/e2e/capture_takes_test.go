@@ -109,7 +109,7 @@ func TestReusedNameIsAnotherTake(t *testing.T) {
 }
 
 // Without a source of repairs, nothing can show whether the sender has restarted.
-func TestUncheckedJoinIsInTheAuditLogAndInAReplay(t *testing.T) {
+func TestUncheckedJoinIsInTheAuditLog(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
@@ -122,16 +122,21 @@ func TestUncheckedJoinIsInTheAuditLogAndInAReplay(t *testing.T) {
 	if out := Run(t, dir, 0, "audit"); !regexp.MustCompile(` unchecked +default/E2E +1000\.\.1501`).MatchString(out) {
 		t.Errorf("audit prints %s", out)
 	}
+}
+
+// A receiver can recover each message, but a repair gets no proof from the replay.
+func TestAReplayEndsAnAnswerAtAnUncheckedJoin(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	dir := archiveWithJoin(t, 101, moldcast.Range{First: 50, Next: 53})
 	replay := Start(t, dir, "replay", "E2E", "--interface", "lo", "--group", "239.255.87.1:"+envtest.ReservePort(t),
-		"--to-seq", "1000", "--speed", "max", "--retransmit-listen", "127.0.0.1:0", "--linger", "1h")
-	server, answer := Dial(t, replay.Event("ready")["retransmit"].(string)), make([]byte, moldcast.MaxDatagram)
-	envtest.Eventually(t, "the replay declares the join", func() bool {
-		_, _ = server.Write(Request(1, moldcast.AskCount))
-		_ = server.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
-		n, _ := server.Read(answer)
-		_, joins := moldcast.CutUnchecked(answer[:n])
-		return joins == moldcast.Range{First: 1000, Next: 1502}
-	})
+		"--from-seq", "100", "--speed", "max", "--retransmit-listen", "127.0.0.1:0", "--linger", "1h")
+	asker := NewAsker(t, replay.Event("ready")["retransmit"].(string))
+	for first, next := range map[moldcast.Seq]moldcast.Seq{45: 51, 51: 52, 52: 62} {
+		if r := (moldcast.Request{Session: Session, First: first, Count: 10}); !bytes.Equal(asker.Ask(r, r), Packet(first, next)) {
+			t.Errorf("the answer from %d on does not end before %d", first, next)
+		}
+	}
 }
 
 func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {

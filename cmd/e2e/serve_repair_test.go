@@ -45,9 +45,6 @@ func partialServer(t *testing.T, has func(moldcast.Seq) bool) (addr string, unan
 	t.Helper()
 	unanswered = new(atomic.Int64)
 	conn := ServeAnswers(t, func(q moldcast.Request) []byte {
-		if q.Count == moldcast.AskCount { // Only its first message is wanted.
-			q.Count = 1
-		}
 		end := q.First
 		for end < q.Range().Next && end < q.First+25 && has(end) {
 			end++

@@ -103,14 +103,7 @@ func (c *ListenConfig) setUpUnicast(s *Conn, ifi *net.Interface) error {
 			return fmt.Errorf("%w %q: binding %v to it: %w", ErrInterface, ifi.Name, c.Addr, err)
 		}
 	}
-	err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1)
-	if c.SendTTL != 0 {
-		err = errors.Join(err, setOption(s.fd, unix.IPPROTO_IP, unix.IP_TTL, int(c.SendTTL)))
-	}
-	if c.ReadsTTL {
-		err = errors.Join(err, setOption(s.fd, unix.IPPROTO_IP, unix.IP_RECVTTL, 1))
-	}
-	if err != nil {
+	if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1); err != nil {
 		return err
 	}
 	return s.bind(c.Addr)

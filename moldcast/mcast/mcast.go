@@ -48,7 +48,6 @@ type Datagram struct {
 	Stamp     moldcast.Stamp // the arrival time in the kernel
 	Line      int            // set by Inbox.Pop; -1 if no line accepts its sender
 	Truncated bool           // Data holds only the first MaxDatagram bytes
-	TTL       uint8          // the remaining time to live; 0 without ListenConfig.ReadsTTL
 }
 
 // Socket is a *Conn, or a stand-in of a test. One goroutine may read while any number
@@ -101,10 +100,6 @@ type ListenConfig struct {
 	RingSize    int          // bytes, MinRingSize to MaxRingSize; default DefaultRingSize
 	MaxDatagram int          // bytes, at most 65535; default moldcast.MaxDatagram
 	Log         *slog.Logger // may be nil
-
-	// These two are for a unicast socket.
-	SendTTL  uint8 // the time to live of what it sends to unicast addresses; default: that of the system
-	ReadsTTL bool  // sets Datagram.TTL
 
 	// Keeper, if set, passes the sockets of OpenInboxes to the next process. All lines
 	// must have the same one. See Inbox.HandOver.

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-const controlSize = 112 // bytes for SCM_TIMESTAMPNS, SO_RXQ_OVFL, IP_PKTINFO and IP_TTL
+const controlSize = 96 // bytes for SCM_TIMESTAMPNS, SO_RXQ_OVFL and IP_PKTINFO
 
 // reader holds the arguments of recvmmsg.
 type reader struct {
@@ -124,8 +124,6 @@ func (s *Conn) finishRead(i int, d *Datagram) {
 			d.Stamp = moldcast.Stamp((*unix.Timespec)(unsafe.Pointer(&data[0])).Nano())
 		case c.Level == unix.IPPROTO_IP && c.Type == unix.IP_PKTINFO:
 			d.Local = netip.AddrFrom4((*unix.Inet4Pktinfo)(unsafe.Pointer(&data[0])).Spec_dst)
-		case c.Level == unix.IPPROTO_IP && c.Type == unix.IP_TTL:
-			d.TTL = uint8(*(*int32)(unsafe.Pointer(&data[0])))
 		}
 		control = rest
 	}

@@ -42,7 +42,7 @@ type Connection struct {
 	err              error  // follows the events
 	reason           string // the last debug packet
 
-	unchecked moldcast.Range // that the peer has declared
+	unchecked moldcast.Range // as the peer has announced last
 }
 
 // Connect opens a connection, which is closed when ctx is done.
@@ -62,6 +62,9 @@ func (c *Config) Connect(ctx context.Context, addr string, login soup.Login) (*C
 
 // Next is the sequence of the message that Read returns next.
 func (c *Connection) Next() moldcast.Seq { return c.next }
+
+// Unchecked includes the peer's unchecked joins in the messages that Read has returned last.
+func (c *Connection) Unchecked() moldcast.Range { return c.unchecked }
 
 // leadsTo reports whether reading on is cheaper than the login l, and has the same result.
 func (c *Connection) leadsTo(l soup.Login) bool {

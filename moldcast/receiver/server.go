@@ -25,9 +25,6 @@ func (s server) Limits() gap.Limits {
 
 func (s server) Request(req arbiter.Request) bool {
 	if host := cmp.Or(s.Addr.Addr(), req.Sender); host.IsValid() && !host.IsMulticast() {
-		if req.Asks {
-			req.Next = req.First + moldcast.AskCount
-		}
 		s.sources.outbox.add(req, netip.AddrPortFrom(host, s.Addr.Port()))
 		s.sources.counters.NaksSent++
 	}
@@ -87,18 +84,11 @@ func (s *Sources) Receive(now moldcast.Instant, d *mcast.Datagram) {
 		return
 	}
 	p := &arbiter.Packet{Line: d.Line, Sender: d.Src, Stamp: d.Stamp}
-	err := feed.MoldUDP64{}.Parse(d.Data, &p.Packet)
-	var unchecked moldcast.Range
-	if err == moldcast.ErrTrailing {
-		var packet []byte
-		packet, unchecked = moldcast.CutUnchecked(d.Data)
-		err = feed.MoldUDP64{}.Parse(packet, &p.Packet)
-	}
-	if err != nil {
+	if err := (feed.MoldUDP64{}).Parse(d.Data, &p.Packet); err != nil {
 		s.counters.Malformed++
 		return
 	}
-	s.deliver(now, arbiter.Answer{Packet: *p, Source: source, Unchecked: unchecked})
+	s.deliver(now, arbiter.Answer{Packet: *p, Source: source})
 }
 
 func (s *Sources) deliver(now moldcast.Instant, answer arbiter.Answer) {

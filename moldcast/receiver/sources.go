@@ -125,7 +125,7 @@ func OpenSources(cfg Config, inbox *mcast.Inbox) (*Sources, error) {
 		return nil, err
 	}
 	if len(cfg.Servers) > 0 && cfg.Requests == nil {
-		conn, err := mcast.Listen(mcast.ListenConfig{SendTTL: moldcast.AskTTL, Log: cfg.Log})
+		conn, err := mcast.Listen(mcast.ListenConfig{Log: cfg.Log})
 		if err != nil {
 			return nil, fmt.Errorf("socket for requests: %w", err)
 		}

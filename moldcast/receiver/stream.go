@@ -207,7 +207,7 @@ func (s *stream) deliver(req *arbiter.Request, e soup.Event) bool {
 	}
 	answer := req.Answer()
 	answer.Stamp = s.sources.cfg.Clock.Wall()
-	answer.Unchecked = s.conn.unchecked
+	answer.Unchecked = s.conn.Unchecked()
 	req.First = e.First + moldcast.Seq(e.Msgs.Len())
 	s.failures = 0
 	s.noteProgress(req, e.Msgs.Len(), answer.Stamp)

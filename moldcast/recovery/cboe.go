@@ -4,7 +4,7 @@ package recovery
 // 2.41.66. A frame has the header of feed.Cboe, with unit and sequence 0.
 
 const (
-	cboeHeader, cboeSequenceAt = 8, 4
+	cboeHeader = 8
 
 	cboeLogin, cboeLoginResponse, cboeGapRequest, cboeGapResponse = 1, 2, 3, 4
 )
@@ -79,9 +79,8 @@ type (
 
 	// CboeResponse answers a CboeRequest.
 	CboeResponse struct {
-		Request   CboeRequest
-		Status    CboeStatus
-		Unchecked bool // see the package comment
+		Request CboeRequest
+		Status  CboeStatus
 	}
 )
 
@@ -104,7 +103,7 @@ func ParseCboe(b []byte) ([]Message, error) {
 		if len(rest) < 2 || int(rest[0]) > len(rest) || int(rest[0]) < max(2, cboeSizes[rest[1]]) {
 			return nil, malformed("a message has a wrong length")
 		}
-		if m := parseCboeMessage(rest, le.Uint32(b[cboeSequenceAt:])); m != nil {
+		if m := parseCboeMessage(rest); m != nil {
 			messages = append(messages, m)
 		}
 		rest = rest[rest[0]:]
@@ -115,7 +114,7 @@ func ParseCboe(b []byte) ([]Message, error) {
 	return messages, nil
 }
 
-func parseCboeMessage(m []byte, sequence uint32) Message {
+func parseCboeMessage(m []byte) Message {
 	switch m[1] {
 	case cboeLogin:
 		return CboeLogin{Login{SubID: unpadded(m[2:6]), User: unpadded(m[6:10]), Password: unpadded(m[12:22])}}
@@ -124,7 +123,7 @@ func parseCboeMessage(m []byte, sequence uint32) Message {
 	case cboeGapRequest:
 		return parseCboeRange(m)
 	case cboeGapResponse:
-		return CboeResponse{parseCboeRange(m), CboeStatus(m[9]), sequence == uncheckedMark}
+		return CboeResponse{parseCboeRange(m), CboeStatus(m[9])}
 	}
 	return nil
 }
@@ -169,10 +168,6 @@ func (m CboeRequest) appendRange(dst []byte) []byte {
 
 // Append implements Message.
 func (m CboeResponse) Append(dst []byte) []byte {
-	start := len(dst)
 	dst = m.Request.appendRange(beginCboe(dst, cboeGapResponse))
-	if m.Unchecked {
-		le.PutUint32(dst[start+cboeSequenceAt:], uncheckedMark)
-	}
 	return append(dst, byte(m.Status))
 }

@@ -5,17 +5,6 @@
 // The Split functions cut a TCP stream into frames, for a bufio.Scanner. Its buffer
 // must hold MaxFrame bytes. Each Append method writes a whole frame. Numbers are
 // those on the wire: see feed.OnWire. All integers are little-endian.
-//
-// # Unchecked joins
-//
-// A moldtape server marks an answer if its own recording has an unchecked join in [JoinScope].
-// A moldtape client then takes no proof from that answer, and inherits the doubt with its messages.
-// The mark changes no size and no message, and a venue receives only ordinary requests.
-//
-//	Cboe  the unused sequence in the header of the Gap Response is 999,999,251
-//	NYSE  the nanoseconds of the Request Response are 999,999,251
-//	CME   a second Logon precedes the packets, if the request's ID begins with CMEAskPrefix
-//	IEX   the reserved byte of each datagram is 251
 package recovery
 
 import (

@@ -27,7 +27,9 @@ const (
 	holeFormat = "hole %d..%d"
 	gapFormat  = "gap %d..%d"
 
-	uncheckedFormat = "unchecked %d..%d" // the same for the server's unchecked joins
+	// The debug texts for the server's unchecked joins.
+	uncheckedFormat = "unchecked %d..%d"
+	uncheckedNone   = "unchecked none"
 )
 
 // Sizes, in bytes.

@@ -17,6 +17,7 @@
 // missing messages, it sends the debug text "gap FROM..TO" once. If they are
 // lost, it sends "hole FROM..TO" and closes. The client then logs in at TO+1.
 // "unchecked FROM..TO" says that the server may have mixed two takes in that range.
+// It precedes those messages, and applies until the next such text or "unchecked none".
 //
 // # Snapshots
 //

@@ -107,13 +107,20 @@ func AppendHeartbeat(dst []byte) []byte { return appendFrame(dst, typeBeat, "") 
 // AppendEnd appends the End of Session.
 func AppendEnd(dst []byte) []byte { return appendFrame(dst, typeEnd, "") }
 
-// AppendUnchecked says that the server has unchecked joins within r.
+// AppendUnchecked says that r includes all unchecked joins of the following messages.
+// It replaces the previous announcement. An empty r means that they have none.
 func AppendUnchecked(dst []byte, r moldcast.Range) []byte {
+	if r.Empty() {
+		return AppendDebug(dst, uncheckedNone)
+	}
 	return AppendDebug(dst, fmt.Sprintf(uncheckedFormat, r.First, r.Next-1))
 }
 
 // ParseUnchecked reads the text of AppendUnchecked.
 func ParseUnchecked(text string) (r moldcast.Range, ok bool) {
+	if text == uncheckedNone {
+		return r, true
+	}
 	n, _ := fmt.Sscanf(text, uncheckedFormat, &r.First, &r.Next)
 	r.Next++
 	return r, n == 2

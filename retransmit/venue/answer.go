@@ -9,7 +9,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 )
@@ -23,8 +22,7 @@ type answer struct {
 	wanted moldcast.Range
 	pieces []moldcast.Piece // in order, within wanted
 
-	unchecked bool // The answer must be marked; see package recovery.
-	lost      bool // The Witness withholds the packets.
+	lost bool // The Witness withholds the packets.
 }
 
 // request describes a for the statistics.
@@ -33,6 +31,11 @@ func (a *answer) request() moldcast.Request {
 		return moldcast.Request{}
 	}
 	return moldcast.Request{Session: a.rec.View.Ref().Session, First: a.wanted.First, Count: uint16(min(a.wanted.Len(), math.MaxUint16))}
+}
+
+// held returns the range from the first message of a to its last. It must have one.
+func (a *answer) held() moldcast.Range {
+	return a.pieces[0].Range().Span(a.pieces[len(a.pieces)-1].Range())
 }
 
 // missing returns the wanted ranges that a lacks.
@@ -77,6 +80,9 @@ func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error
 	if err := s.read(&a); err != nil {
 		return a, err
 	}
+	if rec.crossesJoin(a.held()) { // A client could complete a shorter answer with those to others.
+		return a, errJoin
+	}
 	// The newest message is the present, so that an old recording can be served.
 	age := time.Duration(rec.View.EstimateTime(head-1) - a.pieces[0].Time)
 	if s.limits.MaxAge > 0 && age > s.limits.MaxAge {
@@ -88,8 +94,7 @@ func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error
 
 // show passes an answer to the Witness. Refusals reach it through count.
 func (s *Server) show(a *answer) {
-	held := a.pieces[0].Range().Span(a.pieces[len(a.pieces)-1].Range())
-	x := retransmit.Exchange{Session: a.rec.View.Ref().Session, Wanted: a.wanted, Answered: held.Intersect(a.wanted), Why: retransmit.NoReason}
+	x := retransmit.Exchange{Session: a.rec.View.Ref().Session, Wanted: a.wanted, Answered: a.held().Intersect(a.wanted), Why: retransmit.NoReason}
 	if a.lost {
 		x.Answered = moldcast.Range{} // It shares the fate of an earlier range in the same request.
 	}
@@ -113,8 +118,6 @@ func (s *Server) read(a *answer) error {
 	}
 	switch {
 	case len(a.pieces) > 0:
-		// A join is stored before its messages, so it is read after them.
-		a.unchecked = a.unchecked || a.rec.View.IsUnchecked(recovery.JoinScope(a.wanted))
 		return nil
 	case a.wanted.First >= head:
 		return errBeyond

@@ -31,6 +31,7 @@ var cboeStatus = map[error]recovery.CboeStatus{
 	errBelow:     recovery.CboeOutOfRange,
 	errBeyond:    recovery.CboeOutOfRange,
 	errMissing:   recovery.CboeOutOfRange,
+	errJoin:      recovery.CboeOutOfRange,
 	errTooOld:    recovery.CboeOutOfRange,
 	errSecond:    recovery.CboeSecondQuota,
 	errMinute:    recovery.CboeMinuteQuota,
@@ -97,7 +98,7 @@ func (c *conn) logInCboe(messages []recovery.Message) (recovery.Login, error) {
 func (c *conn) answerCboe(login recovery.Login, r recovery.CboeRequest) {
 	s := c.server
 	a, err := c.fetchCboe(login, r)
-	c.respond(recovery.CboeResponse{Request: r, Status: cmp.Or(cboeStatus[err], recovery.CboeUnitDown), Unchecked: a.unchecked})
+	c.respond(recovery.CboeResponse{Request: r, Status: cmp.Or(cboeStatus[err], recovery.CboeUnitDown)})
 	if err == nil {
 		packets := a.packets(feed.Cboe{}, moldcast.PayloadSize(s.cfg.MTU))
 		s.charge(c.host, &a, packets)

@@ -3,7 +3,6 @@ package venue
 import (
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -45,8 +44,7 @@ func (c *conn) fetchCME() (answer, error) {
 	if err := s.cfg.Users.Check(c.host, logon.Login); err != nil {
 		return answer{}, err
 	}
-	accepted := recovery.CMEServerMessage{Kind: recovery.CMELogon, Seq: 1, Sent: now(), Schema: s.cfg.Options.Schema}
-	c.respond(accepted)
+	c.respond(recovery.CMEServerMessage{Kind: recovery.CMELogon, Seq: 1, Sent: now(), Schema: s.cfg.Options.Schema})
 	r, err := c.readCME(recovery.CMERequest)
 	if err != nil {
 		return answer{}, err
@@ -58,11 +56,7 @@ func (c *conn) fetchCME() (answer, error) {
 	if own := s.cfg.Options.Channel; !ok || own != nil && *own != r.Channel {
 		return answer{}, errChannel
 	}
-	a, err := s.fetch(rec, r.First, wireCount(r.First, r.Last))
-	if a.unchecked && strings.HasPrefix(r.ID, recovery.CMEAskPrefix) {
-		c.respond(accepted)
-	}
-	return a, err
+	return s.fetch(rec, r.First, wireCount(r.First, r.Last))
 }
 
 // readCME returns the next message, which must be of a kind. It skips heartbeats.

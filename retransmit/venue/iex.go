@@ -58,7 +58,7 @@ func describeIEX(r *recovery.IEXRequest) moldcast.Request {
 	return request
 }
 
-// answerIEXDatagram answers for the first numbers of a request, up to the venue's limit.
+// answerIEXDatagram answers for the first numbers of a request, up to the venue's limit or an unchecked join.
 func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) error {
 	rec, err := s.findIEX(r)
 	if err != nil {
@@ -71,6 +71,7 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 		left -= a.wanted.Len()
 		err = s.read(&a)
 		if err == nil {
+			a.pieces = moldcast.Below(a.pieces, rec.upToJoin(a.held()).Next)
 			s.show(&a)
 		}
 		if left == 0 || err != nil && !isAbsent(err) {
@@ -83,9 +84,6 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 	segments, err := s.segments(in.Src.Addr(), &a, r, moldcast.PayloadSize(s.cfg.MTU))
 	if err != nil {
 		return err
-	}
-	if a.unchecked {
-		recovery.MarkIEXUnchecked(segments)
 	}
 	out := make([]mcast.Datagram, len(segments))
 	for i, segment := range segments {
@@ -179,24 +177,32 @@ func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
 	}
 	rec.Served.Await(next)
 	first, head := rec.Served.Bounds()
-	result := errMissing
+	var held moldcast.Range
 	for _, wanted := range r.Ranges {
 		for rest := wanted.Intersect(moldcast.Range{First: first, Next: head}); !rest.Empty(); {
 			a := answer{rec: rec, wanted: s.nextPart(rec, rest)}
 			rest.First = a.wanted.Next
 			err := s.read(&a)
-			if err == nil {
-				s.show(&a)
-				err = c.sendIEX(&a, r)
+			if isAbsent(err) {
+				continue
 			}
-			if err == nil {
-				result = nil
-			} else if !isAbsent(err) {
+			if err != nil {
+				return err
+			}
+			held = held.Span(a.held())
+			if rec.crossesJoin(held) {
+				return errJoin
+			}
+			s.show(&a)
+			if err := c.sendIEX(&a, r); err != nil {
 				return err
 			}
 		}
 	}
-	return result
+	if held.Empty() {
+		return errMissing
+	}
+	return nil
 }
 
 // nextPart returns the beginning of a long range. It ends with a packet or with a hole.

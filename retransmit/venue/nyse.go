@@ -21,6 +21,7 @@ var nyseRefusals = map[error]recovery.NYSEStatus{
 	retransmit.ErrLogin: recovery.NYSENoSourceID,
 	errSeqZero:          recovery.NYSEBadRange,
 	errCountZero:        recovery.NYSEBadRange,
+	errJoin:             recovery.NYSEBadRange,
 	errTooMany:          recovery.NYSETooMany,
 	errDay:              recovery.NYSEDayQuota,
 	errChannel:          recovery.NYSENoChannel,
@@ -154,11 +155,7 @@ func (s *Server) nyseChannel(rec Recording) (recovery.NYSEChannel, bool) {
 func (n *nyseSession) answer(r recovery.NYSERequest, a answer, err error) {
 	c, s := n.conn, n.conn.server
 	status := cmp.Or(nyseRefusals[err], recovery.NYSEAccepted)
-	response := recovery.NYSEResponse{Header: n.header(), Request: r, Status: status}
-	if a.unchecked || len(a.pieces) > 0 && err != nil { // A failed read has not looked for joins.
-		response.MarkUnchecked()
-	}
-	c.respond(response)
+	c.respond(recovery.NYSEResponse{Header: n.header(), Request: r, Status: status})
 	n.responses++
 	if status == recovery.NYSEAccepted {
 		packets := a.packets(feed.NYSE{}, min(recovery.NYSEMaxPacket, moldcast.PayloadSize(s.cfg.MTU)))

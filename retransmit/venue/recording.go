@@ -12,6 +12,10 @@ import (
 type Recording struct {
 	View   *store.View
 	Served Served
+
+	// IsReplayed makes the server ignore the unchecked joins. A handler must be able to recover
+	// all that a replay has sent, and it does not repeat a refused request.
+	IsReplayed bool
 }
 
 // Served selects messages of a take, as replay.Space does. It must be safe for concurrent use.
@@ -26,6 +30,16 @@ type Served interface {
 	// a packet before the server knows of it, and a refusal would be final.
 	Await(next moldcast.Seq)
 }
+
+// upToJoin has the contract of store.View.UpToJoin.
+func (r Recording) upToJoin(held moldcast.Range) moldcast.Range {
+	if r.IsReplayed {
+		return held
+	}
+	return r.View.UpToJoin(held)
+}
+
+func (r Recording) crossesJoin(held moldcast.Range) bool { return r.upToJoin(held) != held }
 
 func (r Recording) unit() uint8 { return uint8(r.View.Feed().Unit) }
 
@@ -51,7 +65,7 @@ func Stored(list func() []*store.View) func() []Recording {
 		if time.Since(listed) > storedPoll {
 			recordings = nil
 			for _, v := range list() {
-				recordings = append(recordings, Recording{v, stored{v}})
+				recordings = append(recordings, Recording{View: v, Served: stored{v}})
 			}
 			listed = time.Now()
 		}

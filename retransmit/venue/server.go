@@ -140,10 +140,6 @@ func (s *Server) warnOfRecordings() {
 			s.cfg.Log.Warn("the venue's number of the channel is unknown, so requests for any channel are answered",
 				"recording", rec.View.Ref().String(), "help", "add channel=N to the address, and for NYSE product=N")
 		}
-		if joins := rec.View.Unchecked(); !joins.Empty() {
-			s.cfg.Log.Warn("a recording has unchecked joins, and only a moldtape client learns that",
-				"recording", rec.View.Ref().String(), "messages", joins.String(), "help", "prove them with `moldtape repair`")
-		}
 		if s.protocol.beat != nil && len(s.groupsOf(rec.unit())) == 0 {
 			s.cfg.Log.Warn("a unit has no answer group, so its requests are refused",
 				"recording", rec.View.Ref().String(), "help", "add answers=UNIT@G:P to the address")

@@ -122,7 +122,7 @@ func ListenReplay(c *config.Config, player *replay.Player, log *slog.Logger) (Re
 
 func recordingsOf(spaces []*replay.Space) (recordings []venue.Recording) {
 	for _, space := range spaces {
-		recordings = append(recordings, venue.Recording{View: space.View(), Served: space})
+		recordings = append(recordings, venue.Recording{View: space.View(), Served: space, IsReplayed: true})
 	}
 	return recordings
 }

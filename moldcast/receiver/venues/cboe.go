@@ -47,7 +47,6 @@ func requestCboe(ctx context.Context, s *source, req *query) error {
 	return s.link.request(ctx, req.Spare, func(c *connection) error {
 		c.send(request)
 		response, err := await(ctx, c, func(r recovery.CboeResponse) bool { return r.Request == request })
-		req.unchecked = response.Unchecked
 		if err != nil || response.Status == recovery.CboeAccepted {
 			return err
 		}

@@ -58,14 +58,16 @@ func requestCME(ctx context.Context, s *source, req *query) error {
 		defer c.close()
 		defer context.AfterFunc(ctx, c.close)()
 		c.send(recovery.CMEClientMessage{
-			Kind: recovery.CMERequest, Channel: *s.cfg.Options.Channel, ID: recovery.CMEAskPrefix + strconv.FormatInt(int64(now()), 36),
+			Kind: recovery.CMERequest, Channel: *s.cfg.Options.Channel, ID: strconv.FormatInt(int64(now()), 36),
 			First: uint32(req.First), Last: uint32(req.Next - 1),
 		})
-		packets, err := readCMEAnswer(c, req)
+		packets, err := readCMEAnswer(c, req.Range)
 		c.send(recovery.CMEClientMessage{Kind: recovery.CMELogout})
 		var answer arbiter.Answer
 		for _, packet := range packets {
-			s.receive(&mcast.Datagram{Data: packet, Src: s.cfg.Addr, Stamp: now()}, &answer)
+			if s.parse(&mcast.Datagram{Data: packet, Src: s.cfg.Addr, Stamp: now()}, &answer) {
+				req.exchange.add(&answer)
+			}
 		}
 		if len(packets) > 0 {
 			return nil
@@ -75,8 +77,7 @@ func requestCME(ctx context.Context, s *source, req *query) error {
 }
 
 // readCMEAnswer returns the requested packets that come in rising order, and why no more have come.
-func readCMEAnswer(c *connection, req *query) (packets [][]byte, err error) {
-	r := req.Range
+func readCMEAnswer(c *connection, r moldcast.Range) (packets [][]byte, err error) {
 	// A heartbeat may belong to the connection, whose numbers are not those of the feed. So it counts
 	// only if it has the next number, and no other packet follows with that number.
 	var heartbeat []byte
@@ -99,8 +100,6 @@ func readCMEAnswer(c *connection, req *query) (packets [][]byte, err error) {
 			keep(heartbeat, r.First)
 		}
 		switch {
-		case m.Kind == recovery.CMELogon:
-			req.unchecked = true
 		case m.Kind == recovery.CMELogout:
 			return packets, cmeRefusal(c, m, aboutRange)
 		case isWanted && !p.Repeatable:

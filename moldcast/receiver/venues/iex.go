@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
@@ -13,8 +14,11 @@ import (
 
 var errNoIEXHeader = errors.New("the recording has no packet that names its protocol and session, so only another archive can repair it")
 
-// requestIEX does not wait, because the protocol has no response.
-func requestIEX(_ context.Context, s *source, req *query) error {
+// requestIEX does not wait, because the protocol has no response. It receives until ctx is done.
+//
+// Each request has its own socket. A moldtape server ends an answer at an unchecked join,
+// and the answer to another request must not seem to continue it.
+func requestIEX(ctx context.Context, s *source, req *query) error {
 	protocol, hasProtocol := learn(s, req, func(p moldcast.Piece) (uint16, bool) {
 		id, _ := feed.IEXProtocolID(moldcast.Feed{Name: recovery.IEX}, p.Header)
 		return id, id != 0
@@ -25,9 +29,25 @@ func requestIEX(_ context.Context, s *source, req *query) error {
 		return errUnsent
 	}
 	request := recovery.IEXRequest{Protocol: protocol, Channel: req.Unit, Session: session, Ranges: []moldcast.Range{req.Range}}
-	if _, err := s.sockets[s.laneOf(req.Request)].WriteBatch([]mcast.Datagram{{Data: request.Append(nil), Dst: s.cfg.Addr}}); err != nil {
+	if err := s.sendDatagram(ctx, request.Append(nil), req.exchange); err != nil {
 		s.trouble.fail(fmt.Errorf("it cannot be reached: %w", err), freeBackoff)
 		return errUnsent
 	}
 	return nil
+}
+
+func (s *source) sendDatagram(ctx context.Context, request []byte, e *exchange) error {
+	socket, err := s.listen(mcast.ListenConfig{})
+	if err != nil {
+		return err
+	}
+	s.running.Go(func() {
+		s.read(ctx, socket, func(packets []arbiter.Answer) {
+			for i := range packets {
+				e.add(&packets[i])
+			}
+		})
+	})
+	_, err = socket.WriteBatch([]mcast.Datagram{{Data: request, Dst: s.cfg.Addr}})
+	return err
 }

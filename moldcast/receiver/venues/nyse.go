@@ -49,7 +49,6 @@ func requestNYSE(ctx context.Context, s *source, req *query) error {
 		request := recovery.NYSERequest{Header: nyseHeader(c), First: uint32(req.First), Last: uint32(req.Next - 1), SourceID: c.login.User, Channel: channel}
 		c.send(request)
 		response, err := await(ctx, c, func(r recovery.NYSEResponse) bool { return r.Request.Header.Seq == request.Header.Seq })
-		req.unchecked = response.IsUnchecked()
 		if err != nil || response.Status == recovery.NYSEAccepted {
 			return err
 		}
@@ -62,7 +61,7 @@ func (s *source) noteUnavailable(d *mcast.Datagram) {
 	messages, _ := recovery.ParseNYSE(d.Data) // The framing has checked it.
 	for _, m := range messages {
 		if u, ok := m.(recovery.NYSEUnavailable); ok && u.First > 0 {
-			s.pending.lack(d.Src.Addr(), moldcast.Range{First: moldcast.Seq(u.First), Next: moldcast.Seq(u.Last) + 1})
+			s.pending.lack(moldcast.Range{First: moldcast.Seq(u.First), Next: moldcast.Seq(u.Last) + 1})
 		}
 	}
 }

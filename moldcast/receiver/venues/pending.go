@@ -1,10 +1,8 @@
 package venues
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -14,66 +12,26 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
-const (
-	// reorderWait is how long the rest of an answer may take after its last message.
-	reorderWait = 50 * time.Millisecond
+// reorderWait is how long the rest of an answer may take after its last message.
+const reorderWait = 50 * time.Millisecond
 
-	// An answer is collected up to these sizes. Further packets count as not requested.
-	maxAnswerPackets = 4096
-	maxAnswerBytes   = 8 << 20
-	maxReplies       = 16
-)
-
-// An exchange collects the answer to one request.
+// An exchange collects the answer to one request. It keeps the first copy of each message, and
+// only those from the address that answers first. So another sender on the group adds nothing to it.
 type exchange struct {
 	request  arbiter.Request
-	lane     int // Only packets with this Line count.
 	laps     []lap
 	progress chan struct{}
 
-	// The mutex of pending guards these.
-	replies        []*reply
-	packets, bytes int
+	mu         sync.Mutex
+	missing    moldcast.Set
+	answers    []arbiter.Answer
+	answeredAt time.Time // of the first packet
 }
 
-// A reply is what one address has sent for a request. Anybody can send to a group. So replies
-// are never mixed, and a stored message in one of them says nothing about the others.
-type reply struct {
-	from    netip.Addr
-	began   time.Time
-	missing moldcast.Set
-	answers []arbiter.Answer
-
-	unchecked bool // A packet had the mark of package recovery.
-}
-
-// best returns the earliest of the most complete replies, or nil.
-func (e *exchange) best() *reply {
-	if len(e.replies) == 0 {
-		return nil
-	}
-	return slices.MinFunc(e.replies, func(a, b *reply) int { return cmp.Compare(a.missing.Count(), b.missing.Count()) })
-}
-
-// contradicts reports whether a message has arrived in two versions.
-func (e *exchange) contradicts() bool {
-	seen := make([][]byte, e.request.Len())
-	for _, r := range e.replies {
-		for _, p := range r.answers {
-			for i := p.First - e.request.First; p.Msgs.Len() > 0; i++ {
-				message := p.Msgs.Next()
-				if seen[i] != nil && !bytes.Equal(seen[i], message) {
-					return true
-				}
-				seen[i] = message
-			}
-		}
-	}
-	return false
-}
-
-func (e *exchange) isFull() bool {
-	return e.packets >= maxAnswerPackets || e.bytes >= maxAnswerBytes || len(e.replies) > maxReplies
+func newExchange(req arbiter.Request, rollsOver bool) *exchange {
+	e := &exchange{request: req, laps: lapsOf(req.Range, rollsOver), progress: make(chan struct{}, 1)}
+	e.missing.Add(req.Range)
+	return e
 }
 
 // A lap is a part of a request with the numbers that it has on the wire.
@@ -109,100 +67,66 @@ func (e *exchange) find(wire moldcast.Range) (covered moldcast.Range, offset mol
 	return moldcast.Range{}, 0
 }
 
-// cover notes that a range is no longer awaited from an address.
-func (e *exchange) cover(from netip.Addr, covered moldcast.Range) *reply {
-	i := slices.IndexFunc(e.replies, func(r *reply) bool { return r.from == from })
-	if i < 0 {
-		i = len(e.replies)
-		e.replies = append(e.replies, &reply{from: from, began: time.Now()})
-		e.replies[i].missing.Add(e.request.Range)
-	}
-	r := e.replies[i]
-	before := r.missing.Count()
-	r.missing.Remove(covered)
-	if r.missing.Count() < before && len(e.progress) == 0 {
+// cover notes that a range is no longer awaited. The caller holds the mutex.
+func (e *exchange) cover(r moldcast.Range) {
+	e.missing.Remove(r)
+	e.answeredAt = cmp.Or(e.answeredAt, time.Now())
+	if len(e.progress) == 0 {
 		e.progress <- struct{}{}
 	}
-	e.packets++
-	return r
 }
 
-// add copies the requested messages of p, and returns their number.
-func (e *exchange) add(p *arbiter.Answer, isMarked bool) uint64 {
+// add copies the messages of p that are still awaited. It reports whether all of p was requested.
+func (e *exchange) add(p *arbiter.Answer) (whole bool) {
 	isOwn := p.Unit == e.request.Unit && (p.Session == e.request.Session || p.Session == moldcast.Session{})
-	covered, offset := e.find(p.Range())
-	if !isOwn || p.Line != e.lane || e.isFull() || covered.Empty() {
-		return 0
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	hasOtherSender := len(e.answers) > 0 && e.answers[0].Sender.Addr() != p.Sender.Addr()
+	if !isOwn || hasOtherSender {
+		return false
 	}
+	covered, offset := e.find(p.Range())
+	for rest := covered; !rest.Empty(); {
+		part, isAwaited := e.missing.Cut(rest)
+		rest.First = part.Next
+		if isAwaited {
+			e.keep(p, part, offset)
+		}
+	}
+	return covered.Len() == p.Range().Len()
+}
+
+// keep copies a part of p. The numbers of the part are those of p plus offset.
+func (e *exchange) keep(p *arbiter.Answer, part moldcast.Range, offset moldcast.Seq) {
 	rest := p.AsRepair()
-	rest.Cut(int(covered.First - offset - p.First))
-	piece := rest.Cut(int(covered.Len()))
+	rest.Cut(int(part.First - offset - p.First))
+	piece := rest.Cut(int(part.Len()))
 	answer := e.request.Answer()
-	answer.First = covered.First
+	answer.First = part.First
 	answer.Msgs = piece.Msgs.Clone()
 	answer.Header = piece.Header
 	answer.Sender = p.Sender
 	answer.Stamp = p.Stamp
-	r := e.cover(p.Sender.Addr(), covered)
-	r.answers = append(r.answers, answer)
-	r.unchecked = r.unchecked || isMarked
-	e.bytes += len(piece.Msgs.Framed())
-	return covered.Len()
-}
-
-// pending holds the exchanges of a source, at most one for each of its workers.
-type pending struct {
-	mu        sync.Mutex
-	exchanges []*exchange
-}
-
-func (p *pending) begin(req arbiter.Request, lane int, rollsOver bool) *exchange {
-	e := &exchange{request: req, lane: lane, laps: lapsOf(req.Range, rollsOver), progress: make(chan struct{}, 1)}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.exchanges = append(p.exchanges, e)
-	return e
-}
-
-// end gives all fields of e to the caller.
-func (p *pending) end(e *exchange) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.exchanges = slices.DeleteFunc(p.exchanges, func(o *exchange) bool { return o == e })
-}
-
-// collect passes a packet to the exchanges. It reports whether one of them has requested all of it.
-func (p *pending) collect(packet *arbiter.Answer, isMarked bool) (whole bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, e := range p.exchanges {
-		if e.add(packet, isMarked) == packet.Range().Len() {
-			whole = true
-		}
-	}
-	return whole
+	e.answers = append(e.answers, answer)
+	e.cover(part)
 }
 
 // lack notes that the server will not send some numbers.
-func (p *pending) lack(from netip.Addr, wire moldcast.Range) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, e := range p.exchanges {
-		if covered, _ := e.find(wire); !covered.Empty() && !e.isFull() {
-			e.cover(from, covered)
-		}
+func (e *exchange) lack(wire moldcast.Range) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	covered, _ := e.find(wire)
+	if covered.Overlaps(e.missing.Bounds()) {
+		e.cover(covered)
 	}
 }
 
 // await returns when the answer is complete, or has made no progress for the time quiet.
-func (p *pending) await(ctx context.Context, e *exchange, quiet time.Duration) {
+func (e *exchange) await(ctx context.Context, quiet time.Duration) {
 	for {
-		p.mu.Lock()
-		missing := e.request.Range
-		if r := e.best(); r != nil {
-			missing = r.missing.Bounds()
-		}
-		p.mu.Unlock()
+		e.mu.Lock()
+		missing := e.missing.Bounds()
+		e.mu.Unlock()
 		if missing.Empty() {
 			return
 		}
@@ -216,5 +140,52 @@ func (p *pending) await(ctx context.Context, e *exchange, quiet time.Duration) {
 		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+// result ends the collection. It returns the packets in the order of their numbers.
+func (e *exchange) result() (answers []arbiter.Answer, answeredAt time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.missing.Clear()
+	slices.SortFunc(e.answers, func(a, b arbiter.Answer) int { return cmp.Compare(a.First, b.First) })
+	return e.answers, e.answeredAt
+}
+
+// pending holds the exchanges of a source, at most one for each of its workers.
+type pending struct {
+	mu        sync.Mutex
+	exchanges []*exchange
+}
+
+func (p *pending) begin(e *exchange) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.exchanges = append(p.exchanges, e)
+}
+
+func (p *pending) end(e *exchange) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.exchanges = slices.DeleteFunc(p.exchanges, func(o *exchange) bool { return o == e })
+}
+
+// collect passes a packet to the exchanges. It reports whether one of them has requested all of it.
+func (p *pending) collect(packet *arbiter.Answer) (whole bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, e := range p.exchanges {
+		if e.add(packet) {
+			whole = true
+		}
+	}
+	return whole
+}
+
+func (p *pending) lack(wire moldcast.Range) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, e := range p.exchanges {
+		e.lack(wire)
 	}
 }

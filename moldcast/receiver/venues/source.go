@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,7 +37,8 @@ const (
 type source struct {
 	*Server
 	shared  bool
-	sockets []mcast.Socket
+	groups  []mcast.Socket
+	running sync.WaitGroup
 	closing sync.Once
 
 	gaps, checks chan arbiter.Request
@@ -52,22 +54,16 @@ type source struct {
 // Open implements receiver.Venue. It joins the groups, but does not connect yet.
 func (s *Server) Open(log *slog.Logger, shared bool) (receiver.VenueSource, error) {
 	src := &source{Server: s, shared: shared, gaps: make(chan arbiter.Request, maxQueued), checks: make(chan arbiter.Request, maxChecks)}
-	var configs []mcast.ListenConfig
-	if s.link == nil {
-		configs = append(configs, mcast.ListenConfig{Log: log}, mcast.ListenConfig{Log: log}) // see laneOf
-	} else {
+	if s.link != nil {
 		s.link.sources.Add(1)
 	}
 	for _, group := range s.cfg.Options.Answers {
-		configs = append(configs, mcast.ListenConfig{Addr: group.Addr, Interface: s.cfg.Interface, Log: log})
-	}
-	for _, config := range configs {
-		socket, err := s.listen(config)
+		socket, err := s.listen(mcast.ListenConfig{Addr: group.Addr, Interface: s.cfg.Interface, Log: log})
 		if err != nil {
 			src.Close()
 			return nil, fmt.Errorf("the answers of %v cannot be received: %w", s.cfg.Addr, err)
 		}
-		src.sockets = append(src.sockets, socket)
+		src.groups = append(src.groups, socket)
 	}
 	return src, nil
 }
@@ -75,17 +71,13 @@ func (s *Server) Open(log *slog.Logger, shared bool) (receiver.VenueSource, erro
 // Close also ends the connection, if no other source uses it. It must not be called during Run.
 func (s *source) Close() {
 	s.closing.Do(func() {
-		s.closeSockets()
+		for _, socket := range s.groups {
+			socket.Close()
+		}
 		if s.link != nil && s.link.sources.Add(-1) == 0 {
 			s.link.disconnect()
 		}
 	})
-}
-
-func (s *source) closeSockets() {
-	for _, socket := range s.sockets {
-		socket.Close()
-	}
 }
 
 func (s *source) Limits() gap.Limits {
@@ -121,9 +113,8 @@ func (s *source) Request(req arbiter.Request) bool {
 }
 
 func (s *source) Run(ctx context.Context, to receiver.Answers) {
-	var running sync.WaitGroup
-	for i := range s.sockets {
-		running.Go(func() { s.read(ctx, i, to) })
+	for _, socket := range s.groups {
+		s.running.Go(func() { s.read(ctx, socket, func(packets []arbiter.Answer) { s.distribute(packets, to) }) })
 	}
 	if s.link != nil {
 		s.link.load()
@@ -132,11 +123,10 @@ func (s *source) Run(ctx context.Context, to receiver.Answers) {
 		_ = s.link.request(ctx, false, nil)
 	}
 	for range workers {
-		running.Go(func() { s.work(ctx, s.gaps, to) })
+		s.running.Go(func() { s.work(ctx, s.gaps, to) })
 	}
 	s.work(ctx, s.checks, to) // A comparison needs its answers in order.
-	s.closeSockets()
-	running.Wait()
+	s.running.Wait()
 }
 
 func (s *source) work(ctx context.Context, queue <-chan arbiter.Request, to receiver.Answers) {
@@ -153,62 +143,37 @@ func (s *source) work(ctx context.Context, queue <-chan arbiter.Request, to rece
 	}
 }
 
-// laneOf returns the index of the socket for a request on UDP, and else 0. Checks have their own
-// socket, because the same message may lack its mark in the answer for a gap.
-func (s *source) laneOf(req arbiter.Request) int {
-	if s.link == nil && req.Check {
-		return 1
-	}
-	return 0
-}
-
 // fetch sends a request once. The outcome is that of the messages that are not in the answers.
 func (s *source) fetch(ctx context.Context, req arbiter.Request) ([]arbiter.Answer, gap.Outcome) {
-	e := s.pending.begin(req, s.laneOf(req), s.protocol.framing.Properties().RollsOver) // The answer may overtake the response.
-	outcome := gap.Deferred
-	var isAccepted, isUnchecked bool
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	e := newExchange(req, s.protocol.framing.Properties().RollsOver)
+	s.pending.begin(e) // The answer may overtake the response.
+	defer s.pending.end(e)
 	for _, lap := range e.laps {
-		q := query{Request: req}
+		q := query{Request: req, exchange: e}
 		q.Range = lap.wire
-		err := s.send(ctx, &q)
-		isUnchecked = isUnchecked || q.unchecked || err != nil // Only an acceptance would have the mark.
-		isAccepted = isAccepted || err == nil
-		outcome = min(outcome, outcomeOf(err))
-	}
-	began, quiet := time.Now(), max(s.protocol.quiet, time.Duration(s.patience.Load()))
-	if isAccepted {
-		s.pending.await(ctx, e, quiet)
-	}
-	if isAccepted && !s.shared && len(s.cfg.Options.Answers) > 0 {
-		time.Sleep(reorderWait) // Nobody would see a second version that comes later.
-	}
-	s.pending.end(e)
-	best := e.best()
-	if isAccepted && ctx.Err() == nil {
-		s.noteAnswered(best != nil)
-		s.adaptPatience(quiet, best, began)
-	}
-	if best == nil {
-		return nil, outcome
-	}
-	if e.contradicts() {
-		s.trouble.fail(errors.New("its answers contradict each other; look for another sender on the group of answers="), freeBackoff)
-		return nil, outcome
-	}
-	if isUnchecked || best.unchecked {
-		for i := range best.answers {
-			best.answers[i].Unchecked = req.Range
+		if err := s.send(ctx, &q); err != nil {
+			// The answers to others may cover the range. Only an acceptance shows that they are of one take.
+			return nil, outcomeOf(err)
 		}
 	}
-	return best.answers, outcome
+	began, quiet := time.Now(), max(s.protocol.quiet, time.Duration(s.patience.Load()))
+	e.await(ctx, quiet)
+	answers, answeredAt := e.result()
+	if ctx.Err() == nil {
+		s.noteAnswered(!answeredAt.IsZero())
+		s.adaptPatience(quiet, began, answeredAt)
+	}
+	return answers, gap.Failed
 }
 
-// adaptPatience lets the wait for an answer follow a slow server. The reply is nil if none has come.
-func (s *source) adaptPatience(waited time.Duration, r *reply, began time.Time) {
+// adaptPatience lets the wait for an answer follow a slow server. Without an answer, answeredAt is zero.
+func (s *source) adaptPatience(waited time.Duration, began, answeredAt time.Time) {
 	const mostTimesLonger = 8
 	next := 2 * waited
-	if r != nil {
-		next = max(waited*7/8, 2*r.began.Sub(began))
+	if !answeredAt.IsZero() {
+		next = max(waited*7/8, 2*answeredAt.Sub(began))
 	}
 	s.patience.Store(int64(min(next, mostTimesLonger*s.protocol.quiet)))
 }
@@ -270,16 +235,12 @@ func (s *source) noteAnswered(answered bool) {
 	}
 }
 
-// read receives the datagrams of a socket until it is closed.
-func (s *source) read(ctx context.Context, socket int, to receiver.Answers) {
-	datagrams, others := make([]mcast.Datagram, readBatch), make([]arbiter.Answer, readBatch)
-	if s.link == nil {
-		for i := range others {
-			others[i].Line = socket
-		}
-	}
+// read passes the packets of a socket to handle. It closes the socket when ctx is done.
+func (s *source) read(ctx context.Context, socket mcast.Socket, handle func([]arbiter.Answer)) {
+	context.AfterFunc(ctx, func() { socket.Close() })
+	datagrams, packets := make([]mcast.Datagram, readBatch), make([]arbiter.Answer, readBatch)
 	for {
-		n, err := s.sockets[socket].ReadBatch(datagrams)
+		n, err := socket.ReadBatch(datagrams)
 		if err != nil {
 			if ctx.Err() == nil {
 				s.trouble.stop(fmt.Errorf("its answers cannot be received; start again: %w", err))
@@ -288,35 +249,35 @@ func (s *source) read(ctx context.Context, socket int, to receiver.Answers) {
 		}
 		count := 0
 		for i := range n {
-			if s.receive(&datagrams[i], &others[count]) {
+			if s.parse(&datagrams[i], &packets[count]) {
 				count++
 			}
 		}
-		if count > 0 && s.shared {
-			to.Deliver(others[:count])
-		}
+		handle(packets[:count])
 	}
 }
 
-// receive parses a datagram into p, and passes it to the requests that wait for it.
-// It reports whether p also has other messages.
-func (s *source) receive(d *mcast.Datagram, p *arbiter.Answer) (hasOthers bool) {
-	isStranger := s.link == nil && d.Src.Addr() != s.cfg.Addr.Addr()
-	isMarked := s.cfg.Feed == recovery.IEX && recovery.CutIEXUnchecked(d.Data)
-	if isStranger || s.protocol.framing.Parse(d.Data, &p.Packet.Packet) != nil {
+// distribute passes the packets of a group to the requests that wait for them. It delivers the others.
+func (s *source) distribute(packets []arbiter.Answer, to receiver.Answers) {
+	others := slices.DeleteFunc(packets, func(p arbiter.Answer) bool { return s.pending.collect(&p) })
+	if len(others) > 0 && s.shared {
+		to.Deliver(others)
+	}
+}
+
+// parse reads a datagram into p. It reports whether p has resent messages.
+func (s *source) parse(d *mcast.Datagram, p *arbiter.Answer) bool {
+	if s.protocol.framing.Parse(d.Data, &p.Packet.Packet) != nil {
 		s.malformed.Add(1)
 		return false
 	}
-	isNYSE := s.cfg.Feed == recovery.NYSE
 	if p.Unavailable {
 		s.noteUnavailable(d)
 	}
-	if p.Kind != moldcast.Data || isNYSE && !p.Resent { // NYSE's group has a reset of its own.
-		return false
-	}
 	p.Sender = d.Src
 	p.Stamp = d.Stamp
-	return !s.pending.collect(p, isMarked)
+	isOfGroup := s.cfg.Feed == recovery.NYSE && !p.Resent // NYSE's group has a reset of its own.
+	return p.Kind == moldcast.Data && !isOfGroup
 }
 
 // A lesson is a field of the requests that a stored packet has shown.

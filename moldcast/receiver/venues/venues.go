@@ -3,7 +3,7 @@
 //
 //	source (a channel) ──► link (a login at one address) ──► gate (a login) ──► server
 //	   ▲                                                                          │
-//	   └───────────── groups of answers, or the same socket ◄─────────────────────┘
+//	   └───────────── groups of answers, or the request's socket ◄────────────────┘
 //
 // Package gap decides what to request. Nothing here repeats a request. A link waits for each
 // response before it sends the next request, so a wrong setting costs one refusal.
@@ -44,7 +44,7 @@ type Config struct {
 // A query is a request with the numbers on the wire. It does not cross a roll-over.
 type query struct {
 	arbiter.Request
-	unchecked bool // is set if the response has the mark of package recovery
+	exchange *exchange // collects the answer
 }
 
 // A protocol is what differs between the venues.

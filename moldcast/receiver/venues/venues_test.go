@@ -278,7 +278,7 @@ func TestForeignAnswersAreNeverStoredUnnoticed(t *testing.T) {
 				w.run(10 * time.Second)
 				w.loseEvery.Store(0)
 				w.run(40 * time.Second)
-				if seed%2 == 0 || w.archive.Views()[0].Unchecked().Empty() {
+				if seed%2 == 0 || !w.archive.Views()[0].IsUnchecked(moldcast.Range{First: 1, Next: w.next}) {
 					w.holes() // This compares each message.
 				}
 			})

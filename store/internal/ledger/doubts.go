@@ -55,19 +55,24 @@ func (ds Doubts) Unproved() (n uint64) {
 	return n
 }
 
-// JoinBounds returns a range with all joins that are not proved, or the zero range.
-func (ds Doubts) JoinBounds() (bounds moldcast.Range) {
+// JoinsIn returns the bounds of the unproved joins that have a message in r, or the zero range.
+func (ds Doubts) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
 	for _, d := range ds {
-		if isUnchecked(d) {
+		if isUnchecked(d) && d.Range.Overlaps(r) {
 			bounds = bounds.Span(d.Range)
 		}
 	}
 	return bounds
 }
 
-// HasJoinIn reports whether a join that is not proved has a message in r.
-func (ds Doubts) HasJoinIn(r moldcast.Range) bool {
-	return slices.ContainsFunc(ds, func(d moldcast.Doubt) bool { return isUnchecked(d) && !d.Range.Intersect(r).Empty() })
+// UpToJoin returns the longest leading part of r that has at most one message of each unproved join.
+func (ds Doubts) UpToJoin(r moldcast.Range) moldcast.Range {
+	for _, d := range ds {
+		if shared := d.Range.Intersect(r); isUnchecked(d) && shared.Len() > 1 {
+			r.Next = shared.First + 1
+		}
+	}
+	return r
 }
 
 func isUnchecked(d moldcast.Doubt) bool { return d.IsJoin() && d.State != moldcast.Proved }

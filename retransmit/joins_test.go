@@ -1,0 +1,47 @@
+package retransmit_test
+
+import (
+	"log/slog"
+	"slices"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+// The joins overlap, and change between the requests. Each answer is as long as they permit.
+func TestAnAnswerHasAtMostOneMessageOfEachUnprovedJoin(t *testing.T) {
+	archive, session, f := testArchive(t, t.TempDir()), testSession(t, "DAY"), feed{first: 1, n: 60}
+	w := testWriter(t, archive, "c", session, 1)
+	f.write(t, w, f.first, f.head())
+	addr, _ := serveCatalog(t, retransmit.NewCatalog(archive, nil, slog.New(slog.DiscardHandler)))
+	client, random := newAsker(t, addr), envtest.Rand(1, 2)
+	var joins []moldcast.Doubt
+	isJoined := func(q moldcast.Seq) bool { // with the message before it
+		return slices.ContainsFunc(joins, func(d moldcast.Doubt) bool { return d.Range.Contains(q-1) && d.Range.Contains(q) })
+	}
+	for round := range 20 {
+		first := moldcast.Seq(1 + random.IntN(f.n))
+		join := moldcast.Doubt{Reason: moldcast.Late, Range: moldcast.Range{First: first, Next: first + moldcast.Seq(2+random.IntN(8))}, Time: moldcast.Stamp(1 + round)}
+		if round%2 == 0 {
+			join.State = moldcast.Accepted
+		}
+		w.SettleDoubt(join)
+		joins = append(joins, join)
+		if len(joins) > 3 {
+			joins[0].State = moldcast.Proved
+			w.SettleDoubt(joins[0])
+			joins = joins[1:]
+		}
+		for q := f.first; q < f.head(); q++ {
+			next := q + 1
+			for next < f.head() && !isJoined(next) {
+				next++
+			}
+			r := moldcast.Request{Session: session, First: q, Count: uint16(1 + random.IntN(300))}
+			client.ask(r)
+			client.expect(r, f.answer(session, next, r, 1472))
+		}
+	}
+}

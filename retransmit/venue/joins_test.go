@@ -1,0 +1,66 @@
+package venue_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/retransmit/venue"
+)
+
+// serveJoins serves the messages from 1 on, with the unchecked joins 4..5 and 10..13.
+func serveJoins(t *testing.T, name string, isReplayed bool) (world, take) {
+	a, k := newArchive(t), madeTake(t, name, 1, 1, 20)
+	recording := k.record(t, a)
+	recording.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 4, Next: 6}})
+	recording.AddDoubt(moldcast.Doubt{Reason: moldcast.Late, Range: moldcast.Range{First: 10, Next: 14}})
+	must(t, recording.Close())
+	recordings := recordingsOf(a, name, "")()
+	recordings[0].IsReplayed = isReplayed
+	return run(t, venue.Config{Feed: name, Recordings: func() []venue.Recording { return recordings }}), k
+}
+
+func TestCboeRefusesARangeAcrossAJoin(t *testing.T) {
+	w, k := serveJoins(t, cboe, false)
+	c := w.dial("tcp").cboeLogIn(cboeLogin, 'A')
+	c.cboeRequest(1, 1, 5, 'O')
+	c.cboeRequest(1, 11, 2, 'O')
+	c.cboeRequest(1, 5, 6, 'A')
+	wantPackets(t, w.group.take(t, 3), k.datagrams[2:5])
+	c.cboeRequest(1, 11, 1, 'A')
+	w.group.take(t, 1)
+}
+
+func TestNYSERefusesARangeAcrossAJoin(t *testing.T) {
+	w, k := serveJoins(t, nyse, false)
+	c := w.dial("tcp")
+	c.nyseRequest(nyseRange(4, 5), '2')
+	c.nyseRequest(nyseRange(5, 10), '0')
+	wantPackets(t, w.group.take(t, 3), resent(k.datagrams[2:5]))
+}
+
+func TestCMERefusesARangeAcrossAJoin(t *testing.T) {
+	w, k := serveJoins(t, cme, false)
+	if got, reason := w.dial("tcp").cmeReplay(408, 1, 4, 5); len(got) > 0 || !strings.Contains(reason, "unchecked join") {
+		t.Errorf("%d packets, and the reason %q", len(got), reason)
+	}
+	got, _ := w.dial("tcp").cmeReplay(408, 1, 5, 10)
+	wantPackets(t, got, k.datagrams[4:10])
+}
+
+func TestIEXEndsAtAJoinOnUDPAndRefusesItOnTCP(t *testing.T) {
+	w, k := serveJoins(t, iex, false)
+	c := w.dial("udp") // A further segment would be taken for the next answer.
+	wantPackets(t, c.iexDatagrams(k.iexRequest(1, 20), 2), k.datagrams[:2])
+	wantPackets(t, c.iexDatagrams(k.iexRequest(1, 4, 5, 20), 2), k.datagrams[:2])
+	c.want(c.iexDatagrams(k.iexRequest(11, 20), 1)[0][14:16], fields(uint16(1)))
+	wantPackets(t, c.iexDatagrams(k.iexRequest(5, 20), 3), k.datagrams[2:5])
+	wantPackets(t, w.dial("tcp").iexStream(k.iexRequest(1, 6)), nil)
+	wantPackets(t, w.dial("tcp").iexStream(k.iexRequest(5, 10)), k.datagrams[2:5])
+}
+
+func TestAHandlerRecoversAllThatAReplayHasSentAcrossAJoin(t *testing.T) {
+	w, k := serveJoins(t, cboe, true)
+	w.dial("tcp").cboeLogIn(cboeLogin, 'A').cboeRequest(1, 1, 40, 'A')
+	wantPackets(t, w.group.take(t, 20), k.datagrams)
+}
