@@ -19,13 +19,21 @@ func TestAnAnswerHasAtMostOneMessageOfEachUnprovedJoin(t *testing.T) {
 	client, random := newAsker(t, addr), envtest.Rand(1, 2)
 	var joins []moldcast.Doubt
 	isJoined := func(q moldcast.Seq) bool { // with the message before it
-		return slices.ContainsFunc(joins, func(d moldcast.Doubt) bool { return d.Range.Contains(q-1) && d.Range.Contains(q) })
+		return slices.ContainsFunc(joins, func(d moldcast.Doubt) bool {
+			if d.Reason == moldcast.Unconfirmed { // Each of its messages may be wrong.
+				return d.Range.Contains(q-1) || d.Range.Contains(q)
+			}
+			return d.Range.Contains(q-1) && d.Range.Contains(q)
+		})
 	}
 	for round := range 20 {
 		first := moldcast.Seq(1 + random.IntN(f.n))
-		join := moldcast.Doubt{Reason: moldcast.Late, Range: moldcast.Range{First: first, Next: first + moldcast.Seq(2+random.IntN(8))}, Time: moldcast.Stamp(1 + round)}
+		join := moldcast.Doubt{Reason: moldcast.Late, Range: moldcast.Range{First: first, Next: first + moldcast.Seq(1+random.IntN(8))}, Time: moldcast.Stamp(1 + round)}
 		if round%2 == 0 {
 			join.State = moldcast.Accepted
+		}
+		if round%3 == 0 {
+			join.Reason = moldcast.Unconfirmed
 		}
 		w.SettleDoubt(join)
 		joins = append(joins, join)

@@ -58,8 +58,8 @@ func (ds Doubts) Unproved() (n uint64) {
 // JoinsIn returns the bounds of the unproved joins that have a message in r, or the zero range.
 func (ds Doubts) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
 	for _, d := range ds {
-		if isUnchecked(d) && d.Range.Overlaps(r) {
-			bounds = bounds.Span(d.Range)
+		if join := sidesOf(d); join.Overlaps(r) {
+			bounds = bounds.Span(join)
 		}
 	}
 	return bounds
@@ -68,14 +68,24 @@ func (ds Doubts) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
 // UpToJoin returns the longest leading part of r that has at most one message of each unproved join.
 func (ds Doubts) UpToJoin(r moldcast.Range) moldcast.Range {
 	for _, d := range ds {
-		if shared := d.Range.Intersect(r); isUnchecked(d) && shared.Len() > 1 {
+		if shared := sidesOf(d).Intersect(r); shared.Len() > 1 {
 			r.Next = shared.First + 1
 		}
 	}
 	return r
 }
 
-func isUnchecked(d moldcast.Doubt) bool { return d.IsJoin() && d.State != moldcast.Proved }
+// sidesOf returns the range from one side of an unproved join to the other, or else the zero range.
+func sidesOf(d moldcast.Doubt) moldcast.Range {
+	switch {
+	case !d.IsJoin() || d.State == moldcast.Proved:
+		return moldcast.Range{}
+	case d.HasTwoSides():
+		return d.Range
+	}
+	// Its first and its last message may be wrong too, so nothing links them to their neighbours.
+	return moldcast.Range{First: max(d.Range.First, 2) - 1, Next: max(d.Range.Next, d.Range.Next+1)}
+}
 
 // SetDoubts reports whether the doubts have changed.
 func (l *Ledger) SetDoubts(doubts Doubts) bool {
