@@ -85,7 +85,7 @@ func (c *channel) offer(p *arbiter.Packet) {
 // addAnswer is add for the answer of a request server.
 func (c *channel) addAnswer(p *arbiter.Packet) error {
 	c.releaseAll()
-	c.arbiter.Repair(c.now, &arbiter.Answer{Packet: *p, Source: gap.Live})
+	c.arbiter.OfferAnswer(c.now, p)
 	return c.im.err
 }
 

@@ -37,16 +37,14 @@ type Arbiter struct {
 	sink Sink
 	now  moldcast.Instant // of the call in progress
 
-	sessions     []*session
-	last         *session // received the last packet
-	newSessions  *rate.Limiter
-	waiting      int // bytes in all queues
-	reserveBytes int // in the reserves of all takes
-	requests     []Request
-	nextReview   moldcast.Instant
-	closed       measure.LineTotals // of closed takes
-	sawEnd       bool
-	stopping     bool // see BeginStop
+	sessions    []*session
+	last        *session // received the last packet
+	newSessions *rate.Limiter
+	waiting     int // bytes in all queues
+	requests    []Request
+	nextReview  moldcast.Instant
+	closed      measure.LineTotals // of closed takes
+	sawEnd      bool
 }
 
 // A session is everything that arrives under one name and unit. In a dated feed
@@ -243,7 +241,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 		a.storeAnswers(s, false)
 		a.storeResent(s, false)
 		for _, t := range s.takes {
-			next = min(next, t.poll(), t.pollProofs(), t.pollInquiries())
+			next = min(next, t.poll())
 		}
 		if s.runs > 0 || s.admitted && !s.loaded {
 			next = min(next, max(now.Add(time.Millisecond), s.retryAt))
@@ -259,8 +257,6 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 func (a *Arbiter) review(s *session) {
 	a.elect(s)
 	for _, t := range slices.Backward(s.takes) {
-		t.reviewReserve(false)
-		t.reviewRenewals(false)
 		t.review()
 		if s.runs == 0 && !a.cfg.KeepOpen && t.closable() {
 			a.closeTake(t)
@@ -292,8 +288,6 @@ func (a *Arbiter) elect(s *session) {
 
 func (a *Arbiter) closeTake(t *Take) {
 	s := t.session
-	t.reviewReserve(true)
-	t.reviewRenewals(true)
 	t.confirmEnd()
 	t.lines.Close(t.end)
 	a.closed.Add(t.Stats())
@@ -365,7 +359,7 @@ func (a *Arbiter) Takes(yield func(*Take) bool) {
 // joins for their proof.
 func (a *Arbiter) Busy() bool {
 	for t := range a.Takes {
-		if t.active != 0 && t.gaps.Busy(a.now) || t.proving() {
+		if t.active != 0 && (t.gaps.Busy(a.now) || t.proofs.Busy(a.now)) {
 			return true
 		}
 	}

@@ -33,7 +33,7 @@ type Config struct {
 
 	// Unchecked, if set, receives each unchecked join before the messages behind it are
 	// stored. Proved receives the same reason and range when the join has ended.
-	// Without Proved, no proofs are requested.
+	//
 	Unchecked, Proved func(Recording, moldcast.Doubt)
 }
 
@@ -43,7 +43,6 @@ type Packet struct {
 	Line   int // 0 to 254
 	Sender netip.AddrPort
 	Stamp  moldcast.Stamp // the arrival time
-	Age    time.Duration  // how long it has waited since then
 	Origin *Origin        // nil unless it is from a file
 
 	proved bool // it has waited in a run, and a comparison has shown that it belongs to its take

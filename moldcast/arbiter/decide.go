@@ -264,8 +264,6 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 		return "the session was silent for 12 hours"
 	case match == Unknown && a.awaitsOtherLine(r, e):
 		return wait
-	case match == Same:
-		r.proved = true
 	}
 	return join
 }

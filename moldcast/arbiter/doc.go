@@ -38,10 +38,7 @@
 // 12 hours of silence, or if the other lines continue the take below it. A run that
 // arrived within 100 ms of the highest stored message, and near it, needs no proof.
 //
-// A source of repairs may hold another take. So it must repeat a stored message
-// before its answers are stored, and again while the lines are silent (check.go).
-// A venue's own server does that in each answer (batches.go). Its other packets only fill
-// what our own requests have left, behind an unchecked join (reserve.go).
+// A source of repairs may hold another take. Package joins has the rule for its answers.
 //
 // The current take is the one that answers requests. It changes after three
 // silent heartbeat intervals, or when all its senders have left it.
@@ -52,12 +49,9 @@
 // so if they have the next number, skip up to four packets within 1.25 heartbeat intervals,
 // or arrive within 100 ms of their neighbour. It is also so if their sender has just
 // repeated a stored message. All others are stored behind an unchecked join. So are
-// conflicts, and the answers of a source that could not be compared. A take also
-// inherits the joins of a moldtape server with its messages (declared.go). A comparison counts
-// only up to the next join of the source or the take. The ranges of the open joins include
-// every repair without such a comparison (links.go). A peer is compared again around its repairs (renewal.go).
+// conflicts.
 //
-// A join ends when one line or source has delivered both sides with equal bytes, or when
+// A join ends when one line has delivered both sides with equal bytes, or when
 // the lines have delivered all that was skipped (proofs.go). Conflicts never end here.
 // A line that keeps contradicting the others is not used until it agrees again (barred.go).
 //

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/joins"
 )
 
 // This file finds the unchecked joins. It sees each packet just before it is stored, so
@@ -101,7 +102,7 @@ func (t *Take) link(snd *sender, p *Packet, equal bool) {
 	case p.Kind != moldcast.Data:
 		s.linked = s.linked || t.followsEdge(snd, p)
 		if !s.linked && p.First > t.known {
-			clear(t.checks) // The sources may have restarted with the sender.
+			t.distrust() // The sources may have restarted with the sender.
 		}
 	case equal || p.proved:
 		snd.suspect = ""
@@ -173,7 +174,7 @@ func (t *Take) noteJoinOf(snd *sender, p *Packet) {
 	if reason == "" && !snd.stretch.linked {
 		reason = t.reasonToDoubt(snd, p)
 	}
-	if j := t.lateJoinOf(snd.stretch.from); reason == "" && j != nil && p.First > j.last() {
+	if j := t.lateJoinOf(snd.stretch.from); reason == "" && j != nil && p.First > j.Last() {
 		reason = moldcast.Late // The sender has lost the packet that would have proved j, or shown a conflict.
 		snd.stretch.from = 0
 	}
@@ -183,10 +184,11 @@ func (t *Take) noteJoinOf(snd *sender, p *Packet) {
 }
 
 // lateJoinOf returns the open join behind which q has arrived late, or nil.
-func (t *Take) lateJoinOf(q moldcast.Seq) *openJoin {
-	mayBeInside := q+1 < t.joinsBelow // A live stream is usually above all joins.
-	for i := 0; mayBeInside && i < len(t.joins); i++ {
-		if j := &t.joins[i]; j.Reason == moldcast.Late && j.doubts(q) {
+func (t *Take) lateJoinOf(q moldcast.Seq) *joins.Join {
+	open := t.joins.Joins()
+	mayBeInside := t.joins.Reaches(q + 1) // A live stream is usually above all joins.
+	for i := 0; mayBeInside && i < len(open); i++ {
+		if j := &open[i]; j.Reason == moldcast.Late && j.Range.Contains(q) && q != j.Last() {
 			return j
 		}
 	}
@@ -236,7 +238,7 @@ func (t *Take) joinAt(q moldcast.Seq) moldcast.Range {
 	if q >= t.head {
 		return moldcast.Range{First: max(t.head, 2) - 1, Next: q + 1}
 	}
-	return moldcast.Range{First: q, Next: max(t.holeAt(q).Range.Next, q) + 1}
+	return t.joins.Link(moldcast.Only(q), max(t.holeAt(q).Range.Next, q))
 }
 
 // noteConflict reports that snd has other bytes for stored messages in r. The join grows
@@ -248,21 +250,5 @@ func (t *Take) noteConflict(snd *sender, r moldcast.Range) {
 	r.Next = min(r.Next, t.head)
 	if !r.Empty() {
 		t.noteUnchecked(moldcast.Conflict, r)
-	}
-}
-
-// noteAnswerOfFile is link for a retransmission in a file. Like a source of repairs, the
-// server must repeat a stored message once.
-func (t *Take) noteAnswerOfFile(p *Packet) {
-	t.noteRepair(p.Range())
-	q := t.firstNew(p)
-	switch {
-	case t.compare(p) == Same:
-		t.noteEqual(&t.fileServer, p.Range())
-	case q != 0 && t.reasonToDoubt(&sender{size: p.Msgs.Len()}, p) == "":
-		return
-	}
-	if q != 0 {
-		t.linkOrDoubt(&t.fileServer, moldcast.Range{First: q, Next: p.Range().Next}, moldcast.Range{})
 	}
 }

@@ -130,8 +130,9 @@ func (t *Take) refuse(p *Packet) {
 	}
 }
 
-// offerAnswer queues a retransmission of a file until its take is known.
-func (a *Arbiter) offerAnswer(p *Packet) {
+// OfferAnswer queues a retransmission of a file until its take is known.
+func (a *Arbiter) OfferAnswer(now moldcast.Instant, p *Packet) {
+	a.now = now
 	const maxAnswers = 1 << 16
 	if p.Resent {
 		a.offerResent(p)

@@ -4,9 +4,16 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+)
+
+const (
+	checkEvery   = 10 * time.Millisecond
+	checkLimit   = time.Second // after this time without an answer, no comparison is possible
+	serverRounds = 8           // If a source sends only other messages so often, it lacks the stored ones.
 )
 
 // A probe finds out whether a source holds both a run and its home. A source that
@@ -21,7 +28,6 @@ type probe struct {
 type probeResult struct {
 	home, run  Match
 	runAnswers int
-	sharesJoin bool    // it has an unchecked join between both
 	waiting    *Packet // the answer for the home, while the disk is being read
 }
 
@@ -38,44 +44,46 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 		limit *= 3
 	}
 	reading := slices.ContainsFunc(p.sources, func(s probeResult) bool { return s.home == Pending })
-	final = final || a.now.Sub(r.began) >= limit && p.rounds >= serverRounds && !reading
+	final = final || a.now.Sub(r.began) >= limit && p.rounds > 2 && !reading
 	match, open := r.conclusion()
 	if final || !open {
 		return match
 	}
 	if a.now >= p.due && a.cfg.Gap.Pace.Allow(a.now) {
-		p.due = a.now.Add(gap.Backoff(checkEvery, checkLimit/4, p.rounds/serverRounds))
-		p.rounds++
-		// A short ring holds only the end of the run, and a slow source only its start.
-		q := r.newest()
-		if first := r.packets[0]; p.rounds%2 == 0 && first.Kind == moldcast.Data {
-			q = first.First
-		}
-		chosen := p.ration.Choose(a.now, a.cfg.Gap.Sources, 0)
-		for source, limits := range a.cfg.Gap.Sources {
-			if limits.IsBatch() && source != chosen {
-				continue
-			}
-			if q != 0 {
-				r.home.requestProof(source, q, r.sender)
-			}
-			r.home.requestProof(source, r.home.head-1, r.sender)
-		}
+		a.sendProbe(r)
 	}
 	return Pending
+}
+
+// sendProbe begins a round. The next one follows when the fastest source should have answered.
+func (a *Arbiter) sendProbe(r *run) {
+	p := &r.probe
+	p.rounds++
+	// A short ring holds only the end of the run, and a slow source only its start.
+	q := r.newest()
+	if first := r.packets[0]; p.rounds%2 == 0 && first.Kind == moldcast.Data {
+		q = first.First
+	}
+	chosen := p.ration.Choose(a.now, a.cfg.Gap.Sources, 0)
+	pause := checkLimit / 2
+	for source, limits := range a.cfg.Gap.Sources {
+		if limits.IsBatch() && source != chosen {
+			continue
+		}
+		if q != 0 {
+			r.home.check(source, q, r.sender)
+		}
+		r.home.check(source, r.home.head-1, r.sender)
+		pause = min(pause, a.cfg.Gap.Pace.Retry(source, p.rounds))
+	}
+	p.due = a.now.Add(max(pause, checkEvery))
 }
 
 // updateProbe begins the probe, or repeats the comparisons that wait for the disk.
 func (r *run) updateProbe() {
 	p := &r.probe
 	if p.sources == nil {
-		// During the silence a source may have sent other messages, which it no longer holds.
-		p.sources = make([]probeResult, len(r.home.checks))
-		for i, c := range r.home.checks {
-			if c.match == Different {
-				p.sources[i].home = Different
-			}
-		}
+		p.sources = make([]probeResult, len(r.home.sources))
 	}
 	for i, s := range p.sources {
 		if s.home == Pending {
@@ -88,7 +96,6 @@ func (r *run) updateProbe() {
 func (r *run) conclusion() (match Match, open bool) {
 	for _, s := range r.probe.sources {
 		switch {
-		case s.home == Same && s.sharesJoin:
 		case s.home == Same && (s.run == Same || r.newest() == 0):
 			return Same, false
 		case s.run == Different || s.lacksHome():
@@ -134,8 +141,6 @@ func (r *run) dataAt(q moldcast.Seq) *Packet {
 
 func (r *run) noteAnswer(p *Answer) {
 	result, live := &r.probe.sources[p.Source], r.dataAt(p.First)
-	between := moldcast.Range{First: r.home.head - 1, Next: r.Next + 1}
-	result.sharesJoin = result.sharesJoin || !p.Unchecked.Intersect(between).Empty()
 	switch {
 	case p.First < r.home.head:
 		result.home = cmp.Or(r.home.compare(&p.Packet), result.home)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/joins"
 )
 
 // This file has the rules for resent packets on a line or in a file. They never begin a take.
@@ -23,7 +24,7 @@ type resender struct {
 	addr   netip.Addr
 	match  Match          // of its newest evidence
 	filled moldcast.Range // includes all that it has supplied
-	links  *supplier
+	equal  moldcast.Seq   // a message of the lines that it has repeated, or 0
 }
 
 // offerResent queues p. Only the next packet of a line shows that the venue has not restarted,
@@ -139,19 +140,49 @@ func (t *Take) acceptResent(p *Packet, final bool) bool {
 		t.cutAtKnown(p)
 	}
 	if p.Msgs.Len() > 0 {
-		t.noteResent(by, p, match)
-		t.fillFrom(p)
+		t.fillFrom(by, p, match)
 	}
 	return true
 }
 
 // proveResender notes that a resender has repeated a message of the lines.
 func (t *Take) proveResender(by *resender, p *Packet) {
-	t.noteEqual(by.links, p.Range())
-	t.endJoins(func(j *openJoin) bool {
-		return j.by == by.links && !t.linkOf(by.links, j.supplied, moldcast.Range{}).Empty()
-	})
 	by.match = Same
+	by.equal = max(p.First, t.lowest, t.gaps.Hole(p.First).Range.Next)
+	t.joins.End(func(j *joins.Join) bool { return j.By == by && t.vouchesFor(by, j.Range) })
+}
+
+// vouchesFor reports whether a resender has repeated a message of the take that r lies in.
+func (t *Take) vouchesFor(by *resender, r moldcast.Range) bool {
+	return by.equal != 0 && !t.joins.Divides(r.Span(moldcast.Only(by.equal)))
+}
+
+// admitResent precedes the storing of new messages that we have not requested. Such answers lack
+// the neighbours of our gap. So their sender must repeat a stored message at any other time.
+func (t *Take) admitResent(by *resender, r moldcast.Range) {
+	by.filled = by.filled.Span(r)
+	if t.vouchesFor(by, r) {
+		t.joins.NoteRepair(r)
+		return
+	}
+	t.uncompared = t.uncompared.Span(r)
+	t.admit(r, joins.Shown{}, by)
+}
+
+// noteAnswerOfFile precedes the storing of a retransmission in a file. One that arrives
+// as promptly as a packet of a line needs no proof.
+func (t *Take) noteAnswerOfFile(p *Packet) {
+	if t.compare(p) == Same && !p.Range().Overlaps(t.uncompared) {
+		t.proveResender(&t.fileServer, p)
+	}
+	supplied := moldcast.Range{First: t.firstNew(p), Next: p.Range().Next}
+	switch {
+	case supplied.First == 0:
+	case t.reasonToDoubt(&sender{size: p.Msgs.Len()}, p) == "":
+		t.joins.NoteRepair(supplied)
+	default:
+		t.admitResent(&t.fileServer, supplied)
+	}
 }
 
 // cutAtKnown removes the messages that no line has announced. Those of another channel
@@ -175,7 +206,7 @@ func (t *Take) resenderOf(p *Packet) *resender {
 	if len(t.resenders) == maxResenders {
 		return nil
 	}
-	by := &resender{line: p.Line, addr: p.Sender.Addr(), links: new(supplier)}
+	by := &resender{line: p.Line, addr: p.Sender.Addr()}
 	t.resenders = append(t.resenders, by)
 	return by
 }
@@ -186,37 +217,22 @@ func (t *Take) disputeResent(by *resender, p *Packet) {
 	t.arbiter.Counters.Conflicts += uint64(p.Msgs.Len())
 	t.refuse(p)
 	by.match = Different
-	by.links = new(supplier)
+	by.equal = 0
 	if !by.filled.Empty() {
 		t.noteUnchecked(moldcast.Conflict, by.filled)
 	}
 }
 
-// noteResent records on whose word the new messages of p rest, before they are stored.
-func (t *Take) noteResent(by *resender, p *Packet, match Match) {
-	q := t.firstNew(p)
-	if q == 0 {
-		return
-	}
-	supplied := moldcast.Range{First: q, Next: p.Range().Next}
-	by.filled = by.filled.Span(supplied)
-	if by.match != Same {
-		t.uncompared = t.uncompared.Span(supplied)
-	}
-	linesAreSilent := t.end == 0 && time.Duration(p.Stamp-t.lastHeard()) > t.arbiter.quiet()
-	links := by.links
-	if linesAreSilent && match != Same {
-		links = new(supplier) // The venue may have restarted.
-	}
-	t.linkOrDoubt(links, supplied, moldcast.Range{})
-}
-
 // fillFrom stores the messages of p that t lacks, also beyond its ends.
-func (t *Take) fillFrom(p *Packet) {
+func (t *Take) fillFrom(by *resender, p *Packet, match Match) {
+	linesAreSilent := t.end == 0 && time.Duration(p.Stamp-t.lastHeard()) > t.arbiter.quiet()
+	if linesAreSilent && match != Same {
+		by = new(resender) // The venue may have restarted.
+	}
 	first := max(p.First, t.floor, t.history.Pruned)
 	t.extendDown(first, first, t.history.From)
 	t.skipTo(p.Range().Next, p.Stamp)
-	t.fillGaps(p, gap.Live)
+	t.fillGaps(p, gap.Live, func(missing moldcast.Range) { t.admitResent(by, missing) })
 }
 
 // BeginsFarAbove reports whether p lies so far before a late join that storing it would open a large hole.

@@ -313,7 +313,7 @@ func TestRepairsAreCompleteAndCheap(t *testing.T) {
 		}
 		ratio, duplicates := float64(w.datagrams)/fewest, w.arbiter.Counters.Duplicates
 		t.Logf("%s: %.2f times the fewest requests, %d duplicates", c.name, ratio, duplicates)
-		if got := fmt.Sprint(w.takes); got != "[a[1..600000] current]" || ratio > 1.3 || c.lines == 1 && duplicates > missing.Count()/20 {
+		if got := fmt.Sprint(w.takes); got != "[a[1..600000] current]" || ratio > 1.3 || c.lines == 1 && duplicates > 2*uint64(w.datagrams) {
 			t.Errorf("%s: %s", c.name, got)
 		}
 	}

@@ -23,7 +23,7 @@ import (
 // archive, and "then" continues. The argument "quiet" hides requests and repairs.
 // With "offline", the packets are from files.
 //
-//	A 1..100 [x] [host=N] [port=N] [session=S] [age=MS]
+//	A 1..100 [x] [host=N] [port=N] [session=S]
 //	                     packets of 10 messages on line A, 0.2 ms apart
 //	A heartbeat=N, A end=N
 //	A 1..1 [reset] [last] [repeatable] [unit=N], A unsequenced
@@ -162,8 +162,6 @@ func (w *world) sendWords(words []string) {
 			p.Sender = packet(0, byte(n), 0, Range{}).Sender
 		case key == "port":
 			p.Sender = netip.AddrPortFrom(p.Sender.Addr(), uint16(n))
-		case key == "age":
-			p.Age = time.Duration(n) * time.Millisecond
 		case key == "session":
 			p.Session, _ = moldcast.ParseSession(value)
 		case len(key) == 1:

@@ -7,6 +7,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
@@ -26,7 +27,6 @@ type Take struct {
 	began  moldcast.Instant
 	active moldcast.Instant // when a sender last continued it; 0 if it is only loaded
 	joined moldcast.Instant // when it last continued after a silence
-	behind bool             // its newest packet has waited long in a queue
 	closed bool
 
 	packets               int
@@ -48,21 +48,14 @@ type Take struct {
 
 	edge       point            // after the newest packet of the lines that needs no further proof
 	edgeAt     moldcast.Instant // when it was set
-	joins      []openJoin
-	joinsBelow moldcast.Seq   // no open join reaches this far
+	joins      *joins.Table
 	conflicts  moldcast.Range // includes all joins with the reason Conflict
-	proofDue   moldcast.Instant
-	unprovable moldcast.Set // the ranges of the joins that cannot end here
-	fileServer supplier     // of the answers in files
+	fileServer resender       // of the answers in files
 
-	sender     *sender       // receives the requests of --rerequest source:PORT
-	checks     []check       // for each source of repairs
-	declared   []declaration // for each source of repairs
-	renewals   []renewal     // for each source of repairs
-	rechecked  bool          // see recheck
+	sender     *sender // receives the requests of --rerequest source:PORT
+	sources    []joins.Source
+	proofs     *gap.Schedule
 	wanted     moldcast.Range
-	fills      []moldcast.Range // the newest stored answers of batch servers
-	reserve    reserve
 	forClients gap.Ration // see requestBelow
 	lines      measure.Lines
 }
@@ -80,10 +73,11 @@ type claim struct {
 }
 
 func (a *Arbiter) newTake(s *session, rec Recording, name moldcast.Session) *Take {
-	t := &Take{arbiter: a, session: s, name: name, rec: rec, began: a.now, checks: make([]check, len(a.cfg.Gap.Sources))}
-	t.declared = make([]declaration, len(t.checks))
-	t.renewals = make([]renewal, len(t.checks))
+	t := &Take{arbiter: a, session: s, name: name, rec: rec, began: a.now, sources: make([]joins.Source, len(a.cfg.Gap.Sources))}
+	t.joins = joins.New(t.report)
 	schedule := a.cfg.Gap
+	proofs := gap.Config{Sources: schedule.Sources, Threshold: schedule.Threshold, Pace: schedule.Pace, Seed: schedule.Seed, OldestFirst: true}
+	t.proofs = gap.New(proofs, prover{requester{t}}, new(gap.Counters))
 	if a.cfg.Lines > 1 && a.cfg.Feed.Covers != feed.CoversLine {
 		t.patience = make([]patience, a.cfg.Lines)
 		schedule.Awaited = t.awaits
@@ -118,7 +112,8 @@ func (t *Take) resume(h moldcast.Held) {
 	t.head = max(stored.Bounds().Next, h.Floor)
 	t.edge = point{t.head, h.HeadTime}
 	for _, d := range h.Joins {
-		t.track(d)
+		t.joins.Load(d)
+		t.noteConflicts(d)
 	}
 	for _, d := range h.WidenedJoins() {
 		t.noteUnchecked(d.Reason, d.Range)
@@ -185,7 +180,10 @@ func (t *Take) unused() bool {
 
 // established reports whether t has received more than a few stray packets.
 func (t *Take) established() bool {
-	checked := slices.ContainsFunc(t.checks, func(c check) bool { return c.match == Same })
+	checked := false
+	for i := range t.sources {
+		checked = checked || t.sources[i].Holds(t.arbiter.now, gap.Forever)
+	}
 	credible := t.packets > 1 && (checked || t.head-t.lowest > 2*maxRepeat)
 	return t.arbiter.cfg.Offline || t.packets > strayPackets || credible
 }
@@ -307,7 +305,7 @@ func (t *Take) accept(snd *sender, p *Packet) {
 	default:
 		stored = t.store(p.piece(), gap.Live)
 	}
-	if p.Kind == moldcast.Data && p.First < t.joinsBelow {
+	if p.Kind == moldcast.Data && t.joins.Reaches(p.First) {
 		t.proveByLine(snd, p, stored > 0)
 	}
 	if p.Last && p.Range().Next >= t.head {
@@ -378,7 +376,6 @@ func (t *Take) advance(snd *sender, p *Packet) {
 	snd.newest = p.First
 	snd.disputed = nil
 	snd.active, t.active = a.now, a.now
-	t.behind = p.Age > maxDelay
 	if t.session.runs > 0 {
 		t.session.noteRival(snd, a.now)
 	}

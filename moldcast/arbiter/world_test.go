@@ -62,12 +62,11 @@ type world struct {
 	full      bool               // the archive refuses messages
 	slow      bool               // the disk has not answered yet
 	servers   []server
-	peer      *take // if set, it is the server
-	declared  Range // the unchecked joins of each server
-	restart   Seq   // if not 0, each server holds the next letter from this message on
-	isDirect  bool  // No proxy hides that each request asks for the joins.
-	requests  int   // without checks
-	datagrams int   // with checks
+	peer      *take   // if set, it is the server
+	declared  []Range // the open joins of each server
+	restart   Seq     // if not 0, each server holds the next letter from this message on
+	requests  int     // without checks
+	datagrams int     // with checks
 
 	loss, repeat, late, requestLoss float64
 }
@@ -166,18 +165,31 @@ func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
 		if !stream {
 			part.Next = min(part.Next, part.First+perAnswer)
 		}
-		if part.First < w.restart {
-			part.Next = min(part.Next, w.restart)
-		} else if w.restart != 0 {
-			s.letter++
-		}
 		p := arbiter.Answer{Source: r.Source}
-		p.Session, p.First, p.Msgs, p.Stamp = r.Session, part.First, messages(s.letter, part), epoch+moldcast.Stamp(w.now)
-		p.Sender = netip.AddrPortFrom(r.Sender, 5001)
-		if stream || r.Asks || w.isDirect {
-			p.Unchecked = w.declared
+		for _, join := range w.declared {
+			switch shared := join.Intersect(part); {
+			case shared.Len() < 2:
+			case stream:
+				p.Unchecked = p.Unchecked.Span(join)
+			default:
+				part.Next = shared.First + 1
+			}
 		}
-		a.Repair(w.now, &p)
+		p.Session, p.Stamp = r.Session, epoch+moldcast.Stamp(w.now)
+		p.Sender = netip.AddrPortFrom(r.Sender, 5001)
+		var packets []arbiter.Answer
+		for !part.Empty() {
+			letter, next := s.letter, part.Next
+			if part.First < w.restart {
+				next = min(next, w.restart)
+			} else if w.restart != 0 {
+				letter++
+			}
+			p.First, p.Msgs = part.First, messages(letter, Range{First: part.First, Next: next})
+			packets = append(packets, p)
+			part.First = next
+		}
+		a.Deliver(w.now, packets)
 	}
 	if stream && s.letter != 0 && r.Intersect(s.held) != r.Range {
 		a.Finish(w.now, r, gap.Lacking)
@@ -215,7 +227,7 @@ func (w *world) offerFromFile(p arbiter.Packet, untimed, answer bool) {
 		p.Stamp += moldcast.Stamp(w.now) + moldcast.Stamp(w.clockOffset)
 	}
 	if answer {
-		w.arbiter.Repair(w.now, &arbiter.Answer{Packet: p, Source: gap.Live})
+		w.arbiter.OfferAnswer(w.now, &p)
 	} else {
 		w.arbiter.Offer(w.now, &p)
 	}

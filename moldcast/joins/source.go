@@ -22,6 +22,9 @@ const (
 // Source is what one recording knows of a source of repairs. The zero value knows nothing.
 // Only Accept matters for a verdict. The other methods keep foreign messages out of holes.
 type Source struct {
+	// Refused is for the owner: the messages of the newest answer that it has not believed. Accept clears it.
+	Refused moldcast.Range
+
 	equalAt   moldcast.Instant // when it last sent an answer that was believed, or 0
 	refusedAt moldcast.Instant // when it began to send answers that were not, or 0
 	differs   bool
@@ -110,6 +113,7 @@ func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.
 	s.ends[i] = e
 	s.equalAt = now
 	s.refusedAt = 0
+	s.Refused = moldcast.Range{}
 	s.differs = false
 	return shown
 }

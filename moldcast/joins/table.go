@@ -17,11 +17,12 @@ const (
 type Join struct {
 	moldcast.Doubt
 
-	// By names the sender whose word can end the join, or is nil. The owner of the Table sets it.
-	By any
+	By      any // see Fill.By
+	LowerBy any // the line that has delivered the lower side last
 
-	Filled   bool // A line has delivered new messages between its two sides.
-	Repaired bool // A source has done so.
+	Requested bool // Its unshown seams are being requested.
+	Filled    bool // A line has delivered new messages between its two sides.
+	Repaired  bool // A source has done so.
 }
 
 // Last returns the upper side of j.
@@ -89,6 +90,13 @@ func (t *Table) Touches(r moldcast.Range) bool {
 	return isHeld || part != r || slices.ContainsFunc(t.joins, func(j Join) bool { return j.Range.Overlaps(r) })
 }
 
+// Divides reports whether a sender may have restarted within r.
+func (t *Table) Divides(r moldcast.Range) bool {
+	part, isHeld := t.others.Cut(r)
+	divides := func(j Join) bool { return j.Reason != moldcast.Source && r.Includes(j.Range) }
+	return isHeld || part != r || slices.ContainsFunc(t.joins, divides)
+}
+
 // Link returns the range from the new messages r to a stored message that is in no doubt.
 // It leads through their stored neighbour, and through each join that has this one in doubt.
 func (t *Table) Link(r moldcast.Range, neighbour moldcast.Seq) moldcast.Range {
@@ -119,6 +127,10 @@ type Fill struct {
 	HasLower, HasUpper bool
 
 	Shown Shown
+
+	// By is nil for the answer to a request. Else it names a sender of unrequested packets.
+	// That one gets joins of its own, so that the owner can end them all when it trusts the sender.
+	By any
 }
 
 // Shown is a range that one answer shows to be of one take. The zero value shows nothing.
@@ -147,32 +159,33 @@ func (f Fill) neighbour() moldcast.Seq {
 func (t *Table) Admit(f Fill) *Join {
 	t.NoteRepair(f.New)
 	link := t.Link(f.New, f.neighbour())
-	if f.Shown.covers(link) || t.includes(link) {
+	if f.Shown.covers(link) || t.includes(link, f.By) {
 		return nil
 	}
 	if !f.HasUpper {
 		link = link.Span(f.Hole) // One join covers all answers for a tail.
 	}
-	t.openOrWiden(link)
+	t.openOrWiden(link, f.By)
 	return &t.joins[len(t.joins)-1]
 }
 
 // includes reports whether one join has all of r in doubt.
-func (t *Table) includes(r moldcast.Range) bool {
+func (t *Table) includes(r moldcast.Range, by any) bool {
 	part, isHeld := t.others.Cut(r)
-	return isHeld && part == r || slices.ContainsFunc(t.joins, func(j Join) bool { return j.Range.Includes(r) })
+	return isHeld && part == r || slices.ContainsFunc(t.joins, func(j Join) bool { return j.By == by && j.Range.Includes(r) })
 }
 
 // openOrWiden opens a join for a source. In a full table it replaces the nearest one of that reason.
-func (t *Table) openOrWiden(r moldcast.Range) {
+func (t *Table) openOrWiden(r moldcast.Range, by any) {
 	var nearest moldcast.Range
 	for _, j := range t.joins {
 		isNearer := nearest.Empty() || j.Range.Span(r).Len() < nearest.Span(r).Len()
-		if len(t.joins) >= maxJoins && j.Reason == moldcast.Source && isNearer {
+		if len(t.joins) >= maxJoins && j.Reason == moldcast.Source && j.By == by && isNearer {
 			nearest = j.Range
 		}
 	}
 	t.Open(moldcast.Source, r.Span(nearest))
+	t.joins[len(t.joins)-1].By = by
 	t.End(func(j *Join) bool { return j.Reason == moldcast.Source && j.Range == nearest })
 }
 
@@ -185,14 +198,15 @@ func (t *Table) NoteRepair(r moldcast.Range) {
 }
 
 // Show follows the storing of an answer. All messages of s must now be stored with the bytes
-// of that answer. It ends the joins that have no other seam.
-func (t *Table) Show(s Shown) {
+// of that answer. It ends the joins that have no other seam, and returns the shown seams if they concern a join.
+func (t *Table) Show(s Shown) []moldcast.Range {
 	if !slices.ContainsFunc(t.joins, func(j Join) bool { return j.Range.Overlaps(s.Range) }) {
-		return
+		return nil
 	}
 	var declared moldcast.Set
 	declared.Add(Seams(s.Declared))
-	for _, seams := range declared.Missing(Seams(s.Range)) {
+	shown := declared.Missing(Seams(s.Range))
+	for _, seams := range shown {
 		t.shown.Add(seams)
 	}
 	for t.shown.Len() > maxRanges {
@@ -202,6 +216,7 @@ func (t *Table) Show(s Shown) {
 		part, isShown := t.shown.Cut(Seams(j.Range))
 		return isShown && part == Seams(j.Range)
 	})
+	return shown
 }
 
 // Unshown returns the seams of r that no answer has shown.

@@ -52,7 +52,7 @@ type Delivery struct {
 	// Timeout makes Run fail after this time without a packet or a new message. 0 is never.
 	Timeout time.Duration
 
-	// Proves requests a proof for each unchecked join, and waits for those after the last message.
+	// Proves waits after the last message for the proofs of the unchecked joins.
 	Proves bool
 }
 
@@ -92,15 +92,12 @@ func New(cfg receiver.Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err 
 	cfg.Arbiter.Gap.OldestFirst = !d.Unordered
 	cfg.Arbiter.KeepOpen = true
 	cfg.Arbiter.Unchecked = func(r arbiter.Recording, d moldcast.Doubt) {
-		l.cfg.Log.Warn("no source could confirm that these messages continue the others; the sender may have restarted", "join", d)
+		if d.Reason != moldcast.Source { // Each long repair has such a join for a moment.
+			l.cfg.Log.Warn("these messages may not continue the others, because the sender may have restarted; a repair can show that they do", "join", d)
+		}
 		l.countDoubt(r, 1)
 	}
-	if d.Proves {
-		cfg.Arbiter.Proved = func(r arbiter.Recording, d moldcast.Doubt) {
-			l.cfg.Log.Info("the join is proved, or a wider one has replaced it", "join", d)
-			l.countDoubt(r, -1)
-		}
-	}
+	cfg.Arbiter.Proved = func(r arbiter.Recording, _ moldcast.Doubt) { l.countDoubt(r, -1) }
 	l.cfg = cfg
 	l.Receiver, err = receiver.New(cfg, inbox, l)
 	return l, err
@@ -125,6 +122,9 @@ func (l *Listener) Run(ctx context.Context) error {
 	}
 	err := l.Receiver.Run(ctx, l.step)
 	l.Arbiter.Close(l.cfg.Clock.Now())
+	if l.doubts > 0 {
+		l.cfg.Log.Warn("no source could confirm that all messages are of one take", "unchecked_joins", l.doubts)
+	}
 	if l.err == receiver.ErrDone {
 		return err
 	}
@@ -163,11 +163,7 @@ func (l *Listener) step(now moldcast.Instant) error {
 func (l *Listener) awaitProofs(now moldcast.Instant) error {
 	l.doneAt = cmp.Or(l.doneAt, now)
 	mayWait := l.delivery.Proves && now.Sub(l.doneAt) < proofLimit
-	isInDoubt := l.doubts > 0
-	for t := range l.Arbiter.Takes {
-		isInDoubt = isInDoubt || t.Renewing()
-	}
-	if mayWait && isInDoubt && l.Arbiter.Busy() {
+	if mayWait && l.doubts > 0 && l.Arbiter.Busy() {
 		return nil
 	}
 	return receiver.ErrDone

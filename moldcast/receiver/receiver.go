@@ -169,7 +169,7 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 // work handles one batch. It returns how long the goroutine may then sleep.
 func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 	now = r.cfg.Clock.Now()
-	wall, n := r.cfg.Clock.Wall(), 0
+	n := 0
 	congested := r.cfg.Congested != nil && r.cfg.Congested(now)
 	if congested {
 		time.Sleep(time.Millisecond) // Inbox.Wait returns at once while datagrams wait.
@@ -179,7 +179,6 @@ func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 		if d == nil {
 			break
 		}
-		r.packet.Age = time.Duration(wall - d.Stamp)
 		r.receive(now, d)
 	}
 	r.RunCalls()
@@ -264,7 +263,6 @@ func (r *Receiver) finish(handOver bool) {
 		r.inbox.Wait(min(idle, time.Millisecond))
 	}
 	r.linesLeft = true
-	r.Arbiter.BeginStop()
 	r.workUntil(stopRepair, func(moldcast.Instant) bool { return !r.Arbiter.Busy() })
 }
 
