@@ -150,8 +150,8 @@ func (t *Take) receive(answer []Answer) Receipt {
 	case a.cfg.Gap.Sources[first.Source].IsStream() && !t.rec.Room(first.First):
 		return Stop
 	}
-	if refused := t.sources[first.Source].Refused; match == Same && !refused.Empty() {
-		t.request(Request{Range: refused, Source: first.Source, Check: true}, t.sender)
+	if match == Same {
+		t.repeatRefused(first.Source)
 	}
 	t.storeAnswer(answer, match)
 	return Continue
@@ -168,17 +168,29 @@ func (t *Take) checkSource(source int, refused moldcast.Range) {
 	}
 }
 
+// repeatRefused requests again what a source has sent before it was believed.
+func (t *Take) repeatRefused(source int) {
+	switch refused := t.sources[source].Refused; {
+	case refused.Empty():
+	case t.arbiter.cfg.Gap.Sources[source].IsStream():
+		t.gaps.Hurry(t.arbiter.now, refused)
+	default:
+		t.request(Request{Range: refused, Source: source, Check: true}, t.sender)
+	}
+}
+
 // believes reports whether p may be stored behind a join, although it repeats no stored message.
 func (t *Take) believes(p *Answer) bool {
 	a, source := t.arbiter, &t.sources[p.Source]
 	limits := a.cfg.Gap.Sources[p.Source]
+	wouldSeeRestart := t.end != 0 || !a.overdue(t.active)
 	switch {
 	case source.Continues(a.now, p.First, p.Msgs):
 		return true
 	case source.Differs(), t.mayRestart():
 		return false
 	case a.isShared(p):
-		return !t.gaps.ExpectsAnswer(p.Range()) // Our own request gets the same messages with a proof.
+		return wouldSeeRestart && !t.gaps.ExpectsAnswer(p.Range()) // Our own request gets the same messages with a proof.
 	case limits.IsBatch():
 		return source.Holds(a.now, gap.Forever)
 	case source.Holds(a.now, maxDelay+a.cfg.Gap.Pace.Retry(p.Source, 1)):
@@ -190,7 +202,7 @@ func (t *Take) believes(p *Answer) bool {
 	}
 	// The source holds none of our messages. If it has restarted, the lines show that in a moment.
 	hasWaited := a.now.Sub(source.Refuse(a.now)) > maxDelay
-	return hasWaited && (t.end != 0 || !a.overdue(t.active))
+	return hasWaited && wouldSeeRestart
 }
 
 // storeAnswer stores the missing messages of an answer. An answer reveals no others.

@@ -127,8 +127,8 @@ func (s *Schedule) hasGathered(now moldcast.Instant, p *part, src *source) bool 
 }
 
 // rangeFor returns what to request for p, or nothing if no stored message is near enough.
-// The upper neighbour comes first, because two takes may begin with the same messages.
-// The tries alternate, because the server may lack one side.
+// If only one neighbour fits, the upper one comes first, because two takes may begin with the same messages.
+// Further tries alternate, because the server may lack one side.
 func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 	most := moldcast.Seq(src.MaxMessages)
 	lowest, highest := p.First, p.Next-1
@@ -142,7 +142,10 @@ func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 	lower := moldcast.Range{First: lowest, Next: lowest + min(p.Next-lowest, most)}
 	hasUpper := upper.First < p.Next && (stored.Empty() || stored.Contains(highest))
 	hasLower := lower.Next > p.First && lowest >= oldest && (stored.Empty() || stored.Contains(lowest))
+	both := lower.Span(upper)
 	switch {
+	case hasLower && hasUpper && p.batches == 0 && both.Len() <= src.MaxMessages:
+		return both
 	case hasLower && (p.fromStart || !hasUpper):
 		return lower
 	case hasUpper:

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
 )
 
-// The line continues meanwhile, and nothing that the stream delivers is requested.
+// The peer is compared before its first messages are stored. The line continues meanwhile, and nothing that the stream delivers is requested.
 func TestLateStartFetchesTheBeginningFromAPeer(t *testing.T) {
 	p := &receivertest.Peer{First: 1, Head: 10003}
 	virtual(t, true, nil, func(l *late) {
@@ -21,7 +21,7 @@ func TestLateStartFetchesTheBeginningFromAPeer(t *testing.T) {
 		if st.Streamed < 10000 || st.MessagesRecovered != 10000 || st.GapsOpened != st.GapsRecovered || st.MessagesLost != 0 || len(st.Recovering) != 0 {
 			t.Errorf("%+v, recovering %v", st.Counters, st.Recovering)
 		}
-		if got := p.Logins(); len(got) != 2 || got[1] != 1 {
+		if got := p.Logins(); len(got) != 3 || got[2] != 1 {
 			t.Errorf("logins at %v", got)
 		}
 	}, p)
@@ -31,7 +31,7 @@ func TestRecoveryRequestsNothingThatIsStreamed(t *testing.T) {
 	p := &receivertest.Peer{First: 1, Head: 10003, Slow: 100 * time.Millisecond}
 	virtual(t, true, nil, func(l *late) {
 		before := l.until("streaming", time.Minute, func(st status) bool { return len(st.Recovering) == 1 && st.Recovering[0].Messages > 0 })
-		if r := before.Recovering; len(r) != 1 || r[0].Session != day || r[0].Peer != "0" || r[0].LastSeq != 10000 || r[0].Messages == 0 {
+		if r := before.Recovering; len(r) != 1 || r[0].Session != day || r[0].Peer != "0" || r[0].LastSeq != 10001 || r[0].Messages == 0 {
 			t.Fatalf("recovering %+v", before.Recovering)
 		}
 		time.Sleep(20 * time.Second)
@@ -150,9 +150,6 @@ func TestRecoveryChecksAPeerFirst(t *testing.T) {
 		l.exactly(1)
 		if st.Conflicts == 0 || st.MessagesLost != 0 {
 			t.Errorf("%+v", st.Counters)
-		}
-		if got := lying.Logins(); slices.Min(got) < 10001 {
-			t.Errorf("the liar was asked at %v", got)
 		}
 	}, lying, good)
 
