@@ -70,7 +70,9 @@ func (e *exchange) find(wire moldcast.Range) (covered moldcast.Range, offset mol
 // cover notes that a range is no longer awaited. The caller holds the mutex.
 func (e *exchange) cover(r moldcast.Range) {
 	e.missing.Remove(r)
-	e.answeredAt = cmp.Or(e.answeredAt, time.Now())
+	if e.answeredAt.IsZero() {
+		e.answeredAt = time.Now()
+	}
 	if len(e.progress) == 0 {
 		e.progress <- struct{}{}
 	}
