@@ -159,8 +159,7 @@ func signal(c chan<- struct{}) {
 }
 
 // Idle reports whether everything that the kernel received before the call was
-// popped. It may wait a few milliseconds for a block of a receive ring. It does
-// not see unread datagrams of an attached socket other than a *Conn.
+// popped. It does not see unread datagrams of an attached socket other than a *Conn.
 func (in *Inbox) Idle() bool {
 	for _, l := range in.lines {
 		if !in.closed && in.empty() {

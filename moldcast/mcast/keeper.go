@@ -15,9 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// KeptRingSize is a RingSize that bridges a restart. The kernel uses one block of
-// a ring each millisecond, and may drop single packets once three quarters are
-// full. So this size lasts 1.5 seconds at up to 1 Gbit/s.
+// KeptRingSize is a RingSize that bridges a restart. The kernel may drop single packets
+// once three quarters of a ring are full. So this size lasts 1.5 seconds at 1 Gbit/s.
 const KeptRingSize = 256 << 20
 
 // A Keeper holds sockets open from one process to the next, such as systemd's file
@@ -82,7 +81,7 @@ func (o *opener) ringName(set int) string {
 			number++
 		}
 	}
-	return fmt.Sprintf("ring-%d-%s", number, digest(c.Interface, c.RingSize, blockSize))
+	return fmt.Sprintf("ring-%d-%s", number, digest(c.Interface, c.RingSize, blockSize, blockTimeout))
 }
 
 func digest(values ...any) string {
@@ -152,7 +151,7 @@ func (s *Conn) dropsBeforeBacklog() uint32 {
 }
 
 // adopt is open for a ring of the previous process. It continues at the first
-// block that was not read.
+// frame that was not read.
 func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 	r.fd = fd
 	r.loopback = isLoopback(ifi)

@@ -101,9 +101,10 @@ func TestNextProcessContinuesWithTheFirstUnreadDatagram(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, backend Backend) {
 		k := newKeeper(t)
 		s := &numberedStream{t: t, out: dial(t, k.line(0).Addr, SendConfig{})}
-		// Each round uses at least one block, so the position goes around the ring.
+		// Each round fills more than one block, so the position goes around the ring.
 		for round := range MinRingSize/blockSize + 8 {
 			in := open(t, backend, k.line(0))
+			s.send(3, blockSize/3)
 			s.send(1, 100)
 			s.receiveAll(in)
 			s.send(round%4, 100)

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -11,17 +12,18 @@ import (
 
 const (
 	linkUp    = unix.IFF_UP | unix.IFF_RUNNING
-	linkRetry = 1000 // ms between attempts to join while the groups are not joined
+	linkRetry = time.Second // between attempts to join while the groups are not joined
 )
 
 // link watches the interface of a pump through rtnetlink(7). The pump leaves its
 // groups while the interface is down and joins them afterwards. The kernel then
 // sends IGMP reports to the switch, which may have forgotten the memberships.
 type link struct {
-	fd     int // readable when any interface has changed
-	ifi    *net.Interface
-	joined bool // the groups were joined since the interface last came up
-	log    *slog.Logger
+	fd      int // readable when any interface has changed
+	ifi     *net.Interface
+	joined  bool      // the groups were joined since the interface last came up
+	checked time.Time // by update
+	log     *slog.Logger
 }
 
 func newLink(ifi *net.Interface, log *slog.Logger) (*link, error) {
@@ -39,8 +41,12 @@ func newLink(ifi *net.Interface, log *slog.Logger) (*link, error) {
 	return &link{fd: fd, ifi: ifi, joined: running(ifi), log: log}, nil
 }
 
+// retryIsDue reports whether update must be called even without a notification.
+func (l *link) retryIsDue() bool { return !l.joined && time.Since(l.checked) >= linkRetry }
+
 // update leaves or joins the groups of p if the interface has changed.
 func (l *link) update(p *pump) {
+	l.checked = time.Now()
 	if l.wentDown() && l.joined {
 		p.leave(l.ifi.Index)
 		l.joined = false

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -25,6 +24,7 @@ type pump struct {
 	epoll    int
 	running  sync.WaitGroup
 	backlog  atomic.Bool // a socket has filled a whole batch
+	ringWait int         // ms until the ring is read again; only run uses it
 
 	mu      sync.Mutex   // held while datagrams are between the kernel and the queues
 	ring    *receiveRing // nil with UDPBackend
@@ -37,6 +37,13 @@ type pump struct {
 const (
 	ringEvent = -1
 	linkEvent = -2
+)
+
+// The kernel wakes a pump only for a finished block, so the pump also reads its ring
+// at these intervals, in ms. The interval doubles while nothing arrives.
+const (
+	minRingWait = 1
+	maxRingWait = 4
 )
 
 // udpPause lets datagrams accumulate after the sockets were emptied, so that a
@@ -71,6 +78,7 @@ func (p *pump) open(inherited inheritance) error {
 	}
 	if p.backend == RingBackend {
 		p.ring = newReceiveRing(groups, c, p.deliver)
+		p.ringWait = minRingWait
 		if err := p.openRingAndJoin(ifi, inherited); err != nil {
 			return err
 		}
@@ -139,11 +147,7 @@ func (p *pump) unwatch(fd int) { _ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, 
 func (p *pump) run() {
 	events := make([]unix.EpollEvent, len(p.bindings)+2)
 	for {
-		timeout := -1
-		if p.link != nil && !p.link.joined {
-			timeout = linkRetry
-		}
-		n, err := unix.EpollWait(p.epoll, events, timeout)
+		n, err := unix.EpollWait(p.epoll, events, p.timeout())
 		if err == unix.EINTR {
 			continue
 		}
@@ -165,6 +169,17 @@ func (p *pump) run() {
 	}
 }
 
+// timeout returns how many ms the pump may wait for an event, or -1 for no limit.
+func (p *pump) timeout() int {
+	switch {
+	case p.ring != nil:
+		return p.ringWait
+	case p.link != nil && !p.link.joined:
+		return int(linkRetry.Milliseconds())
+	}
+	return -1
+}
+
 func (p *pump) fail(err error) {
 	for _, b := range p.bindings {
 		for _, l := range b.lines {
@@ -180,7 +195,7 @@ func (p *pump) handle(events []unix.EpollEvent) (err error) {
 	if p.stopped {
 		return net.ErrClosed
 	}
-	checkLink := len(events) == 0
+	checkLink := p.link != nil && p.link.retryIsDue()
 	for _, e := range events {
 		switch e.Fd {
 		case linkEvent:
@@ -189,14 +204,16 @@ func (p *pump) handle(events []unix.EpollEvent) (err error) {
 			if e.Events&unix.EPOLLERR != 0 {
 				p.ring.clearError()
 			}
-			p.readRing()
 		default:
 			readErr := p.readSocket(p.bindings[e.Fd]) // The other sockets are read even after a failure.
 			err = cmp.Or(err, readErr)
 		}
 	}
 	p.flush()
-	if checkLink && p.link != nil {
+	if p.ring != nil {
+		p.pollRing()
+	}
+	if checkLink {
 		p.link.update(p)
 	}
 	return err
@@ -228,11 +245,23 @@ func (p *pump) readSocket(b *binding) error {
 	return err
 }
 
-// readRing reads the finished blocks, at most once around the ring.
+// pollRing reads the ring, and decides when to read it again.
+func (p *pump) pollRing() {
+	before := p.ring.frames
+	p.readRing()
+	if p.ring.frames == before {
+		p.ringWait = min(2*p.ringWait, maxRingWait)
+	} else {
+		p.ringWait = minRingWait
+	}
+}
+
+// readRing reads what has arrived, at most once around the ring.
 func (p *pump) readRing() {
 	for n := p.ring.blocks(); n > 0 && p.ring.readBlock(); n-- {
 		p.flush()
 	}
+	p.flush()
 }
 
 // deliver queues a datagram from the receive ring.
@@ -258,16 +287,7 @@ func (p *pump) collect(b *binding) {
 		p.fail(err)
 	}
 	p.flush()
-	if p.ring == nil {
-		return
-	}
-	p.readRing()
-	// The kernel finishes a partly filled block when its timer expires.
-	const pause, maxPauses = 500 * time.Microsecond, 200
-	for n, block := 0, p.ring.next; n < maxPauses && p.ring.next == block && p.ring.filling(); n++ {
-		p.mu.Unlock()
-		time.Sleep(pause)
-		p.mu.Lock()
+	if p.ring != nil {
 		p.readRing()
 	}
 }

@@ -1,12 +1,14 @@
 package mcast
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -20,12 +22,16 @@ import (
 
 const (
 	blockSize    = 128 << 10 // bytes; the longest IP packet fits
-	blockTimeout = 1         // ms until the kernel hands over a partly filled block
+	blockTimeout = 1000      // ms until the kernel finishes a partly filled block
 )
 
 // receiveRing receives multicast groups of one interface through a packet socket
 // with a TPACKET_V3 ring (Linux, Documentation/networking/packet_mmap.rst). The
 // mutex of its pump guards every method except counters.
+//
+// A block that the kernel finishes early wastes its remaining room until it is read.
+// With a short timeout, a slow feed would fill the ring during a short pause. So the
+// timeout is long, and the pump also reads the block that the kernel is still filling.
 type receiveRing struct {
 	groups  []destination
 	size    int // requested bytes
@@ -33,7 +39,8 @@ type receiveRing struct {
 	deliver func(group int, e entry, data []byte)
 
 	mem      []byte // nil while the ring is closed
-	next     int    // the first unread block, counted around the ring
+	next     int    // the first block that was not returned, counted around the ring
+	frames   uint64 // how many were read
 	loopback bool
 
 	invalid, readErrors atomic.Uint64
@@ -42,6 +49,40 @@ type receiveRing struct {
 	fd      int
 	dropped uint64
 }
+
+// blockHeader is struct tpacket_block_desc with the private area that follows it.
+type blockHeader struct {
+	_ [2]uint32
+	unix.TpacketHdrV1
+
+	// read is the offset of the first unread frame, or 0. It lies in the ring, so the
+	// next process finds it.
+	read uint32
+	_    uint32
+}
+
+const (
+	privateSize = 8                                    // bytes of the private area
+	firstFrame  = uint32(unsafe.Sizeof(blockHeader{})) // its offset in a block
+)
+
+// frameInfo is what the kernel writes before each packet.
+type frameInfo struct {
+	unix.Tpacket3Hdr
+	link unix.RawSockaddrLinklayer
+}
+
+func frameAt(block []byte, offset uint32) *frameInfo {
+	return (*frameInfo)(unsafe.Pointer(&block[offset]))
+}
+
+// written reports whether the kernel has completed the frame. It writes the index of the
+// interface last (tpacket_rcv in net/packet/af_packet.c), and gets only zeroed blocks.
+func (f *frameInfo) written() bool { return atomic.LoadInt32(&f.link.Ifindex) != 0 }
+
+// size is the distance to the next frame. For the last one of a finished block, it
+// leads beyond the block.
+func (f *frameInfo) size() uint32 { return cmp.Or(atomic.LoadUint32(&f.Next_offset), blockSize) }
 
 // destination is a group and its port.
 type destination struct{ addr, port uint32 }
@@ -89,7 +130,8 @@ func (r *receiveRing) open(ifi *net.Interface) (err error) {
 func (r *receiveRing) allocate() error {
 	for n := r.size / blockSize; ; n /= 2 {
 		err := unix.SetsockoptTpacketReq3(r.fd, unix.SOL_PACKET, unix.PACKET_RX_RING, &unix.TpacketReq3{
-			Block_size: blockSize, Block_nr: uint32(n), Frame_size: blockSize, Frame_nr: uint32(n), Retire_blk_tov: blockTimeout,
+			Block_size: blockSize, Block_nr: uint32(n), Frame_size: blockSize, Frame_nr: uint32(n),
+			Retire_blk_tov: blockTimeout, Sizeof_priv: privateSize,
 		})
 		if err == unix.ENOMEM && n/2*blockSize >= MinRingSize {
 			continue
@@ -145,37 +187,58 @@ func (r *receiveRing) blocks() int { return len(r.mem) / blockSize }
 
 // block returns a block and its header. The kernel writes the headers of blocks
 // and frames, so their offsets are trusted.
-func (r *receiveRing) block(i int) (*unix.TpacketHdrV1, []byte) {
+func (r *receiveRing) block(i int) (*blockHeader, []byte) {
 	block := r.mem[i%r.blocks()*blockSize:][:blockSize]
-	return (*unix.TpacketHdrV1)(unsafe.Pointer(&block[unsafe.Offsetof(unix.TpacketBlockDesc{}.Hdr)])), block
+	return (*blockHeader)(unsafe.Pointer(&block[0])), block
 }
 
-// filling reports whether the first unread block holds packets.
-func (r *receiveRing) filling() bool {
-	if r.mem == nil {
-		return false
-	}
-	header, _ := r.block(r.next)
-	return atomic.LoadUint32(&header.Num_pkts) > 0
-}
-
-// readBlock delivers the datagrams of one block and returns it to the kernel. It
-// reports false if no block is finished.
-func (r *receiveRing) readBlock() bool {
+// readBlock delivers the new datagrams of the oldest block. If the kernel has finished
+// that block, readBlock returns it to the kernel and reports true.
+func (r *receiveRing) readBlock() (finished bool) {
 	header, block := r.block(r.next)
-	if atomic.LoadUint32(&header.Block_status)&unix.TP_STATUS_USER == 0 {
-		return false
+	finished = atomic.LoadUint32(&header.Block_status)&unix.TP_STATUS_USER != 0
+	at := max(header.read, firstFrame)
+	end := atomic.LoadUint32(&header.Blk_len)
+	if !finished {
+		end = endOfWritten(block, at, end)
 	}
-	frame := block[header.Offset_to_first_pkt:]
-	for range header.Num_pkts {
-		h := (*unix.Tpacket3Hdr)(unsafe.Pointer(&frame[0]))
-		r.readFrame(h, frame)
-		frame = frame[h.Next_offset:]
+	for at < end {
+		frame := frameAt(block, at)
+		if frame.written() { // The kernel leaves a frame empty if it drops the packet late.
+			r.readFrame(&frame.Tpacket3Hdr, block[at:])
+		}
+		r.frames++
+		at += frame.size()
 	}
-	header.Num_pkts, header.Seq_num = 0, 0 // The methods filling and adopt rely on this.
-	atomic.StoreUint32(&header.Block_status, unix.TP_STATUS_KERNEL)
-	r.next++
-	return true
+	header.read = at
+	if finished {
+		clear(block[firstFrame:end])
+		header.release()
+		r.next++
+	}
+	return finished
+}
+
+// release returns a block to the kernel, which resets the header only when it reaches the block.
+func (h *blockHeader) release() {
+	atomic.StoreUint32(&h.Blk_len, 0)
+	h.read = 0
+	h.Seq_num = 0 // The method adopt relies on this.
+	atomic.StoreUint32(&h.Block_status, unix.TP_STATUS_KERNEL)
+}
+
+// endOfWritten returns the offset of the first incomplete frame of an unfinished block.
+// The frames from at to reserved are examined.
+func endOfWritten(block []byte, at, reserved uint32) uint32 {
+	for at < reserved && frameAt(block, at).written() {
+		at += frameAt(block, at).size()
+	}
+	// Other processors may show the index before the packet. The kernel's memory barrier
+	// is the next instruction after it, so a short wait is enough.
+	if runtime.GOARCH != "amd64" {
+		_ = unix.Nanosleep(&unix.Timespec{Nsec: 50_000}, nil)
+	}
+	return min(at, reserved)
 }
 
 func (r *receiveRing) readFrame(h *unix.Tpacket3Hdr, frame []byte) {
