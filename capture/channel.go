@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -59,6 +60,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
 	cfg.Receiver.Arbiter.Unchecked = func(r arbiter.Recording, d moldcast.Doubt) { r.(*recording).unchecked(d) }
 	cfg.Receiver.Arbiter.Proved = func(r arbiter.Recording, d moldcast.Doubt) { r.(*recording).EndDoubt(d) }
+	cfg.Receiver.Arbiter.Sent = func(r arbiter.Recording, addr netip.Addr) { r.(*recording).AddSender(addr) }
 	cfg.Receiver.Lines = len(cfg.Lines)
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)
@@ -129,6 +131,9 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	}
 	err := c.receiver.Run(ctx, c.step)
 	c.noteDrops(c.clock.Now())
+	for i := range c.cfg.Lines {
+		c.adviseOn(i)
+	}
 	c.inbox.Close()
 	err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies))
 	if err != nil {

@@ -19,7 +19,7 @@ const MaxLines = 16
 type Line struct {
 	Addr      netip.AddrPort // IPv4 group and port to join, or a unicast address to bind
 	Interface string         // to join on; empty: Config.Interface
-	Sender    netip.Addr     // if valid, only datagrams from this address are received
+	Senders   []netip.Addr   // if any, only datagrams from these addresses are received
 	Standby   bool           // it may be silent while other lines deliver
 }
 
@@ -28,13 +28,19 @@ func (l Line) String() string {
 	if l.Interface != "" {
 		s += ",interface=" + l.Interface
 	}
-	if l.Sender.IsValid() {
-		s += ",source=" + l.Sender.String()
+	if len(l.Senders) > 0 {
+		s += "," + mcast.SourceOptions(l.Senders)
 	}
 	if l.Standby {
 		s += ",standby"
 	}
 	return s
+}
+
+// Overlaps reports whether l and o would receive the same datagrams on one socket.
+func (l Line) Overlaps(o Line) bool {
+	sameSocket := l.Addr == o.Addr && l.Addr.Port() != 0 && l.Interface == o.Interface
+	return sameSocket && mcast.ShareSenders(l.Senders, o.Senders)
 }
 
 // Config configures one channel.
@@ -71,7 +77,7 @@ const socketBuffer = 32 << 20
 func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 	for i, l := range c.Lines {
 		line := mcast.ListenConfig{
-			Addr: l.Addr, Interface: l.Interface, Sender: l.Sender, Name: moldcast.LineName(i),
+			Addr: l.Addr, Interface: l.Interface, Senders: l.Senders, Name: moldcast.LineName(i),
 			RecvBuffer: socketBuffer, RingSize: c.RingSize, Log: c.Receiver.Log, Keeper: c.Keeper,
 		}
 		if c.Keeper != nil { // The kernel must buffer the packets of a whole restart.

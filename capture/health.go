@@ -28,9 +28,9 @@ const (
 	ReasonLineSilent = "line_silent" // One line is silent for three heartbeat intervals.
 	ReasonNoPackets  = "no_packets"  // All lines are silent.
 
-	ReasonLineConflict = "line_conflict"  // One line carries other messages than the lines that are used.
-	ReasonStranger     = "unknown_sender" // A stranger has sent packets within the last 10 s.
-	ReasonSessionLimit = "session_limit"  // A session is not recorded, because too many are alive.
+	ReasonLineConflict  = "line_conflict"  // One line carries other messages than the lines that are used.
+	ReasonUnknownSender = "unknown_sender" // The sender of a line without source= has changed within the last 10 s.
+	ReasonSessionLimit  = "session_limit"  // A session is not recorded, because too many are alive.
 
 	ReasonQuota         = "quota"          // The day's quota at a venue's server is spent.
 	ReasonRequestServer = "request_server" // A venue's server refuses the login, or cannot be reached.
@@ -99,6 +99,7 @@ type health struct {
 	gap, storage, noPackets condition
 	lines                   []condition
 	conflicts               [MaxLines]condition
+	senders                 [MaxLines]senderHealth
 	failing                 bool // as logged last
 
 	quota, requestServer venueCondition
@@ -145,6 +146,7 @@ func (c *Channel) watch(now moldcast.Instant) {
 	}
 	c.watchLines(now)
 	c.watchConflicts(now)
+	c.watchSenders(now)
 	c.watchSessionLimit(now)
 	c.watchVenues(now, &h.quota, ReasonQuota, receiver.VenueSpent)
 	c.watchVenues(now, &h.requestServer, ReasonRequestServer, receiver.VenueRefused, receiver.VenueFailing)
@@ -172,7 +174,7 @@ func (c *Channel) watchVenues(now moldcast.Instant, cond *venueCondition, reason
 	}
 }
 
-const sessionLimitText = "too many sessions are alive, so another one is not recorded; name the right ones with --session"
+const sessionLimitText = "too many sessions are alive, so another one is not recorded; name the venue with source=, or the right sessions with --session"
 
 func (c *Channel) watchSessionLimit(now moldcast.Instant) {
 	limit, fullAt := &c.health.sessionLimit, c.receiver.Arbiter.FullAt
@@ -302,6 +304,9 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	}
 	for i := range h.lines {
 		add(&h.conflicts[i], ReasonLineConflict, moldcast.LineName(i), "line "+moldcast.LineName(i)+" carries other messages than another line")
+	}
+	for i := range h.lines {
+		add(&h.senders[i].unknown, ReasonUnknownSender, moldcast.LineName(i), c.describeChange(i))
 	}
 	add(&h.sessionLimit, ReasonSessionLimit, "", sessionLimitText)
 	add(&h.quota.condition, ReasonQuota, "", h.quota.text)

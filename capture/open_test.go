@@ -91,7 +91,7 @@ func TestChannelsShareASocketBySource(t *testing.T) {
 	own := netip.MustParseAddrPort("127.0.0.1:0")
 	var cfgs []Config
 	for i, src := range []string{"127.0.0.2", "127.0.0.3"} {
-		cfgs = append(cfgs, Config{Channel: string(rune('a' + i)), Lines: []Line{{Addr: own}, {Addr: addr, Sender: netip.MustParseAddr(src)}}})
+		cfgs = append(cfgs, Config{Channel: string(rune('a' + i)), Lines: []Line{{Addr: own}, {Addr: addr, Senders: []netip.Addr{netip.MustParseAddr(src)}}}})
 	}
 	channels, err := Open(cfgs...)
 	if err != nil {

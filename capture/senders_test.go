@@ -35,8 +35,8 @@ import (
 //	    for=D                         the duration; the default is 1 ms for each packet
 //	    B, size=N                     on line B; with messages of N bytes
 //	    names=N, hosts=N              N sessions at once; from N addresses in turn
-//	T restart [source=HOST] [after=D] the capture stops and starts
-//	T status, T gaps, T stop
+//	T restart [source=HOST,...] [after=D]   the capture stops and starts
+//	T status, T current, T gaps, T stop
 //
 // With the argument "cboe", SESSION is the unit. The SESSION "nyse" selects that feed, which
 // has the options flag=N and reset. The option C selects a third line.
@@ -87,7 +87,7 @@ func playTimeline(t *testing.T, script string, cboe bool) (result string) {
 			l.parse(strings.Fields(line))
 		}
 		slices.SortStableFunc(l.events, func(a, b timedEvent) int { return cmp.Compare(a.at, b.at) })
-		l.start(0)
+		l.start("")
 		var before time.Duration
 		for _, e := range l.events {
 			time.Sleep(e.at - before)
@@ -106,7 +106,7 @@ func hostAddr(host int) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 0, byte(host >> 8), byte(host)})
 }
 
-func (l *timeline) start(source int) {
+func (l *timeline) start(sources string) {
 	log := slog.New(slog.NewTextHandler(&l.log, nil))
 	cfg := Config{Channel: "test", Receiver: receiver.Config{Clock: l.clock, Log: log}}
 	if l.cboe {
@@ -118,11 +118,11 @@ func (l *timeline) start(source int) {
 	inbox := mcast.NewInbox()
 	for i := range l.lines {
 		line := Line{Addr: group(i)}
-		if source != 0 {
-			line.Sender = hostAddr(source)
+		for host := range strings.FieldsFuncSeq(sources, func(r rune) bool { return r == ',' }) {
+			line.Senders = append(line.Senders, hostAddr(checked(strconv.Atoi(host))))
 		}
 		cfg.Lines = append(cfg.Lines, line)
-		inbox.Attach(checked(l.network.Listen(mcast.ListenConfig{Addr: line.Addr, Sender: line.Sender})), i)
+		inbox.Attach(checked(l.network.Listen(mcast.ListenConfig{Addr: line.Addr, Senders: line.Senders})), i)
 	}
 	l.channel = checked(New(cfg, inbox))
 	ctx, cancel := context.WithCancel(context.Background())
@@ -159,6 +159,10 @@ func (l *timeline) parse(words []string) {
 		l.events = append(l.events, timedEvent{at, func() {}})
 	case "status":
 		l.events = append(l.events, timedEvent{at, func() { l.status(at) }})
+	case "current":
+		l.events = append(l.events, timedEvent{at, func() {
+			fmt.Fprintf(&l.out, "%v: %v\n", at, checked(CurrentTake(l.archive.Archive, "test", checked(moldcast.ParseSession("DAY")))))
+		}})
 	case "gaps":
 		l.events = append(l.events, timedEvent{at, func() {
 			fmt.Fprintln(&l.out, "gaps:", checked(l.channel.Status(l.t.Context())).GapsOpened)
@@ -167,7 +171,7 @@ func (l *timeline) parse(words []string) {
 		l.events = append(l.events, timedEvent{at, func() {
 			l.stop()
 			l.clock.off.Add(int64(o.duration("after")))
-			l.start(o.number("source"))
+			l.start(o["source"])
 		}})
 	default:
 		for i := range max(1, o.number("names")) {
@@ -251,27 +255,17 @@ func (l *timeline) status(at time.Duration) {
 }
 
 func (l *timeline) summarize() {
-	var strangers []string
 	for _, v := range l.archive.Views() {
-		if v.Info().Stranger {
-			strangers = append(strangers, l.describe(v))
-		} else {
-			fmt.Fprintln(&l.out, l.describe(v))
-		}
+		fmt.Fprintln(&l.out, l.describe(v))
 	}
-	if len(strangers) > 3 {
-		strangers = append(strangers[:1], fmt.Sprint(len(strangers)-1, " more recordings of strangers"))
-	}
-	for _, text := range strangers {
-		fmt.Fprintln(&l.out, text)
-	}
-	for _, s := range checked(l.channel.Status(l.t.Context())).Senders {
-		fmt.Fprintln(&l.out, "line", s.Line, s.Addr, map[bool]string{false: "substitute", true: "known"}[s.SubstituteSince == nil])
-	}
-	for _, warning := range regexp.MustCompile(`(NEW SENDER|\S+ sends on line .).*source=`).FindAllStringSubmatch(l.log.b.String(), -1) {
-		fmt.Fprintln(&l.out, "log:", warning[1])
+	for _, warning := range senderWarnings.FindAllString(l.log.b.String(), -1) {
+		fmt.Fprintln(&l.out, "log:", warning)
 	}
 }
+
+var mixedWithoutDoubt = regexp.MustCompile(`\b(complete|intact) [a-z]\[[^]]*\] [a-z]\[`)
+
+var senderWarnings = regexp.MustCompile(`use=.*|both .* on line .|carries retransmissions.*answers=`)
 
 func (l *timeline) describe(v *store.View) string {
 	letters := map[byte]*moldcast.Set{}
@@ -289,30 +283,64 @@ func (l *timeline) describe(v *store.View) string {
 	if checked(CurrentTake(l.archive.Archive, ref.Channel, ref.Session)) == ref {
 		text += " current"
 	}
-	if info.Stranger {
-		return fmt.Sprintf("%s (stranger %v)", text, info.Sender)
-	}
-	return text
+	return fmt.Sprint(text, " from ", v.Senders())
 }
 
-// A known sender has no share, so it can fill the table of sessions.
-func TestFullSessionTableDegrades(t *testing.T) {
+// However many sessions another address opens, the venue's next one is complete.
+func TestFloodCannotKeepTheVenueOut(t *testing.T) {
 	t.Parallel()
-	got := playTimeline(t, "0s 1 OLD 1..100 end\n1s 1 F beat=1 names=300 for=3s\n4s status", false)
-	if status, _, _ := strings.Cut(got, "\n"); status != "4s: session_limit" {
-		t.Errorf("the status at %s", status)
+	for _, hosts := range []int{1, 3, 256}[:envtest.Size(3, 1)] {
+		script := fmt.Sprintf("0s 9 F beat=1 names=256 hosts=%d for=3s\n1500ms 1 DAY 1..1000 end for=1s\n3s status", hosts)
+		got := playTimeline(t, script, false)
+		if !strings.HasPrefix(got, "3s: session_limit\ntest/DAY complete a[1..1000] current") {
+			t.Errorf("%d hosts: %.200s", hosts, got)
+		}
 	}
 }
 
-// The waiting packets exceed their memory: those of the venue itself, or those of strangers.
-func TestMoveLosesNothingWhenMemoryIsShort(t *testing.T) {
+// While the venue sends messages, its newest take is the current one, whatever a test sender does.
+func TestTestSenderIsNeverCurrent(t *testing.T) {
+	t.Parallel()
+	venueIsCurrent := regexp.MustCompile(`intact [ab]\[1\.\.[24]000\] current from \[10.0.0.1\]`)
+	for seed := range uint64(envtest.Size(60, 4)) {
+		random := envtest.Rand(seed, 34)
+		script := fmt.Sprintf("0s 1 DAY 1..2000 for=4s\n%dms 9 DAY 1..4000 x for=%ds\n", 500+random.IntN(3000), 10+random.IntN(10))
+		next := []string{"2001..4000 a", "1..2000 b"}[random.IntN(2)]
+		resumes := 4000 + random.IntN(2)*random.IntN(6000)
+		script += fmt.Sprintf("%dms 1 DAY %s for=%dms\n", resumes, next, 24000-resumes)
+		if got := playTimeline(t, script, false); !venueIsCurrent.MatchString(got) {
+			t.Errorf("seed %d: the script\n%sgives\n%s", seed, script, got)
+		}
+		// After a restart of the capture, a test sender may look like a standby.
+		script += fmt.Sprintf("%dms restart\n", 11000+random.IntN(9000))
+		if got := playTimeline(t, script, false); mixedWithoutDoubt.MatchString(got) {
+			t.Errorf("seed %d: the script\n%sgives\n%s", seed, script, got)
+		}
+	}
+}
+
+// A large burst from a new address waits for its decision, and loses nothing.
+func TestMoveLosesNothingAtAHighRate(t *testing.T) {
 	envtest.LongOnly(t)
-	for script, want := range map[string]string{
-		"0s 1 DAY 1..3000 size=6000\n300ms 2 DAY 3001..18000 size=6000 end\n9s stop":                                        "test/DAY complete a[1..18000]",
-		"0s 1 DAY 1..1000 for=3s\n1s 9 F 1..10 x size=6000 names=1000 hosts=1000\n3s 2 DAY 1001..5000 size=6000 end for=4s": "test/DAY complete a[1..5000]",
-	} {
-		if got := playTimeline(t, script, false); !strings.HasPrefix(got, want) {
-			t.Errorf("the script\n%s\ngives\n%s", script, got)
+	got := playTimeline(t, "0s 1 DAY 1..3000 size=6000\n300ms 2 DAY 3001..18000 size=6000 end\n9s stop", false)
+	if !strings.HasPrefix(got, "test/DAY complete a[1..18000]") {
+		t.Error(got)
+	}
+}
+
+// Version 1.0 has recorded strangers apart. A capture neither continues nor prefers such a take.
+func TestStrangersTakeIsNotContinued(t *testing.T) {
+	t.Parallel()
+	a := newArchiveWithBuffer(t, store.DefaultQueueBytes)
+	for _, isStranger := range []bool{false, true} {
+		r := checked(a.RecordNew("test", checked(moldcast.ParseSession("DAY"))))
+		r.Start(1)
+		r.SetProvenance(moldcast.Provenance{Stranger: isStranger})
+		if err := r.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if current := checked(CurrentTake(a.Archive, "test", r.Ref().Session)); current.Take != 1 {
+			t.Errorf("the current take is %v", current)
 		}
 	}
 }

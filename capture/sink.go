@@ -102,7 +102,7 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	}
 	r := s.wrap(l.rec, id, l.held)
 	s.channel.acks.follow(l.rec)
-	return []arbiter.Stored{{Recording: r, Session: l.rec.Ref().Session, Held: l.held}}, nil
+	return []arbiter.Stored{{Recording: r, Session: l.rec.Ref().Session, Held: l.held, Senders: l.rec.View().Senders()}}, nil
 }
 
 // loading reports whether a call of Load still waits for the disk.

@@ -42,19 +42,17 @@ type Status struct {
 	// LineCopies are the recordings of Config.RecordLines. The counters do not include them.
 	LineCopies []SessionStatus `json:"line_copies,omitempty"`
 
-	// Senders are the addresses that count as the venue. Strangers are the recordings of all others.
-	Senders   []SenderStatus  `json:"senders,omitempty"`
-	Strangers []SessionStatus `json:"strangers,omitempty"`
+	// Senders are the first 16 addresses that have sent on each line.
+	Senders []SenderStatus `json:"senders,omitempty"`
 
 	// Measured has the histograms behind Lines and Repair.
 	Measured *measure.LineTotals `json:"-"`
 }
 
-// SenderStatus describes a known sender or a substitute.
+// SenderStatus describes an address that has sent on a line.
 type SenderStatus struct {
-	Addr            netip.Addr `json:"addr"`
-	Line            string     `json:"line"`
-	SubstituteSince *time.Time `json:"substitute_since,omitempty"`
+	Addr netip.Addr `json:"addr"`
+	Line string     `json:"line"`
 }
 
 // Verdicts count what became of the messages. WrongSession counts datagrams.
@@ -224,7 +222,7 @@ func (s *Status) becomeStopped(err error) {
 	s.Since = nil
 	s.Reasons = []Degradation{}
 	s.Open = nil
-	for _, list := range [][]SessionStatus{s.Sessions, s.LineCopies, s.Strangers} {
+	for _, list := range [][]SessionStatus{s.Sessions, s.LineCopies} {
 		for i := range list {
 			if list[i].State != StateEnded {
 				list[i].State = StateStopped
@@ -242,8 +240,7 @@ func (s *Status) becomeStopped(err error) {
 func (s Status) withCounts() Status {
 	s.Sessions = slices.Clone(s.Sessions)
 	s.LineCopies = slices.Clone(s.LineCopies)
-	s.Strangers = slices.Clone(s.Strangers)
-	for _, list := range [][]SessionStatus{s.Sessions, s.LineCopies, s.Strangers} {
+	for _, list := range [][]SessionStatus{s.Sessions, s.LineCopies} {
 		for i := range list {
 			list[i].count()
 		}
@@ -306,6 +303,9 @@ func (c *Channel) status() Status {
 			if now.Sub(last) <= c.silence() {
 				l.State = LineLive
 			}
+		}
+		for _, addr := range c.receiver.Senders(i).Addrs {
+			st.Senders = append(st.Senders, SenderStatus{addr, l.Line})
 		}
 		st.Sockets = append(st.Sockets, SocketStatus{l.Addr, l.Line, socket.Backend.String(), socket.Received, socket.QueueDropped, socket.KernelDropped})
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // CurrentTake returns the highest take of a session that is current, or else the
-// highest one. It ignores those of strangers. Its Take is 0 if there is none.
+// highest one. It ignores those of strangers, which version 1.0 has written. Its Take is 0 if there is none.
 func CurrentTake(a *store.Archive, channel string, s moldcast.Session) (store.Ref, error) {
 	v, err := currentView(a, channel, s)
 	if v == nil {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"net/netip"
 	"strings"
 	"testing"
 
@@ -143,9 +142,6 @@ func TestAdditionsAreSkippedAndKept(t *testing.T) {
 
 	a := d.Writer()
 	AddSegment(a, Named("c", "OTHER"), 1, 101)
-	known := []moldcast.LineSender{{Addr: netip.MustParseAddr("10.0.0.2")}, {Addr: netip.MustParseAddr("10.0.0.1")}}
-	Check(store.WriteSenders(a, "c", known))
-	Equal(t, "senders", Must(store.ReadSenders(a, "c")), known)
 	Equal(t, "messages", ReadAll(t, Must(a.View(Day1))).Ranges(), []moldcast.Range{Between(1, SampleEnd)})
 	Check(a.Release(Day1, "closed", "test"))
 	PruneOldest(a)

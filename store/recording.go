@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -424,7 +425,12 @@ func (r *Recording) SetCurrent(current bool) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.NotCurrent, !current) })
 }
 
-// SetProvenance records who has sent the recording.
+// AddSender records an address that has sent messages. Only the first 16 are kept.
+func (r *Recording) AddSender(addr netip.Addr) {
+	r.update(func(l *ledger.Ledger) bool { return l.AddSender(addr) })
+}
+
+// SetProvenance writes what version 1.0 wrote, so that tests can build its recordings.
 func (r *Recording) SetProvenance(p moldcast.Provenance) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance, p) })
 }

@@ -103,7 +103,7 @@ func (r *run) seal(ctx context.Context, m *background.Meter) error {
 		return err
 	}
 	level := slog.LevelInfo
-	if v.archive.opts.Batch || v.Activity().Stranger {
+	if v.archive.opts.Batch {
 		level = slog.LevelDebug
 	}
 	v.archive.opts.Log.Log(ctx, level, "segment sealed", "recording", v.ref, "segment", disk.SegmentName(s.Number), "messages", s.Messages, "bytes", s.Size)

@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"net/netip"
 	"runtime"
 	"slices"
 	"strconv"
@@ -182,6 +183,13 @@ func (v *View) InChannel(name string) bool {
 	unit, hasUnit := strings.CutPrefix(suffix, ".")
 	feedHasUnits := f.Name != moldcast.DefaultFeed && !f.LineCopy
 	return hasUnit && feedHasUnits && (unit == strconv.Itoa(int(f.Unit)) || unit == moldcast.LineName(int(f.Unit)-1))
+}
+
+// Senders lists the first 16 addresses from which a capture has received messages.
+func (v *View) Senders() []netip.Addr {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Clone(v.holdings.ledger.Senders)
 }
 
 // Groups lists the multicast groups of the lines, if they are known.

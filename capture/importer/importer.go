@@ -2,7 +2,7 @@
 //
 // Each channel has an arbiter, as in a live capture, and the times in the file are its
 // clock. Every message is stored, found to be stored already, or reported as a fault.
-// A retransmission group only fills gaps, and a note counts its other messages.
+// A group of marked retransmissions only fills gaps, and a note counts its other messages.
 // Importing a file again adds nothing.
 package importer
 

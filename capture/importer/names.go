@@ -15,13 +15,12 @@ import (
 // the channel in which the archive has their lines (known.go). A new channel is named after its
 // lowest group. If two channels may be lines of one, a note says so.
 
-// rankOf puts lines first, because a retransmission group must not take the name of --channel.
+// rankOf puts live streams first, because an idle or resending one must not take the name of --channel.
 func rankOf(flows capfile.Channel) int {
-	isLine := func(f *capfile.Flow) bool { return !f.MayBeGroup() }
 	switch {
 	case flows[0].Resends:
 		return 2
-	case !slices.ContainsFunc(flows, isLine):
+	case !slices.ContainsFunc(flows, (*capfile.Flow).IsLive):
 		return 1
 	}
 	return 0
@@ -81,10 +80,10 @@ func (im *importer) assignChannels(s *streams) error {
 				t.line = lineIn(&c.groups, f.Dst.String())
 			}
 			if isOrphan {
-				im.report.notef("%v looks like a retransmission group, but its lines are unclear, so it is a separate channel; select it and its lines with --filter", f.Dst)
+				im.report.notef("%v is a retransmission group, but its lines are unclear, so it is a separate channel; select it and its lines with --filter", f.Dst)
 			} else if f.Resends {
 				t.resender = len(s.targets)
-				im.report.notef("%v looks like a retransmission group, so it only fills holes; --filter %[1]v --feed raw stores all its packets", f.Dst)
+				im.report.notef("%v is a retransmission group, so it only fills holes; --filter %[1]v --feed raw stores all its packets", f.Dst)
 			}
 			if rawLines {
 				t.unit = uint32(t.line) + 1

@@ -52,12 +52,12 @@ func outcomeOf(r *importer.Report) string {
 	return text
 }
 
-// Whatever a retransmission group repeats, the result is that of a line without loss.
+// Whatever a group marks as resent, the result is that of a line without loss.
 func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(envtest.Scaled(90, 6)) {
 		random := envtest.Rand(seed, 36)
-		v, first := resendingVenues[seed%3], []int{1, 5001}[seed%2]
+		v, first := resendingVenues[seed%2], []int{1, 5001}[seed/2%2]
 		var line, lost, group []dgram
 		group = append(group, v.packet(resendGroup, 1200, first, 10, v.resent)) // This can be compared.
 		for i := range 500 {
@@ -78,15 +78,9 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 				group = append(group, v.packet(resendGroup, at+i, q+7*i, 7, v.resent))
 			}
 		}
-		switch at := random.IntN(2000); v.framing.(type) {
-		case feed.NYSE:
+		if at := random.IntN(2000); v.framing == (feed.NYSE{}) {
 			reset := resendingVenue{framing: v.framing, prefix: "\x0a\x00\x01\x00"}.packet(resendGroup, at, 1, 1, 12)
 			group = append(group, reset, v.packet(resendGroup, at+1000, 2, 0, 1), v.packet(resendGroup, 4000, 9, 1, 21))
-		case feed.Cboe:
-			group = append(group, v.packet(resendGroup, 4400, first+20, 10, v.resent))
-			for i := range 8 {
-				group = append(group, cboeOf(resendGroup, time.Duration(at+1000*i)*time.Millisecond, 1, 0))
-			}
 		}
 		cfg := config{Channel: []string{"", "named"}[random.IntN(2)]}
 		got, want := outcomeOf(importByTime(t, cfg, line, group)), outcomeOf(importByTime(t, cfg, line, lost))

@@ -2,10 +2,9 @@ package arbiter
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"time"
-
-	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/measure"
@@ -17,17 +16,16 @@ const (
 	maxSenders  = 64        // of one session
 	maxWaiting  = 128 << 20 // bytes of all packets that wait for a decision
 
-	freeSessions = 64          // new sessions per hour that need no more than one packet
-	closeAfter   = time.Minute // of silence, if the take is over
-	sinkRetry    = 100 * time.Millisecond
-	reviewEvery  = 25 * time.Millisecond
+	closeAfter  = time.Minute // of silence, if the take is over
+	sinkRetry   = 100 * time.Millisecond
+	reviewEvery = 25 * time.Millisecond
 )
 
 // Arbiter judges the packets of one channel. One goroutine owns it.
 type Arbiter struct {
 	Counters Counters
 
-	// FullAt is when a session was last refused because too many are alive, or 0.
+	// FullAt is when a session was last refused or closed because too many are alive, or 0.
 	FullAt moldcast.Instant
 
 	// UnusedResent counts the resent messages that lie outside all takes, or lack evidence for one.
@@ -37,26 +35,29 @@ type Arbiter struct {
 	sink Sink
 	now  moldcast.Instant // of the call in progress
 
-	sessions    []*session
-	last        *session // received the last packet
-	newSessions *rate.Limiter
-	waiting     int // bytes in all queues
-	requests    []Request
-	nextReview  moldcast.Instant
-	closed      measure.LineTotals // of closed takes
-	sawEnd      bool
+	sessions   []*session
+	last       *session           // received the last packet
+	held       map[netip.Addr]int // is reused by ofLargestHolder
+	waiting    int                // bytes in all queues
+	requests   []Request
+	nextReview moldcast.Instant
+	closed     measure.LineTotals // of closed takes
+	sawEnd     bool
 }
 
 // A session is everything that arrives under one name and unit. In a dated feed
 // the name is zero, and each take has its own.
 type session struct {
 	id     ID
+	opener netip.Addr       // has sent its first packet
 	active moldcast.Instant // when its last packet arrived
 
 	// Packets wait in early until the stored takes are loaded.
-	early            queue
-	admitted, loaded bool
-	retryAt          moldcast.Instant // after an error of the sink
+	early   queue
+	loaded  bool
+	retryAt moldcast.Instant // after an error of the sink
+
+	storedSenders []netip.Addr // of the stored take that was current
 
 	takes   []*Take // oldest first
 	current *Take
@@ -73,11 +74,7 @@ type session struct {
 func New(cfg Config, sink Sink) *Arbiter {
 	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, time.Second)
 	cfg.Gap.EnsureDefaults()
-	return &Arbiter{cfg: cfg, sink: sink, newSessions: newSessionLimit()}
-}
-
-func newSessionLimit() *rate.Limiter {
-	return rate.NewLimiter(rate.Every(time.Hour/freeSessions), freeSessions)
+	return &Arbiter{cfg: cfg, sink: sink, held: map[netip.Addr]int{}}
 }
 
 // Silence is the time after which a sender counts as silent.
@@ -97,7 +94,7 @@ func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 		a.offerResent(p)
 		return
 	}
-	s := a.session(p.ID())
+	s := a.session(p)
 	switch {
 	case s == nil:
 		a.Counters.WrongSession++
@@ -105,7 +102,6 @@ func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 		a.route(s, p)
 	default:
 		a.enqueue(&s.early, p)
-		s.admitted = s.admitted || a.admits(s, p)
 		a.load(s)
 	}
 }
@@ -134,79 +130,93 @@ func (a *Arbiter) find(id ID) *session {
 	return a.last
 }
 
-// session finds or adds a session. It returns nil if the name is refused.
-func (a *Arbiter) session(id ID) *session {
-	s := a.find(id)
+// session finds or adds the session of p. It returns nil if that is refused.
+func (a *Arbiter) session(p *Packet) *session {
+	s := a.find(p.ID())
 	if s == nil {
-		if !a.wants(id.Session) || !a.makeRoom() {
+		if !a.Wants(p.Session) || !a.makeRoom(p.Sender.Addr()) {
 			return nil
 		}
-		s = &session{id: id}
+		s = &session{id: p.ID(), opener: p.Sender.Addr()}
 		a.sessions = append(a.sessions, s)
 	}
 	s.active = a.now
 	return s
 }
 
-func (a *Arbiter) wants(name moldcast.Session) bool {
+// Wants reports whether Config.Sessions accepts a name.
+func (a *Arbiter) Wants(name moldcast.Session) bool {
 	return len(a.cfg.Sessions) == 0 || slices.Contains(a.cfg.Sessions, name)
 }
 
-// makeRoom frees a place in a full table. It never removes a live recording.
-func (a *Arbiter) makeRoom() bool {
+// makeRoom frees a place in a full table for a session of an address. It closes a silent
+// session, or else one of an address that holds more. So a flood cannot keep the venue out.
+func (a *Arbiter) makeRoom(opener netip.Addr) bool {
 	if len(a.sessions) < maxSessions || a.cfg.Offline {
 		return true
 	}
-	i := slices.IndexFunc(a.sessions, func(s *session) bool { return !s.admitted && len(s.early.packets) < 2 })
-	if i < 0 {
-		i = slices.IndexFunc(a.sessions, func(s *session) bool { return !s.admitted || s.loaded && !a.recent(s.active) })
-	}
-	if i < 0 || !a.sessions[i].admitted {
+	victim := slices.MinFunc(a.sessions, func(x, y *session) int { return cmp.Compare(x.active, y.active) })
+	if a.recent(victim.active) {
 		a.FullAt = a.now
+		victim = a.ofLargestHolder(opener)
 	}
-	if i >= 0 {
-		a.closeSession(a.sessions[i])
-	}
-	return i >= 0
-}
-
-// admits decides whether a name becomes a recording. One packet is enough,
-// unless new names arrive so fast that they would flood the archive.
-func (a *Arbiter) admits(s *session, p *Packet) bool {
-	n := len(s.early.packets)
-	switch {
-	case n == 0:
+	if victim == nil || victim.isLoading() {
 		return false
-	case a.cfg.Offline || len(a.cfg.Sessions) > 0 || a.sustained(n, s.early.packets[0].Stamp, p.Stamp):
-		return true
 	}
-	return a.newSessions.AllowN(time.Unix(0, int64(a.now)), 1)
+	a.closeSession(victim)
+	return true
 }
 
-// sustained reports whether packets are a stream, and not a few stray packets.
-func (a *Arbiter) sustained(packets int, first, last moldcast.Stamp) bool {
-	return packets >= confirmPackets || time.Duration(last-first) >= a.cfg.Heartbeat/2
+// ofLargestHolder returns the quietest session of the addresses that have opened the most.
+// It returns nil if opener is one of them.
+func (a *Arbiter) ofLargestHolder(opener netip.Addr) *session {
+	clear(a.held)
+	for _, s := range a.sessions {
+		a.held[s.opener]++
+	}
+	s := slices.MaxFunc(a.sessions, func(x, y *session) int {
+		return cmp.Or(a.held[x.opener]-a.held[y.opener], cmp.Compare(y.active, x.active))
+	})
+	if a.held[s.opener] == a.held[opener] {
+		return nil
+	}
+	return s
 }
+
+// firstWaiting returns the packet for which the stored takes must be loaded, or nil.
+func (s *session) firstWaiting() *Packet {
+	switch {
+	case s.loaded:
+	case len(s.early.packets) > 0:
+		return &s.early.packets[0].Packet
+	case len(s.answers) > 0:
+		return &s.answers[0]
+	case len(s.resent.packets) > 0:
+		return &s.resent.packets[0].Packet
+	}
+	return nil
+}
+
+func (s *session) isLoading() bool { return s.firstWaiting() != nil }
+
+// isUndecided reports whether packets wait for the sink or for a decision.
+func (s *session) isUndecided() bool { return s.runs > 0 || s.isLoading() }
 
 // load loads the stored takes, and then judges the packets that have waited.
 func (a *Arbiter) load(s *session) {
-	if s.loaded || !s.admitted || a.now < s.retryAt {
+	first := s.firstWaiting()
+	if first == nil || a.now < s.retryAt {
 		return
 	}
-	id := s.id
-	if len(s.early.packets) > 0 {
-		id = a.idOf(s, &s.early.packets[0].Packet)
-	} else if len(s.answers) > 0 {
-		id = a.idOf(s, &s.answers[0])
-	} else if len(s.resent.packets) > 0 {
-		id = a.idOf(s, &s.resent.packets[0].Packet)
-	}
+	id := a.idOf(s, first)
 	stored, err := a.sink.Load(id)
 	switch err {
 	case nil:
 		for _, st := range stored {
 			s.current = a.newTake(s, st.Recording, cmp.Or(st.Session, id.Session))
 			s.current.resume(st.Held)
+			s.current.since = 0
+			s.storedSenders = st.Senders
 			s.current.history = st.History
 			s.current.lowestStamp = st.History.From
 		}
@@ -216,7 +226,6 @@ func (a *Arbiter) load(s *session) {
 		}
 	case ErrPending:
 	case ErrUnwanted:
-		s.admitted = false
 		a.Counters.WrongSession += uint64(len(a.dequeue(&s.early)))
 	default:
 		s.retryAt = a.now.Add(sinkRetry)
@@ -243,7 +252,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 		for _, t := range s.takes {
 			next = min(next, t.poll())
 		}
-		if s.runs > 0 || s.admitted && !s.loaded {
+		if s.isUndecided() {
 			next = min(next, max(now.Add(time.Millisecond), s.retryAt))
 		}
 		next = min(next, now.Add(2*reviewEvery))
@@ -262,27 +271,8 @@ func (a *Arbiter) review(s *session) {
 			a.closeTake(t)
 		}
 	}
-	empty := len(s.takes)+len(s.answers) == 0 && s.runs == 0
-	abandoned := !s.admitted && !a.recent(s.active)
-	if empty && (s.loaded || abandoned) {
+	if len(s.takes)+len(s.answers) == 0 && !s.isUndecided() {
 		a.closeSession(s)
-	}
-}
-
-// elect changes the current take if it has stopped and another one continues.
-func (a *Arbiter) elect(s *session) {
-	for _, t := range slices.Backward(s.takes) {
-		old := s.current
-		if t == old || t.active < old.active || t.lowest == 0 || !t.established() {
-			continue
-		}
-		left := old.followers() == 0 && t.followers() > 0 && (old.ended || a.now.Sub(old.active) > maxDelay)
-		if left || !a.recent(old.active) && t.active > old.active {
-			s.current = t
-			t.rec.SetCurrent(true)
-			old.rec.SetCurrent(false)
-			return
-		}
 	}
 }
 
@@ -317,11 +307,7 @@ func (a *Arbiter) closeSession(s *session) {
 		}
 	}
 	a.storeResent(s, true)
-	if early := a.dequeue(&s.early); s.admitted {
-		a.drop(early...)
-	} else {
-		a.Counters.WrongSession += uint64(len(early))
-	}
+	a.drop(a.dequeue(&s.early)...)
 	a.elect(s)
 	for len(s.takes) > 0 {
 		a.closeTake(s.takes[0])
@@ -363,7 +349,7 @@ func (a *Arbiter) Busy() bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(a.sessions, func(s *session) bool { return s.runs > 0 || s.admitted && !s.loaded })
+	return slices.ContainsFunc(a.sessions, (*session).isUndecided)
 }
 
 // Ending reports whether a session has announced its end, and all other takes

@@ -31,6 +31,10 @@ type Config struct {
 	// Refused, if set, receives the packets of a file that contradict their take.
 	Refused func(Recording, *Packet)
 
+	// Sent, if set, receives each address that sends messages of a take on a line, at least once.
+	// The address is zero in a raw feed.
+	Sent func(Recording, netip.Addr)
+
 	// Unchecked, if set, receives each unchecked join before the messages behind it are
 	// stored. Proved receives the same reason and range when the join has ended.
 	//
@@ -80,6 +84,7 @@ type Stored struct {
 	Session   moldcast.Session // its name; only a dated feed needs it
 	Held      moldcast.Held
 	History   History
+	Senders   []netip.Addr // that Config.Sent has received for it
 }
 
 // Recording stores the messages of one take.
@@ -141,7 +146,7 @@ func MatchOf(same, different int) Match {
 }
 
 // Counters of a channel only grow. Once it is judged, every datagram counts in
-// one of Packets, Malformed, Implausible, WrongSession and StrangerPackets.
+// one of Packets, Malformed, Implausible and WrongSession.
 type Counters struct {
 	Packets    uint64 `json:"packets"`    // packets received from lines and request servers, including heartbeats
 	Messages   uint64 `json:"messages"`   // messages stored
@@ -154,7 +159,7 @@ type Counters struct {
 	Implausible     uint64 `json:"implausible"`       // packets ignored because no other packet confirmed their sequence numbers
 	Conflicts       uint64 `json:"conflicts"`         // messages in packets that contradict stored messages
 	WrongSession    uint64 `json:"wrong_session"`     // packets of a session or sender that is not recorded
-	StrangerPackets uint64 `json:"stranger_packets"`  // packets of unknown senders that were recorded apart, or only repeated the venue
+	StrangerPackets uint64 `json:"stranger_packets"`  // always 0; only version 1.0 has counted them
 	NaksSent        uint64 `json:"naks_sent"`         // retransmission requests sent
 	Repaired        uint64 `json:"messages_repaired"` // messages stored from answers and recovery streams, and not from a line
 	Streamed        uint64 `json:"messages_streamed"` // messages stored from recovery streams

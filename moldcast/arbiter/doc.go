@@ -40,8 +40,9 @@
 //
 // A source of repairs may hold another take. Package joins has the rule for its answers.
 //
-// The current take is the one that answers requests. It changes after three
-// silent heartbeat intervals, or when all its senders have left it.
+// The current take is the one that answers requests (current.go). It changes after three
+// silent heartbeat intervals, or when all its senders have left it. The take of a new address
+// is not current while an older address sends messages of that session.
 //
 // # Unchecked joins
 //
@@ -70,6 +71,9 @@
 // unchecked join. It also leaves such a join if the lines are silent.
 //
 // # Limits
+//
+// At most 256 sessions are open. In a full table, a silent session is closed, or else
+// one of the address that holds the most.
 //
 // MoldUDP64 has no authentication. A packet with the sender's address and with
 // messages that have not arrived yet is stored, whoever sent it. A restart stays unseen

@@ -136,8 +136,7 @@ func (a *Arbiter) OfferAnswer(now moldcast.Instant, p *Packet) {
 	const maxAnswers = 1 << 16
 	if p.Resent {
 		a.offerResent(p)
-	} else if s := a.session(p.ID()); s != nil && p.Kind == moldcast.Data {
-		s.admitted = true
+	} else if s := a.session(p); s != nil && p.Kind == moldcast.Data {
 		s.answers = append(s.answers, p.Clone())
 		a.load(s)
 		a.storeAnswers(s, len(s.answers) >= maxAnswers)

@@ -31,9 +31,8 @@ type resender struct {
 // and it may also reveal the gap that p fills.
 func (a *Arbiter) offerResent(p *Packet) {
 	s := a.find(p.ID())
-	if a.cfg.Offline && p.Kind == moldcast.Data && a.wants(p.Session) {
-		s = a.session(p.ID())
-		s.admitted = true
+	if a.cfg.Offline && p.Kind == moldcast.Data && a.Wants(p.Session) {
+		s = a.session(p)
 	}
 	switch {
 	case p.Kind != moldcast.Data:
@@ -238,9 +237,4 @@ func (t *Take) fillFrom(by *resender, p *Packet, match Match) {
 // BeginsFarAbove reports whether p lies so far before a late join that storing it would open a large hole.
 func (t *Take) BeginsFarAbove(p *Packet) bool {
 	return t.number(p.First)+moldcast.Seq(p.Msgs.Len())+maxBack < t.first
-}
-
-// IsContradictedBy reports whether p differs from the newest stored messages.
-func (t *Take) IsContradictedBy(p *Packet) bool {
-	return MatchOf(t.rec.CompareRecent(t.number(p.First), p.Msgs)) == Different
 }

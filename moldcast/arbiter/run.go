@@ -40,6 +40,7 @@ type sender struct {
 	session *session
 	line    int
 	addr    netip.Addr
+	since   moldcast.Instant // see seniorityOf
 	position
 	previous position         // before its last restart
 	last     position         // before its last pause
@@ -49,6 +50,8 @@ type sender struct {
 	rejected *run             // the last one, without its packets
 	size     int              // the most messages in one packet
 	disputed *moldcast.Piece  // see Take.dispute
+
+	reportedTo *Take // see reportAddress
 
 	stretch stretch
 	suspect moldcast.DoubtReason // if set, its next new message makes a join with this reason
@@ -270,7 +273,7 @@ func (a *Arbiter) senderOf(s *session, p *Packet) *sender {
 		}
 		s.senders = slices.Delete(s.senders, i, i+1)
 	}
-	snd := &sender{session: s, line: p.Line, addr: p.Sender.Addr()}
+	snd := &sender{session: s, line: p.Line, addr: p.Sender.Addr(), since: s.seniorityOf(p.Sender.Addr(), a.now)}
 	s.senders = append(s.senders, snd)
 	return snd
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -359,15 +360,18 @@ func TestUnansweredRequestsAreLimited(t *testing.T) {
 func TestFloodOfNamesDoesNotBlockASession(t *testing.T) {
 	w := lossyWorld(t, 1)
 	s := w.sender('a', 0)
-	for i := range 20_000 {
-		p := packet(0, byte(i), 'x', Range{First: 1, Next: 2})
+	for i := range 2000 {
+		p := packet(0, byte(9+i%3), 'x', Range{First: 1, Next: 2})
 		binary.BigEndian.PutUint64(p.Session[:], uint64(i))
-		if w.offer(p); i > 10_000 && i%10 == 0 {
+		if w.offer(p); i > 1000 {
 			s.upTo(s.next)
 		}
 	}
-	if s.rest(); len(w.takes) != 65 || w.takes[64].String() != "a[1..999] current" {
-		t.Errorf("%d takes, the last is %v", len(w.takes), w.takes[len(w.takes)-1])
+	s.rest()
+	open := slices.Collect(w.arbiter.Takes)
+	isWhole := func(t *take) bool { return t.String() == "a[1..999] current" }
+	if len(open) > 256 || !slices.ContainsFunc(w.takes, isWhole) {
+		t.Errorf("%d takes are open, and none is the venue's whole session", len(open))
 	}
 }
 

@@ -29,6 +29,9 @@ type Take struct {
 	joined moldcast.Instant // when it last continued after a silence
 	closed bool
 
+	storedAt moldcast.Instant // when a line last delivered a new message
+	since    moldcast.Instant // its seniority; see shareSeniority
+
 	packets               int
 	firstStamp, lastStamp moldcast.Stamp // of its packets
 	headStamp             moldcast.Stamp // of its highest message
@@ -73,7 +76,7 @@ type claim struct {
 }
 
 func (a *Arbiter) newTake(s *session, rec Recording, name moldcast.Session) *Take {
-	t := &Take{arbiter: a, session: s, name: name, rec: rec, began: a.now, sources: make([]joins.Source, len(a.cfg.Gap.Sources))}
+	t := &Take{arbiter: a, session: s, name: name, rec: rec, began: a.now, since: moldcast.Never, sources: make([]joins.Source, len(a.cfg.Gap.Sources))}
 	t.joins = joins.New(t.report)
 	schedule := a.cfg.Gap
 	proofs := gap.Config{Sources: schedule.Sources, Threshold: schedule.Threshold, Pace: schedule.Pace, Seed: schedule.Seed, OldestFirst: true}
@@ -290,6 +293,7 @@ func (t *Take) accept(snd *sender, p *Packet) {
 	}
 	a.Counters.Packets++
 	t.packets++
+	t.reportAddress(snd, p)
 	t.history.include(p.Stamp)
 	t.firstStamp = cmp.Or(t.firstStamp, p.Stamp)
 	t.lastStamp = p.Stamp
@@ -319,16 +323,27 @@ func (t *Take) accept(snd *sender, p *Packet) {
 	}
 }
 
+// reportAddress calls Config.Sent for the first messages that snd delivers to t.
+func (t *Take) reportAddress(snd *sender, p *Packet) {
+	report := t.arbiter.cfg.Sent
+	if snd.reportedTo != t && p.Kind == moldcast.Data && report != nil {
+		snd.reportedTo = t
+		report(t.rec, p.Sender.Addr())
+	}
+}
+
 // noteSender chooses the sender of t. It changes only when it has stopped, or
 // when another one delivers the new messages.
 func (t *Take) noteSender(snd *sender, stored bool) {
 	a, old := t.arbiter, t.sender
 	if stored {
 		snd.storedAt = a.now
+		t.storedAt = a.now
 	}
 	if snd.take != t {
 		return
 	}
+	t.shareSeniority(snd)
 	stopped := old == nil || !t.followedBy(old)
 	if stopped || stored && (old.storedAt == 0 || a.now.Sub(old.storedAt) > maxDelay) {
 		t.sender = snd

@@ -21,7 +21,7 @@ type sample struct {
 	bounds moldcast.Range // of all messages
 	stride moldcast.Seq   // a power of two
 	hashes map[moldcast.Seq]timedHash
-	habits
+	marks
 }
 
 type timedHash struct {

@@ -21,7 +21,6 @@ const minLead = 64
 // tried is the result of reading a flow with one framing.
 type tried struct {
 	framing feed.Framing
-	marking feed.Resends
 
 	valid, malformed, implausible, merged int64
 
@@ -43,7 +42,7 @@ type sequence struct {
 func (s *Survey) newFlow(dst netip.AddrPort) *Flow {
 	f := &Flow{Dst: dst}
 	for _, framing := range s.framings {
-		f.tried = append(f.tried, tried{framing: framing, marking: framing.Properties().Resends})
+		f.tried = append(f.tried, tried{framing: framing})
 	}
 	return f
 }
@@ -113,7 +112,7 @@ func (s *Survey) count(t *tried, at moldcast.Stamp) {
 	if p.Kind == moldcast.Data || p.Kind == moldcast.Unsequenced {
 		s.dataPackets++
 	}
-	if t.last.note(t.marking, p, at) {
+	if t.last.note(p) {
 		t.last.add(&p.Packet, at)
 	}
 }

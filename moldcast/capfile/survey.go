@@ -201,7 +201,7 @@ func (s *Survey) Finish() {
 		f.classify(s)
 	}
 	for _, f := range s.order {
-		f.Resends = f.Feed != nil && s.onlyResends(f)
+		f.Resends = f.Feed != nil && f.onlyResends()
 	}
 }
 

@@ -35,7 +35,7 @@ func (Cboe) Properties() Properties {
 		Retransmission: "TCP requests for the newest 1,000,000 messages, answered on other groups",
 		Snapshot:       "a spin server for each unit; its image has the last sequence",
 		RollsOver:      true, Quiet: time.Second, MaxCount: math.MaxUint8,
-		Resends: ResendsUnmarked,
+		HasGroups: true,
 	}
 }
 

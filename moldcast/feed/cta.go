@@ -48,7 +48,7 @@ func (CTA) Properties() Properties {
 		Retransmission: "TCP requests for the whole day, answered on other groups",
 		Snapshot:       "unknown",
 		ResetsUp:       true, RollsOver: true, Quiet: 10 * time.Second, MaxCount: math.MaxUint8,
-		Resends: ResendsMarked,
+		HasGroups: true,
 	}
 }
 

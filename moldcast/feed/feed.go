@@ -82,12 +82,6 @@ type Packet struct {
 	buffer []byte // holds converted messages
 }
 
-// IsOpening reports whether p is a lone reset, or a heartbeat before the message that follows one.
-// A retransmission group has such packets of its own, which look like those of a line.
-func (p *Packet) IsOpening() bool {
-	return p.Reset && p.Msgs.Len() <= 1 || p.Kind == moldcast.Heartbeat && p.First <= 2
-}
-
 // Properties describe a feed. The fields from Covers to Snapshot are the six things
 // that a receiver must know.
 type Properties struct {
@@ -105,18 +99,8 @@ type Properties struct {
 	RollsOver bool          `json:"-"` // see Lap
 	Quiet     time.Duration `json:"-"` // the longest time between two packets of an idle feed; 0 is unknown
 	MaxCount  int           `json:"-"` // of the messages in one packet
-	Resends   Resends       `json:"-"`
+	HasGroups bool          `json:"-"` // the venue answers requests on retransmission groups
 }
-
-// Resends says what the packets on a venue's retransmission groups look like.
-type Resends uint8
-
-// The values of Resends.
-const (
-	ResendsElsewhere Resends = iota // The venue has no such groups.
-	ResendsMarked                   // See Packet.Resent.
-	ResendsUnmarked                 // Only the heartbeats differ from those of a running line: they have no number.
-)
 
 // The types of the properties.
 type (

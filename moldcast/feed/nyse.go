@@ -47,7 +47,7 @@ func (NYSE) Properties() Properties {
 		Retransmission: "TCP requests for the whole day, answered on other groups",
 		Snapshot:       "refresh groups; each symbol has its own last sequence",
 		Endless:        true, RollsOver: true, Quiet: time.Second, MaxCount: math.MaxUint8,
-		Resends: ResendsMarked,
+		HasGroups: true,
 	}
 }
 

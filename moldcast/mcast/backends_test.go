@@ -92,7 +92,7 @@ func TestBackendsReceiveTheSameDatagrams(t *testing.T) {
 		{Addr: address(one, port), Interface: "vb"},
 		{Addr: address(two, port), Interface: "vb"},
 		{Addr: address(one, other), Interface: "vb"},
-		{Addr: address(only, port), Interface: "vb", Sender: stranger.Addr()},
+		{Addr: address(only, port), Interface: "vb", Senders: []netip.Addr{stranger.Addr()}},
 	}
 	frame := func(to string, port uint16, payload string, change func(*udpFrame)) []byte {
 		u := &udpFrame{src: stranger, dst: address(to, port), payload: []byte(payload)}

@@ -81,7 +81,7 @@ const AdvisedRmemMax = 128 << 20
 // setOptions sets what can also be changed after the socket is bound.
 func (c *ListenConfig) setOptions(s *Conn) error {
 	s.maxDatagram = c.MaxDatagram
-	s.senders = c.senders
+	s.senders = c.Senders
 	s.recvBuffer = setBuffer(s.fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, c.RecvBuffer)
 	err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1)
 	if c.Keeper != nil {

@@ -247,7 +247,7 @@ func TestConnRefusesInvalidConfigurations(t *testing.T) {
 			t.Errorf("%+v is accepted", c)
 		}
 	}
-	for _, c := range []ListenConfig{{Addr: netip.MustParseAddrPort("[::1]:5")}, {Addr: loopback, MaxDatagram: 1 << 20}, {Addr: group, Sender: group.Addr()}} {
+	for _, c := range []ListenConfig{{Addr: netip.MustParseAddrPort("[::1]:5")}, {Addr: loopback, MaxDatagram: 1 << 20}, {Addr: group, Senders: []netip.Addr{group.Addr()}}} {
 		if _, err := Listen(c); err == nil {
 			t.Errorf("%+v is accepted", c)
 		}

@@ -213,18 +213,20 @@ func TestHundredsOfGroupsCanBeReceived(t *testing.T) {
 
 func TestLinesOnOneAddressAreSeparatedBySender(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, b Backend) {
-		senders := []netip.AddrPort{address("127.0.51.1", 0), address("127.0.51.2", 0), address("127.0.51.3", 0)}
+		senders := []netip.AddrPort{address("127.0.51.1", 0), address("127.0.51.2", 0), address("127.0.51.3", 0), address("127.0.51.4", 0)}
+		first, others := []netip.Addr{senders[0].Addr()}, []netip.Addr{senders[1].Addr(), senders[2].Addr()}
 		for _, c := range []struct {
 			addr    netip.AddrPort
 			backend Backend
-			second  netip.Addr
+			second  []netip.Addr
 			want    []int
 		}{
-			{groupLine(1).Addr, b, senders[1].Addr(), []int{0, 1}},
-			{groupLine(2).Addr, b, netip.Addr{}, []int{0, 1, 1}},
-			{address("127.0.0.1", 5000), Auto, senders[1].Addr(), []int{-1, 0, 1}},
+			{groupLine(1).Addr, b, others[:1], []int{0, 1}},
+			{groupLine(2).Addr, b, nil, []int{0, 1, 1, 1}},
+			{groupLine(3).Addr, b, others, []int{0, 1, 1}},
+			{address("127.0.0.1", 5000), Auto, others, []int{-1, 0, 1, 1}},
 		} {
-			in := open(t, c.backend, ListenConfig{Addr: c.addr, Interface: "lo", Sender: senders[0].Addr()}, ListenConfig{Addr: c.addr, Interface: "lo", Sender: c.second})
+			in := open(t, c.backend, ListenConfig{Addr: c.addr, Interface: "lo", Senders: first}, ListenConfig{Addr: c.addr, Interface: "lo", Senders: c.second})
 			for _, from := range senders {
 				must[int](t)(dial(t, c.addr, SendConfig{Bind: from}).Send([][]byte{nil}))
 			}

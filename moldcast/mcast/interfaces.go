@@ -28,14 +28,23 @@ func (in *Inbox) Diagnose(line int) string {
 		}
 	}
 	for _, l := range in.lines {
-		if l.number == line && l.config.Sender.IsValid() {
-			hints = append(hints, fmt.Sprintf("only packets from source=%v are received", l.config.Sender))
+		if l.number == line && len(l.config.Senders) > 0 {
+			hints = append(hints, "only packets from "+SourceOptions(l.config.Senders)+" are received")
 		}
 	}
 	if others := interfaceNames(info.Interface); ifi != nil && others != "" {
 		hints = append(hints, fmt.Sprintf("the feed may arrive on another interface (%s)", others))
 	}
 	return strings.Join(append(hints, "check the address, the port, the sender and firewalls"), "; ")
+}
+
+// SourceOptions returns the options with which a line names its senders.
+func SourceOptions(senders []netip.Addr) string {
+	var options []string
+	for _, sender := range senders {
+		options = append(options, "source="+sender.String())
+	}
+	return strings.Join(options, ",")
 }
 
 // reversePathFilters returns the sysctl keys that turn on rp_filter for an interface.

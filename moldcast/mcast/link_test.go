@@ -21,7 +21,7 @@ func TestGroupsAreJoinedAgainAfterAnOutage(t *testing.T) {
 	var log syncBuffer
 	lines := []ListenConfig{
 		{Addr: address("239.77.0.1", 5000), Interface: "vb", Log: textLog(&log)},
-		{Addr: address("239.77.0.2", 5000), Interface: "vb", Sender: sender.Addr()},
+		{Addr: address("239.77.0.2", 5000), Interface: "vb", Senders: []netip.Addr{sender.Addr()}},
 	}
 	both := []*Inbox{open(t, UDPBackend, lines...), open(t, RingBackend, lines...)}
 	outages := 0

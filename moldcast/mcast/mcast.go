@@ -9,6 +9,7 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -91,9 +92,9 @@ type ListenConfig struct {
 	// table selects the interface of a group.
 	Interface string
 
-	// Sender, if valid, makes the join source-specific. A unicast socket still
+	// Senders, if any, make the join source-specific. A unicast socket still
 	// receives from everyone, and an Inbox gives other senders line -1.
-	Sender netip.Addr
+	Senders []netip.Addr
 
 	Name        string       // of the line, for errors; default: its letter
 	RecvBuffer  int          // bytes; default DefaultRecvBuffer
@@ -105,28 +106,24 @@ type ListenConfig struct {
 	// must have the same one. See Inbox.HandOver.
 	Keeper Keeper
 
-	senders []netip.Addr // the senders to join; empty for all
-	ring    bool         // the socket holds the membership for a receive ring
+	ring bool // the socket holds the membership for a receive ring
 }
 
 // prepare sets the defaults and validates c.
 func (c *ListenConfig) prepare() error {
 	c.Addr = bindAddress(c.Addr)
-	c.Sender = c.Sender.Unmap()
 	c.RecvBuffer = min(cmp.Or(c.RecvBuffer, DefaultRecvBuffer), math.MaxInt32)
 	c.RingSize = cmp.Or(c.RingSize, DefaultRingSize)
 	c.MaxDatagram = cmp.Or(c.MaxDatagram, moldcast.MaxDatagram)
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	if c.Sender.IsValid() {
-		c.senders = []netip.Addr{c.Sender}
-	}
+	wrong := slices.IndexFunc(c.Senders, func(a netip.Addr) bool { return !a.Is4() || a.IsMulticast() })
 	switch {
 	case !c.Addr.Addr().Is4():
 		return fmt.Errorf("%w %v: not IPv4", ErrAddress, c.Addr)
-	case c.Sender.Is6() || c.Sender.IsMulticast():
-		return fmt.Errorf("%w: source=%v is not an IPv4 unicast address", ErrAddress, c.Sender)
+	case wrong >= 0:
+		return fmt.Errorf("%w: source=%v is not an IPv4 unicast address", ErrAddress, c.Senders[wrong])
 	case c.RecvBuffer < 0 || c.MaxDatagram < 0 || c.MaxDatagram > math.MaxUint16:
 		return fmt.Errorf("receive buffer of %d bytes, datagrams of %d: want positive sizes, and datagrams up to 65535", c.RecvBuffer, c.MaxDatagram)
 	case c.RingSize < MinRingSize || c.RingSize > MaxRingSize:

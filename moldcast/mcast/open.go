@@ -51,7 +51,7 @@ const (
 
 // OpenInboxes opens one Inbox for each channel. The number of a line is its
 // index in its channel. Lines with the same address and interface share a socket
-// and must differ in Sender. Channels share receive rings. Their queues share
+// and must differ in Senders. Channels share receive rings. Their queues share
 // twice the largest RingSize of memory, which is allocated on demand.
 //
 // Errors wrap ErrSameLine, ErrNoRing, or an error of Listen. Nothing stays open
@@ -194,9 +194,16 @@ type binding struct {
 
 func (b *binding) config() *ListenConfig { return &b.lines[0].config }
 
+// ShareSenders reports whether two lines on one socket would claim the same datagram.
+// A line without senders gets only those that no other line names.
+func ShareSenders(a, b []netip.Addr) bool {
+	isInB := func(sender netip.Addr) bool { return slices.Contains(b, sender) }
+	return len(a)+len(b) == 0 || slices.ContainsFunc(a, isInB)
+}
+
 func (b *binding) add(l *line) error {
 	for _, other := range b.lines {
-		if c := other.config; c.Sender == l.config.Sender {
+		if c := other.config; ShareSenders(c.Senders, l.config.Senders) {
 			return fmt.Errorf("%w: %s and %s are both %v on one interface, with the same source= or none", ErrSameLine, c.Name, l.config.Name, c.Addr)
 		}
 	}
@@ -208,20 +215,19 @@ func (b *binding) add(l *line) error {
 // senders returns the senders to join, in order, or nil if a line accepts every sender.
 func (b *binding) senders() (senders []netip.Addr) {
 	for _, l := range b.lines {
-		if !l.config.Sender.IsValid() {
+		if len(l.config.Senders) == 0 {
 			return nil
 		}
-		senders = append(senders, l.config.Sender)
+		senders = append(senders, l.config.Senders...)
 	}
 	slices.SortFunc(senders, netip.Addr.Compare)
-	return senders
+	return slices.Compact(senders)
 }
 
 // listen adopts the socket of the previous process, or else opens one.
 func (b *binding) listen(p *pump, ifi *net.Interface, inherited inheritance) (err error) {
 	c := *b.config()
-	c.Sender = netip.Addr{}
-	c.senders = b.senders()
+	c.Senders = b.senders()
 	c.ring = p.backend == RingBackend
 	fd, adopted := inherited.take(b.name)
 	if adopted {
@@ -252,10 +258,10 @@ func (b *binding) listen(p *pump, ifi *net.Interface, inherited inheritance) (er
 // sender, else nil.
 func (b *binding) lineFor(src netip.Addr) (fallback *line) {
 	for _, l := range b.lines {
-		switch l.config.Sender {
-		case src:
+		switch {
+		case slices.Contains(l.config.Senders, src):
 			return l
-		case netip.Addr{}:
+		case len(l.config.Senders) == 0:
 			fallback = l
 		}
 	}

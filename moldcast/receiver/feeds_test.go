@@ -55,7 +55,7 @@ func (*discarder) Append(p moldcast.Piece) (int, error) {
 func TestDatagramsDoNotAllocate(t *testing.T) {
 	inbox := mcast.NewInbox()
 	defer inbox.Close()
-	r := must(New(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}, inbox, new(discarder)))
+	r := must(New(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}, Lines: 2}, inbox, new(discarder)))
 	d, garbage, q := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}, mcast.Datagram{Data: []byte{1}}, uint64(1)
 	twoLines := func() {
 		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)

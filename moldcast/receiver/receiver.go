@@ -115,7 +115,8 @@ type Receiver struct {
 	unitByLine bool
 	malformed  error
 	lastPacket [moldcast.AnswerLine]moldcast.Instant
-	linesLeft  bool // the lines are ignored during the last repairs
+	senders    []Senders // of each line
+	linesLeft  bool      // the lines are ignored during the last repairs
 }
 
 // New returns a Receiver for the lines of inbox. The caller closes the inbox,
@@ -126,7 +127,7 @@ func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
 		return nil, err
 	}
 	cfg = sources.cfg
-	r := &Receiver{Sources: sources}
+	r := &Receiver{Sources: sources, senders: make([]Senders, max(cfg.Lines, 1))}
 	properties := cfg.Framing.Properties()
 	cfg.Arbiter.Lines = cfg.Lines
 	cfg.Arbiter.Feed = properties
@@ -234,10 +235,15 @@ func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
 	if r.unitByLine {
 		p.Unit = uint32(d.Line + 1)
 	}
-	if !r.receiveOnGroup(now) {
-		r.Arbiter.Offer(now, p)
-	}
 	r.lastPacket[d.Line] = now
+	if r.receiveOnGroup(now) {
+		return
+	}
+	p.Resent = p.Resent || p.Unavailable // Only a retransmission group declines a request.
+	if r.Arbiter.Wants(p.Session) {
+		r.senders[d.Line].note(now, p)
+	}
+	r.Arbiter.Offer(now, p)
 }
 
 // finish stores what the kernel has received, and repairs the last gaps.

@@ -90,7 +90,7 @@ func (s *suite) hasServer() bool {
 }
 
 func (s *suite) hasAnswerGroup() bool {
-	return s.hasServer() && s.framing.Properties().Resends != feed.ResendsElsewhere
+	return s.hasServer() && s.framing.Properties().HasGroups
 }
 
 func requests(s *suite, p *plan) error {

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -39,8 +40,9 @@ type Detail struct {
 	store.Info
 	BytesCache   uint64              `json:"bytes_checkpoints,omitempty"` // a part of BytesDisk
 	Ended        bool                `json:"ended"`
-	EndSeq       *moldcast.Seq       `json:"end_seq"` // one past the last message, if it has ended
-	Groups       []string            `json:"groups"`  // of the lines, in order
+	EndSeq       *moldcast.Seq       `json:"end_seq"`           // one past the last message, if it has ended
+	Groups       []string            `json:"groups"`            // of the lines, in order
+	Senders      []netip.Addr        `json:"senders,omitempty"` // see store.View.Senders
 	Feed         FeedInfo            `json:"feed"`
 	Clock        store.Clock         `json:"clock"` // the worst of the segments with messages
 	HoleList     []moldcast.Hole     `json:"hole_list"`
@@ -109,7 +111,7 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 	if err := a.TakeInventory(r); err != nil {
 		return Detail{}, err
 	}
-	d := Detail{Groups: v.Groups(), SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}
+	d := Detail{Groups: v.Groups(), Senders: v.Senders(), SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}
 	d.addFiles(v)
 	d.Info = v.Info()
 	d.BytesCache = cache.Size(v, cache.All)

@@ -3,6 +3,7 @@ package verify_test
 import (
 	"encoding/json"
 	"errors"
+	"net/netip"
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -59,5 +60,29 @@ func TestAConflictCountsForEveryPeriod(t *testing.T) {
 		report := Must(verify.Judge(Ctx, a, verify.Request{Period: period}))
 		Equal(t, "verdict of a later period", report.Verdict, want)
 		Check(a.Close())
+	}
+}
+
+// Version 1.0 has marked the recordings of strangers and of substitutes.
+func TestOnlyAStrangersRecordingStaysOutsideTheVerdict(t *testing.T) {
+	addr := netip.MustParseAddr("10.0.0.9")
+	for by, want := range map[moldcast.Provenance]store.Verdict{
+		{Sender: addr, Stranger: true}:   store.Intact,
+		{Sender: addr, Substitute: addr}: store.Incomplete,
+	} {
+		d := NewDisk()
+		a := d.Writer()
+		AddSegment(a, Day1, 1, 101)
+		r := Must(a.Record(Named("c", "OTHER")))
+		r.SetProvenance(by)
+		Fill(r, 1, 11)
+		Fill(r, 21, 31)
+		Check(errors.Join(r.Close(), a.Seal(Ctx, nil), a.Close()))
+
+		reader := d.Reader()
+		report := Must(verify.Judge(Ctx, reader, verify.Request{}))
+		Equal(t, "verdict", report.Verdict, want)
+		Equal(t, "it is named as left out", len(report.Strangers) == 1, by.Stranger)
+		Equal(t, "provenance", Must(reader.View(r.Ref())).Info().Provenance, by)
 	}
 }

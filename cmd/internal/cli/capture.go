@@ -80,11 +80,8 @@ func runCapture(ctx context.Context, e *env) error {
 
 // outcomeOf returns the verdict of a capture, or why it has none.
 func outcomeOf(s node.Stopped) string {
-	switch {
-	case len(s.Recordings) > 0:
+	if len(s.Recordings) > 0 {
 		return verdictLine(s.Recordings)
-	case len(s.Strangers) > 0:
-		return "only strangers were recorded; name the venue with source=ADDR in each line"
 	}
 	return "nothing was recorded; check --line, --interface, --feed and --session"
 }
@@ -123,9 +120,6 @@ func printStopped(e *env, w io.Writer, s node.Stopped, sealed bool) {
 	t.Rowf("repaired", "%s, with %s", term.Count(s.Repaired, "message"), term.Count(s.NaksSent, "request"))
 	t.Rowf("ignored", "%s, %s, %s", term.Count(s.Duplicates, "duplicate"), term.Count(s.Conflicts, "conflicting message"),
 		term.Count(s.Malformed+s.Implausible+s.WrongSession, "foreign or malformed packet"))
-	if len(s.Strangers) > 0 {
-		t.Rowf("strangers", "%s, which the verdict leaves out; see `moldtape sessions`", term.Count(len(s.Strangers), "recording"))
-	}
 	if !e.cfg.InBucket() {
 		state += ", in the folder " + e.cfg.ArchiveName()
 	}

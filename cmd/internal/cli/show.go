@@ -114,7 +114,7 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	if d.Hold != nil {
 		t.Rowf("on hold", "%s (%s, %s)", d.Hold.Reason, d.Hold.By, zone.Time(&d.Hold.Time))
 	}
-	printSender(t, d.Provenance)
+	printSenders(t, d.Detail)
 	printFeed(t, d.Feed)
 	for i, group := range d.Groups {
 		t.Row("line "+moldcast.LineName(i), group)
@@ -214,9 +214,12 @@ func printOrigins(w io.Writer, zone term.Zone, d report.Detail) {
 	printList(w, "repairs\nFIRST\tLAST\tMESSAGES\tTIME\tBY\tSOURCE", d.FillList, fillRow)
 }
 
-// printSender names a sender that was not known.
-func printSender(t term.Table, p moldcast.Provenance) {
-	switch {
+// printSenders lists the addresses of a capture, and what version 1.0 has noted about them.
+func printSenders(t term.Table, d report.Detail) {
+	if len(d.Senders) > 0 {
+		t.Row("senders", strings.Trim(fmt.Sprint(d.Senders), "[]"))
+	}
+	switch p := d.Provenance; {
 	case p.Stranger:
 		t.Rowf("sender", "%v, a stranger; the recording does not count as the venue's", p.Sender)
 	case p.Substitute.IsValid():

@@ -460,7 +460,7 @@ func printLines(w io.Writer, channels []capture.Status) {
 	}
 }
 
-// sendersOf lists the addresses that count as the venue on a line.
+// sendersOf lists the addresses that have sent on a line.
 func sendersOf(c capture.Status, line string) string {
 	var list []string
 	for _, s := range c.Senders {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/capture"
@@ -56,7 +57,8 @@ func (c *Config) checkChannels() (faults Faults) {
 	if len(c.Channels) > maxChannels {
 		return Faults{c.faultf(channelPath(maxChannels, "name"), ": there are too many channels; want at most %d", maxChannels)}
 	}
-	names, lines := map[string]bool{}, map[capture.Line]bool{}
+	names := map[string]bool{}
+	var lines []capture.Line
 	for i := range c.Channels {
 		channel := &c.Channels[i]
 		faultf := func(key, format string, args ...any) {
@@ -76,11 +78,10 @@ func (c *Config) checkChannels() (faults Faults) {
 			if line.Interface == "" && line.Addr.Addr().IsMulticast() {
 				line.Interface = channel.Interface
 			}
-			line.Standby = false // It makes no other socket.
-			if lines[line] && line.Addr.Port() != 0 {
+			if slices.ContainsFunc(lines, line.Overlaps) {
 				faultf("lines", ": %v is listed twice; lines must differ in group, port, interface or source", line)
 			}
-			lines[line] = true
+			lines = append(lines, line)
 		}
 		c.checkFeed(channel, faultf)
 	}

@@ -76,7 +76,7 @@ type Storage struct {
 	MinFree     *Size         `name:"min_free" help:"Pause storing below this free space. The default is 1GiB, or 5 % of a small disk."`
 	QueueBytes  Size          `name:"queue_bytes" default:"64MiB" range:"4MiB.." help:"Buffer this much while the disk is slow."`
 	Keep        time.Duration `name:"keep" range:"1ms.." help:"Delete segments that were sealed this long ago, such as 90d."`
-	MaxBytes    Size          `name:"max_bytes" range:"1.." help:"Delete the oldest segments when the archive exceeds this size."`
+	MaxBytes    Size          `name:"max_bytes" range:"1.." help:"Delete the oldest segments when the archive exceeds this size. Every sender uses the disk, so set source= in each line."`
 }
 
 // Bucket are the keys of an object store.
@@ -174,7 +174,7 @@ type Listen struct {
 type Channel struct {
 	Name      ChannelName        `name:"name" default:"default" help:"Your name for the feed."`
 	Feed      string             `name:"feed" arg:"NAME" default:"moldudp64" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw."`
-	Lines     []capture.Line     `name:"lines" help:"A group or local unicast IP: ADDR:PORT[,interface=NAME][,source=ADDR][,standby]."`
+	Lines     []capture.Line     `name:"lines" help:"A group or local unicast IP: ADDR:PORT[,interface=NAME][,source=ADDR]...[,standby]."`
 	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish repair replay retransmit" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
 	Start     string             `name:"start" oneof:"beginning|live" help:"The default is beginning if gaps can be repaired."`

@@ -2,7 +2,7 @@
 # List all keys with:   moldtape config keys
 archive: /var/lib/moldtape
 keep: 90d                          # Delete segments after 90 days,
-max_bytes: 2TB                     # or earlier if the archive exceeds this size.
+max_bytes: 2TB                     # or earlier if the archive exceeds this size. That needs source= on each line.
 retransmit_listen: 0.0.0.0:26402   # Answer requests for all channels,
 allow: [10.20.0.0/16, 127.0.0.1]   # but only from these networks. They apply to HTTP too.
 http: 127.0.0.1:8080               # Serve status and metrics.
@@ -14,16 +14,18 @@ defaults:                          # These settings apply to every channel.
 channels:
   - name: itch
     feed: moldudp64                # This is the default. A channel of another feed needs its own rerequest.
-    lines:                         # Lines A and B carry the same messages.
-      - 233.54.12.111:26477,interface=eth1
-      - {group: 233.49.196.111:26477, interface: eth2, source: 206.200.43.72}
+    lines:                         # Lines A and B carry the same messages. Each source= names a host of the venue.
+      - 233.54.12.111:26477,interface=eth1,source=206.200.43.71
+      - {group: 233.49.196.111:26477, interface: eth2, source: [206.200.43.72, 206.200.44.72]}
   - name: depth
     interface: eth1
-    lines: [233.54.12.112:26478, 233.54.12.113:26478]
+    lines:
+      - 233.54.12.112:26478,source=206.200.43.73,source=206.200.44.73
+      - 233.54.12.113:26478,source=206.200.43.74
     rerequest: [source:26400]      # Send requests to the sender of the feed.
     retransmit_listen: 0.0.0.0:26403   # Answer requests for only this channel.
   # Cboe, NYSE, CME and IEX are asked in their own protocols. Other venues' feeds need "rerequest: []".
   # - name: pitch
   #   feed: cboe-pitch
-  #   lines: [239.255.0.1:26400]
+  #   lines: ["239.255.0.1:26400,source=10.1.2.6"]
   #   rerequest: ["10.1.2.5:18000,answers=239.255.0.9:26409,login=/etc/moldtape/cboe.login"]

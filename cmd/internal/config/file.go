@@ -169,14 +169,20 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 // isLoneOption reports whether an item of a list is NAME=VALUE without quotes.
 func isLoneOption(n *yaml.Node) bool { return n.Style == 0 && strings.Contains(n.Value, "=") }
 
-// lineText converts {group: G:P, interface: NAME} to G:P,interface=NAME.
+// lineText converts {group: G:P, interface: NAME} to G:P,interface=NAME. A list repeats its option.
 func lineText(n *yaml.Node) string {
 	var text string
 	for pair := range slices.Chunk(n.Content, 2) {
-		if key, value := pair[0].Value, cmp.Or(pair[1].Alias, pair[1]).Value; key == "group" {
-			text = value + text
-		} else {
-			text += "," + key + "=" + value
+		key, value := pair[0].Value, cmp.Or(pair[1].Alias, pair[1])
+		switch {
+		case key == "group":
+			text = value.Value + text
+		case value.Kind == yaml.SequenceNode && len(value.Content) > 0:
+			for _, item := range value.Content {
+				text += "," + key + "=" + cmp.Or(item.Alias, item).Value
+			}
+		default:
+			text += "," + key + "=" + value.Value
 		}
 	}
 	return text

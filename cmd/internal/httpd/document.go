@@ -55,7 +55,6 @@ func (d Document) brief() *Document {
 	for i, c := range d.Captured {
 		d.Captured[i].Sessions = shorten(c.Sessions, len(c.Sessions), capturedClass, &d.Omitted)
 		d.Captured[i].LineCopies = shorten(c.LineCopies, len(c.LineCopies), capturedClass, &d.Omitted)
-		d.Captured[i].Strangers = shorten(c.Strangers, maxListed, capturedClass, &d.Omitted)
 	}
 	return &d
 }

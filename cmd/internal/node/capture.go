@@ -179,7 +179,6 @@ type Stopped struct {
 	HeadSeq    *moldcast.Seq `json:"head_seq,omitempty"`
 
 	Recordings []store.Summary `json:"-"`
-	Strangers  []store.Summary `json:"-"` // The verdict leaves them out.
 }
 
 // Stopped returns the summary after Run. It does not use the disk.
@@ -191,9 +190,6 @@ func (n *Capture) Stopped() Stopped {
 		s.Counters.Add(c.Counters)
 		s.Holes += c.Holes()
 		sessions = append(sessions, c.Sessions...)
-		for _, stranger := range c.Strangers {
-			s.Strangers = append(s.Strangers, stranger.Summary())
-		}
 		for _, line := range c.LineCopies {
 			s.Recordings = append(s.Recordings, line.Summary())
 		}

@@ -140,8 +140,8 @@ groups:
         expr: increase(moldtape_degraded_seconds_total{reason="unknown_sender"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: 'An unknown address sends on a line of {{ $labels.channel }} on {{ $labels.instance }}.'
-          action: Find the address with `journalctl -u moldtape`, and name the venue with source= in each line.
+          summary: 'Messages come from a second address on a line of {{ $labels.channel }} on {{ $labels.instance }}.'
+          action: Find the address with `journalctl -u moldtape`, and name each address of the venue with source= in its line.
 
       - alert: MoldtapeTooManySessions
         expr: moldtape_degraded{reason="session_limit"} == 1

@@ -14,6 +14,6 @@ http: 127.0.0.1:8080          # The web console, status and metrics. Another add
 channels:
   - name: feed
     feed: moldudp64
-    lines:                    # Write GROUP:PORT,interface=NAME. A second entry is line B.
+    lines:                    # Write GROUP:PORT,interface=NAME,source=ADDR. A second entry is line B.
       - EDIT-THIS-LINE
     # rerequest: [HOST:PORT]  # The venue's request server repairs gaps.

@@ -38,7 +38,7 @@ type Network struct {
 type Endpoint struct {
 	net             *Network
 	local, src, dst netip.AddrPort
-	only            netip.Addr // mcast.ListenConfig.Sender
+	only            []netip.Addr // mcast.ListenConfig.Senders
 	changed         chan struct{}
 
 	multi, uni *impair.Line
@@ -65,9 +65,9 @@ func NewNetwork(c Config) (*Network, error) {
 	return &Network{cfg: c}, nil
 }
 
-// Listen opens an endpoint. It uses only c.Addr and c.Sender.
+// Listen opens an endpoint. It uses only c.Addr and c.Senders.
 func (n *Network) Listen(c mcast.ListenConfig) (*Endpoint, error) {
-	return n.bind(&Endpoint{only: c.Sender}, c.Addr)
+	return n.bind(&Endpoint{only: c.Senders}, c.Addr)
 }
 
 // Dial opens an endpoint. It uses only c.Addr and c.Bind.
@@ -158,7 +158,7 @@ func (e *Endpoint) WriteBatch(ds []mcast.Datagram) (int, error) {
 }
 
 func (e *Endpoint) receives(from netip.Addr, to netip.AddrPort) bool {
-	return !e.closed && e.local == to && (!e.only.IsValid() || e.only == from)
+	return !e.closed && e.local == to && (len(e.only) == 0 || slices.Contains(e.only, from))
 }
 
 // wake ends the wait of ReadBatch.

@@ -31,7 +31,7 @@ func TestNetworkDeliversBetweenEndpoints(t *testing.T) {
 		b := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{Addr: group}))
 		other := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort("239.255.1.2:26400")}))
 		out := must[*Endpoint](t)(n.Dial(mcast.SendConfig{Addr: group}))
-		only := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{Addr: group, Sender: netip.MustParseAddr("10.1.1.1")}))
+		only := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{Addr: group, Senders: []netip.Addr{netip.MustParseAddr("10.1.1.1")}}))
 		if _, err := n.Listen(mcast.ListenConfig{Addr: out.LocalAddr()}); err == nil {
 			t.Error("an address is bound twice")
 		}

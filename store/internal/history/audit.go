@@ -30,7 +30,6 @@ const (
 	AuditAccepted        AuditEvent = "accepted"     // a person has accepted a fault or a doubt without a proof
 	AuditImport          AuditEvent = "import"       // a file begins to add messages
 	AuditUnchecked       AuditEvent = "unchecked"    // a capture could not rule out a restart of the sender
-	AuditSender          AuditEvent = "sender"       // a capture records from another address than before
 	AuditStatement       AuditEvent = "statement"    // a statement was signed
 	AuditNewChain        AuditEvent = "new_chain"    // a person has given up the earlier statements
 )

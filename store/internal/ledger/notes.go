@@ -3,6 +3,7 @@ package ledger
 import (
 	"cmp"
 	"encoding/json"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -75,7 +76,20 @@ type Facts struct {
 
 	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"` // of the last message that the disk could not take
 
+	Senders    []netip.Addr        `json:"senders,omitempty"` // see AddSender
 	Provenance moldcast.Provenance `json:"provenance,omitzero"`
+}
+
+const maxSenders = 16
+
+// AddSender adds an address that has sent messages, and reports whether it is new.
+// Only the first 16 are kept.
+func (f *Facts) AddSender(addr netip.Addr) bool {
+	isNew := addr.IsValid() && len(f.Senders) < maxSenders && !slices.Contains(f.Senders, addr)
+	if isNew {
+		f.Senders = append(slices.Clip(f.Senders), addr) // A copy of f may share the list.
+	}
+	return isNew
 }
 
 // Join adds what another copy knows about the same take. It never narrows the bounds.
@@ -90,6 +104,9 @@ func (f *Facts) Join(o Facts) {
 	f.Feed = cmp.Or(f.Feed, o.Feed)
 	f.Provenance = cmp.Or(f.Provenance, o.Provenance)
 	f.NotCurrent = f.NotCurrent || o.NotCurrent
+	for _, addr := range o.Senders {
+		f.AddSender(addr)
+	}
 	if f.Groups == nil {
 		f.Groups = o.Groups
 	}

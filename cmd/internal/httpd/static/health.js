@@ -116,7 +116,7 @@ function capturedProblems(c, now) {
 export const awaited = r => r.state === 'live' && BigInt(r.next_seq) >= BigInt(r.durable_seq);
 
 function servedProblems(c) {
-  return c.sessions.filter(s => s.fault || isFlawed(s) || s.open_gaps && !s.stranger).reverse().map(s => {
+  return c.sessions.filter(s => s.fault || isFlawed(s) || s.open_gaps).reverse().map(s => {
     const name = nameOf(s, c.channel);
     if (s.fault) return faultProblem(name, s.fault);
     if (!isFlawed(s)) return problem('warn', 'gap open', `${name} has an open gap. `, 'Its capture still waits for it.');

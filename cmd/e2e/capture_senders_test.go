@@ -43,14 +43,15 @@ func TestVenueMovesToAnotherAddress(t *testing.T) {
 	CheckAnswers(t, c.server, 50, 2001)
 	c.Ended(2001, atNoon)
 
-	if verdict := Run(t, dir, 0, "verify", "latest", "--strict"); !strings.Contains(verdict, "new sender: from 127.0.0.2") {
-		t.Errorf("verify does not name the substitute:\n%s", verdict)
+	Run(t, dir, 0, "verify", "latest", "--strict")
+	if shown := Run(t, dir, 0, "show", "latest"); !strings.Contains(shown, "127.0.0.2 127.0.0.3") {
+		t.Errorf("show does not list both senders:\n%s", shown)
 	}
 	if !bytes.Equal(Exported(t, dir, "latest"), BinaryFile(1, 2001)) {
 		t.Error("the latest recording is not the venue's")
 	}
-	if audit := Run(t, dir, 0, "audit"); strings.Count(audit, "has taken over line A") != 2 {
-		t.Errorf("the audit log does not name both addresses:\n%s", audit)
+	if log := c.Stderr.String(); strings.Count(log, "source=127.0.0.2") != 1 {
+		t.Errorf("the log lacks the one line to paste:\n%s", log)
 	}
 }
 
@@ -127,11 +128,12 @@ func (a *attack) withLocks(archive string) {
 	a.repeat(50*time.Millisecond, func(int) { _ = filepath.WalkDir(archive, lock) })
 }
 
+// The line has source=.
 func TestCaptureIsCompleteUnderAllAttacksAtOnce(t *testing.T) {
 	envtest.LongOnly(t)
 	const messages, rate = 1_000_000, 100_000
 	dir := t.TempDir()
-	c := startServingCapture(t, dir, "--until-end", "--segment-size", "16MiB", "--set", "heartbeat_interval=3s")
+	c := startServingCapture(t, dir, "--line", "127.0.0.1:0,source=127.0.0.1", "--until-end", "--segment-size", "16MiB", "--set", "heartbeat_interval=3s")
 	SendAll(c.line, Packet, 1, 1000)
 	c.waitFor(1000)
 
@@ -152,23 +154,18 @@ func TestCaptureIsCompleteUnderAllAttacksAtOnce(t *testing.T) {
 	if code, health := MustGet(t, c.http, "/healthz"); code != http.StatusOK {
 		t.Errorf("/healthz asks for a restart: %v", health)
 	}
-	if !strings.Contains(Scrape(t, c.http), `reason="unknown_sender"} 1`) {
-		t.Error("/metrics hides the attack")
-	}
 	cancel()
 	a.running.Wait()
 	c.Ended(messages+1, c.line)
 
-	if verdict := Run(t, dir, 0, "verify", "--strict"); !strings.Contains(verdict, "strangers") {
-		t.Errorf("verify does not name what it leaves out:\n%s", verdict)
-	}
+	Run(t, dir, 0, "verify", "--strict")
 	if !bytes.Equal(Exported(t, dir, "latest"), BinaryFile(1, messages+1)) {
 		t.Error("the latest recording is not the venue's")
 	}
 	lines := strings.Count(c.Stderr.String(), "\n")
 	recordings := len(Glob(t, dir, "archive/recordings/default/*@*"))
 	t.Logf("%.0f MB, %d lines in the log, %d recordings", memory, lines, recordings)
-	if memory > 400 || lines >= 50 || recordings > 40 {
+	if memory > 400 || lines >= 50 || recordings != 1 {
 		t.Errorf("the attacks cost too much; the log is:\n%s", &c.Stderr)
 	}
 }

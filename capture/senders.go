@@ -1,0 +1,62 @@
+package capture
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+)
+
+// This file reports who sends on the lines. A line without source= records all of them.
+
+// senderWarnEvery is long, so that another sender cannot fill the log.
+const senderWarnEvery = 10 * time.Minute
+
+// senderHealth is what was reported about the senders of one line.
+type senderHealth struct {
+	unknown                    condition
+	warnedSource, warnedResent bool
+}
+
+// watchSenders degrades the channel for a while after the messages of a line without
+// source= have come from another address. A raw feed may have any number of senders.
+func (c *Channel) watchSenders(now moldcast.Instant) {
+	for i, line := range c.cfg.Lines {
+		seen, unknown := c.receiver.Senders(i), &c.health.senders[i].unknown
+		isWatched := len(line.Senders) == 0 && c.feed.Counts != feed.CountsArrivals
+		hasChanged := seen.ChangedAt != 0 && now.Sub(seen.ChangedAt) < warnEvery
+		unknown.set(now, isWatched && hasChanged, now)
+		if unknown.on && now >= unknown.quietUntil {
+			unknown.quietUntil = now.Add(senderWarnEvery)
+			c.log.Warn("degraded: "+c.describeChange(i), "reason", ReasonUnknownSender)
+		}
+		allHaveSent := seen.Since != 0 && now.Sub(seen.Since) >= c.silence()/2 // An idle host sends heartbeats.
+		if allHaveSent {
+			c.adviseOn(i)
+		}
+	}
+}
+
+func (c *Channel) describeChange(line int) string {
+	seen := c.receiver.Senders(line)
+	return fmt.Sprintf("both %v and %v send messages on line %s; name each address of the venue with source=ADDR", seen.From, seen.To, moldcast.LineName(line))
+}
+
+// adviseOn gives each warning about the configuration of a line once.
+func (c *Channel) adviseOn(line int) {
+	seen, h := c.receiver.Senders(line), &c.health.senders[line]
+	configured := c.cfg.Lines[line]
+	if len(configured.Senders) == 0 && len(seen.Addrs) > 0 && !h.warnedSource {
+		h.warnedSource = true
+		configured.Addr = c.inbox.Line(line).Addr
+		c.log.Warn("the line has no source=, so it records every sender; use this line, with each address of the venue and no other",
+			"line", moldcast.LineName(line), "use", configured.String()+","+mcast.SourceOptions(seen.Addrs))
+	}
+	if seen.Resends && !h.warnedResent {
+		h.warnedResent = true
+		c.log.Warn("the line carries retransmissions, which only fill gaps; name a retransmission group with answers= in --rerequest, and not as a line",
+			"line", moldcast.LineName(line), "group", configured.Addr)
+	}
+}
