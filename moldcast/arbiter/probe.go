@@ -155,6 +155,9 @@ func (r *run) noteAnswer(p *Answer) {
 	default:
 		result.run = Different
 	}
+	if result.run == Same && result.runAnswers < serverRounds { // This round is answered.
+		r.probe.due = min(r.probe.due, r.home.arbiter.now.Add(checkEvery))
+	}
 }
 
 func sameFirstMessage(a, b moldcast.Messages) bool { return bytes.Equal(a.Next(), b.Next()) }

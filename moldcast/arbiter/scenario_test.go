@@ -275,7 +275,7 @@ func (s *sender) suffer() string {
 }
 
 // The fewest requests are one for each full answer of each gap, and one more for
-// each request that is lost. A gap after a pause also needs a check.
+// each request that is lost.
 func TestRepairsAreCompleteAndCheap(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
@@ -308,7 +308,7 @@ func TestRepairsAreCompleteAndCheap(t *testing.T) {
 		}
 		s.lines = []int{0}
 		s.rest()
-		fewest := float64(min(missing.Len(), 60)) // The feed takes 60 seconds.
+		fewest := 0.0
 		for _, r := range missing.Ranges() {
 			fewest += math.Ceil(float64(r.Len())/perAnswer) / (1 - c.requestLoss)
 		}
@@ -323,7 +323,7 @@ func TestRepairsAreCompleteAndCheap(t *testing.T) {
 func TestNoHoleFromBeforeTheStartIsForgotten(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{}}}}, 1)
-	const last, checks = 100_001, 100
+	const last = 100_001
 	for q := Seq(1); q <= last; q += 2 {
 		w.offer(packet(0, 1, 'a', Range{First: q, Next: q + 1}))
 	}
@@ -331,7 +331,7 @@ func TestNoHoleFromBeforeTheStartIsForgotten(t *testing.T) {
 	w.start()
 	w.servers[0] = server{'a', Range{First: 1, Next: last + 1}}
 	w.offer(packet(0, 1, 'a', Range{First: last, Next: last + 1}))
-	if w.wait(10 * time.Second); w.takes[0].held.Count() != last || w.requests > last/2+checks {
+	if w.wait(10 * time.Second); w.takes[0].held.Count() != last || w.requests > last/2 {
 		t.Errorf("%d messages after %d requests", w.takes[0].held.Count(), w.requests)
 	}
 }
@@ -349,7 +349,7 @@ func TestUnansweredRequestsAreLimited(t *testing.T) {
 		w.offer(packet(0, 1, 'a', Range{First: 10_000, Next: 10_000}))
 		w.wait(time.Second)
 	}
-	if w.datagrams < 9000 || w.datagrams > 10_300 {
+	if w.datagrams < 3000 || w.datagrams > 3300 {
 		t.Errorf("%d requests in 10 s", w.datagrams)
 	}
 	if w.wait(20 * time.Second); w.arbiter.Counters.MessagesLost != 4999 {

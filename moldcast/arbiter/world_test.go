@@ -69,6 +69,9 @@ type world struct {
 	datagrams int     // with checks
 
 	loss, repeat, late, requestLoss float64
+
+	distance time.Duration    // is added to the round trip of the servers
+	ignores  func(Range) bool // if set, the servers ignore these requests
 }
 
 type event struct {
@@ -147,8 +150,9 @@ func (w *world) poll() {
 		}
 		w.datagrams++
 		w.logf("%s %v from %d", map[bool]string{false: "request", true: "check"}[r.Check], r.Range, r.Source)
-		if a := w.arbiter; w.random.Float64() >= w.requestLoss {
-			w.after(2*latency, func() { w.answer(a, r) })
+		isIgnored := w.ignores != nil && w.ignores(r.Range)
+		if a := w.arbiter; w.random.Float64() >= w.requestLoss && !isIgnored {
+			w.after(2*latency+w.distance, func() { w.answer(a, r) })
 		}
 	}
 }

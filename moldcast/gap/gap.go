@@ -14,13 +14,15 @@
 // start follow newest first, because senders forget old messages first.
 //
 // Each request includes the message before its range and the one after it, so that
-// the owner can compare the answer. A request server may lack the lower one, or end its
-// answer after it. The range is then requested without it.
+// the owner can compare the answer. If an answer ends after the lower one, the range is
+// requested again without it.
 //
-// A request server answers from the first requested message or not at all. So
-// if a range gets no answer, every second retry requests only its end. The
-// length of that end doubles after an answer and shrinks after none. This finds
-// the oldest message in a sender's ring without a model of the sender.
+// A request server answers from the first requested message or not at all. So the retries
+// take turns: the whole range, its end, its first message, and a random place. After an
+// answer, the requests grow from there. This finds what a server holds without a model of it.
+//
+// Retries follow the server's round trip, and back off. A server that ignores long requests
+// gets shorter ones. After 3 s of silence, it gets less than two requests a second until it answers.
 //
 // A source with a quota comes last, and gets at most MaxTries requests for a gap.
 // The budget does not end while such a source only pauses.
@@ -173,8 +175,3 @@ func (s *Schedule) Busy(now moldcast.Instant) bool {
 
 // RepairTimes holds how long the recovered gaps were open, in ns.
 func (s *Schedule) RepairTimes() *measure.Histogram { return &s.repairTimes }
-
-// RoundTrip is the smoothed round trip of the server that answered last, or 0.
-func (s *Schedule) RoundTrip() time.Duration {
-	return s.cfg.Pace.roundTrips[s.preferred]
-}

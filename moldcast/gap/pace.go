@@ -1,6 +1,7 @@
 package gap
 
 import (
+	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -13,11 +14,12 @@ const unansweredRate = 1000
 
 // Pace limits the requests of one channel. Each answer permits one more
 // request, so the rate exceeds 1,000 per second only while servers keep up.
+// It also holds what is known of each server, so all its users must number their sources alike.
 type Pace struct {
 	unanswered, channel, process *rate.Limiter
 	credit                       int // answers that have not permitted a request yet
 
-	roundTrips [MaxSources]time.Duration // smoothed; 0 before the first answer
+	servers []server // by source
 }
 
 // NewLimit allows perSecond requests, and a quarter of them at once.
@@ -28,7 +30,8 @@ func NewLimit(perSecond int) *rate.Limiter {
 // NewPace allows at most perSecond requests. Channels with the same clock may
 // share the limit of their process, which may be nil.
 func NewPace(perSecond int, process *rate.Limiter) *Pace {
-	return &Pace{unanswered: NewLimit(unansweredRate), channel: NewLimit(perSecond), process: process}
+	servers := slices.Repeat([]server{newServer()}, MaxSources)
+	return &Pace{unanswered: NewLimit(unansweredRate), channel: NewLimit(perSecond), process: process, servers: servers}
 }
 
 // Allow reports whether a request may be sent now, and counts it if so.
@@ -50,17 +53,10 @@ func (p *Pace) Allow(now moldcast.Instant) bool {
 
 func (p *Pace) answered() { p.credit = min(p.credit+1, MaxOutstanding) }
 
-// timeout is how long the answer of a source may take. It exceeds maxRetry only
-// for a server that is so slow that retries would flood it.
-func (p *Pace) timeout(source int) time.Duration {
-	roundTrip := p.roundTrips[source]
-	return max(minRetry, min(4*roundTrip, maxRetry), min(2*roundTrip, maxTimeout))
-}
-
 // Retry returns how long to wait for an answer of a source before the next try. tries is the
 // number of requests so far, including the one that waits. It is for requests outside a Schedule.
 func (p *Pace) Retry(source, tries int) time.Duration {
-	return Backoff(p.timeout(source), maxTimeout, tries-1)
+	return Backoff(p.servers[source].timeout(), maxTimeout, tries-1)
 }
 
 // Backoff returns least, doubled for each failure, but no more than most.

@@ -1,7 +1,6 @@
 package gap
 
 import (
-	"cmp"
 	"math/bits"
 	"time"
 
@@ -9,11 +8,10 @@ import (
 )
 
 const (
-	minRetry    = 2 * time.Millisecond
-	maxRetry    = 250 * time.Millisecond
-	maxTimeout  = 2 * time.Second
-	searchTries = 10 // after this many tries, requests begin at random places
-	quickTries  = 4  // after this many tries, random loss is an unlikely cause
+	minRetry   = 2 * time.Millisecond
+	maxRetry   = 250 * time.Millisecond
+	maxTimeout = 2 * time.Second
+	quickTries = 4 // after this many tries, random loss is an unlikely cause
 
 	// Each lost range is requested every 1 to 10 s. Together they get 100 requests a second.
 	minLostRetry, maxLostRetry = time.Second, 10 * time.Second
@@ -29,6 +27,7 @@ type source struct {
 	Limits
 	outstanding int // parts
 	batches     []*batch
+	server      *server // of the Pace; only a request server uses it
 }
 
 func (s *Schedule) streaming(p *part) bool {
@@ -75,7 +74,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 		return false
 	}
 	room := s.owner.Room(p.First)
-	source, full := s.choose(p)
+	source, full := s.choose(now, p)
 	batchServer, busy := s.chooseBatch(now, p)
 	othersTurn := source >= 0 && p.batch != nil && !p.continues
 	if batchServer >= 0 && !othersTurn {
@@ -90,7 +89,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 		return false
 	}
 	if room && source >= 0 && !s.sources[source].Reports {
-		s.spread(p)
+		s.prepare(now, p, source)
 	}
 	s.remove(p)
 	defer s.insert(p)
@@ -112,7 +111,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 		p.due = max(p.nextBatch, now.Add(gatherWait+min(now.Sub(p.gap.opened)/2, maxRetry)))
 	case source < 0:
 		p.tries++
-		s.rest(now, p)
+		s.rest(now, p, minRetry)
 	case source == batchServer:
 		s.requestBatch(now, p, source)
 	default:
@@ -123,19 +122,18 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 
 // choose returns the request server or stream for p, or -1. It also reports
 // whether the queue must wait for outstanding requests.
-func (s *Schedule) choose(p *part) (chosen int, full bool) {
+func (s *Schedule) choose(now moldcast.Instant, p *part) (chosen int, full bool) {
 	start := s.preferred
-	if p.tries > 0 {
+	if p.tries > 0 && !p.continues {
 		start = p.source + 1
 	}
 	chosen = -1
-	var hasServer, serverFull, streamFull bool
+	var serverFull, streamFull bool
 	for k := range s.sources {
 		i := (start + k) % len(s.sources)
 		src := &s.sources[i]
-		hasServer = hasServer || !src.Reports
 		switch {
-		case src.IsBatch():
+		case src.IsBatch() || !src.server.admits(now, p):
 		case p.lacking&(1<<i) != 0 || src.oldest(s.head) >= p.Next || !s.owner.Usable(i):
 		case src.outstanding >= src.Outstanding:
 			serverFull = serverFull || !src.Reports
@@ -147,7 +145,7 @@ func (s *Schedule) choose(p *part) (chosen int, full bool) {
 		}
 	}
 	// A slow stream must not delay the ranges that a request server can repair.
-	return chosen, serverFull || chosen < 0 && streamFull && !hasServer
+	return chosen, serverFull || chosen < 0 && streamFull && s.servers == 0
 }
 
 // oldest is the lowest message that may be requested from src.
@@ -156,15 +154,6 @@ func (src *source) oldest(head moldcast.Seq) moldcast.Seq {
 		return 0
 	}
 	return head - min(head, moldcast.Seq(src.Window))
-}
-
-// spread splits a long range that is being answered, so that its parts are
-// requested in parallel. The last answer of each part is not full, so a part
-// keeps at least 8 answers.
-func (s *Schedule) spread(p *part) {
-	if p.continues && p.Len() >= 16*s.perAnswer && s.queue.Len() < MaxOutstanding {
-		s.split(p.First + moldcast.Seq(min(p.Len()/2, MaxOutstanding*s.perAnswer)))
-	}
 }
 
 func (p *part) becomeRequested(source int) {
@@ -177,73 +166,27 @@ func (p *part) becomeRequested(source int) {
 	p.tries++
 }
 
+// request sends a request for p to a request server or a stream.
 func (s *Schedule) request(p *part, source int) {
 	src := &s.sources[source]
 	p.becomeRequested(source)
-	p.request = s.withNeighbours(p, src)
-	if !src.Reports {
-		p.request = s.forServer(p, src)
-		p.due = p.sent.Add(s.cfg.Pace.timeout(source))
-	}
-	s.owner.Request(source, p.request, p.isSpare())
-}
-
-// withNeighbours returns p with the message before it and the one after it.
-func (s *Schedule) withNeighbours(p *part, src *source) moldcast.Range {
 	r, stored := p.Range, s.owner.Stored()
-	if !stored.Empty() && !p.bare && p.First > max(stored.First, src.oldest(s.head)) {
-		r.First--
+	if !stored.Empty() {
+		neighbours := moldcast.Range{First: p.First - 1, Next: p.Next + 1}
+		r.First = min(p.First, max(neighbours.First, stored.First, src.oldest(s.head)))
+		r.Next = max(p.Next, min(neighbours.Next, stored.Next))
 	}
-	if !stored.Empty() && p.Next < stored.Next {
-		r.Next++
+	if !src.Reports {
+		r = s.aimed(p, r)
+		p.due = p.sent.Add(src.server.timeout())
 	}
-	return r
+	p.previous = p.last.Len()
+	p.last = r
+	s.owner.Request(source, r, p.isSpare())
 }
 
-// forServer cuts the request of p to what a request server should receive now.
-func (s *Schedule) forServer(p *part, src *source) moldcast.Range {
-	r := p.request
-	if p.fromEnd {
-		p.step = min(cmp.Or(p.step, s.perAnswer/4+1), p.Len())
-		r.First = p.Next - moldcast.Seq(p.step)
-	}
-	r.First = max(r.First, src.oldest(s.head))
-	r.Next = r.First + moldcast.Seq(min(r.Len(), cmp.Or(src.MaxMessages, moldcast.MaxCount)))
-	return r
-}
-
-// fail handles a request that was not answered.
-func (s *Schedule) fail(now moldcast.Instant, p *part) {
-	switch {
-	case p.source != s.preferred && len(s.sources) > 1 && s.random.IntN(2) == 0:
-		// Otherwise one of two sources would get only the requests for the end.
-	case !p.fromEnd:
-		p.bare = !p.bare
-		p.fromEnd = p.Len() > s.perAnswer || p.tries >= quickTries || p.lost
-	case p.tries < searchTries:
-		p.fromEnd, p.step = false, max(1, p.step/4)
-	case p.tries%4 == 0:
-		p.fromEnd, p.step = false, 1
-	default:
-		// The source lacks both ends, but it may hold something between them.
-		p.step = 1 + s.random.Uint64N(p.Len())
-	}
-	// Neighbours that both fail become one range again, with one series of retries.
-	if n := s.below(p.First); n != nil && n.state == resting && n.failsLike(p) {
-		s.remove(n)
-		p.First, p.before = n.First, n.before
-	}
-	s.rest(now, p)
-}
-
-// failsLike reports whether two parts of one gap keep failing in the same way.
-func (p *part) failsLike(o *part) bool {
-	alike := p.gap == o.gap && p.lost == o.lost && p.lacking == o.lacking
-	return alike && min(p.tries, o.tries) > quickTries
-}
-
-// rest sets the time of the next try, and checks the budget.
-func (s *Schedule) rest(now moldcast.Instant, p *part) {
+// rest sets the time of the next try, and checks the budget. The waits begin with firstWait.
+func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration) {
 	p.state = resting
 	if p.deadline == 0 {
 		p.deadline = now.Add(s.cfg.Budget)
@@ -262,7 +205,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part) {
 	if expired && p.tries > 2 || s.isHopeless(p) || nowhere && s.cfg.Budget != Forever {
 		s.becomeLost(p)
 	}
-	wait := Backoff(s.cfg.Pace.timeout(p.source), maxRetry, p.tries-1)
+	wait := Backoff(firstWait, max(maxRetry, 2*firstWait), p.tries-1)
 	if p.refused && s.sources[p.source].IsStream() {
 		wait *= 4 // Each try costs the peer a login.
 	}
@@ -301,44 +244,6 @@ func (s *Schedule) becomeLost(p *part) {
 	}
 }
 
-// Answered notes an answer that the owner believes. r is its whole range, including the
-// stored messages. Call it before Fill. The answer to a request of another Schedule is harmless.
-func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) {
-	if s.sources[source].Reports {
-		return
-	}
-	s.each(moldcast.Range{First: r.First, Next: r.Next + 1}, func(p *part) {
-		isForPart := p.request.First == r.First
-		if isForPart {
-			s.learn(now, p, source, r)
-		}
-		if p.Overlaps(r) {
-			// A part that waits for another answer sends no second request.
-			p.answered = isForPart || p.state != requested
-		} else if isForPart {
-			// The answer has ended after the lower neighbour.
-			p.bare = true
-			p.fromEnd = false
-			s.becomeGap(now, p)
-		}
-	})
-}
-
-// learn updates what is known of the server that has answered for p.
-func (s *Schedule) learn(now moldcast.Instant, p *part, source int, r moldcast.Range) {
-	s.preferred = source
-	s.cfg.Pace.answered()
-	if p.Overlaps(r) && r.Next < p.Next {
-		s.perAnswer = (s.perAnswer + r.Len()) / 2
-	}
-	// After a retry the answer may belong to an earlier request. The sample is
-	// then only a lower bound.
-	roundTrip := &s.cfg.Pace.roundTrips[source]
-	if sample := now.Sub(p.sent); p.tries == 1 || p.tries > 1 && sample > *roundTrip {
-		*roundTrip = (7*cmp.Or(*roundTrip, sample) + sample) / 8
-	}
-}
-
 // Outcome says why a source has not delivered a range.
 type Outcome uint8
 
@@ -364,7 +269,7 @@ func (s *Schedule) Finish(now moldcast.Instant, source int, r moldcast.Range, ou
 	for rest, p := r, s.find(r); p != nil; p = s.find(rest) {
 		rest.First = p.Next
 		// A part that is only the neighbour in this request waits for its own.
-		if p.state == requested && p.source == source && p.request.Intersect(r) == r {
+		if p.state == requested && p.source == source && p.last.Intersect(r) == r {
 			s.finishPart(now, p.Intersect(r), outcome)
 		}
 	}
@@ -383,24 +288,24 @@ func (s *Schedule) finishPart(now moldcast.Instant, r moldcast.Range, outcome Ou
 		if outcome == Lacking || outcome == Ended {
 			p.lacking |= 1 << p.source
 		}
-		s.rest(now, p)
+		s.rest(now, p, minRetry)
 	})
 }
 
 // Hurry makes the resting ranges in r ready at once, because a client waits for
 // them or a source has become usable.
 func (s *Schedule) Hurry(now moldcast.Instant, r moldcast.Range) {
-	if p := s.find(r); p != nil && p.state == resting && p.First < r.First {
-		p.fromEnd, p.step = true, uint64(p.Next-r.First)
-	} else if p != nil && p.state == resting {
-		p.fromEnd = false
-	}
 	s.each(r, func(p *part) {
-		if p.state == resting {
-			p.state, p.due = ready, now
-			if p.lost {
-				p.tries = 0 // This moves it before the other lost ranges.
-			}
+		if p.state != resting {
+			return
+		}
+		p.state, p.due = ready, now
+		p.aim = aim{}
+		if p.First < r.First {
+			p.aim.end = uint64(p.Next - r.First)
+		}
+		if p.lost {
+			p.tries = 0 // This moves it before the other lost ranges.
 		}
 	})
 }

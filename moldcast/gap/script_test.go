@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strconv"
@@ -90,6 +91,7 @@ type world struct {
 	now      moldcast.Instant
 	head     moldcast.Seq
 	headTime moldcast.Stamp
+	random   *rand.Rand
 
 	servers  [gap.MaxSources]server
 	answers  []answer // on their way, in order of arrival
@@ -106,7 +108,27 @@ type world struct {
 
 type server struct {
 	held      moldcast.Range
+	holes     []moldcast.Range
 	roundTrip time.Duration
+	jitter    time.Duration // is added to the round trip at most
+	loss      float64       // the share of the requests that are lost
+	limit     uint64        // it ignores longer requests, unless this is 0
+	isStrict  bool          // it ignores requests beyond its head
+}
+
+// answer begins with the first requested message, or is empty.
+func (s server) answer(r moldcast.Range) moldcast.Range {
+	isIgnored := s.limit > 0 && r.Len() > s.limit || s.isStrict && r.Next > s.held.Next
+	if isIgnored || !s.held.Contains(r.First) {
+		return moldcast.Range{}
+	}
+	r.Next = min(r.Next, s.held.Next, r.First+perAnswer)
+	for _, hole := range s.holes {
+		if hole.Overlaps(r) {
+			r.Next = max(r.First, hole.First)
+		}
+	}
+	return r
 }
 
 type answer struct {
@@ -116,7 +138,7 @@ type answer struct {
 }
 
 func newWorld(t *testing.T, d *datadriven.TestData) *world {
-	w := &world{now: 1, access: map[bool]gap.Access{}}
+	w := &world{now: 1, random: rand.New(rand.NewPCG(1, 1)), access: map[bool]gap.Access{}}
 	w.schedule = gap.New(configOf(t, d, w), w, &w.counters)
 	return w
 }
@@ -135,15 +157,15 @@ func (w *world) Lose(r moldcast.Range, reason moldcast.HoleReason) {
 	}
 }
 
-// Request lets a server answer from the first requested message, or not at all.
 func (w *world) Request(source int, r moldcast.Range, _ bool) {
 	w.requests++
 	if !w.quiet {
 		w.logf("request %v from %d", r, source)
 	}
-	if s := w.servers[source]; s.held.Contains(r.First) {
-		r.Next = min(r.Next, s.held.Next, r.First+perAnswer)
-		w.answers = append(w.answers, answer{r, source, w.now.Add(s.roundTrip)})
+	s := &w.servers[source]
+	if r = s.answer(r); !r.Empty() && w.random.Float64() >= s.loss {
+		delay := s.roundTrip + time.Duration(w.random.Float64()*float64(s.jitter))
+		w.answers = append(w.answers, answer{r, source, w.now.Add(delay)})
 		slices.SortStableFunc(w.answers, func(a, b answer) int { return int(a.at - b.at) })
 	}
 }
@@ -223,7 +245,7 @@ func (w *world) execute(words []string) {
 		}
 		w.schedule.AddOld(w.now, hole)
 	case "server":
-		w.servers[n] = server{r, max(d, 200*time.Microsecond)}
+		w.servers[n] = server{held: r, roundTrip: max(d, lan)}
 	case "answer":
 		w.fill(r, n)
 	case "finish":

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
-// maxParts bounds a table to about 60 MB. Beyond it the lowest range is lost
+// maxParts bounds a table to about 80 MB. Beyond it the lowest range is lost
 // and no longer requested. It stays a hole of the recording.
 const maxParts = 1 << 18
 
@@ -59,12 +59,8 @@ type part struct {
 	lacking uint64           // a bit for each source that does not hold it
 	refused bool             // a stream has reported that it does not hold it
 
-	request   moldcast.Range // the last one to a request server or stream
-	answered  bool           // the Fill that follows is its answer
-	bare      bool           // the next or outstanding request lacks the lower neighbour
-	continues bool           // it follows directly on an answer
-	fromEnd   bool           // the next or outstanding request is only for its end
-	step      uint64         // the length of that end
+	continues bool // it follows directly on an answer
+	search
 
 	// These are for batch servers.
 	batch     *batch // of the last request, or nil
@@ -139,6 +135,7 @@ type Schedule struct {
 
 	sources        []source
 	preferredBatch int              // the batch server that last completed a request
+	servers        int              // the number of request servers
 	hasQuota       bool             // some source has one
 	hasOthers      bool             // some source is no batch server
 	head           moldcast.Seq     // of the last Poll
@@ -160,9 +157,12 @@ func New(cfg Config, owner Owner, counters *Counters) *Schedule {
 		queue:  btree.NewG(degree, requestedEarlier),
 		timers: btree.NewG(degree, dueEarlier),
 	}
-	for _, src := range cfg.Sources {
+	for i, src := range cfg.Sources {
 		src.Outstanding = cmp.Or(src.Outstanding, MaxOutstanding)
-		s.sources = append(s.sources, source{Limits: src})
+		s.sources = append(s.sources, source{Limits: src, server: &cfg.Pace.servers[i]})
+		if !src.Reports {
+			s.servers++
+		}
 		s.hasQuota = s.hasQuota || src.Quota != nil
 		s.hasOthers = s.hasOthers || !src.IsBatch()
 	}
@@ -365,8 +365,6 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 	}
 	s.each(a.Range, func(p *part) {
 		s.countFill(now, p, a)
-		answered := p.answered
-		p.answered = false
 		if p.deadline != 0 {
 			p.deadline = now.Add(s.cfg.Budget)
 		}
@@ -374,20 +372,23 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 			p.tries = 0
 			p.batches = 0
 		}
-		if answered {
-			p.bare = false
+		// After an answer, the requests grow in both directions.
+		lowerAim := p.aim
+		if p.answered {
+			lowerAim = aim{end: 2 * uint64(p.Next-a.First)}
+			p.aim = aim{most: min(4*p.aim.most, moldcast.MaxCount)}
 			s.becomeGap(now, p)
 		}
+		p.continues = p.answered
+		p.answered = false
 		if p.First < a.First {
 			lower := *p
 			lower.Next, lower.after = a.First, a.Time
 			lower.continues = false
-			lower.fromEnd, lower.step = answered, max(s.perAnswer-1, 2*uint64(p.Next-a.First))
+			lower.aim = lowerAim
 			s.insert(&lower)
 		}
 		p.First, p.before = min(a.Next, p.Next), a.Time
-		p.continues = answered
-		p.fromEnd, p.step = false, 0
 	})
 }
 

@@ -1,0 +1,155 @@
+package gap
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// This file has the rules for request servers. Such a server answers from the first requested
+// message or not at all, and never says why.
+
+// A search is the state of a part at the request servers.
+type search struct {
+	aim          aim
+	last         moldcast.Range // the last request, also to a stream
+	previous     uint64         // the length of the request before it
+	firstTimeout time.Duration  // of the first try since the last progress
+	answered     bool           // the Fill that follows is the answer that the part waits for
+}
+
+// An aim says what to request of a part. The zero value is all of it, with its neighbours.
+type aim struct {
+	end  uint64 // if not 0, the request begins so many messages before the end of the part
+	most uint64 // if not 0, the most messages in the request
+	bare bool   // the request lacks the lower neighbour
+}
+
+// aimCycle is a prime, so that a server gets each aim even if other sources take some tries.
+const aimCycle = 7
+
+// nextAim returns what to request after a try without an answer. Each server gets an aim in turn.
+func (s *Schedule) nextAim(p *part) aim {
+	switch p.tries / s.servers % aimCycle {
+	case 1: // A ring has lost the beginning. The first such request fits one answer.
+		return aim{end: cmp.Or(p.aim.end, s.perAnswer)/4 + 1}
+	case 3:
+		return aim{end: 1}
+	case 4: // The server ignores a request that is long, or that reaches beyond its head.
+		return aim{most: 2}
+	case 5: // It lacks both ends.
+		return aim{end: 1 + s.random.Uint64N(p.Len()), most: 1 + s.random.Uint64N(2)}
+	case 6: // It lacks the lower neighbour and the end.
+		return aim{most: 1, bare: true}
+	}
+	return aim{} // The request or its answer was lost.
+}
+
+// aimed cuts r, which is p with its neighbours, to what a request server should receive now.
+func (s *Schedule) aimed(p *part, r moldcast.Range) moldcast.Range {
+	src := &s.sources[p.source]
+	if p.aim.bare {
+		r.First = p.First
+	}
+	if p.aim.end > 0 {
+		r.First = p.Next - moldcast.Seq(min(p.aim.end, p.Len()))
+	}
+	r.First = max(r.First, src.oldest(s.head))
+	most := min(cmp.Or(src.MaxMessages, moldcast.MaxCount), src.server.limit)
+	r.Next = r.First + moldcast.Seq(min(r.Len(), most, cmp.Or(p.aim.most, most)))
+	return r
+}
+
+// prepare precedes each request for p to a request server.
+func (s *Schedule) prepare(now moldcast.Instant, p *part, source int) {
+	if p.tries == 0 {
+		p.firstTimeout = s.sources[source].server.timeout()
+	}
+	// A long range that is being answered is requested in parallel. The last answer of each
+	// part is not full, so a part keeps at least 8 answers.
+	if p.continues && p.Len() >= 16*s.perAnswer && s.queue.Len() < MaxOutstanding {
+		s.split(p.First + moldcast.Seq(min(p.Len()/2, MaxOutstanding*s.perAnswer)))
+	}
+	// A silent server may only lack what was requested. A ring that holds any gap also
+	// holds the message after the newest one, so a probe requests that message too.
+	if s.sources[source].server.noteRequest(now, p) {
+		newest, _ := s.parts.Max()
+		stored := s.owner.Stored()
+		if q := min(newest.Next, stored.Next-1); stored.Contains(q) {
+			s.owner.Request(source, moldcast.Range{First: q, Next: q + 1}, true)
+		}
+	}
+}
+
+// fail handles a request that was not answered.
+func (s *Schedule) fail(now moldcast.Instant, p *part) {
+	// Neighbours that both fail become one range again, with one series of retries.
+	if n := s.below(p.First); n != nil && n.state == resting && n.failsLike(p) {
+		s.remove(n)
+		p.First, p.before = n.First, n.before
+	}
+	p.aim = s.nextAim(p)
+	s.rest(now, p, s.sources[p.source].server.timeout())
+}
+
+// failsLike reports whether two parts of one gap keep failing in the same way.
+func (p *part) failsLike(o *part) bool {
+	alike := p.gap == o.gap && p.lost == o.lost && p.lacking == o.lacking
+	return alike && min(p.tries, o.tries) > quickTries
+}
+
+// Answered notes an answer that the owner believes. r is its whole range, including the
+// stored messages. Call it before Fill. The answer to a request of another Schedule is harmless.
+func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) {
+	src := &s.sources[source]
+	if src.Reports {
+		return
+	}
+	s.preferred = source
+	if src.server.noteAnswer(now, r.Len()) {
+		s.Hurry(now, moldcast.Range{Next: math.MaxUint64})
+	}
+	s.each(moldcast.Range{First: r.First, Next: r.Next + 1}, func(p *part) {
+		isAwaited := p.last.First == r.First && p.state != ready
+		if isAwaited && p.source == source {
+			s.learn(now, p, r)
+		}
+		if p.Overlaps(r) {
+			// A part that waits for another answer sends no second request.
+			p.answered = isAwaited || p.state != requested
+			if p.tries > 1 {
+				src.server.doubtTimeout(p.firstTimeout)
+			}
+		} else if isAwaited {
+			// The answer has ended after the lower neighbour. The same try continues without it.
+			p.aim.bare = true
+			p.continues = true
+			p.tries = max(0, p.tries-1)
+			s.becomeGap(now, p)
+		}
+	})
+}
+
+// learn draws the conclusions from r, which answers the last request for p.
+func (s *Schedule) learn(now moldcast.Instant, p *part, r moldcast.Range) {
+	server := s.sources[p.source].server
+	s.cfg.Pace.answered()
+	if p.Overlaps(r) && r.Next < p.last.Next {
+		s.perAnswer = (s.perAnswer + r.Len()) / 2
+	}
+	if p.tries == 1 {
+		server.measure(now.Sub(p.sent))
+	} else if p.previous > p.last.Len()+1 { // The difference is more than a neighbour.
+		server.lowerLimit(now, p.previous)
+	}
+}
+
+// RoundTrip is the smoothed round trip of the server that answered last, or 0.
+func (s *Schedule) RoundTrip() time.Duration {
+	if server := &s.cfg.Pace.servers[s.preferred]; server.isMeasured {
+		return server.roundTrip
+	}
+	return 0
+}
