@@ -1,6 +1,7 @@
 package venues
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"slices"
@@ -26,6 +27,7 @@ type exchange struct {
 	missing    moldcast.Set
 	answers    []arbiter.Answer
 	answeredAt time.Time // of the first packet
+	isMixed    bool      // A message has come in two versions, so another channel uses the group.
 }
 
 func newExchange(req arbiter.Request, rollsOver bool) *exchange {
@@ -91,26 +93,44 @@ func (e *exchange) add(p *arbiter.Answer) (whole bool) {
 	for rest := covered; !rest.Empty(); {
 		part, isAwaited := e.missing.Cut(rest)
 		rest.First = part.Next
+		messages := messagesIn(p, offset, part)
 		if isAwaited {
-			e.keep(p, part, offset)
+			e.keep(p, messages)
+		} else if e.contradicts(messages) {
+			e.isMixed = true
 		}
 	}
 	return covered.Len() == p.Range().Len()
 }
 
-// keep copies a part of p. The numbers of the part are those of p plus offset.
-func (e *exchange) keep(p *arbiter.Answer, part moldcast.Range, offset moldcast.Seq) {
+// messagesIn returns the part r of p. The numbers of r and of the result are those of p plus offset.
+func messagesIn(p *arbiter.Answer, offset moldcast.Seq, r moldcast.Range) moldcast.Piece {
 	rest := p.AsRepair()
-	rest.Cut(int(part.First - offset - p.First))
-	piece := rest.Cut(int(part.Len()))
+	rest.First += offset
+	rest.Cut(int(r.First - rest.First))
+	return rest.Cut(int(r.Len()))
+}
+
+// keep copies some messages of p.
+func (e *exchange) keep(p *arbiter.Answer, messages moldcast.Piece) {
 	answer := e.request.Answer()
-	answer.First = part.First
-	answer.Msgs = piece.Msgs.Clone()
-	answer.Header = piece.Header
+	answer.First = messages.First
+	answer.Msgs = messages.Msgs.Clone()
+	answer.Header = messages.Header
 	answer.Sender = p.Sender
 	answer.Stamp = p.Stamp
 	e.answers = append(e.answers, answer)
-	e.cover(part)
+	e.cover(messages.Range())
+}
+
+// contradicts reports whether the first of some repeated messages differs from its first copy.
+func (e *exchange) contradicts(repeated moldcast.Piece) bool {
+	i := slices.IndexFunc(e.answers, func(p arbiter.Answer) bool { return p.Range().Contains(repeated.First) })
+	if i < 0 {
+		return false // The server has declared it unavailable.
+	}
+	kept := messagesIn(&e.answers[i], 0, moldcast.Only(repeated.First))
+	return !bytes.Equal(kept.Msgs.Next(), repeated.Msgs.Next())
 }
 
 // lack notes that the server will not send some numbers.
@@ -150,6 +170,9 @@ func (e *exchange) result() (answers []arbiter.Answer, answeredAt time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.missing.Clear()
+	if e.isMixed {
+		return nil, time.Time{}
+	}
 	slices.SortFunc(e.answers, func(a, b arbiter.Answer) int { return cmp.Compare(a.First, b.First) })
 	return e.answers, e.answeredAt
 }

@@ -104,8 +104,7 @@ func (s *source) Request(req arbiter.Request) bool {
 	if req.Check {
 		queue = s.checks
 	}
-	const maxForClients = 4 // They must not delay a decision about a take.
-	if len(queue) == cap(queue) || req.Check && req.Spare && len(queue) >= maxForClients {
+	if len(queue) == cap(queue) {
 		return false
 	}
 	queue <- req
