@@ -24,10 +24,13 @@ func TestTwoNodesSendOnlyWhatTheSpecificationDescribes(t *testing.T) {
 	lineA, lineB, serverA, serverB := envtest.ReservePort(t), envtest.ReservePort(t), envtest.ReservePort(t), envtest.ReservePort(t)
 	decode := startDump(t, lineA, lineB, serverA, serverB)
 	start := func(dir, line, own, peer string) servingCapture {
-		return startServingCapture(t, dir, "--line", "127.0.0.1:"+line, "--retransmit-listen", "127.0.0.1:"+own, "--rerequest", "127.0.0.1:"+peer)
+		p := Start(t, dir, "capture", "--line", "127.0.0.1:"+line, "--http", "127.0.0.1:0", "--nak-budget", "1h",
+			"--retransmit-listen", "127.0.0.1:"+own, "--rerequest", "127.0.0.1:"+peer)
+		ready := p.Event("ready")
+		return servingCapture{Process: p, line: DialLines(t, ready)[0], http: ready["http"].(string)}
 	}
-	a := start(archiveWithJoin(t, 1001, moldcast.Range{First: 500, Next: 505}), lineA, serverA, serverB)
-	b := start(t.TempDir(), lineB, serverB, serverA)
+	dirA, dirB := archiveWithJoin(t, 1001, moldcast.Range{First: 500, Next: 505}), t.TempDir()
+	a, b := start(dirA, lineA, serverA, serverB), start(dirB, lineB, serverB, serverA)
 	SendAll(b.line, Packet, 1, 480)
 	SendAll(b.line, Packet, 521, 1000)
 	for i, q := 0, moldcast.Seq(1001); q < last; i, q = i+1, q+20 {
@@ -38,12 +41,17 @@ func TestTwoNodesSendOnlyWhatTheSpecificationDescribes(t *testing.T) {
 		}
 		if i%25 == 24 { // Only the heartbeat shows this loss of b.
 			_, _ = b.line.Write(Mark(q+20, 0))
-			a.waitFor(int(q + 19))
+			a.waitFor(int(q + 19 - 1000))
 			b.waitFor(int(q + 19))
 		}
 	}
 	a.stop()
 	b.stop()
+	for _, dir := range []string{dirA, dirB} {
+		if info := Recordings(t, dir, "default", 1)[0]; info.Messages != last || info.Verdict != store.Unverified {
+			t.Errorf("both nodes must have all messages, and the doubt: %+v", info)
+		}
+	}
 
 	var announced, defaultTTL, requests, answersInJoin int
 	for _, p := range decode() {
