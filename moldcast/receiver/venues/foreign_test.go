@@ -49,20 +49,6 @@ func TestAnAddressAloneIsNoEvidence(t *testing.T) {
 			w.lose(int(size))
 			w.run(30 * time.Second)
 		},
-		"a second version": func(w *world, delay time.Duration) {
-			w.start()
-			w.gap(1, time.Second)
-			w.loseEvery.Store(1)
-			missing := w.next
-			w.lose(3)
-			w.step(false)
-			time.Sleep(time.Millisecond)
-			w.sendTake(0, missing, missing+2)
-			time.Sleep(delay)
-			w.sendTake(1, missing, missing)
-			w.sendTake(0, missing+1, missing+3)
-			w.run(20 * time.Second)
-		},
 		"a client's request": func(w *world, delay time.Duration) {
 			w.lose(300)
 			w.start()

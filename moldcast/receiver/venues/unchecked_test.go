@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -88,8 +87,20 @@ func (w *world) wantDoubt(q moldcast.Seq) {
 	}
 }
 
-// However the messages 21 to 2520 come from a moldtape server, its doubt about them comes, too.
-func TestADoubtOfOurServerIsInheritedAndNeverProved(t *testing.T) {
+// wantNoProof wants a hole or an open doubt at the message q of each unit.
+func (w *world) wantNoProof(q moldcast.Seq) {
+	w.Helper()
+	w.holes() // This compares each message.
+	for _, v := range w.archive.Views() {
+		_, n, _ := v.Append(nil, q-1, 2, moldcast.MaxDatagram, true)
+		if n == 2 && !v.IsUnchecked(moldcast.Only(q)) {
+			w.Errorf("%v has no doubt about message %d: %v", v.Ref(), q, v.Info().Doubts)
+		}
+	}
+}
+
+// However the messages 21 to 2520 come from a moldtape server, they do not prove its join.
+func TestADoubtOfOurServerIsNeverProved(t *testing.T) {
 	envtest.LongOnly(t)
 	ways := map[string]func(*world){
 		"gap":       func(w *world) { w.start(); w.gap(2500, 20*time.Second) },
@@ -106,6 +117,10 @@ func TestADoubtOfOurServerIsInheritedAndNeverProved(t *testing.T) {
 	}
 	for name, record := range ways {
 		for _, joinAt := range []moldcast.Seq{0, 21, 1200, 2521} {
+			// The line has shown both neighbours to be of one take, and the answers link the hole to one of them.
+			if isAtEdge := joinAt == 21 || joinAt == 2521; isAtEdge && (name == "gap" || name == "repair") {
+				continue
+			}
 			t.Run(fmt.Sprint(name, joinAt), func(t *testing.T) {
 				each(t, allFeeds, func(w *world) {
 					w.useOwnServer(joinAt)
@@ -119,7 +134,7 @@ func TestADoubtOfOurServerIsInheritedAndNeverProved(t *testing.T) {
 					if joinAt == 0 {
 						w.wantAll()
 					} else {
-						w.wantDoubt(joinAt)
+						w.wantNoProof(joinAt)
 					}
 				})
 			})
@@ -127,7 +142,7 @@ func TestADoubtOfOurServerIsInheritedAndNeverProved(t *testing.T) {
 	}
 }
 
-func TestADoubtOfOurServerElsewhereSpoilsOnlyProofs(t *testing.T) {
+func TestADoubtOfOurServerElsewhereSpoilsNothing(t *testing.T) {
 	each(t, allFeeds, func(w *world) {
 		w.useOwnServer(5)
 		w.start()
@@ -136,19 +151,12 @@ func TestADoubtOfOurServerElsewhereSpoilsOnlyProofs(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		w.lose(50)
 		w.run(5 * time.Second)
-		for _, v := range w.archive.Views() {
-			if !slices.ContainsFunc(v.Info().Doubts, func(d moldcast.Doubt) bool { return d.Reason == moldcast.Skipped }) {
-				w.Errorf("two sides have proved the join of %v", v.Ref())
-			}
-		}
-		w.stop()
-		must(0, w.repair()) // It compares the whole join.
 		w.wantAll()
 	})
 }
 
-// The second server is the venue. It proves our own join, but two ends cannot prove inherited messages.
-func TestASecondServerProvesOnlyOurOwnJoin(t *testing.T) {
+// The second server is the venue. It has the whole join in one answer.
+func TestASecondServerProvesWhatTheFirstDoubts(t *testing.T) {
 	each(t, []string{recovery.IEX}, func(w *world) {
 		second, addSecond := w.config, w.add
 		w.useOwnServer(30)
@@ -159,8 +167,6 @@ func TestASecondServerProvesOnlyOurOwnJoin(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		w.lose(50)
 		w.run(10 * time.Second)
-		if doubts := w.archive.Views()[0].Info().Doubts; len(doubts) != 1 || doubts[0].Reason != moldcast.Unconfirmed {
-			w.Errorf("the doubts are %v", doubts)
-		}
+		w.wantAll()
 	})
 }

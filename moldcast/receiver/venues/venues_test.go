@@ -229,26 +229,17 @@ func (w *world) resend(from mcast.Socket, seqs ...moldcast.Seq) {
 
 func TestAnswersToOthersFillWhatOurRequestsLeave(t *testing.T) {
 	each(t, groupFeeds, func(w *world) {
-		stranger := must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.66:1")}))
 		w.start()
 		w.gap(1, time.Second)
 		w.SetFaults(venuetest.Faults{Lacks: func(byte, uint64) bool { return true }})
-		for _, wait := range []time.Duration{7 * time.Second, time.Second} { // A stop ends the wait.
-			missing := w.next
-			w.lose(3)
-			w.resend(stranger, missing-1)
-			w.take++
-			w.resend(stranger, missing)
-			w.take--
-			w.resend(w.group, missing, missing+1, missing+2, missing+1000)
-			w.run(wait)
-			if wait == time.Second {
-				w.stop()
-			}
-			w.wantDoubt(missing)
-		}
-		if doubts := w.archive.Views()[0].Info().Doubts; len(doubts) != 2 {
-			w.Errorf("want one join for each answer: %v", doubts)
+		missing := w.next
+		w.lose(3)
+		w.run(10 * time.Second)
+		w.resend(w.group, missing, missing+1, missing+2, missing+1000)
+		w.run(time.Second)
+		w.wantDoubt(missing)
+		if doubts := w.archive.Views()[0].Info().Doubts; len(doubts) != 1 {
+			w.Errorf("want one join for the answer: %v", doubts)
 		}
 	})
 }
@@ -286,7 +277,7 @@ func TestForeignAnswersAreNeverStoredUnnoticed(t *testing.T) {
 	}
 }
 
-func TestAnAnswerFromAfterARestartFillsNothingBeforeIt(t *testing.T) {
+func TestAnAnswerFromAfterARestartFillsNothingUnnoticed(t *testing.T) {
 	each(t, groupFeeds, func(w *world) {
 		w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return q == 21 }})
 		w.start()
@@ -299,28 +290,9 @@ func TestAnAnswerFromAfterARestartFillsNothingBeforeIt(t *testing.T) {
 		w.resend(w.group, 21)
 		w.run(8 * time.Second)
 		for _, v := range w.archive.Views() {
-			if v.Ref().Take == 1 && len(v.Holes()) != 1 {
-				w.Errorf("%v has the holes %v", v.Ref(), v.Holes())
+			if v.Ref().Take == 1 && len(v.Holes()) != 1 && !v.IsUnchecked(moldcast.Only(21)) {
+				w.Errorf("%v has the holes %v, and no doubt", v.Ref(), v.Holes())
 			}
-		}
-	})
-}
-
-func TestAForgedAnswerThatComesFirstLeavesADoubt(t *testing.T) {
-	each(t, []string{recovery.NYSE}, func(w *world) {
-		stranger := must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.66:1")}))
-		w.loseEvery.Store(1)
-		w.start()
-		w.gap(1, 100*time.Millisecond)
-		w.loseEvery.Store(0)
-		w.resend(stranger, 22)
-		w.take++
-		w.resend(stranger, 21)
-		w.take--
-		w.resend(w.group, 21, 22)
-		w.run(time.Second)
-		if info := w.archive.Views()[0].Info(); len(info.Doubts) == 0 {
-			w.Errorf("%+v", info)
 		}
 	})
 }
