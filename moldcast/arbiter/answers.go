@@ -105,7 +105,6 @@ func (p *Answer) answersFor(snd *sender, source gap.Limits) bool {
 // noteAnswer passes an answer to the probes.
 func (s *session) noteAnswer(answer []Answer, source gap.Limits) {
 	for _, snd := range s.senders {
-		snd.answered = snd.answered || snd.addr == answer[0].Sender.Addr()
 		if r := snd.run; r != nil && r.probe.sources != nil && answer[0].answersFor(snd, source) {
 			for i := range answer {
 				r.noteAnswer(&answer[i])

@@ -31,9 +31,10 @@ type Arbiter struct {
 	// UnusedResent counts the resent messages that lie outside all takes, or lack evidence for one.
 	UnusedResent uint64
 
-	cfg  Config
-	sink Sink
-	now  moldcast.Instant // of the call in progress
+	cfg    Config
+	limits limits
+	sink   Sink
+	now    moldcast.Instant // of the call in progress
 
 	sessions   []*session
 	last       *session           // received the last packet
@@ -43,6 +44,7 @@ type Arbiter struct {
 	nextReview moldcast.Instant
 	closed     measure.LineTotals // of closed takes
 	sawEnd     bool
+	found      []*sender // see sendersOn
 }
 
 // A session is everything that arrives under one name and unit. In a dated feed
@@ -74,7 +76,7 @@ type session struct {
 func New(cfg Config, sink Sink) *Arbiter {
 	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, time.Second)
 	cfg.Gap.EnsureDefaults()
-	return &Arbiter{cfg: cfg, sink: sink, held: map[netip.Addr]int{}}
+	return &Arbiter{cfg: cfg, limits: limitsOf(&cfg), sink: sink, held: map[netip.Addr]int{}}
 }
 
 // Silence is the time after which a sender counts as silent.
@@ -152,7 +154,7 @@ func (a *Arbiter) Wants(name moldcast.Session) bool {
 // makeRoom frees a place in a full table for a session of an address. It closes a silent
 // session, or else one of an address that holds more. So a flood cannot keep the venue out.
 func (a *Arbiter) makeRoom(opener netip.Addr) bool {
-	if len(a.sessions) < maxSessions || a.cfg.Offline {
+	if len(a.sessions) < a.limits.sessions {
 		return true
 	}
 	victim := slices.MinFunc(a.sessions, func(x, y *session) int { return cmp.Compare(x.active, y.active) })
@@ -271,7 +273,8 @@ func (a *Arbiter) review(s *session) {
 			a.closeTake(t)
 		}
 	}
-	if len(s.takes)+len(s.answers) == 0 && !s.isUndecided() {
+	// A session without a take remembers its old sites while they send.
+	if len(s.takes)+len(s.answers) == 0 && !s.isUndecided() && !a.recent(s.active) {
 		a.closeSession(s)
 	}
 }

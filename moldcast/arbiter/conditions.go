@@ -28,9 +28,8 @@ func (a *Arbiter) nextDay(r *run) bool {
 
 // The conditions of judge.
 
-// mayBeStray reports whether r is so little that it may be forged: a few packets, or
-// only End of Session.
-func (r *run) mayBeStray() bool { return r.earlier+r.compared <= strayPackets || r.onlyEnds() }
+// isOutvoted reports whether r has no messages, and the established stream has continued beside it.
+func (r *run) isOutvoted() bool { return r.data == 0 && r.rivals > 0 }
 
 // conflicts reports whether r contradicts stored messages. One different packet that
 // equal ones follow is only damaged.
@@ -39,37 +38,37 @@ func (r *run) conflicts() bool { return r.different > 1 || r.different == 1 && r
 // mayBeStandby reports whether a standby may have sent r, which does not go back. A standby
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
 func (a *Arbiter) mayBeStandby(r *run) bool {
-	lags := r.homeLive && r.onNewLine()
-	newest := lags || distance(r.First, r.from) <= maxRepeat && (r.homeLive || r.First >= r.from/2)
+	newest := distance(r.First, r.from) <= maxRepeat && (r.homeLive || r.First >= r.from/2)
 	running := !r.home.ended && r.home.active != 0 && !a.nextDay(r)
 	return newest && running
 }
 
-// continuesReset reports whether the known sender has announced a reset and continued from
+// takesOver reports whether r simply continues its home, as after a failover. A sender that
+// has nothing to do with the take would hardly hit these numbers.
+func (a *Arbiter) takesOver(r *run) bool {
+	t := r.home
+	if r.data == 0 {
+		return r.First == t.known
+	}
+	reaches := r.First <= t.known || r.sender.near(r.First, t.known, nearPackets)
+	unopposed := r.different == 0 && r.rivalAt == 0
+	return reaches && unopposed && !a.goesBack(r.First, t.head)
+}
+
+// continuesReset reports whether the sender has announced a reset and continued from
 // there, and its old stream has stopped. A wrong decision only causes a needless take.
 func (a *Arbiter) continuesReset(r *run) bool {
 	stopped := r.rivals == 0 && a.now.Sub(max(r.began, r.rivalAt)) >= takeoverWait
-	return r.reset && !r.stranger && r.streak >= 2 && r.data > 0 && stopped
+	return r.reset && r.streak >= 2 && r.data > 0 && stopped
 }
 
 // The conditions of judgePlace.
 
-// repeatsLastMessage reports whether the venue sends the last message of its session
-// again, with the next number. That continues the take.
-func (r *run) repeatsLastMessage() bool { return r.packets[0].Last && r.First == r.home.end }
-
-// followsEnd reports whether r has new numbers above a confirmed End of Session. Only a
-// live stream that continues exactly there, soon after the end, withdraws the end instead.
-func (a *Arbiter) followsEnd(r *run) bool {
-	t := r.home
-	above := t.ended && r.Next > t.end && r.same == 0
-	withdraws := r.First <= t.end && r.homeLive && a.recent(t.claim.at)
-	return above && !withdraws
+// marksBelowHead reports whether heartbeats or ends below the head arrive after a pause, or
+// from a new address. They may be from a restart or from a late copy, so they are never accepted.
+func (r *run) marksBelowHead() bool {
+	return r.onlyLaterMarks() && r.Next < r.home.head && (!r.homeLive || r.stranger)
 }
-
-// marksBelowHead reports whether heartbeats or ends below the head arrive after a pause.
-// They may be from a restart or from a late copy, so they are never accepted.
-func (r *run) marksBelowHead() bool { return r.onlyLaterMarks() && r.Next < r.home.head && !r.homeLive }
 
 // onlyFillsAfterPause reports whether r begins in a hole of a silent take, with nothing
 // to compare. A restart looks the same, so it is judged like a run that goes back.
@@ -102,7 +101,7 @@ func (r *run) needsNoProof() bool {
 func (a *Arbiter) seamless(r *run) bool {
 	t := r.home
 	pause := time.Duration(r.packets[0].Stamp - t.lastStamp)
-	return t.active == 0 && !a.cfg.Offline && pause.Abs() < maxDelay && r.sender.near(r.First, t.known, nearPackets)
+	return t.active == 0 && pause.Abs() < maxDelay && r.sender.near(r.First, t.known, nearPackets)
 }
 
 // mayHaveMissedRestart reports whether the sender may have restarted unseen before r.
@@ -119,20 +118,21 @@ func (a *Arbiter) mayHaveMissedRestart(r *run) bool {
 // skipsUnchecked reports whether r would begin with an unchecked join.
 func (r *run) skipsUnchecked() bool { return r.home.skipsUnchecked(r.sender, &r.packets[0].Packet) }
 
-// awaitsOtherLine reports whether another line may still deliver what r has skipped.
-func (a *Arbiter) awaitsOtherLine(r *run, e evidence) bool {
-	mayDeliver := func(o *sender) bool { return o.line != r.sender.line && o.belongsTo(r.home) && o.run == nil }
-	inTime := !e.forced && a.now.Sub(r.began) < maxDelay
-	return inTime && r.skipsUnchecked() && slices.ContainsFunc(r.sender.session.senders, mayDeliver)
-}
-
-// leadsOtherLines reports whether r is the first of a live line, and begins above the other lines.
+// leadsOtherLines reports whether r is on a line that has never delivered its home, and begins above the other lines.
 func (a *Arbiter) leadsOtherLines(r *run) bool {
-	return r.onNewLine() && r.First > r.from && !a.cfg.Offline
+	return len(r.home.sendersOn(r.sender.line)) == 0 && r.First > r.from && !a.cfg.Offline
 }
 
 // onNewLine reports whether r is on a line on which no sender follows its home.
 func (r *run) onNewLine() bool { return !r.known && !r.stranger }
+
+// changesAddressInSilence reports whether r follows a silence, before which another address had sent last on its line.
+func (a *Arbiter) changesAddressInSilence(r *run) bool {
+	snd := r.sender
+	sentLater := func(o *sender) bool { return o.lastActive() > snd.lastActive() }
+	pause := time.Duration(r.packets[0].Stamp - r.home.lastStamp)
+	return pause > 3*a.interval() && slices.ContainsFunc(r.home.sendersOn(snd.line), sentLater)
+}
 
 // The conditions of judgeBack.
 
@@ -145,7 +145,7 @@ func (a *Arbiter) isSlowLine(r *run) bool {
 
 // fromAnotherDay reports whether the times of a file show that r is not part of its home.
 func (a *Arbiter) fromAnotherDay(r *run) bool {
-	return a.cfg.Offline && r.sharesNoMessage() && r.packets[0].timed() && a.nextDay(r)
+	return r.sharesNoMessage() && r.packets[0].timed() && a.nextDay(r)
 }
 
 // sharesNoMessage reports whether r has messages, and none is known to equal a stored one.
@@ -155,15 +155,11 @@ func (r *run) sharesNoMessage() bool { return r.data > 0 && r.same == 0 }
 // a conflict. It was then only a repetition.
 func (r *run) hasCaughtUp() bool { return r.Next >= r.from }
 
-// fillsLongHole reports whether the established sender continues in a hole. Its highest
-// packet was then a stray one.
-func (r *run) fillsLongHole() bool { return r.known && r.fills >= confirmPackets }
-
 // connects reports whether r fills a hole of its home, or leads up to its lowest message.
 // On the network, only a short run can be that late.
 func (a *Arbiter) connects(r *run) bool {
 	lowest := r.home.lowest
-	leadsUp := r.First < lowest && r.Next >= lowest && (a.cfg.Offline || r.Len() <= maxBack)
+	leadsUp := r.First < lowest && r.Next >= lowest && r.Len() <= a.limits.late
 	return r.fills > 0 || leadsUp
 }
 

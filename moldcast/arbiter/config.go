@@ -2,6 +2,7 @@ package arbiter
 
 import (
 	"errors"
+	"math"
 	"net/netip"
 	"time"
 
@@ -39,6 +40,20 @@ type Config struct {
 	// stored. Proved receives the same reason and range when the join has ended.
 	//
 	Unchecked, Proved func(Recording, moldcast.Doubt)
+}
+
+// limits holds the bounds that only a capture needs. A file is finite, and its parts come in any order.
+type limits struct {
+	sessions, takes, senders int
+	jump                     moldcast.Seq // messages above the head that need no confirmation
+	late                     uint64       // messages of a run that may be only late, and no restart
+}
+
+func limitsOf(cfg *Config) limits {
+	if cfg.Offline {
+		return limits{sessions: math.MaxInt, takes: math.MaxInt, senders: math.MaxInt, jump: math.MaxUint64, late: math.MaxUint64}
+	}
+	return limits{sessions: maxSessions, takes: maxTakes, senders: maxSenders, jump: maxJump, late: maxBack}
 }
 
 // Packet is a parsed datagram with its origin.

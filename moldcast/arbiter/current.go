@@ -26,7 +26,7 @@ func (a *Arbiter) elect(s *session) {
 // replaces reports whether t becomes current in place of old.
 func (t *Take) replaces(old *Take) bool {
 	a := t.arbiter
-	if t.lowest == 0 || !t.established() || slices.ContainsFunc(t.session.takes, t.yieldsTo) {
+	if t.lowest == 0 || slices.ContainsFunc(t.session.takes, t.yieldsTo) {
 		return false
 	}
 	otherSenderContinues := t.since != old.since && a.recent(t.storedAt)

@@ -15,6 +15,9 @@ const (
 	// takeoverWait is how long a stream must pause before another address replaces it.
 	takeoverWait = 20 * time.Millisecond
 
+	// lineWait is how long a new line waits for slower lines to reach its first packet.
+	lineWait = 10 * time.Second
+
 	// undecidedAfter is longer than most decisions take.
 	undecidedAfter = 10 * time.Millisecond
 
@@ -22,15 +25,18 @@ const (
 	diskWait = 10 * time.Second
 )
 
-// A verdict says what happens to a run. Any value other than the constants below
-// begins another take, and its text gives the reason.
+// A verdict says what happens to a run. Any value other than the first four
+// begins a take, and its text gives the reason.
 type verdict string
 
 const (
-	wait      verdict = "wait"
-	join      verdict = "join"
-	reject    verdict = "reject"
-	firstTake verdict = ""
+	wait     verdict = "wait"
+	join     verdict = "join"
+	reject   verdict = "reject"
+	leftOver verdict = "left over" // The heartbeats or ends of an old site are ignored while they repeat their number.
+
+	firstTake  verdict = ""
+	followsEnd verdict = "messages follow the End of Session"
 )
 
 // evidence is what time and the other packets say about a run.
@@ -81,8 +87,10 @@ func (a *Arbiter) decide(snd *sender, force bool) {
 	}
 	a.prolong(r)
 	force = force || a.waiting > maxWaiting || a.now >= r.due.Add(diskWait)
-	v := firstTake
-	if r.home != nil {
+	var v verdict
+	if r.home == nil {
+		v = a.judgeFirst(r, force)
+	} else {
 		if !a.compare(r, force) {
 			return
 		}
@@ -91,13 +99,15 @@ func (a *Arbiter) decide(snd *sender, force bool) {
 			return
 		}
 		v = a.judge(r, a.weigh(r, force))
-	} else if len(r.packets) == 1 && r.Empty() && !a.cfg.Offline && len(a.cfg.Sessions) == 0 {
-		// A single packet without messages is not worth a recording.
-		v = evidence{final: force || !a.recent(r.began)}.ifConfirmed(wait)
 	}
 	switch {
 	case v == wait:
 		a.doubt(s, r)
+		return
+	case v == leftOver:
+		snd.report.outvoted = true
+		snd.denies = 0
+		a.reject(snd)
 		return
 	case v == reject && a.cfg.Offline:
 		a.salvage(snd)
@@ -116,14 +126,13 @@ func (a *Arbiter) decide(snd *sender, force bool) {
 	case v == join:
 		a.join(snd)
 	default:
-		a.beginTake(snd, string(v))
+		a.beginTake(snd, v)
 	}
 }
 
 func (a *Arbiter) weigh(r *run, force bool) (e evidence) {
 	e.forced = force
-	outvoted := r.rivals >= confirmPackets || r.rivals > 0 && r.data == 0
-	e.final = force || a.now >= r.due || outvoted
+	e.final = force || a.now >= r.due || r.rivals >= confirmPackets || r.isOutvoted()
 	e.unopposed = e.final && r.rivals == 0 && r.rivalAt.Sub(r.began) < maxDelay
 	switch {
 	case r.streak >= confirmPackets:
@@ -136,31 +145,33 @@ func (a *Arbiter) weigh(r *run, force bool) (e evidence) {
 	return e
 }
 
+// judgeFirst judges a run of a session that has no take.
+func (a *Arbiter) judgeFirst(r *run, force bool) verdict {
+	switch {
+	case !r.Empty(), len(a.cfg.Sessions) > 0:
+		return firstTake
+	case a.isLeftOver(r):
+		return leftOver
+	case len(r.packets) > 1, a.cfg.Offline:
+		return firstTake
+	}
+	// A single packet without messages is not worth a recording.
+	return evidence{final: force || !a.recent(r.began)}.ifConfirmed(wait)
+}
+
 // judge applies the table of the package documentation. It finds strays and restarts,
 // and leaves all other runs to judgePlace.
 func (a *Arbiter) judge(r *run, e evidence) verdict {
 	t := r.home
-	echoed := a.echoed(r) && (!r.stranger || e.unopposed)
-	// A new address is suspect, unless a second line shows the same, or it has the first messages of the take.
-	stranger := r.stranger && (t.lowest != 0 || r.data == 0) && !echoed
-	if stranger && !a.cfg.Offline && r.mayBeStray() && r.sample(t) != Same {
-		// A pause of the sender does not confirm such a short run. In the end, the
-		// run is kept only if it simply continues the take.
-		if !e.final || e.unopposed && !e.forced {
-			return wait
-		}
-		onlyStrayMarks := r.data == 0 && r.compared <= strayPackets
-		if r.different > 0 || a.jumps(r.First, t.known) || onlyStrayMarks {
-			return reject
-		}
-	}
 	back := a.goesBack(r.First, r.from)
 	restart := e
 	if a.cfg.Feed.Dated() && back || r.reset {
 		// No new name announces such a session, and nobody would send its packets again.
-		restart.confirmed = echoed || e.alone().confirmed || a.continuesReset(r)
+		restart.confirmed = a.echoed(r) || e.alone().confirmed || a.continuesReset(r)
 	}
 	switch {
+	case r.isOutvoted() && !r.known:
+		return leftOver
 	case a.endsHome(r):
 		return restart.ifConfirmed("the venue has reset its sequence numbers")
 	case r.conflicts() && (back || !a.mayBeStandby(r)):
@@ -169,7 +180,7 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 		return "the file is from before a roll-over of the sequence numbers"
 	case a.beginsBelow(r):
 		return restart.ifConfirmed("the sequence numbers begin again")
-	case stranger && !e.alone().confirmed && r.sample(t) != Same:
+	case r.stranger && !a.takesOver(r) && !e.alone().confirmed && r.sample(t) != Same:
 		return e.ifConfirmed(wait)
 	}
 	return a.judgePlace(r, e)
@@ -178,12 +189,6 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 // judgePlace judges a run without a conflict by where it lies in its home.
 func (a *Arbiter) judgePlace(r *run, e evidence) verdict {
 	switch {
-	case r.repeatsLastMessage():
-		return join
-	case a.followsEnd(r):
-		alone := e.alone()
-		alone.confirmed = alone.confirmed && !r.onlyEnds()
-		return alone.ifConfirmed("messages follow the End of Session")
 	case r.marksBelowHead():
 		return evidence{final: e.final}.ifConfirmed(wait) // Only messages can show their take.
 	case a.goesBack(r.First, r.from), r.onlyFillsAfterPause():
@@ -217,13 +222,13 @@ func (a *Arbiter) judgeOtherLine(r *run, e evidence) verdict {
 	case match == Same:
 		r.proved = true
 		return join
-	case !e.final:
+	case e.forced, e.final && a.overdue(r.home.active):
+		r.sender.suspect = moldcast.Skipped
+		return join
+	case !e.final, a.now.Sub(r.began) < lineWait:
 		return wait
-	case !e.forced && !a.overdue(r.home.active):
-		return e.ifConfirmed("the lines carry different sequence numbers")
 	}
-	r.sender.suspect = moldcast.Skipped
-	return join
+	return e.ifConfirmed("the lines carry different sequence numbers")
 }
 
 // judgeBack judges a run that goes back and has no conflict.
@@ -235,7 +240,7 @@ func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
 	case r.unproven() && e.confirmed && !slowLine:
 		// A needless take only stores messages twice. A wrong join would discard them.
 		return "the sequence numbers go back, and the stored messages cannot be read"
-	case slowLine, r.hasCaughtUp(), r.fillsLongHole():
+	case slowLine, r.hasCaughtUp():
 		return join
 	case a.restartsAfterEnd(r):
 		return e.ifConfirmed("the sequence numbers begin again")
@@ -258,12 +263,10 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 		return wait
 	case match == Different:
 		return "a source of repairs holds other messages than the archive"
-	case match == Unknown && r.home.end != 0 && r.First > r.home.end+maxRepeat && !r.onlyEnds():
-		return e.ifConfirmed("messages follow the End of Session")
 	case match == Unknown && a.nextDay(r) && (r.data > 0 || r.First != r.home.known):
 		return "the session was silent for 12 hours"
-	case match == Unknown && a.awaitsOtherLine(r, e):
-		return wait
+	case match == Unknown && r.home.end != 0 && r.First > r.home.end+maxRepeat && r.data > 0:
+		return e.alone().ifConfirmed(followsEnd)
 	}
 	return join
 }
@@ -296,6 +299,9 @@ func (a *Arbiter) otherTake(snd *sender, restarted bool) (found *Take, pending b
 // join adds the run of snd to its home.
 func (a *Arbiter) join(snd *sender) {
 	r, t := snd.run, snd.run.home
+	if a.changesAddressInSilence(r) {
+		t.unsure = t.head
+	}
 	packets := a.endRun(snd)
 	if r.unproven() {
 		snd.suspect = moldcast.Late
@@ -309,14 +315,13 @@ func (a *Arbiter) join(snd *sender) {
 		part := a.cfg.Offline && (r.same == 0 || first.timed() && t.apart(first) <= a.Silence())
 		if !r.homeLive && !part {
 			// A sender that repeats the take is compared until it reaches the head.
-			snd.high = t.head
+			snd.high = r.from
 		}
-	} else if r.fills >= confirmPackets && r.same == 0 && r.rivalAt == 0 {
-		snd.high = r.First // The stream continues here. Its highest packet was a stray one.
 	}
 	if t.active == 0 && r.First > t.known {
 		t.addBelow(moldcast.Hole{Range: moldcast.Range{First: t.known, Next: r.First}, Before: t.headStamp, After: packets[0].Stamp})
 		t.gaps.Prefer(moldcast.Range{First: t.known, Next: r.First}) // A restart is no late join.
+		t.claim = claim{by: snd, at: a.now, mark: moldcast.Mark{Next: r.First}, from: t.known}
 		t.known = r.First
 	}
 	if !r.homeLive {
@@ -364,9 +369,9 @@ func (a *Arbiter) move(snd *sender, t *Take) {
 	r := snd.run
 	packets := a.endRun(snd)
 	snd.previous = snd.position
-	snd.disputed = nil
 	snd.suspect = ""
-	snd.conduct = conduct{}
+	snd.denies = 0
+	snd.conflicts = 0
 	snd.position = position{take: t, high: t.number(r.First), port: r.port, active: a.now}
 	if t.active == 0 && t.lowest != 0 {
 		snd.high = t.head
@@ -384,10 +389,13 @@ func (a *Arbiter) move(snd *sender, t *Take) {
 }
 
 // beginTake creates a take for the run of snd.
-func (a *Arbiter) beginTake(snd *sender, cause string) {
+func (a *Arbiter) beginTake(snd *sender, cause verdict) {
 	s, r := snd.session, snd.run
-	switch t, err := a.createTake(s, &r.packets[0].Packet, cause); err {
+	switch t, err := a.createTake(s, &r.packets[0].Packet, string(cause)); err {
 	case nil:
+		if old := r.home; cause == followsEnd { // Nothing shows that the old take has not simply continued.
+			old.noteUnchecked(moldcast.Conflict, old.joinAt(old.head))
+		}
 		if r.reset {
 			t.floor = 0 // No lower numbers exist, so they are not requested.
 		}
@@ -406,7 +414,7 @@ var errTooManyTakes = errors.New("too many takes are open")
 
 // createTake adds an empty take for its first packet.
 func (a *Arbiter) createTake(s *session, first *Packet, cause string) (*Take, error) {
-	if len(s.takes) >= maxTakes && !a.cfg.Offline {
+	if len(s.takes) >= a.limits.takes {
 		i := slices.IndexFunc(s.takes, (*Take).unused)
 		if i < 0 {
 			return nil, errTooManyTakes

@@ -14,17 +14,18 @@
 // decide.go, conditions.go). The established stream is stored meanwhile. The home
 // of a run is the take that it would continue. A run is confirmed by 16 packets in
 // a row, or by 2 if the established stream on its line stays silent for two
-// heartbeat intervals. So a few forged packets change nothing, and a real restart
+// heartbeat intervals. So a damaged packet begins no take, and a real restart
 // loses nothing.
 //
 //	the run                                      if confirmed      else
 //	goes back, with other bytes                  another take      conflicts
 //	goes back, below all stored messages         another take      same take
 //	goes back, with the same bytes               same take         same take
-//	continues after the End of Session           another take      implausible
+//	continues the take, from any address         same take         same take
+//	skips numbers after the End of Session       see below         see below
 //	is more than 100,000 above the head          see below         implausible
-//	comes from a new address on its line         see below         implausible
-//	begins above the other, running lines        see below         implausible
+//	skips numbers, from a new address            see below         implausible
+//	is a new line above the running ones         see below         implausible
 //
 // To go back means to begin more than 1,000 below the highest message of the
 // sender, or near 1. Another take is an open one that holds the same bytes, or a
@@ -35,14 +36,27 @@
 // compared. Then the highest stored message and one of the run are requested
 // (probe.go). If a source holds both, the run continues the take. If the stored
 // one differs, the run is a new take. Without a proof it is a new take only after
-// 12 hours of silence, or if the other lines continue the take below it. A run that
-// arrived within 100 ms of the highest stored message, and near it, needs no proof.
+// 12 hours of silence, or if the other lines stay below a new line for 10 seconds.
+// So are messages more than 100 above the End of Session, but they leave the old take
+// in doubt. Any other number above the end withdraws it. A run that arrived within
+// 100 ms of the highest stored message, and near it, needs no proof.
 //
 // A source of repairs may hold another take. Package joins has the rule for its answers.
 //
 // The current take is the one that answers requests (current.go). It changes after three
 // silent heartbeat intervals, or when all its senders have left it. The take of a new address
 // is not current while an older address sends messages of that session.
+//
+// # Heartbeats and ends
+//
+// These have no bytes to compare (marks.go). One that announces messages counts until its
+// sender goes back, or another address on its line sends lower messages. An old site is an
+// address that repeats its number while another one goes on. Its heartbeats and ends are
+// ignored, and say nothing against the messages of the new site.
+//
+// Any other heartbeat or end below the head shows that its sender lacks messages. If that sender
+// then continues or ends the take without repeating one, it leaves an unchecked join. So does
+// a sender that insists for two heartbeat intervals, and another address after three silent ones.
 //
 // # Unchecked joins
 //
@@ -54,7 +68,6 @@
 //
 // A join ends when one line has delivered both sides with equal bytes, or when
 // the lines have delivered all that was skipped (proofs.go). Conflicts never end here.
-// A line that keeps contradicting the others is not used until it agrees again (barred.go).
 //
 // # Other venues
 //
@@ -75,7 +88,7 @@
 // At most 256 sessions are open. In a full table, a silent session is closed, or else
 // one of the address that holds the most.
 //
-// MoldUDP64 has no authentication. A packet with the sender's address and with
-// messages that have not arrived yet is stored, whoever sent it. A restart stays unseen
+// MoldUDP64 has no authentication. A packet that continues a take is stored,
+// whoever sent it. A restart stays unseen
 // if it hits the next number almost exactly, or passes the old head within 100 ms.
 package arbiter

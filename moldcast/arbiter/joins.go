@@ -30,8 +30,11 @@ type stretch struct {
 	linked bool         // its messages need no further proof
 }
 
-// quiet is the longest time between two packets of an idle sender, with a margin.
-func (a *Arbiter) quiet() time.Duration { return max(a.cfg.Heartbeat, a.cfg.Feed.Quiet) * 5 / 4 }
+// interval is the longest time between two packets of an idle sender.
+func (a *Arbiter) interval() time.Duration { return max(a.cfg.Heartbeat, a.cfg.Feed.Quiet) }
+
+// quiet is that interval with a margin.
+func (a *Arbiter) quiet() time.Duration { return a.interval() * 5 / 4 }
 
 // noRestart reports whether snd had no time to restart between two points.
 func (t *Take) noRestart(snd *sender, from, to point) bool {

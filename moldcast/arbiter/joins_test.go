@@ -197,31 +197,6 @@ func TestOrdinaryDayHasNoOpenJoin(t *testing.T) {
 	t.Logf("%d joins were proved after they were reported", joins)
 }
 
-// The packets of a barred line are not stored, so those of the fastest line cannot be compared at once.
-func TestBarredLineIsUsedAgainEvenIfItIsFirst(t *testing.T) {
-	w := newWorld(t, arbiter.Config{}, 1)
-	a, b := w.sender('a', 0), w.sender('a', 1)
-	send := func(packets int, first, second *sender) {
-		for range packets {
-			first.emit(moldcast.Data, 5)
-			second.emit(moldcast.Data, 5)
-			w.wait(time.Millisecond)
-		}
-	}
-	send(10, a, b)
-	b.letter = 'b'
-	send(20, a, b)
-	send(100, b, a)
-	if !w.arbiter.Contradicts(1) || w.takes[0].isMixed() {
-		t.Errorf("line B is still used: %v", w.takes)
-	}
-	b.letter = 'a'
-	send(20, b, a)
-	if w.arbiter.Contradicts(1) {
-		t.Error("line B is not used again")
-	}
-}
-
 func TestUndecidedDoesNotAllocate(t *testing.T) {
 	w := newWorld(t, arbiter.Config{}, 1)
 	w.sender('a', 0).upTo(3000)

@@ -108,10 +108,9 @@ func (t *Take) check(source int, q moldcast.Seq, snd *sender) {
 func (t *Take) request(req Request, snd *sender) {
 	a := t.arbiter
 	if a.cfg.Gap.Sources[req.Source].AtSender {
-		if snd == nil || snd.credit == 0 && !snd.answered {
+		if snd == nil {
 			return
 		}
-		snd.credit = max(0, snd.credit-1)
 		req.Sender = snd.addr
 	}
 	req.Session = t.Session()
@@ -143,7 +142,7 @@ func (t *Take) scheduleProofs() {
 		if j.Requested || len(t.sources) == 0 {
 			continue
 		}
-		if missing, _ := t.gaps.Missing(j.Range); !missing.Empty() {
+		if missing, _ := t.gaps.Missing(j.Range); !missing.Empty() || j.Last() >= t.head {
 			continue
 		}
 		j.Requested = true

@@ -15,14 +15,11 @@ const (
 	maxJump        = 100_000 // messages above the head that need no confirmation
 	maxBack        = 1000    // a step back by up to this many messages is not a restart
 	maxRepeat      = 100     // the same in a short session, or after a pause
-	strayPackets   = 2       // this many packets may be forged
 	confirmPackets = 16
 	nearPackets    = 4                      // this many packets in a row may be lost by chance
 	maxDelay       = 100 * time.Millisecond // of a packet that is only out of order
 	maxEqual       = 8 << 20                // bytes of a run that only repeats stored messages
 	packetCost     = 240                    // bytes of memory beside the messages
-
-	creditPerPacket, maxCredit = 4, 4096 // requests
 )
 
 // A position is where a sender is in a take.
@@ -42,27 +39,24 @@ type sender struct {
 	addr    netip.Addr
 	since   moldcast.Instant // see seniorityOf
 	position
-	previous position         // before its last restart
-	last     position         // before its last pause
-	stamp    moldcast.Stamp   // of its newest packet
-	storedAt moldcast.Instant // when it last delivered a new message
-	run      *run             // nil unless packets wait for a decision
-	rejected *run             // the last one, without its packets
-	size     int              // the most messages in one packet
-	disputed *moldcast.Piece  // see Take.dispute
+	previous  position         // before its last restart
+	last      position         // before its last pause
+	stamp     moldcast.Stamp   // of its newest packet
+	storedAt  moldcast.Instant // when it last delivered a new message
+	messageAt moldcast.Instant // when it last continued a take with messages, new or not
+	run       *run             // nil unless packets wait for a decision
+	rejected  *run             // the last one, without its packets
+	size      int              // the most messages in one packet
+	conflicts int              // packets with other bytes since its last equal one
 
 	reportedTo *Take // see reportAddress
 
 	stretch stretch
 	suspect moldcast.DoubtReason // if set, its next new message makes a join with this reason
-	conduct conduct
+	report  report
+	denies  moldcast.Seq // the head that its heartbeat or end has contradicted, or 0
 
 	repeatable bool // of its newest packet; see feed.Packet
-
-	// Its address may be forged. Until it has answered, it gets only a few requests
-	// for each of its packets.
-	answered bool
-	credit   int
 }
 
 // A queue holds copies of packets.
@@ -142,7 +136,6 @@ type run struct {
 	// These count packets, and are the result of compare.
 	compared, data, ends   int
 	same, different, fills int
-	earlier                int  // packets of rejected runs that it continues
 	agreeing               int  // equal packets since the last conflict
 	streak                 int  // packets since the last equal or rival one
 	consecutive            bool // one packet has exactly continued another
@@ -209,7 +202,10 @@ func (a *Arbiter) route(s *session, p *Packet) {
 }
 
 func (a *Arbiter) routeNumbered(snd *sender, p *Packet) {
-	snd.credit = min(snd.credit+creditPerPacket, maxCredit)
+	if !a.screen(snd, p) {
+		a.Counters.Packets++
+		return
+	}
 	snd.size = max(snd.size, p.Msgs.Len())
 	// During a pause the sender may have restarted. Arrival times show a pause
 	// even if this process was suspended.
@@ -263,7 +259,7 @@ func (a *Arbiter) senderOf(s *session, p *Packet) *sender {
 			return snd
 		}
 	}
-	if len(s.senders) >= maxSenders && !a.cfg.Offline {
+	if len(s.senders) >= a.limits.senders {
 		i := slices.IndexFunc(s.senders, func(snd *sender) bool { return !a.recent(snd.active) })
 		if i < 0 {
 			return nil
@@ -279,7 +275,7 @@ func (a *Arbiter) senderOf(s *session, p *Packet) *sender {
 }
 
 // returnIfContinued moves snd back to its previous take if p continues that one.
-// The packet is then late, or the restart was forged.
+// The packet is then late, or the restart was only a few damaged packets.
 func (a *Arbiter) returnIfContinued(snd *sender, p *Packet) {
 	old := snd.previous
 	q, samePort := old.take.number(p.First), old.port == snd.port
@@ -318,9 +314,7 @@ func (a *Arbiter) continues(snd *sender, p *Packet) bool {
 	case a.goesBack(p.First, snd.high):
 		// After a roll-over, even the first packet of a restart may fit a hole.
 		return snd.run == nil && t.fitsHole(p) && (!a.cfg.Feed.RollsOver || p.First <= feed.Lap)
-	case p.Last && p.First == t.end: // The venue repeats its last message with a new number.
-		return true
-	case t.end != 0 && p.First > t.end, t.ended && p.Range().Next > t.end:
+	case t.endsBefore(p):
 		return false
 	case a.mayHideReset(snd, p.First, t), t.skipsUnchecked(snd, p):
 		return false
@@ -338,7 +332,7 @@ func (t *Take) contradictsOlder(snd *sender, p *Packet) bool {
 }
 
 func (a *Arbiter) jumps(q, head moldcast.Seq) bool {
-	return q > head && q-head > maxJump && !a.cfg.Offline
+	return q > head && q-head > a.limits.jump
 }
 
 // hold adds p to the run of snd, and begins one if necessary.
@@ -375,11 +369,14 @@ func (a *Arbiter) beginRun(snd *sender, p *Packet) {
 		r.from = cmp.Or(snd.high, t.head)
 		r.homeLive = a.recent(t.active) && !a.paused(t.lastStamp, p)
 		r.newPort = snd.last.take == t && snd.last.port != r.port
-		r.stranger = !snd.belongsTo(t) && slices.ContainsFunc(s.senders, func(o *sender) bool { return o.line == snd.line && o.belongsTo(t) })
+		r.stranger = !snd.belongsTo(t) && len(t.sendersOn(snd.line)) > 0
 		if !r.homeLive {
 			t.confirmEnd()
 		}
 		r.continueRejected(snd.rejected)
+	}
+	if r.stranger && p.Kind != moldcast.Data { // Only the next packet of the established sender can outvote it.
+		r.due = a.now.Add(2 * a.interval())
 	}
 	if p.Reset && !r.home.beganWith(p) {
 		a.announce(s, reset{r.home, p.First, a.now})
@@ -395,13 +392,14 @@ func (r *run) continueRejected(old *run) {
 	if old != nil && old.home == r.home && old.Next == r.First && r.home.active <= old.began {
 		r.First = old.First
 		r.consecutive = true
-		r.earlier = old.earlier + old.compared
 		r.streak = old.streak
 		r.different = old.different
 	}
 }
 
 func (snd *sender) belongsTo(t *Take) bool { return snd.take == t || snd.last.take == t }
+
+func (snd *sender) lastActive() moldcast.Instant { return max(snd.active, snd.last.active) }
 
 func (a *Arbiter) endRun(snd *sender) []*waitingPacket {
 	r := snd.run
@@ -430,10 +428,15 @@ func (t *Take) lacks(p *waitingPacket) bool {
 	return p.match != Same || t.firstNew(&p.Packet) != 0
 }
 
-// noteRival notes in each run on a line that the established stream continues.
-func (s *session) noteRival(rival *sender, now moldcast.Instant) {
+// noteRival notes in each run on a line that the established stream continues with p. An old
+// site may still send heartbeats, so those say nothing against the messages of another address.
+func (s *session) noteRival(rival *sender, p *Packet, now moldcast.Instant) {
 	for _, snd := range s.senders {
-		if r := snd.run; r != nil && snd.line == rival.line && r.home == rival.take {
+		r := snd.run
+		if r == nil || snd.line != rival.line || r.home != rival.take {
+			continue
+		}
+		if p.Kind == moldcast.Data || snd == rival || r.data == 0 {
 			r.rivals++
 			r.streak = 0
 			r.rivalAt = now

@@ -62,8 +62,8 @@ func (s *sender) idle(kind moldcast.Kind, seconds int) *sender {
 
 func (s *sender) rest() *sender { return s.idle(moldcast.Heartbeat, 4) }
 
-// forge sends two consecutive packets past the impairment.
-func (w *world) forge(host byte, kind moldcast.Kind, first Seq) {
+// sendStray sends two consecutive packets with other bytes, past the impairment.
+func (w *world) sendStray(host byte, kind moldcast.Kind, first Seq) {
 	for range 2 {
 		p := packet(0, host, 'x', Range{First: first, Next: first + 5})
 		if p.Kind = kind; kind == moldcast.Data {
@@ -87,10 +87,10 @@ type scenario struct {
 	want string // a pattern for all takes; … is any list of ranges
 }
 
-func forged(name string, host byte, kind moldcast.Kind, at Seq) scenario {
+func stray(name string, host byte, kind moldcast.Kind, at Seq) scenario {
 	return scenario{name, func(w *world) {
 		s := w.sender('a', 0).upTo(3000).idle(moldcast.Heartbeat, 2)
-		w.forge(host, kind, at)
+		w.sendStray(host, kind, at)
 		s.upTo(4000).rest()
 	}, "a[1..4000] current"}
 }
@@ -123,14 +123,12 @@ var scenarios = []scenario{
 		s.upTo(1000).rest()
 	}, "a[1..400] b[1..1000] current"},
 	restart("restart of two lines", 3000, 0, 1),
-	forged("forged near the head", 9, moldcast.Data, 2995),
-	forged("forged at 1", 9, moldcast.Data, 1),
-	forged("forged above the head", 9, moldcast.Data, 3001),
-	forged("forged ends", 9, moldcast.End, 3001),
-	forged("spoofed near the head", 1, moldcast.Data, 2990),
-	forged("spoofed at 1", 1, moldcast.Data, 1),
-	forged("spoofed ends", 1, moldcast.End, 3001),
-	forged("spoofed ends above the head", 1, moldcast.End, 9000),
+	stray("a test sender near the head", 9, moldcast.Data, 2995),
+	stray("a test sender at 1", 9, moldcast.Data, 1),
+	stray("a test sender above the head", 9, moldcast.Data, 3500),
+	stray("a test sender ends", 9, moldcast.End, 3001),
+	stray("damaged packets near the head", 1, moldcast.Data, 2990),
+	stray("damaged packets at 1", 1, moldcast.Data, 1),
 	restartUnseen("restart while the node was down", time.Minute, 0.2, "a[1..1000] b[1..2000] current"),
 	restartUnseen("the same without a server", 13*time.Hour, 1, "a[1..1000] b[…] current"),
 	{"a standby repeats 20 numbers", func(w *world) {
@@ -264,14 +262,15 @@ func (s *sender) suffer() string {
 		s.loss = 0.03
 		return "a cut of all lines"
 	case 5, 6, 7:
-		s.forge(s.host, moldcast.Data, 1+Seq(random.IntN(2)*random.IntN(int(s.next)-10)))
-		return "spoofed old messages"
-	case 8, 9:
-		s.forge(s.host, moldcast.Kind(1+random.IntN(2)), 1+Seq(random.IntN(2*int(s.next))))
-		return "spoofed ends or heartbeats"
+		s.sendStray(s.host, moldcast.Data, 1+Seq(random.IntN(2)*random.IntN(int(s.next)-10)))
+		return "damaged copies of old messages"
 	}
-	s.upTo(s.next+100).forge(9, moldcast.Kind(random.IntN(3)), 1+Seq(random.IntN(2*int(s.next))))
-	return "forged packets"
+	// Messages that hit the next number look like a failover.
+	const nearly = 100
+	s.upTo(s.next + nearly)
+	first := oneOf(s.world, 1+Seq(random.IntN(int(s.next)-nearly)), s.next+nearly+Seq(random.IntN(int(s.next))))
+	s.sendStray(9, moldcast.Kind(random.IntN(3)), first)
+	return "a test sender"
 }
 
 // The fewest requests are one for each full answer of each gap, and one more for

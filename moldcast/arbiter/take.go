@@ -49,6 +49,7 @@ type Take struct {
 	end   moldcast.Seq // from an End of Session, or 0
 	ended bool         // the end is confirmed
 
+	unsure     moldcast.Seq     // the head at which another address has taken over after a silence, or 0
 	edge       point            // after the newest packet of the lines that needs no further proof
 	edgeAt     moldcast.Instant // when it was set
 	joins      *joins.Table
@@ -64,15 +65,12 @@ type Take struct {
 }
 
 // A claim is a heartbeat above the head, or an End of Session. It has no bytes
-// to compare, so it counts only while its sender does not contradict it.
+// to compare, so it counts only until it is contradicted.
 type claim struct {
 	by   *sender
 	at   moldcast.Instant
 	mark moldcast.Mark
 	from moldcast.Seq // what was known before
-	last bool         // it comes from the last message of a session, which heartbeats may follow
-
-	repeated bool // its sender has said the same again later, so it is no stray packet
 }
 
 func (a *Arbiter) newTake(s *session, rec Recording, name moldcast.Session) *Take {
@@ -181,16 +179,6 @@ func (t *Take) unused() bool {
 	})
 }
 
-// established reports whether t has received more than a few stray packets.
-func (t *Take) established() bool {
-	checked := false
-	for i := range t.sources {
-		checked = checked || t.sources[i].Holds(t.arbiter.now, gap.Forever)
-	}
-	credible := t.packets > 1 && (checked || t.head-t.lowest > 2*maxRepeat)
-	return t.arbiter.cfg.Offline || t.packets > strayPackets || credible
-}
-
 // successor returns the take with which the sender has continued, or nil.
 func (t *Take) successor() *Take {
 	a := t.arbiter
@@ -202,7 +190,7 @@ func (t *Take) successor() *Take {
 	}
 	for o := range a.Takes {
 		nextSession := o.session != t.session && o.session.id.Unit == t.session.id.Unit && o.began >= t.active
-		if nextSession && o.established() {
+		if nextSession {
 			return o
 		}
 	}
@@ -211,7 +199,8 @@ func (t *Take) successor() *Take {
 
 // closable reports whether nothing needs t any more. The current take is closed after all others.
 func (t *Take) closable() bool {
-	outlivesOthers := t.Current() && len(t.session.takes) > 1
+	// An old site that still sends heartbeats would load the take again, and nothing would show that they are old.
+	outlivesOthers := t.Current() && (len(t.session.takes) > 1 || t.arbiter.now.Sub(t.session.active) <= closeAfter)
 	return t.idle() && t.over() && !t.awaited() && !outlivesOthers
 }
 
@@ -243,24 +232,12 @@ func (t *Take) fitsHole(p *Packet) bool {
 func (t *Take) acceptAll(snd *sender, packets []*waitingPacket) {
 	for _, p := range packets {
 		p.proved = p.proved || p.match == Same
-		if p.match != Different || t.admits(snd, &p.Packet, Different) {
+		if p.match == Different {
+			t.dispute(snd, &p.Packet)
+		} else {
 			t.accept(snd, &p.Packet)
 		}
 	}
-}
-
-// admits reports whether p may be stored. It handles conflicts and barred senders.
-func (t *Take) admits(snd *sender, p *Packet, match Match) bool {
-	snd.conduct.note(match)
-	switch {
-	case t.bars(snd):
-		t.ignore(snd, p, match)
-	case match == Different:
-		t.dispute(snd, p)
-	default:
-		return true
-	}
-	return false
 }
 
 // repeatsStored reports whether p, which has no conflict, is known to repeat a stored message.
@@ -284,7 +261,8 @@ func (t *Take) accept(snd *sender, p *Packet) {
 	if p.Kind == moldcast.Data && p.First < t.head {
 		same, different = t.rec.CompareRecent(p.First, p.Msgs)
 	}
-	if !t.admits(snd, p, MatchOf(same, different)) {
+	if different > 0 {
+		t.dispute(snd, p)
 		return
 	}
 	if t.first == 0 {
@@ -300,12 +278,15 @@ func (t *Take) accept(snd *sender, p *Packet) {
 	if p.Range().Next > snd.high || p.First == snd.high {
 		t.advance(snd, p)
 	}
-	t.link(snd, p, t.repeatsStored(p, same))
+	equal := t.repeatsStored(p, same)
+	t.noteDenial(snd, p, equal || p.proved)
+	t.link(snd, p, equal)
 	switch {
 	case p.Kind != moldcast.Data:
 		t.mark(snd, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
 	case same == p.Msgs.Len():
 		a.Counters.Duplicates += uint64(same)
+		snd.conflicts = 0
 	default:
 		stored = t.store(p.piece(), gap.Live)
 	}
@@ -314,7 +295,6 @@ func (t *Take) accept(snd *sender, p *Packet) {
 	}
 	if p.Last && p.Range().Next >= t.head {
 		t.mark(snd, moldcast.Mark{Kind: moldcast.End, Next: p.Range().Next, Stamp: p.Stamp, Line: uint8(p.Line)})
-		t.claim.last = true
 	}
 	t.noteSender(snd, stored > 0)
 	t.measure(p, stored)
@@ -358,8 +338,9 @@ func (p *Packet) piece() moldcast.Piece {
 }
 
 // dispute counts a packet that contradicts stored messages. It may also hold new
-// messages of a standby. They are stored if the next packet continues them.
+// messages of a standby, which are stored.
 func (t *Take) dispute(snd *sender, p *Packet) {
+	snd.conflicts++
 	t.refuse(p)
 	t.noteConflict(snd, p.Range())
 	t.arbiter.Counters.Packets++
@@ -367,21 +348,18 @@ func (t *Take) dispute(snd *sender, p *Packet) {
 	if p.Range().Next > t.head {
 		rest := p.piece()
 		rest.Cut(int(t.head - p.First))
-		rest.Msgs = rest.Msgs.Clone()
-		snd.disputed = &rest
+		t.noteUnchecked(moldcast.Conflict, t.joinAt(t.head))
+		t.store(rest, gap.Live)
+		t.edge = p.finish()
 	}
 }
 
 // advance notes that p continues the stream of snd.
 func (t *Take) advance(snd *sender, p *Packet) {
 	a, next := t.arbiter, p.Range().Next
-	if d := snd.disputed; d != nil && d.Range().Next == p.First {
-		t.noteUnchecked(moldcast.Conflict, moldcast.Range{First: d.First - 1, Next: d.First + 1})
-		t.store(*d, gap.Live)
-		t.edge = point{p.First, p.Stamp}
-	}
 	if p.Kind == moldcast.Data {
 		snd.high = next
+		snd.messageAt = a.now
 		snd.port = p.Sender.Port()
 	}
 	if snd.line < len(t.patience) {
@@ -389,26 +367,36 @@ func (t *Take) advance(snd *sender, p *Packet) {
 	}
 	snd.passed = snd.newest
 	snd.newest = p.First
-	snd.disputed = nil
 	snd.active, t.active = a.now, a.now
 	if t.session.runs > 0 {
-		t.session.noteRival(snd, a.now)
+		t.session.noteRival(snd, p, a.now)
 	}
 	c := &t.claim
-	beatsAfterEnd := t.end != 0 && !c.last && p.Kind == moldcast.Heartbeat
-	contradicts := snd == c.by && a.now.Sub(c.at) > maxDelay && (next < c.mark.Next || beatsAfterEnd)
-	if contradicts || t.end != 0 && next > t.end {
-		t.withdraw()
+	if c.isContradicted(snd, p, a.now) || t.endsBefore(p) {
+		t.withdraw(snd)
 	}
 	if p.Kind == moldcast.Data && t.end == 0 && next >= c.mark.Next {
 		c.by = nil
 	}
 }
 
-// withdraw cancels the claim, and with it the messages that only it announced.
-func (t *Take) withdraw() {
-	if real := max(t.head, t.first, t.claim.from); t.claim.by != nil && real < t.known {
-		t.forgetAbove(real)
+// isContradicted reports whether p lies below c, and is not only out of order. It must be of
+// the same sender, or hold the messages of another address on that line.
+func (c *claim) isContradicted(snd *sender, p *Packet, now moldcast.Instant) bool {
+	if c.by == nil || c.by.line != snd.line || p.Range().Next >= c.mark.Next {
+		return false
+	}
+	if snd == c.by {
+		return now.Sub(c.at) > maxDelay
+	}
+	return p.Kind == moldcast.Data
+}
+
+// withdraw cancels the claim because of a packet of snd, and with it the messages that only it announced.
+func (t *Take) withdraw(snd *sender) {
+	c := &t.claim
+	if real := max(t.head, t.first, c.from); c.by != nil && real < t.known {
+		t.forgetAbove(snd, real)
 		t.known = real
 	}
 	t.claim = claim{}
@@ -416,11 +404,12 @@ func (t *Take) withdraw() {
 	t.rec.Withdraw()
 }
 
-// forgetAbove forgets the announced messages from q on. If their sender has insisted on
+// forgetAbove forgets the announced messages from q on. If snd itself has announced
 // them, it has now gone back, and may have restarted.
-func (t *Take) forgetAbove(q moldcast.Seq) {
-	if t.claim.repeated && q < t.known && t.lowest != 0 {
-		t.noteUnchecked(moldcast.Conflict, moldcast.Range{First: t.head - 1, Next: t.head + 1})
+func (t *Take) forgetAbove(snd *sender, q moldcast.Seq) {
+	goesBack := snd == t.claim.by && snd.report.next < t.known
+	if goesBack && t.lowest != 0 {
+		t.noteUnchecked(moldcast.Skipped, t.joinAt(t.head))
 	}
 	t.gaps.Forget(moldcast.Range{First: q, Next: t.known})
 }
@@ -428,14 +417,10 @@ func (t *Take) forgetAbove(q moldcast.Seq) {
 // mark handles a heartbeat or an End of Session.
 func (t *Take) mark(snd *sender, m moldcast.Mark) {
 	a := t.arbiter
-	if c := &t.claim; snd == c.by && m.Next == c.mark.Next && a.now.Sub(c.at) > maxDelay {
-		c.repeated = true
-	}
-	newEnd := m.Kind == moldcast.End && t.end == 0 && (m.Next >= t.head || t.strayAbove(m.Next))
+	newEnd := m.Kind == moldcast.End && t.end == 0 && m.Next >= t.head
 	if newEnd || m.Next > t.known {
 		if t.claim.by == nil {
 			t.claim.from = t.known
-			t.claim.repeated = false
 		}
 		t.claim.by = snd
 		t.claim.at = a.now
@@ -446,7 +431,7 @@ func (t *Take) mark(snd *sender, m moldcast.Mark) {
 	switch {
 	case newEnd:
 		t.end = m.Next
-		t.forgetAbove(max(t.end, t.head))
+		t.forgetAbove(snd, t.end)
 		t.known = max(t.end, t.first, t.head)
 	case m.Kind == moldcast.Heartbeat:
 		t.rec.Mark(m)
@@ -454,13 +439,6 @@ func (t *Take) mark(snd *sender, m moldcast.Mark) {
 		t.rec.Mark(m)
 		a.sawEnd = true
 	}
-}
-
-// strayAbove reports whether a gap begins at q, and only a few messages follow
-// it. They may be forged, and must not keep the session from ending.
-func (t *Take) strayAbove(q moldcast.Seq) bool {
-	missing, _ := t.gaps.Missing(moldcast.Range{First: q - 1, Next: t.head})
-	return missing.First == q && q > t.lowest && t.head-missing.Next <= maxRepeat
 }
 
 func (t *Take) review() {

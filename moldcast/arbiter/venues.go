@@ -195,7 +195,8 @@ func (snd *sender) repeats(p *Packet) bool {
 	if at.take == nil {
 		at = &snd.last
 	}
-	return at.take != nil && p.Range().Next == at.high && MatchOf(at.take.rec.CompareRecent(p.First, p.Msgs)) == Different
+	atItsPlace := p.Range().Next == at.high || p.Repeatable && p.First == at.high // The new site may have used that number.
+	return at.take != nil && atItsPlace && MatchOf(at.take.rec.CompareRecent(p.First, p.Msgs)) == Different
 }
 
 // routeUnnumbered keeps a packet that has no sequence number with the take that
