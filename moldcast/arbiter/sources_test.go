@@ -141,6 +141,9 @@ func TestACommonBeginningLinksNothing(t *testing.T) {
 
 func (w *world) serveFromPeer(r arbiter.Request) {
 	part, isHeld := w.peer.held.Cut(r.Range)
+	if !isHeld && w.cfg.Gap.Sources[r.Source].Reports { // A stream begins at the next message that it holds.
+		part, isHeld = w.peer.held.Cut(Range{First: part.Next, Next: r.Next})
+	}
 	if !isHeld {
 		part = Range{}
 	}
@@ -240,5 +243,79 @@ func TestAComparisonCountsOnlyForItsSideOfAServersJoin(t *testing.T) {
 		if isSilentlyMixed() || isNeedless {
 			t.Fatalf("seed %d: %s", seed, w.summary())
 		}
+	}
+}
+
+// Two answers of these servers may never overlap. They still prove their repairs, also after a pause.
+func TestEveryKindOfServerLeavesNoJoin(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(envtest.Scaled(1000, 40)) {
+		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{}}, Seed: seed}}, seed)
+		w.loss, w.requestLoss = 0.05, 0.05
+		perPacket := Seq(1)
+		if seed%2 == 0 {
+			w.padding = oneOf(w, 400, 680, 700, 1380)
+		} else {
+			perPacket = oneOf[Seq](w, 1, 1, 5, 40)
+			w.resends = perPacket
+		}
+		s := w.sender('a', 0)
+		for i := range 600 {
+			s.lines = []int{0}
+			if i%200 >= 150 { // The line is cut, and the sender may have restarted in this time.
+				s.lines = nil
+				w.wait(oneOf(w, 0, 50*time.Millisecond))
+			}
+			s.emit(moldcast.Data, perPacket)
+			w.wait(time.Millisecond)
+		}
+		s.lines = []int{0}
+		s.emit(moldcast.Data, perPacket)
+		s.idle(moldcast.Heartbeat, 15)
+		if got := w.takes[0]; got.held.Count() != uint64(s.next-1) || len(got.joins) > 0 {
+			t.Errorf("seed %d, padding %d, packets of %d: %.400s", seed, w.padding, w.resends, w.summary())
+		}
+	}
+}
+
+// A server may hold long parts of a hole. All of them are fetched, and nothing else leaves a join.
+func TestAllThatASourceHoldsIsFetched(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(envtest.Scaled(1000, 30)) {
+		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: seed%2 == 0}}, Seed: seed}}, seed)
+		w.peer = new(take)
+		w.peer.held.Add(parseRange(oneOf(w, "1..400", "101..300", "50..250", "150..400", "120..280")))
+		if first := Seq(185 + w.random.IntN(30)); seed%4 == 1 {
+			w.peer.held.Remove(Range{First: first, Next: first + Seq(1+w.random.IntN(5))})
+		}
+		w.run("A 1..100; A 301..400" + strings.Repeat("; wait 1s; A heartbeat=401", 300))
+		got := w.takes[0]
+		for _, r := range w.peer.held.Ranges() {
+			if lacks := got.held.Missing(r); len(lacks) > 0 {
+				t.Errorf("seed %d: the server has %v: %.400s", seed, w.peer.held.Ranges(), w.summary())
+			}
+		}
+		if w.peer.held.Count() == 400 && len(got.joins) > 0 {
+			t.Errorf("seed %d: %.400s", seed, w.summary())
+		}
+	}
+}
+
+// More long gaps are repaired at once than a recording can have joins.
+func TestManyJoinsAtOnceAllEnd(t *testing.T) {
+	w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{}}}}, 1)
+	w.requestLoss = 0.4
+	w.servers[0] = server{'a', parseRange("1..300000")}
+	for q := Seq(1); q < 200_000; q += 200 {
+		w.offer(packet(0, 1, 'a', Range{First: q, Next: q + 10}))
+	}
+	most := 0
+	for range 6000 {
+		w.offer(packet(0, 1, 'a', Range{First: 199_811, Next: 199_811}))
+		w.wait(10 * time.Millisecond)
+		most = max(most, len(w.takes[0].joins))
+	}
+	if got := w.takes[0]; got.held.Len() != 1 || len(got.joins) > 0 || most < 50 || most > 90 {
+		t.Errorf("at most %d joins: %.400s", most, w.summary())
 	}
 }

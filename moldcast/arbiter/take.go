@@ -75,6 +75,9 @@ type claim struct {
 
 func (a *Arbiter) newTake(s *session, rec Recording, name moldcast.Session) *Take {
 	t := &Take{arbiter: a, session: s, name: name, rec: rec, began: a.now, since: moldcast.Never, sources: make([]joins.Source, len(a.cfg.Gap.Sources))}
+	for i, source := range a.cfg.Gap.Sources {
+		t.sources[i].IsServer = !source.Reports
+	}
 	t.joins = joins.New(t.report)
 	schedule := a.cfg.Gap
 	proofs := gap.Config{Sources: schedule.Sources, Threshold: schedule.Threshold, Pace: schedule.Pace, Seed: schedule.Seed, OldestFirst: true}

@@ -44,6 +44,21 @@ func messages(letter byte, r Range) moldcast.Messages {
 	return moldcast.MessagesOf(b, int(r.Len()))
 }
 
+// padded returns the same messages, each longer by so many bytes.
+func padded(m moldcast.Messages, padding int) moldcast.Messages {
+	if padding == 0 {
+		return m
+	}
+	var b []byte
+	n := m.Len()
+	for m.Len() > 0 {
+		message := m.Next()
+		b = binary.BigEndian.AppendUint16(b, uint16(len(message)+padding))
+		b = append(append(b, message...), make([]byte, padding)...)
+	}
+	return moldcast.MessagesOf(b, n)
+}
+
 // A world is an arbiter with an archive, a network and servers, in injected time.
 type world struct {
 	t       testing.TB
@@ -64,6 +79,8 @@ type world struct {
 	servers   []server
 	peer      *take   // if set, it is the server
 	declared  []Range // the open joins of each server
+	padding   int     // of each message
+	resends   Seq     // if not 0, a server sends all packets of so many messages that a request touches
 	restart   Seq     // if not 0, each server holds the next letter from this message on
 	requests  int     // without checks
 	datagrams int     // with checks
@@ -165,9 +182,13 @@ func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
 	if a != w.arbiter {
 		return
 	}
+	if w.resends != 0 {
+		w.resend(r, s)
+		return
+	}
 	if part := r.Intersect(s.held); s.letter != 0 && !part.Empty() && (stream || part.First == r.First) {
 		if !stream {
-			part.Next = min(part.Next, part.First+perAnswer)
+			part.Next = min(part.Next, part.First+Seq(min(perAnswer, 1400/(11+w.padding))))
 		}
 		p := arbiter.Answer{Source: r.Source}
 		for _, join := range w.declared {
@@ -189,7 +210,7 @@ func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
 			} else if w.restart != 0 {
 				letter++
 			}
-			p.First, p.Msgs = part.First, messages(letter, Range{First: part.First, Next: next})
+			p.First, p.Msgs = part.First, padded(messages(letter, Range{First: part.First, Next: next}), w.padding)
 			packets = append(packets, p)
 			part.First = next
 		}
@@ -199,6 +220,16 @@ func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
 		a.Finish(w.now, r, gap.Lacking)
 	} else if stream {
 		a.Finish(w.now, r, gap.Failed)
+	}
+}
+
+// resend answers like a server that keeps a ring of packets.
+func (w *world) resend(r arbiter.Request, s server) {
+	for q := r.First - (r.First-1)%w.resends; q < r.Next && s.held.Contains(q); q += w.resends {
+		p := arbiter.Answer{Source: r.Source, Packet: packet(0, 1, s.letter, Range{First: q, Next: q + w.resends})}
+		if w.random.Float64() >= w.requestLoss {
+			w.arbiter.Deliver(w.now, []arbiter.Answer{p})
+		}
 	}
 }
 
@@ -212,6 +243,7 @@ func packet(line int, host byte, letter byte, r Range) (p arbiter.Packet) {
 }
 
 func (w *world) offer(p arbiter.Packet) {
+	p.Msgs = padded(p.Msgs, w.padding)
 	if w.cfg.Feed.Dated() {
 		w.noteOffered(&p)
 		p.Session = moldcast.Session{}

@@ -11,7 +11,7 @@ const (
 	// fullAnswer is the number of bytes of messages that every server puts into one datagram.
 	fullAnswer = 1200
 
-	remembered = 128 // requests and answers of one source
+	remembered = 128 // answers of one source, and ranges of its requests
 
 	longestPause = 2 * time.Second // between two packets of one answer
 
@@ -22,6 +22,9 @@ const (
 // Source is what one recording knows of a source of repairs. The zero value knows nothing.
 // Only Accept matters for a verdict. The other methods keep foreign messages out of holes.
 type Source struct {
+	// IsServer is set for a MoldUDP64 request server, whose answers are single datagrams. See Continues.
+	IsServer bool
+
 	// Refused is for the owner: the messages of the newest answer that it has not believed. Accept clears it.
 	Refused moldcast.Range
 
@@ -29,10 +32,11 @@ type Source struct {
 	refusedAt moldcast.Instant // when it began to send answers that were not, or 0
 	differs   bool
 
-	requests [remembered]moldcast.Seq // where the newest ones begin
-	ends     [remembered]end          // of the newest answers
+	requests     moldcast.Set // includes the first number of each request
+	sendsSeveral bool         // It has answered one request with several packets.
 
-	requested, answered int
+	ends     [remembered]end // of the newest answers
+	answered int
 }
 
 // An end is the place after an answer.
@@ -44,8 +48,7 @@ type end struct {
 
 // Requested notes where a request begins.
 func (s *Source) Requested(first moldcast.Seq) {
-	s.requests[s.requested%remembered] = first
-	s.requested++
+	s.requests.AddBounded(moldcast.Only(first), remembered)
 }
 
 // Reject notes that the source has repeated a stored message with other bytes. It
@@ -81,9 +84,11 @@ func (s *Source) Refuse(now moldcast.Instant) moldcast.Instant {
 	return s.refusedAt
 }
 
-// Continues reports whether a packet is the rest of an accepted answer. That is so if it begins
-// at the end of that answer, and no request began there. A server that has sent one large
-// message had no room for the next, so its next answer counts too.
+// Continues reports whether a packet is the rest of an accepted answer. It must begin at the end of
+// that answer. If a request began there, it may be a new answer after a join of the server.
+// Two kinds of request servers may never send overlapping answers, so there it still counts:
+//   - The server sends several packets for a request, which a moldtape server never does.
+//   - The previous answer had one large message, and no room for this one.
 func (s *Source) Continues(now moldcast.Instant, first moldcast.Seq, msgs moldcast.Messages) bool {
 	i := slices.IndexFunc(s.ends[:], func(e end) bool { return e.next == first && now.Sub(e.at) <= longestPause })
 	if i < 0 {
@@ -91,7 +96,7 @@ func (s *Source) Continues(now moldcast.Instant, first moldcast.Seq, msgs moldca
 	}
 	head, _ := msgs.Split(1)
 	hadNoRoom := s.ends[i].bytes > 0 && s.ends[i].bytes+len(head.Framed()) > fullAnswer
-	return hadNoRoom || !slices.Contains(s.requests[:], first)
+	return !s.requests.Contains(first) || s.IsServer && (s.sendsSeveral || hadNoRoom)
 }
 
 // Accept notes a packet whose messages are all equal to stored ones, or are stored next.
@@ -100,6 +105,7 @@ func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.
 	shown := moldcast.Range{First: first, Next: first + moldcast.Seq(msgs.Len())}
 	if s.Continues(now, first, msgs) {
 		shown.First--
+		s.sendsSeveral = s.sendsSeveral || !s.requests.Contains(first)
 	}
 	e := end{next: shown.Next, at: now}
 	if msgs.Len() == 1 {

@@ -175,7 +175,7 @@ func (t *Table) includes(r moldcast.Range, by any) bool {
 	return isHeld && part == r || slices.ContainsFunc(t.joins, func(j Join) bool { return j.By == by && j.Range.Includes(r) })
 }
 
-// openOrWiden opens a join for a source. In a full table it replaces the nearest one of that reason.
+// openOrWiden opens a join for a source, which replaces those that it includes. In a full table it includes the nearest one.
 func (t *Table) openOrWiden(r moldcast.Range, by any) {
 	var nearest moldcast.Range
 	for _, j := range t.joins {
@@ -184,9 +184,12 @@ func (t *Table) openOrWiden(r moldcast.Range, by any) {
 			nearest = j.Range
 		}
 	}
-	t.Open(moldcast.Source, r.Span(nearest))
+	r = r.Span(nearest)
+	t.Open(moldcast.Source, r)
 	t.joins[len(t.joins)-1].By = by
-	t.End(func(j *Join) bool { return j.Reason == moldcast.Source && j.Range == nearest })
+	t.End(func(j *Join) bool {
+		return j.Reason == moldcast.Source && j.By == by && j.Range != r && r.Includes(j.Range)
+	})
 }
 
 // NoteRepair notes that a source supplies r. Admit does that too.
