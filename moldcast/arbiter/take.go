@@ -80,7 +80,7 @@ func (a *Arbiter) newTake(s *session, rec Recording, name moldcast.Session) *Tak
 	}
 	t.joins = joins.New(t.report)
 	schedule := a.cfg.Gap
-	proofs := gap.Config{Sources: schedule.Sources, Threshold: schedule.Threshold, Pace: schedule.Pace, Seed: schedule.Seed, OldestFirst: true}
+	proofs := gap.Config{Sources: schedule.Sources, Threshold: schedule.Threshold, Pace: schedule.Pace, Seed: schedule.Seed, OldestFirst: true, Seams: true}
 	t.proofs = gap.New(proofs, prover{requester{t}}, new(gap.Counters))
 	if a.cfg.Lines > 1 && a.cfg.Feed.Covers != feed.CoversLine {
 		t.patience = make([]patience, a.cfg.Lines)

@@ -140,7 +140,7 @@ func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 	oldest := src.oldest(s.head)
 	upper := moldcast.Range{First: max(p.First, oldest, highest-min(highest, most-1)), Next: highest + 1}
 	lower := moldcast.Range{First: lowest, Next: lowest + min(p.Next-lowest, most)}
-	hasUpper := upper.First < p.Next && (stored.Empty() || stored.Contains(highest))
+	hasUpper := !s.cfg.Seams && upper.First < p.Next && (stored.Empty() || stored.Contains(highest))
 	hasLower := lower.Next > p.First && lowest >= oldest && (stored.Empty() || stored.Contains(lowest))
 	both := lower.Span(upper)
 	switch {
