@@ -25,8 +25,14 @@ type servingCapture struct {
 func startServingCapture(t *testing.T, dir string, args ...string) servingCapture {
 	t.Helper()
 	p := Start(t, dir, Override([]string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--nak-budget", "1h"}, args...)...)
+	return servingCaptureOf(p)
+}
+
+// servingCaptureOf waits until p is ready.
+func servingCaptureOf(p *Process) servingCapture {
+	p.T.Helper()
 	ready := p.Event("ready")
-	return servingCapture{p, DialLines(t, ready)[0], ready["http"].(string), ready["retransmit"].(string)}
+	return servingCapture{p, DialLines(p.T, ready)[0], ready["http"].(string), ready["retransmit"].(string)}
 }
 
 func (c servingCapture) waitFor(messages int) {
