@@ -58,12 +58,24 @@ func (s *Set) Add(r Range) {
 	s.count += r.Len()
 }
 
-// AddBounded is Add for a set that may hold more than was added. Beyond so many ranges, it merges them all.
+// AddBounded is Add for a set that may hold more than was added. Beyond so many ranges,
+// it merges the two nearest.
 func (s *Set) AddBounded(r Range, ranges int) {
 	s.Add(r)
 	if s.Len() > ranges {
-		s.Add(s.Bounds())
+		s.Add(s.narrowestGap())
 	}
+}
+
+// narrowestGap returns the shortest range between two ranges of s.
+func (s *Set) narrowestGap() Range {
+	narrowest, rs := s.Bounds(), s.list.items()
+	for i := 1; i < len(rs); i++ {
+		if between := (Range{rs[i-1].Next, rs[i].First}); between.Len() < narrowest.Len() {
+			narrowest = between
+		}
+	}
+	return narrowest
 }
 
 // Remove takes r out of s.

@@ -218,3 +218,14 @@ func BenchmarkSet(b *testing.B) {
 		})
 	}
 }
+
+func TestABoundedSetKeepsItsWidestGaps(t *testing.T) {
+	var s Set
+	s.Add(Only(1))
+	for q := Seq(1000); q < 2000; q += 5 {
+		s.AddBounded(Only(q), 8)
+	}
+	if s.Len() != 8 || s.Contains(500) || !s.Contains(1000) || !s.Contains(1995) {
+		t.Errorf("the set has %v", s.Ranges())
+	}
+}
