@@ -209,7 +209,7 @@ func (c *Catalog) current(match func(*store.View) bool) (best *store.View) {
 	return best
 }
 
-// mayBeCurrent also excludes a recording that is so new that its sender is not stored yet.
+// mayBeCurrent also excludes a recording that is so new that its feed is not stored yet.
 func mayBeCurrent(v *store.View) bool {
 	x := v.Activity()
 	return !x.Blank && !x.Stranger && !v.Feed().LineCopy

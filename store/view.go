@@ -71,7 +71,7 @@ type Activity struct {
 	Superseded bool           // another take answers for its name; see Recording.SetCurrent
 	FirstTime  moldcast.Stamp // time of the oldest message, or 0
 	LastTime   moldcast.Stamp // time of the newest message, or 0
-	Blank      bool           // nothing at all is stored yet, not even its Provenance
+	Blank      bool           // nothing at all is stored yet, not even its feed
 	moldcast.Provenance
 }
 
