@@ -12,7 +12,7 @@ import (
 // outcome returns the recordings and the states of a timeline, without their names.
 func outcome(t *testing.T, script string) string {
 	got := playTimeline(t, script, !strings.Contains(script, " nyse "))
-	got = regexp.MustCompile(`(?m)^log: (use|both).*\n|^test\S* | current| from .*`).ReplaceAllString(got, "")
+	got = regexp.MustCompile(`(?m)^log: (use|send).*\n|^test\S* | current| from .*`).ReplaceAllString(got, "")
 	return strings.ReplaceAll(strings.TrimSpace(got), "\n", "; ")
 }
 

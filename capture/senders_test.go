@@ -258,14 +258,16 @@ func (l *timeline) summarize() {
 	for _, v := range l.archive.Views() {
 		fmt.Fprintln(&l.out, l.describe(v))
 	}
-	for _, warning := range senderWarnings.FindAllString(l.log.b.String(), -1) {
+	warnings := senderWarnings.FindAllString(l.log.b.String(), -1)
+	slices.Sort(warnings) // A packet and a review may have the same time.
+	for _, warning := range warnings {
 		fmt.Fprintln(&l.out, "log:", warning)
 	}
 }
 
 var mixedWithoutDoubt = regexp.MustCompile(`\b(complete|intact) [a-z]\[[^]]*\] [a-z]\[`)
 
-var senderWarnings = regexp.MustCompile(`use=.*|both .* on line .|carries retransmissions.*answers=`)
+var senderWarnings = regexp.MustCompile(`use=.*|send messages on line .|carries retransmissions.*answers=`)
 
 func (l *timeline) describe(v *store.View) string {
 	letters := map[byte]*moldcast.Set{}
