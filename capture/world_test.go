@@ -45,9 +45,10 @@ type scenario struct {
 	slow     int      // multiplies the time between messages
 	tune     func(*Config)
 
-	lost   func(*world) moldcast.Range // the messages that no source holds; may be nil
-	reason string                      // why it is degraded now and then, besides gaps
-	check  func(*testing.T, *world)
+	lost     func(*world) moldcast.Range // the messages that no source holds; may be nil
+	mayDoubt bool                        // no source holds both sides of some border
+	reason   string                      // why it is degraded now and then, besides gaps
+	check    func(*testing.T, *world)
 	may
 }
 
@@ -55,7 +56,6 @@ type scenario struct {
 type may struct {
 	requests float64       // for each answer that is needed
 	surplus  float64       // needless messages for each needed one
-	aside    float64       // extra requests per message; each also permits six needless messages
 	after    time.Duration // until all is repaired, from the last message
 }
 
@@ -508,7 +508,8 @@ func (w *world) watch() {
 		}
 		done := 0
 		for _, s := range st.Sessions {
-			if s.HeadSeq == w.n+1 && s.Holes == holes {
+			isProved := s.Verdict != store.Unverified || w.mayDoubt
+			if s.HeadSeq == w.n+1 && s.Holes == holes && isProved {
 				done++
 			}
 		}
@@ -556,7 +557,6 @@ func (w *world) verdict() {
 	}
 	n := st.Counters
 	var stored, missing, needed uint64
-	var lasted time.Duration
 	for i := range w.sessions {
 		view, err := w.archive.View(store.Ref{Channel: "test", Session: sessionOf(i), Take: 1})
 		if err != nil || view.Activity().Local {
@@ -583,8 +583,7 @@ func (w *world) verdict() {
 		if end, ok := view.Ended(); !ok || end != w.n+1 {
 			t.Errorf("session %d ends at %d, %v", i, end, ok)
 		}
-		lasted += view.Info().LastTime.Sub(*view.Info().FirstTime)
-		if doubts := view.Info().Doubts; len(doubts) > 0 && w.lost == nil {
+		if doubts := view.Info().Doubts; len(doubts) > 0 && !w.mayDoubt {
 			t.Errorf("session %d has the doubts %v", i, doubts)
 		}
 	}
@@ -613,12 +612,10 @@ func (w *world) verdict() {
 	}
 	// Check the costs. A packet that is late on all lines is requested, and arrives twice.
 	late := slices.Min(w.late)
-	all := w.aside * float64(w.n) * float64(w.sessions)
 	needed += late
-	checks := min(needed, uint64(lasted/(800*time.Millisecond))) // A gap after a pause needs a new comparison.
-	asks := uint64(w.requests*float64(needed)+all) + checks + 20
+	asks := uint64(w.requests*float64(needed)) + 5
 	surplus := w.answered.Load() + n.Streamed + cannot.Count() - missing
-	extra := uint64(w.surplus*float64(missing+7*late)+6*all) + checks + 40
+	extra := 2*needed + uint64(w.surplus*float64(missing+7*late)) + mostAnswer // Each answer may repeat two neighbours.
 	t.Logf("%d messages missing, in %d answers; %d requests of %d, %d messages for nothing of %d, repaired after %v of %v; %d gaps at once",
 		missing, needed, n.NaksSent, asks, surplus, extra, w.repaired.Truncate(time.Millisecond), w.after, w.most.gaps)
 	if n.NaksSent > asks || surplus > extra {

@@ -64,7 +64,7 @@ func (a *Arbiter) sendProbe(r *run) {
 	if first := r.packets[0]; p.rounds%2 == 0 && first.Kind == moldcast.Data {
 		q = first.First
 	}
-	chosen := p.ration.Choose(a.now, a.cfg.Gap.Sources, 0)
+	chosen := p.ration.Choose(a.now, a.cfg.Gap.Sources)
 	pause := checkLimit / 2
 	for source, limits := range a.cfg.Gap.Sources {
 		if limits.IsBatch() && source != chosen {

@@ -156,14 +156,7 @@ func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 
 // HoleAround returns r together with the missing messages that adjoin it.
 func (s *Schedule) HoleAround(r moldcast.Range) moldcast.Range {
-	hole := r
-	for n := s.below(hole.First); n != nil; n = s.below(hole.First) {
-		hole.First = n.First
-	}
-	for n := s.below(hole.Next + 1); n != nil; n = s.below(hole.Next + 1) {
-		hole.Next = n.Next
-	}
-	return hole
+	return r.Span(s.Hole(r.First - 1).Range).Span(s.Hole(r.Next).Range)
 }
 
 // requestBatch requests p, which is out of the table, and the parts that fit the same request.

@@ -15,12 +15,12 @@ type Ration struct {
 }
 
 // Choose returns the batch server of the round that begins now, or -1. The servers take turns, because
-// they may share a group of answers. excluded has a bit for each source that is of no use.
-func (r *Ration) Choose(now moldcast.Instant, sources []Limits, excluded uint64) int {
+// they may share a group of answers.
+func (r *Ration) Choose(now moldcast.Instant, sources []Limits) int {
 	chosen := -1
 	for i, source := range sources {
 		hasRounds := source.Quota == nil || r.rounds[i] < MaxTries
-		isCandidate := source.IsBatch() && hasRounds && r.IsDue(now) && excluded&(1<<i) == 0
+		isCandidate := source.IsBatch() && hasRounds && r.IsDue(now)
 		isNext := chosen < 0 || r.rounds[i] < r.rounds[chosen]
 		if isCandidate && isNext && source.Access(false) == Granted {
 			chosen = i

@@ -69,26 +69,29 @@ func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instan
 // serve requests the first part of the queue, or lets it rest. It returns false
 // if the whole queue must wait.
 func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
-	if p.lost && p.tries > 0 && now < s.nextLost {
+	if p.rank() == rankLost && now < s.nextLost {
 		s.nextRequest = s.nextLost
 		return false
 	}
-	room := s.owner.Room(p.First)
+	if !s.owner.Room(p.First) {
+		s.awaitRoom(now, p)
+		return true
+	}
 	source, full := s.choose(now, p)
 	batchServer, busy := s.chooseBatch(now, p)
 	othersTurn := source >= 0 && p.batch != nil && !p.continues
 	if batchServer >= 0 && !othersTurn {
 		source, full = batchServer, false
 	}
-	if room && busy && source < 0 {
+	if busy && source < 0 {
 		s.nextRequest = now.Add(busyWait)
 		return false
 	}
-	if room && (full || source >= 0 && !s.cfg.Pace.Allow(now)) {
+	if full || source >= 0 && !s.cfg.Pace.Allow(now) {
 		s.nextRequest = now.Add(paceWait)
 		return false
 	}
-	if room && source >= 0 && !s.sources[source].Reports {
+	if source >= 0 && !s.sources[source].Reports {
 		s.prepare(now, p, source)
 	}
 	s.remove(p)
@@ -98,14 +101,10 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 	if p.tries == 0 || p.deadline == 0 {
 		p.deadline = now.Add(s.cfg.Budget)
 	}
-	if room && source >= 0 && p.rank() == rankLost {
+	if source >= 0 && p.rank() == rankLost {
 		s.nextLost = now.Add(lostSpacing)
 	}
 	switch {
-	case !room:
-		p.state = resting
-		p.due = now.Add(roomWait)
-		p.deadline = 0
 	case source < 0 && !s.hasOthers && s.bestAccess(p) == Granted:
 		p.state = resting // It only waits for its time, which is no try.
 		p.due = max(p.nextBatch, now.Add(gatherWait+min(now.Sub(p.gap.opened)/2, maxRetry)))
@@ -118,6 +117,15 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 		s.request(p, source)
 	}
 	return true
+}
+
+// awaitRoom lets p rest without a try, and stops its budget.
+func (s *Schedule) awaitRoom(now moldcast.Instant, p *part) {
+	s.remove(p)
+	p.state = resting
+	p.due = now.Add(roomWait)
+	p.deadline = 0
+	s.insert(p)
 }
 
 // choose returns the request server or stream for p, or -1. It also reports

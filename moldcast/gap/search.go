@@ -13,36 +13,38 @@ import (
 
 // A search is the state of a part at the request servers.
 type search struct {
-	aim          aim
-	last         moldcast.Range // the last request, also to a stream
-	previous     uint64         // the length of the request before it
-	firstTimeout time.Duration  // of the first try since the last progress
-	answered     bool           // the Fill that follows is the answer that the part waits for
+	aim      aim
+	last     moldcast.Range // the last request, also to a stream
+	previous uint64         // the length of the request before it
+	answered bool           // the Fill that follows is the answer that the part waits for
+
+	// These are 0 after progress.
+	misses       int           // requests without an answer
+	firstTimeout time.Duration // of the first request
 }
 
 // An aim says what to request of a part. The zero value is all of it, with its neighbours.
 type aim struct {
-	end  uint64 // if not 0, the request begins so many messages before the end of the part
+	end  uint64 // if not 0, the request begins so many messages before the end of the part, without the lower neighbour
 	most uint64 // if not 0, the most messages in the request
-	bare bool   // the request lacks the lower neighbour
 }
 
-// aimCycle is a prime, so that a server gets each aim even if other sources take some tries.
-const aimCycle = 7
+// aimCycle is the number of tries after which the aims repeat.
+const aimCycle = 11
 
 // nextAim returns what to request after a try without an answer. Each server gets an aim in turn.
 func (s *Schedule) nextAim(p *part) aim {
-	switch p.tries / s.servers % aimCycle {
-	case 1: // A ring has lost the beginning. The first such request fits one answer.
-		return aim{end: cmp.Or(p.aim.end, s.perAnswer)/4 + 1}
-	case 3:
+	switch p.misses / s.servers % aimCycle {
+	case 1, 3: // A ring has lost the beginning. The first such request fits one answer.
+		return aim{end: cmp.Or(p.aim.end, 2*s.perAnswer)/4 + 1}
+	case 5:
 		return aim{end: 1}
-	case 4: // The server ignores a request that is long, or that reaches beyond its head.
+	case 6: // The server ignores a request that is long, or that reaches beyond its head.
 		return aim{most: 2}
-	case 5: // It lacks both ends.
+	case 8, 10: // It lacks both ends. These answers repeat no stored message, so they come last.
 		return aim{end: 1 + s.random.Uint64N(p.Len()), most: 1 + s.random.Uint64N(2)}
-	case 6: // It lacks the lower neighbour and the end.
-		return aim{most: 1, bare: true}
+	case 9: // It lacks the lower neighbour and the end.
+		return aim{end: p.Len(), most: 1}
 	}
 	return aim{} // The request or its answer was lost.
 }
@@ -50,9 +52,6 @@ func (s *Schedule) nextAim(p *part) aim {
 // aimed cuts r, which is p with its neighbours, to what a request server should receive now.
 func (s *Schedule) aimed(p *part, r moldcast.Range) moldcast.Range {
 	src := &s.sources[p.source]
-	if p.aim.bare {
-		r.First = p.First
-	}
 	if p.aim.end > 0 {
 		r.First = p.Next - moldcast.Seq(min(p.aim.end, p.Len()))
 	}
@@ -64,9 +63,7 @@ func (s *Schedule) aimed(p *part, r moldcast.Range) moldcast.Range {
 
 // prepare precedes each request for p to a request server.
 func (s *Schedule) prepare(now moldcast.Instant, p *part, source int) {
-	if p.tries == 0 {
-		p.firstTimeout = s.sources[source].server.timeout()
-	}
+	p.firstTimeout = cmp.Or(p.firstTimeout, s.sources[source].server.timeout())
 	// A long range that is being answered is requested in parallel. The last answer of each
 	// part is not full, so a part keeps at least 8 answers.
 	if p.continues && p.Len() >= 16*s.perAnswer && s.queue.Len() < MaxOutstanding {
@@ -90,7 +87,11 @@ func (s *Schedule) fail(now moldcast.Instant, p *part) {
 		s.remove(n)
 		p.First, p.before = n.First, n.before
 	}
+	p.misses++
 	p.aim = s.nextAim(p)
+	if s.cfg.Seams {
+		p.aim.end = 0
+	}
 	s.rest(now, p, s.sources[p.source].server.timeout())
 }
 
@@ -113,20 +114,23 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 	}
 	s.each(moldcast.Range{First: r.First, Next: r.Next + 1}, func(p *part) {
 		isAwaited := p.last.First == r.First && p.state != ready
-		if isAwaited && p.source == source {
+		isForLastTry := isAwaited && p.source == source
+		if isForLastTry {
 			s.learn(now, p, r)
 		}
 		if p.Overlaps(r) {
 			// A part that waits for another answer sends no second request.
 			p.answered = isAwaited || p.state != requested
-			if p.tries > 1 {
-				src.server.doubtTimeout(p.firstTimeout)
+			// After a retry, an answer is no measurement. Unless a loss explains the retry, the
+			// first timeout was too short, and stays doubled (Karn's algorithm).
+			wasLoss := isForLastTry && src.server.isUsual(now.Sub(p.sent))
+			if p.misses > 0 && !wasLoss {
+				src.server.leastTimeout = max(src.server.leastTimeout, 2*p.firstTimeout)
 			}
 		} else if isAwaited {
-			// The answer has ended after the lower neighbour. The same try continues without it.
-			p.aim.bare = true
+			// The answer has ended after the lower neighbour, so the same server is asked without it.
+			p.aim.end = p.Len()
 			p.continues = true
-			p.tries = max(0, p.tries-1)
 			s.becomeGap(now, p)
 		}
 	})
@@ -148,8 +152,5 @@ func (s *Schedule) learn(now moldcast.Instant, p *part, r moldcast.Range) {
 
 // RoundTrip is the smoothed round trip of the server that answered last, or 0.
 func (s *Schedule) RoundTrip() time.Duration {
-	if server := &s.cfg.Pace.servers[s.preferred]; server.isMeasured {
-		return server.roundTrip
-	}
-	return 0
+	return s.cfg.Pace.servers[s.preferred].roundTrip
 }

@@ -7,9 +7,8 @@ import (
 )
 
 const (
-	// Before the first answer, a request waits three times this long. So a server that
-	// is 300 ms away gets three requests for the first gap.
-	assumedRoundTrip = 20 * time.Millisecond
+	// firstTimeout lasts until the first measurement. A server that is 300 ms away gets three requests.
+	firstTimeout = 60 * time.Millisecond
 
 	firstLimit   = 1024 // messages in a request; one answer rarely holds more
 	longestPause = 32   // timeouts without growth, after the limit was lowered
@@ -23,9 +22,8 @@ const (
 
 // A server is what the answers of a request server have shown.
 type server struct {
-	roundTrip, variation time.Duration // smoothed as in RFC 6298
-	isMeasured           bool
-	leastTimeout         time.Duration // until the next measurement; see doubtTimeout
+	roundTrip, variation time.Duration // smoothed as in RFC 6298; roundTrip is 0 before a measurement
+	leastTimeout         time.Duration // until the next measurement
 
 	longest   uint64           // the most messages in one answer
 	limit     uint64           // the most messages in the next request
@@ -39,7 +37,8 @@ type server struct {
 }
 
 func newServer() server {
-	return server{roundTrip: assumedRoundTrip, variation: assumedRoundTrip / 2, limit: firstLimit, silentAt: moldcast.Never}
+	// With this variation, an answer within a millisecond is usual even before a measurement.
+	return server{variation: time.Millisecond / 4, leastTimeout: firstTimeout, limit: firstLimit, silentAt: moldcast.Never}
 }
 
 // timeout is how long an answer may take.
@@ -50,21 +49,19 @@ func (v *server) timeout() time.Duration {
 
 // measure notes the time from a request that was not repeated to its answer.
 func (v *server) measure(sample time.Duration) {
-	if v.isMeasured {
+	if v.roundTrip > 0 {
 		v.variation = (3*v.variation + (v.roundTrip - sample).Abs()) / 4
 		v.roundTrip = (7*v.roundTrip + sample) / 8
 	} else {
 		v.variation = sample / 2
 		v.roundTrip = sample
 	}
-	v.isMeasured = true
 	v.leastTimeout = 0
 }
 
-// doubtTimeout notes an answer after a retry. It may belong to any try, so it is no measurement.
-// The timeout of the first try may have been too short, and stays doubled (Karn's algorithm).
-func (v *server) doubtTimeout(ofFirstTry time.Duration) {
-	v.leastTimeout = max(v.leastTimeout, 2*ofFirstTry)
+// isUsual reports whether an answer after so long a time fits the measurements.
+func (v *server) isUsual(sample time.Duration) bool {
+	return (v.roundTrip - sample).Abs() <= 4*v.variation
 }
 
 // admits reports whether the server may receive a request for p now. While it is silent, the gaps

@@ -61,7 +61,7 @@ func TestOneLostMessageCostsAtMostThreeRequests(t *testing.T) {
 	forSeeds(t, 3, func(t *testing.T, seed uint64) {
 		for roundTrip := lan; roundTrip < 310*time.Millisecond; roundTrip += 10 * time.Millisecond {
 			w := worldWith(seed, server{held: everything, roundTrip: roundTrip})
-			for i, most := range []int{3, 2, 2, 1, 1} {
+			for i, most := range []int{3, 3, 3, 3, 3, 3, 1, 1} {
 				if n := w.requestsDuring(5*time.Second, 5*time.Second); n > most || !w.schedule.Complete() {
 					t.Fatalf("gap %d costs %d requests at a round trip of %v", i, n, roundTrip)
 				}
@@ -83,6 +83,25 @@ func TestRetriesFollowAChangingRoundTrip(t *testing.T) {
 		w.servers[0].loss = 1
 		if n := w.requestsDuring(10*time.Millisecond, 10*time.Millisecond); n < 2 {
 			t.Error("a lost request to a near server is not repeated within 10 ms")
+		}
+	})
+}
+
+func TestHeavyLossDoesNotSlowTheRetries(t *testing.T) {
+	forSeeds(t, 3, func(t *testing.T, seed uint64) {
+		w := worldWith(seed, server{held: everything, roundTrip: lan, jitter: lan})
+		w.requestsDuring(10*time.Second, time.Second)
+		w.servers[0].loss = 0.5
+		slow := 0
+		for range 200 {
+			lost := w.lose(1)
+			if w.wait(50 * time.Millisecond); w.lacks(lost) {
+				slow++
+			}
+			w.wait(time.Second)
+		}
+		if slow > 30 {
+			t.Errorf("%d of 200 gaps last longer than five tries should take", slow)
 		}
 	})
 }

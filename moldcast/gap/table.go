@@ -282,9 +282,7 @@ func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
 
 // Prefer lets a gap from before the start use the whole quota.
 func (s *Schedule) Prefer(r moldcast.Range) {
-	if p := s.find(r); p != nil {
-		p.gap.spare = false
-	}
+	s.each(r, func(p *part) { p.gap.spare = false })
 }
 
 func newPart(now moldcast.Instant, h moldcast.Hole) *part {
@@ -371,6 +369,8 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 		if a.Source != Live {
 			p.tries = 0
 			p.batches = 0
+			p.misses = 0
+			p.firstTimeout = 0
 		}
 		// After an answer, the requests grow in both directions.
 		lowerAim := p.aim
