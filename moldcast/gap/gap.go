@@ -18,11 +18,12 @@
 // requested again without it.
 //
 // A request server answers from the first requested message or not at all. So the retries
-// take turns: the whole range, its end, its first message, and a random place. After an
-// answer, the requests grow from there. This finds what a server holds without a model of it.
+// take turns: the whole range, its end, its first message, and at last a random place.
+// After an answer, the requests grow from there. So each message that a server holds is found.
 //
-// Retries follow the server's round trip, and back off. A server that ignores long requests
-// gets shorter ones. After 3 s of silence, it gets less than two requests a second until it answers.
+// The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is
+// unknown. The pauses then double. A server that ignores long requests gets shorter ones.
+// After 3 s of silence, it gets less than two requests a second until it answers.
 //
 // A source with a quota comes last, and gets at most MaxTries requests for a gap.
 // The budget does not end while such a source only pauses.

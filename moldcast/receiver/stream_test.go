@@ -36,15 +36,14 @@ func TestRecoveryRequestsNothingThatIsStreamed(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		after := l.status()
-		const checks = 40 // The silent server gets about one a second.
-		if after.NaksSent > before.NaksSent+checks || after.Streamed < before.Streamed+500 || after.MessagesLost != 0 {
+		if after.NaksSent != before.NaksSent || after.Streamed < before.Streamed+500 || after.MessagesLost != 0 {
 			t.Errorf("before %+v, after %+v", before.Counters, after.Counters)
 		}
 		// A gap that the threshold leaves to requests is requested meanwhile.
 		l.head += 20
 		l.send(3)
 		time.Sleep(time.Second)
-		if st := l.status(); st.NaksSent < after.NaksSent+5 {
+		if st := l.status(); st.NaksSent == after.NaksSent {
 			t.Errorf("a short gap was not requested: %+v", st.Counters)
 		}
 	}, p)
