@@ -188,6 +188,9 @@ func (s *Schedule) request(p *part, source int) {
 		r = s.aimed(p, r)
 		p.due = p.sent.Add(src.server.timeout())
 	}
+	if r.First != p.last.First {
+		p.earlier = p.last.First
+	}
 	p.previous = p.last.Len()
 	p.last = r
 	s.owner.Request(source, r, p.isSpare())

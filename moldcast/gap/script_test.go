@@ -113,14 +113,19 @@ type server struct {
 	jitter    time.Duration // is added to the round trip at most
 	loss      float64       // the share of the requests that are lost
 	limit     uint64        // it ignores longer requests, unless this is 0
+	packet    moldcast.Seq  // if not 0, it answers with the packet of so many messages that has the first one
 	isStrict  bool          // it ignores requests beyond its head
 }
 
-// answer begins with the first requested message, or is empty.
+// answer has the first requested message, or is empty.
 func (s server) answer(r moldcast.Range) moldcast.Range {
 	isIgnored := s.limit > 0 && r.Len() > s.limit || s.isStrict && r.Next > s.held.Next
 	if isIgnored || !s.held.Contains(r.First) {
 		return moldcast.Range{}
+	}
+	if s.packet > 0 {
+		r.First -= (r.First - 1) % s.packet
+		return moldcast.Range{First: r.First, Next: r.First + s.packet}
 	}
 	r.Next = min(r.Next, s.held.Next, r.First+perAnswer)
 	for _, hole := range s.holes {

@@ -16,6 +16,7 @@ type search struct {
 	aim      aim
 	last     moldcast.Range // the last request, also to a stream
 	previous uint64         // the length of the request before it
+	earlier  moldcast.Seq   // where the newest request began that did not begin like last
 	answered bool           // the Fill that follows is the answer that the part waits for
 
 	// These are 0 after progress.
@@ -63,7 +64,9 @@ func (s *Schedule) aimed(p *part, r moldcast.Range) moldcast.Range {
 
 // prepare precedes each request for p to a request server.
 func (s *Schedule) prepare(now moldcast.Instant, p *part, source int) {
-	p.firstTimeout = cmp.Or(p.firstTimeout, s.sources[source].server.timeout())
+	server := s.sources[source].server
+	timeout := server.timeout()
+	p.firstTimeout = cmp.Or(p.firstTimeout, timeout)
 	// A long range that is being answered is requested in parallel. The last answer of each
 	// part is not full, so a part keeps at least 8 answers.
 	if p.continues && p.Len() >= 16*s.perAnswer && s.queue.Len() < MaxOutstanding {
@@ -71,7 +74,7 @@ func (s *Schedule) prepare(now moldcast.Instant, p *part, source int) {
 	}
 	// A silent server may only lack what was requested. A ring that holds any gap also
 	// holds the message after the newest one, so a probe requests that message too.
-	if s.sources[source].server.noteRequest(now, p) {
+	if server.noteRequest(now, p) {
 		newest, _ := s.parts.Max()
 		stored := s.owner.Stored()
 		if q := min(newest.Next, stored.Next-1); stored.Contains(q) {
@@ -113,14 +116,15 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 		s.Hurry(now, moldcast.Range{Next: math.MaxUint64})
 	}
 	s.each(moldcast.Range{First: r.First, Next: r.Next + 1}, func(p *part) {
-		isAwaited := p.last.First == r.First && p.state != ready
-		isForLastTry := isAwaited && p.source == source
+		// A server that keeps whole packets may begin before the requested message.
+		isAwaited := r.Contains(p.last.First) && p.state != ready
+		isForLastTry := isAwaited && p.source == source && r.First != p.earlier
 		if isForLastTry {
 			s.learn(now, p, r)
 		}
 		if p.Overlaps(r) {
 			// A part that waits for another answer sends no second request.
-			p.answered = isAwaited || p.state != requested
+			p.answered = isForLastTry || p.state != requested
 			// After a retry, an answer is no measurement. Unless a loss explains the retry, the
 			// first timeout was too short, and stays doubled (Karn's algorithm).
 			wasLoss := isForLastTry && src.server.isUsual(now.Sub(p.sent))

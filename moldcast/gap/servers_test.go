@@ -198,6 +198,14 @@ func TestLongGapIsRepairedQuicklyWhateverTheServersLimit(t *testing.T) {
 	})
 }
 
+func TestAServerOfWholePacketsNeedsNoTimeout(t *testing.T) {
+	w := worldWith(1, server{held: everything, roundTrip: lan, packet: 20})
+	w.lose(2000)
+	if w.wait(40 * time.Millisecond); !w.schedule.Complete() || w.requests > 210 {
+		t.Error(w.summary())
+	}
+}
+
 func TestEveryMessageThatAServerHoldsIsFetched(t *testing.T) {
 	forSeeds(t, 100, func(t *testing.T, seed uint64) {
 		w := worldWith(seed, make([]server, 1+seed%3)...)
