@@ -2,13 +2,15 @@ package repair
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 )
@@ -18,6 +20,7 @@ import (
 type archiveSource struct {
 	archive *store.Archive
 	view    *store.View
+	doubts  []moldcast.Range // see readDoubts
 }
 
 // matchingTake selects the recording of a that can repair ours. Take numbers are
@@ -73,62 +76,95 @@ func (s *archiveSource) Name() string { return s.archive.Dir() + ":" + s.view.Re
 
 func (s *archiveSource) Coverage() []moldcast.Range { return s.view.Coverage() }
 
-// Doubts also has the accepted doubts, and the faults. A backup has those of its original.
-func (s *archiveSource) Doubts() (ranges []moldcast.Range) {
+func (*archiveSource) Edge() uint64 { return edgeMessages }
+
+func (s *archiveSource) Close() { s.archive.Close() } // It was only read.
+
+// readDoubts lists the ranges whose seams may divide two takes. It also counts the accepted
+// doubts, and the faults. A backup has those of its original.
+func (s *archiveSource) readDoubts() {
+	doubt := func(messages moldcast.Range) { s.doubts = append(s.doubts, widen(messages)) }
 	info := s.view.Info()
 	for _, d := range info.Doubts {
-		ranges = append(ranges, d.Range)
+		if d.Reason == moldcast.Skipped { // The lines have delivered both sides.
+			s.doubts = append(s.doubts, d.Range)
+		} else {
+			doubt(d.Range)
+		}
 	}
 	for _, f := range info.Faults {
 		switch {
 		case f.Unreadable: // These messages are not delivered.
 		case f.FirstSeq != 0:
-			ranges = append(ranges, f.Seqs())
+			doubt(f.Seqs())
 		default:
-			ranges = append(ranges, s.view.Extent())
+			doubt(s.view.Extent())
 		}
 	}
-	return ranges
+}
+
+// declared returns the bounds of the doubts that have a seam of r, or the zero range.
+func (s *archiveSource) declared(r moldcast.Range) (bounds moldcast.Range) {
+	for _, d := range s.doubts {
+		if d.Intersect(r).Len() > 1 {
+			bounds = bounds.Span(d)
+		}
+	}
+	return bounds
+}
+
+// checkDay fails if the message q was received on another day than ours. Each time may be unknown.
+func (s *archiveSource) checkDay(q moldcast.Seq, ours moldcast.Stamp) error {
+	theirs := pieceAt(s.view, q).Time
+	apart := time.Duration(theirs - ours).Abs()
+	if min(ours, theirs) == 0 || apart < arbiter.NewDay {
+		return nil
+	}
+	return fmt.Errorf("%s is probably %w: its message %d was received %v from the nearest stored ones", s.Name(), errOtherTake, q, apart.Round(time.Minute))
+}
+
+// pieceAt returns the piece that begins with q, or the zero value if that cannot be read.
+func pieceAt(v *store.View, q moldcast.Seq) moldcast.Piece {
+	p, err := v.Cursor(q).Next()
+	if err != nil {
+		return moldcast.Piece{}
+	}
+	return p
 }
 
 func (s *archiveSource) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil }
 
-// Fetch skips missing and damaged messages.
-func (s *archiveSource) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error {
+// Fetch skips missing and damaged messages. It always includes the neighbours.
+func (s *archiveSource) Fetch(ctx context.Context, want []moldcast.Range, _ moldcast.Range, fn func(answer) error) error {
 	for _, r := range want {
-		if err := s.fetch(ctx, r, fn); err != nil {
+		if err := s.fetch(ctx, widen(r), fn); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *archiveSource) fetch(ctx context.Context, r moldcast.Range, fn func(moldcast.Piece) error) error {
+func (s *archiveSource) fetch(ctx context.Context, r moldcast.Range, fn func(answer) error) error {
+	answers := collector{deliver: fn}
 	c := s.view.Cursor(r.First)
+	var previous moldcast.Range
 	for ctx.Err() == nil {
-		p, err := c.Next()
-		var hole *moldcast.HoleError
-		switch {
-		case errors.As(err, &hole):
-			if hole.Hole.Range.Next >= r.Next {
-				return nil
-			}
-			continue
-		case err == io.EOF:
-			return nil
-		case err != nil:
+		p, err := c.NextHeld()
+		if err == io.EOF || p.First >= r.Next {
+			return answers.flush()
+		}
+		if err != nil {
 			return err
-		case p.First >= r.Next:
-			return nil
 		}
-		if p.Range().Next > r.Next {
-			p.Msgs, _ = p.Msgs.Split(int(r.Next - p.First))
+		p = p.Cut(int(p.Range().Intersect(r).Len()))
+		shown := p.Range()
+		if previous.Next == p.First {
+			shown.First--
 		}
-		if err := fn(p); err != nil {
+		previous = p.Range()
+		if err := answers.add(p, joins.Shown{Range: shown, Declared: s.declared(shown)}); err != nil {
 			return err
 		}
 	}
 	return ctx.Err()
 }
-
-func (*archiveSource) Edge() uint64 { return edgeMessages }

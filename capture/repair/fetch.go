@@ -7,6 +7,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
@@ -19,31 +20,20 @@ const (
 // A fetch requests ranges from one source, as a schedule decides. It is the gap.Owner of
 // that schedule, and the receiver.Consumer of the source.
 type fetch struct {
-	request arbiter.Request             // has the fields that all requests share
-	wanted  moldcast.Set                // and not received yet
-	budget  time.Duration               // of a range without progress
-	inspect func(*arbiter.Answer) error // precedes deliver for each useful answer
-	deliver func(moldcast.Piece) error
+	request arbiter.Request // has the fields that all requests share
+	wanted  *moldcast.Set   // and not received yet
+	stored  moldcast.Range  // Requests include the neighbours within these bounds.
+	budget  time.Duration   // of a range without progress
+	deliver func(answer) error
 
-	admits      func([]arbiter.Answer) bool // if set, it decides whether a delivery is used
-	neighbours  *neighbours                 // if set, each request includes one of them
-	inspectsAll bool                        // also the answers without a missing message
-	asks        int                         // so many further requests ask for the joins of the server
-	lacksQuota  bool                        // a range is lost for that reason
+	source     joins.Source
+	lacksQuota bool // a range is lost for that reason
 
 	schedule   *gap.Schedule
 	clock      mcast.Clock
 	due        []arbiter.Request
 	quietSince time.Time
-	err        error // of inspect or deliver
-}
-
-func newFetch(request arbiter.Request, want []moldcast.Range, deliver func(moldcast.Piece) error) *fetch {
-	f := &fetch{request: request, deliver: deliver}
-	for _, r := range want {
-		f.wanted.Add(r)
-	}
-	return f
+	err        error // of deliver
 }
 
 // run requests ranges from the one source of cfg, until each has arrived or has used up its budget.
@@ -105,53 +95,39 @@ func (f *fetch) work(inbox *mcast.Inbox, sources *receiver.Sources) (idle time.D
 	return next.Sub(now), inbox.Err()
 }
 
-func (f *fetch) Deliver(now moldcast.Instant, answers []arbiter.Answer) arbiter.Receipt {
-	if f.admits != nil && !f.admits(answers) {
-		return arbiter.Stop
+// Deliver passes on one answer, if it has a requested message.
+func (f *fetch) Deliver(now moldcast.Instant, packets []arbiter.Answer) arbiter.Receipt {
+	first := &packets[0]
+	missing, _ := f.schedule.Missing(widen(first.Range().Span(packets[len(packets)-1].Range())))
+	isRequested := first.Session == f.request.Session && first.Kind == moldcast.Data && !missing.Empty()
+	if !isRequested || f.err != nil {
+		return arbiter.Continue
 	}
-	for i := 0; i < len(answers) && f.err == nil; i++ {
-		p := &answers[i]
-		if p.Session != f.request.Session || p.Kind != moldcast.Data {
-			continue
-		}
-		f.schedule.Answered(now, p.Source, p.Range())
-		if missing, _ := f.schedule.Missing(p.Range()); missing.Empty() && !f.inspectsAll {
-			continue
-		}
-		f.schedule.Fill(now, gap.Arrival{Range: p.Range(), Source: p.Source})
-		f.err = f.pass(p)
-		f.quietSince = time.Now()
-	}
+	f.err = f.pass(now, packets)
+	f.quietSince = time.Now()
 	return arbiter.Continue
 }
 
-func (f *fetch) pass(p *arbiter.Answer) error {
-	if err := f.inspect(p); err != nil {
-		return err
-	}
-	return f.passWanted(p.AsRepair())
-}
-
-// passWanted delivers the messages of a piece that are still wanted.
-func (f *fetch) passWanted(rest moldcast.Piece) error {
-	for rest.Msgs.Len() > 0 {
-		part, wanted := f.wanted.Cut(rest.Range())
-		piece := rest.Cut(int(part.Len()))
-		if !wanted {
-			continue
+func (f *fetch) pass(now moldcast.Instant, packets []arbiter.Answer) error {
+	answers := collector{deliver: f.deliver}
+	for i := range packets {
+		p := &packets[i]
+		f.schedule.Answered(now, p.Source, p.Range())
+		f.schedule.Fill(now, gap.Arrival{Range: p.Range(), Source: p.Source})
+		f.wanted.Remove(p.Range())
+		if !f.stored.Empty() {
+			f.stored = f.stored.Span(p.Range())
 		}
-		f.wanted.Remove(part)
-		if f.neighbours != nil {
-			f.neighbours.accept(piece, &f.wanted)
-		}
-		if err := f.deliver(piece); err != nil {
+		shown := joins.Shown{Range: f.source.Accept(now, p.First, p.Msgs), Declared: p.Unchecked}
+		if err := answers.add(p.AsRepair(), shown); err != nil {
 			return err
 		}
 	}
-	return nil
+	return answers.flush()
 }
 
 func (f *fetch) Finish(now moldcast.Instant, req arbiter.Request, outcome gap.Outcome) {
+	f.source.Forget() // The next packet begins another answer.
 	f.schedule.Finish(now, req.Source, req.Range, outcome)
 }
 
@@ -159,8 +135,7 @@ func (f *fetch) Request(_ int, r moldcast.Range, spare bool) {
 	req := f.request
 	req.Range = r
 	req.Spare = spare
-	req.Asks = req.Asks || f.asks > 0
-	f.asks--
+	f.source.Requested(r.First)
 	f.due = append(f.due, req)
 }
 
@@ -168,12 +143,7 @@ func (f *fetch) Lose(_ moldcast.Range, reason moldcast.HoleReason) {
 	f.lacksQuota = f.lacksQuota || reason == moldcast.Quota
 }
 
-func (f *fetch) Stored() moldcast.Range {
-	if f.neighbours == nil {
-		return moldcast.Range{}
-	}
-	return f.neighbours.bounds
-}
+func (f *fetch) Stored() moldcast.Range { return f.stored }
 
 // A repair has no lines, and its filler compares the source.
 

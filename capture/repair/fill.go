@@ -6,69 +6,25 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"slices"
-	"sort"
 	"time"
 
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
 const (
-	edgeMessages = 4096  // the usual result of source.Edge
 	stepMessages = 16384 // of the messages before a late join, so many are in memory at a time
 	logEvery     = 5 * time.Second
 
-	// The messages for holes wait in a batch until their source is checked again.
+	// Answers wait in a batch. In their order they need fewer joins, and fewer records of fills.
 	batchBytes = 4 << 20
 	batchTime  = time.Second
-	pieceBytes = 64 // the memory of a piece without its messages
-
-	witnessMessages = 32 // They usually fit into one answer.
 )
-
-// errOtherTake is wrapped by each error that shows a source to have other messages.
-var errOtherTake = errors.New("another take")
-
-// A source holds messages of the session. Lists of ranges are sorted and disjoint.
-type source interface {
-	// Name is recorded with each fill.
-	Name() string
-
-	// Reach precedes Fetch. It fails if the source answers for none of the ranges.
-	Reach(ctx context.Context, edges, holes []moldcast.Range) error
-
-	// Fetch passes each wanted message that the source holds to fn once, in any
-	// order. Piece.Time is 0 if it is unknown. An error of fn ends the call.
-	Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error
-
-	// Edge is a power of 2. The messages from a hole to its next multiple are compared.
-	Edge() uint64
-
-	// Coverage lists what the source may hold.
-	Coverage() []moldcast.Range
-
-	// Doubts lists the ranges in which the source itself may be wrong, in any order.
-	Doubts() []moldcast.Range
-}
-
-// ConflictError means that a source has different messages under the same numbers.
-type ConflictError struct {
-	Session, Source string
-	Seq             moldcast.Seq // the first message that was found to differ
-}
-
-func (e *ConflictError) Error() string {
-	return fmt.Sprintf("%s: message %d of %s differs from the stored one; the source has another take, so it is not used", e.Session, e.Seq, e.Source)
-}
-
-func (e *ConflictError) Unwrap() error { return errOtherTake }
 
 // Result describes the messages that a repair has stored, and those that it lacks.
 type Result struct {
@@ -95,18 +51,14 @@ type filler struct {
 	fatal    error // ends the repair; other errors end only the use of one source
 	refused  error // of the first source that has another take before a late join
 
-	// witnesses are the highest stored messages that the current source has sent. Two takes
-	// may begin with the same messages, and a server forgets its highest ones last.
-	witnesses moldcast.Set
+	held  *moldcast.Set // the stored messages
+	shown moldcast.Set  // the seams that equal answers of any source have covered
 
-	// These describe the current source, too.
-	before      []moldcast.Range        // were stored before its use
-	joins       []moldcast.Doubt        // were open then
-	delivered   moldcast.Set            // it has these messages as they are stored now
-	stored      moldcast.Set            // the part of them that it has added
-	matched     moldcast.Seq            // one past the highest message that was stored before, and is equal
-	matchedTime moldcast.Stamp          // its time at the source, or 0
-	ownJoins    map[moldcast.Range]bool // it has caused these, so it cannot prove them
+	// These describe the use of the current source.
+	src       source
+	table     *joins.Table
+	delivered moldcast.Set // it has these messages as they are stored now
+	stored    moldcast.Set // the part of them that it has added
 }
 
 func newFiller(w *store.Recording, log *slog.Logger, by string, found verify.Report) *filler {
@@ -126,28 +78,22 @@ func (f *filler) run(ctx context.Context, sources []source) error {
 	}
 	for _, src := range sources {
 		err := f.useSource(ctx, src)
-		if f.fatal == nil {
-			f.fatal = ctx.Err()
-		}
+		f.fatal = cmp.Or(f.fatal, ctx.Err())
 		if f.fatal != nil {
 			break
 		}
 		if err != nil {
 			f.failures = append(f.failures, err)
+			log.Warn("a source has failed", "recording", w.Ref(), "err", err)
 		}
 	}
 	f.Remaining = w.View().Holes()
 	for i := range f.Remaining {
 		f.Remaining[i].Awaited = false // This repair is their writer.
 	}
-	if len(f.Remaining) == 0 && len(f.failures) > 0 {
-		log.Warn("a source has failed, but no message is missing", "recording", w.Ref(), "err", errors.Join(f.failures...))
-	}
 	f.NeverRecorded = w.View().Info().NeverRecorded
 	if f.NeverRecorded > 0 && f.refused != nil {
 		return cmp.Or(f.fatal, fmt.Errorf("the messages before the late join were not fetched: %w", f.refused))
-	} else if f.refused != nil {
-		log.Warn("a source was refused, but another had the messages before the late join", "recording", w.Ref(), "err", f.refused)
 	}
 	return f.fatal
 }
@@ -155,356 +101,230 @@ func (f *filler) run(ctx context.Context, sources []source) error {
 // useSource runs the steps that need the same source. A failure to prove something only
 // leaves the doubt.
 func (f *filler) useSource(ctx context.Context, src source) error {
+	f.src = src
+	f.held = setOf(f.w.View().Coverage())
 	f.delivered.Clear()
-	f.matched = 0
-	f.ownJoins = map[moldcast.Range]bool{}
-	f.before = f.w.View().Coverage()
-	f.joins = f.w.Held().Joins
-	if v, ok := src.(*venue); ok {
-		v.stored = f.w.View()
-	}
-	defer f.reportFills(src)
-	endErr := f.findEnd(ctx, src)
-	if f.fatal != nil || errors.Is(endErr, errOtherTake) {
-		return endErr
-	}
-	if err := f.fillHoles(ctx, src); err != nil {
+	f.loadJoins()
+	defer f.reportFills()
+	if err := f.verifySource(ctx); err != nil {
 		return err
 	}
-	f.fillBeginning(ctx, src)
-	if f.fatal != nil || ctx.Err() != nil {
+	endErr := f.findEnd(ctx)
+	if errors.Is(endErr, errOtherTake) {
+		return endErr
+	}
+	if err := f.fillHoles(ctx); err != nil {
+		return err
+	}
+	f.fillBeginning(ctx)
+	if f.fatal != nil {
 		return nil
 	}
-	proofErr := f.prove(ctx, src)
-	if proofErr != nil {
-		return fmt.Errorf("%s proves nothing: %w", src.Name(), proofErr)
+	if err := f.prove(ctx); err != nil {
+		return fmt.Errorf("%s proves nothing: %w", src.Name(), err)
 	}
 	return endErr
 }
 
-func (f *filler) fillHoles(ctx context.Context, src source) error {
+func (f *filler) fillHoles(ctx context.Context) error {
 	holes := mergeAdjacent(f.w.Held().Holes)
 	if len(holes) == 0 {
 		return nil
 	}
 	missing := rangesOf(holes)
-	edges := edgesOf(missing, intersect(f.w.View().Coverage(), src.Coverage()), moldcast.Seq(src.Edge()))
-	if err := src.Reach(ctx, edges, missing); err != nil {
-		return err
-	}
-	same, err := f.compare(ctx, src, edges, 0)
-	if errors.As(err, new(*ConflictError)) {
+	err := f.compare(ctx, f.edges(missing), missing)
+	if errors.Is(err, errOtherTake) {
 		f.fatal = err
 	}
 	if err != nil {
 		return err
 	}
-	if same == 0 && f.w.View().Feed().Name != moldcast.DefaultFeed {
-		// Other channels and days of a venue's feed use the same numbers, and often the same name.
-		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold another channel or day", src.Name())
-	} else if same == 0 {
-		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "recording", f.w.Ref(), "source", src.Name())
+	if f.delivered.Len() == 0 {
+		if err := f.judgeUncompared(holes); err != nil {
+			return err
+		}
+		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "recording", f.w.Ref(), "source", f.src.Name())
 	}
-	isJudged := map[moldcast.Range]bool{}
-	var batch []moldcast.Piece
+	return f.fill(ctx, holes)
+}
+
+// edges returns the messages that are compared before a fill. Takes often begin alike,
+// so the two neighbours of a hole may not show that a source has another one.
+func (f *filler) edges(missing []moldcast.Range) []moldcast.Range {
+	common := intersect(f.src.Coverage(), f.held)
+	size := f.src.Edge()
+	if size == edgeMessages {
+		return edgesOf(missing, common, moldcast.Seq(size))
+	}
+	// Requests cost quota. Short edges may be equal on each day, but the highest messages are not.
+	few := setOf(edgesOf(missing[:1], common, moldcast.Seq(size)))
+	few.Add(lastOf(common, size))
+	return few.Ranges()
+}
+
+// judgeUncompared refuses a source without any of our messages, if it is likely to hold another take.
+func (f *filler) judgeUncompared(holes []moldcast.Hole) error {
+	if f.w.View().Feed().Name != moldcast.DefaultFeed {
+		// Other channels and days of a venue's feed use the same numbers, and often the same name.
+		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold another channel or day", f.src.Name())
+	}
+	archive, isArchive := f.src.(*archiveSource)
+	if !isArchive {
+		return nil
+	}
+	for _, r := range intersect(rangesOf(holes), setOf(archive.Coverage())) {
+		if err := archive.checkDay(r.First, interpolate(holes, r.First, 0)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fill stores the messages of some holes that the source holds.
+func (f *filler) fill(ctx context.Context, holes []moldcast.Hole) error {
+	to := newTarget(holes)
+	var batch []answer
 	var size int
-	var due time.Time // The first piece is stored at once, so that there is a witness.
-	err = src.Fetch(ctx, missing, func(p moldcast.Piece) error {
-		// Without a comparison, only the times can show that messages are from another day.
-		if p.Time == 0 {
-			p.Time = interpolate(holes, p.First, p.Arrival)
-		} else if apart := time.Duration(p.Time - interpolate(holes, p.First, p.Time)).Abs(); same == 0 && apart >= arbiter.NewDay {
-			return fmt.Errorf("%s is probably another take: its message %d was received %v from the messages next to the hole", src.Name(), p.First, apart.Round(time.Minute))
+	var due time.Time
+	flush := func() error {
+		slices.SortStableFunc(batch, func(a, b answer) int { return cmp.Compare(a.shown.First, b.shown.First) })
+		err := f.store(batch, to)
+		batch = nil
+		size = 0
+		due = time.Now().Add(batchTime)
+		return err
+	}
+	err := f.src.Fetch(ctx, rangesOf(holes), f.held.Bounds(), func(a answer) error {
+		if err := f.match(a.pieces, f.held); err != nil {
+			return err
 		}
-		if hole := holeOf(holes, p.First); !isJudged[hole.Range] {
-			isJudged[hole.Range] = true
-			f.noteJoin(hole)
-		}
-		batch = append(batch, clonePiece(p))
-		size += pieceBytes + len(p.Msgs.Framed())
+		batch = append(batch, a)
+		size += a.bytes
 		if size < batchBytes && time.Now().Before(due) {
 			return nil
 		}
-		err := f.store(ctx, src, batch)
-		batch, size = batch[:0], 0
-		due = time.Now().Add(batchTime)
-		return err
+		return flush()
 	})
-	if err != nil {
+	if errors.Is(err, errOtherTake) { // The batch may have more of that take.
 		return err
 	}
-	return f.store(ctx, src, batch)
+	storeErr := flush()
+	return cmp.Or(storeErr, err)
 }
 
 // fillBeginning fetches the messages before a late join, unless retention has
 // deleted the beginning of the recording.
-func (f *filler) fillBeginning(ctx context.Context, src source) {
+func (f *filler) fillBeginning(ctx context.Context) {
 	info := f.w.View().Info()
 	if info.NeverRecorded == 0 || info.FirstTime == nil || f.w.Floor() > 0 {
 		return
 	}
-	if err := f.extendBackwards(ctx, src, info); errors.Is(err, errOtherTake) {
-		f.refused = cmp.Or(f.refused, err)
-	} else if err != nil && f.fatal == nil && ctx.Err() == nil {
+	err := f.extendBackwards(ctx, info)
+	if err != nil {
 		f.log.Warn("the messages before the late join were not fetched", "recording", f.w.Ref(), "err", err)
+	}
+	if errors.Is(err, errOtherTake) {
+		f.refused = cmp.Or(f.refused, err)
 	}
 }
 
-// extendBackwards stores only messages that adjoin the recording. A source that
-// lacks some of the earlier messages therefore creates no hole. Nor does a crash,
-// because the highest piece is stored first. The seal restores the order.
-func (f *filler) extendBackwards(ctx context.Context, src source, info store.Info) error {
+func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
+	joined := moldcast.StampOf(*info.FirstTime)
+	if err := f.compareBeginning(ctx, joined); err != nil {
+		return err
+	}
+	for next := info.FirstSeq; next > 1; {
+		step := moldcast.Range{First: next - min(next-1, stepMessages), Next: next}
+		answers, end, isWhole, err := f.fetchEnd(ctx, step)
+		if err != nil || end.Empty() {
+			return err
+		}
+		if err := f.storeBackwards(answers, moldcast.Hole{Range: end, After: joined}); err != nil {
+			return err
+		}
+		// A lost answer leaves a join, which would grow with each further step.
+		if err := f.showSeams(ctx, []moldcast.Range{{First: end.First, Next: next + 1}}); err != nil {
+			return err
+		}
+		if !isWhole {
+			break
+		}
+		next = end.First
+	}
+	return nil
+}
+
+// compareBeginning requires all of the first messages, because only one side can be compared.
+func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) error {
 	var edge moldcast.Set
-	for _, r := range f.w.View().Coverage() {
-		edge.Add(moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), src.Edge()-edge.Count()))})
+	for _, r := range f.held.Ranges() {
+		edge.Add(moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), f.src.Edge()-edge.Count()))})
 	}
 	if edge.Count() == 0 {
 		return errors.New("no stored message is readable, so no source can be compared")
 	}
-	if err := src.Reach(ctx, edge.Ranges(), nil); err != nil {
+	if err := f.compare(ctx, edge.Ranges(), nil); err != nil {
 		return err
 	}
-	// Only one side can be compared, so all of it is required.
-	joined := moldcast.StampOf(*info.FirstTime)
-	if same, err := f.compare(ctx, src, edge.Ranges(), joined); err != nil {
-		return err
-	} else if same < edge.Count() {
-		return fmt.Errorf("%s has only %d of the first %d stored messages, so it cannot be compared", src.Name(), same, edge.Count())
+	if archive, ok := f.src.(*archiveSource); ok {
+		if err := archive.checkDay(edge.Bounds().First, joined); err != nil {
+			return err
+		}
 	}
-	for next := info.FirstSeq; next > 1; {
-		step := moldcast.Range{First: next - min(next-1, stepMessages), Next: next}
-		pieces, err := fetchEnd(ctx, src, step)
-		if err != nil {
-			return err
-		}
-		if n := len(pieces); n > 1 && step.First > 1 && pieces[n-1].First == step.First {
-			// The step may have cut the lowest packet, so the next step fetches it whole.
-			step.First = pieces[n-2].First
-			pieces = pieces[:n-1]
-		}
-		for i := range pieces {
-			pieces[i].Time = cmp.Or(pieces[i].Time, joined)
-		}
-		if err := f.store(ctx, src, pieces); err != nil {
-			return err
-		}
-		next = step.First
-		if !f.stored.Contains(next) {
-			break
-		}
+	if same := setOf(intersect(edge.Ranges(), &f.delivered)).Count(); same < edge.Count() {
+		return fmt.Errorf("%s has only %d of the first %d stored messages, so it cannot be compared", f.src.Name(), same, edge.Count())
 	}
 	return nil
 }
 
-// fetchEnd returns the longest end of r that src holds without a gap, highest piece first.
-func fetchEnd(ctx context.Context, src source, r moldcast.Range) (pieces []moldcast.Piece, err error) {
-	err = src.Fetch(ctx, []moldcast.Range{r}, func(p moldcast.Piece) error {
-		pieces = append(pieces, clonePiece(p))
-		return nil
-	})
-	slices.SortFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(b.First, a.First) })
-	n := 0
-	for ; n < len(pieces) && pieces[n].Range().Next == r.Next; n++ {
-		r.Next = pieces[n].First
-	}
-	return pieces[:n], err
-}
-
-func clonePiece(p moldcast.Piece) moldcast.Piece {
-	p.Msgs = moldcast.MessagesOf(slices.Clone(p.Msgs.Framed()), p.Msgs.Len())
-	return p
-}
-
-// compare begins the use of a source, and counts the messages of edges that it holds. It
-// returns a *ConflictError if one of them differs from the stored message. Unless firstTime
-// is 0, the source must have received the first of them at about that time.
-func (f *filler) compare(ctx context.Context, src source, edges []moldcast.Range, firstTime moldcast.Stamp) (same uint64, err error) {
-	f.witnesses.Clear()
-	err = src.Fetch(ctx, edges, func(p moldcast.Piece) error {
-		n, err := f.match(src, p)
-		if err != nil {
-			return err
-		}
-		holdsFirst := firstTime != 0 && p.Time != 0 && p.First <= edges[0].First
-		if apart := time.Duration(p.Time - firstTime).Abs(); holdsFirst && apart >= arbiter.NewDay {
-			return fmt.Errorf("%s is probably %w: its message %d was received %v from the stored one", src.Name(), errOtherTake, p.First, apart.Round(time.Minute))
-		}
-		if n == p.Range().Len() {
-			f.addWitnesses(p.Range())
-			f.delivered.Add(p.Range())
-			if !f.stored.Contains(p.First) && p.Range().Next > f.matched {
-				f.matched = p.Range().Next
-				f.matchedTime = p.Time
+// fetchEnd returns the answers for a step, and the longest end of it that they have without a gap.
+func (f *filler) fetchEnd(ctx context.Context, step moldcast.Range) (answers []answer, end moldcast.Range, isWhole bool, err error) {
+	lacking := setOf([]moldcast.Range{step})
+	var cut moldcast.Range
+	err = f.src.Fetch(ctx, []moldcast.Range{step}, f.held.Bounds(), func(a answer) error {
+		answers = append(answers, a)
+		for _, p := range a.pieces {
+			lacking.Remove(p.Range())
+			if p.Range().Contains(step.First) {
+				cut = p.Range()
 			}
 		}
-		f.Compared += n
-		same += n
-		f.logProgress()
-		return nil
+		return f.match(a.pieces, f.held)
 	})
-	return same, err
+	end = moldcast.Range{First: max(step.First, lacking.Bounds().Next), Next: step.Next}
+	if step.First > 1 && cut.Next < step.Next {
+		// The step may have cut its lowest packet, so the next step fetches that whole.
+		end.First = max(end.First, cut.Next)
+	}
+	return answers, end, lacking.Len() == 0, err
 }
 
-// match counts the messages of p that equal stored ones. It returns a *ConflictError if one differs.
-func (f *filler) match(src source, p moldcast.Piece) (same uint64, err error) {
-	c, err := compare.Messages(f.w.View(), p.First, p.Msgs, true)
-	if err != nil {
-		f.fatal = fmt.Errorf("cannot compare %v: %w", p.Range(), err)
-		return 0, f.fatal
+// storeBackwards stores the messages just before the recording. A crash creates no hole,
+// because the highest piece is stored first. The seal restores the order.
+func (f *filler) storeBackwards(answers []answer, before moldcast.Hole) error {
+	to := newTarget([]moldcast.Hole{before})
+	f.admit(before.Range, to, joins.Shown{})
+	slices.SortFunc(answers, func(a, b answer) int { return cmp.Compare(b.shown.Next, a.shown.Next) })
+	for _, a := range answers {
+		slices.Reverse(a.pieces)
 	}
-	if c.Different > 0 {
-		return 0, &ConflictError{f.w.Ref().String(), src.Name(), c.At}
-	}
-	return uint64(c.Same), nil
-}
-
-func (f *filler) addWitnesses(r moldcast.Range) {
-	f.witnesses.Add(r)
-	for f.witnesses.Count() > witnessMessages {
-		lowest := f.witnesses.Ranges()[0]
-		lowest.Next = lowest.First + moldcast.Seq(min(lowest.Len(), f.witnesses.Count()-witnessMessages))
-		f.witnesses.Remove(lowest)
-	}
-}
-
-// recheck compares the witnesses again. A server may restart with other messages between
-// any two answers, so only a later comparison shows that an answer belongs to this take.
-func (f *filler) recheck(ctx context.Context, src source) error {
-	if _, isArchive := src.(*archiveSource); isArchive {
-		return nil
-	}
-	var same uint64
-	err := src.Fetch(ctx, f.witnesses.Ranges(), func(p moldcast.Piece) error {
-		n, err := f.match(src, p)
-		same += n
-		return err
-	})
-	if conflict, ok := errors.AsType[*ConflictError](err); ok {
-		return errRestarted(src, conflict.Seq)
-	} else if err == nil && same < f.witnesses.Count() {
-		return fmt.Errorf("the server %s no longer has the messages %v, so it cannot be compared again", src.Name(), f.witnesses.Bounds())
-	}
-	return err
-}
-
-func errRestarted(src source, changed moldcast.Seq) error {
-	return fmt.Errorf("the server %s has restarted with %w: message %d has changed", src.Name(), errOtherTake, changed)
-}
-
-// store appends pieces in their order, if src still has the same take.
-func (f *filler) store(ctx context.Context, src source, pieces []moldcast.Piece) error {
-	if len(pieces) == 0 {
-		return nil
-	}
-	if err := f.recheck(ctx, src); err != nil {
+	if err := f.store(answers, to); err != nil {
 		return err
 	}
-	f.doubtUnlinked(src, pieces)
-	var added moldcast.Set
-	defer f.recordSource(&added, src)
-	for _, p := range pieces {
-		n, err := f.w.Append(p)
-		if err != nil {
-			f.fatal = fmt.Errorf("cannot store %v: %w", p.Range(), err)
-			return f.fatal
-		}
-		f.Messages += uint64(n)
-		if n > 0 {
-			added.Add(p.Range())
-			f.addWitnesses(p.Range())
-		}
+	for _, a := range answers { // An answer may continue one that was stored after it.
+		f.show(a)
 	}
-	f.logProgress()
 	return nil
-}
-
-// recordSource stores from where some messages came.
-func (f *filler) recordSource(added *moldcast.Set, src source) {
-	for _, r := range added.Ranges() {
-		f.w.Filled(store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: src.Name(), By: f.by})
-		f.stored.Add(r)
-		f.delivered.Add(r)
-	}
 }
 
 // reportFills ends the use of a source.
-func (f *filler) reportFills(src source) {
+func (f *filler) reportFills() {
 	for _, r := range f.stored.Ranges() {
-		f.Filled = append(f.Filled, store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: src.Name()})
+		f.Filled = append(f.Filled, store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: f.src.Name()})
 	}
 	f.stored.Clear()
 }
 
 func (f *filler) logProgress() {
 	f.progress.Do(func() { f.log.Info("repairing", "recording", f.w.Ref(), "compared", f.Compared, "filled", f.Messages) })
-}
-
-// mergeAdjacent merges holes that touch, whatever their reasons.
-func mergeAdjacent(holes []moldcast.Hole) (merged []moldcast.Hole) {
-	for _, h := range holes {
-		if n := len(merged); n > 0 && merged[n-1].Range.Next == h.Range.First {
-			merged[n-1].Range.Next, merged[n-1].After = h.Range.Next, h.After
-		} else {
-			merged = append(merged, h)
-		}
-	}
-	return merged
-}
-
-func rangesOf(holes []moldcast.Hole) (ranges []moldcast.Range) {
-	for _, h := range holes {
-		ranges = append(ranges, h.Range)
-	}
-	return ranges
-}
-
-// holeOf returns the hole that contains q.
-func holeOf(holes []moldcast.Hole, q moldcast.Seq) moldcast.Hole {
-	return holes[sort.Search(len(holes), func(i int) bool { return holes[i].Range.Next > q })]
-}
-
-// edgesOf returns the parts of common that are nearest to each hole, on both sides.
-func edgesOf(holes, common []moldcast.Range, size moldcast.Seq) []moldcast.Range {
-	var near moldcast.Set
-	for _, h := range holes {
-		i := sort.Search(len(common), func(i int) bool { return common[i].First >= h.Next })
-		if i > 0 {
-			next := common[i-1].Next
-			near.Add(moldcast.Range{First: max(1, (next-1)&^(size-1)), Next: next})
-		}
-		if i < len(common) {
-			first := common[i].First
-			near.Add(moldcast.Range{First: first, Next: min(first|(size-1), math.MaxUint64-1) + 1})
-		}
-	}
-	if size < edgeMessages { // Short edges may be equal on each day, but the highest messages are not.
-		near.Add(lastOf(common, uint64(size)))
-	}
-	return intersect(common, near.Ranges())
-}
-
-// intersect returns the ranges that lie in both a and b.
-func intersect(a, b []moldcast.Range) (both []moldcast.Range) {
-	for i, j := 0, 0; i < len(a) && j < len(b); {
-		if part := a[i].Intersect(b[j]); !part.Empty() {
-			both = append(both, part)
-		}
-		if a[i].Next < b[j].Next {
-			i++
-		} else {
-			j++
-		}
-	}
-	return both
-}
-
-// interpolate estimates the time of message q from the neighbours of its hole.
-// It returns fallback if the hole has none.
-func interpolate(holes []moldcast.Hole, q moldcast.Seq, fallback moldcast.Stamp) moldcast.Stamp {
-	h := holeOf(holes, q)
-	if h.Before == 0 || h.After == 0 {
-		return cmp.Or(h.Before, h.After, fallback)
-	}
-	step := float64(h.After-h.Before) / (float64(h.Range.Len()) + 1)
-	return h.Before + moldcast.Stamp(step*float64(q-h.Range.First+1))
 }

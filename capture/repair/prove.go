@@ -1,314 +1,192 @@
 package repair
 
 import (
-	"cmp"
 	"context"
 	"slices"
-	"sort"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// This file ends doubts and faults. The proof is always that one source, which has no doubt
-// of its own there, holds the same messages as the recording.
+// This file ends joins and faults. The proof is always that overlapping answers
+// have the same messages as the recording.
 
-// prove compares what is in doubt with a source, and ends the joins that it confirms.
-func (f *filler) prove(ctx context.Context, src source) error {
-	v := f.w.View()
-	joins := slices.DeleteFunc(v.Info().Doubts, func(d moldcast.Doubt) bool {
-		return !d.IsJoin() || d.Reason == moldcast.Replaced || f.ownJoins[d.Range]
-	})
-	wanted, all := f.found.Needs()
-	trusted := f.trusted()
-	for _, d := range joins {
-		wanted.Add(d.Range)
-		for _, anchor := range f.anchorsOf(d, trusted) {
-			wanted.Add(anchor)
-		}
-	}
-	if all {
-		wanted.Add(v.Extent())
-	}
-	unseen := subtract(intersect(intersect(wanted.Ranges(), v.Coverage()), src.Coverage()), &f.delivered)
-	if wanted.Len() == 0 {
+// clockSkew is the most by which the clocks of two sites are expected to differ.
+const clockSkew = time.Second
+
+// verifySource makes an archive find its own faults, if it may have to prove something.
+func (f *filler) verifySource(ctx context.Context) error {
+	archive, isArchive := f.src.(*archiveSource)
+	if !isArchive {
 		return nil
 	}
-	if archive, ok := src.(*archiveSource); ok { // It proves nothing with a segment that is changed itself.
+	if len(f.storedJoins())+len(f.needsOfFaults()) > 0 {
 		if _, err := verify.Run(ctx, archive.archive, []store.Ref{archive.view.Ref()}, nil); err != nil {
 			return err
 		}
 	}
-	if len(unseen) > 0 {
-		if err := src.Reach(ctx, unseen, nil); err != nil {
-			return err
-		}
-		if _, err := f.compare(ctx, src, unseen, 0); err != nil {
-			return err
-		}
-		if err := f.recheck(ctx, src); err != nil {
-			return err
-		}
-	}
-	f.noteProof(src, joins)
+	archive.readDoubts()
 	return nil
 }
 
-// trusted returns the messages that are in no join, and that the current source has not added.
-func (f *filler) trusted() []moldcast.Range {
-	var doubted moldcast.Set
-	for _, d := range f.w.View().Info().Doubts {
-		if d.IsJoin() {
-			doubted.Add(d.Range)
-		}
-	}
-	return subtract(f.before, &doubted)
-}
-
-// anchorsOf returns the ranges of which a proof of d needs one. Some joins have no message of
-// the lines. A source that holds only such a join may be where its wrong messages came from.
-func (f *filler) anchorsOf(d moldcast.Doubt, trusted []moldcast.Range) []moldcast.Range {
-	switch {
-	case d.HasTwoSides():
-		return []moldcast.Range{d.Range}
-	case len(trusted) == 0:
-		return []moldcast.Range{f.w.View().Extent()}
-	}
-	return neighboursOf(d.Range, trusted)
-}
-
-// noteProof uses the messages that a source has delivered.
-func (f *filler) noteProof(src source, joins []moldcast.Doubt) {
-	v := f.w.View()
-	doubts := src.Doubts()
-	confirms := func(r moldcast.Range) bool {
-		r = r.Intersect(v.Extent()) // One side may be pruned, or only announced.
-		return !r.Empty() && len(f.delivered.Missing(r)) == 0 && !overlapsAny(doubts, r)
-	}
-	confirmsStored := func(r moldcast.Range) bool {
-		stored := intersect([]moldcast.Range{r}, v.Coverage())
-		return len(subtract(stored, &f.delivered)) == 0 && !overlapsAny(doubts, r)
-	}
-	trusted := f.trusted()
-	for _, d := range joins {
-		// Another join may lie between d and its anchor.
-		isLinked := func(anchor moldcast.Range) bool { return confirms(anchor) && confirmsStored(anchor.Span(d.Range)) }
-		mayHaveHoles := d.Reason == moldcast.Unconfirmed
-		if (mayHaveHoles || confirms(d.Range)) && slices.ContainsFunc(f.anchorsOf(d, trusted), isLinked) {
-			d.State = moldcast.Proved
-			f.w.SettleDoubt(d)
-			f.Proved = append(f.Proved, d)
-		}
-	}
-	var doubted moldcast.Set
-	for _, r := range doubts {
-		doubted.Add(r)
-	}
-	for _, r := range subtract(f.delivered.Ranges(), &doubted) {
-		f.proof.Messages.Add(r)
-	}
-	if archive, ok := src.(*archiveSource); ok && confirms(v.Extent()) {
-		ourEnd, hasEnded := v.Ended()
-		theirEnd, _ := archive.view.Ended()
-		hasUnsequenced := v.Info().Unsequenced+archive.view.Info().Unsequenced > 0 // They cannot be compared.
-		f.proof.All = f.proof.All || hasEnded && ourEnd == theirEnd && !hasUnsequenced
-	}
-}
-
-// noteJoin records an unchecked join before a piece is stored in a hole, unless the source
-// is known to hold this take there. Two takes may begin with the same messages. So it must
-// have matched a message above the hole, or else the one below it, on the same day.
-func (f *filler) noteJoin(hole moldcast.Hole) {
-	held := f.w.View().Coverage()
-	join := moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: withNeighbours(hole.Range, held)}
-	if len(held) == 0 {
-		join.Reason = moldcast.Replaced
-	}
-	matchesAbove := f.matched > hole.Range.Next
-	matchesBelow := f.matched > join.Range.First
-	isOtherDay := f.matchedTime != 0 && hole.Before != 0 && time.Duration(f.matchedTime-hole.Before).Abs() >= arbiter.NewDay
-	// At the end of a recording, no source can offer more than the lower side.
-	isOnlyBeginning := f.matched <= arbiter.CommonBeginning && join.Range.Next > hole.Range.Next
-	if !matchesAbove && (!matchesBelow || isOtherDay || isOnlyBeginning) {
-		f.addJoin(join)
-	}
-}
-
-func (f *filler) addJoin(join moldcast.Doubt) {
-	f.w.AddDoubt(join)
-	f.ownJoins[join.Range] = true
-}
-
-// doubtUnlinked precedes the storing of pieces. The source and the recording may each hold another take
-// beyond a doubt. If those cut a piece off from the compared messages, its whole hole is in doubt.
-func (f *filler) doubtUnlinked(src source, pieces []moldcast.Piece) {
-	doubts := src.Doubts() // A server declares more with each answer.
-	if len(doubts)+len(f.joins) == 0 {
-		return
-	}
-	var supplied moldcast.Set
-	for _, p := range pieces {
-		supplied.Add(p.Range())
-	}
-	compared := subtract(f.delivered.Ranges(), &f.stored)
-	for _, r := range supplied.Ranges() {
-		hole := moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: withNeighbours(r, f.before)}
-		links := slices.DeleteFunc(neighboursOf(r, compared), func(equal moldcast.Range) bool { return overlapsAny(doubts, equal.Span(r)) })
-		holds := func(equal moldcast.Range) bool { return !f.hasJoinBetween(r, equal) }
-		switch {
-		case len(links) == 0 && len(doubts) > 0:
-			f.addJoin(hole)
-		case len(links) > 0 && !slices.ContainsFunc(links, holds):
-			if hole.Range.First == r.First {
-				hole.Range.First = max(f.w.Floor(), 1) // One doubt covers all steps before a late join.
-			}
-			f.w.AddDoubt(hole) // The same source may still prove it with a message that is in no doubt.
-		}
-	}
-}
-
-// hasJoinBetween reports whether an open join separates the new messages r from a compared one.
-// A join that includes r has them in doubt already.
-func (f *filler) hasJoinBetween(r, equal moldcast.Range) bool {
-	way := equal.Span(r)
-	return slices.ContainsFunc(f.joins, func(d moldcast.Doubt) bool {
-		shared := way.Intersect(d.Range)
-		isOnOneSide := d.Reason == moldcast.Skipped && shared.Len() == 1
-		return !shared.Empty() && !isOnOneSide && !d.Range.Includes(r)
+// storedJoins returns the open and the accepted joins that answers can end.
+func (f *filler) storedJoins() []moldcast.Doubt {
+	return slices.DeleteFunc(f.w.View().Info().Doubts, func(d moldcast.Doubt) bool {
+		return !d.IsJoin() || d.Reason == moldcast.Replaced
 	})
 }
 
-// neighboursOf returns the nearest message of held below r, and above it. Each may be missing.
-func neighboursOf(r moldcast.Range, held []moldcast.Range) (nearest []moldcast.Range) {
-	below := sort.Search(len(held), func(i int) bool { return held[i].First >= r.First }) - 1
-	if below >= 0 {
-		next := min(held[below].Next, r.First)
-		nearest = append(nearest, moldcast.Range{First: next - 1, Next: next})
+// needsOfFaults returns the messages whose comparison may end a fault.
+func (f *filler) needsOfFaults() (ranges []moldcast.Range) {
+	needed, needsAll := f.found.Needs()
+	if needsAll {
+		needed.Add(f.w.View().Extent())
 	}
-	above := sort.Search(len(held), func(i int) bool { return held[i].Next > r.Next })
-	if above < len(held) {
-		first := max(held[above].First, r.Next)
-		nearest = append(nearest, moldcast.Range{First: first, Next: first + 1})
+	for _, r := range needed.Ranges() {
+		ranges = append(ranges, widen(r)) // A single message has no seam.
 	}
-	return nearest
+	return ranges
 }
 
-// withNeighbours widens r to the nearest messages of held.
-func withNeighbours(r moldcast.Range, held []moldcast.Range) moldcast.Range {
-	for _, neighbour := range neighboursOf(r, held) {
-		r = r.Span(neighbour)
+// prove compares what is in doubt with the source, and ends the joins that it confirms.
+func (f *filler) prove(ctx context.Context) error {
+	stored := f.storedJoins()
+	links := linker{f.w.View().Extent(), subtract(f.held.Ranges(), messagesOf(stored))}
+	wanted := f.needsOfFaults()
+	for _, d := range stored {
+		wanted = append(wanted, links.of(d)...)
 	}
-	return r
-}
-
-// findEnd learns from a source what follows the last known message, if a loss of unknown
-// size or a deleted file may have hidden that.
-func (f *filler) findEnd(ctx context.Context, src source) error {
-	v := f.w.View()
-	_, isFileLost := f.found.Needs()
-	if !isFileLost && !slices.ContainsFunc(v.Info().Doubts, isLoss) {
-		return nil
-	}
-	last := lastOf(v.Coverage(), src.Edge())
-	archive, isArchive := src.(*archiveSource)
-	if last.Empty() && isArchive && v.Feed().Name == moldcast.DefaultFeed {
-		f.adoptEnd(archive) // The fill records that nothing could be compared.
-		return nil
-	}
-	edge := intersect([]moldcast.Range{last}, src.Coverage())
-	if len(edge) == 0 {
-		return nil
-	}
-	if err := src.Reach(ctx, edge, nil); err != nil {
+	if err := f.showSeams(ctx, wanted); err != nil {
 		return err
 	}
-	if _, err := f.compare(ctx, src, edge, 0); err != nil || !f.delivered.Contains(last.Next-1) {
-		return err
+	if archive, ok := f.src.(*archiveSource); ok {
+		if err := f.combineLines(ctx, archive); err != nil {
+			return err
+		}
+		f.proof.All = f.proof.All || f.equalsArchive(archive)
 	}
-	if isArchive {
-		f.adoptEnd(archive)
-		return nil
-	}
-	return f.extendForwards(ctx, src)
-}
-
-func isLoss(d moldcast.Doubt) bool { return !d.IsJoin() && d.Reason != moldcast.Unexplained }
-
-// lastOf returns the highest messages of some ranges, at most so many.
-func lastOf(ranges []moldcast.Range, most uint64) moldcast.Range {
-	if len(ranges) == 0 {
-		return moldcast.Range{}
-	}
-	last := ranges[len(ranges)-1]
-	last.First = last.Next - moldcast.Seq(min(last.Len(), most))
-	return last
-}
-
-// adoptEnd makes the further messages of an archive holes. A loss ends if that archive has
-// seen the end, or has received a message after the loss.
-func (f *filler) adoptEnd(src *archiveSource) {
-	ours, theirs := f.w.View().Info(), src.view.Info()
-	extent := src.view.Extent()
-	if ours.HeadSeq == 0 {
-		f.w.Start(extent.First)
-	}
-	f.w.Expect(extent.Next)
-	if overlapsAny(src.Doubts(), moldcast.Range{First: max(ours.HeadSeq, 2) - 1, Next: extent.Next + 1}) {
-		return
-	}
-	var last moldcast.Stamp
-	if theirs.LastTime != nil {
-		last = moldcast.StampOf(*theirs.LastTime)
-	}
-	end, hasEnded := src.view.Ended()
-	if hasEnded && end >= f.w.View().Extent().Next {
-		f.w.Mark(moldcast.Mark{Kind: moldcast.End, Next: end, Stamp: last, Line: moldcast.AnswerLine})
-	}
-	for _, d := range ours.Doubts {
-		if isLoss(d) && (hasEnded || last > d.Time) {
-			d.State = moldcast.Proved
-			f.w.SettleDoubt(d)
-			f.Proved = append(f.Proved, d)
+	isProved := func(d moldcast.Doubt) bool { return slices.ContainsFunc(links.of(d), f.isShown) }
+	f.table.End(func(j *joins.Join) bool { return isProved(j.Doubt) })
+	for _, d := range f.storedJoins() {
+		if isProved(d) {
+			f.settle(d)
 		}
 	}
+	return nil
 }
 
-// extendForwards stores the messages of a server that follow the head. A server does not say
-// where it ends, so the loss stays open.
-func (f *filler) extendForwards(ctx context.Context, src source) error {
-	held := f.w.Held()
-	if held.Ended || lastOf(f.w.View().Coverage(), 1).Next != held.Head {
-		return nil
+// isShown reports whether r is shown to be of one take.
+func (f *filler) isShown(r moldcast.Range) bool {
+	return r.Len() > 1 && hasAll(&f.shown, joins.Seams(r))
+}
+
+func messagesOf(doubts []moldcast.Doubt) *moldcast.Set {
+	s := new(moldcast.Set)
+	for _, d := range doubts {
+		s.Add(d.Range)
 	}
-	for next := held.Head; ; next += stepMessages {
-		var pieces []moldcast.Piece
-		step := moldcast.Range{First: next, Next: next + stepMessages}
-		err := src.Fetch(ctx, []moldcast.Range{step}, func(p moldcast.Piece) error {
-			p.Time = held.HeadTime
-			pieces = append(pieces, clonePiece(p))
+	return s
+}
+
+// A linker says what the proof of a join needs.
+type linker struct {
+	extent  moldcast.Range
+	trusted []moldcast.Range // the stored messages that are in no join
+}
+
+// of returns the ranges of which one must be shown to be of one take. Some joins have no message
+// of the lines. A source that holds only such a join may be where its wrong messages came from.
+func (l linker) of(d moldcast.Doubt) (links []moldcast.Range) {
+	r := d.Range.Intersect(l.extent) // One side may be pruned, or may never have existed.
+	switch {
+	case d.HasTwoSides() && r.Len() > 1:
+		return []moldcast.Range{r}
+	case len(l.trusted) == 0:
+		return []moldcast.Range{l.extent}
+	}
+	for _, anchor := range neighboursOf(r, l.trusted) {
+		links = append(links, r.Span(anchor))
+	}
+	return links
+}
+
+// showSeams requests the seams of some ranges that no answer has shown. The ranges may be in any
+// order. An answer to a retry may lack a neighbour, so it repeats that while it makes progress.
+func (f *filler) showSeams(ctx context.Context, ranges []moldcast.Range) error {
+	var seams moldcast.Set
+	for _, r := range intersect(intersect(setOf(ranges).Ranges(), f.held), setOf(f.src.Coverage())) {
+		seams.Add(joins.Seams(r))
+	}
+	for {
+		want := subtract(seams.Ranges(), &f.shown) // The requests include the message below.
+		if len(want) == 0 {
 			return nil
-		})
-		if err != nil {
+		}
+		if err := f.src.Reach(ctx, want, nil); err != nil {
 			return err
 		}
-		slices.SortFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(a.First, b.First) })
-		if err := f.store(ctx, src, pieces); err != nil || !f.delivered.Contains(step.Next-1) {
+		before := f.shown.Count()
+		err := f.src.Fetch(ctx, want, f.held.Bounds(), f.compareAnswer)
+		if err != nil || f.shown.Count() == before {
 			return err
 		}
 	}
 }
 
-func overlapsAny(ranges []moldcast.Range, r moldcast.Range) bool {
-	return slices.ContainsFunc(ranges, r.Overlaps)
+// equalsArchive reports whether the source has the whole recording without a doubt, up to the same end.
+func (f *filler) equalsArchive(src *archiveSource) bool {
+	v := f.w.View()
+	ourEnd, hasEnded := v.Ended()
+	theirEnd, _ := src.view.Ended()
+	hasUnsequenced := v.Info().Unsequenced+src.view.Info().Unsequenced > 0 // They cannot be compared.
+	isEqual := hasAll(&f.delivered, v.Extent()) && src.declared(widen(v.Extent())).Empty()
+	return isEqual && hasEnded && ourEnd == theirEnd && !hasUnsequenced
 }
 
-// subtract returns the parts of some ranges that are not in s.
-func subtract(ranges []moldcast.Range, s *moldcast.Set) (rest []moldcast.Range) {
-	for _, r := range ranges {
-		rest = append(rest, s.Missing(r)...)
+// combineLines shows the seams at which our lines and those of another site take turns. If each site
+// has missed one of two neighbouring messages, their skips share just those two. Together
+// their lines have then delivered exactly the next number, which needs no proof.
+func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
+	for _, ours := range skipsOf(f.w.View()) {
+		for _, theirs := range skipsOf(src.view) {
+			pair := ours.Intersect(theirs)
+			if pair.Len() != 2 || pair == ours || pair == theirs {
+				continue
+			}
+			// Equal messages on both sides show that the sites have received the same take.
+			sides := []moldcast.Range{moldcast.Only(theirs.First), moldcast.Only(theirs.Next - 1)}
+			if err := f.compare(ctx, sides, nil); err != nil {
+				return err
+			}
+			lower, upper := f.w.View(), src.view
+			if pair.First == theirs.First {
+				lower, upper = upper, lower
+			}
+			isEqual := len(subtract(sides, &f.delivered)) == 0
+			if isEqual && followsOnLine(pieceAt(lower, pair.First), pieceAt(upper, pair.First+1)) {
+				f.shown.Add(joins.Seams(pair))
+			}
+		}
 	}
-	return rest
+	return nil
+}
+
+func skipsOf(v *store.View) (skips []moldcast.Range) {
+	for _, d := range v.Info().Doubts {
+		if d.Reason == moldcast.Skipped {
+			skips = append(skips, d.Range)
+		}
+	}
+	return skips
+}
+
+// followsOnLine reports whether lines have delivered two pieces in this order, on the same day.
+func followsOnLine(lower, upper moldcast.Piece) bool {
+	isFromLines := min(lower.Time, upper.Time) != 0 && (lower.Flags|upper.Flags)&moldcast.Repaired == 0
+	pause := time.Duration(upper.Time - lower.Time)
+	return isFromLines && pause >= -clockSkew && pause < arbiter.NewDay
 }

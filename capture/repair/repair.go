@@ -3,13 +3,12 @@
 //
 // A session name does not identify its messages, because a sender may restart under
 // the same name. So each source is first compared with up to 4,096 stored messages
-// on each side of every hole. One difference ends the repair. Otherwise the missing
-// messages are stored, and each fill is recorded with its source. For a venue's
-// feed, a source that has none of those messages is not used. At a venue's own server,
-// each request costs quota, so only up to 32 messages on each side are compared.
+// on each side of every hole. One difference ends the repair. For a venue's feed, a source
+// that has none of those messages is not used. At a venue's own server each request costs
+// quota, so only 32 messages on each side of one hole and the 32 highest ones are compared.
 //
-// A server may also restart during the repair. So its messages wait in a batch, and
-// are stored only after it has matched some stored messages again.
+// The missing messages are then stored by the rule of package joins (answers.go). An archive is
+// one long answer, except where it has a doubt itself. Each fill is recorded with its source.
 //
 // The messages before a late join are fetched too, if a source matches all of the
 // first 4,096 stored messages. They are optional, so a source that lacks them is only
@@ -160,12 +159,7 @@ func (j *Job) open(name string) (*store.Archive, error) {
 // Close closes the sources.
 func (j *Job) Close() {
 	for _, src := range j.sources {
-		if v, ok := src.(*venue); ok {
-			v.held.Close()
-		}
-	}
-	for _, src := range j.archives {
-		src.archive.Close() // It was only read.
+		src.Close()
 	}
 }
 
@@ -270,10 +264,10 @@ func (j *Job) restoreFiles(ctx context.Context, a *store.Archive, found verify.R
 
 // countRestored counts the messages of earlier holes that the restored segments have filled.
 func (r *Report) countRestored(holes []moldcast.Hole, held []moldcast.Range) {
-	back := intersect(rangesOf(mergeAdjacent(holes)), held)
+	back := intersect(rangesOf(mergeAdjacent(holes)), setOf(held))
 	var counted moldcast.Set
 	for _, s := range r.Segments {
-		for _, part := range intersect(back, counted.Missing(s.Bounds)) {
+		for _, part := range intersect(back, setOf(counted.Missing(s.Bounds))) {
 			r.Messages += part.Len()
 			r.Filled = append(r.Filled, store.Fill{FirstSeq: part.First, LastSeq: part.Next - 1, Source: s.Source})
 		}

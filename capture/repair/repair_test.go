@@ -75,11 +75,11 @@ func recordingFrom(t *testing.T, start moldcast.Stamp, ranges ...moldcast.Range)
 func archiveOf(t *testing.T, start moldcast.Stamp, ranges ...moldcast.Range) source {
 	t.Helper()
 	a, w := recordingFrom(t, start, ranges...)
-	return &archiveSource{a, w.View()}
+	return &archiveSource{archive: a, view: w.View()}
 }
 
-// answer starts a request server that sends the datagrams that fn returns.
-func answer(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
+// answerOnLoopback starts a request server that sends the datagrams that fn returns.
+func answerOnLoopback(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
 	t.Helper()
 	sock, err := mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0")})
 	if err != nil {
@@ -88,7 +88,7 @@ func answer(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
 	return answerOn(t, sock, fn)
 }
 
-// answerInBubble is like answer, but uses a simulated network. A slow machine cannot use
+// answerInBubble is like answerOnLoopback, but uses a simulated network. A slow machine cannot use
 // up a budget there.
 func answerInBubble(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
 	t.Helper()
@@ -138,7 +138,7 @@ func TestServerMayLackTheEdgesOrTheHole(t *testing.T) {
 			})
 			res, err := fill(t.Context(), holed(t), []source{src}, slog.New(slog.DiscardHandler))
 			if err != nil || res.failures != nil || len(res.Remaining) != test.left {
-				t.Errorf("%d..%d: %+v %v", test.from, test.next-1, res, err)
+				t.Errorf("%d..%d: %+v %v %v", test.from, test.next-1, res, res.failures, err)
 			}
 		})
 	}
@@ -234,9 +234,9 @@ func fromOtherTake(t *testing.T) {
 
 func TestSilentServerIsSkipped(t *testing.T) {
 	w := holed(t)
-	silent := answer(t, func(moldcast.Request) [][]byte { return nil })
+	silent := answerOnLoopback(t, func(moldcast.Request) [][]byte { return nil })
 	silent.budget = 50 * time.Millisecond
-	good := answer(t, func(r moldcast.Request) [][]byte {
+	good := answerOnLoopback(t, func(r moldcast.Request) [][]byte {
 		return [][]byte{packet(r.Session, r.First, min(int(r.Count), 20), message)}
 	})
 	good.budget = 5 * time.Minute // It is not used up, because every request is answered.
@@ -245,7 +245,7 @@ func TestSilentServerIsSkipped(t *testing.T) {
 		t.Fatalf("%+v %v", res, err)
 	}
 	// Without another source, the hole remains.
-	silent = answer(t, func(moldcast.Request) [][]byte { return nil })
+	silent = answerOnLoopback(t, func(moldcast.Request) [][]byte { return nil })
 	silent.budget = 50 * time.Millisecond
 	res, err = fill(t.Context(), holed(t), []source{silent}, slog.New(slog.DiscardHandler))
 	if err != nil || !errors.Is(errors.Join(res.failures...), errSilent) || len(res.Remaining) != 1 {
@@ -287,6 +287,7 @@ func TestServerMayPauseWithinItsBudget(t *testing.T) {
 	}
 }
 
+// Foreign messages that arrive before a difference shows are stored behind a join.
 func TestServerThatRestartsIsRefused(t *testing.T) {
 	t.Parallel()
 	for name, held := range map[string][]moldcast.Range{
@@ -309,8 +310,14 @@ func TestServerThatRestartsIsRefused(t *testing.T) {
 					src.budget = time.Minute
 					res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 					err = errors.Join(append(res.failures, err)...)
-					if c, _ := compare.Messages(w.View(), 1, framed(1, 300, message), true); err == nil || c.Different > 0 {
-						t.Errorf("%s, down for %v after %d answers: %d foreign messages, error %v", name, outage, answers, c.Different, err)
+					if err == nil {
+						t.Errorf("%s, down for %v after %d answers: no error", name, outage, answers)
+					}
+					for q := moldcast.Seq(1); q <= 200; q++ {
+						c, _ := compare.Messages(w.View(), q, framed(q, 1, message), true)
+						if c.Different > 0 && !w.View().IsUnchecked(moldcast.Only(q)) {
+							t.Fatalf("%s, down for %v after %d answers: message %d is foreign, and in no doubt", name, outage, answers, q)
+						}
 					}
 				})
 			}
@@ -354,7 +361,7 @@ func TestMessagesBeforeALateJoinNeverCreateAHole(t *testing.T) {
 			src.budget = time.Minute
 			res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 			if (err != nil) != (c.differs != 0) || res.failures != nil || len(res.Remaining) > 0 || res.NeverRecorded != uint64(c.wantFirst-1) || res.Messages != uint64(joined-c.wantFirst) {
-				t.Errorf("%s: %+v, %v", name, res, err)
+				t.Errorf("%s: %+v, %v, %v", name, res, res.failures, err)
 			}
 			n := int(joined + 50 - c.wantFirst)
 			if got, err := compare.Messages(w.View(), c.wantFirst, framed(c.wantFirst, n, message), true); err != nil || int(got.Same) != n {
@@ -460,7 +467,7 @@ func TestAFillNeedsAComparisonThatNoDoubtOfTheSourceCutsOff(t *testing.T) {
 		a, theirs := recordingFrom(t, 0, moldcast.Range{First: c.first, Next: 150}, moldcast.Range{First: 160, Next: 163}, moldcast.Range{First: 170, Next: 201})
 		theirs.AddDoubt(moldcast.Doubt{Reason: c.reason, Range: moldcast.Range{First: 162, Next: 171}})
 		w := recording(t, moldcast.Range{First: 1, Next: 51}, moldcast.Range{First: 150, Next: 160}, moldcast.Range{First: 162, Next: 201})
-		_, err := fill(t.Context(), w, []source{&archiveSource{a, theirs.View()}}, slog.New(slog.DiscardHandler))
+		_, err := fill(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler))
 		if info := w.View().Info(); err != nil || info.Messages != 200 || info.Verdict != c.want {
 			t.Errorf("%+v: %v, %+v", c, err, info)
 		}
@@ -474,7 +481,7 @@ func TestAFillNeedsAComparisonThatNoOwnDoubtCutsOff(t *testing.T) {
 		w := recording(t, moldcast.Range{First: 1, Next: 11}, moldcast.Range{First: 101, Next: 201})
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 101, Next: 121}})
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 9, Next: 11}})
-		res, err := fill(t.Context(), w, []source{&archiveSource{a, theirs.View()}}, slog.New(slog.DiscardHandler))
+		res, err := fill(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler))
 		if err != nil || res.Messages != 90 || w.View().IsUnchecked(moldcast.Range{First: 50, Next: 51}) != isDoubted {
 			t.Errorf("%v, %+v", err, w.View().Info())
 		}
@@ -486,28 +493,45 @@ func TestAProofNeedsAllBetweenTheDoubtAndItsAnchor(t *testing.T) {
 	w := recording(t, moldcast.Range{First: 1, Next: 201})
 	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 51, Next: 100}})
 	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 100, Next: 151}})
-	if res, err := fill(t.Context(), w, []source{&archiveSource{a, theirs.View()}}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) > 0 {
+	if res, err := fill(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) > 0 {
 		t.Errorf("%v, %+v", err, res)
 	}
 }
 
-// A capture would end a join with two sides without a look at the fill.
 func TestTheNeighboursOfAnUncomparedFillCannotProveIt(t *testing.T) {
-	a, theirs := recordingFrom(t, 0, moldcast.Range{First: 61, Next: 71})
-	w := recording(t, moldcast.Range{First: 1, Next: 51}, moldcast.Range{First: 101, Next: 201})
-	_, err := fill(t.Context(), w, []source{&archiveSource{a, theirs.View()}}, slog.New(slog.DiscardHandler))
-	if joins := w.Held().Joins; err != nil || len(joins) != 1 || joins[0].HasTwoSides() {
-		t.Errorf("%v, %v", err, joins)
+	held := []moldcast.Range{{First: 1, Next: 51}, {First: 101, Next: 201}}
+	w := recording(t, held...)
+	middle := archiveOf(t, 0, moldcast.Range{First: 61, Next: 71})
+	rest := archiveOf(t, 0, moldcast.Range{First: 1, Next: 62}, moldcast.Range{First: 71, Next: 201})
+	_, err := fill(t.Context(), w, []source{middle, rest, middle}, slog.New(slog.DiscardHandler))
+	if info := w.View().Info(); err != nil || info.Messages != 200 || info.Verdict != store.Unverified {
+		t.Errorf("%v, %+v", err, info)
 	}
 }
 
-func TestUnconfirmedMessagesAreProvedAroundAHole(t *testing.T) {
+func TestSourcesThatOverlapProveAFillTogether(t *testing.T) {
+	w := holed(t)
+	lower, upper := archiveOf(t, 0, moldcast.Range{First: 1, Next: 101}), archiveOf(t, 0, moldcast.Range{First: 100, Next: 201})
+	_, err := fill(t.Context(), w, []source{lower, upper}, slog.New(slog.DiscardHandler))
+	if info := w.View().Info(); err != nil || info.Verdict != store.Intact {
+		t.Errorf("%v, %+v", err, info)
+	}
+}
+
+func TestAJoinOfEachReasonEndsOnceItHasNoHole(t *testing.T) {
 	held := []moldcast.Range{{First: 1, Next: 51}, {First: 61, Next: 101}}
-	a, theirs := recordingFrom(t, 0, held...)
-	w := recording(t, held...)
-	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 40, Next: 70}})
-	if res, err := fill(t.Context(), w, []source{&archiveSource{a, theirs.View()}}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) != 1 {
-		t.Errorf("%v, %+v", err, res)
+	holed, whole := archiveOf(t, 0, held...), archiveOf(t, 0, moldcast.Range{First: 1, Next: 101})
+	for _, reason := range []moldcast.DoubtReason{
+		moldcast.Skipped, moldcast.Late, moldcast.Conflict, moldcast.Source, moldcast.Several, moldcast.Unconfirmed,
+	} {
+		w := recording(t, held...)
+		w.AddDoubt(moldcast.Doubt{Reason: reason, Range: moldcast.Range{First: 40, Next: 70}})
+		for proved, src := range []source{holed, whole} {
+			res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+			if err != nil || len(res.Proved) != proved || len(w.Held().Joins) != 1-proved {
+				t.Errorf("%s: %v, %+v", reason, err, res)
+			}
+		}
 	}
 }
 
@@ -533,23 +557,23 @@ func TestAProofNeedsAMessageThatIsInNoDoubt(t *testing.T) {
 }
 
 // Two takes may begin with the same messages.
-func TestAMatchOnlyBelowAHoleNeedsTheSameDayAndMoreThanTheBeginning(t *testing.T) {
+func TestAMatchOnlyBelowAHoleMustCloseIt(t *testing.T) {
 	const day = moldcast.Stamp(24 * time.Hour)
 	for name, c := range map[string]struct {
 		hole, sourceNext moldcast.Seq
 		sourceStart      moldcast.Stamp
-		want             store.Verdict
+		isInDoubt        bool
 	}{
-		"only the first message": {2, 300, 0, store.Unverified},
-		"another day":            {200, 300, day, store.Unverified},
-		"the same day":           {200, 300, 0, store.Intact},
-		"both sides":             {2, 400, day, store.Intact},
+		"only the first message": {2, 299, 0, true},
+		"another day":            {200, 299, day, true},
+		"the whole hole":         {200, 300, 0, false},
+		"both sides":             {2, 400, day, false},
 	} {
 		_, w := recordingFrom(t, 0, moldcast.Range{First: 1, Next: c.hole}, moldcast.Range{First: 300, Next: 400})
 		src := archiveOf(t, c.sourceStart, moldcast.Range{First: 1, Next: c.sourceNext})
 		_, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
-		if got := w.View().Info().Verdict; err != nil || got != c.want {
-			t.Errorf("%s: got %s and %v, want %s", name, got, err, c.want)
+		if err != nil || w.View().IsUnchecked(moldcast.Only(250)) != c.isInDoubt {
+			t.Errorf("%s: %v, %+v", name, err, w.View().Info())
 		}
 	}
 }

@@ -1,8 +1,6 @@
 package repair
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,10 +22,6 @@ const (
 	checksPerRange = 4                      // After so many, the server lacks the range.
 )
 
-// After so many requests a comparison stops asking for joins, because a server
-// may refuse a request that reaches beyond its head.
-const askingTries = 4
-
 // streamThrough is the number of unwanted messages that cost less than a login.
 const streamThrough = 10_000
 
@@ -41,10 +35,7 @@ type server struct {
 	listen func() (mcast.Socket, error)
 
 	known     moldcast.Seq // a message that it has sent; the highest one that began an answer
-	knownData []byte
-	streamErr error // of the last connection, unless a message has arrived since
-
-	unchecked moldcast.Range // that it has declared
+	streamErr error        // of the last connection, unless a message has arrived since
 }
 
 // errSilent means that a server has sent nothing for its whole budget.
@@ -87,23 +78,29 @@ func (s *server) Coverage() []moldcast.Range {
 
 func (s *server) Edge() uint64 { return edgeMessages }
 
-// Doubts is valid after Reach. Only a moldtape server declares any.
-func (s *server) Doubts() []moldcast.Range { return []moldcast.Range{s.unchecked} }
+func (*server) Close() {}
 
-// Reach waits for one message.
+// Reach waits for the first message of the server.
 func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error {
+	if s.known != 0 {
+		return nil
+	}
 	// The holes come second, because their messages cannot be stored yet.
 	first := min(checkAfter, s.budget/2)
 	if s.await(ctx, edges, first) == nil {
 		return nil
 	}
-	return s.await(ctx, slices.Concat(edges, holes), s.budget-first)
+	// A server answers from the first requested message, so the holes must not merge with their edges.
+	var near moldcast.Set
+	for _, r := range holes {
+		near.Add(widen(r))
+	}
+	return s.await(ctx, slices.Concat(subtract(edges, &near), holes), s.budget-first)
 }
 
 // await waits for any message of the ranges.
 func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.Duration) error {
-	f := s.newFetch(among, func(moldcast.Piece) error { return receiver.ErrDone })
-	f.request.Asks = true
+	f := s.newFetch(among, func(answer) error { return receiver.ErrDone })
 	f.budget = limit
 	if err := s.run(ctx, f, limit, func() error { return receiver.ErrDone }); err != nil || f.err != nil {
 		return err
@@ -112,13 +109,12 @@ func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.D
 }
 
 // Fetch fails if the server goes down.
-func (s *server) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error {
-	f, silence := s.newFetch(want, fn), checkAfter
+func (s *server) Fetch(ctx context.Context, want []moldcast.Range, stored moldcast.Range, fn func(answer) error) error {
+	f := s.newFetch(want, fn)
+	f.stored = stored
+	silence := checkAfter
 	if s.stream() {
 		silence *= 2 // A login takes several round trips.
-	}
-	if f.wanted.Count() <= witnessMessages { // A recording may grow, so this asks for new joins before each write.
-		f.asks = askingTries
 	}
 	f.budget = min(s.budget, checksPerRange*silence)
 	check := func() error { return s.await(ctx, []moldcast.Range{{First: s.known, Next: s.known + 1}}, s.budget) }
@@ -134,24 +130,15 @@ func (s *server) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldc
 	return nil
 }
 
-func (s *server) newFetch(want []moldcast.Range, deliver func(moldcast.Piece) error) *fetch {
-	f := newFetch(arbiter.Request{Session: s.session}, want, deliver)
-	f.inspect = s.inspect
-	return f
-}
-
-// inspect learns from each answer.
-func (s *server) inspect(p *arbiter.Answer) error {
-	s.streamErr = nil
-	s.unchecked = cmp.Or(p.Unchecked, s.unchecked)
-	msgs := p.Msgs
-	if data := msgs.Next(); p.First > s.known {
-		s.known = p.First
-		s.knownData = append(s.knownData[:0], data...)
-	} else if p.First == s.known && !bytes.Equal(data, s.knownData) {
-		return errRestarted(s, s.known)
+func (s *server) newFetch(want []moldcast.Range, fn func(answer) error) *fetch {
+	deliver := func(a answer) error {
+		s.streamErr = nil
+		s.known = max(s.known, a.pieces[0].First)
+		return fn(a)
 	}
-	return nil
+	f := &fetch{request: arbiter.Request{Session: s.session}, wanted: setOf(want), deliver: deliver}
+	f.source.IsServer = !s.stream()
+	return f
 }
 
 // run runs f once. It calls onSilence whenever no message has arrived for the time silence.
@@ -166,7 +153,7 @@ func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSil
 			return err
 		}
 	}
-	return f.run(ctx, cfg, s.rangesFor(&f.wanted), func(sources *receiver.Sources) (err error) {
+	return f.run(ctx, cfg, s.rangesFor(f.wanted), func(sources *receiver.Sources) (err error) {
 		if failure := sources.StreamError.Swap(nil); failure != nil {
 			s.streamErr = *failure
 		}
@@ -184,13 +171,10 @@ func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSil
 // rangesFor returns the ranges to request.
 func (s *server) rangesFor(wanted *moldcast.Set) (ranges []moldcast.Range) {
 	for _, r := range wanted.Ranges() {
-		switch last := len(ranges) - 1; {
-		case s.stream() && last >= 0 && r.First-ranges[last].Next <= streamThrough:
+		last := len(ranges) - 1
+		if s.stream() && last >= 0 && r.First-ranges[last].Next <= streamThrough {
 			ranges[last].Next = r.Next
-		case !s.stream() && r.First < s.known && s.known < r.Next:
-			// The server may lack both ends, so the requests also begin where it has answered.
-			ranges = append(ranges, moldcast.Range{First: r.First, Next: s.known}, moldcast.Range{First: s.known, Next: r.Next})
-		default:
+		} else {
 			ranges = append(ranges, r)
 		}
 	}

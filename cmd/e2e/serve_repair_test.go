@@ -113,13 +113,12 @@ func TestInterruptedRepairKeepsWhatItFilled(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	dir := holedArchive(t)
-	// The repair compares, fetches, compares again, stores, and fetches more. Then the server falls silent.
-	step := 0
+	left := 200 // The server falls silent after so many of the missing messages.
 	addr, unanswered := partialServer(t, func(q moldcast.Seq) bool {
-		if step%2 == 0 && q == holed || step%2 == 1 && missing(q) {
-			step++
+		if missing(q) {
+			left--
 		}
-		return step < 4
+		return left > 0
 	})
 	p := Start(t, dir, "repair", "E2E", "--from", addr, "--nak-budget", "1h", "--json")
 	deadline := time.Now().Add(Hang)

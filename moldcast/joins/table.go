@@ -139,6 +139,13 @@ type Shown struct {
 	Declared       moldcast.Range // The source has declared joins here, so these seams do not count.
 }
 
+// Seams returns the seams that count.
+func (s Shown) Seams() []moldcast.Range {
+	var declared moldcast.Set
+	declared.Add(Seams(s.Declared))
+	return declared.Missing(Seams(s.Range))
+}
+
 func (s Shown) covers(r moldcast.Range) bool {
 	return s.Includes(r) && !Seams(r).Overlaps(Seams(s.Declared))
 }
@@ -206,9 +213,7 @@ func (t *Table) Show(s Shown) []moldcast.Range {
 	if !slices.ContainsFunc(t.joins, func(j Join) bool { return j.Range.Overlaps(s.Range) }) {
 		return nil
 	}
-	var declared moldcast.Set
-	declared.Add(Seams(s.Declared))
-	shown := declared.Missing(Seams(s.Range))
+	shown := s.Seams()
 	for _, seams := range shown {
 		t.shown.Add(seams)
 	}

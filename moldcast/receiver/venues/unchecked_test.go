@@ -127,7 +127,9 @@ func TestADoubtOfOurServerIsNeverProved(t *testing.T) {
 					record(w)
 					w.stop()
 					for range 2 { // The second repair could prove what the first has stored.
-						if err := w.repair(); (err == nil) != (joinAt == 0) {
+						// The messages before a late join are optional, so that repair may stop at the server's join.
+						mayStop := name == "repair of late join"
+						if err := w.repair(); (err == nil) != (joinAt == 0) && (err != nil || !mayStop) {
 							w.Errorf("the result of the repair is %v", err)
 						}
 					}

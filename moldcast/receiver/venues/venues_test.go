@@ -428,7 +428,7 @@ func TestRepairSaysWhyAServerIsUseless(t *testing.T) {
 	}
 }
 
-func TestRepairStoresNothingOfAStranger(t *testing.T) {
+func TestRepairDoubtsWhatAStrangerSends(t *testing.T) {
 	each(t, groupFeeds, func(w *world) {
 		stranger := must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.66:1")}))
 		w.recordHoles()
@@ -436,10 +436,10 @@ func TestRepairStoresNothingOfAStranger(t *testing.T) {
 		w.take++
 		forged := [][]byte{w.packet(1, 71, true), w.packet(1, 294, true)}
 		w.forge.Store(new(func() { _, _ = stranger.Send(forged) }))
-		_ = w.repair()
-		if len(w.holes()) == 0 { // This compares each message.
-			w.Error("no hole remains")
+		if w.repair() == nil {
+			w.Error("the repair has succeeded")
 		}
+		w.wantForeignDoubted()
 	})
 }
 

@@ -1,0 +1,177 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/joins"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+)
+
+// This file applies the rule of package joins. Each answer is compared, admitted, stored and shown.
+
+// A target is what one fetch may store.
+type target struct {
+	holes      []moldcast.Hole
+	wanted     *moldcast.Set // the part of them that is still missing
+	unrecorded moldcast.Set  // stored messages whose source is not recorded yet
+}
+
+func newTarget(holes []moldcast.Hole) *target {
+	return &target{holes: holes, wanted: setOf(rangesOf(holes))}
+}
+
+func (f *filler) loadJoins() {
+	f.table = joins.New(f.recordJoin)
+	for _, d := range f.w.Held().Joins {
+		f.table.Load(d)
+	}
+}
+
+// recordJoin stores a join that has begun or ended. One of the current source ends without a trace.
+// An older one has a time, and is left to prove.
+func (f *filler) recordJoin(d moldcast.Doubt) {
+	switch {
+	case d.State != moldcast.Proved:
+		f.w.AddDoubt(d)
+	case d.Time == 0:
+		d.State = moldcast.Open
+		f.w.EndDoubt(d)
+	}
+}
+
+// settle ends a stored doubt.
+func (f *filler) settle(d moldcast.Doubt) {
+	d.State = moldcast.Proved
+	f.w.SettleDoubt(d)
+	f.Proved = append(f.Proved, d)
+}
+
+// compare fetches the stored messages that the source has not delivered yet, without their neighbours.
+// It returns a *ConflictError if one differs. The source must answer for them, or for the holes.
+func (f *filler) compare(ctx context.Context, stored, holes []moldcast.Range) error {
+	want := subtract(stored, &f.delivered)
+	if len(want)+len(holes) == 0 {
+		return nil
+	}
+	if err := f.src.Reach(ctx, want, holes); err != nil {
+		return err
+	}
+	return f.src.Fetch(ctx, want, moldcast.Range{}, f.compareAnswer)
+}
+
+// compareAnswer uses an answer without storing any of it.
+func (f *filler) compareAnswer(a answer) error {
+	if err := f.match(a.pieces, f.held); err != nil {
+		return err
+	}
+	before := f.delivered.Count()
+	f.show(a)
+	f.Compared += f.delivered.Count() - before
+	f.logProgress()
+	return nil
+}
+
+// match compares the pieces that have a message of stored. It returns a *ConflictError if one differs.
+func (f *filler) match(pieces []moldcast.Piece, stored *moldcast.Set) error {
+	for _, p := range pieces {
+		if !hasAny(stored, p.Range()) {
+			continue
+		}
+		c, err := compare.Messages(f.w.View(), p.First, p.Msgs, true)
+		if err != nil {
+			f.fatal = fmt.Errorf("cannot compare %v: %w", p.Range(), err)
+			return f.fatal
+		}
+		if c.Different > 0 {
+			return &ConflictError{f.w.Ref().String(), f.src.Name(), c.At}
+		}
+	}
+	return nil
+}
+
+// store stores answers in their order. They have matched what was stored when they arrived.
+func (f *filler) store(batch []answer, to *target) error {
+	defer f.recordSource(to)
+	for _, a := range batch {
+		if err := f.match(a.pieces, &f.stored); err != nil {
+			return err
+		}
+		for _, r := range intersect([]moldcast.Range{a.shown.Range}, to.wanted) {
+			f.admit(r, to, a.shown)
+		}
+		for _, p := range a.pieces {
+			if err := f.put(p, to); err != nil {
+				return err
+			}
+		}
+		f.show(a)
+	}
+	return nil
+}
+
+// admit precedes the storing of the missing messages r, and opens a join if they need one.
+func (f *filler) admit(r moldcast.Range, to *target, shown joins.Shown) {
+	fill := joins.Fill{New: r, Hole: holeOf(to.holes, r.First).Range, Shown: shown}
+	if f.held.Len() == 0 {
+		f.table.Open(moldcast.Replaced, fill.Hole)
+		return
+	}
+	for _, q := range neighboursOf(r, f.held.Ranges()) {
+		if q.First < r.First {
+			fill.HasLower = true
+			fill.Hole.First = q.Next
+		} else {
+			fill.HasUpper = true
+			fill.Hole.Next = q.First
+		}
+	}
+	f.table.Admit(fill)
+}
+
+// put stores the wanted messages of p.
+func (f *filler) put(p moldcast.Piece, to *target) error {
+	for p.Msgs.Len() > 0 {
+		r, isWanted := to.wanted.Cut(p.Range())
+		part := p.Cut(int(r.Len()))
+		if !isWanted {
+			continue
+		}
+		part.Time = cmp.Or(part.Time, interpolate(to.holes, r.First, part.Arrival))
+		if _, err := f.w.Append(part); err != nil {
+			f.fatal = fmt.Errorf("cannot store %v: %w", r, err)
+			return f.fatal
+		}
+		to.wanted.Remove(r)
+		to.unrecorded.Add(r)
+		f.held.Add(r)
+		f.stored.Add(r)
+		f.Messages += r.Len()
+	}
+	return nil
+}
+
+// recordSource stores from where the newest messages came.
+func (f *filler) recordSource(to *target) {
+	for _, r := range to.unrecorded.Ranges() {
+		f.w.Filled(store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: f.src.Name(), By: f.by})
+	}
+	to.unrecorded.Clear()
+	f.logProgress()
+}
+
+// show notes an answer whose messages equal all stored ones, and ends the joins that it completes.
+func (f *filler) show(a answer) {
+	for _, run := range intersect([]moldcast.Range{a.shown.Range}, f.held) {
+		shown := joins.Shown{Range: run, Declared: a.shown.Declared}
+		f.delivered.Add(run)
+		f.table.Show(shown)
+		for _, seams := range shown.Seams() {
+			f.shown.Add(seams)
+			f.proof.Messages.Add(moldcast.Range{First: seams.First - 1, Next: seams.Next})
+		}
+	}
+}

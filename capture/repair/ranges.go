@@ -1,0 +1,123 @@
+package repair
+
+import (
+	"cmp"
+	"math"
+	"sort"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// All lists of ranges in this file are sorted and disjoint, except that of setOf.
+
+func setOf(ranges []moldcast.Range) *moldcast.Set {
+	s := new(moldcast.Set)
+	for _, r := range ranges {
+		s.Add(r)
+	}
+	return s
+}
+
+// subtract returns the parts of some ranges that are not in s.
+func subtract(ranges []moldcast.Range, s *moldcast.Set) (rest []moldcast.Range) {
+	for _, r := range ranges {
+		rest = append(rest, s.Missing(r)...)
+	}
+	return rest
+}
+
+// intersect returns the parts of some ranges that are in s.
+func intersect(ranges []moldcast.Range, s *moldcast.Set) []moldcast.Range {
+	return subtract(ranges, setOf(subtract(ranges, s)))
+}
+
+// hasAny reports whether s has a part of r.
+func hasAny(s *moldcast.Set, r moldcast.Range) bool {
+	part, isHeld := s.Cut(r)
+	return isHeld || part != r
+}
+
+func hasAll(s *moldcast.Set, r moldcast.Range) bool { return len(s.Missing(r)) == 0 }
+
+// widen adds one number to each end of r.
+func widen(r moldcast.Range) moldcast.Range {
+	return moldcast.Range{First: max(r.First, 2) - 1, Next: min(r.Next, math.MaxUint64-1) + 1}
+}
+
+// lastOf returns the highest messages of some ranges, at most so many.
+func lastOf(ranges []moldcast.Range, most uint64) moldcast.Range {
+	if len(ranges) == 0 {
+		return moldcast.Range{}
+	}
+	last := ranges[len(ranges)-1]
+	last.First = last.Next - moldcast.Seq(min(last.Len(), most))
+	return last
+}
+
+// neighboursOf returns the nearest message of held below r, and above it. Each may be missing.
+func neighboursOf(r moldcast.Range, held []moldcast.Range) (nearest []moldcast.Range) {
+	below := sort.Search(len(held), func(i int) bool { return held[i].First >= r.First }) - 1
+	if below >= 0 {
+		next := min(held[below].Next, r.First)
+		nearest = append(nearest, moldcast.Range{First: next - 1, Next: next})
+	}
+	above := sort.Search(len(held), func(i int) bool { return held[i].Next > r.Next })
+	if above < len(held) {
+		first := max(held[above].First, r.Next)
+		nearest = append(nearest, moldcast.Range{First: first, Next: first + 1})
+	}
+	return nearest
+}
+
+// edgesOf returns the parts of common that are nearest to each hole, on both sides.
+// size is a power of 2, and each part reaches to the next multiple of it.
+func edgesOf(holes, common []moldcast.Range, size moldcast.Seq) []moldcast.Range {
+	var near moldcast.Set
+	for _, h := range holes {
+		i := sort.Search(len(common), func(i int) bool { return common[i].First >= h.Next })
+		if i > 0 {
+			next := common[i-1].Next
+			near.Add(moldcast.Range{First: max(1, (next-1)&^(size-1)), Next: next})
+		}
+		if i < len(common) {
+			first := common[i].First
+			near.Add(moldcast.Range{First: first, Next: min(first|(size-1), math.MaxUint64-1) + 1})
+		}
+	}
+	return intersect(common, &near)
+}
+
+// mergeAdjacent merges holes that touch, whatever their reasons.
+func mergeAdjacent(holes []moldcast.Hole) (merged []moldcast.Hole) {
+	for _, h := range holes {
+		if n := len(merged); n > 0 && merged[n-1].Range.Next == h.Range.First {
+			merged[n-1].Range.Next, merged[n-1].After = h.Range.Next, h.After
+		} else {
+			merged = append(merged, h)
+		}
+	}
+	return merged
+}
+
+func rangesOf(holes []moldcast.Hole) (ranges []moldcast.Range) {
+	for _, h := range holes {
+		ranges = append(ranges, h.Range)
+	}
+	return ranges
+}
+
+// holeOf returns the hole that contains q.
+func holeOf(holes []moldcast.Hole, q moldcast.Seq) moldcast.Hole {
+	return holes[sort.Search(len(holes), func(i int) bool { return holes[i].Range.Next > q })]
+}
+
+// interpolate estimates the time of message q from the neighbours of its hole.
+// It returns fallback if the hole has none.
+func interpolate(holes []moldcast.Hole, q moldcast.Seq, fallback moldcast.Stamp) moldcast.Stamp {
+	h := holeOf(holes, q)
+	if h.Before == 0 || h.After == 0 {
+		return cmp.Or(h.Before, h.After, fallback)
+	}
+	step := float64(h.After-h.Before) / (float64(h.Range.Len()) + 1)
+	return h.Before + moldcast.Stamp(step*float64(q-h.Range.First+1))
+}

@@ -1,0 +1,209 @@
+package repair
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/store"
+)
+
+const dayLength = 40 // messages
+
+// A quietDay is a feed that is so quiet that each loss is a skip. If restart is not 0, the sender
+// restarts after that message, and then sends the whole day with other bytes.
+type quietDay struct {
+	t       *testing.T
+	random  *rand.Rand
+	archive *store.Archive
+	name    string
+	restart moldcast.Seq
+}
+
+func textOf(take int) func(moldcast.Seq) string {
+	return func(q moldcast.Seq) string { return fmt.Sprint(take, " ", q) }
+}
+
+// site records the messages for which takeOf returns a take, as a capture would.
+func (d *quietDay) site(name string, takeOf func(moldcast.Seq) int) *store.Recording {
+	session, _ := moldcast.ParseSession("S")
+	w, err := d.archive.Record(store.Ref{Channel: d.name + name, Session: session})
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	var last moldcast.Seq
+	for q := moldcast.Seq(1); q <= dayLength; q++ {
+		take := takeOf(q)
+		if take == 0 {
+			continue
+		}
+		if last != 0 && q > last+1 {
+			w.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: last, Next: q + 1}})
+		}
+		at := moldcast.Stamp(take*dayLength+int(q)) * 10 * second
+		if _, err := w.Append(moldcast.Piece{First: q, Msgs: framed(q, 1, textOf(take)), Time: at, Arrival: at}); err != nil {
+			d.t.Fatal(err)
+		}
+		last = q
+	}
+	return w
+}
+
+func (d *quietDay) repair(w *store.Recording, sources ...source) {
+	_, _ = fill(d.t.Context(), w, sources, slog.New(slog.DiscardHandler)) // The verdict shows what has failed.
+}
+
+func (d *quietDay) archiveOf(w *store.Recording) source {
+	return &archiveSource{archive: d.archive, view: w.View()}
+}
+
+// serverOf answers like a moldtape node, and loses some answers.
+func (d *quietDay) serverOf(w *store.Recording) source {
+	losses := rand.New(rand.NewPCG(d.random.Uint64(), 0))
+	return answerInBubble(d.t, func(r moldcast.Request) [][]byte {
+		count := min(int(w.View().UpToJoin(r.Range()).Len()), 5)
+		msgs, n, _ := w.View().Append(nil, r.First, count, 1000, true)
+		if n == 0 || losses.IntN(8) == 0 {
+			return nil
+		}
+		return [][]byte{append(moldcast.AppendHeader(nil, r.Session, r.First, uint16(n)), msgs...)}
+	})
+}
+
+// venue holds a part of each take. It changes to the second one, or falls silent, after some answers.
+func (d *quietDay) venue() source {
+	oldest := moldcast.Seq(1 + d.random.IntN(dayLength)/(1+d.random.IntN(9)))
+	firstAnswers, allAnswers := d.random.IntN(20), d.random.IntN(100)
+	return answerInBubble(d.t, func(r moldcast.Request) [][]byte {
+		firstAnswers--
+		allAnswers--
+		take, held := 2, moldcast.Range{First: oldest, Next: dayLength + 1}
+		if firstAnswers > 0 {
+			take, held = 1, moldcast.Range{First: 1, Next: d.restart + 1}
+		}
+		if !held.Contains(r.First) || allAnswers < 0 {
+			return nil
+		}
+		return [][]byte{packet(r.Session, r.First, min(int(r.Range().Intersect(held).Len()), 5), textOf(take))}
+	})
+}
+
+// wantMixDoubted checks that an open join covers each seam between two takes.
+func (d *quietDay) wantMixDoubted(w *store.Recording) {
+	var lastTake byte
+	var last moldcast.Seq
+	c := w.View().Cursor(1)
+	for p, err := c.NextHeld(); err != io.EOF; p, err = c.NextHeld() {
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		for q := p.First; p.Msgs.Len() > 0; q++ {
+			take := p.Msgs.Next()[0]
+			if pair := (moldcast.Range{First: last, Next: q + 1}); last != 0 && take != lastTake && w.View().UpToJoin(pair) == pair {
+				d.t.Fatalf("%v: the takes change between %d and %d without a doubt: %+v", w.Ref(), last, q, w.View().Info())
+			}
+			lastTake, last = take, q
+		}
+	}
+}
+
+func eachQuietDay(t *testing.T, days int, play func(*quietDay)) {
+	for i := range days {
+		synctest.Test(t, func(t *testing.T) {
+			a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer a.Close()
+			play(&quietDay{t: t, random: envtest.Rand(1, uint64(i)), archive: a, name: fmt.Sprint("day", i)})
+		})
+	}
+}
+
+func TestTwoSitesThatMissDifferentMessagesProveEachOther(t *testing.T) {
+	t.Parallel()
+	eachQuietDay(t, envtest.Scaled(200, 10), func(d *quietDay) {
+		missedBy := map[moldcast.Seq]int{}
+		for q := moldcast.Seq(2); q < dayLength; q++ {
+			missedBy[q] = d.random.IntN(4)
+		}
+		without := func(site int) func(moldcast.Seq) int {
+			return func(q moldcast.Seq) int {
+				if missedBy[q] == site {
+					return 0
+				}
+				return 1
+			}
+		}
+		a, b := d.site("a", without(1)), d.site("b", without(2))
+		d.repair(a, d.archiveOf(b))
+		d.repair(b, d.archiveOf(a))
+		for _, w := range []*store.Recording{a, b} {
+			if info := w.View().Info(); info.Verdict != store.Intact || info.Messages != dayLength {
+				t.Errorf("%v: %+v", w.Ref(), info)
+			}
+		}
+	})
+}
+
+func TestNoSeriesOfRepairsHidesARestart(t *testing.T) {
+	t.Parallel()
+	eachQuietDay(t, envtest.Scaled(300, 20), func(d *quietDay) {
+		d.restart = moldcast.Seq(5 + d.random.IntN(20))
+		var sites []*store.Recording
+		for i := range 3 {
+			cutAfter := d.restart - moldcast.Seq(d.random.IntN(4))
+			backAt := cutAfter + moldcast.Seq(2+d.random.IntN(6))
+			sites = append(sites, d.site(fmt.Sprint("site", i), func(q moldcast.Seq) int {
+				switch {
+				case q == cutAfter || q < cutAfter && d.random.IntN(8) > 0:
+					return 1
+				case q == backAt || q > backAt && d.random.IntN(8) > 0:
+					return 2
+				}
+				return 0
+			}))
+		}
+		if d.meet(sites) {
+			return
+		}
+		for range 8 {
+			w := sites[d.random.IntN(3)]
+			var sources []source
+			for range 1 + d.random.IntN(2) {
+				other := sites[d.random.IntN(3)] // The recording itself stands for a backup.
+				switch kind := d.random.IntN(3); {
+				case kind == 0 || other == w:
+					sources = append(sources, d.archiveOf(other))
+				case kind == 1:
+					sources = append(sources, d.serverOf(other))
+				default:
+					sources = append(sources, d.venue())
+				}
+			}
+			d.repair(w, sources...)
+			d.wantMixDoubted(w)
+		}
+	})
+}
+
+// meet reports whether one site returns with exactly the number after which another was cut off.
+// No received packet shows such a restart.
+func (d *quietDay) meet(sites []*store.Recording) bool {
+	for _, a := range sites {
+		for _, b := range sites {
+			for _, skip := range skipsOf(a.View()) {
+				lower, upper := pieceAt(a.View(), skip.First), pieceAt(b.View(), skip.First+1)
+				if upper.Time != 0 && lower.Msgs.Next()[0] < upper.Msgs.Next()[0] {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}

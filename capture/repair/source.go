@@ -1,0 +1,93 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/joins"
+)
+
+const edgeMessages = 4096 // the usual result of source.Edge
+
+// errOtherTake is wrapped by each error that shows a source to have other messages.
+var errOtherTake = errors.New("another take")
+
+// ConflictError means that a source has different messages under the same numbers.
+type ConflictError struct {
+	Session, Source string
+	Seq             moldcast.Seq // the first message that was found to differ
+}
+
+func (e *ConflictError) Error() string {
+	return fmt.Sprintf("%s: message %d of %s differs from the stored one; the source has another take, so it is not used", e.Session, e.Seq, e.Source)
+}
+
+func (e *ConflictError) Unwrap() error { return errOtherTake }
+
+// A source holds messages of the session. Lists of ranges are sorted and disjoint.
+type source interface {
+	// Name is recorded with each fill.
+	Name() string
+
+	// Reach precedes Fetch. It fails if the source answers for none of the ranges.
+	Reach(ctx context.Context, edges, holes []moldcast.Range) error
+
+	// Fetch passes answers to fn until it has all wanted messages that the source holds. The
+	// requests include their neighbours, if those lie within stored. An error of fn ends the call.
+	Fetch(ctx context.Context, want []moldcast.Range, stored moldcast.Range, fn func(answer) error) error
+
+	// Edge is a power of 2. The messages from a hole to its next multiple are compared.
+	Edge() uint64
+
+	// Coverage lists what the source may hold.
+	Coverage() []moldcast.Range
+
+	Close()
+}
+
+// An answer holds consecutive messages of one take.
+type answer struct {
+	pieces []moldcast.Piece // Their Time is 0 if it is unknown.
+	shown  joins.Shown
+	bytes  int // of memory
+}
+
+// A collector groups packets into answers.
+type collector struct {
+	deliver func(answer) error
+	answer  answer
+}
+
+// add copies p. Its range must be the end of shown.
+func (c *collector) add(p moldcast.Piece, shown joins.Shown) error {
+	const pieceBytes = 64 // the memory of a piece without its messages
+	a := &c.answer
+	continues := p.First == a.shown.Next && shown.Declared == a.shown.Declared
+	if !continues || a.bytes >= batchBytes {
+		if err := c.flush(); err != nil {
+			return err
+		}
+	}
+	a.pieces = append(a.pieces, clonePiece(p))
+	a.shown = joins.Shown{Range: a.shown.Span(shown.Range), Declared: shown.Declared}
+	a.bytes += pieceBytes + len(p.Msgs.Framed())
+	return nil
+}
+
+// flush ends an answer.
+func (c *collector) flush() error {
+	a := c.answer
+	c.answer = answer{}
+	if len(a.pieces) == 0 {
+		return nil
+	}
+	return c.deliver(a)
+}
+
+func clonePiece(p moldcast.Piece) moldcast.Piece {
+	p.Msgs = moldcast.MessagesOf(slices.Clone(p.Msgs.Framed()), p.Msgs.Len())
+	return p
+}
