@@ -48,7 +48,7 @@ func (a *Arbiter) mayBeStandby(r *run) bool {
 func (a *Arbiter) takesOver(r *run) bool {
 	t := r.home
 	if r.data == 0 {
-		return r.First == t.known
+		return r.First == t.head
 	}
 	reaches := r.First <= t.known || r.sender.near(r.First, t.known, nearPackets)
 	unopposed := r.different == 0 && r.rivalAt == 0
@@ -65,22 +65,15 @@ func (a *Arbiter) continuesReset(r *run) bool {
 // The conditions of judgePlace.
 
 // marksBelowHead reports whether heartbeats or ends below the head arrive after a pause, or
-// from a new address. They may be from a restart or from a late copy, so they are never accepted.
+// contradict their line. They may be from a restart or from a late copy, so they are never accepted.
 func (r *run) marksBelowHead() bool {
-	return r.onlyLaterMarks() && r.Next < r.home.head && (!r.homeLive || r.stranger)
+	return r.onlyLaterMarks() && r.Next < r.home.head && (!r.homeLive || r.sender.denies == r.home.head)
 }
 
 // onlyFillsAfterPause reports whether r begins in a hole of a silent take, with nothing
 // to compare. A restart looks the same, so it is judged like a run that goes back.
 func (r *run) onlyFillsAfterPause() bool {
 	return !r.homeLive && r.fills > 0 && r.same+r.different == 0
-}
-
-// unconfirmedJump reports whether r is too far above the head to be believed yet.
-// After a pause, a jump is expected, so two packets in a row are enough.
-func (a *Arbiter) unconfirmedJump(r *run, e evidence) bool {
-	expected := !r.homeLive && r.streak >= 2
-	return a.jumps(r.First, r.home.known) && !e.confirmed && !expected
 }
 
 // awaitsReset reports whether a slower line may still deliver a reset that explains the jump to r.
@@ -108,11 +101,17 @@ func (a *Arbiter) seamless(r *run) bool {
 // Such a run needs a probe.
 func (a *Arbiter) mayHaveMissedRestart(r *run) bool {
 	onlyLoaded := r.home.active == 0
-	skips := r.First > r.home.known
-	skipsOnItsLine := skips && (r.known || r.stranger)
-	changedInPause := !r.homeLive && (skips || r.newPort)
-	unchecked := r.skipsUnchecked() && !a.leadsOtherLines(r)
-	return onlyLoaded || a.nextDay(r) || skipsOnItsLine || changedInPause || unchecked
+	skips := r.First > r.home.known || r.skipsUnchecked()
+	return onlyLoaded || a.nextDay(r) || r.newPort || skips && !a.leadsOtherLines(r)
+}
+
+// mayBeTestSender reports whether r has messages from a new address, and does not simply continue
+// its home. Unless the old address has stopped, they must not displace the venue's messages.
+func (a *Arbiter) mayBeTestSender(r *run) bool { return r.stranger && r.data > 0 && !a.takesOver(r) }
+
+// hasLivePredecessor reports whether another address on the line of r has continued its home since r began.
+func (r *run) hasLivePredecessor() bool {
+	return slices.ContainsFunc(r.home.sendersOn(r.sender.line), func(o *sender) bool { return o.lastActive().Sub(r.began) > maxDelay })
 }
 
 // skipsUnchecked reports whether r would begin with an unchecked join.
@@ -126,12 +125,17 @@ func (a *Arbiter) leadsOtherLines(r *run) bool {
 // onNewLine reports whether r is on a line on which no sender follows its home.
 func (r *run) onNewLine() bool { return !r.known && !r.stranger }
 
-// changesAddressInSilence reports whether r follows a silence, before which another address had sent last on its line.
+// changesAddressInSilence reports whether r follows a silence, before which another address had sent.
+// Of a stored take, only the addresses and the time of its highest message are known.
 func (a *Arbiter) changesAddressInSilence(r *run) bool {
-	snd := r.sender
-	sentLater := func(o *sender) bool { return o.lastActive() > snd.lastActive() }
-	pause := time.Duration(r.packets[0].Stamp - r.home.lastStamp)
-	return pause > 3*a.interval() && slices.ContainsFunc(r.home.sendersOn(snd.line), sentLater)
+	snd, t := r.sender, r.home
+	if time.Duration(r.packets[0].Stamp-t.lastStamp) <= 3*a.interval() {
+		return false
+	}
+	if known := snd.session.storedSenders; t.active == 0 {
+		return len(known) > 0 && !slices.Contains(known, snd.addr)
+	}
+	return slices.ContainsFunc(t.sendersOn(snd.line), func(o *sender) bool { return o.lastActive() > snd.lastActive() })
 }
 
 // The conditions of judgeBack.

@@ -2,6 +2,7 @@ package arbiter_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -41,7 +42,10 @@ func newVenue(t *testing.T, seed uint64) *venue {
 	v.size = oneOf(v.world, 1, 10)
 	v.lags = make([]time.Duration, cfg.Lines)
 	v.cut = make([]bool, cfg.Lines)
-	v.note("feed %q, %d lines, %d servers, import %v, size %d", name, cfg.Lines, len(v.servers), cfg.Offline, v.size)
+	if cfg.Lines == 2 {
+		v.lags[random.IntN(2)] = oneOf(v.world, 0, 0, 200*time.Millisecond, 2500*time.Millisecond, 8*time.Second)
+	}
+	v.note("feed %q, lags %v, %d servers, import %v, size %d", name, v.lags, len(v.servers), cfg.Offline, v.size)
 	return v
 }
 
@@ -121,6 +125,11 @@ func (v *venue) goOn() {
 	v.repeat(moldcast.Heartbeat, oneOf(v.world, 0, 0, 1, 6))
 }
 
+// outlastLag sends heartbeats until the slowest line has delivered all earlier packets.
+func (v *venue) outlastLag() {
+	v.repeat(moldcast.Heartbeat, int((slices.Max(v.lags)+time.Second-1)/time.Second))
+}
+
 // leaveBehind lets a host repeat a heartbeat or an end, until the venue returns to it.
 func (v *venue) leaveBehind(host byte, kind moldcast.Kind, next Seq) {
 	v.note("host %d keeps sending the kind %v with %d", host, kind, next)
@@ -173,6 +182,8 @@ func (t *take) looksSound() bool {
 	return len(t.joins) == 0 && len(t.held.Missing(Range{First: t.first, Next: max(t.end, t.held.Bounds().Next)})) == 0
 }
 
+func (t *take) isOfTestSender() bool { return t.letters['a'] == nil && t.letters['x'] != nil }
+
 func (v *venue) fail(seed uint64) {
 	v.t.Errorf("seed %d: %s\n%s", seed, v.story, v.summary())
 }
@@ -181,7 +192,11 @@ var ordinaryDays = map[string]func(*venue){
 	"a failover and back": func(v *venue) {
 		for range 1 + v.random.IntN(3) {
 			v.host = 3 - v.host
-			v.repeat(moldcast.Heartbeat, oneOf(v.world, 0, 0, 1, 5))
+			heartbeats := oneOf(v.world, 0, 0, 1, 5)
+			v.repeat(moldcast.Heartbeat, heartbeats)
+			if heartbeats > 0 {
+				oneOf(v.world, v.upgrade, func() {})()
+			}
 			v.goOn()
 			oneOf(v.world, v.upgrade, v.goOn, func() {})()
 		}
@@ -198,11 +213,33 @@ var ordinaryDays = map[string]func(*venue){
 		}
 	},
 	"the old site still sends the end of yesterday": func(v *venue) {
-		v.leaveBehind(2, oneOf(v.world, moldcast.End, moldcast.Heartbeat), oneOf[Seq](v.world, 1, 30, 300, 5000, 500_000))
+		yesterday := oneOf[Seq](v.world, 1, 30, 300, 5000, 500_000)
+		v.leaveBehind(2, oneOf(v.world, moldcast.End, moldcast.Heartbeat), yesterday)
 		v.goOn()
 		v.repeat(moldcast.Heartbeat, 2)
+		v.outlastLag()
 		oneOf(v.world, v.upgrade, v.goOn)()
 		v.wait(time.Duration(v.random.IntN(900)) * time.Millisecond)
+		v.goOn()
+		v.repeat(moldcast.Heartbeat, 1)
+		v.goOn() // Only later messages show a restarted node which site is the old one.
+		if v.next == yesterday {
+			v.sendMessages(1)
+		}
+	},
+	"a test sender uses the name": func(v *venue) {
+		if !v.hasEnd || v.cfg.Offline { // An import keeps all that nothing contradicts.
+			return
+		}
+		v.sendMessages(10)
+		pace := oneOf(v.world, time.Millisecond, 300*time.Millisecond)
+		first := oneOf[Seq](v.world, 1, 5000)
+		for i := range Seq(oneOf(v.world, 3, 40)) {
+			q := first + 5*i
+			v.after(time.Duration(i)*pace, func() { v.deliver(packet(0, 9, 'x', Range{First: q, Next: q + 5})) })
+		}
+		v.goOn()
+		v.repeat(moldcast.Heartbeat, 15)
 		v.goOn()
 	},
 	"heartbeats follow the end": func(v *venue) {
@@ -216,15 +253,9 @@ var ordinaryDays = map[string]func(*venue){
 			}
 		}
 	},
-	"a line lags, and the other one is cut": func(v *venue) {
+	"one line is cut": func(v *venue) {
 		if len(v.lags) == 1 {
 			return
-		}
-		lag := oneOf(v.world, 200*time.Millisecond, 2500*time.Millisecond, 8*time.Second)
-		v.note("line B lags by %v", lag)
-		for v.lags[1] < lag {
-			v.lags[1] += 200 * time.Millisecond
-			v.repeat(moldcast.Heartbeat, 1)
 		}
 		for range 1 + v.random.IntN(2) {
 			v.goOn()
@@ -232,10 +263,19 @@ var ordinaryDays = map[string]func(*venue){
 			v.note("line %d is cut", line)
 			v.cut[line] = true
 			v.goOn()
+			failsOver := v.random.IntN(3) == 0
+			if failsOver {
+				v.host++
+			}
+			v.goOn()
 			v.repeat(moldcast.Heartbeat, v.random.IntN(6))
+			if !failsOver { // A line proves a join only with the packets of one address.
+				oneOf(v.world, v.upgrade, func() {})()
+			}
 			v.note("it returns")
 			v.cut[line] = false
 			v.goOn()
+			v.outlastLag()
 			if v.arbiter.Contradicts(0) || v.arbiter.Contradicts(1) {
 				v.t.Errorf("the lines seem to conflict: %s", v.story)
 			}
@@ -252,6 +292,7 @@ func TestDayOnWhichEveryMessageArrivesIsOneTakeWithoutADoubt(t *testing.T) {
 				v.goOn()
 				play(v)
 				v.finish()
+				v.takes = slices.DeleteFunc(v.takes, (*take).isOfTestSender)
 				if len(v.takes) != 1 || !v.isBest(v.takes[0]) {
 					v.fail(seed)
 				}
@@ -289,6 +330,7 @@ var daysWithASign = map[string]func(*venue){
 		heartbeats := oneOf(v.world, 1, 2, 5)
 		v.repeat(moldcast.Heartbeat, heartbeats)
 		if heartbeats == 5 {
+			v.outlastLag()
 			oneOf(v.world, v.upgrade, func() {})()
 		}
 		v.setCut(true)
@@ -300,8 +342,10 @@ var daysWithASign = map[string]func(*venue){
 		}
 	},
 	"another address continues after a silence": func(v *venue) {
-		v.repeat(moldcast.Heartbeat, 20) // A take of a few packets is closed in a silence.
-		v.wait(oneOf[time.Duration](v.world, 4, 30) * v.interval())
+		v.wait(oneOf[time.Duration](v.world, 4, 30)*v.interval() + slices.Max(v.lags))
+		if !v.cfg.Offline { // An import stores no addresses.
+			oneOf(v.world, v.upgrade, func() {})()
+		}
 		v.host++
 		v.letter++
 		v.serve()

@@ -12,7 +12,7 @@ const (
 	// NewDay is the silence after which a session name is assumed to be reused.
 	NewDay = 12 * time.Hour
 
-	// takeoverWait is how long a stream must pause before another address replaces it.
+	// takeoverWait is how long a stream must pause before an announced reset replaces it.
 	takeoverWait = 20 * time.Millisecond
 
 	// lineWait is how long a new line waits for slower lines to reach its first packet.
@@ -136,7 +136,7 @@ func (a *Arbiter) weigh(r *run, force bool) (e evidence) {
 	e.unopposed = e.final && r.rivals == 0 && r.rivalAt.Sub(r.began) < maxDelay
 	switch {
 	case r.streak >= confirmPackets:
-		e.confirmed = !r.stranger || e.final || a.now.Sub(max(r.began, r.rivalAt)) >= takeoverWait
+		e.confirmed = true
 	case r.different >= confirmPackets:
 		e.confirmed = e.final // Two senders use the name at the same time.
 	default:
@@ -193,7 +193,7 @@ func (a *Arbiter) judgePlace(r *run, e evidence) verdict {
 		return evidence{final: e.final}.ifConfirmed(wait) // Only messages can show their take.
 	case a.goesBack(r.First, r.from), r.onlyFillsAfterPause():
 		return a.judgeBack(r, e)
-	case a.unconfirmedJump(r, e):
+	case a.jumps(r.First, r.home.known) && !e.confirmed:
 		return e.ifConfirmed(wait)
 	case a.awaitsReset(r, e):
 		return wait
@@ -263,10 +263,17 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 		return wait
 	case match == Different:
 		return "a source of repairs holds other messages than the archive"
-	case match == Unknown && a.nextDay(r) && (r.data > 0 || r.First != r.home.known):
+	case match == Same:
+		return join
+	case a.nextDay(r) && (r.data > 0 || r.First != r.home.known):
 		return "the session was silent for 12 hours"
-	case match == Unknown && r.home.end != 0 && r.First > r.home.end+maxRepeat && r.data > 0:
+	case r.home.end != 0 && r.First > r.home.end+maxRepeat && !r.onlyEnds():
 		return e.alone().ifConfirmed(followsEnd)
+	case !a.mayBeTestSender(r):
+	case !e.final:
+		return wait
+	case r.hasLivePredecessor():
+		return "another sender uses the session name at the same time"
 	}
 	return join
 }
@@ -299,7 +306,7 @@ func (a *Arbiter) otherTake(snd *sender, restarted bool) (found *Take, pending b
 // join adds the run of snd to its home.
 func (a *Arbiter) join(snd *sender) {
 	r, t := snd.run, snd.run.home
-	if a.changesAddressInSilence(r) {
+	if r.First <= t.head && a.changesAddressInSilence(r) { // A skip after a silence is a join anyway.
 		t.unsure = t.head
 	}
 	packets := a.endRun(snd)
@@ -370,6 +377,7 @@ func (a *Arbiter) move(snd *sender, t *Take) {
 	packets := a.endRun(snd)
 	snd.previous = snd.position
 	snd.suspect = ""
+	snd.reached = 0
 	snd.denies = 0
 	snd.conflicts = 0
 	snd.position = position{take: t, high: t.number(r.First), port: r.port, active: a.now}

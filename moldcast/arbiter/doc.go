@@ -36,9 +36,10 @@
 // compared. Then the highest stored message and one of the run are requested
 // (probe.go). If a source holds both, the run continues the take. If the stored
 // one differs, the run is a new take. Without a proof it is a new take only after
-// 12 hours of silence, or if the other lines stay below a new line for 10 seconds.
-// So are messages more than 100 above the End of Session, but they leave the old take
-// in doubt. Any other number above the end withdraws it. A run that arrived within
+// 12 hours of silence, if the other lines stay below a new line for 10 seconds, or if the
+// old address goes on beside a new one.
+// So are messages or heartbeats more than 100 above the End of Session, but they leave
+// the old take in doubt. Any other number above the end withdraws it. A run that arrived within
 // 100 ms of the highest stored message, and near it, needs no proof.
 //
 // A source of repairs may hold another take. Package joins has the rule for its answers.

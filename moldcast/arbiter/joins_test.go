@@ -2,7 +2,6 @@ package arbiter_test
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -150,18 +149,12 @@ func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
 func TestOrdinaryDayHasNoOpenJoin(t *testing.T) {
 	t.Parallel()
 	var joins uint64
-	cutOff := 0
 	for seed := range uint64(envtest.Scaled(2000, 40)) {
 		w := lossyWorld(t, seed)
 		s := w.sender('a', 0, 1)
 		restart := func() {
 			joins += w.arbiter.Counters.UncheckedJoins
 			oneOf(w, w.stop, w.kill)()
-			for _, take := range w.takes { // Only the command repair ends these, if the stop has cut off their proof.
-				before := len(take.joins)
-				take.joins = slices.DeleteFunc(take.joins, func(d moldcast.Doubt) bool { return d.Reason == moldcast.Unconfirmed })
-				cutOff += before - len(take.joins)
-			}
 			s.upTo(s.next+Seq(w.random.IntN(2)*w.random.IntN(3000))).idle(moldcast.Heartbeat, w.random.IntN(3))
 			w.start()
 		}
@@ -190,9 +183,6 @@ func TestOrdinaryDayHasNoOpenJoin(t *testing.T) {
 		if got := fmt.Sprint(w.takes); got != want || len(w.takes[0].joins) > 0 {
 			t.Errorf("seed %d: %s with the joins %v", seed, got, w.takes[0].joins)
 		}
-	}
-	if cutOff > envtest.Scaled(5, 1) {
-		t.Errorf("a stop has left %d doubts", cutOff)
 	}
 	t.Logf("%d joins were proved after they were reported", joins)
 }

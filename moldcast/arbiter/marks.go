@@ -49,14 +49,13 @@ func (t *Take) hasOvertaken(snd *sender) bool {
 	return slices.ContainsFunc(t.sendersOn(snd.line), func(o *sender) bool { return o != snd && o.messageAt > snd.report.since })
 }
 
-// isDeniedBy reports whether the heartbeat or end p lies below a message that its line has
-// delivered, and is not only out of order. A line without a known sender may have delivered all.
+// isDeniedBy reports whether the heartbeat or end p lies below the head and below an earlier packet
+// of its line, and is not only out of order. Of a take that is only loaded, no earlier packet is known.
 func (t *Take) isDeniedBy(snd *sender, p *Packet) bool {
 	if p.First >= t.head || time.Duration(p.Stamp-t.headStamp) <= maxDelay {
 		return false
 	}
-	senders := t.sendersOn(snd.line)
-	return len(senders) == 0 || slices.ContainsFunc(senders, func(o *sender) bool { return p.First < max(o.high, o.last.high) })
+	return t.active == 0 || slices.ContainsFunc(t.sendersOn(snd.line), func(o *sender) bool { return p.First < o.reached })
 }
 
 // isStandingDenial reports whether snd has repeated p for two heartbeat intervals, in which nobody
@@ -82,16 +81,16 @@ func (t *Take) sendersOn(line int) []*sender {
 }
 
 // noteDenial reports a join if p continues or ends t at a head that is in doubt.
-// equal says that p repeats a stored message, which removes the doubt.
+// A packet that repeats a stored message removes the doubt. equal says that this is known already.
 func (t *Take) noteDenial(snd *sender, p *Packet, equal bool) {
 	if t.lowest == 0 || snd.denies != t.head && t.unsure != t.head {
 		return
 	}
 	switch {
-	case equal:
+	case equal, t.compare(p) == Same:
 	case p.Kind == moldcast.Data && p.Range().Next > t.head:
 		snd.suspect = moldcast.Skipped
-	case p.Kind == moldcast.End && p.First == t.head && t.end == 0:
+	case p.Kind == moldcast.End && p.First == t.head && (t.end == 0 || snd.denies == t.head):
 		t.noteUnchecked(moldcast.Skipped, t.joinOfHead(true))
 	default:
 		return
@@ -110,11 +109,11 @@ func (t *Take) joinOfHead(isLast bool) moldcast.Range {
 }
 
 // isLeftOver reports whether r is the End of a session that was never received, while
-// another address sends another session on its line.
+// another address sends on its line.
 func (a *Arbiter) isLeftOver(r *run) bool {
 	snd := r.sender
 	isNewSite := func(o *sender) bool { return o.line == snd.line && o.addr != snd.addr }
 	return r.packets[0].Kind == moldcast.End && slices.ContainsFunc(a.sessions, func(s *session) bool {
-		return s != snd.session && a.recent(s.active) && slices.ContainsFunc(s.senders, isNewSite)
+		return a.recent(s.active) && slices.ContainsFunc(s.senders, isNewSite)
 	})
 }

@@ -43,7 +43,7 @@ type sender struct {
 	last      position         // before its last pause
 	stamp     moldcast.Stamp   // of its newest packet
 	storedAt  moldcast.Instant // when it last delivered a new message
-	messageAt moldcast.Instant // when it last continued a take with messages, new or not
+	messageAt moldcast.Instant // when it last delivered messages to a take, new or not
 	run       *run             // nil unless packets wait for a decision
 	rejected  *run             // the last one, without its packets
 	size      int              // the most messages in one packet
@@ -54,6 +54,7 @@ type sender struct {
 	stretch stretch
 	suspect moldcast.DoubtReason // if set, its next new message makes a join with this reason
 	report  report
+	reached moldcast.Seq // the highest next number of its packets in its take
 	denies  moldcast.Seq // the head that its heartbeat or end has contradicted, or 0
 
 	repeatable bool // of its newest packet; see feed.Packet
@@ -251,8 +252,7 @@ func (a *Arbiter) paused(since moldcast.Stamp, p *Packet) bool {
 	return since != 0 && time.Duration(p.Stamp-since) > a.Silence()
 }
 
-// senderOf finds or adds the sender of p. In a full table it replaces one that
-// follows no take. It returns nil if there is none.
+// senderOf finds or adds the sender of p. It returns nil if the table is full.
 func (a *Arbiter) senderOf(s *session, p *Packet) *sender {
 	for _, snd := range s.senders {
 		if snd.line == p.Line && snd.addr == p.Sender.Addr() {
@@ -260,14 +260,7 @@ func (a *Arbiter) senderOf(s *session, p *Packet) *sender {
 		}
 	}
 	if len(s.senders) >= a.limits.senders {
-		i := slices.IndexFunc(s.senders, func(snd *sender) bool { return !a.recent(snd.active) })
-		if i < 0 {
-			return nil
-		}
-		if s.senders[i].run != nil {
-			a.reject(s.senders[i])
-		}
-		s.senders = slices.Delete(s.senders, i, i+1)
+		return nil
 	}
 	snd := &sender{session: s, line: p.Line, addr: p.Sender.Addr(), since: s.seniorityOf(p.Sender.Addr(), a.now)}
 	s.senders = append(s.senders, snd)
@@ -388,8 +381,9 @@ func (a *Arbiter) beginRun(snd *sender, p *Packet) {
 
 // continueRejected lets r inherit the evidence of a run that it exactly continues.
 // On a very quiet feed, each packet of a restart arrives after the previous run was rejected.
+// The same holds for a slow test sender beside the venue.
 func (r *run) continueRejected(old *run) {
-	if old != nil && old.home == r.home && old.Next == r.First && r.home.active <= old.began {
+	if old != nil && old.home == r.home && old.Next == r.First && (r.stranger || r.home.active <= old.began) {
 		r.First = old.First
 		r.consecutive = true
 		r.streak = old.streak
@@ -484,9 +478,6 @@ func (a *Arbiter) agree(r *run) {
 	r.agreeing++
 	if r.different < 2 {
 		r.streak = 0
-	}
-	if r.agreeing >= confirmPackets && r.different < 2 {
-		r.different = 0 // One damaged packet among equal ones is not a restart.
 	}
 	// A restarted sender may begin with the same messages. They are kept for its
 	// take, and nothing new waits behind them.

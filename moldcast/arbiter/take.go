@@ -278,11 +278,21 @@ func (t *Take) accept(snd *sender, p *Packet) {
 	t.history.include(p.Stamp)
 	t.firstStamp = cmp.Or(t.firstStamp, p.Stamp)
 	t.lastStamp = p.Stamp
+	snd.reached = max(snd.reached, p.Range().Next)
 	if p.Range().Next > snd.high || p.First == snd.high {
 		t.advance(snd, p)
 	}
+	if t.session.runs > 0 {
+		t.session.noteRival(snd, p, a.now)
+	}
+	if p.Kind == moldcast.Data {
+		snd.messageAt = a.now
+		if t.claim.yieldsTo(snd, p) {
+			t.withdraw(snd)
+		}
+	}
 	equal := t.repeatsStored(p, same)
-	t.noteDenial(snd, p, equal || p.proved)
+	t.noteDenial(snd, p, equal)
 	t.link(snd, p, equal)
 	switch {
 	case p.Kind != moldcast.Data:
@@ -306,10 +316,12 @@ func (t *Take) accept(snd *sender, p *Packet) {
 	}
 }
 
-// reportAddress calls Config.Sent for the first messages that snd delivers to t.
+// reportAddress calls Config.Sent for the first packet that snd delivers to t. While the head is
+// in doubt, a heartbeat is not enough, so that a restart of this node finds that doubt again.
 func (t *Take) reportAddress(snd *sender, p *Packet) {
 	report := t.arbiter.cfg.Sent
-	if snd.reportedTo != t && p.Kind == moldcast.Data && report != nil {
+	counts := p.Kind == moldcast.Data || p.First == t.head && t.unsure != t.head
+	if snd.reportedTo != t && counts && report != nil {
 		snd.reportedTo = t
 		report(t.rec, p.Sender.Addr())
 	}
@@ -362,7 +374,6 @@ func (t *Take) advance(snd *sender, p *Packet) {
 	a, next := t.arbiter, p.Range().Next
 	if p.Kind == moldcast.Data {
 		snd.high = next
-		snd.messageAt = a.now
 		snd.port = p.Sender.Port()
 	}
 	if snd.line < len(t.patience) {
@@ -371,11 +382,9 @@ func (t *Take) advance(snd *sender, p *Packet) {
 	snd.passed = snd.newest
 	snd.newest = p.First
 	snd.active, t.active = a.now, a.now
-	if t.session.runs > 0 {
-		t.session.noteRival(snd, p, a.now)
-	}
 	c := &t.claim
-	if c.isContradicted(snd, p, a.now) || t.endsBefore(p) {
+	goesBack := snd == c.by && next < c.mark.Next && a.now.Sub(c.at) > maxDelay
+	if goesBack || t.endsBefore(p) {
 		t.withdraw(snd)
 	}
 	if p.Kind == moldcast.Data && t.end == 0 && next >= c.mark.Next {
@@ -383,16 +392,9 @@ func (t *Take) advance(snd *sender, p *Packet) {
 	}
 }
 
-// isContradicted reports whether p lies below c, and is not only out of order. It must be of
-// the same sender, or hold the messages of another address on that line.
-func (c *claim) isContradicted(snd *sender, p *Packet, now moldcast.Instant) bool {
-	if c.by == nil || c.by.line != snd.line || p.Range().Next >= c.mark.Next {
-		return false
-	}
-	if snd == c.by {
-		return now.Sub(c.at) > maxDelay
-	}
-	return p.Kind == moldcast.Data
+// yieldsTo reports whether p lies below c, and is from another address on the same line.
+func (c *claim) yieldsTo(snd *sender, p *Packet) bool {
+	return c.by != nil && c.by != snd && c.by.line == snd.line && p.Range().Next < c.mark.Next
 }
 
 // withdraw cancels the claim because of a packet of snd, and with it the messages that only it announced.
@@ -401,6 +403,7 @@ func (t *Take) withdraw(snd *sender) {
 	if real := max(t.head, t.first, c.from); c.by != nil && real < t.known {
 		t.forgetAbove(snd, real)
 		t.known = real
+		t.edge = point{t.head, t.headStamp}
 	}
 	t.claim = claim{}
 	t.end, t.ended = 0, false
@@ -421,6 +424,9 @@ func (t *Take) forgetAbove(snd *sender, q moldcast.Seq) {
 func (t *Take) mark(snd *sender, m moldcast.Mark) {
 	a := t.arbiter
 	newEnd := m.Kind == moldcast.End && t.end == 0 && m.Next >= t.head
+	if newEnd {
+		t.forgetAbove(snd, min(m.Next, t.known))
+	}
 	if newEnd || m.Next > t.known {
 		if t.claim.by == nil {
 			t.claim.from = t.known
@@ -434,7 +440,6 @@ func (t *Take) mark(snd *sender, m moldcast.Mark) {
 	switch {
 	case newEnd:
 		t.end = m.Next
-		t.forgetAbove(snd, t.end)
 		t.known = max(t.end, t.first, t.head)
 	case m.Kind == moldcast.Heartbeat:
 		t.rec.Mark(m)

@@ -106,6 +106,9 @@ type server struct {
 func newWorld(t testing.TB, cfg arbiter.Config, seed uint64) *world {
 	w := &world{t: t, cfg: cfg, random: envtest.Rand(seed, 1), now: 1, servers: make([]server, len(cfg.Gap.Sources))}
 	w.cfg.Unchecked = func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).addJoin(d) }
+	if !cfg.Offline {
+		w.cfg.Sent = func(r arbiter.Recording, addr netip.Addr) { r.(*take).senders = append(r.(*take).senders, addr) }
+	}
 	w.cfg.Proved = func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) }
 	w.events = btree.NewG(8, func(a, b event) bool { return a.at < b.at || a.at == b.at && a.serial < b.serial })
 	w.start()
@@ -315,7 +318,7 @@ func (t *take) reopen() arbiter.Stored {
 	}
 	h.Joins = slices.Clone(t.joins)
 	t.closed = false
-	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h}
+	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h, Senders: t.senders}
 	if len(t.times) > 0 {
 		stored.History = arbiter.History{From: slices.Min(slices.Collect(maps.Values(t.times))), To: t.time, Holds: t.holds}
 	}
@@ -349,6 +352,7 @@ type take struct {
 	current, closed bool
 	joins           []moldcast.Doubt // the open ones
 	pieces          []piece
+	senders         []netip.Addr
 	ringFrom        Seq // older messages were stored before the last start
 }
 
