@@ -12,7 +12,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -58,15 +59,15 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.EnsureDefaults()
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
-	cfg.Receiver.Arbiter.Unchecked = func(r arbiter.Recording, d moldcast.Doubt) { r.(*recording).unchecked(d) }
-	cfg.Receiver.Arbiter.Proved = func(r arbiter.Recording, d moldcast.Doubt) { r.(*recording).EndDoubt(d) }
-	cfg.Receiver.Arbiter.Sent = func(r arbiter.Recording, addr netip.Addr) { r.(*recording).AddSender(addr) }
+	cfg.Receiver.Arbiter.Unchecked = func(r merge.Recording, d moldcast.Doubt) { r.(*recording).unchecked(d) }
+	cfg.Receiver.Arbiter.Proved = func(r merge.Recording, d moldcast.Doubt) { r.(*recording).EndDoubt(d) }
+	cfg.Receiver.Arbiter.Sent = func(r merge.Recording, addr netip.Addr) { r.(*recording).AddSender(addr) }
 	cfg.Receiver.Lines = len(cfg.Lines)
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)
 	c.health.lines = make([]condition, len(cfg.Lines))
 	if c.feed.Name != moldcast.DefaultFeed {
-		cfg.Receiver.Peers.Take = func(req arbiter.Request) soup.Take {
+		cfg.Receiver.Peers.Take = func(req fill.Request) soup.Take {
 			channel, f := c.sink.place(req.Unit)
 			return soup.Take{Channel: channel, Feed: f, From: req.From, To: req.To}
 		}
@@ -173,8 +174,8 @@ func (c *Channel) step(now moldcast.Instant) error {
 // warnOfUnstarted names the units for which Config.UntilEnd does not wait, because they may never send.
 func (c *Channel) warnOfUnstarted() {
 	for t := range c.receiver.Arbiter.Takes {
-		if !t.Ended() && !t.HasMessages() {
-			c.log.Warn("--until-end does not wait for a session without messages, so its later messages are not recorded", "session", t.Session())
+		if !t.Ended && !t.HasMessages() {
+			c.log.Warn("--until-end does not wait for a session without messages, so its later messages are not recorded", "session", t.Name)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
@@ -47,7 +47,7 @@ func (c *Channel) noteDrops(now moldcast.Instant) {
 	d.total = total
 	d.noticed = c.clock.Wall()
 	for t := range c.receiver.Arbiter.Takes {
-		if t.Current() {
+		if t.Current {
 			recordingOf(t).noteDrop()
 		}
 	}
@@ -89,8 +89,8 @@ func (r *recording) noteUndecided(undecided bool) {
 
 // noteTail stores the highest gap. The archive does not know a gap that only an End of
 // Session has announced, until that end is confirmed.
-func (r *recording) noteTail(t *arbiter.Take) {
-	if g, ok := t.Gaps().Highest(); ok && t.Repairing() {
+func (r *recording) noteTail(t *merge.Take) {
+	if g, ok := t.Gaps.Highest(); ok && t.Repairing() {
 		r.Expect(g.Next)
 	}
 }

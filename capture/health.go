@@ -7,7 +7,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
@@ -106,7 +106,7 @@ type health struct {
 
 	sessionLimit condition
 
-	warned   arbiter.Counters // at the last warning about counters
+	warned   merge.Counters // at the last warning about counters
 	warnedAt moldcast.Instant
 }
 
@@ -118,7 +118,7 @@ func (c *Channel) watchGaps(now moldcast.Instant) {
 		if rec := recordingOf(t); now >= rec.lag.due {
 			rec.lag.note(now, rec.Recording)
 			rec.noteTail(t)
-			rec.noteUndecided(t.Undecided())
+			rec.noteUndecided(t.Undecided)
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/store"
 )
@@ -19,7 +20,7 @@ type Rate struct {
 
 type sample struct {
 	at       moldcast.Instant
-	counters arbiter.Counters
+	counters merge.Counters
 }
 
 func (c *Channel) sample(now moldcast.Instant) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/store"
@@ -136,7 +137,7 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	return loaded{rec: rec, held: rec.Held()}
 }
 
-func (s *sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
+func (s *sink) Create(id arbiter.ID, cause string) (merge.Recording, error) {
 	channel, _ := s.place(id.Unit)
 	s.channel.creating.Store(true)
 	rec, err := s.archive.RecordNew(channel, id.Session)
@@ -210,20 +211,20 @@ type recording struct {
 	lag             lag
 }
 
-func recordingOf(t *arbiter.Take) *recording { return t.Recording().(*recording) }
+func recordingOf(t *merge.Take) *recording { return t.Recording.(*recording) }
 
 // Compare reads old messages into the archive's cache in the background.
-func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
+func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
 	for s := r.sink; ; time.Sleep(time.Millisecond) {
 		c, err := compare.Messages(r.View(), first, m, false)
 		if err != store.ErrCold {
-			return arbiter.MatchOf(c.Same, c.Different)
+			return merge.MatchOf(c.Same, c.Different)
 		}
 		if s.reading.CompareAndSwap(false, true) {
 			go r.read(first, m.Clone()) // The end of the channel does not wait for it.
 		}
 		if time.Since(s.stopping) > stopReadWait {
-			return arbiter.Pending
+			return merge.Pending
 		}
 	}
 }
@@ -237,7 +238,7 @@ func (r *recording) read(first moldcast.Seq, m moldcast.Messages) {
 	}
 }
 
-// Sample implements arbiter.Sampler.
+// Sample implements fill.Sampler.
 func (r *recording) Sample() (moldcast.Piece, error) { return r.View().Cursor(1).NextHeld() }
 
 func (r *recording) Mark(m moldcast.Mark) {
@@ -309,13 +310,13 @@ func (r *recording) hintFor(lost moldcast.Range, reason moldcast.HoleReason) str
 }
 
 // Close works in the background, because it waits for a sync.
-func (r *recording) Close(t, next *arbiter.Take) {
+func (r *recording) Close(t, next *merge.Take) {
 	s := r.sink
 	if next != nil {
 		r.replaced = true
 		r.Supersede(recordingOf(next).Ref().String())
-		if !r.ended && next.Session() != t.Session() && !s.feed.Dated() {
-			r.log.Warn("the sender has begun another session without an End of Session", "next", next.Session())
+		if !r.ended && next.Name != t.Name && !s.feed.Dated() {
+			r.log.Warn("the sender has begun another session without an End of Session", "next", next.Name)
 		}
 	}
 	r.noteTail(t)
@@ -333,7 +334,7 @@ func (r *recording) Close(t, next *arbiter.Take) {
 }
 
 // storeStats stores the quality of the lines with the recording.
-func (r *recording) storeStats(t *arbiter.Take) {
+func (r *recording) storeStats(t *merge.Take) {
 	c := r.sink.channel
 	measured := t.Stats()
 	stats, _ := json.Marshal(CaptureStats{c.lineStatus(measured), secondsOf(&measured.Repair)}) // All fields can be encoded.

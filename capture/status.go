@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -34,7 +35,7 @@ type Status struct {
 	Sockets    []SocketStatus         `json:"sockets"`
 	Recovering []receiver.Recovering  `json:"recovering"`
 	Venues     []receiver.VenueStatus `json:"request_servers,omitempty"` // in the venue's own protocol
-	arbiter.Counters
+	merge.Counters
 	Storage  Storage         `json:"storage"`
 	Acks     *AckStatus      `json:"acks,omitempty"`
 	Sessions []SessionStatus `json:"sessions"`
@@ -336,7 +337,7 @@ func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionSta
 		rec := recordingOf(t)
 		st := rec.status()
 		st.LagSeconds = rec.lag.age(now, st.DurableSeq).Seconds()
-		st.Timing = &Timing{t.SettleTime().Seconds(), t.Gaps().RoundTrip().Seconds()}
+		st.Timing = &Timing{t.SettleTime().Seconds(), t.Gaps.RoundTrip().Seconds()}
 		list = append(list, st)
 	}
 	return list
@@ -360,11 +361,11 @@ func (c *Channel) openGaps() *OpenGaps {
 		if !t.Repairing() {
 			continue
 		}
-		for g := range t.Gaps().Gaps {
+		for g := range t.Gaps.Gaps {
 			o.Gaps++
 			o.Messages += g.Len()
 			if len(o.Ranges) < maxRanges {
-				o.Ranges = append(o.Ranges, OpenGap{t.Session(), recordingOf(t).Ref().Take, g.First, g.Next - 1, c.wall(g.Opened), g.Tries})
+				o.Ranges = append(o.Ranges, OpenGap{t.Name, recordingOf(t).Ref().Take, g.First, g.Next - 1, c.wall(g.Opened), g.Tries})
 			}
 		}
 	}

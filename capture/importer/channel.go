@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 )
@@ -34,7 +35,7 @@ type channel struct {
 	latest, previous moldcast.Stamp // the highest time, and that of the last packet
 	offered          moldcast.Stamp // of the last packet, even if the file has no times
 	lastOnLine       [moldcast.AnswerLine]position
-	held             []*arbiter.Packet // see outlier.go
+	held             []*merge.Packet // see outlier.go
 }
 
 // channel finds or adds a channel. Each feed has its own, even under the same name.
@@ -46,9 +47,9 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 	c := &channel{im: im, name: name, feed: props, now: 1, marks: knownMarks{counts: map[uint64]markCount{}}}
 	c.arbiter = arbiter.New(arbiter.Config{
 		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Budget: gap.Forever},
-		Refused:   func(r arbiter.Recording, p *arbiter.Packet) { r.(*take).refuse(p) },
-		Unchecked: func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).AddDoubt(d) },
-		Proved:    func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) },
+		Refused:   func(r merge.Recording, p *merge.Packet) { r.(*take).refuse(p) },
+		Unchecked: func(r merge.Recording, d moldcast.Doubt) { r.(*take).AddDoubt(d) },
+		Proved:    func(r merge.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) },
 	}, sink{c})
 	im.channels = append(im.channels, c)
 	return c
@@ -66,7 +67,7 @@ func lineIn(groups *[]string, group string) uint8 {
 }
 
 // offer advances the clock to a packet and passes it to the arbiter.
-func (c *channel) offer(p *arbiter.Packet) {
+func (c *channel) offer(p *merge.Packet) {
 	if p.Origin.Untimed {
 		c.advance(untimedStep)
 	} else {
@@ -83,7 +84,7 @@ func (c *channel) offer(p *arbiter.Packet) {
 }
 
 // addAnswer is add for the answer of a request server.
-func (c *channel) addAnswer(p *arbiter.Packet) error {
+func (c *channel) addAnswer(p *merge.Packet) error {
 	c.releaseAll()
 	c.arbiter.OfferAnswer(c.now, p)
 	return c.im.err

@@ -175,7 +175,7 @@ func (im *importer) readFiles(ctx context.Context) error {
 func (im *importer) reportUnusedResent() {
 	const text = "channel %s: %d resent messages lie outside the recordings or lack evidence, and were not stored; import the lines first, or keep the group with --filter G:P --feed raw"
 	for _, c := range im.channels {
-		switch n := c.arbiter.UnusedResent; {
+		switch n := c.arbiter.Counters.UnusedResent; {
 		case n == 0:
 		case len(im.takes) == 0:
 			im.report.faultf("", text, c.name, n)

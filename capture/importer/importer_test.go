@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
@@ -24,7 +24,7 @@ func start(t *testing.T, dir string) (next func() error) {
 		}
 	})
 	im.current = new(file)
-	c, p := im.channel("C", feed.MoldUDP64{}), &arbiter.Packet{Origin: new(arbiter.Origin)}
+	c, p := im.channel("C", feed.MoldUDP64{}), &merge.Packet{Origin: new(merge.Origin)}
 	p.Session, _ = moldcast.ParseSession("S")
 	p.Msgs = moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("message")), 1)
 	return func() (err error) {

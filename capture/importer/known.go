@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -151,7 +151,7 @@ func (k knownRecording) isNear(f *capfile.Flow, s *streams) bool {
 	return slices.ContainsFunc(s.sightings, func(seen sighting) bool {
 		began := seen.destinations[f.Dst]
 		nearest := min(max(began, k.from), k.to)
-		return time.Duration(began-nearest).Abs() < arbiter.NewDay
+		return time.Duration(began-nearest).Abs() < joins.NewDay
 	})
 }
 

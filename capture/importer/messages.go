@@ -12,7 +12,7 @@ import (
 	"github.com/klauspost/readahead"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/feed"
 )
@@ -134,8 +134,8 @@ type packer struct {
 	clock   clock
 	size    int // the limit of len(framed)
 
-	packet arbiter.Packet // First is 0 before the first message.
-	origin arbiter.Origin
+	packet merge.Packet // First is 0 before the first message.
+	origin merge.Origin
 	framed []byte
 	count  int // messages in framed
 }
@@ -157,7 +157,7 @@ func (k *packer) add(seq moldcast.Seq, m *message) error {
 	}
 	if k.count == 0 {
 		k.packet.First, k.packet.Stamp = seq, at
-		k.origin = arbiter.Origin{} // A literal with all fields would be copied, which is slower.
+		k.origin = merge.Origin{} // A literal with all fields would be copied, which is slower.
 		k.origin.Pos = m.pos
 		k.origin.Untimed = m.Time == 0
 		k.origin.Arrival = arrival

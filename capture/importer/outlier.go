@@ -6,9 +6,11 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/joins"
 )
 
-// A silence of arbiter.NewDay begins a new take, but one wrong time must neither split a day
+// A silence of joins.NewDay begins a new take, but one wrong time must neither split a day
 // nor join two. So a packet that is so far from its predecessor waits for its followers, and
 // moldcast.JudgeTime compares it with its neighbours. The arbiter judges an outlier by the time
 // of a neighbour, but its own time is stored.
@@ -28,19 +30,19 @@ type position struct {
 	next  moldcast.Seq // 0 if the packet has no number
 }
 
-func positionOf(p *arbiter.Packet) position {
+func positionOf(p *merge.Packet) position {
 	return position{p.Stamp, arbiter.ID{Session: p.Session, Unit: p.Unit}, p.Range().Next}
 }
 
-func (at position) continuesWith(p *arbiter.Packet) bool {
+func (at position) continuesWith(p *merge.Packet) bool {
 	isNear := at.next <= p.First && p.First-at.next <= maxLost
 	return at.next != 0 && at.id == positionOf(p).id && isNear
 }
 
-func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < arbiter.NewDay }
+func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < joins.NewDay }
 
 // add imports a packet, which must have an Origin. An error ends the import.
-func (c *channel) add(p *arbiter.Packet) error {
+func (c *channel) add(p *merge.Packet) error {
 	if len(c.held) == 0 && !c.isSuspicious(p) {
 		c.offer(p)
 		return c.im.err
@@ -53,7 +55,7 @@ func (c *channel) add(p *arbiter.Packet) error {
 }
 
 // isSuspicious is also true for the first packet of a file.
-func (c *channel) isSuspicious(p *arbiter.Packet) bool {
+func (c *channel) isSuspicious(p *merge.Packet) bool {
 	return !p.Origin.Untimed && (c.previous == 0 || !sameDay(c.previous, p.Stamp))
 }
 
@@ -69,7 +71,7 @@ func (c *channel) releaseFirst() {
 	c.held = c.held[1:]
 	before, after := c.neighboursOf(p)
 	isFar := c.isSuspicious(p) && !sameDay(before, p.Stamp)
-	if isFar && moldcast.JudgeTime(before, p.Stamp, after, arbiter.NewDay/2) == moldcast.Outlier {
+	if isFar && moldcast.JudgeTime(before, p.Stamp, after, joins.NewDay/2) == moldcast.Outlier {
 		c.im.report.notef("%s: channel %s: the packet at sequence %d has the wrong time %s; it is stored, but begins no new take",
 			c.im.current.Name, c.name, p.First, p.Stamp.Time().UTC().Format(time.RFC3339))
 		p.Origin.Time = p.Stamp
@@ -79,7 +81,7 @@ func (c *channel) releaseFirst() {
 }
 
 // neighboursOf returns two times to compare p with. Both are its own if it has no neighbours.
-func (c *channel) neighboursOf(p *arbiter.Packet) (before, after moldcast.Stamp) {
+func (c *channel) neighboursOf(p *merge.Packet) (before, after moldcast.Stamp) {
 	isFirst, isLast := c.previous == 0, len(c.held) == 0
 	switch {
 	case !isFirst && !isLast:
@@ -93,14 +95,14 @@ func (c *channel) neighboursOf(p *arbiter.Packet) (before, after moldcast.Stamp)
 }
 
 // isContinued reports whether the next packet on the line of p continues its numbers.
-func (c *channel) isContinued(p *arbiter.Packet) bool {
-	i := slices.IndexFunc(c.held, func(q *arbiter.Packet) bool { return q.Line == p.Line && q.Unit == p.Unit })
+func (c *channel) isContinued(p *merge.Packet) bool {
+	i := slices.IndexFunc(c.held, func(q *merge.Packet) bool { return q.Line == p.Line && q.Unit == p.Unit })
 	return i >= 0 && positionOf(p).continuesWith(c.held[i])
 }
 
 // ignoreOutliers corrects the times of a stored take. An outlier keeps its own time in the
 // archive, so the take would otherwise seem to reach into another day.
-func (t *take) ignoreOutliers(held *moldcast.Held, h *arbiter.History) {
+func (t *take) ignoreOutliers(held *moldcast.Held, h *merge.History) {
 	const reach = maxHeld * maxLost // messages that hold maxHeld packets
 	coverage := t.View().Coverage()
 	if len(coverage) == 0 {

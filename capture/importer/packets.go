@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 )
 
@@ -41,7 +41,7 @@ func (im *importer) importCapture(ctx context.Context, f *file, s *streams) erro
 	f.lacksTimes = slices.ContainsFunc(f.FrameNotes, func(n capfile.Note) bool {
 		return n.Kind == capfile.TimeMissing || n.Kind == capfile.TimeInterpolated
 	})
-	c := captureReader{im: im, file: f, streams: s, out: arbiter.Packet{Origin: new(arbiter.Origin)}}
+	c := captureReader{im: im, file: f, streams: s, out: merge.Packet{Origin: new(merge.Origin)}}
 	err := im.readPackets(ctx, f, c.add)
 	if bad, ok := errors.AsType[*capfile.FormatError](err); ok {
 		problem := strings.TrimSuffix(bad.Err.Error()+": "+bad.Detail, ": ")
@@ -59,7 +59,7 @@ type captureReader struct {
 
 	flow    *capfile.Flow // of the current packet
 	target  target        // of flow
-	out     arbiter.Packet
+	out     merge.Packet
 	session moldcast.Session // of the last accepted packet
 }
 
@@ -127,7 +127,7 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 		c.file.mayBeExport = true
 	}
 	c.session = out.Session
-	*out.Origin = arbiter.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: isUntimed, Arrival: out.Stamp, Line: to.line}
+	*out.Origin = merge.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: isUntimed, Arrival: out.Stamp, Line: to.line}
 	out.Resent = (out.Resent || c.flow.Resends) && !to.isOrphan
 	if out.Resent && out.Reset {
 		return nil // It is the group's own.
@@ -141,7 +141,7 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 }
 
 // sessionOf returns the name by which --session selects p. In a dated feed, that selects a UTC day.
-func (c *channel) sessionOf(p *arbiter.Packet) moldcast.Session {
+func (c *channel) sessionOf(p *merge.Packet) moldcast.Session {
 	if c.feed.Dated() {
 		return c.feed.DateName(p.Unit, p.Stamp)
 	}

@@ -9,7 +9,9 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 )
@@ -64,7 +66,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 			return nil, err
 		}
 		last := v.Info().LastTime
-		running := last != nil && s.offered.Time().Sub(*last) < arbiter.NewDay
+		running := last != nil && s.offered.Time().Sub(*last) < joins.NewDay
 		if v.Feed() == f && (inFile[ref.Session] || running) {
 			found = append(found, ref)
 		}
@@ -114,7 +116,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	return stored, nil
 }
 
-func (s sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
+func (s sink) Create(id arbiter.ID, cause string) (merge.Recording, error) {
 	channel, f := s.place(id.Unit)
 	name := id.Session
 	previous, _ := capture.CurrentTake(s.im.archive, channel, name) // Load has reported a failure already.
@@ -142,7 +144,7 @@ func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
 	if !s.feed.Dated() || s.feed.Counts == feed.CountsArrivals {
 		return
 	}
-	horizon := s.offered + moldcast.Stamp(arbiter.NewDay)
+	horizon := s.offered + moldcast.Stamp(joins.NewDay)
 	for _, name := range slices.Compact([]moldcast.Session{created.Session, s.feed.DateName(unit, horizon)}) {
 		refs, _ := s.im.archive.Takes(created.Channel, name) // Load has reported a failure already.
 		for _, ref := range refs {
@@ -193,9 +195,9 @@ func (t *take) check(err error) {
 	}
 }
 
-func (t *take) history() arbiter.History {
+func (t *take) history() merge.History {
 	from, to := timesOf(t.View())
-	return arbiter.History{From: from, To: to, Holds: t.holds}
+	return merge.History{From: from, To: to, Holds: t.holds}
 }
 
 // timesOf returns the times of the first and the last message, or else that of the first mark, or 0.
@@ -207,9 +209,9 @@ func timesOf(v *store.View) (from, to moldcast.Stamp) {
 	return m.Stamp, m.Stamp
 }
 
-func (t *take) holds(p *arbiter.Packet) bool {
+func (t *take) holds(p *merge.Packet) bool {
 	stored, err := t.View().Cursor(p.First).Next()
-	return err == nil && stored.Time == cmp.Or(p.Origin.Time, p.Stamp) && t.Compare(p.First, p.Msgs) == arbiter.Same
+	return err == nil && stored.Time == cmp.Or(p.Origin.Time, p.Stamp) && t.Compare(p.First, p.Msgs) == merge.Same
 }
 
 // line converts a line of the channel, because the take may have other groups.
@@ -296,9 +298,9 @@ func (t *take) compare(r *reader, first moldcast.Seq, m moldcast.Messages) compa
 	return c
 }
 
-func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
+func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
 	c := t.compare(&t.waiting, first, m)
-	return arbiter.MatchOf(c.Same, c.Different)
+	return merge.MatchOf(c.Same, c.Different)
 }
 
 // CompareRecent also reads the disk, so that no conflict passes as a duplicate.
@@ -307,7 +309,7 @@ func (t *take) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, dif
 	return 0, t.compare(&t.accepted, first, m).Different
 }
 
-func (t *take) refuse(p *arbiter.Packet) {
+func (t *take) refuse(p *merge.Packet) {
 	c := t.compare(&t.accepted, p.First, p.Msgs)
 	t.used = true
 	t.result.Duplicates += uint64(c.Same)
@@ -334,14 +336,14 @@ func (t *take) Lose(moldcast.Range, moldcast.HoleReason) {}
 // take the current one. Close decides about new takes.
 func (t *take) SetCurrent(bool) {}
 
-func (t *take) Close(closed, next *arbiter.Take) {
+func (t *take) Close(closed, next *merge.Take) {
 	if !t.created {
 		return
 	}
 	t.created = false
-	t.Recording.SetCurrent(closed.Current())
+	t.Recording.SetCurrent(closed.Current)
 	// A stray take replaces nothing: it is not current, and no take continues it.
-	if t.previous != nil && (closed.Current() || next != nil) {
+	if t.previous != nil && (closed.Current || next != nil) {
 		t.previous.Supersede(t.Ref().String())
 	}
 }

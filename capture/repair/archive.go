@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/store"
@@ -117,7 +116,7 @@ func (s *archiveSource) declared(r moldcast.Range) (bounds moldcast.Range) {
 func (s *archiveSource) checkDay(q moldcast.Seq, ours moldcast.Stamp) error {
 	theirs := pieceAt(s.view, q).Time
 	apart := time.Duration(theirs - ours).Abs()
-	if min(ours, theirs) == 0 || apart < arbiter.NewDay {
+	if min(ours, theirs) == 0 || apart < joins.NewDay {
 		return nil
 	}
 	return fmt.Errorf("%s is probably %w: its message %d was received %v from the nearest stored ones", s.Name(), errOtherTake, q, apart.Round(time.Minute))

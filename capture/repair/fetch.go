@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/moldcast/mcast"
@@ -20,10 +20,10 @@ const (
 // A fetch requests ranges from one source, as a schedule decides. It is the gap.Owner of
 // that schedule, and the receiver.Consumer of the source.
 type fetch struct {
-	request arbiter.Request // has the fields that all requests share
-	wanted  *moldcast.Set   // and not received yet
-	stored  moldcast.Range  // Requests include the neighbours within these bounds.
-	budget  time.Duration   // of a range without progress
+	request fill.Request   // has the fields that all requests share
+	wanted  *moldcast.Set  // and not received yet
+	stored  moldcast.Range // Requests include the neighbours within these bounds.
+	budget  time.Duration  // of a range without progress
 	deliver func(answer) error
 
 	source     joins.Source
@@ -31,7 +31,7 @@ type fetch struct {
 
 	schedule   *gap.Schedule
 	clock      mcast.Clock
-	due        []arbiter.Request
+	due        []fill.Request
 	quietSince time.Time
 	err        error // of deliver
 }
@@ -96,19 +96,19 @@ func (f *fetch) work(inbox *mcast.Inbox, sources *receiver.Sources) (idle time.D
 }
 
 // Deliver passes on one answer, if it has a requested message.
-func (f *fetch) Deliver(now moldcast.Instant, packets []arbiter.Answer) arbiter.Receipt {
+func (f *fetch) Deliver(now moldcast.Instant, packets []fill.Answer) fill.Receipt {
 	first := &packets[0]
 	missing, _ := f.schedule.Missing(widen(first.Range().Span(packets[len(packets)-1].Range())))
 	isRequested := first.Session == f.request.Session && first.Kind == moldcast.Data && !missing.Empty()
 	if !isRequested || f.err != nil {
-		return arbiter.Continue
+		return fill.Continue
 	}
 	f.err = f.pass(now, packets)
 	f.quietSince = time.Now()
-	return arbiter.Continue
+	return fill.Continue
 }
 
-func (f *fetch) pass(now moldcast.Instant, packets []arbiter.Answer) error {
+func (f *fetch) pass(now moldcast.Instant, packets []fill.Answer) error {
 	answers := collector{deliver: f.deliver}
 	for i := range packets {
 		p := &packets[i]
@@ -126,7 +126,7 @@ func (f *fetch) pass(now moldcast.Instant, packets []arbiter.Answer) error {
 	return answers.flush()
 }
 
-func (f *fetch) Finish(now moldcast.Instant, req arbiter.Request, outcome gap.Outcome) {
+func (f *fetch) Finish(now moldcast.Instant, req fill.Request, outcome gap.Outcome) {
 	f.source.Forget() // The next packet begins another answer.
 	f.schedule.Finish(now, req.Source, req.Range, outcome)
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
@@ -188,5 +187,5 @@ func skipsOf(v *store.View) (skips []moldcast.Range) {
 func followsOnLine(lower, upper moldcast.Piece) bool {
 	isFromLines := min(lower.Time, upper.Time) != 0 && (lower.Flags|upper.Flags)&moldcast.Repaired == 0
 	pause := time.Duration(upper.Time - lower.Time)
-	return isFromLines && pause >= -clockSkew && pause < arbiter.NewDay
+	return isFromLines && pause >= -clockSkew && pause < joins.NewDay
 }

@@ -32,7 +32,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
@@ -122,7 +122,7 @@ func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
 	cfg.Log = j.Log
 	if f, times := j.ours.Feed(), j.ours.Activity(); f.Name != moldcast.DefaultFeed {
 		take := soup.Take{Channel: j.ours.Ref().Channel, Feed: f, From: times.FirstTime, To: times.LastTime}
-		cfg.Peers.Take = func(arbiter.Request) soup.Take { return take }
+		cfg.Peers.Take = func(fill.Request) soup.Take { return take }
 	}
 	j.sources = append(j.sources, &server{session: j.ours.Ref().Session, config: cfg, budget: budget})
 }

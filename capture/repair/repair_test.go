@@ -136,7 +136,7 @@ func TestServerMayLackTheEdgesOrTheHole(t *testing.T) {
 				}
 				return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7, int(test.next-r.First)), message)}
 			})
-			res, err := fill(t.Context(), holed(t), []source{src}, slog.New(slog.DiscardHandler))
+			res, err := fillFrom(t.Context(), holed(t), []source{src}, slog.New(slog.DiscardHandler))
 			if err != nil || res.failures != nil || len(res.Remaining) != test.left {
 				t.Errorf("%d..%d: %+v %v %v", test.from, test.next-1, res, res.failures, err)
 			}
@@ -176,7 +176,7 @@ func fromServer(t *testing.T) {
 		}
 		return out
 	})
-	res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+	res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -222,7 +222,7 @@ func fromOtherTake(t *testing.T) {
 			return message(q)
 		})}
 	})
-	res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+	res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 	var c *ConflictError
 	if !errors.As(err, &c) || c.Seq != 150 {
 		t.Fatalf("%v", err)
@@ -240,20 +240,20 @@ func TestSilentServerIsSkipped(t *testing.T) {
 		return [][]byte{packet(r.Session, r.First, min(int(r.Count), 20), message)}
 	})
 	good.budget = 5 * time.Minute // It is not used up, because every request is answered.
-	res, err := fill(t.Context(), w, []source{silent, good}, slog.New(slog.DiscardHandler))
+	res, err := fillFrom(t.Context(), w, []source{silent, good}, slog.New(slog.DiscardHandler))
 	if err != nil || len(res.Remaining) != 0 || res.Messages != 99 || res.Filled[0].Source != good.Name() {
 		t.Fatalf("%+v %v", res, err)
 	}
 	// Without another source, the hole remains.
 	silent = answerOnLoopback(t, func(moldcast.Request) [][]byte { return nil })
 	silent.budget = 50 * time.Millisecond
-	res, err = fill(t.Context(), holed(t), []source{silent}, slog.New(slog.DiscardHandler))
+	res, err = fillFrom(t.Context(), holed(t), []source{silent}, slog.New(slog.DiscardHandler))
 	if err != nil || !errors.Is(errors.Join(res.failures...), errSilent) || len(res.Remaining) != 1 {
 		t.Errorf("%+v %v", res, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := fill(ctx, holed(t), []source{silent}, slog.New(slog.DiscardHandler)); !errors.Is(err, context.Canceled) {
+	if _, err := fillFrom(ctx, holed(t), []source{silent}, slog.New(slog.DiscardHandler)); !errors.Is(err, context.Canceled) {
 		t.Errorf("cancelled: %v", err)
 	}
 }
@@ -274,7 +274,7 @@ func TestServerMayPauseWithinItsBudget(t *testing.T) {
 					return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7), message)}
 				})
 				src.budget = budget
-				res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+				res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 				ok := errors.Is(errors.Join(res.failures...), errSilent)
 				if outage < budget {
 					ok = err == nil && res.failures == nil && res.Messages == 99 && res.Compared == 101
@@ -308,7 +308,7 @@ func TestServerThatRestartsIsRefused(t *testing.T) {
 						return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7), text)}
 					})
 					src.budget = time.Minute
-					res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+					res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 					err = errors.Join(append(res.failures, err)...)
 					if err == nil {
 						t.Errorf("%s, down for %v after %d answers: no error", name, outage, answers)
@@ -359,7 +359,7 @@ func TestMessagesBeforeALateJoinNeverCreateAHole(t *testing.T) {
 				})}
 			})
 			src.budget = time.Minute
-			res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+			res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 			if (err != nil) != (c.differs != 0) || res.failures != nil || len(res.Remaining) > 0 || res.NeverRecorded != uint64(c.wantFirst-1) || res.Messages != uint64(joined-c.wantFirst) {
 				t.Errorf("%s: %+v, %v, %v", name, res, res.failures, err)
 			}
@@ -376,13 +376,13 @@ func TestMessagesBeforeALateJoinAreNotTakenFromAnotherDay(t *testing.T) {
 	for _, next := range []moldcast.Seq{101, 200} {
 		_, w := recordingFrom(t, day, moldcast.Range{First: 100, Next: 200})
 		yesterday := archiveOf(t, 0, moldcast.Range{First: 1, Next: next})
-		res, err := fill(t.Context(), w, []source{yesterday}, slog.New(slog.DiscardHandler))
+		res, err := fillFrom(t.Context(), w, []source{yesterday}, slog.New(slog.DiscardHandler))
 		if err == nil || res.Messages != 0 {
 			t.Errorf("the source ends before %d: %+v, %v", next, res, err)
 		}
 		// It is no failure if another source has the messages.
 		today := archiveOf(t, day, moldcast.Range{First: 1, Next: 200})
-		res, err = fill(t.Context(), w, []source{yesterday, today}, slog.New(slog.DiscardHandler))
+		res, err = fillFrom(t.Context(), w, []source{yesterday, today}, slog.New(slog.DiscardHandler))
 		if err != nil || len(res.Filled) != 1 || res.Filled[0].Seqs().String() != "1..99" || res.Filled[0].Source != today.Name() {
 			t.Errorf("the source ends before %d, and a good one follows: %+v, %v", next, res, err)
 		}
@@ -393,7 +393,7 @@ func TestMessagesBeforeALateJoinAreNotTakenFromAnotherDay(t *testing.T) {
 func TestCrashWhileALateJoinIsFilledCannotLeaveAHole(t *testing.T) {
 	a, w := recordingFrom(t, 0, moldcast.Range{First: 100, Next: 110})
 	src := archiveOf(t, 0, moldcast.Range{First: 1, Next: 110})
-	if _, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler)); err != nil {
+	if _, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.Flush(t.Context()); err != nil {
@@ -411,8 +411,8 @@ func TestCrashWhileALateJoinIsFilledCannotLeaveAHole(t *testing.T) {
 	}
 }
 
-// fill repairs a recording that has no faults.
-func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.Logger) (Result, error) {
+// fillFrom repairs a recording that has no faults.
+func fillFrom(ctx context.Context, w *store.Recording, sources []source, log *slog.Logger) (Result, error) {
 	f := newFiller(w, log, "test", verify.Report{})
 	err := f.run(ctx, sources)
 	return f.Result, err
@@ -429,7 +429,7 @@ func TestFillFromAServerThatCannotBeComparedIsAnUncheckedJoin(t *testing.T) {
 				}
 				return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7, int(1001-r.First)), message)}
 			})
-			_, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+			_, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 			if info := w.View().Info(); err != nil || info.Messages != 1000 || info.Verdict != want {
 				t.Errorf("the server begins at %d: %v, %+v", oldest, err, info)
 			}
@@ -448,7 +448,7 @@ func TestAJoinThatAServerGetsDuringTheRepairIsInherited(t *testing.T) {
 			}
 			return [][]byte{packet(r.Session, r.First, count, message)}
 		})
-		_, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+		_, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 		if info := w.View().Info(); err != nil || info.Messages != 200 || info.Verdict != store.Unverified {
 			t.Errorf("%v, %+v", err, info)
 		}
@@ -467,7 +467,7 @@ func TestAFillNeedsAComparisonThatNoDoubtOfTheSourceCutsOff(t *testing.T) {
 		a, theirs := recordingFrom(t, 0, moldcast.Range{First: c.first, Next: 150}, moldcast.Range{First: 160, Next: 163}, moldcast.Range{First: 170, Next: 201})
 		theirs.AddDoubt(moldcast.Doubt{Reason: c.reason, Range: moldcast.Range{First: 162, Next: 171}})
 		w := recording(t, moldcast.Range{First: 1, Next: 51}, moldcast.Range{First: 150, Next: 160}, moldcast.Range{First: 162, Next: 201})
-		_, err := fill(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler))
+		_, err := fillFrom(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler))
 		if info := w.View().Info(); err != nil || info.Messages != 200 || info.Verdict != c.want {
 			t.Errorf("%+v: %v, %+v", c, err, info)
 		}
@@ -481,7 +481,7 @@ func TestAFillNeedsAComparisonThatNoOwnDoubtCutsOff(t *testing.T) {
 		w := recording(t, moldcast.Range{First: 1, Next: 11}, moldcast.Range{First: 101, Next: 201})
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 101, Next: 121}})
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 9, Next: 11}})
-		res, err := fill(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler))
+		res, err := fillFrom(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler))
 		if err != nil || res.Messages != 90 || w.View().IsUnchecked(moldcast.Range{First: 50, Next: 51}) != isDoubted {
 			t.Errorf("%v, %+v", err, w.View().Info())
 		}
@@ -493,7 +493,7 @@ func TestAProofNeedsAllBetweenTheDoubtAndItsAnchor(t *testing.T) {
 	w := recording(t, moldcast.Range{First: 1, Next: 201})
 	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 51, Next: 100}})
 	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 100, Next: 151}})
-	if res, err := fill(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) > 0 {
+	if res, err := fillFrom(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) > 0 {
 		t.Errorf("%v, %+v", err, res)
 	}
 }
@@ -503,7 +503,7 @@ func TestTheNeighboursOfAnUncomparedFillCannotProveIt(t *testing.T) {
 	w := recording(t, held...)
 	middle := archiveOf(t, 0, moldcast.Range{First: 61, Next: 71})
 	rest := archiveOf(t, 0, moldcast.Range{First: 1, Next: 62}, moldcast.Range{First: 71, Next: 201})
-	_, err := fill(t.Context(), w, []source{middle, rest, middle}, slog.New(slog.DiscardHandler))
+	_, err := fillFrom(t.Context(), w, []source{middle, rest, middle}, slog.New(slog.DiscardHandler))
 	if info := w.View().Info(); err != nil || info.Messages != 200 || info.Verdict != store.Unverified {
 		t.Errorf("%v, %+v", err, info)
 	}
@@ -512,7 +512,7 @@ func TestTheNeighboursOfAnUncomparedFillCannotProveIt(t *testing.T) {
 func TestSourcesThatOverlapProveAFillTogether(t *testing.T) {
 	w := holed(t)
 	lower, upper := archiveOf(t, 0, moldcast.Range{First: 1, Next: 101}), archiveOf(t, 0, moldcast.Range{First: 100, Next: 201})
-	_, err := fill(t.Context(), w, []source{lower, upper}, slog.New(slog.DiscardHandler))
+	_, err := fillFrom(t.Context(), w, []source{lower, upper}, slog.New(slog.DiscardHandler))
 	if info := w.View().Info(); err != nil || info.Verdict != store.Intact {
 		t.Errorf("%v, %+v", err, info)
 	}
@@ -527,7 +527,7 @@ func TestAJoinOfEachReasonEndsOnceItHasNoHole(t *testing.T) {
 		w := recording(t, held...)
 		w.AddDoubt(moldcast.Doubt{Reason: reason, Range: moldcast.Range{First: 40, Next: 70}})
 		for proved, src := range []source{holed, whole} {
-			res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+			res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 			if err != nil || len(res.Proved) != proved || len(w.Held().Joins) != 1-proved {
 				t.Errorf("%s: %v, %+v", reason, err, res)
 			}
@@ -548,7 +548,7 @@ func TestAProofNeedsAMessageThatIsInNoDoubt(t *testing.T) {
 					}
 					return [][]byte{packet(r.Session, r.First, int(r.Range().Intersect(held).Len()), message)}
 				})
-				if res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) != proved {
+				if res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) != proved {
 					t.Errorf("%s, and the server holds %v: %+v, %v", reason, held, res, err)
 				}
 			})
@@ -571,7 +571,7 @@ func TestAMatchOnlyBelowAHoleMustCloseIt(t *testing.T) {
 	} {
 		_, w := recordingFrom(t, 0, moldcast.Range{First: 1, Next: c.hole}, moldcast.Range{First: 300, Next: 400})
 		src := archiveOf(t, c.sourceStart, moldcast.Range{First: 1, Next: c.sourceNext})
-		_, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+		_, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 		if err != nil || w.View().IsUnchecked(moldcast.Only(250)) != c.isInDoubt {
 			t.Errorf("%s: %v, %+v", name, err, w.View().Info())
 		}

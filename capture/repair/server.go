@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
@@ -136,7 +136,7 @@ func (s *server) newFetch(want []moldcast.Range, fn func(answer) error) *fetch {
 		s.known = max(s.known, a.pieces[0].First)
 		return fn(a)
 	}
-	f := &fetch{request: arbiter.Request{Session: s.session}, wanted: setOf(want), deliver: deliver}
+	f := &fetch{request: fill.Request{Session: s.session}, wanted: setOf(want), deliver: deliver}
 	f.source.IsServer = !s.stream()
 	return f
 }

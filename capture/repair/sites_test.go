@@ -55,7 +55,7 @@ func (d *quietDay) site(name string, takeOf func(moldcast.Seq) int) *store.Recor
 }
 
 func (d *quietDay) repair(w *store.Recording, sources ...source) {
-	_, _ = fill(d.t.Context(), w, sources, slog.New(slog.DiscardHandler)) // The verdict shows what has failed.
+	_, _ = fillFrom(d.t.Context(), w, sources, slog.New(slog.DiscardHandler)) // The verdict shows what has failed.
 }
 
 func (d *quietDay) archiveOf(w *store.Recording) source {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
@@ -18,14 +18,14 @@ const venueEdge = 32 // Both edges and a short hole fit the smallest request of 
 type venue struct {
 	config  receiver.Config
 	held    receiver.VenueSource // keeps the connection and the groups between two fetches
-	request arbiter.Request
+	request fill.Request
 	budget  time.Duration
 	first   moldcast.Seq // of the recording
 
 	hasAnswered bool
 }
 
-// sample is a stored packet as an arbiter.Sampler.
+// sample is a stored packet as an fill.Sampler.
 type sample struct {
 	piece moldcast.Piece
 	err   error
@@ -43,7 +43,7 @@ func (j *Job) AddVenue(server receiver.Venue, budget time.Duration) error {
 		return err
 	}
 	lowest, err := j.ours.Cursor(1).NextHeld()
-	request := arbiter.Request{Session: j.ours.Ref().Session, Unit: j.ours.Feed().Unit, Stored: &sample{clonePiece(lowest), err}}
+	request := fill.Request{Session: j.ours.Ref().Session, Unit: j.ours.Feed().Unit, Stored: &sample{clonePiece(lowest), err}}
 	j.sources = append(j.sources, &venue{config: cfg, held: held, request: request, budget: budget, first: lowest.First})
 	return nil
 }

@@ -7,91 +7,50 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
-const (
-	maxSessions = 256
-	maxTakes    = 16        // that are open under one name
-	maxSenders  = 64        // of one session
-	maxWaiting  = 128 << 20 // bytes of all packets that wait for a decision
-
-	closeAfter  = time.Minute // of silence, if the take is over
-	sinkRetry   = 100 * time.Millisecond
-	reviewEvery = 25 * time.Millisecond
-)
+const reviewEvery = 25 * time.Millisecond
 
 // Arbiter judges the packets of one channel. One goroutine owns it.
 type Arbiter struct {
-	Counters Counters
+	Counters merge.Counters
 
 	// FullAt is when a session was last refused or closed because too many are alive, or 0.
 	FullAt moldcast.Instant
 
-	// UnusedResent counts the resent messages that lie outside all takes, or lack evidence for one.
-	UnusedResent uint64
-
-	cfg    Config
-	limits limits
-	sink   Sink
-	now    moldcast.Instant // of the call in progress
+	cfg     Config
+	channel *merge.Channel
+	sink    Sink
 
 	sessions   []*session
 	last       *session           // received the last packet
 	held       map[netip.Addr]int // is reused by ofLargestHolder
-	waiting    int                // bytes in all queues
-	requests   []Request
+	requests   []fill.Request     // is reused by Poll
 	nextReview moldcast.Instant
 	closed     measure.LineTotals // of closed takes
-	sawEnd     bool
-	found      []*sender // see sendersOn
-}
-
-// A session is everything that arrives under one name and unit. In a dated feed
-// the name is zero, and each take has its own.
-type session struct {
-	id     ID
-	opener netip.Addr       // has sent its first packet
-	active moldcast.Instant // when its last packet arrived
-
-	// Packets wait in early until the stored takes are loaded.
-	early   queue
-	loaded  bool
-	retryAt moldcast.Instant // after an error of the sink
-
-	storedSenders []netip.Addr // of the stored take that was current
-
-	takes   []*Take // oldest first
-	current *Take
-	senders []*sender
-	runs    int      // of the senders
-	answers []Packet // of a file; see offerAnswer
-	reset   reset
-
-	resent   queue
-	resentAt moldcast.Instant // since when that queue has not moved, or 0
 }
 
 // New returns an Arbiter without sessions.
 func New(cfg Config, sink Sink) *Arbiter {
 	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, time.Second)
 	cfg.Gap.EnsureDefaults()
-	return &Arbiter{cfg: cfg, limits: limitsOf(&cfg), sink: sink, held: map[netip.Addr]int{}}
+	a := &Arbiter{cfg: cfg, sink: sink, held: map[netip.Addr]int{}}
+	a.channel = cfg.channel(&a.Counters)
+	return a
 }
 
 // Silence is the time after which a sender counts as silent.
-func (a *Arbiter) Silence() time.Duration { return 3 * a.cfg.Heartbeat }
-
-// recent reports whether at is at most Silence ago. The instant 0 means never.
-func (a *Arbiter) recent(at moldcast.Instant) bool { return at != 0 && a.now.Sub(at) <= a.Silence() }
-
-// overdue reports whether a sender would have sent a heartbeat since at.
-func (a *Arbiter) overdue(at moldcast.Instant) bool { return a.now.Sub(at) >= a.cfg.Heartbeat*5/4 }
+func (a *Arbiter) Silence() time.Duration { return a.channel.Silence() }
 
 // Offer judges a packet of a line. It copies what it keeps. In all methods, now
 // must be positive and must not decrease.
-func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
-	a.now = now
+func (a *Arbiter) Offer(now moldcast.Instant, p *merge.Packet) {
+	a.channel.Now = now
 	if p.Resent {
 		a.offerResent(p)
 		return
@@ -100,243 +59,140 @@ func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 	switch {
 	case s == nil:
 		a.Counters.WrongSession++
-	case s.loaded:
-		a.route(s, p)
+	case s.router.Loaded:
+		s.router.Route(p)
 	default:
-		a.enqueue(&s.early, p)
-		a.load(s)
+		s.early.Push(a.channel, p)
+		s.load()
 	}
 }
 
-// ID names the session of p.
-func (p *Packet) ID() ID { return ID{Session: p.Session, Unit: p.Unit} }
-
-// named returns the session that requests and answers mean by a name, or nil.
-func (a *Arbiter) named(name moldcast.Session) *session {
-	for _, s := range a.sessions {
-		if s.id.Session == name || slices.ContainsFunc(s.takes, func(t *Take) bool { return t.name == name }) {
-			return s
-		}
-	}
-	return nil
-}
-
-func (a *Arbiter) find(id ID) *session {
-	if a.last == nil || a.last.id != id {
-		i := slices.IndexFunc(a.sessions, func(s *session) bool { return s.id == id })
-		if i < 0 {
-			return nil
-		}
-		a.last = a.sessions[i]
-	}
-	return a.last
-}
-
-// session finds or adds the session of p. It returns nil if that is refused.
-func (a *Arbiter) session(p *Packet) *session {
-	s := a.find(p.ID())
-	if s == nil {
-		if !a.Wants(p.Session) || !a.makeRoom(p.Sender.Addr()) {
-			return nil
-		}
-		s = &session{id: p.ID(), opener: p.Sender.Addr()}
-		a.sessions = append(a.sessions, s)
-	}
-	s.active = a.now
-	return s
-}
-
-// Wants reports whether Config.Sessions accepts a name.
-func (a *Arbiter) Wants(name moldcast.Session) bool {
-	return len(a.cfg.Sessions) == 0 || slices.Contains(a.cfg.Sessions, name)
-}
-
-// makeRoom frees a place in a full table for a session of an address. It closes a silent
-// session, or else one of an address that holds more. So a flood cannot keep the venue out.
-func (a *Arbiter) makeRoom(opener netip.Addr) bool {
-	if len(a.sessions) < a.limits.sessions {
-		return true
-	}
-	victim := slices.MinFunc(a.sessions, func(x, y *session) int { return cmp.Compare(x.active, y.active) })
-	if a.recent(victim.active) {
-		a.FullAt = a.now
-		victim = a.ofLargestHolder(opener)
-	}
-	if victim == nil || victim.isLoading() {
-		return false
-	}
-	a.closeSession(victim)
-	return true
-}
-
-// ofLargestHolder returns the quietest session of the addresses that have opened the most.
-// It returns nil if opener is one of them.
-func (a *Arbiter) ofLargestHolder(opener netip.Addr) *session {
-	clear(a.held)
-	for _, s := range a.sessions {
-		a.held[s.opener]++
-	}
-	s := slices.MaxFunc(a.sessions, func(x, y *session) int {
-		return cmp.Or(a.held[x.opener]-a.held[y.opener], cmp.Compare(y.active, x.active))
-	})
-	if a.held[s.opener] == a.held[opener] {
-		return nil
-	}
-	return s
-}
-
-// firstWaiting returns the packet for which the stored takes must be loaded, or nil.
-func (s *session) firstWaiting() *Packet {
-	switch {
-	case s.loaded:
-	case len(s.early.packets) > 0:
-		return &s.early.packets[0].Packet
-	case len(s.answers) > 0:
-		return &s.answers[0]
-	case len(s.resent.packets) > 0:
-		return &s.resent.packets[0].Packet
-	}
-	return nil
-}
-
-func (s *session) isLoading() bool { return s.firstWaiting() != nil }
-
-// isUndecided reports whether packets wait for the sink or for a decision.
-func (s *session) isUndecided() bool { return s.runs > 0 || s.isLoading() }
-
-// load loads the stored takes, and then judges the packets that have waited.
-func (a *Arbiter) load(s *session) {
-	first := s.firstWaiting()
-	if first == nil || a.now < s.retryAt {
+// offerResent handles a packet that the venue has marked as resent. Only in a file can it open a session.
+func (a *Arbiter) offerResent(p *merge.Packet) {
+	if p.Kind != moldcast.Data {
+		a.Counters.Packets++
 		return
 	}
-	id := a.idOf(s, first)
-	stored, err := a.sink.Load(id)
-	switch err {
-	case nil:
-		for _, st := range stored {
-			s.current = a.newTake(s, st.Recording, cmp.Or(st.Session, id.Session))
-			s.current.resume(st.Held)
-			s.current.since = 0
-			s.storedSenders = st.Senders
-			s.current.history = st.History
-			s.current.lowestStamp = st.History.From
-		}
-		s.loaded = true
-		for _, p := range a.dequeue(&s.early) {
-			a.route(s, &p.Packet)
-		}
-	case ErrPending:
-	case ErrUnwanted:
-		a.Counters.WrongSession += uint64(len(a.dequeue(&s.early)))
-	default:
-		s.retryAt = a.now.Add(sinkRetry)
+	s := a.find(idOf(p))
+	if a.cfg.Offline {
+		s = a.session(p)
 	}
+	if s == nil {
+		fill.IgnoreResent(a.channel, p)
+		return
+	}
+	s.filler.QueueResent(p)
+	s.load()
+	s.filler.StoreResent(false)
+}
+
+// OfferAnswer judges a retransmission in a file.
+func (a *Arbiter) OfferAnswer(now moldcast.Instant, p *merge.Packet) {
+	a.channel.Now = now
+	if p.Resent {
+		a.offerResent(p)
+	} else if s := a.session(p); s != nil && p.Kind == moldcast.Data {
+		s.filler.QueueAnswer(p)
+		s.load()
+		s.filler.StoreAnswers(false)
+	}
+}
+
+// Deliver stores the missing messages of packets from one source. A venue's server may also
+// pass those that it has not requested.
+func (a *Arbiter) Deliver(now moldcast.Instant, packets []fill.Answer) (receipt fill.Receipt) {
+	a.channel.Now = now
+	for len(packets) > 0 && receipt != fill.Repeat {
+		answer := fill.FirstAnswer(packets)
+		packets = packets[len(answer):]
+		s := a.named(answer[0].Session)
+		if answer[0].IsShared(a.channel) {
+			s = a.find(idOf(&answer[0].Packet))
+		}
+		if s == nil || answer[0].Kind != moldcast.Data {
+			a.Counters.WrongSession += uint64(len(answer))
+			receipt = fill.Stop
+			continue
+		}
+		receipt = s.filler.Deliver(answer)
+	}
+	return receipt
+}
+
+// Finish reports that a source delivers no more of r.Range, which may be a part of the request.
+func (a *Arbiter) Finish(now moldcast.Instant, r fill.Request, outcome gap.Outcome) {
+	a.channel.Now = now
+	r.Finish(now, outcome)
+}
+
+// Want requests a missing range at once, because a client waits for it. A range
+// below the beginning is requested once, and extends the take if it is answered.
+func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.Range) {
+	a.channel.Now = now
+	for _, s := range a.sessions {
+		if t := s.router.Current; t != nil && t.Name == name && len(s.router.Takes) > 0 {
+			s.filler.Want(r)
+		}
+	}
+}
+
+// Dropped reports that this host has dropped so many datagrams of a raw line. Their
+// numbers are skipped, so that the recording has a hole. It returns false if the line has
+// no recording yet.
+func (a *Arbiter) Dropped(now moldcast.Instant, line int, datagrams uint64) (noted bool) {
+	a.channel.Now = now
+	for _, s := range a.sessions {
+		if s.router.Dropped(line, datagrams) {
+			noted = true
+		}
+	}
+	return noted
 }
 
 // Poll makes the decisions that are due. It returns the requests to send, which
-// are valid until the next call of any method. Call it after each batch of
-// packets, and at the instant that it returns.
-func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.Instant) {
-	a.now = now
+// are valid until the next call. Call it after each batch of packets, and at the
+// instant that it returns.
+func (a *Arbiter) Poll(now moldcast.Instant) (requests []fill.Request, next moldcast.Instant) {
+	a.channel.Now = now
 	if now >= a.nextReview {
 		a.nextReview = now.Add(reviewEvery)
 		for _, s := range slices.Backward(a.sessions) {
-			a.review(s)
+			s.review()
 		}
 	}
+	a.requests = a.requests[:0]
 	next = moldcast.Never
 	for _, s := range a.sessions {
-		a.load(s)
-		a.decideAll(s, false)
-		a.storeAnswers(s, false)
-		a.storeResent(s, false)
-		for _, t := range s.takes {
-			next = min(next, t.poll())
-		}
+		s.load()
+		s.router.DecideAll(false)
+		var due moldcast.Instant
+		a.requests, due = s.filler.Poll(a.requests)
 		if s.isUndecided() {
-			next = min(next, max(now.Add(time.Millisecond), s.retryAt))
+			due = min(due, max(now.Add(time.Millisecond), s.router.RetryAt))
 		}
-		next = min(next, now.Add(2*reviewEvery))
+		next = min(next, due, now.Add(2*reviewEvery))
 	}
-	requests = a.requests
-	a.requests = a.requests[:0]
-	return requests, next
-}
-
-// review applies the rules that depend on silence.
-func (a *Arbiter) review(s *session) {
-	a.elect(s)
-	for _, t := range slices.Backward(s.takes) {
-		t.review()
-		if s.runs == 0 && !a.cfg.KeepOpen && t.closable() {
-			a.closeTake(t)
-		}
-	}
-	// A session without a take remembers its old sites while they send.
-	if len(s.takes)+len(s.answers) == 0 && !s.isUndecided() && !a.recent(s.active) {
-		a.closeSession(s)
-	}
-}
-
-func (a *Arbiter) closeTake(t *Take) {
-	s := t.session
-	t.confirmEnd()
-	t.lines.Close(t.end)
-	a.closed.Add(t.Stats())
-	t.rec.Close(t, t.successor())
-	t.closed = true
-	s.takes = slices.DeleteFunc(s.takes, func(o *Take) bool { return o == t })
-	for _, snd := range s.senders {
-		for _, at := range []*position{&snd.position, &snd.previous, &snd.last} {
-			if at.take == t {
-				*at = position{}
-			}
-		}
-	}
-}
-
-func (a *Arbiter) closeSession(s *session) {
-	s.retryAt = 0
-	a.load(s)
-	a.storeAnswers(s, true)
-	// A decision can begin another run, if the sender restarted twice.
-	for range maxTakes {
-		a.decideAll(s, true)
-	}
-	for _, snd := range s.senders {
-		if snd.run != nil {
-			a.drop(a.endRun(snd)...)
-		}
-	}
-	a.storeResent(s, true)
-	a.drop(a.dequeue(&s.early)...)
-	a.elect(s)
-	for len(s.takes) > 0 {
-		a.closeTake(s.takes[0])
-	}
-	a.sessions = slices.DeleteFunc(a.sessions, func(o *session) bool { return o == s })
-	a.last = nil
+	return a.requests, next
 }
 
 // Close decides about all waiting packets and closes all takes. The Arbiter can
 // then be used again, and loads the sessions anew.
 func (a *Arbiter) Close(now moldcast.Instant) {
 	// No more packets arrive, so a take that its senders have left is over.
-	a.now = now
+	a.channel.Now = now
 	for _, s := range a.sessions {
-		a.decideAll(s, true)
+		s.router.DecideAll(true)
 	}
-	a.now = now.Add(2 * maxDelay)
+	a.channel.Now = now.Add(2 * joins.MaxDelay)
 	for len(a.sessions) > 0 {
-		a.closeSession(a.sessions[0])
+		a.sessions[0].close()
 	}
 }
 
 // Takes yields the open takes.
-func (a *Arbiter) Takes(yield func(*Take) bool) {
+func (a *Arbiter) Takes(yield func(*merge.Take) bool) {
 	for _, s := range a.sessions {
-		for _, t := range s.takes {
+		for _, t := range s.router.Takes {
 			if !yield(t) {
 				return
 			}
@@ -347,33 +203,50 @@ func (a *Arbiter) Takes(yield func(*Take) bool) {
 // Busy reports whether packets wait for a decision, gaps for their repair, or
 // joins for their proof.
 func (a *Arbiter) Busy() bool {
-	for t := range a.Takes {
-		if t.active != 0 && (t.gaps.Busy(a.now) || t.proofs.Busy(a.now)) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(a.sessions, (*session).isUndecided)
+	return slices.ContainsFunc(a.sessions, func(s *session) bool { return s.filler.Busy() || s.isUndecided() })
 }
 
 // Ending reports whether a session has announced its end, and all other takes
 // are over too.
 func (a *Arbiter) Ending() bool {
-	ending := a.sawEnd
-	for t := range a.Takes {
-		if t.end == 0 && !t.over() {
-			return false
+	ending := a.channel.SawEnd
+	for _, s := range a.sessions {
+		for _, t := range s.router.Takes {
+			if t.End == 0 && !s.over(t) {
+				return false
+			}
+			ending = ending || t.End != 0 && !t.Ended
 		}
-		ending = ending || t.end != 0 && !t.ended
 	}
 	return ending
 }
 
 // Ended is like Ending, but the ends are confirmed and no gap is open.
 func (a *Arbiter) Ended() bool {
-	for t := range a.Takes {
-		if !a.sawEnd || !t.over() {
-			return false
-		}
+	goesOn := func(s *session) bool {
+		return slices.ContainsFunc(s.router.Takes, func(t *merge.Take) bool { return !s.over(t) })
 	}
-	return a.sawEnd && !a.Busy()
+	return a.channel.SawEnd && !slices.ContainsFunc(a.sessions, goesOn) && !a.Busy()
+}
+
+// Contradicts reports whether a line carries other messages than a line that the current
+// take uses. Its packets then keep conflicting, or are recorded as another take.
+func (a *Arbiter) Contradicts(line int) bool {
+	return slices.ContainsFunc(a.sessions, func(s *session) bool { return s.router.Contradicts(line) })
+}
+
+// Retransmitted reports whether a packet of a line looks like an answer.
+func (a *Arbiter) Retransmitted(p *merge.Packet) bool {
+	s := a.find(idOf(p))
+	return s != nil && s.router.Retransmitted(p)
+}
+
+// Stats returns the sum of the measurements of all takes, including closed ones.
+func (a *Arbiter) Stats() *measure.LineTotals {
+	var sum measure.LineTotals
+	sum.Add(&a.closed)
+	for t := range a.Takes {
+		sum.Add(t.Stats())
+	}
+	return &sum
 }

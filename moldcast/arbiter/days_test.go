@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
@@ -53,7 +54,7 @@ func (v *venue) note(format string, args ...any) {
 	v.story = append(v.story, fmt.Sprintf("\n%v at %d: ", v.now.Sub(1), v.next)+fmt.Sprintf(format, args...))
 }
 
-func (v *venue) deliver(p arbiter.Packet) {
+func (v *venue) deliver(p merge.Packet) {
 	for line, lag := range v.lags {
 		if v.cut[line] {
 			continue

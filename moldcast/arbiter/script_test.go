@@ -15,6 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 )
@@ -73,7 +74,7 @@ func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 		cfg.Offline = true
 		cfg.KeepOpen = true
 		cfg.Gap.Budget = gap.Forever
-		cfg.Refused = func(r arbiter.Recording, p *arbiter.Packet) { r.(*take).logf("refused %v", p.Range()) }
+		cfg.Refused = func(r merge.Recording, p *merge.Packet) { r.(*take).logf("refused %v", p.Range()) }
 	}
 	var name string
 	d.MaybeScanArgs(t, "feed", &name)
@@ -132,7 +133,7 @@ func (w *world) execute(words []string) {
 func (w *world) logState() {
 	undecided := false
 	for t := range w.arbiter.Takes {
-		undecided = undecided || t.Undecided()
+		undecided = undecided || t.Undecided
 	}
 	w.logf("undecided=%v contradicts: A=%v B=%v", undecided, w.arbiter.Contradicts(0), w.arbiter.Contradicts(1))
 }

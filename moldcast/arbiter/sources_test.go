@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/gap"
 )
@@ -139,7 +140,7 @@ func TestACommonBeginningLinksNothing(t *testing.T) {
 	}
 }
 
-func (w *world) serveFromPeer(r arbiter.Request) {
+func (w *world) serveFromPeer(r fill.Request) {
 	part, isHeld := w.peer.held.Cut(r.Range)
 	if !isHeld && w.cfg.Gap.Sources[r.Source].Reports { // A stream begins at the next message that it holds.
 		part, isHeld = w.peer.held.Cut(Range{First: part.Next, Next: r.Next})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 )
@@ -70,7 +71,7 @@ func (w *world) holdsAll(t *take, letter byte) bool {
 }
 
 // noteOffered remembers the messages that a line has delivered.
-func (w *world) noteOffered(p *arbiter.Packet) {
+func (w *world) noteOffered(p *merge.Packet) {
 	if p.Kind == moldcast.Data {
 		letter := p.Msgs.Framed()[2]
 		if w.offered[letter] == nil {

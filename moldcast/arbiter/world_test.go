@@ -17,6 +17,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
@@ -105,11 +107,11 @@ type server struct {
 
 func newWorld(t testing.TB, cfg arbiter.Config, seed uint64) *world {
 	w := &world{t: t, cfg: cfg, random: envtest.Rand(seed, 1), now: 1, servers: make([]server, len(cfg.Gap.Sources))}
-	w.cfg.Unchecked = func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).addJoin(d) }
+	w.cfg.Unchecked = func(r merge.Recording, d moldcast.Doubt) { r.(*take).addJoin(d) }
 	if !cfg.Offline {
-		w.cfg.Sent = func(r arbiter.Recording, addr netip.Addr) { r.(*take).senders = append(r.(*take).senders, addr) }
+		w.cfg.Sent = func(r merge.Recording, addr netip.Addr) { r.(*take).senders = append(r.(*take).senders, addr) }
 	}
-	w.cfg.Proved = func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) }
+	w.cfg.Proved = func(r merge.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) }
 	w.events = btree.NewG(8, func(a, b event) bool { return a.at < b.at || a.at == b.at && a.serial < b.serial })
 	w.start()
 	return w
@@ -159,7 +161,7 @@ func (w *world) poll() {
 	if w.wake = moldcast.Never; w.arbiter == nil {
 		return
 	}
-	var requests []arbiter.Request
+	var requests []fill.Request
 	requests, w.wake = w.arbiter.Poll(w.now)
 	for _, r := range requests {
 		if r.Empty() || r.First == 0 || r.Len() > moldcast.MaxCount && !w.cfg.Gap.Sources[r.Source].Reports {
@@ -177,7 +179,7 @@ func (w *world) poll() {
 	}
 }
 
-func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
+func (w *world) answer(a *arbiter.Arbiter, r fill.Request) {
 	if w.peer != nil {
 		w.serveFromPeer(r)
 	}
@@ -193,7 +195,7 @@ func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
 		if !stream {
 			part.Next = min(part.Next, part.First+Seq(min(perAnswer, 1400/(11+w.padding))))
 		}
-		p := arbiter.Answer{Source: r.Source}
+		p := fill.Answer{Source: r.Source}
 		for _, join := range w.declared {
 			switch shared := join.Intersect(part); {
 			case shared.Len() < 2:
@@ -205,7 +207,7 @@ func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
 		}
 		p.Session, p.Stamp = r.Session, epoch+moldcast.Stamp(w.now)
 		p.Sender = netip.AddrPortFrom(r.Sender, 5001)
-		var packets []arbiter.Answer
+		var packets []fill.Answer
 		for !part.Empty() {
 			letter, next := s.letter, part.Next
 			if part.First < w.restart {
@@ -227,16 +229,16 @@ func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
 }
 
 // resend answers like a server that keeps a ring of packets.
-func (w *world) resend(r arbiter.Request, s server) {
+func (w *world) resend(r fill.Request, s server) {
 	for q := r.First - (r.First-1)%w.resends; q < r.Next && s.held.Contains(q); q += w.resends {
-		p := arbiter.Answer{Source: r.Source, Packet: packet(0, 1, s.letter, Range{First: q, Next: q + w.resends})}
+		p := fill.Answer{Source: r.Source, Packet: packet(0, 1, s.letter, Range{First: q, Next: q + w.resends})}
 		if w.random.Float64() >= w.requestLoss {
-			w.arbiter.Deliver(w.now, []arbiter.Answer{p})
+			w.arbiter.Deliver(w.now, []fill.Answer{p})
 		}
 	}
 }
 
-func packet(line int, host byte, letter byte, r Range) (p arbiter.Packet) {
+func packet(line int, host byte, letter byte, r Range) (p merge.Packet) {
 	p.Session, p.First, p.Msgs = day, r.First, messages(letter, r)
 	p.Line, p.Sender = line, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, host}), 5000)
 	if r.Empty() {
@@ -245,7 +247,7 @@ func packet(line int, host byte, letter byte, r Range) (p arbiter.Packet) {
 	return p
 }
 
-func (w *world) offer(p arbiter.Packet) {
+func (w *world) offer(p merge.Packet) {
 	p.Msgs = padded(p.Msgs, w.padding)
 	if w.cfg.Feed.Dated() {
 		w.noteOffered(&p)
@@ -259,8 +261,8 @@ func (w *world) offer(p arbiter.Packet) {
 	}
 }
 
-func (w *world) offerFromFile(p arbiter.Packet, untimed, answer bool) {
-	p.Origin = &arbiter.Origin{Untimed: untimed}
+func (w *world) offerFromFile(p merge.Packet, untimed, answer bool) {
+	p.Origin = &merge.Origin{Untimed: untimed}
 	p.Stamp = epoch
 	if !untimed {
 		p.Stamp += moldcast.Stamp(w.now) + moldcast.Stamp(w.clockOffset)
@@ -273,7 +275,7 @@ func (w *world) offerFromFile(p arbiter.Packet, untimed, answer bool) {
 }
 
 // send passes a packet through a line that loses, repeats and delays.
-func (w *world) send(p arbiter.Packet) {
+func (w *world) send(p merge.Packet) {
 	for copies := 1; copies > 0 && w.random.Float64() >= w.loss; copies-- {
 		delay := latency
 		if w.random.Float64() < w.late {
@@ -320,16 +322,16 @@ func (t *take) reopen() arbiter.Stored {
 	t.closed = false
 	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h, Senders: t.senders}
 	if len(t.times) > 0 {
-		stored.History = arbiter.History{From: slices.Min(slices.Collect(maps.Values(t.times))), To: t.time, Holds: t.holds}
+		stored.History = merge.History{From: slices.Min(slices.Collect(maps.Values(t.times))), To: t.time, Holds: t.holds}
 	}
 	return stored
 }
 
-func (t *take) holds(p *arbiter.Packet) bool {
-	return t.times[p.First] == p.Stamp && t.Compare(p.First, p.Msgs) == arbiter.Same
+func (t *take) holds(p *merge.Packet) bool {
+	return t.times[p.First] == p.Stamp && t.Compare(p.First, p.Msgs) == merge.Same
 }
 
-func (w *world) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
+func (w *world) Create(id arbiter.ID, cause string) (merge.Recording, error) {
 	if cause != "" {
 		w.logf("new take: %s", cause)
 	}
@@ -423,11 +425,11 @@ func (t *take) CompareRecent(first Seq, m moldcast.Messages) (same, different in
 	return t.count(first, m)
 }
 
-func (t *take) Compare(first Seq, m moldcast.Messages) arbiter.Match {
+func (t *take) Compare(first Seq, m moldcast.Messages) merge.Match {
 	if t.slow {
-		return arbiter.Pending
+		return merge.Pending
 	}
-	return arbiter.MatchOf(t.count(first, m))
+	return merge.MatchOf(t.count(first, m))
 }
 
 func (t *take) Mark(m moldcast.Mark) {
@@ -443,7 +445,7 @@ func (t *take) Start(first Seq)                     { t.first = first }
 func (t *take) Withdraw()                           { t.end = 0 }
 func (t *take) Lose(r Range, _ moldcast.HoleReason) { t.logf("lost %v", r) }
 func (t *take) SetCurrent(current bool)             { t.current = current }
-func (t *take) Close(_, _ *arbiter.Take)            { t.closed = true }
+func (t *take) Close(_, _ *merge.Take)              { t.closed = true }
 
 // String lists the ranges of each letter.
 func (t *take) String() string {

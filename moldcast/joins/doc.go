@@ -20,5 +20,18 @@
 // A join ends when equal answers have shown all its seams. So the repair is the proof.
 // A server ends each answer at an open join of its own, so two nodes cannot prove each other's doubt.
 //
-// A [Source] says what an answer shows. A [Table] holds the joins of one recording.
+// # The rule for lines
+//
+// The new messages of a packet need no join if their sender had no time to restart:
+//   - They have the next number, within 12 hours.
+//   - They skip up to four packets, within 1.25 heartbeat intervals.
+//   - They arrive within 100 ms of a stored neighbour.
+//   - Their sender has just repeated a stored message.
+//
+// Otherwise the join has the reason skipped above the head, and late in an older hole. It ends
+// by the rule above, or when one line has delivered both of its sides with equal bytes. A skip also ends
+// when the lines alone have delivered all of it. Only the command repair ends a conflict.
+// A restart stays unseen if it hits the next number almost exactly, or passes the old head within 100 ms.
+//
+// A [Table] holds the joins of one recording. A [Source] says what an answer shows, and [Lines] judges packets.
 package joins

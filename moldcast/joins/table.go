@@ -51,6 +51,8 @@ type Table struct {
 	below  moldcast.Seq // No join reaches this far.
 	others moldcast.Set // the ranges of the joins that cannot end here
 	shown  moldcast.Set // seams
+
+	conflicts moldcast.Range
 }
 
 // New returns an empty Table. It passes each new join to report. When that join
@@ -59,6 +61,10 @@ func New(report func(moldcast.Doubt)) *Table { return &Table{report: report} }
 
 // Load adds a stored join. Answers can end it if its range includes both of its sides.
 func (t *Table) Load(d moldcast.Doubt) {
+	if d.Reason == moldcast.Conflict {
+		t.conflicts = t.conflicts.Span(d.Range)
+		d.Range = t.conflicts
+	}
 	if !d.HasTwoSides() {
 		t.others.AddBounded(d.Range, maxRanges)
 		return
@@ -73,10 +79,16 @@ func (t *Table) Load(d moldcast.Doubt) {
 
 // Open reports a new join and adds it.
 func (t *Table) Open(reason moldcast.DoubtReason, r moldcast.Range) {
+	if reason == moldcast.Conflict && t.conflicts.Includes(r) {
+		return
+	}
 	d := moldcast.Doubt{Reason: reason, Range: r}
 	t.report(d)
 	t.Load(d)
 }
+
+// Conflicts returns the range of all joins with the reason Conflict. They form one doubt, as in the archive.
+func (t *Table) Conflicts() moldcast.Range { return t.conflicts }
 
 // Joins returns the joins that answers can end, oldest first. They are valid until the Table changes.
 func (t *Table) Joins() []Join { return t.joins }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -89,7 +89,7 @@ func (l *Listener) follow(ctx context.Context, addr string) error {
 		} else if err != nil {
 			return err
 		}
-		p := arbiter.Packet{Line: peerLine, Stamp: l.cfg.Clock.Wall()}
+		p := merge.Packet{Line: peerLine, Stamp: l.cfg.Clock.Wall()}
 		p.Session = session
 		p.First = max(conn.Next(), e.Range.Next)
 		p.Kind = moldcast.Heartbeat

@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
@@ -91,19 +92,19 @@ func New(cfg receiver.Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err 
 	}
 	cfg.Arbiter.Gap.OldestFirst = !d.Unordered
 	cfg.Arbiter.KeepOpen = true
-	cfg.Arbiter.Unchecked = func(r arbiter.Recording, d moldcast.Doubt) {
+	cfg.Arbiter.Unchecked = func(r merge.Recording, d moldcast.Doubt) {
 		if d.Reason != moldcast.Source { // Each long repair has such a join for a moment.
 			l.cfg.Log.Warn("these messages may not continue the others, because the sender may have restarted; a repair can show that they do", "join", d)
 		}
 		l.countDoubt(r, 1)
 	}
-	cfg.Arbiter.Proved = func(r arbiter.Recording, _ moldcast.Doubt) { l.countDoubt(r, -1) }
+	cfg.Arbiter.Proved = func(r merge.Recording, _ moldcast.Doubt) { l.countDoubt(r, -1) }
 	l.cfg = cfg
 	l.Receiver, err = receiver.New(cfg, inbox, l)
 	return l, err
 }
 
-func (l *Listener) countDoubt(r arbiter.Recording, sign int) {
+func (l *Listener) countDoubt(r merge.Recording, sign int) {
 	if r == l.take {
 		l.doubts += sign
 	}
@@ -210,7 +211,7 @@ func (l *Listener) warnSilent() {
 // forgetDelivered ends the requests for lost messages that delivery has passed.
 func (l *Listener) forgetDelivered() {
 	for t := range l.Arbiter.Takes {
-		if t.Recording() == l.take {
+		if t.Recording == l.take {
 			t.Forget(l.take.next)
 		}
 	}
@@ -226,7 +227,7 @@ func (l *Listener) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 
 // Create implements arbiter.Sink. A later take delivers nothing. It exists so
 // that the arbiter can distinguish a restart from forged packets.
-func (l *Listener) Create(id arbiter.ID, _ string) (arbiter.Recording, error) {
+func (l *Listener) Create(id arbiter.ID, _ string) (merge.Recording, error) {
 	if l.session == nil {
 		l.session = &id.Session
 	} else if *l.session != id.Session {
@@ -379,8 +380,8 @@ func (d *delivered) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same
 	return same, different
 }
 
-func (d *delivered) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
-	return arbiter.MatchOf(d.CompareRecent(first, m))
+func (d *delivered) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
+	return merge.MatchOf(d.CompareRecent(first, m))
 }
 
 func (d *delivered) Mark(m moldcast.Mark) {
@@ -403,8 +404,8 @@ func (d *delivered) SetCurrent(current bool) {
 }
 
 // Close gives up the open gaps, so that the buffered messages are delivered.
-func (d *delivered) Close(t, _ *arbiter.Take) {
-	for g := range t.Gaps().Gaps {
+func (d *delivered) Close(t, _ *merge.Take) {
+	for g := range t.Gaps.Gaps {
 		if !d.paused && d.listener.err == nil && (d.end == 0 || g.First < d.end) {
 			d.listener.Arbiter.Counters.MessagesLost += g.Len()
 			d.Lose(g.Range, moldcast.Unrecoverable)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
@@ -260,7 +261,7 @@ func TestDeliveryDoesNotAllocate(t *testing.T) {
 	inbox := mcast.NewInbox()
 	defer inbox.Close()
 	l := must(New(receiver.Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}, inbox, Delivery{Messages: func(moldcast.Piece) error { return nil }}))
-	data, p, q := packet('a', 1, 41), arbiter.Packet{Sender: venue}, uint64(1)
+	data, p, q := packet('a', 1, 41), merge.Packet{Sender: venue}, uint64(1)
 	twoLines := func() {
 		binary.BigEndian.PutUint64(data[moldcast.SessionSize:], q)
 		now := l.cfg.Clock.Now()

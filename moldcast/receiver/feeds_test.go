@@ -8,6 +8,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
@@ -34,15 +36,15 @@ func packet(letter byte, first, next moldcast.Seq) []byte {
 
 // A discarder is a sink, and a recording that stores nothing.
 type discarder struct {
-	arbiter.Recording
+	merge.Recording
 }
 
-func (*discarder) Load(arbiter.ID) ([]arbiter.Stored, error)            { return nil, nil }
-func (*discarder) Create(arbiter.ID, string) (arbiter.Recording, error) { return new(discarder), nil }
-func (*discarder) Start(moldcast.Seq)                                   {}
-func (*discarder) SetCurrent(bool)                                      {}
+func (*discarder) Load(arbiter.ID) ([]arbiter.Stored, error)          { return nil, nil }
+func (*discarder) Create(arbiter.ID, string) (merge.Recording, error) { return new(discarder), nil }
+func (*discarder) Start(moldcast.Seq)                                 {}
+func (*discarder) SetCurrent(bool)                                    {}
 
-func (*discarder) Compare(moldcast.Seq, moldcast.Messages) arbiter.Match { return arbiter.Same }
+func (*discarder) Compare(moldcast.Seq, moldcast.Messages) merge.Match { return merge.Same }
 
 func (*discarder) CompareRecent(_ moldcast.Seq, m moldcast.Messages) (same, different int) {
 	return m.Len(), 0
@@ -111,7 +113,7 @@ func TestADeliveryDoesNotAllocate(t *testing.T) {
 			call()
 		}
 	}()
-	to, answers := newDelivery(r.Sources, 0), make([]arbiter.Answer, 1)
+	to, answers := newDelivery(r.Sources, 0), make([]fill.Answer, 1)
 	if n := testing.AllocsPerRun(1000, func() { to.Deliver(answers) }); n > 0 || r.Counters().WrongSession < 1000 {
 		t.Errorf("%v allocations a delivery; %+v", n, r.Counters())
 	}

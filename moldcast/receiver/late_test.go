@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
@@ -68,8 +69,8 @@ func (t *take) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, dif
 	return same, different
 }
 
-func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
-	return arbiter.MatchOf(t.CompareRecent(first, m))
+func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
+	return merge.MatchOf(t.CompareRecent(first, m))
 }
 
 func (t *take) Start(first moldcast.Seq)                     { t.first = first }
@@ -78,7 +79,7 @@ func (*take) Room(moldcast.Seq) bool                         { return true }
 func (*take) Mark(moldcast.Mark)                             {}
 func (*take) Withdraw()                                      {}
 func (*take) SetCurrent(bool)                                {}
-func (*take) Close(_, _ *arbiter.Take)                       {}
+func (*take) Close(_, _ *merge.Take)                         {}
 
 // late is a receiver and its sink, in virtual time. The test plays its only line.
 // It has received nothing below 10001.
@@ -92,7 +93,7 @@ type late struct {
 
 func (*late) Load(arbiter.ID) ([]arbiter.Stored, error) { return nil, nil }
 
-func (l *late) Create(arbiter.ID, string) (arbiter.Recording, error) {
+func (l *late) Create(arbiter.ID, string) (merge.Recording, error) {
 	t := &take{messages: map[moldcast.Seq]string{}}
 	l.takes = append(l.takes, t)
 	return t, nil
@@ -153,7 +154,7 @@ func (l *late) offer(b []byte) {
 
 // A status describes the receiver and its first take.
 type status struct {
-	arbiter.Counters
+	merge.Counters
 	Recovering []receiver.Recovering
 	first      moldcast.Seq
 	held, lost []moldcast.Range

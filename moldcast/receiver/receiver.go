@@ -18,6 +18,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
@@ -52,7 +54,7 @@ type Peers struct {
 
 	// Take describes the take of a request, so that peers send their packets. It is
 	// nil for MoldUDP64. Any goroutine may call it.
-	Take func(arbiter.Request) soup.Take
+	Take func(fill.Request) soup.Take
 
 	// Dial opens a connection. The default is plain TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -110,8 +112,8 @@ type Receiver struct {
 	Arbiter    *arbiter.Arbiter
 	LineCopies *arbiter.Arbiter // nil without Config.LineCopies
 
-	packet     arbiter.Packet // is reused for each datagram
-	copied     arbiter.Packet // the same for LineCopies
+	packet     merge.Packet // is reused for each datagram
+	copied     merge.Packet // the same for LineCopies
 	unitByLine bool
 	malformed  error
 	lastPacket [moldcast.AnswerLine]moldcast.Instant
@@ -294,7 +296,7 @@ func (r *Receiver) LastPacket(line int) moldcast.Instant { return r.lastPacket[l
 func (r *Receiver) Malformed() error { return r.malformed }
 
 // Counters returns the counters of the arbiter together with those of the sockets.
-func (r *Receiver) Counters() arbiter.Counters {
+func (r *Receiver) Counters() merge.Counters {
 	c, sockets := r.Arbiter.Counters, r.inbox.Counters()
 	c.Add(r.counters)
 	for _, v := range r.Venues() {

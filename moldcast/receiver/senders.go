@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 )
 
 const maxLineSenders = 16
@@ -28,7 +28,7 @@ type Senders struct {
 // Senders returns the senders of a line. The caller must not change them.
 func (r *Receiver) Senders(line int) *Senders { return &r.senders[line] }
 
-func (s *Senders) note(now moldcast.Instant, p *arbiter.Packet) {
+func (s *Senders) note(now moldcast.Instant, p *merge.Packet) {
 	addr, last := p.Sender.Addr(), &s.ofUnit[uint8(p.Unit)]
 	if p.Resent {
 		s.Resends = true

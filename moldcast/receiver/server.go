@@ -7,7 +7,8 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
@@ -23,7 +24,7 @@ func (s server) Limits() gap.Limits {
 	return gap.Limits{MaxMessages: moldcast.MaxCount, Window: s.Window, AtSender: !s.Addr.Addr().IsValid()}
 }
 
-func (s server) Request(req arbiter.Request) bool {
+func (s server) Request(req fill.Request) bool {
 	if host := cmp.Or(s.Addr.Addr(), req.Sender); host.IsValid() && !host.IsMulticast() {
 		s.sources.outbox.add(req, netip.AddrPortFrom(host, s.Addr.Port()))
 		s.sources.counters.NaksSent++
@@ -40,7 +41,7 @@ type outbox struct {
 	datagrams []mcast.Datagram
 }
 
-func (o *outbox) add(req arbiter.Request, to netip.AddrPort) {
+func (o *outbox) add(req fill.Request, to netip.AddrPort) {
 	at := len(o.bytes)
 	o.bytes = moldcast.AppendRequest(o.bytes, moldcast.Request{Session: req.Session, First: req.First, Count: uint16(req.Len())})
 	o.datagrams = append(o.datagrams, mcast.Datagram{Data: o.bytes[at:], Dst: to})
@@ -83,15 +84,15 @@ func (s *Sources) Receive(now moldcast.Instant, d *mcast.Datagram) {
 		s.counters.WrongSession++
 		return
 	}
-	p := &arbiter.Packet{Line: d.Line, Sender: d.Src, Stamp: d.Stamp}
+	p := &merge.Packet{Line: d.Line, Sender: d.Src, Stamp: d.Stamp}
 	if err := (feed.MoldUDP64{}).Parse(d.Data, &p.Packet); err != nil {
 		s.counters.Malformed++
 		return
 	}
-	s.deliver(now, arbiter.Answer{Packet: *p, Source: source})
+	s.deliver(now, fill.Answer{Packet: *p, Source: source})
 }
 
-func (s *Sources) deliver(now moldcast.Instant, answer arbiter.Answer) {
+func (s *Sources) deliver(now moldcast.Instant, answer fill.Answer) {
 	s.answer[0] = answer
 	s.consumer.Deliver(now, s.answer[:])
 }
@@ -104,6 +105,6 @@ func (r *Receiver) receiveOnGroup(now moldcast.Instant) bool {
 	if source < 0 || !r.Arbiter.Retransmitted(p) {
 		return false
 	}
-	r.deliver(now, arbiter.Answer{Packet: *p, Source: source})
+	r.deliver(now, fill.Answer{Packet: *p, Source: source})
 	return true
 }

@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/quota"
@@ -29,7 +30,7 @@ type Source interface {
 	Limits() gap.Limits
 
 	// Request starts a request and does not wait. It returns false if too many requests wait.
-	Request(arbiter.Request) bool
+	Request(fill.Request) bool
 
 	// Run delivers answers until ctx is done. It is called once.
 	Run(ctx context.Context, to Answers)
@@ -39,10 +40,10 @@ type Source interface {
 // until it is handled, so a source reads no faster than its messages are stored.
 type Answers interface {
 	// Deliver reports whether more messages of the request are wanted. See Arbiter.Deliver.
-	Deliver([]arbiter.Answer) (more bool)
+	Deliver([]fill.Answer) (more bool)
 
 	// Finish ends a request of a source that reports.
-	Finish(arbiter.Request, gap.Outcome)
+	Finish(fill.Request, gap.Outcome)
 }
 
 // A Venue is a server in a venue's own protocol. Package venues implements it.
@@ -87,8 +88,8 @@ const (
 
 // A Consumer handles answers on the goroutine that owns the Sources. An Arbiter is one.
 type Consumer interface {
-	Deliver(now moldcast.Instant, answers []arbiter.Answer) arbiter.Receipt
-	Finish(now moldcast.Instant, req arbiter.Request, outcome gap.Outcome)
+	Deliver(now moldcast.Instant, answers []fill.Answer) fill.Receipt
+	Finish(now moldcast.Instant, req fill.Request, outcome gap.Outcome)
 }
 
 // Sources are the sources of repairs of one Consumer. One goroutine owns them. In a loop, it
@@ -101,7 +102,7 @@ type Sources struct {
 	cfg      Config
 	inbox    *mcast.Inbox
 	consumer Consumer
-	counters arbiter.Counters
+	counters merge.Counters
 
 	list    []Source // the servers, the peers, then the venues
 	streams []*stream
@@ -109,7 +110,7 @@ type Sources struct {
 
 	calls   chan func()
 	stopped chan struct{}
-	answer  [1]arbiter.Answer // is reused for each datagram
+	answer  [1]fill.Answer // is reused for each datagram
 	outbox  outbox
 }
 
@@ -193,7 +194,7 @@ func (s *Sources) Start(c Consumer) (stop func()) {
 }
 
 // Send passes each request to its source.
-func (s *Sources) Send(now moldcast.Instant, requests []arbiter.Request) {
+func (s *Sources) Send(now moldcast.Instant, requests []fill.Request) {
 	for _, req := range requests {
 		if !s.list[req.Source].Request(req) {
 			s.consumer.Finish(now, req, gap.Deferred)
@@ -217,30 +218,30 @@ type delivery struct {
 	call    func() // passes answers to the consumer
 
 	turn    chan struct{} // Only its holder may use the following fields.
-	answers []arbiter.Answer
-	receipt chan arbiter.Receipt
+	answers []fill.Answer
+	receipt chan fill.Receipt
 }
 
 func newDelivery(s *Sources, source int) *delivery {
-	d := &delivery{sources: s, source: source, turn: make(chan struct{}, 1), receipt: make(chan arbiter.Receipt, 1)}
+	d := &delivery{sources: s, source: source, turn: make(chan struct{}, 1), receipt: make(chan fill.Receipt, 1)}
 	d.call = func() { d.receipt <- s.consumer.Deliver(s.cfg.Clock.Now(), d.answers) }
 	return d
 }
 
-func (d *delivery) Deliver(answers []arbiter.Answer) bool {
+func (d *delivery) Deliver(answers []fill.Answer) bool {
 	for i := range answers {
 		answers[i].Source = d.source
 	}
 	for range maxRepeats {
-		if receipt := d.once(answers); receipt != arbiter.Repeat {
-			return receipt == arbiter.Continue
+		if receipt := d.once(answers); receipt != fill.Repeat {
+			return receipt == fill.Continue
 		}
 		time.Sleep(repeatWait)
 	}
 	return false
 }
 
-func (d *delivery) once(answers []arbiter.Answer) arbiter.Receipt {
+func (d *delivery) once(answers []fill.Answer) fill.Receipt {
 	d.turn <- struct{}{}
 	defer func() { <-d.turn }()
 	d.answers = answers
@@ -248,7 +249,7 @@ func (d *delivery) once(answers []arbiter.Answer) arbiter.Receipt {
 	return receipt
 }
 
-func (d *delivery) Finish(req arbiter.Request, outcome gap.Outcome) {
+func (d *delivery) Finish(req fill.Request, outcome gap.Outcome) {
 	s := d.sources
 	s.Do(context.Background(), func() { s.consumer.Finish(s.cfg.Clock.Now(), req, outcome) })
 }

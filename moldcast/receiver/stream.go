@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
@@ -25,7 +25,7 @@ type peer struct{ short, long *stream }
 
 func (peer) Limits() gap.Limits { return gap.Limits{Reports: true} }
 
-func (p peer) Request(req arbiter.Request) bool {
+func (p peer) Request(req fill.Request) bool {
 	s := p.short
 	if req.Len() > maxSkip {
 		s = p.long
@@ -74,18 +74,18 @@ func (s *Sources) Recovering() []Recovering {
 type stream struct {
 	sources *Sources
 	addr    string
-	queue   chan arbiter.Request
+	queue   chan fill.Request
 	status  atomic.Pointer[Recovering] // nil between two ranges
 
 	to       Answers
-	answers  []arbiter.Answer // is reused
-	conn     *Connection      // or nil
+	answers  []fill.Answer // is reused
+	conn     *Connection   // or nil
 	failures int
 	retryAt  moldcast.Instant
 }
 
 func (s *Sources) newStream(addr string) *stream {
-	added := &stream{sources: s, addr: addr, queue: make(chan arbiter.Request, 2*gap.MaxOutstanding)}
+	added := &stream{sources: s, addr: addr, queue: make(chan fill.Request, 2*gap.MaxOutstanding)}
 	s.streams = append(s.streams, added)
 	return added
 }
@@ -116,7 +116,7 @@ func (s *stream) disconnect() {
 }
 
 // noteResult pauses the stream after a failure.
-func (s *stream) noteResult(ctx context.Context, req arbiter.Request, err error) {
+func (s *stream) noteResult(ctx context.Context, req fill.Request, err error) {
 	cfg := &s.sources.cfg
 	if err == nil || ctx.Err() != nil {
 		return
@@ -131,13 +131,13 @@ func (s *stream) noteResult(ctx context.Context, req arbiter.Request, err error)
 	s.sources.StreamError.Store(&err)
 }
 
-func (s *stream) finish(req arbiter.Request, outcome gap.Outcome) {
+func (s *stream) finish(req fill.Request, outcome gap.Outcome) {
 	s.status.Store(nil)
 	s.to.Finish(req, outcome)
 }
 
 // fetch delivers the messages of req that the peer holds.
-func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
+func (s *stream) fetch(ctx context.Context, req fill.Request) (err error) {
 	cfg := &s.sources.cfg
 	login := cfg.Peers.Login(req.Session, req.First)
 	if cfg.Peers.Take != nil {
@@ -200,7 +200,7 @@ func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 
 // deliver passes the requested messages of e to the arbiter. It reports whether
 // more are wanted.
-func (s *stream) deliver(req *arbiter.Request, e soup.Event) bool {
+func (s *stream) deliver(req *fill.Request, e soup.Event) bool {
 	e.Cut(min(int(req.First-e.First), e.Msgs.Len()))
 	if e.Msgs.Len() == 0 {
 		return true
@@ -220,7 +220,7 @@ func (s *stream) deliver(req *arbiter.Request, e soup.Event) bool {
 	return s.to.Deliver(s.answers)
 }
 
-func (s *stream) noteProgress(rest *arbiter.Request, messages int, now moldcast.Stamp) {
+func (s *stream) noteProgress(rest *fill.Request, messages int, now moldcast.Stamp) {
 	status := Recovering{Session: rest.Session, Peer: s.addr, LastSeq: rest.Next - 1, Since: now.Time()}
 	if before := s.status.Load(); before != nil {
 		status = *before

@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/retransmit"
@@ -179,7 +179,7 @@ func (e emitter) captured(c *capture.Status) {
 	}
 }
 
-func (e emitter) traffic(c arbiter.Counters) {
+func (e emitter) traffic(c merge.Counters) {
 	e.counter("packets_total", "Packets received from lines and request servers, including heartbeats.", c.Packets)
 	e.counter("messages_total", "Messages stored.", c.Messages)
 	e.counter("bytes_total", "Payload bytes of the stored messages.", c.Bytes)

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -166,7 +166,7 @@ func (n *Capture) Close() error {
 type Stopped struct {
 	Event   string        `json:"event"`
 	Verdict store.Verdict `json:"verdict"`
-	arbiter.Counters
+	merge.Counters
 	Holes         int              `json:"holes"`
 	NeverRecorded uint64           `json:"never_recorded"` // messages before a late join
 	Channels      []capture.Status `json:"channels"`

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
@@ -63,7 +63,7 @@ func requestCME(ctx context.Context, s *source, req *query) error {
 		})
 		packets, err := readCMEAnswer(c, req.Range)
 		c.send(recovery.CMEClientMessage{Kind: recovery.CMELogout})
-		var answer arbiter.Answer
+		var answer fill.Answer
 		for _, packet := range packets {
 			if s.parse(&mcast.Datagram{Data: packet, Src: s.cfg.Addr, Stamp: now()}, &answer) {
 				req.exchange.add(&answer)

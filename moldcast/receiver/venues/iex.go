@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
@@ -42,7 +42,7 @@ func (s *source) sendDatagram(ctx context.Context, request []byte, e *exchange) 
 		return err
 	}
 	s.running.Go(func() {
-		s.read(ctx, socket, func(packets []arbiter.Answer) {
+		s.read(ctx, socket, func(packets []fill.Answer) {
 			for i := range packets {
 				e.add(&packets[i])
 			}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
@@ -19,18 +19,18 @@ const reorderWait = 50 * time.Millisecond
 // An exchange collects the answer to one request. It keeps the first copy of each message, and
 // only those from the address that answers first. So another sender on the group adds nothing to it.
 type exchange struct {
-	request  arbiter.Request
+	request  fill.Request
 	laps     []lap
 	progress chan struct{}
 
 	mu         sync.Mutex
 	missing    moldcast.Set
-	answers    []arbiter.Answer
+	answers    []fill.Answer
 	answeredAt time.Time // of the first packet
 	isMixed    bool      // A message has come in two versions, so another channel uses the group.
 }
 
-func newExchange(req arbiter.Request, rollsOver bool) *exchange {
+func newExchange(req fill.Request, rollsOver bool) *exchange {
 	e := &exchange{request: req, laps: lapsOf(req.Range, rollsOver), progress: make(chan struct{}, 1)}
 	e.missing.Add(req.Range)
 	return e
@@ -81,7 +81,7 @@ func (e *exchange) cover(r moldcast.Range) {
 }
 
 // add copies the messages of p that are still awaited. It reports whether all of p was requested.
-func (e *exchange) add(p *arbiter.Answer) (whole bool) {
+func (e *exchange) add(p *fill.Answer) (whole bool) {
 	isOwn := p.Unit == e.request.Unit && (p.Session == e.request.Session || p.Session == moldcast.Session{})
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -104,7 +104,7 @@ func (e *exchange) add(p *arbiter.Answer) (whole bool) {
 }
 
 // messagesIn returns the part r of p. The numbers of r and of the result are those of p plus offset.
-func messagesIn(p *arbiter.Answer, offset moldcast.Seq, r moldcast.Range) moldcast.Piece {
+func messagesIn(p *fill.Answer, offset moldcast.Seq, r moldcast.Range) moldcast.Piece {
 	rest := p.AsRepair()
 	rest.First += offset
 	rest.Cut(int(r.First - rest.First))
@@ -112,7 +112,7 @@ func messagesIn(p *arbiter.Answer, offset moldcast.Seq, r moldcast.Range) moldca
 }
 
 // keep copies some messages of p.
-func (e *exchange) keep(p *arbiter.Answer, messages moldcast.Piece) {
+func (e *exchange) keep(p *fill.Answer, messages moldcast.Piece) {
 	answer := e.request.Answer()
 	answer.First = messages.First
 	answer.Msgs = messages.Msgs.Clone()
@@ -125,7 +125,7 @@ func (e *exchange) keep(p *arbiter.Answer, messages moldcast.Piece) {
 
 // contradicts reports whether the first of some repeated messages differs from its first copy.
 func (e *exchange) contradicts(repeated moldcast.Piece) bool {
-	i := slices.IndexFunc(e.answers, func(p arbiter.Answer) bool { return p.Range().Contains(repeated.First) })
+	i := slices.IndexFunc(e.answers, func(p fill.Answer) bool { return p.Range().Contains(repeated.First) })
 	if i < 0 {
 		return false // The server has declared it unavailable.
 	}
@@ -166,14 +166,14 @@ func (e *exchange) await(ctx context.Context, quiet time.Duration) {
 }
 
 // result ends the collection. It returns the packets in the order of their numbers.
-func (e *exchange) result() (answers []arbiter.Answer, answeredAt time.Time) {
+func (e *exchange) result() (answers []fill.Answer, answeredAt time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.missing.Clear()
 	if e.isMixed {
 		return nil, time.Time{}
 	}
-	slices.SortFunc(e.answers, func(a, b arbiter.Answer) int { return cmp.Compare(a.First, b.First) })
+	slices.SortFunc(e.answers, func(a, b fill.Answer) int { return cmp.Compare(a.First, b.First) })
 	return e.answers, e.answeredAt
 }
 
@@ -196,7 +196,7 @@ func (p *pending) end(e *exchange) {
 }
 
 // collect passes a packet to the exchanges. It reports whether one of them has requested all of it.
-func (p *pending) collect(packet *arbiter.Answer) (whole bool) {
+func (p *pending) collect(packet *fill.Answer) (whole bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range p.exchanges {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/quota"
@@ -41,7 +41,7 @@ type source struct {
 	running sync.WaitGroup
 	closing sync.Once
 
-	gaps, checks chan arbiter.Request
+	gaps, checks chan fill.Request
 	pending      pending
 	trouble      trouble // of this channel alone
 	learned      atomic.Pointer[lesson]
@@ -53,7 +53,7 @@ type source struct {
 
 // Open implements receiver.Venue. It joins the groups, but does not connect yet.
 func (s *Server) Open(log *slog.Logger, shared bool) (receiver.VenueSource, error) {
-	src := &source{Server: s, shared: shared, gaps: make(chan arbiter.Request, maxQueued), checks: make(chan arbiter.Request, maxChecks)}
+	src := &source{Server: s, shared: shared, gaps: make(chan fill.Request, maxQueued), checks: make(chan fill.Request, maxChecks)}
 	if s.link != nil {
 		s.link.sources.Add(1)
 	}
@@ -99,7 +99,7 @@ func (s *source) Access(spare bool) gap.Access {
 	return s.link.quotaAccess(spare)
 }
 
-func (s *source) Request(req arbiter.Request) bool {
+func (s *source) Request(req fill.Request) bool {
 	queue := s.gaps
 	if req.Check {
 		queue = s.checks
@@ -113,7 +113,7 @@ func (s *source) Request(req arbiter.Request) bool {
 
 func (s *source) Run(ctx context.Context, to receiver.Answers) {
 	for _, socket := range s.groups {
-		s.running.Go(func() { s.read(ctx, socket, func(packets []arbiter.Answer) { s.distribute(packets, to) }) })
+		s.running.Go(func() { s.read(ctx, socket, func(packets []fill.Answer) { s.distribute(packets, to) }) })
 	}
 	if s.link != nil {
 		s.link.load()
@@ -128,7 +128,7 @@ func (s *source) Run(ctx context.Context, to receiver.Answers) {
 	s.running.Wait()
 }
 
-func (s *source) work(ctx context.Context, queue <-chan arbiter.Request, to receiver.Answers) {
+func (s *source) work(ctx context.Context, queue <-chan fill.Request, to receiver.Answers) {
 	for ctx.Err() == nil {
 		select {
 		case req := <-queue:
@@ -143,7 +143,7 @@ func (s *source) work(ctx context.Context, queue <-chan arbiter.Request, to rece
 }
 
 // fetch sends a request once. The outcome is that of the messages that are not in the answers.
-func (s *source) fetch(ctx context.Context, req arbiter.Request) ([]arbiter.Answer, gap.Outcome) {
+func (s *source) fetch(ctx context.Context, req fill.Request) ([]fill.Answer, gap.Outcome) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	e := newExchange(req, s.protocol.framing.Properties().RollsOver)
@@ -235,9 +235,9 @@ func (s *source) noteAnswered(answered bool) {
 }
 
 // read passes the packets of a socket to handle. It closes the socket when ctx is done.
-func (s *source) read(ctx context.Context, socket mcast.Socket, handle func([]arbiter.Answer)) {
+func (s *source) read(ctx context.Context, socket mcast.Socket, handle func([]fill.Answer)) {
 	context.AfterFunc(ctx, func() { socket.Close() })
-	datagrams, packets := make([]mcast.Datagram, readBatch), make([]arbiter.Answer, readBatch)
+	datagrams, packets := make([]mcast.Datagram, readBatch), make([]fill.Answer, readBatch)
 	for {
 		n, err := socket.ReadBatch(datagrams)
 		if err != nil {
@@ -257,15 +257,15 @@ func (s *source) read(ctx context.Context, socket mcast.Socket, handle func([]ar
 }
 
 // distribute passes the packets of a group to the requests that wait for them. It delivers the others.
-func (s *source) distribute(packets []arbiter.Answer, to receiver.Answers) {
-	others := slices.DeleteFunc(packets, func(p arbiter.Answer) bool { return s.pending.collect(&p) })
+func (s *source) distribute(packets []fill.Answer, to receiver.Answers) {
+	others := slices.DeleteFunc(packets, func(p fill.Answer) bool { return s.pending.collect(&p) })
 	if len(others) > 0 && s.shared {
 		to.Deliver(others)
 	}
 }
 
 // parse reads a datagram into p. It reports whether p has resent messages.
-func (s *source) parse(d *mcast.Datagram, p *arbiter.Answer) bool {
+func (s *source) parse(d *mcast.Datagram, p *fill.Answer) bool {
 	if s.protocol.framing.Parse(d.Data, &p.Packet.Packet) != nil {
 		s.malformed.Add(1)
 		return false
@@ -281,7 +281,7 @@ func (s *source) parse(d *mcast.Datagram, p *arbiter.Answer) bool {
 
 // A lesson is a field of the requests that a stored packet has shown.
 type lesson struct {
-	from  arbiter.Sampler
+	from  fill.Sampler
 	value any
 }
 

@@ -20,7 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/quota"
@@ -43,7 +43,7 @@ type Config struct {
 
 // A query is a request with the numbers on the wire. It does not cross a roll-over.
 type query struct {
-	arbiter.Request
+	fill.Request
 	exchange *exchange // collects the answer
 }
 

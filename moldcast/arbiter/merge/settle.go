@@ -1,4 +1,4 @@
-package arbiter
+package merge
 
 import (
 	"slices"
@@ -25,7 +25,7 @@ func (p patience) lasts() bool { return p.rounds < gap.MaxSettleRounds }
 
 // SettleTime is how long a skipped message may be out of order.
 func (t *Take) SettleTime() time.Duration {
-	if t.followers() > 1 || t.expectsLine() {
+	if t.Followers() > 1 || t.expectsLine() {
 		return settleLines
 	}
 	return settleOneLine
@@ -35,27 +35,25 @@ func (t *Take) SettleTime() time.Duration {
 // unit and after each pause, the fastest line is alone for a moment.
 func (t *Take) expectsLine() bool {
 	for line, p := range t.patience {
-		if p.lasts() && !t.followedOn(line) {
+		if p.lasts() && !t.FollowedOn(line) {
 			return true
 		}
 	}
 	return false
 }
 
-func (snd *sender) hasReached(q moldcast.Seq) bool { return max(snd.high, snd.newest) >= q }
-
 // awaits reports whether a line has not reached the end of r yet, and is worth another settle time.
 func (t *Take) awaits(r moldcast.Range) (awaited bool) {
 	for line := range t.patience {
-		hasPassed := slices.ContainsFunc(t.session.senders, func(snd *sender) bool {
-			return snd.line == line && t.followedBy(snd) && snd.hasReached(r.Next)
+		hasPassed := slices.ContainsFunc(t.senders, func(snd *Sender) bool {
+			return snd.Line == line && t.FollowedBy(snd) && snd.hasReached(r.Next)
 		})
 		p := &t.patience[line]
 		if hasPassed || !p.lasts() {
 			continue
 		}
 		awaited = true
-		if now := t.arbiter.now; now.Sub(p.at) >= settleLines {
+		if now := t.channel.Now; now.Sub(p.at) >= settleLines {
 			*p = patience{p.rounds + 1, now}
 		}
 	}
@@ -65,24 +63,24 @@ func (t *Take) awaits(r moldcast.Range) (awaited bool) {
 // settle turns the ranges that all live senders have passed into gaps.
 func (t *Take) settle() {
 	// A line may reorder by more than two packets. That matters where a request costs quota.
-	waitsInFull := len(t.patience) > 0 && t.arbiter.venue()
+	waitsInFull := len(t.patience) > 0 && t.channel.Venue()
 	if waitsInFull || t.expectsLine() {
 		return
 	}
-	passed := t.known
-	for _, snd := range t.session.senders {
-		if t.followedBy(snd) {
+	passed := t.Known
+	for _, snd := range t.senders {
+		if t.FollowedBy(snd) {
 			passed = min(passed, snd.passed)
 		}
 	}
-	t.gaps.Settle(t.arbiter.now, passed)
+	t.Gaps.Settle(t.channel.Now, passed)
 }
 
 // addBelow notes a range below the first packet of a line. A slower line may still deliver a short one.
 func (t *Take) addBelow(h moldcast.Hole) {
-	if len(t.patience) == 0 || h.Range.Empty() || h.Range.First == 0 || h.Range.Len() > maxBack {
+	if len(t.patience) == 0 || h.Range.Empty() || h.Range.First == 0 || h.Range.Len() > MaxBack {
 		t.addOld(h)
 		return
 	}
-	t.gaps.Add(t.arbiter.now, h, settleLines)
+	t.Gaps.Add(t.channel.Now, h, settleLines)
 }

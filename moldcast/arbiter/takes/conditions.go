@@ -1,8 +1,12 @@
-package arbiter
+package takes
 
 import (
+	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/joins"
 )
 
 // This file names the conditions of judge, judgePlace and judgeBack. Each one states
@@ -16,14 +20,14 @@ func (r *run) onlyEnds() bool { return r.ends == r.compared }
 func (r *run) onlyLaterMarks() bool { return r.data == 0 && r.First > 1 }
 
 // nextDay reports whether a long silence lies between r and its home.
-func (a *Arbiter) nextDay(r *run) bool {
-	if a.cfg.Offline {
-		return r.home.apart(&r.packets[0].Packet) >= NewDay
+func (r *run) nextDay() bool {
+	if r.channel.Offline {
+		return r.home.Apart(&r.Packets[0].Packet) >= joins.NewDay
 	}
-	if t := r.home; t.active == 0 {
-		return t.lastStamp != 0 && time.Duration(r.packets[0].Stamp-t.lastStamp).Abs() >= NewDay
+	if t := r.home; t.Active == 0 {
+		return t.LastStamp != 0 && time.Duration(r.Packets[0].Stamp-t.LastStamp).Abs() >= joins.NewDay
 	}
-	return r.began.Sub(r.home.active) >= NewDay
+	return r.began.Sub(r.home.Active) >= joins.NewDay
 }
 
 // The conditions of judge.
@@ -37,29 +41,52 @@ func (r *run) conflicts() bool { return r.different > 1 || r.different == 1 && r
 
 // mayBeStandby reports whether a standby may have sent r, which does not go back. A standby
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
-func (a *Arbiter) mayBeStandby(r *run) bool {
-	newest := distance(r.First, r.from) <= maxRepeat && (r.homeLive || r.First >= r.from/2)
-	running := !r.home.ended && r.home.active != 0 && !a.nextDay(r)
+func (r *run) mayBeStandby() bool {
+	newest := joins.Distance(r.First, r.from) <= merge.MaxRepeat && (r.homeLive || r.First >= r.from/2)
+	running := !r.home.Ended && r.home.Active != 0 && !r.nextDay()
 	return newest && running
 }
 
 // takesOver reports whether r simply continues its home, as after a failover. A sender that
 // has nothing to do with the take would hardly hit these numbers.
-func (a *Arbiter) takesOver(r *run) bool {
+func (r *run) takesOver() bool {
 	t := r.home
 	if r.data == 0 {
-		return r.First == t.head
+		return r.First == t.Head
 	}
-	reaches := r.First <= t.known || r.sender.near(r.First, t.known, nearPackets)
+	reaches := r.First <= t.Known || r.sender.Near(r.First, t.Known, joins.NearPackets)
 	unopposed := r.different == 0 && r.rivalAt == 0
-	return reaches && unopposed && !a.goesBack(r.First, t.head)
+	return reaches && unopposed && !r.channel.GoesBack(r.First, t.Head)
 }
 
 // continuesReset reports whether the sender has announced a reset and continued from
 // there, and its old stream has stopped. A wrong decision only causes a needless take.
-func (a *Arbiter) continuesReset(r *run) bool {
-	stopped := r.rivals == 0 && a.now.Sub(max(r.began, r.rivalAt)) >= takeoverWait
+func (r *run) continuesReset() bool {
+	stopped := r.rivals == 0 && r.channel.Now.Sub(max(r.began, r.rivalAt)) >= takeoverWait
 	return r.reset && r.streak >= 2 && r.data > 0 && stopped
+}
+
+// endsHome reports whether r begins with a reset that its home does not contain.
+func (r *run) endsHome() bool {
+	t := r.home
+	if !r.reset || t.First == 0 || r.First == t.Known || r.same > 0 {
+		return false
+	}
+	// The line that began the take may have lost the reset.
+	ownReset := r.First == t.First || r.First < t.First && t.First-r.First <= merge.MaxRepeat && r.channel.Recent(t.Began)
+	nextStart := r.data == 0 && (t.Ended || r.nextDay())
+	return (!ownReset || r.conflicts() || nextStart) && r.sample(t) != merge.Same
+}
+
+// beginsBelow reports whether r begins a session of a dated feed, far below a take that
+// was joined late. A new line of a new take may only be slow.
+func (r *run) beginsBelow() bool {
+	t := r.home
+	if !r.channel.Feed.Dated() || r.channel.Offline {
+		return false
+	}
+	farBelow := r.First == 1 && r.data > 0 && t.Lowest > r.Next+merge.MaxBack
+	return farBelow && (r.known || !r.channel.Recent(t.Began))
 }
 
 // The conditions of judgePlace.
@@ -67,7 +94,7 @@ func (a *Arbiter) continuesReset(r *run) bool {
 // marksBelowHead reports whether heartbeats or ends below the head arrive after a pause, or
 // contradict their line. They may be from a restart or from a late copy, so they are never accepted.
 func (r *run) marksBelowHead() bool {
-	return r.onlyLaterMarks() && r.Next < r.home.head && (!r.homeLive || r.sender.denies == r.home.head)
+	return r.onlyLaterMarks() && r.Next < r.home.Head && (!r.homeLive || r.sender.Denies == r.home.Head)
 }
 
 // onlyFillsAfterPause reports whether r begins in a hole of a silent take, with nothing
@@ -77,79 +104,86 @@ func (r *run) onlyFillsAfterPause() bool {
 }
 
 // awaitsReset reports whether a slower line may still deliver a reset that explains the jump to r.
-func (a *Arbiter) awaitsReset(r *run, e evidence) bool {
-	return a.mayHideReset(r.sender, r.First, r.home) && !e.final && a.now.Sub(r.began) < maxDelay
+func (r *run) awaitsReset(e evidence) bool {
+	return r.sender.mayHideReset(r.First, r.home) && !e.final && r.channel.Now.Sub(r.began) < joins.MaxDelay
 }
 
 // needsNoProof reports whether a probe could show nothing new. That is so if r overlaps
 // its home, if the home is empty, or if another line has rejoined it meanwhile.
 func (r *run) needsNoProof() bool {
 	overlaps := r.same > 0 || r.different > 0
-	return overlaps || r.home.lowest == 0 || r.home.joined >= r.began
+	return overlaps || r.home.Lowest == 0 || r.home.Joined >= r.began
 }
 
 // seamless reports whether r continues a stored take without a pause, so that the previous
 // process would have stored it at once. During a probe, the packets of a restart would
 // pile up, and then overflow the write buffer.
-func (a *Arbiter) seamless(r *run) bool {
+func (r *run) seamless() bool {
 	t := r.home
-	pause := time.Duration(r.packets[0].Stamp - t.lastStamp)
-	return t.active == 0 && pause.Abs() < maxDelay && r.sender.near(r.First, t.known, nearPackets)
+	pause := time.Duration(r.Packets[0].Stamp - t.LastStamp)
+	return t.Active == 0 && pause.Abs() < joins.MaxDelay && r.sender.Near(r.First, t.Known, joins.NearPackets)
 }
 
 // mayHaveMissedRestart reports whether the sender may have restarted unseen before r.
 // Such a run needs a probe.
-func (a *Arbiter) mayHaveMissedRestart(r *run) bool {
-	onlyLoaded := r.home.active == 0
-	skips := r.First > r.home.known || r.skipsUnchecked()
-	return onlyLoaded || a.nextDay(r) || r.newPort || skips && !a.leadsOtherLines(r)
+func (r *run) mayHaveMissedRestart() bool {
+	onlyLoaded := r.home.Active == 0
+	skips := r.First > r.home.Known || r.skipsUnchecked()
+	return onlyLoaded || r.nextDay() || r.newPort || skips && !r.leadsOtherLines()
 }
 
 // mayBeTestSender reports whether r has messages from a new address, and does not simply continue
 // its home. Unless the old address has stopped, they must not displace the venue's messages.
-func (a *Arbiter) mayBeTestSender(r *run) bool { return r.stranger && r.data > 0 && !a.takesOver(r) }
+func (r *run) mayBeTestSender() bool { return r.stranger && r.data > 0 && !r.takesOver() }
 
 // hasLivePredecessor reports whether another address on the line of r has continued its home since r began.
 func (r *run) hasLivePredecessor() bool {
-	return slices.ContainsFunc(r.home.sendersOn(r.sender.line), func(o *sender) bool { return o.lastActive().Sub(r.began) > maxDelay })
+	return slices.ContainsFunc(r.home.SendersOn(r.sender.Line), func(o *merge.Sender) bool { return o.LastActive().Sub(r.began) > joins.MaxDelay })
 }
 
 // skipsUnchecked reports whether r would begin with an unchecked join.
-func (r *run) skipsUnchecked() bool { return r.home.skipsUnchecked(r.sender, &r.packets[0].Packet) }
+func (r *run) skipsUnchecked() bool {
+	return r.home.SkipsUnchecked(r.sender.Sender, &r.Packets[0].Packet)
+}
 
 // leadsOtherLines reports whether r is on a line that has never delivered its home, and begins above the other lines.
-func (a *Arbiter) leadsOtherLines(r *run) bool {
-	return len(r.home.sendersOn(r.sender.line)) == 0 && r.First > r.from && !a.cfg.Offline
+func (r *run) leadsOtherLines() bool {
+	return len(r.home.SendersOn(r.sender.Line)) == 0 && r.First > r.from && !r.channel.Offline
 }
 
 // onNewLine reports whether r is on a line on which no sender follows its home.
 func (r *run) onNewLine() bool { return !r.known && !r.stranger }
 
+// afterCut reports whether r only follows a short loss of the same socket's packets.
+func (r *run) afterCut() bool {
+	return r.known && r.homeLive && r.port == r.sender.Port && r.First > r.from
+}
+
 // changesAddressInSilence reports whether r follows a silence, before which another address had sent.
 // Of a stored take, only the addresses and the time of its highest message are known.
-func (a *Arbiter) changesAddressInSilence(r *run) bool {
+func (r *run) changesAddressInSilence(stored []netip.Addr) bool {
 	snd, t := r.sender, r.home
-	if time.Duration(r.packets[0].Stamp-t.lastStamp) <= 3*a.interval() {
+	if time.Duration(r.Packets[0].Stamp-t.LastStamp) <= 3*r.channel.Interval() {
 		return false
 	}
-	if known := snd.session.storedSenders; t.active == 0 {
-		return len(known) > 0 && !slices.Contains(known, snd.addr)
+	if t.Active == 0 {
+		return len(stored) > 0 && !slices.Contains(stored, snd.Addr)
 	}
-	return slices.ContainsFunc(t.sendersOn(snd.line), func(o *sender) bool { return o.lastActive() > snd.lastActive() })
+	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *merge.Sender) bool { return o.LastActive() > snd.LastActive() })
 }
 
 // The conditions of judgeBack.
 
 // isSlowLine reports whether r is a new line that lags behind the others. A line cannot
 // be so slow that it delivers what was sent long before the take began.
-func (a *Arbiter) isSlowLine(r *run) bool {
-	plausible := r.same+r.fills > 0 || a.recent(r.home.began)
+func (r *run) isSlowLine() bool {
+	plausible := r.same+r.fills > 0 || r.channel.Recent(r.home.Began)
 	return r.onNewLine() && r.homeLive && r.data > 0 && plausible
 }
 
 // fromAnotherDay reports whether the times of a file show that r is not part of its home.
-func (a *Arbiter) fromAnotherDay(r *run) bool {
-	return r.sharesNoMessage() && r.packets[0].timed() && a.nextDay(r)
+func (r *run) fromAnotherDay() bool {
+	return r.sharesNoMessage() && r.Packets[0].Timed() && r.nextDay()
 }
 
 // sharesNoMessage reports whether r has messages, and none is known to equal a stored one.
@@ -161,16 +195,16 @@ func (r *run) hasCaughtUp() bool { return r.Next >= r.from }
 
 // connects reports whether r fills a hole of its home, or leads up to its lowest message.
 // On the network, only a short run can be that late.
-func (a *Arbiter) connects(r *run) bool {
-	lowest := r.home.lowest
-	leadsUp := r.First < lowest && r.Next >= lowest && r.Len() <= a.limits.late
+func (r *run) connects() bool {
+	lowest := r.home.Lowest
+	leadsUp := r.First < lowest && r.Next >= lowest && r.Len() <= r.channel.Limits.Late
 	return r.fills > 0 || leadsUp
 }
 
 // restartsAfterEnd reports whether unrelated messages follow an End of Session. Rivals do not
 // count against them, because the old sender may repeat its end while the new one starts.
-func (a *Arbiter) restartsAfterEnd(r *run) bool {
-	return r.home.end != 0 && r.sharesNoMessage() && !a.connects(r) && !a.cfg.Offline
+func (r *run) restartsAfterEnd() bool {
+	return r.home.End != 0 && r.sharesNoMessage() && !r.connects() && !r.channel.Offline
 }
 
 // looksLikeNewStream reports whether r has packets in sequence that repeat nothing and
@@ -179,9 +213,9 @@ func (r *run) looksLikeNewStream() bool { return r.same == 0 && r.consecutive &&
 
 // isEarlierPart reports whether r may have been sent before the stored messages. The
 // parts of a session are imported in any order.
-func (a *Arbiter) isEarlierPart(r *run) bool {
-	first := r.packets[0]
-	older := r.home.active == 0 && first.Stamp <= r.home.lastStamp
-	otherLineHasJoined := r.home.joined >= r.began && first.Stamp <= r.home.history.To
-	return older || a.cfg.Offline && (!first.timed() || otherLineHasJoined || r.sample(r.home) == Same)
+func (r *run) isEarlierPart() bool {
+	first := r.Packets[0]
+	older := r.home.Active == 0 && first.Stamp <= r.home.LastStamp
+	otherLineHasJoined := r.home.Joined >= r.began && first.Stamp <= r.home.History.To
+	return older || r.channel.Offline && (!first.Timed() || otherLineHasJoined || r.sample(r.home) == merge.Same)
 }

@@ -1,0 +1,234 @@
+package merge
+
+import (
+	"cmp"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/joins"
+)
+
+// Accept stores the new messages of a packet that belongs to t. It returns false if the
+// packet has no number, or contradicts t.
+func (t *Take) Accept(snd *Sender, p *Packet) bool {
+	if p.First == 0 {
+		t.AcceptUnnumbered(snd, p)
+		return false
+	}
+	ch := t.channel
+	var same, different, stored int
+	if p.Kind == moldcast.Data && p.First < t.Head {
+		same, different = t.Recording.CompareRecent(p.First, p.Msgs)
+	}
+	if different > 0 {
+		t.Dispute(snd, p)
+		return false
+	}
+	if t.First == 0 {
+		t.Floor = max(t.Floor, ch.From)
+		t.Start(p.First, p.Stamp) // The take was created without a numbered packet.
+	}
+	ch.Counters.Packets++
+	t.Packets++
+	t.reportAddress(snd, p)
+	t.History.include(p.Stamp)
+	t.FirstStamp = cmp.Or(t.FirstStamp, p.Stamp)
+	t.LastStamp = p.Stamp
+	snd.Reached = max(snd.Reached, p.Range().Next)
+	if p.Range().Next > snd.High || p.First == snd.High {
+		t.advance(snd, p)
+	}
+	if p.Kind == moldcast.Data {
+		snd.messageAt = ch.Now
+		if t.claim.yieldsTo(snd, p) {
+			t.withdraw(snd)
+		}
+	}
+	onLine := p.OnLine()
+	t.link(snd, p, &onLine, t.repeatsStored(p, same))
+	switch {
+	case p.Kind != moldcast.Data:
+		t.mark(snd, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
+	case same == p.Msgs.Len():
+		ch.Counters.Duplicates += uint64(same)
+		snd.Conflicts = 0
+	default:
+		stored = t.Store(p.Piece(), gap.Live)
+	}
+	if p.Kind == moldcast.Data && t.Joins.Reaches(p.First) {
+		t.Links.ProveByLine(&snd.Joins, &onLine, stored > 0)
+	}
+	if p.Last && p.Range().Next >= t.Head {
+		t.mark(snd, moldcast.Mark{Kind: moldcast.End, Next: p.Range().Next, Stamp: p.Stamp, Line: uint8(p.Line)})
+	}
+	t.noteSender(snd, stored > 0)
+	t.measure(p, stored)
+	if t.Gaps.Settling() {
+		t.settle()
+	}
+	return true
+}
+
+// link opens the join that p needs, if any. equal says that p repeats a stored message.
+func (t *Take) link(snd *Sender, p *Packet, onLine *joins.Packet, equal bool) {
+	if t.channel.Feed.Counts == feed.CountsArrivals {
+		return // The numbers are our own.
+	}
+	t.noteDenial(snd, p, equal)
+	if mayHaveRestarted := t.Links.Link(&snd.Joins, onLine, equal, p.Proved); mayHaveRestarted {
+		t.Distrust()
+	}
+}
+
+// repeatsStored reports whether p, which has no conflict, is known to repeat a stored message.
+func (t *Take) repeatsStored(p *Packet, same int) bool {
+	if !t.channel.Offline || p.Kind != moldcast.Data {
+		return same > 0
+	}
+	// An import compares all stored messages, but counts only the different ones.
+	below := p.Range().Intersect(moldcast.Range{First: t.Lowest, Next: t.Head})
+	return !below.Empty() && t.Gaps.Hole(below.First).Range.Next < below.Next
+}
+
+// advance notes that p continues the stream of snd.
+func (t *Take) advance(snd *Sender, p *Packet) {
+	ch, next := t.channel, p.Range().Next
+	if p.Kind == moldcast.Data {
+		snd.High = next
+		snd.Port = p.Sender.Port()
+	}
+	if snd.Line < len(t.patience) {
+		t.patience[snd.Line] = patience{}
+	}
+	snd.passed = snd.newest
+	snd.newest = p.First
+	snd.Active, t.Active = ch.Now, ch.Now
+	c := &t.claim
+	goesBack := snd == c.by && next < c.mark.Next && ch.Now.Sub(c.at) > joins.MaxDelay
+	if goesBack || t.EndsBefore(p) {
+		t.withdraw(snd)
+	}
+	if p.Kind == moldcast.Data && t.End == 0 && next >= c.mark.Next {
+		c.by = nil
+	}
+}
+
+// Dispute counts a packet that contradicts stored messages. It may also hold new
+// messages of a standby, which are stored.
+func (t *Take) Dispute(snd *Sender, p *Packet) {
+	snd.Conflicts++
+	t.Refuse(p)
+	t.Links.NoteConflict(&snd.Joins, p.Range())
+	t.channel.Counters.Packets++
+	t.channel.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.Head}).Len()
+	if p.Range().Next > t.Head {
+		rest := p.Piece()
+		rest.Cut(int(t.Head - p.First))
+		t.Joins.Open(moldcast.Conflict, t.Links.JoinAt(t.Head))
+		t.Store(rest, gap.Live)
+		t.Links.ContinueAt(p.Range().Next, p.Stamp)
+	}
+}
+
+// Refuse reports a packet of a file that contradicts t.
+func (t *Take) Refuse(p *Packet) {
+	if report := t.channel.Refused; report != nil && p.Kind == moldcast.Data {
+		report(t.Recording, p)
+	}
+}
+
+// AcceptUnnumbered stores a packet without a sequence number as a mark.
+func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
+	t.channel.Counters.Packets++
+	t.UnnumberedAt = t.channel.Now
+	if p.Kind == moldcast.Unsequenced {
+		t.UnnumberedStamp = p.Stamp
+	}
+	t.measure(p, 0)
+	next := t.Known
+	if snd.Take == t { // A slower line has not reached the take's newest message.
+		next = max(snd.High, snd.newest)
+	} else if t.Sender != nil && t.Sender.Line != snd.Line && p.Stamp-t.FirstStamp < moldcast.Stamp(joins.MaxDelay) {
+		next = t.First // It has not reached the first message yet.
+	}
+	t.Recording.Mark(moldcast.Mark{Kind: p.Kind, Next: next, Unnumbered: true, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
+}
+
+// SkipTo notes that the messages below q exist. stamp is the time of q, or 0.
+func (t *Take) SkipTo(q moldcast.Seq, stamp moldcast.Stamp) {
+	if q > t.Known {
+		hole := moldcast.Hole{Range: moldcast.Range{First: t.Known, Next: q}, Before: t.HeadStamp, After: stamp}
+		t.Gaps.Add(t.channel.Now, hole, t.SettleTime())
+	}
+	t.Known = max(t.Known, q)
+}
+
+// Store appends a piece, updates what is missing, and returns the number of new
+// messages.
+func (t *Take) Store(p moldcast.Piece, source int) int {
+	c := t.channel.Counters
+	if p.First < t.Floor {
+		unwanted := min(t.Floor-p.First, moldcast.Seq(p.Msgs.Len()))
+		c.Duplicates += uint64(unwanted)
+		p.Cut(int(unwanted))
+		if p.Msgs.Len() == 0 {
+			return 0
+		}
+	}
+	r := p.Range()
+	t.SkipTo(r.First, p.Time)
+	stored, err := t.Recording.Append(p)
+	if err != nil {
+		c.QueueDropped += r.Len()
+		t.ExtendDown(r.First, r.First, p.Time)
+		t.SkipTo(r.Next, p.Time)
+		return 0
+	}
+	t.count(&p, stored)
+	t.ExtendDown(r.First, r.Next, p.Time)
+	inOrder := r.First == t.Head && t.Head == t.Known
+	t.Known = max(t.Known, r.Next)
+	if t.Lowest == 0 || r.First < t.Lowest {
+		t.Lowest, t.LowestStamp = r.First, p.Time
+	}
+	if r.Next > t.Head {
+		t.Head, t.HeadStamp = r.Next, p.Time
+	}
+	if !inOrder {
+		t.Gaps.Fill(t.channel.Now, gap.Arrival{Range: r, Time: p.Time, Source: source, Head: t.Head})
+	}
+	return stored
+}
+
+// ExtendDown lets the take begin at first if that is lower. The messages from
+// missing up to its old beginning become a gap.
+func (t *Take) ExtendDown(first, missing moldcast.Seq, stamp moldcast.Stamp) {
+	if first < t.First {
+		t.addBelow(moldcast.Hole{Range: moldcast.Range{First: missing, Next: t.First}, Before: stamp, After: t.LowestStamp})
+		t.First = first
+		t.Recording.Start(first)
+	}
+}
+
+func (t *Take) count(p *moldcast.Piece, stored int) {
+	c := t.channel.Counters
+	c.Messages += uint64(stored)
+	c.Duplicates += uint64(p.Msgs.Len() - stored)
+	if p.Flags&moldcast.Repaired != 0 {
+		c.Repaired += uint64(stored)
+	}
+	// The new messages of a packet are its last ones, unless it fills a gap.
+	skip := p.Msgs.Len() - stored
+	if p.Range().Next <= t.Head {
+		c.Late += uint64(stored)
+		if missing, _ := t.Gaps.Missing(p.Range()); !missing.Empty() {
+			skip = min(skip, int(missing.First-p.First))
+		}
+	} else if t.Gaps.Open() > 0 || t.Gaps.Settling() {
+		c.Early += uint64(stored)
+	}
+	_, fresh := p.Msgs.Split(skip)
+	fresh, _ = fresh.Split(stored)
+	c.Bytes += fresh.PayloadBytes()
+}

@@ -1,0 +1,33 @@
+// Package merge stores the packets that belong to one [Take], from all lines, each message once.
+//
+// # Messages
+//
+// A new message is stored at once, in any order. A copy counts as a duplicate. If a message
+// arrives twice with different bytes, the first bytes stay. That packet counts as conflicts and
+// opens a join with the reason conflict. Its messages above the head are still stored.
+// A message that the archive refuses counts as queue_dropped, and stays missing.
+// A packet without a number is stored as a mark, from each line.
+//
+// Skipped messages may only be out of order. They become a gap after 1 ms, or after 5 ms with
+// several lines, or when each live sender has sent two later packets. A line that has not
+// reached them gets up to ten more such waits.
+//
+// # Heartbeats and ends
+//
+// These have no bytes to compare. One above the head announces messages, which become a gap. That claim
+// is withdrawn if its sender goes back, or if another address on its line sends lower messages.
+//
+// An End of Session is confirmed after 1.25 heartbeat intervals. Heartbeats with its number
+// change nothing. Any packet with a higher number withdraws it, and the take continues.
+//
+// An old site is an address that repeats its number while another address on its line sends messages.
+// Its heartbeats and ends are ignored.
+//
+// Any other heartbeat or end below an earlier packet of its line shows that its sender lacks messages.
+// The take then gets a join with the reason skipped at its head, in each of these cases:
+//   - That sender continues or ends the take, and has not repeated a stored message.
+//   - It repeats that number for two heartbeat intervals, in which nobody continues the take.
+//
+// The same join opens if another address continues the take after three silent intervals.
+// Package joins has the other joins between packets, and says how they end.
+package merge

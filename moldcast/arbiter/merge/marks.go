@@ -1,0 +1,182 @@
+package merge
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/joins"
+)
+
+// This file has the rules for heartbeats and ends. They have no bytes to compare. Those of an old
+// site mean nothing, but those of a standby show that it lacks messages.
+
+// A claim is a heartbeat above the head, or an End of Session. It has no bytes
+// to compare, so it counts only until it is contradicted.
+type claim struct {
+	by   *Sender
+	at   moldcast.Instant
+	mark moldcast.Mark
+	from moldcast.Seq // what was known before
+}
+
+// yieldsTo reports whether p lies below c, and is from another address on the same line.
+func (c *claim) yieldsTo(snd *Sender, p *Packet) bool {
+	return c.by != nil && c.by != snd && c.by.Line == snd.Line && p.Range().Next < c.mark.Next
+}
+
+// mark handles a heartbeat or an End of Session.
+func (t *Take) mark(snd *Sender, m moldcast.Mark) {
+	ch := t.channel
+	newEnd := m.Kind == moldcast.End && t.End == 0 && m.Next >= t.Head
+	if newEnd {
+		t.forgetAbove(snd, min(m.Next, t.Known))
+	}
+	if newEnd || m.Next > t.Known {
+		if t.claim.by == nil {
+			t.claim.from = t.Known
+		}
+		t.claim.by = snd
+		t.claim.at = ch.Now
+		t.claim.mark = m
+		t.claim.mark.Datagram = nil // It points into the packet, and an end has none.
+		t.SkipTo(m.Next, 0)
+	}
+	switch {
+	case newEnd:
+		t.End = m.Next
+		t.Known = max(t.End, t.First, t.Head)
+	case m.Kind == moldcast.Heartbeat:
+		t.Recording.Mark(m)
+	case t.Ended && m.Next == t.End:
+		t.Recording.Mark(m)
+		ch.SawEnd = true
+	}
+}
+
+// ConfirmEnd stores an End of Session that nothing has contradicted.
+func (t *Take) ConfirmEnd() {
+	if t.End != 0 && !t.Ended {
+		t.Ended = true
+		t.channel.SawEnd = true
+		t.Recording.Mark(t.claim.mark)
+	}
+}
+
+// EndsBefore reports whether p lies beyond the End of Session.
+func (t *Take) EndsBefore(p *Packet) bool { return t.End != 0 && p.Range().Next > t.End }
+
+// withdraw cancels the claim because of a packet of snd, and with it the messages that only it announced.
+func (t *Take) withdraw(snd *Sender) {
+	c := &t.claim
+	if real := max(t.Head, t.First, c.from); c.by != nil && real < t.Known {
+		t.forgetAbove(snd, real)
+		t.Known = real
+		t.Links.ContinueAt(t.Head, t.HeadStamp)
+	}
+	t.claim = claim{}
+	t.End, t.Ended = 0, false
+	t.Recording.Withdraw()
+}
+
+// forgetAbove forgets the announced messages from q on. If snd itself has announced
+// them, it has now gone back, and may have restarted.
+func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
+	goesBack := snd == t.claim.by && snd.Report.next < t.Known
+	if goesBack && t.Lowest != 0 {
+		t.Joins.Open(moldcast.Skipped, t.Links.JoinAt(t.Head))
+	}
+	t.Gaps.Forget(moldcast.Range{First: q, Next: t.Known})
+}
+
+// ContinueAbove lets a take that is only loaded continue at q, which lies above its messages.
+func (t *Take) ContinueAbove(snd *Sender, q moldcast.Seq, stamp moldcast.Stamp) {
+	skipped := moldcast.Range{First: t.Known, Next: q}
+	t.addBelow(moldcast.Hole{Range: skipped, Before: t.HeadStamp, After: stamp})
+	t.Gaps.Prefer(skipped) // A restart is no late join.
+	t.claim = claim{by: snd, at: t.channel.Now, mark: moldcast.Mark{Next: q}, from: t.Known}
+	t.Known = q
+}
+
+// A report is the next number according to the newest packet of a sender.
+type report struct {
+	next     moldcast.Seq
+	since    moldcast.Instant // when the sender first sent this number
+	Outvoted bool             // another address has gone on beside its heartbeats or ends
+	doubted  bool             // it has caused a join
+}
+
+// NoteReport notes the next number according to p.
+func (snd *Sender) NoteReport(now moldcast.Instant, p *Packet) {
+	if next := p.Range().Next; next != snd.Report.next {
+		snd.Report = report{next: next, since: now}
+	}
+}
+
+// Screen returns false if the heartbeat or end p must be ignored.
+func (t *Take) Screen(snd *Sender, p *Packet) bool {
+	ch := t.channel
+	isStale := p.First != t.Head && (snd.Report.Outvoted || t.hasOvertaken(snd))
+	// An old site is harmless only while the new one is received.
+	if t.isDeniedBy(snd, p) && (!isStale || ch.Now.Sub(t.Active) > ch.Quiet()) {
+		snd.Denies = t.Head
+		snd.Joins.Interrupt()
+		if !isStale && t.isStandingDenial(snd, p) {
+			snd.Report.doubted = true // The join is stored now, so that a restart of this node cannot forget it.
+			t.Joins.Open(moldcast.Skipped, t.joinOfHead(t.End != 0))
+		}
+	}
+	return !isStale
+}
+
+// hasOvertaken reports whether another address on the line of snd has delivered messages
+// since snd first sent its present number.
+func (t *Take) hasOvertaken(snd *Sender) bool {
+	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return o != snd && o.messageAt > snd.Report.since })
+}
+
+// isDeniedBy reports whether the heartbeat or end p lies below the head and below an earlier packet
+// of its line, and is not only out of order. Of a take that is only loaded, no earlier packet is known.
+func (t *Take) isDeniedBy(snd *Sender, p *Packet) bool {
+	if p.First >= t.Head || time.Duration(p.Stamp-t.HeadStamp) <= joins.MaxDelay {
+		return false
+	}
+	return t.Active == 0 || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.Reached })
+}
+
+// isStandingDenial reports whether snd has repeated p for two heartbeat intervals, in which nobody
+// has continued t. The heartbeats of a restarted sender do not count, because they lead to another take.
+func (t *Take) isStandingDenial(snd *Sender, p *Packet) bool {
+	ch := t.channel
+	unopposed := ch.Now.Sub(max(snd.Report.since, t.Active)) >= 2*ch.Interval()
+	beginsAgain := p.Kind == moldcast.Heartbeat && (t.Ended || ch.GoesBack(p.First, t.Head))
+	return unopposed && !beginsAgain && !snd.Report.doubted
+}
+
+// noteDenial reports a join if p continues or ends t at a head that is in doubt.
+// A packet that repeats a stored message removes the doubt. equal says that this is known already.
+func (t *Take) noteDenial(snd *Sender, p *Packet, equal bool) {
+	if t.Lowest == 0 || snd.Denies != t.Head && t.Unsure != t.Head {
+		return
+	}
+	switch {
+	case equal, t.Compare(p) == Same:
+	case p.Kind == moldcast.Data && p.Range().Next > t.Head:
+		snd.Joins.Suspect = moldcast.Skipped
+	case p.Kind == moldcast.End && p.First == t.Head && (t.End == 0 || snd.Denies == t.Head):
+		t.Joins.Open(moldcast.Skipped, t.joinOfHead(true))
+	default:
+		return
+	}
+	snd.Denies = 0
+	t.Unsure = 0
+}
+
+// joinOfHead returns the range that puts the highest message in doubt. It leads to the
+// next message, or to the previous one if none follows.
+func (t *Take) joinOfHead(isLast bool) moldcast.Range {
+	if isLast {
+		return moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head}
+	}
+	return t.Links.JoinAt(t.Head)
+}

@@ -1,0 +1,70 @@
+package merge
+
+import (
+	"bytes"
+	"cmp"
+	"net/netip"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/joins"
+)
+
+const packetCost = 240 // bytes of memory beside the messages
+
+// Packet is a parsed datagram with its origin.
+type Packet struct {
+	feed.Packet
+	Line   int // 0 to 254
+	Sender netip.AddrPort
+	Stamp  moldcast.Stamp // the arrival time
+	Origin *Origin        // nil unless it is from a file
+
+	Proved bool // it has waited in a run, and a comparison has shown that it belongs to its take
+}
+
+// Origin is what a file says about a packet. In an import, every packet has one.
+type Origin struct {
+	Pos, Frame int64 // are only passed to Channel.Refused
+	Untimed    bool  // the file has no times, so Packet.Stamp does not show an order
+
+	// These are stored with the messages.
+	Time    moldcast.Stamp // replaces Packet.Stamp, unless it is 0
+	Arrival moldcast.Stamp
+	Line    uint8
+	Flags   moldcast.PieceFlags
+}
+
+// Clone returns a copy that shares no bytes with p.
+func (p *Packet) Clone() Packet {
+	c := *p
+	c.Msgs, c.Datagram = p.Msgs.Clone(), bytes.Clone(p.Datagram)
+	if p.Origin != nil {
+		c.Origin = new(*p.Origin)
+	}
+	return c
+}
+
+// Cost returns the bytes of memory that a copy of p needs.
+func (p *Packet) Cost() int { return packetCost + len(p.Msgs.Framed()) + len(p.Datagram) }
+
+// Timed reports whether p is from a file with times.
+func (p *Packet) Timed() bool { return p.Origin != nil && !p.Origin.Untimed }
+
+// Piece returns the messages of p as they are stored.
+func (p *Packet) Piece() moldcast.Piece {
+	if o := p.Origin; o != nil {
+		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: cmp.Or(o.Time, p.Stamp), Arrival: o.Arrival, Line: o.Line, Flags: o.Flags, Header: p.Header}
+	}
+	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Arrival: p.Stamp, Line: uint8(p.Line), Header: p.Header}
+}
+
+// OnLine returns p for the rule for lines.
+func (p *Packet) OnLine() joins.Packet {
+	return joins.Packet{Range: p.Range(), Msgs: p.Msgs, Stamp: p.Stamp, IsUntimed: p.Origin != nil && p.Origin.Untimed}
+}
+
+// AsRepair returns the messages of p as repaired ones, without a time.
+func (p *Packet) AsRepair() moldcast.Piece {
+	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired, Header: p.Header}
+}

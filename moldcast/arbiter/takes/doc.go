@@ -1,0 +1,40 @@
+// Package takes decides which take a packet belongs to. A [Router] does that for one session.
+//
+// A sender is an address on one line, and follows one take. A packet that continues its sender
+// is stored at once, even after a gap. Any other one begins a run, which waits in memory. So
+// does the first packet after a start, or after three silent heartbeat intervals. The established
+// stream is stored meanwhile. A run is confirmed by 16 packets in a row, or by 2 if the established
+// stream on its line stays silent for two heartbeat intervals. So a damaged packet begins no take.
+//
+//	the run                                        if confirmed    else
+//	continues the take, from any address           same take       same take
+//	goes back, with the same bytes                 same take       same take
+//	goes back, with other bytes                    another take    counts as conflicts
+//	goes back, below all stored messages           another take    same take
+//	repeats up to 100 numbers with other bytes     same take       same take
+//	is more than 100,000 above the head            probe           counts as implausible
+//	skips numbers, from a new address              probe           counts as implausible
+//	skips numbers after a pause or an end          probe           probe
+//	is a new line above the running ones           probe           counts as implausible
+//
+// To go back means to begin more than 1,000 below the sender's highest message, or near 1.
+// Another take is an open one with the same bytes, or a new one. A new take inherits nothing.
+//
+// A probe requests the highest stored message and one of the run, for up to 3 s. If a source holds
+// both, the run continues the take. If the stored one differs, the run is a new take. Without an
+// answer the run also continues the take, behind a join, except in these cases:
+//   - The session was silent for 12 hours.
+//   - The run begins more than 100 above the End of Session.
+//   - The old address continues beside the new one, or the other lines stay below it for 10 s.
+//
+// The current take answers the requests for its session name. Another one replaces it when all its
+// senders have moved there, or after three silent heartbeat intervals. The take of a new address is
+// not current while an older address sends messages of that session.
+//
+// In a feed without session names, each take is named after the day on which it begins. An announced
+// reset begins another take, even if its number is higher. A take continues to count when 32-bit
+// numbers roll over. A raw feed begins a take at each start and each day.
+//
+// Files may come in any order. A packet is compared with the take that is nearest in time, and a repeated
+// import finds its earlier take. A jump needs no confirmation, and an unconfirmed run is stored unless it conflicts.
+package takes

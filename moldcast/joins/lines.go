@@ -1,0 +1,306 @@
+package joins
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	// NewDay is the silence after which a session name is assumed to be reused.
+	NewDay = 12 * time.Hour
+
+	// MaxDelay is the longest delay of a packet that is only out of order.
+	MaxDelay = 100 * time.Millisecond
+
+	// NearPackets is how many packets in a row may be lost by chance.
+	NearPackets = 4
+)
+
+// A Packet is a packet of a line, with the numbers of its take. The range of a heartbeat or an end is empty.
+type Packet struct {
+	moldcast.Range
+	Msgs      moldcast.Messages
+	Stamp     moldcast.Stamp
+	IsUntimed bool // It is from a file without times.
+}
+
+// A point is a place in a stream: the number that follows, and the time.
+type point struct {
+	next  moldcast.Seq
+	stamp moldcast.Stamp
+}
+
+func (p *Packet) start() point  { return point{p.First, p.Stamp} }
+func (p *Packet) finish() point { return point{p.Next, p.Stamp} }
+
+// A Sender is what the rule for lines knows of one address on one line.
+type Sender struct {
+	Size    int                  // the most messages in one packet
+	Suspect moldcast.DoubtReason // if set, its next new message makes a join with this reason
+	stretch stretch
+}
+
+// Interrupt makes the next packet of snd need its own evidence.
+func (snd *Sender) Interrupt() { snd.stretch = stretch{} }
+
+// Distance returns the difference of two numbers.
+func Distance(a, b moldcast.Seq) moldcast.Seq { return max(a, b) - min(a, b) }
+
+// Near reports whether at most so many packets of snd lie between a and b.
+func (snd *Sender) Near(a, b moldcast.Seq, packets int) bool {
+	return Distance(a, b) <= moldcast.Seq(packets*snd.Size)
+}
+
+// A stretch is a series of packets of one sender, which had no time to restart in between.
+type stretch struct {
+	rule   *Lines
+	resets int // of that rule, when the stretch began
+	end    point
+	from   moldcast.Seq // its first message that the take holds, or 0
+	linked bool         // its messages need no further proof
+}
+
+func (s *stretch) include(p *Packet) {
+	s.from = cmp.Or(s.from, p.First)
+	s.linked = true
+}
+
+// Lines opens and ends the joins between the packets of the lines of one take. It sees each
+// packet just before it is stored, so a wrong decision about takes cannot hide a join.
+type Lines struct {
+	table   *Table
+	held    *Holdings
+	isEqual func(first moldcast.Seq, m moldcast.Messages) bool // to stored messages
+	quiet   time.Duration
+	offline bool
+
+	edge       point // after the newest packet of the lines that needs no further proof
+	isEdgeLive bool  // A packet has set it, and not the archive.
+	resets     int   // see unlink
+}
+
+// NewLines returns the rule for a take. isEqual reports whether messages repeat stored ones.
+// quiet is the longest pause of an idle sender, and offline says that the packets are from files.
+func NewLines(table *Table, held *Holdings, isEqual func(moldcast.Seq, moldcast.Messages) bool, quiet time.Duration, offline bool) *Lines {
+	return &Lines{table: table, held: held, isEqual: isEqual, quiet: quiet, offline: offline}
+}
+
+// ContinueAt lets the lines continue after a message that has not passed link. next is the number after it.
+func (l *Lines) ContinueAt(next moldcast.Seq, stamp moldcast.Stamp) { l.edge = point{next, stamp} }
+
+func (l *Lines) isStored(p *Packet) bool { return !p.Empty() && l.isEqual(p.First, p.Msgs) }
+
+func (l *Lines) owns(s *stretch) bool { return s.rule == l && s.resets == l.resets }
+
+// noRestart reports whether snd had no time to restart between two points.
+func (l *Lines) noRestart(snd *Sender, from, to point) bool {
+	pause := time.Duration(to.stamp - from.stamp).Abs()
+	switch {
+	case to.next < from.next:
+		return false
+	case to.next == from.next:
+		return pause < NewDay || from.stamp == 0
+	case snd.Near(from.next, to.next, NearPackets):
+		return pause <= l.quiet
+	}
+	return pause <= MaxDelay
+}
+
+// inStretch reports whether p continues the stretch of snd. A long skip never does,
+// because the packet before it may have been a late copy from before a restart.
+func (l *Lines) inStretch(snd *Sender, p *Packet) bool {
+	s := &snd.stretch
+	switch {
+	case !l.owns(s):
+		return false
+	case p.IsUntimed:
+		return p.First >= s.end.next
+	}
+	return snd.Near(s.end.next, p.First, NearPackets) && l.noRestart(snd, s.end, p.start())
+}
+
+// followsEdge reports whether p continues the newest packet of the take without a proof.
+func (l *Lines) followsEdge(snd *Sender, p *Packet) bool {
+	switch {
+	case l.held.Lowest == 0:
+		return true
+	case p.IsUntimed:
+		return p.First == l.edge.next
+	case p.First < l.edge.next: // A heartbeat has overtaken it.
+		return p.First >= l.held.Head && time.Duration(p.Stamp-l.edge.stamp).Abs() <= MaxDelay
+	case !l.isEdgeLive && !l.offline && !snd.Near(l.edge.next, p.First, NearPackets):
+		return false // The time of a stored message may be estimated.
+	}
+	return l.noRestart(snd, l.edge, p.start())
+}
+
+// SkipsUnchecked reports whether p has new messages above a skip that needs a proof.
+func (l *Lines) SkipsUnchecked(snd *Sender, p *Packet) bool {
+	if p.Empty() || p.First <= l.edge.next || p.First < l.held.Head {
+		return false
+	}
+	linked := snd.stretch.linked && l.inStretch(snd, p)
+	return !linked && !l.followsEdge(snd, p)
+}
+
+// Link adds p to the stretch of snd, and reports the join that its messages make.
+// equal says that p repeats a stored message, and isProved that a comparison has placed it in this take.
+// The result is set for a heartbeat that skips numbers after a pause.
+func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveRestarted bool) {
+	s := &snd.stretch
+	if !l.inStretch(snd, p) {
+		isDuplicate := equal && l.owns(s) && p.Next == s.end.next
+		if !isDuplicate {
+			*s = stretch{rule: l, resets: l.resets}
+		}
+	}
+	s.end = p.finish()
+	switch {
+	case p.Empty():
+		s.linked = s.linked || l.followsEdge(snd, p)
+		mayHaveRestarted = !s.linked && p.First > l.held.Known
+	case equal || isProved:
+		snd.Suspect = ""
+		s.include(p)
+	case l.held.FirstNew(p.Range) != 0:
+		if l.goesBackInEmpty(p) {
+			l.NoteReplaced()
+		}
+		l.noteJoinOf(snd, p)
+		s.include(p)
+	}
+	raisesHead := !p.Empty() && s.end.next > l.held.Head
+	if s.linked && (raisesHead || s.end.next >= l.edge.next) {
+		l.edge = s.end
+		l.isEdgeLive = true
+	}
+	return mayHaveRestarted
+}
+
+// goesBackInEmpty reports whether p fills a take that has only a hole, after a pause.
+func (l *Lines) goesBackInEmpty(p *Packet) bool {
+	isLate := time.Duration(p.Stamp-l.edge.stamp) > MaxDelay
+	return l.held.Lowest == 0 && !l.offline && p.First < l.held.Known && l.held.First < l.held.Known && isLate
+}
+
+// NoteReplaced reports that the bounds of an empty take may be from before a restart.
+// No stored message is left that could prove the opposite.
+func (l *Lines) NoteReplaced() {
+	l.table.Open(moldcast.Replaced, moldcast.Range{First: l.held.First, Next: l.held.Known})
+}
+
+// Unlink makes the next message of each line need a proof.
+func (l *Lines) Unlink() {
+	l.edge = point{}
+	l.resets++
+}
+
+// noteJoinOf reports a join for the new messages of p, unless they need no proof.
+func (l *Lines) noteJoinOf(snd *Sender, p *Packet) {
+	reason := snd.Suspect
+	snd.Suspect = ""
+	if reason == "" && !snd.stretch.linked {
+		reason = l.ReasonToDoubt(snd, p)
+	}
+	if j := l.lateJoinOf(snd.stretch.from); reason == "" && j != nil && p.First > j.Last() {
+		reason = moldcast.Late // The sender has lost the packet that would have proved j, or shown a conflict.
+		snd.stretch.from = 0
+	}
+	if reason != "" {
+		l.table.Open(reason, l.JoinAt(l.held.FirstNew(p.Range)))
+	}
+}
+
+// lateJoinOf returns the open join behind which q has arrived late, or nil.
+func (l *Lines) lateJoinOf(q moldcast.Seq) *Join {
+	open := l.table.Joins()
+	mayBeInside := l.table.Reaches(q + 1) // A live stream is usually above all joins.
+	for i := 0; mayBeInside && i < len(open); i++ {
+		if j := &open[i]; j.Reason == moldcast.Late && j.Range.Contains(q) && q != j.Last() {
+			return j
+		}
+	}
+	return nil
+}
+
+// ReasonToDoubt judges the new messages of p by their place and time. It returns "" if
+// they need no proof.
+func (l *Lines) ReasonToDoubt(snd *Sender, p *Packet) moldcast.DoubtReason {
+	q := l.held.FirstNew(p.Range)
+	switch {
+	case l.followsEdge(snd, p), l.isStored(p):
+		return ""
+	case q >= l.held.Head && p.First >= l.edge.next:
+		return moldcast.Skipped
+	case q >= l.held.Head:
+		return moldcast.Late
+	}
+	hole := l.held.HoleAt(q)
+	followsLower := hole.Before != 0 && l.noRestart(snd, point{hole.Range.First, hole.Before}, p.start())
+	leadsToUpper := l.noRestart(snd, p.finish(), point{hole.Range.Next, hole.After})
+	switch {
+	case !inTime(p, hole), l.lateJoinOf(hole.Range.Next) != nil:
+		return moldcast.Late
+	case followsLower, leadsToUpper:
+		return ""
+	}
+	return moldcast.Skipped
+}
+
+// inTime reports whether p arrived between the neighbours of a hole, or was only out of order.
+func inTime(p *Packet, hole moldcast.Hole) bool {
+	const margin = moldcast.Stamp(MaxDelay)
+	return !p.IsUntimed && p.Stamp >= hole.Before-margin && p.Stamp <= hole.After+margin
+}
+
+// JoinAt returns the range from the new message q to its stored neighbour.
+func (l *Lines) JoinAt(q moldcast.Seq) moldcast.Range {
+	if q >= l.held.Head {
+		return moldcast.Range{First: max(l.held.Head, 2) - 1, Next: q + 1}
+	}
+	return l.table.Link(moldcast.Only(q), max(l.held.HoleAt(q).Range.Next, q))
+}
+
+// NoteConflict reports that snd has other bytes for stored messages in r. The join grows
+// when snd delivers a new message, so that it includes both sides.
+func (l *Lines) NoteConflict(snd *Sender, r moldcast.Range) {
+	snd.Suspect = moldcast.Conflict
+	snd.stretch = stretch{}
+	r.First = max(r.First-1, l.held.Lowest)
+	r.Next = min(r.Next, l.held.Head)
+	if !r.Empty() {
+		l.table.Open(moldcast.Conflict, r)
+	}
+}
+
+// ProveByLine ends the joins whose sides the stretch of snd has delivered, and those that p
+// has closed. p is stored already, and isNew says that it had new messages.
+func (l *Lines) ProveByLine(snd *Sender, p *Packet, isNew bool) {
+	r, from := p.Range, snd.stretch.from
+	l.table.End(func(j *Join) bool {
+		if r.Contains(j.Range.First) && l.isStored(p) {
+			j.LowerBy = snd
+		}
+		// The lower side of a skip was delivered before the join existed.
+		hasLower := from != 0 && from <= j.Range.First && (j.LowerBy == snd || j.Reason == moldcast.Skipped)
+		if hasLower && r.Contains(j.Last()) && l.isStored(p) {
+			return true
+		}
+		j.Filled = j.Filled || isNew && j.Inner().Overlaps(r)
+		return r.Overlaps(j.Range) && l.skipIsGone(j)
+	})
+}
+
+// skipIsGone reports whether the lines have delivered all that j had skipped, and none of
+// it is in doubt. Each packet then has the next number, which needs no proof.
+func (l *Lines) skipIsGone(j *Join) bool {
+	if j.Reason != moldcast.Skipped || !j.Filled || j.Repaired {
+		return false
+	}
+	missing, _ := l.held.Gaps.Missing(j.Range)
+	doubtsFill := func(o Join) bool { return o.Reason != moldcast.Skipped && j.Inner().Overlaps(o.Range) }
+	return missing.Empty() && !j.Inner().Overlaps(l.table.Conflicts()) && !slices.ContainsFunc(l.table.Joins(), doubtsFill)
+}
