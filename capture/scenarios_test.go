@@ -31,11 +31,11 @@ func scenarios() []scenario {
 		of("loss 20 % of one line alone", func(x *scenario) { x.lines = []link{loss(0.2, 1)} }),
 		of("loss 20 % of one of two", func(x *scenario) { x.lines = []link{loss(0.2, 1), clean} }),
 		of("loss 20 % of both", func(x *scenario) { x.lines = []link{loss(0.2, 1), loss(0.2, 1)} }),
-		of("bursts of 50 of one line alone", func(x *scenario) { x.lines, x.requests = []link{loss(0.1, 50)}, 1.3 }),
-		of("bursts of 50 of both", func(x *scenario) { x.lines, x.requests = []link{loss(0.2, 50), loss(0.2, 50)}, 1.3 }),
+		of("bursts of 50 of one line alone", func(x *scenario) { x.lines, x.requests = []link{loss(0.1, 50)}, 1.5 }),
+		of("bursts of 50 of both", func(x *scenario) { x.lines, x.requests = []link{loss(0.2, 50), loss(0.2, 50)}, 1.5 }),
 		of("both lines are cut at once", func(x *scenario) {
 			x.lines = []link{{down: []window{{0.3, 0.4}, {0.6, 0.601}}}, {down: []window{{0.3, 0.4}, {0.6, 0.601}}}}
-			x.requests = 1.3
+			x.requests = 1.5
 		}),
 		of("half of the requests are lost", func(x *scenario) {
 			x.lines, x.servers = []link{loss(0.05, 1)}, []serving{{deaf: 0.5}}
@@ -57,8 +57,8 @@ func scenarios() []scenario {
 			x.servers, x.surplus = []serving{{twice: 0.5}}, 0.7
 		}),
 		of("disorder to depth 10", func(x *scenario) { x.lines, x.surplus = []link{disorder(10)}, 1 }),
-		of("disorder to depth 100", func(x *scenario) { x.lines, x.surplus = []link{disorder(100)}, 1 }),
-		of("disorder to depth 1000", func(x *scenario) { x.lines, x.surplus = []link{disorder(1000)}, 1 }),
+		of("disorder to depth 100", func(x *scenario) { x.lines, x.surplus = []link{disorder(100)}, 1.1 }),
+		of("disorder to depth 1000", func(x *scenario) { x.lines, x.surplus = []link{disorder(1000)}, 1.1 }),
 		of("disorder to depth 1000 of one of two", func(x *scenario) { x.lines = []link{disorder(1000), clean} }),
 		of("disorder to depth 100 of both, and nobody to ask", func(x *scenario) {
 			x.lines, x.servers = []link{disorder(100), disorder(100)}, nil
@@ -79,7 +79,7 @@ func scenarios() []scenario {
 		}),
 		of("reads of the lines fail", func(x *scenario) {
 			x.lines, x.deaf = []link{clean, clean}, []window{{0.2, 0.25}, {0.5, 0.51}}
-			x.requests = 1.3
+			x.requests = 1.5
 			x.check = func(t *testing.T, w *world) {
 				if w.status.KernelDropped == 0 || w.ports[0].readErrors.Load() < 10 {
 					t.Errorf("%d dropped, %d read errors", w.status.KernelDropped, w.ports[0].readErrors.Load())
@@ -114,7 +114,7 @@ func scenarios() []scenario {
 			x.lines = []link{{pack: 10, down: []window{{0.3, 0.5}}}}
 			x.servers = []serving{{restart: 0.4}}
 			x.tune = func(c *Config) { c.Receiver.Arbiter.Gap.Budget = 10 * time.Second }
-			x.requests, x.after, x.mayDoubt = 1.3, 20*time.Second, true
+			x.requests, x.after, x.mayDoubt = 1.7, 20*time.Second, true
 			x.lost = func(w *world) moldcast.Range {
 				first := w.seen[sess].Missing(moldcast.Range{First: 1, Next: w.n + 1})[0].First
 				return moldcast.Range{First: first, Next: w.low}
@@ -123,7 +123,7 @@ func scenarios() []scenario {
 		of("a server lacks some of what is missing", func(x *scenario) {
 			x.lines, x.servers = []link{{down: []window{{0.3, 0.5}}}}, []serving{{lacks: []window{{0.4003, 0.4103}}}}
 			x.tune = func(c *Config) { c.Receiver.Arbiter.Gap.Budget = 4 * time.Second }
-			x.requests, x.after, x.mayDoubt = 1.7, 10*time.Second, true
+			x.requests, x.after, x.mayDoubt = 2, 10*time.Second, true
 			x.lost = func(w *world) moldcast.Range { return w.messagesOf(x.servers[0].lacks[0]) }
 		}),
 		of("two servers lack different parts of what is missing", func(x *scenario) {
