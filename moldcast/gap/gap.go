@@ -157,12 +157,6 @@ func (s *Schedule) Highest() (g Gap, ok bool) {
 	return Gap{}, false
 }
 
-// Failing reports whether the requests for a missing message keep failing.
-func (s *Schedule) Failing(q moldcast.Seq) bool {
-	p := s.below(q + 1)
-	return p != nil && p.rank() >= rankFailing
-}
-
 // Open is the number of messages in open gaps.
 func (s *Schedule) Open() uint64 { return s.open }
 

@@ -285,9 +285,6 @@ func (w *world) summary() string {
 	var state []string
 	for g := range s.Gaps {
 		state = append(state, fmt.Sprint("gap ", g.Range))
-		if s.Failing(g.First) {
-			state = append(state, "failing")
-		}
 	}
 	if g, ok := s.Highest(); ok {
 		state = append(state, fmt.Sprintf("%d open up to %d", s.Open(), g.Next-1))

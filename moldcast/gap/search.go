@@ -120,11 +120,14 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 		isAwaited := r.Contains(p.last.First) && p.state != ready
 		isForLastTry := isAwaited && p.source == source && r.First != p.earlier
 		if isForLastTry {
-			s.learn(now, p, r)
+			s.learn(now, p)
 		}
 		if p.Overlaps(r) {
 			// A part that waits for another answer sends no second request.
 			p.answered = isForLastTry || p.state != requested
+			if r.Next < p.last.Next {
+				s.perAnswer = (s.perAnswer + r.Len()) / 2
+			}
 			// After a retry, an answer is no measurement. Unless a loss explains the retry, the
 			// first timeout was too short, and stays doubled (Karn's algorithm).
 			wasLoss := isForLastTry && src.server.isUsual(now.Sub(p.sent))
@@ -140,13 +143,10 @@ func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) 
 	})
 }
 
-// learn draws the conclusions from r, which answers the last request for p.
-func (s *Schedule) learn(now moldcast.Instant, p *part, r moldcast.Range) {
+// learn notes that the last request for p was answered.
+func (s *Schedule) learn(now moldcast.Instant, p *part) {
 	server := s.sources[p.source].server
 	s.cfg.Pace.answered()
-	if p.Overlaps(r) && r.Next < p.last.Next {
-		s.perAnswer = (s.perAnswer + r.Len()) / 2
-	}
 	if p.tries == 1 {
 		server.measure(now.Sub(p.sent))
 	} else if p.previous > p.last.Len()+1 { // The difference is more than a neighbour.
