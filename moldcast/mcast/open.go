@@ -22,7 +22,7 @@ const (
 	UDPBackend
 
 	// RingBackend reads the groups of an interface from memory shared with the
-	// kernel. It uses far less CPU time and adds up to 1 ms of delay, or 4 ms after a
+	// kernel. It uses far less CPU time and adds up to 2 ms of delay, or 4 ms after a
 	// silence. It needs CAP_NET_RAW, multicast, and an Ethernet or loopback interface.
 	// Firewall rules and the reverse-path filter do not apply to it.
 	RingBackend

@@ -39,11 +39,11 @@ const (
 	linkEvent = -2
 )
 
-// The kernel wakes a pump only for a finished block, so the pump also reads its ring
-// at these intervals, in ms. The interval doubles while nothing arrives.
+// A pump reads its ring at these intervals, in ms: the longer one while nothing arrives.
+// Each wake-up costs as much CPU time as some dozen packets.
 const (
-	minRingWait = 1
-	maxRingWait = 4
+	busyRingWait = 2
+	idleRingWait = 4
 )
 
 // udpPause lets datagrams accumulate after the sockets were emptied, so that a
@@ -71,14 +71,14 @@ func (p *pump) open(inherited inheritance) error {
 		if err := b.listen(p, ifi, inherited); err != nil {
 			return err
 		}
-		if err := p.watch(b.conn.fd, i); err != nil {
+		if err := p.watch(b.conn.fd, i, unix.EPOLLIN); err != nil {
 			return err
 		}
 		groups = append(groups, b.conn.local)
 	}
 	if p.backend == RingBackend {
 		p.ring = newReceiveRing(groups, c, p.deliver)
-		p.ringWait = minRingWait
+		p.ringWait = busyRingWait
 		if err := p.openRingAndJoin(ifi, inherited); err != nil {
 			return err
 		}
@@ -91,7 +91,7 @@ func (p *pump) open(inherited inheritance) error {
 		c.Log.Warn("cannot watch the interface: groups will not be joined again after an outage", "interface", ifi.Name, "err", err)
 		return nil
 	}
-	return p.watch(p.link.fd, linkEvent)
+	return p.watch(p.link.fd, linkEvent, unix.EPOLLIN)
 }
 
 // openRingAndJoin joins last, because a ring takes many milliseconds to open. Packets that
@@ -127,7 +127,7 @@ func (p *pump) openRing(ifi *net.Interface, inherited inheritance) (err error) {
 		}
 	}
 	if err == nil {
-		err = p.watch(p.ring.fd, ringEvent)
+		err = p.watch(p.ring.fd, ringEvent, unix.EPOLLERR)
 	}
 	if err != nil {
 		p.ring.close()
@@ -136,8 +136,8 @@ func (p *pump) openRing(ifi *net.Interface, inherited inheritance) (err error) {
 	return nil
 }
 
-func (p *pump) watch(fd, tag int) error {
-	event := unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(tag)}
+func (p *pump) watch(fd, tag int, events uint32) error {
+	event := unix.EpollEvent{Events: events, Fd: int32(tag)}
 	return os.NewSyscallError("epoll_ctl", unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, fd, &event))
 }
 
@@ -160,6 +160,9 @@ func (p *pump) run() {
 		}
 		if p.backlog.Swap(false) {
 			continue
+		}
+		if n == 0 && p.ringWait == idleRingWait {
+			continue // No receiver was woken.
 		}
 		// The woken receivers wait for this processor. Hand it over before blocking.
 		runtime.Gosched()
@@ -201,9 +204,7 @@ func (p *pump) handle(events []unix.EpollEvent) (err error) {
 		case linkEvent:
 			checkLink = true
 		case ringEvent:
-			if e.Events&unix.EPOLLERR != 0 {
-				p.ring.clearError()
-			}
+			p.ring.clearError()
 		default:
 			readErr := p.readSocket(p.bindings[e.Fd]) // The other sockets are read even after a failure.
 			err = cmp.Or(err, readErr)
@@ -250,9 +251,9 @@ func (p *pump) pollRing() {
 	before := p.ring.frames
 	p.readRing()
 	if p.ring.frames == before {
-		p.ringWait = min(2*p.ringWait, maxRingWait)
+		p.ringWait = idleRingWait
 	} else {
-		p.ringWait = minRingWait
+		p.ringWait = busyRingWait
 	}
 }
 
