@@ -17,10 +17,11 @@ const ringPage = 16 << 10
 // safe for concurrent use, not even by readers.
 type Ring struct {
 	oldest, newest *page
-	size, limit    int    // bytes of all pages
-	pages          uint64 // the number of the newest page
-	pinned         uint64 // pages from this number on stay, whatever the limit
-	floor          Seq    // a page below it is reused before the ring grows
+	size, limit    int      // bytes of all pages
+	pages          uint64   // the number of the newest page
+	pinned         uint64   // pages from this number on stay, whatever the limit
+	floor          Seq      // a page below it is reused before the ring grows
+	spare          PagePool // set by Pin, or nil
 
 	open   ringRun                // ends the newest page, and still grows
 	closed *btree.BTreeG[ringRun] // by first sequence
@@ -34,6 +35,12 @@ type page struct {
 	head   Seq          // one past its highest message
 	number uint64
 	next   *page
+}
+
+// A PagePool keeps the memory that rings have freed, as a sync.Pool does. Get may return nil.
+type PagePool interface {
+	Get() any
+	Put(any)
 }
 
 // pieceStart has the offset of a piece in its page, and the number of messages
@@ -91,11 +98,13 @@ func (r *Ring) Store(p *Piece) (data []byte, offset int) {
 func (r *Ring) Position() uint64 { return r.pages }
 
 // Pin sets a new size limit in bytes. Whatever is stored after position stays
-// valid until the next Pin, even if the ring must exceed the limit.
-func (r *Ring) Pin(position uint64, limit int) {
+// valid until the next Pin, even if the ring must exceed the limit. Pages beyond
+// the limit go to spare, from which the ring takes them when it grows again.
+func (r *Ring) Pin(position uint64, limit int, spare PagePool) {
 	r.pinned, r.limit = position, limit
+	r.spare = spare
 	for r.size > limit && r.oldest != r.newest && r.oldest.number < r.pinned {
-		r.removeOldest()
+		spare.Put(r.removeOldest())
 	}
 }
 
@@ -143,6 +152,9 @@ func (r *Ring) addPage(size int) {
 		}
 		pg = r.removeOldest()
 	}
+	if pg == nil && r.spare != nil {
+		pg, _ = r.spare.Get().(*page)
+	}
 	if pg == nil || cap(pg.data) != size {
 		pg = &page{data: make([]byte, 0, size)}
 	}
@@ -165,6 +177,7 @@ func (r *Ring) removeOldest() *page {
 		}
 	}
 	r.oldest = pg.next
+	pg.next = nil
 	r.recent = ringRun{}
 	r.size -= cap(pg.data)
 	return pg

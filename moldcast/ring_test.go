@@ -85,3 +85,45 @@ func BenchmarkRingAddAndCompare(b *testing.B) {
 		p.First++
 	}
 }
+
+// pageStack is a PagePool that forgets nothing.
+type pageStack []any
+
+func (s *pageStack) Put(page any) { *s = append(*s, page) }
+
+func (s *pageStack) Get() (page any) {
+	if n := len(*s); n > 0 {
+		page = (*s)[n-1]
+		*s = (*s)[:n-1]
+	}
+	return page
+}
+
+func TestRingsReuseEachOthersPagesAndKeepTheirOwnMessages(t *testing.T) {
+	const burst = 100
+	var spare pageStack
+	rings := []*Ring{NewRing(0), NewRing(0)}
+	message := func(ring int, q Seq) []byte {
+		return AppendMessage(nil, bytes.Repeat([]byte{byte(ring), byte(q)}, 500))
+	}
+	for round := range 6 {
+		i, first := round%2, Seq(1+round/2*burst)
+		r := rings[i]
+		r.Pin(r.Position(), 2*ringPage, &spare)
+		before := len(spare)
+		for q := first; q < first+burst; q++ {
+			r.Add(Piece{First: q, Msgs: MessagesOf(message(i, q), 1)})
+		}
+		if round > 0 && len(spare) >= before {
+			t.Errorf("round %d: the ring has grown without the %d spare pages", round, before)
+		}
+		for q := Seq(1); q < first+burst; q++ {
+			held := r.From(q)
+			mayBeFreed := q < first && held.Len() == 0
+			if !mayBeFreed && !bytes.Equal(held.Framed(), message(i, q)) {
+				t.Fatalf("round %d: message %d is wrong", round, q)
+			}
+		}
+		r.Pin(r.Position(), 2*ringPage, &spare)
+	}
+}

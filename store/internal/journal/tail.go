@@ -1,6 +1,8 @@
 package journal
 
 import (
+	"sync"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
@@ -16,10 +18,14 @@ type Tail struct {
 	taken     uint64          // the position of the ring at the last take
 }
 
+// sparePages is shared by all tails. A tail grows during each slow sync. New memory would
+// then cost CPU time just when the writer has to catch up.
+var sparePages sync.Pool
+
 // NewTail returns a tail that accepts packets.
 func NewTail() Tail {
 	ring := moldcast.NewRing(0)
-	ring.Pin(ring.Position(), 0)
+	ring.Pin(ring.Position(), 0, &sparePages)
 	return Tail{ring: ring}
 }
 
@@ -60,7 +66,7 @@ func (t *Tail) Take(dst []record.Record) []record.Record {
 // Release notes that the taken records are written, and sets a new size limit.
 func (t *Tail) Release(limit int) {
 	if t.ring != nil {
-		t.ring.Pin(t.taken, limit)
+		t.ring.Pin(t.taken, limit, &sparePages)
 	}
 }
 
