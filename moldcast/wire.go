@@ -77,36 +77,45 @@ func (p *Packet) Range() Range { return Range{First: p.First, Next: p.First + Se
 // Parse reads a downstream packet and checks all of its framing. The result aliases
 // b. Errors: ErrShort, ErrTruncated, ErrTrailing, ErrSeqZero, ErrSeqOverflow.
 func Parse(b []byte) (Packet, error) {
-	if len(b) < HeaderSize {
-		return Packet{}, ErrShort
-	}
 	var p Packet
+	if err := ParseInto(&p, b); err != nil {
+		return Packet{}, err
+	}
+	return p, nil
+}
+
+// ParseInto is Parse without a copy of the result. After an error, p is not valid.
+func ParseInto(p *Packet, b []byte) error {
+	if len(b) < HeaderSize {
+		return ErrShort
+	}
+	*p = Packet{}
 	copy(p.Session[:], b)
 	p.First = Seq(binary.BigEndian.Uint64(b[10:]))
 	n := int(binary.BigEndian.Uint16(b[18:]))
 	body := b[HeaderSize:]
 	if p.First == 0 {
-		return Packet{}, ErrSeqZero
+		return ErrSeqZero
 	}
 	if n == EndCount || n == 0 {
 		if len(body) != 0 {
-			return Packet{}, ErrTrailing
+			return ErrTrailing
 		}
 		p.Kind = Heartbeat
 		if n == EndCount {
 			p.Kind = End
 		}
-		return p, nil
+		return nil
 	}
 	if uint64(p.First) > ^uint64(0)-uint64(n) {
-		return Packet{}, ErrSeqOverflow
+		return ErrSeqOverflow
 	}
 	m, err := ParseMessages(body, n)
 	if err != nil {
-		return Packet{}, err
+		return err
 	}
 	p.Msgs = m
-	return p, nil
+	return nil
 }
 
 // Messages is a validated sequence of message blocks, each {length u16, data}.

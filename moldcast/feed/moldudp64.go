@@ -21,10 +21,9 @@ func (MoldUDP64) Properties() Properties {
 }
 
 // Parse implements Framing. The errors are those of moldcast.Parse.
-func (MoldUDP64) Parse(b []byte, p *Packet) (err error) {
+func (MoldUDP64) Parse(b []byte, p *Packet) error {
 	p.begin(nil)
-	p.Packet, err = moldcast.Parse(b)
-	return err
+	return moldcast.ParseInto(&p.Packet, b)
 }
 
 // Append implements Framing.

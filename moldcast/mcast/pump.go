@@ -266,13 +266,13 @@ func (p *pump) readRing() {
 }
 
 // deliver queues a datagram from the receive ring.
-func (p *pump) deliver(group int, e entry, data []byte) {
-	switch l := p.bindings[group].lineFor(netip.AddrFrom4(e.src)); {
+func (p *pump) deliver(group int, a arrival, data []byte) {
+	switch l := p.bindings[group].lineFor(a.src.addr()); {
 	case l == nil || l.closed: // A UDP socket would not receive it either.
 	case len(data) > l.config.MaxDatagram:
 		l.truncated.Add(1)
 	default:
-		l.push(e, data)
+		l.push(a, data, false)
 	}
 }
 

@@ -1,6 +1,7 @@
 package mcast
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -24,10 +25,18 @@ type chunk struct {
 // entry describes one datagram of a chunk.
 type entry struct {
 	stamp      moldcast.Stamp
-	src, local [4]byte
+	src, local ipv4
 	port, size uint16
 	foreign    bool // no line accepts its sender
 	end        bool // this is no datagram: the queue continues in the next chunk
+}
+
+// arrival says when and between which addresses a datagram arrived. With at most four
+// fields and no array, the compiler keeps it in registers.
+type arrival struct {
+	stamp      moldcast.Stamp
+	src, local ipv4
+	port       uint16
 }
 
 // cursor is a position in a queue.
@@ -111,7 +120,7 @@ func newQueue(p *pool) *queue {
 
 // push copies a datagram into the queue, or counts it as dropped. The consumer
 // sees it after publish.
-func (q *queue) push(e entry, data []byte) {
+func (q *queue) push(a arrival, data []byte, foreign bool) {
 	w := &q.write
 	if w.entry == chunkEntries || w.offset+len(data) > len(w.chunk.data) {
 		next := q.pool.get(q)
@@ -122,8 +131,7 @@ func (q *queue) push(e entry, data []byte) {
 		w.chunk.entries[w.entry].end, w.chunk.next = true, next
 		*w = cursor{chunk: next}
 	}
-	e.size = uint16(len(data))
-	w.chunk.entries[w.entry] = e
+	w.chunk.entries[w.entry] = entry{stamp: a.stamp, src: a.src, local: a.local, port: a.port, size: uint16(len(data)), foreign: foreign}
 	w.entry++
 	w.offset += copy(w.chunk.data[w.offset:], data)
 	q.pushed++
@@ -135,7 +143,7 @@ func (q *queue) pushDatagram(d *Datagram, foreign bool) {
 		q.truncated.Add(1)
 		return
 	}
-	q.push(entry{stamp: d.Stamp, src: as4(d.Src.Addr()), port: d.Src.Port(), local: as4(d.Local), foreign: foreign}, d.Data)
+	q.push(arrival{stamp: d.Stamp, src: ipv4Of(as4(d.Src.Addr())), port: d.Src.Port(), local: ipv4Of(as4(d.Local))}, d.Data, foreign)
 }
 
 // publish shows the pushed datagrams to the consumer. It reports whether there
@@ -173,13 +181,24 @@ func (q *queue) pop(d *Datagram) {
 	e := &r.chunk.entries[r.entry]
 	end := r.offset + int(e.size)
 	d.Data = r.chunk.data[r.offset:end:end]
-	d.Src, d.Stamp = netip.AddrPortFrom(netip.AddrFrom4(e.src), e.port), e.stamp
+	d.Src, d.Stamp = netip.AddrPortFrom(e.src.addr(), e.port), e.stamp
 	d.Local = netip.Addr{}
-	if e.local != [4]byte{} {
-		d.Local = netip.AddrFrom4(e.local)
+	if e.local != 0 {
+		d.Local = e.local.addr()
 	}
 	r.entry, r.offset = r.entry+1, end
 	q.popped.Add(1)
+}
+
+// ipv4 is an address as a number.
+type ipv4 uint32
+
+func ipv4Of(b [4]byte) ipv4 { return ipv4(binary.BigEndian.Uint32(b[:])) }
+
+func (a ipv4) addr() netip.Addr {
+	var b [4]byte
+	binary.BigEndian.PutUint32(b[:], uint32(a))
+	return netip.AddrFrom4(b)
 }
 
 // as4 returns the bytes of an IPv4 address, and zeros for any other.

@@ -36,7 +36,7 @@ type receiveRing struct {
 	groups  []destination
 	size    int // requested bytes
 	log     *slog.Logger
-	deliver func(group int, e entry, data []byte)
+	deliver func(group int, a arrival, data []byte)
 
 	mem      []byte // nil while the ring is closed
 	next     int    // the first block that was not returned, counted around the ring
@@ -87,7 +87,7 @@ func (f *frameInfo) size() uint32 { return cmp.Or(atomic.LoadUint32(&f.Next_offs
 // destination is a group and its port.
 type destination struct{ addr, port uint32 }
 
-func newReceiveRing(groups []netip.AddrPort, c *ListenConfig, deliver func(int, entry, []byte)) *receiveRing {
+func newReceiveRing(groups []netip.AddrPort, c *ListenConfig, deliver func(int, arrival, []byte)) *receiveRing {
 	r := &receiveRing{size: c.RingSize, log: c.Log, deliver: deliver, fd: -1}
 	for _, g := range groups {
 		r.groups = append(r.groups, destination{binary.BigEndian.Uint32(g.Addr().AsSlice()), uint32(g.Port())})
@@ -258,11 +258,11 @@ func (r *receiveRing) readFrame(h *unix.Tpacket3Hdr, frame []byte) {
 	if group < 0 {
 		return
 	}
-	e := entry{stamp: moldcast.Stamp(h.Sec)*1e9 + moldcast.Stamp(h.Nsec), src: p.src, port: p.srcPort}
+	a := arrival{stamp: moldcast.Stamp(h.Sec)*1e9 + moldcast.Stamp(h.Nsec), src: ipv4Of(p.src), port: p.srcPort}
 	for ; segment > 0 && len(p.data) > segment; p.data = p.data[segment:] {
-		r.deliver(group, e, p.data[:segment])
+		r.deliver(group, a, p.data[:segment])
 	}
-	r.deliver(group, e, p.data)
+	r.deliver(group, a, p.data)
 }
 
 var (
