@@ -25,8 +25,9 @@ const (
 	reviewEvery = 500 * time.Millisecond
 	warnEvery   = 10 * time.Second // A lasting problem is logged at this interval.
 
-	// catchUpLimit is how long after its start a channel lets packets wait for the disk.
+	// catchUpLimit is how long after its start or a pause a channel lets packets wait for the disk.
 	catchUpLimit = 30 * time.Second
+	minPause     = time.Second // between two batches
 )
 
 // Channel captures one channel. The goroutine of Run owns its fields, and any
@@ -44,6 +45,7 @@ type Channel struct {
 
 	began, nextReview moldcast.Instant
 	congestedAt       moldcast.Instant // see congested
+	batchAt, resumed  moldcast.Instant // the last batch, and the first after the last pause
 	health            health
 	samples           []sample
 	lineSamples       lineSamples
@@ -191,10 +193,14 @@ func (c *Channel) timedOut(now moldcast.Instant) bool {
 }
 
 // congested leaves packets in the inbox while the archive scans the old journal, or
-// while its write buffer is full. The packets of a restart arrive all at once, and
-// the inbox holds far more of them than the arbiter and the write buffer.
+// while its write buffer is full. The packets of a restart or a pause arrive all at
+// once, and the inbox holds far more of them than the arbiter and the write buffer.
 func (c *Channel) congested(now moldcast.Instant) bool {
-	if now.Sub(c.began) > catchUpLimit {
+	if now.Sub(c.batchAt) >= minPause {
+		c.resumed = now
+	}
+	c.batchAt = now
+	if now.Sub(max(c.began, c.resumed)) > catchUpLimit {
 		return false
 	}
 	archive := c.sink.archive

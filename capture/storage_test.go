@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
@@ -168,5 +169,42 @@ func TestJournalFailureEndsTheChannel(t *testing.T) {
 	r.send(0, packet(11, 21))
 	if st := r.wait(); !errors.Is(r.err, syscall.EIO) || st.State != StateFailed || st.Sessions[0].DurableSeq > 11 {
 		t.Errorf("error %v, state %s, sessions %+v", r.err, st.State, st.Sessions)
+	}
+}
+
+// A forgetfulKeeper holds no socket.
+type forgetfulKeeper struct{}
+
+func (forgetfulKeeper) Claim([]string) map[string]int { return nil }
+func (forgetfulKeeper) Keep(string, int)              {}
+
+// The service's ring holds more than the write buffer, and delivers it at once after a pause.
+func TestBacklogOfAPauseWaitsForTheDisk(t *testing.T) {
+	t.Parallel()
+	const n = 8000 // These do not fit into the write buffer.
+	archive := newArchiveWithBuffer(t, 128<<10)
+	clock := &skipping{Clock: mcast.NewClock()}
+	r := start(t, 1, archive, func(c *Config) {
+		c.Keeper = forgetfulKeeper{}
+		c.Receiver.Clock = clock
+	})
+	r.send(0, packet(1, 2))
+	r.send(0, packet(2, 3))
+	r.until("the session", func(s Status) bool { return s.Messages == 2 })
+	clock.by.Store(int64(2 * catchUpLimit))
+	stall := make(chan struct{})
+	archive.disk.stall.Store(&stall)
+	resume := sync.OnceFunc(func() { close(stall) })
+	defer resume()
+	for q := moldcast.Seq(3); q <= n; q++ {
+		r.send(0, packet(q, q+1))
+		if q%200 == 0 { // The receive buffer holds this many packets.
+			r.until("the packets", func(Status) bool { return r.ch.inbox.Counters().Received == uint64(q) })
+		}
+	}
+	resume()
+	st := r.until("the backlog", func(s Status) bool { return s.Packets == n })
+	if st.Messages != n {
+		t.Errorf("%d of %d messages are stored, and %d were dropped", st.Messages, n, st.QueueDropped)
 	}
 }
