@@ -90,7 +90,7 @@ func TestRepairFillsWhatAServerStillHas(t *testing.T) {
 		t.Fatalf("%+v", r)
 	}
 	// Each message is requested at least three times, but there is no flood.
-	if n := unanswered.Load(); n < 112*4*3 || n > 20_000 {
+	if n := unanswered.Load(); n < 112*4*3 || n > 7000 {
 		t.Errorf("%d requests for messages that the server lacks", n)
 	}
 	addr, _ = partialServer(t, func(q moldcast.Seq) bool { return q < 3000 && q/500%2 == 0 || q > 4000 })
