@@ -53,3 +53,22 @@ func TestAnAnswerHasAtMostOneMessageOfEachUnprovedJoin(t *testing.T) {
 		}
 	}
 }
+
+// Two answers with one large message each count as a proof, so the second one must not cross a join.
+func TestLargeMessagesHideNoJoin(t *testing.T) {
+	archive, session := testArchive(t, t.TempDir()), testSession(t, "DAY")
+	w := testWriter(t, archive, "c", session, 1)
+	message := append([]byte{700 >> 8, 700 & 255}, make([]byte, 700)...)
+	if _, err := w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(slices.Repeat(message, 4), 4)}); err != nil {
+		t.Fatal(err)
+	}
+	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 2, Next: 4}})
+	addr, _ := serveCatalog(t, retransmit.NewCatalog(archive, nil, slog.New(slog.DiscardHandler)))
+	client := newAsker(t, addr)
+	client.ask(moldcast.Request{Session: session, First: 3, Count: 1})
+	for _, q := range []moldcast.Seq{2, 4} {
+		r := moldcast.Request{Session: session, First: q, Count: 1}
+		client.ask(r)
+		client.expect(r, append(moldcast.AppendHeader(nil, session, q, 1), message...))
+	}
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 )
@@ -233,6 +234,8 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 		return outcome{why: onDisk, messages: n}
 	case len(packet) > moldcast.MaxDatagram:
 		return outcome{why: ReadFailed, err: errors.New("the message does not fit a datagram")}
+	case n > 0 && hidesJoin(v, packet, r.First, cold):
+		return outcome{why: Missing, err: errors.New("the message and the one before it are large, and lie in an unchecked join")}
 	case n > 0:
 		packet, n = endAtJoin(v, packet, r.First, n)
 		moldcast.AppendHeader(packet[:0], r.Session, r.First, uint16(n))
@@ -252,6 +255,17 @@ func endAtJoin(v View, packet []byte, first moldcast.Seq, n int) (shorter []byte
 	kept = int(v.UpToJoin(moldcast.Range{First: first, Next: first + moldcast.Seq(n)}).Len())
 	_, rest := moldcast.MessagesOf(packet[moldcast.HeaderSize:], n).Split(kept)
 	return packet[:len(packet)-len(rest.Framed())], kept
+}
+
+// hidesJoin reports whether first lies in a join with its predecessor, and both are too large for one
+// answer. A receiver could not see that the previous answer has ended at the join, and would take both for a proof.
+func hidesJoin(v View, packet []byte, first moldcast.Seq, cold bool) bool {
+	pair := moldcast.Range{First: first - 1, Next: first + 1}
+	if v.UpToJoin(pair) == pair {
+		return false
+	}
+	_, n, err := v.Append(packet[len(packet):], pair.First, 2, joins.FullAnswer, cold)
+	return n == 1 || errors.Is(err, store.ErrCold)
 }
 
 // count records the final outcome of a request. It reports whether there is an answer to send.

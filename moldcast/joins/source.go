@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// fullAnswer is the number of bytes of messages that every server puts into one datagram.
-	fullAnswer = 1200
+	// FullAnswer is the number of bytes of messages that every server puts into one datagram.
+	FullAnswer = 1200
 
 	remembered = 128 // answers of one source, and ranges of its requests
 
@@ -95,7 +95,7 @@ func (s *Source) Continues(now moldcast.Instant, first moldcast.Seq, msgs moldca
 		return false
 	}
 	head, _ := msgs.Split(1)
-	hadNoRoom := s.ends[i].bytes > 0 && s.ends[i].bytes+len(head.Framed()) > fullAnswer
+	hadNoRoom := s.ends[i].bytes > 0 && s.ends[i].bytes+len(head.Framed()) > FullAnswer
 	return !s.requests.Contains(first) || s.IsServer && (s.sendsSeveral || hadNoRoom)
 }
 

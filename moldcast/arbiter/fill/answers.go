@@ -173,6 +173,9 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 		shown.Range = shown.Span(t.Sources[first.Source].Accept(ch.Now, answer[i].First, answer[i].Msgs))
 	}
 	whole := moldcast.Range{First: first.First, Next: shown.Next}
+	if ch.Gap.Sources[first.Source].IsBatch() {
+		shown.Range = whole // Its answers arrive whole, so none continues another one.
+	}
 	if first.First < t.First && f.wanted.Contains(first.First) && !first.IsShared(ch) {
 		f.forClients = gap.Ration{}
 		t.ExtendDown(first.First, first.First, t.FirstStamp)
