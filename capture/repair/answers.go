@@ -53,14 +53,17 @@ func (f *filler) settle(d moldcast.Doubt) {
 // compare fetches the stored messages that the source has not delivered yet, without their neighbours.
 // It returns a *ConflictError if one differs. The source must answer for them, or for the holes.
 func (f *filler) compare(ctx context.Context, stored, holes []moldcast.Range) error {
-	want := subtract(stored, &f.delivered)
-	if len(want)+len(holes) == 0 {
+	return f.fetchStored(ctx, query{want: subtract(stored, &f.delivered)}, holes)
+}
+
+func (f *filler) fetchStored(ctx context.Context, q query, holes []moldcast.Range) error {
+	if len(q.want)+len(holes) == 0 {
 		return nil
 	}
-	if err := f.src.Reach(ctx, want, holes); err != nil {
+	if err := f.src.Reach(ctx, q.want, holes); err != nil {
 		return err
 	}
-	return f.src.Fetch(ctx, want, moldcast.Range{}, f.compareAnswer)
+	return f.src.Fetch(ctx, q, f.compareAnswer)
 }
 
 // compareAnswer uses an answer without storing any of it.

@@ -134,8 +134,8 @@ func pieceAt(v *store.View, q moldcast.Seq) moldcast.Piece {
 func (s *archiveSource) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil }
 
 // Fetch skips missing and damaged messages. It always includes the neighbours.
-func (s *archiveSource) Fetch(ctx context.Context, want []moldcast.Range, _ moldcast.Range, fn func(answer) error) error {
-	for _, r := range want {
+func (s *archiveSource) Fetch(ctx context.Context, q query, fn func(answer) error) error {
+	for _, r := range q.want {
 		if err := s.fetch(ctx, widen(r), fn); err != nil {
 			return err
 		}

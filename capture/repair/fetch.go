@@ -20,10 +20,10 @@ const (
 // A fetch requests ranges from one source, as a schedule decides. It is the gap.Owner of
 // that schedule, and the receiver.Consumer of the source.
 type fetch struct {
-	request fill.Request   // has the fields that all requests share
-	wanted  *moldcast.Set  // and not received yet
-	stored  moldcast.Range // Requests include the neighbours within these bounds.
-	budget  time.Duration  // of a range without progress
+	request fill.Request // has the fields that all requests share
+	query   query
+	wanted  *moldcast.Set // the part of the query that is not received yet
+	budget  time.Duration // of a range without progress
 	deliver func(answer) error
 
 	source     joins.Source
@@ -112,13 +112,17 @@ func (f *fetch) pass(now moldcast.Instant, packets []fill.Answer) error {
 	answers := collector{deliver: f.deliver}
 	for i := range packets {
 		p := &packets[i]
-		f.schedule.Answered(now, p.Source, p.Range())
-		f.schedule.Fill(now, gap.Arrival{Range: p.Range(), Source: p.Source})
-		f.wanted.Remove(p.Range())
-		if !f.stored.Empty() {
-			f.stored = f.stored.Span(p.Range())
-		}
 		shown := joins.Shown{Range: f.source.Accept(now, p.First, p.Msgs), Declared: p.Unchecked}
+		received := p.Range()
+		if f.query.isForSeams {
+			received = joins.Seams(shown.Range)
+		}
+		f.schedule.Answered(now, p.Source, p.Range())
+		f.schedule.Fill(now, gap.Arrival{Range: received, Source: p.Source})
+		f.wanted.Remove(received)
+		if !f.query.stored.Empty() {
+			f.query.stored = f.query.stored.Span(p.Range())
+		}
 		if err := answers.add(p.AsRepair(), shown); err != nil {
 			return err
 		}
@@ -143,7 +147,7 @@ func (f *fetch) Lose(_ moldcast.Range, reason moldcast.HoleReason) {
 	f.lacksQuota = f.lacksQuota || reason == moldcast.Quota
 }
 
-func (f *fetch) Stored() moldcast.Range { return f.stored }
+func (f *fetch) Stored() moldcast.Range { return f.query.stored }
 
 // A repair has no lines, and its filler compares the source.
 

@@ -194,7 +194,7 @@ func (f *filler) fill(ctx context.Context, holes []moldcast.Hole) error {
 		due = time.Now().Add(batchTime)
 		return err
 	}
-	err := f.src.Fetch(ctx, rangesOf(holes), f.held.Bounds(), func(a answer) error {
+	err := f.src.Fetch(ctx, query{want: rangesOf(holes), stored: f.held.Bounds()}, func(a answer) error {
 		if err := f.match(a.pieces, f.held); err != nil {
 			return err
 		}
@@ -235,7 +235,7 @@ func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
 	}
 	for next := info.FirstSeq; next > 1; {
 		step := moldcast.Range{First: next - min(next-1, stepMessages), Next: next}
-		answers, end, isWhole, err := f.fetchEnd(ctx, step)
+		answers, end, err := f.fetchEnd(ctx, step)
 		if err != nil || end.Empty() {
 			return err
 		}
@@ -245,9 +245,6 @@ func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
 		// A lost answer leaves a join, which would grow with each further step.
 		if err := f.showSeams(ctx, []moldcast.Range{{First: end.First, Next: next + 1}}); err != nil {
 			return err
-		}
-		if !isWhole {
-			break
 		}
 		next = end.First
 	}
@@ -278,10 +275,10 @@ func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) er
 }
 
 // fetchEnd returns the answers for a step, and the longest end of it that they have without a gap.
-func (f *filler) fetchEnd(ctx context.Context, step moldcast.Range) (answers []answer, end moldcast.Range, isWhole bool, err error) {
+func (f *filler) fetchEnd(ctx context.Context, step moldcast.Range) (answers []answer, end moldcast.Range, err error) {
 	lacking := setOf([]moldcast.Range{step})
 	var cut moldcast.Range
-	err = f.src.Fetch(ctx, []moldcast.Range{step}, f.held.Bounds(), func(a answer) error {
+	err = f.src.Fetch(ctx, query{want: []moldcast.Range{step}, stored: f.held.Bounds()}, func(a answer) error {
 		answers = append(answers, a)
 		for _, p := range a.pieces {
 			lacking.Remove(p.Range())
@@ -296,7 +293,7 @@ func (f *filler) fetchEnd(ctx context.Context, step moldcast.Range) (answers []a
 		// The step may have cut its lowest packet, so the next step fetches that whole.
 		end.First = max(end.First, cut.Next)
 	}
-	return answers, end, lacking.Len() == 0, err
+	return answers, end, err
 }
 
 // storeBackwards stores the messages just before the recording. A crash creates no hole,

@@ -113,27 +113,14 @@ func (l linker) of(d moldcast.Doubt) (links []moldcast.Range) {
 	return links
 }
 
-// showSeams requests the seams of some ranges that no answer has shown. The ranges may be in any
-// order. An answer to a retry may lack a neighbour, so it repeats that while it makes progress.
+// showSeams requests the seams of some ranges that no answer has shown. The ranges may be in any order.
 func (f *filler) showSeams(ctx context.Context, ranges []moldcast.Range) error {
 	var seams moldcast.Set
 	for _, r := range intersect(intersect(setOf(ranges).Ranges(), f.held), setOf(f.src.Coverage())) {
 		seams.Add(joins.Seams(r))
 	}
-	for {
-		want := subtract(seams.Ranges(), &f.shown) // The requests include the message below.
-		if len(want) == 0 {
-			return nil
-		}
-		if err := f.src.Reach(ctx, want, nil); err != nil {
-			return err
-		}
-		before := f.shown.Count()
-		err := f.src.Fetch(ctx, want, f.held.Bounds(), f.compareAnswer)
-		if err != nil || f.shown.Count() == before {
-			return err
-		}
-	}
+	want := subtract(seams.Ranges(), &f.shown)
+	return f.fetchStored(ctx, query{want: want, stored: f.held.Bounds(), isForSeams: true}, nil)
 }
 
 // equalsArchive reports whether the source has the whole recording without a doubt, up to the same end.

@@ -232,6 +232,48 @@ func fromOtherTake(t *testing.T) {
 	}
 }
 
+// Each server has the same take, but its answers may be lost, or may never overlap.
+func TestAnHonestServerLeavesNoDoubt(t *testing.T) {
+	t.Parallel()
+	const length = 1000
+	for trial := range envtest.Scaled(300, 12) {
+		synctest.Test(t, func(t *testing.T) {
+			random := envtest.Rand(2, uint64(trial))
+			kind := []string{"short answers", "large messages", "original packets"}[trial%3]
+			text := message
+			if kind == "large messages" {
+				text = func(q moldcast.Seq) string { return fmt.Sprintf("%800d", q) }
+			}
+			w := recording(t)
+			for q := moldcast.Seq(1 + random.IntN(200)); q <= length; q += moldcast.Seq(1 + random.IntN(1<<random.IntN(8))) {
+				if _, err := w.Append(moldcast.Piece{First: q, Msgs: framed(q, 1, text), Time: second}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			w.Expect(length + 1)
+			src := answerInBubble(t, func(r moldcast.Request) (packets [][]byte) {
+				first, size, most := r.First, min(int(r.Count), 7), 1
+				switch kind {
+				case "large messages":
+					size = 1
+				case "original packets":
+					first, size, most = first-(first-1)%4, 4, 3
+				}
+				for ; most > 0 && first < min(r.Range().Next, length+1) && random.IntN(20) > 0; most-- {
+					packets = append(packets, packet(r.Session, first, min(size, int(length+1-first)), text))
+					first += moldcast.Seq(size)
+				}
+				return packets
+			})
+			src.budget = time.Minute
+			res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+			if info := w.View().Info(); err != nil || info.Messages != length || info.Verdict != store.Intact {
+				t.Errorf("trial %d with %s: %d messages, the doubts %v, the errors %v and %v", trial, kind, info.Messages, info.Doubts, res.failures, err)
+			}
+		})
+	}
+}
+
 func TestSilentServerIsSkipped(t *testing.T) {
 	w := holed(t)
 	silent := answerOnLoopback(t, func(moldcast.Request) [][]byte { return nil })

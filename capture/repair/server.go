@@ -100,7 +100,7 @@ func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error
 
 // await waits for any message of the ranges.
 func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.Duration) error {
-	f := s.newFetch(among, func(answer) error { return receiver.ErrDone })
+	f := s.newFetch(query{want: among}, func(answer) error { return receiver.ErrDone })
 	f.budget = limit
 	if err := s.run(ctx, f, limit, func() error { return receiver.ErrDone }); err != nil || f.err != nil {
 		return err
@@ -109,9 +109,8 @@ func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.D
 }
 
 // Fetch fails if the server goes down.
-func (s *server) Fetch(ctx context.Context, want []moldcast.Range, stored moldcast.Range, fn func(answer) error) error {
-	f := s.newFetch(want, fn)
-	f.stored = stored
+func (s *server) Fetch(ctx context.Context, q query, fn func(answer) error) error {
+	f := s.newFetch(q, fn)
 	silence := checkAfter
 	if s.stream() {
 		silence *= 2 // A login takes several round trips.
@@ -130,13 +129,13 @@ func (s *server) Fetch(ctx context.Context, want []moldcast.Range, stored moldca
 	return nil
 }
 
-func (s *server) newFetch(want []moldcast.Range, fn func(answer) error) *fetch {
+func (s *server) newFetch(q query, fn func(answer) error) *fetch {
 	deliver := func(a answer) error {
 		s.streamErr = nil
 		s.known = max(s.known, a.pieces[0].First)
 		return fn(a)
 	}
-	f := &fetch{request: fill.Request{Session: s.session}, wanted: setOf(want), deliver: deliver}
+	f := &fetch{request: fill.Request{Session: s.session}, query: q, wanted: setOf(q.want), deliver: deliver}
 	f.source.IsServer = !s.stream()
 	return f
 }

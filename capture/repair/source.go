@@ -35,9 +35,9 @@ type source interface {
 	// Reach precedes Fetch. It fails if the source answers for none of the ranges.
 	Reach(ctx context.Context, edges, holes []moldcast.Range) error
 
-	// Fetch passes answers to fn until it has all wanted messages that the source holds. The
-	// requests include their neighbours, if those lie within stored. An error of fn ends the call.
-	Fetch(ctx context.Context, want []moldcast.Range, stored moldcast.Range, fn func(answer) error) error
+	// Fetch passes answers to fn until it has all that is wanted and that the source holds.
+	// An error of fn ends the call.
+	Fetch(ctx context.Context, q query, fn func(answer) error) error
 
 	// Edge is a power of 2. The messages from a hole to its next multiple are compared.
 	Edge() uint64
@@ -46,6 +46,15 @@ type source interface {
 	Coverage() []moldcast.Range
 
 	Close()
+}
+
+// A query says what to fetch.
+type query struct {
+	want   []moldcast.Range
+	stored moldcast.Range // Requests include the neighbours that lie within these bounds.
+
+	// isForSeams says that a message counts only if its answer also has the one before it.
+	isForSeams bool
 }
 
 // An answer holds consecutive messages of one take.

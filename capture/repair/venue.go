@@ -60,8 +60,8 @@ func (*venue) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil
 
 // Fetch gives each wanted range its tries. It fails if the server has never answered,
 // refuses the login, or has no quota left.
-func (v *venue) Fetch(ctx context.Context, want []moldcast.Range, stored moldcast.Range, fn func(answer) error) error {
-	f := &fetch{request: v.request, wanted: setOf(want), stored: stored, budget: v.budget}
+func (v *venue) Fetch(ctx context.Context, q query, fn func(answer) error) error {
+	f := &fetch{request: v.request, query: q, wanted: setOf(q.want), budget: v.budget}
 	f.deliver = func(a answer) error {
 		v.hasAnswered = true
 		return fn(a)
@@ -69,7 +69,7 @@ func (v *venue) Fetch(ctx context.Context, want []moldcast.Range, stored moldcas
 	cfg := v.config
 	cfg.Arbiter.Gap.OldestFirst = f.wanted.Bounds().Next > v.first // Only a late join is spare.
 	var status receiver.VenueStatus
-	err := f.run(ctx, cfg, want, func(sources *receiver.Sources) error {
+	err := f.run(ctx, cfg, q.want, func(sources *receiver.Sources) error {
 		status = sources.Venues()[0]
 		if status.State == receiver.VenueRefused {
 			return receiver.ErrDone
