@@ -143,7 +143,8 @@ func (f *filler) put(p moldcast.Piece, to *target) error {
 		if !isWanted {
 			continue
 		}
-		part.Time = cmp.Or(part.Time, interpolate(to.holes, r.First, part.Arrival))
+		estimate := interpolate(to.holes, r.First, part.Arrival)
+		part.Time = cmp.Or(part.Time, estimate)
 		if _, err := f.w.Append(part); err != nil {
 			f.fatal = fmt.Errorf("cannot store %v: %w", r, err)
 			return f.fatal

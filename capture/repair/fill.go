@@ -78,7 +78,9 @@ func (f *filler) run(ctx context.Context, sources []source) error {
 	}
 	for _, src := range sources {
 		err := f.useSource(ctx, src)
-		f.fatal = cmp.Or(f.fatal, ctx.Err())
+		if f.fatal == nil {
+			f.fatal = ctx.Err()
+		}
 		if f.fatal != nil {
 			break
 		}
