@@ -40,7 +40,11 @@ type day struct {
 	disk *dayDisk
 	tune func(*Config)
 
-	lines     []mcast.Socket
+	lines     []dayLine
+	hosts     [2]*mcasttest.Endpoint
+	host      int    // that sends now
+	oldSite   []byte // The other host repeats this each second, unless it is nil.
+	oldSiteAt time.Time
 	loss      float64 // of each line
 	hasServer bool
 	oldest    moldcast.Seq // the first message that the server holds; set it while the node is down
@@ -52,6 +56,12 @@ type day struct {
 	isTorn bool     // a journal may end with records that were never synced
 }
 
+// dayLine is the way from the venue to a group.
+type dayLine struct {
+	lag   time.Duration
+	isCut bool
+}
+
 // sent is what the sender has sent between two restarts.
 type sent struct {
 	next  moldcast.Seq
@@ -61,6 +71,7 @@ type sent struct {
 // dayNode is one process that captures.
 type dayNode struct {
 	archive *store.Archive
+	channel *Channel
 	ports   []*dayPort
 	cancel  context.CancelFunc
 	done    chan Status
@@ -145,8 +156,9 @@ func runDay(t *testing.T, seed uint64, lines int, fn func(*day)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &day{t: t, rng: envtest.Rand(seed, 32), disk: newDayDisk(vfs.NewCrashableMem()), senders: []sent{{next: 1}}}
 		d.net = must(mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay}))
-		for i := range lines {
-			d.lines = append(d.lines, must(d.net.Dial(mcast.SendConfig{Addr: group(i)})))
+		d.lines = make([]dayLine, lines)
+		for i := range d.hosts {
+			d.hosts[i] = must(d.net.Listen(mcast.ListenConfig{Addr: netip.AddrPortFrom(hostAddr(i+1), 5000)}))
 		}
 		server := must(d.net.Listen(mcast.ListenConfig{Addr: dayServer}))
 		defer server.Close()
@@ -201,12 +213,25 @@ func (d *day) setSent(s sent) {
 
 // offer sends a datagram on each line that does not lose it.
 func (d *day) offer(b []byte) {
-	for _, line := range d.lines {
-		if d.rng.Float64() >= d.loss {
-			must(line.Send([][]byte{b}))
-		}
+	d.offerFrom(d.host, b)
+	if d.oldSite != nil && time.Since(d.oldSiteAt) >= time.Second {
+		d.oldSiteAt = time.Now()
+		d.offerFrom(1-d.host, d.oldSite)
 	}
 	time.Sleep(time.Millisecond)
+}
+
+func (d *day) offerFrom(host int, b []byte) {
+	for i, line := range d.lines {
+		send := func() { must(d.hosts[host].WriteBatch([]mcast.Datagram{{Data: b, Dst: group(i)}})) }
+		switch {
+		case d.rng.Float64() < d.loss, line.isCut:
+		case line.lag > 0:
+			time.AfterFunc(line.lag, send)
+		default:
+			send()
+		}
+	}
 }
 
 // mostSenders is the number of messages in a packet. Each sender ends its packets at other
@@ -280,11 +305,11 @@ func (d *day) start() {
 	if d.tune != nil {
 		d.tune(&cfg)
 	}
-	channel := must(New(cfg, inbox))
+	n.channel = must(New(cfg, inbox))
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
 	go func() {
-		status, _ := channel.Run(ctx, n.archive) // A full disk is an error, and the verdict must show it.
+		status, _ := n.channel.Run(ctx, n.archive) // A full disk is an error, and the verdict must show it.
 		n.done <- status
 	}()
 	d.node = n

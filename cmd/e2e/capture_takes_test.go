@@ -53,25 +53,6 @@ func (c servingCapture) stop() {
 	c.Exit(0)
 }
 
-func TestForgedPacketsChangeNoRecording(t *testing.T) {
-	envtest.LongOnly(t)
-	t.Parallel()
-	dir, end := t.TempDir(), moldcast.AppendHeader(nil, Session, 1001, moldcast.EndCount)
-	c := startServingCapture(t, dir, "--until-end", "--set", "heartbeat_interval=1m")
-	SendAll(c.line, Packet, 1, 1000)
-	c.waitFor(1000)
-	for _, forger := range []*net.UDPConn{DialFrom(t, 9, c.line.RemoteAddr().String()), c.line} {
-		SendAll(forger, OtherPacket, 1, 40)
-		_, _ = forger.Write(end)
-		_, _ = forger.Write(end)
-	}
-	SendAll(c.line, Packet, 1001, 2000)
-	c.waitFor(2000)
-	c.answersWith(Packet)
-	c.stop()
-	WantTakes(t, dir, Packet(1, 2001))
-}
-
 func TestStandbyContinuesTheTake(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()

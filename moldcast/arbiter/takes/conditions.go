@@ -33,7 +33,7 @@ func (r *run) nextDay() bool {
 // The conditions of judge.
 
 // isOutvoted reports whether r has no messages, and the established stream has continued beside it.
-func (r *run) isOutvoted() bool { return r.data == 0 && r.rivals > 0 }
+func (r *run) isOutvoted() bool { return r.data == 0 && r.rivalAt != 0 }
 
 // conflicts reports whether r contradicts stored messages. One different packet that
 // equal ones follow is only damaged.
