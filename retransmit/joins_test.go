@@ -23,12 +23,12 @@ func TestAnAnswerHasAtMostOneMessageOfEachUnprovedJoin(t *testing.T) {
 			if d.Reason == moldcast.Unconfirmed { // Each of its messages may be wrong.
 				return d.Range.Contains(q-1) || d.Range.Contains(q)
 			}
-			return d.Range.Contains(q-1) && d.Range.Contains(q)
+			return d.Range.Contains(q) && (d.Range.Contains(q-1) || d.Reason == moldcast.Source)
 		})
 	}
 	for round := range 20 {
 		first := moldcast.Seq(1 + random.IntN(f.n))
-		join := moldcast.Doubt{Reason: moldcast.Late, Range: moldcast.Range{First: first, Next: first + moldcast.Seq(1+random.IntN(8))}, Time: moldcast.Stamp(1 + round)}
+		join := moldcast.Doubt{Reason: []moldcast.DoubtReason{moldcast.Skipped, moldcast.Source}[random.IntN(2)], Range: moldcast.Range{First: first, Next: first + moldcast.Seq(1+random.IntN(8))}, Time: moldcast.Stamp(1 + round)}
 		if round%2 == 0 {
 			join.State = moldcast.Accepted
 		}

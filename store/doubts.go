@@ -52,7 +52,7 @@ func (r *Recording) SettleDoubt(d moldcast.Doubt) {
 }
 
 // JoinsIn returns the bounds of the unchecked joins that have a message in r, or the zero range.
-// A join counts until it is proved, even if it is accepted. One without two sides includes its neighbours.
+// A join counts until it is proved, even if it is accepted. It includes the neighbours of its messages in doubt.
 func (v *View) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
 	v.locked(func(h *holdings) { bounds = h.ledger.Doubts.JoinsIn(r) })
 	return bounds

@@ -151,6 +151,9 @@ func (w *world) serveFromPeer(r fill.Request) {
 	w.servers[r.Source] = server{'a', part}
 	w.declared = nil
 	for _, d := range w.peer.joins {
+		if d.Reason != moldcast.Skipped { // The archive cuts off the lower neighbour too.
+			d.Range.First--
+		}
 		w.declared = append(w.declared, d.Range)
 	}
 }

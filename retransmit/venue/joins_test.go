@@ -13,7 +13,7 @@ func serveJoins(t *testing.T, name string, isReplayed bool) (world, take) {
 	a, k := newArchive(t), madeTake(t, name, 1, 1, 20)
 	recording := k.record(t, a)
 	recording.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 4, Next: 6}})
-	recording.AddDoubt(moldcast.Doubt{Reason: moldcast.Late, Range: moldcast.Range{First: 10, Next: 14}})
+	recording.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 10, Next: 14}})
 	must(t, recording.Close())
 	recordings := recordingsOf(a, name, "")()
 	recordings[0].IsReplayed = isReplayed

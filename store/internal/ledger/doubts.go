@@ -80,8 +80,10 @@ func sidesOf(d moldcast.Doubt) moldcast.Range {
 	switch {
 	case !d.IsJoin() || d.State == moldcast.Proved:
 		return moldcast.Range{}
-	case d.HasTwoSides():
+	case d.Reason == moldcast.Skipped:
 		return d.Range
+	case d.HasTwoSides(): // It begins with the first message that is in doubt.
+		return moldcast.Range{First: max(d.Range.First, 2) - 1, Next: d.Range.Next}
 	}
 	// Its first and its last message may be wrong too, so nothing links them to their neighbours.
 	return moldcast.Range{First: max(d.Range.First, 2) - 1, Next: max(d.Range.Next, d.Range.Next+1)}
