@@ -28,7 +28,7 @@ const (
 	ReasonLineSilent = "line_silent" // One line is silent for three heartbeat intervals.
 	ReasonNoPackets  = "no_packets"  // All lines are silent.
 
-	ReasonLineConflict  = "line_conflict"  // One line carries other messages than the lines that are used.
+	ReasonLineConflict  = "line_conflict"  // One line carries other messages than another one.
 	ReasonUnknownSender = "unknown_sender" // The sender of a line without source= has changed within the last 10 s.
 	ReasonSessionLimit  = "session_limit"  // A session is not recorded, because too many are alive.
 
@@ -218,7 +218,7 @@ func (c *Channel) watchConflicts(now moldcast.Instant) {
 			c.log.Info("recovered: line no longer contradicts another one", "line", moldcast.LineName(i), "after", now.Sub(l.since))
 		}
 		if l.shouldLog(now) {
-			c.log.Warn("degraded: line contradicts another one, and the current take does not use it", "reason", ReasonLineConflict,
+			c.log.Warn("degraded: line contradicts another one; check that all lines carry the same feed", "reason", ReasonLineConflict,
 				"line", moldcast.LineName(i), "group", c.inbox.Line(i).Addr, "check", "that all lines carry the same feed")
 		}
 	}
