@@ -23,8 +23,8 @@
 // # The rule for lines
 //
 // The new messages of a packet need no join if their sender had no time to restart:
-//   - They have the next number, within 12 hours.
-//   - They skip up to four packets, within 1.25 heartbeat intervals.
+//   - They have the next number, within 12 hours or in a file without times.
+//   - They skip up to four packets, within 1.25 heartbeat intervals. That interval is 30 s for CME, and 10 s for CTA.
 //   - They arrive within 100 ms of a stored neighbour.
 //   - Their sender has just repeated a stored message.
 //

@@ -27,6 +27,7 @@
 // The take then gets a join with the reason skipped at its head, in each of these cases:
 //   - That sender continues or ends the take, and has not repeated a stored message.
 //   - It repeats that number for two heartbeat intervals, in which nobody continues the take.
+//   - It withdraws its own claim. One heartbeat is enough for that.
 //
 // The same join opens if another address continues the take after three silent intervals.
 // Package joins has the other joins between packets, and says how they end.

@@ -4,13 +4,14 @@
 // is stored at once, even after a gap. Any other one begins a run, which waits in memory. So
 // does the first packet after a start, or after three silent heartbeat intervals. The established
 // stream is stored meanwhile. A run is confirmed by 16 packets in a row, or by 2 if the established
-// stream on its line stays silent for two heartbeat intervals. So a damaged packet begins no take.
+// stream on its line stays silent for two heartbeat intervals. Then it is decided in any case.
+// So a damaged packet begins no take. A later take does not get the packets of a refused run.
 //
 //	the run                                        if confirmed    else
 //	continues the take, from any address           same take       same take
 //	goes back, with the same bytes                 same take       same take
 //	goes back, with other bytes                    another take    counts as conflicts
-//	goes back, below all stored messages           another take    same take
+//	goes back, below all stored messages           another take    same take; after an end, implausible
 //	repeats up to 100 numbers with other bytes     same take       same take
 //	is more than 100,000 above the head            probe           counts as implausible
 //	skips numbers, from a new address              probe           counts as implausible
@@ -18,11 +19,11 @@
 //	is a new line above the running ones           probe           counts as implausible
 //
 // To go back means to begin more than 1,000 below the sender's highest message, or near 1.
-// Another take is an open one with the same bytes, or a new one. A new take inherits nothing.
+// Another take is an open one with the same bytes, or a new one. A new take begins with the whole run.
 //
 // A probe requests the highest stored message and one of the run, for up to 3 s. If a source holds
-// both, the run continues the take. If the stored one differs, the run is a new take. Without an
-// answer the run also continues the take, behind a join, except in these cases:
+// both, the run continues the take. If the stored one differs, the run is a new take. If no source
+// has the stored one, the run continues the take behind a join, except in these cases:
 //   - The session was silent for 12 hours.
 //   - The run begins more than 100 above the End of Session.
 //   - The old address continues beside the new one, or the other lines stay below it for 10 s.
@@ -33,7 +34,8 @@
 //
 // In a feed without session names, each take is named after the day on which it begins. An announced
 // reset begins another take, even if its number is higher. A take continues to count when 32-bit
-// numbers roll over. A raw feed begins a take at each start and each day.
+// numbers roll over. After an end, a packet without a number on a later day begins a take, which is
+// not current until it has a message. A raw feed begins a take at each start and each day.
 //
 // Files may come in any order. A packet is compared with the take that is nearest in time, and a repeated
 // import finds its earlier take. A jump needs no confirmation, and an unconfirmed run is stored unless it conflicts.
