@@ -212,7 +212,7 @@ func (c *Channel) congested(now moldcast.Instant) bool {
 }
 
 // readingSince is when the channel began to read its lines without interruption.
-func (c *Channel) readingSince() moldcast.Instant { return max(c.began, c.congestedAt) }
+func (c *Channel) readingSince() moldcast.Instant { return max(c.began, c.resumed, c.congestedAt) }
 
 // lastPacket is when any line last delivered a packet, or else readingSince.
 func (c *Channel) lastPacket() moldcast.Instant {

@@ -218,7 +218,7 @@ func (c *Channel) watchConflicts(now moldcast.Instant) {
 			c.log.Info("recovered: line no longer contradicts another one", "line", moldcast.LineName(i), "after", now.Sub(l.since))
 		}
 		if l.shouldLog(now) {
-			c.log.Warn("degraded: line contradicts another one; check that all lines carry the same feed", "reason", ReasonLineConflict,
+			c.log.Warn("degraded: line contradicts another one", "reason", ReasonLineConflict,
 				"line", moldcast.LineName(i), "group", c.inbox.Line(i).Addr, "check", "that all lines carry the same feed")
 		}
 	}

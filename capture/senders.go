@@ -41,7 +41,7 @@ func (c *Channel) watchSenders(now moldcast.Instant) {
 
 func (c *Channel) describeChange(line int) string {
 	seen := c.receiver.Senders(line)
-	return fmt.Sprintf("both %v and %v send messages on line %s; name each address of the venue with source=ADDR", seen.From, seen.To, moldcast.LineName(line))
+	return fmt.Sprintf("both %v and %v have sent messages on line %s; name each address of the venue with source=ADDR", seen.From, seen.To, moldcast.LineName(line))
 }
 
 // adviseOn gives each warning about the configuration of a line once.
