@@ -110,7 +110,7 @@ func (r *recording) reportJoinsIfDue() {
 }
 
 // reportJoins writes the first new join that is still open to the log and to the audit log.
-// The recording has them all, and a hostile sender can cause any number.
+// The recording has them all, and there may be very many.
 func (r *recording) reportJoins() {
 	const text = "nothing shows that these messages belong to one take; the sender may have restarted"
 	since := r.unreported

@@ -165,14 +165,14 @@ func ofVenue(v *store.View) bool { return v.Feed().Name != moldcast.DefaultFeed 
 
 // named returns the recording that answers for a name, or nil.
 func (c *Catalog) named(name moldcast.Session) *store.View {
-	var found, ofStranger *store.View
-	strangers := 0
+	var found, fallback *store.View
+	fallbacks := 0
 	for v := range currentTakes(c.archive.Named(name)) {
 		switch x := v.Activity(); {
 		case !c.serves(v):
 		case x.Stranger || x.Blank:
-			ofStranger = v
-			strangers++
+			fallback = v
+			fallbacks++
 		case found != nil:
 			c.warnAmbiguous(found, v)
 			return nil
@@ -180,8 +180,8 @@ func (c *Catalog) named(name moldcast.Session) *store.View {
 			found = v
 		}
 	}
-	if found == nil && strangers == 1 {
-		return ofStranger
+	if found == nil && fallbacks == 1 {
+		return fallback
 	}
 	return found
 }

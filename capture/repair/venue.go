@@ -25,7 +25,7 @@ type venue struct {
 	hasAnswered bool
 }
 
-// sample is a stored packet as an fill.Sampler.
+// sample is a stored packet as a fill.Sampler.
 type sample struct {
 	piece moldcast.Piece
 	err   error

@@ -8,7 +8,7 @@ import (
 
 const minComparePause, maxComparePause = 300 * time.Millisecond, 10 * time.Second
 
-// A Ration limits the rounds of one probe or proof at batch servers.
+// A Ration limits the requests outside a Schedule that go to batch servers.
 type Ration struct {
 	rounds [MaxSources]uint16
 	due    moldcast.Instant

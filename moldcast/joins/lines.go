@@ -79,7 +79,7 @@ type Lines struct {
 
 	edge       point // after the newest packet of the lines that needs no further proof
 	isEdgeLive bool  // A packet has set it, and not the archive.
-	resets     int   // see unlink
+	resets     int   // see Unlink
 }
 
 // NewLines returns the rule for a take. isEqual reports whether messages repeat stored ones.
@@ -88,7 +88,7 @@ func NewLines(table *Table, held *Holdings, isEqual func(moldcast.Seq, moldcast.
 	return &Lines{table: table, held: held, isEqual: isEqual, quiet: quiet, offline: offline}
 }
 
-// ContinueAt lets the lines continue after a message that has not passed link. next is the number after it.
+// ContinueAt lets the lines continue after a message that has not passed Link. next is the number after it.
 func (l *Lines) ContinueAt(next moldcast.Seq, stamp moldcast.Stamp) { l.edge = point{next, stamp} }
 
 func (l *Lines) isStored(p *Packet) bool { return !p.Empty() && l.isEqual(p.First, p.Msgs) }

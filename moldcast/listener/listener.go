@@ -226,7 +226,7 @@ func (l *Listener) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 }
 
 // Create implements arbiter.Sink. A later take delivers nothing. It exists so
-// that the arbiter can distinguish a restart from forged packets.
+// that the arbiter can distinguish a restart from a few stray packets.
 func (l *Listener) Create(id arbiter.ID, _ string) (merge.Recording, error) {
 	if l.session == nil {
 		l.session = &id.Session

@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
-// closeAfter is the silence after which a take is no longer repaired, and may be closed.
+// CloseAfter is the silence after which a take is no longer repaired, and may be closed.
 const CloseAfter = time.Minute
 
 // Filler fetches what the takes of one session lack.

@@ -56,7 +56,7 @@ func (r *Request) Finish(now moldcast.Instant, outcome gap.Outcome) {
 	}
 }
 
-// These methods implement merge.Repairs.
+// The following methods implement merge.Repairs.
 
 func (f *repairer) Room(first moldcast.Seq) bool         { return f.take.Recording.Room(first) }
 func (f *repairer) Stored() moldcast.Range               { return f.take.Stored() }

@@ -34,7 +34,7 @@ type Sender struct {
 
 	storedAt   moldcast.Instant // when it last delivered a new message
 	messageAt  moldcast.Instant // when it last delivered messages to a take, new or not
-	reportedTo *Take            // see reportAddress
+	reportedTo *Take            // see Take.reportAddress
 }
 
 // Follow puts snd at a position in a take.
@@ -58,8 +58,7 @@ func (t *Take) FollowedBy(snd *Sender) bool { return snd.Take == t && t.channel.
 
 // FollowedOn reports whether a sender on a line has continued t recently.
 func (t *Take) FollowedOn(line int) bool {
-	return slices.ContainsFunc(t.senders, // followedOn reports whether a sender on a line has continued t recently.
-		func(snd *Sender) bool { return snd.Line == line && t.FollowedBy(snd) })
+	return slices.ContainsFunc(t.senders, func(snd *Sender) bool { return snd.Line == line && t.FollowedBy(snd) })
 }
 
 // Followers counts the senders that have continued t recently.
@@ -87,8 +86,7 @@ func (t *Take) SendersOn(line int) []*Sender {
 
 // UsesOtherLine reports whether a sender on any other line has continued t recently.
 func (t *Take) UsesOtherLine(line int) bool {
-	return slices.ContainsFunc(t.senders, // usesOtherLine reports whether a sender on any other line has continued t recently.
-		func(o *Sender) bool { return o.Line != line && t.FollowedBy(o) })
+	return slices.ContainsFunc(t.senders, func(o *Sender) bool { return o.Line != line && t.FollowedBy(o) })
 }
 
 // reportAddress calls Channel.Sent for the first packet that snd delivers to t. While the head is

@@ -34,7 +34,7 @@ type Take struct {
 
 	Sender   *Sender    // receives the requests of --rerequest source:PORT; may be nil
 	senders  []*Sender  // all that have followed it
-	found    []*Sender  // see sendersOn
+	found    []*Sender  // is reused by SendersOn
 	patience []patience // for each line, if there are several
 
 	channel *Channel

@@ -134,7 +134,7 @@ func (r *run) mayHaveMissedRestart() bool {
 
 // mayBeTestSender reports whether r has messages from a new address, and does not simply continue
 // its home. Unless the old address has stopped, they must not displace the venue's messages.
-func (r *run) mayBeTestSender() bool { return r.stranger && r.data > 0 && !r.takesOver() }
+func (r *run) mayBeTestSender() bool { return r.newAddress && r.data > 0 && !r.takesOver() }
 
 // hasLivePredecessor reports whether another address on the line of r has continued its home since r began.
 func (r *run) hasLivePredecessor() bool {
@@ -152,7 +152,7 @@ func (r *run) leadsOtherLines() bool {
 }
 
 // onNewLine reports whether r is on a line on which no sender follows its home.
-func (r *run) onNewLine() bool { return !r.known && !r.stranger }
+func (r *run) onNewLine() bool { return !r.known && !r.newAddress }
 
 // afterCut reports whether r only follows a short loss of the same socket's packets.
 func (r *run) afterCut() bool {

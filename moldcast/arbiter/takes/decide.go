@@ -198,7 +198,7 @@ func (s *Router) reject(snd *sender) {
 	})
 	for i, p := range slices.Backward(packets) {
 		switch {
-		case p.match == merge.Same && !r.stranger:
+		case p.match == merge.Same && !r.newAddress:
 			s.acceptAll(r.home, snd.stray(r.from), packets[:i+1])
 			return
 		case r.different > 0:

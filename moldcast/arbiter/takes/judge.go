@@ -93,7 +93,7 @@ func (r *run) judge(e evidence, isEchoed bool) verdict {
 		return "the file is from before a roll-over of the sequence numbers"
 	case r.beginsBelow():
 		return restart.ifConfirmed("the sequence numbers begin again")
-	case r.stranger && !r.takesOver() && !e.alone().confirmed && r.sample(t) != merge.Same:
+	case r.newAddress && !r.takesOver() && !e.alone().confirmed && r.sample(t) != merge.Same:
 		return e.ifConfirmed(wait)
 	}
 	return r.judgePlace(e)

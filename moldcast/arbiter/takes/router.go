@@ -294,13 +294,13 @@ func (s *Router) beginRun(snd *sender, p *merge.Packet) {
 		r.from = cmp.Or(snd.High, t.Head)
 		r.homeLive = s.channel.Recent(t.Active) && !s.channel.Paused(t.LastStamp, p)
 		r.newPort = snd.Last.Take == t && snd.Last.Port != r.port
-		r.stranger = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
+		r.newAddress = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
 		if !r.homeLive {
 			t.ConfirmEnd()
 		}
 		r.continueRejected(snd.rejected)
 	}
-	if r.stranger && p.Kind != moldcast.Data { // Only the next packet of the established sender can outvote it.
+	if r.newAddress && p.Kind != moldcast.Data { // Only the next packet of the established sender can outvote it.
 		r.due = s.channel.Now.Add(2 * s.channel.Interval())
 	}
 	if p.Reset && !s.beganWith(r.home, p) {

@@ -27,13 +27,13 @@ type run struct {
 	port       uint16
 	began, due moldcast.Instant
 
-	known    bool // its sender follows home
-	stranger bool // home has had only other senders on its line
-	newPort  bool // its sender used another port before a pause
-	homeLive bool // home was receiving packets when the run began
-	reset    bool // see Router.resets
-	proved   bool // a source of repairs holds both the run and its home
-	doubted  bool // see Router.doubt
+	known      bool // its sender follows home
+	newAddress bool // home has had only other senders on its line
+	newPort    bool // its sender used another port before a pause
+	homeLive   bool // home was receiving packets when the run began
+	reset      bool // see Router.resets
+	proved     bool // a source of repairs holds both the run and its home
+	doubted    bool // see Router.doubt
 
 	// A rival is a packet that continues home on the same line.
 	rivals  int // since the last packet of the run
@@ -61,7 +61,7 @@ func (r *run) breaksRun(p *merge.Packet) bool {
 // On a very quiet feed, each packet of a restart arrives after the previous run was rejected.
 // The same holds for a slow test sender beside the venue.
 func (r *run) continueRejected(old *run) {
-	if old != nil && old.home == r.home && old.Next == r.First && (r.stranger || r.home.Active <= old.began) {
+	if old != nil && old.home == r.home && old.Next == r.First && (r.newAddress || r.home.Active <= old.began) {
 		r.First = old.First
 		r.consecutive = true
 		r.streak = old.streak
