@@ -112,6 +112,18 @@ func (s *Set) Contains(q Seq) bool {
 	return i < len(rs) && rs[i].First <= q
 }
 
+// Overlaps reports whether s has a sequence of r.
+func (s *Set) Overlaps(r Range) bool {
+	part, held := s.Cut(r)
+	return held || part != r
+}
+
+// Includes reports whether s has all of r. It is false for an empty range.
+func (s *Set) Includes(r Range) bool {
+	part, held := s.Cut(r)
+	return held && part == r
+}
+
 // Cut returns the longest leading part of r that is entirely in s or entirely
 // outside it, and whether it is in s. The part is empty only if r is empty.
 func (s *Set) Cut(r Range) (part Range, held bool) {

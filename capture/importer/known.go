@@ -93,7 +93,7 @@ func describe(v *store.View, props feed.Properties) knownRecording {
 	k.Session = k.ref.Session
 	k.Feed = v.Feed()
 	k.Holds = func(q moldcast.Seq) bool {
-		_, stored := v.Covers(moldcast.Range{First: q, Next: q + 1})
+		_, stored := v.Covers(moldcast.Only(q))
 		return stored
 	}
 	k.Message = func(q moldcast.Seq) ([]byte, moldcast.Stamp) {

@@ -75,7 +75,7 @@ func (t *take) addsTo(r moldcast.Range) bool {
 
 // noteAdded counts the new messages of a packet for the current file.
 func (t *take) noteAdded(packet moldcast.Range, stored int) {
-	if part, had := t.had.Cut(packet); !had || part != packet {
+	if !t.had.Includes(packet) {
 		t.origin.news = packet
 	}
 	f := &t.origin.fill

@@ -81,7 +81,7 @@ func (f *filler) compareAnswer(a answer) error {
 // match compares the pieces that have a message of stored. It returns a *ConflictError if one differs.
 func (f *filler) match(pieces []moldcast.Piece, stored *moldcast.Set) error {
 	for _, p := range pieces {
-		if !hasAny(stored, p.Range()) {
+		if !stored.Overlaps(p.Range()) {
 			continue
 		}
 		c, err := compare.Messages(f.w.View(), p.First, p.Msgs, true)

@@ -80,7 +80,7 @@ func (f *filler) prove(ctx context.Context) error {
 
 // isShown reports whether r is shown to be of one take.
 func (f *filler) isShown(r moldcast.Range) bool {
-	return r.Len() > 1 && hasAll(&f.shown, joins.Seams(r))
+	return f.shown.Includes(joins.Seams(r))
 }
 
 func messagesOf(doubts []moldcast.Doubt) *moldcast.Set {
@@ -129,7 +129,7 @@ func (f *filler) equalsArchive(src *archiveSource) bool {
 	ourEnd, hasEnded := v.Ended()
 	theirEnd, _ := src.view.Ended()
 	hasUnsequenced := v.Info().Unsequenced+src.view.Info().Unsequenced > 0 // They cannot be compared.
-	isEqual := hasAll(&f.delivered, v.Extent()) && src.declared(widen(v.Extent())).Empty()
+	isEqual := len(f.delivered.Missing(v.Extent())) == 0 && src.declared(widen(v.Extent())).Empty()
 	return isEqual && hasEnded && ourEnd == theirEnd && !hasUnsequenced
 }
 

@@ -31,14 +31,6 @@ func intersect(ranges []moldcast.Range, s *moldcast.Set) []moldcast.Range {
 	return subtract(ranges, setOf(subtract(ranges, s)))
 }
 
-// hasAny reports whether s has a part of r.
-func hasAny(s *moldcast.Set, r moldcast.Range) bool {
-	part, isHeld := s.Cut(r)
-	return isHeld || part != r
-}
-
-func hasAll(s *moldcast.Set, r moldcast.Range) bool { return len(s.Missing(r)) == 0 }
-
 // widen adds one number to each end of r.
 func widen(r moldcast.Range) moldcast.Range {
 	return moldcast.Range{First: max(r.First, 2) - 1, Next: min(r.Next, math.MaxUint64-1) + 1}
@@ -59,12 +51,12 @@ func neighboursOf(r moldcast.Range, held []moldcast.Range) (nearest []moldcast.R
 	below := sort.Search(len(held), func(i int) bool { return held[i].First >= r.First }) - 1
 	if below >= 0 {
 		next := min(held[below].Next, r.First)
-		nearest = append(nearest, moldcast.Range{First: next - 1, Next: next})
+		nearest = append(nearest, moldcast.Only(next-1))
 	}
 	above := sort.Search(len(held), func(i int) bool { return held[i].Next > r.Next })
 	if above < len(held) {
 		first := max(held[above].First, r.Next)
-		nearest = append(nearest, moldcast.Range{First: first, Next: first + 1})
+		nearest = append(nearest, moldcast.Only(first))
 	}
 	return nearest
 }

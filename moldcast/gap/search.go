@@ -78,7 +78,7 @@ func (s *Schedule) prepare(now moldcast.Instant, p *part, source int) {
 		newest, _ := s.parts.Max()
 		stored := s.owner.Stored()
 		if q := min(newest.Next, stored.Next-1); stored.Contains(q) {
-			s.owner.Request(source, moldcast.Range{First: q, Next: q + 1}, true)
+			s.owner.Request(source, moldcast.Only(q), true)
 		}
 	}
 }

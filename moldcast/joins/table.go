@@ -98,15 +98,13 @@ func (t *Table) Reaches(q moldcast.Seq) bool { return q < t.below }
 
 // Touches reports whether any open join has a message of r.
 func (t *Table) Touches(r moldcast.Range) bool {
-	part, isHeld := t.others.Cut(r)
-	return isHeld || part != r || slices.ContainsFunc(t.joins, func(j Join) bool { return j.Range.Overlaps(r) })
+	return t.others.Overlaps(r) || slices.ContainsFunc(t.joins, func(j Join) bool { return j.Range.Overlaps(r) })
 }
 
 // Divides reports whether a sender may have restarted within r.
 func (t *Table) Divides(r moldcast.Range) bool {
-	part, isHeld := t.others.Cut(r)
 	divides := func(j Join) bool { return j.Reason != moldcast.Source && r.Includes(j.Range) }
-	return isHeld || part != r || slices.ContainsFunc(t.joins, divides)
+	return t.others.Overlaps(r) || slices.ContainsFunc(t.joins, divides)
 }
 
 // Link returns the range from the new messages r to a stored message that is in no doubt.
@@ -190,8 +188,7 @@ func (t *Table) Admit(f Fill) *Join {
 
 // includes reports whether one join has all of r in doubt.
 func (t *Table) includes(r moldcast.Range, by any) bool {
-	part, isHeld := t.others.Cut(r)
-	return isHeld && part == r || slices.ContainsFunc(t.joins, func(j Join) bool { return j.By == by && j.Range.Includes(r) })
+	return t.others.Includes(r) || slices.ContainsFunc(t.joins, func(j Join) bool { return j.By == by && j.Range.Includes(r) })
 }
 
 // openOrWiden opens a join for a source, which replaces those that it includes. In a full table it includes the nearest one.
@@ -232,10 +229,7 @@ func (t *Table) Show(s Shown) []moldcast.Range {
 	for t.shown.Len() > maxRanges {
 		t.shown.Remove(t.shown.Ranges()[0]) // That only costs another request.
 	}
-	t.End(func(j *Join) bool {
-		part, isShown := t.shown.Cut(Seams(j.Range))
-		return isShown && part == Seams(j.Range)
-	})
+	t.End(func(j *Join) bool { return t.shown.Includes(Seams(j.Range)) })
 	return shown
 }
 
