@@ -235,12 +235,6 @@ func (a *Arbiter) Contradicts(line int) bool {
 	return slices.ContainsFunc(a.sessions, func(s *session) bool { return s.router.Contradicts(line) })
 }
 
-// Retransmitted reports whether a packet of a line looks like an answer.
-func (a *Arbiter) Retransmitted(p *merge.Packet) bool {
-	s := a.find(idOf(p))
-	return s != nil && s.router.Retransmitted(p)
-}
-
 // Stats returns the sum of the measurements of all takes, including closed ones.
 func (a *Arbiter) Stats() *measure.LineTotals {
 	var sum measure.LineTotals

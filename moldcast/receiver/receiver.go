@@ -238,9 +238,6 @@ func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
 		p.Unit = uint32(d.Line + 1)
 	}
 	r.lastPacket[d.Line] = now
-	if r.receiveOnGroup(now) {
-		return
-	}
 	p.Resent = p.Resent || p.Unavailable // Only a retransmission group declines a request.
 	if r.Arbiter.Wants(p.Session) {
 		r.senders[d.Line].note(now, p)

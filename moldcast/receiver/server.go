@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
-	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
@@ -89,22 +88,6 @@ func (s *Sources) Receive(now moldcast.Instant, d *mcast.Datagram) {
 		s.counters.Malformed++
 		return
 	}
-	s.deliver(now, fill.Answer{Packet: *p, Source: source})
-}
-
-func (s *Sources) deliver(now moldcast.Instant, answer fill.Answer) {
-	s.answer[0] = answer
+	s.answer[0] = fill.Answer{Packet: *p, Source: source}
 	s.consumer.Deliver(now, s.answer[:])
-}
-
-// receiveOnGroup handles the packet if it is an answer that a server has sent to
-// the group, and reports whether it was one.
-func (r *Receiver) receiveOnGroup(now moldcast.Instant) bool {
-	p := &r.packet
-	source := slices.IndexFunc(r.cfg.Servers, func(s Server) bool { return s.Addr == p.Sender })
-	if source < 0 || !r.Arbiter.Retransmitted(p) {
-		return false
-	}
-	r.deliver(now, fill.Answer{Packet: *p, Source: source})
-	return true
 }

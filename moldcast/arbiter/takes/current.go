@@ -114,12 +114,3 @@ func (s *Router) runsBeside(t, o *merge.Take) bool {
 func (s *Router) HasOtherSender(line int, addr netip.Addr) bool {
 	return slices.ContainsFunc(s.senders, func(o *sender) bool { return o.Line == line && o.Addr != addr })
 }
-
-// Retransmitted reports whether p looks like an answer. That is so if its numbers
-// are known, and the live stream on its line comes from a different socket.
-func (s *Router) Retransmitted(p *merge.Packet) bool {
-	return p.Kind == moldcast.Data && slices.ContainsFunc(s.senders, func(snd *sender) bool {
-		live := snd.Line == p.Line && snd.Take != nil && s.channel.Recent(snd.Active)
-		return live && p.First < snd.Take.Known && netip.AddrPortFrom(snd.Addr, snd.Port) != p.Sender
-	})
-}
