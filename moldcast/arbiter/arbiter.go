@@ -52,7 +52,7 @@ func (a *Arbiter) Silence() time.Duration { return a.channel.Silence() }
 func (a *Arbiter) Offer(now moldcast.Instant, p *merge.Packet) {
 	a.channel.Now = now
 	if p.Resent {
-		a.offerResent(p)
+		a.offerResent(a.find(idOf(p)), p) // It opens no session.
 		return
 	}
 	s := a.session(p)
@@ -67,15 +67,11 @@ func (a *Arbiter) Offer(now moldcast.Instant, p *merge.Packet) {
 	}
 }
 
-// offerResent handles a packet that the venue has marked as resent. Only in a file can it open a session.
-func (a *Arbiter) offerResent(p *merge.Packet) {
+// offerResent handles a packet that the venue has marked as resent. s may be nil.
+func (a *Arbiter) offerResent(s *session, p *merge.Packet) {
 	if p.Kind != moldcast.Data {
 		a.Counters.Packets++
 		return
-	}
-	s := a.find(idOf(p))
-	if a.cfg.Offline {
-		s = a.session(p)
 	}
 	if s == nil {
 		fill.IgnoreResent(a.channel, p)
@@ -89,9 +85,10 @@ func (a *Arbiter) offerResent(p *merge.Packet) {
 // OfferAnswer judges a retransmission in a file.
 func (a *Arbiter) OfferAnswer(now moldcast.Instant, p *merge.Packet) {
 	a.channel.Now = now
+	s := a.session(p)
 	if p.Resent {
-		a.offerResent(p)
-	} else if s := a.session(p); s != nil && p.Kind == moldcast.Data {
+		a.offerResent(s, p)
+	} else if s != nil && p.Kind == moldcast.Data {
 		s.filler.QueueAnswer(p)
 		s.load()
 		s.filler.StoreAnswers(false)

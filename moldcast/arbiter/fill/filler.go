@@ -38,7 +38,7 @@ type repairer struct {
 	wanted     moldcast.Range // includes what clients have requested below the take
 	forClients gap.Ration     // see requestBelow
 
-	resenders  []*resender
+	resenders  map[resenderID]*resender
 	fileServer resender       // of the answers in files
 	uncompared moldcast.Range // includes all that those have supplied without evidence
 }
@@ -50,7 +50,7 @@ func NewFiller(ch *merge.Channel, router *takes.Router) *Filler {
 
 // NewTake returns an empty take whose gaps s repairs.
 func (s *Filler) NewTake(name moldcast.Session, unit uint32, rec merge.Recording) *merge.Take {
-	f := &repairer{channel: s.channel, router: s.router, unit: unit, requests: &s.requests}
+	f := &repairer{channel: s.channel, router: s.router, unit: unit, requests: &s.requests, resenders: map[resenderID]*resender{}}
 	f.take = merge.NewTake(s.channel, name, rec, f)
 	gaps := s.channel.Gap
 	proofs := gap.Config{Sources: gaps.Sources, Threshold: gaps.Threshold, Pace: gaps.Pace, Seed: gaps.Seed, OldestFirst: true, Seams: true}

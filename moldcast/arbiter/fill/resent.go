@@ -16,16 +16,19 @@ import (
 
 const (
 	maxResentBytes = 4 << 20 // that wait in one session
-	maxResenders   = 16      // of one take
+	maxResenders   = 64      // of one take
 )
 
 // A resender is what a take knows about one address on a retransmission group.
 type resender struct {
-	line   int
-	addr   netip.Addr
-	match  merge.Match    // of its newest evidence
-	filled moldcast.Range // includes all that it has supplied
-	equal  moldcast.Seq   // a message of the lines that it has repeated, or 0
+	equal   moldcast.Seq   // a message of the lines that it has repeated, or 0
+	differs bool           // Its newest evidence has contradicted the take.
+	filled  moldcast.Range // includes all that it has supplied
+}
+
+type resenderID struct {
+	line int
+	addr netip.Addr
 }
 
 // QueueResent copies a packet that the venue has marked as resent. Only the next packet of a line shows
@@ -97,32 +100,27 @@ func (f *repairer) isNearRestart(at moldcast.Stamp) bool {
 func (f *repairer) acceptResent(p *merge.Packet, final bool) bool {
 	t := f.take
 	ch, by := f.channel, f.resenderOf(p)
-	if by == nil || f.isNearRestart(p.Stamp) {
+	if f.isNearRestart(p.Stamp) {
 		IgnoreResent(ch, p)
 		return true
 	}
 	p.First = t.Number(p.First)
-	missing, _ := t.Gaps.Missing(p.Range())
-	match := merge.MatchOf(t.Recording.CompareRecent(p.First, p.Msgs))
-	if match == merge.Unknown && missing != p.Range() && (ch.Offline || t.FirstNew(p.Range()) != 0) {
-		match = t.Compare(p)
-	}
+	match := t.Compare(p)
 	switch {
 	case match == merge.Pending && !final:
 		return false
 	case match == merge.Different:
 		f.disputeResent(by, p)
 		return true
-	case match == merge.Same && p.Range().Intersect(f.uncompared).Empty():
+	case match == merge.Same && !p.Range().Overlaps(f.uncompared):
 		f.proveResender(by, p)
 	}
-	mayFill := by.match == merge.Same || by.match == merge.Unknown
-	if !mayFill || f.beginsFarAbove(p) {
+	if by.differs || f.beginsFarAbove(p) {
 		IgnoreResent(ch, p)
 		return true
 	}
 	ch.Counters.Packets++
-	if by.match != merge.Same || t.End != 0 {
+	if by.equal == 0 || t.End != 0 {
 		f.cutAtKnown(p)
 	}
 	if p.Msgs.Len() > 0 {
@@ -134,7 +132,7 @@ func (f *repairer) acceptResent(p *merge.Packet, final bool) bool {
 // proveResender notes that a resender has repeated a message of the lines.
 func (f *repairer) proveResender(by *resender, p *merge.Packet) {
 	t := f.take
-	by.match = merge.Same
+	by.differs = false
 	by.equal = max(p.First, t.Lowest, t.Gaps.Hole(p.First).Range.Next)
 	t.Joins.End(func(j *joins.Join) bool { return j.By == by && f.vouchesFor(by, j.Range) })
 }
@@ -164,22 +162,16 @@ func (f *repairer) cutAtKnown(p *merge.Packet) {
 	p.Msgs, _ = p.Msgs.Split(int(announced))
 }
 
-// resenderOf finds or adds the sender of p. It returns nil if the table is full.
+// resenderOf finds or adds the sender of p. When the table is full, all senders need new evidence.
 func (f *repairer) resenderOf(p *merge.Packet) *resender {
-	for _, by := range f.resenders {
-		if by.line == p.Line && by.addr == p.Sender.Addr() {
-			return by
+	id := resenderID{p.Line, p.Sender.Addr()}
+	if f.resenders[id] == nil {
+		if len(f.resenders) == maxResenders {
+			clear(f.resenders)
 		}
+		f.resenders[id] = new(resender)
 	}
-	if len(f.resenders) == maxResenders {
-		f.resenders = slices.DeleteFunc(f.resenders, func(by *resender) bool { return by.filled.Empty() })
-	}
-	if len(f.resenders) == maxResenders {
-		return nil
-	}
-	by := &resender{line: p.Line, addr: p.Sender.Addr()}
-	f.resenders = append(f.resenders, by)
-	return by
+	return f.resenders[id]
 }
 
 // disputeResent stops using a resender that contradicts the take, and doubts what it has supplied.
@@ -187,7 +179,7 @@ func (f *repairer) disputeResent(by *resender, p *merge.Packet) {
 	f.channel.Counters.Packets++
 	f.channel.Counters.Conflicts += uint64(p.Msgs.Len())
 	f.take.Refuse(p)
-	by.match = merge.Different
+	by.differs = true
 	by.equal = 0
 	if !by.filled.Empty() {
 		f.take.Joins.Open(moldcast.Conflict, by.filled)
@@ -209,7 +201,7 @@ func (f *repairer) fillFrom(by *resender, p *merge.Packet, match merge.Match) {
 
 // beginsFarAbove reports whether p lies so far before a late join that storing it would open a large hole.
 func (f *repairer) beginsFarAbove(p *merge.Packet) bool {
-	return f.take.Number(p.First)+moldcast.Seq(p.Msgs.Len())+merge.MaxBack < f.take.First
+	return p.Range().Next+merge.MaxBack < f.take.First
 }
 
 // QueueAnswer copies the answer of a request server in a file. It waits until its take is known.
