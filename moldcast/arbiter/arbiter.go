@@ -38,6 +38,7 @@ type Arbiter struct {
 // New returns an Arbiter without sessions.
 func New(cfg Config, sink Sink) *Arbiter {
 	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, time.Second)
+	cfg.Feed.Name = cmp.Or(cfg.Feed.Name, moldcast.DefaultFeed)
 	cfg.Gap.EnsureDefaults()
 	a := &Arbiter{cfg: cfg, sink: sink, held: map[netip.Addr]int{}}
 	a.channel = cfg.channel(&a.Counters)

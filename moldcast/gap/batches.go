@@ -133,15 +133,17 @@ func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 	most := moldcast.Seq(src.MaxMessages)
 	lowest, highest := p.First, p.Next-1
 	stored := s.owner.Stored()
-	if !stored.Empty() {
+	if stored.Empty() {
+		stored = p.Range // Its own ends take the place of the neighbours.
+	} else {
 		hole := s.HoleAround(p.Range)
 		lowest, highest = hole.First-1, hole.Next
 	}
 	oldest := src.oldest(s.head)
 	upper := moldcast.Range{First: max(p.First, oldest, highest-min(highest, most-1)), Next: highest + 1}
 	lower := moldcast.Range{First: lowest, Next: lowest + min(p.Next-lowest, most)}
-	hasUpper := !s.cfg.Seams && upper.First < p.Next && (stored.Empty() || stored.Contains(highest))
-	hasLower := lower.Next > p.First && lowest >= oldest && (stored.Empty() || stored.Contains(lowest))
+	hasUpper := !s.cfg.Seams && upper.First < p.Next && stored.Contains(highest)
+	hasLower := lower.Next > p.First && lowest >= oldest && stored.Contains(lowest)
 	both := lower.Span(upper)
 	switch {
 	case hasLower && hasUpper && p.batches == 0 && both.Len() <= src.MaxMessages:

@@ -144,8 +144,11 @@ func (s *Schedule) choose(now moldcast.Instant, p *part) (chosen int, full bool)
 		case src.IsBatch() || !src.server.admits(now, p):
 		case p.lacking&(1<<i) != 0 || src.oldest(s.head) >= p.Next || !s.owner.Usable(i):
 		case src.outstanding >= src.Outstanding:
-			serverFull = serverFull || !src.Reports
-			streamFull = streamFull || src.Reports
+			if src.Reports {
+				streamFull = true
+			} else {
+				serverFull = true
+			}
 		case src.IsStream() == (p.Len() > s.cfg.Threshold) || p.tries >= quickTries || p.lost:
 			return i, false
 		case chosen < 0:
@@ -204,7 +207,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration) 
 	}
 	if len(s.sources) == 0 {
 		p.due = p.deadline
-		if p.lost || now >= p.deadline {
+		if now >= p.deadline {
 			s.becomeLost(p)
 			p.due = moldcast.Never
 		}
@@ -292,11 +295,13 @@ func (s *Schedule) finishPart(now moldcast.Instant, r moldcast.Range, outcome Ou
 	s.split(r.Next)
 	s.each(r, func(p *part) {
 		p.tries = max(p.tries, 1)
-		p.refused = p.refused || outcome != Failed && outcome != Deferred
-		if outcome == Failed {
+		switch outcome {
+		case Failed:
 			p.failed = now
-		}
-		if outcome == Lacking || outcome == Ended {
+		case NotYet:
+			p.refused = true
+		case Lacking, Ended:
+			p.refused = true
 			p.lacking |= 1 << p.source
 		}
 		s.rest(now, p, minRetry)

@@ -91,7 +91,7 @@ func NewLines(table *Table, held *Holdings, isEqual func(moldcast.Seq, moldcast.
 // ContinueAt lets the lines continue after a message that has not passed Link. next is the number after it.
 func (l *Lines) ContinueAt(next moldcast.Seq, stamp moldcast.Stamp) { l.edge = point{next, stamp} }
 
-func (l *Lines) isStored(p *Packet) bool { return !p.Empty() && l.isEqual(p.First, p.Msgs) }
+func (l *Lines) isStored(p *Packet) bool { return l.isEqual(p.First, p.Msgs) }
 
 func (l *Lines) owns(s *stretch) bool { return s.rule == l && s.resets == l.resets }
 

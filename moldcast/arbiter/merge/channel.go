@@ -55,7 +55,7 @@ func (c *Channel) Overdue(at moldcast.Instant) bool { return c.Now.Sub(at) >= c.
 
 // Paused reports whether p has arrived after a silence that began at a time.
 func (c *Channel) Paused(since moldcast.Stamp, p *Packet) bool {
-	return since != 0 && time.Duration(p.Stamp-since) > c.Silence()
+	return time.Duration(p.Stamp-since) > c.Silence()
 }
 
 // Interval is the longest time between two packets of an idle sender.
@@ -65,9 +65,7 @@ func (c *Channel) Interval() time.Duration { return max(c.Heartbeat, c.Feed.Quie
 func (c *Channel) Quiet() time.Duration { return c.Interval() * 5 / 4 }
 
 // Venue reports whether the feed is not MoldUDP64.
-func (c *Channel) Venue() bool {
-	return c.Feed.Name != "" && c.Feed.Name != moldcast.DefaultFeed
-}
+func (c *Channel) Venue() bool { return c.Feed.Name != moldcast.DefaultFeed }
 
 // GoesBack reports whether q is too far below high to be a standby's repetition.
 // The first packets of a restart may be lost, so "from 1" means nearer to 1.

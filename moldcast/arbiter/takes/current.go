@@ -74,7 +74,7 @@ func (s *Router) Awaited(t *merge.Take) bool {
 
 // Alone reports whether t is the only take that answers could belong to.
 func (s *Router) Alone(t *merge.Take) bool {
-	return t.Active != 0 && len(s.Takes) == 1 && (s.Runs == 0 || !slices.ContainsFunc(s.senders, doubted))
+	return t.Active != 0 && len(s.Takes) == 1 && !slices.ContainsFunc(s.senders, doubted)
 }
 
 // MayRestart reports whether a sender of t seems to have restarted: a doubted run
@@ -89,15 +89,15 @@ func (s *Router) MayRestart(t *merge.Take) bool {
 // AtVenue reports whether t is what a venue's server holds. It serves only its newest take.
 func (s *Router) AtVenue(t *merge.Take) bool {
 	isNewer := func(o *merge.Take) bool { return o.Began > t.Began && o.First != 0 }
-	inUse := t.Current || t.Followers() > 0
-	return t.Lowest != 0 && inUse && !s.MayRestart(t) && (t.Followers() > 0 || !slices.ContainsFunc(s.Takes, isNewer))
+	inUse := t.Followers() > 0 || t.Current && !slices.ContainsFunc(s.Takes, isNewer)
+	return t.Lowest != 0 && inUse && !s.MayRestart(t)
 }
 
 // Contradicts reports whether a line carries other messages than a line that the current
 // take uses. Its packets then keep conflicting, or are recorded as another take.
 func (s *Router) Contradicts(line int) bool {
 	for _, snd := range s.senders {
-		live := snd.Line == line && snd.Take != nil && s.channel.Recent(snd.Active)
+		live := snd.Line == line && s.channel.Recent(snd.Active)
 		if live && (snd.Conflicts >= ConfirmPackets || s.runsBeside(snd.Take, s.Current)) && s.Current.UsesOtherLine(line) {
 			return true
 		}

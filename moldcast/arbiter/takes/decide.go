@@ -20,8 +20,8 @@ const (
 
 // DecideAll ends the runs about which enough is known, or all if force is set.
 func (s *Router) DecideAll(force bool) {
-	for i := 0; i < len(s.senders) && s.Runs > 0; i++ {
-		if snd := s.senders[i]; snd.run != nil {
+	for _, snd := range s.senders {
+		if snd.run != nil {
 			s.decide(snd, force)
 		}
 	}

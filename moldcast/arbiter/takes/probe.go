@@ -180,8 +180,8 @@ func (r *probeResult) noteRun() {
 // Checks returns the requests of the probes that are due. They are valid until the next call.
 func (s *Router) Checks() []Check {
 	s.checks = s.checks[:0]
-	for i := 0; i < len(s.senders) && s.Runs > 0; i++ {
-		r, ch := s.senders[i].run, s.channel
+	for _, snd := range s.senders {
+		r, ch := snd.run, s.channel
 		if r != nil && r.probe.isAwaited && ch.Now >= r.probe.due && ch.Gap.Pace.Allow(ch.Now) {
 			r.probe.isAwaited = false
 			s.checks = r.appendRound(s.checks)
