@@ -1,6 +1,7 @@
 package moldcast
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"time"
@@ -17,6 +18,15 @@ type Hole struct {
 
 	// Before and After are the times of the neighbouring messages, or 0.
 	Before, After Stamp
+}
+
+// TimeAt estimates the time of message q from those of the neighbours of h. It is 0 if both are unknown.
+func (h Hole) TimeAt(q Seq) Stamp {
+	if h.Before == 0 || h.After == 0 {
+		return cmp.Or(h.Before, h.After)
+	}
+	share := float64(q-h.Range.First+1) / (float64(h.Range.Len()) + 1)
+	return h.Before + Stamp(share*float64(h.After-h.Before))
 }
 
 // HoleReason says why a range is missing.

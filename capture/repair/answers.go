@@ -143,8 +143,8 @@ func (f *filler) put(p moldcast.Piece, to *target) error {
 		if !isWanted {
 			continue
 		}
-		estimate := interpolate(to.holes, r.First, part.Arrival)
-		part.Time = cmp.Or(part.Time, estimate)
+		estimate := holeOf(to.holes, r.First).TimeAt(r.First)
+		part.Time = cmp.Or(part.Time, estimate, part.Arrival)
 		if _, err := f.w.Append(part); err != nil {
 			f.fatal = fmt.Errorf("cannot store %v: %w", r, err)
 			return f.fatal

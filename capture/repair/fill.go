@@ -175,7 +175,7 @@ func (f *filler) judgeUncompared(holes []moldcast.Hole) error {
 		return nil
 	}
 	for _, r := range intersect(rangesOf(holes), setOf(archive.Coverage())) {
-		if err := archive.checkDay(r.First, interpolate(holes, r.First, 0)); err != nil {
+		if err := archive.checkDay(r.First, holeOf(holes, r.First).TimeAt(r.First)); err != nil {
 			return err
 		}
 	}

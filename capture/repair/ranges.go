@@ -1,7 +1,6 @@
 package repair
 
 import (
-	"cmp"
 	"math"
 	"sort"
 
@@ -101,15 +100,4 @@ func rangesOf(holes []moldcast.Hole) (ranges []moldcast.Range) {
 // holeOf returns the hole that contains q.
 func holeOf(holes []moldcast.Hole, q moldcast.Seq) moldcast.Hole {
 	return holes[sort.Search(len(holes), func(i int) bool { return holes[i].Range.Next > q })]
-}
-
-// interpolate estimates the time of message q from the neighbours of its hole.
-// It returns fallback if the hole has none.
-func interpolate(holes []moldcast.Hole, q moldcast.Seq, fallback moldcast.Stamp) moldcast.Stamp {
-	h := holeOf(holes, q)
-	if h.Before == 0 || h.After == 0 {
-		return cmp.Or(h.Before, h.After, fallback)
-	}
-	step := float64(h.After-h.Before) / (float64(h.Range.Len()) + 1)
-	return h.Before + moldcast.Stamp(step*float64(q-h.Range.First+1))
 }

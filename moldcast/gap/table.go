@@ -109,11 +109,7 @@ func dueEarlier(a, b *part) bool { return a.due < b.due || a.due == b.due && a.F
 
 // timeAt interpolates the time of message q between the neighbours of p.
 func (p *part) timeAt(q moldcast.Seq) moldcast.Stamp {
-	if p.before == 0 || p.after == 0 {
-		return cmp.Or(p.before, p.after)
-	}
-	share := float64(q-p.First+1) / (float64(p.Len()) + 1)
-	return p.before + moldcast.Stamp(share*float64(p.after-p.before))
+	return moldcast.Hole{Range: p.Range, Before: p.before, After: p.after}.TimeAt(q)
 }
 
 // Schedule holds the missing ranges of one recording. One goroutine owns it.
