@@ -160,9 +160,6 @@ func (s *Router) join(snd *sender) {
 	if r.unproven() {
 		snd.Joins.Suspect = moldcast.Late
 	}
-	if i := slices.IndexFunc(packets, (*waitingPacket).hasMessages); i >= 0 {
-		packets[i].Proved = r.proved
-	}
 	if snd.Take != t {
 		snd.Follow(merge.Position{Take: t, High: min(r.First, t.Known), Port: r.port})
 		first := &packets[0].Packet
@@ -182,7 +179,7 @@ func (s *Router) join(snd *sender) {
 	s.acceptAll(t, snd, packets)
 }
 
-// reject discards the run of snd, except what lies before an equal packet.
+// reject discards the run of snd.
 func (s *Router) reject(snd *sender) {
 	r := snd.run
 	packets := s.endRun(snd)
@@ -190,17 +187,10 @@ func (s *Router) reject(snd *sender) {
 	if r.different > 0 && snd.BelongsTo(r.home) && snd.Near(r.Next, r.home.Head, joins.NearPackets) {
 		snd.Joins.Suspect = moldcast.Conflict // Its next packet may continue either stream.
 	}
-	packets = slices.DeleteFunc(packets, func(p *waitingPacket) bool {
-		if p.First == 0 { // Nothing speaks against a packet without a number.
-			s.routeUnnumbered(snd, &p.Packet)
-		}
-		return p.First == 0
-	})
-	for i, p := range slices.Backward(packets) {
+	for _, p := range packets {
 		switch {
-		case p.match == merge.Same && !r.newAddress:
-			s.acceptAll(r.home, snd.stray(r.from), packets[:i+1])
-			return
+		case p.First == 0: // Nothing speaks against a packet without a number.
+			s.routeUnnumbered(snd, &p.Packet)
 		case r.different > 0:
 			s.channel.Counters.Packets++
 			s.channel.Counters.Conflicts += uint64(p.Msgs.Len())

@@ -133,7 +133,6 @@ func (r *run) judgeOtherLine(e evidence) verdict {
 	case match == merge.Different:
 		return e.ifConfirmed("the lines carry different messages")
 	case match == merge.Same:
-		r.proved = true
 		return join
 	case e.forced, e.final && r.channel.Overdue(r.home.Active):
 		r.sender.Joins.Suspect = moldcast.Skipped
@@ -157,8 +156,6 @@ func (r *run) judgeBack(e evidence) verdict {
 		return join
 	case r.restartsAfterEnd():
 		return e.ifConfirmed("the sequence numbers begin again")
-	case r.rivals >= 2: // The established stream continues, so the run is only late.
-		return join
 	case !e.final:
 		return wait
 	case !e.confirmed, !r.looksLikeNewStream():
@@ -171,7 +168,7 @@ func (r *run) judgeBack(e evidence) verdict {
 
 // judgeAhead judges a run that has no message in common with its home.
 func (r *run) judgeAhead(e evidence) verdict {
-	switch match := r.probeSources(e.forced || r.rivals >= ConfirmPackets); {
+	switch match := r.probeSources(e.forced); {
 	case match == merge.Pending:
 		return wait
 	case match == merge.Different:

@@ -1,7 +1,6 @@
 package takes
 
 import (
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 )
 
@@ -18,8 +17,6 @@ type waitingPacket struct {
 	merge.Packet
 	match merge.Match // with the home of its run
 }
-
-func (p *waitingPacket) hasMessages() bool { return p.Kind == moldcast.Data }
 
 // Push copies p. If memory is short it keeps only the first packet of a
 // queue, so that the dropped ones become a gap.

@@ -32,7 +32,6 @@ type run struct {
 	newPort    bool // its sender used another port before a pause
 	homeLive   bool // home was receiving packets when the run began
 	reset      bool // see Router.resets
-	proved     bool // a source of repairs holds both the run and its home
 	doubted    bool // see Router.doubt
 
 	// A rival is a packet that continues home on the same line.
