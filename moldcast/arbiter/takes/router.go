@@ -250,8 +250,6 @@ func (s *Router) continues(snd *sender, p *merge.Packet) bool {
 		return false
 	case snd.contradictsOlder(p):
 		return false
-	case p.First > t.Known && (p.Sender.Port() != snd.Port || s.channel.Overdue(t.Active)):
-		return snd.Near(p.First, t.Known, joins.NearPackets)
 	}
 	return !s.channel.Jumps(p.First, t.Known)
 }
@@ -327,7 +325,7 @@ func (s *Router) accept(t *merge.Take, snd *sender, p *merge.Packet) {
 
 func (s *Router) acceptAll(t *merge.Take, snd *sender, packets []*waitingPacket) {
 	for _, p := range packets {
-		p.Proved = p.Proved || p.match == merge.Same
+		p.Proved = p.match == merge.Same
 		if p.match == merge.Different {
 			t.Dispute(snd.Sender, &p.Packet)
 		} else {
