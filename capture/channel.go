@@ -63,6 +63,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
 	cfg.Receiver.Arbiter.Unchecked = func(r merge.Recording, d moldcast.Doubt) { r.(*recording).unchecked(d) }
 	cfg.Receiver.Arbiter.Proved = func(r merge.Recording, d moldcast.Doubt) { r.(*recording).EndDoubt(d) }
+	cfg.Receiver.Arbiter.OldSite = func(r merge.Recording, site moldcast.OldSite) { r.(*recording).AddOldSite(site) }
 	cfg.Receiver.Arbiter.Sent = func(r merge.Recording, addr netip.Addr) { r.(*recording).AddSender(addr) }
 	cfg.Receiver.Lines = len(cfg.Lines)
 	c.feed = cfg.Receiver.Framing.Properties()

@@ -103,7 +103,8 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	}
 	r := s.wrap(l.rec, id, l.held)
 	s.channel.acks.follow(l.rec)
-	return []arbiter.Stored{{Recording: r, Session: l.rec.Ref().Session, Held: l.held, Senders: l.rec.View().Senders()}}, nil
+	v := l.rec.View()
+	return []arbiter.Stored{{Recording: r, Session: v.Ref().Session, Held: l.held, Senders: v.Senders(), OldSites: v.OldSites()}}, nil
 }
 
 // loading reports whether a call of Load still waits for the disk.

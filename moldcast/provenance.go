@@ -15,3 +15,9 @@ type Provenance struct {
 	// current or the latest one, and it never answers in place of another take.
 	Stranger bool `json:"stranger,omitempty"`
 }
+
+// An OldSite is an address that the feed has left, and that keeps sending a heartbeat or an End of Session.
+type OldSite struct {
+	Addr netip.Addr `json:"addr"`
+	Next Seq        `json:"next"` // the number of that packet
+}

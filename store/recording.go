@@ -425,6 +425,11 @@ func (r *Recording) SetCurrent(current bool) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.NotCurrent, !current) })
 }
 
+// AddOldSite records an old site, so that a later capture ignores it too. Only the first 16 are kept.
+func (r *Recording) AddOldSite(site moldcast.OldSite) {
+	r.update(func(l *ledger.Ledger) bool { return l.AddOldSite(site) })
+}
+
 // AddSender records an address that has sent messages. Only the first 16 are kept.
 func (r *Recording) AddSender(addr netip.Addr) {
 	r.update(func(l *ledger.Ledger) bool { return l.AddSender(addr) })

@@ -185,6 +185,12 @@ func (v *View) InChannel(name string) bool {
 	return hasUnit && feedHasUnits && (unit == strconv.Itoa(int(f.Unit)) || unit == moldcast.LineName(int(f.Unit)-1))
 }
 
+// OldSites returns what Recording.AddOldSite has recorded.
+func (v *View) OldSites() (sites []moldcast.OldSite) {
+	v.locked(func(h *holdings) { sites = slices.Clone(h.ledger.OldSites) })
+	return sites
+}
+
 // Senders lists the first 16 addresses from which a capture has received messages.
 func (v *View) Senders() []netip.Addr {
 	v.mu.Lock()

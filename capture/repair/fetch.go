@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -26,7 +27,7 @@ type fetch struct {
 	budget  time.Duration // of a range without progress
 	deliver func(answer) error
 
-	source     joins.Source
+	source     *joins.Source
 	lacksQuota bool // a range is lost for that reason
 
 	schedule   *gap.Schedule
@@ -112,7 +113,8 @@ func (f *fetch) pass(now moldcast.Instant, packets []fill.Answer) error {
 	answers := collector{deliver: f.deliver}
 	for i := range packets {
 		p := &packets[i]
-		shown := joins.Shown{Range: f.source.Accept(now, p.First, p.Msgs), Declared: p.Unchecked}
+		shown := f.source.Accept(now, p.First, p.Msgs)
+		shown.Declared = cmp.Or(p.Unchecked, shown.Declared)
 		received := p.Range()
 		if f.query.isForSeams {
 			received = joins.Seams(shown.Range)

@@ -62,6 +62,11 @@ func (f *filler) prove(ctx context.Context) error {
 	if err := f.showSeams(ctx, wanted); err != nil {
 		return err
 	}
+	if s, isServer := f.src.(*server); isServer && s.source.HasPending() {
+		if err := f.showSeams(ctx, wanted); err != nil {
+			return err
+		}
+	}
 	if archive, ok := f.src.(*archiveSource); ok {
 		if err := f.combineLines(ctx, archive); err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
@@ -35,7 +36,8 @@ type server struct {
 	listen func() (mcast.Socket, error)
 
 	known     moldcast.Seq // a message that it has sent; the highest one that began an answer
-	streamErr error        // of the last connection, unless a message has arrived since
+	source    joins.Source
+	streamErr error // of the last connection, unless a message has arrived since
 }
 
 // errSilent means that a server has sent nothing for its whole budget.
@@ -135,8 +137,8 @@ func (s *server) newFetch(q query, fn func(answer) error) *fetch {
 		s.known = max(s.known, a.pieces[0].First)
 		return fn(a)
 	}
-	f := &fetch{request: fill.Request{Session: s.session}, query: q, wanted: setOf(q.want), deliver: deliver}
-	f.source.IsServer = !s.stream()
+	f := &fetch{request: fill.Request{Session: s.session}, query: q, wanted: setOf(q.want), deliver: deliver, source: &s.source}
+	s.source.IsServer = !s.stream()
 	return f
 }
 

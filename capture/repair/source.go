@@ -70,7 +70,7 @@ type collector struct {
 	answer  answer
 }
 
-// add copies p. Its range must be the end of shown.
+// add copies p. shown is what Source.Accept has returned for it.
 func (c *collector) add(p moldcast.Piece, shown joins.Shown) error {
 	const pieceBytes = 64 // the memory of a piece without its messages
 	a := &c.answer

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
@@ -61,7 +62,7 @@ func (*venue) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil
 // Fetch gives each wanted range its tries. It fails if the server has never answered,
 // refuses the login, or has no quota left.
 func (v *venue) Fetch(ctx context.Context, q query, fn func(answer) error) error {
-	f := &fetch{request: v.request, query: q, wanted: setOf(q.want), budget: v.budget}
+	f := &fetch{request: v.request, query: q, wanted: setOf(q.want), budget: v.budget, source: new(joins.Source)}
 	f.deliver = func(a answer) error {
 		v.hasAnswered = true
 		return fn(a)

@@ -44,6 +44,9 @@ type Config struct {
 	// The address is zero in a raw feed.
 	Sent func(merge.Recording, netip.Addr)
 
+	// OldSite, if set, receives each ignored heartbeat or end of an address that the feed has left.
+	OldSite func(merge.Recording, moldcast.OldSite)
+
 	// Unchecked, if set, receives each unchecked join before the messages behind it are
 	// stored. Proved receives the same reason and range when the join has ended.
 	Unchecked, Proved func(merge.Recording, moldcast.Doubt)
@@ -60,7 +63,7 @@ func (cfg *Config) channel(counters *merge.Counters) *merge.Channel {
 	return &merge.Channel{
 		From: cfg.From, Lines: cfg.Lines, Feed: cfg.Feed, Heartbeat: cfg.Heartbeat, Gap: cfg.Gap,
 		Offline: cfg.Offline, Limits: limitsOf(cfg), NamesSessions: len(cfg.Sessions) > 0,
-		Refused: cfg.Refused, Sent: cfg.Sent, Unchecked: cfg.Unchecked, Proved: cfg.Proved,
+		Refused: cfg.Refused, Sent: cfg.Sent, OldSite: cfg.OldSite, Unchecked: cfg.Unchecked, Proved: cfg.Proved,
 		Counters: counters,
 	}
 }
@@ -99,5 +102,6 @@ type Stored struct {
 	Session   moldcast.Session // its name; only a dated feed needs it
 	Held      moldcast.Held
 	History   merge.History
-	Senders   []netip.Addr // that Config.Sent has received for it
+	Senders   []netip.Addr       // that Config.Sent has received for it
+	OldSites  []moldcast.OldSite // that Config.OldSite has received for it
 }

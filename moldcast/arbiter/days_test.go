@@ -210,12 +210,22 @@ var ordinaryDays = map[string]func(*venue){
 			v.goOn()
 			oneOf(v.world, v.upgrade, v.goOn, func() {})()
 			v.goOn()
+			if v.cfg.Offline { // The next file does not know this site, which would look like a standby just below the head.
+				for range 5 {
+					v.sendMessages(Seq(v.size))
+				}
+			}
 			v.repeat(moldcast.Heartbeat, 2) // Only that shows a restarted node which site is the old one.
 		}
 	},
 	"the old site still sends the end of yesterday": func(v *venue) {
 		yesterday := oneOf[Seq](v.world, 1, 30, 300, 5000, 500_000)
-		v.leaveBehind(2, oneOf(v.world, moldcast.End, moldcast.Heartbeat), yesterday)
+		kind := oneOf(v.world, moldcast.End, moldcast.Heartbeat)
+		v.leaveBehind(2, kind, yesterday)
+		if yesterday < 5000 && !v.countsHeartbeats() { // Only a later message shows that such a number is not that of a new site.
+			v.mark(2, kind, yesterday)
+			v.wait(time.Millisecond)
+		}
 		v.goOn()
 		v.repeat(moldcast.Heartbeat, 2)
 		v.outlastLag()
@@ -284,6 +294,29 @@ var ordinaryDays = map[string]func(*venue){
 	},
 }
 
+// The capture starts before the session, and at first receives only the old site.
+func TestAnOldSiteThatComesFirstLeavesNothing(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(envtest.Scaled(2000, 40)) {
+		v := newVenue(t, seed)
+		if !v.hasEnd || v.cfg.Offline {
+			continue
+		}
+		v.cfg.From = Seq(v.random.IntN(2))
+		v.upgrade()
+		v.leaveBehind(2, oneOf(v.world, moldcast.End, moldcast.Heartbeat), oneOf[Seq](v.world, 5000, 500_000))
+		v.wait(oneOf(v.world, 3*time.Second, 30*time.Second))
+		v.goOn()
+		v.outlastLag()
+		v.goOn()
+		v.finish()
+		v.takes = slices.DeleteFunc(v.takes, func(t *take) bool { return t.held.Len() == 0 })
+		if len(v.takes) != 1 || !v.isBest(v.takes[0]) {
+			v.fail(seed)
+		}
+	}
+}
+
 func TestDayOnWhichEveryMessageArrivesIsOneTakeWithoutADoubt(t *testing.T) {
 	t.Parallel()
 	for name, play := range ordinaryDays {
@@ -341,6 +374,34 @@ var daysWithASign = map[string]func(*venue){
 		if !v.hasEnd || v.random.IntN(4) > 0 {
 			v.goOn()
 		}
+	},
+	"a standby lacks the last message, and the old site goes on": func(v *venue) {
+		if v.countsHeartbeats() {
+			return
+		}
+		v.sendMessages(2)
+		v.wait(200 * time.Millisecond)
+		v.host++
+		v.leaveBehind(v.host-1, moldcast.Heartbeat, v.next)
+		v.letter++
+		v.next--
+		clear(v.servers)
+		v.repeat(moldcast.Heartbeat, oneOf(v.world, 1, 2, 5))
+		v.setCut(true)
+		v.sendMessages(1)
+		v.setCut(false)
+		v.goOn()
+	},
+	"all messages of a new site are lost, and the old site goes on": func(v *venue) {
+		if !v.hasEnd {
+			return
+		}
+		v.host++
+		v.leaveBehind(v.host-1, oneOf(v.world, moldcast.Heartbeat, moldcast.End), v.next)
+		v.setCut(true)
+		v.sendMessages(oneOf[Seq](v.world, 1, 10, 100))
+		v.setCut(false)
+		v.repeat(moldcast.Heartbeat, oneOf(v.world, 0, 5))
 	},
 	"another address continues after a silence": func(v *venue) {
 		v.wait(oneOf[time.Duration](v.world, 4, 30)*v.interval() + slices.Max(v.lags))

@@ -323,3 +323,56 @@ func TestManyJoinsAtOnceAllEnd(t *testing.T) {
 		t.Errorf("at most %d joins: %.400s", most, w.summary())
 	}
 }
+
+// A server whose answers never overlap changes its take at any moment. The hole lies anywhere, also at an end.
+func TestAdjoiningAnswersOfTwoTakesLeaveAnOpenJoin(t *testing.T) {
+	t.Parallel()
+	mixed := 0
+	for seed := range uint64(envtest.Scaled(5000, 300)) {
+		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{}}, Seed: seed}}, seed)
+		w.padding, w.requestLoss = 1380, oneOf(w, 0, 0.1)
+		if seed%2 == 0 {
+			w.padding, w.resends = 0, 1
+		}
+		before, after := byte('a'), byte('b')
+		if w.random.IntN(2) == 0 {
+			before, after = after, before
+		}
+		w.servers[0] = server{before, parseRange("1..60")}
+		changesAt := 1 + w.random.IntN(15)
+		w.onRequest = func() {
+			if changesAt--; changesAt == 0 {
+				w.servers[0].letter = after
+			}
+		}
+		lost := parseRange(oneOf(w, "1..10", "21..21", "21..30", "51..60"))
+		for q := Seq(1); q <= 60; q++ {
+			if !lost.Contains(q) {
+				w.offer(packet(0, 1, 'a', moldcast.Only(q)))
+			}
+		}
+		for range 20 {
+			w.offer(packet(0, 1, 'a', Range{First: 61, Next: 61}))
+			w.wait(time.Second / 2)
+			if foreign := w.takes[0].undoubted('a'); len(foreign) > 0 {
+				t.Fatalf("seed %d: no join has %v: %s", seed, foreign, w.summary())
+			}
+		}
+		mixed += len(w.takes[0].letters) - 1
+	}
+	if mixed == 0 {
+		t.Error("no server has supplied another take")
+	}
+}
+
+// Each message of a long repair needs one request, and the proof of all needs only a few more.
+func TestLongRepairsOfLargeMessagesAreProved(t *testing.T) {
+	w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{}}}}, 1)
+	w.padding = 1380
+	w.servers[0] = server{'a', parseRange("1..6000")}
+	w.offer(packet(0, 1, 'a', moldcast.Only(6000)))
+	w.wait(5 * time.Second)
+	if got := w.takes[0]; got.held.Count() != 6000 || len(got.joins) > 0 || w.datagrams > 7500 {
+		t.Errorf("%d requests: %.400s", w.datagrams, w.summary())
+	}
+}

@@ -83,6 +83,7 @@ type world struct {
 	declared  []Range // the open joins of each server
 	padding   int     // of each message
 	resends   Seq     // if not 0, a server sends all packets of so many messages that a request touches
+	onRequest func()  // if set, it precedes each answer
 	restart   Seq     // if not 0, each server holds the next letter from this message on
 	requests  int     // without checks
 	datagrams int     // with checks
@@ -109,6 +110,11 @@ func newWorld(t testing.TB, cfg arbiter.Config, seed uint64) *world {
 	w := &world{t: t, cfg: cfg, random: envtest.Rand(seed, 1), now: 1, servers: make([]server, len(cfg.Gap.Sources))}
 	w.cfg.Unchecked = func(r merge.Recording, d moldcast.Doubt) { r.(*take).addJoin(d) }
 	if !cfg.Offline {
+		w.cfg.OldSite = func(r merge.Recording, site moldcast.OldSite) {
+			if t := r.(*take); !slices.Contains(t.oldSites, site) {
+				t.oldSites = append(t.oldSites, site)
+			}
+		}
 		w.cfg.Sent = func(r merge.Recording, addr netip.Addr) { r.(*take).senders = append(r.(*take).senders, addr) }
 	}
 	w.cfg.Proved = func(r merge.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) }
@@ -180,6 +186,9 @@ func (w *world) poll() {
 }
 
 func (w *world) answer(a *arbiter.Arbiter, r fill.Request) {
+	if w.onRequest != nil {
+		w.onRequest()
+	}
 	if w.peer != nil {
 		w.serveFromPeer(r)
 	}
@@ -320,7 +329,7 @@ func (t *take) reopen() arbiter.Stored {
 	}
 	h.Joins = slices.Clone(t.joins)
 	t.closed = false
-	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h, Senders: t.senders}
+	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h, Senders: t.senders, OldSites: t.oldSites}
 	if len(t.times) > 0 {
 		stored.History = merge.History{From: slices.Min(slices.Collect(maps.Values(t.times))), To: t.time, Holds: t.holds}
 	}
@@ -355,6 +364,7 @@ type take struct {
 	joins           []moldcast.Doubt // the open ones
 	pieces          []piece
 	senders         []netip.Addr
+	oldSites        []moldcast.OldSite
 	ringFrom        Seq // older messages were stored before the last start
 }
 

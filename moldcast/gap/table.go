@@ -372,7 +372,11 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 		lowerAim := p.aim
 		if p.answered {
 			lowerAim = aim{end: 2 * uint64(p.Next-a.First)}
+			isSingle := a.Len() == 1 && p.aim.end >= p.Len() // The lower neighbour would fill the next answer too.
 			p.aim = aim{most: min(4*p.aim.most, moldcast.MaxCount)}
+			if isSingle {
+				p.aim.end = p.Len()
+			}
 			s.becomeGap(now, p)
 		}
 		p.continues = p.answered

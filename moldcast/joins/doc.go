@@ -18,6 +18,7 @@
 // That join reaches the upper neighbour, or else the lower one. If the neighbour is in doubt
 // itself, the new join includes that doubt. Messages inside an open join need no second one.
 // A join ends when equal answers have shown all its seams. So the repair is the proof.
+// If two answers cannot overlap, as with large messages, a later repetition of the lower one shows their seam.
 // A server ends each answer at an open join of its own, so two nodes cannot prove each other's doubt.
 //
 // # The rule for lines

@@ -1,7 +1,7 @@
 package joins
 
 import (
-	"slices"
+	"math"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -11,7 +11,7 @@ const (
 	// FullAnswer is the number of bytes of messages that every server puts into one datagram.
 	FullAnswer = 1200
 
-	remembered = 128 // answers of one source, and ranges of its requests
+	remembered = 4096 // answers of one source, and ranges of its requests
 
 	longestPause = 2 * time.Second // between two packets of one answer
 
@@ -22,7 +22,7 @@ const (
 // Source is what one recording knows of a source of repairs. The zero value knows nothing.
 // Only Accept matters for a verdict. The other methods keep foreign messages out of holes.
 type Source struct {
-	// IsServer is set for a MoldUDP64 request server, whose answers are single datagrams. See Continues.
+	// IsServer is set for a MoldUDP64 request server, whose answers are single datagrams. See Accept.
 	IsServer bool
 
 	// Refused is for the owner: the messages of the newest answer that it has not believed. Accept clears it.
@@ -35,13 +35,12 @@ type Source struct {
 	requests     moldcast.Set // includes the first number of each request
 	sendsSeveral bool         // It has answered one request with several packets.
 
-	ends     [remembered]end // of the newest answers
-	answered int
+	ends    map[moldcast.Seq]end // by the number after each recent answer
+	pending moldcast.Set         // seams; see Accept
 }
 
-// An end is the place after an answer.
+// An end describes an accepted answer.
 type end struct {
-	next  moldcast.Seq
 	at    moldcast.Instant
 	bytes int // of its only message, or 0 if it had several
 }
@@ -64,11 +63,15 @@ func (s *Source) Reject() bool {
 func (s *Source) Forget() {
 	s.equalAt = 0
 	s.refusedAt = 0
-	clear(s.ends[:])
+	clear(s.ends)
+	s.pending.Clear()
 }
 
 // Differs reports whether the newest comparison has found other bytes.
 func (s *Source) Differs() bool { return s.differs }
+
+// HasPending reports whether a seam waits for another answer. See Accept.
+func (s *Source) HasPending() bool { return s.pending.Len() > 0 }
 
 // Holds reports whether an answer was accepted within the given time before now.
 func (s *Source) Holds(now moldcast.Instant, within time.Duration) bool {
@@ -85,38 +88,53 @@ func (s *Source) Refuse(now moldcast.Instant) moldcast.Instant {
 }
 
 // Continues reports whether a packet is the rest of an accepted answer. It must begin at the end of
-// that answer. If a request began there, it may be a new answer after a join of the server.
-// Two kinds of request servers may never send overlapping answers, so there it still counts:
-//   - The server sends several packets for a request, which a moldtape server never does.
-//   - The previous answer had one large message, and no room for this one.
-func (s *Source) Continues(now moldcast.Instant, first moldcast.Seq, msgs moldcast.Messages) bool {
-	i := slices.IndexFunc(s.ends[:], func(e end) bool { return e.next == first && now.Sub(e.at) <= longestPause })
-	if i < 0 {
-		return false
-	}
+// that answer, where no request has begun.
+func (s *Source) Continues(now moldcast.Instant, first moldcast.Seq) bool {
+	before, isEnd := s.ends[first]
+	return isEnd && now.Sub(before.at) <= longestPause && !s.requests.Contains(first)
+}
+
+// adjoins reports whether a new answer begins at the end of another one, and the two cannot overlap.
+// A moldtape server also ends an answer at a join. But it never sends several packets for a request,
+// nor a message that lies in a join with the previous one, if both exceed FullAnswer.
+func (s *Source) adjoins(first moldcast.Seq, msgs moldcast.Messages) bool {
+	before, isEnd := s.ends[first]
 	head, _ := msgs.Split(1)
-	hadNoRoom := s.ends[i].bytes > 0 && s.ends[i].bytes+len(head.Framed()) > FullAnswer
-	return !s.requests.Contains(first) || s.IsServer && (s.sendsSeveral || hadNoRoom)
+	hadNoRoom := before.bytes > 0 && before.bytes+len(head.Framed()) > FullAnswer
+	return s.IsServer && isEnd && (s.sendsSeveral || hadNoRoom)
 }
 
 // Accept notes a packet whose messages are all equal to stored ones, or are stored next.
-// It returns the range that the packet shows to be of one take. first is at least 1.
-func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.Messages) moldcast.Range {
-	shown := moldcast.Range{First: first, Next: first + moldcast.Seq(msgs.Len())}
-	if s.Continues(now, first, msgs) {
-		shown.First--
-		s.sendsSeveral = s.sendsSeveral || !s.requests.Contains(first)
+// It returns what the packet shows to be of one take. first is at least 1.
+//
+// The server may have changed its take between two answers that only adjoin. So their seam is
+// pending. It is shown when a later answer repeats the message below it, or below a series of such seams.
+func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.Messages) Shown {
+	next := first + moldcast.Seq(msgs.Len())
+	shown := Shown{Range: moldcast.Range{First: first, Next: next}}
+	if above, isPending := s.pending.Cut(moldcast.Range{First: next, Next: math.MaxUint64}); isPending {
+		shown.Next = above.Next
+		s.pending.Remove(above)
 	}
-	e := end{next: shown.Next, at: now}
+	switch {
+	case s.Continues(now, first):
+		shown.First--
+		s.sendsSeveral = true
+	case s.adjoins(first, msgs):
+		shown.First--
+		shown.Declared = moldcast.Range{First: first - 1, Next: first + 1}
+		s.pending.Add(moldcast.Only(first))
+	}
+	delete(s.ends, first)
+	if s.ends == nil || len(s.ends)+s.pending.Len() > remembered {
+		s.ends = map[moldcast.Seq]end{}
+		s.pending.Clear() // That only costs more requests.
+	}
+	e := end{at: now}
 	if msgs.Len() == 1 {
 		e.bytes = len(msgs.Framed())
 	}
-	i := slices.IndexFunc(s.ends[:], func(old end) bool { return old.next == e.next })
-	if i < 0 {
-		i = s.answered % remembered
-		s.answered++
-	}
-	s.ends[i] = e
+	s.ends[next] = e
 	s.equalAt = now
 	s.refusedAt = 0
 	s.Refused = moldcast.Range{}

@@ -20,9 +20,8 @@ type Join struct {
 	By      any // see Fill.By
 	LowerBy any // the line that has delivered the lower side last
 
-	Requested bool // Its unshown seams are being requested.
-	Filled    bool // A line has delivered new messages between its two sides.
-	Repaired  bool // A source has done so.
+	Filled   bool // A line has delivered new messages between its two sides.
+	Repaired bool // A source has done so.
 }
 
 // Last returns the upper side of j.
@@ -146,7 +145,7 @@ type Fill struct {
 // Shown is a range that one answer shows to be of one take. The zero value shows nothing.
 type Shown struct {
 	moldcast.Range                // see Source.Accept
-	Declared       moldcast.Range // The source has declared joins here, so these seams do not count.
+	Declared       moldcast.Range // The seams in it do not count. The source has declared joins there, or they are pending.
 }
 
 // Seams returns the seams that count.
@@ -178,9 +177,6 @@ func (t *Table) Admit(f Fill) *Join {
 	link := t.Link(f.New, f.neighbour())
 	if f.Shown.covers(link) || t.includes(link, f.By) {
 		return nil
-	}
-	if !f.HasUpper {
-		link = link.Span(f.Hole) // One join covers all answers for a tail.
 	}
 	t.openOrWiden(link, f.By)
 	return &t.joins[len(t.joins)-1]
@@ -217,20 +213,18 @@ func (t *Table) NoteRepair(r moldcast.Range) {
 }
 
 // Show follows the storing of an answer. All messages of s must now be stored with the bytes
-// of that answer. It ends the joins that have no other seam, and returns the shown seams if they concern a join.
-func (t *Table) Show(s Shown) []moldcast.Range {
+// of that answer. It ends the joins that have no other seam.
+func (t *Table) Show(s Shown) {
 	if !slices.ContainsFunc(t.joins, func(j Join) bool { return j.Range.Overlaps(s.Range) }) {
-		return nil
+		return
 	}
-	shown := s.Seams()
-	for _, seams := range shown {
+	for _, seams := range s.Seams() {
 		t.shown.Add(seams)
 	}
 	for t.shown.Len() > maxRanges {
 		t.shown.Remove(t.shown.Ranges()[0]) // That only costs another request.
 	}
 	t.End(func(j *Join) bool { return t.shown.Includes(Seams(j.Range)) })
-	return shown
 }
 
 // Unshown returns the seams of r that no answer has shown.

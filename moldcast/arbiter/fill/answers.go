@@ -47,6 +47,10 @@ func (p *Answer) IsShared(ch *merge.Channel) bool {
 	return p.repairer == nil && ch.Gap.Sources[p.Source].IsBatch()
 }
 
+func rangeOf(answer []Answer) moldcast.Range {
+	return answer[0].Range().Span(answer[len(answer)-1].Range())
+}
+
 // Deliver stores the missing messages of one answer.
 func (s *Filler) Deliver(answer []Answer) Receipt {
 	ch, first := s.channel, &answer[0]
@@ -85,7 +89,7 @@ func (f *repairer) mayReceive(p *Answer) bool {
 func (f *repairer) receive(answer []Answer) Receipt {
 	t := f.take
 	ch, first := f.channel, &answer[0]
-	whole := first.Range().Span(answer[len(answer)-1].Range())
+	whole := rangeOf(answer)
 	match := merge.Unknown
 	for i := range answer {
 		match = max(match, t.Compare(&answer[i].Packet))
@@ -144,7 +148,7 @@ func (f *repairer) believes(p *Answer) bool {
 	limits := ch.Gap.Sources[p.Source]
 	wouldSeeRestart := t.End != 0 || !ch.Overdue(t.Active)
 	switch {
-	case source.Continues(ch.Now, p.First, p.Msgs):
+	case source.Continues(ch.Now, p.First):
 		return true
 	case source.Differs(), f.router.MayRestart(f.take):
 		return false
@@ -168,11 +172,13 @@ func (f *repairer) believes(p *Answer) bool {
 func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	t := f.take
 	ch, first := f.channel, &answer[0]
-	shown := joins.Shown{Declared: first.Unchecked}
+	whole := rangeOf(answer)
+	var shown joins.Shown
 	for i := range answer {
-		shown.Range = shown.Span(t.Sources[first.Source].Accept(ch.Now, answer[i].First, answer[i].Msgs))
+		part := t.Sources[first.Source].Accept(ch.Now, answer[i].First, answer[i].Msgs)
+		shown.Range = shown.Span(part.Range)
+		shown.Declared = cmp.Or(first.Unchecked, part.Declared)
 	}
-	whole := moldcast.Range{First: first.First, Next: shown.Next}
 	if ch.Gap.Sources[first.Source].IsBatch() {
 		shown.Range = whole // Its answers arrive whole, so none continues another one.
 	}
@@ -195,19 +201,23 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	if ch.Gap.Sources[first.Source].IsStream() {
 		ch.Counters.Streamed += stored
 	}
-	f.show(shown, first.Source)
+	f.show(shown, first)
 }
 
 // show passes a stored answer to the joins.
-func (f *repairer) show(shown joins.Shown, source int) {
+func (f *repairer) show(shown joins.Shown, first *Answer) {
 	t := f.take
 	shown.Range = shown.Intersect(t.Stored())
 	if missing, _ := t.Gaps.Missing(shown.Range); !missing.Empty() {
 		return
 	}
-	for _, seams := range t.Joins.Show(shown) {
-		f.proofs.Fill(f.channel.Now, gap.Arrival{Range: seams, Source: source})
+	if !f.proofs.Complete() {
+		progress := joins.Shown{Range: shown.Range, Declared: first.Unchecked} // A pending seam is progress too.
+		for _, seams := range progress.Seams() {
+			f.proofs.Fill(f.channel.Now, gap.Arrival{Range: seams, Source: first.Source})
+		}
 	}
+	t.Joins.Show(shown)
 }
 
 // fillGaps stores the missing messages of p, and calls admit before each range of them.

@@ -74,13 +74,7 @@ func (f *repairer) Request(source int, missing moldcast.Range, spare bool) {
 	f.request(Request{Range: missing, Source: source, Spare: spare, schedule: f.take.Gaps}, f.take.Sender)
 }
 
-func (f *repairer) JoinEnded(r moldcast.Range) {
-	f.proofs.Forget(joins.Seams(r))
-	open := f.take.Joins.Joins()
-	for i := range open {
-		open[i].Requested = open[i].Requested && !open[i].Range.Overlaps(r)
-	}
-}
+func (f *repairer) JoinEnded(r moldcast.Range) { f.proofs.Forget(joins.Seams(r)) }
 
 // A prover is the gap.Owner of the schedule of proofs.
 type prover struct{ *repairer }
@@ -123,7 +117,9 @@ func (f *repairer) poll() moldcast.Instant {
 	if t.Active == 0 || ch.Now.Sub(t.Active) > CloseAfter && !t.Gaps.Busy(ch.Now) {
 		return moldcast.Never
 	}
-	f.scheduleProofs()
+	if len(t.Sources) > 0 {
+		f.scheduleProofs()
+	}
 	return min(t.Gaps.Poll(ch.Now, t.Known), f.proofs.Poll(ch.Now, t.Known))
 }
 
@@ -131,18 +127,14 @@ func (f *repairer) poll() moldcast.Instant {
 // the repair of that may still be the proof.
 func (f *repairer) scheduleProofs() {
 	t := f.take
-	open := t.Joins.Joins()
-	for i := range open {
-		j := &open[i]
-		if j.Requested || len(t.Sources) == 0 {
+	for _, j := range t.Joins.Joins() {
+		missing, _ := t.Gaps.Missing(j.Range)
+		requested, _ := f.proofs.Missing(joins.Seams(j.Range))
+		isDue := missing.Empty() && j.Last() < t.Head && requested.Empty()
+		if !isDue {
 			continue
 		}
-		if missing, _ := t.Gaps.Missing(j.Range); !missing.Empty() || j.Last() >= t.Head {
-			continue
-		}
-		j.Requested = true
 		for _, seams := range t.Joins.Unshown(j.Range.Intersect(t.Stored())) {
-			f.proofs.Forget(seams) // Another join may have them too.
 			f.proofs.AddOld(f.channel.Now, moldcast.Hole{Range: seams})
 		}
 	}

@@ -2,6 +2,7 @@ package merge
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
@@ -34,6 +35,9 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	t.reportAddress(snd, p)
 	t.History.include(p.Stamp)
 	t.FirstStamp = cmp.Or(t.FirstStamp, p.Stamp)
+	if time.Duration(p.Stamp-t.LastStamp) > ch.Quiet() {
+		t.CutAt = ch.Now
+	}
 	t.LastStamp = p.Stamp
 	snd.Reached = max(snd.Reached, p.Range().Next)
 	if p.Range().Next > snd.High || p.First == snd.High {
@@ -41,8 +45,9 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	}
 	if p.Kind == moldcast.Data {
 		snd.messageAt = ch.Now
+		snd.HasSent = true
 		if t.claim.yieldsTo(snd, p) {
-			t.withdraw(snd)
+			t.replaceClaim(snd, p)
 		}
 	}
 	onLine := p.OnLine()

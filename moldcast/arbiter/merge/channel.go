@@ -29,6 +29,7 @@ type Channel struct {
 
 	Refused           func(Recording, *Packet)
 	Sent              func(Recording, netip.Addr)
+	OldSite           func(Recording, moldcast.OldSite)
 	Unchecked, Proved func(Recording, moldcast.Doubt)
 
 	Now      moldcast.Instant // of the call in progress

@@ -21,12 +21,12 @@
 // change nothing. Any packet with a higher number withdraws it, and the take continues.
 //
 // An old site is an address that repeats its number while another address on its line sends messages.
-// Its heartbeats and ends are ignored.
+// Its heartbeats and ends are ignored, also after a restart. An empty take that it has begun begins anew.
 //
-// Any other heartbeat or end below an earlier packet of its line shows that its sender lacks messages.
+// Any other heartbeat or end below the head shows that its sender lacks messages.
 // The take then gets a join with the reason skipped at its head, in each of these cases:
 //   - That sender continues or ends the take, and has not repeated a stored message.
-//   - It repeats that number for two heartbeat intervals, in which nobody continues the take.
+//   - It contradicts an earlier packet of its line for two heartbeat intervals, and nobody continues the take.
 //   - It withdraws its own claim. One heartbeat is enough for that.
 //
 // The same join opens if another address continues the take after three silent intervals.

@@ -32,7 +32,7 @@ func (t *Take) mark(snd *Sender, m moldcast.Mark) {
 	if newEnd {
 		t.forgetAbove(snd, min(m.Next, t.Known))
 	}
-	if newEnd || m.Next > t.Known {
+	if newEnd || m.Next > t.Known || t.Packets == 1 {
 		if t.claim.by == nil {
 			t.claim.from = t.Known
 		}
@@ -65,6 +65,16 @@ func (t *Take) ConfirmEnd() {
 
 // EndsBefore reports whether p lies beyond the End of Session.
 func (t *Take) EndsBefore(p *Packet) bool { return t.End != 0 && p.Range().Next > t.End }
+
+// replaceClaim withdraws the claim of an old site. If the take has nothing else, it begins anew with p.
+func (t *Take) replaceClaim(snd *Sender, p *Packet) {
+	t.withdraw(snd)
+	if t.Lowest == 0 {
+		t.Gaps.Forget(moldcast.Range{First: 1, Next: t.Known})
+		t.Start(p.First, p.Stamp)
+		t.Links.ContinueAt(p.First, p.Stamp)
+	}
+}
 
 // withdraw cancels the claim because of a packet of snd, and with it the messages that only it announced.
 func (t *Take) withdraw(snd *Sender) {
@@ -116,10 +126,19 @@ func (snd *Sender) NoteReport(now moldcast.Instant, p *Packet) {
 // Screen returns false if the heartbeat or end p must be ignored.
 func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	ch := t.channel
-	isStale := p.First != t.Head && (snd.Report.Outvoted || t.hasOvertaken(snd))
+	site := moldcast.OldSite{Addr: snd.Addr, Next: p.First}
+	isStale := p.First != t.Head && (snd.Report.Outvoted || t.HasOvertaken(snd) || slices.Contains(t.OldSites, site))
+	if isStale && ch.OldSite != nil {
+		ch.OldSite(t.Recording, site)
+	}
+	isLow := p.First < t.Head && time.Duration(p.Stamp-t.HeadStamp) > joins.MaxDelay
 	// An old site is harmless only while the new one is received.
-	if t.isDeniedBy(snd, p) && (!isStale || ch.Now.Sub(t.Active) > ch.Quiet()) {
-		snd.Denies = t.Head
+	isHarmless := isStale && !t.mayBeStandby(snd) && ch.Now.Sub(t.Active) <= ch.Quiet()
+	if !isLow || isHarmless {
+		return !isStale
+	}
+	snd.Denies = t.Head
+	if t.contradictsLine(snd, p) {
 		snd.Joins.Interrupt()
 		if !isStale && t.isStandingDenial(snd, p) {
 			snd.Report.doubted = true // The join is stored now, so that a restart of this node cannot forget it.
@@ -129,18 +148,29 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	return !isStale
 }
 
-// hasOvertaken reports whether another address on the line of snd has delivered messages
+// mayBeStandby reports whether snd has never sent messages, and lacks so few that their packets may be lost by chance.
+func (t *Take) mayBeStandby(snd *Sender) bool {
+	isNear := func(o *Sender) bool { return o.Near(snd.Report.next, t.Head, joins.NearPackets) }
+	return !snd.HasSent && slices.ContainsFunc(t.senders, isNear)
+}
+
+// Outvote notes that snd is an old site of t, which may be nil.
+func (t *Take) Outvote(snd *Sender) {
+	snd.Report.Outvoted = true
+	if t != nil && !t.mayBeStandby(snd) {
+		snd.Denies = 0
+	}
+}
+
+// HasOvertaken reports whether another address on the line of snd has delivered messages
 // since snd first sent its present number.
-func (t *Take) hasOvertaken(snd *Sender) bool {
+func (t *Take) HasOvertaken(snd *Sender) bool {
 	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return o != snd && o.messageAt > snd.Report.since })
 }
 
-// isDeniedBy reports whether the heartbeat or end p lies below the head and below an earlier packet
-// of its line, and is not only out of order. Of a take that is only loaded, no earlier packet is known.
-func (t *Take) isDeniedBy(snd *Sender, p *Packet) bool {
-	if p.First >= t.Head || time.Duration(p.Stamp-t.HeadStamp) <= joins.MaxDelay {
-		return false
-	}
+// contradictsLine reports whether the heartbeat or end p lies below an earlier packet of its line. Otherwise
+// that line may only be slow. Of a take that is only loaded, no earlier packet is known.
+func (t *Take) contradictsLine(snd *Sender, p *Packet) bool {
 	return t.Active == 0 || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.Reached })
 }
 

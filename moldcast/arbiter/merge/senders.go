@@ -27,6 +27,7 @@ type Sender struct {
 	Since moldcast.Instant // its seniority; a lower instant is senior
 	Joins joins.Sender
 
+	HasSent   bool         // It has delivered messages, perhaps to an earlier process.
 	Conflicts int          // packets with other bytes since its last equal one
 	Reached   moldcast.Seq // the highest next number of its packets in its take
 	Denies    moldcast.Seq // the head that its heartbeat or end has contradicted, or 0

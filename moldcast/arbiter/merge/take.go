@@ -27,6 +27,8 @@ type Take struct {
 	Ended bool         // The end is confirmed.
 	claim claim
 
+	OldSites []moldcast.OldSite // that an earlier process has found
+
 	Joins   *joins.Table
 	Links   *joins.Lines
 	Unsure  moldcast.Seq   // the head at which another address has taken over after a silence, or 0
@@ -47,6 +49,7 @@ type times struct {
 	Began        moldcast.Instant // when it was created or loaded
 	Active       moldcast.Instant // when a sender last continued it
 	Joined       moldcast.Instant // when it last continued after a silence
+	CutAt        moldcast.Instant // when a packet last followed a pause of more than a heartbeat interval
 	StoredAt     moldcast.Instant // when a line last delivered a new message
 	UnnumberedAt moldcast.Instant // of its newest packet without a sequence number
 	Since        moldcast.Instant // the seniority of its oldest sender

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/joins"
@@ -47,14 +46,6 @@ func (s *Router) replaces(t, old *merge.Take) bool {
 func (s *Router) yieldsTo(t, o *merge.Take) bool {
 	isAlive := s.channel.Recent(o.StoredAt) || s.channel.Recent(o.Active) && o.HeadStamp > t.FirstStamp
 	return o.Since < t.Since && isAlive
-}
-
-// seniorityOf returns the seniority of a new sender. A lower instant is senior.
-func (s *Router) seniorityOf(addr netip.Addr, now moldcast.Instant) moldcast.Instant {
-	if slices.Contains(s.storedSenders, addr) {
-		return 0
-	}
-	return now
 }
 
 func (s *Router) isUnused(t *merge.Take) bool {

@@ -75,8 +75,7 @@ func (s *Router) decide(snd *sender, force bool) {
 		s.doubt(r)
 		return
 	case v == leftOver:
-		snd.Report.Outvoted = true
-		snd.Denies = 0
+		r.home.Outvote(snd.Sender)
 		s.reject(snd)
 		return
 	case v == reject && s.channel.Offline:

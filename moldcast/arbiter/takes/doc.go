@@ -28,6 +28,9 @@
 //   - The run begins more than 100 above the End of Session.
 //   - The old address continues beside the new one, or the other lines stay below it for 10 s.
 //
+// The heartbeats or ends of a new address are ignored if the old address continues beside them. But those above
+// the head count if a source holds what they announce, if that is at most 100 messages, or after a cut.
+//
 // The current take answers the requests for its session name. Another one replaces it when all its
 // senders have moved there, or after three silent heartbeat intervals. The take of a new address is
 // not current while an older address sends messages of that session.

@@ -84,7 +84,7 @@ func (r *run) judge(e evidence, isEchoed bool) verdict {
 	}
 	switch {
 	case r.isOutvoted() && !r.known:
-		return leftOver
+		return r.judgeOutvoted(e)
 	case r.endsHome():
 		return restart.ifConfirmed("the venue has reset its sequence numbers")
 	case r.conflicts() && (back || !r.mayBeStandby()):
@@ -97,6 +97,23 @@ func (r *run) judge(e evidence, isEchoed bool) verdict {
 		return e.ifConfirmed(wait)
 	}
 	return r.judgePlace(e)
+}
+
+// judgeOutvoted judges the heartbeats or ends of a new address, beside which the old one continues. They are
+// from an old site, unless the messages that they announce exist, or may have been lost.
+func (r *run) judgeOutvoted(e evidence) verdict {
+	t := r.home
+	if r.First <= t.Head || t.HasOvertaken(r.sender.Sender) {
+		return leftOver
+	}
+	mayBeLost := r.First-t.Head <= merge.MaxRepeat || t.CutAt > t.StoredAt
+	switch match := r.probeSources(e.forced); {
+	case match == merge.Pending:
+		return wait
+	case match == merge.Same, mayBeLost:
+		return join
+	}
+	return leftOver
 }
 
 // judgePlace judges a run without a conflict by where it lies in its home.

@@ -199,7 +199,11 @@ func (s *Router) senderOf(p *merge.Packet) *sender {
 	if len(s.senders) >= s.channel.Limits.Senders {
 		return nil
 	}
-	snd := &sender{channel: s.channel, Sender: &merge.Sender{Line: p.Line, Addr: p.Sender.Addr(), Since: s.seniorityOf(p.Sender.Addr(), s.channel.Now)}}
+	snd := &sender{channel: s.channel, Sender: &merge.Sender{Line: p.Line, Addr: p.Sender.Addr(), Since: s.channel.Now}}
+	if slices.Contains(s.storedSenders, snd.Addr) {
+		snd.HasSent = true
+		snd.Since = 0
+	}
 	s.senders = append(s.senders, snd)
 	return snd
 }

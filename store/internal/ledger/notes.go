@@ -76,7 +76,8 @@ type Facts struct {
 
 	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"` // of the last message that the disk could not take
 
-	Senders    []netip.Addr        `json:"senders,omitempty"` // see AddSender
+	Senders    []netip.Addr        `json:"senders,omitempty"`   // see AddSender
+	OldSites   []moldcast.OldSite  `json:"old_sites,omitempty"` // see AddOldSite
 	Provenance moldcast.Provenance `json:"provenance,omitzero"`
 }
 
@@ -85,9 +86,16 @@ const maxSenders = 16
 // AddSender adds an address that has sent messages, and reports whether it is new.
 // Only the first 16 are kept.
 func (f *Facts) AddSender(addr netip.Addr) bool {
-	isNew := addr.IsValid() && len(f.Senders) < maxSenders && !slices.Contains(f.Senders, addr)
+	return addr.IsValid() && addBounded(&f.Senders, addr)
+}
+
+// AddOldSite adds an old site, and reports whether it is new. Only the first 16 are kept.
+func (f *Facts) AddOldSite(site moldcast.OldSite) bool { return addBounded(&f.OldSites, site) }
+
+func addBounded[T comparable](list *[]T, v T) bool {
+	isNew := len(*list) < maxSenders && !slices.Contains(*list, v)
 	if isNew {
-		f.Senders = append(slices.Clip(f.Senders), addr) // A copy of f may share the list.
+		*list = append(slices.Clip(*list), v) // A copy of the facts may share the list.
 	}
 	return isNew
 }
@@ -106,6 +114,9 @@ func (f *Facts) Join(o Facts) {
 	f.NotCurrent = f.NotCurrent || o.NotCurrent
 	for _, addr := range o.Senders {
 		f.AddSender(addr)
+	}
+	for _, site := range o.OldSites {
+		f.AddOldSite(site)
 	}
 	if f.Groups == nil {
 		f.Groups = o.Groups
