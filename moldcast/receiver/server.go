@@ -24,7 +24,7 @@ func (s server) Limits() gap.Limits {
 }
 
 func (s server) Request(req fill.Request) bool {
-	if host := cmp.Or(s.Addr.Addr(), req.Sender); host.IsValid() && !host.IsMulticast() {
+	if host := cmp.Or(s.Addr.Addr(), req.Sender); host.IsValid() {
 		s.sources.outbox.add(req, netip.AddrPortFrom(host, s.Addr.Port()))
 		s.sources.counters.NaksSent++
 	}

@@ -43,7 +43,7 @@ func (r *run) conflicts() bool { return r.different > 1 || r.different == 1 && r
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
 func (r *run) mayBeStandby() bool {
 	newest := joins.Distance(r.First, r.from) <= merge.MaxRepeat && (r.homeLive || r.First >= r.from/2)
-	running := !r.home.Ended && r.home.Active != 0 && !r.nextDay()
+	running := !r.home.Ended && r.home.Active != 0
 	return newest && running
 }
 

@@ -162,14 +162,13 @@ func (r *run) judgeOtherLine(e evidence) verdict {
 
 // judgeBack judges a run that goes back and has no conflict.
 func (r *run) judgeBack(e evidence) verdict {
-	slowLine := r.isSlowLine()
 	switch {
 	case r.fromAnotherDay():
 		return "the session was silent for 12 hours"
-	case r.unproven() && e.confirmed && !slowLine:
+	case r.unproven() && e.confirmed:
 		// A needless take only stores messages twice. A wrong join would discard them.
 		return "the sequence numbers go back, and the stored messages cannot be read"
-	case slowLine, r.hasCaughtUp():
+	case r.isSlowLine(), r.hasCaughtUp():
 		return join
 	case r.restartsAfterEnd():
 		return e.ifConfirmed("the sequence numbers begin again")

@@ -246,8 +246,7 @@ func (s *Router) continues(snd *sender, p *merge.Packet) bool {
 	case s.resets(snd, p):
 		return false
 	case s.channel.GoesBack(p.First, snd.High):
-		// After a roll-over, even the first packet of a restart may fit a hole.
-		return snd.run == nil && t.FitsHole(p.Range()) && (!s.channel.Feed.RollsOver || p.First <= feed.Lap)
+		return snd.run == nil && t.FitsHole(p.Range())
 	case t.EndsBefore(p):
 		return false
 	case snd.mayHideReset(p.First, t), t.SkipsUnchecked(snd.Sender, p):
