@@ -364,7 +364,7 @@ type Absence struct {
 	Date      string
 	Channels  []string // have an earlier recording, but none on the day
 	Losses    []Ref    // are the last of their channel before the day, and end with a hole
-	Strangers []string // the recordings of strangers on the day; for "yesterday", also since then
+	Strangers []string // the recordings of strangers on the day
 }
 
 // Absence describes a day of the scope WholeDay or a wider one.
@@ -376,7 +376,7 @@ func (day Day) Absence() Absence {
 		other, hasOther := before[d.Channel]
 		switch {
 		case d.Stranger:
-			if d.last >= day.Date && (d.first <= day.Date || day.word == "yesterday") {
+			if d.first <= day.Date && day.Date <= d.last {
 				absent.Strangers = append(absent.Strangers, d.Ref().String())
 			}
 		case d.LineCopy || d.first > day.Date:

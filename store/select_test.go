@@ -233,7 +233,7 @@ func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
 	if _, err := store.Select(a, now, store.BegunOnDay, "c/DAY"); !errors.Is(err, store.ErrAmbiguous) {
 		t.Errorf("the name without a take: %v", err)
 	}
-	if got := fmt.Sprint(absenceOf(a, now, "yesterday").Strangers); got != "[c/DAY c/latest@1]" {
+	if got := fmt.Sprint(absenceOf(a, now, "yesterday").Strangers); got != "[c/DAY]" {
 		t.Errorf("the verdict leaves out %s", got)
 	}
 }

@@ -15,20 +15,19 @@ const rawCaveat = "raw feed without sequence numbers, so loss on the network can
 
 // The labels of what keeps a recording from being complete, in the order in which they are printed.
 const (
-	labelLate       = "joined late, never recorded"
-	labelLive       = "still live"
-	labelNoEnd      = "no End of Session"
-	labelNoBefore   = "no packet before the period"
-	labelNoAfter    = "no packet after the period"
-	labelOutside    = "no packet in the period"
-	labelAccepted   = "accepted"
-	labelJoin       = "unchecked join"
-	labelStranger   = "sent by a stranger"
-	labelSubstitute = "has messages of a new sender"
-	labelLoss       = "loss of unknown size"
+	labelLate     = "joined late, never recorded"
+	labelLive     = "still live"
+	labelNoEnd    = "no End of Session"
+	labelNoBefore = "no packet before the period"
+	labelNoAfter  = "no packet after the period"
+	labelOutside  = "no packet in the period"
+	labelAccepted = "accepted"
+	labelJoin     = "unchecked join"
+	labelStranger = "sent by a stranger"
+	labelLoss     = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger, labelSubstitute}
+var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger}
 
 // verdictLine is the last line of capture, import and sessions.
 func verdictLine(list []store.Summary) string {
@@ -137,8 +136,6 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 	}
 	if r.Stranger {
 		add(labelStranger, "from "+r.Sender.String())
-	} else if r.Substitute.IsValid() {
-		add(labelSubstitute, "from "+r.Substitute.String())
 	}
 }
 
