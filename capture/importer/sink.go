@@ -250,14 +250,15 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 	if stored > 0 {
 		t.noteAdded(p.Range(), stored)
 	}
-	if err == nil {
-		t.result.Messages += uint64(stored)
-		t.result.Duplicates += uint64(p.Msgs.Len() - stored)
+	if err != nil {
+		return stored, err
 	}
-	if err == nil && stored < p.Msgs.Len() {
+	t.result.Messages += uint64(stored)
+	t.result.Duplicates += uint64(p.Msgs.Len() - stored)
+	if stored < p.Msgs.Len() {
 		t.notePruned(p.First)
 	}
-	return stored, err
+	return stored, nil
 }
 
 // notePruned says once that messages are skipped because a prune has deleted them.

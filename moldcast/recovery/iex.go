@@ -48,14 +48,6 @@ func SplitIEXRequests(data []byte, atEOF bool) (int, []byte, error) {
 	return frame(data, iexRequestHeader+int(ranges)*iexRangeSize, atEOF)
 }
 
-// SplitIEXSegments cuts a server's stream into segments.
-func SplitIEXSegments(data []byte, atEOF bool) (int, []byte, error) {
-	if len(data) < iexSegmentHeader {
-		return frame(data, iexSegmentHeader, atEOF)
-	}
-	return frame(data, iexSegmentHeader+int(le.Uint16(data[12:])), atEOF)
-}
-
 // Parse reads a request. It reuses the memory of r.Ranges.
 func (r *IEXRequest) Parse(b []byte) error {
 	switch {

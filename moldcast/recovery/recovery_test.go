@@ -156,7 +156,6 @@ func FuzzCMEServer(f *testing.F) {
 
 func FuzzIEX(f *testing.F) {
 	parse := func(b []byte) (r recovery.IEXRequest, err error) {
-		frames(bytes.NewReader(b), recovery.SplitIEXSegments)
 		err = r.Parse(b)
 		return r, err
 	}
