@@ -305,9 +305,9 @@ func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
 }
 
 // CompareRecent also reads the disk, so that no conflict passes as a duplicate.
-// It reports no equal messages, so that Append receives and counts them.
 func (t *take) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
-	return 0, t.compare(&t.accepted, first, m).Different
+	c := t.compare(&t.accepted, first, m)
+	return c.Same, c.Different
 }
 
 func (t *take) refuse(p *merge.Packet) {

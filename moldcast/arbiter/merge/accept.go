@@ -51,11 +51,11 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 		}
 	}
 	onLine := p.OnLine()
-	t.link(snd, p, &onLine, t.repeatsStored(p, same))
+	t.link(snd, p, &onLine, same > 0)
 	switch {
 	case p.Kind != moldcast.Data:
 		t.mark(snd, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
-	case same == p.Msgs.Len():
+	case same == p.Msgs.Len() && !ch.Offline: // An import counts the duplicates of each take in Append.
 		ch.Counters.Duplicates += uint64(same)
 		snd.Conflicts = 0
 	default:
@@ -84,16 +84,6 @@ func (t *Take) link(snd *Sender, p *Packet, onLine *joins.Packet, equal bool) {
 	if mayHaveRestarted := t.Links.Link(&snd.Joins, onLine, equal, p.Proved); mayHaveRestarted {
 		t.Distrust()
 	}
-}
-
-// repeatsStored reports whether p, which has no conflict, is known to repeat a stored message.
-func (t *Take) repeatsStored(p *Packet, same int) bool {
-	if !t.channel.Offline || p.Kind != moldcast.Data {
-		return same > 0
-	}
-	// An import compares all stored messages, but counts only the different ones.
-	below := p.Range().Intersect(moldcast.Range{First: t.Lowest, Next: t.Head})
-	return !below.Empty() && t.Gaps.Hole(below.First).Range.Next < below.Next
 }
 
 // advance notes that p continues the stream of snd.
