@@ -6,16 +6,16 @@ import (
 )
 
 // An Adapter connects a recording of the archive with an arbiter. A type that
-// embeds it adds Compare, Lose and Close of arbiter.Recording.
+// embeds it adds Compare, Lose and Close of merge.Recording.
 type Adapter struct {
 	*store.Recording
 	Archive *store.Archive
 }
 
-// Room implements arbiter.Recording.
+// Room implements merge.Recording.
 func (r Adapter) Room(moldcast.Seq) bool { return r.Archive.Room() }
 
-// CompareRecent implements arbiter.Recording.
+// CompareRecent implements merge.Recording.
 func (r Adapter) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
 	return r.View().CompareRecent(first, m)
 }

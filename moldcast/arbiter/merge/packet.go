@@ -20,7 +20,7 @@ type Packet struct {
 	Stamp  moldcast.Stamp // the arrival time
 	Origin *Origin        // nil unless it is from a file
 
-	Proved bool // it has waited in a run, and a comparison has shown that it belongs to its take
+	Proved bool // It has waited in a run, and repeats a stored message.
 }
 
 // Origin is what a file says about a packet. In an import, every packet has one.
