@@ -218,7 +218,6 @@ func (s *Router) returnIfContinued(snd *sender, p *merge.Packet) {
 		snd.previous = merge.Position{} // The two takes cannot be distinguished any more.
 	case p.Sender.Port() != old.Port, !snd.Near(q, old.High, ConfirmPackets):
 	case samePort && (snd.Near(p.First, snd.High, joins.NearPackets) || joins.Distance(p.First, snd.High) < joins.Distance(q, old.High)):
-	case old.Take.End != 0 && q+moldcast.Seq(p.Msgs.Len()) > old.Take.End:
 	case merge.MatchOf(old.Take.Recording.CompareRecent(q, p.Msgs)) != merge.Different:
 		p.First = q
 		snd.Position, snd.previous = old, snd.Position
