@@ -24,6 +24,7 @@ const (
 
 // source is what a Schedule knows of a source of repairs.
 type source struct {
+	hasAnswered bool
 	Limits
 	outstanding int // parts
 	batches     []*batch
@@ -297,10 +298,14 @@ func (s *Schedule) finishPart(now moldcast.Instant, r moldcast.Range, outcome Ou
 		p.tries = max(p.tries, 1)
 		switch outcome {
 		case Failed:
-			p.failed = now
+			if s.sources[p.source].hasAnswered { // Nobody waits for a peer that was never there.
+				p.failed = now
+			}
 		case NotYet:
+			s.sources[p.source].hasAnswered = true
 			p.refused = true
 		case Lacking, Ended:
+			s.sources[p.source].hasAnswered = true
 			p.refused = true
 			p.lacking |= 1 << p.source
 		}

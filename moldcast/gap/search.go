@@ -108,6 +108,7 @@ func (p *part) failsLike(o *part) bool {
 // stored messages. Call it before Fill. The answer to a request of another Schedule is harmless.
 func (s *Schedule) Answered(now moldcast.Instant, source int, r moldcast.Range) {
 	src := &s.sources[source]
+	src.hasAnswered = true
 	if src.Reports {
 		return
 	}

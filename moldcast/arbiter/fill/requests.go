@@ -80,6 +80,7 @@ func (f *repairer) JoinEnded(r moldcast.Range) { f.proofs.Forget(joins.Seams(r))
 type prover struct{ *repairer }
 
 func (prover) Lose(moldcast.Range, moldcast.HoleReason) {}
+func (prover) Room(moldcast.Seq) bool                   { return true } // A proof stores no message.
 
 func (p prover) Request(source int, r moldcast.Range, spare bool) {
 	p.request(Request{Range: r, Source: source, Spare: spare, schedule: p.proofs}, p.take.Sender)

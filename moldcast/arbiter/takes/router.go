@@ -252,6 +252,8 @@ func (s *Router) continues(snd *sender, p *merge.Packet) bool {
 		return false
 	case snd.contradictsOlder(p):
 		return false
+	case p.First > t.Known && p.Sender.Port() != snd.Port: // A restarted sender usually has another port.
+		return snd.Near(p.First, t.Known, joins.NearPackets)
 	}
 	return !s.channel.Jumps(p.First, t.Known)
 }
