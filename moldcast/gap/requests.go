@@ -125,6 +125,7 @@ func (s *Schedule) awaitRoom(now moldcast.Instant, p *part) {
 	s.remove(p)
 	p.state = resting
 	p.due = now.Add(roomWait)
+	p.last = moldcast.Range{} // The answer for a neighbour, much later, would count as a round trip.
 	p.deadline = 0
 	s.insert(p)
 }
