@@ -172,6 +172,8 @@ func (r *run) judgeBack(e evidence) verdict {
 		return join
 	case r.restartsAfterEnd():
 		return e.ifConfirmed("the sequence numbers begin again")
+	case r.rivals >= 2: // The established stream continues, so the run is only late.
+		return join
 	case !e.final:
 		return wait
 	case !e.confirmed, !r.looksLikeNewStream():
