@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
-	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -61,10 +59,6 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.EnsureDefaults()
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
-	cfg.Receiver.Arbiter.Unchecked = func(r merge.Recording, d moldcast.Doubt) { r.(*recording).unchecked(d) }
-	cfg.Receiver.Arbiter.Proved = func(r merge.Recording, d moldcast.Doubt) { r.(*recording).EndDoubt(d) }
-	cfg.Receiver.Arbiter.OldSite = func(r merge.Recording, site moldcast.OldSite) { r.(*recording).AddOldSite(site) }
-	cfg.Receiver.Arbiter.Sent = func(r merge.Recording, addr netip.Addr) { r.(*recording).AddSender(addr) }
 	cfg.Receiver.Lines = len(cfg.Lines)
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)

@@ -95,12 +95,14 @@ func (r *recording) noteTail(t *merge.Take) {
 	}
 }
 
-// unchecked stores a join. Most are proved within milliseconds, so the report waits.
-func (r *recording) unchecked(d moldcast.Doubt) {
+// OpenJoin stores a join. Most are proved within milliseconds, so the report waits.
+func (r *recording) OpenJoin(d moldcast.Doubt) {
 	d.Time = r.sink.channel.clock.Wall()
 	r.unreported = cmp.Or(r.unreported, d.Time)
 	r.AddDoubt(d)
 }
+
+func (r *recording) EndJoin(d moldcast.Doubt) { r.EndDoubt(d) }
 
 // reportJoinsIfDue calls reportJoins when a proof has had its time.
 func (r *recording) reportJoinsIfDue() {

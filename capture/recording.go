@@ -6,7 +6,7 @@ import (
 )
 
 // An Adapter connects a recording of the archive with an arbiter. A type that
-// embeds it adds Compare, Lose and Close of merge.Recording.
+// embeds it adds the other methods of merge.Recording.
 type Adapter struct {
 	*store.Recording
 	Archive *store.Archive

@@ -250,6 +250,9 @@ func (r *recording) Mark(m moldcast.Mark) {
 	}
 }
 
+// Refuse does nothing, because the counters and a join report the conflict.
+func (r *recording) Refuse(*merge.Packet) {}
+
 func (r *recording) Withdraw() {
 	r.Recording.Withdraw()
 	if r.ended {

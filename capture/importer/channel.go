@@ -47,9 +47,6 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 	c := &channel{im: im, name: name, feed: props, now: 1, marks: knownMarks{counts: map[uint64]markCount{}}}
 	c.arbiter = arbiter.New(arbiter.Config{
 		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Budget: gap.Forever},
-		Refused:   func(r merge.Recording, p *merge.Packet) { r.(*take).refuse(p) },
-		Unchecked: func(r merge.Recording, d moldcast.Doubt) { r.(*take).AddDoubt(d) },
-		Proved:    func(r merge.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) },
 	}, sink{c})
 	im.channels = append(im.channels, c)
 	return c

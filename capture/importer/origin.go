@@ -33,8 +33,10 @@ func (t *take) beginChange() error {
 	return err
 }
 
-// endJoin ends a join that a file has proved. The file may be wrong, so the audit log names it.
-func (t *take) endJoin(d moldcast.Doubt) {
+func (t *take) OpenJoin(d moldcast.Doubt) { t.AddDoubt(d) }
+
+// EndJoin ends a join that a file has proved. The file may be wrong, so the audit log names it.
+func (t *take) EndJoin(d moldcast.Doubt) {
 	im := t.channel.im
 	if t.mayBeOwnExport(d.Range) {
 		im.report.notef("%v: %s does not prove the join %v, because it may be an export of this recording; import a capture of the line, or run `moldtape repair`",

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/capture"
@@ -310,7 +311,8 @@ func (t *take) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, dif
 	return c.Same, c.Different
 }
 
-func (t *take) refuse(p *merge.Packet) {
+// Refuse reports the place in the file.
+func (t *take) Refuse(p *merge.Packet) {
 	c := t.compare(&t.accepted, p.First, p.Msgs)
 	t.used = true
 	t.result.Duplicates += uint64(c.Same)
@@ -332,6 +334,12 @@ func (t *take) Room(moldcast.Seq) bool { return true }
 
 // Lose does nothing, because a later file may hold the range.
 func (t *take) Lose(moldcast.Range, moldcast.HoleReason) {}
+
+// AddSender does nothing, because the addresses in a file may be those of a replay or an export.
+func (t *take) AddSender(netip.Addr) {}
+
+// AddOldSite does nothing for the same reason.
+func (t *take) AddOldSite(moldcast.OldSite) {}
 
 // SetCurrent does nothing, because importing an old file again must not make its
 // take the current one. Close decides about new takes.

@@ -36,20 +36,6 @@ type Config struct {
 	// Offline is for packets from a file. Jumps need no confirmation, and the
 	// numbers of sessions, takes and senders are not limited.
 	Offline bool
-
-	// Refused, if set, receives the packets of a file that contradict their take.
-	Refused func(merge.Recording, *merge.Packet)
-
-	// Sent, if set, receives each address that sends messages of a take on a line, at least once.
-	// The address is zero in a raw feed.
-	Sent func(merge.Recording, netip.Addr)
-
-	// OldSite, if set, receives each ignored heartbeat or end of an address that the feed has left.
-	OldSite func(merge.Recording, moldcast.OldSite)
-
-	// Unchecked, if set, receives each unchecked join before the messages behind it are
-	// stored. Proved receives the same reason and range when the join has ended.
-	Unchecked, Proved func(merge.Recording, moldcast.Doubt)
 }
 
 func limitsOf(cfg *Config) merge.Limits {
@@ -63,7 +49,6 @@ func (cfg *Config) channel(counters *merge.Counters) *merge.Channel {
 	return &merge.Channel{
 		From: cfg.From, Lines: cfg.Lines, Feed: cfg.Feed, Heartbeat: cfg.Heartbeat, Gap: cfg.Gap,
 		Offline: cfg.Offline, Limits: limitsOf(cfg), NamesSessions: len(cfg.Sessions) > 0,
-		Refused: cfg.Refused, Sent: cfg.Sent, OldSite: cfg.OldSite, Unchecked: cfg.Unchecked, Proved: cfg.Proved,
 		Counters: counters,
 	}
 }
@@ -102,6 +87,6 @@ type Stored struct {
 	Session   moldcast.Session // its name; only a dated feed needs it
 	Held      moldcast.Held
 	History   merge.History
-	Senders   []netip.Addr       // that Config.Sent has received for it
-	OldSites  []moldcast.OldSite // that Config.OldSite has received for it
+	Senders   []netip.Addr       // that Recording.AddSender has received
+	OldSites  []moldcast.OldSite // that Recording.AddOldSite has received
 }

@@ -15,7 +15,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
-	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 )
@@ -74,7 +73,6 @@ func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 		cfg.Offline = true
 		cfg.KeepOpen = true
 		cfg.Gap.Budget = gap.Forever
-		cfg.Refused = func(r merge.Recording, p *merge.Packet) { r.(*take).logf("refused %v", p.Range()) }
 	}
 	var name string
 	d.MaybeScanArgs(t, "feed", &name)

@@ -108,16 +108,6 @@ type server struct {
 
 func newWorld(t testing.TB, cfg arbiter.Config, seed uint64) *world {
 	w := &world{t: t, cfg: cfg, random: envtest.Rand(seed, 1), now: 1, servers: make([]server, len(cfg.Gap.Sources))}
-	w.cfg.Unchecked = func(r merge.Recording, d moldcast.Doubt) { r.(*take).addJoin(d) }
-	if !cfg.Offline {
-		w.cfg.OldSite = func(r merge.Recording, site moldcast.OldSite) {
-			if t := r.(*take); !slices.Contains(t.oldSites, site) {
-				t.oldSites = append(t.oldSites, site)
-			}
-		}
-		w.cfg.Sent = func(r merge.Recording, addr netip.Addr) { r.(*take).senders = append(r.(*take).senders, addr) }
-	}
-	w.cfg.Proved = func(r merge.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) }
 	w.events = btree.NewG(8, func(a, b event) bool { return a.at < b.at || a.at == b.at && a.serial < b.serial })
 	w.start()
 	return w
@@ -373,8 +363,8 @@ type piece struct {
 	time moldcast.Stamp
 }
 
-// addJoin merges conflicts, as the archive does.
-func (t *take) addJoin(d moldcast.Doubt) {
+// OpenJoin merges conflicts, as the archive does.
+func (t *take) OpenJoin(d moldcast.Doubt) {
 	for i, old := range t.joins {
 		if old == d || old.Reason == moldcast.Conflict && d.Reason == moldcast.Conflict {
 			t.joins[i].Range = Range{First: min(old.Range.First, d.Range.First), Next: max(old.Range.Next, d.Range.Next)}
@@ -384,9 +374,28 @@ func (t *take) addJoin(d moldcast.Doubt) {
 	t.joins = append(t.joins, d)
 }
 
-func (t *take) endJoin(d moldcast.Doubt) {
+func (t *take) EndJoin(d moldcast.Doubt) {
 	t.logf("proved %v", d)
 	t.joins = slices.DeleteFunc(t.joins, func(open moldcast.Doubt) bool { return open == d })
+}
+
+// AddSender, AddOldSite and Refuse differ between a capture and an import, as in the program.
+func (t *take) AddSender(addr netip.Addr) {
+	if !t.cfg.Offline {
+		t.senders = append(t.senders, addr)
+	}
+}
+
+func (t *take) AddOldSite(site moldcast.OldSite) {
+	if !t.cfg.Offline && !slices.Contains(t.oldSites, site) {
+		t.oldSites = append(t.oldSites, site)
+	}
+}
+
+func (t *take) Refuse(p *merge.Packet) {
+	if t.cfg.Offline {
+		t.logf("refused %v", p.Range())
+	}
 }
 
 func (t *take) Append(p moldcast.Piece) (stored int, err error) {

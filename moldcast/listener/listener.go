@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -92,22 +93,9 @@ func New(cfg receiver.Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err 
 	}
 	cfg.Arbiter.Gap.OldestFirst = !d.Unordered
 	cfg.Arbiter.KeepOpen = true
-	cfg.Arbiter.Unchecked = func(r merge.Recording, d moldcast.Doubt) {
-		if d.Reason != moldcast.Source { // Each long repair has such a join for a moment.
-			l.cfg.Log.Warn("these messages may not continue the others, because the sender may have restarted; a repair can show that they do", "join", d)
-		}
-		l.countDoubt(r, 1)
-	}
-	cfg.Arbiter.Proved = func(r merge.Recording, _ moldcast.Doubt) { l.countDoubt(r, -1) }
 	l.cfg = cfg
 	l.Receiver, err = receiver.New(cfg, inbox, l)
 	return l, err
-}
-
-func (l *Listener) countDoubt(r merge.Recording, sign int) {
-	if r == l.take {
-		l.doubts += sign
-	}
 }
 
 // Run delivers until the session has ended or ctx is done. It fails if the
@@ -396,6 +384,26 @@ func (d *delivered) Lose(r moldcast.Range, _ moldcast.HoleReason) {
 	d.warn.Do(func() { d.listener.cfg.Log.Warn("messages are lost", "range", r, "messages", r.Len()) })
 	d.advance(r)
 }
+
+func (d *delivered) OpenJoin(join moldcast.Doubt) {
+	if join.Reason != moldcast.Source { // Each long repair has such a join for a moment.
+		d.listener.cfg.Log.Warn("these messages may not continue the others, because the sender may have restarted; a repair can show that they do", "join", join)
+	}
+	d.countDoubt(1)
+}
+
+func (d *delivered) EndJoin(moldcast.Doubt) { d.countDoubt(-1) }
+
+func (d *delivered) countDoubt(sign int) {
+	if d == d.listener.take {
+		d.listener.doubts += sign
+	}
+}
+
+// A listener does not continue after a restart, so it needs no history.
+func (*delivered) AddSender(netip.Addr)        {}
+func (*delivered) AddOldSite(moldcast.OldSite) {}
+func (*delivered) Refuse(*merge.Packet)        {}
 
 func (d *delivered) SetCurrent(current bool) {
 	if l := d.listener; !current && d == l.take && (d.end == 0 || d.next < d.end) {

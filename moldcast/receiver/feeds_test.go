@@ -42,6 +42,7 @@ type discarder struct {
 func (*discarder) Load(arbiter.ID) ([]arbiter.Stored, error)          { return nil, nil }
 func (*discarder) Create(arbiter.ID, string) (merge.Recording, error) { return new(discarder), nil }
 func (*discarder) Start(moldcast.Seq)                                 {}
+func (*discarder) AddSender(netip.Addr)                               {}
 func (*discarder) SetCurrent(bool)                                    {}
 
 func (*discarder) Compare(moldcast.Seq, moldcast.Messages) merge.Match { return merge.Same }

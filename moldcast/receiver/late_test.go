@@ -78,6 +78,11 @@ func (t *take) Lose(r moldcast.Range, _ moldcast.HoleReason) { t.lost.Add(r) }
 func (*take) Room(moldcast.Seq) bool                         { return true }
 func (*take) Mark(moldcast.Mark)                             {}
 func (*take) Withdraw()                                      {}
+func (*take) OpenJoin(moldcast.Doubt)                        {}
+func (*take) EndJoin(moldcast.Doubt)                         {}
+func (*take) AddSender(netip.Addr)                           {}
+func (*take) AddOldSite(moldcast.OldSite)                    {}
+func (*take) Refuse(*merge.Packet)                           {}
 func (*take) SetCurrent(bool)                                {}
 func (*take) Close(_, _ *merge.Take)                         {}
 

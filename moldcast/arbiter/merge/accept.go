@@ -126,10 +126,10 @@ func (t *Take) Dispute(snd *Sender, p *Packet) {
 	}
 }
 
-// Refuse reports a packet of a file that contradicts t.
+// Refuse reports a packet that contradicts t.
 func (t *Take) Refuse(p *Packet) {
-	if report := t.channel.Refused; report != nil && p.Kind == moldcast.Data {
-		report(t.Recording, p)
+	if p.Kind == moldcast.Data {
+		t.Recording.Refuse(p)
 	}
 }
 

@@ -1,7 +1,6 @@
 package merge
 
 import (
-	"net/netip"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -26,11 +25,6 @@ type Channel struct {
 	Limits    Limits
 
 	NamesSessions bool // Only sessions with given names are recorded.
-
-	Refused           func(Recording, *Packet)
-	Sent              func(Recording, netip.Addr)
-	OldSite           func(Recording, moldcast.OldSite)
-	Unchecked, Proved func(Recording, moldcast.Doubt)
 
 	Now      moldcast.Instant // of the call in progress
 	Counters *Counters

@@ -128,8 +128,8 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	ch := t.channel
 	site := moldcast.OldSite{Addr: snd.Addr, Next: p.First}
 	isStale := p.First != t.Head && (snd.Report.Outvoted || t.HasOvertaken(snd) || slices.Contains(t.OldSites, site))
-	if isStale && ch.OldSite != nil {
-		ch.OldSite(t.Recording, site)
+	if isStale {
+		t.Recording.AddOldSite(site)
 	}
 	isLow := p.First < t.Head && time.Duration(p.Stamp-t.HeadStamp) > joins.MaxDelay
 	// An old site is harmless only while the new one is received.

@@ -25,7 +25,7 @@ type Packet struct {
 
 // Origin is what a file says about a packet. In an import, every packet has one.
 type Origin struct {
-	Pos, Frame int64 // are only passed to Channel.Refused
+	Pos, Frame int64 // are only passed to Recording.Refuse
 	Untimed    bool  // the file has no times, so Packet.Stamp does not show an order
 
 	// These are stored with the messages.

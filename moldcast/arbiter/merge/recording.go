@@ -2,6 +2,7 @@ package merge
 
 import (
 	"cmp"
+	"net/netip"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -33,6 +34,22 @@ type Recording interface {
 
 	// Lose records that a range is lost. Its messages may still arrive.
 	Lose(r moldcast.Range, reason moldcast.HoleReason)
+
+	// OpenJoin records a join before the messages behind it are appended.
+	OpenJoin(d moldcast.Doubt)
+
+	// EndJoin receives the same reason and range when that join is proved.
+	EndJoin(d moldcast.Doubt)
+
+	// AddSender receives each address that sends the take on a line, at least once.
+	// The address is zero in a raw feed.
+	AddSender(addr netip.Addr)
+
+	// AddOldSite receives the ignored heartbeats and ends of an address that the feed has left.
+	AddOldSite(site moldcast.OldSite)
+
+	// Refuse receives a packet with messages that contradicts the take.
+	Refuse(p *Packet)
 
 	// SetCurrent says whether the take answers for its session name.
 	SetCurrent(current bool)

@@ -90,14 +90,13 @@ func (t *Take) UsesOtherLine(line int) bool {
 	return slices.ContainsFunc(t.senders, func(o *Sender) bool { return o.Line != line && t.FollowedBy(o) })
 }
 
-// reportAddress calls Channel.Sent for the first packet that snd delivers to t. While the head is
+// reportAddress records the address with the first packet that snd delivers to t. While the head is
 // in doubt, a heartbeat is not enough, so that a restart of this node finds that doubt again.
 func (t *Take) reportAddress(snd *Sender, p *Packet) {
-	report := t.channel.Sent
 	counts := p.Kind == moldcast.Data || p.First == t.Head && t.Unsure != t.Head
-	if snd.reportedTo != t && counts && report != nil {
+	if snd.reportedTo != t && counts {
 		snd.reportedTo = t
-		report(t.Recording, p.Sender.Addr())
+		t.Recording.AddSender(p.Sender.Addr())
 	}
 }
 

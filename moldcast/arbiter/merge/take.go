@@ -144,17 +144,16 @@ func (t *Take) Forget(floor moldcast.Seq) {
 
 // reportJoin passes a new or ended join on.
 func (t *Take) reportJoin(d moldcast.Doubt) {
-	report := t.channel.Unchecked
 	if d.State == moldcast.Proved {
 		t.repairs.JoinEnded(d.Range)
 		d.State = moldcast.Open
-		report = t.channel.Proved
-	} else if d.Reason != moldcast.Conflict || t.Joins.Conflicts().Empty() {
+		t.Recording.EndJoin(d)
+		return
+	}
+	if d.Reason != moldcast.Conflict || t.Joins.Conflicts().Empty() {
 		t.channel.Counters.UncheckedJoins++
 	}
-	if report != nil {
-		report(t.Recording, d)
-	}
+	t.Recording.OpenJoin(d)
 }
 
 // Distrust makes each source repeat a stored message again, because the sender may have restarted.
