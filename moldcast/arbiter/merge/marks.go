@@ -157,7 +157,11 @@ func (t *Take) mayBeStandby(snd *Sender) bool {
 // Outvote notes that snd is an old site of t, which may be nil.
 func (t *Take) Outvote(snd *Sender) {
 	snd.Report.Outvoted = true
-	if t != nil && !t.mayBeStandby(snd) {
+	if t == nil {
+		return
+	}
+	t.Recording.AddOldSite(moldcast.OldSite{Addr: snd.Addr, Next: snd.Report.next})
+	if !t.mayBeStandby(snd) {
 		snd.Denies = 0
 	}
 }
