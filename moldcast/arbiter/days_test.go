@@ -362,6 +362,9 @@ var daysWithASign = map[string]func(*venue){
 		v.next -= lacking
 		clear(v.servers)
 		heartbeats := oneOf(v.world, 1, 2, 5)
+		if len(v.cut) == 2 && v.host != 1 && v.lags[0] == v.lags[1] { // Only one line shows the sign.
+			v.cut[v.random.IntN(2)] = v.random.IntN(2) == 0
+		}
 		v.repeat(moldcast.Heartbeat, heartbeats)
 		if heartbeats == 5 {
 			v.outlastLag()
