@@ -178,7 +178,7 @@ func (f *repairer) resenderOf(p *merge.Packet) *resender {
 func (f *repairer) disputeResent(by *resender, p *merge.Packet) {
 	f.channel.Counters.Packets++
 	f.channel.Counters.Conflicts += uint64(p.Msgs.Len())
-	f.take.Refuse(p)
+	f.take.Recording.Refuse(p)
 	by.differs = true
 	by.equal = 0
 	if !by.filled.Empty() {
@@ -225,7 +225,7 @@ func (s *Filler) StoreAnswers(force bool) {
 		case t == nil || t.First == 0 || t.Apart(p) >= joins.NewDay:
 			s.router.Route(p)
 		case t.Compare(p) == merge.Different || t.Ended && t.EndsBefore(p):
-			t.Refuse(p)
+			t.Recording.Refuse(p)
 		default:
 			s.of(t).noteAnswerOfFile(p)
 			piece := p.Piece()

@@ -113,7 +113,7 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 // messages of a standby, which are stored.
 func (t *Take) Dispute(snd *Sender, p *Packet) {
 	snd.Conflicts++
-	t.Refuse(p)
+	t.Recording.Refuse(p)
 	t.Links.NoteConflict(&snd.Joins, p.Range())
 	t.channel.Counters.Packets++
 	t.channel.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.Head}).Len()
@@ -123,13 +123,6 @@ func (t *Take) Dispute(snd *Sender, p *Packet) {
 		t.Joins.Open(moldcast.Conflict, t.Links.JoinAt(t.Head))
 		t.Store(rest, gap.Live)
 		t.Links.ContinueAt(p.Range().Next, p.Stamp)
-	}
-}
-
-// Refuse reports a packet that contradicts t.
-func (t *Take) Refuse(p *Packet) {
-	if p.Kind == moldcast.Data {
-		t.Recording.Refuse(p)
 	}
 }
 

@@ -29,6 +29,7 @@
 //   - It contradicts an earlier packet of its line for two heartbeat intervals, and nobody continues the take.
 //   - It withdraws its own claim. One heartbeat is enough for that.
 //
-// The same join opens if another address continues the take after three silent intervals.
+// The same join opens if another address continues the take after three silent intervals,
+// or after such a heartbeat of a standby on another line.
 // Package joins has the other joins between packets, and says how they end.
 package merge

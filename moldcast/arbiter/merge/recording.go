@@ -48,7 +48,7 @@ type Recording interface {
 	// AddOldSite receives the ignored heartbeats and ends of an address that the feed has left.
 	AddOldSite(site moldcast.OldSite)
 
-	// Refuse receives a packet with messages that contradicts the take.
+	// Refuse receives a packet that contradicts the take.
 	Refuse(p *Packet)
 
 	// SetCurrent says whether the take answers for its session name.

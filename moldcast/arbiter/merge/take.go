@@ -31,7 +31,7 @@ type Take struct {
 
 	Joins   *joins.Table
 	Links   *joins.Lines
-	Unsure  moldcast.Seq   // the head at which another address has taken over after a silence, or 0
+	Unsure  moldcast.Seq   // the head at which another address has taken over after a silence or a denial, or 0
 	Sources []joins.Source // one for each source of repairs
 
 	Sender   *Sender    // receives the requests of --rerequest source:PORT; may be nil

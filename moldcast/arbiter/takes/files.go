@@ -64,7 +64,7 @@ func (s *Router) salvage(snd *sender) {
 		if p.First == 0 || p.match == merge.Same || r.different == 0 && !t.EndsBefore(&p.Packet) {
 			s.accept(t, stray, &p.Packet)
 		} else {
-			t.Refuse(&p.Packet)
+			t.Recording.Refuse(&p.Packet)
 		}
 	}
 }
