@@ -139,6 +139,9 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	}
 	snd.Denies = t.Head
 	if t.contradictsLine(snd, p) {
+		if !snd.HasSent {
+			t.Denied = t.Head
+		}
 		snd.Joins.Interrupt()
 		if !isStale && t.isStandingDenial(snd, p) {
 			snd.Report.doubted = true // The join is stored now, so that a restart of this node cannot forget it.
@@ -163,6 +166,7 @@ func (t *Take) Outvote(snd *Sender) {
 	t.Recording.AddOldSite(moldcast.OldSite{Addr: snd.Addr, Next: snd.Report.next})
 	if !t.mayBeStandby(snd) {
 		snd.Denies = 0
+		t.Denied = 0
 	}
 }
 

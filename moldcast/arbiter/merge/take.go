@@ -31,6 +31,7 @@ type Take struct {
 
 	Joins   *joins.Table
 	Links   *joins.Lines
+	Denied  moldcast.Seq   // the head at which a heartbeat or end has contradicted its own line, or 0
 	Unsure  moldcast.Seq   // the head at which another address has taken over after a silence or a denial, or 0
 	Sources []joins.Source // one for each source of repairs
 

@@ -172,6 +172,10 @@ func (r *run) changesAddressInSilence(stored []netip.Addr) bool {
 	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *merge.Sender) bool { return o.LastActive() > snd.LastActive() })
 }
 
+// followsDenial reports whether r is from a new address, after a heartbeat below the head. A standby
+// has another address on each line, and only one line may have delivered that heartbeat.
+func (r *run) followsDenial() bool { return r.newAddress && r.home.Denied == r.home.Head }
+
 // The conditions of judgeBack.
 
 // isSlowLine reports whether r is a new line that lags behind the others. A line cannot

@@ -152,7 +152,7 @@ func (s *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 // join adds the run of snd to its home.
 func (s *Router) join(snd *sender) {
 	r, t := snd.run, snd.run.home
-	mayBeOtherTake := r.changesAddressInSilence(s.storedSenders) || s.followsDenial(r)
+	mayBeOtherTake := r.changesAddressInSilence(s.storedSenders) || r.followsDenial()
 	if r.First <= t.Head && mayBeOtherTake { // A skip after a silence is a join anyway.
 		t.Unsure = t.Head
 	}
@@ -177,13 +177,6 @@ func (s *Router) join(snd *sender) {
 	}
 	snd.Active, t.Active = s.channel.Now, s.channel.Now
 	s.acceptAll(t, snd, packets)
-}
-
-// followsDenial reports whether r is from a new address, after a standby's heartbeat below the head.
-// A standby has another address on each line, and only one line may have delivered that heartbeat.
-func (s *Router) followsDenial(r *run) bool {
-	isDenyingStandby := func(o *sender) bool { return !o.HasSent && o.Denies == r.home.Head }
-	return r.newAddress && slices.ContainsFunc(s.senders, isDenyingStandby)
 }
 
 // reject discards the run of snd.
