@@ -131,6 +131,9 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	if isStale {
 		t.Recording.AddOldSite(site)
 	}
+	if p.First < snd.Reached { // Its messages before and after p may be of two takes.
+		snd.Joins.Interrupt()
+	}
 	isLow := p.First < t.Head && time.Duration(p.Stamp-t.HeadStamp) > joins.MaxDelay
 	// An old site is harmless only while the new one is received.
 	isHarmless := isStale && !t.mayBeStandby(snd) && ch.Now.Sub(t.Active) <= ch.Quiet()
@@ -142,7 +145,6 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 		if !snd.HasSent {
 			t.Denied = t.Head
 		}
-		snd.Joins.Interrupt()
 		if !isStale && t.isStandingDenial(snd, p) {
 			snd.Report.doubted = true // The join is stored now, so that a restart of this node cannot forget it.
 			t.Joins.Open(moldcast.Skipped, t.joinOfHead(t.End != 0))
