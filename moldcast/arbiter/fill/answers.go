@@ -179,15 +179,18 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 		shown.Range = shown.Span(part.Range)
 		shown.Declared = cmp.Or(first.Unchecked, part.Declared)
 	}
-	if ch.Gap.Sources[first.Source].IsBatch() {
+	isBatch := ch.Gap.Sources[first.Source].IsBatch()
+	if isBatch {
 		shown.Range = whole // Its answers arrive whole, so none continues another one.
 	}
 	if first.First < t.First && f.wanted.Contains(first.First) && !first.IsShared(ch) {
 		f.forClients = gap.Ration{}
 		t.ExtendDown(first.First, first.First, t.FirstStamp)
 	}
-	if match == merge.Unknown && !t.Gaps.Hole(whole.First).Range.Includes(whole) {
-		shown = joins.Shown{} // Its stored messages cannot be read any more.
+	// A batch without a stored message may consist of the answers to other customers.
+	isUnreadable := !t.Gaps.Hole(whole.First).Range.Includes(whole)
+	if match == merge.Unknown && (isBatch || isUnreadable) {
+		shown = joins.Shown{}
 	}
 	t.Gaps.Answered(ch.Now, first.Source, whole)
 	f.proofs.Answered(ch.Now, first.Source, whole)
