@@ -142,9 +142,7 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	}
 	snd.Denies = t.Head
 	if t.contradictsLine(snd, p) {
-		if !snd.HasSent {
-			t.Denied = t.Head
-		}
+		t.Denied = t.Head
 		if !isStale && t.isStandingDenial(snd, p) {
 			snd.Report.doubted = true // The join is stored now, so that a restart of this node cannot forget it.
 			t.Joins.Open(moldcast.Skipped, t.joinOfHead(t.End != 0))
