@@ -78,8 +78,11 @@ func (t *Take) settle() {
 
 // addBelow notes a range below the first packet of a line. A slower line may still deliver a short one.
 func (t *Take) addBelow(h moldcast.Hole) {
-	if len(t.patience) == 0 || h.Range.Empty() || h.Range.First == 0 || h.Range.Len() > MaxBack {
-		t.addOld(h)
+	if h.Range.Empty() || h.Range.First == 0 {
+		return
+	}
+	if len(t.patience) == 0 || h.Range.Len() > MaxBack {
+		t.Gaps.AddOld(t.channel.Now, h)
 		return
 	}
 	t.Gaps.Add(t.channel.Now, h, settleLines)

@@ -108,7 +108,7 @@ func (t *Take) Resume(h moldcast.Held, history History) {
 	stored.Add(moldcast.Range{First: h.First, Next: h.Head})
 	for _, hole := range h.Holes {
 		stored.Remove(hole.Range)
-		t.addOld(hole)
+		t.Gaps.AddOld(t.channel.Now, hole)
 	}
 	t.Lowest = stored.Bounds().First
 	t.Head = max(stored.Bounds().Next, h.Floor)
@@ -118,12 +118,6 @@ func (t *Take) Resume(h moldcast.Held, history History) {
 	}
 	for _, d := range h.WidenedJoins() {
 		t.Joins.Open(d.Reason, d.Range)
-	}
-}
-
-func (t *Take) addOld(h moldcast.Hole) {
-	if !h.Range.Empty() && h.Range.First != 0 {
-		t.Gaps.AddOld(t.channel.Now, h)
 	}
 }
 
