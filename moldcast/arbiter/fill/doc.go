@@ -21,6 +21,7 @@
 // If it is not believed, the newest stored message is requested as a check. A MoldUDP64 source that
 // holds none of our messages is believed after 100 ms, if the lines are live and show only one take.
 // A venue's answer to another customer is stored only if no answer to us is expected.
+// A venue's answer that repeats no stored message proves nothing.
 //
 // # Retransmissions on a line or in a file
 //
