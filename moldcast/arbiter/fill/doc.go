@@ -4,7 +4,7 @@
 //
 // Each take has two schedules of package gap. One requests missing messages, with their stored
 // neighbours. The other requests a proof: the part of a join that no answer has shown. A proof begins when
-// the join has no hole left. A take that is only loaded, or silent for a minute without an open gap,
+// the join has no hole left. A take that is only loaded, or silent for a minute without an open gap or proof,
 // requests nothing. A venue's own server is only asked about the newest take.
 //
 // # Answers

@@ -89,10 +89,11 @@ func (s *Filler) Poll(requests []Request) (_ []Request, next moldcast.Instant) {
 
 // Busy reports whether gaps wait for their repair, or joins for their proof.
 func (s *Filler) Busy() bool {
-	now := s.channel.Now
-	return slices.ContainsFunc(s.repairers, func(f *repairer) bool {
-		return f.take.Active != 0 && (f.take.Gaps.Busy(now) || f.proofs.Busy(now))
-	})
+	return slices.ContainsFunc(s.repairers, func(f *repairer) bool { return f.take.Active != 0 && f.isBusy() })
+}
+
+func (f *repairer) isBusy() bool {
+	return f.take.Gaps.Busy(f.channel.Now) || f.proofs.Busy(f.channel.Now)
 }
 
 // FirstWaiting returns the oldest answer of a file that waits for its take, or else such a resent packet, or nil.

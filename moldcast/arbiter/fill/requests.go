@@ -115,7 +115,7 @@ func (f *repairer) poll() moldcast.Instant {
 	t := f.take
 	ch := f.channel
 	// Requests stop after a long silence, because the sender may have reused the session name.
-	if t.Active == 0 || ch.Now.Sub(t.Active) > CloseAfter && !t.Gaps.Busy(ch.Now) {
+	if t.Active == 0 || ch.Now.Sub(t.Active) > CloseAfter && !f.isBusy() {
 		return moldcast.Never
 	}
 	if len(t.Sources) > 0 {
