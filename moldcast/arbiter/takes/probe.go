@@ -47,6 +47,9 @@ func (r probeResult) lacksHome() bool { return r.home == merge.Unknown && r.runA
 // probeSources returns how the sources of r compare with its home. It is Pending while
 // answers may still arrive.
 func (r *run) probeSources(final bool) merge.Match {
+	if !r.home.HasMessages() {
+		return merge.Unknown
+	}
 	p := &r.probe
 	r.updateProbe()
 	// The wait delays the repair of live gaps, but only if a source answers at all.
