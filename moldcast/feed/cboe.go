@@ -42,25 +42,15 @@ func (Cboe) Properties() Properties {
 // Parse implements Framing.
 func (Cboe) Parse(b []byte, p *Packet) error {
 	p.begin(b)
-	switch {
-	case len(b) < cboeHeader:
-		return errShort
-	case int(le.Uint16(b)) != len(b):
-		return errSize
+	if err := checkSize(b, cboeHeader); err != nil {
+		return err
 	}
 	p.Unit, p.First = uint32(b[3]), moldcast.Seq(le.Uint32(b[4:]))
-	switch last, rest, err := cboeMessages.read(b[cboeHeader:], int(b[2]), p); {
-	case err != nil:
+	last, err := cboeMessages.readAll(b[cboeHeader:], int(b[2]), p)
+	if last == nil {
 		return err
-	case len(rest) > 0:
-		return moldcast.ErrTrailing
-	case last == nil:
-		p.withoutMessages(moldcast.Heartbeat, p.First)
-	case p.First == 0:
-		p.withoutMessages(moldcast.Unsequenced, 0)
-	default:
-		p.Last = last[1] == cboeEndOfSession
 	}
+	p.Last = last[1] == cboeEndOfSession
 	return nil
 }
 

@@ -258,3 +258,32 @@ func splitTime(h moldcast.Header) (seconds, nanos uint32) {
 	excess := h.Flags >> excessShift
 	return uint32(h.Sent/1e9) - excess, uint32(h.Sent%1e9) + excess*1e9
 }
+
+// readAll reads count messages that must fill b. It returns the last one, or nil after an
+// error, for a heartbeat, and for a packet outside the sequence. p.First must be set.
+func (l layout) readAll(b []byte, count int, p *Packet) (last []byte, err error) {
+	last, rest, err := l.read(b, count, p)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(rest) > 0:
+		return nil, moldcast.ErrTrailing
+	case last == nil:
+		p.withoutMessages(moldcast.Heartbeat, p.First)
+	case p.First == 0:
+		p.withoutMessages(moldcast.Unsequenced, 0)
+		return nil, nil
+	}
+	return last, nil
+}
+
+// checkSize checks a datagram whose header has so many bytes, and begins with the size as u16 LE.
+func checkSize(b []byte, header int) error {
+	switch {
+	case len(b) < header:
+		return errShort
+	case int(le.Uint16(b)) != len(b):
+		return errSize
+	}
+	return nil
+}

@@ -54,11 +54,8 @@ func (NYSE) Properties() Properties {
 // Parse implements Framing.
 func (NYSE) Parse(b []byte, p *Packet) error {
 	p.begin(b)
-	switch {
-	case len(b) < nyseHeader:
-		return errShort
-	case int(le.Uint16(b)) != len(b):
-		return errSize
+	if err := checkSize(b, nyseHeader); err != nil {
+		return err
 	}
 	flag := b[2]
 	switch flag {
@@ -71,19 +68,12 @@ func (NYSE) Parse(b []byte, p *Packet) error {
 		}
 		p.Unavailable = flag == nyseUnavailable
 	}
-	switch last, rest, err := nyseMessages.read(b[nyseHeader:], int(b[3]), p); {
-	case err != nil:
+	last, err := nyseMessages.readAll(b[nyseHeader:], int(b[3]), p)
+	if last == nil {
 		return err
-	case len(rest) > 0:
-		return moldcast.ErrTrailing
-	case last == nil:
-		p.withoutMessages(moldcast.Heartbeat, p.First)
-	case p.First == 0:
-		p.withoutMessages(moldcast.Unsequenced, 0)
-	default:
-		p.Header = newHeader(uint32(flag), le.Uint32(b[8:]), le.Uint32(b[12:]))
-		p.Reset = (flag == nyseReset || flag == nyseFailover) && le.Uint16(b[nyseHeader+2:]) == nyseResetMessage
 	}
+	p.Header = newHeader(uint32(flag), le.Uint32(b[8:]), le.Uint32(b[12:]))
+	p.Reset = (flag == nyseReset || flag == nyseFailover) && le.Uint16(b[nyseHeader+2:]) == nyseResetMessage
 	return nil
 }
 
