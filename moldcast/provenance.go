@@ -21,3 +21,10 @@ type OldSite struct {
 	Addr netip.Addr `json:"addr"`
 	Next Seq        `json:"next"` // the number of that packet
 }
+
+// A Denial says that an address has sent a heartbeat or an End of Session below the stored messages.
+// That sender may be a standby that lacks them, and uses their numbers again.
+type Denial struct {
+	Addr netip.Addr `json:"addr"`
+	Head Seq        `json:"head"` // one past the highest stored message at that time
+}

@@ -430,6 +430,11 @@ func (r *Recording) AddOldSite(site moldcast.OldSite) {
 	r.update(func(l *ledger.Ledger) bool { return l.AddOldSite(site) })
 }
 
+// AddDenial records a denial, so that a later capture or import asks for a proof too.
+func (r *Recording) AddDenial(d moldcast.Denial) {
+	r.update(func(l *ledger.Ledger) bool { return l.AddDenial(d) })
+}
+
 // AddSender records an address that has sent messages. Only the first 16 are kept.
 func (r *Recording) AddSender(addr netip.Addr) {
 	r.update(func(l *ledger.Ledger) bool { return l.AddSender(addr) })

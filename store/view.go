@@ -191,6 +191,12 @@ func (v *View) OldSites() (sites []moldcast.OldSite) {
 	return sites
 }
 
+// Denials returns what Recording.AddDenial has recorded.
+func (v *View) Denials() (denials []moldcast.Denial) {
+	v.locked(func(h *holdings) { denials = slices.Clone(h.ledger.Denials) })
+	return denials
+}
+
 // Senders lists the first 16 addresses from which a capture has received messages.
 func (v *View) Senders() []netip.Addr {
 	v.mu.Lock()

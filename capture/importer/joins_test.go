@@ -126,6 +126,15 @@ func TestFileThatFillsAHoleLaterLeavesAJoin(t *testing.T) {
 	}
 }
 
+// The sender lacks the last message. One file ends with its heartbeats, and the next one lacks its first packet.
+func TestLowHeartbeatCountsInTheNextFile(t *testing.T) {
+	first := captureFile(t, "1.pcap", timeline(t, "A a1..1000, @1s, A beat 1000")...)
+	second := captureFile(t, "2.pcap", timeline(t, "@2s, A b1001..2000")...)
+	if joins := openJoins(t, importTwice(t, first, second)); joins != "1000..1001 (skipped)" {
+		t.Errorf("the joins are %q", joins)
+	}
+}
+
 // An export repeats both sides of each join with equal bytes, whoever has sent them.
 func TestOwnExportProvesNoJoin(t *testing.T) {
 	selects := envtest.Sampler(5)

@@ -112,7 +112,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		history.Pruned = held.Floor
 		held.Floor = 0 // Pruned messages reach Append, which counts them as duplicates.
 		t.ignoreOutliers(&held, &history)
-		stored = append(stored, arbiter.Stored{Recording: t, Session: ref.Session, Held: held, History: history})
+		stored = append(stored, arbiter.Stored{Recording: t, Session: ref.Session, Held: held, History: history, Denials: t.View().Denials()})
 	}
 	return stored, nil
 }

@@ -89,4 +89,5 @@ type Stored struct {
 	History   merge.History
 	Senders   []netip.Addr       // that Recording.AddSender has received
 	OldSites  []moldcast.OldSite // that Recording.AddOldSite has received
+	Denials   []moldcast.Denial  // that Recording.AddDenial has received
 }

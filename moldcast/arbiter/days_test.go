@@ -24,6 +24,7 @@ type venue struct {
 	lags         []time.Duration // of each line
 	cut          []bool          // for each line
 	hasEnd       bool            // the feed has an End of Session without a message
+	isRestless   bool            // the node may restart between a sign and the next message
 	story        []string
 }
 
@@ -149,6 +150,12 @@ func (v *venue) upgrade() {
 	v.note("the node restarts")
 	v.stop()
 	v.start()
+}
+
+func (v *venue) upgradeIfRestless() {
+	if v.isRestless && v.random.IntN(2) == 0 {
+		v.upgrade()
+	}
 }
 
 func (v *venue) setCut(cut bool) {
@@ -370,10 +377,12 @@ var daysWithASign = map[string]func(*venue){
 			v.outlastLag()
 			oneOf(v.world, v.upgrade, func() {})()
 		}
+		v.upgradeIfRestless()
 		v.setCut(true)
 		v.sendMessages(lacking)
 		v.setCut(false)
 		v.repeat(moldcast.Heartbeat, oneOf(v.world, 0, 0, 2))
+		v.upgradeIfRestless()
 		if !v.hasEnd || v.random.IntN(4) > 0 {
 			v.goOn()
 		}
@@ -390,6 +399,7 @@ var daysWithASign = map[string]func(*venue){
 		v.next--
 		clear(v.servers)
 		v.repeat(moldcast.Heartbeat, oneOf(v.world, 1, 2, 5))
+		v.upgradeIfRestless()
 		v.setCut(true)
 		v.sendMessages(1)
 		v.setCut(false)
@@ -436,6 +446,28 @@ func TestSignOfAnotherTakeNeedsAProofOrLeavesADoubt(t *testing.T) {
 				}
 				if isHonest := v.letter == 'a'; isHonest && len(v.servers) > 0 && !v.isBest(v.takes[0]) {
 					v.fail(seed)
+				}
+			}
+		})
+	}
+}
+
+// The node restarts after it has received the sign. A doubt or a second take is enough then.
+func TestRestartOfTheNodeDoesNotForgetASign(t *testing.T) {
+	t.Parallel()
+	for name, play := range daysWithASign {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(envtest.Scaled(2000, 40)) {
+				v := newVenue(t, seed)
+				v.isRestless = true
+				v.goOn()
+				play(v)
+				v.finish()
+				for _, take := range v.takes {
+					endsWrongly := take.end != 0 && (take.end != v.next || take.letters[v.letter] == nil)
+					if take.looksSound() && (take.isMixed() || endsWrongly) {
+						v.fail(seed)
+					}
 				}
 			}
 		})

@@ -143,7 +143,7 @@ func (s *session) resume(name moldcast.Session, stored []Stored) {
 	for _, st := range stored {
 		t := s.filler.NewTake(cmp.Or(st.Session, name), s.id.Unit, st.Recording)
 		t.Resume(st.Held, st.History)
-		t.OldSites = st.OldSites
+		t.Recall(st.OldSites, st.Denials)
 		loaded = append(loaded, t)
 		senders = st.Senders
 	}

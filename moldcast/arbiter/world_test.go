@@ -319,7 +319,7 @@ func (t *take) reopen() arbiter.Stored {
 	}
 	h.Joins = slices.Clone(t.joins)
 	t.closed = false
-	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h, Senders: t.senders, OldSites: t.oldSites}
+	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h, Senders: t.senders, OldSites: t.oldSites, Denials: t.denials}
 	if len(t.times) > 0 {
 		stored.History = merge.History{From: slices.Min(slices.Collect(maps.Values(t.times))), To: t.time, Holds: t.holds}
 	}
@@ -355,6 +355,7 @@ type take struct {
 	pieces          []piece
 	senders         []netip.Addr
 	oldSites        []moldcast.OldSite
+	denials         []moldcast.Denial
 	ringFrom        Seq // older messages were stored before the last start
 }
 
@@ -391,6 +392,8 @@ func (t *take) AddOldSite(site moldcast.OldSite) {
 		t.oldSites = append(t.oldSites, site)
 	}
 }
+
+func (t *take) AddDenial(d moldcast.Denial) { t.denials = append(t.denials, d) }
 
 func (t *take) Refuse(p *merge.Packet) {
 	if t.cfg.Offline {

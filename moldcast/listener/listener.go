@@ -403,6 +403,7 @@ func (d *delivered) countDoubt(sign int) {
 // A listener does not continue after a restart, so it needs no history.
 func (*delivered) AddSender(netip.Addr)        {}
 func (*delivered) AddOldSite(moldcast.OldSite) {}
+func (*delivered) AddDenial(moldcast.Denial)   {}
 func (*delivered) Refuse(*merge.Packet)        {}
 
 func (d *delivered) SetCurrent(current bool) {

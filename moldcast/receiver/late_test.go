@@ -81,6 +81,7 @@ func (*take) Withdraw()                                      {}
 func (*take) OpenJoin(moldcast.Doubt)                        {}
 func (*take) EndJoin(moldcast.Doubt)                         {}
 func (*take) AddSender(netip.Addr)                           {}
+func (*take) AddDenial(moldcast.Denial)                      {}
 func (*take) AddOldSite(moldcast.OldSite)                    {}
 func (*take) Refuse(*merge.Packet)                           {}
 func (*take) SetCurrent(bool)                                {}

@@ -23,7 +23,7 @@
 // An old site is an address that repeats its number while another address on its line sends messages.
 // Its heartbeats and ends are ignored, also after a restart. An empty take that it has begun begins anew.
 //
-// Any other heartbeat or end below the head shows that its sender lacks messages.
+// Any other heartbeat or end below the head shows that its sender lacks messages. A restart does not forget that.
 // The take then gets a join with the reason skipped at its head, in each of these cases:
 //   - That sender continues or ends the take, and has not repeated a stored message.
 //   - It contradicts an earlier packet of its line for two heartbeat intervals, and nobody continues the take.

@@ -136,19 +136,32 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	}
 	isLow := p.First < t.Head && time.Duration(p.Stamp-t.HeadStamp) > joins.MaxDelay
 	// An old site is harmless only while the new one is received.
-	isHarmless := isStale && !t.mayBeStandby(snd) && ch.Now.Sub(t.Active) <= ch.Quiet()
+	isOldSite := isStale && !t.mayBeStandby(snd)
+	isHarmless := isOldSite && ch.Now.Sub(t.Active) <= ch.Quiet()
 	if !isLow || isHarmless {
 		return !isStale
 	}
 	snd.Denies = t.Head
 	if t.contradictsLine(snd, p) {
 		t.Denied = t.Head
+		if !isOldSite && !t.Ended { // The next day's heartbeats must not change a finished recording.
+			t.Recording.AddDenial(moldcast.Denial{Addr: snd.Addr, Head: t.Head})
+		}
 		if !isStale && t.isStandingDenial(snd, p) {
-			snd.Report.doubted = true // The join is stored now, so that a restart of this node cannot forget it.
+			snd.Report.doubted = true // No message may follow, so the join cannot wait for one.
 			t.Joins.Open(moldcast.Skipped, t.joinOfHead(t.End != 0))
 		}
 	}
 	return !isStale
+}
+
+// Recall sets what an earlier process has learned from heartbeats and ends.
+func (t *Take) Recall(sites []moldcast.OldSite, denials []moldcast.Denial) {
+	t.OldSites = sites
+	t.denials = denials
+	for _, d := range denials {
+		t.Denied = max(t.Denied, d.Head)
+	}
 }
 
 // mayBeStandby reports whether snd has never sent messages, and lacks so few that their packets may be lost by chance.

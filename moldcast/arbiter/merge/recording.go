@@ -48,6 +48,9 @@ type Recording interface {
 	// AddOldSite receives the ignored heartbeats and ends of an address that the feed has left.
 	AddOldSite(site moldcast.OldSite)
 
+	// AddDenial receives each heartbeat or end that puts the highest message in doubt.
+	AddDenial(d moldcast.Denial)
+
 	// Refuse receives a packet that contradicts the take.
 	Refuse(p *Packet)
 

@@ -43,6 +43,9 @@ func (snd *Sender) Follow(at Position) {
 	snd.Position = at
 	if t := at.Take; !slices.Contains(t.senders, snd) {
 		t.senders = append(t.senders, snd)
+		if slices.Contains(t.denials, moldcast.Denial{Addr: snd.Addr, Head: t.Head}) {
+			snd.Denies = t.Head
+		}
 	}
 }
 

@@ -28,6 +28,7 @@ type Take struct {
 	claim claim
 
 	OldSites []moldcast.OldSite // that an earlier process has found
+	denials  []moldcast.Denial  // that an earlier process has received
 
 	Joins   *joins.Table
 	Links   *joins.Lines

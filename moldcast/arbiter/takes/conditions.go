@@ -167,14 +167,20 @@ func (r *run) changesAddressInSilence(stored []netip.Addr) bool {
 		return false
 	}
 	if t.Active == 0 {
-		return len(stored) > 0 && !slices.Contains(stored, snd.Addr)
+		return r.isUnlisted(stored)
 	}
 	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *merge.Sender) bool { return o.LastActive() > snd.LastActive() })
 }
 
-// followsDenial reports whether r is from a new address, after a heartbeat below the head. A standby
-// has another address on each line, and only one line may have delivered that heartbeat.
-func (r *run) followsDenial() bool { return r.newAddress && r.home.Denied == r.home.Head }
+// isUnlisted reports whether the stored take lists its senders, and the address of r has never sent messages.
+func (r *run) isUnlisted(stored []netip.Addr) bool { return len(stored) > 0 && !r.sender.HasSent }
+
+// followsDenial reports whether r is from a new address, after a heartbeat below the head.
+// A standby has another address on each line, and only one line may have delivered that heartbeat.
+func (r *run) followsDenial(stored []netip.Addr) bool {
+	isNew := r.newAddress || r.isUnlisted(stored)
+	return isNew && r.home.Denied == r.home.Head
+}
 
 // The conditions of judgeBack.
 

@@ -152,7 +152,7 @@ func (s *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 // join adds the run of snd to its home.
 func (s *Router) join(snd *sender) {
 	r, t := snd.run, snd.run.home
-	mayBeOtherTake := r.changesAddressInSilence(s.storedSenders) || r.followsDenial()
+	mayBeOtherTake := r.changesAddressInSilence(s.storedSenders) || r.followsDenial(s.storedSenders)
 	if r.First <= t.Head && mayBeOtherTake { // A skip after a silence is a join anyway.
 		t.Unsure = t.Head
 	}

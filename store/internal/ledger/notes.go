@@ -78,6 +78,7 @@ type Facts struct {
 
 	Senders    []netip.Addr        `json:"senders,omitempty"`   // see AddSender
 	OldSites   []moldcast.OldSite  `json:"old_sites,omitempty"` // see AddOldSite
+	Denials    []moldcast.Denial   `json:"denials,omitempty"`   // see AddDenial
 	Provenance moldcast.Provenance `json:"provenance,omitzero"`
 }
 
@@ -91,6 +92,23 @@ func (f *Facts) AddSender(addr netip.Addr) bool {
 
 // AddOldSite adds an old site, and reports whether it is new. Only the first 16 are kept.
 func (f *Facts) AddOldSite(site moldcast.OldSite) bool { return addBounded(&f.OldSites, site) }
+
+// AddDenial adds a denial, and reports whether it is new. It removes those of a lower head,
+// because later messages have settled them.
+func (f *Facts) AddDenial(d moldcast.Denial) bool {
+	if slices.Contains(f.Denials, d) { // A repeated heartbeat must not allocate.
+		return false
+	}
+	isSettled := func(o moldcast.Denial) bool { return o.Head < d.Head }
+	f.Denials = slices.DeleteFunc(slices.Clone(f.Denials), isSettled) // A copy of the facts may share the list.
+	return addBounded(&f.Denials, d)
+}
+
+func addEach[T any](list []T, add func(T) bool) {
+	for _, v := range list {
+		add(v)
+	}
+}
 
 func addBounded[T comparable](list *[]T, v T) bool {
 	isNew := len(*list) < maxSenders && !slices.Contains(*list, v)
@@ -112,12 +130,9 @@ func (f *Facts) Join(o Facts) {
 	f.Feed = cmp.Or(f.Feed, o.Feed)
 	f.Provenance = cmp.Or(f.Provenance, o.Provenance)
 	f.NotCurrent = f.NotCurrent || o.NotCurrent
-	for _, addr := range o.Senders {
-		f.AddSender(addr)
-	}
-	for _, site := range o.OldSites {
-		f.AddOldSite(site)
-	}
+	addEach(o.Senders, f.AddSender)
+	addEach(o.OldSites, f.AddOldSite)
+	addEach(o.Denials, f.AddDenial)
 	if f.Groups == nil {
 		f.Groups = o.Groups
 	}
