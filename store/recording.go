@@ -425,7 +425,7 @@ func (r *Recording) SetCurrent(current bool) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.NotCurrent, !current) })
 }
 
-// AddOldSite records an old site, so that a later capture ignores it too. Only the first 16 are kept.
+// AddOldSite records an old site, so that a later capture or import ignores it too. Only the first 16 are kept.
 func (r *Recording) AddOldSite(site moldcast.OldSite) {
 	r.update(func(l *ledger.Ledger) bool { return l.AddOldSite(site) })
 }

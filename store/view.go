@@ -197,7 +197,7 @@ func (v *View) Denials() (denials []moldcast.Denial) {
 	return denials
 }
 
-// Senders lists the first 16 addresses from which a capture has received messages.
+// Senders lists the first 16 addresses that have sent the messages.
 func (v *View) Senders() []netip.Addr {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/capture"
@@ -112,7 +111,11 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		history.Pruned = held.Floor
 		held.Floor = 0 // Pruned messages reach Append, which counts them as duplicates.
 		t.ignoreOutliers(&held, &history)
-		stored = append(stored, arbiter.Stored{Recording: t, Session: ref.Session, Held: held, History: history, Denials: t.View().Denials()})
+		v := t.View()
+		stored = append(stored, arbiter.Stored{
+			Recording: t, Session: ref.Session, Held: held, History: history,
+			Senders: v.Senders(), OldSites: v.OldSites(), Denials: v.Denials(),
+		})
 	}
 	return stored, nil
 }
@@ -334,12 +337,6 @@ func (t *take) Room(moldcast.Seq) bool { return true }
 
 // Lose does nothing, because a later file may hold the range.
 func (t *take) Lose(moldcast.Range, moldcast.HoleReason) {}
-
-// AddSender does nothing, because the addresses in a file may be those of a replay or an export.
-func (t *take) AddSender(netip.Addr) {}
-
-// AddOldSite does nothing for the same reason.
-func (t *take) AddOldSite(moldcast.OldSite) {}
 
 // SetCurrent does nothing, because importing an old file again must not make its
 // take the current one. Close decides about new takes.

@@ -217,11 +217,6 @@ var ordinaryDays = map[string]func(*venue){
 			v.goOn()
 			oneOf(v.world, v.upgrade, v.goOn, func() {})()
 			v.goOn()
-			if v.cfg.Offline { // The next file does not know this site, which would look like a standby just below the head.
-				for range 5 {
-					v.sendMessages(Seq(v.size))
-				}
-			}
 			v.repeat(moldcast.Heartbeat, 2) // Only that shows a restarted node which site is the old one.
 		}
 	},
@@ -418,9 +413,7 @@ var daysWithASign = map[string]func(*venue){
 	},
 	"another address continues after a silence": func(v *venue) {
 		v.wait(oneOf[time.Duration](v.world, 4, 30)*v.interval() + slices.Max(v.lags))
-		if !v.cfg.Offline { // An import stores no addresses.
-			oneOf(v.world, v.upgrade, func() {})()
-		}
+		oneOf(v.world, v.upgrade, func() {})()
 		v.host++
 		v.letter++
 		v.serve()

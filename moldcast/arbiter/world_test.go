@@ -380,15 +380,10 @@ func (t *take) EndJoin(d moldcast.Doubt) {
 	t.joins = slices.DeleteFunc(t.joins, func(open moldcast.Doubt) bool { return open == d })
 }
 
-// AddSender, AddOldSite and Refuse differ between a capture and an import, as in the program.
-func (t *take) AddSender(addr netip.Addr) {
-	if !t.cfg.Offline {
-		t.senders = append(t.senders, addr)
-	}
-}
+func (t *take) AddSender(addr netip.Addr) { t.senders = append(t.senders, addr) }
 
 func (t *take) AddOldSite(site moldcast.OldSite) {
-	if !t.cfg.Offline && !slices.Contains(t.oldSites, site) {
+	if !slices.Contains(t.oldSites, site) {
 		t.oldSites = append(t.oldSites, site)
 	}
 }
