@@ -106,7 +106,9 @@ func (f *repairer) request(req Request, snd *merge.Sender) {
 	req.repairer = f
 	req.Stored, _ = t.Recording.(Sampler)
 	req.From, req.To = cmp.Or(t.FirstStamp, t.LastStamp), t.LastStamp
-	t.Sources[req.Source].Requested(req.First)
+	for _, receiver := range f.router.Takes { // An answer does not say for which take it is meant.
+		receiver.Sources[req.Source].Requested(req.First)
+	}
 	*f.requests = append(*f.requests, req)
 }
 
