@@ -196,6 +196,24 @@ func (v *venue) fail(seed uint64) {
 	v.t.Errorf("seed %d: %s\n%s", seed, v.story, v.summary())
 }
 
+const restless = true // see venue.isRestless
+
+// playDays plays each day with many seeds, and checks the result.
+func playDays(t *testing.T, days map[string]func(*venue), isRestless bool, check func(v *venue, seed uint64)) {
+	for name, play := range days {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(envtest.Scaled(2000, 40)) {
+				v := newVenue(t, seed)
+				v.isRestless = isRestless
+				v.goOn()
+				play(v)
+				v.finish()
+				check(v, seed)
+			}
+		})
+	}
+}
+
 var ordinaryDays = map[string]func(*venue){
 	"a failover and back": func(v *venue) {
 		for range 1 + v.random.IntN(3) {
@@ -321,20 +339,12 @@ func TestAnOldSiteThatComesFirstLeavesNothing(t *testing.T) {
 
 func TestDayOnWhichEveryMessageArrivesIsOneTakeWithoutADoubt(t *testing.T) {
 	t.Parallel()
-	for name, play := range ordinaryDays {
-		t.Run(name, func(t *testing.T) {
-			for seed := range uint64(envtest.Scaled(2000, 40)) {
-				v := newVenue(t, seed)
-				v.goOn()
-				play(v)
-				v.finish()
-				v.takes = slices.DeleteFunc(v.takes, (*take).isOfTestSender)
-				if len(v.takes) != 1 || !v.isBest(v.takes[0]) {
-					v.fail(seed)
-				}
-			}
-		})
-	}
+	playDays(t, ordinaryDays, !restless, func(v *venue, seed uint64) {
+		v.takes = slices.DeleteFunc(v.takes, (*take).isOfTestSender)
+		if len(v.takes) != 1 || !v.isBest(v.takes[0]) {
+			v.fail(seed)
+		}
+	})
 }
 
 var daysWithASign = map[string]func(*venue){
@@ -425,44 +435,27 @@ var daysWithASign = map[string]func(*venue){
 // A take without a hole or a doubt has the messages of one sender, and ends only where that has ended.
 func TestSignOfAnotherTakeNeedsAProofOrLeavesADoubt(t *testing.T) {
 	t.Parallel()
-	for name, play := range daysWithASign {
-		t.Run(name, func(t *testing.T) {
-			for seed := range uint64(envtest.Scaled(2000, 40)) {
-				v := newVenue(t, seed)
-				v.goOn()
-				play(v)
-				v.finish()
-				for _, take := range v.takes {
-					if take.looksSound() && (take.isMixed() || take.end != 0 && !v.isBest(take)) {
-						v.fail(seed)
-					}
-				}
-				if isHonest := v.letter == 'a'; isHonest && len(v.servers) > 0 && !v.isBest(v.takes[0]) {
-					v.fail(seed)
-				}
+	playDays(t, daysWithASign, !restless, func(v *venue, seed uint64) {
+		for _, take := range v.takes {
+			if take.looksSound() && (take.isMixed() || take.end != 0 && !v.isBest(take)) {
+				v.fail(seed)
 			}
-		})
-	}
+		}
+		if isHonest := v.letter == 'a'; isHonest && len(v.servers) > 0 && !v.isBest(v.takes[0]) {
+			v.fail(seed)
+		}
+	})
 }
 
 // The node restarts after it has received the sign. A doubt or a second take is enough then.
 func TestRestartOfTheNodeDoesNotForgetASign(t *testing.T) {
 	t.Parallel()
-	for name, play := range daysWithASign {
-		t.Run(name, func(t *testing.T) {
-			for seed := range uint64(envtest.Scaled(2000, 40)) {
-				v := newVenue(t, seed)
-				v.isRestless = true
-				v.goOn()
-				play(v)
-				v.finish()
-				for _, take := range v.takes {
-					endsWrongly := take.end != 0 && (take.end != v.next || take.letters[v.letter] == nil)
-					if take.looksSound() && (take.isMixed() || endsWrongly) {
-						v.fail(seed)
-					}
-				}
+	playDays(t, daysWithASign, restless, func(v *venue, seed uint64) {
+		for _, take := range v.takes {
+			endsWrongly := take.end != 0 && (take.end != v.next || take.letters[v.letter] == nil)
+			if take.looksSound() && (take.isMixed() || endsWrongly) {
+				v.fail(seed)
 			}
-		})
-	}
+		}
+	})
 }
