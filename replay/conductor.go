@@ -37,19 +37,25 @@ type conductor struct {
 	steps   steps
 	settled chan struct{} // closed when the steps are done; nil if nobody waits
 
+	announced moldcast.Stamp // the end of the last long pause
+	offset    moldcast.Stamp // the schedule is this much ahead of the recorded times
+	firstTime moldcast.Stamp // recorded time of the first packet
+
+	tally
+}
+
+// A tally is what the conductor counts for its report and its status.
+type tally struct {
 	rep                 Report
 	recorder            recorder
 	holesMet            int
-	announced           moldcast.Stamp // the end of the last long pause
-	offset              moldcast.Stamp // the schedule is this much ahead of the recorded times
-	passed, total       float64        // sequence numbers of all streams in this loop
-	firstTime           moldcast.Stamp // recorded time of the first packet
+	passed, total       float64 // sequence numbers of all streams in this loop
 	firstSent, firstDue moldcast.Instant
 }
 
 func newConductor(p *Player, s *pace.Schedule) *conductor {
 	return &conductor{player: p, cfg: &p.cfg, clock: p.cfg.Waiter, schedule: s, status: p.Status(),
-		limiter: pace.NewLimiter(p.cfg.CatchUp), recorder: newRecorder(!p.cfg.Pace.Max), batch: make([][]byte, 0, batchSize)}
+		limiter: pace.NewLimiter(p.cfg.CatchUp), tally: tally{recorder: newRecorder(!p.cfg.Pace.Max)}, batch: make([][]byte, 0, batchSize)}
 }
 
 func (c *conductor) run() (err error) {

@@ -22,21 +22,14 @@ const (
 
 // Info describes a recording. It is an element of `sessions --json`.
 type Info struct {
-	Channel        string        `json:"channel"`
-	Session        string        `json:"session"` // printed form
-	Take           int           `json:"take"`
-	State          State         `json:"state"`
-	FirstSeq       moldcast.Seq  `json:"first_seq"`
-	NextSeq        moldcast.Seq  `json:"next_seq"` // see Recording.Watermarks
-	DurableSeq     moldcast.Seq  `json:"durable_seq"`
-	HeadSeq        moldcast.Seq  `json:"head_seq"`
-	Messages       uint64        `json:"messages"`
-	Missing        uint64        `json:"missing"` // messages in holes
-	Holes          int           `json:"holes"`
-	NeverRecorded  uint64        `json:"never_recorded"` // the messages 1..NeverRecorded, before a late join
-	BytesRaw       uint64        `json:"bytes_raw"`      // messages with their length fields
-	BytesDisk      uint64        `json:"bytes_disk"`     // segments and journal records; `sessions` and `show` add checkpoints
-	FirstTime      *time.Time    `json:"first_time"`     // of the messages, or else of the venue's other packets, or nil
+	Channel string `json:"channel"`
+	Session string `json:"session"` // printed form
+	Take    int    `json:"take"`
+	State   State  `json:"state"`
+	Extent
+	BytesRaw       uint64        `json:"bytes_raw"`  // messages with their length fields
+	BytesDisk      uint64        `json:"bytes_disk"` // segments and journal records; `sessions` and `show` add checkpoints
+	FirstTime      *time.Time    `json:"first_time"` // of the messages, or else of the venue's other packets, or nil
 	LastTime       *time.Time    `json:"last_time"`
 	Segments       int           `json:"segments"` // sealed ones
 	PrunedMessages uint64        `json:"pruned_messages"`
@@ -44,13 +37,7 @@ type Info struct {
 	SupersededBy   string        `json:"superseded_by,omitempty"`
 	Fault          string        `json:"fault,omitempty"` // the first fault, or why the description may be incomplete
 
-	// Verdict knows only the damage that was found, and the inventory that was last taken.
-	Verdict  verdict.Verdict  `json:"verdict"`
-	Awaited  uint64           `json:"awaited"` // the part of Missing that a writer still requests
-	Doubts   []moldcast.Doubt `json:"doubts"`  // the open and the accepted ones
-	Faults   []verdict.Fault  `json:"faults"`
-	HasEnd   bool             `json:"-"` // it has an End of Session
-	Unsynced bool             `json:"-"` // some messages are only in the memory of this process
+	Assessment
 
 	// Earliest and Latest are FirstTime and LastTime with the pruned messages, the unsequenced
 	// packets, and the losses at both ends. They decide to which days it belongs.
@@ -66,6 +53,29 @@ type Info struct {
 	// each line. UnsequencedLost counts those that were refused or found damaged.
 	Unsequenced     uint64 `json:"unsequenced,omitempty"`
 	UnsequencedLost uint64 `json:"unsequenced_lost,omitempty"`
+}
+
+// Extent says which messages a recording has, and which it lacks.
+type Extent struct {
+	FirstSeq      moldcast.Seq `json:"first_seq"`
+	NextSeq       moldcast.Seq `json:"next_seq"` // see Recording.Watermarks
+	DurableSeq    moldcast.Seq `json:"durable_seq"`
+	HeadSeq       moldcast.Seq `json:"head_seq"`
+	Messages      uint64       `json:"messages"`
+	Missing       uint64       `json:"missing"` // messages in holes
+	Holes         int          `json:"holes"`
+	NeverRecorded uint64       `json:"never_recorded"` // the messages 1..NeverRecorded, before a late join
+}
+
+// Assessment is the verdict of a recording with its reasons.
+type Assessment struct {
+	// Verdict knows only the damage that was found, and the inventory that was last taken.
+	Verdict  verdict.Verdict  `json:"verdict"`
+	Awaited  uint64           `json:"awaited"` // the part of Missing that a writer still requests
+	Doubts   []moldcast.Doubt `json:"doubts"`  // the open and the accepted ones
+	Faults   []verdict.Fault  `json:"faults"`
+	HasEnd   bool             `json:"-"` // it has an End of Session
+	Unsynced bool             `json:"-"` // some messages are only in the memory of this process
 }
 
 // Ref names the recording.

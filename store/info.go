@@ -24,11 +24,13 @@ func (v *View) Info() Info {
 	l := &h.ledger
 	i := Info{
 		Channel: v.ref.Channel, Session: v.ref.Session.String(), Take: v.ref.Take, State: h.state(),
-		FirstSeq: l.First(), NextSeq: l.Next(), DurableSeq: l.Reach(&l.Settled), HeadSeq: l.Head(),
-		Messages: l.Held.Count(), PrunedMessages: l.Pruned.Count(), Segments: len(h.segments),
-		NeverRecorded: uint64(max(l.Origin(), 1) - 1), Hold: hold, SupersededBy: l.SupersededBy,
-		Doubts: l.Remaining(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.Reach(&l.Synced) < l.Next(),
-		Feed: cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, LineCopy: l.Feed.LineCopy, Provenance: l.Provenance,
+		Extent: Extent{
+			FirstSeq: l.First(), NextSeq: l.Next(), DurableSeq: l.Reach(&l.Settled), HeadSeq: l.Head(),
+			Messages: l.Held.Count(), NeverRecorded: uint64(max(l.Origin(), 1) - 1),
+		},
+		PrunedMessages: l.Pruned.Count(), Segments: len(h.segments), Hold: hold, SupersededBy: l.SupersededBy,
+		Assessment: Assessment{Doubts: l.Remaining(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.Reach(&l.Synced) < l.Next()},
+		Feed:       cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, LineCopy: l.Feed.LineCopy, Provenance: l.Provenance,
 	}
 	if h.writtenElsewhere && len(h.runs) > 0 {
 		if newest := h.runs[len(h.runs)-1]; newest.journal.Number > v.lastSegment.Load() {

@@ -91,7 +91,7 @@ func (c *catalog) checkLosses(s, previous *survey) error {
 			}
 		}
 	}
-	for _, key := range c.keysBehind(faults) {
+	for _, key := range c.logs.keysBehind(faults) {
 		if s.listing[key] == nil {
 			s.losses[s3.Object{Key: key, Size: s3.Unlisted}] = true
 		}
@@ -101,7 +101,7 @@ func (c *catalog) checkLosses(s, previous *survey) error {
 }
 
 // keysBehind returns the keys whose absence from a listing could cause some faults of segments.
-func (c *catalog) keysBehind(faults []store.Fault) (keys []string) {
+func (l *auditLogs) keysBehind(faults []store.Fault) (keys []string) {
 	lacksEntries := map[string]bool{} // by node
 	for _, f := range faults {
 		k, _ := parseKey(f.File)
@@ -113,7 +113,7 @@ func (c *catalog) keysBehind(faults []store.Fault) (keys []string) {
 			keys = append(keys, auditKey(k.node, 0))
 		}
 	}
-	for _, s := range c.logs.spans {
+	for _, s := range l.spans {
 		if lacksEntries[s.node] {
 			keys = append(keys, auditKey(s.node, s.end()))
 		}

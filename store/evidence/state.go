@@ -25,7 +25,7 @@ type state struct {
 // An auditor sees only the listed messages. So the verdict is that of the View, but it is
 // not complete unless they are the whole recording.
 func stateOf(v *store.View, stated statement.Recording) (s state) {
-	info := store.Info{Verdict: store.Incomplete}
+	info := store.Info{Assessment: store.Assessment{Verdict: store.Incomplete}}
 	var listed moldcast.Set
 	for _, r := range stated.Stored {
 		listed.Add(r.Range)
