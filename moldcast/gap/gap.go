@@ -18,7 +18,7 @@
 // requested again without it.
 //
 // A request server answers from the first requested message or not at all. So the retries
-// take turns: the whole range, its end, its first message, and at last a random place.
+// take turns: the whole range, its end, its first message, and at last the middle of an untried part.
 // After an answer, the requests grow from there. So each message that a server holds is found.
 //
 // The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is

@@ -3,6 +3,7 @@ package gap
 import (
 	"cmp"
 	"math"
+	"math/bits"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -30,24 +31,33 @@ type aim struct {
 	most uint64 // if not 0, the most messages in the request
 }
 
-// aimCycle is the number of tries after which the aims repeat.
-const aimCycle = 11
+const (
+	aimCycle      = 11 // After so many tries, the aims repeat.
+	firstInnerAim = 8  // From this try of a cycle on, the requests include no neighbour.
+)
 
 // nextAim returns what to request after a try without an answer. Each server gets an aim in turn.
 func (s *Schedule) nextAim(p *part) aim {
-	switch p.misses / s.servers % aimCycle {
+	turn := p.misses / s.servers
+	switch turn % aimCycle {
 	case 1, 3: // A ring has lost the beginning. The first such request fits one answer.
 		return aim{end: cmp.Or(p.aim.end, 2*s.perAnswer)/4 + 1}
 	case 5:
 		return aim{end: 1}
 	case 6: // The server ignores a request that is long, or that reaches beyond its head.
 		return aim{most: 2}
-	case 8, 10: // It lacks both ends. These answers repeat no stored message, so they come last.
-		return aim{end: 1 + s.random.Uint64N(p.Len()), most: 1 + s.random.Uint64N(2)}
-	case 9: // It lacks the lower neighbour and the end.
-		return aim{end: p.Len(), most: 1}
+	case firstInnerAim, 9, 10: // It lacks both neighbours. These answers repeat no stored message, so they come last.
+		earlier := turn/aimCycle*(aimCycle-firstInnerAim) + turn%aimCycle - firstInnerAim
+		return aim{end: p.Len() - bisect(p.Len(), earlier), most: 1}
 	}
 	return aim{} // The request or its answer was lost.
+}
+
+// bisect returns the offset number n in a range of a length: 0, 1/2, 1/4, 3/4, 1/8 of it, and so on.
+// Each one halves a longest part that was not tried yet (van der Corput's sequence).
+func bisect(length uint64, n int) uint64 {
+	offset, _ := bits.Mul64(length, bits.Reverse64(uint64(n)))
+	return offset
 }
 
 // aimed cuts r, which is p with its neighbours, to what a request server should receive now.
