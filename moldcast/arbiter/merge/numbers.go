@@ -18,9 +18,9 @@ const (
 )
 
 // Number converts a sequence to the count of t, which continues after a roll-over.
-// It accepts a number from the wire, or one in the count of any take.
+// It accepts a number from the wire, or one in the count of any take. 0 stays 0, which means no number.
 func (t *Take) Number(q moldcast.Seq) moldcast.Seq {
-	if t == nil || !t.channel.Feed.RollsOver {
+	if t == nil || q == 0 || !t.channel.Feed.RollsOver {
 		return q
 	}
 	q = feed.OnWire(q)
@@ -40,7 +40,7 @@ func (t *Take) Number(q moldcast.Seq) moldcast.Seq {
 // BeginsAfterRollOver reports whether the numbers have rolled over between a packet of a
 // file and t. The packet cannot join t, because its number would have to be below 1.
 func (t *Take) BeginsAfterRollOver(p *Packet) bool {
-	if !t.channel.Feed.RollsOver || p.Origin == nil || p.First == 0 || t.Known == 0 {
+	if !t.channel.Feed.RollsOver || p.Origin == nil || t.Known == 0 {
 		return false
 	}
 	farAbove := t.Number(p.First) > t.Known+feed.Lap/2

@@ -78,11 +78,8 @@ func (s *Router) decide(snd *sender, force bool) {
 		r.home.Outvote(snd.Sender)
 		s.reject(snd)
 		return
-	case v == reject && s.channel.Offline:
-		s.salvage(snd)
-		return
 	case v == reject:
-		s.reject(snd)
+		s.endUnconfirmed(snd)
 		return
 	case v == join && (r.same > 0 || r.known):
 		s.join(snd)
@@ -177,6 +174,15 @@ func (s *Router) join(snd *sender) {
 	}
 	snd.Active, t.Active = s.channel.Now, s.channel.Now
 	s.acceptAll(t, snd, packets)
+}
+
+// endUnconfirmed ends a run that nothing has confirmed.
+func (s *Router) endUnconfirmed(snd *sender) {
+	if s.channel.Offline {
+		s.salvage(snd)
+	} else {
+		s.reject(snd)
+	}
 }
 
 // reject discards the run of snd.

@@ -58,9 +58,7 @@ func (s *Router) salvage(snd *sender) {
 	}
 	stray := snd.stray(r.Next + 1)
 	for _, p := range s.endRun(snd) {
-		if p.First != 0 {
-			p.First = t.Number(p.First)
-		}
+		p.First = t.Number(p.First)
 		if p.First == 0 || p.match == merge.Same || r.different == 0 && !t.EndsBefore(&p.Packet) {
 			s.accept(t, stray, &p.Packet)
 		} else {

@@ -141,9 +141,10 @@ func (r *run) judgePlace(e evidence) verdict {
 // Usually it is only faster, and they soon deliver the same bytes.
 func (r *run) judgeOtherLine(e evidence) verdict {
 	match := r.sample(r.home)
-	if match == merge.Unknown && r.Next <= r.home.Known {
-		return join // The other lines have announced these messages, and lost them.
-	} else if match == merge.Unknown {
+	if match == merge.Unknown {
+		if r.Next <= r.home.Known {
+			return join // The other lines have announced these messages, and lost them.
+		}
 		match = r.probeSources(e.forced)
 	}
 	switch {

@@ -109,7 +109,7 @@ func (s *Router) Route(p *merge.Packet) {
 		s.channel.Counters.WrongSession++
 		return
 	}
-	if s.channel.Feed.RollsOver && p.First != 0 {
+	if s.channel.Feed.RollsOver {
 		p.First = s.homeOf(snd, p).Number(p.First)
 	}
 	if snd.repeats(p) {
@@ -149,6 +149,10 @@ func (s *Router) routeNumbered(snd *sender, p *merge.Packet) {
 	}
 	if r := snd.run; r != nil && r.breaksRun(p) {
 		r.consecutive = false // Packets in random order are not a stream.
+		if r.resumesHome(p) {
+			r.noteRival()
+			snd.Joins.Suspect = moldcast.Skipped // It may also have restarted, and then been cut off.
+		}
 		s.decide(snd, true)
 		if snd.run != r {
 			s.Route(p)
@@ -302,7 +306,7 @@ func (s *Router) beginRun(snd *sender, p *merge.Packet) {
 		}
 		r.continueRejected(snd.rejected)
 	}
-	if r.newAddress && p.Kind != moldcast.Data { // Only the next packet of the established sender can outvote it.
+	if !snd.BelongsTo(r.home) && p.Kind != moldcast.Data { // Only the next packet of the established sender can outvote it.
 		r.due = s.channel.Now.Add(2 * s.channel.Interval())
 	}
 	if p.Reset && !s.beganWith(r.home, p) {
@@ -347,9 +351,7 @@ func (s *Router) noteRival(rival *sender, p *merge.Packet) {
 			continue
 		}
 		if p.Kind == moldcast.Data || snd == rival || r.data == 0 {
-			r.rivals++
-			r.streak = 0
-			r.rivalAt = s.channel.Now
+			r.noteRival()
 		}
 	}
 }

@@ -53,7 +53,22 @@ type tally struct {
 
 // breaksRun reports whether p lies too far from r to belong to it.
 func (r *run) breaksRun(p *merge.Packet) bool {
-	return !r.sender.Near(p.First, r.Next, ConfirmPackets) && (r.channel.GoesBack(p.First, r.Next) || r.channel.Jumps(p.First, r.Next))
+	isFar := r.channel.GoesBack(p.First, r.Next) || r.channel.Jumps(p.First, r.Next)
+	return r.resumesHome(p) || isFar && !r.sender.Near(p.First, r.Next, ConfirmPackets)
+}
+
+// resumesHome reports whether a sender of the home skips from the conflicts of r back to the head.
+// After a pause its stream waits in a run too, where it must not confirm damaged packets.
+func (r *run) resumesHome(p *merge.Packet) bool {
+	snd := r.sender
+	skipsToHead := snd.Near(p.First, r.from, joins.NearPackets) && !snd.Near(p.First, r.Next, joins.NearPackets)
+	return snd.BelongsTo(r.home) && r.different > 0 && skipsToHead
+}
+
+func (r *run) noteRival() {
+	r.rivals++
+	r.streak = 0
+	r.rivalAt = r.channel.Now
 }
 
 // continueRejected lets r inherit the evidence of a run that it exactly continues.
