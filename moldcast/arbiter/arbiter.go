@@ -128,7 +128,7 @@ func (a *Arbiter) Finish(now moldcast.Instant, r fill.Request, outcome gap.Outco
 func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.Range) {
 	a.channel.Now = now
 	for _, s := range a.sessions {
-		if t := s.router.Current; t != nil && t.Name == name && len(s.router.Takes) > 0 {
+		if len(s.router.Takes) > 0 && s.router.Current.Name == name {
 			s.filler.Want(r)
 		}
 	}

@@ -376,3 +376,21 @@ func TestLongRepairsOfLargeMessagesAreProved(t *testing.T) {
 		t.Errorf("%d requests: %.400s", w.datagrams, w.summary())
 	}
 }
+
+// The first answer for the time before a late join repeats no stored message.
+func TestLateJoinIsRepairedFromAnyDistance(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(envtest.Scaled(1000, 40)) {
+		name := []string{"", "", "iex-tp"}[seed%3]
+		source := gap.Limits{Reports: seed%3 > 0}
+		w := newWorld(t, arbiter.Config{From: 1, Feed: propertiesOf(t, name), Gap: gap.Config{Sources: []gap.Limits{source}, Seed: seed}}, seed)
+		w.distance = oneOf(w, 0, 20*time.Millisecond, 100*time.Millisecond, 400*time.Millisecond)
+		w.servers[0] = server{'a', parseRange(oneOf(w, "1..2100", "1..2100", "1..1000"))}
+		w.perRead = 500
+		w.run("A 2001..2100" + strings.Repeat("; wait 1s; A heartbeat=2101", 30))
+		isHeld := w.servers[0].held.Next > 2001 || name == "" // A peer of a venue's feed must repeat a message.
+		if got := w.takes[0]; isHeld && !got.held.Includes(w.servers[0].held) {
+			t.Errorf("seed %d, %v away: %.400s", seed, w.distance, w.summary())
+		}
+	}
+}

@@ -83,6 +83,7 @@ type world struct {
 	declared  []Range // the open joins of each server
 	padding   int     // of each message
 	resends   Seq     // if not 0, a server sends all packets of so many messages that a request touches
+	perRead   Seq     // if not 0, a stream delivers so many messages at a time
 	onRequest func()  // if set, it precedes each answer
 	restart   Seq     // if not 0, each server holds the next letter from this message on
 	requests  int     // without checks
@@ -214,16 +215,32 @@ func (w *world) answer(a *arbiter.Arbiter, r fill.Request) {
 			} else if w.restart != 0 {
 				letter++
 			}
+			if w.perRead != 0 {
+				next = min(next, part.First+w.perRead)
+			}
 			p.First, p.Msgs = part.First, padded(messages(letter, Range{First: part.First, Next: next}), w.padding)
 			packets = append(packets, p)
 			part.First = next
 		}
-		a.Deliver(w.now, packets)
+		w.deliverInReads(packets)
 	}
 	if stream && s.letter != 0 && r.Intersect(s.held) != r.Range {
 		a.Finish(w.now, r, gap.Lacking)
 	} else if stream {
 		a.Finish(w.now, r, gap.Failed)
+	}
+}
+
+// deliverInReads delivers one answer, which the arbiter may stop after each read.
+func (w *world) deliverInReads(packets []fill.Answer) {
+	size := len(packets)
+	if w.perRead != 0 {
+		size = 1
+	}
+	for read := range slices.Chunk(packets, size) {
+		if w.arbiter.Deliver(w.now, read) != fill.Continue {
+			return
+		}
 	}
 }
 

@@ -271,9 +271,7 @@ func (l *Lines) NoteConflict(snd *Sender, r moldcast.Range) {
 	snd.stretch = stretch{}
 	r.First = max(r.First-1, l.held.Lowest)
 	r.Next = min(r.Next, l.held.Head)
-	if !r.Empty() {
-		l.table.Open(moldcast.Conflict, r)
-	}
+	l.table.Open(moldcast.Conflict, r)
 }
 
 // ProveByLine ends the joins whose sides the stretch of snd has delivered, and those that p

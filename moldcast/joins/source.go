@@ -15,8 +15,9 @@ const (
 
 	longestPause = 2 * time.Second // between two packets of one answer
 
-	// refusalLasts is longer than the pause between two requests for a lost range.
-	refusalLasts = 30 * time.Second
+	// A source holds none of our messages if it has ignored so many checks, with this pause between them.
+	ignoredChecks = 5
+	checkPause    = MaxDelay / ignoredChecks
 )
 
 // Source is what one recording knows of a source of repairs. The zero value knows nothing.
@@ -25,12 +26,14 @@ type Source struct {
 	// IsServer is set for a MoldUDP64 request server, whose answers are single datagrams. See Accept.
 	IsServer bool
 
-	// Refused is for the owner: the messages of the newest answer that it has not believed. Accept clears it.
-	Refused moldcast.Range
+	// These are for the owner, and Accept clears them.
+	Refused  moldcast.Range   // the messages of the newest answer that it has not believed
+	RepeatAt moldcast.Instant // when it requests those again, or 0
 
-	equalAt   moldcast.Instant // when it last sent an answer that was believed, or 0
-	refusedAt moldcast.Instant // when it began to send answers that were not, or 0
-	differs   bool
+	equalAt    moldcast.Instant // when it last sent an answer that was believed, or 0
+	restsUntil moldcast.Instant // a second after its newest different answer, or 0 after a believed one
+	refusedAt  moldcast.Instant // of the newest refusal that was counted
+	refusals   int              // since the last believed answer
 
 	requests     moldcast.Set // includes the first number of each request
 	sendsSeveral bool         // It has answered one request with several packets.
@@ -52,23 +55,26 @@ func (s *Source) Requested(first moldcast.Seq) {
 
 // Reject notes that the source has repeated a stored message with other bytes. It
 // reports whether that is new.
-func (s *Source) Reject() bool {
-	isNew := !s.differs
+func (s *Source) Reject(now moldcast.Instant) bool {
+	isNew := !s.Differs()
 	s.Forget()
-	s.differs = true
+	s.restsUntil = now.Add(time.Second)
 	return isNew
 }
 
 // Forget forgets that the source has held the take, because the sender may have restarted.
 func (s *Source) Forget() {
 	s.equalAt = 0
-	s.refusedAt = 0
+	s.refusals = 0
 	clear(s.ends)
 	s.pending.Clear()
 }
 
 // Differs reports whether the newest comparison has found other bytes.
-func (s *Source) Differs() bool { return s.differs }
+func (s *Source) Differs() bool { return s.restsUntil != 0 }
+
+// HasJustDiffered reports whether that comparison was less than a second ago.
+func (s *Source) HasJustDiffered(now moldcast.Instant) bool { return now < s.restsUntil }
 
 // HasPending reports whether a seam waits for another answer. See Accept.
 func (s *Source) HasPending() bool { return s.pending.Len() > 0 }
@@ -78,13 +84,18 @@ func (s *Source) Holds(now moldcast.Instant, within time.Duration) bool {
 	return s.equalAt != 0 && now.Sub(s.equalAt) <= within
 }
 
-// Refuse notes an answer that repeats no stored message, and is not stored. It
-// returns when the present series of such answers began.
-func (s *Source) Refuse(now moldcast.Instant) moldcast.Instant {
-	if s.refusedAt == 0 || now.Sub(s.refusedAt) > refusalLasts {
-		s.refusedAt = now
+// Refuse notes an answer that repeats no stored message, and that a check follows. It reports whether
+// the source holds none of our messages. Until that is known, it sets RepeatAt, so that another check follows.
+func (s *Source) Refuse(now moldcast.Instant) (holdsNone bool) {
+	if s.refusals >= ignoredChecks {
+		return true
 	}
-	return s.refusedAt
+	if now.Sub(s.refusedAt) >= checkPause {
+		s.refusedAt = now
+		s.refusals++
+	}
+	s.RepeatAt = s.refusedAt.Add(checkPause)
+	return false
 }
 
 // Continues reports whether a packet is the rest of an accepted answer. It must begin at the end of
@@ -136,8 +147,9 @@ func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.
 	}
 	s.ends[next] = e
 	s.equalAt = now
-	s.refusedAt = 0
+	s.refusals = 0
+	s.restsUntil = 0
 	s.Refused = moldcast.Range{}
-	s.differs = false
+	s.RepeatAt = 0
 	return shown
 }

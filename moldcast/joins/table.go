@@ -76,9 +76,9 @@ func (t *Table) Load(d moldcast.Doubt) {
 	t.below = max(t.below, d.Range.Next)
 }
 
-// Open reports a new join and adds it.
+// Open reports a new join and adds it. It ignores a conflict that adds no message to the earlier ones.
 func (t *Table) Open(reason moldcast.DoubtReason, r moldcast.Range) {
-	if reason == moldcast.Conflict && t.conflicts.Includes(r) {
+	if reason == moldcast.Conflict && (r.Empty() || t.conflicts.Includes(r)) {
 		return
 	}
 	d := moldcast.Doubt{Reason: reason, Range: r}

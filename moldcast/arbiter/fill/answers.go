@@ -3,6 +3,7 @@ package fill
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
@@ -100,7 +101,7 @@ func (f *repairer) receive(answer []Answer) Receipt {
 	case match == merge.Different:
 		// An open join or another take explains the difference.
 		isSurprise := len(f.router.Takes) == 1 && f.router.Runs == 0 && !t.Joins.Touches(whole)
-		if t.Sources[first.Source].Reject() && isSurprise {
+		if t.Sources[first.Source].Reject(ch.Now) && isSurprise {
 			ch.Counters.Conflicts++
 		}
 		return Stop
@@ -145,7 +146,6 @@ func (f *repairer) repeatRefused(source int) {
 func (f *repairer) believes(p *Answer) bool {
 	t := f.take
 	ch, source := f.channel, &t.Sources[p.Source]
-	limits := ch.Gap.Sources[p.Source]
 	wouldSeeRestart := t.End != 0 || !ch.Overdue(t.Active)
 	switch {
 	case source.Continues(ch.Now, p.First):
@@ -154,18 +154,28 @@ func (f *repairer) believes(p *Answer) bool {
 		return false
 	case p.IsShared(ch):
 		return wouldSeeRestart && !t.Gaps.ExpectsAnswer(p.Range()) // Our own request gets the same messages with a proof.
-	case limits.IsBatch():
-		return source.Holds(ch.Now, gap.Forever)
-	case source.Holds(ch.Now, joins.MaxDelay+ch.Gap.Pace.Retry(p.Source, 1)):
+	case source.Holds(ch.Now, f.beliefLasts(p.Source)):
 		return true
 	case ch.Venue(), !f.router.Alone(f.take):
 		return false // The peer of a venue's feed may have guessed the channel and the day.
 	case t.Lowest == 0:
 		return true
 	}
-	// The source holds none of our messages. If it has restarted, the lines show that in a moment.
-	hasWaited := ch.Now.Sub(source.Refuse(ch.Now)) > joins.MaxDelay
-	return hasWaited && wouldSeeRestart
+	// If the source has restarted, the lines show that while it ignores the checks.
+	holdsNone := source.Refuse(ch.Now)
+	return holdsNone && wouldSeeRestart
+}
+
+// beliefLasts returns how long a source is believed after an equal answer. That is long
+// enough for one more request, so that the source has hardly time to restart.
+func (f *repairer) beliefLasts(source int) time.Duration {
+	switch limits := f.channel.Gap.Sources[source]; {
+	case limits.IsBatch():
+		return gap.Forever // A check would cost quota.
+	case limits.IsStream():
+		return time.Second / 2 // The request needs a new connection and a login.
+	}
+	return f.channel.Gap.Pace.Retry(source, 1)
 }
 
 // storeAnswer stores the missing messages of an answer. An answer reveals no others.

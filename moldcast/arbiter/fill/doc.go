@@ -17,9 +17,10 @@
 //	repeats one with other bytes      are not stored; the first such answer counts as a conflict
 //	repeats none                      are stored if its source is believed
 //
-// A source is believed for about 100 ms after an equal answer, and never after a different one.
-// If it is not believed, the newest stored message is requested as a check. A MoldUDP64 source that
-// holds none of our messages is believed after 100 ms, if the lines are live and show only one take.
+// After an equal answer, a server is believed for two round trips, and a stream for 500 ms. After a different one, it is not.
+// If it is not believed, the newest stored message is requested as a check. A MoldUDP64 source that ignores
+// five checks in 100 ms holds none of our messages. It is believed if the lines are live and show only one take.
+// After a different answer, a source gets no request for a second, unless it is the only one.
 // A venue's answer to another customer is stored only if no answer to us is expected.
 // A venue's answer that repeats no stored message proves nothing.
 //

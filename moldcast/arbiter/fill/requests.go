@@ -63,7 +63,12 @@ func (f *repairer) Stored() moldcast.Range               { return f.take.Stored(
 func (f *repairer) OnItsWay(missing moldcast.Range) bool { return f.take.IsOnItsWay(missing) }
 
 func (f *repairer) Usable(source int) bool {
-	return !f.channel.Gap.Sources[source].IsBatch() || f.router.AtVenue(f.take)
+	if f.channel.Gap.Sources[source].IsBatch() {
+		return f.router.AtVenue(f.take)
+	}
+	// A source with another take would delay the retries to the others.
+	sources := f.take.Sources
+	return len(sources) == 1 || !sources[source].HasJustDiffered(f.channel.Now)
 }
 
 func (f *repairer) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
@@ -123,7 +128,22 @@ func (f *repairer) poll() moldcast.Instant {
 	if len(t.Sources) > 0 {
 		f.scheduleProofs()
 	}
-	return min(t.Gaps.Poll(ch.Now, t.Known), f.proofs.Poll(ch.Now, t.Known))
+	return min(t.Gaps.Poll(ch.Now, t.Known), f.proofs.Poll(ch.Now, t.Known), f.pollRefused())
+}
+
+// pollRefused repeats the refused requests that are due, and returns when the next one is.
+func (f *repairer) pollRefused() moldcast.Instant {
+	next := moldcast.Never
+	for i := range f.take.Sources {
+		source := &f.take.Sources[i]
+		if source.RepeatAt > f.channel.Now {
+			next = min(next, source.RepeatAt)
+		} else if source.RepeatAt != 0 {
+			source.RepeatAt = 0
+			f.repeatRefused(i)
+		}
+	}
+	return next
 }
 
 // scheduleProofs requests what no answer has shown of a join. While the join has a hole,

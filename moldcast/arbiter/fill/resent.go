@@ -112,7 +112,7 @@ func (f *repairer) acceptResent(p *merge.Packet, final bool) bool {
 	case match == merge.Different:
 		f.disputeResent(by, p)
 		return true
-	case match == merge.Same && !p.Range().Overlaps(f.uncompared):
+	case match == merge.Same:
 		f.proveResender(by, p)
 	}
 	if by.differs || f.beginsFarAbove(p) {
@@ -129,8 +129,11 @@ func (f *repairer) acceptResent(p *merge.Packet, final bool) bool {
 	return true
 }
 
-// proveResender notes that a resender has repeated a message of the lines.
+// proveResender notes that a resender has repeated a stored message. Only a message of the lines is a proof.
 func (f *repairer) proveResender(by *resender, p *merge.Packet) {
+	if p.Range().Overlaps(f.uncompared) {
+		return
+	}
 	t := f.take
 	by.differs = false
 	by.equal = max(p.First, t.Lowest, t.Gaps.Hole(p.First).Range.Next)
@@ -181,9 +184,7 @@ func (f *repairer) disputeResent(by *resender, p *merge.Packet) {
 	f.take.Recording.Refuse(p)
 	by.differs = true
 	by.equal = 0
-	if !by.filled.Empty() {
-		f.take.Joins.Open(moldcast.Conflict, by.filled)
-	}
+	f.take.Joins.Open(moldcast.Conflict, by.filled)
 }
 
 // fillFrom stores the messages of p that the take lacks, also beyond its ends.
@@ -243,7 +244,7 @@ func (s *Filler) StoreAnswers(force bool) {
 // as promptly as a packet of a line needs no proof.
 func (f *repairer) noteAnswerOfFile(p *merge.Packet) {
 	t := f.take
-	if t.Compare(p) == merge.Same && !p.Range().Overlaps(f.uncompared) {
+	if t.Compare(p) == merge.Same {
 		f.proveResender(&f.fileServer, p)
 	}
 	supplied := moldcast.Range{First: t.FirstNew(p.Range()), Next: p.Range().Next}

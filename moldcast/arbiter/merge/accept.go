@@ -52,17 +52,10 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	}
 	onLine := p.OnLine()
 	t.link(snd, p, &onLine, same > 0)
-	switch {
-	case p.Kind != moldcast.Data:
+	if p.Kind == moldcast.Data {
+		stored = t.storeMessages(snd, p, &onLine, same)
+	} else {
 		t.mark(snd, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
-	case same == p.Msgs.Len() && !ch.Offline: // An import counts the duplicates of each take in Append.
-		ch.Counters.Duplicates += uint64(same)
-		snd.Conflicts = 0
-	default:
-		stored = t.Store(p.Piece(), gap.Live)
-	}
-	if p.Kind == moldcast.Data && t.Joins.Reaches(p.First) {
-		t.Links.ProveByLine(&snd.Joins, &onLine, stored > 0)
 	}
 	if p.Last && p.Range().Next >= t.Head {
 		t.mark(snd, moldcast.Mark{Kind: moldcast.End, Next: p.Range().Next, Stamp: p.Stamp, Line: uint8(p.Line)})
@@ -73,6 +66,20 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 		t.settle()
 	}
 	return true
+}
+
+// storeMessages stores the messages of p, and returns the number of new ones. So many are known to be the same as stored ones.
+func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *joins.Packet, same int) (stored int) {
+	if same == p.Msgs.Len() && !t.channel.Offline { // An import counts the duplicates of each take in Append.
+		t.channel.Counters.Duplicates += uint64(same)
+		snd.Conflicts = 0
+	} else {
+		stored = t.Store(p.Piece(), gap.Live)
+	}
+	if t.Joins.Reaches(p.First) {
+		t.Links.ProveByLine(&snd.Joins, onLine, stored > 0)
+	}
+	return stored
 }
 
 // link opens the join that p needs, if any. equal says that p repeats a stored message.
