@@ -6,6 +6,7 @@
 // stream is stored meanwhile. A run is confirmed by 16 packets in a row, or by 2 if the established
 // stream on its line stays silent for two heartbeat intervals. Then it is decided in any case.
 // So a damaged packet begins no take. A later take does not get the packets of a refused run.
+// If a pause precedes damaged packets, the stream after them continues the take behind a join.
 //
 //	the run                                        if confirmed    else
 //	continues the take, from any address           same take       same take

@@ -151,7 +151,9 @@ func (s *Router) routeNumbered(snd *sender, p *merge.Packet) {
 		r.consecutive = false // Packets in random order are not a stream.
 		if r.resumesHome(p) {
 			r.noteRival()
-			snd.Joins.Suspect = moldcast.Skipped // It may also have restarted, and then been cut off.
+			// The sender may also have restarted, and then been cut off.
+			snd.Joins.Interrupt()
+			snd.Joins.Suspect = moldcast.Skipped
 		}
 		s.decide(snd, true)
 		if snd.run != r {
