@@ -13,7 +13,7 @@
 //	repeats the upper neighbour                                need no join
 //	repeats the lower one, and closes the hole or its tail     need no join
 //	repeats a stored message with other bytes                  are not stored
-//	is any other one                                           are stored behind a join
+//	is any other one                                           are stored behind a join with the reason source
 //
 // That join reaches the upper neighbour, or else the lower one. If the neighbour is in doubt
 // itself, the new join includes that doubt. Messages inside an open join need no second one.

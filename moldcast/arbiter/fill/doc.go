@@ -5,7 +5,8 @@
 // Each take has two schedules of package gap. One requests missing messages, with their stored
 // neighbours. The other requests a proof: the part of a join that no answer has shown. A proof begins when
 // the join has no hole left. A take that is only loaded, or silent for a minute without an open gap or proof,
-// requests nothing. A venue's own server is only asked about the newest take.
+// requests nothing. A venue's own server is only asked about the newest take. What a client requests
+// below the take is requested once, and extends the take if it is answered.
 //
 // # Answers
 //
@@ -19,7 +20,7 @@
 //
 // After an equal answer, a server is believed for two round trips, and a stream for 500 ms. After a different one, it is not.
 // If it is not believed, the newest stored message is requested as a check. A MoldUDP64 source that ignores
-// five checks in 100 ms holds none of our messages. It is believed if the lines are live and show only one take.
+// five checks in 100 ms holds none of our messages. It is believed if the lines are live and no other take is open.
 // After a different answer, a source gets no request for a second, unless it is the only one.
 // A venue's answer to another customer is stored only if no answer to us is expected.
 // A venue's answer that repeats no stored message proves nothing.

@@ -1,15 +1,15 @@
 // Package takes decides which take a packet belongs to. A [Router] does that for one session.
 //
-// A sender is an address on one line, and follows one take. A packet that continues its sender
-// is stored at once, even after a gap. Any other one begins a run, which waits in memory. So
-// does the first packet after a start, or after three silent heartbeat intervals. The established
-// stream is stored meanwhile. A run is confirmed by 16 packets in a row, or by 2 if the established
-// stream on its line stays silent for two heartbeat intervals. Then it is decided in any case.
+// A sender is an address on one line, and follows one take. Its packets are stored at once, even after
+// a gap, unless they go back or jump. One that fits a hole is stored too. Any other packet begins a run,
+// which waits in memory. So does the first packet after a start, or after three silent heartbeat intervals.
+// The established stream is stored meanwhile. A run is confirmed by 16 packets in a row, or by 2 if the
+// established stream on its line stays silent for two heartbeat intervals. Then it is decided in any case.
 // So a damaged packet begins no take. A later take does not get the packets of a refused run.
 // If a pause precedes damaged packets, the stream after them continues the take behind a join.
 //
-//	the run                                        if confirmed    else
-//	continues the take, from any address           same take       same take
+//	the run (the first row that fits)              if confirmed    else
+//	continues the take, from any address           same take       same take, at once
 //	goes back, with the same bytes                 same take       same take
 //	goes back, with other bytes                    another take    counts as conflicts
 //	goes back, below all stored messages           another take    same take; after an end, implausible
@@ -24,9 +24,9 @@
 //
 // A probe requests the highest stored message and one of the run, for up to 3 s. If a source holds
 // both, the run continues the take. If the stored one differs, the run is a new take. If no source
-// has the stored one, the run continues the take behind a join, except in these cases:
+// has the stored one, it continues the take by the rule for lines of package joins, except in these cases:
 //   - The session was silent for 12 hours.
-//   - The run begins more than 100 above the End of Session.
+//   - The run begins more than 100 above the End of Session. The old take then gets a join for a conflict.
 //   - The old address continues beside the new one, or the other lines stay below it for 10 s.
 //
 // The heartbeats or ends of a new address are ignored if the old address continues beside them. But those above
@@ -34,12 +34,13 @@
 //
 // The current take answers the requests for its session name. Another one replaces it when all its
 // senders have moved there, or after three silent heartbeat intervals. The take of a new address is
-// not current while an older address sends messages of that session.
+// not current while an older address sends messages of that session. Nor is a take of heartbeats or ends alone.
 //
 // In a feed without session names, each take is named after the day on which it begins. An announced
-// reset begins another take, even if its number is higher. A take continues to count when 32-bit
-// numbers roll over. After an end, a packet without a number on a later day begins a take, which is
-// not current until it has a message. A raw feed begins a take at each start and each day.
+// reset begins another take, even if its number is higher. Two packets confirm it when the old stream pauses
+// for 20 ms. The same packet on two lines confirms any restart of such a feed. A take continues to count
+// when 32-bit numbers roll over. After an end, a packet without a number on a later day begins a take.
+// A raw feed begins a take at each start and each day.
 //
 // Files may come in any order. A packet is compared with the take that is nearest in time, and a repeated
 // import finds its earlier take. A jump needs no confirmation, and an unconfirmed run is stored unless it conflicts.
