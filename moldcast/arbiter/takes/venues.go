@@ -123,10 +123,7 @@ func (s *Router) routeUnnumbered(snd *sender, p *merge.Packet) {
 	if n := len(s.Takes); n > 0 && s.Takes[n-1].First == 0 {
 		t = s.Takes[n-1]
 	}
-	// Reference data may precede the first numbered message of a day.
-	during := t != nil && p.Timed() && t.Apart(p) == 0 // A file is imported again.
-	nextDay := t != nil && p.Kind == moldcast.Unsequenced && p.Stamp/day != t.UnnumberedStamp/day
-	if t == nil || t.Ended && nextDay && !during {
+	if t == nil || beginsNextDay(t, p) {
 		if newest := s.newestNamed(s.channel.NameOf(p)); newest != nil {
 			t = newest
 		} else if created, _ := s.createTake(p, ""); created != nil {
@@ -138,6 +135,13 @@ func (s *Router) routeUnnumbered(snd *sender, p *merge.Packet) {
 		return
 	}
 	t.AcceptUnnumbered(snd.Sender, p)
+}
+
+// beginsNextDay reports whether p is reference data after the end of t. That may precede the first numbered message of a day.
+func beginsNextDay(t *merge.Take, p *merge.Packet) bool {
+	isImportedAgain := p.Timed() && t.Apart(p) == 0
+	isOtherDay := p.Stamp/day != t.UnnumberedStamp/day
+	return t.Ended && p.Kind == moldcast.Unsequenced && isOtherDay && !isImportedAgain
 }
 
 // newestNamed returns the newest open take with a name, or nil.
