@@ -12,8 +12,11 @@ const (
 	// NewDay is the silence after which a session name is assumed to be reused.
 	NewDay = 12 * time.Hour
 
-	// MaxDelay is the longest delay of a packet that is only out of order.
+	// MaxDelay is the longest delay of a packet that is only out of order. No sender restarts in so short a time.
 	MaxDelay = 100 * time.Millisecond
+
+	// maxDelayInStream replaces MaxDelay while the sender continues the take without a pause.
+	maxDelayInStream = time.Second
 
 	// NearPackets is how many packets in a row may be lost by chance.
 	NearPackets = 4
@@ -41,6 +44,7 @@ type Sender struct {
 	Size    int                  // the most messages in one packet
 	Suspect moldcast.DoubtReason // if set, its next new message makes a join with this reason
 	stretch stretch
+	inTake  moldcast.Stamp // when it last continued the newest message, or repeated a stored one
 }
 
 // Interrupt makes the next packet of snd need its own evidence.
@@ -164,6 +168,7 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 		mayHaveRestarted = !s.linked && p.First > l.held.Known
 	case equal || isProved:
 		snd.Suspect = ""
+		snd.inTake = p.Stamp
 		s.include(p)
 	case l.held.FirstNew(p.Range) != 0:
 		if l.goesBackInEmpty(p) {
@@ -176,6 +181,7 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 	if s.linked && (raisesHead || s.end.next >= l.edge.next) {
 		l.edge = s.end
 		l.isEdgeLive = true
+		snd.inTake = p.Stamp
 	}
 	return mayHaveRestarted
 }
@@ -242,7 +248,7 @@ func (l *Lines) ReasonToDoubt(snd *Sender, p *Packet) moldcast.DoubtReason {
 	followsLower := hole.Before != 0 && l.noRestart(snd, point{hole.Range.First, hole.Before}, p.start())
 	leadsToUpper := l.noRestart(snd, p.finish(), point{hole.Range.Next, hole.After})
 	switch {
-	case !inTime(p, hole), l.lateJoinOf(hole.Range.Next) != nil:
+	case !snd.inTime(p, hole), l.lateJoinOf(hole.Range.Next) != nil:
 		return moldcast.Late
 	case followsLower, leadsToUpper:
 		return ""
@@ -251,9 +257,13 @@ func (l *Lines) ReasonToDoubt(snd *Sender, p *Packet) moldcast.DoubtReason {
 }
 
 // inTime reports whether p arrived between the neighbours of a hole, or was only out of order.
-func inTime(p *Packet, hole moldcast.Hole) bool {
-	const margin = moldcast.Stamp(MaxDelay)
-	return !p.IsUntimed && p.Stamp >= hole.Before-margin && p.Stamp <= hole.After+margin
+func (snd *Sender) inTime(p *Packet, hole moldcast.Hole) bool {
+	longest := MaxDelay
+	if time.Duration(p.Stamp-snd.inTake).Abs() <= MaxDelay {
+		longest = maxDelayInStream
+	}
+	early, late := time.Duration(hole.Before-p.Stamp), time.Duration(p.Stamp-hole.After)
+	return !p.IsUntimed && early <= MaxDelay && late <= longest
 }
 
 // JoinAt returns the range from the new message q to its stored neighbour.

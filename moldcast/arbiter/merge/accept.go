@@ -96,10 +96,6 @@ func (t *Take) link(snd *Sender, p *Packet, onLine *joins.Packet, equal bool) {
 // advance notes that p continues the stream of snd.
 func (t *Take) advance(snd *Sender, p *Packet) {
 	ch, next := t.channel, p.Range().Next
-	if p.Kind == moldcast.Data {
-		snd.High = next
-		snd.Port = p.Sender.Port()
-	}
 	if snd.Line < len(t.patience) {
 		t.patience[snd.Line] = patience{}
 	}
@@ -111,7 +107,12 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 	if goesBack || t.EndsBefore(p) {
 		t.withdraw(snd)
 	}
-	if p.Kind == moldcast.Data && t.End == 0 && next >= c.mark.Next {
+	if p.Kind != moldcast.Data {
+		return
+	}
+	snd.High = next
+	snd.Port = p.Sender.Port()
+	if t.End == 0 && next >= c.mark.Next {
 		c.by = nil
 	}
 }
