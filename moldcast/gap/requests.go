@@ -1,6 +1,7 @@
 package gap
 
 import (
+	"cmp"
 	"math/bits"
 	"time"
 
@@ -16,6 +17,9 @@ const (
 	// Each lost range is requested every 1 to 10 s. Together they get 100 requests a second.
 	minLostRetry, maxLostRetry = time.Second, 10 * time.Second
 	lostSpacing                = 10 * time.Millisecond
+
+	// A request that waits for its answer is compared with the timeout this often.
+	reviewEvery = 10 * time.Millisecond
 
 	paceWait = time.Millisecond
 	busyWait = 20 * time.Millisecond
@@ -48,7 +52,7 @@ func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instan
 	for p, ok := s.timers.Min(); ok && p.due <= now; p, ok = s.timers.Min() {
 		s.remove(p)
 		if p.state == requested {
-			s.fail(now, p)
+			s.awaitAnswer(now, p)
 		} else if s.isAwaited(p) {
 			p.rounds++
 			p.due = now.Add(p.gap.settle)
@@ -191,7 +195,7 @@ func (s *Schedule) request(p *part, source int) {
 	}
 	if !src.Reports {
 		r = s.aimed(p, r)
-		p.due = p.sent.Add(src.server.timeout())
+		p.due = p.sent.Add(min(src.server.timeout(), reviewEvery))
 	}
 	if r.First != p.last.First {
 		p.earlier = p.last.First
@@ -204,9 +208,7 @@ func (s *Schedule) request(p *part, source int) {
 // rest sets the time of the next try, and checks the budget. The waits begin with firstWait.
 func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration) {
 	p.state = resting
-	if p.deadline == 0 {
-		p.deadline = now.Add(s.cfg.Budget)
-	}
+	p.deadline = cmp.Or(p.deadline, now.Add(s.cfg.Budget))
 	if len(s.sources) == 0 {
 		p.due = p.deadline
 		if now >= p.deadline {

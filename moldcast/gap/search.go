@@ -93,6 +93,17 @@ func (s *Schedule) prepare(now moldcast.Instant, p *part, source int) {
 	}
 }
 
+// awaitAnswer lets p fail after the present timeout of its server. The answers to other
+// requests may have changed that, above all before the first measurement.
+func (s *Schedule) awaitAnswer(now moldcast.Instant, p *part) {
+	end := p.sent.Add(s.sources[p.source].server.timeout())
+	if now >= end {
+		s.fail(now, p)
+		return
+	}
+	p.due = min(end, now.Add(reviewEvery))
+}
+
 // fail handles a request that was not answered.
 func (s *Schedule) fail(now moldcast.Instant, p *part) {
 	// Neighbours that both fail become one range again, with one series of retries.
