@@ -81,7 +81,7 @@ func (s *Router) decide(snd *sender, force bool) {
 	case v == reject:
 		s.endUnconfirmed(snd)
 		return
-	case v == join && (r.same > 0 || r.known):
+	case v == join && (r.same > 0 || r.afterCut()):
 		s.join(snd)
 		return
 	}
