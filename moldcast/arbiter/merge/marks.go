@@ -94,7 +94,7 @@ func (t *Take) withdraw(snd *Sender) {
 func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
 	goesBack := snd == t.claim.by && snd.Report.next < t.Known
 	if goesBack && t.Lowest != 0 {
-		t.Joins.Open(moldcast.Skipped, t.Links.JoinAt(t.Head))
+		t.Joins.Open(moldcast.Skipped, t.joinOfHead(false))
 	}
 	t.Gaps.Forget(moldcast.Range{First: q, Next: t.Known})
 }
@@ -223,11 +223,12 @@ func (t *Take) noteDenial(snd *Sender, p *Packet, equal bool) {
 	t.Unsure = 0
 }
 
-// joinOfHead returns the range that puts the highest message in doubt. It leads to the
-// next message, or to the previous one if none follows.
+// joinOfHead returns the range that puts the highest message in doubt. The next message may never arrive, so
+// it includes the previous one. A join with one stored message would not keep a copy of t from proving it.
 func (t *Take) joinOfHead(isLast bool) moldcast.Range {
-	if isLast {
-		return moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head}
+	join := moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head}
+	if !isLast {
+		join.Next++
 	}
-	return t.Links.JoinAt(t.Head)
+	return join
 }
