@@ -208,7 +208,8 @@ func (s *Schedule) request(p *part, source int) {
 // rest sets the time of the next try, and checks the budget. The waits begin with firstWait.
 func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration) {
 	p.state = resting
-	p.deadline = cmp.Or(p.deadline, now.Add(s.cfg.Budget))
+	fullBudget := now.Add(s.cfg.Budget)
+	p.deadline = cmp.Or(p.deadline, fullBudget)
 	if len(s.sources) == 0 {
 		p.due = p.deadline
 		if now >= p.deadline {
