@@ -141,7 +141,7 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	if !isLow || isHarmless {
 		return !isStale
 	}
-	snd.Denies = t.Head
+	t.Denies[snd] = t.Head
 	if t.contradictsLine(snd, p) {
 		t.Denied = t.Head
 		if !isOldSite && !t.Ended { // The next day's heartbeats must not change a finished recording.
@@ -178,7 +178,7 @@ func (t *Take) Outvote(snd *Sender) {
 	}
 	t.Recording.AddOldSite(moldcast.OldSite{Addr: snd.Addr, Next: snd.Report.next})
 	if !t.mayBeStandby(snd) {
-		snd.Denies = 0
+		delete(t.Denies, snd)
 		t.Denied = 0
 	}
 }
@@ -207,19 +207,19 @@ func (t *Take) isStandingDenial(snd *Sender, p *Packet) bool {
 // noteDenial reports a join if p continues or ends t at a head that is in doubt.
 // A packet that repeats a stored message removes the doubt. equal says that this is known already.
 func (t *Take) noteDenial(snd *Sender, p *Packet, equal bool) {
-	if t.Lowest == 0 || snd.Denies != t.Head && t.Unsure != t.Head {
+	if t.Lowest == 0 || t.Denies[snd] != t.Head && t.Unsure != t.Head {
 		return
 	}
 	switch {
 	case equal, t.Compare(p) == Same:
 	case p.Kind == moldcast.Data && p.Range().Next > t.Head:
 		snd.Joins.Suspect = moldcast.Skipped
-	case p.Kind == moldcast.End && p.First == t.Head && (t.End == 0 || snd.Denies == t.Head):
+	case p.Kind == moldcast.End && p.First == t.Head && (t.End == 0 || t.Denies[snd] == t.Head):
 		t.Joins.Open(moldcast.Skipped, t.joinOfHead(true))
 	default:
 		return
 	}
-	snd.Denies = 0
+	delete(t.Denies, snd)
 	t.Unsure = 0
 }
 

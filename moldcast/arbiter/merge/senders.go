@@ -30,7 +30,6 @@ type Sender struct {
 	HasSent   bool         // It has delivered messages, perhaps to an earlier process.
 	Conflicts int          // packets with other bytes since its last equal one
 	Reached   moldcast.Seq // the highest next number of its packets in its take
-	Denies    moldcast.Seq // the head that its heartbeat or end has contradicted, or 0
 	Report    report
 
 	storedAt   moldcast.Instant // when it last delivered a new message
@@ -44,7 +43,7 @@ func (snd *Sender) Follow(at Position) {
 	if t := at.Take; !slices.Contains(t.senders, snd) {
 		t.senders = append(t.senders, snd)
 		if slices.Contains(t.denials, moldcast.Denial{Addr: snd.Addr, Head: t.Head}) {
-			snd.Denies = t.Head
+			t.Denies[snd] = t.Head
 		}
 	}
 }

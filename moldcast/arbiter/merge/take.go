@@ -27,13 +27,10 @@ type Take struct {
 	Ended bool         // The end is confirmed.
 	claim claim
 
-	OldSites []moldcast.OldSite // that an earlier process has found
-	denials  []moldcast.Denial  // that an earlier process has received
+	signs
 
 	Joins   *joins.Table
 	Links   *joins.Lines
-	Denied  moldcast.Seq   // the head at which a heartbeat or end has contradicted its own line, or 0
-	Unsure  moldcast.Seq   // the head at which another address has taken over after a silence or a denial, or 0
 	Sources []joins.Source // one for each source of repairs
 
 	Sender   *Sender    // receives the requests of --rerequest source:PORT; may be nil
@@ -44,6 +41,16 @@ type Take struct {
 	channel *Channel
 	repairs Repairs
 	lines   measure.Lines
+}
+
+// signs holds what heartbeats and ends have shown about a take.
+type signs struct {
+	OldSites []moldcast.OldSite // that an earlier process has found
+	denials  []moldcast.Denial  // that an earlier process has received
+
+	Denies map[*Sender]moldcast.Seq // the head that a heartbeat or end of each sender has contradicted
+	Denied moldcast.Seq             // the head at which one has contradicted its own line, or 0
+	Unsure moldcast.Seq             // the head at which another address has taken over after a silence or a denial, or 0
 }
 
 // times says when the packets of a take have arrived. An instant of 0 means never.
@@ -71,6 +78,7 @@ type Repairs interface {
 // NewTake returns a take without messages. Call Start or Resume next, unless its first packet has no number.
 func NewTake(ch *Channel, name moldcast.Session, rec Recording, repairs Repairs) *Take {
 	t := &Take{channel: ch, Name: name, Recording: rec, repairs: repairs, times: times{Began: ch.Now, Since: moldcast.Never}}
+	t.Denies = map[*Sender]moldcast.Seq{}
 	for _, source := range ch.Gap.Sources {
 		t.Sources = append(t.Sources, joins.Source{IsServer: !source.Reports})
 	}

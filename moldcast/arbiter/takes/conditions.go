@@ -94,7 +94,7 @@ func (r *run) beginsBelow() bool {
 // marksBelowHead reports whether heartbeats or ends below the head arrive after a pause, or
 // contradict their line. They may be from a restart or from a late copy, so they are never accepted.
 func (r *run) marksBelowHead() bool {
-	return r.onlyLaterMarks() && r.Next < r.home.Head && (!r.homeLive || r.sender.Denies == r.home.Head)
+	return r.onlyLaterMarks() && r.Next < r.home.Head && (!r.homeLive || r.home.Denies[r.sender.Sender] == r.home.Head)
 }
 
 // onlyFillsAfterPause reports whether r begins in a hole of a silent take, with nothing

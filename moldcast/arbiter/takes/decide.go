@@ -218,7 +218,7 @@ func (s *Router) move(snd *sender, t *merge.Take) {
 	snd.previous = snd.Position
 	snd.Joins.Suspect = ""
 	snd.Reached = 0
-	snd.Denies = 0
+	delete(t.Denies, snd.Sender)
 	snd.Conflicts = 0
 	snd.Follow(merge.Position{Take: t, High: t.Number(r.First), Port: r.port, Active: s.channel.Now})
 	if t.Active == 0 && t.Lowest != 0 {
