@@ -128,10 +128,15 @@ func TestFileThatFillsAHoleLaterLeavesAJoin(t *testing.T) {
 
 // The sender lacks the last message. One file ends with its heartbeats, and the next one lacks its first packet.
 func TestLowHeartbeatCountsInTheNextFile(t *testing.T) {
-	first := captureFile(t, "1.pcap", timeline(t, "A a1..1000, @1s, A beat 1000")...)
-	second := captureFile(t, "2.pcap", timeline(t, "@2s, A b1001..2000")...)
-	if joins := openJoins(t, importTwice(t, first, second)); joins != "1000..1001 (skipped)" {
-		t.Errorf("the joins are %q", joins)
+	for _, files := range [][2]string{
+		{"A a1..1000, @1s, A beat 1000", "@2s, A b1001..2000"},
+		{"A a1..1000, B a1..1000, @1s, B beat 1000", "@2s, B b1001..2000"}, // Line B is the first line of the second file.
+	} {
+		first := captureFile(t, "1.pcap", timeline(t, files[0])...)
+		second := captureFile(t, "2.pcap", timeline(t, files[1])...)
+		if joins := openJoins(t, importTwice(t, first, second)); joins != "1000..1001 (skipped)" {
+			t.Errorf("%q: the joins are %q", files, joins)
+		}
 	}
 }
 

@@ -114,7 +114,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		v := t.View()
 		stored = append(stored, arbiter.Stored{
 			Recording: t, Session: ref.Session, Held: held, History: history,
-			Senders: v.Senders(), OldSites: v.OldSites(), Denials: v.Denials(),
+			Senders: v.Senders(), OldSites: v.OldSites(), Denials: t.denials(),
 		})
 	}
 	return stored, nil
@@ -234,6 +234,23 @@ func (t *take) line(number uint8) uint8 {
 		t.Lines(groups)
 	}
 	return t.lines[number] - 1
+}
+
+// AddDenial stores d with the take's own number for its line.
+func (t *take) AddDenial(d moldcast.Denial) {
+	d.Line = t.line(d.Line)
+	t.Adapter.AddDenial(d)
+}
+
+// denials returns the stored denials with the channel's numbers for their lines.
+func (t *take) denials() []moldcast.Denial {
+	denials, groups := t.View().Denials(), t.View().Groups()
+	for i, d := range denials {
+		if int(d.Line) < len(groups) {
+			denials[i].Line = lineIn(&t.channel.groups, groups[d.Line])
+		}
+	}
+	return denials
 }
 
 func (t *take) Append(p moldcast.Piece) (int, error) {

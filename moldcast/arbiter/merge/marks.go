@@ -145,7 +145,7 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	if t.contradictsLine(snd, p) {
 		t.Denied = t.Head
 		if !isOldSite && !t.Ended { // The next day's heartbeats must not change a finished recording.
-			t.Recording.AddDenial(moldcast.Denial{Addr: snd.Addr, Head: t.Head})
+			t.Recording.AddDenial(snd.denialOf(t))
 		}
 		if !isStale && t.isStandingDenial(snd, p) {
 			snd.Report.doubted = true // No message may follow, so the join cannot wait for one.
@@ -223,8 +223,8 @@ func (t *Take) noteDenial(snd *Sender, p *Packet, equal bool) {
 	t.Unsure = 0
 }
 
-// joinOfHead returns the range that puts the highest message in doubt. The next message may never arrive, so
-// it includes the previous one. A join with one stored message would not keep a copy of t from proving it.
+// joinOfHead returns the range that puts the highest message in doubt. Unless isLast is set, it includes the next
+// number. It always has two stored messages, because a server ends an answer only between two messages of a join.
 func (t *Take) joinOfHead(isLast bool) moldcast.Range {
 	join := moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head}
 	if !isLast {

@@ -42,10 +42,14 @@ func (snd *Sender) Follow(at Position) {
 	snd.Position = at
 	if t := at.Take; !slices.Contains(t.senders, snd) {
 		t.senders = append(t.senders, snd)
-		if slices.Contains(t.denials, moldcast.Denial{Addr: snd.Addr, Head: t.Head}) {
+		if slices.Contains(t.denials, snd.denialOf(t)) {
 			t.Denies[snd] = t.Head
 		}
 	}
+}
+
+func (snd *Sender) denialOf(t *Take) moldcast.Denial {
+	return moldcast.Denial{Addr: snd.Addr, Line: uint8(snd.Line), Head: t.Head}
 }
 
 // Near reports whether at most so many packets of snd lie between a and b.
