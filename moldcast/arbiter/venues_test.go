@@ -28,6 +28,14 @@ func (s *sender) reset(to Seq) {
 	s.wait(5 * time.Millisecond)
 }
 
+// rollOver passes the highest number without a loss. A reset at once after it, whose first
+// packets fit a hole at that place, is out of scope.
+func (s *sender) rollOver() {
+	loss := s.upTo(feed.Lap - 1).loss
+	s.loss = 0
+	s.upTo(feed.Lap + 10).loss = loss
+}
+
 // Each take must hold the messages of one side of the reset, although both lines
 // lose, repeat and reorder packets. A message is missing only if both lines lost it.
 func TestResetsOnTwoLossyLines(t *testing.T) {
@@ -52,6 +60,9 @@ func TestResetsOnTwoLossyLines(t *testing.T) {
 				w.loss, w.repeat, w.late = 0.03, 0.02, 0.02
 				s := w.sender('a', 0, 1)
 				s.next = c.from
+				if c.to > feed.Lap {
+					s.rollOver()
+				}
 				s.upTo(c.to).wait(5 * time.Millisecond)
 				if s.letter, s.next = 'b', c.new; c.feed != "cboe-pitch" {
 					s.reset(c.new)

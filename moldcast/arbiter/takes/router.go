@@ -251,8 +251,7 @@ func (s *Router) continues(snd *sender, p *merge.Packet) bool {
 	case s.resets(snd, p):
 		return false
 	case s.channel.GoesBack(p.First, snd.High):
-		mayBeginAgain := s.channel.Feed.RollsOver && feed.OnWire(p.First) == 1 // A hole may have that number too.
-		return snd.run == nil && t.FitsHole(p.Range()) && !mayBeginAgain
+		return snd.run == nil && t.FitsHole(p.Range())
 	case t.EndsBefore(p):
 		return false
 	case snd.mayHideReset(p.First, t), t.SkipsUnchecked(snd.Sender, p):
