@@ -247,7 +247,7 @@ func (f *repairer) fillGaps(p *merge.Packet, source int, admit func(moldcast.Ran
 		rest.Cut(int(missing.First - rest.First))
 		piece := rest.Cut(int(missing.Len()))
 		piece.Time = cmp.Or(at, p.Stamp)
-		stored += uint64(f.take.Store(piece, source))
+		stored += uint64(f.take.Store(&piece, source))
 		needless -= missing.Len()
 	}
 }

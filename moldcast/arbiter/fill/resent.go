@@ -251,7 +251,7 @@ func (f *repairer) noteAnswerOfFile(p *merge.Packet) {
 	onLine := p.OnLine()
 	switch {
 	case supplied.First == 0:
-	case t.Links.ReasonToDoubt(&joins.Sender{Size: p.Msgs.Len()}, &onLine) == "":
+	case t.Links.ReasonToDoubt(&joins.Sender{Size: p.Msgs.Len()}, onLine) == "":
 		t.Joins.NoteRepair(supplied)
 	default:
 		f.admitResent(&f.fileServer, supplied)

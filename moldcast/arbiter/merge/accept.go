@@ -51,9 +51,9 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 		}
 	}
 	onLine := p.OnLine()
-	t.link(snd, p, &onLine, same > 0)
+	t.link(snd, p, onLine, same > 0)
 	if p.Kind == moldcast.Data {
-		stored = t.storeMessages(snd, p, &onLine, same)
+		stored = t.storeMessages(snd, p, onLine, same)
 	} else {
 		t.mark(snd, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
 	}
@@ -68,7 +68,8 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	return true
 }
 
-// storeMessages stores the messages of p, and returns the number of new ones. So many are known to be the same as stored ones.
+// storeMessages stores the messages of p, and returns the number of new ones.
+// same counts those that are known to equal stored messages.
 func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *joins.Packet, same int) (stored int) {
 	if same == p.Msgs.Len() && !t.channel.Offline { // An import counts the duplicates of each take in Append.
 		t.channel.Counters.Duplicates += uint64(same)
@@ -161,8 +162,8 @@ func (t *Take) SkipTo(q moldcast.Seq, stamp moldcast.Stamp) {
 }
 
 // Store appends a piece, updates what is missing, and returns the number of new
-// messages.
-func (t *Take) Store(p moldcast.Piece, source int) int {
+// messages. It may change p.
+func (t *Take) Store(p *moldcast.Piece, source int) int {
 	c := t.channel.Counters
 	if p.First < t.Floor {
 		unwanted := min(t.Floor-p.First, moldcast.Seq(p.Msgs.Len()))
@@ -174,14 +175,14 @@ func (t *Take) Store(p moldcast.Piece, source int) int {
 	}
 	r := p.Range()
 	t.SkipTo(r.First, p.Time)
-	stored, err := t.Recording.Append(p)
+	stored, err := t.Recording.Append(*p)
 	if err != nil {
 		c.QueueDropped += r.Len()
 		t.ExtendDown(r.First, r.First, p.Time)
 		t.SkipTo(r.Next, p.Time)
 		return 0
 	}
-	t.count(&p, stored)
+	t.count(p, stored)
 	t.ExtendDown(r.First, r.Next, p.Time)
 	inOrder := r.First == t.Head && t.Head == t.Known
 	t.Known = max(t.Known, r.Next)

@@ -52,16 +52,32 @@ func (p *Packet) Cost() int { return packetCost + len(p.Msgs.Framed()) + len(p.D
 func (p *Packet) Timed() bool { return p.Origin != nil && !p.Origin.Untimed }
 
 // Piece returns the messages of p as they are stored.
-func (p *Packet) Piece() moldcast.Piece {
+// The compiler inlines this method and OnLine, so their results are neither allocated nor copied.
+func (p *Packet) Piece() *moldcast.Piece {
+	piece := new(moldcast.Piece)
+	p.copyTo(piece)
+	return piece
+}
+
+func (p *Packet) copyTo(piece *moldcast.Piece) {
+	piece.First = p.First
+	piece.Msgs = p.Msgs
+	piece.Header = p.Header
 	if o := p.Origin; o != nil {
-		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: cmp.Or(o.Time, p.Stamp), Arrival: o.Arrival, Line: o.Line, Flags: o.Flags, Header: p.Header}
+		piece.Time = cmp.Or(o.Time, p.Stamp)
+		piece.Arrival = o.Arrival
+		piece.Line = o.Line
+		piece.Flags = o.Flags
+		return
 	}
-	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Arrival: p.Stamp, Line: uint8(p.Line), Header: p.Header}
+	piece.Time = p.Stamp
+	piece.Arrival = p.Stamp
+	piece.Line = uint8(p.Line)
 }
 
 // OnLine returns p for the rule for lines.
-func (p *Packet) OnLine() joins.Packet {
-	return joins.Packet{Range: p.Range(), Msgs: p.Msgs, Stamp: p.Stamp, IsUntimed: p.Origin != nil && p.Origin.Untimed}
+func (p *Packet) OnLine() *joins.Packet {
+	return &joins.Packet{Range: p.Range(), Msgs: p.Msgs, Stamp: p.Stamp, IsUntimed: p.Origin != nil && p.Origin.Untimed}
 }
 
 // AsRepair returns the messages of p as repaired ones, without a time.

@@ -184,8 +184,7 @@ func (t *Take) compareAt(first moldcast.Seq, m moldcast.Messages) Match {
 
 // SkipsUnchecked reports whether p has new messages above a skip that needs a proof.
 func (t *Take) SkipsUnchecked(snd *Sender, p *Packet) bool {
-	onLine := p.OnLine()
-	return t.Links.SkipsUnchecked(&snd.Joins, &onLine)
+	return t.Links.SkipsUnchecked(&snd.Joins, p.OnLine())
 }
 
 // Review applies the rules that depend on silence.
