@@ -8,10 +8,12 @@
 //
 // While it settles, its messages may just be out of order. Afterwards it is a gap.
 // After Config.Budget without progress, it is lost. A lost range is reported
-// once, and is still requested every few seconds.
+// once, and is still requested every few seconds. While the owner has no room for
+// a range, it is not requested, and its budget does not run.
 //
 // Gaps of the live stream are requested oldest first. Gaps from before the
 // start follow newest first, because senders forget old messages first.
+// With Config.OldestFirst, all gaps are requested in the order of their numbers.
 //
 // Each request includes the message before its range and the one after it, so that
 // the owner can compare the answer. If an answer ends after the lower one, the range is
@@ -22,11 +24,13 @@
 // After an answer, the requests grow from there. So each message that a server holds is found.
 //
 // The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is
-// unknown. The pauses then double. A server that ignores long requests gets shorter ones.
+// unknown. The pauses then double. A request has at most 1,024 messages until answers are half
+// that long. A server that ignores long requests gets shorter ones.
 // After 3 s of silence, it gets less than two requests a second until it answers.
 //
 // A source with a quota comes last, and gets at most MaxTries requests for a gap.
-// The budget does not end while such a source only pauses.
+// The budget does not end while such a source only pauses. A request to it, or to
+// a stream, stays open until Schedule.Finish ends it.
 package gap
 
 import (

@@ -21,6 +21,7 @@
 // After an equal answer, a server is believed for two round trips, and a stream for 500 ms. After a different one, it is not.
 // If it is not believed, the newest stored message is requested as a check. A MoldUDP64 source that ignores
 // five checks in 100 ms holds none of our messages. It is believed if the lines are live and no other take is open.
+// A take without messages believes a source only if no other take is open.
 // After a different answer, a source gets no request for a second, unless it is the only one.
 // A venue's answer to another customer is stored only if no answer to us is expected.
 // A venue's answer that repeats no stored message proves nothing.
@@ -31,4 +32,5 @@
 // or far before a late join. They lack the neighbours of our gap. So their sender must repeat a message
 // of the lines at some time. Until then, its packets cannot raise the head, and are stored behind a join.
 // They also get a join if the lines are silent. A sender that contradicts the take is not used.
+// The answer of a request server in a file counts as a packet of a line if no take is within 12 hours.
 package fill

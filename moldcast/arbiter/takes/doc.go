@@ -5,7 +5,7 @@
 // which waits in memory. So does the first packet after a start, or after three silent heartbeat intervals.
 // The established stream is stored meanwhile. A run is confirmed by 16 packets in a row, or by 2 if the
 // established stream on its line stays silent for two heartbeat intervals. Then it is decided in any case.
-// So a damaged packet begins no take. A later take does not get the packets of a refused run.
+// So a damaged packet begins no take. A refused run is discarded, but helps to confirm one that exactly continues it.
 // If a pause precedes damaged packets, the stream after them continues the take behind a join.
 //
 //	the run (the first row that fits)              if confirmed    else
@@ -19,12 +19,13 @@
 //	skips numbers after a pause or an end          probe           probe
 //	is a new line above the running ones           probe           counts as implausible
 //
-// To go back means to begin more than 1,000 below the sender's highest message, or near 1.
+// To go back means to begin more than 1,000 below the sender's highest message, or in the first quarter.
+// In a take that has ended, or that nobody has continued since the start, any repetition with other bytes goes back.
 // Another take is an open one with the same bytes, or a new one. A new take begins with the whole run.
 //
 // A probe requests the highest stored message and one of the run, for up to 3 s. If a source holds
-// both, the run continues the take. If the stored one differs, the run is a new take. If no source
-// has the stored one, it continues the take by the rule for lines of package joins, except in these cases:
+// both, the run continues the take. If the stored one differs, or a slower line delivers other bytes, the run is
+// a new take. If no source has the stored one, the run continues the take by the rules of package joins, unless:
 //   - The session was silent for 12 hours.
 //   - The run begins more than 100 above the End of Session. The old take then gets a join for a conflict.
 //   - The old address continues beside the new one, or the other lines stay below it for 10 s.
@@ -33,14 +34,14 @@
 // the head count if a source holds what they announce, if that is at most 100 messages, or after a cut.
 //
 // The current take answers the requests for its session name. Another one replaces it when all its
-// senders have moved there, or after three silent heartbeat intervals. The take of a new address is
+// senders have moved there for 100 ms, or after three silent heartbeat intervals. The take of a new address is
 // not current while an older address sends messages of that session. Nor is a take of heartbeats or ends alone.
 //
 // In a feed without session names, each take is named after the day on which it begins. An announced
 // reset begins another take, even if its number is higher. Two packets confirm it when the old stream pauses
-// for 20 ms. The same packet on two lines confirms any restart of such a feed. A take continues to count
-// when 32-bit numbers roll over. After an end, a packet without a number on a later day begins a take.
-// A raw feed begins a take at each start and each day.
+// for 20 ms. One packet confirms any restart of such a feed, if it is on two lines or the old stream stays silent.
+// A take continues to count when 32-bit numbers roll over. After an end, a packet without a number on a later
+// day begins a take. A raw feed is numbered by arrival, and begins a take at each start and each day.
 //
 // Files may come in any order. A packet is compared with the take that is nearest in time, and a repeated
 // import finds its earlier take. A jump needs no confirmation, and an unconfirmed run is stored unless it conflicts.
