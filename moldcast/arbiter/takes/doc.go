@@ -19,6 +19,7 @@
 //	skips numbers after a pause or an end          probe           probe
 //	is a new line above the running ones           probe           counts as implausible
 //
+// One packet confirms a new address if the old one sends no more messages.
 // To go back means to begin more than 1,000 below the sender's highest message, or in the first quarter.
 // In a take that has ended, or that nobody has continued since the start, any repetition with other bytes goes back.
 // Another take is an open one with the same bytes, or a new one. A new take begins with the whole run.
@@ -45,4 +46,5 @@
 //
 // Files may come in any order. A packet is compared with the take that is nearest in time, and a repeated
 // import finds its earlier take. A jump needs no confirmation, and an unconfirmed run is stored unless it conflicts.
+// Higher numbers from more than an hour before a take begin another one.
 package takes
