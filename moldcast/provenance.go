@@ -26,6 +26,6 @@ type OldSite struct {
 // That sender may be a standby that lacks them, and uses their numbers again.
 type Denial struct {
 	Addr netip.Addr `json:"addr"`
-	Line uint8      `json:"line"` // It holds only for this line, which may just be slow.
+	Line uint8      `json:"line"` // 0 is line A; a slow line must not put the other lines in doubt
 	Head Seq        `json:"head"` // one past the highest stored message at that time
 }

@@ -17,7 +17,7 @@
 // unless Config.Sessions names others. Then the packet counts as wrong_session. The packets
 // wait in memory until the Sink has loaded the stored takes. After an error of the Sink they
 // keep waiting, and the call is repeated every 100 ms. A single heartbeat or end begins no take.
-// Nor does an End of Session that is first seen while another address sends on its line, however often it repeats.
+// An End of Session begins none while another address sends on its line. Its later repetitions are ignored too.
 //
 // A take is over when its End of Session is confirmed. It is also over when no sender follows it
 // and the feed has continued with another take or session, or when it had fewer than 16 packets.

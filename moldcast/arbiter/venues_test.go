@@ -28,8 +28,8 @@ func (s *sender) reset(to Seq) {
 	s.wait(5 * time.Millisecond)
 }
 
-// rollOver passes the highest number without a loss. A reset at once after it, whose first
-// packets fit a hole at that place, is out of scope.
+// rollOver passes the highest number without a loss. A hole there has the numbers with which a
+// reset begins. A reset within a second of such a hole is out of scope.
 func (s *sender) rollOver() {
 	loss := s.upTo(feed.Lap - 1).loss
 	s.loss = 0

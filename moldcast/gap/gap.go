@@ -24,8 +24,8 @@
 // After an answer, the requests grow from there. So each message that a server holds is found.
 //
 // The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is
-// unknown. The pauses then double. A request has at most 1,024 messages until answers are half
-// that long. A server that ignores long requests gets shorter ones.
+// unknown. The pauses then double. A request has at most 1,024 messages, or twice as many as
+// the longest answer. A server that ignores long requests gets shorter ones.
 // After 3 s of silence, it gets less than two requests a second until it answers.
 //
 // A source with a quota comes last, and gets at most MaxTries requests for a gap.

@@ -223,8 +223,8 @@ func (t *Take) noteDenial(snd *Sender, p *Packet, equal bool) {
 	t.Unsure = 0
 }
 
-// joinOfHead returns the range that puts the highest message in doubt. Unless isLast is set, it includes the next
-// number. It always has two stored messages, because a server ends an answer only between two messages of a join.
+// joinOfHead returns the range that puts the highest message in doubt. Unless isLast is set, it includes the next number.
+// It includes the previous message too. Otherwise a copy of t could prove the join, since its answer would not end there.
 func (t *Take) joinOfHead(isLast bool) moldcast.Range {
 	join := moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head}
 	if !isLast {

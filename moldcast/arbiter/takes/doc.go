@@ -21,7 +21,7 @@
 //
 // One packet confirms a new address if the old one sends no more messages.
 // To go back means to begin more than 1,000 below the sender's highest message, or in the first quarter.
-// In a take that has ended, or that nobody has continued since the start, any repetition with other bytes goes back.
+// If the take has ended or is only loaded from the archive, any repetition with other bytes counts as going back.
 // Another take is an open one with the same bytes, or a new one. A new take begins with the whole run.
 //
 // A probe requests the highest stored message and one of the run, for up to 3 s. If a source holds
@@ -46,5 +46,5 @@
 //
 // Files may come in any order. A packet is compared with the take that is nearest in time, and a repeated
 // import finds its earlier take. A jump needs no confirmation, and an unconfirmed run is stored unless it conflicts.
-// Higher numbers from more than an hour before a take begin another one.
+// A packet begins another take if its number is above the take, but its time is over an hour before it.
 package takes
