@@ -9,7 +9,8 @@
 // While it settles, its messages may just be out of order. Afterwards it is a gap.
 // After Config.Budget without progress, it is lost. A lost range is reported
 // once, and is still requested every few seconds. While the owner has no room for
-// a range, it is not requested, and its budget does not run.
+// a range, it is not requested, and its budget does not run. Config.Patience extends
+// the budget. A range that every stream reports as lacking is lost at once.
 //
 // Gaps of the live stream are requested oldest first. Gaps from before the
 // start follow newest first, because senders forget old messages first.
@@ -25,10 +26,12 @@
 //
 // The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is
 // unknown. The pauses then double. A request has at most 1,024 messages, or twice as many as
-// the longest answer. A server that ignores long requests gets shorter ones.
+// the longest answer. A longer range is requested from its beginning.
+// A server that ignores long requests gets shorter ones.
 // After 3 s of silence, it gets less than two requests a second until it answers.
 //
 // A source with a quota comes last, and gets at most MaxTries requests for a gap.
+// Gaps that are near each other share a request to it.
 // The budget does not end while such a source only pauses. A request to it, or to
 // a stream, stays open until Schedule.Finish ends it.
 package gap
