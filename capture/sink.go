@@ -232,6 +232,7 @@ func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match
 
 // read fills the archive's cache for a comparison.
 func (r *recording) read(first moldcast.Seq, m moldcast.Messages) {
+	defer r.sink.channel.inbox.Kick()
 	defer r.sink.reading.Store(false)
 	if _, err := compare.Messages(r.View(), first, m, true); err != nil && !errors.Is(err, store.ErrClosed) {
 		r.sink.readWarning.Do(func() { r.log.Warn("stored messages cannot be read for a comparison", "err", err) })

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
@@ -89,5 +90,25 @@ func (s *Sources) Receive(now moldcast.Instant, d *mcast.Datagram) {
 		return
 	}
 	s.answer[0] = fill.Answer{Packet: *p, Source: source}
-	s.consumer.Deliver(now, s.answer[:])
+	waitsForDisk := s.consumer.Deliver(now, s.answer[:]) == fill.Repeat
+	if waitsForDisk && len(s.waiting) < maxWaiting {
+		kept := s.answer[0]
+		kept.Packet = p.Clone()
+		s.waiting = append(s.waiting, waitingAnswer{[]fill.Answer{kept}, now})
+	}
+}
+
+// A waitingAnswer is an answer of a request server that waits for the disk. If it were
+// dropped, the server would seem to ignore that request, and the range could become lost.
+type waitingAnswer struct {
+	answer []fill.Answer
+	since  moldcast.Instant
+}
+
+// repeatAnswers delivers the waiting answers again.
+func (s *Sources) repeatAnswers() {
+	s.waiting = slices.DeleteFunc(s.waiting, func(w waitingAnswer) bool {
+		now := s.cfg.Clock.Now()
+		return now.Sub(w.since) > longestWait || s.consumer.Deliver(now, w.answer) != fill.Repeat
+	})
 }

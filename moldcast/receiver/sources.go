@@ -22,6 +22,10 @@ const (
 	// An answer waits for the disk for at most maxRepeats times repeatWait.
 	repeatWait = 2 * time.Millisecond
 	maxRepeats = 5000
+
+	// The answers of request servers wait in a list. Beyond these limits, they are requested again.
+	maxWaiting  = 4 * gap.MaxOutstanding
+	longestWait = time.Second
 )
 
 // A Source fetches missing messages: a request server, a recovery stream or a venue's server.
@@ -111,6 +115,7 @@ type Sources struct {
 	calls   chan func()
 	stopped chan struct{}
 	answer  [1]fill.Answer // is reused for each datagram
+	waiting []waitingAnswer
 	outbox  outbox
 }
 
@@ -203,8 +208,9 @@ func (s *Sources) Send(now moldcast.Instant, requests []fill.Request) {
 	s.outbox.send(s.cfg.Requests)
 }
 
-// RunCalls runs the functions that Do and Post have queued.
+// RunCalls runs the functions that Do and Post have queued, and repeats the answers that wait for the disk.
 func (s *Sources) RunCalls() {
+	s.repeatAnswers()
 	for range len(s.calls) {
 		(<-s.calls)()
 	}
