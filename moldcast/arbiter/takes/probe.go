@@ -37,9 +37,8 @@ type probe struct {
 }
 
 type probeResult struct {
-	home, run  merge.Match
+	home, run  merge.Match // home is Pending until the source repeats that answer
 	runAnswers int
-	waiting    *merge.Packet // the answer for the home, while the disk is being read
 }
 
 func (r probeResult) lacksHome() bool { return r.home == merge.Unknown && r.runAnswers >= serverRounds }
@@ -51,7 +50,9 @@ func (r *run) probeSources(final bool) merge.Match {
 		return merge.Unknown
 	}
 	p := &r.probe
-	r.updateProbe()
+	if p.sources == nil {
+		p.sources = make([]probeResult, len(r.home.Sources))
+	}
 	// The wait delays the repair of live gaps, but only if a source answers at all.
 	limit := checkLimit
 	if r.First > r.home.Known && !r.afterCut() && !slices.ContainsFunc(p.sources, probeResult.lacksHome) {
@@ -65,19 +66,6 @@ func (r *run) probeSources(final bool) merge.Match {
 	}
 	p.isAwaited = true
 	return merge.Pending
-}
-
-// updateProbe begins the probe, or repeats the comparisons that wait for the disk.
-func (r *run) updateProbe() {
-	p := &r.probe
-	if p.sources == nil {
-		p.sources = make([]probeResult, len(r.home.Sources))
-	}
-	for i, s := range p.sources {
-		if s.home == merge.Pending {
-			p.sources[i].home = r.home.Compare(s.waiting)
-		}
-	}
 }
 
 // conclusion returns what the answers show so far, and whether more could change it.
@@ -152,9 +140,6 @@ func (r *run) noteAnswer(source int, p *merge.Packet) {
 	switch {
 	case p.First < r.home.Head:
 		result.home = cmp.Or(r.home.Compare(p), result.home)
-		if result.home == merge.Pending {
-			result.waiting = new(p.Clone())
-		}
 	case r.data == 0 && p.First == r.newest():
 		result.noteRun()
 	case live == nil || live.First != p.First:
