@@ -216,7 +216,7 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 			p.countTry(src, outcome)
 		}
 		p.tries = max(p.tries, 1)
-		s.rest(now, p, minRetry)
+		s.rest(now, p, minRetry, p.tries-1)
 	})
 }
 

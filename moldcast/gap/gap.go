@@ -25,8 +25,9 @@
 // After an answer, the requests grow from there. So each message that a server holds is found.
 //
 // The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is
-// unknown. The pauses then double. A request has at most 1,024 messages, or twice as many as
-// the longest answer. A longer range is requested from its beginning.
+// unknown. The pauses then double, up to 250 ms. If the server has answered anything since the
+// gap opened, they double only after every second try. A request has at most 1,024 messages,
+// or twice as many as the longest answer. A longer range is requested from its beginning.
 // A server that ignores long requests gets shorter ones.
 // After 3 s of silence, it gets less than two requests a second until it answers.
 //

@@ -115,7 +115,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 		p.due = max(p.nextBatch, now.Add(gatherWait+min(now.Sub(p.gap.opened)/2, maxRetry)))
 	case source < 0:
 		p.tries++
-		s.rest(now, p, minRetry)
+		s.rest(now, p, minRetry, p.tries-1)
 	case source == batchServer:
 		s.requestBatch(now, p, source)
 	default:
@@ -205,8 +205,8 @@ func (s *Schedule) request(p *part, source int) {
 	s.owner.Request(source, r, p.isSpare())
 }
 
-// rest sets the time of the next try, and checks the budget. The waits begin with firstWait.
-func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration) {
+// rest sets the time of the next try, and checks the budget. The wait is firstWait, which is doubled so often.
+func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, doublings int) {
 	p.state = resting
 	fullBudget := now.Add(s.cfg.Budget)
 	p.deadline = cmp.Or(p.deadline, fullBudget)
@@ -224,7 +224,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration) 
 	if expired && p.tries > 2 || s.isHopeless(p) || nowhere && s.cfg.Budget != Forever {
 		s.becomeLost(p)
 	}
-	wait := Backoff(firstWait, max(maxRetry, 2*firstWait), p.tries-1)
+	wait := Backoff(firstWait, max(maxRetry, 2*firstWait), doublings)
 	if p.refused && s.sources[p.source].IsStream() {
 		wait *= 4 // Each try costs the peer a login.
 	}
@@ -313,7 +313,7 @@ func (s *Schedule) finishPart(now moldcast.Instant, r moldcast.Range, outcome Ou
 			p.refused = true
 			p.lacking |= 1 << p.source
 		}
-		s.rest(now, p, minRetry)
+		s.rest(now, p, minRetry, p.tries-1)
 	})
 }
 

@@ -116,7 +116,12 @@ func (s *Schedule) fail(now moldcast.Instant, p *part) {
 	if s.cfg.Seams {
 		p.aim.end = 0
 	}
-	s.rest(now, p, s.sources[p.source].server.timeout())
+	server := s.sources[p.source].server
+	doublings := p.tries - 1
+	if server.answeredAt > p.gap.opened { // The server is alive, and its ring may soon forget the range.
+		doublings /= 2
+	}
+	s.rest(now, p, server.timeout(), doublings)
 }
 
 // failsLike reports whether two parts of one gap keep failing in the same way.

@@ -30,10 +30,11 @@ type server struct {
 	growsAt   moldcast.Instant // when limit may grow again
 	lowerings int
 
-	silentAt  moldcast.Instant // unless it answers before; Never if no request is unanswered
-	probes    int              // since its last answer
-	nextProbe moldcast.Instant
-	nextFresh moldcast.Instant
+	answeredAt moldcast.Instant // of its newest answer, or 0
+	silentAt   moldcast.Instant // unless it answers before; Never if no request is unanswered
+	probes     int              // since its last answer
+	nextProbe  moldcast.Instant
+	nextFresh  moldcast.Instant
 }
 
 func newServer() server {
@@ -95,6 +96,7 @@ func (v *server) noteRequest(now moldcast.Instant, p *part) (isProbe bool) {
 func (v *server) noteAnswer(now moldcast.Instant, n uint64) (hasReturned bool) {
 	hasReturned = v.probes > 1
 	v.probes = 0
+	v.answeredAt = now
 	v.silentAt = moldcast.Never
 	v.longest = max(v.longest, n)
 	if now >= v.growsAt {
