@@ -1,40 +1,39 @@
-// Package gap schedules the requests for the missing messages of a recording. It
-// decides when to request them, and from which source. Every method takes the
-// time as an argument, and there is no goroutine, socket or clock.
-//
-// A missing range passes through these states until its messages arrive:
+// Package gap decides when to request the missing messages of a recording, and from which source.
+// Every method takes the time as an argument, and there is no goroutine, socket or clock.
 //
 //	settling ──► ready ──► requested ──► resting ──► ready …
 //
-// While it settles, its messages may just be out of order. Afterwards it is a gap.
-// After Config.Budget without progress, it is lost. A lost range is reported
-// once, and is still requested every few seconds. While the owner has no room for
-// a range, it is not requested, and its budget does not run. Config.Patience extends
-// the budget. A range that every stream reports as lacking is lost at once.
+// A missing range settles until its time is over, or until every line has passed it. Then it is a gap.
+// After Config.Budget without progress it is lost, but a source first gets three tries. That is reported once, and
+// it is still requested every few seconds. While the owner has no room for a range, it is not requested,
+// and its budget does not run. Live gaps are requested oldest first. Gaps from before the start follow newest
+// first, because senders forget old messages first. With Config.OldestFirst, only the numbers count.
 //
-// Gaps of the live stream are requested oldest first. Gaps from before the
-// start follow newest first, because senders forget old messages first.
-// With Config.OldestFirst, all gaps are requested in the order of their numbers.
+// A request includes the stored message before its range and the one after it, so that the owner can
+// compare the answer. It stays within the window of its source. The source that answered last gets the
+// first try, and each retry goes to the next one. After an answer, the rest is requested at once.
+// If an answer ends after the lower neighbour, the range is requested again without that.
 //
-// Each request includes the message before its range and the one after it, so that
-// the owner can compare the answer. If an answer ends after the lower one, the range is
-// requested again without it.
+// A request server answers from the first requested message or not at all. So the tries at each server
+// take turns: the whole range, its last 17 messages, the whole range, and so on. Later ones request the
+// first message, or the middle of an untried part. After an answer, the requests grow in both directions.
+// A request has at most 1,024 messages, or twice the longest answer. Long ranges are requested in parallel.
 //
-// A request server answers from the first requested message or not at all. So the retries
-// take turns: the whole range, its end, its first message, and at last the middle of an untried part.
-// After an answer, the requests grow from there. So each message that a server holds is found.
+// The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is unknown.
+// The pauses double up to 250 ms, and are up to a quarter shorter at random. If the server has answered
+// anything since the gap opened, they double after every second try. Only a first try measures the round trip.
+// After 3 s of silence, a server gets less than two requests a second. A [Pace] limits all requests, after a burst.
 //
-// The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is
-// unknown. The pauses then double, up to 250 ms. If the server has answered anything since the
-// gap opened, they double only after every second try. A request has at most 1,024 messages,
-// or twice as many as the longest answer. A longer range is requested from its beginning.
-// A server that ignores long requests gets shorter ones.
-// After 3 s of silence, it gets less than two requests a second until it answers.
+// A stream gets the gaps above Config.Threshold first, and the others after four tries. Its request stays
+// open until Schedule.Finish, and the next try follows after 2 ms, or 8 ms after a refusal. A range that every
+// source reports as lacking is lost at once. Config.Patience extends the budget until a stream refuses the
+// range. After that it covers only the outages of a stream.
 //
-// A source with a quota comes last, and gets at most MaxTries requests for a gap.
-// Gaps that are near each other share a request to it.
-// The budget does not end while such a source only pauses. A request to it, or to
-// a stream, stays open until Schedule.Finish ends it.
+// A source with a quota is asked after 20 ms, so that near gaps share one request. It waits up to 500 ms
+// for other sources and slower lines. A request stays open until Schedule.Finish. It has both neighbours if
+// they fit, or else the upper one. Two retries may follow, 100 ms and then 4 s apart, each with one neighbour.
+// Gaps from before the start use only the spare part of the quota. If that is spent, live gaps wait 1 s for others.
+// The budget does not end while the quota only pauses. A spent quota becomes the reason of the loss.
 package gap
 
 import (
