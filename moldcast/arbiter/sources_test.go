@@ -394,3 +394,22 @@ func TestLateJoinIsRepairedFromAnyDistance(t *testing.T) {
 		}
 	}
 }
+
+// After a restart, the server lacks the gaps of the old take, and so it seems silent. Those
+// gaps must not use up the few requests that it then gets.
+func TestGapsOfAnOldTakeDoNotStarveTheNewOne(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(envtest.Scaled(200, 20)) {
+		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{}}, Seed: seed}}, seed)
+		w.run("A 1..3000")
+		for q := 3011; q < 3400; q += 20 {
+			w.run(fmt.Sprintf("A %d..%d", q, q+9))
+		}
+		w.run("wait 2s; A 3401..3410; wait 2s; A 3411..3420; A 3431..3440; wait 500ms")
+		w.run("server 0 b 1..300; A 1..200 b; A 211..300 b")
+		w.wait(6 * time.Second) // New gaps share one request in 2 s, and the last old one may need two more.
+		if got := w.takes[1].String(); got != "b[1..300] current" {
+			t.Errorf("seed %d: the new take is %s", seed, got)
+		}
+	}
+}

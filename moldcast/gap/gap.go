@@ -22,7 +22,7 @@
 // The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is unknown.
 // The pauses double up to 250 ms, and are up to a quarter shorter at random. If the server has answered
 // anything since the gap opened, they double after every second try. Only a first try measures the round trip.
-// After 3 s of silence, a server gets less than two requests a second. A [Pace] limits all requests, after a burst.
+// A server that ignores four requests, and then all for 3 s, gets less than two a second. A [Pace] limits all requests, after a burst.
 //
 // A stream gets the gaps above Config.Threshold first, and the others after four tries. Its request stays
 // open until Schedule.Finish, and the next try follows after 2 ms, or 8 ms after a refusal. A range that every

@@ -181,6 +181,7 @@ func (p *part) becomeRequested(source int) {
 	p.answered = false
 	p.batch = nil
 	p.tries++
+	p.requests++
 }
 
 // request sends a request for p to a request server or a stream.
@@ -233,7 +234,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 		p.lacking = 0
 	}
 	p.due = p.sent.Add(wait - time.Duration(s.random.Int64N(int64(wait/4)+1)))
-	if !p.lost && p.deadline > now {
+	if p.deadline > now {
 		p.due = min(p.due, p.deadline)
 	}
 }
@@ -331,6 +332,7 @@ func (s *Schedule) Hurry(now moldcast.Instant, r moldcast.Range) {
 		}
 		if p.lost {
 			p.tries = 0 // This moves it before the other lost ranges.
+			p.requests = 0
 		}
 	})
 }

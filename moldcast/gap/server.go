@@ -31,8 +31,9 @@ type server struct {
 	lowerings int
 
 	answeredAt moldcast.Instant // of its newest answer, or 0
-	silentAt   moldcast.Instant // unless it answers before; Never if no request is unanswered
-	probes     int              // since its last answer
+	silentAt   moldcast.Instant // unless it answers before; Never while few requests are unanswered
+	unanswered int              // requests since its last answer
+	probes     int              // likewise
 	nextProbe  moldcast.Instant
 	nextFresh  moldcast.Instant
 }
@@ -79,7 +80,10 @@ func (v *server) admits(now moldcast.Instant, p *part) bool {
 
 // noteRequest counts a request that the server has admitted, and reports whether it is a probe.
 func (v *server) noteRequest(now moldcast.Instant, p *part) (isProbe bool) {
-	v.silentAt = min(v.silentAt, now.Add(silenceAfter))
+	v.unanswered++
+	if v.unanswered == quickTries { // Fewer may be lost by chance, and never repeated because a line has filled their gap.
+		v.silentAt = now.Add(silenceAfter)
+	}
 	switch {
 	case now < v.silentAt:
 	case now >= v.nextProbe:
@@ -96,6 +100,7 @@ func (v *server) noteRequest(now moldcast.Instant, p *part) (isProbe bool) {
 func (v *server) noteAnswer(now moldcast.Instant, n uint64) (hasReturned bool) {
 	hasReturned = v.probes > 1
 	v.probes = 0
+	v.unanswered = 0
 	v.answeredAt = now
 	v.silentAt = moldcast.Never
 	v.longest = max(v.longest, n)

@@ -52,12 +52,13 @@ type part struct {
 	lost     bool
 	rounds   int // of settling, after the first
 
-	tries   int // since the last progress
-	source  int // of the last request
-	sent    moldcast.Instant
-	failed  moldcast.Instant // when a stream last failed to reply
-	lacking uint64           // a bit for each source that does not hold it
-	refused bool             // a stream has reported that it does not hold it
+	tries    int // since the last progress
+	requests int // those of the tries in which a source could be asked
+	source   int // of the last request
+	sent     moldcast.Instant
+	failed   moldcast.Instant // when a stream last failed to reply
+	lacking  uint64           // a bit for each source that does not hold it
+	refused  bool             // a stream has reported that it does not hold it
 
 	continues bool // it follows directly on an answer
 	search
@@ -83,7 +84,7 @@ func (p *part) rank() int {
 	switch {
 	case p.lost && p.tries > 0:
 		return rankLost
-	case p.tries > quickTries:
+	case p.requests > quickTries:
 		return rankFailing
 	case p.gap.old || p.lost:
 		return rankOld
@@ -364,6 +365,7 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 		}
 		if a.Source != Live {
 			p.tries = 0
+			p.requests = 0
 			p.batches = 0
 			p.misses = 0
 			p.firstTimeout = 0
