@@ -103,7 +103,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 	defer s.insert(p)
 	// The budget does not run while a range waits in the queue for its first request.
 	p.sent = now
-	if p.tries == 0 || p.deadline == 0 {
+	if p.tries == 0 {
 		p.deadline = now.Add(s.cfg.Budget)
 	}
 	if source >= 0 && p.rank() == rankLost {
