@@ -4,8 +4,8 @@
 //	settling ──► ready ──► requested ──► resting ──► ready …
 //
 // A missing range settles until its time is over, or until every line has passed it. Then it is a gap.
-// After Config.Budget without progress it is lost, but a source first gets three tries. That is reported once, and
-// it is still requested every few seconds. While the owner has no room for a range, it is not requested,
+// It is lost after Config.Budget without progress, and at least three tries if there is a source. The loss is reported
+// once, and the range is still requested every few seconds. While the owner has no room for a range, it is not requested,
 // and its budget does not run. Live gaps are requested oldest first. Gaps from before the start follow newest
 // first, because senders forget old messages first. With Config.OldestFirst, only the numbers count.
 //
@@ -15,14 +15,15 @@
 // If an answer ends after the lower neighbour, the range is requested again without that.
 //
 // A request server answers from the first requested message or not at all. So the tries at each server
-// take turns: the whole range, its last 17 messages, the whole range, and so on. Later ones request the
+// take turns: the whole range, about its last 17 messages, the whole range, and so on. Later ones request the
 // first message, or the middle of an untried part. After an answer, the requests grow in both directions.
 // A request has at most 1,024 messages, or twice the longest answer. Long ranges are requested in parallel.
 //
 // The first retry follows after twice the server's round trip, at least 2 ms, or 60 ms if that is unknown.
 // The pauses double up to 250 ms, and are up to a quarter shorter at random. If the server has answered
 // anything since the gap opened, they double after every second try. Only a first try measures the round trip.
-// A server that ignores four requests, and then all for 3 s, gets less than two a second. A [Pace] limits all requests, after a burst.
+// A server is silent 3 s after the fourth unanswered request in a row. It then gets less than two requests a second.
+// A [Pace] limits the rate of all requests, and allows a short burst.
 //
 // A stream gets the gaps above Config.Threshold first, and the others after four tries. Its request stays
 // open until Schedule.Finish, and the next try follows after 2 ms, or 8 ms after a refusal. A range that every

@@ -206,7 +206,8 @@ func (s *Schedule) request(p *part, source int) {
 	s.owner.Request(source, r, p.isSpare())
 }
 
-// rest sets the time of the next try, and checks the budget. The wait is firstWait, which is doubled so often.
+// rest sets the time of the next try, and checks the budget. The pause begins as firstWait,
+// and doublings says how many times it is doubled.
 func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, doublings int) {
 	p.state = resting
 	fullBudget := now.Add(s.cfg.Budget)

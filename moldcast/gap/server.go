@@ -81,7 +81,8 @@ func (v *server) admits(now moldcast.Instant, p *part) bool {
 // noteRequest counts a request that the server has admitted, and reports whether it is a probe.
 func (v *server) noteRequest(now moldcast.Instant, p *part) (isProbe bool) {
 	v.unanswered++
-	if v.unanswered == quickTries { // Fewer may be lost by chance, and never repeated because a line has filled their gap.
+	// A single lost request says nothing about the server. If a line fills its gap, it is never repeated.
+	if v.unanswered == quickTries {
 		v.silentAt = now.Add(silenceAfter)
 	}
 	switch {

@@ -53,7 +53,7 @@ type part struct {
 	rounds   int // of settling, after the first
 
 	tries    int // since the last progress
-	requests int // those of the tries in which a source could be asked
+	requests int // the tries that have sent a request
 	source   int // of the last request
 	sent     moldcast.Instant
 	failed   moldcast.Instant // when a stream last failed to reply

@@ -37,7 +37,7 @@ type probe struct {
 }
 
 type probeResult struct {
-	home, run  merge.Match // home is Pending until the source repeats that answer
+	home, run  merge.Match // home is Pending while the disk is read, until that answer is delivered again
 	runAnswers int
 }
 
