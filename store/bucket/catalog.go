@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
@@ -206,7 +205,7 @@ func (c *catalog) checkFormats(l listing) error {
 
 // checkFormat fails if an object with one line declares a newer format.
 func (c *catalog) checkFormat(o s3.Object, content []byte) error {
-	if err := compat.Check(history.Corrected(bytes.TrimSpace(content))); err != nil {
+	if err := history.CheckLine(bytes.TrimSpace(content)); err != nil {
 		return fmt.Errorf("%s: %w", c.bucket.URL(o.Key), err)
 	}
 	return nil

@@ -70,7 +70,7 @@ func Append(d disk.Dir, name string, entry any) error {
 	return nil
 }
 
-// CheckFormat fails only if the last line of a log declares a newer format.
+// CheckFormat fails only if one of the last lines of a log declares a newer format.
 func CheckFormat(d disk.Dir, name string) error {
 	f, err := d.Open(name)
 	if err != nil {
@@ -90,7 +90,7 @@ type lastLine struct {
 	hasLostNewline bool
 }
 
-// readLastLine fails if the newest readable line declares a newer format.
+// readLastLine fails if one of the last lines declares a newer format.
 func readLastLine(f vfs.File) (lastLine, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -108,32 +108,17 @@ func readLastLine(f vfs.File) (lastLine, error) {
 			return lastLine{}, err
 		}
 	}
-	newline := bytes.LastIndexByte(tail, '\n')
-	hasLostNewline := lostNewline(tail[newline+1:])
-	if hasLostNewline {
-		newline = len(tail) - 1
+	// The first of these lines may lack its beginning. It is then not the last whole one.
+	var last lastLine
+	for withNewline := range bytes.Lines(tail) {
+		line, isWhole := wholeLine(withNewline)
+		if err := CheckLine(line); err != nil {
+			return lastLine{}, err
+		}
+		start += int64(len(withNewline))
+		if isWhole {
+			last = lastLine{HashOf(line), start, withNewline[len(line)] != '\n'}
+		}
 	}
-	if newline < 0 {
-		return lastLine{}, nil
-	}
-	line := tail[bytes.LastIndexByte(tail[:newline], '\n')+1 : newline]
-	if _, second, ok := cutAtLostNewline(line); ok {
-		line = second
-	}
-	if err := compat.Check(newestReadable(tail[:newline-len(line)], line)); err != nil {
-		return lastLine{}, err
-	}
-	return lastLine{HashOf(line), start + int64(newline) + 1, hasLostNewline}, nil
-}
-
-// newestReadable returns the last line as it was written, or else the newest such line before it.
-func newestReadable(before, last []byte) []byte {
-	written := asWritten(last)
-	for written == nil && len(before) > 0 {
-		before = before[:len(before)-1] // its newline
-		start := bytes.LastIndexByte(before, '\n') + 1
-		written = asWritten(before[start:])
-		before = before[:start]
-	}
-	return written
+	return last, nil
 }

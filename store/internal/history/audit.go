@@ -132,7 +132,6 @@ func (l *LoggedHolds) Read(d disk.Dir) error {
 	defer l.mu.Unlock()
 	var entries []AuditEntry
 	l.chain.Shorten = WithoutRecordings
-	l.chain.IgnoresBreaks = true
 	err := Follow(d, disk.AuditFile, &l.chain, func(e AuditEntry) {
 		if e.Event == AuditHold || e.Event == AuditRelease {
 			entries = append(entries, e)

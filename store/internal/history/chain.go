@@ -3,16 +3,16 @@
 //
 // Each line is a JSON object. Its first member is the SHA-256 of the line before, which
 // shows removed lines. Its last member is its own CRC-32C, which shows the line that is
-// damaged, and corrects one flipped bit. A chain cannot show that whole lines were removed from its end.
+// damaged. A chain cannot show that whole lines were removed from its end.
 package history
 
 import (
-	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -26,10 +26,8 @@ type Break struct {
 	Problem      string `json:"problem"`
 	Acknowledged bool   `json:"acknowledged"` // by a later repair
 
-	// Corrected says that one bit had flipped, so the entry of the line is not lost.
-	Corrected bool `json:"corrected,omitempty"`
-
 	ID string `json:"-"` // identifies this damage in an acknowledgement
+	At int64  `json:"-"` // the offset at which the line begins
 }
 
 func (b Break) String() string { return fmt.Sprintf("line %d %s", b.Line, b.Problem) }
@@ -53,16 +51,21 @@ func Intact(line []byte) bool {
 	return n > 0 && string(line[n:]) == fmt.Sprintf(crcFormat, record.Checksum(line[:n]))
 }
 
-// lostNewline reports whether the bytes after the last newline of a file are a
-// whole line whose newline is damaged. Otherwise they are an unfinished append.
-func lostNewline(rest []byte) bool { return len(rest) > 0 && Intact(rest[:len(rest)-1]) }
+// wholeLine returns a line without its newline. The bytes after the last newline of a file are
+// an unfinished append, unless only the newline is damaged.
+func wholeLine(b []byte) (line []byte, isWhole bool) {
+	line = b[:len(b)-1]
+	return line, b[len(line)] == '\n' || Intact(line)
+}
 
 // HashOf returns the SHA-256 of b in hexadecimal.
 func HashOf(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }
 
-// Chain is the position of a reader in the audit log or in a manifest.
+// Chain is the position of a reader in the audit log or in a manifest. A copy continues
+// independently of the original.
 type Chain struct {
-	Offset int64
+	Start  int64 // of the last line that was read, which is the one that Follow visits
+	Offset int64 // after that line
 	Breaks []Break
 
 	// Newer is set while the line at Offset declares a newer format. No reader passes that line.
@@ -71,15 +74,34 @@ type Chain struct {
 	// Shorten, if set, returns the part of an intact line that is decoded.
 	Shorten func(line []byte) []byte
 
-	// IgnoresBreaks saves the hashing, which is half of the work, for a reader of entries only.
-	IgnoresBreaks bool
+	lines     int
+	prev      string // hash of the last line
+	isDamaged bool   // the last line is, so its written hash is unknown
+}
 
-	lines       int
-	damaged     int    // lines without an entry
-	prev        string // hash of the last line
-	prevWritten string // the same before it was damaged, or "" if that is not known
+// Position describes the last line that a Chain has read.
+type Position struct {
+	Start, Offset int64
+	Hash          string
+	Line          int // its number, from 1
+}
 
-	lacksNewline bool // the last break is only the newline of the last line
+// Position returns what Resume needs.
+func (c *Chain) Position() Position { return Position{c.Start, c.Offset, c.prev, c.lines} }
+
+// Resume returns a chain that continues after a line. It knows no earlier breaks. The result
+// is false unless the file still has that line at that place.
+func Resume(d disk.Dir, name string, p Position) (Chain, bool) {
+	f, err := d.Open(name)
+	if err != nil {
+		return Chain{}, false
+	}
+	defer f.Close()
+	line, err := io.ReadAll(io.NewSectionReader(f, p.Start, min(p.Offset-p.Start-1, maxLine)))
+	if err != nil || HashOf(line) != p.Hash {
+		return Chain{}, false
+	}
+	return Chain{Start: p.Start, Offset: p.Offset, lines: p.Line, prev: p.Hash, isDamaged: !Intact(line)}, true
 }
 
 // Read returns the intact entries that were appended since the last call.
@@ -95,7 +117,7 @@ func Follow[E any](d disk.Dir, name string, c *Chain, visit func(E)) error {
 		return err
 	}
 	if size < c.Offset {
-		*c = Chain{Shorten: c.Shorten, IgnoresBreaks: c.IgnoresBreaks} // The file was replaced.
+		*c = Chain{Shorten: c.Shorten} // The file was replaced.
 		return Follow(d, name, c, visit)
 	}
 	f, err := d.Open(name)
@@ -103,21 +125,32 @@ func Follow[E any](d disk.Dir, name string, c *Chain, visit func(E)) error {
 		return err
 	}
 	defer f.Close()
-	c.forgetRestoredNewline(f)
-	if err := visitLines(Lines(io.NewSectionReader(f, c.Offset, size-c.Offset)), c, visit); err != nil {
+	if err := visitLines(io.NewSectionReader(f, c.Offset, size-c.Offset), c, visit); err != nil {
 		return fmt.Errorf("%s, from byte %d: %w", d.Path(name), c.Offset, err)
 	}
 	return nil
 }
 
-func visitLines[E any](lines *bufio.Scanner, c *Chain, visit func(E)) error {
+// Parse returns the intact entries among the whole lines at the position c.
+func Parse[E any](data []byte, c *Chain) (entries []E) {
+	c.Breaks = slices.Clip(c.Breaks)
+	for line := range bytes.Lines(data) {
+		visitLine(line, c, func(e E) { entries = append(entries, e) })
+		if c.Newer != nil {
+			break
+		}
+	}
+	return entries
+}
+
+func visitLines[E any](log *io.SectionReader, c *Chain, visit func(E)) error {
+	c.Breaks = slices.Clip(c.Breaks)
+	lines := Lines(log)
 	for lines.Scan() {
-		if max(c.damaged, len(c.Breaks)) >= maxBreaks {
+		if len(c.Breaks) >= maxBreaks {
 			return errManyBreaks
 		}
-		for _, e := range Parse[E](lines.Bytes(), c) {
-			visit(e)
-		}
+		visitLine(lines.Bytes(), c, visit)
 		if c.Newer != nil {
 			return c.Newer
 		}
@@ -125,53 +158,27 @@ func visitLines[E any](lines *bufio.Scanner, c *Chain, visit func(E)) error {
 	return lines.Err()
 }
 
-// forgetRestoredNewline removes the last break if an Append has mended it. No new reader
-// finds that break, so nobody would acknowledge it.
-func (c *Chain) forgetRestoredNewline(f io.ReaderAt) {
-	if !c.lacksNewline {
+// visitLine moves c over a line, and then visits its entry if it has one.
+func visitLine[E any](withNewline []byte, c *Chain, visit func(E)) {
+	line, isWhole := wholeLine(withNewline)
+	c.Newer = CheckLine(line)
+	if !isWhole || c.Newer != nil {
 		return
 	}
-	var last [1]byte
-	if _, err := f.ReadAt(last[:], c.Offset-1); err == nil && last[0] == '\n' {
-		c.Breaks = c.Breaks[:len(c.Breaks)-1]
-		c.lacksNewline = false
+	var entry E
+	isReadable := Intact(line) && c.decode(line, &entry)
+	c.advance(line, isReadable)
+	if isReadable {
+		visit(entry)
 	}
 }
 
-// Parse returns the intact entries among the whole lines at the position c.
-func Parse[E any](data []byte, c *Chain) (entries []E) {
-	c.Newer = nil
-	add := func(line, written []byte, ended bool) {
-		if c.Newer == nil {
-			c.Newer = compat.Check(written)
-		}
-		if c.Newer != nil {
-			return
-		}
-		var entry E
-		if written != nil && c.decode(written, &entry) {
-			entries = append(entries, entry)
-		} else {
-			written = nil
-			c.damaged++
-		}
-		c.advance(line, written, ended)
+// CheckLine fails only if a line is intact and declares a newer format.
+func CheckLine(line []byte) error {
+	if err := compat.Check(line); err != nil && Intact(line) {
+		return err
 	}
-	for whole := range bytes.Lines(data) {
-		line, ended := whole[:len(whole)-1], whole[len(whole)-1] == '\n'
-		if !ended && !lostNewline(whole) {
-			break
-		}
-		written := asWritten(line)
-		if written == nil {
-			if first, second, ok := cutAtLostNewline(line); ok {
-				add(first, first, false)
-				line, written = second, asWritten(second)
-			}
-		}
-		add(line, written, ended)
-	}
-	return entries
+	return nil
 }
 
 func (c *Chain) decode(line []byte, entry any) bool {
@@ -182,50 +189,35 @@ func (c *Chain) decode(line []byte, entry any) bool {
 	return json.Unmarshal(line, entry) == nil
 }
 
-// advance moves c over a line, and notes a break. The argument written is the line as it
-// was written, or nil.
-func (c *Chain) advance(line, written []byte, ended bool) {
+// advance moves c over a line, and notes a break.
+func (c *Chain) advance(line []byte, isReadable bool) {
+	c.Start = c.Offset
 	c.Offset += int64(len(line)) + 1
-	if c.IgnoresBreaks {
-		return
-	}
-	isChanged := !bytes.Equal(line, written)
 	c.lines++
-	c.lacksNewline = false
 	switch {
-	case written == nil:
-		c.addBreak(line, "is damaged", false)
-	case !c.isFollowedBy(written):
-		c.addBreak(line, "does not follow the line before it: a line was changed or removed", false)
-	case isChanged || !ended:
-		c.addBreak(line, "is damaged", true)
-		c.lacksNewline = !ended
+	case !isReadable:
+		c.addBreak(line, "is damaged")
+	case !c.isDamaged && !follows(line, c.prev):
+		c.addBreak(line, "does not follow the line before it: a line was changed or removed")
 	}
 	c.prev = HashOf(line)
-	c.prevWritten = c.prev
-	if written == nil {
-		c.prevWritten = ""
-	} else if isChanged {
-		c.prevWritten = HashOf(written)
-	}
+	c.isDamaged = !isReadable
 }
 
-// isFollowedBy reports whether a line may have been appended at c, before or after
-// damage to the last line.
-func (c *Chain) isFollowedBy(line []byte) bool {
-	isUnknown := c.lines > 1 && c.prevWritten == ""
-	follows := func(hash string) bool { return bytes.HasPrefix(line, fmt.Appendf(nil, prevFormat, hash)) }
-	return isUnknown || follows(c.prev) || follows(c.prevWritten)
+// follows reports whether a line was appended after the line with this hash.
+func follows(line []byte, hash string) bool {
+	return bytes.HasPrefix(line, fmt.Appendf(nil, prevFormat, hash))
 }
 
-func (c *Chain) addBreak(line []byte, problem string, corrected bool) {
-	c.Breaks = append(c.Breaks, Break{Line: c.lines, Problem: problem, Corrected: corrected, ID: HashOf(append([]byte(c.prev), line...))})
+func (c *Chain) addBreak(line []byte, problem string) {
+	c.Breaks = append(c.Breaks, Break{Line: c.lines, Problem: problem, ID: HashOf(append([]byte(c.prev), line...)), At: c.Start})
 }
 
 // Acknowledge notes that a repair has dealt with some damage.
 func (c *Chain) Acknowledge(id string) {
-	for i := range c.Breaks {
-		if c.Breaks[i].ID == id {
+	for i, b := range c.Breaks {
+		if b.ID == id {
+			c.Breaks = slices.Clone(c.Breaks) // A copy of the chain may share the array.
 			c.Breaks[i].Acknowledged = true
 		}
 	}

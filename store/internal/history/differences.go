@@ -164,13 +164,9 @@ func (x *Inventory) addUnlessSettled(faults []verdict.Fault, f verdict.Fault) []
 	return append(faults, f)
 }
 
-// BreakFault describes a break of the audit log. Only a corrected line is known to hide nothing.
+// BreakFault describes a break of the audit log.
 func BreakFault(b Break) verdict.Fault {
-	f := verdict.Fault{File: disk.AuditFile, Problem: b.String(), ID: b.ID, Remedy: verdict.AcceptOnly}
-	if b.Corrected {
-		f.Remedy = verdict.Harmless
-	}
-	return f
+	return verdict.Fault{File: disk.AuditFile, Problem: b.String(), ID: b.ID, Remedy: verdict.AcceptOnly}
 }
 
 // LostBeginning returns the fault of a log that is missing or was restarted.

@@ -78,7 +78,7 @@ func TestLineFormats(t *testing.T) {
 	Equal(t, "second link", entries[1].Prev, fmt.Sprintf("%x", sha256.Sum256(bytes.TrimSpace(lines[0]))))
 }
 
-func TestEveryFlippedBitBreaksTheChainAndIsCorrected(t *testing.T) {
+func TestEveryFlippedBitBreaksTheChainOrCostsNothing(t *testing.T) {
 	_, lines := logOf("a", "b")
 	log := slices.Concat(lines...)
 	written := history.Parse[history.AuditEntry](log, new(history.Chain))
@@ -90,13 +90,34 @@ func TestEveryFlippedBitBreaksTheChainAndIsCorrected(t *testing.T) {
 				t.Fatalf("bit %d: %+v was never written", bit, e)
 			}
 		}
-		if len(c.Breaks) == 0 {
+		isLastNewline := bit/8 == len(log)-1
+		if isLastNewline {
+			Equal(t, "entries", read, written)
+		} else if len(c.Breaks) == 0 {
 			t.Fatalf("bit %d is not detected", bit)
 		}
-		splitsLine := Flipped(log, bit)[bit/8] == '\n'
-		if isCorrected := len(read) == 2 && len(c.Breaks) == 1 && c.Breaks[0].Corrected; !isCorrected && !splitsLine {
-			t.Fatalf("bit %d is not corrected: %v", bit, c.Breaks)
-		}
+	}
+}
+
+func TestCopiedAndResumedChainsContinueIndependently(t *testing.T) {
+	d, l := logOf("a", "b", "c")
+	WriteFile(d, name, slices.Concat(l[0], Flipped(l[1], 99), l[2]))
+	var c history.Chain
+	read(d, &c)
+	Equal(t, "offsets", []int64{c.Breaks[0].At, c.Start}, []int{len(l[0]), len(l[0]) + len(l[1])})
+	copied := c
+	copied.Acknowledge(c.Breaks[0].ID)
+	Equal(t, "acknowledged", []bool{c.Breaks[0].Acknowledged, copied.Breaks[0].Acknowledged}, "[false true]")
+
+	Check(history.Append(d, name, entry("d")))
+	resumed, ok := history.Resume(d, name, c.Position())
+	Equal(t, "resumed", []any{ok, read(d, &resumed), resumed.Breaks}, "[true [d] []]")
+	read(d, &copied)
+	Equal(t, "position", resumed.Position(), copied.Position())
+	for _, other := range [][]byte{l[0], slices.Concat(l[0], l[1], l[1])} {
+		WriteFile(d, name, other)
+		_, ok = history.Resume(d, name, c.Position())
+		Equal(t, "resumed in another file", ok, false)
 	}
 }
 
@@ -109,19 +130,19 @@ func TestBreaksNameTheLineAndAppendContinues(t *testing.T) {
 		before, after string // the append
 	}{
 		{"intact", l, "[a b c] []", "[a b c d] []"},
-		{"newline damaged", [][]byte{l[0], Flipped(l[1], 8*len(l[1])-3), l[2]}, "[a b c] [2]", "[a b c d] [2]"},
+		{"newline damaged", [][]byte{l[0], Flipped(l[1], 8*len(l[1])-3), l[2]}, "[a] [2]", "[a d] [2]"},
 		{"first removed", l[1:], "[b c] [1]", "[b c d] [1]"},
 		{"second removed", [][]byte{l[0], l[2]}, "[a c] [2]", "[a c d] [2]"},
 		{"swapped", [][]byte{l[0], l[2], l[1]}, "[a c b] [2 3]", "[a c b d] [2 3]"},
 		{"damaged", [][]byte{l[0], Flipped(Flipped(l[1], 99), 201), l[2]}, "[a c] [2]", "[a c d] [2]"},
-		{"one bit flipped", [][]byte{l[0], l[1], Flipped(l[2], 99)}, "[a b c] [3]", "[a b c d] [3]"},
-		{"removed behind a flipped bit", [][]byte{Flipped(l[0], 99), l[2]}, "[a c] [1 2]", "[a c d] [1 2]"},
+		{"one bit flipped", [][]byte{l[0], l[1], Flipped(l[2], 99)}, "[a b] [3]", "[a b d] [3]"},
+		{"removed behind a flipped bit", [][]byte{Flipped(l[0], 99), l[2]}, "[c] [1]", "[c d] [1]"},
 		{"changed with its checksum", [][]byte{l[0], forged, {'\n'}, l[2]}, "[a x c] [3]", "[a x c d] [3]"},
 		{"unfinished", [][]byte{l[0], l[1][:40]}, "[a] []", "[a d] []"},
 		{"unfinished first line", [][]byte{l[0][:40]}, "[] []", "[d] []"},
 		{"unfinished and long", [][]byte{l[0], make([]byte, 9000)}, "[a] []", "[a d] []"},
 		{"newline not yet written", [][]byte{l[0], bytes.TrimSpace(l[1])}, "[a] []", "[a d] []"},
-		{"newline damaged", [][]byte{l[0], bytes.TrimSpace(l[1]), {'x'}}, "[a b] [2]", "[a b d] []"},
+		{"newline damaged", [][]byte{l[0], bytes.TrimSpace(l[1]), {'x'}}, "[a b] []", "[a b d] []"},
 	} {
 		d := NewDir()
 		WriteFile(d, name, slices.Concat(c.lines...))

@@ -47,7 +47,7 @@ func Read(d disk.Dir) (id Identity, err error) {
 		return id, err
 	}
 	// A writer replaces a damaged file, which it must not do to that of a newer format.
-	if err := compat.Check(corrected(line)); err != nil {
+	if err := history.CheckLine(line); err != nil {
 		return id, fmt.Errorf("archive %s: %w", d.Root, err)
 	}
 	if !history.Intact(line) || json.Unmarshal(line, &id) != nil {
@@ -72,14 +72,6 @@ func readLine(d disk.Dir) ([]byte, error) {
 	return bytes.TrimSuffix(data, []byte{'\n'}), err
 }
 
-// corrected undoes one flipped bit, which may also be in the newline.
-func corrected(line []byte) []byte {
-	if last := len(line) - 1; last > 0 && history.Intact(line[:last]) {
-		return line[:last]
-	}
-	return history.Corrected(line)
-}
-
 // CheckFormat fails only if the archive has a newer format. The audit log shows that too, in
 // case archive.json was lost or restored.
 func CheckFormat(d disk.Dir) error {
@@ -96,7 +88,6 @@ func Write(d disk.Dir, id Identity) error {
 	if err != nil && err != ErrDamaged {
 		return err
 	}
-	old = corrected(old)
 	if !history.Intact(old) { // Damage must not pass for an unknown member.
 		old = nil
 	}

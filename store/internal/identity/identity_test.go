@@ -7,6 +7,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/formattest"
+	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
 )
 
@@ -33,15 +34,18 @@ func TestMissingFileAndEveryFlippedBitAreDamage(t *testing.T) {
 	}
 }
 
-// A writer replaces a damaged file. It must not replace that of a newer program.
+// A writer replaces a damaged file. It must not do that in the archive of a newer program.
 func TestOtherFormatIsRefusedAndIsNoDamage(t *testing.T) {
 	d := NewDir()
-	Check(identity.Write(d, identity.Identity{Format: compat.Format + 1}))
+	newer := identity.Identity{Format: compat.Format + 1}
+	Check(identity.Write(d, newer))
+	_, err := identity.Read(d)
+	WantError(t, err, compat.ErrNewer)
+	Check(history.Append(d, disk.AuditFile, newer))
 	line := ReadFile(d, disk.IdentityFile)
 	for bit := range 8 * len(line) {
 		WriteFile(d, disk.IdentityFile, Flipped(line, bit))
-		_, err := identity.Read(d)
-		WantError(t, err, compat.ErrNewer)
+		WantError(t, identity.CheckFormat(d), compat.ErrNewer)
 	}
 }
 
