@@ -125,9 +125,6 @@ type Remote interface {
 	// Forget removes a copy from all caches, so that the next read fetches it.
 	Forget(history.Upload)
 
-	// Distrust is Forget for a copy that looks damaged. Later reads fail unless two requests agree.
-	Distrust(history.Upload)
-
 	// Pruned reports whether a missing copy was deleted on purpose.
 	Pruned(history.Upload) (bool, error)
 
@@ -143,7 +140,6 @@ type noRemote struct{}
 
 func (noRemote) Target() string                      { return "" }
 func (noRemote) Forget(history.Upload)               {}
-func (noRemote) Distrust(history.Upload)             {}
 func (noRemote) Pruned(history.Upload) (bool, error) { return false, nil }
 func (noRemote) Close()                              {}
 

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
-	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
@@ -60,13 +58,7 @@ func (r *run) check(ctx context.Context, m *background.Meter) (c Checked, err er
 }
 
 func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked, error) {
-	c, decoded, err := s.checkOnce(ctx, m)
-	lacks := func(t ledger.TimedRange) bool { return len(decoded.Missing(t.Seqs())) > 0 }
-	looksDamaged := c.SHA256 != s.SHA256 || slices.ContainsFunc(s.Ranges, lacks) || c.DamagedMarks > 0
-	if err == nil && c.Lost == nil && looksDamaged && s.upload.Load() != nil {
-		s.distrust()
-		c, decoded, err = s.checkOnce(ctx, new(background.Meter))
-	}
+	c, decoded, err := s.hashAndDecode(ctx, m)
 	if err != nil {
 		return c, err
 	}
@@ -82,7 +74,7 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 	return c, nil
 }
 
-func (s *storedSegment) checkOnce(ctx context.Context, m *background.Meter) (c Checked, decoded moldcast.Set, err error) {
+func (s *storedSegment) hashAndDecode(ctx context.Context, m *background.Meter) (c Checked, decoded moldcast.Set, err error) {
 	s.forget() // A cache would hide what the uploaded copy holds now.
 	var hashing sync.WaitGroup
 	hash := func() {

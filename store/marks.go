@@ -1,7 +1,6 @@
 package store
 
 import (
-	"fmt"
 	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -96,9 +95,7 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 		}
 		switch {
 		case err == io.EOF:
-			if err := c.noteDamage(); err != nil {
-				return moldcast.Mark{}, err
-			}
+			c.noteDamage()
 			c.files = c.files[1:]
 			c.restart(0)
 		case err == ErrStale: // The journal was sealed, or the segment was closed.
@@ -140,33 +137,11 @@ func (c *MarkCursor) open() error {
 }
 
 // noteDamage stores that a file which was read to its end has lost unsequenced packets.
-func (c *MarkCursor) noteDamage() error {
+func (c *MarkCursor) noteDamage() {
 	s := c.view.manifest.segment(c.current())
 	if s != nil && c.file != nil && c.file.File != nil && c.file.Unsequenced > 0 {
-		if err := s.confirmDamagedMarks(c.file.Unsequenced); err != nil && !disk.LostForGood(err) {
-			return err
-		}
 		c.view.addFindings(DamagedMarks(s.file(), c.file.Unsequenced))
 	}
-	return nil
-}
-
-// confirmDamagedMarks returns an error unless another read of an uploaded segment lacks as many packets.
-func (s *storedSegment) confirmDamagedMarks(packets uint64) error {
-	if s.upload.Load() == nil {
-		return nil
-	}
-	s.distrust()
-	t, err := segment.Open(s.open, s.Magic)
-	if err != nil {
-		return s.explain(err)
-	}
-	defer t.Close()
-	again, err := s.openMarks(t).CountDamaged()
-	if err == nil && again != packets {
-		return fmt.Errorf("%w: two reads of %s differ; try again", ErrUnavailable, s.name)
-	}
-	return err
 }
 
 // take removes the first mark that was read ahead, and reports whether Next returns it.

@@ -120,13 +120,6 @@ func (s *storedSegment) forget() {
 	}
 }
 
-// distrust prepares another read of an uploaded segment that looks damaged. The bytes may have
-// been changed on their way from the bucket.
-func (s *storedSegment) distrust() {
-	s.view.archive.opts.Remote.Distrust(*s.upload.Load())
-	s.view.archive.tables.Remove(s)
-}
-
 // table returns the open file of the segment, or ErrStale if it was pruned.
 func (s *storedSegment) table() (*segment.Table, error) {
 	a := s.view.archive
@@ -190,13 +183,6 @@ func (s *storedSegment) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast
 	}
 	if err == nil {
 		pieces, suspect, err = s.readBlock(reader, t, q)
-	}
-	if err == nil && record.From(pieces, q) == nil && s.upload.Load() != nil {
-		s.distrust()
-		t, err = s.table()
-		if err == nil {
-			pieces, suspect, err = s.readBlock(reader, t, q)
-		}
 	}
 	if err != nil && !disk.LostForGood(err) {
 		return nil, err

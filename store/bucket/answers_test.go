@@ -2,19 +2,16 @@ package bucket
 
 import (
 	"bytes"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"path"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
@@ -98,7 +95,6 @@ func TestAnOddAnswerIsNeverDamage(t *testing.T) {
 		"page":       answering(200, "<html><body>Please log in.</body></html>"),
 		"empty":      answering(200, ""),
 		"short":      func(r *http.Response) { setBody(r, Must(io.ReadAll(io.LimitReader(r.Body, 100)))) },
-		"zeros":      func(r *http.Response) { setBody(r, zeros(Must(io.ReadAll(r.Body)))) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, archive := range []string{"/a", plainURL} {
@@ -115,9 +111,6 @@ func TestAnOddAnswerIsNeverDamage(t *testing.T) {
 					})
 					wantNoDamage(t, archive, n.options())
 				}
-				if name == "zeros" {
-					continue // Nothing distinguishes lasting zeros from damage.
-				}
 				s.Alter(func(request s3test.Request, r *http.Response) {
 					if request.Is("GET", ".sst") {
 						odd(r)
@@ -129,84 +122,12 @@ func TestAnOddAnswerIsNeverDamage(t *testing.T) {
 	}
 }
 
-// listingWith replaces a pattern in the entries of a listing that contain a text.
-func listingWith(text, pattern, replacement string) func(s3test.Request, *http.Response) {
-	entries := regexp.MustCompile(`<Contents>.*?</Contents>`)
-	return func(request s3test.Request, r *http.Response) {
-		if !request.Query.Has("list-type") {
-			return
-		}
-		setBody(r, entries.ReplaceAllFunc(Must(io.ReadAll(r.Body)), func(entry []byte) []byte {
-			if !bytes.Contains(entry, []byte(text)) {
-				return entry
-			}
-			return regexp.MustCompile(pattern).ReplaceAll(entry, []byte(replacement))
-		}))
-	}
-}
-
-func noiseIn(suffix string) func(s3test.Request, *http.Response) {
-	return func(request s3test.Request, r *http.Response) {
-		if request.Is("GET", suffix) {
-			noise := make([]byte, r.ContentLength)
-			rand.Read(noise)
-			setBody(r, noise)
-		}
-	}
-}
-
-func TestAStoreThatContradictsItselfLeavesNoDamage(t *testing.T) {
-	envtest.LongOnly(t)
-	s := startBucket(t)
-	n := movedNode(plainURL)
-	for _, suffix := range []string{".sst", ".seal", ".log"} {
-		for name, odd := range map[string]func(s3test.Request, *http.Response){
-			"size 0":  listingWith(suffix, `<Size>\d+`, "<Size>0"),
-			"size -1": listingWith(suffix, `<Size>\d+`, "<Size>-1"),
-			"size 9":  listingWith(suffix, `<Size>\d+`, "<Size>9"),
-			"omitted": listingWith(suffix, `.+`, ""),
-			"noise":   noiseIn(suffix),
-		} {
-			t.Run(name+suffix, func(t *testing.T) {
-				for _, archive := range []string{"/a", plainURL} {
-					s.Alter(odd)
-					wantNoDamage(t, archive, n.options())
-					if a, err := Open(archive, n.options()); err == nil {
-						report, _ := verify.Run(Ctx, a, nil, nil)
-						Equal(t, "faults", report.Faults, "[]")
-						a.Close()
-					}
-					s.Alter(nil)
-					Equal(t, "verdict", Must(openURL(t, archive, n.options()).View(Day1)).Info().Verdict, "intact")
-				}
-			})
-		}
-	}
-}
-
-func TestNoiseIsNoLossOfUnsequencedPackets(t *testing.T) {
-	envtest.LongOnly(t)
-	s := startBucket(t)
-	n := newNode(plainURL)
-	a := n.Writer()
-	r := Must(a.Record(Day1))
-	Fill(r, 1, 11)
-	r.Mark(moldcast.Mark{Kind: moldcast.Unsequenced, Next: 11, Datagram: []byte("packet")})
-	Check(errors.Join(a.Seal(Ctx, nil), a.Close(), n.upload(0, 0)))
-	s.Alter(noiseIn(".sst"))
-	_, err := Must(openURL(t, plainURL, Options{}).View(Day1)).Marks(0).Next()
-	WantError(t, err, store.ErrUnavailable)
-	Equal(t, "findings", len(s.Objects(s3test.Plain, "found-000000000001.json")), 0)
-}
-
 func TestAnErrorNamesAnAnswerThatIsNotOfS3(t *testing.T) {
 	envtest.LongOnly(t)
 	s := startBucket(t)
 	b := Must(s3.Open(plainURL, nil, s3.Protection{}))
 	s.Alter(func(request s3test.Request, r *http.Response) {
-		if request.Query.Has("list-type") {
-			setBody(r, []byte("<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>a</NextContinuationToken></ListBucketResult>"))
-		} else if path.Base(request.Path) == "key" {
+		if request.Query.Has("list-type") || path.Base(request.Path) == "key" {
 			clear(r.Header)
 			answering(200, "<html>ok</html>")(r)
 		}
@@ -214,11 +135,10 @@ func TestAnErrorNamesAnAnswerThatIsNotOfS3(t *testing.T) {
 	o := s3.Object{Key: "key", Size: 1}
 	_, putErr := b.Put(Ctx, o, strings.NewReader("x"), "")
 	_, getErr := b.ReadNow(Ctx, o)
-	for _, err := range []error{putErr, getErr, b.Create(Ctx, o.Key, []byte("x"))} {
+	_, listErr := b.List(Ctx, "")
+	for _, err := range []error{putErr, getErr, listErr, b.Create(Ctx, o.Key, []byte("x"))} {
 		Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "not that of an S3 store"), true)
 	}
-	_, err := b.List(Ctx, "")
-	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "repeats a page"), true)
 }
 
 func TestEachWriteHasTheEncryption(t *testing.T) {

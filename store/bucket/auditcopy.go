@@ -117,7 +117,7 @@ func (c *auditCopy) follow(ctx context.Context, prefix string, end int64) error 
 		if last.Size > maxSmallObject {
 			return fmt.Errorf("%s is too large for a piece of the audit log; restore it", c.bucket.URL(last.Key))
 		}
-		content, err := c.bucket.ReadAll(ctx, last, hasIntactLines)
+		content, err := readLines(ctx, c.bucket, last)
 		if err != nil {
 			return err
 		}

@@ -129,7 +129,7 @@ func (c *catalog) readSpans(spans []span, bundled map[string][]byte) (pieces, co
 		read[i].span = spans[i]
 		read[i].content = spans[i].within(bundled[spans[i].node])
 		if read[i].content == nil && spans[i].object.Size <= maxSmallObject {
-			read[i].content, err = c.bucket.ReadAll(c.client.ctx, spans[i].object, hasIntactLines)
+			read[i].content, err = readLines(c.client.ctx, c.bucket, spans[i].object)
 		}
 		return err
 	})

@@ -60,7 +60,7 @@ func (c *catalog) readBundles(l listing, spans []span) (log []byte) {
 		if len(versions) == 0 || versions[0].Size != b.size {
 			break
 		}
-		content, err := c.bucket.ReadAll(c.client.ctx, versions[0], func([]byte) bool { return true })
+		content, err := c.bucket.ReadAll(c.client.ctx, versions[0])
 		if err != nil {
 			break
 		}

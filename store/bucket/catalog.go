@@ -175,8 +175,7 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 	if err := c.readSeals(keys, l); err != nil {
 		return nil, err
 	}
-	s := c.compare(l, keys, previous)
-	return s, c.checkLosses(s, previous)
+	return c.compare(l, keys, previous), nil
 }
 
 // checkFormats refuses the whole bucket if one node has a newer format, because the holds
@@ -191,7 +190,7 @@ func (c *catalog) checkFormats(l listing) error {
 		}
 	}
 	err := inParallel(len(unread), func(i int) error {
-		content, err := c.bucket.ReadAll(c.client.ctx, unread[i], hasIntactLines)
+		content, err := readLines(c.client.ctx, c.bucket, unread[i])
 		if err != nil {
 			return err
 		}
@@ -269,7 +268,7 @@ func (c *catalog) readSeals(keys []string, l listing) error {
 
 // readSeal returns nil if the object is damaged, and the second copy in the table is too.
 func (c *catalog) readSeal(o s3.Object, l listing) (*sealObject, error) {
-	content, err := c.bucket.ReadAll(c.client.ctx, o, hasIntactLines)
+	content, err := readLines(c.client.ctx, c.bucket, o)
 	if err != nil {
 		return nil, err
 	}

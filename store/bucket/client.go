@@ -90,12 +90,6 @@ func (c *client) Forget(u history.Upload) {
 	}
 }
 
-func (c *client) Distrust(u history.Upload) {
-	if b, err := c.bucket(u.URL); err == nil { // The next read reports an error.
-		b.Distrust(objectOf(u))
-	}
-}
-
 func (c *client) Pruned(u history.Upload) (bool, error) {
 	b, err := c.bucket(u.URL)
 	if err != nil {
@@ -146,3 +140,13 @@ type objectInfo struct {
 }
 
 func (i objectInfo) Size() int64 { return i.size }
+
+// readLines returns a small object that consists of lines with checksums. Damage does not stay
+// in the cache, because the object may be restored.
+func readLines(ctx context.Context, b *s3.Bucket, o s3.Object) ([]byte, error) {
+	content, err := b.ReadAll(ctx, o)
+	if !hasIntactLines(content) {
+		b.Forget(o)
+	}
+	return content, err
+}

@@ -102,7 +102,7 @@ func (c *catalog) readFindings(o s3.Object) ([]store.Fault, error) {
 	if o.Size == 0 || o.Size > maxSmallObject {
 		return nil, nil
 	}
-	content, err := c.bucket.ReadAll(c.client.ctx, o, hasIntactLines)
+	content, err := readLines(c.client.ctx, c.bucket, o)
 	var found history.Found
 	if err != nil || !history.Intact(bytes.TrimSpace(content)) || json.Unmarshal(content, &found) != nil {
 		return nil, err

@@ -10,7 +10,6 @@ import (
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/history"
-	"github.com/moldtape/moldtape/store/internal/s3"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
@@ -38,8 +37,6 @@ type survey struct {
 
 	suspects map[string]bool // the IDs of all differences
 	isUnsure bool            // one of them is new
-
-	losses map[s3.Object]bool // see checkLosses
 }
 
 // A surveyor makes one survey.
@@ -76,49 +73,6 @@ func (c *catalog) compare(l listing, keys []string, previous *survey) *survey {
 		s.finish(s.parts[dir])
 	}
 	return s.survey
-}
-
-// checkLosses requests the objects that a survey takes for missing or resized, because a listing
-// can be wrong each time. It skips those of the previous survey.
-func (c *catalog) checkLosses(s, previous *survey) error {
-	s.losses = map[s3.Object]bool{}
-	faults := slices.Clone(s.shared)
-	for _, p := range s.parts {
-		faults = append(faults, p.faults...)
-		for _, segment := range p.segments {
-			if o := segment.object(); segment.versions != nil && o.Size != segment.seal.Size {
-				s.losses[o] = true
-			}
-		}
-	}
-	for _, key := range c.logs.keysBehind(faults) {
-		if s.listing[key] == nil {
-			s.losses[s3.Object{Key: key, Size: s3.Unlisted}] = true
-		}
-	}
-	added := slices.DeleteFunc(slices.Collect(maps.Keys(s.losses)), func(o s3.Object) bool { return previous.losses[o] })
-	return inParallel(len(added), func(i int) error { return c.bucket.CheckListed(c.client.ctx, added[i]) })
-}
-
-// keysBehind returns the keys whose absence from a listing could cause some faults of segments.
-func (l *auditLogs) keysBehind(faults []store.Fault) (keys []string) {
-	lacksEntries := map[string]bool{} // by node
-	for _, f := range faults {
-		k, _ := parseKey(f.File)
-		switch f.Problem {
-		case missingObject, missingSeal:
-			keys = append(keys, f.File, sibling(f.File, sealSuffix))
-		case history.NotInLog:
-			lacksEntries[k.node] = true
-			keys = append(keys, auditKey(k.node, 0))
-		}
-	}
-	for _, s := range l.spans {
-		if lacksEntries[s.node] {
-			keys = append(keys, auditKey(s.node, s.end()))
-		}
-	}
-	return keys
 }
 
 // sessions groups the parts by channel and session name.

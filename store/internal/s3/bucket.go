@@ -14,12 +14,7 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-const (
-	tagKey = "Moldtape-Sha256" // the user metadata that holds Status.Tag
-
-	// listPatience ends a listing that yields no new key, although each page has a new token.
-	listPatience = 10 * time.Minute
-)
+const tagKey = "Moldtape-Sha256" // the user metadata that holds Status.Tag
 
 // Object identifies one version of an object.
 type Object struct {
@@ -35,8 +30,6 @@ type Object struct {
 // List returns all versions of the objects whose keys begin with prefix, oldest
 // first. A delete marker hides nothing, because object lock does not prevent one.
 func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, error) {
-	ctx, progress, stop := whileProgressing(ctx, listPatience)
-	defer stop()
 	versioning, err := b.client.GetBucketVersioning(ctx, b.name)
 	if err != nil && !hasCode(err, minio.AccessDenied, minio.NotImplemented) {
 		return nil, b.explain("list", prefix, needing(err, "GetBucketVersioning"))
@@ -44,7 +37,6 @@ func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, 
 	if hasCode(err, minio.AccessDenied) && b.HidesVersions != nil {
 		b.HidesVersions()
 	}
-	ctx = context.WithValue(ctx, pagesKey{}, map[string]bool{})
 	objects := map[string][]Object{}
 	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, WithVersions: versioning.Status != ""}
 	feature := "ListObjectsV2"
@@ -56,15 +48,7 @@ func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, 
 			return nil, b.explain("list", prefix, needing(o.Err, feature))
 		}
 		if key := strings.TrimPrefix(o.Key, b.prefix); !o.IsDeleteMarker {
-			if objects[key] == nil {
-				progress()
-			}
 			objects[key] = slices.Insert(objects[key], 0, Object{key, o.Size, o.ETag, o.VersionID, o.LastModified.UnixNano()})
-			if o.Size <= 0 && !strings.HasSuffix(o.Key, "/") { // No read would show that this size is wrong.
-				if err := b.CheckListed(ctx, objects[key][0]); err != nil {
-					return nil, err
-				}
-			}
 		}
 	}
 	return objects, b.explain("list", prefix, context.Cause(ctx))
@@ -79,7 +63,7 @@ type Status struct {
 
 // Stat describes a version of an object, or the newest one if o has no version.
 // The error wraps fs.ErrNotExist if there is none.
-// One answer is no proof of that; see StatListed.
+// A web server may give the same answer; see StatListed.
 func (b *Bucket) Stat(ctx context.Context, o Object) (Status, error) {
 	s, err := b.stat(ctx, o)
 	if hasCode(err, absent...) {

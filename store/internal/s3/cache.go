@@ -3,7 +3,6 @@ package s3
 import (
 	"encoding/binary"
 	"hash/crc32"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -12,10 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	lru "github.com/hashicorp/golang-lru/v2"
-
-	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 const (
@@ -97,12 +93,7 @@ func (c *Cache) read(name string) (data []byte, ok bool) {
 		return nil, false
 	}
 	file := filepath.Join(c.dir, name)
-	f, err := disk.Dir{FS: vfs.Default, Root: c.dir}.Open(name)
-	if err != nil {
-		return nil, false
-	}
-	defer f.Close()
-	data, _ = io.ReadAll(io.LimitReader(f, tailSize+crc32.Size)) // The checksum shows an error.
+	data, _ = os.ReadFile(file) // The checksum shows an error.
 	n := len(data) - crc32.Size
 	if n <= 0 || crc32.ChecksumIEEE(data[:n]) != binary.BigEndian.Uint32(data[n:]) {
 		return nil, false
@@ -126,7 +117,6 @@ func (c *Cache) write(name string, data []byte) error {
 		c.trim(c.size - c.room)
 	}
 	c.room -= size
-	_ = os.Remove(filepath.Join(c.dir, name)) // A FIFO or a link must not be opened.
 	return os.WriteFile(filepath.Join(c.dir, name), binary.BigEndian.AppendUint32(slices.Clip(data), crc32.ChecksumIEEE(data)), 0o600)
 }
 

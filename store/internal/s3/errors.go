@@ -81,8 +81,6 @@ func (b *Bucket) advice(action string, response minio.ErrorResponse) string {
 		return checkAccess + ", and whether a policy demands another kind or key of server-side encryption"
 	case isDenied:
 		return checkAccess
-	case action == "read" && slices.Contains(absent, response.Code):
-		return "; the store still lists the object, so try again"
 	}
 	return ""
 }

@@ -3,26 +3,21 @@ package s3
 import (
 	"context"
 	"errors"
-	"fmt"
-	"math"
 	"net/http"
 	"slices"
 
 	"github.com/minio/minio-go/v7"
 )
 
-// Unlisted is the size for CheckListed of an object that the listing lacks.
-const Unlisted = math.MinInt64
-
 var (
-	errUnsteady   = errors.New("two reads return different bytes; check the store and any proxy")
 	errAbsent     = errors.New("the object does not exist")
 	errOtherBytes = errors.New("the answer is not the requested range of the object; the store and any proxy must support ranged reads")
 )
 
 // withStored makes a request for an object. If the answer says that the object is absent or
-// another one, only a listing is believed. The request is then repeated for what that shows,
-// because version IDs change when a bucket is copied. Errors include errAbsent.
+// another one, a listing decides, because no web server or proxy can produce one. The request is
+// then repeated for what that shows, because version IDs change when a bucket is copied.
+// Errors include errAbsent.
 func (b *Bucket) withStored(ctx context.Context, o Object, request func(Object) error) error {
 	err := request(o)
 	status := minio.ToErrorResponse(err).StatusCode
@@ -36,26 +31,9 @@ func (b *Bucket) withStored(ctx context.Context, o Object, request func(Object) 
 		return err
 	}
 	if listing[o.Key] == nil {
-		if err := b.CheckListed(ctx, Object{Key: o.Key, Size: Unlisted}); err != nil {
-			return err
-		}
 		return errAbsent
 	}
 	return request(Closest(listing[o.Key], o))
-}
-
-// CheckListed returns an *Error if the object exists with another size than a listing has shown.
-func (b *Bucket) CheckListed(ctx context.Context, o Object) error {
-	s, err := b.stat(ctx, o)
-	switch {
-	case hasCode(err, absent...):
-		return nil
-	case hasCode(err, minio.AccessDenied) && o.Size == Unlisted: // Some policies hide that a key is absent.
-		return nil
-	case err == nil && s.Size != o.Size:
-		err = fmt.Errorf("the object exists with %d bytes, but the listing disagrees; try again, and check the store and any proxy", s.Size)
-	}
-	return b.explain("check", o.Key, err)
 }
 
 // Closest returns the version that stands for o: itself, or the oldest one with its ETag or

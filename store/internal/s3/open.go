@@ -11,7 +11,6 @@ import (
 	"os"
 	"path"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -38,7 +37,6 @@ type Bucket struct {
 	encryption   encrypt.ServerSide // or nil
 	cache        *Cache
 	failed       atomic.Pointer[failure]
-	distrusted   sync.Map // the keys from Distrust
 }
 
 // IsURL reports whether the name of an archive means a bucket.

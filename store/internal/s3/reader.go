@@ -1,7 +1,6 @@
 package s3
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -60,18 +59,10 @@ func (b *Bucket) Open(ctx context.Context, o Object) (*io.SectionReader, error) 
 	return io.NewSectionReader(r, 0, o.Size), err
 }
 
-// ReadAll returns the content of a small object. Content that is not intact is requested
-// again, because it may have been changed on its way. Errors are those of Open.
-func (b *Bucket) ReadAll(ctx context.Context, o Object, isIntact func([]byte) bool) ([]byte, error) {
-	content, err := io.ReadAll(io.NewSectionReader(b.reader(ctx, o), 0, o.Size))
-	if err != nil || int64(len(content)) == o.Size && isIntact(content) {
-		return content, err
-	}
-	b.Distrust(o)
-	if err := b.CheckListed(ctx, o); err != nil {
-		return nil, err
-	}
-	return b.ReadNow(ctx, o)
+// ReadAll returns the content of a small object. A caller that finds it damaged calls Forget,
+// because the object may be restored. Errors are those of Open.
+func (b *Bucket) ReadAll(ctx context.Context, o Object) ([]byte, error) {
+	return io.ReadAll(io.NewSectionReader(b.reader(ctx, o), 0, o.Size))
 }
 
 // ReadNow is ReadAll without the cache. Its failure does not make other reads pause.
@@ -86,13 +77,6 @@ func (b *Bucket) Forget(o Object) {
 	for i := range r.last + 1 {
 		b.cache.remove(r.name(i))
 	}
-}
-
-// Distrust is Forget for an object that looks damaged. From now on each range of it is requested
-// twice. Stored damage is the same each time, so a difference is an error of the request.
-func (b *Bucket) Distrust(o Object) {
-	b.distrusted.Store(o.Key, true)
-	b.Forget(o)
 }
 
 func (r *reader) name(chunk int64) string { return fmt.Sprintf("%s-%d", r.id, chunk) }
@@ -138,7 +122,7 @@ func (r *reader) fetcher(chunk int64) func() ([]byte, error) {
 			return nil, f.err
 		}
 		data, err := r.fetch(start, end)
-		isOfObject := err == errAbsent || err == errOtherBytes || err == errUnsteady || minio.ToErrorResponse(err).StatusCode/100 == 4
+		isOfObject := err == errAbsent || err == errOtherBytes || minio.ToErrorResponse(err).StatusCode/100 == 4
 		unreachable := err != nil && !isOfObject && r.ctx.Err() == nil
 		if err = b.explain("read", r.Key, err); unreachable {
 			b.failed.Store(&failure{err, time.Now()})
@@ -148,19 +132,7 @@ func (r *reader) fetcher(chunk int64) func() ([]byte, error) {
 }
 
 // fetch returns a range of the object. It is short only if a listing shows a shorter object.
-func (r *reader) fetch(start, end int64) ([]byte, error) {
-	data, err := r.fetchOnce(start, end)
-	if _, isDistrusted := r.bucket.distrusted.Load(r.Key); err != nil || !isDistrusted {
-		return data, err
-	}
-	again, err := r.fetchOnce(start, end)
-	if err == nil && !bytes.Equal(data, again) {
-		return nil, errUnsteady
-	}
-	return again, err
-}
-
-func (r *reader) fetchOnce(start, end int64) (data []byte, err error) {
+func (r *reader) fetch(start, end int64) (data []byte, err error) {
 	err = r.bucket.withStored(r.ctx, *r.stored.Load(), func(o Object) (err error) {
 		data, err = r.bucket.getRange(r.ctx, o, start, min(end, o.Size))
 		if err == nil {
@@ -179,7 +151,7 @@ func (b *Bucket) getRange(ctx context.Context, o Object, start, end int64) (_ []
 	options := minio.GetObjectOptions{VersionID: o.Version}
 	_ = options.SetRange(start, end-1) // It fails only for an empty range.
 	// A client of ours may wait for this read, so all attempts share one limit.
-	ctx, progress, stop := whileProgressing(ctx, patience)
+	ctx, progress, stop := whileProgressing(ctx)
 	defer stop()
 	data := make([]byte, end-start)
 	// The client repeats a request that fails, but not one whose body breaks off.

@@ -19,14 +19,13 @@ import (
 var (
 	errNoProgress = fmt.Errorf("timeout: nothing was sent or received for %v", patience)
 	errNotS3      = errors.New("the answer is not that of an S3 store; check the endpoint and any proxy")
-	errSamePage   = errors.New("the listing repeats a page; check the store and any proxy")
 )
 
-// whileProgressing returns a context that ends unless progress is called within each limit.
-func whileProgressing(parent context.Context, limit time.Duration) (ctx context.Context, progress, stop func()) {
+// whileProgressing returns a context that ends unless progress is called often enough.
+func whileProgressing(parent context.Context) (ctx context.Context, progress, stop func()) {
 	ctx, cancel := context.WithCancelCause(parent)
-	timer := time.AfterFunc(limit, func() { cancel(fmt.Errorf("timeout: nothing new was received for %v", limit)) })
-	progress = func() { timer.Reset(limit) }
+	timer := time.AfterFunc(patience, func() { cancel(errNoProgress) })
+	progress = func() { timer.Reset(patience) }
 	stop = func() {
 		timer.Stop()
 		cancel(nil)
@@ -95,9 +94,6 @@ func (c *watchedConn) delivered() int64 {
 // any XML for an empty bucket.
 type checkedListings struct{ http.RoundTripper }
 
-// pagesKey is the context key for the queries that were answered during one listing.
-type pagesKey struct{}
-
 var listingPattern = regexp.MustCompile(`<(\w+:)?List\w+`)
 
 func (t checkedListings) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -114,13 +110,6 @@ func (t checkedListings) RoundTrip(r *http.Request) (*http.Response, error) {
 			err = errNotS3
 		}
 		return nil, err
-	}
-	if pages, ok := r.Context().Value(pagesKey{}).(map[string]bool); ok {
-		if pages[r.URL.RawQuery] {
-			answer.Body.Close()
-			return nil, errSamePage
-		}
-		pages[r.URL.RawQuery] = true
 	}
 	answer.Body = struct {
 		io.Reader
