@@ -3,6 +3,7 @@ package moldcast
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 )
@@ -47,11 +48,26 @@ const (
 	NoRetransmission HoleReason = "no_retransmission"
 )
 
+// Advice returns the end of a reader's error about a hole, or "". A reader does not store the
+// damage that it finds, so other commands know it only after a verification.
+func (r HoleReason) Advice() string {
+	if r == Damaged {
+		return "; run `moldtape verify`, and then `moldtape repair`"
+	}
+	return ""
+}
+
 // HoleError reports that a reader has reached a hole.
 type HoleError struct{ Hole Hole }
 
 func (e *HoleError) Error() string {
-	return fmt.Sprintf("hole %v (%s)", e.Hole.Range, e.Hole.Reason)
+	return fmt.Sprintf("hole %v (%s)%s", e.Hole.Range, e.Hole.Reason, e.Hole.Reason.Advice())
+}
+
+// IsHole reports whether err wraps a *HoleError.
+func IsHole(err error) bool {
+	_, ok := errors.AsType[*HoleError](err)
+	return ok
 }
 
 // String returns a text such as "5..9 (damaged)".

@@ -13,7 +13,7 @@ var (
 func TestHoleTextHasInclusiveEnds(t *testing.T) {
 	for got, want := range map[string]string{
 		timedHole.String():                    "5..9 (unrecoverable)",
-		(&HoleError{Hole: plainHole}).Error(): "hole 7..7 (damaged)",
+		(&HoleError{Hole: plainHole}).Error(): "hole 7..7 (damaged); run `moldtape verify`, and then `moldtape repair`",
 	} {
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)

@@ -105,6 +105,14 @@ func (s *Set) Remove(r Range) {
 	copy(s.list.items()[i:], keep[:k])
 }
 
+// SetOf returns the set of some ranges.
+func SetOf(ranges []Range) (s Set) {
+	for _, r := range ranges {
+		s.Add(r)
+	}
+	return s
+}
+
 // Contains reports whether q is in s.
 func (s *Set) Contains(q Seq) bool {
 	i := s.after(q)

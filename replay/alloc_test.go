@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
@@ -43,7 +44,7 @@ func endlessStream(s Sender) Stream {
 	}
 	return Stream{
 		Session: sessionA, Sender: s, Range: moldcast.Range{First: 1, Next: ^moldcast.Seq(0)},
-		open: func(from moldcast.Seq) (cursor, error) {
+		open: func(from moldcast.Seq) (steady.Cursor, error) {
 			return &endless{next: from, msgs: moldcast.MessagesOf(b, 4)}, nil
 		},
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
 )
@@ -45,7 +46,7 @@ type Stream struct {
 	uncorrected bool // the recorded times are used as they are
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.
-	open  opener
+	open  steady.Opener
 	marks func(from moldcast.Seq) markCursor
 	seqAt func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
 }
@@ -56,7 +57,7 @@ func (s *Stream) bind() {
 	if s.Until == 0 && s.Range.Next >= v.Extent().Next && v.Info().State == store.Live {
 		s.Until = moldcast.StampOf(time.Now()) // Later marks follow messages that are not in Range.
 	}
-	s.open = func(from moldcast.Seq) (cursor, error) {
+	s.open = func(from moldcast.Seq) (steady.Cursor, error) {
 		// Another process may have filled the hole that the replay waits for.
 		if err := v.Refresh(); err != nil {
 			return nil, err
@@ -64,7 +65,7 @@ func (s *Stream) bind() {
 		return v.Scan(from), nil
 	}
 	s.marks = func(from moldcast.Seq) markCursor { return v.Marks(from) }
-	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return SeqAt(v, from, t) }
+	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return store.SeqAt(v, from, t) }
 }
 
 // HoleAction says what a replay does at a hole.

@@ -3,7 +3,7 @@
 //
 //	store ──▶ read-ahead ──chunks──▶ conductor ──batches──▶ Sender
 //
-// The read-ahead goroutine corrects the recorded times (steady.go), merges
+// The read-ahead goroutine corrects the recorded times (package steady), merges
 // the streams by time, and encodes datagrams into a bounded queue. The conductor has
 // a thread of its own. It waits for the due times from package pace, and sends
 // without allocating. Connect opens the Senders, and Space answers requests.

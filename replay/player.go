@@ -31,7 +31,7 @@ type StopError struct {
 }
 
 func (e *StopError) Error() string {
-	return fmt.Sprintf("session %s: %v: messages %v are missing (%s)", e.Session, ErrHole, e.Range, e.Reason)
+	return fmt.Sprintf("session %s: %v: messages %v are missing (%s)%s", e.Session, ErrHole, e.Range, e.Reason, e.Reason.Advice())
 }
 
 func (e *StopError) Unwrap() error { return ErrHole }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
@@ -272,7 +273,7 @@ func TestSilentJumpIsAHole(t *testing.T) {
 		tp := holed()
 		w := newWire(t)
 		s := tp.stream(w)
-		s.open = func(from moldcast.Seq) (cursor, error) {
+		s.open = func(from moldcast.Seq) (steady.Cursor, error) {
 			src, err := tp.open(from)
 			return mute{src}, err
 		}
@@ -284,11 +285,11 @@ func TestSilentJumpIsAHole(t *testing.T) {
 	})
 }
 
-type mute struct{ cursor }
+type mute struct{ steady.Cursor }
 
 func (m mute) NextBlock() ([]moldcast.Piece, error) {
 	for {
-		p, err := m.cursor.NextBlock()
+		p, err := m.Cursor.NextBlock()
 		var h *moldcast.HoleError
 		if !errors.As(err, &h) {
 			return p, err

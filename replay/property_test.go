@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
@@ -55,7 +56,7 @@ func TestEveryMessageOnceInOrder(t *testing.T) {
 
 		due := make(map[moldcast.Seq]moldcast.Stamp)
 		var want []moldcast.Seq
-		corrected, _ := new(steadyClock).NewReader(tp.open, r.First)
+		corrected, _ := new(steady.Clock).NewReader(tp.open, r.First)
 		for p, _, err := corrected.Next(); err != io.EOF; p, _, err = corrected.Next() {
 			for q := p.First; q < p.Range().Next; q++ {
 				if r.Contains(q) {

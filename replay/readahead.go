@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/steady"
 )
 
 const (
@@ -35,7 +36,7 @@ type origin func(stream int) (moldcast.Seq, moldcast.Stamp, error)
 type readAhead struct {
 	player  *Player
 	spaces  []*Space
-	clock   steadyClock
+	clock   steady.Clock
 	current chunk
 	cancel  context.CancelFunc
 

@@ -171,12 +171,12 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 		p.from, p.endsAtFrom = s.Since, nil
 	} else if s.Since == 0 && r.First > held.First {
 		p.endsAtFrom = nil
-		p.from, err = TimeOf(s.View, r.First)
+		p.from, err = store.TimeOf(s.View, r.First)
 	}
 	if s.Until != 0 && s.Until < p.to {
 		p.to, p.endsAtTo = s.Until, nil
 	} else if s.Until == 0 && r.Next < held.Next && err == nil {
-		_, end := Span(s.View, r)
+		_, end := store.TimeSpan(s.View, r)
 		p.to, p.endsAtTo = moldcast.StampOf(end)+1, nil
 	}
 	if errors.Is(err, io.EOF) {
@@ -189,7 +189,7 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 // messages. They are 0 if there is none. Unreadable marks are ignored.
 func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 	if v.Info().FirstTime != nil && !v.Extent().Empty() {
-		begin, end := Span(v, v.Extent())
+		begin, end := store.TimeSpan(v, v.Extent())
 		first, last = moldcast.StampOf(begin), moldcast.StampOf(end)
 	}
 	marks := v.Marks(0)
@@ -203,7 +203,7 @@ func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 // cut returns the first datagram of a line at or after t. If the recording ended is
 // set, it returns the one after the last that a lagging line has delivered of it.
 func cut(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.Seq, error) {
-	q, err := RecordedSeqAt(line, 0, t)
+	q, err := store.RecordedSeqAt(line, 0, t)
 	if err != nil || ended == nil || isRaw(ended) {
 		return q, err
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/steady"
+	"github.com/moldtape/moldtape/store"
 )
 
 // Status is the progress of a replay.
@@ -81,7 +83,7 @@ func SpanOf(streams []Stream) (first, last time.Time, silence time.Duration) {
 				spans = append(spans, span{first.Time(), last.Time()})
 			}
 		} else if s.View != nil && s.View.Info().FirstTime != nil {
-			first, last := Span(s.View, s.Range)
+			first, last := store.TimeSpan(s.View, s.Range)
 			spans = append(spans, span{first, last})
 		}
 	}
@@ -106,7 +108,7 @@ func leadOf(streams []Stream, firstMessage time.Time) (lead time.Duration) {
 			continue
 		}
 		f := &track{Stream: s}
-		err := f.begin(new(steadyClock), s.Range.First, s.Since) // The replay reports the error.
+		err := f.begin(new(steady.Clock), s.Range.First, s.Since) // The replay reports the error.
 		if err == nil && f.head.Empty() && f.head.time != 0 {
 			lead = max(lead, firstMessage.Sub(f.head.time.Time()))
 		}

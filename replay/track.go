@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/steady"
 )
 
 type kind uint8
@@ -25,11 +26,11 @@ type item struct {
 	kind   kind
 	stream uint16
 	size   uint32         // of the messages, without framing
-	time   moldcast.Stamp // corrected by a steadyReader
+	time   moldcast.Stamp // corrected by a steady.Reader
 	data   []byte         // the datagram; a track leaves the MoldUDP64 header to the chunk
 	reason moldcast.HoleReason
 	offset moldcast.Stamp // was added to the recorded time to correct steps
-	fault  timeFault      // of the recorded time of a packet
+	fault  steady.Fault   // of the recorded time of a packet
 }
 
 // A track turns the pieces of one recording into items.
@@ -40,13 +41,13 @@ type track struct {
 	size   int    // most framed bytes of a repacked packet
 	window uint64 // recorded ns within which pieces are repacked
 
-	src     *steadyReader
+	src     *steady.Reader
 	pos     moldcast.Seq // of the next item
 	holeEnd moldcast.Seq // if above pos, a hole comes before rest
 	reason  moldcast.HoleReason
 	rest    moldcast.Messages // read and not used yet
 	time    moldcast.Stamp    // of rest; it never decreases
-	fault   timeFault         // of rest, until an item carries it
+	fault   steady.Fault      // of rest, until an item carries it
 	joined  []byte
 
 	encoder  *feed.Encoder       // nil unless the stream is native
@@ -61,7 +62,7 @@ type track struct {
 }
 
 // begin makes head the first item. The time is as in Stream.Since.
-func (f *track) begin(clock *steadyClock, first moldcast.Seq, since moldcast.Stamp) (err error) {
+func (f *track) begin(clock *steady.Clock, first moldcast.Seq, since moldcast.Stamp) (err error) {
 	f.encoder, _ = f.newEncoder() // New has checked the feed.
 	f.pos = first
 	if f.foreign() {
@@ -99,7 +100,7 @@ func (f *track) advance() error {
 		f.head.kind = heartbeat
 		f.head.time = at
 		f.head.data = nil
-		f.head.fault = timeFault{}
+		f.head.fault = steady.Fault{}
 	}
 	return err
 }
@@ -154,7 +155,7 @@ func (f *track) take(n int) []byte {
 	f.head.size += uint32(len(taken.Framed()) - n*moldcast.LengthSize)
 	if f.fault.Kind != moldcast.NoFault {
 		f.head.fault = f.fault
-		f.fault = timeFault{}
+		f.fault = steady.Fault{}
 	}
 	return taken.Framed()
 }
@@ -194,7 +195,7 @@ func (f *track) fill() error {
 }
 
 // use sets rest to the messages of p that lie between pos and the end of the range.
-func (f *track) use(p *moldcast.Piece, fault timeFault) {
+func (f *track) use(p *moldcast.Piece, fault steady.Fault) {
 	end := p.First + moldcast.Seq(p.Msgs.Len())
 	if end <= f.pos {
 		return

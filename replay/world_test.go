@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/steady"
 )
 
 const (
@@ -75,7 +76,7 @@ func train(at ...int64) *tape {
 
 func (t *tape) Range() moldcast.Range { return moldcast.Range{First: t.first, Next: t.head} }
 
-func (t *tape) open(from moldcast.Seq) (cursor, error) {
+func (t *tape) open(from moldcast.Seq) (steady.Cursor, error) {
 	return &reel{tape: t, pos: from}, nil
 }
 

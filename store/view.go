@@ -125,8 +125,7 @@ func (v *View) eachHole(yield func(moldcast.Hole) bool) {
 	const holesPerLock = 256
 	n := 0
 	for h := range v.holdings.ledger.EachHole {
-		isUnexplained := h.Reason == moldcast.NotCaptured && h.Time == 0 && h.Range.First >= v.holdings.ledger.Refused
-		h.Awaited = isUnexplained && v.holdings.isWritten()
+		h.Awaited = v.holdings.ledger.IsUnexplained(h) && v.holdings.isWritten()
 		if !yield(h) {
 			return
 		}

@@ -59,7 +59,7 @@ func (b *Book) statedAfter(q moldcast.Seq) (stated halts) {
 func (bs *Books) Lose(h moldcast.Hole) *Event {
 	bs.allChanged = false
 	bs.seq = h.Range.Next - 1
-	bs.degradeAll("the messages %v are missing (%s)", h.Range, h.Reason)
+	bs.degradeAll("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice())
 	return bs.sharedEvent()
 }
 

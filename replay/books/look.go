@@ -187,7 +187,7 @@ func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 func (r *Reader) blameHole(h moldcast.Hole, skipped map[uint64]bool) {
 	for _, b := range r.Books.All() {
 		if b.Fault == "" && !skipped[b.Stream()] {
-			b.Fault = fmt.Sprintf("the messages %v are missing (%s)", h.Range, h.Reason)
+			b.Fault = fmt.Sprintf("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice())
 		}
 	}
 }

@@ -87,7 +87,7 @@ func Export(ctx context.Context, v *store.View, cfg Config) (Report, error) {
 	}
 	// Reading the marks has revealed the damaged ones.
 	if lost := v.Info().UnsequencedLost; lost > 0 && x.encoder != nil && !cfg.AllowHoles {
-		return Report{}, fmt.Errorf("%v: %d unsequenced packets are lost or damaged; --allow-holes leaves them out", ref, lost)
+		return Report{}, fmt.Errorf("%v: %d unsequenced packets are lost or damaged; run `moldtape verify`; --allow-holes leaves them out", ref, lost)
 	}
 	return x.report, out.Commit()
 }
@@ -202,11 +202,8 @@ func (x *exporter) skip(r moldcast.Range, reason moldcast.HoleReason, explanatio
 		return nil
 	}
 	advice := "--allow-holes leaves it out"
-	switch reason {
-	case moldcast.Pruned:
+	if reason == moldcast.Pruned {
 		advice += fmt.Sprintf(", and --from-seq %d begins after all pruned messages", x.view.Joinable())
-	case moldcast.Damaged:
-		advice += ", and `moldtape repair` fills it"
 	}
-	return fmt.Errorf("hole %v (%s); %s", r, explanation, advice)
+	return fmt.Errorf("hole %v (%s)%s; %s", r, explanation, reason.Advice(), advice)
 }

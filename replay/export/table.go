@@ -249,7 +249,7 @@ func (x *tableExporter) apply(ctx context.Context, m books.Message) error {
 func (x *tableExporter) noteHole(h moldcast.Hole) error {
 	r := h.Range.Intersect(x.Range)
 	if !x.AllowHoles {
-		return fmt.Errorf("hole %v (%s); `moldtape repair` may fill it, and --allow-holes continues with degraded books", r, h.Reason)
+		return fmt.Errorf("hole %v (%s); run `moldtape verify`; `moldtape repair` may fill it, and --allow-holes continues with degraded books", r, h.Reason)
 	}
 	x.report.Holes++
 	x.report.HoleList = append(x.report.HoleList, moldcast.Hole{Range: r, Reason: h.Reason})

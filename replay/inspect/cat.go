@@ -31,8 +31,8 @@ type CatConfig struct {
 	Notef func(format string, args ...any) // receives each hole, and other remarks
 }
 
-// pollEvery is how long a line waits at most for others, and how often Follow looks for more.
-const pollEvery = 100 * time.Millisecond
+// flushEvery is how long a line waits at most for others.
+const flushEvery = 100 * time.Millisecond
 
 type cat struct {
 	CatConfig
@@ -54,7 +54,7 @@ func Cat(ctx context.Context, v *store.View, cfg CatConfig) (printed uint64, err
 	if c.Follow {
 		err = c.follow(ctx)
 	} else {
-		_, err = c.print(ctx, c.Range)
+		err = c.print(ctx, v.Scan(c.Range.First), c.Range)
 	}
 	if errors.Is(err, syscall.EPIPE) {
 		return c.printed, err
@@ -62,7 +62,7 @@ func Cat(ctx context.Context, v *store.View, cfg CatConfig) (printed uint64, err
 	_ = c.out.flush() // Lines are left only after another error.
 	c.noteLimits()
 	if n := c.missing.Count(); n > 0 && err == nil {
-		err = fmt.Errorf("%v: the output is incomplete; messages in holes: %d", v.Ref(), n)
+		err = fmt.Errorf("%v: the output is incomplete; messages in holes: %d; run `moldtape verify`", v.Ref(), n)
 	}
 	return c.printed, err
 }
@@ -101,30 +101,33 @@ func (c *cat) notef(format string, args ...any) {
 	}
 }
 
-// print prints a part of c.Range, and returns where it has stopped. That is early at the end of the
-// recording, and with Follow at a gap that the capture still requests.
-func (c *cat) print(ctx context.Context, part moldcast.Range) (next moldcast.Seq, err error) {
-	cursor := c.view.Scan(part.First)
-	awaited := c.firstAwaited(part)
-	for cursor.Seq() < min(awaited, c.Range.Next) && ctx.Err() == nil && c.out.err == nil {
+// A blockReader is a store.Cursor or a store.Follower.
+type blockReader interface {
+	Seq() moldcast.Seq
+	NextBlock() ([]moldcast.Piece, error)
+}
+
+// print prints a part of c.Range, until the cursor has no more messages.
+func (c *cat) print(ctx context.Context, cursor blockReader, part moldcast.Range) error {
+	for cursor.Seq() < min(part.Next, c.Range.Next) && ctx.Err() == nil && c.out.err == nil {
 		pieces, err := cursor.NextBlock()
 		if hole, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
 			c.skip(hole.Hole.Range.Intersect(part), hole.Hole.Reason)
 		} else if err == io.EOF {
 			break
 		} else if err != nil {
-			return 0, err
+			return err
 		}
 		for i := range pieces {
 			c.printPiece(&pieces[i], part.Next)
 		}
-		if time.Since(c.flushed) > pollEvery {
+		if time.Since(c.flushed) > flushEvery {
 			_ = c.out.flush() // The loop tests the error.
 			c.flushed = time.Now()
 		}
 	}
 	writeErr := c.out.flush()
-	return cursor.Seq(), cmp.Or(ctx.Err(), writeErr)
+	return cmp.Or(ctx.Err(), writeErr)
 }
 
 func (c *cat) printPiece(p *moldcast.Piece, limit moldcast.Seq) {

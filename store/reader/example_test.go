@@ -1,8 +1,10 @@
 package reader_test
 
 import (
+	"context"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/moldtape/moldtape/store/reader"
 )
@@ -25,4 +27,24 @@ func Example() {
 	// message 7999 has the type D
 	// message 8000 has the type A
 	// complete
+}
+
+func ExampleRecording_Follow() {
+	r, err := reader.Open("archive", "itch/latest")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer r.Close()
+	from, err := r.SeqAt(time.Now().Add(-time.Minute))
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, stop := context.WithTimeout(context.Background(), 8*time.Hour)
+	defer stop()
+	for m, err := range r.Follow(ctx, from) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(m.Seq, m.Time)
+	}
 }

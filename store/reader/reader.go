@@ -1,8 +1,11 @@
-// Package reader reads a recording in your own Go program. It changes nothing in the archive,
-// and works beside a capture. Unlike the other packages, its API is stable within version 1.
+// Package reader lists and reads recordings in your own Go program. It changes nothing in the
+// archive, and works beside a capture. Unlike the other packages, its API is stable within version 1.
+//
+// An archive is a directory or s3://BUCKET/PREFIX.
 package reader
 
 import (
+	"context"
 	"errors"
 	"io"
 	"iter"
@@ -13,9 +16,23 @@ import (
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
-// A Recording is an open recording, with the messages that it had at Open. It is safe for
-// concurrent use.
-type Recording struct{ view *store.View }
+// Info describes a recording, as `moldtape sessions` does.
+type Info struct {
+	Name    string // for Open
+	Channel string
+	Session string
+	Take    int    // from 1; a sender that restarts within a session begins another take
+	Feed    string // the framing, such as "moldudp64"
+	State   string // "live", "ended" or "stopped"
+	Verdict string // see Recording.Verdict
+
+	FirstTime, LastTime time.Time // the zero time if they are unknown
+
+	FirstSeq uint64 // the first sequence that is not pruned
+	HeadSeq  uint64 // one past the highest stored message
+	Messages uint64 // that can be read
+	Missing  uint64 // the messages in holes, without those that a capture still requests
+}
 
 // A Message is one numbered message of the venue.
 type Message struct {
@@ -28,52 +45,147 @@ type Message struct {
 // A HoleError names a range that is missing, damaged or pruned.
 type HoleError = moldcast.HoleError
 
-// Open opens a recording by the name that `moldtape sessions` prints. The archive is a
-// directory or s3://BUCKET/PREFIX. The caller must call Close.
-func Open(archive, name string) (*Recording, error) {
-	a, err := bucket.Open(archive, bucket.Options{Names: []string{name}})
+// Errors of Open. Test them with errors.Is.
+var (
+	ErrNotFound  = store.ErrNotFound
+	ErrAmbiguous = store.ErrAmbiguous // the name means several recordings
+)
+
+// List describes all recordings by channel, session and take. It reads no messages, so the
+// verdicts include only the damage that `moldtape verify` has found.
+func List(archive string) ([]Info, error) {
+	a, err := bucket.Open(archive, bucket.Options{})
 	if err != nil {
 		return nil, err
 	}
-	ref, err := a.Find(name)
-	if err == nil {
-		err = a.TakeInventory(ref) // Only the audit log shows that the last segments were deleted.
+	defer a.Close()
+	sessions, err := a.Sessions()
+	var list []Info
+	for _, s := range sessions {
+		list = append(list, infoOf(s))
 	}
+	return list, err
+}
+
+func infoOf(s store.Info) Info {
+	i := Info{
+		Name: s.Ref().String(), Channel: s.Channel, Session: s.Session, Take: s.Take,
+		Feed: s.Feed, State: string(s.State), Verdict: string(s.Verdict),
+		FirstSeq: uint64(s.FirstSeq), HeadSeq: uint64(s.HeadSeq), Messages: s.Messages, Missing: s.Missing - s.Awaited,
+	}
+	if s.FirstTime != nil {
+		i.FirstTime = *s.FirstTime
+		i.LastTime = *s.LastTime
+	}
+	return i
+}
+
+// A Recording is an open recording, with the messages that it had at Open. Only Follow adds
+// newer ones. It is safe for concurrent use.
+type Recording struct{ view *store.View }
+
+// Open opens a recording by a name that the commands accept, such as "itch/DAY1", "itch/latest",
+// "itch/yesterday" or "itch/2026-12-23". Days are those of time.Local. The caller must call Close.
+func Open(archive, name string) (*Recording, error) {
+	var o bucket.Options
+	if !store.MeansTime(name) {
+		o.Names = []string{name}
+	}
+	a, err := bucket.Open(archive, o)
+	if err != nil {
+		return nil, err
+	}
+	v, err := load(a, name)
 	if err != nil {
 		return nil, errors.Join(err, a.Close())
 	}
-	return &Recording{a.Loaded(ref)}, nil
+	return &Recording{v}, nil
 }
 
-// Close releases all files. It must follow the end of each loop over Messages.
+func load(a *store.Archive, name string) (*store.View, error) {
+	selection, err := store.Select(a, time.Now(), store.BegunOnDay, name)
+	if err != nil {
+		return nil, err
+	}
+	if len(selection.Refs) > 1 {
+		return nil, store.Ambiguous(name, selection.Refs)
+	}
+	ref := selection.Refs[0]
+	err = a.TakeInventory(ref) // Only the audit log shows that the last segments were deleted.
+	return a.Loaded(ref), err
+}
+
+// Close releases all files. It must follow the end of each loop over Messages or Follow.
 func (r *Recording) Close() error { return r.view.Archive().Close() }
+
+// Info describes the recording.
+func (r *Recording) Info() Info { return infoOf(r.view.Info()) }
 
 // Verdict returns "complete", "intact", "unverified" or "incomplete". Call it after the loop,
 // because it includes the damage that reading has found. A loop without errors proves less:
 // an unchecked join and a loss of unknown size show only here.
 func (r *Recording) Verdict() string { return string(r.view.Info().Verdict) }
 
+// SeqAt returns the sequence of the first message at or after a time, as --from-time does.
+// If the time lies in a hole, that is the beginning of the hole. After the last message, it is
+// Info.HeadSeq. A single wrong time is ignored, and a time that occurs twice means the first.
+func (r *Recording) SeqAt(t time.Time) (uint64, error) {
+	sinceEpoch := t.Sub(time.Unix(0, 0)) // Unlike UnixNano, it does not overflow in distant years.
+	seq, err := store.FirstSince(r.view, moldcast.Stamp(max(sinceEpoch, 0)))
+	return uint64(seq), err
+}
+
 // Messages yields the messages in order, from a sequence on. With 0 it begins at the first one
 // that is stored. For each hole it yields a *HoleError, and the loop may continue. Any other
 // error is the last value.
 func (r *Recording) Messages(from uint64) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
-		if err := r.beforeJoin(moldcast.Seq(from)); err != nil && !yield(Message{}, err) {
+		r.read(from, r.view.Cursor(moldcast.Seq(from)).NextBlock, yield)
+	}
+}
+
+// Follow is Messages for a live recording. It yields new messages soon after the capture has
+// written them to the archive's directory, which may be before they are durable.
+//
+// At a gap it waits until the capture has repaired it or has given up. It also waits while the
+// capture is stopped. The loop ends after the End of Session, or when another session has
+// replaced this one. If ctx ends first, its error is the last value.
+func (r *Recording) Follow(ctx context.Context, from uint64) iter.Seq2[Message, error] {
+	return func(yield func(Message, error) bool) {
+		f := store.Follow(r.view.Cursor(moldcast.Seq(from)), store.SessionEnds)
+		r.read(from, func() ([]moldcast.Piece, error) { return awaitBlock(ctx, f) }, yield)
+	}
+}
+
+func awaitBlock(ctx context.Context, f *store.Follower) ([]moldcast.Piece, error) {
+	for ctx.Err() == nil {
+		if block, err := f.NextBlock(); err != io.EOF {
+			return block, err
+		}
+		if err := f.Wait(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return nil, ctx.Err()
+}
+
+// read yields the results of next, which begin at from, until io.EOF.
+func (r *Recording) read(from uint64, next func() ([]moldcast.Piece, error), yield func(Message, error) bool) {
+	block, err := next() // It comes first, because a new recording does not know where it begins.
+	if late := r.beforeJoin(moldcast.Seq(from)); late != nil && !yield(Message{}, late) {
+		return
+	}
+	for err != io.EOF {
+		var more bool
+		if err == nil {
+			more = yieldBlock(block, yield)
+		} else {
+			more = yield(Message{}, err) && moldcast.IsHole(err)
+		}
+		if !more {
 			return
 		}
-		cursor := r.view.Cursor(moldcast.Seq(from))
-		for more := true; more; {
-			p, err := cursor.Next()
-			switch {
-			case err == io.EOF:
-				return
-			case err != nil:
-				_, isHole := errors.AsType[*HoleError](err)
-				more = yield(Message{}, err) && isHole
-			default:
-				more = yieldPacket(p, yield)
-			}
-		}
+		block, err = next()
 	}
 }
 
@@ -86,12 +198,14 @@ func (r *Recording) beforeJoin(from moldcast.Seq) error {
 	return &HoleError{Hole: moldcast.Hole{Range: moldcast.Range{First: from, Next: first}, Reason: moldcast.NotCaptured}}
 }
 
-func yieldPacket(p moldcast.Piece, yield func(Message, error) bool) bool {
-	m := Message{Seq: uint64(p.First), Time: timeOf(p.Time), Arrival: timeOf(p.Arrival)}
-	for ; p.Msgs.Len() > 0; m.Seq++ {
-		m.Data = p.Msgs.Next()
-		if !yield(m, nil) {
-			return false
+func yieldBlock(block []moldcast.Piece, yield func(Message, error) bool) bool {
+	for _, p := range block {
+		m := Message{Seq: uint64(p.First), Time: timeOf(p.Time), Arrival: timeOf(p.Arrival)}
+		for ; p.Msgs.Len() > 0; m.Seq++ {
+			m.Data = p.Msgs.Next()
+			if !yield(m, nil) {
+				return false
+			}
 		}
 	}
 	return true

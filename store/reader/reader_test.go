@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/store"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
@@ -56,14 +57,77 @@ func TestALoopSeesEveryLoss(t *testing.T) {
 	Check(a.Close())
 	Check(os.Remove(filepath.Join(dir, Day1.File("000002.sst"))))
 	Check(os.Remove(filepath.Join(dir, Day1.File("manifest.jsonl"))))
-	Equal(t, "both ends", read(dir, Day1.String(), 1), "[hole 1..10 (not_captured) 11 12 hole 13..20 (damaged)] incomplete")
+	Equal(t, "both ends", read(dir, Day1.String(), 1), "[hole 1..10 (not_captured) 11 12 hole 13..20 (damaged); run `moldtape verify`, and then `moldtape repair`] incomplete")
 }
 
 func TestTheGuideShowsTheExample(t *testing.T) {
-	_, body, _ := strings.Cut(string(Must(os.ReadFile(sourceDir+"/example_test.go"))), "func Example() {")
-	body, _, _ = strings.Cut(body, "\t// Output:")
+	examples := string(Must(os.ReadFile(sourceDir + "/example_test.go")))
 	guide := string(Must(os.ReadFile(sourceDir + "/../../replay/export/README.md")))
-	if !strings.Contains(guide, strings.ReplaceAll(body, "\n\t", "\n")) {
-		t.Error("the guide has another example")
+	for _, name := range []string{"Example", "ExampleRecording_Follow"} {
+		_, body, _ := strings.Cut(examples, "func "+name+"() {")
+		body, _, _ = strings.Cut(body, "\n}\n")
+		body, _, _ = strings.Cut(body, "\t// Output:")
+		if !strings.Contains(guide, strings.ReplaceAll(body, "\n\t", "\n")) {
+			t.Errorf("the guide lacks %s", name)
+		}
+	}
+}
+
+func TestEachListedRecordingCanBeOpened(t *testing.T) {
+	for _, archive := range []string{"archive", twoDays(t)} {
+		list := Must(reader.List(archive))
+		Equal(t, "it lists several", len(list) > 1, true)
+		for _, info := range list {
+			r := Must(reader.Open(archive, info.Name))
+			Equal(t, info.Name, r.Info(), info)
+			Check(r.Close())
+		}
+	}
+}
+
+// twoDays returns an archive in which Day1 lacks 11..20, and Day2 is a day later.
+func twoDays(t *testing.T) string {
+	dir := t.TempDir()
+	a := Must(store.OpenWriter(dir, store.Options{}))
+	defer a.Close()
+	AddSegment(a, Day1, 1, 11)
+	AddSegment(a, Day1, 21, 31)
+	AddSegment(a, Day2, 86_400_001, 86_400_011)
+	return dir
+}
+
+func TestListDescribesARecording(t *testing.T) {
+	Equal(t, "info", Must(reader.List(twoDays(t)))[0], reader.Info{
+		Name: "itch/DAY1", Channel: "itch", Session: "DAY1", Take: 1, Feed: "moldudp64", State: "stopped", Verdict: "incomplete",
+		FirstTime: Stamp(1).Time(), LastTime: Stamp(26).Time(), FirstSeq: 1, HeadSeq: 31, Messages: 20, Missing: 10,
+	})
+}
+
+func TestOpenAcceptsTheNamesOfTheCommands(t *testing.T) {
+	dir := twoDays(t)
+	date := Stamp(1).Time().Local().Format(time.DateOnly)
+	for name, want := range map[string]store.Ref{"latest": Day2, "itch/latest": Day1, date: Day1, "itch/" + date: Day1, "other": Day2} {
+		r := Must(reader.Open(dir, name))
+		Equal(t, name, r.Info().Name, want)
+		Check(r.Close())
+	}
+	_, err := reader.Open(dir, "other/"+date)
+	WantError(t, err, reader.ErrNotFound)
+
+	a := Must(store.OpenWriter(dir, store.Options{}))
+	defer a.Close()
+	AddSegment(a, Named("itch", "AGAIN"), 1, 11)
+	_, err = reader.Open(dir, date)
+	WantError(t, err, reader.ErrAmbiguous)
+}
+
+func TestSeqAtNeverSkipsAMessageOrAHole(t *testing.T) {
+	r := Must(reader.Open(twoDays(t), "DAY1"))
+	defer r.Close()
+	for at, want := range map[time.Time]uint64{
+		{}: 1, Stamp(2).Time(): 6, Stamp(6).Time(): 6, Stamp(15).Time(): 11, Stamp(21).Time(): 21, Stamp(27).Time(): 31,
+		time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC): 31,
+	} {
+		Equal(t, at.String(), Must(r.SeqAt(at)), want)
 	}
 }

@@ -132,6 +132,7 @@ var pure = []string{
 	"moldcast/quota",
 	"moldcast/recovery",
 	"moldcast/soup",
+	"moldcast/steady",
 	"replay/pace",
 	"store/block",
 	"store/internal/ledger",

@@ -9,7 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/replay"
+	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )
@@ -102,20 +102,20 @@ func resolveRange(e *env, f RangeFlags, v *store.View) (s selection, err error) 
 	if !f.hasTimes() {
 		return s, nil
 	}
-	first, last := replay.Span(v, held)
+	first, last := store.TimeSpan(v, held)
 	f, err = f.fixTimes(first, last, e.zone.Now())
 	if err != nil {
 		return s, err
 	}
 	s.from, s.to = f.FromTime.Stamp(), f.ToTime.Stamp()
 	if f.FromTime.IsSet() {
-		s.seqs.First, err = replay.FirstSince(v, s.from)
+		s.seqs.First, err = store.FirstSince(v, s.from)
 		if err != nil {
 			return s, err
 		}
 	}
 	if f.ToTime.IsSet() {
-		s.seqs.Next, err = replay.SeqAt(v, s.seqs.First, s.to)
+		s.seqs.Next, err = store.SeqAt(v, s.seqs.First, s.to)
 		if err != nil {
 			return s, err
 		}
@@ -160,12 +160,12 @@ func warnDisorder(e *env, s selection, v *store.View) error {
 	}{
 		{s.from != 0, moldcast.Range{First: s.held.First, Next: s.seqs.First}, s.from, before, leftOut},
 		{s.to != 0, moldcast.Range{First: s.seqs.Next, Next: s.held.Next}, s.from, before, leftOut},
-		{s.from != 0, s.seqs, 0, s.from - moldcast.Stamp(replay.Tolerance), "is included, although its time is earlier"},
+		{s.from != 0, s.seqs, 0, s.from - moldcast.Stamp(steady.Tolerance), "is included, although its time is earlier"},
 	} {
 		if !wrong.possible {
 			continue
 		}
-		seq, err := replay.FirstWithin(v, wrong.seqs, wrong.since, wrong.before)
+		seq, err := store.FirstWithin(v, wrong.seqs, wrong.since, wrong.before)
 		if err != nil {
 			return err
 		}

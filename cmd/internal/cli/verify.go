@@ -13,7 +13,6 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/verify"
@@ -148,7 +147,7 @@ func (c *verifyCommand) periodOf(v *store.View, date string) (p verify.Period, e
 	now := c.zone.Now()
 	first, last := now, now
 	if info := v.Info(); info.Messages > 0 {
-		first, last = replay.Span(v, v.Extent())
+		first, last = store.TimeSpan(v, v.Extent())
 	} else if info.FirstTime != nil {
 		first, last = *info.FirstTime, *info.LastTime
 	}

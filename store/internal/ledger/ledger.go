@@ -176,6 +176,11 @@ func (l *Ledger) holeAt(q moldcast.Seq) moldcast.Hole {
 	return h
 }
 
+// IsUnexplained reports whether no writer has given up a hole or refused its messages.
+func (l *Ledger) IsUnexplained(h moldcast.Hole) bool {
+	return h.Reason == moldcast.NotCaptured && h.Time == 0 && h.Range.First >= l.Refused
+}
+
 // EachHole yields the missing ranges in order. Pruned ranges are not missing.
 // The ledger may change during the loop.
 func (l *Ledger) EachHole(yield func(moldcast.Hole) bool) {

@@ -1,4 +1,4 @@
-package replay_test
+package store_test
 
 import (
 	"math/rand/v2"
@@ -8,18 +8,17 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
 )
 
-var open = time.Date(2026, 3, 2, 14, 30, 0, 0, time.UTC)
+var marketOpen = time.Date(2026, 3, 2, 14, 30, 0, 0, time.UTC)
 
-func at(seconds int) moldcast.Stamp {
-	return moldcast.StampOf(open.Add(time.Duration(seconds) * time.Second))
+func afterOpen(seconds int) moldcast.Stamp {
+	return moldcast.StampOf(marketOpen.Add(time.Duration(seconds) * time.Second))
 }
 
-// record stores packets of two messages, from sequence 1 on, and returns the view.
-func record(t *testing.T, sealed bool, seconds ...int) *store.View {
+// recordSeconds stores packets of two messages, from sequence 1 on, and returns the view.
+func recordSeconds(t *testing.T, sealed bool, seconds ...int) *store.View {
 	t.Helper()
 	check := func(err error) {
 		t.Helper()
@@ -35,7 +34,7 @@ func record(t *testing.T, sealed bool, seconds ...int) *store.View {
 	check(err)
 	msgs := moldcast.MessagesOf(moldcast.AppendMessage(moldcast.AppendMessage(nil, make([]byte, 700)), make([]byte, 700)), 2)
 	for i, s := range seconds {
-		_, err := w.Append(moldcast.Piece{First: moldcast.Seq(2*i + 1), Msgs: msgs, Time: at(s), Arrival: at(s)})
+		_, err := w.Append(moldcast.Piece{First: moldcast.Seq(2*i + 1), Msgs: msgs, Time: afterOpen(s), Arrival: afterOpen(s)})
 		check(err)
 	}
 	check(w.Close())
@@ -64,12 +63,12 @@ func TestSearchesIgnoreOutliers(t *testing.T) {
 		"step near the end": {[]int{40, 41, 42, 6, 7, 8}, 40, 8, map[int]int{7: 4, 20: 0, 41: 1}},
 	} {
 		for _, sealed := range []bool{false, true} {
-			v := record(t, sealed, c.seconds...)
-			if first, last := replay.Span(v, v.Extent()); !first.Equal(at(c.first).Time()) || !last.Equal(at(c.last).Time()) {
+			v := recordSeconds(t, sealed, c.seconds...)
+			if first, last := store.TimeSpan(v, v.Extent()); !first.Equal(afterOpen(c.first).Time()) || !last.Equal(afterOpen(c.last).Time()) {
 				t.Errorf("%s: the span is %v to %v", name, first, last)
 			}
 			for second, packet := range c.packetAt {
-				if seq, err := replay.SeqAt(v, 0, at(second)); err != nil || seq != moldcast.Seq(2*packet+1) {
+				if seq, err := store.SeqAt(v, 0, afterOpen(second)); err != nil || seq != moldcast.Seq(2*packet+1) {
 					t.Errorf("%s: second %d is at %d, %v; want %d", name, second, seq, err, 2*packet+1)
 				}
 			}
@@ -89,7 +88,7 @@ func TestRecordedTimesAreFoundInAnyDisorder(t *testing.T) {
 	}
 	seqOf := func(packet int) moldcast.Seq { return moldcast.Seq(2*packet + 1) }
 	for _, sealed := range []bool{false, true} {
-		v := record(t, sealed, seconds...)
+		v := recordSeconds(t, sealed, seconds...)
 		for range 200 {
 			first, since := random.IntN(packets), random.IntN(2*packets)-10
 			next, before := first+random.IntN(packets-first+1), since+random.IntN(10)
@@ -98,7 +97,7 @@ func TestRecordedTimesAreFoundInAnyDisorder(t *testing.T) {
 				want = seqOf(first + i)
 			}
 			r := moldcast.Range{First: seqOf(first), Next: seqOf(next)}
-			if got, err := replay.FirstWithin(v, r, at(since), at(before)); err != nil || got != want {
+			if got, err := store.FirstWithin(v, r, afterOpen(since), afterOpen(before)); err != nil || got != want {
 				t.Fatalf("%v from %d s to %d s: got %d, %v; want %d", r, since, before, got, err, want)
 			}
 
@@ -106,7 +105,7 @@ func TestRecordedTimesAreFoundInAnyDisorder(t *testing.T) {
 			if i := slices.IndexFunc(seconds[first:], func(s int) bool { return since <= s }); i >= 0 {
 				want = seqOf(first + i)
 			}
-			if got, err := replay.RecordedSeqAt(v, r.First, at(since)); err != nil || got != want {
+			if got, err := store.RecordedSeqAt(v, r.First, afterOpen(since)); err != nil || got != want {
 				t.Fatalf("%d s after %d: got %d, %v; want %d", since, r.First, got, err, want)
 			}
 		}

@@ -1,4 +1,9 @@
-package replay
+// Package steady corrects the faults of the clock that stamped a recording; see moldcast.JudgeTime.
+// A [Reader] returns the packets in sequence order, with times that never decrease.
+//
+// After a step back, its size is added to all later times, so they keep their spacing. An
+// outlier, and any other packet that lies back, gets the highest time before it.
+package steady
 
 import (
 	"bytes"
@@ -9,12 +14,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 )
-
-// This file corrects the faults of the clock that stamped a recording; see moldcast.JudgeTime.
-// It returns the packets in sequence order, with times that never decrease.
-//
-// After a step back, its size is added to all later times, so they keep their spacing. An
-// outlier, and any other packet that lies back, gets the highest time before it.
 
 // Tolerance is the disorder of arrival times that is normal for two lines.
 const Tolerance = 250 * time.Millisecond
@@ -28,36 +27,36 @@ const (
 	lookAhead  = 64   // packets and holes
 )
 
-// cursor returns packets as store.Cursor does. They are valid until the next call.
-type cursor interface {
+// Cursor returns consecutive packets, a *moldcast.HoleError, or io.EOF. They are valid until the next call.
+type Cursor interface {
 	NextBlock() ([]moldcast.Piece, error)
 }
 
-// opener returns a cursor that begins at a sequence number.
-type opener func(from moldcast.Seq) (cursor, error)
+// Opener returns a cursor that begins at a sequence number.
+type Opener func(from moldcast.Seq) (Cursor, error)
 
-// timeFault describes the wrong time of a packet.
-type timeFault struct {
+// Fault describes the wrong time of a packet.
+type Fault struct {
 	Kind moldcast.TimeFault
 	Jump time.Duration // the recorded time minus the expected one
 }
 
-// steadyClock joins the readers of recordings that were made side by side. Those that
+// Clock joins the readers of recordings that were made side by side. Those that
 // find the same step correct it by the same amount, so they stay aligned.
-// The zero value is ready to use. One goroutine owns a steadyClock and its readers.
-type steadyClock struct{ newest *step }
+// The zero value is ready to use. One goroutine owns a Clock and its readers.
+type Clock struct{ newest *step }
 
 // A step is a period of recorded time that occurs twice. A recording shows only a
 // part of it, because the clock is set between two packets.
 type step struct{ from, to moldcast.Stamp }
 
-// steadyReader reads one recording.
-type steadyReader struct {
+// Reader reads one recording.
+type Reader struct {
 	Uncorrected bool // Next returns the recorded times
 
-	clock *steadyClock
-	open  opener
-	src   cursor
+	clock *Clock
+	open  Opener
+	src   Cursor
 	from  moldcast.Seq
 
 	current moldcast.Piece
@@ -77,13 +76,13 @@ type readResult struct {
 
 // NewReader begins at the packet that contains from. It also reads some earlier
 // packets, because it needs them to judge the time of that one.
-func (c *steadyClock) NewReader(open opener, from moldcast.Seq) (*steadyReader, error) {
+func (c *Clock) NewReader(open Opener, from moldcast.Seq) (*Reader, error) {
 	src, err := open(max(from, lookBehind+1) - lookBehind)
-	return &steadyReader{clock: c, open: open, src: src, from: from, step: new(step)}, err
+	return &Reader{clock: c, open: open, src: src, from: from, step: new(step)}, err
 }
 
 // Reopen continues at from with a new cursor. It keeps the corrections.
-func (r *steadyReader) Reopen(from moldcast.Seq) (err error) {
+func (r *Reader) Reopen(from moldcast.Seq) (err error) {
 	r.from = from
 	r.queue = nil
 	r.block = nil
@@ -91,20 +90,20 @@ func (r *steadyReader) Reopen(from moldcast.Seq) (err error) {
 	return err
 }
 
-// Offset is what the steadyReader now adds to recorded times. It is 0 at the first packet.
-func (r *steadyReader) Offset() moldcast.Stamp { return r.earlier + r.step.to - r.step.from }
+// Offset is what the Reader now adds to recorded times. It is 0 at the first packet.
+func (r *Reader) Offset() moldcast.Stamp { return r.earlier + r.step.to - r.step.from }
 
 // Next returns the next packet with its corrected time, or the error of the cursor.
 // The packet is never nil. The caller may use and change it until the next call.
-func (r *steadyReader) Next() (*moldcast.Piece, timeFault, error) {
+func (r *Reader) Next() (*moldcast.Piece, Fault, error) {
 	for p := &r.current; ; {
 		err := r.pop(p)
 		if hole, isHole := errors.AsType[*moldcast.HoleError](err); isHole && hole.Hole.Range.Next <= r.from {
 			continue
 		} else if err != nil {
-			return p, timeFault{}, err
+			return p, Fault{}, err
 		}
-		var fault timeFault
+		var fault Fault
 		if r.Uncorrected {
 			r.high = p.Time
 		} else {
@@ -119,8 +118,8 @@ func (r *steadyReader) Next() (*moldcast.Piece, timeFault, error) {
 }
 
 // correct moves r.high to the time at which p is sent.
-func (r *steadyReader) correct(p *moldcast.Piece) timeFault {
-	fault := timeFault{r.judge(p), time.Duration(p.Time - r.high)}
+func (r *Reader) correct(p *moldcast.Piece) Fault {
+	fault := Fault{r.judge(p), time.Duration(p.Time - r.high)}
 	r.seen = true
 	switch {
 	case fault.Kind == moldcast.Outlier && !r.begun:
@@ -128,7 +127,7 @@ func (r *steadyReader) correct(p *moldcast.Piece) timeFault {
 		fault.Jump = time.Duration(p.Time - r.high)
 	case !r.begun:
 		r.high = p.Time
-		return timeFault{} // A step before the first packet does not matter.
+		return Fault{} // A step before the first packet does not matter.
 	case fault.Kind == moldcast.StepBack:
 		r.stepBack(p.Time)
 		r.high = p.Time
@@ -139,7 +138,7 @@ func (r *steadyReader) correct(p *moldcast.Piece) timeFault {
 }
 
 // judge finds the neighbours of p. The time of a repaired packet is an estimate, so it shows no step.
-func (r *steadyReader) judge(p *moldcast.Piece) moldcast.TimeFault {
+func (r *Reader) judge(p *moldcast.Piece) moldcast.TimeFault {
 	if !r.seen {
 		second, third := cmp.Or(r.follower(p, 1), p.Time), cmp.Or(r.follower(p, 2), p.Time)
 		if p.Time > second { // This cannot be a pause.
@@ -159,7 +158,7 @@ func (r *steadyReader) judge(p *moldcast.Piece) moldcast.TimeFault {
 }
 
 // stepBack records that the clock was set from r.high back to t.
-func (r *steadyReader) stepBack(t moldcast.Stamp) {
+func (r *Reader) stepBack(t moldcast.Stamp) {
 	r.earlier = r.Offset()
 	s := r.clock.newest
 	overlapsOtherStep := s != nil && s != r.step && t < s.to && s.from < r.high
@@ -171,7 +170,7 @@ func (r *steadyReader) stepBack(t moldcast.Stamp) {
 	r.step = r.clock.newest
 }
 
-func (r *steadyReader) pop(p *moldcast.Piece) error {
+func (r *Reader) pop(p *moldcast.Piece) error {
 	if len(r.queue) == 0 {
 		return r.read(p)
 	}
@@ -182,7 +181,7 @@ func (r *steadyReader) pop(p *moldcast.Piece) error {
 }
 
 // read sets p to the next packet of the cursor, or to zero if that fails.
-func (r *steadyReader) read(p *moldcast.Piece) error {
+func (r *Reader) read(p *moldcast.Piece) error {
 	if len(r.block) == 0 {
 		block, err := r.src.NextBlock()
 		if err != nil {
@@ -198,7 +197,7 @@ func (r *steadyReader) read(p *moldcast.Piece) error {
 
 // follower returns the time of the n-th packet after p, or 0 at the end. It skips repaired
 // packets, whose times were derived from their neighbours. After too many, it returns the time of p.
-func (r *steadyReader) follower(p *moldcast.Piece, n int) moldcast.Stamp {
+func (r *Reader) follower(p *moldcast.Piece, n int) moldcast.Stamp {
 	copyMessages(p)
 	for i := range lookAhead {
 		if i == len(r.queue) {
@@ -208,7 +207,7 @@ func (r *steadyReader) follower(p *moldcast.Piece, n int) moldcast.Stamp {
 			r.queue = append(r.queue, readResult{piece, err})
 		}
 		switch next := r.queue[i]; {
-		case isHole(next.err), next.piece.Flags&moldcast.Repaired != 0:
+		case moldcast.IsHole(next.err), next.piece.Flags&moldcast.Repaired != 0:
 		case next.err != nil:
 			return 0
 		case n == 1:
@@ -223,9 +222,4 @@ func (r *steadyReader) follower(p *moldcast.Piece, n int) moldcast.Stamp {
 // copyMessages copies the messages of p out of the buffer of the cursor.
 func copyMessages(p *moldcast.Piece) {
 	p.Msgs = moldcast.MessagesOf(bytes.Clone(p.Msgs.Framed()), p.Msgs.Len())
-}
-
-func isHole(err error) bool {
-	_, ok := errors.AsType[*moldcast.HoleError](err)
-	return ok
 }

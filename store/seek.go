@@ -1,4 +1,4 @@
-package replay
+package store
 
 import (
 	"errors"
@@ -8,19 +8,16 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/moldcast/steady"
 )
-
-func readerAt(v *store.View, seq moldcast.Seq) *steadyReader {
-	r, _ := new(steadyClock).NewReader(func(from moldcast.Seq) (cursor, error) { return v.Cursor(from), nil }, seq)
-	return r
-}
 
 // packetAt returns the first stored packet at or after seq, or io.EOF. The time
 // of an outlier is corrected, but steps before the packet are not added.
-func packetAt(v *store.View, seq moldcast.Seq) (*moldcast.Piece, error) {
-	for r := readerAt(v, seq); ; {
-		if p, _, err := r.Next(); !isHole(err) {
+func packetAt(v *View, seq moldcast.Seq) (*moldcast.Piece, error) {
+	open := func(from moldcast.Seq) (steady.Cursor, error) { return v.Cursor(from), nil }
+	r, _ := new(steady.Clock).NewReader(open, seq) // Only open could fail.
+	for {
+		if p, _, err := r.Next(); !moldcast.IsHole(err) {
 			return p, err
 		}
 	}
@@ -29,7 +26,7 @@ func packetAt(v *store.View, seq moldcast.Seq) (*moldcast.Piece, error) {
 // TimeOf returns the recorded time of the first stored message at or after seq.
 // For an outlier, it returns the time of a neighbour. The error is io.EOF if there
 // is no such message.
-func TimeOf(v *store.View, seq moldcast.Seq) (moldcast.Stamp, error) {
+func TimeOf(v *View, seq moldcast.Seq) (moldcast.Stamp, error) {
 	p, err := packetAt(v, seq)
 	return p.Time, err
 }
@@ -37,7 +34,7 @@ func TimeOf(v *store.View, seq moldcast.Seq) (moldcast.Stamp, error) {
 // SeqAt is RecordedSeqAt, except that it never stops at an outlier. A time
 // that occurs twice because of a step means its first occurrence at or after from.
 // A search from the start also finds a time that occurs only after a step.
-func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
+func SeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	held := v.Extent()
 	if stepped := afterEarlyStep(v, t); from <= held.First && stepped != 0 {
 		if seq, err := steadySeqAt(v, stepped, t); seq < held.Next {
@@ -49,8 +46,8 @@ func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, er
 
 // afterEarlyStep returns the first message at or before a time that precedes the first packet,
 // or 0. Only a step that is longer than the recording so far leads there.
-func afterEarlyStep(v *store.View, t moldcast.Stamp) moldcast.Seq {
-	if first, err := TimeOf(v, 0); err != nil || time.Duration(first-t) <= Tolerance {
+func afterEarlyStep(v *View, t moldcast.Stamp) moldcast.Seq {
+	if first, err := TimeOf(v, 0); err != nil || time.Duration(first-t) <= steady.Tolerance {
 		return 0
 	}
 	seq, _ := FirstWithin(v, v.Extent(), 0, t+1) // The ordinary search reports an error if it concerns the result.
@@ -60,7 +57,7 @@ func afterEarlyStep(v *store.View, t moldcast.Stamp) moldcast.Seq {
 	return seq
 }
 
-func steadySeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
+func steadySeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	for {
 		seq, err := RecordedSeqAt(v, from, t)
 		if err != nil {
@@ -79,7 +76,7 @@ func steadySeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.S
 
 // FirstSince is SeqAt for the beginning of a range. If t lies within a hole, it returns the
 // beginning of that hole, because each missing message may belong to the range.
-func FirstSince(v *store.View, t moldcast.Stamp) (moldcast.Seq, error) {
+func FirstSince(v *View, t moldcast.Stamp) (moldcast.Seq, error) {
 	seq, err := SeqAt(v, 0, t)
 	if err != nil {
 		return seq, err
@@ -95,10 +92,10 @@ func FirstSince(v *store.View, t moldcast.Stamp) (moldcast.Seq, error) {
 	return seq, nil
 }
 
-// Span returns the recorded times of the first and the last stored message in r;
-// see TimeOf. Unlike the bounds in store.Info, they are not widened by an outlier.
+// TimeSpan returns the recorded times of the first and the last stored message in r;
+// see TimeOf. Unlike the bounds in Info, they are not widened by an outlier.
 // It returns those bounds if the messages cannot be read. v must not be empty.
-func Span(v *store.View, r moldcast.Range) (first, last time.Time) {
+func TimeSpan(v *View, r moldcast.Range) (first, last time.Time) {
 	info := v.Info()
 	first, last = *info.FirstTime, *info.LastTime
 	lastSeq := r.First
@@ -119,7 +116,7 @@ func Span(v *store.View, r moldcast.Range) (first, last time.Time) {
 // RecordedSeqAt returns the lowest message at or after from whose recorded time is at or after t. If t is
 // not after the earliest message, it returns the first sequence of the recording. If t is
 // after the latest message, it returns the head. It never returns less than from.
-func RecordedSeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
+func RecordedSeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	first, head := v.Bounds()
 	if t <= v.Activity().FirstTime {
 		return max(first, from), nil
@@ -140,7 +137,7 @@ func RecordedSeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast
 
 // FirstWithin returns the first stored message of r whose recorded time is in [since, before), or 0.
 // The times may be in any order. So it shows what a selection by SeqAt has left out.
-func FirstWithin(v *store.View, r moldcast.Range, since, before moldcast.Stamp) (moldcast.Seq, error) {
+func FirstWithin(v *View, r moldcast.Range, since, before moldcast.Stamp) (moldcast.Seq, error) {
 	for {
 		r.First = v.SkipToTimes(r.First, since, before)
 		if r.First >= r.Next {
@@ -151,7 +148,7 @@ func FirstWithin(v *store.View, r moldcast.Range, since, before moldcast.Stamp) 
 		switch {
 		case err == io.EOF:
 			return 0, nil
-		case err != nil && !isHole(err):
+		case err != nil && !moldcast.IsHole(err):
 			return 0, err
 		}
 		for _, p := range moldcast.Below(block, r.Next) {

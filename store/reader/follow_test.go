@@ -1,0 +1,121 @@
+package reader_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/reader"
+)
+
+// A capture writes Day1 with an Archive of its own.
+type capture struct {
+	*store.Recording
+	archive *store.Archive
+}
+
+func startCapture(dir string) capture {
+	a := Must(store.OpenWriter(dir, store.Options{MinFree: 1}))
+	return capture{Must(a.Record(Day1)), a}
+}
+
+func (c capture) stop() { Check(errors.Join(c.Close(), c.archive.Close())) }
+
+// follow starts a loop in virtual time. The result waits, and returns what the loop has yielded since its last call.
+func follow(ctx context.Context, t *testing.T, dir string, from uint64) func() string {
+	r := Must(reader.Open(dir, Day1.String()))
+	seen := make(chan any, 100)
+	go func() {
+		defer r.Close()
+		for m, err := range r.Follow(ctx, from) {
+			if err != nil {
+				seen <- err
+				continue
+			}
+			if !bytes.Equal(m.Data, Message(Day1, Seq(m.Seq))) {
+				t.Errorf("message %d is wrong", m.Seq)
+			}
+			seen <- m.Seq
+		}
+		seen <- r.Verdict()
+	}()
+	return func() string {
+		Pass(time.Second)
+		var news []any
+		for len(seen) > 0 {
+			news = append(news, <-seen)
+		}
+		return fmt.Sprint(news)
+	}
+}
+
+func TestFollowOutlastsGapsSealsAndARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		c := startCapture(dir)
+		Fill(c.Recording, 1, 3)
+		Check(c.archive.Flush(Ctx))
+		news := follow(t.Context(), t, dir, 2)
+		Equal(t, "stored", news(), "[2]")
+		Fill(c.Recording, 3, 4)
+		Fill(c.Recording, 6, 8)
+		Equal(t, "up to a gap", news(), "[3]")
+		Check(c.archive.Seal(Ctx, nil))
+		Fill(c.Recording, 4, 5)
+		Equal(t, "half a repair after a seal", news(), "[4]")
+		c.stop()
+		Equal(t, "without a capture", news(), "[]")
+
+		c = startCapture(dir)
+		defer c.stop()
+		Fill(c.Recording, 10, 11)
+		Equal(t, "after the restart", news(), "[]")
+		Fill(c.Recording, 5, 6)
+		Equal(t, "the repair", news(), "[5 6 7]")
+		c.Hole(moldcast.Hole{Range: Between(8, 10), Reason: moldcast.Unrecoverable})
+		Equal(t, "a loss", news(), "[hole 8..9 (unrecoverable) 10]")
+		c.Mark(moldcast.Mark{Kind: moldcast.End, Next: 12, Stamp: Stamp(12)})
+		Equal(t, "an end after a gap", news(), "[]")
+		Fill(c.Recording, 11, 12)
+		Equal(t, "the end", news(), "[11 incomplete]")
+	})
+}
+
+func TestFollowReportsALateJoinAndEndsWithItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		c := startCapture(dir)
+		defer c.stop()
+		ctx, cancel := context.WithCancel(t.Context())
+		fromOne, fromAny := follow(ctx, t, dir, 1), follow(ctx, t, dir, 0)
+		Equal(t, "empty", fromOne(), "[]")
+		Fill(c.Recording, 7, 9)
+		Equal(t, "from 1", fromOne(), "[hole 1..6 (not_captured) 7 8]")
+		Equal(t, "from 0", fromAny(), "[7 8]")
+		cancel()
+		Equal(t, "canceled", fromOne(), "[context canceled intact]")
+	})
+}
+
+func TestFollowDoesNotWaitAtTheHolesOfAnOldRecording(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		c := startCapture(dir)
+		Fill(c.Recording, 1, 2)
+		Fill(c.Recording, 3, 4)
+		c.stop()
+		news := follow(t.Context(), t, dir, 0)
+		Equal(t, "stopped", news(), "[1 hole 2..2 (not_captured) 3]")
+		c = startCapture(dir)
+		c.Mark(moldcast.Mark{Kind: moldcast.End, Next: 5, Stamp: Stamp(5)})
+		c.stop()
+		Equal(t, "ended", news(), "[hole 4..4 (not_captured) incomplete]")
+	})
+}
