@@ -61,7 +61,7 @@ func (m *manifest) applyFindings(faults []Fault) {
 // StoreFindings creates no file that the owner of the archive could not write.
 func (d *directory) StoreFindings(v *View, faults []Fault) error {
 	needsNewFile := d.disk.Missing(v.ref.File(disk.ManifestFile))
-	if needsNewFile && !d.disk.IsOwn(v.ref.Dir()) {
+	if needsNewFile && d.disk.CheckOwner() != nil {
 		return nil
 	}
 	return v.manifest.append(history.Entry{Found: &history.Found{Faults: faults}})

@@ -4,14 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -109,25 +105,6 @@ func (a *attack) withHTTP() {
 	})
 }
 
-// withLocks locks everything in the archive that another user can read.
-func (a *attack) withLocks(archive string) {
-	locked := map[string]bool{}
-	lock := func(path string, _ fs.DirEntry, _ error) error {
-		info, err := os.Stat(path)
-		if err != nil || locked[path] || info.Mode().Perm()&0o044 == 0 {
-			return nil
-		}
-		if f, err := os.Open(path); err == nil {
-			context.AfterFunc(a.T.Context(), func() { f.Close() })
-			_ = syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB)
-			_ = syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_RDLCK})
-			locked[path] = true
-		}
-		return nil
-	}
-	a.repeat(50*time.Millisecond, func(int) { _ = filepath.WalkDir(archive, lock) })
-}
-
 // The line has source=.
 func TestCaptureIsCompleteUnderAllAttacksAtOnce(t *testing.T) {
 	envtest.LongOnly(t)
@@ -144,7 +121,6 @@ func TestCaptureIsCompleteUnderAllAttacksAtOnce(t *testing.T) {
 	a := &attack{servingCapture: c, ctx: ctx}
 	a.withPackets()
 	a.withHTTP()
-	a.withLocks(filepath.Join(dir, "archive"))
 	pacer, memory := Pacer{Rate: rate}, 0.0
 	for q := moldcast.Seq(1001); q <= messages; q += 1000 {
 		pacer.Wait(q)

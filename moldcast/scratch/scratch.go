@@ -58,15 +58,10 @@ func removeAbandoned(parent string) {
 	entries, _ := os.ReadDir(parent)
 	for _, entry := range entries {
 		top := filepath.Join(parent, entry.Name())
-		if strings.HasPrefix(entry.Name(), prefix) && isOwnFolder(top) && isAbandoned(top) {
+		if strings.HasPrefix(entry.Name(), prefix) && isAbandoned(top) {
 			os.RemoveAll(top)
 		}
 	}
-}
-
-func isOwnFolder(top string) bool {
-	info, err := os.Lstat(top)
-	return err == nil && info.IsDir() && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
 }
 
 func isAbandoned(top string) bool {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"sync"
@@ -111,10 +110,10 @@ func (g *gate) rewrite(sync bool, change func(*quota.Account)) error {
 }
 
 func (g *gate) openLocked() (*os.File, error) {
-	f, err := os.OpenFile(g.path, os.O_RDWR|unix.O_NOFOLLOW, 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		f, err = g.create()
+	if err := os.MkdirAll(filepath.Dir(g.path), 0o750); err != nil {
+		return nil, err
 	}
+	f, err := os.OpenFile(g.path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
@@ -126,12 +125,4 @@ func (g *gate) openLocked() (*os.File, error) {
 		return nil, fmt.Errorf("lock %s: %w", g.path, err)
 	}
 	return f, nil
-}
-
-// create gives readers of the archive no access, because they could hold the lock.
-func (g *gate) create() (*os.File, error) {
-	if err := os.MkdirAll(filepath.Dir(g.path), 0o750); err != nil {
-		return nil, err
-	}
-	return os.OpenFile(g.path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
 }

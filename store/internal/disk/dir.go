@@ -23,13 +23,11 @@ type Dir struct {
 // Path returns the full path of a file.
 func (d Dir) Path(name string) string { return d.FS.PathJoin(d.Root, name) }
 
-// Open opens a file or a directory for reading. Errors include ErrOddFile.
-func (d Dir) Open(name string) (vfs.File, error) {
-	if err := d.checkReadable(name); err != nil {
-		return nil, err
-	}
-	return d.FS.Open(d.Path(name))
-}
+// isOfHost is false for the file systems of tests, which have no locks or owners.
+func (d Dir) isOfHost() bool { return vfs.Root(d.FS) == vfs.Default }
+
+// Open opens a file or a directory for reading.
+func (d Dir) Open(name string) (vfs.File, error) { return d.FS.Open(d.Path(name)) }
 
 // Opener returns a function that calls Open.
 func (d Dir) Opener(name string) Opener { return OpenerOf(d, name) }
@@ -53,11 +51,8 @@ func (d Dir) Create(name string) (vfs.File, error) {
 // List returns the sorted names in a directory, or none if there is no such
 // directory.
 func (d Dir) List(name string) ([]string, error) {
-	if d.checkReadable(name) != nil {
-		return nil, nil
-	}
 	names, err := d.FS.List(d.Path(name))
-	if NotExist(err) || errors.Is(err, unix.ENOTDIR) {
+	if isAbsent(err) {
 		return nil, nil
 	}
 	slices.Sort(names)
@@ -74,7 +69,7 @@ func (d Dir) Numbers(name, suffix string) ([]uint64, error) {
 func NumbersIn(names []string, suffix string) (numbers []uint64) {
 	for _, name := range names {
 		n, bad := strconv.ParseUint(strings.TrimSuffix(name, suffix), 10, 63)
-		if bad == nil && name == fmt.Sprintf("%06d%s", n, suffix) {
+		if bad == nil && name == padded(n)+suffix {
 			numbers = append(numbers, n)
 		}
 	}
@@ -84,9 +79,6 @@ func NumbersIn(names []string, suffix string) (numbers []uint64) {
 
 // Size returns the size of a file, or 0 if it does not exist.
 func (d Dir) Size(name string) (int64, error) {
-	if err := d.checkReadable(name); err != nil {
-		return 0, err
-	}
 	info, err := d.FS.Stat(d.Path(name))
 	switch {
 	case NotExist(err):
@@ -100,16 +92,7 @@ func (d Dir) Size(name string) (int64, error) {
 // Missing reports whether it is certain that a file does not exist.
 func (d Dir) Missing(name string) bool {
 	_, err := d.FS.Stat(d.Path(name))
-	return NotExist(err) || errors.Is(err, unix.ENOTDIR)
-}
-
-// IsOwn reports whether a file exists, and is not known to belong to another user.
-func (d Dir) IsOwn(name string) bool {
-	var st unix.Stat_t
-	if unix.Stat(d.Path(name), &st) != nil {
-		return !d.Missing(name)
-	}
-	return int(st.Uid) == unix.Geteuid()
+	return isAbsent(err)
 }
 
 // Replaced reports whether name no longer refers to the open file f.
@@ -191,9 +174,6 @@ func (d Dir) WriteFile(name string, content io.Reader) error {
 
 // OpenReadWrite opens a file, and creates it if necessary.
 func (d Dir) OpenReadWrite(name string) (vfs.File, error) {
-	if err := d.checkWritable(name); err != nil {
-		return nil, err
-	}
 	return d.FS.OpenReadWrite(d.Path(name), vfs.WriteCategoryUnspecified)
 }
 

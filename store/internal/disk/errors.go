@@ -14,9 +14,6 @@ var (
 	// ErrWrongRoot means that the root is no archive, or no longer one.
 	ErrWrongRoot = errors.New("not an archive")
 
-	// ErrOddFile means that a file is not opened, because that could hang or do harm.
-	ErrOddFile = errors.New("which moldtape never creates")
-
 	// ErrUnavailable marks a failure to reach a file on another machine. It says
 	// nothing about the data, so it is never damage.
 	ErrUnavailable = errors.New("the file cannot be reached")
@@ -25,10 +22,13 @@ var (
 // NotExist reports whether err says that a file does not exist.
 func NotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
+// isAbsent also covers a path that has a file in the place of a directory.
+func isAbsent(err error) bool { return NotExist(err) || errors.Is(err, unix.ENOTDIR) }
+
 // LostForGood reports whether a failed read of a segment means damage. Other
 // errors, such as a missing permission, say nothing about the data.
 func LostForGood(err error) bool {
-	return NotExist(err) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.EIO) || errors.Is(err, ErrOddFile)
+	return isAbsent(err) || errors.Is(err, unix.EIO)
 }
 
 // IsFull reports whether err says that the disk or the quota is full.

@@ -1,65 +1,83 @@
 package disk
 
 import (
-	"errors"
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"sync"
-	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // A Lock excludes other writers from a name until Release, or until its process ends.
-// No lock of a reader can delay it or pass for it; lockfile.go explains how.
+// It is a write lock of fcntl(2) on one byte of LockFile, so it needs no free space.
 // A file system in memory has no other processes, so its locks always succeed.
 type Lock struct {
-	dir      Dir
-	fileName string   // LockFile, or a substitute
 	file     *os.File // nil in memory
 	released sync.Once
 }
 
 // TryLock takes the lock of a name, which need not be that of a file. It returns ErrLocked
 // if another writer has it.
-func (d Dir) TryLock(name string) (*Lock, error) {
-	if !d.isOfHost() {
-		return &Lock{}, nil
-	}
-	const attempts = 1000
-	l, err := d.acquire(placeOf(name))
-	for i := 1; err == errContended && i < attempts; i++ {
-		pause()
-		l, err = d.acquire(placeOf(name))
-	}
-	if err != nil && err != ErrLocked {
-		return nil, fmt.Errorf("lock %s: %w", d.Path(name), err)
-	}
-	return l, err
-}
+func (d Dir) TryLock(name string) (*Lock, error) { return d.lock(name, unix.F_OFD_SETLK) }
 
 // Lock waits for the lock of a name.
 func (d Dir) Lock(name string) (*Lock, error) {
 	// Without a turn, a prune would take the lock again and again while a hold waits.
-	turn, err := d.poll(name + " (turn)")
+	turn, err := d.lock(name+" (turn)", unix.F_OFD_SETLKW)
 	if err != nil {
 		return nil, err
 	}
 	defer turn.Release()
-	return d.poll(name)
+	return d.lock(name, unix.F_OFD_SETLKW)
 }
 
-// poll does not wait in the kernel, because that would also wait for readers.
-func (d Dir) poll(name string) (*Lock, error) {
-	for {
-		if l, err := d.TryLock(name); err != ErrLocked {
-			return l, err
+func (d Dir) lock(name string, command int) (*Lock, error) {
+	if !d.isOfHost() {
+		return &Lock{}, nil
+	}
+	f, err := d.openLockFile()
+	if err != nil {
+		return nil, fmt.Errorf("lock %s: %w", d.Path(name), err)
+	}
+	err = fcntl(f.Fd(), command, byteOf(name, unix.F_WRLCK))
+	if err == nil {
+		return &Lock{file: f}, nil
+	}
+	f.Close()
+	if err == unix.EAGAIN || err == unix.EACCES {
+		return nil, ErrLocked
+	}
+	return nil, fmt.Errorf("lock %s: %s: %w; the file system must support the locks of fcntl", d.Path(name), f.Name(), err)
+}
+
+// openLockFile opens LockFile for writing, and creates it if necessary.
+func (d Dir) openLockFile() (*os.File, error) {
+	if d.Missing(LockFile) {
+		if err := d.CheckOwner(); err != nil {
+			return nil, err
 		}
-		pause()
+		if err := d.Mkdir(LocksDir); err != nil {
+			return nil, err
+		}
+	}
+	return os.OpenFile(d.Path(LockFile), os.O_WRONLY|os.O_CREATE, 0o666)
+}
+
+// byteOf describes a lock on the byte that stands for a name.
+func byteOf(name string, kind int16) *unix.Flock_t {
+	sum := sha256.Sum256([]byte(name))
+	return &unix.Flock_t{Type: kind, Start: int64(binary.BigEndian.Uint64(sum[:]) >> 2), Len: 1}
+}
+
+func fcntl(fd uintptr, command int, lock *unix.Flock_t) error {
+	for {
+		if err := unix.FcntlFlock(fd, command, lock); err != unix.EINTR {
+			return err
+		}
 	}
 }
-
-// pause has a random length, so that two writers do not meet again.
-func pause() { time.Sleep(time.Millisecond + rand.N(2*time.Millisecond)) }
 
 // Locked runs fn while it holds mu against other goroutines and the lock of a
 // name against other processes.
@@ -87,8 +105,14 @@ func (d Dir) Claimed(name string) bool {
 	if !d.isOfHost() {
 		return false
 	}
-	_, err := d.checkFree(placeOf(name), "")
-	return errors.Is(err, ErrLocked)
+	f, err := d.Open(LockFile)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	probe := byteOf(name, unix.F_RDLCK)
+	_ = fcntl(f.Fd(), unix.F_OFD_GETLK, probe) // An error leaves the probe unchanged.
+	return probe.Type == unix.F_WRLCK
 }
 
 // Release ends the lock. It does nothing for nil, and for a second call.
@@ -96,6 +120,13 @@ func (l *Lock) Release() {
 	if l != nil && l.file != nil {
 		l.released.Do(l.close)
 	}
+}
+
+// close ignores errors, because the file has no content.
+func (l *Lock) close() {
+	// Closing alone would leave the lock to a child process that is between fork and exec.
+	_ = fcntl(l.file.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_UNLCK})
+	l.file.Close()
 }
 
 // Locks are released together. They are safe for concurrent use.

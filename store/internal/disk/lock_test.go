@@ -13,35 +13,28 @@ import (
 	. "github.com/moldtape/moldtape/store/internal/formattest"
 )
 
-func TestClaimExcludesOnlyWriters(t *testing.T) {
+func TestClaimExcludesOthersFromOneName(t *testing.T) {
 	d := RealDir(t)
 	for range 3 {
 		Equal(t, "claimed before", d.Claimed("upload"), false)
 		l := Must(d.Claim("upload"))
-		LockAsReader(t, d.Root, unix.LOCK_EX)
 		_, err := d.Claim("upload")
 		WantError(t, err, disk.ErrLocked)
 		Equal(t, "claimed", []bool{d.Claimed("upload"), d.Claimed("other")}, "[true false]")
 		l.Release()
-		LockAsReader(t, d.Root, unix.LOCK_EX)
 	}
 	Equal(t, "files", Must(d.List(disk.LocksDir)), "[all]")
 }
 
-// The reader comes and goes, so some writers use substitutes and others do not.
-func TestALockHasOneHolderWhateverAReaderDoes(t *testing.T) {
+func TestALockHasOneHolder(t *testing.T) {
 	d := RealDir(t)
-	Must(d.Lock("name")).Release()
-	reader := Must(d.Open(disk.LockFile))
-	defer reader.Close()
 	var holders atomic.Int32
 	var writers sync.WaitGroup
 	for range 6 {
 		writers.Go(func() {
 			for i := range 200 {
-				kinds := []int16{unix.F_RDLCK, unix.F_UNLCK}
-				_ = unix.FcntlFlock(reader.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: kinds[i%2]})
-				l, err := d.TryLock("name")
+				take := []func(string) (*disk.Lock, error){d.TryLock, d.Lock}[i%2]
+				l, err := take("name")
 				if err == disk.ErrLocked {
 					continue
 				}
@@ -64,4 +57,15 @@ func TestLockErrorNamesBothFiles(t *testing.T) {
 	for _, name := range []string{disk.LockFile, disk.JournalName(7)} {
 		Equal(t, fmt.Sprint(err, " has ", name), strings.Contains(err.Error(), d.Path(name)), true)
 	}
+}
+
+// Each version must lock the same byte; see FORMAT.md.
+func TestTheByteOfANameIsFixed(t *testing.T) {
+	d := RealDir(t)
+	defer Must(d.Lock("journal")).Release()
+	f := Must(d.Open(disk.LockFile))
+	defer f.Close()
+	var found unix.Flock_t
+	Check(unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &found))
+	Equal(t, "offset and length", []int64{found.Start, found.Len}, "[2339438440279388973 1]")
 }

@@ -4,6 +4,7 @@ package disk
 
 import (
 	"fmt"
+	"strconv"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -26,10 +27,17 @@ const (
 )
 
 // JournalName returns the name of a journal below the root.
-func JournalName(number uint64) string { return fmt.Sprintf("%s/%06d", JournalDir, number) }
+func JournalName(number uint64) string { return JournalDir + "/" + padded(number) }
 
 // SegmentName returns the name of a segment in the directory of its recording.
-func SegmentName(number uint64) string { return fmt.Sprintf("%06d%s", number, SegmentSuffix) }
+func SegmentName(number uint64) string { return padded(number) + SegmentSuffix }
+
+// padded returns a number with at least six digits.
+func padded(number uint64) string {
+	const zeros = "000000"
+	digits := strconv.FormatUint(number, 10)
+	return zeros[min(len(digits), len(zeros)):] + digits
+}
 
 // SnapshotName returns the name of a snapshot in the directory of its recording.
 func SnapshotName(seq moldcast.Seq) string { return fmt.Sprintf("%s/%d", SnapshotsDir, seq) }

@@ -5,8 +5,8 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"path"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -23,19 +23,25 @@ type Ref struct {
 // String returns CHANNEL/SESSION, with @TAKE unless the take is 1. A session that is named
 // like a time always has its take, because commands would read the name as that time.
 func (r Ref) String() string {
-	name := fmt.Sprintf("%s/%v@%d", r.Channel, r.Session, r.Take)
-	if timePattern.MatchString(r.Session.String()) {
-		return name
+	session := r.Session.String()
+	if r.Take == 1 && !isTime(session) {
+		return r.Channel + "/" + session
 	}
-	return strings.TrimSuffix(name, "@1")
+	return r.Channel + "/" + r.base()
 }
 
 var timePattern = regexp.MustCompile(`^(latest|yesterday|\d{4}-\d\d-\d\d)$`)
 
-// Dir returns the directory of the recording below the root.
-func (r Ref) Dir() string {
-	return fmt.Sprintf("%s/%s/%v@%d", RecordingsDir, r.Channel, r.Session, r.Take)
+func isTime(name string) bool {
+	// The first test is much faster, and it decides for the usual names.
+	return strings.ContainsAny(name, "ly-") && timePattern.MatchString(name)
 }
+
+// base returns SESSION@TAKE.
+func (r Ref) base() string { return r.Session.String() + "@" + strconv.Itoa(r.Take) }
+
+// Dir returns the directory of the recording below the root.
+func (r Ref) Dir() string { return RecordingsDir + "/" + r.Channel + "/" + r.base() }
 
 // File returns the name below the root of a file of the recording.
 func (r Ref) File(name string) string { return r.Dir() + "/" + name }
@@ -48,12 +54,13 @@ func (r Ref) Compare(o Ref) int {
 	return cmp.Or(cmp.Compare(r.Channel, o.Channel), bytes.Compare(r.Session[:], o.Session[:]), cmp.Compare(r.Take, o.Take))
 }
 
-var channelPattern = regexp.MustCompile(`^[A-Za-z0-9._:-]{1,64}$`)
+const channelCharacters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._:-"
 
 // ValidChannel reports whether name has 1 to 64 of the characters A-Z a-z 0-9
 // . _ : - and is neither "." nor "..".
 func ValidChannel(name string) bool {
-	return channelPattern.MatchString(name) && name != "." && name != ".."
+	isReserved := slices.Contains([]string{"", ".", ".."}, name)
+	return !isReserved && len(name) <= 64 && strings.TrimLeft(name, channelCharacters) == ""
 }
 
 // ParseRef reads the result of Ref.String.
@@ -67,7 +74,8 @@ func ParseRef(name string) (r Ref, ok bool) {
 func ParseSession(channel, name string) (r Ref, ok bool) {
 	session, take, hasTake := strings.Cut(name, "@")
 	r = Ref{Channel: channel, Take: 1}
-	err := r.Session.UnmarshalText([]byte(session))
+	var err error
+	r.Session, err = moldcast.ParseSession(session)
 	if err == nil && hasTake {
 		r.Take, err = strconv.Atoi(take)
 	}
@@ -110,7 +118,7 @@ func (d Dir) Recordings(s Selection) (refs []Ref, err error) {
 			if !strings.HasPrefix(name, prefix) {
 				continue
 			}
-			if r, ok := ParseSession(channel, name); ok && path.Base(r.Dir()) == name {
+			if r, ok := ParseSession(channel, name); ok && r.base() == name {
 				refs = append(refs, r)
 			}
 		}

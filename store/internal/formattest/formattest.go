@@ -8,16 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
@@ -141,20 +137,4 @@ func Overwrite(d disk.Dir, name string, at int64, data []byte) {
 	f := Must(d.OpenReadWrite(name))
 	Must(f.WriteAt(data, at))
 	Check(f.Close())
-}
-
-// LockAsReader takes all locks that read access allows, on each file and folder below root.
-// They last until the test ends. The argument how is unix.LOCK_SH or unix.LOCK_EX.
-func LockAsReader(t *testing.T, root string, how int) {
-	Check(filepath.WalkDir(root, func(name string, _ fs.DirEntry, _ error) error {
-		f, err := os.Open(name)
-		if err != nil {
-			return nil // A writer has removed it.
-		}
-		t.Cleanup(func() { f.Close() })
-		// These fail where another lock came first.
-		_ = unix.Flock(int(f.Fd()), how|unix.LOCK_NB)
-		_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK})
-		return nil
-	}))
 }

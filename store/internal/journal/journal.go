@@ -33,7 +33,6 @@ type Journal struct {
 	dir     disk.Dir
 	claimed atomic.Bool
 	lock    atomic.Pointer[disk.Lock]
-	openErr error // why there is no file
 
 	mu     sync.Mutex // held while the slots are read
 	header Header
@@ -50,11 +49,10 @@ type Header struct {
 // Open opens a journal of another process. The caller then calls ReadHeader.
 func Open(d disk.Dir, number uint64) (*Journal, error) {
 	f, err := d.Open(disk.JournalName(number))
-	// An odd file counts as a damaged journal, which does not stop the use of the others.
-	if err != nil && !errors.Is(err, disk.ErrOddFile) {
+	if err != nil {
 		return nil, err
 	}
-	return &Journal{File: record.NewFile(f, 0), Number: number, dir: d, openErr: err}, nil
+	return &Journal{File: record.NewFile(f, 0), Number: number, dir: d}, nil
 }
 
 // Name returns the name of the file below the root.
@@ -73,10 +71,7 @@ func (j *Journal) ReadHeader() (newErr error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	earlier := j.header.Err
-	j.header.Err = j.openErr
-	if j.openErr == nil {
-		j.header.Err = j.Use(j.readHeader)
-	}
+	j.header.Err = j.Use(j.readHeader)
 	if earlier != nil {
 		return nil
 	}
@@ -113,9 +108,6 @@ func (j *Journal) readHeader(f vfs.File) error {
 func (j *Journal) Claim() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.openErr != nil {
-		return j.openErr
-	}
 	err := j.Use(func(vfs.File) error { return j.takeLock() })
 	if err == record.ErrStale || j.dir.Missing(j.Name()) {
 		err = disk.ErrLocked

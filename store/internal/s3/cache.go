@@ -3,6 +3,7 @@ package s3
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -93,7 +94,12 @@ func (c *Cache) read(name string) (data []byte, ok bool) {
 		return nil, false
 	}
 	file := filepath.Join(c.dir, name)
-	data, _ = os.ReadFile(file) // The checksum shows an error.
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, false
+	}
+	defer f.Close()
+	data, _ = io.ReadAll(io.LimitReader(f, tailSize+crc32.Size)) // The checksum shows an error.
 	n := len(data) - crc32.Size
 	if n <= 0 || crc32.ChecksumIEEE(data[:n]) != binary.BigEndian.Uint32(data[n:]) {
 		return nil, false
