@@ -25,6 +25,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/restore"
 	"github.com/moldtape/moldtape/store/retention"
 	"github.com/moldtape/moldtape/store/snapshot"
 	"github.com/moldtape/moldtape/store/verify"
@@ -32,7 +33,7 @@ import (
 
 // checkDamage checks a damaged sample: no message is wrong, at most so many are
 // lost, Verify names the file and the range, and a repair restores everything.
-func checkDamage(t *testing.T, d *Disk, file string, most uint64) {
+func checkDamage(t *testing.T, d, backup *Disk, file string, most uint64) {
 	a := d.Reader()
 	defer a.Close()
 	v := Must(a.View(Day1))
@@ -48,6 +49,7 @@ func checkDamage(t *testing.T, d *Disk, file string, most uint64) {
 	Equal(t, "holes in the report", verified.Recordings[0].HoleList, v.Holes())
 	Equal(t, "the file is named", slices.ContainsFunc(append(verified.Faults, verified.Notes...), func(f store.Fault) bool { return f.File == file }), true)
 
+	Must(restore.AuditLog(a, backup.Reader(), "test"))
 	w := d.Writer()
 	defer w.Close()
 	Check(w.Seal(Ctx, nil))
@@ -85,7 +87,7 @@ func TestFlippedBits(t *testing.T) {
 		t.Run(fmt.Sprintf("%s bit %d", path.Base(r.file), bit), func(t *testing.T) {
 			d := base.Crash(100)
 			d.Flip(r.file, bit)
-			checkDamage(t, d, r.file, 235) // A block has up to 235 messages, and a record 200.
+			checkDamage(t, d, base, r.file, 235) // A block has up to 235 messages, and a record 200.
 		})
 	}
 }
@@ -111,7 +113,7 @@ func TestLargerDamage(t *testing.T) {
 			if d.Write(c.file, c.content); c.content == nil {
 				Check(d.Remove("/a/" + c.file))
 			}
-			checkDamage(t, d, c.file, c.lost)
+			checkDamage(t, d, base, c.file, c.lost)
 		})
 	}
 }

@@ -27,21 +27,21 @@ type archiveSource struct {
 // Dates as session names are local too. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
 func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*store.View, error) {
 	ref := ours.Ref()
-	all, err := a.Sessions()
+	all, err := a.Refs("")
 	if err != nil {
 		return nil, err
 	}
 	dated := feed.IsDated(ours.Feed())
 	var best []*store.View // equally good ones
 	var bestScore compare.Agreement
-	for _, info := range all {
-		if info.Ref().Session != ref.Session && !dated {
+	for _, theirs := range all {
+		if theirs.Session != ref.Session && !dated {
 			continue
 		}
-		v, err := a.View(info.Ref())
-		if err != nil {
+		if err := a.TakeInventory(theirs); err != nil {
 			return nil, err
 		}
+		v := a.Loaded(theirs)
 		if len(compare.SharedSegments(v, ours)) > 0 { // That also works if nothing of ours can be read.
 			return v, nil
 		}

@@ -68,7 +68,8 @@ type Job struct {
 	ours     *store.View
 	oursDir  string
 	sources  []source
-	archives []*archiveSource // a subset of sources
+	archives []*archiveSource   // a subset of sources
+	lines    []restore.Restored // of the audit log
 }
 
 // Report is the result of a Job, and the output of "repair --json".
@@ -77,6 +78,7 @@ type Report struct {
 	OK           bool               `json:"ok"`
 	Verdict      store.Verdict      `json:"verdict"`                // after the repair
 	Segments     []restore.Restored `json:"segments,omitempty"`     // replaced by their exact copies
+	AuditLog     []restore.Restored `json:"audit_log,omitempty"`    // runs of damaged lines, replaced likewise
 	Snapshots    []Restored         `json:"snapshots,omitempty"`    // copied from another archive
 	Acknowledged []store.Fault      `json:"acknowledged,omitempty"` // faults that are proved to cost no message
 	Accepted     []string           `json:"accepted,omitempty"`     // faults and doubts without a proof
@@ -98,10 +100,11 @@ func openDoubts(i store.Info) []moldcast.Doubt {
 	return slices.DeleteFunc(i.Doubts, func(d moldcast.Doubt) bool { return d.State != moldcast.Open })
 }
 
-// Select chooses the recording. The archive may be opened for reading, and must
-// stay open until the sources are added.
+// Select chooses the recording, and restores the audit log from the archive's own copies. The
+// archive may be opened for reading, and must stay open until the sources are added.
 func (j *Job) Select(a *store.Archive, ref store.Ref) error {
 	j.oursDir = a.Dir()
+	j.restoreLog(a, a)
 	if err := a.TakeInventory(ref); err != nil {
 		return err
 	}
@@ -110,6 +113,16 @@ func (j *Job) Select(a *store.Archive, ref store.Ref) error {
 		return errCaptured(ref)
 	}
 	return nil
+}
+
+// restoreLog runs before the archive is opened for writing. A writer would overwrite a damaged
+// end of the log. After a failure the verification reports the lines that are still damaged.
+func (j *Job) restoreLog(a, source *store.Archive) {
+	lines, err := restore.AuditLog(a, source, j.By)
+	j.lines = append(j.lines, lines...)
+	if err != nil {
+		j.Log.Warn("the audit log may not be restored", "source", source.Dir(), "err", err)
+	}
 }
 
 func errCaptured(ref store.Ref) error {
@@ -128,7 +141,8 @@ func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
 }
 
 // AddArchive adds another archive or a bucket, which also supplies original times, packet
-// boundaries and snapshots. The error wraps store.ErrNotFound if it lacks the session.
+// boundaries, snapshots and lines of the audit log. The error wraps store.ErrNotFound if it lacks
+// the session, unless lines were restored.
 func (j *Job) AddArchive(ctx context.Context, dir string) error {
 	theirs, _ := os.Stat(dir) // Open reports a missing directory.
 	if ours, _ := os.Stat(j.oursDir); os.SameFile(ours, theirs) {
@@ -138,9 +152,13 @@ func (j *Job) AddArchive(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
+	j.restoreLog(j.ours.Archive(), a)
 	v, err := matchingTake(ctx, a, j.ours)
 	if err != nil {
 		a.Close()
+		if len(j.lines) > 0 && errors.Is(err, store.ErrNotFound) {
+			return nil
+		}
 		return err
 	}
 	src := &archiveSource{archive: a, view: v}
@@ -194,7 +212,7 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	report := &Report{Session: j.ours.Ref().String(), Result: Result{Holes: found.Recordings[0].Holes, Filled: []store.Fill{}}}
+	report := &Report{Session: j.ours.Ref().String(), AuditLog: j.lines, Result: Result{Holes: found.Recordings[0].Holes, Filled: []store.Fill{}}}
 	found, err = j.restoreFiles(ctx, a, found, report)
 	if err != nil {
 		return nil, err
@@ -345,7 +363,7 @@ func (j *Job) whatRemains(r *Report) error {
 		advice = "a source proves that only with the same messages, and without the same doubt; name another one, or use --accept --reason TEXT"
 	}
 	if len(r.Faults) > 0 && verify.NeedsItsFile(r.Faults[0]) {
-		advice = "no source can prove that; copy the intact file back from a backup, or use --accept --reason TEXT"
+		advice = "no comparison can prove that; name a backup or the bucket with --from to restore damaged lines of the audit log, copy another file back, or use --accept --reason TEXT"
 	}
 	switch {
 	case len(r.Remaining) > 0 && j.Accept != "":

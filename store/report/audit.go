@@ -103,6 +103,9 @@ func (r *AuditReader) add(e store.AuditEntry) {
 	if e.Settles() {
 		r.chain.Acknowledge(e.SHA256)
 	}
+	if e.RestoresLog() {
+		r.recheckAt = time.Time{}
+	}
 	if e.Event.IsRoutine() {
 		return
 	}

@@ -1,5 +1,6 @@
 // Package restore replaces damaged, changed and deleted segments by their exact copies. A
 // copy is a file with the SHA-256 that the audit log has, so it needs no other proof.
+// It also restores damaged lines of the audit log, whose hashes are in the next lines.
 package restore
 
 import (
@@ -17,10 +18,10 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// Restored is a segment that was replaced.
+// Restored is a segment that was replaced, or consecutive lines of the audit log.
 type Restored struct {
 	File   string         `json:"file"`
-	Source string         `json:"source"` // an archive and a recording
+	Source string         `json:"source"` // an archive and a recording, or a file
 	Bounds moldcast.Range `json:"-"`
 }
 

@@ -47,7 +47,7 @@ func (c *verifier) readChain(ctx context.Context, refs []store.Ref) error {
 	differs, _ := c.chain.CompareWithLog(files) // The inventory reports an unreadable audit log.
 	r.shared = c.chain.Faults
 	if differs != 0 {
-		problem := fmt.Sprintf("it differs from its lines in %s; restore them, or run `moldtape evidence sign` to record the change",
+		problem := fmt.Sprintf("it differs from its lines in %s; restore them with `moldtape repair`, or run `moldtape evidence sign` to record the change",
 			statement.Path(differs, statement.AuditSuffix))
 		r.shared = append(r.shared, store.Fault{File: disk.AuditFile, Problem: problem})
 	}

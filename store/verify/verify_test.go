@@ -20,6 +20,10 @@ func TestAcknowledgementCoversOnlyKnownDamage(t *testing.T) {
 		d.Flip(file, 8*100)
 		a := d.Writer()
 		Repair(a, Day1)
+		if file == disk.AuditFile { // Without a copy, its line can only be accepted.
+			_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Sort(a.Loaded(Day1), verify.Proof{})
+			Check(verify.Settle(Ctx, a.Loaded(Day1), unproved, "test", "no backup"))
+		}
 		Check(a.Close())
 		Equal(t, "verdict", d.Verify().Verdict, "intact")
 		d.Flip(file, 8*101)

@@ -50,7 +50,7 @@ func runAudit(e *env, a *store.Archive, all bool) error {
 		return err
 	}
 	printEach(e.stderr, "audit.log %v", breaks)
-	return fmt.Errorf("the chain of the audit log has %s", term.Count(len(breaks), "break"))
+	return fmt.Errorf("the chain of the audit log has %s; `moldtape repair RECORDING --from BACKUP` restores damaged lines", term.Count(len(breaks), "break"))
 }
 
 func printAudit(e *env, w io.Writer, r auditResult) {

@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/evidence/tsatest"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
@@ -206,7 +208,7 @@ func TestFlippedBitNeverChangesAMessage(t *testing.T) {
 }
 
 // A damaged newline makes one line of two.
-func TestRepairCorrectsEachNewlineOfALog(t *testing.T) {
+func TestRepairRestoresEachNewlineOfALog(t *testing.T) {
 	t.Parallel()
 	good := flippable(t)
 	all, _ := exportLines(t, good)
@@ -222,6 +224,37 @@ func TestRepairCorrectsEachNewlineOfALog(t *testing.T) {
 			checkRepair(t, flipped(t, good, file, func([]byte) int { return 8*end - 3 }), good, all)
 		}
 	}
+}
+
+// The backup is older than the recording that is repaired, and a statement needs no source.
+func TestRepairRestoresTheAuditLog(t *testing.T) {
+	t.Parallel()
+	good := flippable(t)
+	backup := flipped(t, good, "archive.json", func([]byte) int { return 0 })
+	noError(t, os.RemoveAll(filepath.Join(backup, "journal")))
+	a, err := store.OpenWriter(good, store.Options{Batch: true})
+	noError(t, err)
+	later, err := a.Record(store.Ref{Channel: "feed", Session: moldcast.Session([]byte("LATER     ")), Take: 1})
+	noError(t, err)
+	_, err = later.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, flipMessage(1)), 1), Time: t0, Arrival: t0})
+	noError(t, errors.Join(err, later.Close(), a.Seal(t.Context(), nil), a.Close()))
+	damage := func([]byte) int { return 8 * 300 }
+
+	bad := flipped(t, good, "audit.log", damage)
+	if _, stderr := mustExit(t, exitFault, bad, "repair", "LATER"); !strings.Contains(stderr, "name a backup or the bucket with --from") {
+		t.Error(stderr)
+	}
+	if stdout, _ := mustExit(t, 0, bad, "repair", "LATER", "--from", backup); !strings.Contains(stdout, "audit.log restored from "+backup) {
+		t.Error(stdout)
+	}
+	mustExit(t, 0, bad, "audit")
+	mustExit(t, 0, bad, "verify")
+
+	mustExit(t, 0, good, "evidence", "sign", "--key", tsatest.NewKey(t))
+	bad = flipped(t, good, "audit.log", damage)
+	mustExit(t, exitFault, bad, "verify", "FLIP")
+	mustExit(t, 0, bad, "repair", "LATER")
+	mustExit(t, 0, bad, "verify")
 }
 
 // usedBit picks a bit of b outside long runs of zeros. It prefers both ends of the

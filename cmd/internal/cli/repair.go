@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/capture/repair"
@@ -141,7 +142,7 @@ func printRepair(w io.Writer, r *repair.Report) {
 	for _, d := range r.Doubts {
 		term.Fprintln(w, "doubt:", d.Describe())
 	}
-	for _, s := range r.Segments {
+	for _, s := range slices.Concat(r.AuditLog, r.Segments) {
 		term.Fprintf(w, "%s restored from %s\n", s.File, s.Source)
 	}
 	for _, s := range r.Snapshots {

@@ -76,6 +76,9 @@ type AuditEntry struct {
 // BeginsLog reports whether e is the first entry of an archive.
 func (e AuditEntry) BeginsLog() bool { return e.Event == AuditCreated }
 
+// RestoresLog reports whether lines before e were replaced by their copies.
+func (e AuditEntry) RestoresLog() bool { return e.Event == AuditDamage && e.File == disk.AuditFile }
+
 // Settles reports whether e ends a fault. Its SHA256 is then the ID of that fault.
 func (e AuditEntry) Settles() bool { return e.Event == AuditAcknowledged || e.Event == AuditAccepted }
 

@@ -77,6 +77,8 @@ type Chain struct {
 	lines     int
 	prev      string // hash of the last line
 	isDamaged bool   // the last line is, so its written hash is unknown
+
+	lacksNewline bool // of the last line; that is no break, because the next Append mends it
 }
 
 // Position describes the last line that a Chain has read.
@@ -168,6 +170,7 @@ func visitLine[E any](withNewline []byte, c *Chain, visit func(E)) {
 	var entry E
 	isReadable := Intact(line) && c.decode(line, &entry)
 	c.advance(line, isReadable)
+	c.lacksNewline = withNewline[len(line)] != '\n'
 	if isReadable {
 		visit(entry)
 	}
@@ -210,8 +213,11 @@ func follows(line []byte, hash string) bool {
 }
 
 func (c *Chain) addBreak(line []byte, problem string) {
-	c.Breaks = append(c.Breaks, Break{Line: c.lines, Problem: problem, ID: HashOf(append([]byte(c.prev), line...)), At: c.Start})
+	c.Breaks = append(c.Breaks, Break{Line: c.lines, Problem: problem, ID: c.breakID(line), At: c.Start})
 }
+
+// breakID must not change, because audit logs store its results.
+func (c *Chain) breakID(line []byte) string { return HashOf(append([]byte(c.prev), line...)) }
 
 // Acknowledge notes that a repair has dealt with some damage.
 func (c *Chain) Acknowledge(id string) {

@@ -63,5 +63,8 @@ type Snapshot struct {
 func ManifestBreaks(d disk.Dir, name string) ([]Break, error) {
 	var c Chain
 	err := Follow(d, name, &c, func(e Entry) { c.Acknowledge(e.Acknowledged) })
+	if c.lacksNewline {
+		c.addBreak(nil, "has a damaged newline")
+	}
 	return c.Breaks, err
 }

@@ -1,0 +1,162 @@
+package history
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"iter"
+	"slices"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+)
+
+// A Copy is a file that may hold the bytes of a log from Offset up to End.
+type Copy struct {
+	Name        string
+	Offset, End int64
+	Open        disk.Opener
+}
+
+// Restored describes consecutive lines that were replaced by their copy.
+type Restored struct {
+	At, Size int64
+	Source   string
+
+	// BreakID is set if the next line was appended after the damage. That line has the hash
+	// of the damaged one, so it is now a break, which hides nothing.
+	BreakID string
+}
+
+// A stretch is a run of damaged lines.
+type stretch struct {
+	at      int64
+	damaged []byte
+	mended  []byte // the same bytes, overwritten by the copies so far
+	before  string // hash of the intact line before it
+	last    string // hash of its last line
+	next    []byte // the intact line after it, or nil
+}
+
+// Restore replaces the damaged lines of a log. A disk keeps the offsets of what it damages,
+// so the lines lie at the same offsets in a copy. They count only if they close the chain.
+// The copies are not listed unless the log is damaged.
+func Restore(d disk.Dir, name string, copies iter.Seq[Copy]) (all []Restored, err error) {
+	stretches, err := findDamage(d, name)
+	if len(stretches) == 0 {
+		return nil, err
+	}
+	for c := range copies {
+		var open []stretch
+		for _, s := range stretches {
+			s.readFrom(c)
+			breakID, fits := s.check()
+			if !fits {
+				open = append(open, s)
+				continue
+			}
+			if err := s.write(d, name); err != nil {
+				return all, err
+			}
+			all = append(all, Restored{s.at, int64(len(s.mended)), c.Name, breakID})
+		}
+		stretches = open
+		if len(stretches) == 0 {
+			break
+		}
+	}
+	return all, nil
+}
+
+// findDamage also returns what seems to be an unfinished append, because a zeroed last sector looks the same.
+func findDamage(d disk.Dir, name string) (stretches []stretch, err error) {
+	size, err := d.Size(name)
+	if size == 0 {
+		return nil, err
+	}
+	f, err := d.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	var s stretch
+	var intact []byte // the line before s
+	room := maxLine
+	lines := Lines(io.NewSectionReader(f, 0, size))
+	for room > 0 && lines.Scan() {
+		line, _ := wholeLine(lines.Bytes())
+		if !Intact(line) {
+			s.damaged = append(s.damaged, lines.Bytes()...)
+			s.last = HashOf(line)
+			room -= len(lines.Bytes())
+			continue
+		}
+		stretches = s.addTo(stretches, intact, line)
+		intact = append(intact[:0], line...)
+		s = stretch{at: s.at + int64(len(s.damaged)+len(lines.Bytes()))}
+	}
+	return s.addTo(stretches, intact, nil), lines.Err()
+}
+
+// addTo adds s with its neighbours, of which one may be nil. Without both, the log of any archive would fit.
+func (s stretch) addTo(stretches []stretch, before, next []byte) []stretch {
+	if s.damaged == nil || before == nil && next == nil {
+		return stretches
+	}
+	if before != nil {
+		s.before = HashOf(before)
+	}
+	s.next = slices.Clone(next)
+	s.mended = slices.Clone(s.damaged)
+	return append(stretches, s)
+}
+
+// readFrom takes the bytes that a copy has. A copy that cannot be read is only of no use.
+func (s stretch) readFrom(c Copy) {
+	from := max(s.at, c.Offset)
+	to := min(s.at+int64(len(s.mended)), c.End)
+	if from >= to {
+		return
+	}
+	f, err := c.Open()
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	_, _ = f.ReadAt(s.mended[from-s.at:to-s.at], from-c.Offset)
+}
+
+// check reports whether the mended bytes are whole lines that link the neighbours.
+func (s stretch) check() (breakID string, fits bool) {
+	c := Chain{prev: s.before}
+	Parse[struct{}](s.mended, &c)
+	if len(c.Breaks) > 0 || c.Offset != int64(len(s.mended)) {
+		return "", false
+	}
+	if s.next == nil || follows(s.next, c.prev) {
+		return "", true
+	}
+	return c.breakID(s.next), follows(s.next, s.last)
+}
+
+var errChanged = errors.New("the end of the log has changed meanwhile; run the repair again")
+
+func (s stretch) write(d disk.Dir, name string) error {
+	lock, err := d.Lock(name)
+	if err != nil {
+		return err
+	}
+	defer lock.Release()
+	f, err := d.OpenReadWrite(name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	now, _ := io.ReadAll(io.NewSectionReader(f, s.at, int64(len(s.damaged))))
+	if !bytes.Equal(now, s.damaged) {
+		return errChanged
+	}
+	if _, err := f.WriteAt(s.mended, s.at); err != nil {
+		return err
+	}
+	return f.SyncData()
+}
