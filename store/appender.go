@@ -2,6 +2,7 @@ package store
 
 import (
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -10,27 +11,30 @@ import (
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
-	"github.com/moldtape/moldtape/store/internal/writeloop"
 )
 
-// This file connects the journal that the write loop fills with the Views.
+// maxRecords bounds the index of a journal to about 200 MB, even if every
+// record holds one small packet out of order.
+const maxRecords = 2_000_000
 
-// written is a View as a writeloop.Recording.
-type written struct{ *View }
-
-func (w written) LastFiles() (segment, journal uint64) {
-	return w.lastSegment.Load(), w.lastJournal.Load()
+// An appender is the journal that is being written.
+type appender struct {
+	journal *openJournal
+	file    *journal.Writer
+	began   time.Time
+	records int
+	ids     map[*View]uint16
+	runs    []writtenRun // as in the slot
 }
 
-func (w written) Facts() record.Record {
-	var current ledger.Facts
-	w.locked(func(h *holdings) { current = h.ledger.Facts })
-	return record.OfNotes(ledger.Notes{Facts: &current})
-}
+// writtenRun is a run with what its next sync will make durable.
+type writtenRun struct {
+	run          *run
+	hasFacts     bool
+	stored, lost []moldcast.Range
 
-// JournalSize leaves room for the segments of a journal while the next one grows.
-func (w *writer) JournalSize() int64 {
-	return min(w.opts.SegmentSize, max(w.archive.local.free.Load()/4, writeloop.WriteSize))
+	clock         ledger.Clock // the worst that was noted
+	awaitsReading bool         // it has got messages since the latest reading of the clock
 }
 
 // prepareSpare keeps room for a journal that can say what a full disk has cost. A batch
@@ -41,16 +45,16 @@ func (w *writer) prepareSpare() {
 	}
 }
 
-func (w *writer) Create(above uint64) (_ writeloop.Journal, err error) {
+// beginJournal creates a journal whose number is higher than above.
+func (w *writer) beginJournal(above uint64) (p *appender, err error) {
 	w.archive.sealer.throttle()
 	d := w.archive.local
-	var j *ownJournal
 	err = d.identity.With(func(id identity.Identity) error {
 		number, err := d.nextJournal(id, above)
 		if err != nil {
 			return err
 		}
-		j, err = d.createJournal(number)
+		p, err = newAppender(d, number)
 		if err != nil {
 			return err
 		}
@@ -62,7 +66,10 @@ func (w *writer) Create(above uint64) (_ writeloop.Journal, err error) {
 		return nil // The seal counts it.
 	})
 	w.prepareSpare()
-	return j, err
+	if err != nil {
+		return nil, err
+	}
+	return p, nil
 }
 
 // nextJournal returns a number that is higher than above, and than all that were used.
@@ -76,44 +83,122 @@ func (d *directory) nextJournal(id identity.Identity, above uint64) (uint64, err
 	return above + 1, d.archive.Audit(AuditEntry{Event: history.AuditSkipped, File: disk.JournalName(above), Reason: reason})
 }
 
-// ownJournal is a writeloop.Journal.
-type ownJournal struct {
-	*openJournal
-	writer *journal.Writer
-}
-
-func (d *directory) createJournal(number uint64) (*ownJournal, error) {
+func newAppender(d *directory, number uint64) (*appender, error) {
 	file, err := journal.Create(d.disk, number)
 	if err != nil {
 		return nil, err
 	}
-	j := &ownJournal{newOpenJournal(d, file.Journal), file}
+	j := newOpenJournal(d, file.Journal)
 	j.own = true
-	d.journals.add(j.openJournal) // Otherwise a listing would take it for another process's.
+	d.journals.add(j) // Otherwise a listing would take it for another process's.
 	if err := file.Publish(); err != nil {
-		d.journals.close(j.openJournal)
+		d.journals.close(j)
 		return nil, err
 	}
 	j.isPublished.Store(true)
-	return j, nil
+	return &appender{journal: j, file: file, began: time.Now(), ids: map[*View]uint16{}}, nil
 }
 
-func (j *ownJournal) Writer() *journal.Writer { return j.writer }
-
-func (j *ownJournal) Attach(w writeloop.Recording) writeloop.Run {
-	r := attach(w.(written).View, j.openJournal)
-	j.scanMu.Lock()
-	defer j.scanMu.Unlock()
-	j.runs = append(j.runs, r)
-	return r
+func (p *appender) hasRun(v *View) bool {
+	_, ok := p.ids[v]
+	return ok
 }
 
-func (j *ownJournal) Finish() {
-	j.writer.Finish()
-	j.dir.archive.sealer.Wake()
+// accepts reports whether the journal can take records of a recording. The newest facts of
+// a recording must lie in its highest file, also if another process has written in between.
+// And a segment gets the number of its journal, so that number must still be free.
+func (p *appender) accepts(v *View) bool {
+	number := p.journal.Number
+	if number <= v.lastSegment.Load() || number < v.lastJournal.Load() {
+		return false
+	}
+	return p.hasRun(v) || !p.file.Slot.Holds(v.ref) && len(p.runs) < journal.MaxRuns
 }
 
-func (r *run) Confirm(stored, lost []moldcast.Range) {
+// addRun begins a run. The caller then writes the slot.
+func (p *appender) addRun(v *View) {
+	r := attach(v, p.journal)
+	p.journal.scanMu.Lock()
+	p.journal.runs = append(p.journal.runs, r)
+	p.journal.scanMu.Unlock()
+	p.ids[v] = uint16(len(p.runs))
+	p.runs = append(p.runs, writtenRun{run: r})
+	p.file.Slot.Runs = append(p.file.Slot.Runs, journal.SlotRun{Ref: v.ref, Durable: r.describe(false).Durable})
+}
+
+// write appends encoded records to the file and makes them readable. It can be
+// repeated after an error.
+func (p *appender) write(data []byte, records []record.Record) error {
+	at := p.file.Size()
+	if err := p.file.Write(data); err != nil {
+		return err
+	}
+	for _, rec := range records {
+		w := &p.runs[rec.Run]
+		w.run.Enter(at, rec)
+		at += rec.Size()
+		switch rec.Kind {
+		case record.KindPackets:
+			w.stored = append(w.stored, rec.Seqs())
+		case record.KindNotes:
+			w.lost = append(w.lost, rec.Seqs())
+		}
+	}
+	p.records += len(records)
+	return nil
+}
+
+// sync makes the file durable and prepares the other slot with what it covers.
+// The caller then writes the slot and calls confirm.
+func (p *appender) sync() error {
+	if err := p.file.Sync(); err != nil {
+		return err
+	}
+	p.describeRuns(false)
+	return nil
+}
+
+// confirm moves the durable watermarks over what the last sync covered.
+func (p *appender) confirm() {
+	for i := range p.runs {
+		w := &p.runs[i]
+		w.run.confirm(w.stored, w.lost)
+		w.stored, w.lost = w.stored[:0], w.lost[:0]
+	}
+	p.describeRuns(false)
+}
+
+func (p *appender) describeRuns(unwritten bool) {
+	for i, w := range p.runs {
+		p.file.Slot.Runs[i] = w.run.describe(unwritten)
+	}
+}
+
+// noteUnwritten makes a slot durable that says what the recordings have received. All
+// written records must be synced.
+func (p *appender) noteUnwritten(open []*Recording) error {
+	before := slices.Clone(p.file.Slot.Runs)
+	for _, r := range open {
+		if !p.hasRun(r.view) && p.accepts(r.view) {
+			p.addRun(r.view)
+		}
+	}
+	p.describeRuns(true)
+	if slices.Equal(before, p.file.Slot.Runs) {
+		return nil
+	}
+	err := p.file.WriteSlot()
+	if disk.IsFull(err) {
+		return nil // A file system that copies on write has no room even for that.
+	}
+	if err != nil {
+		return err
+	}
+	return p.file.Sync()
+}
+
+// confirm notes that messages, and notes of lost ones, are durable.
+func (r *run) confirm(stored, lost []moldcast.Range) {
 	r.view.locked(func(h *holdings) {
 		for _, part := range stored {
 			h.ledger.AddSynced(part)
@@ -124,7 +209,9 @@ func (r *run) Confirm(stored, lost []moldcast.Range) {
 	})
 }
 
-func (r *run) Describe(unwritten bool) (entry journal.SlotRun) {
+// describe returns the entry for the slot. With unwritten, that also covers what the
+// recording has received and could not write.
+func (r *run) describe(unwritten bool) (entry journal.SlotRun) {
 	r.view.locked(func(h *holdings) {
 		l := &h.ledger
 		count := r.count()

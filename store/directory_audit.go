@@ -50,21 +50,14 @@ const logEvery = 100 * time.Millisecond
 // logJournals keeps the audit log up to date with the journals of this process. It has its
 // own goroutine, because a capture must not wait for that log.
 func (w *writer) logJournals() {
-	ticker := time.NewTicker(logEvery)
-	defer ticker.Stop()
 	warning := rate.Sometimes{Interval: time.Minute}
-	for running := true; running; {
-		select {
-		case <-ticker.C:
-		case <-w.stopping:
-			running = false
-		}
+	w.repeat(logEvery, func() {
 		for _, j := range w.archive.local.journals.all() {
 			if err := j.logRuns(); err != nil && !disk.IsFull(err) && w.gate.Err() == nil {
 				warning.Do(func() { w.opts.Log.Error("the audit log cannot be written", "err", err) })
 			}
 		}
-	}
+	})
 }
 
 // logRuns notes in the audit log which recordings would lose something with an own journal.

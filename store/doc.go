@@ -21,7 +21,7 @@
 //	--------------------------------------------------------------------------
 //	store    Archive, Recording, View, Cursor, the writer, the sealer, holds, [Select];
 //	         a directory as a Backend
-//	         verdict and writeloop are its parts that need no Archive
+//	         verdict is its part that needs no Archive
 //	--------------------------------------------------------------------------
 //	formats  journal     the file that is appended to, and its two slots
 //	         segment     one sealed Pebble table; its blocks are those of package block
@@ -41,7 +41,7 @@
 //
 //  1. Append copies it into the tail of its recording (recording.go).
 //  2. The writer appends all tails to the journal within 10 ms, and syncs every
-//     Options.Sync. Then the durable watermark moves (writer.go, appender.go).
+//     Options.Sync. Then the durable watermark moves (writeloop.go, appender.go).
 //  3. The sealer writes one segment for each recording of a finished journal. It reads the
 //     segment back, compares it with the journal, renames it, and adds it to the manifest
 //     and the audit log. Then it removes the journal (sealer.go, seal.go).

@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -33,9 +34,8 @@ func (a *Archive) Health() (h Health) {
 		return h
 	}
 	h = Health{Waiting: a.writer.gate.Waiting(), Dropped: a.writer.dropped.Load(), Unsealed: a.local.journals.unsealed()}
-	h.Clock = a.writer.loop.Clock()
-	h.StalledSince = a.writer.loop.StalledSince()
-	h.Writes = a.writer.loop.Writes()
+	h.Clock = *a.writer.clock.Load()
+	a.writer.progress.describe(&h)
 	if f := a.sealer.trouble.Load(); f != nil {
 		h.SealErr, h.Since = f.Err, f.Since
 	}
@@ -43,6 +43,38 @@ func (a *Archive) Health() (h Health) {
 		h.Err, h.Since = f.Err, f.Since
 	}
 	return h
+}
+
+// StallLimit is how long messages may wait for the disk before that is reported.
+const StallLimit = 1500 * time.Millisecond
+
+// writeProgress shows other goroutines whether the write loop advances. Between two steps the
+// loop waits only for its timer. So whatever delays a sync also makes a step long.
+type writeProgress struct {
+	mu        sync.Mutex
+	busySince time.Time // the beginning of the step, or the end of its last sync; zero between steps
+	writes    uint64    // and syncs; they distinguish a slow disk from one that hangs
+}
+
+func (p *writeProgress) setBusy(since time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.busySince = since
+}
+
+func (p *writeProgress) countWrite() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.writes++
+}
+
+func (p *writeProgress) describe(h *Health) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	h.Writes = p.writes
+	if time.Since(p.busySince) >= StallLimit {
+		h.StalledSince = p.busySince
+	}
 }
 
 // Room reports whether it is worthwhile to request refused messages again: the
@@ -98,9 +130,9 @@ func (a *Archive) checkFree(margin bool) error {
 	return nil
 }
 
-// CheckSpace refuses messages while the disk is full. It reports whether that
+// checkSpace refuses messages while the disk is full. It reports whether that
 // has just begun.
-func (w *writer) CheckSpace() (becameFull bool) {
+func (w *writer) checkSpace() (becameFull bool) {
 	// The margin keeps the state from changing with every write.
 	wasFull := w.gate.Refusal() != nil
 	if err := w.archive.checkFree(wasFull); err != nil {
@@ -120,14 +152,7 @@ const watchEvery = 500 * time.Millisecond
 // watch notices what other processes do to the files of the writer. Writes to a
 // deleted file succeed, so only this check reveals that they are lost.
 func (w *writer) watch(root *disk.Anchor) {
-	ticker := time.NewTicker(watchEvery)
-	defer ticker.Stop()
-	for running := true; running; {
-		select {
-		case <-ticker.C:
-		case <-w.stopping:
-			running = false
-		}
+	w.repeat(watchEvery, func() {
 		if name := w.findRemoved(root); name != "" {
 			w.gate.Fail(w.archive.local.disk.RemovedError(name))
 			return
@@ -135,7 +160,7 @@ func (w *writer) watch(root *disk.Anchor) {
 		for _, r := range w.recordings() {
 			_ = r.view.manifest.read() // It may have a new floor. An error is in Info.Fault.
 		}
-	}
+	})
 }
 
 // findRemoved returns the name of a missing file or directory, or "".

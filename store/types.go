@@ -9,7 +9,6 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/verdict"
-	"github.com/moldtape/moldtape/store/internal/writeloop"
 )
 
 // These types belong to internal packages, and callers need them too.
@@ -56,9 +55,6 @@ const (
 	AuditRepair    = history.AuditRepair
 	AuditUnchecked = history.AuditUnchecked
 )
-
-// StallLimit is how long messages may wait for the disk before that is reported.
-const StallLimit = writeloop.StallLimit
 
 // MaxReason is the longest reason in an audit entry, in bytes.
 const MaxReason = history.MaxReason

@@ -1,16 +1,17 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
-	"github.com/moldtape/moldtape/store/internal/record"
-	"github.com/moldtape/moldtape/store/internal/writeloop"
 )
 
 const (
@@ -21,19 +22,24 @@ const (
 	keptMarks = 1 << 20 // bytes; a larger buffer of marks is freed after it was written
 )
 
-// The writer passes what all recordings of a process have appended to the write loop,
-// whose Owner it is. Its mutex is taken after that of a View, never before.
+// The writer collects what all recordings of a process have appended, for its writeLoop.
+// Its mutex is taken after that of a View, never before.
 type writer struct {
 	archive *Archive
 	opts    Options
 	gate    *journal.Gate
-	loop    *writeloop.Loop
-	dropped atomic.Uint64
 
-	stopping chan struct{} // the loop has stopped
+	dropped      atomic.Uint64
+	sessionEnded atomic.Bool
+	clock        atomic.Pointer[Clock] // the latest reading
+	progress     writeProgress
+
+	queued   chan struct{} // something waits
+	urgent   chan struct{} // much waits
+	requests chan flushRequest
+	stopping chan struct{} // makes the loop write the rest, and end
+	stopped  chan struct{} // closed when the loop has ended
 	watching sync.WaitGroup
-
-	drained drained // belongs to the goroutine of the loop
 
 	mu        sync.Mutex
 	queue     []*Recording
@@ -41,31 +47,27 @@ type writer struct {
 	abandoned []*Recording // their Close failed
 }
 
-// drained is what the last call of Drain has taken.
-type drained struct {
-	queue, abandoned []*Recording
-	size             int64
-	tailSize         int
-	records          []record.Record // of one recording
-}
-
 func newWriter(a *Archive) *writer {
 	w := &writer{
-		gate:     journal.NewGate(a.opts.QueueBytes, a.opts.Batch, a.opts.Clock),
 		archive:  a,
 		opts:     a.opts,
+		gate:     journal.NewGate(a.opts.QueueBytes, a.opts.Batch, a.opts.Clock),
+		queued:   make(chan struct{}, 1),
+		urgent:   make(chan struct{}, 1),
+		requests: make(chan flushRequest),
 		stopping: make(chan struct{}),
+		stopped:  make(chan struct{}),
 		open:     map[*Recording]bool{},
 	}
-	w.loop = writeloop.New(writeloop.Config{Owner: w, Gate: w.gate, Sync: a.opts.Sync, JournalTime: a.opts.SegmentTime, HostClock: a.opts.HostClock})
+	w.clock.Store(&Clock{})
 	return w
 }
 
 // start begins to write. The writer closes root, the archive directory.
 func (w *writer) start(root *disk.Anchor) {
 	w.prepareSpare()
-	w.CheckSpace()
-	go w.loop.Run()
+	w.checkSpace()
+	go newWriteLoop(w).run()
 	w.watching.Go(w.logJournals)
 	w.watching.Go(func() {
 		defer root.Close()
@@ -73,13 +75,28 @@ func (w *writer) start(root *disk.Anchor) {
 	})
 }
 
+// repeat calls job at an interval, and once more when the loop has ended.
+func (w *writer) repeat(interval time.Duration, job func()) {
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			job()
+		case <-w.stopped:
+			job()
+			return
+		}
+	}
+}
+
 // stop writes and syncs what waits, and closes all recordings.
 func (w *writer) stop() {
 	for _, r := range w.recordings() {
 		r.markClosed()
 	}
-	w.loop.Stop()
 	close(w.stopping)
+	<-w.stopped
 	w.watching.Wait()
 	w.gate.Refuse(ErrClosed)
 	for _, r := range w.recordings() {
@@ -113,19 +130,19 @@ func (w *writer) enqueue(r *Recording) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.queue = append(w.queue, r)
-	w.loop.Wake()
+	background.Signal(w.queued)
 }
 
 func (w *writer) addWaiting(size int64) {
-	if w.gate.Add(size) >= min(writeloop.WriteSize, w.opts.QueueBytes/2) {
-		w.loop.Hurry()
+	if w.gate.Add(size) >= min(writeSize, w.opts.QueueBytes/2) {
+		background.Signal(w.urgent)
 	}
 }
 
 // noteEnd lets the journal be sealed soon. A batch job seals when it is done.
 func (w *writer) noteEnd() {
 	if !w.opts.Batch {
-		w.loop.NoteEnd()
+		w.sessionEnded.Store(true)
 	}
 }
 
@@ -133,67 +150,21 @@ func (w *writer) noteEnd() {
 // wrap ErrDiskFull or ErrClosed, or they are Err or the error of ctx.
 func (a *Archive) Flush(ctx context.Context) error { return a.flush(ctx, false) }
 
+// flush also finishes the journal if finish is set.
 func (a *Archive) flush(ctx context.Context, finish bool) error {
 	if a.writer == nil {
 		return errNotWriter
 	}
-	return a.writer.loop.Flush(ctx, finish)
-}
-
-func (w *writer) Recordings() (open []writeloop.Recording) {
-	for _, r := range w.recordings() {
-		open = append(open, written{r.view})
-	}
-	return open
-}
-
-func (w *writer) Drain(add func(writeloop.Recording, record.Record) error) error {
-	d := &w.drained
-	w.mu.Lock()
-	d.queue, w.queue = w.queue, d.queue[:0]
-	d.abandoned = w.abandoned
-	w.abandoned = nil
-	d.tailSize = min(tailOfOne, tailOfAll/max(1, len(w.open)))
-	w.mu.Unlock()
-
-	d.size = 0
-	for _, r := range d.queue {
-		d.take(r)
-		for _, rec := range d.records {
-			if err := add(written{r.view}, rec); err != nil {
-				return err
-			}
+	request := flushRequest{finish, make(chan error, 1)}
+	for requests := a.writer.requests; ; requests = nil {
+		select {
+		case requests <- request:
+		case err := <-request.result:
+			return err
+		case <-a.writer.stopped:
+			return cmp.Or(a.Err(), ErrClosed)
+		case <-ctx.Done():
+			return ctx.Err()
 		}
-		clear(d.records)
-	}
-	return nil
-}
-
-// take moves what a recording has appended to d.records. The facts come first, because
-// they say how to read the rest.
-func (d *drained) take(r *Recording) {
-	var taken unwritten
-	r.view.locked(func(h *holdings) {
-		d.records = h.tail.Take(d.records[:0])
-		taken = r.takeUnwritten()
-	})
-	d.records = record.AppendMarkRecords(d.records, taken.marks)
-	if taken.factsChanged {
-		d.records = slices.Insert(d.records, 0, written{r.view}.Facts())
-	}
-	for _, n := range taken.notes {
-		d.records = append(d.records, record.OfNotes(n))
-	}
-	d.size += taken.size
-}
-
-func (w *writer) Drained() {
-	d := &w.drained
-	for _, r := range d.queue {
-		r.view.locked(func(h *holdings) { h.tail.Release(d.tailSize) })
-	}
-	w.gate.Written(d.size)
-	for _, r := range d.abandoned {
-		r.release()
 	}
 }

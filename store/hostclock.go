@@ -1,4 +1,4 @@
-package writeloop
+package store
 
 import (
 	"time"
@@ -21,34 +21,31 @@ const (
 
 // readings are the recent states of the host's clock.
 type readings struct {
-	at       time.Time    // of the latest
-	latest   ledger.Clock // zero if the Loop reads no clock
-	draining ledger.Clock // covers the records of the current Drain
-	waiting  ledger.Clock // covers the records of the next one
+	at      time.Time    // of the latest
+	latest  ledger.Clock // zero without Options.HostClock
+	writing ledger.Clock // covers the records of the queue that is being written
+	waiting ledger.Clock // covers the records of the next one
 }
 
-func (r *readings) beginDrain() {
-	r.draining = r.waiting
+func (r *readings) beginQueue() {
+	r.writing = r.waiting
 	r.waiting = r.latest
 }
 
-// Clock returns the latest reading, or the zero value without Config.HostClock.
-func (l *Loop) Clock() ledger.Clock { return *l.clock.Load() }
-
 // readClock takes a reading, and notes it in the runs that have got messages since the last one.
-func (s *state) readClock() {
-	if s.HostClock == nil {
+func (s *writeLoop) readClock() {
+	if s.opts.HostClock == nil {
 		return
 	}
 	r := &s.readings
-	r.latest = s.HostClock().OrUnknown()
+	r.latest = s.opts.HostClock().OrUnknown()
 	s.clock.Store(new(r.latest))
 	closing := r.latest
 	if time.Since(r.at) > maxClockPause {
 		closing.Include(ledger.Clock{State: ledger.ClockUnknown})
 	}
 	r.at = time.Now()
-	r.draining.Include(closing)
+	r.writing.Include(closing)
 	r.waiting.Include(closing)
 	if s.journal == nil {
 		return
@@ -62,17 +59,14 @@ func (s *state) readClock() {
 }
 
 // coverRecord notes the clock before a record with messages or unsequenced packets.
-func (s *state) coverRecord(run uint16, rec record.Record) {
-	if s.HostClock == nil {
-		return
-	}
+func (s *writeLoop) coverRecord(run uint16, rec record.Record) {
 	if rec.Kind == record.KindPackets || rec.MarkTotals().Unsequenced > 0 {
 		s.journal.runs[run].awaitsReading = true
-		s.noteClock(run, s.readings.draining)
+		s.noteClock(run, s.readings.writing)
 	}
 }
 
-func (s *state) noteClock(run uint16, c ledger.Clock) {
+func (s *writeLoop) noteClock(run uint16, c ledger.Clock) {
 	w := &s.journal.runs[run]
 	before := w.clock
 	w.clock.Include(c)
