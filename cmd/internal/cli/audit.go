@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
@@ -39,18 +38,16 @@ type auditResult struct {
 }
 
 func runAudit(e *env, a *store.Archive, all bool) error {
-	entries, breaks, err := a.AuditLog()
+	log, err := report.ReadAudit(a, all)
 	if err != nil {
 		return err
 	}
-	breaks = report.AuditBreaks(breaks, slices.ContainsFunc(entries, store.AuditEntry.BeginsLog))
-	listed := slices.DeleteFunc(append([]store.AuditEntry{}, entries...), func(x store.AuditEntry) bool { return x.Event.IsRoutine() && !all })
-	result := auditResult{listed, len(entries), len(breaks) == 0, breaks}
+	result := auditResult{log.Entries, log.Lines, len(log.Breaks) == 0, log.Breaks}
 	if err := e.printResult(result, func(w io.Writer) { printAudit(e, w, result) }); err != nil || result.OK {
 		return err
 	}
-	printEach(e.stderr, "audit.log %v", breaks)
-	return fmt.Errorf("the chain of the audit log has %s; `moldtape repair RECORDING --from BACKUP` restores damaged lines", term.Count(len(breaks), "break"))
+	printEach(e.stderr, "audit.log %v", log.Breaks)
+	return fmt.Errorf("the chain of the audit log has %s; `moldtape repair RECORDING --from BACKUP` restores damaged lines", term.Count(len(log.Breaks), "break"))
 }
 
 func printAudit(e *env, w io.Writer, r auditResult) {

@@ -172,7 +172,7 @@ func classOf(i store.Info) listClass {
 }
 
 func (c *console) audit(url.Values) (any, int, error) {
-	log, err := c.auditLog.Read(c.Archive)
+	log, err := report.ReadAudit(c.Archive, false)
 	if err != nil {
 		return nil, http.StatusServiceUnavailable, fmt.Errorf("the audit log cannot be read: %w", err)
 	}
@@ -184,7 +184,7 @@ func (c *console) audit(url.Values) (any, int, error) {
 		// An entry without a recording may name hidden ones in its reason.
 		log.Entries = slices.DeleteFunc(log.Entries, func(e store.AuditEntry) bool { return !shown[e.Session] })
 	}
-	return log, http.StatusOK, nil
+	return log.Recent(), http.StatusOK, nil
 }
 
 func (c *console) timeline(query url.Values) (any, int, error) {

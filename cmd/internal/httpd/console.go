@@ -17,7 +17,6 @@ import (
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
-	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/retention"
 )
 
@@ -54,8 +53,6 @@ type console struct {
 	answers *lru.Cache[string, answer]
 	reading *semaphore.Weighted // held by the one request that reads the archive
 	looking *semaphore.Weighted // held by the one request that builds a book
-
-	auditLog report.AuditReader // belongs to the holder of reading
 
 	eventMu sync.Mutex
 	event   answer
