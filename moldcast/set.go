@@ -1,6 +1,9 @@
 package moldcast
 
-import "slices"
+import (
+	"iter"
+	"slices"
+)
 
 // Set is a set of sequences, kept as sorted ranges that do not touch. The zero
 // value is empty. It is not safe for concurrent use. Adding in order takes
@@ -113,6 +116,14 @@ func SetOf(ranges []Range) (s Set) {
 	return s
 }
 
+// CountIn counts the sequences of disjoint ranges that lie within another range.
+func CountIn(ranges []Range, within Range) (n uint64) {
+	for _, r := range ranges {
+		n += r.Intersect(within).Len()
+	}
+	return n
+}
+
 // Contains reports whether q is in s.
 func (s *Set) Contains(q Seq) bool {
 	i := s.after(q)
@@ -170,16 +181,19 @@ func (s *Set) Bounds() Range {
 }
 
 // Missing returns the parts of a range that are not in s, in order and in a new slice.
-func (s *Set) Missing(in Range) []Range {
-	var out []Range
-	for !in.Empty() {
-		part, held := s.Cut(in)
-		if !held {
-			out = append(out, part)
+func (s *Set) Missing(in Range) []Range { return slices.Collect(s.Parts(in, false)) }
+
+// Parts yields the parts of r that are in s (held is true) or not in s. The loop may change s.
+func (s *Set) Parts(r Range, held bool) iter.Seq[Range] {
+	return func(yield func(Range) bool) {
+		for rest := r; !rest.Empty(); {
+			part, isHeld := s.Cut(rest)
+			if isHeld == held && !yield(part) {
+				return
+			}
+			rest.First = part.Next
 		}
-		in.First = part.Next
 	}
-	return out
 }
 
 // Clone returns an independent copy of s.

@@ -57,10 +57,8 @@ func (t *take) mayBeOwnExport(r moldcast.Range) bool {
 }
 
 // everHeld returns the messages that are stored or damaged.
-func everHeld(v *store.View) (held moldcast.Set) {
-	for _, r := range v.Coverage() {
-		held.Add(r)
-	}
+func everHeld(v *store.View) moldcast.Set {
+	held := moldcast.SetOf(v.Coverage())
 	for _, h := range v.Holes() {
 		if h.Reason == moldcast.Damaged {
 			held.Add(h.Range)

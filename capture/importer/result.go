@@ -63,10 +63,7 @@ func (res *Result) dropUnsynced(held, unsynced []moldcast.Range) {
 	if len(unsynced) == 0 {
 		return
 	}
-	var durable moldcast.Set
-	for _, r := range held {
-		durable.Add(r)
-	}
+	durable := moldcast.SetOf(held)
 	for _, r := range res.lost {
 		res.NotStored += r.Len()
 		durable.Remove(r)

@@ -52,9 +52,5 @@ func MissingBelow(v *store.View, q moldcast.Seq) uint64 { return missingBelow(v.
 
 func missingBelow(held []moldcast.Range, q moldcast.Seq) uint64 {
 	below := moldcast.Range{First: 1, Next: q}
-	missing := below.Len()
-	for _, r := range held {
-		missing -= r.Intersect(below).Len()
-	}
-	return missing
+	return below.Len() - moldcast.CountIn(held, below)
 }

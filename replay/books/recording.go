@@ -48,18 +48,12 @@ type Recording struct {
 // Open finds the protocol of a recording from its first messages. Errors wrap
 // ErrNoBooks, or io.EOF if it has no message yet.
 func Open(v *store.View) (*Recording, error) {
-	var sample []moldcast.Piece
-	for c, seen := v.Cursor(0), 0; seen < fields.SampleSize; {
-		p, err := c.NextHeld()
-		if err == io.EOF && seen > 0 {
-			break
-		} else if err == io.EOF {
-			return nil, fmt.Errorf("%v has no messages (%w)", v.Ref(), err)
-		} else if err != nil {
-			return nil, err
-		}
-		sample = append(sample, p)
-		seen += p.Msgs.Len()
+	sample, err := store.SampleAt(v, 0, fields.SampleSize)
+	if err != nil {
+		return nil, err
+	}
+	if len(sample) == 0 {
+		return nil, fmt.Errorf("%v has no messages (%w)", v.Ref(), io.EOF)
 	}
 	protocol, calendar := fields.Detect(v.Feed(), sample)
 	rec := &Recording{Interval: 1_000_000, view: v}

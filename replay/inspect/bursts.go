@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -90,22 +89,17 @@ func (f *burstFinder) scan(ctx context.Context, v *store.View, in moldcast.Range
 			return err
 		}
 	}
-	for c := v.Scan(in.First); c.Seq() < in.Next && ctx.Err() == nil; {
-		pieces, err := c.NextBlock()
-		if hole, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
-			f.missing += hole.Hole.Range.Len()
-		} else if err == io.EOF {
-			break
-		} else if err != nil {
+	for pieces, err := range v.Scan(in.First).HeldBelow(ctx, in.Next) {
+		if err != nil {
 			return err
 		}
-		pieces = moldcast.Below(pieces, in.Next)
 		for i := range pieces {
 			f.add(&pieces[i])
 		}
-		progress(uint64(min(c.Seq(), in.Next)-in.First), in.Len())
+		progress(uint64(f.at.seq-in.First), in.Len())
 	}
-	return ctx.Err()
+	f.missing = in.Len() - f.at.traffic[inMessages]
+	return nil
 }
 
 func (f *burstFinder) add(p *moldcast.Piece) {

@@ -59,12 +59,7 @@ func (c *cat) follow(ctx context.Context) error {
 func (c *cat) printRepaired(ctx context.Context) error {
 	held := moldcast.SetOf(c.view.Coverage())
 	for _, hole := range slices.Clone(c.missing.Ranges()) {
-		for !hole.Empty() {
-			part, isHeld := held.Cut(hole)
-			hole.First = part.Next
-			if !isHeld {
-				continue
-			}
+		for part := range held.Parts(hole, true) {
 			c.missing.Remove(part)
 			c.notef("%v was repaired, and follows out of order", part)
 			if err := c.print(ctx, c.view.Scan(part.First), part); err != nil {

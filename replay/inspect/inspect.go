@@ -3,7 +3,6 @@
 package inspect
 
 import (
-	"io"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -24,16 +23,9 @@ func sampleOf(v *store.View) (s sample, err error) {
 	length := moldcast.Range{First: first, Next: head}.Len()
 	step := moldcast.Seq(length-min(length, fields.SampleSize)) / (samplePlaces - 1)
 	for i := range s {
-		c := v.Cursor(first + moldcast.Seq(i)*step)
-		for messages := 0; messages < fields.SampleSize; {
-			p, err := c.NextHeld()
-			if err == io.EOF {
-				break
-			} else if err != nil {
-				return s, err
-			}
-			s[i] = append(s[i], p)
-			messages += p.Msgs.Len()
+		s[i], err = store.SampleAt(v, first+moldcast.Seq(i)*step, fields.SampleSize)
+		if err != nil {
+			return s, err
 		}
 	}
 	return s, nil

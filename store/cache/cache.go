@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -68,24 +69,34 @@ func parseName(name string) (f File, ok bool) {
 	return File{Seq: moldcast.Seq(seq), Label: label}, err == nil && hasLabel && isOurs
 }
 
+// namesUpTo returns the names below the root of the files whose Seq is at most q, with the temporary ones.
+func namesUpTo(v *store.View, q moldcast.Seq) (dir disk.Dir, files map[string]File, err error) {
+	dir, err = v.Archive().Disk()
+	if err != nil {
+		return dir, nil, nil // It has none.
+	}
+	files = map[string]File{}
+	names, err := dir.List(v.Ref().Dir())
+	for _, name := range names {
+		if f, ok := parseName(name); ok && f.Seq <= q {
+			files[v.Ref().File(name)] = f
+		}
+	}
+	return dir, files, err
+}
+
 // List lists the files by sequence. If the disk fails, it lists fewer. It deletes those that
 // were made from other files than the recording has now, if this user may.
 func List(v *store.View) (files []File) {
-	ref := v.Ref()
-	dir, err := v.Archive().Disk()
-	if err != nil {
-		return nil
-	}
-	names, _ := dir.List(ref.Dir()) // Without the cache, a reader is only slower.
-	for _, name := range names {
-		switch f, ok := parseName(name); {
-		case !ok || !strings.HasSuffix(name, suffix):
-		case name == nameOf(v, f):
-			size, _ := dir.Size(ref.File(name)) // Read reports the error.
+	dir, all, _ := namesUpTo(v, All) // Without the cache, a reader is only slower.
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		switch f := all[name]; {
+		case name == v.Ref().File(nameOf(v, f)):
+			size, _ := dir.Size(name) // Read reports the error.
 			f.Bytes = max(0, size-crc32.Size)
 			files = append(files, f)
-		case !v.Activity().Writing: // Otherwise its process may know newer files.
-			_ = dir.Remove(ref.File(name))
+		case strings.HasSuffix(name, suffix) && !v.Activity().Writing: // Otherwise its process may know newer files.
+			_ = dir.Remove(name)
 		}
 	}
 	slices.SortStableFunc(files, func(a, b File) int { return cmp.Compare(a.Seq, b.Seq) })
@@ -94,17 +105,10 @@ func List(v *store.View) (files []File) {
 
 // Size returns the bytes of the files that RemoveUpTo would delete. It changes nothing.
 func Size(v *store.View, upTo moldcast.Seq) (bytes uint64) {
-	ref := v.Ref()
-	dir, err := v.Archive().Disk()
-	if err != nil {
-		return 0
-	}
-	names, _ := dir.List(ref.Dir()) // The recording itself reports a failing disk.
-	for _, name := range names {
-		if f, ok := parseName(name); ok && f.Seq <= upTo {
-			size, _ := dir.Size(ref.File(name))
-			bytes += uint64(size)
-		}
+	dir, files, _ := namesUpTo(v, upTo) // The recording itself reports a failing disk.
+	for name := range files {
+		size, _ := dir.Size(name)
+		bytes += uint64(size)
 	}
 	return bytes
 }
@@ -146,21 +150,14 @@ func Read(v *store.View, f File) ([]byte, error) {
 	}
 	defer file.Close()
 	size := min(f.Bytes, maxBytes)
-	// The check comes first, so that a huge file of something else takes no memory.
-	sum := record.NewChecksum()
-	if _, err := io.CopyN(sum, file, size); err != nil {
+	data := make([]byte, size+crc32.Size)
+	if _, err := io.ReadFull(file, data); err != nil {
 		return nil, err
 	}
-	var stored uint32
-	if err := binary.Read(file, binary.BigEndian, &stored); err != nil {
-		return nil, err
-	}
-	if sum.Sum32() != stored {
+	if record.Checksum(data[:size]) != binary.BigEndian.Uint32(data[size:]) {
 		return nil, fmt.Errorf("%s fails its checksum", name)
 	}
-	data := make([]byte, size)
-	_, err = io.ReadFull(io.NewSectionReader(file, 0, size), data)
-	return data, err
+	return data[:size], nil
 }
 
 // Remove deletes a file if this user may. Otherwise readers skip it again.
@@ -173,16 +170,9 @@ func Remove(v *store.View, f File) {
 // RemoveUpTo deletes the files whose Seq is at most q, and what interrupted calls of Put
 // have left of them.
 func RemoveUpTo(v *store.View, q moldcast.Seq) error {
-	ref := v.Ref()
-	dir, err := v.Archive().Disk()
-	if err != nil {
-		return nil
-	}
-	names, err := dir.List(ref.Dir())
-	for _, name := range names {
-		if f, ok := parseName(name); ok && f.Seq <= q {
-			err = errors.Join(err, dir.Remove(ref.File(name)))
-		}
+	dir, files, err := namesUpTo(v, q)
+	for name := range files {
+		err = errors.Join(err, dir.Remove(name))
 	}
 	return err
 }

@@ -3,33 +3,28 @@
 package compare
 
 import (
-	"cmp"
 	"context"
-	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/ledger"
-	"github.com/moldtape/moldtape/store/internal/record"
 )
 
 // Views compares the common messages of two recordings within r, up to the first
-// packet that differs.
+// block that differs.
 func Views(ctx context.Context, x, y *store.View, r moldcast.Range) (total Comparison, err error) {
-	for cursor := x.Cursor(r.First); total.Different == 0; {
-		p, err := cursor.NextHeld()
-		if err == io.EOF || err == nil && p.First >= r.Next {
-			break
-		}
-		var c Comparison
-		if err == nil {
-			p = record.Clip(p, r)
-			c, err = Messages(y, p.First, p.Msgs, true)
-		}
-		if err = cmp.Or(ctx.Err(), err); err != nil {
+	var framed []byte
+	for block, err := range x.Cursor(r.First).HeldBelow(ctx, r.Next) {
+		if err != nil {
 			return total, err
 		}
-		total = Comparison{Same: total.Same + c.Same, Different: c.Different, At: c.At}
+		framed = appendFramed(framed[:0], block)
+		c, err := Messages(y, block[0].First, moldcast.MessagesOf(framed, int(rangeOf(block).Len())), true)
+		c.Same += total.Same
+		if err != nil || c.Different > 0 {
+			return c, err
+		}
+		total = c
 	}
 	return total, nil
 }
@@ -72,12 +67,9 @@ func Agree(ctx context.Context, x, y *store.View) (Agreement, error) {
 
 // endOfCommon returns one past the highest message that both recordings hold, or 0.
 func endOfCommon(x, y *store.View) (next moldcast.Seq) {
-	var inY moldcast.Set
-	for _, r := range y.Coverage() {
-		inY.Add(r)
-	}
+	inY := moldcast.SetOf(y.Coverage())
 	for _, r := range x.Coverage() {
-		for part := range ledger.Parts(&inY, r, true) {
+		for part := range inY.Parts(r, true) {
 			next = part.Next
 		}
 	}

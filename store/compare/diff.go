@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
@@ -17,7 +18,7 @@ import (
 // A pair that cannot be read is Unknown, so the only error is that of ctx. The function
 // progress may be nil.
 func Diff(ctx context.Context, pairs []Pair, progress func(store.Progress)) (Report, error) {
-	m := &meter{report: progress}
+	m := &background.Meter{Report: progress}
 	for _, p := range pairs {
 		if p.Here != nil && p.There != nil {
 			m.Total += p.Here.Info().BytesRaw + p.There.Info().BytesRaw
@@ -37,19 +38,7 @@ func Diff(ctx context.Context, pairs []Pair, progress func(store.Progress)) (Rep
 	return report, nil
 }
 
-// A meter adds up the progress of all pairs.
-type meter struct {
-	store.Progress
-	report func(store.Progress)
-}
-
-func (m *meter) show() {
-	if m.report != nil {
-		m.report(m.Progress)
-	}
-}
-
-func diffPair(ctx context.Context, p Pair, m *meter) Result {
+func diffPair(ctx context.Context, p Pair, m *background.Meter) Result {
 	if p.Here == nil || p.There == nil {
 		return Result{Outcome: Differs, Here: summaryOf(p.Here), There: summaryOf(p.There)}
 	}
@@ -158,7 +147,7 @@ type walk struct {
 	here, there *side
 	untimed     moldcast.Set
 	leads       leads
-	meter       *meter
+	meter       *background.Meter
 	result      Result
 }
 
@@ -166,7 +155,7 @@ func (w *walk) run(ctx context.Context, end moldcast.Seq) error {
 	const stepsPerCheck = 1024
 	for at, steps := moldcast.Seq(1), 0; at < end; steps++ {
 		if steps%stepsPerCheck == 0 {
-			w.meter.show()
+			w.meter.Add(0) // The steps count without a report.
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -226,7 +215,7 @@ func (w *walk) addEqual(r moldcast.Range) {
 	if isRepaired || x.Time == 0 || y.Time == 0 {
 		return
 	}
-	for timed := range ledger.Parts(&w.untimed, r, false) {
+	for timed := range w.untimed.Parts(r, false) {
 		w.leads.add(int64(y.Time-x.Time), timed.Len())
 	}
 }

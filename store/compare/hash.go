@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"io"
 	"strconv"
 
@@ -103,21 +102,11 @@ func rangeOf(block []moldcast.Piece) moldcast.Range {
 
 // eachConsecutive visits the packets of the first range that is held within r, and returns that range.
 func eachConsecutive(ctx context.Context, v *store.View, r moldcast.Range, visit func([]moldcast.Piece) error) (seen moldcast.Range, _ error) {
-	for c := v.Scan(r.First); c.Seq() < r.Next; {
-		block, err := c.NextBlock()
-		err = cmp.Or(ctx.Err(), err)
+	for block, err := range v.Scan(r.First).HeldBelow(ctx, r.Next) {
 		if err != nil {
-			if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
-				continue
-			}
-			if err == io.EOF {
-				break
-			}
 			return seen, err
 		}
-		followsGap := !seen.Empty() && block[0].First != seen.Next
-		block = moldcast.Below(block, r.Next)
-		if followsGap || len(block) == 0 {
+		if followsGap := !seen.Empty() && block[0].First != seen.Next; followsGap {
 			break
 		}
 		if err := visit(block); err != nil {

@@ -3,7 +3,6 @@ package compare
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -26,7 +25,7 @@ func Messages(v *store.View, first moldcast.Seq, m moldcast.Messages, cold bool)
 	defer buffers.Put(buf)
 	for at := first; m.Len() > 0; {
 		framed, n, err := v.Append(buf[:0], at, m.Len(), len(buf), cold)
-		if _, hole := errors.AsType[*moldcast.HoleError](err); hole || err == store.ErrBelow {
+		if moldcast.IsHole(err) || err == store.ErrBelow {
 			m.Next()
 			at++
 			continue

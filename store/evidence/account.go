@@ -67,7 +67,7 @@ func (s *signer) subjects() []*subject {
 // unlistedParts returns the sealed ranges that are held and not listed, in order. Each lies
 // wholly inside or outside of each segment, so that retention never cuts one.
 func unlistedParts(v *store.View, listed *moldcast.Set) (parts []part) {
-	open := setOf(v.Coverage())
+	open := moldcast.SetOf(v.Coverage())
 	for _, r := range listed.Ranges() {
 		open.Remove(r)
 	}
@@ -75,7 +75,7 @@ func unlistedParts(v *store.View, listed *moldcast.Set) (parts []part) {
 	edges := edgesOf(segments)
 	for i := range slices.Backward(segments) { // Readers prefer the later one.
 		for _, r := range segments[i].Ranges {
-			for rest := range ledger.Parts(&open, r.Seqs(), true) {
+			for rest := range open.Parts(r.Seqs(), true) {
 				open.Remove(rest)
 				for !rest.Empty() {
 					edge, _ := slices.BinarySearch(edges, rest.First+1)
@@ -98,13 +98,6 @@ func edgesOf(segments []store.File) (edges []moldcast.Seq) {
 	}
 	slices.Sort(edges)
 	return edges
-}
-
-func setOf(ranges []moldcast.Range) (s moldcast.Set) {
-	for _, r := range ranges {
-		s.Add(r)
-	}
-	return s
 }
 
 func (s *signer) addAccount(ctx context.Context, x *subject) error {
@@ -140,24 +133,19 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 // reportLosses names the messages that no auditor can get. Those that were never listed are
 // named only once, because no prune can end their state.
 func (s *signer) reportLosses(x *subject, now state) {
-	var listed, unlisted, pruned moldcast.Set
+	var vanished, pruned moldcast.Set
 	for _, line := range now.lines {
 		wasListed := x.stated.Listed.Contains(line.Range.First)
+		isNew := !x.stated.Has(line.Kind, line.Range)
 		switch {
-		case line.Kind == statement.Vanished && wasListed:
-			listed.Add(line.Range)
-		case line.Kind == statement.Vanished && !x.stated.Has(line.Kind, line.Range):
-			unlisted.Add(line.Range)
-		case line.Kind == statement.Pruned && !wasListed && !x.stated.Has(line.Kind, line.Range):
+		case line.Kind == statement.Vanished && (wasListed || isNew):
+			vanished.Add(line.Range)
+		case line.Kind == statement.Pruned && !wasListed && isNew:
 			pruned.Add(line.Range)
 		}
 	}
-	const vanished = "%v: %s messages within %v have vanished without a prune; run `moldtape verify`, and restore them"
-	if listed.Len() > 0 {
-		s.problemf(vanished, x.ref, "listed", listed.Bounds())
-	}
-	if unlisted.Len() > 0 {
-		s.problemf(vanished, x.ref, "new", unlisted.Bounds())
+	if vanished.Len() > 0 {
+		s.problemf("%v: messages within %v have vanished without a prune; run `moldtape verify`, and restore them", x.ref, vanished.Bounds())
 	}
 	if pruned.Len() > 0 {
 		s.notef("%v: messages within %v were pruned before a statement listed them", x.ref, pruned.Bounds())

@@ -394,7 +394,6 @@ func TestGapsAndOddStampsAreNamedWhenTheyArise(t *testing.T) {
 	Equal(t, "after the gap", Must(n.export(t, Day1, Day2)).Days, date(3))
 	n.options.TSA = Must(evidence.ParseTSA(tsatest.New(t).URL))
 	wantText(t, n.sign().Notes, "a new issuer")
-	wantText(t, n.Verify().Notes, "evidence/000005.txt: the issuer of the timestamp authority has changed")
 }
 
 func TestErrorsOfAnAuthorityHideItsSecrets(t *testing.T) {

@@ -14,7 +14,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/background"
@@ -303,17 +302,11 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 // reportOutdated says if the archive knows more about a recording than the folder shows.
 func (x *exporter) reportOutdated(v *store.View, shown Stated, now store.Verdict) {
 	ref := v.Ref()
-	isUnlisted := func(l statement.Line) bool { return l.Kind == statement.Unlisted }
-	switch {
 	// A later prune makes a verdict intact too, but writeRange has reported that.
-	case isBetter(shown.Verdict, now) && !now.Sound():
+	if isBetter(shown.Verdict, now) && !now.Sound() {
 		x.problemf("%v is %s now, but its statement says %s; %s", ref, now, shown.Verdict, signFirst)
-	case isBetter(now, shown.Verdict) && shown.Unlisted == 0:
-		x.notef("%v is %s in this archive, but its last statement says %s", ref, now, shown.Verdict)
 	}
 	switch {
-	case shown.Unlisted == 0 && slices.ContainsFunc(x.chain.Recordings[ref].State, isUnlisted):
-		x.notef("the last statement names newer messages of %v that this archive does not hold, so they are left out", ref)
 	case shown.Unlisted == 0:
 	case len(unlistedParts(v, &x.chain.Recordings[ref].Listed)) > 0:
 		x.problemf("%v has messages that no statement lists, and they are left out; %s", ref, signFirst)
@@ -352,10 +345,8 @@ func (x *exporter) writeRange(ctx context.Context, v *store.View, want statement
 	case stated.Has(statement.Replaced, want.Range):
 		x.notef("%s is left out, because a repair has replaced some of those times", times)
 		err = os.Remove(x.path(times))
-	case fate == statement.Replaced:
-		x.problemf("a repair has replaced times of %v %v, and no statement records that; %s", ref, want.Range, signFirst)
 	default:
-		x.problemf("%s differs from its hash in statement %d: the times were changed", times, want.Statement)
+		x.problemf("%s differs from its hash in statement %d: the times were changed; if a repair has done that, %s", times, want.Statement, signFirst)
 	}
 	return true, err
 }
@@ -372,7 +363,7 @@ func (x *exporter) reportAbsent(v *store.View, want statement.Stored, fate state
 			advice = "export on the node if that still holds them, and else " + signFirst
 		}
 		x.problemf("%v %v was pruned, and no statement records that; %s", ref, want.Range, advice)
-	case slices.ContainsFunc(v.Coverage(), func(held moldcast.Range) bool { return !held.Intersect(want.Range).Empty() }):
+	case slices.ContainsFunc(v.Coverage(), want.Range.Overlaps):
 		x.notef("%v %v was pruned except for the messages of a repair; they have no hash of their own, and are left out", ref, want.Range)
 	}
 }

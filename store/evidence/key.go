@@ -3,7 +3,6 @@ package evidence
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 
 	"golang.org/x/crypto/ssh"
@@ -18,7 +17,6 @@ func (k Key) Fingerprint() string { return ssh.FingerprintSHA256(k.signer.Public
 // ReadKey reads a private Ed25519 key of ssh-keygen. It refuses a key that has a passphrase,
 // or that other users can access.
 func ReadKey(name string) (Key, error) {
-	const maxKey = 1 << 16
 	const create = "create one with `ssh-keygen -t ed25519 -N '' -f FILE`"
 	info, err := os.Stat(name)
 	switch {
@@ -26,17 +24,10 @@ func ReadKey(name string) (Key, error) {
 		return Key{}, fmt.Errorf("the key %s does not exist; %s", name, create)
 	case err != nil:
 		return Key{}, fmt.Errorf("the key cannot be read: %w; run the command as its owner", err)
-	case info.IsDir():
-		return Key{}, fmt.Errorf("the key %s is a directory; name the file of the private key", name)
 	}
-	f, err := os.Open(name)
+	content, err := os.ReadFile(name)
 	if err != nil {
-		return Key{}, fmt.Errorf("the key cannot be read: %w; run the command as its owner", err)
-	}
-	defer f.Close()
-	content, err := io.ReadAll(io.LimitReader(f, maxKey))
-	if err != nil {
-		return Key{}, fmt.Errorf("the key cannot be read: %w", err)
+		return Key{}, fmt.Errorf("the key cannot be read: %w; name the file of the private key, and run the command as its owner", err)
 	}
 	signer, err := ssh.ParsePrivateKey(content)
 	_, isEncrypted := errors.AsType[*ssh.PassphraseMissingError](err)

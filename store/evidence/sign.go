@@ -154,9 +154,6 @@ func (s *signer) findPlace(ctx context.Context) (err error) {
 		return err
 	}
 	s.next.Number = s.chain.Last + 1
-	if s.next.Number > statement.MaxNumber {
-		return fmt.Errorf("%s has a file with the number %d, which is too high; remove it", s.dir.Path(disk.EvidenceDir), s.chain.Last)
-	}
 	if s.NewChain != "" {
 		s.chain.Restart()
 		return s.archive.Audit(store.AuditEntry{Event: history.AuditNewChain, By: s.By, Reason: s.NewChain})
@@ -274,9 +271,6 @@ func (s *signer) stampAll(ctx context.Context) {
 		s.noteOddities(link.Number, stamped)
 		s.chain.Links[i].Stamped = stamped.Time
 		s.chain.Links[i].Issuer = stamped.Issuer
-		if link.Number != s.result.Statement {
-			s.notef("statement %d has got its timestamp now", link.Number)
-		}
 	}
 	s.result.Stamped = s.chain.Newest().Stamped
 	if gaps := s.chain.Gaps(); len(gaps) > knownGaps {

@@ -2,9 +2,7 @@ package report
 
 import (
 	"cmp"
-	"math"
 	"slices"
-	"sort"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -75,15 +73,15 @@ func TimelineOf(v *store.View, w Window) Timeline {
 	pruned := prunedSpans(v)
 
 	t := &Timeline{Recording: v.Ref().String(), FirstTime: info.FirstTime, LastTime: info.LastTime, Events: []Event{}, Fault: info.Fault}
-	for _, p := range pruned {
-		t.widen(p.From.Time(), p.To.Time())
+	if len(pruned) > 0 {
+		everStored := v.Activity()
+		t.FirstTime = everStored.FirstTime.TimeOrNil()
+		t.LastTime = everStored.LastTime.TimeOrNil()
 	}
 	t.divide(w)
 	t.addTraffic(files)
 	t.addRestarts(files)
-	if info.Holes > 0 {
-		t.addHoles(v)
-	}
+	t.addHoles(v)
 	for _, f := range files {
 		for _, fill := range f.Fills {
 			t.addFill(v, fill)
@@ -120,16 +118,6 @@ func prunedSpans(v *store.View) (spans []ledger.TimedRange) {
 	return spans
 }
 
-// widen makes the times of the whole recording include a period.
-func (t *Timeline) widen(from, to time.Time) {
-	if t.FirstTime == nil || from.Before(*t.FirstTime) {
-		t.FirstTime = &from
-	}
-	if t.LastTime == nil || to.After(*t.LastTime) {
-		t.LastTime = &to
-	}
-}
-
 // divide makes the steps. There are none if neither the window nor the recording has times.
 func (t *Timeline) divide(w Window) {
 	if t.FirstTime != nil {
@@ -160,34 +148,25 @@ func (t *Timeline) stepsOf(from, to int64) (first, end int) {
 	return int(max(from-start, 0) / t.StepSeconds), int(min((to-start)/t.StepSeconds+1, steps))
 }
 
-// addTraffic adds the seconds and gaps of the files. It sorts the files by time.
+// addTraffic adds the seconds and gaps of the files.
 func (t *Timeline) addTraffic(files []store.File) {
-	slices.SortFunc(files, func(a, b store.File) int { return cmp.Compare(a.Bounds.From, b.Bounds.From) })
-	// A peak needs the sum of a second that several files share. Only such seconds are remembered.
-	shared, earlierEnd := map[int64]uint64{}, int64(math.MinInt64)
+	totals := map[int64]uint64{} // A peak needs the sum of a second that several files share.
 	start := t.From.Unix()
-	for i, f := range files {
+	for _, f := range files {
 		if first, end := t.stepsOf(traffic.SecondOf(f.Bounds.From), traffic.SecondOf(f.Bounds.To)); first >= end {
 			continue
-		}
-		laterStart := int64(math.MaxInt64)
-		if i+1 < len(files) {
-			laterStart = traffic.SecondOf(files[i+1].Bounds.From)
 		}
 		counted, err := f.View.Traffic(f)
 		if err != nil && t.Fault == "" {
 			t.Fault = err.Error()
 		}
 		for _, s := range counted.Seconds {
-			step, total := (s.Unix-start)/t.StepSeconds, s.Messages
+			step, total := (s.Unix-start)/t.StepSeconds, totals[s.Unix]+s.Messages
 			if s.Unix < start || s.Unix >= t.end {
 				continue
 			}
-			if s.Unix <= earlierEnd {
-				total += shared[s.Unix]
-			}
-			if s.Unix >= laterStart && len(shared) < traffic.MaxSeconds {
-				shared[s.Unix] = total
+			if len(totals) < traffic.MaxSeconds {
+				totals[s.Unix] = total
 			}
 			t.Messages[step] += s.Messages
 			if ofRepair(f) {
@@ -196,7 +175,6 @@ func (t *Timeline) addTraffic(files []store.File) {
 			t.Repaired[step] += s.Repaired
 			t.Peak[step] = max(t.Peak[step], total)
 		}
-		earlierEnd = max(earlierEnd, traffic.SecondOf(f.Bounds.To))
 		if !ofRepair(f) { // Its fills describe the same ranges, and name their source.
 			t.addGaps(counted)
 		}
@@ -244,20 +222,13 @@ func (t *Timeline) addRestarts(files []store.File) {
 func (t *Timeline) addHoles(v *store.View) {
 	// If no message is left, the manifest may still have their times.
 	whole := v.Activity()
-	holes := v.Holes()
-	held := v.Coverage()
-	for _, h := range holes {
-		var before, after moldcast.Stamp
-		i := sort.Search(len(held), func(i int) bool { return held[i].First > h.Range.First })
-		if i > 0 {
-			before = v.EstimateTime(held[i-1].Next - 1)
+	held := moldcast.Held{Holes: v.Holes()}
+	ledger.AddTimes(&held, v.Coverage(), v.EstimateTime)
+	for _, h := range held.Holes {
+		if h.After == 0 && h.Reason != moldcast.Damaged {
+			h.After = max(h.Before, h.Time) // The last hole was noticed after the last message.
 		}
-		if i < len(held) {
-			after = v.EstimateTime(held[i].First)
-		} else if h.Reason != moldcast.Damaged {
-			after = max(before, h.Time) // The last hole was noticed after the last message.
-		}
-		from, to := cmp.Or(before, after, whole.FirstTime), cmp.Or(after, whole.LastTime)
+		from, to := cmp.Or(h.Before, h.After, whole.FirstTime), cmp.Or(h.After, whole.LastTime)
 		e := Event{EventHole, from.Time(), to.Time(), h.Range.First, ledger.LastOf(h.Range), string(h.Reason)}
 		if first, end := t.addEvent(e); first < end {
 			t.Missing[first] += h.Range.Len()
@@ -284,15 +255,11 @@ func (t *Timeline) addEvent(e Event) (first, end int) {
 		e.From, e.To = e.To, e.From
 	}
 	first, end = t.stepsOf(e.From.Unix(), e.To.Unix())
-	switch {
-	case first >= end:
-	case len(t.Events) >= MaxEvents && compareImportance(e, t.Events[MaxEvents-1]) > 0:
-		t.OmittedEvents++
-	default:
+	if first < end {
 		t.Events = append(t.Events, e)
-		if len(t.Events)%MaxEvents == 0 {
-			t.trimEvents()
-		}
+	}
+	if len(t.Events) > 2*MaxEvents {
+		t.trimEvents()
 	}
 	return first, end
 }

@@ -103,6 +103,9 @@ func TestTimelineShowsRestartsFillsAndPrunedRanges(t *testing.T) {
 		Must(r.Append(answerOf(3995, 4000))) // A request server has delivered these.
 		r.Filled(fillOf(Between(3000, 4000), "peer:1"))
 	})
+	other := d.Reader()
+	defer other.Close()
+	Equal(t, "beginning in another process", TimelineOf(Must(other.View(Day1)), Window{}).FirstTime, Stamp(1000).Time())
 	got := TimelineOf(Must(a.View(Day1)), Window{})
 	Equal(t, "series", fmt.Sprint(got.Messages, got.Repaired, got.Missing), "[0 500 1000 500] [0 0 1000 0] [0 500 500 0]")
 	Equal(t, "events", eventsOf(got), []string{

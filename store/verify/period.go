@@ -2,8 +2,8 @@ package verify
 
 import (
 	"context"
-	"errors"
 	"io"
+	"math"
 	"slices"
 	"time"
 
@@ -91,19 +91,12 @@ type border struct {
 
 func (b *border) add(distance time.Duration) {
 	if distance >= 0 {
-		b.outer = smallest(b.outer, distance, b.outside)
+		b.outer = min(b.outer, distance)
 		b.outside++
 	} else {
-		b.inner = smallest(b.inner, -distance, b.inside)
+		b.inner = min(b.inner, -distance)
 		b.inside++
 	}
-}
-
-func smallest(least, next time.Duration, count int) time.Duration {
-	if count == 0 {
-		return next
-	}
-	return min(least, next)
 }
 
 // isCertain is false if only one packet lies outside, far from all others. Its time may be wrong.
@@ -123,6 +116,8 @@ func (e *enclosure) checked() moldcast.Range {
 
 func enclose(ctx context.Context, v *store.View, p Period, meter *background.Meter) (*enclosure, error) {
 	e := &enclosure{Period: p, view: v, seqs: ledger.Onward(1), inside: moldcast.Range{First: ledger.MaxSeq}}
+	e.start = border{outer: math.MaxInt64, inner: math.MaxInt64}
+	e.end = e.start
 	e.from, e.to = stampOf(p.From), stampOf(p.To)
 	if err := e.readMessages(ctx, meter); err != nil {
 		return nil, err
@@ -152,14 +147,9 @@ func stampOf(t time.Time) moldcast.Stamp {
 
 func (e *enclosure) readMessages(ctx context.Context, meter *background.Meter) error {
 	info := e.view.Info()
-	for c := e.view.Scan(0); ctx.Err() == nil; {
-		block, err := c.NextBlock()
-		switch _, isHole := errors.AsType[*moldcast.HoleError](err); {
-		case isHole:
-			continue
-		case err == io.EOF:
-			return nil
-		case err != nil:
+	c := e.view.Scan(0)
+	for block, err := range c.Held(ctx) {
+		if err != nil {
 			return err
 		}
 		for i := range block {
@@ -170,7 +160,7 @@ func (e *enclosure) readMessages(ctx context.Context, meter *background.Meter) e
 		}
 		meter.Add(bytesOf(info, uint64(c.Seq()-block[0].First)))
 	}
-	return ctx.Err()
+	return nil
 }
 
 // addPacket takes the packets in the order of their numbers.
@@ -257,8 +247,8 @@ func (e *enclosure) isDoubtedBy(d moldcast.Doubt) bool {
 func (r *Recording) countWithin(v *store.View, seqs moldcast.Range) {
 	r.FirstSeq = max(r.FirstSeq, seqs.First)
 	r.HeadSeq = max(r.FirstSeq, min(r.HeadSeq, seqs.Next))
-	r.Messages = countIn(v.Coverage(), moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq})
-	r.PrunedMessages = countIn(v.Pruned(), seqs)
+	r.Messages = moldcast.CountIn(v.Coverage(), moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq})
+	r.PrunedMessages = moldcast.CountIn(v.Pruned(), seqs)
 	r.Holes = 0
 	r.Missing = 0
 	r.Awaited = 0
@@ -276,11 +266,4 @@ func (r *Recording) countWithin(v *store.View, seqs moldcast.Range) {
 			r.HoleList = append(r.HoleList, h)
 		}
 	}
-}
-
-func countIn(ranges []moldcast.Range, within moldcast.Range) (n uint64) {
-	for _, r := range ranges {
-		n += r.Intersect(within).Len()
-	}
-	return n
 }

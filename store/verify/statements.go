@@ -76,9 +76,6 @@ func (r *Report) describeChain(chain *statement.Chain) {
 		if link.Key != previous.Key {
 			note(link.Number, "the key has changed to "+link.Key)
 		}
-		if link.Issuer != previous.Issuer && link.Issuer != "" && previous.Issuer != "" {
-			note(link.Number, "the issuer of the timestamp authority has changed to "+link.Issuer)
-		}
 		if link.Log.IsRewritten {
 			note(link.Number, "it records that the audit log was changed")
 		}
@@ -127,7 +124,7 @@ func (k *check) checkListed(ctx context.Context) error {
 		switch fate := holdings.FateOf(want); fate {
 		case statement.Pruned:
 		case statement.Vanished:
-			if !holdings.showsLossOf(want.Range) {
+			if !holdings.holes.Overlaps(want.Range) { // A hole is a fault already.
 				k.addListed(want, "the statement lists them, but some have vanished without a prune", nil)
 			}
 		default:
@@ -190,12 +187,8 @@ func HoldingsOf(v *store.View) (h Holdings) {
 		return h
 	}
 	// In this order, a range that is pruned meanwhile is in one of the sets.
-	for _, r := range v.Coverage() {
-		h.held.Add(r)
-	}
-	for _, r := range v.Pruned() {
-		h.pruned.Add(r)
-	}
+	h.held = moldcast.SetOf(v.Coverage())
+	h.pruned = moldcast.SetOf(v.Pruned())
 	for _, hole := range v.Holes() {
 		h.holes.Add(hole.Range)
 	}
@@ -234,9 +227,4 @@ func (h *Holdings) Forgotten(ranges []moldcast.Range) (forgotten []moldcast.Rang
 		}
 	}
 	return forgotten
-}
-
-// showsLossOf reports whether a hole touches a range. That is a fault already.
-func (h *Holdings) showsLossOf(r moldcast.Range) bool {
-	return !slices.Equal(h.holes.Missing(r), []moldcast.Range{r})
 }

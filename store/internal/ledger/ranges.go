@@ -13,18 +13,9 @@ const MaxSeq = ^moldcast.Seq(0)
 // Onward is the range of all sequences from first on.
 func Onward(first moldcast.Seq) moldcast.Range { return moldcast.Range{First: first, Next: MaxSeq} }
 
-// Parts yields the parts of r that are in s (in is true) or not in s. The loop
-// may change s.
+// Parts is Set.Parts.
 func Parts(s *moldcast.Set, r moldcast.Range, in bool) iter.Seq[moldcast.Range] {
-	return func(yield func(moldcast.Range) bool) {
-		for rest := r; !rest.Empty(); {
-			part, contained := s.Cut(rest)
-			if contained == in && !yield(part) {
-				return
-			}
-			rest.First = part.Next
-		}
-	}
+	return s.Parts(r, in)
 }
 
 // FirstAbsent is the lowest sequence at or above from that is not in s.

@@ -10,8 +10,8 @@ import (
 	"github.com/moldtape/moldtape/store/block"
 )
 
-// Packets yields the packets of a record of KindPackets that was built in this
-// process, beginning with the one that contains from.
+// Packets yields the packets of a record of KindPackets, beginning with the one that
+// contains from. It does not check the lengths of their messages.
 func (r Record) Packets(from moldcast.Seq) iter.Seq[moldcast.Piece] {
 	return func(yield func(moldcast.Piece) bool) {
 		p := moldcast.Piece{First: r.First}

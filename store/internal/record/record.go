@@ -7,7 +7,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/json"
-	"hash"
 	"hash/crc32"
 	"io"
 	"iter"
@@ -55,9 +54,6 @@ var (
 
 // Checksum returns the CRC-32C of b.
 func Checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
-
-// NewChecksum returns Checksum for a stream.
-func NewChecksum() hash.Hash32 { return crc32.New(castagnoli) }
 
 // Magic begins each record of a file. It is random, so that a sender cannot put
 // a forged record into a message for a scan to find after damage.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
-	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
@@ -300,9 +299,7 @@ func (r *reader) addAccounts(s *Statement) {
 		}
 		recording.Mentioned = s.Number
 		for i, stored := range a.Stored {
-			for range ledger.Parts(&recording.Listed, stored.Range, true) {
-				isRepeated = true
-			}
+			isRepeated = isRepeated || recording.Listed.Overlaps(stored.Range)
 			recording.Listed.Add(stored.Range)
 			recording.Named.Add(stored.Range)
 			recording.Statement = s.Number

@@ -5,7 +5,6 @@ import (
 	"crypto"
 	"crypto/rand"
 	"crypto/x509"
-	"encoding/asn1"
 	"errors"
 	"fmt"
 	"math/big"
@@ -63,11 +62,8 @@ func parseStamp(answer []byte, text Hash) (stamp Stamp, err error) {
 		}
 	}()
 	parsed, err := timestamp.ParseResponse(answer)
-	if _, isOtherFormat := errors.AsType[asn1.StructuralError](err); isOtherFormat { // such as a web page
-		return stamp, errors.New("it is no valid timestamp of RFC 3161")
-	}
 	if err != nil {
-		return stamp, fmt.Errorf("it is no valid timestamp (%.100s)", Printable(err.Error()))
+		return stamp, fmt.Errorf("it is no valid timestamp of RFC 3161 (%.100s)", Printable(err.Error()))
 	}
 	// Without a certificate, the library has checked no signature.
 	i := slices.IndexFunc(parsed.Certificates, mayStamp)

@@ -29,9 +29,6 @@ const (
 // Suffixes lists the endings in the order in which the files are written.
 var Suffixes = []string{AuditSuffix, SignatureSuffix, TextSuffix, StampSuffix}
 
-// MaxNumber is the highest number of a statement. Its six digits sort by name.
-const MaxNumber = 999_999
-
 // Name returns the name of a file of a statement within its folder.
 func Name(number uint64, suffix string) string { return fmt.Sprintf("%06d%s", number, suffix) }
 

@@ -2,6 +2,7 @@ package traffic
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -16,7 +17,8 @@ const MaxSeconds = 1 << 18
 type Growing struct {
 	mu        sync.Mutex
 	counts    Counts
-	uncounted uint64 // messages that came after MaxSeconds different seconds
+	packets   []moldcast.Piece // memory for AddRecord
+	uncounted uint64           // messages that came after MaxSeconds different seconds
 }
 
 // AddRecord counts the packets or marks of a record.
@@ -32,23 +34,8 @@ func (g *Growing) AddRecord(rec record.Record) {
 	case len(g.counts.Seconds) >= MaxSeconds:
 		g.uncounted += rec.Seqs().Len()
 	default:
-		g.addPackets(rec.Body, rec.First)
-	}
-}
-
-// addPackets counts encoded packets up to the first malformed one.
-func (g *Growing) addPackets(b []byte, next moldcast.Seq) {
-	var batch [32]moldcast.Piece
-	for n := len(batch); n == len(batch); {
-		for n = 0; n < len(batch); n++ {
-			size := moldcast.ParsePiece(&batch[n], b, next)
-			if size == 0 {
-				break
-			}
-			b = b[size:]
-			next = batch[n].Range().Next
-		}
-		g.counts.Add(batch[:n])
+		g.packets = slices.AppendSeq(g.packets[:0], rec.Packets(0))
+		g.counts.Add(g.packets)
 	}
 }
 
