@@ -145,6 +145,10 @@ func checkLoss(t *testing.T, archive string, all []string, size int) []moldcast.
 	if _, err := os.Stat(out); err == nil || !strings.Contains(stderr, fmt.Sprintf("hole %v (damaged)", lost.Ranges()[0])) {
 		t.Errorf("export wrote a file, or does not name the first of %v: %s", lost.Ranges(), stderr)
 	}
+	_, ofCat := mustExit(t, exitFault, archive, "cat", "FLIP")
+	if advice := "run `moldtape verify`"; !strings.Contains(stderr, advice) || !strings.Contains(ofCat, advice) {
+		t.Errorf("export or cat does not name verify:\n%s%s", stderr, ofCat)
+	}
 	report, _ := mustExit(t, exitFault, archive, "verify")
 	_, verdict, _ := strings.Cut(report, "\nincomplete: ")
 	for _, r := range lost.Ranges() {
