@@ -123,15 +123,10 @@ func (s *writeLoop) step() error {
 	return nil
 }
 
-// collectFlushes accepts all waiting requests, so that they share one sync.
+// collectFlushes accepts the waiting requests, so that they share one sync.
 func (s *writeLoop) collectFlushes() {
-	for {
-		select {
-		case request := <-s.requests:
-			s.flushes = append(s.flushes, request)
-		default:
-			return
-		}
+	for range len(s.requests) {
+		s.flushes = append(s.flushes, <-s.requests)
 	}
 }
 
@@ -146,9 +141,9 @@ func (s *writeLoop) answerFlushes(err error) {
 func (s *writeLoop) endIsDue() bool {
 	now := time.Now()
 	if s.sessionEnded.Swap(false) && s.endDue.IsZero() {
-		s.endDue = now.Add(endDelay)
+		s.endDue = now.Add(max(endDelay, endEvery-now.Sub(s.lastEnd)))
 	}
-	if s.endDue.IsZero() || now.Before(s.endDue) || now.Sub(s.lastEnd) < endEvery {
+	if s.endDue.IsZero() || now.Before(s.endDue) {
 		return false
 	}
 	s.endDue = time.Time{}

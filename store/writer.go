@@ -20,6 +20,8 @@ const (
 	tailOfAll = 64 << 20
 
 	keptMarks = 1 << 20 // bytes; a larger buffer of marks is freed after it was written
+
+	sharedFlushes = 1024 // so many calls of Flush can share one sync
 )
 
 // The writer collects what all recordings of a process have appended, for its writeLoop.
@@ -54,7 +56,7 @@ func newWriter(a *Archive) *writer {
 		gate:     journal.NewGate(a.opts.QueueBytes, a.opts.Batch, a.opts.Clock),
 		queued:   make(chan struct{}, 1),
 		urgent:   make(chan struct{}, 1),
-		requests: make(chan flushRequest),
+		requests: make(chan flushRequest, sharedFlushes),
 		stopping: make(chan struct{}),
 		stopped:  make(chan struct{}),
 		open:     map[*Recording]bool{},

@@ -102,9 +102,6 @@ func (d Dir) Claim(name string) (*Lock, error) {
 
 // Claimed reports whether a writer holds the lock of a name. It needs only read access.
 func (d Dir) Claimed(name string) bool {
-	if !d.isOfHost() {
-		return false
-	}
 	f, err := d.Open(LockFile)
 	if err != nil {
 		return false

@@ -34,7 +34,7 @@ func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, 
 	if err != nil && !hasCode(err, minio.AccessDenied, minio.NotImplemented) {
 		return nil, b.explain("list", prefix, needing(err, "GetBucketVersioning"))
 	}
-	if hasCode(err, minio.AccessDenied) && b.HidesVersions != nil {
+	if hasCode(err, minio.AccessDenied) {
 		b.HidesVersions()
 	}
 	objects := map[string][]Object{}
@@ -66,7 +66,7 @@ type Status struct {
 // A web server may give the same answer; see StatListed.
 func (b *Bucket) Stat(ctx context.Context, o Object) (Status, error) {
 	s, err := b.stat(ctx, o)
-	if hasCode(err, absent...) {
+	if hasCode(err, minio.NoSuchKey, minio.NoSuchVersion) {
 		err = errAbsent
 	}
 	return s, b.explain("check", o.Key, err)

@@ -15,9 +15,6 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// absent are the codes of S3 for an object that does not exist.
-var absent = []string{minio.NoSuchKey, minio.NoSuchVersion}
-
 func hasCode(err error, codes ...string) bool {
 	return slices.Contains(codes, minio.ToErrorResponse(err).Code)
 }
@@ -55,30 +52,25 @@ func (b *Bucket) explain(action, key string, err error) error {
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err // Its URL would repeat the key.
 	}
-	cause := response.Message
-	if cause == "" {
-		cause = err.Error()
-	}
+	cause := err.Error()
 	if strings.HasPrefix(cause, "Last-Modified time format is invalid") { // The client has no code for this.
 		cause = errNotS3.Error()
 	}
 	cause = strings.TrimSuffix(cause, ".")
-	text := fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, b.advice(action, response))
+	text := fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, advice(action, response))
 	return &Error{response.StatusCode == http.StatusForbidden, errors.Is(err, context.Canceled), text}
 }
 
 // advice returns "", or a text that begins with a semicolon.
-func (b *Bucket) advice(action string, response minio.ErrorResponse) string {
+func advice(action string, response minio.ErrorResponse) string {
 	const checkAccess = "; check the credentials and their permissions"
 	isDenied := response.StatusCode == http.StatusForbidden || response.StatusCode == http.StatusUnauthorized
 	isDeniedWrite := action == "write" && response.Code == minio.AccessDenied
 	switch {
 	case response.Code == minio.NoSuchBucket:
 		return "; create the bucket, or check its name and AWS_ENDPOINT_URL"
-	case isDeniedWrite && b.encryption == nil:
-		return checkAccess + "; if a policy demands server-side encryption, set the key encryption"
 	case isDeniedWrite:
-		return checkAccess + ", and whether a policy demands another kind or key of server-side encryption"
+		return checkAccess + "; if a policy demands server-side encryption, set the key encryption to its kind and key"
 	case isDenied:
 		return checkAccess
 	}

@@ -14,16 +14,17 @@ var (
 	errOtherBytes = errors.New("the answer is not the requested range of the object; the store and any proxy must support ranged reads")
 )
 
-// withStored makes a request for an object. If the answer says that the object is absent or
-// another one, a listing decides, because no web server or proxy can produce one. The request is
-// then repeated for what that shows, because version IDs change when a bucket is copied.
-// Errors include errAbsent.
-func (b *Bucket) withStored(ctx context.Context, o Object, request func(Object) error) error {
-	err := request(o)
+// isRefusal reports whether a server has answered that it will not serve this very request.
+func isRefusal(err error) bool {
 	status := minio.ToErrorResponse(err).StatusCode
-	refusesVersion := o.Version != "" && (status/100 == 4 || status == http.StatusNotImplemented)
-	hasOtherSize := err == errOtherBytes || hasCode(err, minio.InvalidRange)
-	if !refusesVersion && !hasOtherSize && !hasCode(err, absent...) {
+	return status/100 == 4 || status == http.StatusNotImplemented || err == errOtherBytes
+}
+
+// withStored makes a request for an object. After a refusal, a listing decides whether the object
+// exists, because no web server or proxy can produce one. The request is then repeated for what
+// that shows, because version IDs change when a bucket is copied. Errors include errAbsent.
+func (b *Bucket) withStored(ctx context.Context, o Object, request func(Object) error) error {
+	if err := request(o); !isRefusal(err) {
 		return err
 	}
 	listing, err := b.List(ctx, o.Key)
@@ -40,8 +41,8 @@ func (b *Bucket) withStored(ctx context.Context, o Object, request func(Object) 
 // its size, or else the newest one. There must be at least one.
 func Closest(versions []Object, o Object) Object {
 	rules := []func(Object) bool{
-		func(v Object) bool { return o.Version != "" && v.Version == o.Version },
-		func(v Object) bool { return o.ETag != "" && v.ETag == o.ETag },
+		func(v Object) bool { return v.Version == o.Version },
+		func(v Object) bool { return v.ETag == o.ETag },
 		func(v Object) bool { return v.Size == o.Size },
 	}
 	for _, fits := range rules {

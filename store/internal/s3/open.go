@@ -28,7 +28,7 @@ const (
 
 // Bucket is a prefix in a bucket. It is safe for concurrent use.
 type Bucket struct {
-	// HidesVersions, if set, is called by each List that may not ask whether the bucket has versions.
+	// HidesVersions is called by each List that may not ask whether the bucket has versions.
 	HidesVersions func()
 
 	client       *minio.Client
@@ -91,7 +91,7 @@ func Open(address string, cache *Cache, p Protection) (*Bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Bucket{cache: cache, lock: p.Lock, encryption: encryption}
+	b := &Bucket{HidesVersions: func() {}, cache: cache, lock: p.Lock, encryption: encryption}
 	b.name, b.prefix, _ = strings.Cut(strings.TrimSuffix(address[len(scheme):], "/")+"/", "/")
 	b.client, err = newClient()
 	if err != nil {

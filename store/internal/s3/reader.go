@@ -122,7 +122,7 @@ func (r *reader) fetcher(chunk int64) func() ([]byte, error) {
 			return nil, f.err
 		}
 		data, err := r.fetch(start, end)
-		isOfObject := err == errAbsent || err == errOtherBytes || minio.ToErrorResponse(err).StatusCode/100 == 4
+		isOfObject := err == errAbsent || isRefusal(err)
 		unreachable := err != nil && !isOfObject && r.ctx.Err() == nil
 		if err = b.explain("read", r.Key, err); unreachable {
 			b.failed.Store(&failure{err, time.Now()})
