@@ -95,7 +95,7 @@ func TestLayersRefuseImportsUpAndSideways(t *testing.T) {
 		{"capture/importer", "replay/export", false},
 		{"replay", "retransmit/venue", false},
 		{"retransmit", "capture", false},
-		{"moldcast/capfile", "store/block", false},
+		{"moldcast/capfile", "store/reader", false},
 		{"store", "capture", false},
 		{"replay", "cmd/internal/config", false},
 	} {
@@ -134,7 +134,7 @@ var pure = []string{
 	"moldcast/soup",
 	"moldcast/steady",
 	"replay/pace",
-	"store/block",
+	"store/internal/block",
 	"store/internal/ledger",
 	"store/internal/verdict",
 }

@@ -14,7 +14,7 @@ func storeLayer(pkg string) int {
 	switch {
 	case pkg == "store":
 		return 2
-	case pkg == "store/block" || matches("store/internal/...", pkg) && pkg != "store/internal/storetest":
+	case matches("store/internal/...", pkg) && pkg != "store/internal/storetest":
 		return 1 // the formats
 	}
 	return 3 // the jobs

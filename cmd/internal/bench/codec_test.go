@@ -4,7 +4,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"path/filepath"
-	"reflect"
 	"runtime"
 	"slices"
 	"testing"
@@ -13,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/block"
+	"github.com/moldtape/moldtape/store/blocktest"
 )
 
 // realFeeds are files below $MOLDTAPE_CORPUS, with the goal for their blocks in
@@ -54,56 +53,16 @@ func noiseFeed(n, size int) *Feed {
 	return f
 }
 
-// blocksOf divides a feed into blocks of the default size, and learns their plan.
-func blocksOf(t testing.TB, f *Feed) (blocks [][]moldcast.Piece, plan block.Plan) {
-	first, size := 0, 0
-	for i, p := range f.Pieces {
-		if size += len(p.Msgs.Framed()); size >= store.DefaultBlockSize || i == len(f.Pieces)-1 {
-			blocks, first, size = append(blocks, f.Pieces[first:i+1]), i+1, 0
-		}
-	}
-	sample := make([][]moldcast.Piece, min(len(blocks), block.SampleBlocks))
-	for i := range sample {
-		sample[i] = blocks[i*len(blocks)/len(sample)]
-	}
-	plan, err := block.Learn(sample, t.Context().Err)
-	check(t, err)
-	return blocks, plan
-}
-
-func encode(b *block.Builder, blocks [][]moldcast.Piece) (encoded [][]byte, size int) {
-	for _, pieces := range blocks {
-		for i := range pieces {
-			b.Add(&pieces[i])
-		}
-		data := b.Finish(nil)
-		encoded, size = append(encoded, data), size+len(data)
-	}
-	return encoded, size
-}
-
 // checkSize allows 5 % above the goal. A sealed segment may also have an index,
 // a seal and Pebble's properties, which matter only for tiny feeds.
 func checkSize(t *testing.T, f *Feed, goal float64) {
-	const recordHeader, perSegment = 51, 2048
-	blocks, plan := blocksOf(t, f)
-	encoded, columns := encode(block.NewBuilder(plan), blocks)
-	asRows, rows := encode(block.NewBuilder(block.Plan{}), blocks)
-	var d block.Decoder
-	for i, data := range encoded {
-		if got, err := d.Decode(nil, data, block.MaxSize); err != nil || !reflect.DeepEqual(got, blocks[i]) {
-			t.Fatalf("block %d differs after decoding (error: %v)", i, err)
-		}
-		if len(data) > len(asRows[i])*101/100 {
-			t.Errorf("block %d takes %d bytes, and %d as rows", i, len(data), len(asRows[i]))
-		}
-	}
+	const perSegment = 2048
+	columns, rows := blocktest.Sizes(t, f.Pieces)
 	sealed, err := f.Store(t.Context(), t.TempDir(), store.Options{}, f.Messages)
 	check(t, err)
 	each := func(size int) float64 { return float64(size) / float64(f.Messages) }
-	headers := recordHeader * len(blocks)
-	t.Logf("bytes per message: blocks %.2f, as rows %.2f, segment %.2f", each(columns+headers), each(rows+headers), each(sealed.Disk))
-	if each(max(columns+headers, sealed.Disk-perSegment)) > 1.05*goal {
+	t.Logf("bytes per message: blocks %.2f, as rows %.2f, segment %.2f", each(columns), each(rows), each(sealed.Disk))
+	if each(max(columns, sealed.Disk-perSegment)) > 1.05*goal {
 		t.Errorf("the goal is %.2f", goal)
 	}
 }
@@ -151,30 +110,9 @@ func withLargeFeeds(b *testing.B, run func(*testing.B, *Feed)) {
 	}
 }
 
-// BenchmarkCodec compares the column codec with zstd on rows. It alternates between them.
+// BenchmarkCodec compares the column codec with zstd on rows.
 func BenchmarkCodec(b *testing.B) {
-	withLargeFeeds(b, func(b *testing.B, f *Feed) {
-		blocks, plan := blocksOf(b, f)
-		builders := map[string]*block.Builder{"columns": block.NewBuilder(plan), "zstd": block.NewBuilder(block.Plan{})}
-		took := map[string]time.Duration{}
-		var d block.Decoder
-		for b.Loop() {
-			for name, builder := range builders {
-				start := time.Now()
-				encoded, _ := encode(builder, blocks)
-				took["encode-"+name] += time.Since(start)
-				start = time.Now()
-				for _, data := range encoded {
-					_, err := d.Decode(nil, data, block.MaxSize)
-					check(b, err)
-				}
-				took["decode-"+name] += time.Since(start)
-			}
-		}
-		for name, d := range took {
-			b.ReportMetric(float64(b.N*f.Bytes)/d.Seconds()/1e6, name+"-MB/s")
-		}
-	})
+	withLargeFeeds(b, func(b *testing.B, f *Feed) { blocktest.Benchmark(b, f.Pieces, f.Bytes) })
 }
 
 func reportLatency(b *testing.B, name string, times []time.Duration) {

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/block"
+	"github.com/moldtape/moldtape/store/internal/block"
 )
 
 // ErrStale makes a reader look up a message again, because its file was closed.

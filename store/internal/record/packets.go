@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/block"
+	"github.com/moldtape/moldtape/store/internal/block"
 )
 
 // Packets yields the packets of a record of KindPackets, beginning with the one that
