@@ -55,7 +55,7 @@ func (v *View) contents() files {
 func (v *View) Refresh() error { return v.archive.backend.Load(v) }
 
 func (v *View) logDamage(file string, r moldcast.Range) {
-	v.archive.opts.Log.Error("stored messages are damaged; repair can replace them", "recording", v.ref, "file", file, "range", r)
+	v.archive.opts.Log.Error("stored messages are damaged; run `moldtape verify`, and then `moldtape repair`", "recording", v.ref, "file", file, "range", r)
 }
 
 // Archive returns the archive of the recording.

@@ -53,7 +53,7 @@ func Open(v *store.View) (*Recording, error) {
 		return nil, err
 	}
 	if len(sample) == 0 {
-		return nil, fmt.Errorf("%v has no messages (%w)", v.Ref(), io.EOF)
+		return nil, fmt.Errorf("%v has no messages that can be read (%w); `moldtape verify` shows whether some are lost", v.Ref(), io.EOF)
 	}
 	protocol, calendar := fields.Detect(v.Feed(), sample)
 	rec := &Recording{Interval: 1_000_000, view: v}
