@@ -17,12 +17,17 @@ import (
 // record holds one small packet out of order.
 const maxRecords = 2_000_000
 
+// maxNoteBytes bounds the notes of a journal, because one line of a manifest repeats them. The
+// other half of the line is room for the ranges of maxRecords records.
+const maxNoteBytes = history.MaxLine / 2
+
 // An appender is the journal that is being written.
 type appender struct {
 	journal *openJournal
 	file    *journal.Writer
 	began   time.Time
 	records int
+	notes   int64 // their bytes
 	ids     map[*View]uint16
 	runs    []writtenRun // as in the slot
 }
@@ -142,6 +147,7 @@ func (p *appender) write(data []byte, records []record.Record) error {
 			w.stored = append(w.stored, rec.Seqs())
 		case record.KindNotes:
 			w.lost = append(w.lost, rec.Seqs())
+			p.notes += rec.Size()
 		}
 	}
 	p.records += len(records)

@@ -154,7 +154,7 @@ func (s *writeLoop) endIsDue() bool {
 // journalIsFull reports whether the journal reaches a limit with the pending records.
 func (s *writeLoop) journalIsFull() bool {
 	size := s.journal.file.Size() - journal.FirstRecord + int64(len(s.data))
-	return size >= s.journalSize() || s.journal.records >= maxRecords
+	return size >= s.journalSize() || s.journal.records >= maxRecords || s.journal.notes >= maxNoteBytes
 }
 
 // journalSize leaves room for the segments of a journal while the next one grows.

@@ -19,8 +19,12 @@ func Line(prev string, entry any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	members := object[1:]
-	return WithChecksum(append(fmt.Appendf(nil, prevFormat, prev), members...)), nil
+	members := padded(object[1 : len(object)-1])
+	line := WithChecksum(fmt.Appendf(nil, prevFormat+"%s}", prev, members))
+	if len(line) >= MaxLine {
+		return nil, fmt.Errorf("an entry of %d bytes is too long for a log", len(line))
+	}
+	return line, nil
 }
 
 // Append appends an entry to a log, durably. It reads only the last line, and
@@ -51,9 +55,6 @@ func Append(d disk.Dir, name string, entry any) error {
 	line, err := Line(last.hash, entry)
 	if err != nil {
 		return err
-	}
-	if checkLength(line) != nil {
-		return fmt.Errorf("append to %s: an entry of %d bytes is too long", d.Path(name), len(line))
 	}
 	// The newline has its own sync. Otherwise a crash could leave a finished
 	// line with missing pages, which would look like tampering.
@@ -99,8 +100,8 @@ func readLastLine(f vfs.File) (lastLine, error) {
 	var tail []byte
 	start := info.Size()
 	for start > 0 && bytes.Count(tail, []byte{'\n'}) < 2 {
-		if err := checkLength(tail); err != nil {
-			return lastLine{}, err
+		if len(tail) > 2*MaxLine { // An unfinished append may follow the last line.
+			return lastLine{}, errLongLine
 		}
 		start = max(0, start-int64(len(tail))-4096)
 		tail = make([]byte, info.Size()-start)

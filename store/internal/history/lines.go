@@ -4,39 +4,38 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 )
 
-// These limits bound the memory for a file that is no log.
-const (
-	longLine  = 4 << 20   // a longer line must look like JSON
-	maxLine   = 256 << 20 // the seal of a segment with a million holes is shorter
-	maxBreaks = 10_000
-)
+// MaxLine bounds a line with its newline, for the writer and the reader.
+const MaxLine = 256 << 20
+
+// maxBreaks bounds the memory for a file that is no log.
+const maxBreaks = 10_000
 
 var (
 	errLongLine   = errors.New("a line is too long for a log; restore the file, or remove that line")
 	errManyBreaks = errors.New("too many lines are damaged; restore the file, or remove those lines")
 )
 
-// checkLength fails if it is pointless to read more of a line than this part.
-func checkLength(part []byte) error {
-	if len(part) < longLine {
-		return nil
+// padded returns the members of a line as version 1.0 can read them. That version refuses any
+// beginning and end of a line that has 4 MiB, and fewer than one quote in 100 bytes. So a long
+// line gets enough empty strings at both ends, which adds 3 percent.
+func padded(members []byte) []byte {
+	const longLine, bytesPerString = 4<<20 - 1024, 190
+	if len(members) < longLine {
+		return members
 	}
-	const bytesPerQuote = 100 // Long lines are lists of small objects.
-	looksLikeJSON := bytes.Count(part, []byte{'"'}) >= len(part)/bytesPerQuote
-	if !looksLikeJSON || len(part) >= maxLine {
-		return errLongLine
-	}
-	return nil
+	strings := bytes.Repeat([]byte(`"",`), len(members)/bytesPerString)
+	return fmt.Appendf(nil, `"padding":[%s""],%s,"padding_end":[%[1]s""]`, strings, members)
 }
 
 // Lines scans a log with bounded memory. Each line keeps its newline, which the last one may lack.
 func Lines(log *io.SectionReader) *bufio.Scanner {
 	const bufferSize = 1 << 20
 	lines := bufio.NewScanner(log)
-	lines.Buffer(make([]byte, min(log.Size(), bufferSize)+1), maxLine)
+	lines.Buffer(make([]byte, min(log.Size(), bufferSize)+1), MaxLine)
 	lines.Split(splitLine)
 	return lines
 }
@@ -48,5 +47,8 @@ func splitLine(data []byte, atEOF bool) (advance int, line []byte, err error) {
 	if atEOF && len(data) > 0 {
 		return len(data), data, nil
 	}
-	return 0, nil, checkLength(data)
+	if len(data) >= MaxLine {
+		return 0, nil, errLongLine
+	}
+	return 0, nil, nil
 }

@@ -80,7 +80,7 @@ func findDamage(d disk.Dir, name string) (stretches []stretch, err error) {
 	defer f.Close()
 	var s stretch
 	var intact []byte // the line before s
-	room := maxLine
+	room := MaxLine
 	lines := Lines(io.NewSectionReader(f, 0, size))
 	for room > 0 && lines.Scan() {
 		line, _ := wholeLine(lines.Bytes())

@@ -1,0 +1,94 @@
+package store_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/journal"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+)
+
+// isReadByVersion1 applies the rule of version 1.0 to each beginning and each end of a line.
+func isReadByVersion1(line []byte) bool {
+	var first, last int // quotes
+	for n := 1; n <= len(line); n++ {
+		if line[n-1] == '"' {
+			first++
+		}
+		if line[len(line)-n] == '"' {
+			last++
+		}
+		if n >= 4<<20 && min(first, last) < n/100 {
+			return false
+		}
+	}
+	return len(line) <= 256<<20
+}
+
+// writeGaps stores every second message, and calls note for each gap.
+func writeGaps(a *store.Archive, gaps int, note func(*store.Recording, Seq)) {
+	r := Must(a.Record(Day1))
+	for q := Seq(1); q < Seq(2*gaps); q += 2 {
+		p := Packet(Day1, q, q+1)
+		p.Time += moldcast.Stamp(q) * 1e9 // A long pause makes a range longer in the manifest.
+		Must(r.Append(p))
+		note(r, q+1)
+	}
+	Check(r.Close())
+}
+
+func TestWhateverIsWrittenCanBeRead(t *testing.T) {
+	t.Parallel()
+	for name, write := range map[string]func(*store.Archive){
+		"gaps": func(a *store.Archive) { writeGaps(a, envtest.Size(1_000_000, 2000), func(*store.Recording, Seq) {}) },
+		"holes": func(a *store.Archive) {
+			writeGaps(a, envtest.Size(400_000, 2000), func(r *store.Recording, q Seq) {
+				r.Hole(moldcast.Hole{Range: moldcast.Only(q), Reason: moldcast.Unrecoverable})
+			})
+		},
+		"fills from a long name": func(a *store.Archive) { // The full size exceeds one line.
+			writeGaps(a, envtest.Size(70_000, 1200), func(r *store.Recording, q Seq) {
+				r.Filled(store.Fill{FirstSeq: q - 1, LastSeq: q - 1, Source: strings.Repeat("s", 4000)})
+			})
+		},
+		"unsequenced packets": func(a *store.Archive) {
+			writeGaps(a, envtest.Size(400_000, 2000), func(r *store.Recording, q Seq) {
+				r.Mark(moldcast.Mark{Kind: moldcast.Unsequenced, Next: q, Stamp: Stamp(q), Datagram: Message(Day1, 32)})
+			})
+		},
+		"recordings with long names": func(a *store.Archive) {
+			for i := range envtest.Size(2*journal.MaxRuns, 10) {
+				r := Must(a.Record(Named(fmt.Sprintf("%064d", i), strings.Repeat("%25", 10))))
+				Fill(r, 1, 6)
+				Check(errors.Join(r.Close(), a.Hold(r.Ref(), strings.Repeat("<", store.MaxReason), "test")))
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := NewDisk()
+			d.Options.Batch = true
+			a := d.Writer()
+			write(a)
+			written := Must(a.Sessions())
+			Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
+			verified := d.Verify()
+			Equal(t, "faults and journals", []any{verified.Faults, d.Journals()}, "[[] []]")
+			logs := d.Read(disk.AuditFile)
+			for i, want := range written {
+				got := verified.Recordings[i]
+				Equal(t, "messages and unsequenced packets", []uint64{got.Messages, got.Unsequenced}, []uint64{want.Messages, want.Unsequenced})
+				logs = append(logs, d.Read(want.Ref().File(disk.ManifestFile))...)
+			}
+			for line := range bytes.Lines(logs) {
+				Equal(t, "version 1.0 reads the line", isReadByVersion1(line), true)
+			}
+		})
+	}
+}
