@@ -1,6 +1,7 @@
 package moldcast
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 )
@@ -59,6 +60,25 @@ func (s *Set) Add(r Range) {
 	s.list.splice(i, j, 1)
 	s.list.items()[i] = r
 	s.count += r.Len()
+}
+
+// AddAll puts all of o into s. It moves the ranges of s once, while Add would move them for
+// each range that lies between them.
+func (s *Set) AddAll(o *Set) {
+	bounds := o.Bounds()
+	i := s.after(bounds.First - min(bounds.First, 1))
+	j := min(s.after(bounds.Next)+1, s.Len())
+	all := slices.Concat(s.Ranges()[i:j], o.Ranges())
+	for _, r := range all[:j-i] {
+		s.count -= r.Len()
+	}
+	slices.SortFunc(all, func(a, b Range) int { return cmp.Compare(a.First, b.First) })
+	var merged Set
+	for _, r := range all {
+		merged.Add(r)
+	}
+	s.list.buf = slices.Replace(s.list.buf, s.list.lo+i, s.list.lo+j, merged.Ranges()...)
+	s.count += merged.count
 }
 
 // AddBounded is Add for a set that may hold more than was added. Beyond so many ranges,

@@ -164,6 +164,25 @@ func checkSet(t *rapid.T, s *Set, at Seq, model []bool) {
 	}
 }
 
+func TestAddAllEqualsAddingEachRange(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		at := rapid.SampledFrom(origins).Draw(t, "at")
+		var sets [2]Set
+		var want Set
+		for range rapid.IntRange(0, 40).Draw(t, "ranges") {
+			first := at + Seq(rapid.IntRange(0, 120).Draw(t, "first"))
+			r := Range{first, first + Seq(rapid.IntRange(1, 9).Draw(t, "len"))}
+			sets[rapid.IntRange(0, 1).Draw(t, "set")].Add(r)
+			want.Add(r)
+		}
+		got := &sets[0]
+		got.AddAll(&sets[1])
+		if !slices.Equal(got.Ranges(), want.Ranges()) || got.Count() != want.Count() {
+			t.Fatalf("got %v with count %d, want %v", got.Ranges(), got.Count(), want.Ranges())
+		}
+	})
+}
+
 func TestSetInOrderDoesNotAllocate(t *testing.T) {
 	var s Set
 	q := Seq(1)

@@ -51,10 +51,7 @@ func (h *holdings) enterSegment(s *storedSegment) {
 			return // The ledger has all of it.
 		}
 	}
-	for _, t := range s.Ranges {
-		h.ledger.AddHeld(t)
-		h.ledger.AddSynced(t.Seqs())
-	}
+	h.ledger.AddSealed(s.Ranges)
 	h.ledger.AddNotes(s.Notes)
 	for _, hole := range s.Holes {
 		if hole.Reason == moldcast.Damaged {

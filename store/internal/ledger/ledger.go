@@ -41,6 +41,18 @@ func (l *Ledger) AddSynced(r moldcast.Range) {
 	l.Settled.Add(r)
 }
 
+// AddSealed notes that the messages of a segment can be read, and are on disk.
+func (l *Ledger) AddSealed(ranges []TimedRange) {
+	var sealed moldcast.Set
+	for _, t := range ranges {
+		sealed.Add(t.Seqs())
+		l.Bounds.Include(t)
+	}
+	l.Held.AddAll(&sealed)
+	l.Synced.AddAll(&sealed)
+	l.Settled.AddAll(&sealed)
+}
+
 // AddDamaged notes that a copy of some messages cannot be read.
 func (l *Ledger) AddDamaged(r moldcast.Range) {
 	l.Damaged.Add(r)
