@@ -31,16 +31,15 @@ func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*sto
 	if err != nil {
 		return nil, err
 	}
-	dated := feed.IsDated(ours.Feed())
+	if !feed.IsDated(ours.Feed()) {
+		all = slices.DeleteFunc(all, func(theirs store.Ref) bool { return theirs.Session != ref.Session })
+	}
+	if err := a.TakeInventory(all...); err != nil {
+		return nil, err
+	}
 	var best []*store.View // equally good ones
 	var bestScore compare.Agreement
 	for _, theirs := range all {
-		if theirs.Session != ref.Session && !dated {
-			continue
-		}
-		if err := a.TakeInventory(theirs); err != nil {
-			return nil, err
-		}
 		v := a.Loaded(theirs)
 		if len(compare.SharedSegments(v, ours)) > 0 { // That also works if nothing of ours can be read.
 			return v, nil

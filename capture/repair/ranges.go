@@ -65,14 +65,8 @@ func neighboursOf(r moldcast.Range, held []moldcast.Range) (nearest []moldcast.R
 func edgesOf(holes, common []moldcast.Range, size moldcast.Seq) []moldcast.Range {
 	var near moldcast.Set
 	for _, h := range holes {
-		i := sort.Search(len(common), func(i int) bool { return common[i].First >= h.Next })
-		if i > 0 {
-			next := common[i-1].Next
-			near.Add(moldcast.Range{First: max(1, (next-1)&^(size-1)), Next: next})
-		}
-		if i < len(common) {
-			first := common[i].First
-			near.Add(moldcast.Range{First: first, Next: min(first|(size-1), math.MaxUint64-1) + 1})
+		for _, q := range neighboursOf(h, common) {
+			near.Add(moldcast.Range{First: q.First &^ (size - 1), Next: min(q.First|(size-1), math.MaxUint64-1) + 1})
 		}
 	}
 	return intersect(common, &near)

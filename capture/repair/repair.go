@@ -358,10 +358,7 @@ func (j *Job) audit(a *store.Archive, filled []store.Fill) error {
 
 // whatRemains returns an error unless the recording is sound.
 func (j *Job) whatRemains(r *Report) error {
-	advice := "name a source that proves it with --from, or use --accept --reason TEXT"
-	if len(j.sources) > 0 {
-		advice = "a source proves that only with the same messages, and without the same doubt; name another one, or use --accept --reason TEXT"
-	}
+	advice := "name a source with --from that has the same messages without the same doubt, or use --accept --reason TEXT"
 	if len(r.Faults) > 0 && verify.NeedsItsFile(r.Faults[0]) {
 		advice = "no comparison can prove that; name a backup or the bucket with --from to restore damaged lines of the audit log, copy another file back, or use --accept --reason TEXT"
 	}

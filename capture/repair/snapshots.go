@@ -9,8 +9,6 @@ import (
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
-var errNotValid = errors.New("it lies beyond the end of the session, or it was just deleted")
-
 // Restored is a snapshot that was copied from another archive.
 type Restored struct {
 	Seq    moldcast.Seq `json:"seq"`
@@ -22,16 +20,13 @@ type Restored struct {
 // deleted ones. It skips those that are damaged in the source or differ from ours.
 func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored []Restored, err error) {
 	for _, src := range j.archives {
-		if err := src.view.Refresh(); err != nil {
-			return nil, err
-		}
 		for _, info := range snapshot.List(src.view) {
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
 			switch copied, err := j.restoreSnapshot(a, src, info.Seq); {
 			case errors.As(err, new(*snapshot.DamageError)), errors.Is(err, snapshot.ErrExists),
-				errors.Is(err, errNotValid), errors.Is(err, snapshot.ErrSeq):
+				errors.Is(err, snapshot.ErrNone), errors.Is(err, snapshot.ErrSeq):
 				j.Log.Warn("a snapshot was not copied", "source", src.Name(), "seq", info.Seq, "err", err)
 			case err != nil:
 				return nil, err
@@ -43,18 +38,13 @@ func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored 
 	return restored, nil
 }
 
+// restoreSnapshot gets an earlier snapshot if seq is beyond the end of the session. That one is stored already.
 func (j *Job) restoreSnapshot(a *store.Archive, src *archiveSource, seq moldcast.Seq) (copied bool, err error) {
 	r, err := snapshot.Open(src.view, seq)
-	if errors.Is(err, snapshot.ErrNone) {
-		return false, errNotValid
-	}
 	if err != nil {
 		return false, err
 	}
 	defer r.Close()
-	if r.Info().Seq != seq {
-		return false, errNotValid
-	}
 	v, err := a.View(j.ours.Ref())
 	if err != nil {
 		return false, err
