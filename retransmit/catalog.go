@@ -17,8 +17,8 @@ import (
 )
 
 // Catalog chooses the recording that answers for a session name. It implements
-// Sessions and Recordings, and it is safe for concurrent use. It sees the
-// recordings that the archive has loaded; see Follower.
+// Sessions and Recordings, and it is safe for concurrent use. It lists the
+// recordings that the archive has loaded (see Follower), and loads others when they are named.
 //
 // A name means its current take. If several channels hold the name, none answers,
 // because unrelated feeds use the same names. The recording of a stranger answers
@@ -46,6 +46,7 @@ func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Ca
 // spelled is named for a name with any padding. If a spelling is ambiguous, no later one answers.
 func (c *Catalog) spelled(name moldcast.Session) *store.View {
 	for _, spelling := range soup.Spellings(name) {
+		c.Load(spelling)
 		if slices.ContainsFunc(c.archive.Named(spelling), c.serves) {
 			return c.named(spelling)
 		}
@@ -60,6 +61,12 @@ func (c *Catalog) Lookup(name moldcast.Session) (View, bool) {
 	}
 	return nil, false
 }
+
+// IsLoaded implements Shelf.
+func (c *Catalog) IsLoaded(name moldcast.Session) bool { return c.archive.IsFollowed(name) }
+
+// Load implements Shelf.
+func (c *Catalog) Load(name moldcast.Session) { c.archive.FollowNamed(name) }
 
 // Recording implements Recordings. There is a current session only if the
 // catalog holds a single channel, not counting the copies of lines.
@@ -81,6 +88,8 @@ func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording,
 // which must also have the same name unless that is a date. It first chooses their
 // channel, and then the take that was received at the same time as the client's.
 func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, Recording, bool) {
+	c.spelled(name) // This and the next call load the candidates. The follower reports an error.
+	_, _ = c.archive.During("", t.From, t.To)
 	dated := framing.IsDated(t.Feed)
 	views := slices.DeleteFunc(c.archive.Views(), func(v *store.View) bool {
 		otherSession := !dated && !soup.SameName(v.Ref().Session, name)

@@ -138,6 +138,9 @@ func (j *job) attempt(cold bool) { j.outcome = j.server.answer(&j.out[0], j.requ
 func (j *job) run(ctx context.Context) {
 	s := j.server
 	wasMissing := j.isMissing()
+	if j.view == nil {
+		j.load()
+	}
 	for pause := 2 * time.Millisecond; j.isMissing() && pause < wantFor; pause *= 2 {
 		if mcast.Sleep(ctx, pause) != nil {
 			j.why = Stopped
@@ -159,6 +162,15 @@ func (j *job) run(ctx context.Context) {
 		s.stats.Arrived += uint64(sent)
 	}
 	delete(s.deferred.requests, j.request)
+}
+
+// load loads the session, or waits for the job that does.
+func (j *job) load() {
+	_, _, _ = j.server.deferred.blocks.Do(j.Session.String(), func() (any, error) {
+		j.server.cfg.Sessions.(Shelf).Load(j.Session)
+		return nil, nil
+	})
+	j.view, j.outcome = j.server.lookUp(&j.out[0], j.request)
 }
 
 // readBlock reads the next block of the answer, or waits for the job that does.

@@ -12,7 +12,7 @@ import (
 
 const refreshEvery = 100 * time.Millisecond
 
-// Follower loads an archive and follows what other processes change in it. One
+// Follower loads the newest recordings of an archive, and follows what other processes change. One
 // Follower is enough for all catalogs of the archive.
 type Follower struct {
 	archive *store.Archive
@@ -37,7 +37,7 @@ func (f *Follower) Run(ctx context.Context) {
 
 func (f *Follower) refresh() {
 	problem := ""
-	if err := f.archive.Refresh(); err != nil {
+	if err := f.archive.Follow(); err != nil {
 		problem = err.Error()
 	}
 	if f.problem.Swap(problem) != problem && problem != "" {

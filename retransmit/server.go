@@ -48,6 +48,15 @@ type Sessions interface {
 	Lookup(s moldcast.Session) (View, bool)
 }
 
+// A Shelf is a Sessions that keeps only some sessions in memory.
+type Shelf interface {
+	// IsLoaded reports whether the result of Lookup is final. It must not wait.
+	IsLoaded(moldcast.Session) bool
+
+	// Load makes that result final. It may read the disk.
+	Load(moldcast.Session)
+}
+
 // recvSize exceeds the size of a request, so that a longer datagram is noticed.
 const recvSize = 64
 
@@ -160,18 +169,26 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 		_, result.err = moldcast.ParseRequest(in.Data)
 	}
 	if why == NoReason {
-		v, ok := s.cfg.Sessions.Lookup(r.Session)
-		if !ok {
-			s.count(now, r, outcome{why: UnknownSession})
-			return false
-		}
-		result = s.answer(out, r, v, false)
+		var v View
+		v, result = s.lookUp(out, r)
 		if result.why != NoReason {
 			s.deferAnswer(ctx, r, v, result)
 			return false
 		}
 	}
 	return s.count(now, r, result)
+}
+
+// lookUp finds the take of a request, and answers from memory. The View is nil unless the take is loaded.
+func (s *Server) lookUp(out *mcast.Datagram, r request) (View, outcome) {
+	if shelf, ok := s.cfg.Sessions.(Shelf); ok && !shelf.IsLoaded(r.Session) {
+		return nil, outcome{why: onDisk}
+	}
+	v, ok := s.cfg.Sessions.Lookup(r.Session)
+	if !ok {
+		return nil, outcome{why: UnknownSession}
+	}
+	return v, s.answer(out, r, v, false)
 }
 
 var verdictReasons = [...]Reason{

@@ -40,9 +40,10 @@ type Archive struct {
 
 	changeMu sync.Mutex // held by View.Change
 
-	mu    sync.RWMutex // never held during I/O
-	views map[Ref]*View
-	named map[moldcast.Session][]*View // loaded views; a slice is never changed
+	mu       sync.RWMutex // never held during I/O
+	views    map[Ref]*View
+	named    map[moldcast.Session][]*View // loaded views; a slice is never changed
+	followed map[moldcast.Session]bool    // see IsFollowed
 }
 
 // Open opens an existing archive in a directory, for everything except Record and Seal.
@@ -84,7 +85,7 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 func CheckOwner(dir string) error { return disk.Dir{FS: vfs.Default, Root: dir}.CheckOwner() }
 
 // OpenBackend returns an Archive that lies in another place than a directory. It does
-// not call the backend, which fills the Archive later through a Loader.
+// not call the backend, which fills the Archive later with Show.
 func OpenBackend(b Backend, o Options) (*Archive, error) {
 	a, err := newArchive(o)
 	if err != nil {
@@ -113,10 +114,11 @@ func newArchive(o Options) (*Archive, error) {
 		return nil, err
 	}
 	a := &Archive{
-		opts:  o,
-		seals: traffic.NewCache[*storedSegment](),
-		views: map[Ref]*View{},
-		named: map[moldcast.Session][]*View{},
+		opts:     o,
+		seals:    traffic.NewCache[*storedSegment](),
+		views:    map[Ref]*View{},
+		followed: map[moldcast.Session]bool{},
+		named:    map[moldcast.Session][]*View{},
 	}
 	// The constructors fail only for sizes below 1.
 	a.tables, _ = lru.NewWithEvict(openTables, func(_ *storedSegment, t *segment.Table) { t.Close() })
@@ -179,13 +181,16 @@ func (a *Archive) LockChannel(channel string) error {
 // View returns a recording as it is now. Errors wrap ErrNotFound if the archive
 // does not have it.
 func (a *Archive) View(r Ref) (*View, error) {
-	if !r.Valid() || !a.backend.Has(r) {
-		if _, err := a.Find(r.String()); err != nil {
-			return nil, err
-		}
+	if err := a.checkExists(r); err != nil {
+		return nil, err
 	}
 	v := a.view(r)
 	return v, v.Refresh()
+}
+
+func (a *Archive) checkExists(r Ref) error {
+	_, err := a.Find(r.String())
+	return err
 }
 
 // Loaded returns a recording as it was last read, without using the disk. It is
@@ -251,24 +256,38 @@ func (a *Archive) dropView(v *View) {
 // Refresh loads all recordings and reads what other processes have added or
 // removed. The first call scans all journals. Later calls are cheap enough for
 // twenty a second. A recording that cannot be read has the reason in Info.Fault.
-func (a *Archive) Refresh() error { return a.backend.Refresh(false) }
+func (a *Archive) Refresh() error { return a.load(nil, OwnFiles) }
+
+func (a *Archive) load(views []*View, depth Depth) error {
+	_, err := a.backend.Load(views, depth)
+	return err
+}
+
+// Load loads some recordings, or all, to a depth. Errors wrap ErrNotFound for an unknown one.
+func (a *Archive) Load(depth Depth, refs ...Ref) (Shared, error) {
+	var views []*View
+	for _, r := range sorted(slices.Clone(refs)) {
+		if err := a.checkExists(r); err != nil {
+			return Shared{}, err
+		}
+		views = append(views, a.view(r))
+	}
+	return a.backend.Load(views, depth)
+}
 
 // TakeInventory loads some recordings, or all, and compares them with the audit log. Their
 // Views then show holds, differences, and the holes of deleted files. A deleted recording
 // can then be found. The first call reads the whole log, and later ones its new lines.
 func (a *Archive) TakeInventory(refs ...Ref) error {
-	if len(refs) == 0 {
-		if err := a.backend.Refresh(true); err != nil {
-			return err
-		}
-	}
-	for _, r := range refs {
-		if _, err := a.View(r); err != nil {
-			return err
-		}
-	}
-	_ = a.backend.ReadHolds()                          // The inventory reports an unreadable audit log.
-	return a.backend.TakeInventory(slices.Clone(refs)) // The backend may sort them.
+	_, err := a.Load(Audited, refs...)
+	return err
+}
+
+// Prepare is TakeInventory for a reader. While the recordings agree with their own lines of
+// the audit log, it reads no others. So it knows only the damage of that log that was found before.
+func (a *Archive) Prepare(refs ...Ref) error {
+	_, err := a.Load(Compared, refs...)
+	return err
 }
 
 // Sessions describes all recordings, by channel, session and take.
@@ -276,15 +295,19 @@ func (a *Archive) Sessions() ([]Info, error) {
 	if err := a.TakeInventory(); err != nil {
 		return nil, err
 	}
+	return infosOf(a.Views()), nil
+}
+
+func infosOf(views []*View) []Info {
 	infos := []Info{}
-	for _, v := range a.Views() {
+	for _, v := range views {
 		infos = append(infos, v.Info())
 	}
-	return infos, nil
+	return infos
 }
 
 // Audit appends an entry to the audit log, durably. It sets Prev, Time and Node.
-func (a *Archive) Audit(e AuditEntry) error { return a.backend.Audit(a.stamped(e)) }
+func (a *Archive) Audit(e AuditEntry) error { return a.backend.Write(new(a.stamped(e)), nil, nil) }
 
 // stamped returns an entry with the time and the node that the audit log stores.
 func (a *Archive) stamped(e AuditEntry) AuditEntry {

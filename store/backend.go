@@ -5,62 +5,33 @@ import (
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
-	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// A Backend is the place where an archive lies: a directory, or a bucket. Only the
-// Archive and the jobs call it. It is safe for concurrent use.
+// A Backend is the place where an archive lies: a directory, or a bucket. It lists, reads,
+// writes and deletes. Only the Archive and the jobs call it. It is safe for concurrent use.
 type Backend interface {
 	// Name returns the directory or the URL.
 	Name() string
 
-	Catalog
-	Auditor
-	Remover
-	Checker
-}
+	// List lists the selected recordings in any order, possibly with repetitions.
+	List(disk.Selection) ([]Ref, error)
 
-// A Catalog finds recordings, and brings their Views up to date.
-type Catalog interface {
-	// Refs lists the selected recordings in any order, possibly with repetitions.
-	Refs(disk.Selection) ([]Ref, error)
-
-	// Has reports whether it is certain that a recording exists. It is cheaper than Refs.
-	Has(Ref) bool
-
-	// Load updates one View.
-	Load(*View) error
-
-	// Refresh updates all Views. Unless full is set, it may overlook for some seconds
-	// what was copied or deleted by hand.
-	Refresh(full bool) error
-}
-
-// An Auditor keeps the audit log and the holds.
-type Auditor interface {
-	// Audit appends an entry, durably.
-	Audit(AuditEntry) error
+	// Load reads some recordings, or all if there is no View, and replaces their Sealed values.
+	// It may read more than the depth asks for. The result is empty below the depth Compared.
+	Load([]*View, Depth) (Shared, error)
 
 	// AuditLog returns the intact entries and the breaks of the chain.
 	AuditLog() ([]AuditEntry, []Break, error)
 
-	// ReadHolds makes the Views show the holds that the audit log has now.
-	ReadHolds() error
+	// Statements returns the files of the node that has recorded the archive, for package
+	// statement. It fails if the archive combines several nodes, and one has statements.
+	Statements() (disk.Reader, error)
 
-	// SetHold logs and applies a hold or a release. It runs within View.Change.
-	SetHold(*View, AuditEntry) error
-}
-
-// NotUploaded is the reason of Remover.Keeps for a segment whose upload is not proved.
-const NotUploaded = "not uploaded"
-
-// A Remover deletes segments. Package retention decides which ones.
-type Remover interface {
-	// BeginPrune fails if a prune might overlook a hold.
-	BeginPrune(ctx context.Context, dryRun bool) error
+	// Write stores an entry of the audit log, and then a line about a recording, durably.
+	// Either may be nil. Without a line, the View may be nil too.
+	Write(*AuditEntry, *View, *history.Entry) error
 
 	// Keeps says why a segment cannot be deleted yet, or returns "". It may take long,
 	// so it runs before View.Change. For a dry run it reads no content.
@@ -70,47 +41,35 @@ type Remover interface {
 	Remove(context.Context, File, AuditEntry) error
 }
 
-// A Checker finds the faults that lie outside of the segments. Package verify judges them.
-type Checker interface {
-	// TakeInventory is Archive.TakeInventory for Views that are up to date.
-	TakeInventory([]Ref) error
+// NotUploaded is the reason of Backend.Keeps for a segment whose upload is not proved.
+const NotUploaded = "not uploaded"
 
-	// Inventory reads again what a recording should consist of.
-	Inventory(*View) Inventory
+// Depth says how much Backend.Load reads.
+type Depth int
 
-	// Check returns further faults of a recording. The error wraps ErrUnavailable.
-	Check(context.Context, *View) ([]Fault, error)
+// The depths. Each includes the first.
+const (
+	OwnFiles  Depth = iota // the descriptions of the segments, and the journals
+	WithHolds              // also the holds in the audit log
+	Compared               // also a comparison with the lines of the audit log that name the recordings
+	Audited                // also a comparison with the whole audit log, whose chain is checked
+)
 
-	// CheckShared checks the files that belong to no single recording.
-	CheckShared() Shared
-
-	// Statements returns the files of the node that has recorded the archive, for package
-	// statement. It fails if the archive combines several nodes, and one has statements.
-	Statements() (disk.Reader, error)
-
-	// StoreFindings makes the faults of View.SetFindings durable.
-	StoreFindings(*View, []Fault) error
-}
-
-// Inventory is what a recording should consist of.
-type Inventory struct {
-	Name     string // of the manifest
-	Err      error  // set if that file cannot be read
-	Breaks   []Break
-	Segments []File                     // that readers use
-	Hashes   map[string]string          // the SHA-256 of each segment by File.Name, or "" if it is lost
-	Seals    map[string]segment.Summary // of the segments with a rank, whose File shows joined facts
-
-	Differences []Fault         // that TakeInventory has found
-	Settled     map[string]bool // the IDs of the faults that repairs have dealt with
-}
-
-// Shared is the result of CheckShared.
+// Shared is what a comparison finds outside of the recordings.
 type Shared struct {
 	Faults     []Fault // these concern every recording
-	Unassigned []Fault // these concern only the archive as a whole
+	Unassigned []Fault // these concern the archive as a whole, and only the recordings that show them
 	Notes      []Fault // these are no faults
 	IsPending  bool    // further segments exist, so the archive as a whole is not complete
+}
+
+// AddUnassigned adds a fault, or a note if it is settled.
+func (s *Shared) AddUnassigned(f Fault, isSettled bool) {
+	if isSettled {
+		s.Notes = append(s.Notes, f)
+	} else {
+		s.Unassigned = append(s.Unassigned, f)
+	}
 }
 
 // A Remote reaches the uploaded copies of segments. Errors of its methods wrap

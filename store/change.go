@@ -15,10 +15,7 @@ type Change struct{ view *View }
 func (v *View) Change(fn func(*Change) error) error {
 	a := v.archive
 	change := func() error {
-		if err := v.manifest.read(); err != nil {
-			return err
-		}
-		if err := a.backend.ReadHolds(); err != nil {
+		if err := a.load([]*View{v}, WithHolds); err != nil {
 			return err
 		}
 		return fn(&Change{v})
@@ -38,7 +35,7 @@ func (c *Change) View() *View { return c.view }
 func (c *Change) Protection() Protection { return c.view.Protection() }
 
 // Append adds a line to the manifest, durably, and applies it. It sets the time.
-func (c *Change) Append(e history.Entry) error { return c.view.manifest.append(e) }
+func (c *Change) Append(e history.Entry) error { return c.view.appendLine(e) }
 
 // Audit appends an entry to the audit log, as Archive.Audit does.
 func (c *Change) Audit(e AuditEntry) error { return c.view.archive.Audit(e) }
@@ -59,8 +56,8 @@ func (c *Change) Leftovers() (files []File, err error) {
 	}
 	numbers, err := v.archive.local.disk.Numbers(v.ref.Dir(), disk.SegmentSuffix)
 	for _, number := range numbers {
-		if s := v.manifest.segment(fileID{number: number}); s != nil && s.pruned.Load() {
-			files = append(files, s.file())
+		if f := v.Sealed().file(fileID{number: number}); f.State == Pruned {
+			files = append(files, f)
 		}
 	}
 	return files, err

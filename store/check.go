@@ -21,7 +21,7 @@ type Checked struct {
 	Blocks int
 
 	// Damaged lists the messages of a segment that no other file holds intact. Damage in
-	// a journal is shared by its recordings, so Backend.CheckShared reports it.
+	// a journal is shared by its recordings, so View.JournalFaults reports it.
 	Damaged      []moldcast.Range
 	DamagedMarks uint64 // unsequenced packets
 }
@@ -62,15 +62,19 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 	if err != nil {
 		return c, err
 	}
-	for _, intact := range decoded.Ranges() {
-		s.markIntact(intact) // The file may have been restored.
-	}
-	for _, t := range s.Ranges {
-		for _, damaged := range decoded.Missing(t.Seqs()) {
-			s.markDamaged(damaged)
-			s.view.locked(func(h *holdings) { c.Damaged = append(c.Damaged, h.ledger.Held.Missing(damaged)...) })
+	s.view.archive.tables.Remove(s) // The file may have been restored.
+	s.view.locked(func(h *holdings) {
+		for _, intact := range decoded.Ranges() {
+			h.markIntact(s, intact)
 		}
-	}
+		for _, t := range s.Ranges {
+			for _, damaged := range decoded.Missing(t.Seqs()) {
+				h.markDamaged(s, damaged)
+				c.Damaged = append(c.Damaged, h.ledger.Held.Missing(damaged)...)
+			}
+		}
+	})
+	s.addFindings() // This file need not be checked again.
 	return c, nil
 }
 
@@ -83,7 +87,7 @@ func (s *storedSegment) hashAndDecode(ctx context.Context, m *background.Meter) 
 	}
 	hasFailed := func() bool { return c.Lost != nil && !disk.LostForGood(c.Lost) }
 	// A download must not run twice at once, and a job beside a capture stays on its thread.
-	if s.upload.Load() == nil && s.view.Workers() > 1 {
+	if s.file().Upload == nil && s.view.Workers() > 1 {
 		hashing.Go(hash)
 	} else {
 		hash()

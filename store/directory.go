@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"sync"
@@ -17,25 +18,20 @@ import (
 const fullRefreshEvery = 10 * time.Second
 
 // A directory is the Backend of an archive on a file system. Only it has journals.
-// This file has its Catalog.
 type directory struct {
 	disk     disk.Dir
 	archive  *Archive
 	journals journalSet
-	holds    history.LoggedHolds
 	free     atomic.Int64 // bytes on the disk at the last checkFree
 
 	identity identity.Keeper
 	channels disk.Locks
 	appendMu sync.Mutex // orders the goroutines that append to manifests and the audit log
 
-	inventoryMu sync.Mutex
-	inventory   history.Follower
-	deleted     sync.Map // its keys are the Refs of which only the inventory knows
-
-	refreshMu   sync.Mutex
-	refreshed   identity.Fingerprint // at the last refresh of all recordings
-	refreshedAt time.Time
+	audit     auditLog
+	deleted   sync.Map    // its keys are the Refs of which only the audit log knows
+	refreshed lastRefresh // of all recordings
+	catalogue catalogue
 }
 
 func newDirectory(a *Archive, root string) *directory {
@@ -43,6 +39,7 @@ func newDirectory(a *Archive, root string) *directory {
 	d.identity = identity.Keeper{Dir: d.disk, Renew: d.newIdentity}
 	d.journals.dir = d
 	d.journals.open = map[uint64]*openJournal{}
+	d.audit.holds.Store(new(history.Holds))
 	d.free.Store(math.MaxInt64)
 	return d
 }
@@ -56,106 +53,175 @@ func (d *directory) close() {
 	d.channels.Release()
 }
 
-func (d *directory) Has(r Ref) bool { return !d.disk.Missing(r.Dir()) }
+func (d *directory) has(r Ref) bool { return !d.disk.Missing(r.Dir()) }
 
-func (d *directory) Refs(s disk.Selection) ([]Ref, error) {
-	journals, err := d.journals.list()
+func (d *directory) List(s disk.Selection) ([]Ref, error) {
+	others, err := d.withoutDirectory()
 	if err != nil {
 		return nil, err
 	}
 	refs, err := d.disk.Recordings(s)
-	if err != nil {
-		return nil, err
-	}
-	// After a crash a journal may hold a recording whose directory was lost.
-	for _, j := range journals {
-		for _, r := range j.Header().Runs {
-			if s.Has(r.Ref) {
-				refs = append(refs, r.Ref)
-			}
-		}
-	}
-	for key := range d.deleted.Range {
-		if r := key.(Ref); s.Has(r) {
-			refs = append(refs, r)
-		}
-	}
-	return refs, nil
+	return append(refs, slices.DeleteFunc(others, func(r Ref) bool { return !s.Has(r) })...), err
 }
 
-func (d *directory) Load(v *View) error {
+// withoutDirectory lists the recordings that exist even if their directory does not.
+func (d *directory) withoutDirectory() ([]Ref, error) {
+	journals, err := d.journals.list()
+	refs := refsIn(journals) // A crash may have lost their directories.
+	for key := range d.deleted.Range {
+		refs = append(refs, key.(Ref))
+	}
+	return refs, err
+}
+
+func refsIn(journals []*openJournal) (refs []Ref) {
+	for _, j := range journals {
+		for _, r := range j.Header().Runs {
+			refs = append(refs, r.Ref)
+		}
+	}
+	return refs
+}
+
+func (d *directory) Load(views []*View, depth Depth) (Shared, error) {
+	var err error
+	if len(views) == 0 {
+		if depth >= Compared {
+			d.refreshed.Store(nil)
+		}
+		err = d.refresh(&d.refreshed, func() ([]Ref, error) { return d.List(disk.Selection{}) })
+	} else {
+		err = d.load(views)
+	}
+	switch {
+	case err != nil || depth == OwnFiles:
+		return Shared{}, err
+	case depth == WithHolds:
+		return Shared{}, d.audit.read(d.disk)
+	}
+	return d.compare(views, depth)
+}
+
+// load scans the journals of some recordings, and reads their manifests.
+func (d *directory) load(views []*View) error {
 	journals, err := d.journals.list()
 	if err != nil {
 		return err
 	}
 	for _, j := range journals {
-		if !j.Header().Holds(v.ref) {
+		if !slices.ContainsFunc(views, func(v *View) bool { return j.Header().Holds(v.ref) }) {
 			continue
 		}
 		if err := j.scan(); err != nil {
 			return err
 		}
 	}
-	return d.loadScanned(v)
+	var errs []error
+	for _, v := range views {
+		errs = append(errs, d.loadScanned(v))
+	}
+	return cmp.Or(errs...)
 }
 
 // loadScanned completes the update of a View after the journals were scanned.
 func (d *directory) loadScanned(v *View) error {
-	err := v.manifest.read()
+	err := v.readManifest()
+	v.recheck()
 	claimed := !v.Activity().Local && d.disk.Claimed(v.ref.Dir())
 	v.locked(func(h *holdings) { h.writtenElsewhere = claimed && h.recording == nil })
 	d.archive.addLoaded(v)
 	return err
 }
 
-func (d *directory) Refresh(full bool) error {
-	d.refreshMu.Lock()
-	defer d.refreshMu.Unlock()
-	now := identity.FingerprintOf(d.disk)
-	full = full || now != d.refreshed || time.Since(d.refreshedAt) >= fullRefreshEvery
+// lastRefresh is nil before the first full refresh.
+type lastRefresh = atomic.Pointer[refreshState]
 
+type refreshState struct {
+	fingerprint identity.Fingerprint
+	at          time.Time
+}
+
+// refresh updates the recordings in journals. If anything else may have changed since the last
+// time, it also updates those that list returns, and forgets the loaded ones that it lacks.
+func (d *directory) refresh(last *lastRefresh, list func() ([]Ref, error)) error {
+	now := refreshState{identity.FingerprintOf(d.disk), time.Now()}
+	before := cmp.Or(last.Load(), &refreshState{})
 	var refs []Ref
-	var err error
-	if full {
-		if err := identity.CheckFormat(d.disk); err != nil {
-			return err
-		}
-		refs, err = d.dropDeleted()
+	if now.fingerprint != before.fingerprint || now.at.Sub(before.at) >= fullRefreshEvery {
+		var err error
+		refs, err = d.dropDeleted(list)
 		if err != nil {
 			return err
 		}
+		defer last.Store(&now)
 	}
 	journals, err := d.journals.list()
-	if err != nil {
-		return err
-	}
 	for _, j := range journals {
 		_ = j.scan() // The journal keeps an error, and its recordings report it.
-		for _, r := range j.Header().Runs {
-			refs = append(refs, r.Ref)
-		}
 	}
-	for _, r := range refs {
+	for _, r := range append(refs, refsIn(journals)...) {
 		_ = d.loadScanned(d.archive.view(r)) // The error is in Info.Fault.
 	}
-	if full {
-		d.refreshed = now
-		d.refreshedAt = time.Now()
-	}
-	return nil
+	return err
 }
 
 // dropDeleted forgets the recordings that were deleted by hand, and lists the others.
-func (d *directory) dropDeleted() ([]Ref, error) {
+func (d *directory) dropDeleted(list func() ([]Ref, error)) ([]Ref, error) {
+	if err := identity.CheckFormat(d.disk); err != nil {
+		return nil, err
+	}
 	loaded := d.archive.Views()
-	refs, err := d.archive.Refs("")
+	refs, err := list()
 	if err != nil {
 		return nil, err
 	}
+	refs = sorted(refs)
 	for _, v := range loaded {
 		if _, found := slices.BinarySearchFunc(refs, v.ref, Ref.Compare); !found {
 			d.archive.dropView(v)
 		}
 	}
 	return refs, nil
+}
+
+func (d *directory) AuditLog() ([]AuditEntry, []Break, error) {
+	var c history.Chain
+	entries, err := history.Read[AuditEntry](d.disk, disk.AuditFile, &c)
+	return entries, c.BreaksOf(entries), err
+}
+
+func (d *directory) Statements() (disk.Reader, error) { return d.disk, nil }
+
+// Write appends to the audit log first, so that nothing changes without an entry.
+func (d *directory) Write(e *AuditEntry, v *View, line *history.Entry) error {
+	if e != nil {
+		if err := d.appendLine(disk.AuditFile, e); err != nil {
+			return err
+		}
+	}
+	if line == nil {
+		return nil
+	}
+	manifest := v.ref.File(disk.ManifestFile)
+	if d.disk.Missing(manifest) {
+		// A verification by root must not create files that the owner could not write.
+		if err := d.disk.CheckOwner(); err != nil {
+			return err
+		}
+		if err := d.disk.Mkdir(v.ref.Dir()); err != nil {
+			return err
+		}
+	}
+	line.Time = d.archive.opts.Clock().UTC()
+	if err := d.appendLine(manifest, line); err != nil {
+		return err
+	}
+	return v.readManifest()
+}
+
+// appendLine appends an entry to the audit log or to a manifest, durably.
+func (d *directory) appendLine(name string, entry any) error {
+	d.appendMu.Lock()
+	defer d.appendMu.Unlock()
+	return history.Append(d.disk, name, entry)
 }

@@ -9,8 +9,6 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-func (d *directory) BeginPrune(context.Context, bool) error { return nil }
-
 // Uploads reports whether the archive relies on uploaded copies. That is also so if
 // this process lacks the configuration of the one that uploads.
 func (a *Archive) Uploads() bool {
@@ -42,12 +40,12 @@ func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason stri
 // takes effect in the manifest. For a pruned segment, it finishes an interrupted removal.
 func (d *directory) Remove(_ context.Context, f File, e AuditEntry) error {
 	s := f.segment
-	if err := d.logRemoval(s, func() error { return d.Audit(e) }); err != nil {
+	if err := d.logRemoval(s, func() error { return d.Write(&e, nil, nil) }); err != nil {
 		return err
 	}
-	if !s.pruned.Load() {
-		line := history.Entry{Removed: &s.Info}
-		if err := d.logRemoval(s, func() error { return s.view.manifest.append(line) }); err != nil {
+	if f.Current().State != Pruned {
+		line := history.Entry{Removed: s.Info}
+		if err := d.logRemoval(s, func() error { return s.view.appendLine(line) }); err != nil {
 			return err
 		}
 	}

@@ -4,11 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/inventory"
 	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
@@ -41,18 +44,53 @@ type File struct {
 	// only that copy.
 	Spare bool
 
-	Unlisted bool // the manifest lacks it
+	// These come from the comparison with the audit log.
+	Standing inventory.State
+	Unlisted bool   // its description is lost
+	Hash     string // the SHA-256 that it should have, or "" if that is unknown
 
 	Loaded time.Time       // monotonic; the segment is at least this old
 	Upload *history.Upload // nil unless it was uploaded
 
 	// Info is shared, and must not be changed. A part of a journal has only the number,
 	// its magic, the totals, the notes and the size.
-	segment.Info
+	*segment.Info
 
 	run     *run
 	segment *storedSegment
 }
+
+// FileOf describes a segment that a Backend has found. The upload may be nil.
+func FileOf(s inventory.Segment, upload *history.Upload) File {
+	f := File{Name: s.File, Info: s.Info, Upload: upload, Standing: s.State, Unlisted: s.IsUnlisted, Hash: s.Hash}
+	switch {
+	case s.State == inventory.Pruned:
+		f.State = Pruned
+	case upload == nil:
+		f.State = Local
+	case upload.Moved:
+		f.State = Moved
+	default:
+		f.State = Uploaded
+	}
+	return f
+}
+
+func (f File) id() fileID { return fileID{f.Rank, f.Number} }
+
+// preferredTo chooses between two copies of a message. A recorded segment wins. Then the lowest
+// rank wins, so that the times come from one clock, and then the later segment, which holds a repair.
+func (f File) preferredTo(o File) bool {
+	if f.isRecorded() != o.isRecorded() {
+		return f.isRecorded()
+	}
+	if f.Rank != o.Rank {
+		return f.Rank < o.Rank
+	}
+	return f.Number > o.Number
+}
+
+func (f File) isRecorded() bool { return f.Standing != inventory.Unrecorded && f.Hash != "" }
 
 // Current returns the file in the state that its View knows now.
 func (f File) Current() File {
@@ -100,13 +138,11 @@ func (v *View) Files() iter.Seq[File] {
 }
 
 // Segments lists all segments by rank and number, including the pruned ones.
-func (v *View) Segments() []File {
-	var files []File
-	for _, s := range v.manifest.allSegments() {
-		files = append(files, s.file())
-	}
-	return files
-}
+func (v *View) Segments() []File { return slices.Clone(v.Sealed().Files) }
+
+// SnapshotLines returns the last line of each snapshot, for package snapshot. The line
+// of a removed snapshot is nil. The caller must not change the map.
+func (v *View) SnapshotLines() map[moldcast.Seq]*history.Snapshot { return v.Sealed().Snapshots }
 
 // AddCounts adds the counts of each second, line and gap of a file to sum. It reads the
 // seal of a segment. After an error, sum lacks some or all of them.

@@ -1,32 +1,50 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/index"
 )
 
 // Find resolves CHANNEL/SESSION or SESSION. Both may end in @TAKE; the default
 // is take 1. Errors wrap ErrNotFound or ErrAmbiguous and list the candidates.
 func (a *Archive) Find(name string) (Ref, error) {
-	refs, err := a.Refs("")
-	if err != nil {
+	found, err := a.matching(name)
+	switch {
+	case err != nil:
 		return Ref{}, err
+	case len(found) == 0:
+		return Ref{}, a.notFound(name)
+	case len(found) > 1:
+		return Ref{}, Ambiguous(name, found)
 	}
-	found := disk.Matching(refs, name)
-	if len(found) == 0 && a.TakeInventory() == nil { // The recording may have been deleted.
-		refs, _ = a.Refs("") // It has just succeeded.
-		found = disk.Matching(refs, name)
+	return found[0], nil
+}
+
+// matching returns the recordings that a name may mean. It lists no directory of a channel.
+func (a *Archive) matching(name string) ([]Ref, error) {
+	channel, session := splitName(name)
+	r, isValid := disk.ParseSession(cmp.Or(channel, "any"), session)
+	if !isValid {
+		return nil, nil
 	}
-	switch len(found) {
-	case 0:
-		return Ref{}, fmt.Errorf("%w: %s; the archive has %s", ErrNotFound, name, disk.SomeOf(disk.SimilarFirst(refs, name)))
-	case 1:
-		return found[0], nil
+	s := disk.Selection{Channel: channel, Session: &r.Session, Take: r.Take}
+	found, err := a.selected(s)
+	if err != nil || len(found) > 0 {
+		return found, err
 	}
-	return Ref{}, Ambiguous(name, found)
+	// The recording may have been deleted. After an error, it is not found.
+	_, _ = a.loadFound(func(x *index.Index) []Ref { return x.Named(r.Session) })
+	return a.selected(s)
+}
+
+func (a *Archive) notFound(name string) error {
+	refs, _ := a.Refs("") // They are only a hint.
+	return fmt.Errorf("%w: %s; the archive has %s", ErrNotFound, name, disk.SomeOf(disk.SimilarFirst(refs, name)))
 }
 
 // Takes lists the recordings of a session on a channel, oldest first.
@@ -41,9 +59,21 @@ func (a *Archive) Refs(channel string) ([]Ref, error) {
 }
 
 func (a *Archive) selected(s disk.Selection) ([]Ref, error) {
-	refs, err := a.backend.Refs(s)
+	refs, err := a.backend.List(s)
+	return sorted(refs), err
+}
+
+// sorted sorts a list, and removes its repetitions.
+func sorted(refs []Ref) []Ref {
 	slices.SortFunc(refs, Ref.Compare)
-	return slices.Compact(refs), err
+	return slices.Compact(refs)
+}
+
+func refsOf(views []*View) (refs []Ref) {
+	for _, v := range views {
+		refs = append(refs, v.ref)
+	}
+	return refs
 }
 
 // Ambiguous returns an error that wraps ErrAmbiguous, and lists what a name may mean.

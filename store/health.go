@@ -158,7 +158,7 @@ func (w *writer) watch(root *disk.Anchor) {
 			return
 		}
 		for _, r := range w.recordings() {
-			_ = r.view.manifest.read() // It may have a new floor. An error is in Info.Fault.
+			_ = r.view.readManifest() // It may have a new floor. An error is in Info.Fault.
 		}
 	})
 }

@@ -2,10 +2,13 @@ package store
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
 // Protection says why nothing of a recording may be removed.
@@ -21,16 +24,25 @@ type Protection struct {
 
 	// Damaged is set if the manifest is damaged. A damaged line may have been a hold.
 	Damaged error
+
+	// LostEntries is set if the audit log may have lost entries about the recording, such as a
+	// hold. Only Archive.TakeInventory finds that out.
+	LostEntries *Fault
 }
 
 // Protection returns what the last refresh has found. Only within Change is it certain.
 func (v *View) Protection() Protection {
-	v.mu.Lock()
-	p := Protection{Hold: v.holdings.hold, Borrowed: v.holdings.holdIsBorrowed, Damaged: v.holdings.manifestErr}
-	v.mu.Unlock()
+	s := v.Sealed()
+	p := Protection{Hold: s.Hold, Borrowed: s.HoldIsBorrowed, Damaged: s.Err}
+	if s.IsReplaced {
+		p.Damaged = errors.New("the recording has changed meanwhile; repeat the command")
+	}
+	if i := slices.IndexFunc(s.Differences, inventory.ShowsLostEntries); i >= 0 {
+		p.LostEntries = &s.Differences[i]
+	}
 	// A hold counts if the manifest or the audit log has it, so one lost line releases nothing.
 	if d := v.archive.local; d != nil {
-		logged := d.holds.All()[v.name]
+		logged := (*d.audit.holds.Load())[v.name]
 		p.Unlogged = p.Hold != nil && logged == nil
 		p.Hold = cmp.Or(p.Hold, logged)
 	}
@@ -66,6 +78,14 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 		case e.Event == history.AuditRelease && p.Hold == nil:
 			return fmt.Errorf("%v: %w", r, ErrNotOnHold)
 		}
-		return a.backend.SetHold(v, a.stamped(e))
+		e = a.stamped(e)
+		line := history.Entry{Released: true}
+		if e.Event == history.AuditHold {
+			line = history.Entry{Hold: &Hold{Reason: e.Reason, By: e.By, Time: e.Time}}
+		}
+		if err := a.backend.Write(&e, v, &line); err != nil {
+			return err
+		}
+		return a.load([]*View{v}, WithHolds)
 	})
 }

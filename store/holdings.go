@@ -12,28 +12,44 @@ import (
 // holdings are what a View knows of its recording. They do no I/O and take no lock.
 // The mutex of the View guards them.
 type holdings struct {
-	ledger ledger.Ledger
-	tail   journal.Tail
-	files
-	places           ledger.Places[*storedSegment]
+	*Sealed
+	runs             []*run // that are not sealed; the slice is replaced and never changed
+	ledger           ledger.Ledger
+	tail             journal.Tail
 	recording        *Recording // nil unless this Archive writes it
 	writtenElsewhere bool
-	hold             *Hold // according to the manifest, or to the Loader
-	holdIsBorrowed   bool
-	manifestErr      error
 	prunedMarks      record.MarkTotals
-
-	differences []Fault      // from the inventory, when it was last taken
-	lostTimes   ledger.Times // likewise; see history.Differences
-	found       []Fault      // by reading; see View.SetFindings
-	isPending   bool         // see Loader.SetPending
+	found            []Fault // see findings.go
 }
 
-// files are the places where a recording is stored. The slices are replaced and
-// never changed.
+// files are the places where a recording is stored at one moment.
 type files struct {
 	segments []*storedSegment // in the order of their IDs, without pruned ones
-	runs     []*run           // that are not sealed
+	runs     []*run
+}
+
+// adopt replaces the Sealed value, and enters its changes in the ledger.
+func (h *holdings) adopt(next *Sealed, changes segmentChanges) {
+	hasNewFindings := !slices.Equal(next.Found, h.Found)
+	h.Sealed = next
+	if next.Facts != nil {
+		h.ledger.Facts = *next.Facts
+	}
+	for _, s := range changes.replaced {
+		h.recount(s.Bounds.Seqs())
+	}
+	for _, s := range changes.added {
+		h.enterSegment(s)
+	}
+	for _, s := range changes.pruned {
+		h.pruneSegment(s)
+	}
+	for _, s := range changes.missing {
+		h.markDamaged(s, s.Bounds.Seqs())
+	}
+	if hasNewFindings {
+		h.setFindings(next.Found, next.FoundAt)
+	}
 }
 
 // detach ends the use of a run.
@@ -52,7 +68,11 @@ func (h *holdings) enterSegment(s *storedSegment) {
 		}
 	}
 	h.ledger.AddSealed(s.Ranges)
-	h.ledger.AddNotes(s.Notes)
+	notes := s.Notes
+	if s.rank > 0 {
+		notes.Facts = nil // Each node has its own revisions, so Sealed.Facts has joined them.
+	}
+	h.ledger.AddNotes(notes)
 	for _, hole := range s.Holes {
 		if hole.Reason == moldcast.Damaged {
 			h.loseCopy(hole.Seqs())
@@ -79,12 +99,12 @@ func (h *holdings) recount(r moldcast.Range) {
 	held := &h.ledger.Held
 	held.Remove(r)
 	for _, p := range h.places.Near(r) {
-		for part := range ledger.Parts(&p.File.damaged, p.Seqs().Intersect(r), false) {
+		for part := range p.File.damaged.Parts(p.Seqs().Intersect(r), false) {
 			held.Add(part)
 		}
 	}
 	for _, run := range h.runs {
-		for part := range ledger.Parts(&run.held, r, true) {
+		for part := range run.held.Parts(r, true) {
 			held.Add(part)
 		}
 	}
@@ -95,7 +115,7 @@ func (h *holdings) loseCopy(r moldcast.Range) {
 	l := &h.ledger
 	l.AddDamaged(r)
 	h.recount(r)
-	for part := range ledger.Parts(&l.Held, r, false) {
+	for part := range l.Held.Parts(r, false) {
 		l.Synced.Remove(part)
 	}
 }
@@ -104,10 +124,34 @@ func (h *holdings) loseCopy(r moldcast.Range) {
 func (h *holdings) pruneCopy(r moldcast.Range) {
 	l := &h.ledger
 	h.recount(r)
-	for part := range ledger.Parts(&l.Held, r, false) {
+	for part := range l.Held.Parts(r, false) {
 		l.Pruned.Add(part)
 		l.Damaged.Remove(part)
 		l.AddSynced(part)
+	}
+}
+
+// markDamaged stops the use of a segment within a range. It returns the messages that thereby become holes.
+func (h *holdings) markDamaged(s *storedSegment, within moldcast.Range) (lost []moldcast.Range) {
+	for _, p := range h.places.Near(within) {
+		if p.File != s {
+			continue
+		}
+		for part := range s.damaged.Parts(p.Seqs().Intersect(within), false) {
+			s.damaged.Add(part)
+			h.loseCopy(part)
+			lost = append(lost, h.ledger.Held.Missing(part)...)
+		}
+	}
+	return lost
+}
+
+// markIntact resumes the use of a segment within a range.
+func (h *holdings) markIntact(s *storedSegment, within moldcast.Range) {
+	for part := range s.damaged.Parts(within, true) {
+		s.damaged.Remove(part)
+		h.recount(part)
+		h.ledger.AddSynced(part)
 	}
 }
 
@@ -127,7 +171,7 @@ func (h *holdings) locate(q moldcast.Seq) (at location, ok bool) {
 	}
 	for _, p := range h.places.Near(moldcast.Range{First: q, Next: q + 1}) {
 		hasIntactCopy := q < p.Next && !p.File.damaged.Contains(q)
-		if hasIntactCopy && (at.segment == nil || p.File.preferredTo(at.segment)) {
+		if hasIntactCopy && (at.segment == nil || h.file(p.File.id()).preferredTo(h.file(at.segment.id()))) {
 			at = location{segment: p.File, within: p.TimedRange}
 		}
 	}

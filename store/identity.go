@@ -4,6 +4,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
+	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
 // Identity identifies an archive in acknowledgements to a publisher.
@@ -37,11 +38,10 @@ func (d *directory) newIdentity() (identity.Identity, error) {
 	for _, v := range a.Views() {
 		id.LastJournal = max(id.LastJournal, v.lastSegment.Load())
 	}
-	var log history.Follower
-	if err := log.Continue(d.disk); err != nil {
+	err := d.audit.with(d.disk, func(log *inventory.Log, _ []Break) { id.LastJournal = max(id.LastJournal, log.LastJournal()) })
+	if err != nil {
 		return id, err
 	}
-	id.LastJournal = max(id.LastJournal, log.LastJournal())
 	entry := AuditEntry{Event: history.AuditCreated}
 	if id.LastJournal > 0 || len(a.Views()) > 0 {
 		const reason = "the file was damaged or missing; it was replaced, and the archive has a new ID"

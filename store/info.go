@@ -45,11 +45,11 @@ func (v *View) Info() Info {
 			i.Awaited += hole.Range.Len()
 		}
 	}
-	i.Faults = verdict.Union(h.differences, h.found)
+	i.Faults = verdict.Union(h.Differences, h.found)
 	i.Fault = h.firstFault(&i)
 	i.Verdict = verdict.Of(verdict.Evidence{
 		HasStart: l.Origin() == 1, HasEnd: i.HasEnd, Numbered: !i.IsRaw(),
-		Pruned: i.PrunedMessages > 0, Pending: i.Awaited > 0 || i.Unsynced || h.isPending,
+		Pruned: i.PrunedMessages > 0, Pending: i.Awaited > 0 || i.Unsynced || h.IsPending,
 		Missing: i.Missing - i.Awaited + i.UnsequencedLost, Damaged: i.Fault != "", Doubts: i.Doubts,
 	})
 	return i
@@ -68,8 +68,8 @@ func (h *holdings) firstFault(i *Info) string {
 		}
 	}
 	switch {
-	case h.manifestErr != nil:
-		return h.manifestErr.Error()
+	case h.Err != nil:
+		return h.Err.Error()
 	case len(i.Faults) > 0:
 		return i.Faults[0].String()
 	case i.Unsynced && !h.isWritten():
@@ -107,7 +107,7 @@ func (h *holdings) sumFiles(i *Info) {
 		add(&r.totals, r.size, r.notes.LostMarks, r.damagedMarks)
 	}
 	for _, s := range h.segments {
-		if s.spare {
+		if h.file(s.id()).Spare {
 			add(&record.Totals{Bounds: s.Bounds}, s.Size, 0, 0)
 		} else {
 			add(&s.Totals, s.Size, s.LostMarks, s.damagedMarks)
@@ -124,6 +124,6 @@ func (h *holdings) sumFiles(i *Info) {
 	all := h.ledger.LossTimes(marks.Announced)
 	all.Add(bounds.From, bounds.To)
 	all.Include(marks.UnsequencedTimes)
-	all.Include(h.lostTimes)
+	all.Include(h.LostTimes)
 	i.Earliest, i.Latest = all.From.TimeOrNil(), all.To.TimeOrNil()
 }

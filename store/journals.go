@@ -135,7 +135,7 @@ func (j *openJournal) retire() {
 	j.scanMu.Lock()
 	defer j.scanMu.Unlock()
 	for _, r := range j.runs {
-		if r.view.manifest.read() != nil {
+		if r.view.readManifest() != nil {
 			return // The open file still serves its messages.
 		}
 		r.abandon()

@@ -124,8 +124,8 @@ func (c *MarkCursor) open() error {
 		c.rank = id.rank
 		c.since = c.latest
 	}
-	s := c.view.manifest.segment(id)
-	if s == nil || s.pruned.Load() {
+	s := c.view.segment(id)
+	if s == nil || s.isPruned() {
 		return io.EOF
 	}
 	t, err := s.table()
@@ -136,11 +136,11 @@ func (c *MarkCursor) open() error {
 	return nil
 }
 
-// noteDamage stores that a file which was read to its end has lost unsequenced packets.
+// noteDamage notes that a file which was read to its end has lost unsequenced packets.
 func (c *MarkCursor) noteDamage() {
-	s := c.view.manifest.segment(c.current())
+	s := c.view.segment(c.current())
 	if s != nil && c.file != nil && c.file.File != nil && c.file.Unsequenced > 0 {
-		c.view.addFindings(DamagedMarks(s.file(), c.file.Unsequenced))
+		s.addFindings(DamagedMarks(s.file(), c.file.Unsequenced))
 	}
 }
 

@@ -93,7 +93,7 @@ func (v *View) pieces(q moldcast.Seq, reader *segment.Reader) ([]moldcast.Piece,
 func (v *View) lookUp(q moldcast.Seq) (location, []moldcast.Piece, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if err := v.holdings.manifestErr; errors.Is(err, compat.ErrNewer) {
+	if err := v.holdings.Err; errors.Is(err, compat.ErrNewer) {
 		return location{}, nil, err // An unread line may put the messages in doubt.
 	}
 	if !v.holdings.ledger.Held.Contains(q) {

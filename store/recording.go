@@ -76,7 +76,7 @@ func (a *Archive) Record(ref Ref) (*Recording, error) {
 	if !ref.Valid() {
 		return nil, fmt.Errorf("%q is not a valid name of a recording", ref)
 	}
-	if v := a.view(ref); v.lastSegment.Load() > 0 && !a.local.Has(ref) {
+	if v := a.view(ref); v.lastSegment.Load() > 0 && !a.local.has(ref) {
 		a.dropView(v)
 	}
 	lock, err := a.local.disk.Claim(ref.Dir())

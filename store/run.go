@@ -8,6 +8,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
@@ -46,8 +47,8 @@ func attach(v *View, j *openJournal) *run {
 // attachScanned is attach for a run that may have been sealed already.
 func attachScanned(v *View, j *openJournal) *run {
 	r := attach(v, j)
-	_ = v.manifest.read() // The next load reports an error.
-	if s := v.manifest.segment(r.id()); s != nil && s.replaces(r) {
+	_ = v.readManifest() // The next load reports an error.
+	if s := v.segment(r.id()); s != nil && s.replaces(r) {
 		v.locked(func(h *holdings) { h.detach(r) })
 	}
 	return r
@@ -102,7 +103,7 @@ func (r *run) Enter(at int64, rec record.Record) {
 }
 
 func (r *run) addPackets(h *holdings, rec record.Record) {
-	for again := range ledger.Parts(&r.held, rec.Seqs(), true) {
+	for again := range r.held.Parts(rec.Seqs(), true) {
 		r.index.Remove(again) // The writer found the first copy damaged.
 	}
 	r.held.Add(rec.Seqs())
@@ -249,7 +250,7 @@ func (r *run) isNewest(h *holdings) bool {
 
 // file describes the run as it is now.
 func (r *run) file() File {
-	f := File{View: r.view, Name: r.journal.Name(), State: InJournal, run: r}
+	f := File{View: r.view, Name: r.journal.Name(), State: InJournal, Info: new(segment.Info), run: r}
 	f.Label = f.Name
 	f.Number = r.journal.Number
 	f.Journal = r.journal.Magic

@@ -75,10 +75,10 @@ func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure er
 func (r *run) seal(ctx context.Context, m *background.Meter) error {
 	v, dir := r.view, r.journal.dir.disk
 	name := v.ref.File(disk.SegmentName(r.journal.Number))
-	if err := v.manifest.read(); err != nil {
+	if err := v.readManifest(); err != nil {
 		return err
 	}
-	if s := v.manifest.segment(r.id()); s != nil {
+	if s := v.segment(r.id()); s != nil {
 		return r.checkSealed(ctx, s)
 	}
 	temp := name + disk.TempSuffix
@@ -99,7 +99,7 @@ func (r *run) seal(ctx context.Context, m *background.Meter) error {
 	if err := dir.Publish(temp, name); err != nil {
 		return err
 	}
-	if err := v.manifest.append(history.Entry{Sealed: &s}); err != nil {
+	if err := v.appendLine(history.Entry{Sealed: &s}); err != nil {
 		return err
 	}
 	level := slog.LevelInfo
@@ -121,7 +121,7 @@ func (r *run) checkSealed(ctx context.Context, s *storedSegment) error {
 	if err != nil && !disk.LostForGood(err) {
 		return err
 	}
-	if sum != s.SHA256 && !s.pruned.Load() {
+	if sum != s.SHA256 && !s.isPruned() {
 		return fmt.Errorf("%s is damaged, and the journal still has its messages; move the journal into an empty archive and repair from there", s.name)
 	}
 	// An earlier process may have written this line of the manifest and stopped before it synced.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/store/internal/background"
+	"github.com/moldtape/moldtape/store/internal/index"
+	"golang.org/x/time/rate"
 )
 
 const (
@@ -14,6 +16,8 @@ const (
 	// it waits twice as long each time, up to maxSealDelay.
 	sealEvery    = time.Second
 	maxSealDelay = time.Minute
+
+	indexEvery = time.Minute
 
 	// maxUnsealed bounds the finished journals of a batch job. An import writes
 	// faster than it seals, and would otherwise fill the disk with journals.
@@ -23,13 +27,14 @@ const (
 // The sealer turns finished journals into segments, one journal at a time.
 type sealer struct {
 	*background.Worker
-	archive *Archive
-	sealed  chan struct{} // makes throttle look again
-	trouble background.Trouble
+	archive  *Archive
+	sealed   chan struct{} // makes throttle look again
+	trouble  background.Trouble
+	indexing rate.Sometimes
 }
 
 func newSealer(a *Archive) *sealer {
-	return &sealer{Worker: background.NewWorker(), archive: a, sealed: make(chan struct{}, 1)}
+	return &sealer{Worker: background.NewWorker(), archive: a, sealed: make(chan struct{}, 1), indexing: rate.Sometimes{Interval: indexEvery}}
 }
 
 // pass seals what is finished, and answers one call of Seal.
@@ -38,6 +43,8 @@ func (s *sealer) pass(answer func(error) bool) (failed bool) {
 	if answer(failure) {
 		failure = nil
 	}
+	// Users who may only read cannot store the index. After an error, they are only slower.
+	s.indexing.Do(func() { _, _ = index.Open(s.archive.local.disk) })
 	err := cmp.Or(failure, unreadable)
 	writerReportsIt := errors.Is(err, ErrNotArchive)
 	if err == nil || writerReportsIt || s.archive.closed.Load() {

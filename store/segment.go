@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"io/fs"
-	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
-	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/segment"
@@ -27,69 +25,33 @@ func (id fileID) compare(o fileID) int {
 	return cmp.Or(cmp.Compare(id.rank, o.rank), cmp.Compare(id.number, o.number))
 }
 
-// storedSegment is a sealed segment of a loaded recording. File explains its fields.
+// storedSegment is the file of a segment. It stays the same while the Sealed values of its View
+// change, so it is the key of the caches, and knows which of its messages are damaged.
 type storedSegment struct {
-	segment.Info
-	view        *View
-	rank        int
-	name, label string
-	spare       bool
-	loaded      time.Time
-	unlisted    bool        // the manifest lacks it
-	removed     atomic.Bool // the manifest says that it was pruned
-	unrecorded  atomic.Bool // the audit log lacks it
-	pruned      atomic.Bool
-	upload      atomic.Pointer[history.Upload]
+	*segment.Info
+	view   *View
+	rank   int
+	name   string
+	loaded time.Time
 
 	// The mutex of the View guards the rest.
 	damaged      moldcast.Set
-	damagedMarks uint64 // the part of Marks.Unsequenced that cannot be read
+	damagedMarks uint64         // the part of Marks.Unsequenced that cannot be read
+	damagedAt    moldcast.Stamp // a file that was placed at or after this time may be another one
 }
 
 func (s *storedSegment) id() fileID { return fileID{s.rank, s.Number} }
 
-func compareSegments(a, b *storedSegment) int { return a.id().compare(b.id()) }
+// segment returns a segment, even a pruned one, or nil.
+func (v *View) segment(id fileID) *storedSegment { return v.Sealed().file(id).segment }
 
-// preferredTo chooses between two copies of a message. A recorded segment wins. Then the lowest
-// rank wins, so that the times come from one clock, and then the later segment, which holds a repair.
-func (s *storedSegment) preferredTo(o *storedSegment) bool {
-	if isForeign := o.unrecorded.Load(); isForeign != s.unrecorded.Load() {
-		return isForeign
-	}
-	if s.rank != o.rank {
-		return s.rank < o.rank
-	}
-	return s.Number > o.Number
-}
+// file describes the segment as it is now.
+func (s *storedSegment) file() File { return s.view.Sealed().file(s.id()) }
+
+func (s *storedSegment) isPruned() bool { return s.file().State == Pruned }
 
 func (s *storedSegment) replaces(r *run) bool {
 	return s.id() == r.id() && s.Journal == r.journal.Magic
-}
-
-func (s *storedSegment) setUpload(u *history.Upload) {
-	old := s.upload.Swap(u)
-	if old != nil && !old.Moved && u.Moved {
-		s.view.archive.tables.Remove(s) // An open file would keep its disk space.
-	}
-}
-
-// file describes the segment as it is now.
-func (s *storedSegment) file() File {
-	f := File{
-		View: s.view, Name: s.name, Label: s.label, Rank: s.rank, Spare: s.spare, Unlisted: s.unlisted,
-		Loaded: s.loaded, Upload: s.upload.Load(), Info: s.Info, segment: s,
-	}
-	switch {
-	case s.pruned.Load():
-		f.State = Pruned
-	case f.Upload == nil:
-		f.State = Local
-	case f.Upload.Moved:
-		f.State = Moved
-	default:
-		f.State = Uploaded
-	}
-	return f
 }
 
 // open opens the local file of a segment, or else its uploaded copy.
@@ -100,22 +62,18 @@ func (s *storedSegment) open() (vfs.File, error) {
 		if !disk.NotExist(err) {
 			return f, err
 		}
-		if s.upload.Load() == nil {
-			_ = s.view.manifest.read() // Another process may have moved it. An error is in Info.Fault.
-		}
-		if s.upload.Load() == nil {
-			return nil, err
-		}
+		_ = s.view.readManifest() // Another process may have moved it. An error is in Info.Fault.
 	}
-	if s.pruned.Load() {
+	f := s.file()
+	if f.Upload == nil || f.State == Pruned {
 		return nil, fmt.Errorf("%s: %w", s.name, fs.ErrNotExist)
 	}
-	return a.opts.Remote.Open(*s.upload.Load())
+	return a.opts.Remote.Open(*f.Upload)
 }
 
 // forget removes the uploaded copy from all caches.
 func (s *storedSegment) forget() {
-	if u := s.upload.Load(); u != nil {
+	if u := s.file().Upload; u != nil {
 		s.view.archive.opts.Remote.Forget(*u)
 	}
 }
@@ -134,7 +92,7 @@ func (s *storedSegment) table() (*segment.Table, error) {
 		t.Close()
 		t = other
 	}
-	if s.pruned.Load() || a.closed.Load() {
+	if s.isPruned() || a.closed.Load() {
 		a.tables.Remove(s)
 	}
 	return t, nil
@@ -146,11 +104,11 @@ func (s *storedSegment) explain(err error) error {
 	if err == nil {
 		return nil
 	}
-	if disk.NotExist(err) && s.view.manifest.read() == nil {
+	if disk.NotExist(err) && s.view.readManifest() == nil {
 		if err := s.noteRemotePrune(); err != nil {
 			return err
 		}
-		if s.pruned.Load() {
+		if s.isPruned() {
 			return ErrStale
 		}
 	}
@@ -162,13 +120,13 @@ func (s *storedSegment) explain(err error) error {
 
 // noteRemotePrune finds out whether the missing copy of a segment was pruned.
 func (s *storedSegment) noteRemotePrune() error {
-	u := s.upload.Load()
-	if u == nil || s.pruned.Load() {
+	f := s.file()
+	if f.Upload == nil || f.State == Pruned {
 		return nil
 	}
-	pruned, err := s.view.archive.opts.Remote.Pruned(*u)
+	pruned, err := s.view.archive.opts.Remote.Pruned(*f.Upload)
 	if pruned {
-		s.view.manifest.setPruned(s)
+		f.NotePruned()
 	}
 	return err
 }
@@ -194,14 +152,14 @@ func (s *storedSegment) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast
 		return pieces, nil
 	}
 	s.forget() // The copy may be restored, and the cache would outlive this process.
+	var lost []moldcast.Range
+	s.view.locked(func(h *holdings) { lost = h.markDamaged(s, suspect) })
 	var faults []Fault
-	for _, lost := range s.markDamaged(suspect) {
-		s.view.logDamage(s.name, lost)
-		faults = append(faults, Unreadable(s.file(), lost, "they are damaged"))
+	for _, r := range lost {
+		s.view.logDamage(s.name, r)
+		faults = append(faults, Unreadable(s.file(), r, "they are damaged"))
 	}
-	if len(faults) > 0 && !disk.NotExist(err) { // Each process sees a missing file by itself.
-		s.view.addFindings(faults...)
-	}
+	s.addFindings(faults...)
 	return nil, nil
 }
 
@@ -220,40 +178,4 @@ func (s *storedSegment) readBlock(reader *segment.Reader, t *segment.Table, q mo
 		err = s.explain(err)
 	}
 	return pieces, e.Seqs(), err
-}
-
-// markDamaged stops the use of the segment within a range. It returns the
-// messages that thereby become holes.
-func (s *storedSegment) markDamaged(within moldcast.Range) (lost []moldcast.Range) {
-	s.view.locked(func(h *holdings) {
-		for _, p := range h.places.Near(within) {
-			if p.File != s {
-				continue
-			}
-			for part := range ledger.Parts(&s.damaged, p.Seqs().Intersect(within), false) {
-				s.damaged.Add(part)
-				h.loseCopy(part)
-				lost = append(lost, h.ledger.Held.Missing(part)...)
-			}
-		}
-	})
-	return lost
-}
-
-// markIntact resumes the use of the segment within a range.
-func (s *storedSegment) markIntact(within moldcast.Range) {
-	wasDamaged := false
-	s.view.locked(func(h *holdings) {
-		for part := range ledger.Parts(&s.damaged, within, true) {
-			wasDamaged = true
-			s.damaged.Remove(part)
-			if !s.pruned.Load() {
-				h.ledger.Held.Add(part)
-				h.ledger.AddSynced(part)
-			}
-		}
-	})
-	if wasDamaged {
-		s.view.archive.tables.Remove(s) // The open file may have been replaced.
-	}
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // A Scope says which recordings a day selects. Each scope includes those before it.
@@ -134,13 +136,13 @@ func (s *selector) byName(name string) error {
 // checkFirstTake refuses a name without a take if an unknown sender has begun the first of
 // several takes. The user probably means another one.
 func (s *selector) checkFirstTake(name string, ref Ref) error {
-	takes, err := s.archive.Takes(ref.Channel, ref.Session)
-	if err != nil || len(takes) < 2 {
-		return err
-	}
 	v, err := s.archive.View(ref)
 	if err != nil || !v.Activity().Sender.IsValid() {
 		return nil // The caller reports a recording that cannot be read.
+	}
+	takes, err := s.archive.Takes(ref.Channel, ref.Session)
+	if err != nil || len(takes) < 2 {
+		return err
 	}
 	return fmt.Errorf("%w: the first take of %s is from %v, which was no known sender; write %[2]s@1 for it, or name another take, such as %[4]v",
 		ErrAmbiguous, name, v.Activity().Sender, takes[len(takes)-1])
@@ -148,7 +150,7 @@ func (s *selector) checkFirstTake(name string, ref Ref) error {
 
 // byChannel selects the recording of a channel that has just one. It returns notFound if it has none.
 func (s *selector) byChannel(channel string, notFound error) error {
-	infos, err := s.archive.Sessions()
+	infos, err := s.archive.During(channel, 0, Forever)
 	if err != nil {
 		return err
 	}
@@ -172,8 +174,7 @@ func (s *selector) byChannel(channel string, notFound error) error {
 func isAside(i Info, channel string) bool { return i.Stranger || i.LineCopy && i.Channel != channel }
 
 func (s *selector) byTime(name string) error {
-	_, findErr := s.archive.Find(name)
-	isShadowed := findErr == nil || errors.Is(findErr, ErrAmbiguous)
+	shadowed, _ := s.archive.matching(name) // The next step reports an error.
 	channel, word := splitName(name)
 	infos, err := s.ofChannel(channel, word)
 	if err != nil {
@@ -188,17 +189,18 @@ func (s *selector) byTime(name string) error {
 	for _, info := range selected {
 		s.add(info.Ref())
 	}
-	if isShadowed {
+	if len(shadowed) > 0 {
 		s.result.Shadowed = append(s.result.Shadowed, name)
-		findErr = fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", ErrNotFound, name)
 	}
 	switch {
 	case len(selected) > 0:
 		return nil
+	case len(shadowed) > 0:
+		return fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", ErrNotFound, name)
 	case word == "yesterday":
-		return fmt.Errorf("%w, and none began before today", findErr)
+		return fmt.Errorf("%w, and none began before today", s.archive.notFound(name))
 	}
-	return findErr
+	return s.archive.notFound(name)
 }
 
 // A dated is a recording with its first and its last day. Both are empty if it has no times.
@@ -228,10 +230,44 @@ func only(infos []dated, keep func(dated) bool) []dated {
 	return slices.DeleteFunc(slices.Clone(infos), func(d dated) bool { return !keep(d) })
 }
 
-// ofChannel returns the recordings of a channel, or all for "". Their FirstTime and LastTime
-// are those that count for the word.
+// ofChannel returns at least the recordings of a channel that decide what a word means.
 func (s *selector) ofChannel(channel, word string) ([]dated, error) {
-	all, err := s.archive.Sessions()
+	switch {
+	case s.scope >= WholeDay: // A verdict or a hold must not depend on the index.
+		all, err := s.archive.Sessions()
+		return s.dated(all, channel, word), err
+	case word == "latest":
+		newest, err := s.archive.newest(channel, Forever)
+		return s.dated(newest, channel, word), err
+	}
+	date := word
+	if word == "yesterday" {
+		yesterday := dayIn(s.now.Location(), s.now.AddDate(0, 0, -1))
+		_, end := s.boundsOf(yesterday)
+		newest, err := s.archive.newest(channel, end)
+		if err != nil {
+			return nil, err
+		}
+		date = lastBeginning(mainOf(s.dated(newest, channel, word), channel), yesterday)
+	}
+	begin, end := s.boundsOf(date)
+	infos, err := s.archive.During(channel, begin, end)
+	if main := mainOf(s.dated(infos, channel, word), channel); len(main) > 0 && main[0].isIdle() {
+		infos, err = s.archive.newest(channel, Forever) // Heartbeats count only if there is nothing else.
+	}
+	return s.dated(infos, channel, word), err
+}
+
+// boundsOf returns the first and the last moment of a day.
+func (s *selector) boundsOf(date string) (begin, end moldcast.Stamp) {
+	day, _ := time.ParseInLocation(time.DateOnly, date, s.now.Location()) // Without a date, nothing is selected.
+	epoch := time.Unix(0, 0)
+	return moldcast.Stamp(day.Sub(epoch)), moldcast.Stamp(day.AddDate(0, 0, 1).Add(-1).Sub(epoch))
+}
+
+// dated returns the recordings of a channel, or all for "". Their FirstTime and LastTime
+// are those that count for the word.
+func (s *selector) dated(all []Info, channel, word string) []dated {
 	infos := make([]dated, len(all))
 	for i, info := range all {
 		d := dated{Info: info}
@@ -244,7 +280,7 @@ func (s *selector) ofChannel(channel, word string) ([]dated, error) {
 		}
 		infos[i] = d
 	}
-	return only(infos, func(d dated) bool { return channel == "" || d.In(channel) }), err
+	return only(infos, func(d dated) bool { return channel == "" || d.In(channel) })
 }
 
 // mainOf returns the recordings that decide what "latest" and "yesterday" mean. Unit 2 precedes unit 10.

@@ -17,7 +17,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
-	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
@@ -237,7 +236,7 @@ func TestCopiedRecordingContinues(t *testing.T) {
 	Must(vfs.Clone(source.MemFS, d.MemFS, "/a/recordings/itch", "/a/recordings/itch"))
 	AddSegment(b, Day1, 100, 200)
 	report := d.Verify()
-	Equal(t, "verify", []any{report.Messages, report.Faults}, "[208 [recordings/itch/DAY1@1/000001.sst: "+history.NotInLog+"]]")
+	Equal(t, "verify", []any{report.Messages, report.Faults}, "[208 [recordings/itch/DAY1@1/000001.sst: the audit log does not have this segment, so nothing shows that it was recorded here]]")
 }
 
 // A recording that was deleted by hand must not count as stored.

@@ -20,8 +20,7 @@ import (
 type View struct {
 	archive     *Archive
 	ref         Ref
-	name        string // of ref
-	manifest    *manifest
+	name        string        // of ref
 	lastSegment atomic.Uint64 // the highest number of a segment of rank 0
 	lastJournal atomic.Uint64 // the highest number of a journal with a run
 
@@ -32,9 +31,7 @@ type View struct {
 }
 
 func newView(a *Archive, r Ref) *View {
-	v := &View{archive: a, ref: r, name: r.String()}
-	v.manifest = newManifest(v)
-	return v
+	return &View{archive: a, ref: r, name: r.String(), holdings: holdings{Sealed: new(Sealed)}}
 }
 
 // locked runs fn with the mutex held. The parts of a recording, such as its runs and its
@@ -48,11 +45,11 @@ func (v *View) locked(fn func(*holdings)) {
 func (v *View) contents() files {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.holdings.files
+	return files{v.holdings.segments, v.holdings.runs}
 }
 
 // Refresh reads what other processes have added to the recording or removed.
-func (v *View) Refresh() error { return v.archive.backend.Load(v) }
+func (v *View) Refresh() error { return v.archive.load([]*View{v}, OwnFiles) }
 
 func (v *View) logDamage(file string, r moldcast.Range) {
 	v.archive.opts.Log.Error("stored messages are damaged; run `moldtape verify`, and then `moldtape repair`", "recording", v.ref, "file", file, "range", r)

@@ -219,7 +219,7 @@ func (im *importer) finish() (err error) {
 		refs = append(refs, r.Ref)
 	}
 	if err == nil && len(refs) > 0 {
-		err = im.archive.TakeInventory(refs...)
+		err = im.archive.Prepare(refs...)
 	}
 	closeErr := im.archive.Close()
 	im.report.addVerdicts(im.archive)

@@ -24,7 +24,7 @@ func (f *filler) verifySource(ctx context.Context) error {
 		return nil
 	}
 	if len(f.storedJoins())+len(f.needsOfFaults()) > 0 {
-		if _, err := verify.Run(ctx, archive.archive, []store.Ref{archive.view.Ref()}, nil); err != nil {
+		if _, err := verify.Inspect(ctx, archive.archive, []store.Ref{archive.view.Ref()}); err != nil {
 			return err
 		}
 	}

@@ -114,9 +114,6 @@ func (c *auditCopy) follow(ctx context.Context, prefix string, end int64) error 
 		}
 	}
 	if end != c.end {
-		if last.Size > maxSmallObject {
-			return fmt.Errorf("%s is too large for a piece of the audit log; restore it", c.bucket.URL(last.Key))
-		}
 		content, err := readLines(ctx, c.bucket, last)
 		if err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
 // auditLogs are the audit logs of all nodes, as the last listing has shown them.
@@ -19,33 +20,11 @@ type auditLogs struct {
 	nodes   map[string]*nodeLog
 	copies  []span             // those of the spans that are copies
 	entries []store.AuditEntry // in order of time
-	breaks  []store.Break
 	notes   []store.Fault
-	single  []readSpan      // see nodeLog
-	holds   history.Holds   // by the directory of a part
-	settled map[string]bool // the IDs of faults
-	pruned  map[string]bool // the keys of the segments that a prune of the bucket has logged
-}
-
-// A readSpan is a span with its content, which is nil if the object is too large.
-type readSpan struct {
-	span    span
-	content []byte
-}
-
-func (r readSpan) copyKey() string { return holdCopyKey(r.span.node, r.span.offset, len(r.content)) }
-
-// copySingleHolds writes the copies of holds that were deleted or never written.
-func (c *catalog) copySingleHolds(ctx context.Context) error {
-	c.mu.Lock()
-	pieces := c.logs.single
-	c.mu.Unlock()
-	for _, p := range pieces {
-		if err := c.bucket.Create(ctx, p.copyKey(), p.content); err != nil {
-			return err
-		}
-	}
-	return nil
+	holds   history.Holds          // by the directory of a part
+	held    map[store.Ref][]string // see heldByName
+	settled inventory.Settled      // by any node
+	pruned  map[string]bool        // the keys of the segments that a prune of the bucket has logged
 }
 
 // readAudit checks the audit log of each node, and applies the holds of all.
@@ -54,23 +33,26 @@ func (c *catalog) readAudit(l listing) error {
 	if slices.Equal(spans, c.logs.spans) {
 		return nil
 	}
-	nodes, err := c.readNodeLogs(l, spans)
-	if err != nil {
+	logs := auditLogs{spans: spans, nodes: map[string]*nodeLog{}, holds: history.Holds{}, settled: inventory.Settled{}, pruned: map[string]bool{}}
+	pieces := map[string][]span{}
+	for _, s := range spans {
+		if s.isCopy {
+			logs.copies = append(logs.copies, s)
+		} else {
+			pieces[s.node] = append(pieces[s.node], s)
+		}
+	}
+	if err := c.readNodeLogs(l, pieces, logs.nodes); err != nil {
 		return err
 	}
-	logs := auditLogs{spans: spans, nodes: nodes, holds: history.Holds{}, settled: map[string]bool{}, pruned: map[string]bool{}}
-	logs.copies = slices.DeleteFunc(slices.Clone(spans), func(s span) bool { return !s.isCopy })
 	entries := map[string][]store.AuditEntry{}
-	for _, log := range nodes {
-		maps.Copy(logs.settled, log.inventory.Settled)
-	}
-	for _, node := range slices.Sorted(maps.Keys(nodes)) {
-		log := nodes[node]
-		entries[node] = log.entries
+	for _, node := range slices.Sorted(maps.Keys(logs.nodes)) {
+		log := logs.nodes[node]
+		entries[node] = slices.Clip(log.entries)
 		logs.entries = append(logs.entries, log.entries...)
-		logs.breaks = append(logs.breaks, logs.breaksOf(log)...)
-		logs.notes = append(logs.notes, log.notes...)
-		logs.single = append(logs.single, log.single...)
+		for id, names := range log.Settled {
+			logs.settled[id] = append(logs.settled[id], names...)
+		}
 	}
 	for _, e := range logs.entries {
 		if e.Event == history.AuditPrune {
@@ -78,71 +60,74 @@ func (c *catalog) readAudit(l listing) error {
 		}
 	}
 	slices.SortStableFunc(logs.entries, func(a, b store.AuditEntry) int { return a.Time.Compare(b.Time) })
-	maps.Copy(logs.holds, c.logs.holds) // A piece that vanishes releases nothing.
+	if err := c.addCopiedHolds(&logs, entries); err != nil {
+		return err
+	}
 	applyHolds(logs.holds, entries)
+	logs.held = heldByName(logs.holds)
 	c.logs = logs
 	return nil
 }
 
-// readNodeLogs returns the log of each node. Of a log that has only grown, it reads the new pieces.
-func (c *catalog) readNodeLogs(l listing, spans []span) (map[string]*nodeLog, error) {
-	byNode := map[string][]span{}
-	for _, s := range spans {
-		byNode[s.node] = append(byNode[s.node], s)
-	}
-	nodes := map[string]*nodeLog{}
+// readNodeLogs adds the log of each node to logs. Of a log that has only grown, it reads the new pieces.
+func (c *catalog) readNodeLogs(l listing, pieces map[string][]span, logs map[string]*nodeLog) error {
 	bundled := map[string][]byte{}
 	var unread []span
-	for node, all := range byNode {
+	for node, all := range pieces {
 		log := c.logs.of(node)
-		added, ok := log.unread(all)
-		if !ok {
+		if !slices.Equal(log.pieces, all[:min(len(all), len(log.pieces))]) {
 			log = newNodeLog(node)
-			added = all
 		}
-		nodes[node] = log
-		unread = append(unread, added...)
-		if len(added) == len(all) && len(c.client.opts.Names) > 0 { // A check of the whole bucket reads each piece.
+		logs[node] = log
+		unread = append(unread, all[len(log.pieces):]...)
+		if len(log.pieces) == 0 && len(c.client.opts.Names) > 0 { // A check of the whole bucket reads each piece.
 			bundled[node] = c.readBundles(l, all)
 		}
 	}
-	pieces, copies, err := c.readSpans(unread, bundled)
+	contents, err := c.readSpans(unread, bundled)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	for node, log := range nodes {
-		if len(pieces[node])+len(copies[node]) > 0 {
-			log.extend(pieces[node], copies[node])
-			log.spans = byNode[node]
-		}
+	for i, piece := range unread {
+		log := logs[piece.node]
+		log.add(piece, contents[i])
 		if err := log.chain.Newer; err != nil {
-			return nil, fmt.Errorf("%s: %w", c.bucket.URL(node), err)
+			c.logs = auditLogs{} // The next listing must meet that line again.
+			return fmt.Errorf("%s: %w", c.bucket.URL(piece.node), err)
 		}
 	}
-	return nodes, nil
+	return nil
 }
 
-// readSpans returns the contents by node.
-func (c *catalog) readSpans(spans []span, bundled map[string][]byte) (pieces, copies map[string][]readSpan, err error) {
-	read := make([]readSpan, len(spans))
-	err = inParallel(len(spans), func(i int) (err error) {
-		read[i].span = spans[i]
-		read[i].content = spans[i].within(bundled[spans[i].node])
-		if read[i].content == nil && spans[i].object.Size <= maxSmallObject {
-			read[i].content, err = readLines(c.client.ctx, c.bucket, spans[i].object)
+func (c *catalog) readSpans(spans []span, bundled map[string][]byte) ([][]byte, error) {
+	contents := make([][]byte, len(spans))
+	return contents, inParallel(len(spans), func(i int) (err error) {
+		contents[i] = spans[i].within(bundled[spans[i].node])
+		if contents[i] == nil {
+			contents[i], err = readLines(c.client.ctx, c.bucket, spans[i].object)
 		}
 		return err
 	})
-	pieces = map[string][]readSpan{}
-	copies = map[string][]readSpan{}
-	for _, r := range read {
-		if r.span.isCopy {
-			copies[r.span.node] = append(copies[r.span.node], r)
-		} else {
-			pieces[r.span.node] = append(pieces[r.span.node], r)
+}
+
+// addCopiedHolds adds the holds that only a copy has to the entries of their node. They come
+// last, so only a release on the bucket ends them.
+func (c *catalog) addCopiedHolds(logs *auditLogs, entries map[string][]store.AuditEntry) error {
+	contents, err := c.readSpans(logs.copies, nil)
+	logged := map[string]bool{} // A line has the hash of the one before, so that identifies it.
+	for _, e := range logs.entries {
+		logged[e.Prev+string(e.Event)] = true
+	}
+	for i, s := range logs.copies {
+		for _, e := range holdsIn(contents[i]) {
+			if !logged[e.Prev+string(e.Event)] {
+				entries[s.node] = append(entries[s.node], e)
+				problem := fmt.Sprintf("only this copy has the hold of %s; a piece of the audit log is lost, or its upload is not finished", e.Session)
+				logs.notes = append(logs.notes, store.Fault{File: s.object.Key, Problem: problem})
+			}
 		}
 	}
-	return pieces, copies, err
+	return err
 }
 
 // of returns the log of a node, which is empty if the bucket has none.
@@ -153,22 +138,18 @@ func (l *auditLogs) of(node string) *nodeLog {
 	return newNodeLog(node)
 }
 
-// breaksOf returns the breaks of a log. Its node may have settled them, or a repair of the bucket.
-func (l *auditLogs) breaksOf(log *nodeLog) (breaks []store.Break) {
-	for _, b := range log.breaks {
-		b.Acknowledged = log.inventory.Settled[b.ID]
-		b.ID = log.idInBucket(b.ID)
-		b.Acknowledged = b.Acknowledged || l.settled[b.ID]
-		breaks = append(breaks, b)
-	}
-	return breaks
-}
-
-func (c *catalog) AuditLog() ([]store.AuditEntry, []store.Break, error) {
+func (c *catalog) AuditLog() (_ []store.AuditEntry, breaks []store.Break, _ error) {
 	err := c.refresh()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.logs.entries, c.logs.breaks, err
+	for _, node := range slices.Sorted(maps.Keys(c.logs.nodes)) {
+		log := c.logs.nodes[node]
+		for _, b := range log.breaks { // Its node may have settled it, or a repair of the bucket.
+			b.Acknowledged = log.Settled.Has(b.ID) || c.logs.settled.Has(log.idInBucket(b.ID))
+			breaks = append(breaks, b)
+		}
+	}
+	return c.logs.entries, breaks, err
 }
 
 // ownLog is the audit log of what this process does to a bucket. It has a node ID of its own.
@@ -179,8 +160,21 @@ type ownLog struct {
 	copy  auditCopy
 }
 
-// Audit uploads the entry even after an interruption.
-func (c *catalog) Audit(e store.AuditEntry) error {
+// Write stores findings and holds in their own way. A bucket has no other lines.
+func (c *catalog) Write(e *store.AuditEntry, v *store.View, line *history.Entry) error {
+	switch {
+	case line == nil:
+		return c.audit(*e)
+	case line.Found != nil:
+		return c.storeFindings(v, line.Found)
+	case line.Hold != nil || line.Released:
+		return c.setHold(v, *e)
+	}
+	return store.ErrInBucket
+}
+
+// audit uploads the entry even after an interruption.
+func (c *catalog) audit(e store.AuditEntry) error {
 	l := &c.own
 	l.mu.Lock()
 	defer l.mu.Unlock()

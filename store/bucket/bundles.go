@@ -44,10 +44,9 @@ func (c *auditCopy) createBundles(ctx context.Context, log io.ReaderAt, before i
 	}
 }
 
-// readBundles returns the beginning of the log that has these spans, as far as bundles have it.
+// readBundles returns the beginning of the log that has these pieces, as far as bundles have it.
 // It returns nil if they would save no request.
-func (c *catalog) readBundles(l listing, spans []span) (log []byte) {
-	pieces := slices.DeleteFunc(slices.Clone(spans), func(s span) bool { return s.isCopy })
+func (c *catalog) readBundles(l listing, pieces []span) (log []byte) {
 	var size int64
 	for _, p := range pieces {
 		size += p.object.Size

@@ -34,27 +34,22 @@ const (
 // A catalog is the store.Backend of a bucket. The seals take the place of manifests.
 type catalog struct {
 	archive *store.Archive
-	loader  store.Loader
 	client  *client
 	bucket  *s3.Bucket
 	only    string // the one node that is shown, or ""
 	own     ownLog
+	cleanUp sync.Once // see Keeps
 
-	// shown maps a weak.Pointer to a store.View to its shownView. A replaced View
-	// keeps its parts and gets new holds while a job still uses it.
-	shown sync.Map
-
-	mu       sync.Mutex // held during a refresh; it guards the rest
-	next     time.Time  // of the next listing
-	err      error      // of the last one
-	round    int
-	readable map[s3.Object]bool        // the archive.json of each node that checkFormats has accepted
-	seals    map[s3.Object]*sealObject // nil: it is damaged
-	sessions map[store.Ref][]*part     // as they are shown; the take is 0
-	logs     auditLogs
-	held     map[store.Ref][]string // the directories on hold; the take is 0
-	survey   *survey                // of the last listing
-	scope    scope                  // likewise
+	mu        sync.Mutex                // held during a refresh; it guards the rest
+	next      time.Time                 // of the next listing
+	err       error                     // of the last one
+	readable  map[s3.Object]bool        // the archive.json of each node that checkFormats has accepted
+	seals     map[s3.Object]*sealObject // nil: it is damaged
+	groupings map[store.Ref]grouping    // the take is 0
+	shown     map[*store.View]take
+	logs      auditLogs
+	survey    *survey // of the last listing
+	scope     scope   // likewise
 }
 
 // openCatalog opens s3://BUCKET/PREFIX, which may end with the ID of a node.
@@ -63,7 +58,7 @@ func openCatalog(url string, o Options) (_ *catalog, err error) {
 		return nil, err
 	}
 	o.URL = ""
-	c := &catalog{client: newClient(o), survey: &survey{}, readable: map[s3.Object]bool{}}
+	c := &catalog{client: newClient(o), survey: &survey{}, readable: map[s3.Object]bool{}, groupings: map[store.Ref]grouping{}, shown: map[*store.View]take{}}
 	defer func() {
 		if err != nil {
 			c.client.Close()
@@ -82,18 +77,13 @@ func openCatalog(url string, o Options) (_ *catalog, err error) {
 	if err != nil {
 		return nil, err
 	}
-	c.loader = store.Loader{Archive: c.archive}
 	c.own.copy = auditCopy{bucket: c.bucket, node: hex.EncodeToString(identity.New().ID)}
 	return c, c.refreshNow()
 }
 
 func (c *catalog) Name() string { return c.bucket.URL(c.only) }
 
-func (c *catalog) Has(r store.Ref) bool {
-	return slices.ContainsFunc(c.archive.Named(r.Session), func(v *store.View) bool { return v.Ref() == r })
-}
-
-func (c *catalog) Refs(s disk.Selection) (refs []store.Ref, err error) {
+func (c *catalog) List(s disk.Selection) (refs []store.Ref, err error) {
 	if err := c.refresh(); err != nil {
 		return nil, err
 	}
@@ -105,9 +95,19 @@ func (c *catalog) Refs(s disk.Selection) (refs []store.Ref, err error) {
 	return refs, nil
 }
 
-func (c *catalog) Load(*store.View) error { return c.refresh() }
-
-func (c *catalog) Refresh(bool) error { return c.refresh() }
+// Load always reads everything, because each listing is compared with the audit logs.
+func (c *catalog) Load(_ []*store.View, depth store.Depth) (store.Shared, error) {
+	if err := c.refresh(); err != nil || depth < store.Audited {
+		return store.Shared{}, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	shared := c.survey.shared
+	absent := c.absentStatements()
+	shared.Notes = slices.Concat(shared.Notes, c.logs.notes, absent)
+	shared.IsPending = len(c.survey.pending)+len(absent) > 0
+	return shared, nil
+}
 
 // refresh reads what has changed in the bucket from time to time. In between it repeats
 // its last result.
@@ -118,9 +118,10 @@ func (c *catalog) refresh() error {
 	if !began.After(c.next) {
 		return c.err
 	}
+	isFirst := c.survey.listing == nil
 	c.err = c.read()
 	c.next = time.Now().Add(listEvery)
-	hasReadAllSeals := c.round == 1 && c.scope.names == nil // Later rounds are much faster then.
+	hasReadAllSeals := isFirst && c.scope.names == nil // Later rounds are much faster then.
 	if c.err == nil && !hasReadAllSeals {
 		c.next = c.next.Add(10 * time.Since(began))
 	}
@@ -143,14 +144,7 @@ func (c *catalog) read() error {
 		return err
 	}
 	c.survey = s
-	c.round++
-	err = c.show(s.sessions(c.round, c.scope))
-	c.showHolds()
-	c.showDifferences()
-	if err != nil {
-		return err
-	}
-	return c.showFindings(s.listing)
+	return c.show()
 }
 
 // list lists the bucket, reads its new logs and seals, and compares them.
@@ -170,7 +164,7 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 	if !hasNode && !hasLog {
 		return nil, fmt.Errorf("%w: nothing was uploaded to %s; check the prefix", store.ErrNotArchive, c.Name())
 	}
-	c.scope = c.scopeOf(l, keys)
+	c.scope = c.scopeOf(keys)
 	keys = slices.DeleteFunc(keys, func(key string) bool { return c.scope.skipped[path.Dir(key)] })
 	if err := c.readSeals(keys, l); err != nil {
 		return nil, err
@@ -184,8 +178,8 @@ func (c *catalog) checkFormats(l listing) error {
 	var unread []s3.Object
 	for key, versions := range l {
 		node, isIdentity := strings.CutSuffix(key, "/"+disk.IdentityFile)
-		o := versions[0] // A later version could be forged.
-		if isIdentity && nodePattern.MatchString(node) && o.Size <= identity.MaxSize && !c.readable[o] {
+		o := versions[0]
+		if isIdentity && nodePattern.MatchString(node) && !c.readable[o] {
 			unread = append(unread, o)
 		}
 	}
@@ -218,7 +212,7 @@ func (c *catalog) segmentKeys(l listing) (keys []string, hasNode bool) {
 			continue
 		}
 		hasNode = true
-		if k.suffix != "" {
+		if k.ref.Valid() {
 			keys = append(keys, sibling(key, disk.SegmentSuffix))
 		}
 	}
@@ -243,7 +237,7 @@ func inParallel(n int, do func(i int) error) error {
 func (c *catalog) readSeals(keys []string, l listing) error {
 	var objects []s3.Object
 	for _, key := range keys {
-		if versions := l[sibling(key, sealSuffix)]; versions != nil && versions[0].Size <= maxSmallObject {
+		if versions := l[sibling(key, sealSuffix)]; versions != nil {
 			objects = append(objects, versions[0])
 		}
 	}

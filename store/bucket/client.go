@@ -144,6 +144,9 @@ func (i objectInfo) Size() int64 { return i.size }
 // readLines returns a small object that consists of lines with checksums. Damage does not stay
 // in the cache, because the object may be restored.
 func readLines(ctx context.Context, b *s3.Bucket, o s3.Object) ([]byte, error) {
+	if o.Size > maxSmallObject {
+		return nil, nil // It counts as damaged.
+	}
 	content, err := b.ReadAll(ctx, o)
 	if !hasIntactLines(content) {
 		b.Forget(o)

@@ -60,7 +60,7 @@ func (u *uploader) uploadSegments(ctx context.Context, a *store.Archive, due map
 }
 
 func (u *uploader) send(ctx context.Context, f store.File) (*transfer, error) {
-	key := segmentKey(partDir(u.node, f.View.Ref()), f.Info)
+	key := segmentKey(partDir(u.node, f.View.Ref()), f.Number, f.Bounds)
 	target := history.Upload{Number: f.Number, URL: u.client.opts.URL, Key: key, Size: f.Size}
 	t, err := u.client.newTransfer(ctx, f, target)
 	if err != nil {

@@ -7,8 +7,9 @@ import (
 	"maps"
 	"regexp"
 	"strconv"
-	"weak"
+	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/s3"
@@ -52,8 +53,8 @@ func (l lastFindings) of(parts []*part) (last numberedObject) {
 	return last
 }
 
-// StoreFindings stores nothing about one node alone, because another may have the same messages.
-func (c *catalog) StoreFindings(v *store.View, faults []store.Fault) error {
+// storeFindings stores nothing about one node alone, because another may have the same messages.
+func (c *catalog) storeFindings(v *store.View, found *history.Found) error {
 	parts := c.partsOf(v)
 	if parts == nil || c.only != "" {
 		return nil
@@ -67,45 +68,29 @@ func (c *catalog) StoreFindings(v *store.View, faults []store.Fault) error {
 		maps.Copy(existing, l)
 	}
 	key := fmt.Sprintf("%s/%s%012d.json", parts[0].dir, foundPrefix, findingsIn(existing).of(parts).number+1)
-	content, _ := json.Marshal(history.Found{Faults: faults}) // These values can be encoded.
-	return c.bucket.Create(c.client.ctx, key, append(history.WithChecksum(content), '\n'))
-}
-
-// showFindings applies the stored findings that are new to a View.
-func (c *catalog) showFindings(l listing) error {
-	if c.only != "" {
-		return nil
+	content, _ := json.Marshal(found) // These values can be encoded.
+	if err := c.bucket.Create(c.client.ctx, key, append(history.WithChecksum(content), '\n')); err != nil {
+		return err
 	}
-	all := findingsIn(l)
-	for _, v := range c.archive.Views() {
-		shown := c.shownOf(v)
-		last := all.of(shown.parts).object
-		if last == shown.findings {
-			continue
-		}
-		faults, err := c.readFindings(last)
-		if err != nil {
-			return err
-		}
-		for i := range faults {
-			faults[i].Session = v.Ref().String() // The number of the take may have changed.
-		}
-		c.loader.SetFindings(v, faults)
-		shown.findings = last
-		c.shown.Store(weak.Make(v), shown)
-	}
+	v.Replace(func(s store.Sealed) store.Sealed {
+		s.Found = found.Faults
+		s.FoundAt = moldcast.StampOf(time.Now())
+		return s
+	})
 	return nil
 }
 
-// readFindings returns nothing for a damaged object. The next verification finds the faults again.
-func (c *catalog) readFindings(o s3.Object) ([]store.Fault, error) {
-	if o.Size == 0 || o.Size > maxSmallObject {
-		return nil, nil
+// addFindings reads the findings of a recording. A damaged object has none, so the next
+// verification stores them again.
+func (c *catalog) addFindings(s *store.Sealed, ref store.Ref, o s3.Object) error {
+	if o.Size == 0 || c.only != "" {
+		return nil
 	}
 	content, err := readLines(c.client.ctx, c.bucket, o)
 	var found history.Found
-	if err != nil || !history.Intact(bytes.TrimSpace(content)) || json.Unmarshal(content, &found) != nil {
-		return nil, err
+	if history.Intact(bytes.TrimSpace(content)) && json.Unmarshal(content, &found) == nil {
+		s.Found = named(found.Faults, ref.String())
+		s.FoundAt = moldcast.Stamp(o.Stored)
 	}
-	return found.Faults, nil
+	return err
 }

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"weak"
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/history"
@@ -50,38 +49,34 @@ func (l lastHolds) add(dir, node string, e store.AuditEntry) {
 	}
 }
 
-// showHolds puts each recording on hold that has a part on hold, or that borrows a hold. It
-// also forgets the Views that nobody uses any more.
-func (c *catalog) showHolds() {
-	c.held = map[store.Ref][]string{}
-	for _, dir := range slices.Sorted(maps.Keys(c.logs.holds)) {
+// heldByName returns the directories on hold for each channel and session. The take is 0.
+func heldByName(holds history.Holds) map[store.Ref][]string {
+	held := map[store.Ref][]string{}
+	for _, dir := range slices.Sorted(maps.Keys(holds)) {
 		_, name, _ := strings.Cut(dir, "/")
-		if ref, ok := store.ParseRef(name); ok {
-			c.held[nameOf(ref)] = append(c.held[nameOf(ref)], dir)
-		}
+		ref, _ := store.ParseRef(name)
+		held[nameOf(ref)] = append(held[nameOf(ref)], dir)
 	}
-	for key := range c.shown.Range {
-		v := key.(weak.Pointer[store.View]).Value()
-		if v == nil {
-			c.shown.Delete(key)
-			continue
-		}
-		own := c.firstHold(dirsOf(c.partsOf(v)))
-		borrowed := c.firstHold(c.lenders(v))
-		c.loader.SetHold(v, cmp.Or(own, borrowed), own == nil && borrowed != nil)
+	return held
+}
+
+// holdOf returns the hold of a part of a recording, or else one that it borrows.
+func (c *catalog) holdOf(ref store.Ref, t take) (hold *store.Hold, isBorrowed bool) {
+	if own := c.firstHold(dirsOf(t.parts)); own != nil {
+		return own, false
 	}
+	hold = c.firstHold(c.lenders(ref, t))
+	return hold, hold != nil
 }
 
 // lenders returns the directories on hold that may have the messages of a recording. These
 // are all of its name that are not proved to differ. Their node may not have uploaded the
 // common messages yet, or its segment with them may be pruned, damaged or deleted.
-func (c *catalog) lenders(v *store.View) []string {
+func (c *catalog) lenders(ref store.Ref, t take) []string {
 	if c.only != "" {
 		return nil // The parts of the other nodes are hidden on purpose.
 	}
-	return slices.DeleteFunc(slices.Clone(c.held[nameOf(v.Ref())]), func(dir string) bool {
-		return slices.ContainsFunc(c.partsOf(v), func(p *part) bool { return slices.Contains(p.differsFrom, dir) })
-	})
+	return slices.DeleteFunc(slices.Clone(c.logs.held[nameOf(ref)]), func(dir string) bool { return slices.Contains(t.differsFrom, dir) })
 }
 
 func (c *catalog) firstHold(dirs []string) (hold *store.Hold) {
@@ -117,11 +112,9 @@ func (c *catalog) readNewHolds(ctx context.Context) error {
 	return c.refreshNow()
 }
 
-func (c *catalog) ReadHolds() error { return c.refresh() }
-
-// SetHold places or releases a hold on each node's part of a recording. A release ends only
+// setHold places or releases a hold on each node's part of a recording. A release ends only
 // the hold that the recording shows: its own one, or else the borrowed ones.
-func (c *catalog) SetHold(v *store.View, e store.AuditEntry) (err error) {
+func (c *catalog) setHold(v *store.View, e store.AuditEntry) (err error) {
 	on := e.Event == history.AuditHold
 	dirs := dirsOf(c.partsOf(v))
 	if !on && v.Protection().Borrowed {
@@ -141,7 +134,7 @@ func (c *catalog) SetHold(v *store.View, e store.AuditEntry) (err error) {
 	}
 	for _, dir := range dirs {
 		e.File = dir
-		if err := c.Audit(e); err != nil {
+		if err := c.audit(e); err != nil {
 			return err
 		}
 	}
@@ -156,9 +149,9 @@ func (c *catalog) SetHold(v *store.View, e store.AuditEntry) (err error) {
 func (c *catalog) unshownLenders(v *store.View) ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	dirs := c.lenders(v)
+	dirs := c.lenders(v.Ref(), c.shown[v])
 	for _, other := range c.archive.Named(v.Ref().Session) {
-		if slices.ContainsFunc(c.partsOf(other), func(p *part) bool { return slices.Contains(dirs, p.dir) }) {
+		if slices.ContainsFunc(c.shown[other].parts, func(p *part) bool { return slices.Contains(dirs, p.dir) }) {
 			return nil, fmt.Errorf("%v is protected by the hold of %v, which may have the same messages; release that recording", v.Ref(), other.Ref())
 		}
 	}

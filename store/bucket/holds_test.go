@@ -144,15 +144,20 @@ func TestUploadsReportALostAuditLogUntilItIsRestored(t *testing.T) {
 }
 
 // A prune may replace the View of a recording while it works on it.
-func TestAReplacedViewStillShowsNewHolds(t *testing.T) {
+func TestAReplacedViewIsNotPruned(t *testing.T) {
 	s := startBucket(t)
-	n := newNode(plainURL + "/1")
-	Check(errors.Join(n.upload(1, 101), n.upload(101, 201)))
-	a := openURL(t, n.url, Options{})
+	first, second := newNode(plainURL), newNode(plainURL)
+	Check(first.upload(1, 101))
+	objects := s.Objects(s3test.Plain, "")
+	Check(second.upload(1, 101))
+	a := openURL(t, plainURL, Options{})
 	old := Must(a.View(Day1))
-	s.Corrupt(s3test.Plain, segmentOf(s, s3test.Plain, "1").Key, flipped)
-	Check(errors.Join(n.hold(Day1), a.Backend().(*catalog).refreshNow()))
-	Equal(t, "replaced, held", []bool{a.Loaded(Day1) != old, old.Protection().Hold != nil}, "[true true]")
+	for _, o := range objects {
+		s.Remove(s3test.Plain, o.Key)
+	}
+	Check(errors.Join(second.hold(Day1), a.Backend().(*catalog).refreshNow()))
+	Equal(t, "replaced, kept", []bool{a.Loaded(Day1) != old, old.Protection().Damaged != nil}, "[true true]")
+	Equal(t, "the new one is held", a.Loaded(Day1).Protection().Hold != nil, true)
 }
 
 // Another node's part may hold the same messages, although nothing joins it with ours.
@@ -407,18 +412,6 @@ func TestAHoldFromACopyIsNotedAndCanBeReleased(t *testing.T) {
 	Equal(t, "faults, notes", []int{len(report.Faults), len(report.Notes)}, "[0 1]")
 	Check(a.Release(Day1, "closed", "me"))
 	Equal(t, "held", isHeld(t, plainURL), false)
-}
-
-func TestAMissingCopyOfAHoldIsNotedAndWrittenAgain(t *testing.T) {
-	s := startBucket(t)
-	n := newNode(plainURL)
-	Check(errors.Join(n.upload(1, 101), n.hold(Day1)))
-	s.Remove(s3test.Plain, s.Objects(s3test.Plain, ".copy")[0].Key)
-	Equal(t, "notes", len(Must(verify.Run(Ctx, openURL(t, plainURL, Options{}), nil, nil)).Notes), 1)
-
-	Check(prune(plainURL, Options{}))
-	removePieceWithHold(s)
-	Equal(t, "held", isHeld(t, plainURL), true)
 }
 
 func TestANodeReplacesAnyDeletedPiecesOfItsLog(t *testing.T) {

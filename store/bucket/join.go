@@ -10,80 +10,113 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// show brings the recordings up to date whose parts have changed.
-func (c *catalog) show(sessions map[store.Ref][]*part) error {
-	for name, shown := range c.sessions {
-		sessions[name] = slices.Clip(sessions[name]) // A session that has vanished is changed too.
-		for _, p := range sessions[name] {
-			if i := slices.IndexFunc(shown, func(o *part) bool { return o.dir == p.dir }); i >= 0 {
-				p.round = shown[i].round
-			}
-		}
-	}
-	changed := slices.DeleteFunc(slices.Collect(maps.Keys(sessions)), func(name store.Ref) bool {
-		return slices.EqualFunc(sessions[name], c.sessions[name], (*part).equals)
-	})
-	err := inParallel(len(changed), func(i int) error {
-		takes, err := c.join(sessions[changed[i]])
-		if err == nil {
-			c.showTakes(changed[i], takes)
-		}
-		return err
-	})
-	if err == nil {
-		c.sessions = sessions
-	}
-	return err
+// A take is what the parts of some nodes have in common.
+type take struct {
+	parts       []*part  // by rank
+	differsFrom []string // the directories of the parts that are proved to be other takes
 }
 
-// showTakes updates the Views of a session name. A View only ever gains parts.
-// Otherwise it is replaced, so that a running reader never continues in another take.
-func (c *catalog) showTakes(name store.Ref, takes map[int][]*part) {
-	for _, parts := range takes {
-		slices.SortStableFunc(parts, compareParts)
+// A grouping says how the parts of one session name form takes. It is kept while they do not
+// change, because making it may read segments.
+type grouping struct {
+	fingerprint string
+	takes       map[int][]string    // the directories of the parts of each take, by rank
+	differs     map[string][]string // for each directory, those that are proved to be other takes
+}
+
+// show gives each recording its new value. A View only ever gains parts. Otherwise it is
+// replaced, so that a running reader never continues in another take.
+func (c *catalog) show() error {
+	takes, err := c.takes()
+	if err != nil {
+		return err
 	}
-	for _, v := range c.archive.Named(name.Session) {
-		parts, earlier := takes[v.Ref().Take], c.partsOf(v)
-		continues := len(parts) >= len(earlier) && slices.EqualFunc(parts[:len(earlier)], earlier, (*part).continues)
-		if v.Ref().Channel == name.Channel && !continues {
-			c.loader.Hide(v)
+	for v, earlier := range c.shown {
+		dirs := dirsOf(takes[v.Ref()].parts)
+		if !slices.Equal(dirsOf(earlier.parts), dirs[:min(len(dirs), len(earlier.parts))]) {
+			c.archive.Hide(v)
+			delete(c.shown, v)
 		}
 	}
-	for take, parts := range takes {
-		name.Take = take
-		c.setParts(c.loader.Show(name, c.listingOf(parts)), parts)
+	findings := findingsIn(c.survey.listing)
+	for ref, t := range takes {
+		sealed := c.sealedOf(t.parts)
+		sealed.Differences = c.differencesOf(ref, t.parts)
+		sealed.Settled = c.logs.settled
+		sealed.IsPending = c.survey.pending[nameOf(ref)]
+		sealed.Hold, sealed.HoldIsBorrowed = c.holdOf(ref, t)
+		if err := c.addFindings(&sealed, ref, findings.of(t.parts).object); err != nil {
+			return err
+		}
+		c.shown[c.archive.Show(ref, sealed)] = t
 	}
+	return nil
+}
+
+// takes returns the recordings of the last survey.
+func (c *catalog) takes() (map[store.Ref]take, error) {
+	sessions := c.survey.sessions(c.scope)
+	names := slices.Collect(maps.Keys(sessions))
+	groupings := make([]grouping, len(names))
+	err := inParallel(len(names), func(i int) (err error) {
+		groupings[i], err = c.join(sessions[names[i]], c.groupings[names[i]])
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	clear(c.groupings)
+	takes := map[store.Ref]take{}
+	for i, name := range names {
+		c.groupings[name] = groupings[i]
+		for number, dirs := range groupings[i].takes {
+			var t take
+			for _, dir := range dirs {
+				t.parts = append(t.parts, c.survey.parts[dir])
+				t.differsFrom = append(t.differsFrom, groupings[i].differs[dir]...)
+			}
+			name.Take = number
+			takes[name] = t
+		}
+	}
+	return takes, nil
 }
 
 // join divides the parts of one session name into takes, by their numbers.
-func (c *catalog) join(all []*part) (map[int][]*part, error) {
+func (c *catalog) join(all []*part, earlier grouping) (grouping, error) {
+	g := grouping{takes: map[int][]string{}, differs: map[string][]string{}}
+	for _, p := range all {
+		g.fingerprint += p.fingerprint()
+	}
+	if g.fingerprint == earlier.fingerprint {
+		return earlier, nil
+	}
 	// A pruned part can no longer be compared, and must not look like another take.
 	parts := slices.DeleteFunc(slices.Clone(all), func(p *part) bool {
 		replaces := func(o *part) bool {
 			isOtherCopy := o.node != p.node && o.patches() == nil && !slices.Contains(p.patches(), o.dir)
-			return isOtherCopy && o.hasObject() && o.isRecorded()
+			return isOtherCopy && o.hasObject()
 		}
-		return p.pruned() && p.faults == nil && slices.ContainsFunc(all, replaces)
+		return p.pruned() && p.Faults == nil && slices.ContainsFunc(all, replaces)
 	})
 	slices.SortStableFunc(parts, compareParts) // So a later upload does not change the number of a take.
-	labels, err := c.group(parts)
+	labels, err := c.group(parts, g.differs)
 	if err != nil {
-		return nil, err
+		return g, err
 	}
-	takes := map[int][]*part{}
 	takeOf := map[int]int{} // of each label
 	for i, p := range parts {
 		take := takeOf[labels[i]]
 		if take == 0 {
 			take = p.ref.Take
-			for takes[take] != nil {
+			for g.takes[take] != nil {
 				take++
 			}
 			takeOf[labels[i]] = take
 		}
-		takes[take] = append(takes[take], p)
+		g.takes[take] = append(g.takes[take], p.dir)
 	}
-	return takes, nil
+	return g, nil
 }
 
 // A candidate is a part that may be joined with others.
@@ -104,12 +137,12 @@ func (p pair) connects(a, b int) bool {
 	return p.x.label == a && p.y.label == b || p.x.label == b && p.y.label == a
 }
 
-// group returns a label for each part. Parts with the same label are one take.
-func (c *catalog) group(parts []*part) (labels []int, err error) {
+// group returns a label for each part. Parts with the same label are one take. It fills differs.
+func (c *catalog) group(parts []*part, differs map[string][]string) (labels []int, err error) {
 	var candidates []*candidate
 	var pairs []pair
 	for i, p := range parts {
-		x := &candidate{part: p, view: c.viewOf(p), label: i}
+		x := &candidate{part: p, view: c.archive.Private(p.ref, c.sealedOf([]*part{p})), label: i}
 		for _, y := range candidates {
 			agreement, err := c.agree(x, y)
 			if err != nil {
@@ -117,8 +150,8 @@ func (c *catalog) group(parts []*part) (labels []int, err error) {
 			}
 			pairs = append(pairs, pair{x, y, agreement})
 			if agreement == compare.Different {
-				p.differsFrom = append(p.differsFrom, y.part.dir)
-				y.part.differsFrom = append(y.part.differsFrom, p.dir)
+				differs[p.dir] = append(differs[p.dir], y.part.dir)
+				differs[y.part.dir] = append(differs[y.part.dir], p.dir)
 			}
 		}
 		candidates = append(candidates, x)
@@ -141,9 +174,7 @@ func mergeLabels(candidates []*candidate, pairs []pair) {
 		x, y := p.x.label, p.y.label
 		conflict := slices.ContainsFunc(pairs, func(o pair) bool { return o.agreement == compare.Different && o.connects(x, y) })
 		// Without a common message, only a part with nothing to read is joined. It cannot add a wrong message.
-		// But a part that nobody has recorded must not take its place.
-		isForeign := p.x.part.isRecorded() != p.y.part.isRecorded()
-		unproved := p.agreement == compare.Incomparable && (readable(x) && readable(y) || isForeign)
+		unproved := p.agreement == compare.Incomparable && readable(x) && readable(y)
 		if conflict || unproved {
 			continue
 		}

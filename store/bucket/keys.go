@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/s3"
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
@@ -35,10 +36,9 @@ var (
 
 // parsedKey describes an object that a node has written, other than a span.
 type parsedKey struct {
-	node      string
-	recording string // CHANNEL/SESSION@TAKE, for the objects of a segment
-	number    uint64
-	suffix    string // of a segment, a seal or a note
+	node   string
+	ref    store.Ref // valid only for the objects of a segment: its file, its seal, and the note of its prune
+	number uint64
 }
 
 func parseKey(key string) (k parsedKey, ok bool) {
@@ -47,7 +47,11 @@ func parseKey(key string) (k parsedKey, ok bool) {
 		return k, false
 	}
 	number, _ := strconv.ParseUint(m[3], 10, 64) // The pattern limits the digits.
-	return parsedKey{node: m[1], recording: m[2], number: number, suffix: m[4]}, true
+	k = parsedKey{node: m[1], number: number}
+	if ref, isValid := store.ParseRef(m[2]); isValid {
+		k.ref = ref
+	}
+	return k, true
 }
 
 // partDir is the directory below which a node uploads a recording.
@@ -55,8 +59,8 @@ func partDir(node string, r store.Ref) string {
 	return node + strings.TrimPrefix(r.Dir(), disk.RecordingsDir)
 }
 
-func segmentKey(dir string, s segment.Info) string {
-	return fmt.Sprintf("%s/%06d-%d-%d%s", dir, s.Number, s.Bounds.First, s.Bounds.Next, disk.SegmentSuffix)
+func segmentKey(dir string, number uint64, bounds ledger.TimedRange) string {
+	return fmt.Sprintf("%s/%06d-%d-%d%s", dir, number, bounds.First, bounds.Next, disk.SegmentSuffix)
 }
 
 // sibling returns the key of another object of the same segment.
@@ -125,6 +129,14 @@ type sealObject struct {
 	segment.Info
 	Tail    string   `json:"tail,omitempty"`    // see tailHash
 	Patches []string `json:"patches,omitempty"` // directories; see OpenPatch
+}
+
+// describing returns nil unless a seal, which may be nil, is that of a key of a part.
+func (s *sealObject) describing(p *part, key string) *segment.Info {
+	if s == nil || s.IsLost() || s.Recording != p.ref.String() || segmentKey(p.dir, s.Number, s.Bounds) != key {
+		return nil
+	}
+	return &s.Info
 }
 
 func objectOf(u history.Upload) s3.Object {

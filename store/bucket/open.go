@@ -129,6 +129,6 @@ func OpenPatch(v *store.View, dir string, o Options) (*store.Archive, error) {
 	if err := a.Audit(store.AuditEntry{Event: history.AuditPatch, Session: v.Ref().String()}); err != nil {
 		return nil, errors.Join(err, a.Close())
 	}
-	store.Loader{Archive: a}.Show(v.Ref(), c.listingOf(c.partsOf(v)))
+	a.Show(v.Ref(), store.Sealed{Files: v.Segments(), Facts: v.Sealed().Facts})
 	return a, nil
 }

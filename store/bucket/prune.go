@@ -3,7 +3,6 @@ package bucket
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/store"
@@ -15,29 +14,12 @@ import (
 // never return.
 const abandonedAfter = 24 * time.Hour
 
-// BeginPrune fails if a hold may be on another node's copy, or in a damaged line of an audit log.
-func (c *catalog) BeginPrune(ctx context.Context, dryRun bool) error {
-	if c.only != "" {
-		return fmt.Errorf("one node cannot be pruned, because another may hold its recordings; use %s", c.bucket.URL(""))
-	}
-	_, breaks, err := c.AuditLog()
-	for _, b := range breaks {
-		if !b.Acknowledged {
-			return fmt.Errorf("nothing is deleted, because a hold may be lost: in the audit log, %v; restore the pieces of that log, or accept their loss with repair --accept", b)
-		}
-	}
-	if err != nil || dryRun {
-		return err
-	}
-	c.client.abortUploads(ctx, c.bucket, "", abandonedAfter)
-	return c.copySingleHolds(ctx)
-}
-
 // versionsOf returns the versions of a segment that still exist, or says which lock one has.
 func (c *catalog) versionsOf(ctx context.Context, f store.File) (versions []s3.Object, locked string, err error) {
-	segments := c.partsOf(f.View)[f.Rank-1].segments
-	listed := segments[slices.IndexFunc(segments, func(s *listedSegment) bool { return s.key == f.Name })]
-	for _, o := range listed.versions {
+	c.mu.Lock()
+	listed := c.survey.listing[f.Name]
+	c.mu.Unlock()
+	for _, o := range listed {
 		switch status, err := c.bucket.StatListed(ctx, o); {
 		case disk.NotExist(err):
 		case err != nil || status.Locked != "":
@@ -52,10 +34,14 @@ func (c *catalog) versionsOf(ctx context.Context, f store.File) (versions []s3.O
 // Keeps returns the lock of any version of a segment. It also makes the Change that follows
 // see the newest holds, because no lock keeps other machines from placing one.
 func (c *catalog) Keeps(ctx context.Context, f store.File, dryRun bool) (reason string, err error) {
+	if c.only != "" {
+		return "", fmt.Errorf("one node cannot be pruned, because another may hold its recordings; use %s", c.bucket.URL(""))
+	}
 	_, locked, err := c.versionsOf(ctx, f)
 	if err != nil || locked != "" || dryRun {
 		return locked, err
 	}
+	c.cleanUp.Do(func() { c.client.abortUploads(ctx, c.bucket, "", abandonedAfter) })
 	return "", c.readNewHolds(ctx)
 }
 
@@ -70,7 +56,7 @@ func (c *catalog) Remove(ctx context.Context, f store.File, e store.AuditEntry) 
 		return fmt.Errorf("%s has got a lock during the prune: %s; repeat the command", c.bucket.URL(f.Name), locked)
 	}
 	// The entry comes first, because only that explains the note and the missing object.
-	if err := c.Audit(e); err != nil {
+	if err := c.audit(e); err != nil {
 		return err
 	}
 	// The note is for the node, which does not read the audit logs of others.
@@ -84,7 +70,7 @@ func (c *catalog) Remove(ctx context.Context, f store.File, e store.AuditEntry) 
 			return err
 		}
 	}
-	c.loader.SetPruned(f)
+	f.NotePruned()
 	return c.reportLateHold(ctx, f)
 }
 

@@ -19,8 +19,8 @@ func (s scope) shows(r store.Ref) bool {
 	return s.names == nil || slices.ContainsFunc(s.names, func(name string) bool { return mayMean(name, r) })
 }
 
-// scopeOf returns the scope for a listing. The keys are those of segments.
-func (c *catalog) scopeOf(l listing, keys []string) scope {
+// scopeOf returns the scope for the keys of all segments.
+func (c *catalog) scopeOf(keys []string) scope {
 	names := c.client.opts.Names
 	if len(names) == 0 {
 		return scope{}
@@ -29,16 +29,8 @@ func (c *catalog) scopeOf(l listing, keys []string) scope {
 	skipped := map[string]bool{}
 	for _, key := range keys {
 		k, _ := parseKey(key)
-		ref, isValid := store.ParseRef(k.recording)
-		if !isValid {
-			continue
-		}
-		refs[path.Dir(key)] = ref
-		// A part without a recorded segment is still checked, because its faults may count for all.
-		isLogged := c.logs.of(k.node).inventory.HashOf(ref.String(), k.number) != ""
-		if isLogged && l[sibling(key, sealSuffix)] != nil {
-			skipped[path.Dir(key)] = true
-		}
+		refs[path.Dir(key)] = k.ref
+		skipped[path.Dir(key)] = true
 	}
 	for _, name := range names {
 		isFound := false

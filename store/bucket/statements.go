@@ -114,7 +114,7 @@ func ShowPrunes(ctx context.Context, a *store.Archive) error {
 	for _, v := range a.Views() {
 		for f := range v.Files() {
 			if f.State == store.Moved && u.isInTarget(f) && isPruned(l, f.Upload.Key) {
-				store.Loader{Archive: a}.SetPruned(f)
+				f.NotePruned()
 			}
 		}
 	}
@@ -149,12 +149,12 @@ func (c *catalog) Statements() (disk.Reader, error) {
 		if !nodePattern.MatchString(node) || !c.shows(node) {
 			continue
 		}
-		if k, ok := parseKey(key); ok && k.suffix != "" {
+		if k, _ := parseKey(key); k.ref.Valid() {
 			recorders[node] = true
 		} else if strings.HasPrefix(name, disk.EvidenceDir+"/") && strings.Count(name, "/") == 1 {
 			signers[node] = true
 			recorders[node] = true
-			files.objects[name] = versions[0] // A later version could be forged.
+			files.objects[name] = versions[0]
 		}
 	}
 	if len(signers) > 0 && len(recorders) > 1 {

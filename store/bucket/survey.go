@@ -4,270 +4,184 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math"
 	"path"
 	"slices"
 
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/internal/history"
-	"github.com/moldtape/moldtape/store/internal/verdict"
-)
-
-// The problems of an object.
-const (
-	missingObject = "the object is missing"
-	missingSeal   = "the audit log has this segment, but its seal is missing or cannot be used"
-	damagedSeal   = "the seal is damaged; its copy in the segment is used"
-	unusableSeal  = "the seal is damaged or belongs to another segment, so it is not used; restore it, or delete it"
-	otherHash     = "the seal and the audit log have different hashes of this segment, so it is not used"
-	unloggedPrune = "the note says that the segment was pruned, but no audit log has such a prune"
-	lostLog       = "the audit log of this node is missing, or it has lost its beginning"
+	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
 // A survey is the comparison of one listing with the audit logs.
-//
-// A listing takes time, so it may show a later step of an upload or a prune without an
-// earlier one. A difference therefore counts only if the listing before had it too.
 type survey struct {
 	listing listing
-	parts   map[string]*part   // by directory
-	shared  []store.Fault      // these may hide a loss of any recording
-	notes   []store.Fault      // these are no faults
+	parts   map[string]*part // by directory; one without segments is not shown
+	gaps    []gap            // of the logs of the nodes that are shown
+	shared  store.Shared
 	pending map[store.Ref]bool // the names with segments that are neither here nor lost; the take is 0
 
-	suspects map[string]bool // the IDs of all differences
-	isUnsure bool            // one of them is new
-}
-
-// A surveyor makes one survey.
-type surveyor struct {
-	*survey
-	catalog  *catalog
-	previous map[string]bool // its suspects
-	hashes   map[string]bool // of the segments that have a seal
+	// A listing takes time, so it may show a later step of an upload or a prune without an
+	// earlier one. Then the bucket is listed again; see inventory.Input.
+	isUnsure bool
 }
 
 // compare compares the audit logs, the seals and the objects. The keys are those of segments.
 func (c *catalog) compare(l listing, keys []string, previous *survey) *survey {
-	s := surveyor{
-		survey:  &survey{listing: l, parts: map[string]*part{}, pending: map[store.Ref]bool{}, suspects: map[string]bool{}},
-		catalog: c, previous: previous.suspects, hashes: map[string]bool{},
+	s := &survey{listing: l, parts: c.partsIn(keys), pending: map[store.Ref]bool{}}
+	hashes := map[string]bool{} // of the segments that have a seal
+	for _, seal := range c.seals {
+		hashes[cmp.Or(seal, &sealObject{}).SHA256] = true
 	}
-	nodes := map[string]*nodeLog{}
-	maps.Copy(nodes, c.logs.nodes)
+	logs := maps.Clone(c.logs.nodes)
+	for _, dir := range slices.Sorted(maps.Keys(s.parts)) {
+		p := s.parts[dir]
+		log := c.logs.of(p.node)
+		logs[p.node] = log
+		p.recorded = log.Of(p.ref.String())
+		evidence := c.evidenceOfObjects(p, l)
+		evidence = append(evidence, c.evidenceOfAbsent(p, evidence, hashes)...)
+		slices.SortFunc(evidence, func(a, b inventory.Evidence) int { return cmp.Compare(a.Number, b.Number) })
+		p.Comparison = inventory.Compare(inventory.Input{
+			Ref: p.ref, Terms: inventory.Objects, Recorded: p.recorded, Settled: c.logs.settled,
+			Evidence: evidence, Suspects: cmp.Or(previous.parts[dir], &part{}).Suspects,
+		})
+		p.findObjects(l, c.seals)
+		s.add(p)
+	}
+	for _, node := range slices.Sorted(maps.Keys(logs)) {
+		if c.shows(node) {
+			s.gaps = append(s.gaps, logs[node].gaps()...)
+		}
+	}
+	for _, g := range s.gaps {
+		s.shared.AddUnassigned(g.Fault, g.log.Settled.Has(g.idOnNode) || c.logs.settled.Has(g.ID))
+	}
+	return s
+}
+
+// partsIn returns the parts that have an object, or that a log names.
+func (c *catalog) partsIn(keys []string) map[string]*part {
+	parts := map[string]*part{}
+	for node, log := range c.logs.nodes {
+		for ref := range log.Refs {
+			if dir := partDir(node, ref); c.shows(node) && !c.scope.skipped[dir] {
+				parts[dir] = &part{node: node, dir: dir, ref: ref}
+			}
+		}
+	}
 	for _, key := range keys {
 		k, _ := parseKey(key)
-		nodes[k.node] = c.logs.of(k.node)
-		s.addObjects(nodes[k.node], key, k)
+		dir := path.Dir(key)
+		parts[dir] = cmp.Or(parts[dir], &part{node: k.node, dir: dir, ref: k.ref})
+		parts[dir].keys = append(parts[dir].keys, key)
 	}
-	for _, node := range slices.Sorted(maps.Keys(nodes)) {
-		if !c.shows(node) {
+	return parts
+}
+
+// evidenceOfObjects describes the segments of a part that have any object.
+func (c *catalog) evidenceOfObjects(p *part, l listing) (list []inventory.Evidence) {
+	for _, key := range p.keys {
+		k, _ := parseKey(key)
+		e := c.evidenceOf(p, k.number, key)
+		e.HasFile = l[key] != nil
+		e.IsRemoved = e.IsRemoved && !e.HasFile
+		if seals := l[e.DescriptionFile]; seals != nil {
+			e.Tag = seals[0].ETag // The seal outlasts a prune.
+			e.IsUnderway = false
+			e.Description = c.seals[seals[0]].describing(p, key)
+		}
+		if hasNumber(list, e.Number) { // Only one of two segments with a number can be the recorded one.
+			e = inventory.Evidence{File: key, Tag: e.Tag}
+		}
+		list = append(list, e)
+	}
+	return list
+}
+
+func hasNumber(list []inventory.Evidence, number uint64) bool {
+	return slices.ContainsFunc(list, func(e inventory.Evidence) bool { return e.Number == number })
+}
+
+// evidenceOf describes a segment that has no object.
+func (c *catalog) evidenceOf(p *part, number uint64, key string) inventory.Evidence {
+	return inventory.Evidence{
+		Number: number, File: key, DescriptionFile: sibling(key, sealSuffix),
+		IsRemoved: c.logs.pruned[key], IsPruneLogged: true,
+		IsUnderway: !p.recorded.IsUploaded(number, c.bucket.URL(p.node)),
+	}
+}
+
+// evidenceOfAbsent describes the other segments that the log has, and that concern this bucket.
+func (c *catalog) evidenceOfAbsent(p *part, present []inventory.Evidence, hashes map[string]bool) (list []inventory.Evidence) {
+	log := c.logs.of(p.node)
+	for number, logged := range p.recorded.Segments {
+		e := c.evidenceOf(p, number, segmentKey(p.dir, number, logged.Bounds))
+		// The node may have deleted its file before it began to use this bucket.
+		isLeading := len(present) > 0 && number < present[0].Number
+		isInEarlierBucket := isLeading && p.recorded.IsUploaded(number, "") && log.Targets[c.bucket.URL(p.node)]
+		switch {
+		case hasNumber(present, number):
 			continue
+		case e.IsRemoved || !e.IsUnderway:
+		case hashes[logged.SHA256] || log.IsPatch: // An earlier ID has it, or a repair was killed.
+			continue
+		case p.recorded.Pruned[number] && len(present) == 0:
+			continue
+		default:
+			e.IsRemoved = p.recorded.Pruned[number] || isInEarlierBucket
 		}
-		s.checkLog(nodes[node])
-		for _, name := range slices.Sorted(maps.Keys(nodes[node].inventory.Recordings)) {
-			s.addAbsent(nodes[node], name)
-		}
+		list = append(list, e)
 	}
-	for _, dir := range slices.Sorted(maps.Keys(s.parts)) {
-		s.finish(s.parts[dir])
+	return list
+}
+
+// add enters the results of a part.
+func (s *survey) add(p *part) {
+	s.isUnsure = s.isUnsure || p.IsUnsure
+	s.shared.Notes = append(s.shared.Notes, p.Notes...)
+	if p.IsUnsure || len(p.Awaited) > 0 {
+		s.pending[nameOf(p.ref)] = true
 	}
-	return s.survey
+	if len(p.Awaited) > 0 {
+		problem := fmt.Sprintf("its node has not uploaded %d of its sealed segments to this bucket", len(p.Awaited))
+		s.shared.Notes = append(s.shared.Notes, store.Fault{File: p.dir, Problem: problem})
+	}
+	if len(p.segments) == 0 { // No recording would show its faults, so all do.
+		s.shared.Faults = append(s.shared.Faults, named(p.Faults, "")...)
+	}
+}
+
+// named returns a copy of some faults for a recording. Its take may have another number than on its node.
+func named(faults []store.Fault, name string) []store.Fault {
+	faults = slices.Clone(faults)
+	for i := range faults {
+		faults[i].Session = name
+	}
+	return faults
 }
 
 // sessions groups the parts by channel and session name.
-func (s *survey) sessions(round int, within scope) map[store.Ref][]*part {
+func (s *survey) sessions(within scope) map[store.Ref][]*part {
 	sessions := map[store.Ref][]*part{}
 	for _, dir := range slices.Sorted(maps.Keys(s.parts)) {
-		p := s.parts[dir]
-		if !within.shows(p.ref) {
-			continue
+		if p := s.parts[dir]; len(p.segments) > 0 && within.shows(p.ref) {
+			sessions[nameOf(p.ref)] = append(sessions[nameOf(p.ref)], p)
 		}
-		p.round = round
-		sessions[nameOf(p.ref)] = append(sessions[nameOf(p.ref)], p)
 	}
 	return sessions
 }
 
-func (s surveyor) partAt(log *nodeLog, dir string, ref store.Ref) *part {
-	if s.parts[dir] == nil {
-		s.parts[dir] = &part{node: log.node, dir: dir, ref: ref, stored: cmp.Or(log.stored[ref.String()], math.MaxInt64)}
+// differencesOf returns the faults of a recording, and those that may hide a loss of it.
+func (c *catalog) differencesOf(ref store.Ref, parts []*part) (faults []store.Fault) {
+	for _, p := range parts {
+		faults = append(faults, named(p.Faults, ref.String())...)
 	}
-	return s.parts[dir]
-}
-
-// newFault describes a problem of an object. Its ID changes with the seal of the segment,
-// which outlasts a prune.
-func (s surveyor) newFault(key, problem string, remedy verdict.Remedy) store.Fault {
-	f := store.Fault{File: key, Problem: problem, Remedy: remedy}
-	identity := f.String()
-	if versions := s.listing[sibling(key, sealSuffix)]; versions != nil {
-		identity += versions[0].ETag
-	}
-	f.ID = history.HashOf([]byte(identity))
-	return f
-}
-
-// report adds a fault to a part, or to all recordings if p is nil. The result is false if
-// the next listing must show the fault again before it counts.
-func (s surveyor) report(p *part, f store.Fault) (counts bool) {
-	s.suspects[f.ID] = true
-	switch {
-	case s.catalog.logs.settled[f.ID]:
-		s.notes = append(s.notes, f)
-	case !s.previous[f.ID]:
-		s.isUnsure = true
-		if p != nil {
-			s.pending[nameOf(p.ref)] = true
+	for _, g := range c.survey.gaps {
+		isOpen := func(p *part) bool {
+			return g.Concerns(&p.recorded, p.Segments) && !g.log.Settled.HasFor(g.idOnNode, p.ref.String())
 		}
-		return false
-	case p == nil:
-		s.shared = append(s.shared, f)
-	default:
-		p.faults = append(p.faults, f)
-	}
-	return true
-}
-
-func (s surveyor) checkLog(log *nodeLog) {
-	if lost, isLost := log.inventory.LostBeginning(); isLost && !log.inventory.Settled[lost.ID] {
-		s.report(nil, s.newFault(auditKey(log.node, 0), lostLog, lost.Remedy))
-	}
-	for _, b := range s.catalog.logs.breaksOf(log) {
-		if b.Acknowledged {
-			s.notes = append(s.notes, history.BreakFault(b))
-		} else {
-			s.report(nil, history.BreakFault(b))
+		if slices.ContainsFunc(parts, isOpen) && !c.logs.settled.HasFor(g.ID, ref.String()) {
+			faults = append(faults, g.Fault)
 		}
 	}
-}
-
-// addObjects checks the objects of one segment, and adds it to its part if it has a usable seal.
-func (s surveyor) addObjects(log *nodeLog, key string, k parsedKey) {
-	ref, isValid := store.ParseRef(k.recording)
-	if !isValid {
-		s.report(nil, s.newFault(key, history.NotInLog, verdict.AcceptOnly))
-		return
-	}
-	p := s.partAt(log, path.Dir(key), ref)
-	segment := &listedSegment{key: key, versions: s.listing[key], logged: log.inventory.HashOf(ref.String(), k.number)}
-	if note := sibling(key, removedSuffix); s.listing[note] != nil && !s.catalog.logs.pruned[key] {
-		s.report(p, s.newFault(note, unloggedPrune, verdict.AcceptOnly))
-	}
-	seals := s.listing[sibling(key, sealSuffix)]
-	if seals == nil {
-		if segment.versions != nil && segment.logged == "" {
-			s.report(p, s.newFault(key, history.NotInLog, verdict.AcceptOnly))
-		}
-		return
-	}
-	segment.seal = s.catalog.seals[seals[0]]
-	if !s.checkSeal(p, segment, k.number) {
-		return
-	}
-	if segment.versions == nil {
-		isPruned := s.catalog.logs.pruned[key]
-		segment.pruned = isPruned || !s.report(p, s.lossOf(segment, missingObject))
-	}
-	s.hashes[segment.logged] = true
-	p.segments = append(p.segments, segment)
-	p.stored = min(p.stored, seals[0].Stored)
-}
-
-// checkSeal reports whether a seal is used.
-func (s surveyor) checkSeal(p *part, segment *listedSegment, number uint64) bool {
-	seal, key := segment.seal, sibling(segment.key, sealSuffix)
-	isOwn := seal != nil && !seal.IsLost() && seal.Recording == p.ref.String() && segmentKey(p.dir, seal.Info) == segment.key
-	switch {
-	case seal == nil && segment.versions == nil && s.catalog.logs.pruned[segment.key]:
-		return false // The prune has deleted the copy of a damaged seal.
-	case isOwn && segment.logged != "" && seal.SHA256 != "" && seal.SHA256 != segment.logged:
-		s.report(p, s.newFault(key, otherHash, verdict.AcceptOnly))
-		return false
-	case !isOwn || p.has(number):
-		s.report(p, s.newFault(key, unusableSeal, verdict.AcceptOnly))
-		return false
-	case segment.logged == "":
-		return s.report(p, s.newFault(segment.key, history.NotInLog, verdict.CompareAll))
-	case seal.SHA256 == "": // Verify compares the segment with the hash in the log.
-		s.report(p, s.newFault(key, damagedSeal, verdict.Harmless))
-	}
-	return true
-}
-
-// lossOf describes a lost copy. That is a fault even if another node has its messages,
-// because nothing shows yet that they are the same.
-func (s surveyor) lossOf(segment *listedSegment, problem string) store.Fault {
-	switch {
-	case segment.seal.Marks.Unsequenced > 0: // No source has these packets under a number.
-		return s.newFault(segment.key, problem, verdict.AcceptOnly)
-	case segment.seal.IsLost(): // The seal may have held a doubt about any message.
-		return s.newFault(segment.key, problem, verdict.CompareAll)
-	}
-	return s.newFault(segment.key, problem, verdict.CompareRange).At(segment.seal.Bounds.Seqs())
-}
-
-// addAbsent explains each segment of a recording that the audit log has, and its part lacks.
-func (s surveyor) addAbsent(log *nodeLog, name string) {
-	ref, isValid := store.ParseRef(name)
-	if !isValid || s.catalog.scope.skipped[partDir(log.node, ref)] {
-		return
-	}
-	recorded := log.inventory.Recordings[name]
-	p := s.partAt(log, partDir(log.node, ref), ref)
-	url := s.catalog.bucket.URL(log.node)
-	var absent []*listedSegment
-	awaited := 0
-	for _, number := range slices.Sorted(maps.Keys(recorded.Segments)) {
-		if p.has(number) {
-			continue
-		}
-		segment := s.lostSegment(p, number, recorded.Segments[number])
-		here, anywhere := recorded.Uploads(number, url)
-		isLeading := len(p.segments) > 0 && number < p.segments[0].seal.Number
-		switch {
-		case s.catalog.logs.pruned[segment.key]:
-			segment.pruned = segment.versions == nil
-			absent = append(absent, segment)
-		case here:
-			if s.report(p, s.lossOf(segment, missingSeal)) {
-				absent = append(absent, segment)
-			}
-		case s.hashes[segment.logged], log.inventory.IsPatch: // An earlier ID has it, or a repair was killed.
-		case recorded.Pruned[number], anywhere && isLeading && log.inventory.Targets[url]:
-			// The node had deleted its file before it began to use this bucket.
-			segment.pruned = true
-			if len(p.segments) > 0 {
-				absent = append(absent, segment)
-			}
-		default:
-			awaited++
-		}
-	}
-	p.segments = append(p.segments, absent...)
-	if awaited > 0 {
-		s.pending[nameOf(ref)] = true
-		problem := fmt.Sprintf("its node has not uploaded %d of its sealed segments to this bucket", awaited)
-		s.notes = append(s.notes, store.Fault{File: p.dir, Problem: problem})
-	}
-}
-
-// lostSegment returns a segment as the audit log describes it.
-func (s surveyor) lostSegment(p *part, number uint64, logged history.Sealed) *listedSegment {
-	info := logged.Lost(number, logged.Time)
-	key := segmentKey(p.dir, info)
-	return &listedSegment{seal: &sealObject{Info: info}, key: key, versions: s.listing[key], logged: logged.SHA256}
-}
-
-// finish removes a part without segments. No recording would show its faults, so all do.
-func (s surveyor) finish(p *part) {
-	slices.SortFunc(p.segments, func(a, b *listedSegment) int { return cmp.Compare(a.seal.Number, b.seal.Number) })
-	if len(p.segments) == 0 {
-		s.shared = append(s.shared, p.faults...)
-		delete(s.parts, p.dir)
-	}
-}
-
-func (p *part) has(number uint64) bool {
-	return slices.ContainsFunc(p.segments, func(s *listedSegment) bool { return s.seal.Number == number })
+	return append(faults, c.survey.shared.Faults...)
 }

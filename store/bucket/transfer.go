@@ -48,6 +48,7 @@ func (c *client) newTransfer(ctx context.Context, f store.File, u history.Upload
 	t := &transfer{client: c, file: f, open: dir.Opener(f.Name), upload: u}
 	t.bucket, err = c.bucket(u.URL)
 	if err == nil && f.SHA256 == "" { // Its line in the manifest is damaged.
+		t.file.Info = new(*f.Info)
 		t.file.SHA256, _, err = disk.HashFile(ctx, t.open)
 	}
 	return t, err
@@ -180,7 +181,7 @@ func (t *transfer) unlessLost(err error) error {
 
 func (t *transfer) sendSeal(ctx context.Context) error {
 	v := t.file.View
-	seal := sealObject{Info: t.file.Info, Tail: tailHash(ctx, v, t.file.Bounds.Next)}
+	seal := sealObject{Info: *t.file.Info, Tail: tailHash(ctx, v, t.file.Bounds.Next)}
 	for _, f := range v.Segments() {
 		if dir := path.Dir(f.Name); f.Rank > 0 && !slices.Contains(seal.Patches, dir) {
 			seal.Patches = append(seal.Patches, dir)

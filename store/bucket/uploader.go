@@ -138,10 +138,7 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 	// The statements are listed first and uploaded last, so that none arrives before its segments.
 	dir, _ := a.Disk()
 	statements, statementErr := statementFiles(dir)
-	if err := a.Refresh(); err != nil {
-		return nil, err
-	}
-	if err := a.Backend().ReadHolds(); err != nil {
+	if _, err := a.Load(store.WithHolds); err != nil {
 		return nil, err
 	}
 	if err := u.connect(ctx, a); err != nil {

@@ -492,6 +492,7 @@ func TestARepairOfListedMessagesKeepsThemCheckableWithoutTheirTimes(t *testing.T
 	n.sign()
 	n.damageBlock()
 	wantText(t, Must(n.export(t, Day1)).Problems, "1..1000 is left out", "is incomplete now, but its statement says complete")
+	n.Verify()
 	wantText(t, n.facts(), "damaged", "vanished itch/DAY1@1 1..1000")
 	n.write(func(a *store.Archive) {
 		Must(verify.Run(Ctx, a, nil, nil))

@@ -111,7 +111,7 @@ func load(a *store.Archive, name string) (*store.View, error) {
 		return nil, store.Ambiguous(name, selection.Refs)
 	}
 	ref := selection.Refs[0]
-	err = a.TakeInventory(ref) // Only the audit log shows that the last segments were deleted.
+	err = a.Prepare(ref) // Only the audit log shows that the last segments were deleted.
 	return a.Loaded(ref), err
 }
 

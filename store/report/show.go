@@ -108,7 +108,7 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 	if err != nil {
 		return Detail{}, err
 	}
-	if err := a.TakeInventory(r); err != nil {
+	if err := a.Prepare(r); err != nil {
 		return Detail{}, err
 	}
 	d := Detail{Groups: v.Groups(), Senders: v.Senders(), SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}

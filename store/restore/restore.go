@@ -32,9 +32,8 @@ var errNoCopy = errors.New("the file has another hash")
 // be its own uploaded one, or belong to a source. The argument by names the user for the
 // audit log. The caller then verifies the recording again.
 func Segments(ctx context.Context, v *store.View, faults []store.Fault, sources []*store.View, by string) (all []Restored, err error) {
-	inventory := v.Archive().Backend().Inventory(v)
-	for _, f := range inventory.Segments {
-		r := restorer{file: f, hash: inventory.Hashes[f.Name], by: by}
+	for f := range v.Files() {
+		r := restorer{file: f, hash: f.Hash, by: by}
 		hasFault := slices.ContainsFunc(faults, func(fault store.Fault) bool { return fault.File == f.Name })
 		if !hasFault || f.Rank > 0 || r.hash == "" {
 			continue

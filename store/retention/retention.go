@@ -4,7 +4,8 @@
 //   - A rule selects it. Whole segments are deleted, the oldest first, and never a journal.
 //   - Its recording is not on hold.
 //   - The manifest of its recording is intact, because a damaged line may have been a hold.
-//   - The backend of the archive does not keep it; see [store.Remover]. It does so if the
+//   - The audit log has lost no entry that may concern its recording, for the same reason.
+//   - The backend of the archive does not keep it; see [store.Backend]. It does so if the
 //     segment is locked, or if its uploaded copy is missing or differs.
 //
 // Snapshots and cached results are deleted together with the messages that follow them.
@@ -17,6 +18,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -103,7 +105,7 @@ type remainder struct {
 }
 
 func (p *pruner) run(ctx context.Context) (failure error) {
-	if err := p.begin(ctx); err != nil {
+	if err := p.archive.TakeInventory(); err != nil {
 		return err
 	}
 	var segments []store.File
@@ -117,7 +119,12 @@ func (p *pruner) run(ctx context.Context) (failure error) {
 	age, p.ClockSteps = ages(segments, p.archive.Options().Clock())
 	for i, f := range segments {
 		f = f.Current()
-		if reason := p.reasonToRemove(f, age[i]); reason != "" {
+		switch reason, protection := p.reasonToRemove(f, age[i]), f.View.Protection(); {
+		case reason == "":
+		case protection.LostEntries != nil && protection.Hold == nil:
+			err := errLostEntries(f.View.Ref(), *protection.LostEntries)
+			failure = cmp.Or(failure, err)
+		default:
 			if err := p.removeSegment(ctx, f, reason); err != nil {
 				return err
 			}
@@ -129,15 +136,8 @@ func (p *pruner) run(ctx context.Context) (failure error) {
 	return failure
 }
 
-func (p *pruner) begin(ctx context.Context) error {
-	backend := p.archive.Backend()
-	if err := backend.Refresh(true); err != nil {
-		return err
-	}
-	if err := backend.ReadHolds(); err != nil {
-		return err
-	}
-	return backend.BeginPrune(ctx, p.DryRun)
+func errLostEntries(r store.Ref, f store.Fault) error {
+	return fmt.Errorf("%v and perhaps others are kept, because a hold may be lost: %v; restore the audit log, or repair each recording that verify names", r, f)
 }
 
 // reasonToRemove names the rule that selects a segment, or returns "".

@@ -10,8 +10,11 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/inventory"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 	"github.com/moldtape/moldtape/store/snapshot"
@@ -20,9 +23,9 @@ import (
 // A check is the verification of one recording.
 type check struct {
 	*verifier
-	view      *store.View
-	inventory store.Inventory
-	faults    []store.Fault
+	view   *store.View
+	sealed *store.Sealed
+	faults []store.Fault
 }
 
 // checkRecording fails only if a file cannot be reached.
@@ -33,10 +36,13 @@ func (c *verifier) checkRecording(ctx context.Context, v *store.View) error {
 	}
 	// The faults of shared files are found again by each command, and belong to no manifest.
 	isShared := func(f store.Fault) bool { return f.Session == "" }
-	own := slices.DeleteFunc(slices.Clone(k.inventory.Differences), isShared)
+	own := slices.DeleteFunc(slices.Clone(k.sealed.Differences), isShared)
 	v.SetFindings(slices.Concat(own, k.faults))
+	if c.storesFindings {
+		v.StoreFindings()
+	}
 	summary := v.Summary()
-	summary.Faults = verdict.Union(k.inventory.Differences, k.faults, summary.Faults) // These have their remedies.
+	summary.Faults = verdict.Union(k.sealed.Differences, k.faults, summary.Faults) // These have their remedies.
 	c.report.Recordings = append(c.report.Recordings, Recording{Summary: summary})
 	return nil
 }
@@ -51,18 +57,17 @@ func (k *check) checkFiles(ctx context.Context) error {
 			return err
 		}
 	}
-	backend := k.archive.Backend()
-	k.inventory = backend.Inventory(k.view)
 	k.checkManifest()
+	k.sealed = k.view.Sealed()
 	// A repair is in a later segment than the damage, so it is checked first.
-	for _, f := range slices.Backward(k.inventory.Segments) {
+	segments := slices.DeleteFunc(k.view.Segments(), func(f store.File) bool { return f.State == store.Pruned })
+	for _, f := range slices.Backward(segments) {
 		if err := k.checkSegment(ctx, f); err != nil {
 			return err
 		}
 	}
-	faults, err := backend.Check(ctx, k.view)
-	k.faults = append(k.faults, faults...)
-	if err != nil {
+	k.faults = append(k.faults, k.view.JournalFaults()...)
+	if err := k.checkNodes(ctx); err != nil {
 		return err
 	}
 	k.checkSnapshots(ctx)
@@ -72,11 +77,13 @@ func (k *check) checkFiles(ctx context.Context) error {
 // checkManifest reports the breaks of its chain. They cost nothing by themselves, because
 // the audit log shows each segment and hold that they have lost.
 func (k *check) checkManifest() {
-	if err := k.inventory.Err; err != nil {
-		k.faults = append(k.faults, k.fault(k.inventory.Name, err.Error()))
+	name := k.view.Ref().File(disk.ManifestFile)
+	breaks, err := k.view.ManifestBreaks()
+	if err != nil {
+		k.faults = append(k.faults, k.fault(name, err.Error()))
 	}
-	for _, b := range k.inventory.Breaks {
-		f := k.fault(k.inventory.Name, b.String())
+	for _, b := range breaks {
+		f := k.fault(name, b.String())
 		f.Remedy = verdict.Harmless
 		f.ID = b.ID
 		k.add(f, b.Acknowledged)
@@ -108,7 +115,7 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 		return err
 	}
 	k.report.Segments++
-	want := k.inventory.Hashes[f.Name]
+	want := f.Hash
 	if found.SHA256 != want {
 		k.report.segments[f.Name] = f.Bounds.Seqs()
 	}
@@ -121,20 +128,16 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 	isUnrecorded := f.Unlisted && want == "" // The inventory has that fault.
 	switch {
 	case len(found.Damaged) > 0 || found.DamagedMarks > 0:
-	case f.Recording != k.view.Ref().String():
+	case f.Rank == 0 && f.Recording != k.view.Ref().String(): // Each node has its own takes.
 		k.faults = append(k.faults, k.fault(f.Name, fmt.Sprintf("the segment was recorded as %s; give the directory that name again", f.Recording)))
 	case isUnrecorded:
 	case found.SHA256 != want || f.IsLost():
 		if f.Messages > 0 {
 			problem += "; every message has a copy that passes its checksum"
 		}
-		fault := k.fault(f.Name, problem)
+		fault := inventory.WithRemedyFor(f.Info, k.fault(f.Name, problem))
 		fault.ID = history.HashOf([]byte(want + found.SHA256))
-		fault.Remedy = remedyOf(f)
-		if fault.Remedy == verdict.CompareRange {
-			fault = fault.At(f.Bounds.Seqs())
-		}
-		k.add(fault, k.inventory.Settled[fault.ID])
+		k.add(fault, k.sealed.Settled.Has(fault.ID))
 	default:
 		return k.checkDescription(f)
 	}
@@ -144,24 +147,18 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 // checkDescription compares what the manifest or the bucket says about an unchanged segment
 // with the seal inside it. The hash covers only that seal, so an edit could hide a doubt.
 func (k *check) checkDescription(f store.File) error {
-	described, isListed := k.inventory.Seals[f.Name]
-	if f.Rank == 0 {
-		described = f.Summary
-	} else if !isListed { // A patch has borrowed it from a bucket, which is verified afterwards.
-		return nil
-	}
 	seal, err := segment.ReadSeal(f.Open)
 	if errors.Is(err, store.ErrUnavailable) {
 		return err
 	}
-	got, want := encode(described), encode(seal.Summary)
+	got, want := encode(f.Summary), encode(seal.Summary)
 	if err != nil || bytes.Equal(got, want) { // After an error, the segment was pruned meanwhile.
 		return nil
 	}
 	fault := k.fault(f.Name, "its description was changed, and differs from the seal inside it")
 	fault.Remedy = verdict.AcceptOnly
 	fault.ID = history.HashOf(slices.Concat(got, want))
-	k.add(fault, k.inventory.Settled[fault.ID])
+	k.add(fault, k.sealed.Settled.Has(fault.ID))
 	return nil
 }
 
@@ -171,15 +168,24 @@ func encode(s segment.Summary) []byte {
 	return encoded
 }
 
-// remedyOf says what can prove a segment that differs from its hash.
-func remedyOf(f store.File) verdict.Remedy {
-	switch {
-	case f.Marks.Unsequenced > 0: // No source has these packets under a number.
-		return verdict.AcceptOnly
-	case f.IsLost(): // Its seal may have held a doubt about any message.
-		return verdict.CompareAll
+// checkNodes compares all common messages of the nodes that have recorded the session. Their
+// parts were joined because the last ones are equal.
+func (k *check) checkNodes(ctx context.Context) error {
+	parts := k.view.Parts()
+	for i, x := range parts {
+		for _, y := range parts[:i] {
+			switch result, err := compare.Views(ctx, x.View, y.View, ledger.Onward(0)); {
+			case errors.Is(err, store.ErrUnavailable):
+				return err
+			case err != nil:
+				k.faults = append(k.faults, k.fault(x.Dir, err.Error()))
+			case result.Different > 0:
+				problem := fmt.Sprintf("it differs from %s; read one node alone, as in --archive %s", y.Dir, y.URL)
+				k.faults = append(k.faults, k.fault(x.Dir, problem).At(moldcast.Range{First: result.At, Next: result.At + 1}))
+			}
+		}
 	}
-	return verdict.CompareRange
+	return nil
 }
 
 // describeDifference says why a segment may not be what it should be.

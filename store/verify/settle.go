@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
-	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/inventory"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
@@ -63,7 +63,7 @@ func (p *Proof) covers(v *store.View, f store.Fault) bool {
 			return len(p.Messages.Missing(held.Intersect(f.Seqs()))) > 0
 		})
 	case verdict.CompareAll:
-		return p.All && !(f.Problem == history.NotInLog && overlaps(v, f.File))
+		return p.All && !(f.Kind == inventory.NotLogged && overlaps(v, f.File))
 	}
 	return false
 }
@@ -82,7 +82,7 @@ func overlaps(v *store.View, name string) bool {
 		}
 	}
 	for _, r := range own.Ranges() {
-		for range ledger.Parts(&others, r, true) {
+		for range others.Parts(r, true) {
 			return true
 		}
 	}
@@ -92,19 +92,19 @@ func overlaps(v *store.View, name string) bool {
 // Settle records in the audit log that some faults from Sort have ended, and adds the lines that
 // the manifest or that log lack. With a reason they are accepted, and without one they are proved.
 // The caller has recorded a doubt for accepted ones, so that the recording is never complete.
+// A gap in the audit log ends only for this recording, because the others have no such doubt.
 func Settle(ctx context.Context, v *store.View, faults []store.Fault, by, reason string) error {
 	if len(faults) == 0 {
 		return nil
 	}
-	inventory := v.Archive().Backend().Inventory(v)
 	return v.Change(func(c *store.Change) error {
 		for _, f := range faults {
-			e := store.AuditEntry{Event: history.AuditAcknowledged, Session: f.Session, By: by, File: f.File, Reason: f.Problem, SHA256: f.ID}
+			e := store.AuditEntry{Event: history.AuditAcknowledged, Session: v.Ref().String(), By: by, File: f.File, Reason: f.Problem, SHA256: f.ID}
 			if reason != "" {
 				e.Event = history.AuditAccepted
 				e.Reason = reason + " (" + f.Problem + ")"
 			}
-			if err := settle(ctx, c, inventory, f, e); err != nil {
+			if err := settle(ctx, c, f, e); err != nil {
 				return err
 			}
 		}
@@ -112,17 +112,18 @@ func Settle(ctx context.Context, v *store.View, faults []store.Fault, by, reason
 	})
 }
 
-func settle(ctx context.Context, c *store.Change, inventory store.Inventory, f store.Fault, e store.AuditEntry) error {
+func settle(ctx context.Context, c *store.Change, f store.Fault, e store.AuditEntry) error {
 	var line *history.Entry
-	i := slices.IndexFunc(inventory.Segments, func(s store.File) bool { return s.Name == f.File })
+	segments := c.View().Segments()
+	i := slices.IndexFunc(segments, func(s store.File) bool { return s.Name == f.File })
 	switch {
 	case strings.HasSuffix(f.File, disk.ManifestFile):
 		line = &history.Entry{Acknowledged: f.ID}
 	case f.ID == "" && i >= 0: // The manifest or the log lacks the segment.
-		file := inventory.Segments[i]
-		info := file.Info
+		file := segments[i]
+		info := *file.Info
 		if file.Unlisted {
-			info.SHA256 = inventory.Hashes[file.Name]
+			info.SHA256 = file.Hash
 			line = &history.Entry{Sealed: &info}
 		}
 		if info.SHA256 == "" {
@@ -132,8 +133,8 @@ func settle(ctx context.Context, c *store.Change, inventory store.Inventory, f s
 				return err
 			}
 		}
-		if f.Problem != history.NotInManifest {
-			e.Recordings = []history.Listed{history.ListedOf(info)}
+		if f.Remedy != verdict.Harmless {
+			e.Recordings = []history.Listed{history.ListedOf(&info)}
 		}
 	}
 	if err := c.Audit(e); err != nil || line == nil {

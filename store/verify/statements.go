@@ -172,7 +172,7 @@ func (k *check) addListed(want statement.Stored, problem string, found []byte) {
 	f := k.listedFault(want, problem)
 	f.Remedy = verdict.AcceptOnly
 	f.ID = history.HashOf(fmt.Append(found, f.Session, f))
-	k.add(f, k.inventory.Settled[f.ID])
+	k.add(f, k.sealed.Settled.Has(f.ID))
 }
 
 // Holdings say what a recording held at one moment.

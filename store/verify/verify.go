@@ -59,13 +59,18 @@ type Recording struct {
 // The function progress may be nil.
 //
 // Damage is not an error: it is in the report, and in the Views of a. Run stores it with
-// View.SetFindings, and changes no other file. A file that cannot be reached is an error.
+// View.StoreFindings, and changes no other file. A file that cannot be reached is an error.
 func Run(ctx context.Context, a *store.Archive, refs []store.Ref, progress func(store.Progress)) (Report, error) {
-	c := &verifier{
-		archive: a,
-		report:  Report{Recordings: []Recording{}, Faults: []store.Fault{}, Notes: []store.Fault{}, segments: map[string]moldcast.Range{}, progress: progress},
-		meter:   background.Meter{Report: progress},
-	}
+	return run(ctx, &verifier{archive: a, storesFindings: true, meter: background.Meter{Report: progress}}, refs)
+}
+
+// Inspect is Run for an archive that is only read. It changes no file.
+func Inspect(ctx context.Context, a *store.Archive, refs []store.Ref) (Report, error) {
+	return run(ctx, &verifier{archive: a}, refs)
+}
+
+func run(ctx context.Context, c *verifier, refs []store.Ref) (Report, error) {
+	c.report = Report{Recordings: []Recording{}, Faults: []store.Fault{}, Notes: []store.Fault{}, segments: map[string]moldcast.Range{}, progress: c.meter.Report}
 	err := c.run(ctx, refs)
 	return c.report, err
 }
@@ -76,13 +81,16 @@ type verifier struct {
 	chain   *statement.Chain
 	report  Report
 	meter   background.Meter
+
+	storesFindings bool
 }
 
 func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	if err := c.readChain(ctx, refs); err != nil {
 		return err
 	}
-	if err := c.archive.TakeInventory(refs...); err != nil {
+	shared, err := c.archive.Load(store.Audited, refs...)
+	if err != nil {
 		return err
 	}
 	views := viewsOf(c.archive, refs)
@@ -99,11 +107,11 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 		}
 	}
 	r := &c.report
-	shared := c.archive.Backend().CheckShared()
 	r.shared = slices.Concat(shared.Faults, r.shared)
 	r.unassigned = shared.Unassigned
 	r.Notes = append(r.Notes, shared.Notes...)
-	r.Notes = append(r.Notes, shared.Unassigned...)
+	r.sum()
+	r.Notes = append(r.Notes, slices.DeleteFunc(slices.Clone(shared.Unassigned), func(f store.Fault) bool { return slices.Contains(r.Faults, f) })...)
 	if err := c.findVanished(); err != nil {
 		return err
 	}

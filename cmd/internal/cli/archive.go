@@ -112,7 +112,7 @@ func (e *env) findRecording(a *store.Archive, name string) (store.Ref, error) {
 		return store.Ref{}, store.Ambiguous(name, selection.Refs)
 	}
 	e.noteSelected(a, []string{name}, selection)
-	return selection.Refs[0], a.TakeInventory(selection.Refs...)
+	return selection.Refs[0], a.Prepare(selection.Refs...)
 }
 
 // findRecordings returns the recordings that the names mean.

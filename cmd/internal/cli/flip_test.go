@@ -245,7 +245,7 @@ func TestRepairRestoresTheAuditLog(t *testing.T) {
 	damage := func([]byte) int { return 8 * 300 }
 
 	bad := flipped(t, good, "audit.log", damage)
-	if _, stderr := mustExit(t, exitFault, bad, "repair", "LATER"); !strings.Contains(stderr, "name a backup or the bucket with --from") {
+	if _, stderr := mustExit(t, exitFault, bad, "repair", "FLIP"); !strings.Contains(stderr, "name a backup or the bucket with --from") {
 		t.Error(stderr)
 	}
 	if stdout, _ := mustExit(t, 0, bad, "repair", "LATER", "--from", backup); !strings.Contains(stdout, "audit.log restored from "+backup) {

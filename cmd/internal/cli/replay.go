@@ -169,7 +169,7 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 		return nil, err
 	}
 	refs := selection.Refs
-	if err := a.TakeInventory(refs...); err != nil { // Only the audit log shows that the last segments were deleted.
+	if err := a.Prepare(refs...); err != nil { // Only the audit log shows that the last segments were deleted.
 		return nil, err
 	}
 	if n := len(c.AsSession); n != 0 && n != len(refs) {

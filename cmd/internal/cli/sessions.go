@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 )
@@ -37,11 +38,11 @@ The verdict is that of verify, but it knows only the damage that was found so fa
 }
 
 func (c *sessionsCommand) sessions(a *store.Archive) error {
-	all, err := a.Sessions()
+	since := c.Since.At(c.zone.Now())
+	all, err := c.candidates(a, since)
 	if err != nil {
 		return err
 	}
-	since := c.Since.At(c.zone.Now())
 	infos := []store.Info{}
 	warned := map[string]bool{}
 	var summaries []store.Summary
@@ -67,11 +68,20 @@ func (c *sessionsCommand) sessions(a *store.Archive) error {
 	}
 	return c.printResult(infos, func(w io.Writer) {
 		if len(infos) == 0 {
-			c.notef("No recording matches. The archive has %d.", len(all))
+			refs, _ := a.Refs("") // It is only a hint.
+			c.notef("No recording matches. The archive has %d.", len(refs))
 			return
 		}
 		printSessions(w, c.zone, summaries)
 	})
+}
+
+// candidates describes at least the recordings that match.
+func (c *sessionsCommand) candidates(a *store.Archive, since time.Time) ([]store.Info, error) {
+	if since.IsZero() && c.Channel == "" {
+		return a.Sessions()
+	}
+	return a.During(string(c.Channel), moldcast.Stamp(since.Sub(time.Unix(0, 0))), store.Forever)
 }
 
 func (c *sessionsCommand) matches(info store.Info, since time.Time) bool {

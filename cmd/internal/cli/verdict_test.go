@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -153,17 +156,39 @@ func TestSegmentOfAnotherRecordingIsRefusedAndReplaced(t *testing.T) {
 	}
 }
 
-func TestDamageThatAReaderHasFoundIsShownByEveryCommand(t *testing.T) {
+// contentsOf returns the hash of each file of an archive by its name.
+func contentsOf(t *testing.T, archive string) map[string][sha256.Size]byte {
+	t.Helper()
+	contents := map[string][sha256.Size]byte{}
+	noError(t, filepath.WalkDir(archive, func(name string, _ fs.DirEntry, err error) error {
+		content, _ := os.ReadFile(name) // A directory has none.
+		contents[name] = sha256.Sum256(content)
+		return err
+	}))
+	return contents
+}
+
+func TestOnlyAVerificationStoresDamage(t *testing.T) {
 	t.Parallel()
 	good := flippable(t)
-	for _, reader := range [][]string{{"verify"}, {"export", "FLIP", "-o", "-", "--format", "ndjson"}} {
-		archive := flipped(t, good, flipDir+"000001.sst", func([]byte) int { return 8 * 100 })
-		mustExit(t, 1, archive, reader...)
-		listed, _ := mustExit(t, 0, archive, "sessions")
-		wantMatch(t, listed, `FLIP +ended +incomplete .* [1-9]\d* +\S+ KiB`)
-		mustExit(t, 0, archive, "repair", "FLIP", "--from", good)
-		wantVerdict(t, archive, "FLIP", store.Complete)
+	archive := flipped(t, good, flipDir+"000001.sst", func([]byte) int { return 8 * 100 })
+	before := contentsOf(t, archive)
+	for _, reader := range [][]string{{"export", "FLIP", "-o", "-", "--format", "ndjson"}, {"cat", "FLIP"}} {
+		_, stderr := mustExit(t, 1, archive, reader...)
+		wantMatch(t, stderr, "moldtape verify")
 	}
+	mustExit(t, 0, archive, "show", "FLIP")
+	other := flipped(t, good, flipDir+"000001.sst", func(b []byte) int { return 8 * (len(b) - 1) })
+	mustExit(t, 1, other, "repair", "FLIP", "--from", archive)
+	if !maps.Equal(contentsOf(t, archive), before) {
+		t.Error("a reader has changed the archive")
+	}
+
+	mustExit(t, 1, archive, "verify")
+	listed, _ := mustExit(t, 0, archive, "sessions")
+	wantMatch(t, listed, `FLIP +ended +incomplete .* [1-9]\d* +\S+ KiB`)
+	mustExit(t, 0, archive, "repair", "FLIP", "--from", good)
+	wantVerdict(t, archive, "FLIP", store.Complete)
 }
 
 // joined returns an archive whose messages 41..60 came from a file of their own, without a proof.

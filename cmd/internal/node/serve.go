@@ -21,7 +21,7 @@ type Server struct{ node }
 func OpenServer(o Options, archive *store.Archive, selection Selection) (_ *Server, err error) {
 	channels := selection.Channels
 	n := &Server{node{Options: o, Archive: archive}}
-	if err := archive.Refresh(); err != nil {
+	if err := archive.Follow(); err != nil {
 		return nil, err
 	}
 	for _, name := range channels {
@@ -52,7 +52,7 @@ func OpenServer(o Options, archive *store.Archive, selection Selection) (_ *Serv
 	if n.Ready.Retransmit != "" {
 		log = log.With("protocol", cmp.Or(selection.Feed, moldcast.DefaultFeed), "listen", n.Ready.Retransmit)
 	}
-	log.Info("serving", "archive", archive.Dir(), "recordings", len(catalog.Views()))
+	log.Info("serving", "archive", archive.Dir())
 	return n, n.serveHTTP(describe, httpd.Config{Channels: channels})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
+	framing "github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/replay"
@@ -54,6 +55,12 @@ func (n *Server) serveVenue(s Selection) (string, error) {
 		return "", usagef("--feed %s: want cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp; without --feed, any recording is served as MoldUDP64", s.Feed)
 	case n.Config.RetransmitListen == "" || len(s.Channels) != 1:
 		return "", usagef("--feed %s: want --listen ADDR and exactly one --channel NAME", s.Feed)
+	}
+	// These servers cannot load a recording when it is requested.
+	if s.Session != "" || !framing.IsDated(moldcast.Feed{Name: s.Feed}) {
+		if _, err := n.Archive.During(s.Channels[0], 0, store.Forever); err != nil {
+			return "", err
+		}
 	}
 	catalog := retransmit.NewCatalog(n.Archive, s.Channels, n.Log)
 	list := func() []*store.View { return catalog.OfFeed(s.Feed, s.Session) }

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -9,8 +10,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/moldtape/moldtape/moldcast"
 	"golang.org/x/sys/unix"
 )
 
@@ -186,4 +190,52 @@ func (d Dir) RemoveDurably(name string) error {
 		return err
 	}
 	return d.Sync(path.Dir(name))
+}
+
+// A Status says how large a file is, and when it was last altered. It is zero for a missing file.
+type Status struct {
+	Size     int64
+	Modified moldcast.Stamp // a copy may keep this time
+	Placed   moldcast.Stamp // when the file was last written, copied or moved
+}
+
+// Status describes a file or a directory. It ignores errors, because the use of the file reports them.
+func (d Dir) Status(name string) Status {
+	info, err := d.FS.Stat(d.Path(name))
+	if err != nil {
+		return Status{}
+	}
+	s := Status{Size: info.Size(), Modified: moldcast.Stamp(max(info.ModTime().Sub(time.Unix(0, 0)), 0))}
+	if stat, isOfHost := info.Sys().(*syscall.Stat_t); isOfHost {
+		s.Placed = moldcast.Stamp(stat.Ctim.Nano())
+	}
+	return s
+}
+
+// WriteCache replaces a file at once, without a sync. Several processes may do that at the same time.
+func (d Dir) WriteCache(name string, content []byte) error {
+	temp := name + "." + rand.Text()[:8] + TempSuffix
+	f, err := d.Create(temp)
+	if err != nil {
+		return err
+	}
+	defer d.Remove(temp)
+	f = WithSteadyWriteback(f)
+	_, err = f.Write(content)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	return d.Rename(temp, name)
+}
+
+// ReadFile returns the content of a file, up to a limit in bytes.
+func (d Dir) ReadFile(name string, limit int64) ([]byte, error) {
+	f, err := d.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data := make([]byte, min(d.Status(name).Size, limit))
+	_, err = io.ReadFull(f, data)
+	return data, err
 }

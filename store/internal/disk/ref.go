@@ -46,6 +46,13 @@ func (r Ref) Dir() string { return RecordingsDir + "/" + r.Channel + "/" + r.bas
 // File returns the name below the root of a file of the recording.
 func (r Ref) File(name string) string { return r.Dir() + "/" + name }
 
+// MayBeIn reports whether the recording is of a channel, or may be of one of its units or lines.
+// Each recording is of the channel "".
+func (r Ref) MayBeIn(channel string) bool {
+	suffix, hasPrefix := strings.CutPrefix(r.Channel, channel)
+	return channel == "" || hasPrefix && (suffix == "" || suffix[0] == '.')
+}
+
 // Valid reports whether the channel and the take can be stored.
 func (r Ref) Valid() bool { return ValidChannel(r.Channel) && r.Take >= 1 && r.Take <= math.MaxInt32 }
 
@@ -86,13 +93,14 @@ func ParseSession(channel, name string) (r Ref, ok bool) {
 type Selection struct {
 	Channel string            // "" for each
 	Session *moldcast.Session // nil for each
+	Take    int               // 0 for each; another value needs a Session
 }
 
 // Has reports whether r is selected.
 func (s Selection) Has(r Ref) bool {
 	hasChannel := s.Channel == "" || s.Channel == r.Channel
 	hasSession := s.Session == nil || *s.Session == r.Session
-	return hasChannel && hasSession
+	return hasChannel && hasSession && cmp.Or(s.Take, r.Take) == r.Take
 }
 
 // Recordings lists the selected recordings that have a directory. It parses only their
@@ -110,6 +118,11 @@ func (d Dir) Recordings(s Selection) (refs []Ref, err error) {
 		}
 	}
 	for _, channel := range channels {
+		if s.Take != 0 {
+			named := []Ref{{channel, *s.Session, s.Take}}
+			refs = append(refs, slices.DeleteFunc(named, func(r Ref) bool { return !r.Valid() || d.Missing(r.Dir()) })...)
+			continue
+		}
 		names, err := d.List(RecordingsDir + "/" + channel)
 		if err != nil {
 			return nil, err
@@ -124,16 +137,6 @@ func (d Dir) Recordings(s Selection) (refs []Ref, err error) {
 		}
 	}
 	return refs, nil
-}
-
-// Matching returns the recordings that CHANNEL/SESSION or SESSION may mean. Both may end in @TAKE.
-func Matching(refs []Ref, name string) (found []Ref) {
-	for _, r := range refs {
-		if named, ok := ParseSession(r.Channel, strings.TrimPrefix(name, r.Channel+"/")); ok && named == r {
-			found = append(found, r)
-		}
-	}
-	return found
 }
 
 // SimilarFirst moves the recordings of the channel or the session in name to the front,

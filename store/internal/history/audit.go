@@ -1,10 +1,10 @@
 package history
 
 import (
-	"maps"
+	"bufio"
+	"fmt"
+	"io"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -34,7 +34,7 @@ const (
 	AuditNewChain        AuditEvent = "new_chain"    // a person has given up the earlier statements
 )
 
-// These events make the log an Inventory. Their File is a journal.
+// These events say which files should exist. Their File is a journal.
 const (
 	AuditCreated AuditEvent = "created" // the first line of a log; it has no file
 	AuditOpened  AuditEvent = "opened"  // the journal exists, and holds something of these recordings
@@ -112,42 +112,20 @@ func (h Holds) Apply(name string, e AuditEntry) {
 	}
 }
 
-// LoggedHolds follows the holds in an audit log. It is safe for concurrent use.
-type LoggedHolds struct {
-	mu      sync.Mutex // held while the log is read
-	chain   Chain
-	current atomic.Pointer[Holds] // a map is never changed
-}
-
-// All returns what the last Read has found. It never waits for the disk. The caller must
-// not change the map.
-func (l *LoggedHolds) All() Holds {
-	if holds := l.current.Load(); holds != nil {
-		return *holds
-	}
-	return nil
-}
-
-// Read applies the lines that were added to the log. If the log was replaced, the earlier
-// holds stay.
-func (l *LoggedHolds) Read(d disk.Dir) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	var entries []AuditEntry
-	l.chain.Shorten = WithoutRecordings
-	err := Follow(d, disk.AuditFile, &l.chain, func(e AuditEntry) {
-		if e.Event == AuditHold || e.Event == AuditRelease {
-			entries = append(entries, e)
-		}
-	})
-	if len(entries) == 0 {
+// ReadLines visits the entries of the audit log that begin at some offsets. It fails unless each one is intact.
+func ReadLines(d disk.Dir, offsets []int64, visit func(e AuditEntry, offset int64)) error {
+	f, err := d.Open(disk.AuditFile)
+	if err != nil {
 		return err
 	}
-	holds := Holds{}
-	maps.Copy(holds, l.All())
-	for _, e := range entries {
-		holds.Apply(e.Session, e)
+	defer f.Close()
+	for _, offset := range offsets {
+		line, _ := bufio.NewReader(io.NewSectionReader(f, offset, MaxLine)).ReadBytes('\n') // The checksum shows an error.
+		entries := Parse[AuditEntry](line, new(Chain))
+		if len(entries) == 0 {
+			return fmt.Errorf("%s has no intact line at byte %d", d.Path(disk.AuditFile), offset)
+		}
+		visit(entries[0], offset)
 	}
-	l.current.Store(&holds)
-	return err
+	return nil
 }

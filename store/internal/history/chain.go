@@ -99,7 +99,7 @@ func Resume(d disk.Dir, name string, p Position) (Chain, bool) {
 		return Chain{}, false
 	}
 	defer f.Close()
-	line, err := io.ReadAll(io.NewSectionReader(f, p.Start, min(p.Offset-p.Start-1, MaxLine)))
+	line, err := io.ReadAll(io.NewSectionReader(f, p.Start, min(max(p.Offset-p.Start-1, 0), MaxLine)))
 	if err != nil || HashOf(line) != p.Hash {
 		return Chain{}, false
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -184,22 +183,6 @@ func TestAcknowledgementCoversOnlyItsBreak(t *testing.T) {
 		{Event: history.AuditAcknowledged, SHA256: c.Breaks[1].ID},
 	})
 	Equal(t, "acknowledged", []bool{breaks[0].Acknowledged, breaks[1].Acknowledged}, "[false true]")
-}
-
-func TestHoldsOutliveARotationOfTheLog(t *testing.T) {
-	d, _ := logOf("a", "b")
-	var holds history.LoggedHolds
-	add := func(event history.AuditEvent, session string) []string {
-		Check(history.Append(d, name, history.AuditEntry{Event: event, Session: session}))
-		Check(holds.Read(d))
-		return slices.Sorted(maps.Keys(holds.All()))
-	}
-	Equal(t, "holds", add(history.AuditPrune, "a/DAY1"), "[a/DAY1]")
-	Check(d.Remove(name))
-	Equal(t, "after the rotation", add(history.AuditHold, "a/DAY2"), "[a/DAY1 a/DAY2]")
-	earlier := holds.All()
-	Equal(t, "after a release", add(history.AuditRelease, "a/DAY1"), "[a/DAY2]")
-	Equal(t, "holds in the earlier map", len(earlier), 2)
 }
 
 // A reader that follows a growing log finds what a reader of the whole log finds.

@@ -1,6 +1,11 @@
 package history
 
 import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -42,6 +47,9 @@ type Upload struct {
 	Version string `json:"version,omitempty"`
 	Held    bool   `json:"held,omitempty"`  // the legal hold of the copy is set
 	Moved   bool   `json:"moved,omitempty"` // there is no local file
+
+	// Stored is when the store received this version, by its own clock. Only a listing sets it.
+	Stored moldcast.Stamp `json:"-"`
 }
 
 // SnapshotInfo describes a snapshot: the state of an application after all
@@ -67,4 +75,106 @@ func ManifestBreaks(d disk.Dir, name string) ([]Break, error) {
 		c.addBreak(nil, "has a damaged newline")
 	}
 	return c.Breaks, err
+}
+
+// A Manifest is the sum of the lines of that file. It is never changed. The zero value has no lines.
+type Manifest struct {
+	Segments  map[uint64]*segment.Info // also the removed ones; a later line about a segment has another pointer
+	Removed   map[uint64]bool
+	Uploads   map[uint64]*Upload         // also of segments whose line is lost
+	Snapshots map[moldcast.Seq]*Snapshot // nil: it was removed
+	Hold      *Hold
+	Found     []verdict.Fault
+	FoundAt   time.Time
+
+	chain Chain
+}
+
+// Continue returns the manifest with the lines that were appended to the file, or m itself if
+// there are none. After an error, the result has the lines before it.
+func (m *Manifest) Continue(d disk.Dir, name string) (*Manifest, error) {
+	if size, err := d.Size(name); err != nil || size == m.chain.Offset {
+		return m, err
+	}
+	next := *m
+	next.Segments = copyOf(m.Segments)
+	next.Removed = copyOf(m.Removed)
+	next.Uploads = copyOf(m.Uploads)
+	next.Snapshots = copyOf(m.Snapshots)
+	var cut []byte
+	holes := map[*segment.Info][]byte{}
+	next.chain.Shorten = func(line []byte) (rest []byte) {
+		rest, cut = cutHoles(line)
+		return rest
+	}
+	err := Follow(d, name, &next.chain, func(e Entry) {
+		next.apply(e)
+		holes[cmp.Or(e.Sealed, e.Removed)] = cut
+	})
+	next.chain.Shorten = nil
+	next.decodeHoles(holes)
+	return &next, err
+}
+
+func copyOf[K comparable, V any](m map[K]V) map[K]V { return maps.Collect(maps.All(m)) }
+
+func (m *Manifest) apply(e Entry) {
+	switch {
+	case e.Sealed != nil:
+		m.Segments[e.Sealed.Number] = e.Sealed
+	case e.Removed != nil:
+		m.Segments[e.Removed.Number] = cmp.Or(m.Segments[e.Removed.Number], e.Removed)
+		m.Removed[e.Removed.Number] = true
+	case e.Uploaded != nil:
+		m.Uploads[e.Uploaded.Number] = e.Uploaded
+	case e.Hold != nil || e.Released:
+		m.Hold = e.Hold
+	case e.Snapshot != nil:
+		m.Snapshots[e.Snapshot.Seq] = e.Snapshot
+	case e.SnapshotRemoved != 0:
+		m.Snapshots[e.SnapshotRemoved] = nil
+	case e.Found != nil:
+		m.Found = e.Found.Faults
+		m.FoundAt = e.Time
+	default:
+		m.chain.Acknowledge(e.Acknowledged)
+	}
+}
+
+// manyHoles is the size in bytes from which a list of holes is decoded only as far as it is needed.
+const manyHoles = 64 << 10
+
+// cutHoles takes a long list of holes out of a line. The list has no opening bracket.
+func cutHoles(line []byte) (rest, list []byte) {
+	before, after, _ := bytes.Cut(line, []byte(`,"holes":[`))
+	end := bytes.IndexByte(after, ']') + 1
+	if end < manyHoles {
+		return line, nil
+	}
+	return slices.Concat(before, after[end:]), slices.Clone(after[:end])
+}
+
+// decodeHoles adds the lists from cutHoles to the segments that are new. A wholly pruned
+// recording has holes only after its last message, so it needs only the end of each list.
+func (m *Manifest) decodeHoles(lists map[*segment.Info][]byte) {
+	for _, s := range m.Segments {
+		list := lists[s]
+		if list == nil {
+			continue
+		}
+		if len(m.Removed) == len(m.Segments) {
+			list = list[max(0, bytes.LastIndex(list[:len(list)-manyHoles], []byte(`{"first":`))):]
+		}
+		_ = json.Unmarshal(append([]byte{'['}, list...), &s.Holes) // After an error, Chain has decoded the whole line.
+	}
+}
+
+// IsBroken reports whether a line is damaged or missing, and no repair has dealt with that.
+func (m *Manifest) IsBroken() bool {
+	return slices.ContainsFunc(m.chain.Breaks, func(b Break) bool { return !b.Acknowledged })
+}
+
+// MayHaveLostLines reports whether the file has got a break, or has become shorter, since an earlier state.
+func (m *Manifest) MayHaveLostLines(earlier *Manifest) bool {
+	return len(m.chain.Breaks) != len(earlier.chain.Breaks) || m.chain.Offset < earlier.chain.Offset
 }

@@ -19,9 +19,13 @@ type Fault struct {
 	Unreadable bool `json:"unreadable,omitempty"`
 
 	// The rest is for a repair. It is not stored.
+	Kind Kind `json:"-"`
 	Remedy Remedy `json:"-"`
 	ID     string `json:"-"` // identifies the fault in the audit log
 }
+
+// A Kind names a sort of fault, whatever its sentence says. Package inventory lists the kinds.
+type Kind string
 
 // A Remedy says what ends a fault if its file stays as it is. A person can accept each
 // fault that has one.
@@ -59,6 +63,7 @@ func (f Fault) Touches(r moldcast.Range) bool {
 
 // Stored returns f without the fields that are not stored.
 func (f Fault) Stored() Fault {
+	f.Kind = ""
 	f.Remedy = NoRemedy
 	f.ID = ""
 	return f

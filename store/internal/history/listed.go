@@ -1,0 +1,48 @@
+package history
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/segment"
+)
+
+// Listed is a recording in an entry about a journal. After the seal it describes a segment.
+type Listed struct {
+	Session     string            `json:"session"`
+	Number      uint64            `json:"number,omitempty"` // only for AuditUploaded
+	SHA256      string            `json:"sha256,omitempty"`
+	Bounds      ledger.TimedRange `json:"bounds,omitzero"`
+	Unsequenced uint64            `json:"unsequenced,omitempty"`
+}
+
+// ListedOf describes a segment.
+func ListedOf(s *segment.Info) Listed {
+	return Listed{Session: s.Recording, SHA256: s.SHA256, Bounds: s.Bounds, Unsequenced: s.Marks.Unsequenced}
+}
+
+// Lost returns what l says about a segment whose seal is lost.
+func (l Listed) Lost(number uint64, sealed time.Time) *segment.Info {
+	s := &segment.Info{SHA256: l.SHA256}
+	s.Recording = l.Session
+	s.Number = number
+	s.Sealed = sealed
+	s.Bounds = l.Bounds
+	s.Marks.Unsequenced = l.Unsequenced
+	if !l.Bounds.Seqs().Empty() {
+		s.Ranges = []ledger.TimedRange{l.Bounds}
+	}
+	return s
+}
+
+// WithoutRecordings removes the list of recordings from a line. Nearly all bytes of a long
+// log are in these lists, and decoding them takes ten times as long as checking them.
+func WithoutRecordings(line []byte) []byte {
+	members, _, found := bytes.Cut(line, []byte(`,"recordings":[`))
+	if !found {
+		return line
+	}
+	return append(slices.Clip(members), '}')
+}

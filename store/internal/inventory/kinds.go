@@ -1,0 +1,169 @@
+package inventory
+
+import (
+	"strings"
+
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/segment"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// The kinds of faults that Compare finds in a segment.
+const (
+	NotLogged      verdict.Kind = "not logged"       // the audit log lacks it
+	OtherHash      verdict.Kind = "other hash"       // the audit log has another file under its number
+	NotDescribed   verdict.Kind = "not described"    // only the seal inside its file describes it
+	OnlyLogged     verdict.Kind = "only logged"      // nothing but the audit log describes it
+	MissingFile    verdict.Kind = "missing file"     // it is described, and neither present nor pruned
+	UnknownFile    verdict.Kind = "unknown file"     // nothing describes this file
+	PruneNotLogged verdict.Kind = "prune not logged" // only its description says that it was pruned
+)
+
+// The kinds of faults that concern a whole recording.
+const (
+	DeletedJournal   verdict.Kind = "deleted journal"
+	NoFiles          verdict.Kind = "no files"
+	Deleted          verdict.Kind = "deleted"
+	DeletedOnHold    verdict.Kind = "deleted on hold"
+	ActionsNotLogged verdict.Kind = "actions not logged"
+)
+
+// The kinds of faults that concern the audit log itself.
+const (
+	BrokenLine      verdict.Kind = "broken line"
+	LostBeginning   verdict.Kind = "lost beginning"
+	UnknownJournal  verdict.Kind = "unknown journal"
+	UnknownJournals verdict.Kind = "unknown journals"
+)
+
+// ShowsLostEntries reports whether a fault means that the audit log may lack entries about a
+// recording. One of them may have been a hold.
+func ShowsLostEntries(f verdict.Fault) bool {
+	switch f.Kind {
+	case BrokenLine, LostBeginning, NotLogged, ActionsNotLogged:
+		return true
+	}
+	return false
+}
+
+// Terms say how the faults of one kind of place are shown and ended.
+type Terms map[verdict.Kind]term
+
+type term struct {
+	problem string // for people; it may be reworded at any time
+	remedy  verdict.Remedy
+
+	// label identifies the kind in audit logs, so it must never change. Version 1.0 has hashed
+	// its sentences, and the labels repeat them. A kind has no label if its repair adds the
+	// missing line, because the fault must count again if that line is lost again.
+	label string
+}
+
+// byContent stands for the remedy that WithRemedyFor chooses.
+const byContent verdict.Remedy = -1
+
+// Files are the terms of a directory. A missing file is no fault of the comparison there. Its
+// messages are holes, and a verification reports it.
+var Files = Terms{
+	NotLogged:    {problem: "the audit log does not have this segment, so nothing shows that it was recorded here", remedy: verdict.CompareAll},
+	OtherHash:    {problem: "the manifest and the audit log have different hashes of this segment", remedy: verdict.AcceptOnly},
+	NotDescribed: {problem: "the file is not in the manifest", remedy: verdict.Harmless},
+	OnlyLogged:   {problem: "the file is not in the manifest", remedy: verdict.Harmless},
+	UnknownFile:  {problem: "the file is not in the manifest and has no valid seal of this recording; move it away"},
+	PruneNotLogged: {
+		problem: "the manifest says that it was pruned, but the audit log has no such prune", remedy: verdict.AcceptOnly,
+		label: "the manifest says that it was pruned, but the audit log has no such prune",
+	},
+	DeletedJournal: {
+		problem: "the journal was deleted before it was sealed, and it held a part of %s", remedy: verdict.CompareAll,
+		label: "the journal was deleted before it was sealed, and it held a part of %s",
+	},
+	NoFiles: {
+		problem: "the recording has no files, and a journal may have been deleted", remedy: verdict.CompareAll,
+		label: "the recording has no files, and a journal may have been deleted",
+	},
+	Deleted:       {problem: "the recording was deleted"},
+	DeletedOnHold: {problem: "the recording is on hold and was deleted"},
+	ActionsNotLogged: {
+		problem: "lines are missing: the manifest of %s shows a hold or a snapshot", remedy: verdict.AcceptOnly,
+		label: "lines are missing: the manifest of %s shows a hold or a snapshot",
+	},
+	LostBeginning: {
+		problem: "the file is missing, or it has lost its beginning; if a backup has it, copy it back before a repair", remedy: verdict.AcceptOnly,
+		label: "the file is missing, or it has lost its beginning; if a backup has it, copy it back before a repair",
+	},
+	UnknownJournal: {
+		problem: "the journal is missing, and the audit log does not say what it held", remedy: verdict.AcceptOnly,
+		label: "the journal is missing, and the audit log does not say what it held",
+	},
+	UnknownJournals: {
+		problem: "the journals from this one to %s are missing, and the audit log does not say what they held", remedy: verdict.AcceptOnly,
+		label: "the journals from this one to %s are missing, and the audit log does not say what they held",
+	},
+}
+
+// Objects are the terms of an object store. Nothing is ever added to a log there.
+var Objects = Terms{
+	NotLogged: {
+		problem: "the audit log does not have this segment, so nothing shows that it was recorded here", remedy: verdict.CompareAll,
+		label: "the audit log does not have this segment, so nothing shows that it was recorded here",
+	},
+	OtherHash: {
+		problem: "the seal and the audit log have different hashes of this segment", remedy: verdict.AcceptOnly,
+		label: "the seal and the audit log have different hashes of this segment, so it is not used",
+	},
+	NotDescribed: {
+		problem: "the seal is damaged; its copy in the segment is used", remedy: verdict.Harmless,
+		label: "the seal is damaged; its copy in the segment is used",
+	},
+	OnlyLogged: {
+		problem: "the audit log has this segment, but its seal is missing or cannot be used", remedy: byContent,
+		label: "the audit log has this segment, but its seal is missing or cannot be used",
+	},
+	MissingFile: {
+		problem: "the object is missing", remedy: byContent,
+		label: "the object is missing",
+	},
+	UnknownFile: {
+		problem: "the audit log does not have this segment, and it has no valid seal; restore both, or delete it", remedy: verdict.AcceptOnly,
+		label: "the audit log does not have this segment, so nothing shows that it was recorded here",
+	},
+	LostBeginning: {
+		problem: "the audit log of this node is missing, or it has lost its beginning", remedy: verdict.AcceptOnly,
+		label: "the audit log of this node is missing, or it has lost its beginning",
+	},
+}
+
+// Fault returns a fault of a file.
+func (t Terms) Fault(kind verdict.Kind, file string) verdict.Fault {
+	return t.fault(kind, file, "", "")
+}
+
+// faultAbout is Fault for a kind whose sentence names something.
+func (t Terms) faultAbout(kind verdict.Kind, file, subject string) verdict.Fault {
+	return t.fault(kind, file, subject, "")
+}
+
+// fault adds a tag to the ID. It distinguishes files that have had the same name.
+func (t Terms) fault(kind verdict.Kind, file, subject, tag string) verdict.Fault {
+	term := t[kind]
+	f := verdict.Fault{Kind: kind, File: file, Problem: strings.ReplaceAll(term.problem, "%s", subject), Remedy: term.remedy}
+	if term.label != "" {
+		f.ID = history.HashOf([]byte(file + ": " + strings.ReplaceAll(term.label, "%s", subject) + tag))
+	}
+	return f
+}
+
+// WithRemedyFor returns f with what can prove that a lost or changed segment costs nothing.
+func WithRemedyFor(s *segment.Info, f verdict.Fault) verdict.Fault {
+	switch {
+	case s.Marks.Unsequenced > 0: // No source has these packets under a number.
+		f.Remedy = verdict.AcceptOnly
+	case s.IsLost(): // Its seal may have held a doubt about any message.
+		f.Remedy = verdict.CompareAll
+	default:
+		f.Remedy = verdict.CompareRange
+		f = f.At(s.Bounds.Seqs())
+	}
+	return f
+}

@@ -1,0 +1,237 @@
+// Package inventory compares what an audit log has recorded with the descriptions of the
+// segments, and with the files that are present. It serves each kind of place in which
+// segments lie. It is pure: it does no I/O, and has no lock and no clock.
+//
+// [Log] sums up the entries of an audit log. [Compare] gives each segment a [State], and each
+// fault a kind.
+package inventory
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// A Log says which files should exist, according to one audit log. It belongs to one goroutine.
+type Log struct {
+	Recordings map[string]*Recorded // by name
+	Holds      history.Holds
+	Settled    Settled
+	Targets    map[string]bool // the URLs of all AuditUploaded entries
+	IsPatch    bool            // see AuditPatch
+
+	// MayLackJournals says that journals may have existed of which the log does not know.
+	MayLackJournals bool
+
+	hasBeginning bool
+	began        int64               // the position of the first entry
+	named        moldcast.Set        // the numbers of journals
+	open         map[uint64][]opened // the recordings of each journal that is not sealed
+}
+
+// opened says since when a journal has a part of a recording.
+type opened struct {
+	session string
+	since   time.Time
+}
+
+// Recorded is what a Log has of one recording.
+type Recorded struct {
+	Segments   map[uint64]Sealed // by number
+	Pruned     map[uint64]bool
+	HasActions bool    // the log has a hold or a snapshot
+	Positions  []int64 // of the entries that name it
+
+	// Since is the position of the first entry that has it in a journal, or 0.
+	Since        int64
+	firstJournal uint64
+
+	uploaded map[upload]bool
+}
+
+type upload struct {
+	number uint64
+	url    string // "" stands for any
+}
+
+// Sealed is a segment in a Log.
+type Sealed struct {
+	history.Listed
+	Time time.Time
+}
+
+// Settled maps the ID of each fault that has ended to the recordings for which it has ended.
+// The name "" stands for all recordings.
+type Settled map[string][]string
+
+// Has reports whether anybody has ended a fault.
+func (s Settled) Has(id string) bool { return s[id] != nil }
+
+// HasFor reports whether a fault of a shared file has ended for one recording.
+func (s Settled) HasFor(id, name string) bool {
+	return slices.Contains(s[id], name) || slices.Contains(s[id], "")
+}
+
+// NewLog returns the sum of no entries.
+func NewLog() *Log {
+	return &Log{
+		Recordings: map[string]*Recorded{}, Holds: history.Holds{}, Settled: Settled{}, Targets: map[string]bool{},
+		began: math.MaxInt64, open: map[uint64][]opened{},
+	}
+}
+
+// Apply adds the next entry. Its position is a number that does not shrink along the log,
+// such as an offset or a time.
+func (l *Log) Apply(e history.AuditEntry, position int64) {
+	if l.began == math.MaxInt64 {
+		l.began = position
+		l.hasBeginning = e.BeginsLog()
+	}
+	l.Holds.Apply(e.Session, e)
+	number := numberOf(e.File)
+	r := l.mention(e.Session, position)
+	switch e.Event {
+	case history.AuditDamage:
+		l.MayLackJournals = l.MayLackJournals || e.File == disk.IdentityFile // That file counts the journals.
+	case history.AuditOpened:
+		l.name(number, number)
+		l.open[number] = slices.Clip(l.open[number]) // An entry without recordings counts, too.
+	case history.AuditSealed:
+		l.name(number, number)
+		delete(l.open, number)
+	case history.AuditSkipped:
+		l.name(1, number)
+	case history.AuditUploaded:
+		l.Targets[e.File] = true
+	case history.AuditPatch:
+		l.IsPatch = true
+	case history.AuditPrune:
+		r.Pruned[number] = true
+	case history.AuditHold, history.AuditRelease, history.AuditSnapshot:
+		r.HasActions = true
+	case history.AuditAcknowledged, history.AuditAccepted:
+		l.Settled[e.SHA256] = append(slices.Clip(l.Settled[e.SHA256]), e.Session)
+	}
+	for _, listed := range e.Recordings {
+		l.applyListed(e, listed, position)
+	}
+}
+
+func (l *Log) applyListed(e history.AuditEntry, listed history.Listed, position int64) {
+	number := numberOf(e.File)
+	r := l.mention(listed.Session, position)
+	switch e.Event {
+	case history.AuditOpened:
+		l.open[number] = append(l.open[number], opened{listed.Session, e.Time})
+	case history.AuditUploaded:
+		r.uploaded[upload{listed.Number, e.File}] = true
+		r.uploaded[upload{listed.Number, ""}] = true
+	case history.AuditSealed, history.AuditAcknowledged, history.AuditAccepted:
+		r.Segments[number] = Sealed{listed, e.Time}
+	}
+	if r.Since == 0 && strings.HasPrefix(e.File, disk.JournalDir) {
+		r.Since = position
+		r.firstJournal = number
+	}
+}
+
+func (l *Log) name(first, last uint64) {
+	l.named.Add(moldcast.Range{First: moldcast.Seq(first), Next: moldcast.Seq(last) + 1})
+}
+
+// mention notes that an entry names a recording. The name may be "" or invalid.
+func (l *Log) mention(name string, position int64) *Recorded {
+	r := l.Recordings[name]
+	if r == nil {
+		r = &Recorded{Segments: map[uint64]Sealed{}, Pruned: map[uint64]bool{}, uploaded: map[upload]bool{}}
+		l.Recordings[name] = r
+	}
+	r.Positions = append(r.Positions, position)
+	return r
+}
+
+// Refs yields the recordings that the log names.
+func (l *Log) Refs(yield func(disk.Ref, *Recorded) bool) {
+	for name, r := range l.Recordings {
+		if ref, ok := disk.ParseRef(name); ok && !yield(ref, r) {
+			return
+		}
+	}
+}
+
+// Of returns what the log has of a recording now. Later entries do not change its segments.
+func (l *Log) Of(name string) (r Recorded) {
+	if known := l.Recordings[name]; known != nil {
+		r = *known
+	}
+	r.Segments = maps.Clone(r.Segments)
+	r.Pruned = maps.Clone(r.Pruned)
+	return r
+}
+
+// IsUploaded reports whether a segment was uploaded to a URL, or for "" to any.
+func (r *Recorded) IsUploaded(number uint64, url string) bool { return r.uploaded[upload{number, url}] }
+
+// LastJournal returns the highest number that the log names, or 0.
+func (l *Log) LastJournal() uint64 { return uint64(ledger.LastOf(l.named.Bounds())) }
+
+// numberOf returns the number of a journal or a segment, or 0.
+func numberOf(file string) uint64 {
+	name := path.Base(file)
+	digits := len(name) - len(strings.TrimLeft(name, "0123456789"))
+	number, _ := strconv.ParseUint(name[:digits], 10, 63)
+	return number
+}
+
+// A Gap is a place at which entries of an audit log are unreadable or missing.
+type Gap struct {
+	verdict.Fault
+	Position int64 // as in Log.Apply; the lost entries lie at or before it
+}
+
+// Gaps returns the breaks of a log, and a lost beginning. Break.At is the position of each break.
+func (l *Log) Gaps(breaks []history.Break) (gaps []Gap) {
+	if !l.hasBeginning {
+		gaps = append(gaps, Gap{Files.Fault(LostBeginning, disk.AuditFile), l.began})
+	}
+	for _, b := range breaks {
+		f := verdict.Fault{Kind: BrokenLine, File: disk.AuditFile, Problem: b.String(), ID: b.ID, Remedy: verdict.AcceptOnly}
+		gaps = append(gaps, Gap{f, b.At})
+	}
+	return gaps
+}
+
+// Concerns reports whether the lost entries may have named a recording. They cannot if the
+// recording began after them.
+func (g Gap) Concerns(r *Recorded, segments []Segment) bool {
+	hasEarlierSegment := len(segments) > 0 && segments[0].Info.Number < r.firstJournal
+	return r.Since <= g.Position || hasEarlierSegment
+}
+
+// UnknownJournals returns a fault for the journals up to last that the log does not name, and
+// that are not among the existing ones. Nobody knows whose messages they held.
+func (l *Log) UnknownJournals(last uint64, existing []uint64) (faults []verdict.Fault) {
+	known := l.named.Clone()
+	for _, number := range existing {
+		known.Add(moldcast.Range{First: moldcast.Seq(number), Next: moldcast.Seq(number) + 1})
+	}
+	for _, lost := range known.Missing(moldcast.Range{First: 1, Next: moldcast.Seq(last) + 1}) {
+		kind := UnknownJournal
+		if lost.Len() > 1 {
+			kind = UnknownJournals
+		}
+		faults = append(faults, Files.faultAbout(kind, disk.JournalName(uint64(lost.First)), fmt.Sprintf("%06d", lost.Next-1)))
+	}
+	return faults
+}

@@ -1,0 +1,216 @@
+package store
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/inventory"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// Sealed is all that a Backend has found of one recording, except for its journals. The value
+// of a View is never changed. A refresh replaces it, so its readers need no lock.
+type Sealed struct {
+	Files     []File                             // the segments with the pruned ones, by rank and number
+	Facts     *ledger.Facts                      // of all nodes together; nil if the segments have rank 0
+	Snapshots map[moldcast.Seq]*history.Snapshot // the last line of each; nil if it was removed
+
+	Hold           *Hold
+	HoldIsBorrowed bool // see Protection
+
+	Found   []Fault // what a verification has stored
+	FoundAt moldcast.Stamp
+
+	// These come from the last comparison with the audit log.
+	Differences []Fault
+	Settled     inventory.Settled
+	LostTimes   ledger.Times // see inventory.Comparison
+	IsPending   bool         // further segments exist, so the recording is not complete
+
+	Err        error // set if the manifest is damaged or cannot be read
+	IsReplaced bool  // another View has this name now, so this one gets no more updates
+
+	// Only a directory sets these.
+	sources    sources
+	suspects   inventory.Suspects
+	isUnsure   bool
+	lastNumber uint64 // the highest one that a segment has had
+
+	segments []*storedSegment // those of Files that are not pruned
+	places   ledger.Places[*storedSegment]
+}
+
+// Sealed returns what the last refresh has found. The caller must not change it.
+func (v *View) Sealed() *Sealed {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.holdings.Sealed
+}
+
+// Replace gives the View the value that build makes of a copy of the present one. Segments that
+// the result lacks are kept, and pruned ones stay pruned. Only a Backend may call it.
+//
+// The function build may read files. It runs again if another goroutine was faster. It must not
+// change the elements of a slice or a map.
+func (v *View) Replace(build func(Sealed) Sealed) {
+	for isDone := false; !isDone; {
+		old := v.Sealed()
+		next := build(*old)
+		changes := next.succeed(old, v) // This takes time, so it runs without the mutex that Append needs.
+		v.locked(func(h *holdings) {
+			isDone = h.Sealed == old
+			if isDone {
+				h.adopt(&next, changes)
+				v.lastSegment.Store(next.lastNumber)
+			}
+		})
+		if isDone {
+			v.archive.evict(changes)
+		}
+	}
+}
+
+// segmentChanges lead from one Sealed value to the next.
+type segmentChanges struct {
+	added, pruned, missing []*storedSegment
+	replaced               []*storedSegment // another file has their place
+	moved                  []*storedSegment // they are read from another place now
+}
+
+// succeed completes a new value, and returns its changes.
+func (s *Sealed) succeed(old *Sealed, v *View) (changes segmentChanges) {
+	s.Files = slices.Concat(s.Files, old.Files)
+	slices.SortStableFunc(s.Files, func(a, b File) int { return a.id().compare(b.id()) })
+	s.Files = slices.Clone(slices.CompactFunc(s.Files, func(a, b File) bool { return a.id() == b.id() }))
+	s.lastNumber = max(s.lastNumber, old.lastNumber)
+	s.segments = nil
+	for i := range s.Files {
+		f := &s.Files[i]
+		changes.add(f, old.file(f.id()), v)
+		if f.State != Pruned {
+			s.segments = append(s.segments, f.segment)
+		}
+	}
+	if !slices.Equal(s.Found, old.Found) {
+		changes.moved = s.segments // A repair may have replaced the files that are open.
+	}
+	s.places = old.places
+	if !slices.Equal(s.segments, old.segments) {
+		s.places = ledger.NewPlaces(s.segments, func(s *storedSegment) []ledger.TimedRange { return s.Ranges })
+	}
+	return changes
+}
+
+// add connects f with what the View knows of its file, and notes how it differs from before.
+func (c *segmentChanges) add(f *File, before File, v *View) {
+	switch {
+	case before.State == Pruned:
+		*f = before
+		return
+	case before.isSameFile(f):
+		f.segment = before.segment
+	default:
+		f.segment = &storedSegment{Info: f.Info, view: v, rank: f.Rank, name: f.Name, loaded: time.Now()}
+		c.added = append(c.added, f.segment)
+		if before.segment != nil {
+			c.replaced = append(c.replaced, before.segment)
+		}
+		before = File{Upload: f.Upload}
+	}
+	f.View = v
+	f.Loaded = f.segment.loaded
+	switch {
+	case f.State == Pruned:
+		c.pruned = append(c.pruned, f.segment)
+	case f.isMissing() && !before.isMissing():
+		c.missing = append(c.missing, f.segment)
+	case *cmp.Or(f.Upload, &history.Upload{}) != *cmp.Or(before.Upload, &history.Upload{}):
+		c.moved = append(c.moved, f.segment)
+	}
+}
+
+// isSameFile is false after a repair has restored a file, because it describes that anew.
+func (f File) isSameFile(o *File) bool {
+	return f.Info == o.Info || f.Info != nil && f.IsLost() && o.IsLost()
+}
+
+func (f File) isMissing() bool { return f.Standing == inventory.Missing || f.Info != nil && f.IsLost() }
+
+// file returns a segment, even a pruned one, or the zero File.
+func (s *Sealed) file(id fileID) File {
+	if i, found := slices.BinarySearchFunc(s.Files, id, func(f File, id fileID) int { return f.id().compare(id) }); found {
+		return s.Files[i]
+	}
+	return File{}
+}
+
+// evict closes files that are no longer read. They would keep their disk space.
+func (a *Archive) evict(c segmentChanges) {
+	for _, s := range slices.Concat(c.pruned, c.replaced, c.moved) {
+		a.tables.Remove(s)
+	}
+	if len(c.replaced) > 0 {
+		a.blocks.Purge()
+	}
+}
+
+// NotePruned shows that a segment was deleted on purpose, before a refresh does.
+func (f File) NotePruned() {
+	f.State = Pruned
+	f.View.Replace(func(s Sealed) Sealed {
+		s.Files = []File{f}
+		return s
+	})
+}
+
+// Show gives a recording of another place the value that its Backend has read, and adds it to Views.
+func (a *Archive) Show(ref Ref, s Sealed) *View {
+	v := a.view(ref)
+	v.Replace(func(Sealed) Sealed { return s })
+	v.recheck()
+	a.addLoaded(v)
+	return v
+}
+
+// Hide removes a View from Views. Its readers continue with what it has.
+func (a *Archive) Hide(v *View) {
+	v.Replace(func(s Sealed) Sealed {
+		s.IsReplaced = true
+		return s
+	})
+	a.dropView(v)
+}
+
+// Private returns a View of some segments that only the caller knows.
+func (a *Archive) Private(ref Ref, s Sealed) *View {
+	v := newView(a, ref)
+	v.Replace(func(Sealed) Sealed { return s })
+	return v
+}
+
+// A Part is what one node has uploaded of a recording.
+type Part struct {
+	View *View  // a private one
+	Dir  string // of its segments
+	URL  string // that shows only this node
+}
+
+// Parts returns the parts of a recording by rank. One that a directory has recorded has none.
+func (v *View) Parts() (parts []Part) {
+	byRank := map[int][]File{}
+	for _, f := range v.Sealed().Files {
+		byRank[f.Rank] = append(byRank[f.Rank], f)
+	}
+	for rank := 1; byRank[rank] != nil; rank++ {
+		f := byRank[rank][0]
+		node, _, _ := strings.Cut(f.Name, "/")
+		private := v.archive.Private(v.ref, Sealed{Files: byRank[rank]})
+		parts = append(parts, Part{private, path.Dir(f.Name), f.Upload.URL + "/" + node})
+	}
+	return parts
+}
