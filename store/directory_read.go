@@ -144,7 +144,7 @@ func (s sources) compare(ref Ref) Sealed {
 	c.AddFolder(in, log.folder)
 	sealed := Sealed{
 		Snapshots: m.Snapshots, Hold: m.Hold, Found: m.Found, FoundAt: moldcast.StampOf(m.FoundAt),
-		Differences: slices.Concat(c.Faults, log.shared), Settled: log.settled, LostTimes: c.LostTimes,
+		Settled: log.settled, LostTimes: c.LostTimes,
 		sources: s, suspects: c.Suspects, isUnsure: c.IsUnsure,
 	}
 	for _, g := range log.gaps {
@@ -152,6 +152,7 @@ func (s sources) compare(ref Ref) Sealed {
 			sealed.Differences = append(sealed.Differences, g.Fault)
 		}
 	}
+	sealed.Differences = slices.Concat(sealed.Differences, c.Faults, log.shared) // A gap comes first, because it may cause the others.
 	for _, found := range c.Segments {
 		f := FileOf(found, m.Uploads[found.Info.Number])
 		f.Label = disk.SegmentName(f.Number)

@@ -172,9 +172,6 @@ func (s *survey) sessions(within scope) map[store.Ref][]*part {
 
 // differencesOf returns the faults of a recording, and those that may hide a loss of it.
 func (c *catalog) differencesOf(ref store.Ref, parts []*part) (faults []store.Fault) {
-	for _, p := range parts {
-		faults = append(faults, named(p.Faults, ref.String())...)
-	}
 	for _, g := range c.survey.gaps {
 		isOpen := func(p *part) bool {
 			return g.Concerns(&p.recorded, p.Segments) && !g.log.Settled.HasFor(g.idOnNode, p.ref.String())
@@ -182,6 +179,9 @@ func (c *catalog) differencesOf(ref store.Ref, parts []*part) (faults []store.Fa
 		if slices.ContainsFunc(parts, isOpen) && !c.logs.settled.HasFor(g.ID, ref.String()) {
 			faults = append(faults, g.Fault)
 		}
+	}
+	for _, p := range parts {
+		faults = append(faults, named(p.Faults, ref.String())...)
 	}
 	return append(faults, c.survey.shared.Faults...)
 }
