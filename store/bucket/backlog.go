@@ -34,16 +34,14 @@ func KeepLocal(a *store.Archive) time.Duration {
 
 func (u *uploader) backlog(a *store.Archive) *Backlog {
 	b := &Backlog{Bucket: u.client.opts.URL}
-	for _, v := range a.Views() {
-		for f := range v.Files() {
-			if !u.awaits(f) {
-				continue
-			}
-			b.Segments++
-			b.Bytes += uint64(f.Size)
-			if b.Oldest == nil || f.Sealed.Before(*b.Oldest) {
-				b.Oldest = new(f.Sealed)
-			}
+	for f := range filesOf(a) {
+		if !u.awaits(f) {
+			continue
+		}
+		b.Segments++
+		b.Bytes += uint64(f.Size)
+		if b.Oldest == nil || f.Sealed.Before(*b.Oldest) {
+			b.Oldest = new(f.Sealed)
 		}
 	}
 	if failure := u.trouble.Load(); failure != nil {

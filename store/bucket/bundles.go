@@ -8,6 +8,8 @@ import (
 	"io"
 	"slices"
 	"strings"
+
+	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
 // After years, an audit log has thousands of pieces. A bundle repeats many of them, so that
@@ -27,7 +29,7 @@ func (b bundle) key(node string) string {
 // So a log has few bundles at a time, and the large ones rarely change.
 func bundlesOf(logSize int64) (list []bundle) {
 	var offset int64
-	for size := int64(maxSmallObject); size >= smallestBundle; size /= 2 {
+	for size := int64(s3.MaxSmall); size >= smallestBundle; size /= 2 {
 		for ; offset+size <= logSize; offset += size {
 			list = append(list, bundle{offset, size})
 		}
@@ -51,12 +53,12 @@ func (c *catalog) readBundles(l listing, pieces []span) (log []byte) {
 	for _, p := range pieces {
 		size += p.object.Size
 	}
-	if size > maxSmallObject || len(pieces) <= 2*len(bundlesOf(size)) {
+	if size > s3.MaxSmall || len(pieces) <= 2*len(bundlesOf(size)) {
 		return nil
 	}
 	for _, b := range bundlesOf(size) {
 		versions := l[b.key(pieces[0].node)]
-		if len(versions) == 0 || versions[0].Size != b.size {
+		if len(versions) == 0 {
 			break
 		}
 		content, err := c.bucket.ReadAll(c.client.ctx, versions[0])

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -27,8 +28,6 @@ const (
 	listEvery = 2 * time.Second
 
 	parallelReads = 32
-
-	maxSmallObject = 256 << 20 // of a seal or a piece of an audit log, which are read into memory
 )
 
 // A catalog is the store.Backend of a bucket. The seals take the place of manifests.
@@ -43,7 +42,6 @@ type catalog struct {
 	mu        sync.Mutex                // held during a refresh; it guards the rest
 	next      time.Time                 // of the next listing
 	err       error                     // of the last one
-	readable  map[s3.Object]bool        // the archive.json of each node that checkFormats has accepted
 	seals     map[s3.Object]*sealObject // nil: it is damaged
 	groupings map[store.Ref]grouping    // the take is 0
 	shown     map[*store.View]take
@@ -58,7 +56,7 @@ func openCatalog(url string, o Options) (_ *catalog, err error) {
 		return nil, err
 	}
 	o.URL = ""
-	c := &catalog{client: newClient(o), survey: &survey{}, readable: map[s3.Object]bool{}, groupings: map[store.Ref]grouping{}, shown: map[*store.View]take{}}
+	c := &catalog{client: newClient(o), survey: &survey{}, groupings: map[store.Ref]grouping{}, shown: map[*store.View]take{}}
 	defer func() {
 		if err != nil {
 			c.client.Close()
@@ -121,7 +119,7 @@ func (c *catalog) refresh() error {
 	isFirst := c.survey.listing == nil
 	c.err = c.read()
 	c.next = time.Now().Add(listEvery)
-	hasReadAllSeals := isFirst && c.scope.names == nil // Later rounds are much faster then.
+	hasReadAllSeals := isFirst && len(c.scope) == 0 // Later rounds are much faster then.
 	if c.err == nil && !hasReadAllSeals {
 		c.next = c.next.Add(10 * time.Since(began))
 	}
@@ -153,19 +151,20 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := c.checkFormats(l); err != nil {
+	nodes := nodesIn(l)
+	if !slices.ContainsFunc(nodes, c.shows) {
+		return nil, fmt.Errorf("%w: nothing was uploaded to %s; check the prefix", store.ErrNotArchive, c.Name())
+	}
+	if err := c.checkFormats(l, nodes); err != nil {
 		return nil, err
 	}
-	keys, hasNode := c.segmentKeys(l)
 	if err := c.readAudit(l); err != nil { // The holds of other nodes apply too.
 		return nil, err
 	}
-	hasLog := c.logs.nodes[c.only] != nil || c.only == "" && len(c.logs.nodes) > 0
-	if !hasNode && !hasLog {
-		return nil, fmt.Errorf("%w: nothing was uploaded to %s; check the prefix", store.ErrNotArchive, c.Name())
-	}
-	c.scope = c.scopeOf(keys)
-	keys = slices.DeleteFunc(keys, func(key string) bool { return c.scope.skipped[path.Dir(key)] })
+	segments := c.segmentsIn(l)
+	c.scope = scopeOf(c.client.opts.Names, segments)
+	maps.DeleteFunc(segments, func(_ string, k parsedKey) bool { return !c.scope.shows(k.ref) })
+	keys := slices.Sorted(maps.Keys(segments))
 	if err := c.readSeals(keys, l); err != nil {
 		return nil, err
 	}
@@ -174,50 +173,38 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 
 // checkFormats refuses the whole bucket if one node has a newer format, because the holds
 // and doubts of that node concern the others too.
-func (c *catalog) checkFormats(l listing) error {
-	var unread []s3.Object
-	for key, versions := range l {
-		node, isIdentity := strings.CutSuffix(key, "/"+disk.IdentityFile)
-		o := versions[0]
-		if isIdentity && nodePattern.MatchString(node) && !c.readable[o] {
-			unread = append(unread, o)
+func (c *catalog) checkFormats(l listing, nodes []string) error {
+	return inParallel(len(nodes), func(i int) error {
+		versions := l[nodes[i]+"/"+disk.IdentityFile]
+		if versions == nil {
+			return nil
 		}
-	}
-	err := inParallel(len(unread), func(i int) error {
-		content, err := readLines(c.client.ctx, c.bucket, unread[i])
-		if err != nil {
-			return err
-		}
-		return c.checkFormat(unread[i], content)
+		_, err := c.readLine(versions[0])
+		return err
 	})
-	for _, o := range unread {
-		c.readable[o] = err == nil
-	}
-	return err
 }
 
-// checkFormat fails if an object with one line declares a newer format.
-func (c *catalog) checkFormat(o s3.Object, content []byte) error {
+// readLine returns an object with one line. It fails if that declares a newer format.
+func (c *catalog) readLine(o s3.Object) ([]byte, error) {
+	content, err := readLines(c.client.ctx, c.bucket, o)
+	if err != nil {
+		return nil, err
+	}
 	if err := history.CheckLine(bytes.TrimSpace(content)); err != nil {
-		return fmt.Errorf("%s: %w", c.bucket.URL(o.Key), err)
+		return nil, fmt.Errorf("%s: %w", c.bucket.URL(o.Key), err)
 	}
-	return nil
+	return content, nil
 }
 
-// segmentKeys returns the key of each segment that has any object, in order.
-func (c *catalog) segmentKeys(l listing) (keys []string, hasNode bool) {
+// segmentsIn returns each segment of a shown node that has any object, by the key of its file.
+func (c *catalog) segmentsIn(l listing) map[string]parsedKey {
+	segments := map[string]parsedKey{}
 	for key := range l {
-		k, ok := parseKey(key)
-		if !ok || !c.shows(k.node) {
-			continue
-		}
-		hasNode = true
-		if k.ref.Valid() {
-			keys = append(keys, sibling(key, disk.SegmentSuffix))
+		if k, ok := parseKey(key); ok && c.shows(k.node) {
+			segments[sibling(key, disk.SegmentSuffix)] = k
 		}
 	}
-	slices.Sort(keys)
-	return slices.Compact(keys), hasNode
+	return segments
 }
 
 func (c *catalog) shows(node string) bool { return c.only == "" || node == c.only }
@@ -233,7 +220,7 @@ func inParallel(n int, do func(i int) error) error {
 }
 
 // readSeals reads the seals of some segments, if they are new. It takes their oldest
-// versions, because a later one could be forged.
+// versions, which object lock protects.
 func (c *catalog) readSeals(keys []string, l listing) error {
 	var objects []s3.Object
 	for _, key := range keys {
@@ -262,11 +249,8 @@ func (c *catalog) readSeals(keys []string, l listing) error {
 
 // readSeal returns nil if the object is damaged, and the second copy in the table is too.
 func (c *catalog) readSeal(o s3.Object, l listing) (*sealObject, error) {
-	content, err := readLines(c.client.ctx, c.bucket, o)
+	content, err := c.readLine(o)
 	if err != nil {
-		return nil, err
-	}
-	if err := c.checkFormat(o, content); err != nil {
 		return nil, err
 	}
 	if seal := parseSeal(content); seal != nil {

@@ -26,7 +26,7 @@ type client struct {
 	cache  *s3.Cache
 
 	buckets  sync.Map // from a URL to its *s3.Bucket
-	rejected sync.Map // from the URL of a segment to its rejection
+	rejected sync.Map // from the history.Upload of an object that has differed to the time of that read
 }
 
 func newClient(o Options) *client {
@@ -95,7 +95,7 @@ func (c *client) Pruned(u history.Upload) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	_, err = b.StatListed(c.ctx, s3.Object{Key: sibling(u.Key, removedSuffix)})
+	_, err = b.Stat(c.ctx, s3.Object{Key: sibling(u.Key, removedSuffix)})
 	if disk.NotExist(err) {
 		return false, nil
 	}
@@ -144,9 +144,6 @@ func (i objectInfo) Size() int64 { return i.size }
 // readLines returns a small object that consists of lines with checksums. Damage does not stay
 // in the cache, because the object may be restored.
 func readLines(ctx context.Context, b *s3.Bucket, o s3.Object) ([]byte, error) {
-	if o.Size > maxSmallObject {
-		return nil, nil // It counts as damaged.
-	}
 	content, err := b.ReadAll(ctx, o)
 	if !hasIntactLines(content) {
 		b.Forget(o)

@@ -20,11 +20,9 @@ const confirmEvery = 10 * time.Second
 func (u *uploader) dueSegments(a *store.Archive) map[string]bool {
 	dir, _ := a.Disk()
 	due := map[string]bool{}
-	for _, v := range a.Views() {
-		for f := range v.Files() {
-			if u.awaits(f) && dir.Missing(disk.JournalName(f.Number)) {
-				due[f.Name] = true
-			}
+	for f := range filesOf(a) {
+		if u.awaits(f) && dir.Missing(disk.JournalName(f.Number)) {
+			due[f.Name] = true
 		}
 	}
 	return due

@@ -89,20 +89,18 @@ func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
 // findLost makes the segments wait again that are not below the ID of this node. The
 // bucket may have been emptied, or the endpoint or the ID may be another one.
 func (u *uploader) findLost(a *store.Archive, l listing) {
-	for _, v := range a.Views() {
-		for f := range v.Files() {
-			if !u.isInTarget(f) {
-				continue
-			}
-			key := f.Upload.Key
-			switch {
-			case isPruned(l, key):
-			case l[key] != nil && l[sibling(key, sealSuffix)] != nil:
-			case f.State == store.Moved:
-				u.client.Forget(*f.Upload) // The cache would hide the loss from an import.
-			default:
-				u.lost.Store(f.Name, true)
-			}
+	for f := range filesOf(a) {
+		if !u.isInTarget(f) {
+			continue
+		}
+		key := f.Upload.Key
+		switch {
+		case isPruned(l, key):
+		case l[key] != nil && l[sibling(key, sealSuffix)] != nil:
+		case f.State == store.Moved:
+			u.client.Forget(*f.Upload) // The cache would hide the loss from an import.
+		default:
+			u.lost.Store(f.Name, true)
 		}
 	}
 }

@@ -7,9 +7,10 @@
 //     and then the segments (uploader.go, auditcopy.go). It confirms them in that log and in
 //     the manifests (confirm.go). A local file is deleted only after its object was read back
 //     and compared (transfer.go).
-//   - For s3://BUCKET/PREFIX it is the [store.Backend]. A catalog reads all seals
-//     (catalog.go), and compares them with the audit logs of all nodes (survey.go). It joins
-//     the recordings of different nodes whose last common messages are equal (join.go). The
-//     holds are those in the audit logs (auditlogs.go, nodelog.go, holds.go). Damage that
-//     a reader finds is stored (findings.go).
+//   - For s3://BUCKET/PREFIX it is the [store.Backend]. A catalog lists the bucket, and reads
+//     the seals (catalog.go) and the audit log of each node (auditlogs.go, nodelog.go). A
+//     survey passes them to inventory.Compare, for one part of a recording at a time (survey.go).
+//     Parts of different nodes are joined if their last common messages are equal (join.go).
+//     The holds are those in the audit logs and in their copies (holds.go). Damage that a
+//     verification finds is stored beside the segments (findings.go).
 package bucket

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"path"
 	"slices"
@@ -439,5 +440,39 @@ func TestANodeReplacesAnyDeletedPiecesOfItsLog(t *testing.T) {
 		Check(err)
 		lines := bytes.Count(n.Read(disk.AuditFile), []byte{'\n'})
 		Equal(t, fmt.Sprintf("entries and breaks without the pieces %04b", deleted), []int{len(entries), len(breaks)}, []int{lines, 0})
+	}
+}
+
+// The lost lines may have been a hold of each recording that had begun.
+func TestAGapInALogProtectsEachRecordingUntilItIsAcceptedForThatOne(t *testing.T) {
+	s := startBucket(t)
+	for prefix, harm := range map[string]func(key string){
+		"damaged": func(key string) { s.Rewrite(s3test.Plain, key, zeros) },
+		"missing": func(key string) { s.Remove(s3test.Plain, key) },
+	} {
+		n := newNode(plainURL + "/" + prefix)
+		n.uploadDays(Day1, Day2)
+		for range 2 {
+			n.log(1)
+			Check(n.upload(0, 0))
+		}
+		pieces := objectsBelow(s, prefix).with(".log")
+		harm(pieces[len(pieces)-2])
+		wantAfterPrune := func(day1, day2 int) {
+			t.Helper()
+			Equal(t, prefix+": the prune fails", prune(n.url, Options{}) != nil, true)
+			left := objectsBelow(s, prefix)
+			maps.DeleteFunc(left, func(key string, _ []byte) bool { return path.Ext(key) != disk.SegmentSuffix })
+			Equal(t, prefix+": segments", []int{len(left.with("DAY1@")), len(left.with("DAY2@"))}, []int{day1, day2})
+		}
+		wantAfterPrune(3, 3)
+
+		a := openURL(t, n.url, Options{})
+		before := a.Loaded(Day2).Info()
+		_, unproved := Must(verify.Run(Ctx, a, []store.Ref{Day1}, nil)).Sort(a.Loaded(Day1), verify.Proof{})
+		Check(verify.Settle(Ctx, a.Loaded(Day1), unproved, "me", "case 17"))
+		after := openURL(t, n.url, Options{}).Loaded(Day2).Info()
+		Equal(t, prefix+": the other recording", []any{after.Verdict, after.Faults}, []any{store.Incomplete, before.Faults})
+		wantAfterPrune(0, 3)
 	}
 }

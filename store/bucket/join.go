@@ -55,7 +55,7 @@ func (c *catalog) show() error {
 
 // takes returns the recordings of the last survey.
 func (c *catalog) takes() (map[store.Ref]take, error) {
-	sessions := c.survey.sessions(c.scope)
+	sessions := c.survey.sessions()
 	names := slices.Collect(maps.Keys(sessions))
 	groupings := make([]grouping, len(names))
 	err := inParallel(len(names), func(i int) (err error) {
@@ -100,21 +100,21 @@ func (c *catalog) join(all []*part, earlier grouping) (grouping, error) {
 		return p.pruned() && p.Faults == nil && slices.ContainsFunc(all, replaces)
 	})
 	slices.SortStableFunc(parts, compareParts) // So a later upload does not change the number of a take.
-	labels, err := c.group(parts, g.differs)
+	candidates, err := c.group(parts, g.differs)
 	if err != nil {
 		return g, err
 	}
 	takeOf := map[int]int{} // of each label
-	for i, p := range parts {
-		take := takeOf[labels[i]]
+	for _, x := range candidates {
+		take := takeOf[x.label]
 		if take == 0 {
-			take = p.ref.Take
+			take = x.part.ref.Take
 			for g.takes[take] != nil {
 				take++
 			}
-			takeOf[labels[i]] = take
+			takeOf[x.label] = take
 		}
-		g.takes[take] = append(g.takes[take], p.dir)
+		g.takes[take] = append(g.takes[take], x.part.dir)
 	}
 	return g, nil
 }
@@ -132,14 +132,11 @@ type pair struct {
 	agreement compare.Agreement
 }
 
-// connects reports whether the pair has one candidate with each of two labels.
-func (p pair) connects(a, b int) bool {
-	return p.x.label == a && p.y.label == b || p.x.label == b && p.y.label == a
-}
+// labels returns the labels of the two candidates, the lower one first.
+func (p pair) labels() [2]int { return [2]int{min(p.x.label, p.y.label), max(p.x.label, p.y.label)} }
 
-// group returns a label for each part. Parts with the same label are one take. It fills differs.
-func (c *catalog) group(parts []*part, differs map[string][]string) (labels []int, err error) {
-	var candidates []*candidate
+// group returns a candidate with its final label for each part. It fills differs.
+func (c *catalog) group(parts []*part, differs map[string][]string) (candidates []*candidate, err error) {
 	var pairs []pair
 	for i, p := range parts {
 		x := &candidate{part: p, view: c.archive.Private(p.ref, c.sealedOf([]*part{p})), label: i}
@@ -157,10 +154,7 @@ func (c *catalog) group(parts []*part, differs map[string][]string) (labels []in
 		candidates = append(candidates, x)
 	}
 	mergeLabels(candidates, pairs)
-	for _, x := range candidates {
-		labels = append(labels, x.label)
-	}
-	return labels, nil
+	return candidates, nil
 }
 
 // mergeLabels gives the candidates that agree one label.
@@ -172,7 +166,7 @@ func mergeLabels(candidates []*candidate, pairs []pair) {
 	slices.SortStableFunc(pairs, func(a, b pair) int { return cmp.Compare(b.agreement, a.agreement) })
 	for _, p := range pairs {
 		x, y := p.x.label, p.y.label
-		conflict := slices.ContainsFunc(pairs, func(o pair) bool { return o.agreement == compare.Different && o.connects(x, y) })
+		conflict := slices.ContainsFunc(pairs, func(o pair) bool { return o.agreement == compare.Different && o.labels() == p.labels() })
 		// Without a common message, only a part with nothing to read is joined. It cannot add a wrong message.
 		unproved := p.agreement == compare.Incomparable && readable(x) && readable(y)
 		if conflict || unproved {

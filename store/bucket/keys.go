@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -28,16 +29,18 @@ const (
 
 var (
 	nodePattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
-	keyPattern  = regexp.MustCompile(`^([0-9a-f]{32})/(?:archive\.json|([^/]+/[^/]+)/(\d{1,18})-\d+-\d+(\.seal|\.sst|\.removed))$`)
+	keyPattern  = regexp.MustCompile(`^([0-9a-f]{32})/([^/]+/[^/]+)/(\d{1,18})-\d+-\d+\.(?:seal|sst|removed)$`)
+
+	statementPattern = regexp.MustCompile(`^([0-9a-f]{32})/` + disk.EvidenceDir + `/([^/]+)$`)
 
 	// spanPattern matches the keys of pieces of an audit log, and of their copies.
 	spanPattern = regexp.MustCompile(`^(?:([0-9a-f]{32})/audit-(\d{1,18})\.log|holds/([0-9a-f]{32})-(\d{1,18})-\d+\.copy)$`)
 )
 
-// parsedKey describes an object that a node has written, other than a span.
+// parsedKey describes an object of a segment: its file, its seal, or the note of its prune.
 type parsedKey struct {
 	node   string
-	ref    store.Ref // valid only for the objects of a segment: its file, its seal, and the note of its prune
+	ref    store.Ref
 	number uint64
 }
 
@@ -46,12 +49,20 @@ func parseKey(key string) (k parsedKey, ok bool) {
 	if m == nil {
 		return k, false
 	}
-	number, _ := strconv.ParseUint(m[3], 10, 64) // The pattern limits the digits.
-	k = parsedKey{node: m[1], number: number}
-	if ref, isValid := store.ParseRef(m[2]); isValid {
-		k.ref = ref
+	k.node = m[1]
+	k.number, _ = strconv.ParseUint(m[3], 10, 64) // The pattern limits the digits.
+	k.ref, ok = store.ParseRef(m[2])
+	return k, ok
+}
+
+// nodesIn returns the IDs of the nodes that have any object, in order.
+func nodesIn(l listing) []string {
+	folders := map[string]bool{}
+	for key := range l {
+		folder, _, _ := strings.Cut(key, "/")
+		folders[folder] = true
 	}
-	return k, true
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(folders)), func(folder string) bool { return !nodePattern.MatchString(folder) })
 }
 
 // partDir is the directory below which a node uploads a recording.
@@ -87,7 +98,7 @@ type span struct {
 func (s span) end() int64 { return s.offset + s.object.Size }
 
 // spansOf returns the spans of a listing by key, so those of one kind and node are in order.
-// It takes their oldest versions, because a later one could be forged.
+// It takes their oldest versions, which object lock protects.
 func spansOf(l listing) (spans []span) {
 	for key, versions := range l {
 		if m := spanPattern.FindStringSubmatch(key); m != nil {

@@ -20,7 +20,7 @@ func (c *catalog) versionsOf(ctx context.Context, f store.File) (versions []s3.O
 	listed := c.survey.listing[f.Name]
 	c.mu.Unlock()
 	for _, o := range listed {
-		switch status, err := c.bucket.StatListed(ctx, o); {
+		switch status, err := c.bucket.Stat(ctx, o); {
 		case disk.NotExist(err):
 		case err != nil || status.Locked != "":
 			return nil, status.Locked, err

@@ -1,7 +1,7 @@
 package bucket
 
 import (
-	"path"
+	"maps"
 	"slices"
 	"strings"
 
@@ -9,42 +9,23 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// A scope limits a catalog to Options.Names. The zero value includes everything.
-type scope struct {
-	names   []string
-	skipped map[string]bool // the directories of the parts whose seals are not read
-}
+// A scope limits a catalog to some names; see Options.Names. Without any, it includes everything.
+type scope []string
 
 func (s scope) shows(r store.Ref) bool {
-	return s.names == nil || slices.ContainsFunc(s.names, func(name string) bool { return mayMean(name, r) })
+	return len(s) == 0 || slices.ContainsFunc(s, func(name string) bool { return mayMean(name, r) })
 }
 
-// scopeOf returns the scope for the keys of all segments.
-func (c *catalog) scopeOf(keys []string) scope {
-	names := c.client.opts.Names
-	if len(names) == 0 {
-		return scope{}
-	}
-	refs := map[string]store.Ref{} // by directory
-	skipped := map[string]bool{}
-	for _, key := range keys {
-		k, _ := parseKey(key)
-		refs[path.Dir(key)] = k.ref
-		skipped[path.Dir(key)] = true
-	}
+// scopeOf includes everything unless each name has a segment. Such a name may be a date, or
+// else its error lists what the bucket has.
+func scopeOf(names []string, segments map[string]parsedKey) scope {
+	all := slices.Collect(maps.Values(segments))
 	for _, name := range names {
-		isFound := false
-		for dir, ref := range refs {
-			if mayMean(name, ref) {
-				isFound = true
-				delete(skipped, dir)
-			}
-		}
-		if !isFound {
-			return scope{} // The error then lists what the bucket has.
+		if !slices.ContainsFunc(all, func(k parsedKey) bool { return mayMean(name, k.ref) }) {
+			return nil
 		}
 	}
-	return scope{names, skipped}
+	return names
 }
 
 // mayMean ignores the take, because that is known only after the parts are joined.

@@ -41,7 +41,8 @@ func statementFiles(dir disk.Dir) (files []string, err error) {
 
 // update uploads the files that the bucket lacks. It continues after one that differs.
 func (c *statementCopy) update(ctx context.Context, dir disk.Dir, files []string) (failure error) {
-	if !slices.ContainsFunc(files, func(name string) bool { return !c.done[name] }) {
+	files = slices.DeleteFunc(files, func(name string) bool { return c.done[name] })
+	if len(files) == 0 {
 		return nil
 	}
 	l, err := c.bucket.List(ctx, c.node+"/"+disk.EvidenceDir+"/")
@@ -51,7 +52,7 @@ func (c *statementCopy) update(ctx context.Context, dir disk.Dir, files []string
 	for i, name := range files {
 		versions := l[c.node+"/"+name]
 		isNewest := i >= len(files)-len(statement.Suffixes) // It has the hash of all earlier ones.
-		if c.done[name] || versions != nil && !isNewest {
+		if versions != nil && !isNewest {
 			c.done[name] = true
 			continue
 		}
@@ -111,11 +112,9 @@ func ShowPrunes(ctx context.Context, a *store.Archive) error {
 	if err := a.Refresh(); err != nil {
 		return err
 	}
-	for _, v := range a.Views() {
-		for f := range v.Files() {
-			if f.State == store.Moved && u.isInTarget(f) && isPruned(l, f.Upload.Key) {
-				f.NotePruned()
-			}
+	for f := range filesOf(a) {
+		if f.State == store.Moved && u.isInTarget(f) && isPruned(l, f.Upload.Key) {
+			f.NotePruned()
 		}
 	}
 	return nil
@@ -143,21 +142,18 @@ func (c *catalog) Statements() (disk.Reader, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	files := nodeFiles{catalog: c, objects: map[string]s3.Object{}}
-	signers, recorders := map[string]bool{}, map[string]bool{}
+	signers := map[string]bool{}
 	for key, versions := range c.survey.listing {
-		node, name, _ := strings.Cut(key, "/")
-		if !nodePattern.MatchString(node) || !c.shows(node) {
-			continue
-		}
-		if k, _ := parseKey(key); k.ref.Valid() {
-			recorders[node] = true
-		} else if strings.HasPrefix(name, disk.EvidenceDir+"/") && strings.Count(name, "/") == 1 {
-			signers[node] = true
-			recorders[node] = true
-			files.objects[name] = versions[0]
+		if m := statementPattern.FindStringSubmatch(key); m != nil && c.shows(m[1]) {
+			signers[m[1]] = true
+			files.objects[m[2]] = versions[0]
 		}
 	}
-	if len(signers) > 0 && len(recorders) > 1 {
+	nodes := maps.Clone(signers)
+	for _, k := range c.segmentsIn(c.survey.listing) {
+		nodes[k.node] = true
+	}
+	if len(signers) > 0 && len(nodes) > 1 {
 		var urls []string
 		for _, node := range slices.Sorted(maps.Keys(signers)) {
 			urls = append(urls, c.bucket.URL(node))
@@ -167,24 +163,16 @@ func (c *catalog) Statements() (disk.Reader, error) {
 	return files, nil
 }
 
-// nodeFiles are the statements of one node, by their names on that node.
+// nodeFiles is the folder of statements of one node, and has no other folder.
 type nodeFiles struct {
 	catalog *catalog
-	objects map[string]s3.Object
+	objects map[string]s3.Object // by their names in that folder
 }
 
-func (n nodeFiles) List(dir string) (names []string, _ error) {
-	for path := range n.objects {
-		if name, ok := strings.CutPrefix(path, dir+"/"); ok {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names, nil
-}
+func (n nodeFiles) List(string) ([]string, error) { return slices.Sorted(maps.Keys(n.objects)), nil }
 
 func (n nodeFiles) Open(name string) (vfs.File, error) {
-	object, ok := n.objects[name]
+	object, ok := n.objects[strings.TrimPrefix(name, disk.EvidenceDir+"/")]
 	if !ok {
 		return nil, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
 	}

@@ -31,7 +31,8 @@ func (c *catalog) compare(l listing, keys []string, previous *survey) *survey {
 	for _, seal := range c.seals {
 		hashes[cmp.Or(seal, &sealObject{}).SHA256] = true
 	}
-	logs := maps.Clone(c.logs.nodes)
+	logs := map[string]*nodeLog{} // also the empty ones of the nodes that have only segments
+	maps.Copy(logs, c.logs.nodes)
 	for _, dir := range slices.Sorted(maps.Keys(s.parts)) {
 		p := s.parts[dir]
 		log := c.logs.of(p.node)
@@ -63,7 +64,7 @@ func (c *catalog) partsIn(keys []string) map[string]*part {
 	parts := map[string]*part{}
 	for node, log := range c.logs.nodes {
 		for ref := range log.Refs {
-			if dir := partDir(node, ref); c.shows(node) && !c.scope.skipped[dir] {
+			if dir := partDir(node, ref); c.shows(node) && c.scope.shows(ref) {
 				parts[dir] = &part{node: node, dir: dir, ref: ref}
 			}
 		}
@@ -145,8 +146,8 @@ func (s *survey) add(p *part) {
 		problem := fmt.Sprintf("its node has not uploaded %d of its sealed segments to this bucket", len(p.Awaited))
 		s.shared.Notes = append(s.shared.Notes, store.Fault{File: p.dir, Problem: problem})
 	}
-	if len(p.segments) == 0 { // No recording would show its faults, so all do.
-		s.shared.Faults = append(s.shared.Faults, named(p.Faults, "")...)
+	if len(p.segments) == 0 { // No recording would show its faults, so the archive does.
+		s.shared.Unassigned = append(s.shared.Unassigned, named(p.Faults, "")...)
 	}
 }
 
@@ -160,10 +161,10 @@ func named(faults []store.Fault, name string) []store.Fault {
 }
 
 // sessions groups the parts by channel and session name.
-func (s *survey) sessions(within scope) map[store.Ref][]*part {
+func (s *survey) sessions() map[store.Ref][]*part {
 	sessions := map[store.Ref][]*part{}
 	for _, dir := range slices.Sorted(maps.Keys(s.parts)) {
-		if p := s.parts[dir]; len(p.segments) > 0 && within.shows(p.ref) {
+		if p := s.parts[dir]; len(p.segments) > 0 {
 			sessions[nameOf(p.ref)] = append(sessions[nameOf(p.ref)], p)
 		}
 	}
@@ -183,5 +184,5 @@ func (c *catalog) differencesOf(ref store.Ref, parts []*part) (faults []store.Fa
 	for _, p := range parts {
 		faults = append(faults, named(p.Faults, ref.String())...)
 	}
-	return append(faults, c.survey.shared.Faults...)
+	return faults
 }

@@ -454,30 +454,29 @@ func TestFoundDamageIsStoredUntilItEnds(t *testing.T) {
 	newNode(url).uploadDays(Day1)
 	original := objectsBelow(s, "p")
 	key := original.with(".sst")[1]
-	for name, find := range map[string]func(){
-		"verify":   func() { verified(t, url) },
-		"a reader": func() { ReadAll(t, openURL(t, url, Options{}).Loaded(Day1)) },
-	} {
+	writes := func(read func()) bool {
 		s.Requests()
-		find()
-		Equal(t, name+" writes to an intact bucket", slices.ContainsFunc(s.Requests(), func(r s3test.Request) bool { return r.Method == http.MethodPut }), false)
-
-		s.Corrupt(s3test.Plain, key, flipped)
-		s.Intercept(func(r s3test.Request) s3test.Fate {
-			if r.Method == http.MethodPut {
-				return s3test.Forbid
-			}
-			return s3test.Pass
-		})
-		find()
-		Equal(t, name+" without the permission", listedVerdicts(t, url), []store.Verdict{store.Complete})
-		s.Intercept(nil)
-		find()
-		info := openURL(t, url, Options{}).Loaded(Day1).Info()
-		Equal(t, name+": verdict, has a hole", []any{info.Verdict, info.Missing > 0}, []any{store.Incomplete, true})
-
-		s.Put(s3test.Plain, key, original[key])
-		Equal(t, name+": verify after the restoration", verified(t, url).Verdict, store.Complete)
-		Equal(t, name+": the listing", listedVerdicts(t, url), []store.Verdict{store.Complete})
+		read()
+		return slices.ContainsFunc(s.Requests(), func(r s3test.Request) bool { return r.Method == http.MethodPut })
 	}
+	Equal(t, "verify writes to an intact bucket", writes(func() { verified(t, url) }), false)
+
+	s.Corrupt(s3test.Plain, key, flipped)
+	Equal(t, "a reader writes", writes(func() { ReadAll(t, openURL(t, url, Options{}).Loaded(Day1)) }), false)
+	s.Intercept(func(r s3test.Request) s3test.Fate {
+		if r.Method == http.MethodPut {
+			return s3test.Forbid
+		}
+		return s3test.Pass
+	})
+	verified(t, url)
+	Equal(t, "the listing without the permission", listedVerdicts(t, url), []store.Verdict{store.Complete})
+	s.Intercept(nil)
+	verified(t, url)
+	info := openURL(t, url, Options{}).Loaded(Day1).Info()
+	Equal(t, "verdict, has a hole", []any{info.Verdict, info.Missing > 0}, []any{store.Incomplete, true})
+
+	s.Put(s3test.Plain, key, original[key])
+	Equal(t, "verify after the restoration", verified(t, url).Verdict, store.Complete)
+	Equal(t, "the listing", listedVerdicts(t, url), []store.Verdict{store.Complete})
 }

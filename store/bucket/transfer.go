@@ -18,17 +18,10 @@ import (
 )
 
 // rejectionLasts is the time until an object that differed is read again, unless the
-// listing shows a change. Each read costs the whole segment.
+// listing shows another version. Each read costs the whole segment.
 const rejectionLasts = time.Hour
 
 var errDiffers = errors.New("differs from its SHA-256 in the manifest")
-
-// A rejection is the failure of the last read-back of a segment.
-type rejection struct {
-	versions []s3.Object
-	err      error
-	at       time.Time
-}
 
 // A transfer brings one segment of a directory to one key.
 type transfer struct {
@@ -69,42 +62,30 @@ func (c *client) secure(ctx context.Context, f store.File) (history.Upload, erro
 }
 
 // send makes sure that the bucket holds the segment and then its seal, unless it was
-// pruned there. It believes the size and the tag of an existing object.
+// pruned there. It believes the size of an existing object.
 func (t *transfer) send(ctx context.Context) error {
-	key, f := t.upload.Key, t.file
-	status, statErr := t.bucket.Stat(ctx, s3.Object{Key: key})
-	exists := statErr == nil
-	if !exists && !disk.NotExist(statErr) && !s3.IsForbidden(statErr) {
-		return statErr
-	}
-	l, err := t.bucket.List(ctx, fmt.Sprintf("%s/%06d-", path.Dir(key), f.Number))
+	key := t.upload.Key
+	l, err := t.bucket.List(ctx, fmt.Sprintf("%s/%06d-", path.Dir(key), t.file.Number))
 	if err != nil {
 		return err
 	}
-	if s3.IsForbidden(statErr) {
-		return ofOneObject(ctx, statErr)
+	if err := t.checkSeals(ctx, l); err != nil {
+		return err
 	}
-	hasSeal := l[sibling(key, sealSuffix)] != nil
-	hasOtherRange := len(l) > 0 && l[key] == nil && !hasSeal
-	hasOtherContent := status.Tag != "" && status.Tag != f.SHA256
-	hasOtherSeal, err := t.isOtherSeal(ctx, l[sibling(key, sealSuffix)])
-	switch {
-	case err != nil:
-		return ofOneObject(ctx, err)
-	case hasOtherRange || hasOtherContent || hasOtherSeal:
-		return fmt.Errorf("%s has another segment %d, so this archive is a copy or was restored; stop it, and delete its %s", t.bucket.URL(path.Dir(key)), f.Number, disk.IdentityFile)
-	case isPruned(l, key):
-		t.pruned = true
+	t.pruned = isPruned(l, key)
+	if t.pruned {
 		return nil
-	case exists:
-		t.upload = withObject(t.upload, status.Object)
 	}
-	if looksRight := status.Tag != "" && status.Size == f.Size; !looksRight {
-		if err := t.sendFile(ctx, exists || l[key] != nil); err != nil {
+	exists := l[key] != nil
+	if exists {
+		t.upload = withObject(t.upload, readersVersion(l[key], t.file.Size))
+	}
+	if !exists || t.upload.Size != t.file.Size {
+		if err := t.sendFile(ctx, exists); err != nil {
 			return err
 		}
 	}
-	if hasSeal {
+	if l[sibling(key, sealSuffix)] != nil {
 		return nil
 	}
 	return t.sendSeal(ctx)
@@ -116,22 +97,23 @@ func ofOneObject(ctx context.Context, err error) error {
 	return cmp.Or(ctx.Err(), fmt.Errorf("the local copy is kept: %v", err))
 }
 
-// isOtherSeal reports whether readers would get the seal of another segment. A damaged
-// seal is none, because they then use its copy in the table.
-func (t *transfer) isOtherSeal(ctx context.Context, versions []s3.Object) (bool, error) {
-	if len(versions) == 0 {
-		return false, nil
+// checkSeals fails if a listing has the seal of another segment. A damaged seal is none,
+// because readers then use its copy in the table.
+func (t *transfer) checkSeals(ctx context.Context, l listing) error {
+	for key, versions := range l {
+		if path.Ext(key) != sealSuffix {
+			continue
+		}
+		content, err := t.bucket.ReadNow(ctx, versions[0])
+		if err != nil {
+			return ofOneObject(ctx, err)
+		}
+		if seal := parseSeal(content); seal != nil && (seal.Magic != t.file.Magic || seal.Totals != t.file.Totals) {
+			return fmt.Errorf("%s has another segment %d, so this archive is a copy or was restored; stop it, and delete its %s",
+				t.bucket.URL(path.Dir(key)), t.file.Number, disk.IdentityFile)
+		}
 	}
-	if versions[0].Size > maxSmallObject {
-		return true, nil
-	}
-	content, err := t.bucket.ReadNow(ctx, versions[0])
-	seal, f := parseSeal(content), t.file
-	if err != nil || seal == nil {
-		return false, err
-	}
-	isSameJournal := seal.Recording == f.Recording && seal.Number == f.Number && seal.Magic == f.Magic
-	return !isSameJournal || seal.Totals != f.Totals, nil
+	return nil
 }
 
 // sendFile also uploads a damaged file, because most of its blocks are intact. But that
@@ -183,71 +165,45 @@ func (t *transfer) sendSeal(ctx context.Context) error {
 	v := t.file.View
 	seal := sealObject{Info: *t.file.Info, Tail: tailHash(ctx, v, t.file.Bounds.Next)}
 	for _, f := range v.Segments() {
-		if dir := path.Dir(f.Name); f.Rank > 0 && !slices.Contains(seal.Patches, dir) {
-			seal.Patches = append(seal.Patches, dir)
+		if f.Rank > 0 {
+			seal.Patches = append(seal.Patches, path.Dir(f.Name))
 		}
 	}
-	content, _ := json.Marshal(seal) // It was read from JSON.
+	seal.Patches = slices.Compact(seal.Patches) // The segments are sorted by rank.
+	content, _ := json.Marshal(seal)            // It was read from JSON.
 	return t.bucket.Create(ctx, sibling(t.upload.Key, sealSuffix), append(history.WithChecksum(content), '\n'))
 }
 
 // readBack compares the content of the object with the SHA-256 of the segment. A size and
-// a tag prove nothing: they survive damage. An object that differs is uploaded once more.
+// an ETag prove nothing: they survive damage. An object that differs is uploaded once more.
 func (t *transfer) readBack(ctx context.Context) error {
 	url := t.bucket.URL(t.upload.Key)
-	versions, err := t.versions(ctx)
-	if err != nil {
-		return err
+	rejection := fmt.Errorf("%s %w, so the local copy is kept; delete the damaged versions of that object unless they are locked, and run verify", url, errDiffers)
+	if at, ok := t.client.rejected.Load(t.upload); ok && time.Since(at.(time.Time)) < rejectionLasts {
+		return rejection
 	}
-	if known, ok := t.client.rejected.Load(url); ok {
-		if r := known.(rejection); slices.Equal(r.versions, versions) && time.Since(r.at) < rejectionLasts {
-			return r.err
-		}
-		t.client.rejected.Delete(url)
-	}
-	err = t.compare(ctx, versions)
+	err := t.compare(ctx)
 	// In a bucket with versions, readers would still use the damaged one.
-	if err == errDiffers && len(versions) == 1 && versions[0].Version == "" {
+	if err == errDiffers && t.upload.Version == "" {
 		t.client.opts.Log.Warn("an uploaded segment is damaged; an intact local copy replaces it", "object", url)
-		versions, err = t.replace(ctx)
+		if err := t.sendFile(ctx, true); err != nil {
+			return err
+		}
+		err = t.compare(ctx)
 	}
 	if err != errDiffers {
 		return err
 	}
-	err = fmt.Errorf("%s %w, so the local copy is kept; delete the damaged versions of that object unless they are locked, and run verify", url, err)
-	t.client.rejected.Store(url, rejection{versions, err, time.Now()})
-	return err
-}
-
-// replace uploads the file again, and compares the result.
-func (t *transfer) replace(ctx context.Context) ([]s3.Object, error) {
-	if err := t.sendFile(ctx, true); err != nil {
-		return nil, err
-	}
-	versions, err := t.versions(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return versions, t.compare(ctx, versions)
-}
-
-func (t *transfer) versions(ctx context.Context) ([]s3.Object, error) {
-	l, err := t.bucket.List(ctx, t.upload.Key)
-	return l[t.upload.Key], err
+	t.client.rejected.Store(t.upload, time.Now())
+	return rejection
 }
 
 // compare returns errDiffers if the local file may hold something that the readers of
 // the bucket do not get.
-func (t *transfer) compare(ctx context.Context, versions []s3.Object) error {
-	var uploaded string
-	if len(versions) > 0 {
-		o := readersVersion(versions, t.file.Size)
-		sum, err := t.bucket.Hash(ctx, o)
-		if err != nil {
-			return ofOneObject(ctx, err)
-		}
-		uploaded = sum
-		t.upload = withObject(t.upload, o)
+func (t *transfer) compare(ctx context.Context) error {
+	uploaded, err := t.bucket.Hash(ctx, objectOf(t.upload))
+	if err != nil && !disk.NotExist(err) {
+		return ofOneObject(ctx, err)
 	}
 	if uploaded == t.file.SHA256 {
 		return nil

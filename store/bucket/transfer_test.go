@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 var firstSegment = Day1.File(disk.SegmentName(1))
@@ -188,7 +189,6 @@ func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {
 	}{
 		{http.MethodGet, "-1-101.sst", s3test.Cut},
 		{http.MethodGet, "-1-101.sst", s3test.Forbid},
-		{http.MethodHead, "-1-101.sst", s3test.Forbid},
 		{http.MethodGet, "-1-101.seal", s3test.Cut},
 		{http.MethodGet, "-1-101.seal", s3test.Forbid},
 	} {
@@ -209,5 +209,33 @@ func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {
 		err := Upload(Ctx, a, nil)
 		Equal(t, fmt.Sprint(c, ": error, local copy"), []bool{err != nil, n.hasLocalCopy()}, "[true true]")
 		Equal(t, fmt.Sprintf("%v: state of the later segment after %v", c, err), a.Loaded(Day2).Segments()[0].State, store.Moved)
+	}
+}
+
+func TestReadersUseAnObjectThatWasUploadedAgainAfterAVerify(t *testing.T) {
+	s := startBucket(t)
+	n := newNode(plainURL + "/p")
+	n.uploadDays(Day1)
+	s.Corrupt(s3test.Plain, segmentOf(s, s3test.Plain, "p").Key, flipped)
+	early := openURL(t, n.url, Options{CacheDir: t.TempDir(), CacheSize: 1 << 24})
+	Equal(t, "a reader meets the damage", ReadAll(t, early.Loaded(Day1)).Count() < 300, true)
+	verifier := openURL(t, n.url, Options{})
+	Equal(t, "verify", Must(verify.Run(Ctx, verifier, nil, nil)).Verdict, store.Incomplete)
+	late := openURL(t, n.url, Options{})
+	Equal(t, "the stored verdict", late.Loaded(Day1).Info().Verdict, store.Incomplete)
+	readers := map[string]*store.Archive{"early": early, "late": late, "verifier": verifier}
+	for _, a := range readers {
+		Check(a.Backend().(*catalog).refreshNow())
+	}
+
+	awaitNextSecond(t, s)
+	Check(deleters["keep_local"](n))
+	readers["new"] = openURL(t, n.url, Options{})
+	for name, a := range readers {
+		for range 2 { // The stored findings must not return.
+			Check(a.Backend().(*catalog).refreshNow())
+			Equal(t, name+": messages", ReadAll(t, a.Loaded(Day1)).Ranges(), "[1..300]")
+			Equal(t, name+": verdict", a.Loaded(Day1).Info().Verdict, store.Complete)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"strings"
 	"sync"
 	"time"
@@ -177,17 +178,28 @@ func isOutage(err error) bool {
 	return errors.Is(err, store.ErrUnavailable) && !s3.IsForbidden(err)
 }
 
+// filesOf yields the files of all recordings.
+func filesOf(a *store.Archive) iter.Seq[store.File] {
+	return func(yield func(store.File) bool) {
+		for _, v := range a.Views() {
+			for f := range v.Files() {
+				if !yield(f) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // eachFile calls step for all files. It returns the first error that concerns only one
 // file, and the error with which step or ctx has stopped it.
 func eachFile(ctx context.Context, a *store.Archive, step func(store.File) (stop bool, err error)) (fileErr, err error) {
-	for _, v := range a.Views() {
-		for f := range v.Files() {
-			switch stop, err := step(f); {
-			case stop || ctx.Err() != nil:
-				return fileErr, cmp.Or(ctx.Err(), err)
-			case err != nil && err != store.ErrStale:
-				fileErr = cmp.Or(fileErr, fmt.Errorf("%s: %w", f.Name, err))
-			}
+	for f := range filesOf(a) {
+		switch stop, err := step(f); {
+		case stop || ctx.Err() != nil:
+			return fileErr, cmp.Or(ctx.Err(), err)
+		case err != nil && err != store.ErrStale:
+			fileErr = cmp.Or(fileErr, fmt.Errorf("%s: %w", f.Name, err))
 		}
 	}
 	return fileErr, nil
@@ -254,7 +266,7 @@ func (u *uploader) updateLegalHold(ctx context.Context, f store.File) error {
 // isDueForRemoval reports whether Options.KeepLocal selects the local copy of a segment.
 func (u *uploader) isDueForRemoval(f store.File) bool {
 	keep := u.client.opts.KeepLocal
-	if keep == 0 || f.State != store.Uploaded || !u.isInTarget(f) || u.awaits(f) {
+	if keep == 0 || f.State != store.Uploaded || !u.isInTarget(f) {
 		return false
 	}
 	p := f.View.Protection()

@@ -43,8 +43,7 @@ func UploadHold(ctx context.Context, v *store.View) error {
 func addUploadedDirs(dirs map[string][]string, v *store.View) {
 	uploads := v.Archive().Uploads()
 	for f := range v.Files() {
-		reliesOnCopy := f.State == store.Moved || f.State == store.Uploaded && uploads
-		if reliesOnCopy && f.Rank == 0 {
+		if f.State == store.Moved || f.State == store.Uploaded && uploads {
 			dirs[f.Upload.URL] = append(dirs[f.Upload.URL], path.Dir(f.Upload.Key))
 		}
 	}

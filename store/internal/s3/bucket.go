@@ -4,6 +4,7 @@ package s3
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"io"
 	"net/http"
@@ -14,7 +15,7 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-const tagKey = "Moldtape-Sha256" // the user metadata that holds Status.Tag
+const tagKey = "Moldtape-Sha256" // the user metadata that holds the tag of Put
 
 // Object identifies one version of an object.
 type Object struct {
@@ -57,23 +58,12 @@ func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, 
 // Status describes an object.
 type Status struct {
 	Object
-	Tag    string // from Put
 	Locked string // why the store refuses to delete it, or ""
 }
 
 // Stat describes a version of an object, or the newest one if o has no version.
-// The error wraps fs.ErrNotExist if there is none.
-// A web server may give the same answer; see StatListed.
-func (b *Bucket) Stat(ctx context.Context, o Object) (Status, error) {
-	s, err := b.stat(ctx, o)
-	if hasCode(err, minio.NoSuchKey, minio.NoSuchVersion) {
-		err = errAbsent
-	}
-	return s, b.explain("check", o.Key, err)
-}
-
-// StatListed is Stat, but an object counts as absent only if a listing lacks it too.
-func (b *Bucket) StatListed(ctx context.Context, o Object) (s Status, err error) {
+// The error wraps fs.ErrNotExist if a listing lacks the object too.
+func (b *Bucket) Stat(ctx context.Context, o Object) (s Status, err error) {
 	err = b.withStored(ctx, o, func(o Object) (err error) {
 		s, err = b.stat(ctx, o)
 		return err
@@ -83,7 +73,7 @@ func (b *Bucket) StatListed(ctx context.Context, o Object) (s Status, err error)
 
 func (b *Bucket) stat(ctx context.Context, o Object) (Status, error) {
 	info, err := b.client.StatObject(ctx, b.name, b.prefix+o.Key, minio.StatObjectOptions{VersionID: o.Version})
-	s := Status{Object: Object{Key: o.Key, Size: info.Size, ETag: info.ETag, Version: info.VersionID}, Tag: info.UserMetadata[tagKey]}
+	s := Status{Object: Object{Key: o.Key, Size: info.Size, ETag: info.ETag, Version: info.VersionID}}
 	until, _ := time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date"))
 	if info.Metadata.Get("X-Amz-Object-Lock-Legal-Hold") == string(minio.LegalHoldEnabled) {
 		s.Locked = "legal hold"
@@ -175,8 +165,8 @@ func (b *Bucket) AbortUploads(ctx context.Context, prefix string, abandoned func
 		if u.Err == nil && abandoned(strings.TrimPrefix(u.Key, b.prefix), u.Initiated) {
 			u.Err = minio.Core{Client: b.client}.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID)
 		}
-		if err == nil && !hasCode(u.Err, minio.NoSuchUpload) {
-			err = b.explain("remove the unfinished uploads of", prefix, needing(u.Err, "ListMultipartUploads", "AbortMultipartUpload"))
+		if !hasCode(u.Err, minio.NoSuchUpload) {
+			err = cmp.Or(err, b.explain("remove the unfinished uploads of", prefix, needing(u.Err, "ListMultipartUploads", "AbortMultipartUpload")))
 		}
 	}
 	return err

@@ -52,11 +52,7 @@ func (b *Bucket) explain(action, key string, err error) error {
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err // Its URL would repeat the key.
 	}
-	cause := err.Error()
-	if strings.HasPrefix(cause, "Last-Modified time format is invalid") { // The client has no code for this.
-		cause = errNotS3.Error()
-	}
-	cause = strings.TrimSuffix(cause, ".")
+	cause := strings.TrimSuffix(err.Error(), ".")
 	text := fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, advice(action, response))
 	return &Error{response.StatusCode == http.StatusForbidden, errors.Is(err, context.Canceled), text}
 }

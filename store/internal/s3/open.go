@@ -58,7 +58,7 @@ func CheckURL(address string) error {
 
 // Endpoint returns the URL of the object store that the environment selects.
 func Endpoint() string {
-	return cmp.Or(firstVariable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
+	return cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
 }
 
 // Protection says how the store must keep each new object.
@@ -130,8 +130,8 @@ func newClient() (*minio.Client, error) {
 	}
 	return minio.New(endpoint.Host, &minio.Options{
 		Creds: credentials.New(required{&credentials.Chain{Providers: providers}}), Secure: endpoint.Scheme == "https",
-		Region: firstVariable("AWS_REGION", "AWS_DEFAULT_REGION"), BucketLookup: style,
-		Transport: checkedListings{transport}, MaxRetries: attempts,
+		Region: cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")), BucketLookup: style,
+		Transport: transport, MaxRetries: attempts,
 	})
 }
 
@@ -144,14 +144,4 @@ func (r required) RetrieveWithCredContext(c *credentials.CredContext) (credentia
 		err = errors.New("there are no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use ~/.aws/credentials or an instance role")
 	}
 	return value, err
-}
-
-// firstVariable returns the first value that the environment has for the names, or "".
-func firstVariable(names ...string) string {
-	for _, name := range names {
-		if value := os.Getenv(name); value != "" {
-			return value
-		}
-	}
-	return ""
 }

@@ -25,6 +25,10 @@ const (
 	pause = 2 * time.Second
 )
 
+// MaxSmall is the size up to which an object is read into memory. Of a larger one, ReadAll and
+// ReadNow return only so many bytes.
+const MaxSmall = 256 << 20
+
 type failure struct {
 	err error
 	at  time.Time
@@ -62,12 +66,12 @@ func (b *Bucket) Open(ctx context.Context, o Object) (*io.SectionReader, error) 
 // ReadAll returns the content of a small object. A caller that finds it damaged calls Forget,
 // because the object may be restored. Errors are those of Open.
 func (b *Bucket) ReadAll(ctx context.Context, o Object) ([]byte, error) {
-	return io.ReadAll(io.NewSectionReader(b.reader(ctx, o), 0, o.Size))
+	return io.ReadAll(io.NewSectionReader(b.reader(ctx, o), 0, min(o.Size, MaxSmall)))
 }
 
 // ReadNow is ReadAll without the cache. Its failure does not make other reads pause.
 func (b *Bucket) ReadNow(ctx context.Context, o Object) ([]byte, error) {
-	content, err := b.reader(ctx, o).fetch(0, o.Size)
+	content, err := b.reader(ctx, o).fetch(0, min(o.Size, MaxSmall))
 	return content, b.explain("read", o.Key, err)
 }
 
@@ -160,10 +164,8 @@ func (b *Bucket) getRange(ctx context.Context, o Object, start, end int64) (_ []
 		if failed != nil {
 			return nil, cmp.Or(context.Cause(ctx), failed)
 		}
-		answered := header.Get("Content-Range")
-		isRange := answered == fmt.Sprintf("bytes %d-%d/%d", start, end-1, o.Size)
-		isWhole := answered == "" && info.Size == o.Size && end-start == o.Size
-		if !isRange && !isWhole {
+		isRange := header.Get("Content-Range") == fmt.Sprintf("bytes %d-%d/%d", start, end-1, o.Size)
+		if !isRange && info.Size != end-start { // The answer with a whole object may name no range.
 			body.Close()
 			return nil, errOtherBytes
 		}

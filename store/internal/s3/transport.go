@@ -1,15 +1,11 @@
 package s3
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"os"
-	"regexp"
 	"sync/atomic"
 	"time"
 
@@ -88,32 +84,4 @@ func (c *watchedConn) delivered() int64 {
 		}
 	}
 	return c.written.Load() - int64(queued)
-}
-
-// checkedListings refuses a page of a proxy in the place of a listing. The client would take
-// any XML for an empty bucket.
-type checkedListings struct{ http.RoundTripper }
-
-var listingPattern = regexp.MustCompile(`<(\w+:)?List\w+`)
-
-func (t checkedListings) RoundTrip(r *http.Request) (*http.Response, error) {
-	answer, err := t.RoundTripper.RoundTrip(r)
-	query := r.URL.Query()
-	isListing := query.Has("list-type") || query.Has("versions")
-	if err != nil || !isListing || answer.StatusCode != http.StatusOK {
-		return answer, err
-	}
-	body := bufio.NewReader(answer.Body)
-	if beginning, err := body.Peek(body.Size()); !listingPattern.Match(beginning) {
-		answer.Body.Close()
-		if err == nil || err == io.EOF {
-			err = errNotS3
-		}
-		return nil, err
-	}
-	answer.Body = struct {
-		io.Reader
-		io.Closer
-	}{body, answer.Body}
-	return answer, nil
 }
