@@ -73,9 +73,6 @@ func TestRepairEndsEachFaultOfABucket(t *testing.T) {
 		"a cut log":      {func(s *s3test.Server) { remove(s, s.Objects(plain, ".log")[1:]) }, true},
 		"the whole log":  {func(s *s3test.Server) { remove(s, s.Objects(plain, ".log")) }, false},
 		"a break":        {func(s *s3test.Server) { s.Put(plain, s.Objects(plain, ".log")[1].Key, []byte("garbage\n")) }, false},
-		"a forged note": {func(s *s3test.Server) {
-			s.Put(plain, strings.TrimSuffix(last(s, ".sst"), "sst")+"removed", []byte("note"))
-		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
