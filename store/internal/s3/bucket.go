@@ -4,7 +4,6 @@ package s3
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"io"
 	"net/http"
@@ -165,8 +164,8 @@ func (b *Bucket) AbortUploads(ctx context.Context, prefix string, abandoned func
 		if u.Err == nil && abandoned(strings.TrimPrefix(u.Key, b.prefix), u.Initiated) {
 			u.Err = minio.Core{Client: b.client}.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID)
 		}
-		if !hasCode(u.Err, minio.NoSuchUpload) {
-			err = cmp.Or(err, b.explain("remove the unfinished uploads of", prefix, needing(u.Err, "ListMultipartUploads", "AbortMultipartUpload")))
+		if err == nil && !hasCode(u.Err, minio.NoSuchUpload) {
+			err = b.explain("remove the unfinished uploads of", prefix, needing(u.Err, "ListMultipartUploads", "AbortMultipartUpload"))
 		}
 	}
 	return err

@@ -58,7 +58,8 @@ func CheckURL(address string) error {
 
 // Endpoint returns the URL of the object store that the environment selects.
 func Endpoint() string {
-	return cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
+	own, general := os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")
+	return cmp.Or(own, general, "https://s3.amazonaws.com")
 }
 
 // Protection says how the store must keep each new object.
@@ -128,9 +129,10 @@ func newClient() (*minio.Client, error) {
 	if os.Getenv("AWS_EC2_METADATA_DISABLED") != "true" {
 		providers = append(providers, &credentials.IAM{Client: &http.Client{Timeout: 3 * time.Second}})
 	}
+	region, defaultRegion := os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")
 	return minio.New(endpoint.Host, &minio.Options{
 		Creds: credentials.New(required{&credentials.Chain{Providers: providers}}), Secure: endpoint.Scheme == "https",
-		Region: cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")), BucketLookup: style,
+		Region: cmp.Or(region, defaultRegion), BucketLookup: style,
 		Transport: transport, MaxRetries: attempts,
 	})
 }
