@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -17,27 +18,25 @@ func CurrentTake(a *store.Archive, channel string, s moldcast.Session) (store.Re
 	return v.Ref(), nil
 }
 
-func currentView(a *store.Archive, channel string, s moldcast.Session) (*store.View, error) {
-	v, err := highestTake(a, channel, s, func(x store.Activity) bool { return !x.Stranger && !x.Superseded })
-	if v != nil || err != nil {
-		return v, err
-	}
-	return highestTake(a, channel, s, func(x store.Activity) bool { return !x.Stranger })
-}
-
-// highestTake returns the highest take of a session that matches, or nil.
-func highestTake(a *store.Archive, channel string, s moldcast.Session, match func(store.Activity) bool) (*store.View, error) {
+func currentView(a *store.Archive, channel string, s moldcast.Session) (highest *store.View, _ error) {
 	takes, err := a.Takes(channel, s)
+	if err != nil {
+		return nil, err
+	}
 	for _, ref := range slices.Backward(takes) {
 		v, err := a.View(ref)
 		if err != nil {
 			return nil, err
 		}
-		if match(v.Activity()) {
+		switch x := v.Activity(); {
+		case x.Stranger:
+		case !x.Superseded:
 			return v, nil
+		default:
+			highest = cmp.Or(highest, v)
 		}
 	}
-	return nil, err
+	return highest, nil
 }
 
 // newestTake returns the current take of the session of a feed whose name sorts

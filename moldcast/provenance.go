@@ -12,7 +12,7 @@ type Provenance struct {
 	Substitute netip.Addr `json:"substitute,omitzero"`
 
 	// Stranger means that the recording does not count as the venue's. It is never the
-	// current or the latest one, and it never answers in place of another take.
+	// current or the latest one, and no server answers from it.
 	Stranger bool `json:"stranger,omitempty"`
 }
 

@@ -53,7 +53,7 @@ func AddLine(streams []Stream, to []Destination) error {
 			place = slices.IndexFunc(to, func(d Destination) bool { return d.Channel == channel })
 		}
 		if place < 0 {
-			place = slices.IndexFunc(to, func(d Destination) bool { return d.Channel == baseChannel(streams[i].View) })
+			place = slices.IndexFunc(to, func(d Destination) bool { return d.Channel == streams[i].View.Info().BaseChannel() })
 		}
 		if place < 0 {
 			return fmt.Errorf("the channel %s has no address; want %s=GROUP:PORT", channel, channel)

@@ -7,7 +7,6 @@ import (
 	"io"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -37,11 +36,7 @@ var (
 // same period. Each line goes to its address in Stream.Lines. The times of the result
 // are not corrected, because a step of the clock may show on only one line.
 func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) {
-	refs, err := a.Refs("")
-	if err != nil {
-		return nil, err
-	}
-	l := &lineFinder{archive: a, refs: refs, named: streams}
+	l := &lineFinder{archive: a, named: streams}
 	for _, s := range streams {
 		found, err := l.find(s)
 		if err != nil {
@@ -66,21 +61,10 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 	return lines, nil
 }
 
-// baseChannel returns the channel of a recording without its unit or line.
-func baseChannel(v *store.View) string {
-	f := v.Feed()
-	framing, err := feed.ByName(f.Name)
-	if err != nil {
-		return v.Ref().Channel
-	}
-	return strings.TrimSuffix(v.Ref().Channel, framing.Properties().Channel("", f.Unit))
-}
-
 func isRaw(v *store.View) bool { return v.Feed().Name == feed.Raw{}.Properties().Name }
 
 type lineFinder struct {
 	archive *store.Archive
-	refs    []store.Ref
 	named   []Stream
 }
 
@@ -101,11 +85,11 @@ func (l *lineFinder) find(s Stream) (found []Stream, err error) {
 		found = append(found, s)
 	}
 	for line := range uint32(2) {
-		channel := feed.Raw{}.Properties().Channel(baseChannel(s.View), line+1)
+		channel := feed.Raw{}.Properties().Channel(s.View.Info().BaseChannel(), line+1)
 		if isRaw(s.View) && slices.ContainsFunc(l.named, func(o Stream) bool { return o.View.Ref().Channel == channel }) {
 			continue
 		}
-		views, err := l.views(channel)
+		views, err := l.viewsNear(channel, p.from, p.to)
 		if err != nil {
 			return nil, err
 		}
@@ -128,15 +112,22 @@ func (l *lineFinder) find(s Stream) (found []Stream, err error) {
 	return found, nil
 }
 
-func (l *lineFinder) views(channel string) (views []*store.View, err error) {
-	for _, ref := range l.refs {
-		if ref.Channel == channel {
-			v, err := l.archive.View(ref)
-			if err != nil {
-				return nil, err
-			}
-			views = append(views, v)
+// viewsNear returns the recordings of a channel, except those that lie more than a day from a period.
+func (l *lineFinder) viewsNear(channel string, from, to moldcast.Stamp) (views []*store.View, err error) {
+	infos, err := l.archive.During(channel, from-day, to+day)
+	if err != nil {
+		return nil, err
+	}
+	for _, i := range infos {
+		daysApart := i.FirstTime != nil && (moldcast.StampOf(*i.LastTime) < from-day || moldcast.StampOf(*i.FirstTime) > to+day)
+		if i.Channel != channel || daysApart {
+			continue
 		}
+		v, err := l.archive.View(i.Ref())
+		if err != nil {
+			return nil, err
+		}
+		views = append(views, v)
 	}
 	return views, nil
 }
@@ -144,19 +135,14 @@ func (l *lineFinder) views(channel string) (views []*store.View, err error) {
 // periodOf returns the period of the range of s. An open side extends to the margin,
 // or to the neighbouring recording of the channel.
 func (l *lineFinder) periodOf(s Stream) (p period, err error) {
-	views, err := l.views(s.View.Ref().Channel)
+	first, last := packetSpan(s.View)
+	views, err := l.viewsNear(s.View.Ref().Channel, first, last)
 	if err != nil {
 		return p, err
 	}
-	first, last := packetSpan(s.View)
 	p = period{from: first - lineMargin, to: last + lineMargin}
 	previousEnd := first - 2*lineMargin
 	for _, v := range views {
-		i := v.Info()
-		daysApart := i.FirstTime != nil && (moldcast.StampOf(*i.LastTime) < first-day || moldcast.StampOf(*i.FirstTime) > last+day)
-		if v == s.View || daysApart {
-			continue // That saves reading the marks of the whole channel.
-		}
 		// Sessions that overlap for longer than a lag were sent side by side.
 		switch begin, end := packetSpan(v); {
 		case begin > first && begin > last-maxLineLag && begin < p.to:

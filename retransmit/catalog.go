@@ -2,7 +2,6 @@ package retransmit
 
 import (
 	"cmp"
-	"iter"
 	"log/slog"
 	"slices"
 	"strconv"
@@ -21,8 +20,7 @@ import (
 // recordings that the archive has loaded (see Follower), and loads others when they are named.
 //
 // A name means its current take. If several channels hold the name, none answers,
-// because unrelated feeds use the same names. The recording of a stranger answers
-// only for a name that no other recording has, and is never the current one.
+// because unrelated feeds use the same names.
 type Catalog struct {
 	// Captured lists the channels that this process captures. Set it before use.
 	Captured []string
@@ -91,24 +89,21 @@ func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, R
 	c.spelled(name) // This and the next call load the candidates. The follower reports an error.
 	_, _ = c.archive.During("", t.From, t.To)
 	dated := framing.IsDated(t.Feed)
-	views := slices.DeleteFunc(c.archive.Views(), func(v *store.View) bool {
+	views := slices.DeleteFunc(c.served(), func(v *store.View) bool {
 		otherSession := !dated && !soup.SameName(v.Ref().Session, name)
-		return v.Feed() != t.Feed || !c.serves(v) || otherSession || v.Activity().Stranger
+		return v.Feed() != t.Feed || otherSession
 	})
 	ofSameChannel := onlyChannel(views, func(r store.Ref) bool { return r.Channel == t.Channel })
 	withSession := onlyChannel(views, func(r store.Ref) bool { return r.Session == name })
 	ofFeed := onlyChannel(views, func(store.Ref) bool { return true })
 	channel := cmp.Or(ofSameChannel, withSession, ofFeed)
-	var best *store.View
-	for _, v := range views {
-		if v.Ref().Channel == channel && (best == nil || overlap(v, t) >= overlap(best, t)) {
-			best = v
+	isCloser := func(v, other *store.View) bool { return overlap(v, t) >= overlap(other, t) }
+	for _, v := range bestOfEach(views, haveOneChannel, isCloser) {
+		if v.Ref().Channel == channel {
+			return v.Ref().Session, recording{v, c}, true
 		}
 	}
-	if best == nil {
-		return name, nil, false
-	}
-	return best.Ref().Session, recording{best, c}, true
+	return name, nil, false
 }
 
 // onlyChannel returns the channel of the views that match, or "" unless there is exactly one.
@@ -130,34 +125,29 @@ func overlap(v *store.View, t soup.Take) moldcast.Stamp {
 	return min(a.LastTime, t.To) - max(a.FirstTime, t.From)
 }
 
-// Views lists the recordings that are served, sorted by channel and session.
-func (c *Catalog) Views() (served []*store.View) {
-	for _, v := range c.archive.Views() {
-		if ofVenue(v) && c.serves(v) || !ofVenue(v) && c.named(v.Ref().Session) == v {
-			served = append(served, v)
+// Views lists the recordings that a request can name, and all others with a fault, because
+// Match may choose those. They are sorted by channel and session.
+func (c *Catalog) Views() (listed []*store.View) {
+	for _, v := range c.served() {
+		if ofVenue(v) || c.named(v.Ref().Session) == v || v.Info().Fault != "" {
+			listed = append(listed, v)
 		}
 	}
-	return served
+	return listed
 }
 
 // OfFeed lists the recordings that answer in the protocol of a venue. That is the current
 // one of each unit, or the current take of each session if requests name a session.
 // A name SESSION[@TAKE] selects others. Without its suffix .UNIT, it means all units.
-func (c *Catalog) OfFeed(feed, name string) (chosen []*store.View) {
-	views := slices.DeleteFunc(c.archive.Views(), func(v *store.View) bool { return v.Feed().Name != feed || !c.serves(v) })
-	if name != "" {
+func (c *Catalog) OfFeed(feed, name string) []*store.View {
+	views := slices.DeleteFunc(c.served(), func(v *store.View) bool { return v.Feed().Name != feed })
+	switch {
+	case name != "":
 		return slices.DeleteFunc(views, func(v *store.View) bool { return !hasName(v.Ref(), name) })
+	case framing.IsDated(moldcast.Feed{Name: feed}):
+		return currentSessions(views)
 	}
-	for v := range currentTakes(views) {
-		switch last := len(chosen) - 1; {
-		case !mayBeCurrent(v):
-		case last < 0 || chosen[last].Ref().Channel != v.Ref().Channel || !framing.IsDated(v.Feed()):
-			chosen = append(chosen, v)
-		case isNewer(v, chosen[last]):
-			chosen[last] = v
-		}
-	}
-	return chosen
+	return currentTakes(views)
 }
 
 func hasName(r store.Ref, name string) bool {
@@ -166,62 +156,75 @@ func hasName(r store.Ref, name string) bool {
 	return (session == r.Session.String() || session == date) && cmp.Or(take, "1") == strconv.Itoa(r.Take)
 }
 
+// serves leaves out the recordings of strangers, so the catalog needs no other rule for them.
 func (c *Catalog) serves(v *store.View) bool {
-	return len(c.channels) == 0 || slices.ContainsFunc(c.channels, v.InChannel)
+	isSelected := len(c.channels) == 0 || slices.ContainsFunc(c.channels, v.InChannel)
+	return isSelected && !v.Activity().Stranger
+}
+
+// served lists the loaded recordings that c serves, by channel, session and take.
+func (c *Catalog) served() []*store.View {
+	return slices.DeleteFunc(c.archive.Views(), func(v *store.View) bool { return !c.serves(v) })
 }
 
 func ofVenue(v *store.View) bool { return v.Feed().Name != moldcast.DefaultFeed }
 
-// named returns the recording that answers for a name, or nil.
-func (c *Catalog) named(name moldcast.Session) *store.View {
-	var found, fallback *store.View
-	fallbacks := 0
-	for v := range currentTakes(c.archive.Named(name)) {
-		switch x := v.Activity(); {
+// named returns the recording that answers for a name, or nil. It does not allocate.
+func (c *Catalog) named(name moldcast.Session) (current *store.View) {
+	for _, v := range c.archive.Named(name) {
+		switch {
 		case !c.serves(v):
-		case x.Stranger || x.Blank:
-			fallback = v
-			fallbacks++
-		case found != nil:
-			c.warnAmbiguous(found, v)
+		case current == nil:
+			current = v
+		case !haveOneChannel(v, current):
+			c.warnAmbiguous(current, v)
 			return nil
-		default:
-			found = v
+		case replaces(v, current):
+			current = v
 		}
 	}
-	if found == nil && fallbacks == 1 {
-		return fallback
-	}
-	return found
+	return current
 }
 
 // Current returns the recording that was written last on a channel. Without a name, it
 // returns nil unless the catalog holds a single channel, not counting the copies of lines.
 func (c *Catalog) Current(channel string) *store.View {
-	return c.current(func(v *store.View) bool { return c.serves(v) && (channel == "" || v.Ref().Channel == channel) })
+	views := slices.DeleteFunc(c.served(), func(v *store.View) bool { return channel != "" && v.Ref().Channel != channel })
+	if current := currentSessions(views); len(current) == 1 {
+		return current[0]
+	}
+	return nil
 }
 
-// current returns the recording that was written last. It returns nil unless
-// exactly one channel of the archive matches.
-func (c *Catalog) current(match func(*store.View) bool) (best *store.View) {
-	for v := range currentTakes(c.archive.Views()) {
-		switch {
-		case !match(v) || !mayBeCurrent(v):
-		case best == nil:
-			best = v
-		case best.Ref().Channel != v.Ref().Channel:
-			return nil
-		case isNewer(v, best):
-			best = v
+// currentSessions returns the recording that was written last on each channel.
+func currentSessions(sorted []*store.View) []*store.View {
+	return bestOfEach(currentTakes(sorted), haveOneChannel, isNewer)
+}
+
+// currentTakes returns one take of each session: the highest that is not superseded, or else the
+// highest. It leaves out line copies, and recordings that are so new that their feed is not stored yet.
+func currentTakes(sorted []*store.View) []*store.View {
+	takes := bestOfEach(sorted, haveOneSession, replaces)
+	return slices.DeleteFunc(takes, func(v *store.View) bool { return v.Activity().Blank || v.Feed().LineCopy })
+}
+
+// bestOfEach returns the best view of each group. The members of a group must be neighbours.
+func bestOfEach(views []*store.View, haveOneGroup, isBetter func(v, other *store.View) bool) (best []*store.View) {
+	for _, v := range views {
+		last := len(best) - 1
+		if last < 0 || !haveOneGroup(v, best[last]) {
+			best = append(best, v)
+		} else if isBetter(v, best[last]) {
+			best[last] = v
 		}
 	}
 	return best
 }
 
-// mayBeCurrent also excludes a recording that is so new that its feed is not stored yet.
-func mayBeCurrent(v *store.View) bool {
-	x := v.Activity()
-	return !x.Blank && !x.Stranger && !v.Feed().LineCopy
+func haveOneChannel(v, other *store.View) bool { return v.Ref().Channel == other.Ref().Channel }
+
+func haveOneSession(v, other *store.View) bool {
+	return haveOneChannel(v, other) && v.Ref().Session == other.Ref().Session
 }
 
 // isNewer compares two sessions of one channel.
@@ -253,35 +256,10 @@ func rank(a store.Activity) int {
 	return 0
 }
 
-// currentTakes yields one take for each channel and session: the highest that
-// is not superseded, or else the highest.
-func currentTakes(sorted []*store.View) iter.Seq[*store.View] {
-	return func(yield func(*store.View) bool) {
-		for i := 0; i < len(sorted); {
-			best, ref := sorted[i], sorted[i].Ref()
-			for i++; i < len(sorted) && sorted[i].Ref().Channel == ref.Channel && sorted[i].Ref().Session == ref.Session; i++ {
-				if replaces(sorted[i], best) {
-					best = sorted[i]
-				}
-			}
-			if !yield(best) {
-				return
-			}
-		}
-	}
-}
-
 // replaces reports whether a higher take answers in place of a lower one.
 func replaces(higher, lower *store.View) bool {
-	h, l := higher.Activity(), lower.Activity()
-	switch {
-	case h.Blank:
-		return false
-	case h.Stranger != l.Stranger:
-		return l.Stranger
-	}
 	_, head := higher.Bounds() // An empty take may be so new that its mark is not stored yet.
-	return l.Superseded || head > 0 && !h.Superseded
+	return lower.Activity().Superseded || head > 0 && !higher.Activity().Superseded
 }
 
 func (c *Catalog) warnAmbiguous(a, b *store.View) {
@@ -315,8 +293,6 @@ func (r recording) Growing() bool {
 	}
 	// A restarted capture opens its session only when a packet arrives. It will
 	// then request what is missing.
-	channel := r.Ref().Channel
 	_, ended := r.Ended()
-	return !ended && slices.ContainsFunc(r.catalog.Captured, r.InChannel) &&
-		r.catalog.current(func(v *store.View) bool { return v.Ref().Channel == channel }) == r.View
+	return !ended && slices.ContainsFunc(r.catalog.Captured, r.InChannel) && r.catalog.Current(r.Ref().Channel) == r.View
 }

@@ -528,7 +528,7 @@ func TestCatalogChoosesOneRecordingForAName(t *testing.T) {
 		"both grow":          {nil, []rec{{"a", "S1", 1, 10, "here"}, {"b", "S1", 1, 90, "here"}}, "", ""},
 		"stranger's take":    {nil, []rec{{"a", "S1", 1, 10, ""}, {"a", "S1", 2, 90, "stranger"}}, "a/S1", "a/S1"},
 		"stranger first":     {nil, []rec{{"a", "S1", 1, 90, "stranger"}, {"a", "S1", 2, 1, "here"}}, "a/S1@2", "a/S1@2"},
-		"stranger's name":    {nil, []rec{{"a", "S0", 1, 10, ""}, {"a", "S1", 1, 90, "stranger"}}, "a/S1", "a/S0"},
+		"stranger's name":    {nil, []rec{{"a", "S0", 1, 10, ""}, {"a", "S1", 1, 90, "stranger"}}, "", "a/S0"},
 		"stranger's channel": {nil, []rec{{"a", "S1", 1, 10, ""}, {"b", "S1", 1, 90, "stranger"}}, "a/S1", "a/S1"},
 		"one channel":        {[]string{"a"}, []rec{{"a", "S1", 1, 10, ""}, {"b", "S1", 1, 90, "here"}}, "a/S1", "a/S1"},
 		"unknown channel":    {[]string{"z"}, []rec{{"a", "S1", 1, 10, ""}}, "", ""},

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -121,33 +120,29 @@ type ServedSession struct {
 	OpenGaps   int           `json:"open_gaps,omitempty"`
 	Segments   int           `json:"segments"`
 	LastTime   *time.Time    `json:"last_time"`
-	Fault      string        `json:"fault,omitempty"`    // why messages cannot be served
-	Pruned     bool          `json:"pruned,omitempty"`   // see store.Info.IsPruned
-	Stranger   bool          `json:"stranger,omitempty"` // see moldcast.Provenance
+	Fault      string        `json:"fault,omitempty"`  // why messages cannot be served
+	Pruned     bool          `json:"pruned,omitempty"` // see store.Info.IsPruned
 }
 
 // Report describes the served recordings by channel.
 func (c *Catalog) Report() []ServedChannel {
 	all := []ServedChannel{}
 	for _, v := range c.Views() {
-		i := v.Info()
+		i := v.Summary()
 		if len(all) == 0 || all[len(all)-1].Channel != i.Channel {
 			all = append(all, ServedChannel{Channel: i.Channel, State: ServedOK})
 		}
 		channel := &all[len(all)-1]
-		holes := v.Holes()
-		fault := describeDamage(holes)
-		if fault == "" {
-			fault = i.Fault
-		}
+		holes := max(i.Holes, len(i.HoleList)) // A live recording may change between the two counts.
+		fault := cmp.Or(describeDamage(i.HoleList), i.Fault)
 		if fault != "" {
 			channel.State = ServedDegraded
 		}
 		channel.Sessions = append(channel.Sessions, ServedSession{
 			Session: i.Session, Take: i.Take, State: i.State, Verdict: i.Verdict,
 			FirstSeq: i.FirstSeq, NextSeq: i.NextSeq, DurableSeq: i.DurableSeq, HeadSeq: i.HeadSeq,
-			Messages: i.Messages, Holes: len(holes), OpenGaps: countAwaited(holes), Segments: i.Segments,
-			LastTime: i.LastTime, Fault: fault, Pruned: i.IsPruned(), Stranger: i.Stranger,
+			Messages: i.Messages, Holes: holes, OpenGaps: holes - len(i.HoleList), Segments: i.Segments,
+			LastTime: i.LastTime, Fault: fault, Pruned: i.IsPruned(),
 		})
 	}
 	var never time.Time
@@ -159,29 +154,11 @@ func (c *Catalog) Report() []ServedChannel {
 	return all
 }
 
-func countAwaited(holes []moldcast.Hole) (n int) {
-	for _, h := range holes {
-		if h.Awaited {
-			n++
-		}
-	}
-	return n
-}
-
-// describeDamage names the damaged ranges. It is empty if there are none.
+// describeDamage names the first damaged range. It is empty if there is none.
 func describeDamage(holes []moldcast.Hole) string {
-	const most = 4
-	var ranges []string
-	for _, h := range holes {
-		if h.Reason == moldcast.Damaged {
-			ranges = append(ranges, h.Range.String())
-		}
-	}
-	if len(ranges) == 0 {
+	i := slices.IndexFunc(holes, func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged })
+	if i < 0 {
 		return ""
 	}
-	if len(ranges) > most {
-		ranges = append(ranges[:most], fmt.Sprintf("and %d more ranges", len(ranges)-most))
-	}
-	return "the messages " + strings.Join(ranges, ", ") + " are damaged and not served; `moldtape repair` restores them from another source"
+	return fmt.Sprintf("the messages %v are damaged and not served; `moldtape verify` lists all damage, and `moldtape repair` restores it", holes[i].Range)
 }

@@ -1,8 +1,7 @@
 package importer
 
 import (
-	"bytes"
-	"maps"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -49,8 +48,8 @@ func (im *importer) knownRecordings(channels []capfile.Channel) (known []knownRe
 		v, err := im.archive.View(ref)
 		if err != nil {
 			im.report.notef("%v cannot be read, so its lines are unknown: %v", ref, err)
-		} else if framing, err := feed.ByName(v.Feed().Name); err == nil {
-			known = append(known, describe(v, framing.Properties()))
+		} else {
+			known = append(known, describe(v))
 		}
 	}
 	return known, nil
@@ -58,27 +57,20 @@ func (im *importer) knownRecordings(channels []capfile.Channel) (known []knownRe
 
 // refsAround selects the sessions and their neighbours in each channel that is named after a group.
 // The refs must be sorted.
-func refsAround(refs []store.Ref, sessions map[moldcast.Session]bool) []store.Ref {
+func refsAround(refs []store.Ref, sessions map[moldcast.Session]bool) (found []store.Ref) {
 	byChannel := map[string][]store.Ref{}
-	for _, ref := range refs {
+	for _, ref := range slices.DeleteFunc(refs, func(r store.Ref) bool { return !isGroupName(r.Channel) }) {
 		byChannel[ref.Channel] = append(byChannel[ref.Channel], ref)
 	}
-	found := map[store.Ref]bool{}
 	for channel, refs := range byChannel {
-		if !isGroupName(channel) {
-			continue
-		}
 		for name := range sessions {
-			first, _ := slices.BinarySearchFunc(refs, name, func(r store.Ref, name moldcast.Session) int { return bytes.Compare(r.Session[:], name[:]) })
-			for _, ref := range refs[max(first-1, 0):] {
-				found[ref] = true
-				if bytes.Compare(ref.Session[:], name[:]) > 0 {
-					break
-				}
-			}
+			first, _ := slices.BinarySearchFunc(refs, store.Ref{Channel: channel, Session: name}, store.Ref.Compare)
+			next, _ := slices.BinarySearchFunc(refs, store.Ref{Channel: channel, Session: name, Take: math.MaxInt}, store.Ref.Compare)
+			found = append(found, refs[max(first-1, 0):min(next+1, len(refs))]...)
 		}
 	}
-	return slices.SortedFunc(maps.Keys(found), store.Ref.Compare)
+	slices.SortFunc(found, store.Ref.Compare)
+	return slices.Compact(found)
 }
 
 func isGroupName(channel string) bool {
@@ -86,9 +78,8 @@ func isGroupName(channel string) bool {
 	return err == nil
 }
 
-func describe(v *store.View, props feed.Properties) knownRecording {
-	k := knownRecording{ref: v.Ref(), groups: v.Groups()}
-	k.channel = strings.TrimSuffix(k.ref.Channel, props.Channel("", v.Feed().Unit))
+func describe(v *store.View) knownRecording {
+	k := knownRecording{ref: v.Ref(), channel: v.Info().BaseChannel(), groups: v.Groups()}
 	k.from, k.to = timesOf(v)
 	k.Session = k.ref.Session
 	k.Feed = v.Feed()

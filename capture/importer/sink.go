@@ -47,11 +47,8 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	for midnight := range s.im.current.days {
 		inFile[s.feed.DateName(id.Unit, midnight)] = true
 	}
-	refs, err := s.im.archive.Refs("")
+	refs, err := s.im.archive.Refs(channel)
 	for _, ref := range slices.Backward(refs) {
-		if ref.Channel != channel {
-			continue
-		}
 		if !inFile[ref.Session] {
 			if bytes.Compare(ref.Session[:], id.Session[:]) > 0 {
 				continue
@@ -134,11 +131,11 @@ func (s sink) Create(id arbiter.ID, cause string) (merge.Recording, error) {
 		s.im.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
 			"channel", channel, "session", name, "take", rec.Ref().Take, "why", cause)
 	}
-	s.noteLaterRecording(rec.Ref(), id.Unit)
 	t := s.wrap(rec)
 	t.created = true
 	t.used = true
 	t.previous = s.im.byRef[previous]
+	s.noteLaterRecording(rec.Ref(), id.Unit)
 	return t, nil
 }
 
@@ -153,7 +150,7 @@ func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
 		refs, _ := s.im.archive.Takes(created.Channel, name) // Load has reported a failure already.
 		for _, ref := range refs {
 			v, err := s.im.archive.View(ref)
-			isNew := ref == created || s.im.byRef[ref] != nil && s.im.byRef[ref].created
+			isNew := s.im.byRef[ref] != nil && s.im.byRef[ref].created
 			if err != nil || isNew {
 				continue
 			}

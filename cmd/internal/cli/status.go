@@ -232,8 +232,7 @@ func problemsOf(d httpd.Document) (problems []string) {
 	for _, c := range d.Served {
 		var damaged []string
 		for _, s := range c.Sessions {
-			isUnsound := isFlawed(s.Verdict) && !s.Stranger
-			if s.Fault != "" || isUnsound {
+			if s.Fault != "" || isFlawed(s.Verdict) {
 				damaged = append(damaged, takeName(s.Session, s.Take))
 			}
 		}
@@ -424,9 +423,7 @@ func capturedState(c capture.Status) string {
 func servedState(c retransmit.ServedChannel) string {
 	state := c.State
 	for _, s := range c.Sessions {
-		if !s.Stranger {
-			state = withVerdict(state, s.Verdict)
-		}
+		state = withVerdict(state, s.Verdict)
 	}
 	return state
 }

@@ -159,8 +159,6 @@ func classOf(i store.Info) listClass {
 	switch {
 	case i.IsPruned():
 		return classPruned
-	case i.Stranger && i.Fault == "":
-		return classForeign
 	case !i.Verdict.Sound():
 		return classFlawed
 	case i.State == store.Live:

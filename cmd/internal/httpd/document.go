@@ -61,9 +61,7 @@ func (d Document) brief() *Document {
 
 func servedClass(s retransmit.ServedSession) listClass {
 	switch {
-	case s.Stranger && s.Fault == "" && !s.Pruned:
-		return classForeign
-	case s.Fault != "" || !s.Verdict.Sound():
+	case !s.Verdict.Sound():
 		return classFlawed
 	case s.Pruned:
 		return classPruned

@@ -11,8 +11,7 @@ const (
 	classLive
 	classHeld
 	classFlawed
-	classForeign // A stranger has sent it.
-	classPruned  // It has no places.
+	classPruned // It has no places.
 )
 
 // Omitted counts the recordings that a list leaves out.

@@ -116,7 +116,7 @@ function lineRow(c, line) {
     h('td.facts', {colspan: 5}, facts.filter(Boolean).join(' · ')));
 }
 
-const servedRow = s => served.row({key: s.name}, [dayLink(s.name, s.name), s.stranger && sub('sent by a stranger')], s.state,
+const servedRow = s => served.row({key: s.name}, dayLink(s.name, s.name), s.state,
   s.fault ? pill('bad', 'fault') : pill(verdictTone(s.verdict), s.verdict),
   number(s.messages), s.first_seq, durable(s), toned(holesOf(s), 'bad'), dateTime(s.last_time));
 
