@@ -319,4 +319,4 @@ func (a *Archive) stamped(e AuditEntry) AuditEntry {
 
 // AuditLog returns the intact entries of the audit log and the breaks of its
 // chain. The chain cannot show that whole lines were removed from its end.
-func (a *Archive) AuditLog() ([]AuditEntry, []Break, error) { return a.backend.AuditLog() }
+func (a *Archive) AuditLog() ([]AuditEntry, []Break, error) { return a.backend.AuditLog(nil) }

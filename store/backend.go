@@ -22,8 +22,9 @@ type Backend interface {
 	// It may read more than the depth asks for. The result is empty below the depth Compared.
 	Load([]*View, Depth) (Shared, error)
 
-	// AuditLog returns the intact entries and the breaks of the chain.
-	AuditLog() ([]AuditEntry, []Break, error)
+	// AuditLog returns the intact entries and the breaks of the chain. It may apply shorten,
+	// unless that is nil, to each line before it is decoded.
+	AuditLog(shorten func(line []byte) []byte) ([]AuditEntry, []Break, error)
 
 	// Statements returns the files of the node that has recorded the archive, for package
 	// statement. It fails if the archive combines several nodes, and one has statements.

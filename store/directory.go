@@ -184,8 +184,8 @@ func (d *directory) dropDeleted(list func() ([]Ref, error)) ([]Ref, error) {
 	return refs, nil
 }
 
-func (d *directory) AuditLog() ([]AuditEntry, []Break, error) {
-	var c history.Chain
+func (d *directory) AuditLog(shorten func([]byte) []byte) ([]AuditEntry, []Break, error) {
+	c := history.Chain{Shorten: shorten}
 	entries, err := history.Read[AuditEntry](d.disk, disk.AuditFile, &c)
 	return entries, c.BreaksOf(entries), err
 }

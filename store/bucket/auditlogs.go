@@ -138,7 +138,7 @@ func (l *auditLogs) of(node string) *nodeLog {
 	return newNodeLog(node)
 }
 
-func (c *catalog) AuditLog() (_ []store.AuditEntry, breaks []store.Break, _ error) {
+func (c *catalog) AuditLog(func([]byte) []byte) (_ []store.AuditEntry, breaks []store.Break, _ error) {
 	err := c.refresh()
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/history"
 )
 
 // MaxAuditEntries limits the entries of a recent Audit, and separately its breaks.
@@ -20,7 +21,17 @@ type Audit struct {
 
 // ReadAudit reads the whole log. It lists the entries in order, and the routine ones only with all.
 func ReadAudit(a *store.Archive, all bool) (Audit, error) {
-	entries, breaks, err := a.AuditLog()
+	return readAudit(a, all, nil)
+}
+
+// ReadBriefAudit is ReadAudit without the routine entries. It is much faster, because it
+// may leave out the Recordings of an entry.
+func ReadBriefAudit(a *store.Archive) (Audit, error) {
+	return readAudit(a, false, history.WithoutRecordings)
+}
+
+func readAudit(a *store.Archive, all bool, shorten func(line []byte) []byte) (Audit, error) {
+	entries, breaks, err := a.Backend().AuditLog(shorten)
 	if len(breaks) == 0 && !slices.ContainsFunc(entries, store.AuditEntry.BeginsLog) {
 		breaks = []store.Break{{Line: 1, Problem: "is missing: the log was deleted or begun anew"}}
 	}

@@ -14,7 +14,7 @@ import (
 func TestAuditShowsTheNewestEntriesAndEachChange(t *testing.T) {
 	d := NewDisk()
 	Virtual(t, d, func(t *testing.T, a *store.Archive, _ *store.Recording) {
-		read := func() report.Audit { return Must(report.ReadAudit(a, false)).Recent() }
+		read := func() report.Audit { return Must(report.ReadBriefAudit(a)).Recent() }
 		Equal(t, "a new log", []any{read().Entries, read().Breaks}, "[[] []]")
 		for i := range report.MaxAuditEntries + 5 {
 			Check(a.Audit(store.AuditEntry{Event: store.AuditImport, Reason: fmt.Sprint("file ", i)}))
