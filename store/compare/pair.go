@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -135,19 +134,4 @@ func SharedSegments(x, y *store.View) (shared []moldcast.Range) {
 		}
 	}
 	return shared
-}
-
-// SiteOf returns the site for the recordings that a name has selected. It leaves out strangers, sound
-// recordings without messages, and line copies that the name does not mean, unless nothing would remain.
-func SiteOf(a *store.Archive, name string, refs []store.Ref) Site {
-	kept := slices.DeleteFunc(slices.Clone(refs), func(ref store.Ref) bool {
-		info := a.Loaded(ref).Info()
-		isUnnamedCopy := info.LineCopy && !strings.HasPrefix(name, ref.Channel+"/") // It is raw.
-		isIdle := info.Messages+info.Missing+info.PrunedMessages+info.Unsequenced == 0 && info.Verdict.Sound()
-		return isUnnamedCopy || isIdle || info.Stranger
-	})
-	if len(kept) == 0 { // The result then says why they cannot be compared.
-		return Site{Archive: a, Selected: refs}
-	}
-	return Site{Archive: a, Selected: kept}
 }

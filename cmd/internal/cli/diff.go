@@ -93,20 +93,13 @@ func selectPairs(ctx context.Context, e *env, a, b *store.Archive, names []strin
 	return compare.Pairs(ctx, here, there)
 }
 
-// selectSite selects the recordings of a name that can be compared.
+// selectSite selects the recordings that a verdict on the name would cover.
 func selectSite(e *env, a *store.Archive, name string, isNamed bool) (compare.Site, error) {
-	selection, err := store.Select(a, e.zone.Now(), store.Everything, name)
+	selection, err := e.findRecordings(a, store.WholeDay, name)
 	if err != nil {
 		return compare.Site{Archive: a}, fmt.Errorf("%s: %w", a.Dir(), err)
 	}
-	site := compare.SiteOf(a, name, selection.Refs)
-	site.IsNamed = isNamed
-	if n := len(selection.Refs) - len(site.Selected); n > 0 {
-		e.notef("%s: line copies, strangers and recordings without messages are not compared (%d).", a.Dir(), n)
-	}
-	selection.Refs = site.Selected
-	e.noteSelected(a, []string{name}, selection)
-	return site, nil
+	return compare.Site{Archive: a, Selected: selection.Refs, IsNamed: isNamed}, nil
 }
 
 // printDiff writes a paragraph for each pair. The last line begins with the outcome of all.
