@@ -107,16 +107,12 @@ func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, R
 }
 
 // onlyChannel returns the channel of the views that match, or "" unless there is exactly one.
-func onlyChannel(views []*store.View, match func(store.Ref) bool) (channel string) {
-	for _, v := range views {
-		if r := v.Ref(); match(r) {
-			if channel != "" && channel != r.Channel {
-				return ""
-			}
-			channel = r.Channel
-		}
+func onlyChannel(views []*store.View, match func(store.Ref) bool) string {
+	matching := slices.DeleteFunc(slices.Clone(views), func(v *store.View) bool { return !match(v.Ref()) })
+	if channels := slices.CompactFunc(matching, haveOneChannel); len(channels) == 1 {
+		return channels[0].Ref().Channel
 	}
-	return channel
+	return ""
 }
 
 // overlap returns how long both were received. If it is negative, they were that far apart.

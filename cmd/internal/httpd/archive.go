@@ -150,27 +150,20 @@ func newestOf(infos []store.Info, omitted *Omitted) []store.Info {
 	const maxListed = 500 // of each listClass
 	var never time.Time
 	slices.SortStableFunc(infos, func(a, b store.Info) int { return cmp.Or(a.LastTime, &never).Compare(*cmp.Or(b.LastTime, &never)) })
-	infos = shorten(infos, maxListed, classOf, omitted)
+	infos = shorten(infos, maxListed, storedClass, omitted)
 	slices.SortFunc(infos, func(a, b store.Info) int { return a.Ref().Compare(b.Ref()) })
 	return infos
 }
 
-func classOf(i store.Info) listClass {
-	switch {
-	case i.IsPruned():
-		return classPruned
-	case !i.Verdict.Sound():
-		return classFlawed
-	case i.State == store.Live:
-		return classLive
-	case i.Hold != nil:
+func storedClass(i store.Info) listClass {
+	if i.Hold != nil && i.Verdict.Sound() {
 		return classHeld
 	}
-	return classOrdinary
+	return classOf(i.IsPruned(), i.Verdict, i.State)
 }
 
 func (c *console) audit(url.Values) (any, int, error) {
-	log, err := report.ReadAudit(c.Archive, false)
+	log, err := report.ReadBriefAudit(c.Archive)
 	if err != nil {
 		return nil, http.StatusServiceUnavailable, fmt.Errorf("the audit log cannot be read: %w", err)
 	}

@@ -59,23 +59,10 @@ func (d Document) brief() *Document {
 	return &d
 }
 
-func servedClass(s retransmit.ServedSession) listClass {
-	switch {
-	case !s.Verdict.Sound():
-		return classFlawed
-	case s.Pruned:
-		return classPruned
-	case s.State == store.Live:
-		return classLive
-	}
-	return classOrdinary
-}
+func servedClass(s retransmit.ServedSession) listClass { return classOf(s.Pruned, s.Verdict, s.State) }
 
 func capturedClass(s capture.SessionStatus) listClass {
-	if s.Pruned {
-		return classPruned
-	}
-	return classOrdinary
+	return classOf(s.Pruned, s.Verdict, store.State(s.State))
 }
 
 // jsonForm returns a value that encodes and decodes d with the channels of its role.

@@ -1,8 +1,13 @@
 package httpd
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -92,5 +97,90 @@ func TestStatusIsBoundedAndHidesNoFault(t *testing.T) {
 	}
 	if _, all := get(t, url+"/status?all"); strings.Count(all, `"session"`) != len(sessions) {
 		t.Errorf("%.1000s", all)
+	}
+}
+
+// recordYears writes one take a year, from 2001 on, and returns their names.
+func recordYears(t *testing.T, dir string, sessions ...string) (refs []store.Ref) {
+	t.Helper()
+	a, err := store.OpenWriter(dir, store.Options{Batch: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for year, name := range sessions {
+		w, err := a.RecordNew("c", moldcast.Session(fmt.Appendf(nil, "%-10s", name)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		at := moldcast.StampOf(time.Date(2001+year, 1, 1, 0, 0, 0, 0, time.UTC))
+		_, err = w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at})
+		if err := errors.Join(err, w.Close()); err != nil {
+			t.Fatal(err)
+		}
+		refs = append(refs, w.Ref())
+	}
+	if err := errors.Join(a.Seal(t.Context(), nil), a.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return refs
+}
+
+// damageSegment damages the segment of a recording, and keeps its size.
+func damageSegment(t *testing.T, dir string, ref store.Ref) {
+	t.Helper()
+	files, _ := filepath.Glob(filepath.Join(dir, ref.Dir(), "*.sst"))
+	data, err := os.ReadFile(files[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	clear(data[:len(data)/2])
+	if err := errors.Join(os.Remove(files[0]), os.WriteFile(files[0], data, 0o644)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// The finding is only in the memory of the server, so neither a refresh nor a survey may forget it.
+func TestDamageThatAServerReadsRaisesItsAlertAtAnyAge(t *testing.T) {
+	for i, name := range []string{"an earlier take", "an old session", "a later session", "the newest session"} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			ref := recordYears(t, dir, "OLD", "OLD", "LATER", "NEWEST")[i]
+			damageSegment(t, dir, ref)
+			a, err := store.Open(dir, store.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer a.Close()
+			catalog := retransmit.NewCatalog(a, nil, slog.New(slog.DiscardHandler))
+			if err := a.Follow(); err != nil {
+				t.Fatal(err)
+			}
+			catalog.Load(ref.Session)
+			if state := catalog.Report()[0].State; state != retransmit.ServedOK {
+				t.Fatalf("the channel is %s before the read", state)
+			}
+			if _, n, _ := a.Loaded(ref).Append(nil, 1, 1, 1000, true); n != 0 {
+				t.Fatal("a damaged message was read")
+			}
+			// A node that captures has only these figures.
+			if got := tally(a, nil)["c"]; got == nil || got.missing != 1 || got.verdicts[store.Incomplete] != 1 {
+				t.Errorf("the survey has found %+v", got)
+			}
+			if err := a.Follow(); err != nil {
+				t.Fatal(err)
+			}
+			url := serve(t, Config{Describe: func(context.Context) (Document, error) {
+				return Document{Role: RoleRetransmit, Served: catalog.Report()}, nil
+			}})
+			if _, body := get(t, url+"/status"); !strings.HasPrefix(body, `{"state":"degraded"`) || !strings.Contains(body, "moldtape verify") {
+				t.Errorf("status: %s", body)
+			}
+			all := scrape(t, url)
+			up := value(t, all, "moldtape_up", "channel=c").GetGauge().GetValue()
+			archiveUp := value(t, all, "moldtape_archive_up").GetGauge().GetValue()
+			if up != 0 || archiveUp != 1 {
+				t.Errorf("up is %v and archive_up %v, so MoldtapeArchiveDamaged does not fire", up, archiveUp)
+			}
+		})
 	}
 }

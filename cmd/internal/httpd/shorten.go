@@ -1,6 +1,10 @@
 package httpd
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/store"
+)
 
 // A listClass says why a list shows a recording.
 type listClass int
@@ -13,6 +17,18 @@ const (
 	classFlawed
 	classPruned // It has no places.
 )
+
+func classOf(isPruned bool, verdict store.Verdict, state store.State) listClass {
+	switch {
+	case isPruned:
+		return classPruned
+	case !verdict.Sound():
+		return classFlawed
+	case state == store.Live:
+		return classLive
+	}
+	return classOrdinary
+}
 
 // Omitted counts the recordings that a list leaves out.
 type Omitted struct {
