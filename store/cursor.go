@@ -110,10 +110,10 @@ func (c *Cursor) NextHeld() (moldcast.Piece, error) {
 	}
 }
 
-// SkipToTimes uses the indexes to pass the messages from a sequence on whose times are not in
+// skipToTimes uses the indexes to pass the messages from a sequence on whose times are not in
 // [since, before). It stops at the first block that may have such a time, or at the head.
 // It never returns less than from.
-func (v *View) SkipToTimes(from moldcast.Seq, since, before moldcast.Stamp) moldcast.Seq {
+func (v *View) skipToTimes(from moldcast.Seq, since, before moldcast.Stamp) moldcast.Seq {
 	v.mu.Lock()
 	h := &v.holdings
 	first := max(h.ledger.First(), from)
@@ -127,7 +127,7 @@ func (v *View) SkipToTimes(from moldcast.Seq, since, before moldcast.Stamp) mold
 	}
 	v.mu.Unlock()
 	for _, s := range segments {
-		hasTimes := s.Messages > 0 && s.Bounds.To >= since && s.Bounds.From < before
+		hasTimes := s.Bounds.To >= since && s.Bounds.From < before
 		if !hasTimes || s.Bounds.Next <= from || s.Bounds.First >= start {
 			continue
 		}

@@ -172,7 +172,7 @@ func (v *View) timeOf(q moldcast.Seq) moldcast.Stamp {
 }
 
 // EstimateTime returns about the time of a message, or 0 if it is not held. It does no
-// I/O, and interpolates within a range of the index.
+// I/O, and interpolates between the ends of the stored range around it.
 func (v *View) EstimateTime(q moldcast.Seq) moldcast.Stamp {
 	v.mu.Lock()
 	h := &v.holdings
@@ -186,16 +186,9 @@ func (v *View) EstimateTime(q moldcast.Seq) moldcast.Stamp {
 	case !found:
 		return 0
 	}
-	if t, ok := at.edgeTime(q); ok {
-		return t
-	}
 	r := at.within
-	if t, open := v.archive.tables.Peek(at.segment); open {
-		if e := t.Seek(q); e != nil && e.First <= q {
-			r = e.TimedRange // A block is much shorter than a range of the manifest.
-		}
-	}
-	return r.From + moldcast.Stamp(float64(r.To-r.From)*float64(q-r.First)/float64(max(r.Seqs().Len()-1, 1)))
+	share := float64(q-r.First) / float64(max(r.Seqs().Len()-1, 1))
+	return r.From + moldcast.Stamp(share*float64(r.To-r.From))
 }
 
 // CompareRecent counts the messages that are in memory with the same bytes, and

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"errors"
 	"io"
 	"math"
 	"slices"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/steady"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
 // packetAt returns the first stored packet at or after seq, or io.EOF. The time
@@ -67,7 +67,7 @@ func steadySeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, er
 		switch {
 		case err == io.EOF:
 			return seq, nil
-		case err != nil || p.First > seq || p.Time >= t:
+		case err != nil || p.Time >= t:
 			return seq, err
 		}
 		from = p.Range().Next
@@ -113,7 +113,7 @@ func TimeSpan(v *View, r moldcast.Range) (first, last time.Time) {
 	return first, last
 }
 
-// RecordedSeqAt returns the lowest message at or after from whose recorded time is at or after t. If t is
+// RecordedSeqAt returns the lowest stored message at or after from whose recorded time is at or after t. If t is
 // not after the earliest message, it returns the first sequence of the recording. If t is
 // after the latest message, it returns the head. It never returns less than from.
 func RecordedSeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
@@ -121,25 +121,18 @@ func RecordedSeqAt(v *View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, 
 	if t <= v.Activity().FirstTime {
 		return max(first, from), nil
 	}
-	for c := v.Cursor(v.SkipToTimes(from, t, math.MaxInt64)); ; {
-		p, err := c.Next()
-		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
-		case isHole && hole.Hole.Reason == moldcast.Damaged:
-			return hole.Hole.Range.First, nil // The message may lie in it.
-		case isHole:
-		case err == io.EOF:
-			return max(head, from), nil
-		case err != nil || p.Time >= t:
-			return p.First, err
-		}
+	seq, err := FirstWithin(v, ledger.Onward(from), t, math.MaxInt64)
+	if seq == 0 {
+		return max(head, from), err
 	}
+	return seq, nil
 }
 
 // FirstWithin returns the first stored message of r whose recorded time is in [since, before), or 0.
 // The times may be in any order. So it shows what a selection by SeqAt has left out.
 func FirstWithin(v *View, r moldcast.Range, since, before moldcast.Stamp) (moldcast.Seq, error) {
 	for {
-		r.First = v.SkipToTimes(r.First, since, before)
+		r.First = v.skipToTimes(r.First, since, before)
 		if r.First >= r.Next {
 			return 0, nil
 		}
