@@ -13,7 +13,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// Checked is what View.Check has found in a file.
+// Checked is what File.Check has found in a file.
 type Checked struct {
 	SHA256 string // of a segment as it is now
 	Size   int64
@@ -41,7 +41,7 @@ func DamagedMarks(f File, packets uint64) Fault {
 
 // Check decodes all messages and marks of a file, without a cache. Damage becomes holes,
 // and is no error. The error is ErrStale if the file was sealed or pruned meanwhile.
-func (v *View) Check(ctx context.Context, f File, m *background.Meter) (Checked, error) {
+func (f File) Check(ctx context.Context, m *background.Meter) (Checked, error) {
 	if f.State == InJournal {
 		return f.run.check(ctx, m)
 	}
@@ -87,7 +87,7 @@ func (s *storedSegment) hashAndDecode(ctx context.Context, m *background.Meter) 
 	}
 	hasFailed := func() bool { return c.Lost != nil && !disk.LostForGood(c.Lost) }
 	// A download must not run twice at once, and a job beside a capture stays on its thread.
-	if s.file().Upload == nil && s.view.Workers() > 1 {
+	if s.file().Upload == nil && s.view.archive.Workers() > 1 {
 		hashing.Go(hash)
 	} else {
 		hash()
@@ -112,7 +112,7 @@ func (s *storedSegment) decode(ctx context.Context, c *Checked, m *background.Me
 	}
 	if t != nil {
 		defer t.Close()
-		reader := segment.Reader{Workers: s.view.Workers(), Reuse: true}
+		reader := segment.Reader{Workers: s.view.archive.Workers(), Reuse: true}
 		for e := t.Seek(0); e != nil; e = t.Seek(e.Next) {
 			pieces, err := reader.Pieces(t, e)
 			if err = cmp.Or(ctx.Err(), err); err != nil && !disk.LostForGood(err) {

@@ -26,7 +26,7 @@ func (v *View) Cursor(from moldcast.Seq) *Cursor {
 	if from == 0 {
 		from, _ = v.Bounds()
 	}
-	return &Cursor{view: v, seq: from, reader: segment.Reader{Workers: v.Workers()}}
+	return &Cursor{view: v, seq: from, reader: segment.Reader{Workers: v.archive.Workers()}}
 }
 
 // Scan returns a Cursor for long reads. It reuses its memory, so a packet is valid only
@@ -45,9 +45,6 @@ func (a *Archive) Workers() int {
 	}
 	return runtime.GOMAXPROCS(0)
 }
-
-// Workers is that of its Archive.
-func (v *View) Workers() int { return v.archive.Workers() }
 
 // Seq is the sequence at which the next packet or hole begins.
 func (c *Cursor) Seq() moldcast.Seq { return c.seq }

@@ -66,6 +66,3 @@ func (v *View) UpToJoin(r moldcast.Range) (part moldcast.Range) {
 	v.locked(func(h *holdings) { part = h.ledger.Doubts.UpToJoin(r) })
 	return part
 }
-
-// IsUnchecked reports whether an unchecked join has a message in r.
-func (v *View) IsUnchecked(r moldcast.Range) bool { return !v.JoinsIn(r).Empty() }

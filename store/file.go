@@ -9,7 +9,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/inventory"
 	"github.com/moldtape/moldtape/store/internal/segment"
@@ -122,31 +121,23 @@ func (f File) AwaitsUpload(url string) bool {
 // Files yields the segments that are not pruned, by rank and number, and then the parts
 // of journals. It does no I/O.
 func (v *View) Files() iter.Seq[File] {
-	return func(yield func(File) bool) {
-		stored := v.contents()
-		for _, s := range stored.segments {
-			if !yield(s.file()) {
-				return
-			}
-		}
-		for _, r := range stored.runs {
-			if !yield(r.file()) {
-				return
-			}
-		}
+	var files []File
+	stored := v.contents()
+	for _, s := range stored.segments {
+		files = append(files, s.file())
 	}
+	for _, r := range stored.runs {
+		files = append(files, r.file())
+	}
+	return slices.Values(files)
 }
 
 // Segments lists all segments by rank and number, including the pruned ones.
 func (v *View) Segments() []File { return slices.Clone(v.Sealed().Files) }
 
-// SnapshotLines returns the last line of each snapshot, for package snapshot. The line
-// of a removed snapshot is nil. The caller must not change the map.
-func (v *View) SnapshotLines() map[moldcast.Seq]*history.Snapshot { return v.Sealed().Snapshots }
-
 // AddCounts adds the counts of each second, line and gap of a file to sum. It reads the
 // seal of a segment. After an error, sum lacks some or all of them.
-func (v *View) AddCounts(f File, sum *traffic.Counts) error {
+func (f File) AddCounts(sum *traffic.Counts) error {
 	if f.State == InJournal {
 		return f.run.counts.Read(sum.Merge)
 	}
@@ -157,13 +148,13 @@ func (v *View) AddCounts(f File, sum *traffic.Counts) error {
 
 // Traffic returns the seconds and gaps of a file. It reads no messages, and a seal only if
 // that is not cached. The error says what the result lacks.
-func (v *View) Traffic(f File) (t traffic.Compact, err error) {
+func (f File) Traffic() (t traffic.Compact, err error) {
 	if f.State == InJournal {
 		err = f.run.counts.Read(func(c *traffic.Counts) { t = c.Compact() })
 		t.Gaps = traffic.JoinGaps(t.Gaps)
 		return t, err
 	}
-	t, err = v.archive.seals.Get(f.segment, f.segment.readCounts)
+	t, err = f.View.archive.seals.Get(f.segment, f.segment.readCounts)
 	if err != nil {
 		return t, fmt.Errorf("the seal of %s cannot be read: %w", f.Name, err)
 	}

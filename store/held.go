@@ -7,7 +7,6 @@ import (
 	"iter"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
 // HeldBelow yields the results of NextBlock below a sequence, and skips the holes. It ends
@@ -29,11 +28,6 @@ func (c *Cursor) HeldBelow(ctx context.Context, next moldcast.Seq) iter.Seq2[[]m
 			}
 		}
 	}
-}
-
-// Held is HeldBelow without a limit.
-func (c *Cursor) Held(ctx context.Context) iter.Seq2[[]moldcast.Piece, error] {
-	return c.HeldBelow(ctx, ledger.MaxSeq)
 }
 
 // SampleAt returns the first stored packets from a sequence on that have so many messages, or all of them.

@@ -443,7 +443,7 @@ func (day Day) isSkippedBy(d dated) bool {
 	}
 	v := day.archive.Loaded(d.Ref())
 	for f := range v.Files() {
-		counts, err := v.Traffic(f)
+		counts, err := f.Traffic()
 		if err != nil {
 			return false
 		}

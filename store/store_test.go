@@ -298,7 +298,7 @@ func TestTrafficLeavesTheCachesOfRequestsAlone(t *testing.T) {
 	Fill(r, 2000, 3000)
 	Check(a.Flush(Ctx))
 	for f := range r.View().Files() {
-		Equal(t, "messages", Must(r.View().Traffic(f)).Seconds[0].Messages, 1000)
+		Equal(t, "messages", Must(f.Traffic()).Seconds[0].Messages, 1000)
 	}
 	Equal(t, "entries in the caches of requests", store.CachedForRequests(a), 0)
 }

@@ -77,9 +77,8 @@ func (v *View) Activity() Activity {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	h := &v.holdings
-	local := h.recording != nil
 	return Activity{
-		Local: local, Writing: local || h.writtenElsewhere, Superseded: h.ledger.NotCurrent,
+		Local: h.recording != nil, Writing: h.isWritten(), Superseded: h.ledger.NotCurrent,
 		FirstTime: h.ledger.Bounds.From, LastTime: h.ledger.Bounds.To, Provenance: h.ledger.Provenance,
 		Blank: h.ledger.Revision == 0 && h.ledger.Limit() == 0,
 	}
@@ -210,12 +209,7 @@ func (v *View) Groups() []string {
 // Extent returns the range from the first message of the recording to its last
 // one. Unlike Bounds, it includes the last messages if they are missing.
 func (v *View) Extent() moldcast.Range {
-	first, next := v.Bounds()
-	if end, ok := v.Ended(); ok {
-		next = max(next, end)
-	}
-	if holes := v.Holes(); len(holes) > 0 {
-		next = max(next, holes[len(holes)-1].Range.Next)
-	}
-	return moldcast.Range{First: first, Next: next}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return moldcast.Range{First: v.holdings.ledger.First(), Next: v.holdings.ledger.Limit()}
 }

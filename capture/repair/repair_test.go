@@ -357,7 +357,7 @@ func TestServerThatRestartsIsRefused(t *testing.T) {
 					}
 					for q := moldcast.Seq(1); q <= 200; q++ {
 						c, _ := compare.Messages(w.View(), q, framed(q, 1, message), true)
-						if c.Different > 0 && !w.View().IsUnchecked(moldcast.Only(q)) {
+						if c.Different > 0 && w.View().JoinsIn(moldcast.Only(q)).Empty() {
 							t.Fatalf("%s, down for %v after %d answers: message %d is foreign, and in no doubt", name, outage, answers, q)
 						}
 					}
@@ -524,7 +524,7 @@ func TestAFillNeedsAComparisonThatNoOwnDoubtCutsOff(t *testing.T) {
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 101, Next: 121}})
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 9, Next: 11}})
 		res, err := fillFrom(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler))
-		if err != nil || res.Messages != 90 || w.View().IsUnchecked(moldcast.Range{First: 50, Next: 51}) != isDoubted {
+		if err != nil || res.Messages != 90 || !w.View().JoinsIn(moldcast.Range{First: 50, Next: 51}).Empty() != isDoubted {
 			t.Errorf("%v, %+v", err, w.View().Info())
 		}
 	}
@@ -614,7 +614,7 @@ func TestAMatchOnlyBelowAHoleMustCloseIt(t *testing.T) {
 		_, w := recordingFrom(t, 0, moldcast.Range{First: 1, Next: c.hole}, moldcast.Range{First: 300, Next: 400})
 		src := archiveOf(t, c.sourceStart, moldcast.Range{First: 1, Next: c.sourceNext})
 		_, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
-		if err != nil || w.View().IsUnchecked(moldcast.Only(250)) != c.isInDoubt {
+		if err != nil || !w.View().JoinsIn(moldcast.Only(250)).Empty() != c.isInDoubt {
 			t.Errorf("%s: %v, %+v", name, err, w.View().Info())
 		}
 	}

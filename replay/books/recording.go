@@ -57,7 +57,7 @@ func Open(v *store.View) (*Recording, error) {
 	}
 	protocol, calendar := fields.Detect(v.Feed(), sample)
 	rec := &Recording{Interval: 1_000_000, view: v}
-	rec.cfg = book.Config{Protocol: protocols[protocol], Calendar: calendar, Market: itch.MarketIn(v.Ref().String()), Workers: v.Workers()}
+	rec.cfg = book.Config{Protocol: protocols[protocol], Calendar: calendar, Market: itch.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
 	if rec.cfg.Protocol == "" {
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
 	}

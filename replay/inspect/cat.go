@@ -74,7 +74,7 @@ func (c *cat) prepare(ctx context.Context) error {
 	}
 	protocol, _ := s.detect(c.view.Feed())
 	c.out = output{to: c.Out, printer: fields.Printer{Protocol: protocol, JSON: c.JSON, Zone: c.Zone}}
-	c.out.full.Workers = c.view.Workers()
+	c.out.full.Workers = c.view.Archive().Workers()
 	if c.JSON {
 		c.out.printer.Zone = time.UTC
 	}

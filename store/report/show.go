@@ -140,7 +140,7 @@ func (d *Detail) addFiles(v *store.View) {
 			d.Clock.Include(info.Clock)
 		}
 		if !f.Spare {
-			if err := v.AddCounts(f, &counts); err != nil {
+			if err := f.AddCounts(&counts); err != nil {
 				info.Fault = err.Error()
 			}
 		}

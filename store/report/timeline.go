@@ -156,7 +156,7 @@ func (t *Timeline) addTraffic(files []store.File) {
 		if first, end := t.stepsOf(traffic.SecondOf(f.Bounds.From), traffic.SecondOf(f.Bounds.To)); first >= end {
 			continue
 		}
-		counted, err := f.View.Traffic(f)
+		counted, err := f.Traffic()
 		if err != nil && t.Fault == "" {
 			t.Fault = err.Error()
 		}

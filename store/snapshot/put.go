@@ -31,7 +31,7 @@ func Put(v *store.View, seq moldcast.Seq, src io.Reader, by string) (Info, error
 // those of Put.
 func Restore(v *store.View, from *Reader, by, source string) (restored bool, err error) {
 	info := from.Info()
-	s, wasListed := v.SnapshotLines()[info.Seq]
+	s, wasListed := v.Sealed().Snapshots[info.Seq]
 	isUnwanted := wasListed && s == nil || info.Seq < v.Joinable()
 	isIntact := s != nil && s.Sum == info.Sum && readAll(v, s) == nil
 	if isUnwanted || isIntact {
@@ -144,7 +144,7 @@ func (d *draft) publish(c *store.Change, e store.AuditEntry) error {
 	if err := checkSeq(v, s.Seq); err != nil {
 		return err
 	}
-	old := v.SnapshotLines()[s.Seq]
+	old := v.Sealed().Snapshots[s.Seq]
 	switch {
 	case old != nil && old.Sum != s.Sum:
 		return fmt.Errorf("%v, %d: %w; remove it first", v.Ref(), s.Seq, ErrExists)

@@ -77,12 +77,12 @@ func open(v *store.View, s *history.Snapshot) (*Reader, error) {
 // Check reads the whole snapshot at seq. It returns nil if that is intact, or if it was
 // removed or replaced meanwhile.
 func Check(v *store.View, seq moldcast.Seq) error {
-	s := v.SnapshotLines()[seq]
+	s := v.Sealed().Snapshots[seq]
 	if s == nil {
 		return nil
 	}
 	err := readAll(v, s)
-	if err != nil && v.Refresh() == nil && v.SnapshotLines()[seq] != s {
+	if err != nil && v.Refresh() == nil && v.Sealed().Snapshots[seq] != s {
 		return nil
 	}
 	return err

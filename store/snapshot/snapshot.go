@@ -42,7 +42,7 @@ func List(v *store.View) []Info {
 
 // stored returns the lines of the snapshots that were not removed, by sequence.
 func stored(v *store.View) (lines []*history.Snapshot) {
-	for _, s := range v.SnapshotLines() {
+	for _, s := range v.Sealed().Snapshots {
 		if s != nil {
 			lines = append(lines, s)
 		}
@@ -75,7 +75,7 @@ func Remove(v *store.View, seq moldcast.Seq, by string) error {
 // RemoveWithin is Remove for a caller that has checked the protection of the recording.
 func RemoveWithin(c *store.Change, seq moldcast.Seq, by, reason string) error {
 	v := c.View()
-	s := v.SnapshotLines()[seq]
+	s := v.Sealed().Snapshots[seq]
 	if s == nil {
 		return fmt.Errorf("%v: %w at %d", v.Ref(), ErrNone, seq)
 	}
@@ -99,7 +99,7 @@ func RemoveLeftovers(c *store.Change) error {
 	if err != nil {
 		return nil // It has no snapshots.
 	}
-	lines := v.SnapshotLines()
+	lines := v.Sealed().Snapshots
 	names, err := dir.List(v.Ref().File(disk.SnapshotsDir))
 	for _, base := range names {
 		name := v.Ref().File(disk.SnapshotsDir + "/" + base)

@@ -148,7 +148,7 @@ func stampOf(t time.Time) moldcast.Stamp {
 func (e *enclosure) readMessages(ctx context.Context, meter *background.Meter) error {
 	info := e.view.Info()
 	c := e.view.Scan(0)
-	for block, err := range c.Held(ctx) {
+	for block, err := range c.HeldBelow(ctx, ledger.MaxSeq) {
 		if err != nil {
 			return err
 		}

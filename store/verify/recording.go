@@ -94,7 +94,7 @@ func (k *check) checkManifest() {
 // if the file cannot be read, which is a fault, or if it was sealed or pruned meanwhile.
 func (k *check) read(ctx context.Context, f store.File) (found store.Checked, ok bool, err error) {
 	before := k.meter.Done
-	found, err = k.view.Check(ctx, f, &k.meter)
+	found, err = f.Check(ctx, &k.meter)
 	k.report.Bytes += k.meter.Done - before
 	k.report.Blocks += found.Blocks
 	switch {

@@ -81,7 +81,7 @@ func (w *world) wantDoubt(q moldcast.Seq) {
 		w.Errorf("missing: %v", holes)
 	}
 	for _, v := range w.archive.Views() {
-		if !v.IsUnchecked(moldcast.Range{First: q, Next: q + 1}) {
+		if v.JoinsIn(moldcast.Range{First: q, Next: q + 1}).Empty() {
 			w.Errorf("%v has no doubt about message %d: %v", v.Ref(), q, v.Info().Doubts)
 		}
 	}
@@ -93,7 +93,7 @@ func (w *world) wantNoProof(q moldcast.Seq) {
 	w.holes() // This compares each message.
 	for _, v := range w.archive.Views() {
 		_, n, _ := v.Append(nil, q-1, 2, moldcast.MaxDatagram, true)
-		if n == 2 && !v.IsUnchecked(moldcast.Only(q)) {
+		if n == 2 && v.JoinsIn(moldcast.Only(q)).Empty() {
 			w.Errorf("%v has no doubt about message %d: %v", v.Ref(), q, v.Info().Doubts)
 		}
 	}

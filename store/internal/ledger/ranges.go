@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"cmp"
-	"iter"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -12,11 +11,6 @@ const MaxSeq = ^moldcast.Seq(0)
 
 // Onward is the range of all sequences from first on.
 func Onward(first moldcast.Seq) moldcast.Range { return moldcast.Range{First: first, Next: MaxSeq} }
-
-// Parts is Set.Parts.
-func Parts(s *moldcast.Set, r moldcast.Range, in bool) iter.Seq[moldcast.Range] {
-	return s.Parts(r, in)
-}
 
 // FirstAbsent is the lowest sequence at or above from that is not in s.
 func FirstAbsent(s *moldcast.Set, from moldcast.Seq) moldcast.Seq {
