@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -31,12 +30,6 @@ func Unreadable(f File, r moldcast.Range, problem string) Fault {
 	fault := NewFault(f.View.ref, f.Name, r, problem)
 	fault.Unreadable = true
 	return fault
-}
-
-// DamagedMarks describes a file that has lost some unsequenced packets.
-func DamagedMarks(f File, packets uint64) Fault {
-	problem := fmt.Sprintf("%d unsequenced packets are damaged; only a copy of this file can replace them", packets)
-	return NewFault(f.View.ref, f.Name, moldcast.Range{}, problem)
 }
 
 // Check decodes all messages and marks of a file, without a cache. Damage becomes holes,

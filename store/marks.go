@@ -37,7 +37,7 @@ func (v *View) damagedMarksOf(file string, count *uint64) func(damaged uint64) {
 		var changed bool
 		v.locked(func(*holdings) { changed = set(count, damaged) })
 		if changed && damaged > 0 {
-			v.archive.opts.Log.Error("stored unsequenced packets are damaged", "recording", v.ref, "file", file, "packets", damaged)
+			v.archive.opts.Log.Error("stored unsequenced packets are damaged; run `moldtape verify`", "recording", v.ref, "file", file, "packets", damaged)
 		}
 	}
 }
@@ -95,7 +95,6 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 		}
 		switch {
 		case err == io.EOF:
-			c.noteDamage()
 			c.files = c.files[1:]
 			c.restart(0)
 		case err == ErrStale: // The journal was sealed, or the segment was closed.
@@ -106,14 +105,12 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 	}
 }
 
-func (c *MarkCursor) current() fileID { return fileID{c.files[0].Rank, c.files[0].Number} }
-
 // open opens the next file. It returns io.EOF if that was pruned.
 func (c *MarkCursor) open() error {
 	if c.view.archive.closed.Load() {
 		return ErrClosed
 	}
-	id := c.current()
+	id := fileID{c.files[0].Rank, c.files[0].Number}
 	for _, r := range c.view.contents().runs {
 		if r.id() == id {
 			c.file = r.openMarks()
@@ -134,14 +131,6 @@ func (c *MarkCursor) open() error {
 	}
 	c.file = s.openMarks(t)
 	return nil
-}
-
-// noteDamage notes that a file which was read to its end has lost unsequenced packets.
-func (c *MarkCursor) noteDamage() {
-	s := c.view.segment(c.current())
-	if s != nil && c.file != nil && c.file.File != nil && c.file.Unsequenced > 0 {
-		s.addFindings(DamagedMarks(s.file(), c.file.Unsequenced))
-	}
 }
 
 // take removes the first mark that was read ahead, and reports whether Next returns it.

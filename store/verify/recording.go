@@ -104,7 +104,8 @@ func (k *check) read(ctx context.Context, f store.File) (found store.Checked, ok
 	case err != nil:
 		k.faults = append(k.faults, k.fault(f.Name, err.Error()))
 	case found.DamagedMarks > 0:
-		k.faults = append(k.faults, store.DamagedMarks(f, found.DamagedMarks))
+		problem := fmt.Sprintf("%d unsequenced packets are damaged; only a copy of this file can replace them", found.DamagedMarks)
+		k.faults = append(k.faults, k.fault(f.Name, problem))
 	}
 	return found, err == nil, nil
 }

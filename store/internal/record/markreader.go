@@ -53,12 +53,9 @@ func (r *MarkReader) Each(visit func([]moldcast.Mark) error) error {
 // CountDamaged reads all marks, and counts the unsequenced packets that are not intact.
 func (r *MarkReader) CountDamaged() (uint64, error) {
 	for {
-		_, err := r.Next()
-		if err == io.EOF {
-			return r.Unsequenced, nil
-		}
-		if err != nil && !disk.LostForGood(err) {
-			return 0, err
+		err := r.Each(func([]moldcast.Mark) error { return nil })
+		if !disk.LostForGood(err) { // Otherwise the next call continues after the unreadable extent.
+			return r.Unsequenced, err
 		}
 	}
 }
