@@ -53,7 +53,7 @@ func TestChannelsInSegmentsAreMergedByTime(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w, err := a.Record(store.Ref{Channel: fmt.Sprintf("c%02d", ch), Session: name})
+		w, err := a.Record(store.Ref{Channel: fmt.Sprintf("c%02d", ch), Session: name, Take: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -87,10 +87,7 @@ func CheckOwner(dir string) error { return disk.Dir{FS: vfs.Default, Root: dir}.
 // OpenBackend returns an Archive that lies in another place than a directory. It does
 // not call the backend, which fills the Archive later with Show.
 func OpenBackend(b Backend, o Options) (*Archive, error) {
-	a, err := newArchive(o)
-	if err != nil {
-		return nil, err
-	}
+	a := newArchive(o)
 	a.backend = b
 	return a, nil
 }
@@ -99,20 +96,14 @@ func newLocalArchive(dir string, o Options) (*Archive, error) {
 	if strings.HasPrefix(dir, "s3://") { // It is a valid path, but nobody means it as one.
 		return nil, fmt.Errorf("%s: %w", dir, ErrInBucket)
 	}
-	a, err := newArchive(o)
-	if err != nil {
-		return nil, err
-	}
+	a := newArchive(o)
 	a.local = newDirectory(a, dir)
 	a.backend = a.local
 	return a, nil
 }
 
-func newArchive(o Options) (*Archive, error) {
-	o, err := o.withDefaults()
-	if err != nil {
-		return nil, err
-	}
+func newArchive(o Options) *Archive {
+	o = o.withDefaults()
 	a := &Archive{
 		opts:     o,
 		seals:    traffic.NewCache[*storedSegment](),
@@ -123,7 +114,7 @@ func newArchive(o Options) (*Archive, error) {
 	// The constructors fail only for sizes below 1.
 	a.tables, _ = lru.NewWithEvict(openTables, func(_ *storedSegment, t *segment.Table) { t.Close() })
 	a.blocks, _ = lru.New[Block, []moldcast.Piece](cachedBlocks)
-	return a, nil
+	return a
 }
 
 // Dir returns the directory of the archive, or the URL of its bucket.

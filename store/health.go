@@ -29,11 +29,9 @@ type Health struct {
 }
 
 // Health reports whether messages are stored and sealed. It does no I/O.
-func (a *Archive) Health() (h Health) {
-	if a.writer == nil {
-		return h
-	}
-	h = Health{Waiting: a.writer.gate.Waiting(), Dropped: a.writer.dropped.Load(), Unsealed: a.local.journals.unsealed()}
+// Like Room and Failed, it needs an Archive from OpenWriter.
+func (a *Archive) Health() Health {
+	h := Health{Waiting: a.writer.gate.Waiting(), Dropped: a.writer.dropped.Load(), Unsealed: a.local.journals.unsealed()}
 	h.Clock = *a.writer.clock.Load()
 	a.writer.progress.describe(&h)
 	if f := a.sealer.trouble.Load(); f != nil {
@@ -81,18 +79,13 @@ func (p *writeProgress) describe(h *Health) {
 // disk has room, and a quarter of the write buffer is free.
 func (a *Archive) Room() bool {
 	w := a.writer
-	return w != nil && w.gate.Refusal() == nil && w.gate.Waiting() <= w.opts.QueueBytes/4*3
+	return w.gate.Refusal() == nil && w.gate.Waiting() <= w.opts.QueueBytes/4*3
 }
 
 // Failed is closed when a write or sync of the journal has failed, or when the
 // archive was removed. Nothing is stored after that, so the process should exit
 // with Err.
-func (a *Archive) Failed() <-chan struct{} {
-	if a.writer == nil {
-		return nil
-	}
-	return a.writer.gate.Failed()
-}
+func (a *Archive) Failed() <-chan struct{} { return a.writer.gate.Failed() }
 
 // Err returns the reason why Failed is closed, or nil.
 func (a *Archive) Err() error {
@@ -153,8 +146,8 @@ const watchEvery = 500 * time.Millisecond
 // deleted file succeed, so only this check reveals that they are lost.
 func (w *writer) watch(root *disk.Anchor) {
 	w.repeat(watchEvery, func() {
-		if name := w.findRemoved(root); name != "" {
-			w.gate.Fail(w.archive.local.disk.RemovedError(name))
+		if err := w.checkPresent(root); err != nil {
+			w.gate.Fail(err)
 			return
 		}
 		for _, r := range w.recordings() {
@@ -163,22 +156,22 @@ func (w *writer) watch(root *disk.Anchor) {
 	})
 }
 
-// findRemoved returns the name of a missing file or directory, or "".
-func (w *writer) findRemoved(root *disk.Anchor) string {
+// checkPresent fails if a file or a directory of the writer is missing.
+func (w *writer) checkPresent(root *disk.Anchor) error {
 	dir := w.archive.local.disk
-	if name := root.Lost(); name != "" {
-		return name
+	if err := root.Check(); err != nil {
+		return err
 	}
 	for _, r := range w.recordings() {
 		if dir.Missing(r.Ref().Dir()) && r.view.Activity().Local {
-			return r.Ref().Dir()
+			return dir.RemovedError(r.Ref().Dir())
 		}
 		for _, run := range r.view.contents().runs {
 			// The sealer removes only journals that it has claimed before.
 			if j := run.journal; j.own && dir.Missing(j.Name()) && !j.Claimed() {
-				return j.Name()
+				return dir.RemovedError(j.Name())
 			}
 		}
 	}
-	return ""
+	return nil
 }

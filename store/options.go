@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -20,6 +19,7 @@ const (
 )
 
 // Options configure an Archive. The zero value of a field selects its default.
+// The caller checks the ranges of the numbers. None may be negative.
 type Options struct {
 	FS    vfs.FS           // default: the file system of the machine; any other has no locks
 	Log   *slog.Logger     // default: nothing is logged
@@ -59,8 +59,8 @@ type Options struct {
 	Remote Remote
 }
 
-// withDefaults returns o with its defaults set, or the first invalid value.
-func (o Options) withDefaults() (Options, error) {
+// withDefaults returns o with its defaults set.
+func (o Options) withDefaults() Options {
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
@@ -78,15 +78,5 @@ func (o Options) withDefaults() (Options, error) {
 	o.SegmentTime = cmp.Or(o.SegmentTime, DefaultSegmentTime)
 	o.QueueBytes = cmp.Or(o.QueueBytes, DefaultQueueBytes)
 	o.BlockSize = cmp.Or(o.BlockSize, DefaultBlockSize)
-	switch {
-	case o.Sync < 0 || o.SegmentTime < 0:
-		return o, fmt.Errorf("sync %v, segment time %v: want durations that are not negative", o.Sync, o.SegmentTime)
-	case o.MinFree < 0 || o.QueueBytes < 0:
-		return o, fmt.Errorf("free space %d, write buffer %d: want sizes that are not negative", o.MinFree, o.QueueBytes)
-	case o.SegmentSize < MinSegmentSize:
-		return o, fmt.Errorf("segment size %d: want 16 KiB or more", o.SegmentSize)
-	case o.BlockSize < 1<<10 || o.BlockSize > 512<<10:
-		return o, fmt.Errorf("block size %d: want 1 KiB to 512 KiB", o.BlockSize)
-	}
-	return o, nil
+	return o
 }

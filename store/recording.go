@@ -59,19 +59,12 @@ type unwritten struct {
 	notes        []ledger.Notes
 }
 
-// Record opens a recording for writing and creates it if necessary. Take 0
-// selects the latest take. Record waits for the scan of left-behind journals
-// that hold this recording. Errors wrap ErrLocked if it is open already.
+// Record opens a recording for writing and creates it if necessary. It waits for
+// the scan of left-behind journals that hold this recording. Errors wrap
+// ErrLocked if it is open already.
 func (a *Archive) Record(ref Ref) (*Recording, error) {
 	if a.writer == nil {
 		return nil, errNotWriter
-	}
-	if ref.Take == 0 && ValidChannel(ref.Channel) {
-		last, err := a.lastTake(ref.Channel, ref.Session)
-		if err != nil {
-			return nil, err
-		}
-		ref.Take = max(last, 1)
 	}
 	if !ref.Valid() {
 		return nil, fmt.Errorf("%q is not a valid name of a recording", ref)

@@ -30,7 +30,7 @@ func recordSeconds(t *testing.T, sealed bool, seconds ...int) *store.View {
 	check(err)
 	t.Cleanup(func() { a.Close() })
 	session, _ := moldcast.ParseSession("TAPE")
-	w, err := a.Record(store.Ref{Channel: "c", Session: session})
+	w, err := a.Record(store.Ref{Channel: "c", Session: session, Take: 1})
 	check(err)
 	msgs := moldcast.MessagesOf(moldcast.AppendMessage(moldcast.AppendMessage(nil, make([]byte, 700)), make([]byte, 700)), 2)
 	for i, s := range seconds {

@@ -55,7 +55,7 @@ func recordingFrom(t *testing.T, start moldcast.Stamp, ranges ...moldcast.Range)
 		t.Fatal(err)
 	}
 	s, _ := moldcast.ParseSession("S")
-	w, err := a.Record(store.Ref{Channel: "c", Session: s})
+	w, err := a.Record(store.Ref{Channel: "c", Session: s, Take: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

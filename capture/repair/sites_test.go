@@ -32,7 +32,7 @@ func textOf(take int) func(moldcast.Seq) string {
 // site records the messages for which takeOf returns a take, as a capture would.
 func (d *quietDay) site(name string, takeOf func(moldcast.Seq) int) *store.Recording {
 	session, _ := moldcast.ParseSession("S")
-	w, err := d.archive.Record(store.Ref{Channel: d.name + name, Session: session})
+	w, err := d.archive.Record(store.Ref{Channel: d.name + name, Session: session, Take: 1})
 	if err != nil {
 		d.t.Fatal(err)
 	}

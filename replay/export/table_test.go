@@ -45,7 +45,7 @@ func record(t testing.TB, write func(*store.Recording)) (*books.Recording, moldc
 	check(t, err)
 	t.Cleanup(func() { a.Close() })
 	session, _ := moldcast.ParseSession("DAY")
-	w, err := a.Record(store.Ref{Channel: "c", Session: session})
+	w, err := a.Record(store.Ref{Channel: "c", Session: session, Take: 1})
 	check(t, err)
 	write(w)
 	check(t, errors.Join(w.Close(), a.Seal(t.Context(), nil)))

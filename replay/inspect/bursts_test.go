@@ -71,7 +71,7 @@ func TestBurstsAreTheBusiestRuns(t *testing.T) {
 	for round := range envtest.Size(20, 2) {
 		maxBack := []int64{100e3, 2e9}[round%2]
 		pieces := roughDay(envtest.Rand(4, uint64(round)), maxBack)
-		r, err := a.Record(store.Ref{Channel: fmt.Sprint(round)})
+		r, err := a.Record(store.Ref{Channel: fmt.Sprint(round), Take: 1})
 		check(t, err)
 		for _, p := range pieces {
 			_, err := r.Append(p)

@@ -10,7 +10,7 @@ import (
 )
 
 // recording is the only recording in the archives of this package.
-var recording = store.Ref{Channel: "bench", Session: Session}
+var recording = store.Ref{Channel: "bench", Session: Session, Take: 1}
 
 // Stored is the result of Feed.Store.
 type Stored struct {

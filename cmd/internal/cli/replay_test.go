@@ -31,7 +31,7 @@ func recordSeconds(t *testing.T, name string, first, last moldcast.Seq, skip mol
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := a.Record(store.Ref{Channel: "default", Session: s})
+	w, err := a.Record(store.Ref{Channel: "default", Session: s, Take: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

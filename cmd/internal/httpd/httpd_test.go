@@ -102,7 +102,7 @@ func recorded(t *testing.T) (*store.Archive, store.Ref) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { a.Close() })
-	w, err := a.Record(store.Ref{Channel: "c", Session: moldcast.Session([]byte("S         "))})
+	w, err := a.Record(store.Ref{Channel: "c", Session: moldcast.Session([]byte("S         ")), Take: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -64,7 +64,7 @@ func TestSurveyOfAChannelIncludesItsUnits(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer a.Close()
-	w, err := a.Record(store.Ref{Channel: "bzx.1", Session: moldcast.Session([]byte("261225.1  "))})
+	w, err := a.Record(store.Ref{Channel: "bzx.1", Session: moldcast.Session([]byte("261225.1  ")), Take: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

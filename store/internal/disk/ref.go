@@ -72,9 +72,8 @@ func ValidChannel(name string) bool {
 
 // ParseRef reads the result of Ref.String.
 func ParseRef(name string) (r Ref, ok bool) {
-	channel, session, found := strings.Cut(name, "/")
-	r, ok = ParseSession(channel, session)
-	return r, ok && found
+	channel, session, _ := strings.Cut(name, "/")
+	return ParseSession(channel, session)
 }
 
 // ParseSession reads SESSION or SESSION@TAKE as a recording of a channel.
@@ -139,13 +138,13 @@ func (d Dir) Recordings(s Selection) (refs []Ref, err error) {
 	return refs, nil
 }
 
-// SimilarFirst moves the recordings of the channel or the session in name to the front,
-// because an error lists only a few. The channel includes its units and lines.
+// SimilarFirst moves the recordings whose channel or session begins with the first part of name
+// to the front, because an error lists only a few.
 func SimilarFirst(refs []Ref, name string) []Ref {
 	word, _, _ := strings.Cut(name, "/")
 	var similar, others []Ref
 	for _, r := range refs {
-		if strings.HasPrefix(r.Channel+".", word+".") || strings.HasPrefix(r.Session.String(), word) {
+		if strings.Contains("/"+r.String(), "/"+word) {
 			similar = append(similar, r)
 		} else {
 			others = append(others, r)

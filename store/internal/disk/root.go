@@ -83,35 +83,32 @@ func (d Dir) PresentNumbers(name, suffix string) ([]uint64, error) {
 // An Anchor notices that the root or LockFile was removed or replaced. A writer must then
 // stop, because its writes are lost or its locks exclude nobody.
 type Anchor struct {
-	dir         Dir
-	root, locks vfs.File // locks may be nil
+	dir  Dir
+	name string
+	file vfs.File
 }
 
-// Anchor remembers the files as they are now. The caller closes the result.
+// Anchor remembers LockFile, which vanishes together with the root. If there is none, it
+// remembers the root. The caller closes the result.
 func (d Dir) Anchor() (*Anchor, error) {
-	root, err := d.Open(".")
+	name := LockFile
+	if d.Missing(name) {
+		name = "."
+	}
+	f, err := d.Open(name)
 	if err != nil {
 		return nil, err
 	}
-	locks, _ := d.Open(LockFile) // Each lock reports an error.
-	return &Anchor{d, root, locks}, nil
+	return &Anchor{d, name, f}, nil
 }
 
-// Lost returns the name that was removed or replaced, or "".
-func (a *Anchor) Lost() string {
-	switch {
-	case a.dir.Replaced(".", a.root):
-		return "."
-	case a.locks != nil && a.dir.Replaced(LockFile, a.locks):
-		return LockFile
+// Check returns an error if the file was removed or replaced.
+func (a *Anchor) Check() error {
+	if a.dir.Replaced(a.name, a.file) {
+		return fmt.Errorf("%w; if the archive is there, its file %s was deleted", a.dir.RemovedError("."), LockFile)
 	}
-	return ""
+	return nil
 }
 
-// Close closes the files.
-func (a *Anchor) Close() {
-	a.root.Close()
-	if a.locks != nil {
-		a.locks.Close()
-	}
-}
+// Close closes the file.
+func (a *Anchor) Close() { a.file.Close() }

@@ -136,7 +136,7 @@ func (j *Journal) Close() {
 // which must close the Journal. With gently, the space is freed as by disk.Shrink.
 func (j *Journal) Remove(ctx context.Context, gently bool, removed func()) error {
 	var large vfs.File // keeps the space of the file after its name is removed
-	if size, _ := j.dir.Size(j.Name()); size > disk.ShrinkStep && gently {
+	if gently {
 		if f, err := j.dir.OpenReadWrite(j.Name()); err == nil {
 			large = f
 			defer f.Close()
