@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -12,7 +13,14 @@ import (
 
 // Summary says what the recording holds and lacks.
 func (v *View) Summary() Summary {
-	return Summary{Info: v.Info(), HoleList: slices.DeleteFunc(v.Holes(), func(h moldcast.Hole) bool { return h.Awaited })}
+	s := Summary{Info: v.Info(), HoleList: v.Holes()}
+	s.DropAwaited()
+	return s
+}
+
+// DropAwaited removes from the list the holes that a writer may still fill.
+func (s *Summary) DropAwaited() {
+	s.HoleList = slices.DeleteFunc(s.HoleList, func(h moldcast.Hole) bool { return h.Awaited })
 }
 
 // Info describes the recording.
@@ -38,21 +46,37 @@ func (v *View) Info() Info {
 		}
 	}
 	h.sumFiles(&i)
-	for hole := range v.eachHole {
+	i.CountHoles(v.eachHole)
+	i.Faults = verdict.Union(h.Differences, h.found)
+	i.Fault = h.firstFault(&i)
+	i.Judge(verdict.Evidence{HasStart: l.Origin() == 1, HasEnd: i.HasEnd, Pending: i.Unsynced || h.IsPending})
+	return i
+}
+
+// CountHoles sets Holes, Missing and Awaited.
+func (i *Info) CountHoles(holes iter.Seq[moldcast.Hole]) {
+	i.Holes = 0
+	i.Missing = 0
+	i.Awaited = 0
+	for hole := range holes {
 		i.Holes++
 		i.Missing += hole.Range.Len()
 		if hole.Awaited {
 			i.Awaited += hole.Range.Len()
 		}
 	}
-	i.Faults = verdict.Union(h.Differences, h.found)
-	i.Fault = h.firstFault(&i)
-	i.Verdict = verdict.Of(verdict.Evidence{
-		HasStart: l.Origin() == 1, HasEnd: i.HasEnd, Numbered: !i.IsRaw(),
-		Pruned: i.PrunedMessages > 0, Pending: i.Awaited > 0 || i.Unsynced || h.IsPending,
-		Missing: i.Missing - i.Awaited + i.UnsequencedLost, Damaged: i.Fault != "", Doubts: i.Doubts,
-	})
-	return i
+}
+
+// Judge sets the verdict from the other fields. They do not show whether the messages are
+// enclosed or more is pending, so the caller sets HasStart, HasEnd and Pending in e.
+func (i *Info) Judge(e verdict.Evidence) {
+	e.Numbered = !i.IsRaw()
+	e.Pruned = i.PrunedMessages > 0
+	e.Pending = e.Pending || i.Awaited > 0
+	e.Missing = i.Missing - i.Awaited + i.UnsequencedLost
+	e.Damaged = i.Fault != ""
+	e.Doubts = i.Doubts
+	i.Verdict = verdict.Of(e)
 }
 
 func (h *holdings) isWritten() bool { return h.recording != nil || h.writtenElsewhere }

@@ -69,7 +69,7 @@ func (r *Report) narrow(ctx context.Context, a *store.Archive, periods map[store
 type enclosure struct {
 	Period
 	view     *store.View
-	from, to moldcast.Stamp
+	from, to moldcast.Stamp // an open side lies beyond each packet
 	seqs     moldcast.Range
 
 	// inside reaches from the lowest message that has arrived within or after the period, to
@@ -119,6 +119,9 @@ func enclose(ctx context.Context, v *store.View, p Period, meter *background.Met
 	e.start = border{outer: math.MaxInt64, inner: math.MaxInt64}
 	e.end = e.start
 	e.from, e.to = stampOf(p.From), stampOf(p.To)
+	if p.To.IsZero() {
+		e.to = store.Forever
+	}
 	if err := e.readMessages(ctx, meter); err != nil {
 		return nil, err
 	}
@@ -165,7 +168,7 @@ func (e *enclosure) readMessages(ctx context.Context, meter *background.Meter) e
 
 // addPacket takes the packets in the order of their numbers.
 func (e *enclosure) addPacket(r moldcast.Range, at moldcast.Stamp) {
-	if !e.From.IsZero() && e.inside.First == ledger.MaxSeq {
+	if e.inside.First == ledger.MaxSeq {
 		if at <= e.from {
 			e.HasStart = true
 			e.seqs.First = r.Next
@@ -176,7 +179,6 @@ func (e *enclosure) addPacket(r moldcast.Range, at moldcast.Stamp) {
 		}
 	}
 	switch {
-	case e.To.IsZero():
 	case at < e.to:
 		e.inside.Next = r.Next
 		e.HasEnd = false
@@ -201,11 +203,11 @@ func (e *enclosure) readMarks(ctx context.Context) error {
 			continue
 		}
 		e.addTime(m.Stamp)
-		if !e.From.IsZero() && m.Stamp <= e.from && m.Next <= e.inside.First {
+		if m.Stamp <= e.from && m.Next <= e.inside.First {
 			e.HasStart = true
 			e.seqs.First = max(e.seqs.First, m.Next)
 		}
-		if !e.To.IsZero() && m.Stamp >= e.to && m.Next >= e.inside.Next {
+		if m.Stamp >= e.to && m.Next >= e.inside.Next {
 			e.HasEnd = true
 			e.seqs.Next = min(e.seqs.Next, m.Next)
 		}
@@ -223,11 +225,7 @@ func (r *Recording) narrow(e *enclosure) {
 	}
 	r.Doubts = slices.DeleteFunc(r.Doubts, func(d moldcast.Doubt) bool { return !e.isDoubtedBy(d) })
 	r.countWithin(e.view, e.seqs)
-	r.Verdict = verdict.Of(verdict.Evidence{
-		HasStart: e.HasStart, HasEnd: e.HasEnd, Numbered: !r.IsRaw(),
-		Pruned: r.PrunedMessages > 0, Pending: r.Awaited > 0,
-		Missing: r.Missing - r.Awaited + r.UnsequencedLost, Damaged: r.Fault != "", Doubts: r.Doubts,
-	})
+	r.Judge(verdict.Evidence{HasStart: e.HasStart, HasEnd: e.HasEnd})
 }
 
 func (e *enclosure) isDoubtedBy(d moldcast.Doubt) bool {
@@ -249,21 +247,13 @@ func (r *Recording) countWithin(v *store.View, seqs moldcast.Range) {
 	r.HeadSeq = max(r.FirstSeq, min(r.HeadSeq, seqs.Next))
 	r.Messages = moldcast.CountIn(v.Coverage(), moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq})
 	r.PrunedMessages = moldcast.CountIn(v.Pruned(), seqs)
-	r.Holes = 0
-	r.Missing = 0
-	r.Awaited = 0
 	r.HoleList = []moldcast.Hole{}
 	for _, h := range v.Holes() {
 		h.Range = h.Range.Intersect(seqs)
-		if h.Range.Empty() {
-			continue
-		}
-		r.Holes++
-		r.Missing += h.Range.Len()
-		if h.Awaited {
-			r.Awaited += h.Range.Len()
-		} else {
+		if !h.Range.Empty() {
 			r.HoleList = append(r.HoleList, h)
 		}
 	}
+	r.CountHoles(slices.Values(r.HoleList))
+	r.DropAwaited()
 }

@@ -13,27 +13,20 @@ import (
 // compares these with their hashes, and them and the others with their seals. It calls Run
 // only if one differs, so that the View then has the right verdict.
 func Quick(ctx context.Context, v *store.View, decoded, others []store.File) error {
-	for i, f := range slices.Concat(decoded, others) {
-		isSame, err := isAsDescribed(ctx, f, i < len(decoded))
-		if err != nil && !disk.LostForGood(err) {
-			return err
-		}
-		if !isSame {
-			_, err := Run(ctx, v.Archive(), []store.Ref{v.Ref()}, nil)
-			return err
-		}
+	hasOtherHash := func(f store.File) bool {
+		sum, _, _ := disk.HashFile(ctx, f.Open) // After an error the sum is empty, and Run explains it.
+		return sum != f.SHA256
 	}
-	return nil
+	differs := slices.ContainsFunc(decoded, hasOtherHash) || slices.ContainsFunc(slices.Concat(decoded, others), hasOtherSeal)
+	if !differs {
+		return nil
+	}
+	_, err := Run(ctx, v.Archive(), []store.Ref{v.Ref()}, nil)
+	return err
 }
 
-func isAsDescribed(ctx context.Context, f store.File, withHash bool) (bool, error) {
-	if withHash {
-		sum, _, err := disk.HashFile(ctx, f.Open)
-		if err != nil || sum != f.SHA256 {
-			return false, err
-		}
-	}
+// hasOtherSeal is also true if the seal cannot be read, or belongs to another recording.
+func hasOtherSeal(f store.File) bool {
 	seal, err := segment.ReadSeal(f.Open)
-	isSame := err == nil && slices.Equal(encode(seal.Summary), encode(f.Summary))
-	return isSame && f.Recording == f.View.Ref().String(), nil // Run explains an error.
+	return err != nil || seal.Recording != f.View.Ref().String() || !slices.Equal(encode(seal.Summary), encode(f.Summary))
 }

@@ -133,9 +133,7 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 		k.faults = append(k.faults, k.fault(f.Name, fmt.Sprintf("the segment was recorded as %s; give the directory that name again", f.Recording)))
 	case isUnrecorded:
 	case found.SHA256 != want || f.IsLost():
-		if f.Messages > 0 {
-			problem += "; every message has a copy that passes its checksum"
-		}
+		problem += "; every message has a copy that passes its checksum"
 		fault := inventory.WithRemedyFor(f.Info, k.fault(f.Name, problem))
 		fault.ID = history.HashOf([]byte(want + found.SHA256))
 		k.add(fault, k.sealed.Settled.Has(fault.ID))

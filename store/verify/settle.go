@@ -81,12 +81,7 @@ func overlaps(v *store.View, name string) bool {
 			set.Add(r.Seqs())
 		}
 	}
-	for _, r := range own.Ranges() {
-		for range others.Parts(r, true) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(own.Ranges(), others.Overlaps)
 }
 
 // Settle records in the audit log that some faults from Sort have ended, and adds the lines that

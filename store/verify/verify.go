@@ -138,7 +138,7 @@ func (r *Report) leaveOutStrangers() {
 	}
 	r.Recordings = slices.DeleteFunc(r.Recordings, func(x Recording) bool {
 		hasDamage := slices.ContainsFunc(x.HoleList, func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged })
-		isLeftOut := x.Stranger && x.Fault == "" && len(x.Faults) == 0 && !hasDamage
+		isLeftOut := x.Stranger && x.Fault == "" && !hasDamage
 		if isLeftOut {
 			r.Strangers = append(r.Strangers, x.Ref().String())
 		}
