@@ -11,7 +11,6 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/disk"
-	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/statement"
 	"github.com/moldtape/moldtape/store/internal/verdict"
@@ -125,7 +124,7 @@ func (k *check) checkListed(ctx context.Context) error {
 		case statement.Pruned:
 		case statement.Vanished:
 			if !holdings.holes.Overlaps(want.Range) { // A hole is a fault already.
-				k.addListed(want, "the statement lists them, but some have vanished without a prune", nil)
+				k.addListed(want, listedVanished, nil)
 			}
 		default:
 			if err := k.checkHashes(ctx, want, fate); err != nil {
@@ -136,7 +135,7 @@ func (k *check) checkListed(ctx context.Context) error {
 	}
 	for _, lost := range holdings.Forgotten(recording.Unhashed()) {
 		named := statement.Stored{Range: lost, Statement: recording.LastUnlisted}
-		k.addListed(named, "the statement names them as not yet sealed, but they have vanished without a prune", nil)
+		k.addListed(named, namedVanished, nil)
 	}
 	return nil
 }
@@ -150,14 +149,14 @@ func (k *check) checkHashes(ctx context.Context, want statement.Stored, fate sta
 		k.faults = append(k.faults, k.listedFault(want, "they cannot be read: "+err.Error()))
 	case got.Range != want.Range: // They were pruned or damaged meanwhile, which the View shows.
 	case got.Hash != want.Messages:
-		k.addListed(want, "they differ from their hash in the statement", got.Hash[:])
+		k.addListed(want, otherMessages, got.Hash[:])
 	case got.Times == want.Times:
 		k.report.Statements.Messages += got.Range.Len()
 	case fate == statement.Replaced:
 		k.report.Statements.Messages += got.Range.Len()
 		k.add(k.listedFault(want, "they match the statement, but a repair has replaced some of their times"), true)
 	default:
-		k.addListed(want, "their times differ from their hash in the statement", got.Times[:])
+		k.addListed(want, otherTimes, got.Times[:])
 	}
 	return nil
 }
@@ -166,12 +165,13 @@ func (k *check) listedFault(want statement.Stored, problem string) store.Fault {
 	return k.fault(statement.Path(want.Statement, statement.TextSuffix), problem).At(want.Range)
 }
 
-// addListed adds a difference from a statement. No source can disprove it. Its acceptance
-// ends when the hash changes again.
-func (k *check) addListed(want statement.Stored, problem string, found []byte) {
-	f := k.listedFault(want, problem)
+// addListed adds a difference from a statement, with the hash that was found. No source can
+// disprove it. Its acceptance ends when the hash changes again.
+func (k *check) addListed(want statement.Stored, kind verdict.Kind, found []byte) {
+	f := k.listedFault(want, listedTerms[kind].problem)
+	f.Kind = kind
 	f.Remedy = verdict.AcceptOnly
-	f.ID = history.HashOf(fmt.Append(found, f.Session, f))
+	f.ID = listedID(f, found)
 	k.add(f, k.sealed.Settled.Has(f.ID))
 }
 
