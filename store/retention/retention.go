@@ -19,7 +19,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -73,15 +75,16 @@ type Report struct {
 // continued afterwards. It works beside writers and readers. The argument by names the
 // user for the audit log. After an error, the report says what was removed until then.
 func Prune(ctx context.Context, a *store.Archive, r Rules, dryRun bool, by string) (Report, error) {
+	if r.MaxBytes < 0 {
+		r.MaxBytes = math.MaxInt64
+	}
 	p := pruner{
 		Report:  Report{DryRun: dryRun, Items: []Item{}, Snapshots: []Item{}, Locked: []Item{}, Held: []string{}, Unreadable: []string{}},
 		archive: a, rules: r, by: by, prunable: map[*store.View]*remainder{},
 	}
 	err := p.run(ctx)
 	cacheErr := p.pruneCaches()
-	if r.MaxBytes >= 0 {
-		p.Over = p.BytesAfter - min(p.BytesAfter, uint64(r.MaxBytes))
-	}
+	p.Over = p.BytesAfter - min(p.BytesAfter, uint64(r.MaxBytes))
 	if r.Keep <= 0 {
 		p.ClockSteps = 0
 	}
@@ -102,6 +105,11 @@ type pruner struct {
 type remainder struct {
 	joinable  moldcast.Seq // see View.Joinable
 	snapshots []snapshot.Info
+}
+
+// useless counts the first snapshots that are followed by pruned messages.
+func (r *remainder) useless() int {
+	return sort.Search(len(r.snapshots), func(i int) bool { return r.snapshots[i].Seq >= r.joinable })
 }
 
 func (p *pruner) run(ctx context.Context) (failure error) {
@@ -143,7 +151,7 @@ func errLostEntries(r store.Ref, f store.Fault) error {
 // reasonToRemove names the rule that selects a segment, or returns "".
 func (p *pruner) reasonToRemove(f store.File, age time.Duration) string {
 	r := p.rules
-	isTooLarge := r.MaxBytes >= 0 && p.BytesAfter > uint64(r.MaxBytes)
+	isTooLarge := p.BytesAfter > uint64(r.MaxBytes)
 	switch {
 	case p.prunable[f.View] == nil || f.State == store.Pruned:
 		return ""
@@ -157,7 +165,7 @@ func (p *pruner) reasonToRemove(f store.File, age time.Duration) string {
 	return ""
 }
 
-// survey counts the size of a recording, and finishes interrupted removals.
+// survey counts the size of a recording, and tidies it unless it is protected.
 func (p *pruner) survey(ctx context.Context, v *store.View) error {
 	p.surveyed = append(p.surveyed, v)
 	var size uint64
@@ -177,6 +185,24 @@ func (p *pruner) survey(ctx context.Context, v *store.View) error {
 		return nil
 	}
 	p.prunable[v] = left
+	return p.tidy(ctx, v)
+}
+
+// tidy removes what an interrupted process has left. Nearly always there is nothing, so it
+// looks before it takes the lock of the archive.
+func (p *pruner) tidy(ctx context.Context, v *store.View) error {
+	segments, err := store.Leftovers(v)
+	if err != nil {
+		return err
+	}
+	snapshots, err := snapshot.Leftovers(v)
+	if err != nil {
+		return err
+	}
+	toRemove := len(segments) + len(snapshots) + p.prunable[v].useless()
+	if toRemove == 0 {
+		return nil
+	}
 	return p.change(v, func(c *store.Change) error {
 		if err := p.removeLeftovers(ctx, c); err != nil {
 			return err
@@ -258,12 +284,13 @@ func (p *pruner) auditEntry(f store.File, reason string) store.AuditEntry {
 	}
 }
 
-// removeLeftovers deletes the files that an interrupted process left.
+// removeLeftovers deletes the files that an interrupted process left. It lists them again, because
+// another process may have been at work on them.
 func (p *pruner) removeLeftovers(ctx context.Context, c *store.Change) error {
 	if p.DryRun {
 		return nil
 	}
-	files, err := c.Leftovers()
+	files, err := store.Leftovers(c.View())
 	if err != nil {
 		return err
 	}
@@ -279,7 +306,7 @@ func (p *pruner) removeLeftovers(ctx context.Context, c *store.Change) error {
 func (p *pruner) removeSnapshots(c *store.Change) error {
 	v := c.View()
 	left := p.prunable[v]
-	for len(left.snapshots) > 0 && left.snapshots[0].Seq < left.joinable {
+	for range left.useless() {
 		s := left.snapshots[0]
 		left.snapshots = left.snapshots[1:]
 		if !p.DryRun {
@@ -311,7 +338,7 @@ func (p *pruner) pruneCaches() (failure error) {
 			upTo = left.joinable
 		}
 		kept := size - min(size, cache.Size(v, upTo))
-		if p.rules.MaxBytes >= 0 && p.BytesAfter+kept > uint64(p.rules.MaxBytes) {
+		if p.BytesAfter+kept > uint64(p.rules.MaxBytes) {
 			upTo = cache.All
 			kept = 0
 		}

@@ -196,3 +196,13 @@ func TestADayEndsNoHoldThatMayServeAnotherDayOrCase(t *testing.T) {
 	Equal(t, "two days", failed(retention.ReleaseDay(a, day, zone, "closed", "test")), []bool{false, true})
 	Equal(t, "still held", []bool{a.Loaded(Day1).Protection().Hold != nil, a.Loaded(Day2).Protection().Hold != nil}, []bool{false, true})
 }
+
+func TestPruneTakesNoLockIfItHasNothingToRemove(t *testing.T) {
+	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
+	defer a.Close()
+	AddSegment(a, Day1, 1, 101)
+	Check(a.Loaded(Day1).Change(func(*store.Change) error { // A prune that takes the lock waits forever.
+		_, err := retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: -1}, false, "test")
+		return err
+	}))
+}

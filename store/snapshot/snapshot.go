@@ -92,25 +92,35 @@ func RemoveWithin(c *store.Change, seq moldcast.Seq, by, reason string) error {
 	return dir.Remove(fileName(v, seq))
 }
 
-// RemoveLeftovers deletes the files of interrupted calls of Put and Remove.
-func RemoveLeftovers(c *store.Change) error {
-	v := c.View()
+// Leftovers lists the files of interrupted calls of Put and Remove. Only within a
+// store.Change is that certain.
+func Leftovers(v *store.View) (leftovers []string, err error) {
 	dir, err := v.Archive().Disk()
 	if err != nil {
-		return nil // It has no snapshots.
+		return nil, nil // It has no snapshots.
 	}
 	lines := v.Sealed().Snapshots
 	names, err := dir.List(v.Ref().File(disk.SnapshotsDir))
 	for _, base := range names {
 		name := v.Ref().File(disk.SnapshotsDir + "/" + base)
-		leftover := strings.HasSuffix(name, disk.TempSuffix) && !dir.Claimed(name)
+		isLeftover := strings.HasSuffix(name, disk.TempSuffix) && !dir.Claimed(name)
 		if seq, bad := strconv.ParseUint(base, 10, 64); bad == nil {
 			s, wasListed := lines[moldcast.Seq(seq)]
-			leftover = s == nil && (wasListed || moldcast.Seq(seq) < v.Joinable())
+			isLeftover = s == nil && (wasListed || moldcast.Seq(seq) < v.Joinable())
 		}
-		if leftover {
-			err = errors.Join(err, dir.Remove(name))
+		if isLeftover {
+			leftovers = append(leftovers, name)
 		}
+	}
+	return leftovers, err
+}
+
+// RemoveLeftovers deletes the files that Leftovers lists.
+func RemoveLeftovers(c *store.Change) error {
+	dir, _ := c.View().Archive().Disk() // Without a disk, there are no leftovers.
+	names, err := Leftovers(c.View())
+	for _, name := range names {
+		err = errors.Join(err, dir.Remove(name))
 	}
 	return err
 }
