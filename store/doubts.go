@@ -27,9 +27,7 @@ func (r *Recording) AddDoubt(d moldcast.Doubt) {
 // EndDoubt removes what AddDoubt has recorded for d, because the receiver has proved it
 // or decided. It does nothing if that join was merged with others.
 func (r *Recording) EndDoubt(d moldcast.Doubt) {
-	isSame := func(o moldcast.Doubt) bool {
-		return o.Reason == d.Reason && o.State == d.State && (o.Range == d.Range || !d.IsJoin())
-	}
+	isSame := func(o moldcast.Doubt) bool { return o.State == d.State && ledger.IsAlike(o, d) }
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Without(isSame)) })
 }
 

@@ -128,9 +128,12 @@ func (ds Doubts) Join(others Doubts) Doubts {
 	return joined.bounded()
 }
 
-// isSame reports whether two values describe one doubt. A loss moves with the head.
-func isSame(a, b moldcast.Doubt) bool {
-	return a.Reason == b.Reason && a.Time == b.Time && (a.Range == b.Range || !a.IsJoin())
+// isSame reports whether two values describe one doubt.
+func isSame(a, b moldcast.Doubt) bool { return a.Time == b.Time && IsAlike(a, b) }
+
+// IsAlike reports whether two doubts have the same reason and place. A loss moves with the head.
+func IsAlike(a, b moldcast.Doubt) bool {
+	return a.Reason == b.Reason && (a.Range == b.Range || !a.IsJoin())
 }
 
 // bounded sorts and shortens a list that nobody shares. The result doubts at least the

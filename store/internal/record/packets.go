@@ -39,22 +39,11 @@ func (r Record) decodeBlock(buf *block.Buffer) []moldcast.Piece {
 // appendPieces appends the messages of a record of KindPackets that lie within a
 // range. It stops at a malformed packet, so the caller treats the rest as damaged.
 func (r Record) appendPieces(dst []moldcast.Piece, within moldcast.Range) []moldcast.Piece {
-	for b, next := r.Body, r.First; len(b) > 0 && next < within.Next; {
-		last := len(dst)
-		dst = append(dst, moldcast.Piece{})
-		p := &dst[last]
-		size := moldcast.ParsePiece(p, b, next)
-		if _, err := moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()); size == 0 || err != nil {
-			return dst[:last]
+	for p := range r.Packets(within.First) {
+		if _, err := moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()); err != nil || p.First >= within.Next {
+			break
 		}
-		b = b[size:]
-		next = p.Range().Next
-		switch {
-		case next <= within.First:
-			dst = dst[:last]
-		case p.First < within.First || next > within.Next:
-			*p = Clip(*p, within)
-		}
+		dst = append(dst, Clip(p, within))
 	}
 	return dst
 }

@@ -112,7 +112,7 @@ func TestMarksAreDividedIntoRecordsWithoutLoss(t *testing.T) {
 		totals.Include(r.MarkTotals())
 	}
 	Equal(t, "same bytes", bytes.Equal(joined, all), true)
-	Equal(t, "totals", totals, "{1000 5 5 {5 5} {3 6 7}}")
+	Equal(t, "totals", totals, "{1000 {5 5} {5 5} {3 6 7}}")
 }
 
 // indexed stores records in a file.

@@ -1,8 +1,6 @@
 package record
 
 import (
-	"cmp"
-
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
@@ -26,9 +24,7 @@ func (t *Totals) Count(r ledger.TimedRange, raw uint64) {
 type MarkTotals struct {
 	Unsequenced uint64 `json:"unsequenced,omitempty"`
 
-	// From and To are the earliest and the latest time of the marks with a datagram, or 0.
-	From moldcast.Stamp `json:"from"`
-	To   moldcast.Stamp `json:"to"`
+	ledger.Times // of the marks with a datagram
 
 	// These say to which days a recording belongs although it has no message on them.
 	UnsequencedTimes ledger.Times        `json:"unsequenced_times,omitzero"`
@@ -44,7 +40,7 @@ func (t *MarkTotals) Count(m moldcast.Mark) {
 		t.Announced.Include(ledger.Announcement{Since: m.Stamp, Next: m.Next, Time: m.Stamp})
 	}
 	if len(m.Datagram) > 0 {
-		t.Include(MarkTotals{From: m.Stamp, To: m.Stamp})
+		t.Times.Add(m.Stamp)
 	}
 }
 
@@ -53,9 +49,7 @@ func (t *MarkTotals) Include(o MarkTotals) {
 	t.Unsequenced += o.Unsequenced
 	t.UnsequencedTimes.Include(o.UnsequencedTimes)
 	t.Announced.Include(o.Announced)
-	if o.From != 0 {
-		t.From, t.To = min(cmp.Or(t.From, o.From), o.From), max(t.To, o.To)
-	}
+	t.Times.Include(o.Times)
 }
 
 // MarkTotals counts the marks of a record of KindMarks. Other records have none.
