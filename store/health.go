@@ -29,7 +29,7 @@ type Health struct {
 }
 
 // Health reports whether messages are stored and sealed. It does no I/O.
-// Like Room and Failed, it needs an Archive from OpenWriter.
+// Like Room, it needs an Archive from OpenWriter.
 func (a *Archive) Health() Health {
 	h := Health{Waiting: a.writer.gate.Waiting(), Dropped: a.writer.dropped.Load(), Unsealed: a.local.journals.unsealed()}
 	h.Clock = *a.writer.clock.Load()
@@ -82,12 +82,8 @@ func (a *Archive) Room() bool {
 	return w.gate.Refusal() == nil && w.gate.Waiting() <= w.opts.QueueBytes/4*3
 }
 
-// Failed is closed when a write or sync of the journal has failed, or when the
-// archive was removed. Nothing is stored after that, so the process should exit
-// with Err.
-func (a *Archive) Failed() <-chan struct{} { return a.writer.gate.Failed() }
-
-// Err returns the reason why Failed is closed, or nil.
+// Err is set when a write or sync of the journal has failed, or when the archive was
+// removed. Nothing is stored after that, so the process should exit.
 func (a *Archive) Err() error {
 	if a.writer == nil {
 		return nil
