@@ -285,7 +285,7 @@ func (l *timeline) describe(v *store.View) string {
 	if checked(CurrentTake(l.archive.Archive, ref.Channel, ref.Session)) == ref {
 		text += " current"
 	}
-	return fmt.Sprint(text, " from ", v.Senders())
+	return fmt.Sprint(text, " from ", v.Senders().Addrs)
 }
 
 // However many sessions another address opens, the venue's next one is complete.

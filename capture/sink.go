@@ -104,7 +104,8 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	r := s.wrap(l.rec, id, l.held)
 	s.channel.acks.follow(l.rec)
 	v := l.rec.View()
-	return []arbiter.Stored{{Recording: r, Session: v.Ref().Session, Held: l.held, Senders: v.Senders(), OldSites: v.OldSites(), Denials: v.Denials()}}, nil
+	senders := v.Senders()
+	return []arbiter.Stored{{Recording: r, Session: v.Ref().Session, Held: l.held, Senders: senders.Addrs, OldSites: senders.OldSites, Denials: senders.Denials}}, nil
 }
 
 // loading reports whether a call of Load still waits for the disk.

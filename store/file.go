@@ -102,9 +102,9 @@ func (f File) Current() File {
 // Open opens the file of a segment, or else its uploaded copy.
 func (f File) Open() (vfs.File, error) { return f.segment.open() }
 
-// Occupied returns the bytes that a file takes in its archive, until it is pruned.
+// Occupied returns the bytes that a file takes in its archive. It must not be pruned.
 func (f File) Occupied() uint64 {
-	if f.Upload != nil && f.Upload.Moved {
+	if f.State == Moved {
 		return 0
 	}
 	return uint64(f.Size)

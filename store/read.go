@@ -160,9 +160,9 @@ func (v *View) appendTail(a *record.Answer) (held, inTail bool) {
 // The index has that time unless the hole is damage.
 func (v *View) timeOf(q moldcast.Seq) moldcast.Stamp {
 	v.mu.Lock()
-	at, found := v.holdings.locate(q)
+	at, _ := v.holdings.locate(q) // The zero location has no edges.
 	v.mu.Unlock()
-	if t, ok := at.edgeTime(q); found && ok {
+	if t, ok := at.edgeTime(q); ok {
 		return t
 	}
 	if pieces, err := v.Pieces(q, true); err == nil {
@@ -176,15 +176,15 @@ func (v *View) timeOf(q moldcast.Seq) moldcast.Stamp {
 func (v *View) EstimateTime(q moldcast.Seq) moldcast.Stamp {
 	v.mu.Lock()
 	h := &v.holdings
-	at, found := h.locate(q)
-	isUnwritten := !found && h.ledger.Held.Contains(q)
+	at, isOnDisk := h.locate(q)
+	isHeld := h.ledger.Held.Contains(q)
 	newest := h.ledger.Bounds.To
 	v.mu.Unlock()
 	switch {
-	case isUnwritten:
-		return newest
-	case !found:
+	case !isHeld:
 		return 0
+	case !isOnDisk:
+		return newest
 	}
 	r := at.within
 	share := float64(q-r.First) / float64(max(r.Seqs().Len()-1, 1))

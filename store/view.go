@@ -180,23 +180,19 @@ func (v *View) InChannel(name string) bool {
 	return hasUnit && feedHasUnits && (unit == strconv.Itoa(int(f.Unit)) || unit == moldcast.LineName(int(f.Unit)-1))
 }
 
-// OldSites returns what Recording.AddOldSite has recorded.
-func (v *View) OldSites() (sites []moldcast.OldSite) {
-	v.locked(func(h *holdings) { sites = slices.Clone(h.ledger.OldSites) })
-	return sites
+// Senders says which addresses have sent a recording. Each list has at most 16 elements.
+type Senders struct {
+	Addrs    []netip.Addr       // see Recording.AddSender
+	OldSites []moldcast.OldSite // see Recording.AddOldSite
+	Denials  []moldcast.Denial  // see Recording.AddDenial
 }
 
-// Denials returns what Recording.AddDenial has recorded.
-func (v *View) Denials() (denials []moldcast.Denial) {
-	v.locked(func(h *holdings) { denials = slices.Clone(h.ledger.Denials) })
-	return denials
-}
-
-// Senders lists the first 16 addresses that have sent the messages.
-func (v *View) Senders() []netip.Addr {
+// Senders returns a copy of what was recorded about them.
+func (v *View) Senders() Senders {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return slices.Clone(v.holdings.ledger.Senders)
+	l := &v.holdings.ledger
+	return Senders{Addrs: slices.Clone(l.Senders), OldSites: slices.Clone(l.OldSites), Denials: slices.Clone(l.Denials)}
 }
 
 // Groups lists the multicast groups of the lines, if they are known.

@@ -111,7 +111,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		v := t.View()
 		stored = append(stored, arbiter.Stored{
 			Recording: t, Session: ref.Session, Held: held, History: history,
-			Senders: v.Senders(), OldSites: v.OldSites(), Denials: t.denials(),
+			Senders: v.Senders().Addrs, OldSites: v.Senders().OldSites, Denials: t.denials(),
 		})
 	}
 	return stored, nil
@@ -241,7 +241,7 @@ func (t *take) AddDenial(d moldcast.Denial) {
 
 // denials returns the stored denials with the channel's numbers for their lines.
 func (t *take) denials() []moldcast.Denial {
-	denials, groups := t.View().Denials(), t.View().Groups()
+	denials, groups := t.View().Senders().Denials, t.View().Groups()
 	for i, d := range denials {
 		if int(d.Line) < len(groups) {
 			denials[i].Line = lineIn(&t.channel.groups, groups[d.Line])

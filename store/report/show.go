@@ -111,7 +111,7 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 	if err := a.Prepare(r); err != nil {
 		return Detail{}, err
 	}
-	d := Detail{Groups: v.Groups(), Senders: v.Senders(), SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}
+	d := Detail{Groups: v.Groups(), Senders: v.Senders().Addrs, SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}
 	d.addFiles(v)
 	d.Info = v.Info()
 	d.BytesCache = cache.Size(v, cache.All)

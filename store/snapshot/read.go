@@ -82,7 +82,11 @@ func Check(v *store.View, seq moldcast.Seq) error {
 		return nil
 	}
 	err := readAll(v, s)
-	if err != nil && v.Refresh() == nil && v.Sealed().Snapshots[seq] != s {
+	if err == nil {
+		return nil
+	}
+	_ = v.Refresh() // If that fails, the first error counts.
+	if v.Sealed().Snapshots[seq] != s {
 		return nil
 	}
 	return err
@@ -139,7 +143,7 @@ func (r *Reader) Next(dst []byte) ([]byte, error) {
 		return dst, r.damaged(err)
 	}
 	rec, ok := record.Parse(r.buf[:n], r.stored.Magic)
-	if !ok || uint64(rec.First) != r.done {
+	if !ok {
 		return dst, r.damaged(fmt.Errorf("the piece at byte %d fails its checksum", r.done))
 	}
 	r.hash.Write(rec.Body)

@@ -27,6 +27,6 @@ func Quick(ctx context.Context, v *store.View, decoded, others []store.File) err
 
 // hasOtherSeal is also true if the seal cannot be read, or belongs to another recording.
 func hasOtherSeal(f store.File) bool {
-	seal, err := segment.ReadSeal(f.Open)
-	return err != nil || seal.Recording != f.View.Ref().String() || !slices.Equal(encode(seal.Summary), encode(f.Summary))
+	seal, _ := segment.ReadSeal(f.Open) // After an error it is empty.
+	return seal.Recording != f.View.Ref().String() || !slices.Equal(encode(seal.Summary), encode(f.Summary))
 }

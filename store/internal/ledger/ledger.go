@@ -85,7 +85,7 @@ func (l *Ledger) AddNotes(n Notes) {
 		l.Facts.Update(*n.Facts)
 	}
 	for _, h := range n.Holes {
-		if h.First == 0 || h.Seqs().Empty() {
+		if h.Seqs().Empty() {
 			continue
 		}
 		l.AddReason(h)
