@@ -9,6 +9,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/storetest"
 )
 
 var marketOpen = time.Date(2026, 3, 2, 14, 30, 0, 0, time.UTC)
@@ -110,4 +112,22 @@ func TestRecordedTimesAreFoundInAnyDisorder(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestARangeOfTimeIncludesTheDamageAtItsEnds(t *testing.T) {
+	d := storetest.NewDisk()
+	a := d.Writer()
+	storetest.AddSegment(a, storetest.Day1, 1, 3001)
+	storetest.Check(a.Close())
+	file := storetest.Day1.File(disk.SegmentName(1))
+	d.Flip(file, 8*len(d.Read(file))/3)
+	open := func() *store.View { return storetest.Must(d.Reader().View(storetest.Day1)) }
+	v := open()
+	storetest.ReadAll(t, v)
+	damaged := v.Holes()[0].Range
+	within := storetest.Stamp(damaged.First + moldcast.Seq(damaged.Len()/2))
+
+	// Each search gets a View that does not know the damage yet.
+	first, next := storetest.Must(store.FirstSince(open(), within)), storetest.Must(store.SeqAt(open(), 0, within))
+	storetest.Equal(t, "beginning and end", moldcast.Range{First: first, Next: next}, damaged)
 }
