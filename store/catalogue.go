@@ -76,7 +76,9 @@ const Forever = moldcast.Stamp(math.MaxInt64)
 // newest is like During, for the last recordings of each channel that began up to a time.
 func (a *Archive) newest(channel string, upTo moldcast.Stamp) ([]Info, error) {
 	infos, err := a.loadFound(func(x *index.Index) []Ref { return x.Newest(channel, upTo) })
-	if slices.ContainsFunc(infos, func(i Info) bool { return i.Stranger }) { // The index cannot tell them from the others.
+	// These may not count as the newest of their channel, and the index does not know that.
+	isUnfit := func(i Info) bool { return i.Stranger || i.Fault != "" && i.Messages == 0 }
+	if slices.ContainsFunc(infos, isUnfit) {
 		return a.During(channel, 0, Forever)
 	}
 	return infos, err

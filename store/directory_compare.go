@@ -19,9 +19,9 @@ import (
 type auditLog struct {
 	holds atomic.Pointer[history.Holds] // a map is never changed
 
-	mu    sync.Mutex // held during I/O; guards the rest
-	chain history.Chain
-	sum   *inventory.Log
+	mu       sync.Mutex // held during I/O; guards the rest
+	follower history.Follower
+	sum      *inventory.Log
 }
 
 // read applies the lines that were appended to the log.
@@ -31,28 +31,10 @@ func (l *auditLog) read(d disk.Dir) error { return l.with(d, func(*inventory.Log
 func (l *auditLog) with(d disk.Dir, use func(*inventory.Log, []Break)) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	err := l.follow(d)
+	restart := func() { l.sum = inventory.NewLog() }
+	err := l.follower.Read(d, restart, func(e AuditEntry, offset int64) { l.sum.Apply(e, offset) })
 	l.holds.Store(new(maps.Clone(l.sum.Holds)))
-	use(l.sum, l.chain.Breaks)
-	return err
-}
-
-// follow begins again if the file was replaced, or if a repair has restored earlier lines.
-func (l *auditLog) follow(d disk.Dir) error {
-	_, continues := history.Resume(d, disk.AuditFile, l.chain.Position())
-	if !continues {
-		l.chain = history.Chain{}
-		l.sum = inventory.NewLog()
-	}
-	wasRestored := false
-	err := history.Follow(d, disk.AuditFile, &l.chain, func(e AuditEntry) {
-		l.sum.Apply(e, l.chain.Start)
-		wasRestored = wasRestored || e.RestoresLog()
-	})
-	if continues && wasRestored {
-		l.chain = history.Chain{}
-		return l.follow(d)
-	}
+	use(l.sum, l.follower.Breaks())
 	return err
 }
 

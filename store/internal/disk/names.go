@@ -13,7 +13,7 @@ import (
 const (
 	IdentityFile  = "archive.json"
 	AuditFile     = "audit.log"
-	IndexFile = "index" // a cache; see package index
+	IndexFile     = "index" // a cache; see package index
 	JournalDir    = "journal"
 	SpareFile     = "journal.spare" // empty; it reserves space for a journal
 	LocksDir      = "locks"

@@ -129,3 +129,49 @@ func ReadLines(d disk.Dir, offsets []int64, visit func(e AuditEntry, offset int6
 	}
 	return nil
 }
+
+// A Follower reads the new lines of the audit log. The zero value has read none.
+type Follower struct{ chain Chain }
+
+// NewFollower returns a Follower that continues after a line. It knows no earlier breaks.
+func NewFollower(p Position) *Follower {
+	return &Follower{Chain{Start: p.Start, Offset: p.Offset, lines: p.Line, prev: p.Hash, isDamaged: p.IsDamaged}}
+}
+
+// Read visits the new entries with their offsets. It calls restart before it begins with the
+// first line. That also happens if the file was replaced, or if a repair has restored earlier lines.
+func (f *Follower) Read(d disk.Dir, restart func(), visit func(e AuditEntry, offset int64)) error {
+	continues := f.hasLastLine(d)
+	if !continues {
+		f.chain = Chain{}
+		restart()
+	}
+	wasRestored := false
+	err := Follow(d, disk.AuditFile, &f.chain, func(e AuditEntry) {
+		visit(e, f.chain.Start)
+		wasRestored = wasRestored || e.RestoresLog()
+	})
+	if continues && wasRestored {
+		f.chain = Chain{}
+		return f.Read(d, restart, visit)
+	}
+	return err
+}
+
+// hasLastLine reports whether the file still has the last line that was read, at the same place.
+func (f *Follower) hasLastLine(d disk.Dir) bool {
+	file, err := d.Open(disk.AuditFile)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	c := &f.chain
+	line, _ := io.ReadAll(io.NewSectionReader(file, c.Start, min(max(c.Offset-c.Start-1, 0), MaxLine))) // The hash shows an error.
+	return HashOf(line) == c.prev
+}
+
+// Position describes the last line that was read.
+func (f *Follower) Position() Position { return f.chain.Position() }
+
+// Breaks returns the breaks among the lines that were read.
+func (f *Follower) Breaks() []Break { return f.chain.Breaks }

@@ -86,25 +86,11 @@ type Position struct {
 	Start, Offset int64
 	Hash          string
 	Line          int // its number, from 1
+	IsDamaged     bool
 }
 
-// Position returns what Resume needs.
-func (c *Chain) Position() Position { return Position{c.Start, c.Offset, c.prev, c.lines} }
-
-// Resume returns a chain that continues after a line. It knows no earlier breaks. The result
-// is false unless the file still has that line at that place.
-func Resume(d disk.Dir, name string, p Position) (Chain, bool) {
-	f, err := d.Open(name)
-	if err != nil {
-		return Chain{}, false
-	}
-	defer f.Close()
-	line, err := io.ReadAll(io.NewSectionReader(f, p.Start, min(max(p.Offset-p.Start-1, 0), MaxLine)))
-	if err != nil || HashOf(line) != p.Hash {
-		return Chain{}, false
-	}
-	return Chain{Start: p.Start, Offset: p.Offset, lines: p.Line, prev: p.Hash, isDamaged: !Intact(line)}, true
-}
+// Position returns what NewFollower needs.
+func (c *Chain) Position() Position { return Position{c.Start, c.Offset, c.prev, c.lines, c.isDamaged} }
 
 // Read returns the intact entries that were appended since the last call.
 func Read[E any](d disk.Dir, name string, c *Chain) (entries []E, err error) {

@@ -5,32 +5,29 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"hash/crc32"
-	"maps"
 	"slices"
+	"unsafe"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// The file has a line of JSON, the entries, and a CRC-32C of both. Any version may change it.
+// The file has a line of JSON, the entries as they lie in memory, their lines, and a CRC-32C of
+// all that. Any version may change it, and then changes the number of the layout.
 const (
 	layout    = 1
-	fixedSize = len(moldcast.Session{}) + 7*8 // of an entry, without its lines
-	maxSize   = 1 << 30                       // enough for five million recordings
+	entrySize = int(unsafe.Sizeof(entry{}))
+	maxSize   = 1 << 30 // enough for ten million recordings
 
 	// A shorter audit log is read as fast as an index, so it gets no file.
 	smallLog = 32 << 10
 )
 
-var be = binary.BigEndian
-
 // fileHeader is the first line of the file.
 type fileHeader struct {
 	header
 	Layout int
-	Names  []string // of the channels; an entry has the place of its channel in this list
-	Count  int      // of the entries
+	Count  int // of the entries
 }
 
 // Open returns an index that is up to date. It replaces the file if that was not, and if this
@@ -52,75 +49,37 @@ func Distrust(d disk.Dir) {
 }
 
 func (x *Index) encode() []byte {
-	numbers := map[string]uint64{}
-	for _, e := range x.entries {
-		numbers[e.ref.Channel] = 0
-	}
-	h := fileHeader{header: x.header, Layout: layout, Names: slices.Sorted(maps.Keys(numbers)), Count: len(x.entries)}
-	for i, name := range h.Names {
-		numbers[name] = uint64(i)
-	}
-	data, _ := json.Marshal(h) // These values can be encoded.
-	data = append(data, '\n')
-	for _, e := range x.entries {
-		data = append(data, e.ref.Session[:]...)
-		data = be.AppendUint64(data, numbers[e.ref.Channel])
-		data = be.AppendUint64(data, uint64(e.ref.Take))
-		data = be.AppendUint64(data, uint64(e.times.From))
-		data = be.AppendUint64(data, uint64(e.times.To))
-		data = be.AppendUint64(data, e.lastBusy)
-		data = be.AppendUint64(data, e.lastPruned)
-		data = be.AppendUint64(data, uint64(len(e.lines)))
-		data = append(data, e.lines...)
-	}
-	return be.AppendUint32(data, record.Checksum(data))
+	line, _ := json.Marshal(fileHeader{header: x.header, Layout: layout, Count: len(x.entries)}) // These values can be encoded.
+	padding := bytes.Repeat([]byte{' '}, alignment-1-len(line)%alignment)
+	entries := unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(x.entries))), len(x.entries)*entrySize)
+	data := slices.Concat(line, padding, []byte{'\n'}, entries, x.lines)
+	return binary.NativeEndian.AppendUint32(data, record.Checksum(data))
 }
 
-// read returns the zero Index unless the file is intact.
+// The entries begin at a multiple of this offset, so that they are used where they were read.
+const alignment = int(unsafe.Alignof(entry{}))
+
+// read returns the zero Index unless the file is intact, and was written with this byte order.
 func read(d disk.Dir) *Index {
 	data, _ := d.ReadFile(disk.IndexFile, maxSize) // The checksum shows an error.
 	size := len(data) - crc32.Size
-	if size < 0 || record.Checksum(data[:size]) != be.Uint32(data[size:]) {
+	if size < 0 || record.Checksum(data[:size]) != binary.NativeEndian.Uint32(data[size:]) {
 		return &Index{}
 	}
 	line, rest, _ := bytes.Cut(data[:size], []byte{'\n'})
 	var h fileHeader
-	if json.Unmarshal(line, &h) != nil || h.Layout != layout || uint(h.Count) > uint(len(rest)) {
+	_ = json.Unmarshal(line, &h) // The layout is then wrong.
+	if h.Layout != layout || h.Count < 1 || h.Count > len(rest)/entrySize {
 		return &Index{}
 	}
-	x := &Index{header: h.header, entries: make([]entry, h.Count)}
-	for i := range x.entries {
-		var ok bool
-		rest, ok = x.entries[i].decode(rest, h.Names)
-		if !ok {
+	x := &Index{header: h.header, lines: rest[h.Count*entrySize:]}
+	x.entries = unsafe.Slice((*entry)(unsafe.Pointer(unsafe.SliceData(rest))), h.Count)
+	end := uint32(len(x.lines))
+	for _, e := range slices.Backward(x.entries) {
+		if int(e.channel) >= len(x.Channels) || e.linesAt > end {
 			return &Index{}
 		}
+		end = e.linesAt
 	}
 	return x
-}
-
-// decode returns the data after the entry.
-func (e *entry) decode(data []byte, channels []string) (rest []byte, ok bool) {
-	if len(data) < fixedSize {
-		return nil, false
-	}
-	data = data[copy(e.ref.Session[:], data):]
-	next := func() uint64 {
-		n := be.Uint64(data)
-		data = data[8:]
-		return n
-	}
-	channel := next()
-	e.ref.Take = int(next())
-	e.times.From = moldcast.Stamp(next())
-	e.times.To = moldcast.Stamp(next())
-	e.lastBusy = next()
-	e.lastPruned = next()
-	size := next()
-	if channel >= uint64(len(channels)) || size > uint64(len(data)) {
-		return nil, false
-	}
-	e.ref.Channel = channels[channel]
-	e.lines = data[:size]
-	return data[size:], true
 }

@@ -19,7 +19,7 @@ type Fault struct {
 	Unreadable bool `json:"unreadable,omitempty"`
 
 	// The rest is for a repair. It is not stored.
-	Kind Kind `json:"-"`
+	Kind   Kind   `json:"-"`
 	Remedy Remedy `json:"-"`
 	ID     string `json:"-"` // identifies the fault in the audit log
 }

@@ -1,0 +1,183 @@
+package index
+
+import (
+	"encoding/binary"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/inventory"
+)
+
+// Update returns the index with what has happened since, or x itself if that is nothing.
+func (x *Index) Update(d disk.Dir) (*Index, error) {
+	u := update{Index: *x, disk: d, drafts: map[key]*draft{}}
+	if err := u.readLog(); err != nil {
+		return nil, err
+	}
+	if err := u.listChannels(); err != nil {
+		return nil, err
+	}
+	if len(u.drafts) == 0 && reflect.DeepEqual(u.header, x.header) {
+		return x, nil
+	}
+	return u.finish(), nil
+}
+
+// An update is an Index with a new header, and with the entries that will change.
+type update struct {
+	Index
+	disk   disk.Dir
+	drafts map[key]*draft
+}
+
+// A draft is an entry that changes.
+type draft struct {
+	entry
+	ref     disk.Ref
+	offsets []int64
+}
+
+// draftOf returns the one draft of a recording.
+func (u *update) draftOf(r disk.Ref) *draft {
+	if !slices.Contains(u.Channels, r.Channel) {
+		u.Channels = append(slices.Clip(u.Channels), r.Channel)
+	}
+	k := u.keyOf(r)
+	if u.drafts[k] == nil {
+		e, offsets, _ := u.lookUp(k)
+		u.drafts[k] = &draft{e, r, offsets}
+	}
+	return u.drafts[k]
+}
+
+func (u *update) readLog() error {
+	status := u.disk.Status(disk.AuditFile)
+	wasEdited := status.Size == u.Size && status.Modified != u.Modified
+	if wasEdited {
+		u.Position = history.Position{}
+	}
+	follower := history.NewFollower(u.Position)
+	log := inventory.NewLog()
+	isWhole := false
+	restart := func() {
+		u.Index = Index{}
+		log = inventory.NewLog()
+		isWhole = true
+	}
+	err := follower.Read(u.disk, restart, func(e history.AuditEntry, offset int64) { log.Apply(e, offset) })
+	u.HasGaps = u.HasGaps || len(follower.Breaks()) > 0 || isWhole && len(log.Gaps(nil)) > 0
+	u.Position = follower.Position()
+	u.Size = status.Size
+	u.Modified = status.Modified
+	for ref, recorded := range log.Refs {
+		u.draftOf(ref).addRecorded(u.disk, recorded)
+	}
+	return err
+}
+
+func (e *draft) addRecorded(d disk.Dir, r *inventory.Recorded) {
+	var newest moldcast.Stamp
+	for number, s := range r.Segments {
+		e.addSegment(number, s.Listed)
+		newest = max(newest, s.Bounds.To)
+	}
+	if newest == 0 {
+		e.readManifest(d)
+	}
+	for number := range r.Pruned {
+		e.lastPruned = max(e.lastPruned, uint32(number))
+	}
+	e.offsets = append(e.offsets, r.Positions...)
+}
+
+// readManifest adds the times that the log lacks: those of marks, and of a copied recording.
+// After an error, only its name finds the recording.
+func (e *draft) readManifest(d disk.Dir) {
+	m, _ := new(history.Manifest).Continue(d, e.ref.File(disk.ManifestFile))
+	for number, s := range m.Segments {
+		e.addSegment(number, history.ListedOf(s))
+		e.times.Add(s.Marks.From, s.Marks.To)
+	}
+}
+
+func (e *entry) addSegment(number uint64, s history.Listed) {
+	e.times.Add(s.Bounds.From, s.Bounds.To)
+	e.lastSealed = max(e.lastSealed, uint32(number))
+	if s.Bounds.Next != 0 || s.Unsequenced > 0 {
+		e.lastBusy = max(e.lastBusy, uint32(number))
+	}
+}
+
+// A file system takes its times from a coarse clock. So a directory that has just changed may
+// change again, and keep its time.
+const coarseClock = 50 * time.Millisecond
+
+// listChannels finds the recordings that the log does not name, because they were copied by hand.
+func (u *update) listChannels() error {
+	channels, err := u.disk.List(disk.RecordingsDir)
+	listed := u.Listed
+	u.Listed = map[string]moldcast.Stamp{}
+	for _, channel := range channels {
+		changed := u.disk.Status(disk.RecordingsDir + "/" + channel).Modified
+		if time.Since(changed.Time()) < coarseClock {
+			changed = 0
+		}
+		u.Listed[channel] = changed
+		if changed != 0 && changed == listed[channel] {
+			continue
+		}
+		refs, err := u.disk.Recordings(disk.Selection{Channel: channel})
+		if err != nil {
+			return err
+		}
+		for _, r := range refs {
+			k := u.keyOf(r)
+			if _, isKnown := slices.BinarySearchFunc(u.entries, k, compareEntry); !isKnown && u.drafts[k] == nil {
+				u.draftOf(r).readManifest(u.disk)
+			}
+		}
+	}
+	return err
+}
+
+// finish merges the drafts with the other entries.
+func (u *update) finish() *Index {
+	x := &Index{header: u.header, entries: make([]entry, 0, len(u.entries)+len(u.drafts))}
+	drafts := slices.SortedFunc(maps.Values(u.drafts), func(a, b *draft) int { return compareEntry(a.entry, b.key) })
+	copied := 0 // of u.entries
+	copyUpTo := func(end int) {
+		for ; copied < end; copied++ {
+			x.add(u.entries[copied], u.encodedLines(copied))
+		}
+	}
+	for _, d := range drafts {
+		place, replaces := slices.BinarySearchFunc(u.entries, d.key, compareEntry)
+		copyUpTo(place)
+		x.add(d.entry, d.encodedLines())
+		if replaces {
+			copied++
+		}
+	}
+	copyUpTo(len(u.entries))
+	return x
+}
+
+func (x *Index) add(e entry, lines []byte) {
+	e.linesAt = uint32(len(x.lines))
+	x.entries = append(x.entries, e)
+	x.lines = append(x.lines, lines...)
+}
+
+func (e *draft) encodedLines() (lines []byte) {
+	var previous int64
+	for _, offset := range e.offsets {
+		lines = binary.AppendUvarint(lines, uint64(offset-previous))
+		previous = offset
+	}
+	return lines
+}
