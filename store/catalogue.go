@@ -84,7 +84,10 @@ func (a *Archive) newest(channel string, upTo moldcast.Stamp) ([]Info, error) {
 	return infos, err
 }
 
-// Follow is Refresh for a server. It loads only the newest recordings of each channel, and
+// A server loads all recordings of an archive that has at most so many, so that its status lists them.
+const fewRecordings = 200
+
+// Follow is Refresh for a server. Of a large archive it loads only the newest recordings of each channel, and
 // updates those that are loaded. FollowNamed loads others.
 func (a *Archive) Follow() error {
 	d := a.local
@@ -94,8 +97,9 @@ func (a *Archive) Follow() error {
 	var refs []Ref
 	err := d.refresh(&d.catalogue.refreshed, func() ([]Ref, error) {
 		x, err := d.catalogue.index(d.disk)
-		if err != nil {
-			return d.List(disk.Selection{}) // A server does not need the audit log.
+		if err != nil || x.Len() <= fewRecordings { // A server does not need the audit log.
+			refs, err = d.List(disk.Selection{})
+			return refs, err
 		}
 		others, err := d.withoutDirectory()
 		refs = d.withSameNames(x, slices.Concat(others, x.Newest("", Forever), refsOf(a.Views())))

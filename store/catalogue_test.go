@@ -231,7 +231,7 @@ func ask(dir string, o store.Options, question func(*store.Archive)) {
 
 func TestUsualQuestionsDoNotReadTheOtherYears(t *testing.T) {
 	operations := map[string][]int64{}
-	for _, days := range []int{10, 60} {
+	for _, days := range []int{101, 150} {
 		dir := t.TempDir()
 		writeYears(dir, 2, days)
 		for name, question := range usualQuestions(days) {

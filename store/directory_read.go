@@ -125,6 +125,7 @@ func (s sources) evidence(ref Ref, log *logged) (list []inventory.Evidence) {
 			Number: n, File: name, DescriptionFile: name,
 			Description:   cmp.Or(m.Segments[n], files.unlisted[n]),
 			HasFile:       !files.absent[n] || m.Uploads[n] != nil,
+			IsLossKnown:   m.IsMended() && files.unlisted[n] != nil, // Version 1.0 could read a line with one flipped bit.
 			IsRemoved:     m.Removed[n],
 			IsPruneLogged: log.recorded.Pruned[n],
 			IsUnderway:    !log.isRead || slices.Contains(log.journals, n),
@@ -161,7 +162,7 @@ func (s sources) compare(ref Ref) Sealed {
 	lacksLine := false
 	for _, e := range in.Evidence {
 		sealed.lastNumber = e.Number
-		lacksLine = lacksLine || m.Segments[e.Number] == nil
+		lacksLine = lacksLine || m.Segments[e.Number] == nil && !e.IsLossKnown
 	}
 	if lacksLine || m.IsBroken() {
 		sealed.Err = fmt.Errorf("%s is damaged or incomplete", disk.ManifestFile)

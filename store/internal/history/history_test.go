@@ -109,15 +109,19 @@ func TestCopiedAndResumedChainsContinueIndependently(t *testing.T) {
 	Equal(t, "acknowledged", []bool{c.Breaks[0].Acknowledged, copied.Breaks[0].Acknowledged}, "[false true]")
 
 	Check(history.Append(d, name, entry("d")))
-	resumed, ok := history.Resume(d, name, c.Position())
-	Equal(t, "resumed", []any{ok, read(d, &resumed), resumed.Breaks}, "[true [d] []]")
-	read(d, &copied)
-	Equal(t, "position", resumed.Position(), copied.Position())
-	for _, other := range [][]byte{l[0], slices.Concat(l[0], l[1], l[1])} {
-		WriteFile(d, name, other)
-		_, ok = history.Resume(d, name, c.Position())
-		Equal(t, "resumed in another file", ok, false)
+	follow := func() (seen []string) {
+		restart := func() { seen = append(seen, "restart") }
+		Check(history.NewFollower(c.Position()).Read(d, restart, func(e history.AuditEntry, _ int64) { seen = append(seen, e.Reason) }))
+		return seen
 	}
+	Equal(t, "resumed", follow(), "[d]")
+	Equal(t, "the copy", read(d, &copied), "[d]")
+	Check(history.Append(d, name, history.AuditEntry{Event: history.AuditDamage, File: disk.AuditFile, Reason: "e"}))
+	Equal(t, "after a repair of the log", follow(), "[d e restart a c d e]")
+	WriteFile(d, name, l[0])
+	Equal(t, "in a shorter file", follow(), "[restart a]")
+	WriteFile(d, name, slices.Concat(l[0], l[1], l[1]))
+	Equal(t, "in another file", follow(), "[restart a b b]")
 }
 
 func TestBreaksNameTheLineAndAppendContinues(t *testing.T) {

@@ -174,6 +174,9 @@ func (m *Manifest) IsBroken() bool {
 	return slices.ContainsFunc(m.chain.Breaks, func(b Break) bool { return !b.Acknowledged })
 }
 
+// IsMended reports whether the file has damaged lines, and repairs have dealt with all of them.
+func (m *Manifest) IsMended() bool { return len(m.chain.Breaks) > 0 && !m.IsBroken() }
+
 // MayHaveLostLines reports whether the file has got a break, or has become shorter, since an earlier state.
 func (m *Manifest) MayHaveLostLines(earlier *Manifest) bool {
 	return len(m.chain.Breaks) != len(earlier.chain.Breaks) || m.chain.Offset < earlier.chain.Offset

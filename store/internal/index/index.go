@@ -102,6 +102,9 @@ func (x *Index) named(s moldcast.Session) []entry {
 	return x.entries[first:next]
 }
 
+// Len counts the recordings.
+func (x *Index) Len() int { return len(x.entries) }
+
 // Has reports whether a recording has a session name. It does not allocate.
 func (x *Index) Has(s moldcast.Session) bool { return len(x.named(s)) > 0 }
 

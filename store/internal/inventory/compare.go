@@ -34,6 +34,9 @@ type Evidence struct {
 	DescriptionFile string        // is named by the faults of the description
 	Tag             string        // makes the IDs of faults differ from those of an earlier file of this name
 
+	// IsLossKnown says that a repair has dealt with the loss of a description, without adding another.
+	IsLossKnown bool
+
 	HasFile       bool
 	IsRemoved     bool // the place says that it was pruned
 	IsPruneLogged bool
@@ -117,6 +120,8 @@ func classify(e Evidence, logged string) (State, verdict.Kind) {
 		return Missing, OnlyLogged
 	case logged == "" && !e.IsUnderway:
 		return Unrecorded, NotLogged
+	case e.Description.SHA256 == "" && e.IsLossKnown:
+		return Present, ""
 	case e.Description.SHA256 == "":
 		return Present, NotDescribed
 	case logged != "" && logged != e.Description.SHA256:
