@@ -661,3 +661,45 @@ func TestLoginFindsItsSessionWithAnyPadding(t *testing.T) {
 		}
 	}
 }
+
+// A server starts with the newest recordings of a large archive, and loads the others when they are requested.
+func TestALargeArchiveAnswersForEachSession(t *testing.T) {
+	const sessions = 250
+	f := feed{first: 1, n: 3}
+	dir := filepath.Join(t.TempDir(), "archive")
+	a := testArchive(t, dir)
+	for i := range sessions {
+		w := testWriter(t, a, "feed", testSession(t, fmt.Sprint("S", i)), 1)
+		p := moldcast.Piece{First: 1, Time: moldcast.Stamp(i + 1), Arrival: 1}
+		whole := moldcast.Request{Session: w.Ref().Session, First: 1, Count: 3}
+		p.Msgs = moldcast.MessagesOf(f.answer(whole.Session, f.head(), whole, 1472)[moldcast.HeaderSize:], 3)
+		if _, err := w.Append(p); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := errors.Join(a.Seal(t.Context(), nil), a.Close()); err != nil {
+		t.Fatal(err)
+	}
+	reader, err := store.Open(dir, store.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close()
+	if err := reader.Follow(); err != nil || len(reader.Views()) != 1 {
+		t.Fatalf("%d recordings are loaded: %v", len(reader.Views()), err)
+	}
+	catalog := retransmit.NewCatalog(reader, nil, quiet)
+	addr, stop := serveCatalog(t, catalog)
+	defer stop()
+	client := newAsker(t, addr)
+	for _, name := range []string{"S0", "S249", "S100"} {
+		r := moldcast.Request{Session: testSession(t, name), First: 1, Count: 3}
+		client.ask(r)
+		client.expect(r, f.answer(r.Session, f.head(), r, 1472))
+	}
+	for login, want := range map[moldcast.Session]string{testSession(t, "S7"): "S7", soup.Blank: "S249"} {
+		if got, _, ok := catalog.Recording(login); !ok || got.String() != want {
+			t.Errorf("a login for %v gets %v, %v", login, got, ok)
+		}
+	}
+}

@@ -87,8 +87,8 @@ func (a *Archive) newest(channel string, upTo moldcast.Stamp) ([]Info, error) {
 // A server loads all recordings of an archive that has at most so many, so that its status lists them.
 const fewRecordings = 200
 
-// Follow is Refresh for a server. Of a large archive it loads only the newest recordings of each channel, and
-// updates those that are loaded. FollowNamed loads others.
+// Follow is Refresh for a server. Of a large archive it loads only the newest recordings of each
+// channel, and updates those that are loaded. FollowNamed loads others.
 func (a *Archive) Follow() error {
 	d := a.local
 	if d == nil {

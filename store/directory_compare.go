@@ -115,8 +115,7 @@ func (d *directory) compareOnce(views []*View) (shared Shared, err error) {
 		if len(common.gaps) > 0 {
 			index.Distrust(d.disk)
 		}
-		unknown := log.UnknownJournals(last, common.journals)
-		shared.Unassigned = append(shared.Unassigned, slices.DeleteFunc(unknown, func(f Fault) bool { return log.Settled.Has(f.ID) })...)
+		shared.Unassigned = append(shared.Unassigned, log.UnknownJournals(last, journals)...)
 	})
 	if errors.Is(logErr, compat.ErrNewer) {
 		return shared, logErr // A verdict would call it damaged.

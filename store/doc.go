@@ -3,39 +3,58 @@
 // segments. A [Recording] writes, and a [View] reads both forms alike. README.md is the
 // guide for operators.
 //
-// # Layers
+// # Packages
 //
-// Imports point down. A format knows nothing of an [Archive], and a job uses no lock of it.
-// The formats lie in the folder internal, and FORMAT.md gives the bytes.
+// Every import points down: a package imports only from lower rows. The rows below this
+// package lie in the folder internal. They know no [Archive], and FORMAT.md gives their bytes.
 //
-//	jobs     verify      proves that recordings are complete
-//	         evidence    signs statements, and exports them for an auditor
-//	         restore     replaces a segment with its exact copy
-//	         retention   decides when a segment may be deleted
-//	         snapshot    stores the state of an application
-//	         report      describes recordings and the disk for people
-//	         compare     compares two recordings, and hashes messages
-//	         cache       keeps results that can be computed again
-//	         reader      reads messages in another program
-//	         bucket      uploads; a bucket as a Backend
-//	--------------------------------------------------------------------------
-//	store    Archive, Recording, View, Cursor, the writer, the sealer, holds, [Select];
-//	         a directory as a Backend
-//	         verdict is its part that needs no Archive
-//	--------------------------------------------------------------------------
-//	formats  journal     the file that is appended to, and its two slots
-//	         segment     one sealed Pebble table; its blocks are those of package block
-//	         history     the hash-chained manifest and audit log; the inventory
-//	         statement   the signed and timestamped statements, and their chain
-//	         identity    archive.json, and the creation of an archive
-//	         compat      the rules for what a later version has written
-//	         record      the unit with a checksum, and its index
-//	         traffic     counts for each second, line and gap
-//	         ledger      what is held, durable, missing, pruned or in doubt
-//	         disk        names, syncs and locks files
+//	jobs      reader      lists, reads and follows recordings in another program.
+//	   │      restore     replaces a damaged file with its exact copy.
+//	   │      evidence    signs statements, and exports them for an auditor.
+//	   │      report      describes recordings and the disk for people.
+//	   ▼
+//	   │      bucket      uploads an archive, and is the Backend of an object store.
+//	   │      verify      proves that recordings are complete.
+//	   │      retention   decides when a segment may be deleted.
+//	   ▼
+//	   │      compare     compares two recordings, and hashes messages.
+//	   │      snapshot    stores the state of an application.
+//	   │      cache       keeps results that can be computed again.
+//	   ▼
+//	archive   store       writes and reads recordings, and is the Backend of a directory.
+//	   ▼
+//	middle    index       finds recordings by name and time, and may be deleted.
+//	   ▼
+//	   │      inventory   compares the audit log, the descriptions and the files.
+//	   │      statement   reads and writes the chain of signed statements.
+//	   │      identity    reads archive.json, and creates an archive.
+//	   ▼
+//	formats   history     reads and appends the manifests and the audit log.
+//	   ▼
+//	   │      segment     writes and reads one sealed Pebble table.
+//	   ▼
+//	   │      journal     appends to a journal, and keeps its two slots.
+//	   │      traffic     counts each second, line and gap.
+//	   ▼
+//	   │      record      is the unit with a checksum, and its index.
+//	   │      s3          stores objects, and reads them through a cache.
+//	   ▼
+//	basics    block       compresses the messages of a segment.
+//	          ledger      knows what is held, durable, missing, pruned or in doubt.
+//	          verdict     says whether a recording is complete.
+//	          compat      has the rules for what a later version has written.
+//	          disk        names, syncs and locks files.
+//	          background  runs work that can wait.
 //
-// A job sees a recording as a list of [File] values. It alters one only within
-// [View.Change]. What differs between a directory and a bucket is in [Backend].
+// # From the files to a verdict
+//
+// A [Backend] lists, reads, writes and deletes. It collects what the audit log, the descriptions
+// and the files say about each segment, and passes that to inventory.Compare. The result is a
+// [Sealed] value, which replaces the one of the View. A job sees it as a list of [File] values,
+// and alters a recording only within [View.Change].
+//
+// A directory loads only the recordings that a question needs (catalogue.go). Its index finds
+// them, and their lines in the audit log. Verifications, holds and prunes read that whole log.
 //
 // # The path of a message
 //
@@ -55,23 +74,18 @@
 // reason "damaged" until a repair stores them again. Slots and seals count the unsequenced
 // packets, so their loss shows too. Everything else that a reader needs exists twice.
 //
-// [View.Info] computes the verdict from holes, doubts and found damage. [Archive.TakeInventory]
-// adds the differences from the audit log. It reads that whole log, so a capture never waits for it.
+// [View.Info] computes the verdict from holes, doubts, findings and the differences from the
+// audit log. A reader keeps its findings in memory, and only a verification stores them.
 //
 // # Locks
 //
-// A goroutine takes them in this order. The last three are never held during I/O.
+// A reader of a Sealed value needs no lock. A goroutine takes the others in this order:
 //
-//  1. Archive.changeMu, with the disk.Lock of recordings/
-//  2. the mutex of identity.Keeper, with the disk.Lock of journal/
-//  3. directory.inventoryMu; then directory.refreshMu, or the lock of another Backend
-//  4. journalSet.listMu
-//  5. openJournal.logMu; then openJournal.scanMu
-//  6. manifest.mu
-//  7. the locks within one file, and directory.appendMu
-//  8. View.mu, which only methods of View take
-//  9. writer.mu
-//  10. Archive.mu and journalSet.mu
+//  1. A writer's lock of the archive: Archive.changeMu or that of identity.Keeper, each with a disk.Lock.
+//  2. The lock of the Backend. It is held while the audit log or the bucket is read.
+//  3. The locks of the journals: journalSet.listMu, then logMu and scanMu of an openJournal.
+//  4. View.mu, which is never held during I/O. Only methods of View take it.
 //
+// Each remaining lock guards one queue, table or file, and no other lock is taken while it is held.
 // A process also holds the disk.Lock of its journals, and of the directories that it writes.
 package store

@@ -1,6 +1,7 @@
 package retention_test
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"path"
@@ -13,10 +14,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 func TestRetentionAndTheClock(t *testing.T) {
@@ -205,4 +208,90 @@ func TestPruneTakesNoLockIfItHasNothingToRemove(t *testing.T) {
 		_, err := retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: -1}, false, "test")
 		return err
 	}))
+}
+
+// Each line in turn is damaged. It may have been the hold of any recording that had begun by then.
+func TestAGapInTheAuditLogKeepsWhatItMayConcern(t *testing.T) {
+	refs := []store.Ref{Named("itch", "A"), Named("itch", "B"), Named("itch", "C")}
+	base := NewDisk()
+	base.Options.Batch = true
+	a := base.Writer()
+	for _, ref := range refs {
+		AddSegment(a, ref, 1, 11)
+	}
+	Check(a.Close())
+	log := base.Read(disk.AuditFile)
+	verdicts := func(d *Disk) (list []store.Verdict) {
+		for _, r := range d.Verify().Recordings {
+			list = append(list, r.Verdict)
+		}
+		return list
+	}
+	pruned := func(d *Disk) (names []string) {
+		a := d.Reader()
+		defer a.Close()
+		report, err := retention.Prune(Ctx, a, retention.Rules{MaxBytes: -1}, true, "test")
+		for _, item := range report.Items {
+			names = append(names, item.Session)
+		}
+		Equal(t, "fails for those that it keeps", err != nil, len(names) < len(refs))
+		return names
+	}
+	end := 0
+	for line := range bytes.Lines(log) {
+		end += len(line)
+		d := base.Crash(100)
+		d.Flip(disk.AuditFile, 8*(end-30))
+		var wantVerdicts []store.Verdict
+		var wantPruned []string
+		for _, ref := range refs {
+			from := end
+			if end == len(line) { // The lost beginning lies at the first intact line.
+				from += bytes.IndexByte(log[end:], '\n') + 1
+			}
+			between := log[from:max(from, bytes.Index(log, []byte(ref.String())))]
+			between = between[:bytes.LastIndexByte(between, '\n')+1]
+			if !bytes.Contains(between, []byte(`"sealed"`)) {
+				wantVerdicts = append(wantVerdicts, store.Incomplete)
+			} else {
+				wantVerdicts = append(wantVerdicts, store.Intact)
+				wantPruned = append(wantPruned, ref.String())
+			}
+		}
+		Equal(t, "verdicts", verdicts(d), wantVerdicts)
+		Equal(t, "the whole archive", d.Verify().Verdict, store.Incomplete)
+		Equal(t, "pruned", pruned(d), wantPruned)
+
+		a := d.Reader()
+		proved, unproved := Must(verify.Run(Ctx, a, refs[:1], nil)).Sort(a.Loaded(refs[0]), verify.Proof{})
+		Check(errors.Join(verify.Settle(Ctx, a.Loaded(refs[0]), slices.Concat(proved, unproved), "test", "no backup"), a.Close()))
+		wantVerdicts[0] = store.Intact
+		Equal(t, "verdicts after one is accepted", verdicts(d), wantVerdicts)
+		Equal(t, "it is pruned then", slices.Contains(pruned(d), refs[0].String()), true)
+	}
+}
+
+func TestAPrunedRecordingWithManyHolesKeepsOnlyThoseAfterItsEnd(t *testing.T) {
+	const holes = 3000
+	d := NewDisk()
+	d.Options.Batch = true
+	a := d.Writer()
+	r := Must(a.Record(Day1))
+	for q := Seq(1); q < 2*holes; q += 2 {
+		Fill(r, q, q+1)
+		r.Hole(moldcast.Hole{Range: Between(q+1, q+2), Reason: moldcast.Unrecoverable})
+	}
+	Check(errors.Join(r.Close(), a.Seal(Ctx, nil), a.Close()))
+
+	a = d.Reader()
+	before := HolesOf(Must(a.View(Day1)))
+	Equal(t, "before", []any{len(before), before[0]}, "[3000 2..2 unrecoverable]")
+	PruneOldest(a)
+	Check(a.Close())
+
+	a = d.Reader()
+	defer a.Close()
+	v := Must(a.View(Day1))
+	Equal(t, "afterwards", []any{HolesOf(v), v.Info().PrunedMessages}, "[[6000..6000 unrecoverable] 3000]")
+	Equal(t, "most notes are not decoded", len(v.Segments()[0].Holes) < holes/2, true)
 }

@@ -135,6 +135,7 @@ var pure = []string{
 	"moldcast/steady",
 	"replay/pace",
 	"store/internal/block",
+	"store/internal/inventory",
 	"store/internal/ledger",
 	"store/internal/verdict",
 }

@@ -4,26 +4,39 @@ import (
 	"fmt"
 	"go/ast"
 	"go/types"
+	"os"
+	"path"
 	"regexp"
 	"strings"
 	"testing"
 )
 
-// storeLayer returns the height of a package within the folder store.
-func storeLayer(pkg string) int {
-	switch {
-	case pkg == "store":
-		return 2
-	case matches("store/internal/...", pkg) && pkg != "store/internal/storetest":
-		return 1 // the formats
+// rowsOfStore returns the row of each package in the picture of store/doc.go, from the top.
+func rowsOfStore(t *testing.T) map[string]int {
+	doc, err := os.ReadFile(repository + "/store/doc.go")
+	if err != nil {
+		t.Fatal(err)
 	}
-	return 3 // the jobs
+	rows := map[string]int{}
+	row := 0
+	for _, m := range regexp.MustCompile(`(?m)^//\t(?: +▼$|.{10}(\w+) )`).FindAllStringSubmatch(string(doc), -1) {
+		if m[1] == "" {
+			row++
+		}
+		rows[m[1]] = row
+	}
+	return rows
 }
 
 func TestImportsPointDownWithinTheStore(t *testing.T) {
+	rows := rowsOfStore(t)
 	for _, e := range importsOf(programFiles(t)) {
-		if e.ours && matches("store/...", e.from) && matches("store/...", e.to) && storeLayer(e.to) > storeLayer(e.from) {
-			t.Errorf("%v; a format knows no archive, and package store knows no job", e)
+		isInStore := e.ours && matches("store/...", e.from) && matches("store/...", e.to)
+		if !isInStore || strings.HasSuffix(e.from, "test") {
+			continue
+		}
+		if from, isDrawn := rows[path.Base(e.from)]; !isDrawn || rows[path.Base(e.to)] <= from {
+			t.Errorf("%v, which does not point down in the picture of store/doc.go", e)
 		}
 	}
 }
@@ -45,7 +58,7 @@ func namesIn(t *testing.T, selected func(pkg string) bool, visit func(where, nam
 
 func TestFormatsNameNoArchiveViewOrBucket(t *testing.T) {
 	isFormat := func(pkg string) bool {
-		return matches("store/...", pkg) && storeLayer(pkg) == 1 && pkg != "store/internal/s3"
+		return matches("store/internal/...", pkg) && pkg != "store/internal/storetest" && pkg != "store/internal/s3"
 	}
 	forbidden := regexp.MustCompile(`(?i)archive|bucket|^view`)
 	namesIn(t, isFormat, func(where, name string) {

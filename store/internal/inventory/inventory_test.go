@@ -91,6 +91,7 @@ func TestAGapConcernsOnlyTheRecordingsThatMayHaveBegunBeforeIt(t *testing.T) {
 	log := inventory.NewLog()
 	log.Apply(history.AuditEntry{Event: history.AuditCreated}, 0)
 	log.Apply(sealed(1, "a/BEFORE"), 10)
+	log.Apply(sealed(2, "a/NEXT"), 25)
 	log.Apply(sealed(3, "a/AFTER"), 30)
 	gaps := log.Gaps([]history.Break{{At: 20}})
 	concerns := func(name string, firstSegment uint64) bool {
@@ -98,6 +99,7 @@ func TestAGapConcernsOnlyTheRecordingsThatMayHaveBegunBeforeIt(t *testing.T) {
 		return gaps[0].Concerns(new(log.Of(name)), segments)
 	}
 	Equal(t, "before", concerns("a/BEFORE", 1), true)
+	Equal(t, "the next one, whose import the lost line may be", concerns("a/NEXT", 2), true)
 	Equal(t, "after", concerns("a/AFTER", 3), false)
 	Equal(t, "with a segment of the lost line", concerns("a/AFTER", 2), true)
 	Equal(t, "unknown to the log", concerns("a/OTHER", 4), true)

@@ -36,6 +36,7 @@ type Log struct {
 
 	hasBeginning bool
 	began        int64               // the position of the first entry
+	lastSeal     int64               // the position of the last seal, or of the creation
 	named        moldcast.Set        // the numbers of journals
 	open         map[uint64][]opened // the recordings of each journal that is not sealed
 }
@@ -56,6 +57,7 @@ type Recorded struct {
 	// Since is the position of the first entry that has it in a journal, or 0.
 	Since        int64
 	firstJournal uint64
+	newAfter     int64 // it did not exist yet at this position
 
 	uploaded map[upload]bool
 }
@@ -126,6 +128,9 @@ func (l *Log) Apply(e history.AuditEntry, position int64) {
 	for _, listed := range e.Recordings {
 		l.applyListed(e, listed, position)
 	}
+	if e.Event == history.AuditSealed || e.BeginsLog() {
+		l.lastSeal = position
+	}
 }
 
 func (l *Log) applyListed(e history.AuditEntry, listed history.Listed, position int64) {
@@ -143,6 +148,7 @@ func (l *Log) applyListed(e history.AuditEntry, listed history.Listed, position 
 	if r.Since == 0 && strings.HasPrefix(e.File, disk.JournalDir) {
 		r.Since = position
 		r.firstJournal = number
+		r.newAfter = l.lastSeal
 	}
 }
 
@@ -212,15 +218,15 @@ func (l *Log) Gaps(breaks []history.Break) (gaps []Gap) {
 	return gaps
 }
 
-// Concerns reports whether the lost entries may have named a recording. They cannot if the
-// recording began after them.
+// Concerns reports whether the lost entries may have named a recording. They cannot if a seal
+// follows them, and the recording began after that seal.
 func (g Gap) Concerns(r *Recorded, segments []Segment) bool {
 	hasEarlierSegment := len(segments) > 0 && segments[0].Info.Number < r.firstJournal
-	return r.Since <= g.Position || hasEarlierSegment
+	return r.newAfter <= g.Position || hasEarlierSegment
 }
 
 // UnknownJournals returns a fault for the journals up to last that the log does not name, and
-// that are not among the existing ones. Nobody knows whose messages they held.
+// that are not among the existing ones. Nobody knows whose messages they held. Settled ones are left out.
 func (l *Log) UnknownJournals(last uint64, existing []uint64) (faults []verdict.Fault) {
 	known := l.named.Clone()
 	for _, number := range existing {
@@ -233,5 +239,5 @@ func (l *Log) UnknownJournals(last uint64, existing []uint64) (faults []verdict.
 		}
 		faults = append(faults, Files.faultAbout(kind, disk.JournalName(uint64(lost.First)), fmt.Sprintf("%06d", lost.Next-1)))
 	}
-	return faults
+	return slices.DeleteFunc(faults, func(f verdict.Fault) bool { return l.Settled.Has(f.ID) })
 }
