@@ -82,12 +82,15 @@ func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording,
 	return v.Ref().Session, recording{v, c}, true
 }
 
+// longestTake bounds the times of a client, so that one login cannot load all years.
+const longestTake = moldcast.Stamp(7 * 24 * time.Hour)
+
 // Match implements Recordings. It considers the recordings of the same feed and unit,
 // which must also have the same name unless that is a date. It first chooses their
 // channel, and then the take that was received at the same time as the client's.
 func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, Recording, bool) {
 	c.spelled(name) // This and the next call load the candidates. The follower reports an error.
-	_, _ = c.archive.During("", t.From, t.To)
+	_, _ = c.archive.During("", max(t.From, t.To-longestTake), t.To)
 	dated := framing.IsDated(t.Feed)
 	views := slices.DeleteFunc(c.served(), func(v *store.View) bool {
 		otherSession := !dated && !soup.SameName(v.Ref().Session, name)

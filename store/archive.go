@@ -35,6 +35,8 @@ type Archive struct {
 	blocks *lru.Cache[Block, []moldcast.Piece]
 	seals  *traffic.Cache[*storedSegment] // separate, so that a timeline takes nothing away from requests
 
+	catalogue catalogue // only a directory uses it
+
 	closed    atomic.Bool
 	closeOnce sync.Once
 
@@ -47,7 +49,7 @@ type Archive struct {
 }
 
 // Open opens an existing archive in a directory, for everything except Record and Seal.
-// Reading changes no file. Errors wrap ErrNotArchive if dir is no archive.
+// Reading changes only caches. Errors wrap ErrNotArchive if dir is no archive.
 func Open(dir string, o Options) (*Archive, error) {
 	a, err := newLocalArchive(dir, o)
 	if err != nil {
@@ -274,7 +276,7 @@ func (a *Archive) TakeInventory(refs ...Ref) error {
 	return err
 }
 
-// Prepare is TakeInventory for a reader. While the recordings agree with their own lines of
+// Prepare is TakeInventory for a reader of some recordings. While the recordings agree with their own lines of
 // the audit log, it reads no others. So it knows only the damage of that log that was found before.
 func (a *Archive) Prepare(refs ...Ref) error {
 	_, err := a.Load(Compared, refs...)

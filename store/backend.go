@@ -19,7 +19,7 @@ type Backend interface {
 	List(disk.Selection) ([]Ref, error)
 
 	// Load reads some recordings, or all if there is no View, and replaces their Sealed values.
-	// It may read more than the depth asks for. The result is empty below the depth Compared.
+	// It may read more than the depth asks for. Only the depth Audited needs the result.
 	Load([]*View, Depth) (Shared, error)
 
 	// AuditLog returns the intact entries and the breaks of the chain. It may apply shorten,
@@ -48,12 +48,12 @@ const NotUploaded = "not uploaded"
 // Depth says how much Backend.Load reads.
 type Depth int
 
-// The depths. Each includes the first.
+// The depths.
 const (
 	OwnFiles  Depth = iota // the descriptions of the segments, and the journals
-	WithHolds              // also the holds in the audit log
-	Compared               // also a comparison with the lines of the audit log that name the recordings
-	Audited                // also a comparison with the whole audit log, whose chain is checked
+	WithHolds              // OwnFiles, and the holds in the audit log
+	Compared               // OwnFiles, and a comparison with the lines of the audit log that name the recordings
+	Audited                // WithHolds, and a comparison with the whole audit log, whose chain is checked
 )
 
 // Shared is what a comparison finds outside of the recordings.

@@ -45,7 +45,7 @@ func (a *Archive) loadFound(find search) ([]Info, error) {
 	if d == nil {
 		return a.Sessions()
 	}
-	x, err := d.catalogue.index(d.disk)
+	x, err := a.catalogue.index(d.disk)
 	if err != nil {
 		return a.Sessions() // That reports the reason.
 	}
@@ -57,9 +57,10 @@ func (a *Archive) loadFound(find search) ([]Info, error) {
 			views = append(views, v)
 		}
 	}
-	if err == nil && len(views) > 0 {
-		err = a.load(views, Compared)
+	if err != nil {
+		return nil, err
 	}
+	_, err = d.compare(views, Compared)
 	return infosOf(a.Views()), err
 }
 
@@ -95,10 +96,10 @@ func (a *Archive) Follow() error {
 		return a.Refresh()
 	}
 	var refs []Ref
-	err := d.refresh(&d.catalogue.refreshed, func() ([]Ref, error) {
-		x, err := d.catalogue.index(d.disk)
+	err := d.refresh(&a.catalogue.refreshed, func() ([]Ref, error) {
+		x, err := a.catalogue.index(d.disk)
 		if err != nil || x.Len() <= fewRecordings { // A server does not need the audit log.
-			refs, err = d.List(disk.Selection{})
+			refs, err = d.listAll()
 			return refs, err
 		}
 		others, err := d.withoutDirectory()
@@ -127,12 +128,9 @@ func (d *directory) withSameNames(x *index.Index, refs []Ref) []Ref {
 // IsFollowed reports whether Named has all recordings of a session name. It neither allocates
 // nor reads the disk.
 func (a *Archive) IsFollowed(s moldcast.Session) bool {
-	if a.local == nil {
-		return true
-	}
 	a.mu.RLock()
 	defer a.mu.RUnlock()
-	x := a.local.catalogue.current.Load()
+	x := a.catalogue.current.Load()
 	return a.followed[s] || x == nil || !x.Has(s)
 }
 
@@ -141,7 +139,7 @@ func (a *Archive) FollowNamed(s moldcast.Session) {
 	if a.IsFollowed(s) {
 		return
 	}
-	refs := a.local.catalogue.current.Load().Named(s)
+	refs := a.catalogue.current.Load().Named(s)
 	for _, r := range slices.DeleteFunc(slices.Clone(refs), func(r Ref) bool { return !a.local.has(r) }) {
 		_ = a.view(r).Refresh() // The error is in Info.Fault.
 	}

@@ -67,7 +67,7 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 			}
 		}
 	})
-	s.addFindings() // This file need not be checked again.
+	s.noteRead()
 	return c, nil
 }
 

@@ -31,7 +31,6 @@ type directory struct {
 	audit     auditLog
 	deleted   sync.Map    // its keys are the Refs of which only the audit log knows
 	refreshed lastRefresh // of all recordings
-	catalogue catalogue
 }
 
 func newDirectory(a *Archive, root string) *directory {
@@ -85,13 +84,14 @@ func refsIn(journals []*openJournal) (refs []Ref) {
 
 func (d *directory) Load(views []*View, depth Depth) (Shared, error) {
 	var err error
-	if len(views) == 0 {
-		if depth >= Compared {
-			d.refreshed.Store(nil)
-		}
-		err = d.refresh(&d.refreshed, func() ([]Ref, error) { return d.List(disk.Selection{}) })
-	} else {
+	switch {
+	case len(views) > 0:
 		err = d.load(views)
+	case depth < Compared:
+		err = d.refresh(&d.refreshed, d.listAll)
+	default:
+		err = d.refresh(new(lastRefresh), d.listAll)
+		views = d.withLogged()
 	}
 	switch {
 	case err != nil || depth == OwnFiles:
@@ -101,6 +101,8 @@ func (d *directory) Load(views []*View, depth Depth) (Shared, error) {
 	}
 	return d.compare(views, depth)
 }
+
+func (d *directory) listAll() ([]Ref, error) { return d.List(disk.Selection{}) }
 
 // load scans the journals of some recordings, and reads their manifests.
 func (d *directory) load(views []*View) error {

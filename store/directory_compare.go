@@ -17,7 +17,8 @@ import (
 
 // auditLog follows the whole audit log of a directory.
 type auditLog struct {
-	holds atomic.Pointer[history.Holds] // a map is never changed
+	holds  atomic.Pointer[history.Holds] // a map is never changed
+	isRead atomic.Bool
 
 	mu       sync.Mutex // held during I/O; guards the rest
 	follower history.Follower
@@ -33,25 +34,30 @@ func (l *auditLog) with(d disk.Dir, use func(*inventory.Log, []Break)) error {
 	defer l.mu.Unlock()
 	restart := func() { l.sum = inventory.NewLog() }
 	err := l.follower.Read(d, restart, func(e AuditEntry, offset int64) { l.sum.Apply(e, offset) })
+	l.isRead.Store(true)
 	l.holds.Store(new(maps.Clone(l.sum.Holds)))
 	use(l.sum, l.follower.Breaks())
 	return err
 }
 
-// compare compares some recordings, or all, with the audit log.
+// withLogged returns the loaded recordings, and those that only the audit log has.
+func (d *directory) withLogged() []*View {
+	views := d.archive.Views()
+	_ = d.audit.with(d.disk, func(log *inventory.Log, _ []Break) { // The comparison reports an error.
+		for ref := range log.Refs {
+			views = append(views, d.archive.view(ref))
+		}
+	})
+	slices.SortFunc(views, compareViews)
+	return slices.Compact(views)
+}
+
+// compare compares some recordings with the audit log.
 func (d *directory) compare(views []*View, depth Depth) (shared Shared, err error) {
-	if depth == Compared && len(views) > 0 && d.agreeWithTheirLines(views) {
+	// Once the whole log is read, following it is cheap, and it may know more than the index.
+	mayUseIndex := depth == Compared && !d.audit.isRead.Load()
+	if mayUseIndex && d.agreeWithTheirLines(views) {
 		return Shared{}, nil
-	}
-	if len(views) == 0 {
-		views = d.archive.Views()
-		_ = d.audit.with(d.disk, func(log *inventory.Log, _ []Break) { // The comparison reports an error.
-			for ref := range log.Refs {
-				views = append(views, d.archive.view(ref))
-			}
-		})
-		slices.SortFunc(views, compareViews)
-		views = slices.Compact(views)
 	}
 	shared, err = d.compareOnce(views)
 	// Only a difference that lasts is a fault.
@@ -72,7 +78,7 @@ func (d *directory) compare(views []*View, depth Depth) (shared Shared, err erro
 // agreeWithTheirLines compares recordings with the lines of the audit log that the index finds.
 // If it returns false, the whole log must decide. So a wrong index only costs time.
 func (d *directory) agreeWithTheirLines(views []*View) bool {
-	x, err := d.catalogue.index(d.disk)
+	x, err := d.archive.catalogue.index(d.disk)
 	if err != nil {
 		return false
 	}

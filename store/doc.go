@@ -86,6 +86,6 @@
 //  3. The locks of the journals: journalSet.listMu, then logMu and scanMu of an openJournal.
 //  4. View.mu, which is never held during I/O. Only methods of View take it.
 //
-// Each remaining lock guards one queue, table or file, and no other lock is taken while it is held.
+// Each remaining lock guards one queue, table or file, and none of these four is taken while it is held.
 // A process also holds the disk.Lock of its journals, and of the directories that it writes.
 package store

@@ -32,12 +32,14 @@ func (v *View) StoreFindings() {
 }
 
 // addFindings notes what a reader has found in a segment.
-func (s *storedSegment) addFindings(faults ...Fault) {
+func (s *storedSegment) addFindings(faults []Fault) {
+	s.view.locked(func(h *holdings) { h.found = asStored(slices.Concat(h.found, faults)) })
+}
+
+// noteRead says that the damage of a segment is that of the file which it has now.
+func (s *storedSegment) noteRead() {
 	placed := s.file().placed()
-	s.view.locked(func(h *holdings) {
-		h.found = asStored(slices.Concat(h.found, faults))
-		s.damagedAt = placed + 1
-	})
+	s.view.locked(func(*holdings) { s.knownUpTo = placed })
 }
 
 // asStored returns a list that is not too long, and has only what a line of findings has.
@@ -54,19 +56,26 @@ func asStored(faults []Fault) []Fault {
 func (h *holdings) setFindings(faults []Fault, at moldcast.Stamp) {
 	faults = asStored(faults)
 	for _, s := range h.segments {
-		for _, f := range h.found {
-			if f.Unreadable && f.File == s.name && !s.IsLost() && !slices.Contains(faults, f) {
-				h.markIntact(s, f.Seqs())
-			}
+		for _, r := range s.unreadableIn(h.found) {
+			h.markIntact(s, r)
 		}
-		for _, f := range faults {
-			if f.Unreadable && f.File == s.name {
-				h.markDamaged(s, f.Seqs())
-				s.damagedAt = at
-			}
+		for _, r := range s.unreadableIn(faults) {
+			h.markDamaged(s, r)
+			s.knownUpTo = at - 1 // A file of the same time may be newer, because times are coarse.
 		}
 	}
 	h.found = faults
+}
+
+// unreadableIn returns the messages of a segment that some findings call unreadable. Those of a
+// segment without a seal are holes anyway.
+func (s *storedSegment) unreadableIn(faults []Fault) (ranges []moldcast.Range) {
+	for _, f := range faults {
+		if f.Unreadable && f.File == s.name && !s.IsLost() {
+			ranges = append(ranges, f.Seqs())
+		}
+	}
+	return ranges
 }
 
 // recheck forgets the damage of each segment whose file was replaced by an intact one.
@@ -75,12 +84,12 @@ func (v *View) recheck() {
 	v.locked(func(h *holdings) {
 		for _, s := range h.segments {
 			if s.damaged.Len() > 0 && !s.IsLost() {
-				suspects[s] = s.damagedAt
+				suspects[s] = s.knownUpTo
 			}
 		}
 	})
-	for s, damagedAt := range suspects {
-		if placed := s.file().placed(); placed >= max(damagedAt, 1) {
+	for s, knownUpTo := range suspects {
+		if placed := s.file().placed(); placed > knownUpTo {
 			s.recheck(placed)
 		}
 	}
@@ -95,7 +104,7 @@ func (s *storedSegment) recheck(placed moldcast.Stamp) {
 		return // The next refresh tries again.
 	}
 	s.view.locked(func(h *holdings) {
-		s.damagedAt = placed + 1
+		s.knownUpTo = placed
 		if err == nil && sum == h.file(s.id()).Hash {
 			h.markIntact(s, s.Bounds.Seqs())
 			h.found = slices.DeleteFunc(slices.Clone(h.found), func(f Fault) bool { return f.File == s.name })

@@ -58,21 +58,26 @@ func (v *View) Sealed() *Sealed {
 // The function build may read files. It runs again if another goroutine was faster. It must not
 // change the elements of a slice or a map.
 func (v *View) Replace(build func(Sealed) Sealed) {
-	for isDone := false; !isDone; {
-		old := v.Sealed()
-		next := build(*old)
-		changes := next.succeed(old, v) // This takes time, so it runs without the mutex that Append needs.
-		v.locked(func(h *holdings) {
-			isDone = h.Sealed == old
-			if isDone {
-				h.adopt(&next, changes)
-				v.lastSegment.Store(next.lastNumber)
-			}
-		})
-		if isDone {
-			v.archive.evict(changes)
-		}
+	old := v.Sealed()
+	next := build(*old)
+	changes := next.succeed(old, v) // This takes time, so it runs without the mutex that Append needs.
+	if !v.swap(old, &next, changes) {
+		v.Replace(build)
+		return
 	}
+	v.archive.evict(changes)
+}
+
+// swap reports whether the View still had the old value, and has the next one now.
+func (v *View) swap(old, next *Sealed, changes segmentChanges) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.holdings.Sealed != old {
+		return false
+	}
+	v.holdings.adopt(next, changes)
+	v.lastSegment.Store(next.lastNumber)
+	return true
 }
 
 // segmentChanges lead from one Sealed value to the next.

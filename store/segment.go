@@ -37,7 +37,7 @@ type storedSegment struct {
 	// The mutex of the View guards the rest.
 	damaged      moldcast.Set
 	damagedMarks uint64         // the part of Marks.Unsequenced that cannot be read
-	damagedAt    moldcast.Stamp // a file that was placed at or after this time may be another one
+	knownUpTo    moldcast.Stamp // a file that was placed after this time may have other damage
 }
 
 func (s *storedSegment) id() fileID { return fileID{s.rank, s.Number} }
@@ -159,7 +159,8 @@ func (s *storedSegment) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast
 		s.view.logDamage(s.name, r)
 		faults = append(faults, Unreadable(s.file(), r, "they are damaged"))
 	}
-	s.addFindings(faults...)
+	s.addFindings(faults)
+	s.noteRead()
 	return nil, nil
 }
 

@@ -252,7 +252,8 @@ func (s *selector) ofChannel(channel, word string) ([]dated, error) {
 	begin, end := s.boundsOf(date)
 	infos, err := s.archive.During(channel, begin, end)
 	if main := mainOf(s.dated(infos, channel, word), channel); len(main) > 0 && main[0].isIdle() {
-		infos, err = s.archive.newest(channel, Forever) // Heartbeats count only if there is nothing else.
+		// Heartbeats count only if there is nothing else. The result has all that was loaded before.
+		infos, err = s.archive.newest(channel, Forever)
 	}
 	return s.dated(infos, channel, word), err
 }

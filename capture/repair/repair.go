@@ -36,6 +36,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/restore"
 	"github.com/moldtape/moldtape/store/verify"
@@ -361,6 +362,9 @@ func (j *Job) whatRemains(r *Report) error {
 	advice := "name a source with --from that has the same messages without the same doubt, or use --accept --reason TEXT"
 	if len(r.Faults) > 0 && verify.NeedsItsFile(r.Faults[0]) {
 		advice = "no comparison can prove that; name a backup or the bucket with --from to restore damaged lines of the audit log, copy another file back, or use --accept --reason TEXT"
+		if bucket.IsURL(j.oursDir) {
+			advice = "no comparison can prove that; restore that object, or use --accept --reason TEXT; if you delete a damaged piece of an audit log, its node uploads it again at its start"
+		}
 	}
 	switch {
 	case len(r.Remaining) > 0 && j.Accept != "":

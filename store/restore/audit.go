@@ -21,14 +21,10 @@ func AuditLog(a, source *store.Archive, by string) (all []Restored, err error) {
 		return nil, nil
 	}
 	var listErr error
-	stretches, err := history.Restore(dir, disk.AuditFile, func(yield func(history.Copy) bool) {
+	stretches, err := history.Restore(dir, disk.AuditFile, func() []history.Copy {
 		var uploaded []history.Copy
 		uploaded, listErr = bucket.AuditCopies(a, source)
-		for _, c := range append(localCopies(source), uploaded...) {
-			if !yield(c) {
-				return
-			}
-		}
+		return append(localCopies(source), uploaded...)
 	})
 	for _, s := range stretches {
 		all = append(all, Restored{File: disk.AuditFile, Source: s.Source})

@@ -127,10 +127,10 @@ func (p *pruner) run(ctx context.Context) (failure error) {
 	age, p.ClockSteps = ages(segments, p.archive.Options().Clock())
 	for i, f := range segments {
 		f = f.Current()
-		switch reason, protection := p.reasonToRemove(f, age[i]), f.View.Protection(); {
+		switch reason, lost := p.reasonToRemove(f, age[i]), f.View.Protection().LostEntries; {
 		case reason == "":
-		case protection.LostEntries != nil && protection.Hold == nil:
-			err := errLostEntries(f.View.Ref(), *protection.LostEntries)
+		case lost != nil && f.View.Protection().Hold == nil:
+			err := errLostEntries(f.View.Ref(), *lost)
 			failure = cmp.Or(failure, err)
 		default:
 			if err := p.removeSegment(ctx, f, reason); err != nil {
@@ -181,10 +181,10 @@ func (p *pruner) survey(ctx context.Context, v *store.View) error {
 	}
 	p.BytesBefore += size
 	p.BytesAfter += size
+	p.prunable[v] = left
 	if p.protected(v) {
 		return nil
 	}
-	p.prunable[v] = left
 	return p.tidy(ctx, v)
 }
 
@@ -221,7 +221,7 @@ func (p *pruner) protected(v *store.View) bool {
 	case protection.Damaged != nil:
 		p.Unreadable = append(p.Unreadable, v.Ref().String())
 	default:
-		return false
+		return protection.LostEntries != nil // It is reported only if a rule selects a segment.
 	}
 	delete(p.prunable, v)
 	return true

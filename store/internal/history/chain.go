@@ -121,13 +121,8 @@ func Follow[E any](d disk.Dir, name string, c *Chain, visit func(E)) error {
 
 // Parse returns the intact entries among the whole lines at the position c.
 func Parse[E any](data []byte, c *Chain) (entries []E) {
-	c.Breaks = slices.Clip(c.Breaks)
-	for line := range bytes.Lines(data) {
-		visitLine(line, c, func(e E) { entries = append(entries, e) })
-		if c.Newer != nil {
-			break
-		}
-	}
+	lines := io.NewSectionReader(bytes.NewReader(data), 0, int64(len(data)))
+	_ = visitLines(lines, c, func(e E) { entries = append(entries, e) }) // After an error, c has not reached the end.
 	return entries
 }
 

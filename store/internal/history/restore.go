@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"io"
-	"iter"
 	"slices"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -40,12 +39,12 @@ type stretch struct {
 // Restore replaces the damaged lines of a log. A disk keeps the offsets of what it damages,
 // so the lines lie at the same offsets in a copy. They count only if they close the chain.
 // The copies are not listed unless the log is damaged.
-func Restore(d disk.Dir, name string, copies iter.Seq[Copy]) (all []Restored, err error) {
+func Restore(d disk.Dir, name string, copies func() []Copy) (all []Restored, err error) {
 	stretches, err := findDamage(d, name)
 	if len(stretches) == 0 {
 		return nil, err
 	}
-	for c := range copies {
+	for _, c := range copies() {
 		var open []stretch
 		for _, s := range stretches {
 			s.readFrom(c)
@@ -60,9 +59,6 @@ func Restore(d disk.Dir, name string, copies iter.Seq[Copy]) (all []Restored, er
 			all = append(all, Restored{s.at, int64(len(s.mended)), c.Name, breakID})
 		}
 		stretches = open
-		if len(stretches) == 0 {
-			break
-		}
 	}
 	return all, nil
 }

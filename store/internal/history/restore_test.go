@@ -24,7 +24,7 @@ func copiesOf(parts ...[]byte) (copies []history.Copy) {
 }
 
 func restore(d disk.Dir, copies ...[]history.Copy) []history.Restored {
-	return Must(history.Restore(d, name, slices.Values(slices.Concat(copies...))))
+	return Must(history.Restore(d, name, func() []history.Copy { return slices.Concat(copies...) }))
 }
 
 func TestAnyDamageIsRestoredButOnlyFromACopy(t *testing.T) {

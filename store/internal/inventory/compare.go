@@ -225,13 +225,16 @@ func (c *Comparison) AddFolder(in Input, f Folder) {
 		c.report(in, Files.faultAbout(ActionsNotLogged, disk.AuditFile, name))
 	}
 	hasDifferences := len(c.Suspects) > 0
-	isEmpty := len(in.Evidence) == 0 && !f.HasRuns && !hasDifferences
 	switch {
-	case f.IsDeleted && f.isHeld:
+	case !f.IsDeleted:
+		// After a full disk, the log may not name the recordings of a journal.
+		isEmpty := len(in.Evidence) == 0 && !f.HasRuns
+		if isEmpty && f.mayLackJournal && !hasDifferences {
+			c.report(in, Files.Fault(NoFiles, in.Ref.Dir()))
+		}
+	case f.isHeld:
 		c.report(in, Files.Fault(DeletedOnHold, in.Ref.Dir()))
-	case f.IsDeleted && hasDifferences:
+	case hasDifferences:
 		c.report(in, Files.Fault(Deleted, in.Ref.Dir()))
-	case !f.IsDeleted && isEmpty && f.mayLackJournal: // After a full disk, the log may not name the recordings of a journal.
-		c.report(in, Files.Fault(NoFiles, in.Ref.Dir()))
 	}
 }
