@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -248,7 +249,7 @@ func TestArchiveAnswersRandomRequestsExactly(t *testing.T) {
 		src := retransmit.NewCatalog(a, nil, quiet)
 		addr, stop := serveCatalog(t, src)
 		c := newAsker(t, addr)
-		w := testWriter(t, a, "feed", s, 0)
+		w := testWriter(t, a, "feed", s, 1)
 		for part := range 4 {
 			from, to := first+moldcast.Seq(part*10_000), first+moldcast.Seq((part+1)*10_000)
 			f.write(t, w, from, to)
@@ -285,7 +286,7 @@ func TestCatalogAnswersAcrossColdBlocks(t *testing.T) {
 	s := testSession(t, "S1")
 	dir := filepath.Join(t.TempDir(), "archive")
 	a := testArchive(t, dir)
-	w := testWriter(t, a, "feed", s, 0)
+	w := testWriter(t, a, "feed", s, 1)
 	f.write(t, w, 1, f.head())
 	if err := errors.Join(w.Close(), a.Seal(t.Context(), nil)); err != nil {
 		t.Fatal(err)
@@ -329,7 +330,7 @@ func TestCatalogDoesNotAllocate(t *testing.T) {
 	s := testSession(t, "S1")
 	a := testArchive(t, filepath.Join(t.TempDir(), "archive"))
 	src := retransmit.NewCatalog(a, nil, quiet)
-	w := testWriter(t, a, "feed", s, 0)
+	w := testWriter(t, a, "feed", s, 1)
 	defer w.Close()
 	f.write(t, w, 1, f.head())
 	dst := make([]byte, 0, 20_000)
@@ -407,11 +408,11 @@ func TestCatalogFollowsAnotherProcess(t *testing.T) {
 		return h
 	}
 
-	w := testWriter(t, writing, "feed", s1, 0)
+	w := testWriter(t, writing, "feed", s1, 1)
 	f.write(t, w, 1, f.head())
 	within(t, "a running session", func() bool { return head(s1) == f.head() })
 
-	w = testWriter(t, writing, "feed", s2, 0)
+	w = testWriter(t, writing, "feed", s2, 1)
 	f.write(t, w, 1, 100)
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
@@ -696,6 +697,16 @@ func TestALargeArchiveAnswersForEachSession(t *testing.T) {
 		r := moldcast.Request{Session: testSession(t, name), First: 1, Count: 3}
 		client.ask(r)
 		client.expect(r, f.answer(r.Session, f.head(), r, 1472))
+	}
+	// One that was moved away is served again when it is back.
+	folder := filepath.Join(dir, "recordings/feed/S0@1")
+	for _, move := range [][2]string{{folder, dir + "/away"}, {dir + "/away", folder}} {
+		if err := errors.Join(os.Rename(move[0], move[1]), reader.Audit(store.AuditEntry{Event: store.AuditRepair}), reader.Follow()); err != nil {
+			t.Fatal(err)
+		}
+		if _, isServed := catalog.Lookup(testSession(t, "S0")); isServed != (move[1] == folder) {
+			t.Errorf("after the move to %s, served is %v", move[1], isServed)
+		}
 	}
 	for login, want := range map[moldcast.Session]string{testSession(t, "S7"): "S7", soup.Blank: "S249"} {
 		if got, _, ok := catalog.Recording(login); !ok || got.String() != want {

@@ -45,7 +45,7 @@ type Archive struct {
 	mu       sync.RWMutex // never held during I/O
 	views    map[Ref]*View
 	named    map[moldcast.Session][]*View // loaded views; a slice is never changed
-	followed map[moldcast.Session]bool    // see IsFollowed
+	followed map[moldcast.Session]Ref     // one recording of each name; see IsFollowed
 }
 
 // Open opens an existing archive in a directory, for everything except Record and Seal.
@@ -110,7 +110,7 @@ func newArchive(o Options) *Archive {
 		opts:     o,
 		seals:    traffic.NewCache[*storedSegment](),
 		views:    map[Ref]*View{},
-		followed: map[moldcast.Session]bool{},
+		followed: map[moldcast.Session]Ref{},
 		named:    map[moldcast.Session][]*View{},
 	}
 	// The constructors fail only for sizes below 1.

@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"maps"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -103,7 +104,10 @@ func (a *Archive) Follow() error {
 			return refs, err
 		}
 		others, err := d.withoutDirectory()
-		refs = d.withSameNames(x, slices.Concat(others, x.Newest("", Forever), refsOf(a.Views())))
+		a.mu.RLock()
+		followed := slices.Collect(maps.Values(a.followed)) // A deleted one may return.
+		a.mu.RUnlock()
+		refs = d.withSameNames(x, slices.Concat(others, x.Newest("", Forever), refsOf(a.Views()), followed))
 		return append(others, refs...), err
 	})
 	a.noteFollowed(refs)
@@ -131,7 +135,8 @@ func (a *Archive) IsFollowed(s moldcast.Session) bool {
 	a.mu.RLock()
 	defer a.mu.RUnlock()
 	x := a.catalogue.current.Load()
-	return a.followed[s] || x == nil || !x.Has(s)
+	_, isFollowed := a.followed[s]
+	return isFollowed || x == nil || !x.Has(s)
 }
 
 // FollowNamed loads the recordings of a session name, unless IsFollowed is true.
@@ -150,6 +155,6 @@ func (a *Archive) noteFollowed(refs []Ref) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, r := range refs {
-		a.followed[r.Session] = true
+		a.followed[r.Session] = r
 	}
 }

@@ -15,11 +15,13 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
+	"github.com/moldtape/moldtape/store/internal/index"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/report"
 )
@@ -118,6 +120,12 @@ func TestTheIndexChangesNoSelectionAndNoVerdict(t *testing.T) {
 	})
 }
 
+// awaitSettled waits until the index trusts the times of the directories that have just changed.
+func awaitSettled(t testing.TB) {
+	changed := time.Now()
+	envtest.Eventually(t, "the directories are old enough", func() bool { return time.Since(changed) > index.CoarseClock })
+}
+
 func TestARecordingThatWasCopiedByHandIsFoundByItsTime(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
 	for archive, ref := range map[string]store.Ref{dir: Day1, other: Named("itch", "NEWER")} {
@@ -132,8 +140,10 @@ func TestARecordingThatWasCopiedByHandIsFoundByItsTime(t *testing.T) {
 		return Must(store.Select(a, time.Now(), store.BegunOnDay, "latest")).Refs
 	}
 	Check(os.Chtimes(filepath.Join(dir, "recordings/itch"), firstDay, firstDay))
+	awaitSettled(t)
 	Equal(t, "before", latest(), "[itch/DAY1]")
 	Check(os.Rename(filepath.Join(other, "recordings/itch/NEWER@1"), filepath.Join(dir, "recordings/itch/NEWER@1")))
+	Check(os.Chtimes(filepath.Join(dir, "recordings/itch"), firstDay, firstDay)) // as cp -a does
 	Equal(t, "after", latest(), "[itch/NEWER]")
 }
 
@@ -144,7 +154,7 @@ func dayOf(channel, day int) store.Ref {
 
 // writeYears writes an archive with one recording of eight segments for each channel and day.
 // Only the last day is recorded. The others have manifests and lines in the audit log, but no files.
-func writeYears(dir string, channels, days int) {
+func writeYears(t testing.TB, dir string, channels, days int) {
 	const segments = 8
 	a := Must(store.OpenWriter(dir, store.Options{Batch: true}))
 	Check(a.Close())
@@ -196,9 +206,7 @@ func writeYears(dir string, channels, days int) {
 		Check(a.Seal(Ctx, nil))
 	}
 	Check(a.Close())
-	for channel := range channels { // The index trusts only a directory that has not just changed.
-		Check(os.Chtimes(filepath.Join(dir, disk.RecordingsDir, dayOf(channel, 0).Channel), firstDay, firstDay))
-	}
+	awaitSettled(t)
 }
 
 // usualQuestions are those whose cost must not grow with the age of an archive.
@@ -233,7 +241,7 @@ func TestUsualQuestionsDoNotReadTheOtherYears(t *testing.T) {
 	operations := map[string][]int64{}
 	for _, days := range []int{101, 150} {
 		dir := t.TempDir()
-		writeYears(dir, 2, days)
+		writeYears(t, dir, 2, days)
 		for name, question := range usualQuestions(days) {
 			ask(dir, store.Options{}, question) // The first one may store the index.
 			var count atomic.Int64
@@ -256,7 +264,7 @@ func TestUsualQuestionsDoNotReadTheOtherYears(t *testing.T) {
 func BenchmarkYears(b *testing.B) {
 	for _, days := range []int{25, 2500} {
 		dir := b.TempDir()
-		writeYears(dir, 16, days)
+		writeYears(b, dir, 16, days)
 		for name, question := range usualQuestions(days) {
 			ask(dir, store.Options{}, question)
 			b.Run(fmt.Sprintf("%s/%d_recordings", name, 16*days), func(b *testing.B) {

@@ -30,6 +30,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/inventory"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
@@ -97,6 +98,7 @@ type pruner struct {
 	archive  *store.Archive
 	rules    Rules
 	by       string
+	lostEnd  *store.Fault // see findLostEnd
 	surveyed []*store.View
 	prunable map[*store.View]*remainder // the recordings that are not protected
 }
@@ -116,6 +118,7 @@ func (p *pruner) run(ctx context.Context) (failure error) {
 	if err := p.archive.TakeInventory(); err != nil {
 		return err
 	}
+	p.findLostEnd()
 	var segments []store.File
 	for _, v := range p.archive.Views() {
 		segments = append(segments, v.Segments()...)
@@ -127,7 +130,7 @@ func (p *pruner) run(ctx context.Context) (failure error) {
 	age, p.ClockSteps = ages(segments, p.archive.Options().Clock())
 	for i, f := range segments {
 		f = f.Current()
-		switch reason, lost := p.reasonToRemove(f, age[i]), f.View.Protection().LostEntries; {
+		switch reason, lost := p.reasonToRemove(f, age[i]), p.lostEntries(f.View); {
 		case reason == "":
 		case lost != nil && f.View.Protection().Hold == nil:
 			err := errLostEntries(f.View.Ref(), *lost)
@@ -142,6 +145,21 @@ func (p *pruner) run(ctx context.Context) (failure error) {
 		}
 	}
 	return failure
+}
+
+// findLostEnd looks for a segment that the audit log lacks although its chain is unbroken. The log
+// may then be an older copy, and its lost end may concern any recording.
+func (p *pruner) findLostEnd() {
+	for _, v := range p.archive.Views() {
+		if f := v.Protection().LostEntries; f != nil && f.Kind == inventory.NotLogged {
+			p.lostEnd = f
+		}
+	}
+}
+
+// lostEntries returns why the audit log may lack a hold of a recording, or nil.
+func (p *pruner) lostEntries(v *store.View) *store.Fault {
+	return cmp.Or(v.Protection().LostEntries, p.lostEnd)
 }
 
 func errLostEntries(r store.Ref, f store.Fault) error {
@@ -221,7 +239,7 @@ func (p *pruner) protected(v *store.View) bool {
 	case protection.Damaged != nil:
 		p.Unreadable = append(p.Unreadable, v.Ref().String())
 	default:
-		return protection.LostEntries != nil // It is reported only if a rule selects a segment.
+		return p.lostEntries(v) != nil // It is reported only if a rule selects a segment.
 	}
 	delete(p.prunable, v)
 	return true

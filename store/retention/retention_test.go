@@ -295,3 +295,21 @@ func TestAPrunedRecordingWithManyHolesKeepsOnlyThoseAfterItsEnd(t *testing.T) {
 	Equal(t, "afterwards", []any{HolesOf(v), v.Info().PrunedMessages}, "[[6000..6000 unrecoverable] 3000]")
 	Equal(t, "most notes are not decoded", len(v.Segments()[0].Holes) < holes/2, true)
 }
+
+// The backup lacks the hold in both files. Only the newer recording shows that the log has lost its end.
+func TestAnOlderAuditLogKeepsAllRecordings(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	AddSegment(a, Day1, 1, 11)
+	backup := d.Crash(100)
+	Check(a.Hold(Day1, "case 1", "test"))
+	AddSegment(a, Day2, 1, 11)
+	Check(a.Close())
+	for _, name := range []string{disk.AuditFile, Day1.File(disk.ManifestFile)} {
+		d.Write(name, backup.Read(name))
+	}
+	a = d.Reader()
+	defer a.Close()
+	report, err := retention.Prune(Ctx, a, retention.Rules{MaxBytes: -1}, false, "test")
+	Equal(t, "removed, has failed", []any{report.Removed, err != nil}, "[0 true]")
+}

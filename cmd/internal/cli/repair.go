@@ -63,7 +63,8 @@ func (c *repairCommand) repair(ctx context.Context, name string) error {
 	var ours *store.View
 	err := c.withRecording(name, func(a *store.Archive, ref store.Ref) error {
 		ours = a.Loaded(ref)
-		if !feed.IsDated(ours.Feed()) { // A source may have another date as its name.
+		// A source may have another date as its name. And only without names does a bucket show each damaged piece of its logs.
+		if !feed.IsDated(ours.Feed()) && !c.Accept {
 			reading.Names = []string{ref.Session.String()}
 		}
 		if err := job.Select(a, ref); err != nil {

@@ -113,9 +113,9 @@ func (e *entry) addSegment(number uint64, s history.Listed) {
 	}
 }
 
-// A file system takes its times from a coarse clock. So a directory that has just changed may
-// change again, and keep its time.
-const coarseClock = 50 * time.Millisecond
+// CoarseClock exceeds the steps in the times of a file system. Within it, a directory may change
+// again and keep its time.
+const CoarseClock = 50 * time.Millisecond
 
 // listChannels finds the recordings that the log does not name, because they were copied by hand.
 func (u *update) listChannels() error {
@@ -123,8 +123,8 @@ func (u *update) listChannels() error {
 	listed := u.Listed
 	u.Listed = map[string]moldcast.Stamp{}
 	for _, channel := range channels {
-		changed := u.disk.Status(disk.RecordingsDir + "/" + channel).Modified
-		if time.Since(changed.Time()) < coarseClock {
+		changed := u.disk.Status(disk.RecordingsDir + "/" + channel).Placed
+		if time.Since(changed.Time()) < CoarseClock {
 			changed = 0
 		}
 		u.Listed[channel] = changed
