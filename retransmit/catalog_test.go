@@ -617,7 +617,7 @@ func TestSimultaneousFirstLoginsStayConnected(t *testing.T) {
 	for _, stored := range paddings {
 		dir := t.TempDir()
 		a := testArchive(t, dir)
-		w := testWriter(t, a, "feed", moldcast.Session([]byte(stored)), 0)
+		w := testWriter(t, a, "feed", moldcast.Session([]byte(stored)), 1)
 		feed{first: 1}.write(t, w, 1, 1001)
 		if err := errors.Join(w.Close(), a.Seal(t.Context(), nil)); err != nil {
 			t.Fatal(err)
