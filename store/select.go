@@ -51,6 +51,7 @@ type Day struct {
 	word    string // the date or "yesterday"
 	infos   []dated
 	archive *Archive
+	zone    *time.Location
 }
 
 // Select resolves the names that Archive.Find accepts, and the following ones. Each of
@@ -183,7 +184,7 @@ func (s *selector) byTime(name string) error {
 	if word == "latest" {
 		selected = s.addCopies(latestOf(mainOf(infos, channel)), s.inScope(infos))
 	} else {
-		selected = s.ofDay(Day{Channel: channel, word: word, infos: infos, archive: s.archive})
+		selected = s.ofDay(Day{Channel: channel, word: word, infos: infos, archive: s.archive, zone: s.now.Location()})
 	}
 	for _, info := range selected {
 		s.add(info.Ref())
@@ -416,7 +417,7 @@ func (day Day) Absence() Absence {
 				absent.Strangers = append(absent.Strangers, d.Ref().String())
 			}
 		case d.LineCopy || d.first > day.Date:
-		case d.last >= day.Date:
+		case d.last >= day.Date && !day.isSkippedBy(d):
 			hasDay[d.Channel] = true
 		case !hasOther || d.LastTime.After(*other.LastTime):
 			before[d.Channel] = d
@@ -433,4 +434,25 @@ func (day Day) Absence() Absence {
 		}
 	}
 	return absent
+}
+
+// isSkippedBy reports whether a recording is known to have messages only before and after the day.
+// One wrong arrival time would otherwise let it stand for all days up to that time.
+func (day Day) isSkippedBy(d dated) bool {
+	if d.first == day.Date || d.last == day.Date || d.PrunedMessages > 0 {
+		return false
+	}
+	v := day.archive.Loaded(d.Ref())
+	for f := range v.Files() {
+		counts, err := f.Traffic()
+		if err != nil {
+			return false
+		}
+		for _, second := range counts.Seconds {
+			if dayIn(day.zone, time.Unix(second.Unix, 0)) == day.Date {
+				return false
+			}
+		}
+	}
+	return true
 }

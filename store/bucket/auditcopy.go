@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -20,9 +21,11 @@ type auditCopy struct {
 
 	end      int64  // bytes that the bucket holds
 	lastLine []byte // of these, with its newline
-	gap      int64  // bytes from end to a later piece, or 0 if there is none
+	room     int64  // bytes from end to a later piece, or unlimited
 	isWhole  bool   // a listing has shown that there is no gap
 }
+
+const unlimited = math.MaxInt64
 
 // update uploads the whole lines of a log that the bucket lacks. It returns nil only if
 // the bucket then holds them all, besides last lines about opened journals.
@@ -70,9 +73,7 @@ func isDue(lines []byte) bool {
 // Nothing shows that a log has lost its last piece, or its only one. So a piece with a hold
 // gets a copy in another folder. The copy comes first, so that no hold is ever without one.
 func (c *auditCopy) createPiece(ctx context.Context, lines []byte) error {
-	if c.gap > 0 && c.gap < int64(len(lines)) { // A deleted piece is replaced, and pieces must not overlap.
-		lines = lines[:c.gap]
-	}
+	lines = lines[:min(int64(len(lines)), c.room)] // A deleted piece is replaced, and pieces must not overlap.
 	if len(holdsIn(lines)) > 0 {
 		if err := c.bucket.Create(ctx, holdCopyKey(c.node, c.end, len(lines)), lines); err != nil {
 			return err
@@ -94,10 +95,10 @@ func (c *auditCopy) advance(ctx context.Context) error {
 	}
 	var last s3.Object
 	end := c.end
-	c.gap = 0
+	c.room = unlimited
 	for _, piece := range spansOf(l) {
 		if piece.offset > end {
-			c.gap = piece.offset - end
+			c.room = piece.offset - end
 			break
 		}
 		if piece.end() > end {
@@ -114,7 +115,7 @@ func (c *auditCopy) advance(ctx context.Context) error {
 		c.lastLine = slices.Clone(content[bytes.LastIndexByte(withoutNewline, '\n')+1:])
 		c.end = end
 	}
-	c.isWhole = c.gap == 0
+	c.isWhole = c.room == unlimited
 	return nil
 }
 

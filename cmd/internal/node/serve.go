@@ -52,7 +52,7 @@ func OpenServer(o Options, archive *store.Archive, selection Selection) (_ *Serv
 	if n.Ready.Retransmit != "" {
 		log = log.With("protocol", cmp.Or(selection.Feed, moldcast.DefaultFeed), "listen", n.Ready.Retransmit)
 	}
-	log.Info("serving", "archive", archive.Dir())
+	log.Info("serving", "archive", archive.Dir(), "recordings", len(catalog.Views()))
 	return n, n.serveHTTP(describe, httpd.Config{Channels: channels})
 }
 

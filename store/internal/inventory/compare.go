@@ -112,12 +112,8 @@ func classify(e Evidence, logged string) (State, verdict.Kind) {
 		return Pruned, ""
 	case e.IsRemoved:
 		return Pruned, PruneNotLogged
-	case e.Description == nil && logged == "":
-		return Ignored, UnknownFile
-	case e.Description == nil && e.IsUnderway:
-		return Awaited, ""
 	case e.Description == nil:
-		return Missing, OnlyLogged
+		return classifyUndescribed(e, logged)
 	case logged == "" && !e.IsUnderway:
 		return Unrecorded, NotLogged
 	case e.Description.SHA256 == "" && e.IsLossKnown:
@@ -130,6 +126,16 @@ func classify(e Evidence, logged string) (State, verdict.Kind) {
 		return Missing, MissingFile
 	}
 	return Present, ""
+}
+
+func classifyUndescribed(e Evidence, logged string) (State, verdict.Kind) {
+	switch {
+	case logged == "":
+		return Ignored, UnknownFile
+	case e.IsUnderway:
+		return Awaited, ""
+	}
+	return Missing, OnlyLogged
 }
 
 // whileUnsure returns the state of a segment whose difference may be a step of an operation.
