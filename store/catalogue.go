@@ -30,10 +30,11 @@ func (c *catalogue) index(d disk.Dir) (x *index.Index, err error) {
 	} else {
 		x, err = index.Open(d)
 	}
-	if err == nil {
-		c.current.Store(x)
+	if err != nil {
+		return nil, err
 	}
-	return x, err
+	c.current.Store(x)
+	return x, nil
 }
 
 // A search returns the recordings that may answer a question.

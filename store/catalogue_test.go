@@ -50,6 +50,7 @@ func drawStep(t *rapid.T, d *Disk, a *store.Archive) {
 		PruneOldest(a)
 		return
 	case "delete":
+		ref.Channel = strings.TrimSuffix(ref.Channel, ".A") // Nothing shows that a deleted line copy was one.
 		Check(d.RemoveAll("/a/" + ref.Dir()))
 		return
 	}
@@ -274,4 +275,35 @@ func BenchmarkYears(b *testing.B) {
 			})
 		}
 	}
+}
+
+func TestHeartbeatsOfTheEveningBeforeDoNotHideYesterday(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	at := func(hours time.Duration) moldcast.Stamp { return moldcast.StampOf(firstDay.Add(hours * time.Hour)) }
+	record := func(session string, add func(*store.Recording)) {
+		r := Must(a.Record(Named("nyse", session)))
+		add(r)
+		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
+	}
+	message := func(hours time.Duration) func(*store.Recording) {
+		return func(r *store.Recording) {
+			p := Packet(r.Ref(), 1, 2)
+			p.Time = at(hours)
+			Must(r.Append(p))
+		}
+	}
+	padLog(a)
+	record("FIRST", message(12))
+	record("SECOND", func(r *store.Recording) {
+		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Stamp: at(23), Datagram: []byte("beat")})
+	})
+	stores := d.Reader()
+	Must(stores.During("", 0, 0)) // This stores an index that knows only the heartbeat.
+	record("SECOND", message(24+12))
+	Check(errors.Join(a.Close(), stores.Close()))
+
+	a = d.Reader()
+	defer a.Close()
+	Equal(t, "yesterday", Must(store.Select(a, at(24+13).Time(), store.BegunOnDay, "yesterday")).Refs, "[nyse/FIRST]")
 }

@@ -122,7 +122,7 @@ func (s sources) evidence(ref Ref, log *logged) (list []inventory.Evidence) {
 	for _, n := range slices.Compact(numbers) {
 		name := ref.File(disk.SegmentName(n))
 		list = append(list, inventory.Evidence{
-			Number: n, File: name, DescriptionFile: name,
+			Number: n, File: name,
 			Description:   cmp.Or(m.Segments[n], files.unlisted[n]),
 			HasFile:       !files.absent[n] || m.Uploads[n] != nil,
 			IsLossKnown:   m.IsMended() && files.unlisted[n] != nil, // Version 1.0 could read a line with one flipped bit.

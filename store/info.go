@@ -137,7 +137,7 @@ func (h *holdings) sumFiles(i *Info) {
 			add(&s.Totals, s.Size, s.LostMarks, s.damagedMarks)
 		}
 	}
-	if bounds.Next == 0 {
+	if h.ledger.Bounds.Next == 0 { // It has never had a message.
 		bounds.From, bounds.To = marks.From, marks.To
 	}
 	i.FirstTime, i.LastTime = bounds.From.TimeOrNil(), bounds.To.TimeOrNil()

@@ -85,7 +85,7 @@ func (c *catalog) evidenceOfObjects(p *part, l listing) (list []inventory.Eviden
 		e := c.evidenceOf(p, k.number, key)
 		e.HasFile = l[key] != nil
 		e.IsRemoved = e.IsRemoved && !e.HasFile
-		if seals := l[e.DescriptionFile]; seals != nil {
+		if seals := l[e.SealFile]; seals != nil {
 			e.Tag = seals[0].ETag // The seal outlasts a prune.
 			e.IsUnderway = false
 			e.Description = c.seals[seals[0]].describing(p, key)
@@ -105,7 +105,7 @@ func hasNumber(list []inventory.Evidence, number uint64) bool {
 // evidenceOf describes a segment that has no object.
 func (c *catalog) evidenceOf(p *part, number uint64, key string) inventory.Evidence {
 	return inventory.Evidence{
-		Number: number, File: key, DescriptionFile: sibling(key, sealSuffix),
+		Number: number, File: key, SealFile: sibling(key, sealSuffix),
 		IsRemoved: c.logs.pruned[key], IsPruneLogged: true,
 		IsUnderway: !p.recorded.IsUploaded(number, c.bucket.URL(p.node)),
 	}

@@ -51,11 +51,14 @@ type key struct {
 type entry struct {
 	key
 	linesAt uint32       // in Index.lines; they reach up to those of the next entry
-	times   ledger.Times // include those of all its messages
+	times   ledger.Times // of its messages, or else of its marks
 
-	// These are the highest numbers of its segments, of those with more than heartbeats, and of the pruned ones.
-	lastSealed, lastBusy, lastPruned uint32
+	// These are the highest numbers of some of its segments, or 0.
+	lastSealed, lastMessages, lastUnsequenced, lastPruned uint32
 }
+
+// hasMessages also counts pruned ones.
+func (e *entry) hasMessages() bool { return e.lastMessages > 0 }
 
 // compareEntry sorts by session first, because requests name only that.
 func compareEntry(e entry, k key) int {
@@ -149,10 +152,14 @@ func (x *Index) Newest(channel string, upTo moldcast.Stamp) []disk.Ref {
 	return x.find(channel, func(number uint32) ledger.Times { return ledger.Times{From: last[number].times.From, To: upTo} })
 }
 
-// weight is highest for a recording with messages, and lowest for a pruned one.
+// weight is highest for a recording with data, and lowest for one whose messages are pruned.
 func (e *entry) weight() int {
 	switch {
-	case e.lastBusy > e.lastPruned:
+	case e.lastMessages > e.lastPruned:
+		return 2
+	case e.hasMessages():
+		return 0
+	case e.lastUnsequenced > e.lastPruned:
 		return 2
 	case e.lastSealed > e.lastPruned: // It has only heartbeats.
 		return 1

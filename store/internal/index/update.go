@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/inventory"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
 // Update returns the index with what has happened since, or x itself if that is nothing.
@@ -81,12 +82,10 @@ func (u *update) readLog() error {
 }
 
 func (e *draft) addRecorded(d disk.Dir, r *inventory.Recorded) {
-	var newest moldcast.Stamp
 	for number, s := range r.Segments {
 		e.addSegment(number, s.Listed)
-		newest = max(newest, s.Bounds.To)
 	}
-	if newest == 0 {
+	if !e.hasMessages() {
 		e.readManifest(d)
 	}
 	for number := range r.Pruned {
@@ -101,16 +100,25 @@ func (e *draft) readManifest(d disk.Dir) {
 	m, _ := new(history.Manifest).Continue(d, e.ref.File(disk.ManifestFile))
 	for number, s := range m.Segments {
 		e.addSegment(number, history.ListedOf(s))
-		e.times.Add(s.Marks.From, s.Marks.To)
+		if !e.hasMessages() {
+			e.times.Add(s.Marks.From, s.Marks.To)
+		}
 	}
 }
 
 func (e *entry) addSegment(number uint64, s history.Listed) {
-	e.times.Add(s.Bounds.From, s.Bounds.To)
 	e.lastSealed = max(e.lastSealed, uint32(number))
-	if s.Bounds.Next != 0 || s.Unsequenced > 0 {
-		e.lastBusy = max(e.lastBusy, uint32(number))
+	if s.Unsequenced > 0 {
+		e.lastUnsequenced = max(e.lastUnsequenced, uint32(number))
 	}
+	if s.Bounds.Next == 0 {
+		return
+	}
+	if !e.hasMessages() { // A day begins with its messages, and not with the heartbeats before them.
+		e.times = ledger.Times{}
+	}
+	e.lastMessages = max(e.lastMessages, uint32(number))
+	e.times.Add(s.Bounds.From, s.Bounds.To)
 }
 
 // CoarseClock exceeds the steps in the times of a file system. Within it, a directory may change

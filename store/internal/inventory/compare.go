@@ -30,9 +30,9 @@ type Evidence struct {
 	Number uint64
 	File   string
 
-	Description     *segment.Info // nil if there is none; without a SHA256 if it is the seal inside the file
-	DescriptionFile string        // is named by the faults of the description
-	Tag             string        // makes the IDs of faults differ from those of an earlier file of this name
+	Description *segment.Info // nil if there is none; without a SHA256 if it is the seal inside the file
+	SealFile    string        // the object with the description, if the place has one
+	Tag         string        // makes the IDs of faults differ from those of an earlier file of this name
 
 	// IsLossKnown says that a repair has dealt with the loss of a description, without adding another.
 	IsLossKnown bool
@@ -165,8 +165,8 @@ func (in Input) segmentOf(e Evidence) Segment {
 
 func (in Input) faultOf(kind verdict.Kind, e Evidence, info *segment.Info) verdict.Fault {
 	file := e.File
-	if kind == NotDescribed || kind == OtherHash {
-		file = e.DescriptionFile
+	if in.Terms[kind].isOfSeal {
+		file = e.SealFile
 	}
 	f := in.Terms.fault(kind, file, "", e.Tag)
 	if f.Remedy == byContent {

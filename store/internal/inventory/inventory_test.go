@@ -31,7 +31,7 @@ func eachInput(yield func(inventory.Input) bool) {
 		for _, description := range []*segment.Info{nil, described(""), described("logged"), described("other")} {
 			for bits := range 16 {
 				e := inventory.Evidence{
-					Number: 1, File: "file", DescriptionFile: "seal", Description: description,
+					Number: 1, File: "file", SealFile: "seal", Description: description,
 					HasFile: bits&1 != 0, IsRemoved: bits&2 != 0, IsPruneLogged: bits&4 != 0, IsUnderway: bits&8 != 0,
 				}
 				if !yield(inventory.Input{Ref: ref, Recorded: recorded, Evidence: []inventory.Evidence{e}}) {

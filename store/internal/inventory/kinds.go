@@ -50,8 +50,9 @@ func ShowsLostEntries(f verdict.Fault) bool {
 type Terms map[verdict.Kind]term
 
 type term struct {
-	problem string // for people; it may be reworded at any time
-	remedy  verdict.Remedy
+	problem  string // for people; it may be reworded at any time
+	remedy   verdict.Remedy
+	isOfSeal bool // the fault names Evidence.SealFile
 
 	// label identifies the kind in audit logs, so it must never change. Version 1.0 has hashed
 	// its sentences, and the labels repeat them. A kind has no label if its repair adds the
@@ -109,11 +110,11 @@ var Objects = Terms{
 		label: "the audit log does not have this segment, so nothing shows that it was recorded here",
 	},
 	OtherHash: {
-		problem: "the seal and the audit log have different hashes of this segment", remedy: verdict.AcceptOnly,
+		problem: "the seal and the audit log have different hashes of this segment", remedy: verdict.AcceptOnly, isOfSeal: true,
 		label: "the seal and the audit log have different hashes of this segment, so it is not used",
 	},
 	NotDescribed: {
-		problem: "the seal is damaged; its copy in the segment is used", remedy: verdict.Harmless,
+		problem: "the seal is damaged; its copy in the segment is used", remedy: verdict.Harmless, isOfSeal: true,
 		label: "the seal is damaged; its copy in the segment is used",
 	},
 	OnlyLogged: {
