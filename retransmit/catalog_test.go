@@ -698,6 +698,10 @@ func TestALargeArchiveAnswersForEachSession(t *testing.T) {
 		client.ask(r)
 		client.expect(r, f.answer(r.Session, f.head(), r, 1472))
 	}
+	known, unknown := testSession(t, "S0"), testSession(t, "NONE")
+	if n := testing.AllocsPerRun(100, func() { _, _ = catalog.IsLoaded(known), catalog.IsLoaded(unknown) }); n != 0 {
+		t.Errorf("the check of each request allocates %v times", n)
+	}
 	// One that was moved away is served again when it is back.
 	folder := filepath.Join(dir, "recordings/feed/S0@1")
 	for _, move := range [][2]string{{folder, dir + "/away"}, {dir + "/away", folder}} {

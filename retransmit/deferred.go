@@ -170,7 +170,7 @@ func (j *job) load() {
 		j.server.cfg.Sessions.(Shelf).Load(j.Session)
 		return nil, nil
 	})
-	j.view, j.outcome = j.server.lookUp(&j.out[0], j.request)
+	j.view, j.outcome = j.server.lookUpLoaded(&j.out[0], j.request)
 }
 
 // readBlock reads the next block of the answer, or waits for the job that does.

@@ -184,6 +184,10 @@ func (s *Server) lookUp(out *mcast.Datagram, r request) (View, outcome) {
 	if shelf, ok := s.cfg.Sessions.(Shelf); ok && !shelf.IsLoaded(r.Session) {
 		return nil, outcome{why: onDisk}
 	}
+	return s.lookUpLoaded(out, r)
+}
+
+func (s *Server) lookUpLoaded(out *mcast.Datagram, r request) (View, outcome) {
 	v, ok := s.cfg.Sessions.Lookup(r.Session)
 	if !ok {
 		return nil, outcome{why: UnknownSession}
