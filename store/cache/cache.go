@@ -122,19 +122,7 @@ func Put(v *store.View, f File, content []byte) error {
 	if err := v.Archive().CheckRoom(); err != nil {
 		return err
 	}
-	name := v.Ref().File(nameOf(v, f))
-	temp := fmt.Sprintf("%s.%08x%s", name, record.NewMagic(), disk.TempSuffix)
-	file, err := dir.Create(temp)
-	if err != nil {
-		return err
-	}
-	defer dir.Remove(temp)
-	file = disk.WithSteadyWriteback(file)
-	_, err = file.Write(binary.BigEndian.AppendUint32(slices.Clip(content), record.Checksum(content)))
-	if err = errors.Join(err, file.Close()); err != nil {
-		return err
-	}
-	return dir.Rename(temp, name)
+	return dir.WriteCache(v.Ref().File(nameOf(v, f)), binary.BigEndian.AppendUint32(slices.Clip(content), record.Checksum(content)))
 }
 
 // Read returns the content of a listed file, if its checksum is right.

@@ -235,7 +235,11 @@ func (d Dir) ReadFile(name string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	data := make([]byte, min(d.Status(name).Size, limit))
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	data := make([]byte, min(info.Size(), limit))
 	_, err = io.ReadFull(f, data)
 	return data, err
 }
