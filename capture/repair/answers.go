@@ -61,6 +61,7 @@ func (f *filler) fetchStored(ctx context.Context, q query, holes []moldcast.Rang
 		return nil
 	}
 	if err := f.src.Reach(ctx, q.want, holes); err != nil {
+		f.silent = append(f.silent, f.src.Name())
 		return err
 	}
 	return f.src.Fetch(ctx, q, f.compareAnswer)

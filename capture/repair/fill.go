@@ -48,8 +48,9 @@ type filler struct {
 	proof    verify.Proof
 	log      *slog.Logger
 	progress rate.Sometimes
-	fatal    error // ends the repair; other errors end only the use of one source
-	refused  error // of the first source that has another take before a late join
+	fatal    error    // ends the repair; other errors end only the use of one source
+	refused  error    // of the first source that has another take before a late join
+	silent   []string // the sources that could not be reached
 
 	held  *moldcast.Set // the stored messages
 	shown moldcast.Set  // the seams that equal answers of any source have covered
@@ -68,8 +69,8 @@ func newFiller(w *store.Recording, log *slog.Logger, by string, found verify.Rep
 	return f
 }
 
-// run uses each source in turn. A *ConflictError next to a hole, or an error of the archive,
-// ends it. It also fails if the beginning is still missing and a source of it has another
+// run uses each source in turn. An error of the archive ends it.
+// It also fails if the beginning is still missing and a source of it has another
 // take. The result is always valid, and it is durable once the recording is closed.
 func (f *filler) run(ctx context.Context, sources []source) error {
 	w, log := f.w, f.log
@@ -135,9 +136,6 @@ func (f *filler) fillHoles(ctx context.Context) error {
 	}
 	missing := rangesOf(holes)
 	err := f.compare(ctx, f.edges(missing), missing)
-	if errors.Is(err, errOtherTake) {
-		f.fatal = err
-	}
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,7 @@
 //
 // A session name does not identify its messages, because a sender may restart under
 // the same name. So each source is first compared with up to 4,096 stored messages
-// on each side of every hole. One difference ends the repair. For a venue's feed, a source
+// on each side of every hole. One difference ends its use. For a venue's feed, a source
 // that has none of those messages is not used. At a venue's own server each request costs
 // quota, so only 32 messages on each side of one hole and the 32 highest ones are compared.
 //
@@ -46,13 +46,17 @@ import (
 var ErrSameArchive = errors.New("this is the archive to repair; want another one")
 
 // A Job repairs one recording. Call Select, add the sources in the order of their
-// use, and call Run and Close. Only Accept, Upload and Open are optional.
+// use, and call Run and Close. Only Accept, Silent, Upload and Open are optional.
 type Job struct {
 	By  string // the user, for the audit log
 	Log *slog.Logger
 
 	// Accept, if set, is the reason for which the user accepts what cannot be proved.
 	Accept string
+
+	// Silent is the Report.Silent of the job before. Such a server is down, or has other channels. It
+	// gets a tenth of its budget, and no request for a sound recording.
+	Silent []string
 
 	// Hurry limits the last seal, which also runs after an interruption.
 	Hurry context.Context
@@ -85,6 +89,7 @@ type Report struct {
 	Accepted     []string           `json:"accepted,omitempty"`     // faults and doubts without a proof
 	Faults       []store.Fault      `json:"faults,omitempty"`       // that remain
 	Doubts       []moldcast.Doubt   `json:"doubts,omitempty"`       // that remain open
+	Silent       []string           `json:"silent,omitempty"`       // the servers that have not answered; see Job.Silent
 	Result
 
 	acceptable bool // --accept would end a fault that remains
@@ -138,7 +143,14 @@ func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
 		take := soup.Take{Channel: j.ours.Ref().Channel, Feed: f, From: times.FirstTime, To: times.LastTime}
 		cfg.Peers.Take = func(fill.Request) soup.Take { return take }
 	}
-	j.sources = append(j.sources, &server{session: j.ours.Ref().Session, config: cfg, budget: budget})
+	s := &server{session: j.ours.Ref().Session, config: cfg, budget: budget}
+	if slices.Contains(j.Silent, s.Name()) {
+		if j.ours.Info().Verdict.Sound() {
+			return
+		}
+		s.budget /= 10
+	}
+	j.sources = append(j.sources, s)
 }
 
 // AddArchive adds another archive or a bucket, which also supplies original times, packet
@@ -230,6 +242,7 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	f.Result = report.Result
 	err = f.run(ctx, j.sources)
 	report.Result = f.Result
+	report.Silent = slices.Compact(slices.Sorted(slices.Values(append(f.silent, j.Silent...))))
 	// What was filled before an error is kept, so each of these steps always runs.
 	closeErr := w.Close()
 	auditErr := j.audit(a, report.Filled[restored:])

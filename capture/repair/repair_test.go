@@ -210,7 +210,7 @@ func fromServer(t *testing.T) {
 	}
 }
 
-func TestOneDifferentMessageEndsTheRepair(t *testing.T) { synctest.Test(t, fromOtherTake) }
+func TestOneDifferentMessageEndsTheUseOfASource(t *testing.T) { synctest.Test(t, fromOtherTake) }
 
 func fromOtherTake(t *testing.T) {
 	w := holed(t)
@@ -224,8 +224,8 @@ func fromOtherTake(t *testing.T) {
 	})
 	res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 	var c *ConflictError
-	if !errors.As(err, &c) || c.Seq != 150 {
-		t.Fatalf("%v", err)
+	if err != nil || !errors.As(errors.Join(res.failures...), &c) || c.Seq != 150 {
+		t.Fatalf("%v, %v", err, res.failures)
 	}
 	if res.Messages != 0 || len(res.Remaining) != 1 {
 		t.Errorf("%+v", res)

@@ -8,6 +8,7 @@ import (
 	"os/user"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -123,6 +124,25 @@ func (e *env) findRecordings(a *store.Archive, scope store.Scope, names ...strin
 	}
 	e.noteSelected(a, names, selection)
 	return selection, nil
+}
+
+// forEach calls do for each recording, also after a failure. Wrong usage and a signal stop it.
+func (e *env) forEach(ctx context.Context, refs []store.Ref, do func(store.Ref) error) error {
+	var failed []string
+	for _, ref := range refs {
+		err := do(ref)
+		if ctx.Err() != nil || isUsage(err) {
+			return cmp.Or(ctx.Err(), err)
+		}
+		if err != nil {
+			e.notef("moldtape: %v: %s", ref, strings.TrimPrefix(err.Error(), ref.String()+": "))
+			failed = append(failed, ref.String())
+		}
+	}
+	if len(failed) > 0 {
+		return fmt.Errorf("the command has failed for %d of %d recordings: %s", len(failed), len(refs), term.Some(failed))
+	}
+	return nil
 }
 
 // noteSelected says what a name such as "yesterday" has selected. It may be weeks old.

@@ -55,6 +55,12 @@ func usagef(format string, args ...any) error {
 	return &exitError{exitUsage, fmt.Errorf(format, args...)}
 }
 
+// isUsage reports whether err comes from usagef.
+func isUsage(err error) bool {
+	exit, ok := errors.AsType[*exitError](err)
+	return ok && exit.code == exitUsage
+}
+
 // usageErrors are the errors of other packages that mean a wrong setting.
 var usageErrors = []error{capture.ErrConfig, replay.ErrConfig, conformance.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine}
 

@@ -25,16 +25,20 @@ type repairCommand struct {
 	From   []string `name:"from" arg:"SOURCE" help:"A server as in --rerequest, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
 	Accept bool     `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
 	Reason string   `name:"reason" help:"Why they are accepted, for the audit log."`
+
+	isOneOfMany bool     // A source then need not suit each recording.
+	silent      []string // see repair.Job.Silent
 }
 
 func newRepairCommand(e *env) command {
 	c := &repairCommand{env: e}
 	return command{
-		use:    "repair RECORDING",
+		use:    "repair RECORDING...",
 		writes: true,
-		short:  "Fill the holes and damaged ranges of a recording from a server or another archive.",
+		short:  "Fill the holes and damaged ranges of recordings from a server or another archive.",
 		long: `A source is refused if it differs from the stored messages next to the holes. The messages before a late join
 are fetched too, if a source has them. Unchecked joins and faults end if a source has the same messages.
+A failure does not stop the other recordings.
 The exit code is 1 if holes, doubts or faults remain, or a needed source is refused. Ctrl-C keeps what was filled.
 A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,login=FILE. See capture/VENUES.md.`,
 		example: `moldtape repair yesterday --from 10.1.2.3:26400 --from /mnt/peer/moldtape
@@ -45,13 +49,75 @@ moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`
 			if c.Accept != (strings.TrimSpace(c.Reason) != "") || len(c.Reason) > store.MaxReason {
 				return usagef("--accept and --reason: want both, with a text of 1 to %d bytes", store.MaxReason)
 			}
-			return c.repair(ctx, args[0])
+			return c.run(ctx, args)
 		},
 	}
 }
 
-func (c *repairCommand) repair(ctx context.Context, name string) error {
-	job := &repair.Job{By: who(), Log: c.log, Hurry: c.hurry, Progress: c.progress, Upload: c.upload}
+func (c *repairCommand) run(ctx context.Context, names []string) error {
+	var refs []store.Ref
+	err := c.withNamed(names, func(a *store.Archive) error {
+		selection, err := c.findRecordings(a, store.WithCopies, names...)
+		refs = selection.Refs
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if len(refs) > 1 {
+		return c.repairEach(ctx, refs)
+	}
+	report, err := c.repair(ctx, refs[0].Exact())
+	if report == nil {
+		return err
+	}
+	printErr := c.printResult(report, func(w io.Writer) { printRepair(w, report) })
+	return cmp.Or(err, printErr)
+}
+
+// A repairResult is an element of `repair --json` for several recordings.
+type repairResult struct {
+	Session string `json:"session"`
+	OK      bool   `json:"ok"`
+	Error   string `json:"error,omitempty"`
+
+	*repair.Report // nil if the repair could not begin
+}
+
+// repairEach repairs one recording after the other. Only wrong usage or a signal stops it.
+func (c *repairCommand) repairEach(ctx context.Context, refs []store.Ref) error {
+	c.isOneOfMany = true
+	var results []repairResult
+	err := c.forEach(ctx, refs, func(ref store.Ref) error {
+		report, err := c.repair(ctx, ref.Exact())
+		result := repairResult{Session: ref.String(), OK: err == nil, Report: report}
+		if err != nil {
+			result.Error = err.Error()
+		}
+		results = append(results, result)
+		if report != nil {
+			c.silent = report.Silent
+		}
+		if !c.json {
+			result.print(c.stdout)
+		}
+		return err
+	})
+	printErr := c.printResult(results, func(io.Writer) {})
+	return cmp.Or(err, printErr)
+}
+
+func (r repairResult) print(w io.Writer) {
+	if r.Report == nil {
+		term.Fprintf(w, "%s: not repaired\n", r.Session)
+		return
+	}
+	printRepair(w, r.Report)
+}
+
+// repair repairs one recording, and prints nothing. The report is nil if the repair could not begin.
+func (c *repairCommand) repair(ctx context.Context, name string) (*repair.Report, error) {
+	job := &repair.Job{By: who(), Log: c.log, Hurry: c.hurry, Progress: c.progress, Upload: c.upload, Silent: c.silent}
 	if c.Accept {
 		job.Accept = c.Reason
 	}
@@ -70,32 +136,37 @@ func (c *repairCommand) repair(ctx context.Context, name string) error {
 		if err := job.Select(a, ref); err != nil {
 			return err
 		}
-		for _, from := range c.From {
-			if err := c.addSource(ctx, job, from, ours.Feed().Name); errors.Is(err, store.ErrNotFound) && len(c.From) > 1 {
-				c.log.Warn("a source does not hold the session", "err", err)
-			} else if err != nil {
-				return err
-			}
-		}
-		return nil
+		return c.addSources(ctx, job, ours)
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	a, remove, err := openRepair(c.env, ours)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer remove()
 	if c.cfg.InBucket() { // Nothing is kept, so a failure needs no advice.
 		job.Upload = func(ctx context.Context, a *store.Archive) error { return bucket.Upload(ctx, a, nil) }
 	}
-	report, err := job.Run(ctx, a)
-	if report == nil {
-		return err
+	return job.Run(ctx, a)
+}
+
+// addSources leaves out a source that cannot serve a recording, if it may be meant for another one.
+func (c *repairCommand) addSources(ctx context.Context, job *repair.Job, ours *store.View) error {
+	for _, from := range c.From {
+		err := c.addSource(ctx, job, from, ours.Feed().Name)
+		switch {
+		case err == nil:
+		case errors.Is(err, store.ErrNotFound) && len(c.From) > 1:
+			c.log.Warn("a source does not hold the session", "err", err)
+		case c.isOneOfMany && !isUsage(err):
+			c.log.Warn("a source is not used", "recording", ours.Ref(), "err", err)
+		default:
+			return err
+		}
 	}
-	printErr := c.printResult(report, func(w io.Writer) { printRepair(w, report) })
-	return cmp.Or(err, printErr)
+	return nil
 }
 
 func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, feedName string) error {
@@ -121,6 +192,9 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 	var cfg receiver.Config
 	if err == nil {
 		err = c.cfg.AddServer(&cfg, feedName, server)
+		if err != nil && c.isOneOfMany { // Its options may suit another feed.
+			return fmt.Errorf("--from %s: %v", config.ShownAddress(from), err)
+		}
 	}
 	if err != nil {
 		return usagef("--from %s: %v", config.ShownAddress(from), err)

@@ -27,8 +27,11 @@ func (r Ref) String() string {
 	if r.Take == 1 && !isTime(session) {
 		return r.Channel + "/" + session
 	}
-	return r.Channel + "/" + r.base()
+	return r.Exact()
 }
+
+// Exact returns the name with its take. That name never means another recording.
+func (r Ref) Exact() string { return r.Channel + "/" + r.base() }
 
 var timePattern = regexp.MustCompile(`^(latest|yesterday|\d{4}-\d\d-\d\d)$`)
 
