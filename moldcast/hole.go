@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 )
 
@@ -27,7 +28,33 @@ func (h Hole) TimeAt(q Seq) Stamp {
 		return cmp.Or(h.Before, h.After)
 	}
 	share := float64(q-h.Range.First+1) / (float64(h.Range.Len()) + 1)
-	return h.Before + Stamp(share*float64(h.After-h.Before))
+	return h.Before + Stamp(math.Round(share*float64(h.After-h.Before)))
+}
+
+const (
+	// ClockSkew is the most by which the clocks of two sites are expected to differ.
+	ClockSkew = time.Second
+
+	// timeGrain is how far apart the estimates for the messages of one piece may be.
+	timeGrain = time.Millisecond
+)
+
+// Place removes the first messages from p, which fills a part of h, and returns them with their time.
+// A time from the source is kept if it fits between the neighbours of h. Otherwise, the
+// messages are spread evenly between them. Call Place until p is empty.
+func (h Hole) Place(p *Piece) Piece {
+	earliest, latest := h.Before, cmp.Or(h.After, p.Arrival)
+	fits := p.Time != 0 && p.Time >= earliest-Stamp(ClockSkew) && p.Time <= latest+Stamp(ClockSkew)
+	if fits {
+		placed := p.Cut(p.Msgs.Len())
+		placed.Time = max(earliest, min(p.Time, latest))
+		return placed
+	}
+	interval := time.Duration(h.TimeAt(p.First+1) - h.TimeAt(p.First))
+	perGrain := int(timeGrain / max(interval, 1))
+	placed := p.Cut(min(max(perGrain, 1), p.Msgs.Len()))
+	placed.Time = cmp.Or(h.TimeAt(placed.First), p.Arrival)
+	return placed
 }
 
 // HoleReason says why a range is missing.

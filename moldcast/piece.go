@@ -19,7 +19,7 @@ func StampOf(t time.Time) Stamp { return Stamp(t.UnixNano()) }
 // PieceFlags says how a piece was obtained.
 type PieceFlags uint8
 
-// Repaired marks the answer to a request. Its Time is interpolated, and its
+// Repaired marks the answer to a request. Its Time is that of another site, or an estimate. Its
 // boundaries need not be those of an original packet.
 const Repaired PieceFlags = 1 << 0
 

@@ -33,10 +33,11 @@ type feed struct {
 	progress
 }
 
-// Readers of packets have a feed of their own, so they never share a chunk with other readers.
+// Readers of packets or times have a feed of their own, so they never share a chunk with other readers.
 type feedKey struct {
 	rec     Recording
 	packets bool
+	times   bool
 }
 
 type progress struct {
@@ -159,12 +160,12 @@ func (r *reader) extendChunk(q moldcast.Seq) error {
 	if old.next > q {
 		return nil
 	}
-	encode := appendMessages
-	if r.feed.packets {
-		encode = appendPackets
+	encode := r.feed.appendMessages
+	if r.feed.packets || r.feed.times {
+		encode = r.feed.appendPackets
 	}
 	return r.fromArchive(func(cold bool) error {
-		frames, n, err := encode(r.feed.rec, old.frames, q, cold)
+		frames, n, err := encode(old.frames, q, cold)
 		if err != nil {
 			return err
 		}
@@ -186,10 +187,10 @@ func (r *reader) extendChunk(q moldcast.Seq) error {
 var readBuffers = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
 
 // appendMessages appends messages from q on to the frames of a chunk, and returns their number.
-func appendMessages(rec Recording, frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
+func (f *feed) appendMessages(frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
 	buf := readBuffers.Get().(*[chunkBytes]byte)
 	defer readBuffers.Put(buf)
-	stored, n, err := rec.Append(buf[:0], q, int(chunkMessages-q%chunkMessages), chunkBytes-len(frames), cold)
+	stored, n, err := f.rec.Append(buf[:0], q, int(chunkMessages-q%chunkMessages), chunkBytes-len(frames), cold)
 	if n == 0 {
 		return nil, 0, cmp.Or(err, io.ErrNoProgress)
 	}
@@ -198,16 +199,23 @@ func appendMessages(rec Recording, frames []byte, q moldcast.Seq, cold bool) ([]
 }
 
 // appendPackets is like appendMessages, but it appends each packet up to its end.
-func appendPackets(rec Recording, frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
-	pieces, err := rec.Pieces(q, cold)
+func (f *feed) appendPackets(frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
+	pieces, err := f.rec.Pieces(q, cold)
 	next := q
 	for _, p := range pieces {
 		if !p.Range().Contains(next) || next/chunkMessages != q/chunkMessages || len(frames) >= chunkBytes {
 			break
 		}
 		p.Cut(int(next - p.First))
+		if f.times {
+			frames = soup.AppendTime(frames, p.Time, p.Msgs.Len())
+		}
 		var n int
-		frames, n = soup.AppendPacket(frames, p.Msgs, p.Header)
+		if f.packets {
+			frames, n = soup.AppendPacket(frames, p.Msgs, p.Header)
+		} else {
+			frames, n = soup.AppendData(frames, p.Msgs)
+		}
 		next += moldcast.Seq(n)
 	}
 	return frames, int(next - q), err

@@ -108,7 +108,7 @@ func (r *reader) serve(l *soup.Login) {
 		return
 	}
 	s.locked(func() {
-		r.feed = s.join(name, feedKey{rec, l.WantsPackets()})
+		r.feed = s.join(name, feedKey{rec, l.WantsPackets(), l.Times})
 		r.info.Session = name
 	})
 	r.session = name

@@ -25,7 +25,7 @@
 // A server is silent 3 s after the fourth unanswered request in a row. It then gets less than two requests a second.
 // A [Pace] limits the rate of all requests, and allows a short burst.
 //
-// A stream gets the gaps above Config.Threshold first, and the others after four tries. Its request stays
+// A stream gets the gaps above Config.Threshold or 5 s first, and the others after four tries. Its request stays
 // open until Schedule.Finish, and the next try follows after 2 ms, or 8 ms after a refusal. A range that every
 // source reports as lacking is lost at once. Config.Patience extends the budget until a stream refuses the
 // range. After that it covers only the outages of a stream.

@@ -13,6 +13,7 @@ const (
 	maxRetry   = 250 * time.Millisecond
 	maxTimeout = 2 * time.Second
 	quickTries = 4 // after this many tries, random loss is an unlikely cause
+	longGap    = 5 * time.Second
 
 	// Each lost range is requested every 1 to 10 s. Together they get 100 requests a second.
 	minLostRetry, maxLostRetry = time.Second, 10 * time.Second
@@ -155,7 +156,7 @@ func (s *Schedule) choose(now moldcast.Instant, p *part) (chosen int, full bool)
 			} else {
 				serverFull = true
 			}
-		case src.IsStream() == (p.Len() > s.cfg.Threshold) || p.tries >= quickTries || p.lost:
+		case src.IsStream() == s.isLong(p) || p.tries >= quickTries || p.lost:
 			return i, false
 		case chosen < 0:
 			chosen = i
@@ -163,6 +164,12 @@ func (s *Schedule) choose(now moldcast.Instant, p *part) (chosen int, full bool)
 	}
 	// A slow stream must not delay the ranges that a request server can repair.
 	return chosen, serverFull || chosen < 0 && streamFull && s.servers == 0
+}
+
+// isLong reports whether p has many messages, or lasts so long that their times matter. Only a stream has those.
+func (s *Schedule) isLong(p *part) bool {
+	isOutage := p.before != 0 && time.Duration(p.after-p.before) > longGap
+	return isOutage || p.Len() > s.cfg.Threshold
 }
 
 // oldest is the lowest message that may be requested from src.

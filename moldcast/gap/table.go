@@ -349,8 +349,9 @@ const Live = -1
 type Arrival struct {
 	moldcast.Range
 	Time   moldcast.Stamp
-	Source int          // or Live
-	Head   moldcast.Seq // one past the highest message of the recording
+	Last   moldcast.Stamp // the time of the last message, if that is another one
+	Source int            // or Live
+	Head   moldcast.Seq   // one past the highest message of the recording
 }
 
 // Fill removes the messages that have arrived.
@@ -390,7 +391,7 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 			lower.aim = lowerAim
 			s.insert(&lower)
 		}
-		p.First, p.before = min(a.Next, p.Next), a.Time
+		p.First, p.before = min(a.Next, p.Next), cmp.Or(a.Last, a.Time)
 	})
 }
 

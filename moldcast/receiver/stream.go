@@ -140,6 +140,7 @@ func (s *stream) finish(req fill.Request, outcome gap.Outcome) {
 func (s *stream) fetch(ctx context.Context, req fill.Request) (err error) {
 	cfg := &s.sources.cfg
 	login := cfg.Peers.Login(req.Session, req.First)
+	login.Times = true
 	if cfg.Peers.Take != nil {
 		login.Take = cfg.Peers.Take(req)
 	}
@@ -213,8 +214,11 @@ func (s *stream) deliver(req *fill.Request, e soup.Event) bool {
 	s.noteProgress(req, e.Msgs.Len(), answer.Stamp)
 	s.answers = s.answers[:0]
 	for e.Msgs.Len() > 0 {
-		answer.First = e.First
-		answer.Msgs, answer.Header = e.NextPacket()
+		p := e.NextPacket()
+		answer.First = p.First
+		answer.Msgs = p.Msgs
+		answer.Header = p.Header
+		answer.Time = p.Time
 		s.answers = append(s.answers, answer)
 	}
 	return s.to.Deliver(s.answers)

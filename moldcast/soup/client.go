@@ -1,6 +1,7 @@
 package soup
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -16,7 +17,7 @@ type Kind uint8
 // NoSnapshot or by the last three kinds.
 const (
 	Accepted      Kind = iota + 1 // Session; First, which may be above or below the requested number
-	Data                          // First, Msgs; Packets if the login requests them
+	Data                          // First, Msgs; Packets if the login requests them or times
 	Alive                         // a heartbeat
 	Gap                           // Range, for which the server waits
 	Hole                          // Range, which the server has lost; it closes the connection
@@ -61,13 +62,16 @@ func (e *Event) Cut(n int) Event {
 
 // NextPacket removes and returns the messages of the first packet of a Data event.
 // If the server sends no packets, that is all of them.
-func (e *Event) NextPacket() (moldcast.Messages, moldcast.Header) {
-	n, h := e.Msgs.Len(), moldcast.Header{}
+func (e *Event) NextPacket() (p moldcast.Piece) {
+	n := e.Msgs.Len()
 	if len(e.Packets) > 0 {
 		n = min(n, int(e.Packets[0].Next-e.First))
-		h = e.Packets[0].Header.After(e.cut)
+		p.Header = e.Packets[0].Header.After(e.cut)
+		p.Time = e.Packets[0].Time
 	}
-	return e.Cut(n).Msgs, h
+	p.First = e.First
+	p.Msgs = e.Cut(n).Msgs
+	return p
 }
 
 // batchBytes is the size at which a Data event is complete.
@@ -150,9 +154,7 @@ func (c *Client) Receive(now moldcast.Instant, b []byte) (n int, events []Event,
 		case c.next == math.MaxUint64:
 			err = ErrSequence
 		default:
-			if packets {
-				err = c.batch.check(frame[HeaderSize:])
-			}
+			err = c.batch.check(frame[HeaderSize:], packets)
 			if err == nil {
 				c.next++
 				c.batch.add(frame[HeaderSize:], c.next)
@@ -197,8 +199,10 @@ func (c *Client) control(typ byte, payload []byte) (Event, error) {
 		return Event{}, ErrFrameSize
 	}
 	switch {
-	case c.batch.open.Next != 0 && c.state == streaming:
+	case c.batch.isWithinPacket() && c.state == streaming:
 		return Event{}, fmt.Errorf("%w: frame %q before its end", ErrPacket, typ)
+	case typ == typeDebug && c.login.Times && bytes.HasPrefix(payload, []byte(timePrefix)):
+		return Event{}, c.batch.beginTimed(payload, c.next)
 	case typ == typeDebug:
 		return c.debug(payload)
 	case typ == typeBeat:

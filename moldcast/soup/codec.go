@@ -99,6 +99,7 @@ type Login struct {
 	Seq      moldcast.Seq     // the first requested message; 0 means the newest
 	Timeout  int              // heartbeat timeout in ms, 1..99999; 0 makes a 3.0 login
 	Take     Take             // unless it is zero, the client requests packets
+	Times    bool             // the client requests the arrival times
 }
 
 // Validate reports a field that does not fit the frame.
@@ -115,6 +116,9 @@ func (l *Login) Validate() error {
 }
 
 func appendLogin(dst []byte, l Login) []byte {
+	if l.Times {
+		dst = appendFrame(dst, typeDebug, timesRequest)
+	}
 	if l.WantsPackets() {
 		dst = appendTake(dst, l.Take)
 	}

@@ -52,4 +52,12 @@
 //	   moldcast.Header: sent u64, offset u64, flags u32
 //
 // If a stream begins within a packet, the header has the offset of the first message sent.
+//
+// # Arrival times
+//
+// A client requests them with the debug text "moldtape times", before its login and any request
+// for packets. Other servers ignore that. A debug text then precedes each packet and its U frame.
+// It says that the next COUNT messages have arrived together, NS nanoseconds after 1970. 0 is an unknown time.
+//
+//	arrived NS COUNT
 package soup

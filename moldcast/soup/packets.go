@@ -74,6 +74,7 @@ func AppendPacket(dst []byte, msgs moldcast.Messages, h moldcast.Header) (out []
 type Packet struct {
 	Next   moldcast.Seq // one past its last message
 	Header moldcast.Header
+	Time   moldcast.Stamp // when it arrived at the server, or 0
 }
 
 // A batch collects the messages of a Data event. The messages of an incomplete
@@ -123,10 +124,13 @@ func (b *batch) begin(payload []byte, first moldcast.Seq) error {
 	return nil
 }
 
+// isWithinPacket reports whether some messages of a packet have arrived, but not all.
+func (b *batch) isWithinPacket() bool { return b.held > b.count }
+
 // check refuses a message that belongs to no packet, or makes its packet too long.
-func (b *batch) check(message []byte) error {
+func (b *batch) check(message []byte, needsPacket bool) error {
 	switch {
-	case b.open.Next == 0:
+	case needsPacket && b.open.Next == 0:
 		return fmt.Errorf("%w: a message is outside of any packet; the server may not be a current moldtape", ErrPacket)
 	case len(b.msgs)-b.size+moldcast.LengthSize+len(message) > maxPacket:
 		return fmt.Errorf("%w: longer than %d bytes", ErrPacket, maxPacket)

@@ -13,7 +13,7 @@ import (
 
 // ReadFrame reads one frame of a client, which may have logged in already. It
 // returns no login for a heartbeat or an ignored frame. The session of a login
-// has its spaces on the right; see Spellings. A request for packets and its login count as one frame.
+// has its spaces on the right; see Spellings. A request for packets or times and its login count as one frame.
 // Errors come from r or wrap ErrProtocol.
 func ReadFrame(r io.Reader, loggedIn bool) (login *Login, logout bool, err error) {
 	if loggedIn {
@@ -26,6 +26,7 @@ type serverState uint8
 
 const (
 	beforeLogin serverState = iota
+	afterTimes
 	afterTake
 	afterLogin
 )
@@ -46,6 +47,8 @@ func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err e
 		err = fmt.Errorf("%w: %q instead of the login", ErrType, typ)
 	case typ == typeDebug && !loggedIn && bytes.HasPrefix(buf[1:n], []byte(takePrefix)):
 		login, err = readTake(r, buf[1+len(takePrefix):n], size-1-len(takePrefix))
+	case typ == typeDebug && state == beforeLogin && string(buf[1:n]) == timesRequest:
+		return readTimedLogin(r)
 	case typ == typeDebug, typ == typeUnsequenced && loggedIn:
 		_, err = io.CopyN(io.Discard, r, int64(size-n))
 	case size == 1 && (typ == typeClientBeat || typ == typeLogout):

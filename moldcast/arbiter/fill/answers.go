@@ -16,8 +16,16 @@ type Answer struct {
 	merge.Packet
 	Source    int            // the index in gap.Config.Sources
 	Unchecked moldcast.Range // the joins that a recovery stream has declared
+	Time      moldcast.Stamp // when the source has received the messages, or 0
 
 	repairer *repairer // if the source has chosen its recording for that take
+}
+
+// AsRepair returns the messages of p as repaired ones, with the time of the source.
+func (p *Answer) AsRepair() moldcast.Piece {
+	piece := p.Packet.AsRepair()
+	piece.Time = p.Time
+	return piece
 }
 
 // Receipt tells a source what to do after Deliver.
@@ -206,7 +214,7 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	f.proofs.Answered(ch.Now, first.Source, whole)
 	var stored uint64
 	for i := range answer {
-		stored += f.fillGaps(&answer[i].Packet, first.Source, func(missing moldcast.Range) {
+		stored += f.fillGaps(answer[i].AsRepair(), first.Source, func(missing moldcast.Range) {
 			missing.Next = min(t.Gaps.HoleAround(missing).Next, whole.Next)
 			f.admit(missing, shown, nil)
 		})
@@ -233,21 +241,18 @@ func (f *repairer) show(shown joins.Shown, first *Answer) {
 	t.Joins.Show(shown)
 }
 
-// fillGaps stores the missing messages of p, and calls admit before each range of them.
+// fillGaps stores the missing messages of a piece, and calls admit before each range of them.
 // The source is gap.Live if nobody has requested them.
-func (f *repairer) fillGaps(p *merge.Packet, source int, admit func(moldcast.Range)) (stored uint64) {
-	rest := p.AsRepair()
-	for needless := p.Range().Len(); ; {
-		missing, at := f.take.Gaps.Missing(rest.Range())
+func (f *repairer) fillGaps(rest moldcast.Piece, source int, admit func(moldcast.Range)) (stored uint64) {
+	for needless := rest.Range().Len(); ; {
+		missing, _ := f.take.Gaps.Missing(rest.Range())
 		if missing.Empty() {
 			f.channel.Counters.Duplicates += needless
 			return stored
 		}
 		admit(missing)
 		rest.Cut(int(missing.First - rest.First))
-		piece := rest.Cut(int(missing.Len()))
-		piece.Time = cmp.Or(at, p.Stamp)
-		stored += uint64(f.take.Store(&piece, source))
+		stored += uint64(f.take.StoreRepair(rest.Cut(int(missing.Len())), source))
 		needless -= missing.Len()
 	}
 }

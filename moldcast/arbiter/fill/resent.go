@@ -197,7 +197,7 @@ func (f *repairer) fillFrom(by *resender, p *merge.Packet, match merge.Match) {
 	first := max(p.First, t.Floor, t.Pruned)
 	t.ExtendDown(first, first, t.History.From)
 	t.SkipTo(p.Range().Next, p.Stamp)
-	f.fillGaps(p, gap.Live, func(missing moldcast.Range) { f.admitResent(by, missing) })
+	f.fillGaps(p.AsRepair(), gap.Live, func(missing moldcast.Range) { f.admitResent(by, missing) })
 }
 
 // beginsFarAbove reports whether p lies so far before a late join that storing it would open a large hole.

@@ -182,6 +182,37 @@ func (t *Take) Store(p *moldcast.Piece, source int) int {
 		t.SkipTo(r.Next, p.Time)
 		return 0
 	}
+	t.noteStored(p, stored, p.Time, source)
+	return stored
+}
+
+// StoreRepair is Store for a piece of which all messages are missing. It gives them their times; see moldcast.Hole.Place.
+func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
+	hole := t.Gaps.Hole(p.First)
+	var first, last moldcast.Stamp
+	rest := p
+	for rest.Msgs.Len() > 0 {
+		placed := hole.Place(&rest)
+		n, err := t.Recording.Append(placed)
+		if err != nil {
+			t.channel.Counters.QueueDropped += uint64(placed.Msgs.Len() + rest.Msgs.Len())
+			p = p.Cut(int(placed.First - p.First))
+			break
+		}
+		stored += n
+		first = cmp.Or(first, placed.Time)
+		last = placed.Time
+	}
+	if p.Msgs.Len() > 0 {
+		p.Time = first
+		t.noteStored(&p, stored, last, source)
+	}
+	return stored
+}
+
+// noteStored updates what is missing. The messages of p have the times from p.Time to last.
+func (t *Take) noteStored(p *moldcast.Piece, stored int, last moldcast.Stamp, source int) {
+	r := p.Range()
 	t.count(p, stored)
 	t.ExtendDown(r.First, r.Next, p.Time)
 	inOrder := r.First == t.Head && t.Head == t.Known
@@ -190,12 +221,11 @@ func (t *Take) Store(p *moldcast.Piece, source int) int {
 		t.Lowest, t.LowestStamp = r.First, p.Time
 	}
 	if r.Next > t.Head {
-		t.Head, t.HeadStamp = r.Next, p.Time
+		t.Head, t.HeadStamp = r.Next, last
 	}
 	if !inOrder {
-		t.Gaps.Fill(t.channel.Now, gap.Arrival{Range: r, Time: p.Time, Source: source, Head: t.Head})
+		t.Gaps.Fill(t.channel.Now, gap.Arrival{Range: r, Time: p.Time, Last: last, Source: source, Head: t.Head})
 	}
-	return stored
 }
 
 // ExtendDown lets the take begin at first if that is lower. The messages from

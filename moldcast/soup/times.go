@@ -1,0 +1,50 @@
+package soup
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"math"
+	"strconv"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	timesRequest = "moldtape times" // the debug text that requests arrival times
+	timePrefix   = "arrived "       // begins the debug text that announces one
+)
+
+// readTimedLogin reads the login that follows a request for times.
+func readTimedLogin(r io.Reader) (*Login, bool, error) {
+	login, logout, err := readFrame(r, afterTimes)
+	if login != nil {
+		login.Times = true
+	}
+	return login, logout, err
+}
+
+// AppendTime announces that the next 1 to 65,535 messages have arrived in one packet at a time.
+func AppendTime(dst []byte, at moldcast.Stamp, count int) []byte {
+	start := len(dst)
+	dst = appendFrame(dst, typeDebug, timePrefix)
+	dst = strconv.AppendInt(dst, int64(at), 10)
+	dst = append(dst, ' ')
+	dst = strconv.AppendInt(dst, int64(count), 10)
+	binary.BigEndian.PutUint16(dst[start:], uint16(len(dst)-start-2))
+	return dst
+}
+
+// beginTimed reads the text of AppendTime, for a packet that begins at first.
+func (b *batch) beginTimed(text []byte, first moldcast.Seq) error {
+	timeText, countText, _ := bytes.Cut(text[len(timePrefix):], []byte(" "))
+	at, timeErr := strconv.ParseInt(string(timeText), 10, 64)
+	count, countErr := strconv.ParseUint(string(countText), 10, 16)
+	if cmp.Or(timeErr, countErr) != nil || count == 0 || uint64(first) > math.MaxUint64-count {
+		return fmt.Errorf("%w: %.64q at %d", ErrPacket, text, first)
+	}
+	b.open = Packet{Next: first + moldcast.Seq(count), Time: moldcast.Stamp(at)}
+	return nil
+}
