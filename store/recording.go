@@ -508,14 +508,5 @@ func (r *Recording) Floor() (floor moldcast.Seq) {
 	return floor
 }
 
-// Held returns what a capture or repair continues from. It reads the disk only
-// for the times of the messages next to damaged ones.
-func (r *Recording) Held() (held moldcast.Held) {
-	var coverage []moldcast.Range
-	r.view.locked(func(h *holdings) {
-		held = h.ledger.Resume()
-		coverage = slices.Clone(h.ledger.Held.Ranges())
-	})
-	ledger.AddTimes(&held, coverage, r.view.timeOf)
-	return held
-}
+// Held is View.Held.
+func (r *Recording) Held() moldcast.Held { return r.view.Held() }

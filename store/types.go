@@ -62,6 +62,9 @@ const MaxReason = history.MaxReason
 // ParseRef reads the result of Ref.String.
 func ParseRef(name string) (r Ref, ok bool) { return disk.ParseRef(name) }
 
+// SocketDir is the directory of an archive that has the Unix sockets of its captures.
+const SocketDir = disk.LocksDir
+
 // ValidChannel reports whether name has 1 to 64 of the characters A-Z a-z 0-9
 // . _ : - and is neither "." nor "..".
 func ValidChannel(name string) bool { return disk.ValidChannel(name) }

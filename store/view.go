@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
 // View reads one recording from memory, journals and segments. It shows what
@@ -208,4 +209,16 @@ func (v *View) Extent() moldcast.Range {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return moldcast.Range{First: v.holdings.ledger.First(), Next: v.holdings.ledger.Limit()}
+}
+
+// Held returns what a capture or repair continues from. It reads the disk only
+// for the times of the messages next to damaged ones.
+func (v *View) Held() (held moldcast.Held) {
+	var coverage []moldcast.Range
+	v.locked(func(h *holdings) {
+		held = h.ledger.Resume()
+		coverage = slices.Clone(h.ledger.Held.Ranges())
+	})
+	ledger.AddTimes(&held, coverage, v.timeOf)
+	return held
 }

@@ -29,7 +29,7 @@ func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report
 			r.acceptable = len(unproved) > 0
 			return nil
 		}
-		if err := j.accept(a, len(unproved) > 0, r); err != nil {
+		if err := j.accept(ctx, a, len(unproved) > 0, r); err != nil {
 			return err
 		}
 		// The faults end last. After a crash in between, the recording is still incomplete.
@@ -46,8 +46,8 @@ func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report
 
 // accept records that the user accepts the open doubts. For faults the recording keeps
 // an accepted doubt, so it is never complete.
-func (j *Job) accept(a *store.Archive, hasFaults bool, r *Report) error {
-	w, err := j.record(a)
+func (j *Job) accept(ctx context.Context, a *store.Archive, hasFaults bool, r *Report) error {
+	w, err := j.record(ctx, a)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (j *Job) acceptFaults(ctx context.Context, v *store.View, faults []store.Fa
 	return nil
 }
 
-func (j *Job) acceptDoubts(w *store.Recording, r *Report) error {
+func (j *Job) acceptDoubts(w writer, r *Report) error {
 	for _, d := range openDoubts(w.View().Info()) {
 		entry := store.AuditEntry{
 			Event: store.AuditAccepted, Session: r.Session, By: j.By, FirstSeq: d.Range.First, LastSeq: d.Range.Next - 1,

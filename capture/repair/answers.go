@@ -1,14 +1,12 @@
 package repair
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/joins"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/compare"
 )
 
 // This file applies the rule of package joins. Each answer is compared, admitted, stored and shown.
@@ -26,7 +24,7 @@ func newTarget(holes []moldcast.Hole) *target {
 
 func (f *filler) loadJoins() {
 	f.table = joins.New(f.recordJoin)
-	for _, d := range f.w.Held().Joins {
+	for _, d := range f.w.View().Held().Joins {
 		f.table.Load(d)
 	}
 }
@@ -85,7 +83,7 @@ func (f *filler) match(pieces []moldcast.Piece, stored *moldcast.Set) error {
 		if !stored.Overlaps(p.Range()) {
 			continue
 		}
-		c, err := compare.Messages(f.w.View(), p.First, p.Msgs, true)
+		c, err := f.w.Compare(p)
 		if err != nil {
 			f.fatal = fmt.Errorf("cannot compare %v: %w", p.Range(), err)
 			return f.fatal
@@ -144,9 +142,7 @@ func (f *filler) put(p moldcast.Piece, to *target) error {
 		if !isWanted {
 			continue
 		}
-		estimate := holeOf(to.holes, r.First).TimeAt(r.First)
-		part.Time = cmp.Or(part.Time, estimate, part.Arrival)
-		if _, err := f.w.Append(part); err != nil {
+		if err := f.append(part, holeOf(to.holes, r.First)); err != nil {
 			f.fatal = fmt.Errorf("cannot store %v: %w", r, err)
 			return f.fatal
 		}
@@ -157,6 +153,18 @@ func (f *filler) put(p moldcast.Piece, to *target) error {
 		f.Messages += r.Len()
 	}
 	return nil
+}
+
+// append stores a piece that lies in a hole. A packet of another archive's lines stays as it is.
+func (f *filler) append(p moldcast.Piece, hole moldcast.Hole) (err error) {
+	if p.Flags&moldcast.Repaired == 0 && p.Time != 0 {
+		_, err = f.w.Append(p)
+		return err
+	}
+	for err == nil && p.Msgs.Len() > 0 {
+		_, err = f.w.Append(hole.Place(&p))
+	}
+	return err
 }
 
 // recordSource stores from where the newest messages came.

@@ -134,6 +134,10 @@ func (f *fetch) pass(now moldcast.Instant, packets []fill.Answer) error {
 
 func (f *fetch) Finish(now moldcast.Instant, req fill.Request, outcome gap.Outcome) {
 	f.source.Forget() // The next packet begins another answer.
+	precedesRecording := req.Next <= f.query.stored.First
+	if outcome == gap.NotYet && precedesRecording {
+		outcome = gap.Lacking // The peer has joined late too. Waiting would cost seconds for each channel.
+	}
 	f.schedule.Finish(now, req.Source, req.Range, outcome)
 }
 

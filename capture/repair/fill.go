@@ -42,7 +42,7 @@ type Result struct {
 // A filler stores messages in one recording.
 type filler struct {
 	Result
-	w        *store.Recording
+	w        writer
 	by       string
 	found    verify.Report // before the repair
 	proof    verify.Proof
@@ -62,7 +62,7 @@ type filler struct {
 	stored    moldcast.Set // the part of them that it has added
 }
 
-func newFiller(w *store.Recording, log *slog.Logger, by string, found verify.Report) *filler {
+func newFiller(w writer, log *slog.Logger, by string, found verify.Report) *filler {
 	f := &filler{w: w, by: by, found: found, log: log, progress: rate.Sometimes{Interval: logEvery}}
 	f.Result = Result{Holes: len(w.View().Holes()), Filled: []store.Fill{}}
 	f.progress.Do(func() {}) // A short repair logs no progress.
@@ -74,7 +74,8 @@ func newFiller(w *store.Recording, log *slog.Logger, by string, found verify.Rep
 // take. The result is always valid, and it is durable once the recording is closed.
 func (f *filler) run(ctx context.Context, sources []source) error {
 	w, log := f.w, f.log
-	for _, d := range w.Held().WidenedJoins() {
+	before := w.View().Held()
+	for _, d := range before.WidenedJoins() {
 		w.AddDoubt(d)
 	}
 	for _, src := range sources {
@@ -90,15 +91,25 @@ func (f *filler) run(ctx context.Context, sources []source) error {
 			log.Warn("a source has failed", "recording", w.Ref(), "err", err)
 		}
 	}
-	f.Remaining = w.View().Holes()
-	for i := range f.Remaining {
-		f.Remaining[i].Awaited = false // This repair is their writer.
-	}
+	f.Remaining = f.remaining(before.Head)
 	f.NeverRecorded = w.View().Info().NeverRecorded
 	if f.NeverRecorded > 0 && f.refused != nil {
 		return cmp.Or(f.fatal, fmt.Errorf("the messages before the late join were not fetched: %w", f.refused))
 	}
 	return f.fatal
+}
+
+// remaining returns the holes that the repair has not filled. A capture may have opened
+// new gaps above the earlier head, and it still requests those.
+func (f *filler) remaining(head moldcast.Seq) moldcast.HoleList {
+	_, isLocal := f.w.(local)
+	holes := slices.DeleteFunc(f.w.View().Holes(), func(h moldcast.Hole) bool {
+		return !isLocal && h.Awaited && h.Range.First >= head
+	})
+	for i := range holes {
+		holes[i].Awaited = false
+	}
+	return holes
 }
 
 // useSource runs the steps that need the same source. A failure to prove something only
@@ -130,7 +141,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 }
 
 func (f *filler) fillHoles(ctx context.Context) error {
-	holes := mergeAdjacent(f.w.Held().Holes)
+	holes := mergeAdjacent(f.w.View().Held().Holes)
 	if len(holes) == 0 {
 		return nil
 	}
@@ -216,7 +227,7 @@ func (f *filler) fill(ctx context.Context, holes []moldcast.Hole) error {
 // deleted the beginning of the recording.
 func (f *filler) fillBeginning(ctx context.Context) {
 	info := f.w.View().Info()
-	if info.NeverRecorded == 0 || info.FirstTime == nil || f.w.Floor() > 0 {
+	if info.NeverRecorded == 0 || info.FirstTime == nil || f.w.View().Held().Floor > 0 {
 		return
 	}
 	err := f.extendBackwards(ctx, info)

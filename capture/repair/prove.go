@@ -14,9 +14,6 @@ import (
 // This file ends joins and faults. The proof is always that overlapping answers
 // have the same messages as the recording.
 
-// clockSkew is the most by which the clocks of two sites are expected to differ.
-const clockSkew = time.Second
-
 // verifySource makes an archive find its own faults, if it may have to prove something.
 func (f *filler) verifySource(ctx context.Context) error {
 	archive, isArchive := f.src.(*archiveSource)
@@ -179,5 +176,5 @@ func skipsOf(v *store.View) (skips []moldcast.Range) {
 func followsOnLine(lower, upper moldcast.Piece) bool {
 	isFromLines := min(lower.Time, upper.Time) != 0 && (lower.Flags|upper.Flags)&moldcast.Repaired == 0
 	pause := time.Duration(upper.Time - lower.Time)
-	return isFromLines && pause >= -clockSkew && pause < joins.NewDay
+	return isFromLines && pause >= -moldcast.ClockSkew && pause < joins.NewDay
 }

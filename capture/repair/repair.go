@@ -14,6 +14,8 @@
 // first 4,096 stored messages. They are optional, so a source that lacks them is only
 // logged. A source with another take is a failure, unless another source has them.
 //
+// Beside a capture, the changes go through that process (writer.go).
+//
 // A repair also ends the doubts and faults that a source proves harmless (prove.go). A
 // person can accept the others (accept.go). Holes can only be filled.
 package repair
@@ -115,9 +117,6 @@ func (j *Job) Select(a *store.Archive, ref store.Ref) error {
 		return err
 	}
 	j.ours = a.Loaded(ref)
-	if j.ours.Activity().Writing {
-		return errCaptured(ref)
-	}
 	return nil
 }
 
@@ -129,10 +128,6 @@ func (j *Job) restoreLog(a, source *store.Archive) {
 	if err != nil {
 		j.Log.Warn("the audit log may not be restored", "source", source.Dir(), "err", err)
 	}
-}
-
-func errCaptured(ref store.Ref) error {
-	return fmt.Errorf("%v is being captured, and the capture requests what is missing; repair it a minute after its session has ended, or after the capture has stopped", ref)
 }
 
 // AddServer adds the one request server or recovery stream that cfg names. The
@@ -233,7 +228,7 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	if j.isPatch(a) {
 		found.Faults = append(found.Faults, j.ours.Info().Faults...)
 	}
-	w, err := j.record(a)
+	w, err := j.record(ctx, a)
 	if err != nil {
 		return nil, err
 	}
@@ -252,23 +247,6 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 		return report, err
 	}
 	return report, j.settle(ctx, a, found, f.proof, report)
-}
-
-// record opens the recording for writing.
-func (j *Job) record(a *store.Archive) (*store.Recording, error) {
-	ref := j.ours.Ref()
-	w, err := a.Record(ref)
-	if errors.Is(err, store.ErrLocked) {
-		return nil, errCaptured(ref)
-	}
-	if err != nil {
-		return nil, err
-	}
-	// A deleted recording has been created anew, so it has yet to learn of its holes.
-	if err := a.TakeInventory(ref); err != nil {
-		return nil, errors.Join(err, w.Close())
-	}
-	return w, nil
 }
 
 // restoreFiles copies segments and snapshots from other archives. It returns what is then found.

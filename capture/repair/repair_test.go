@@ -35,9 +35,16 @@ func framed(first moldcast.Seq, n int, text func(moldcast.Seq) string) moldcast.
 
 const second = moldcast.Stamp(time.Second)
 
-// holed returns a recording of 1..200 without 51..149.
+// holed returns an ended recording of 1..200 without 51..149.
 func holed(t *testing.T) *store.Recording {
-	return recording(t, moldcast.Range{First: 1, Next: 51}, moldcast.Range{First: 150, Next: 201})
+	return ended(recording(t, moldcast.Range{First: 1, Next: 51}, moldcast.Range{First: 150, Next: 201}))
+}
+
+// ended adds an End of Session, because most servers of these tests would send further messages for ever.
+func ended(w *store.Recording) *store.Recording {
+	head := w.Held().Head
+	w.Mark(moldcast.Mark{Kind: moldcast.End, Next: head, Stamp: moldcast.Stamp(head) * second})
+	return w
 }
 
 // recording stores the given messages. Message q has the time of q seconds.
@@ -339,7 +346,7 @@ func TestServerThatRestartsIsRefused(t *testing.T) {
 		for _, outage := range []time.Duration{0, 100 * time.Millisecond, 2 * time.Second} {
 			for answers := 1; answers < 30; answers += envtest.Size(1, 7) {
 				synctest.Test(t, func(t *testing.T) {
-					w, began, left := recording(t, held...), time.Now(), answers
+					w, began, left := ended(recording(t, held...)), time.Now(), answers
 					src := answerInBubble(t, func(r moldcast.Request) [][]byte {
 						text := message
 						if left--; left < 0 && time.Since(began) < outage {
@@ -384,7 +391,7 @@ func TestMessagesBeforeALateJoinNeverCreateAHole(t *testing.T) {
 		"another take":      {func(moldcast.Seq) bool { return true }, joined + 49, joined},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := recording(t, moldcast.Range{First: joined, Next: joined + 50})
+			w := ended(recording(t, moldcast.Range{First: joined, Next: joined + 50}))
 			src := answerInBubble(t, func(r moldcast.Request) [][]byte {
 				n := 0
 				for n < min(int(r.Count), 80) && c.has(r.First+moldcast.Seq(n)) {
@@ -455,7 +462,7 @@ func TestCrashWhileALateJoinIsFilledCannotLeaveAHole(t *testing.T) {
 
 // fillFrom repairs a recording that has no faults.
 func fillFrom(ctx context.Context, w *store.Recording, sources []source, log *slog.Logger) (Result, error) {
-	f := newFiller(w, log, "test", verify.Report{})
+	f := newFiller(local{w}, log, "test", verify.Report{})
 	err := f.run(ctx, sources)
 	return f.Result, err
 }

@@ -169,6 +169,36 @@ func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSil
 	})
 }
 
+// head returns one past the newest message of a stream, or 0. It also reports whether the session has ended there.
+func (s *server) head(ctx context.Context) (head moldcast.Seq, hasEnded bool) {
+	cfg := s.config
+	cfg.EnsureDefaults()
+	login := cfg.Peers.Login(s.session, 0)
+	if cfg.Peers.Take != nil {
+		login.Take = cfg.Peers.Take(fill.Request{})
+	}
+	conn, err := cfg.Connect(ctx, cfg.Peers.Addrs[0], login)
+	if err != nil {
+		s.config.Log.Warn("a source cannot say where the session ends", "source", s.Name(), "err", err)
+		return 0, false
+	}
+	defer conn.Close()
+	// The login is accepted, the newest message follows, and an end follows at once.
+	for _, timeout := range []time.Duration{receiver.StreamTimeout, receiver.StreamTimeout, checkAfter} {
+		e, _ := conn.Read(math.MaxUint64, timeout) // After an error, the event is of no kind.
+		switch e.Kind {
+		case soup.Accepted:
+		case soup.Data:
+			head = conn.Next()
+		case soup.End:
+			return e.First, true
+		default:
+			return head, false
+		}
+	}
+	return head, false
+}
+
 // rangesFor returns the ranges to request.
 func (s *server) rangesFor(wanted *moldcast.Set) (ranges []moldcast.Range) {
 	for _, r := range wanted.Ranges() {

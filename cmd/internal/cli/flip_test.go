@@ -341,7 +341,7 @@ func TestDeletedSegmentBecomesAHole(t *testing.T) {
 	checkRepair(t, bad, good, all)
 }
 
-// A recording is not repaired while another process writes it.
+// A recording is not repaired while a process writes it that is no capture.
 func TestRepairRefusesARecordingInUse(t *testing.T) {
 	t.Parallel()
 	dir := flippable(t)
@@ -350,7 +350,7 @@ func TestRepairRefusesARecordingInUse(t *testing.T) {
 	defer a.Close()
 	w, err := a.Record(flipRef)
 	noError(t, err)
-	if _, stderr := mustExit(t, exitFault, dir, "repair", "FLIP"); !strings.Contains(stderr, "feed/FLIP is being captured") {
+	if _, stderr := mustExit(t, exitFault, dir, "repair", "FLIP"); !strings.Contains(stderr, "feed/FLIP is being written") {
 		t.Error(stderr)
 	}
 	noError(t, w.Close())

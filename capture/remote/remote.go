@@ -1,0 +1,152 @@
+// Package remote lets a repair write a recording that a capture has open.
+//
+// A recording has one writer. So the repair fetches and judges the messages in its own process,
+// with its own sources and permissions, and passes only its changes to the capture. Each channel has a
+// Unix socket in the archive for that. The calls are those of net/rpc.
+package remote
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/rpc"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+)
+
+// batchBytes is the most bytes of messages that delay the loop of a channel at one time.
+const batchBytes = 64 << 10
+
+// ErrNotCaptured means that no capture has a recording open.
+var ErrNotCaptured = errors.New("no capture has the recording open")
+
+// Recording writes a recording through the capture that has it open. The methods have the contracts of
+// store.Recording, but an error may be reported by a later call. After it, nothing more is changed.
+// One goroutine owns it.
+type Recording struct {
+	client   *rpc.Client
+	view     *store.View
+	waiting  []Piece      // are not sent yet
+	bytes    int          // of waiting
+	isStale  bool         // the view lacks a change
+	appended moldcast.Set // the messages that the view lacks
+	err      error
+}
+
+// A Piece is a moldcast.Piece as net/rpc can send it.
+type Piece struct {
+	First   moldcast.Seq
+	Encoded []byte // by moldcast.AppendPiece
+}
+
+func encode(p moldcast.Piece) Piece { return Piece{p.First, moldcast.AppendPiece(nil, &p)} }
+
+// Decode returns the piece, which shares its bytes with p.
+func (p Piece) Decode() (decoded moldcast.Piece) {
+	moldcast.ParsePiece(&decoded, p.Encoded, p.First)
+	return decoded
+}
+
+// Open connects to the capture of a recording. It waits while another repair of the channel runs.
+// The error wraps ErrNotCaptured if there is no such capture, or if that has just closed the recording.
+func Open(ctx context.Context, v *store.View) (*Recording, error) {
+	conn, err := dial(v.Archive(), v.Info().BaseChannel())
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNotCaptured, err)
+	}
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	r := &Recording{client: rpc.NewClient(conn), view: v, isStale: true}
+	var isOpen bool
+	r.call("Open", v.Ref(), &isOpen)
+	if !isOpen {
+		conn.Close()
+		return nil, cmp.Or(ctx.Err(), r.err, ErrNotCaptured)
+	}
+	return r, nil
+}
+
+// call sends the waiting messages first, so that all changes keep their order.
+func (r *Recording) call(method string, argument, result any) {
+	r.sendWaiting()
+	r.send(method, argument, result)
+}
+
+func (r *Recording) sendWaiting() {
+	if len(r.waiting) > 0 {
+		r.send("Append", r.waiting, nil)
+	}
+	r.waiting = nil
+	r.bytes = 0
+}
+
+func (r *Recording) send(method string, argument, result any) {
+	if r.err != nil {
+		return
+	}
+	if err := r.client.Call(service+"."+method, argument, result); err != nil {
+		r.err = fmt.Errorf("the capture of %v has not taken the repair: %w; run the repair again", r.Ref(), err)
+	}
+}
+
+func (r *Recording) change(method string, argument any) {
+	r.isStale = true
+	r.call(method, argument, nil)
+}
+
+// Ref names the recording.
+func (r *Recording) Ref() store.Ref { return r.view.Ref() }
+
+// View returns the recording with all changes of r. It does not follow the capture in between.
+func (r *Recording) View() *store.View {
+	if r.isStale {
+		r.isStale = false
+		r.appended.Clear()
+		r.call("Flush", true, nil)
+		refreshErr := r.view.Refresh()
+		r.err = cmp.Or(r.err, refreshErr)
+	}
+	return r.view
+}
+
+// Compare is compare.Messages. Unlike View, it needs no sync.
+func (r *Recording) Compare(p moldcast.Piece) (c compare.Comparison, err error) {
+	if !r.appended.Overlaps(p.Range()) {
+		return compare.Messages(r.view, p.First, p.Msgs, true)
+	}
+	r.call("Compare", encode(p), &c)
+	return c, r.err
+}
+
+// Append fails if the capture has meanwhile stored other bytes under the same numbers.
+func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
+	r.isStale = true
+	r.appended.Add(p.Range())
+	r.waiting = append(r.waiting, encode(p))
+	r.bytes += len(p.Msgs.Framed())
+	if r.bytes >= batchBytes {
+		r.sendWaiting()
+	}
+	return p.Msgs.Len(), r.err
+}
+
+// AddDoubt records a doubt.
+func (r *Recording) AddDoubt(d moldcast.Doubt) { r.change("AddDoubt", d) }
+
+// EndDoubt removes what AddDoubt has recorded.
+func (r *Recording) EndDoubt(d moldcast.Doubt) { r.change("EndDoubt", d) }
+
+// SettleDoubt records that a doubt is proved or accepted.
+func (r *Recording) SettleDoubt(d moldcast.Doubt) { r.change("SettleDoubt", d) }
+
+// Filled records the source of some messages.
+func (r *Recording) Filled(f store.Fill) { r.change("Filled", f) }
+
+// Close waits until all changes are durable. The capture continues.
+func (r *Recording) Close() error {
+	r.View()
+	r.client.Close()
+	return r.err
+}

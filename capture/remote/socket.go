@@ -1,0 +1,74 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/rpc"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/moldtape/moldtape/store"
+)
+
+const service = "Repair1" // A change of the methods needs a new name.
+
+// withAddress passes the address of a channel's socket to use. The address leads through
+// the open directory, because it may have only 107 bytes.
+func withAddress(a *store.Archive, channel string, use func(address string) error) error {
+	dir, err := os.Open(filepath.Join(a.Dir(), store.SocketDir))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return use(fmt.Sprintf("/proc/self/fd/%d/%s.sock", dir.Fd(), channel))
+}
+
+func dial(a *store.Archive, channel string) (conn net.Conn, err error) {
+	err = withAddress(a, channel, func(address string) error {
+		conn, err = net.Dial("unix", address)
+		return err
+	})
+	return conn, err
+}
+
+// Serve serves one repair of a channel after the other, until ctx is done or the socket fails. For each, newHandler
+// returns a value with the methods that Recording calls. The caller holds the lock of the channel.
+func Serve(ctx context.Context, a *store.Archive, channel string, newHandler func() any) error {
+	return withAddress(a, channel, func(address string) error {
+		_ = os.Remove(address) // A killed capture leaves it behind. Listen reports if it is still there.
+		listener, err := (&net.ListenConfig{Control: restrictToOwner}).Listen(ctx, "unix", address)
+		if err != nil {
+			return err
+		}
+		defer listener.Close()
+		defer context.AfterFunc(ctx, func() { listener.Close() })()
+		for err == nil {
+			err = serveNext(ctx, listener, newHandler())
+		}
+		return err
+	})
+}
+
+// restrictToOwner runs before the socket is bound. Linux then creates its file with this mode.
+func restrictToOwner(_, _ string, socket syscall.RawConn) (err error) {
+	controlErr := socket.Control(func(fd uintptr) { err = syscall.Fchmod(int(fd), 0o600) })
+	return cmp.Or(controlErr, err)
+}
+
+func serveNext(ctx context.Context, listener net.Listener, handler any) error {
+	conn, err := listener.Accept()
+	if err != nil {
+		return err
+	}
+	server := rpc.NewServer()
+	if err := server.RegisterName(service, handler); err != nil {
+		return errors.Join(err, conn.Close())
+	}
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	server.ServeConn(conn)
+	return nil
+}

@@ -1,0 +1,56 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/moldtape/moldtape/capture/remote"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+)
+
+// A writer changes the recording. It is a local, or a remote.Recording while a capture has the recording open.
+type writer interface {
+	Ref() store.Ref
+	View() *store.View
+	Compare(moldcast.Piece) (compare.Comparison, error)
+	Append(moldcast.Piece) (stored int, err error)
+	AddDoubt(moldcast.Doubt)
+	EndDoubt(moldcast.Doubt)
+	SettleDoubt(moldcast.Doubt)
+	Filled(store.Fill)
+	Close() error
+}
+
+// A local is a recording that the repair has opened itself. Only then may it raise the head.
+type local struct{ *store.Recording }
+
+func (l local) Compare(p moldcast.Piece) (compare.Comparison, error) {
+	return compare.Messages(l.View(), p.First, p.Msgs, true)
+}
+
+// record opens the recording for writing.
+func (j *Job) record(ctx context.Context, a *store.Archive) (writer, error) {
+	ref := j.ours.Ref()
+	w, err := a.Record(ref)
+	if errors.Is(err, store.ErrLocked) {
+		captured, remoteErr := remote.Open(ctx, a.Loaded(ref))
+		if !errors.Is(remoteErr, remote.ErrNotCaptured) {
+			return captured, remoteErr
+		}
+		w, err = a.Record(ref)
+	}
+	if errors.Is(err, store.ErrLocked) {
+		return nil, fmt.Errorf("%v is being written by an import, another repair, or a capture that takes no repairs; try again when that has ended", ref)
+	}
+	if err != nil {
+		return nil, err
+	}
+	// A deleted recording has been created anew, so it has yet to learn of its holes.
+	if err := a.TakeInventory(ref); err != nil {
+		return nil, errors.Join(err, w.Close())
+	}
+	return local{w}, nil
+}

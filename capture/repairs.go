@@ -1,0 +1,142 @@
+package capture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/moldtape/moldtape/capture/remote"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/joins"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+)
+
+const roomPoll = 5 * time.Millisecond
+
+// ServeRepairs lets other processes of the archive's owner repair what c records, one at a
+// time, until ctx is done; see package remote. The caller holds the lock of the channel.
+func (c *Channel) ServeRepairs(ctx context.Context, archive *store.Archive) {
+	err := remote.Serve(ctx, archive, c.Name(), func() any { return &repairing{ctx: ctx, channel: c} })
+	if ctx.Err() == nil {
+		c.log.Warn("the command repair cannot reach this capture until its next start", "err", err)
+	}
+}
+
+// A repairing is one connection of a remote.Recording. Its methods have the form that net/rpc demands.
+type repairing struct {
+	ctx     context.Context
+	channel *Channel
+	rec     *recording // is set by Open
+}
+
+type nothing = struct{}
+
+var errTakeClosed = errors.New("it has closed the recording")
+
+// withTake runs use in the loop of the channel, so that a change cannot fall between two steps of the arbiter.
+func (r *repairing) withTake(ref store.Ref, use func(*merge.Take)) error {
+	isOpen := false
+	hasRun := r.channel.receiver.Do(r.ctx, func() {
+		for t := range r.channel.receiver.Arbiter.Takes {
+			if recordingOf(t).Ref() == ref {
+				isOpen = true
+				use(t)
+				return
+			}
+		}
+	})
+	if !hasRun || !isOpen {
+		return errTakeClosed
+	}
+	return nil
+}
+
+// Open selects the recording. If its lines are silent, the capture closes it instead.
+// The repair then becomes its writer, and can also add what follows the head.
+func (r *repairing) Open(ref store.Ref, isOpen *bool) error {
+	var isReleased bool
+	err := r.withTake(ref, func(t *merge.Take) {
+		r.rec = recordingOf(t)
+		isReleased = r.channel.receiver.Arbiter.CloseIfSilent(r.channel.clock.Now(), t)
+	})
+	if err != nil {
+		return nil
+	}
+	if isReleased {
+		<-r.rec.released
+		return nil
+	}
+	*isOpen = true
+	return r.rec.View().Refresh() // The repair may have found damage.
+}
+
+// Append stores pieces like the answers to the channel's own requests.
+func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
+	for !r.rec.Archive.Room() && r.rec.Archive.Health().Err == nil { // The lines come first.
+		if err := mcast.Sleep(r.ctx, roomPoll); err != nil {
+			return err
+		}
+	}
+	var doubtful []moldcast.Piece // were stored already, or were refused
+	err := r.withTake(r.rec.Ref(), func(t *merge.Take) {
+		for _, e := range encoded {
+			p := e.Decode()
+			t.Joins.NoteRepair(p.Range())
+			if t.Store(new(p), gap.Live) < p.Msgs.Len() {
+				doubtful = append(doubtful, p)
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for _, p := range doubtful {
+		c, err := compare.Messages(r.rec.View(), p.First, p.Msgs, true)
+		if err != nil {
+			return err
+		}
+		if c.Same < p.Msgs.Len() {
+			return fmt.Errorf("it has stored other messages as %v, or its disk is full", p.Range())
+		}
+	}
+	return nil
+}
+
+func (r *repairing) Compare(e remote.Piece, c *compare.Comparison) (err error) {
+	*c, err = compare.Messages(r.rec.View(), e.First, e.Decode().Msgs, true)
+	return err
+}
+
+func (r *repairing) AddDoubt(d moldcast.Doubt, _ *nothing) error {
+	return r.withTake(r.rec.Ref(), func(*merge.Take) { r.rec.AddDoubt(d) })
+}
+
+func (r *repairing) EndDoubt(d moldcast.Doubt, _ *nothing) error {
+	return r.withTake(r.rec.Ref(), func(t *merge.Take) {
+		r.rec.EndDoubt(d)
+		endJoin(t, d)
+	})
+}
+
+func (r *repairing) SettleDoubt(d moldcast.Doubt, _ *nothing) error {
+	return r.withTake(r.rec.Ref(), func(t *merge.Take) {
+		r.rec.SettleDoubt(d)
+		endJoin(t, d)
+	})
+}
+
+// endJoin stops the arbiter's requests for a proof.
+func endJoin(t *merge.Take, d moldcast.Doubt) {
+	t.Joins.End(func(j *joins.Join) bool { return j.Reason == d.Reason && j.Range == d.Range })
+}
+
+func (r *repairing) Filled(f store.Fill, _ *nothing) error {
+	return r.withTake(r.rec.Ref(), func(*merge.Take) { r.rec.Filled(f) })
+}
+
+func (r *repairing) Flush(bool, *nothing) error { return r.rec.Archive.Flush(r.ctx) }
