@@ -9,7 +9,7 @@ import (
 )
 
 // CurrentTake returns the highest take of a session that is current, or else the
-// highest one. It ignores those of strangers, which version 1.0 has written. Its Take is 0 if there is none.
+// highest one. It ignores the void ones. Its Take is 0 if there is none.
 func CurrentTake(a *store.Archive, channel string, s moldcast.Session) (store.Ref, error) {
 	v, err := currentView(a, channel, s)
 	if v == nil {
@@ -29,7 +29,7 @@ func currentView(a *store.Archive, channel string, s moldcast.Session) (highest 
 			return nil, err
 		}
 		switch x := v.Activity(); {
-		case x.Stranger:
+		case x.IsVoid():
 		case !x.Superseded:
 			return v, nil
 		default:
@@ -51,7 +51,7 @@ func newestTake(a *store.Archive, channel string, f moldcast.Feed) (*store.View,
 		if err != nil {
 			return nil, err
 		}
-		if v.Feed() == f && !v.Activity().Stranger {
+		if v.Feed() == f && !v.Activity().IsVoid() {
 			return currentView(a, channel, ref.Session)
 		}
 	}

@@ -2,8 +2,8 @@ package moldcast
 
 import "net/netip"
 
-// Provenance is what version 1.0 has noted about a sender that it did not know. Later
-// versions only read it. It is zero for a known sender, and for a file.
+// Provenance says why a recording may not be the venue's. It is zero for a known sender, and for
+// a file. Only version 1.0 has written the members about senders.
 type Provenance struct {
 	// Sender has begun the recording, and was not a known sender then.
 	Sender netip.Addr `json:"sender,omitzero"`
@@ -14,7 +14,13 @@ type Provenance struct {
 	// Stranger means that the recording does not count as the venue's. It is never the
 	// current or the latest one, and no server answers from it.
 	Stranger bool `json:"stranger,omitempty"`
+
+	// Deleted means that a user has deleted the whole recording, such as a wrong import.
+	Deleted bool `json:"deleted,omitempty"`
 }
+
+// IsVoid reports whether the recording counts for no day and no verdict. Nothing continues or serves it.
+func (p Provenance) IsVoid() bool { return p.Stranger || p.Deleted }
 
 // An OldSite is an address that the feed has left, and that keeps sending a heartbeat or an End of Session.
 type OldSite struct {

@@ -158,7 +158,7 @@ func hasName(r store.Ref, name string) bool {
 // serves leaves out the recordings of strangers, so the catalog needs no other rule for them.
 func (c *Catalog) serves(v *store.View) bool {
 	isSelected := len(c.channels) == 0 || slices.ContainsFunc(c.channels, v.InChannel)
-	return isSelected && !v.Activity().Stranger
+	return isSelected && !v.Activity().IsVoid()
 }
 
 // served lists the loaded recordings that c serves, by channel, session and take.

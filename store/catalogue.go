@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/compat"
@@ -85,6 +86,21 @@ func (a *Archive) newest(channel string, upTo moldcast.Stamp) ([]Info, error) {
 		return a.During(channel, 0, Forever)
 	}
 	return infos, err
+}
+
+// around is like During, but adds the recordings that may belong to that time by other signs than their
+// messages. The index has no times of unsequenced packets and of losses.
+func (a *Archive) around(channel string, from, to moldcast.Stamp) ([]Info, error) {
+	const day = moldcast.Stamp(24 * time.Hour)
+	// Recordings with only heartbeats count only if the channel has no others.
+	if _, err := a.newest(channel, Forever); err != nil {
+		return nil, err
+	}
+	return a.loadFound(func(x *index.Index) []Ref {
+		near := x.During(channel, ledger.Times{From: from - day, To: to + day})
+		undated := x.During(channel, ledger.Times{})
+		return slices.Concat(near, x.Newest(channel, from), undated)
+	})
 }
 
 // A server loads all recordings of an archive that has at most so many, so that its status lists them.

@@ -70,7 +70,7 @@ func drawStep(t *rapid.T, d *Disk, a *store.Archive) {
 
 // describeSelected returns the recordings that a name selects, with their verdicts.
 func describeSelected(a *store.Archive, now time.Time, name string) (described []string) {
-	selection, _ := store.Select(a, now, store.BegunOnDay, name)
+	selection, _ := store.Select(a, now, store.Indexed, name)
 	for _, ref := range selection.Refs {
 		Check(a.Prepare(ref))
 		info := a.Loaded(ref).Info()
@@ -138,7 +138,7 @@ func TestARecordingThatWasCopiedByHandIsFoundByItsTime(t *testing.T) {
 	latest := func() []store.Ref {
 		a := Must(store.Open(dir, store.Options{}))
 		defer a.Close()
-		return Must(store.Select(a, time.Now(), store.BegunOnDay, "latest")).Refs
+		return Must(store.Select(a, time.Now(), store.Indexed, "latest")).Refs
 	}
 	Check(os.Chtimes(filepath.Join(dir, "recordings/itch"), firstDay, firstDay))
 	awaitSettled(t)
@@ -214,7 +214,7 @@ func writeYears(t testing.TB, dir string, channels, days int) {
 func usualQuestions(days int) map[string]func(*store.Archive) {
 	show := func(name string) func(*store.Archive) {
 		return func(a *store.Archive) {
-			ref := Must(store.Select(a, firstDay.AddDate(0, 0, days), store.BegunOnDay, name)).Refs[0]
+			ref := Must(store.Select(a, firstDay.AddDate(0, 0, days), store.Indexed, name)).Refs[0]
 			if detail := Must(report.Show(a, ref)); detail.Messages != 8 || detail.Fault != "" {
 				panic(fmt.Sprint(name, ": ", detail.Info))
 			}
@@ -305,5 +305,5 @@ func TestHeartbeatsOfTheEveningBeforeDoNotHideYesterday(t *testing.T) {
 
 	a = d.Reader()
 	defer a.Close()
-	Equal(t, "yesterday", Must(store.Select(a, at(24+13).Time(), store.BegunOnDay, "yesterday")).Refs, "[nyse/FIRST]")
+	Equal(t, "yesterday", Must(store.Select(a, at(24+13).Time(), store.Indexed, "yesterday")).Refs, "[nyse/FIRST]")
 }

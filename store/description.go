@@ -18,6 +18,7 @@ const (
 	Live    State = "live"    // a process records it now, and it has not ended
 	Ended   State = "ended"   // it has an End of Session, or its sender continued under another name
 	Stopped State = "stopped" // it has not ended, and no process records it
+	Deleted State = "deleted" // a user has deleted all of it
 )
 
 // Info describes a recording. It is an element of `sessions --json`.
@@ -104,11 +105,11 @@ func (i Info) In(channel string) bool { return i.Channel == channel || i.BaseCha
 // IsRaw reports whether the feed has no sequence numbers, so that a loss on the network cannot be seen.
 func (i Info) IsRaw() bool { return i.Properties().Counts == feed.CountsArrivals }
 
-// IsPruned reports whether retention has deleted all messages, and nothing about the
-// recording needs attention. Lists show such a recording only on request.
+// IsPruned reports whether a user has deleted the recording, or retention all its messages while
+// nothing needs attention. Lists show such a recording only on request.
 func (i Info) IsPruned() bool {
 	isEmpty := i.PrunedMessages > 0 && i.Messages == 0 && i.Segments == 0
-	return isEmpty && i.State != Live && i.Hold == nil && i.Verdict.Sound()
+	return i.Deleted || isEmpty && i.State != Live && i.Hold == nil && i.Verdict.Sound()
 }
 
 // Summary is Info with the holes that are not awaited. Messages below FirstSeq were pruned,

@@ -38,7 +38,7 @@ func (v *View) Info() Info {
 		},
 		PrunedMessages: l.Pruned.Count(), Segments: len(h.segments), Hold: hold, SupersededBy: l.SupersededBy,
 		Assessment: Assessment{Doubts: l.Remaining(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.Reach(&l.Synced) < l.Next()},
-		Feed:       cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, LineCopy: l.Feed.LineCopy, Provenance: l.Provenance,
+		Feed:       cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, LineCopy: l.Feed.LineCopy, Provenance: h.provenance(),
 	}
 	if h.writtenElsewhere && len(h.runs) > 0 {
 		if newest := h.runs[len(h.runs)-1]; newest.journal.Number > v.lastSegment.Load() {
@@ -102,8 +102,18 @@ func (h *holdings) firstFault(i *Info) string {
 	return ""
 }
 
+// provenance lets a deletion count only when no file is left. Until then the messages need their
+// verdict. A bucket may also join the recording with the copy of another node.
+func (h *holdings) provenance() moldcast.Provenance {
+	p := h.ledger.Provenance
+	p.Deleted = p.Deleted && len(h.segments)+len(h.runs) == 0
+	return p
+}
+
 func (h *holdings) state() State {
 	switch {
+	case h.provenance().Deleted:
+		return Deleted
 	case h.ledger.Ended() || h.ledger.SupersededBy != "":
 		return Ended
 	case h.isWritten():

@@ -433,6 +433,11 @@ func (r *Recording) AddSender(addr netip.Addr) {
 	r.update(func(l *ledger.Ledger) bool { return l.AddSender(addr) })
 }
 
+// MarkDeleted records that a user deletes the recording. That counts when all its segments are pruned.
+func (r *Recording) MarkDeleted() {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Deleted, true) })
+}
+
 // SetProvenance writes what version 1.0 wrote, so that tests can build its recordings.
 func (r *Recording) SetProvenance(p moldcast.Provenance) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance, p) })

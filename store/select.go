@@ -12,21 +12,23 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A Scope says which recordings a day selects. Each scope includes those before it.
+// A Scope says what a command needs besides the recordings that a name means. Each scope includes those before it.
+//
+// A day always means every recording with a part of it, also a pruned or lost part, and
+// those whose times a fault or a loss hides.
 type Scope int
 
 const (
-	// BegunOnDay has the recordings that began on the day, or else those that span it.
-	BegunOnDay Scope = iota
+	// Indexed finds the recordings with the index, so its cost does not grow with the archive.
+	Indexed Scope = iota
 
-	// WholeDay has every recording with a part of the day, also a pruned or lost part.
-	// It adds those whose times a fault or a loss hides.
+	// WholeDay opens all recordings, because a verdict or a hold must not depend on the index.
 	WholeDay
 
 	// WithCopies adds the line copies of the same time, also for "latest".
 	WithCopies
 
-	// Everything adds the recordings with only heartbeats, and those of strangers.
+	// Everything adds the recordings with only heartbeats, the deleted ones, and those of strangers.
 	Everything
 )
 
@@ -133,19 +135,25 @@ func (s *selector) byName(name string) error {
 	return s.checkFirstTake(name, ref)
 }
 
-// checkFirstTake refuses a name without a take if an unknown sender has begun the first of
-// several takes. The user probably means another one.
+// checkFirstTake refuses a name without a take if the first of several takes is deleted, or if
+// an unknown sender has begun it. The user probably means another one.
 func (s *selector) checkFirstTake(name string, ref Ref) error {
 	v, err := s.archive.View(ref)
-	if err != nil || !v.Activity().Sender.IsValid() {
+	if err != nil {
 		return nil // The caller reports a recording that cannot be read.
+	}
+	problem := "is deleted"
+	if x := v.Activity(); x.Sender.IsValid() {
+		problem = fmt.Sprintf("is from %v, which was no known sender", x.Sender)
+	} else if !x.Deleted {
+		return nil
 	}
 	takes, err := s.archive.Takes(ref.Channel, ref.Session)
 	if err != nil || len(takes) < 2 {
 		return err
 	}
-	return fmt.Errorf("%w: the first take of %s is from %v, which was no known sender; write %[2]s@1 for it, or name another take, such as %[4]v",
-		ErrAmbiguous, name, v.Activity().Sender, takes[len(takes)-1])
+	return fmt.Errorf("%w: the first take of %s %s; write %[2]s@1 for it, or name another take, such as %[4]v",
+		ErrAmbiguous, name, problem, takes[len(takes)-1])
 }
 
 // byChannel selects the recording of a channel that has just one. It returns notFound if it has none.
@@ -170,8 +178,8 @@ func (s *selector) byChannel(channel string, notFound error) error {
 	return Ambiguous(channel, refs)
 }
 
-// isAside reports whether a recording is that of a stranger, or a line copy whose channel is not named.
-func isAside(i Info, channel string) bool { return i.Stranger || i.LineCopy && i.Channel != channel }
+// isAside reports whether a recording is void, or a line copy whose channel is not named.
+func isAside(i Info, channel string) bool { return i.IsVoid() || i.LineCopy && i.Channel != channel }
 
 func (s *selector) byTime(name string) error {
 	shadowed, _ := s.archive.matching(name) // The next step reports an error.
@@ -232,36 +240,39 @@ func only(infos []dated, keep func(dated) bool) []dated {
 
 // ofChannel returns at least the recordings of a channel that decide what a word means.
 func (s *selector) ofChannel(channel, word string) ([]dated, error) {
+	var all []Info
+	var err error
 	switch {
-	case s.scope >= WholeDay: // A verdict or a hold must not depend on the index.
-		all, err := s.archive.Sessions()
-		return s.dated(all, channel, word), err
+	case s.scope > Indexed:
+		all, err = s.archive.Sessions()
 	case word == "latest":
-		newest, err := s.archive.newest(channel, Forever)
-		return s.dated(newest, channel, word), err
+		all, err = s.archive.newest(channel, Forever)
+	case word == "yesterday":
+		all, err = s.aroundYesterday(channel)
+	default:
+		begin, end := s.boundsOf(word)
+		all, err = s.archive.around(channel, begin, end)
 	}
-	date := word
-	if word == "yesterday" {
-		yesterday := dayIn(s.now.Location(), s.now.AddDate(0, 0, -1))
-		_, end := s.boundsOf(yesterday)
-		newest, err := s.archive.newest(channel, end)
-		if err != nil {
-			return nil, err
-		}
-		date = lastBeginning(mainOf(s.dated(newest, channel, word), channel), yesterday)
-	}
-	begin, end := s.boundsOf(date)
-	infos, err := s.archive.During(channel, begin, end)
-	if main := mainOf(s.dated(infos, channel, word), channel); len(main) > 0 && main[0].isIdle() {
-		// Heartbeats count only if there is nothing else. The result has all that was loaded before.
-		infos, err = s.archive.newest(channel, Forever)
-	}
-	return s.dated(infos, channel, word), err
+	return s.dated(all, channel, word), err
 }
+
+// aroundYesterday describes the recordings from the last earlier day on which one began.
+func (s *selector) aroundYesterday(channel string) ([]Info, error) {
+	_, end := s.boundsOf(s.yesterday())
+	newest, err := s.archive.newest(channel, end)
+	if err != nil {
+		return nil, err
+	}
+	date := lastBeginning(mainOf(s.dated(newest, channel, "yesterday"), channel), s.yesterday())
+	begin, _ := s.boundsOf(cmp.Or(date, s.yesterday()))
+	return s.archive.around(channel, begin, end)
+}
+
+func (s *selector) yesterday() string { return dayIn(s.now.Location(), s.now.AddDate(0, 0, -1)) }
 
 // boundsOf returns the first and the last moment of a day.
 func (s *selector) boundsOf(date string) (begin, end moldcast.Stamp) {
-	day, _ := time.ParseInLocation(time.DateOnly, date, s.now.Location()) // Without a date, nothing is selected.
+	day, _ := time.ParseInLocation(time.DateOnly, date, s.now.Location()) // The caller has checked the date.
 	epoch := time.Unix(0, 0)
 	return moldcast.Stamp(day.Sub(epoch)), moldcast.Stamp(day.AddDate(0, 0, 1).Add(-1).Sub(epoch))
 }
@@ -272,7 +283,7 @@ func (s *selector) dated(all []Info, channel, word string) []dated {
 	infos := make([]dated, len(all))
 	for i, info := range all {
 		d := dated{Info: info}
-		if s.scope >= WholeDay && word != "latest" {
+		if word != "latest" {
 			d.FirstTime, d.LastTime = d.Earliest, d.Latest
 		}
 		if d.FirstTime != nil {
@@ -336,20 +347,18 @@ func (s *selector) ofDay(day Day) []dated {
 	day.Date = day.word
 	lossUntil := day.word
 	if day.word == "yesterday" {
-		lossUntil = dayIn(s.now.Location(), s.now.AddDate(0, 0, -1)) // The true one may have lost all its messages.
+		lossUntil = s.yesterday() // The true one may have lost all its messages.
 		day.Date = lastBeginning(main, lossUntil)
 	}
 	s.result.Days = append(s.result.Days, day)
 	infos := s.inScope(day.infos)
 	var selected []dated
 	if s.scope == Everything {
-		selected = s.reaching(infos, day.Date)
+		selected = reaching(infos, day.Date)
 	} else {
-		selected = s.addCopies(s.reaching(main, day.Date), infos)
+		selected = s.addCopies(reaching(main, day.Date), infos)
 	}
-	if s.scope >= WholeDay {
-		selected = addLosses(selected, infos, day.Date, lossUntil)
-	}
+	selected = addLosses(selected, infos, day.Date, lossUntil)
 	for _, d := range selected {
 		if day.word == day.Date || d.first < day.Date {
 			s.result.Dates[d.Ref()] = day.Date
@@ -358,18 +367,15 @@ func (s *selector) ofDay(day Day) []dated {
 	return selected
 }
 
-// inScope leaves out the recordings of strangers, unless the scope has them.
+// inScope leaves out the void recordings, unless the scope has them.
 func (s *selector) inScope(infos []dated) []dated {
-	return only(infos, func(d dated) bool { return s.scope == Everything || !d.Stranger })
+	return only(infos, func(d dated) bool { return s.scope == Everything || !d.IsVoid() })
 }
 
 // reaching returns the recordings that have a part of a day. Those that began earlier come first.
-func (s *selector) reaching(infos []dated, date string) []dated {
+func reaching(infos []dated, date string) []dated {
 	infos = only(infos, func(d dated) bool { return d.reaches(date, date) })
 	began := only(infos, func(d dated) bool { return d.first == date })
-	if s.scope == BegunOnDay && len(began) > 0 {
-		return began
-	}
 	return append(only(infos, func(d dated) bool { return d.first < date }), began...)
 }
 
@@ -402,6 +408,7 @@ type Absence struct {
 	Channels  []string // have an earlier recording, but none on the day
 	Losses    []Ref    // are the last of their channel before the day, and end with a hole
 	Strangers []string // the recordings of strangers on the day
+	Deleted   []string // the recordings of the day that a user has deleted
 }
 
 // Absence describes a day of the scope WholeDay or a wider one.
@@ -412,11 +419,11 @@ func (day Day) Absence() Absence {
 	for _, d := range only(day.infos, dated.hasTimes) {
 		other, hasOther := before[d.Channel]
 		switch {
-		case d.Stranger:
-			if d.first <= day.Date && day.Date <= d.last {
-				absent.Strangers = append(absent.Strangers, d.Ref().String())
-			}
-		case d.LineCopy || d.first > day.Date:
+		case d.Deleted && d.reaches(day.Date, day.Date):
+			absent.Deleted = append(absent.Deleted, d.Ref().String())
+		case d.Stranger && d.reaches(day.Date, day.Date):
+			absent.Strangers = append(absent.Strangers, d.Ref().String())
+		case isAside(d.Info, "") || d.first > day.Date:
 		case d.last >= day.Date && !day.isSkippedBy(d):
 			hasDay[d.Channel] = true
 		case !hasOther || d.LastTime.After(*other.LastTime):

@@ -70,7 +70,7 @@ func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
 		"udp/latest":      "[udp.A/RAW udp.B/RAW]",
 		"udp.B/yesterday": "[udp.B/RAW]",
 	} {
-		wantSelected(t, name, Must(store.Select(a, noon.Time(), store.BegunOnDay, name)), want)
+		wantSelected(t, name, Must(store.Select(a, noon.Time(), store.Indexed, name)), want)
 	}
 	wantSelected(t, "with copies", Must(store.Select(a, noon.Time(), store.WithCopies, "yesterday")), "[cboe.2/OLD cboe.10/OLD cboe.A/OLD]")
 	for name, want := range map[string]string{
@@ -84,7 +84,7 @@ func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
 		"RAW":     "name one of udp.A/RAW, udp.B/RAW",
 		"udp/RAW": "the archive has udp.A/RAW, udp.B/RAW, ",
 	} {
-		if _, err := store.Select(a, noon.Time(), store.BegunOnDay, name); !strings.Contains(fmt.Sprint(err), want) {
+		if _, err := store.Select(a, noon.Time(), store.Indexed, name); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}
@@ -225,12 +225,12 @@ func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
 	record("latest", stranger, 1)
 	Check(a.Seal(t.Context(), nil))
 	for _, name := range []string{"latest", "yesterday", "c/2026-03-09"} {
-		wantSelected(t, name, Must(store.Select(a, now, store.BegunOnDay, name)), "[c/DAY@2]")
+		wantSelected(t, name, Must(store.Select(a, now, store.Indexed, name)), "[c/DAY@2]")
 		wantSelected(t, name, Must(store.Select(a, now, store.WholeDay, name)), "[c/DAY@2]")
 	}
 	wantSelected(t, "a hold", Must(store.Select(a, now, store.Everything, "yesterday")), "[c/DAY c/DAY@2]")
-	wantSelected(t, "its printed name", Must(store.Select(a, now, store.BegunOnDay, "c/latest@1")), "[c/latest@1]")
-	if _, err := store.Select(a, now, store.BegunOnDay, "c/DAY"); !errors.Is(err, store.ErrAmbiguous) {
+	wantSelected(t, "its printed name", Must(store.Select(a, now, store.Indexed, "c/latest@1")), "[c/latest@1]")
+	if _, err := store.Select(a, now, store.Indexed, "c/DAY"); !errors.Is(err, store.ErrAmbiguous) {
 		t.Errorf("the name without a take: %v", err)
 	}
 	if got := fmt.Sprint(absenceOf(a, now, "yesterday").Strangers); got != "[c/DAY]" {
@@ -244,7 +244,7 @@ func TestASelectionKeepsTheOrderOfItsNames(t *testing.T) {
 	defer a.Close()
 	AddSegment(a, Day1, 1, 2)
 	AddSegment(a, Day2, 1, 2)
-	selection := Must(store.Select(a, time.Time{}, store.BegunOnDay, "DAY2", "DAY1", "DAY2"))
+	selection := Must(store.Select(a, time.Time{}, store.Indexed, "DAY2", "DAY1", "DAY2"))
 	Check(a.TakeInventory(selection.Refs...))
 	Equal(t, "order", selection.Refs, []store.Ref{Day2, Day1})
 }

@@ -79,7 +79,7 @@ func (v *View) Activity() Activity {
 	h := &v.holdings
 	return Activity{
 		Local: h.recording != nil, Writing: h.isWritten(), Superseded: h.ledger.NotCurrent,
-		FirstTime: h.ledger.Bounds.From, LastTime: h.ledger.Bounds.To, Provenance: h.ledger.Provenance,
+		FirstTime: h.ledger.Bounds.From, LastTime: h.ledger.Bounds.To, Provenance: h.provenance(),
 		Blank: h.ledger.Revision == 0 && h.ledger.Limit() == 0,
 	}
 }

@@ -80,7 +80,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	refs, err := s.takes(id)
 	refs = slices.DeleteFunc(refs, func(ref store.Ref) bool {
 		v, err := im.archive.View(ref) // Record reports the error.
-		return err == nil && v.Activity().Stranger
+		return err == nil && v.Activity().IsVoid()
 	})
 	if err != nil || len(refs) == 0 {
 		return nil, err

@@ -125,6 +125,9 @@ func describe(result store.Verdict, exists bool, info store.Info) string {
 	if info.Earliest != nil {
 		words = append(words, info.Earliest.UTC().Format(time.RFC3339)+" to "+info.Latest.UTC().Format(time.RFC3339))
 	}
+	if info.Deleted {
+		words = append(words, "deleted by a user")
+	}
 	if info.Stranger {
 		words = append(words, "sent by the stranger "+info.Sender.String())
 	} else if info.Substitute.IsValid() {

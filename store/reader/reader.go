@@ -103,7 +103,7 @@ func Open(archive, name string) (*Recording, error) {
 }
 
 func load(a *store.Archive, name string) (*store.View, error) {
-	selection, err := store.Select(a, time.Now(), store.BegunOnDay, name)
+	selection, err := store.Select(a, time.Now(), store.Indexed, name)
 	if err != nil {
 		return nil, err
 	}

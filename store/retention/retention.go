@@ -11,6 +11,8 @@
 // Snapshots and cached results are deleted together with the messages that follow them.
 // Cached results count in the size of the archive, but no segment is deleted for their sake.
 //
+// [Delete] removes one whole recording under the same conditions.
+//
 // [HoldDay] and [ReleaseDay] decide which holds a whole day begins and ends.
 package retention
 
@@ -40,6 +42,10 @@ type Rules struct {
 	Keep     time.Duration // segments of at least this age; negative: no limit
 	MaxBytes int64         // the oldest segments until the archive fits; negative: no limit
 	Before   time.Time     // segments sealed before this date; zero: no limit
+
+	// Only Delete sets these.
+	only   *store.View // all segments of this recording, and nothing of the others
+	reason string
 }
 
 // Item is a segment or a snapshot that Prune removes.
@@ -51,7 +57,7 @@ type Item struct {
 	Messages uint64       `json:"messages"`
 	Bytes    uint64       `json:"bytes"`
 	Sealed   time.Time    `json:"sealed"`
-	Reason   string       `json:"reason"` // "age", "date" or "size"; "pruned" for a snapshot
+	Reason   string       `json:"reason"` // "age", "date" or "size"; "pruned" for a snapshot; the text of Delete
 }
 
 // Report says what Prune removed, or what it would remove in a dry run.
@@ -120,7 +126,11 @@ func (p *pruner) run(ctx context.Context) (failure error) {
 	}
 	p.findLostEnd()
 	var segments []store.File
-	for _, v := range p.archive.Views() {
+	views := p.archive.Views()
+	if p.rules.only != nil {
+		views = []*store.View{p.rules.only}
+	}
+	for _, v := range views {
 		segments = append(segments, v.Segments()...)
 		err := p.survey(ctx, v)
 		failure = cmp.Or(failure, err)
@@ -173,6 +183,8 @@ func (p *pruner) reasonToRemove(f store.File, age time.Duration) string {
 	switch {
 	case p.prunable[f.View] == nil || f.State == store.Pruned:
 		return ""
+	case r.only != nil:
+		return r.reason
 	case r.Keep >= 0 && age >= r.Keep:
 		return "age"
 	case f.Sealed.Before(r.Before):
@@ -194,6 +206,9 @@ func (p *pruner) survey(ctx context.Context, v *store.View) error {
 		}
 	}
 	left := &remainder{joinable: v.Joinable(), snapshots: snapshot.List(v)}
+	if p.rules.only != nil {
+		left.joinable = cache.All
+	}
 	for _, s := range left.snapshots {
 		size += s.Bytes
 	}
@@ -328,7 +343,7 @@ func (p *pruner) removeSnapshots(c *store.Change) error {
 		s := left.snapshots[0]
 		left.snapshots = left.snapshots[1:]
 		if !p.DryRun {
-			err := snapshot.RemoveWithin(c, s.Seq, p.by, "the messages after it were pruned")
+			err := snapshot.RemoveWithin(c, s.Seq, p.by, cmp.Or(p.rules.reason, "the messages after it were pruned"))
 			if err != nil && !errors.Is(err, snapshot.ErrNone) {
 				return err
 			}

@@ -62,6 +62,7 @@ func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err erro
 func (r *Report) addAbsence(absent store.Absence) {
 	r.Absences = append(r.Absences, absent)
 	r.Strangers = append(r.Strangers, absent.Strangers...)
+	r.Deleted = append(r.Deleted, absent.Deleted...)
 	r.Uncovered = append(r.Uncovered, absent.Channels...)
 	for _, ref := range absent.Losses {
 		r.Uncovered = append(r.Uncovered, ref.String())
@@ -104,8 +105,8 @@ func runWithin(ctx context.Context, a *store.Archive, selection store.Selection,
 
 // A source has the recordings that can cover a period for each other.
 type source struct {
-	channel    string
-	isStranger bool
+	channel string
+	isVoid  bool
 }
 
 // bySource groups recordings, and keeps their order.
@@ -113,7 +114,7 @@ func bySource(views []*store.View) map[source][]store.Info {
 	sources := map[source][]store.Info{}
 	for _, v := range views {
 		info := v.Info()
-		key := source{info.Channel, info.Stranger}
+		key := source{info.Channel, info.IsVoid()}
 		sources[key] = append(sources[key], info)
 	}
 	return sources

@@ -33,6 +33,7 @@ type Report struct {
 	Notes      []store.Fault `json:"notes"` // faults that are settled, or that concern other messages
 
 	Strangers  []string    `json:"strangers,omitempty"`  // the recordings that the verdict leaves out
+	Deleted    []string    `json:"deleted,omitempty"`    // likewise
 	Uncovered  []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
 	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
 
@@ -130,13 +131,17 @@ func bytesOf(info store.Info, messages uint64) uint64 {
 	return uint64(share * float64(info.BytesDisk))
 }
 
-// leaveOutStrangers keeps what strangers have sent out of the verdict, unless the archive has
-// damaged it or has nothing else. One stray packet would otherwise spoil the verdict for good.
+// leaveOutStrangers keeps what strangers have sent or a user has deleted out of the verdict, unless the
+// archive has damaged it or has nothing else. One stray packet would otherwise spoil the verdict for good.
 func (r *Report) leaveOutStrangers() {
-	if !slices.ContainsFunc(r.Recordings, func(x Recording) bool { return !x.Stranger }) {
+	if !slices.ContainsFunc(r.Recordings, func(x Recording) bool { return !x.IsVoid() }) {
 		return
 	}
 	r.Recordings = slices.DeleteFunc(r.Recordings, func(x Recording) bool {
+		if x.Deleted && x.Fault == "" {
+			r.Deleted = append(r.Deleted, x.Ref().String())
+			return true
+		}
 		hasDamage := slices.ContainsFunc(x.HoleList, func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged })
 		isLeftOut := x.Stranger && x.Fault == "" && !hasDamage
 		if isLeftOut {

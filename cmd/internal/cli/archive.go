@@ -105,7 +105,7 @@ func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) err
 
 // findRecording loads the one recording that name means.
 func (e *env) findRecording(a *store.Archive, name string) (store.Ref, error) {
-	selection, err := store.Select(a, e.zone.Now(), store.BegunOnDay, name)
+	selection, err := store.Select(a, e.zone.Now(), store.Indexed, name)
 	if err != nil {
 		return store.Ref{}, err
 	}
@@ -126,17 +126,56 @@ func (e *env) findRecordings(a *store.Archive, scope store.Scope, names ...strin
 	return selection, nil
 }
 
+// withEach opens the archive, and calls use for each recording that the names mean; see forEach.
+func (e *env) withEach(ctx context.Context, names []string, use func(*store.Archive, store.Ref) error) error {
+	return e.withSelection(names, func(a *store.Archive, s store.Selection) error {
+		return e.forEach(ctx, s.Refs, func(ref store.Ref) error { return use(a, ref) })
+	})
+}
+
+// withSelection opens the archive, and loads the recordings that the names mean.
+func (e *env) withSelection(names []string, use func(*store.Archive, store.Selection) error) error {
+	return e.withNamed(names, func(a *store.Archive) error {
+		selection, err := e.findRecordings(a, store.Indexed, names...)
+		if err != nil {
+			return err
+		}
+		if err := a.Prepare(selection.Refs...); err != nil {
+			return err
+		}
+		return use(a, selection)
+	})
+}
+
+// A failure stands in a list of results for a recording that has no result.
+type failure struct {
+	Session string `json:"session"`
+	OK      bool   `json:"ok"`
+	Error   string `json:"error"`
+}
+
 // forEach calls do for each recording, also after a failure. Wrong usage and a signal stop it.
+// With --json, the results of several recordings form one list.
 func (e *env) forEach(ctx context.Context, refs []store.Ref, do func(store.Ref) error) error {
+	if len(refs) == 1 {
+		return do(refs[0])
+	}
+	e.results = []any{}
+	defer e.printResults()
 	var failed []string
 	for _, ref := range refs {
+		before := len(e.results)
 		err := do(ref)
 		if ctx.Err() != nil || isUsage(err) {
 			return cmp.Or(ctx.Err(), err)
 		}
-		if err != nil {
-			e.notef("moldtape: %v: %s", ref, strings.TrimPrefix(err.Error(), ref.String()+": "))
-			failed = append(failed, ref.String())
+		if err == nil {
+			continue
+		}
+		e.notef("moldtape: %v: %s", ref, strings.TrimPrefix(err.Error(), ref.String()+": "))
+		failed = append(failed, ref.String())
+		if len(e.results) == before {
+			e.results = append(e.results, failure{Session: ref.String(), Error: err.Error()})
 		}
 	}
 	if len(failed) > 0 {
@@ -187,12 +226,14 @@ func (e *env) upload(ctx context.Context, a *store.Archive) error {
 
 // withView opens the one recording that name means, and warns if it may be partial.
 func (e *env) withView(name string, use func(*store.View) error) error {
-	return e.withRecording(name, func(a *store.Archive, ref store.Ref) error {
-		v, err := a.View(ref)
-		if err != nil {
-			return err
-		}
-		e.warnPartial(v.Info())
-		return use(v)
-	})
+	return e.withRecording(name, func(a *store.Archive, ref store.Ref) error { return e.useView(a, ref, use) })
+}
+
+func (e *env) useView(a *store.Archive, ref store.Ref, use func(*store.View) error) error {
+	v, err := a.View(ref)
+	if err != nil {
+		return err
+	}
+	e.warnPartial(v.Info())
+	return use(v)
 }

@@ -86,6 +86,8 @@ type env struct {
 	zone     term.Zone
 	log      *slog.Logger
 	flushLog func()
+
+	results []any // see forEach; nil unless it collects them
 }
 
 // Main runs the command line and returns the exit code.

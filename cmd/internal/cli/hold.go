@@ -26,7 +26,7 @@ type holdCommand struct {
 
 func newHoldCommand(e *env) command {
 	return (&holdCommand{env: e}).complete(command{
-		use:     "hold RECORDING --reason TEXT",
+		use:     "hold RECORDING... --reason TEXT",
 		writes:  true,
 		short:   "Protect a recording or a day from prune and from the retention of a capture.",
 		long:    "A date selects every recording that has a part of that day. An existing hold keeps its reason.",
@@ -36,7 +36,7 @@ func newHoldCommand(e *env) command {
 
 func newReleaseCommand(e *env) command {
 	return (&holdCommand{env: e, isRelease: true}).complete(command{
-		use:    "release RECORDING --reason TEXT",
+		use:    "release RECORDING... --reason TEXT",
 		writes: true,
 		short:  "End the hold of a recording or a day.",
 		long: `A date ends no hold of a recording that also has a part of another day, and none if the holds have different reasons.
@@ -55,15 +55,21 @@ func (c *holdCommand) complete(spec command) command {
 	return spec
 }
 
-func (c *holdCommand) run(ctx context.Context, args []string) error {
-	if strings.TrimSpace(c.Reason) == "" || len(c.Reason) > store.MaxReason {
+func (c *holdCommand) run(ctx context.Context, names []string) error {
+	if err := checkReason(c.Reason); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(names, store.MeansTime) {
+		return c.withArchive(func(a *store.Archive) error { return c.changeDay(ctx, a, names) })
+	}
+	return c.withEach(ctx, names, func(a *store.Archive, ref store.Ref) error { return c.changeOne(ctx, a, ref) })
+}
+
+func checkReason(reason string) error {
+	if strings.TrimSpace(reason) == "" || len(reason) > store.MaxReason {
 		return usagef("--reason: want a text of 1 to %d bytes", store.MaxReason)
 	}
-	name := args[0]
-	if store.MeansTime(name) {
-		return c.withArchive(func(a *store.Archive) error { return c.changeDay(ctx, a, name) })
-	}
-	return c.withRecording(name, func(a *store.Archive, ref store.Ref) error { return c.changeOne(ctx, a, ref) })
+	return nil
 }
 
 // changeOne holds or releases a recording that the user has named.
@@ -124,8 +130,8 @@ type holdResult struct {
 }
 
 // changeDay holds or releases each recording of a day. A failure does not stop the others.
-func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, name string) error {
-	selection, err := c.findRecordings(a, store.Everything, name)
+func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []string) error {
+	selection, err := c.findRecordings(a, store.Everything, names...)
 	if err != nil {
 		return err
 	}
@@ -134,8 +140,10 @@ func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, name stri
 		changes = retention.ReleaseDay(a, selection.Refs, c.zone.Location, c.Reason, who())
 	} else {
 		changes = retention.HoldDay(a, selection.Refs, c.Reason, who())
-		if date := store.DateIn(name); date >= c.zone.Now().Format(time.DateOnly) {
-			c.notef("moldtape: %s is not over; repeat the command afterwards, for the recordings that begin later", date)
+		for _, day := range selection.Days {
+			if day.Date >= c.zone.Now().Format(time.DateOnly) {
+				c.notef("moldtape: %s is not over; repeat the command afterwards, for the recordings that begin later", day.Date)
+			}
 		}
 	}
 	// The uploads come last, so that a slow bucket delays no hold.
@@ -155,7 +163,7 @@ func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, name stri
 	}
 	err = c.printResult(results, func(w io.Writer) { printEach(w, "%v", results) })
 	if failed > 0 {
-		return cmp.Or(ctx.Err(), fmt.Errorf("%s: the command has failed for %d of %d recordings", name, failed, len(changes)))
+		return cmp.Or(ctx.Err(), fmt.Errorf("%s: the command has failed for %d of %d recordings", strings.Join(names, " "), failed, len(changes)))
 	}
 	return err
 }

@@ -38,11 +38,22 @@ func (c *checkedWriter) failure() error {
 
 // printResult prints the result of a short command: v with --json, and else what text writes.
 func (e *env) printResult(v any, text func(w io.Writer)) error {
-	if e.json {
+	switch {
+	case !e.json:
+		text(e.stdout)
+	case e.results != nil:
+		e.results = append(e.results, v)
+	default:
 		return writeJSON(e.stdout, v)
 	}
-	text(e.stdout)
 	return nil
+}
+
+// printResults ends a list of results.
+func (e *env) printResults() {
+	results := e.results
+	e.results = nil
+	_ = e.printResult(results, func(io.Writer) {}) // Main reports a failed write.
 }
 
 // checkOutput refuses to write both data and JSON to stdout.

@@ -18,28 +18,86 @@ type pruneCommand struct {
 	Keep     *time.Duration `name:"keep" help:"Delete segments that were sealed this long ago, such as 90d."`
 	MaxBytes *config.Size   `name:"max-bytes" help:"Delete the oldest segments until the archive fits this size."`
 	Before   config.Time    `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
+	Reason   string         `name:"reason" help:"Why RECORDING is deleted, for the audit log."`
 	DryRun   bool           `name:"dry-run" help:"Only list what would be deleted."`
 }
 
 func newPruneCommand(e *env) command {
 	c := &pruneCommand{env: e}
 	return command{
-		use:    "prune",
+		use:    "prune [RECORDING]",
 		writes: true,
-		short:  "Delete the oldest segments by age, size or date.",
+		short:  "Delete the oldest segments by age, size or date, or one whole recording.",
 		long: `Recordings on hold and locked segments are kept. Each deletion is written to the audit log.
 --keep ignores a pause of more than 7 days between two seals, so a wrong clock deletes nothing.
-For an archive that is rarely written, use --before.`,
-		example: "moldtape prune --keep 90d --max-bytes 2TB --dry-run\nmoldtape prune --before 2026-01-31",
-		groups:  []string{"What to delete: keep max-bytes before dry-run"},
+For an archive that is rarely written, use --before.
+A deleted RECORDING counts for no verdict. Its next import begins a new take.`,
+		example: "moldtape prune --keep 90d --max-bytes 2TB --dry-run\nmoldtape prune itch/000007525B --reason 'wrong file'",
+		groups:  []string{"What to delete: keep max-bytes before reason dry-run"},
 		flags:   c,
-		run: func(ctx context.Context, _ []string) error {
-			if c.Keep == nil && c.MaxBytes == nil && !c.Before.IsSet() {
-				return usagef("want --keep DUR, --max-bytes SIZE or --before TIME, such as --keep 90d")
-			}
-			return c.withArchive(func(a *store.Archive) error { return c.prune(ctx, a) })
-		},
+		run:     c.run,
 	}
+}
+
+func (c *pruneCommand) run(ctx context.Context, args []string) error {
+	hasLimit := c.Keep != nil || c.MaxBytes != nil || c.Before.IsSet()
+	isByLimit := len(args)+len(c.Reason) == 0
+	switch {
+	case hasLimit != isByLimit:
+		return usagef("want --keep DUR, --max-bytes SIZE or --before TIME, such as --keep 90d; or else RECORDING --reason TEXT")
+	case isByLimit:
+		return c.withArchive(func(a *store.Archive) error { return c.prune(ctx, a) })
+	case len(args) == 0:
+		return usagef("--reason: want the name of a recording too")
+	}
+	if err := checkReason(c.Reason); err != nil {
+		return err
+	}
+	return c.delete(ctx, args[0])
+}
+
+// delete removes the one recording that name means.
+func (c *pruneCommand) delete(ctx context.Context, name string) error {
+	d := retention.Deletion{Reason: c.Reason, By: who()}
+	var v *store.View
+	err := c.withRecording(name, func(a *store.Archive, ref store.Ref) error {
+		d.Ref = ref
+		v = a.Loaded(ref)
+		report, err := d.Check(ctx, a)
+		if c.DryRun {
+			return c.print(report, err)
+		}
+		return err
+	})
+	if err != nil || c.DryRun {
+		return err
+	}
+	if err := c.mark(ctx, d, v); err != nil {
+		return err
+	}
+	return c.withNamed([]string{d.Ref.Exact()}, func(a *store.Archive) error {
+		if a.Uploads() {
+			defer c.notef("The bucket keeps its copy. To delete that too, %s.", holdAdvice)
+		}
+		return c.print(d.Delete(ctx, a))
+	})
+}
+
+// mark also seals the journals that a killed process has left, because only segments can be deleted.
+func (c *pruneCommand) mark(ctx context.Context, d retention.Deletion, v *store.View) error {
+	a, remove, err := openRepair(c.env, v)
+	if err != nil {
+		return err
+	}
+	defer remove()
+	defer a.Close() // The seal has made everything durable.
+	if err := d.Mark(a); err != nil {
+		return err
+	}
+	if err := c.seal(ctx, a); err != nil {
+		return err
+	}
+	return c.upload(ctx, a)
 }
 
 func (c *pruneCommand) prune(ctx context.Context, a *store.Archive) error {
@@ -53,7 +111,11 @@ func (c *pruneCommand) prune(ctx context.Context, a *store.Archive) error {
 	if c.Before.IsSet() {
 		rules.Before = c.Before.At(c.zone.Now())
 	}
-	report, err := retention.Prune(ctx, a, rules, c.DryRun, who())
+	return c.print(retention.Prune(ctx, a, rules, c.DryRun, who()))
+}
+
+// print writes the report, and returns err.
+func (c *pruneCommand) print(report retention.Report, err error) error {
 	wasRefused := err != nil && report.BytesBefore == 0 && len(report.Items) == 0 // Its sizes would be false.
 	printErr := c.printResult(report, func(w io.Writer) {
 		if !wasRefused {

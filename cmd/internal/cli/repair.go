@@ -64,55 +64,16 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
-	if len(refs) > 1 {
-		return c.repairEach(ctx, refs)
-	}
-	report, err := c.repair(ctx, refs[0].Exact())
-	if report == nil {
-		return err
-	}
-	printErr := c.printResult(report, func(w io.Writer) { printRepair(w, report) })
-	return cmp.Or(err, printErr)
-}
-
-// A repairResult is an element of `repair --json` for several recordings.
-type repairResult struct {
-	Session string `json:"session"`
-	OK      bool   `json:"ok"`
-	Error   string `json:"error,omitempty"`
-
-	*repair.Report // nil if the repair could not begin
-}
-
-// repairEach repairs one recording after the other. Only wrong usage or a signal stops it.
-func (c *repairCommand) repairEach(ctx context.Context, refs []store.Ref) error {
-	c.isOneOfMany = true
-	var results []repairResult
-	err := c.forEach(ctx, refs, func(ref store.Ref) error {
+	c.isOneOfMany = len(refs) > 1
+	return c.forEach(ctx, refs, func(ref store.Ref) error {
 		report, err := c.repair(ctx, ref.Exact())
-		result := repairResult{Session: ref.String(), OK: err == nil, Report: report}
-		if err != nil {
-			result.Error = err.Error()
+		if report == nil {
+			return err
 		}
-		results = append(results, result)
-		if report != nil {
-			c.silent = report.Silent
-		}
-		if !c.json {
-			result.print(c.stdout)
-		}
-		return err
+		c.silent = report.Silent
+		printErr := c.printResult(report, func(w io.Writer) { printRepair(w, report) })
+		return cmp.Or(err, printErr)
 	})
-	printErr := c.printResult(results, func(io.Writer) {})
-	return cmp.Or(err, printErr)
-}
-
-func (r repairResult) print(w io.Writer) {
-	if r.Report == nil {
-		term.Fprintf(w, "%s: not repaired\n", r.Session)
-		return
-	}
-	printRepair(w, r.Report)
 }
 
 // repair repairs one recording, and prints nothing. The report is nil if the repair could not begin.

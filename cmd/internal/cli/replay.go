@@ -164,7 +164,7 @@ func (c *replayCommand) config() (replay.Config, error) {
 
 // selectStreams returns the named recordings with their names, lines and ranges.
 func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]replay.Stream, error) {
-	selection, err := c.findRecordings(a, store.BegunOnDay, names...)
+	selection, err := c.findRecordings(a, store.Indexed, names...)
 	if err != nil {
 		return nil, err
 	}

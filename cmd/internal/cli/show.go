@@ -32,16 +32,23 @@ type showReport struct {
 func newShowCommand(e *env) command {
 	var f showFlags
 	return command{
-		use:     "show RECORDING",
+		use:     "show RECORDING...",
 		short:   "Describe a recording: holes, lines, segments and busiest seconds.",
 		example: "moldtape show itch/000007525B\nmoldtape show yesterday --bursts --json",
 		groups:  []string{"What to show: bursts"},
 		flags:   &f,
 		run: func(ctx context.Context, args []string) error {
-			if f.Bursts {
-				return e.withView(args[0], func(v *store.View) error { return showBursts(ctx, e, v) })
-			}
-			return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error { return runShow(e, a, ref) })
+			separator := ""
+			return e.withEach(ctx, args, func(a *store.Archive, ref store.Ref) error {
+				if !e.json {
+					fmt.Fprint(e.stdout, separator)
+				}
+				separator = "\n"
+				if f.Bursts {
+					return e.useView(a, ref, func(v *store.View) error { return showBursts(ctx, e, v) })
+				}
+				return runShow(e, a, ref)
+			})
 		},
 	}
 }

@@ -208,6 +208,7 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 		faults += " to fix with `moldtape repair`"
 	}
 	strangers := fullClause("not judged, because strangers have sent them", r.Strangers)
+	strangers += fullClause("not judged, because a user has deleted them", r.Deleted)
 	term.Fprintf(w, "%s: %s%s%s\n", r.Verdict, summary, faults, strangers)
 }
 

@@ -56,7 +56,7 @@ func tally(archive *store.Archive, channels []string) map[string]*channelTally {
 		info := v.Info()
 		isRecent := info.LastTime != nil && time.Since(*info.LastTime) < holesMatterFor
 		// A fault can be settled, and it may be all that is left of a recording.
-		matters := isRecent && !info.Stranger
+		matters := isRecent && !info.IsVoid()
 		if !matters && info.Fault == "" || info.LineCopy || !isIn(channels, v) {
 			continue
 		}

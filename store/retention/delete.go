@@ -1,0 +1,66 @@
+package retention
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/moldtape/moldtape/store"
+)
+
+// A Deletion removes one whole recording, such as a wrong import. Call Check, Mark and Delete in
+// this order. After an interruption, the same calls finish it.
+//
+// The mark distinguishes it from a recording that retention has pruned. That one still belongs to
+// its day, and an import treats its messages as duplicates.
+type Deletion struct {
+	Ref        store.Ref
+	Reason, By string // for the audit log
+}
+
+// Check is a dry run. It fails if something keeps the recording.
+func (d Deletion) Check(ctx context.Context, a *store.Archive) (Report, error) {
+	r, err := d.prune(ctx, a, true)
+	v := a.Loaded(d.Ref)
+	switch hold := v.Protection().Hold; {
+	case err != nil:
+		return r, err
+	case hold != nil:
+		return r, fmt.Errorf("%v is on hold for %q, so nothing is deleted; `moldtape release` ends a hold", d.Ref, hold.Reason)
+	case v.Activity().Writing:
+		return r, fmt.Errorf("%v is being recorded, so nothing is deleted; repeat the command after its end", d.Ref)
+	case len(r.Unreadable) > 0:
+		return r, fmt.Errorf("the manifest of %v is damaged and may have had a hold, so nothing is deleted; run `moldtape repair %[1]v`", d.Ref)
+	case len(r.Locked) > 0:
+		return r, fmt.Errorf("%v is kept, so nothing is deleted: %s", d.Ref, r.Locked[0].Reason)
+	}
+	r.BytesAfter -= r.BytesJournal // The seal after Mark turns that part into a segment.
+	r.BytesJournal = 0
+	return r, nil
+}
+
+// Mark writes the mark into a, which is opened for writing. The caller then seals and uploads a.
+func (d Deletion) Mark(a *store.Archive) error {
+	w, err := a.Record(d.Ref)
+	if err != nil {
+		return err
+	}
+	w.MarkDeleted()
+	return w.Close()
+}
+
+// Delete removes all segments and snapshots. It fails if a file is left.
+func (d Deletion) Delete(ctx context.Context, a *store.Archive) (Report, error) {
+	r, err := d.prune(ctx, a, false)
+	if !a.Loaded(d.Ref).Activity().Deleted {
+		err = cmp.Or(err, fmt.Errorf("%v is not deleted completely; repeat the command when the rest is sealed and uploaded", d.Ref))
+	}
+	return r, err
+}
+
+func (d Deletion) prune(ctx context.Context, a *store.Archive, dryRun bool) (Report, error) {
+	if err := a.TakeInventory(d.Ref); err != nil {
+		return Report{}, err
+	}
+	return Prune(ctx, a, Rules{Keep: -1, MaxBytes: -1, only: a.Loaded(d.Ref), reason: d.Reason}, dryRun, d.By)
+}
