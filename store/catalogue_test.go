@@ -69,8 +69,8 @@ func drawStep(t *rapid.T, d *Disk, a *store.Archive) {
 }
 
 // describeSelected returns the recordings that a name selects, with their verdicts.
-func describeSelected(a *store.Archive, now time.Time, name string) (described []string) {
-	selection, _ := store.Select(a, now, store.Indexed, name)
+func describeSelected(a *store.Archive, now time.Time, scope store.Scope, name string) (described []string) {
+	selection, _ := store.Select(a, now, scope, name)
 	for _, ref := range selection.Refs {
 		Check(a.Prepare(ref))
 		info := a.Loaded(ref).Info()
@@ -114,7 +114,7 @@ func TestTheIndexChangesNoSelectionAndNoVerdict(t *testing.T) {
 		for _, channel := range []string{"", "itch/", "cboe/", "itch.A/"} {
 			for _, word := range []string{"latest", "yesterday", now.Format(time.DateOnly)} {
 				a := d.Reader()
-				Equal(t, channel+word, describeSelected(a, now, channel+word), describeSelected(all, now, channel+word))
+				Equal(t, channel+word, describeSelected(a, now, store.Indexed, channel+word), describeSelected(all, now, store.WholeDay, channel+word))
 				Check(a.Close())
 			}
 		}

@@ -258,13 +258,14 @@ func (s *selector) ofChannel(channel, word string) ([]dated, error) {
 
 // aroundYesterday describes the recordings from the last earlier day on which one began.
 func (s *selector) aroundYesterday(channel string) ([]Info, error) {
-	_, end := s.boundsOf(s.yesterday())
+	yesterday := s.yesterday()
+	_, end := s.boundsOf(yesterday)
 	newest, err := s.archive.newest(channel, end)
 	if err != nil {
 		return nil, err
 	}
-	date := lastBeginning(mainOf(s.dated(newest, channel, "yesterday"), channel), s.yesterday())
-	begin, _ := s.boundsOf(cmp.Or(date, s.yesterday()))
+	date := lastBeginning(mainOf(s.dated(newest, channel, "yesterday"), channel), yesterday)
+	begin, _ := s.boundsOf(cmp.Or(date, yesterday))
 	return s.archive.around(channel, begin, end)
 }
 

@@ -145,7 +145,7 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 	Check(late.Close())
 
 	check := func(a *store.Archive) {
-		for _, scope := range []store.Scope{store.WholeDay, store.WithCopies, store.Everything} {
+		for _, scope := range []store.Scope{store.Indexed, store.WholeDay, store.WithCopies, store.Everything} {
 			for _, name := range []string{"2026-03-10", "c/yesterday"} {
 				selection := sorted(Must(store.Select(a, now, scope, name)))
 				wantSelected(t, name, selection, "[c/ACCEPTED c/ALLLOST c/DROP c/HEADLOST c/LOSS c/MESSAGE c/UNSEQ]")

@@ -191,6 +191,7 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 	honest.check(1, []string{"nothing was stamped between"}, honest.key+".pub", honest.authority.Root, "2020-01-01")
 	honest.check(1, []string{"no statement has third/E2E@1"}, honest.args("third/E2E")...)
 	honest.check(2, []string{"is no date"}, honest.key+".pub", honest.authority.Root, "yesterday")
+	checkWrongTools(t, honest)
 	var messages []byte
 	for _, name := range []string{"1-700", "701-720", "721-1000"} {
 		messages = append(messages, honest.read("second/E2E@1/"+name+".bin")...)
@@ -239,6 +240,30 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 	honest.sh("rm -r 000004.* first last second/E2E@1/701-720.*")
 	honest.check(0, []string{"other recordings, not checked: 1", "Verdicts: 1 incomplete; some messages are NOT IN THIS FOLDER\n"}, honest.key+".pub", honest.authority.Root, honest.days+".."+dayOf(3), "second/E2E")
 	honest.check(1, []string{"the statements after 000003.txt"}, honest.key+".pub", honest.authority.Root, honest.days+".."+dayOf(4), "second/E2E")
+}
+
+// checkWrongTools replaces one program at a time with a script, or deletes it.
+func checkWrongTools(t *testing.T, honest *audit) {
+	for _, c := range []struct{ tool, script, want string }{
+		{"openssl", "", "openssl is not installed"},
+		{"comm", "", "comm is not installed"},
+		{"openssl", "echo LibreSSL 3.3.6", "openssl is too old"},
+		{"openssl", "echo OpenSSL 1.0.2k-fips", "openssl is too old"},
+		{"ssh-keygen", "exit 1", "ssh-keygen cannot check"},
+		{"sha256sum", "exit 1", "sha256sum is not"},
+		{"date", "exit 1", "date is not"},
+		{"paste", "exit 1", "a command of this script has stopped"},
+	} {
+		a := *honest
+		a.path = auditorsPath(t)
+		program := filepath.Join(a.path, c.tool)
+		a.sh("rm " + program)
+		if c.script != "" {
+			a.sh(fmt.Sprintf("printf '#!/bin/sh\\n%s\\n' >%s; chmod +x %[2]s", c.script, program))
+		}
+		a.check(2, []string{"NOT CHECKED: " + c.want}, a.args()...)
+	}
+	honest.check(2, []string{"cannot be read as a certificate"}, honest.key+".pub", honest.key+".pub", honest.days)
 }
 
 // In each case, the operator writes the last statement by hand. An honest one could have the same

@@ -20,9 +20,20 @@ type MessageWriter struct {
 
 	format  Format
 	buffer  *bufio.Writer
-	frames  *Writer // nil unless the format has frames
+	frames  FrameWriter // nil unless the format has frames
 	scratch []byte
 	latest  moldcast.Stamp // the highest time written
+}
+
+// A FrameWriter takes datagrams as a Writer does.
+type FrameWriter interface {
+	Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]byte) error
+	Flush() error
+}
+
+// NewFramingWriter returns a MessageWriter that passes its datagrams to frames.
+func NewFramingWriter(frames FrameWriter) *MessageWriter {
+	return &MessageWriter{Group: DefaultGroup, frames: frames}
 }
 
 // NewMessageWriter returns a writer to w. Its Group is DefaultGroup.

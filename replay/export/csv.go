@@ -70,9 +70,13 @@ func (e *csvEncoder) commit() error {
 	return err
 }
 
-// appendQuoted follows RFC 4180 for printable text.
+// appendQuoted writes a text from the feed as RFC 4180 says. An apostrophe keeps a spreadsheet
+// from running it as a formula.
 func appendQuoted(text []byte, s string) []byte {
-	if strings.ContainsAny(s, `,"`) {
+	if strings.IndexAny(s, "=+-@\t\r") == 0 {
+		s = "'" + s
+	}
+	if strings.ContainsAny(s, ",\"\r\n") {
 		s = `"` + strings.ReplaceAll(s, `"`, `""`) + `"`
 	}
 	return append(text, s...)

@@ -44,8 +44,9 @@ type Report struct {
 	NextSeq  moldcast.Seq    `json:"next_seq"`  // one past the range
 	Packets  uint64          `json:"packets"`
 	Messages uint64          `json:"messages"`
-	Bytes    uint64          `json:"bytes"` // of the messages, without framing
-	Holes    int             `json:"holes"` // that were skipped
+	Bytes    uint64          `json:"bytes"`          // of the messages, without framing
+	Group    netip.AddrPort  `json:"group,omitzero"` // in a file with several recordings
+	Holes    int             `json:"holes"`          // that were skipped
 	HoleList []moldcast.Hole `json:"hole_list,omitempty"`
 
 	Unsequenced        uint64 `json:"unsequenced"`         // packets that were written
@@ -66,30 +67,46 @@ type exporter struct {
 // Export writes the range. The file gets its name only when it is complete, so an
 // earlier file survives an error.
 func Export(ctx context.Context, v *store.View, cfg Config) (Report, error) {
-	ref := v.Ref()
-	x := exporter{Config: cfg, view: v, report: Report{
-		Channel: ref.Channel, Session: ref.Session.String(), Take: ref.Take,
-		File: cfg.File, Format: cfg.Format, FirstSeq: cfg.Range.First, NextSeq: cfg.Range.Next,
-	}}
 	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
 	if err != nil {
 		return Report{}, err
 	}
 	defer out.Discard()
-	x.writer, err = capfile.NewMessageWriter(out.Writer, cfg.Format)
+	writer, err := capfile.NewMessageWriter(out.Writer, cfg.Format)
 	if err != nil {
 		return Report{}, err
 	}
-	x.writer.Session = ref.Session
-	x.writer.Group = x.group()
-	if err := x.write(ctx); err != nil {
-		return Report{}, fmt.Errorf("%v: %w", ref, err)
-	}
-	// Reading the marks has revealed the damaged ones.
-	if lost := v.Info().UnsequencedLost; lost > 0 && x.encoder != nil && !cfg.AllowHoles {
-		return Report{}, fmt.Errorf("%v: %d unsequenced packets are lost or damaged; run `moldtape verify`; --allow-holes leaves them out", ref, lost)
+	x := newExporter(v, cfg)
+	if err := x.run(ctx, writer); err != nil {
+		return Report{}, err
 	}
 	return x.report, out.Commit()
+}
+
+func newExporter(v *store.View, cfg Config) *exporter {
+	ref := v.Ref()
+	x := &exporter{Config: cfg, view: v, report: Report{
+		Channel: ref.Channel, Session: ref.Session.String(), Take: ref.Take,
+		File: cfg.File, Format: cfg.Format, FirstSeq: cfg.Range.First, NextSeq: cfg.Range.Next,
+	}}
+	x.Group = x.group()
+	return x
+}
+
+// run writes the whole range to w.
+func (x *exporter) run(ctx context.Context, w *capfile.MessageWriter) error {
+	ref := x.view.Ref()
+	x.writer = w
+	w.Session = ref.Session
+	w.Group = x.Group
+	if err := x.write(ctx); err != nil {
+		return fmt.Errorf("%v: %w", ref, err)
+	}
+	// Reading the marks has revealed the damaged ones.
+	if lost := x.view.Info().UnsequencedLost; lost > 0 && x.encoder != nil && !x.AllowHoles {
+		return fmt.Errorf("%v: %d unsequenced packets are lost or damaged; run `moldtape verify`; --allow-holes leaves them out", ref, lost)
+	}
+	return nil
 }
 
 // group chooses one destination for all packets. Each message is stored from only

@@ -5,15 +5,53 @@ set -eu
 export LC_ALL=C
 say() { printf '%s\n' "$*"; }
 show() { printf %s "$*" | tr -c ' -~' '[?*]'; echo; } # A name or a reason must not control the terminal.
-fail() { show "FAILED: $*"; exit 1; }
-usage() { say "$1; usage: sh check.sh PUBLIC-KEYS TSA-ROOT FIRST-DAY[..LAST-DAY] [RECORDING|DATE]..." >&2; exit 2; }
+fail() { show "FAILED: $*"; leave 1; }
+unable() { show "NOT CHECKED: $*; this says nothing about the evidence"; leave 2; }
+usage() { say "$1; usage: sh check.sh PUBLIC-KEYS TSA-ROOT FIRST-DAY[..LAST-DAY] [RECORDING|DATE]..." >&2; leave 2; }
 utc() { date -u -d "@$1" +%FT%TZ; }
+
+# Only fail may end with exit code 1. A tool that breaks down must not look like changed evidence.
+tmp=''
+leave() { trap - EXIT; [ -z "$tmp" ] || rm -rf "$tmp" || true; exit "$1"; }
+trap 'unable "a command of this script has stopped with an error"' EXIT
 
 [ $# -ge 3 ] || usage "an argument is missing"
 keys=$1 root=$2 days=$3
 shift 3
-for tool in ssh-keygen openssl sha256sum; do command -v $tool >/dev/null || usage "$tool is not installed"; done
-[ "$root" = none ] || [ -r "$root" ] || usage "$root cannot be read"
+for tool in tr ssh-keygen sha256sum grep cat comm cp cut date head mktemp paste rm sort uniq wc; do
+  command -v $tool >/dev/null || { say "NOT CHECKED: $tool is not installed; this says nothing about the evidence"; leave 2; }
+done
+tmp=$(mktemp -d)
+
+# Step 0: each tool gives the right answer for a known input.
+say test >"$tmp/test"
+say "f2ca1bb6c7e907d06dafe4687e579fce76b37e4e93b7605022da52e6ccc26fd2  $tmp/test" | sha256sum --strict --quiet -c >/dev/null 2>&1 ||
+  unable "sha256sum is not that of GNU coreutils"
+[ "$(date -u -d 'Jan  2 00:00:00.5 1970 GMT' +%s 2>/dev/null)" = 86400 ] || unable "date is not that of GNU coreutils"
+[ "$(grep -vxF -f /dev/null "$tmp/test" 2>/dev/null)" = test ] || unable "grep is not GNU grep"
+say 'test ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBxV9kHd0tn04kZYi6K3F4E/ZJWHqZTgKQ0o1/95iMY2' >"$tmp/test.key"
+cat >"$tmp/test.sig" <<END
+-----BEGIN SSH SIGNATURE-----
+U1NIU0lHAAAAAQAAADMAAAALc3NoLWVkMjU1MTkAAAAgHFX2Qd3S2fTiRliLorcXgT9klY
+eplOApDSjX/3mIxjYAAAAIbW9sZHRhcGUAAAAAAAAABnNoYTUxMgAAAFMAAAALc3NoLWVk
+MjU1MTkAAABArm2E0KirevvOSu7pCV2++uOpcIkgZGuZLoQ5L8DFcvB/bmI1omuJVxd/Ve
+LAa7Ar8yfVnki4WEyGYHcCfiqyCQ==
+-----END SSH SIGNATURE-----
+END
+ssh-keygen -Y verify -f "$tmp/test.key" -I test -n moldtape -s "$tmp/test.sig" <"$tmp/test" >/dev/null 2>&1 ||
+  unable "ssh-keygen cannot check an Ed25519 signature; install OpenSSH 8.1 or later"
+if [ "$root" != none ]; then
+  command -v openssl >/dev/null || unable "openssl is not installed"
+  openssl version 2>/dev/null | grep -qE '^OpenSSL (1\.1\.1|[3-9]\.|[1-9][0-9]\.)' ||
+    unable "openssl is too old, or it is another program such as LibreSSL; install OpenSSL 1.1.1 or later"
+  openssl ts -query -sha256 -data "$tmp/test" >/dev/null 2>&1 || unable "the command ts of openssl does not work"
+  openssl x509 -noout -in "$root" 2>/dev/null && grep -q 'BEGIN .*CERTIFICATE' "$root" || usage "$root cannot be read as a certificate in PEM"
+fi
+zone=${TZ:-UTC} zone=${zone#:}
+case $zone in
+UTC | [A-Za-z]*[0-9]*) ;; # The second is a rule of POSIX, such as EST5EDT.
+*) [ -f "${TZDIR:-/usr/share/zoneinfo}/$zone" ] || [ -f "/$zone" ] || usage "this system has no time zone TZ=$zone" ;;
+esac
 case $days in ????-??-?? | ????-??-??..????-??-??) ;; *) usage "$days is no date such as 2026-12-23" ;; esac
 start=$(date -u -d "${days%..*}" +%s) || usage "$days is no date"
 max_gap=$((26 * 3600))
@@ -23,8 +61,6 @@ if [ "$days" != "${days#*..}" ]; then
   due=$(date -u -d "${days#*..}" +%s) || usage "$days is no date"
   end=$((due + 24 * 3600))
 fi
-tmp=$(mktemp -d)
-trap 'rm -rf "$tmp"' EXIT
 grep -o 'ssh-ed25519 [A-Za-z0-9+/=]*' "$keys" >"$tmp/keys" || usage "$keys has no public Ed25519 key"
 while read -r key; do say "moldtape $key"; done <"$tmp/keys" >"$tmp/signers"
 
@@ -35,8 +71,10 @@ has_hash() { line=$(sha256sum "$2") && [ "$(grep "  $2\$" "$1")" = "$line" ]; }
 # of the file is not signed. With -attime, the certificate may have expired since then.
 check_stamp() {
   text=$(openssl ts -reply -in "$1.tsr" -token_out -text 2>/dev/null | grep -m1 '^Time stamp: ') || fail "$1 has no timestamp"
-  stamp=$(date -u -d "${text#Time stamp: }" +%s)
-  openssl ts -verify -data "$1" -in "$1.tsr" -CAfile "$root" -attime "$stamp" >/dev/null 2>&1 ||
+  stamp=$(date -u -d "${text#Time stamp: }" +%s) || fail "the timestamp of $1 has no time"
+  # OpenSSL 1.1.1 ignores the intermediate certificates in a token. The root keeps their list from being empty.
+  openssl ts -reply -in "$1.tsr" -token_out 2>/dev/null | openssl pkcs7 -inform DER -print_certs 2>/dev/null | cat - "$root" >"$tmp/chain"
+  openssl ts -verify -data "$1" -in "$1.tsr" -CAfile "$root" -untrusted "$tmp/chain" -attime "$stamp" >/dev/null 2>&1 ||
     fail "the timestamp of $1 is for another file, or from another authority"
   if [ $((stamp - covered)) -gt $max_gap ]; then
     gap="nothing was stamped between $(utc "$covered") and $(utc "$stamp")"
@@ -182,18 +220,35 @@ check_ranges() {
   [ "$verdict" != complete ] || [ "$listed$has_gap" = "$whole" ] || fail "$1 is called complete, but not all of it is listed"
 }
 
-# check_files RECORDING compares its files with their hashes.
+# name_of FOLDER prints the recording in a folder. The folder has %XX for what Windows refuses in a name.
+name_of() {
+  rest=$1
+  while case $rest in *%*) ;; *) false ;; esac do
+    printf %s "${rest%%\%*}"
+    rest=${rest#*%}
+    case $rest in
+    25* | 2F* | 40* | 20* | 7F*) printf %% ;; # The name of a session has these too.
+    [2-7][0-9A-F]*) printf %b "\\0$(printf %o "0x${rest%"${rest#??}"}")" && rest=${rest#??} ;;
+    *) printf %% ;;
+    esac
+  done
+  say "$rest"
+}
+
+# check_files RECORDING compares its files with their hashes. It sets folder.
 check_files() {
+  folder=$(grep -F -e "/$1/ " "$tmp/folders" | cut -d' ' -f2-)
+  folder=${folder:-$tmp/no-folder}
   cut -c67- "$tmp/listed" | sort >"$tmp/names"
   [ -z "$(sort "$tmp/stored" | comm -3 - "$tmp/names")" ] || fail "the hashes of $1 are not those of its stored ranges"
-  for file in "$1"/* "$1"/.[!.]* "$1"/..?*; do [ ! -e "$file" ] || say "$file"; done | sort >"$tmp/present"
+  for file in "$folder"/* "$folder"/.[!.]* "$folder"/..?*; do [ ! -e "$file" ] || say "$1/${file##*/}"; done | sort >"$tmp/present"
   extra=$(comm -13 "$tmp/names" "$tmp/present" | head -n1)
   [ -z "$extra" ] || fail "no statement lists $extra"
   comm -23 "$tmp/names" "$tmp/present" >"$tmp/absent"
   lost=$(sort "$tmp/excused" | comm -23 "$tmp/absent" - | head -n1)
   [ -z "$lost" ] || fail "$lost is missing, and it was not pruned"
   if grep -F -f "$tmp/present" "$tmp/listed" >"$tmp/sums"; then
-    sha256sum --strict --quiet -c "$tmp/sums" || fail "a file of $1 was changed"
+    cut -c"1-66,$((68 + ${#1}))-" "$tmp/sums" | (cd "./$folder" && sha256sum --strict --quiet -c) || fail "a file of $1 was changed"
   fi
   pruned=$(grep -c '\.bin$' "$tmp/absent" || true)
   [ "$pruned" = 0 ] || add_limit "PRUNED messages were not checked"
@@ -205,11 +260,11 @@ check_files() {
 count_messages() {
   checked=0 named=$((highest - lowest + 1))
   while read -r from to listed_at; do
-    [ -e "$1/$from-$to.bin" ] || continue
+    [ -e "$folder/$from-$to.bin" ] || continue
     checked=$((checked + to - from + 1))
     rely_on "$listed_at"
-    [ -e "$1/$from-$to.times" ] || continue
-    note_delay "$(cut -c1-10 <"$1/$from-$to.times" | uniq | sort -n | head -n1)" "$listed_at"
+    [ -e "$folder/$from-$to.times" ] || continue
+    note_delay "$(cut -c1-10 <"$folder/$from-$to.times" | uniq | sort -n | head -n1)" "$listed_at"
   done <"$tmp/stamps"
   [ $checked = $named ] || add_limit "some messages are NOT IN THIS FOLDER"
   say "  $verdict; $checked of $named messages are here and match their hashes"
@@ -244,8 +299,17 @@ for argument; do
   esac
 done
 for channel in * .[!.]* ..?*; do # No recording here stays unchecked. A name may begin with a dot.
-  for folder in "$channel"/* "$channel"/.*@*; do [ ! -e "$folder" ] || say "$folder"; done
-done >>"$tmp/named"
+  for folder in "$channel"/* "$channel"/.*@*; do
+    [ -e "$folder" ] || continue
+    case $folder in *[!!-~]*) fail "no statement has $folder" ;; esac
+    name=$(name_of "$folder")
+    say "$name" >>"$tmp/named"
+    say "/$name/ $folder"
+  done
+done >"$tmp/found"
+sort -u "$tmp/found" >"$tmp/folders"
+twice=$(cut -d' ' -f1 "$tmp/folders" | uniq -d | head -n1)
+[ -z "$twice" ] || fail "two folders have the recording $twice"
 sort -u "$tmp/named" >"$tmp/wanted"
 [ -s "$tmp/wanted" ] || fail "the statements have no recording"
 while read -r recording <&3; do
@@ -275,3 +339,4 @@ verdicts=$(sort "$tmp/verdicts" | uniq -c | tr -s ' ' | paste -sd,)
 since=''
 [ "$newest" = 0 ] || since=", with no change since $(utc "$newest")"
 say "OK: the files are those that were signed$since. Verdicts:$verdicts$limits"
+leave 0

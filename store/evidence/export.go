@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -49,7 +50,7 @@ type Exported struct {
 //
 // The script check.sh is written last, so a folder without it is unfinished.
 func Export(ctx context.Context, a *store.Archive, refs []store.Ref, folder string, progress func(store.Progress)) (*Exported, error) {
-	x := &exporter{archive: a, meter: background.Meter{Report: progress}}
+	x := &exporter{archive: a, meter: background.Meter{Report: progress}, names: map[string]store.FileNames{}}
 	x.result = Exported{Folder: folder, Recordings: []Stated{}, Problems: []string{}, Notes: []string{}}
 	refs, err := x.prepare(ctx, refs)
 	if err != nil {
@@ -92,6 +93,8 @@ type exporter struct {
 	chain   *statement.Chain
 	meter   background.Meter
 	result  Exported
+
+	names map[string]store.FileNames // of each folder
 }
 
 func (x *exporter) problemf(format string, args ...any) {
@@ -185,7 +188,17 @@ func (x *exporter) writeAll(ctx context.Context, refs []store.Ref) error {
 	return unix.Syncfs(int(folder.Fd())) // A lossy recording has too many files for a sync of each.
 }
 
-func (x *exporter) path(name string) string { return filepath.Join(x.result.Folder, name) }
+// path returns the place of a file that statements call name. The script check.sh reverses the escapes.
+func (x *exporter) path(name string) string {
+	path := x.result.Folder
+	for part := range strings.SplitSeq(name, "/") {
+		if x.names[path] == nil {
+			x.names[path] = store.FileNames{}
+		}
+		path = filepath.Join(path, x.names[path].Of(part))
+	}
+	return path
+}
 
 func (x *exporter) copyStatements(ctx context.Context) error {
 	links := x.chain.Links

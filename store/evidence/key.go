@@ -15,7 +15,8 @@ type Key struct{ signer ssh.Signer }
 func (k Key) Fingerprint() string { return ssh.FingerprintSHA256(k.signer.PublicKey()) }
 
 // ReadKey reads a private Ed25519 key of ssh-keygen. It refuses a key that has a passphrase,
-// or that other users can access.
+// that its group can change, or that other users can access. The credentials of systemd and the
+// secrets of Kubernetes let the group read.
 func ReadKey(name string) (Key, error) {
 	const create = "create one with `ssh-keygen -t ed25519 -N '' -f FILE`"
 	info, err := os.Stat(name)
@@ -38,8 +39,8 @@ func ReadKey(name string) (Key, error) {
 		return Key{}, fmt.Errorf("%s is no private key of OpenSSH; name the file without .pub, or %s", name, create)
 	case signer.PublicKey().Type() != ssh.KeyAlgoED25519:
 		return Key{}, fmt.Errorf("the key %s has the type %s, and statements need Ed25519; %s", name, signer.PublicKey().Type(), create)
-	case info.Mode().Perm()&0o077 != 0:
-		return Key{}, fmt.Errorf("the key %s has mode %04o, so its group or other users can access it; run `chmod 600 %[1]s`", name, info.Mode().Perm())
+	case info.Mode().Perm()&0o027 != 0:
+		return Key{}, fmt.Errorf("the key %s has mode %04o, so its group can change it or other users can access it; run `chmod 600 %[1]s`, or provide it with mode 0440", name, info.Mode().Perm())
 	}
 	return Key{signer}, nil
 }

@@ -26,7 +26,8 @@ func TestEachUnusableKeyGetsItsOwnAdvice(t *testing.T) {
 		mode    os.FileMode
 	}{
 		{"is encrypted", pem.EncodeToMemory(Must(ssh.MarshalPrivateKeyWithPassphrase(private, "", []byte("word")))), 0o600},
-		{"has mode 0640", good, 0o640},
+		{"has mode 0660", good, 0o660},
+		{"has mode 0444", good, 0o444},
 		{"has mode 0602", good, 0o602},
 		{"name the file without .pub", ssh.MarshalAuthorizedKey(Must(ssh.NewPublicKey(public))), 0o644},
 		{"is no private key", good[:len(good)/2], 0o600},
@@ -38,6 +39,10 @@ func TestEachUnusableKeyGetsItsOwnAdvice(t *testing.T) {
 		_, err := evidence.ReadKey(name)
 		wantText(t, err, name, c.want)
 	}
+	provided := filepath.Join(t.TempDir(), "key")
+	Check(os.WriteFile(provided, good, 0o600))
+	Check(os.Chmod(provided, 0o440))
+	Must(evidence.ReadKey(provided))
 	_, err := evidence.ReadKey(filepath.Join(t.TempDir(), "key"))
 	wantText(t, err, "does not exist", "ssh-keygen -t ed25519")
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 
 	"github.com/moldtape/moldtape/store"
 )
@@ -29,8 +30,6 @@ func (d Deletion) Check(ctx context.Context, a *store.Archive) (Report, error) {
 		return r, fmt.Errorf("%v is on hold for %q, so nothing is deleted; `moldtape release` ends a hold", d.Ref, hold.Reason)
 	case v.Activity().Writing:
 		return r, fmt.Errorf("%v is being recorded, so nothing is deleted; repeat the command after its end", d.Ref)
-	case len(r.Unreadable) > 0:
-		return r, fmt.Errorf("the manifest of %v is damaged and may have had a hold, so nothing is deleted; run `moldtape repair %[1]v`", d.Ref)
 	case len(r.Locked) > 0:
 		return r, fmt.Errorf("%v is kept, so nothing is deleted: %s", d.Ref, r.Locked[0].Reason)
 	}
@@ -53,7 +52,7 @@ func (d Deletion) Mark(a *store.Archive) error {
 func (d Deletion) Delete(ctx context.Context, a *store.Archive) (Report, error) {
 	r, err := d.prune(ctx, a, false)
 	if !a.Loaded(d.Ref).Activity().Deleted {
-		err = cmp.Or(err, fmt.Errorf("%v is not deleted completely; repeat the command when the rest is sealed and uploaded", d.Ref))
+		err = cmp.Or(err, fmt.Errorf("%v is not deleted completely; repeat the command when nothing keeps the rest", d.Ref))
 	}
 	return r, err
 }
@@ -62,5 +61,6 @@ func (d Deletion) prune(ctx context.Context, a *store.Archive, dryRun bool) (Rep
 	if err := a.TakeInventory(d.Ref); err != nil {
 		return Report{}, err
 	}
-	return Prune(ctx, a, Rules{Keep: -1, MaxBytes: -1, only: a.Loaded(d.Ref), reason: d.Reason}, dryRun, d.By)
+	rules := Rules{Keep: 0, MaxBytes: -1, only: a.Loaded(d.Ref), snapshotsBelow: math.MaxUint64, reason: d.Reason}
+	return Prune(ctx, a, rules, dryRun, d.By)
 }

@@ -11,7 +11,7 @@
 // Snapshots and cached results are deleted together with the messages that follow them.
 // Cached results count in the size of the archive, but no segment is deleted for their sake.
 //
-// [Delete] removes one whole recording under the same conditions.
+// A [Deletion] removes one whole recording under the same conditions.
 //
 // [HoldDay] and [ReleaseDay] decide which holds a whole day begins and ends.
 package retention
@@ -43,9 +43,10 @@ type Rules struct {
 	MaxBytes int64         // the oldest segments until the archive fits; negative: no limit
 	Before   time.Time     // segments sealed before this date; zero: no limit
 
-	// Only Delete sets these.
-	only   *store.View // all segments of this recording, and nothing of the others
-	reason string
+	// Only a Deletion sets these.
+	only           *store.View  // the other recordings are kept
+	snapshotsBelow moldcast.Seq // these are removed in any case
+	reason         string       // for the audit log
 }
 
 // Item is a segment or a snapshot that Prune removes.
@@ -57,7 +58,7 @@ type Item struct {
 	Messages uint64       `json:"messages"`
 	Bytes    uint64       `json:"bytes"`
 	Sealed   time.Time    `json:"sealed"`
-	Reason   string       `json:"reason"` // "age", "date" or "size"; "pruned" for a snapshot; the text of Delete
+	Reason   string       `json:"reason"` // "age", "date" or "size"; "pruned" for a snapshot; the text of a Deletion
 }
 
 // Report says what Prune removed, or what it would remove in a dry run.
@@ -183,10 +184,8 @@ func (p *pruner) reasonToRemove(f store.File, age time.Duration) string {
 	switch {
 	case p.prunable[f.View] == nil || f.State == store.Pruned:
 		return ""
-	case r.only != nil:
-		return r.reason
 	case r.Keep >= 0 && age >= r.Keep:
-		return "age"
+		return cmp.Or(r.reason, "age")
 	case f.Sealed.Before(r.Before):
 		return "date"
 	case isTooLarge && (f.Occupied() > 0 || f.IsLost()): // A lost one would be a hole again without its repair.
@@ -205,10 +204,7 @@ func (p *pruner) survey(ctx context.Context, v *store.View) error {
 			p.BytesJournal += f.Occupied()
 		}
 	}
-	left := &remainder{joinable: v.Joinable(), snapshots: snapshot.List(v)}
-	if p.rules.only != nil {
-		left.joinable = cache.All
-	}
+	left := &remainder{joinable: max(v.Joinable(), p.rules.snapshotsBelow), snapshots: snapshot.List(v)}
 	for _, s := range left.snapshots {
 		size += s.Bytes
 	}

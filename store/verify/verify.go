@@ -138,7 +138,7 @@ func (r *Report) leaveOutStrangers() {
 		return
 	}
 	r.Recordings = slices.DeleteFunc(r.Recordings, func(x Recording) bool {
-		if x.Deleted && x.Fault == "" {
+		if x.Deleted {
 			r.Deleted = append(r.Deleted, x.Ref().String())
 			return true
 		}

@@ -166,7 +166,7 @@ func (e *env) forEach(ctx context.Context, refs []store.Ref, do func(store.Ref) 
 	for _, ref := range refs {
 		before := len(e.results)
 		err := do(ref)
-		if ctx.Err() != nil || isUsage(err) {
+		if ctx.Err() != nil || isUsage(ctx, err) {
 			return cmp.Or(ctx.Err(), err)
 		}
 		if err == nil {

@@ -55,11 +55,7 @@ func usagef(format string, args ...any) error {
 	return &exitError{exitUsage, fmt.Errorf(format, args...)}
 }
 
-// isUsage reports whether err comes from usagef.
-func isUsage(err error) bool {
-	exit, ok := errors.AsType[*exitError](err)
-	return ok && exit.code == exitUsage
-}
+func isUsage(ctx context.Context, err error) bool { return exitOf(ctx, err).code == exitUsage }
 
 // usageErrors are the errors of other packages that mean a wrong setting.
 var usageErrors = []error{capture.ErrConfig, replay.ErrConfig, conformance.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine}
@@ -133,6 +129,9 @@ func (e *env) setUp(command string) (err error) {
 	e.cfg, err = config.Load(command, e.configFile, e.overrides)
 	if err != nil {
 		return err
+	}
+	if err := e.cfg.Zone.CheckDefault(); err != nil {
+		return usagef("%v", err)
 	}
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(e.cfg.LogLevel)) // The key admits only valid names.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -23,7 +24,7 @@ import (
 
 type exportCommand struct {
 	*env
-	Output     string         `name:"output" arg:"FILE" help:"Write this file, or stdout for -. A name with .gz or .zst is compressed."`
+	Output     string         `name:"output" arg:"FILE" help:"Write this file, a folder DIR/, or stdout for -. .gz and .zst are compressed."`
 	Format     string         `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson|raw|csv|parquet" help:"pcap, pcapng, binaryfile, ndjson, raw, csv or parquet. Default: by the name."`
 	As         string         `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
 	Group      netip.AddrPort `name:"group" help:"Address the packets to this group. Default: the first line, or 239.255.0.1:26400."`
@@ -40,11 +41,11 @@ type exportCommand struct {
 func newExportCommand(e *env) command {
 	c := &exportCommand{env: e}
 	return command{
-		use:   "export RECORDING -o FILE",
-		short: "Write a recording, or a part of it, to a file.",
-		long: `pcap and pcapng have the venue's own packets with their times. All packets go to one group.
+		use:   "export RECORDING... -o FILE",
+		short: "Write recordings, or a part of them, to a file or a folder.",
+		long: `pcap and pcapng have the venue's own packets with their times. They can merge recordings, each to its channel's group.
 csv and parquet have a table from ITCH 5.0, IEX DEEP or TOPS. Its times are those in the messages.
-On stdout the default is pcap, or csv with --what. The file appears only when it is complete.`,
+On stdout and in a folder the default is pcap, or csv with --what. A file appears only when it is complete.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
 		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth"},
@@ -53,13 +54,13 @@ On stdout the default is pcap, or csv with --what. The file appears only when it
 	}
 }
 
-func (c *exportCommand) run(ctx context.Context, args []string) error {
+func (c *exportCommand) run(ctx context.Context, names []string) error {
 	format := c.outputFormat()
 	switch {
 	case c.Output == "":
 		return usagef("-o: want a FILE, or - for stdout")
 	case format == "":
-		return usagef("-o %s: the name implies no format; want --format pcap, pcapng, binaryfile, ndjson, raw, csv or parquet", c.Output)
+		return usagef("-o %s: the name implies no format; want --format pcap, pcapng, binaryfile, ndjson, raw, csv or parquet, or a folder DIR/", c.Output)
 	case c.As != "" && !format.HasFrames():
 		return usagef("--as: want the format pcap or pcapng")
 	}
@@ -77,15 +78,27 @@ func (c *exportCommand) run(ctx context.Context, args []string) error {
 		return err
 	}
 	c.Symbols = symbols
-	return c.withView(args[0], func(v *store.View) error {
-		if c.What != "" {
-			return c.exportTable(ctx, v, format)
+	return c.withSelection(names, func(a *store.Archive, s store.Selection) error {
+		isSeveral := len(s.Refs) > 1
+		switch {
+		case c.isFolder(isSeveral || c.Format == ""):
+			return c.exportEach(ctx, a, s, format)
+		case !isSeveral:
+			return c.exportOne(ctx, a, s.Refs[0], format)
+		case format.HasFrames():
+			return c.merge(ctx, a, s, format)
 		}
-		return c.export(ctx, v, export.Config{
-			File: c.Output, Stdout: c.stdout, Format: format,
-			AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles,
-		})
+		return usagef("-o %s: only pcap and pcapng hold several recordings; want a folder DIR/, or one recording, such as %v", c.Output, s.Refs[0])
 	})
+}
+
+// isFolder reports whether -o names a folder. A new name without an extension may also be a file.
+func (c *exportCommand) isFolder(ifUnclear bool) bool {
+	if info, err := os.Stat(c.Output); err == nil {
+		return info.IsDir()
+	}
+	isUnclear := c.Output != "-" && filepath.Ext(c.Output) == ""
+	return strings.HasSuffix(c.Output, "/") || isUnclear && ifUnclear
 }
 
 // outputFormat returns the format that the flags name or imply, or "".
@@ -93,24 +106,68 @@ func (c *exportCommand) outputFormat() capfile.Format {
 	switch {
 	case c.Format != "":
 		return capfile.Format(c.Format)
-	case c.Output == "-" && c.What != "":
+	case c.Output != "-" && !c.isFolder(true):
+		ofMessages, ofTable := capfile.FormatOf(c.Output), export.TableFormatOf(c.Output)
+		return cmp.Or(ofMessages, ofTable)
+	case c.What != "":
 		return export.CSV
-	case c.Output == "-":
-		return capfile.Pcap
 	}
-	ofMessages, ofTable := capfile.FormatOf(c.Output), export.TableFormatOf(c.Output)
-	return cmp.Or(ofMessages, ofTable)
+	return capfile.Pcap
+}
+
+// exportEach writes a file for each recording.
+func (c *exportCommand) exportEach(ctx context.Context, a *store.Archive, s store.Selection, format capfile.Format) error {
+	if err := os.MkdirAll(c.Output, 0o755); err != nil {
+		return err
+	}
+	names := store.FileNames{}
+	empty := 0
+	return c.forEach(ctx, s.Refs, func(ref store.Ref) error {
+		one := *c
+		one.RangeFlags = c.onDay(s.Dates[ref])
+		// No channel has a plus sign, so no two recordings get the same name.
+		name := names.Of(strings.Replace(ref.String(), "/", "+", 1))
+		one.Output = filepath.Join(c.Output, name+"."+string(format))
+		return c.skipEmpty(one.exportOne(ctx, a, ref, format), &empty, len(s.Refs))
+	})
+}
+
+// skipEmpty turns the error about an empty range into a note, unless all recordings have it.
+func (c *exportCommand) skipEmpty(err error, empty *int, all int) error {
+	if !errors.Is(err, errNothingSelected) || *empty+1 == all {
+		return err
+	}
+	*empty++
+	c.notef("moldtape: %v", err)
+	return nil
+}
+
+func (c *exportCommand) exportOne(ctx context.Context, a *store.Archive, ref store.Ref, format capfile.Format) error {
+	return c.useView(a, ref, func(v *store.View) error {
+		if c.What != "" {
+			return c.exportTable(ctx, v, format)
+		}
+		return c.export(ctx, v, c.config(format))
+	})
+}
+
+func (c *exportCommand) config(format capfile.Format) export.Config {
+	return export.Config{File: c.Output, Stdout: c.stdout, Format: format, AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles}
+}
+
+// rangeOf is selectRange, but it accepts a recording that has only marks.
+func (c *exportCommand) rangeOf(v *store.View, f RangeFlags, cfg export.Config) (moldcast.Range, error) {
+	info := v.Info()
+	if info.Messages+info.PrunedMessages == 0 && f == (RangeFlags{}) && cfg.Native(v.Feed()) {
+		return v.Extent(), nil
+	}
+	return selectRange(c.env, f, v)
 }
 
 func (c *exportCommand) export(ctx context.Context, v *store.View, cfg export.Config) (err error) {
-	info := v.Info()
-	if info.Messages+info.PrunedMessages == 0 && c.RangeFlags == (RangeFlags{}) && cfg.Native(v.Feed()) {
-		cfg.Range = v.Extent() // The recording has only marks.
-	} else {
-		cfg.Range, err = selectRange(c.env, c.RangeFlags, v)
-		if err != nil {
-			return err
-		}
+	cfg.Range, err = c.rangeOf(v, c.RangeFlags, cfg)
+	if err != nil {
+		return err
 	}
 	var endBar func()
 	cfg.Progress, endBar = term.Bar(c.stderr, "export")
@@ -119,20 +176,56 @@ func (c *exportCommand) export(ctx context.Context, v *store.View, cfg export.Co
 	if err != nil {
 		return err
 	}
-	// The text goes to stderr, because stdout may carry the messages.
-	return c.printResult(r, func(io.Writer) {
-		for _, h := range r.HoleList {
-			c.notef("%v: %v is left out", v.Ref(), h)
+	return c.printResult(r, func(io.Writer) { c.noteExported(v.Ref(), r) })
+}
+
+// merge writes all recordings into one file.
+func (c *exportCommand) merge(ctx context.Context, a *store.Archive, s store.Selection, format capfile.Format) error {
+	cfg := c.config(format)
+	var parts []export.Part
+	empty := 0
+	for _, ref := range s.Refs {
+		err := c.useView(a, ref, func(v *store.View) error {
+			seqs, err := c.rangeOf(v, c.onDay(s.Dates[ref]), cfg)
+			if err != nil {
+				return c.skipEmpty(err, &empty, len(s.Refs))
+			}
+			parts = append(parts, export.Part{View: v, Range: seqs})
+			return nil
+		})
+		if err != nil {
+			return err
 		}
-		if n := r.UnsequencedOmitted; n > 0 {
-			c.notef("%v: %s left out; only pcap and pcapng without --as can hold such packets", v.Ref(), term.Count(n, "unsequenced packet"))
+	}
+	var endBar func()
+	cfg.Progress, endBar = term.Bar(c.stderr, "export")
+	reports, err := export.Merge(ctx, parts, cfg)
+	endBar()
+	if err != nil {
+		return err
+	}
+	return c.printResult(reports, func(io.Writer) {
+		for i, r := range reports {
+			ref := parts[i].View.Ref()
+			c.noteExported(ref, *r)
+			c.notef("%v  is addressed to %v", ref, r.Group)
 		}
-		var written any = cfg.Range
-		if cfg.Range.Empty() {
-			written = "no message"
-		}
-		c.notef("%v  %v  %s in %s, %s", v.Ref(), written, term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
 	})
+}
+
+// noteExported writes to stderr, because stdout may carry the messages.
+func (c *exportCommand) noteExported(ref store.Ref, r export.Report) {
+	for _, h := range r.HoleList {
+		c.notef("%v: %v is left out", ref, h)
+	}
+	if n := r.UnsequencedOmitted; n > 0 {
+		c.notef("%v: %s left out; only pcap and pcapng without --as can hold such packets", ref, term.Count(n, "unsequenced packet"))
+	}
+	var written any = moldcast.Range{First: r.FirstSeq, Next: r.NextSeq}
+	if r.NextSeq <= r.FirstSeq {
+		written = "no message"
+	}
+	c.notef("%v  %v  %s in %s, %s", ref, written, term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
 }
 
 func (c *exportCommand) checkTable(format capfile.Format) error {

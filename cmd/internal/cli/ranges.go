@@ -43,6 +43,16 @@ func (f RangeFlags) check() error {
 
 func (f RangeFlags) hasTimes() bool { return f.FromTime.IsSet() || f.ToTime.IsSet() }
 
+// onDay gives the times of day a date; see store.Selection.Dates.
+func (f RangeFlags) onDay(date string) RangeFlags {
+	if f.FromTime.IsSet() {
+		f.FromTime = f.FromTime.OnDay(date) // The other time follows it.
+	} else if f.ToTime.IsSet() {
+		f.ToTime = f.ToTime.OnDay(date)
+	}
+	return f
+}
+
 func (f RangeFlags) reversedTimes() error {
 	return usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
 }

@@ -121,7 +121,7 @@ func (c *repairCommand) addSources(ctx context.Context, job *repair.Job, ours *s
 		case err == nil:
 		case errors.Is(err, store.ErrNotFound) && len(c.From) > 1:
 			c.log.Warn("a source does not hold the session", "err", err)
-		case c.isOneOfMany && !isUsage(err):
+		case c.isOneOfMany && !isUsage(ctx, err):
 			c.log.Warn("a source is not used", "recording", ours.Ref(), "err", err)
 		default:
 			return err

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"os"
 	"reflect"
 	"regexp"
 	"strconv"
@@ -197,6 +198,18 @@ func (z Zone) Location() *time.Location {
 		return loc
 	}
 	return time.Local
+}
+
+var utcPattern = regexp.MustCompile(`^:?(UTC|(UTC|GMT)[+-]?0+)?$`)
+
+// CheckDefault fails if the zone is the system's, and $TZ names none. Go would silently use UTC.
+func (z Zone) CheckDefault() error {
+	name := os.Getenv("TZ")
+	isFallback := time.Local.String() == "UTC" && !utcPattern.MatchString(name)
+	if z == "" && isFallback {
+		return fmt.Errorf("the variable TZ is %q: want the name of a time zone, such as America/New_York or UTC", name)
+	}
+	return nil
 }
 
 // ResolveUDP looks up the IPv4 address to listen on.

@@ -34,6 +34,7 @@ type Authority struct {
 	dir         string
 	key         *ecdsa.PrivateKey
 	certificate *x509.Certificate
+	issuer      *x509.Certificate
 	usesOpenSSL bool
 
 	mu     sync.Mutex
@@ -105,6 +106,7 @@ func (a *Authority) Answer(query []byte) ([]byte, error) {
 	stamp := timestamp.Timestamp{
 		HashAlgorithm: request.HashAlgorithm, HashedMessage: request.HashedMessage, Nonce: request.Nonce,
 		Time: now, Policy: asn1.ObjectIdentifier{1, 2, 3}, AddTSACertificate: request.Certificates,
+		Certificates: []*x509.Certificate{a.issuer},
 	}
 	return stamp.CreateResponseWithOpts(a.certificate, a.key, crypto.SHA256)
 }
@@ -115,6 +117,7 @@ default_tsa = test
 serial = serial
 signer_cert = signer.pem
 signer_key = key.pem
+certs = issuer.pem
 signer_digest = sha256
 default_policy = 1.2.3
 digests = sha256
@@ -154,7 +157,14 @@ func (a *Authority) createCertificates() {
 	rootKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	a.key = must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	root = must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, root, root, rootKey.Public(), rootKey))))
-	a.certificate = must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, signer, root, a.key.Public(), rootKey))))
+	issuer := &x509.Certificate{ // Public authorities have such an intermediate certificate.
+		Subject: pkix.Name{CommonName: "test issuer"}, NotBefore: root.NotBefore, NotAfter: expiry,
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+	}
+	issuerKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	a.issuer = must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, issuer, root, issuerKey.Public(), rootKey))))
+	a.certificate = must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, signer, a.issuer, a.key.Public(), issuerKey))))
+	a.write("issuer.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.issuer.Raw}))
 	a.Root = a.write("root.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Raw}))
 	a.write("signer.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.certificate.Raw}))
 	a.write("key.pem", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(a.key))}))

@@ -1,0 +1,145 @@
+package export
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/store"
+)
+
+// A Part is what Merge takes from one recording.
+type Part struct {
+	View  *store.View
+	Range moldcast.Range // as in Config
+}
+
+// Merge writes several recordings into one pcap or pcapng file, in the order of time. Each recording
+// keeps its own order. Each channel gets its own group; see assignGroups. Config.Range is not used.
+func Merge(ctx context.Context, parts []Part, cfg Config) ([]*Report, error) {
+	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
+	if err != nil {
+		return nil, err
+	}
+	defer out.Discard()
+	w, err := capfile.NewWriter(out.Writer, cfg.Format)
+	if err != nil {
+		return nil, err
+	}
+	var sources []*source
+	var reports []*Report
+	var done, total uint64
+	for _, p := range parts {
+		cfg.Range = p.Range
+		s := &source{exporter: newExporter(p.View, cfg)}
+		total += p.Range.Len()
+		s.Progress = func(own, _ uint64) {
+			done += own - s.done
+			s.done = own
+			cfg.Progress(done, total)
+		}
+		s.next, s.stop = iter.Pull(s.datagrams(ctx))
+		defer s.stop()
+		if err := s.advance(); err != nil {
+			return nil, err
+		}
+		sources = append(sources, s)
+		reports = append(reports, &s.report)
+	}
+	assignGroups(sources)
+	if err := interleave(w, sources); err != nil {
+		return nil, err
+	}
+	return reports, out.Commit()
+}
+
+// assignGroups lets the first channel with a group keep it. Each further one gets the next free
+// address, because an import would take two channels in one group for a single one.
+func assignGroups(sources []*source) {
+	owners := map[netip.AddrPort]string{}
+	for _, s := range sources {
+		channel := s.channel()
+		owners[s.Group] = cmp.Or(owners[s.Group], channel)
+	}
+	for _, s := range sources {
+		channel := s.channel()
+		for cmp.Or(owners[s.Group], channel) != channel {
+			s.Group = netip.AddrPortFrom(s.Group.Addr().Next(), s.Group.Port())
+		}
+		owners[s.Group] = channel
+		s.report.Group = s.Group
+	}
+}
+
+// interleave always writes the earliest datagram that a source has ready.
+func interleave(w *capfile.Writer, sources []*source) error {
+	for {
+		s := slices.MinFunc(sources, func(a, b *source) int { return cmp.Compare(a.ready.stamp, b.ready.stamp) })
+		if s.ready.payload == nil {
+			return w.Flush()
+		}
+		if err := w.Write(s.ready.stamp, s.Group, s.ready.payload...); err != nil {
+			return err
+		}
+		if err := s.advance(); err != nil {
+			return err
+		}
+	}
+}
+
+// A source is an export that pauses after each datagram.
+type source struct {
+	*exporter
+	next  func() (datagram, bool)
+	stop  func()
+	ready datagram // after the last one, it has no payload and the latest possible time
+	err   error    // of the export, once it has ended
+	done  uint64   // of its progress
+}
+
+// A datagram is valid until its source advances.
+type datagram struct {
+	stamp   moldcast.Stamp
+	payload [][]byte
+}
+
+// channel is the same for the units of a channel, because their packets name the unit.
+func (s *source) channel() string {
+	info := s.view.Info()
+	if info.IsRaw() {
+		return info.Channel
+	}
+	return info.BaseChannel()
+}
+
+func (s *source) datagrams(ctx context.Context) iter.Seq[datagram] {
+	return func(yield func(datagram) bool) { s.err = s.run(ctx, capfile.NewFramingWriter(yielder(yield))) }
+}
+
+func (s *source) advance() error {
+	var ok bool
+	s.ready, ok = s.next()
+	if !ok {
+		s.ready.stamp = store.Forever
+	}
+	return s.err
+}
+
+// A yielder is the capfile.FrameWriter of a source.
+type yielder func(datagram) bool
+
+var errStopped = errors.New("the export was stopped")
+
+func (y yielder) Write(stamp moldcast.Stamp, _ netip.AddrPort, payload ...[]byte) error {
+	if !y(datagram{stamp, payload}) {
+		return errStopped
+	}
+	return nil
+}
+
+func (yielder) Flush() error { return nil }
