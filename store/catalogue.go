@@ -88,8 +88,8 @@ func (a *Archive) newest(channel string, upTo moldcast.Stamp) ([]Info, error) {
 	return infos, err
 }
 
-// around is like During, but adds the recordings that may belong to that time by other signs than their
-// messages. The index has no times of unsequenced packets and of losses.
+// around is like During, but adds the recordings whose losses may reach that time.
+// The index has no times of losses.
 func (a *Archive) around(channel string, from, to moldcast.Stamp) ([]Info, error) {
 	const day = moldcast.Stamp(24 * time.Hour)
 	// Recordings with only heartbeats count only if the channel has no others.

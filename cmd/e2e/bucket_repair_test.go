@@ -206,3 +206,34 @@ func TestRepairRebuildsEachLineOfAManifestWithoutLocalCopies(t *testing.T) {
 		}
 	}
 }
+
+func TestAWrongImportIsDeletedFromANodeAndItsBucket(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	s := s3test.Start(t)
+	node, onlyBucket := machine(t, s), onBucket(t, s, plainURL)
+	writeFile(t, filepath.Join(node, "moldtape.yaml"), []byte("bucket: "+plainURL))
+	writeFile(t, filepath.Join(node, "wrong.bin"), BinaryFile(5, 105))
+	writeFile(t, filepath.Join(node, "right.bin"), BinaryFile(1, 51))
+	Run(t, node, 0, "import", "wrong.bin", "--session", "E2E", "--config", "moldtape.yaml")
+	Run(t, node, 0, "prune", "E2E", "--reason", "wrong file", "--config", "moldtape.yaml")
+	if r := verdict(t, onlyBucket, 0); r.Messages != 100 {
+		t.Fatalf("the bucket must judge the copy that it still has: %+v", r)
+	}
+	Run(t, onlyBucket, 0, "prune", "E2E", "--reason", "wrong file")
+	if left := s.Objects(s3test.Plain, ".sst"); len(left) > 0 {
+		t.Fatalf("the bucket still has %v", left)
+	}
+	Run(t, node, 0, "import", "right.bin", "--session", "E2E", "--config", "moldtape.yaml")
+	for _, dir := range []string{node, onlyBucket} {
+		if r := verdict(t, dir, 0); r.Messages != 50 || r.Sessions != 1 || len(r.Deleted) != 1 {
+			t.Errorf("want only the right file, got %+v", r)
+		}
+	}
+
+	// The bucket also takes the mark itself.
+	Run(t, onlyBucket, 0, "prune", "E2E@2", "--reason", "wrong again")
+	if all := Decoded[[]store.Info](t, Run(t, onlyBucket, 0, "sessions", "--all", "--json")); len(all) != 2 || all[1].State != store.Deleted {
+		t.Errorf("want two deleted takes, got %+v", all)
+	}
+}

@@ -84,6 +84,7 @@ func (c *exportCommand) run(ctx context.Context, names []string) error {
 		case c.isFolder(isSeveral || c.Format == ""):
 			return c.exportEach(ctx, a, s, format)
 		case !isSeveral:
+			c.RangeFlags = c.onDay(s.Dates[s.Refs[0]])
 			return c.exportOne(ctx, a, s.Refs[0], format)
 		case format.HasFrames():
 			return c.merge(ctx, a, s, format)

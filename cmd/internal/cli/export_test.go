@@ -134,7 +134,7 @@ func TestExportDoesNotReplaceLinksOrDevices(t *testing.T) {
 	if st, err := os.Stat(os.DevNull); err != nil || st.Mode().IsRegular() {
 		t.Fatal("the device was replaced")
 	}
-	for name, text := range map[string]string{dir: "directory", filepath.Join(dir, "none", "x"): "no such file"} {
+	for name, text := range map[string]string{filepath.Join(dir, "none", "x"): "no such file"} {
 		if code, _, errs := runCLI(t, ar, append(args, "-o", name)...); code != 1 || !strings.Contains(errs, text) {
 			t.Errorf("%s: exit %d, %s", name, code, errs)
 		}

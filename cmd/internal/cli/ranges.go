@@ -43,12 +43,10 @@ func (f RangeFlags) check() error {
 
 func (f RangeFlags) hasTimes() bool { return f.FromTime.IsSet() || f.ToTime.IsSet() }
 
-// onDay gives the times of day a date; see store.Selection.Dates.
+// onDay gives --from-time a date, and --to-time then follows it; see store.Selection.Dates.
 func (f RangeFlags) onDay(date string) RangeFlags {
 	if f.FromTime.IsSet() {
-		f.FromTime = f.FromTime.OnDay(date) // The other time follows it.
-	} else if f.ToTime.IsSet() {
-		f.ToTime = f.ToTime.OnDay(date)
+		f.FromTime = f.FromTime.OnDay(date)
 	}
 	return f
 }

@@ -169,6 +169,7 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 		return nil, err
 	}
 	refs := selection.Refs
+	c.RangeFlags = c.onDay(selection.Dates[refs[0]]) // A recording that began on an earlier day comes first.
 	if err := a.Prepare(refs...); err != nil { // Only the audit log shows that the last segments were deleted.
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func newShowCommand(e *env) command {
 			separator := ""
 			return e.withEach(ctx, args, func(a *store.Archive, ref store.Ref) error {
 				if !e.json {
-					term.Fprintf(e.stdout, separator)
+					io.WriteString(e.stdout, separator)
 				}
 				separator = "\n"
 				if f.Bursts {

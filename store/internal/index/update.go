@@ -85,7 +85,7 @@ func (e *draft) addRecorded(d disk.Dir, r *inventory.Recorded) {
 	for number, s := range r.Segments {
 		e.addSegment(number, s.Listed)
 	}
-	if !e.hasMessages() {
+	if !e.hasMessages() || e.lastUnsequenced > 0 {
 		e.readManifest(d)
 	}
 	for number := range r.Pruned {
@@ -98,12 +98,15 @@ func (e *draft) addRecorded(d disk.Dir, r *inventory.Recorded) {
 // After an error, only its name finds the recording.
 func (e *draft) readManifest(d disk.Dir) {
 	m, _ := new(history.Manifest).Continue(d, e.ref.File(disk.ManifestFile))
+	var unsequenced ledger.Times
 	for number, s := range m.Segments {
+		unsequenced.Include(s.Marks.UnsequencedTimes)
 		e.addSegment(number, history.ListedOf(s))
 		if !e.hasMessages() {
 			e.times.Add(s.Marks.From, s.Marks.To)
 		}
 	}
+	e.times.Include(unsequenced)
 }
 
 func (e *entry) addSegment(number uint64, s history.Listed) {
