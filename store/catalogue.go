@@ -90,7 +90,7 @@ func (a *Archive) newest(channel string, upTo moldcast.Stamp) ([]Info, error) {
 
 // around is like During, but adds the recordings whose losses may reach that time.
 // The index has no times of losses.
-func (a *Archive) around(channel string, from, to moldcast.Stamp) ([]Info, error) {
+func around(a *Archive, channel string, from, to moldcast.Stamp) ([]Info, error) {
 	const day = moldcast.Stamp(24 * time.Hour)
 	// Recordings with only heartbeats count only if the channel has no others.
 	if _, err := a.newest(channel, Forever); err != nil {

@@ -251,7 +251,7 @@ func (s *selector) ofChannel(channel, word string) ([]dated, error) {
 		all, err = s.aroundYesterday(channel)
 	default:
 		begin, end := s.boundsOf(word)
-		all, err = s.archive.around(channel, begin, end)
+		all, err = around(s.archive, channel, begin, end)
 	}
 	return s.dated(all, channel, word), err
 }
@@ -266,7 +266,7 @@ func (s *selector) aroundYesterday(channel string) ([]Info, error) {
 	}
 	date := lastBeginning(mainOf(s.dated(newest, channel, "yesterday"), channel), yesterday)
 	begin, _ := s.boundsOf(cmp.Or(date, yesterday))
-	return s.archive.around(channel, begin, end)
+	return around(s.archive, channel, begin, end)
 }
 
 func (s *selector) yesterday() string { return dayIn(s.now.Location(), s.now.AddDate(0, 0, -1)) }

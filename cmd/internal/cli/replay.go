@@ -170,7 +170,7 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 	}
 	refs := selection.Refs
 	c.RangeFlags = c.onDay(selection.Dates[refs[0]]) // A recording that began on an earlier day comes first.
-	if err := a.Prepare(refs...); err != nil { // Only the audit log shows that the last segments were deleted.
+	if err := a.Prepare(refs...); err != nil {       // Only the audit log shows that the last segments were deleted.
 		return nil, err
 	}
 	if n := len(c.AsSession); n != 0 && n != len(refs) {
