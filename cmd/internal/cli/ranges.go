@@ -43,6 +43,14 @@ func (f RangeFlags) check() error {
 
 func (f RangeFlags) hasTimes() bool { return f.FromTime.IsSet() || f.ToTime.IsSet() }
 
+// onDay gives --from-time a date, and --to-time then follows it; see store.Selection.Dates.
+func (f RangeFlags) onDay(date string) RangeFlags {
+	if f.FromTime.IsSet() {
+		f.FromTime = f.FromTime.OnDay(date)
+	}
+	return f
+}
+
 func (f RangeFlags) reversedTimes() error {
 	return usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
 }

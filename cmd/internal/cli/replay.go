@@ -164,12 +164,13 @@ func (c *replayCommand) config() (replay.Config, error) {
 
 // selectStreams returns the named recordings with their names, lines and ranges.
 func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]replay.Stream, error) {
-	selection, err := c.findRecordings(a, store.BegunOnDay, names...)
+	selection, err := c.findRecordings(a, store.Indexed, names...)
 	if err != nil {
 		return nil, err
 	}
 	refs := selection.Refs
-	if err := a.Prepare(refs...); err != nil { // Only the audit log shows that the last segments were deleted.
+	c.RangeFlags = c.onDay(selection.Dates[refs[0]]) // A recording that began on an earlier day comes first.
+	if err := a.Prepare(refs...); err != nil {       // Only the audit log shows that the last segments were deleted.
 		return nil, err
 	}
 	if n := len(c.AsSession); n != 0 && n != len(refs) {
