@@ -60,6 +60,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
 	cfg.Receiver.Lines = len(cfg.Lines)
+	cfg.Receiver.Peers.Channel = cfg.Channel
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)
 	c.health.lines = make([]condition, len(cfg.Lines))

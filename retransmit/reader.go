@@ -129,7 +129,13 @@ func (s *StreamServer) find(l *soup.Login) (moldcast.Session, Recording, bool) {
 	if l.WantsPackets() {
 		return s.cfg.Recordings.Match(l.Session, l.Take)
 	}
-	return s.cfg.Recordings.Recording(l.Session)
+	name, rec, ok := s.cfg.Recordings.Recording(l.Session)
+	if ok || l.Channel == "" {
+		return name, rec, ok
+	}
+	// Several channels may hold the name. The take that is nearest to now is the newest.
+	now := moldcast.StampOf(time.Now())
+	return s.cfg.Recordings.Match(l.Session, soup.Take{Channel: l.Channel, Feed: moldcast.Feed{Name: moldcast.DefaultFeed}, From: now, To: now})
 }
 
 // firstAvailable returns the lowest sequence from q on that is not lost, but at

@@ -134,6 +134,7 @@ func (j *Job) restoreLog(a, source *store.Archive) {
 // server has failed if it is silent for the time budget.
 func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
 	cfg.Log = j.Log
+	cfg.Peers.Channel = j.ours.Ref().Channel
 	if f, times := j.ours.Feed(), j.ours.Activity(); f.Name != moldcast.DefaultFeed {
 		take := soup.Take{Channel: j.ours.Ref().Channel, Feed: f, From: times.FirstTime, To: times.LastTime}
 		cfg.Peers.Take = func(fill.Request) soup.Take { return take }

@@ -174,6 +174,7 @@ func (s *server) head(ctx context.Context) (head moldcast.Seq, hasEnded bool) {
 	cfg := s.config
 	cfg.EnsureDefaults()
 	login := cfg.Peers.Login(s.session, 0)
+	login.Times = true // Only then does it name the channel.
 	if cfg.Peers.Take != nil {
 		login.Take = cfg.Peers.Take(fill.Request{})
 	}

@@ -141,3 +141,18 @@ func TestRepairFetchesTheEndThatACaptureHasMissed(t *testing.T) {
 		t.Error("the times differ")
 	}
 }
+
+func TestAStreamServesChannelsWithOneSessionName(t *testing.T) {
+	t.Parallel()
+	site, peer := t.TempDir(), t.TempDir()
+	for i, channel := range []string{"a", "b"} {
+		first := moldcast.Seq(1 + 1000*i)
+		Run(t, site, 0, append(ImportArgs(t, site, first, first+100), "--channel", channel)...)
+		Run(t, peer, 0, append(ImportArgs(t, peer, first, first+300), "--channel", channel)...)
+	}
+	server := Start(t, peer, "retransmit", "--listen", "127.0.0.1:0", "--recovery-listen", "127.0.0.1:0").Event("ready")
+	out := Run(t, site, 0, "repair", "a/E2E", "b/E2E", "--from", "tcp://"+server["recovery"].(string))
+	if !strings.Contains(out, "a/E2E 101..300 filled") || !strings.Contains(out, "b/E2E 1101..1300 filled") {
+		t.Error(out)
+	}
+}

@@ -24,7 +24,7 @@ const (
 
 // Login returns the login for the messages of a session from first on.
 func (p *Peers) Login(session moldcast.Session, first moldcast.Seq) soup.Login {
-	return soup.Login{User: p.User, Password: p.Password, Session: session, Seq: first}
+	return soup.Login{User: p.User, Password: p.Password, Session: session, Seq: first, Channel: p.Channel}
 }
 
 // A Connection is a SoupBinTCP client on a socket. One goroutine owns it.

@@ -49,6 +49,8 @@ type Server struct {
 
 // Peers are servers of recovery streams.
 type Peers struct {
+	Channel string // our name for the feed, or ""; see soup.Login
+
 	Addrs          []string // HOST:PORT
 	User, Password string   // at most 6 and 10 bytes
 

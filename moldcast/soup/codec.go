@@ -100,6 +100,7 @@ type Login struct {
 	Timeout  int              // heartbeat timeout in ms, 1..99999; 0 makes a 3.0 login
 	Take     Take             // unless it is zero, the client requests packets
 	Times    bool             // the client requests the arrival times
+	Channel  string           // the client's name for the feed, at most 64 bytes; it is only sent with Times
 }
 
 // Validate reports a field that does not fit the frame.
@@ -117,7 +118,7 @@ func (l *Login) Validate() error {
 
 func appendLogin(dst []byte, l Login) []byte {
 	if l.Times {
-		dst = appendFrame(dst, typeDebug, timesRequest)
+		dst = appendFrame(dst, typeDebug, timesRequest+l.Channel)
 	}
 	if l.WantsPackets() {
 		dst = appendTake(dst, l.Take)

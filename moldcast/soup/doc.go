@@ -55,8 +55,9 @@
 //
 // # Arrival times
 //
-// A client requests them with the debug text "moldtape times", before its login and any request
-// for packets. Other servers ignore that. A debug text then precedes each packet and its U frame.
+// A client requests them with the debug text "moldtape times CHANNEL", before its login and any request
+// for packets. Other servers ignore that. CHANNEL may be empty. It decides if several channels
+// of the server have the session name. A debug text then precedes each packet and its U frame.
 // It says that the next COUNT messages have arrived together, NS nanoseconds after 1970. 0 is an unknown time.
 //
 //	arrived NS COUNT

@@ -32,7 +32,7 @@ const (
 )
 
 func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err error) {
-	var buf [1 + loginSize + timeoutSize]byte
+	var buf [1 + len(timesRequest) + maxChannel]byte // A login is shorter.
 	if _, err := io.ReadFull(r, buf[:2]); err != nil {
 		return nil, false, err
 	}
@@ -47,15 +47,15 @@ func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err e
 		err = fmt.Errorf("%w: %q instead of the login", ErrType, typ)
 	case typ == typeDebug && !loggedIn && bytes.HasPrefix(buf[1:n], []byte(takePrefix)):
 		login, err = readTake(r, buf[1+len(takePrefix):n], size-1-len(takePrefix))
-	case typ == typeDebug && state == beforeLogin && string(buf[1:n]) == timesRequest:
-		return readTimedLogin(r)
+	case typ == typeDebug && state == beforeLogin && size == n && bytes.HasPrefix(buf[1:n], []byte(timesRequest)):
+		return readTimedLogin(r, string(buf[1+len(timesRequest):n]))
 	case typ == typeDebug, typ == typeUnsequenced && loggedIn:
 		_, err = io.CopyN(io.Discard, r, int64(size-n))
 	case size == 1 && (typ == typeClientBeat || typ == typeLogout):
 		logout = typ == typeLogout
 	case typ != typeLogin || loggedIn:
 		err = fmt.Errorf("%w: %q of length %d", ErrType, typ, size)
-	case size != 1+loginSize && size != len(buf):
+	case size != 1+loginSize && size != 1+loginSize+timeoutSize:
 		err = ErrFrameSize
 	default:
 		login, err = parseLogin(buf[1:size])

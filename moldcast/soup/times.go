@@ -13,15 +13,17 @@ import (
 )
 
 const (
-	timesRequest = "moldtape times" // the debug text that requests arrival times
-	timePrefix   = "arrived "       // begins the debug text that announces one
+	timesRequest = "moldtape times " // begins the debug text that requests arrival times
+	maxChannel   = 64                // bytes of the name that may follow it
+	timePrefix   = "arrived "        // begins the debug text that announces one
 )
 
 // readTimedLogin reads the login that follows a request for times.
-func readTimedLogin(r io.Reader) (*Login, bool, error) {
+func readTimedLogin(r io.Reader, channel string) (*Login, bool, error) {
 	login, logout, err := readFrame(r, afterTimes)
 	if login != nil {
 		login.Times = true
+		login.Channel = channel
 	}
 	return login, logout, err
 }

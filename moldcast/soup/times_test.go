@@ -11,9 +11,10 @@ func TestRequestForTimesIsDebugTextBeforeTheLogin(t *testing.T) {
 	for _, login := range []Login{{Session: Blank, Seq: 7}, packetLogin} {
 		plain := NewClient(0, login).Output(0)
 		login.Times = true
+		login.Channel = "itch"
 		sent := NewClient(0, login).Output(0)
 		got, _, err := ReadFrame(bytes.NewReader(sent), false)
-		if !bytes.Equal(sent, append(frames("+moldtape times"), plain...)) || err != nil || *got != login {
+		if !bytes.Equal(sent, append(frames("+moldtape times itch"), plain...)) || err != nil || *got != login {
 			t.Errorf("%q is read as %+v: %v", sent, got, err)
 		}
 	}
