@@ -125,6 +125,7 @@ var pure = []string{
 	"moldcast/feed",
 	"moldcast/fields",
 	"moldcast/gap",
+	"moldcast/hours",
 	"moldcast/joins",
 	"moldcast/impair",
 	"moldcast/measure",
