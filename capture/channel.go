@@ -41,6 +41,7 @@ type Channel struct {
 	copies   *sink  // of the lines as received, or nil
 	acks     *acker // or nil
 
+	started           moldcast.Stamp // when the lines were open
 	began, nextReview moldcast.Instant
 	congestedAt       moldcast.Instant // see congested
 	batchAt, resumed  moldcast.Instant // the last batch, and the first after the last pause
@@ -59,6 +60,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.EnsureDefaults()
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
+	c.started = c.clock.Wall()
 	cfg.Receiver.Lines = len(cfg.Lines)
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)

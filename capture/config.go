@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/hours"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
@@ -50,6 +51,9 @@ type Config struct {
 	Interface string // of the groups that name none; empty lets the system choose
 	Receiver  receiver.Config
 	Acks      AckConfig
+
+	// Calendar, if it is set, says when packets are expected. Channels.Run stores it in the archive.
+	Calendar hours.Calendar
 
 	// RecordLines also keeps each line as received, in the channels CHANNEL.A, CHANNEL.B and so on.
 	RecordLines bool

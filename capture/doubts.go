@@ -114,7 +114,6 @@ func (r *recording) reportJoinsIfDue() {
 // reportJoins writes the first new join that is still open to the log and to the audit log.
 // The recording has them all, and there may be very many.
 func (r *recording) reportJoins() {
-	const text = "nothing shows that these messages belong to one take; the sender may have restarted"
 	since := r.unreported
 	r.unreported = 0
 	if since == 0 {
@@ -127,6 +126,11 @@ func (r *recording) reportJoins() {
 			return
 		}
 		join := doubts[i].Range
+		cause := "the sender may have restarted"
+		if outages := r.View().Explain(nil, doubts[i:i+1]); len(outages) > 0 {
+			cause = outages[0].Describe(time.UTC)
+		}
+		text := "nothing shows that these messages belong to one take; " + cause
 		r.log.Warn(text, "join", doubts[i])
 		entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: join.First, LastSeq: join.Next - 1, Reason: text}
 		if err := r.Archive.Audit(entry); err != nil {

@@ -184,19 +184,34 @@ func (c *Channel) watchSessionLimit(now moldcast.Instant) {
 	}
 }
 
+// expectsPackets reports whether a silence is a problem now. Only the silence after since counts.
+// Trading hours expect packets also after an End of Session, because that may be of an earlier day.
+func (c *Channel) expectsPackets(now moldcast.Instant) (since moldcast.Instant, expected bool) {
+	if !c.cfg.Calendar.IsSet() {
+		return 0, !c.receiver.Arbiter.Ending()
+	}
+	wall := c.wall(now)
+	opened, isOpen := c.cfg.Calendar.OpenSince(wall)
+	if !isOpen {
+		return 0, false
+	}
+	return now.Add(opened.Sub(wall)), true
+}
+
 func (c *Channel) watchLines(now moldcast.Instant) {
 	h := &c.health
-	expected := !c.receiver.Arbiter.Ending()
-	allSilent := now.Sub(c.lastPacket()) > c.silence()
+	since, expected := c.expectsPackets(now)
+	silentSince := max(c.lastPacket(), since)
+	allSilent := now.Sub(silentSince) > c.silence()
 	// Without heartbeats, an idle feed is silent on all lines.
 	noPackets := expected && allSilent && c.feed.Heartbeats != feed.HeartbeatNone
-	if resolved := h.noPackets.set(now, noPackets, c.lastPacket()); resolved && !allSilent {
+	if resolved := h.noPackets.set(now, noPackets, silentSince); resolved && !allSilent {
 		c.log.Info("recovered: packets arrive again", "after", now.Sub(h.noPackets.since))
 	}
 	logAll := !c.wrongFeed() && h.noPackets.shouldLog(now)
 	for i := range h.lines {
 		l := &h.lines[i]
-		last := max(c.receiver.LastPacket(i), c.readingSince())
+		last := max(c.receiver.LastPacket(i), c.readingSince(), since)
 		// A line is only blamed if another one has delivered during its silence.
 		isDue := expected && !c.cfg.Lines[i].Standby
 		silent := isDue && now.Sub(last) > c.silence() && (l.on || !allSilent)
@@ -272,6 +287,10 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	st.Reasons = []Degradation{}
 	if c.receiver.Arbiter.Ended() {
 		st.State = StateEnded
+	}
+	if c.cfg.Calendar.IsSet() {
+		_, isOpen := c.expectsPackets(now)
+		st.Trading = &isOpen
 	}
 	add := func(cond *condition, reason, line, text string) {
 		if n := len(st.Degraded); n == 0 || st.Degraded[n-1].Reason != reason {

@@ -118,6 +118,30 @@ func TestSilenceDegrades(t *testing.T) {
 	})
 }
 
+// The virtual clock begins at midnight UTC.
+func TestSilenceDegradesOnlyWithinTheHours(t *testing.T) {
+	virtual(t, false, func(c *Config) {
+		twoLines(c)
+		if err := c.Calendar.Week.UnmarshalText([]byte("Mon-Sun 00:01-00:02 UTC")); err != nil {
+			t.Fatal(err)
+		}
+	}, func(l *late) {
+		l.sendFor(10 * time.Second)
+		l.want("ok")
+		l.offer(control(l.head, moldcast.EndCount))
+		time.Sleep(52 * time.Second)
+		l.want("ended")
+		l.logged("degraded", 0)
+		time.Sleep(5 * time.Second)
+		if !*l.want("degraded no_packets").Trading {
+			t.Error("the channel is not within its hours")
+		}
+		time.Sleep(time.Minute)
+		l.want("ended")
+		l.logged("recovered", 0)
+	})
+}
+
 func TestContradictingLineDegrades(t *testing.T) {
 	virtual(t, false, twoLines, func(l *late) {
 		sendOnBoth := func(packets int, change byte) {

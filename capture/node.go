@@ -27,13 +27,18 @@ type Channels []*Channel
 func (cs Channels) Run(ctx context.Context, archive *store.Archive, log *slog.Logger) error {
 	errs := make([]error, len(cs))
 	var running sync.WaitGroup
+	calendars := store.Calendars{}
 	for i, c := range cs {
+		calendars[c.Name()] = c.cfg.Calendar
 		running.Go(func() {
 			_, errs[i] = c.Run(ctx, archive)
 			if errs[i] != nil && len(cs) > 1 && archive.Err() == nil {
 				log.Error("a channel has stopped; the others continue", "channel", c.Name(), "err", errs[i])
 			}
 		})
+	}
+	if err := calendars.Store(archive); err != nil {
+		log.Warn("the trading hours may not be stored, so verify needs --config until the next start", "err", err)
 	}
 	running.Wait()
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })

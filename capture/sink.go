@@ -327,8 +327,8 @@ func (r *recording) Close(t, next *merge.Take) {
 	}
 	r.noteTail(t)
 	r.noteUndecided(false)
-	r.reportJoins()
 	r.storeStats(t)
+	r.reportJoins()
 	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)
 	s.background.Go(func() {
 		defer close(r.released)
@@ -347,6 +347,6 @@ func (r *recording) storeStats(t *merge.Take) {
 	r.statsAt = c.clock.Now()
 	if !bytes.Equal(stats, r.stats) {
 		r.stats = stats
-		r.Captured(r.began, c.clock.Wall(), stats)
+		r.Captured(c.started, r.began, c.clock.Wall(), stats)
 	}
 }

@@ -25,6 +25,7 @@ type Status struct {
 	Error      string                 `json:"error,omitempty"`     // of StateFailed
 	Since      *time.Time             `json:"since,omitempty"`     // of StateDegraded
 	LastLoss   *time.Time             `json:"last_loss,omitempty"` // when this process last recorded a hole
+	Trading    *bool                  `json:"trading,omitempty"`   // nil without trading hours
 	Reasons    []Degradation          `json:"reasons"`
 	Open       *OpenGaps              `json:"open,omitempty"`
 	Degraded   []Degraded             `json:"degraded"`

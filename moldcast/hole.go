@@ -84,15 +84,17 @@ type (
 	}
 	holeJSON struct {
 		briefJSON
-		Time *time.Time `json:"time"`
+		Time   *time.Time `json:"time"`
+		Before *time.Time `json:"from_time,omitempty"`
+		After  *time.Time `json:"to_time,omitempty"`
 	}
 )
 
 func (h Hole) brief() briefJSON { return briefJSON{h.Range.First, h.Range.Next - 1, h.Reason} }
 
-// MarshalJSON writes the inclusive ends, the reason, and the time or null.
+// MarshalJSON writes the inclusive ends, the reason, the time or null, and the known times of the neighbours.
 func (h Hole) MarshalJSON() ([]byte, error) {
-	return json.Marshal(holeJSON{h.brief(), h.Time.TimeOrNil()})
+	return json.Marshal(holeJSON{h.brief(), h.Time.TimeOrNil(), h.Before.TimeOrNil(), h.After.TimeOrNil()})
 }
 
 // UnmarshalJSON reads the result of MarshalJSON. The time is optional.

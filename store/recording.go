@@ -439,13 +439,14 @@ func (r *Recording) SetProvenance(p moldcast.Provenance) {
 }
 
 // Captured records the counters of a capture as a JSON document of at most
-// 64 KiB. A later call with the same beginning replaces them.
-func (r *Recording) Captured(began, until moldcast.Stamp, stats []byte) {
+// 64 KiB. A later call with the same beginning replaces them. The start of the process may be 0.
+func (r *Recording) Captured(started, began, until moldcast.Stamp, stats []byte) {
 	if len(stats) > maxStats || !json.Valid(stats) {
 		r.writer.dropped.Add(1)
 		return
 	}
 	c := CaptureInfo{Began: began.Time(), Until: until.Time(), Node: r.writer.opts.Node, Stats: slices.Clone(stats)}
+	c.Started = *cmp.Or(started.TimeOrNil(), &time.Time{})
 	r.update(func(*ledger.Ledger) bool {
 		r.addNote(ledger.Notes{Captures: []CaptureInfo{c}}, len(stats))
 		return false

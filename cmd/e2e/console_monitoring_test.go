@@ -175,7 +175,7 @@ func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	withQuota := Start(t, dir, "capture", "--archive", "cme", "--feed", "cme-mdp3", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0",
-		"--rerequest", "127.0.0.1:1,login=login,channel=1").Event("ready")
+		"--rerequest", "127.0.0.1:1,login=login,channel=1", "--set", "hours=Mon-Fri 09:30-16:00 UTC").Event("ready")
 	var nodes []string
 	for _, ready := range []map[string]any{capture, server, signer, withQuota} {
 		addr := ready["http"].(string)

@@ -194,7 +194,7 @@ func (x *subject) checkFiles(ctx context.Context, read []*store.File, now store.
 // originOf says which command has written a segment.
 func originOf(f *store.File) string {
 	switch {
-	case len(f.Captures) > 0 || f.Clock != ledger.Clock{}:
+	case f.IsCaptured():
 		return "captured"
 	case len(f.Imports) > 0:
 		return "imported"

@@ -272,6 +272,11 @@ cut -d@ -f1 "$tmp/wanted" | while read -r session; do say "$session@"; done | gr
   while read -r name; do show "WARNING: the session has another take, which is not checked: $name"; done
 verdicts=$(sort "$tmp/verdicts" | uniq -c | tr -s ' ' | paste -sd,)
 [ "$root" != none ] || add_limit "NO TIMESTAMP was checked, so whoever has the key can have written all this today"
+if [ -f report.txt ]; then
+  say "report.txt, which the operator has written for this folder, and which is not signed:"
+  while IFS= read -r line; do show "  | $line"; done <report.txt
+  add_limit "report.txt has the operator's verdict on the trading hours"
+fi
 since=''
 [ "$newest" = 0 ] || since=", with no change since $(utc "$newest")"
 say "OK: the files are those that were signed$since. Verdicts:$verdicts$limits"

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/background"
@@ -42,6 +43,9 @@ type Exported struct {
 	// Problems say why check.sh fails, or why it shows less than the archive knows. Notes do not.
 	Problems []string `json:"problems"`
 	Notes    []string `json:"notes"`
+
+	Report  []*verify.Day `json:"report,omitempty"` // see AddReport
+	written map[store.Ref][]moldcast.Range
 }
 
 // Export writes all statements and the listed files of some recordings into a new or empty
@@ -50,7 +54,7 @@ type Exported struct {
 // The script check.sh is written last, so a folder without it is unfinished.
 func Export(ctx context.Context, a *store.Archive, refs []store.Ref, folder string, progress func(store.Progress)) (*Exported, error) {
 	x := &exporter{archive: a, meter: background.Meter{Report: progress}}
-	x.result = Exported{Folder: folder, Recordings: []Stated{}, Problems: []string{}, Notes: []string{}}
+	x.result = Exported{Folder: folder, Recordings: []Stated{}, Problems: []string{}, Notes: []string{}, written: map[store.Ref][]moldcast.Range{}}
 	refs, err := x.prepare(ctx, refs)
 	if err != nil {
 		return nil, err
@@ -285,6 +289,7 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 		}
 		if isWritten {
 			written += want.Range.Len()
+			x.result.written[ref] = append(x.result.written[ref], want.Range)
 		}
 		x.meter.Add(want.Range.Len())
 	}

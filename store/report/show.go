@@ -46,6 +46,7 @@ type Detail struct {
 	Feed         FeedInfo            `json:"feed"`
 	Clock        store.Clock         `json:"clock"` // the worst of the segments with messages
 	HoleList     []moldcast.Hole     `json:"hole_list"`
+	Outages      store.Outages       `json:"outages,omitempty"` // across which a hole or an unchecked join lies
 	PrunedList   []moldcast.Hole     `json:"pruned_list"`
 	GapList      []Gap               `json:"gap_list"` // at most 1,000 of each segment
 	FillList     []store.Fill        `json:"fill_list"`
@@ -117,6 +118,7 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 	d.BytesCache = cache.Size(v, cache.All)
 	d.BytesDisk += d.BytesCache
 	d.HoleList = v.Holes()
+	d.Outages = v.Explain(d.HoleList, d.Doubts)
 	d.Feed = FeedInfo{d.Properties(), d.Unit, d.LineCopy}
 	if end, ok := v.Ended(); ok {
 		d.Ended = true

@@ -21,8 +21,8 @@ func TestShowDescribesARecording(t *testing.T) {
 		p.Line, p.Flags, p.Arrival = moldcast.AnswerLine, moldcast.Repaired, p.Time+5e6
 		Must(r.Append(p))
 		r.Filled(store.Fill{FirstSeq: 1500, LastSeq: 1509, Source: "peer"})
-		r.Captured(1, 2, []byte(`{"n":1}`))
-		r.Captured(1, 3, []byte(`{"n":2}`))
+		r.Captured(0, 1, 2, []byte(`{"n":1}`))
+		r.Captured(0, 1, 3, []byte(`{"n":2}`))
 		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 9000})
 		r.Withdraw()
 		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 2600})

@@ -80,7 +80,7 @@ func TimelineOf(v *store.View, w Window) Timeline {
 	}
 	t.divide(w)
 	t.addTraffic(files)
-	t.addRestarts(files)
+	t.addRestarts(v)
 	t.addHoles(v)
 	for _, f := range files {
 		for _, fill := range f.Fills {
@@ -192,30 +192,9 @@ func (t *Timeline) addGaps(counted traffic.Compact) {
 	}
 }
 
-func (t *Timeline) addRestarts(files []store.File) {
-	var captures []store.CaptureInfo
-	var ends []moldcast.Stamp // of the files that a capture may have written
-	for _, f := range files {
-		captures = append(captures, f.Captures...)
-		if !ofRepair(f) {
-			ends = append(ends, f.Bounds.To)
-		}
-	}
-	slices.Sort(ends)
-	slices.SortFunc(captures, func(a, b store.CaptureInfo) int {
-		byBeginning, byEnd := a.Began.Compare(b.Began), a.Until.Compare(b.Until)
-		return cmp.Or(byBeginning, byEnd)
-	})
-	for i := 1; i < len(captures); i++ {
-		ended, next := captures[i-1].Until, captures[i]
-		if next.Began.Equal(captures[i-1].Began) {
-			continue // Each segment of one process has a copy.
-		}
-		// A killed process has stored messages after its last counters.
-		if n, _ := slices.BinarySearch(ends, moldcast.StampOf(next.Began)); n > 0 && ends[n-1].Time().After(ended) {
-			ended = ends[n-1].Time()
-		}
-		t.addEvent(Event{Kind: EventRestart, From: ended, To: next.Began, Detail: next.Node})
+func (t *Timeline) addRestarts(v *store.View) {
+	for _, o := range store.OutagesOf(v) {
+		t.addEvent(Event{Kind: EventRestart, From: o.From, To: o.To, Detail: o.Node})
 	}
 }
 

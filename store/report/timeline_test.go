@@ -89,12 +89,12 @@ func TestTimelineShowsRestartsFillsAndPrunedRanges(t *testing.T) {
 	AddSegment(a, Day1, 1500, 2000)
 	Must(retention.Prune(Ctx, a, retention.Rules{Keep: 0, MaxBytes: -1}, false, "test"))
 	process(func(r *store.Recording) {
-		r.Captured(Stamp(2000), Stamp(2100), []byte("{}")) // It is killed later.
+		r.Captured(0, Stamp(2000), Stamp(2100), []byte("{}")) // It is killed later.
 		Fill(r, 2000, 2500)
 	})
 	for _, first := range []Seq{4500, 4750} {
 		process(func(r *store.Recording) {
-			r.Captured(Stamp(4490), Stamp(first+250), []byte("{}"))
+			r.Captured(0, Stamp(4490), Stamp(first+250), []byte("{}"))
 			Fill(r, first, first+250)
 		})
 	}

@@ -1,12 +1,15 @@
 package verify
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/background"
 )
 
 // A Request says what a verdict is about.
@@ -20,6 +23,9 @@ type Request struct {
 	// Period limits the verdict to a time of each recording, unless it is nil. It implies NeedsProof.
 	Period PeriodFunc
 
+	// Without a Period, a name that means a day is judged by the trading hours of each channel that has any.
+	Hours Hours
+
 	// These may be nil.
 	Selected func(store.Selection) // is called before any recording is read
 	Progress func(store.Progress)
@@ -28,35 +34,207 @@ type Request struct {
 // A PeriodFunc returns the period of a recording. For date, see store.Selection.Dates.
 type PeriodFunc func(v *store.View, date string) (Period, error)
 
+// A trial is one period of one channel, with the recordings that may cover it.
+type trial struct {
+	period Period
+	refs   []store.Ref
+
+	neighbours []store.Ref // are reported only if they have a packet in the period, or help to enclose it
+	suspects   []store.Ref // are also reported for a loss or a doubt there
+
+	day *Day // gets the result; for the period of a request, nobody reads it
+}
+
+// A hearing is one call of Judge.
+type hearing struct {
+	Request
+	archive   *store.Archive
+	selection store.Selection
+	whole     []store.Ref // are judged without a period
+	trials    []*trial
+	days      []*Day
+}
+
 // Judge selects the recordings that a verdict covers, and verifies them as Run does.
 func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err error) {
-	scope := store.WithCopies
-	if q.NeedsProof || q.Period != nil {
-		scope = store.WholeDay
-	}
-	selection, err := store.Select(a, q.Now, scope, q.Names...)
-	if err != nil {
+	h := &hearing{Request: q, archive: a}
+	if err := h.prepare(); err != nil {
 		return r, err
 	}
 	if q.Selected != nil {
-		q.Selected(selection)
+		q.Selected(h.selection)
 	}
-	if q.Period == nil {
-		r, err = Run(ctx, a, selection.Refs, q.Progress)
-	} else {
-		r, err = runWithin(ctx, a, selection, q)
-	}
+	r, err = h.run(ctx)
 	if err != nil {
 		return r, err
 	}
-	for _, day := range selection.Days {
+	for _, day := range h.selection.Days {
 		r.countVanished()
-		r.addAbsence(day.Absence())
+		r.addAbsence(h.absenceOf(day))
 	}
+	r.Days = h.sumDays(r.Recordings)
+	r.sum()
 	if len(q.Names) == 0 {
 		r.leaveOutStrangers()
 	}
 	return r, nil
+}
+
+// WithDates returns the names with the dates that Judge takes for "yesterday". It also reports
+// whether Judge applies any trading hours.
+func WithDates(a *store.Archive, q Request) (names []string, hasHours bool, err error) {
+	p, err := newPlanner(a, q)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, name := range q.Names {
+		dated, days := p.plan(name)
+		names = append(names, dated)
+		hasHours = hasHours || len(days) > 0
+	}
+	return names, hasHours, nil
+}
+
+// prepare selects the recordings, and finds their periods.
+func (h *hearing) prepare() error {
+	scope := store.WithCopies
+	if h.NeedsProof || h.Period != nil {
+		scope = store.WholeDay
+	}
+	p, err := newPlanner(h.archive, h.Request)
+	if err != nil {
+		return err
+	}
+	h.selection.Dates = map[store.Ref]string{}
+	for _, name := range h.Names {
+		dated, days := p.plan(name)
+		s, err := store.Select(h.archive, h.Now, scope, dated)
+		isAbsent := len(days) > 0 && errors.Is(err, store.ErrNotFound) // The days report that.
+		if err != nil && !isAbsent {
+			return err
+		}
+		h.addSelection(s)
+		for _, day := range days {
+			if h.addDay(day) == day {
+				h.trials = append(h.trials, p.trialOf(day))
+			}
+			s.Refs = slices.DeleteFunc(s.Refs, func(ref store.Ref) bool { return p.isOf(day, ref) })
+		}
+		h.addWhole(s)
+	}
+	if h.Period != nil {
+		return h.addPeriods()
+	}
+	return nil
+}
+
+func (h *hearing) addSelection(s store.Selection) {
+	all := &h.selection
+	all.Refs = append(all.Refs, s.Refs...)
+	all.Days = append(all.Days, s.Days...)
+	all.Shadowed = append(all.Shadowed, s.Shadowed...)
+	maps.Copy(all.Dates, s.Dates)
+}
+
+// addWhole adds the recordings of one name that have no trading hours.
+func (h *hearing) addWhole(s store.Selection) {
+	h.whole = append(h.whole, s.Refs...)
+	for _, selected := range s.Days {
+		for _, ref := range s.Refs {
+			day := h.addDay(&Day{Date: selected.Date, Channel: ref.Channel})
+			day.refs = append(day.refs, ref)
+		}
+	}
+}
+
+// addDay returns the Day with the date and the channel of d. That is d if there was none.
+func (h *hearing) addDay(d *Day) *Day {
+	i, exists := slices.BinarySearchFunc(h.days, d, func(a, b *Day) int {
+		return cmp.Or(cmp.Compare(a.Date, b.Date), cmp.Compare(a.Channel, b.Channel))
+	})
+	if !exists {
+		h.days = slices.Insert(h.days, i, d)
+	}
+	return h.days[i]
+}
+
+// addPeriods adds the trials for the period of the request. A time of day gives each day its own one.
+func (h *hearing) addPeriods() error {
+	a := h.archive
+	h.whole = nil
+	if err := a.TakeInventory(h.selection.Refs...); err != nil {
+		return err
+	}
+	for _, infos := range bySource(viewsOf(a, h.selection.Refs)) {
+		trials := map[Period]*trial{}
+		for _, info := range slices.Backward(infos) {
+			p, err := h.Period(a.Loaded(info.Ref()), h.selection.Dates[info.Ref()])
+			if err != nil {
+				return err
+			}
+			// If no recording has a part in a period, the newest one must show that.
+			isCovered := trials[p] != nil || slices.ContainsFunc(infos, p.overlaps)
+			t := cmp.Or(trials[p], &trial{period: p, day: &Day{}})
+			trials[p] = t
+			if !isCovered || p.overlaps(info) {
+				t.refs = append(t.refs, info.Ref())
+			} else if !info.Verdict.Sound() {
+				t.suspects = append(t.suspects, info.Ref())
+			}
+		}
+		h.trials = slices.AppendSeq(h.trials, maps.Values(trials))
+	}
+	return nil
+}
+
+// run reads each recording once, and narrows the result to the trials.
+func (h *hearing) run(ctx context.Context) (Report, error) {
+	refs := slices.Concat(h.whole, h.narrowed())
+	c := &verifier{archive: h.archive, storesFindings: true, meter: background.Meter{Report: h.Progress}, report: newReport()}
+	if len(refs) > 0 || len(h.Names) == 0 { // Without a recording, the verifier reads all.
+		if err := c.run(ctx, refs); err != nil {
+			return c.report, err
+		}
+	}
+	r := c.report
+	if len(h.Names) == 0 { // A period may have left out some recordings.
+		r.countVanished()
+		r.countUnassigned()
+	}
+	err := r.narrow(ctx, h)
+	return r, err
+}
+
+// narrowed returns the recordings of all trials.
+func (h *hearing) narrowed() (refs []store.Ref) {
+	for _, t := range h.trials {
+		refs = append(refs, t.all()...)
+	}
+	return refs
+}
+
+func (t *trial) all() []store.Ref { return slices.Concat(t.refs, t.suspects, t.neighbours) }
+
+// absenceOf adds a Day for each absent channel. It leaves out those whose hours give them a verdict.
+func (h *hearing) absenceOf(selected store.Day) store.Absence {
+	absent := selected.Absence()
+	absent.Channels = slices.DeleteFunc(absent.Channels, func(channel string) bool {
+		return h.addDay(&Day{Date: absent.Date, Channel: channel, Absence: Unknown}).Hours != ""
+	})
+	return absent
+}
+
+// sumDays completes the days. Those without hours have no trial, so they take their recordings from all.
+func (h *hearing) sumDays(all []Recording) []*Day {
+	for _, day := range h.days {
+		for _, r := range all {
+			if slices.Contains(day.refs, r.Ref()) {
+				day.add(r)
+			}
+		}
+		day.sum(h.archive, h.selection.Refs)
+	}
+	return h.days
 }
 
 func (r *Report) addAbsence(absent store.Absence) {
@@ -66,40 +244,6 @@ func (r *Report) addAbsence(absent store.Absence) {
 	for _, ref := range absent.Losses {
 		r.Uncovered = append(r.Uncovered, ref.String())
 	}
-}
-
-// runWithin is Run for the period of a request.
-func runWithin(ctx context.Context, a *store.Archive, selection store.Selection, q Request) (r Report, err error) {
-	if err := a.TakeInventory(selection.Refs...); err != nil {
-		return r, err
-	}
-	periods := map[store.Ref]Period{}
-	for _, infos := range bySource(viewsOf(a, selection.Refs)) {
-		judged := map[Period]bool{} // A time of day gives each day its own period.
-		for _, info := range slices.Backward(infos) {
-			p, err := q.Period(a.Loaded(info.Ref()), selection.Dates[info.Ref()])
-			if err != nil {
-				return r, err
-			}
-			// If no recording has a part in a period, the newest one must show that.
-			isCovered := judged[p] || slices.ContainsFunc(infos, p.overlaps)
-			judged[p] = true
-			p.isOptional = isCovered && !p.overlaps(info)
-			mayHaveLoss := !info.Verdict.Sound()
-			if !p.isOptional || mayHaveLoss {
-				periods[info.Ref()] = p
-			}
-		}
-	}
-	r, err = Run(ctx, a, slices.SortedFunc(maps.Keys(periods), store.Ref.Compare), q.Progress)
-	if err != nil {
-		return r, err
-	}
-	if len(q.Names) == 0 {
-		r.countVanished()
-		r.countUnassigned()
-	}
-	return r, r.narrow(ctx, a, periods)
 }
 
 // A source has the recordings that can cover a period for each other.

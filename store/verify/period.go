@@ -27,42 +27,73 @@ type Period struct {
 	// IsOutside says that the open side of the period lies beyond all packets. Judge sets it.
 	IsOutside bool `json:"is_outside,omitempty"`
 
-	// isOptional leaves the recording out of the report, unless it has a loss or a doubt in the period.
-	isOptional bool
+	// IsRunning says that the period is not over yet, so it cannot be complete.
+	IsRunning bool `json:"is_running,omitempty"`
+
+	// IsUnconfirmed says that another recording follows within the period, and that messages
+	// may be lost between the two. Judge sets it.
+	IsUnconfirmed bool `json:"is_unconfirmed,omitempty"`
 }
 
-// overlaps reports whether the stored messages of a recording reach into the period.
+// overlaps reports whether a recording reaches into the period, if only with a pruned or lost part.
 func (p Period) overlaps(i store.Info) bool {
-	if i.FirstTime == nil {
+	if i.Earliest == nil {
 		return false
 	}
-	beginsInTime := p.To.IsZero() || i.FirstTime.Before(p.To)
-	return beginsInTime && !i.LastTime.Before(p.From)
+	beginsInTime := p.To.IsZero() || i.Earliest.Before(p.To)
+	return beginsInTime && !i.Latest.Before(p.From)
 }
 
-// narrow makes the report one about a period of each recording. A period is complete only
-// if stored packets enclose it. Faults of other messages become notes.
-func (r *Report) narrow(ctx context.Context, a *store.Archive, periods map[store.Ref]Period) error {
-	meter := &background.Meter{Report: r.progress}
+// narrow replaces each recording that has a trial by its part in that period. A period is
+// complete only if stored packets enclose it. Faults of other messages become notes.
+func (r *Report) narrow(ctx context.Context, h *hearing) error {
+	meter := &background.Meter{Report: h.Progress}
+	verified := map[store.Ref]Recording{}
 	for _, recording := range r.Recordings {
+		verified[recording.Ref()] = recording
 		meter.Total += recording.BytesDisk
 	}
-	for i := range r.Recordings {
-		recording := &r.Recordings[i]
-		e, err := enclose(ctx, a.Loaded(recording.Ref()), periods[recording.Ref()], meter)
-		if err != nil {
-			return err
-		}
-		for _, f := range recording.Faults {
-			if !f.Touches(e.checked()) {
-				r.Notes = append(r.Notes, f)
+	narrowed := h.narrowed()
+	r.Recordings = slices.DeleteFunc(r.Recordings, func(x Recording) bool {
+		return slices.Contains(narrowed, x.Ref()) && !slices.Contains(h.whole, x.Ref())
+	})
+	for _, t := range h.trials {
+		var enclosures []*enclosure
+		for _, ref := range t.all() {
+			e, err := enclose(ctx, h.archive.Loaded(ref), t.period, meter)
+			if err != nil {
+				return err
 			}
+			enclosures = append(enclosures, e)
 		}
-		recording.narrow(e)
+		linkChanges(enclosures)
+		if slices.ContainsFunc(enclosures, t.isPresent) {
+			t.day.Absence, t.day.Verdict = "", ""
+		}
+		for _, e := range enclosures {
+			r.addPart(t, e, verified[e.view.Ref()])
+		}
 	}
-	r.Recordings = slices.DeleteFunc(r.Recordings, func(r Recording) bool { return r.Period.isOptional && r.Verdict.Sound() })
-	r.sum()
+	slices.SortStableFunc(r.Recordings, func(a, b Recording) int { return a.Ref().Compare(b.Ref()) })
 	return nil
+}
+
+// isPresent reports whether a recording has a part in the period.
+func (t *trial) isPresent(e *enclosure) bool {
+	return e.hasPacket() || slices.Contains(t.refs, e.view.Ref())
+}
+
+// addPart adds the part of a verified recording that lies in the period of a trial, if that says anything.
+func (r *Report) addPart(t *trial, e *enclosure, part Recording) {
+	outside := slices.DeleteFunc(slices.Clone(part.Faults), func(f store.Fault) bool { return f.Touches(e.checked()) })
+	r.Notes = verdict.Union(r.Notes, outside)
+	part.narrow(e)
+	part.Outages = e.view.Explain(part.HoleList, part.Doubts)
+	hasLoss := !part.Verdict.Sound() && slices.Contains(t.suspects, part.Ref())
+	if t.isPresent(e) || hasLoss || e.isLinked {
+		r.Recordings = append(r.Recordings, part)
+		t.day.add(part)
+	}
 }
 
 // An enclosure finds the messages that may have been sent within a period.
@@ -77,6 +108,11 @@ type enclosure struct {
 	inside moldcast.Range
 
 	start, end border
+
+	packets   ledger.Times   // of all that have arrived on a line
+	lowest    moldcast.Seq   // that one of these has begun with or announced
+	confirmed moldcast.Stamp // of the last heartbeat or end that follows all messages, or 0
+	isLinked  bool           // see linkChanges
 }
 
 // longestSilence exceeds the heartbeat interval of each feed.
@@ -107,7 +143,11 @@ func (b *border) isCertain() bool {
 func (e *enclosure) addTime(at moldcast.Stamp) {
 	e.start.add(time.Duration(e.from - at))
 	e.end.add(time.Duration(at - e.to))
+	e.packets.Add(at)
 }
+
+// hasPacket reports whether a packet has arrived after the beginning of the period, and not after its end.
+func (e *enclosure) hasPacket() bool { return e.start.inside > e.end.outside }
 
 // checked also has the messages that enclose the period, because a join may lie next to them.
 func (e *enclosure) checked() moldcast.Range {
@@ -118,6 +158,7 @@ func enclose(ctx context.Context, v *store.View, p Period, meter *background.Met
 	e := &enclosure{Period: p, view: v, seqs: ledger.Onward(1), inside: moldcast.Range{First: ledger.MaxSeq}}
 	e.start = border{outer: math.MaxInt64, inner: math.MaxInt64}
 	e.end = e.start
+	e.lowest = ledger.MaxSeq
 	e.from, e.to = stampOf(p.From), stampOf(p.To)
 	if p.To.IsZero() {
 		e.to = store.Forever
@@ -159,6 +200,7 @@ func (e *enclosure) readMessages(ctx context.Context, meter *background.Meter) e
 			if p := &block[i]; p.Flags&moldcast.Repaired == 0 { // The time of an answer is only an estimate.
 				e.addPacket(p.Range(), p.Time)
 				e.addTime(p.Time)
+				e.lowest = min(e.lowest, p.First)
 			}
 		}
 		meter.Add(bytesOf(info, uint64(c.Seq()-block[0].First)))
@@ -191,6 +233,7 @@ func (e *enclosure) addPacket(r moldcast.Range, at moldcast.Stamp) {
 
 // readMarks lets heartbeats enclose the period more closely than the messages do.
 func (e *enclosure) readMarks(ctx context.Context) error {
+	next := e.view.Extent().Next
 	for c := e.view.Marks(0); ctx.Err() == nil; {
 		m, err := c.Next()
 		if err == io.EOF {
@@ -203,6 +246,10 @@ func (e *enclosure) readMarks(ctx context.Context) error {
 			continue
 		}
 		e.addTime(m.Stamp)
+		e.lowest = min(e.lowest, m.Next)
+		if m.Next == next {
+			e.confirmed = max(e.confirmed, m.Stamp)
+		}
 		if m.Stamp <= e.from && m.Next <= e.inside.First {
 			e.HasStart = true
 			e.seqs.First = max(e.seqs.First, m.Next)
@@ -219,13 +266,13 @@ func (e *enclosure) readMarks(ctx context.Context) error {
 func (r *Recording) narrow(e *enclosure) {
 	r.Period = &e.Period
 	hadListedFaults := len(r.Faults) > 0
-	r.Faults = slices.DeleteFunc(r.Faults, func(f store.Fault) bool { return !f.Touches(e.checked()) })
+	r.Faults = slices.DeleteFunc(slices.Clone(r.Faults), func(f store.Fault) bool { return !f.Touches(e.checked()) })
 	if hadListedFaults && len(r.Faults) == 0 {
 		r.Fault = ""
 	}
-	r.Doubts = slices.DeleteFunc(r.Doubts, func(d moldcast.Doubt) bool { return !e.isDoubtedBy(d) })
+	r.Doubts = slices.DeleteFunc(slices.Clone(r.Doubts), func(d moldcast.Doubt) bool { return !e.isDoubtedBy(d) })
 	r.countWithin(e.view, e.seqs)
-	r.Judge(verdict.Evidence{HasStart: e.HasStart, HasEnd: e.HasEnd})
+	r.Judge(verdict.Evidence{HasStart: e.HasStart, HasEnd: e.HasEnd, Pending: e.IsRunning})
 }
 
 func (e *enclosure) isDoubtedBy(d moldcast.Doubt) bool {

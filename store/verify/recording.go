@@ -43,7 +43,7 @@ func (c *verifier) checkRecording(ctx context.Context, v *store.View) error {
 	}
 	summary := v.Summary()
 	summary.Faults = verdict.Union(k.sealed.Differences, k.faults, summary.Faults) // These have their remedies.
-	c.report.Recordings = append(c.report.Recordings, Recording{Summary: summary})
+	c.report.Recordings = append(c.report.Recordings, Recording{Summary: summary, Outages: v.Explain(summary.HoleList, summary.Doubts)})
 	return nil
 }
 

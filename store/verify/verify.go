@@ -32,6 +32,9 @@ type Report struct {
 	Faults     []store.Fault `json:"faults"`
 	Notes      []store.Fault `json:"notes"` // faults that are settled, or that concern other messages
 
+	Days     []*Day `json:"days,omitempty"`   // for each name that means a day, by date and channel
+	IsClosed bool   `json:"closed,omitempty"` // there was nothing to judge, because no channel has traded
+
 	Strangers  []string    `json:"strangers,omitempty"`  // the recordings that the verdict leaves out
 	Uncovered  []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
 	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
@@ -45,13 +48,14 @@ type Report struct {
 	ofChain    int           // how many of Faults concern only the statements
 
 	segments map[string]moldcast.Range // the bounds of those that differ from their hash, by name
-	progress func(store.Progress)      // of Run; narrow reads the recordings again
 }
 
 // Recording is the result for one recording.
 type Recording struct {
 	store.Summary
-	Period *Period `json:"period,omitempty"` // see Request.Period
+	Period *Period `json:"period,omitempty"` // see Request.Period and Request.Hours
+
+	Outages store.Outages `json:"outages,omitempty"` // across which a hole or an unchecked join lies
 }
 
 // Run reads the given recordings completely, or all if refs is empty. It compares each file
@@ -70,9 +74,13 @@ func Inspect(ctx context.Context, a *store.Archive, refs []store.Ref) (Report, e
 }
 
 func run(ctx context.Context, c *verifier, refs []store.Ref) (Report, error) {
-	c.report = Report{Recordings: []Recording{}, Faults: []store.Fault{}, Notes: []store.Fault{}, segments: map[string]moldcast.Range{}, progress: c.meter.Report}
+	c.report = newReport()
 	err := c.run(ctx, refs)
 	return c.report, err
+}
+
+func newReport() Report {
+	return Report{Recordings: []Recording{}, Faults: []store.Fault{}, Notes: []store.Fault{}, segments: map[string]moldcast.Range{}}
 }
 
 // verifier is one verification.
@@ -181,6 +189,11 @@ func (r *Report) sum() {
 	if r.isPending {
 		verdicts = append(verdicts, verdict.Of(verdict.Evidence{Pending: true}))
 	}
+	for _, day := range r.Days {
+		verdicts = append(verdicts, day.Verdict)
+	}
+	verdicts = slices.DeleteFunc(verdicts, func(v store.Verdict) bool { return v == "" })
+	r.IsClosed = len(r.Days) > 0 && len(verdicts) == 0
 	r.Sessions = len(r.Recordings)
 	r.Faults = verdict.Union(faults, r.shared)
 	r.Verdict = verdict.Worst(verdicts...)

@@ -67,6 +67,39 @@ func TestAConflictCountsForEveryPeriod(t *testing.T) {
 	}
 }
 
+func TestAChangeOfRecordingIsNotCompleteAcrossALossOrAnOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		started moldcast.Seq // of the process that records the second take
+		flags   moldcast.PieceFlags
+		want    store.Verdict
+	}{
+		"one process":           {1, 0, store.Complete},
+		"another process":       {1500, 0, store.Intact},
+		"the start is repaired": {1, moldcast.Repaired, store.Intact},
+	} {
+		a := NewDisk().Writer()
+		old := Must(a.Record(Day1))
+		old.Captured(Stamp(1), Stamp(1), Stamp(1001), []byte("{}"))
+		Fill(old, 1, 1001)
+		old.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: 1001, Stamp: Stamp(1001)})
+		Check(errors.Join(old.Close(), a.Seal(Ctx, nil)))
+		next := Must(a.RecordNew(Day1.Channel, Day1.Session))
+		next.Captured(Stamp(c.started), Stamp(2000), Stamp(2000), []byte("{}"))
+		for q := moldcast.Seq(1); q < 10; q++ {
+			at := Stamp(2000 + q)
+			Must(next.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: at, Arrival: at, Flags: c.flags}))
+			c.flags = 0
+		}
+		Check(errors.Join(next.Close(), a.Seal(Ctx, nil)))
+
+		period := func(*store.View, string) (verify.Period, error) {
+			return verify.Period{From: Stamp(500).Time(), To: Stamp(2005).Time()}, nil
+		}
+		Equal(t, name, Must(verify.Judge(Ctx, a, verify.Request{Period: period})).Verdict, c.want)
+		Check(a.Close())
+	}
+}
+
 // Version 1.0 has marked the recordings of strangers and of substitutes.
 func TestOnlyAStrangersRecordingStaysOutsideTheVerdict(t *testing.T) {
 	addr := netip.MustParseAddr("10.0.0.9")

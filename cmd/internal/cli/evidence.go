@@ -140,7 +140,8 @@ func newEvidenceExportCommand(e *env) command {
 		use:   "export RECORDING... -o DIR",
 		short: "Write a folder that an auditor checks with ssh-keygen, openssl and sha256sum.",
 		long: `It holds the listed messages and times of these recordings, all statements, README.txt and check.sh.
-A date selects every recording that has a part of that day. It prints the auditor's command.
+A date selects every recording that has a part of that day, and report.txt judges its trading hours.
+It prints the auditor's command.
 The exit code is 1 if that would fail, or would show less than the archive knows.`,
 		example: "moldtape evidence export 2026-12-23 -o for-the-auditor\nmoldtape evidence export itch/DAY1 itch/DAY2 -o case-17",
 		groups:  []string{"Flags: output"},
@@ -155,6 +156,10 @@ The exit code is 1 if that would fail, or would show less than the archive knows
 }
 
 func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []string, folder string) error {
+	names, judged, err := judgeHours(ctx, e, a, names)
+	if err != nil {
+		return err
+	}
 	selection, err := e.findRecordings(a, store.Everything, names...)
 	if err != nil {
 		return err
@@ -171,6 +176,9 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 		return err
 	}
 	refs := slices.Concat(selection.Refs, required)
+	for _, r := range judged.Recordings { // A period may reach beyond its date.
+		refs = append(refs, r.Ref())
+	}
 	slices.SortFunc(refs, store.Ref.Compare)
 	update, end := e.messageProgress("export")
 	exported, err := evidence.Export(ctx, a, slices.Compact(refs), folder, update)
@@ -178,14 +186,18 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	if err != nil {
 		return err
 	}
-	if err := e.printResult(exported, func(w io.Writer) { printExported(w, exported, len(wholeDays) > 0) }); err != nil {
+	if err := exported.AddReport(judged.Days, func(w io.Writer) { printReport(w, e.zone, judged.Days) }); err != nil {
+		return err
+	}
+	if err := e.printResult(exported, func(w io.Writer) { printExported(w, e.zone, exported, len(wholeDays) > 0) }); err != nil {
 		return err
 	}
 	return reportProblems(ctx, e, exported.Notes, exported.Problems)
 }
 
-func printExported(w io.Writer, x *evidence.Exported, hasWholeDay bool) {
+func printExported(w io.Writer, zone term.Zone, x *evidence.Exported, hasWholeDay bool) {
 	printStated(w, x.Recordings, "message")
+	printDays(w, zone, x.Report)
 	root := "none"
 	if x.IsStamped {
 		root = "TSA-ROOT.pem"

@@ -69,6 +69,9 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		Open: func() (*store.Archive, error) { return openImport(ctx, c.env) },
 		Seal: func(a *store.Archive) error {
 			endBar()
+			if err := c.cfg.Hours.Store(a); err != nil {
+				return err
+			}
 			if err := c.seal(c.hurry, a); err != nil {
 				return err
 			}

@@ -101,6 +101,9 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	if d.Holes > 0 {
 		t.Rowf("missing", "%s in %s", term.Count(d.Missing, "message"), term.Count(d.Holes, "hole"))
 	}
+	for _, o := range d.Outages {
+		t.Row("cause", o.Describe(zone.Location))
+	}
 	if d.NeverRecorded > 0 {
 		t.Rowf("never recorded", "1..%d (joined late)", d.NeverRecorded)
 	}
@@ -122,8 +125,9 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 }
 
 func printLists(w io.Writer, zone term.Zone, d report.Detail) {
-	printList(w, "holes\nFIRST\tLAST\tREASON\tRECORDED", d.HoleList, func(t term.Table, h moldcast.Hole) {
-		t.Row(h.Range.First, h.Range.Next-1, h.Reason, zone.Time(h.Time.TimeOrNil()))
+	printList(w, "holes\nFIRST\tLAST\tREASON\tFROM\tTO\tRECORDED", d.HoleList, func(t term.Table, h moldcast.Hole) {
+		from, to := holeTimes(zone, h)
+		t.Row(h.Range.First, h.Range.Next-1, h.Reason, from, to, zone.Time(h.Time.TimeOrNil()))
 	})
 	printOrigins(w, zone, d)
 	printList(w, "segments\nSEGMENT\tFIRST\tLAST\tBLOCKS\tMESSAGES\tSIZE\tNODE\tSEALED\tCLOCK\tNOTE", d.SegmentList, func(t term.Table, s report.SegmentInfo) {

@@ -20,6 +20,8 @@ const (
 	labelNoEnd    = "no End of Session"
 	labelNoBefore = "no packet before the period"
 	labelNoAfter  = "no packet after the period"
+	labelRunning  = "the period is not over"
+	labelChange   = "no heartbeat or end confirms the last number before the next recording"
 	labelOutside  = "no packet in the period"
 	labelAccepted = "accepted"
 	labelJoin     = "unchecked join"
@@ -27,7 +29,7 @@ const (
 	labelLoss     = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger}
+var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelChange, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger}
 
 // verdictLine is the last line of capture, import and sessions.
 func verdictLine(list []store.Summary) string {
@@ -64,6 +66,12 @@ func summarize(list []verify.Recording) (text string) {
 }
 
 func describe(list []verify.Recording, clause func(label string, items []string) string) string {
+	contents, findings := describeParts(list, clause)
+	return contents + findings
+}
+
+// describeParts returns the count of the messages, and the clauses that follow it.
+func describeParts(list []verify.Recording, clause func(label string, items []string) string) (contents, findings string) {
 	var sum store.Info
 	var holes []string
 	reasons := map[string][]string{}
@@ -83,21 +91,21 @@ func describe(list []verify.Recording, clause func(label string, items []string)
 		}
 		eachReason(r, func(label, detail string) { reasons[label] = append(reasons[label], strings.TrimSpace(name+detail)) })
 	}
-	text := term.Count(sum.Messages, "message")
+	contents = term.Count(sum.Messages, "message")
 	if len(list) != 1 {
-		text += " in " + term.Count(len(list), "recording")
+		contents += " in " + term.Count(len(list), "recording")
 	} else if sum.Messages > 0 {
-		text += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1)
+		contents += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1)
 	}
-	text += counted(sum.Unsequenced, "unsequenced packet", "") + counted(sum.UnsequencedLost, "unsequenced packet", " lost")
-	text += clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + counted(sum.Awaited, "message", " still requested")
+	findings += counted(sum.Unsequenced, "unsequenced packet", "") + counted(sum.UnsequencedLost, "unsequenced packet", " lost")
+	findings += clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + counted(sum.Awaited, "message", " still requested")
 	if sum.PrunedMessages > 0 {
-		text += "; " + term.Comma(sum.PrunedMessages) + " pruned"
+		findings += "; " + term.Comma(sum.PrunedMessages) + " pruned"
 	}
 	for _, label := range labels {
-		text += clause(label, reasons[label])
+		findings += clause(label, reasons[label])
 	}
-	return text
+	return contents, findings
 }
 
 // eachReason calls add for the doubts of a recording, and for what is not proved about it.
@@ -123,7 +131,11 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 		add(labelNoBefore, "")
 	}
 	switch {
+	case period.IsRunning:
+		add(labelRunning, "")
 	case period.HasEnd:
+	case period.IsUnconfirmed:
+		add(labelChange, "")
 	case !period.To.IsZero():
 		add(labelNoAfter, "")
 	case r.State == store.Live:

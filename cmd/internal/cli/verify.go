@@ -25,7 +25,7 @@ type verifyCommand struct {
 	Hash     bool         `name:"hash" help:"Also print the SHA-256 of each range without a hole. It is that of its export as .bin."`
 	FromSeq  moldcast.Seq `name:"from-seq" help:"Begin the hash with this sequence number."`
 	ToSeq    moldcast.Seq `name:"to-seq" help:"End the hash with this sequence number."`
-	Strict   bool         `name:"strict" help:"Exit with 1 unless the verdict is complete."`
+	Strict   bool         `name:"strict" help:"Exit with 1 unless the verdict is complete, or the day had no trading."`
 }
 
 func newVerifyCommand(e *env) command {
@@ -35,7 +35,8 @@ func newVerifyCommand(e *env) command {
 		short: "Check that recordings are complete and undamaged.",
 		long: `It reads every message. The last line begins with the verdict, and says what stands in the way.
 "complete" is proved. "intact" has no known fault, but is not proved whole. Both give exit code 0.
-"unverified" may mix two takes, and "incomplete" has a loss or a fault. Both give exit code 1.`,
+"unverified" may mix two takes, and "incomplete" has a loss or a fault. Both give exit code 1.
+A date gives one row for each channel, and judges its trading hours if it has the key hours.`,
 		example: "moldtape verify yesterday --strict\nmoldtape verify nyse/yesterday --strict --from-time 09:30 --to-time 16:00",
 		groups:  []string{"The verdict: strict from-time to-time", "Hashes: hash from-seq to-seq"},
 		flags:   c,
@@ -69,7 +70,7 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 	if err := (RangeFlags{FromSeq: c.FromSeq, ToSeq: c.ToSeq}).check(); err != nil {
 		return err
 	}
-	request := verify.Request{Names: names, Now: c.zone.Now(), NeedsProof: c.Strict}
+	request := verify.Request{Names: names, Now: c.zone.Now(), NeedsProof: c.Strict, Hours: c.cfg.Hours}
 	if c.ranges().hasTimes() {
 		// A recording has only one period, even if it spans several dates.
 		if slices.ContainsFunc(names, func(name string) bool { return store.DateIn(name) != store.DateIn(names[0]) }) {
@@ -107,13 +108,13 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 			return err
 		}
 	}
-	if err := c.printResult(r, func(w io.Writer) { r.print(w, c.zone.Location) }); err != nil {
+	if err := c.printResult(r, func(w io.Writer) { r.print(w, c.zone, c.ranges().hasTimes()) }); err != nil {
 		return err
 	}
 	switch {
 	case c.hasSeqs() && len(r.Hashes) == 0:
 		return fmt.Errorf("--from-seq, --to-seq: no message of %v is stored", within)
-	case !r.Verdict.Sound(), c.Strict && !r.Complete:
+	case !r.Verdict.Sound(), c.Strict && !r.Complete && !r.IsClosed:
 		return errReported
 	}
 	return nil
@@ -169,21 +170,25 @@ func (c *verifyCommand) periodOf(v *store.View, date string) (p verify.Period, e
 	return p, nil
 }
 
-// print writes the findings, the hashes, and the verdict as the last line.
-func (r verifyReport) print(w io.Writer, zone *time.Location) {
+// print writes the table of the days, the findings, the hashes, and the verdict as the last line.
+func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	several := len(r.Recordings) > 1
+	printDays(w, zone, r.Days)
 	printEach(w, "note: %v", r.Notes)
 	printEach(w, "fault: %v", r.Faults)
 	summary := summarize(r.Recordings)
 	period := ""
+	isInTable := len(r.Days) > 0 && !hasTypedPeriod
 	for i, v := range r.Recordings {
-		if own := describePeriod(v.Period, zone); own != period {
+		if isInTable {
+			printLosses(w, zone, v)
+			continue
+		}
+		if own := describePeriod(v.Period, zone.Location); own != period {
 			period = own
 			term.Fprintln(w, "period:", period)
 		}
-		for _, h := range v.HoleList {
-			term.Fprintln(w, "missing:", v.Ref(), h)
-		}
+		printLosses(w, zone, v)
 		if details := describeContents(r.Recordings[i : i+1]); details != summary {
 			term.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, details)
 		}
@@ -195,7 +200,7 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 		term.Fprintf(w, "%d..%d %s\n", h.FirstSeq, h.LastSeq, h.Hash)
 	}
 	if r.Statements != nil {
-		term.Fprintln(w, describeStatements(r.Statements, zone))
+		term.Fprintln(w, describeStatements(r.Statements, zone.Location))
 	}
 	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 {
 		term.Fprintf(w, "next: moldtape repair %v --from SOURCE, with a request server or the archive of another node\n", r.Recordings[i].Ref())
@@ -208,7 +213,23 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 		faults += " to fix with `moldtape repair`"
 	}
 	strangers := fullClause("not judged, because strangers have sent them", r.Strangers)
-	term.Fprintf(w, "%s: %s%s%s\n", r.Verdict, summary, faults, strangers)
+	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, describeAbsences(r.Days), faults, strangers)
+}
+
+// printLosses lists the holes of a recording, and the outages that explain a hole or a join.
+func printLosses(w io.Writer, zone term.Zone, r verify.Recording) {
+	for _, h := range r.HoleList {
+		from, to := holeTimes(zone, h)
+		term.Fprintf(w, "missing: %v %v from %s to %s (%v)\n", r.Ref(), h, from, to, zone)
+	}
+	for _, o := range r.Outages {
+		term.Fprintf(w, "cause: %v: %s\n", r.Ref(), o.Describe(zone.Location))
+	}
+}
+
+// holeTimes returns the times of the messages next to a hole, or "-" if there is none.
+func holeTimes(zone term.Zone, h moldcast.Hole) (from, to string) {
+	return zone.Exact(h.Before.TimeOrNil()), zone.Exact(h.After.TimeOrNil())
 }
 
 func describeStatements(s *verify.Statements, zone *time.Location) string {

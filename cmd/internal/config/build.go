@@ -11,11 +11,13 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/hours"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // StoreOptions returns the options of a capture's archive.
@@ -81,6 +83,18 @@ func (c *Channel) framing() feed.Framing {
 	return framing
 }
 
+func (c *Channel) calendar() hours.Calendar {
+	return hours.Calendar{Week: c.Hours, Holidays: c.Holidays}
+}
+
+func (c *Config) hours() verify.Hours {
+	h := verify.Hours{Default: c.Defaults.calendar(), Channels: store.Calendars{}}
+	for _, channel := range c.Channels {
+		h.Channels[string(channel.Name)] = channel.calendar()
+	}
+	return h
+}
+
 // Capture returns the configuration of each channel. It
 // resolves host names and reads files. The error is of type Faults.
 func (c *Config) Capture() (configs []capture.Config, err error) {
@@ -96,7 +110,7 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 	totalRate := gap.NewLimit(highestRate)
 	for i, channel := range c.Channels {
 		cfg := capture.Config{
-			Channel: string(channel.Name), RecordLines: channel.RecordLines,
+			Channel: string(channel.Name), RecordLines: channel.RecordLines, Calendar: channel.calendar(),
 			Lines: channel.Lines, Interface: channel.Interface, RX: c.Backend(), RingSize: int(c.RXRing),
 			UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout, Acks: capture.AckConfig{Key: key},
 		}

@@ -15,7 +15,8 @@
 // Values are written as on the command line. A key that can be repeated is a
 // list, and the list of a channel replaces the list in defaults. The command
 // line overrides the file, for all channels. From a file with channels, commands
-// other than capture and status take only the Common, Bucket and Evidence keys.
+// other than capture and status take only the Common, Bucket and Evidence keys,
+// and the trading hours.
 package config
 
 import (
@@ -25,7 +26,9 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/hours"
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // Example is a configuration file for a capture node with two channels.
@@ -52,6 +55,9 @@ type Config struct {
 	Defaults Channel
 	// Channels are those of the file. Without any, capture records Defaults as its only channel.
 	Channels []Channel
+
+	// Hours has the calendars of Defaults and Channels, also for a command that takes no other key of a channel.
+	Hours verify.Hours
 
 	// Warnings name the retired keys that were set.
 	Warnings []Fault
@@ -178,6 +184,9 @@ type Channel struct {
 	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish repair replay retransmit" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
 	Start     string             `name:"start" oneof:"beginning|live" help:"The default is beginning if gaps can be repaired."`
+
+	Hours    hours.Week      `name:"hours" arg:"HOURS" for:"capture import verify export" help:"The trading hours, such as Mon-Fri 09:30-16:00 America/New_York."`
+	Holidays []hours.Holiday `name:"holidays" arg:"DATE" for:"capture import verify export" help:"A date without trading, or with its early close: 2026-11-27 13:00."`
 
 	Rerequest         []Server      `name:"rerequest" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N] and what the feed needs."`
 	NakBudget         time.Duration `name:"nak_budget" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it is lost."`

@@ -17,6 +17,8 @@ channels:
     lines:                         # Lines A and B carry the same messages. Each source= names a host of the venue.
       - 233.54.12.111:26477,interface=eth1,source=206.200.43.71
       - {group: 233.49.196.111:26477, interface: eth2, source: [206.200.43.72, 206.200.44.72]}
+    hours: Mon-Fri 09:30-16:00 America/New_York   # "verify DATE" judges this period. A silence outside of it is no alert.
+    holidays: [2026-12-25, 2026-12-24 13:00]      # The second one is an early close.
   - name: depth
     interface: eth1
     lines:

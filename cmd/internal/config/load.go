@@ -91,6 +91,10 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 			return nil, Faults{{Path: o.Key, Text: o.Flag + err.Error()}}
 		}
 	}
+	c.Hours = c.hours()
+	if command != "capture" {
+		c.Channels = nil
+	}
 	faults := slices.Concat(c.checkNeeds(command), c.checkService(command), c.checkBucket(), c.checkEvidence())
 	if command == "capture" {
 		if len(c.Channels) == 0 && len(c.Defaults.Lines) == 0 {
@@ -113,9 +117,6 @@ func (c *Config) keepKeysOf(command string) {
 			f.value.SetZero()
 			SetDefaults([]Field{f})
 		}
-	}
-	if command != "capture" {
-		c.Channels = nil
 	}
 }
 

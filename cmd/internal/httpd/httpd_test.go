@@ -244,6 +244,7 @@ func TestTheGuideListsEveryMetric(t *testing.T) {
 	}
 	d := busyNode()
 	d.Disk = new(store.Space)
+	d.Captured[0].Trading = new(true)
 	d.Captured[0].Venues = []receiver.VenueStatus{{Quota: []quota.Left{{}}}}
 	found := findings{map[string]*channelTally{"x": {}}, new(evidence.Status)}
 	served := map[string]bool{}

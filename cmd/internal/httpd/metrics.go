@@ -155,6 +155,9 @@ func (e emitter) captured(c *capture.Status) {
 	for _, state := range []string{capture.StateOK, capture.StateDegraded, capture.StateEnded, capture.StateStopped, capture.StateFailed} {
 		e.with("state", state).flag("channel_state", "1 if the channel is in this state.", c.State == state)
 	}
+	if c.Trading != nil {
+		e.flag("trading", "1 within the trading hours of the channel. Without the key hours, it is absent.", *c.Trading)
+	}
 	e.timestamp("last_loss_timestamp_seconds", "Unix time of the newest loss of this process, or 0.", c.LastLoss)
 	for _, d := range c.Degraded {
 		e := e.with("reason", d.Reason)

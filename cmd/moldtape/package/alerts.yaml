@@ -93,7 +93,7 @@ groups:
           summary: '{{ $labels.channel }} on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind.'
           action: Run `moldtape status`. If it lists gaps, check the request server, and else the disk.
 
-      # The alert ends after an hour, because some feeds stop for the night without an End of Session.
+      # Without the key hours, the alert ends after an hour, because some feeds stop for the night without an End of Session.
       # A node that starts after an End of Session does not know of it, so "unless" excepts that case.
       - alert: MoldtapeFeedSilent
         expr: >-
@@ -102,15 +102,18 @@ groups:
           unless ignoring (reason) (
             moldtape_packets_total == 0
             and ignoring (state) max_over_time(moldtape_channel_state{state="ended"}[1h]) == 1)
+          or moldtape_degraded{reason="no_packets"} == 1 and ignoring (reason) moldtape_trading == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} has stopped without an End of Session.'
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} is silent, although it should send.'
           action: Check the interface, the route and the sender; `journalctl -u moldtape` has a diagnosis.
 
-      # This finds a feed that does not begin in the morning, or that stays silent. It also fires on holidays.
+      # This finds a feed that does not begin in the morning, or that stays silent. Without the key hours, it also fires on holidays.
       - alert: MoldtapeFeedAbsent
-        expr: increase(moldtape_messages_total[10m]) == 0 and increase(moldtape_messages_total[10m] offset 1w) > 0
+        expr: >-
+          increase(moldtape_messages_total[10m]) == 0 and increase(moldtape_messages_total[10m] offset 1w) > 0
+          unless moldtape_trading == 0
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -124,6 +124,23 @@ tests:
         expr: *firing
         exp_samples: []
 
+  - name: Within its hours, a silent feed alerts until the close, also if it never began
+    interval: 1m
+    input_series:
+      - {series: 'moldtape_degraded{instance="never",channel="c",reason="no_packets"}', values: 0x9 1x79 0x10}
+      - {series: 'moldtape_packets_total{instance="never",channel="c"}', values: 0x100}
+      - {series: 'moldtape_trading{instance="never",channel="c"}', values: 0x9 1x79 0x10}
+      - {series: 'moldtape_degraded{instance="sending",channel="c",reason="no_packets"}', values: 0x100}
+      - {series: 'moldtape_trading{instance="sending",channel="c"}', values: 1x100}
+    promql_expr_test:
+      - eval_time: 85m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeFeedSilent",instance="never"}', value: 1}
+      - eval_time: 95m
+        expr: *firing
+        exp_samples: []
+
   - name: One line is silent while the other one delivers
     interval: 1m
     input_series:

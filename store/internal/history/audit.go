@@ -2,6 +2,7 @@ package history
 
 import (
 	"bufio"
+	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -30,6 +31,7 @@ const (
 	AuditAccepted        AuditEvent = "accepted"     // a person has accepted a fault or a doubt without a proof
 	AuditImport          AuditEvent = "import"       // a file begins to add messages
 	AuditUnchecked       AuditEvent = "unchecked"    // a capture could not rule out a restart of the sender
+	AuditHours           AuditEvent = "hours"        // the trading hours of a channel have changed
 	AuditStatement       AuditEvent = "statement"    // a statement was signed
 	AuditNewChain        AuditEvent = "new_chain"    // a person has given up the earlier statements
 )
@@ -68,6 +70,9 @@ type AuditEntry struct {
 	LastSeq  moldcast.Seq `json:"last_seq,omitempty"` // inclusive
 	Messages uint64       `json:"messages,omitempty"`
 	Bytes    uint64       `json:"bytes,omitempty"`
+
+	Channel  string          `json:"channel,omitempty"` // without a unit
+	Calendar json.RawMessage `json:"calendar,omitempty"`
 
 	// Recordings must stay the last member; see WithoutRecordings.
 	Recordings []Listed `json:"recordings,omitempty"`

@@ -185,6 +185,8 @@ type CaptureInfo struct {
 	Until time.Time       `json:"until"`
 	Node  string          `json:"node"`
 	Stats json.RawMessage `json:"stats"`
+
+	Started time.Time `json:"started,omitzero"` // of the process; Began is when it opened the recording
 }
 
 // Seqs returns the filled range.

@@ -1,0 +1,103 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// absenceTexts say why a channel has no recording on a day.
+var absenceTexts = map[verify.Absence]string{
+	verify.Closed:      "no trading",
+	verify.NotBegun:    "the period has not begun",
+	verify.NotRecorded: "no recording within the trading hours",
+	verify.Unknown:     "no recording, and no key hours that would require one",
+}
+
+// printDays writes a table with one row for each channel, for each date.
+func printDays(w io.Writer, zone term.Zone, days []*verify.Day) {
+	for len(days) > 0 {
+		date := days[0].Date
+		midnight, _ := time.Parse(time.DateOnly, date)
+		term.Fprintf(w, "Report for %v %s, with times in %v\n\n", midnight.Weekday(), date, zone)
+		t := term.NewTable(w, "CHANNEL\tPERIOD\tVERDICT\tMESSAGES\tMISSING\tWHAT HAPPENED")
+		for ; len(days) > 0 && days[0].Date == date; days = days[1:] {
+			d := days[0]
+			t.Row(d.Channel, periodText(zone, d), cmp.Or(d.Verdict, "-"), term.Comma(d.Messages), term.Comma(d.Missing), whatHappened(zone, d))
+		}
+		t.Flush()
+		term.Fprintln(w)
+	}
+}
+
+// periodText leaves out the date of the heading. Without a period, it names the recordings that were judged whole.
+func periodText(zone term.Zone, d *verify.Day) string {
+	if cmp.Or(d.From, d.To).IsZero() {
+		return cmp.Or(term.Some(d.Names), "-")
+	}
+	describe := func(t time.Time, open string) string {
+		if t.IsZero() {
+			return open
+		}
+		return strings.TrimPrefix(zone.Time(&t), d.Date+" ")
+	}
+	return describe(d.From, "the beginning") + " to " + describe(d.To, "the end")
+}
+
+func whatHappened(zone term.Zone, d *verify.Day) string {
+	var outages []string
+	for _, o := range d.Outages {
+		outages = append(outages, strings.ReplaceAll(o.Describe(zone.Location), d.Date+" ", ""))
+	}
+	_, findings := describeParts(d.Recordings, shortClause)
+	outside := counted(d.MissingOutside, "message", " missing outside the period")
+	parts := []string{absenceTexts[d.Absence], d.Remark, term.Some(outages), strings.TrimPrefix(findings+outside, "; ")}
+	parts = slices.DeleteFunc(parts, func(part string) bool { return part == "" })
+	return cmp.Or(strings.Join(parts, "; "), "-")
+}
+
+// describeAbsences returns the clauses of a last line about channels whose hours have no recording.
+func describeAbsences(days []*verify.Day) (text string) {
+	channels := map[verify.Absence][]string{}
+	for _, d := range days {
+		channels[d.Absence] = append(channels[d.Absence], d.Channel)
+	}
+	for _, reason := range []verify.Absence{verify.NotRecorded, verify.NotBegun, verify.Closed} {
+		text += shortClause(absenceTexts[reason], channels[reason])
+	}
+	return text
+}
+
+// judgeHours verifies the days among some names, if any of their channels has trading hours.
+// It returns the names with the date that "yesterday" has got.
+func judgeHours(ctx context.Context, e *env, a *store.Archive, names []string) ([]string, verify.Report, error) {
+	request := verify.Request{Names: names, Now: e.zone.Now(), NeedsProof: true, Hours: e.cfg.Hours}
+	names, hasHours, err := verify.WithDates(a, request)
+	if err != nil || !hasHours {
+		return names, verify.Report{}, err
+	}
+	var endBar func()
+	request.Progress, endBar = e.progress("verify")
+	defer endBar()
+	judged, err := verify.Judge(ctx, a, request)
+	return names, judged, err
+}
+
+// printReport is printDays for an auditor. It also names the hours, and the messages that they cover.
+func printReport(w io.Writer, zone term.Zone, days []*verify.Day) {
+	printDays(w, zone, days)
+	for _, d := range days {
+		term.Fprintf(w, "%s on %s, hours: %s\n", d.Channel, d.Date, cmp.Or(d.Hours, "none"))
+		for _, r := range d.Recordings {
+			term.Fprintf(w, "  %v: %s\n", r.Ref(), describeContents([]verify.Recording{r}))
+			printLosses(w, zone, r)
+		}
+	}
+}

@@ -1,0 +1,121 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/evidence/tsatest"
+)
+
+// The packets of these tests begin on Tuesday, 2016-09-13, at 20:50:31 UTC. The hours begin after minute 39.
+const (
+	tuesday   = "2016-09-13"
+	testHours = "hours=Mon-Fri 21:30-23:00 UTC"
+	minute    = moldcast.Stamp(time.Minute)
+	second    = moldcast.Stamp(time.Second)
+)
+
+// minutely returns the messages from first to last of a session whose message 1 has the time start.
+func minutely(session string, start moldcast.Stamp, first, last int) (ds []dgram) {
+	for q := first; q <= last; q++ {
+		ds = append(ds, dataOf(session, lineA, start+moldcast.Stamp(q-1)*minute, q, 1, "m"))
+	}
+	return ds
+}
+
+func markOf(name string, at moldcast.Stamp, next moldcast.Seq, count uint16) []dgram {
+	session, _ := moldcast.ParseSession(name)
+	return []dgram{{t0 + at, lineA, moldcast.AppendHeader(nil, session, next, count)}}
+}
+
+func importWithHours(t *testing.T, ds ...dgram) string {
+	t.Helper()
+	archive := archiveDir(t)
+	mustExit(t, 0, archive, "import", captureFile(t, "day.pcap", ds...), "--channel", "c", "--set", testHours)
+	return archive
+}
+
+func TestDateJudgesTheStoredHours(t *testing.T) {
+	t.Parallel()
+	old, beat := minutely("S", 0, 1, 60), markOf("S", 59*minute+second, 61, 0)
+	next := func(first int) []dgram { return minutely("T", 59*minute+5*second, first, 120) }
+	early := slices.Concat(minutely("S", 0, 1, 9), markOf("S", 39*minute, 10, 0), markOf("S", 39*minute+second, 10, 0), markOf("S", 50*minute, 10, 0))
+	for name, c := range map[string]struct {
+		packets [][]dgram
+		want    store.Verdict
+		text    string
+	}{
+		"one recording":           {[][]dgram{minutely("S", 0, 1, 180)}, store.Complete, `90 +0 +-\n`},
+		"a hole before the hours": {[][]dgram{minutely("S", 0, 1, 9), markOf("S", 8*minute, 12, 0), minutely("S", 0, 12, 180)}, store.Complete, "2 messages missing outside"},
+		"a hole within them":      {[][]dgram{old, minutely("S", 0, 63, 180)}, store.Incomplete, `(?s)missing: c/S 61..62 \S+ from \S+ 21:49:31\S+ to \S+ 21:52:31`},
+		"it stops within them":    {[][]dgram{old}, store.Intact, "no packet after"},
+		"it stops before them":    {[][]dgram{old[:9]}, store.Incomplete, "no recording within"},
+
+		"a heartbeat confirms a change": {[][]dgram{old, beat, next(1)}, store.Complete, ""},
+		"an end confirms it":            {[][]dgram{old, markOf("S", 59*minute+second, 61, moldcast.EndCount), next(1)}, store.Complete, ""},
+		"only heartbeats precede it":    {[][]dgram{early, minutely("T", 50*minute+second, 1, 120)}, store.Complete, ""},
+		"nothing confirms it":           {[][]dgram{old, next(1)}, store.Intact, "no heartbeat or end confirms"},
+		"the heartbeat is older":        {[][]dgram{old[:59], markOf("S", 59*minute-second, 60, 0), old[59:], next(1)}, store.Intact, ""},
+		"the heartbeat shows a loss":    {[][]dgram{old, markOf("S", 59*minute+second, 63, 0), next(1)}, store.Incomplete, "61..62"},
+		"a long silence follows":        {[][]dgram{old, beat, minutely("T", 70*minute, 1, 120)}, store.Intact, ""},
+		"the next one is joined late":   {[][]dgram{old, beat, minutely("T", 58*minute+5*second, 2, 120)}, store.Intact, ""},
+		"the next one stops":            {[][]dgram{old, beat, next(1)[:9]}, store.Intact, "no packet after"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, out, errs := runCLI(t, importWithHours(t, slices.Concat(c.packets...)...), "verify", tuesday, "--tz", "UTC")
+			wantMatch(t, out+errs, fmt.Sprintf(`(?ms)\AReport for Tuesday 2016-09-13, with times in UTC.*^c +21:30:00 to 23:00:00 +%s .*^%[1]s: [^\n]*\n\z`, c.want))
+			wantMatch(t, out, c.text)
+		})
+	}
+}
+
+func TestOnlyATradingDayNeedsARecording(t *testing.T) {
+	t.Parallel()
+	archive := importWithHours(t, minutely("S", 0, 1, 180)...)
+	config := tempFile(t, "node.yaml", []byte("defaults: {hours: Mon-Fri 22:00-22:30 UTC, holidays: [2016-09-14]}\nchannels: [{name: c}, {name: mute}]\n"))
+	for _, c := range []struct {
+		args []string
+		code int
+		text string
+	}{
+		{[]string{tuesday, "c/" + tuesday}, 0, "\ncomplete: 90 messages"},
+		{[]string{"2016-09-14"}, 1, "\nincomplete: .*no recording within the trading hours: c\n"},
+		{[]string{"yesterday"}, 1, "\nincomplete: .*no recording within"},
+		{[]string{"c/2016-09-17"}, 0, "\nintact: .*no trading: c\n"},
+		{[]string{"2016-09-14", "--set", "holidays=2016-09-14"}, 0, "no trading"},
+		{[]string{"2200-01-01"}, 1, "\nintact: .*has not begun"},
+		{[]string{tuesday, "--from-time", "21:00", "--to-time", "21:10"}, 0, "c +21:00:00 to 21:10:00 +complete +10 "},
+		{[]string{tuesday, "--config", config}, 1, "c +22:00:00 to 22:30:00 +complete +30 .*\nmute .* incomplete "},
+		{[]string{"c/" + tuesday, "--config", config, "--set", "hours=Tue 22:00-22:05 UTC"}, 0, "\ncomplete: 5 messages"},
+		{[]string{"2016-09-14", "--config", config}, 0, "no trading: c and 1 more"},
+		{[]string{tuesday, "--json"}, 0, `"days":\[\{"date":"2016-09-13","channel":"c","hours":"Mon-Fri 21:30-23:00 UTC","from":"2016-09-13T21:30:00Z"`},
+	} {
+		out, _ := mustExit(t, c.code, archive, append([]string{"verify", "--strict", "--tz", "UTC"}, c.args...)...)
+		wantMatch(t, out, c.text)
+	}
+}
+
+func TestAuditorsFolderJudgesTheHoursByWhatItHolds(t *testing.T) {
+	t.Parallel()
+	day := minutely("S", 0, 1, 180)
+	archive, key := importWithHours(t, day[:60]...), tsatest.NewKey(t)
+	export := func(code int) string {
+		folder := filepath.Join(t.TempDir(), "folder")
+		mustExit(t, code, archive, "evidence", "export", tuesday, "--tz", "UTC", "-o", folder)
+		report, err := os.ReadFile(filepath.Join(folder, "report.txt"))
+		noError(t, err)
+		return string(report)
+	}
+	mustExit(t, 0, archive, "evidence", "sign", "--key", key)
+	mustExit(t, 0, archive, "import", captureFile(t, "rest.pcap", day[50:]...), "--channel", "c")
+	wantMatch(t, export(1), "c +21:30:00 to 23:00:00 +intact .*not in this folder")
+	mustExit(t, 0, archive, "evidence", "sign", "--key", key)
+	wantMatch(t, export(0), `(?s)c +21:30:00 to 23:00:00 +complete .*c/S: 90 messages, 41\.\.130`)
+}

@@ -1,0 +1,52 @@
+package store
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/hours"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// Calendars are the trading hours of channels, by their names without a unit.
+//
+// The audit log stores them. So they also exist for a channel that has never received a
+// packet, they reach the bucket and the auditor, and each change has its time.
+type Calendars map[string]hours.Calendar
+
+// ReadCalendars returns the newest calendar of each channel that has ever had one.
+func ReadCalendars(a *Archive) (Calendars, error) {
+	entries, _, err := a.backend.AuditLog(history.WithoutRecordings)
+	entries = slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return e.Event != history.AuditHours })
+	slices.SortStableFunc(entries, func(a, b AuditEntry) int { return a.Time.Compare(b.Time) }) // A bucket has several logs.
+	stored := Calendars{}
+	for _, e := range entries {
+		var c hours.Calendar
+		_ = json.Unmarshal(e.Calendar, &c) // A form of a later version counts as no hours.
+		stored[e.Channel] = c
+	}
+	return stored, err
+}
+
+// Store records the calendars that have changed. One without hours removes those of its channel.
+func (cs Calendars) Store(a *Archive) error {
+	stored, err := ReadCalendars(a)
+	if err != nil {
+		return err
+	}
+	for _, channel := range slices.Sorted(maps.Keys(cs)) {
+		c := cs[channel]
+		encoded, _ := json.Marshal(c) // All fields can be encoded.
+		old, _ := json.Marshal(stored[channel])
+		if string(encoded) == string(old) {
+			continue
+		}
+		reason := channel + ": " + cmp.Or(c.Week.String(), "none")
+		if err := a.Audit(AuditEntry{Event: history.AuditHours, Channel: channel, Calendar: encoded, Reason: reason}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

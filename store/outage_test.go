@@ -1,0 +1,31 @@
+package store_test
+
+import (
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+)
+
+func TestOnlyAnotherProcessExplainsAHoleByAnOutage(t *testing.T) {
+	a := NewDisk().Writer()
+	defer a.Close()
+	capture := func(started, first, next moldcast.Seq) {
+		r := Must(a.Record(Day1))
+		r.Captured(Stamp(started), Stamp(first), Stamp(first), []byte("{}")) // Its last counters are lost.
+		Fill(r, first, next)
+		Check(r.Close())
+		Check(a.Seal(Ctx, nil))
+	}
+	capture(1, 1000, 2000)
+	capture(1, 3000, 4000) // The same process opens the recording again after a silence.
+	capture(4500, 5000, 6000)
+	v := Must(a.View(Day1))
+	holes := v.Holes()
+	Equal(t, "outages of the first hole", len(v.Explain(holes[:1], nil)), 0)
+	Equal(t, "outages of the second", v.Explain(holes[1:], nil), store.Outages{{From: Stamp(3995).Time(), To: Stamp(4500).Time()}})
+	Equal(t, "times", []moldcast.Stamp{holes[1].Before, holes[1].After}, []moldcast.Stamp{Stamp(3995), Stamp(5000)})
+	join := moldcast.Doubt{Reason: moldcast.Skipped, Range: Between(3999, 5001)}
+	Equal(t, "outages of a join", len(v.Explain(nil, []moldcast.Doubt{join})), 1)
+}
