@@ -9,7 +9,7 @@ import (
 )
 
 // A BinaryInput reads the messages of a BinaryFILE for a publisher. The file may
-// be compressed with gzip or zstd.
+// be compressed; see Decompress.
 type BinaryInput struct {
 	// Live is set if Next may wait for another process, as it does on a pipe.
 	Live bool

@@ -17,6 +17,9 @@ var (
 	errInternal   = errors.New("the record could not be decoded")
 )
 
+// errNextFile means that a framer has met the header of another file.
+var errNextFile = errors.New("another file begins")
+
 // FormatError reports where a file stops being readable. Every datagram before
 // Pos has been delivered.
 type FormatError struct {

@@ -1,44 +1,12 @@
 package capfile
 
 import (
-	"bufio"
 	"encoding/binary"
-	"errors"
-	"fmt"
 	"io"
-
-	"github.com/klauspost/compress/gzip"
-	"github.com/klauspost/compress/zstd"
 )
 
 // bufferSize holds the largest record, so that frames need no copy.
 const bufferSize = 640 << 10
-
-// Decompress returns the content of r, which may be plain, gzip or zstd.
-// Concatenated members are read as one. A zstd window above 128 MiB is refused.
-// The returned function frees the decompressor, but does not close r.
-func Decompress(r io.Reader) (out io.Reader, compressed bool, closer func(), err error) {
-	br := bufio.NewReaderSize(r, 1<<16)
-	magic, err := br.Peek(4)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, false, nil, err
-	}
-	switch {
-	case len(magic) >= 2 && magic[0] == 0x1f && magic[1] == 0x8b:
-		z, err := gzip.NewReader(br)
-		if err != nil {
-			return nil, true, nil, fmt.Errorf("%w: %v", ErrCompressed, err)
-		}
-		return z, true, func() { z.Close() }, nil
-	case string(magic) == "\x28\xb5\x2f\xfd":
-		z, err := zstd.NewReader(br, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(128<<20))
-		if err != nil {
-			return nil, true, nil, fmt.Errorf("%w: %v", ErrCompressed, err)
-		}
-		return z, true, z.Close, nil
-	}
-	return br, false, func() {}, nil
-}
 
 // input is a buffered file with its byte position.
 type input struct {

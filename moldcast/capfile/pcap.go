@@ -24,8 +24,8 @@ type frame struct {
 
 // framer reads the records of one container format.
 type framer interface {
-	// next sets f to the next record. It returns io.EOF after the last one, and
-	// a *FormatError or a read error if it cannot continue.
+	// next sets f to the next record. It returns io.EOF after the last one, errNextFile,
+	// or a *FormatError or a read error if it cannot continue.
 	next(s *input, f *frame) error
 }
 
@@ -36,6 +36,9 @@ const (
 
 	magicMicro = 0xa1b2c3d4
 	magicNano  = 0xa1b23c4d
+
+	swappedMicro = 0xd4c3b2a1
+	swappedNano  = 0x4d3cb2a1
 )
 
 // pcapReader replaces pcapgo.Reader, which refuses a captured length above the
@@ -49,12 +52,13 @@ type pcapReader struct {
 	notes *notes
 }
 
-func newPcap(s *input, n *notes) (*pcapReader, error) {
+// newPcap reads the header. The input had so many frames before it.
+func newPcap(s *input, n *notes, frames int64) (*pcapReader, error) {
 	b, err := s.peek(pcapHeader)
 	if err != nil {
 		return nil, truncated(s.pos, 0, err, "file header")
 	}
-	p := &pcapReader{unit: 1e3, notes: n}
+	p := &pcapReader{unit: 1e3, notes: n, num: frames}
 	if magic := binary.BigEndian.Uint32(b); magic == magicMicro || magic == magicNano {
 		p.order = big
 	}
@@ -81,6 +85,9 @@ func (p *pcapReader) next(s *input, f *frame) error {
 	if err != nil {
 		return truncated(s.pos, p.num, err, "record header")
 	}
+	if isFileHeader(h) {
+		return errNextFile
+	}
 	seconds, fraction := int64(p.order.u32(h)), int64(p.order.u32(h[4:]))*p.unit
 	n := p.order.u32(h[8:])
 	if n > MaxFrame {
@@ -101,6 +108,13 @@ func (p *pcapReader) next(s *input, f *frame) error {
 	f.pos, f.num = s.pos, p.num
 	s.pass(len(b))
 	return nil
+}
+
+// isFileHeader reports whether a file begins in the place of the record header b. The magic alone is not
+// enough, because it is also a time in 2011. Where a record has its captured length, a header has an impossible one.
+func isFileHeader(b []byte) bool {
+	length := min(big.u32(b[8:]), little.u32(b[8:]))
+	return (length == 0 || length > MaxFrame) && Sniff(b) != ""
 }
 
 // truncated converts io.EOF inside the record at pos to a *FormatError.

@@ -59,6 +59,8 @@ func (n *ngReader) next(s *input, f *frame) error {
 			err = n.sectionBlock(s, h)
 		case ngInterface:
 			err = n.interfaceBlock(s, total)
+		case magicMicro, magicNano, swappedMicro, swappedNano:
+			return errNextFile
 		default:
 			err = n.skipBlock(s, total)
 		}

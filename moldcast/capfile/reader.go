@@ -99,10 +99,10 @@ func (r *Reader) open() error {
 	}
 	switch Sniff(b) {
 	case "pcap":
-		r.f, err = newPcap(&r.s, &r.notes)
+		r.f, err = newPcap(&r.s, &r.notes, r.frame.num)
 		return err
 	case "pcapng":
-		r.f = new(ngReader)
+		r.f = &ngReader{num: r.frame.num}
 		return nil
 	}
 	if len(b) == 0 {
@@ -118,7 +118,7 @@ func Sniff(b []byte) string {
 		return ""
 	}
 	switch binary.BigEndian.Uint32(b) {
-	case magicMicro, magicNano, 0xd4c3b2a1, 0x4d3cb2a1:
+	case magicMicro, magicNano, swappedMicro, swappedNano:
 		return "pcap"
 	case ngSection:
 		return "pcapng"
@@ -168,7 +168,13 @@ func (r *Reader) Read(p *Packet) (err error) {
 // nextFrame sets r.frame to the next record. If it has no time, it keeps that of the previous one.
 func (r *Reader) nextFrame() error {
 	previous := r.frame.stamp
-	if err := r.f.next(&r.s, &r.frame); err != nil || r.frame.stamp != 0 {
+	err := r.f.next(&r.s, &r.frame)
+	for err == errNextFile {
+		if err = r.open(); err == nil {
+			err = r.f.next(&r.s, &r.frame)
+		}
+	}
+	if err != nil || r.frame.stamp != 0 {
 		return err
 	}
 	r.frame.stamp = previous
