@@ -160,9 +160,9 @@ func TestImportMergesLinesAndKeepsUnsequencedPackets(t *testing.T) {
 
 func TestImportSeparatesUnitsAndUnrelatedGroups(t *testing.T) {
 	other := netip.MustParseAddrPort("239.1.1.3:26400")
-	all := []dgram{cboeOf(lineA, 1, 1, 5, "a"), cboeOf(lineB, 2, 2, 5, "b"), cboeOf(other, 3, 1, 900, "c")}
+	all := []dgram{cboeOf(lineA, 1, 1, 5, "a"), cboeOf(lineB, 2, 2, 5, "b"), cboeOf(other, 3, 1, 900, "c"), cboeOf(lineA, 4, 1, 6, "d")}
 	_, r := roundTrip(t, all, config{Channel: "c"}, captureFile(t, "x.pcap", all...))
-	wantTakes(t, r, "239.1.1.3:26400.1/160913.1@1 900..900", "c.1/160913.1@1 5..5", "c.2/160913.2@1 5..5")
+	wantTakes(t, r, "239.1.1.3:26400.1/160913.1@1 900..900", "c.1/160913.1@1 5..6", "c.2/160913.2@1 5..5")
 }
 
 func TestImportContinuesAWeekFromDailyFiles(t *testing.T) {

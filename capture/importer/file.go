@@ -2,9 +2,13 @@ package importer
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
@@ -12,85 +16,107 @@ import (
 	"github.com/moldtape/moldtape/moldcast/capfile"
 )
 
-// A file is an input that can be read more than once.
+// drainTime is how long a pipe is still read after a cancellation. Ctrl-C also reaches the
+// writer, which then flushes its buffer.
+const drainTime = 500 * time.Millisecond
+
+// A file is an input that can be read more than once. It is open only while it is read, unless it is a pipe.
 type file struct {
 	File
-	number    int32 // the position on the command line; it identifies the file in both readings
-	content   *os.File
+	number    int32    // the position on the command line; it identifies the file in both readings
+	spooled   *os.File // the copy of a pipe, or nil
 	size      int64
 	modified  time.Time
 	firstTime moldcast.Stamp          // of any datagram of a capture file, or 0
 	began     moldcast.Stamp          // the time of the first message of a capture file, or else of its first heartbeat
 	days      map[moldcast.Stamp]bool // the UTC midnights before its packets
 
+	inFolder    bool // no argument names it
+	interrupted bool // it is a pipe that a cancellation may have cut
 	mayBeExport bool // it does not show who has sent its messages
 	lacksTimes  bool // a message or a frame has no time
 }
 
-// openFile opens a file. The name "-" means stdin.
-func openFile(name string, stdin io.Reader) (*file, error) {
-	if name == "-" {
-		return spool(name, stdin)
+func fileOf(name string, info fs.FileInfo) *file {
+	return &file{File: File{Name: name}, size: info.Size(), modified: info.ModTime()}
+}
+
+// spool copies a pipe to a temporary file, and adds that. After a cancellation, it keeps what has arrived.
+func (im *importer) spool(ctx context.Context, name string, pipe io.Reader) error {
+	temp, err := os.CreateTemp("", "moldtape-")
+	if err != nil {
+		return err
 	}
-	content, err := os.Open(name)
+	os.Remove(temp.Name()) // The open file stays readable, and even a killed import leaves nothing behind.
+	f := &file{File: File{Name: name}, spooled: temp}
+	im.files = append(im.files, f)
+	copying, stop := context.WithCancelCause(context.Background())
+	go func() {
+		_, err := io.Copy(temp, struct{ io.Reader }{pipe}) // Without splice(2), which would lock the file while it waits.
+		stop(cmp.Or(err, io.EOF))
+	}()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(drainTime, func() { stop(io.EOF) }) })()
+	<-copying.Done()
+	if err := context.Cause(copying); err != io.EOF {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	info, err := temp.Stat()
+	if err != nil {
+		return err
+	}
+	f.size = info.Size()
+	f.modified = time.Now()
+	f.interrupted = ctx.Err() != nil
+	return nil
+}
+
+// open returns a new reader of the whole file.
+func (f *file) open() (io.ReadCloser, error) {
+	if f.spooled != nil {
+		return io.NopCloser(io.NewSectionReader(f.spooled, 0, f.size)), nil
+	}
+	return os.Open(f.Name)
+}
+
+// close deletes the copy of a pipe.
+func (f *file) close() { f.spooled.Close() } // For nil, that only returns an error.
+
+// head returns the first bytes of the content, also those before an error.
+func (f *file) head() ([]byte, error) {
+	raw, err := f.open()
 	if err != nil {
 		return nil, err
 	}
-	info, err := content.Stat()
-	if err == nil && info.Mode().IsRegular() {
-		return &file{File: File{Name: name}, content: content, size: info.Size(), modified: info.ModTime()}, nil
-	}
-	defer content.Close()
-	if err == nil && info.IsDir() {
-		return nil, fmt.Errorf("%s is a directory; name the files in it", name)
-	}
-	return spool(name, content)
-}
-
-// spool copies a stream to a temporary file.
-func spool(name string, r io.Reader) (*file, error) {
-	content, err := os.CreateTemp("", "moldtape-")
+	defer raw.Close()
+	content, _, closeContent, err := capfile.Decompress(raw)
 	if err != nil {
 		return nil, err
-	}
-	os.Remove(content.Name()) // The open file stays readable, and even a killed import leaves nothing behind.
-	size, err := io.Copy(content, r)
-	if err != nil {
-		content.Close()
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
-	return &file{File: File{Name: name}, content: content, size: size, modified: time.Now()}, nil
-}
-
-// fromStart returns a new reader of the whole file.
-func (f *file) fromStart() io.Reader { return io.NewSectionReader(f.content, 0, 1<<62) }
-
-// head returns the first bytes of the content. The import itself reports errors.
-func (f *file) head() []byte {
-	content, _, closeContent, err := capfile.Decompress(f.fromStart())
-	if err != nil {
-		return nil
 	}
 	defer closeContent()
-	head, _ := io.ReadAll(io.LimitReader(content, sniffSize))
-	return head
+	head, err := io.ReadAll(io.LimitReader(content, sniffSize))
+	if err != nil {
+		err = fmt.Errorf("%w: %v", capfile.ErrCompressed, err)
+	}
+	return head, err
 }
 
-// detectFormat returns the format that the first bytes or the name imply, or "".
-func (f *file) detectFormat() capfile.Format {
-	byName := capfile.FormatOf(f.Name)
-	head := f.head()
-	if format := capfile.Sniff(head); format != "" {
-		return capfile.Format(format)
-	}
-	if byName == "" && bytes.HasPrefix(bytes.TrimPrefix(head, []byte(capfile.BOM)), []byte("{")) {
+// formatOf returns the format that the first bytes or the name imply, or "".
+func formatOf(name string, head []byte) capfile.Format {
+	switch byContent, byName := capfile.Sniff(head), capfile.InputFormatOf(name); {
+	case byContent != "":
+		return capfile.Format(byContent)
+	case byName != "" && byName != capfile.Raw:
+		return byName
+	case ndjsonStart.Match(bytes.TrimPrefix(head, []byte(capfile.BOM))):
 		return capfile.NDJSON
-	}
-	if byName == "" && beginsWithITCH(head) {
+	case beginsWithITCH(head):
 		return capfile.BinaryFile
 	}
-	return byName
+	return ""
 }
+
+// ndjsonStart matches a line with a message, but not a vendor's manifest.
+var ndjsonStart = regexp.MustCompile(`^\{.*"data"\s*:\s*"`)
 
 // A progressReader adds the bytes that it reads to the progress of an import.
 type progressReader struct {
@@ -112,17 +138,13 @@ func CutCapture(arg string) (name, rest string, ok bool) {
 		info, err := os.Stat(name)
 		if err == nil && !info.IsDir() {
 			isPipe := !info.Mode().IsRegular() // It can be read only once.
-			return name, strings.TrimPrefix(arg[len(name):], "/"), isPipe || hasFrames(name)
+			return name, strings.TrimPrefix(arg[len(name):], "/"), isPipe || fileOf(name, info).hasFrames()
 		}
 	}
-	return arg, "", capfile.FormatOf(arg).HasFrames()
+	return arg, "", capfile.InputFormatOf(arg).HasFrames()
 }
 
-func hasFrames(name string) bool {
-	f, err := openFile(name, nil)
-	if err != nil {
-		return capfile.FormatOf(name).HasFrames()
-	}
-	defer f.content.Close()
-	return f.detectFormat().HasFrames()
+func (f *file) hasFrames() bool {
+	head, _ := f.head() // The import reports the error.
+	return formatOf(f.Name, head).HasFrames()
 }

@@ -30,10 +30,13 @@ type Config struct {
 	Format  capfile.Format    // of all files; if empty, the content or the name of each file decides
 	Channel string            // if empty, the group and port of a line (see names.go), or "default"
 	Session *moldcast.Session // names the session of message files (see nasdaq.go if nil), and selects one of capture files
+	DryRun  bool              // only sets Report.Contents, and never opens the archive
 
 	// These apply to capture files, which are pcap and pcapng.
-	Filter []netip.AddrPort // if set, only these destinations are imported, even with odd session names
-	Feed   feed.Framing     // if nil, the packets of each flow decide
+	Filter []netip.AddrPort                // if set, only these destinations are imported, even with odd session names
+	Feed   feed.Framing                    // if nil, the packets of each flow decide
+	Named  map[netip.AddrPort]NamedChannel // by their lines; Channel and Feed take precedence
+	Lines  map[string][]string             // of each named channel, as GROUP:PORT
 
 	// These apply to message files, which are BinaryFILE and ndjson. Without Rate and
 	// ITCH, a message that has no time gets the modification time of its file.
@@ -50,6 +53,12 @@ type Config struct {
 	By       string // the user, for the audit log
 }
 
+// A NamedChannel is a channel of a configuration file. Its lines are merged as in a live capture.
+type NamedChannel struct {
+	Name string
+	Feed feed.Framing
+}
+
 // A UsageError means that the Config does not fit the files. Nothing was imported.
 type UsageError string
 
@@ -63,6 +72,8 @@ type importer struct {
 	files       []*file
 	current     *file  // the file that is being read
 	done, total uint64 // bytes
+	sorter      sorter
+	contents    map[contentKey]*Content // of a dry run
 
 	nextSeq  moldcast.Seq // for the next message without a number
 	messages int64        // read from message files so far
@@ -75,56 +86,56 @@ type importer struct {
 	err      error // the first failure of the archive; it ends the import
 }
 
-// Import imports the named files. Bad content is not an error: the Report lists it as a fault.
-// After an error or a cancellation, the messages that were read so far are kept.
+// Import imports the named files and folders. Bad content is not an error: the Report lists it as a fault.
+// After an error or a cancellation, the messages that were read so far are kept. A pipe cannot be
+// read again, so all that it has delivered is imported in spite of a cancellation.
 // The Report is nil only if the import could not begin.
 func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 	im := newImporter(cfg)
 	defer func() {
 		for _, f := range im.files {
-			f.content.Close()
+			f.close()
 		}
 	}()
-	if err := im.openFiles(names); err != nil {
-		return nil, err
+	if err := im.openFiles(ctx, names); err != nil {
+		return nil, cmp.Or(ctx.Err(), err)
 	}
-	readErr := im.readFiles(ctx)
+	read := im.readFiles
+	if slices.ContainsFunc(im.files, func(f *file) bool { return f.spooled != nil }) {
+		read = im.readToEnd
+	}
+	readErr := read(ctx)
+	if cfg.DryRun {
+		im.report.addContents(im.contents)
+	}
 	storeErr := im.finish()
 	im.report.Interrupted = errors.Is(readErr, context.Canceled)
 	if im.report.Interrupted {
 		return &im.report, cmp.Or(storeErr, readErr)
 	}
 	err := cmp.Or(readErr, storeErr)
-	if err == nil && len(im.report.Sessions) == 0 && im.report.Faults == 0 && cfg.Session != nil {
+	found := len(im.report.Sessions) + len(im.report.Contents)
+	if err == nil && found == 0 && im.report.Faults == 0 && cfg.Session != nil {
 		im.report.faultf("", "--session %v: the files have no such session (have: %s)", *cfg.Session, im.report.sessionNames())
 	}
 	return &im.report, err
 }
 
 func newImporter(cfg Config) *importer {
-	return &importer{Config: cfg, report: newReport(), nextSeq: max(cfg.FirstSeq, 1), byRef: map[store.Ref]*take{}}
+	return &importer{
+		Config: cfg, report: newReport(), nextSeq: max(cfg.FirstSeq, 1),
+		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{},
+	}
 }
 
-func (im *importer) openFiles(names []string) error {
-	if i := slices.Index(names, "-"); i >= 0 && slices.Contains(names[i+1:], "-") {
-		return UsageError("- means stdin, which can be read only once")
+func (im *importer) openFiles(ctx context.Context, names []string) error {
+	if err := im.findFiles(ctx, names); err != nil {
+		return err
 	}
 	captures := 0
-	for _, name := range names {
-		f, err := openFile(name, im.Stdin)
-		if err != nil {
-			return err
-		}
-		f.number = int32(len(im.files))
-		im.files = append(im.files, f)
+	for i, f := range im.files {
+		f.number = int32(i)
 		im.report.Files = append(im.report.Files, &f.File)
-		f.Format = im.Format
-		if f.Format == "" {
-			f.Format = f.detectFormat()
-		}
-		if f.Format == "" || f.Format == capfile.Raw {
-			return UsageError(name + ": the format is unknown; want --format pcap, pcapng, binaryfile or ndjson")
-		}
 		im.total += uint64(f.size)
 		if f.Format.HasFrames() {
 			im.total += uint64(f.size) // The survey reads it, too.
@@ -134,7 +145,7 @@ func (im *importer) openFiles(names []string) error {
 	switch {
 	case captures == 0 && (len(im.Filter) > 0 || im.Feed != nil):
 		return UsageError("--filter and --feed: want a pcap or pcapng file")
-	case captures == len(names) && (im.Rate > 0 || im.ITCH || im.FirstSeq > 1):
+	case captures == len(im.files) && (im.Rate > 0 || im.ITCH || im.FirstSeq > 1):
 		return UsageError("--rate, --itch and --first-seq: want a binaryfile or ndjson file")
 	case im.Session == nil:
 		return im.checkSessionNames()
@@ -142,10 +153,24 @@ func (im *importer) openFiles(names []string) error {
 	return nil
 }
 
+// readToEnd is readFiles, but it returns a cancellation only after the last file.
+func (im *importer) readToEnd(ctx context.Context) error {
+	defer context.AfterFunc(ctx, func() {
+		im.Log.Warn("interrupted: what the pipe has delivered is still imported; a second Ctrl-C stops that")
+	})()
+	if err := im.readFiles(context.WithoutCancel(ctx)); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
 func (im *importer) readFiles(ctx context.Context) error {
 	streams, err := im.survey(ctx)
 	if err != nil {
 		return err
+	}
+	if skipped := im.report.Skipped; len(skipped) > 0 {
+		im.report.notef("skipped, because they are empty or no capture of a feed: %s", joinSome(skipped, 5, ", "))
 	}
 	// A restart of the sender can be recognized only in the order of time. Message files have no start time.
 	if !slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() }) {

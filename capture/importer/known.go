@@ -34,7 +34,7 @@ func (im *importer) knownRecordings(channels []capfile.Channel) (known []knownRe
 			selected = selected || im.Session == nil || *im.Session == name || f.Feed.Properties().Dated()
 		}
 	}
-	if !selected || im.Channel != "" || im.Feed == (feed.Raw{}) {
+	if !selected || im.DryRun || im.Channel != "" || im.Feed == (feed.Raw{}) {
 		return nil, nil
 	}
 	if err := im.openArchive(); err != nil {

@@ -32,6 +32,8 @@ func (im *importer) reportLeftOut(files []sighting, s *streams) {
 			continue
 		}
 		switch examined := f.Unreadable == capfile.Whole; {
+		case examined && im.Named[f.Dst].Feed != nil:
+			im.report.faultf("", "%v was not imported: %s; check the feed of channel %s", f.Dst, f.Why, im.Named[f.Dst].Name)
 		case im.mayBeFeed(f.Dst) && examined:
 			unknown = append(unknown, f)
 			unknownNames = append(unknownNames, f.Dst.String())
@@ -56,9 +58,11 @@ func (im *importer) reportLeftOut(files []sighting, s *streams) {
 // reportPortless reports the groups of a file of which no UDP header could be read.
 func (im *importer) reportPortless(seen sighting, s *streams) {
 	for _, addr := range slices.SortedFunc(maps.Keys(seen.portless), netip.Addr.Compare) {
-		hasFlow := slices.ContainsFunc(s.Flows(), func(f *capfile.Flow) bool { return f.Dst.Addr() == addr })
+		isReported := slices.ContainsFunc(s.Flows(), func(f *capfile.Flow) bool {
+			return f.Dst.Addr() == addr && (f.Feed != nil || f.Unreadable != capfile.Whole)
+		})
 		selected := len(im.Filter) == 0 || slices.ContainsFunc(im.Filter, func(dst netip.AddrPort) bool { return dst.Addr() == addr })
-		if selected && !hasFlow {
+		if selected && !isReported {
 			im.report.faultf(seen.file.Name, "%v was not imported: %v", addr, seen.portless[addr])
 		}
 	}

@@ -63,7 +63,12 @@ func readNDJSON(content io.Reader) messageReader {
 
 // importMessages imports a BinaryFILE or ndjson file up to its first fault.
 func (im *importer) importMessages(ctx context.Context, f *file) error {
-	plain, _, closePlain, err := capfile.Decompress(progressReader{f.fromStart(), im})
+	raw, err := f.open()
+	if err != nil {
+		return err
+	}
+	defer raw.Close()
+	plain, _, closePlain, err := capfile.Decompress(progressReader{raw, im})
 	if err != nil {
 		return im.readFailed(&message{}, err)
 	}

@@ -11,16 +11,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
-// The name of a channel never depends on the order of packets. Without --channel, streams continue
-// the channel in which the archive has their lines (known.go). A new channel is named after its
-// lowest group. If two channels may be lines of one, a note says so.
+// The name of a channel never depends on the order of packets. Without --channel, the configuration
+// names its lines. Other streams continue the channel in which the archive has their lines (known.go).
+// A new channel is named after its lowest group. If two channels may be lines of one, a note says so.
 
-// rankOf puts live streams first, because an idle or resending one must not take the name of --channel.
+// rankOf puts live streams first, because an idle, looping or resending one must not take the name of --channel.
 func rankOf(flows capfile.Channel) int {
 	switch {
 	case flows[0].Resends:
 		return 2
-	case !slices.ContainsFunc(flows, (*capfile.Flow).IsLive):
+	case flows[0].Loops, !slices.ContainsFunc(flows, (*capfile.Flow).IsLive):
 		return 1
 	}
 	return 0
@@ -51,47 +51,61 @@ func groupName(group netip.AddrPort) string { return fmt.Sprintf("%v:%d", group.
 func (im *importer) assignChannels(s *streams) error {
 	channels := s.Channels()
 	slices.SortFunc(channels, func(a, b capfile.Channel) int {
-		if byRole := rankOf(a) - rankOf(b); byRole != 0 {
-			return byRole
-		}
+		byRole := rankOf(a) - rankOf(b)
 		x, y := lowestGroup(a), lowestGroup(b)
 		byFilter := slices.Index(im.Filter, x) - slices.Index(im.Filter, y)
 		byAddress := compareGroups(x, y)
-		return cmp.Or(byFilter, byAddress)
+		return cmp.Or(byRole, byFilter, byAddress)
 	})
 	names, err := im.defaultNames(channels, s)
 	if err != nil {
 		return err
 	}
-	rawLines := im.Feed == feed.Raw{} && im.Channel != "" && len(channels) > 1
 	for i, flows := range channels {
-		name := names[i]
 		if im.Channel != "" {
-			name = im.givenName(flows, channels[:i])
+			names[i] = im.givenName(channels[:i+1])
 		} else {
-			im.noteSeparate(channels[:i+1], names, s)
+			im.noteSeparate(channels[:i+1], names)
 		}
-		c := im.channel(name, flows[0].Feed)
 		// A group that fits none of the lines, or several, is kept as a channel of its own.
 		isOrphan := flows[0].Resends && !channels[0][0].Resends
 		for _, f := range flows {
-			t := target{channel: c, line: moldcast.AnswerLine, isOrphan: isOrphan}
+			t := target{channel: im.channelOf(f, names[i]), line: moldcast.AnswerLine, isOrphan: isOrphan}
 			if isOrphan || !flows.IsAnswer(f) {
-				t.line = lineIn(&c.groups, f.Dst.String())
+				t.line = lineIn(&t.channel.groups, f.Dst.String())
 			}
-			if isOrphan {
-				im.report.notef("%v is a retransmission group, but its lines are unclear, so it is a separate channel; select it and its lines with --filter", f.Dst)
-			} else if f.Resends {
+			if f.Resends {
 				t.resender = len(s.targets)
-				im.report.notef("%v is a retransmission group, so it only fills holes; --filter %[1]v --feed raw stores all its packets", f.Dst)
 			}
-			if rawLines {
-				t.unit = uint32(t.line) + 1
-			}
+			im.noteRole(f, t)
 			s.targets[f] = t
 		}
 	}
 	return nil
+}
+
+// channelOf returns the channel of the configuration that has f as a line, or else that of a name.
+func (im *importer) channelOf(f *capfile.Flow, name string) *channel {
+	if im.Channel == "" {
+		name = cmp.Or(im.Named[f.Dst].Name, name)
+	}
+	c := im.channel(name, f.Feed)
+	if c.groups == nil {
+		c.groups = slices.Clone(im.Lines[name]) // The lines get the same letters as in a live capture.
+	}
+	return c
+}
+
+// noteRole adds a note if f is not stored like an ordinary line.
+func (im *importer) noteRole(f *capfile.Flow, t target) {
+	switch {
+	case t.isOrphan:
+		im.report.notef("%v is a retransmission group, but its lines are unclear, so it is a separate channel; select it and its lines with --filter", f.Dst)
+	case f.Resends:
+		im.report.notef("%v is a retransmission group, so it only fills holes; --filter %[1]v --feed raw stores all its packets", f.Dst)
+	case f.Loops:
+		im.report.notef("%v is a loop, such as one of snapshots, so it is stored as a raw recording; --filter %[1]v with --feed NAME stores a take for each round", f.Dst)
+	}
 }
 
 // defaultNames returns the name that each channel has without --channel.
@@ -107,10 +121,13 @@ func (im *importer) defaultNames(channels []capfile.Channel, s *streams) ([]stri
 	names := slices.Clone(continued)
 	for i, flows := range channels {
 		for j, other := range channels {
-			wereLines := i != j && continued[i] == continued[j]
+			wereLines := continued[i] == continued[j]
 			if wereLines && other.Relation(flows...) == capfile.Differing {
 				names[i] = groupName(lowestGroup(flows)) // The venue has reassigned a group.
 			}
+		}
+		for _, f := range flows {
+			names[i] = cmp.Or(im.Named[f.Dst].Name, names[i]) // A line that is not listed joins those that are.
 		}
 	}
 	return names, nil
@@ -129,56 +146,56 @@ func closest(flows capfile.Channel, others []capfile.Channel) (relation capfile.
 
 const sameSession = "%v and %v have the same session name but "
 
+// toMerge is the way to merge any two groups.
+const toMerge = "if they are lines of one channel, list them as its lines in a file for --config"
+
 // noteSeparate adds a note if the last channel is kept apart from an earlier one with the
 // same session name, or the same unit of a dated feed.
-func (im *importer) noteSeparate(channels []capfile.Channel, names []string, s *streams) {
+func (im *importer) noteSeparate(channels []capfile.Channel, names []string) {
 	last := len(channels) - 1
 	flows := channels[last]
 	group, props := lowestGroup(flows), flows[0].Feed.Properties()
 	var others []capfile.Channel
 	for i, c := range channels[:last] {
-		// All channels of a dated feed have the same names. Lines in one file would have common messages.
-		sideBySide := props.Dated() && s.inOneFile(group, lowestGroup(c))
-		if names[i] != names[last] && !sideBySide {
+		if names[i] != names[last] && !runApart(flows, c) {
 			others = append(others, c)
 		}
 	}
 	switch relation, other := closest(flows, others); {
-	case relation == capfile.Unrelated, props.Counts == feed.CountsArrivals:
-	case relation != capfile.Differing:
-		im.report.notef(sameSession+"no common message, so they are separate channels; --channel NAME merges them%s", other, group, oneByOne(props))
-	case !props.Dated():
-		im.report.notef(sameSession+"different messages, so they are separate channels", other, group)
-	}
-}
-
-// oneByOne completes the advice to use --channel, which needs separate commands in a dated feed.
-func oneByOne(props feed.Properties) string {
-	if props.Dated() {
-		return " if each file is imported alone"
-	}
-	return ""
-}
-
-// givenName returns the name of --channel, unless flows cannot share it with an earlier channel.
-func (im *importer) givenName(flows capfile.Channel, earlier []capfile.Channel) string {
-	group, props := lowestGroup(flows), flows[0].Feed.Properties()
-	switch relation, other := closest(flows, earlier); {
-	case relation == capfile.Unrelated, props.Counts == feed.CountsArrivals:
-	case props.Dated() && relation != capfile.Agreeing:
-		// Without a session name, only equal messages show that two groups carry one sequence.
-		im.report.notef("%v and %v have no equal messages, so %v is a separate channel in spite of --channel", other, group, group)
-		return groupName(group)
-	case props.Dated():
+	case relation == capfile.Unrelated, props.Counts == feed.CountsArrivals, im.Named[group].Name != "":
+	case relation == capfile.Complementary:
+		im.report.notef("%v and %v complement each other, but another group fits as well, so they are separate channels; %s", other, group, toMerge)
 	case relation == capfile.Differing:
 		im.report.notef(sameSession+"different messages, so they are separate channels", other, group)
+	default:
+		im.report.notef(sameSession+"no common message, so they are separate channels; --channel NAME merges them", other, group)
+	}
+}
+
+// runApart reports whether a and b are plainly two channels of a dated feed, which all have the same session
+// names. Lines in one period would have equal messages, or complement each other.
+func runApart(a, b capfile.Channel) bool {
+	relation := a.Relation(b...)
+	areUnlinked := relation == capfile.Disjoint || relation == capfile.Interleaved
+	return a[0].Feed.Properties().Dated() && (relation == capfile.Differing || areUnlinked && a.RunsBeside(b))
+}
+
+// givenName returns the name of --channel for the last channel, unless it would be mixed with another sequence there.
+func (im *importer) givenName(channels []capfile.Channel) string {
+	last := len(channels) - 1
+	flows, earlier := channels[last], channels[:last]
+	group := lowestGroup(flows)
+	isApart := slices.ContainsFunc(earlier, func(c capfile.Channel) bool { return runApart(flows, c) })
+	switch relation, other := closest(flows, earlier); {
+	case flows[0].Loops && !channels[0][0].Loops:
+		im.report.notef("%v is a loop beside other streams, so it is a separate channel in spite of --channel", group)
+		return groupName(group)
+	case relation == capfile.Unrelated, flows[0].Feed == feed.Raw{}:
+	case relation >= capfile.Complementary, isApart:
+		im.report.notef(sameSession+"do not carry one sequence, so %[2]v is a separate channel in spite of --channel; %s", other, group, toMerge)
 		return groupName(group)
 	default:
 		im.report.notef(sameSession+"no common message; they are merged because of --channel", other, group)
 	}
 	return im.Channel
-}
-
-func (s *streams) inOneFile(a, b netip.AddrPort) bool {
-	return slices.ContainsFunc(s.sightings, func(seen sighting) bool { return seen.has(a) && seen.has(b) })
 }

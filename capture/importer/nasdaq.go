@@ -33,7 +33,8 @@ func beginsWithITCH(head []byte) bool {
 // isDayOfITCH reports whether both the times and the date of a message file are known.
 func (f *file) isDayOfITCH() bool {
 	_, hasDate := dateInName(f.Name)
-	return hasDate && beginsWithITCH(f.head())
+	head, _ := f.head() // The import reports the error.
+	return hasDate && beginsWithITCH(head)
 }
 
 // sessionInName returns a name such as 20200130. It ends with BX or PX for the markets BX and PSX.
@@ -46,7 +47,7 @@ func sessionInName(path string) (moldcast.Session, bool) {
 
 // checkSessionNames fails unless the name of each message file gives a session of its own.
 func (im *importer) checkSessionNames() error {
-	fileOf := map[moldcast.Session]string{}
+	nameOf := map[moldcast.Session]string{}
 	for _, f := range im.files {
 		session, ok := sessionInName(f.Name)
 		switch {
@@ -54,11 +55,11 @@ func (im *importer) checkSessionNames() error {
 			continue
 		case !ok:
 			return UsageError("--session NAME is required, because binaryfile and ndjson hold no session name, and the name " + f.Name + " has no date")
-		case fileOf[session] != "":
+		case nameOf[session] != "":
 			return UsageError(fmt.Sprintf("%s and %s have the same date; want --session NAME if they are parts of one session, or else one import for each",
-				fileOf[session], f.Name))
+				nameOf[session], f.Name))
 		}
-		fileOf[session] = f.Name
+		nameOf[session] = f.Name
 	}
 	return nil
 }

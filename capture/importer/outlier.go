@@ -43,6 +43,10 @@ func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < joins
 
 // add imports a packet, which must have an Origin. An error ends the import.
 func (c *channel) add(p *merge.Packet) error {
+	if c.im.DryRun {
+		c.count(p)
+		return nil
+	}
 	if len(c.held) == 0 && !c.isSuspicious(p) {
 		c.offer(p)
 		return c.im.err

@@ -12,11 +12,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 // readPackets calls each for every datagram of a capture file.
 func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile.Packet) error) error {
-	r, err := capfile.NewReader(progressReader{f.fromStart(), im}, capfile.Options{Checksums: true, File: f.number})
+	raw, err := f.open()
+	if err != nil {
+		return err
+	}
+	defer raw.Close()
+	r, err := capfile.NewReader(progressReader{raw, im}, capfile.Options{Checksums: true, File: f.number})
 	if err != nil {
 		return err
 	}
@@ -43,12 +49,20 @@ func (im *importer) importCapture(ctx context.Context, f *file, s *streams) erro
 	})
 	c := captureReader{im: im, file: f, streams: s, out: merge.Packet{Origin: new(merge.Origin)}}
 	err := im.readPackets(ctx, f, c.add)
-	if bad, ok := errors.AsType[*capfile.FormatError](err); ok {
+	if err := c.release(0); err != nil {
+		return err
+	}
+	bad, isBad := errors.AsType[*capfile.FormatError](err)
+	switch {
+	case !isBad:
+		return err
+	case f.interrupted && (bad.Err == capfile.ErrTruncated || bad.Err == capfile.ErrCompressed):
+		im.report.notef("%s was interrupted inside a record, at byte %d", f.Name, bad.Pos)
+	default:
 		problem := strings.TrimSuffix(bad.Err.Error()+": "+bad.Detail, ": ")
 		im.faultAt(Fault{Position: bad.Pos, Frame: bad.Frame}, problem+"; nothing after this byte is imported")
-		return nil
 	}
-	return err
+	return nil
 }
 
 // A captureReader passes the datagrams of one file to their channels.
@@ -70,10 +84,23 @@ func (c *captureReader) add(p *capfile.Packet) error {
 		return nil
 	case fault != capfile.Whole:
 		return c.reject(p, fault.String())
-	case flow != c.flow:
-		c.flow, c.target = flow, c.streams.targets[flow]
 	}
-	return c.addPayload(p, p.Payload)
+	c.im.sorter.push(p, flow)
+	return c.release(sortWindow - 1)
+}
+
+// release imports the earliest datagrams of the sorter, until at most so many are left.
+func (c *captureReader) release(left int) error {
+	for c.im.sorter.len() > left {
+		d := c.im.sorter.pop()
+		if d.flow != c.flow {
+			c.flow, c.target = d.flow, c.streams.targets[d.flow]
+		}
+		if err := c.addPayload(&d.Packet, d.Payload); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // reject reports a fault of p. It returns nil, because the import continues.
@@ -100,7 +127,9 @@ func (c *captureReader) addMerged(p *capfile.Packet, cause error) error {
 func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 	out, to := &c.out, c.target
 	err := c.flow.Feed.Parse(payload, &out.Packet)
-	out.Unit = cmp.Or(to.unit, out.Unit)
+	if to.channel.feed.Covers == feed.CoversLine && len(to.channel.groups) > 1 {
+		out.Unit = uint32(to.line) + 1
+	}
 	out.Line = int(to.line)
 	out.Sender = p.Src
 	out.Stamp = cmp.Or(p.Stamp, c.file.firstTime)
@@ -132,7 +161,8 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 	if out.Resent && out.Reset {
 		return nil // It is the group's own.
 	}
-	if to.line == moldcast.AnswerLine || out.Resent {
+	isAnswer := to.line == moldcast.AnswerLine || out.Resent
+	if isAnswer && !c.im.DryRun {
 		out.Line = to.resender
 		out.Origin.Flags = moldcast.Repaired
 		return to.channel.addAnswer(out)

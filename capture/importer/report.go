@@ -15,8 +15,10 @@ const maxListed = 100
 
 // Report is the result of `import --json`.
 type Report struct {
-	Verdict     store.Verdict `json:"verdict"` // of Sessions
+	Verdict     store.Verdict `json:"verdict,omitempty"` // of Sessions; a dry run has none
 	Files       []*File       `json:"files"`
+	Skipped     []string      `json:"skipped,omitempty"`  // files that hold nothing to import
+	Contents    []*Content    `json:"contents,omitempty"` // of a dry run
 	Streams     []Flow        `json:"streams"`
 	Refused     []Flow        `json:"refused"` // the first 100 flows that are not streams
 	Sessions    []Result      `json:"sessions"`

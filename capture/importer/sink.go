@@ -198,7 +198,7 @@ func (t *take) check(err error) {
 
 func (t *take) history() merge.History {
 	from, to := timesOf(t.View())
-	return merge.History{From: from, To: to, Holds: t.holds}
+	return merge.History{From: from, To: to, Holds: t.holds, Place: t.place}
 }
 
 // timesOf returns the times of the first and the last message, or else that of the first mark, or 0.
@@ -213,6 +213,27 @@ func timesOf(v *store.View) (from, to moldcast.Stamp) {
 func (t *take) holds(p *merge.Packet) bool {
 	stored, err := t.View().Cursor(p.First).Next()
 	return err == nil && stored.Time == cmp.Or(p.Origin.Time, p.Stamp) && t.Compare(p.First, p.Msgs) == merge.Same
+}
+
+// place finds a datagram of a raw feed by its time. If it is new, it continues a take of this
+// import on the same day, so that the files of a folder become one recording.
+func (t *take) place(p *merge.Packet) moldcast.Seq {
+	v := t.View()
+	for p.First = 1; ; p.First++ {
+		found, err := store.FirstWithin(v, moldcast.Range{First: p.First, Next: v.Extent().Next}, p.Stamp, p.Stamp+1)
+		t.check(err)
+		if found == 0 {
+			break
+		}
+		p.First = found
+		if t.holds(p) {
+			return found
+		}
+	}
+	if from, to := timesOf(v); t.used && to <= p.Stamp && from/day == p.Stamp/day {
+		return v.Extent().Next
+	}
+	return 0
 }
 
 // line converts a line of the channel, because the take may have other groups.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -29,8 +30,7 @@ type streams struct {
 // A target is where the packets of a stream go.
 type target struct {
 	channel *channel
-	line    uint8  // moldcast.AnswerLine for retransmissions
-	unit    uint32 // of a raw feed with several lines, else 0
+	line    uint8 // moldcast.AnswerLine for retransmissions
 
 	resender int  // tells the retransmission groups apart, which may have one sender
 	isOrphan bool // it is a retransmission group that is stored like a line
@@ -47,7 +47,11 @@ type sighting struct {
 
 // survey reads every capture file once to find the streams and their channels.
 func (im *importer) survey(ctx context.Context) (*streams, error) {
-	s := &streams{Survey: capfile.NewSurvey(capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed}), targets: map[*capfile.Flow]target{}}
+	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Known: map[netip.AddrPort]feed.Framing{}}
+	for line, c := range im.Named {
+		options.Known[line] = cmp.Or(im.Feed, c.Feed)
+	}
+	s := &streams{Survey: capfile.NewSurvey(options), targets: map[*capfile.Flow]target{}}
 	for _, f := range im.files {
 		if f.Format.HasFrames() {
 			seen, err := im.surveyFile(ctx, f, s)
@@ -75,6 +79,13 @@ func (im *importer) survey(ctx context.Context) (*streams, error) {
 		}
 	}
 	im.reportLeftOut(useful, s)
+	for _, f := range im.files { // These come last, because many files may fill the list of notes.
+		for _, note := range f.FrameNotes {
+			if note.Kind != capfile.NotUDP {
+				im.report.notef("%s: %v", f.Name, note)
+			}
+		}
+	}
 	return s, nil
 }
 
@@ -117,11 +128,6 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 		}
 		return nil
 	})
-	for _, note := range f.FrameNotes {
-		if note.Kind != capfile.NotUDP {
-			im.report.notef("%s: %v", f.Name, note)
-		}
-	}
 	seen.damaged = errors.As(err, new(*capfile.FormatError))
 	if seen.damaged {
 		err = nil
@@ -138,7 +144,8 @@ func (seen *sighting) addPortless(p *capfile.Packet) {
 	}
 }
 
-// requireStream reports whether a flow of a file is a stream. If none is, it adds a fault.
+// requireStream reports whether a flow of a file is a stream. If none is, it adds a fault,
+// unless the file is only an idle one among others.
 func (im *importer) requireStream(seen sighting, s *streams) bool {
 	var refused []*capfile.Flow
 	var reasons []string
@@ -154,6 +161,8 @@ func (im *importer) requireStream(seen sighting, s *streams) bool {
 	}
 	none, advice := im.explainRefusal(refused)
 	switch name := seen.file.Name; {
+	case len(s.targets) > 0 && im.isIdle(seen, refused):
+		im.report.Skipped = append(im.report.Skipped, name)
 	case len(reasons) > 0:
 		im.report.faultf(name, "%s (%s)%s", none, joinSome(reasons, 3, "; "), advice)
 	case seen.damaged:
@@ -163,6 +172,13 @@ func (im *importer) requireStream(seen sighting, s *streams) bool {
 		im.report.faultf(name, "%s: %s", none, seen.whyNoFlow())
 	}
 	return false
+}
+
+// isIdle reports whether all frames of a file were understood, and none may be of a feed.
+func (im *importer) isIdle(seen sighting, refused []*capfile.Flow) bool {
+	mayBeFeed := slices.ContainsFunc(refused, func(f *capfile.Flow) bool { return im.mayBeFeed(f.Dst) })
+	undecoded := slices.ContainsFunc(seen.file.FrameNotes, func(n capfile.Note) bool { return n.Kind == capfile.NotDecoded })
+	return !mayBeFeed && !undecoded && !seen.damaged && seen.unassigned == capfile.Whole
 }
 
 // explainRefusal returns what the flows are not, and the flags that may import them.

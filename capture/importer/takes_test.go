@@ -315,7 +315,7 @@ func TestImportSeparatesTakesWithoutTimes(t *testing.T) {
 func TestImportSeparatesGroups(t *testing.T) {
 	for _, c := range []struct{ steps, channel, want string }{
 		{"A a1..100, B b5001..5100", "", "a1..100 | b5001..5100"},
-		{"A a1..10, B b11..20, A a21..30", "", "a1..10 a21..30 | b11..20"},
+		{"A a1..10, B b12..19, A a21..30", "", "a1..10 a21..30 | b12..19"},
 		{"A a1..100, B b98..200", "", "a1..100 | b98..200"},
 		{"A a1..100, B b501..510, B b521..530, R b511..520", "", "a1..100 | b501..530"},
 		{"A a1..100, B b1..200", "0", "a1..100 | b1..200"},

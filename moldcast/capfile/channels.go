@@ -21,6 +21,8 @@ type sample struct {
 	bounds moldcast.Range // of all messages
 	stride moldcast.Seq   // a power of two
 	hashes map[moldcast.Seq]timedHash
+	runs   []run
+	rounds rounds
 	marks
 }
 
@@ -51,10 +53,11 @@ type Relation uint8
 
 // The relations. Of several sessions or flows, the highest one counts.
 const (
-	Unrelated   Relation = iota // They share no session name, or no unit of a dated feed.
-	Disjoint                    // They share a name, and their ranges lie apart.
-	Interleaved                 // Their ranges overlap, but no common message was found.
-	Agreeing                    // At least three quarters of their common messages are equal.
+	Unrelated     Relation = iota // They share no session name, or no unit of a dated feed.
+	Disjoint                      // They share a name, and their ranges lie apart.
+	Interleaved                   // Their ranges overlap, but no common message was found.
+	Complementary                 // They have no common message, and one continues exactly where the other stops.
+	Agreeing                      // At least three quarters of their common messages are equal.
 	Differing
 )
 
@@ -73,6 +76,8 @@ func (s *sample) relation(o *sample) Relation {
 		return Differing
 	case common > 0:
 		return Agreeing
+	case s.complements(o):
+		return Complementary
 	case s.bounds.Intersect(o.bounds).Empty():
 		return Disjoint
 	}
@@ -144,29 +149,31 @@ func (c Channel) IsAnswer(f *Flow) bool {
 	return (f.Feed == feed.MoldUDP64{} || f.Feed == feed.IEX{}) && !f.Dst.Addr().IsMulticast() && c[0].Dst.Addr().IsMulticast()
 }
 
-// Channels groups the streams. Streams are lines of one channel only if their
-// common messages agree. A unicast stream may hold retransmissions, which no line
+// Channels groups the streams. Streams are lines of one channel if their common messages agree.
+// So are complementary ones, which remain when a vendor removes the second copy of each packet.
+//
+// A unicast stream may hold retransmissions, which no line
 // has. It also joins a multicast channel that fits it better than all others. So does a
 // retransmission group.
 func (s *Survey) Channels() (channels []Channel) {
 	for _, multicast := range []bool{true, false} {
 		for _, f := range s.order {
 			if f.Feed != nil && !f.Resends && f.Dst.Addr().IsMulticast() == multicast {
-				channels = f.join(channels)
+				channels = s.join(f, channels)
 			}
 		}
 	}
 	for _, f := range s.order {
 		if f.Resends {
-			channels = f.join(channels)
+			channels = s.join(f, channels)
 		}
 	}
 	return channels
 }
 
 // join adds f to its channel, or as a new one.
-func (f *Flow) join(channels []Channel) []Channel {
-	i := f.channelIn(channels)
+func (s *Survey) join(f *Flow, channels []Channel) []Channel {
+	i := s.channelOf(f, channels)
 	if i < 0 {
 		return append(channels, Channel{f})
 	}
@@ -174,14 +181,15 @@ func (f *Flow) join(channels []Channel) []Channel {
 	return channels
 }
 
-// channelIn returns the index of the channel that f belongs to, or -1.
-func (f *Flow) channelIn(channels []Channel) int {
+// channelOf returns the index of the channel that f belongs to, or -1.
+func (s *Survey) channelOf(f *Flow, channels []Channel) int {
 	found, best := -1, Unrelated
 	for i, c := range channels {
 		switch r := c.Relation(f); {
 		case r == Agreeing:
 			return i
-		case r == Differing || !c.IsAnswer(f) || c[0].Resends:
+		case r == Differing || c[0].Resends:
+		case !c.IsAnswer(f) && (r != Complementary || s.isContested(f, c)):
 		case r > best:
 			found, best = i, r
 		case r == best:
@@ -189,4 +197,22 @@ func (f *Flow) channelIn(channels []Channel) int {
 		}
 	}
 	return found
+}
+
+// isContested reports whether a third stream belongs to f or to c, but contradicts the other one.
+// Then two channels have the same numbers, and the numbers cannot show which lines belong together.
+func (s *Survey) isContested(f *Flow, c Channel) bool {
+	return slices.ContainsFunc(s.order, func(third *Flow) bool {
+		if third.Feed != f.Feed {
+			return false
+		}
+		toFlow, toChannel := Channel{f}.Relation(third), c.Relation(third)
+		weaker := min(toFlow, toChannel)
+		return max(toFlow, toChannel) == Differing && (weaker == Complementary || weaker == Agreeing)
+	})
+}
+
+// RunsBeside reports whether the first streams of c and o have datagrams in a common period.
+func (c Channel) RunsBeside(o Channel) bool {
+	return max(c[0].From, o[0].From) <= min(c[0].To, o[0].To)
 }

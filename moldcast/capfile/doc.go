@@ -5,8 +5,9 @@
 // # File formats
 //
 // [NewReader] accepts pcap and pcapng in both byte orders, plain or compressed
-// with gzip or zstd. It recognizes the format by the first bytes. Byte positions
-// refer to the uncompressed file. Sizes below are in bytes.
+// (see [Decompress]). It recognizes the format by the first bytes. Several files may follow
+// each other, each in its own format. Byte positions refer to the uncompressed input.
+// Sizes below are in bytes.
 //
 // A pcap file has one header and then records. The magic is 0xa1b2c3d4 if
 // fractions are microseconds, and 0xa1b23c4d if they are nanoseconds.
@@ -73,6 +74,9 @@
 // with plausible session names. [Survey] accepts a flow as a stream if exactly one
 // framing fits. Otherwise it names those that fit, or gives the reason of the nearest.
 // The raw framing is never tried unless it is selected. It then accepts every multicast flow.
+//
+// A multicast stream whose numbers begin again and again is a loop, such as CME's snapshots.
+// It becomes a raw stream. [Survey.Channels] says which streams are lines of one channel.
 //
 // Receive offload (GRO) merges several datagrams under one UDP header. [Split]
 // separates them again, except in CME and raw feeds, whose packets have no size field.

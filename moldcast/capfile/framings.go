@@ -41,7 +41,11 @@ type sequence struct {
 
 func (s *Survey) newFlow(dst netip.AddrPort) *Flow {
 	f := &Flow{Dst: dst}
-	for _, framing := range s.framings {
+	framings := s.framings
+	if known := s.o.Known[dst]; known != nil {
+		framings = []feed.Framing{known}
+	}
+	for _, framing := range framings {
 		f.tried = append(f.tried, tried{framing: framing})
 	}
 	return f
@@ -114,6 +118,7 @@ func (s *Survey) count(t *tried, at moldcast.Stamp) {
 	}
 	if t.last.note(p) {
 		t.last.add(&p.Packet, at)
+		t.last.follow(p, at)
 	}
 }
 
@@ -205,7 +210,7 @@ func (f *Flow) choose(selected bool) (why string) {
 	fit, near := f.fitting(), f.nearest()
 	switch _, raw := near.framing.(feed.Raw); {
 	case near.valid+near.malformed == 0:
-		return "no datagram is whole"
+		return "no datagram is whole: " + f.fault.String()
 	case raw && !selected && !f.Dst.Addr().IsMulticast():
 		return "it is not multicast"
 	case len(fit) > 1:

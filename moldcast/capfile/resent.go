@@ -21,6 +21,7 @@ func (s *sample) note(p *feed.Packet) bool {
 	case p.Resent || p.Unavailable:
 		if !s.resends { // The group's own reset is no message of the channel.
 			clear(s.hashes)
+			s.runs = nil
 			s.bounds = moldcast.Range{}
 		}
 		s.resends = true

@@ -26,9 +26,11 @@ type Flow struct {
 	Why        string       // is the reason if Feed is nil
 	Ambiguous  bool         // Feed is nil because several framings fit.
 	Resends    bool         // It is a retransmission group.
+	Loops      bool         // Its numbers begin again and again, so Feed is feed.Raw.
 	Selectable bool         // SurveyOptions.Only would make it a stream
 	Unreadable Fault        // why most of its datagrams could not be examined, or Whole
 	Datagrams  int64
+	From, To   moldcast.Stamp     // the lowest and the highest time
 	Merged     int64              // counts the datagrams that Split divides
 	Sessions   []moldcast.Session // in order of appearance, at most 1024; a dated feed has only its first day
 	Checksums  Checksums
@@ -81,7 +83,11 @@ type SurveyOptions struct {
 	Only []netip.AddrPort
 
 	// Feed is the framing of all streams. If it is nil, all but feed.Raw are tried.
+	// With both Only and Feed, no stream is treated as a loop.
 	Feed feed.Framing
+
+	// Known has the framings of single flows. They replace Feed, and select like Only.
+	Known map[netip.AddrPort]feed.Framing
 }
 
 // Survey finds the streams among the datagrams of one or more files. Call Add for
@@ -129,6 +135,8 @@ func (s *Survey) Add(p *Packet) {
 		s.order = append(s.order, f)
 	}
 	f.Datagrams++
+	f.From = min(cmp.Or(f.From, p.Stamp), p.Stamp)
+	f.To = max(f.To, p.Stamp)
 	if p.Fault == BadIPSum {
 		f.ipBad++
 	}
@@ -200,8 +208,16 @@ func (s *Survey) Finish() {
 		}
 		f.classify(s)
 	}
+	isForced := len(s.o.Only) > 0 && s.o.Feed != nil
 	for _, f := range s.order {
-		f.Resends = f.Feed != nil && f.onlyResends()
+		if f.Feed == nil {
+			continue
+		}
+		f.Resends = f.onlyResends()
+		mayHoldAnswers := f.Resends || !f.Dst.Addr().IsMulticast()
+		if !isForced && !mayHoldAnswers && f.isLoop() {
+			f.becomeLoop()
+		}
 	}
 }
 
@@ -224,7 +240,7 @@ func (f *Flow) classify(s *Survey) {
 	if 2*f.faulty > f.Datagrams {
 		f.Unreadable = f.fault
 	}
-	f.Why = f.choose(len(s.o.Only) > 0)
+	f.Why = f.choose(len(s.o.Only) > 0 || s.o.Known[f.Dst] != nil)
 	if name := tunnelPorts[f.Dst.Port()]; name != "" && f.Feed == nil {
 		f.Why += "; the port is that of " + name + ", which is not decoded"
 	}

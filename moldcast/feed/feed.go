@@ -79,6 +79,9 @@ type Packet struct {
 	// Repeatable means that the venue may use this number for two packets in a row.
 	Repeatable bool
 
+	// InLoop means that the packet is of a snapshot loop, whose numbers begin again in each round.
+	InLoop bool
+
 	buffer []byte // holds converted messages
 }
 

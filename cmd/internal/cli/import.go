@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"strings"
 	"sync"
 
 	"github.com/moldtape/moldtape/capture/importer"
@@ -22,8 +23,9 @@ import (
 type importCommand struct {
 	*env
 	Format   string             `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson" help:"pcap, pcapng, binaryfile or ndjson. Default: by the content or the name."`
-	Channel  config.ChannelName `name:"channel" help:"Store in this channel. Default: the group and port, or \"default\"."`
+	Channel  config.ChannelName `name:"channel" help:"Store in this channel. Default: the name in --config, the group and port, or \"default\"."`
 	Session  *moldcast.Session  `name:"session" help:"Select one session of a pcap, or name that of another file. Default: the date in its name."`
+	DryRun   bool               `name:"dry-run" help:"List what the files hold, and write nothing."`
 	Filter   []netip.AddrPort   `name:"filter" help:"Import only this destination, even if its session names look wrong."`
 	Feed     string             `name:"feed" arg:"NAME" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw. Default: detected."`
 	FirstSeq moldcast.Seq       `name:"first-seq" default:"1" help:"Number the messages from here, unless the file numbers them."`
@@ -34,15 +36,15 @@ type importCommand struct {
 func newImportCommand(e *env) command {
 	c := &importCommand{env: e}
 	return command{
-		use:    "import FILE...",
-		writes: true,
-		short:  "Store the messages of pcap, pcapng, BinaryFILE or ndjson files in the archive.",
+		use:   "import FILE...",
+		short: "Store the messages of pcap, pcapng, BinaryFILE or ndjson files in the archive.",
 		long: `It detects the streams of every feed but raw, and merges A and B lines. Gaps become holes.
 A session name that is used again begins a new take. Importing a file again adds nothing.
-Files may be compressed with gzip or zstd, and - means stdin. With a bucket, it ends when all is uploaded.`,
-		example: "moldtape import nasdaq.pcap\nmoldtape import S013020-v50.txt.gz --itch",
+FILE may be a folder, or - for stdin. It may be compressed with gzip, zstd, xz, lz4 or bzip2.
+With a bucket, the command ends when all is uploaded.`,
+		example: "moldtape import vendor/2026-12-23 --dry-run\nmoldtape import S013020-v50.txt.gz --itch",
 		groups: []string{
-			"All files: format channel session strict",
+			"All files: format channel session strict dry-run",
 			"pcap and pcapng: filter feed",
 			"BinaryFILE and ndjson: first-seq rate itch",
 		},
@@ -55,17 +57,23 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 	if c.ITCH && c.Rate > 0 {
 		return usagef("--itch and --rate: want only one of them")
 	}
+	if !c.DryRun {
+		if err := store.CheckOwner(c.cfg.ArchiveName()); err != nil {
+			return err
+		}
+	}
 	var framing feed.Framing
 	if c.Feed != "" {
 		framing, _ = feed.ByName(c.Feed) // The flag accepts only known names.
 	}
+	named, lines := namedChannels(c.cfg)
 	update, end := term.ByteBar(c.stderr, "import")
 	endBar := sync.OnceFunc(end)
 	r, err := importer.Import(ctx, importer.Config{
 		Format: capfile.Format(c.Format), Channel: string(c.Channel), Session: c.Session,
-		Filter: c.Filter, Feed: framing,
+		Filter: c.Filter, Feed: framing, Named: named, Lines: lines, DryRun: c.DryRun,
 		FirstSeq: c.FirstSeq, Rate: c.Rate, ITCH: c.ITCH,
-		Stdin: cancelable(ctx, c.stdin), Progress: update, Log: c.log, By: who(),
+		Stdin: c.stdin, Progress: update, Log: c.log, By: who(),
 		Open: func() (*store.Archive, error) { return openImport(ctx, c.env) },
 		Seal: func(a *store.Archive) error {
 			endBar()
@@ -82,7 +90,10 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		return err
 	}
 	noteFaults(c.env, r)
-	printErr := c.printResult(r, func(w io.Writer) { printImport(w, r) })
+	printErr := c.printResult(r, func(w io.Writer) {
+		printImport(w, r)
+		printContents(w, c.zone, r.Contents)
+	})
 	switch err := cmp.Or(err, printErr); {
 	case err != nil:
 		return err
@@ -91,10 +102,41 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 	case !c.cfg.Strict:
 	case r.Holes > 0:
 		return fmt.Errorf("--strict: %s left", term.Count(r.Holes, "hole"))
-	case !r.Verdict.Sound():
+	case !r.Verdict.Sound() && !c.DryRun:
 		return fmt.Errorf("--strict: %s", verdictLine(r.Recordings))
 	}
 	return nil
+}
+
+// namedChannels returns the channel of each line in the configuration, and the lines of each channel.
+func namedChannels(cfg *config.Config) (map[netip.AddrPort]importer.NamedChannel, map[string][]string) {
+	named, lines := map[netip.AddrPort]importer.NamedChannel{}, map[string][]string{}
+	for _, c := range cfg.Channels {
+		name := string(c.Name)
+		framing, _ := feed.ByName(c.Feed) // The key accepts only known names.
+		for _, line := range c.Lines {
+			named[line.Addr] = importer.NamedChannel{Name: name, Feed: framing}
+			lines[name] = append(lines[name], line.Addr.String())
+		}
+	}
+	return named, lines
+}
+
+// printContents writes the result of a dry run.
+func printContents(w io.Writer, zone term.Zone, contents []*importer.Content) {
+	if len(contents) == 0 {
+		return
+	}
+	t := term.NewTable(w, "SESSION", "FEED", zone.Title("FROM"), "TO", "PACKETS", "NUMBERS", "MISSING", "GROUPS")
+	for _, c := range contents {
+		numbers, missing := "-", "-"
+		if c.FirstSeq != 0 {
+			numbers, missing = fmt.Sprintf("%d..%d", c.FirstSeq, c.LastSeq), term.Comma(c.Missing)
+		}
+		t.Row(c.Channel+"/"+c.Session, c.Feed, zone.Time(&c.FirstTime), zone.Time(&c.LastTime), term.Comma(c.Packets), numbers, missing, strings.Join(c.Groups, " "))
+	}
+	t.Flush()
+	term.Fprintln(w, "This was a dry run, so nothing was stored.")
 }
 
 // openImport tries the bucket first, so that wrong credentials do not show only after a long import.

@@ -73,7 +73,7 @@ func suggestImport(err error, names []string) error {
 
 func isImportable(name string) bool {
 	info, err := os.Stat(name)
-	return err == nil && !info.IsDir() && capfile.FormatOf(name) != ""
+	return err == nil && !info.IsDir() && capfile.InputFormatOf(name) != ""
 }
 
 // importInto returns the names of the new recordings.

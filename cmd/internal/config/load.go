@@ -114,7 +114,7 @@ func (c *Config) keepKeysOf(command string) {
 			SetDefaults([]Field{f})
 		}
 	}
-	if command != "capture" {
+	if command != "capture" && command != "import" { // An import uses their names, feeds and lines.
 		c.Channels = nil
 	}
 }

@@ -91,6 +91,9 @@ type History struct {
 
 	// Holds reports whether the take holds p with the same bytes and the same time.
 	Holds func(p *Packet) bool
+
+	// Place returns the number that a packet of a raw feed has or gets in the take, or 0 if it belongs to another.
+	Place func(p *Packet) moldcast.Seq
 }
 
 func (h *History) include(at moldcast.Stamp) {

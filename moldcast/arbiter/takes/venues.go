@@ -160,29 +160,32 @@ func (s *Router) routeArrival(p *merge.Packet) {
 	p.Sender = netip.AddrPort{} // All senders share the numbers.
 	snd := s.senderOf(p)
 	if snd.Take == nil || p.Stamp/day > snd.Take.FirstStamp/day {
-		p.First = 1
-		t := s.takeOfArrival(p)
+		t, first := s.takeOfArrival(p)
 		if t == nil {
 			s.channel.Drop(p)
 			return
 		}
-		snd.Follow(merge.Position{Take: t, High: 1})
+		snd.Follow(merge.Position{Take: t, High: first})
 	}
 	p.First = snd.High
 	s.accept(snd.Take, snd, p)
 	snd.High = p.First + 1
 }
 
-// takeOfArrival returns the take that p was imported into before, or else a new one.
-// It returns nil if none can be created.
-func (s *Router) takeOfArrival(p *merge.Packet) *merge.Take {
-	for _, t := range s.Takes {
-		if t.History.Holds != nil && t.History.Holds(p) {
-			return t
+// takeOfArrival returns the take that an import continues or repeats with p, or else a new one,
+// and the number of p. The take is nil if none can be created.
+func (s *Router) takeOfArrival(p *merge.Packet) (*merge.Take, moldcast.Seq) {
+	for _, t := range slices.Backward(s.Takes) {
+		if t.History.Place == nil {
+			continue
+		}
+		if first := t.History.Place(p); first != 0 {
+			return t, first
 		}
 	}
+	p.First = 1
 	t, _ := s.createTake(p, "")
-	return t
+	return t, 1
 }
 
 // Dropped reports that this host has dropped so many datagrams of a raw line. Their

@@ -1,0 +1,75 @@
+package importer
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
+)
+
+// A dry run reads the files like an import, but counts each packet instead of offering it to the arbiter.
+
+// Content is what the files hold of one session, or of one UTC day in a feed without session names.
+type Content struct {
+	Channel   string       `json:"channel"`
+	Session   string       `json:"session"`
+	Feed      string       `json:"feed"`
+	Groups    []string     `json:"groups"`
+	Packets   uint64       `json:"packets"`   // of all lines
+	FirstSeq  moldcast.Seq `json:"first_seq"` // This and the next two are 0 if no message has a number.
+	LastSeq   moldcast.Seq `json:"last_seq"`
+	Missing   uint64       `json:"missing"` // numbers between them that no line has
+	FirstTime time.Time    `json:"first_time"`
+	LastTime  time.Time    `json:"last_time"`
+
+	numbers  moldcast.Set
+	from, to moldcast.Stamp
+}
+
+type contentKey struct {
+	channel *channel
+	id      arbiter.ID
+	day     moldcast.Stamp // 0 unless the feed is dated
+}
+
+// count adds p to the contents.
+func (c *channel) count(p *merge.Packet) {
+	key := contentKey{channel: c, id: positionOf(p).id}
+	if c.feed.Dated() {
+		key.day = p.Stamp / day
+	}
+	x := c.im.contents[key]
+	if x == nil {
+		x = &Content{Channel: c.feed.Channel(c.name, p.Unit), Session: c.sessionOf(p).String(), Feed: c.feed.Name, from: p.Stamp}
+		x.Groups = append([]string{}, c.groups...)
+		c.im.contents[key] = x
+	}
+	x.Packets++
+	x.from = min(x.from, p.Stamp)
+	x.to = max(x.to, p.Stamp)
+	if p.First != 0 {
+		x.numbers.Add(p.Range())
+	}
+}
+
+// addContents completes the contents, and lists them by name.
+func (r *Report) addContents(contents map[contentKey]*Content) {
+	r.Verdict = ""
+	for _, x := range contents {
+		if all := x.numbers.Bounds(); !all.Empty() {
+			x.FirstSeq = all.First
+			x.LastSeq = all.Next - 1
+			x.Missing = all.Len() - x.numbers.Count()
+			r.Holes += x.numbers.Len() - 1
+		}
+		x.FirstTime = x.from.Time().UTC()
+		x.LastTime = x.to.Time().UTC()
+		r.Contents = append(r.Contents, x)
+	}
+	slices.SortFunc(r.Contents, func(a, b *Content) int {
+		return cmp.Or(cmp.Compare(a.Channel, b.Channel), cmp.Compare(a.Session, b.Session))
+	})
+}
