@@ -319,7 +319,7 @@ func TestImportSeparatesGroups(t *testing.T) {
 		{"A a1..100, B b98..200", "", "a1..100 | b98..200"},
 		{"A a1..100, B b501..510, B b521..530, R b511..520", "", "a1..100 | b501..530"},
 		{"A a1..100, B b1..200", "0", "a1..100 | b1..200"},
-		{"A a1..100, B a101..200", "0", "a1..200"},
+		{"A a1..100, B a102..200", "0", "a1..100 a102..200"},
 	} {
 		ar := archiveDir(t)
 		r := mustImport(t, ar, config{Channel: c.channel}, captureFile(t, "x.pcap", timeline(t, c.steps)...))

@@ -55,7 +55,7 @@ type Relation uint8
 const (
 	Unrelated     Relation = iota // They share no session name, or no unit of a dated feed.
 	Disjoint                      // They share a name, and their ranges lie apart.
-	Interleaved                   // Their ranges overlap, but no common message was found.
+	Interleaved                   // Their ranges overlap or touch, but no common message was found.
 	Complementary                 // They have no common message, and one continues exactly where the other stops.
 	Agreeing                      // At least three quarters of their common messages are equal.
 	Differing
@@ -76,10 +76,10 @@ func (s *sample) relation(o *sample) Relation {
 		return Differing
 	case common > 0:
 		return Agreeing
+	case max(s.bounds.First, o.bounds.First) > min(s.bounds.Next, o.bounds.Next):
+		return Disjoint
 	case s.complements(o):
 		return Complementary
-	case s.bounds.Intersect(o.bounds).Empty():
-		return Disjoint
 	}
 	return Interleaved
 }

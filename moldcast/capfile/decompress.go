@@ -35,7 +35,7 @@ var zstdDecoders = sync.Pool{New: func() any {
 
 // Decompress returns the content of r, which may be plain, gzip, zstd, xz, lz4 or bzip2.
 // Concatenated members of one kind are read as one.
-// Call the returned function once. It frees the decompressor, but does not close r.
+// The returned function frees the decompressor, but does not close r.
 func Decompress(r io.Reader) (out io.Reader, compressed bool, closer func(), err error) {
 	br := bufio.NewReaderSize(r, 1<<16)
 	magic, err := peekMagic(br)
@@ -49,7 +49,7 @@ func Decompress(r io.Reader) (out io.Reader, compressed bool, closer func(), err
 	case bytes.HasPrefix(magic, magicZstd):
 		z := zstdDecoders.Get().(*zstd.Decoder)
 		out, err = z, z.Reset(br)
-		closer = func() { zstdDecoders.Put(z) }
+		closer = sync.OnceFunc(func() { zstdDecoders.Put(z) })
 	case bytes.HasPrefix(magic, magicXZ):
 		out, err = xz.NewReader(br)
 	case bytes.HasPrefix(magic, magicLZ4), bytes.HasPrefix(magic, magicLegacyLZ4):

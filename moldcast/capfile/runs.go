@@ -12,7 +12,7 @@ import (
 // no message in common, and loops.
 
 const (
-	maxRuns  = 512              // of one sample; it keeps the first ones and the last
+	maxRuns  = 256              // of one sample; it keeps the first ones and the last
 	maxPause = 10 * time.Minute // between two runs that are compared
 	maxLag   = 10 * time.Second // of one line behind another
 )

@@ -225,7 +225,7 @@ func TestImportExplainsWrongUsage(t *testing.T) {
 		{[]string{pcap, "--feed", "soup"}, 2, "--feed"},
 		{[]string{pcap, "--nonsense"}, 2, "nonsense"},
 		{[]string{filepath.Join(t.TempDir(), "none.pcap")}, 1, "none.pcap"},
-		{[]string{t.TempDir()}, 1, "directory"},
+		{[]string{t.TempDir()}, 2, "no data"},
 		{[]string{pcap, "--filter", "239.9.9.9:9"}, 1, "239.9.9.9:9"},
 		{[]string{pcap, "--filter", "239.9.9.9:0"}, 1, "239.9.9.9:0"},
 		{[]string{pcap, "--session", "T"}, 1, "(have: S)"},
