@@ -26,8 +26,7 @@ func (im *importer) findFiles(ctx context.Context, names []string) error {
 		}
 	}
 	for _, f := range im.files {
-		isAlone := len(names) == 1 && !f.inFolder
-		if err := im.setFormat(f, isAlone); err != nil {
+		if err := im.setFormat(f); err != nil {
 			return err
 		}
 	}
@@ -81,7 +80,8 @@ func (im *importer) addEntry(path string, entry fs.DirEntry, err error) error {
 }
 
 // setFormat leaves the format empty if f is to be skipped.
-func (im *importer) setFormat(f *file, isAlone bool) error {
+func (im *importer) setFormat(f *file) error {
+	isAlone := len(im.files) == 1
 	head, err := f.head()
 	isDamaged := errors.Is(err, capfile.ErrCompressed)
 	if err != nil && !isDamaged {

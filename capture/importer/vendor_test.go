@@ -70,6 +70,7 @@ func TestChannelsWithSimilarNumbersStayApart(t *testing.T) {
 		"after an End of Session":           {x, {control(lineA, 55e6, 51, moldcast.EndCount)}, stream(lineB, "y", 60*ms, 51, 1)},
 		"beside heartbeats":                 {x, {control(lineA, 5e9, 51, 0)}, stream(lineB, "y", 60*ms, 51, 1)},
 		"fitting numbers a minute later":    {stream(lineA, "x", 0, 1, 2), stream(lineB, "y", time.Minute, 2, 2)},
+		"few messages that touch":           {stream(lineA, "x", 0, 1, 20), stream(lineB, "y", ms, 2, 20)},
 		"two pairs that fit either way": {
 			stream(lineA, "x", 0, 1, 2), stream(lineB, "y", ms, 2, 2), stream(lineC, "y", 0, 1, 2), stream(lineD, "x", ms, 2, 2),
 		},

@@ -16,13 +16,14 @@ const maxSamples = 2048 // messages of one session of a flow
 // A sample holds the hashes of the messages whose sequence is a multiple of
 // stride. So any two samples of overlapping flows select the same messages.
 type sample struct {
-	id     sequence
-	binary bool           // the name is not plausible
-	bounds moldcast.Range // of all messages
-	stride moldcast.Seq   // a power of two
-	hashes map[moldcast.Seq]timedHash
-	runs   []run
-	rounds rounds
+	id       sequence
+	binary   bool           // the name is not plausible
+	bounds   moldcast.Range // of all messages
+	stride   moldcast.Seq   // a power of two
+	hashes   map[moldcast.Seq]timedHash
+	messages uint64
+	runs     []run
+	rounds   rounds
 	marks
 }
 

@@ -34,6 +34,7 @@ func (s *sample) follow(p *feed.Packet, at moldcast.Stamp) {
 	} else if !r.Empty() {
 		s.runs = append(s.runs[:min(len(s.runs), maxRuns-1)], r)
 	}
+	s.messages += r.Len()
 	s.rounds.add(p, at)
 }
 
@@ -58,8 +59,12 @@ func (s *sample) complements(o *sample) bool {
 			}
 		}
 	}
-	return handovers > 4*conflicts
+	// The slower lines of two channels have so few messages that they may not conflict at all.
+	return handovers > 4*conflicts && s.density()+o.density() > 0.25
 }
+
+// density returns the share of the numbers within its bounds that s has.
+func (s *sample) density() float64 { return float64(s.messages) / float64(max(s.bounds.Len(), 1)) }
 
 // rounds counts how often a sequence returns to its lowest number.
 type rounds struct {
