@@ -92,7 +92,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 		}
 	}
 	c.Hours = c.hours()
-	if command != "capture" {
+	if command != "capture" && command != "import" { // An import uses their names, feeds and lines.
 		c.Channels = nil
 	}
 	faults := slices.Concat(c.checkNeeds(command), c.checkService(command), c.checkBucket(), c.checkEvidence())
