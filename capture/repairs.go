@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/capture/remote"
@@ -18,20 +20,29 @@ import (
 
 const roomPoll = 5 * time.Millisecond
 
-// ServeRepairs lets other processes of the archive's owner repair what c records, one at a
-// time, until ctx is done; see package remote. The caller holds the lock of the channel.
-func (c *Channel) ServeRepairs(ctx context.Context, archive *store.Archive) {
-	err := remote.Serve(ctx, archive, c.Name(), func() any { return &repairing{ctx: ctx, channel: c} })
-	if ctx.Err() == nil {
-		c.log.Warn("the command repair cannot reach this capture until its next start", "err", err)
+// ServeRepairs lets other processes of the archive's owner repair what the channels record, until
+// ctx is done; see package remote. The caller holds the locks of the channels.
+func (cs Channels) ServeRepairs(ctx context.Context, archive *store.Archive) {
+	var lastSeal atomic.Int64
+	var serving sync.WaitGroup
+	for _, c := range cs {
+		serving.Go(func() {
+			newHandler := func() any { return &repairing{ctx: ctx, channel: c, archive: archive, lastSeal: &lastSeal} }
+			if err := remote.Serve(ctx, archive, c.Name(), newHandler); ctx.Err() == nil {
+				c.log.Warn("the command repair cannot reach this capture until its next start", "err", err)
+			}
+		})
 	}
+	serving.Wait()
 }
 
-// A repairing is one connection of a remote.Recording. Its methods have the form that net/rpc demands.
+// A repairing is one connection of package remote. Its methods have the form that net/rpc demands.
 type repairing struct {
-	ctx     context.Context
-	channel *Channel
-	rec     *recording // is set by Open
+	ctx      context.Context
+	channel  *Channel
+	archive  *store.Archive
+	lastSeal *atomic.Int64 // is shared by all channels
+	rec      *recording    // is set by Open
 }
 
 type nothing = struct{}
@@ -77,7 +88,7 @@ func (r *repairing) Open(ref store.Ref, isOpen *bool) error {
 
 // Append stores pieces like the answers to the channel's own requests.
 func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
-	for !r.rec.Archive.Room() && r.rec.Archive.Health().Err == nil { // The lines come first.
+	for !r.archive.Room() && r.archive.Health().Err == nil { // The lines come first.
 		if err := mcast.Sleep(r.ctx, roomPoll); err != nil {
 			return err
 		}
@@ -139,4 +150,12 @@ func (r *repairing) Filled(f store.Fill, _ *nothing) error {
 	return r.withTake(r.rec.Ref(), func(*merge.Take) { r.rec.Filled(f) })
 }
 
-func (r *repairing) Flush(bool, *nothing) error { return r.rec.Archive.Flush(r.ctx) }
+func (r *repairing) Flush(bool, *nothing) error { return r.archive.Flush(r.ctx) }
+
+// Seal seals the journal, unless another channel has done so for the same request.
+func (r *repairing) Seal(request int64, _ *nothing) error {
+	if r.lastSeal.Swap(request) == request {
+		return nil
+	}
+	return r.archive.Seal(r.ctx, nil)
+}

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast/hours"
 	"github.com/moldtape/moldtape/store/internal/history"
@@ -49,4 +51,24 @@ func (cs Calendars) Store(a *Archive) error {
 		}
 	}
 	return nil
+}
+
+// Yesterday returns the last day before today on which a channel has traded, or "". The channel "" means any.
+// A channel without a calendar has traded if one of the recordings began then. Days are those of the zone of now.
+func (cs Calendars) Yesterday(now time.Time, channel string, recordings []Info) (date string) {
+	today := now.Format(time.DateOnly)
+	for _, i := range recordings {
+		if i.Earliest == nil || cs[i.BaseChannel()].IsSet() {
+			continue
+		}
+		if began := dayIn(now.Location(), *i.Earliest); began < today {
+			date = max(date, began)
+		}
+	}
+	for name, c := range cs {
+		if channel == "" || strings.HasPrefix(channel+".", name+".") {
+			date = max(date, c.DayBefore(now))
+		}
+	}
+	return date
 }

@@ -62,7 +62,7 @@ type Day struct {
 //	latest      the recording with the newest message, the latest of each other unit
 //	            of its channel, and the live recordings if it is live too
 //	2026-12-23  the recordings of that day; see Scope
-//	yesterday   those of the last day before today on which one began
+//	yesterday   those of the last day before today on which a channel has traded; see Calendars.Yesterday
 //
 // A session with such a name needs its take, as in "latest@1". CHANNEL alone selects its
 // only recording, unless a session has that name. Below the scope WithCopies, a line copy
@@ -112,6 +112,8 @@ type selector struct {
 	now     time.Time
 	scope   Scope
 	result  Selection
+
+	calendars Calendars // only for "yesterday"
 }
 
 func (s *selector) add(ref Ref) {
@@ -184,6 +186,13 @@ func isAside(i Info, channel string) bool { return i.IsVoid() || i.LineCopy && i
 func (s *selector) byTime(name string) error {
 	shadowed, _ := s.archive.matching(name) // The next step reports an error.
 	channel, word := splitName(name)
+	if word == "yesterday" {
+		calendars, err := ReadCalendars(s.archive)
+		if err != nil {
+			return err
+		}
+		s.calendars = calendars
+	}
 	infos, err := s.ofChannel(channel, word)
 	if err != nil {
 		return err
@@ -205,7 +214,7 @@ func (s *selector) byTime(name string) error {
 		return nil
 	case len(shadowed) > 0:
 		return fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", ErrNotFound, name)
-	case word == "yesterday":
+	case word == "yesterday" && len(s.calendars) == 0:
 		return fmt.Errorf("%w, and none began before today", s.archive.notFound(name))
 	}
 	return s.archive.notFound(name)
@@ -256,7 +265,7 @@ func (s *selector) ofChannel(channel, word string) ([]dated, error) {
 	return s.dated(all, channel, word), err
 }
 
-// aroundYesterday describes the recordings from the last earlier day on which one began.
+// aroundYesterday describes the recordings from the last trading day on.
 func (s *selector) aroundYesterday(channel string) ([]Info, error) {
 	yesterday := s.yesterday()
 	_, end := s.boundsOf(yesterday)
@@ -264,7 +273,7 @@ func (s *selector) aroundYesterday(channel string) ([]Info, error) {
 	if err != nil {
 		return nil, err
 	}
-	date := lastBeginning(mainOf(s.dated(newest, channel, "yesterday"), channel), yesterday)
+	date := s.lastTradingDay(channel, mainOf(s.dated(newest, channel, "yesterday"), channel))
 	begin, _ := s.boundsOf(cmp.Or(date, yesterday))
 	return around(s.archive, channel, begin, end)
 }
@@ -349,7 +358,7 @@ func (s *selector) ofDay(day Day) []dated {
 	lossUntil := day.word
 	if day.word == "yesterday" {
 		lossUntil = s.yesterday() // The true one may have lost all its messages.
-		day.Date = lastBeginning(main, lossUntil)
+		day.Date = s.lastTradingDay(day.Channel, main)
 	}
 	s.result.Days = append(s.result.Days, day)
 	infos := s.inScope(day.infos)
@@ -380,14 +389,13 @@ func reaching(infos []dated, date string) []dated {
 	return append(only(infos, func(d dated) bool { return d.first < date }), began...)
 }
 
-// lastBeginning returns the last day up to limit on which a recording began, or "".
-func lastBeginning(infos []dated, limit string) (day string) {
-	for _, d := range infos {
-		if d.first <= limit {
-			day = max(day, d.first)
-		}
+// lastTradingDay returns the date that "yesterday" means, or "".
+func (s *selector) lastTradingDay(channel string, main []dated) string {
+	var infos []Info
+	for _, d := range main {
+		infos = append(infos, d.Info)
 	}
-	return day
+	return s.calendars.Yesterday(s.now, channel, infos)
 }
 
 // addLosses adds the recordings that may have lost a part of some days, although no message shows that.

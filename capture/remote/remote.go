@@ -1,4 +1,4 @@
-// Package remote lets a repair write a recording that a capture has open.
+// Package remote lets a repair write a recording that a capture has open. It also asks a capture for a seal.
 //
 // A recording has one writer. So the repair fetches and judges the messages in its own process,
 // with its own sources and permissions, and passes only its changes to the capture. Each channel has a

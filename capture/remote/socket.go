@@ -14,7 +14,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-const service = "Repair1" // A change of the methods needs a new name.
+const (
+	service      = "Capture1" // A change of the methods needs a new name.
+	socketSuffix = ".sock"
+)
 
 // withAddress passes the address of a channel's socket to use. The address leads through
 // the open directory, because it may have only 107 bytes.
@@ -24,7 +27,7 @@ func withAddress(a *store.Archive, channel string, use func(address string) erro
 		return err
 	}
 	defer dir.Close()
-	return use(fmt.Sprintf("/proc/self/fd/%d/%s.sock", dir.Fd(), channel))
+	return use(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), channel+socketSuffix))
 }
 
 func dial(a *store.Archive, channel string) (conn net.Conn, err error) {

@@ -165,3 +165,14 @@ func (c Calendar) OpenSince(now time.Time) (since time.Time, isOpen bool) {
 	}
 	return since, false
 }
+
+// DayBefore returns the last date with a period before that of now, or "" if the last month has none.
+func (c Calendar) DayBefore(now time.Time) string {
+	for back := 1; back <= 31; back++ {
+		date := now.AddDate(0, 0, -back).Format(time.DateOnly)
+		if _, _, trades := c.Period(date); trades {
+			return date
+		}
+	}
+	return ""
+}

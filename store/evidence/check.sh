@@ -96,7 +96,7 @@ add_limit() { case $limits in *"$1"*) ;; *) limits="$limits; $1" ;; esac; }
 facts='stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished'
 known_lines() {
   grep -E '^# [a-z][a-z0-9_-]*( |$)' "$1" |
-    grep -vE "^# (moldtape|signed|rewritten|statement|verdict|$facts)( |\$)" >"$tmp/unknown" &&
+    grep -vE "^# (moldtape|signed|rewritten|statement|verdict|hours|$facts)( |\$)" >"$tmp/unknown" &&
     add_limit "lines of an unknown kind were NOT READ"
   grep -vxF -f "$tmp/unknown" "$1" || true
 }
@@ -107,6 +107,7 @@ cat >"$tmp/forms" <<END
 ^[0-9a-f]{64}  [^ ]+$
 ^# (moldtape statement [0-9]+, .*|signed [^ ]+|audit\.log from byte .*|rewritten audit\.log: .*)$
 ^# verdict $seqs (complete|intact|unverified|incomplete)(, .*)?$
+^# hours [0-9-]{10} [^ /]+ (complete|intact|unverified|incomplete), [0-9TZ:-]+ to [0-9TZ:-]+(, $seqs)*$
 ^# ($facts) $seqs( .*)?$
 END
 
@@ -128,7 +129,8 @@ for s in [0-9][0-9][0-9][0-9][0-9][0-9].txt; do
   [ "$root" = none ] || check_stamp "$s"
   [ -n "$previous" ] || show "first statement: $s, $stamped"
   ! grep -q '^# rewritten ' "$s" || show "WARNING: $s records that the audit log was changed"
-  say "# statement $s, $stamped" | cat - "$tmp/known" >>"$tmp/all"
+  say "# statement $s, $stamped" | cat - "$tmp/known" | grep -v '^# hours ' >>"$tmp/all"
+  grep '^# hours ' "$tmp/known" | while read -r _ _ line; do say "$s $line ($stamped)"; done >>"$tmp/hours"
   previous=$s
 done
 show "last statement: $s, $stamped, SHA-256 $(sha256sum <"$s" | cut -c1-64)"
@@ -275,6 +277,7 @@ select_day() {
   from=$(date -d "$1" +%s) || usage "$1 is no date"
   to=$(date -d "$1 tomorrow" +%s)
   [ "$root" = none ] || [ "$stamp" -ge "$to" ] || add_limit "the last stamp is older than the end of $1"
+  say " $1 " >>"$tmp/dates"
   from=$(utc "$from") to=$(utc "$to")
   # shellcheck disable=SC3012 # dash, bash and BusyBox compare texts in this way.
   grep '^# verdict .*Z to ' "$tmp/all" | while read -r _ _ name _ _ first _ last _; do
@@ -329,18 +332,23 @@ while read -r recording <&3; do
   say "$verdict$whose" >>"$tmp/verdicts"
 done 3<"$tmp/wanted"
 
-# Step 3: the result says what was not checked.
+# Step 3: the newest verdict on the trading hours of each day that you have named, or else of these recordings.
+[ -s "$tmp/dates" ] || while read -r name; do say " $name "; done <"$tmp/wanted" >"$tmp/dates"
+sort -r "$tmp/hours" | sort -s -u -k2,3 | grep -F -f "$tmp/dates" | while read -r s day channel verdict text; do
+  verdict=${verdict%,}
+  say "$text" | tr ' ' '\n' | grep -F @ | grep -qvxF -f "$tmp/wanted" && verdict=unproved text="a recording is NOT IN THIS FOLDER, $text"
+  show "trading hours of $channel on $day: $verdict; $text, in $s"
+  say "$verdict" >>"$tmp/of-hours"
+done
+
+# Step 4: the result says what was not checked.
 comm -23 "$tmp/stated" "$tmp/wanted" >"$tmp/others"
 [ ! -s "$tmp/others" ] || say "other recordings, not checked: $(wc -l <"$tmp/others"); to list them: grep -h '^# verdict' *.txt"
 cut -d@ -f1 "$tmp/wanted" | while read -r session; do say "$session@"; done | grep -F -f - "$tmp/others" |
   while read -r name; do show "WARNING: the session has another take, which is not checked: $name"; done
 verdicts=$(sort "$tmp/verdicts" | uniq -c | tr -s ' ' | paste -sd,)
+[ ! -s "$tmp/of-hours" ] || verdicts="$(sort "$tmp/of-hours" | uniq -c | tr -s ' ' | paste -sd,) for the trading hours;$verdicts for whole recordings"
 [ "$root" != none ] || add_limit "NO TIMESTAMP was checked, so whoever has the key can have written all this today"
-if [ -f report.txt ]; then
-  say "report.txt, which the operator has written for this folder, and which is not signed:"
-  while IFS= read -r line; do show "  | $line"; done <report.txt
-  add_limit "report.txt has the operator's verdict on the trading hours"
-fi
 since=''
 [ "$newest" = 0 ] || since=", with no change since $(utc "$newest")"
 say "OK: the files are those that were signed$since. Verdicts:$verdicts$limits"

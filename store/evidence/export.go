@@ -15,7 +15,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/background"
@@ -45,8 +44,8 @@ type Exported struct {
 	Problems []string `json:"problems"`
 	Notes    []string `json:"notes"`
 
-	Report  []*verify.Day `json:"report,omitempty"` // see AddReport
-	written map[store.Ref][]moldcast.Range
+	Report []*verify.Day     `json:"report,omitempty"` // see CompareHours
+	hours  map[string]string // of the chain
 }
 
 // Export writes all statements and the listed files of some recordings into a new or empty
@@ -55,7 +54,7 @@ type Exported struct {
 // The script check.sh is written last, so a folder without it is unfinished.
 func Export(ctx context.Context, a *store.Archive, refs []store.Ref, folder string, progress func(store.Progress)) (*Exported, error) {
 	x := &exporter{archive: a, meter: background.Meter{Report: progress}, names: map[string]store.FileNames{}}
-	x.result = Exported{Folder: folder, Recordings: []Stated{}, Problems: []string{}, Notes: []string{}, written: map[store.Ref][]moldcast.Range{}}
+	x.result = Exported{Folder: folder, Recordings: []Stated{}, Problems: []string{}, Notes: []string{}}
 	refs, err := x.prepare(ctx, refs)
 	if err != nil {
 		return nil, err
@@ -66,6 +65,7 @@ func Export(ctx context.Context, a *store.Archive, refs []store.Ref, folder stri
 	if err := x.writeAll(ctx, refs); err != nil {
 		return nil, fmt.Errorf("%s is unfinished, so delete it: %w", folder, err)
 	}
+	x.result.hours = x.chain.Hours
 	return &x.result, nil
 }
 
@@ -302,7 +302,6 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 		}
 		if isWritten {
 			written += want.Range.Len()
-			x.result.written[ref] = append(x.result.written[ref], want.Range)
 		}
 		x.meter.Add(want.Range.Len())
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
 	"github.com/moldtape/moldtape/store/internal/statement"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // Errors of Sign and Export.
@@ -39,6 +40,8 @@ type SignOptions struct {
 	// NewChain is a reason to give up the earlier statements, and to list everything again.
 	NewChain string
 
+	Hours verify.Hours // override those of the archive
+
 	Progress func(store.Progress) // in messages
 }
 
@@ -51,6 +54,8 @@ type Signed struct {
 	Signed     time.Time `json:"signed"`
 	Stamped    time.Time `json:"stamped,omitzero"`
 	Recordings []Stated  `json:"recordings"` // those that have changed
+
+	Days []*verify.Day `json:"days,omitempty"` // the trading hours whose verdict is new
 
 	// Problems need a person, although the statement was written. Notes do not.
 	Problems []string `json:"problems"`
@@ -140,7 +145,13 @@ func (s *signer) prepare(ctx context.Context) error {
 	if err := s.copyLog(log); err != nil {
 		return err
 	}
-	return s.addAccounts(ctx)
+	if err := s.addAccounts(ctx); err != nil {
+		return err
+	}
+	if err := s.addHours(ctx); err != nil {
+		s.problemf("the trading hours are left out of this statement: %v", err)
+	}
+	return ctx.Err()
 }
 
 // findPlace reads the chain, and makes the next statement follow it.

@@ -25,7 +25,6 @@ type Day struct {
 
 	Verdict store.Verdict `json:"verdict,omitempty"` // empty if there was nothing to judge
 	Absence Absence       `json:"absence,omitempty"`
-	Remark  string        `json:"remark,omitempty"` // of a caller that has lowered the verdict
 
 	Messages       uint64        `json:"messages"`
 	Missing        uint64        `json:"missing"`
@@ -144,8 +143,7 @@ func (p *planner) plan(name string) (dated string, days []*Day) {
 	if len(withHours) == 0 || !meansDay(name) {
 		return name, nil
 	}
-	yesterday := p.yesterday(named)
-	date := cmp.Or(store.DateIn(name), yesterday)
+	date := cmp.Or(store.DateIn(name), p.yesterday(named), p.Now.AddDate(0, 0, -1).Format(time.DateOnly))
 	for _, channel := range withHours {
 		days = append(days, p.dayOf(channel, date))
 	}
@@ -168,26 +166,41 @@ func (p *planner) dayOf(channel, date string) *Day {
 	return day
 }
 
-// yesterday returns the last day before today on which one of some channels has traded. A
-// channel without hours has traded if one of its recordings began.
-func (p *planner) yesterday(channels []string) (date string) {
-	const longestPause = 31 // days
-	hasTraded := func(channel string) bool {
-		if calendar := p.calendarOf(channel); calendar.IsSet() {
-			_, _, trades := calendar.Period(date)
-			return trades
-		}
-		return slices.ContainsFunc(p.channels[channel], func(i store.Info) bool {
-			return earliest(i).In(p.Now.Location()).Format(time.DateOnly) == date
-		})
+// yesterday is store.Calendars.Yesterday with the configured hours.
+func (p *planner) yesterday(channels []string) string {
+	calendars := store.Calendars{}
+	var recordings []store.Info
+	for _, channel := range channels {
+		calendars[p.bases[channel]] = p.calendarOf(channel)
+		recordings = append(recordings, p.channels[channel]...)
 	}
-	for back := range longestPause {
-		date = p.Now.AddDate(0, 0, -1-back).Format(time.DateOnly)
-		if slices.ContainsFunc(channels, hasTraded) {
-			break
+	return calendars.Yesterday(p.Now, "", recordings)
+}
+
+// TradingDays returns the names of the days that a statement about some recordings should judge.
+// Those are the last trading day, and the days whose hours reach into the last week of a recording.
+func TradingDays(a *store.Archive, now time.Time, h Hours, refs []store.Ref) (names []string, err error) {
+	p, err := newPlanner(a, Request{Names: []string{"yesterday"}, Now: now, Hours: h})
+	if err != nil {
+		return nil, err
+	}
+	yesterday, days := p.plan("yesterday")
+	if len(days) == 0 {
+		return nil, nil
+	}
+	names = []string{yesterday}
+	for _, ref := range refs {
+		info := a.Loaded(ref).Info()
+		for offset := -7; offset <= 1; offset++ {
+			date := latest(info).AddDate(0, 0, offset).Format(time.DateOnly)
+			from, to, trades := p.calendarOf(ref.Channel).Period(date)
+			if trades && (Period{From: from, To: to}).overlaps(info) {
+				names = append(names, date)
+			}
 		}
 	}
-	return date
+	slices.Sort(names)
+	return slices.Compact(names), nil
 }
 
 // isOf reports whether a recording is of the channel of a day, of another of its units, or a copy of its lines.

@@ -58,7 +58,7 @@ func whatHappened(zone term.Zone, d *verify.Day) string {
 	}
 	_, findings := describeParts(d.Recordings, shortClause)
 	outside := counted(d.MissingOutside, "message", " missing outside the period")
-	parts := []string{absenceTexts[d.Absence], d.Remark, term.Some(outages), strings.TrimPrefix(findings+outside, "; ")}
+	parts := []string{absenceTexts[d.Absence], term.Some(outages), strings.TrimPrefix(findings+outside, "; ")}
 	parts = slices.DeleteFunc(parts, func(part string) bool { return part == "" })
 	return cmp.Or(strings.Join(parts, "; "), "-")
 }
@@ -88,16 +88,4 @@ func judgeHours(ctx context.Context, e *env, a *store.Archive, names []string) (
 	defer endBar()
 	judged, err := verify.Judge(ctx, a, request)
 	return names, judged, err
-}
-
-// printReport is printDays for an auditor. It also names the hours, and the messages that they cover.
-func printReport(w io.Writer, zone term.Zone, days []*verify.Day) {
-	printDays(w, zone, days)
-	for _, d := range days {
-		term.Fprintf(w, "%s on %s, hours: %s\n", d.Channel, d.Date, cmp.Or(d.Hours, "none"))
-		for _, r := range d.Recordings {
-			term.Fprintf(w, "  %v: %s\n", r.Ref(), describeContents([]verify.Recording{r}))
-			printLosses(w, zone, r)
-		}
-	}
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -102,20 +103,28 @@ func TestOnlyATradingDayNeedsARecording(t *testing.T) {
 	}
 }
 
-func TestAuditorsFolderJudgesTheHoursByWhatItHolds(t *testing.T) {
+func TestStatementsJudgeTheHoursForTheAuditor(t *testing.T) {
 	t.Parallel()
 	day := minutely("S", 0, 1, 180)
 	archive, key := importWithHours(t, day[:60]...), tsatest.NewKey(t)
-	export := func(code int) string {
+	check := func(code int, wanted ...string) string {
 		folder := filepath.Join(t.TempDir(), "folder")
 		mustExit(t, code, archive, "evidence", "export", tuesday, "--tz", "UTC", "-o", folder)
-		report, err := os.ReadFile(filepath.Join(folder, "report.txt"))
-		noError(t, err)
-		return string(report)
+		script := exec.Command("sh", append([]string{"check.sh", key + ".pub", "none", "2016-01-01"}, wanted...)...)
+		script.Dir = folder
+		script.Env = append(os.Environ(), "TZ=UTC")
+		out, err := script.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return string(out)
 	}
 	mustExit(t, 0, archive, "evidence", "sign", "--key", key)
 	mustExit(t, 0, archive, "import", captureFile(t, "rest.pcap", day[50:]...), "--channel", "c")
-	wantMatch(t, export(1), "c +21:30:00 to 23:00:00 +intact .*not in this folder")
+	wantMatch(t, check(1, tuesday), "Verdicts: 1 intact for the trading hours; 1 intact for whole recordings")
 	mustExit(t, 0, archive, "evidence", "sign", "--key", key)
-	wantMatch(t, export(0), `(?s)c +21:30:00 to 23:00:00 +complete .*c/S: 90 messages, 41\.\.130`)
+	for _, wanted := range []string{tuesday, "c/S"} {
+		wantMatch(t, check(0, wanted), `(?s)trading hours of c on 2016-09-13: complete; 2016-09-13T21:30:00Z to 2016-09-13T23:00:00Z, c/S@1 41\.\.130 .*`+
+			"Verdicts: 1 complete for the trading hours; 1 intact for whole recordings")
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -32,7 +33,7 @@ func newEvidenceSignCommand(e *env) command {
 		use:    "sign",
 		writes: true,
 		short:  "Add a signed and timestamped statement with the hashes of the new messages.",
-		long: `Run it once a day, also on days without data. It may run beside a capture, and lists what is sealed.
+		long: `Run it once a day, also on days without data. A running capture first seals its journal.
 The exit code is 1 if the timestamp or the upload fails, or if listed messages have vanished.
 The statement then stays, and the next run stamps and uploads it.`,
 		example: "moldtape evidence sign --key key --tsa https://tsa.example.net\nmoldtape evidence sign --config /etc/moldtape/moldtape.yaml",
@@ -49,7 +50,7 @@ The statement then stays, and the next run stamps and uploads it.`,
 			if err != nil {
 				return err
 			}
-			return runSign(ctx, e, evidence.SignOptions{Key: key, TSA: e.cfg.EvidenceTSA.TSA(), By: who(), NewChain: f.NewChain})
+			return runSign(ctx, e, evidence.SignOptions{Key: key, TSA: e.cfg.EvidenceTSA.TSA(), By: who(), NewChain: f.NewChain, Hours: e.cfg.Hours})
 		},
 	}
 }
@@ -60,6 +61,9 @@ func runSign(ctx context.Context, e *env, o evidence.SignOptions) error {
 		return err
 	}
 	defer a.Close()
+	if err := remote.Seal(ctx, a); err != nil {
+		e.log.Warn("a capture has not sealed its journal, so the next statement lists those messages", "err", err)
+	}
 	sealErr := e.seal(ctx, a)     // A capture that was stopped leaves its journal.
 	_ = bucket.ShowPrunes(ctx, a) // An outage must not cost the statement, and the upload reports it.
 	var end func()
@@ -102,6 +106,7 @@ func openExisting(e *env) (*store.Archive, error) {
 
 func printSigned(w io.Writer, zone term.Zone, s *evidence.Signed) {
 	printStated(w, s.Recordings, "new message")
+	printDays(w, zone, s.Days)
 	stamp := "not stamped"
 	if !s.Stamped.IsZero() {
 		stamp = fmt.Sprintf("stamped %s (%v)", zone.Time(&s.Stamped), zone)
@@ -140,7 +145,7 @@ func newEvidenceExportCommand(e *env) command {
 		use:   "export RECORDING... -o DIR",
 		short: "Write a folder that an auditor checks with ssh-keygen, openssl and sha256sum.",
 		long: `It holds the listed messages and times of these recordings, all statements, README.txt and check.sh.
-A date selects every recording that has a part of that day, and report.txt judges its trading hours.
+A date selects every recording that has a part of that day, and the statements judge its trading hours.
 It prints the auditor's command.
 The exit code is 1 if that would fail, or would show less than the archive knows.`,
 		example: "moldtape evidence export 2026-12-23 -o for-the-auditor\nmoldtape evidence export itch/DAY1 itch/DAY2 -o case-17",
@@ -186,9 +191,7 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 	if err != nil {
 		return err
 	}
-	if err := exported.AddReport(judged.Days, func(w io.Writer) { printReport(w, e.zone, judged.Days) }); err != nil {
-		return err
-	}
+	exported.CompareHours(judged.Days, e.zone.Now())
 	if err := e.printResult(exported, func(w io.Writer) { printExported(w, e.zone, exported, len(wholeDays) > 0) }); err != nil {
 		return err
 	}

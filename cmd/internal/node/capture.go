@@ -74,8 +74,8 @@ func (n *Capture) prepare() (err error) {
 			return err
 		}
 		n.Ready.Channels = append(n.Ready.Channels, ReadyChannel{Channel: channel.Name(), Lines: channel.Lines()})
-		n.addTask(func(ctx context.Context) { channel.ServeRepairs(ctx, n.Archive) })
 	}
+	n.addTask(func(ctx context.Context) { n.channels.ServeRepairs(ctx, n.Archive) })
 	var only []string // With one channel, a login needs no session name.
 	if len(c.Channels) == 1 {
 		only = []string{string(c.Channels[0].Name)}

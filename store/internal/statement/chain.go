@@ -19,6 +19,7 @@ import (
 type Chain struct {
 	Links      []Link // the texts that can be read, in order
 	Recordings map[disk.Ref]*Recording
+	Hours      map[string]string // the newest Hours.Text for each Hours.Day
 	Faults     []verdict.Fault
 
 	// Last is the highest number that was used, even if that statement is lost.
@@ -129,7 +130,9 @@ func (c *Chain) Gaps() (gaps []Gap) {
 }
 
 // Restart forgets all statements except for their numbers.
-func (c *Chain) Restart() { *c = Chain{Recordings: map[disk.Ref]*Recording{}, Last: c.Last} }
+func (c *Chain) Restart() {
+	*c = Chain{Recordings: map[disk.Ref]*Recording{}, Hours: map[string]string{}, Last: c.Last}
+}
 
 // Read reads and checks all statements. It keeps the details of the recordings that isWanted
 // accepts. Damage is in Chain.Faults. An error means that a file cannot be reached.
@@ -212,6 +215,9 @@ func (r *reader) read(ctx context.Context, number uint64) error {
 	}
 	c.Links = append(c.Links, link)
 	r.addAccounts(s)
+	for _, h := range s.Hours {
+		c.Hours[h.Day] = h.Text
+	}
 	return r.checkLogPart(ctx, link)
 }
 

@@ -22,8 +22,9 @@ var (
 	headerPattern = regexp.MustCompile(`^# moldtape statement (\d{1,18}), archive (\S*), node (\S*), key (\S+)$`)
 	signedPattern = regexp.MustCompile(`^# signed (\S+)$`)
 	logPattern    = regexp.MustCompile(`^# audit\.log from byte (\d{1,18}) to byte (\d{1,18})$`)
+	hoursPattern  = regexp.MustCompile(`^# hours (\S+ \S+) (.+)$`)
 
-	// check.sh has the same two patterns. Only that script writes the kind "statement".
+	// check.sh has the same two patterns, and also knows "hours". Only that script writes the kind "statement".
 	commentPattern = regexp.MustCompile(`^# [a-z][a-z0-9_-]*( |$)`)
 	knownPattern   = regexp.MustCompile(`^# (moldtape|signed|rewritten|statement|verdict|stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished)( |$)`)
 )
@@ -54,12 +55,15 @@ type parser struct {
 	isAtEnd bool
 }
 
-// advance skips the kinds of lines that a later version has added. The signature covers them.
+// advance collects the lines about hours, and skips the kinds of lines that a later version has added. The signature covers them.
 func (p *parser) advance() {
 	for {
 		p.isAtEnd = !p.lines.Scan()
 		p.line = p.lines.Text()
 		p.number++
+		if groups := hoursPattern.FindStringSubmatch(p.line); groups != nil {
+			p.result.Hours = append(p.result.Hours, Hours{Day: groups[1], Text: groups[2]})
+		}
 		if knownPattern.MatchString(p.line) || !commentPattern.MatchString(p.line) {
 			return
 		}

@@ -48,6 +48,13 @@ type Statement struct {
 	Previous Hash // of the text before it; zero if it begins a chain
 	Log      LogPart
 	Accounts []Account
+	Hours    []Hours
+}
+
+// Hours is the verdict on the trading hours of one channel and day. It replaces an earlier one.
+type Hours struct {
+	Day  string // "DATE CHANNEL"
+	Text string // the verdict, the period, and the recordings with their ranges
 }
 
 // BeginsChain reports whether s follows no other statement.
@@ -123,6 +130,7 @@ const (
 	logFormat     = "# audit.log from byte %d to byte %d\n"
 	rewrittenLine = "# rewritten audit.log: it differs from the lines that earlier statements hold\n"
 	hashFormat    = "%x  %s\n"
+	hoursFormat   = "# hours %s %s\n"
 	storedWord    = "stored"
 	segmentMark   = "; segment "
 )
@@ -149,6 +157,9 @@ func (s *Statement) Encode() []byte {
 		for _, line := range a.State {
 			writeLine(&b, a.Ref, line)
 		}
+	}
+	for _, h := range s.Hours {
+		fmt.Fprintf(&b, hoursFormat, h.Day, h.Text)
 	}
 	return b.Bytes()
 }

@@ -1,0 +1,91 @@
+package evidence
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/statement"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// This file states the verdicts on trading hours, so that they are signed and stamped too.
+
+// maxNamed keeps a line about hours below the 64 KiB that readers accept.
+const maxNamed = 300
+
+// hoursOf returns what a statement says about a day. It is false unless the day had trading hours that are over.
+func hoursOf(day *verify.Day, now time.Time) (statement.Hours, bool) {
+	text := fmt.Sprintf("%s, %s to %s", day.Verdict, day.From.UTC().Format(time.RFC3339), day.To.UTC().Format(time.RFC3339))
+	for _, r := range day.Recordings[:min(len(day.Recordings), maxNamed)] {
+		text += fmt.Sprintf(", %s %v", statement.Folder(r.Ref()), judgedRange(r))
+	}
+	isOver := day.Hours != "" && day.Absence != verify.Closed && !now.Before(day.To)
+	return statement.Hours{Day: day.Date + " " + day.Channel, Text: text}, isOver
+}
+
+func judgedRange(r verify.Recording) moldcast.Range {
+	return moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq}
+}
+
+// addHours judges the trading days of the recordings that the next statement describes.
+func (s *signer) addHours(ctx context.Context) error {
+	var refs []store.Ref
+	for _, account := range s.next.Accounts {
+		refs = append(refs, account.Ref)
+	}
+	now := s.archive.Options().Clock()
+	names, err := verify.TradingDays(s.archive, now, s.Hours, refs)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	judged, err := verify.Judge(ctx, s.archive, verify.Request{Names: names, Now: now, NeedsProof: true, Hours: s.Hours})
+	if err != nil {
+		return err
+	}
+	for _, day := range judged.Days {
+		if slices.ContainsFunc(day.Recordings, s.lacksHashes) { // An auditor can check only listed messages.
+			day.Verdict = verdict.Worst(day.Verdict, store.Intact)
+		}
+		if hours, isOver := hoursOf(day, now); isOver && s.chain.Hours[hours.Day] != hours.Text {
+			s.next.Hours = append(s.next.Hours, hours)
+			s.result.Days = append(s.result.Days, day)
+		}
+	}
+	return nil
+}
+
+// lacksHashes reports whether a judged message is in no statement, not even in the next one.
+func (s *signer) lacksHashes(r verify.Recording) bool {
+	var listed []moldcast.Range
+	if stated := s.chain.Recordings[r.Ref()]; stated != nil {
+		listed = slices.Clone(stated.Listed.Ranges())
+	}
+	for _, account := range s.next.Accounts {
+		for _, stored := range account.Stored {
+			if account.Ref == r.Ref() {
+				listed = append(listed, stored.Range)
+			}
+		}
+	}
+	hashed := moldcast.SetOf(listed)
+	return moldcast.CountIn(hashed.Ranges(), judgedRange(r)) < r.Messages
+}
+
+// CompareHours adds the days as they are judged now, and a problem for each that the statements judge otherwise.
+func (x *Exported) CompareHours(days []*verify.Day, now time.Time) {
+	x.Report = days
+	for _, day := range days {
+		switch hours, isOver := hoursOf(day, now); {
+		case !isOver:
+		case x.hours[hours.Day] != hours.Text:
+			x.Problems = append(x.Problems, fmt.Sprintf("no statement has this verdict on the hours of %s on %s; %s", day.Channel, day.Date, signFirst))
+		case day.Absence == verify.NotRecorded:
+			x.Problems = append(x.Problems, fmt.Sprintf("%s has no recording within its hours on %s", day.Channel, day.Date))
+		}
+	}
+}
