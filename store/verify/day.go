@@ -143,7 +143,9 @@ func (p *planner) plan(name string) (dated string, days []*Day) {
 	if len(withHours) == 0 || !meansDay(name) {
 		return name, nil
 	}
-	date := cmp.Or(store.DateIn(name), p.yesterday(named), p.Now.AddDate(0, 0, -1).Format(time.DateOnly))
+	lastTradingDay := p.yesterday(named)
+	yesterday := p.Now.AddDate(0, 0, -1).Format(time.DateOnly)
+	date := cmp.Or(store.DateIn(name), lastTradingDay, yesterday)
 	for _, channel := range withHours {
 		days = append(days, p.dayOf(channel, date))
 	}

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
 // The packets of these tests begin on Tuesday, 2016-09-13, at 20:50:31 UTC. The hours begin after minute 39.
@@ -104,9 +104,11 @@ func TestOnlyATradingDayNeedsARecording(t *testing.T) {
 }
 
 func TestStatementsJudgeTheHoursForTheAuditor(t *testing.T) {
+	envtest.LongOnly(t)
 	t.Parallel()
 	day := minutely("S", 0, 1, 180)
-	archive, key := importWithHours(t, day[:60]...), tsatest.NewKey(t)
+	archive, key := importWithHours(t, day[:60]...), filepath.Join(t.TempDir(), "key")
+	noError(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).Run())
 	check := func(code int, wanted ...string) string {
 		folder := filepath.Join(t.TempDir(), "folder")
 		mustExit(t, code, archive, "evidence", "export", tuesday, "--tz", "UTC", "-o", folder)

@@ -24,9 +24,9 @@ var (
 	logPattern    = regexp.MustCompile(`^# audit\.log from byte (\d{1,18}) to byte (\d{1,18})$`)
 	hoursPattern  = regexp.MustCompile(`^# hours (\S+ \S+) (.+)$`)
 
-	// check.sh has the same two patterns, and also knows "hours". Only that script writes the kind "statement".
+	// check.sh has the same two patterns. Only that script writes the kind "statement".
 	commentPattern = regexp.MustCompile(`^# [a-z][a-z0-9_-]*( |$)`)
-	knownPattern   = regexp.MustCompile(`^# (moldtape|signed|rewritten|statement|verdict|stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished)( |$)`)
+	knownPattern   = regexp.MustCompile(`^# (moldtape|signed|rewritten|statement|verdict|hours|stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished)( |$)`)
 )
 
 // Parse reads a text to its end. The error wraps ErrMalformed, or it is that of r.
@@ -35,7 +35,7 @@ func Parse(r io.Reader) (*Statement, error) {
 	p.advance()
 	ok := p.header() && p.log()
 	for ok && !p.isAtEnd {
-		ok = p.accountLine()
+		ok = p.hours() || p.accountLine()
 	}
 	switch err := p.lines.Err(); {
 	case err != nil && err != bufio.ErrTooLong:
@@ -55,15 +55,12 @@ type parser struct {
 	isAtEnd bool
 }
 
-// advance collects the lines about hours, and skips the kinds of lines that a later version has added. The signature covers them.
+// advance skips the kinds of lines that a later version has added. The signature covers them.
 func (p *parser) advance() {
 	for {
 		p.isAtEnd = !p.lines.Scan()
 		p.line = p.lines.Text()
 		p.number++
-		if groups := hoursPattern.FindStringSubmatch(p.line); groups != nil {
-			p.result.Hours = append(p.result.Hours, Hours{Day: groups[1], Text: groups[2]})
-		}
 		if knownPattern.MatchString(p.line) || !commentPattern.MatchString(p.line) {
 			return
 		}
@@ -121,6 +118,14 @@ func (p *parser) log() bool {
 	log.From, _ = strconv.ParseInt(offsets[1], 10, 64) // The pattern limits the digits.
 	log.To, _ = strconv.ParseInt(offsets[2], 10, 64)
 	return log.From <= log.To && p.hash(Name(p.result.Number, AuditSuffix), &log.Hash)
+}
+
+func (p *parser) hours() bool {
+	groups := p.match(hoursPattern)
+	if groups != nil {
+		p.result.Hours = append(p.result.Hours, Hours{Day: groups[1], Text: groups[2]})
+	}
+	return groups != nil
 }
 
 // accountLine reads "# KIND RECORDING RANGE TEXT", and the hashes of a stored range.
