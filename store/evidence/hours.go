@@ -76,16 +76,16 @@ func (s *signer) lacksHashes(r verify.Recording) bool {
 	return moldcast.CountIn(hashed.Ranges(), judgedRange(r)) < r.Messages
 }
 
-// CompareHours adds the days as they are judged now, and a problem for each that the statements judge otherwise.
+// CompareHours adds the days as they are judged now, and a note for each that the statements judge otherwise.
 func (x *Exported) CompareHours(days []*verify.Day, now time.Time) {
 	x.Report = days
 	for _, day := range days {
 		switch hours, isOver := hoursOf(day, now); {
-		case !isOver:
-		case x.hours[hours.Day] != hours.Text:
-			x.Problems = append(x.Problems, fmt.Sprintf("no statement has this verdict on the hours of %s on %s; %s", day.Channel, day.Date, signFirst))
 		case day.Absence == verify.NotRecorded:
 			x.Problems = append(x.Problems, fmt.Sprintf("%s has no recording within its hours on %s", day.Channel, day.Date))
+		case isOver && x.hours[hours.Day] != hours.Text:
+			const format = "no statement has this verdict on the hours of %s on %s; `moldtape evidence sign` judges the last two days, and those of changed recordings"
+			x.Notes = append(x.Notes, fmt.Sprintf(format, day.Channel, day.Date))
 		}
 	}
 }

@@ -180,7 +180,7 @@ func (p *planner) yesterday(channels []string) string {
 }
 
 // TradingDays returns the names of the days that a statement about some recordings should judge.
-// Those are the last trading day, and the days whose hours reach into the last week of a recording.
+// Those are today, the last trading day, and the days whose hours reach into the last week of a recording.
 func TradingDays(a *store.Archive, now time.Time, h Hours, refs []store.Ref) (names []string, err error) {
 	p, err := newPlanner(a, Request{Names: []string{"yesterday"}, Now: now, Hours: h})
 	if err != nil {
@@ -190,7 +190,7 @@ func TradingDays(a *store.Archive, now time.Time, h Hours, refs []store.Ref) (na
 	if len(days) == 0 {
 		return nil, nil
 	}
-	names = []string{yesterday}
+	names = []string{yesterday, now.Format(time.DateOnly)}
 	for _, ref := range refs {
 		info := a.Loaded(ref).Info()
 		for offset := -7; offset <= 1; offset++ {
