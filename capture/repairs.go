@@ -42,7 +42,7 @@ type repairing struct {
 	channel  *Channel
 	archive  *store.Archive
 	lastSeal *atomic.Int64 // is shared by all channels
-	rec      *recording    // is set by Open
+	ref      store.Ref     // is set by Open
 }
 
 type nothing = struct{}
@@ -50,11 +50,11 @@ type nothing = struct{}
 var errTakeClosed = errors.New("it has closed the recording")
 
 // withTake runs use in the loop of the channel, so that a change cannot fall between two steps of the arbiter.
-func (r *repairing) withTake(ref store.Ref, use func(*merge.Take)) error {
+func (r *repairing) withTake(use func(t *merge.Take)) error {
 	isOpen := false
 	hasRun := r.channel.receiver.Do(r.ctx, func() {
 		for t := range r.channel.receiver.Arbiter.Takes {
-			if recordingOf(t).Ref() == ref {
+			if recordingOf(t).Ref() == r.ref {
 				isOpen = true
 				use(t)
 				return
@@ -70,20 +70,22 @@ func (r *repairing) withTake(ref store.Ref, use func(*merge.Take)) error {
 // Open selects the recording. If its lines are silent, the capture closes it instead.
 // The repair then becomes its writer, and can also add what follows the head.
 func (r *repairing) Open(ref store.Ref, isOpen *bool) error {
+	r.ref = ref
+	var rec *recording
 	var isReleased bool
-	err := r.withTake(ref, func(t *merge.Take) {
-		r.rec = recordingOf(t)
+	err := r.withTake(func(t *merge.Take) {
+		rec = recordingOf(t)
 		isReleased = r.channel.receiver.Arbiter.CloseIfSilent(r.channel.clock.Now(), t)
 	})
 	if err != nil {
-		return nil
+		return nil // The repair opens the recording itself.
 	}
 	if isReleased {
-		<-r.rec.released
+		<-rec.released
 		return nil
 	}
 	*isOpen = true
-	return r.rec.View().Refresh() // The repair may have found damage.
+	return rec.View().Refresh() // The repair may have found damage.
 }
 
 // Append stores pieces like the answers to the channel's own requests.
@@ -94,7 +96,7 @@ func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
 		}
 	}
 	var doubtful []moldcast.Piece // were stored already, or were refused
-	err := r.withTake(r.rec.Ref(), func(t *merge.Take) {
+	err := r.withTake(func(t *merge.Take) {
 		for _, e := range encoded {
 			p := e.Decode()
 			t.Joins.NoteRepair(p.Range())
@@ -107,7 +109,7 @@ func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
 		return err
 	}
 	for _, p := range doubtful {
-		c, err := compare.Messages(r.rec.View(), p.First, p.Msgs, true)
+		c, err := compare.Messages(r.archive.Loaded(r.ref), p.First, p.Msgs, true)
 		if err != nil {
 			return err
 		}
@@ -119,24 +121,24 @@ func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
 }
 
 func (r *repairing) Compare(e remote.Piece, c *compare.Comparison) (err error) {
-	*c, err = compare.Messages(r.rec.View(), e.First, e.Decode().Msgs, true)
+	*c, err = compare.Messages(r.archive.Loaded(r.ref), e.First, e.Decode().Msgs, true)
 	return err
 }
 
 func (r *repairing) AddDoubt(d moldcast.Doubt, _ *nothing) error {
-	return r.withTake(r.rec.Ref(), func(*merge.Take) { r.rec.AddDoubt(d) })
+	return r.withTake(func(t *merge.Take) { recordingOf(t).AddDoubt(d) })
 }
 
 func (r *repairing) EndDoubt(d moldcast.Doubt, _ *nothing) error {
-	return r.withTake(r.rec.Ref(), func(t *merge.Take) {
-		r.rec.EndDoubt(d)
+	return r.withTake(func(t *merge.Take) {
+		recordingOf(t).EndDoubt(d)
 		endJoin(t, d)
 	})
 }
 
 func (r *repairing) SettleDoubt(d moldcast.Doubt, _ *nothing) error {
-	return r.withTake(r.rec.Ref(), func(t *merge.Take) {
-		r.rec.SettleDoubt(d)
+	return r.withTake(func(t *merge.Take) {
+		recordingOf(t).SettleDoubt(d)
 		endJoin(t, d)
 	})
 }
@@ -147,7 +149,7 @@ func endJoin(t *merge.Take, d moldcast.Doubt) {
 }
 
 func (r *repairing) Filled(f store.Fill, _ *nothing) error {
-	return r.withTake(r.rec.Ref(), func(*merge.Take) { r.rec.Filled(f) })
+	return r.withTake(func(t *merge.Take) { recordingOf(t).Filled(f) })
 }
 
 func (r *repairing) Flush(bool, *nothing) error { return r.archive.Flush(r.ctx) }

@@ -155,7 +155,7 @@ func hasName(r store.Ref, name string) bool {
 	return (session == r.Session.String() || session == date) && cmp.Or(take, "1") == strconv.Itoa(r.Take)
 }
 
-// serves leaves out the recordings of strangers, so the catalog needs no other rule for them.
+// serves leaves out deleted recordings and those of strangers, so the catalog needs no other rule for them.
 func (c *Catalog) serves(v *store.View) bool {
 	isSelected := len(c.channels) == 0 || slices.ContainsFunc(c.channels, v.InChannel)
 	return isSelected && !v.Activity().IsVoid()

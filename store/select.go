@@ -69,6 +69,7 @@ type Day struct {
 // is selected only if its own channel is named.
 //
 // Days are those of the time zone of now. Errors wrap ErrNotFound or ErrAmbiguous.
+// After ErrNotFound, Selection.Days still has a day without recordings.
 func Select(a *Archive, now time.Time, scope Scope, names ...string) (Selection, error) {
 	s := &selector{archive: a, now: now, scope: scope, result: Selection{Dates: map[Ref]string{}}}
 	for _, name := range names {
@@ -77,7 +78,7 @@ func Select(a *Archive, now time.Time, scope Scope, names ...string) (Selection,
 			resolve = s.byTime
 		}
 		if err := resolve(name); err != nil {
-			return Selection{}, err
+			return s.result, err
 		}
 	}
 	return s.result, nil

@@ -156,15 +156,17 @@ func (f *filler) put(p moldcast.Piece, to *target) error {
 }
 
 // append stores a piece that lies in a hole. A packet of another archive's lines stays as it is.
-func (f *filler) append(p moldcast.Piece, hole moldcast.Hole) (err error) {
+func (f *filler) append(p moldcast.Piece, hole moldcast.Hole) error {
 	if p.Flags&moldcast.Repaired == 0 && p.Time != 0 {
-		_, err = f.w.Append(p)
+		_, err := f.w.Append(p)
 		return err
 	}
-	for err == nil && p.Msgs.Len() > 0 {
-		_, err = f.w.Append(hole.Place(&p))
+	for p.Msgs.Len() > 0 {
+		if _, err := f.w.Append(hole.Place(&p)); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // recordSource stores from where the newest messages came.

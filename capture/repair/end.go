@@ -82,7 +82,7 @@ func (f *filler) adoptEnd(w local, src *archiveSource) {
 func (f *filler) adoptHead(ctx context.Context, w local, src *server) error {
 	head, hasEnded := src.head(ctx)
 	held := w.Held()
-	if head < held.Head || head == held.Head && !hasEnded {
+	if head < held.Head {
 		return nil
 	}
 	hasLast, err := f.compareLast(ctx)

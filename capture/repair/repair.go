@@ -57,7 +57,7 @@ type Job struct {
 	Accept string
 
 	// Silent is the Report.Silent of the job before. Such a server is down, or has other channels. It
-	// gets a tenth of its budget, and no request for a sound recording.
+	// gets a tenth of its budget.
 	Silent []string
 
 	// Hurry limits the last seal, which also runs after an interruption.
@@ -141,9 +141,6 @@ func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
 	}
 	s := &server{session: j.ours.Ref().Session, config: cfg, budget: budget}
 	if slices.Contains(j.Silent, s.Name()) {
-		if j.ours.Info().Verdict.Sound() {
-			return
-		}
 		s.budget /= 10
 	}
 	j.sources = append(j.sources, s)

@@ -173,12 +173,7 @@ func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSil
 func (s *server) head(ctx context.Context) (head moldcast.Seq, hasEnded bool) {
 	cfg := s.config
 	cfg.EnsureDefaults()
-	login := cfg.Peers.Login(s.session, 0)
-	login.Times = true // Only then does it name the channel.
-	if cfg.Peers.Take != nil {
-		login.Take = cfg.Peers.Take(fill.Request{})
-	}
-	conn, err := cfg.Connect(ctx, cfg.Peers.Addrs[0], login)
+	conn, err := cfg.Connect(ctx, cfg.Peers.Addrs[0], cfg.Peers.LoginFor(fill.Request{Session: s.session}))
 	if err != nil {
 		s.config.Log.Warn("a source cannot say where the session ends", "source", s.Name(), "err", err)
 		return 0, false

@@ -40,7 +40,7 @@ func (j *Job) record(ctx context.Context, a *store.Archive) (writer, error) {
 		if !errors.Is(remoteErr, remote.ErrNotCaptured) {
 			return captured, remoteErr
 		}
-		w, err = a.Record(ref)
+		w, err = a.Record(ref) // The capture may just have closed it.
 	}
 	if errors.Is(err, store.ErrLocked) {
 		return nil, fmt.Errorf("%v is being written by an import, another repair, or a capture that takes no repairs; try again when that has ended", ref)

@@ -52,7 +52,7 @@ type pcapReader struct {
 	notes *notes
 }
 
-// newPcap reads the header. The input had so many frames before it.
+// newPcap reads the header. The argument frames counts those of earlier files in the same input.
 func newPcap(s *input, n *notes, frames int64) (*pcapReader, error) {
 	b, err := s.peek(pcapHeader)
 	if err != nil {

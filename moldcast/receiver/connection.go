@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
@@ -24,7 +25,18 @@ const (
 
 // Login returns the login for the messages of a session from first on.
 func (p *Peers) Login(session moldcast.Session, first moldcast.Seq) soup.Login {
-	return soup.Login{User: p.User, Password: p.Password, Session: session, Seq: first, Channel: p.Channel}
+	return soup.Login{User: p.User, Password: p.Password, Session: session, Seq: first}
+}
+
+// LoginFor returns the login for a repair. It requests the arrival times, and the packets of a venue's feed.
+func (p *Peers) LoginFor(req fill.Request) soup.Login {
+	login := p.Login(req.Session, req.First)
+	login.Times = true
+	login.Channel = p.Channel
+	if p.Take != nil {
+		login.Take = p.Take(req)
+	}
+	return login
 }
 
 // A Connection is a SoupBinTCP client on a socket. One goroutine owns it.

@@ -139,11 +139,7 @@ func (s *stream) finish(req fill.Request, outcome gap.Outcome) {
 // fetch delivers the messages of req that the peer holds.
 func (s *stream) fetch(ctx context.Context, req fill.Request) (err error) {
 	cfg := &s.sources.cfg
-	login := cfg.Peers.Login(req.Session, req.First)
-	login.Times = true
-	if cfg.Peers.Take != nil {
-		login.Take = cfg.Peers.Take(req)
-	}
+	login := cfg.Peers.LoginFor(req)
 	if s.conn != nil && !s.conn.leadsTo(login) {
 		s.disconnect()
 	}

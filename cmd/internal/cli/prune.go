@@ -41,7 +41,7 @@ A deleted RECORDING counts for no verdict. Its next import begins a new take.`,
 
 func (c *pruneCommand) run(ctx context.Context, args []string) error {
 	hasLimit := c.Keep != nil || c.MaxBytes != nil || c.Before.IsSet()
-	isByLimit := len(args)+len(c.Reason) == 0
+	isByLimit := len(args) == 0 && c.Reason == ""
 	switch {
 	case hasLimit != isByLimit:
 		return usagef("want --keep DUR, --max-bytes SIZE or --before TIME, such as --keep 90d; or else RECORDING --reason TEXT")

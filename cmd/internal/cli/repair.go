@@ -113,19 +113,18 @@ func (c *repairCommand) repair(ctx context.Context, name string) (*repair.Report
 	return job.Run(ctx, a)
 }
 
-// addSources leaves out a source that cannot serve a recording, if it may be meant for another one.
+// addSources leaves out a source that cannot serve a recording, if there are other sources or recordings.
 func (c *repairCommand) addSources(ctx context.Context, job *repair.Job, ours *store.View) error {
+	hasOthers := c.isOneOfMany || len(c.From) > 1
 	for _, from := range c.From {
 		err := c.addSource(ctx, job, from, ours.Feed().Name)
-		switch {
-		case err == nil:
-		case errors.Is(err, store.ErrNotFound) && len(c.From) > 1:
-			c.log.Warn("a source does not hold the session", "err", err)
-		case c.isOneOfMany && !isUsage(ctx, err):
-			c.log.Warn("a source is not used", "recording", ours.Ref(), "err", err)
-		default:
+		if err == nil {
+			continue
+		}
+		if !hasOthers || isUsage(ctx, err) {
 			return err
 		}
+		c.log.Warn("a source does not hold the session, or cannot be used", "recording", ours.Ref(), "err", err)
 	}
 	return nil
 }

@@ -185,8 +185,8 @@ type Channel struct {
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
 	Start     string             `name:"start" oneof:"beginning|live" help:"The default is beginning if gaps can be repaired."`
 
-	Hours    hours.Week      `name:"hours" arg:"HOURS" for:"capture import verify export" help:"The trading hours, such as Mon-Fri 09:30-16:00 America/New_York."`
-	Holidays []hours.Holiday `name:"holidays" arg:"DATE" for:"capture import verify export" help:"A date without trading, or with its early close: 2026-11-27 13:00."`
+	Hours    hours.Week      `name:"hours" arg:"HOURS" for:"capture import verify sign export" help:"The trading hours, such as Mon-Fri 09:30-16:00 America/New_York."`
+	Holidays []hours.Holiday `name:"holidays" arg:"DATE" for:"capture import verify sign export" help:"A date without trading, or with its early close: 2026-11-27 13:00."`
 
 	Rerequest         []Server      `name:"rerequest" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N] and what the feed needs."`
 	NakBudget         time.Duration `name:"nak_budget" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it is lost."`
