@@ -47,7 +47,7 @@ type repairing struct {
 
 type nothing = struct{}
 
-var errTakeClosed = errors.New("it has closed the recording")
+var errTakeClosed = errors.New("it does not have the recording open")
 
 // withTake runs use in the loop of the channel, so that a change cannot fall between two steps of the arbiter.
 func (r *repairing) withTake(use func(t *merge.Take)) error {
@@ -67,25 +67,32 @@ func (r *repairing) withTake(use func(t *merge.Take)) error {
 	return nil
 }
 
-// Open selects the recording. If its lines are silent, the capture closes it instead.
-// The repair then becomes its writer, and can also add what follows the head.
-func (r *repairing) Open(ref store.Ref, isOpen *bool) error {
+// Open selects the recording.
+func (r *repairing) Open(ref store.Ref, isSilent *bool) error {
 	r.ref = ref
-	var rec *recording
-	var isReleased bool
 	err := r.withTake(func(t *merge.Take) {
-		rec = recordingOf(t)
-		isReleased = r.channel.receiver.Arbiter.CloseIfSilent(r.channel.clock.Now(), t)
+		*isSilent = r.channel.clock.Now().Sub(max(t.Active, t.Began)) > r.channel.silence()
 	})
 	if err != nil {
-		return nil // The repair opens the recording itself.
+		return err
 	}
-	if isReleased {
-		<-rec.released
-		return nil
-	}
-	*isOpen = true
-	return rec.View().Refresh() // The repair may have found damage.
+	return r.archive.Loaded(ref).Refresh() // The repair may have found damage.
+}
+
+func (r *repairing) Start(first moldcast.Seq, _ *nothing) error {
+	return r.withTake(func(t *merge.Take) { recordingOf(t).Start(first) })
+}
+
+func (r *repairing) Expect(next moldcast.Seq, _ *nothing) error {
+	return r.withTake(func(t *merge.Take) {
+		t.SkipTo(next, 0)
+		recordingOf(t).Expect(next)
+	})
+}
+
+// Mark stores an End of Session. The arbiter does not learn of it, because it would close the take during the repair.
+func (r *repairing) Mark(m moldcast.Mark, _ *nothing) error {
+	return r.withTake(func(t *merge.Take) { recordingOf(t).Mark(m) })
 }
 
 // Append stores pieces like the answers to the channel's own requests.

@@ -25,11 +25,30 @@ func ReadCalendars(a *Archive) (Calendars, error) {
 	slices.SortStableFunc(entries, func(a, b AuditEntry) int { return a.Time.Compare(b.Time) }) // A bucket has several logs.
 	stored := Calendars{}
 	for _, e := range entries {
-		var c hours.Calendar
-		_ = json.Unmarshal(e.Calendar, &c) // A form of a later version counts as no hours.
-		stored[e.Channel] = c
+		stored[e.Channel] = decodeCalendar(e.Calendar)
 	}
 	return stored, err
+}
+
+func decodeCalendar(encoded json.RawMessage) (c hours.Calendar) {
+	_ = json.Unmarshal(encoded, &c) // A form of a later version counts as no hours.
+	return c
+}
+
+// calendarsFor is ReadCalendars. For the scope Indexed, its cost does not grow with the audit log.
+func calendarsFor(a *Archive, scope Scope) (Calendars, error) {
+	if scope > Indexed || a.local == nil {
+		return ReadCalendars(a)
+	}
+	x, err := a.catalogue.index(a.local.disk)
+	if err != nil {
+		return ReadCalendars(a) // That reports the reason.
+	}
+	stored := Calendars{}
+	for channel, encoded := range x.Calendars {
+		stored[channel] = decodeCalendar(encoded)
+	}
+	return stored, nil
 }
 
 // Store records the calendars that have changed. One without hours removes those of its channel.

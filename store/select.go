@@ -14,7 +14,7 @@ import (
 
 // A Scope says what a command needs besides the recordings that a name means. Each scope includes those before it.
 //
-// A day always means every recording with a part of it, also a pruned or lost part, and
+// A day always means every recording with a part of it or of its trading hours, also a pruned or lost part, and
 // those whose times a fault or a loss hides.
 type Scope int
 
@@ -114,7 +114,7 @@ type selector struct {
 	scope   Scope
 	result  Selection
 
-	calendars Calendars // only for "yesterday"
+	calendars Calendars
 }
 
 func (s *selector) add(ref Ref) {
@@ -187,13 +187,11 @@ func isAside(i Info, channel string) bool { return i.IsVoid() || i.LineCopy && i
 func (s *selector) byTime(name string) error {
 	shadowed, _ := s.archive.matching(name) // The next step reports an error.
 	channel, word := splitName(name)
-	if word == "yesterday" {
-		calendars, err := ReadCalendars(s.archive)
-		if err != nil {
-			return err
-		}
-		s.calendars = calendars
+	calendars, err := calendarsFor(s.archive, s.scope)
+	if err != nil {
+		return err
 	}
+	s.calendars = calendars
 	infos, err := s.ofChannel(channel, word)
 	if err != nil {
 		return err
@@ -365,9 +363,9 @@ func (s *selector) ofDay(day Day) []dated {
 	infos := s.inScope(day.infos)
 	var selected []dated
 	if s.scope == Everything {
-		selected = reaching(infos, day.Date)
+		selected = s.reaching(infos, day.Date)
 	} else {
-		selected = s.addCopies(reaching(main, day.Date), infos)
+		selected = s.addCopies(s.reaching(main, day.Date), infos)
 	}
 	selected = addLosses(selected, infos, day.Date, lossUntil)
 	for _, d := range selected {
@@ -383,11 +381,17 @@ func (s *selector) inScope(infos []dated) []dated {
 	return only(infos, func(d dated) bool { return s.scope == Everything || !d.IsVoid() })
 }
 
-// reaching returns the recordings that have a part of a day. Those that began earlier come first.
-func reaching(infos []dated, date string) []dated {
-	infos = only(infos, func(d dated) bool { return d.reaches(date, date) })
-	began := only(infos, func(d dated) bool { return d.first == date })
+// reaching returns the recordings that have a part of a day, or of its trading hours. Those that began earlier come first.
+func (s *selector) reaching(infos []dated, date string) []dated {
+	infos = only(infos, func(d dated) bool { return d.reaches(date, date) || s.isInHours(d, date) })
+	began := only(infos, func(d dated) bool { return d.first >= date })
 	return append(only(infos, func(d dated) bool { return d.first < date }), began...)
+}
+
+// isInHours matters overnight, and in another time zone. A day without hours has zero times.
+func (s *selector) isInHours(d dated, date string) bool {
+	from, to, _ := s.calendars[d.BaseChannel()].Period(date)
+	return d.hasTimes() && d.FirstTime.Before(to) && !d.LastTime.Before(from)
 }
 
 // lastTradingDay returns the date that "yesterday" means, or "".

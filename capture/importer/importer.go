@@ -170,7 +170,7 @@ func (im *importer) readFiles(ctx context.Context) error {
 		return err
 	}
 	if skipped := im.report.Skipped; len(skipped) > 0 {
-		im.report.notef("skipped, because they are empty or no capture of a feed: %s", joinSome(skipped, 5, ", "))
+		im.report.notef("skipped, because they are empty or no capture of a feed: %s; unpack a zip or tar file first, and import a message file by its name", joinSome(skipped, 5, ", "))
 	}
 	// A restart of the sender can be recognized only in the order of time. Message files have no start time.
 	if !slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() }) {

@@ -43,9 +43,10 @@ func (im *importer) addArgument(ctx context.Context, name string) error {
 		return im.spool(ctx, name, im.Stdin)
 	}
 	info, err := os.Stat(name)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	switch {
 	case info.IsDir():
 		// With the separator, the folder itself may be a symbolic link.
 		return filepath.WalkDir(name+string(filepath.Separator), im.addEntry)
@@ -62,8 +63,11 @@ func (im *importer) addArgument(ctx context.Context, name string) error {
 }
 
 func (im *importer) addEntry(path string, entry fs.DirEntry, err error) error {
-	if err != nil || entry.IsDir() {
+	if err != nil {
 		return err
+	}
+	if entry.IsDir() {
+		return nil
 	}
 	info, err := os.Stat(path)
 	if err != nil {

@@ -8,7 +8,6 @@ package remote
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/rpc"
 
@@ -20,9 +19,6 @@ import (
 // batchBytes is the most bytes of messages that delay the loop of a channel at one time.
 const batchBytes = 64 << 10
 
-// ErrNotCaptured means that no capture has a recording open.
-var ErrNotCaptured = errors.New("no capture has the recording open")
-
 // Recording writes a recording through the capture that has it open. The methods have the contracts of
 // store.Recording, but an error may be reported by a later call. After it, nothing more is changed.
 // One goroutine owns it.
@@ -33,6 +29,7 @@ type Recording struct {
 	bytes    int          // of waiting
 	isStale  bool         // the view lacks a change
 	appended moldcast.Set // the messages that the view lacks
+	isSilent bool         // the lines were, at Open
 	err      error
 }
 
@@ -51,19 +48,17 @@ func (p Piece) Decode() (decoded moldcast.Piece) {
 }
 
 // Open connects to the capture of a recording. It waits while another repair of the channel runs.
-// The error wraps ErrNotCaptured if there is no such capture, or if that has just closed the recording.
+// It fails if no capture has the recording open.
 func Open(ctx context.Context, v *store.View) (*Recording, error) {
 	conn, err := dial(v.Archive(), v.Info().BaseChannel())
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNotCaptured, err)
+		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	r := &Recording{client: rpc.NewClient(conn), view: v, isStale: true}
-	var isOpen bool
-	r.call("Open", v.Ref(), &isOpen)
-	if !isOpen {
+	if err := r.client.Call(service+".Open", v.Ref(), &r.isSilent); err != nil {
 		conn.Close()
-		return nil, cmp.Or(ctx.Err(), r.err, ErrNotCaptured)
+		return nil, cmp.Or(ctx.Err(), err)
 	}
 	return r, nil
 }
@@ -131,6 +126,18 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 	}
 	return p.Msgs.Len(), r.err
 }
+
+// MayExtend reports whether the repair may raise the head. While the lines deliver, only they do.
+func (r *Recording) MayExtend() bool { return r.isSilent }
+
+// Start records where the session begins.
+func (r *Recording) Start(first moldcast.Seq) { r.change("Start", first) }
+
+// Expect records that the messages below next exist.
+func (r *Recording) Expect(next moldcast.Seq) { r.change("Expect", next) }
+
+// Mark records an End of Session.
+func (r *Recording) Mark(m moldcast.Mark) { r.change("Mark", m) }
 
 // AddDoubt records a doubt.
 func (r *Recording) AddDoubt(d moldcast.Doubt) { r.change("AddDoubt", d) }

@@ -70,6 +70,7 @@ func (f *filler) compareAnswer(a answer) error {
 	if err := f.match(a.pieces, f.held); err != nil {
 		return err
 	}
+	f.lastTime = a.pieces[len(a.pieces)-1].Time
 	before := f.delivered.Count()
 	f.show(a)
 	f.Compared += f.delivered.Count() - before

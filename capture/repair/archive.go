@@ -114,11 +114,16 @@ func (s *archiveSource) declared(r moldcast.Range) (bounds moldcast.Range) {
 // checkDay fails if the message q was received on another day than ours. Each time may be unknown.
 func (s *archiveSource) checkDay(q moldcast.Seq, ours moldcast.Stamp) error {
 	theirs := pieceAt(s.view, q).Time
-	apart := time.Duration(theirs - ours).Abs()
-	if min(ours, theirs) == 0 || apart < joins.NewDay {
+	if !areOfTwoDays(ours, theirs) {
 		return nil
 	}
+	apart := time.Duration(theirs - ours).Abs()
 	return fmt.Errorf("%s is probably %w: its message %d was received %v from the nearest stored ones", s.Name(), errOtherTake, q, apart.Round(time.Minute))
+}
+
+// areOfTwoDays is false if a time is unknown.
+func areOfTwoDays(a, b moldcast.Stamp) bool {
+	return min(a, b) != 0 && time.Duration(a-b).Abs() >= joins.NewDay
 }
 
 // pieceAt returns the piece that begins with q, or the zero value if that cannot be read.

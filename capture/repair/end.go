@@ -1,50 +1,49 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// findEnd learns from the source what follows the last known message. While a capture receives
-// the session, its lines show that. A venue's server is only asked after a known loss, because of its quota.
+// findEnd learns from the source what follows the last known message. Sessions of two days may
+// begin alike. So a request server, which has no times, is only asked after a known loss.
 func (f *filler) findEnd(ctx context.Context) error {
-	w, isLocal := f.w.(local)
+	v := f.w.View()
 	_, isFileLost := f.found.Needs()
-	hasLoss := isFileLost || slices.ContainsFunc(f.w.View().Info().Doubts, isLoss)
-	_, hasEnded := f.w.View().Ended()
-	if !isLocal || hasEnded && !hasLoss {
+	hasLoss := isFileLost || slices.ContainsFunc(v.Info().Doubts, isLoss)
+	_, hasEnded := v.Ended()
+	if !f.w.MayExtend() || hasEnded && !hasLoss {
 		return nil
 	}
-	switch src := f.src.(type) {
-	case *archiveSource:
+	if archive, isArchive := f.src.(*archiveSource); isArchive {
 		hasLast, err := f.compareLast(ctx)
 		// Without a stored message, the fill records that nothing could be compared.
-		if hasLast || f.held.Len() == 0 && w.View().Feed().Name == moldcast.DefaultFeed {
-			f.adoptEnd(w, src)
+		if hasLast || hasLoss && f.held.Len() == 0 && v.Feed().Name == moldcast.DefaultFeed {
+			f.adoptEnd(archive)
 		}
 		return err
-	case *server:
-		if src.stream() {
-			return f.adoptHead(ctx, w, src)
-		}
-	case *venue:
-		if !hasLoss {
-			return nil
-		}
 	}
-	return f.extendForwards(ctx, w)
+	if s, isServer := f.src.(*server); isServer && s.stream() {
+		return f.adoptHead(ctx, s)
+	}
+	if !hasLoss {
+		return nil
+	}
+	return f.extendForwards(ctx)
 }
 
-// compareLast reports whether the source has our highest messages.
+// compareLast reports whether the source has our highest messages, from the same day.
 func (f *filler) compareLast(ctx context.Context) (bool, error) {
 	last := lastOf(f.held.Ranges(), f.src.Edge())
-	if last.Empty() {
-		return false, nil
-	}
 	if err := f.compare(ctx, []moldcast.Range{last}, nil); err != nil {
 		return false, err
+	}
+	if areOfTwoDays(f.lastTime, f.w.View().Held().HeadTime) {
+		f.log.Warn("the source has received the last messages on another day, so its later ones are not fetched", "recording", f.w.Ref(), "source", f.src.Name())
+		return false, nil
 	}
 	return f.delivered.Contains(last.Next - 1), nil
 }
@@ -53,13 +52,13 @@ func isLoss(d moldcast.Doubt) bool { return !d.IsJoin() && d.Reason != moldcast.
 
 // adoptEnd makes the further messages of an archive holes. A loss ends if that archive has
 // seen the end, or has received a message after the loss.
-func (f *filler) adoptEnd(w local, src *archiveSource) {
+func (f *filler) adoptEnd(src *archiveSource) {
 	ours, theirs := f.w.View().Info(), src.view.Info()
 	extent := src.view.Extent()
 	if ours.HeadSeq == 0 {
-		w.Start(extent.First)
+		f.w.Start(extent.First)
 	}
-	w.Expect(extent.Next)
+	f.w.Expect(extent.Next)
 	if !src.declared(widen(moldcast.Range{First: ours.HeadSeq, Next: extent.Next})).Empty() {
 		return
 	}
@@ -69,7 +68,7 @@ func (f *filler) adoptEnd(w local, src *archiveSource) {
 	}
 	end, hasEnded := src.view.Ended()
 	if hasEnded && end >= f.w.View().Extent().Next {
-		w.Mark(moldcast.Mark{Kind: moldcast.End, Next: end, Stamp: last, Line: moldcast.AnswerLine})
+		f.w.Mark(moldcast.Mark{Kind: moldcast.End, Next: end, Stamp: last, Line: moldcast.AnswerLine})
 	}
 	for _, d := range ours.Doubts {
 		if isLoss(d) && (hasEnded || last > d.Time) {
@@ -79,27 +78,27 @@ func (f *filler) adoptEnd(w local, src *archiveSource) {
 }
 
 // adoptHead makes the further messages of a stream holes, and stores its End of Session. A loss stays open.
-func (f *filler) adoptHead(ctx context.Context, w local, src *server) error {
-	head, hasEnded := src.head(ctx)
-	held := w.Held()
-	if head < held.Head {
+func (f *filler) adoptHead(ctx context.Context, src *server) error {
+	head := src.head(ctx)
+	held := f.w.View().Held()
+	if head.next < held.Head {
 		return nil
 	}
 	hasLast, err := f.compareLast(ctx)
 	if !hasLast {
 		return err
 	}
-	w.Expect(head)
-	if hasEnded {
-		w.Mark(moldcast.Mark{Kind: moldcast.End, Next: head, Stamp: held.HeadTime, Line: moldcast.AnswerLine})
+	f.w.Expect(head.next)
+	if head.hasEnded {
+		f.w.Mark(moldcast.Mark{Kind: moldcast.End, Next: head.next, Stamp: cmp.Or(head.time, held.HeadTime), Line: moldcast.AnswerLine})
 	}
 	return nil
 }
 
 // extendForwards stores the messages of a request server that follow the head. It does not say
 // where it ends, so a loss stays open.
-func (f *filler) extendForwards(ctx context.Context, w local) error {
-	held := w.Held()
+func (f *filler) extendForwards(ctx context.Context) error {
+	held := f.w.View().Held()
 	if held.Ended || f.held.Bounds().Next != held.Head {
 		return nil
 	}

@@ -58,8 +58,9 @@ type filler struct {
 	// These describe the use of the current source.
 	src       source
 	table     *joins.Table
-	delivered moldcast.Set // it has these messages as they are stored now
-	stored    moldcast.Set // the part of them that it has added
+	delivered moldcast.Set   // it has these messages as they are stored now
+	lastTime  moldcast.Stamp // that it has given the last compared message, or 0
+	stored    moldcast.Set   // the part of them that it has added
 }
 
 func newFiller(w writer, log *slog.Logger, by string, found verify.Report) *filler {
@@ -102,9 +103,8 @@ func (f *filler) run(ctx context.Context, sources []source) error {
 // remaining returns the holes that the repair has not filled. A capture may have opened
 // new gaps above the earlier head, and it still requests those.
 func (f *filler) remaining(head moldcast.Seq) moldcast.HoleList {
-	_, isLocal := f.w.(local)
 	holes := slices.DeleteFunc(f.w.View().Holes(), func(h moldcast.Hole) bool {
-		return !isLocal && h.Awaited && h.Range.First >= head
+		return !f.w.MayExtend() && h.Awaited && h.Range.First >= head
 	})
 	for i := range holes {
 		holes[i].Awaited = false
@@ -118,6 +118,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	f.src = src
 	f.held = setOf(f.w.View().Coverage())
 	f.delivered.Clear()
+	f.lastTime = 0
 	f.loadJoins()
 	defer f.reportFills()
 	if err := f.verifySource(ctx); err != nil {

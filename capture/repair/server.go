@@ -169,14 +169,20 @@ func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSil
 	})
 }
 
-// head returns one past the newest message of a stream, or 0. It also reports whether the session has ended there.
-func (s *server) head(ctx context.Context) (head moldcast.Seq, hasEnded bool) {
+// A streamHead describes the newest message of a stream.
+type streamHead struct {
+	next     moldcast.Seq   // one past it, or 0 if it is unknown
+	time     moldcast.Stamp // or 0
+	hasEnded bool           // an End of Session follows
+}
+
+func (s *server) head(ctx context.Context) (head streamHead) {
 	cfg := s.config
 	cfg.EnsureDefaults()
 	conn, err := cfg.Connect(ctx, cfg.Peers.Addrs[0], cfg.Peers.LoginFor(fill.Request{Session: s.session}))
 	if err != nil {
 		s.config.Log.Warn("a source cannot say where the session ends", "source", s.Name(), "err", err)
-		return 0, false
+		return head
 	}
 	defer conn.Close()
 	// The login is accepted, the newest message follows, and an end follows at once.
@@ -185,14 +191,15 @@ func (s *server) head(ctx context.Context) (head moldcast.Seq, hasEnded bool) {
 		switch e.Kind {
 		case soup.Accepted:
 		case soup.Data:
-			head = conn.Next()
+			head.next = conn.Next()
+			head.time = e.NextPacket().Time
 		case soup.End:
-			return e.First, true
+			return streamHead{next: e.First, time: head.time, hasEnded: true}
 		default:
-			return head, false
+			return head
 		}
 	}
-	return head, false
+	return head
 }
 
 // rangesFor returns the ranges to request.

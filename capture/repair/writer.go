@@ -17,6 +17,10 @@ type writer interface {
 	View() *store.View
 	Compare(moldcast.Piece) (compare.Comparison, error)
 	Append(moldcast.Piece) (stored int, err error)
+	MayExtend() bool
+	Start(first moldcast.Seq)
+	Expect(next moldcast.Seq)
+	Mark(moldcast.Mark)
 	AddDoubt(moldcast.Doubt)
 	EndDoubt(moldcast.Doubt)
 	SettleDoubt(moldcast.Doubt)
@@ -24,8 +28,10 @@ type writer interface {
 	Close() error
 }
 
-// A local is a recording that the repair has opened itself. Only then may it raise the head.
+// A local is a recording that the repair has opened itself.
 type local struct{ *store.Recording }
+
+func (local) MayExtend() bool { return true }
 
 func (l local) Compare(p moldcast.Piece) (compare.Comparison, error) {
 	return compare.Messages(l.View(), p.First, p.Msgs, true)
@@ -36,14 +42,11 @@ func (j *Job) record(ctx context.Context, a *store.Archive) (writer, error) {
 	ref := j.ours.Ref()
 	w, err := a.Record(ref)
 	if errors.Is(err, store.ErrLocked) {
-		captured, remoteErr := remote.Open(ctx, a.Loaded(ref))
-		if !errors.Is(remoteErr, remote.ErrNotCaptured) {
-			return captured, remoteErr
+		captured, err := remote.Open(ctx, a.Loaded(ref))
+		if err != nil {
+			return nil, fmt.Errorf("%v is being written by an import or another repair, or its capture cannot be reached (%w); try again later", ref, err)
 		}
-		w, err = a.Record(ref) // The capture may just have closed it.
-	}
-	if errors.Is(err, store.ErrLocked) {
-		return nil, fmt.Errorf("%v is being written by an import, another repair, or a capture that takes no repairs; try again when that has ended", ref)
+		return captured, nil
 	}
 	if err != nil {
 		return nil, err

@@ -7,9 +7,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
 // timesOf returns the time of each message of the session E2E in a range.
@@ -153,6 +155,34 @@ func TestAStreamServesChannelsWithOneSessionName(t *testing.T) {
 	server := Start(t, peer, "retransmit", "--listen", "127.0.0.1:0", "--recovery-listen", "127.0.0.1:0").Event("ready")
 	out := Run(t, site, 0, "repair", "a/E2E", "b/E2E", "--from", "tcp://"+server["recovery"].(string))
 	if !strings.Contains(out, "a/E2E 101..300 filled") || !strings.Contains(out, "b/E2E 1101..1300 filled") {
+		t.Error(out)
+	}
+}
+
+// The site has received only the middle of the hours. The times of its peer enclose them.
+func TestTheTimesOfAStreamEncloseAPeriod(t *testing.T) {
+	t.Parallel()
+	peer := StartRecorder(t, t.TempDir(), "--recovery-listen", "127.0.0.1:0")
+	site := StartRecorder(t, t.TempDir())
+	peer.Store(1, 201)
+	from := time.Now().Format(time.RFC3339Nano)
+	peer.Store(201, 401)
+	site.Store(201, 401)
+	to := time.Now().Format(time.RFC3339Nano)
+	peer.Store(401, 601)
+	site.Signal(syscall.SIGINT)
+	site.Exit(0)
+	verify := []string{"verify", "E2E", "--strict", "--from-time", from, "--to-time", to}
+	Run(t, site.Dir, 1, verify...)
+	Run(t, site.Dir, 0, "repair", "E2E", "--from", "tcp://"+peer.Ready["recovery"].(string))
+	Run(t, site.Dir, 0, verify...)
+}
+
+func TestSigningMakesACaptureSeal(t *testing.T) {
+	t.Parallel()
+	site := StartRecorder(t, t.TempDir())
+	site.Store(1, 201)
+	if out := Run(t, site.Dir, 0, "evidence", "sign", "--key", tsatest.NewKey(t)); !strings.Contains(out, "200 new messages") {
 		t.Error(out)
 	}
 }

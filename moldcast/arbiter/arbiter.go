@@ -187,18 +187,6 @@ func (a *Arbiter) Close(now moldcast.Instant) {
 	}
 }
 
-// CloseIfSilent closes the session of an open take if nothing arrives for it and no repair is
-// under way. The next packet loads it again.
-func (a *Arbiter) CloseIfSilent(now moldcast.Instant, t *merge.Take) (isClosed bool) {
-	a.channel.Now = now
-	s := a.sessions[slices.IndexFunc(a.sessions, func(s *session) bool { return slices.Contains(s.router.Takes, t) })]
-	if a.channel.Recent(s.active) || s.isBusy() {
-		return false
-	}
-	s.close()
-	return true
-}
-
 // Takes yields the open takes.
 func (a *Arbiter) Takes(yield func(*merge.Take) bool) {
 	for _, s := range a.sessions {
@@ -213,7 +201,7 @@ func (a *Arbiter) Takes(yield func(*merge.Take) bool) {
 // Busy reports whether packets wait for a decision, gaps for their repair, or
 // joins for their proof.
 func (a *Arbiter) Busy() bool {
-	return slices.ContainsFunc(a.sessions, (*session).isBusy)
+	return slices.ContainsFunc(a.sessions, func(s *session) bool { return s.filler.Busy() || s.isUndecided() })
 }
 
 // Ending reports whether a session has announced its end, and all other takes

@@ -115,8 +115,6 @@ func (s *session) isLoading() bool { return s.firstWaiting() != nil }
 // isUndecided reports whether packets wait for the sink or for a decision.
 func (s *session) isUndecided() bool { return s.router.Runs > 0 || s.isLoading() }
 
-func (s *session) isBusy() bool { return s.filler.Busy() || s.isUndecided() }
-
 // load loads the stored takes, and then judges the packets that have waited.
 func (s *session) load() {
 	ch, first := s.arbiter.channel, s.firstWaiting()

@@ -98,10 +98,7 @@ func (c *rounds) add(p *feed.Packet, at moldcast.Stamp) {
 // isLoop reports whether the numbers of a stream begin again and again, in rounds of less than an
 // hour. A sender that restarts a few times before it settles is no loop, and nor is a daily reset.
 func (f *Flow) isLoop() bool {
-	enough := int64(8)
-	if f.Feed.Properties().Counts == feed.CountsPackets {
-		enough = 3 // CME restarts once a week.
-	}
+	const enough = 8
 	for _, s := range f.best.sessions {
 		c := &s.rounds
 		isFrequent := c.restarts >= enough && time.Duration(f.To-f.From)/time.Duration(c.restarts) < time.Hour

@@ -194,6 +194,8 @@ func (x *subject) checkFiles(ctx context.Context, read []*store.File, now store.
 // originOf says which command has written a segment.
 func originOf(f *store.File) string {
 	switch {
+	case f.IsCaptured() && len(f.Fills) > 0:
+		return "captured and repaired"
 	case f.IsCaptured():
 		return "captured"
 	case len(f.Imports) > 0:

@@ -283,6 +283,8 @@ select_day() {
   grep '^# verdict .*Z to ' "$tmp/all" | while read -r _ _ name _ _ first _ last _; do
     if [ "$first" \< "$to" ] && ! [ "$last" \< "$from" ]; then say "$name"; fi
   done >"$tmp/day"
+  # In another time zone, the trading hours of that date may lie on another day.
+  sort -r "$tmp/hours" | sort -s -u -k2,3 | grep -F " $1 " | tr ' ' '\n' | grep -F @ >>"$tmp/day" || true
   [ -s "$tmp/day" ] || fail "no statement has a recording of $1"
   cat "$tmp/day" >>"$tmp/named"
   # A recording whose first verdict has a loss and no times may belong to any day.

@@ -40,8 +40,11 @@ func (s *signer) addHours(ctx context.Context) error {
 	}
 	now := s.archive.Options().Clock()
 	names, err := verify.TradingDays(s.archive, now, s.Hours, refs)
-	if err != nil || len(names) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(names) == 0 {
+		return nil
 	}
 	judged, err := verify.Judge(ctx, s.archive, verify.Request{Names: names, Now: now, NeedsProof: true, Hours: s.Hours})
 	if err != nil {
@@ -51,7 +54,8 @@ func (s *signer) addHours(ctx context.Context) error {
 		if slices.ContainsFunc(day.Recordings, s.lacksHashes) { // An auditor can check only listed messages.
 			day.Verdict = verdict.Worst(day.Verdict, store.Intact)
 		}
-		if hours, isOver := hoursOf(day, now); isOver && s.chain.Hours[hours.Day] != hours.Text {
+		precedesChain := s.next.BeginsChain() && day.Absence == verify.NotRecorded // The archive may not have existed.
+		if hours, isOver := hoursOf(day, now); isOver && !precedesChain && s.chain.Hours[hours.Day] != hours.Text {
 			s.next.Hours = append(s.next.Hours, hours)
 			s.result.Days = append(s.result.Days, day)
 		}

@@ -22,10 +22,11 @@ type Deletion struct {
 // Check is a dry run. It fails if something keeps the recording.
 func (d Deletion) Check(ctx context.Context, a *store.Archive) (Report, error) {
 	r, err := d.prune(ctx, a, true)
+	if err != nil {
+		return r, err
+	}
 	v := a.Loaded(d.Ref)
 	switch hold := v.Protection().Hold; {
-	case err != nil:
-		return r, err
 	case hold != nil:
 		return r, fmt.Errorf("%v is on hold for %q, so nothing is deleted; `moldtape release` ends a hold", d.Ref, hold.Reason)
 	case v.Activity().Writing:

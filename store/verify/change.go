@@ -29,8 +29,9 @@ func linkChanges(enclosures []*enclosure) {
 // have confirmed the last number. After a long silence or an outage, that says nothing
 // about later messages, and a whole take may be missing.
 func (e *enclosure) continues(old *enclosure) bool {
-	beginsAtStart := e.lowest == 1 // If a repair has fetched the start, the same loss may hide the end of old.
-	isConfirmed := time.Duration(e.packets.From-old.confirmed).Abs() <= longestSilence
-	wasDown := len(store.OutagesOf(old.view, e.view).Between(old.confirmed, e.packets.From)) > 0
+	beginsAtStart := e.lowest == 1                                              // If a repair has fetched the start, the same loss may hide the end of old.
+	confirmed := min(max(e.packets.From, old.confirmed.From), old.confirmed.To) // An old site may repeat its heartbeat for hours.
+	isConfirmed := time.Duration(e.packets.From-confirmed).Abs() <= longestSilence
+	wasDown := len(store.OutagesOf(old.view, e.view).Between(confirmed, e.packets.From)) > 0
 	return beginsAtStart && isConfirmed && !wasDown
 }

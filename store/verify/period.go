@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"math"
@@ -67,7 +68,7 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 			enclosures = append(enclosures, e)
 		}
 		linkChanges(enclosures)
-		if slices.ContainsFunc(enclosures, t.isPresent) {
+		if slices.ContainsFunc(enclosures, t.isRecorded) {
 			t.day.Absence, t.day.Verdict = "", ""
 		}
 		for _, e := range enclosures {
@@ -81,6 +82,12 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 // isPresent reports whether a recording has a part in the period.
 func (t *trial) isPresent(e *enclosure) bool {
 	return e.hasPacket() || slices.Contains(t.refs, e.view.Ref())
+}
+
+// isRecorded is isPresent, but heartbeats around a period without any packet are not enough.
+// They may be those of an old session.
+func (t *trial) isRecorded(e *enclosure) bool {
+	return e.hasPacket() || t.isPresent(e) && !e.seqs.Empty()
 }
 
 // addPart adds the part of a verified recording that lies in the period of a trial, if that says anything.
@@ -109,10 +116,11 @@ type enclosure struct {
 
 	start, end border
 
-	packets   ledger.Times   // of all that have arrived on a line
-	lowest    moldcast.Seq   // that one of these has begun with or announced
-	confirmed moldcast.Stamp // of the last heartbeat or end that follows all messages, or 0
-	isLinked  bool           // see linkChanges
+	packets   ledger.Times // of all that have arrived on a line
+	lowest    moldcast.Seq // that one of these has begun with or announced
+	confirmed ledger.Times // of the heartbeats and ends that follow all messages
+	repaired  ledger.Times // of the repaired messages
+	isLinked  bool         // see linkChanges
 }
 
 // longestSilence exceeds the heartbeat interval of each feed.
@@ -173,6 +181,9 @@ func enclose(ctx context.Context, v *store.View, p Period, meter *background.Met
 	// Nothing precedes message 1 or follows an End of Session, whatever their times are.
 	e.HasStart = e.HasStart && (e.start.isCertain() || v.Info().NeverRecorded == 0)
 	e.HasEnd = e.HasEnd && (e.end.isCertain() || hasEnded && e.seqs.Next == end)
+	// An estimate lies among the times of our own packets. So a time beyond them is one that another node has measured.
+	e.HasStart = e.HasStart || cmp.Or(e.repaired.From, store.Forever) < min(e.from, e.packets.From)
+	e.HasEnd = e.HasEnd || e.repaired.To > max(e.to, e.packets.To)
 	if p.From.IsZero() {
 		e.IsOutside = e.end.inside == 0
 		e.HasStart = v.Info().NeverRecorded == 0 && !e.IsOutside
@@ -201,6 +212,8 @@ func (e *enclosure) readMessages(ctx context.Context, meter *background.Meter) e
 				e.addPacket(p.Range(), p.Time)
 				e.addTime(p.Time)
 				e.lowest = min(e.lowest, p.First)
+			} else if p.Time != p.Arrival { // Without a neighbour, it has the time of the repair.
+				e.repaired.Add(p.Time)
 			}
 		}
 		meter.Add(bytesOf(info, uint64(c.Seq()-block[0].First)))
@@ -248,7 +261,7 @@ func (e *enclosure) readMarks(ctx context.Context) error {
 		e.addTime(m.Stamp)
 		e.lowest = min(e.lowest, m.Next)
 		if m.Next == next {
-			e.confirmed = max(e.confirmed, m.Stamp)
+			e.confirmed.Add(m.Stamp)
 		}
 		if m.Stamp <= e.from && m.Next <= e.inside.First {
 			e.HasStart = true

@@ -52,21 +52,23 @@ func TestDateJudgesTheStoredHours(t *testing.T) {
 		want    store.Verdict
 		text    string
 	}{
-		"one recording":           {[][]dgram{minutely("S", 0, 1, 180)}, store.Complete, `90 +0 +-\n`},
-		"a hole before the hours": {[][]dgram{minutely("S", 0, 1, 9), markOf("S", 8*minute, 12, 0), minutely("S", 0, 12, 180)}, store.Complete, "2 messages missing outside"},
-		"a hole within them":      {[][]dgram{old, minutely("S", 0, 63, 180)}, store.Incomplete, `(?s)missing: c/S 61..62 \S+ from \S+ 21:49:31\S+ to \S+ 21:52:31`},
-		"it stops within them":    {[][]dgram{old}, store.Intact, "no packet after"},
-		"it stops before them":    {[][]dgram{old[:9]}, store.Incomplete, "no recording within"},
+		"one recording":                   {[][]dgram{minutely("S", 0, 1, 180)}, store.Complete, `90 +0 +-\n`},
+		"a hole before the hours":         {[][]dgram{minutely("S", 0, 1, 9), markOf("S", 8*minute, 12, 0), minutely("S", 0, 12, 180)}, store.Complete, "2 messages missing outside"},
+		"a hole within them":              {[][]dgram{old, minutely("S", 0, 63, 180)}, store.Incomplete, `(?s)missing: c/S 61..62 \S+ from \S+ 21:49:31\S+ to \S+ 21:52:31`},
+		"it stops within them":            {[][]dgram{old}, store.Intact, "no packet after"},
+		"heartbeats enclose a silent day": {[][]dgram{old[:9], markOf("S", 38*minute, 10, 0), markOf("S", 39*minute-second, 10, 0), markOf("S", 130*minute, 10, 0), markOf("S", 131*minute, 10, 0)}, store.Incomplete, "no recording within"},
+		"it stops before them":            {[][]dgram{old[:9]}, store.Incomplete, "no recording within"},
 
-		"a heartbeat confirms a change": {[][]dgram{old, beat, next(1)}, store.Complete, ""},
-		"an end confirms it":            {[][]dgram{old, markOf("S", 59*minute+second, 61, moldcast.EndCount), next(1)}, store.Complete, ""},
-		"only heartbeats precede it":    {[][]dgram{early, minutely("T", 50*minute+second, 1, 120)}, store.Complete, ""},
-		"nothing confirms it":           {[][]dgram{old, next(1)}, store.Intact, "no heartbeat or end confirms"},
-		"the heartbeat is older":        {[][]dgram{old[:59], markOf("S", 59*minute-second, 60, 0), old[59:], next(1)}, store.Intact, ""},
-		"the heartbeat shows a loss":    {[][]dgram{old, markOf("S", 59*minute+second, 63, 0), next(1)}, store.Incomplete, "61..62"},
-		"a long silence follows":        {[][]dgram{old, beat, minutely("T", 70*minute, 1, 120)}, store.Intact, ""},
-		"the next one is joined late":   {[][]dgram{old, beat, minutely("T", 58*minute+5*second, 2, 120)}, store.Intact, ""},
-		"the next one stops":            {[][]dgram{old, beat, next(1)[:9]}, store.Intact, "no packet after"},
+		"a heartbeat confirms a change":   {[][]dgram{old, beat, next(1)}, store.Complete, ""},
+		"an end confirms it":              {[][]dgram{old, markOf("S", 59*minute+second, 61, moldcast.EndCount), next(1)}, store.Complete, ""},
+		"the old one keeps its heartbeat": {[][]dgram{old, beat, next(1)[:30], markOf("S", 89*minute, 61, 0), next(1)[30:]}, store.Complete, ""},
+		"only heartbeats precede it":      {[][]dgram{early, minutely("T", 50*minute+second, 1, 120)}, store.Complete, ""},
+		"nothing confirms it":             {[][]dgram{old, next(1)}, store.Intact, "no heartbeat or end confirms"},
+		"the heartbeat is older":          {[][]dgram{old[:59], markOf("S", 59*minute-second, 60, 0), old[59:], next(1)}, store.Intact, ""},
+		"the heartbeat shows a loss":      {[][]dgram{old, markOf("S", 59*minute+second, 63, 0), next(1)}, store.Incomplete, "61..62"},
+		"a long silence follows":          {[][]dgram{old, beat, minutely("T", 70*minute, 1, 120)}, store.Intact, ""},
+		"the next one is joined late":     {[][]dgram{old, beat, minutely("T", 58*minute+5*second, 2, 120)}, store.Intact, ""},
+		"the next one stops":              {[][]dgram{old, beat, next(1)[:9]}, store.Intact, "no packet after"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -128,5 +130,27 @@ func TestStatementsJudgeTheHoursForTheAuditor(t *testing.T) {
 	for _, wanted := range []string{tuesday, "c/S"} {
 		wantMatch(t, check(0, wanted), `(?s)trading hours of c on 2016-09-13: complete; 2016-09-13T21:30:00Z to 2016-09-13T23:00:00Z, c/S@1 41\.\.130 .*`+
 			"Verdicts: 1 complete for the trading hours; 1 intact for whole recordings")
+	}
+}
+
+// The hours of Wednesday begin on Tuesday, and the session changes before midnight.
+func TestADateSelectsItsOvernightHoursInEachCommand(t *testing.T) {
+	t.Parallel()
+	const wednesday = "2016-09-14"
+	packets := slices.Concat(minutely("EVE", 0, 1, 100), minutely("DAY", 200*minute, 1, 100))
+	archive := archiveDir(t)
+	mustExit(t, 0, archive, "import", captureFile(t, "day.pcap", packets...), "--channel", "c", "--set", "hours=Sun-Fri 21:00-02:00 UTC")
+	for _, args := range [][]string{{"verify"}, {"show"}, {"repair"}, {"export", "-o", t.TempDir()}, {"hold", "--reason", "case"}} {
+		out, errs := mustExit(t, 0, archive, append(args, wednesday, "--tz", "UTC")...)
+		wantMatch(t, out+errs, "(?s)c/EVE.*c/DAY|c/DAY.*c/EVE")
+	}
+}
+
+func TestRepairFetchesALaterPartOnlyFromTheSameDay(t *testing.T) {
+	t.Parallel()
+	for start, want := range map[moldcast.Stamp]string{0: "c/S 6..180 filled", 7 * 24 * 60 * minute: "no hole to fill"} {
+		ours, theirs := importWithHours(t, minutely("S", 0, 1, 5)...), importWithHours(t, minutely("S", start, 1, 180)...)
+		out, _ := mustExit(t, 0, ours, "repair", "c/S", "--from", theirs)
+		wantMatch(t, out, want)
 	}
 }

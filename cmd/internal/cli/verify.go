@@ -203,7 +203,11 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 		term.Fprintln(w, describeStatements(r.Statements, zone.Location))
 	}
 	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 {
-		term.Fprintf(w, "next: moldtape repair %v --from SOURCE, with a request server or the archive of another node\n", r.Recordings[i].Ref())
+		name := r.Recordings[i].Ref().String()
+		if len(r.Days) > 1 {
+			name = r.Days[0].Date
+		}
+		term.Fprintf(w, "next: moldtape repair %v --from SOURCE, with a request server or the archive of another node\n", name)
 	}
 	faults := ""
 	if len(r.Faults) > 0 {

@@ -11,6 +11,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"encoding/json"
 	"math"
 	"slices"
 
@@ -34,6 +35,8 @@ type header struct {
 	Size     int64            // of that log
 	Modified moldcast.Stamp   // when it was last written
 	HasGaps  bool             // it has unreadable or missing lines
+
+	Calendars map[string]json.RawMessage // the newest one of each channel
 
 	Channels []string // by their number in the keys
 

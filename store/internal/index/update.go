@@ -2,6 +2,7 @@ package index
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"maps"
 	"reflect"
 	"slices"
@@ -70,7 +71,15 @@ func (u *update) readLog() error {
 		log = inventory.NewLog()
 		isWhole = true
 	}
-	err := follower.Read(u.disk, restart, func(e history.AuditEntry, offset int64) { log.Apply(e, offset) })
+	err := follower.Read(u.disk, restart, func(e history.AuditEntry, offset int64) {
+		log.Apply(e, offset)
+		if e.Event == history.AuditHours {
+			calendars := map[string]json.RawMessage{} // The old index shares its map.
+			maps.Copy(calendars, u.Calendars)
+			calendars[e.Channel] = e.Calendar
+			u.Calendars = calendars
+		}
+	})
 	u.HasGaps = u.HasGaps || len(follower.Breaks()) > 0 || isWhole && len(log.Gaps(nil)) > 0
 	u.Position = follower.Position()
 	u.Size = status.Size
