@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -105,6 +106,16 @@ func TestMessagesThatAreNotSealedHaveNotVanishedFromABucket(t *testing.T) {
 	node, reader := onBucket(t, s, plainURL), onBucket(t, s, plainURL)
 	importRanges(t, node, 1, 1001)
 	StartRecorder(t, node, "--channel", "live").Store(1, 101)
+	// Without its socket, the capture gets no request for a seal. That is like messages that arrive after the seal.
+	err := filepath.WalkDir(node, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type() == fs.ModeSocket {
+			return os.Remove(path)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	key := tsatest.NewKey(t)
 	envtest.Eventually(t, "a statement with the live messages", func() bool {
 		return strings.Contains(Run(t, node, 0, "evidence", "sign", "--key", key), "100 messages left for a later statement")
