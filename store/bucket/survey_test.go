@@ -179,10 +179,6 @@ func TestDeletedObjectsAreHolesWithAFault(t *testing.T) {
 	Check(n.hold(Day1))
 	original := objectsBelow(s, "p")
 	pieces := original.with(".log")
-	// The uploader cuts the pieces by its timing, so the content decides which one is the middle.
-	middle := slices.IndexFunc(pieces, func(key string) bool {
-		return bytes.Contains(original[key], []byte(`"event":"sealed","file":"journal/000002"`))
-	})
 	for name, c := range map[string]struct {
 		keys    []string
 		missing uint64
@@ -192,8 +188,8 @@ func TestDeletedObjectsAreHolesWithAFault(t *testing.T) {
 		"the held recording": {original.with("DAY1@1/"), 300},
 		"the audit log":      {append(original.with(".copy"), pieces...), 0},
 		"its first piece":    {pieces[:1], 0},
-		"a middle piece":     {pieces[middle : middle+1], 0},
-		"its later pieces":   {append(original.with(".copy"), pieces[middle:]...), 0},
+		"a middle piece":     {pieces[2:3], 0},
+		"its later pieces":   {append(original.with(".copy"), pieces[2:]...), 0},
 	} {
 		changed := maps.Clone(original)
 		for _, key := range c.keys {

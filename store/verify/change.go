@@ -26,12 +26,22 @@ func linkChanges(enclosures []*enclosure) {
 }
 
 // continues reports whether no message can lie between old and e. A heartbeat or an end must
-// have confirmed the last number. After a long silence or an outage, that says nothing
-// about later messages, and a whole take may be missing.
+// have confirmed the last number, and a line must have delivered the beginning of e right after that.
 func (e *enclosure) continues(old *enclosure) bool {
-	beginsAtStart := e.lowest == 1                                              // If a repair has fetched the start, the same loss may hide the end of old.
-	confirmed := min(max(e.packets.From, old.confirmed.From), old.confirmed.To) // An old site may repeat its heartbeat for hours.
-	isConfirmed := time.Duration(e.packets.From-confirmed).Abs() <= longestSilence
+	// If a repair has fetched the beginning, the same loss may hide the end of old.
+	beginsAtStart := e.lowest == 1
+	// This is the confirmation nearest to the change. An old site may repeat its heartbeat for hours.
+	confirmed := min(max(e.packets.From, old.confirmed.From), old.confirmed.To)
+	isConfirmed := time.Duration(e.packets.From-confirmed).Abs() <= old.confirmationLasts()
 	wasDown := len(store.OutagesOf(old.view, e.view).Between(confirmed, e.packets.From)) > 0
 	return beginsAtStart && isConfirmed && !wasDown
+}
+
+// confirmationLasts returns how long a heartbeat or an end shows that nothing is lost. A line is silent
+// after three heartbeat intervals, and may have been cut. After an end, only a whole take could be missing.
+func (e *enclosure) confirmationLasts() time.Duration {
+	if _, hasEnded := e.view.Ended(); hasEnded {
+		return longestSilence
+	}
+	return min(3*e.view.Info().Properties().Quiet, longestSilence)
 }

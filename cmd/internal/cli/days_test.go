@@ -45,7 +45,7 @@ func importWithHours(t *testing.T, ds ...dgram) string {
 func TestDateJudgesTheStoredHours(t *testing.T) {
 	t.Parallel()
 	old, beat := minutely("S", 0, 1, 60), markOf("S", 59*minute+second, 61, 0)
-	next := func(first int) []dgram { return minutely("T", 59*minute+5*second, first, 120) }
+	next := func(first int) []dgram { return minutely("T", 59*minute+3*second, first, 120) }
 	early := slices.Concat(minutely("S", 0, 1, 9), markOf("S", 39*minute, 10, 0), markOf("S", 39*minute+second, 10, 0), markOf("S", 50*minute, 10, 0))
 	for name, c := range map[string]struct {
 		packets [][]dgram
@@ -66,8 +66,10 @@ func TestDateJudgesTheStoredHours(t *testing.T) {
 		"nothing confirms it":             {[][]dgram{old, next(1)}, store.Intact, "no heartbeat or end confirms"},
 		"the heartbeat is older":          {[][]dgram{old[:59], markOf("S", 59*minute-second, 60, 0), old[59:], next(1)}, store.Intact, ""},
 		"the heartbeat shows a loss":      {[][]dgram{old, markOf("S", 59*minute+second, 63, 0), next(1)}, store.Incomplete, "61..62"},
+		"the line may have been cut":      {[][]dgram{old, beat, minutely("T", 59*minute+20*second, 1, 120)}, store.Intact, ""},
+		"a pause follows an end":          {[][]dgram{old, markOf("S", 59*minute+second, 61, moldcast.EndCount), minutely("T", 59*minute+50*second, 1, 120)}, store.Complete, ""},
 		"a long silence follows":          {[][]dgram{old, beat, minutely("T", 70*minute, 1, 120)}, store.Intact, ""},
-		"the next one is joined late":     {[][]dgram{old, beat, minutely("T", 58*minute+5*second, 2, 120)}, store.Intact, ""},
+		"the next one is joined late":     {[][]dgram{old, beat, minutely("T", 58*minute+3*second, 2, 120)}, store.Intact, ""},
 		"the next one stops":              {[][]dgram{old, beat, next(1)[:9]}, store.Intact, "no packet after"},
 	} {
 		t.Run(name, func(t *testing.T) {
