@@ -18,6 +18,7 @@ type nodeLog struct {
 	entries []store.AuditEntry // the intact ones, in order
 	breaks  []store.Break
 	chain   history.Chain
+	newest  int64 // the latest time at which the store has received one of the pieces
 }
 
 func newNodeLog(node string) *nodeLog { return &nodeLog{Log: inventory.NewLog(), node: node} }
@@ -25,6 +26,7 @@ func newNodeLog(node string) *nodeLog { return &nodeLog{Log: inventory.NewLog(),
 // add appends a piece.
 func (l *nodeLog) add(piece span, content []byte) {
 	l.pieces = append(l.pieces, piece)
+	l.newest = max(l.newest, piece.object.Stored)
 	offset, breaks := l.chain.Offset, len(l.chain.Breaks)
 	for _, e := range history.Parse[store.AuditEntry](content, &l.chain) {
 		l.entries = append(l.entries, e)
@@ -41,7 +43,7 @@ func (l *nodeLog) add(piece span, content []byte) {
 
 func (l *nodeLog) addBreak(b store.Break, piece span) {
 	b.Problem = fmt.Sprintf("of node %s %s (%s)", l.node, b.Problem, piece.object.Key)
-	b.At = piece.object.Stored
+	b.At = l.newest // An earlier piece that was uploaded again has a later time, but precedes the break.
 	if b.ID == "" { // Audit logs store this ID, so its text must not change.
 		b.ID = history.HashOf(fmt.Appendf(nil, "line %d of node %s is damaged (%s)", b.Line, l.node, piece.object.Key))
 	}
