@@ -102,7 +102,7 @@ func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
 			return err
 		}
 	}
-	var doubtful []moldcast.Piece // were stored already, or were refused
+	var doubtful []moldcast.Piece // The take had some of their messages already, or has refused them.
 	err := r.withTake(func(t *merge.Take) {
 		for _, e := range encoded {
 			p := e.Decode()

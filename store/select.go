@@ -388,7 +388,8 @@ func (s *selector) reaching(infos []dated, date string) []dated {
 	return append(only(infos, func(d dated) bool { return d.first < date }), began...)
 }
 
-// isInHours matters overnight, and in another time zone. A day without hours has zero times.
+// isInHours reports whether a recording has a part of the trading hours of a date. These may lie on
+// another day, overnight or in another time zone. A date without hours has zero times, so nothing matches.
 func (s *selector) isInHours(d dated, date string) bool {
 	from, to, _ := s.calendars[d.BaseChannel()].Period(date)
 	return d.hasTimes() && d.FirstTime.Before(to) && !d.LastTime.Before(from)

@@ -29,7 +29,7 @@ type Recording struct {
 	bytes    int          // of waiting
 	isStale  bool         // the view lacks a change
 	appended moldcast.Set // the messages that the view lacks
-	isSilent bool         // the lines were, at Open
+	isSilent bool         // the lines were silent when Open was called
 	err      error
 }
 

@@ -59,7 +59,7 @@ type filler struct {
 	src       source
 	table     *joins.Table
 	delivered moldcast.Set   // it has these messages as they are stored now
-	lastTime  moldcast.Stamp // that it has given the last compared message, or 0
+	lastTime  moldcast.Stamp // its time for the last compared message, or 0
 	stored    moldcast.Set   // the part of them that it has added
 }
 

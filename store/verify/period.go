@@ -181,7 +181,8 @@ func enclose(ctx context.Context, v *store.View, p Period, meter *background.Met
 	// Nothing precedes message 1 or follows an End of Session, whatever their times are.
 	e.HasStart = e.HasStart && (e.start.isCertain() || v.Info().NeverRecorded == 0)
 	e.HasEnd = e.HasEnd && (e.end.isCertain() || hasEnded && e.seqs.Next == end)
-	// An estimate lies among the times of our own packets. So a time beyond them is one that another node has measured.
+	// A repaired message also encloses the period if another node has measured its time.
+	// That is so if it lies before or after all of our own packets, because an estimate lies between them.
 	e.HasStart = e.HasStart || cmp.Or(e.repaired.From, store.Forever) < min(e.from, e.packets.From)
 	e.HasEnd = e.HasEnd || e.repaired.To > max(e.to, e.packets.To)
 	if p.From.IsZero() {
