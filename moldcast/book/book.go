@@ -15,7 +15,6 @@ package book
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
@@ -56,28 +55,6 @@ const (
 	Degraded Status = "degraded" // Book.Fault has the reason.
 )
 
-// TradeKind says how a trade came about.
-type TradeKind string
-
-// The kinds of trades.
-const (
-	Regular TradeKind = "regular"
-	Hidden  TradeKind = "hidden"  // The order was not displayed. Only ITCH says so.
-	Auction TradeKind = "auction" // all shares of a cross
-	Broken  TradeKind = "broken"  // It cancels the earlier trade with the same ID. ITCH gives no price and size.
-)
-
-// Trade is an execution. Each executed share appears in one Trade.
-type Trade struct {
-	Symbol string       `json:"symbol"`
-	Seq    moldcast.Seq `json:"seq"`
-	Time   time.Time    `json:"time"`           // of the venue
-	Price  Price        `json:"price,omitzero"` // 0 if the order is unknown, because its message is missing
-	Size   uint64       `json:"size"`
-	ID     uint64       `json:"id"` // the venue's match number
-	Kind   TradeKind    `json:"kind"`
-}
-
 // Book is the order book of one symbol. Only Books changes it.
 type Book struct {
 	Levels
@@ -107,22 +84,6 @@ func (b *Book) Status() Status {
 		return Crossed
 	}
 	return OK
-}
-
-// Change is the new size of a level. The size 0 removes it.
-type Change struct {
-	Side Side
-	Level
-}
-
-// Event is the effect of one message. It is valid until the next message or hole.
-type Event struct {
-	Message *Message // set if Book is
-	Book    *Book    // that has changed or has a trade; or nil
-	Changes []Change // of its levels
-	Trade   *Trade   // or nil
-	Quote   bool     // Its best bid, best offer or status has changed.
-	All     bool     // The levels and status of every book may have changed.
 }
 
 // Checks counts what is wrong with the messages of a shard.

@@ -186,3 +186,6 @@ func (rec *Recording) awaitWrite(writes *ordered.Queue[error]) {
 		rec.NotStored = err
 	}
 }
+
+// HasOrders reports whether the feed shows single orders. DEEP and TOPS have only levels.
+func (rec *Recording) HasOrders() bool { return rec.cfg.Protocol == book.ITCH }

@@ -1,0 +1,92 @@
+package book
+
+import (
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Event is the effect of one message. It is valid until the next message or hole.
+type Event struct {
+	Message *Message   // set if Book is
+	Book    *Book      // that has changed or has a trade; or nil
+	Order   OrderEvent // what the message has done
+	Changes []Change   // of its levels
+	Trade   *Trade     // or nil
+	Quote   bool       // Its best bid, best offer or status has changed.
+	All     bool       // The levels and status of every book may have changed. With the action Clear, all are empty.
+}
+
+// Change is the new size of a level. The size 0 removes it.
+type Change struct {
+	Side Side
+	Level
+}
+
+// Action names an event of an order-level feed. All venues have the same ones.
+type Action string
+
+// The actions. A message that is none of these has the empty one.
+const (
+	Add       Action = "add"
+	Modify    Action = "modify"  // The order has a new size, price or ID.
+	Execute   Action = "execute" // Some or all shares of the order have traded.
+	Delete    Action = "delete"
+	Report    Action = "trade"  // a Trade without a displayed order, also a broken or corrected one
+	SetStatus Action = "status" // A halt begins or ends.
+	Clear     Action = "clear"  // All orders are deleted.
+)
+
+// OrderEvent describes an order in full, also if its message has only the ID. If the order is unknown,
+// because its message is missing, the fields that only that message had are zero.
+type OrderEvent struct {
+	Action    Action
+	Side      Direction // of the order
+	Price     Price     // of the order after the event; for Execute and Report, that of the trade
+	Size      uint64    // of the order after Add and Modify; otherwise the shares that are traded or deleted
+	Remaining uint64    // the open shares after the event
+	ID        uint64
+	NewID     uint64 // set if Modify gives the order another ID
+}
+
+// Direction is the side of an order. It is empty if the feed does not show it.
+type Direction string
+
+// The directions.
+const (
+	Buy  Direction = "buy"
+	Sell Direction = "sell"
+)
+
+var directions = [...]Direction{Bid: Buy, Ask: Sell}
+
+// TradeKind says how a trade came about.
+type TradeKind string
+
+// The kinds of trades.
+const (
+	Regular   TradeKind = "regular"
+	Hidden    TradeKind = "hidden"    // The order was not displayed. DEEP and TOPS do not say so.
+	Auction   TradeKind = "auction"   // all shares of a cross
+	Broken    TradeKind = "broken"    // It cancels the earlier trade with the same ID. Only IEX gives price and size.
+	Corrected TradeKind = "corrected" // The earlier cross with the same ID has this size instead. Only NYSE sends it.
+)
+
+// Trade is an execution. Each executed share appears in one Trade.
+type Trade struct {
+	Symbol     string       `json:"symbol"`
+	Seq        moldcast.Seq `json:"seq"`
+	Time       time.Time    `json:"time"`           // of the venue
+	Price      Price        `json:"price,omitzero"` // 0 if it is unknown, because a message is missing
+	Size       uint64       `json:"size"`
+	ID         uint64       `json:"id"` // the venue's match number; unique within a symbol
+	Kind       TradeKind    `json:"kind"`
+	Aggressor  Direction    `json:"aggressor,omitzero"` // the side of the order that arrived and took the displayed one
+	Conditions Conditions   `json:"conditions,omitzero"`
+}
+
+// Conditions are the venue's remarks on a trade: words that are separated by spaces, such as "extended_hours odd_lot".
+type Conditions string
+
+func (c Conditions) String() string { return strings.TrimSpace(string(c)) }
