@@ -5,8 +5,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/moldtape/moldtape/moldcast/book"
 )
 
 type csvFile struct {
@@ -18,7 +16,7 @@ type csvFile struct {
 func newCSV(w io.Writer, columns []column) *csvFile {
 	var names []string
 	for _, c := range columns {
-		names = append(names, c.name)
+		names = append(names, string(appendQuoted(nil, c.name)))
 	}
 	return &csvFile{out: w, columns: columns, header: strings.Join(names, ",") + "\n"}
 }
@@ -32,32 +30,31 @@ type csvEncoder struct {
 	text []byte
 }
 
-func (e *csvEncoder) encode(rows []row) error {
-	text := e.text[:0]
+func (e *csvEncoder) encode(rs *rows) error {
+	out := e.text[:0]
 	seconds := make([]second, len(e.file.columns))
-	for i := range rows {
-		r := &rows[i]
-		for j, c := range e.file.columns {
-			switch n := r.numbers[c.number]; {
-			case c.cell == symbol:
-				text = appendQuoted(text, r.symbol)
+	for i := range rs.count {
+		for j := range e.file.columns {
+			switch c := &e.file.columns[j]; {
+			case c.cell == text:
+				out = appendQuoted(out, rs.text(i, c))
 			case c.cell == word:
-				text = append(text, r.word...)
+				out = append(out, rs.text(i, c)...)
+			case c.optional && rs.isNull(i, c):
 			case c.cell == unsigned:
-				text = strconv.AppendUint(text, uint64(n), 10)
+				out = strconv.AppendUint(out, uint64(rs.number(i, c)), 10)
 			case c.cell == signed:
-				text = strconv.AppendInt(text, n, 10)
-			case n == 0:
-			case c.cell == dollars:
-				text = strconv.AppendFloat(text, book.Price(n).Dollars(), 'f', -1, 64)
+				out = strconv.AppendInt(out, rs.number(i, c), 10)
+			case c.cell == double:
+				out = strconv.AppendFloat(out, rs.double(i, c), 'f', -1, 64)
 			default:
-				text = seconds[j].appendTime(text, time.Unix(0, n))
+				out = seconds[j].appendTime(out, time.Unix(0, rs.number(i, c)))
 			}
-			text = append(text, ',')
+			out = append(out, ',')
 		}
-		text[len(text)-1] = '\n'
+		out[len(out)-1] = '\n'
 	}
-	e.text = text
+	e.text = out
 	return nil
 }
 

@@ -1,5 +1,5 @@
 // Package export writes a range of a recording to a file, in any format of package capfile.
-// It also writes tables of trades, quotes and books; see [Table].
+// It also writes tables from the books with [Table], and of the fields of messages with [Messages].
 package export
 
 import (

@@ -6,8 +6,6 @@ import (
 
 	"github.com/parquet-go/parquet-go"
 	"github.com/parquet-go/parquet-go/compress/zstd"
-
-	"github.com/moldtape/moldtape/moldcast/book"
 )
 
 // A parquetFile uses only what all readers know: pages of version 1, plain numbers, and
@@ -43,7 +41,7 @@ func (c column) node() (n parquet.Node) {
 		n = parquet.Int(64)
 	case instant: // Times are UTC, but name no zone. DuckDB would cut others to microseconds.
 		n = parquet.TimestampAdjusted(parquet.Nanosecond, false)
-	case dollars:
+	case double:
 		n = parquet.Leaf(parquet.DoubleType)
 	default:
 		n = parquet.Encoded(parquet.String(), &parquet.RLEDictionary)
@@ -68,11 +66,13 @@ type rowGroup struct {
 	text    []byte // of values
 }
 
-func (g *rowGroup) encode(rows []row) error {
+func (g *rowGroup) encode(rs *rows) error {
 	const cachedRows = 1 << 10
-	for some := range slices.Chunk(rows, cachedRows) {
+	for first := 0; first < rs.count; first += cachedRows {
+		n := min(cachedRows, rs.count-first)
+		g.values = slices.Grow(g.values[:0], n)[:n]
 		for i, w := range g.writer.ColumnWriters() {
-			g.setValues(some, i)
+			g.setValues(rs, first, i)
 			if _, err := w.WriteRowValues(g.values); err != nil {
 				return err
 			}
@@ -81,25 +81,29 @@ func (g *rowGroup) encode(rows []row) error {
 	return g.writer.Flush()
 }
 
-func (g *rowGroup) setValues(rows []row, index int) {
-	c := g.columns[index]
+// setValues fills g.values with the cells of one column, from the row first on.
+func (g *rowGroup) setValues(rs *rows, first, index int) {
 	const defined = 1 // the level of an optional value that is not null
+	c := &g.columns[index]
 	g.text = g.text[:0]
-	g.values = slices.Grow(g.values[:0], len(rows))[:len(rows)]
-	for i := range rows {
-		switch n := rows[i].numbers[c.number]; {
-		case c.cell == symbol:
-			g.values[i] = g.textValue(rows[i].symbol)
-		case c.cell == word:
-			g.values[i] = g.textValue(rows[i].word)
-		case !c.optional:
-			g.values[i] = parquet.Int64Value(n)
-		case n == 0:
-			g.values[i] = parquet.NullValue()
-		case c.cell == dollars:
-			g.values[i] = parquet.DoubleValue(book.Price(n).Dollars()).Level(0, defined, index)
+	for i := range g.values {
+		switch {
+		case c.isText():
+			g.values[i] = g.textValue(rs.text(first+i, c))
+		case c.cell == double:
+			g.values[i] = parquet.DoubleValue(rs.double(first+i, c))
 		default:
-			g.values[i] = parquet.Int64Value(n).Level(0, defined, index)
+			g.values[i] = parquet.Int64Value(rs.number(first+i, c))
+		}
+	}
+	if !c.optional {
+		return
+	}
+	for i := range g.values {
+		if rs.isNull(first+i, c) {
+			g.values[i] = parquet.NullValue()
+		} else {
+			g.values[i] = g.values[i].Level(0, defined, index)
 		}
 	}
 }

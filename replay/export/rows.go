@@ -3,46 +3,48 @@ package export
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/replay/books"
 )
 
-// A row holds the cells of any table.
-type row struct {
-	numbers [7]int64 // in the order of their columns
-	symbol  string
-	word    string // the kind of a trade, or the status of a book
-}
-
-func tradeRow(b *book.Book, t *book.Trade, arrival moldcast.Stamp) row {
-	size := int64(min(t.Size, math.MaxInt64))
-	return row{[7]int64{int64(t.Seq), int64(b.Time), int64(arrival), int64(t.Price), size, int64(t.ID)}, b.Symbol, string(t.Kind)}
-}
-
-func quoteRow(b *book.Book, m books.Message) row {
-	return sidesRow(b, [3]int64{int64(m.Seq), int64(m.Time), int64(m.Arrival)}, b.Best(book.Bid), b.Best(book.Ask))
-}
-
-func sidesRow(b *book.Book, first [3]int64, bid, ask book.Level) row {
-	numbers := [7]int64{first[0], first[1], first[2], int64(bid.Price), int64(bid.Size), int64(ask.Price), int64(ask.Size)}
-	return row{numbers, b.Symbol, string(b.Status())}
-}
-
-// sides is the part of a row that describes the book. It is zero for an empty book that is OK.
-type sides struct {
-	numbers [4]int64
-	status  string
-}
-
-func (r *row) sides() sides {
-	s := sides{numbers: [4]int64(r.numbers[3:])}
-	if r.word != string(book.OK) {
-		s.status = r.word
+var (
+	seqColumn    = required("seq", unsigned, 0)
+	timeColumn   = required("time", instant, 1)
+	symbolColumn = required("symbol", text, 0)
+	sidesColumns = []column{
+		optional("bid_price", double, 3), required("bid_size", signed, 4),
+		optional("ask_price", double, 5), required("ask_size", signed, 6), required("status", word, 1),
 	}
-	return s
+)
+
+// IDs are 0 instead of null. pandas reads a column with nulls as doubles, which would round them.
+var columnsOf = map[What][]column{
+	Trades: {
+		seqColumn, timeColumn, required("arrival", instant, 2), symbolColumn,
+		optional("price", double, 3), required("size", signed, 4), required("id", unsigned, 5),
+		required("kind", word, 1), optional("aggressor", word, 2), optional("conditions", text, 3),
+	},
+	Quotes: slices.Concat([]column{seqColumn, timeColumn, optional("arrival", instant, 2), symbolColumn}, sidesColumns),
+	Book:   slices.Concat([]column{seqColumn, timeColumn, symbolColumn, required("level", signed, 2)}, sidesColumns),
+	Orders: {
+		seqColumn, timeColumn, optional("arrival", instant, 2), symbolColumn,
+		required("event", word, 1), optional("side", word, 2), optional("price", double, 3), optional("size", signed, 4),
+		{name: "remaining", cell: signed, index: 5, optional: true, presence: 9},
+		required("order", unsigned, 6), required("new_order", unsigned, 7), required("trade_id", unsigned, 8),
+		required("status", word, 3),
+	},
+	Bars: {
+		required("time", instant, 0), symbolColumn,
+		required("open", double, 1), required("high", double, 2), required("low", double, 3), required("close", double, 4),
+		required("volume", signed, 5), required("vwap", double, 6), required("count", signed, 7),
+	},
 }
+
+func priceCell(p book.Price) int64 { return doubleCell(p.Dollars()) }
+func sizeCell(size uint64) int64   { return int64(min(size, math.MaxInt64)) }
 
 // write adds a row to the table. The fault is that of its book at that moment.
 func (x *tableExporter) write(r row, fault string) {
@@ -58,42 +60,109 @@ func (x *tableExporter) write(r row, fault string) {
 func (x *tableExporter) watchBooks() {
 	switch {
 	case x.What == Trades:
-		x.watchTrades()
+		x.watchTrades(x.writeTrade)
+	case x.What == Bars:
+		x.watchTrades(x.onTrade)
+	case x.What == Orders:
+		x.watchOrders()
 	case x.What == Book:
 		x.sampler = x.newSampler(x.writeLevels)
 	case x.Every > 0:
 		x.sampler = x.newSampler(func(b *book.Book, at moldcast.Stamp) {
-			x.write(quoteRow(b, books.Message{Seq: b.Seq, Time: at}), b.Fault)
+			x.writeQuote(new(quoteOf(b, books.Message{Seq: b.Seq, Time: at})))
 		})
 	default:
 		x.watchQuotes()
 	}
 }
 
-func (x *tableExporter) watchTrades() {
-	rows := x.newMerger()
+// A merger takes at most one value for each message, from all cores at once. It passes them on in the order of their messages.
+type merger[T any] struct {
+	has    [book.MaxQueued]bool
+	values [book.MaxQueued]T
+}
+
+func newMerger[T any](bs *book.Books, use func(*T)) *merger[T] {
+	m := new(merger[T])
+	bs.Flushed = func(messages int) {
+		for i, has := range m.has[:messages] {
+			if has {
+				use(&m.values[i])
+			}
+		}
+		clear(m.has[:messages])
+	}
+	return m
+}
+
+func (m *merger[T]) add(position int, value T) {
+	m.has[position] = true
+	m.values[position] = value
+}
+
+// A trade is a book.Trade with what a table needs of its message and its book.
+type trade struct {
+	book.Trade
+	arrival moldcast.Stamp
+	fault   string
+}
+
+func (x *tableExporter) watchTrades(use func(*trade)) {
+	trades := newMerger(x.reader.Books, use)
 	x.reader.Books.Watch = func(e *book.Event, position int) {
 		if e.Trade != nil {
-			rows.add(e.Book, tradeRow(e.Book, e.Trade, e.Message.Arrival), position)
+			trades.add(position, trade{*e.Trade, e.Message.Arrival, e.Book.Fault})
 		}
 	}
 }
 
+func (x *tableExporter) writeTrade(t *trade) {
+	x.write(row{
+		[]int64{int64(t.Seq), t.Time.UnixNano(), int64(t.arrival), priceCell(t.Price), sizeCell(t.Size), int64(t.ID)},
+		[]string{t.Symbol, string(t.Kind), string(t.Aggressor), t.Conditions.String()},
+	}, t.fault)
+}
+
+// A quote is a row of Quotes or Book.
+type quote struct {
+	first         [3]int64 // the numbers before the sides
+	sides         sides
+	symbol, fault string
+}
+
+type sides struct {
+	bid, ask book.Level
+	status   book.Status
+}
+
+func quoteOf(b *book.Book, m books.Message) quote {
+	first := [3]int64{int64(m.Seq), int64(m.Time), int64(m.Arrival)}
+	return quote{first, sides{b.Best(book.Bid), b.Best(book.Ask), b.Status()}, b.Symbol, b.Fault}
+}
+
+func (x *tableExporter) writeQuote(q *quote) {
+	bid, ask := q.sides.bid, q.sides.ask
+	x.write(row{
+		[]int64{q.first[0], q.first[1], q.first[2], priceCell(bid.Price), int64(bid.Size), priceCell(ask.Price), int64(ask.Size)},
+		[]string{q.symbol, string(q.sides.status)},
+	}, q.fault)
+}
+
 func (x *tableExporter) watchQuotes() {
-	written := make([]sides, book.MaxBooks) // by Book.Index
-	rows := x.newMerger()
+	written := slices.Repeat([]sides{{status: book.OK}}, book.MaxBooks) // by Book.Index
+	quotes := newMerger(x.reader.Books, x.writeQuote)
 	x.reader.Books.Watch = func(e *book.Event, position int) {
 		if m := e.Message; e.Quote {
-			r := quoteRow(e.Book, books.Message{Seq: m.Seq, Time: m.Time, Arrival: m.Arrival})
-			written[e.Book.Index] = r.sides()
-			rows.add(e.Book, r, position)
+			q := quoteOf(e.Book, books.Message{Seq: m.Seq, Time: m.Time, Arrival: m.Arrival})
+			written[e.Book.Index] = q.sides
+			quotes.add(position, q)
 		}
 	}
 	x.onAll = func(m books.Message) {
 		for _, b := range x.reader.Books.All() {
-			if r := quoteRow(b, m); r.sides() != written[b.Index] {
-				written[b.Index] = r.sides()
-				x.write(r, b.Fault)
+			if q := quoteOf(b, m); q.sides != written[b.Index] {
+				written[b.Index] = q.sides
+				x.writeQuote(&q)
 			}
 		}
 	}
@@ -103,7 +172,8 @@ func (x *tableExporter) writeLevels(b *book.Book, at moldcast.Stamp) {
 	bids, asks := b.Top(book.Bid, x.Depth), b.Top(book.Ask, x.Depth)
 	// An empty book has a row too, so that its previous sample does not look current.
 	for i := range max(1, len(bids), len(asks)) {
-		x.write(sidesRow(b, [3]int64{int64(b.Seq), int64(at), int64(i + 1)}, levelAt(bids, i), levelAt(asks, i)), b.Fault)
+		first := [3]int64{int64(b.Seq), int64(at), int64(i + 1)}
+		x.writeQuote(&quote{first, sides{levelAt(bids, i), levelAt(asks, i), b.Status()}, b.Symbol, b.Fault})
 	}
 }
 
@@ -112,32 +182,4 @@ func levelAt(levels []book.Level, i int) book.Level {
 		return levels[i]
 	}
 	return book.Level{}
-}
-
-// A merger takes rows from all cores at once, and writes them in the order of their messages.
-type merger struct {
-	hasRow [book.MaxQueued]bool
-	rows   [book.MaxQueued]struct {
-		row   row
-		fault string
-	}
-}
-
-func (x *tableExporter) newMerger() *merger {
-	m := new(merger)
-	x.reader.Books.Flushed = func(messages int) {
-		for i, hasRow := range m.hasRow[:messages] {
-			if hasRow {
-				x.write(m.rows[i].row, m.rows[i].fault)
-			}
-		}
-		clear(m.hasRow[:messages])
-	}
-	return m
-}
-
-func (m *merger) add(b *book.Book, r row, position int) {
-	m.hasRow[position] = true
-	m.rows[position].row = r
-	m.rows[position].fault = b.Fault
 }

@@ -15,9 +15,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/store"
 )
 
-// This file writes the trades, quotes or sampled books of a recording as CSV or Parquet.
+// This file writes the tables that come from the books of a recording, as CSV or Parquet.
 //
 // All times are the venue's own, as in package books. Only the rows of each symbol
 // are in the order of their times, because that is all that IEX DEEP promises.
@@ -42,6 +43,8 @@ const (
 	Trades What = "trades"
 	Quotes What = "quotes" // best bid and offer
 	Book   What = "book"   // one row for each level and sample
+	Orders What = "orders" // one row for each event
+	Bars   What = "bars"   // one row for each symbol and interval with trades
 )
 
 // TableConfig configures a table.
@@ -52,7 +55,7 @@ type TableConfig struct {
 
 	What    What
 	Symbols []string      // none means all
-	Every   time.Duration // between samples; 0 means 1 s for Book, and each change for Quotes
+	Every   time.Duration // between samples or bars; 0 means 1 s for Book, 1 min for Bars, and each change for Quotes
 	Depth   int           // levels of Book; 0 means all
 
 	Range      moldcast.Range // Its parts outside of the recording are holes.
@@ -67,11 +70,12 @@ type TableReport struct {
 	Format     capfile.Format  `json:"format"`
 	What       What            `json:"what"`
 	Rows       uint64          `json:"rows"`
-	Degraded   uint64          `json:"degraded_rows"`       // that come from a degraded book
-	Fault      string          `json:"fault,omitempty"`     // of the first such book
-	Late       uint64          `json:"late"`                // changes that came after a sample that should include them
-	WrongTimes uint64          `json:"wrong_times"`         // messages that count at the time of the message before them
-	Misplaced  moldcast.Seq    `json:"misplaced,omitempty"` // a message that is left out, although its own time is in the range
+	Degraded   uint64          `json:"degraded_rows"`             // that come from a degraded book
+	Fault      string          `json:"fault,omitempty"`           // of the first such book
+	Unpriced   uint64          `json:"unpriced_trades,omitempty"` // that are in no bar
+	Late       uint64          `json:"late"`                      // changes that came after a sample that should include them
+	WrongTimes uint64          `json:"wrong_times"`               // messages that count at the time of the message before them
+	Misplaced  moldcast.Seq    `json:"misplaced,omitempty"`       // a message that is left out, although its own time is in the range
 	Unknown    []string        `json:"unknown_symbols,omitempty"`
 	Checks     book.Checks     `json:"checks"` // of the messages that were read for the range
 	Holes      int             `json:"holes"`  // in the range
@@ -88,42 +92,68 @@ type tableExporter struct {
 	report TableReport
 	table  *table
 
+	onTrade func(*trade)        // takes the trades of Bars
 	onAll   func(books.Message) // writes the rows of a message or hole that concerns all books
 	sampler *sampler            // nil unless the rows are samples
 }
 
-// Table writes a table. The file gets its name only when it is complete. The
+func newTableExporter(rec *books.Recording, cfg TableConfig, t *table) *tableExporter {
+	cfg.To = min(cmp.Or(cfg.To, endOfTime), endOfTime)
+	return &tableExporter{TableConfig: cfg, table: t, report: newTableReport(rec.Ref(), cfg)}
+}
+
+func newTableReport(ref store.Ref, cfg TableConfig) TableReport {
+	return TableReport{Recording: ref.String(), File: cfg.File, Format: cfg.Format, What: cfg.What}
+}
+
+// Table writes a table from the books. The file gets its name only when it is complete. The
 // error wraps books.ErrNoSymbol if the recording has none of the symbols.
-func Table(ctx context.Context, rec *books.Recording, cfg TableConfig) (TableReport, error) {
-	x := &tableExporter{TableConfig: cfg, report: TableReport{Recording: rec.Ref().String(), File: cfg.File, Format: cfg.Format, What: cfg.What}}
-	x.To = min(cmp.Or(x.To, endOfTime), endOfTime)
-	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
-	if err != nil {
-		return TableReport{}, err
+func Table(ctx context.Context, rec *books.Recording, cfg TableConfig) (report TableReport, err error) {
+	if cfg.What == Orders && !rec.HasOrders() {
+		return report, fmt.Errorf("%v: this feed has price levels, but no single orders; --what quotes, book and trades work for it", rec.Ref())
 	}
-	defer out.Discard()
-	x.table = newTable(out.Writer, cfg, rec.Workers())
-	if err = x.seek(ctx, rec); err == nil {
-		err = x.read(ctx)
+	err = writeTable(cfg, columnsOf[cfg.What], rec.Workers(), func(t *table) error {
+		x := newTableExporter(rec, cfg, t)
+		if err := x.run(ctx, rec); err != nil {
+			return fmt.Errorf("%v: %w", rec.Ref(), err)
+		}
+		report = x.report
+		return nil
+	})
+	return report, err
+}
+
+func (x *tableExporter) run(ctx context.Context, rec *books.Recording) error {
+	write := x.visit
+	if x.What == Bars {
+		write = x.writeBars
 	}
-	if err == nil {
-		err = x.findMisplaced(ctx, rec)
+	if err := write(ctx, rec); err != nil {
+		return err
 	}
-	if err != nil {
-		return TableReport{}, fmt.Errorf("%v: %w", rec.Ref(), err)
+	if err := x.findMisplaced(ctx, rec); err != nil {
+		return err
 	}
-	x.reader.Books.Flush()
 	x.report.WrongTimes = x.reader.WrongTimes
 	rec.IgnoredHalt = x.reader.Books.IgnoredHalt()
 	x.report.Checks = x.reader.Books.Checks
 	x.report.Unknown = slices.DeleteFunc(slices.Clone(x.Symbols), func(s string) bool { return x.reader.Books.Book(s) != nil })
 	if n := len(x.Symbols); n > 0 && len(x.report.Unknown) == n {
-		return TableReport{}, fmt.Errorf("%v: %w %q up to the end of the range", rec.Ref(), books.ErrNoSymbol, strings.Join(x.Symbols, ","))
+		return fmt.Errorf("%w %q up to the end of the range", books.ErrNoSymbol, strings.Join(x.Symbols, ","))
 	}
-	if err := x.table.close(); err != nil {
-		return TableReport{}, err
+	return nil
+}
+
+// visit applies the messages of the range to the books, and watches them.
+func (x *tableExporter) visit(ctx context.Context, rec *books.Recording) error {
+	if err := x.seek(ctx, rec); err != nil {
+		return err
 	}
-	return x.report, out.Commit()
+	if err := x.read(ctx); err != nil {
+		return err
+	}
+	x.reader.Books.Flush()
+	return x.table.err
 }
 
 // seek builds the books up to the range.

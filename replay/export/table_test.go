@@ -131,9 +131,9 @@ func TestTablesHaveTheirRows(t *testing.T) {
 		degraded uint64
 		want     string
 	}{
-		"trades": {export.TableConfig{What: export.Trades}, 1, `seq,time,arrival,symbol,price,size,id,kind
-			6,01.500000001Z,01.500000002Z,A,11,40,7,regular
-			9,03.000000000Z,03.000000001Z,B,2,1,7,regular`},
+		"trades": {export.TableConfig{What: export.Trades}, 1, `seq,time,arrival,symbol,price,size,id,kind,aggressor,conditions
+			6,01.500000001Z,01.500000002Z,A,11,40,7,regular,,
+			9,03.000000000Z,03.000000001Z,B,2,1,7,regular,,`},
 		"quotes": {export.TableConfig{What: export.Quotes}, 2, `seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
 			2,00.500000000Z,00.500000001Z,A,10.5,100,,0,ok
 			4,01.100000000Z,01.100000001Z,A,10.5,100,11,300,ok
@@ -319,19 +319,26 @@ func TestQuotesOfAllCoresEqualThoseOfOneMessageAtATime(t *testing.T) {
 }
 
 // The script compares each cell that pyarrow, fastparquet and DuckDB read with our CSV.
+// It also compares our bars with those that the SQL of the guide makes of our trades.
 func TestThreeReadersReadParquet(t *testing.T) {
 	envtest.LongOnly(t)
-	small, smallRange := recordDEEP(t, append(slices.Clone(smallDay), `3s trade A,"B 1 2`)...)
-	empty, emptyRange := recordDEEP(t, "1s start", "2s start")
-	large, largeRange := recordITCH(t, itch.Day{Messages: 200_000, Orders: 100}) // Its quotes fill two row groups.
 	args := []string{"testdata/readers.py"}
-	for rec, all := range map[*books.Recording]moldcast.Range{small: smallRange, empty: emptyRange, large: largeRange} {
-		for _, what := range []export.What{export.Trades, export.Quotes, export.Book} {
-			cfg := export.TableConfig{What: what, Depth: 3, Range: all, AllowHoles: true}
-			if first, last := rec.Span(); what == export.Book {
-				cfg.Every = time.Duration(last-first) / 20
+	write := func(rec *books.Recording, all moldcast.Range) {
+		first, last := rec.Span()
+		tables := []export.TableConfig{
+			{What: export.Trades}, {What: export.Quotes}, {What: export.Book, Every: time.Duration(last-first) / 20},
+			{What: export.Bars}, {What: export.Bars, Every: 70 * ms},
+		}
+		if rec.HasOrders() {
+			tables = append(tables, export.TableConfig{What: export.Orders})
+		}
+		dir := t.TempDir()
+		for _, cfg := range tables {
+			cfg.Depth, cfg.Range, cfg.AllowHoles = 3, all, true
+			stem := filepath.Join(dir, string(cfg.What))
+			if cfg.What == export.Bars {
+				stem += fmt.Sprint("-", int64(cmp.Or(cfg.Every, time.Minute)))
 			}
-			stem := filepath.Join(t.TempDir(), string(what))
 			args = append(args, stem)
 			for _, cfg.Format = range []capfile.Format{export.CSV, export.Parquet} {
 				cfg.File = stem + "." + string(cfg.Format)
@@ -340,6 +347,11 @@ func TestThreeReadersReadParquet(t *testing.T) {
 			}
 		}
 	}
+	write(recordDEEP(t, append(slices.Clone(smallDay), `3s trade A,"B 1 2`)...))
+	write(recordDEEP(t, "1s start", "2s start"))
+	write(recordITCH(t, itch.Day{Messages: 200_000, Orders: 100})) // Its quotes fill two row groups.
+	write(disorderedDay(t))
+	write(brokenDay(t))
 	if out, err := exec.Command(cmp.Or(os.Getenv("MOLDTAPE_PYTHON"), "python3"), args...).CombinedOutput(); err != nil {
 		t.Fatalf("%v; MOLDTAPE_PYTHON must name a Python with pyarrow, fastparquet and duckdb\n%s", err, out)
 	}

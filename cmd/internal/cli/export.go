@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -32,10 +33,11 @@ type exportCommand struct {
 	RangeFlags
 
 	// These select a table.
-	What    string        `name:"what" arg:"TABLE" oneof:"trades|quotes|book" help:"trades, quotes (best bid and offer) or book (samples of the levels)."`
+	What    string        `name:"what" arg:"TABLE" oneof:"trades|quotes|book|orders|bars|messages" help:"trades, quotes (best bid and offer), book (samples), orders, bars or messages."`
 	Symbols []string      `name:"symbol" arg:"NAME,…" help:"Write only these symbols."`
-	Every   time.Duration `name:"every" range:"1ms..24h" help:"Write samples at this interval. Default: 1s for book, each change for quotes."`
+	Every   time.Duration `name:"every" range:"1ms..24h" help:"The interval. Default: 1s for book, 1m for bars, each change for quotes."`
 	Depth   *int          `name:"depth" range:"0.." help:"Write this many levels of book, or all for 0. Default: 10."`
+	Type    string        `name:"type" arg:"TYPE" help:"The type of messages whose fields are the columns, such as add_order."`
 }
 
 func newExportCommand(e *env) command {
@@ -44,11 +46,11 @@ func newExportCommand(e *env) command {
 		use:   "export RECORDING... -o FILE",
 		short: "Write recordings, or a part of them, to a file or a folder.",
 		long: `pcap and pcapng have the venue's own packets with their times. They can merge recordings, each to its channel's group.
-csv and parquet have a table from ITCH 5.0, IEX DEEP or TOPS. Its times are those in the messages.
+csv and parquet have a table. That of messages needs a feed that cat decodes. The others need books, and use the venue's times.
 On stdout and in a folder the default is pcap, or csv with --what. A file appears only when it is complete.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
-		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth"},
+		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth type"},
 		flags:  c,
 		run:    c.run,
 	}
@@ -230,24 +232,33 @@ func (c *exportCommand) noteExported(ref store.Ref, r export.Report) {
 }
 
 func (c *exportCommand) checkTable(format capfile.Format) error {
+	const allTables = "trades, quotes, book, orders, bars or messages"
 	isTable := format == export.CSV || format == export.Parquet
-	what := export.What(c.What)
 	suffix := filepath.Ext(strings.ToLower(c.Output))
 	switch {
-	case isTable && what == "":
-		return usagef("the format %s is a table; want --what trades, quotes or book", format)
-	case !isTable && what != "":
+	case isTable && c.What == "":
+		return usagef("the format %s is a table; want --what %s", format, allTables)
+	case !isTable && c.What != "":
 		return usagef("--what: want the format csv or parquet")
-	case !isTable && c.Symbols != nil:
-		return usagef("--symbol: want --what, and the format csv or parquet")
-	case c.Every != 0 && what != export.Quotes && what != export.Book:
-		return usagef("--every: want --what quotes or book")
-	case c.Depth != nil && what != export.Book:
-		return usagef("--depth: want --what book")
 	case isTable && c.Group.IsValid():
 		return usagef("--group: want the format pcap or pcapng")
 	case format == export.Parquet && (suffix == ".gz" || suffix == ".zst"):
 		return usagef("-o %s: Parquet is compressed already; want a name without %s", c.Output, suffix)
+	}
+	for _, flag := range []struct {
+		name    string
+		isGiven bool
+		tables  string // that accept it
+	}{
+		{"symbol", c.Symbols != nil, allTables},
+		{"every", c.Every != 0, "quotes, book or bars"},
+		{"depth", c.Depth != nil, "book"},
+		{"type", c.Type != "", "messages"},
+	} {
+		tables := strings.Fields(strings.ReplaceAll(flag.tables, ",", ""))
+		if flag.isGiven && !slices.Contains(tables, c.What) {
+			return usagef("--%s: want --what %s", flag.name, flag.tables)
+		}
 	}
 	return nil
 }
@@ -285,7 +296,8 @@ func (c *exportCommand) exportTable(ctx context.Context, v *store.View, format c
 	if r.Rows == 0 {
 		noteEmpty(c.env, c.RangeFlags, v, byVenue)
 	}
-	if r.Rows == 0 && r.WrongTimes == 0 && (cfg.What == export.Book || cfg.Every > 0) {
+	isSampled := cfg.What == export.Book || cfg.What == export.Quotes && cfg.Every > 0
+	if r.Rows == 0 && r.WrongTimes == 0 && isSampled {
 		c.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
 	}
 	return c.printResult(r, func(io.Writer) { c.notef("%s  %s  %s, %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format) })
@@ -298,6 +310,9 @@ func warnTable(e *env, r export.TableReport) {
 	}
 	if r.Degraded > 0 {
 		e.notef("%s: DEGRADED books in %s of %s: %s", r.Recording, term.Comma(r.Degraded), term.Count(r.Rows, "row"), r.Fault)
+	}
+	if r.Unpriced > 0 {
+		e.notef("%s: the bars lack %s without a known price", r.Recording, term.Count(r.Unpriced, "trade"))
 	}
 	if len(r.Unknown) > 0 {
 		e.notef("%s: no message has named %s", r.Recording, term.Some(r.Unknown))

@@ -1,0 +1,199 @@
+package export
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/replay/books"
+)
+
+// Bars are made of exactly the rows that Trades would have. That takes two passes. The first one
+// reads to the end of the recording, and finds what later messages mean for earlier trades.
+
+const (
+	// Finished bars are written after each batch of trades.
+	tradesPerBatch = 1 << 16
+
+	// maxHeld bounds the unfinished bars, and also the broken and corrected trades.
+	maxHeld = 1 << 22
+)
+
+// An outlook is the result of the first pass.
+type outlook struct {
+	amendments map[amendmentKey]amendment // the last one of each kind
+	earliest   []int64                    // the earliest time in each batch of trades
+	trades     int
+}
+
+type amendmentKey struct {
+	symbol string
+	id     uint64
+	kind   book.TradeKind
+}
+
+// An amendment breaks or corrects the trades with its key that precede it.
+type amendment struct {
+	seq  moldcast.Seq
+	size uint64
+}
+
+func (t *trade) isAmendment() bool { return t.Kind == book.Broken || t.Kind == book.Corrected }
+
+func (o *outlook) add(t *trade) {
+	if t.isAmendment() {
+		o.amendments[amendmentKey{t.Symbol, t.ID, t.Kind}] = amendment{t.Seq, t.Size}
+	} else {
+		last := &o.earliest[len(o.earliest)-1]
+		*last = min(*last, t.Time.UnixNano())
+	}
+	o.trades++
+	if o.trades%tradesPerBatch == 0 {
+		o.earliest = append(o.earliest, math.MaxInt64)
+	}
+}
+
+// finalSize returns the shares of a trade that stand at the end of the recording.
+func (o *outlook) finalSize(t *trade) uint64 {
+	broken := o.amendments[amendmentKey{t.Symbol, t.ID, book.Broken}]
+	if t.isAmendment() || broken.seq > t.Seq {
+		return 0
+	}
+	corrected := o.amendments[amendmentKey{t.Symbol, t.ID, book.Corrected}]
+	if t.Kind == book.Auction && corrected.seq > t.Seq {
+		return corrected.size
+	}
+	return t.Size
+}
+
+// earliestAfter returns a time before which no trade lies, except for the first ones.
+// It also holds for a pass that skips some trades.
+func (o *outlook) earliestAfter(trades int) int64 {
+	batch := min(trades/tradesPerBatch, len(o.earliest)-1)
+	return slices.Min(o.earliest[batch:])
+}
+
+type barKey struct {
+	start  int64
+	symbol string
+}
+
+func (k barKey) compare(other barKey) int {
+	return cmp.Or(cmp.Compare(k.start, other.start), cmp.Compare(k.symbol, other.symbol))
+}
+
+type bar struct {
+	open, high, low, close book.Price
+	count                  int64
+	volume                 uint64 // It stops at the largest number of the column.
+	fault                  string
+
+	// Doubles cannot overflow. These hold whole numbers, so they are exact up to 2⁵³.
+	shares, turnover float64
+}
+
+func (b *bar) add(t *trade, size uint64) {
+	b.high = max(b.high, t.Price)
+	b.low = min(b.low, t.Price)
+	b.close = t.Price
+	b.count++
+	b.fault = cmp.Or(b.fault, t.fault)
+	b.volume = min(b.volume+size, math.MaxInt64)
+	b.shares += float64(size)
+	b.turnover += float64(t.Price) * float64(size)
+}
+
+// vwap rounds only once, so a bar with one price has exactly that price.
+func (b *bar) vwap() float64 {
+	unitsPerDollar := math.Round(1 / book.Price(1).Dollars())
+	return b.turnover / (b.shares * unitsPerDollar)
+}
+
+// A barWriter is the second pass.
+type barWriter struct {
+	x          *tableExporter
+	every      int64
+	outlook    *outlook
+	unfinished map[barKey]*bar
+	trades     int
+}
+
+func (x *tableExporter) writeBars(ctx context.Context, rec *books.Recording) error {
+	o, err := x.lookAhead(ctx, rec)
+	if err != nil {
+		return err
+	}
+	w := &barWriter{x: x, every: int64(cmp.Or(x.Every, time.Minute)), outlook: o, unfinished: map[barKey]*bar{}}
+	x.onTrade = w.add
+	if err := x.visit(ctx, rec); err != nil {
+		return err
+	}
+	w.writeUpTo(math.MaxInt64)
+	return nil
+}
+
+// lookAhead is the first pass. A trade may be broken long after the range.
+func (x *tableExporter) lookAhead(ctx context.Context, rec *books.Recording) (*outlook, error) {
+	cfg := x.TableConfig
+	cfg.Range.Next = math.MaxUint64
+	cfg.To = endOfTime
+	cfg.AllowHoles = true // The second pass judges those in the range.
+	first := newTableExporter(rec, cfg, x.table)
+	o := &outlook{amendments: map[amendmentKey]amendment{}, earliest: []int64{math.MaxInt64}}
+	first.onTrade = func(t *trade) {
+		o.add(t)
+		if len(o.amendments) == maxHeld {
+			x.table.err = fmt.Errorf("%d trades are broken or corrected up to message %d; choose fewer with --symbol", maxHeld, t.Seq)
+		}
+	}
+	return o, first.visit(ctx, rec)
+}
+
+func (w *barWriter) add(t *trade) {
+	switch size := w.outlook.finalSize(t); {
+	case size == 0:
+	case t.Price == 0:
+		w.x.report.Unpriced++
+	default:
+		w.barOf(t).add(t, min(size, math.MaxInt64))
+	}
+	w.trades++
+	if w.trades%tradesPerBatch == 0 {
+		w.writeUpTo(w.outlook.earliestAfter(w.trades) - w.every)
+	}
+}
+
+func (w *barWriter) barOf(t *trade) *bar {
+	at := t.Time.UnixNano()
+	key := barKey{at - at%w.every, t.Symbol}
+	b := w.unfinished[key]
+	if b == nil {
+		b = &bar{open: t.Price, low: t.Price}
+		w.unfinished[key] = b
+	}
+	if len(w.unfinished) == maxHeld {
+		w.x.table.err = fmt.Errorf("the venue's times go back so far that %d bars are unfinished; choose a longer --every, or fewer symbols", maxHeld)
+	}
+	return b
+}
+
+// writeUpTo writes the bars that start at or before a time, sorted by time and symbol.
+func (w *barWriter) writeUpTo(start int64) {
+	keys := slices.Collect(maps.Keys(w.unfinished))
+	keys = slices.DeleteFunc(keys, func(k barKey) bool { return k.start > start })
+	slices.SortFunc(keys, barKey.compare)
+	for _, k := range keys {
+		b := w.unfinished[k]
+		delete(w.unfinished, k)
+		w.x.write(row{
+			[]int64{k.start, priceCell(b.open), priceCell(b.high), priceCell(b.low), priceCell(b.close), int64(b.volume), doubleCell(b.vwap()), b.count},
+			[]string{k.symbol},
+		}, b.fault)
+	}
+}
