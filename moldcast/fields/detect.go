@@ -12,6 +12,9 @@ const SampleSize = itch.Samples
 // Detect returns the protocol of a recording, or nil if no table describes it. The sample
 // begins with its first packets. The calendar gives the dates of ITCH.
 func Detect(f moldcast.Feed, sample []moldcast.Piece) (_ *Protocol, calendar itch.Calendar) {
+	if p := map[string]*Protocol{"cboe-pitch": PITCH, "nyse-pillar": Pillar}[f.Name]; p != nil {
+		return p, calendar
+	}
 	var messages [][]byte
 	for _, p := range sample {
 		if id, isIEX := feed.IEXProtocolID(f, p.Header); isIEX && id != 0 {

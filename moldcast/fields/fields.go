@@ -14,9 +14,10 @@ import (
 
 // A Protocol describes the messages of a feed. The first byte of each is its type.
 type Protocol struct {
-	Name      string
-	bigEndian bool
-	layouts   [256]*layout
+	Name             string
+	bigEndian        bool
+	typeAt, typeSize int
+	layouts          [256]*layout
 }
 
 // A message is a row of a table. Its fields follow the type without padding.
@@ -39,6 +40,8 @@ const (
 	signed         // of 8 bytes
 	flags          // one byte of bits
 	text           // ASCII, padded with spaces on the right
+	price2         // with 2 decimals
+	scaled         // a price with the decimals of its symbol
 	price4         // with 4 decimals; signed if it has 8 bytes
 	price8         // with 8 decimals
 	timeOfDay      // ns since midnight at the venue
@@ -70,7 +73,7 @@ type layout struct {
 // newProtocol puts the fields of header before those of each message.
 func newProtocol(p Protocol, header []field, table []message) *Protocol {
 	for _, m := range table {
-		l := &layout{message: m, size: 1}
+		l := &layout{message: m, size: p.typeAt + p.typeSize}
 		l.fields = slices.Concat(header, m.fields)
 		for _, f := range l.fields {
 			if f == symbol {
@@ -85,10 +88,28 @@ func newProtocol(p Protocol, header []field, table []message) *Protocol {
 
 // layoutOf returns nil for an empty message and for an unknown type.
 func (p *Protocol) layoutOf(msg []byte) *layout {
-	if len(msg) == 0 {
+	if len(msg) < p.typeAt+p.typeSize || p.number(msg[p.typeAt:][:p.typeSize]) > 255 {
 		return nil
 	}
-	return p.layouts[msg[0]]
+	return p.layouts[msg[p.typeAt]]
+}
+
+// A Place says where a field is in its message. Decimals is set only for prices with a fixed scale.
+type Place struct{ Offset, Size, Decimals int }
+
+// Place returns the zero Place if the type has no such field.
+func (p *Protocol) Place(code byte, field string) Place {
+	if p.layouts[code] == nil {
+		return Place{}
+	}
+	offset := p.typeAt + p.typeSize
+	for _, f := range p.layouts[code].fields {
+		if f.name == field {
+			return Place{offset, f.size, map[kind]int{price2: 2, price4: 4, price8: 8}[f.kind]}
+		}
+		offset += f.size
+	}
+	return Place{}
 }
 
 // Readable reports whether a message has a known type, and all fields of that type.

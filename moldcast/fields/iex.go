@@ -2,15 +2,17 @@ package fields
 
 import "slices"
 
-// The feeds of IEX: DEEP 1.0 and TOPS 1.6. The trades of TOPS 1.5 end with four more bytes.
+// The feeds of IEX: DEEP 1.0, DEEP+ 1.0 and TOPS 1.6, after the specifications of these names.
+// The trades of TOPS 1.5 end with four more bytes.
 var (
-	DEEP = newProtocol(Protocol{Name: "IEX DEEP"}, nil, slices.Concat(iexMessages, deepMessages))
-	TOPS = newProtocol(Protocol{Name: "IEX TOPS"}, nil, slices.Concat(iexMessages, topsMessages))
+	DEEP     = newProtocol(Protocol{Name: "IEX DEEP", typeSize: 1}, nil, slices.Concat(iexMessages, deepMessages))
+	TOPS     = newProtocol(Protocol{Name: "IEX TOPS", typeSize: 1}, nil, slices.Concat(iexMessages, topsMessages))
+	DEEPPlus = newProtocol(Protocol{Name: "IEX DEEP+", typeSize: 1}, nil, slices.Concat(iexMessages, deepPlusMessages))
 )
 
 // ofIEX returns the protocol that has an ID in the header of IEX-TP, or nil.
 func ofIEX(id uint16) *Protocol {
-	return map[uint16]*Protocol{0x8002: TOPS, 0x8003: TOPS, 0x8004: DEEP}[id]
+	return map[uint16]*Protocol{0x8002: TOPS, 0x8003: TOPS, 0x8004: DEEP, 0x8005: DEEPPlus}[id]
 }
 
 const iexTimeAt = 2
@@ -46,6 +48,15 @@ var deepMessages = []message{
 	{'E', "security_event", []field{{"event", 1, text}, iexTime, symbol}},
 	{'8', "buy_level", []field{{"flags", 1, flags}, iexTime, symbol, {"size", 4, unsigned}, {"price", 8, price4}}},
 	{'5', "sell_level", []field{{"flags", 1, flags}, iexTime, symbol, {"size", 4, unsigned}, {"price", 8, price4}}},
+}
+
+var deepPlusMessages = []message{
+	{'E', "security_event", []field{{"event", 1, text}, iexTime, symbol}},
+	{'a', "add_order", []field{{"side", 1, text}, iexTime, symbol, order, longSize, longPrice}},
+	{'M', "modify_order", []field{{"flags", 1, flags}, iexTime, symbol, order, longSize, longPrice}},
+	{'R', "delete_order", []field{{"flags", 1, flags}, iexTime, symbol, order}},
+	{'L', "order_executed", []field{{"flags", 1, flags}, iexTime, symbol, order, longSize, longPrice, {"trade_id", 8, signed}}},
+	{'C', "clear_book", []field{{"flags", 1, flags}, iexTime, symbol}},
 }
 
 var topsMessages = []message{

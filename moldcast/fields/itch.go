@@ -1,7 +1,7 @@
 package fields
 
 // ITCH is Nasdaq TotalView-ITCH 5.0. BX and PSX send a subset.
-var ITCH = newProtocol(Protocol{Name: "ITCH 5.0", bigEndian: true}, itchHeader, itchMessages)
+var ITCH = newProtocol(Protocol{Name: "ITCH 5.0", bigEndian: true, typeSize: 1}, itchHeader, itchMessages)
 
 var itchHeader = []field{{"locate", 2, unsigned}, {"tracking", 2, unsigned}, {"timestamp", 6, timeOfDay}}
 

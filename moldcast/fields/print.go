@@ -57,7 +57,7 @@ func (p *Printer) decoded(b, msg []byte) []byte {
 		return p.undecoded(p.word(b, "too_short"), msg)
 	}
 	b = p.word(b, l.name)
-	rest := msg[1:]
+	rest := msg[p.Protocol.typeAt+p.Protocol.typeSize:]
 	for _, f := range l.fields {
 		b = p.value(p.key(b, f.name), f.kind, rest[:f.size])
 		rest = rest[f.size:]

@@ -1,0 +1,54 @@
+package fields
+
+// PITCH is the depth of book of Cboe's US equities exchanges. See: Cboe US Equities/Options
+// Multicast Depth of Book (PITCH) 2.41. The feeds of options and futures use the same
+// types with other layouts.
+var PITCH = newProtocol(Protocol{Name: "Cboe PITCH", typeAt: 1, typeSize: 1}, nil, pitchMessages)
+
+var (
+	nanoseconds = field{"nanoseconds", 4, unsigned} // since the second of the last time message
+	order       = field{"order", 8, unsigned}
+	side        = field{"side", 1, text}
+
+	pitchSymbol = field{"symbol", 6, text}
+	pitchTrade  = field{"trade_id", 8, unsigned}
+	pitchFlags  = field{"flags", 1, flags}
+	longSize    = field{"size", 4, unsigned}
+	shortSize   = field{"size", 2, unsigned}
+	longPrice   = field{"price", 8, price4}
+	shortPrice  = field{"price", 2, price2}
+)
+
+var pitchMessages = []message{
+	{0x20, "time", []field{{"seconds", 4, unsigned}}},
+	{0x21, "add_order_long", []field{nanoseconds, order, side, longSize, pitchSymbol, longPrice, pitchFlags}},
+	{0x22, "add_order_short", []field{nanoseconds, order, side, shortSize, pitchSymbol, shortPrice, pitchFlags}},
+	{0x23, "order_executed", []field{nanoseconds, order, longSize, pitchTrade}},
+	{0x24, "order_executed_price", []field{nanoseconds, order, longSize, {"remaining", 4, unsigned}, pitchTrade, longPrice}},
+	{0x25, "reduce_size_long", []field{nanoseconds, order, longSize}},
+	{0x26, "reduce_size_short", []field{nanoseconds, order, shortSize}},
+	{0x27, "modify_order_long", []field{nanoseconds, order, longSize, longPrice, pitchFlags}},
+	{0x28, "modify_order_short", []field{nanoseconds, order, shortSize, shortPrice, pitchFlags}},
+	{0x29, "delete_order", []field{nanoseconds, order}},
+	{0x2A, "trade_long", []field{nanoseconds, order, side, longSize, pitchSymbol, longPrice, pitchTrade}},
+	{0x2B, "trade_short", []field{nanoseconds, order, side, shortSize, pitchSymbol, shortPrice, pitchTrade}},
+	{0x2C, "trade_break", []field{nanoseconds, pitchTrade}},
+	{0x2D, "end_of_session", []field{nanoseconds}},
+	{0x2F, "add_order_expanded", []field{
+		nanoseconds, order, side, longSize, symbol, longPrice, pitchFlags, {"participant", 4, text}, {"customer", 1, text},
+	}},
+	{0x30, "trade_expanded", []field{nanoseconds, order, side, longSize, symbol, longPrice, pitchTrade}},
+	{0x31, "trading_status", []field{nanoseconds, symbol, {"status", 1, text}, {"reg_sho", 1, text}, {"reserved", 2, text}}},
+	{0x95, "auction_update", []field{
+		nanoseconds, symbol, {"cross_type", 1, text}, {"reference_price", 8, price4}, {"buy_size", 4, unsigned},
+		{"sell_size", 4, unsigned}, {"indicative_price", 8, price4}, {"auction_only_price", 8, price4},
+	}},
+	{0x96, "auction_summary", []field{nanoseconds, symbol, {"cross_type", 1, text}, longPrice, longSize}},
+	{0x97, "unit_clear", []field{nanoseconds}},
+	{0x98, "retail_price_improvement", []field{nanoseconds, symbol, {"interest", 1, text}}},
+	{0xB1, "time_reference", []field{
+		{"midnight", 4, unsigned}, {"seconds", 4, unsigned}, nanoseconds, {"trade_date", 4, unsigned},
+	}},
+	{0xBC, "transaction_begin", []field{nanoseconds}},
+	{0xBD, "transaction_end", []field{nanoseconds}},
+}
