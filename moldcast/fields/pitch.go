@@ -35,7 +35,7 @@ var pitchMessages = []message{
 	{0x2C, "trade_break", []field{nanoseconds, pitchTrade}},
 	{0x2D, "end_of_session", []field{nanoseconds}},
 	{0x2F, "add_order_expanded", []field{
-		nanoseconds, order, side, longSize, symbol, longPrice, pitchFlags, {"participant", 4, text}, {"customer", 1, text},
+		nanoseconds, order, side, longSize, symbol, longPrice, pitchFlags, {"participant", 4, text},
 	}},
 	{0x30, "trade_expanded", []field{nanoseconds, order, side, longSize, symbol, longPrice, pitchTrade}},
 	{0x31, "trading_status", []field{nanoseconds, symbol, {"status", 1, text}, {"reg_sho", 1, text}, {"reserved", 2, text}}},
