@@ -1,6 +1,9 @@
 package fields
 
 import (
+	"fmt"
+	"strings"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/itch"
@@ -9,15 +12,24 @@ import (
 // SampleSize is the number of messages that Detect and AreITCH need for a safe answer.
 const SampleSize = itch.Samples
 
-// Detect returns the protocol of a recording, or nil if no table describes it. The sample
+// The protocols that follow from the name of a feed.
+var (
+	tables   = map[string]*Protocol{"cboe-pitch": PITCH, "nyse-pillar": Pillar}
+	framings = map[string]*framing{"cme-mdp3": cmeFraming, "memx": memxFraming}
+)
+
+// Detect returns the protocol of a recording, or nil if nothing describes it. The sample
 // begins with its first packets. The calendar gives the dates of ITCH.
-func Detect(f moldcast.Feed, sample []moldcast.Piece) (_ *Protocol, calendar itch.Calendar) {
-	if p := map[string]*Protocol{"cboe-pitch": PITCH, "nyse-pillar": Pillar}[f.Name]; p != nil {
-		return p, calendar
-	}
+//
+// Each SBE message is read with the schema that has its id and the nearest version. Of equal
+// schemas, the earlier one wins.
+//
+// If the sample is of another dialect than PITCH or Pillar, the result is neither of these
+// two. It decodes no message, and its Problem says so.
+func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Protocol, calendar itch.Calendar) {
 	var messages [][]byte
 	for _, p := range sample {
-		if id, isIEX := feed.IEXProtocolID(f, p.Header); isIEX && id != 0 {
+		if id, isIEX := feed.IEXProtocolID(f, p.Header); isIEX && ofIEX(id) != nil {
 			return ofIEX(id), calendar
 		}
 		for p.Msgs.Len() > 0 {
@@ -28,10 +40,66 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece) (_ *Protocol, calendar itc
 			}
 		}
 	}
-	if f.Name == moldcast.DefaultFeed && AreITCH(messages) {
+	switch {
+	case f.Name == moldcast.DefaultFeed && AreITCH(messages):
 		return ITCH, calendar
+	case tables[f.Name] != nil:
+		return tables[f.Name].orDialect(messages), calendar
+	case framings[f.Name] != nil:
+		return detectSBE(framings[f.Name], schemas, messages), calendar
+	case areB3(messages):
+		return detectSBE(b3Framing, schemas, messages), calendar
+	case len(schemas) > 0:
+		return detectSBE(bareFraming, schemas, messages), calendar
 	}
 	return nil, calendar
+}
+
+// orDialect returns p if the sample fits it. A few odd messages do not make a dialect, but in a
+// dialect even a message that fits may mean something else.
+func (p *Protocol) orDialect(sample [][]byte) *Protocol {
+	s, _ := NewSelector(p, nil, nil)
+	for _, msg := range sample {
+		s.Select(&Message{Data: msg}, func(*Message) {})
+	}
+	if tolerated := 2 + len(sample)/5; s.Undecoded <= uint64(tolerated) {
+		return p
+	}
+	dialect := *p
+	dialect.isDialect = true
+	dialect.Problem = fmt.Sprintf("%d of %d sampled messages do not fit today's %s for equities, so this is another dialect, and no message is decoded",
+		s.Undecoded, len(sample), p.Name)
+	return &dialect
+}
+
+func detectSBE(f *framing, schemas []*Schema, sample [][]byte) *Protocol {
+	p := newSBE(f, schemas)
+	s, _ := NewSelector(p, nil, nil)
+	count := 0
+	var needed string
+	for _, msg := range sample {
+		s.Select(&Message{Data: msg}, func(*Message) {
+			count++
+			if h := &s.decoded.headers[1]; s.decoded.problem != "" {
+				needed = describeSchema(h.number(&h.slots[0]), h.number(&h.slots[1]))
+			}
+		})
+	}
+	var given []string
+	for _, schema := range schemas {
+		given = append(given, describeSchema(uint64(schema.ID), uint64(schema.Version)))
+	}
+	advice := fmt.Sprintf("pass the XML of %s with --schema FILE; %s", needed, f.source)
+	if len(schemas) == 0 {
+		p.Problem = "the fields of SBE messages need the venue's schema: " + advice
+	} else if s.Undecoded > 0 {
+		p.Problem = fmt.Sprintf("%s does not fit %d of %d sampled messages: %s", strings.Join(given, " or "), s.Undecoded, count, advice)
+	}
+	return p
+}
+
+func describeSchema(id, version uint64) string {
+	return fmt.Sprintf("schema %d version %d", id, version)
 }
 
 // AreITCH reports whether most messages of a sample are of ITCH 5.0. Neither MoldUDP64 nor

@@ -1,23 +1,49 @@
-// Package fields names and prints the fields of Nasdaq ITCH 5.0, IEX DEEP and IEX TOPS.
-// Each protocol is one table. Any bytes are safe to pass as a message.
+// Package fields reads the fields of messages. It prints them as lines, selects them by type
+// and symbol, and turns them into the rows of a table. Any bytes are safe to pass as a message.
+//
+// A protocol is a table in this package, or the XML schema of an SBE feed. Both are compiled
+// into layouts, and all other code knows only those.
 package fields
 
 import (
 	"encoding/binary"
-	"fmt"
+	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
-// A Protocol describes the messages of a feed. The first byte of each is its type.
+// A Protocol describes the messages of a feed.
 type Protocol struct {
-	Name             string
+	Name string
+	// Timed says that each message has its full time, which [Protocol.Time] returns.
+	Timed bool
+	// Problem is set by Detect. It says why messages of the sample are not decoded, and what to do.
+	Problem string
+	// KeyName is the venue's term for a number that stands for a symbol all day, if it has one.
+	KeyName string
+
 	bigEndian        bool
+	padding          string // the bytes that may follow a text
 	typeAt, typeSize int
-	layouts          [256]*layout
+	typeBase         int // 10 or 16 if the venue writes types as numbers, and 0 for letters
+
+	symbolSize int      // of the longest symbol
+	keys       []string // the fields that stand for a symbol
+	marketWide []byte   // the types whose key means nothing
+	endsKey    string   // the type after which its key is no longer used
+	hasScales  bool     // prices have the decimals of their symbol
+
+	possible  map[field]limit
+	isDialect bool // the sample does not fit the table
+
+	layouts   [256]*layout
+	undecoded *layout   // the fields that even a message of an unknown type has
+	all       []*layout // of the table, or of all schemas
+
+	framing *framing // nil without SBE
+	schemas []*Schema
 }
 
 // A message is a row of a table. Its fields follow the type without padding.
@@ -29,69 +55,105 @@ type message struct {
 
 type field struct {
 	name string
-	size int // in bytes, at most 8
+	size int // in bytes
 	kind kind
+}
+
+// A limit says which values a field can have. Another value shows that the message is of a
+// dialect with another layout.
+type limit struct {
+	most    uint64         // of a number
+	pattern *regexp.Regexp // of a text without its padding
 }
 
 type kind uint8
 
 const (
-	unsigned  kind = iota
-	signed         // of 8 bytes
-	flags          // one byte of bits
-	text           // ASCII, padded with spaces on the right
-	price2         // with 2 decimals
-	scaled         // a price with the decimals of its symbol
-	price4         // with 4 decimals; signed if it has 8 bytes
-	price8         // with 8 decimals
-	timeOfDay      // ns since midnight at the venue
-	instant        // ns since 1970
+	unsigned kind = iota
+	signed
+	flags     // one byte of bits
+	text      // padded on the right
+	price2    // with 2 decimals
+	price4    // with 4 decimals; signed if it has 8 bytes
+	price8    // with 8 decimals
+	scaled    // a price with the decimals of its symbol
+	timeOfDay // ns since midnight at the venue
+	instant   // since 1970; in ns, unless a schema gives another unit
+
+	// The tables do not use the following kinds.
+	decimal    // a price, or a mantissa with an exponent
+	unscaled   // the integer of a scaled price, if the decimals are not known
+	nameOfKey  // the symbol that the message's key stands for
+	date       // days since 1970
+	float      // of 4 or 8 bytes
+	enumerated // a number or a character that has a name
+	set        // bits that have names
+	opaque     // bytes that are no text
 )
 
-// A Symbol is padded with spaces, as in the messages.
-type Symbol [8]byte
-
-var symbol = field{"symbol", len(Symbol{}), text}
-
-// ParseSymbol pads a name.
-func ParseSymbol(name string) (Symbol, error) {
-	if len(name) > symbol.size {
-		return Symbol{}, fmt.Errorf("%s has more than %d characters", name, symbol.size)
-	}
-	return Symbol([]byte(name + strings.Repeat(" ", symbol.size))), nil
-}
-
-func (s Symbol) String() string { return strings.TrimRight(string(s[:]), " ") }
-
-// A layout is a message with what follows from its fields.
-type layout struct {
-	message
-	size     int
-	symbolAt int // 0 if it has no symbol
-}
+var (
+	symbol        = field{"symbol", 8, text}
+	priceDecimals = map[kind]int{price2: 2, price4: 4, price8: 8}
+)
 
 // newProtocol puts the fields of header before those of each message.
 func newProtocol(p Protocol, header []field, table []message) *Protocol {
+	p.undecoded = p.compile(message{fields: header})
 	for _, m := range table {
-		l := &layout{message: m, size: p.typeAt + p.typeSize}
-		l.fields = slices.Concat(header, m.fields)
-		for _, f := range l.fields {
-			if f == symbol {
-				l.symbolAt = l.size
-			}
-			l.size += f.size
-		}
-		p.layouts[m.code] = l
+		m.fields = slices.Concat(header, m.fields)
+		p.layouts[m.code] = p.compile(m)
+		p.all = append(p.all, p.layouts[m.code])
 	}
 	return &p
 }
 
+func (p *Protocol) compile(m message) *layout {
+	l := &layout{name: m.name, code: uint64(m.code), size: p.typeAt + p.typeSize}
+	for _, f := range m.fields {
+		s := slot{name: f.name, kind: f.kind, offset: l.size, size: f.size, bigEndian: p.bigEndian, padding: p.padding}
+		s.limit = p.possible[f]
+		s.signed = f.kind == signed || f.kind == price4 && f.size == 8
+		s.decimals = priceDecimals[f.kind]
+		if s.decimals > 0 {
+			s.kind = decimal
+		}
+		l.slots = append(l.slots, s)
+		switch {
+		case f.kind == scaled:
+			s.name += "_unscaled"
+			s.kind = unscaled
+			l.slots = append(l.slots, s)
+		case f == symbolIndex && m.code != pillarMapping:
+			l.slots = append(l.slots, slot{name: symbol.name, kind: nameOfKey})
+		}
+		l.size += f.size
+	}
+	if !slices.Contains(p.marketWide, m.code) {
+		l.index(p.keys)
+	}
+	return l
+}
+
 // layoutOf returns nil for an empty message and for an unknown type.
 func (p *Protocol) layoutOf(msg []byte) *layout {
-	if len(msg) < p.typeAt+p.typeSize || p.number(msg[p.typeAt:][:p.typeSize]) > 255 {
-		return nil
+	if code := p.codeOf(msg); code < uint64(len(p.layouts)) {
+		return p.layouts[code]
 	}
-	return p.layouts[msg[p.typeAt]]
+	return nil
+}
+
+// codeOf returns the type of a message of a table.
+func (p *Protocol) codeOf(msg []byte) uint64 {
+	if len(msg) < p.typeAt+p.typeSize {
+		return noCode
+	}
+	return number(msg[p.typeAt:][:p.typeSize], p.bigEndian)
+}
+
+// Readable reports whether a message has a type of the protocol's table, and all fields of that type.
+func (p *Protocol) Readable(msg []byte) bool {
+	l := p.layoutOf(msg)
+	return l != nil && len(msg) >= l.size
 }
 
 // A Place says where a field is in its message. Decimals is set only for prices with a fixed scale.
@@ -102,53 +164,8 @@ func (p *Protocol) Place(code byte, field string) Place {
 	if p.layouts[code] == nil {
 		return Place{}
 	}
-	offset := p.typeAt + p.typeSize
-	for _, f := range p.layouts[code].fields {
-		if f.name == field {
-			return Place{offset, f.size, map[kind]int{price2: 2, price4: 4, price8: 8}[f.kind]}
-		}
-		offset += f.size
-	}
-	return Place{}
-}
-
-// Readable reports whether a message has a known type, and all fields of that type.
-func (p *Protocol) Readable(msg []byte) bool {
-	l := p.layoutOf(msg)
-	return l != nil && len(msg) >= l.size
-}
-
-// ParseType reads the letter or the name of a message type.
-func (p *Protocol) ParseType(name string) (byte, error) {
-	var known []string
-	for _, l := range p.layouts {
-		if l == nil {
-			continue
-		}
-		if name == l.name || name == string(l.code) {
-			return l.code, nil
-		}
-		known = append(known, fmt.Sprintf("%c %s", l.code, l.name))
-	}
-	return 0, fmt.Errorf("%s has no type %q; want a letter or a name: %s", p.Name, name, strings.Join(known, ", "))
-}
-
-// Symbol returns the symbol that a message names.
-func (p *Protocol) Symbol(msg []byte) (Symbol, bool) {
-	l := p.layoutOf(msg)
-	if l == nil || l.symbolAt == 0 || len(msg) < l.symbolAt+symbol.size {
-		return Symbol{}, false
-	}
-	return Symbol(msg[l.symbolAt:]), true
-}
-
-// Locate returns the code that stands for a symbol during one day of ITCH. It returns
-// false for other protocols, and for messages about the whole market.
-func (p *Protocol) Locate(msg []byte) (uint16, bool) {
-	if p != ITCH || len(msg) < 3 || isMarketWide(msg[0]) {
-		return 0, false
-	}
-	return binary.BigEndian.Uint16(msg[1:]), true
+	s := p.layouts[code].slot(field)
+	return Place{s.offset, s.size, s.decimals}
 }
 
 // Sizes returns the size of each type of message in bytes, and 0 for an unknown type.
@@ -161,8 +178,8 @@ func (p *Protocol) Sizes() (sizes [256]int) {
 	return sizes
 }
 
-// Time returns the venue's time in a message whose packet has the given time. ITCH gets its
-// date from the calendar.
+// Time returns the venue's time in a message of a Timed protocol, whose packet has the given
+// time. ITCH gets its date from the calendar.
 func (p *Protocol) Time(msg []byte, packet moldcast.Stamp, calendar *itch.Calendar) (moldcast.Stamp, bool) {
 	if !p.Readable(msg) {
 		return 0, false

@@ -5,10 +5,15 @@ import "slices"
 // The feeds of IEX: DEEP 1.0, DEEP+ 1.0 and TOPS 1.6, after the specifications of these names.
 // The trades of TOPS 1.5 end with four more bytes.
 var (
-	DEEP     = newProtocol(Protocol{Name: "IEX DEEP", typeSize: 1}, nil, slices.Concat(iexMessages, deepMessages))
-	TOPS     = newProtocol(Protocol{Name: "IEX TOPS", typeSize: 1}, nil, slices.Concat(iexMessages, topsMessages))
-	DEEPPlus = newProtocol(Protocol{Name: "IEX DEEP+", typeSize: 1}, nil, slices.Concat(iexMessages, deepPlusMessages))
+	DEEP     = newIEX("IEX DEEP", deepMessages)
+	DEEPPlus = newIEX("IEX DEEP+", deepPlusMessages)
+	TOPS     = newIEX("IEX TOPS", topsMessages)
 )
+
+func newIEX(name string, own []message) *Protocol {
+	p := Protocol{Name: name, Timed: true, padding: " ", typeSize: 1, symbolSize: 8}
+	return newProtocol(p, nil, slices.Concat(iexMessages, own))
+}
 
 // ofIEX returns the protocol that has an ID in the header of IEX-TP, or nil.
 func ofIEX(id uint16) *Protocol {

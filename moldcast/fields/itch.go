@@ -1,11 +1,12 @@
 package fields
 
 // ITCH is Nasdaq TotalView-ITCH 5.0. BX and PSX send a subset.
-var ITCH = newProtocol(Protocol{Name: "ITCH 5.0", bigEndian: true, typeSize: 1}, itchHeader, itchMessages)
+var ITCH = newProtocol(Protocol{
+	Name: "ITCH 5.0", Timed: true, bigEndian: true, padding: " ", typeSize: 1,
+	symbolSize: 8, KeyName: "locate code", keys: []string{"locate"}, marketWide: []byte("SVW"),
+}, itchHeader, itchMessages)
 
 var itchHeader = []field{{"locate", 2, unsigned}, {"tracking", 2, unsigned}, {"timestamp", 6, timeOfDay}}
-
-func isMarketWide(code byte) bool { return code == 'S' || code == 'V' || code == 'W' }
 
 var itchMessages = []message{
 	{'S', "system_event", []field{{"event", 1, text}}},

@@ -1,26 +1,40 @@
 package fields
 
+import "regexp"
+
 // Pillar is the Integrated Feed of NYSE's equities exchanges. See: NYSE Pillar Integrated
 // Feed Client Specification 2.5, and the Common Client Specification for the types below 100.
-var Pillar = newProtocol(Protocol{Name: "NYSE Pillar Integrated", typeAt: 2, typeSize: 2}, nil, pillarMessages)
+var Pillar = newProtocol(Protocol{
+	Name: "NYSE Pillar Integrated", padding: "\x00 ", typeAt: 2, typeSize: 2, typeBase: 10,
+	symbolSize: 11, KeyName: "symbol index", keys: []string{"symbol_index"}, hasScales: true,
+	possible: map[field]limit{
+		nanoseconds: belowSecond, printable: {most: 1}, pillarDecimals: {most: 9},
+		// Older versions have numbers in these places.
+		side: {pattern: regexp.MustCompile(`\A[BS]?\z`)}, condition1: {pattern: regexp.MustCompile(`\A[!-~]?\z`)},
+	},
+}, nil, pillarMessages)
+
+const pillarMapping = 3
 
 var (
-	seconds     = field{"seconds", 4, unsigned} // since 1970
-	symbolIndex = field{"symbol_index", 4, unsigned}
-	symbolSeq   = field{"symbol_seq", 4, unsigned}
-	pillarPrice = field{"price", 4, scaled}
-	pillarTrade = field{"trade_id", 4, unsigned}
-	printable   = field{"printable", 1, unsigned}
-	firm        = field{"firm", 5, text}
-	reserved    = field{"reserved", 1, unsigned}
+	pillarDecimals = field{"price_decimals", 1, unsigned}
+	condition1     = field{"condition_1", 1, text}
+	seconds        = field{"seconds", 4, unsigned} // since 1970
+	symbolIndex    = field{"symbol_index", 4, unsigned}
+	symbolSeq      = field{"symbol_seq", 4, unsigned}
+	pillarPrice    = field{"price", 4, scaled}
+	pillarTrade    = field{"trade_id", 4, unsigned}
+	printable      = field{"printable", 1, unsigned}
+	firm           = field{"firm", 5, text}
+	reserved       = field{"reserved", 1, unsigned}
 )
 
 var pillarMessages = []message{
 	{1, "sequence_reset", []field{seconds, nanoseconds, {"product", 1, unsigned}, {"channel", 1, unsigned}}},
 	{2, "time", []field{{"system", 4, unsigned}, symbolSeq, seconds}},
-	{3, "symbol_mapping", []field{
+	{pillarMapping, "symbol_mapping", []field{
 		symbolIndex, {"symbol", 11, text}, reserved, {"market", 2, unsigned}, {"system", 1, unsigned},
-		{"exchange", 1, text}, {"price_decimals", 1, unsigned}, {"security_type", 1, text}, {"lot_size", 2, unsigned},
+		{"exchange", 1, text}, pillarDecimals, {"security_type", 1, text}, {"lot_size", 2, unsigned},
 		{"previous_close", 4, scaled}, {"previous_volume", 4, unsigned}, {"price_resolution", 1, unsigned},
 		{"round_lot", 1, text}, {"minimum_variation", 2, unsigned}, {"unit_of_trade", 2, unsigned},
 		{"late_close", 1, unsigned}, {"extended_hours", 1, unsigned},
@@ -38,16 +52,16 @@ var pillarMessages = []message{
 	{100, "add_order", []field{nanoseconds, symbolIndex, symbolSeq, order, pillarPrice, longSize, side, firm, reserved}},
 	{101, "modify_order", []field{
 		nanoseconds, symbolIndex, symbolSeq, order, pillarPrice, longSize, {"position_change", 1, unsigned},
-		{"side", 1, text}, reserved,
+		side, reserved,
 	}},
 	{102, "delete_order", []field{nanoseconds, symbolIndex, symbolSeq, order, reserved}},
 	{103, "order_executed", []field{
 		nanoseconds, symbolIndex, symbolSeq, order, pillarTrade, pillarPrice, longSize, printable, reserved,
-		{"condition_1", 1, text}, {"condition_2", 1, text}, {"condition_3", 1, text}, {"condition_4", 1, text},
+		condition1, {"condition_2", 1, text}, {"condition_3", 1, text}, {"condition_4", 1, text},
 	}},
 	{104, "replace_order", []field{
 		nanoseconds, symbolIndex, symbolSeq, order, {"new_order", 8, unsigned}, pillarPrice, longSize,
-		{"side", 1, text}, reserved,
+		side, reserved,
 	}},
 	{105, "imbalance", []field{
 		seconds, nanoseconds, symbolIndex, symbolSeq, {"reference_price", 4, scaled}, {"paired_size", 4, unsigned},
@@ -63,7 +77,7 @@ var pillarMessages = []message{
 	}},
 	{110, "hidden_trade", []field{
 		nanoseconds, symbolIndex, symbolSeq, pillarTrade, pillarPrice, longSize, printable,
-		{"condition_1", 1, text}, {"condition_2", 1, text}, {"condition_3", 1, text}, {"condition_4", 1, text},
+		condition1, {"condition_2", 1, text}, {"condition_3", 1, text}, {"condition_4", 1, text},
 	}},
 	{111, "cross_trade", []field{nanoseconds, symbolIndex, symbolSeq, pillarTrade, pillarPrice, longSize, {"cross_type", 1, text}}},
 	{112, "trade_cancel", []field{nanoseconds, symbolIndex, symbolSeq, pillarTrade}},

@@ -1,26 +1,46 @@
 package fields
 
+import (
+	"math"
+	"regexp"
+)
+
 // PITCH is the depth of book of Cboe's US equities exchanges. See: Cboe US Equities/Options
 // Multicast Depth of Book (PITCH) 2.41. The feeds of options and futures use the same
 // types with other layouts.
-var PITCH = newProtocol(Protocol{Name: "Cboe PITCH", typeAt: 1, typeSize: 1}, nil, pitchMessages)
+var PITCH = newProtocol(Protocol{
+	Name: "Cboe PITCH", padding: " ", typeAt: 1, typeSize: 1, typeBase: 16,
+	symbolSize: 8, keys: []string{"order", "trade_id"}, endsKey: "delete_order",
+	possible: map[field]limit{
+		nanoseconds: belowSecond, side: buyOrSell, pitchSymbol: noInstrumentID, symbol: noInstrumentID,
+		pitchSeconds: {most: 2 * 24 * 60 * 60}, longPrice: {most: math.MaxInt64},
+	},
+}, nil, pitchMessages)
+
+var (
+	belowSecond = limit{most: 999_999_999}
+	buyOrSell   = limit{pattern: regexp.MustCompile(`\A[BS]\z`)}
+	// Options and futures have an id of six letters and digits in place of the symbol.
+	noInstrumentID = limit{pattern: regexp.MustCompile(`\A(.{0,5}|.{7,8}|\D{6})\z`)}
+)
 
 var (
 	nanoseconds = field{"nanoseconds", 4, unsigned} // since the second of the last time message
 	order       = field{"order", 8, unsigned}
 	side        = field{"side", 1, text}
 
-	pitchSymbol = field{"symbol", 6, text}
-	pitchTrade  = field{"trade_id", 8, unsigned}
-	pitchFlags  = field{"flags", 1, flags}
-	longSize    = field{"size", 4, unsigned}
-	shortSize   = field{"size", 2, unsigned}
-	longPrice   = field{"price", 8, price4}
-	shortPrice  = field{"price", 2, price2}
+	pitchSeconds = field{"seconds", 4, unsigned} // since midnight at the venue
+	pitchSymbol  = field{"symbol", 6, text}
+	pitchTrade   = field{"trade_id", 8, unsigned}
+	pitchFlags   = field{"flags", 1, flags}
+	longSize     = field{"size", 4, unsigned}
+	shortSize    = field{"size", 2, unsigned}
+	longPrice    = field{"price", 8, price4}
+	shortPrice   = field{"price", 2, price2}
 )
 
 var pitchMessages = []message{
-	{0x20, "time", []field{{"seconds", 4, unsigned}}},
+	{0x20, "time", []field{pitchSeconds}},
 	{0x21, "add_order_long", []field{nanoseconds, order, side, longSize, pitchSymbol, longPrice, pitchFlags}},
 	{0x22, "add_order_short", []field{nanoseconds, order, side, shortSize, pitchSymbol, shortPrice, pitchFlags}},
 	{0x23, "order_executed", []field{nanoseconds, order, longSize, pitchTrade}},
@@ -47,7 +67,7 @@ var pitchMessages = []message{
 	{0x97, "unit_clear", []field{nanoseconds}},
 	{0x98, "retail_price_improvement", []field{nanoseconds, symbol, {"interest", 1, text}}},
 	{0xB1, "time_reference", []field{
-		{"midnight", 4, unsigned}, {"seconds", 4, unsigned}, nanoseconds, {"trade_date", 4, unsigned},
+		{"midnight", 4, unsigned}, pitchSeconds, nanoseconds, {"trade_date", 4, unsigned},
 	}},
 	{0xBC, "transaction_begin", []field{nanoseconds}},
 	{0xBD, "transaction_end", []field{nanoseconds}},

@@ -2,7 +2,10 @@ package fields
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
+	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -15,6 +18,9 @@ type Message struct {
 	Time, Arrival moldcast.Stamp
 	Repaired      bool
 	Data          []byte
+	Packet        []byte // set by a Selector: the header of the stored packet that has this SBE message
+
+	meaning meaning
 }
 
 // A Printer turns messages into lines of printable ASCII. A line accounts for every byte
@@ -25,47 +31,55 @@ type Printer struct {
 	Zone     *time.Location
 
 	ours, venue second
+	decoded     decoded
+	value       Value
 }
 
 // Append appends the line of a message.
 func (p *Printer) Append(b []byte, m *Message) []byte {
 	b = append(b, p.either("", `{"seq":`)...)
 	b = strconv.AppendUint(b, uint64(m.Seq), 10)
-	b = p.instant(p.column(b, "time"), &p.ours, m.Time)
+	b = p.instant(p.column(b, "time"), &p.ours, m.Time.Time())
 	if p.Protocol == nil {
 		b = p.undecoded(b, m.Data)
 	} else {
-		b = p.decoded(b, m.Data)
+		b = p.message(b, m)
 	}
 	if m.Repaired {
 		b = append(p.key(b, "repaired"), "true"...)
 	}
 	if m.Arrival != m.Time && m.Arrival != 0 {
-		b = p.instant(p.key(b, "arrival"), &p.ours, m.Arrival)
+		b = p.instant(p.key(b, "arrival"), &p.ours, m.Arrival.Time())
 	}
 	return append(b, p.either("\n", "}\n")...)
 }
 
-func (p *Printer) decoded(b, msg []byte) []byte {
-	l := p.Protocol.layoutOf(msg)
-	b = p.text(p.column(b, "type"), msg[:min(len(msg), 1)])
-	b = p.column(b, "name")
+func (p *Printer) message(b []byte, m *Message) []byte {
+	d := &p.decoded
+	p.Protocol.decode(d, m)
+	p.value.Text = p.Protocol.appendCode(p.value.Text[:0], d.code)
+	b = p.text(p.column(b, "type"), p.value.Text)
+	b = p.word(p.column(b, "name"), cmp.Or(d.problem, d.root.name))
+	for i := range d.headers {
+		b, _ = p.fields(b, &d.headers[i], m)
+	}
+	if d.problem != "" {
+		return p.undecoded(b, m.Data)
+	}
+	return p.entry(b, &d.root, m, d.rest)
+}
+
+// appendCode appends a type as the venue writes it.
+func (p *Protocol) appendCode(b []byte, code uint64) []byte {
 	switch {
-	case l == nil:
-		return p.undecoded(p.word(b, "unknown"), msg)
-	case len(msg) < l.size:
-		return p.undecoded(p.word(b, "too_short"), msg)
+	case code == noCode:
+		return b
+	case p.typeBase == 0:
+		return append(b, byte(code))
+	case p.typeBase == 16:
+		return fmt.Appendf(b, "0x%02X", code)
 	}
-	b = p.word(b, l.name)
-	rest := msg[p.Protocol.typeAt+p.Protocol.typeSize:]
-	for _, f := range l.fields {
-		b = p.value(p.key(b, f.name), f.kind, rest[:f.size])
-		rest = rest[f.size:]
-	}
-	if len(rest) > 0 {
-		b = p.hex(p.key(b, "extra"), rest)
-	}
-	return b
+	return strconv.AppendUint(b, code, 10)
 }
 
 func (p *Printer) undecoded(b, msg []byte) []byte {
@@ -73,39 +87,63 @@ func (p *Printer) undecoded(b, msg []byte) []byte {
 	return p.hex(p.key(b, "hex"), msg)
 }
 
-func (p *Printer) value(b []byte, k kind, raw []byte) []byte {
-	if k == text {
-		return p.text(b, bytes.TrimRight(raw, " "))
-	}
-	switch n := p.Protocol.number(raw); {
-	case k == signed:
-		return strconv.AppendInt(b, int64(n), 10)
-	case k == flags && !p.JSON:
-		return p.hex(append(b, "0x"...), raw)
-	case k == price4 && int64(n) < 0:
-		return appendDecimal(append(b, '-'), -n, 1e4)
-	case k == price4:
-		return appendDecimal(b, n, 1e4)
-	case k == price8:
-		return appendDecimal(b, n, 1e8)
-	case k == timeOfDay:
-		return p.quote(appendTimeOfDay(p.quote(b), n))
-	case k == instant:
-		return p.instant(b, &p.venue, moldcast.Stamp(n))
-	default:
-		return strconv.AppendUint(b, n, 10)
-	}
-}
-
-func (p *Protocol) number(raw []byte) (n uint64) {
-	for i, c := range raw {
-		if p.bigEndian {
-			n = n<<8 | uint64(c)
-		} else {
-			n |= uint64(c) << (8 * i)
+// entry appends the fields and groups of an entry, and its other bytes with those of rest.
+func (p *Printer) entry(b []byte, e *entry, m *Message, rest []byte) []byte {
+	b, end := p.fields(b, e, m)
+	for i, c := range e.contents {
+		if group := e.parts[i].group; group != nil {
+			b = p.group(p.key(b, group.name), c.entries, m)
 		}
 	}
-	return n
+	extra := e.block[end:]
+	isPadding := len(e.block) <= e.size && len(bytes.Trim(extra, "\x00")) == 0
+	if isPadding {
+		extra = nil
+	}
+	if len(extra)+len(rest) > 0 {
+		b = p.hex(p.key(b, "extra"), slices.Concat(extra, rest))
+	}
+	return b
+}
+
+func (p *Printer) group(b []byte, entries []entry, m *Message) []byte {
+	b = append(b, '[')
+	for i := range entries {
+		if p.JSON {
+			b = separated(b)
+		}
+		b = append(b, p.either(" {", "{")...)
+		b = p.entry(b, &entries[i], m, nil)
+		b = append(b, p.either(" }", "}")...)
+	}
+	return append(b, p.either(" ]", "]")...)
+}
+
+// fields leaves out null values. It also returns where the last field ends in the block.
+func (p *Printer) fields(b []byte, e *entry, m *Message) (_ []byte, end int) {
+	v := &p.value
+	for i := range e.slots {
+		s := &e.slots[i]
+		if e.read(v, s, &m.meaning) {
+			end = max(end, min(s.end(), len(e.block)))
+		}
+		switch {
+		case v.Type == Null:
+		case v.Type == Text:
+			b = p.text(p.key(b, s.name), v.Text)
+		case v.Type == Decimal:
+			b = append(p.key(b, s.name), v.Text...)
+		case v.Type == Signed:
+			b = strconv.AppendInt(p.key(b, s.name), int64(v.Number), 10)
+		case v.Type == Instant:
+			b = p.instant(p.key(b, s.name), &p.venue, v.time())
+		case s.kind == flags && !p.JSON:
+			b = p.hex(append(p.key(b, s.name), "0x"...), e.raw(s))
+		default:
+			b = strconv.AppendUint(p.key(b, s.name), v.Number, 10)
+		}
+	}
+	return b, end
 }
 
 func (p *Printer) either(forPeople, forJSON string) string {
@@ -118,11 +156,19 @@ func (p *Printer) either(forPeople, forJSON string) string {
 // key begins a field.
 func (p *Printer) key(b []byte, name string) []byte {
 	if p.JSON {
-		b = append(b, `,"`...)
+		b = append(separated(b), '"')
 		return append(append(b, name...), `":`...)
 	}
 	b = append(b, ' ')
 	return append(append(b, name...), '=')
+}
+
+// separated appends a comma, unless a JSON object or array has just begun.
+func separated(b []byte) []byte {
+	if last := b[len(b)-1]; last == '{' || last == '[' {
+		return b
+	}
+	return append(b, ',')
 }
 
 // column begins a field that has a name only in JSON.
@@ -167,35 +213,12 @@ type second struct {
 	clock, zone string
 }
 
-func (p *Printer) instant(b []byte, last *second, at moldcast.Stamp) []byte {
-	t := at.Time()
+func (p *Printer) instant(b []byte, last *second, t time.Time) []byte {
 	if last.clock == "" || last.unix != t.Unix() {
 		t = t.In(p.Zone)
 		*last = second{t.Unix(), t.Format("2006-01-02T15:04:05"), t.Format("Z07:00")}
 	}
 	b = append(p.quote(b), last.clock...)
-	b = appendFraction(b, uint64(t.Nanosecond()), 1e9)
+	b = appendNanos(b, uint64(t.Nanosecond()))
 	return p.quote(append(b, last.zone...))
-}
-
-// appendTimeOfDay needs two digits for the hours, because 48 bits hold at most 78.
-func appendTimeOfDay(b []byte, ns uint64) []byte {
-	seconds := ns / 1e9
-	b = append(appendTwoDigits(b, seconds/3600), ':')
-	b = append(appendTwoDigits(b, seconds/60%60), ':')
-	return appendFraction(appendTwoDigits(b, seconds%60), ns%1e9, 1e9)
-}
-
-func appendTwoDigits(b []byte, n uint64) []byte { return append(b, byte('0'+n/10), byte('0'+n%10)) }
-
-func appendDecimal(b []byte, n, one uint64) []byte {
-	return appendFraction(strconv.AppendUint(b, n/one, 10), n%one, one)
-}
-
-// appendFraction appends the point and the decimals of n/one, where one is a power of ten above n.
-func appendFraction(b []byte, n, one uint64) []byte {
-	point := len(b)
-	b = strconv.AppendUint(b, one+n, 10) // The leading 1 keeps the zeros.
-	b[point] = '.'
-	return b
 }

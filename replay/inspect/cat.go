@@ -16,9 +16,10 @@ import (
 
 // CatConfig says what Cat prints.
 type CatConfig struct {
-	Range   moldcast.Range // It may reach beyond the recording.
-	Symbols []string       // empty selects all
-	Types   []string       // letters or names; empty selects all
+	Range   moldcast.Range   // It may reach beyond the recording.
+	Symbols []string         // empty selects all
+	Types   []string         // names, letters or numbers; empty selects all
+	Schemas []*fields.Schema // for SBE; of equal ones, the earlier one wins
 
 	// Follow waits for more messages while a process records. Since and Until then stand for
 	// the ends of the range that are not recorded yet. 0 sets no limit.
@@ -34,64 +35,81 @@ type CatConfig struct {
 // flushEvery is how long a line waits at most for others.
 const flushEvery = 100 * time.Millisecond
 
+// ErrIncomplete means that the range has holes.
+var ErrIncomplete = errors.New("the output is incomplete")
+
 type cat struct {
 	CatConfig
-	view    *store.View
-	filter  *filter
-	out     output
-	flushed time.Time
-	printed uint64
-	missing moldcast.Set // the holes that were reported; the View has them in memory too
+	view     *store.View
+	protocol *fields.Protocol
+	selector *fields.Selector
+	message  fields.Message // the current one
+	visit    func(*fields.Message)
+	out      output
+	flushed  time.Time
+	missing  moldcast.Set // the holes that were reported; the View has them in memory too
 }
 
 // Cat prints a line for each selected message, and returns their number. It continues after
 // a hole, but then ends with an error. The error for a closed pipe wraps syscall.EPIPE.
 func Cat(ctx context.Context, v *store.View, cfg CatConfig) (printed uint64, err error) {
-	c := &cat{CatConfig: cfg, view: v}
-	if err := c.prepare(ctx); err != nil {
+	c, err := newCat(v, cfg)
+	if err != nil {
 		return 0, err
 	}
-	if c.Follow {
-		err = c.follow(ctx)
-	} else {
-		err = c.print(ctx, v.Scan(c.Range.First), c.Range)
+	c.visit = func(m *fields.Message) {
+		c.out.add(m)
+		printed++
 	}
-	if errors.Is(err, syscall.EPIPE) {
-		return c.printed, err
-	}
-	_ = c.out.flush() // Lines are left only after another error.
-	c.noteLimits()
-	if n := c.missing.Count(); n > 0 && err == nil {
-		err = fmt.Errorf("%v: the output is incomplete; messages in holes: %d; run `moldtape verify`", v.Ref(), n)
-	}
-	return c.printed, err
+	err = c.run(ctx)
+	return printed, err
 }
 
-func (c *cat) prepare(ctx context.Context) error {
-	s, err := sampleOf(c.view)
+func newCat(v *store.View, cfg CatConfig) (*cat, error) {
+	s, err := sampleOf(v)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	protocol, _ := s.detect(c.view.Feed())
-	c.out = output{to: c.Out, printer: fields.Printer{Protocol: protocol, JSON: c.JSON, Zone: c.Zone}}
-	c.out.full.Workers = c.view.Archive().Workers()
+	c := &cat{CatConfig: cfg, view: v}
+	c.protocol, _ = s.detect(v.Feed(), cfg.Schemas...)
+	c.out = output{to: c.Out, printer: fields.Printer{Protocol: c.protocol, JSON: c.JSON, Zone: c.Zone}}
+	c.out.full.Workers = v.Archive().Workers()
 	if c.JSON {
 		c.out.printer.Zone = time.UTC
 	}
-	c.filter, err = newFilter(protocol, c.Types, c.Symbols)
+	if c.protocol != nil && c.protocol.Problem != "" {
+		c.notef("%s", c.protocol.Problem)
+	}
+	c.selector, err = fields.NewSelector(c.protocol, c.Types, c.Symbols)
+	if err != nil {
+		return nil, UsageError{err}
+	}
+	return c, nil
+}
+
+// run passes the selected messages to c.visit.
+func (c *cat) run(ctx context.Context) error {
+	err := c.learnKeys(ctx)
 	if err != nil {
 		return err
-	}
-	if err := c.filter.findLocates(ctx, c.view); err != nil {
-		return err
-	}
-	if names := c.filter.unlocatedNames(); names != "" {
-		c.notef("no stored message gives the locate code of %s, so messages that have only this code cannot be found", names)
 	}
 	if first, _ := c.view.Bounds(); c.Range.First < first {
 		c.notef("the recording begins at %d", first)
 	}
-	return nil
+	if c.Follow {
+		err = c.follow(ctx)
+	} else {
+		err = c.print(ctx, c.view.Scan(c.Range.First), c.Range)
+	}
+	if errors.Is(err, syscall.EPIPE) {
+		return err
+	}
+	_ = c.out.flush() // Lines are left only after another error.
+	c.noteLimits()
+	if n := c.missing.Count(); n > 0 && err == nil {
+		err = fmt.Errorf("%v: %w; messages in holes: %d; run `moldtape verify`", c.view.Ref(), ErrIncomplete, n)
+	}
+	return err
 }
 
 // notef first writes the lines that precede the note.
@@ -132,6 +150,7 @@ func (c *cat) print(ctx context.Context, cursor blockReader, part moldcast.Range
 
 func (c *cat) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
 	if c.Since != 0 && p.Time < c.Since {
+		c.learn(*p, limit)
 		return
 	}
 	c.Since = 0 // The range has begun, even if a later time steps back.
@@ -140,10 +159,8 @@ func (c *cat) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
 	}
 	msgs := p.Msgs
 	for seq := p.First; msgs.Len() > 0 && seq < min(limit, c.Range.Next); seq++ {
-		if msg := msgs.Next(); c.filter.selects(msg) {
-			c.out.add(fields.Message{Seq: seq, Time: p.Time, Arrival: p.Arrival, Repaired: p.Flags&moldcast.Repaired != 0, Data: msg})
-			c.printed++
-		}
+		c.message = fields.Message{Seq: seq, Time: p.Time, Arrival: p.Arrival, Repaired: p.Flags&moldcast.Repaired != 0, Data: msgs.Next()}
+		c.selector.Select(&c.message, c.visit)
 	}
 }
 
@@ -166,10 +183,13 @@ func (c *cat) noteLimits() {
 	if info.Unsequenced+info.UnsequencedLost > 0 {
 		c.notef("packets without a sequence number are left out; `moldtape export` writes them to a pcap")
 	}
-	if n := c.filter.undecided; n > 0 {
+	if n := c.selector.Undecoded; n > 0 {
+		c.notef("messages in the range that are unknown or too short: %d", n)
+	}
+	if n := c.selector.Undecided; n > 0 {
 		c.notef("messages that are left out because their symbol is unknown: %d", n)
 	}
-	if c.filter.relocated {
-		c.notef("the locate code of a selected symbol changes, so messages that have only a code may be missing or of another symbol")
+	if c.selector.Rekeyed {
+		c.notef("the %s of a selected symbol changes, so messages that have only a code may be missing or of another symbol", c.protocol.KeyName)
 	}
 }

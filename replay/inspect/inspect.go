@@ -31,8 +31,8 @@ func sampleOf(v *store.View) (s sample, err error) {
 	return s, nil
 }
 
-func (s sample) detect(f moldcast.Feed) (*fields.Protocol, itch.Calendar) {
-	return fields.Detect(f, slices.Concat(s[:]...))
+func (s sample) detect(f moldcast.Feed, schemas ...*fields.Schema) (*fields.Protocol, itch.Calendar) {
+	return fields.Detect(f, slices.Concat(s[:]...), schemas...)
 }
 
 // NoteDoubts says so if some messages are in doubt, because the output of a reader cannot show that.

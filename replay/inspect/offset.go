@@ -48,7 +48,7 @@ func OffsetOf(v *store.View) (*Offset, error) {
 
 // venueTime prefers the time in the last message to that in the header, because tables use it.
 func venueTime(f moldcast.Feed, protocol *fields.Protocol, calendar *itch.Calendar, p moldcast.Piece) (moldcast.Stamp, bool) {
-	if protocol == nil {
+	if protocol == nil || !protocol.Timed {
 		sent := feed.SendTime(f, p)
 		return sent, sent > 0
 	}

@@ -33,12 +33,15 @@ type batch struct {
 }
 
 // add copies a message.
-func (o *output) add(m fields.Message) {
+func (o *output) add(m *fields.Message) {
 	b := &o.current
 	start := len(b.data)
 	b.data = append(b.data, m.Data...)
-	m.Data = b.data[start:]
-	b.messages = append(b.messages, m)
+	b.data = append(b.data, m.Packet...)
+	b.messages = append(b.messages, *m)
+	copied := &b.messages[len(b.messages)-1]
+	copied.Data = b.data[start:][:len(m.Data)]
+	copied.Packet = b.data[start+len(m.Data):]
 	if len(b.messages) >= batchMessages || len(b.data) >= batchBytes {
 		o.start()
 	}

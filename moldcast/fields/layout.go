@@ -1,0 +1,216 @@
+package fields
+
+import (
+	"bytes"
+	"math"
+	"slices"
+	"strings"
+)
+
+// A layout describes a message, or an entry of a repeating group. It has a block of fields
+// at fixed offsets. In SBE, parts of variable size follow the block.
+type layout struct {
+	name  string
+	code  uint64
+	size  int // of the block, with its padding
+	slots []slot
+	parts []part
+
+	// The rest is set by index.
+	required int // the least size of the block in any version
+	weight   int // about the length of its line
+	keys     []key
+	symbol   []*slot // the symbol and its suffix
+	decimals *slot   // of the symbol's prices
+	limited  []*slot
+}
+
+// A key is a field that stands for a symbol. Each space has its own numbers.
+type key struct {
+	*slot
+	space int
+}
+
+// A part is a repeating group, or a field of variable length.
+type part struct {
+	since  uint64  // the first version that has it
+	header *layout // has the two following fields
+	length *slot   // of each entry's block, or of the field
+	count  *slot
+	group  *layout // nil for a field
+}
+
+// slot returns the field with a name in any case. It has the size 0 if there is none.
+func (l *layout) slot(name string) *slot {
+	i := slices.IndexFunc(l.slots, func(s slot) bool { return strings.EqualFold(s.name, name) })
+	if i < 0 {
+		return &slot{}
+	}
+	return &l.slots[i]
+}
+
+// index finds the fields that have a special meaning. The slots must not move afterwards.
+func (l *layout) index(keys []string) {
+	const leastWeight = 32
+	l.weight = leastWeight
+	for i := range l.slots {
+		s := &l.slots[i]
+		l.weight += leastWeight + len(s.name) + s.size + len(s.constant) + s.namesLength
+		name := strings.ToLower(s.name)
+		switch space := slices.Index(keys, name); {
+		case s.kind == text && slices.Contains([]string{"symbol", "symbolsfx"}, name):
+			l.symbol = append(l.symbol, s)
+		case space >= 0:
+			l.keys = append(l.keys, key{s, space})
+		case name == "price_decimals":
+			l.decimals = s
+		}
+		if s.limit != (limit{}) {
+			l.limited = append(l.limited, s)
+		}
+		if s.since == 0 {
+			l.required = max(l.required, s.end())
+		}
+	}
+}
+
+// An entry is a layout with its bytes.
+type entry struct {
+	*layout
+	block    []byte
+	version  uint64
+	contents []content // one for each part
+	ofOther  bool      // set by a Selector if it is about a symbol that is not selected
+}
+
+type content struct {
+	entries []entry // of a group
+	data    []byte  // of a field
+}
+
+// The reasons why a message is not decoded.
+const (
+	unknown  = "unknown"
+	tooShort = "too_short"
+)
+
+// noCode is the type of a message that ends before its type.
+const noCode = math.MaxUint64
+
+// A decoded message refers to the bytes of the message.
+type decoded struct {
+	code    uint64
+	problem string  // empty if the fields can be read
+	headers []entry // of the packet and of the message; only SBE has them
+	root    entry
+	rest    []byte // the bytes after the last part
+}
+
+// decode overwrites d.
+func (p *Protocol) decode(d *decoded, m *Message) {
+	if p.framing != nil {
+		p.decodeSBE(d, m)
+		return
+	}
+	d.code = p.codeOf(m.Data)
+	d.root.block = m.Data
+	d.root.layout = p.layoutOf(m.Data)
+	switch {
+	case d.root.layout == nil:
+		d.fail(p, unknown)
+	case len(m.Data) < d.root.size:
+		d.fail(p, tooShort)
+	case p.isDialect || !d.root.isPossible():
+		d.fail(p, unknown)
+	default:
+		d.problem = ""
+	}
+}
+
+func (d *decoded) fail(p *Protocol, problem string) {
+	d.problem = problem
+	d.root.layout = p.undecoded
+	d.root.contents = nil
+}
+
+func (e *entry) isPossible() bool {
+	for _, s := range e.limited {
+		if !s.allows(e.raw(s)) {
+			return false
+		}
+	}
+	return true
+}
+
+func (s *slot) allows(raw []byte) bool {
+	if s.pattern != nil {
+		return s.pattern.Match(bytes.TrimRight(raw, s.padding))
+	}
+	return number(raw, s.bigEndian) <= s.most
+}
+
+// raw returns the bytes of a field, or nil if the entry does not have it.
+func (e *entry) raw(s *slot) []byte {
+	end := s.offset + s.size
+	switch {
+	case s.constant != nil:
+		return s.constant
+	case end > len(e.block) || s.since > e.version:
+		return nil
+	case s.isVariable:
+		return e.contents[s.part].data
+	}
+	return e.block[s.offset:end]
+}
+
+// number returns 0 if the entry does not have the field.
+func (e *entry) number(s *slot) uint64 { return s.number(e.raw(s)) }
+
+// A walker finds the entries of an SBE message.
+type walker struct {
+	rest    []byte
+	version uint64
+	// budget limits the weight of all entries. An entry may have no bytes, so a few bytes
+	// could ask for billions of them.
+	budget int
+	failed bool
+}
+
+// budgetPerByte is far more than the messages of a venue need.
+const budgetPerByte = 256
+
+func (w *walker) take(n uint64) (taken []byte) {
+	if n > uint64(len(w.rest)) {
+		w.failed = true
+		return nil
+	}
+	taken = w.rest[:n:n]
+	w.rest = w.rest[n:]
+	return taken
+}
+
+func (w *walker) entry(l *layout, blockSize uint64) entry {
+	e := entry{layout: l, block: w.take(blockSize), version: w.version, contents: make([]content, len(l.parts))}
+	w.budget -= l.weight
+	if len(e.block) < l.required || w.budget < 0 {
+		w.failed = true
+	}
+	for i := range l.parts {
+		if l.parts[i].since <= w.version {
+			e.contents[i] = w.content(&l.parts[i])
+		}
+	}
+	return e
+}
+
+func (w *walker) content(p *part) (c content) {
+	header := entry{block: w.take(uint64(p.header.size)), version: w.version}
+	length := header.number(p.length)
+	if p.group == nil {
+		return content{data: w.take(length)}
+	}
+	for n := header.number(p.count); n > 0 && !w.failed; n-- {
+		c.entries = append(c.entries, w.entry(p.group, length))
+	}
+	return c
+}

@@ -1,0 +1,156 @@
+package fields
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math"
+)
+
+// A framing says where the SBE messages are in a stored message.
+type framing struct {
+	packet *layout // the header of the packet, if whole packets are stored
+	// prefix is the number of bytes before each SBE header. They begin with a u16 LE, which
+	// is the length of the message with its prefix. Without them, there is only one message.
+	prefix int
+	header header // the usual one, for messages that no schema describes
+	source string // where the venue publishes its schema
+}
+
+// A header is that of an SBE message.
+type header struct {
+	*layout                              // has the fields that are printed
+	blockSize, template, schema, version *slot
+}
+
+func newHeader(l *layout) header {
+	h := header{
+		blockSize: l.slot("blockLength"), template: l.slot("templateId"),
+		schema: l.slot("schemaId"), version: l.slot("version"),
+	}
+	h.layout = &layout{size: l.size, slots: []slot{*h.schema, *h.version}}
+	h.slots[0].name = "schema"
+	h.slots[1].name = "version"
+	return h
+}
+
+func headerOf(bigEndian bool, fields ...field) *layout {
+	p := Protocol{bigEndian: bigEndian}
+	return p.compile(message{fields: fields})
+}
+
+var (
+	packetSeq   = field{"packet_seq", 4, unsigned}
+	sendingTime = field{"sending_time", 8, instant}
+
+	standardHeader = newHeader(headerOf(false,
+		field{"blockLength", 2, unsigned}, field{"templateId", 2, unsigned}, field{"schemaId", 2, unsigned}, field{"version", 2, unsigned}))
+	memxHeader = newHeader(headerOf(true,
+		field{"blockLength", 2, unsigned}, field{"templateId", 1, unsigned}, field{"schemaId", 1, unsigned}, field{"version", 2, unsigned}))
+
+	// See: CME Group Client Systems Wiki, "MDP 3.0 - Packet and Message Headers".
+	cmeFraming = &framing{
+		packet: headerOf(false, packetSeq, sendingTime), prefix: 2, header: standardHeader,
+		source: "CME publishes it as templates_FixBinary.xml in the folder SBEFix of its file server",
+	}
+	// See: MEMOIR Depth Feed 1.3.
+	memxFraming = &framing{
+		packet: headerOf(false), header: memxHeader,
+		source: "MEMX publishes it with the specification of each MEMOIR feed",
+	}
+	// See: B3 Binary UMDF Messaging Guidelines 1.8.
+	b3Framing = &framing{
+		packet: headerOf(false, field{"channel", 1, unsigned}, reserved, field{"sequence_version", 2, unsigned}, packetSeq, sendingTime),
+		prefix: 4, header: standardHeader,
+		source: "B3 publishes it with the specification of Binary UMDF",
+	}
+	// bareFraming is that of any other feed for which a schema is given.
+	bareFraming = &framing{packet: headerOf(false), header: standardHeader, source: "the venue publishes it"}
+)
+
+// areB3 reports whether the first datagram has B3's encoding type before its SBE header.
+func areB3(datagrams [][]byte) bool {
+	const encodingAt, encoding = 18, 0xEB50
+	if len(datagrams) == 0 {
+		return false
+	}
+	first := entry{block: datagrams[0]}
+	return first.number(&slot{offset: encodingAt, size: 2}) == encoding
+}
+
+var sbeKeys = []string{"securityid"}
+
+func newSBE(f *framing, schemas []*Schema) *Protocol {
+	p := &Protocol{Name: "SBE", KeyName: "security id", typeBase: 10, keys: sbeKeys, undecoded: &layout{}, framing: f, schemas: schemas}
+	for _, s := range schemas {
+		p.all = append(p.all, s.all...)
+	}
+	return p
+}
+
+// split calls visit for each SBE message of a stored one. Bytes that are no whole message
+// count as one, so that they are shown. It changes m.
+func (f *framing) split(m *Message, visit func(*Message)) {
+	rest := m.Data
+	if len(rest) > f.packet.size {
+		m.Packet = rest[:f.packet.size]
+		rest = rest[f.packet.size:]
+	}
+	for {
+		m.Data = rest[:f.firstLength(rest)]
+		rest = rest[len(m.Data):]
+		visit(m)
+		if len(rest) == 0 {
+			return
+		}
+	}
+}
+
+func (f *framing) firstLength(messages []byte) int {
+	if f.prefix == 0 || len(messages) < f.prefix {
+		return len(messages)
+	}
+	n := int(binary.LittleEndian.Uint16(messages))
+	if n < f.prefix {
+		return len(messages)
+	}
+	return min(n, len(messages))
+}
+
+// schemaOf returns the schema with the id of a message and the nearest version. If there is
+// none, it returns one without messages.
+func (p *Protocol) schemaOf(msg []byte) (best *Schema) {
+	best = &Schema{header: p.framing.header}
+	least := uint64(math.MaxUint64)
+	e := entry{block: msg}
+	for _, s := range p.schemas {
+		version := e.number(s.header.version)
+		distance := max(version, uint64(s.Version)) - min(version, uint64(s.Version))
+		if e.number(s.header.schema) == uint64(s.ID) && distance < least {
+			best = s
+			least = distance
+		}
+	}
+	return best
+}
+
+func (p *Protocol) decodeSBE(d *decoded, m *Message) {
+	w := walker{rest: m.Data, budget: budgetPerByte * len(m.Data)}
+	w.take(uint64(p.framing.prefix))
+	s := p.schemaOf(w.rest)
+	h := entry{layout: s.header.layout, block: w.take(uint64(s.header.size))}
+	*d = decoded{code: noCode, headers: append(d.headers[:0], entry{layout: p.framing.packet, block: m.Packet}, h)}
+	if w.failed {
+		d.fail(p, tooShort)
+		return
+	}
+	d.code = h.number(s.header.template)
+	w.version = h.number(s.header.version)
+	l := s.templates[d.code]
+	d.root = w.entry(cmp.Or(l, p.undecoded), h.number(s.header.blockSize))
+	d.rest = w.rest
+	if l == nil {
+		d.fail(p, unknown)
+	} else if w.failed {
+		d.fail(p, tooShort)
+	}
+}

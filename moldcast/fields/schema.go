@@ -1,0 +1,462 @@
+package fields
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// A Schema describes the messages of an SBE feed. See: FIX Simple Binary Encoding 1.0.
+type Schema struct {
+	ID, Version int
+	Package     string
+
+	header    header
+	templates map[uint64]*layout
+	all       []*layout
+}
+
+// The limits of a schema are far above those of the venues. They bound time and memory.
+const (
+	maxSchemaBytes = 8 << 20
+	maxDepth       = 24      // of groups and types within each other
+	maxElements    = 200_000 // each use of a type counts its elements again
+	maxFields      = 1000    // of one block
+	maxBlock       = math.MaxUint16
+)
+
+// validName also keeps lines and JSON free of characters that need an escape.
+var validName = regexp.MustCompile(`\A[\w.-]{1,128}\z`)
+
+type document struct {
+	XMLName    xml.Name `xml:"messageSchema"`
+	ID         uint16   `xml:"id,attr"`
+	Version    uint16   `xml:"version,attr"`
+	Package    string   `xml:"package,attr"`
+	ByteOrder  string   `xml:"byteOrder,attr"`
+	HeaderType string   `xml:"headerType,attr"`
+	Types      element  `xml:"types"`
+
+	Messages []*element `xml:"message"`
+	Wrapped  []*element `xml:"messages>message"` // since SBE 2.0
+}
+
+// An element is a message, a group, a field, a type or a value.
+type element struct {
+	XMLName       xml.Name
+	Name          string     `xml:"name,attr"`
+	ID            uint32     `xml:"id,attr"`
+	Type          string     `xml:"type,attr"`
+	EncodingType  string     `xml:"encodingType,attr"`
+	PrimitiveType string     `xml:"primitiveType,attr"`
+	DimensionType string     `xml:"dimensionType,attr"`
+	SemanticType  string     `xml:"semanticType,attr"`
+	Characters    string     `xml:"characterEncoding,attr"`
+	Presence      presence   `xml:"presence,attr"`
+	NullValue     string     `xml:"nullValue,attr"`
+	ValueRef      string     `xml:"valueRef,attr"`
+	Offset        *uint16    `xml:"offset,attr"`
+	Length        uint16     `xml:"length,attr"`
+	BlockLength   uint16     `xml:"blockLength,attr"`
+	SinceVersion  uint16     `xml:"sinceVersion,attr"`
+	Text          string     `xml:",chardata"`
+	Children      []*element `xml:",any"`
+}
+
+// A presence can be given by a field and by its type. The greater one holds.
+type presence uint8
+
+const (
+	required presence = iota
+	optional
+	constant
+)
+
+func (p *presence) UnmarshalText(name []byte) error {
+	*p = map[string]presence{"required": required, "optional": optional, "constant": constant}[string(name)]
+	return nil
+}
+
+// primitives have the null value that holds if an optional field names none.
+var primitives = map[string]slot{
+	"char":   {kind: text, size: 1},
+	"int8":   {kind: signed, signed: true, size: 1, null: 1<<64 - 1<<7},
+	"int16":  {kind: signed, signed: true, size: 2, null: 1<<64 - 1<<15},
+	"int32":  {kind: signed, signed: true, size: 4, null: 1<<64 - 1<<31},
+	"int64":  {kind: signed, signed: true, size: 8, null: 1<<64 - 1<<63},
+	"uint8":  {kind: unsigned, size: 1, null: math.MaxUint8},
+	"uint16": {kind: unsigned, size: 2, null: math.MaxUint16},
+	"uint32": {kind: unsigned, size: 4, null: math.MaxUint32},
+	"uint64": {kind: unsigned, size: 8, null: math.MaxUint64},
+	"float":  {kind: float, size: 4, null: math.MaxUint64},
+	"double": {kind: float, size: 8, null: math.MaxUint64},
+}
+
+// ParseSchema reads the XML of a venue.
+func ParseSchema(content []byte) (*Schema, error) {
+	if len(content) > maxSchemaBytes {
+		return nil, fmt.Errorf("a schema has at most %d MiB", maxSchemaBytes>>20)
+	}
+	// Only descriptions have other characters than ASCII, so the encoding does not matter.
+	decoder := xml.NewDecoder(bytes.NewReader(bytes.ToValidUTF8(content, []byte("?"))))
+	decoder.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil }
+	var doc document
+	if err := decoder.Decode(&doc); err != nil {
+		return nil, fmt.Errorf("want the XML of an SBE schema, with the element messageSchema: %+q", err)
+	}
+	c := compiler{bigEndian: doc.ByteOrder == "bigEndian", types: map[string]*element{}, values: map[string]string{}}
+	for _, t := range doc.Types.Children {
+		c.types[t.Name] = t
+		for _, value := range t.Children {
+			c.values[fmt.Sprintf("%.128s.%s", t.Name, value.Name)] = value.Text
+		}
+	}
+	return c.schema(&doc)
+}
+
+type compiler struct {
+	bigEndian       bool
+	types           map[string]*element
+	values          map[string]string // of enumerations, by TYPE.NAME
+	depth, elements int
+}
+
+func (c *compiler) schema(doc *document) (*Schema, error) {
+	h, err := c.header(cmp.Or(doc.HeaderType, "messageHeader"), "blockLength", "templateId", "schemaId", "version")
+	if err != nil {
+		return nil, err
+	}
+	s := &Schema{ID: int(doc.ID), Version: int(doc.Version), Package: doc.Package, header: newHeader(h), templates: map[uint64]*layout{}}
+	for _, m := range slices.Concat(doc.Messages, doc.Wrapped) {
+		l, err := c.layout(m)
+		if err != nil {
+			return nil, err
+		}
+		s.templates[l.code] = l
+		s.all = append(s.all, l)
+	}
+	if len(s.all) == 0 || len(s.templates) < len(s.all) {
+		return nil, errors.New("want at least one message, and another id for each")
+	}
+	return s, nil
+}
+
+// within compiles an element. It enforces the limits, and adds the element's name to an error.
+func (c *compiler) within(e *element, compile func() error) (err error) {
+	c.depth++
+	c.elements += 1 + len(e.Children) + len(e.Text)/100
+	switch {
+	case !validName.MatchString(e.Name):
+		err = errors.New("want a name of at most 128 letters, digits and underscores")
+	case c.depth > maxDepth:
+		err = errors.New("it contains itself, or is nested too deeply")
+	case c.elements > maxElements:
+		err = fmt.Errorf("the schema expands to more than %d elements", maxElements)
+	default:
+		err = compile()
+	}
+	c.depth--
+	if err != nil {
+		return fmt.Errorf("%+.40q: %w", e.Name, err)
+	}
+	return nil
+}
+
+// header compiles a composite type that must have some members.
+func (c *compiler) header(typeName string, members ...string) (*layout, error) {
+	l, err := c.value(element{Name: typeName, Type: typeName})
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range members {
+		if l.slot(name).size == 0 {
+			return nil, fmt.Errorf("the type %s lacks the member %s", typeName, name)
+		}
+	}
+	return l, nil
+}
+
+// layout compiles a message or a group.
+func (c *compiler) layout(e *element) (*layout, error) {
+	l := &layout{name: e.Name, code: uint64(e.ID)}
+	err := c.within(e, func() error { return c.addChildren(l, e) })
+	if err != nil {
+		return nil, err
+	}
+	l.size = max(l.size, int(e.BlockLength))
+	taken := newNames()
+	for i := range l.slots {
+		l.slots[i].name = taken.unique(l.slots[i].name)
+	}
+	for _, p := range l.groups() {
+		p.name = taken.unique(p.name)
+	}
+	l.index(sbeKeys)
+	l.weight += len(l.parts) * len(e.Name)
+	return l, nil
+}
+
+// addChildren adds the fields of a message, a group or a composite type.
+func (c *compiler) addChildren(l *layout, parent *element) (err error) {
+	for _, e := range parent.Children {
+		switch e.XMLName.Local {
+		case "group":
+			err = c.addGroup(l, e)
+		case "data":
+			err = c.within(e, func() error { return c.addData(l, e) })
+		default:
+			member := *e
+			member.Presence = cmp.Or(e.Presence, parent.Presence)
+			err = c.addField(l, member)
+		}
+		if err != nil {
+			return err
+		}
+		if l.size > maxBlock || len(l.slots)+len(l.parts) > maxFields {
+			return fmt.Errorf("a block has at most %d bytes and %d fields", maxBlock, maxFields)
+		}
+	}
+	return nil
+}
+
+func (c *compiler) addGroup(l *layout, e *element) error {
+	group, err := c.layout(e)
+	if err != nil {
+		return err
+	}
+	h, err := c.header(cmp.Or(e.DimensionType, "groupSizeEncoding"), "blockLength", "numInGroup")
+	if err != nil {
+		return err
+	}
+	l.parts = append(l.parts, part{since: uint64(e.SinceVersion), header: h, length: h.slot("blockLength"), count: h.slot("numInGroup"), group: group})
+	return nil
+}
+
+func (c *compiler) addData(l *layout, e *element) error {
+	h, err := c.header(e.Type, "length", "varData")
+	if err != nil {
+		return err
+	}
+	data := h.slot("varData")
+	h.size = data.offset
+	s := slot{name: e.Name, kind: opaque, since: uint64(e.SinceVersion), isVariable: true, part: len(l.parts)}
+	if data.kind == text {
+		s.kind = text
+	}
+	l.slots = append(l.slots, s)
+	l.parts = append(l.parts, part{since: s.since, header: h, length: h.slot("length")})
+	return nil
+}
+
+// addField adds one slot, or one for each member of a composite type.
+func (c *compiler) addField(l *layout, e element) error {
+	value, err := c.value(e)
+	if err != nil {
+		return err
+	}
+	if e.Offset != nil {
+		l.size = int(*e.Offset)
+	}
+	for _, s := range value.slots {
+		s.name = strings.TrimSuffix(e.Name+"_"+s.name, "_")
+		s.since = max(s.since, uint64(e.SinceVersion))
+		l.slots = append(l.slots, s.movedBy(l.size))
+	}
+	l.size += value.size
+	return nil
+}
+
+func (s slot) movedBy(n int) slot {
+	if s.scale != nil {
+		s.scale = new(s.scale.movedBy(n))
+	}
+	if s.constant == nil {
+		s.offset += n
+	}
+	return s
+}
+
+// value compiles a field or a type at the offset 0. Only the members of a composite type have names.
+func (c *compiler) value(e element) (*layout, error) {
+	l := &layout{}
+	err := c.within(&e, func() error {
+		switch e.XMLName.Local {
+		case "type":
+			return c.setPrimitive(l, &e)
+		case "composite":
+			return c.setComposite(l, &e)
+		}
+		return c.setReferred(l, &e)
+	})
+	return l, err
+}
+
+// setReferred compiles an element that names its type: a field, a ref, an enum or a set.
+func (c *compiler) setReferred(l *layout, e *element) error {
+	name := cmp.Or(e.Type, e.EncodingType)
+	t := *cmp.Or(c.types[name], &element{XMLName: xml.Name{Local: "type"}, Name: name, PrimitiveType: name})
+	t.Presence = max(e.Presence, t.Presence)
+	t.NullValue = cmp.Or(e.NullValue, t.NullValue)
+	t.ValueRef = cmp.Or(e.ValueRef, t.ValueRef)
+	t.SemanticType = cmp.Or(e.SemanticType, t.SemanticType)
+	t.Text = cmp.Or(strings.TrimSpace(e.Text), t.Text)
+	value, err := c.value(t)
+	if err != nil {
+		return err
+	}
+	*l = *value
+	if e.EncodingType == "" {
+		return nil
+	}
+	if len(l.slots) != 1 {
+		return errors.New("want a primitive type as the encodingType")
+	}
+	return c.setNames(&l.slots[0], e)
+}
+
+// setNames turns a slot into an enumeration or a set.
+func (c *compiler) setNames(s *slot, e *element) error {
+	s.names = map[uint64]string{}
+	for _, value := range e.Children {
+		err := c.within(value, func() error {
+			n, err := s.parse(value.Text)
+			s.names[n] = value.Name
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	s.kind = enumerated
+	if e.XMLName.Local == "set" {
+		s.kind = set
+		s.namesLength = len(s.appendSet(nil, math.MaxUint64))
+	}
+	return nil
+}
+
+// parse reads a value of the slot's primitive type.
+func (s *slot) parse(literal string) (uint64, error) {
+	literal = strings.TrimSpace(literal)
+	switch s.kind {
+	case text:
+		return number([]byte(cmp.Or(literal, " ")), s.bigEndian), nil
+	case signed:
+		n, err := strconv.ParseInt(literal, 10, 64)
+		return uint64(n), err
+	case float:
+		f, err := strconv.ParseFloat(literal, 64)
+		return math.Float64bits(f), err
+	}
+	return strconv.ParseUint(literal, 10, 64)
+}
+
+func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
+	s, exists := primitives[e.PrimitiveType]
+	if !exists {
+		return errors.New("the schema does not define this type")
+	}
+	s.bigEndian = c.bigEndian
+	s.padding = "\x00 "
+	s.size *= max(int(e.Length), 1)
+	s.nullable = e.Presence == optional
+	if e.NullValue != "" && s.kind != text { // An empty text is null, whatever the schema says.
+		s.null, err = s.parse(e.NullValue)
+		if err != nil {
+			return err
+		}
+	}
+	if e.Presence == constant {
+		err = s.setConstant(cmp.Or(c.values[e.ValueRef], e.Text))
+	}
+	switch {
+	case s.kind == text || e.Characters != "":
+		s.kind = text
+		s.nullable = s.nullable && s.size <= 8
+	case e.Length > 1:
+		s.kind = opaque
+		s.nullable = false
+	case e.SemanticType == "UTCTimestamp" && s.size == 8:
+		s.kind = instant
+		s.nullable = true // CME uses the null value without saying so.
+	case e.SemanticType == "LocalMktDate":
+		s.kind = date
+	}
+	*l = layout{slots: []slot{s}, size: s.size}
+	return err
+}
+
+func (s *slot) setConstant(literal string) error {
+	n, err := s.parse(literal)
+	s.size = 0
+	s.constant = append([]byte{}, strings.TrimSpace(literal)...)
+	if s.kind != text {
+		s.constant = binary.BigEndian.AppendUint64(nil, n)
+		s.bigEndian = true
+	}
+	return err
+}
+
+// pairs are the composite types that are one value.
+var pairs = map[string]struct {
+	kind         kind
+	value, scale string
+}{
+	"exponent mantissa": {decimal, "mantissa", "exponent"},
+	"time unit":         {instant, "time", "unit"},
+}
+
+func (c *compiler) setComposite(l *layout, e *element) error {
+	if err := c.addChildren(l, e); err != nil {
+		return err
+	}
+	if len(l.parts) > 0 {
+		return errors.New("a type cannot contain a group or data")
+	}
+	var members []string
+	for _, s := range l.slots {
+		members = append(members, strings.ToLower(s.name))
+	}
+	slices.Sort(members)
+	pair, isPair := pairs[strings.Join(members, " ")]
+	isTimeOfDay := strings.Contains(e.SemanticType+e.Name, "TimeOnly")
+	if isPair && !isTimeOfDay {
+		s := *l.slot(pair.value)
+		s.name = ""
+		s.kind = pair.kind
+		s.scale = l.slot(pair.scale)
+		l.slots = []slot{s}
+	}
+	return nil
+}
+
+// names are the keys of one JSON object, or the columns of one table, in lower case. Many
+// readers ignore the case.
+type names map[string]bool
+
+// newNames returns the names that a line or a table has besides those of the fields.
+func newNames() names {
+	return names{
+		"seq": true, "time": true, "type": true, "name": true, "extra": true, "repaired": true, "arrival": true,
+		"schema": true, "version": true, "group": true, "entry": true, "sending_time": true, "packet_seq": true,
+		"channel": true, "reserved": true, "sequence_version": true,
+	}
+}
+
+// unique takes a name. It appends underscores if the name is taken.
+func (taken names) unique(name string) string {
+	for taken[strings.ToLower(name)] {
+		name += "_"
+	}
+	taken[strings.ToLower(name)] = true
+	return name
+}

@@ -1,0 +1,225 @@
+package fields
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/hex"
+	"math"
+	"math/bits"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// A slot is a field with its place in a layout.
+type slot struct {
+	name              string
+	kind              kind
+	offset, size      int
+	bigEndian, signed bool
+	padding           string
+	decimals          int
+	limit
+
+	// Only SBE uses the rest.
+	since      uint64 // the first version that has it
+	constant   []byte // set if it is not on the wire
+	isVariable bool   // its bytes are those of a part
+	part       int
+	nullable   bool
+	null       uint64
+	scale      *slot             // the exponent of a decimal, or the unit of an instant
+	names      map[uint64]string // of the values of an enumeration, or of the bits of a set
+	// namesLength is the length of a set with all its bits.
+	namesLength int
+}
+
+// end returns where the field ends in its block.
+func (s *slot) end() int {
+	if s.scale != nil {
+		return max(s.offset+s.size, s.scale.end())
+	}
+	return s.offset + s.size
+}
+
+func (s *slot) number(raw []byte) uint64 {
+	n := number(raw, s.bigEndian)
+	if s.signed {
+		unused := 64 - 8*min(len(raw), 8)
+		return uint64(int64(n<<unused) >> unused)
+	}
+	return n
+}
+
+func number(raw []byte, bigEndian bool) (n uint64) {
+	for _, c := range raw {
+		n = n<<8 | uint64(c)
+	}
+	if bigEndian {
+		return n
+	}
+	return bits.ReverseBytes64(n) >> (64 - 8*min(len(raw), 8))
+}
+
+// A Type says which members of a Value are set.
+type Type uint8
+
+// The types of values.
+const (
+	Null     Type = iota // The message lacks the field, or it has the schema's null value.
+	Unsigned             // Number
+	Signed               // Number has the bits of an int64.
+	Decimal              // Text has the exact digits, such as -12.50. See [Value.Float].
+	Text                 // Text has any bytes. Enumerations, sets (A|B), dates and hex are texts too.
+	Instant              // See [Value.Stamp].
+)
+
+var typeOfKind = [...]Type{
+	unsigned: Unsigned, flags: Unsigned, unscaled: Unsigned, signed: Signed, instant: Instant,
+	decimal: Decimal, scaled: Decimal, float: Decimal,
+	text: Text, timeOfDay: Text, nameOfKey: Text, date: Text, enumerated: Text, set: Text, opaque: Text,
+}
+
+// A Value is the content of a field.
+type Value struct {
+	Type   Type
+	Number uint64
+	Text   []byte
+	nanos  int64 // An instant has its seconds in Number, because venues use the year 9999 for never.
+}
+
+// Float returns the float64 that is nearest to a Decimal.
+func (v *Value) Float() float64 {
+	f, _ := strconv.ParseFloat(string(v.Text), 64) // The digits are our own.
+	return f
+}
+
+// Stamp returns an Instant. One after the year 2262 becomes the latest Stamp.
+func (v *Value) Stamp() moldcast.Stamp { return moldcast.Stamp(v.time().Sub(time.Unix(0, 0))) }
+
+func (v *Value) time() time.Time { return time.Unix(int64(v.Number), v.nanos) }
+
+// read overwrites v, and reuses the memory of its text. The meaning is that of the message's key.
+// A field with the null value is present too.
+func (e *entry) read(v *Value, s *slot, m *meaning) (isPresent bool) {
+	raw := e.raw(s)
+	n := s.number(raw)
+	v.Type = typeOfKind[s.kind]
+	v.Number = n
+	v.Text = v.Text[:0]
+	if raw == nil || s.nullable && n == s.null {
+		v.Type = Null
+		return raw != nil
+	}
+	switch s.kind {
+	case text:
+		v.Text = append(v.Text, bytes.TrimRight(raw, s.padding)...)
+	case decimal:
+		v.Text = appendDecimal(v.Text, n, s.signed, -e.scaleOf(s, -s.decimals))
+	case scaled:
+		v.Text = appendDecimal(v.Text, n, s.signed, m.decimals)
+		v.nullUnless(m.hasDecimals)
+	case unscaled:
+		v.nullUnless(!m.hasDecimals)
+	case nameOfKey:
+		v.Text = append(v.Text, m.symbol...)
+		v.nullUnless(m.symbol != "")
+	case timeOfDay:
+		v.Text = appendTimeOfDay(v.Text, n)
+	case instant:
+		v.setInstant(int64(n), e.scaleOf(s, 9))
+	case date:
+		v.Text = time.Unix(int64(n)*24*60*60, 0).UTC().AppendFormat(v.Text, time.DateOnly)
+	case float:
+		v.setFloat(n, len(raw))
+	case enumerated:
+		v.Text = append(v.Text, s.nameOf(n)...)
+	case set:
+		v.Text = s.appendSet(v.Text, n)
+	case opaque:
+		v.Text = hex.AppendEncode(v.Text, raw)
+	}
+	return true
+}
+
+func (e *entry) scaleOf(s *slot, usual int) int {
+	if s.scale == nil {
+		return usual
+	}
+	return int(int8(e.number(s.scale)))
+}
+
+func (v *Value) nullUnless(exists bool) {
+	if !exists {
+		v.Type = Null
+	}
+}
+
+// setInstant sets n, which counts seconds with that many decimals.
+func (v *Value) setInstant(n int64, decimals int) {
+	perSecond := int64(math.Pow10(min(max(decimals, 0), 9)))
+	v.Number = uint64(n / perSecond)
+	v.nanos = n % perSecond * (1e9 / perSecond)
+}
+
+func (v *Value) setFloat(n uint64, size int) {
+	f, bitSize := math.Float64frombits(n), 64
+	if size == 4 {
+		f, bitSize = float64(math.Float32frombits(uint32(n))), 32
+	}
+	v.Text = strconv.AppendFloat(v.Text, f, 'g', -1, bitSize)
+	isFinite := math.Abs(f) <= math.MaxFloat64
+	v.nullUnless(isFinite) // NaN is the null of SBE, and JSON has no infinity.
+}
+
+// nameOf returns the number if the schema has no name for it.
+func (s *slot) nameOf(n uint64) string { return cmp.Or(s.names[n], strconv.FormatUint(n, 10)) }
+
+func (s *slot) appendSet(b []byte, n uint64) []byte {
+	for ; n != 0; n &= n - 1 {
+		b = append(b, s.nameOf(uint64(bits.TrailingZeros64(n)))...)
+		b = append(b, '|')
+	}
+	return bytes.TrimSuffix(b, []byte("|"))
+}
+
+// zeros are enough for each exponent of 8 bits.
+var zeros = bytes.Repeat([]byte("0"), 130)
+
+// appendDecimal appends n with a point before its last decimals.
+func appendDecimal(b []byte, n uint64, signed bool, decimals int) []byte {
+	if signed && int64(n) < 0 {
+		b = append(b, '-')
+		n = -n
+	}
+	start := len(b)
+	b = strconv.AppendUint(b, n, 10)
+	switch digits := len(b) - start; {
+	case decimals > 0:
+		b = slices.Insert(b, start, zeros[:max(decimals+1-digits, 0)]...)
+		return slices.Insert(b, len(b)-decimals, '.')
+	case n != 0:
+		return append(b, zeros[:-decimals]...)
+	}
+	return b
+}
+
+// appendTimeOfDay needs two digits for the hours, because 48 bits hold at most 78.
+func appendTimeOfDay(b []byte, ns uint64) []byte {
+	seconds := ns / 1e9
+	b = append(appendTwoDigits(b, seconds/3600), ':')
+	b = append(appendTwoDigits(b, seconds/60%60), ':')
+	return appendNanos(appendTwoDigits(b, seconds%60), ns%1e9)
+}
+
+func appendTwoDigits(b []byte, n uint64) []byte { return append(b, byte('0'+n/10), byte('0'+n%10)) }
+
+// appendNanos appends a point and nine digits.
+func appendNanos(b []byte, ns uint64) []byte {
+	point := len(b)
+	b = strconv.AppendUint(b, 1e9+ns, 10) // The leading 1 keeps the zeros.
+	b[point] = '.'
+	return b
+}

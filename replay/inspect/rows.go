@@ -1,0 +1,48 @@
+package inspect
+
+import (
+	"context"
+	"io"
+
+	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Rows are the selected messages of one type as a table. See [fields.Table] for its shape.
+type Rows struct {
+	Columns []fields.Column
+
+	cat   *cat
+	table *fields.Table
+}
+
+// OpenRows finds the columns of the one type in cfg.Types. It ignores cfg.JSON, cfg.Zone and
+// cfg.Out. The error for wrong types or symbols is a UsageError.
+func OpenRows(v *store.View, cfg CatConfig) (*Rows, error) {
+	cfg.Out = io.Discard
+	c, err := newCat(v, cfg)
+	if err != nil {
+		return nil, err
+	}
+	table, err := fields.NewTable(c.selector)
+	if err != nil {
+		return nil, UsageError{err}
+	}
+	return &Rows{Columns: table.Columns, cat: c, table: table}, nil
+}
+
+// Each calls visit for each row, and may be called once. A row has a value for each column, and
+// is valid only during the call. An error of visit ends the reading, and is returned.
+//
+// Each gives the same notes as Cat. It also continues after a hole, and then returns an
+// error that wraps ErrIncomplete.
+func (r *Rows) Each(ctx context.Context, visit func(row []fields.Value) error) error {
+	c := r.cat
+	visitUnlessFailed := func(row []fields.Value) {
+		if c.out.err == nil {
+			c.out.err = visit(row)
+		}
+	}
+	c.visit = func(m *fields.Message) { r.table.Rows(m, visitUnlessFailed) }
+	return c.run(ctx)
+}
