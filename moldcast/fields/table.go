@@ -17,7 +17,7 @@ type Column struct {
 
 // A Table turns the messages of one type into rows.
 //
-// Its first columns are seq and time, which is the arrival time. If the type has repeating groups,
+// Its first columns are seq and arrival. If the type has repeating groups,
 // then group and entry follow. The other columns are the fields.
 //
 // A message gives a row for each entry of its groups. That row repeats the fields of the message
@@ -37,7 +37,7 @@ type Table struct {
 // The indexes of the first columns.
 const (
 	seqColumn = iota
-	timeColumn
+	arrivalColumn
 	groupColumn
 	entryColumn
 )
@@ -50,8 +50,8 @@ func NewTable(s *Selector) (*Table, error) {
 	if len(s.layouts) == 0 {
 		return nil, fmt.Errorf("--type: %s does not describe this type; %s", s.protocol.Name, s.protocol.unlessSchema("`moldtape cat` prints its bytes"))
 	}
-	t := &Table{selector: s, columnOf: map[*slot]int{}, byPath: map[Column]int{}, taken: names{"seq": true, "time": true, "group": true, "entry": true}}
-	t.Columns = []Column{{"seq", Unsigned}, {"time", Instant}}
+	t := &Table{selector: s, columnOf: map[*slot]int{}, byPath: map[Column]int{}, taken: names{"seq": true, "arrival": true, "group": true, "entry": true}}
+	t.Columns = []Column{{"seq", Unsigned}, {"arrival", Instant}}
 	for _, l := range s.layouts {
 		if l.code != s.layouts[0].code {
 			return nil, errors.New("--type: want only one type, because each has other columns")
@@ -105,7 +105,7 @@ func (t *Table) Rows(m *Message, visit func(row []Value)) {
 		t.row[i].Type = Null
 	}
 	t.row[seqColumn] = Value{Type: Unsigned, Number: uint64(m.Seq)}
-	t.row[timeColumn] = instantOf(m.Time)
+	t.row[arrivalColumn] = instantOf(m.Arrival)
 	if len(d.headers) > 0 {
 		t.fill(&d.headers[0], m)
 	}

@@ -1,5 +1,5 @@
 // Package export writes a range of a recording to a file, in any format of package capfile.
-// It also writes tables from the books with [Table], and of the fields of messages with [Messages].
+// It also writes tables from the books with [Table], and of the fields of messages with [MessageTable].
 package export
 
 import (

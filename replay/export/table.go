@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )
@@ -45,6 +46,8 @@ const (
 	Book   What = "book"   // one row for each level and sample
 	Orders What = "orders" // one row for each event
 	Bars   What = "bars"   // one row for each symbol and interval with trades
+
+	Messages What = "messages" // the fields of one type; see [MessageTable]
 )
 
 // TableConfig configures a table.
@@ -58,6 +61,11 @@ type TableConfig struct {
 	Every   time.Duration // between samples or bars; 0 means 1 s for Book, 1 min for Bars, and each change for Quotes
 	Depth   int           // levels of Book; 0 means all
 
+	// Only Messages uses these.
+	Type    string                           // a name, letter or number
+	Schemas []*fields.Schema                 // as in inspect.CatConfig
+	Notef   func(format string, args ...any) // receives what the rows cannot show
+
 	Range      moldcast.Range // Its parts outside of the recording are holes.
 	From, To   moldcast.Stamp // To is excluded. 0 sets no limit.
 	AllowHoles bool           // Holes before the range are always allowed.
@@ -70,12 +78,13 @@ type TableReport struct {
 	Format     capfile.Format  `json:"format"`
 	What       What            `json:"what"`
 	Rows       uint64          `json:"rows"`
-	Degraded   uint64          `json:"degraded_rows"`             // that come from a degraded book
-	Fault      string          `json:"fault,omitempty"`           // of the first such book
-	Unpriced   uint64          `json:"unpriced_trades,omitempty"` // that are in no bar
-	Late       uint64          `json:"late"`                      // changes that came after a sample that should include them
-	WrongTimes uint64          `json:"wrong_times"`               // messages that count at the time of the message before them
-	Misplaced  moldcast.Seq    `json:"misplaced,omitempty"`       // a message that is left out, although its own time is in the range
+	Degraded   uint64          `json:"degraded_rows"`                // that come from a degraded book
+	Fault      string          `json:"fault,omitempty"`              // of the first such book
+	Unpriced   uint64          `json:"unpriced_trades,omitempty"`    // that are in no bar
+	Undecoded  uint64          `json:"undecoded_messages,omitempty"` // of the type, which have no row
+	Late       uint64          `json:"late"`                         // changes that came after a sample that should include them
+	WrongTimes uint64          `json:"wrong_times"`                  // messages that count at the time of the message before them
+	Misplaced  moldcast.Seq    `json:"misplaced,omitempty"`          // a message that is left out, although its own time is in the range
 	Unknown    []string        `json:"unknown_symbols,omitempty"`
 	Checks     book.Checks     `json:"checks"` // of the messages that were read for the range
 	Holes      int             `json:"holes"`  // in the range
@@ -275,13 +284,20 @@ func (x *tableExporter) apply(ctx context.Context, m books.Message) error {
 	return x.noteHole(*m.Hole)
 }
 
-// noteHole adds a hole to the report, or fails if holes are not allowed.
 func (x *tableExporter) noteHole(h moldcast.Hole) error {
-	r := h.Range.Intersect(x.Range)
-	if !x.AllowHoles {
-		return fmt.Errorf("hole %v (%s); run `moldtape verify`; `moldtape repair` may fill it, and --allow-holes continues with degraded books", r, h.Reason)
+	h = moldcast.Hole{Range: h.Range.Intersect(x.Range), Reason: h.Reason}
+	return x.report.noteHole(h, x.AllowHoles, "continues with degraded books")
+}
+
+// noteHole adds a hole to the report, or fails and names the effect of allowing it.
+func (r *TableReport) noteHole(h moldcast.Hole, isAllowed bool, effect string) error {
+	if h.Range.Empty() {
+		return nil
 	}
-	x.report.Holes++
-	x.report.HoleList = append(x.report.HoleList, moldcast.Hole{Range: r, Reason: h.Reason})
+	if !isAllowed {
+		return fmt.Errorf("hole %v (%s); run `moldtape verify`; `moldtape repair` may fill it, and --allow-holes %s", h.Range, h.Reason, effect)
+	}
+	r.Holes++
+	r.HoleList = append(r.HoleList, h)
 	return nil
 }

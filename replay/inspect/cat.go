@@ -45,6 +45,7 @@ type cat struct {
 	selector *fields.Selector
 	message  fields.Message // the current one
 	visit    func(*fields.Message)
+	atHole   func(moldcast.Hole)
 	out      output
 	flushed  time.Time
 	missing  moldcast.Set // the holes that were reported; the View has them in memory too
@@ -61,6 +62,7 @@ func Cat(ctx context.Context, v *store.View, cfg CatConfig) (printed uint64, err
 		c.out.add(m)
 		printed++
 	}
+	c.atHole = func(h moldcast.Hole) { c.notef("hole %v (%s)", h.Range, h.Reason) }
 	err = c.run(ctx)
 	return printed, err
 }
@@ -167,7 +169,7 @@ func (c *cat) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
 func (c *cat) skip(r moldcast.Range, reason moldcast.HoleReason) {
 	if !r.Empty() {
 		c.missing.Add(r)
-		c.notef("hole %v (%s)", r, reason)
+		c.atHole(moldcast.Hole{Range: r, Reason: reason})
 	}
 }
 

@@ -4,13 +4,15 @@ import (
 	"context"
 	"io"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/store"
 )
 
 // Rows are the selected messages of one type as a table. See [fields.Table] for its shape.
 type Rows struct {
-	Columns []fields.Column
+	Columns   []fields.Column
+	Undecoded uint64 // the selected messages so far that have no row
 
 	cat   *cat
 	table *fields.Table
@@ -34,15 +36,24 @@ func OpenRows(v *store.View, cfg CatConfig) (*Rows, error) {
 // Each calls visit for each row, and may be called once. A row has a value for each column, and
 // is valid only during the call. An error of visit ends the reading, and is returned.
 //
-// Each gives the same notes as Cat. It also continues after a hole, and then returns an
-// error that wraps ErrIncomplete.
-func (r *Rows) Each(ctx context.Context, visit func(row []fields.Value) error) error {
+// Each gives the same notes as Cat, but passes each hole to atHole. If that returns no
+// error, Each continues, and at the end returns an error that wraps ErrIncomplete.
+func (r *Rows) Each(ctx context.Context, atHole func(moldcast.Hole) error, visit func(row []fields.Value) error) error {
 	c := r.cat
+	var hasRow bool
 	visitUnlessFailed := func(row []fields.Value) {
+		hasRow = true
 		if c.out.err == nil {
 			c.out.err = visit(row)
 		}
 	}
-	c.visit = func(m *fields.Message) { r.table.Rows(m, visitUnlessFailed) }
+	c.visit = func(m *fields.Message) {
+		hasRow = false
+		r.table.Rows(m, visitUnlessFailed)
+		if !hasRow {
+			r.Undecoded++
+		}
+	}
+	c.atHole = func(h moldcast.Hole) { c.out.err = atHole(h) }
 	return c.run(ctx)
 }

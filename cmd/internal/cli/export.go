@@ -20,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/export"
+	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -147,10 +148,13 @@ func (c *exportCommand) skipEmpty(err error, empty *int, all int) error {
 
 func (c *exportCommand) exportOne(ctx context.Context, a *store.Archive, ref store.Ref, format capfile.Format) error {
 	return c.useView(a, ref, func(v *store.View) error {
-		if c.What != "" {
-			return c.exportTable(ctx, v, format)
+		switch export.What(c.What) {
+		case "":
+			return c.export(ctx, v, c.config(format))
+		case export.Messages:
+			return c.exportMessageTable(ctx, v, c.tableConfig(format))
 		}
-		return c.export(ctx, v, c.config(format))
+		return c.exportTable(ctx, v, c.tableConfig(format))
 	})
 }
 
@@ -263,14 +267,32 @@ func (c *exportCommand) checkTable(format capfile.Format) error {
 	return nil
 }
 
-func (c *exportCommand) exportTable(ctx context.Context, v *store.View, format capfile.Format) (err error) {
+func (c *exportCommand) tableConfig(format capfile.Format) export.TableConfig {
 	cfg := export.TableConfig{
 		File: c.Output, Stdout: c.stdout, Format: format, AllowHoles: c.AllowHoles,
-		What: export.What(c.What), Symbols: c.Symbols, Every: c.Every, Depth: 10,
+		What: export.What(c.What), Symbols: c.Symbols, Every: c.Every, Depth: 10, Type: c.Type, Notef: c.notef,
 	}
 	if c.Depth != nil {
 		cfg.Depth = *c.Depth
 	}
+	return cfg
+}
+
+func (c *exportCommand) exportMessageTable(ctx context.Context, v *store.View, cfg export.TableConfig) (err error) {
+	cfg.Range, err = selectRange(c.env, c.RangeFlags, v)
+	if err != nil {
+		return err
+	}
+	r, err := export.MessageTable(ctx, v, cfg)
+	if errors.As(err, new(inspect.UsageError)) {
+		return usagef("%w", err)
+	} else if err != nil {
+		return err
+	}
+	return c.printTable(r, v, byArrival)
+}
+
+func (c *exportCommand) exportTable(ctx context.Context, v *store.View, cfg export.TableConfig) (err error) {
 	cfg.Range, err = selectRange(c.env, RangeFlags{FromSeq: c.FromSeq, ToSeq: c.ToSeq}, v)
 	if err != nil {
 		return err
@@ -292,13 +314,17 @@ func (c *exportCommand) exportTable(ctx context.Context, v *store.View, format c
 	} else if err != nil {
 		return err
 	}
-	warnTable(c.env, r)
-	if r.Rows == 0 {
-		noteEmpty(c.env, c.RangeFlags, v, byVenue)
-	}
 	isSampled := cfg.What == export.Book || cfg.What == export.Quotes && cfg.Every > 0
 	if r.Rows == 0 && r.WrongTimes == 0 && isSampled {
 		c.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
+	}
+	return c.printTable(r, v, byVenue)
+}
+
+func (c *exportCommand) printTable(r export.TableReport, v *store.View, clock string) error {
+	warnTable(c.env, r)
+	if r.Rows == 0 {
+		noteEmpty(c.env, c.RangeFlags, v, clock)
 	}
 	return c.printResult(r, func(io.Writer) { c.notef("%s  %s  %s, %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format) })
 }
@@ -313,6 +339,9 @@ func warnTable(e *env, r export.TableReport) {
 	}
 	if r.Unpriced > 0 {
 		e.notef("%s: the bars lack %s without a known price", r.Recording, term.Count(r.Unpriced, "trade"))
+	}
+	if r.Undecoded > 0 {
+		e.notef("%s: the table LACKS %s of this type that cannot be decoded; `moldtape cat --type` prints the bytes", r.Recording, term.Count(r.Undecoded, "message"))
 	}
 	if len(r.Unknown) > 0 {
 		e.notef("%s: no message has named %s", r.Recording, term.Some(r.Unknown))
