@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/hours"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/store"
 )
 
 // MaxLines is the largest number of lines in one channel.
@@ -54,6 +55,9 @@ type Config struct {
 
 	// Calendar, if it is set, says when packets are expected. Channels.Run stores it in the archive.
 	Calendar hours.Calendar
+
+	// Schemas describe the messages. Channels.StoreSchemas stores them in the archive.
+	Schemas []store.Schema
 
 	// RecordLines also keeps each line as received, in the channels CHANNEL.A, CHANNEL.B and so on.
 	RecordLines bool

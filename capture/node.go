@@ -48,6 +48,16 @@ func (cs Channels) Run(ctx context.Context, archive *store.Archive, log *slog.Lo
 	return errors.Join(errs...)
 }
 
+// StoreSchemas stores the schemas of all channels. A failure is only logged, because the
+// messages matter more, and a full disk must not prevent a start.
+func (cs Channels) StoreSchemas(archive *store.Archive, log *slog.Logger) {
+	for _, c := range cs {
+		if err := store.StoreSchemas(archive, c.Name(), c.feed.Name, c.cfg.Schemas); err != nil {
+			log.Warn("a schema is not stored, so readers need --schema until the next start", "channel", c.Name(), "err", err)
+		}
+	}
+}
+
 // Close closes the sockets. It must not be called during Run.
 func (cs Channels) Close() {
 	for _, c := range cs {

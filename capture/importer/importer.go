@@ -32,6 +32,10 @@ type Config struct {
 	Session *moldcast.Session // names the session of message files (see nasdaq.go if nil), and selects one of capture files
 	DryRun  bool              // only sets Report.Contents, and never opens the archive
 
+	// Each channel in the files gets these schemas, even if its messages are stored already.
+	Schemas    []store.Schema
+	OwnSchemas map[string][]store.Schema // by channel; they replace Schemas
+
 	// These apply to capture files, which are pcap and pcapng.
 	Filter []netip.AddrPort                // if set, only these destinations are imported, even with odd session names
 	Feed   feed.Framing                    // if nil, the packets of each flow decide

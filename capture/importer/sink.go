@@ -72,9 +72,21 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	return found, err
 }
 
+// storeSchemas runs before the first message, so that an interrupted import can be decoded too.
+func (s sink) storeSchemas() error {
+	schemas, hasOwn := s.im.OwnSchemas[s.name]
+	if !hasOwn {
+		schemas = s.im.Schemas
+	}
+	return store.StoreSchemas(s.im.archive, s.name, s.feed.Name, schemas)
+}
+
 func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	im := s.im
 	if err := im.openArchive(); err != nil {
+		return nil, err
+	}
+	if err := s.storeSchemas(); err != nil {
 		return nil, err
 	}
 	refs, err := s.takes(id)

@@ -147,7 +147,7 @@ func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
 }
 
 // AddArchive adds another archive or a bucket, which also supplies original times, packet
-// boundaries, snapshots and lines of the audit log. The error wraps store.ErrNotFound if it lacks
+// boundaries, schemas, snapshots and lines of the audit log. The error wraps store.ErrNotFound if it lacks
 // the session, unless lines were restored.
 func (j *Job) AddArchive(ctx context.Context, dir string) error {
 	theirs, _ := os.Stat(dir) // Open reports a missing directory.
@@ -247,13 +247,16 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	return report, j.settle(ctx, a, found, f.proof, report)
 }
 
-// restoreFiles copies segments and snapshots from other archives. It returns what is then found.
+// restoreFiles copies segments, schemas and snapshots from other archives. It returns what is then found.
 func (j *Job) restoreFiles(ctx context.Context, a *store.Archive, found verify.Report, r *Report) (_ verify.Report, err error) {
+	v := a.Loaded(j.ours.Ref())
 	var sources []*store.View
 	for _, src := range j.archives {
 		sources = append(sources, src.view)
+		if err := store.CopySchemas(v, src.view); err != nil {
+			return found, err
+		}
 	}
-	v := a.Loaded(j.ours.Ref())
 	holes := v.Holes()
 	r.Segments, err = restore.Segments(ctx, v, found.Faults, sources, j.By)
 	if err != nil {

@@ -43,7 +43,7 @@ func (CME) Properties() Properties {
 		Name: "cme-mdp3", Covers: CoversChannel, Counts: CountsPackets, Restart: RestartSequence, Heartbeats: HeartbeatOwn,
 		Retransmission: "TCP requests for the last 24 hours",
 		Snapshot:       "a loop on other groups; each snapshot has the last packet's sequence",
-		Endless:        true, RollsOver: true, Quiet: 30 * time.Second, MaxCount: 1,
+		Endless:        true, RollsOver: true, Quiet: 30 * time.Second, MaxCount: 1, MayBeSBE: true,
 	}
 }
 

@@ -39,7 +39,7 @@ func (MEMX) Properties() Properties {
 		Name: "memx", Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSession, Heartbeats: HeartbeatLast,
 		Retransmission: "MEMX-TCP requests for the current session",
 		Snapshot:       "over TCP; its last message has the last sequence",
-		Quiet:          time.Second, MaxCount: moldcast.MaxCount,
+		Quiet:          time.Second, MaxCount: moldcast.MaxCount, MayBeSBE: true,
 	}
 }
 

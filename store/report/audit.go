@@ -44,10 +44,13 @@ func readAudit(a *store.Archive, all bool, shorten func(line []byte) []byte) (Au
 	}, err
 }
 
-// Recent returns the last entries, the newest first, and the first breaks.
+// Recent returns the last entries, the newest first, and the first breaks. It leaves out the content of schemas.
 func (log Audit) Recent() Audit {
 	log.Entries = slices.Clone(log.Entries[max(len(log.Entries)-MaxAuditEntries, 0):])
 	slices.Reverse(log.Entries)
+	for i := range log.Entries {
+		log.Entries[i].Schema = nil
+	}
 	log.Breaks = log.Breaks[:min(len(log.Breaks), MaxAuditEntries)]
 	return log
 }

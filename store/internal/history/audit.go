@@ -32,6 +32,7 @@ const (
 	AuditImport          AuditEvent = "import"       // a file begins to add messages
 	AuditUnchecked       AuditEvent = "unchecked"    // a capture could not rule out a restart of the sender
 	AuditHours           AuditEvent = "hours"        // the trading hours of a channel have changed
+	AuditSchema          AuditEvent = "schema"       // a venue's description of its messages is stored
 	AuditStatement       AuditEvent = "statement"    // a statement was signed
 	AuditNewChain        AuditEvent = "new_chain"    // a person has given up the earlier statements
 )
@@ -73,6 +74,9 @@ type AuditEntry struct {
 
 	Channel  string          `json:"channel,omitempty"` // without a unit
 	Calendar json.RawMessage `json:"calendar,omitempty"`
+	Feed     string          `json:"feed,omitempty"`   // the name of the channel's framing
+	Name     string          `json:"name,omitempty"`   // of the file with a schema
+	Schema   []byte          `json:"schema,omitempty"` // that file in gzip
 
 	// Recordings must stay the last member; see WithoutRecordings.
 	Recordings []Listed `json:"recordings,omitempty"`

@@ -37,6 +37,7 @@ type header struct {
 	HasGaps  bool             // it has unreadable or missing lines
 
 	Calendars map[string]json.RawMessage // the newest one of each channel
+	Schemas   []int64                    // the offsets of the lines with a schema
 
 	Channels []string // by their number in the keys
 

@@ -79,6 +79,9 @@ func (u *update) readLog() error {
 			calendars[e.Channel] = e.Calendar
 			u.Calendars = calendars
 		}
+		if e.Event == history.AuditSchema {
+			u.Schemas = append(slices.Clip(u.Schemas), offset) // The old index shares its list.
+		}
 	})
 	u.HasGaps = u.HasGaps || len(follower.Breaks()) > 0 || isWhole && len(log.Gaps(nil)) > 0
 	u.Position = follower.Position()

@@ -1,0 +1,150 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// MaxSchema is the largest size of a schema, in bytes.
+const MaxSchema = 16 << 20
+
+// A Schema is a file in which a venue describes its messages. The archive does not interpret it.
+//
+// The audit log stores it, as it stores Calendars. So it outlasts each prune, it reaches the
+// bucket and the auditor, and the checks and repairs of that log cover it.
+type Schema struct {
+	Name    string `json:"name"` // of the file, without its folder
+	SHA256  string `json:"sha256"`
+	Content []byte `json:"-"`
+}
+
+// NewSchema returns a Schema with its hash.
+func NewSchema(name string, content []byte) Schema {
+	return Schema{Name: name, SHA256: history.HashOf(content), Content: content}
+}
+
+func (s Schema) equals(other Schema) bool { return s.SHA256 == other.SHA256 }
+
+// StoreSchemas makes these the preferred schemas of a channel, durably. It writes nothing if
+// they are that already. The channel has no unit, and feed is the name of its framing.
+func StoreSchemas(a *Archive, channel, feed string, schemas []Schema) error {
+	if len(schemas) == 0 {
+		return nil
+	}
+	entries, _ := schemaEntries(a) // What cannot be read is stored again.
+	entries = slices.DeleteFunc(entries, func(e AuditEntry) bool { return e.Channel != channel })
+	stored, _ := decodeSchemas(entries, feed)
+	schemas = distinct(schemas)
+	if slices.EqualFunc(schemas, stored[:min(len(schemas), len(stored))], Schema.equals) {
+		return nil
+	}
+	for _, s := range slices.Backward(schemas) { // The last line is preferred.
+		err := a.Audit(AuditEntry{
+			Event: history.AuditSchema, Channel: channel, Feed: feed, Reason: channel + ": " + s.Name,
+			SHA256: s.SHA256, Bytes: uint64(len(s.Content)), Name: s.Name, Schema: compressed(s.Content),
+		})
+		if err != nil {
+			return fmt.Errorf("store the schema %s: %w", s.Name, err)
+		}
+		a.opts.Log.Info("the schema is stored", "channel", channel, "file", s.Name)
+	}
+	return nil
+}
+
+// Schemas returns the stored schemas for a recording, the preferred one first. These are those of
+// its channel, and then those of other channels with the same feed, each with the newest first.
+// An error says that some may be missing. The others are returned with it, and are intact.
+func Schemas(v *View) ([]Schema, error) {
+	entries, logErr := schemaEntries(v.archive)
+	ofChannel := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !v.InChannel(e.Channel) })
+	schemas, err := decodeSchemas(append(entries, ofChannel...), v.Feed().Name)
+	return schemas, cmp.Or(err, logErr)
+}
+
+// CopySchemas stores the schemas of another copy of a recording for ours, unless it has them.
+func CopySchemas(ours, theirs *View) error {
+	known, _ := Schemas(ours)     // A damaged one is replaced.
+	offered, _ := Schemas(theirs) // A damaged one is of no use.
+	missing := distinct(slices.Concat(known, offered))[len(known):]
+	return StoreSchemas(ours.archive, ours.Info().BaseChannel(), ours.Feed().Name, missing)
+}
+
+var errSchemaLost = errors.New(disk.AuditFile + " has damaged lines, which may have held a schema")
+
+// schemaEntries returns the entries with a schema, the oldest first. With an intact index,
+// its cost does not grow with the audit log.
+func schemaEntries(a *Archive) ([]AuditEntry, error) {
+	if entries, ok := indexedSchemaEntries(a); ok {
+		return entries, nil
+	}
+	entries, breaks, err := a.backend.AuditLog(history.WithoutRecordings)
+	entries = slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return e.Event != history.AuditSchema })
+	if slices.ContainsFunc(breaks, func(b Break) bool { return !b.Acknowledged }) {
+		err = cmp.Or(err, errSchemaLost)
+	}
+	return entries, err
+}
+
+func indexedSchemaEntries(a *Archive) (entries []AuditEntry, ok bool) {
+	if a.local == nil {
+		return nil, false
+	}
+	x, err := a.catalogue.index(a.local.disk)
+	if err != nil {
+		return nil, false
+	}
+	err = history.ReadLines(a.local.disk, x.Schemas, func(e AuditEntry, _ int64) { entries = append(entries, e) })
+	return entries, err == nil && !x.HasGaps
+}
+
+// decodeSchemas returns each intact schema of a feed once, that of the last entry first.
+func decodeSchemas(entries []AuditEntry, feed string) (schemas []Schema, err error) {
+	for _, e := range slices.Backward(entries) {
+		if e.Feed != feed || slices.ContainsFunc(schemas, Schema{SHA256: e.SHA256}.equals) {
+			continue
+		}
+		s := NewSchema(e.Name, decompressed(e.Schema))
+		if s.SHA256 != e.SHA256 {
+			err = fmt.Errorf("the schema %s in %s differs from its hash", e.Name, disk.AuditFile)
+			continue
+		}
+		schemas = append(schemas, s)
+	}
+	return schemas, err
+}
+
+// distinct returns the first of all equal schemas.
+func distinct(schemas []Schema) (firsts []Schema) {
+	for _, s := range schemas {
+		if !slices.ContainsFunc(firsts, s.equals) {
+			firsts = append(firsts, s)
+		}
+	}
+	return firsts
+}
+
+func compressed(content []byte) []byte {
+	var b bytes.Buffer
+	w := gzip.NewWriter(&b)
+	_, _ = w.Write(content) // A buffer takes everything.
+	_ = w.Close()
+	return b.Bytes()
+}
+
+// decompressed returns what it can read. The caller compares the hash.
+func decompressed(stored []byte) []byte {
+	r, err := gzip.NewReader(bytes.NewReader(stored))
+	if err != nil {
+		return nil
+	}
+	content, _ := io.ReadAll(io.LimitReader(r, MaxSchema))
+	return content
+}

@@ -1,0 +1,88 @@
+package store_test
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+)
+
+// storeSchemas stores one schema for each name. Its content is not valid UTF-8.
+func storeSchemas(a *store.Archive, channel, feed string, names ...string) {
+	var schemas []store.Schema
+	for _, name := range names {
+		schemas = append(schemas, store.NewSchema(name, []byte("\xe9"+name)))
+	}
+	Check(store.StoreSchemas(a, channel, feed, schemas))
+}
+
+// schemasOfDay1 returns the contents of its schemas, as a new process reads them.
+func schemasOfDay1(d *Disk) (contents []string, err error) {
+	a := d.Reader()
+	defer a.Close()
+	schemas, err := store.Schemas(Must(a.View(Day1)))
+	for _, s := range schemas {
+		contents = append(contents, strings.TrimPrefix(string(s.Content), "\xe9"))
+	}
+	return contents, err
+}
+
+func TestSchemasOfTheChannelComeFirstAndTheLastGivenOneLeads(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	defer a.Close()
+	AddSegment(a, Day1, 1, 100)
+	storeSchemas(a, "itch", moldcast.DefaultFeed, "right", "old", "right")
+	storeSchemas(a, "other", moldcast.DefaultFeed, "neighbour", "old")
+	storeSchemas(a, "itch", "memx", "foreign")
+	Equal(t, "after a crash", Must(schemasOfDay1(d.Crash(0))), "[right old neighbour]")
+
+	log := d.Read(disk.AuditFile)
+	storeSchemas(a, "itch", moldcast.DefaultFeed, "right", "old")
+	Equal(t, "a restart writes nothing", bytes.Equal(log, d.Read(disk.AuditFile)), true)
+
+	storeSchemas(a, "itch", moldcast.DefaultFeed, "wrong")
+	Equal(t, "after a mistake", Must(schemasOfDay1(d)), "[wrong right old neighbour]")
+	storeSchemas(a, "itch", moldcast.DefaultFeed, "right")
+	Equal(t, "after its correction", Must(schemasOfDay1(d)), "[right wrong old neighbour]")
+	Equal(t, "faults", len(d.Verify().Faults), 0)
+}
+
+func TestDamagedOrChangedSchemaIsReportedAndStoredAgain(t *testing.T) {
+	for name, spoil := range map[string]func(*Disk, *store.Archive){
+		"damaged": func(d *Disk, a *store.Archive) {
+			storeSchemas(a, "itch", moldcast.DefaultFeed, "spoilt")
+			at := bytes.LastIndex(d.Read(disk.AuditFile), []byte(`"schema":"`))
+			AddSegment(a, Day1, 100, 200)
+			d.Flip(disk.AuditFile, 8*(at+30))
+		},
+		"changed": func(_ *Disk, a *store.Archive) {
+			Check(a.Audit(store.AuditEntry{
+				Event: history.AuditSchema, Channel: "itch", Feed: moldcast.DefaultFeed,
+				SHA256: history.HashOf([]byte("\xe9spoilt")), Schema: []byte("other"),
+			}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := NewDisk()
+			a := d.Writer()
+			AddSegment(a, Day1, 1, 100)
+			storeSchemas(a, "itch", moldcast.DefaultFeed, "intact")
+			spoil(d, a)
+			Check(a.Close())
+			contents, err := schemasOfDay1(d)
+			Equal(t, "schemas and error", []any{contents, err != nil}, "[[intact] true]")
+
+			a = d.Writer()
+			defer a.Close()
+			storeSchemas(a, "itch", moldcast.DefaultFeed, "spoilt")
+			contents, _ = schemasOfDay1(d)
+			Equal(t, "stored again", contents, "[spoilt intact]")
+		})
+	}
+}
