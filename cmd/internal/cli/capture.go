@@ -28,7 +28,7 @@ If the disk hangs, SIGTERM gives up after 5 seconds, and the exit code is 1.`,
 		example: `moldtape capture --channel itch --line 233.54.12.111:26477 --interface eth1 --rerequest 10.1.2.3:26400
 moldtape capture --config node.yaml`,
 		groups: []string{
-			"What to record: channel=name feed line=lines session=sessions start",
+			"What to record: channel=name feed schema line=lines session=sessions start",
 			"How to repair gaps: rerequest recovery nak-budget",
 			"What to serve: retransmit-listen recovery-listen allow http",
 			"How to store: sync segment-size keep max-bytes",

@@ -28,7 +28,7 @@ func newCatCommand(e *env) command {
 With --json, each line is one object. Holes are named on stderr, and give exit code 1.`,
 		example: "moldtape cat yesterday --symbol AAPL --from-time 09:30 --tz America/New_York | less\n" +
 			"moldtape cat latest --follow --type E,C,P,Q --json",
-		groups: []string{rangeGroup + " symbol type follow"},
+		groups: []string{rangeGroup + " symbol type schema follow"},
 		flags:  c,
 		run:    c.run,
 	}

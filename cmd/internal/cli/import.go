@@ -44,7 +44,7 @@ FILE may be a folder, or - for stdin. It may be compressed with gzip, zstd, xz, 
 With a bucket, the command ends when all is uploaded.`,
 		example: "moldtape import vendor/2026-12-23 --dry-run\nmoldtape import S013020-v50.txt.gz --itch",
 		groups: []string{
-			"All files: format channel session strict dry-run",
+			"All files: format channel session schema strict dry-run",
 			"pcap and pcapng: filter feed",
 			"BinaryFILE and ndjson: first-seq rate itch",
 		},
@@ -67,12 +67,16 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		framing, _ = feed.ByName(c.Feed) // The flag accepts only known names.
 	}
 	named, lines := namedChannels(c.cfg)
+	schemas, ownSchemas, err := c.readSchemas()
+	if err != nil {
+		return err
+	}
 	update, end := term.ByteBar(c.stderr, "import")
 	endBar := sync.OnceFunc(end)
 	r, err := importer.Import(ctx, importer.Config{
 		Format: capfile.Format(c.Format), Channel: string(c.Channel), Session: c.Session,
 		Filter: c.Filter, Feed: framing, Named: named, Lines: lines, DryRun: c.DryRun,
-		FirstSeq: c.FirstSeq, Rate: c.Rate, ITCH: c.ITCH,
+		FirstSeq: c.FirstSeq, Rate: c.Rate, ITCH: c.ITCH, Schemas: schemas, OwnSchemas: ownSchemas,
 		Stdin: c.stdin, Progress: update, Log: c.log, By: who(),
 		Open: func() (*store.Archive, error) { return openImport(ctx, c.env) },
 		Seal: func(a *store.Archive) error {
@@ -109,6 +113,19 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		return fmt.Errorf("--strict: %s", verdictLine(r.Recordings))
 	}
 	return nil
+}
+
+// readSchemas returns the default schemas, and those of each channel in the configuration.
+func (c *importCommand) readSchemas() (defaults []store.Schema, own map[string][]store.Schema, err error) {
+	own = map[string][]store.Schema{}
+	for i, channel := range c.cfg.Channels {
+		own[string(channel.Name)], err = c.cfg.ChannelSchemas(i)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	defaults, err = c.cfg.Schemas()
+	return defaults, own, err
 }
 
 // namedChannels returns the channel of each line in the configuration, and the lines of each channel.

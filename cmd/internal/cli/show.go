@@ -126,6 +126,9 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	}
 	printSenders(t, d.Detail)
 	printFeed(t, d.Feed)
+	for _, s := range d.Schemas {
+		t.Rowf("schema", "%s (SHA-256 %.16s)", s.Name, s.SHA256)
+	}
 	for i, group := range d.Groups {
 		t.Row("line "+moldcast.LineName(i), group)
 	}

@@ -118,6 +118,10 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 		if err != nil {
 			return nil, err
 		}
+		cfg.Schemas, err = c.ChannelSchemas(i)
+		if err != nil {
+			return nil, err
+		}
 		for _, publisher := range channel.Ack {
 			addr, err := publisher.Resolve()
 			if err != nil {

@@ -66,7 +66,7 @@ func OpenCapture(o Options, openArchive func() (*store.Archive, error)) (*Captur
 	return n, nil
 }
 
-// prepare locks the channels and adds the tasks.
+// prepare locks the channels, stores their schemas, and adds the tasks.
 func (n *Capture) prepare() (err error) {
 	c := n.Config
 	for _, channel := range n.channels {
@@ -75,6 +75,7 @@ func (n *Capture) prepare() (err error) {
 		}
 		n.Ready.Channels = append(n.Ready.Channels, ReadyChannel{Channel: channel.Name(), Lines: channel.Lines()})
 	}
+	n.channels.StoreSchemas(n.Archive, n.Log)
 	n.addTask(func(ctx context.Context) { n.channels.ServeRepairs(ctx, n.Archive) })
 	var only []string // With one channel, a login needs no session name.
 	if len(c.Channels) == 1 {
