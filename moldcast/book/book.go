@@ -1,10 +1,11 @@
-// Package book builds order books from the messages of Nasdaq TotalView-ITCH 5.0,
-// IEX DEEP and IEX TOPS, and checks them as they are built.
+// Package book builds order books from the messages of Nasdaq TotalView-ITCH 5.0, Cboe PITCH,
+// NYSE Pillar Integrated, and IEX DEEP+, DEEP and TOPS. It checks them as they are built.
+//
+// Each venue has an adapter: a table that says what each type of message means. All else is shared.
 //
 // A book is degraded if it may differ from the venue's. A lost message may have belonged
-// to any symbol, and only TOPS repeats its state during the day. So a hole degrades every
-// book until the next start of a day. All books begin degraded, until the venue announces
-// that start.
+// to any symbol. So a hole degrades every book until the venue starts a day, clears the book,
+// or repeats it as TOPS does. If the venue announces the start of a day, all books begin degraded.
 //
 // A message is applied in two steps. Books finds its book, and does all that concerns
 // other books. Then the lane of that book changes it. Lanes can run on several cores.
@@ -17,6 +18,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
@@ -28,21 +30,21 @@ const (
 	maxOrders = 1 << 24 // of all books; in DEEP, levels and pending changes count as orders
 	maxEvent  = 1 << 10 // changes in one DEEP event
 
-	maxPrice Price = 1e15 // Dollars is exact up to here.
+	maxPrice     Price = 1e15 // Dollars is exact up to here.
+	maxWirePrice       = 1e13 // the same with the 4 decimals that all prices of 8 bytes have
 )
 
 // RecentTrades is the number of trades that a Book remembers.
 const RecentTrades = 10
 
-// Protocol names a format of messages.
-type Protocol string
+// Builds reports whether the package can build the books of a protocol.
+func Builds(p *fields.Protocol) bool { return venues[p] != nil }
 
-// The protocols.
-const (
-	ITCH Protocol = "ITCH 5.0"
-	DEEP Protocol = "DEEP"
-	TOPS Protocol = "TOPS" // Its books have only the best level.
-)
+// HasOrders reports whether such a protocol shows single orders. DEEP has only levels, and TOPS only the best.
+func HasOrders(p *fields.Protocol) bool { return venues[p].hasOrders }
+
+// IsUnordered reports whether only the messages of each symbol are in the order of their times.
+func IsUnordered(p *fields.Protocol) bool { return venues[p].isUnordered }
 
 // Status says whether a book can be trusted.
 type Status string
@@ -58,7 +60,7 @@ const (
 // Book is the order book of one symbol. Only Books changes it.
 type Book struct {
 	Levels
-	Symbol string         // printable ASCII; "#12" for the ITCH stock locate 12 while its symbol is unknown
+	Symbol string         // printable ASCII; while it is unknown, "#12" for the venue's number 12, or "#?"
 	Seq    moldcast.Seq   // the last message that changed the book or reported a trade
 	Time   moldcast.Stamp // of that message
 	Fault  string         // the first reason why the book is degraded, or ""
@@ -67,8 +69,9 @@ type Book struct {
 
 	halts                      halts
 	tradingSeq, operationalSeq moldcast.Seq // the last message about each halt
-	orders                     orders       // ITCH
-	pending                    []Change     // DEEP: the changes of an event that is not complete
+	orders                     orders
+	unit                       Price    // NYSE: the price of 1 in its messages; 0 if it is unknown
+	pending                    []Change // DEEP: the changes of an event that is not complete
 
 	_ [64]byte // as in lane
 }
@@ -96,8 +99,9 @@ type Checks struct {
 
 // Config describes a feed and a shard.
 type Config struct {
-	Protocol Protocol
-	Calendar itch.Calendar            // gives dates to the times of ITCH
+	Protocol *fields.Protocol         // Builds must be true for it.
+	Calendar itch.Calendar            // gives dates to the times of ITCH and PITCH
+	Skew     moldcast.Stamp           // the venue's time minus that of a packet; see Decoder
 	Market   itch.Market              // whose operational halts count
 	Workers  int                      // the number of cores for Flush and Save
 	Keep     func(symbol string) bool // selects the shard; nil keeps all symbols
@@ -113,14 +117,15 @@ type Books struct {
 	Watch   func(e *Event, position int)
 	Flushed func(messages int)
 
-	cfg      Config
-	sizes    *[256]int // of each type of message
-	bySymbol map[string]*Book
-	all      []*Book
-	listings []listing       // ITCH: by stock locate
-	byStock  map[stock]*Book // IEX: nil for the symbols of other shards
-	day      day
-	orders   int
+	cfg       Config
+	venue     *venue
+	bySymbol  map[string]*Book
+	all       []*Book
+	listings  []listing // by key
+	largeKeys map[uint64]*listing
+	owners    owners
+	day       day
+	orders    int
 
 	lanes  [lanes]lane
 	queue  []Message
@@ -128,31 +133,16 @@ type Books struct {
 	busy   []*lane // that have tasks
 
 	// These describe the current message.
-	seq        moldcast.Seq
-	allChanged bool
-	event      Event
+	seq   moldcast.Seq
+	event Event // of a message without a book, or of a hole
 }
 
-// stock is a symbol as the venues send it, padded with spaces.
-type stock [8]byte
-
-// String replaces the bytes that could harm a terminal.
-func (s stock) String() string {
-	for i, c := range s {
-		if c < ' ' || c > '~' {
-			s[i] = '?'
-		}
-	}
-	return strings.TrimRight(string(s[:]), " ")
-}
-
-// New returns books that are degraded until a message starts the day.
+// New returns the books before message 1.
 func New(cfg Config) *Books {
 	bs := &Books{
 		Before: func(*Book) {}, Watch: func(*Event, int) {}, Flushed: func(int) {},
-		cfg: cfg, bySymbol: map[string]*Book{}, byStock: map[stock]*Book{},
-		sizes: map[Protocol]*[256]int{ITCH: &itchSizes, DEEP: &deepSizes, TOPS: &topsSizes}[cfg.Protocol],
-		day:   day{fault: "the recording does not include the start of the day"},
+		cfg: cfg, venue: venues[cfg.Protocol], bySymbol: map[string]*Book{}, largeKeys: map[uint64]*listing{},
+		day: day{fault: venues[cfg.Protocol].firstFault},
 	}
 	for i := range bs.lanes {
 		bs.lanes[i].books = bs
@@ -171,32 +161,6 @@ func (bs *Books) All() []*Book {
 	bs.Flush()
 	slices.SortFunc(bs.all, func(a, b *Book) int { return strings.Compare(a.Symbol, b.Symbol) })
 	return slices.Clone(bs.all)
-}
-
-// route applies what a message means for all books. It returns the book that is left to change, or nil.
-func (bs *Books) route(m *Message) (b *Book) {
-	bs.seq = m.Seq
-	bs.allChanged = false
-	switch {
-	case m.unknown:
-		bs.Checks.UnknownTypes++
-	case m.Time == 0:
-		bs.malformed()
-	case bs.cfg.Protocol == ITCH:
-		b = bs.routeITCH(m)
-	default:
-		b = bs.routeIEX(m)
-	}
-	if b != nil {
-		bs.Before(b)
-	}
-	return b
-}
-
-// sharedEvent returns the event of a message without a book, or of a hole.
-func (bs *Books) sharedEvent() *Event {
-	bs.event = Event{All: bs.allChanged}
-	return &bs.event
 }
 
 // open returns the book of a symbol, or nil if it is not in this shard.

@@ -59,7 +59,10 @@ const (
 	Sell Direction = "sell"
 )
 
-var directions = [...]Direction{Bid: Buy, Ask: Sell}
+var (
+	directions = [...]Direction{Bid: Buy, Ask: Sell}
+	opposites  = map[Direction]Direction{Buy: Sell, Sell: Buy}
+)
 
 // TradeKind says how a trade came about.
 type TradeKind string
@@ -89,4 +92,8 @@ type Trade struct {
 // Conditions are the venue's remarks on a trade: words that are separated by spaces, such as "extended_hours odd_lot".
 type Conditions string
 
-func (c Conditions) String() string { return strings.TrimSpace(string(c)) }
+func (c Conditions) String() string { return string(c) }
+
+func (c Conditions) with(more Conditions) Conditions {
+	return Conditions(strings.TrimSpace(string(c + " " + more)))
+}

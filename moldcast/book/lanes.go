@@ -1,7 +1,6 @@
 package book
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast/ordered"
@@ -49,12 +48,12 @@ func (bs *Books) Apply(m *Message) *Event {
 	bs.Flush()
 	b := bs.route(m)
 	if b == nil {
-		return bs.sharedEvent()
+		return &bs.event
 	}
 	l := &bs.lanes[b.Index%lanes]
 	l.apply(b, m)
 	bs.collect(l)
-	l.event.All = bs.allChanged
+	l.event.All = bs.event.All
 	return &l.event
 }
 
@@ -65,10 +64,10 @@ func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 	if b != nil {
 		bs.enqueue(b, m, watched)
 	}
-	return bs.allChanged
+	return bs.event.All
 }
 
-// QueueLocal is Queue for a valid ITCH message that can change no book but its own.
+// QueueLocal is Queue for a valid message that can change no book but its own.
 // For any other message it does nothing, and returns false.
 func (bs *Books) QueueLocal(m *Message, watched bool) bool {
 	b, isLocal := bs.routeLocal(m)
@@ -178,10 +177,11 @@ func (l *lane) preload(tasks []task) {
 		sum += uint64(m.Seq) + uint64(m.data[len(m.data)-1]) + uint64(t.book.orders.count)
 	}
 	for _, t := range tasks {
-		m := queue[t.position].data[:]
-		sum += t.book.orders.preload(itchOrder(m))
-		if m[0] == 'U' {
-			sum += t.book.orders.preload(itchNewOrder(m))
+		m := &queue[t.position]
+		r := l.books.venue.ruleOf(m)
+		sum += t.book.orders.preload(r.order.of(m))
+		if m.op == opReplace {
+			sum += t.book.orders.preload(r.newOrder.of(m))
 		}
 	}
 	for _, t := range tasks {
@@ -192,11 +192,7 @@ func (l *lane) preload(tasks []task) {
 
 func (l *lane) apply(b *Book, m *Message) {
 	l.event = Event{Message: m, Changes: l.changes[:0]}
-	if l.books.cfg.Protocol == ITCH {
-		l.changeITCH(b, m.data[:])
-	} else {
-		l.changeIEX(b, m.data[:])
-	}
+	l.change(b, l.books.venue.ruleOf(m), m)
 	if l.event.Book == nil {
 		return
 	}
@@ -217,32 +213,4 @@ func (l *lane) touch(b *Book) {
 	l.status = b.Status()
 	b.Seq = l.event.Message.Seq
 	b.Time = l.event.Message.Time
-}
-
-// setLevel reports whether the book had room for the change.
-func (l *lane) setLevel(b *Book, at place, c Change) bool {
-	if !b.sides[c.Side].set(at, c.Level) {
-		b.degrade("exceeds the limit of price levels")
-		return false
-	}
-	l.event.Changes = append(l.event.Changes, c)
-	return true
-}
-
-func (l *lane) trade(b *Book, t Trade) {
-	t.Symbol = b.Symbol
-	t.Seq = b.Seq
-	t.Time = b.Time.Time()
-	if len(b.Trades) == RecentTrades {
-		b.Trades = slices.Delete(b.Trades, 0, 1)
-	}
-	b.Trades = append(b.Trades, t)
-	l.event.Trade = &b.Trades[len(b.Trades)-1]
-}
-
-// degrade blames the last message of the book.
-func (b *Book) degrade(problem string) {
-	if b.Fault == "" {
-		b.Fault = fmt.Sprintf("message %d %s", b.Seq, problem)
-	}
 }

@@ -6,16 +6,22 @@ import (
 	"slices"
 	"sort"
 	"strconv"
+	"strings"
 )
 
-// Price is in 1/10,000 of a dollar, as in all protocols. In JSON it is a number of dollars.
+// Price is in millionths of a dollar, the finest unit of all protocols. In JSON it is a number of dollars.
 type Price int64
 
-// Dollars returns the nearest float64. Its shortest decimal form is the exact price.
-func (p Price) Dollars() float64 { return float64(p) / 10_000 }
+// Dollar is the price of one dollar.
+const Dollar Price = 1e6
 
-// String returns the dollars with four decimals.
-func (p Price) String() string { return strconv.FormatFloat(p.Dollars(), 'f', 4, 64) }
+// Dollars returns the nearest float64. Its shortest decimal form is the exact price.
+func (p Price) Dollars() float64 { return float64(p) / float64(Dollar) }
+
+// String returns the dollars with four decimals, or with six if it needs them.
+func (p Price) String() string {
+	return strings.TrimSuffix(strconv.FormatFloat(p.Dollars(), 'f', 6, 64), "00")
+}
 
 // MarshalJSON implements json.Marshaler.
 func (p Price) MarshalJSON() ([]byte, error) {
@@ -28,7 +34,7 @@ func (p *Price) UnmarshalJSON(text []byte) error {
 	if err != nil || dollars < 0 || dollars > maxPrice.Dollars() {
 		return fmt.Errorf("price %.20s: want a number from 0 to %v", text, maxPrice)
 	}
-	*p = Price(math.Round(dollars * 10_000))
+	*p = Price(math.Round(dollars * float64(Dollar)))
 	return nil
 }
 

@@ -5,22 +5,21 @@ import (
 	"math/rand/v2"
 )
 
-// maxShares bounds the size of an order. No venue accepts one that comes near it.
-const maxShares = 1<<31 - 1
-
-// An order is open as long as it has shares. Four of them fill a cache line.
+// An order is open as long as it has shares.
 type order struct {
-	ref   uint64
-	price uint32
-	size  uint32 // 2·shares + side
+	ref    uint64
+	price  Price
+	shares uint32
+	side   Side
 }
 
-func newOrder(ref uint64, side Side, price, shares uint32) order {
-	return order{ref: ref, price: price, size: shares<<1 | uint32(side)}
+// direction is empty for the zero order, which stands for an unknown one.
+func (o order) direction() Direction {
+	if o.shares == 0 {
+		return ""
+	}
+	return directions[o.side]
 }
-
-func (o order) shares() uint32 { return o.size >> 1 }
-func (o order) side() Side     { return Side(o.size & 1) }
 
 // orders is a hash table with linear probing. Unlike a map, it finds an order with one
 // cache miss, and returns its memory when the orders are deleted.
@@ -47,10 +46,29 @@ func (t *orders) find(ref uint64) int {
 		t.resize(minSlots)
 	}
 	i := t.home(ref)
-	for t.slots[i].shares() > 0 && t.slots[i].ref != ref {
+	for t.slots[i].shares > 0 && t.slots[i].ref != ref {
 		i = (i + 1) & (len(t.slots) - 1)
 	}
 	return i
+}
+
+// get returns an order, or else the zero order.
+func (t *orders) get(ref uint64) order {
+	slot := t.find(ref)
+	return t.slots[slot]
+}
+
+// put adds or replaces an order, or removes it if it has no shares. A full table takes no new one.
+func (t *orders) put(o order) {
+	slot := t.find(o.ref)
+	switch isOpen := t.slots[slot].shares > 0; {
+	case isOpen && o.shares == 0:
+		t.remove(slot)
+	case isOpen:
+		t.slots[slot] = o
+	case o.shares > 0 && t.count < maxOrders:
+		t.insert(slot, o)
+	}
 }
 
 // preload reads the slots where find and remove begin.
@@ -74,7 +92,7 @@ func (t *orders) insert(slot int, o order) {
 // remove empties a slot. It moves up the orders that find would no longer reach.
 func (t *orders) remove(slot int) {
 	mask := len(t.slots) - 1
-	for i := (slot + 1) & mask; t.slots[i].shares() > 0; i = (i + 1) & mask {
+	for i := (slot + 1) & mask; t.slots[i].shares > 0; i = (i + 1) & mask {
 		if fromHome := (i - t.home(t.slots[i].ref)) & mask; fromHome >= (i-slot)&mask {
 			t.slots[slot] = t.slots[i]
 			slot = i
@@ -92,7 +110,7 @@ func (t *orders) resize(slots int) {
 	t.slots = make([]order, slots)
 	clear(t.slots) // A new page that is read first costs a second fault, which stops all cores.
 	for _, o := range old {
-		if o.shares() > 0 {
+		if o.shares > 0 {
 			t.slots[t.find(o.ref)] = o
 		}
 	}

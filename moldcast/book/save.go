@@ -3,18 +3,20 @@ package book
 import (
 	"encoding/binary"
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/moldcast/ordered"
 )
 
 // saveVersion must change with the format, and with every rule that changes a book.
-const saveVersion = 4
+const saveVersion = 5
 
 var (
 	errSaved   = errors.New("the saved books are damaged or have another version")
-	tradeKinds = []TradeKind{Regular, Hidden, Auction, Broken}
+	tradeKinds = []TradeKind{Regular, Hidden, Auction, Broken, Corrected}
 )
 
 // Save returns the state of all books, without Checks. Each book follows its
@@ -23,12 +25,9 @@ func (bs *Books) Save() []byte {
 	var e encoder
 	e.uint(saveVersion)
 	e.day(bs.day)
-	for locate, l := range bs.listings {
-		if l.stock != (stock{}) {
-			e.uint(uint64(locate)+1, be.Uint64(l.stock[:]))
-		}
-	}
-	e.uint(0)
+	e.listings(bs)
+	e.orders(&bs.owners.ofOrder, new(Levels))
+	e.orders(&bs.owners.ofTrade, new(Levels))
 	const booksPerTask = 64
 	tasks := ordered.Queue[[]byte]{Workers: bs.cfg.Workers}
 	for some := range slices.Chunk(bs.All(), booksPerTask) {
@@ -60,17 +59,20 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 		return nil, errSaved
 	}
 	bs.day = d.day()
-	for locate := d.uint(); locate > 0; locate = d.uint() {
-		l := bs.listing(uint16(locate - 1))
-		be.PutUint64(l.stock[:], d.uint())
-		l.book = bs.open(l.stock.String())
+	for stock := d.uint(); stock != 0; stock = d.uint() {
+		l := bs.listing(d.uint())
+		l.stock = stock
+		l.symbol = string(d.bytes())
+		l.book = bs.open(l.symbol)
 	}
+	d.orders(&bs.owners.ofOrder, new(Levels))
+	d.orders(&bs.owners.ofTrade, new(Levels))
 	for len(d.rest) > 0 {
 		if b, part := bs.open(string(d.bytes())), (decoder{rest: d.bytes()}); b != nil {
 			part.book(b)
 			d.failed = d.failed || part.failed
 			bs.orders += b.orders.count
-			if cfg.Protocol == DEEP {
+			if cfg.Protocol == fields.DEEP {
 				bs.orders += b.Len() + len(b.pending)
 			}
 		}
@@ -111,8 +113,25 @@ func (e *encoder) day(d day) {
 	e.bool(d.otherHalt)
 }
 
+// listings ends with a 0.
+func (e *encoder) listings(bs *Books) {
+	add := func(key uint64, l *listing) {
+		if l.stock != 0 {
+			e.uint(l.stock, key)
+			e.text(l.symbol)
+		}
+	}
+	for key := range bs.listings {
+		add(uint64(key), &bs.listings[key])
+	}
+	for _, key := range slices.Sorted(maps.Keys(bs.largeKeys)) {
+		add(key, bs.largeKeys[key])
+	}
+	e.uint(0)
+}
+
 func (e *encoder) book(b *Book) {
-	e.uint(uint64(b.Seq), uint64(b.Time), uint64(b.halts), uint64(b.tradingSeq), uint64(b.operationalSeq))
+	e.uint(uint64(b.Seq), uint64(b.Time), uint64(b.halts), uint64(b.tradingSeq), uint64(b.operationalSeq), uint64(b.unit))
 	e.text(b.Fault)
 	for side := range Ask + 1 {
 		levels := b.Top(side, 0)
@@ -131,12 +150,18 @@ func (e *encoder) book(b *Book) {
 	for _, t := range b.Trades {
 		e.uint(uint64(b.Seq-t.Seq), uint64(b.Time-moldcast.StampOf(t.Time)), uint64(t.Price), t.Size, t.ID)
 		e.uint(uint64(slices.Index(tradeKinds, t.Kind)))
+		e.text(string(t.Aggressor))
+		e.text(string(t.Conditions))
 	}
-	// Orders take most of the space. So each has only the step from the previous
-	// reference, and the bits in which its price differs from the best.
-	refs := make([]uint64, 0, b.orders.count)
-	for _, o := range b.orders.slots {
-		if o.shares() > 0 {
+	e.orders(&b.orders, &b.Levels)
+}
+
+// orders take most of the space. So each has only the step from the previous
+// reference, and the bits in which its price differs from the best.
+func (e *encoder) orders(t *orders, levels *Levels) {
+	refs := make([]uint64, 0, t.count)
+	for _, o := range t.slots {
+		if o.shares > 0 {
 			refs = append(refs, o.ref)
 		}
 	}
@@ -144,9 +169,8 @@ func (e *encoder) book(b *Book) {
 	e.uint(uint64(len(refs)))
 	var previous uint64
 	for _, ref := range refs {
-		o := b.orders.slots[b.orders.find(ref)]
-		price := o.price ^ uint32(b.Best(o.side()).Price)
-		e.uint(ref-previous, uint64(price)<<1|uint64(o.side()), uint64(o.shares()))
+		o := t.get(ref)
+		e.uint(ref-previous, uint64(o.shares)<<1|uint64(o.side), uint64(o.price^levels.Best(o.side).Price))
 		previous = ref
 	}
 }
@@ -198,6 +222,7 @@ func (d *decoder) book(b *Book) {
 	b.halts = halts(d.uint())
 	b.tradingSeq = moldcast.Seq(d.uint())
 	b.operationalSeq = moldcast.Seq(d.uint())
+	b.unit = Price(d.uint())
 	b.Fault = string(d.bytes())
 	for side := range Ask + 1 {
 		var price Price
@@ -213,15 +238,20 @@ func (d *decoder) book(b *Book) {
 		b.Trades = append(b.Trades, Trade{
 			Symbol: b.Symbol, Seq: b.Seq - moldcast.Seq(d.uint()), Time: (b.Time - moldcast.Stamp(d.uint())).Time().UTC(),
 			Price: Price(d.uint()), Size: d.uint(), ID: d.uint(), Kind: tradeKinds[d.uint()%uint64(len(tradeKinds))],
+			Aggressor: Direction(d.bytes()), Conditions: Conditions(d.bytes()),
 		})
 	}
-	var ref uint64
+	d.orders(&b.orders, &b.Levels)
+}
+
+func (d *decoder) orders(t *orders, levels *Levels) {
+	var o order
 	for range d.count() {
-		ref += d.uint()
-		priceAndSide := d.uint()
-		side := Side(priceAndSide & 1)
-		price := uint32(priceAndSide>>1) ^ uint32(b.Best(side).Price)
-		o := newOrder(ref, side, price, uint32(d.uint()))
-		b.orders.insert(b.orders.find(ref), o)
+		o.ref += d.uint()
+		sharesAndSide := d.uint()
+		o.shares = uint32(sharesAndSide >> 1)
+		o.side = Side(sharesAndSide & 1)
+		o.price = Price(d.uint()) ^ levels.Best(o.side).Price
+		t.put(o)
 	}
 }

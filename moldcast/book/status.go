@@ -13,7 +13,7 @@ type halts uint8
 const (
 	tradingHalt     halts = 1 << iota // on all markets; also a pause, or the wait for an auction
 	operationalHalt                   // on this market only
-	unavailable                       // A quote of TOPS says so, and gives no reason.
+	unavailable                       // A quote of TOPS says so, or NYSE has not opened the symbol yet.
 )
 
 // day is what the messages so far say about all books, also about those that appear later.
@@ -30,18 +30,27 @@ type day struct {
 // IgnoredHalt reports whether an operational halt has named another market than Config.Market.
 func (bs *Books) IgnoredHalt() bool { return bs.day.otherHalt }
 
-// setHalt applies a message that begins or ends a tradingHalt or an operationalHalt.
-func (b *Book) setHalt(reason halts, halted bool) {
-	if reason == tradingHalt {
+type haltChange struct{ begins, ends halts }
+
+var haltChanges = [ops]haltChange{
+	opHalt:      {begins: tradingHalt},
+	opResume:    {ends: tradingHalt | unavailable},
+	opSuspend:   {begins: operationalHalt},
+	opUnsuspend: {ends: operationalHalt | unavailable},
+	opReopen:    {ends: tradingHalt | operationalHalt | unavailable},
+	opPreOpen:   {begins: unavailable},
+	opOpen:      {ends: unavailable},
+}
+
+func (b *Book) changeHalts(c haltChange) {
+	stated := c.begins | c.ends
+	if stated&tradingHalt != 0 {
 		b.tradingSeq = b.Seq
-	} else {
+	}
+	if stated&operationalHalt != 0 {
 		b.operationalSeq = b.Seq
 	}
-	if halted {
-		b.halts |= reason
-	} else {
-		b.halts &^= reason | unavailable
-	}
+	b.halts = b.halts&^c.ends | c.begins
 }
 
 // statedAfter returns the halts that a message after q has begun or ended.
@@ -57,14 +66,14 @@ func (b *Book) statedAfter(q moldcast.Seq) (stated halts) {
 
 // Lose reports messages that are missing.
 func (bs *Books) Lose(h moldcast.Hole) *Event {
-	bs.allChanged = false
+	bs.event = Event{}
 	bs.seq = h.Range.Next - 1
 	bs.degradeAll("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice())
-	return bs.sharedEvent()
+	return &bs.event
 }
 
 func (bs *Books) changeAll(change func(*Book)) {
-	bs.allChanged = true
+	bs.event.All = true
 	for _, b := range bs.All() {
 		bs.Before(b)
 		change(b)
@@ -82,23 +91,32 @@ func (bs *Books) degradeAll(format string, args ...any) {
 	bs.day.someOK = false
 }
 
-// malformed degrades all books, because no field of the message can be trusted.
-func (bs *Books) malformed() {
-	bs.Checks.Malformed++
-	bs.degradeAll("message %d is not valid %s", bs.seq, bs.cfg.Protocol)
+func (bs *Books) startDay(m *Message) {
+	bs.changeAll(func(b *Book) { *b = Book{Symbol: b.Symbol, Index: b.Index, Seq: m.Seq, Time: m.Time} })
+	clear(bs.listings)
+	clear(bs.largeKeys)
+	bs.orders = 0
+	bs.day = day{}
+	bs.event.Order.Action = Clear
 }
 
-// systemEvent has the same codes in all protocols. The others only name the hours of the day.
-func (bs *Books) systemEvent(m *Message, code byte) {
-	switch {
-	case code == 'O': // the first message of a day
-		bs.changeAll(func(b *Book) { *b = Book{Symbol: b.Symbol, Index: b.Index, Seq: m.Seq, Time: m.Time} })
-		clear(bs.listings)
-		bs.orders = 0
-		bs.day = day{}
-	case code == 'S' && !bs.day.isOpen:
-		bs.startSystemHours()
-	}
+// clearAll deletes all orders. Unlike the start of a day, it keeps the halts and the trades.
+func (bs *Books) clearAll(m *Message) {
+	bs.changeAll(func(b *Book) {
+		b.empty()
+		b.Seq = m.Seq
+		b.Time = m.Time
+	})
+	bs.owners.ofOrder = orders{}
+	bs.orders = 0
+	bs.day.fault = ""
+	bs.event.Order.Action = Clear
+}
+
+func (b *Book) empty() {
+	b.Levels = Levels{}
+	b.orders = orders{}
+	b.Fault = ""
 }
 
 // startSystemHours halts the symbols that the venue has left out when it released the others.
@@ -107,6 +125,9 @@ func (bs *Books) systemEvent(m *Message, code byte) {
 // message may have been a halt. Then the book is whole only if both halts were stated again.
 func (bs *Books) startSystemHours() {
 	d := &bs.day
+	if d.isOpen {
+		return
+	}
 	bs.changeAll(func(b *Book) {
 		b.halts |= d.released &^ b.statedAfter(0)
 		haltsKnown := d.lastLoss == 0 || b.statedAfter(d.lastLoss) == tradingHalt|operationalHalt

@@ -35,6 +35,9 @@ type Calendar struct {
 	today, tomorrow date // of the last call
 }
 
+// IsEmpty reports whether Learn was never called.
+func (c *Calendar) IsEmpty() bool { return c.samples == 0 }
+
 // Learn takes the first messages of a session in order, and ignores later ones.
 func (c *Calendar) Learn(timeOfDay time.Duration, packet moldcast.Stamp) {
 	if c.samples == Samples {

@@ -156,7 +156,7 @@ func (r *Reader) stopAt(ctx context.Context, at moldcast.Stamp) error {
 	return err
 }
 
-// applyLate reads a little beyond a time, because at IEX only the messages of each symbol are
+// applyLate reads a little beyond a time, because at IEX and NYSE only the messages of each symbol are
 // in the order of their times.
 func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 	const maxStreams = 1 << 17   // more than there can be books
@@ -185,8 +185,12 @@ func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 
 // blameHole degrades the books that may lack a late message. Those of the skipped streams cannot.
 func (r *Reader) blameHole(h moldcast.Hole, skipped map[uint64]bool) {
+	isLater := map[*book.Book]bool{}
+	for stream := range skipped {
+		isLater[r.Books.OfStream(stream)] = true
+	}
 	for _, b := range r.Books.All() {
-		if b.Fault == "" && !skipped[b.Stream()] {
+		if b.Fault == "" && !isLater[b] {
 			b.Fault = fmt.Sprintf("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice())
 		}
 	}

@@ -38,7 +38,7 @@ func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
 
 // readAgain forgets what was read ahead.
 func (r *Reader) readAgain() {
-	r.ahead = window{books: r.Books, cursor: r.rec.view.Scan(r.Seq()), disorder: r.rec.disorder()}
+	r.ahead = window{decoder: r.rec.decoderAt(r.Seq()), cursor: r.rec.view.Scan(r.Seq()), disorder: r.rec.disorder()}
 }
 
 // Seq returns the sequence of the next message. The books stand for all below it.
@@ -87,7 +87,7 @@ func (r *Reader) PeekContext(ctx context.Context) (Message, error) {
 
 func (r *Reader) message() *book.Message { return r.ahead.at(r.ahead.first) }
 
-func (r *Reader) stream() uint64 { return r.Books.Stream(r.message()) }
+func (r *Reader) stream() uint64 { return r.ahead.decoder.Stream(r.message()) }
 
 // OwnTime returns the time in the message that Peek has returned.
 func (r *Reader) OwnTime() moldcast.Stamp { return r.message().Time }

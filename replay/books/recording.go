@@ -23,9 +23,7 @@ import (
 )
 
 // ErrNoBooks means that the messages of a recording are of another protocol.
-var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0, IEX DEEP or IEX TOPS")
-
-var protocols = map[*fields.Protocol]book.Protocol{fields.ITCH: book.ITCH, fields.DEEP: book.DEEP, fields.TOPS: book.TOPS}
+var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0, Cboe PITCH for US equities, NYSE Pillar Integrated, or IEX DEEP+, DEEP or TOPS")
 
 // Recording gives access to the books of a recording. It belongs to one goroutine.
 type Recording struct {
@@ -57,10 +55,11 @@ func Open(v *store.View) (*Recording, error) {
 	}
 	protocol, calendar := fields.Detect(v.Feed(), sample)
 	rec := &Recording{Interval: 1_000_000, view: v}
-	rec.cfg = book.Config{Protocol: protocols[protocol], Calendar: calendar, Market: itch.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
-	if rec.cfg.Protocol == "" {
+	rec.cfg = book.Config{Protocol: protocol, Calendar: calendar, Market: itch.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
+	if !book.Builds(protocol) {
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
 	}
+	rec.calibrate()
 	m, err := rec.reader(book.New(rec.cfg), Checkpoint{Seq: sample[0].First}).Peek()
 	rec.first = m.Time
 	return rec, err
@@ -74,10 +73,10 @@ func (rec *Recording) Workers() int { return rec.cfg.Workers }
 
 // disorder returns how much later than a message an earlier one can rightly be.
 func (rec *Recording) disorder() moldcast.Stamp {
-	if rec.cfg.Protocol == book.ITCH {
-		return 0
+	if book.IsUnordered(rec.cfg.Protocol) {
+		return MaxDisorder
 	}
-	return MaxDisorder
+	return 0
 }
 
 func (rec *Recording) reportProgress(reached moldcast.Seq) {
@@ -188,4 +187,4 @@ func (rec *Recording) awaitWrite(writes *ordered.Queue[error]) {
 }
 
 // HasOrders reports whether the feed shows single orders. DEEP and TOPS have only levels.
-func (rec *Recording) HasOrders() bool { return rec.cfg.Protocol == book.ITCH }
+func (rec *Recording) HasOrders() bool { return book.HasOrders(rec.cfg.Protocol) }

@@ -17,7 +17,7 @@ const (
 
 // A window holds the next messages and holes of a recording.
 type window struct {
-	books    *book.Books
+	decoder  *book.Decoder
 	disorder moldcast.Stamp // see Recording.disorder
 
 	cursor *store.Cursor
@@ -64,7 +64,7 @@ func (w *window) fill() error {
 func (w *window) decode() {
 	e := w.at(w.end)
 	seq := w.piece.First + moldcast.Seq(w.piece.Msgs.Len()-w.rest.Len())
-	w.books.Decode(e, w.rest.Next(), seq, w.piece)
+	w.decoder.Decode(e, w.rest.Next(), seq, w.piece)
 	if e.Time < w.lastTime {
 		w.lastStep = w.end
 	}
@@ -97,7 +97,7 @@ func (w *window) inOrder() bool { return w.disorder == 0 }
 
 // undisputed returns how many of the next messages have all their witnesses, without a hole or an earlier time.
 func (w *window) undisputed() uint {
-	if !w.inOrder() || w.lastStep > w.first || len(w.holes) > 0 {
+	if w.lastStep > w.first || len(w.holes) > 0 {
 		return 0
 	}
 	return max(w.end-w.first, witnesses) - witnesses

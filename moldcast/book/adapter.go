@@ -1,0 +1,245 @@
+package book
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math/bits"
+
+	"github.com/moldtape/moldtape/moldcast/fields"
+)
+
+// An op is what a message means for the books, at any venue.
+type op uint8
+
+const (
+	// These concern no book, or all of them.
+	opIgnore op = iota
+	opUnknown
+	opMalformed
+	opSecond // gives the second from which the following messages count
+	opStartDay
+	opStartSystemHours
+	opHaltAll
+	opClearAll
+
+	// These change one book, and what is known about all.
+	opName // gives the symbol of a key
+	opScale
+	opClear
+	opQuote
+	opHalt
+	opResume
+	opSuspend // an operational halt
+	opUnsuspend
+	opReopen // ends both halts
+	opPreOpen
+	opOpen
+
+	// These change one book, and nothing else.
+	opLevel
+	opAdd
+	opModify  // sets size and price
+	opReplace // the same, with a new ID
+	opReduce
+	opDelete
+	opExecute
+	opExecuteAndResize // states the shares that remain
+	opExecuteInCross   // The shares are part of a later opCross.
+	opTrade
+	opHiddenTrade
+	opCross
+	opBreak
+	opCorrect
+
+	ops // their number
+)
+
+func (o op) hasBook() bool { return o >= opName }
+func (o op) isLocal() bool { return o >= opLevel }
+
+// An adapter is the table that turns the messages of a venue into ops. It has no offsets,
+// because package fields has them. A type without a row is ignored.
+type adapter struct {
+	typeAt, typeSize int
+	bigEndian        bool
+	clock            clock
+	isUnordered      bool   // Only the messages of each symbol are in the order of their times.
+	hasOrders        bool   // Otherwise it has only levels.
+	needsOwners      bool   // Most messages name only an order or a trade, and no symbol.
+	keyName          string // of the number that stands for a symbol
+	firstFault       string // of all books before the first message
+	releases         halts  // that the venue ends for each symbol before its system hours
+	rows             []row
+	conditions       []condition
+}
+
+// noStart is the first fault at a venue that announces the start of a day.
+// At the others, the day starts with message 1.
+const noStart = "the recording does not include the start of the day"
+
+// A row gives the op of some types. The value of the field by may select another one.
+type row struct {
+	types     []byte
+	op        op
+	by        string
+	except    map[byte]op
+	isOldTime bool // The message has the time of an earlier event.
+}
+
+// A condition applies to a trade if the bits of mask have this value in a field of one byte.
+type condition struct {
+	field       string
+	mask, value byte
+	name        Conditions
+	isAuction   bool
+}
+
+// A venue is an adapter with the places of its fields.
+type venue struct {
+	adapter
+	code  field
+	rules [256]*rule // by type; nil if it is unknown
+}
+
+var venues = map[*fields.Protocol]*venue{
+	fields.ITCH:     newVenue(fields.ITCH, itchAdapter),
+	fields.PITCH:    newVenue(fields.PITCH, pitchAdapter),
+	fields.Pillar:   newVenue(fields.Pillar, pillarAdapter),
+	fields.DEEPPlus: newVenue(fields.DEEPPlus, iexAdapter(deepPlusRows, true)),
+	fields.DEEP:     newVenue(fields.DEEP, iexAdapter(deepRows, false)),
+	fields.TOPS:     newVenue(fields.TOPS, iexAdapter(topsRows, false)),
+}
+
+// A rule says how to read one type of message. A field that the type lacks is always 0.
+type rule struct {
+	length int // the least one, in bytes
+	ops    [256]op
+	by     field // selects one of ops
+
+	key, symbol                     field
+	order, newOrder, side           field
+	size, remaining, price, tradeID field
+	timestamp, seconds, nanoseconds field
+	askSize, askPrice, flags        field
+	market, decimals                field
+
+	unit       Price // of its prices; 0 if that depends on the symbol
+	conditions []placedCondition
+}
+
+type placedCondition struct {
+	condition
+	place field
+}
+
+// units has the price of 1 for each number of decimals that a Price can hold.
+var units = [256]Price{1e6, 1e5, 1e4, 1e3, 1e2, 1e1, 1}
+
+func newVenue(p *fields.Protocol, a adapter) *venue {
+	v := &venue{adapter: a}
+	v.code = v.field(fields.Place{Offset: a.typeAt, Size: a.typeSize})
+	sizes := p.Sizes()
+	for code, size := range sizes {
+		if size > 0 {
+			v.rules[code] = v.ignoringRule(p, byte(code))
+		}
+	}
+	for _, row := range a.rows {
+		for _, code := range row.types {
+			v.rules[code] = v.newRule(p, code, row)
+			v.rules[code].length = sizes[code]
+		}
+	}
+	return v
+}
+
+// ignoringRule reads only what puts a message in order with the others.
+func (v *venue) ignoringRule(p *fields.Protocol, code byte) *rule {
+	timestamp := p.Place(code, "timestamp")
+	r := &rule{length: timestamp.Offset + timestamp.Size, timestamp: v.field(timestamp)}
+	if r.timestamp.exists() {
+		r.key = v.symbolField(p.Place(code, "symbol"))
+	}
+	return r
+}
+
+func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
+	place := func(name string) fields.Place { return p.Place(code, name) }
+	named := func(name string) field { return v.field(place(name)) }
+	price := cmp.Or(place("price"), place("bid_price"))
+	r := &rule{
+		by:        named(row.by),
+		key:       cmp.Or(named("locate"), named("symbol_index"), v.symbolField(place("symbol"))),
+		symbol:    v.symbolField(place("symbol")),
+		order:     named("order"),
+		newOrder:  cmp.Or(named("new_order"), named("order")),
+		side:      cmp.Or(named("side"), v.code),
+		size:      cmp.Or(named("size"), named("shares"), named("bid_size")),
+		remaining: named("remaining"),
+		price:     v.field(price),
+		tradeID:   cmp.Or(named("trade_id"), named("match")),
+		timestamp: named("timestamp"),
+		askSize:   named("ask_size"),
+		askPrice:  named("ask_price"),
+		flags:     named("flags"),
+		market:    named("market"),
+		decimals:  named("price_decimals"),
+	}
+	if !row.isOldTime {
+		r.seconds = named("seconds")
+		r.nanoseconds = named("nanoseconds")
+	}
+	if price.Decimals > 0 {
+		r.unit = units[price.Decimals]
+	}
+	for value := range r.ops {
+		r.ops[value] = cmp.Or(row.except[byte(value)], row.op)
+	}
+	for _, c := range v.conditions {
+		r.conditions = append(r.conditions, placedCondition{c, named(c.field)})
+	}
+	return r
+}
+
+func (v *venue) ruleOf(m *Message) *rule { return v.rules[m.data[v.typeAt]] }
+
+// A field reads an integer of up to 8 bytes. It has no branch on the size, because the
+// processor cannot predict the type of a message.
+type field struct {
+	at, size  uint8
+	shift     uint8 // the bits that 8 bytes have too many
+	bigEndian bool
+	mask      uint64 // 0 if the field does not exist
+	padding   uint64
+}
+
+func (v *venue) field(p fields.Place) field {
+	if p.Size == 0 {
+		return field{}
+	}
+	shift := 64 - 8*min(p.Size, 8)
+	return field{at: uint8(p.Offset), size: uint8(p.Size), shift: uint8(shift), bigEndian: v.bigEndian, mask: ^uint64(0) >> shift}
+}
+
+// symbolField reads the first 8 characters. A shorter field is padded with spaces, so that
+// the short and the long types of PITCH give the same number.
+func (v *venue) symbolField(p fields.Place) field {
+	const spaces = 0x2020202020202020
+	f := v.field(p)
+	if f.exists() {
+		f.padding = spaces &^ f.mask
+	}
+	return f
+}
+
+func (f *field) exists() bool { return f.mask != 0 }
+
+func (f *field) of(m *Message) uint64 {
+	n := binary.LittleEndian.Uint64(m.data[f.at:])
+	if f.bigEndian {
+		n = bits.ReverseBytes64(n) >> f.shift
+	}
+	return n&f.mask | f.padding
+}
+
+func (f *field) bytes(m *Message) []byte { return m.data[f.at : f.at+f.size] }

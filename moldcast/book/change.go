@@ -1,0 +1,238 @@
+package book
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// This file changes one book. It runs in the lane of that book.
+
+// These tables replace branches, because the processor cannot predict the type or the side of a message.
+var (
+	sides = [256]Side{'B': Bid, 'S': Ask, '8': Bid, '5': Ask}
+
+	changesOrder = [ops]bool{
+		opAdd: true, opModify: true, opReplace: true, opReduce: true, opDelete: true,
+		opExecute: true, opExecuteAndResize: true, opExecuteInCross: true,
+	}
+	tradeKindOf = [ops]TradeKind{
+		opExecute: Regular, opExecuteAndResize: Regular,
+		opTrade: Regular, opHiddenTrade: Hidden, opCross: Auction, opBreak: Broken, opCorrect: Corrected,
+	}
+)
+
+func (l *lane) change(b *Book, r *rule, m *Message) {
+	switch m.op {
+	case opScale:
+		b.unit = units[byte(r.decimals.of(m))]
+		if b.unit == 0 {
+			l.touch(b)
+			b.degrade("gives the prices more than 6 decimals")
+		}
+		return
+	case opLevel:
+		l.level(b, r, m)
+		return
+	}
+	l.touch(b)
+	switch m.op {
+	case opAdd:
+		l.add(b, r.order.of(m), sides[byte(r.side.of(m))], r.level(b, m))
+	case opModify, opReplace:
+		l.modify(b, r, m)
+	case opDelete:
+		l.resize(b, r, m, Delete)
+	case opReduce:
+		l.resize(b, r, m, Modify)
+		l.event.Order.Size = l.event.Order.Remaining
+	case opExecute, opExecuteAndResize, opExecuteInCross:
+		l.execute(b, r, m)
+	case opTrade, opHiddenTrade, opCross, opBreak, opCorrect:
+		l.report(b, r, m)
+	case opQuote:
+		l.quote(b, r, m)
+	case opClear:
+		l.clear(b)
+	default:
+		l.event.Order.Action = SetStatus
+		b.changeHalts(haltChanges[m.op])
+	}
+}
+
+// level returns the price and the size in a message. The price is 0 if its scale is unknown.
+func (r *rule) level(b *Book, m *Message) Level {
+	return Level{Price: Price(r.price.of(m)) * cmp.Or(r.unit, b.unit), Size: r.size.of(m)}
+}
+
+// sharesAfter returns what a message leaves of an order. That is negative if it takes too many.
+func (r *rule) sharesAfter(m *Message, o order) int64 {
+	switch m.op {
+	case opDelete, opReplace:
+		return 0
+	case opAdd, opModify:
+		return int64(r.size.of(m))
+	case opExecuteAndResize:
+		return int64(r.remaining.of(m))
+	}
+	return int64(o.shares) - int64(r.size.of(m))
+}
+
+func (l *lane) add(b *Book, ref uint64, side Side, offer Level) {
+	l.event.Order = OrderEvent{Action: Add, Side: directions[side], Price: offer.Price, Size: offer.Size, Remaining: offer.Size, ID: ref}
+	o := order{ref: ref, price: offer.Price, shares: uint32(offer.Size), side: side}
+	switch slot := b.orders.find(ref); {
+	case b.orders.slots[slot].shares > 0:
+		l.badOrder(b, "adds an order that is open already")
+	case offer.Size == 0:
+		l.badOrder(b, "adds an order without shares")
+	case l.isFull():
+		b.degrade("exceeds the limit of open orders")
+	case l.addToLevel(b, o, int64(offer.Size)):
+		b.orders.insert(slot, o)
+		l.orders++
+	}
+}
+
+// modify deletes an order and adds it again. Only the old order has the side.
+func (l *lane) modify(b *Book, r *rule, m *Message) {
+	ref, newRef, offer := r.order.of(m), r.newOrder.of(m), r.level(b, m)
+	slot, old := l.find(b, ref)
+	if old.shares > 0 {
+		l.setShares(b, slot, 0)
+		if offer.Size > 0 || m.op == opReplace {
+			l.add(b, newRef, old.side, offer)
+		}
+	}
+	l.event.Order = OrderEvent{Action: Modify, Side: old.direction(), Price: offer.Price, Size: offer.Size, Remaining: offer.Size, ID: ref}
+	if m.op == opReplace {
+		l.event.Order.NewID = newRef
+	}
+}
+
+// resize changes only the shares of an order, and returns the order as it was.
+func (l *lane) resize(b *Book, r *rule, m *Message, action Action) order {
+	ref := r.order.of(m)
+	slot, o := l.find(b, ref)
+	l.event.Order = OrderEvent{Action: action, Side: o.direction(), Price: o.price, Size: uint64(o.shares), ID: ref}
+	if o.shares == 0 {
+		return o
+	}
+	shares := r.sharesAfter(m, o)
+	if shares < 0 {
+		l.badOrder(b, "takes more shares than its order has")
+		shares = 0
+	}
+	l.setShares(b, slot, uint32(shares))
+	l.event.Order.Remaining = uint64(shares)
+	return o
+}
+
+func (l *lane) execute(b *Book, r *rule, m *Message) {
+	o := l.resize(b, r, m, Execute)
+	traded := r.level(b, m)
+	if !r.price.exists() {
+		traded.Price = o.price
+	}
+	l.event.Order.Price = traded.Price
+	l.event.Order.Size = traded.Size
+	if m.op != opExecuteInCross {
+		l.trade(b, r, m, Trade{Price: traded.Price, Size: traded.Size, Aggressor: opposites[o.direction()]})
+	}
+}
+
+// report applies a trade that changes no order.
+func (l *lane) report(b *Book, r *rule, m *Message) {
+	traded := r.level(b, m)
+	if m.op == opCross && traded.Size == 0 {
+		return // The auction has matched nothing.
+	}
+	l.event.Order = OrderEvent{Action: Report, Price: traded.Price, Size: traded.Size}
+	l.trade(b, r, m, Trade{Price: traded.Price, Size: traded.Size})
+}
+
+func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
+	t.Symbol = b.Symbol
+	t.Seq = b.Seq
+	t.Time = b.Time.Time()
+	t.ID = r.tradeID.of(m)
+	t.Kind = tradeKindOf[m.op]
+	for i := range r.conditions {
+		c := &r.conditions[i]
+		if byte(c.place.of(m))&c.mask != c.value {
+			continue
+		}
+		t.Conditions = t.Conditions.with(c.name)
+		if c.isAuction && t.Kind != Broken {
+			t.Kind = Auction
+			t.Aggressor = ""
+		}
+	}
+	if len(b.Trades) == RecentTrades {
+		b.Trades = slices.Delete(b.Trades, 0, 1)
+	}
+	b.Trades = append(b.Trades, t)
+	l.event.Trade = &b.Trades[len(b.Trades)-1]
+}
+
+// clear deletes all orders. Then the levels are those of the venue, whatever was lost before.
+func (l *lane) clear(b *Book) {
+	l.event.Order.Action = Clear
+	for side := range Ask + 1 {
+		for _, level := range b.Top(side, 0) {
+			l.event.Changes = append(l.event.Changes, Change{side, Level{Price: level.Price}})
+		}
+	}
+	l.orders -= b.orders.count
+	b.empty()
+}
+
+// find returns an open order. For an unknown one, it degrades the book and returns no shares.
+func (l *lane) find(b *Book, ref uint64) (slot int, o order) {
+	slot = b.orders.find(ref)
+	o = b.orders.slots[slot]
+	if o.shares == 0 {
+		l.badOrder(b, "refers to an unknown order")
+	}
+	return slot, o
+}
+
+// setShares changes an open order and its level.
+func (l *lane) setShares(b *Book, slot int, shares uint32) {
+	o := b.orders.slots[slot]
+	if shares == 0 {
+		b.orders.remove(slot)
+		l.orders--
+	} else {
+		b.orders.slots[slot].shares = shares
+	}
+	l.addToLevel(b, o, int64(shares)-int64(o.shares))
+}
+
+// addToLevel reports whether the book had room for the level of an order.
+func (l *lane) addToLevel(b *Book, o order, shares int64) bool {
+	at := b.find(o.side, o.price)
+	return l.setLevel(b, at, Change{o.side, Level{o.price, at.size + uint64(shares)}})
+}
+
+// setLevel reports whether the book had room for the change.
+func (l *lane) setLevel(b *Book, at place, c Change) bool {
+	if !b.sides[c.Side].set(at, c.Level) {
+		b.degrade("exceeds the limit of price levels")
+		return false
+	}
+	l.event.Changes = append(l.event.Changes, c)
+	return true
+}
+
+func (l *lane) badOrder(b *Book, problem string) {
+	l.checks.BadOrders++
+	b.degrade(problem)
+}
+
+// degrade blames the last message of the book.
+func (b *Book) degrade(problem string) {
+	if b.Fault == "" {
+		b.Fault = fmt.Sprintf("message %d %s", b.Seq, problem)
+	}
+}

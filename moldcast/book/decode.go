@@ -1,0 +1,173 @@
+package book
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Message is a copy of all that books need of a message.
+type Message struct {
+	Seq     moldcast.Seq
+	Time    moldcast.Stamp // of the venue; 0 if the message is malformed or of an unknown type
+	Arrival moldcast.Stamp
+
+	data    [49]byte // No field for books begins in the last 7 bytes, so each can be read as 8.
+	op      op
+	watched bool // while it is queued
+}
+
+// A clock is the way in which a venue states the time of a message.
+type clock uint8
+
+const (
+	instant         clock = iota // nanoseconds since 1970
+	timeOfDay                    // nanoseconds since midnight in New York
+	secondOfDay                  // nanoseconds since the last opSecond, which counts from that midnight
+	secondSince1970              // the same, but opSecond counts from 1970
+)
+
+const (
+	second = moldcast.Stamp(time.Second)
+	oneDay = moldcast.Stamp(24 * time.Hour)
+)
+
+// A Decoder reads the messages of a feed in order, and gives each its time.
+//
+// At Cboe and NYSE, most messages have only the nanoseconds, and an earlier message has the second.
+// After a late join or a hole, the time of the packet decides which second that was.
+type Decoder struct {
+	cfg   Config
+	venue *venue
+
+	next      moldcast.Seq
+	hasSecond bool           // Any message has given a second.
+	second    moldcast.Stamp // 0 if it is unknown
+	latest    moldcast.Stamp // within that second
+}
+
+// NewDecoder returns a Decoder that has read no message.
+func NewDecoder(cfg Config) *Decoder { return &Decoder{cfg: cfg, venue: venues[cfg.Protocol]} }
+
+// NeedsSecond reports whether the feed has messages that give the second, and none was read yet.
+func (d *Decoder) NeedsSecond() bool { return d.venue.clock >= secondOfDay && !d.hasSecond }
+
+// Config returns the configuration with what the messages have shown about the venue's clock.
+func (d *Decoder) Config() Config { return d.cfg }
+
+// Decode stores in m the message data, which has the sequence seq and is part of p. Any bytes are safe.
+func (d *Decoder) Decode(m *Message, data []byte, seq moldcast.Seq, p *moldcast.Piece) {
+	m.Seq = seq
+	m.Arrival = p.Arrival
+	m.Time = 0
+	copy(m.data[:], data)
+	if seq != d.next {
+		d.second = 0
+	}
+	d.next = seq + 1
+	v := d.venue
+	r := v.ruleOf(m)
+	switch {
+	case len(data) < v.typeAt+v.typeSize:
+		m.op = opMalformed
+		return
+	case r == nil || v.code.of(m) >= uint64(len(v.rules)):
+		m.op = opUnknown
+		return
+	case len(data) < r.length:
+		m.op = opMalformed
+		return
+	}
+	m.op = r.ops[byte(r.by.of(m))]
+	m.Time = d.timeOf(m, r, p)
+	if m.Time == 0 || max(r.price.of(m), r.askPrice.of(m)) > maxWirePrice {
+		m.op = opMalformed
+	}
+}
+
+// timeOf returns 0 for an impossible time.
+func (d *Decoder) timeOf(m *Message, r *rule, p *moldcast.Piece) moldcast.Stamp {
+	stamp := moldcast.Stamp(r.timestamp.of(m))
+	switch d.venue.clock {
+	case instant:
+		return max(0, stamp)
+	case timeOfDay:
+		return d.dated(stamp, p)
+	}
+	packet := cmp.Or(p.Header.Sent, p.Time)
+	seconds := moldcast.Stamp(r.seconds.of(m)) * second
+	nanoseconds := moldcast.Stamp(r.nanoseconds.of(m))
+	var t moldcast.Stamp
+	switch {
+	case nanoseconds >= second:
+		return 0
+	case m.op == opSecond:
+		t = d.beginSecond(seconds, p)
+	case r.seconds.exists():
+		return seconds + nanoseconds
+	case !r.nanoseconds.exists():
+		return cmp.Or(d.latest, packet+d.cfg.Skew)
+	case d.second == 0:
+		t = nearest(nanoseconds, packet+d.cfg.Skew)
+	default:
+		t = ofOwnPartition(d.second+nanoseconds, p.Header.Sent)
+	}
+	if t > d.latest {
+		d.latest = t
+		d.cfg.Skew = t - packet
+	}
+	return t
+}
+
+// dated returns the instant of a time of day, or 0.
+func (d *Decoder) dated(sinceMidnight moldcast.Stamp, p *moldcast.Piece) moldcast.Stamp {
+	if sinceMidnight >= oneDay {
+		return 0
+	}
+	return d.cfg.Calendar.At(time.Duration(sinceMidnight), p.Time)
+}
+
+// beginSecond returns the time of the message that gives the second.
+func (d *Decoder) beginSecond(seconds moldcast.Stamp, p *moldcast.Piece) moldcast.Stamp {
+	if d.venue.clock == secondOfDay {
+		if d.cfg.Calendar.IsEmpty() {
+			d.cfg.Calendar.Learn(time.Duration(seconds), p.Time)
+		}
+		seconds = d.dated(seconds, p)
+	}
+	d.hasSecond = true
+	// Each partition of NYSE announces each second, and one of them is the last.
+	isRepeated := seconds == d.second || seconds == d.second-second
+	if isRepeated {
+		return d.latest
+	}
+	d.second = seconds
+	d.latest = 0
+	return seconds
+}
+
+// nearest returns the instant with these nanoseconds that is nearest to another one.
+func nearest(nanoseconds, to moldcast.Stamp) moldcast.Stamp {
+	return (to-nanoseconds+second/2)/second*second + nanoseconds
+}
+
+// ofOwnPartition corrects the time of a message from the very end of a second, which has come after
+// another partition has announced the next. Its time would be almost a second after that of its packet.
+func ofOwnPartition(t, sent moldcast.Stamp) moldcast.Stamp {
+	const longestDelay = second / 10
+	earlier := t - second
+	if earlier <= sent && sent < earlier+longestDelay {
+		return earlier
+	}
+	return t
+}
+
+// Stream is the same for the messages that the venue sends in the order of their times.
+// Those are all messages at Nasdaq and Cboe, and those of one symbol at IEX and NYSE.
+func (d *Decoder) Stream(m *Message) uint64 {
+	if !d.venue.isUnordered || m.Time == 0 {
+		return 0
+	}
+	return d.venue.ruleOf(m).key.of(m)
+}

@@ -1,0 +1,74 @@
+package book
+
+// This file changes the books of feeds that have levels and no orders.
+
+const (
+	deepEventComplete = 0x01 // in the flags of a price level update
+	topsUnavailable   = 0x80 // in the flags of a quote
+)
+
+// level applies a price level update of DEEP.
+func (l *lane) level(b *Book, r *rule, m *Message) {
+	c := Change{sides[byte(r.side.of(m))], r.level(b, m)}
+	l.update(b, c, r.flags.of(m)&deepEventComplete != 0)
+}
+
+// quote applies a quote of TOPS.
+func (l *lane) quote(b *Book, r *rule, m *Message) {
+	ask := Level{Price: Price(r.askPrice.of(m)) * r.unit, Size: r.askSize.of(m)}
+	l.replaceBest(b, Change{Bid, r.level(b, m)})
+	l.replaceBest(b, Change{Ask, ask})
+	b.restate(r.flags.of(m)&topsUnavailable != 0)
+}
+
+func (l *lane) replaceBest(b *Book, c Change) {
+	old := b.Best(c.Side)
+	if old.Size > 0 && (old.Price != c.Price || c.Size == 0) {
+		l.setLevel(b, b.find(c.Side, old.Price), Change{c.Side, Level{Price: old.Price}})
+	}
+	if c.Size > 0 && c.Level != old {
+		l.setLevel(b, b.find(c.Side, c.Price), c)
+	}
+}
+
+// restate makes a book whole, because a quote of TOPS holds all of it.
+func (b *Book) restate(halted bool) {
+	switch {
+	case halted:
+		b.halts |= unavailable
+	case b.Fault != "": // The end of a halt may be lost.
+		b.halts = 0
+	default:
+		b.halts &^= unavailable
+	}
+	b.Fault = ""
+}
+
+// update holds the changes of an event back until its last one. The states
+// between them have never existed at the venue.
+func (l *lane) update(b *Book, c Change, complete bool) {
+	const usualEvent = 16
+	b.pending = append(b.pending, c)
+	l.orders++
+	if !complete && len(b.pending) < maxEvent && !l.isFull() {
+		return
+	}
+	l.touch(b)
+	if !complete {
+		b.degrade("exceeds the limit of changes in one event")
+	}
+	l.orders -= len(b.pending)
+	for _, c := range b.pending {
+		if l.isFull() && c.Size > 0 {
+			b.degrade("exceeds the limit of price levels")
+			continue
+		}
+		before := b.Len()
+		l.setLevel(b, b.find(c.Side, c.Price), c)
+		l.orders += b.Len() - before
+	}
+	b.pending = b.pending[:0]
+	if cap(b.pending) > usualEvent {
+		b.pending = nil
+	}
+}

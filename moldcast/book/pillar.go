@@ -1,0 +1,43 @@
+package book
+
+// pillarAdapter follows NYSE Pillar Integrated Feed 2.5 and the Common Client Specification 2.4.
+// A channel may carry several partitions of the matching engine, so its symbols are not in one order.
+var pillarAdapter = adapter{
+	typeAt: 2, typeSize: 2, clock: secondSince1970, isUnordered: true, hasOrders: true, keyName: "symbol index",
+	rows: []row{
+		{types: []byte{2}, op: opSecond},
+		{types: []byte{3}, op: opScale},
+		{types: []byte{32}, op: opClear},
+		{types: []byte{34}, op: opName, by: "status", except: map[byte]op{
+			'4': opHalt, '6': opSuspend, '5': opReopen,
+			'P': opPreOpen, 'B': opPreOpen, 'E': opOpen, 'O': opOpen, 'L': opOpen,
+		}},
+		{types: []byte{100}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}},
+		{types: []byte{106}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}, isOldTime: true},
+		{types: []byte{101}, op: opModify},
+		{types: []byte{102}, op: opDelete},
+		{types: []byte{103}, op: opExecute, by: "printable", except: map[byte]op{0: opExecuteInCross}},
+		{types: []byte{104}, op: opReplace},
+		{types: []byte{110}, op: opHiddenTrade, by: "printable", except: map[byte]op{0: opName}},
+		{types: []byte{111}, op: opCross},
+		{types: []byte{112}, op: opBreak},
+		{types: []byte{113}, op: opCorrect},
+	},
+	conditions: []condition{
+		{"cross_type", 0xFF, 'E', "early_opening", true},
+		{"cross_type", 0xFF, 'O', "opening", true},
+		{"cross_type", 0xFF, '5', "reopening", true},
+		{"cross_type", 0xFF, '6', "closing", true},
+		{"condition_1", 0xFF, 'C', "cash", false},
+		{"condition_2", 0xFF, 'F', "intermarket_sweep", false},
+		{"condition_2", 0xFF, 'O', "opening", true},
+		{"condition_2", 0xFF, '5', "reopening", true},
+		{"condition_2", 0xFF, '6', "closing", true},
+		{"condition_2", 0xFF, '7', "qualified_contingent", false},
+		{"condition_3", 0xFF, 'T', "extended_hours", false},
+		{"condition_3", 0xFF, 'U', "extended_hours out_of_sequence", false},
+		{"condition_3", 0xFF, 'Z', "out_of_sequence", false},
+		{"condition_4", 0xFF, 'I', "odd_lot", false},
+		{"condition_4", 0xFF, 'V', "contingent", false},
+	},
+}

@@ -1,0 +1,173 @@
+package book
+
+import (
+	"bytes"
+	"fmt"
+)
+
+// A listing is what a key stands for. A key is the venue's number for a symbol, or else the symbol itself.
+type listing struct {
+	stock  uint64 // the first bytes of the symbol; 0 until a message names it
+	book   *Book  // nil for the symbols of other shards
+	symbol string
+}
+
+// smallKeys is the number of keys that are an index into a slice. A map would slow ITCH down.
+const smallKeys = 1 << 16
+
+// route applies what a message means for all books. It returns the book that is left to change, or nil.
+func (bs *Books) route(m *Message) *Book {
+	bs.seq = m.Seq
+	bs.event = Event{}
+	if !m.op.hasBook() {
+		bs.applyToAll(m)
+		return nil
+	}
+	r := bs.venue.ruleOf(m)
+	if market, isKnown := itchMarkets[byte(r.market.of(m))]; isKnown && market != bs.cfg.Market {
+		bs.day.otherHalt = true
+		return nil
+	}
+	bs.day.released |= haltChanges[m.op].ends & bs.venue.releases
+	bs.day.someOK = bs.day.someOK || restatesBook[m.op]
+	key := bs.keyOf(m, r)
+	b := bs.define(key, m, r)
+	bs.followOwners(key, m, r)
+	if b == nil || m.op == opName {
+		return nil
+	}
+	bs.Before(b)
+	return b
+}
+
+// restatesBook has the ops that make a degraded book whole.
+var restatesBook = [ops]bool{opQuote: true, opClear: true}
+
+// routeLocal is route for the messages for which that only looks up the book.
+func (bs *Books) routeLocal(m *Message) (_ *Book, isLocal bool) {
+	if !m.op.isLocal() {
+		return nil, false
+	}
+	r := bs.venue.ruleOf(m)
+	key := bs.keyOf(m, r)
+	l := bs.listing(key)
+	if l.stock == 0 || l.differsFrom(m, r) {
+		return nil, false
+	}
+	bs.followOwners(key, m, r)
+	return l.book, true
+}
+
+func (bs *Books) applyToAll(m *Message) {
+	switch m.op {
+	case opUnknown:
+		bs.Checks.UnknownTypes++
+	case opMalformed: // No field of the message can be trusted.
+		bs.Checks.Malformed++
+		bs.degradeAll("message %d is not valid %s", m.Seq, bs.cfg.Protocol.Name)
+	case opStartDay:
+		bs.startDay(m)
+	case opStartSystemHours:
+		bs.startSystemHours()
+	case opHaltAll:
+		bs.haltMarket()
+	case opClearAll:
+		bs.clearAll(m)
+	}
+}
+
+// differsFrom reports whether a message names another symbol. It has no branch on the type.
+func (l *listing) differsFrom(m *Message, r *rule) bool {
+	stock := r.symbol.of(m)
+	return min(stock, stock^l.stock) > 0
+}
+
+// listing grows its tables on demand. Full ones would take most of the time of a short look.
+func (bs *Books) listing(key uint64) *listing {
+	if key < uint64(len(bs.listings)) {
+		return &bs.listings[key]
+	}
+	if key < smallKeys {
+		bs.listings = append(bs.listings, make([]listing, int(key)+1-len(bs.listings))...)
+		return &bs.listings[key]
+	}
+	l := bs.largeKeys[key]
+	if l == nil {
+		l = new(listing)
+		if len(bs.largeKeys) < MaxBooks {
+			bs.largeKeys[key] = l
+		}
+	}
+	return l
+}
+
+// OfStream returns the book whose messages have this Stream, or nil.
+func (bs *Books) OfStream(stream uint64) *Book { return bs.listing(stream).book }
+
+// define returns the book of a key, or nil. It learns the symbol if the message has one.
+func (bs *Books) define(key uint64, m *Message, r *rule) *Book {
+	l := bs.listing(key)
+	if l.differsFrom(m, r) {
+		if l.stock != 0 {
+			bs.degradeAll("message %d gives %s %d a second symbol", m.Seq, bs.venue.keyName, key)
+		}
+		l.stock = r.symbol.of(m)
+		l.symbol = printable(r.symbol.bytes(m))
+		l.book = bs.open(l.symbol)
+	}
+	// The books for unknown symbols let their trades be reported.
+	switch {
+	case l.stock != 0:
+		return l.book
+	case bs.venue.keyName == "":
+		bs.degradeAll("message %d refers to an unknown order or trade", m.Seq)
+		return bs.open("#?")
+	}
+	bs.degradeAll("message %d has %s %d, which no message has defined", m.Seq, bs.venue.keyName, key)
+	return bs.open(fmt.Sprint("#", key))
+}
+
+// printable removes the padding of a symbol, and replaces the bytes that could harm a terminal.
+func printable(symbol []byte) string {
+	symbol = bytes.Clone(bytes.TrimRight(symbol, " \x00"))
+	for i, c := range symbol {
+		if c < ' ' || c > '~' {
+			symbol[i] = '?'
+		}
+	}
+	return string(symbol)
+}
+
+// owners remembers the key of each open order and of each trade, for a feed whose messages lack it.
+// It has those of all shards, because an unknown order degrades all books. The price of an entry is its key.
+type owners struct {
+	ofOrder, ofTrade orders
+}
+
+// keyOf returns 0 for an unknown order or trade.
+func (bs *Books) keyOf(m *Message, r *rule) uint64 {
+	switch {
+	case r.key.exists():
+		return r.key.of(m)
+	case m.op == opBreak:
+		return uint64(bs.owners.ofTrade.get(r.tradeID.of(m)).price)
+	}
+	return uint64(bs.owners.ofOrder.get(r.order.of(m)).price)
+}
+
+func (bs *Books) followOwners(key uint64, m *Message, r *rule) {
+	if bs.venue.needsOwners && key != 0 {
+		bs.owners.follow(key, m, r)
+	}
+}
+
+func (o *owners) follow(key uint64, m *Message, r *rule) {
+	if r.tradeID.exists() {
+		o.ofTrade.put(order{ref: r.tradeID.of(m), price: Price(key), shares: 1})
+	}
+	if changesOrder[m.op] {
+		ref := r.order.of(m)
+		shares := r.sharesAfter(m, o.ofOrder.get(ref))
+		o.ofOrder.put(order{ref: ref, price: Price(key), shares: uint32(max(shares, 0))})
+	}
+}

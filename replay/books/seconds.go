@@ -1,0 +1,54 @@
+package books
+
+import (
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+)
+
+// At Cboe and NYSE, the second of a message is in an earlier one. A reader may begin anywhere,
+// so it first looks for that message. The distances are numbers of messages.
+const (
+	nearSecond = 1 << 10
+	farSecond  = 1 << 22 // more than a channel sends in a second
+)
+
+// calibrate compares the venue's clock with the times of the packets, at the first message that gives
+// the second. That dates the messages before it.
+func (rec *Recording) calibrate() {
+	d := book.NewDecoder(rec.cfg)
+	c := rec.view.Scan(0)
+	for left := farSecond; d.NeedsSecond() && left > 0; {
+		p, err := c.NextHeld()
+		if err != nil {
+			break // A reader reports the error.
+		}
+		pass(d, &p, p.Range().Next)
+		left -= p.Msgs.Len()
+	}
+	rec.cfg = d.Config()
+}
+
+// decoderAt returns a decoder for the messages from q on.
+func (rec *Recording) decoderAt(q moldcast.Seq) *book.Decoder {
+	d := book.NewDecoder(rec.cfg)
+	for back := moldcast.Seq(nearSecond); d.NeedsSecond() && back <= farSecond; back *= 8 {
+		d = book.NewDecoder(rec.cfg)
+		for c := rec.view.Scan(q - min(back, q-1)); c.Seq() < q; {
+			p, err := c.NextHeld()
+			if err != nil {
+				break // Without the second, the decoder estimates it.
+			}
+			pass(d, &p, q)
+		}
+	}
+	return d
+}
+
+// pass shows a decoder the messages of a packet that are below end.
+func pass(d *book.Decoder, p *moldcast.Piece, end moldcast.Seq) {
+	var m book.Message
+	msgs := p.Msgs
+	for seq := p.First; seq < min(end, p.Range().Next); seq++ {
+		d.Decode(&m, msgs.Next(), seq, p)
+	}
+}
