@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/replay/books/live"
 )
@@ -67,6 +68,7 @@ type liveRig struct {
 	ends   []int  // in framed, by sequence
 
 	books   *book.Books // Other tests compare this package with a map of orders.
+	decoder *book.Decoder
 	applied moldcast.Seq
 	want    map[string]*history
 }
@@ -113,9 +115,10 @@ func newLiveRig(t *testing.T, load liveLoad) *liveRig {
 
 	// The date of ITCH times is that of the first arrival.
 	first := Recordings(t, dir, "default", 1)[0].FirstTime
-	cfg := book.Config{Protocol: book.ITCH}
+	cfg := book.Config{Protocol: fields.ITCH}
 	cfg.Calendar.Learn(9*time.Hour, moldcast.StampOf(*first))
 	r.books = book.New(cfg)
+	r.decoder = book.NewDecoder(cfg)
 	return r
 }
 
@@ -178,7 +181,7 @@ func (r *liveRig) publish(d time.Duration) (p99 time.Duration) {
 func (r *liveRig) histories() map[string]*history {
 	for ; r.applied < r.last(); r.applied++ {
 		var m book.Message
-		r.books.Decode(&m, r.framed[r.ends[r.applied]+moldcast.LengthSize:r.ends[r.applied+1]], r.applied+1, &moldcast.Piece{})
+		r.decoder.Decode(&m, r.framed[r.ends[r.applied]+moldcast.LengthSize:r.ends[r.applied+1]], r.applied+1, &moldcast.Piece{})
 		e := r.books.Apply(&m)
 		if e.Book == nil {
 			continue

@@ -44,7 +44,7 @@ type Decoder struct {
 	next      moldcast.Seq
 	hasSecond bool           // Any message has given a second.
 	second    moldcast.Stamp // 0 if it is unknown
-	latest    moldcast.Stamp // within that second
+	latest    moldcast.Stamp // since that second began; a message without a time gets it
 }
 
 // NewDecoder returns a Decoder that has read no message.
@@ -105,7 +105,7 @@ func (d *Decoder) timeOf(m *Message, r *rule, p *moldcast.Piece) moldcast.Stamp 
 	case m.op == opSecond:
 		t = d.beginSecond(seconds, p)
 	case r.seconds.exists():
-		return seconds + nanoseconds
+		t = seconds + nanoseconds
 	case !r.nanoseconds.exists():
 		return cmp.Or(d.latest, packet+d.cfg.Skew)
 	case d.second == 0:

@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
@@ -28,7 +29,7 @@ func checkInvariants(t *testing.T, s stream, cut int) {
 			saved = whole.Save()
 		}
 		e := s.apply(whole, i)
-		events = append(events, describeEvent(e))
+		events = append(events, describeEvent(e)+describeOrder(e))
 		if err := seen.follow(whole, e); err != nil {
 			t.Fatalf("message %d: %v", i+1, err)
 		}
@@ -38,7 +39,8 @@ func checkInvariants(t *testing.T, s stream, cut int) {
 	}
 	resumed := load(t, s.config(nil), saved)
 	for i := cut; i < len(s.messages); i++ {
-		if got := describeEvent(s.apply(resumed, i)); got != events[i] {
+		e := s.apply(resumed, i)
+		if got := describeEvent(e) + describeOrder(e); got != events[i] {
 			t.Fatalf("message %d after a Load: got %q, want %q", i+1, got, events[i])
 		}
 	}
@@ -57,8 +59,8 @@ func inShards(t *testing.T, s stream, saved []byte, first int) (all []*book.Book
 		for i := first; i < len(s.messages); i++ {
 			if s.messages[i] == nil {
 				s.apply(shard, i)
-			} else {
-				shard.Queue(decode(shard, moldcast.Seq(i+1), s.messages[i]), false)
+			} else if m := s.decode(moldcast.Seq(i+1), s.messages[i]); !shard.QueueLocal(m, false) {
+				shard.Queue(m, false)
 			}
 		}
 		all = append(all, shard.All()...)
@@ -130,22 +132,37 @@ func (f follower) follow(books *book.Books, e *book.Event) error {
 }
 
 // randomStream has so few symbols, orders and prices that all checks fail now and then.
-func randomStream(rng *rand.Rand, protocol book.Protocol) stream {
-	common := []string{
-		"add @ # B #00 #", "add @ # S #00 #", "add @ # B #00 #", "add @ # S #00 #", "delete @ #", "cancel @ # #00",
-		"replace @ # # #00 #", "execute @ # #00 #", "execute @ # #00 # # Y", "execute @ # #00 # # N", "break @ #",
-	}
-	rare := []string{"directory @ 6#", "add @ # ? #00 #", "add @ # B 0 #", "breaker 1", "operational @ H Q", "operational @ T Q"}
-	if protocol != book.ITCH {
-		common = []string{"bid @ #00 #", "ask @ #00 #", "bid @ 0 #", "ask @ 0 #", "bid @ #00 # more", "ask @ 0 # more"}
-		rare = []string{"bid @ #00 -#", "break @ #00 # #", "operational @ O", "operational @ N"}
-	}
-	if protocol == book.TOPS {
-		common = []string{"quote @ #00 # # #00", "quote @ 0 # # #00", "quote @ 0 0 0 0 halted"}
-	}
-	common = append(common, "trade @ #00 # #", "cross @ #00 # #", "status @ T")
-	rare = append(rare, "system O", "system S", "status @ H", "hole", "hex 41", "hex 7a")
+func randomStream(rng *rand.Rand, protocol *fields.Protocol) stream {
+	add := []string{"add @ # B #00 #", "add @ # S #00 #", "add @ # B #00 #", "add @ # S #00 #", "delete @ #"}
+	common := []string{"trade @ #00 # #", "cross @ #00 # #", "status @ T"}
+	rare := []string{"system O", "system S", "status @ H"}
+	rareAtIEX := []string{"break @ #00 # #", "operational @ O", "operational @ N"}
 	lines := []string{"system O"}
+	switch protocol {
+	case fields.ITCH:
+		common = slices.Concat(common, add, []string{
+			"cancel @ # #00", "replace @ # # #00 #", "execute @ # #00 #", "execute @ # #00 # # Y", "execute @ # #00 # # N", "break @ #",
+		})
+		rare = append(rare, "directory @ 6#", "add @ # ? #00 #", "add @ # B 0 #", "breaker 1", "operational @ H Q", "operational @ T Q")
+	case fields.DEEP:
+		common = append(common, "bid @ #00 #", "ask @ #00 #", "bid @ 0 #", "ask @ 0 #", "bid @ #00 # more", "ask @ 0 # more")
+		rare = append(append(rare, rareAtIEX...), "bid @ #00 -#")
+	case fields.TOPS:
+		common = append(common, "quote @ #00 # # #00", "quote @ 0 # # #00", "quote @ 0 0 0 0 halted")
+		rare = append(append(rare, rareAtIEX...), "bid @ #00 -#")
+	case fields.DEEPPlus:
+		common = slices.Concat(common, add, []string{"modify @ # #00 #", "execute @ # #00 # # 32"})
+		rare = append(append(rare, rareAtIEX...), "clear @", "modify @ # 0 #", "add @ # B #00 -#")
+	case fields.PITCH:
+		common = append(add, "modify @ # #00 #", "cancel @ # #00", "execute @ # #00 #", "execute @ # #00 # # #00", "trade @ #00 # #")
+		rare = []string{"clear", "clear", "status @ H", "status @ T", "break @ #", "modify @ # 0 #", "add @ # B 0 #"}
+		lines = nil
+	case fields.Pillar:
+		common = append(add, "modify @ # #00 #", "replace @ # # #00 #", "execute @ # #00 # # Y @FTI", "trade @ #00 # # Y", "clear @")
+		rare = []string{"directory C 6", "directory @ 7", "status @ 4", "status @ 5", "status @ P", "break @ #", "correct @ # #00"}
+		lines = []string{"directory A 6", "directory B 4"}
+	}
+	rare = append(rare, "hole", "hex 41", "hex 7a")
 	for range 60 {
 		from := common
 		if rng.IntN(12) == 0 {
@@ -165,17 +182,17 @@ func randomStream(rng *rand.Rand, protocol book.Protocol) stream {
 }
 
 func TestEventsShardsAndSavedBooksAgreeWithTheWhole(t *testing.T) {
-	for i := range envtest.Size(400, 30) {
+	for i := range envtest.Size(800, 60) {
 		rng := envtest.Rand(uint64(i), 20)
-		s := randomStream(rng, protocols[i%3])
+		s := randomStream(rng, protocols[i%6])
 		checkInvariants(t, s, rng.IntN(len(s.messages)+1))
 	}
 }
 
 // In the input, each message follows its length in one byte. The length 255 is a hole.
 func FuzzApply(f *testing.F) {
-	for i := range 4 {
-		s := randomStream(rand.New(rand.NewPCG(uint64(i), 1)), protocols[i%3])
+	for i := range 6 {
+		s := randomStream(rand.New(rand.NewPCG(uint64(i), 1)), protocols[i%6])
 		var data []byte
 		for _, m := range s.messages[:20] {
 			data = append(append(data, byte(len(m))), m...)
@@ -183,7 +200,7 @@ func FuzzApply(f *testing.F) {
 		f.Add(uint8(i), uint8(5*i), data)
 	}
 	f.Fuzz(func(t *testing.T, protocol, cut uint8, data []byte) {
-		s := stream{protocol: protocols[protocol%3]}
+		s := stream{protocol: protocols[protocol%6]}
 		for len(data) > 0 && len(s.messages) < 256 {
 			var m []byte
 			if n := int(data[0]); n != 255 {
@@ -197,7 +214,7 @@ func FuzzApply(f *testing.F) {
 
 func FuzzLoad(f *testing.F) {
 	streams := map[uint8]stream{}
-	for protocol := range uint8(3) {
+	for protocol := range uint8(6) {
 		s := randomStream(rand.New(rand.NewPCG(1, 2)), protocols[protocol])
 		books := book.New(s.config(nil))
 		for i := range s.messages {
@@ -206,10 +223,10 @@ func FuzzLoad(f *testing.F) {
 		saved := books.Save()
 		f.Add(protocol, saved)
 		f.Add(protocol, saved[:len(saved)-1])
-		streams[protocol%3] = s
+		streams[protocol%6] = s
 	}
 	f.Fuzz(func(t *testing.T, protocol uint8, saved []byte) {
-		s := streams[protocol%3]
+		s := streams[protocol%6]
 		books, err := book.Load(s.config(nil), saved)
 		if err != nil {
 			return
@@ -224,10 +241,11 @@ func FuzzLoad(f *testing.F) {
 func TestGeneratedDayPassesAllChecks(t *testing.T) {
 	for _, day := range []itch.Day{{}, {Symbols: 1, Orders: 2}, {Symbols: 8000, Orders: 2_000_000}} {
 		day.Messages, day.Seed = envtest.Size(150_000, 15_000), envtest.Seed()
-		books, g := book.New(stream{protocol: book.ITCH}.config(nil)), day.Generator()
+		s := stream{protocol: fields.ITCH}
+		books, g := book.New(s.config(nil)), day.Generator()
 		for seq := range moldcast.Seq(day.Messages) {
 			m, _ := g.Next()
-			books.Apply(decode(books, seq+1, m))
+			books.Apply(s.decode(seq+1, m))
 		}
 		if books.Checks != (book.Checks{}) || len(books.All()) == 0 {
 			t.Errorf("%+v: %+v, %d books", day, books.Checks, len(books.All()))
@@ -250,7 +268,7 @@ func TestExcessOfALimitDegradesTheBook(t *testing.T) {
 		event = append(event, "bid A 100 1 more")
 	}
 	for want, lines := range map[string][]string{"limit of price levels": levels, "limit of changes": event} {
-		s := encodeAll(book.DEEP, slices.Concat([]string{"system O", "bid B 100 1"}, lines))
+		s := encodeAll(fields.DEEP, slices.Concat([]string{"system O", "bid B 100 1"}, lines))
 		books := book.New(s.config(nil))
 		for i := range s.messages {
 			s.apply(books, i)
@@ -301,19 +319,19 @@ func TestHostileOrdersTakeMemoryOnlyWhileTheyAreOpen(t *testing.T) {
 	}
 	add, remove := words{"add", "A", "0", "S", "1", "0"}.itch(2), words{"delete", "A", "0"}.itch(2)
 	for _, step := range []uint64{1, 1 << 20, 1 << 46, 1<<32 + 1, 1<<64 - 1, 0xf1de83e19937733d} {
-		s := encodeAll(book.ITCH, []string{"system O"})
+		s := encodeAll(fields.ITCH, []string{"system O"})
 		books := book.New(s.config(nil))
 		s.apply(books, 0)
 		before := heap()
 		for i := range uint64(orders) {
 			binary.BigEndian.PutUint64(add[11:], i*step)
 			binary.BigEndian.PutUint32(add[32:], uint32(i<<16))
-			books.Apply(decode(books, 2, add))
+			books.Apply(s.decode(2, add))
 		}
 		open := heap() - before
 		for i := range uint64(orders) {
 			binary.BigEndian.PutUint64(remove[11:], i*step)
-			books.Apply(decode(books, 3, remove))
+			books.Apply(s.decode(3, remove))
 		}
 		left := heap() - before
 		if b := books.Book("A"); b.Status() != book.OK || b.Len() > 0 || open > 100*orders || left > orders {
@@ -324,7 +342,7 @@ func TestHostileOrdersTakeMemoryOnlyWhileTheyAreOpen(t *testing.T) {
 
 // The scripts cover the types that are left out here.
 func TestNoOtherTypeChangesAStatus(t *testing.T) {
-	for protocol, types := range map[book.Protocol]string{book.ITCH: "RYLVKJINO", book.DEEP: "DIPEXA", book.TOPS: "DIPXA"} {
+	for protocol, types := range map[*fields.Protocol]string{fields.ITCH: "RYLVKJINO", fields.DEEP: "DIPEXA", fields.TOPS: "DIPXA"} {
 		for state, want := range map[string]book.Status{"T": book.OK, "H": book.Halted} {
 			s := encodeAll(protocol, []string{"system O", "status A " + state})
 			for _, code := range []byte(types) {
@@ -336,7 +354,7 @@ func TestNoOtherTypeChangesAStatus(t *testing.T) {
 			for i, m := range s.messages {
 				s.apply(books, i)
 				if i > 0 && books.Book("A").Status() != want || books.Checks != (book.Checks{}) {
-					t.Fatalf("%s, type %c: %s, %+v", protocol, m[0], books.Book("A").Status(), books.Checks)
+					t.Fatalf("%s, type %c: %s, %+v", protocol.Name, m[0], books.Book("A").Status(), books.Checks)
 				}
 			}
 		}

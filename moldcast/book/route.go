@@ -29,9 +29,9 @@ func (bs *Books) route(m *Message) *Book {
 		return nil
 	}
 	bs.day.released |= haltChanges[m.op].ends & bs.venue.releases
-	bs.day.someOK = bs.day.someOK || restatesBook[m.op]
 	key := bs.keyOf(m, r)
 	b := bs.define(key, m, r)
+	bs.day.someOK = bs.day.someOK || restatesBook[m.op]
 	bs.followOwners(key, m, r)
 	if b == nil || m.op == opName {
 		return nil

@@ -13,11 +13,12 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/fields"
 )
 
-// TestBooksFollowTheScripts runs testdata/script. The commands itch, deep and tops begin a new
+// TestBooksFollowTheScripts runs testdata/script. Each command begins a new
 // feed. Each line of their input is a message, which is printed with its effect. The
-// books and the checks follow at the end. Symbols have one letter.
+// books and the checks follow at the end. The argument "orders" also prints each OrderEvent.
 //
 //	all   system CODE | status SYMBOL STATE | operational SYMBOL STATE [MARKET] | hole | hex BYTES
 //	itch  directory SYMBOL [LOCATE] | add SYMBOL ORDER SIDE SHARES PRICE | delete SYMBOL ORDER
@@ -27,16 +28,26 @@ import (
 //	deep  bid SYMBOL SHARES PRICE [more] | ask SYMBOL SHARES PRICE [more]
 //	      trade, cross or break SYMBOL SHARES PRICE ID
 //	tops  quote SYMBOL SHARES BID ASK SHARES [halted]; trades as in deep
+//	pitch, pillar and plus have most lines of itch, and also
+//	      modify SYMBOL ORDER SHARES PRICE | clear SYMBOL | time SECONDS
+//	pitch   execute SYMBOL ORDER SHARES ID [PRICE REMAINING]
+//	pillar  directory SYMBOL DECIMALS | refresh as add | correct SYMBOL ID SHARES
+//	        execute and trade end with PRINTABLE [CONDITIONS]
+//	plus    execute SYMBOL ORDER SHARES ID PRICE FLAGS
 func TestBooksFollowTheScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/script", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			lines := strings.Split(d.Input, "\n")
-			s := encodeAll(map[string]book.Protocol{"itch": book.ITCH, "deep": book.DEEP, "tops": book.TOPS}[d.Cmd], lines)
+			s := encodeAll(commands[d.Cmd], lines)
 			checkInvariants(t, s, len(lines)/2)
 			var out strings.Builder
 			books := book.New(s.config(nil))
 			for i, line := range lines {
-				fmt.Fprintln(&out, strings.TrimSpace(fmt.Sprintf("%-30s %s", line, describeEvent(s.apply(books, i)))))
+				e := s.apply(books, i)
+				fmt.Fprintln(&out, strings.TrimSpace(fmt.Sprintf("%-30s %s", line, describeEvent(e))))
+				if d.HasArg("orders") {
+					out.WriteString(describeOrder(e))
+				}
 			}
 			for _, b := range books.All() {
 				fmt.Fprintln(&out, strings.TrimSpace(fmt.Sprintf("= %s %s bids %v asks %v %s",
@@ -46,6 +57,25 @@ func TestBooksFollowTheScripts(t *testing.T) {
 			return out.String()
 		})
 	})
+}
+
+var commands = map[string]*fields.Protocol{
+	"itch": fields.ITCH, "deep": fields.DEEP, "tops": fields.TOPS, "pitch": fields.PITCH, "pillar": fields.Pillar, "plus": fields.DEEPPlus,
+}
+
+func describeOrder(e *book.Event) string {
+	o := e.Order
+	if o.Action == "" {
+		return ""
+	}
+	text := fmt.Sprintf("%s %s #%d>%d %d at %v, %d left", o.Action, o.Side, o.ID, o.NewID, o.Size, o.Price, o.Remaining)
+	if o == (book.OrderEvent{Action: o.Action}) {
+		text = string(o.Action)
+	}
+	if t := e.Trade; t != nil {
+		text += fmt.Sprintf(", aggressor %q, conditions %q", t.Aggressor, t.Conditions)
+	}
+	return "    " + text + "\n"
 }
 
 func describeEvent(e *book.Event) string {
@@ -67,7 +97,7 @@ func describeEvent(e *book.Event) string {
 
 // A stream is the messages of a feed, from sequence 1 on. Nil stands for a lost message.
 type stream struct {
-	protocol book.Protocol
+	protocol *fields.Protocol
 	messages [][]byte
 }
 
@@ -77,11 +107,12 @@ func (s stream) config(keep func(string) bool) book.Config {
 	return cfg
 }
 
-var protocols = []book.Protocol{book.ITCH, book.DEEP, book.TOPS}
+var protocols = []*fields.Protocol{fields.ITCH, fields.DEEP, fields.TOPS, fields.PITCH, fields.Pillar, fields.DEEPPlus}
 
-func decode(books *book.Books, seq moldcast.Seq, data []byte) *book.Message {
+// decode uses a new Decoder, so that the time does not depend on earlier messages.
+func (s stream) decode(seq moldcast.Seq, data []byte) *book.Message {
 	m := new(book.Message)
-	books.Decode(m, data, seq, &moldcast.Piece{})
+	book.NewDecoder(s.config(nil)).Decode(m, data, seq, &moldcast.Piece{Time: 1})
 	return m
 }
 
@@ -90,11 +121,11 @@ func (s stream) apply(books *book.Books, i int) *book.Event {
 	if s.messages[i] == nil {
 		return books.Lose(moldcast.Hole{Range: moldcast.Range{First: seq, Next: seq + 1}, Reason: moldcast.NotCaptured})
 	}
-	return books.Apply(decode(books, seq, s.messages[i]))
+	return books.Apply(s.decode(seq, s.messages[i]))
 }
 
 // encodeAll gives the messages the times 1 ns, 2 ns and so on.
-func encodeAll(protocol book.Protocol, lines []string) stream {
+func encodeAll(protocol *fields.Protocol, lines []string) stream {
 	s := stream{protocol: protocol}
 	for i, line := range lines {
 		var m []byte
@@ -102,7 +133,13 @@ func encodeAll(protocol book.Protocol, lines []string) stream {
 		case w[0] == "hole":
 		case w[0] == "hex":
 			m, _ = hex.DecodeString(strings.Join(w[1:], ""))
-		case protocol != book.ITCH:
+		case protocol == fields.PITCH:
+			m = w.pitch(uint32(i + 1))
+		case protocol == fields.Pillar:
+			m = w.pillar(uint32(i + 1))
+		case protocol == fields.DEEPPlus:
+			m = w.deepPlus(uint64(i + 1))
+		case protocol != fields.ITCH:
 			m = w.deep(uint64(i + 1))
 		default:
 			m = w.itch(uint32(i + 1))
@@ -129,8 +166,8 @@ func (w words) price(i int) int64 {
 
 func (w words) stock() []byte { return fmt.Appendf(nil, "%-8s", w[1]) }
 
-func pack(order binary.ByteOrder, fields ...any) (m []byte) {
-	for _, f := range fields {
+func pack(order binary.ByteOrder, values ...any) (m []byte) {
+	for _, f := range values {
 		m, _ = binary.Append(m, order, f)
 	}
 	return m
@@ -141,8 +178,8 @@ func (w words) itch(time uint32) []byte {
 	if w[0] == "directory" && len(w) > 2 {
 		locate = uint16(w.u32(2))
 	}
-	message := func(code byte, fields ...any) []byte {
-		return pack(binary.BigEndian, append([]any{code, locate, [4]byte{}, time}, fields...)...)
+	message := func(code byte, values ...any) []byte {
+		return pack(binary.BigEndian, append([]any{code, locate, [4]byte{}, time}, values...)...)
 	}
 	switch w[0] {
 	case "system":
@@ -179,8 +216,8 @@ func (w words) itch(time uint32) []byte {
 }
 
 func (w words) deep(time uint64) []byte {
-	message := func(code, flags byte, fields ...any) []byte {
-		return pack(binary.LittleEndian, append([]any{code, flags, time}, fields...)...)
+	message := func(code, flags byte, values ...any) []byte {
+		return pack(binary.LittleEndian, append([]any{code, flags, time}, values...)...)
 	}
 	var complete byte
 	if w[len(w)-1] != "more" {

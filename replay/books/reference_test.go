@@ -55,6 +55,9 @@ func (m message) number(offset, size int) (n uint64) {
 	return n
 }
 
+// priceOf takes a price with four decimals.
+func priceOf(n uint64) book.Price { return book.Price(n) * book.Dollar / 10_000 }
+
 // apply returns the symbol of the message, or "".
 func (r *reference) apply(m message) string {
 	locate := m.number(1, 2)
@@ -63,8 +66,17 @@ func (r *reference) apply(m message) string {
 	}
 	symbol := r.symbols[locate]
 	trade := func(kind book.TradeKind, shares, price, id uint64) {
+		var aggressor book.Direction
+		var conditions book.Conditions
+		switch kind {
+		case book.Regular:
+			aggressor = map[byte]book.Direction{'B': book.Sell, 'S': book.Buy}[r.orders[m.number(11, 8)].side]
+		case book.Auction:
+			conditions = map[byte]book.Conditions{'O': "opening", 'C': "closing", 'H': "reopening"}[m.data[39]]
+		}
 		r.trades[symbol] = append(r.trades[symbol], book.Trade{
-			Symbol: symbol, Seq: m.seq, Time: m.time.Time().UTC(), Price: book.Price(price), Size: shares, ID: id, Kind: kind,
+			Symbol: symbol, Seq: m.seq, Time: m.time.Time().UTC(), Price: priceOf(price), Size: shares, ID: id, Kind: kind,
+			Aggressor: aggressor, Conditions: conditions,
 		})
 	}
 	switch m.data[0] {
@@ -115,7 +127,7 @@ func (r *reference) levels(symbol string, side byte) (levels []book.Level) {
 		}
 	}
 	for _, price := range slices.Sorted(maps.Keys(sizes)) {
-		levels = append(levels, book.Level{Price: book.Price(price), Size: sizes[price]})
+		levels = append(levels, book.Level{Price: priceOf(price), Size: sizes[price]})
 	}
 	if side == 'B' {
 		slices.Reverse(levels)
@@ -288,8 +300,8 @@ func TestCorpusBestPricesOfDEEPEqualTheQuotesOfTOPS(t *testing.T) {
 		}
 		symbol, want := strings.TrimSpace(string(m.data[10:18])), state{
 			time: moldcast.Stamp(le.Uint64(m.data[2:])),
-			bid:  book.Level{Size: uint64(le.Uint32(m.data[18:])), Price: book.Price(le.Uint64(m.data[22:]))},
-			ask:  book.Level{Price: book.Price(le.Uint64(m.data[30:])), Size: uint64(le.Uint32(m.data[38:]))},
+			bid:  book.Level{Size: uint64(le.Uint32(m.data[18:])), Price: priceOf(le.Uint64(m.data[22:]))},
+			ask:  book.Level{Price: priceOf(le.Uint64(m.data[30:])), Size: uint64(le.Uint32(m.data[38:]))},
 		}
 		after, _ := slices.BinarySearchFunc(history[symbol], want.time+1, func(s state, at moldcast.Stamp) int { return cmp.Compare(s.time, at) })
 		switch {
@@ -316,7 +328,7 @@ func TestCorpusBooksOfTOPSRepeatItsMessages(t *testing.T) {
 			_, err := r.Peek()
 			check(t, err)
 			level := func(price, size int) book.Level {
-				return book.Level{Price: book.Price(le.Uint64(m.data[price:])), Size: uint64(le.Uint32(m.data[size:]))}
+				return book.Level{Price: priceOf(le.Uint64(m.data[price:])), Size: uint64(le.Uint32(m.data[size:]))}
 			}
 			switch e := r.Apply(); m.data[0] {
 			case 'Q':

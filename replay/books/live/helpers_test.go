@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
@@ -43,6 +44,7 @@ type venue struct {
 	generator *itch.Generator
 	next      moldcast.Seq
 	books     *book.Books
+	decoder   *book.Decoder
 	changes   map[string][]live.Change // by symbol and side
 	trades    map[string][]book.Trade
 }
@@ -63,9 +65,10 @@ func (v *venue) begin(name string) {
 	must(v.t, err)
 	v.recording.Feed(moldcast.Feed{Name: moldcast.DefaultFeed})
 	v.generator, v.next = itch.Day{Messages: 1 << 30, Symbols: 3, Orders: 100}.Generator(), 1
-	cfg := book.Config{Protocol: book.ITCH}
+	cfg := book.Config{Protocol: fields.ITCH}
 	cfg.Calendar.Learn(9*time.Hour, moldcast.StampOf(time.Now()))
 	v.books = book.New(cfg)
+	v.decoder = book.NewDecoder(cfg)
 	v.changes, v.trades = map[string][]live.Change{}, map[string][]book.Trade{}
 }
 
@@ -77,7 +80,7 @@ func (v *venue) generate(n int) moldcast.Piece {
 		msg, _ := v.generator.Next()
 		framed = moldcast.AppendMessage(framed, msg)
 		var m book.Message
-		v.books.Decode(&m, msg, v.next, &moldcast.Piece{})
+		v.decoder.Decode(&m, msg, v.next, &moldcast.Piece{})
 		e := v.books.Apply(&m)
 		for _, c := range e.Changes {
 			key := sideKey(e.Book.Symbol, c.Side)

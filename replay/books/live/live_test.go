@@ -150,7 +150,7 @@ func TestARecordingWithoutBooksIsRefusedWithTheReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newVenue(t)
 		v.store(moldcast.Piece{First: 1, Time: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("hello")), 1)})
-		v.serve(live.Config{}).connect("symbols=ZAA", 0).wantClosed(websocket.CloseUnsupportedData, "need Nasdaq ITCH 5.0, IEX DEEP or IEX TOPS")
+		v.serve(live.Config{}).connect("symbols=ZAA", 0).wantClosed(websocket.CloseUnsupportedData, "order books need Nasdaq ITCH 5.0")
 	})
 }
 
