@@ -72,6 +72,9 @@ func (bs *Books) Lose(h moldcast.Hole) *Event {
 	return &bs.event
 }
 
+// Cleared reports whether the last message has emptied all books. It is for callers of Queue, who get no Event.
+func (bs *Books) Cleared() bool { return bs.event.Order.Action == Clear }
+
 func (bs *Books) changeAll(change func(*Book)) {
 	bs.event.All = true
 	for _, b := range bs.All() {

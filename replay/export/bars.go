@@ -110,10 +110,7 @@ func (b *bar) add(t *trade, size uint64) {
 }
 
 // vwap rounds only once, so a bar with one price has exactly that price.
-func (b *bar) vwap() float64 {
-	unitsPerDollar := math.Round(1 / book.Price(1).Dollars())
-	return b.turnover / (b.shares * unitsPerDollar)
-}
+func (b *bar) vwap() float64 { return b.turnover / (b.shares * float64(book.Dollar)) }
 
 // A barWriter is the second pass.
 type barWriter struct {

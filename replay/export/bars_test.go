@@ -83,7 +83,7 @@ func TestBarsLeaveOutWhatIsBrokenLater(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	cfg.AllowHoles = false
-	if _, _, err := exportCSV(t.Context(), rec, cfg); !strings.Contains(fmt.Sprint(err), "hole 10 ") {
+	if _, _, err := exportCSV(t.Context(), rec, cfg); !strings.Contains(fmt.Sprint(err), "hole 10..10") {
 		t.Errorf("a hole in the range: %v", err)
 	}
 	cfg.From, cfg.To = at(3*time.Second), at(10*time.Second)

@@ -53,6 +53,9 @@ func (x *tableExporter) watchOrders() {
 	}
 	x.onAll = func(m books.Message) {
 		action := book.SetStatus
+		if bs.Cleared() {
+			action = book.Clear
+		}
 		for _, b := range bs.All() {
 			if action == book.Clear || b.Status() != statuses[b.Index] {
 				statuses[b.Index] = b.Status()

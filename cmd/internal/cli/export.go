@@ -47,11 +47,11 @@ func newExportCommand(e *env) command {
 		use:   "export RECORDING... -o FILE",
 		short: "Write recordings, or a part of them, to a file or a folder.",
 		long: `pcap and pcapng have the venue's own packets with their times. They can merge recordings, each to its channel's group.
-csv and parquet have a table. That of messages needs a feed that cat decodes. The others need books, and use the venue's times.
+csv and parquet have a table. messages has the fields of one --type. The other tables come from the books, in the venue's time.
 On stdout and in a folder the default is pcap, or csv with --what. A file appears only when it is complete.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
-		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth type"},
+		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth type schema"},
 		flags:  c,
 		run:    c.run,
 	}
@@ -283,6 +283,10 @@ func (c *exportCommand) exportMessageTable(ctx context.Context, v *store.View, c
 	if err != nil {
 		return err
 	}
+	cfg.Schemas, err = c.schemasFor(v)
+	if err != nil {
+		return err
+	}
 	r, err := export.MessageTable(ctx, v, cfg)
 	if errors.As(err, new(inspect.UsageError)) {
 		return usagef("%w", err)
@@ -309,9 +313,12 @@ func (c *exportCommand) exportTable(ctx context.Context, v *store.View, cfg expo
 		}
 		return err
 	})
-	if errors.Is(err, errNothingSelected) {
+	switch {
+	case errors.Is(err, errNothingSelected):
 		return fmt.Errorf("%w%s", err, c.clockHint(v, byVenue))
-	} else if err != nil {
+	case errors.Is(err, books.ErrNoBooks):
+		return fmt.Errorf("%w; --what messages needs no books", err)
+	case err != nil:
 		return err
 	}
 	isSampled := cfg.What == export.Book || cfg.What == export.Quotes && cfg.Every > 0
