@@ -2,6 +2,7 @@ package fields
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -55,46 +56,55 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Pr
 	return nil, calendar
 }
 
+// A survey says how well a sample fits a protocol.
+type survey struct {
+	messages, undecoded int
+	headers             []entry // of the last message that is not decoded
+}
+
+func (p *Protocol) survey(sample [][]byte) (result survey) {
+	s, _ := NewSelector(p, nil, nil) // Only types and symbols can be wrong.
+	for _, msg := range sample {
+		s.Select(&Message{Data: msg}, func(*Message) {
+			result.messages++
+			if s.decoded.problem != "" {
+				result.undecoded++
+				result.headers = slices.Clone(s.decoded.headers)
+			}
+		})
+	}
+	return result
+}
+
 // orDialect returns p if the sample fits it. A few odd messages do not make a dialect, but in a
 // dialect even a message that fits may mean something else.
 func (p *Protocol) orDialect(sample [][]byte) *Protocol {
-	s, _ := NewSelector(p, nil, nil)
-	for _, msg := range sample {
-		s.Select(&Message{Data: msg}, func(*Message) {})
-	}
-	if tolerated := 2 + len(sample)/5; s.Undecoded <= uint64(tolerated) {
+	s := p.survey(sample)
+	if tolerated := 2 + s.messages/5; s.undecoded <= tolerated {
 		return p
 	}
 	dialect := *p
 	dialect.isDialect = true
 	dialect.Problem = fmt.Sprintf("%d of %d sampled messages do not fit today's %s for equities, so this is another dialect, and no message is decoded",
-		s.Undecoded, len(sample), p.Name)
+		s.undecoded, s.messages, p.Name)
 	return &dialect
 }
 
 func detectSBE(f *framing, schemas []*Schema, sample [][]byte) *Protocol {
 	p := newSBE(f, schemas)
-	s, _ := NewSelector(p, nil, nil)
-	count := 0
-	var needed string
-	for _, msg := range sample {
-		s.Select(&Message{Data: msg}, func(*Message) {
-			count++
-			if h := &s.decoded.headers[1]; s.decoded.problem != "" {
-				needed = describeSchema(h.number(&h.slots[0]), h.number(&h.slots[1]))
-			}
-		})
+	s := p.survey(sample)
+	if s.undecoded == 0 {
+		return p
 	}
+	problem := "the fields of SBE messages need the venue's schema"
 	var given []string
 	for _, schema := range schemas {
 		given = append(given, describeSchema(uint64(schema.ID), uint64(schema.Version)))
+		problem = fmt.Sprintf("%s does not fit %d of %d sampled messages", strings.Join(given, " or "), s.undecoded, s.messages)
 	}
-	advice := fmt.Sprintf("pass the XML of %s with --schema FILE; %s", needed, f.source)
-	if len(schemas) == 0 {
-		p.Problem = "the fields of SBE messages need the venue's schema: " + advice
-	} else if s.Undecoded > 0 {
-		p.Problem = fmt.Sprintf("%s does not fit %d of %d sampled messages: %s", strings.Join(given, " or "), s.Undecoded, count, advice)
-	}
+	h := &s.headers[1]
+	needed := describeSchema(h.number(h.slot("schema")), h.number(h.slot("version")))
+	p.Problem = fmt.Sprintf("%s: pass the XML of %s with --schema FILE; %s", problem, needed, f.source)
 	return p
 }
 

@@ -6,6 +6,7 @@
 package fields
 
 import (
+	"cmp"
 	"encoding/binary"
 	"regexp"
 	"slices"
@@ -77,11 +78,12 @@ const (
 	price4    // with 4 decimals; signed if it has 8 bytes
 	price8    // with 8 decimals
 	scaled    // a price with the decimals of its symbol
+	indexed   // a key, which is followed by the symbol that it stands for
 	timeOfDay // ns since midnight at the venue
 	instant   // since 1970; in ns, unless a schema gives another unit
 
 	// The tables do not use the following kinds.
-	decimal    // a price, or a mantissa with an exponent
+	decimal    // a mantissa with an exponent
 	unscaled   // the integer of a scaled price, if the decimals are not known
 	nameOfKey  // the symbol that the message's key stands for
 	date       // days since 1970
@@ -93,6 +95,7 @@ const (
 
 var (
 	symbol        = field{"symbol", 8, text}
+	isSigned      = map[field]bool{{size: 8, kind: signed}: true, {size: 8, kind: price4}: true}
 	priceDecimals = map[kind]int{price2: 2, price4: 4, price8: 8}
 )
 
@@ -112,18 +115,16 @@ func (p *Protocol) compile(m message) *layout {
 	for _, f := range m.fields {
 		s := slot{name: f.name, kind: f.kind, offset: l.size, size: f.size, bigEndian: p.bigEndian, padding: p.padding}
 		s.limit = p.possible[f]
-		s.signed = f.kind == signed || f.kind == price4 && f.size == 8
+		s.reach = f.size
+		s.signed = isSigned[field{size: f.size, kind: f.kind}]
 		s.decimals = priceDecimals[f.kind]
-		if s.decimals > 0 {
-			s.kind = decimal
-		}
 		l.slots = append(l.slots, s)
-		switch {
-		case f.kind == scaled:
+		switch f.kind {
+		case scaled:
 			s.name += "_unscaled"
 			s.kind = unscaled
 			l.slots = append(l.slots, s)
-		case f == symbolIndex && m.code != pillarMapping:
+		case indexed:
 			l.slots = append(l.slots, slot{name: symbol.name, kind: nameOfKey})
 		}
 		l.size += f.size
@@ -161,19 +162,14 @@ type Place struct{ Offset, Size, Decimals int }
 
 // Place returns the zero Place if the type has no such field.
 func (p *Protocol) Place(code byte, field string) Place {
-	if p.layouts[code] == nil {
-		return Place{}
-	}
-	s := p.layouts[code].slot(field)
+	s := cmp.Or(p.layouts[code], &layout{}).slot(field)
 	return Place{s.offset, s.size, s.decimals}
 }
 
 // Sizes returns the size of each type of message in bytes, and 0 for an unknown type.
 func (p *Protocol) Sizes() (sizes [256]int) {
-	for code, l := range p.layouts {
-		if l != nil {
-			sizes[code] = l.size
-		}
+	for _, l := range p.all {
+		sizes[byte(l.code)] = l.size
 	}
 	return sizes
 }

@@ -15,11 +15,13 @@ type layout struct {
 	size  int // of the block, with its padding
 	slots []slot
 	parts []part
+	taken names // by the slots and groups of a schema
 
 	// The rest is set by index.
 	required int // the least size of the block in any version
 	weight   int // about the length of its line
 	keys     []key
+	key      key     // the first one; it reads as 0 if there is none
 	symbol   []*slot // the symbol and its suffix
 	decimals *slot   // of the symbol's prices
 	limited  []*slot
@@ -27,7 +29,7 @@ type layout struct {
 
 // A key is a field that stands for a symbol. Each space has its own numbers.
 type key struct {
-	*slot
+	slot
 	space int
 }
 
@@ -52,16 +54,17 @@ func (l *layout) slot(name string) *slot {
 // index finds the fields that have a special meaning. The slots must not move afterwards.
 func (l *layout) index(keys []string) {
 	const leastWeight = 32
-	l.weight = leastWeight
+	l.weight = leastWeight + maxName*len(l.parts)
 	for i := range l.slots {
 		s := &l.slots[i]
 		l.weight += leastWeight + len(s.name) + s.size + len(s.constant) + s.namesLength
 		name := strings.ToLower(s.name)
 		switch space := slices.Index(keys, name); {
-		case s.kind == text && slices.Contains([]string{"symbol", "symbolsfx"}, name):
+		case slices.Contains([]string{"symbol", "symbolsfx"}, name):
 			l.symbol = append(l.symbol, s)
 		case space >= 0:
-			l.keys = append(l.keys, key{s, space})
+			l.keys = append(l.keys, key{*s, space})
+			l.key = l.keys[0]
 		case name == "price_decimals":
 			l.decimals = s
 		}
@@ -69,7 +72,7 @@ func (l *layout) index(keys []string) {
 			l.limited = append(l.limited, s)
 		}
 		if s.since == 0 {
-			l.required = max(l.required, s.end())
+			l.required = max(l.required, s.offset+s.reach)
 		}
 	}
 }
@@ -80,7 +83,7 @@ type entry struct {
 	block    []byte
 	version  uint64
 	contents []content // one for each part
-	ofOther  bool      // set by a Selector if it is about a symbol that is not selected
+	verdict  verdict   // on its own key; set by a Selector
 }
 
 type content struct {
@@ -113,6 +116,7 @@ func (p *Protocol) decode(d *decoded, m *Message) {
 		return
 	}
 	d.code = p.codeOf(m.Data)
+	d.problem = ""
 	d.root.block = m.Data
 	d.root.layout = p.layoutOf(m.Data)
 	switch {
@@ -122,8 +126,6 @@ func (p *Protocol) decode(d *decoded, m *Message) {
 		d.fail(p, tooShort)
 	case p.isDialect || !d.root.isPossible():
 		d.fail(p, unknown)
-	default:
-		d.problem = ""
 	}
 }
 

@@ -14,13 +14,11 @@ var Pillar = newProtocol(Protocol{
 	},
 }, nil, pillarMessages)
 
-const pillarMapping = 3
-
 var (
 	pillarDecimals = field{"price_decimals", 1, unsigned}
 	condition1     = field{"condition_1", 1, text}
 	seconds        = field{"seconds", 4, unsigned} // since 1970
-	symbolIndex    = field{"symbol_index", 4, unsigned}
+	symbolIndex    = field{"symbol_index", 4, indexed}
 	symbolSeq      = field{"symbol_seq", 4, unsigned}
 	pillarPrice    = field{"price", 4, scaled}
 	pillarTrade    = field{"trade_id", 4, unsigned}
@@ -32,8 +30,8 @@ var (
 var pillarMessages = []message{
 	{1, "sequence_reset", []field{seconds, nanoseconds, {"product", 1, unsigned}, {"channel", 1, unsigned}}},
 	{2, "time", []field{{"system", 4, unsigned}, symbolSeq, seconds}},
-	{pillarMapping, "symbol_mapping", []field{
-		symbolIndex, {"symbol", 11, text}, reserved, {"market", 2, unsigned}, {"system", 1, unsigned},
+	{3, "symbol_mapping", []field{
+		{"symbol_index", 4, unsigned}, {"symbol", 11, text}, reserved, {"market", 2, unsigned}, {"system", 1, unsigned},
 		{"exchange", 1, text}, pillarDecimals, {"security_type", 1, text}, {"lot_size", 2, unsigned},
 		{"previous_close", 4, scaled}, {"previous_volume", 4, unsigned}, {"price_resolution", 1, unsigned},
 		{"round_lot", 1, text}, {"minimum_variation", 2, unsigned}, {"unit_of_trade", 2, unsigned},

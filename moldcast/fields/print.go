@@ -107,16 +107,21 @@ func (p *Printer) entry(b []byte, e *entry, m *Message, rest []byte) []byte {
 }
 
 func (p *Printer) group(b []byte, entries []entry, m *Message) []byte {
-	b = append(b, '[')
+	groupStart := len(b)
 	for i := range entries {
-		if p.JSON {
-			b = separated(b)
-		}
-		b = append(b, p.either(" {", "{")...)
+		b = append(b, p.either(" ", ",")...)
+		entryStart := len(b)
 		b = p.entry(b, &entries[i], m, nil)
-		b = append(b, p.either(" }", "}")...)
+		b = enclose(b, entryStart, "{", "}")
 	}
-	return append(b, p.either(" ]", "]")...)
+	return enclose(b, groupStart, "[", "]")
+}
+
+// enclose puts brackets around the list at b[start:]. Each item begins with a separator, and
+// the opening bracket replaces the first one.
+func enclose(b []byte, start int, opening, closing string) []byte {
+	b = slices.Replace(b, start, min(start+1, len(b)), []byte(opening)...)
+	return append(b, closing...)
 }
 
 // fields leaves out null values. It also returns where the last field ends in the block.
@@ -125,7 +130,7 @@ func (p *Printer) fields(b []byte, e *entry, m *Message) (_ []byte, end int) {
 	for i := range e.slots {
 		s := &e.slots[i]
 		if e.read(v, s, &m.meaning) {
-			end = max(end, min(s.end(), len(e.block)))
+			end = max(end, min(s.offset+s.reach, len(e.block)))
 		}
 		switch {
 		case v.Type == Null:
@@ -156,19 +161,11 @@ func (p *Printer) either(forPeople, forJSON string) string {
 // key begins a field.
 func (p *Printer) key(b []byte, name string) []byte {
 	if p.JSON {
-		b = append(separated(b), '"')
+		b = append(b, `,"`...)
 		return append(append(b, name...), `":`...)
 	}
 	b = append(b, ' ')
 	return append(append(b, name...), '=')
-}
-
-// separated appends a comma, unless a JSON object or array has just begun.
-func separated(b []byte) []byte {
-	if last := b[len(b)-1]; last == '{' || last == '[' {
-		return b
-	}
-	return append(b, ',')
 }
 
 // column begins a field that has a name only in JSON.

@@ -2,18 +2,17 @@ package fields
 
 import (
 	"cmp"
-	"encoding/binary"
 	"math"
+	"slices"
 )
 
 // A framing says where the SBE messages are in a stored message.
 type framing struct {
 	packet *layout // the header of the packet, if whole packets are stored
-	// prefix is the number of bytes before each SBE header. They begin with a u16 LE, which
-	// is the length of the message with its prefix. Without them, there is only one message.
-	prefix int
-	header header // the usual one, for messages that no schema describes
-	source string // where the venue publishes its schema
+	prefix int     // the number of bytes before each SBE header
+	length slot    // of a message with its prefix; without it, the rest of the packet is one message
+	header header  // the usual one, for messages that no schema describes
+	source string  // where the venue publishes its schema
 }
 
 // A header is that of an SBE message.
@@ -49,7 +48,7 @@ var (
 
 	// See: CME Group Client Systems Wiki, "MDP 3.0 - Packet and Message Headers".
 	cmeFraming = &framing{
-		packet: headerOf(false, packetSeq, sendingTime), prefix: 2, header: standardHeader,
+		packet: headerOf(false, packetSeq, sendingTime), prefix: 2, length: slot{size: 2}, header: standardHeader,
 		source: "CME publishes it as templates_FixBinary.xml in the folder SBEFix of its file server",
 	}
 	// See: MEMOIR Depth Feed 1.3.
@@ -59,8 +58,10 @@ var (
 	}
 	// See: B3 Binary UMDF Messaging Guidelines 1.8.
 	b3Framing = &framing{
-		packet: headerOf(false, field{"channel", 1, unsigned}, reserved, field{"sequence_version", 2, unsigned}, packetSeq, sendingTime),
-		prefix: 4, header: standardHeader,
+		packet: headerOf(false,
+			field{"packet_channel", 1, unsigned}, field{"packet_reserved", 1, unsigned}, field{"packet_version", 2, unsigned},
+			packetSeq, sendingTime),
+		prefix: 4, length: slot{size: 2}, header: standardHeader,
 		source: "B3 publishes it with the specification of Binary UMDF",
 	}
 	// bareFraming is that of any other feed for which a schema is given.
@@ -70,17 +71,17 @@ var (
 // areB3 reports whether the first datagram has B3's encoding type before its SBE header.
 func areB3(datagrams [][]byte) bool {
 	const encodingAt, encoding = 18, 0xEB50
-	if len(datagrams) == 0 {
-		return false
-	}
-	first := entry{block: datagrams[0]}
+	first := entry{block: slices.Concat(datagrams[:min(len(datagrams), 1)]...)}
 	return first.number(&slot{offset: encodingAt, size: 2}) == encoding
 }
 
 var sbeKeys = []string{"securityid"}
 
 func newSBE(f *framing, schemas []*Schema) *Protocol {
-	p := &Protocol{Name: "SBE", KeyName: "security id", typeBase: 10, keys: sbeKeys, undecoded: &layout{}, framing: f, schemas: schemas}
+	p := &Protocol{
+		Name: "SBE", typeBase: 10, symbolSize: maxBlock, KeyName: "security id", keys: sbeKeys,
+		undecoded: &layout{}, framing: f, schemas: schemas,
+	}
 	for _, s := range schemas {
 		p.all = append(p.all, s.all...)
 	}
@@ -95,22 +96,17 @@ func (f *framing) split(m *Message, visit func(*Message)) {
 		m.Packet = rest[:f.packet.size]
 		rest = rest[f.packet.size:]
 	}
-	for {
+	for more := true; more; more = len(rest) > 0 {
 		m.Data = rest[:f.firstLength(rest)]
 		rest = rest[len(m.Data):]
 		visit(m)
-		if len(rest) == 0 {
-			return
-		}
 	}
 }
 
 func (f *framing) firstLength(messages []byte) int {
-	if f.prefix == 0 || len(messages) < f.prefix {
-		return len(messages)
-	}
-	n := int(binary.LittleEndian.Uint16(messages))
-	if n < f.prefix {
+	first := entry{block: messages}
+	n := int(first.number(&f.length))
+	if n <= f.prefix {
 		return len(messages)
 	}
 	return min(n, len(messages))

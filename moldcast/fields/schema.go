@@ -27,15 +27,15 @@ type Schema struct {
 
 // The limits of a schema are far above those of the venues. They bound time and memory.
 const (
-	maxSchemaBytes = 8 << 20
-	maxDepth       = 24      // of groups and types within each other
-	maxElements    = 200_000 // each use of a type counts its elements again
-	maxFields      = 1000    // of one block
-	maxBlock       = math.MaxUint16
+	maxDepth    = 24      // of groups and types within each other
+	maxElements = 200_000 // each use of a type counts its elements again
+	maxFields   = 1000    // of one block
+	maxName     = 128
+	maxBlock    = math.MaxUint16
 )
 
 // validName also keeps lines and JSON free of characters that need an escape.
-var validName = regexp.MustCompile(`\A[\w.-]{1,128}\z`)
+var validName = regexp.MustCompile(fmt.Sprintf(`\A[\w.-]{1,%d}\z`, maxName))
 
 type document struct {
 	XMLName    xml.Name `xml:"messageSchema"`
@@ -103,9 +103,6 @@ var primitives = map[string]slot{
 
 // ParseSchema reads the XML of a venue.
 func ParseSchema(content []byte) (*Schema, error) {
-	if len(content) > maxSchemaBytes {
-		return nil, fmt.Errorf("a schema has at most %d MiB", maxSchemaBytes>>20)
-	}
 	// Only descriptions have other characters than ASCII, so the encoding does not matter.
 	decoder := xml.NewDecoder(bytes.NewReader(bytes.ToValidUTF8(content, []byte("?"))))
 	decoder.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil }
@@ -117,7 +114,7 @@ func ParseSchema(content []byte) (*Schema, error) {
 	for _, t := range doc.Types.Children {
 		c.types[t.Name] = t
 		for _, value := range t.Children {
-			c.values[fmt.Sprintf("%.128s.%s", t.Name, value.Name)] = value.Text
+			c.values[fmt.Sprintf("%.*s.%s", maxName, t.Name, value.Name)] = value.Text
 		}
 	}
 	return c.schema(&doc)
@@ -151,22 +148,27 @@ func (c *compiler) schema(doc *document) (*Schema, error) {
 }
 
 // within compiles an element. It enforces the limits, and adds the element's name to an error.
-func (c *compiler) within(e *element, compile func() error) (err error) {
+func (c *compiler) within(e *element, compile func() error) error {
 	c.depth++
 	c.elements += 1 + len(e.Children) + len(e.Text)/100
+	defer func() { c.depth-- }()
+	if err := c.check(e); err != nil {
+		return fmt.Errorf("%+.40q: %w", e.Name, err)
+	}
+	if err := compile(); err != nil {
+		return fmt.Errorf("%+.40q: %w", e.Name, err)
+	}
+	return nil
+}
+
+func (c *compiler) check(e *element) error {
 	switch {
 	case !validName.MatchString(e.Name):
-		err = errors.New("want a name of at most 128 letters, digits and underscores")
+		return fmt.Errorf("want a name of at most %d letters, digits and underscores", maxName)
 	case c.depth > maxDepth:
-		err = errors.New("it contains itself, or is nested too deeply")
+		return errors.New("it contains itself, or is nested too deeply")
 	case c.elements > maxElements:
-		err = fmt.Errorf("the schema expands to more than %d elements", maxElements)
-	default:
-		err = compile()
-	}
-	c.depth--
-	if err != nil {
-		return fmt.Errorf("%+.40q: %w", e.Name, err)
+		return fmt.Errorf("the schema expands to more than %d elements", maxElements)
 	}
 	return nil
 }
@@ -187,21 +189,13 @@ func (c *compiler) header(typeName string, members ...string) (*layout, error) {
 
 // layout compiles a message or a group.
 func (c *compiler) layout(e *element) (*layout, error) {
-	l := &layout{name: e.Name, code: uint64(e.ID)}
+	l := &layout{name: e.Name, code: uint64(e.ID), taken: newNames()}
 	err := c.within(e, func() error { return c.addChildren(l, e) })
 	if err != nil {
 		return nil, err
 	}
 	l.size = max(l.size, int(e.BlockLength))
-	taken := newNames()
-	for i := range l.slots {
-		l.slots[i].name = taken.unique(l.slots[i].name)
-	}
-	for _, p := range l.groups() {
-		p.name = taken.unique(p.name)
-	}
 	l.index(sbeKeys)
-	l.weight += len(l.parts) * len(e.Name)
 	return l, nil
 }
 
@@ -237,6 +231,7 @@ func (c *compiler) addGroup(l *layout, e *element) error {
 	if err != nil {
 		return err
 	}
+	group.name = l.taken.unique(group.name)
 	l.parts = append(l.parts, part{since: uint64(e.SinceVersion), header: h, length: h.slot("blockLength"), count: h.slot("numInGroup"), group: group})
 	return nil
 }
@@ -248,7 +243,7 @@ func (c *compiler) addData(l *layout, e *element) error {
 	}
 	data := h.slot("varData")
 	h.size = data.offset
-	s := slot{name: e.Name, kind: opaque, since: uint64(e.SinceVersion), isVariable: true, part: len(l.parts)}
+	s := slot{name: l.taken.unique(e.Name), kind: opaque, since: uint64(e.SinceVersion), isVariable: true, part: len(l.parts)}
 	if data.kind == text {
 		s.kind = text
 	}
@@ -267,27 +262,20 @@ func (c *compiler) addField(l *layout, e element) error {
 		l.size = int(*e.Offset)
 	}
 	for _, s := range value.slots {
-		s.name = strings.TrimSuffix(e.Name+"_"+s.name, "_")
+		s.name = l.taken.unique(strings.TrimSuffix(e.Name+"_"+s.name, "_"))
 		s.since = max(s.since, uint64(e.SinceVersion))
-		l.slots = append(l.slots, s.movedBy(l.size))
+		if s.constant == nil {
+			s.offset += l.size
+		}
+		l.slots = append(l.slots, s)
 	}
 	l.size += value.size
 	return nil
 }
 
-func (s slot) movedBy(n int) slot {
-	if s.scale != nil {
-		s.scale = new(s.scale.movedBy(n))
-	}
-	if s.constant == nil {
-		s.offset += n
-	}
-	return s
-}
-
 // value compiles a field or a type at the offset 0. Only the members of a composite type have names.
 func (c *compiler) value(e element) (*layout, error) {
-	l := &layout{}
+	l := &layout{taken: names{}}
 	err := c.within(&e, func() error {
 		switch e.XMLName.Local {
 		case "type":
@@ -360,6 +348,12 @@ func (s *slot) parse(literal string) (uint64, error) {
 	return strconv.ParseUint(literal, 10, 64)
 }
 
+// timeKinds are the semantic types of numbers that are times.
+var timeKinds = map[string]kind{
+	"UTCTimestamp uint64": instant, "UTCTimestamp int64": instant,
+	"LocalMktDate uint16": date, "LocalMktDate int32": date, "LocalMktDate uint32": date,
+}
+
 func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 	s, exists := primitives[e.PrimitiveType]
 	if !exists {
@@ -369,7 +363,7 @@ func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 	s.padding = "\x00 "
 	s.size *= max(int(e.Length), 1)
 	s.nullable = e.Presence == optional
-	if e.NullValue != "" && s.kind != text { // An empty text is null, whatever the schema says.
+	if e.NullValue != "" {
 		s.null, err = s.parse(e.NullValue)
 		if err != nil {
 			return err
@@ -378,19 +372,18 @@ func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 	if e.Presence == constant {
 		err = s.setConstant(cmp.Or(c.values[e.ValueRef], e.Text))
 	}
+	s.kind = cmp.Or(timeKinds[e.SemanticType+" "+e.PrimitiveType], s.kind)
 	switch {
 	case s.kind == text || e.Characters != "":
 		s.kind = text
-		s.nullable = s.nullable && s.size <= 8
+		s.null = 0 // Schemas write it as 0, which is not the character.
 	case e.Length > 1:
 		s.kind = opaque
 		s.nullable = false
-	case e.SemanticType == "UTCTimestamp" && s.size == 8:
-		s.kind = instant
+	case s.kind == instant:
 		s.nullable = true // CME uses the null value without saying so.
-	case e.SemanticType == "LocalMktDate":
-		s.kind = date
 	}
+	s.reach = s.size
 	*l = layout{slots: []slot{s}, size: s.size}
 	return err
 }
@@ -434,6 +427,8 @@ func (c *compiler) setComposite(l *layout, e *element) error {
 		s.name = ""
 		s.kind = pair.kind
 		s.scale = l.slot(pair.scale)
+		s.scale.offset -= s.offset
+		s.reach = l.size - s.offset
 		l.slots = []slot{s}
 	}
 	return nil
@@ -448,7 +443,7 @@ func newNames() names {
 	return names{
 		"seq": true, "time": true, "type": true, "name": true, "extra": true, "repaired": true, "arrival": true,
 		"schema": true, "version": true, "group": true, "entry": true, "sending_time": true, "packet_seq": true,
-		"channel": true, "reserved": true, "sequence_version": true,
+		"packet_channel": true, "packet_reserved": true, "packet_version": true,
 	}
 }
 

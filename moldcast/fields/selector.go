@@ -2,6 +2,7 @@ package fields
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -24,14 +25,12 @@ type Selector struct {
 	Rekeyed   bool   // the key of a selected symbol has changed
 
 	protocol *Protocol
-	hasTypes bool
-	codes    []uint64  // the types that were given by letter or number
-	layouts  []*layout // the layouts of all selected types
+	codes    []uint64 // of the types; empty selects all
 
-	symbols map[string]bool // in upper case; empty selects all
-	ids     map[uint64]bool // the symbols that are security ids
-	keyless map[string]bool // the symbols whose key is not known yet
-	keys    []map[uint64]meaning
+	symbols map[string]bool       // in upper case; empty selects all
+	ids     map[uint64]bool       // the symbols that are security ids
+	keyless map[string]bool       // the symbols whose key is not known yet
+	keys    [2]map[uint64]meaning // by space
 
 	decoded decoded
 	symbol  []byte
@@ -47,77 +46,56 @@ type meaning struct {
 // NewSelector returns an error if the types or symbols do not fit the protocol, which may be nil.
 // A type is a name, or a letter or number as the venue writes it. Symbols match in any case.
 func NewSelector(p *Protocol, types, symbols []string) (*Selector, error) {
-	s := &Selector{protocol: p, hasTypes: len(types) > 0, symbols: map[string]bool{}, ids: map[uint64]bool{}, keyless: map[string]bool{}}
-	if p == nil {
-		if len(types)+len(symbols) > 0 {
-			return nil, errors.New("--symbol and --type: want a recording of ITCH 5.0, IEX, Cboe PITCH or NYSE Pillar, or one of SBE with --schema FILE")
-		}
-		return s, nil
+	if p == nil && len(types)+len(symbols) > 0 {
+		return nil, errors.New("--symbol and --type: want a recording of ITCH 5.0, IEX, Cboe PITCH or NYSE Pillar, or one of SBE with --schema FILE")
 	}
-	s.keys = []map[uint64]meaning{{}, {}}
+	s := &Selector{
+		protocol: cmp.Or(p, withoutFields), symbols: map[string]bool{}, ids: map[uint64]bool{},
+		keyless: map[string]bool{}, keys: [...]map[uint64]meaning{{}, {}},
+	}
 	for _, name := range types {
-		if err := s.addType(name); err != nil {
+		code, err := p.parseType(name)
+		if err != nil {
 			return nil, fmt.Errorf("--type: %w", err)
 		}
+		s.codes = append(s.codes, code)
 	}
 	for _, name := range symbols {
-		if err := s.addSymbol(strings.ToUpper(name)); err != nil {
-			return nil, fmt.Errorf("--symbol: %w", err)
+		if len(name) > p.symbolSize {
+			return nil, fmt.Errorf("--symbol: %s has more than %d characters", name, p.symbolSize)
 		}
+		s.addSymbol(strings.ToUpper(name))
 	}
 	return s, nil
 }
 
-func (s *Selector) addType(name string) error {
-	p := s.protocol
-	n, err := strconv.ParseUint(strings.TrimPrefix(name, "0x"), p.typeBase, 16)
-	isNumber := p.typeBase != 0 && err == nil
-	before := len(s.layouts)
+// withoutFields stands in for an unknown protocol. All its messages are of one empty type.
+var withoutFields = newProtocol(Protocol{}, nil, []message{{}})
+
+// parseType accepts any number, so that undecoded messages can be selected.
+func (p *Protocol) parseType(name string) (uint64, error) {
 	var known []string
 	for _, l := range p.all {
 		code := string(p.appendCode(nil, l.code))
-		known = append(known, code+" "+l.name)
-		if name == code || isNumber && n == l.code {
-			n = l.code
-			isNumber = true
-			s.layouts = append(s.layouts, l)
-		} else if strings.EqualFold(name, l.name) {
-			s.layouts = append(s.layouts, l)
+		if name == code || strings.EqualFold(name, l.name) {
+			return l.code, nil
 		}
+		known = append(known, code+" "+l.name)
 	}
-	if isNumber {
-		s.codes = append(s.codes, n)
-	} else if len(s.layouts) == before {
-		return fmt.Errorf("%s has no type %q; %s", p.Name, name, p.unlessSchema("want one of: "+strings.Join(known, ", ")))
+	code, err := strconv.ParseUint(strings.TrimPrefix(name, "0x"), p.typeBase, 16)
+	if p.typeBase == 0 || err != nil {
+		return 0, fmt.Errorf("%s has no type %q; want one of these: %s", p.Name, name, cmp.Or(strings.Join(known, ", "), "a number, or a name with --schema FILE"))
 	}
-	return nil
+	return code, nil
 }
 
-const wantSchema = "pass the venue's XML with --schema FILE"
-
-// unlessSchema replaces advice if the protocol lacks its schema.
-func (p *Protocol) unlessSchema(advice string) string {
-	if len(p.all) == 0 {
-		return wantSchema
-	}
-	return advice
-}
-
-func (s *Selector) addSymbol(name string) error {
-	p := s.protocol
+func (s *Selector) addSymbol(name string) {
 	s.symbols[name] = true
-	id, err := strconv.ParseInt(name, 10, 64)
-	switch {
-	case len(p.all) == 0:
-		return errors.New(wantSchema)
-	case p.framing != nil && err == nil:
+	if id, err := strconv.ParseInt(name, 10, 64); s.protocol.framing != nil && err == nil {
 		s.ids[uint64(id)] = true
-	case p.framing == nil && len(name) > p.symbolSize:
-		return fmt.Errorf("%s has more than %d characters", name, p.symbolSize)
-	case p.KeyName != "":
+	} else if s.protocol.KeyName != "" {
 		s.keyless[name] = true
 	}
-	return nil
 }
 
 // Keyless returns the selected symbols for which no message has given a key yet. Such a key
@@ -127,7 +105,7 @@ func (s *Selector) Keyless() []string { return slices.Sorted(maps.Keys(s.keyless
 // NeedsHistory reports whether Learn must be called for all messages before the range.
 func (s *Selector) NeedsHistory() bool {
 	p := s.protocol
-	return p != nil && (p.hasScales || p.endsKey != "" && len(s.symbols) > 0)
+	return p.hasScales || p.endsKey != "" && len(s.symbols) > 0
 }
 
 // Learn notes the keys of a stored message that is outside of the range.
@@ -140,47 +118,48 @@ func (s *Selector) Learn(stored []byte) {
 // Select calls visit if a stored message is selected. If that is a packet with several SBE
 // messages, it calls visit for each selected one. It changes m, and passes it to visit.
 func (s *Selector) Select(m *Message, visit func(*Message)) {
-	switch {
-	case s.protocol == nil:
-		visit(m)
-	case s.protocol.framing == nil:
+	if s.protocol.framing == nil {
 		s.visitIfSelected(m, visit)
-	default:
-		s.protocol.framing.split(m, func(m *Message) { s.visitIfSelected(m, visit) })
+		return
 	}
+	s.protocol.framing.split(m, func(m *Message) { s.visitIfSelected(m, visit) })
 }
+
+// A verdict says whether an entry is about a selected symbol. A message has the greatest of its entries.
+type verdict uint8
+
+const (
+	noSymbol verdict = iota
+	otherSymbol
+	unknownSymbol
+	selectedSymbol
+)
 
 func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 	d := &s.decoded
 	s.protocol.decode(d, m)
-	hasType := !s.hasTypes || slices.Contains(s.codes, d.code) || slices.Contains(s.layouts, d.root.layout)
+	v := selectedSymbol
+	if len(s.symbols) > 0 || s.protocol.hasScales {
+		v, m.meaning = s.look(&d.root)
+	}
 	if d.problem != "" {
 		s.Undecoded++
+		v = max(v, unknownSymbol)
 	}
-	v := verdict{selected: len(s.symbols) == 0}
-	if !v.selected || s.protocol.hasScales {
-		m.meaning = s.look(&d.root, &v)
-	}
-	switch isBlind := d.problem != "" && len(d.root.keys) == 0; {
-	case !hasType:
-	case v.selected:
+	switch {
+	case len(s.codes) > 0 && !slices.Contains(s.codes, d.code):
+	case v == selectedSymbol || len(s.symbols) == 0:
 		visit(m)
-	case v.uncertain || isBlind:
+	case v == unknownSymbol:
 		s.Undecided++
 	}
 }
 
-// A verdict says whether any entry of a message is about a selected symbol, or may be.
-type verdict struct{ selected, uncertain bool }
-
-// look adds an entry and its groups to a verdict, and returns the meaning of its key.
-func (s *Selector) look(e *entry, v *verdict) (m meaning) {
-	var id uint64
-	if len(e.keys) > 0 {
-		id = e.number(e.keys[0].slot)
-		m = s.keys[e.keys[0].space][id]
-	}
-	known := m
+// look returns the verdict on an entry with its groups, and the meaning of its first key.
+func (s *Selector) look(e *entry) (verdict, meaning) {
+	id := e.number(&e.key.slot)
+	known := s.keys[e.key.space][id]
+	m := known
 	if symbol := s.symbolIn(e); len(symbol) > 0 && string(symbol) != m.symbol {
 		m = meaning{symbol: string(symbol)}
 		m.selected = s.symbols[strings.ToUpper(m.symbol)]
@@ -189,21 +168,30 @@ func (s *Selector) look(e *entry, v *verdict) (m meaning) {
 		m.decimals = int(e.number(e.decimals))
 		m.hasDecimals = true
 	}
-	selected := m.selected || s.ids[id]
-	v.selected = v.selected || selected
-	if len(e.keys) > 0 {
-		s.bind(e, known, m)
-		// If each selected symbol has a key for the day, then an unknown key is of another symbol.
-		isOfOther := s.protocol.KeyName != "" && id != 0 && len(s.keyless) == 0
-		v.uncertain = v.uncertain || m.symbol == "" && !isOfOther
-		e.ofOther = !selected
-	}
+	s.bind(e, known, m)
+	e.verdict = s.judge(e, id, &m)
+	v := e.verdict
 	for _, c := range e.contents {
 		for i := range c.entries {
-			s.look(&c.entries[i], v)
+			ofEntry, _ := s.look(&c.entries[i])
+			v = max(v, ofEntry)
 		}
 	}
-	return m
+	return v, m
+}
+
+func (s *Selector) judge(e *entry, id uint64, m *meaning) verdict {
+	// If each selected symbol has its key for the day, then an unknown key is of another symbol.
+	allKeysAreKnown := s.protocol.KeyName != "" && len(s.keyless) == 0
+	switch {
+	case m.selected || s.ids[id]:
+		return selectedSymbol
+	case len(e.keys) == 0:
+		return noSymbol
+	case m.symbol != "" || allKeysAreKnown:
+		return otherSymbol
+	}
+	return unknownSymbol
 }
 
 // symbolIn joins the symbol of an entry and its suffix. The result is valid until the next call.
@@ -219,7 +207,7 @@ func (s *Selector) symbolIn(e *entry) []byte {
 // bind lets the keys of an entry stand for m. Its first key has stood for known.
 func (s *Selector) bind(e *entry, known, m meaning) {
 	for i, k := range e.keys {
-		id := e.number(k.slot)
+		id := e.number(&k.slot)
 		meanings := s.keys[k.space]
 		switch isNew := i > 0 || m != known; {
 		case e.name == s.protocol.endsKey:

@@ -1,8 +1,10 @@
 package fields
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -17,8 +19,8 @@ type Column struct {
 
 // A Table turns the messages of one type into rows.
 //
-// Its first columns are seq and time, which is the arrival time. If the type has repeating groups,
-// then group and entry follow. The other columns are the fields.
+// Its first columns are seq and time, which is the arrival time. The fields follow. The columns
+// group and entry stand before the fields of the first repeating group, if there is one.
 //
 // A message gives a row for each entry of its groups. That row repeats the fields of the message
 // and of enclosing entries, and the fields of other groups are Null. Its group has the name of the
@@ -32,66 +34,58 @@ type Table struct {
 	byPath   map[Column]int // Several versions of a schema share their columns.
 	taken    names
 	row      []Value
+
+	groupColumn, entryColumn int
 }
 
 // The indexes of the first columns.
 const (
 	seqColumn = iota
 	timeColumn
-	groupColumn
-	entryColumn
 )
 
 // NewTable returns the table of the one type that s selects.
 func NewTable(s *Selector) (*Table, error) {
-	if !s.hasTypes {
-		return nil, errors.New("--type: want the name of one type of message; `moldtape cat` shows the types")
+	if len(s.codes) != 1 {
+		return nil, errors.New("--type: want exactly one type of message, because each has other columns; `moldtape cat` shows the types")
 	}
-	if len(s.layouts) == 0 {
-		return nil, fmt.Errorf("--type: %s does not describe this type; %s", s.protocol.Name, s.protocol.unlessSchema("`moldtape cat` prints its bytes"))
+	layouts := slices.DeleteFunc(slices.Clone(s.protocol.all), func(l *layout) bool { return l.code != s.codes[0] })
+	if len(layouts) == 0 {
+		return nil, fmt.Errorf("--type: no table or schema describes this type of %s; `moldtape cat` prints its bytes", s.protocol.Name)
 	}
-	t := &Table{selector: s, columnOf: map[*slot]int{}, byPath: map[Column]int{}, taken: names{"seq": true, "time": true, "group": true, "entry": true}}
-	t.Columns = []Column{{"seq", Unsigned}, {"time", Instant}}
-	for _, l := range s.layouts {
-		if l.code != s.layouts[0].code {
-			return nil, errors.New("--type: want only one type, because each has other columns")
-		}
-		if len(l.groups()) > 0 {
-			t.Columns = append(t.Columns[:groupColumn], Column{"group", Text}, Column{"entry", Unsigned})
-		}
-	}
-	if f := s.protocol.framing; f != nil {
-		t.addColumns(f.packet, "packet")
-	}
-	for _, l := range s.layouts {
+	t := &Table{selector: s, columnOf: map[*slot]int{}, byPath: map[Column]int{}, taken: names{}}
+	t.column("own", "seq", Unsigned)
+	t.column("own", "time", Instant)
+	t.addColumns(cmp.Or(s.protocol.framing, bareFraming).packet, "packet")
+	for _, l := range layouts {
 		t.addColumns(l, "")
 	}
 	t.row = make([]Value, len(t.Columns))
 	return t, nil
 }
 
+// column returns the index of a column, which it adds if it is new.
+func (t *Table) column(path, name string, typ Type) int {
+	key := Column{path + "/" + name, typ}
+	if _, exists := t.byPath[key]; !exists {
+		t.byPath[key] = len(t.Columns)
+		t.Columns = append(t.Columns, Column{t.taken.unique(name), typ})
+	}
+	return t.byPath[key]
+}
+
 func (t *Table) addColumns(l *layout, path string) {
 	for i := range l.slots {
 		s := &l.slots[i]
-		c := Column{path + "/" + s.name, typeOfKind[s.kind]}
-		if _, exists := t.byPath[c]; !exists {
-			t.byPath[c] = len(t.Columns)
-			t.Columns = append(t.Columns, Column{t.taken.unique(s.name), c.Type})
-		}
-		t.columnOf[s] = t.byPath[c]
+		t.columnOf[s] = t.column(path, s.name, typeOfKind[s.kind])
 	}
-	for _, group := range l.groups() {
-		t.addColumns(group, path+"/"+group.name)
-	}
-}
-
-func (l *layout) groups() (groups []*layout) {
 	for _, p := range l.parts {
 		if p.group != nil {
-			groups = append(groups, p.group)
+			t.groupColumn = t.column("own", "group", Text)
+			t.entryColumn = t.column("own", "entry", Unsigned)
+			t.addColumns(p.group, path+"/"+p.group.name)
 		}
 	}
-	return groups
 }
 
 // Rows calls visit for each row of the message that the table's Selector is visiting. A row has a
@@ -101,13 +95,11 @@ func (t *Table) Rows(m *Message, visit func(row []Value)) {
 	if d.problem != "" {
 		return
 	}
-	for i := range t.row {
-		t.row[i].Type = Null
-	}
+	clear(t.row)
 	t.row[seqColumn] = Value{Type: Unsigned, Number: uint64(m.Seq)}
 	t.row[timeColumn] = instantOf(m.Time)
 	if len(d.headers) > 0 {
-		t.fill(&d.headers[0], m)
+		t.fill(&d.headers[0], m) // of the packet
 	}
 	t.rows(&d.root, m, visit)
 }
@@ -129,12 +121,12 @@ func (t *Table) rows(e *entry, m *Message, visit func([]Value)) {
 	for _, c := range e.contents {
 		for i := range c.entries {
 			child := &c.entries[i]
-			if child.ofOther {
+			if child.verdict == otherSymbol || child.verdict == unknownSymbol {
 				continue
 			}
 			hasEntries = true
-			t.row[groupColumn] = Value{Type: Text, Text: append(t.row[groupColumn].Text[:0], child.name...)}
-			t.row[entryColumn] = Value{Type: Unsigned, Number: uint64(i + 1)}
+			t.row[t.groupColumn] = Value{Type: Text, Text: append(t.row[t.groupColumn].Text[:0], child.name...)}
+			t.row[t.entryColumn] = Value{Type: Unsigned, Number: uint64(i + 1)}
 			t.rows(child, m, visit)
 		}
 	}

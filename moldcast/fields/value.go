@@ -18,6 +18,7 @@ type slot struct {
 	name              string
 	kind              kind
 	offset, size      int
+	reach             int // the bytes from offset that it accounts for; a scale may follow its own
 	bigEndian, signed bool
 	padding           string
 	decimals          int
@@ -30,18 +31,10 @@ type slot struct {
 	part       int
 	nullable   bool
 	null       uint64
-	scale      *slot             // the exponent of a decimal, or the unit of an instant
+	scale      *slot             // the exponent of a decimal, or the unit of an instant; its offset counts from ours
 	names      map[uint64]string // of the values of an enumeration, or of the bits of a set
 	// namesLength is the length of a set with all its bits.
 	namesLength int
-}
-
-// end returns where the field ends in its block.
-func (s *slot) end() int {
-	if s.scale != nil {
-		return max(s.offset+s.size, s.scale.end())
-	}
-	return s.offset + s.size
 }
 
 func (s *slot) number(raw []byte) uint64 {
@@ -53,14 +46,16 @@ func (s *slot) number(raw []byte) uint64 {
 	return n
 }
 
+// number reads at most the first 8 bytes.
 func number(raw []byte, bigEndian bool) (n uint64) {
+	raw = raw[:min(len(raw), 8)]
 	for _, c := range raw {
 		n = n<<8 | uint64(c)
 	}
 	if bigEndian {
 		return n
 	}
-	return bits.ReverseBytes64(n) >> (64 - 8*min(len(raw), 8))
+	return bits.ReverseBytes64(n) >> (64 - 8*len(raw))
 }
 
 // A Type says which members of a Value are set.
@@ -77,8 +72,8 @@ const (
 )
 
 var typeOfKind = [...]Type{
-	unsigned: Unsigned, flags: Unsigned, unscaled: Unsigned, signed: Signed, instant: Instant,
-	decimal: Decimal, scaled: Decimal, float: Decimal,
+	unsigned: Unsigned, flags: Unsigned, indexed: Unsigned, unscaled: Unsigned, signed: Signed, instant: Instant,
+	decimal: Decimal, price2: Decimal, price4: Decimal, price8: Decimal, scaled: Decimal, float: Decimal,
 	text: Text, timeOfDay: Text, nameOfKey: Text, date: Text, enumerated: Text, set: Text, opaque: Text,
 }
 
@@ -116,7 +111,7 @@ func (e *entry) read(v *Value, s *slot, m *meaning) (isPresent bool) {
 	switch s.kind {
 	case text:
 		v.Text = append(v.Text, bytes.TrimRight(raw, s.padding)...)
-	case decimal:
+	case decimal, price2, price4, price8:
 		v.Text = appendDecimal(v.Text, n, s.signed, -e.scaleOf(s, -s.decimals))
 	case scaled:
 		v.Text = appendDecimal(v.Text, n, s.signed, m.decimals)
@@ -148,7 +143,9 @@ func (e *entry) scaleOf(s *slot, usual int) int {
 	if s.scale == nil {
 		return usual
 	}
-	return int(int8(e.number(s.scale)))
+	scale := *s.scale
+	scale.offset += s.offset
+	return int(int8(e.number(&scale)))
 }
 
 func (v *Value) nullUnless(exists bool) {

@@ -3,6 +3,7 @@
 package inspect
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -32,7 +33,11 @@ func sampleOf(v *store.View) (s sample, err error) {
 }
 
 func (s sample) detect(f moldcast.Feed, schemas ...*fields.Schema) (*fields.Protocol, itch.Calendar) {
-	return fields.Detect(f, slices.Concat(s[:]...), schemas...)
+	// The parts of a short recording overlap, but each message must count once.
+	pieces := slices.Concat(s[:]...)
+	slices.SortStableFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(a.First, b.First) })
+	pieces = slices.CompactFunc(pieces, func(a, b moldcast.Piece) bool { return a.First == b.First })
+	return fields.Detect(f, pieces, schemas...)
 }
 
 // NoteDoubts says so if some messages are in doubt, because the output of a reader cannot show that.

@@ -213,9 +213,13 @@ func splitNames(lists []string) (names []string) {
 	return names
 }
 
-// parseSymbols returns the names of --symbol in upper case, as both venues send them.
+// parseSymbols returns the names of --symbol in upper case. A name may contain spaces, as NYSE's BRK A does.
 func parseSymbols(lists []string) ([]string, error) {
-	names := strings.Fields(strings.ToUpper(strings.Join(splitNames(lists), " ")))
+	var names []string
+	for _, name := range splitNames(lists) {
+		names = append(names, strings.ToUpper(strings.TrimSpace(name)))
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
 	if len(lists) > 0 && len(names) == 0 {
 		return nil, usagef("--symbol: want a name, such as AAPL")
 	}
