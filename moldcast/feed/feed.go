@@ -103,7 +103,7 @@ type Properties struct {
 	Quiet     time.Duration `json:"-"` // the longest time between two packets of an idle feed; 0 is unknown
 	MaxCount  int           `json:"-"` // of the messages in one packet
 	HasGroups bool          `json:"-"` // the venue answers requests on retransmission groups
-	MayBeSBE  bool          `json:"-"` // a schema of the venue may describe the messages
+	MayBeSBE  bool          `json:"-"` // venues that publish an SBE schema use it
 }
 
 // The types of the properties.

@@ -50,6 +50,10 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 }
 
 func (c *catCommand) cat(ctx context.Context, v *store.View, cfg inspect.CatConfig) (err error) {
+	cfg.Schemas, err = c.schemasFor(v)
+	if err != nil {
+		return err
+	}
 	if cfg.Follow && v.Activity().Writing {
 		err = c.selectGrowing(ctx, v, &cfg)
 	} else {
