@@ -237,7 +237,7 @@ func (f *field) exists() bool { return f.mask != 0 }
 func (f *field) of(m *Message) uint64 {
 	n := binary.LittleEndian.Uint64(m.data[f.at:])
 	if f.bigEndian {
-		n = bits.ReverseBytes64(n) >> f.shift
+		n = bits.ReverseBytes64(n) >> (f.shift % 64) // The remainder spares the compiler a check.
 	}
 	return n&f.mask | f.padding
 }

@@ -9,7 +9,6 @@ import (
 type listing struct {
 	stock  uint64 // the first bytes of the symbol; 0 until a message names it
 	book   *Book  // nil for the symbols of other shards
-	symbol string
 }
 
 // smallKeys is the number of keys that are an index into a slice. A map would slow ITCH down.
@@ -112,8 +111,7 @@ func (bs *Books) define(key uint64, m *Message, r *rule) *Book {
 			bs.degradeAll("message %d gives %s %d a second symbol", m.Seq, bs.venue.keyName, key)
 		}
 		l.stock = r.symbol.of(m)
-		l.symbol = printable(r.symbol.bytes(m))
-		l.book = bs.open(l.symbol)
+		l.book = bs.open(printable(r.symbol.bytes(m)))
 	}
 	// The books for unknown symbols let their trades be reported.
 	switch {

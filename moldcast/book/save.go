@@ -19,7 +19,7 @@ var (
 	tradeKinds = []TradeKind{Regular, Hidden, Auction, Broken, Corrected}
 )
 
-// Save returns the state of all books, without Checks. Each book follows its
+// Save returns the state of all books, without Checks. Config.Keep must be nil. Each book follows its
 // symbol and its length, so that Load can skip those of other shards.
 func (bs *Books) Save() []byte {
 	var e encoder
@@ -62,8 +62,7 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 	for stock := d.uint(); stock != 0; stock = d.uint() {
 		l := bs.listing(d.uint())
 		l.stock = stock
-		l.symbol = string(d.bytes())
-		l.book = bs.open(l.symbol)
+		l.book = bs.open(string(d.bytes()))
 	}
 	d.orders(&bs.owners.ofOrder, new(Levels))
 	d.orders(&bs.owners.ofTrade, new(Levels))
@@ -116,9 +115,9 @@ func (e *encoder) day(d day) {
 // listings ends with a 0.
 func (e *encoder) listings(bs *Books) {
 	add := func(key uint64, l *listing) {
-		if l.stock != 0 {
+		if l.book != nil {
 			e.uint(l.stock, key)
-			e.text(l.symbol)
+			e.text(l.book.Symbol)
 		}
 	}
 	for key := range bs.listings {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,7 @@ func newBookCommand(e *env) command {
 	return command{
 		use:   "book RECORDING",
 		short: "Show the order book and the last trades of a symbol at any moment.",
-		long: `It reads ITCH 5.0, IEX DEEP and TOPS. Times are those in the messages, in the zone of --tz.
+		long: `It reads ITCH 5.0, Cboe PITCH, NYSE Pillar, and IEX DEEP+, DEEP and TOPS. Times are those in the messages, in the zone of --tz.
 The first look reads from the start, and stores checkpoints that make later looks fast.`,
 		example: "moldtape book yesterday --symbol AAPL --at 09:31:05.123 --tz America/New_York\n" +
 			"moldtape book latest",
@@ -53,7 +54,7 @@ func (c *bookCommand) book(ctx context.Context, v *store.View) error {
 			first, last := rec.Span()
 			at = max(1, moldcast.StampOf(c.At.From(first.Time(), last.Time(), c.zone.Now())))
 		}
-		symbol := strings.ToUpper(c.Symbol) // Both venues send only upper case.
+		symbol := strings.ToUpper(c.Symbol) // The venues send only upper case.
 		if symbol == "" {
 			overview, err = rec.Overview(ctx, at)
 		} else {
@@ -130,12 +131,12 @@ func printLook(w io.Writer, zone term.Zone, l books.Look) {
 	t.Flush()
 	printLadder(w, l.Bids, l.Asks)
 	slices.Reverse(l.Trades)
-	printList(w, "last trades, newest first\nTIME\tSEQ\tPRICE\tSIZE\tKIND", l.Trades, func(t term.Table, trade book.Trade) {
+	printList(w, "last trades, newest first\nTIME\tSEQ\tPRICE\tSIZE\tKIND\tAGGRESSOR\tCONDITIONS", l.Trades, func(t term.Table, trade book.Trade) {
 		var price any = trade.Price
 		if trade.Price == 0 {
 			price = "-"
 		}
-		t.Row(zone.Exact(&trade.Time), trade.Seq, price, term.Comma(trade.Size), trade.Kind)
+		t.Row(zone.Exact(&trade.Time), trade.Seq, price, term.Comma(trade.Size), trade.Kind, cmp.Or(trade.Aggressor, "-"), cmp.Or(trade.Conditions, "-"))
 	})
 }
 

@@ -29,7 +29,7 @@ const (
 
 const (
 	maxSymbols     = 500 // of one client
-	maxSymbolBytes = 8
+	maxSymbolBytes = 11 // at NYSE
 	maxAllClients  = 16 // Each costs as much as hundreds of others.
 	maxRetryAfter  = 30 * time.Second
 	stopTimeout    = 500 * time.Millisecond // for the clients to read why the node stops
@@ -165,7 +165,7 @@ func parseSymbols(list string) ([]string, error) {
 	if list == "*" {
 		return nil, nil
 	}
-	symbols := slices.Compact(slices.Sorted(strings.SplitSeq(strings.ToUpper(list), ","))) // Both venues send only upper case.
+	symbols := slices.Compact(slices.Sorted(strings.SplitSeq(strings.ToUpper(list), ","))) // The venues send only upper case.
 	if len(symbols) > maxSymbols || slices.ContainsFunc(symbols, func(s string) bool { return s == "" || len(s) > maxSymbolBytes }) {
 		return nil, fmt.Errorf("symbols: want 1 to %d names of at most %d characters, such as /live?symbols=AAPL,MSFT, or * for all", maxSymbols, maxSymbolBytes)
 	}
