@@ -30,7 +30,7 @@ const remarks = {
   crossed: 'The book is crossed, although the symbol is trading.',
 };
 
-const dollars = new Intl.NumberFormat('en-US', {minimumFractionDigits: 2, maximumFractionDigits: 4}).format;
+const dollars = new Intl.NumberFormat('en-US', {minimumFractionDigits: 2, maximumFractionDigits: 6}).format;
 // An error may begin with the name of the recording, which must not get a capital letter.
 const errorText = (error, recording) => error.startsWith(recording) ? `${error}.` : sentence(error);
 const exact = time => `${clock(time)}.${(time.match(/\.(\d+)/)?.[1] ?? '').padEnd(9, '0')}`;
