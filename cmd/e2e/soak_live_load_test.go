@@ -18,7 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/fields"
+	protocols "github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/replay/books/live"
 )
@@ -115,7 +115,7 @@ func newLiveRig(t *testing.T, load liveLoad) *liveRig {
 
 	// The date of ITCH times is that of the first arrival.
 	first := Recordings(t, dir, "default", 1)[0].FirstTime
-	cfg := book.Config{Protocol: fields.ITCH}
+	cfg := book.Config{Protocol: protocols.ITCH}
 	cfg.Calendar.Learn(9*time.Hour, moldcast.StampOf(*first))
 	r.books = book.New(cfg)
 	r.decoder = book.NewDecoder(cfg)

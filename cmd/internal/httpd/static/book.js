@@ -13,7 +13,7 @@ const askForSymbol = empty('Type a symbol, and press Enter. The console of the r
 const symbolsPerPage = 16, triesPerChannel = 3;
 const loadSpan = loader(), loadBook = lookLoader(), loadSymbols = lookLoader();
 const bookless = new Set(); // the names of recordings whose messages have turned out to be of another protocol
-const protocols = 'Books need Nasdaq ITCH 5.0, IEX DEEP or IEX TOPS.';
+const protocols = 'Books need Nasdaq ITCH 5.0, Cboe PITCH, NYSE Pillar Integrated, or IEX DEEP+, DEEP or TOPS.';
 
 // A state is a tone, a word, a text, and whether the levels may be shown as valid.
 const state = (tone, word, text, valid = false) => ({tone, word, text, valid});
