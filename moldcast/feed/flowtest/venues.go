@@ -111,7 +111,10 @@ func (v *itch) opening(t time.Time) [][][]byte {
 func (v *itch) messages(e Event) (messages [][]byte) {
 	defer v.market.Apply(e)
 	m := func(code string, values ...any) [][]byte { return one(v.message(code, e.Time, e.Symbol, values...)) }
-	id, symbol, size, price := v.replaced[e.ID], padded(e.Symbol, 8), uint32(e.Size), uint32(e.Price)
+	id := v.replaced[e.ID]
+	symbol := padded(e.Symbol, 8)
+	size := uint32(e.Size)
+	price := uint32(e.Price)
 	switch e.Kind {
 	case Add:
 		v.replaced[e.ID] = e.ID
@@ -169,7 +172,9 @@ func (v *pitch) event(e Event) []byte {
 	m := func(code byte, values ...any) []byte {
 		return v.message(code, uint32(e.Time.Nanosecond()), le(values...))
 	}
-	size, shortSize, cents := uint32(e.Size), uint16(e.Size), uint16(e.Price/100)
+	size := uint32(e.Size)
+	shortSize := uint16(e.Size)
+	cents := uint16(e.Price / 100)
 	isShort := e.Size == uint64(shortSize) && e.Price == 100*uint64(cents)
 	isExpanded := len(e.Symbol) > 6
 	const flags = uint8(1) // displayed
@@ -277,7 +282,9 @@ func (v *pillar) event(e Event) []byte {
 		return v.message(34, uint32(v.second), v.about(e.Time, e.Symbol), codes, make([]byte, 12), " ", uint64(0), "~O", uint8(0))
 	}
 	_, factor := pillarScale(e.Symbol)
-	price, size, trade := uint32(e.Price*factor), uint32(e.Size), uint32(e.Trade)
+	price := uint32(e.Price * factor)
+	size := uint32(e.Size)
+	trade := uint32(e.Trade)
 	const printable, reserved = uint8(1), uint8(0)
 	switch e.Kind {
 	case Add:
