@@ -76,6 +76,8 @@ func TestOutputDoesNotDependOnTheCores(t *testing.T) {
 		"export DAY -o - --format binaryfile",
 		"export DAY -o - --format pcap --allow-holes --from-seq 777 --to-seq 250000",
 		"export DAY -o - --what trades --allow-holes",
+		"export DAY -o - --what bars --every 1ms --allow-holes",
+		"export DAY -o - --what orders --allow-holes",
 		"export DAY -o - --what quotes --allow-holes --format parquet",
 		"book DAY",
 		"cat DAY",

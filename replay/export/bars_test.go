@@ -142,3 +142,34 @@ func TestOrdersAreDescribedInFull(t *testing.T) {
 		t.Errorf("DEEP: %v", err)
 	}
 }
+
+// correctedDay is of NYSE, which alone corrects trades.
+func correctedDay(t *testing.T) (*books.Recording, moldcast.Range) {
+	return record(t, func(w *store.Recording) {
+		w.Feed(moldcast.Feed{Name: "nyse-pillar"})
+		const symbol = 7
+		for i, m := range []struct {
+			code   uint16
+			fields any
+		}{
+			{3, []byte("\x07\x00\x00\x00A\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x00\x01N\x02" + strings.Repeat("\x00", 19))},
+			{2, []uint32{1, 0, uint32(t0.Time().Unix())}},
+			{111, []uint32{1, symbol, 1, 55, 200, 1000, 'O'}}, // Trade 55 has 1,000 shares at 2.00.
+			{111, []uint32{2, symbol, 2, 56, 400, 100, '5'}},
+			{113, []uint32{3, symbol, 3, 55, 500}},
+			{113, []uint32{4, symbol, 4, 55, 300}},
+		} {
+			le := binary.LittleEndian
+			data, err := binary.Append(le.AppendUint16(le.AppendUint16(nil, uint16(4+binary.Size(m.fields))), m.code), le, m.fields)
+			check(t, err)
+			msgs := moldcast.MessagesOf(moldcast.AppendMessage(nil, data), 1)
+			_, err = w.Append(moldcast.Piece{First: moldcast.Seq(i + 1), Msgs: msgs, Time: t0, Arrival: t0})
+			check(t, err)
+		}
+	})
+}
+
+func TestACorrectionChangesTheSizeOfACross(t *testing.T) {
+	rec, all := correctedDay(t)
+	wantTable(t, rec, export.TableConfig{What: export.Bars, Range: all}, "time,symbol,open,high,low,close,volume,vwap,count 00,A,2,4,2,4,400,2.5,2")
+}

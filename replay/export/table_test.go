@@ -352,6 +352,7 @@ func TestThreeReadersReadParquet(t *testing.T) {
 	write(recordITCH(t, itch.Day{Messages: 200_000, Orders: 100})) // Its quotes fill two row groups.
 	write(disorderedDay(t))
 	write(brokenDay(t))
+	write(correctedDay(t))
 	if out, err := exec.Command(cmp.Or(os.Getenv("MOLDTAPE_PYTHON"), "python3"), args...).CombinedOutput(); err != nil {
 		t.Fatalf("%v; MOLDTAPE_PYTHON must name a Python with pyarrow, fastparquet and duckdb\n%s", err, out)
 	}

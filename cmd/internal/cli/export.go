@@ -47,7 +47,7 @@ func newExportCommand(e *env) command {
 		use:   "export RECORDING... -o FILE",
 		short: "Write recordings, or a part of them, to a file or a folder.",
 		long: `pcap and pcapng have the venue's own packets with their times. They can merge recordings, each to its channel's group.
-csv and parquet have a table. messages has the fields of one --type. The other tables come from the books, in the venue's time.
+csv and parquet have a table. That of messages has the fields of one --type. The others use the venue's times.
 On stdout and in a folder the default is pcap, or csv with --what. A file appears only when it is complete.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
