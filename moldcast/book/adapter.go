@@ -164,20 +164,27 @@ func (v *venue) ignoringRule(p *fields.Protocol, code byte) *rule {
 }
 
 func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
-	place := func(name string) fields.Place { return p.Place(code, name) }
-	named := func(name string) field { return v.field(place(name)) }
-	price := cmp.Or(place("price"), place("bid_price"))
+	// The venues have different names for the same field.
+	place := func(names ...string) (first fields.Place) {
+		for _, name := range names {
+			first = cmp.Or(first, p.Place(code, name))
+		}
+		return first
+	}
+	named := func(names ...string) field { return v.field(place(names...)) }
+	price := place("price", "bid_price")
+	symbol := v.symbolField(place("symbol"))
 	r := &rule{
 		by:        named(row.by),
-		key:       cmp.Or(named("locate"), named("symbol_index"), v.symbolField(place("symbol"))),
-		symbol:    v.symbolField(place("symbol")),
+		key:       cmp.Or(named("locate", "symbol_index"), symbol),
+		symbol:    symbol,
 		order:     named("order"),
-		newOrder:  cmp.Or(named("new_order"), named("order")),
+		newOrder:  named("new_order", "order"),
 		side:      cmp.Or(named("side"), v.code),
-		size:      cmp.Or(named("size"), named("shares"), named("bid_size")),
+		size:      named("size", "shares", "bid_size"),
 		remaining: named("remaining"),
 		price:     v.field(price),
-		tradeID:   cmp.Or(named("trade_id"), named("match")),
+		tradeID:   named("trade_id", "match"),
 		timestamp: named("timestamp"),
 		askSize:   named("ask_size"),
 		askPrice:  named("ask_price"),

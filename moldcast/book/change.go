@@ -96,7 +96,9 @@ func (l *lane) add(b *Book, ref uint64, side Side, offer Level) {
 
 // modify deletes an order and adds it again. Only the old order has the side.
 func (l *lane) modify(b *Book, r *rule, m *Message) {
-	ref, newRef, offer := r.order.of(m), r.newOrder.of(m), r.level(b, m)
+	ref := r.order.of(m)
+	newRef := r.newOrder.of(m)
+	offer := r.level(b, m)
 	slot, old := l.find(b, ref)
 	if old.shares > 0 {
 		l.setShares(b, slot, 0)

@@ -7,8 +7,8 @@ import (
 
 // A listing is what a key stands for. A key is the venue's number for a symbol, or else the symbol itself.
 type listing struct {
-	stock  uint64 // the first bytes of the symbol; 0 until a message names it
-	book   *Book  // nil for the symbols of other shards
+	stock uint64 // the first bytes of the symbol; 0 until a message names it
+	book  *Book  // nil for the symbols of other shards
 }
 
 // smallKeys is the number of keys that are an index into a slice. A map would slow ITCH down.

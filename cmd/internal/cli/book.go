@@ -32,7 +32,8 @@ func newBookCommand(e *env) command {
 	return command{
 		use:   "book RECORDING",
 		short: "Show the order book and the last trades of a symbol at any moment.",
-		long: `It reads ITCH 5.0, Cboe PITCH, NYSE Pillar, and IEX DEEP+, DEEP and TOPS. Times are those in the messages, in the zone of --tz.
+		long: `It reads ITCH 5.0, Cboe PITCH, NYSE Pillar, and IEX DEEP+, DEEP and TOPS.
+Times are those in the messages, in the zone of --tz.
 The first look reads from the start, and stores checkpoints that make later looks fast.`,
 		example: "moldtape book yesterday --symbol AAPL --at 09:31:05.123 --tz America/New_York\n" +
 			"moldtape book latest",

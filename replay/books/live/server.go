@@ -29,8 +29,8 @@ const (
 
 const (
 	maxSymbols     = 500 // of one client
-	maxSymbolBytes = 11 // at NYSE
-	maxAllClients  = 16 // Each costs as much as hundreds of others.
+	maxSymbolBytes = 11  // at NYSE
+	maxAllClients  = 16  // Each costs as much as hundreds of others.
 	maxRetryAfter  = 30 * time.Second
 	stopTimeout    = 500 * time.Millisecond // for the clients to read why the node stops
 )
