@@ -127,6 +127,6 @@ func AreITCH(sample [][]byte) bool {
 // isITCH reports whether a message has a type, its exact size and a possible time of ITCH 5.0.
 func isITCH(msg []byte) bool {
 	_, hasTime := itch.Timestamp(msg)
-	l := ITCH.layoutOf(msg)
+	l := ITCH.layoutOf(ITCH.codeOf(msg))
 	return l != nil && len(msg) == l.size && hasTime
 }

@@ -32,7 +32,6 @@ type Protocol struct {
 
 	symbolSize int      // of the longest symbol
 	keys       []string // the fields that stand for a symbol
-	marketWide []byte   // the types whose key means nothing
 	endsKey    string   // the type after which its key is no longer used
 	hasScales  bool     // prices have the decimals of their symbol
 
@@ -90,7 +89,6 @@ const (
 	float      // of 4 or 8 bytes
 	enumerated // a number or a character that has a name
 	set        // bits that have names
-	opaque     // bytes that are no text
 )
 
 var (
@@ -129,15 +127,13 @@ func (p *Protocol) compile(m message) *layout {
 		}
 		l.size += f.size
 	}
-	if !slices.Contains(p.marketWide, m.code) {
-		l.index(p.keys)
-	}
+	l.index(p.keys)
 	return l
 }
 
-// layoutOf returns nil for an empty message and for an unknown type.
-func (p *Protocol) layoutOf(msg []byte) *layout {
-	if code := p.codeOf(msg); code < uint64(len(p.layouts)) {
+// layoutOf returns nil for an unknown type.
+func (p *Protocol) layoutOf(code uint64) *layout {
+	if code < uint64(len(p.layouts)) {
 		return p.layouts[code]
 	}
 	return nil
@@ -153,7 +149,7 @@ func (p *Protocol) codeOf(msg []byte) uint64 {
 
 // Readable reports whether a message has a type of the protocol's table, and all fields of that type.
 func (p *Protocol) Readable(msg []byte) bool {
-	l := p.layoutOf(msg)
+	l := p.layoutOf(p.codeOf(msg))
 	return l != nil && len(msg) >= l.size
 }
 

@@ -3,7 +3,7 @@ package fields
 // ITCH is Nasdaq TotalView-ITCH 5.0. BX and PSX send a subset.
 var ITCH = newProtocol(Protocol{
 	Name: "ITCH 5.0", Timed: true, bigEndian: true, padding: " ", typeSize: 1,
-	symbolSize: 8, KeyName: "locate code", keys: []string{"locate"}, marketWide: []byte("SVW"),
+	symbolSize: 8, KeyName: "locate code", keys: []string{"locate"},
 }, itchHeader, itchMessages)
 
 var itchHeader = []field{{"locate", 2, unsigned}, {"tracking", 2, unsigned}, {"timestamp", 6, timeOfDay}}

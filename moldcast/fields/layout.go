@@ -18,13 +18,14 @@ type layout struct {
 	taken names // by the slots and groups of a schema
 
 	// The rest is set by index.
-	required int // the least size of the block in any version
-	weight   int // about the length of its line
-	keys     []key
-	key      key     // the first one; it reads as 0 if there is none
-	symbol   []*slot // the symbol and its suffix
-	decimals *slot   // of the symbol's prices
-	limited  []*slot
+	required       int // the least size of the block in any version
+	end            int // of the last field
+	weight         int // about the length of its line
+	keys           []key
+	key            key   // the first one; it reads as 0 if there is none
+	symbol, suffix *slot // MEMX has BRK A in two fields
+	decimals       *slot // of the symbol's prices
+	limited        []*slot
 }
 
 // A key is a field that stands for a symbol. Each space has its own numbers.
@@ -53,20 +54,20 @@ func (l *layout) slot(name string) *slot {
 
 // index finds the fields that have a special meaning. The slots must not move afterwards.
 func (l *layout) index(keys []string) {
+	l.symbol = l.slot("symbol")
+	l.suffix = l.slot("SymbolSfx")
+	l.decimals = l.slot("price_decimals")
 	const leastWeight = 32
 	l.weight = leastWeight + maxName*len(l.parts)
 	for i := range l.slots {
 		s := &l.slots[i]
 		l.weight += leastWeight + len(s.name) + s.size + len(s.constant) + s.namesLength
-		name := strings.ToLower(s.name)
-		switch space := slices.Index(keys, name); {
-		case slices.Contains([]string{"symbol", "symbolsfx"}, name):
-			l.symbol = append(l.symbol, s)
-		case space >= 0:
+		s.label = " " + s.name + "="
+		s.jsonLabel = `,"` + s.name + `":`
+		l.end = max(l.end, s.offset+s.reach)
+		if space := slices.Index(keys, strings.ToLower(s.name)); space >= 0 {
 			l.keys = append(l.keys, key{*s, space})
 			l.key = l.keys[0]
-		case name == "price_decimals":
-			l.decimals = s
 		}
 		if s.limit != (limit{}) {
 			l.limited = append(l.limited, s)
@@ -118,7 +119,7 @@ func (p *Protocol) decode(d *decoded, m *Message) {
 	d.code = p.codeOf(m.Data)
 	d.problem = ""
 	d.root.block = m.Data
-	d.root.layout = p.layoutOf(m.Data)
+	d.root.layout = p.layoutOf(d.code)
 	switch {
 	case d.root.layout == nil:
 		d.fail(p, unknown)

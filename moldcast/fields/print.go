@@ -20,7 +20,7 @@ type Message struct {
 	Data          []byte
 	Packet        []byte // set by a Selector: the header of the stored packet that has this SBE message
 
-	meaning meaning
+	meaning *meaning
 }
 
 // A Printer turns messages into lines of printable ASCII. A line accounts for every byte
@@ -39,7 +39,7 @@ type Printer struct {
 func (p *Printer) Append(b []byte, m *Message) []byte {
 	b = append(b, p.either("", `{"seq":`)...)
 	b = strconv.AppendUint(b, uint64(m.Seq), 10)
-	b = p.instant(p.column(b, "time"), &p.ours, m.Time.Time())
+	b = p.instant(p.column(b, `,"time":`), &p.ours, m.Time.Time())
 	if p.Protocol == nil {
 		b = p.undecoded(b, m.Data)
 	} else {
@@ -57,11 +57,12 @@ func (p *Printer) Append(b []byte, m *Message) []byte {
 func (p *Printer) message(b []byte, m *Message) []byte {
 	d := &p.decoded
 	p.Protocol.decode(d, m)
+	m.meaning = cmp.Or(m.meaning, noMeaning) // No Selector has seen it.
 	p.value.Text = p.Protocol.appendCode(p.value.Text[:0], d.code)
-	b = p.text(p.column(b, "type"), p.value.Text)
-	b = p.word(p.column(b, "name"), cmp.Or(d.problem, d.root.name))
+	b = p.text(p.column(b, `,"type":`), p.value.Text)
+	b = p.word(p.column(b, `,"name":`), cmp.Or(d.problem, d.root.name))
 	for i := range d.headers {
-		b, _ = p.fields(b, &d.headers[i], m)
+		b = p.fields(b, &d.headers[i], m)
 	}
 	if d.problem != "" {
 		return p.undecoded(b, m.Data)
@@ -89,13 +90,13 @@ func (p *Printer) undecoded(b, msg []byte) []byte {
 
 // entry appends the fields and groups of an entry, and its other bytes with those of rest.
 func (p *Printer) entry(b []byte, e *entry, m *Message, rest []byte) []byte {
-	b, end := p.fields(b, e, m)
+	b = p.fields(b, e, m)
 	for i, c := range e.contents {
 		if group := e.parts[i].group; group != nil {
 			b = p.group(p.key(b, group.name), c.entries, m)
 		}
 	}
-	extra := e.block[end:]
+	extra := e.block[min(e.end, len(e.block)):]
 	isPadding := len(e.block) <= e.size && len(bytes.Trim(extra, "\x00")) == 0
 	if isPadding {
 		extra = nil
@@ -124,31 +125,29 @@ func enclose(b []byte, start int, opening, closing string) []byte {
 	return append(b, closing...)
 }
 
-// fields leaves out null values. It also returns where the last field ends in the block.
-func (p *Printer) fields(b []byte, e *entry, m *Message) (_ []byte, end int) {
+// fields leaves out null values.
+func (p *Printer) fields(b []byte, e *entry, m *Message) []byte {
 	v := &p.value
 	for i := range e.slots {
 		s := &e.slots[i]
-		if e.read(v, s, &m.meaning) {
-			end = max(end, min(s.offset+s.reach, len(e.block)))
-		}
+		e.read(v, s, m.meaning)
 		switch {
 		case v.Type == Null:
 		case v.Type == Text:
-			b = p.text(p.key(b, s.name), v.Text)
+			b = p.text(p.label(b, s), v.Text)
 		case v.Type == Decimal:
-			b = append(p.key(b, s.name), v.Text...)
+			b = append(p.label(b, s), v.Text...)
 		case v.Type == Signed:
-			b = strconv.AppendInt(p.key(b, s.name), int64(v.Number), 10)
+			b = strconv.AppendInt(p.label(b, s), int64(v.Number), 10)
 		case v.Type == Instant:
-			b = p.instant(p.key(b, s.name), &p.venue, v.time())
+			b = p.instant(p.label(b, s), &p.venue, v.time())
 		case s.kind == flags && !p.JSON:
-			b = p.hex(append(p.key(b, s.name), "0x"...), e.raw(s))
+			b = p.hex(append(p.label(b, s), "0x"...), e.raw(s))
 		default:
-			b = strconv.AppendUint(p.key(b, s.name), v.Number, 10)
+			b = strconv.AppendUint(p.label(b, s), v.Number, 10)
 		}
 	}
-	return b, end
+	return b
 }
 
 func (p *Printer) either(forPeople, forJSON string) string {
@@ -160,20 +159,19 @@ func (p *Printer) either(forPeople, forJSON string) string {
 
 // key begins a field.
 func (p *Printer) key(b []byte, name string) []byte {
-	if p.JSON {
-		b = append(b, `,"`...)
-		return append(append(b, name...), `":`...)
-	}
-	b = append(b, ' ')
-	return append(append(b, name...), '=')
+	b = append(b, p.either(" ", `,"`)...)
+	b = append(b, name...)
+	return append(b, p.either("=", `":`)...)
 }
 
-// column begins a field that has a name only in JSON.
-func (p *Printer) column(b []byte, name string) []byte {
-	if p.JSON {
-		return p.key(b, name)
-	}
-	return append(b, ' ')
+// label is a faster key.
+func (p *Printer) label(b []byte, s *slot) []byte {
+	return append(b, p.either(s.label, s.jsonLabel)...)
+}
+
+// column begins a field that has a label only in JSON.
+func (p *Printer) column(b []byte, jsonLabel string) []byte {
+	return append(b, p.either(" ", jsonLabel)...)
 }
 
 func (p *Printer) quote(b []byte) []byte {
@@ -187,6 +185,16 @@ func (p *Printer) word(b []byte, s string) []byte { return p.quote(append(p.quot
 
 func (p *Printer) hex(b, raw []byte) []byte { return p.quote(hex.AppendEncode(p.quote(b), raw)) }
 
+// isPlain has the characters that need no escape.
+var isPlain = func() (plain [256]bool) {
+	for c := '!'; c <= '~'; c++ {
+		plain[c] = true
+	}
+	plain['"'] = false
+	plain['\\'] = false
+	return plain
+}()
+
 // text also escapes spaces, so that a message cannot forge a field.
 func (p *Printer) text(b, raw []byte) []byte {
 	if len(raw) == 0 {
@@ -194,7 +202,7 @@ func (p *Printer) text(b, raw []byte) []byte {
 	}
 	b = p.quote(b)
 	for i, c := range raw {
-		if c > ' ' && c <= '~' && c != '"' && c != '\\' {
+		if isPlain[c] {
 			b = append(b, c)
 		} else {
 			b = append(b, p.either(`\x`, `\u00`)...)

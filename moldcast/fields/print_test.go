@@ -33,7 +33,7 @@ func FuzzAnyMessageIsOnePlainLine(f *testing.F) {
 	}
 	plain := regexp.MustCompile(`\A[ -~]+\n\z`)
 	f.Fuzz(func(t *testing.T, whole []byte, cut uint8) {
-		for _, protocol := range []*fields.Protocol{nil, fields.ITCH, fields.DEEP, fields.TOPS} {
+		for _, protocol := range []*fields.Protocol{nil, fields.ITCH, fields.DEEP, fields.TOPS, fields.DEEPPlus, fields.PITCH, fields.Pillar} {
 			for _, msg := range [][]byte{whole, whole[:min(len(whole), int(cut))]} {
 				for _, isJSON := range []bool{false, true} {
 					p := fields.Printer{Protocol: protocol, JSON: isJSON, Zone: time.UTC}

@@ -29,6 +29,7 @@ func newHeader(l *layout) header {
 	h.layout = &layout{size: l.size, slots: []slot{*h.schema, *h.version}}
 	h.slots[0].name = "schema"
 	h.slots[1].name = "version"
+	h.index(nil)
 	return h
 }
 
@@ -80,7 +81,7 @@ var sbeKeys = []string{"securityid"}
 func newSBE(f *framing, schemas []*Schema) *Protocol {
 	p := &Protocol{
 		Name: "SBE", typeBase: 10, symbolSize: maxBlock, KeyName: "security id", keys: sbeKeys,
-		undecoded: &layout{}, framing: f, schemas: schemas,
+		undecoded: headerOf(false), framing: f, schemas: schemas,
 	}
 	for _, s := range schemas {
 		p.all = append(p.all, s.all...)
@@ -92,6 +93,7 @@ func newSBE(f *framing, schemas []*Schema) *Protocol {
 // count as one, so that they are shown. It changes m.
 func (f *framing) split(m *Message, visit func(*Message)) {
 	rest := m.Data
+	m.Packet = nil
 	if len(rest) > f.packet.size {
 		m.Packet = rest[:f.packet.size]
 		rest = rest[f.packet.size:]

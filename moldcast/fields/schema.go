@@ -60,7 +60,6 @@ type element struct {
 	PrimitiveType string     `xml:"primitiveType,attr"`
 	DimensionType string     `xml:"dimensionType,attr"`
 	SemanticType  string     `xml:"semanticType,attr"`
-	Characters    string     `xml:"characterEncoding,attr"`
 	Presence      presence   `xml:"presence,attr"`
 	NullValue     string     `xml:"nullValue,attr"`
 	ValueRef      string     `xml:"valueRef,attr"`
@@ -88,7 +87,7 @@ func (p *presence) UnmarshalText(name []byte) error {
 
 // primitives have the null value that holds if an optional field names none.
 var primitives = map[string]slot{
-	"char":   {kind: text, size: 1},
+	"char":   {kind: text, size: 1, padding: "\x00 "},
 	"int8":   {kind: signed, signed: true, size: 1, null: 1<<64 - 1<<7},
 	"int16":  {kind: signed, signed: true, size: 2, null: 1<<64 - 1<<15},
 	"int32":  {kind: signed, signed: true, size: 4, null: 1<<64 - 1<<31},
@@ -141,7 +140,7 @@ func (c *compiler) schema(doc *document) (*Schema, error) {
 		s.templates[l.code] = l
 		s.all = append(s.all, l)
 	}
-	if len(s.all) == 0 || len(s.templates) < len(s.all) {
+	if len(s.templates) < max(len(s.all), 1) {
 		return nil, errors.New("want at least one message, and another id for each")
 	}
 	return s, nil
@@ -241,12 +240,8 @@ func (c *compiler) addData(l *layout, e *element) error {
 	if err != nil {
 		return err
 	}
-	data := h.slot("varData")
-	h.size = data.offset
-	s := slot{name: l.taken.unique(e.Name), kind: opaque, since: uint64(e.SinceVersion), isVariable: true, part: len(l.parts)}
-	if data.kind == text {
-		s.kind = text
-	}
+	h.size = h.slot("varData").offset
+	s := slot{name: l.taken.unique(e.Name), kind: text, since: uint64(e.SinceVersion), isVariable: true, part: len(l.parts)}
 	l.slots = append(l.slots, s)
 	l.parts = append(l.parts, part{since: s.since, header: h, length: h.slot("length")})
 	return nil
@@ -360,7 +355,6 @@ func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 		return errors.New("the schema does not define this type")
 	}
 	s.bigEndian = c.bigEndian
-	s.padding = "\x00 "
 	s.size *= max(int(e.Length), 1)
 	s.nullable = e.Presence == optional
 	if e.NullValue != "" {
@@ -374,11 +368,10 @@ func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 	}
 	s.kind = cmp.Or(timeKinds[e.SemanticType+" "+e.PrimitiveType], s.kind)
 	switch {
-	case s.kind == text || e.Characters != "":
-		s.kind = text
+	case s.kind == text:
 		s.null = 0 // Schemas write it as 0, which is not the character.
 	case e.Length > 1:
-		s.kind = opaque
+		s.kind = text // Other arrays show their bytes.
 		s.nullable = false
 	case s.kind == instant:
 		s.nullable = true // CME uses the null value without saying so.

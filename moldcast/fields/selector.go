@@ -11,9 +11,6 @@ import (
 	"strings"
 )
 
-// maxKeys bounds the memory of a Selector to about 200 MB. Then it forgets the keys of a space.
-const maxKeys = 1 << 21
-
 // A Selector selects messages by type and symbol. It belongs to one goroutine.
 //
 // Many messages have no symbol, but a key: a locate code, a symbol index, a security id, or
@@ -27,20 +24,13 @@ type Selector struct {
 	protocol *Protocol
 	codes    []uint64 // of the types; empty selects all
 
-	symbols map[string]bool       // in upper case; empty selects all
-	ids     map[uint64]bool       // the symbols that are security ids
-	keyless map[string]bool       // the symbols whose key is not known yet
-	keys    [2]map[uint64]meaning // by space
+	least   verdict         // selectedSymbol if no symbol is given
+	symbols map[string]bool // in upper case
+	ids     map[uint64]bool // the symbols that are security ids
+	keyless map[string]bool // the symbols whose key is not known yet
+	keys    [2]meanings     // by space
 
 	decoded decoded
-	symbol  []byte
-}
-
-// A meaning is what a key stands for.
-type meaning struct {
-	symbol                string
-	decimals              int
-	hasDecimals, selected bool
 }
 
 // NewSelector returns an error if the types or symbols do not fit the protocol, which may be nil.
@@ -50,9 +40,11 @@ func NewSelector(p *Protocol, types, symbols []string) (*Selector, error) {
 		return nil, errors.New("--symbol and --type: want a recording of ITCH 5.0, IEX, Cboe PITCH or NYSE Pillar, or one of SBE with --schema FILE")
 	}
 	s := &Selector{
-		protocol: cmp.Or(p, withoutFields), symbols: map[string]bool{}, ids: map[uint64]bool{},
-		keyless: map[string]bool{}, keys: [...]map[uint64]meaning{{}, {}},
+		protocol: cmp.Or(p, withoutFields), least: selectedSymbol, symbols: map[string]bool{}, ids: map[uint64]bool{},
+		keyless: map[string]bool{},
 	}
+	s.keys[0].all = map[uint64]*meaning{}
+	s.keys[1].all = map[uint64]*meaning{}
 	for _, name := range types {
 		code, err := p.parseType(name)
 		if err != nil {
@@ -90,6 +82,7 @@ func (p *Protocol) parseType(name string) (uint64, error) {
 }
 
 func (s *Selector) addSymbol(name string) {
+	s.least = noSymbol
 	s.symbols[name] = true
 	if id, err := strconv.ParseInt(name, 10, 64); s.protocol.framing != nil && err == nil {
 		s.ids[uint64(id)] = true
@@ -138,9 +131,11 @@ const (
 func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 	d := &s.decoded
 	s.protocol.decode(d, m)
-	v := selectedSymbol
-	if len(s.symbols) > 0 || s.protocol.hasScales {
-		v, m.meaning = s.look(&d.root)
+	v := s.least
+	if v != selectedSymbol || s.protocol.hasScales {
+		var ofRoot verdict
+		ofRoot, m.meaning = s.look(&d.root)
+		v = max(v, ofRoot)
 	}
 	if d.problem != "" {
 		s.Undecoded++
@@ -148,7 +143,7 @@ func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 	}
 	switch {
 	case len(s.codes) > 0 && !slices.Contains(s.codes, d.code):
-	case v == selectedSymbol || len(s.symbols) == 0:
+	case v == selectedSymbol:
 		visit(m)
 	case v == unknownSymbol:
 		s.Undecided++
@@ -156,20 +151,20 @@ func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 }
 
 // look returns the verdict on an entry with its groups, and the meaning of its first key.
-func (s *Selector) look(e *entry) (verdict, meaning) {
+func (s *Selector) look(e *entry) (verdict, *meaning) {
 	id := e.number(&e.key.slot)
-	known := s.keys[e.key.space][id]
+	known := s.keys[e.key.space].get(id)
 	m := known
-	if symbol := s.symbolIn(e); len(symbol) > 0 && string(symbol) != m.symbol {
-		m = meaning{symbol: string(symbol)}
+	symbol := s.symbolIn(e)
+	isOther := len(symbol) > 0 && string(symbol) != m.symbol
+	if isOther || e.decimals.size > 0 {
+		m = &meaning{symbol: string(symbol), decimals: int(e.number(e.decimals)), hasDecimals: e.decimals.size > 0}
 		m.selected = s.symbols[strings.ToUpper(m.symbol)]
 	}
-	if e.decimals != nil {
-		m.decimals = int(e.number(e.decimals))
-		m.hasDecimals = true
+	if m != known || s.protocol.endsKey != "" {
+		s.bind(e, known, m)
 	}
-	s.bind(e, known, m)
-	e.verdict = s.judge(e, id, &m)
+	e.verdict = s.judge(id, m)
 	v := e.verdict
 	for _, c := range e.contents {
 		for i := range c.entries {
@@ -180,13 +175,13 @@ func (s *Selector) look(e *entry) (verdict, meaning) {
 	return v, m
 }
 
-func (s *Selector) judge(e *entry, id uint64, m *meaning) verdict {
+func (s *Selector) judge(id uint64, m *meaning) verdict {
 	// If each selected symbol has its key for the day, then an unknown key is of another symbol.
 	allKeysAreKnown := s.protocol.KeyName != "" && len(s.keyless) == 0
 	switch {
 	case m.selected || s.ids[id]:
 		return selectedSymbol
-	case len(e.keys) == 0:
+	case id == 0: // ITCH has this locate code in messages about the whole market.
 		return noSymbol
 	case m.symbol != "" || allKeysAreKnown:
 		return otherSymbol
@@ -194,41 +189,37 @@ func (s *Selector) judge(e *entry, id uint64, m *meaning) verdict {
 	return unknownSymbol
 }
 
-// symbolIn joins the symbol of an entry and its suffix. The result is valid until the next call.
+// symbolIn joins the symbol of an entry and its suffix.
 func (s *Selector) symbolIn(e *entry) []byte {
-	s.symbol = s.symbol[:0]
-	for _, part := range e.symbol {
-		s.symbol = append(s.symbol, bytes.TrimRight(e.raw(part), part.padding)...)
-		s.symbol = append(s.symbol, ' ')
+	symbol := bytes.TrimRight(e.raw(e.symbol), e.symbol.padding)
+	if e.suffix.size == 0 {
+		return symbol
 	}
-	return bytes.TrimRight(s.symbol, " ")
+	return bytes.TrimRight(slices.Concat(symbol, []byte(" "), e.raw(e.suffix)), e.suffix.padding)
 }
 
 // bind lets the keys of an entry stand for m. Its first key has stood for known.
-func (s *Selector) bind(e *entry, known, m meaning) {
-	for i, k := range e.keys {
-		id := e.number(&k.slot)
-		meanings := s.keys[k.space]
-		switch isNew := i > 0 || m != known; {
-		case e.name == s.protocol.endsKey:
-			delete(meanings, id)
-		case isNew && id != 0:
-			if len(meanings) >= maxKeys {
-				clear(meanings)
-			}
-			meanings[id] = m
-			s.noteKey(known, m)
+func (s *Selector) bind(e *entry, known, m *meaning) {
+	for i := range e.keys {
+		id := e.number(&e.keys[i].slot)
+		space := &s.keys[e.keys[i].space]
+		if id == 0 || e.name == s.protocol.endsKey {
+			space.forget(id)
+			continue
 		}
+		space.set(id, m)
+		s.noteKey(known, m)
 	}
 }
 
-func (s *Selector) noteKey(known, m meaning) {
+func (s *Selector) noteKey(known, m *meaning) {
 	if s.protocol.KeyName == "" || m.symbol == known.symbol {
 		return
 	}
 	name := strings.ToUpper(m.symbol)
-	hadOtherKey := m.selected && !s.keyless[name]
-	takesOver := known.symbol != "" && (known.selected || m.selected)
-	s.Rekeyed = s.Rekeyed || hadOtherKey || takesOver
+	isFirstUse := known == noMeaning && s.keyless[name]
+	if known.selected || m.selected && !isFirstUse {
+		s.Rekeyed = true
+	}
 	delete(s.keyless, name)
 }

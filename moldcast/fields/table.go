@@ -111,7 +111,7 @@ func instantOf(at moldcast.Stamp) Value {
 
 func (t *Table) fill(e *entry, m *Message) {
 	for i := range e.slots {
-		e.read(&t.row[t.columnOf[&e.slots[i]]], &e.slots[i], &m.meaning)
+		e.read(&t.row[t.columnOf[&e.slots[i]]], &e.slots[i], m.meaning)
 	}
 }
 

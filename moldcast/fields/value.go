@@ -3,7 +3,6 @@ package fields
 import (
 	"bytes"
 	"cmp"
-	"encoding/hex"
 	"math"
 	"math/bits"
 	"slices"
@@ -16,6 +15,7 @@ import (
 // A slot is a field with its place in a layout.
 type slot struct {
 	name              string
+	label, jsonLabel  string // what a line has before the value
 	kind              kind
 	offset, size      int
 	reach             int // the bytes from offset that it accounts for; a scale may follow its own
@@ -67,14 +67,14 @@ const (
 	Unsigned             // Number
 	Signed               // Number has the bits of an int64.
 	Decimal              // Text has the exact digits, such as -12.50. See [Value.Float].
-	Text                 // Text has any bytes. Enumerations, sets (A|B), dates and hex are texts too.
+	Text                 // Text has any bytes. Enumerations, sets (A|B) and dates are texts too.
 	Instant              // See [Value.Stamp].
 )
 
 var typeOfKind = [...]Type{
 	unsigned: Unsigned, flags: Unsigned, indexed: Unsigned, unscaled: Unsigned, signed: Signed, instant: Instant,
 	decimal: Decimal, price2: Decimal, price4: Decimal, price8: Decimal, scaled: Decimal, float: Decimal,
-	text: Text, timeOfDay: Text, nameOfKey: Text, date: Text, enumerated: Text, set: Text, opaque: Text,
+	text: Text, timeOfDay: Text, nameOfKey: Text, date: Text, enumerated: Text, set: Text,
 }
 
 // A Value is the content of a field.
@@ -97,8 +97,7 @@ func (v *Value) Stamp() moldcast.Stamp { return moldcast.Stamp(v.time().Sub(time
 func (v *Value) time() time.Time { return time.Unix(int64(v.Number), v.nanos) }
 
 // read overwrites v, and reuses the memory of its text. The meaning is that of the message's key.
-// A field with the null value is present too.
-func (e *entry) read(v *Value, s *slot, m *meaning) (isPresent bool) {
+func (e *entry) read(v *Value, s *slot, m *meaning) {
 	raw := e.raw(s)
 	n := s.number(raw)
 	v.Type = typeOfKind[s.kind]
@@ -106,7 +105,7 @@ func (e *entry) read(v *Value, s *slot, m *meaning) (isPresent bool) {
 	v.Text = v.Text[:0]
 	if raw == nil || s.nullable && n == s.null {
 		v.Type = Null
-		return raw != nil
+		return
 	}
 	switch s.kind {
 	case text:
@@ -133,10 +132,7 @@ func (e *entry) read(v *Value, s *slot, m *meaning) (isPresent bool) {
 		v.Text = append(v.Text, s.nameOf(n)...)
 	case set:
 		v.Text = s.appendSet(v.Text, n)
-	case opaque:
-		v.Text = hex.AppendEncode(v.Text, raw)
 	}
-	return true
 }
 
 func (e *entry) scaleOf(s *slot, usual int) int {

@@ -77,8 +77,8 @@ func newCat(v *store.View, cfg CatConfig) (*cat, error) {
 	if c.JSON {
 		c.out.printer.Zone = time.UTC
 	}
-	if c.protocol != nil && c.protocol.Problem != "" {
-		c.notef("%s", c.protocol.Problem)
+	if problem := cmp.Or(c.protocol, &fields.Protocol{}).Problem; problem != "" {
+		c.notef("%s", problem)
 	}
 	c.selector, err = fields.NewSelector(c.protocol, c.Types, c.Symbols)
 	if err != nil {
@@ -157,10 +157,15 @@ func (c *cat) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
 	if c.Until != 0 && p.Time >= c.Until {
 		c.Range.Next = min(c.Range.Next, p.First)
 	}
+	m := &c.message
+	m.Time = p.Time
+	m.Arrival = p.Arrival
+	m.Repaired = p.Flags&moldcast.Repaired != 0
 	msgs := p.Msgs
 	for seq := p.First; msgs.Len() > 0 && seq < min(limit, c.Range.Next); seq++ {
-		c.message = fields.Message{Seq: seq, Time: p.Time, Arrival: p.Arrival, Repaired: p.Flags&moldcast.Repaired != 0, Data: msgs.Next()}
-		c.selector.Select(&c.message, c.visit)
+		m.Seq = seq
+		m.Data = msgs.Next()
+		c.selector.Select(m, c.visit)
 	}
 }
 

@@ -38,7 +38,7 @@ func (c *cat) learnWhile(ctx context.Context, isNeeded func() bool, limit moldca
 }
 
 func (c *cat) learn(p moldcast.Piece, limit moldcast.Seq) {
-	for seq := p.First; p.Msgs.Len() > 0 && seq < limit; seq++ {
+	for range p.Range().Intersect(moldcast.Range{Next: limit}).Len() {
 		c.selector.Learn(p.Msgs.Next())
 	}
 }

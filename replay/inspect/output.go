@@ -3,6 +3,7 @@ package inspect
 import (
 	"io"
 	"os"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -32,6 +33,9 @@ type batch struct {
 	data, lines []byte
 }
 
+// spareBatches are empty, but have their memory.
+var spareBatches = sync.Pool{New: func() any { return new(batch) }}
+
 // add copies a message.
 func (o *output) add(m *fields.Message) {
 	b := &o.current
@@ -53,7 +57,7 @@ func (o *output) add(m *fields.Message) {
 // start passes the current batch to a worker.
 func (o *output) start() {
 	b, printer := o.current, o.printer
-	o.current = batch{}
+	o.current = *spareBatches.Get().(*batch)
 	o.full.Go(func() batch {
 		for i := range b.messages {
 			b.lines = printer.Append(b.lines, &b.messages[i])
@@ -62,13 +66,12 @@ func (o *output) start() {
 	})
 }
 
-// writeOldest gives the memory of the oldest batch to the current one, which must be empty.
 func (o *output) writeOldest() {
 	b := o.full.Next()
 	if o.err == nil && len(b.lines) > 0 {
 		_, o.err = o.to.Write(b.lines)
 	}
-	o.current = batch{b.messages[:0], b.data[:0], b.lines[:0]}
+	spareBatches.Put(&batch{b.messages[:0], b.data[:0], b.lines[:0]})
 }
 
 func (o *output) flush() error {

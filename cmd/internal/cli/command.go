@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -213,13 +214,11 @@ func splitNames(lists []string) (names []string) {
 	return names
 }
 
+var symbolInList = regexp.MustCompile(`[^,\s]+( +[^,\s]+)*`)
+
 // parseSymbols returns the names of --symbol in upper case. A name may contain spaces, as NYSE's BRK A does.
 func parseSymbols(lists []string) ([]string, error) {
-	var names []string
-	for _, name := range splitNames(lists) {
-		names = append(names, strings.ToUpper(strings.TrimSpace(name)))
-	}
-	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
+	names := symbolInList.FindAllString(strings.ToUpper(strings.Join(lists, ",")), -1)
 	if len(lists) > 0 && len(names) == 0 {
 		return nil, usagef("--symbol: want a name, such as AAPL")
 	}

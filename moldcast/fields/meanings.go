@@ -1,0 +1,52 @@
+package fields
+
+import "cmp"
+
+// A meaning is what a key stands for. It never changes, because printers share it.
+type meaning struct {
+	symbol                string
+	decimals              int
+	hasDecimals, selected bool
+}
+
+var noMeaning = &meaning{}
+
+const (
+	// maxKeys bounds the memory of a space to about 150 MB. When it is full, all its keys become
+	// unknown. A unit of Cboe has far fewer open orders and trades.
+	maxKeys    = 1 << 21
+	recentKeys = 1 << 14
+)
+
+// meanings are those of the keys of one space.
+type meanings struct {
+	all map[uint64]*meaning
+	// recent is a cache, because a look into the map would take a third of the time of a search in ITCH.
+	recent [recentKeys]binding
+}
+
+type binding struct {
+	id      uint64
+	meaning *meaning
+}
+
+func (ms *meanings) get(id uint64) *meaning {
+	b := &ms.recent[id%recentKeys]
+	if b.id != id {
+		*b = binding{id, ms.all[id]}
+	}
+	return cmp.Or(b.meaning, noMeaning)
+}
+
+func (ms *meanings) set(id uint64, m *meaning) {
+	if len(ms.all) >= maxKeys {
+		clear(ms.all)
+	}
+	ms.all[id] = m
+	ms.recent[id%recentKeys] = binding{id, m}
+}
+
+func (ms *meanings) forget(id uint64) {
+	delete(ms.all, id)
+	ms.recent[id%recentKeys] = binding{id, nil}
+}
