@@ -35,6 +35,7 @@ type Protocol struct {
 	endsKey    string   // the type after which its key is no longer used
 	hasScales  bool     // prices have the decimals of their symbol
 
+	since     map[field]uint64 // 1 for fields at the end that older messages lack
 	possible  map[field]limit
 	isDialect bool // the sample does not fit the table
 
@@ -114,6 +115,7 @@ func (p *Protocol) compile(m message) *layout {
 		s := slot{name: f.name, kind: f.kind, offset: l.size, size: f.size, bigEndian: p.bigEndian, padding: p.padding}
 		s.limit = p.possible[f]
 		s.reach = f.size
+		s.since = p.since[f]
 		s.signed = isSigned[field{size: f.size, kind: f.kind}]
 		s.decimals = priceDecimals[f.kind]
 		l.slots = append(l.slots, s)
@@ -150,7 +152,7 @@ func (p *Protocol) codeOf(msg []byte) uint64 {
 // Readable reports whether a message has a type of the protocol's table, and all fields of that type.
 func (p *Protocol) Readable(msg []byte) bool {
 	l := p.layoutOf(p.codeOf(msg))
-	return l != nil && len(msg) >= l.size
+	return l != nil && len(msg) >= l.required
 }
 
 // A Place says where a field is in its message. Decimals is set only for prices with a fixed scale.
@@ -162,10 +164,10 @@ func (p *Protocol) Place(code byte, field string) Place {
 	return Place{s.offset, s.size, s.decimals}
 }
 
-// Sizes returns the size of each type of message in bytes, and 0 for an unknown type.
+// Sizes returns the least size of each type of message in bytes, and 0 for an unknown type.
 func (p *Protocol) Sizes() (sizes [256]int) {
 	for _, l := range p.all {
-		sizes[byte(l.code)] = l.size
+		sizes[byte(l.code)] = l.required
 	}
 	return sizes
 }

@@ -119,11 +119,12 @@ func (p *Protocol) decode(d *decoded, m *Message) {
 	d.code = p.codeOf(m.Data)
 	d.problem = ""
 	d.root.block = m.Data
+	d.root.version = 1
 	d.root.layout = p.layoutOf(d.code)
 	switch {
 	case d.root.layout == nil:
 		d.fail(p, unknown)
-	case len(m.Data) < d.root.size:
+	case len(m.Data) < d.root.required:
 		d.fail(p, tooShort)
 	case p.isDialect || !d.root.isPossible():
 		d.fail(p, unknown)

@@ -11,6 +11,7 @@ import (
 var PITCH = newProtocol(Protocol{
 	Name: "Cboe PITCH", padding: " ", typeAt: 1, typeSize: 1, typeBase: 16,
 	symbolSize: 8, keys: []string{"order", "trade_id"}, endsKey: "delete_order",
+	since: map[field]uint64{pitchEpoch: 1, pitchCustomer: 1},
 	possible: map[field]limit{
 		nanoseconds: belowSecond, side: buyOrSell, pitchSymbol: noInstrumentID, symbol: noInstrumentID,
 		pitchSeconds: {most: 2 * 24 * 60 * 60}, longPrice: {most: math.MaxInt64},
@@ -29,18 +30,20 @@ var (
 	order       = field{"order", 8, unsigned}
 	side        = field{"side", 1, text}
 
-	pitchSeconds = field{"seconds", 4, unsigned} // since midnight at the venue
-	pitchSymbol  = field{"symbol", 6, text}
-	pitchTrade   = field{"trade_id", 8, unsigned}
-	pitchFlags   = field{"flags", 1, flags}
-	longSize     = field{"size", 4, unsigned}
-	shortSize    = field{"size", 2, unsigned}
-	longPrice    = field{"price", 8, price4}
-	shortPrice   = field{"price", 2, price2}
+	pitchSeconds  = field{"seconds", 4, unsigned} // since midnight at the venue
+	pitchEpoch    = field{"epoch_seconds", 4, unsigned}
+	pitchCustomer = field{"customer", 1, text}
+	pitchSymbol   = field{"symbol", 6, text}
+	pitchTrade    = field{"trade_id", 8, unsigned}
+	pitchFlags    = field{"flags", 1, flags}
+	longSize      = field{"size", 4, unsigned}
+	shortSize     = field{"size", 2, unsigned}
+	longPrice     = field{"price", 8, price4}
+	shortPrice    = field{"price", 2, price2}
 )
 
 var pitchMessages = []message{
-	{0x20, "time", []field{pitchSeconds}},
+	{0x20, "time", []field{pitchSeconds, pitchEpoch}},
 	{0x21, "add_order_long", []field{nanoseconds, order, side, longSize, pitchSymbol, longPrice, pitchFlags}},
 	{0x22, "add_order_short", []field{nanoseconds, order, side, shortSize, pitchSymbol, shortPrice, pitchFlags}},
 	{0x23, "order_executed", []field{nanoseconds, order, longSize, pitchTrade}},
@@ -55,7 +58,7 @@ var pitchMessages = []message{
 	{0x2C, "trade_break", []field{nanoseconds, pitchTrade}},
 	{0x2D, "end_of_session", []field{nanoseconds}},
 	{0x2F, "add_order_expanded", []field{
-		nanoseconds, order, side, longSize, symbol, longPrice, pitchFlags, {"participant", 4, text},
+		nanoseconds, order, side, longSize, symbol, longPrice, pitchFlags, {"participant", 4, text}, pitchCustomer,
 	}},
 	{0x30, "trade_expanded", []field{nanoseconds, order, side, longSize, symbol, longPrice, pitchTrade}},
 	{0x31, "trading_status", []field{nanoseconds, symbol, {"status", 1, text}, {"reg_sho", 1, text}, {"reserved", 2, text}}},

@@ -27,6 +27,7 @@ type Schema struct {
 
 // The limits of a schema are far above those of the venues. They bound time and memory.
 const (
+	maxBytes    = 4 << 20
 	maxDepth    = 24      // of groups and types within each other
 	maxElements = 200_000 // each use of a type counts its elements again
 	maxFields   = 1000    // of one block
@@ -102,12 +103,13 @@ var primitives = map[string]slot{
 
 // ParseSchema reads the XML of a venue.
 func ParseSchema(content []byte) (*Schema, error) {
+	content = content[:min(len(content), maxBytes)] // A longer schema lacks its end.
 	// Only descriptions have other characters than ASCII, so the encoding does not matter.
 	decoder := xml.NewDecoder(bytes.NewReader(bytes.ToValidUTF8(content, []byte("?"))))
 	decoder.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil }
 	var doc document
 	if err := decoder.Decode(&doc); err != nil {
-		return nil, fmt.Errorf("want the XML of an SBE schema, with the element messageSchema: %+q", err)
+		return nil, fmt.Errorf("want the XML of an SBE schema, with the element messageSchema and at most %d MiB: %+.200q", maxBytes>>20, err)
 	}
 	c := compiler{bigEndian: doc.ByteOrder == "bigEndian", types: map[string]*element{}, values: map[string]string{}}
 	for _, t := range doc.Types.Children {
@@ -149,7 +151,7 @@ func (c *compiler) schema(doc *document) (*Schema, error) {
 // within compiles an element. It enforces the limits, and adds the element's name to an error.
 func (c *compiler) within(e *element, compile func() error) error {
 	c.depth++
-	c.elements += 1 + len(e.Children) + len(e.Text)/100
+	c.elements += 1 + len(e.Children) + c.textLength(e)/100
 	defer func() { c.depth-- }()
 	if err := c.check(e); err != nil {
 		return fmt.Errorf("%+.40q: %w", e.Name, err)
@@ -158,6 +160,12 @@ func (c *compiler) within(e *element, compile func() error) error {
 		return fmt.Errorf("%+.40q: %w", e.Name, err)
 	}
 	return nil
+}
+
+// textLength returns how much text each use of an element reads.
+func (c *compiler) textLength(e *element) int {
+	return len(e.Text) + len(e.NullValue) + len(e.ValueRef) + len(c.values[e.ValueRef]) +
+		len(e.Type) + len(e.EncodingType) + len(e.SemanticType)
 }
 
 func (c *compiler) check(e *element) error {
@@ -429,22 +437,22 @@ func (c *compiler) setComposite(l *layout, e *element) error {
 
 // names are the keys of one JSON object, or the columns of one table, in lower case. Many
 // readers ignore the case.
-type names map[string]bool
+type names map[string]int // how often each was wanted
 
 // newNames returns the names that a line or a table has besides those of the fields.
 func newNames() names {
 	return names{
-		"seq": true, "time": true, "type": true, "name": true, "extra": true, "repaired": true, "arrival": true,
-		"schema": true, "version": true, "group": true, "entry": true, "sending_time": true, "packet_seq": true,
-		"packet_channel": true, "packet_reserved": true, "packet_version": true,
+		"seq": 1, "time": 1, "type": 1, "name": 1, "extra": 1, "repaired": 1, "arrival": 1, "schema": 1, "version": 1,
+		"sending_time": 1, "packet_seq": 1, "packet_channel": 1, "packet_reserved": 1, "packet_version": 1,
 	}
 }
 
-// unique takes a name. It appends underscores if the name is taken.
+// unique takes a name. If it is taken, it appends a number: time_2.
 func (taken names) unique(name string) string {
-	for taken[strings.ToLower(name)] {
-		name += "_"
+	key := strings.ToLower(name)
+	taken[key]++
+	if n := taken[key]; n > 1 {
+		return taken.unique(fmt.Sprintf("%s_%d", name, n))
 	}
-	taken[strings.ToLower(name)] = true
 	return name
 }

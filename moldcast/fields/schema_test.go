@@ -84,7 +84,7 @@ var (
 )
 
 func TestSBEValuesInBothByteOrders(t *testing.T) {
-	const values = `schema=7 version=%d time_=2001-09-09T01:46:40.001000000Z Day=1970-01-03 Venue=XSHP Side=Sell ` +
+	const values = `schema=7 version=%d time_2=2001-09-09T01:46:40.001000000Z Day=1970-01-03 Venue=XSHP Side=Sell ` +
 		`Marks=Fresh|3|Cheap Band_low=-0.005 Band_high=1200 Ratio=0.1`
 	for name, order := range map[string]binary.ByteOrder{"littleEndian": binary.LittleEndian, "bigEndian": binary.BigEndian} {
 		p := detect("raw", nil, parse(t, schemaOf(`version="2" byteOrder="`+name+`"`, shopTypes, shopMessages)))
@@ -187,7 +187,7 @@ func rowsOf(p *fields.Protocol, q query, messages ...[]byte) ([]string, error) {
 
 func TestTableHasARowForEachEntry(t *testing.T) {
 	p := detect("raw", nil, shop(t), shop(t))
-	const columns = "Event,Note,group,entry,SecurityID,Price,Side,Price_,"
+	const columns = "Event,Note,group,entry,SecurityID,Price,Side,Price_2,"
 	rows, _ := rowsOf(p, query{types: []string{"Book"}}, definition, book, book[:20], le(header(1, 3, 1), u8(2), u16(12), u32(0), u8(0)))
 	wantLines(t, rows, columns,
 		"1,a b,Orders,1,11,-1.2345,Buy,,", "1,a b,Orders,2,11,-1.2345,63,,", "1,a b,Levels,2,22,,,,", "1,a b,Trades,1,,,,0.0005,",

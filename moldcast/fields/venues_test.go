@@ -128,6 +128,11 @@ func TestPITCHFindsTheSymbolOfOrdersAndTrades(t *testing.T) {
 	}
 }
 
+func TestPITCHTimeMayLackItsNewField(t *testing.T) {
+	lines, _ := query{}.lines(t, fields.PITCH, pitch(0x20), pitch(0x20, u32(9)))
+	wantLines(t, lines, "1 0x20 time seconds=5", "2 0x20 time seconds=5 epoch_seconds=9")
+}
+
 func TestPillarPricesHaveTheDecimalsOfTheirMapping(t *testing.T) {
 	day := [][]byte{pillarAdd(7), pillarMapping(7, "BRK A", 3), pillarAdd(7), pillarMapping(7, "BRK A", 6), pillarAdd(7), pillarAdd(8)}
 	const rest = ` size=100 side=S firm="" reserved=0`

@@ -14,8 +14,8 @@ import (
 type catCommand struct {
 	*env
 	RangeFlags
-	Symbols []string `name:"symbol" arg:"NAME,…" help:"Print only the messages about these symbols."`
-	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as A or add_order."`
+	Symbols []string `name:"symbol" arg:"NAME,…" help:"Print only the messages about these symbols or SBE security ids."`
+	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as add_order, A, 0x22 or 100."`
 	Follow  bool     `name:"follow" help:"Wait for new messages until the session or its capture ends."`
 }
 
@@ -24,7 +24,8 @@ func newCatCommand(e *env) command {
 	return command{
 		use:   "cat RECORDING",
 		short: "Print one line for each message: number, arrival time, type and fields.",
-		long: `It decodes Nasdaq ITCH 5.0, IEX DEEP and IEX TOPS, and prints other feeds in hex.
+		long: `It decodes Nasdaq ITCH 5.0, IEX, Cboe PITCH and NYSE Pillar Integrated. SBE feeds, such as
+CME, MEMX and B3, need the venue's schema. Other feeds are printed in hex.
 With --json, each line is one object. Holes are named on stderr, and give exit code 1.`,
 		example: "moldtape cat yesterday --symbol AAPL --from-time 09:30 --tz America/New_York | less\n" +
 			"moldtape cat latest --follow --type E,C,P,Q --json",

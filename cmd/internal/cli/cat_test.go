@@ -68,6 +68,37 @@ func TestCatSelects(t *testing.T) {
 	}
 }
 
+// TestCatLooksBeforeItsRange needs the add of an order, or the mapping of a symbol.
+func TestCatLooksBeforeItsRange(t *testing.T) {
+	t.Parallel()
+	zeros := func(n int) string { return strings.Repeat("\x00", n) }
+	pitchAdd := func(id, symbol string) string { return "\x1a\x22" + zeros(4) + id + "B\x01\x00" + symbol + zeros(3) }
+	pitchDelete := func(id string) string { return "\x0e\x29" + zeros(4) + id }
+	pillarMapping := "\x2c\x00\x03\x00IDX1BRK A" + zeros(11) + "\x02" + zeros(19)
+	pillarCross := "\x1d\x00\x6f\x00" + zeros(4) + "IDX1" + zeros(8) + "\x07" + zeros(7) + "O"
+	for _, c := range []struct {
+		feed, header, messages string
+		flags                  []string
+		want                   string
+	}{
+		{
+			"cboe-pitch", "\x04\x01\x01" + zeros(3),
+			pitchAdd("order__1", "AAA   ") + pitchAdd("order__2", "BBB   ") + pitchDelete("order__1") + pitchDelete("order__2"),
+			[]string{"--from-seq", "3", "--symbol", "AAA"}, `\A3 \S+ 0x29 delete_order .*\n\z`,
+		},
+		{"nyse-pillar", "\x0b\x02\x01" + zeros(11), pillarMapping + pillarCross, []string{"--from-seq", "2"}, `\A2 .* price=0.07 `},
+		{"nyse-pillar", "\x0b\x02\x01" + zeros(11), pillarMapping + pillarCross, []string{"--symbol", "brk a"}, `\A1 .*\n2 .*\n\z`},
+	} {
+		d := moldOf(0, 1)
+		d.data = binary.LittleEndian.AppendUint16(nil, uint16(2+len(c.header+c.messages)))
+		d.data = append(d.data, c.header+c.messages...)
+		archive := archiveDir(t)
+		mustExit(t, 0, archive, "import", "--feed", c.feed, captureFile(t, "day.pcap", d))
+		out, _ := mustExit(t, 0, archive, append([]string{"cat", "latest"}, c.flags...)...)
+		wantMatch(t, out, c.want)
+	}
+}
+
 func TestCatOfDamageAgreesWithExport(t *testing.T) {
 	t.Parallel()
 	good := flippable(t)
