@@ -19,7 +19,7 @@ type Column struct {
 
 // A Table turns the messages of one type into rows.
 //
-// Its first columns are seq and time, which is the arrival time. The fields follow. The columns
+// Its first columns are seq and arrival. The fields follow. The columns
 // group and entry stand before the fields of the first repeating group, if there is one.
 //
 // A message gives a row for each entry of its groups. That row repeats the fields of the message
@@ -41,7 +41,7 @@ type Table struct {
 // The indexes of the first columns.
 const (
 	seqColumn = iota
-	timeColumn
+	arrivalColumn
 )
 
 // NewTable returns the table of the one type that s selects.
@@ -55,7 +55,7 @@ func NewTable(s *Selector) (*Table, error) {
 	}
 	t := &Table{selector: s, columnOf: map[*slot]int{}, byPath: map[Column]int{}, taken: names{}}
 	t.column("own", "seq", Unsigned)
-	t.column("own", "time", Instant)
+	t.column("own", "arrival", Instant)
 	t.addColumns(cmp.Or(s.protocol.framing, bareFraming).packet, "packet")
 	for _, l := range layouts {
 		t.addColumns(l, "")
@@ -97,7 +97,7 @@ func (t *Table) Rows(m *Message, visit func(row []Value)) {
 	}
 	clear(t.row)
 	t.row[seqColumn] = Value{Type: Unsigned, Number: uint64(m.Seq)}
-	t.row[timeColumn] = instantOf(m.Time)
+	t.row[arrivalColumn] = instantOf(m.Arrival)
 	if len(d.headers) > 0 {
 		t.fill(&d.headers[0], m) // of the packet
 	}

@@ -29,7 +29,7 @@ CME, MEMX and B3, need the venue's schema. Other feeds are printed in hex.
 With --json, each line is one object. Holes are named on stderr, and give exit code 1.`,
 		example: "moldtape cat yesterday --symbol AAPL --from-time 09:30 --tz America/New_York | less\n" +
 			"moldtape cat latest --follow --type E,C,P,Q --json",
-		groups: []string{rangeGroup + " symbol type follow"},
+		groups: []string{rangeGroup + " symbol type schema follow"},
 		flags:  c,
 		run:    c.run,
 	}
@@ -51,6 +51,10 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 }
 
 func (c *catCommand) cat(ctx context.Context, v *store.View, cfg inspect.CatConfig) (err error) {
+	cfg.Schemas, err = c.schemasFor(v)
+	if err != nil {
+		return err
+	}
 	if cfg.Follow && v.Activity().Writing {
 		err = c.selectGrowing(ctx, v, &cfg)
 	} else {
