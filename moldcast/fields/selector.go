@@ -76,7 +76,8 @@ func (p *Protocol) parseType(name string) (uint64, error) {
 	}
 	code, err := strconv.ParseUint(strings.TrimPrefix(name, "0x"), p.typeBase, 16)
 	if p.typeBase == 0 || err != nil {
-		return 0, fmt.Errorf("%s has no type %q; want one of these: %s", p.Name, name, cmp.Or(strings.Join(known, ", "), "a number, or a name with --schema FILE"))
+		want := cmp.Or(strings.Join(known, ", "), "a number, or a name together with --schema FILE")
+		return 0, fmt.Errorf("%s has no type %q; want %s", p.Name, name, want)
 	}
 	return code, nil
 }

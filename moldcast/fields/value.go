@@ -168,7 +168,10 @@ func (v *Value) setFloat(n uint64, size int) {
 }
 
 // nameOf returns the number if the schema has no name for it.
-func (s *slot) nameOf(n uint64) string { return cmp.Or(s.names[n], strconv.FormatUint(n, 10)) }
+func (s *slot) nameOf(n uint64) string {
+	digits := strconv.FormatUint(n, 10)
+	return cmp.Or(s.names[n], digits)
+}
 
 func (s *slot) appendSet(b []byte, n uint64) []byte {
 	for ; n != 0; n &= n - 1 {
