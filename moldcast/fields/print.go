@@ -133,6 +133,8 @@ func (p *Printer) fields(b []byte, e *entry, m *Message) []byte {
 		e.read(v, s, m.meaning)
 		switch {
 		case v.Type == Null:
+		case s.kind == timeOfDay: // Each line of ITCH has one, and it needs no escapes.
+			b = p.quote(append(p.quote(p.label(b, s)), v.Text...))
 		case v.Type == Text:
 			b = p.text(p.label(b, s), v.Text)
 		case v.Type == Decimal:

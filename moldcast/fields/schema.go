@@ -87,18 +87,21 @@ func (p *presence) UnmarshalText(name []byte) error {
 }
 
 // primitives have the null value that holds if an optional field names none.
-var primitives = map[string]slot{
-	"char":   {kind: text, size: 1, padding: "\x00 "},
-	"int8":   {kind: signed, signed: true, size: 1, null: 1<<64 - 1<<7},
-	"int16":  {kind: signed, signed: true, size: 2, null: 1<<64 - 1<<15},
-	"int32":  {kind: signed, signed: true, size: 4, null: 1<<64 - 1<<31},
-	"int64":  {kind: signed, signed: true, size: 8, null: 1<<64 - 1<<63},
-	"uint8":  {kind: unsigned, size: 1, null: math.MaxUint8},
-	"uint16": {kind: unsigned, size: 2, null: math.MaxUint16},
-	"uint32": {kind: unsigned, size: 4, null: math.MaxUint32},
-	"uint64": {kind: unsigned, size: 8, null: math.MaxUint64},
-	"float":  {kind: float, size: 4, null: math.MaxUint64},
-	"double": {kind: float, size: 8, null: math.MaxUint64},
+var primitives = map[string]struct {
+	slot slot
+	null string
+}{
+	"char":   {slot{kind: text, size: 1, padding: "\x00 "}, "\x00"},
+	"int8":   {slot{kind: signed, signed: true, size: 1}, "-128"},
+	"int16":  {slot{kind: signed, signed: true, size: 2}, "-32768"},
+	"int32":  {slot{kind: signed, signed: true, size: 4}, "-2147483648"},
+	"int64":  {slot{kind: signed, signed: true, size: 8}, "-9223372036854775808"},
+	"uint8":  {slot{kind: unsigned, size: 1}, "255"},
+	"uint16": {slot{kind: unsigned, size: 2}, "65535"},
+	"uint32": {slot{kind: unsigned, size: 4}, "4294967295"},
+	"uint64": {slot{kind: unsigned, size: 8}, "18446744073709551615"},
+	"float":  {slot{kind: float, size: 4}, "NaN"},
+	"double": {slot{kind: float, size: 8}, "NaN"},
 }
 
 // ParseSchema reads the XML of a venue.
@@ -358,18 +361,17 @@ var timeKinds = map[string]kind{
 }
 
 func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
-	s, exists := primitives[e.PrimitiveType]
+	primitive, exists := primitives[e.PrimitiveType]
 	if !exists {
 		return errors.New("the schema does not define this type")
 	}
+	s := primitive.slot
 	s.bigEndian = c.bigEndian
 	s.size *= max(int(e.Length), 1)
 	s.nullable = e.Presence == optional
-	if e.NullValue != "" {
-		s.null, err = s.parse(e.NullValue)
-		if err != nil {
-			return err
-		}
+	s.null, err = s.parse(cmp.Or(e.NullValue, primitive.null))
+	if err != nil {
+		return err
 	}
 	if e.Presence == constant {
 		err = s.setConstant(cmp.Or(c.values[e.ValueRef], e.Text))

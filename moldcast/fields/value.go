@@ -3,6 +3,7 @@ package fields
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"math"
 	"math/bits"
 	"slices"
@@ -46,16 +47,20 @@ func (s *slot) number(raw []byte) uint64 {
 	return n
 }
 
-// number reads at most the first 8 bytes.
-func number(raw []byte, bigEndian bool) (n uint64) {
-	raw = raw[:min(len(raw), 8)]
-	for _, c := range raw {
-		n = n<<8 | uint64(c)
+// number reads at most the first 8 bytes. It loads a whole word and drops the bytes after raw,
+// which is much faster than a loop.
+func number(raw []byte, bigEndian bool) uint64 {
+	var word [8]byte
+	if cap(raw) >= len(word) {
+		word = [8]byte(raw[:len(word)])
+	} else {
+		copy(word[:], raw)
 	}
+	unused := uint(64 - 8*min(len(raw), len(word)))
 	if bigEndian {
-		return n
+		return binary.BigEndian.Uint64(word[:]) >> unused
 	}
-	return bits.ReverseBytes64(n) >> (64 - 8*len(raw))
+	return binary.LittleEndian.Uint64(word[:]) << unused >> unused
 }
 
 // A Type says which members of a Value are set.
@@ -195,7 +200,9 @@ func appendDecimal(b []byte, n uint64, signed bool, decimals int) []byte {
 	switch digits := len(b) - start; {
 	case decimals > 0:
 		b = slices.Insert(b, start, zeros[:max(decimals+1-digits, 0)]...)
-		return slices.Insert(b, len(b)-decimals, '.')
+		point := len(b) - decimals
+		b = append(b[:point+1], b[point:]...)
+		b[point] = '.'
 	case n != 0:
 		return append(b, zeros[:-decimals]...)
 	}
@@ -212,10 +219,13 @@ func appendTimeOfDay(b []byte, ns uint64) []byte {
 
 func appendTwoDigits(b []byte, n uint64) []byte { return append(b, byte('0'+n/10), byte('0'+n%10)) }
 
-// appendNanos appends a point and nine digits.
+// appendNanos appends a point and nine digits. It is faster than strconv, and most lines have two times.
 func appendNanos(b []byte, ns uint64) []byte {
-	point := len(b)
-	b = strconv.AppendUint(b, 1e9+ns, 10) // The leading 1 keeps the zeros.
-	b[point] = '.'
-	return b
+	b = append(b, '.', byte('0'+ns/1e8))
+	b = appendFourDigits(b, uint32(ns%1e8)/1e4)
+	return appendFourDigits(b, uint32(ns%1e4))
+}
+
+func appendFourDigits(b []byte, n uint32) []byte {
+	return append(b, byte('0'+n/1000), byte('0'+n/100%10), byte('0'+n/10%10), byte('0'+n%10))
 }
