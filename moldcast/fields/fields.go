@@ -32,10 +32,10 @@ type Protocol struct {
 
 	symbolSize int      // of the longest symbol
 	keys       []string // the fields that stand for a symbol
-	marketWide []byte   // the types whose key means nothing
 	endsKey    string   // the type after which its key is no longer used
 	hasScales  bool     // prices have the decimals of their symbol
 
+	since     map[field]uint64 // 1 for fields at the end that older messages lack
 	possible  map[field]limit
 	isDialect bool // the sample does not fit the table
 
@@ -90,7 +90,6 @@ const (
 	float      // of 4 or 8 bytes
 	enumerated // a number or a character that has a name
 	set        // bits that have names
-	opaque     // bytes that are no text
 )
 
 var (
@@ -116,6 +115,7 @@ func (p *Protocol) compile(m message) *layout {
 		s := slot{name: f.name, kind: f.kind, offset: l.size, size: f.size, bigEndian: p.bigEndian, padding: p.padding}
 		s.limit = p.possible[f]
 		s.reach = f.size
+		s.since = p.since[f]
 		s.signed = isSigned[field{size: f.size, kind: f.kind}]
 		s.decimals = priceDecimals[f.kind]
 		l.slots = append(l.slots, s)
@@ -129,15 +129,13 @@ func (p *Protocol) compile(m message) *layout {
 		}
 		l.size += f.size
 	}
-	if !slices.Contains(p.marketWide, m.code) {
-		l.index(p.keys)
-	}
+	l.index(p.keys)
 	return l
 }
 
-// layoutOf returns nil for an empty message and for an unknown type.
-func (p *Protocol) layoutOf(msg []byte) *layout {
-	if code := p.codeOf(msg); code < uint64(len(p.layouts)) {
+// layoutOf returns nil for an unknown type.
+func (p *Protocol) layoutOf(code uint64) *layout {
+	if code < uint64(len(p.layouts)) {
 		return p.layouts[code]
 	}
 	return nil
@@ -153,8 +151,8 @@ func (p *Protocol) codeOf(msg []byte) uint64 {
 
 // Readable reports whether a message has a type of the protocol's table, and all fields of that type.
 func (p *Protocol) Readable(msg []byte) bool {
-	l := p.layoutOf(msg)
-	return l != nil && len(msg) >= l.size
+	l := p.layoutOf(p.codeOf(msg))
+	return l != nil && len(msg) >= l.required
 }
 
 // A Place says where a field is in its message. Decimals is set only for prices with a fixed scale.
@@ -166,10 +164,10 @@ func (p *Protocol) Place(code byte, field string) Place {
 	return Place{s.offset, s.size, s.decimals}
 }
 
-// Sizes returns the size of each type of message in bytes, and 0 for an unknown type.
+// Sizes returns the least size of each type of message in bytes, and 0 for an unknown type.
 func (p *Protocol) Sizes() (sizes [256]int) {
 	for _, l := range p.all {
-		sizes[byte(l.code)] = l.size
+		sizes[byte(l.code)] = l.required
 	}
 	return sizes
 }

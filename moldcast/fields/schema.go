@@ -27,6 +27,7 @@ type Schema struct {
 
 // The limits of a schema are far above those of the venues. They bound time and memory.
 const (
+	maxBytes    = 4 << 20
 	maxDepth    = 24      // of groups and types within each other
 	maxElements = 200_000 // each use of a type counts its elements again
 	maxFields   = 1000    // of one block
@@ -60,7 +61,6 @@ type element struct {
 	PrimitiveType string     `xml:"primitiveType,attr"`
 	DimensionType string     `xml:"dimensionType,attr"`
 	SemanticType  string     `xml:"semanticType,attr"`
-	Characters    string     `xml:"characterEncoding,attr"`
 	Presence      presence   `xml:"presence,attr"`
 	NullValue     string     `xml:"nullValue,attr"`
 	ValueRef      string     `xml:"valueRef,attr"`
@@ -87,28 +87,32 @@ func (p *presence) UnmarshalText(name []byte) error {
 }
 
 // primitives have the null value that holds if an optional field names none.
-var primitives = map[string]slot{
-	"char":   {kind: text, size: 1},
-	"int8":   {kind: signed, signed: true, size: 1, null: 1<<64 - 1<<7},
-	"int16":  {kind: signed, signed: true, size: 2, null: 1<<64 - 1<<15},
-	"int32":  {kind: signed, signed: true, size: 4, null: 1<<64 - 1<<31},
-	"int64":  {kind: signed, signed: true, size: 8, null: 1<<64 - 1<<63},
-	"uint8":  {kind: unsigned, size: 1, null: math.MaxUint8},
-	"uint16": {kind: unsigned, size: 2, null: math.MaxUint16},
-	"uint32": {kind: unsigned, size: 4, null: math.MaxUint32},
-	"uint64": {kind: unsigned, size: 8, null: math.MaxUint64},
-	"float":  {kind: float, size: 4, null: math.MaxUint64},
-	"double": {kind: float, size: 8, null: math.MaxUint64},
+var primitives = map[string]struct {
+	slot slot
+	null string
+}{
+	"char":   {slot{kind: text, size: 1, padding: "\x00 "}, "\x00"},
+	"int8":   {slot{kind: signed, signed: true, size: 1}, "-128"},
+	"int16":  {slot{kind: signed, signed: true, size: 2}, "-32768"},
+	"int32":  {slot{kind: signed, signed: true, size: 4}, "-2147483648"},
+	"int64":  {slot{kind: signed, signed: true, size: 8}, "-9223372036854775808"},
+	"uint8":  {slot{kind: unsigned, size: 1}, "255"},
+	"uint16": {slot{kind: unsigned, size: 2}, "65535"},
+	"uint32": {slot{kind: unsigned, size: 4}, "4294967295"},
+	"uint64": {slot{kind: unsigned, size: 8}, "18446744073709551615"},
+	"float":  {slot{kind: float, size: 4}, "NaN"},
+	"double": {slot{kind: float, size: 8}, "NaN"},
 }
 
 // ParseSchema reads the XML of a venue.
 func ParseSchema(content []byte) (*Schema, error) {
+	content = content[:min(len(content), maxBytes)] // A longer schema lacks its end.
 	// Only descriptions have other characters than ASCII, so the encoding does not matter.
 	decoder := xml.NewDecoder(bytes.NewReader(bytes.ToValidUTF8(content, []byte("?"))))
 	decoder.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil }
 	var doc document
 	if err := decoder.Decode(&doc); err != nil {
-		return nil, fmt.Errorf("want the XML of an SBE schema, with the element messageSchema: %+q", err)
+		return nil, fmt.Errorf("want the XML of an SBE schema, with the element messageSchema and at most %d MiB: %+.200q", maxBytes>>20, err)
 	}
 	c := compiler{bigEndian: doc.ByteOrder == "bigEndian", types: map[string]*element{}, values: map[string]string{}}
 	for _, t := range doc.Types.Children {
@@ -141,7 +145,7 @@ func (c *compiler) schema(doc *document) (*Schema, error) {
 		s.templates[l.code] = l
 		s.all = append(s.all, l)
 	}
-	if len(s.all) == 0 || len(s.templates) < len(s.all) {
+	if len(s.templates) < max(len(s.all), 1) {
 		return nil, errors.New("want at least one message, and another id for each")
 	}
 	return s, nil
@@ -150,7 +154,7 @@ func (c *compiler) schema(doc *document) (*Schema, error) {
 // within compiles an element. It enforces the limits, and adds the element's name to an error.
 func (c *compiler) within(e *element, compile func() error) error {
 	c.depth++
-	c.elements += 1 + len(e.Children) + len(e.Text)/100
+	c.elements += 1 + len(e.Children) + c.textLength(e)/100
 	defer func() { c.depth-- }()
 	if err := c.check(e); err != nil {
 		return fmt.Errorf("%+.40q: %w", e.Name, err)
@@ -159,6 +163,12 @@ func (c *compiler) within(e *element, compile func() error) error {
 		return fmt.Errorf("%+.40q: %w", e.Name, err)
 	}
 	return nil
+}
+
+// textLength returns how much text each use of an element reads.
+func (c *compiler) textLength(e *element) int {
+	return len(e.Text) + len(e.NullValue) + len(e.ValueRef) + len(c.values[e.ValueRef]) +
+		len(e.Type) + len(e.EncodingType) + len(e.SemanticType)
 }
 
 func (c *compiler) check(e *element) error {
@@ -241,12 +251,8 @@ func (c *compiler) addData(l *layout, e *element) error {
 	if err != nil {
 		return err
 	}
-	data := h.slot("varData")
-	h.size = data.offset
-	s := slot{name: l.taken.unique(e.Name), kind: opaque, since: uint64(e.SinceVersion), isVariable: true, part: len(l.parts)}
-	if data.kind == text {
-		s.kind = text
-	}
+	h.size = h.slot("varData").offset
+	s := slot{name: l.taken.unique(e.Name), kind: text, since: uint64(e.SinceVersion), isVariable: true, part: len(l.parts)}
 	l.slots = append(l.slots, s)
 	l.parts = append(l.parts, part{since: s.since, header: h, length: h.slot("length")})
 	return nil
@@ -355,30 +361,27 @@ var timeKinds = map[string]kind{
 }
 
 func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
-	s, exists := primitives[e.PrimitiveType]
+	primitive, exists := primitives[e.PrimitiveType]
 	if !exists {
 		return errors.New("the schema does not define this type")
 	}
+	s := primitive.slot
 	s.bigEndian = c.bigEndian
-	s.padding = "\x00 "
 	s.size *= max(int(e.Length), 1)
 	s.nullable = e.Presence == optional
-	if e.NullValue != "" {
-		s.null, err = s.parse(e.NullValue)
-		if err != nil {
-			return err
-		}
+	s.null, err = s.parse(cmp.Or(e.NullValue, primitive.null))
+	if err != nil {
+		return err
 	}
 	if e.Presence == constant {
 		err = s.setConstant(cmp.Or(c.values[e.ValueRef], e.Text))
 	}
 	s.kind = cmp.Or(timeKinds[e.SemanticType+" "+e.PrimitiveType], s.kind)
 	switch {
-	case s.kind == text || e.Characters != "":
-		s.kind = text
+	case s.kind == text:
 		s.null = 0 // Schemas write it as 0, which is not the character.
 	case e.Length > 1:
-		s.kind = opaque
+		s.kind = text // Other arrays show their bytes.
 		s.nullable = false
 	case s.kind == instant:
 		s.nullable = true // CME uses the null value without saying so.
@@ -436,22 +439,22 @@ func (c *compiler) setComposite(l *layout, e *element) error {
 
 // names are the keys of one JSON object, or the columns of one table, in lower case. Many
 // readers ignore the case.
-type names map[string]bool
+type names map[string]int // how often each was wanted
 
 // newNames returns the names that a line or a table has besides those of the fields.
 func newNames() names {
 	return names{
-		"seq": true, "time": true, "type": true, "name": true, "extra": true, "repaired": true, "arrival": true,
-		"schema": true, "version": true, "group": true, "entry": true, "sending_time": true, "packet_seq": true,
-		"packet_channel": true, "packet_reserved": true, "packet_version": true,
+		"seq": 1, "time": 1, "type": 1, "name": 1, "extra": 1, "repaired": 1, "arrival": 1, "schema": 1, "version": 1,
+		"sending_time": 1, "packet_seq": 1, "packet_channel": 1, "packet_reserved": 1, "packet_version": 1,
 	}
 }
 
-// unique takes a name. It appends underscores if the name is taken.
+// unique takes a name. If it is taken, it appends a number: time_2.
 func (taken names) unique(name string) string {
-	for taken[strings.ToLower(name)] {
-		name += "_"
+	key := strings.ToLower(name)
+	taken[key]++
+	if n := taken[key]; n > 1 {
+		return taken.unique(fmt.Sprintf("%s_%d", name, n))
 	}
-	taken[strings.ToLower(name)] = true
 	return name
 }

@@ -3,7 +3,7 @@ package fields
 import (
 	"bytes"
 	"cmp"
-	"encoding/hex"
+	"encoding/binary"
 	"math"
 	"math/bits"
 	"slices"
@@ -16,6 +16,7 @@ import (
 // A slot is a field with its place in a layout.
 type slot struct {
 	name              string
+	label, jsonLabel  string // what a line has before the value
 	kind              kind
 	offset, size      int
 	reach             int // the bytes from offset that it accounts for; a scale may follow its own
@@ -46,16 +47,20 @@ func (s *slot) number(raw []byte) uint64 {
 	return n
 }
 
-// number reads at most the first 8 bytes.
-func number(raw []byte, bigEndian bool) (n uint64) {
-	raw = raw[:min(len(raw), 8)]
-	for _, c := range raw {
-		n = n<<8 | uint64(c)
+// number reads at most the first 8 bytes. It loads a whole word and drops the bytes after raw,
+// which is much faster than a loop.
+func number(raw []byte, bigEndian bool) uint64 {
+	var word [8]byte
+	if cap(raw) >= len(word) {
+		word = [8]byte(raw[:len(word)])
+	} else {
+		copy(word[:], raw)
 	}
+	unused := uint(64 - 8*min(len(raw), len(word)))
 	if bigEndian {
-		return n
+		return binary.BigEndian.Uint64(word[:]) >> unused
 	}
-	return bits.ReverseBytes64(n) >> (64 - 8*len(raw))
+	return binary.LittleEndian.Uint64(word[:]) << unused >> unused
 }
 
 // A Type says which members of a Value are set.
@@ -67,14 +72,14 @@ const (
 	Unsigned             // Number
 	Signed               // Number has the bits of an int64.
 	Decimal              // Text has the exact digits, such as -12.50. See [Value.Float].
-	Text                 // Text has any bytes. Enumerations, sets (A|B), dates and hex are texts too.
+	Text                 // Text has any bytes. Enumerations, sets (A|B) and dates are texts too.
 	Instant              // See [Value.Stamp].
 )
 
 var typeOfKind = [...]Type{
 	unsigned: Unsigned, flags: Unsigned, indexed: Unsigned, unscaled: Unsigned, signed: Signed, instant: Instant,
 	decimal: Decimal, price2: Decimal, price4: Decimal, price8: Decimal, scaled: Decimal, float: Decimal,
-	text: Text, timeOfDay: Text, nameOfKey: Text, date: Text, enumerated: Text, set: Text, opaque: Text,
+	text: Text, timeOfDay: Text, nameOfKey: Text, date: Text, enumerated: Text, set: Text,
 }
 
 // A Value is the content of a field.
@@ -97,8 +102,7 @@ func (v *Value) Stamp() moldcast.Stamp { return moldcast.Stamp(v.time().Sub(time
 func (v *Value) time() time.Time { return time.Unix(int64(v.Number), v.nanos) }
 
 // read overwrites v, and reuses the memory of its text. The meaning is that of the message's key.
-// A field with the null value is present too.
-func (e *entry) read(v *Value, s *slot, m *meaning) (isPresent bool) {
+func (e *entry) read(v *Value, s *slot, m *meaning) {
 	raw := e.raw(s)
 	n := s.number(raw)
 	v.Type = typeOfKind[s.kind]
@@ -106,7 +110,7 @@ func (e *entry) read(v *Value, s *slot, m *meaning) (isPresent bool) {
 	v.Text = v.Text[:0]
 	if raw == nil || s.nullable && n == s.null {
 		v.Type = Null
-		return raw != nil
+		return
 	}
 	switch s.kind {
 	case text:
@@ -133,10 +137,7 @@ func (e *entry) read(v *Value, s *slot, m *meaning) (isPresent bool) {
 		v.Text = append(v.Text, s.nameOf(n)...)
 	case set:
 		v.Text = s.appendSet(v.Text, n)
-	case opaque:
-		v.Text = hex.AppendEncode(v.Text, raw)
 	}
-	return true
 }
 
 func (e *entry) scaleOf(s *slot, usual int) int {
@@ -172,7 +173,10 @@ func (v *Value) setFloat(n uint64, size int) {
 }
 
 // nameOf returns the number if the schema has no name for it.
-func (s *slot) nameOf(n uint64) string { return cmp.Or(s.names[n], strconv.FormatUint(n, 10)) }
+func (s *slot) nameOf(n uint64) string {
+	digits := strconv.FormatUint(n, 10)
+	return cmp.Or(s.names[n], digits)
+}
 
 func (s *slot) appendSet(b []byte, n uint64) []byte {
 	for ; n != 0; n &= n - 1 {
@@ -196,7 +200,9 @@ func appendDecimal(b []byte, n uint64, signed bool, decimals int) []byte {
 	switch digits := len(b) - start; {
 	case decimals > 0:
 		b = slices.Insert(b, start, zeros[:max(decimals+1-digits, 0)]...)
-		return slices.Insert(b, len(b)-decimals, '.')
+		point := len(b) - decimals
+		b = append(b[:point+1], b[point:]...)
+		b[point] = '.'
 	case n != 0:
 		return append(b, zeros[:-decimals]...)
 	}
@@ -213,10 +219,13 @@ func appendTimeOfDay(b []byte, ns uint64) []byte {
 
 func appendTwoDigits(b []byte, n uint64) []byte { return append(b, byte('0'+n/10), byte('0'+n%10)) }
 
-// appendNanos appends a point and nine digits.
+// appendNanos appends a point and nine digits. It is faster than strconv, and most lines have two times.
 func appendNanos(b []byte, ns uint64) []byte {
-	point := len(b)
-	b = strconv.AppendUint(b, 1e9+ns, 10) // The leading 1 keeps the zeros.
-	b[point] = '.'
-	return b
+	b = append(b, '.', byte('0'+ns/1e8))
+	b = appendFourDigits(b, uint32(ns%1e8)/1e4)
+	return appendFourDigits(b, uint32(ns%1e4))
+}
+
+func appendFourDigits(b []byte, n uint32) []byte {
+	return append(b, byte('0'+n/1000), byte('0'+n/100%10), byte('0'+n/10%10), byte('0'+n%10))
 }
