@@ -97,7 +97,6 @@ type condition struct {
 // A venue is an adapter with the places of its fields.
 type venue struct {
 	adapter
-	code  field
 	rules [256]*rule // by type; nil if it is unknown
 }
 
@@ -112,24 +111,25 @@ var venues = map[*fields.Protocol]*venue{
 
 // A rule says how to read one type of message. A field that the type lacks is always 0.
 type rule struct {
-	length int // the least one, in bytes
-	ops    [256]op
-	by     field // selects one of ops
+	length       int // the least one, in bytes
+	ops          [256]op
+	byAt, sideAt int // offsets; the byte at byAt selects one of ops
 
 	key, symbol                     field
-	order, newOrder, side           field
+	order, newOrder                 field
 	size, remaining, price, tradeID field
 	timestamp, seconds, nanoseconds field
 	askSize, askPrice, flags        field
 	market, decimals                field
 
-	unit       Price // of its prices; 0 if that depends on the symbol
-	conditions []placedCondition
+	hasLongPrice bool  // Only such a price can be too high.
+	unit         Price // of its prices; 0 if that depends on the symbol
+	conditions   []placedCondition
 }
 
 type placedCondition struct {
 	condition
-	place field
+	at int
 }
 
 // units has the price of 1 for each number of decimals that a Price can hold.
@@ -137,7 +137,6 @@ var units = [256]Price{1e6, 1e5, 1e4, 1e3, 1e2, 1e1, 1}
 
 func newVenue(p *fields.Protocol, a adapter) *venue {
 	v := &venue{adapter: a}
-	v.code = v.field(fields.Place{Offset: a.typeAt, Size: a.typeSize})
 	sizes := p.Sizes()
 	for code, size := range sizes {
 		if size > 0 {
@@ -175,12 +174,12 @@ func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
 	price := place("price", "bid_price")
 	symbol := v.symbolField(place("symbol"))
 	r := &rule{
-		by:        named(row.by),
+		byAt:      place(row.by).Offset,
 		key:       cmp.Or(named("locate", "symbol_index"), symbol),
 		symbol:    symbol,
 		order:     named("order"),
 		newOrder:  named("new_order", "order"),
-		side:      cmp.Or(named("side"), v.code),
+		sideAt:    place("side").Offset, // In DEEP, the type is the side.
 		size:      named("size", "shares", "bid_size"),
 		remaining: named("remaining"),
 		price:     v.field(price),
@@ -192,6 +191,7 @@ func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
 		market:    named("market"),
 		decimals:  named("price_decimals"),
 	}
+	r.hasLongPrice = price.Size == 8
 	if !row.isOldTime {
 		r.seconds = named("seconds")
 		r.nanoseconds = named("nanoseconds")
@@ -203,7 +203,9 @@ func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
 		r.ops[value] = cmp.Or(row.except[byte(value)], row.op)
 	}
 	for _, c := range v.conditions {
-		r.conditions = append(r.conditions, placedCondition{c, named(c.field)})
+		if p := place(c.field); p.Size > 0 {
+			r.conditions = append(r.conditions, placedCondition{c, p.Offset})
+		}
 	}
 	return r
 }

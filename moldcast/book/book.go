@@ -64,16 +64,36 @@ type Book struct {
 	Seq    moldcast.Seq   // the last message that changed the book or reported a trade
 	Time   moldcast.Stamp // of that message
 	Fault  string         // the first reason why the book is degraded, or ""
-	Trades []Trade        // the last RecentTrades, oldest first
 	Index  int            // counts the books from 0, in the order in which they have appeared
 
 	halts                      halts
 	tradingSeq, operationalSeq moldcast.Seq // the last message about each halt
 	orders                     orders
-	unit                       Price    // NYSE: the price of 1 in its messages; 0 if it is unknown
-	pending                    []Change // DEEP: the changes of an event that is not complete
+	unit                       Price                // NYSE: the price of 1 in its messages; 0 if it is unknown
+	pending                    []Change             // DEEP: the changes of an event that is not complete
+	trades                     *[RecentTrades]Trade // a ring
+	tradeCount                 int
 
 	_ [64]byte // as in lane
+}
+
+// Trades returns the last RecentTrades, oldest first.
+func (b *Book) Trades() []Trade {
+	trades := []Trade{}
+	for i := max(0, b.tradeCount-RecentTrades); i < b.tradeCount; i++ {
+		trades = append(trades, b.trades[i%RecentTrades])
+	}
+	return trades
+}
+
+func (b *Book) remember(t Trade) *Trade {
+	if b.trades == nil {
+		b.trades = new([RecentTrades]Trade)
+	}
+	slot := &b.trades[b.tradeCount%RecentTrades]
+	*slot = t
+	b.tradeCount++
+	return slot
 }
 
 // Status returns the worst status that applies.

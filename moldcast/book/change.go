@@ -3,7 +3,6 @@ package book
 import (
 	"cmp"
 	"fmt"
-	"slices"
 )
 
 // This file changes one book. It runs in the lane of that book.
@@ -38,7 +37,7 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 	l.touch(b)
 	switch m.op {
 	case opAdd:
-		l.add(b, r.order.of(m), sides[byte(r.side.of(m))], r.level(b, m))
+		l.add(b, r.order.of(m), sides[m.data[r.sideAt]], r.level(b, m))
 	case opModify, opReplace:
 		l.modify(b, r, m)
 	case opDelete:
@@ -161,7 +160,7 @@ func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
 	t.Kind = tradeKindOf[m.op]
 	for i := range r.conditions {
 		c := &r.conditions[i]
-		if byte(c.place.of(m))&c.mask != c.value {
+		if m.data[c.at]&c.mask != c.value {
 			continue
 		}
 		t.Conditions = t.Conditions.with(c.name)
@@ -170,11 +169,7 @@ func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
 			t.Aggressor = ""
 		}
 	}
-	if len(b.Trades) == RecentTrades {
-		b.Trades = slices.Delete(b.Trades, 0, 1)
-	}
-	b.Trades = append(b.Trades, t)
-	l.event.Trade = &b.Trades[len(b.Trades)-1]
+	l.event.Trade = b.remember(t)
 }
 
 // clear deletes all orders. Then the levels are those of the venue, whatever was lost before.

@@ -72,16 +72,17 @@ func (d *Decoder) Decode(m *Message, data []byte, seq moldcast.Seq, p *moldcast.
 	case len(data) < v.typeAt+v.typeSize:
 		m.op = opMalformed
 		return
-	case r == nil || v.code.of(m) >= uint64(len(v.rules)):
+	case r == nil || v.typeSize > 1 && m.data[v.typeAt+1] != 0:
 		m.op = opUnknown
 		return
 	case len(data) < r.length:
 		m.op = opMalformed
 		return
 	}
-	m.op = r.ops[byte(r.by.of(m))]
+	m.op = r.ops[m.data[r.byAt]]
 	m.Time = d.timeOf(m, r, p)
-	if m.Time == 0 || max(r.price.of(m), r.askPrice.of(m)) > maxWirePrice {
+	isTooHigh := r.hasLongPrice && max(r.price.of(m), r.askPrice.of(m)) > maxWirePrice
+	if m.Time == 0 || isTooHigh {
 		m.op = opMalformed
 	}
 }

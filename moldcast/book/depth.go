@@ -9,7 +9,7 @@ const (
 
 // level applies a price level update of DEEP.
 func (l *lane) level(b *Book, r *rule, m *Message) {
-	c := Change{sides[byte(r.side.of(m))], r.level(b, m)}
+	c := Change{sides[m.data[r.sideAt]], r.level(b, m)}
 	l.update(b, c, r.flags.of(m)&deepEventComplete != 0)
 }
 

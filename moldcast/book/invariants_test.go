@@ -81,7 +81,7 @@ func wantBooks(t *testing.T, what string, got, want []*book.Book) {
 	t.Helper()
 	describe := func(all []*book.Book) (text string) {
 		for _, b := range all {
-			text += fmt.Sprintln(b.Symbol, b.Seq, b.Time, b.Status(), b.Fault, b.Top(book.Bid, 0), b.Top(book.Ask, 0), b.Trades)
+			text += fmt.Sprintln(b.Symbol, b.Seq, b.Time, b.Status(), b.Fault, b.Top(book.Bid, 0), b.Top(book.Ask, 0), b.Trades())
 		}
 		return text
 	}

@@ -145,8 +145,9 @@ func (e *encoder) book(b *Book) {
 	for _, c := range b.pending {
 		e.uint(uint64(c.Side), uint64(c.Price), c.Size)
 	}
-	e.uint(uint64(len(b.Trades)))
-	for _, t := range b.Trades {
+	trades := b.Trades()
+	e.uint(uint64(len(trades)))
+	for _, t := range trades {
 		e.uint(uint64(b.Seq-t.Seq), uint64(b.Time-moldcast.StampOf(t.Time)), uint64(t.Price), t.Size, t.ID)
 		e.uint(uint64(slices.Index(tradeKinds, t.Kind)))
 		e.text(string(t.Aggressor))
@@ -234,7 +235,7 @@ func (d *decoder) book(b *Book) {
 		b.pending = append(b.pending, Change{Side(d.uint() & 1), Level{Price(d.uint()), d.uint()}})
 	}
 	for range d.count() {
-		b.Trades = append(b.Trades, Trade{
+		b.remember(Trade{
 			Symbol: b.Symbol, Seq: b.Seq - moldcast.Seq(d.uint()), Time: (b.Time - moldcast.Stamp(d.uint())).Time().UTC(),
 			Price: Price(d.uint()), Size: d.uint(), ID: d.uint(), Kind: tradeKinds[d.uint()%uint64(len(tradeKinds))],
 			Aggressor: Direction(d.bytes()), Conditions: Conditions(d.bytes()),

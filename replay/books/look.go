@@ -99,7 +99,7 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 func (rec *Recording) look(b *book.Book, at moldcast.Stamp, depth int) Look {
 	look := Look{
 		Recording: rec.view.Ref().String(), Symbol: b.Symbol, At: at.Time().UTC(), Seq: b.Seq, Status: b.Status(), Fault: b.Fault,
-		Bids: b.Top(book.Bid, depth), Asks: b.Top(book.Ask, depth), Trades: append([]book.Trade{}, b.Trades...),
+		Bids: b.Top(book.Bid, depth), Asks: b.Top(book.Ask, depth), Trades: b.Trades(),
 	}
 	if b.Seq != 0 {
 		look.Time = new(b.Time.Time().UTC())
