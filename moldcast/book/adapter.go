@@ -67,6 +67,7 @@ type adapter struct {
 	hasOrders        bool   // Otherwise it has only levels.
 	needsOwners      bool   // Most messages name only an order or a trade, and no symbol.
 	keyName          string // of the number that stands for a symbol
+	keyIsSlot        bool   // That number has only 16 bits.
 	firstFault       string // of all books before the first message
 	releases         halts  // that the venue ends for each symbol before its system hours
 	rows             []row

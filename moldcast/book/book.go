@@ -137,15 +137,16 @@ type Books struct {
 	Watch   func(e *Event, position int)
 	Flushed func(messages int)
 
-	cfg       Config
-	venue     *venue
-	bySymbol  map[string]*Book
-	all       []*Book
-	listings  []listing // by key
-	largeKeys map[uint64]*listing
-	owners    owners
-	day       day
-	orders    int
+	cfg      Config
+	venue    *venue
+	bySymbol map[string]*Book
+	all      []*Book
+	listings []listing      // by slot
+	keys     []uint64       // of the slots from 1 on, unless the key is the slot
+	slots    map[uint64]int // of these keys
+	owners   owners
+	day      day
+	orders   int
 
 	lanes  [lanes]lane
 	queue  []Message
@@ -161,7 +162,7 @@ type Books struct {
 func New(cfg Config) *Books {
 	bs := &Books{
 		Before: func(*Book) {}, Watch: func(*Event, int) {}, Flushed: func(int) {},
-		cfg: cfg, venue: venues[cfg.Protocol], bySymbol: map[string]*Book{}, largeKeys: map[uint64]*listing{},
+		cfg: cfg, venue: venues[cfg.Protocol], bySymbol: map[string]*Book{}, listings: make([]listing, 1), slots: map[uint64]int{},
 		day: day{fault: venues[cfg.Protocol].firstFault},
 	}
 	for i := range bs.lanes {

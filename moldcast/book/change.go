@@ -81,7 +81,7 @@ func (l *lane) add(b *Book, ref uint64, side Side, offer Level) {
 	l.event.Order = OrderEvent{Action: Add, Side: directions[side], Price: offer.Price, Size: offer.Size, Remaining: offer.Size, ID: ref}
 	o := order{ref: ref, price: offer.Price, shares: uint32(offer.Size), side: side}
 	switch slot := b.orders.find(ref); {
-	case b.orders.slots[slot].shares > 0:
+	case b.orders.slots[slot].size > 0:
 		l.badOrder(b, "adds an order that is open already")
 	case offer.Size == 0:
 		l.badOrder(b, "adds an order without shares")
@@ -100,7 +100,7 @@ func (l *lane) modify(b *Book, r *rule, m *Message) {
 	offer := r.level(b, m)
 	slot, old := l.find(b, ref)
 	if old.shares > 0 {
-		l.setShares(b, slot, 0)
+		l.setShares(b, slot, old, 0)
 		if offer.Size > 0 || m.op == opReplace {
 			l.add(b, newRef, old.side, offer)
 		}
@@ -124,7 +124,7 @@ func (l *lane) resize(b *Book, r *rule, m *Message, action Action) order {
 		l.badOrder(b, "takes more shares than its order has")
 		shares = 0
 	}
-	l.setShares(b, slot, uint32(shares))
+	l.setShares(b, slot, o, uint32(shares))
 	l.event.Order.Remaining = uint64(shares)
 	return o
 }
@@ -187,7 +187,7 @@ func (l *lane) clear(b *Book) {
 // find returns an open order. For an unknown one, it degrades the book and returns no shares.
 func (l *lane) find(b *Book, ref uint64) (slot int, o order) {
 	slot = b.orders.find(ref)
-	o = b.orders.slots[slot]
+	o = b.orders.at(slot)
 	if o.shares == 0 {
 		l.badOrder(b, "refers to an unknown order")
 	}
@@ -195,15 +195,15 @@ func (l *lane) find(b *Book, ref uint64) (slot int, o order) {
 }
 
 // setShares changes an open order and its level.
-func (l *lane) setShares(b *Book, slot int, shares uint32) {
-	o := b.orders.slots[slot]
+func (l *lane) setShares(b *Book, slot int, o order, shares uint32) {
+	l.addToLevel(b, o, int64(shares)-int64(o.shares))
+	o.shares = shares
 	if shares == 0 {
 		b.orders.remove(slot)
 		l.orders--
 	} else {
-		b.orders.slots[slot].shares = shares
+		b.orders.set(slot, o)
 	}
-	l.addToLevel(b, o, int64(shares)-int64(o.shares))
 }
 
 // addToLevel reports whether the book had room for the level of an order.

@@ -13,7 +13,7 @@ type Message struct {
 	Time    moldcast.Stamp // of the venue; 0 if the message is malformed or of an unknown type
 	Arrival moldcast.Stamp
 
-	data    [49]byte // No field for books begins in the last 7 bytes, so each can be read as 8.
+	data    [46]byte // No field for books begins in the last 7 bytes, so each can be read as 8.
 	op      op
 	watched bool // while it is queued
 }

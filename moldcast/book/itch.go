@@ -6,7 +6,7 @@ import "github.com/moldtape/moldtape/moldcast/itch"
 // The types K and J describe an auction, whose halt has its own message H.
 var itchAdapter = adapter{
 	typeAt: 0, typeSize: 1, bigEndian: true, clock: timeOfDay, hasOrders: true,
-	keyName: "stock locate", firstFault: noStart, releases: tradingHalt,
+	keyName: "stock locate", keyIsSlot: true, firstFault: noStart, releases: tradingHalt,
 	rows: []row{
 		systemEventRow,
 		{types: []byte("W"), op: opHaltAll}, // A market-wide circuit breaker is breached.

@@ -1,6 +1,7 @@
 package book
 
 import (
+	"math"
 	"math/bits"
 	"math/rand/v2"
 )
@@ -21,11 +22,28 @@ func (o order) direction() Direction {
 	return directions[o.side]
 }
 
+// An entry is an order in 16 bytes, so that four fill a cache line.
+type entry struct {
+	ref   uint64
+	price uint32 // in steps; or isWide
+	size  uint32 // 2·shares + side; 0 in an empty slot
+}
+
+const (
+	step   = Dollar / 10_000
+	isWide = math.MaxUint32 // marks one of the few orders that do not fit
+)
+
+func (e entry) order() order {
+	return order{ref: e.ref, price: Price(e.price) * step, shares: e.size >> 1, side: Side(e.size & 1)}
+}
+
 // orders is a hash table with linear probing. Unlike a map, it finds an order with one
 // cache miss, and returns its memory when the orders are deleted.
 type orders struct {
-	slots []order // a power of two of them, or none
+	slots []entry // a power of two of them, or none
 	count int
+	wide  map[uint64]order
 }
 
 const minSlots = 8
@@ -46,7 +64,7 @@ func (t *orders) find(ref uint64) int {
 		t.resize(minSlots)
 	}
 	i := t.home(ref)
-	for t.slots[i].shares > 0 && t.slots[i].ref != ref {
+	for t.slots[i].size > 0 && t.slots[i].ref != ref {
 		i = (i + 1) & (len(t.slots) - 1)
 	}
 	return i
@@ -54,18 +72,38 @@ func (t *orders) find(ref uint64) int {
 
 // get returns an order, or else the zero order.
 func (t *orders) get(ref uint64) order {
-	slot := t.find(ref)
-	return t.slots[slot]
+	return t.at(t.find(ref))
+}
+
+func (t *orders) at(slot int) order {
+	e := t.slots[slot]
+	if e.price == isWide {
+		return t.wide[e.ref]
+	}
+	return e.order()
+}
+
+// set stores an order that has shares in its slot.
+func (t *orders) set(slot int, o order) {
+	e := entry{ref: o.ref, price: min(uint32(o.price/step), isWide-1), size: o.shares<<1 | uint32(o.side)}
+	if e.order() != o {
+		e = entry{ref: o.ref, price: isWide, size: 1}
+		if t.wide == nil {
+			t.wide = map[uint64]order{}
+		}
+		t.wide[o.ref] = o
+	}
+	t.slots[slot] = e
 }
 
 // put adds or replaces an order, or removes it if it has no shares. A full table takes no new one.
 func (t *orders) put(o order) {
 	slot := t.find(o.ref)
-	switch isOpen := t.slots[slot].shares > 0; {
+	switch isOpen := t.slots[slot].size > 0; {
 	case isOpen && o.shares == 0:
 		t.remove(slot)
 	case isOpen:
-		t.slots[slot] = o
+		t.set(slot, o)
 	case o.shares > 0 && t.count < maxOrders:
 		t.insert(slot, o)
 	}
@@ -82,7 +120,7 @@ func (t *orders) preload(ref uint64) uint64 {
 
 // insert fills the empty slot that find has returned.
 func (t *orders) insert(slot int, o order) {
-	t.slots[slot] = o
+	t.set(slot, o)
 	t.count++
 	if t.count > len(t.slots)/8*5 {
 		t.resize(2 * len(t.slots))
@@ -91,14 +129,17 @@ func (t *orders) insert(slot int, o order) {
 
 // remove empties a slot. It moves up the orders that find would no longer reach.
 func (t *orders) remove(slot int) {
+	if len(t.wide) > 0 {
+		delete(t.wide, t.slots[slot].ref)
+	}
 	mask := len(t.slots) - 1
-	for i := (slot + 1) & mask; t.slots[i].shares > 0; i = (i + 1) & mask {
+	for i := (slot + 1) & mask; t.slots[i].size > 0; i = (i + 1) & mask {
 		if fromHome := (i - t.home(t.slots[i].ref)) & mask; fromHome >= (i-slot)&mask {
 			t.slots[slot] = t.slots[i]
 			slot = i
 		}
 	}
-	t.slots[slot] = order{}
+	t.slots[slot] = entry{}
 	t.count--
 	if t.count < len(t.slots)/5 && len(t.slots) > minSlots {
 		t.resize(len(t.slots) / 2)
@@ -107,11 +148,11 @@ func (t *orders) remove(slot int) {
 
 func (t *orders) resize(slots int) {
 	old := t.slots
-	t.slots = make([]order, slots)
+	t.slots = make([]entry, slots)
 	clear(t.slots) // A new page that is read first costs a second fault, which stops all cores.
-	for _, o := range old {
-		if o.shares > 0 {
-			t.slots[t.find(o.ref)] = o
+	for _, e := range old {
+		if e.size > 0 {
+			t.slots[t.find(e.ref)] = e
 		}
 	}
 }

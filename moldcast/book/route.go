@@ -6,13 +6,11 @@ import (
 )
 
 // A listing is what a key stands for. A key is the venue's number for a symbol, or else the symbol itself.
+// Each key has a slot in Books.listings. Unknown orders and trades have the slot 0.
 type listing struct {
 	stock uint64 // the first bytes of the symbol; 0 until a message names it
 	book  *Book  // nil for the symbols of other shards
 }
-
-// smallKeys is the number of keys that are an index into a slice. A map would slow ITCH down.
-const smallKeys = 1 << 16
 
 // route applies what a message means for all books. It returns the book that is left to change, or nil.
 func (bs *Books) route(m *Message) *Book {
@@ -28,10 +26,10 @@ func (bs *Books) route(m *Message) *Book {
 		return nil
 	}
 	bs.day.released |= haltChanges[m.op].ends & bs.venue.releases
-	key := bs.keyOf(m, r)
-	b := bs.define(key, m, r)
+	slot := bs.slotOf(m, r)
+	b := bs.define(&bs.listings[slot], m, r)
 	bs.day.someOK = bs.day.someOK || restatesBook[m.op]
-	bs.followOwners(key, m, r)
+	bs.followOwners(slot, m, r)
 	if b == nil || m.op == opName {
 		return nil
 	}
@@ -48,12 +46,12 @@ func (bs *Books) routeLocal(m *Message) (_ *Book, isLocal bool) {
 		return nil, false
 	}
 	r := bs.venue.ruleOf(m)
-	key := bs.keyOf(m, r)
-	l := bs.listing(key)
+	slot := bs.slotOf(m, r)
+	l := &bs.listings[slot]
 	if l.stock == 0 || l.differsFrom(m, r) {
 		return nil, false
 	}
-	bs.followOwners(key, m, r)
+	bs.followOwners(slot, m, r)
 	return l.book, true
 }
 
@@ -81,31 +79,37 @@ func (l *listing) differsFrom(m *Message, r *rule) bool {
 	return min(stock, stock^l.stock) > 0
 }
 
-// listing grows its tables on demand. Full ones would take most of the time of a short look.
-func (bs *Books) listing(key uint64) *listing {
-	if key < uint64(len(bs.listings)) {
-		return &bs.listings[key]
+// slotOfKey returns 0 if there are too many keys.
+func (bs *Books) slotOfKey(key uint64) int {
+	if bs.venue.keyIsSlot {
+		return bs.grow(int(key))
 	}
-	if key < smallKeys {
-		bs.listings = append(bs.listings, make([]listing, int(key)+1-len(bs.listings))...)
-		return &bs.listings[key]
+	slot, isKnown := bs.slots[key]
+	if !isKnown && len(bs.keys) < MaxBooks {
+		bs.keys = append(bs.keys, key)
+		slot = bs.grow(len(bs.keys))
+		bs.slots[key] = slot
 	}
-	l := bs.largeKeys[key]
-	if l == nil {
-		l = new(listing)
-		if len(bs.largeKeys) < MaxBooks {
-			bs.largeKeys[key] = l
-		}
+	return slot
+}
+
+// grow makes room for a slot, and returns it. A full table would take most of the time of a short look.
+func (bs *Books) grow(slot int) int {
+	for slot >= len(bs.listings) {
+		bs.listings = append(bs.listings, listing{})
 	}
-	return l
+	return slot
 }
 
 // OfStream returns the book whose messages have this Stream, or nil.
-func (bs *Books) OfStream(stream uint64) *Book { return bs.listing(stream).book }
+func (bs *Books) OfStream(stream uint64) *Book {
+	slot := bs.slotOfKey(stream)
+	return bs.listings[slot].book
+}
 
-// define returns the book of a key, or nil. It learns the symbol if the message has one.
-func (bs *Books) define(key uint64, m *Message, r *rule) *Book {
-	l := bs.listing(key)
+// define returns the book of a listing, or nil. It learns the symbol if the message has one.
+func (bs *Books) define(l *listing, m *Message, r *rule) *Book {
+	key := r.key.of(m)
 	if l.differsFrom(m, r) {
 		if l.stock != 0 {
 			bs.degradeAll("message %d gives %s %d a second symbol", m.Seq, bs.venue.keyName, key)
@@ -136,36 +140,38 @@ func printable(symbol []byte) string {
 	return string(symbol)
 }
 
-// owners remembers the key of each open order and of each trade, for a feed whose messages lack it.
-// It has those of all shards, because an unknown order degrades all books. The price of an entry is its key.
+// owners remembers the slot of each open order and of each trade, for a feed whose messages lack a key.
+// It has those of all shards, because an unknown order degrades all books. The slot is stored as a price.
 type owners struct {
 	ofOrder, ofTrade orders
 }
 
-// keyOf returns 0 for an unknown order or trade.
-func (bs *Books) keyOf(m *Message, r *rule) uint64 {
+func (bs *Books) slotOf(m *Message, r *rule) int {
+	var owned order
 	switch {
 	case r.key.exists():
-		return r.key.of(m)
+		return bs.slotOfKey(r.key.of(m))
 	case m.op == opBreak:
-		return uint64(bs.owners.ofTrade.get(r.tradeID.of(m)).price)
+		owned = bs.owners.ofTrade.get(r.tradeID.of(m))
+	default:
+		owned = bs.owners.ofOrder.get(r.order.of(m))
 	}
-	return uint64(bs.owners.ofOrder.get(r.order.of(m)).price)
+	return int(uint64(owned.price/step) % uint64(len(bs.listings))) // Saved books may be damaged.
 }
 
-func (bs *Books) followOwners(key uint64, m *Message, r *rule) {
-	if bs.venue.needsOwners && key != 0 {
-		bs.owners.follow(key, m, r)
+func (bs *Books) followOwners(slot int, m *Message, r *rule) {
+	if bs.venue.needsOwners && slot != 0 {
+		bs.owners.follow(Price(slot)*step, m, r)
 	}
 }
 
-func (o *owners) follow(key uint64, m *Message, r *rule) {
+func (o *owners) follow(owner Price, m *Message, r *rule) {
 	if r.tradeID.exists() {
-		o.ofTrade.put(order{ref: r.tradeID.of(m), price: Price(key), shares: 1})
+		o.ofTrade.put(order{ref: r.tradeID.of(m), price: owner, shares: 1})
 	}
 	if changesOrder[m.op] {
 		ref := r.order.of(m)
 		shares := r.sharesAfter(m, o.ofOrder.get(ref))
-		o.ofOrder.put(order{ref: ref, price: Price(key), shares: uint32(max(shares, 0))})
+		o.ofOrder.put(order{ref: ref, price: owner, shares: uint32(max(shares, 0))})
 	}
 }

@@ -3,7 +3,6 @@ package book
 import (
 	"encoding/binary"
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -59,8 +58,12 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 		return nil, errSaved
 	}
 	bs.day = d.day()
+	for range d.count() {
+		bs.slotOfKey(d.uint())
+	}
 	for stock := d.uint(); stock != 0; stock = d.uint() {
-		l := bs.listing(d.uint())
+		slot := bs.grow(int(min(d.uint(), MaxBooks)))
+		l := &bs.listings[slot]
 		l.stock = stock
 		l.book = bs.open(string(d.bytes()))
 	}
@@ -114,17 +117,13 @@ func (e *encoder) day(d day) {
 
 // listings ends with a 0.
 func (e *encoder) listings(bs *Books) {
-	add := func(key uint64, l *listing) {
+	e.uint(uint64(len(bs.keys)))
+	e.uint(bs.keys...)
+	for slot, l := range bs.listings {
 		if l.book != nil {
-			e.uint(l.stock, key)
+			e.uint(l.stock, uint64(slot))
 			e.text(l.book.Symbol)
 		}
-	}
-	for key := range bs.listings {
-		add(uint64(key), &bs.listings[key])
-	}
-	for _, key := range slices.Sorted(maps.Keys(bs.largeKeys)) {
-		add(key, bs.largeKeys[key])
 	}
 	e.uint(0)
 }
@@ -160,9 +159,9 @@ func (e *encoder) book(b *Book) {
 // reference, and the bits in which its price differs from the best.
 func (e *encoder) orders(t *orders, levels *Levels) {
 	refs := make([]uint64, 0, t.count)
-	for _, o := range t.slots {
-		if o.shares > 0 {
-			refs = append(refs, o.ref)
+	for _, slot := range t.slots {
+		if slot.size > 0 {
+			refs = append(refs, slot.ref)
 		}
 	}
 	slices.Sort(refs)

@@ -97,7 +97,6 @@ func (bs *Books) degradeAll(format string, args ...any) {
 func (bs *Books) startDay(m *Message) {
 	bs.changeAll(func(b *Book) { *b = Book{Symbol: b.Symbol, Index: b.Index, Seq: m.Seq, Time: m.Time} })
 	clear(bs.listings)
-	clear(bs.largeKeys)
 	bs.orders = 0
 	bs.day = day{}
 	bs.event.Order.Action = Clear
