@@ -150,8 +150,8 @@ type Books struct {
 
 	lanes  [lanes]lane
 	queue  []Message
-	bookOf []*Book // of the newest messages of the queue, which are in no lane yet
-	busy   []*lane // that have tasks
+	bookOf []target // of the newest messages of the queue, which are in no lane yet
+	busy   []*lane  // that have tasks
 
 	// These describe the current message.
 	seq   moldcast.Seq

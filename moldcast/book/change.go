@@ -78,7 +78,7 @@ func (r *rule) sharesAfter(m *Message, o order) int64 {
 }
 
 func (l *lane) add(b *Book, ref uint64, side Side, offer Level) {
-	l.event.Order = OrderEvent{Action: Add, Side: directions[side], Price: offer.Price, Size: offer.Size, Remaining: offer.Size, ID: ref}
+	l.event.Order.set(Add, directions[side], ref, offer)
 	o := order{ref: ref, price: offer.Price, shares: uint32(offer.Size), side: side}
 	switch slot := b.orders.find(ref); {
 	case b.orders.slots[slot].size > 0:
@@ -105,7 +105,7 @@ func (l *lane) modify(b *Book, r *rule, m *Message) {
 			l.add(b, newRef, old.side, offer)
 		}
 	}
-	l.event.Order = OrderEvent{Action: Modify, Side: old.direction(), Price: offer.Price, Size: offer.Size, Remaining: offer.Size, ID: ref}
+	l.event.Order.set(Modify, old.direction(), ref, offer)
 	if m.op == opReplace {
 		l.event.Order.NewID = newRef
 	}
@@ -115,7 +115,7 @@ func (l *lane) modify(b *Book, r *rule, m *Message) {
 func (l *lane) resize(b *Book, r *rule, m *Message, action Action) order {
 	ref := r.order.of(m)
 	slot, o := l.find(b, ref)
-	l.event.Order = OrderEvent{Action: action, Side: o.direction(), Price: o.price, Size: uint64(o.shares), ID: ref}
+	l.event.Order.set(action, o.direction(), ref, Level{o.price, uint64(o.shares)})
 	if o.shares == 0 {
 		return o
 	}

@@ -50,6 +50,16 @@ type OrderEvent struct {
 	NewID     uint64 // set if Modify gives the order another ID
 }
 
+// set is faster than the assignment of a new value.
+func (e *OrderEvent) set(action Action, side Direction, id uint64, offer Level) {
+	e.Action = action
+	e.Side = side
+	e.ID = id
+	e.Price = offer.Price
+	e.Size = offer.Size
+	e.Remaining = offer.Size
+}
+
 // Direction is the side of an order. It is empty if the feed does not show it.
 type Direction string
 

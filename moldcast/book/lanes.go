@@ -15,6 +15,7 @@ const (
 	lanes       = 512
 	minParallel = 1 << 10 // Fewer messages are not worth other cores.
 
+	atOnce           = 64      // messages whose memory a lane loads together
 	maxUndistributed = 1 << 15 // In Flush, the other cores wait for these messages.
 )
 
@@ -42,6 +43,20 @@ type task struct {
 	book     *Book
 }
 
+// A target is a book with its lane. So a message can be queued without loading its book.
+type target struct {
+	book *Book
+	lane int
+}
+
+// target returns the zero target for nil.
+func (b *Book) target() target {
+	if b == nil {
+		return target{}
+	}
+	return target{b, b.Index % lanes}
+}
+
 // Apply applies a message at once. Messages must come in the order of their sequences,
 // with a call of Lose for each hole.
 func (bs *Books) Apply(m *Message) *Event {
@@ -50,7 +65,7 @@ func (bs *Books) Apply(m *Message) *Event {
 	if b == nil {
 		return &bs.event
 	}
-	l := &bs.lanes[b.Index%lanes]
+	l := &bs.lanes[b.target().lane]
 	l.apply(b, m)
 	bs.collect(l)
 	l.event.All = bs.event.All
@@ -62,7 +77,7 @@ func (bs *Books) Apply(m *Message) *Event {
 func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 	b := bs.route(m)
 	if b != nil {
-		bs.enqueue(b, m, watched)
+		bs.enqueue(b.target(), m, watched)
 	}
 	return bs.event.All
 }
@@ -70,21 +85,21 @@ func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 // QueueLocal is Queue for a valid message that can change no book but its own.
 // For any other message it does nothing, and returns false.
 func (bs *Books) QueueLocal(m *Message, watched bool) bool {
-	b, isLocal := bs.routeLocal(m)
-	if b != nil {
-		bs.Before(b)
-		bs.enqueue(b, m, watched)
+	to, isLocal := bs.routeLocal(m)
+	if to.book != nil {
+		bs.Before(to.book)
+		bs.enqueue(to, m, watched)
 	}
 	return isLocal
 }
 
-func (bs *Books) enqueue(b *Book, m *Message, watched bool) {
+func (bs *Books) enqueue(to target, m *Message, watched bool) {
 	if len(bs.queue) == cap(bs.queue) {
 		bs.queue = slices.Grow(bs.queue, min(3*len(bs.queue), MaxQueued-len(bs.queue))) // append would leave more garbage.
 	}
 	bs.queue = append(bs.queue, *m)
 	bs.queue[len(bs.queue)-1].watched = watched
-	bs.bookOf = append(bs.bookOf, b)
+	bs.bookOf = append(bs.bookOf, to)
 	if len(bs.bookOf) == maxUndistributed {
 		bs.distribute()
 	}
@@ -130,15 +145,15 @@ func (bs *Books) Flush() {
 }
 
 // distribute hands the newest messages of the queue to their lanes. It takes many at once,
-// so that the processor waits for their books at the same time.
+// so that the processor waits for their lanes at the same time.
 func (bs *Books) distribute() {
 	first := len(bs.queue) - len(bs.bookOf)
-	for i, b := range bs.bookOf {
-		l := &bs.lanes[uint(b.Index)%lanes]
+	for i, to := range bs.bookOf {
+		l := &bs.lanes[to.lane]
 		if len(l.tasks) == 0 {
 			bs.busy = append(bs.busy, l)
 		}
-		l.tasks = append(l.tasks, task{first + i, b})
+		l.tasks = append(l.tasks, task{first + i, to.book})
 	}
 	bs.bookOf = bs.bookOf[:0]
 }
@@ -152,7 +167,6 @@ func (bs *Books) collect(l *lane) {
 }
 
 func (l *lane) run() *lane {
-	const atOnce = 64
 	for tasks := range slices.Chunk(l.tasks, atOnce) {
 		l.preload(tasks)
 		for _, t := range tasks {
@@ -176,13 +190,17 @@ func (l *lane) preload(tasks []task) {
 		m := &queue[t.position]
 		sum += uint64(m.Seq) + uint64(m.data[len(m.data)-1]) + uint64(t.book.orders.count)
 	}
+	needed := make([][2]*entry, 0, 2*atOnce)
 	for _, t := range tasks {
 		m := &queue[t.position]
 		r := l.books.venue.ruleOf(m)
-		sum += t.book.orders.preload(r.order.of(m))
+		needed = append(needed, t.book.orders.nearHome(r.order.of(m)))
 		if m.op == opReplace {
-			sum += t.book.orders.preload(r.newOrder.of(m))
+			needed = append(needed, t.book.orders.nearHome(r.newOrder.of(m)))
 		}
+	}
+	for _, entries := range needed {
+		sum += entries[0].ref + entries[1].ref
 	}
 	for _, t := range tasks {
 		sum += t.book.Best(Bid).Size + t.book.Best(Ask).Size + uint64(t.book.Seq)

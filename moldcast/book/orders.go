@@ -109,13 +109,13 @@ func (t *orders) put(o order) {
 	}
 }
 
-// preload reads the slots where find and remove begin.
-func (t *orders) preload(ref uint64) uint64 {
+// nearHome returns the slots where find and remove begin.
+func (t *orders) nearHome(ref uint64) [2]*entry {
 	if t.slots == nil {
-		return 0
+		t.resize(minSlots)
 	}
 	i := t.home(ref)
-	return t.slots[i].ref + t.slots[(i+2)&(len(t.slots)-1)].ref
+	return [2]*entry{&t.slots[i], &t.slots[(i+2)&(len(t.slots)-1)]}
 }
 
 // insert fills the empty slot that find has returned.

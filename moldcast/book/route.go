@@ -8,8 +8,8 @@ import (
 // A listing is what a key stands for. A key is the venue's number for a symbol, or else the symbol itself.
 // Each key has a slot in Books.listings. Unknown orders and trades have the slot 0.
 type listing struct {
-	stock uint64 // the first bytes of the symbol; 0 until a message names it
-	book  *Book  // nil for the symbols of other shards
+	stock  uint64 // the first bytes of the symbol; 0 until a message names it
+	target        // Its book is nil for the symbols of other shards
 }
 
 // route applies what a message means for all books. It returns the book that is left to change, or nil.
@@ -41,18 +41,18 @@ func (bs *Books) route(m *Message) *Book {
 var restatesBook = [ops]bool{opQuote: true, opClear: true}
 
 // routeLocal is route for the messages for which that only looks up the book.
-func (bs *Books) routeLocal(m *Message) (_ *Book, isLocal bool) {
+func (bs *Books) routeLocal(m *Message) (_ target, isLocal bool) {
 	if !m.op.isLocal() {
-		return nil, false
+		return target{}, false
 	}
 	r := bs.venue.ruleOf(m)
 	slot := bs.slotOf(m, r)
 	l := &bs.listings[slot]
 	if l.stock == 0 || l.differsFrom(m, r) {
-		return nil, false
+		return target{}, false
 	}
 	bs.followOwners(slot, m, r)
-	return l.book, true
+	return l.target, true
 }
 
 func (bs *Books) applyToAll(m *Message) {
@@ -115,7 +115,7 @@ func (bs *Books) define(l *listing, m *Message, r *rule) *Book {
 			bs.degradeAll("message %d gives %s %d a second symbol", m.Seq, bs.venue.keyName, key)
 		}
 		l.stock = r.symbol.of(m)
-		l.book = bs.open(printable(r.symbol.bytes(m)))
+		l.target = bs.open(printable(r.symbol.bytes(m))).target()
 	}
 	// The books for unknown symbols let their trades be reported.
 	switch {

@@ -65,7 +65,7 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 		slot := bs.grow(int(min(d.uint(), MaxBooks)))
 		l := &bs.listings[slot]
 		l.stock = stock
-		l.book = bs.open(string(d.bytes()))
+		l.target = bs.open(string(d.bytes())).target()
 	}
 	d.orders(&bs.owners.ofOrder, new(Levels))
 	d.orders(&bs.owners.ofTrade, new(Levels))

@@ -108,10 +108,11 @@ type trade struct {
 }
 
 func (x *tableExporter) watchTrades(use func(*trade)) {
-	trades := newMerger(x.reader.Books, use)
+	// Few messages are trades. Pointers keep the merger small, and so it stays in the cache.
+	trades := newMerger(x.reader.Books, func(t **trade) { use(*t) })
 	x.reader.Books.Watch = func(e *book.Event, position int) {
 		if e.Trade != nil {
-			trades.add(position, trade{*e.Trade, e.Message.Arrival, e.Book.Fault})
+			trades.add(position, &trade{*e.Trade, e.Message.Arrival, e.Book.Fault})
 		}
 	}
 }
