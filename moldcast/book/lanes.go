@@ -199,9 +199,7 @@ func (l *lane) preload(tasks []task) {
 			needed = append(needed, t.book.orders.nearHome(r.newOrder.of(m)))
 		}
 	}
-	for _, entries := range needed {
-		sum += entries[0].ref + entries[1].ref
-	}
+	sum += load(needed)
 	for _, t := range tasks {
 		sum += t.book.Best(Bid).Size + t.book.Best(Ask).Size + uint64(t.book.Seq)
 	}

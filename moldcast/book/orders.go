@@ -118,6 +118,14 @@ func (t *orders) nearHome(ref uint64) [2]*entry {
 	return [2]*entry{&t.slots[i], &t.slots[(i+2)&(len(t.slots)-1)]}
 }
 
+// load reads the results of nearHome.
+func load(needed [][2]*entry) (sum uint64) {
+	for _, entries := range needed {
+		sum += entries[0].ref + entries[1].ref
+	}
+	return sum
+}
+
 // insert fills the empty slot that find has returned.
 func (t *orders) insert(slot int, o order) {
 	t.set(slot, o)

@@ -144,6 +144,7 @@ func printable(symbol []byte) string {
 // It has those of all shards, because an unknown order degrades all books. The slot is stored as a price.
 type owners struct {
 	ofOrder, ofTrade orders
+	loaded           uint64 // as in lane
 }
 
 func (bs *Books) slotOf(m *Message, r *rule) int {
@@ -157,6 +158,21 @@ func (bs *Books) slotOf(m *Message, r *rule) int {
 		owned = bs.owners.ofOrder.get(r.order.of(m))
 	}
 	return int(uint64(owned.price/step) % uint64(len(bs.listings))) // Saved books may be damaged.
+}
+
+// Preload reads the memory that is needed to find the books of some messages, as lane.preload does.
+// It has no effect but speed.
+func (bs *Books) Preload(messages []Message) {
+	if !bs.venue.needsOwners {
+		return
+	}
+	needed := make([][2]*entry, 0, 4*atOnce)
+	for i := range messages {
+		if m := &messages[i]; changesOrder[m.op] {
+			needed = append(needed, bs.owners.ofOrder.nearHome(bs.venue.ruleOf(m).order.of(m)))
+		}
+	}
+	bs.owners.loaded = load(needed)
 }
 
 func (bs *Books) followOwners(slot int, m *Message, r *rule) {

@@ -38,7 +38,7 @@ func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
 
 // readAgain forgets what was read ahead.
 func (r *Reader) readAgain() {
-	r.ahead = window{decoder: r.rec.decoderAt(r.Seq()), cursor: r.rec.view.Scan(r.Seq()), disorder: r.rec.disorder()}
+	r.ahead = window{books: r.Books, decoder: r.rec.decoderAt(r.Seq()), cursor: r.rec.view.Scan(r.Seq()), disorder: r.rec.disorder()}
 }
 
 // Seq returns the sequence of the next message. The books stand for all below it.

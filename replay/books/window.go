@@ -17,6 +17,7 @@ const (
 
 // A window holds the next messages and holes of a recording.
 type window struct {
+	books    *book.Books
 	decoder  *book.Decoder
 	disorder moldcast.Stamp // see Recording.disorder
 
@@ -58,6 +59,7 @@ func (w *window) fill() error {
 	if w.isEmpty() {
 		return w.err
 	}
+	w.books.Preload(w.ring[:])
 	return nil
 }
 
