@@ -14,7 +14,7 @@ import (
 )
 
 // MaxSchema is the largest size of a schema, in bytes.
-const MaxSchema = 16 << 20
+const MaxSchema = 4 << 20
 
 // A Schema is a file in which a venue describes its messages. The archive does not interpret it.
 //

@@ -68,6 +68,7 @@ type adapter struct {
 	needsOwners      bool   // Most messages name only an order or a trade, and no symbol.
 	keyName          string // of the number that stands for a symbol
 	keyIsSlot        bool   // That number has only 16 bits.
+	hasScales        bool   // Each symbol has its own number of decimals.
 	firstFault       string // of all books before the first message
 	releases         halts  // that the venue ends for each symbol before its system hours
 	rows             []row
@@ -167,7 +168,8 @@ func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
 	// The venues have different names for the same field.
 	place := func(names ...string) (first fields.Place) {
 		for _, name := range names {
-			first = cmp.Or(first, p.Place(code, name))
+			found := p.Place(code, name)
+			first = cmp.Or(first, found)
 		}
 		return first
 	}

@@ -25,16 +25,15 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 	switch m.op {
 	case opScale:
 		b.unit = units[byte(r.decimals.of(m))]
-		if b.unit == 0 {
-			l.touch(b)
-			b.degrade("gives the prices more than 6 decimals")
-		}
 		return
 	case opLevel:
 		l.level(b, r, m)
 		return
 	}
 	l.touch(b)
+	if l.books.venue.hasScales && b.unit == 0 {
+		b.degrade("is about a symbol whose decimals are unknown or more than 6")
+	}
 	switch m.op {
 	case opAdd:
 		l.add(b, r.order.of(m), sides[m.data[r.sideAt]], r.level(b, m))

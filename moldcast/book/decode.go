@@ -42,7 +42,7 @@ type Decoder struct {
 	venue *venue
 
 	next      moldcast.Seq
-	hasSecond bool           // Any message has given a second.
+	hasSecond bool           // Any message has got its second from an earlier one.
 	second    moldcast.Stamp // 0 if it is unknown
 	latest    moldcast.Stamp // since that second began; a message without a time gets it
 }
@@ -50,7 +50,7 @@ type Decoder struct {
 // NewDecoder returns a Decoder that has read no message.
 func NewDecoder(cfg Config) *Decoder { return &Decoder{cfg: cfg, venue: venues[cfg.Protocol]} }
 
-// NeedsSecond reports whether the feed has messages that give the second, and none was read yet.
+// NeedsSecond reports whether the feed has messages that give the second, and none was used yet.
 func (d *Decoder) NeedsSecond() bool { return d.venue.clock >= secondOfDay && !d.hasSecond }
 
 // Config returns the configuration with what the messages have shown about the venue's clock.
@@ -104,7 +104,7 @@ func (d *Decoder) timeOf(m *Message, r *rule, p *moldcast.Piece) moldcast.Stamp 
 	case nanoseconds >= second:
 		return 0
 	case m.op == opSecond:
-		t = d.beginSecond(seconds, p)
+		return d.beginSecond(seconds, p) // It may be sent late in its second, so it says nothing about the skew.
 	case r.seconds.exists():
 		t = seconds + nanoseconds
 	case !r.nanoseconds.exists():
@@ -112,9 +112,10 @@ func (d *Decoder) timeOf(m *Message, r *rule, p *moldcast.Piece) moldcast.Stamp 
 	case d.second == 0:
 		t = nearest(nanoseconds, packet+d.cfg.Skew)
 	default:
+		d.hasSecond = true
 		t = ofOwnPartition(d.second+nanoseconds, p.Header.Sent)
 	}
-	if t > d.latest {
+	if t >= d.latest {
 		d.latest = t
 		d.cfg.Skew = t - packet
 	}
@@ -137,14 +138,13 @@ func (d *Decoder) beginSecond(seconds moldcast.Stamp, p *moldcast.Piece) moldcas
 		}
 		seconds = d.dated(seconds, p)
 	}
-	d.hasSecond = true
-	// Each partition of NYSE announces each second, and one of them is the last.
+	// A slower partition of NYSE may repeat this second or the previous one.
 	isRepeated := seconds == d.second || seconds == d.second-second
 	if isRepeated {
 		return d.latest
 	}
 	d.second = seconds
-	d.latest = 0
+	d.latest = seconds
 	return seconds
 }
 

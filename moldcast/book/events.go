@@ -102,8 +102,6 @@ type Trade struct {
 // Conditions are the venue's remarks on a trade: words that are separated by spaces, such as "extended_hours odd_lot".
 type Conditions string
 
-func (c Conditions) String() string { return string(c) }
-
 func (c Conditions) with(more Conditions) Conditions {
 	return Conditions(strings.TrimSpace(string(c + " " + more)))
 }

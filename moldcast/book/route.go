@@ -6,7 +6,7 @@ import (
 )
 
 // A listing is what a key stands for. A key is the venue's number for a symbol, or else the symbol itself.
-// Each key has a slot in Books.listings. Unknown orders and trades have the slot 0.
+// Each key has a slot in Books.listings. The slot 0 is for unknown orders and trades, and for keys beyond the limit.
 type listing struct {
 	stock  uint64 // the first bytes of the symbol; 0 until a message names it
 	target        // Its book is nil for the symbols of other shards
@@ -82,7 +82,7 @@ func (l *listing) differsFrom(m *Message, r *rule) bool {
 // slotOfKey returns 0 if there are too many keys.
 func (bs *Books) slotOfKey(key uint64) int {
 	if bs.venue.keyIsSlot {
-		return bs.grow(int(key))
+		return bs.grow(int(uint16(key)))
 	}
 	slot, isKnown := bs.slots[key]
 	if !isKnown && len(bs.keys) < MaxBooks {

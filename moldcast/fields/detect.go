@@ -100,6 +100,8 @@ func detectSBE(f *framing, schemas []*Schema, sample [][]byte) *Protocol {
 	var given []string
 	for _, schema := range schemas {
 		given = append(given, describeSchema(uint64(schema.ID), uint64(schema.Version)))
+	}
+	if len(given) > 0 {
 		problem = fmt.Sprintf("%s does not fit %d of %d sampled messages", strings.Join(given, " or "), s.undecoded, s.messages)
 	}
 	h := &s.headers[1]

@@ -94,7 +94,6 @@ const (
 
 var (
 	symbol        = field{"symbol", 8, text}
-	isSigned      = map[field]bool{{size: 8, kind: signed}: true, {size: 8, kind: price4}: true}
 	priceDecimals = map[kind]int{price2: 2, price4: 4, price8: 8}
 )
 
@@ -116,7 +115,7 @@ func (p *Protocol) compile(m message) *layout {
 		s.limit = p.possible[f]
 		s.reach = f.size
 		s.since = p.since[f]
-		s.signed = isSigned[field{size: f.size, kind: f.kind}]
+		s.signed = f.kind == signed || f.kind == price4 && f.size == 8
 		s.decimals = priceDecimals[f.kind]
 		l.slots = append(l.slots, s)
 		switch f.kind {
@@ -149,8 +148,8 @@ func (p *Protocol) codeOf(msg []byte) uint64 {
 	return number(msg[p.typeAt:][:p.typeSize], p.bigEndian)
 }
 
-// Readable reports whether a message has a type of the protocol's table, and all fields of that type.
-func (p *Protocol) Readable(msg []byte) bool {
+// readable reports whether a message has a type of the protocol's table, and all fields of that type.
+func (p *Protocol) readable(msg []byte) bool {
 	l := p.layoutOf(p.codeOf(msg))
 	return l != nil && len(msg) >= l.required
 }
@@ -175,7 +174,7 @@ func (p *Protocol) Sizes() (sizes [256]int) {
 // Time returns the venue's time in a message of a Timed protocol, whose packet has the given
 // time. ITCH gets its date from the calendar.
 func (p *Protocol) Time(msg []byte, packet moldcast.Stamp, calendar *itch.Calendar) (moldcast.Stamp, bool) {
-	if !p.Readable(msg) {
+	if !p.readable(msg) {
 		return 0, false
 	}
 	if p != ITCH {

@@ -3,7 +3,6 @@ package fields
 import (
 	"cmp"
 	"math"
-	"slices"
 )
 
 // A framing says where the SBE messages are in a stored message.
@@ -72,7 +71,10 @@ var (
 // areB3 reports whether the first datagram has B3's encoding type before its SBE header.
 func areB3(datagrams [][]byte) bool {
 	const encodingAt, encoding = 18, 0xEB50
-	first := entry{block: slices.Concat(datagrams[:min(len(datagrams), 1)]...)}
+	if len(datagrams) == 0 {
+		return false
+	}
+	first := entry{block: datagrams[0]}
 	return first.number(&slot{offset: encodingAt, size: 2}) == encoding
 }
 

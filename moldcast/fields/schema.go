@@ -18,7 +18,6 @@ import (
 // A Schema describes the messages of an SBE feed. See: FIX Simple Binary Encoding 1.0.
 type Schema struct {
 	ID, Version int
-	Package     string
 
 	header    header
 	templates map[uint64]*layout
@@ -27,7 +26,6 @@ type Schema struct {
 
 // The limits of a schema are far above those of the venues. They bound time and memory.
 const (
-	maxBytes    = 4 << 20
 	maxDepth    = 24      // of groups and types within each other
 	maxElements = 200_000 // each use of a type counts its elements again
 	maxFields   = 1000    // of one block
@@ -42,7 +40,6 @@ type document struct {
 	XMLName    xml.Name `xml:"messageSchema"`
 	ID         uint16   `xml:"id,attr"`
 	Version    uint16   `xml:"version,attr"`
-	Package    string   `xml:"package,attr"`
 	ByteOrder  string   `xml:"byteOrder,attr"`
 	HeaderType string   `xml:"headerType,attr"`
 	Types      element  `xml:"types"`
@@ -104,15 +101,14 @@ var primitives = map[string]struct {
 	"double": {slot{kind: float, size: 8}, "NaN"},
 }
 
-// ParseSchema reads the XML of a venue.
+// ParseSchema reads the XML of a venue. The caller limits its size.
 func ParseSchema(content []byte) (*Schema, error) {
-	content = content[:min(len(content), maxBytes)] // A longer schema lacks its end.
 	// Only descriptions have other characters than ASCII, so the encoding does not matter.
 	decoder := xml.NewDecoder(bytes.NewReader(bytes.ToValidUTF8(content, []byte("?"))))
 	decoder.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil }
 	var doc document
 	if err := decoder.Decode(&doc); err != nil {
-		return nil, fmt.Errorf("want the XML of an SBE schema, with the element messageSchema and at most %d MiB: %+.200q", maxBytes>>20, err)
+		return nil, fmt.Errorf("want the XML of an SBE schema, with the element messageSchema: %+.200q", err)
 	}
 	c := compiler{bigEndian: doc.ByteOrder == "bigEndian", types: map[string]*element{}, values: map[string]string{}}
 	for _, t := range doc.Types.Children {
@@ -136,7 +132,7 @@ func (c *compiler) schema(doc *document) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Schema{ID: int(doc.ID), Version: int(doc.Version), Package: doc.Package, header: newHeader(h), templates: map[uint64]*layout{}}
+	s := &Schema{ID: int(doc.ID), Version: int(doc.Version), header: newHeader(h), templates: map[uint64]*layout{}}
 	for _, m := range slices.Concat(doc.Messages, doc.Wrapped) {
 		l, err := c.layout(m)
 		if err != nil {
@@ -145,7 +141,7 @@ func (c *compiler) schema(doc *document) (*Schema, error) {
 		s.templates[l.code] = l
 		s.all = append(s.all, l)
 	}
-	if len(s.templates) < max(len(s.all), 1) {
+	if len(s.all) == 0 || len(s.templates) < len(s.all) {
 		return nil, errors.New("want at least one message, and another id for each")
 	}
 	return s, nil

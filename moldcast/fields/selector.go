@@ -104,9 +104,11 @@ func (s *Selector) NeedsHistory() bool {
 
 // Learn notes the keys of a stored message that is outside of the range.
 func (s *Selector) Learn(stored []byte) {
-	undecoded, undecided := s.Undecoded, s.Undecided
+	undecoded := s.Undecoded
+	undecided := s.Undecided
 	s.Select(&Message{Data: stored}, func(*Message) {})
-	s.Undecoded, s.Undecided = undecoded, undecided
+	s.Undecoded = undecoded
+	s.Undecided = undecided
 }
 
 // Select calls visit if a stored message is selected. If that is a packet with several SBE

@@ -12,8 +12,8 @@ const (
 	farSecond  = 1 << 22 // more than a channel sends in a second
 )
 
-// calibrate compares the venue's clock with the times of the packets, at the first message that gives
-// the second. That dates the messages before it.
+// calibrate compares the venue's clock with the times of the packets, at the first message whose
+// second is known. That dates the messages before it.
 func (rec *Recording) calibrate() {
 	d := book.NewDecoder(rec.cfg)
 	c := rec.view.Scan(0)

@@ -72,7 +72,7 @@ func (o *outlook) finalSize(t *trade) uint64 {
 	return t.Size
 }
 
-// earliestAfter returns a time before which no trade lies, except for the first ones.
+// earliestAfter returns a time that none of the trades after so many precedes.
 // It also holds for a pass that skips some trades.
 func (o *outlook) earliestAfter(trades int) int64 {
 	batch := min(trades/tradesPerBatch, len(o.earliest)-1)

@@ -120,7 +120,7 @@ func (x *tableExporter) watchTrades(use func(*trade)) {
 func (x *tableExporter) writeTrade(t *trade) {
 	x.write(row{
 		[]int64{int64(t.Seq), t.Time.UnixNano(), int64(t.arrival), priceCell(t.Price), sizeCell(t.Size), int64(t.ID)},
-		[]string{t.Symbol, string(t.Kind), string(t.Aggressor), t.Conditions.String()},
+		[]string{t.Symbol, string(t.Kind), string(t.Aggressor), string(t.Conditions)},
 	}, t.fault)
 }
 

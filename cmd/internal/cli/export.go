@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
@@ -236,12 +238,12 @@ func (c *exportCommand) noteExported(ref store.Ref, r export.Report) {
 }
 
 func (c *exportCommand) checkTable(format capfile.Format) error {
-	const allTables = "trades, quotes, book, orders, bars or messages"
+	allTables := []string{"trades", "quotes", "book", "orders", "bars", "messages"}
 	isTable := format == export.CSV || format == export.Parquet
 	suffix := filepath.Ext(strings.ToLower(c.Output))
 	switch {
 	case isTable && c.What == "":
-		return usagef("the format %s is a table; want --what %s", format, allTables)
+		return usagef("the format %s is a table; want --what %s", format, english.WordSeries(allTables, "or"))
 	case !isTable && c.What != "":
 		return usagef("--what: want the format csv or parquet")
 	case isTable && c.Group.IsValid():
@@ -252,16 +254,15 @@ func (c *exportCommand) checkTable(format capfile.Format) error {
 	for _, flag := range []struct {
 		name    string
 		isGiven bool
-		tables  string // that accept it
+		tables  []string // that accept it
 	}{
 		{"symbol", c.Symbols != nil, allTables},
-		{"every", c.Every != 0, "quotes, book or bars"},
-		{"depth", c.Depth != nil, "book"},
-		{"type", c.Type != "", "messages"},
+		{"every", c.Every != 0, []string{"quotes", "book", "bars"}},
+		{"depth", c.Depth != nil, []string{"book"}},
+		{"type", c.Type != "", []string{"messages"}},
 	} {
-		tables := strings.Fields(strings.ReplaceAll(flag.tables, ",", ""))
-		if flag.isGiven && !slices.Contains(tables, c.What) {
-			return usagef("--%s: want --what %s", flag.name, flag.tables)
+		if flag.isGiven && !slices.Contains(flag.tables, c.What) {
+			return usagef("--%s: want --what %s", flag.name, english.WordSeries(flag.tables, "or"))
 		}
 	}
 	return nil
