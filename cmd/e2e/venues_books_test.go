@@ -218,6 +218,32 @@ func TestLostPacketDegradesTheBooksOfEachVenue(t *testing.T) {
 	})
 }
 
+// pillarFlow returns a day of NYSE, and the offsets of a packet's flag and of its first type.
+func pillarFlow() (day []flowtest.Datagram, flagAt, typeAt int) {
+	return flowtest.Encode(flowtest.Venues["Pillar"](), generatedFlow()[:400]), 2, 18
+}
+
+func TestMessageOneOfAFailoverStartsNoDay(t *testing.T) {
+	t.Parallel()
+	day, flagAt, _ := pillarFlow()
+	day[0].Payload[flagAt] = 10
+	books := listedBooks(t, importDatagrams(t, day[:len(day)-300]))
+	if len(books) == 0 || slices.ContainsFunc(books, func(b shownBook) bool { return !strings.Contains(b.Fault, "restart") }) {
+		t.Errorf("the books are %+v, want all degraded by the restart", books)
+	}
+}
+
+// NYSE's feed of best prices begins a day with the same messages as the Integrated Feed.
+func TestAnotherFeedOfNYSEHasNoBooks(t *testing.T) {
+	t.Parallel()
+	day, _, typeAt := pillarFlow()
+	const quote = 140
+	for _, d := range day[len(day)-250:] {
+		d.Payload[typeAt] = quote
+	}
+	Run(t, importDatagrams(t, day), 1, "book", "latest")
+}
+
 func TestLiveBooksOfEachVenue(t *testing.T) {
 	envtest.LongOnly(t)
 	forEachVenue(t, func(t *testing.T, events []flowtest.Event, day []flowtest.Datagram) {
@@ -304,6 +330,11 @@ func TestCorpusOfCboeEqualsANaiveBuilder(t *testing.T) {
 	events := pitchEvents(t, storedMessages(t, dir), time.Date(2014, 7, 24, 0, 0, 0, 0, flowtest.NewYork))
 	market := flowtest.MarketOf(events)
 	wantTrades(t, dir, market.Trades)
+	nameless := len(tradesWhere(market.Trades, func(trade flowtest.Trade) bool { return trade.Symbol == "#?" }))
+	_, notes, _ := outputs(t, dir, "export", "latest", "--what", "bars", "--symbol", "AAPL", "-o", "-")
+	if !strings.Contains(notes, fmt.Sprintf("the symbol of %d trades is unknown", nameless)) {
+		t.Errorf("a table of one symbol may lack %d trades, but it says: %s", nameless, notes)
+	}
 	unseen := map[string]bool{}
 	for _, order := range market.Orders {
 		unseen[order.Symbol] = true

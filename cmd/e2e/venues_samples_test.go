@@ -153,7 +153,10 @@ func TestCorpusOfCMESaysWhichSchemaItNeeds(t *testing.T) {
 		if step.schema != "" {
 			args = append(args, "--schema", filepath.Join(shared, "schemas", step.schema))
 		}
-		Run(t, dir, 0, args...)
+		_, notes, exit := outputs(t, dir, args...)
+		if misfits := strings.Contains(step.note, "does not fit"); exit != 0 || strings.Contains(notes, "does not fit") != misfits {
+			t.Errorf("import with %q exits with %d and says: %s", step.schema, exit, notes)
+		}
 		stdout, stderr, _ := outputs(t, dir, "cat", "cme/20160927", "--json")
 		var got outcome
 		for line := range strings.Lines(stdout) {
@@ -162,5 +165,17 @@ func TestCorpusOfCMESaysWhichSchemaItNeeds(t *testing.T) {
 		if got.decoded != step.decoded || !strings.Contains(stderr, step.note) || step.note == "" && stderr != "" {
 			t.Errorf("with %q: %+v and %q; want %d decoded and %q", step.schema, got, stderr, step.decoded, step.note)
 		}
+	}
+}
+
+// Version 9 is nearer to 8 than to 13, but only 13 has the template.
+func TestAnOlderSchemaDoesNotHideOneThatFits(t *testing.T) {
+	shared := filepath.Join(envtest.Corpus(t), "..")
+	t.Parallel()
+	dir := t.TempDir()
+	Run(t, dir, 0, "import", filepath.Join(shared, "feeds/cme/Mdp3.Sbe.v1.9-MdIncrementalRefreshOrderBook.pcap"),
+		"--schema", filepath.Join(shared, "schemas/cme-mdp3-v1.8.xml"), "--schema", filepath.Join(shared, "schemas/cme-mdp3-v1.13.xml"))
+	if line := Run(t, dir, 0, "cat", "latest"); !strings.Contains(line, "MDIncrementalRefreshOrderBook47") {
+		t.Errorf("cat prints %s", line)
 	}
 }

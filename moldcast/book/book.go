@@ -4,8 +4,8 @@
 // Each venue has an adapter: a table that says what each type of message means. All else is shared.
 //
 // A book is degraded if it may differ from the venue's. A lost message may have belonged
-// to any symbol. So a hole degrades every book until the venue starts a day, clears the book,
-// or repeats it as TOPS does. If the venue announces the start of a day, all books begin degraded.
+// to any symbol. So a hole degrades every book until the venue starts a day, repeats the book as
+// TOPS does, or clears it and then states its status. If the venue announces the start of a day, all books begin degraded.
 //
 // A message is applied in two steps. Books finds its book, and does all that concerns
 // other books. Then the lane of that book changes it. Lanes can run on several cores.
@@ -14,6 +14,7 @@
 package book
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -70,6 +71,7 @@ type Book struct {
 	tradingSeq, operationalSeq moldcast.Seq // the last message about each halt
 	orders                     orders
 	unit                       Price                // NYSE: the price of 1 in its messages; 0 if it is unknown
+	isCleared                  bool                 // Since then no fault has occurred, so only its status may be wrong.
 	pending                    []Change             // DEEP: the changes of an event that is not complete
 	trades                     *[RecentTrades]Trade // a ring
 	tradeCount                 int
@@ -119,18 +121,20 @@ type Checks struct {
 
 // Config describes a feed and a shard.
 type Config struct {
-	Protocol *fields.Protocol         // Builds must be true for it.
-	Calendar itch.Calendar            // gives dates to the times of ITCH and PITCH
-	Skew     moldcast.Stamp           // the venue's time minus that of a packet; see Decoder
-	Market   itch.Market              // whose operational halts count
-	Workers  int                      // the number of cores for Flush and Save
-	Keep     func(symbol string) bool // selects the shard; nil keeps all symbols
+	Protocol  *fields.Protocol         // Builds must be true for it.
+	Calendar  itch.Calendar            // gives dates to the times of ITCH and PITCH
+	Skew      moldcast.Stamp           // the venue's time minus that of a packet; see Decoder
+	IsRestart bool                     // The sender has begun its numbers again, so message 1 need not start a day.
+	Market    itch.Market              // whose operational halts count
+	Workers   int                      // the number of cores for Flush and Save
+	Keep      func(symbol string) bool // selects the shard; nil keeps all symbols
 }
 
 // Books holds the books of one shard.
 type Books struct {
-	Checks Checks
-	Before func(*Book) // is called with each new book, and before a change of a book is applied or queued
+	Checks   Checks
+	Nameless uint64      // trades whose symbol is unknown, so that they may be of this shard
+	Before   func(*Book) // is called with each new book, and before a change of a book is applied or queued
 
 	// Flush calls Watch just after a message is applied, for several lanes at once. The position
 	// counts the messages of that Flush from 0. At its end, it calls Flushed with their number.
@@ -165,6 +169,9 @@ func New(cfg Config) *Books {
 		cfg: cfg, venue: venues[cfg.Protocol], bySymbol: map[string]*Book{}, listings: make([]listing, 1), slots: map[uint64]int{},
 		day: day{fault: venues[cfg.Protocol].firstFault},
 	}
+	if cfg.IsRestart {
+		bs.day.fault = cmp.Or(bs.day.fault, "the recording begins with a restart of the sender")
+	}
 	for i := range bs.lanes {
 		bs.lanes[i].books = bs
 	}
@@ -192,7 +199,7 @@ func (bs *Books) open(symbol string) *Book {
 	case len(bs.bySymbol) == MaxBooks:
 		bs.degradeAll("the feed has more than %d symbols", MaxBooks)
 	default:
-		b = &Book{Symbol: symbol, Index: len(bs.all), Fault: bs.day.fault, halts: bs.day.halts}
+		b = &Book{Symbol: symbol, Index: len(bs.all), Fault: bs.day.fault, halts: bs.day.halts, isCleared: bs.day.isCleared}
 		bs.all = append(bs.all, b)
 		bs.bySymbol[symbol] = b
 		bs.Before(b)

@@ -171,7 +171,6 @@ func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
 	l.event.Trade = b.remember(t)
 }
 
-// clear deletes all orders. Then the levels are those of the venue, whatever was lost before.
 func (l *lane) clear(b *Book) {
 	l.event.Order.Action = Clear
 	for side := range Ask + 1 {
@@ -228,6 +227,7 @@ func (l *lane) badOrder(b *Book, problem string) {
 
 // degrade blames the last message of the book.
 func (b *Book) degrade(problem string) {
+	b.isCleared = false
 	if b.Fault == "" {
 		b.Fault = fmt.Sprintf("message %d %s", b.Seq, problem)
 	}

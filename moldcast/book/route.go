@@ -37,7 +37,7 @@ func (bs *Books) route(m *Message) *Book {
 	return b
 }
 
-// restatesBook has the ops that make a degraded book whole.
+// restatesBook has the ops after which a degraded book may become whole.
 var restatesBook = [ops]bool{opQuote: true, opClear: true}
 
 // routeLocal is route for the messages for which that only looks up the book.
@@ -117,11 +117,14 @@ func (bs *Books) define(l *listing, m *Message, r *rule) *Book {
 		l.stock = r.symbol.of(m)
 		l.target = bs.open(printable(r.symbol.bytes(m))).target()
 	}
-	// The books for unknown symbols let their trades be reported.
-	switch {
-	case l.stock != 0:
+	if l.stock != 0 {
 		return l.book
-	case bs.venue.keyName == "":
+	}
+	// The books for unknown symbols let their trades be reported.
+	if tradeKindOf[m.op] != "" {
+		bs.Nameless++
+	}
+	if bs.venue.keyName == "" {
 		bs.degradeAll("message %d refers to an unknown order or trade", m.Seq)
 		return bs.open("#?")
 	}

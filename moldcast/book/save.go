@@ -113,6 +113,7 @@ func (e *encoder) day(d day) {
 	e.bool(d.someOK)
 	e.bool(d.isOpen)
 	e.bool(d.otherHalt)
+	e.bool(d.isCleared)
 }
 
 // listings ends with a 0.
@@ -131,6 +132,7 @@ func (e *encoder) listings(bs *Books) {
 func (e *encoder) book(b *Book) {
 	e.uint(uint64(b.Seq), uint64(b.Time), uint64(b.halts), uint64(b.tradingSeq), uint64(b.operationalSeq), uint64(b.unit))
 	e.text(b.Fault)
+	e.bool(b.isCleared)
 	for side := range Ask + 1 {
 		levels := b.Top(side, 0)
 		e.uint(uint64(len(levels)))
@@ -211,7 +213,7 @@ func (d *decoder) bytes() (b []byte) {
 func (d *decoder) day() day {
 	return day{
 		fault: string(d.bytes()), lastLoss: moldcast.Seq(d.uint()), released: halts(d.uint()), halts: halts(d.uint()),
-		someOK: d.uint() == 1, isOpen: d.uint() == 1, otherHalt: d.uint() == 1,
+		someOK: d.uint() == 1, isOpen: d.uint() == 1, otherHalt: d.uint() == 1, isCleared: d.uint() == 1,
 	}
 }
 
@@ -223,6 +225,7 @@ func (d *decoder) book(b *Book) {
 	b.operationalSeq = moldcast.Seq(d.uint())
 	b.unit = Price(d.uint())
 	b.Fault = string(d.bytes())
+	b.isCleared = d.uint() == 1
 	for side := range Ask + 1 {
 		var price Price
 		for range d.count() {

@@ -22,6 +22,7 @@ type day struct {
 	lastLoss  moldcast.Seq // the last message that was missing or not understood
 	someOK    bool         // A book may have become whole since then.
 	otherHalt bool         // see Books.IgnoredHalt
+	isCleared bool         // as in Book
 	isOpen    bool         // The system hours have begun.
 	released  halts        // the halts that a message has ended for any symbol
 	halts     halts        // of a symbol that no message has released
@@ -43,6 +44,10 @@ var haltChanges = [ops]haltChange{
 }
 
 func (b *Book) changeHalts(c haltChange) {
+	if b.isCleared && b.Fault != "" {
+		b.Fault = ""
+		b.halts = 0 // The end of a halt may be lost.
+	}
 	stated := c.begins | c.ends
 	if stated&tradingHalt != 0 {
 		b.tradingSeq = b.Seq
@@ -89,7 +94,11 @@ func (bs *Books) degradeAll(format string, args ...any) {
 		return
 	}
 	fault := fmt.Sprintf(format, args...)
-	bs.changeAll(func(b *Book) { b.Fault = cmp.Or(b.Fault, fault) })
+	bs.changeAll(func(b *Book) {
+		b.Fault = cmp.Or(b.Fault, fault)
+		b.isCleared = false
+	})
+	bs.day.isCleared = false
 	bs.day.fault = cmp.Or(bs.day.fault, fault)
 	bs.day.someOK = false
 }
@@ -111,14 +120,17 @@ func (bs *Books) clearAll(m *Message) {
 	})
 	bs.owners.ofOrder = orders{}
 	bs.orders = 0
-	bs.day.fault = ""
+	bs.day.isCleared = true
+	bs.day.someOK = true
 	bs.event.Order.Action = Clear
 }
 
+// empty gives a book the venue's levels, whatever was lost before. But a halt may be lost too,
+// so a degraded book becomes whole only with its next status.
 func (b *Book) empty() {
 	b.Levels = Levels{}
 	b.orders = orders{}
-	b.Fault = ""
+	b.isCleared = true
 }
 
 // startSystemHours halts the symbols that the venue has left out when it released the others.

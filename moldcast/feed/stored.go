@@ -8,6 +8,11 @@ func IEXProtocolID(f moldcast.Feed, h moldcast.Header) (id uint16, isIEX bool) {
 	return uint16(h.Flags >> 8), f.Name == iexName
 }
 
+// IsFailover reports whether NYSE has marked a stored packet as part of a failover.
+func IsFailover(f moldcast.Feed, h moldcast.Header) bool {
+	return f.Name == (NYSE{}).Properties().Name && byte(h.Flags) == nyseFailover
+}
+
 // SendTime returns the venue's send time of a stored packet, or 0 if it has none.
 func SendTime(f moldcast.Feed, p moldcast.Piece) moldcast.Stamp {
 	if datagram := p.Msgs.Next(); f.Name == (CME{}).Properties().Name && len(datagram) >= cmeHeader {

@@ -116,8 +116,8 @@ func (f *framing) firstLength(messages []byte) int {
 	return min(n, len(messages))
 }
 
-// schemaOf returns the schema with the id of a message and the nearest version. If there is
-// none, it returns one without messages.
+// schemaOf returns the schema with the id of a message and the nearest version, preferably one that has
+// its template. If there is none, it returns one without messages.
 func (p *Protocol) schemaOf(msg []byte) (best *Schema) {
 	best = &Schema{header: p.framing.header}
 	least := uint64(math.MaxUint64)
@@ -125,6 +125,9 @@ func (p *Protocol) schemaOf(msg []byte) (best *Schema) {
 	for _, s := range p.schemas {
 		version := e.number(s.header.version)
 		distance := max(version, uint64(s.Version)) - min(version, uint64(s.Version))
+		if s.templates[e.number(s.header.template)] == nil {
+			distance += math.MaxUint32
+		}
 		if e.number(s.header.schema) == uint64(s.ID) && distance < least {
 			best = s
 			least = distance

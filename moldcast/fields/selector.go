@@ -77,7 +77,7 @@ func (p *Protocol) parseType(name string) (uint64, error) {
 	code, err := strconv.ParseUint(strings.TrimPrefix(name, "0x"), p.typeBase, 16)
 	if p.typeBase == 0 || err != nil {
 		want := cmp.Or(strings.Join(known, ", "), "a number, or a name together with --schema FILE")
-		return 0, fmt.Errorf("%s has no type %q; want %s", p.Name, name, want)
+		return 0, fmt.Errorf("want a type of %s, not %q: %s", p.Name, name, want)
 	}
 	return code, nil
 }

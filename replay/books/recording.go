@@ -15,9 +15,10 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
-	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/ordered"
+	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 )
@@ -43,22 +44,26 @@ type Recording struct {
 	first moldcast.Stamp
 }
 
-// Open finds the protocol of a recording from its first messages. Errors wrap
+// Open finds the protocol of a recording. Errors wrap
 // ErrNoBooks, or io.EOF if it has no message yet.
 func Open(v *store.View) (*Recording, error) {
-	sample, err := store.SampleAt(v, 0, fields.SampleSize)
+	sample, err := store.SampleAt(v, 0, 1)
 	if err != nil {
 		return nil, err
 	}
 	if len(sample) == 0 {
 		return nil, fmt.Errorf("%v has no messages that can be read (%w); `moldtape verify` shows whether some are lost", v.Ref(), io.EOF)
 	}
-	protocol, calendar := fields.Detect(v.Feed(), sample)
+	protocol, calendar, err := inspect.Detect(v)
+	if err != nil {
+		return nil, err
+	}
 	rec := &Recording{Interval: 1_000_000, view: v}
 	rec.cfg = book.Config{Protocol: protocol, Calendar: calendar, Market: itch.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
 	if !book.Builds(protocol) {
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
 	}
+	rec.cfg.IsRestart = v.Ref().Take > 1 || feed.IsFailover(v.Feed(), sample[0].Header)
 	rec.calibrate()
 	m, err := rec.reader(book.New(rec.cfg), Checkpoint{Seq: sample[0].First}).Peek()
 	rec.first = m.Time

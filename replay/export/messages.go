@@ -44,6 +44,9 @@ func MessageTable(ctx context.Context, v *store.View, cfg TableConfig) (TableRep
 			report.Rows++
 			return t.err
 		})
+		if report.Rows == 0 && messages.Undecoded > 0 {
+			return fmt.Errorf("%v: none of the %d messages of this type can be decoded; `moldtape cat --type` prints their bytes", v.Ref(), messages.Undecoded)
+		}
 		if errors.Is(err, inspect.ErrIncomplete) { // The holes are allowed.
 			return nil
 		}

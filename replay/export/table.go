@@ -86,8 +86,9 @@ type TableReport struct {
 	WrongTimes uint64          `json:"wrong_times"`                  // messages that count at the time of the message before them
 	Misplaced  moldcast.Seq    `json:"misplaced,omitempty"`          // a message that is left out, although its own time is in the range
 	Unknown    []string        `json:"unknown_symbols,omitempty"`
-	Checks     book.Checks     `json:"checks"` // of the messages that were read for the range
-	Holes      int             `json:"holes"`  // in the range
+	Nameless   uint64          `json:"trades_without_symbol,omitempty"` // Symbols does not select them.
+	Checks     book.Checks     `json:"checks"`                          // of the messages that were read for the range
+	Holes      int             `json:"holes"`                           // in the range
 	HoleList   []moldcast.Hole `json:"hole_list,omitempty"`
 }
 
@@ -146,6 +147,7 @@ func (x *tableExporter) run(ctx context.Context, rec *books.Recording) error {
 	x.report.WrongTimes = x.reader.WrongTimes
 	rec.IgnoredHalt = x.reader.Books.IgnoredHalt()
 	x.report.Checks = x.reader.Books.Checks
+	x.report.Nameless = x.reader.Books.Nameless
 	x.report.Unknown = slices.DeleteFunc(slices.Clone(x.Symbols), func(s string) bool { return x.reader.Books.Book(s) != nil })
 	if n := len(x.Symbols); n > 0 && len(x.report.Unknown) == n {
 		return fmt.Errorf("%w %q up to the end of the range", books.ErrNoSymbol, strings.Join(x.Symbols, ","))
@@ -190,6 +192,7 @@ func (x *tableExporter) seek(ctx context.Context, rec *books.Recording) error {
 		}
 		r.Books.Flush()
 		r.Books.Checks = book.Checks{}
+		r.Books.Nameless = 0
 		x.began = r.Seq()
 		x.watchBooks()
 		if x.sampler != nil {

@@ -68,12 +68,11 @@ func Cat(ctx context.Context, v *store.View, cfg CatConfig) (printed uint64, err
 }
 
 func newCat(v *store.View, cfg CatConfig) (*cat, error) {
-	s, err := sampleOf(v)
+	protocol, _, err := Detect(v, cfg.Schemas...)
 	if err != nil {
 		return nil, err
 	}
-	c := &cat{CatConfig: cfg, view: v}
-	c.protocol, _ = s.detect(v.Feed(), cfg.Schemas...)
+	c := &cat{CatConfig: cfg, view: v, protocol: protocol}
 	c.out = output{to: c.Out, printer: fields.Printer{Protocol: c.protocol, JSON: c.JSON, Zone: c.Zone}}
 	c.out.full.Workers = v.Archive().Workers()
 	if c.JSON {

@@ -40,6 +40,17 @@ func (s sample) detect(f moldcast.Feed, schemas ...*fields.Schema) (*fields.Prot
 	return fields.Detect(f, pieces, schemas...)
 }
 
+// Detect is [fields.Detect] for a recording. Its start alone would not do, because
+// different feeds of a venue begin with the same messages.
+func Detect(v *store.View, schemas ...*fields.Schema) (*fields.Protocol, itch.Calendar, error) {
+	s, err := sampleOf(v)
+	if err != nil {
+		return nil, itch.Calendar{}, err
+	}
+	protocol, calendar := s.detect(v.Feed(), schemas...)
+	return protocol, calendar, nil
+}
+
 // NoteDoubts says so if some messages are in doubt, because the output of a reader cannot show that.
 func NoteDoubts(v *store.View, seqs moldcast.Range, notef func(format string, args ...any)) {
 	if doubts := verify.OfRange(v, seqs).Doubts; len(doubts) > 0 {

@@ -345,6 +345,9 @@ func warnTable(e *env, r export.TableReport) {
 	if r.Degraded > 0 {
 		e.notef("%s: DEGRADED books in %s of %s: %s", r.Recording, term.Comma(r.Degraded), term.Count(r.Rows, "row"), r.Fault)
 	}
+	if r.Nameless > 0 {
+		e.notef("%s: the symbol of %s is unknown, so --symbol cannot find them", r.Recording, term.Count(r.Nameless, "trade"))
+	}
 	if r.Unpriced > 0 {
 		e.notef("%s: the bars lack %s without a known price", r.Recording, term.Count(r.Unpriced, "trade"))
 	}

@@ -97,6 +97,9 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		return err
 	}
 	noteFaults(c.env, r)
+	if len(schemas) > 0 {
+		c.noteMisfits(r.Recordings)
+	}
 	printErr := c.printResult(r, func(w io.Writer) {
 		printImport(w, r)
 		printContents(w, c.zone, r.Contents)
