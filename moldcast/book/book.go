@@ -149,6 +149,7 @@ type Books struct {
 	keys     []uint64       // of the slots from 1 on, unless the key is the slot
 	slots    map[uint64]int // of these keys
 	owners   owners
+	loaded   uint64 // as in lane
 	day      day
 	orders   int
 

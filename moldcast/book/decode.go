@@ -67,19 +67,20 @@ func (d *Decoder) Decode(m *Message, data []byte, seq moldcast.Seq, p *moldcast.
 	}
 	d.next = seq + 1
 	v := d.venue
-	r := v.ruleOf(m)
-	switch {
-	case len(data) < v.typeAt+v.typeSize:
+	if len(data) < v.typeAt+v.typeSize {
 		m.op = opMalformed
 		return
-	case r == nil || v.typeSize > 1 && m.data[v.typeAt+1] != 0:
+	}
+	r := v.rules[data[v.typeAt]]
+	switch {
+	case r == nil || v.typeSize > 1 && data[v.typeAt+1] != 0:
 		m.op = opUnknown
 		return
 	case len(data) < r.length:
 		m.op = opMalformed
 		return
 	}
-	m.op = r.ops[m.data[r.byAt]]
+	m.op = r.ops[data[r.byAt]]
 	m.Time = d.timeOf(m, r, p)
 	isTooHigh := r.hasLongPrice && max(r.price.of(m), r.askPrice.of(m)) > maxWirePrice
 	if m.Time == 0 || isTooHigh {

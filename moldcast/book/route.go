@@ -2,6 +2,7 @@ package book
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 )
 
@@ -147,7 +148,6 @@ func printable(symbol []byte) string {
 // It has those of all shards, because an unknown order degrades all books. The slot is stored as a price.
 type owners struct {
 	ofOrder, ofTrade orders
-	loaded           uint64 // as in lane
 }
 
 func (bs *Books) slotOf(m *Message, r *rule) int {
@@ -166,16 +166,31 @@ func (bs *Books) slotOf(m *Message, r *rule) int {
 // Preload reads the memory that is needed to find the books of some messages, as lane.preload does.
 // It has no effect but speed.
 func (bs *Books) Preload(messages []Message) {
-	if !bs.venue.needsOwners {
-		return
+	switch {
+	case bs.venue.keyIsSlot:
+		bs.loaded = bs.preloadListings(messages)
+	case bs.venue.needsOwners:
+		bs.loaded = bs.preloadOwners(messages)
 	}
+}
+
+func (bs *Books) preloadListings(messages []Message) (sum uint64) {
+	last := len(bs.listings) - 1
+	for i := range messages {
+		locate := binary.BigEndian.Uint16(messages[i].data[1:])
+		sum += bs.listings[min(int(locate), last)].stock
+	}
+	return sum
+}
+
+func (bs *Books) preloadOwners(messages []Message) uint64 {
 	needed := make([][2]*entry, 0, 4*atOnce)
 	for i := range messages {
 		if m := &messages[i]; changesOrder[m.op] {
 			needed = append(needed, bs.owners.ofOrder.nearHome(bs.venue.ruleOf(m).order.of(m)))
 		}
 	}
-	bs.owners.loaded = load(needed)
+	return load(needed)
 }
 
 func (bs *Books) followOwners(slot int, m *Message, r *rule) {
