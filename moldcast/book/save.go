@@ -136,10 +136,10 @@ func (e *encoder) book(b *Book) {
 	for side := range Ask + 1 {
 		levels := b.Top(side, 0)
 		e.uint(uint64(len(levels)))
-		var previous Price
+		var previous uint64
 		for _, l := range slices.Backward(levels) {
-			e.uint(uint64(l.Price^previous), l.Size)
-			previous = l.Price
+			e.uint(pack(l.Price)^previous, l.Size)
+			previous = pack(l.Price)
 		}
 	}
 	e.uint(uint64(len(b.pending)))
@@ -171,10 +171,18 @@ func (e *encoder) orders(t *orders, levels *Levels) {
 	var previous uint64
 	for _, ref := range refs {
 		o := t.get(ref)
-		e.uint(ref-previous, uint64(o.shares)<<1|uint64(o.side), uint64(o.price^levels.Best(o.side).Price))
+		price := pack(o.price) ^ pack(levels.Best(o.side).Price)
+		e.uint(ref-previous, price<<1|uint64(o.side), uint64(o.shares))
 		previous = ref
 	}
 }
+
+// finePart is the place of the part of a packed price that is less than a step. It is above all steps.
+const finePart = 48
+
+// pack makes a usual price a short number, because it has only whole steps.
+func pack(p Price) uint64   { return uint64(p%step)<<finePart | uint64(p/step) }
+func unpack(n uint64) Price { return Price(n%(1<<finePart))*step + Price(n>>finePart) }
 
 // A decoder returns zeros after its first failure.
 type decoder struct {
@@ -227,10 +235,10 @@ func (d *decoder) book(b *Book) {
 	b.Fault = string(d.bytes())
 	b.isCleared = d.uint() == 1
 	for side := range Ask + 1 {
-		var price Price
+		var price uint64
 		for range d.count() {
-			price ^= Price(d.uint())
-			b.Set(side, Level{price, d.uint()})
+			price ^= d.uint()
+			b.Set(side, Level{unpack(price), d.uint()})
 		}
 	}
 	for range d.count() {
@@ -250,10 +258,10 @@ func (d *decoder) orders(t *orders, levels *Levels) {
 	var o order
 	for range d.count() {
 		o.ref += d.uint()
-		sharesAndSide := d.uint()
-		o.shares = uint32(sharesAndSide >> 1)
-		o.side = Side(sharesAndSide & 1)
-		o.price = Price(d.uint()) ^ levels.Best(o.side).Price
+		priceAndSide := d.uint()
+		o.side = Side(priceAndSide & 1)
+		o.price = unpack(priceAndSide>>1 ^ pack(levels.Best(o.side).Price))
+		o.shares = uint32(d.uint())
 		t.put(o)
 	}
 }
