@@ -101,6 +101,7 @@ func detectSBE(f *framing, schemas []*Schema, sample [][]byte) *Protocol {
 	for _, schema := range schemas {
 		given = append(given, describeSchema(uint64(schema.ID), uint64(schema.Version)))
 	}
+	given = slices.Compact(slices.Sorted(slices.Values(given))) // A schema may be both stored and named.
 	if len(given) > 0 {
 		problem = fmt.Sprintf("%s does not fit %d of %d sampled messages", strings.Join(given, " or "), s.undecoded, s.messages)
 	}
