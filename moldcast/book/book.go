@@ -31,8 +31,8 @@ const (
 	maxOrders = 1 << 24 // of all books; in DEEP, levels and pending changes count as orders
 	maxEvent  = 1 << 10 // changes in one DEEP event
 
-	maxPrice     Price = 1e15 // Dollars is exact up to here.
-	maxWirePrice       = 1e13 // the same with the 4 decimals that all prices of 8 bytes have
+	maxPrice     Price  = 1e15 // Dollars is exact up to here.
+	maxWirePrice uint64 = 1e13 // the same with the 4 decimals that all prices of 8 bytes have
 )
 
 // RecentTrades is the number of trades that a Book remembers.
