@@ -209,7 +209,13 @@ func TestLostPacketDegradesTheBooksOfEachVenue(t *testing.T) {
 		dir := importDatagrams(t, slices.Delete(day, at, at+1))
 		books := listedBooks(t, dir)
 		isSound := func(b shownBook) bool { return b.Status != "degraded" }
-		if len(books) < len(flowtest.Symbols) || slices.ContainsFunc(books, isSound) { // A lost add of Cboe also gives the book "#?".
+		var named []string
+		for _, b := range books {
+			if b.Symbol != "#?" { // At Cboe, that book takes the messages about a lost order.
+				named = append(named, b.Symbol)
+			}
+		}
+		if slices.Sort(named); !slices.Equal(named, flowtest.Symbols) || slices.ContainsFunc(books, isSound) {
 			t.Errorf("the books after a loss are %+v, want all degraded", books)
 		}
 		books = shownBooks(t, dir, "--at", events[before].Time.Format(time.RFC3339Nano))

@@ -16,6 +16,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/books/live"
 )
 
@@ -150,7 +151,7 @@ func TestARecordingWithoutBooksIsRefusedWithTheReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newVenue(t)
 		v.store(moldcast.Piece{First: 1, Time: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("hello")), 1)})
-		v.serve(live.Config{}).connect("symbols=ZAA", 0).wantClosed(websocket.CloseUnsupportedData, "order books need Nasdaq ITCH 5.0")
+		v.serve(live.Config{}).connect("symbols=ZAA", 0).wantClosed(websocket.CloseUnsupportedData, books.ErrNoBooks.Error())
 	})
 }
 
