@@ -154,13 +154,14 @@ func nearest(nanoseconds, to moldcast.Stamp) moldcast.Stamp {
 	return (to-nanoseconds+second/2)/second*second + nanoseconds
 }
 
-// ofOwnPartition corrects the time of a message from the very end of a second, which has come after
-// another partition has announced the next. Its time would be almost a second after that of its packet.
+// ofOwnPartition corrects the time of a message that has come after another partition has announced
+// the next second. Such a message seems to be later than the packet that carries it.
 func ofOwnPartition(t, sent moldcast.Stamp) moldcast.Stamp {
-	const longestDelay = second / 10
-	earlier := t - second
-	if earlier <= sent && sent < earlier+longestDelay {
-		return earlier
+	const clockError = second / 10 // between the matching engine and the publisher
+	isExact := sent%second != 0    // A test sender may give only the second, or no time.
+	ahead := t - sent
+	if isExact && ahead > clockError && ahead <= second {
+		return t - second
 	}
 	return t
 }

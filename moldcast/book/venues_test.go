@@ -192,3 +192,18 @@ func TestMessagesGetTheSecondOfTheirTime(t *testing.T) {
 		}
 	}
 }
+
+func TestALatePartitionKeepsItsSecond(t *testing.T) {
+	const announced = 1_800_000_001
+	const want = moldcast.Stamp(announced*1e9 - 1e6)
+	for _, delay := range []moldcast.Stamp{2e6, 150e6, 850e6} {
+		d := book.NewDecoder(book.Config{Protocol: fields.Pillar})
+		p := moldcast.Piece{Header: moldcast.Header{Sent: want + delay}}
+		var m book.Message
+		d.Decode(&m, words{"time", fmt.Sprint(announced)}.pillar(0), 1, &p)
+		d.Decode(&m, words{"delete", "A", "1"}.pillar(uint32(want%1e9)), 2, &p)
+		if m.Time != want {
+			t.Errorf("a message that is sent %d ns late has the time %d, want %d", delay, m.Time, want)
+		}
+	}
+}
