@@ -239,6 +239,21 @@ func TestMessageOneOfAFailoverStartsNoDay(t *testing.T) {
 	}
 }
 
+func TestBarsNameALaterTake(t *testing.T) {
+	t.Parallel()
+	day, flagAt, _ := pillarFlow()
+	later := flowtest.Generate(envtest.Rand(60, 2), day[len(day)-1].Time.Add(time.Minute), 50)
+	afterFailover := flowtest.Encode(flowtest.Venues["Pillar"](), later)
+	afterFailover[0].Payload[flagAt] = 10
+	dir := importDatagrams(t, append(day, afterFailover...))
+	for take, continues := range map[string]bool{"20260310@1": true, "20260310@2": false} {
+		_, notes, exit := outputs(t, dir, "export", take, "--what", "bars", "-o", "-")
+		if exit != 0 || strings.Contains(notes, "the session continues in") != continues {
+			t.Errorf("%s: exit code %d and %s", take, exit, notes)
+		}
+	}
+}
+
 // NYSE's feed of best prices begins a day with the same messages as the Integrated Feed.
 func TestAnotherFeedOfNYSEHasNoBooks(t *testing.T) {
 	t.Parallel()

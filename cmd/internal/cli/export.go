@@ -322,11 +322,23 @@ func (c *exportCommand) exportTable(ctx context.Context, v *store.View, cfg expo
 	case err != nil:
 		return err
 	}
+	if cfg.What == export.Bars {
+		c.noteLaterTake(v)
+	}
 	isSampled := cfg.What == export.Book || cfg.What == export.Quotes && cfg.Every > 0
 	if r.Rows == 0 && r.WrongTimes == 0 && isSampled {
 		c.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
 	}
 	return c.printTable(r, v, byVenue)
+}
+
+// noteLaterTake says that bars may be wrong after a failover, because they see only the breaks of one recording.
+func (c *exportCommand) noteLaterTake(v *store.View) {
+	next := v.Ref()
+	next.Take++
+	if _, err := v.Archive().View(next); err == nil {
+		c.notef("%v: the session continues in %v; if a trade is broken there, these bars still include it", v.Ref(), next)
+	}
 }
 
 func (c *exportCommand) printTable(r export.TableReport, v *store.View, clock string) error {
