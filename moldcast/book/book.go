@@ -71,7 +71,7 @@ type Book struct {
 	tradingSeq, operationalSeq moldcast.Seq // the last message about each halt
 	orders                     orders
 	unit                       Price                // NYSE: the price of 1 in its messages; 0 if it is unknown
-	isCleared                  bool                 // Since then no fault has occurred, so only its status may be wrong.
+	isCleared                  bool                 // The venue has cleared it after its last fault, so only its status may be wrong.
 	pending                    []Change             // DEEP: the changes of an event that is not complete
 	trades                     *[RecentTrades]Trade // a ring
 	tradeCount                 int

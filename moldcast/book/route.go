@@ -10,7 +10,7 @@ import (
 // Each key has a slot in Books.listings. The slot 0 is for unknown orders and trades, and for keys beyond the limit.
 type listing struct {
 	stock  uint64 // the first bytes of the symbol; 0 until a message names it
-	target        // Its book is nil for the symbols of other shards
+	target        // has no book for the symbols of other shards
 }
 
 // route applies what a message means for all books. It returns the book that is left to change, or nil.

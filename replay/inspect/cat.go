@@ -78,8 +78,8 @@ func newCat(v *store.View, cfg CatConfig) (*cat, error) {
 	if c.JSON {
 		c.out.printer.Zone = time.UTC
 	}
-	if problem := cmp.Or(c.protocol, &fields.Protocol{}).Problem; problem != "" {
-		c.notef("%s", problem)
+	if protocol != nil && protocol.Problem != "" {
+		c.notef("%s", protocol.Problem)
 	}
 	c.selector, err = fields.NewSelector(c.protocol, c.Types, c.Symbols)
 	if err != nil {
