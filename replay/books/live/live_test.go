@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -151,7 +152,7 @@ func TestARecordingWithoutBooksIsRefusedWithTheReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newVenue(t)
 		v.store(moldcast.Piece{First: 1, Time: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("hello")), 1)})
-		v.serve(live.Config{}).connect("symbols=ZAA", 0).wantClosed(websocket.CloseUnsupportedData, books.ErrNoBooks.Error())
+		v.serve(live.Config{}).connect("symbols=ZAA", 0).wantClosed(websocket.CloseUnsupportedData, regexp.QuoteMeta(books.ErrNoBooks.Error()))
 	})
 }
 
