@@ -6,6 +6,7 @@ import (
 	"runtime"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/segment"
@@ -45,6 +46,10 @@ func (a *Archive) Workers() int {
 	}
 	return runtime.GOMAXPROCS(0)
 }
+
+// WithLowPriority runs a job that reads an archive, and waits for it. The job has the priority of
+// a seal, so a capture gets the CPU first. It runs on another goroutine.
+func WithLowPriority(job func()) { background.WithLowPriority(job) }
 
 // Seq is the sequence at which the next packet or hole begins.
 func (c *Cursor) Seq() moldcast.Seq { return c.seq }

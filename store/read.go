@@ -74,7 +74,7 @@ func (v *View) pieces(q moldcast.Seq, reader *segment.Reader) ([]moldcast.Piece,
 		case reader == nil:
 			return nil, ErrCold
 		case at.run != nil:
-			pieces, err = at.run.read(q)
+			pieces, err = at.run.read(reader, q)
 		default:
 			pieces, err = at.segment.read(reader, q)
 		}

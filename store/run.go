@@ -135,17 +135,22 @@ func (r *run) extentAt(q moldcast.Seq) (e record.Extent, ok bool) {
 }
 
 // read fetches the extent that contains q, and marks what is damaged in it.
-func (r *run) read(q moldcast.Seq) ([]moldcast.Piece, error) {
+func (r *run) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast.Piece, error) {
 	e, ok := r.extentAt(q)
 	if !ok {
 		return nil, ErrStale
 	}
 	pieces, err := r.journal.Pieces(e, nil)
-	if err == nil {
-		r.markDamaged(record.Unreadable(e.Seqs(), pieces))
+	if err != nil {
+		return pieces, err
+	}
+	r.markDamaged(record.Unreadable(e.Seqs(), pieces))
+	// A scan must not displace the blocks that answer requests. It returns only to an extent with gaps.
+	isReadOnce := reader.Reuse && record.Consecutive(pieces) == len(pieces)
+	if !isReadOnce {
 		r.view.archive.blocks.Add(Block{r.view, r.id(), e.Seqs()}, pieces)
 	}
-	return pieces, err
+	return pieces, nil
 }
 
 func (r *run) extentCount() (n int) {

@@ -92,6 +92,16 @@ func FirstSince(v *View, t moldcast.Stamp) (moldcast.Seq, error) {
 	return seq, nil
 }
 
+// SeqsOf returns the messages of the period [from, to), as --from-time and --to-time select them.
+func SeqsOf(v *View, from, to moldcast.Stamp) (seqs moldcast.Range, err error) {
+	seqs.First, err = FirstSince(v, from)
+	if err != nil {
+		return seqs, err
+	}
+	seqs.Next, err = SeqAt(v, seqs.First, to)
+	return seqs.Intersect(v.Extent()), err
+}
+
 // TimeSpan returns the recorded times of the first and the last stored message in r;
 // see TimeOf. Unlike the bounds in Info, they are not widened by an outlier.
 // It returns those bounds if the messages cannot be read. v must not be empty.

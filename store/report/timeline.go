@@ -2,6 +2,7 @@ package report
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -18,7 +19,7 @@ const (
 	MaxEvents    = 200
 )
 
-// Window selects a part of a Timeline. It is widened to whole seconds.
+// Window selects a part of a Timeline. Its counts are widened to whole seconds; see [Timeline.Refine].
 type Window struct {
 	From, To time.Time // a zero time selects that end of the recording
 	Steps    int       // at most this many, up to MaxSteps; 0 selects DefaultSteps
@@ -29,11 +30,11 @@ type Timeline struct {
 	Recording   string     `json:"recording"`
 	FirstTime   *time.Time `json:"first_time"` // of the whole recording with its pruned parts, or nil
 	LastTime    *time.Time `json:"last_time"`
-	From        time.Time  `json:"from"` // the beginning of the first step
-	StepSeconds int64      `json:"step_seconds"`
+	From        time.Time  `json:"from"`         // the beginning of the first step
+	StepSeconds float64    `json:"step_seconds"` // is whole, unless the timeline is refined
 
 	Messages []uint64 `json:"messages"`
-	Peak     []uint64 `json:"peak"`     // messages in the busiest second
+	Peak     []uint64 `json:"peak"`     // messages in the busiest second, or in a shorter step
 	Repaired []uint64 `json:"repaired"` // the part of Messages that a retransmission or a repair delivered
 	Missing  []uint64 `json:"missing"`  // a hole counts in the first step that it overlaps
 
@@ -41,7 +42,10 @@ type Timeline struct {
 	OmittedEvents int     `json:"omitted_events"`
 	Fault         string  `json:"fault,omitempty"` // why a part is not shown
 
-	end int64 // the Unix time after the window, which may end within the last step
+	window  Window  // as requested
+	seconds int64   // in a step, before Refine
+	end     int64   // the Unix time after the window, which may end within the last step
+	holes   []Event // that overlap the window, including the omitted ones
 }
 
 // EventKind says what an Event is, and what its Detail means.
@@ -78,6 +82,7 @@ func TimelineOf(v *store.View, w Window) Timeline {
 		t.FirstTime = everStored.FirstTime.TimeOrNil()
 		t.LastTime = everStored.LastTime.TimeOrNil()
 	}
+	t.window = w
 	t.divide(w)
 	t.addTraffic(files)
 	t.addRestarts(v)
@@ -127,25 +132,35 @@ func (t *Timeline) divide(w Window) {
 	}
 	var steps int64
 	t.From = w.From.UTC().Truncate(time.Second)
-	t.StepSeconds = 1
+	t.seconds = 1
 	if !w.From.IsZero() {
 		seconds := max(w.To.Add(-1).Unix()-t.From.Unix()+1, 1)
-		t.StepSeconds = (seconds-1)/int64(min(cmp.Or(max(w.Steps, 0), DefaultSteps), MaxSteps)) + 1
-		steps = (seconds-1)/t.StepSeconds + 1
+		t.seconds = (seconds-1)/int64(min(cmp.Or(max(w.Steps, 0), DefaultSteps), MaxSteps)) + 1
+		steps = (seconds-1)/t.seconds + 1
 		t.end = t.From.Unix() + seconds
 	}
-	for _, series := range []*[]uint64{&t.Messages, &t.Peak, &t.Repaired, &t.Missing} {
-		*series = make([]uint64, steps)
-	}
+	t.setSteps(steps, float64(t.seconds))
 }
 
-// stepsOf returns the half-open range of steps that two Unix times and those between them overlap.
-func (t *Timeline) stepsOf(from, to int64) (first, end int) {
-	start, steps := t.From.Unix(), int64(len(t.Messages))
-	if to < start || from >= t.end || steps == 0 {
-		return 0, 0
-	}
-	return int(max(from-start, 0) / t.StepSeconds), int(min((to-start)/t.StepSeconds+1, steps))
+// setSteps makes empty series of n steps.
+func (t *Timeline) setSteps(n int64, seconds float64) {
+	t.StepSeconds = seconds
+	t.Messages = make([]uint64, n)
+	t.Peak = make([]uint64, n)
+	t.Repaired = make([]uint64, n)
+	t.Missing = make([]uint64, n)
+}
+
+// touches reports whether the window has one of the seconds between two Unix times, which are included.
+func (t *Timeline) touches(from, to int64) bool {
+	return len(t.Messages) > 0 && to >= t.From.Unix() && from < t.end
+}
+
+// stepAt returns the step that is nearest to a time. There must be one.
+func (t *Timeline) stepAt(at time.Time) int {
+	micros := int64(math.Round(t.StepSeconds * 1e6)) // A Duration is too short for the longest windows.
+	step := (at.UnixMicro() - t.From.UnixMicro()) / micros
+	return int(min(max(step, 0), int64(len(t.Messages)-1)))
 }
 
 // addTraffic adds the seconds and gaps of the files.
@@ -153,7 +168,7 @@ func (t *Timeline) addTraffic(files []store.File) {
 	totals := map[int64]uint64{} // A peak needs the sum of a second that several files share.
 	start := t.From.Unix()
 	for _, f := range files {
-		if first, end := t.stepsOf(traffic.SecondOf(f.Bounds.From), traffic.SecondOf(f.Bounds.To)); first >= end {
+		if !t.touches(traffic.SecondOf(f.Bounds.From), traffic.SecondOf(f.Bounds.To)) {
 			continue
 		}
 		counted, err := f.Traffic()
@@ -161,7 +176,7 @@ func (t *Timeline) addTraffic(files []store.File) {
 			t.Fault = err.Error()
 		}
 		for _, s := range counted.Seconds {
-			step, total := (s.Unix-start)/t.StepSeconds, totals[s.Unix]+s.Messages
+			step, total := (s.Unix-start)/t.seconds, totals[s.Unix]+s.Messages
 			if s.Unix < start || s.Unix >= t.end {
 				continue
 			}
@@ -208,10 +223,17 @@ func (t *Timeline) addHoles(v *store.View) {
 			h.After = max(h.Before, h.Time) // The last hole was noticed after the last message.
 		}
 		from, to := cmp.Or(h.Before, h.After, whole.FirstTime), cmp.Or(h.After, whole.LastTime)
-		e := Event{EventHole, from.Time(), to.Time(), h.Range.First, ledger.LastOf(h.Range), string(h.Reason)}
-		if first, end := t.addEvent(e); first < end {
-			t.Missing[first] += h.Range.Len()
+		e := Event{EventHole, min(from, to).Time(), max(from, to).Time(), h.Range.First, ledger.LastOf(h.Range), string(h.Reason)}
+		if t.addEvent(e) {
+			t.holes = append(t.holes, e)
 		}
+	}
+	t.countMissing()
+}
+
+func (t *Timeline) countMissing() {
+	for _, h := range t.holes {
+		t.Missing[t.stepAt(h.From)] += uint64(h.LastSeq-h.FirstSeq) + 1
 	}
 }
 
@@ -228,19 +250,20 @@ func (t *Timeline) addFill(v *store.View, f store.Fill) {
 	t.addEvent(Event{EventRepair, from.Time(), to.Time(), f.FirstSeq, f.LastSeq, who})
 }
 
-// addEvent adds an event if it overlaps the window, and returns its steps as stepsOf does.
-func (t *Timeline) addEvent(e Event) (first, end int) {
+// addEvent adds an event if it overlaps the window, and reports that.
+func (t *Timeline) addEvent(e Event) (overlaps bool) {
 	if e.To.Before(e.From) { // The clock was set back.
 		e.From, e.To = e.To, e.From
 	}
-	first, end = t.stepsOf(e.From.Unix(), e.To.Unix())
-	if first < end {
+	until := cmp.Or(t.window.To, time.Unix(t.end, 0))
+	overlaps = t.touches(e.From.Unix(), e.To.Unix()) && !e.To.Before(t.window.From) && e.From.Before(until)
+	if overlaps {
 		t.Events = append(t.Events, e)
 	}
 	if len(t.Events) > 2*MaxEvents {
 		t.trimEvents()
 	}
-	return first, end
+	return overlaps
 }
 
 // trimEvents keeps the most important events, in order of importance.

@@ -366,6 +366,7 @@ func (c *replayCommand) handler(ctx context.Context, player *replay.Player) http
 	return httpd.ConsoleHandler(ctx, httpd.ConsoleConfig{
 		Status:  func(context.Context) (any, error) { return replay.StatusOf(player), nil },
 		Archive: player.Config().Streams[0].View.Archive(),
+		Zone:    c.zone.Location,
 	}, commands)
 }
 

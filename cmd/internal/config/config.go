@@ -114,10 +114,11 @@ type Node struct {
 
 // Web are the keys that protect the HTTP port, and those of its clients.
 type Web struct {
-	HTTPConfig string     `name:"http_config" arg:"FILE" needs:"http" help:"Take TLS and passwords from this web configuration file of Prometheus."`
-	HTTPHosts  []HostName `name:"http_hosts" needs:"http" for:"capture retransmit replay" help:"Also answer requests for this DNS name."`
-	HTTPLogin  string     `name:"http_login" arg:"FILE" for:"retransmit status" help:"Log in to the node with the line USER:PASSWORD in this file."`
-	HTTPCA     string     `name:"http_ca" arg:"FILE" for:"retransmit status" help:"Connect to the node with TLS, and trust only these PEM certificates."`
+	HTTPConfig   string     `name:"http_config" arg:"FILE" needs:"http" help:"Take TLS and passwords from this web configuration file of Prometheus."`
+	HTTPHosts    []HostName `name:"http_hosts" needs:"http" for:"capture retransmit replay" help:"Also answer requests for this DNS name."`
+	HTTPMessages bool       `name:"http_messages" needs:"http" for:"capture retransmit" help:"Serve messages and pcaps to every HTTP client, also without a password."`
+	HTTPLogin    string     `name:"http_login" arg:"FILE" for:"retransmit status" help:"Log in to the node with the line USER:PASSWORD in this file."`
+	HTTPCA       string     `name:"http_ca" arg:"FILE" for:"retransmit status" help:"Connect to the node with TLS, and trust only these PEM certificates."`
 }
 
 // Requests are the keys of a request server.

@@ -13,6 +13,28 @@ func (c *Config) Schemas() ([]store.Schema, error) {
 	return c.readSchemas(&c.Defaults, "defaults.schema")
 }
 
+// SchemasFor returns the schemas that may decode a recording: those of --schema, and then those
+// of the archive. A stored one that is unusable gives only a note, so the messages stay readable.
+func (c *Config) SchemasFor(v *store.View, note func(string)) (schemas []*fields.Schema, err error) {
+	given, err := c.Schemas()
+	if err != nil {
+		return nil, err
+	}
+	stored, err := store.Schemas(v)
+	if err != nil && v.Info().Properties().MayBeSBE {
+		note(fmt.Sprintf("%v: %v; run `moldtape verify`, and name the venue's file with --schema", v.Ref(), err))
+	}
+	for _, file := range append(given, stored...) {
+		s, err := fields.ParseSchema(file.Content)
+		if err != nil {
+			note(fmt.Sprintf("%v: the stored schema %s is not used: %v", v.Ref(), file.Name, err))
+			continue
+		}
+		schemas = append(schemas, s)
+	}
+	return schemas, nil
+}
+
 // ChannelSchemas is Schemas for Channels[i].
 func (c *Config) ChannelSchemas(i int) ([]store.Schema, error) {
 	return c.readSchemas(&c.Channels[i], channelPath(i, "schema"))

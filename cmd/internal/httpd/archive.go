@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -176,31 +175,6 @@ func (c *console) audit(url.Values) (any, int, error) {
 		log.Entries = slices.DeleteFunc(log.Entries, func(e store.AuditEntry) bool { return !shown[e.Session] })
 	}
 	return log.Recent(), http.StatusOK, nil
-}
-
-func (c *console) timeline(query url.Values) (any, int, error) {
-	var w report.Window
-	var err error
-	for name, t := range map[string]*time.Time{"from": &w.From, "to": &w.To} {
-		if text := query.Get(name); text != "" && t.UnmarshalText([]byte(text)) != nil {
-			return nil, http.StatusBadRequest, fmt.Errorf("%s %q: want a time such as 2026-12-23T14:30:00Z", name, text)
-		}
-	}
-	w.Steps = report.DefaultSteps
-	if text := query.Get("steps"); text != "" {
-		w.Steps, err = strconv.Atoi(text)
-	}
-	switch {
-	case err != nil || w.Steps < 1 || w.Steps > report.MaxSteps:
-		return nil, http.StatusBadRequest, fmt.Errorf("steps %q: want 1..%d", query.Get("steps"), report.MaxSteps)
-	case !w.To.IsZero() && w.To.Before(w.From):
-		return nil, http.StatusBadRequest, errors.New("to is before from")
-	}
-	v, code, err := c.view(query.Get("recording"))
-	if err != nil {
-		return nil, code, err
-	}
-	return report.TimelineOf(v, w), http.StatusOK, nil
 }
 
 // view returns a recording that the console shows, or an error with its HTTP status.

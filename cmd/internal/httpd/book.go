@@ -3,12 +3,9 @@ package httpd
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"net/url"
 	"strconv"
 	"time"
 
@@ -18,17 +15,9 @@ import (
 )
 
 const (
-	maxLooks     = 8 // One runs, and the others wait.
 	defaultDepth = "10"
-
-	// The first two together stay below the write timeout of the server.
-	lookWait  = 4 * time.Second  // for its turn
-	lookLimit = 12 * time.Second // of its work
-	lookSlice = 2 * time.Second  // After this time it gives way, if the next look can continue its work.
+	lookSlice    = 2 * time.Second // After this time a look gives way, if the next one can continue its work.
 )
-
-// errLater marks the errors after which the same request will succeed.
-var errLater = errors.New("try again")
 
 // bookAnswer is the answer of /book. Without a symbol, it has no Look.
 type bookAnswer struct {
@@ -41,81 +30,45 @@ type bookAnswer struct {
 	RankedAt time.Time `json:"ranked_at,omitzero"` // the time of those levels, unless it is the end
 }
 
-type bookQuery struct {
-	symbol string
-	at     moldcast.Stamp // 0 means the end
-	depth  int
-	list   bool // the symbols instead of a book
-}
-
-// serveBook does not take c.reading, because a look can take seconds.
-func (c *console) serveBook(w http.ResponseWriter, r *http.Request) {
-	q, err := parseBookQuery(r.URL.Query())
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
+func (c *console) serveBook(w http.ResponseWriter, r *http.Request, v *store.View) error {
+	query := r.URL.Query()
+	depth, err := strconv.Atoi(cmp.Or(query.Get("depth"), defaultDepth))
+	if err != nil || depth < 0 {
+		return badQueryf("depth %q: want a number of levels, or 0 for all", query.Get("depth"))
 	}
-	v, code, err := c.view(r.URL.Query().Get("recording"))
-	if err != nil {
-		http.Error(w, err.Error(), code)
-		return
-	}
-	switch a, err := c.book(r.Context(), v, q); {
-	case err == nil:
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(a) // It fails if the client has left.
-	case errors.Is(err, errLater):
-		w.Header().Set("Retry-After", "1")
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	case errors.Is(err, books.ErrNoBooks), errors.Is(err, books.ErrNoSymbol), errors.Is(err, books.ErrOutside), errors.Is(err, io.EOF):
-		http.Error(w, err.Error(), http.StatusNotFound)
-	default:
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-	}
-}
-
-func parseBookQuery(query url.Values) (q bookQuery, err error) {
-	q.symbol = query.Get("symbol")
-	q.list = query.Has("symbols")
-	q.depth, err = strconv.Atoi(cmp.Or(query.Get("depth"), defaultDepth))
-	if err != nil || q.depth < 0 {
-		return q, fmt.Errorf("depth %q: want a number of levels, or 0 for all", query.Get("depth"))
-	}
-	if text := query.Get("at"); text != "" {
-		t, err := time.Parse(time.RFC3339, text)
-		q.at = moldcast.StampOf(t)
-		if err != nil || q.at <= 0 || !q.at.Time().Equal(t) {
-			return q, fmt.Errorf("at %q: want a time such as 2026-12-23T14:30:00.25Z", text)
-		}
-	}
-	return q, nil
-}
-
-func (c *console) book(ctx context.Context, v *store.View, q bookQuery) (bookAnswer, error) {
 	rec, err := books.Open(v)
 	if err != nil {
-		return bookAnswer{}, err
+		return err
 	}
 	first, last := rec.Span()
 	a := bookAnswer{Recording: v.Ref().String(), FirstTime: first.Time(), LastTime: last.Time()}
-	if q.symbol == "" && !q.list {
-		return a, nil
-	}
-	waiting, cancel := context.WithTimeout(ctx, lookWait)
-	defer cancel()
-	if err := c.looking.Acquire(waiting, 1); err != nil {
-		return a, fmt.Errorf("the node is building other books; %w", errLater)
-	}
-	defer c.looking.Release(1)
-	err = boundedLook(ctx, v, rec, func(ctx context.Context) error {
-		if q.list {
-			return a.listSymbols(ctx, rec)
+	var at moldcast.Stamp // 0 means the end.
+	if text := query.Get("at"); text != "" {
+		typed, err := c.typedTime(text, a.FirstTime, a.LastTime)
+		if err != nil {
+			return err
 		}
-		look, err := rec.At(ctx, q.symbol, q.at, q.depth)
-		a.Look = &look
+		at = moldcast.StampOf(typed)
+	}
+	switch symbol := query.Get("symbol"); {
+	case query.Has("symbols"):
+		err = c.lookAtBooks(r.Context(), v, rec, func(ctx context.Context) error { return a.listSymbols(ctx, rec) })
+	case symbol != "":
+		err = c.lookAtBooks(r.Context(), v, rec, func(ctx context.Context) error {
+			look, err := rec.At(ctx, symbol, at, depth)
+			a.Look = &look
+			return err
+		})
+	}
+	if err != nil {
 		return err
-	})
-	return a, err
+	}
+	WriteJSON(w, http.StatusOK, a)
+	return nil
+}
+
+func (c *console) lookAtBooks(ctx context.Context, v *store.View, rec *books.Recording, use func(context.Context) error) error {
+	return c.look(ctx, func(ctx context.Context) error { return boundedLook(ctx, v, rec, use) })
 }
 
 // listSymbols ranks the books at the end. After a whole day they are all empty, so it then uses the middle.
@@ -150,10 +103,10 @@ func hasLevels(ranked []books.Look) bool {
 	return len(ranked) > 0 && len(ranked[0].Bids)+len(ranked[0].Asks) > 0
 }
 
-// boundedLook gives way only after it has stored some of its work. Otherwise each
+// boundedLook runs within console.look. It gives way only after it has stored some of its work. Otherwise each
 // attempt would repeat the same work, and large books would never be finished.
 func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, look func(context.Context) error) error {
-	ctx, giveWay := context.WithTimeout(ctx, lookLimit)
+	ctx, giveWay := context.WithCancel(ctx)
 	defer giveWay()
 	stored := len(books.Checkpoints(v))
 	checked := time.Now()

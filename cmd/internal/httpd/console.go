@@ -15,6 +15,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
 	"github.com/moldtape/moldtape/store/retention"
@@ -43,16 +44,24 @@ type ConsoleConfig struct {
 	Retention *retention.Rules                   // nil if this process prunes nothing
 	Evidence  *evidence.Watcher                  // shares its cache with the metrics; may be nil
 
-	// Live serves /live. Without it the node has no /book either, because books must cost a capture nothing.
+	Zone *time.Location // of all times that the page shows or reads; nil means the system's
+
+	// Live serves /live. Without it the node has no /book either, because a capture builds books only for a moment.
 	Live http.Handler
+
+	// Without Schemas, the console has neither /moment nor /pcap.
+	Schemas SchemaSource
 }
+
+// A SchemaSource returns the schemas that may decode a recording, and notes those that it cannot use.
+type SchemaSource func(v *store.View, note func(string)) ([]*fields.Schema, error)
 
 type console struct {
 	ConsoleConfig
 	ctx     context.Context
 	answers *lru.Cache[string, answer]
 	reading *semaphore.Weighted // held by the one request that reads the archive
-	looking *semaphore.Weighted // held by the one request that builds a book
+	looking *semaphore.Weighted // held by the one request that reads messages; see look
 
 	eventMu sync.Mutex
 	event   answer
@@ -65,22 +74,30 @@ func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) h
 	if c.Evidence == nil {
 		c.Evidence = new(evidence.Watcher)
 	}
+	c.Zone = cmp.Or(c.Zone, time.Local)
 	c.answers, _ = lru.New[string, answer](2 * maxViewers) // It fails only for sizes below 1.
 	viewers := semaphore.NewWeighted(maxViewers)
 	readers := semaphore.NewWeighted(maxViewers)
+	looks := semaphore.NewWeighted(maxLooks)
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", serveFile)
 	mux.HandleFunc("GET /static/{name}", serveFile)
+	mux.HandleFunc("GET /static/zone.js", serveZone(c.Zone))
 	mux.HandleFunc("GET /events", limit(viewers, c.serveEvents))
 	mux.HandleFunc("GET /recordings", c.withArchive(limit(readers, c.shared(c.recordings))))
-	mux.HandleFunc("GET /timeline", c.withArchive(limit(readers, c.shared(c.timeline))))
+	mux.HandleFunc("GET /timeline", c.withArchive(limit(readers, c.serveTimeline(looks))))
 	mux.HandleFunc("GET /audit", c.withArchive(limit(readers, c.shared(c.audit))))
-	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(semaphore.NewWeighted(maxLooks), c.serveBook))))
+	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(looks, c.withView(c.serveBook)))))
 	mux.HandleFunc("GET /live", c.withBooks(func(w http.ResponseWriter, r *http.Request) { c.Live.ServeHTTP(w, r) }))
+	if c.Schemas != nil {
+		mux.HandleFunc("GET /moment", c.withArchive(limit(looks, c.withView(c.serveMoment))))
+		mux.HandleFunc("GET /pcap", c.withArchive(limit(semaphore.NewWeighted(maxDownloads), c.withView(c.servePcap))))
+	}
 	mux.Handle("/", next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Add("Content-Security-Policy", policy) // A policy from http_config applies too.
 		w.Header().Set("X-Content-Type-Options", "nosniff")
+		w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
 		w.Header().Set("Cache-Control", "no-cache")
 		mux.ServeHTTP(w, r)
 	})

@@ -24,6 +24,12 @@ type strangerKey struct{}
 // isStranger reports whether a request may learn no more than the state of health.
 func isStranger(r *http.Request) bool { return r.Context().Value(strangerKey{}) != nil }
 
+// readerKey is a key of the context of a request. Its value is the result of guard.sharesMessages.
+type readerKey struct{}
+
+// mayReadMessages reports whether a request may get messages, their books and pcaps.
+func mayReadMessages(r *http.Request) bool { return r.Context().Value(readerKey{}) == true }
+
 // A guard checks the host name and the address of each request, and has the toolkit check
 // its password. It counts refusals and does not log them, so nobody can fill the log.
 type guard struct {
@@ -94,7 +100,27 @@ func (g *guard) logIn(w http.ResponseWriter, r *http.Request) {
 func (g *guard) serveLoggedIn(w http.ResponseWriter, r *http.Request) {
 	login, _ := loginOf(r)
 	g.known.Add(login, struct{}{})
-	g.next.ServeHTTP(w, r)
+	g.next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), readerKey{}, g.sharesMessages(r))))
+}
+
+// sharesMessages is stricter than the other checks, because the venue licenses its data.
+func (g *guard) sharesMessages(r *http.Request) bool {
+	site := r.Header.Get("Sec-Fetch-Site")
+	isFromOtherSite := site == "cross-site" || site == "same-site" // Another port of the host is the same site.
+	isLocal := g.IsLocal && !isProxied(r)
+	return !isFromOtherSite && (g.SharesMessages || isLocal)
+}
+
+var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"}
+
+// isProxied reports whether a request to a port on loopback shows that it comes from elsewhere.
+// With its defaults, nginx adds no header and hides the client's Host, but it uses HTTP/1.0.
+func isProxied(r *http.Request) bool {
+	host := hostOf(r.Host)
+	addr, _ := netip.ParseAddr(host) // A name is no loopback address.
+	namesLoopback := host == "localhost" || addr.IsLoopback()
+	hasProxyHeader := slices.ContainsFunc(proxyHeaders, func(name string) bool { return r.Header.Get(name) != "" })
+	return !namesLoopback || hasProxyHeader || !r.ProtoAtLeast(1, 1)
 }
 
 func loginOf(r *http.Request) (_ loginSum, ok bool) {

@@ -49,6 +49,10 @@ type Config struct {
 	Channels  []string         // whose recordings are served; empty means all
 	Retention *retention.Rules // nil if the node prunes nothing
 
+	// These are as in ConsoleConfig.
+	Zone    *time.Location
+	Schemas SchemaSource
+
 	// These say that the node is configured for statements and for their timestamps. The
 	// metrics then report that there is none yet.
 	Signs, Stamps bool
@@ -82,7 +86,7 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	}
 	return ConsoleHandler(ctx, ConsoleConfig{
 		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention, Live: cfg.Live,
-		Evidence: &s.survey.evidence,
+		Evidence: &s.survey.evidence, Zone: cfg.Zone, Schemas: cfg.Schemas,
 	}, mux)
 }
 

@@ -44,6 +44,10 @@ type Port struct {
 	Clients  int            // This many more connections are accepted, for book clients.
 	Log      *slog.Logger
 
+	// Messages and pcaps are served only if one of these is set.
+	SharesMessages bool // with every client that passes the other checks
+	IsLocal        bool // The port is on loopback, and no proxy is known. It shares them with the users of this host.
+
 	refused atomic.Uint64
 }
 

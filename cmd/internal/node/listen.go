@@ -99,7 +99,8 @@ func ListenHTTP(c *config.Config, log *slog.Logger, ready *Ready) (*httpd.Port, 
 	if err != nil {
 		return nil, fmt.Errorf("cannot serve HTTP on %s: %w", c.HTTP, err)
 	}
-	switch bound := l.Addr().(*net.TCPAddr).AddrPort().Addr(); {
+	bound := l.Addr().(*net.TCPAddr).AddrPort().Addr()
+	switch {
 	case bound.IsLoopback():
 		if !admit.Allowed(c.Allow, bound) {
 			log.Warn("the HTTP port answers only /healthz; add its address to --allow", "http", l.Addr().String())
@@ -111,6 +112,8 @@ func ListenHTTP(c *config.Config, log *slog.Logger, ready *Ready) (*httpd.Port, 
 		log.Warn("passwords of the HTTP port are sent in clear text; add tls_server_config to the file http_config")
 	}
 	port := &httpd.Port{Listener: l, Security: security, Allow: c.Allow, Hosts: []string{string(c.HTTP)}, Log: log}
+	port.SharesMessages = c.HTTPMessages || security.HasPasswords
+	port.IsLocal = bound.IsLoopback() && len(c.HTTPHosts) == 0 // A DNS name for loopback means a proxy.
 	for _, name := range c.HTTPHosts {
 		port.Hosts = append(port.Hosts, string(name))
 	}

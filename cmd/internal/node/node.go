@@ -133,6 +133,8 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 	}
 	cfg.Port = port
 	cfg.Archive = n.Archive
+	cfg.Zone = n.Config.Zone.Location()
+	cfg.Schemas = n.Config.SchemasFor
 	cfg.Version = n.Version
 	cfg.LogDropped = n.LogDropped
 	cfg.Describe = func(ctx context.Context) (httpd.Document, error) {

@@ -1,14 +1,14 @@
 // The view Book shows the order book and the trades of a symbol, live or at any time of a recording.
-// In the URL, "at" is "live" or an RFC 3339 time. Times stay texts, because a Date has no nanoseconds.
-import {h, button, card, clock, date, empty, iso, note, number, sentence, sub, table, tile, tiles} from './dom.js';
-import {archive, go, href, loader, redraw, request} from './node.js';
+// In the URL, "at" is "live" or a time of the venue. The node reads a typed time, and the URL then gets the exact one.
+import {h, button, card, clock, date, empty, exact, iso, note, number, sentence, sub, table, tile, tiles} from './dom.js';
+import {archive, go, href, loader, lookLoader, redraw, replace} from './node.js';
 import {keys, missingArchive, newestFirst, picker} from './day.js';
 import {follow, unfollow} from './live.js';
 import {paged} from './pages.js';
 
-const depth = 10, retryAfter = 1000, day = 86400000;
+const depth = 10, retryAfter = 1000;
 const ladder = table('#Bid size', '#Bid', '#Ask', '#Ask size');
-const trades = table('Time', '#Price', '#Size', 'Kind');
+const trades = table("Venue's time", '#Price', '#Size', 'Kind');
 const askForSymbol = empty('Type a symbol, and press Enter. The console of the relayed node lists the symbols.');
 const symbolsPerPage = 16, triesPerChannel = 3;
 const loadSpan = loader(), loadBook = lookLoader(), loadSymbols = lookLoader();
@@ -30,10 +30,9 @@ const remarks = {
   crossed: 'The book is crossed, although the symbol is trading.',
 };
 
-const dollars = new Intl.NumberFormat('en-US', {minimumFractionDigits: 2, maximumFractionDigits: 6}).format;
+export const dollars = new Intl.NumberFormat('en-US', {minimumFractionDigits: 2, maximumFractionDigits: 6}).format;
 // An error may begin with the name of the recording, which must not get a capital letter.
-const errorText = (error, recording) => error.startsWith(recording) ? `${error}.` : sentence(error);
-const exact = time => `${clock(time)}.${(time.match(/\.(\d+)/)?.[1] ?? '').padEnd(9, '0')}`;
+export const errorText = (error, recording) => error.startsWith(recording) ? `${error}.` : sentence(error);
 
 export function bookView(status, here) {
   const {controls, found} = status.relay ? relayed(here) : archived(here);
@@ -125,33 +124,22 @@ function symbolField(now) {
     value: prefix, oninput, onkeydown: keys({Enter: () => prefix && go({...now, symbol: prefix})})});
 }
 
+export const isExact = time => /^\d{4}-.+T.+Z$/.test(time) && Date.parse(time) > 0;
+
 function timeControls(now, {first_time: first, last_time: last, growing}, book) {
-  const live = now.at === 'live', at = !live && Date.parse(now.at) ? now.at : last;
+  const live = now.at === 'live', at = isExact(now.at) ? now.at : last;
   const min = Math.floor(Date.parse(first) / 1000), max = Math.floor(Date.parse(last) / 1000) + 1;
   const timeOf = second => second <= min ? first : second >= max ? last : iso(second * 1000);
-  const onchange = ({target}) => {
-    const typed = parseTime(target.value.trim(), first, last);
-    target.setCustomValidity(typed ? '' : 'Type a time such as 09:31:05.123456789, or one in RFC 3339.');
-    if (target.reportValidity()) go({...now, at: typed});
-  };
+  const onchange = ({target}) => go({...now, at: target.value.trim()});
   return h('div.controls', null,
     (growing || live) && button('Live', () => go({...now, at: live ? book?.time ?? last : 'live'}), {'aria-pressed': String(live)}),
     sub(clock(first)),
     h('input', {type: 'range', 'aria-label': 'Time of the day', 'aria-valuetext': clock(at), min, max,
       value: at === last ? max : Math.floor(Date.parse(at) / 1000),
-      oninput: e => location.replace(href({...now, at: timeOf(Number(e.target.value))}))}), // A drag is no history.
+      oninput: e => replace({...now, at: timeOf(Number(e.target.value))})}), // A drag is no history.
     sub(clock(last)),
-    h('input', {name: 'at', placeholder: 'HH:MM:SS.fraction', 'aria-label': 'Time',
-      value: live ? '' : exact(at), onchange}));
-}
-
-// parseTime returns RFC 3339, or null. A time of day means the first such time within the recording.
-function parseTime(text, first, last) {
-  const [, hour, minute, second = '00', fraction = ''] = text.match(/^(\d\d?):(\d\d)(?::(\d\d)(\.\d{1,9})?)?$/) ?? [];
-  if (!hour) return /^\d{4}-.+T.+(Z|[+-]\d\d:\d\d)$/.test(text) && Date.parse(text) ? text : null;
-  const start = Date.parse(first), on = time => Date.parse(`${date(time)}T${hour.padStart(2, '0')}:${minute}:${second}`);
-  const time = on(start) + 1000 <= start && on(start + day) <= Date.parse(last) ? on(start + day) : on(start);
-  return time ? iso(time).replace('Z', `${fraction}Z`) : null;
+    h('input', {name: 'at', placeholder: 'HH:MM:SS.fraction', 'aria-label': "Time by the venue's clock",
+      value: live ? '' : now.at && !isExact(now.at) ? now.at : exact(at), onchange}));
 }
 
 // liveBook and pastBook return the book in the form of /book, if there is one, and the state of its source.
@@ -167,34 +155,17 @@ function liveBook(channel, symbol) {
   return {followed: true, source, book: book && {...book, bids: best(book.bids, -1), asks: best(book.asks, 1), trades}};
 }
 
-// lookLoader is like loader, but it repeats a request only if the node asks for that, because a look is costly.
-function lookLoader() {
-  let last = {}, loading = false;
-  return url => {
-    const isDue = last.url !== url || last.again < performance.now();
-    if (loading || !isDue) return last;
-    loading = true;
-    request(url).then(data => ({data}), ({message, cause: status}) => {
-      const again = status === 503 || !status ? performance.now() + retryAfter : undefined;
-      if (again) setTimeout(redraw, retryAfter + 1);
-      return {error: message.replace(/; try again$/, ''), again};
-    }).then(result => {
-      last = {...result, url};
-      loading = false;
-      redraw();
-    });
-    return last;
-  };
-}
-
-function pastBook({recording, symbol, at}) {
+function pastBook(now) {
+  const {recording, symbol, at} = now;
   const url = `book?${new URLSearchParams({recording, symbol, depth, ...at && {at}})}`;
   const past = loadBook(url);
   const book = past.data?.symbol === symbol && past.data.recording === recording ? past.data : null;
   if (past.url !== url) return {book, source: state('idle', 'Loading', 'The node reads the recording.')};
   if (past.again) return {source: state('idle', 'Loading', sentence(past.error))};
   if (past.error) return {source: state('warn', 'No book', errorText(past.error, recording))};
-  return {book, source: state('info', 'Recorded', `This is the book of ${date(book.at)} at ${exact(book.at)}.`, true)};
+  if (at && !isExact(at)) replace({...now, at: book.at});
+  const text = `This is the book of ${date(book.at)} at ${exact(book.at)}, by the venue's clock.`;
+  return {book, source: state('info', 'Recorded', text, true)};
 }
 
 // judge adds the status of the book to the state of its source.
@@ -218,22 +189,27 @@ function bookCards(book) {
       tile('Spread', bid && ask ? dollars(ask.price - bid.price) : '–',
         bid && ask && `around ${dollars((ask.price + bid.price) / 2)}`),
       priced('Last trade', last),
-      tile('Last change', book.time ? clock(book.time, 12) : '–', book.time && `message ${book.seq}`)),
+      tile('Last change', book.time ? clock(book.time, 12) : '–', book.time && `by the venue's clock, message ${book.seq}`)),
     card(`Levels of ${book.symbol}`, null,
-      bid || ask ? ladder.of(levelRows(book), {class: 'ladder'}) : empty('The book is empty.')),
+      levels(book)),
     card('Latest trades', null,
       book.trades.length ? trades.of(book.trades.toReversed().map(tradeRow), {class: 'trades'})
         : empty('No trade is known.')),
   ];
 }
 
-function levelRows({bids, asks}) {
-  const most = Math.max(...[...bids, ...asks].map(level => level.size));
-  const price = (side, level) => level && h('b', {class: side}, dollars(level.price));
-  const size = (side, level) => level && [number(level.size),
+// levels draws both sides of a book. A level may have a "change" of its size, which is then marked.
+export function levels({bids, asks}) {
+  const most = Math.max(1, ...[...bids, ...asks].map(level => level.size));
+  const marked = level => level.change ? (level.size ? 'changed' : 'changed removed') : '';
+  const price = (side, level) => level && h('b', {class: `${side} ${marked(level)}`}, dollars(level.price));
+  const change = n => n !== 0 && n && h('span.change', null, `${n > 0 ? '+' : '−'}${number(Math.abs(n))}`);
+  const size = (side, level) => level && [side === 'ask' && change(level.change), number(level.size),
+    side === 'bid' && change(level.change),
     h('svg', {class: side, 'aria-hidden': true}, h('rect', {width: `${100 * level.size / most}%`, height: '100%'}))];
-  return Array.from({length: Math.max(bids.length, asks.length)}, (_, i) =>
+  const rows = Array.from({length: Math.max(bids.length, asks.length)}, (_, i) =>
     ladder.row(null, size('bid', bids[i]), price('bid', bids[i]), price('ask', asks[i]), size('ask', asks[i])));
+  return rows.length ? ladder.of(rows, {class: 'ladder'}) : empty('The book is empty.');
 }
 
 const tradeRow = t => trades.row({key: t.seq}, exact(t.time), t.price ? dollars(t.price) : '–', number(t.size), t.kind);

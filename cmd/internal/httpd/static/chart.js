@@ -1,12 +1,14 @@
 // This module draws the SVG charts. Times are milliseconds since 1970.
-import {h, button, clamp, clock, compact, count, date, dateTime, duration, empty, iso, note, number, sentence} from './dom.js';
+import {h, brief, button, clamp, clock, compact, count, date, duration, empty, iso, millis, note, number, offsetAt,
+  sentence} from './dom.js';
 import {loader, redraw} from './node.js';
 import {awaited} from './health.js';
 
-const left = 58, top = 10, plotHeight = 210, laneHeight = 18, lanesTop = top + plotHeight + 26;
-const lanes = ['hole', 'repair', 'restart'], height = lanesTop + lanes.length * laneHeight;
+export const left = 58;
+const top = 10, laneHeight = 18, axisHeight = 26;
 const maxShades = 20; // More of them would hide the curve.
-const tickSeconds = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400];
+const tickMillis = [0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500,
+  ...[1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400].map(s => 1000 * s)];
 
 // The pointer is a time, and so is the start of a drag. Both are null if there is none.
 export const pointer = {time: null, dragFrom: null};
@@ -25,15 +27,20 @@ const load = loader();
 
 // loadTimeline returns the data of a recording, or a placeholder to show instead. Without a zoom, it loads everything.
 export function loadTimeline(recording, zoom, info) {
-  const query = {recording, steps: Math.round(chartWidth() / 3), ...zoom && {from: iso(zoom.from), to: iso(zoom.to)}};
-  const {data, error} = load(`timeline?${new URLSearchParams(query)}`, info?.state === 'live' ? 1900 : 5000);
+  const steps = Math.max(200, Math.round(chartWidth() / 3));
+  const query = {recording, steps, ...zoom && {from: iso(zoom.from), to: iso(zoom.to)}};
+  // The node reads the messages of a short period, so a past one is rarely loaded again.
+  const isPast = zoom?.to < Date.parse(info?.last_time) - 60000;
+  const maxAge = isPast ? 30000 : info?.state === 'live' ? 1900 : 5000;
+  const {data, error} = load(`timeline?${new URLSearchParams(query)}`, maxAge);
   if (error) return {placeholder: note('bad', sentence(`The timeline cannot be loaded: ${error}`))};
   if (data?.recording !== recording) return {placeholder: empty('The timeline is loading.')};
   if (!data.first_time) return {placeholder: empty('The recording has no message yet.')};
-  const start = Date.parse(data.from), step = data.step_seconds * 1000;
+  const start = millis(data.from), step = data.step_seconds * 1000;
   const end = 1000 * Math.floor(Date.parse(data.last_time) / 1000 + 1);
-  // The recording or the zoom may end within a step.
-  const means = data.messages.map((n, i) => 1000 * n / clamp(Math.min(end, zoom?.to ?? end) - start - i * step, 1000, step));
+  // A long step shows its mean for a second. The recording or the zoom may end within it.
+  const means = step <= 1000 ? data.messages
+    : data.messages.map((n, i) => 1000 * n / clamp(Math.min(end, zoom?.to ?? end) - start - i * step, 1000, step));
   return {data: {...data, start, step, means, info, ...zoom ?? {from: Math.min(start, end - 1000), to: end}}};
 }
 
@@ -43,12 +50,22 @@ export function eventClass({info}, e) {
   return unexplained && (awaited(info) || BigInt(e.first_seq) >= BigInt(info.durable_seq)) ? 'gap' : e.kind;
 }
 
-// timeline draws data.from..data.to. It calls ondrag(from, to) and onpick(time); attrs are for the focusable element.
-export function timeline(data, {ondrag, onpick, position, attrs}) {
+// timeline draws the messages and the events. Its options are those of frame, and the height of the curve.
+export function timeline(data, {plotHeight = 210, ...options}) {
+  const lanes = ['hole', 'repair', 'restart', ...data.lines.lines.length > 1 ? ['late'] : []];
+  const height = top + plotHeight + axisHeight + lanes.length * laneHeight;
+  const draw = scale => [timeAxis(data, scale, top + plotHeight), rates(data, scale, plotHeight), marks(data, scale, lanes, plotHeight)];
+  return frame(data, {...options, height, plotHeight, draw, caption: pointing => pointing ? readout(data) : legend(data)},
+    data.fault && note('bad', sentence(`A part is not shown: ${data.fault}`)));
+}
+
+// frame is a chart of data.from..data.to. It calls ondrag(from, to) and onpick(time, millisecondsPerPixel).
+// The attrs are for the focusable element. It marks a position, as of a replay, or a moment.
+export function frame(data, {ondrag, onpick, position, moment, attrs, height, plotHeight, draw, caption}, ...below) {
   const width = chartWidth(), perPixel = (data.to - data.from) / (width - left);
   const x = time => clamp(left + (time - data.from) / perPixel, left, width);
   const timeAt = e => clamp(data.from + (e.clientX - e.currentTarget.getBoundingClientRect().left - left) * perPixel,
-    data.from, data.to - 1);
+    data.from, data.to - perPixel);
   const point = (time, dragFrom) => { Object.assign(pointer, {time, dragFrom}); redraw(); };
   const handlers = {
     onpointerdown: e => {
@@ -63,35 +80,43 @@ export function timeline(data, {ondrag, onpick, position, attrs}) {
       const from = pointer.dragFrom, to = timeAt(e);
       point(to, null);
       if (from !== null && ondrag && Math.abs(to - from) > 6 * perPixel) ondrag(Math.min(from, to), Math.max(from, to));
-      else if (from !== null) onpick?.(to);
+      else if (from !== null) onpick?.(to, perPixel);
     },
   };
   const pointing = pointer.time >= data.from && pointer.time < data.to;
   const rule = (name, time) => h(`path.${name}`, {d: `M${x(time)},${top}V${height}`});
+  const pin = time => [rule('position', time), h('circle.position', {cx: x(time), cy: top, r: 5})];
   return h('div.chart', null,
     h('svg', {viewBox: `0 0 ${width} ${height}`, tabindex: 0, ...handlers, ...attrs},
-      timeAxis(data, x, width), rates(data, x, width), marks(data, x, width),
+      draw({x, width}),
       ondrag && pointer.dragFrom !== null && band('selection', [x(pointer.dragFrom), x(pointer.time)], top, height - top),
-      position && [band('played', [left, x(position)], top, plotHeight), rule('position', position),
-        h('circle.position', {cx: x(position), cy: top, r: 5})],
+      position && [band('played', [left, x(position)], top, plotHeight), pin(position)],
+      moment && pin(moment),
       pointing && rule('pointer', pointer.time)),
-    h('p.readout', null, pointing ? readout(data) : legend(data)),
-    data.fault && note('bad', sentence(`A part is not shown: ${data.fault}`)));
+    h('p.readout', null, caption(pointing)), below);
 }
 
 // band is at least 3 pixels wide, so that a loss of one message shows in a whole day.
-function band(name, [a, b], y, height) {
+export function band(name, [a, b], y, height) {
   const width = Math.max(3, Math.abs(b - a));
   return h('rect', {class: name, x: (a + b - width) / 2, y, width, height});
 }
 
-function timeAxis({from, to}, x, width) {
-  const least = (to - from) / 1000 / ((width - left) / 70), offset = new Date(from).getTimezoneOffset() * 60000;
-  const every = 1000 * (tickSeconds.find(s => s >= least) ?? Math.ceil(least / 86400) * 86400), ticks = [];
-  for (let time = Math.ceil((from - offset) / every) * every + offset; time < to; time += every) {
-    const text = clock(time) === '00:00:00' || every >= 864e5 ? date(time).slice(5) : clock(time, every < 60000 ? 8 : 5);
-    ticks.push(h('path.grid', {d: `M${x(time)},${top + plotHeight}v5`}),
-      x(time) < width - 28 && h('text.middle', {x: x(time), y: top + plotHeight + 18}, text));
+// lane draws the background and the label of a row of marks.
+export const lane = (label, y, width) =>
+  [band('lane', [left, width], y + 2, laneHeight - 4), h('text', {x: left - 8, y: y + 13}, label)];
+export const laneMark = (name, span, y) => band(name, span, y + 2, laneHeight - 4);
+
+export function timeAxis({from, to}, {x, width}, y) {
+  const labelWidth = to - from < 20000 ? 100 : 70, least = (to - from) / ((width - left) / labelWidth), offset = offsetAt(from);
+  const every = tickMillis.find(n => n >= least) ?? Math.ceil(least / 864e5) * 864e5, ticks = [];
+  const length = every < 1 ? 13 : every < 1000 ? 12 : every < 60000 ? 8 : 5;
+  for (let n = Math.ceil((from + offset) / every); n * every - offset < to; n++) {
+    const unshifted = n * every - offset;
+    const time = every > 36e5 ? n * every - offsetAt(unshifted) : unshifted; // Daylight saving time may begin or end.
+    const text = brief(time) === '00:00:00' || every >= 864e5 ? date(time).slice(5) : clock(time, length);
+    ticks.push(h('path.grid', {d: `M${x(time)},${y}v5`}),
+      x(time) < width - 0.4 * labelWidth && h('text.middle', {x: x(time), y: y + 18}, text));
   }
   return h('g', null, ticks);
 }
@@ -118,7 +143,7 @@ function logarithmicAxis(most) {
   return {ticks: [0, ...Array.from({length: lines}, (_, i) => 10 ** i)], share};
 }
 
-function rates(data, x, width) {
+function rates(data, {x, width}, plotHeight) {
   const {ticks, share} = (isLogarithmic ? logarithmicAxis : linearAxis)(Math.max(4, ...data.peak));
   const y = rate => (top + plotHeight * (1 - share(rate))).toFixed(1);
   const steps = values => `M${x(data.start)},${y(0)}` +
@@ -131,31 +156,34 @@ function rates(data, x, width) {
 }
 
 // marks draws the events. If some are omitted, it adds the counts of each step, which are complete.
-function marks(data, x, width) {
-  const laneY = kind => lanesTop + laneHeight * Math.max(0, lanes.indexOf(kind));
+function marks(data, {x, width}, lanes, plotHeight) {
+  const laneY = kind => top + plotHeight + axisHeight + laneHeight * Math.max(0, lanes.indexOf(kind));
   const ofSteps = (kind, counts) => counts.flatMap((n, i) =>
     n ? [{kind, from: data.start + i * data.step, to: data.start + (i + 1) * data.step}] : []);
   const steps = data.omitted_events ? [...ofSteps('hole', data.missing), ...ofSteps('repair', data.repaired)] : [];
-  const isShaded = data.events.filter(e => e.kind !== 'repair').length <= maxShades;
+  const events = [...data.events, ...data.lines.late.map(span => ({...span, kind: 'late'}))];
+  const isShaded = events.filter(e => e.kind !== 'repair').length <= maxShades;
   return h('g', null,
-    lanes.map(kind => [band('lane', [left, width], laneY(kind) + 2, laneHeight - 4),
-      h('text', {x: left - 8, y: laneY(kind) + 13}, `${kind}s`)]),
-    [...steps, ...data.events].filter(e => new Date(e.to) >= data.from && new Date(e.from) < data.to).map(e => {
-      const span = [x(new Date(e.from)), x(new Date(e.to))], name = eventClass(data, e);
-      return [band(name, span, laneY(e.kind) + 2, laneHeight - 4),
+    lanes.map(kind => lane(kind === 'late' ? 'late line' : `${kind}s`, laneY(kind), width)),
+    [...steps, ...events].filter(e => millis(e.to) >= data.from && millis(e.from) < data.to).map(e => {
+      const span = [x(millis(e.from)), x(millis(e.to))], name = eventClass(data, e);
+      return [laneMark(name, span, laneY(e.kind)),
         isShaded && e.kind !== 'repair' && band(`${name} shade`, span, top, plotHeight)];
     }));
 }
 
+export const stepName = data => data.step_seconds < 1 ? duration(data.step_seconds) : 'second';
+
 const legend = data => [
   h('span.key.mean', null,
-    data.step_seconds > 1 ? `Messages/s, mean of ${duration(data.step_seconds)}` : 'Messages in each second'),
+    data.step_seconds > 1 ? `Messages/s, mean of ${duration(data.step_seconds)}` : `Messages in each ${stepName(data)}`),
   data.step_seconds > 1 && h('span.key.peak', null, 'Busiest second')];
 
 function readout(data) {
   const i = Math.floor((pointer.time - data.start) / data.step), long = data.step_seconds > 1;
-  return [h('strong', null, dateTime(data.start + i * data.step)),
-    h('span', null, `${number(data.means[i] ?? 0)} messages/s`),
+  const time = data.start + i * data.step, n = data.means[i] ?? 0;
+  return [h('strong', null, `${date(time)} ${brief(time)}`),
+    h('span', null, data.step_seconds < 1 ? `${count(n, 'message')} in ${stepName(data)}` : `${number(n)} messages/s`),
     long && h('span', null, `${number(data.peak[i] ?? 0)} in the busiest second of ${duration(data.step_seconds)}`),
     data.repaired[i] > 0 && h('span', null, `${count(data.repaired[i], 'message')} repaired`),
     data.missing[i] > 0 && h('span.bad', null, `${count(data.missing[i], 'message')} missing`)];

@@ -20,6 +20,8 @@ function copy({target}) {
   document.execCommand('copy');
 }
 
+export const offer = (name, code) => h('div.command', null, code, button('Copy', copy, {'aria-label': `Copy the ${name} command`}));
+
 // periodCard offers the commands for what a timeline shows.
 export function periodCard(data, zoom) {
   const title = `Export or replay this ${zoom ? 'period' : 'recording'}`;
@@ -28,10 +30,9 @@ export function periodCard(data, zoom) {
   const hasHoles = data.missing.some(Boolean) || data.events.some(e => e.kind === 'pruned');
   const name = `${data.recording} ${zoom ? iso(zoom.from).replace(/[-:]/g, '') : ''}`;
   const file = `${name.match(/\w+/g)?.join('-') ?? 'recording'}.pcap`;
-  const offer = (verb, ...flags) => h('div.command', null,
-    command(verb, data.recording, ...period, ...flags), button('Copy', copy, {'aria-label': `Copy the ${verb} command`}));
+  const line = (verb, ...flags) => offer(verb, command(verb, data.recording, ...period, ...flags));
   return card(title, null,
-    offer('export', hasHoles && '--allow-holes', '-o', file), offer('replay', ...replayTarget),
+    line('export', hasHoles && '--allow-holes', '-o', file), line('replay', ...replayTarget),
     h('p.hint', null, 'Run them on the host of this node. ', hasHoles && 'Both leave out the missing messages. ',
       'To replay to another host, change the group and the interface.'));
 }

@@ -1,4 +1,5 @@
 // This module builds the page and formats values. Text only ever becomes a text node, because names come from the wire.
+import nodeZone from './zone.js'; // The node writes this module.
 
 // h describes an element. Its name may have classes, as in "p.note". The attribute "key" identifies it in a list.
 export const h = (name, attrs, ...children) => ({name, attrs: attrs ?? {}, children});
@@ -93,13 +94,34 @@ export function duration(seconds) {
   if (s >= 2 * day) return s < 730 * day ? count(s / day, 'day') : count(s / day / 365.25, 'year');
   if (s >= 3600) return `${Math.floor(s / 3600)}\u00a0h ${Math.floor(s / 60) % 60}\u00a0min`;
   if (s >= 60) return `${Math.floor(s / 60)}\u00a0min${s % 60 ? ` ${s % 60}\u00a0s` : ''}`;
-  return seconds > 0 ? scaled(seconds, [[1e-6, 'µs'], [1e-3, 'ms'], [1, 's']]) : '0\u00a0s';
+  if (seconds < 0) return `−${duration(-seconds)}`;
+  return seconds > 0 ? scaled(seconds, [[1e-9, 'ns'], [1e-6, 'µs'], [1e-3, 'ms'], [1, 's']]) : '0\u00a0s';
 }
 
-// Times are milliseconds since 1970 or RFC 3339 texts. They are shown in the zone of the browser.
-export const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
-export const iso = time => new Date(time).toISOString().replace('.000', '');
-const local = time => new Date(new Date(time) - new Date(time).getTimezoneOffset() * 60000).toISOString();
+// Times are milliseconds since 1970 or RFC 3339 texts. Only a text is exact to the nanosecond.
+const fractionOf = text => (text.match(/\.(\d+)/)?.[1] ?? '').padEnd(9, '0');
+export const millis = time => typeof time === 'string' ? Date.parse(time) + fractionOf(time).slice(3) / 1e6 : time;
+export const nanos = text => BigInt(Date.parse(text)) * 1000000n + BigInt(fractionOf(text).slice(3));
+
+// iso keeps microseconds.
+export function iso(time) {
+  const micros = Math.round(millis(time) * 1000), rest = String(micros % 1000).padStart(3, '0');
+  return new Date(Math.floor(micros / 1000)).toISOString().replace('Z', `${rest}Z`).replace(/\.?(000)+Z/, 'Z');
+}
+
+// Times are shown in the zone of the node, as its commands show them.
+export const zone = nodeZone.name;
+const ruleAt = time => nodeZone.offsets.findLast(o => 1000 * o.since <= millis(time)) ?? nodeZone.offsets[0];
+export const offsetAt = time => 1000 * ruleAt(time).seconds;
+export const zoneAt = time => ruleAt(time).name;
+const local = time => new Date(new Date(time).getTime() + offsetAt(time)).toISOString();
 export const date = time => local(time).slice(0, 10);
-export const clock = (time, length = 8) => local(time).slice(11, 11 + length);
 export const dateTime = time => time ? `${date(time)} ${clock(time)}` : '–';
+
+// clock returns so many characters of HH:MM:SS.nnnnnnnnn.
+export function clock(time, length = 8) {
+  const text = typeof time === 'string' ? time : iso(time);
+  return `${local(text).slice(11, 19)}.${fractionOf(text)}`.slice(0, length);
+}
+export const exact = time => clock(time, 18);
+export const brief = time => exact(time).replace(/\.?(000)+$/, '');

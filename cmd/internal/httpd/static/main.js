@@ -4,6 +4,7 @@ import {node, connect, href, place} from './node.js';
 import {verdict} from './health.js';
 import {nowView} from './now.js';
 import {dayView} from './day.js';
+import {momentView} from './moment.js';
 import {archiveView} from './archive.js';
 import {bookView} from './book.js';
 import {unfollow} from './live.js';
@@ -18,10 +19,10 @@ function overall() {
 
 function viewsOf(status) {
   const now = ['now', 'Now', nowView], day = ['day', 'Day', dayView], book = ['book', 'Book', bookView];
-  const archive = ['archive', 'Archive', archiveView];
+  const archive = ['archive', 'Archive', archiveView], moment = ['moment', 'Moment', momentView];
   if (status.role === 'replay') return [['replay', 'Replay', replayView], day, archive];
   if (status.relay) return [book, now];
-  return status.live ? [now, day, book, archive] : [now, day, archive];
+  return status.live ? [now, day, moment, book, archive] : [now, day, moment, archive];
 }
 
 function draw() {
@@ -41,7 +42,7 @@ function draw() {
       h('span.sign', {'aria-hidden': true}, {good: '✓', idle: '–'}[tone] ?? '!'),
       h('div', null, h('h1', {'aria-live': 'polite'}, title), h('p', null, detail))),
     h('main', {class: !live && 'stale'}, status && h('div.view', {key: shown}, view(status, here))),
-    h('footer', null, `Times are in ${zone}. `,
+    h('footer', null, `Times are in ${zone}, the time zone of this node. `,
       status?.started && `This node runs moldtape ${status.version.split(' ')[0]} since ${dateTime(status.started)}.`),
   ]);
   if (document.activeElement !== focused) focused?.focus({preventScroll: true}); // A row loses the focus when it moves.

@@ -18,6 +18,16 @@ export const place = () => Object.fromEntries(new URLSearchParams(location.hash.
 export const href = to => '#' + new URLSearchParams(Object.entries(to).filter(([, value]) => value));
 export const go = to => { location.hash = href(to); };
 
+// replace is go without an entry in the history.
+export const replace = to => location.replace(href(to));
+
+// leadsTo returns the attributes of a row that is a link as a whole.
+export const leadsTo = target => ({class: 'action', onclick: () => {
+  if (!getSelection().isCollapsed) return; // The user is copying from the row.
+  go(target);
+  scrollTo(0, 0);
+}});
+
 // parse keeps sequence numbers as text, because a JavaScript number is exact only up to 2^53.
 export const parse = text => JSON.parse(text.replace(/([_"]seq"|"never_recorded"):\s*(\d+)/g, '$1:"$2"'));
 
@@ -89,6 +99,26 @@ export function loader() {
         redraw();
       });
     }
+    return last;
+  };
+}
+
+// lookLoader is like loader, but it repeats a request only if the node asks for that, because a look is costly.
+export function lookLoader() {
+  let last = {}, loading = false;
+  return url => {
+    const isDue = last.url !== url || last.again < performance.now();
+    if (loading || !isDue) return last;
+    loading = true;
+    request(url).then(data => ({data}), ({message, cause: status}) => {
+      const again = status === 503 || !status ? performance.now() + retryAfter : undefined;
+      if (again) setTimeout(redraw, retryAfter + 1);
+      return {error: message.replace(/; try again$/, ''), again};
+    }).then(result => {
+      last = {...result, url};
+      loading = false;
+      redraw();
+    });
     return last;
   };
 }

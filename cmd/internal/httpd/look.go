@@ -1,0 +1,114 @@
+package httpd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/replay/inspect"
+	"github.com/moldtape/moldtape/replay/moment"
+	"github.com/moldtape/moldtape/store"
+)
+
+// A look is the work of a request that reads messages: a book, a moment, a pcap or a short timeline.
+const (
+	maxLooks = 8         // One runs, and the others wait.
+	maxRead  = 5_000_000 // messages in the period of a look
+
+	// These two together stay below the write timeout of the server.
+	lookWait  = 4 * time.Second  // for its turn
+	lookLimit = 12 * time.Second // of its work
+)
+
+// errLater marks the errors after which the same request will succeed.
+var errLater = errors.New("try again")
+
+// notFound are the errors of a request for something that the recording does not have.
+var notFound = []error{books.ErrNoBooks, books.ErrNoSymbol, books.ErrOutside, moment.ErrOutside, io.EOF}
+
+// A refusal is an error with its HTTP status.
+type refusal struct {
+	error
+	code int
+}
+
+func badQueryf(format string, args ...any) error {
+	return refusal{fmt.Errorf(format, args...), http.StatusBadRequest}
+}
+
+// look runs one job at a time, at a low priority, and for a limited time. It does not
+// take c.reading, because a look can take seconds.
+func (c *console) look(ctx context.Context, job func(context.Context) error) (err error) {
+	waiting, cancel := context.WithTimeout(ctx, lookWait)
+	defer cancel()
+	if err := c.looking.Acquire(waiting, 1); err != nil {
+		return fmt.Errorf("the node is reading for other requests; %w", errLater)
+	}
+	defer c.looking.Release(1)
+	ctx, stop := context.WithTimeout(ctx, lookLimit)
+	defer stop()
+	store.WithLowPriority(func() {
+		// The server recovers only on the goroutine of the request, and a bug must not end a capture.
+		defer func() {
+			if p := recover(); p != nil {
+				err = fmt.Errorf("moldtape has a bug; please report it: %v", p)
+			}
+		}()
+		err = job(ctx)
+	})
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("the node needs more than %v for this; choose a shorter period", lookLimit)
+	}
+	return err
+}
+
+// A viewHandler answers a request about a recording. If it fails, it has written nothing.
+type viewHandler func(http.ResponseWriter, *http.Request, *store.View) error
+
+// withView passes on the recording that a request names.
+func (c *console) withView(serve viewHandler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		v, code, err := c.view(r.URL.Query().Get("recording"))
+		if err != nil {
+			http.Error(w, err.Error(), code)
+			return
+		}
+		if err := serve(w, r, v); err != nil {
+			writeError(w, err)
+		}
+	}
+}
+
+func writeError(w http.ResponseWriter, err error) {
+	code := http.StatusInternalServerError
+	refused, isRefusal := errors.AsType[refusal](err)
+	_, isUsage := errors.AsType[inspect.UsageError](err)
+	switch {
+	case isRefusal:
+		code = refused.code
+	case isUsage || errors.Is(err, moment.ErrTooLarge):
+		code = http.StatusBadRequest
+	case errors.Is(err, errLater):
+		w.Header().Set("Retry-After", "1")
+		code = http.StatusServiceUnavailable
+	case slices.ContainsFunc(notFound, func(target error) bool { return errors.Is(err, target) }):
+		code = http.StatusNotFound
+	}
+	http.Error(w, err.Error(), code)
+}
+
+// typedTime reads the parameter "at" as the commands read --at, for messages from first to last.
+func (c *console) typedTime(text string, first, last time.Time) (time.Time, error) {
+	typed, ok := config.ParseTime(text)
+	at := typed.From(first, last, time.Now().In(c.Zone))
+	if !ok || at.UnixNano() <= 0 {
+		return at, badQueryf("at %q: want %s", text, config.TimeForms)
+	}
+	return at, nil
+}

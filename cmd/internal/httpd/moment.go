@@ -1,0 +1,93 @@
+package httpd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/replay/moment"
+	"github.com/moldtape/moldtape/store"
+)
+
+const (
+	defaultAround = "1s"
+	maxAround     = time.Hour
+	listedAround  = 50 // messages on each side, so that most steps of the page need no request
+	momentDepth   = 10
+)
+
+var errWithheld = errors.New("this node serves messages, their books and pcaps only to its own page on loopback, " +
+	"with a password (http_config), or with the key http_messages")
+
+// momentAnswer is the answer of /moment.
+type momentAnswer struct {
+	moment.Moment
+	Withheld string `json:"withheld,omitempty"` // why it has neither messages nor books
+}
+
+func (c *console) serveMoment(w http.ResponseWriter, r *http.Request, v *store.View) error {
+	q, err := c.momentQuery(r.URL.Query(), v)
+	if err != nil {
+		return err
+	}
+	var a momentAnswer
+	if !mayReadMessages(r) {
+		q.NoContent = true
+		a.Withheld = errWithheld.Error()
+	}
+	var notes []string
+	err = c.look(r.Context(), func(ctx context.Context) (err error) {
+		q.Schemas, err = c.Schemas(v, func(note string) { notes = append(notes, note) })
+		if err != nil {
+			return err
+		}
+		if v.Info().FirstTime == nil {
+			return fmt.Errorf("%v has no messages: %w", v.Ref(), moment.ErrOutside)
+		}
+		first, last := store.TimeSpan(v, v.Extent())
+		q.At, err = c.typedTime(r.URL.Query().Get("at"), first, last)
+		if err != nil {
+			return err
+		}
+		a.Moment, err = moment.Of(ctx, v, q)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	a.Notes = append(a.Notes, notes...)
+	WriteJSON(w, http.StatusOK, a)
+	return nil
+}
+
+// momentQuery returns the part of a query that needs no reading.
+func (c *console) momentQuery(query url.Values, v *store.View) (moment.Query, error) {
+	around, err := time.ParseDuration(cmp.Or(query.Get("around"), defaultAround))
+	if err != nil || around <= 0 || around > maxAround {
+		return moment.Query{}, badQueryf("around %q: want a duration such as 100ms, up to 1h", query.Get("around"))
+	}
+	seq, err := strconv.ParseUint(cmp.Or(query.Get("seq"), "0"), 10, 64)
+	if err != nil {
+		return moment.Query{}, badQueryf("seq %q: want a sequence number", query.Get("seq"))
+	}
+	return moment.Query{
+		Around: around, Symbol: strings.ToUpper(strings.TrimSpace(query.Get("symbol"))),
+		Seq: moldcast.Seq(seq), Last: listedAround, Next: listedAround, Depth: momentDepth, MaxRead: maxRead,
+		Zone: c.Zone, Flags: []string{"--archive", c.archiveName()},
+		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {
+			rec, err := books.Open(v)
+			if err != nil {
+				return err
+			}
+			return boundedLook(ctx, v, rec, func(ctx context.Context) error { return use(ctx, rec) })
+		},
+	}, nil
+}

@@ -1,0 +1,96 @@
+package httpd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"mime"
+	"net/http"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/replay/export"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
+)
+
+// A pcap is complete in memory before its first byte is sent. So an error is never taken for a
+// file, a cut download is shorter than its Content-Length, and a slow client delays no other look.
+const (
+	maxDownloads    = 2
+	maxPcapBytes    = 64 << 20
+	downloadTimeout = 2 * time.Minute
+)
+
+var errLargePcap = errors.New("the pcap is too large")
+
+func (c *console) servePcap(w http.ResponseWriter, r *http.Request, v *store.View) error {
+	if !mayReadMessages(r) {
+		return refusal{errWithheld, http.StatusForbidden}
+	}
+	period, err := parseWindow(r.URL.Query())
+	if err != nil {
+		return err
+	}
+	if period.From.IsZero() || period.To.IsZero() {
+		return badQueryf("from and to: want two times such as 2026-12-23T14:30:00Z")
+	}
+	// Memory outside of the heap costs a capture no garbage collection.
+	fd, err := unix.MemfdCreate("pcap", unix.MFD_CLOEXEC)
+	if err != nil {
+		return err
+	}
+	file := os.NewFile(uintptr(fd), "pcap")
+	defer file.Close()
+	name := pcapName(v, period, c.Zone)
+	err = c.look(r.Context(), func(ctx context.Context) error {
+		return writePcap(ctx, v, period, &boundedWriter{file, maxPcapBytes})
+	})
+	if errors.Is(err, errLargePcap) {
+		return badQueryf("the pcap would have more than %d MiB; choose a shorter period, or run: %s", maxPcapBytes>>20, "TODO")
+	}
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/vnd.tcpdump.pcap")
+	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(downloadTimeout)) // It replaces the timeout of the server.
+	http.ServeContent(w, r, "", time.Time{}, file)
+	return nil
+}
+
+func pcapName(v *store.View, period report.Window, zone *time.Location) string { return "TODO" }
+
+// writePcap writes what `export --allow-holes` writes for the period.
+func writePcap(ctx context.Context, v *store.View, period report.Window, out io.Writer) error {
+	seqs, err := store.SeqsOf(v, moldcast.StampOf(period.From), moldcast.StampOf(period.To))
+	if err != nil {
+		return err
+	}
+	if seqs.Empty() {
+		return refusal{fmt.Errorf("%v has no message in this period", v.Ref()), http.StatusNotFound}
+	}
+	_, err = export.Export(ctx, v, export.Config{
+		File: "-", Stdout: out, Format: capfile.Pcap, Range: seqs, AllowHoles: true, Progress: func(_, _ uint64) {},
+	})
+	return err
+}
+
+// A boundedWriter fails with errLargePcap when its room is used up.
+type boundedWriter struct {
+	out  io.Writer
+	room int // bytes
+}
+
+func (w *boundedWriter) Write(b []byte) (int, error) {
+	w.room -= len(b)
+	if w.room < 0 {
+		return 0, errLargePcap
+	}
+	return w.out.Write(b)
+}

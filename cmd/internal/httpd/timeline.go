@@ -1,0 +1,90 @@
+package httpd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
+)
+
+// timelineAnswer is the answer of /timeline.
+type timelineAnswer struct {
+	report.Timeline
+	Lines report.Lines `json:"lines"` // always in whole seconds
+}
+
+func timelineOf(v *store.View, w report.Window) timelineAnswer {
+	return timelineAnswer{report.TimelineOf(v, w), report.LinesOf(v, w)}
+}
+
+// serveTimeline treats a short window as a look. The others read no messages, and are shared.
+func (c *console) serveTimeline(looks *semaphore.Weighted) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		window, err := parseWindow(r.URL.Query())
+		if err != nil {
+			writeError(w, err)
+			return
+		}
+		if window.IsShort() {
+			limit(looks, c.withView(c.shortTimeline(window)))(w, r)
+			return
+		}
+		c.shared(func(query url.Values) (any, int, error) {
+			v, code, err := c.view(query.Get("recording"))
+			if err != nil {
+				return nil, code, err
+			}
+			return timelineOf(v, window), http.StatusOK, nil
+		})(w, r)
+	}
+}
+
+// shortTimeline answers with whole seconds if it cannot count the messages.
+func (c *console) shortTimeline(window report.Window) viewHandler {
+	return func(w http.ResponseWriter, r *http.Request, v *store.View) error {
+		var a timelineAnswer
+		err := c.look(r.Context(), func(ctx context.Context) error {
+			a = timelineOf(v, window)
+			if err := a.Refine(ctx, v, maxRead); err != nil {
+				a.Fault = fmt.Sprintf("the steps are whole seconds, because %v", err)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		WriteJSON(w, http.StatusOK, a)
+		return nil
+	}
+}
+
+// parseWindow reads the parameters from, to and steps, which are all optional.
+func parseWindow(query url.Values) (w report.Window, err error) {
+	for name, t := range map[string]*time.Time{"from": &w.From, "to": &w.To} {
+		text := query.Get(name)
+		if text == "" {
+			continue
+		}
+		err := t.UnmarshalText([]byte(text))
+		fitsStamp := time.Unix(0, t.UnixNano()).Equal(*t)
+		if err != nil || !fitsStamp {
+			return w, badQueryf("%s %q: want a time such as 2026-12-23T14:30:00Z", name, text)
+		}
+	}
+	w.Steps, err = strconv.Atoi(cmp.Or(query.Get("steps"), strconv.Itoa(report.DefaultSteps)))
+	switch {
+	case err != nil || w.Steps < 1 || w.Steps > report.MaxSteps:
+		return w, badQueryf("steps %q: want 1..%d", query.Get("steps"), report.MaxSteps)
+	case !w.To.IsZero() && w.To.Before(w.From):
+		return w, badQueryf("to is before from")
+	}
+	return w, nil
+}

@@ -1,0 +1,66 @@
+package report
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Limits of a refined Timeline.
+const (
+	maxShortWindow = 10 * time.Second
+	longestStep    = 100 * time.Millisecond
+	shortestStep   = time.Microsecond
+)
+
+// IsShort reports whether a Timeline of the window can have steps below a second. Steps must be set.
+func (w Window) IsShort() bool {
+	length := w.To.Sub(w.From)
+	return length > 0 && length <= min(maxShortWindow, time.Duration(w.Steps)*longestStep)
+}
+
+// Refine divides a short window into steps of 1 µs, 10 µs … or 100 ms, which begin exactly at
+// its beginning. It counts the messages that an export of the window has, and fails if they are
+// more than maxRead. After an error, the timeline is unchanged.
+func (t *Timeline) Refine(ctx context.Context, v *store.View, maxRead uint64) error {
+	w := t.window
+	seqs, err := store.SeqsOf(v, moldcast.StampOf(w.From), moldcast.StampOf(w.To))
+	if err != nil {
+		return err
+	}
+	if seqs.Len() > maxRead {
+		return fmt.Errorf("the period has more than %d messages; zoom in", maxRead)
+	}
+	length := w.To.Sub(w.From)
+	step := shortestStep
+	for step*time.Duration(w.Steps) < length {
+		step *= 10
+	}
+	fine := *t
+	fine.From = w.From.UTC()
+	fine.setSteps(int64((length-1)/step)+1, step.Seconds())
+	fine.Peak = fine.Messages
+	fine.countMissing()
+	for pieces, err := range v.Scan(seqs.First).HeldBelow(ctx, seqs.Next) {
+		if err != nil {
+			return err
+		}
+		fine.addPieces(pieces)
+	}
+	*t = fine
+	return nil
+}
+
+func (t *Timeline) addPieces(pieces []moldcast.Piece) {
+	for i := range pieces {
+		p := &pieces[i]
+		step := t.stepAt(p.Time.Time())
+		t.Messages[step] += uint64(p.Msgs.Len())
+		if p.Flags&moldcast.Repaired != 0 {
+			t.Repaired[step] += uint64(p.Msgs.Len())
+		}
+	}
+}
