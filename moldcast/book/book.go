@@ -56,6 +56,7 @@ const (
 	Halted   Status = "halted"   // Trading is stopped, or orders wait for an auction. The book may be crossed.
 	Crossed  Status = "crossed"  // The best bid is not below the best offer, although the symbol is trading.
 	Degraded Status = "degraded" // Book.Fault has the reason.
+	Unknown  Status = "unknown"  // No message has named the symbol yet, so there is no Book.
 )
 
 // Book is the order book of one symbol. Only Books changes it.

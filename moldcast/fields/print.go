@@ -40,11 +40,7 @@ func (p *Printer) Append(b []byte, m *Message) []byte {
 	b = append(b, p.either("", `{"seq":`)...)
 	b = strconv.AppendUint(b, uint64(m.Seq), 10)
 	b = p.instant(p.column(b, `,"time":`), &p.ours, m.Time.Time())
-	if p.Protocol == nil {
-		b = p.undecoded(b, m.Data)
-	} else {
-		b = p.message(b, m)
-	}
+	b = p.AppendContent(b, m)
 	if m.Repaired {
 		b = append(p.key(b, "repaired"), "true"...)
 	}
@@ -54,7 +50,11 @@ func (p *Printer) Append(b []byte, m *Message) []byte {
 	return append(b, p.either("\n", "}\n")...)
 }
 
-func (p *Printer) message(b []byte, m *Message) []byte {
+// AppendContent appends the part of a line that has the type and the fields.
+func (p *Printer) AppendContent(b []byte, m *Message) []byte {
+	if p.Protocol == nil {
+		return p.undecoded(b, m.Data)
+	}
 	d := &p.decoded
 	p.Protocol.decode(d, m)
 	m.meaning = cmp.Or(m.meaning, noMeaning) // No Selector has seen it.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
@@ -164,7 +165,7 @@ func nextSession(s *suite, p *plan) (err error) {
 }
 
 func busiestSecond(s *suite, p *plan) error {
-	busiest, err := inspect.BusiestSecond(s.ctx, s.View, s.Range)
+	busiest, err := inspect.Busiest(s.ctx, s.View, s.Range, time.Second)
 	if errors.Is(err, inspect.ErrUntimed) {
 		return skipped("the recording has no arrival times")
 	}
@@ -172,7 +173,7 @@ func busiestSecond(s *suite, p *plan) error {
 		return err
 	}
 	for _, stored := range s.View.Coverage() {
-		if part := leading(stored.Intersect(busiest), maxTape); part.Len() > p.busiest.Len() {
+		if part := leading(stored.Intersect(busiest.Seqs()), maxTape); part.Len() > p.busiest.Len() {
 			p.busiest = part
 		}
 	}

@@ -41,6 +41,9 @@ type Burst struct {
 	Replay    string       `json:"replay"`   // the command line; the caller sets it
 }
 
+// Seqs returns the messages of the burst.
+func (b Burst) Seqs() moldcast.Range { return moldcast.Range{First: b.FirstSeq, Next: b.LastSeq + 1} }
+
 type burstFinder struct {
 	windows  []window
 	encoder  *feed.Encoder // nil for MoldUDP64
@@ -52,11 +55,11 @@ type burstFinder struct {
 	missing   uint64
 }
 
-// FindBursts reads a recording, and returns its busiest 100 µs, 1 ms and 1 s. Progress is in
+// FindBursts reads a range, and returns its busiest 100 µs, 1 ms and 1 s. Progress is in
 // sequence numbers.
-func FindBursts(ctx context.Context, v *store.View, progress func(done, total uint64)) (Bursts, error) {
+func FindBursts(ctx context.Context, v *store.View, in moldcast.Range, progress func(done, total uint64)) (Bursts, error) {
 	f := burstFinder{windows: []window{{width: 100 * time.Microsecond}, {width: time.Millisecond}, {width: time.Second}}}
-	if err := f.scan(ctx, v, v.Extent(), progress); err != nil {
+	if err := f.scan(ctx, v, in, progress); err != nil {
 		return Bursts{}, err
 	}
 	return Bursts{v.Ref().String(), f.bursts(), f.notes(v)}, nil
@@ -65,22 +68,23 @@ func FindBursts(ctx context.Context, v *store.View, progress func(done, total ui
 // ErrUntimed means that a recording has no arrival times.
 var ErrUntimed = errors.New("imported without times")
 
-// BusiestSecond reads a range, and returns the second in it that has the most messages.
-func BusiestSecond(ctx context.Context, v *store.View, in moldcast.Range) (moldcast.Range, error) {
-	f := burstFinder{windows: []window{{width: time.Second}}}
+// Busiest reads a range, and returns the window of a given width that has the most messages.
+// The error wraps ErrUntimed if no message has a measured time.
+func Busiest(ctx context.Context, v *store.View, in moldcast.Range, width time.Duration) (Burst, error) {
+	f := burstFinder{windows: []window{{width: width}}}
 	if err := f.scan(ctx, v, in, func(_, _ uint64) {}); err != nil {
-		return moldcast.Range{}, err
+		return Burst{}, err
 	}
 	s := f.windows[0].busiest[inMessages]
 	if s.amount(inMessages) == 0 {
-		return moldcast.Range{}, ErrUntimed // All messages are repaired.
+		return Burst{}, ErrUntimed // All messages are repaired.
 	}
-	return in.Intersect(moldcast.Range{First: s.from.seq, Next: s.to.seq}), nil
+	return s.burst(width, inMessages), nil
 }
 
 func (f *burstFinder) scan(ctx context.Context, v *store.View, in moldcast.Range, progress func(done, total uint64)) (err error) {
 	info := v.Info()
-	if info.Messages > 1 && isUntimed(v) && info.FirstTime != nil && info.FirstTime.Equal(*info.LastTime) {
+	if info.Messages > 1 && IsUntimed(v) && info.FirstTime != nil && info.FirstTime.Equal(*info.LastTime) {
 		return fmt.Errorf("%v was %w, so it has no bursts; import a pcap, or use --itch", v.Ref(), ErrUntimed)
 	}
 	if v.Feed().Name != moldcast.DefaultFeed {
@@ -175,7 +179,7 @@ func (f *burstFinder) notes(v *store.View) []string {
 			notes = append(notes, fmt.Sprintf(format, count))
 		}
 	}
-	if isUntimed(v) {
+	if IsUntimed(v) {
 		notes = append(notes, "An imported file had no arrival times. The figures describe a replay of it, not the venue's line.")
 	}
 	note(f.missing, "Missing or damaged messages: %d. They may hide a larger burst.")
@@ -186,8 +190,8 @@ func (f *burstFinder) notes(v *store.View) []string {
 	return notes
 }
 
-// isUntimed reports whether an import has assigned some of the times.
-func isUntimed(v *store.View) bool {
+// IsUntimed reports whether an import has assigned some of the arrival times.
+func IsUntimed(v *store.View) bool {
 	for f := range v.Files() {
 		if slices.ContainsFunc(f.Notes.Imports, func(i store.Fill) bool { return i.Untimed }) {
 			return true

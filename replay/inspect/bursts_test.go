@@ -77,7 +77,7 @@ func TestBurstsAreTheBusiestRuns(t *testing.T) {
 			_, err := r.Append(p)
 			check(t, err)
 		}
-		found, err := FindBursts(t.Context(), r.View(), func(_, _ uint64) {})
+		found, err := FindBursts(t.Context(), r.View(), r.View().Extent(), func(_, _ uint64) {})
 		check(t, err)
 		if len(found.Bursts) < 3 || len(found.Notes) != 3 {
 			t.Fatalf("want bursts, and notes on holes, repairs and steps: %+v", found)

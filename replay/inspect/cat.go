@@ -90,7 +90,7 @@ func newCat(v *store.View, cfg CatConfig) (*cat, error) {
 
 // run passes the selected messages to c.visit.
 func (c *cat) run(ctx context.Context) error {
-	err := c.learnKeys(ctx)
+	err := c.learnKeys(ctx, c.Range.First)
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,8 @@ type UsageError struct{ error }
 
 // learnKeys reads the messages outside of the range that say what its keys stand for.
 // Usually the directory in the first block gives the keys of all selected symbols.
-func (c *cat) learnKeys(ctx context.Context) error {
+// The history that some protocols need is read up to a sequence.
+func (c *cat) learnKeys(ctx context.Context, history moldcast.Seq) error {
 	isKeyless := func() bool { return len(c.selector.Keyless()) > 0 }
 	if err := c.learnWhile(ctx, isKeyless, math.MaxUint64); err != nil {
 		return err
@@ -22,7 +23,7 @@ func (c *cat) learnKeys(ctx context.Context) error {
 		c.notef("no stored message gives the %s of %s, so messages that have only this code cannot be found",
 			c.protocol.KeyName, strings.Join(names, ", "))
 	}
-	return c.learnWhile(ctx, c.selector.NeedsHistory, c.Range.First)
+	return c.learnWhile(ctx, c.selector.NeedsHistory, history)
 }
 
 // learnWhile reads from the beginning of the recording, but not beyond limit.

@@ -16,15 +16,20 @@ import (
 // samplePlaces is the number of places at which a recording is sampled. Each costs a block.
 const samplePlaces = 3
 
-// A sample has some packets from the beginning, the middle and the end of a recording.
+// A sample has some packets from the beginning, the middle and the end of a range.
 type sample [samplePlaces][]moldcast.Piece
 
-func sampleOf(v *store.View) (s sample, err error) {
+// stored returns the range from the first to the last stored message.
+func stored(v *store.View) moldcast.Range {
 	first, head := v.Bounds()
-	length := moldcast.Range{First: first, Next: head}.Len()
+	return moldcast.Range{First: first, Next: head}
+}
+
+func sampleOf(v *store.View, in moldcast.Range) (s sample, err error) {
+	length := in.Len()
 	step := moldcast.Seq(length-min(length, fields.SampleSize)) / (samplePlaces - 1)
 	for i := range s {
-		s[i], err = store.SampleAt(v, first+moldcast.Seq(i)*step, fields.SampleSize)
+		s[i], err = store.SampleAt(v, in.First+moldcast.Seq(i)*step, fields.SampleSize)
 		if err != nil {
 			return s, err
 		}
@@ -43,7 +48,7 @@ func (s sample) detect(f moldcast.Feed, schemas ...*fields.Schema) (*fields.Prot
 // Detect is [fields.Detect] for a recording. Its start alone would not do, because
 // different feeds of a venue begin with the same messages.
 func Detect(v *store.View, schemas ...*fields.Schema) (*fields.Protocol, itch.Calendar, error) {
-	s, err := sampleOf(v)
+	s, err := sampleOf(v, stored(v))
 	if err != nil {
 		return nil, itch.Calendar{}, err
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // Offset is the arrival time minus the venue's time, so it includes the delay of the
-// network. It is measured at the beginning, in the middle and at the end of a recording.
+// network. It is measured at the beginning, in the middle and at the end of a recording or a range.
 type Offset struct {
 	Median float64 `json:"median_seconds"`
 	Least  float64 `json:"min_seconds"`
@@ -21,8 +21,11 @@ type Offset struct {
 }
 
 // OffsetOf returns nil if the sampled packets do not have both times.
-func OffsetOf(v *store.View) (*Offset, error) {
-	s, err := sampleOf(v)
+func OffsetOf(v *store.View) (*Offset, error) { return OffsetIn(v, stored(v)) }
+
+// OffsetIn is OffsetOf for some messages.
+func OffsetIn(v *store.View, in moldcast.Range) (*Offset, error) {
+	s, err := sampleOf(v, in)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +34,7 @@ func OffsetOf(v *store.View) (*Offset, error) {
 	var medians []float64
 	for _, pieces := range s {
 		var offsets []float64
-		for _, p := range pieces {
+		for _, p := range moldcast.Below(pieces, in.Next) {
 			if sent, ok := venueTime(f, protocol, &calendar, p); ok && p.Flags&moldcast.Repaired == 0 {
 				offsets = append(offsets, p.Time.Time().Sub(sent.Time()).Seconds())
 			}

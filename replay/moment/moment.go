@@ -3,8 +3,12 @@
 package moment
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"math"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -15,8 +19,14 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
-// ErrOutside means that a period lies outside of the recording.
-var ErrOutside = errors.New("the time is outside the recording")
+// Errors of Of.
+var (
+	ErrOutside  = books.ErrOutside
+	ErrTooLarge = errors.New("the period has too many messages")
+)
+
+// DefaultAround is the usual Query.Around.
+const DefaultAround = time.Second
 
 // Query selects a moment. All times are arrival times.
 type Query struct {
@@ -29,20 +39,18 @@ type Query struct {
 	Seq        moldcast.Seq
 	Last, Next int
 	Depth      int // levels on each side of a book
+	Steps      int // of Moment.Lines, as in report.Window
 
 	NoContent bool   // The answer has no messages and no books.
 	MaxRead   uint64 // A period with more messages is refused with ErrTooLarge. 0 sets no limit.
 
 	Schemas []*fields.Schema // as in inspect.CatConfig
 	Zone    *time.Location   // of the times in texts
-	Flags   []string         // tell the offered commands where the archive is, such as "--archive", DIR
+	Command Commander        // writes the offered commands; see term.Commander
 
 	// WithBooks opens the books of the recording, and calls use. So the caller can show or limit a slow first look.
 	WithBooks func(ctx context.Context, use func(context.Context, *books.Recording) error) error
 }
-
-// ErrTooLarge means that a period has more messages than Query.MaxRead.
-var ErrTooLarge = errors.New("the period has too many messages")
 
 // Moment is the result of `show --at --json`.
 type Moment struct {
@@ -58,10 +66,11 @@ type Moment struct {
 	Stored   uint64       `json:"stored"`  // messages of the period, of all symbols
 	Missing  uint64       `json:"missing"` // in addition to Stored
 
-	Events        []report.Event `json:"events"` // holes, repairs and restarts
-	OmittedEvents int            `json:"omitted_events"`
-	Lines         report.Lines   `json:"lines"` // of the seconds that the period touches
-	Burst         *inspect.Burst `json:"burst"` // the millisecond with the most messages, or nil
+	Events        []report.Event  `json:"events"` // holes, repairs and restarts
+	OmittedEvents int             `json:"omitted_events"`
+	Lines         report.Lines    `json:"lines"`        // of the seconds that the period touches
+	Burst         *inspect.Burst  `json:"burst"`        // the millisecond with the most messages, or nil
+	Offset        *inspect.Offset `json:"clock_offset"` // in the period, or nil; it is a latency also for a feed without send times
 
 	Books    *Books    `json:"books"`    // nil without a symbol, or if a note says why
 	Messages []Message `json:"messages"` // of the symbol and the period, in order
@@ -90,13 +99,123 @@ type Message struct {
 	Book     *books.Look  `json:"book"`       // after this message; nil if Moment.Books is
 }
 
-// Commands are command lines for the period. They are empty if it has no stored message.
-type Commands struct {
-	Pcap   string `json:"pcap"`
-	Replay string `json:"replay"`
+// An answer is a Moment that is being built.
+type answer struct {
+	Moment
+	query Query
+	view  *store.View
+
+	arrived moldcast.Range // the period without a hole that reaches into it from before
+	afterAt moldcast.Seq   // the first message after At
 }
 
-// Of describes a moment. Errors wrap ErrOutside, ErrTooLarge, an inspect.UsageError, or an error of Query.WithBooks.
+// Of describes a moment. Errors wrap ErrOutside, ErrTooLarge, books.ErrNoSymbol,
+// an inspect.UsageError, or an error of Query.WithBooks.
 func Of(ctx context.Context, v *store.View, q Query) (Moment, error) {
-	return Moment{}, ErrOutside
+	at := q.At.UTC()
+	a := &answer{query: q, view: v, Moment: Moment{
+		Recording: v.Ref().String(), Clock: "arrival", At: at, From: at.Add(-q.Around), To: at.Add(q.Around),
+		Symbol: strings.ToUpper(q.Symbol), Messages: []Message{}, Notes: []string{},
+	}}
+	if err := a.findPeriod(); err != nil {
+		return Moment{}, err
+	}
+	if err := a.addTraffic(ctx); err != nil {
+		return Moment{}, err
+	}
+	if err := a.addContent(ctx); err != nil {
+		return Moment{}, err
+	}
+	a.addCommands()
+	return a.Moment, nil
+}
+
+// Span returns the arrival times of the first and the last message, which give a time of day its date.
+func Span(v *store.View) (first, last time.Time) {
+	if v.Info().FirstTime == nil {
+		return first, last
+	}
+	return store.TimeSpan(v, v.Extent())
+}
+
+func (a *answer) seqs() moldcast.Range { return moldcast.Range{First: a.FirstSeq, Next: a.NextSeq} }
+
+// notef takes the notes of other packages too, which begin with the name of the recording.
+func (a *answer) notef(format string, args ...any) {
+	a.Notes = append(a.Notes, strings.TrimPrefix(fmt.Sprintf(format, args...), a.Recording+": "))
+}
+
+// findPeriod finds the sequences and the events of the period.
+func (a *answer) findPeriod() (err error) {
+	t := report.TimelineOf(a.view, report.Window{From: a.From, To: a.To, Steps: 1})
+	if t.FirstTime == nil {
+		return fmt.Errorf("%v: %w, which has no messages", a.Recording, ErrOutside)
+	}
+	if !a.To.After(*t.FirstTime) || a.From.After(*t.LastTime) {
+		const layout = "2006-01-02 15:04:05.000 MST"
+		first := t.FirstTime.In(a.query.Zone).Format(layout)
+		last := t.LastTime.In(a.query.Zone).Format(layout)
+		return fmt.Errorf("%v: %w; its messages arrived from %s to %s", a.Recording, ErrOutside, first, last)
+	}
+	a.Events = t.Events
+	a.OmittedEvents = t.OmittedEvents
+
+	a.FirstSeq, err = store.FirstSince(a.view, moldcast.StampOf(a.From))
+	if err != nil {
+		return err
+	}
+	next := a.FirstSeq
+	for _, bound := range []struct {
+		time time.Time
+		seq  *moldcast.Seq
+	}{{a.From, &a.arrived.First}, {a.At.Add(1), &a.afterAt}, {a.To, &a.NextSeq}} {
+		next, err = store.SeqAt(a.view, next, moldcast.StampOf(bound.time))
+		if err != nil {
+			return err
+		}
+		*bound.seq = next
+	}
+	a.arrived.Next = a.NextSeq
+	a.query.Seq = cmp.Or(a.query.Seq, a.afterAt)
+	a.Stored = moldcast.CountIn(a.view.Coverage(), a.seqs())
+	a.Missing = a.seqs().Len() - a.Stored
+	if a.Stored > cmp.Or(a.query.MaxRead, math.MaxUint64) {
+		return fmt.Errorf("%w: %d, and the limit is %d; choose a shorter one", ErrTooLarge, a.Stored, a.query.MaxRead)
+	}
+	inspect.NoteDoubts(a.view, a.seqs(), a.notef)
+	return nil
+}
+
+// addTraffic adds all that does not show the content of a message.
+func (a *answer) addTraffic(ctx context.Context) (err error) {
+	a.Lines = report.LinesOf(a.view, report.Window{From: a.From, To: a.To, Steps: a.query.Steps})
+	if inspect.IsUntimed(a.view) {
+		a.notef("an imported file had no arrival times, so the import has assigned them")
+		return nil
+	}
+	a.Offset, err = inspect.OffsetIn(a.view, a.arrived)
+	if err != nil {
+		return err
+	}
+	burst, err := inspect.Busiest(ctx, a.view, a.seqs(), time.Millisecond)
+	if errors.Is(err, inspect.ErrUntimed) {
+		return nil
+	}
+	burst.Replay = ReplayCommand(a.query.Command, a.view.Ref(), burst.Seqs())
+	a.Burst = &burst
+	return err
+}
+
+func (a *answer) addContent(ctx context.Context) error {
+	if a.query.NoContent {
+		return nil
+	}
+	if a.Symbol != "" {
+		err := a.query.WithBooks(ctx, a.addBooks)
+		if !errors.Is(err, books.ErrNoBooks) {
+			return err
+		}
+		a.notef("no book is shown: %v", books.ErrNoBooks)
+	}
+	return a.addMessages(ctx)
 }

@@ -187,3 +187,6 @@ func describeFile(f store.File) SegmentInfo {
 	}
 	return info
 }
+
+// LineName returns the name of a moldcast.Piece.Line: "A", "B", …, or "answer".
+func LineName(line uint8) string { return traffic.LineName(line) }

@@ -251,6 +251,11 @@ func (t *Timeline) trimEvents() {
 	t.Events = t.Events[:kept]
 }
 
+// MostImportant returns at most n of the events. Holes come first.
+func MostImportant(events []Event, n int) []Event {
+	return slices.SortedFunc(slices.Values(events), compareImportance)[:min(len(events), n)]
+}
+
 // compareImportance puts holes and restarts first, then pruned ranges, then repairs.
 // Within a class, long events come first.
 func compareImportance(a, b Event) int {

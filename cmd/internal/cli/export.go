@@ -139,12 +139,12 @@ func (c *exportCommand) exportEach(ctx context.Context, a *store.Archive, s stor
 }
 
 // skipEmpty turns the error about an empty range into a note, unless all recordings have it.
-func (c *exportCommand) skipEmpty(err error, empty *int, all int) error {
+func (e *env) skipEmpty(err error, empty *int, all int) error {
 	if !errors.Is(err, errNothingSelected) || *empty+1 == all {
 		return err
 	}
 	*empty++
-	c.notef("moldtape: %v", err)
+	e.notef("moldtape: %v", err)
 	return nil
 }
 

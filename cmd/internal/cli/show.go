@@ -7,20 +7,29 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/replay/inspect"
+	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
 )
 
-type showFlags struct {
-	Bursts bool `name:"bursts" help:"Read all messages, and list the busiest 100 µs, 1 ms and 1 s with their replay commands."`
+type showCommand struct {
+	*env
+	At     config.Time    `name:"at" help:"Show what happened at this arrival time, such as 09:30:00.123."`
+	Around *time.Duration `name:"around" range:"1us..24h" help:"Include this time before and after it. Default: 1s."`
+	Symbol string         `name:"symbol" arg:"NAME" help:"Show the book and the messages of this symbol."`
+	Bursts bool           `name:"bursts" help:"Read the messages, and list the busiest 100 µs, 1 ms and 1 s."`
+	RangeFlags
+
+	separator string // see print
 }
 
 // showReport is "show --json".
@@ -30,30 +39,59 @@ type showReport struct {
 }
 
 func newShowCommand(e *env) command {
-	var f showFlags
+	c := &showCommand{env: e}
 	return command{
-		use:     "show RECORDING...",
-		short:   "Describe a recording: holes, lines, segments and busiest seconds.",
-		example: "moldtape show itch/000007525B\nmoldtape show yesterday --bursts --json",
-		groups:  []string{"What to show: bursts"},
-		flags:   &f,
-		run: func(ctx context.Context, args []string) error {
-			separator := ""
-			return e.withEach(ctx, args, func(a *store.Archive, ref store.Ref) error {
-				if !e.json {
-					io.WriteString(e.stdout, separator)
-				}
-				separator = "\n"
-				if f.Bursts {
-					return e.useView(a, ref, func(v *store.View) error { return showBursts(ctx, e, v) })
-				}
-				return runShow(e, a, ref)
-			})
-		},
+		use:   "show RECORDING...",
+		short: "Describe a recording, one moment of it, or its bursts.",
+		example: "moldtape show yesterday --at 09:30:00.123 --symbol AAPL --tz America/New_York\n" +
+			"moldtape show yesterday --bursts --from-time 15:50 --to-time +10m",
+		groups: []string{"A moment: at around symbol schema", "Bursts: bursts from-seq to-seq from-time to-time"},
+		flags:  c,
+		run:    c.run,
 	}
 }
 
-func runShow(e *env, a *store.Archive, ref store.Ref) error {
+func (c *showCommand) run(ctx context.Context, names []string) error {
+	switch {
+	case !c.At.IsSet() && (c.Around != nil || c.Symbol != ""):
+		return usagef("--around and --symbol: want --at TIME")
+	case c.At.IsSet() && c.Bursts:
+		return usagef("--at and --bursts: want only one of them; --from-time and --to-time select the period of --bursts")
+	case !c.Bursts && c.RangeFlags != RangeFlags{}:
+		return usagef("a range of messages or times: want --bursts; for a moment, use --at TIME and --around")
+	}
+	if err := c.check(); err != nil {
+		return err
+	}
+	return c.withSelection(names, func(a *store.Archive, s store.Selection) error {
+		empty := 0
+		return c.forEach(ctx, s.Refs, func(ref store.Ref) error {
+			return c.skipEmpty(c.show(ctx, a, ref, s.Dates[ref]), &empty, len(s.Refs))
+		})
+	})
+}
+
+// show describes one recording. The date is that of store.Selection.Dates.
+func (c *showCommand) show(ctx context.Context, a *store.Archive, ref store.Ref, date string) error {
+	switch {
+	case c.At.IsSet():
+		return c.useView(a, ref, func(v *store.View) error { return c.showMoment(ctx, v, c.At.OnDay(date)) })
+	case c.Bursts:
+		return c.useView(a, ref, func(v *store.View) error { return c.showBursts(ctx, v, c.onDay(date)) })
+	}
+	return c.showRecording(a, ref)
+}
+
+// print is printResult, with an empty line between the texts of two recordings.
+func (c *showCommand) print(result any, text func(io.Writer)) error {
+	return c.printResult(result, func(w io.Writer) {
+		io.WriteString(w, c.separator)
+		c.separator = "\n"
+		text(w)
+	})
+}
+
+func (c *showCommand) showRecording(a *store.Archive, ref store.Ref) error {
 	v, err := a.View(ref)
 	if err != nil {
 		return err
@@ -61,16 +99,16 @@ func runShow(e *env, a *store.Archive, ref store.Ref) error {
 	var r showReport
 	r.Offset, err = inspect.OffsetOf(v) // It comes first, so that the report has any damage that it finds.
 	if err != nil {
-		e.notef("moldtape: the offset to the venue's clock is unknown: %v", err)
+		c.notef("moldtape: the offset to the venue's clock is unknown: %v", err)
 	}
 	r.Detail, err = report.Show(a, ref)
 	if err != nil {
 		return err
 	}
-	e.warnFault(r.Info)
-	return e.printResult(r, func(w io.Writer) {
-		printRecording(w, e.zone, r)
-		printLists(w, e.zone, r.Detail)
+	c.warnFault(r.Info)
+	return c.print(r, func(w io.Writer) {
+		printRecording(w, c.zone, r)
+		printLists(w, c.zone, r.Detail)
 	})
 }
 
@@ -241,20 +279,27 @@ func printSenders(t term.Table, d report.Detail) {
 	}
 }
 
-func showBursts(ctx context.Context, e *env, v *store.View) error {
-	progress, endBar := term.Bar(e.stderr, "read")
-	r, err := inspect.FindBursts(ctx, v, progress)
+func (c *showCommand) showBursts(ctx context.Context, v *store.View, f RangeFlags) (err error) {
+	seqs := v.Extent()
+	if f != (RangeFlags{}) {
+		seqs, err = selectRange(c.env, f, v)
+		if err != nil {
+			return err
+		}
+	}
+	progress, endBar := term.Bar(c.stderr, "read")
+	r, err := inspect.FindBursts(ctx, v, seqs.Intersect(v.Extent()), progress)
 	endBar()
 	if err != nil {
 		return err
 	}
 	for i, b := range r.Bursts {
-		r.Bursts[i].Replay = replayLine(e, v.Ref(), b)
+		r.Bursts[i].Replay = moment.ReplayCommand(c.commander(), v.Ref(), b.Seqs())
 	}
-	return e.printResult(r, func(w io.Writer) {
-		t := term.NewTable(w, "BURST\tWINDOW\tMOST", e.zone.Title("TIME"), "PACKETS\tMESSAGES\tMBIT/S\tREPAIRED\tMISSING")
+	return c.print(r, func(w io.Writer) {
+		t := term.NewTable(w, "BURST\tWINDOW\tMOST", c.zone.Title("TIME"), "PACKETS\tMESSAGES\tMBIT/S\tREPAIRED\tMISSING")
 		for i, b := range r.Bursts {
-			t.Row(i+1, term.Seconds(b.Window), strings.Join(b.Most, ", "), e.zone.Exact(&b.Time),
+			t.Row(i+1, term.Seconds(b.Window), strings.Join(b.Most, ", "), c.zone.Exact(&b.Time),
 				term.Comma(b.Packets), term.Comma(b.Messages), fmt.Sprintf("%.3f", b.Mbits), term.Comma(b.Repaired), term.Comma(b.Missing))
 		}
 		t.Flush()
@@ -266,16 +311,11 @@ func showBursts(ctx context.Context, e *env, v *store.View) error {
 	})
 }
 
-// replayLine never names the recorded group, because a pasted command must not reach the receivers of the venue.
-func replayLine(e *env, ref store.Ref, b inspect.Burst) string {
-	name := term.ShellWord(fmt.Sprintf("%s/%v@%d", ref.Channel, ref.Session, ref.Take))
-	flags := fmt.Sprintf("--from-seq %d --to-seq %d --group %v --interface lo --archive %s",
-		b.FirstSeq, b.LastSeq, capfile.DefaultGroup, term.ShellWord(e.cfg.ArchiveName()))
+// commander writes command lines that find the same archive.
+func (e *env) commander() moment.Commander {
+	flags := []string{"--archive", e.cfg.ArchiveName()}
 	if e.configFile != "" {
-		flags += " --config " + term.ShellWord(e.configFile)
+		flags = append(flags, "--config", e.configFile)
 	}
-	if strings.HasPrefix(ref.Channel, "-") {
-		return "moldtape replay " + flags + " -- " + name
-	}
-	return "moldtape replay " + name + " " + flags
+	return term.Commander(flags...)
 }

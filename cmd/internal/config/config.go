@@ -184,7 +184,7 @@ type Channel struct {
 	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish repair replay retransmit" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
 	Start     string             `name:"start" oneof:"beginning|live" help:"The default is beginning if gaps can be repaired."`
-	Schemas   []string           `name:"schema" arg:"FILE" for:"capture import cat export" help:"The venue's XML schema of an SBE feed. A capture or an import stores it."`
+	Schemas   []string           `name:"schema" arg:"FILE" for:"capture import cat export show" help:"The venue's XML schema of an SBE feed. A capture or an import stores it."`
 
 	Hours    hours.Week      `name:"hours" arg:"HOURS" for:"capture import verify sign export" help:"The trading hours, such as Mon-Fri 09:30-16:00 America/New_York."`
 	Holidays []hours.Holiday `name:"holidays" arg:"DATE" for:"capture import verify sign export" help:"A date without trading, or with its early close: 2026-11-27 13:00."`

@@ -2,6 +2,7 @@ package term
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -13,4 +14,20 @@ func ShellWord(text string) string {
 		return text
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// Commander returns a function that writes command lines of moldtape for a shell.
+// Each gets the common flags, such as --archive DIR.
+func Commander(common ...string) func(verb, recording string, flags ...string) string {
+	return func(verb, recording string, flags ...string) string {
+		words := slices.Concat([]string{recording}, flags, common)
+		if strings.HasPrefix(recording, "-") {
+			words = slices.Concat(flags, common, []string{"--", recording})
+		}
+		line := "moldtape " + verb
+		for _, word := range words {
+			line += " " + ShellWord(word)
+		}
+		return line
+	}
 }

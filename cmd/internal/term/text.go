@@ -88,6 +88,9 @@ func (z Zone) Now() time.Time { return time.Now().In(z.Location) }
 // Time formats t to the second. It returns "-" for nil.
 func (z Zone) Time(t *time.Time) string { return z.format(t, time.DateTime) }
 
+// Clock formats the time of day of t to the microsecond. It returns "-" for nil.
+func (z Zone) Clock(t *time.Time) string { return z.format(t, "15:04:05.000000") }
+
 // Exact formats t to the nanosecond. It returns "-" for nil.
 func (z Zone) Exact(t *time.Time) string { return z.format(t, time.DateTime+".000000000") }
 

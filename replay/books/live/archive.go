@@ -142,7 +142,7 @@ func report(t *topic, e *book.Event, seq moldcast.Seq) {
 	for _, c := range e.Changes {
 		t.addChange(c.Side, Change{seq, c.Level})
 	}
-	if len(e.Changes) > 0 || e.Quote || t.update.Status == Unknown {
+	if len(e.Changes) > 0 || e.Quote || t.update.Status == book.Unknown {
 		describe(t, e.Book, false)
 	}
 	if e.Trade != nil {

@@ -28,9 +28,6 @@ const (
 	Ended   = "ended"   // The venue has ended the session.
 )
 
-// Unknown is the status of a symbol that no message has named yet.
-const Unknown book.Status = "unknown"
-
 // Frame is one WebSocket message, as JSON.
 type Frame struct {
 	Number uint64 `json:"frame"` // 1, 2, 3 … in each client

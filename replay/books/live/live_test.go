@@ -134,7 +134,7 @@ func TestASessionCanBeginBeforeItsSymbolAndEndsWithTheRecording(t *testing.T) {
 		c := n.connect("symbols=ZAA", 0)
 		c.wantState(live.Loading, 0, "")
 		v.trade(1, 0)
-		c.wantState(live.Live, 1, live.Unknown)
+		c.wantState(live.Live, 1, book.Unknown)
 		v.trade(100, 0)
 		c.wantEveryUpdate(v, "ZAA")
 		must(t, v.recording.Close())

@@ -21,7 +21,7 @@ type topic struct {
 }
 
 func newTopic(symbol string) *topic {
-	return &topic{levels: new(book.Levels), update: Update{Symbol: symbol, Status: Unknown}}
+	return &topic{levels: new(book.Levels), update: Update{Symbol: symbol, Status: book.Unknown}}
 }
 
 // describe takes the sequence, time and status from u, and announces a change.

@@ -1,0 +1,156 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/replay/inspect"
+	"github.com/moldtape/moldtape/replay/moment"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
+)
+
+// A moment must fit on one screen.
+const (
+	momentMessages = 6
+	momentLevels   = 3
+	momentSteps    = 12
+	momentEvents   = 4
+)
+
+func (c *showCommand) showMoment(ctx context.Context, v *store.View, at config.Time) (err error) {
+	first, last := moment.Span(v)
+	q := moment.Query{
+		At: at.From(first, last, c.zone.Now()), Around: *cmp.Or(c.Around, new(moment.DefaultAround)), Symbol: c.Symbol,
+		Last: momentMessages, Depth: momentLevels, Steps: momentSteps, Zone: c.zone.Location, Command: c.commander(),
+		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {
+			return withBooks(c.env, v, "read", func(rec *books.Recording) error { return use(ctx, rec) })
+		},
+	}
+	q.Schemas, err = c.schemasFor(v)
+	if err != nil {
+		return err
+	}
+	m, err := moment.Of(ctx, v, q)
+	switch {
+	case errors.As(err, new(inspect.UsageError)):
+		return usagef("%w", err)
+	case errors.Is(err, moment.ErrOutside), errors.Is(err, books.ErrNoSymbol):
+		return notSelected{err} // Another take or unit of the day may have it.
+	case err != nil:
+		return err
+	}
+	return c.print(m, func(w io.Writer) { printMoment(w, c.zone, m) })
+}
+
+// notSelected makes an error count as errNothingSelected, and keeps its text.
+type notSelected struct{ error }
+
+func (notSelected) Is(target error) bool { return target == errNothingSelected }
+
+func printMoment(w io.Writer, zone term.Zone, m moment.Moment) {
+	t := term.NewTable(w)
+	t.Row("recording", m.Recording)
+	t.Rowf("moment", "%s (%v), by arrival time", zone.Exact(&m.At), zone)
+	t.Rowf("period", "%s to %s: %s stored, %s missing", zone.Clock(&m.From), zone.Clock(&m.To), term.Count(m.Stored, "message"), term.Comma(m.Missing))
+	printEvents(t, zone, m)
+	if b := m.Burst; b != nil {
+		t.Rowf("burst", "%s in %s within 1ms from %s (%.1f Mbit/s)", term.Count(b.Messages, "message"), term.Count(b.Packets, "packet"), zone.Clock(&b.Time), b.Mbits)
+	}
+	if m.Offset != nil {
+		t.Row("clock offset", m.Offset)
+	}
+	t.Flush()
+	printLineSteps(w, zone, m.Lines)
+	if m.Books != nil {
+		printBooks(w, zone, m.Books)
+	}
+	title := "last messages of the period up to the moment\nSEQ\tARRIVAL\tLINE\tVENUE'S TIME\tMESSAGE"
+	printList(w, title, m.Messages, func(t term.Table, message moment.Message) {
+		t.Row(message.Seq, zone.Clock(&message.Time), message.Line, zone.Clock(message.Venue), message.Text)
+	})
+	term.Fprintln(w)
+	if len(m.Messages) == 0 {
+		term.Fprintln(w, "note: the period has no such message up to the moment; a longer --around shows earlier ones")
+	}
+	printEach(w, "note: %s", m.Notes)
+	if m.Stored > 0 {
+		term.Fprintf(w, "pcap:   %s\nreplay: %s\n", m.Commands.Pcap, m.Commands.Replay)
+	}
+}
+
+func printEvents(t term.Table, zone term.Zone, m moment.Moment) {
+	if len(m.Events) == 0 {
+		t.Row("holes, repairs", "none")
+	}
+	shown := report.MostImportant(m.Events, momentEvents)
+	for _, e := range shown {
+		what := fmt.Sprintf("messages %v: %s", moldcast.Range{First: e.FirstSeq, Next: e.LastSeq + 1}, e.Detail)
+		if e.Kind == report.EventRestart {
+			what = "the capture was started again on " + e.Detail
+		}
+		t.Rowf(string(e.Kind), "%s to %s: %s", zone.Clock(&e.From), zone.Clock(&e.To), what)
+	}
+	if n := len(m.Events) - len(shown) + m.OmittedEvents; n > 0 {
+		t.Rowf("", "and %s; use --json, or a shorter --around", term.Count(n, "more event"))
+	}
+}
+
+// printLineSteps has a row for each step, with the lines side by side.
+func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
+	if len(lines.Lines) == 0 {
+		return
+	}
+	titles := "\nFROM"
+	for _, l := range lines.Lines {
+		titles += strings.ReplaceAll("\t@ PACKETS\tFIRST\tLOST\tLAG, MAX", "@", l.Line)
+	}
+	t := term.NewTable(w, titles)
+	defer t.Flush()
+	for i := range lines.Lines[0].Steps {
+		from := lines.From.Add(time.Duration(int64(i)*lines.StepSeconds) * time.Second)
+		cells := []any{from.In(zone.Location).Format(time.TimeOnly)}
+		for _, l := range lines.Lines {
+			s := l.Steps[i]
+			cells = append(cells, term.Comma(s.Packets), term.Comma(s.First), term.Comma(s.Lost), lagText(s.Lag))
+		}
+		t.Row(cells...)
+	}
+}
+
+// printBooks prints the three books side by side.
+func printBooks(w io.Writer, zone term.Zone, b *moment.Books) {
+	term.Fprintf(w, "\nbook of %s; its last change up to the moment has the venue's time %s\n", b.At.Symbol, zone.Clock(b.At.Time))
+	t := term.Table{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)}
+	t.Row("", "before:", b.Before.Status, "", "|", "", "moment:", b.At.Status, "", "|", "", "after:", b.After.Status, "", "") // Only a cell before a tab is aligned.
+	t.Row("SIZE", "BID", "ASK", "SIZE", "|", "SIZE", "BID", "ASK", "SIZE", "|", "SIZE", "BID", "ASK", "SIZE", "")
+	bar := []any{"|"}
+	for i := range momentLevels {
+		before := ladderRow(b.Before.Bids, b.Before.Asks, i)
+		at := ladderRow(b.At.Bids, b.At.Asks, i)
+		after := ladderRow(b.After.Bids, b.After.Asks, i)
+		t.Row(slices.Concat(before, bar, at, bar, after, []any{""})...)
+	}
+	t.Flush()
+	if fault := cmp.Or(b.At.Fault, b.After.Fault, b.Before.Fault); fault != "" {
+		term.Fprintf(w, "DEGRADED: the levels may differ from the venue's, because %s\n", fault)
+	}
+}
+
+func lagText(s *report.Spread) string {
+	if s == nil {
+		return "-"
+	}
+	return fmt.Sprintf("%v, %v", term.Seconds(s.Median), term.Seconds(s.Max))
+}

@@ -1,0 +1,70 @@
+package books
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+)
+
+// A Stepper follows the book of one symbol by sequence, which is the order in which a handler sees it.
+type Stepper struct {
+	reader *Reader
+	symbol string
+}
+
+// Stepper returns a Stepper that has applied all messages below a sequence. It stores checkpoints on its way.
+func (rec *Recording) Stepper(ctx context.Context, symbol string, next moldcast.Seq) (*Stepper, error) {
+	start := Start{Seq: next}
+	if err := rec.Index(ctx, start); err != nil {
+		return nil, err
+	}
+	s := &Stepper{rec.Reader(start, symbol), symbol}
+	return s, s.Advance(ctx, next)
+}
+
+// Advance applies all messages and holes that begin below a sequence.
+func (s *Stepper) Advance(ctx context.Context, next moldcast.Seq) error {
+	for r := s.reader; r.Seq() < next; r.QueueRun(next, math.MaxInt64, false) {
+		if _, err := r.PeekContext(ctx); err == io.EOF {
+			break
+		} else if err != nil {
+			return err
+		}
+		r.Queue(false)
+	}
+	return nil
+}
+
+// Step applies the next message. It returns the venue's time in it, or 0, and whether it concerns the book.
+func (s *Stepper) Step() (venue moldcast.Stamp, concerns bool, err error) {
+	if _, err := s.reader.Peek(); err != nil {
+		return 0, false, err
+	}
+	venue = s.reader.OwnTime()
+	event := s.reader.Apply()
+	return venue, event.Book != nil || event.All, nil // The reader keeps no other book.
+}
+
+// Look returns the book as it is now, with at most depth levels a side, and gives it an arrival time.
+// Its status is book.Unknown if no message has named the symbol yet.
+func (s *Stepper) Look(at moldcast.Stamp, depth int) Look {
+	b := s.reader.Books.Book(s.symbol)
+	if b != nil {
+		return s.reader.rec.look(b, at, depth)
+	}
+	look := s.reader.rec.look(&book.Book{Symbol: s.symbol}, at, depth)
+	look.Status = book.Unknown
+	return look
+}
+
+// CheckSymbol returns an error that wraps ErrNoSymbol, unless a message has named the symbol.
+func (s *Stepper) CheckSymbol() error {
+	if s.reader.Books.Book(s.symbol) == nil {
+		return fmt.Errorf("%v: %w %q up to that time", s.reader.rec.Ref(), ErrNoSymbol, s.symbol)
+	}
+	return nil
+}
