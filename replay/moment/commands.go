@@ -3,7 +3,9 @@ package moment
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -27,20 +29,40 @@ func (a *answer) addCommands() {
 	if a.Stored == 0 {
 		return
 	}
-	name := a.Recording + " " + a.At.In(a.query.Zone).Format("150405.000")
-	flags := append(rangeFlags(a.seqs()), "-o", strings.Join(wordsOfName.FindAllString(name, -1), "-")+".pcap")
-	if a.Missing > 0 {
-		flags = append(flags, "--allow-holes")
-	}
-	a.Commands.Pcap = a.query.Command("export", nameWithTake(a.view.Ref()), flags...)
-	a.Commands.Replay = ReplayCommand(a.query.Command, a.view.Ref(), a.seqs())
+	ref := a.view.Ref()
+	part := Part{Ref: ref, Flags: rangeFlags(a.seqs()), File: PcapName(ref, a.At.In(a.query.Zone)), AllowHoles: a.Missing > 0}
+	a.Commands = part.Commands(a.query.Command)
 }
 
-// ReplayCommand returns a command line that replays some messages on this host. It never names
-// the recorded group, because a pasted command must not reach the receivers of the venue.
+// PcapName names the pcap of a moment after its recording and its time of day.
+func PcapName(ref store.Ref, at time.Time) string {
+	name := ref.String() + " " + at.Format("150405.000")
+	return strings.Join(wordsOfName.FindAllString(name, -1), "-") + ".pcap"
+}
+
+// A Part describes some messages of a recording for their Commands.
+type Part struct {
+	Ref        store.Ref
+	Flags      []string // select the messages, such as --from-seq N
+	File       string   // the name of the pcap
+	AllowHoles bool
+}
+
+// Commands returns the command lines for the part. The replay stays on this host. It never
+// names the recorded group, because a pasted command must not reach the receivers of the venue.
+func (p Part) Commands(command Commander) Commands {
+	export := slices.Concat(p.Flags, []string{"-o", p.File})
+	if p.AllowHoles {
+		export = append(export, "--allow-holes")
+	}
+	replay := slices.Concat(p.Flags, []string{"--group", replayGroup, "--interface", "lo"})
+	name := nameWithTake(p.Ref)
+	return Commands{Pcap: command("export", name, export...), Replay: command("replay", name, replay...)}
+}
+
+// ReplayCommand returns a command line that replays some messages on this host.
 func ReplayCommand(command Commander, ref store.Ref, seqs moldcast.Range) string {
-	flags := append(rangeFlags(seqs), "--group", replayGroup, "--interface", "lo")
-	return command("replay", nameWithTake(ref), flags...)
+	return Part{Ref: ref, Flags: rangeFlags(seqs)}.Commands(command).Replay
 }
 
 func rangeFlags(seqs moldcast.Range) []string {

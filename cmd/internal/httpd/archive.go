@@ -15,6 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/report"
@@ -143,6 +145,8 @@ func (c *console) archiveName() string {
 	}
 	return name
 }
+
+func (c *console) commander() moment.Commander { return term.Commander("--archive", c.archiveName()) }
 
 // newestOf shortens the list of the console.
 func newestOf(infos []store.Info, omitted *Omitted) []store.Info {

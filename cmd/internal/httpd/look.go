@@ -30,7 +30,7 @@ const (
 var errLater = errors.New("try again")
 
 // notFound are the errors of a request for something that the recording does not have.
-var notFound = []error{books.ErrNoBooks, books.ErrNoSymbol, books.ErrOutside, moment.ErrOutside, io.EOF}
+var notFound = []error{books.ErrNoBooks, books.ErrNoSymbol, books.ErrOutside, io.EOF}
 
 // A refusal is an error with its HTTP status.
 type refusal struct {

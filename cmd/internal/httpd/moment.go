@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -18,10 +16,10 @@ import (
 )
 
 const (
-	defaultAround = "1s"
-	maxAround     = time.Hour
-	listedAround  = 50 // messages on each side, so that most steps of the page need no request
-	momentDepth   = 10
+	maxAround    = time.Hour
+	listedAround = 50  // messages on each side, so that most steps of the page need no request
+	momentSteps  = 125 // Each second has its own step, up to a minute on each side.
+	momentDepth  = 10
 )
 
 var errWithheld = errors.New("this node serves messages, their books and pcaps only to its own page on loopback, " +
@@ -49,10 +47,7 @@ func (c *console) serveMoment(w http.ResponseWriter, r *http.Request, v *store.V
 		if err != nil {
 			return err
 		}
-		if v.Info().FirstTime == nil {
-			return fmt.Errorf("%v has no messages: %w", v.Ref(), moment.ErrOutside)
-		}
-		first, last := store.TimeSpan(v, v.Extent())
+		first, last := moment.Span(v)
 		q.At, err = c.typedTime(r.URL.Query().Get("at"), first, last)
 		if err != nil {
 			return err
@@ -70,7 +65,7 @@ func (c *console) serveMoment(w http.ResponseWriter, r *http.Request, v *store.V
 
 // momentQuery returns the part of a query that needs no reading.
 func (c *console) momentQuery(query url.Values, v *store.View) (moment.Query, error) {
-	around, err := time.ParseDuration(cmp.Or(query.Get("around"), defaultAround))
+	around, err := time.ParseDuration(cmp.Or(query.Get("around"), moment.DefaultAround.String()))
 	if err != nil || around <= 0 || around > maxAround {
 		return moment.Query{}, badQueryf("around %q: want a duration such as 100ms, up to 1h", query.Get("around"))
 	}
@@ -79,9 +74,9 @@ func (c *console) momentQuery(query url.Values, v *store.View) (moment.Query, er
 		return moment.Query{}, badQueryf("seq %q: want a sequence number", query.Get("seq"))
 	}
 	return moment.Query{
-		Around: around, Symbol: strings.ToUpper(strings.TrimSpace(query.Get("symbol"))),
+		Around: around, Symbol: query.Get("symbol"),
 		Seq: moldcast.Seq(seq), Last: listedAround, Next: listedAround, Depth: momentDepth, MaxRead: maxRead,
-		Zone: c.Zone, Flags: []string{"--archive", c.archiveName()},
+		Zone: c.Zone, Command: c.commander(), Steps: momentSteps,
 		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {
 			rec, err := books.Open(v)
 			if err != nil {

@@ -47,24 +47,22 @@ func (c *console) servePcap(w http.ResponseWriter, r *http.Request, v *store.Vie
 	}
 	file := os.NewFile(uintptr(fd), "pcap")
 	defer file.Close()
-	name := pcapName(v, period, c.Zone)
+	part := c.partOf(v, period)
 	err = c.look(r.Context(), func(ctx context.Context) error {
 		return writePcap(ctx, v, period, &boundedWriter{file, maxPcapBytes})
 	})
 	if errors.Is(err, errLargePcap) {
-		return badQueryf("the pcap would have more than %d MiB; choose a shorter period, or run: %s", maxPcapBytes>>20, "TODO")
+		return badQueryf("the pcap would have more than %d MiB; choose a shorter period, or run: %s", maxPcapBytes>>20, part.Commands(c.commander()).Pcap)
 	}
 	if err != nil {
 		return err
 	}
 	w.Header().Set("Content-Type", "application/vnd.tcpdump.pcap")
-	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
+	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": part.File}))
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(downloadTimeout)) // It replaces the timeout of the server.
 	http.ServeContent(w, r, "", time.Time{}, file)
 	return nil
 }
-
-func pcapName(v *store.View, period report.Window, zone *time.Location) string { return "TODO" }
 
 // writePcap writes what `export --allow-holes` writes for the period.
 func writePcap(ctx context.Context, v *store.View, period report.Window, out io.Writer) error {

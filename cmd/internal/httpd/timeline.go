@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
 )
@@ -18,11 +19,26 @@ import (
 // timelineAnswer is the answer of /timeline.
 type timelineAnswer struct {
 	report.Timeline
-	Lines report.Lines `json:"lines"` // always in whole seconds
+	Lines    report.Lines    `json:"lines"` // always in whole seconds
+	Commands moment.Commands `json:"commands"`
 }
 
-func timelineOf(v *store.View, w report.Window) timelineAnswer {
-	return timelineAnswer{report.TimelineOf(v, w), report.LinesOf(v, w)}
+func (c *console) timelineOf(v *store.View, w report.Window) timelineAnswer {
+	return timelineAnswer{report.TimelineOf(v, w), report.LinesOf(v, w), c.partOf(v, w).Commands(c.commander())}
+}
+
+// partOf selects a window by its times, so it reads no messages. The pcap is named after the middle, as that of a moment.
+func (c *console) partOf(v *store.View, w report.Window) moment.Part {
+	named := v.Activity().FirstTime.Time()
+	var flags []string
+	if !w.From.IsZero() {
+		flags = append(flags, "--from-time", w.From.In(c.Zone).Format(time.RFC3339Nano))
+		named = w.From.Add(max(w.To.Sub(w.From), 0) / 2)
+	}
+	if !w.To.IsZero() {
+		flags = append(flags, "--to-time", w.To.In(c.Zone).Format(time.RFC3339Nano))
+	}
+	return moment.Part{Ref: v.Ref(), Flags: flags, File: moment.PcapName(v.Ref(), named.In(c.Zone)), AllowHoles: true}
 }
 
 // serveTimeline treats a short window as a look. The others read no messages, and are shared.
@@ -42,7 +58,7 @@ func (c *console) serveTimeline(looks *semaphore.Weighted) http.HandlerFunc {
 			if err != nil {
 				return nil, code, err
 			}
-			return timelineOf(v, window), http.StatusOK, nil
+			return c.timelineOf(v, window), http.StatusOK, nil
 		})(w, r)
 	}
 }
@@ -52,7 +68,7 @@ func (c *console) shortTimeline(window report.Window) viewHandler {
 	return func(w http.ResponseWriter, r *http.Request, v *store.View) error {
 		var a timelineAnswer
 		err := c.look(r.Context(), func(ctx context.Context) error {
-			a = timelineOf(v, window)
+			a = c.timelineOf(v, window)
 			if err := a.Refine(ctx, v, maxRead); err != nil {
 				a.Fault = fmt.Sprintf("the steps are whole seconds, because %v", err)
 			}

@@ -4,7 +4,7 @@ import {h, brief, button, card, clamp, clock, count, date, duration, empty, hint
 import {archive, go, href, leadsTo, redraw} from './node.js';
 import {holeReason} from './health.js';
 import {axisButton, eventClass, loadTimeline, pointer, stepName, timeline} from './chart.js';
-import {periodCard} from './commands.js';
+import {commandsCard} from './commands.js';
 import {linesCard} from './lines.js';
 import {paged} from './pages.js';
 
@@ -61,7 +61,7 @@ export function dayView(status, here) {
       hint(hasMoments ? 'Click to see what happened at that moment. Drag to zoom.' : 'Drag to zoom.',
         `← → move the readout, ${hasMoments ? 'Enter opens it, ' : ''}Shift with ← → pans, + and − zoom, 0 shows all.`)),
     linesCard(data, handlers, hasMoments ? span => momentOfSpan(data, span) : zoomTo),
-    periodCard(data, zoom),
+    commandsCard(zoom ? 'period' : 'recording', data.messages.some(Boolean) && data.commands, data.missing.some(Boolean)),
     card('Holes, repairs and restarts',
       omitted > 0 && sub(`Zoom in to see ${count(omitted, 'more event')}.`),
       listed.length ? paged(`events ${name} ${from} ${to}`, listed, page => eventTable(data, page, e => zoomToEvent(data, e)))

@@ -7,7 +7,7 @@ import {archive, go, lookLoader, place, redraw, replace} from './node.js';
 import {loadTimeline, timeline} from './chart.js';
 import {eventTable, keys, missingArchive, momentNear, newestFirst, picker, rounded} from './day.js';
 import {dollars, errorText, isExact, levels} from './book.js';
-import {offer} from './commands.js';
+import {commandsCard} from './commands.js';
 import {secondsCard} from './lines.js';
 import {paged} from './pages.js';
 
@@ -29,14 +29,13 @@ export function momentView(status, here) {
   return [form, h('div.view', {key: 'moment', class: !isCurrent && 'loading'},
     periodCard(now, moment, info),
     moment.withheld ? note('info', sentence(moment.withheld)) : stepper(now, moment),
-    moment.notes.map(text => note('warn', errorText(text.replace(/\.$/, ''), recording))),
+    moment.notes.map(text => note('idle', sentence(text))),
     moment.books && threeBooks(moment),
     secondsCard(moment.lines),
     moment.events.length > 0 && card('Holes, repairs and restarts',
       moment.omitted_events > 0 && sub(`Zoom in to see ${count(moment.omitted_events, 'more event')}.`),
       paged(`moment ${moment.from} ${moment.to}`, moment.events, page => eventTable({...moment, info}, page, e => at(now, e.from)))),
-    moment.commands.pcap && card('Export or replay this period', sub('Run them on the host of this node.'),
-      offer('export', h('code', null, moment.commands.pcap)), offer('replay', h('code', null, moment.commands.replay))))];
+    commandsCard('period', moment.commands, moment.missing > 0))];
 }
 
 // at returns the place of another time, in which no message is selected yet.
@@ -118,7 +117,7 @@ function periodCard(now, moment, info) {
       attrs: {onkeydown, role: 'application', 'aria-label': 'Timeline of the period'}}));
 }
 
-function summary({from, to, stored, missing, events, burst, lines: {lines, late}}) {
+function summary({from, to, stored, missing, events, burst, clock_offset: offset, lines: {lines, late}}) {
   const repairs = events.filter(e => e.kind === 'repair').length;
   const lineTile = ({line, total}) => {
     const span = late.find(span => span.line === line), lost = total.lost > 0 ? `, lost ${number(total.lost)}` : '';
@@ -133,7 +132,8 @@ function summary({from, to, stored, missing, events, burst, lines: {lines, late}
     lines.length > 1 && lines.map(lineTile),
     fastest && tile(`Latency of line ${fastest.line}`, duration(fastest.total.latency.median_seconds),
       `median; at most ${duration(fastest.total.latency.max_seconds)}`),
-    burst && tile('Strongest burst', `${number(burst.messages)} in ${duration(burst.window_seconds)}`, `at ${clock(burst.time, 15)}`));
+    !fastest && offset && tile('Latency', duration(offset.median_seconds), "arrival minus the venue's time"),
+    burst?.messages > 0 && tile('Strongest burst', `${number(burst.messages)} in ${duration(burst.window_seconds)}`, `at ${clock(burst.time, 15)}`));
 }
 
 let step = null; // selects a message so many places further, while the page lists messages
