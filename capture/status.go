@@ -84,6 +84,15 @@ type LineStatus struct {
 
 	Skew     Seconds  `json:"skew_seconds"`
 	Disorder Messages `json:"disorder_messages"`
+
+	// Latency is nil if the feed has no send time, or if the line has delivered nothing of the newest measured second.
+	Latency *Latency `json:"latency_seconds,omitempty"`
+}
+
+// Latency describes arrival minus send time in one second. It is negative if the venue's clock is ahead.
+type Latency struct {
+	P50 float64 `json:"p50"`
+	Max float64 `json:"max"`
 }
 
 const lossyShare = 0.01
@@ -296,6 +305,9 @@ func (c *Channel) status() Status {
 		l, socket := &st.Lines[i], c.inbox.Line(i)
 		l.RecentLoss = l.LossShare(c.lineSamples.older[i])
 		l.Lossy = max(l.RecentLoss, l.TotalLoss()) >= lossyShare
+		if latency := st.Measured.Lines[i].Latency; latency.Packets > 0 {
+			l.Latency = &Latency{latency.Median.Seconds(), latency.Max.Seconds()}
+		}
 		l.State = LineSilent
 		if c.cfg.Lines[i].Standby {
 			l.State = LineStandby

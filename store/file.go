@@ -146,7 +146,7 @@ func (f File) AddCounts(sum *traffic.Counts) error {
 	return err
 }
 
-// Traffic returns the seconds and gaps of a file. It reads no messages, and a seal only if
+// Traffic returns the seconds, gaps and measured lines of a file. It reads no messages, and a seal only if
 // that is not cached. The error says what the result lacks.
 func (f File) Traffic() (t traffic.Compact, err error) {
 	if f.State == InJournal {

@@ -11,10 +11,12 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
 const (
@@ -454,6 +456,18 @@ func (r *Recording) Captured(started, began, until moldcast.Stamp, stats []byte)
 	c.Started = *cmp.Or(started.TimeOrNil(), &time.Time{})
 	r.update(func(*ledger.Ledger) bool {
 		r.addNote(ledger.Notes{Captures: []CaptureInfo{c}}, len(stats))
+		return false
+	})
+}
+
+// Measured records the quality of the lines in one second. It records nothing while Append would fail.
+func (r *Recording) Measured(s measure.Second) {
+	if err := r.writer.gate.Admit(); err != nil {
+		return
+	}
+	packed := traffic.PackSecond(s)
+	r.update(func(*ledger.Ledger) bool {
+		r.addNote(ledger.Notes{LineSeconds: packed}, len(packed))
 		return false
 	})
 }

@@ -99,6 +99,7 @@ func (r *run) Enter(at int64, rec record.Record) {
 	})
 	if isNew {
 		r.counts.AddRecord(rec)
+		r.counts.AddLineSeconds(notes.LineSeconds)
 	}
 }
 

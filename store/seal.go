@@ -171,6 +171,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 		notes = r.notes
 		notes.LostMarks += r.damagedMarks
 	})
+	w.Seal.LineSeconds = r.counts.LineSeconds()
 	err = w.AddSeal(notes)
 	return w.Seal.Summary, err
 }

@@ -35,6 +35,7 @@ type file struct {
 	interrupted bool // it is a pipe that a cancellation may have cut
 	mayBeExport bool // it does not show who has sent its messages
 	lacksTimes  bool // a message or a frame has no time
+	showsLines  bool // it has frames, and each has a time
 }
 
 func fileOf(name string, info fs.FileInfo) *file {

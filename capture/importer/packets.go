@@ -47,6 +47,7 @@ func (im *importer) importCapture(ctx context.Context, f *file, s *streams) erro
 	f.lacksTimes = slices.ContainsFunc(f.FrameNotes, func(n capfile.Note) bool {
 		return n.Kind == capfile.TimeMissing || n.Kind == capfile.TimeInterpolated
 	})
+	f.showsLines = !f.lacksTimes
 	c := captureReader{im: im, file: f, streams: s, out: merge.Packet{Origin: new(merge.Origin)}}
 	err := im.readPackets(ctx, f, c.add)
 	if err := c.release(0); err != nil {

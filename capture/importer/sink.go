@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/joins"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 )
@@ -270,6 +271,18 @@ func (t *take) line(number uint8) uint8 {
 func (t *take) AddDenial(d moldcast.Denial) {
 	d.Line = t.line(d.Line)
 	t.Adapter.AddDenial(d)
+}
+
+// Measured stores s with the take's own numbers for its lines. A file of messages
+// does not show what the lines have delivered, and invented times show no lag.
+func (t *take) Measured(s measure.Second) {
+	if !t.channel.im.current.showsLines {
+		return
+	}
+	for i, l := range s.Lines {
+		s.Lines[i].Line = t.line(l.Line)
+	}
+	t.Adapter.Measured(s)
 }
 
 // denials returns the stored denials with the channel's numbers for their lines.

@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
 type (
@@ -406,6 +407,8 @@ func (t *take) AddOldSite(site moldcast.OldSite) {
 }
 
 func (t *take) AddDenial(d moldcast.Denial) { t.denials = append(t.denials, d) }
+
+func (*take) Measured(measure.Second) {}
 
 func (t *take) Refuse(p *merge.Packet) {
 	if t.cfg.Offline {

@@ -15,8 +15,13 @@ func IsFailover(f moldcast.Feed, h moldcast.Header) bool {
 
 // SendTime returns the venue's send time of a stored packet, or 0 if it has none.
 func SendTime(f moldcast.Feed, p moldcast.Piece) moldcast.Stamp {
-	if datagram := p.Msgs.Next(); f.Name == (CME{}).Properties().Name && len(datagram) >= cmeHeader {
-		return moldcast.Stamp(le.Uint64(datagram[4:]))
+	return SendTimeOf(f.Name, p.Msgs, p.Header)
+}
+
+// SendTimeOf is SendTime for the parts of any packet.
+func SendTimeOf(feed string, m moldcast.Messages, h moldcast.Header) moldcast.Stamp {
+	if framed := m.Framed(); feed == cmeName && len(framed) >= moldcast.LengthSize+cmeHeader {
+		return moldcast.Stamp(le.Uint64(framed[moldcast.LengthSize+4:]))
 	}
-	return p.Header.Sent
+	return h.Sent
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
@@ -404,6 +405,7 @@ func (d *delivered) countDoubt(sign int) {
 func (*delivered) AddSender(netip.Addr)        {}
 func (*delivered) AddOldSite(moldcast.OldSite) {}
 func (*delivered) AddDenial(moldcast.Denial)   {}
+func (*delivered) Measured(measure.Second)     {}
 func (*delivered) Refuse(*merge.Packet)        {}
 
 func (d *delivered) SetCurrent(current bool) {

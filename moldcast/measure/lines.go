@@ -2,16 +2,13 @@ package measure
 
 import (
 	"cmp"
+	"math"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-const (
-	maxSkipped = 4096 // ranges of one line
-	raceLength = 4096 // packets that a line may be behind and still be compared
-	maxSkew    = 10 * time.Second
-)
+const maxSkipped = 4096 // ranges of one line
 
 // LineCounters describe the accepted packets of one line. All except Missing
 // only grow.
@@ -43,13 +40,15 @@ type LineStats struct {
 	LineCounters
 	Skew     Histogram // how much later than on another line packets arrived, in ns
 	Disorder Histogram // how far below its highest message late packets began
+	Latency  Spread    // of the newest closed second
 }
 
-// Add adds the measurements of the same line in another take.
+// Add adds the measurements of the same line in a later take.
 func (s *LineStats) Add(o *LineStats) {
 	Add(&s.LineCounters, o.LineCounters)
 	s.Skew.Merge(&o.Skew)
 	s.Disorder.Merge(&o.Disorder)
+	s.Latency = o.Latency
 }
 
 // Arrival describes an accepted packet.
@@ -57,39 +56,65 @@ type Arrival struct {
 	Line   int
 	Range  moldcast.Range // is empty for a packet without messages
 	Stamp  moldcast.Stamp // the arrival time in the kernel
+	Sent   moldcast.Stamp // the venue's send time, or 0
 	Bytes  uint64         // of the messages, without framing
 	Stored int            // messages that were new
 }
 
-// Lines measures all lines of one take. The zero value is ready to use. One goroutine owns it.
+// LinesConfig configures Lines.
+type LinesConfig struct {
+	Expected int  // So many lines carry the take for sure. Any other counts once it has delivered a packet.
+	Patient  bool // Each second waits for its full time, because a line that is not known yet may deliver it.
+
+	// Report receives each second in which a message was stored, in the order of the sequences. It may keep it.
+	Report func(Second)
+}
+
+// Lines measures all lines of one take, in total and for each second. One goroutine owns it.
 type Lines struct {
+	cfg   LinesConfig
 	lines []line
 	race  race
+
+	seconds        [maxOpen]openSecond
+	opened, closed uint // count the seconds
+
+	began, latest moldcast.Stamp // of the first and the last packet
+	ticks         int            // Age counts one each second, and only one for a pause of the process.
+	tickAt        moldcast.Instant
 }
 
 // A line measures one line of a take.
 type line struct {
 	LineStats
 	next    moldcast.Seq // one past its highest message
+	reached moldcast.Seq // the same, or the number of a later heartbeat or end
+	aged    moldcast.Seq // reached at the last tick
 	skipped moldcast.Set
-	aged    moldcast.Seq // next at the instant agedAt
-	agedAt  moldcast.Instant
-	cursor  uint64 // in the race
+	latest  moldcast.Stamp // of its last packet
+	owed    moldcast.Range // see edge
+	tallies [maxOpen]tally // for Lines.seconds
 }
 
-// A race holds the arrival times of the newest packets.
-type race struct {
-	leaders []leader
-	n       uint64
+// NewLines returns Lines that have measured nothing.
+func NewLines(cfg LinesConfig) *Lines {
+	ls := &Lines{cfg: cfg}
+	ls.grow(cfg.Expected)
+	return ls
 }
 
-type leader struct {
-	next  moldcast.Seq
-	stamp moldcast.Stamp
-	line  int
+func (ls *Lines) grow(lines int) {
+	for len(ls.lines) < lines {
+		ls.lines = append(ls.lines, line{owed: moldcast.Range{Next: math.MaxUint64}})
+	}
 }
 
-// Stats returns a copy of the measurements, up to the highest line that has delivered a packet.
+// takesPart reports whether a line carries the take. Another one may carry other units.
+func (ls *Lines) takesPart(line int) bool {
+	return line < ls.cfg.Expected || ls.lines[line].Packets > 0
+}
+
+// Stats returns a copy of the measurements, up to the highest line that is expected or has delivered a packet.
 func (ls *Lines) Stats() (all []LineStats) {
 	for i := range ls.lines {
 		l := &ls.lines[i]
@@ -101,38 +126,60 @@ func (ls *Lines) Stats() (all []LineStats) {
 
 // Add measures a packet.
 func (ls *Lines) Add(p *Arrival) {
-	for len(ls.lines) <= p.Line {
-		ls.lines = append(ls.lines, line{})
-	}
+	ls.grow(p.Line + 1)
 	l, r := &ls.lines[p.Line], p.Range
+	ls.began = cmp.Or(ls.began, p.Stamp)
+	ls.latest = p.Stamp
+	l.latest = p.Stamp
+	l.reached = max(l.reached, r.Next)
 	l.Packets++
 	if r.Empty() {
 		l.Heartbeats++
 		return
 	}
+	if l.next == 0 && p.Stamp-ls.began < edge {
+		l.owed.First = r.First
+	}
+	fresh := l.add(p)
+	leads := r.Next > ls.second(ls.opened-1).Next
+	if leads {
+		ls.extend(p)
+		ls.race.add(leader{r.Next, p.Stamp, p.Line})
+	}
+	second, isOpen := ls.find(r.Next - 1)
+	if fresh == 0 || !isOpen {
+		return
+	}
+	ls.count(p, second, fresh)
+	if !leads && p.Stored == 0 {
+		ls.compare(p, second)
+	}
+}
+
+// add counts the messages of p, and returns how many are new on the line.
+func (l *line) add(p *Arrival) (fresh uint64) {
+	r := p.Range
 	l.Messages += r.Len()
 	l.Bytes += p.Bytes
 	l.Taken += uint64(p.Stored)
 	l.next = cmp.Or(l.next, r.First)
+	var repeated uint64
 	switch {
 	case r.First < l.next:
 		late := l.remove(r)
 		if late > 0 {
 			l.Disorder.Add(int64(l.next - r.First))
 		}
-		l.Repeated += uint64(min(r.Next, l.next)-r.First) - late
+		repeated = uint64(min(r.Next, l.next)-r.First) - late
 	case r.First > l.next:
 		l.skipped.Add(moldcast.Range{First: l.next, Next: r.First})
 	}
 	if l.skipped.Len() > maxSkipped {
 		l.Lost += l.remove(l.skipped.Ranges()[0])
 	}
-	if r.Next > l.next {
-		l.next = r.Next
-		if len(ls.lines) > 1 {
-			ls.measureSkew(p)
-		}
-	}
+	l.Repeated += repeated
+	l.next = max(l.next, r.Next)
+	return r.Len() - repeated
 }
 
 // remove removes r from the skipped messages and returns how many that were.
@@ -142,19 +189,30 @@ func (l *line) remove(r moldcast.Range) uint64 {
 	return before - l.skipped.Count()
 }
 
-// Age counts the messages as lost that a line skipped more than a second ago.
-// Call it several times a second.
+// Age counts the messages as lost that a line skipped more than a second ago, and reports
+// the seconds that are complete. Call it several times a second.
 func (ls *Lines) Age(now moldcast.Instant) {
+	if now.Sub(ls.tickAt) < time.Second {
+		return
+	}
+	ls.tickAt = now
+	ls.ticks++
+	settled := moldcast.Seq(math.MaxUint64) // Each line has delivered or lost the messages below it.
 	for i := range ls.lines {
-		if l := &ls.lines[i]; now.Sub(l.agedAt) >= time.Second {
+		if l := &ls.lines[i]; ls.takesPart(i) {
 			l.Lost += l.remove(moldcast.Range{Next: l.aged})
-			l.aged, l.agedAt = l.next, now
+			settled = min(settled, l.aged)
+			l.aged = l.reached
 		}
 	}
+	if ls.cfg.Patient {
+		settled = 0
+	}
+	ls.closeDue(settled)
 }
 
-// Close counts all skipped messages as lost, and those that a line has not delivered
-// up to the end of the session. The end is 0 if it is unknown.
+// Close counts all skipped messages as lost, and those that a line has not delivered up to
+// the end of the session. The end is 0 if it is unknown. It reports the remaining seconds.
 func (ls *Lines) Close(end moldcast.Seq) {
 	for i := range ls.lines {
 		l := &ls.lines[i]
@@ -162,38 +220,11 @@ func (ls *Lines) Close(end moldcast.Seq) {
 			l.skipped.Add(moldcast.Range{First: l.next, Next: end})
 		}
 		l.Lost += l.remove(l.skipped.Bounds())
+		if ls.latest-l.latest < edge {
+			l.owed.Next = l.reached
+		}
 	}
-}
-
-// measureSkew compares the arrival of p with that of its last message on the
-// fastest line. It uses the kernel's times, because sockets are read in batches.
-func (ls *Lines) measureSkew(p *Arrival) {
-	r, l := &ls.race, &ls.lines[p.Line]
-	if r.leaders == nil {
-		r.leaders = make([]leader, raceLength)
-	}
-	l.cursor = max(l.cursor, r.n-min(r.n, raceLength))
-	for l.cursor < r.n && r.leaders[l.cursor%raceLength].next < l.next {
-		l.cursor++
-	}
-	lead := &r.leaders[l.cursor%raceLength]
-	if l.cursor == r.n {
-		*lead = leader{l.next, p.Stamp, p.Line}
-		r.n++
-		return
-	}
-	first, later := &ls.lines[lead.line], l
-	skew := time.Duration(p.Stamp - lead.stamp)
-	if skew < 0 {
-		first, later = later, first
-	}
-	// A larger skew means that the clock was set.
-	if first != later && r.n-l.cursor < raceLength && skew.Abs() <= maxSkew {
-		first.Compared++
-		first.First++
-		later.Compared++
-		later.Skew.Add(int64(skew.Abs()))
-	}
+	ls.closeDue(math.MaxUint64)
 }
 
 // LineTotals describe one take, or all takes of a channel.

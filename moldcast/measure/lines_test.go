@@ -14,7 +14,7 @@ func arrival(line int, first, next moldcast.Seq, at time.Duration) *Arrival {
 }
 
 func TestSkippedMessagesAreLostUnlessTheyArriveSoon(t *testing.T) {
-	var ls Lines
+	ls := NewLines(LinesConfig{Report: func(Second) {}})
 	ls.Add(arrival(0, 1, 11, 0))
 	ls.Add(arrival(0, 31, 41, 0))
 	ls.Add(arrival(0, 41, 41, 0))
@@ -35,7 +35,7 @@ func TestSkippedMessagesAreLostUnlessTheyArriveSoon(t *testing.T) {
 }
 
 func TestTheKernelsTimeDecidesWhichLineIsFirst(t *testing.T) {
-	var ls Lines
+	ls := NewLines(LinesConfig{Report: func(Second) {}})
 	ls.Add(arrival(1, 1, 1, 0))
 	ls.Add(arrival(0, 1, 11, 10))
 	ls.Add(arrival(1, 1, 11, 15))

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
 )
@@ -83,6 +84,7 @@ func (*take) EndJoin(moldcast.Doubt)                         {}
 func (*take) AddSender(netip.Addr)                           {}
 func (*take) AddDenial(moldcast.Denial)                      {}
 func (*take) AddOldSite(moldcast.OldSite)                    {}
+func (*take) Measured(measure.Second)                        {}
 func (*take) Refuse(*merge.Packet)                           {}
 func (*take) SetCurrent(bool)                                {}
 func (*take) Close(_, _ *merge.Take)                         {}

@@ -1,9 +1,23 @@
 package report
 
 import (
+	"cmp"
+	"maps"
+	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/traffic"
+)
+
+const (
+	lateFrom = time.Millisecond // A line is late in a second in which its median lag reaches this.
+	maxLate  = 200              // spans
+
+	// The measurements of a second are written at most this long after it, perhaps into a later file.
+	measuredWithin = moldcast.Stamp(time.Minute)
 )
 
 // Lines shows the quality of the lines over time. It has the steps of a Timeline for the same window.
@@ -12,6 +26,9 @@ type Lines struct {
 	StepSeconds int64        `json:"step_seconds"`
 	Lines       []LineSeries `json:"lines"` // is empty if the window has no measurements
 	Late        []LateSpan   `json:"late"`  // in order of time
+
+	OmittedLate int    `json:"omitted_late"`    // spans that are no longer than those in Late
+	Fault       string `json:"fault,omitempty"` // why a part is not shown
 }
 
 // LineSeries describes one line.
@@ -21,7 +38,8 @@ type LineSeries struct {
 	Steps []LineStep `json:"steps"`
 }
 
-// LineStep describes one line during some seconds.
+// LineStep describes one line during some seconds. A packet counts for the second in which its
+// messages first arrived on any line. Heartbeats and repeated packets do not count.
 type LineStep struct {
 	Packets uint64  `json:"packets"`
 	First   uint64  `json:"first"`             // packets that no other line had delivered before
@@ -30,13 +48,15 @@ type LineStep struct {
 	Latency *Spread `json:"latency,omitempty"` // arrival minus send time; nil if the feed has no send time
 }
 
-// Spread describes durations, in seconds.
+// Spread describes durations, in seconds. The median of several seconds is the
+// median of their medians, weighted by their packets.
 type Spread struct {
 	Median float64 `json:"median_seconds"`
 	Max    float64 `json:"max_seconds"`
 }
 
-// LateSpan is a run of seconds in which a line was late.
+// LateSpan is a run of seconds in which the median lag of a line was at least 1 ms.
+// Seconds without messages do not end it.
 type LateSpan struct {
 	Line string    `json:"line"`
 	From time.Time `json:"from"`
@@ -44,7 +64,150 @@ type LateSpan struct {
 	Lag  Spread    `json:"lag"`
 }
 
-// LinesOf describes the lines in a window of a recording.
+// LinesOf describes the lines in a window of a recording. It reads no messages, and a seal only
+// if that is not cached. A capture adds a second about 2 s later, or 11 s later if a line is silent.
 func LinesOf(v *store.View, w Window) Lines {
-	return Lines{Lines: []LineSeries{}, Late: []LateSpan{}}
+	whole := v.Activity()
+	t := &Timeline{FirstTime: whole.FirstTime.TimeOrNil(), LastTime: whole.LastTime.TimeOrNil()}
+	t.divide(w)
+	l := Lines{From: t.From, StepSeconds: t.StepSeconds, Lines: []LineSeries{}, Late: []LateSpan{}}
+	byLine := map[uint8][]lineSecond{}
+	for _, s := range withoutRepeats(l.read(v, t)) {
+		for i, line := range s.Lines {
+			byLine[line.Line] = append(byLine[line.Line], lineSecond{&s.Lines[i], traffic.SecondOf(s.From), len(s.Lines) > 1})
+		}
+	}
+	for _, line := range slices.Sorted(maps.Keys(byLine)) {
+		l.addSeries(moldcast.LineName(int(line)), byLine[line], len(t.Messages))
+	}
+	l.KeepLongest(maxLate)
+	return l
+}
+
+// A lineSecond is a measurement of one line.
+type lineSecond struct {
+	*measure.LineSecond
+	unix     int64
+	hasRival bool
+}
+
+func (s lineSecond) isLate() bool { return s.Lag.Median >= lateFrom }
+
+// read returns the measurements in the window of t.
+func (l *Lines) read(v *store.View, t *Timeline) (seconds []measure.Second) {
+	isOutside := func(from, to moldcast.Stamp) bool {
+		first, end := t.stepsOf(traffic.SecondOf(from), traffic.SecondOf(to))
+		return first >= end
+	}
+	var before moldcast.Stamp // the time of the latest message in the previous file that has any
+	for f := range v.Files() {
+		from, to := cmp.Or(f.Bounds.From, before), cmp.Or(f.Bounds.To, before)
+		earliest, latest := min(from, cmp.Or(before, from))-measuredWithin, max(to, before)
+		before = to
+		if f.Spare || isOutside(earliest, latest) {
+			continue
+		}
+		counted, err := f.Traffic()
+		if err != nil {
+			l.Fault = err.Error()
+		}
+		inWindow := slices.DeleteFunc(counted.LineSeconds.Unpack(), func(s measure.Second) bool { return isOutside(s.From, s.From) })
+		seconds = append(seconds, inWindow...)
+	}
+	return seconds
+}
+
+// withoutRepeats sorts measurements by time. If two imports or nodes have measured
+// the same time, it keeps the measurement with more packets.
+func withoutRepeats(seconds []measure.Second) []measure.Second {
+	slices.SortStableFunc(seconds, func(a, b measure.Second) int { return cmp.Compare(a.From, b.From) })
+	kept := seconds[:0]
+	for _, s := range seconds {
+		if last := len(kept) - 1; last < 0 || s.From > kept[last].To {
+			kept = append(kept, s)
+		} else if packetsOf(s) > packetsOf(kept[last]) {
+			kept[last] = s
+		}
+	}
+	return kept
+}
+
+func packetsOf(s measure.Second) (packets uint64) {
+	for _, l := range s.Lines {
+		packets += l.Packets
+	}
+	return packets
+}
+
+// addSeries adds a line with its late spans. Its seconds are in order of time.
+func (l *Lines) addSeries(name string, seconds []lineSecond, steps int) {
+	series := LineSeries{Line: name, Total: sum(seconds), Steps: make([]LineStep, steps)}
+	stepOf := func(s lineSecond) int64 { return (s.unix - l.From.Unix()) / l.StepSeconds }
+	for _, run := range runsOf(seconds, stepOf) {
+		series.Steps[stepOf(run[0])] = sum(run)
+	}
+	l.Lines = append(l.Lines, series)
+	for _, run := range runsOf(seconds, lineSecond.isLate) {
+		if run[0].isLate() {
+			from, to := time.Unix(run[0].unix, 0), time.Unix(run[len(run)-1].unix+1, 0)
+			l.Late = append(l.Late, LateSpan{name, from.UTC(), to.UTC(), *cmp.Or(sum(run).Lag, &Spread{})})
+		}
+	}
+}
+
+// runsOf divides seconds where their key changes.
+func runsOf[K comparable](seconds []lineSecond, key func(lineSecond) K) (runs [][]lineSecond) {
+	first := 0
+	for next := 1; next <= len(seconds); next++ {
+		if next == len(seconds) || key(seconds[next]) != key(seconds[first]) {
+			runs = append(runs, seconds[first:next])
+			first = next
+		}
+	}
+	return runs
+}
+
+func sum(seconds []lineSecond) (step LineStep) {
+	lags, latencies := make([]measure.Spread, 0, len(seconds)), make([]measure.Spread, 0, len(seconds))
+	for _, s := range seconds {
+		step.Packets += s.Packets
+		step.First += s.First
+		step.Lost += s.Lost
+		latencies = append(latencies, s.Latency)
+		if s.hasRival {
+			lags = append(lags, s.Lag)
+		}
+	}
+	step.Lag = join(lags)
+	step.Latency = join(latencies)
+	return step
+}
+
+// join describes the durations of several seconds, or returns nil if there are none. It changes spreads.
+func join(spreads []measure.Spread) *Spread {
+	spreads = slices.DeleteFunc(spreads, func(s measure.Spread) bool { return s.Packets == 0 })
+	slices.SortFunc(spreads, func(a, b measure.Spread) int { return cmp.Compare(a.Median, b.Median) })
+	var all, below uint64
+	for _, s := range spreads {
+		all += s.Packets
+	}
+	for _, s := range spreads {
+		below += s.Packets
+		if 2*below >= all {
+			worst := slices.MaxFunc(spreads, func(a, b measure.Spread) int { return cmp.Compare(a.Max, b.Max) })
+			return &Spread{s.Median.Seconds(), worst.Max.Seconds()}
+		}
+	}
+	return nil
+}
+
+// KeepLongest keeps at most n late spans: the longest, and of equally long ones the worst. A copy of l is not changed.
+func (l *Lines) KeepLongest(n int) {
+	late := slices.Clone(l.Late)
+	slices.SortStableFunc(late, func(a, b LateSpan) int {
+		return cmp.Or(cmp.Compare(b.To.Sub(b.From), a.To.Sub(a.From)), cmp.Compare(b.Lag.Median, a.Lag.Median))
+	})
+	l.Late = late[:min(len(late), n)]
+	l.OmittedLate += len(late) - len(l.Late)
+	slices.SortStableFunc(l.Late, func(a, b LateSpan) int { return a.From.Compare(b.From) })
 }

@@ -56,6 +56,7 @@ type Detail struct {
 	SnapshotList []snapshot.Info     `json:"snapshot_list"`
 	Schemas      []store.Schema      `json:"schemas,omitempty"` // see store.Schemas
 	Lines        []LineInfo          `json:"lines"`
+	LineQuality  Lines               `json:"line_quality"`    // of the whole recording, in one step
 	Rates        []Rate              `json:"rates"`           // of each minute, in order of time
 	Busiest      []Rate              `json:"busiest_seconds"` // the ten seconds with the most messages
 }
@@ -115,6 +116,7 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 	}
 	d := Detail{Groups: v.Groups(), Senders: v.Senders().Addrs, SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}
 	d.addFiles(v)
+	d.LineQuality = LinesOf(v, Window{Steps: 1})
 	d.Info = v.Info()
 	d.Schemas, _ = store.Schemas(v) // The verification reports a damaged audit log.
 	d.BytesCache = cache.Size(v, cache.All)

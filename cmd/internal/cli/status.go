@@ -305,7 +305,7 @@ func (o statusTables) format(d httpd.Document) string {
 		o.printServed(w, d)
 	default:
 		o.printSessions(w, d.Captured)
-		printLines(w, d.Captured)
+		printLineStates(w, d.Captured)
 		printVenues(w, d.Captured)
 		for _, c := range d.Captured {
 			o.printProblems(w, c)
@@ -439,7 +439,7 @@ func withVerdict(state string, v store.Verdict) string {
 
 func isFlawed(v store.Verdict) bool { return v != "" && !v.Sound() }
 
-func printLines(w io.Writer, channels []capture.Status) {
+func printLineStates(w io.Writer, channels []capture.Status) {
 	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tMISSED\tFIRST\tSKEW 50%\t99%\tMAX\tDISORDER MAX\tSENDERS")
 	defer t.Flush()
 	for _, c := range channels {

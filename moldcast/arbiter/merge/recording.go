@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
 // Recording stores the messages of one take.
@@ -50,6 +51,9 @@ type Recording interface {
 
 	// AddDenial receives each heartbeat or end that puts the highest message in doubt.
 	AddDenial(d moldcast.Denial)
+
+	// Measured receives the quality of the lines for each second, usually about two seconds later.
+	Measured(s measure.Second)
 
 	// Refuse receives a packet that contradicts the take.
 	Refuse(p *Packet)

@@ -40,7 +40,7 @@ type Take struct {
 
 	channel *Channel
 	repairs Repairs
-	lines   measure.Lines
+	lines   *measure.Lines
 }
 
 // signs holds what heartbeats and ends have shown about a take.
@@ -90,6 +90,11 @@ func NewTake(ch *Channel, name moldcast.Session, rec Recording, repairs Repairs)
 		t.patience = make([]patience, ch.Lines)
 		schedule.Awaited = t.awaits
 	}
+	measuring := measure.LinesConfig{Patient: ch.Offline, Report: rec.Measured}
+	if ch.Feed.Covers == feed.CoversChannel {
+		measuring.Expected = ch.Lines
+	}
+	t.lines = measure.NewLines(measuring)
 	t.Gaps = gap.New(schedule, repairs, &ch.Counters.Counters)
 	return t
 }
@@ -212,5 +217,6 @@ func (t *Take) Stats() *measure.LineTotals {
 }
 
 func (t *Take) measure(p *Packet, stored int) {
-	t.lines.Add(&measure.Arrival{Line: p.Line, Range: p.Range(), Stamp: p.Stamp, Bytes: p.Msgs.PayloadBytes(), Stored: stored})
+	sent := feed.SendTimeOf(t.channel.Feed.Name, p.Msgs, p.Header)
+	t.lines.Add(&measure.Arrival{Line: p.Line, Range: p.Range(), Stamp: p.Stamp, Sent: sent, Bytes: p.Msgs.PayloadBytes(), Stored: stored})
 }

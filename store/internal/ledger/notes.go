@@ -24,6 +24,10 @@ type Notes struct {
 	// Clock is the worst state of the host's clock while the messages were captured. It is
 	// zero for those of an import or a repair.
 	Clock Clock `json:"clock,omitzero"`
+
+	// LineSeconds is a traffic.LineSeconds. Only a record of a journal has it. Merge leaves it out,
+	// because merged notes stay in memory. A run and a seal keep it with their counts.
+	LineSeconds []byte `json:"line_seconds,omitempty"`
 }
 
 // Merge adds newer notes to n.

@@ -8,7 +8,7 @@ import (
 
 const (
 	cachedFiles = 4096
-	cachedBytes = 32 << 20 // about ten days of a feed that never pauses
+	cachedBytes = 32 << 20 // about five days of two lines that never pause
 )
 
 // A Cache keeps the counts of the files that were used last. It is safe for concurrent use.

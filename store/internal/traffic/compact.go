@@ -10,6 +10,7 @@ type Compact struct {
 	Seconds     []Second // in no order
 	Gaps        []Gap
 	GapsOmitted int
+	LineSeconds LineSeconds
 }
 
 // Second counts the messages of one second.
@@ -20,7 +21,7 @@ type Second struct {
 
 // Compact returns a small copy of the counts.
 func (s *Counts) Compact() Compact {
-	t := Compact{make([]Second, 0, len(s.Seconds)), slices.Clone(s.Gaps), s.GapsOmitted}
+	t := Compact{make([]Second, 0, len(s.Seconds)), slices.Clone(s.Gaps), s.GapsOmitted, slices.Clip(s.LineSeconds)}
 	for second, counts := range s.Seconds {
 		if counts != nil {
 			t.Seconds = append(t.Seconds, Second{second, counts[0], s.Repaired[second]})
@@ -31,5 +32,5 @@ func (s *Counts) Compact() Compact {
 
 // Size returns the bytes that t takes in memory.
 func (t Compact) Size() int {
-	return len(t.Seconds)*int(unsafe.Sizeof(Second{})) + len(t.Gaps)*int(unsafe.Sizeof(Gap{}))
+	return len(t.Seconds)*int(unsafe.Sizeof(Second{})) + len(t.Gaps)*int(unsafe.Sizeof(Gap{})) + len(t.LineSeconds)
 }

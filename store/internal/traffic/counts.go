@@ -47,6 +47,7 @@ type Counts struct {
 	Lines       map[uint8]*LineInfo  `json:"lines"`
 	Gaps        []Gap                `json:"gaps,omitempty"`
 	GapsOmitted int                  `json:"gaps_omitted,omitempty"`
+	LineSeconds LineSeconds          `json:"line_seconds,omitempty"` // In a seal, it hides the member of the notes.
 
 	repairedTo moldcast.Seq // one past the last repaired message
 }

@@ -39,6 +39,20 @@ func (g *Growing) AddRecord(rec record.Record) {
 	}
 }
 
+// AddLineSeconds adds the measurements of a note. The limit for the notes of a journal bounds them.
+func (g *Growing) AddLineSeconds(s LineSeconds) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.counts.LineSeconds = append(g.counts.LineSeconds, s...)
+}
+
+// LineSeconds returns all that were added. The caller must not change them.
+func (g *Growing) LineSeconds() LineSeconds {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Clip(g.counts.LineSeconds)
+}
+
 // Read calls visit with the mutex held. The error says what the counts lack.
 func (g *Growing) Read(visit func(*Counts)) error {
 	g.mu.Lock()

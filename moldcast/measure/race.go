@@ -1,0 +1,93 @@
+package measure
+
+import (
+	"sort"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	raceLength = 1 << 14
+	maxSkew    = 10 * time.Second // A larger one means that the clock was set.
+)
+
+// A race remembers when the sequences were first reached.
+type race struct {
+	packets leaders // one for each packet
+	millis  leaders // one for each millisecond, for a line that is more than raceLength packets behind
+}
+
+// A leader is the first packet that has reached a sequence.
+type leader struct {
+	next  moldcast.Seq
+	stamp moldcast.Stamp
+	line  int
+}
+
+// leaders is a ring of the newest leaders, in the order of their sequences.
+type leaders struct {
+	ring []leader
+	n    uint
+}
+
+func (l *leaders) at(i uint) *leader { return &l.ring[i%raceLength] }
+
+func (l *leaders) push(lead leader) {
+	if l.n < raceLength {
+		l.ring = append(l.ring, lead)
+	}
+	*l.at(l.n) = lead
+	l.n++
+}
+
+// find returns the first leader that has reached next, which the newest one must have.
+// If that is the oldest in a full ring, an earlier one may be forgotten.
+func (l *leaders) find(next moldcast.Seq) (lead *leader, isSure bool) {
+	behind := l.at(l.n-1).next - next // Each leader has at least one message.
+	candidates := int(min(behind+1, moldcast.Seq(len(l.ring))))
+	reached := sort.Search(candidates, func(i int) bool { return l.at(l.n-1-uint(i)).next < next })
+	return l.at(l.n - uint(reached)), reached < raceLength
+}
+
+func (r *race) add(lead leader) {
+	r.packets.push(lead)
+	if m := &r.millis; m.n > 0 && time.Duration(lead.stamp-m.at(m.n-1).stamp).Abs() < time.Millisecond {
+		m.at(m.n - 1).next = lead.next
+	} else {
+		m.push(lead)
+	}
+}
+
+func (r *race) find(next moldcast.Seq) *leader {
+	lead, isSure := r.packets.find(next)
+	if !isSure {
+		lead, _ = r.millis.find(next)
+	}
+	return lead
+}
+
+// compare compares the arrival of p with that of its last message on the fastest line, and counts
+// the lag for a second. It uses the kernel's times, because sockets are read in batches.
+func (ls *Lines) compare(p *Arrival, second uint) {
+	lead := ls.race.find(p.Range.Next)
+	first, later := &ls.lines[lead.line], &ls.lines[p.Line]
+	skew := time.Duration(p.Stamp - lead.stamp)
+	switch {
+	case skew.Abs() > maxSkew:
+		return
+	case skew >= 0:
+	case lead.next == p.Range.Next:
+		first, later = later, first
+		*lead = leader{lead.next, p.Stamp, p.Line}
+	default:
+		return // The leader has further messages, which it may still have delivered first.
+	}
+	later.tallies[second%maxOpen].lag.add(skew.Abs())
+	if first != later {
+		first.Compared++
+		first.First++
+		later.Compared++
+		later.Skew.Add(int64(skew.Abs()))
+	}
+}

@@ -1,0 +1,181 @@
+package measure
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	maxOpen    = 16  // seconds that wait for a line
+	maxWait    = 11  // ticks after which a second waits no longer; the first comes after less than a second
+	maxSamples = 256 // for the median of one line in one second
+
+	// A line that is active so near to the first or last packet owes nothing beyond its own
+	// first or last packet. Those messages have passed while nobody was listening.
+	edge = moldcast.Stamp(time.Second)
+)
+
+// Second describes how each line has delivered the messages that first arrived in one second.
+// A message that a line skips belongs to the second in which a higher one first arrived.
+// The end of a file or of a process may divide a second into two values.
+type Second struct {
+	From, To moldcast.Stamp // the earliest and the latest of these first arrivals
+	Lines    []LineSecond
+}
+
+// LineSecond describes one line in a Second. It counts only packets with a message that is new on that line.
+type LineSecond struct {
+	Line    uint8
+	Packets uint64
+	First   uint64 // packets that no other line had delivered before
+	Lost    uint64 // messages that it has skipped, or has not delivered within about 10 s
+	Lag     Spread // behind the fastest line; it is 0 for a packet that came first
+	Latency Spread // arrival minus send time
+}
+
+// Spread describes durations. The median is estimated from 256 of them, and the maximum is exact.
+type Spread struct {
+	Packets     uint64 // that were measured; without any, the durations are unknown
+	Median, Max time.Duration
+}
+
+// An openSecond still waits for packets. Its range begins where that of the one before ends.
+type openSecond struct {
+	moldcast.Range
+	from, to moldcast.Stamp
+	openedAt int // in ticks
+	stored   int // messages
+}
+
+// A tally counts the packets of one line for an openSecond.
+type tally struct {
+	packets, messages uint64
+	lag               samples // of the packets that were not first
+	latency           samples
+}
+
+// samples is a reservoir: each duration has the same chance to be kept.
+type samples struct {
+	kept   []time.Duration
+	n      uint64
+	max    time.Duration
+	random rand.PCG // It has no seed, so that equal packets give equal results.
+}
+
+func (s *samples) add(d time.Duration) {
+	if s.n == 0 || d > s.max {
+		s.max = d
+	}
+	s.n++
+	if s.n <= maxSamples {
+		s.kept = append(s.kept, d)
+	} else if i := s.random.Uint64() % s.n; i < maxSamples {
+		s.kept[i] = d
+	}
+}
+
+// drain describes the durations together with so many zeros, and empties s. With zeros, no duration may be negative.
+func (s *samples) drain(zeros uint64) Spread {
+	spread := Spread{Packets: s.n + zeros, Max: s.max}
+	if s.n > zeros {
+		slices.Sort(s.kept)
+		rank := (spread.Packets-1)/2 - zeros
+		spread.Median = s.kept[rank*uint64(len(s.kept))/s.n]
+	}
+	*s = samples{kept: s.kept[:0]}
+	return spread
+}
+
+// second returns the open second with this number. They are numbered from 0.
+func (ls *Lines) second(number uint) *openSecond { return &ls.seconds[number%maxOpen] }
+
+// extend adds the messages up to the end of p, which is the first packet to reach them.
+func (ls *Lines) extend(p *Arrival) {
+	s := ls.second(ls.opened - 1)
+	// Sockets are read in batches, so a stamp may be a little earlier than that of the last packet.
+	ahead := p.Stamp/1e9 - s.from/1e9
+	if ls.closed == ls.opened || ahead > 0 || ahead < -1 {
+		s = ls.open(p.Stamp, cmp.Or(s.Next, p.Range.First))
+	}
+	s.Next = p.Range.Next
+	s.to = max(s.to, p.Stamp)
+}
+
+func (ls *Lines) open(at moldcast.Stamp, first moldcast.Seq) *openSecond {
+	if ls.opened-ls.closed == maxOpen {
+		ls.closeOldest()
+	}
+	s := ls.second(ls.opened)
+	*s = openSecond{Range: moldcast.Range{First: first}, from: at, to: at, openedAt: ls.ticks}
+	ls.opened++
+	return s
+}
+
+// find returns the number of the open second that has the message q, which some line must have reached.
+func (ls *Lines) find(q moldcast.Seq) (number uint, isOpen bool) {
+	newer := sort.Search(int(ls.opened-ls.closed), func(i int) bool { return ls.second(ls.opened-1-uint(i)).First <= q })
+	return ls.opened - 1 - uint(newer), uint(newer) < ls.opened-ls.closed
+}
+
+// count counts p for the second of its last message. So many of its messages are new on its line.
+func (ls *Lines) count(p *Arrival, number uint, fresh uint64) {
+	l := &ls.lines[p.Line]
+	ls.second(number).stored += p.Stored
+	t := &l.tallies[number%maxOpen]
+	t.packets++
+	if p.Sent != 0 {
+		t.latency.add(time.Duration(p.Stamp - p.Sent))
+	}
+	// If the lines pack differently, the messages may belong to several seconds.
+	for next := number + 1; fresh > 0 && next > ls.closed; next-- {
+		part := min(fresh, p.Range.Intersect(ls.second(next-1).Range).Len())
+		l.tallies[(next-1)%maxOpen].messages += part
+		fresh -= part
+	}
+}
+
+// closeDue closes the seconds that have waited long enough, or whose messages are all below settled.
+func (ls *Lines) closeDue(settled moldcast.Seq) {
+	for ls.closed < ls.opened {
+		s := ls.second(ls.closed)
+		if s.Next > settled && ls.ticks-s.openedAt < maxWait {
+			return
+		}
+		ls.closeOldest()
+	}
+}
+
+func (ls *Lines) closeOldest() {
+	s := ls.second(ls.closed)
+	result := Second{From: s.from, To: s.to}
+	for i := range ls.lines {
+		if l := &ls.lines[i]; ls.takesPart(i) {
+			measured := l.tallies[ls.closed%maxOpen].drain(s.Intersect(l.owed).Len())
+			measured.Line = uint8(i)
+			l.Latency = measured.Latency
+			result.Lines = append(result.Lines, measured)
+		}
+	}
+	ls.closed++
+	// Messages that were stored before have been measured before.
+	if s.stored > 0 {
+		ls.cfg.Report(result)
+	}
+}
+
+// drain describes a line that should have delivered so many messages, and empties t.
+func (t *tally) drain(owed uint64) LineSecond {
+	s := LineSecond{Packets: t.packets}
+	s.First = t.packets - min(t.packets, t.lag.n)
+	s.Lost = owed - min(owed, t.messages)
+	s.Lag = t.lag.drain(s.First)
+	s.Latency = t.latency.drain(0)
+	t.packets = 0
+	t.messages = 0
+	return s
+}

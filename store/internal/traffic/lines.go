@@ -1,0 +1,67 @@
+package traffic
+
+import (
+	"bytes"
+	"encoding/binary"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/measure"
+)
+
+// LineSeconds holds measurements of the lines in the encoding that store/FORMAT.md
+// gives for line_seconds. Two such values are joined by appending their bytes.
+type LineSeconds []byte
+
+const microsecond = moldcast.Stamp(time.Microsecond)
+
+// PackSecond encodes one second. It rounds the stamps down to microseconds.
+func PackSecond(s measure.Second) (packed LineSeconds) {
+	from, to := int64(s.From/microsecond), int64(s.To/microsecond)
+	numbers := []int64{from, to - from, int64(len(s.Lines))}
+	for _, l := range s.Lines {
+		numbers = append(numbers,
+			int64(l.Line), int64(l.Packets), int64(l.Packets-l.First), int64(l.Lost),
+			int64(l.Lag.Median), int64(l.Lag.Max-l.Lag.Median),
+			int64(l.Latency.Packets), int64(l.Latency.Median), int64(l.Latency.Max-l.Latency.Median),
+		)
+	}
+	for _, n := range numbers {
+		packed = binary.AppendVarint(packed, n)
+	}
+	return packed
+}
+
+// Unpack decodes the seconds. It stops at bytes that are not a whole second.
+func (packed LineSeconds) Unpack() (seconds []measure.Second) {
+	in := bytes.NewReader(packed)
+	var err error
+	next := func() (n int64) {
+		if err == nil {
+			n, err = binary.ReadVarint(in)
+		}
+		return n
+	}
+	spread := func(packets uint64) measure.Spread {
+		median := time.Duration(next())
+		return measure.Spread{Packets: packets, Median: median, Max: median + time.Duration(next())}
+	}
+	for {
+		s := measure.Second{From: moldcast.Stamp(next()) * microsecond}
+		s.To = s.From + moldcast.Stamp(next())*microsecond
+		s.Lines = make([]measure.LineSecond, uint8(next()))
+		for i := range s.Lines {
+			l := &s.Lines[i]
+			l.Line = uint8(next())
+			l.Packets = uint64(next())
+			l.First = l.Packets - uint64(next())
+			l.Lost = uint64(next())
+			l.Lag = spread(l.Packets)
+			l.Latency = spread(uint64(next()))
+		}
+		if err != nil {
+			return seconds
+		}
+		seconds = append(seconds, s)
+	}
+}
