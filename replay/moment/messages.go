@@ -2,6 +2,7 @@ package moment
 
 import (
 	"context"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/books"
@@ -12,6 +13,7 @@ import (
 // A walk reads the period once. It lists the messages near a sequence, and follows the book.
 type walk struct {
 	*answer
+	symbol    string // empty selects all messages
 	describer *inspect.Describer
 	stepper   *books.Stepper // nil without a book
 	stops     []stop         // that the stepper has not reached yet
@@ -32,10 +34,11 @@ func (a *answer) addMessages(ctx context.Context) error {
 	if a.Symbol == "" { // The list then has each message, so most of the period need not be read.
 		seqs = a.nearest(a.query.Seq)
 	}
-	w := &walk{answer: a}
+	w := &walk{answer: a, symbol: a.Symbol}
 	if err := w.read(ctx, seqs); err != nil {
 		return err
 	}
+	a.Messages = w.listed()
 	if n := w.describer.Undecided(); n > 0 {
 		a.notef("messages that are left out because their symbol is unknown: %d; `moldtape cat --symbol` may find it", n)
 	}
@@ -57,7 +60,7 @@ func (a *answer) nearest(anchor moldcast.Seq) moldcast.Range {
 // addBooks lists the messages of the symbol, each with the book after it.
 func (a *answer) addBooks(ctx context.Context, rec *books.Recording) (err error) {
 	found := new(Books)
-	w := &walk{answer: a, stops: []stop{
+	w := &walk{answer: a, symbol: a.Symbol, stops: []stop{
 		{a.arrived.First, moldcast.StampOf(a.From), &found.Before},
 		{a.afterAt, moldcast.StampOf(a.At), &found.At},
 		{a.NextSeq, moldcast.StampOf(a.To), &found.After},
@@ -72,14 +75,36 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) (err error)
 	if err := w.advance(ctx, a.NextSeq); err != nil {
 		return err
 	}
+	if err := w.stepper.CheckSymbol(); err != nil {
+		return err
+	}
 	a.Books = found
-	return w.stepper.CheckSymbol()
+	a.Messages = w.listed()
+	if isQuiet := found.At.Seq < a.arrived.First; isQuiet && !a.Earlier {
+		return a.addLastChange(ctx)
+	}
+	return nil
+}
+
+// addLastChange begins the list with the message before the period that has last changed the book.
+func (a *answer) addLastChange(ctx context.Context) error {
+	book := &a.Books.Before
+	w := &walk{answer: a}
+	if err := w.read(ctx, moldcast.Range{First: book.Seq, Next: book.Seq + 1}); err != nil {
+		return err
+	}
+	for _, m := range w.listed() {
+		m.Venue = book.Time
+		m.Book = book
+		a.Messages = slices.Insert(a.Messages, 0, m)
+	}
+	return nil
 }
 
 func (w *walk) read(ctx context.Context, seqs moldcast.Range) (err error) {
 	cfg := inspect.CatConfig{Range: seqs, Schemas: w.query.Schemas, Zone: w.query.Zone, Notef: w.notef}
-	if w.Symbol != "" {
-		cfg.Symbols = []string{w.Symbol}
+	if w.symbol != "" {
+		cfg.Symbols = []string{w.symbol}
 	}
 	w.describer, err = inspect.NewDescriber(ctx, w.view, cfg)
 	if err != nil {
@@ -95,9 +120,10 @@ func (w *walk) read(ctx context.Context, seqs moldcast.Range) (err error) {
 			}
 		}
 	}
-	w.Messages = append(append(w.Messages, w.last...), w.next...)
 	return nil
 }
+
+func (w *walk) listed() []Message { return append(append([]Message{}, w.last...), w.next...) }
 
 func (w *walk) readPiece(ctx context.Context, p *moldcast.Piece) error {
 	msgs := p.Msgs

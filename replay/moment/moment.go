@@ -73,7 +73,7 @@ type Moment struct {
 	Offset        *inspect.Offset `json:"clock_offset"` // in the period, or nil; it is a latency also for a feed without send times
 
 	Books    *Books    `json:"books"`    // nil without a symbol, or if a note says why
-	Messages []Message `json:"messages"` // of the symbol and the period, in order
+	Messages []Message `json:"messages"` // of the symbol and the period, in order; they include the last change of Books.At
 	Earlier  bool      `json:"earlier"`  // The period has more of them before the list.
 	Later    bool      `json:"later"`    // It has more after the list.
 

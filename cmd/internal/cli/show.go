@@ -23,10 +23,10 @@ import (
 
 type showCommand struct {
 	*env
-	At     config.Time    `name:"at" help:"Show what happened at this arrival time, such as 09:30:00.123."`
-	Around *time.Duration `name:"around" range:"1us..24h" help:"Include this time before and after it. Default: 1s."`
-	Symbol string         `name:"symbol" arg:"NAME" help:"Show the book and the messages of this symbol."`
-	Bursts bool           `name:"bursts" help:"Read the messages, and list the busiest 100 µs, 1 ms and 1 s."`
+	At     config.Time   `name:"at" help:"Show what happened at this arrival time, such as 09:30:00.123."`
+	Around time.Duration `name:"around" range:"1us..24h" help:"Include this time before and after it. Default: 1s."`
+	Symbol string        `name:"symbol" arg:"NAME" help:"Show the book and the messages of this symbol."`
+	Bursts bool          `name:"bursts" help:"Read the messages, and list the busiest 100 µs, 1 ms and 1 s."`
 	RangeFlags
 
 	separator string // see print
@@ -53,7 +53,7 @@ func newShowCommand(e *env) command {
 
 func (c *showCommand) run(ctx context.Context, names []string) error {
 	switch {
-	case !c.At.IsSet() && (c.Around != nil || c.Symbol != ""):
+	case !c.At.IsSet() && (c.Around != 0 || c.Symbol != ""):
 		return usagef("--around and --symbol: want --at TIME")
 	case c.At.IsSet() && c.Bursts:
 		return usagef("--at and --bursts: want only one of them; --from-time and --to-time select the period of --bursts")

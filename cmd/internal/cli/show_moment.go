@@ -32,7 +32,7 @@ const (
 func (c *showCommand) showMoment(ctx context.Context, v *store.View, at config.Time) (err error) {
 	first, last := moment.Span(v)
 	q := moment.Query{
-		At: at.From(first, last, c.zone.Now()), Around: *cmp.Or(c.Around, new(moment.DefaultAround)), Symbol: c.Symbol,
+		At: at.From(first, last, c.zone.Now()), Around: cmp.Or(c.Around, moment.DefaultAround), Symbol: c.Symbol,
 		Last: momentMessages, Depth: momentLevels, Steps: momentSteps, Zone: c.zone.Location, Command: c.commander(),
 		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {
 			return withBooks(c.env, v, "read", func(rec *books.Recording) error { return use(ctx, rec) })
@@ -76,7 +76,7 @@ func printMoment(w io.Writer, zone term.Zone, m moment.Moment) {
 	if m.Books != nil {
 		printBooks(w, zone, m.Books)
 	}
-	title := "last messages of the period up to the moment\nSEQ\tARRIVAL\tLINE\tVENUE'S TIME\tMESSAGE"
+	title := "last messages up to the moment\nSEQ\tARRIVAL\tLINE\tVENUE'S TIME\tMESSAGE"
 	printList(w, title, m.Messages, func(t term.Table, message moment.Message) {
 		t.Row(message.Seq, zone.Clock(&message.Time), message.Line, zone.Clock(message.Venue), message.Text)
 	})
@@ -131,7 +131,7 @@ func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
 
 // printBooks prints the three books side by side.
 func printBooks(w io.Writer, zone term.Zone, b *moment.Books) {
-	term.Fprintf(w, "\nbook of %s; its last change up to the moment has the venue's time %s\n", b.At.Symbol, zone.Clock(b.At.Time))
+	term.Fprintf(w, "\nbook of %s\n", b.At.Symbol)
 	t := term.Table{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)}
 	t.Row("", "before:", b.Before.Status, "", "|", "", "moment:", b.At.Status, "", "|", "", "after:", b.After.Status, "", "") // Only a cell before a tab is aligned.
 	t.Row("SIZE", "BID", "ASK", "SIZE", "|", "SIZE", "BID", "ASK", "SIZE", "|", "SIZE", "BID", "ASK", "SIZE", "")

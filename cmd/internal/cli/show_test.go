@@ -70,3 +70,34 @@ func TestEachEmptySelectionNamesTheClockOffset(t *testing.T) {
 	check("cat --type P --from-time 14:00", byArrival)
 	check("book --at 13:00", byVenue)
 }
+
+func TestBurstsOfAPeriod(t *testing.T) {
+	t.Parallel()
+	archive := importOf(t, dataTo(lineA, 0, 1, 9), dataTo(lineA, 2e9, 10, 1), dataTo(lineA, 2e9+50e3, 11, 2), dataTo(lineA, 4e9, 13, 5))
+	from := (t0 + 1e9).Time().Format(time.RFC3339Nano)
+	out, _ := mustExit(t, 0, archive, "show", "S", "--bursts", "--json", "--from-time", from, "--to-seq", "12")
+	var r inspect.Bursts
+	noError(t, json.Unmarshal([]byte(out), &r))
+	if len(r.Bursts) != 3 || r.Bursts[2].FirstSeq != 10 || r.Bursts[2].LastSeq != 12 || len(r.Notes) > 0 {
+		t.Errorf("want the messages 10..12 for each window: %s", out)
+	}
+}
+
+// A day of Cboe has a recording for each unit, and the user does not know which has the symbol.
+func TestMomentSkipsTheRecordingsWithoutTheSymbolOrTheTime(t *testing.T) {
+	t.Parallel()
+	archive := archiveDir(t)
+	for channel, d := range map[string]dgram{
+		"a": moldOf(0, 1, itchOf('A', 1, "AAA")), "b": moldOf(0, 1, itchOf('A', 1, "BBB")), "later": moldOf(time.Minute, 1, itchOf('A', 1, "BBB")),
+	} {
+		mustExit(t, 0, archive, "import", captureFile(t, channel+".pcap", d), "--channel", channel)
+	}
+	show := []string{"show", "a/S", "b/S", "later/S", "--at", t0.Time().Format(time.RFC3339Nano), "--symbol"}
+	out, errs := mustExit(t, 0, archive, append(show, "BBB")...)
+	wantMatch(t, out, `(?s)^recording +b/S\n.*add_order.*symbol=BBB`)
+	wantMatch(t, errs, `(?s)a/S: no message has named the symbol.*later/S: the time is outside the recording; its messages arrived from`)
+	mustExit(t, 1, archive, append(show, "CCC")...)
+	for _, wrong := range []string{"--symbol AAA", "--around 1s", "--from-seq 1", "--at 09:30 --bursts", "--at 09:30 --around 0s"} {
+		mustExit(t, 2, archive, append([]string{"show", "a/S"}, strings.Fields(wrong)...)...)
+	}
+}

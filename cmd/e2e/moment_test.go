@@ -1,0 +1,124 @@
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/feed/flowtest"
+)
+
+// arrivalDelay is that of writeDatagrams.
+const arrivalDelay = 50 * time.Microsecond
+
+// A shownMoment is a part of the result of `show --at --json`.
+type shownMoment struct {
+	Recording       string
+	Stored, Missing uint64
+	Events          []struct{ Kind string }
+	Books           *struct{ Before, At, After shownBook }
+	Messages        []struct {
+		Seq  uint64
+		Time time.Time
+		Text string
+		Book *shownBook
+	}
+	Commands struct{ Pcap, Replay string }
+}
+
+func momentOf(t *testing.T, dir string, at time.Time, args ...string) shownMoment {
+	t.Helper()
+	args = append([]string{"show", "latest", "--json", "--at", at.Format(time.RFC3339Nano)}, args...)
+	return Decoded[shownMoment](t, Run(t, dir, 0, args...))
+}
+
+// arrivedBefore returns the market after the events that have arrived before a time.
+func arrivedBefore(events []flowtest.Event, end time.Time) *flowtest.Market {
+	isLater := func(e flowtest.Event) bool { return !e.Time.Add(arrivalDelay).Before(end) }
+	return flowtest.MarketOf(slices.DeleteFunc(slices.Clone(events), isLater))
+}
+
+func (b shownBook) wantTopLevels(t *testing.T, m *flowtest.Market, what string) {
+	t.Helper()
+	top := func(levels []flowtest.Level) []flowtest.Level { return levels[:min(len(levels), 3)] }
+	bids, asks := top(m.Levels(b.Symbol, 'B')), top(m.Levels(b.Symbol, 'S'))
+	if !slices.Equal(b.Bids, bids) || !slices.Equal(b.Asks, asks) {
+		t.Errorf("%s, %s has\n%v %v, want\n%v %v", what, b.Symbol, b.Bids, b.Asks, bids, asks)
+	}
+}
+
+func TestMomentHasTheBooksThatHadArrived(t *testing.T) {
+	forEachVenue(t, func(t *testing.T, events []flowtest.Event, day []flowtest.Datagram) {
+		dir := importDatagrams(t, day)
+		random := envtest.Rand(61, 1)
+		for range envtest.Size(40, 6) {
+			// The moment is the arrival of an event, or just before it.
+			at := events[100+random.IntN(len(events)-100)].Time.Add(arrivalDelay - time.Duration(random.IntN(2)))
+			around := time.Microsecond << random.IntN(23)
+			symbol := flowtest.Symbols[random.IntN(len(flowtest.Symbols))]
+			m := momentOf(t, dir, at, "--around", around.String(), "--symbol", strings.ToLower(symbol))
+			m.Books.Before.wantTopLevels(t, arrivedBefore(events, at.Add(-around)), "before")
+			m.Books.At.wantTopLevels(t, arrivedBefore(events, at.Add(1)), "at the moment")
+			m.Books.After.wantTopLevels(t, arrivedBefore(events, at.Add(around)), "after")
+
+			// However short the period is, the list ends with the book of the moment.
+			if len(m.Messages) == 0 {
+				t.Fatalf("%v around %v: no message of %s", around, at, symbol)
+			}
+			m.Messages[len(m.Messages)-1].Book.wantTopLevels(t, arrivedBefore(events, at.Add(1)), "after the last message")
+			for i, message := range m.Messages {
+				endsPacket := i+1 == len(m.Messages) || m.Messages[i+1].Time.After(message.Time)
+				if endsPacket {
+					message.Book.wantTopLevels(t, arrivedBefore(events, message.Time.Add(1)), message.Text)
+				}
+			}
+		}
+	})
+}
+
+func TestMomentShowsAHoleAndItsCommandsWork(t *testing.T) {
+	forEachVenue(t, func(t *testing.T, _ []flowtest.Event, day []flowtest.Datagram) {
+		const cut = 1000
+		lost := day[cut+20].First - day[cut].First
+		dir := t.TempDir()
+		writeDatagrams(t, filepath.Join(dir, "day.pcap"), slices.Concat(day[:cut], day[cut+20:]))
+		Run(t, dir, 0, "import", "day.pcap")
+
+		at := day[cut+10].Time
+		m := momentOf(t, dir, at, "--around", "2s", "--symbol", "ZAA")
+		statuses := []string{m.Books.Before.Status, m.Books.At.Status, m.Books.After.Status}
+		if m.Missing != lost || len(m.Events) != 1 || m.Events[0].Kind != "hole" || statuses[0] == "degraded" || statuses[1] != "degraded" {
+			t.Errorf("%d messages are lost, but the moment has %d, %v and books that are %v", lost, m.Missing, m.Events, statuses)
+		}
+		exported := Decoded[struct{ Messages uint64 }](t, Run(t, dir, 0, append(strings.Fields(m.Commands.Pcap)[1:], "--json")...))
+		if exported.Messages != m.Stored {
+			t.Errorf("%s has written %d of %d messages", m.Commands.Pcap, exported.Messages, m.Stored)
+		}
+
+		// A period within the hole has no message, but it must not look quiet.
+		within := momentOf(t, dir, at, "--around", "1ms", "--symbol", "ZAA")
+		if within.Missing == 0 || within.Books.Before.Status != "degraded" {
+			t.Errorf("within the hole: %d missing, and the book is %s", within.Missing, within.Books.Before.Status)
+		}
+
+		// Without a symbol, the list has the last messages before the hole.
+		listed := momentOf(t, dir, at).Messages
+		if len(listed) != 6 || listed[5].Seq != day[cut].First-1 {
+			t.Errorf("the hole begins at %d, but the list is %+v", day[cut].First, listed)
+		}
+
+		text := Run(t, dir, 0, "show", "latest", "--at", at.Format(time.RFC3339Nano), "--symbol", "ZAA")
+		for _, want := range []string{"by arrival time", fmt.Sprintf("messages %d..", day[cut].First), "DEGRADED", "replay: moldtape replay"} {
+			if !strings.Contains(text, want) {
+				t.Errorf("%q is not in\n%s", want, text)
+			}
+		}
+		if lines := strings.Count(text, "\n"); lines > 40 {
+			t.Errorf("%d lines are more than a screen:\n%s", lines, text)
+		}
+	})
+}
