@@ -244,7 +244,7 @@ func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
 	}
 	b.meanwhile = send
 	b.do(chromedp.Navigate("http://" + ready["http"].(string) + "/#view=book"))
-	b.shows("nav", "^NowDayArchive$")
+	b.shows("nav", "^NowDayMomentArchive$")
 
 	source := Start(t, dir, "retransmit", "--http", "127.0.0.1:0")
 	http := source.Event("ready")["http"].(string)
@@ -311,8 +311,6 @@ func checkDay(b *browser, repaired, lost string) {
 	b.shows(".readout", `:\d\d[\d,]+ messages/s`)
 	b.fitsAPhone()
 
-	// The least zoom is four seconds, so the recording must be longer.
-	b.shows(".tiles .value", `^([5-9]|\d\d+)\ss$|min`)
 	x, y := b.onTimeline(0.5)
 	b.do(chromedp.DragAndDropXY(x, y, x+40, y))
 	b.until("location.hash.includes('from=')")

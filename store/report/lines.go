@@ -70,7 +70,7 @@ func LinesOf(v *store.View, w Window) Lines {
 	whole := v.Activity()
 	t := &Timeline{FirstTime: whole.FirstTime.TimeOrNil(), LastTime: whole.LastTime.TimeOrNil()}
 	t.divide(w)
-	l := Lines{From: t.From, StepSeconds: t.StepSeconds, Lines: []LineSeries{}, Late: []LateSpan{}}
+	l := Lines{From: t.From, StepSeconds: t.seconds, Lines: []LineSeries{}, Late: []LateSpan{}}
 	byLine := map[uint8][]lineSecond{}
 	for _, s := range withoutRepeats(l.read(v, t)) {
 		for i, line := range s.Lines {
@@ -96,8 +96,7 @@ func (s lineSecond) isLate() bool { return s.Lag.Median >= lateFrom }
 // read returns the measurements in the window of t.
 func (l *Lines) read(v *store.View, t *Timeline) (seconds []measure.Second) {
 	isOutside := func(from, to moldcast.Stamp) bool {
-		first, end := t.stepsOf(traffic.SecondOf(from), traffic.SecondOf(to))
-		return first >= end
+		return !t.touches(traffic.SecondOf(from), traffic.SecondOf(to))
 	}
 	var before moldcast.Stamp // the time of the latest message in the previous file that has any
 	for f := range v.Files() {

@@ -66,6 +66,16 @@ func TestTimelineIsTheSameLiveElsewhereAndSealed(t *testing.T) {
 		Equal(t, what+" in two steps", fmt.Sprint(got.StepSeconds, got.Messages, got.Peak), "2 [1900 800] [1000 800]")
 		got = TimelineOf(v, Window{From: Stamp(3100).Time(), To: Stamp(4000).Time()})
 		Equal(t, what+" in one second", fmt.Sprint(got.Messages, got.Missing, len(got.Events)), "[800] [307] 2")
+
+		short := Window{From: Stamp(2050).Time(), To: Stamp(2250).Time(), Steps: 2}
+		got = TimelineOf(v, short)
+		Equal(t, what+" beyond the limit", fmt.Sprint(got.Refine(Ctx, v, 199) != nil, got.Messages), "true [900]")
+		Check(got.Refine(Ctx, v, 200))
+		Equal(t, what+" in 200 ms", fmt.Sprint(got.StepSeconds, got.Messages, got.Repaired, got.Missing), "0.1 [100 100] [10 0] [0 0]")
+		Equal(t, what+" in 200 ms", eventsOf(got), []string{"repair 2100..2109 at 2100..2155 a retransmission;"})
+		got = TimelineOf(v, Window{From: Stamp(2700).Time(), To: Stamp(3000).Time(), Steps: 3})
+		Check(got.Refine(Ctx, v, 1000))
+		Equal(t, what+" at a hole", fmt.Sprint(got.Messages, got.Missing), "[100 100 0] [0 300 0]")
 	}
 	want("live", a)
 	want("in another process", other)

@@ -95,8 +95,11 @@ func TestAnswersAndErrors(t *testing.T) {
 		{"/recordings", 200, `"forecast":{"bytes_per_day":0,"seconds_until_full":null,"text":"`},
 		{"/audit", 200, `"event":"hold","session":"c/S","by":"ann","reason":"case 7"}],`},
 		{"/timeline?recording=c/S", 200, `"from":"2020-01-01T00:00:01Z","step_seconds":1,"messages":[1,1,1,1],`},
-		{"/timeline?recording=c/S&steps=2", 200, `"messages":[2,2],"peak":[1,1],"repaired":[0,0],"missing":[0,0],"events":[],"omitted_events":0}`},
-		{"/timeline?recording=c/S&from=2020-01-01T01:00:04%2B01:00&to=2020-01-01T00:00:06Z", 200, `"messages":[1,0],`},
+		{"/timeline?recording=c/S&steps=2", 200, `"messages":[2,2],"peak":[1,1],"repaired":[0,0],"missing":[0,0],"events":[],"omitted_events":0,`},
+		{"/timeline?recording=c/S&from=2020-01-01T01:00:04%2B01:00&to=2020-01-01T00:00:16Z", 200, `"step_seconds":1,"messages":[1,0,0,`},
+		{"/timeline?recording=c/S&from=2020-01-01T00:00:01.9Z&to=2020-01-01T00:00:02.1Z&steps=2", 200, `"step_seconds":0.1,"messages":[0,1],`},
+		{"/timeline?recording=c/S&from=9999-01-01T00:00:00Z", 400, "want a time"},
+		{"/moment?recording=c/S&at=00:00:02", 404, "page not found"}, // A replay has no moments.
 		{"/timeline?recording=c/S&from=noon", 400, `from "noon": want a time`},
 		{"/timeline?recording=c/S&from=2020-01-02T00:00:00Z&to=2020-01-01T00:00:00Z", 400, "to is before from"},
 		{"/timeline?recording=c/S&steps=2001", 400, "want 1..2000"},

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-var guardedPaths = strings.Fields(`/ /status /status?all /metrics /events /recordings /timeline /audit /book /live /static/main.js
+var guardedPaths = strings.Fields(`/ /status /status?all /metrics /events /recordings /timeline /audit /book /moment /pcap /live /static/main.js
 	/debug/pprof/ /pause /healthz/ /healthz/../status /healthz%2f..%2fstatus //healthz`)
 
 func readSecurity(t *testing.T, text string) (Security, error) {
