@@ -191,7 +191,6 @@ func (a *answer) addTraffic(ctx context.Context) (err error) {
 	a.Lines = report.LinesOf(a.view, report.Window{From: a.From, To: a.To, Steps: a.query.Steps})
 	if inspect.IsUntimed(a.view) {
 		a.notef("an imported file had no arrival times, so the import has assigned them")
-		return nil
 	}
 	a.Offset, err = inspect.OffsetIn(a.view, a.arrived)
 	if err != nil {
