@@ -192,7 +192,7 @@ func TestQualityOfLinesIsStoredDuringTheCapture(t *testing.T) {
 		if err != nil || len(detail.CaptureList) != 1 || json.Unmarshal(detail.CaptureList[0].Stats, &st) != nil {
 			t.Fatalf("%+v: %v", detail.CaptureList, err)
 		}
-		if a, b := st.Lines[0], st.Lines[1]; a.Taken != 12 || a.First != 8 || b.Messages != 9 || b.Lost != 1 || b.Skew.Max != 0.001 {
+		if a, b := st.Lines[0], st.Lines[1]; a.Taken != 12 || a.First != 9 || b.Messages != 9 || b.Lost != 1 || b.Skew.Max != 0.001 {
 			t.Errorf("%+v", st.Lines)
 		}
 	})

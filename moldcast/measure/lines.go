@@ -87,6 +87,8 @@ type Lines struct {
 // A line measures one line of a take.
 type line struct {
 	LineStats
+	takesPart bool // It carries this take. Other lines may carry only other units.
+
 	next    moldcast.Seq // one past its highest message
 	reached moldcast.Seq // the same, or the number of a later heartbeat or end
 	aged    moldcast.Seq // reached at the last tick
@@ -99,19 +101,14 @@ type line struct {
 // NewLines returns Lines that have measured nothing.
 func NewLines(cfg LinesConfig) *Lines {
 	ls := &Lines{cfg: cfg}
-	ls.grow(cfg.Expected)
+	ls.grow(cfg.Expected, true)
 	return ls
 }
 
-func (ls *Lines) grow(lines int) {
+func (ls *Lines) grow(lines int, areExpected bool) {
 	for len(ls.lines) < lines {
-		ls.lines = append(ls.lines, line{owed: moldcast.Range{Next: math.MaxUint64}})
+		ls.lines = append(ls.lines, line{takesPart: areExpected, owed: moldcast.Range{Next: math.MaxUint64}})
 	}
-}
-
-// takesPart reports whether a line carries the take. Another one may carry other units.
-func (ls *Lines) takesPart(line int) bool {
-	return line < ls.cfg.Expected || ls.lines[line].Packets > 0
 }
 
 // Stats returns a copy of the measurements, up to the highest line that is expected or has delivered a packet.
@@ -126,19 +123,20 @@ func (ls *Lines) Stats() (all []LineStats) {
 
 // Add measures a packet.
 func (ls *Lines) Add(p *Arrival) {
-	ls.grow(p.Line + 1)
+	ls.grow(p.Line+1, false)
 	l, r := &ls.lines[p.Line], p.Range
 	ls.began = cmp.Or(ls.began, p.Stamp)
 	ls.latest = p.Stamp
 	l.latest = p.Stamp
+	l.takesPart = true
 	l.reached = max(l.reached, r.Next)
 	l.Packets++
 	if r.Empty() {
 		l.Heartbeats++
 		return
 	}
-	if l.next == 0 && p.Stamp-ls.began < edge {
-		l.owed.First = r.First
+	if p.Stamp-ls.began < edge {
+		l.owed.First = cmp.Or(l.owed.First, r.First)
 	}
 	fresh := l.add(p)
 	leads := r.Next > ls.second(ls.opened-1).Next
@@ -199,7 +197,7 @@ func (ls *Lines) Age(now moldcast.Instant) {
 	ls.ticks++
 	settled := moldcast.Seq(math.MaxUint64) // Each line has delivered or lost the messages below it.
 	for i := range ls.lines {
-		if l := &ls.lines[i]; ls.takesPart(i) {
+		if l := &ls.lines[i]; l.takesPart {
 			l.Lost += l.remove(moldcast.Range{Next: l.aged})
 			settled = min(settled, l.aged)
 			l.aged = l.reached
@@ -223,6 +221,11 @@ func (ls *Lines) Close(end moldcast.Seq) {
 		if ls.latest-l.latest < edge {
 			l.owed.Next = l.reached
 		}
+	}
+	if last := *ls.second(ls.opened - 1); end > last.Next { // All lines have lost the last messages.
+		tail := ls.open(last.to+moldcast.Stamp(time.Microsecond), last.Next)
+		tail.Next = end
+		tail.stored = last.stored
 	}
 	ls.closeDue(math.MaxUint64)
 }

@@ -84,10 +84,14 @@ func (ls *Lines) compare(p *Arrival, second uint) {
 		return // The leader has further messages, which it may still have delivered first.
 	}
 	later.tallies[second%maxOpen].lag.add(skew.Abs())
-	if first != later {
-		first.Compared++
-		first.First++
-		later.Compared++
-		later.Skew.Add(int64(skew.Abs()))
+	if first == later {
+		return // The line has delivered its packets out of order.
 	}
+	if skew == 0 {
+		first.tallies[second%maxOpen].lag.add(0) // Otherwise the order of reading would decide a tie.
+	}
+	first.Compared++
+	first.First++
+	later.Compared++
+	later.Skew.Add(int64(skew.Abs()))
 }

@@ -32,7 +32,7 @@ type Second struct {
 type LineSecond struct {
 	Line    uint8
 	Packets uint64
-	First   uint64 // packets that no other line had delivered before
+	First   uint64 // packets that arrived earlier than on any other line; a tie counts for none
 	Lost    uint64 // messages that it has skipped, or has not delivered within about 10 s
 	Lag     Spread // behind the fastest line; it is 0 for a packet that came first
 	Latency Spread // arrival minus send time
@@ -68,9 +68,10 @@ type samples struct {
 }
 
 func (s *samples) add(d time.Duration) {
-	if s.n == 0 || d > s.max {
+	if s.n == 0 {
 		s.max = d
 	}
+	s.max = max(s.max, d)
 	s.n++
 	if s.n <= maxSamples {
 		s.kept = append(s.kept, d)
@@ -154,7 +155,7 @@ func (ls *Lines) closeOldest() {
 	s := ls.second(ls.closed)
 	result := Second{From: s.from, To: s.to}
 	for i := range ls.lines {
-		if l := &ls.lines[i]; ls.takesPart(i) {
+		if l := &ls.lines[i]; l.takesPart {
 			measured := l.tallies[ls.closed%maxOpen].drain(s.Intersect(l.owed).Len())
 			measured.Line = uint8(i)
 			l.Latency = measured.Latency

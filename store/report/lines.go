@@ -42,7 +42,7 @@ type LineSeries struct {
 // messages first arrived on any line. Heartbeats and repeated packets do not count.
 type LineStep struct {
 	Packets uint64  `json:"packets"`
-	First   uint64  `json:"first"`             // packets that no other line had delivered before
+	First   uint64  `json:"first"`             // packets that arrived earlier than on any other line
 	Lost    uint64  `json:"lost"`              // messages that this line has not delivered
 	Lag     *Spread `json:"lag,omitempty"`     // behind the fastest line; nil without a second line
 	Latency *Spread `json:"latency,omitempty"` // arrival minus send time; nil if the feed has no send time
@@ -118,25 +118,23 @@ func (l *Lines) read(v *store.View, t *Timeline) (seconds []measure.Second) {
 }
 
 // withoutRepeats sorts measurements by time. If two imports or nodes have measured
-// the same time, it keeps the measurement with more packets.
+// the same time, it keeps the fuller measurement.
 func withoutRepeats(seconds []measure.Second) []measure.Second {
 	slices.SortStableFunc(seconds, func(a, b measure.Second) int { return cmp.Compare(a.From, b.From) })
 	kept := seconds[:0]
 	for _, s := range seconds {
 		if last := len(kept) - 1; last < 0 || s.From > kept[last].To {
 			kept = append(kept, s)
-		} else if packetsOf(s) > packetsOf(kept[last]) {
+		} else if isFuller(s, kept[last]) {
 			kept[last] = s
 		}
 	}
 	return kept
 }
 
-func packetsOf(s measure.Second) (packets uint64) {
-	for _, l := range s.Lines {
-		packets += l.Packets
-	}
-	return packets
+// isFuller reports whether a has more lines than b, or as many for a longer time.
+func isFuller(a, b measure.Second) bool {
+	return cmp.Or(cmp.Compare(len(a.Lines), len(b.Lines)), cmp.Compare(a.To-a.From, b.To-b.From)) > 0
 }
 
 // addSeries adds a line with its late spans. Its seconds are in order of time.

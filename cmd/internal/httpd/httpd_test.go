@@ -69,7 +69,7 @@ func sample(name string, from uint64) capture.Status {
 			{Reason: capture.ReasonStorage}, {Reason: capture.ReasonLineSilent}, {Reason: capture.ReasonNoPackets},
 		},
 		Lines: []capture.LineStatus{
-			{Line: "A", Addr: "239.255.0.1:1", State: capture.LineLive, LastPacket: &received},
+			{Line: "A", Addr: "239.255.0.1:1", State: capture.LineLive, LastPacket: &received, Latency: &capture.Latency{P50: -37}},
 			{Line: "B", Addr: "239.255.0.2:1", State: capture.LineSilent},
 		},
 		Sockets:  []capture.SocketStatus{{Addr: "239.255.0.1:1", Line: "A", Received: 7}},
@@ -344,6 +344,9 @@ func TestMetricsAgreeWithStatus(t *testing.T) {
 	}
 	if h := value(t, all, "moldtape_line_skew_seconds", "channel=x", "line=B").GetHistogram(); h.GetSampleCount() != 3 || h.GetSampleSum() < 74e-6 || h.GetSampleSum() > 74.1e-6 {
 		t.Errorf("skew %v", h)
+	}
+	if g := value(t, all, "moldtape_line_latency_seconds", "channel=x", "line=A").GetGauge(); g.GetValue() != -37 {
+		t.Errorf("latency %v", g)
 	}
 }
 

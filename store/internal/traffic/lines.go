@@ -17,17 +17,21 @@ const microsecond = moldcast.Stamp(time.Microsecond)
 
 // PackSecond encodes one second. It rounds the stamps down to microseconds.
 func PackSecond(s measure.Second) (packed LineSeconds) {
+	put := func(n int64) { packed = binary.AppendVarint(packed, n) }
 	from, to := int64(s.From/microsecond), int64(s.To/microsecond)
-	numbers := []int64{from, to - from, int64(len(s.Lines))}
+	put(from)
+	put(to - from)
+	put(int64(len(s.Lines)))
 	for _, l := range s.Lines {
-		numbers = append(numbers,
-			int64(l.Line), int64(l.Packets), int64(l.Packets-l.First), int64(l.Lost),
-			int64(l.Lag.Median), int64(l.Lag.Max-l.Lag.Median),
-			int64(l.Latency.Packets), int64(l.Latency.Median), int64(l.Latency.Max-l.Latency.Median),
-		)
-	}
-	for _, n := range numbers {
-		packed = binary.AppendVarint(packed, n)
+		put(int64(l.Line))
+		put(int64(l.Packets))
+		put(int64(l.Packets - l.First))
+		put(int64(l.Lost))
+		put(int64(l.Lag.Median))
+		put(int64(l.Lag.Max - l.Lag.Median))
+		put(int64(l.Latency.Packets))
+		put(int64(l.Latency.Median))
+		put(int64(l.Latency.Max - l.Latency.Median))
 	}
 	return packed
 }

@@ -1,0 +1,109 @@
+package report
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast/measure"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+)
+
+// measured describes the messages from first to last, in which line A leads and line B lags. Message q has the time q ms.
+func measured(first, last Seq, lag time.Duration) measure.Second {
+	n := uint64(last - first + 1)
+	latency := measure.Spread{Packets: n, Median: -37 * time.Second, Max: -36 * time.Second}
+	return measure.Second{From: Stamp(first), To: Stamp(last), Lines: []measure.LineSecond{
+		{Line: 0, Packets: n, First: n, Lag: measure.Spread{Packets: n}, Latency: latency},
+		{Line: 1, Packets: n - 1, Lost: 1, Lag: measure.Spread{Packets: n - 1, Median: lag, Max: 2 * lag}},
+	}}
+}
+
+func linesText(l Lines) string {
+	var b strings.Builder
+	for _, line := range l.Lines {
+		total := line.Total
+		fmt.Fprint(&b, line.Line, " ", total.Packets, total.First, total.Lost, total.Lag, total.Latency, " in")
+		for _, step := range line.Steps {
+			fmt.Fprint(&b, " ", step.Packets)
+		}
+		b.WriteString("; ")
+	}
+	for _, s := range l.Late {
+		fmt.Fprint(&b, s.Line, " late ", s.From.Sub(Stamp(0).Time()), s.To.Sub(Stamp(0).Time()), s.Lag, "; ")
+	}
+	return b.String() + l.Fault
+}
+
+func TestLinesSurviveRestartKillAndSeal(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	r := Must(a.Record(Day1))
+	Fill(r, 1000, 2500)
+	r.Measured(measured(1000, 1999, time.Microsecond))
+	r.Measured(measured(2000, 2499, 5*time.Millisecond))
+	Check(r.Close())
+	Check(a.Close())
+
+	a = d.Writer()
+	defer a.Close()
+	r = Must(a.Record(Day1))
+	Fill(r, 2500, 5000)
+	r.Measured(measured(2500, 2999, 5*time.Millisecond)) // The restart has divided this second.
+	Check(a.Seal(Ctx, nil))
+	r.Measured(measured(3000, 3999, 4*time.Millisecond)) // This journal has no messages.
+	r.Measured(measured(3100, 3200, time.Second))        // An import has measured a part again.
+	r.Measured(measured(4000, 4999, time.Microsecond))
+	Check(a.Flush(Ctx))
+
+	want := func(what string, a *store.Archive) {
+		v := Must(a.View(Day1))
+		Equal(t, what, linesText(LinesOf(v, Window{})),
+			"A 4000 4000 0 &{0 0} &{-37 -36} in 1000 1000 1000 1000; B 3995 0 5 &{1e-06 0.01} <nil> in 999 998 999 999; B late 2s 4s {0.004 0.01}; ")
+		Equal(t, what+" in one step", LinesOf(v, Window{Steps: 1}).Late, LinesOf(v, Window{}).Late)
+		Equal(t, what+" in one second", linesText(LinesOf(v, Window{From: Stamp(3100).Time(), To: Stamp(3300).Time()})),
+			"A 1000 1000 0 &{0 0} &{-37 -36} in 1000; B 999 0 1 &{0.004 0.008} <nil> in 999; B late 3s 4s {0.004 0.008}; ")
+		for _, w := range []Window{{}, {Steps: 3}, {From: Stamp(0).Time(), To: Stamp(9_000_000).Time()}} {
+			l, timeline := LinesOf(v, w), TimelineOf(v, w)
+			Equal(t, what+": steps", fmt.Sprint(l.From, l.StepSeconds, len(l.Lines[0].Steps)), fmt.Sprint(timeline.From, timeline.StepSeconds, len(timeline.Messages)))
+		}
+	}
+	want("live", a)
+	killed := d.Crash(100)
+	other := killed.Reader()
+	defer other.Close()
+	want("after a kill", other)
+	next := killed.Writer()
+	defer next.Close()
+	Check(next.Seal(Ctx, nil))
+	Equal(t, "journals", len(killed.Journals()), 0)
+	want("sealed after a kill", next)
+
+	for _, name := range []string{Day1.File(disk.ManifestFile), "audit.log"} {
+		Equal(t, name+" has measurements", bytes.Contains(killed.Read(name), []byte("line_seconds")), false)
+	}
+}
+
+func TestLinesKeepTheLongestLateSpans(t *testing.T) {
+	a := NewDisk().Writer()
+	defer a.Close()
+	r := Must(a.Record(Day1))
+	Fill(r, 1000, 1001)
+	Equal(t, "without measurements", linesText(LinesOf(r.View(), Window{})), "")
+	const seconds = 2*maxLate + 10
+	for i := Seq(1); i <= seconds; i++ {
+		lag := time.Duration(i%2) * time.Millisecond
+		if i == seconds {
+			lag = time.Millisecond
+		}
+		r.Measured(measured(1000*i, 1000*i+9, lag))
+	}
+	Check(a.Flush(Ctx))
+	l := LinesOf(r.View(), Window{To: Stamp(1000 * (seconds + 1)).Time()})
+	last := l.Late[len(l.Late)-1]
+	Equal(t, "spans", fmt.Sprint(len(l.Late), l.OmittedLate, last.To.Sub(last.From)), "200 5 2s")
+}
