@@ -119,7 +119,7 @@ func TestConsoleShowsAMoment(t *testing.T) {
 	b.shows(".tiles div", `^Messages20in 200\sms`)
 	checkDownload(b, dir)
 	b.press("[name=around]", kb.Home)
-	b.shows(".readout", `Messages in each 10\sµs`)
+	b.shows(".readout", `Messages in each 10?\sµs`)
 
 	b.enter("at", "half past four")
 	b.shows(".note", "want a time")
@@ -147,11 +147,15 @@ func checkDownload(b *browser, dir string) {
 	_, err := chromedp.Call(b.ctx, cdpbrowser.SetDownloadBehavior, cdpbrowser.SetDownloadBehaviorParams{Behavior: "allow", DownloadPath: folder})
 	mustSucceed(b.t, err)
 	b.press("a.button", kb.Enter)
-	var got []byte
+	var files []string
 	envtest.Eventually(b.t, "the download", func() bool {
-		got, _ = os.ReadFile(filepath.Join(folder, "default-E2E-043000-123.pcap"))
-		return len(got) > 0
+		files, _ = filepath.Glob(filepath.Join(folder, "*.pcap"))
+		return len(files) > 0
 	})
+	if !strings.HasSuffix(files[0], "-E2E-043000-123.pcap") {
+		b.t.Errorf("the download is named %s", files[0])
+	}
+	got, _ := os.ReadFile(files[0])
 	Run(b.t, dir, 0, "export", "latest", "--tz", "America/New_York", "--from-time", "04:30:00.023", "--to-time", "04:30:00.223", "-o", "want.pcap")
 	if want, _ := os.ReadFile(filepath.Join(dir, "want.pcap")); !bytes.Equal(got, want) {
 		b.t.Errorf("the download has %d bytes, which are not the %d of the export", len(got), len(want))

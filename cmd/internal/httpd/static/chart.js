@@ -27,7 +27,8 @@ const load = loader();
 
 // loadTimeline returns the data of a recording, or a placeholder to show instead. Without a zoom, it loads everything.
 export function loadTimeline(recording, zoom, info) {
-  const steps = Math.max(200, Math.round(chartWidth() / 3));
+  const isShort = zoom && zoom.to - zoom.from <= 10000; // Its steps are powers of ten, so it gets fewer than it requests.
+  const steps = isShort ? clamp(Math.round(chartWidth()), 400, 2000) : Math.round(chartWidth() / 3);
   const query = {recording, steps, ...zoom && {from: iso(zoom.from), to: iso(zoom.to)}};
   // The node reads the messages of a short period, so a past one is rarely loaded again.
   const isPast = zoom?.to < Date.parse(info?.last_time) - 60000;
@@ -50,9 +51,11 @@ export function eventClass({info}, e) {
   return unexplained && (awaited(info) || BigInt(e.first_seq) >= BigInt(info.durable_seq)) ? 'gap' : e.kind;
 }
 
-// timeline draws the messages and the events. Its options are those of frame, and the height of the curve.
-export function timeline(data, {plotHeight = 210, ...options}) {
-  const lanes = ['hole', 'repair', 'restart', ...data.lines.lines.length > 1 ? ['late'] : []];
+// timeline draws the messages and the events. Its options are those of frame. A low one has no empty lanes.
+export function timeline(data, {isLow, ...options}) {
+  const plotHeight = isLow ? 110 : 210;
+  const isUsed = kind => kind === 'late' ? data.lines.late.length > 0 : !isLow || data.events.some(e => laneOf(e.kind) === kind);
+  const lanes = ['hole', 'repair', 'restart', 'late'].filter(isUsed);
   const height = top + plotHeight + axisHeight + lanes.length * laneHeight;
   const draw = scale => [timeAxis(data, scale, top + plotHeight), rates(data, scale, plotHeight), marks(data, scale, lanes, plotHeight)];
   return frame(data, {...options, height, plotHeight, draw, caption: pointing => pointing ? readout(data) : legend(data)},
@@ -155,9 +158,11 @@ function rates(data, {x, width}, plotHeight) {
     data.step_seconds > 1 && h('path.peak', {d: steps(data.peak)}), h('path.area', {d: mean}), h('path.curve', {d: mean}));
 }
 
+const laneOf = kind => kind === 'pruned' ? 'hole' : kind;
+
 // marks draws the events. If some are omitted, it adds the counts of each step, which are complete.
 function marks(data, {x, width}, lanes, plotHeight) {
-  const laneY = kind => top + plotHeight + axisHeight + laneHeight * Math.max(0, lanes.indexOf(kind));
+  const laneY = kind => top + plotHeight + axisHeight + laneHeight * lanes.indexOf(laneOf(kind));
   const ofSteps = (kind, counts) => counts.flatMap((n, i) =>
     n ? [{kind, from: data.start + i * data.step, to: data.start + (i + 1) * data.step}] : []);
   const steps = data.omitted_events ? [...ofSteps('hole', data.missing), ...ofSteps('repair', data.repaired)] : [];
@@ -165,7 +170,7 @@ function marks(data, {x, width}, lanes, plotHeight) {
   const isShaded = events.filter(e => e.kind !== 'repair').length <= maxShades;
   return h('g', null,
     lanes.map(kind => lane(kind === 'late' ? 'late line' : `${kind}s`, laneY(kind), width)),
-    [...steps, ...events].filter(e => millis(e.to) >= data.from && millis(e.from) < data.to).map(e => {
+    [...steps, ...events].filter(e => lanes.includes(laneOf(e.kind)) && millis(e.to) >= data.from && millis(e.from) < data.to).map(e => {
       const span = [x(millis(e.from)), x(millis(e.to))], name = eventClass(data, e);
       return [laneMark(name, span, laneY(e.kind)),
         isShaded && e.kind !== 'repair' && band(`${name} shade`, span, top, plotHeight)];

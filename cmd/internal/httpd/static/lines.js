@@ -1,5 +1,5 @@
 // This module draws the quality of the lines: as a chart for the view Day, and as a table for the view Moment.
-import {h, card, clock, count, dateTime, duration, millis, number, percent, pill, sub, sum, table} from './dom.js';
+import {h, card, clock, count, dateTime, duration, millis, note, number, percent, pill, sentence, sub, sum, table} from './dom.js';
 import {href, leadsTo} from './node.js';
 import {band, frame, lane, laneMark, left, pointer, timeAxis} from './chart.js';
 import {paged} from './pages.js';
@@ -15,7 +15,7 @@ const spread = s => `${duration(s.median_seconds)}, at most ${duration(s.max_sec
 
 // linesCard draws the lines on the time axis of a timeline. A click on a late span leads to the place targetOf(span).
 export function linesCard(data, handlers, targetOf) {
-  const {lines, late} = data.lines, shown = measuresOf(data.lines);
+  const {lines, late, omitted_late: omitted, fault} = data.lines, shown = measuresOf(data.lines);
   if (!lines.length) return null;
   const axisY = shown.length * panelHeight - 8, lanesY = shown.length ? axisY + axisHeight + 4 : 0;
   const draw = scale => [
@@ -24,7 +24,9 @@ export function linesCard(data, handlers, targetOf) {
     lines.map((line, i) => losses(data.lines, line, scale, lanesY + i * laneHeight))];
   const caption = pointing => pointing ? readout(data.lines) : legend(data.lines);
   const attrs = {tabindex: null, role: 'img', 'aria-label': 'Lag, latency and losses of the lines'};
-  return card('Lines', lines.length > 1 && !late.length && sub('No line was late in this period.'),
+  return card('Lines', omitted > 0 ? sub(`Zoom in to see ${count(omitted, 'more late span')}.`)
+    : lines.length > 1 && !late.length && !fault && sub('No line was late in this period.'),
+    fault && note('bad', sentence(`A part is not shown: ${fault}`)),
     frame(data, {...handlers, attrs, draw, caption, height: lanesY + lines.length * laneHeight}),
     late.length > 0 && paged(`late ${data.recording} ${data.from} ${data.to}`, late,
       page => lateSpans.of(page.map(span => lateRow(span, targetOf(span))))));
@@ -61,7 +63,7 @@ function panel(lines, [name, title], {x, width}, panelY) {
 const losses = (lines, line, {x, width}, y) => h('g', null, lane(`${line.line} lost`, y, width),
   line.steps.map((step, i) => step.lost > 0 && laneMark('warn', [x(stepStart(lines, i)), x(stepStart(lines, i + 1))], y)));
 
-const firstShare = ({lines}, line) => percent(line.total.first / Math.max(1, sum(lines, other => other.total.first)));
+export const firstShare = ({lines}, line) => percent(line.total.first / Math.max(1, sum(lines, other => other.total.first)));
 
 const legend = lines => [
   lines.lines.map((line, i) => h('span.key', {class: colour(i)}, `Line ${line.line}`,

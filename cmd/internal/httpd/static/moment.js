@@ -2,13 +2,13 @@
 // The URL has the recording, "at", "around", "symbol", and the selected message as "seq". The messages
 // of an SBE packet share their sequence number, so "part" counts them.
 import {h, brief, button, card, clamp, clock, count, date, duration, empty, exact, iso, millis, nanos, note, number,
-  sentence, sub, table, tile, tiles, zoneAt} from './dom.js';
+  sentence, sub, sum, table, tile, tiles, zoneAt} from './dom.js';
 import {archive, go, lookLoader, place, redraw, replace} from './node.js';
 import {loadTimeline, timeline} from './chart.js';
 import {eventTable, keys, missingArchive, momentNear, newestFirst, picker, rounded} from './day.js';
 import {dollars, errorText, isExact, levels} from './book.js';
 import {commandsCard} from './commands.js';
-import {secondsCard} from './lines.js';
+import {firstShare, secondsCard} from './lines.js';
 import {paged} from './pages.js';
 
 const periods = ['500us', '5ms', '20ms', '100ms', '500ms', '1s', '4s', '15s', '1m'];
@@ -74,10 +74,15 @@ function askForm(now, recordings, info, moment) {
     const typed = elements.at.value.trim(), symbol = elements.symbol.value.trim().toUpperCase();
     go(at({...now, symbol}, typed === time ? now.at : typed, elements.around.value));
   };
+  const onsubmit = e => {
+    e.preventDefault();
+    document.activeElement.blur(); // The arrow keys then step through the messages.
+    submit(e.target);
+  };
   const field = (label, input) => h('label', null, sub(label), input);
   const pcap = moment && !moment.withheld && moment.stored > 0 &&
     `pcap?${new URLSearchParams({recording: now.recording, from: moment.from, to: moment.to})}`;
-  return h('form.ask-moment', {onsubmit: e => { e.preventDefault(); submit(e.target); }},
+  return h('form.ask-moment', {onsubmit},
     field('Recording', picker({view: 'moment'}, recordings.map(r => r.name), now.recording)),
     field(`Arrival time (${zoneAt(isExact(now.at) ? now.at : info?.first_time ?? Date.now())})`,
       h('input', {name: 'at', key: now.at, value: time, placeholder: '09:30:00.123', required: '', autocomplete: 'off'})),
@@ -112,7 +117,7 @@ function periodCard(now, moment, info) {
         button('←', () => pan(-1), {'aria-label': 'Earlier'}), button('→', () => pan(1), {'aria-label': 'Later'}),
         button('−', () => zoomBy(5), {'aria-label': 'Zoom out'}), button('+', () => zoomBy(0.2), {'aria-label': 'Zoom in'}))),
     summary(moment),
-    placeholder ?? timeline(data, {plotHeight: 100, moment: millis(moment.at), ondrag,
+    placeholder ?? timeline(data, {isLow: true, moment: millis(moment.at), ondrag,
       onpick: (time, perPixel) => go(at(now, iso(rounded(time, perPixel)))),
       attrs: {onkeydown, role: 'application', 'aria-label': 'Timeline of the period'}}));
 }
@@ -121,8 +126,9 @@ function summary({from, to, stored, missing, events, burst, clock_offset: offset
   const repairs = events.filter(e => e.kind === 'repair').length;
   const lineTile = ({line, total}) => {
     const span = late.find(span => span.line === line), lost = total.lost > 0 ? `, lost ${number(total.lost)}` : '';
+    const seconds = sum(late.filter(s => s.line === line), s => Math.min(millis(s.to), millis(to)) - Math.max(millis(s.from), millis(from))) / 1000;
     const value = span ? `${duration(span.lag.median_seconds)} late` : total.packets ? 'on time' : 'silent';
-    const detail = span ? `${clock(span.from)} to ${clock(span.to)}` : `first in ${number(total.first)} of ${count(total.packets, 'packet')}`;
+    const detail = span ? `for ${duration(seconds)} of this period` : `came first in ${firstShare({lines}, {total})}`;
     return tile(`Line ${line}`, value, detail + lost, (span || lost || !total.packets) && 'warn');
   };
   const fastest = lines.filter(line => line.total.latency).toSorted((a, b) => b.total.first - a.total.first)[0];
@@ -130,7 +136,7 @@ function summary({from, to, stored, missing, events, burst, clock_offset: offset
     tile('Messages', number(stored), `in ${duration(Number(nanos(to) - nanos(from)) / 1e9)}, of all symbols`),
     tile('Missing', missing ? number(missing) : 'none', repairs ? count(repairs, 'repair') : 'no repair', missing && 'bad'),
     lines.length > 1 && lines.map(lineTile),
-    fastest && tile(`Latency of line ${fastest.line}`, duration(fastest.total.latency.median_seconds),
+    fastest && tile(lines.length > 1 ? `Latency of line ${fastest.line}` : 'Latency', duration(fastest.total.latency.median_seconds),
       `median; at most ${duration(fastest.total.latency.max_seconds)}`),
     !fastest && offset && tile('Latency', duration(offset.median_seconds), "arrival minus the venue's time"),
     burst?.messages > 0 && tile('Strongest burst', `${number(burst.messages)} in ${duration(burst.window_seconds)}`, `at ${clock(burst.time, 15)}`));
@@ -162,17 +168,23 @@ function stepper(now, moment) {
   const rows = innerWidth > 900 ? 9 : 5, first = clamp(chosen - (rows - 1) / 2, 0, Math.max(0, list.length - rows));
   const row = (m, i) => messages.row({class: nanos(m.time) > nanos(moment.at) ? 'action after' : 'action',
     'aria-selected': String(first + i === chosen), onclick: () => select(first + i)},
-    exact(m.time), m.repaired ? 'repair' : m.line, h('code', null, m.text));
+    exact(m.time), m.repaired ? 'repair' : m.line, h('code', null, abridged(m.text)));
   const turn = (text, by) => button(text, () => step(by), {disabled: list[chosen + by] ? null : ''});
   const before = chosen > 0 ? list[chosen - 1].book : !moment.earlier && moment.books?.before;
   return h('div.steps', {class: message.book && 'with-book'},
     card(title,
-      [h('span.sub.keys', null, moment.symbol ? 'The keys ← and → step too.' : 'Type a symbol to see its book.'),
+      [moment.symbol ? h('span.sub.keys', null, 'The keys ← and → step too.') : sub('Type a symbol to see its book.'),
         h('div.buttons', {role: 'group', 'aria-label': 'Step'}, turn('← Previous', -1), turn('Next →', 1))],
       messages.of(list.slice(first, first + rows).map(row), {class: 'messages', role: 'grid', tabindex: 0,
         onkeydown: keys({ArrowUp: () => step(-1), ArrowDown: () => step(1)})}),
       h('div.chosen', {'aria-live': 'polite'}, sub(origin(message, moment)), h('code', null, message.text))),
     message.book && bookCard('The book after this message', null, withChanges(message.book, before, 9), lastTrade(message.book)));
+}
+
+// abridged leaves out the fields with a date, because they would fill a row. The selected message is shown in full.
+function abridged(text) {
+  const [type, ...fields] = text.replace(/ \w+=\d{4}-\d\d-\d\dT\S+/g, '').split(/( \w+=)/);
+  return [h('b', null, type), fields.map((part, i) => i % 2 ? part : h('span', null, part))];
 }
 
 function origin(m, moment) {
@@ -184,7 +196,8 @@ function origin(m, moment) {
 
 function lastTrade({trades}) {
   const last = trades.findLast(t => t.price && t.kind !== 'broken');
-  return last && h('p.hint', null, `Last trade: ${number(last.size)} at ${dollars(last.price)}, at ${clock(last.time, 15)} by the venue's clock.`);
+  return last && h('p.hint', null, `Last trade: ${number(last.size)} at ${dollars(last.price)}`,
+    sub(`${exact(last.time)} by the venue's clock`));
 }
 
 // withChanges compares the best levels with those of an earlier book. A removed level stays, with the size 0.
