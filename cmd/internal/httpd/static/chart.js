@@ -87,14 +87,14 @@ export function frame(data, {ondrag, onpick, position, moment, attrs, height, pl
     },
   };
   const pointing = pointer.time >= data.from && pointer.time < data.to;
-  const rule = (name, time) => h(`path.${name}`, {d: `M${x(time)},${top}V${height}`});
-  const pin = time => [rule('position', time), h('circle.position', {cx: x(time), cy: top, r: 5})];
+  const rule = (name, time, bottom = height) => h(`path.${name}`, {d: `M${x(time)},${top}V${bottom}`});
+  const pin = (time, bottom) => [rule('position', time, bottom), h('circle.position', {cx: x(time), cy: top, r: 5})];
   return h('div.chart', null,
     h('svg', {viewBox: `0 0 ${width} ${height}`, tabindex: 0, ...handlers, ...attrs},
       draw({x, width}),
       ondrag && pointer.dragFrom !== null && band('selection', [x(pointer.dragFrom), x(pointer.time)], top, height - top),
       position && [band('played', [left, x(position)], top, plotHeight), pin(position)],
-      moment && pin(moment),
+      moment && pin(moment, top + plotHeight + 4),
       pointing && rule('pointer', pointer.time)),
     h('p.readout', null, caption(pointing)), below);
 }

@@ -2,7 +2,7 @@
 // The URL has the recording, "at", "around", "symbol", and the selected message as "seq". The messages
 // of an SBE packet share their sequence number, so "part" counts them.
 import {h, brief, button, card, clamp, clock, count, date, duration, empty, exact, iso, millis, nanos, note, number,
-  sentence, sub, sum, table, tile, tiles, zoneAt} from './dom.js';
+  pill, sentence, sub, sum, table, tile, tiles, zoneAt} from './dom.js';
 import {archive, go, lookLoader, place, redraw, replace} from './node.js';
 import {loadTimeline, timeline} from './chart.js';
 import {eventTable, keys, missingArchive, momentNear, newestFirst, picker, rounded} from './day.js';
@@ -26,10 +26,12 @@ export function momentView(status, here) {
   const {moment, isCurrent, problem} = now.at ? loadMoment(now, info) : {};
   const form = h('section.card', {key: 'form'}, askForm(now, recordings, info, isCurrent && moment), problem);
   if (!moment) return [form, (!now.at || problem) && overview(now, info)];
+  const fault = Object.values(moment.books ?? {}).find(book => book.fault)?.fault;
   return [form, h('div.view', {key: 'moment', class: !isCurrent && 'loading'},
     periodCard(now, moment, info),
     moment.withheld ? note('info', sentence(moment.withheld)) : stepper(now, moment),
     moment.notes.map(text => note('idle', sentence(text))),
+    fault && note('warn', `The levels may differ from the venue's: ${fault}.`),
     moment.books && threeBooks(moment),
     secondsCard(moment.lines),
     moment.events.length > 0 && card('Holes, repairs and restarts',
@@ -168,7 +170,7 @@ function stepper(now, moment) {
   const rows = innerWidth > 900 ? 9 : 5, first = clamp(chosen - (rows - 1) / 2, 0, Math.max(0, list.length - rows));
   const row = (m, i) => messages.row({class: nanos(m.time) > nanos(moment.at) ? 'action after' : 'action',
     'aria-selected': String(first + i === chosen), onclick: () => select(first + i)},
-    exact(m.time), m.repaired ? 'repair' : m.line, h('code', null, abridged(m.text)));
+    exact(m.time), m.repaired ? 'repair' : m.line, h('code', null, inRow(m.text)));
   const turn = (text, by) => button(text, () => step(by), {disabled: list[chosen + by] ? null : ''});
   const before = chosen > 0 ? list[chosen - 1].book : !moment.earlier && moment.books?.before;
   return h('div.steps', {class: message.book && 'with-book'},
@@ -178,13 +180,14 @@ function stepper(now, moment) {
       messages.of(list.slice(first, first + rows).map(row), {class: 'messages', role: 'grid', tabindex: 0,
         onkeydown: keys({ArrowUp: () => step(-1), ArrowDown: () => step(1)})}),
       h('div.chosen', {'aria-live': 'polite'}, sub(origin(message, moment)), h('code', null, message.text))),
-    message.book && bookCard('The book after this message', null, withChanges(message.book, before, 9), lastTrade(message.book)));
+    message.book && bookCard('Book after this message', null, withChanges(message.book, before, 9), lastTrade(message.book)));
 }
 
-// abridged leaves out the fields with a date, because they would fill a row. The selected message is shown in full.
-function abridged(text) {
-  const [type, ...fields] = text.replace(/ \w+=\d{4}-\d\d-\d\dT\S+/g, '').split(/( \w+=)/);
-  return [h('b', null, type), fields.map((part, i) => i % 2 ? part : h('span', null, part))];
+// inRow begins with the fields that a trader looks for, because a row cuts off the rest. The selected message is shown as it is.
+function inRow(text) {
+  const [type, ...fields] = text.split(/ (?=\w+=)/), isKey = field => /side|size|shares|qty|price|px/i.test(field.split('=')[0]);
+  return [h('b', null, type), fields.filter(isKey).map(field => ` ${field}`),
+    h('span', null, fields.filter(field => !isKey(field)).map(field => ` ${field}`))];
 }
 
 function origin(m, moment) {
@@ -212,8 +215,8 @@ function withChanges(book, before, depth) {
   return {...book, bids: side('bids', -1), asks: side('asks', 1)};
 }
 
-const bookCard = (title, tools, book, ...more) => h('div.small', {key: title}, card(title, tools, levels(book), more,
-  ['halted', 'crossed', 'degraded'].includes(book.status) && note('warn', sentence(`The book is ${book.status}${book.fault ? `: ${book.fault}` : ''}`))));
+const bookCard = (title, tools, book, ...more) => h('div.small', {key: title},
+  card(title, [['halted', 'crossed', 'degraded'].includes(book.status) && pill('warn', book.status), tools], levels(book), more));
 
 const threeBooks = ({symbol, books, from, at, to}) => h('div.three', null,
   [['before', books.before, from], ['at the moment', books.at, at], ['after', books.after, to]].map(([when, book, time]) =>
