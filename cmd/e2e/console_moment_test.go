@@ -17,6 +17,7 @@ import (
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+	"golang.org/x/crypto/bcrypt"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
@@ -168,16 +169,19 @@ func TestAnUpgradeOpensNoMessages(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "day.bin"), BinaryFile(1, 10))
 	Run(t, dir, 0, "import", "day.bin", "--format", "binaryfile", "--session", "E2E")
+	hash, _ := bcrypt.GenerateFromPassword([]byte("right"), bcrypt.MinCost)
+	writeFile(t, filepath.Join(dir, "web.yaml"), fmt.Appendf(nil, "basic_auth_users: {ops: %s}\n", hash))
 	for flags, want := range map[string]int{
 		"retransmit --http 127.0.0.1:0":                                                        200,
 		"capture --line 127.0.0.1:0 --http 127.0.0.1:0":                                        200,
 		"retransmit --http 127.0.0.1:0 --set http_hosts=tape.example":                          403, // behind nginx
 		"retransmit --http 127.0.0.1:0 --set http_hosts=tape.example --set http_messages=true": 200,
+		"retransmit --http 0.0.0.0:0 --set http_config=web.yaml":                               200,
 		"retransmit --http 0.0.0.0:0 --allow 127.0.0.1":                                        403,
 	} {
 		address := Start(t, dir, strings.Fields(flags)...).Event("ready")["http"].(string)
 		address = strings.Replace(address, "0.0.0.0", "127.0.0.1", 1)
-		resp, err := http.Get("http://" + address + "/pcap?recording=default/E2E&from=1971-01-01T00:00:00Z&to=2200-01-01T00:00:00Z")
+		resp, err := http.Get("http://ops:right@" + address + "/pcap?recording=default/E2E&from=1971-01-01T00:00:00Z&to=2200-01-01T00:00:00Z")
 		mustSucceed(t, err)
 		body, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()

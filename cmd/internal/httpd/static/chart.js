@@ -111,7 +111,7 @@ export const lane = (label, y, width) =>
 export const laneMark = (name, span, y) => band(name, span, y + 2, laneHeight - 4);
 
 export function timeAxis({from, to}, {x, width}, y) {
-  const labelWidth = to - from < 20000 ? 100 : 70, least = (to - from) / ((width - left) / labelWidth), offset = offsetAt(from);
+  const labelWidth = to - from < 6000 ? 100 : 70, least = (to - from) / ((width - left) / labelWidth), offset = offsetAt(from);
   const every = tickMillis.find(n => n >= least) ?? Math.ceil(least / 864e5) * 864e5, ticks = [];
   const length = every < 1 ? 13 : every < 1000 ? 12 : every < 60000 ? 8 : 5;
   for (let n = Math.ceil((from + offset) / every); n * every - offset < to; n++) {
