@@ -9,9 +9,10 @@ import (
 
 // Message is a copy of all that books need of a message.
 type Message struct {
-	Seq     moldcast.Seq
-	Time    moldcast.Stamp // of the venue; 0 if the message is malformed or of an unknown type
-	Arrival moldcast.Stamp
+	Seq      moldcast.Seq
+	Time     moldcast.Stamp // of the venue; 0 if the message is malformed or of an unknown type
+	Arrival  moldcast.Stamp
+	Recorded moldcast.Stamp // the Time of its piece
 
 	data    [46]byte // No field for books begins in the last 7 bytes, so each can be read as 8.
 	op      op
@@ -60,6 +61,7 @@ func (d *Decoder) Config() Config { return d.cfg }
 func (d *Decoder) Decode(m *Message, data []byte, seq moldcast.Seq, p *moldcast.Piece) {
 	m.Seq = seq
 	m.Arrival = p.Arrival
+	m.Recorded = p.Time
 	m.Time = 0
 	copy(m.data[:], data)
 	if seq != d.next {

@@ -15,7 +15,7 @@ const checkpointLabel = "%d-%d"
 // cache of its recording, so retention deletes it together with its messages.
 type Checkpoint struct {
 	Seq     moldcast.Seq
-	Time    moldcast.Stamp // the latest time of these messages
+	Time    moldcast.Stamp // the latest time of these messages, by the venue's clock
 	Missing uint64         // how many of them were not applied
 	Bytes   int64          // of the state; set by Checkpoints
 }

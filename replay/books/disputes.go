@@ -46,6 +46,9 @@ func (list Disputes) add(d Dispute) Disputes {
 
 // Disputes returns those that concern a reader at a sequence. The first call reads the rest of the recording.
 func (rec *Recording) Disputes(ctx context.Context, from moldcast.Seq) (found Disputes, err error) {
+	if rec.Clock == Arrival {
+		return nil, nil // The order of the messages decides, so the venue's times do not matter.
+	}
 	surveys, err := rec.surveys(ctx, moldcast.Range{First: from, Next: math.MaxUint64})
 	for _, s := range surveys {
 		found = append(found, s.Disputes...)
@@ -68,7 +71,7 @@ func (f *disputeFinder) add(r *Reader, m Message) {
 	}
 	own := r.OwnTime()
 	isWrong := r.HasWrongTime()
-	if own != 0 && !isWrong && !r.ahead.inOrder() {
+	if own != 0 && !isWrong && !r.inOrder() {
 		isWrong = own < f.ofStream[r.stream()]
 		f.ofStream[r.stream()] = own
 	}

@@ -29,9 +29,10 @@ var (
 type Look struct {
 	Recording string       `json:"recording"`
 	Symbol    string       `json:"symbol"`
+	Clock     Clock        `json:"clock"` // of At
 	At        time.Time    `json:"at"`
 	Seq       moldcast.Seq `json:"seq"`  // the last message that changed the book or reported a trade, or 0
-	Time      *time.Time   `json:"time"` // of that message
+	Time      *time.Time   `json:"time"` // of that message, always by the venue's clock
 	Status    book.Status  `json:"status"`
 	Fault     string       `json:"fault,omitempty"` // why the book is degraded
 	Bids      []book.Level `json:"bids"`            // best first
@@ -82,10 +83,11 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 			return nil, 0, cmp.Or(err, outside)
 		}
 	}
-	if err := rec.Index(ctx, Start{Time: at}); err != nil {
+	start := rec.forCheckpoints(Start{Time: at})
+	if err := rec.Index(ctx, start); err != nil {
 		return nil, 0, err
 	}
-	r := rec.Reader(Start{Time: at}, symbols...)
+	r := rec.Reader(start, symbols...)
 	if err := r.applyUntil(ctx, cmp.Or(at, math.MaxInt64)); err != nil {
 		return nil, 0, err
 	}
@@ -98,7 +100,8 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 
 func (rec *Recording) look(b *book.Book, at moldcast.Stamp, depth int) Look {
 	look := Look{
-		Recording: rec.view.Ref().String(), Symbol: b.Symbol, At: at.Time().UTC(), Seq: b.Seq, Status: b.Status(), Fault: b.Fault,
+		Recording: rec.view.Ref().String(), Symbol: b.Symbol, Clock: rec.Clock, At: at.Time().UTC(),
+		Seq: b.Seq, Status: b.Status(), Fault: b.Fault,
 		Bids: b.Top(book.Bid, depth), Asks: b.Top(book.Ask, depth), Trades: b.Trades(),
 	}
 	if b.Seq != 0 {
@@ -146,7 +149,7 @@ func (r *Reader) stopAt(ctx context.Context, at moldcast.Stamp) error {
 	if err != nil {
 		return err
 	}
-	if !r.ahead.inOrder() {
+	if !r.inOrder() {
 		err = r.applyLate(ctx, at)
 	}
 	fault := disputes.Fault(at)

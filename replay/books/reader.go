@@ -10,7 +10,8 @@ import (
 // Message is the next message of a recording, or the next hole.
 type Message struct {
 	Seq     moldcast.Seq
-	Time    moldcast.Stamp // of the venue; for a hole or a wrong time, the latest time before it
+	Time    moldcast.Stamp // by Recording.Clock; for a hole or a wrong time, the latest time before it
+	Venue   moldcast.Stamp // the same by the venue's clock
 	Arrival moldcast.Stamp
 	Hole    *moldcast.Hole // nil for a message
 }
@@ -20,6 +21,10 @@ type Reader struct {
 	Books      *book.Books
 	Clock      moldcast.Stamp // the latest Message.Time so far
 	WrongTimes uint64         // messages so far whose Message.Time is not their own
+
+	by       Clock
+	disorder moldcast.Stamp // how far a Message.Time can lie back
+	venue    moldcast.Stamp // the latest Message.Venue so far
 
 	rec     *Recording
 	began   Checkpoint
@@ -31,7 +36,14 @@ type Reader struct {
 }
 
 func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
-	r := &Reader{Books: books, Clock: c.Time, rec: rec, began: c, next: Message{Seq: c.Seq}, missing: c.Missing}
+	r := &Reader{
+		Books: books, Clock: c.Time, by: rec.Clock, disorder: rec.disorder(), venue: c.Time,
+		rec: rec, began: c, next: Message{Seq: c.Seq}, missing: c.Missing,
+	}
+	if r.by == Arrival {
+		r.Clock = rec.arrivalBefore(c.Seq)
+		r.disorder = 0
+	}
 	r.readAgain()
 	return r
 }
@@ -64,9 +76,13 @@ func (r *Reader) Peek() (Message, error) {
 	}
 	r.peeked = true
 	if holes := r.ahead.holes; len(holes) > 0 && holes[0].Range.First == r.Seq() {
-		r.next = Message{Seq: r.Seq(), Time: r.Clock, Hole: &holes[0]}
-	} else {
-		r.next = Message{Seq: r.Seq(), Time: r.ahead.checkedTime(r.Clock), Arrival: r.message().Arrival}
+		r.next = Message{Seq: r.Seq(), Time: r.Clock, Venue: r.venue, Hole: &holes[0]}
+		return r.next, nil
+	}
+	venue := r.ahead.checkedTime(r.venue)
+	r.next = Message{Seq: r.Seq(), Time: venue, Venue: venue, Arrival: r.message().Arrival}
+	if r.by == Arrival {
+		r.next.Time = r.arrivalTime()
 	}
 	return r.next, nil
 }
@@ -89,8 +105,11 @@ func (r *Reader) message() *book.Message { return r.ahead.at(r.ahead.first) }
 
 func (r *Reader) stream() uint64 { return r.ahead.decoder.Stream(r.message()) }
 
-// OwnTime returns the time in the message that Peek has returned.
-func (r *Reader) OwnTime() moldcast.Stamp { return r.message().Time }
+// inOrder reports whether all messages come in the order of their times.
+func (r *Reader) inOrder() bool { return r.disorder == 0 }
+
+// OwnTime returns the unchecked time of the message that Peek has returned.
+func (r *Reader) OwnTime() moldcast.Stamp { return r.by.Of(r.message()) }
 
 // HasWrongTime reports whether Peek has returned a message with another time than its own.
 func (r *Reader) HasWrongTime() bool {
@@ -126,11 +145,14 @@ func (r *Reader) QueueRun(end moldcast.Seq, before moldcast.Stamp, watched bool)
 	}
 	for range r.ahead.undisputed() {
 		e := r.ahead.at(r.ahead.first)
-		inRange := e.Seq < end && e.Time < before
-		if !inRange || e.Time < r.Clock || !r.Books.QueueLocal(e, watched) {
+		own := r.by.Of(e)
+		inRange := e.Seq < end && own < before
+		isSteady := e.Time >= r.venue && own >= r.Clock && own-r.Clock <= maxJump
+		if !inRange || !isSteady || !r.Books.QueueLocal(e, watched) {
 			break
 		}
-		r.Clock = e.Time
+		r.Clock = own
+		r.venue = e.Time
 		r.next.Seq++
 		r.ahead.first++
 		queued++
@@ -140,7 +162,7 @@ func (r *Reader) QueueRun(end moldcast.Seq, before moldcast.Stamp, watched bool)
 }
 
 // Earliest returns the earliest time that a later message can have, also a missing one.
-func (r *Reader) Earliest() moldcast.Stamp { return r.Clock - r.ahead.disorder }
+func (r *Reader) Earliest() moldcast.Stamp { return r.Clock - r.disorder }
 
 // Skip passes what Peek has returned, without applying it.
 func (r *Reader) Skip() {
@@ -157,4 +179,5 @@ func (r *Reader) Skip() {
 	r.next.Seq++
 	r.ahead.first++
 	r.Clock = max(r.Clock, r.next.Time)
+	r.venue = max(r.venue, r.next.Venue)
 }

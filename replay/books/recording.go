@@ -1,6 +1,6 @@
 // Package books reads the order books of a recording, at any moment.
 //
-// All times are the venue's own, from the messages. The first look at a day
+// Times are the venue's own or those of arrival; see [Recording.Clock]. The first look at a day
 // builds all books from the start, and stores checkpoints with the recording.
 // Later looks begin at the nearest checkpoint, and build only the books they need.
 package books
@@ -28,6 +28,8 @@ var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0, Cboe PITCH for US
 
 // Recording gives access to the books of a recording. It belongs to one goroutine.
 type Recording struct {
+	// Clock gives the meaning of all times in calls, and of Message.Time. Open sets it to Venue.
+	Clock Clock
 	// Interval is the least number of messages between two checkpoints. Tests lower it.
 	Interval uint64
 	// Progress, if set, is called now and then with the sequences that are done, and their total.
@@ -39,9 +41,8 @@ type Recording struct {
 	// IgnoredHalt is that of the books of the last look or table; see [book.Books.IgnoredHalt].
 	IgnoredHalt bool
 
-	view  *store.View
-	cfg   book.Config
-	first moldcast.Stamp
+	view *store.View
+	cfg  book.Config
 }
 
 // Open finds the protocol of a recording. Errors wrap
@@ -58,16 +59,14 @@ func Open(v *store.View) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	rec := &Recording{Interval: 1_000_000, view: v}
+	rec := &Recording{Clock: Venue, Interval: 1_000_000, view: v}
 	rec.cfg = book.Config{Protocol: protocol, Calendar: calendar, Market: itch.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
 	if !book.Builds(protocol) {
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
 	}
 	rec.cfg.IsRestart = v.Ref().Take > 1 || feed.IsFailover(v.Feed(), sample[0].Header)
 	rec.calibrate()
-	m, err := rec.reader(book.New(rec.cfg), Checkpoint{Seq: sample[0].First}).Peek()
-	rec.first = m.Time
-	return rec, err
+	return rec, nil
 }
 
 // Ref returns the name of the recording.
@@ -90,7 +89,17 @@ func (rec *Recording) reportProgress(reached moldcast.Seq) {
 	}
 }
 
-// Span returns the venue's times of the first and the last stored message.
+// TimeOf returns the time of the first stored message from q on, or 0 if none can be read.
+func (rec *Recording) TimeOf(q moldcast.Seq) moldcast.Stamp {
+	p, err := rec.view.Scan(q).NextHeld()
+	if err != nil {
+		return 0
+	}
+	m, _ := rec.reader(book.New(rec.cfg), Checkpoint{Seq: max(q, p.First)}).Peek()
+	return m.Time
+}
+
+// Span returns the times of the first and the last stored message.
 func (rec *Recording) Span() (first, last moldcast.Stamp) {
 	const tail = 1000 // The very last message may not be the latest.
 	_, head := rec.view.Bounds()
@@ -98,7 +107,8 @@ func (rec *Recording) Span() (first, last moldcast.Stamp) {
 	for _, err := r.Peek(); err == nil; _, err = r.Peek() {
 		r.Skip()
 	}
-	return rec.first, max(rec.first, r.Clock)
+	first = rec.TimeOf(0)
+	return first, max(first, r.Clock)
 }
 
 // Start says where a Reader must begin. A zero field sets no limit.
@@ -114,6 +124,7 @@ func (s Start) allows(c Checkpoint) bool {
 // Reader returns a Reader at the last checkpoint that start allows, or else at
 // the beginning. It builds the books of some symbols, or all if none is given.
 func (rec *Recording) Reader(start Start, symbols ...string) *Reader {
+	start = rec.forCheckpoints(start)
 	cfg := rec.cfg
 	if len(symbols) > 0 {
 		cfg.Keep = func(symbol string) bool { return slices.Contains(symbols, symbol) }
@@ -142,6 +153,7 @@ func (rec *Recording) spacing(c Checkpoint) uint64 {
 // Index stores the checkpoints that are needed to reach start quickly. What it has
 // stored remains if ctx ends. If it cannot store one, it sets NotStored and returns nil.
 func (rec *Recording) Index(ctx context.Context, start Start) error {
+	start = rec.forCheckpoints(start)
 	last := Checkpoint{Seq: 1}
 	end := rec.view.Extent().Next
 	for _, c := range Checkpoints(rec.view) {
@@ -174,7 +186,7 @@ func (rec *Recording) Index(ctx context.Context, start Start) error {
 			left -= r.QueueRun(r.Seq()+moldcast.Seq(left), math.MaxInt64, false)
 		}
 		state := r.Books.Save()
-		last = Checkpoint{Seq: r.Seq(), Time: r.Clock, Missing: r.missing, Bytes: int64(len(state))}
+		last = Checkpoint{Seq: r.Seq(), Time: r.venue, Missing: r.missing, Bytes: int64(len(state))}
 		rec.awaitWrite(&writes)
 		file := last.File()
 		writes.Go(func() error { return cache.Put(rec.view, file, state) })

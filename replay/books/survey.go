@@ -9,11 +9,13 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 )
 
 // A reader stops when the times pass its goal. That is right only if they never come back.
-// So the rest of the recording is surveyed once, and the results are stored beside the checkpoints.
+// So the venue's times in the rest of the recording are surveyed once,
+// and the results are stored beside the checkpoints.
 
 const (
 	surveyLabel = "times"
@@ -35,8 +37,11 @@ type survey struct {
 }
 
 // FirstWithin returns the first stored message of r whose own time is in [from, to), or 0.
-// The first call reads all of r.
+// By the venue's clock, the first call reads all of r.
 func (rec *Recording) FirstWithin(ctx context.Context, r moldcast.Range, from, to moldcast.Stamp) (found moldcast.Seq, err error) {
+	if rec.Clock == Arrival {
+		return store.FirstWithin(rec.view, r, from, to)
+	}
 	surveys, err := rec.surveys(ctx, r)
 	for _, s := range surveys {
 		if s.Latest < from || s.Earliest >= to {

@@ -94,9 +94,6 @@ func (w *window) read() (err error) {
 	return err
 }
 
-// inOrder reports whether the venue sends all messages in the order of their times.
-func (w *window) inOrder() bool { return w.disorder == 0 }
-
 // undisputed returns how many of the next messages have all their witnesses, without a hole or an earlier time.
 func (w *window) undisputed() uint {
 	if w.lastStep > w.first || len(w.holes) > 0 {
@@ -123,6 +120,17 @@ func (w *window) checkedTime(clock moldcast.Stamp) moldcast.Stamp {
 		return before
 	}
 	return own
+}
+
+// nextRecorded returns the first recorded time that differs from that of the first message, or 0.
+func (w *window) nextRecorded() moldcast.Stamp {
+	own := w.at(w.first).Recorded
+	for i := w.first + 1; i < w.end; i++ {
+		if next := w.at(i).Recorded; next != own {
+			return next
+		}
+	}
+	return 0
 }
 
 // witness returns the time of the n-th message after the first one, or else of the last one.

@@ -51,7 +51,7 @@ func (o *outlook) add(t *trade) {
 		o.amendments[amendmentKey{t.Symbol, t.ID, t.Kind}] = amendment{t.Seq, t.Size}
 	} else {
 		last := &o.earliest[len(o.earliest)-1]
-		*last = min(*last, t.Time.UnixNano())
+		*last = min(*last, int64(t.at))
 	}
 	o.trades++
 	if o.trades%tradesPerBatch == 0 {
@@ -167,7 +167,7 @@ func (w *barWriter) add(t *trade) {
 }
 
 func (w *barWriter) barOf(t *trade) *bar {
-	at := t.Time.UnixNano()
+	at := int64(t.at)
 	key := barKey{at - at%w.every, t.Symbol}
 	b := w.unfinished[key]
 	if b == nil {
@@ -175,7 +175,7 @@ func (w *barWriter) barOf(t *trade) *bar {
 		w.unfinished[key] = b
 	}
 	if len(w.unfinished) == maxHeld {
-		w.x.table.err = fmt.Errorf("the venue's times go back so far that %d bars are unfinished; choose a longer --every, or fewer symbols", maxHeld)
+		w.x.table.err = fmt.Errorf("the times go back so far that %d bars are unfinished; choose a longer --every, or fewer symbols", maxHeld)
 	}
 	return b
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )
@@ -17,7 +18,7 @@ import (
 // MessageTable writes the table Messages, which needs no books. It ignores cfg.From and cfg.To.
 // The error for a wrong type or symbol is an inspect.UsageError.
 func MessageTable(ctx context.Context, v *store.View, cfg TableConfig) (TableReport, error) {
-	report := newTableReport(v.Ref(), cfg)
+	report := newTableReport(v.Ref(), books.Arrival, cfg)
 	held := cfg.Range.Intersect(v.Extent())
 	messages, err := inspect.OpenRows(v, inspect.CatConfig{
 		Range: held, Symbols: cfg.Symbols, Types: []string{cfg.Type}, Schemas: cfg.Schemas, Notef: cfg.Notef,
@@ -37,7 +38,7 @@ func MessageTable(ctx context.Context, v *store.View, cfg TableConfig) (TableRep
 		}
 	}
 	cells := newMessageRow(messages.Columns)
-	err = writeTable(cfg, cells.columns, v.Archive().Workers(), func(t *table) error {
+	err = writeTable(cfg, schema{cells.columns, books.Arrival}, v.Archive().Workers(), func(t *table) error {
 		err := messages.Each(ctx, noteHole, func(values []fields.Value) error {
 			cells.set(values)
 			t.add(cells.row)

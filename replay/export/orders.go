@@ -25,7 +25,7 @@ func (x *tableExporter) writeOrderEvent(e *orderEvent) {
 	sideLength := int64(len(e.Side)) // Only a known order has a side, and so a known remainder.
 	x.write(row{
 		[]int64{
-			int64(m.Seq), int64(m.Time), int64(m.Arrival), priceCell(e.Price), sizeCell(e.Size), sizeCell(e.Remaining),
+			int64(m.Seq), int64(m.Venue), int64(m.Arrival), priceCell(e.Price), sizeCell(e.Size), sizeCell(e.Remaining),
 			int64(e.ID), int64(e.NewID), int64(e.tradeID), sideLength,
 		},
 		[]string{e.symbol, string(e.Action), string(e.Side), string(e.status)},
@@ -44,7 +44,7 @@ func (x *tableExporter) watchOrders() {
 			return
 		}
 		m := e.Message
-		event := orderEventOf(e.Book, books.Message{Seq: m.Seq, Time: m.Time, Arrival: m.Arrival}, e.Order)
+		event := orderEventOf(e.Book, books.Message{Seq: m.Seq, Venue: m.Time, Arrival: m.Arrival}, e.Order)
 		if e.Trade != nil {
 			event.tradeID = e.Trade.ID
 		}

@@ -15,14 +15,16 @@ type parquetFile struct {
 	columns []column
 }
 
-func newParquet(w io.Writer, columns []column) *parquetFile {
+func newParquet(w io.Writer, s schema) *parquetFile {
 	root := orderedGroup{Group: parquet.Group{}}
-	for _, c := range columns {
+	for _, c := range s.columns {
 		root.Group[c.name] = c.node()
 		root.fields = append(root.fields, parquet.Group{c.name: c.node()}.Fields()...)
 	}
 	compression := parquet.Compression(&zstd.Codec{Level: zstd.SpeedFastest})
-	return &parquetFile{parquet.NewGenericWriter[any](w, parquet.NewSchema("row", root), compression, parquet.DataPageVersion(1)), columns}
+	clock := parquet.KeyValueMetadata("clock", string(s.clock))
+	writer := parquet.NewGenericWriter[any](w, parquet.NewSchema("row", root), compression, clock, parquet.DataPageVersion(1))
+	return &parquetFile{writer, s.columns}
 }
 
 // orderedGroup keeps the order of its fields. A Group sorts them by name.

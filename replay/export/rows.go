@@ -69,7 +69,7 @@ func (x *tableExporter) watchBooks() {
 		x.sampler = x.newSampler(x.writeLevels)
 	case x.Every > 0:
 		x.sampler = x.newSampler(func(b *book.Book, at moldcast.Stamp) {
-			x.writeQuote(new(quoteOf(b, books.Message{Seq: b.Seq, Time: at})))
+			x.writeQuote(new(quoteOf(b, books.Message{Seq: b.Seq, Venue: at})))
 		})
 	default:
 		x.watchQuotes()
@@ -104,15 +104,17 @@ func (m *merger[T]) add(position int, value T) {
 type trade struct {
 	book.Trade
 	arrival moldcast.Stamp
+	at      moldcast.Stamp // by the clock of the table
 	fault   string
 }
 
 func (x *tableExporter) watchTrades(use func(*trade)) {
+	clock := x.report.Clock
 	// Few messages are trades. Pointers keep the merger small, and so it stays in the cache.
 	trades := newMerger(x.reader.Books, func(t **trade) { use(*t) })
 	x.reader.Books.Watch = func(e *book.Event, position int) {
 		if e.Trade != nil {
-			trades.add(position, &trade{*e.Trade, e.Message.Arrival, e.Book.Fault})
+			trades.add(position, &trade{*e.Trade, e.Message.Arrival, clock.Of(e.Message), e.Book.Fault})
 		}
 	}
 }
@@ -137,7 +139,7 @@ type sides struct {
 }
 
 func quoteOf(b *book.Book, m books.Message) quote {
-	first := [3]int64{int64(m.Seq), int64(m.Time), int64(m.Arrival)}
+	first := [3]int64{int64(m.Seq), int64(m.Venue), int64(m.Arrival)}
 	return quote{first, sides{b.Best(book.Bid), b.Best(book.Ask), b.Status()}, b.Symbol, b.Fault}
 }
 
@@ -154,7 +156,7 @@ func (x *tableExporter) watchQuotes() {
 	quotes := newMerger(x.reader.Books, x.writeQuote)
 	x.reader.Books.Watch = func(e *book.Event, position int) {
 		if m := e.Message; e.Quote {
-			q := quoteOf(e.Book, books.Message{Seq: m.Seq, Time: m.Time, Arrival: m.Arrival})
+			q := quoteOf(e.Book, books.Message{Seq: m.Seq, Venue: m.Time, Arrival: m.Arrival})
 			written[e.Book.Index] = q.sides
 			quotes.add(position, q)
 		}

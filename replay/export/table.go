@@ -21,8 +21,9 @@ import (
 
 // This file writes the tables that come from the books of a recording, as CSV or Parquet.
 //
-// All times are the venue's own, as in package books. Only the rows of each symbol
-// are in the order of their times, because that is all that IEX DEEP promises.
+// books.Recording.Clock decides what the range, the samples and the bars mean. The row of a message
+// has the same times by both clocks. Only the rows of each symbol are in the order of the venue's
+// times, because that is all that IEX DEEP promises.
 
 // The formats.
 const (
@@ -77,6 +78,7 @@ type TableReport struct {
 	File       string          `json:"file"`
 	Format     capfile.Format  `json:"format"`
 	What       What            `json:"what"`
+	Clock      books.Clock     `json:"clock"` // of the range, the samples and the bars
 	Rows       uint64          `json:"rows"`
 	Degraded   uint64          `json:"degraded_rows"`                // that come from a degraded book
 	Fault      string          `json:"fault,omitempty"`              // of the first such book
@@ -109,11 +111,11 @@ type tableExporter struct {
 
 func newTableExporter(rec *books.Recording, cfg TableConfig, t *table) *tableExporter {
 	cfg.To = min(cmp.Or(cfg.To, endOfTime), endOfTime)
-	return &tableExporter{TableConfig: cfg, table: t, report: newTableReport(rec.Ref(), cfg)}
+	return &tableExporter{TableConfig: cfg, table: t, report: newTableReport(rec.Ref(), rec.Clock, cfg)}
 }
 
-func newTableReport(ref store.Ref, cfg TableConfig) TableReport {
-	return TableReport{Recording: ref.String(), File: cfg.File, Format: cfg.Format, What: cfg.What}
+func newTableReport(ref store.Ref, clock books.Clock, cfg TableConfig) TableReport {
+	return TableReport{Recording: ref.String(), File: cfg.File, Format: cfg.Format, What: cfg.What, Clock: clock}
 }
 
 // Table writes a table from the books. The file gets its name only when it is complete. The
@@ -122,7 +124,7 @@ func Table(ctx context.Context, rec *books.Recording, cfg TableConfig) (report T
 	if cfg.What == Orders && !rec.HasOrders() {
 		return report, fmt.Errorf("%v: this feed has price levels, but no single orders; --what quotes, book and trades work for it", rec.Ref())
 	}
-	err = writeTable(cfg, columnsOf[cfg.What], rec.Workers(), func(t *table) error {
+	err = writeTable(cfg, schema{columnsOf[cfg.What], rec.Clock}, rec.Workers(), func(t *table) error {
 		x := newTableExporter(rec, cfg, t)
 		if err := x.run(ctx, rec); err != nil {
 			return fmt.Errorf("%v: %w", rec.Ref(), err)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/ordered"
+	"github.com/moldtape/moldtape/replay/books"
 )
 
 // A format writes a file in parts. Its close does not close the file.
@@ -35,14 +36,20 @@ type part struct {
 	err     error
 }
 
+// A schema is what a file says about its rows.
+type schema struct {
+	columns []column
+	clock   books.Clock // CSV has no place for it.
+}
+
 // writeTable writes the rows that fill adds. The file gets its name only when it is complete.
-func writeTable(cfg TableConfig, columns []column, workers int, fill func(*table) error) error {
+func writeTable(cfg TableConfig, s schema, workers int, fill func(*table) error) error {
 	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
 	if err != nil {
 		return err
 	}
 	defer out.Discard()
-	t := newTable(out.Writer, cfg.Format, columns, workers)
+	t := newTable(out.Writer, cfg.Format, s, workers)
 	if err := fill(t); err != nil {
 		return err
 	}
@@ -52,18 +59,18 @@ func writeTable(cfg TableConfig, columns []column, workers int, fill func(*table
 	return out.Commit()
 }
 
-func newTable(w io.Writer, f capfile.Format, columns []column, workers int) *table {
+func newTable(w io.Writer, f capfile.Format, s schema, workers int) *table {
 	const (
 		maxWorkers = 8        // The books cannot keep more busy, and each costs memory.
 		maxCells   = 10 << 17 // A wide table has fewer rows in a part.
 	)
 	t := &table{pending: ordered.Queue[*part]{Workers: min(workers, maxWorkers)}}
 	if f == CSV {
-		t.format = newCSV(w, columns)
+		t.format = newCSV(w, s.columns)
 	} else {
-		t.format = newParquet(w, columns)
+		t.format = newParquet(w, s)
 	}
-	t.partRows = min(t.format.partRows(), maxCells/len(columns))
+	t.partRows = min(t.format.partRows(), maxCells/len(s.columns))
 	t.current = &part{encoder: t.format.newEncoder()}
 	return t
 }
