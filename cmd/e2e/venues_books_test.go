@@ -25,15 +25,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed/flowtest"
 )
 
+const wireLatency = 50 * time.Microsecond // A time of arrival must not pass as that of the venue.
+
 // writeDatagrams writes a pcap file.
 func writeDatagrams(t *testing.T, name string, day []flowtest.Datagram) {
 	t.Helper()
-	const latency = 50 * time.Microsecond // A time of arrival must not pass as that of the venue.
 	var file bytes.Buffer
 	w, err := capfile.NewWriter(&file, capfile.Pcap)
 	mustSucceed(t, err)
 	for _, d := range day {
-		mustSucceed(t, w.Write(moldcast.StampOf(d.Time.Add(latency)), netip.MustParseAddrPort("239.1.1.1:30001"), d.Payload))
+		mustSucceed(t, w.Write(moldcast.StampOf(d.Time.Add(wireLatency)), netip.MustParseAddrPort("239.1.1.1:30001"), d.Payload))
 	}
 	mustSucceed(t, w.Flush())
 	writeFile(t, name, file.Bytes())

@@ -24,6 +24,7 @@ type bookCommand struct {
 	*env
 	Symbol string      `name:"symbol" arg:"NAME" help:"Show the book of this symbol. Default: the best prices of all symbols."`
 	At     config.Time `name:"at" help:"Include all messages up to this time, such as 09:31:05.123. Default: the end."`
+	Clock  string      `name:"clock" default:"venue" oneof:"arrival|venue" help:"The clock of --at. With arrival, show the book as it was received."`
 	Depth  int         `name:"depth" default:"10" range:"0.." help:"Show this many levels, or all for 0."`
 }
 
@@ -33,11 +34,11 @@ func newBookCommand(e *env) command {
 		use:   "book RECORDING",
 		short: "Show the order book and the last trades of a symbol at any moment.",
 		long: `It reads ITCH 5.0, Cboe PITCH, NYSE Pillar, and IEX DEEP+, DEEP and TOPS.
-Times are those in the messages, in the zone of --tz.
+Times are in the zone of --tz. They are those in the messages, unless you add --clock arrival.
 The first look reads from the start, and stores checkpoints that make later looks fast.`,
 		example: "moldtape book yesterday --symbol AAPL --at 09:31:05.123 --tz America/New_York\n" +
 			"moldtape book latest",
-		groups: []string{"What to show: symbol at depth"},
+		groups: []string{"What to show: symbol at clock depth"},
 		flags:  c,
 		run: func(ctx context.Context, args []string) error {
 			return c.withView(args[0], func(v *store.View) error { return c.book(ctx, v) })
@@ -47,13 +48,15 @@ The first look reads from the start, and stores checkpoints that make later look
 
 func (c *bookCommand) book(ctx context.Context, v *store.View) error {
 	inspect.NoteDoubts(v, v.Extent(), c.notef)
+	clock := books.Clock(c.Clock)
+	noteUntimed(c.env, v, clock)
 	var look books.Look
 	var overview []books.Look
 	err := withBooks(c.env, v, "read", func(rec *books.Recording) (err error) {
-		var at moldcast.Stamp
-		if c.At.IsSet() {
-			first, last := rec.Span()
-			at = max(1, moldcast.StampOf(c.At.From(first.Time(), last.Time(), c.zone.Now())))
+		rec.Clock = clock
+		at, err := c.selectTime(v, rec)
+		if err != nil {
+			return err
 		}
 		symbol := strings.ToUpper(c.Symbol) // The venues send only upper case.
 		if symbol == "" {
@@ -62,7 +65,7 @@ func (c *bookCommand) book(ctx context.Context, v *store.View) error {
 			look, err = rec.At(ctx, symbol, at, c.Depth)
 		}
 		if errors.Is(err, books.ErrOutside) {
-			return fmt.Errorf("%w%s", suggestTimes(c.zone, err, rec), RangeFlags{ToTime: c.At}.clockHint(v, byVenue))
+			return fmt.Errorf("%w%s", suggestTimes(c.zone, err, rec), RangeFlags{FromTime: c.At}.clockHint(v, byChoice[clock]))
 		} else if errors.Is(err, books.ErrNoSymbol) {
 			return suggestSymbols(err, rec.Similar(ctx, symbol, at))
 		}
@@ -72,9 +75,35 @@ func (c *bookCommand) book(ctx context.Context, v *store.View) error {
 	case err != nil:
 		return err
 	case c.Symbol == "":
-		return c.printResult(overview, func(w io.Writer) { printOverview(w, overview) })
+		return c.printResult(overview, func(w io.Writer) { printOverview(w, clock, overview) })
 	}
 	return c.printResult(look, func(w io.Writer) { printLook(w, c.zone, look) })
+}
+
+// selectTime returns the time of the look, or 0 for the end. It notes what makes a time of arrival inexact.
+func (c *bookCommand) selectTime(v *store.View, rec *books.Recording) (moldcast.Stamp, error) {
+	if !c.At.IsSet() {
+		return 0, nil
+	}
+	first, last := rec.Span()
+	at := max(1, moldcast.StampOf(c.At.From(first.Time(), last.Time(), c.zone.Now())))
+	if rec.Clock == books.Venue {
+		return at, nil
+	}
+	if g, found := rec.OpenGap(at); found {
+		c.notef("%v: the gap %d..%d was still open at that time, and was repaired at %s; the books have its messages from when they were due",
+			v.Ref(), g.FirstSeq, g.LastSeq, c.zone.Exact(&g.Closed))
+	}
+	upToAt := RangeFlags{ToTime: config.End{Time: c.At.FixedAt((at + 1).Time())}}
+	_, err := resolveRange(c.env, upToAt, v) // It warns if the times are out of order.
+	return at, err
+}
+
+// noteUntimed says if the times of arrival cannot tell the messages apart.
+func noteUntimed(e *env, v *store.View, clock books.Clock) {
+	if a := v.Activity(); clock == books.Arrival && a.FirstTime == a.LastTime {
+		e.notef("%v: all messages have the same arrival time, as after the import of a file without times; use --clock venue", v.Ref())
+	}
 }
 
 // withBooks opens the books of a recording, and shows a progress bar while use runs.
@@ -112,12 +141,18 @@ func suggestSymbols(err error, similar []string) error {
 	return fmt.Errorf("%w; the nearest symbols are %s", err, term.Some(similar))
 }
 
+var clockRows = map[books.Clock]string{
+	books.Venue:   "venue",
+	books.Arrival: "arrival; the times below are the venue's",
+}
+
 func printLook(w io.Writer, zone term.Zone, l books.Look) {
 	const degraded = "DEGRADED: the levels may differ from the venue's"
 	t := term.NewTable(w)
 	t.Row("recording", l.Recording)
 	t.Row("symbol", l.Symbol)
 	t.Rowf("time", "%s (%v)", zone.Exact(&l.At), zone)
+	t.Row("clock", clockRows[l.Clock])
 	if l.Time != nil {
 		t.Rowf("last message", "%d at %s", l.Seq, zone.Exact(l.Time))
 	}
@@ -166,8 +201,8 @@ func ladderRow(bids, asks []book.Level, i int) []any {
 	return cells
 }
 
-func printOverview(w io.Writer, looks []books.Look) {
-	term.Fprintf(w, "%s; those with the most levels come first\n", term.Count(len(looks), "symbol"))
+func printOverview(w io.Writer, clock books.Clock, looks []books.Look) {
+	term.Fprintf(w, "%s by %s; those with the most levels come first\n", term.Count(len(looks), "symbol"), clock.Phrase())
 	printList(w, "SYMBOL\tSTATUS\tSIZE\tBID\tASK\tSIZE", looks, func(t term.Table, l books.Look) {
 		t.Row(append([]any{l.Symbol, l.Status}, ladderRow(l.Bids, l.Asks, 0)...)...)
 	})

@@ -7,6 +7,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )
@@ -83,6 +84,9 @@ func (c *catCommand) cat(ctx context.Context, v *store.View, cfg inspect.CatConf
 func (c *catCommand) selectGrowing(ctx context.Context, v *store.View, cfg *inspect.CatConfig) error {
 	if err := inspect.AwaitMessage(ctx, v); err != nil {
 		return err
+	}
+	if c.ToTime.IsLength && c.FromSeq >= v.Extent().Next {
+		return usagef("--to-time %v: message %d has no time yet; want --from-time with it, or %s", c.ToTime, c.FromSeq, config.TimeForms)
 	}
 	s, err := resolveRange(c.env, c.RangeFlags, v)
 	cfg.Range = s.seqs

@@ -41,6 +41,7 @@ type exportCommand struct {
 	Every   time.Duration `name:"every" range:"1ms..24h" help:"The interval. Default: 1s for book, 1m for bars, each change for quotes."`
 	Depth   *int          `name:"depth" range:"0.." help:"Write this many levels of book, or all for 0. Default: 10."`
 	Type    string        `name:"type" arg:"TYPE" help:"The type of messages whose fields are the columns, such as add_order."`
+	Clock   string        `name:"clock" oneof:"arrival|venue" help:"The clock of the range, samples and bars. Default: venue, except for messages."`
 }
 
 func newExportCommand(e *env) command {
@@ -49,11 +50,11 @@ func newExportCommand(e *env) command {
 		use:   "export RECORDING... -o FILE",
 		short: "Write recordings, or a part of them, to a file or a folder.",
 		long: `pcap and pcapng have the venue's own packets with their times. They can merge recordings, each to its channel's group.
-csv and parquet have a table. That of messages has the fields of one --type. The others use the venue's times.
+csv and parquet have a table. That of messages has the fields of one --type. The others come from the books.
 On stdout and in a folder the default is pcap, or csv with --what. A file appears only when it is complete.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
-		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth type schema"},
+		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth clock type schema"},
 		flags:  c,
 		run:    c.run,
 	}
@@ -238,7 +239,8 @@ func (c *exportCommand) noteExported(ref store.Ref, r export.Report) {
 }
 
 func (c *exportCommand) checkTable(format capfile.Format) error {
-	allTables := []string{"trades", "quotes", "book", "orders", "bars", "messages"}
+	fromBooks := []string{"trades", "quotes", "book", "orders", "bars"}
+	allTables := append(slices.Clone(fromBooks), "messages")
 	isTable := format == export.CSV || format == export.Parquet
 	suffix := filepath.Ext(strings.ToLower(c.Output))
 	switch {
@@ -259,6 +261,7 @@ func (c *exportCommand) checkTable(format capfile.Format) error {
 		{"symbol", c.Symbols != nil, allTables},
 		{"every", c.Every != 0, []string{"quotes", "book", "bars"}},
 		{"depth", c.Depth != nil, []string{"book"}},
+		{"clock venue", books.Clock(c.Clock) == books.Venue, fromBooks},
 		{"type", c.Type != "", []string{"messages"}},
 	} {
 		if flag.isGiven && !slices.Contains(flag.tables, c.What) {
@@ -302,8 +305,11 @@ func (c *exportCommand) exportTable(ctx context.Context, v *store.View, cfg expo
 	if err != nil {
 		return err
 	}
+	clock := cmp.Or(books.Clock(c.Clock), books.Venue)
+	noteUntimed(c.env, v, clock)
 	var r export.TableReport
 	err = withBooks(c.env, v, "export", func(rec *books.Recording) (err error) {
+		rec.Clock = clock
 		cfg.From, cfg.To, err = c.selectTimes(ctx, rec, cfg.Range)
 		if err != nil {
 			return err
@@ -316,7 +322,7 @@ func (c *exportCommand) exportTable(ctx context.Context, v *store.View, cfg expo
 	})
 	switch {
 	case errors.Is(err, errNothingSelected):
-		return fmt.Errorf("%w%s", err, c.clockHint(v, byVenue))
+		return fmt.Errorf("%w%s", err, c.clockHint(v, byChoice[clock]))
 	case errors.Is(err, books.ErrNoBooks):
 		return fmt.Errorf("%w; --what messages needs no books", err)
 	case err != nil:
@@ -329,7 +335,7 @@ func (c *exportCommand) exportTable(ctx context.Context, v *store.View, cfg expo
 	if r.Rows == 0 && r.WrongTimes == 0 && isSampled {
 		c.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
 	}
-	return c.printTable(r, v, byVenue)
+	return c.printTable(r, v, byChoice[clock])
 }
 
 // noteLaterTake says that bars may be wrong after a failover, because they see only the breaks of one recording.
@@ -346,8 +352,12 @@ func (c *exportCommand) printTable(r export.TableReport, v *store.View, clock st
 	if r.Rows == 0 {
 		noteEmpty(c.env, c.RangeFlags, v, clock)
 	}
-	return c.printResult(r, func(io.Writer) { c.notef("%s  %s  %s, %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format) })
+	return c.printResult(r, func(io.Writer) {
+		c.notef("%s  %s  %s, %s, by %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format, r.Clock.Phrase())
+	})
 }
+
+var timesOf = map[books.Clock]string{books.Venue: "the venue's times", books.Arrival: "the arrival times"}
 
 // warnTable names everything that makes a table less than complete.
 func warnTable(e *env, r export.TableReport) {
@@ -373,7 +383,7 @@ func warnTable(e *env, r export.TableReport) {
 		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
 	}
 	if r.Misplaced != 0 {
-		e.notef("%s: the venue's times are OUT OF ORDER: message %d %s, and more may follow; %s", r.Recording, r.Misplaced, leftOut, selectBySeq)
+		e.notef("%s: %s are OUT OF ORDER: message %d %s, and more may follow; %s", r.Recording, timesOf[r.Clock], r.Misplaced, leftOut, selectBySeq)
 	}
 	if r.WrongTimes > 0 {
 		e.notef("%s: the time of %s is out of order; ranges and samples use the time before it", r.Recording, term.Count(r.WrongTimes, "message"))
@@ -384,10 +394,11 @@ func warnTable(e *env, r export.TableReport) {
 	}
 }
 
-// selectTimes returns the venue's times that the flags select. 0 sets no limit.
+// selectTimes returns the times that the flags select, by the clock of rec. 0 sets no limit.
 func (c *exportCommand) selectTimes(ctx context.Context, rec *books.Recording, seqs moldcast.Range) (from, to moldcast.Stamp, err error) {
 	first, last := rec.Span()
-	f, err := c.fixTimes(first.Time(), last.Time(), c.zone.Now())
+	begin := rec.TimeOf(seqs.First)
+	f, err := c.fixTimes(first.Time(), last.Time(), begin.Time(), c.zone.Now())
 	if err != nil {
 		return 0, 0, err
 	}

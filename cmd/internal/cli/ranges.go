@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/steady"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )
@@ -20,7 +21,7 @@ type RangeFlags struct {
 	FromSeq  moldcast.Seq `name:"from-seq" help:"Begin with this sequence number."`
 	ToSeq    moldcast.Seq `name:"to-seq" help:"End with this sequence number."`
 	FromTime config.Time  `name:"from-time" help:"Begin at this time: 09:30, 'yesterday 09:30' or RFC 3339."`
-	ToTime   config.Time  `name:"to-time" help:"End before this time."`
+	ToTime   config.End   `name:"to-time" help:"End before this time, or after a length such as +5s."`
 }
 
 const rangeGroup = "Which messages: from-seq to-seq from-time to-time"
@@ -55,15 +56,17 @@ func (f RangeFlags) reversedTimes() error {
 	return usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
 }
 
-// fixTimes turns the times into instants, for messages from first to last.
-func (f RangeFlags) fixTimes(first, last, now time.Time) (RangeFlags, error) {
+// fixTimes turns the times into instants, for messages from first to last. Without
+// --from-time, a length counts from begin, the time of the first selected message.
+func (f RangeFlags) fixTimes(first, last, begin, now time.Time) (RangeFlags, error) {
 	if f.FromTime.IsSet() {
 		first = f.FromTime.From(first, last, now)
 		f.FromTime = f.FromTime.FixedAt(first)
+		begin = first
 	}
 	if f.ToTime.IsSet() {
-		last = f.ToTime.Until(first, last, now)
-		f.ToTime = f.ToTime.FixedAt(last)
+		last = f.ToTime.After(begin).Until(first, last, now)
+		f.ToTime = config.End{Time: f.ToTime.FixedAt(last)}
 		if f.FromTime.IsSet() && last.Before(first) {
 			return f, f.reversedTimes()
 		}
@@ -111,7 +114,8 @@ func resolveRange(e *env, f RangeFlags, v *store.View) (s selection, err error) 
 		return s, nil
 	}
 	first, last := store.TimeSpan(v, held)
-	f, err = f.fixTimes(first, last, e.zone.Now())
+	begin, _ := store.TimeSpan(v, s.seqs)
+	f, err = f.fixTimes(first, last, begin, e.zone.Now())
 	if err != nil {
 		return s, err
 	}
@@ -131,11 +135,14 @@ func resolveRange(e *env, f RangeFlags, v *store.View) (s selection, err error) 
 	return s, warnDisorder(e, s, v)
 }
 
-// The clocks by which commands select.
-const (
-	byArrival = "arrival time"
-	byVenue   = "the venue's clock"
-)
+// byArrival names the clock of the commands that have no choice.
+var byArrival = books.Arrival.Phrase()
+
+// byChoice names the clock of those that read books, and offers the other one.
+var byChoice = map[books.Clock]string{
+	books.Venue:   books.Venue.Phrase() + " unless you add --clock arrival",
+	books.Arrival: books.Arrival.Phrase() + " unless you use --clock venue",
+}
 
 // clockHint ends the text about an empty selection by time. The user may have meant the other clock.
 func (f RangeFlags) clockHint(v *store.View, clock string) string {

@@ -231,8 +231,13 @@ func (c *replayCommand) narrowStreams(streams []replay.Stream) ([]replay.Stream,
 	// A time of day must mean the same instant in all recordings.
 	if f.hasTimes() {
 		first, last, _ := replay.SpanOf(streams)
+		selected := slices.Clone(streams)
+		for i := range selected {
+			selected[i].Range.First = max(selected[i].Range.First, f.FromSeq)
+		}
+		begin, _, _ := replay.SpanOf(selected)
 		var err error
-		f, err = f.fixTimes(first, last, c.zone.Now())
+		f, err = f.fixTimes(first, last, begin, c.zone.Now())
 		if err != nil {
 			return nil, err
 		}

@@ -64,6 +64,10 @@ func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 		parsed, _ := config.ParseTime(text)
 		return parsed
 	}
+	end := func(text string) config.End {
+		parsed, _ := config.ParseEnd(text)
+		return parsed
+	}
 	tests := []struct {
 		name  string
 		flags RangeFlags
@@ -77,16 +81,19 @@ func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 		{"beyond the head", RangeFlags{ToSeq: 18446744073709551614}, moldcast.Range{First: 0, Next: 100}, ""},
 		{"all beyond the head", RangeFlags{FromSeq: 484312099}, moldcast.Range{}, ""},
 		{"all below the start", RangeFlags{ToSeq: 484311998}, moldcast.Range{}, ""},
-		{"exactly at a message", RangeFlags{FromTime: at("10:00:02"), ToTime: at("10:00:05")}, moldcast.Range{First: 2, Next: 5}, ""},
-		{"just after a message", RangeFlags{FromTime: at("10:00:02.000000001"), ToTime: at("10:00:05.000000001")}, moldcast.Range{First: 3, Next: 6}, ""},
-		{"just before a message", RangeFlags{FromTime: at("10:00:01.999999999"), ToTime: at("10:00:04.999999999")}, moldcast.Range{First: 2, Next: 5}, ""},
+		{"exactly at a message", RangeFlags{FromTime: at("10:00:02"), ToTime: end("10:00:05")}, moldcast.Range{First: 2, Next: 5}, ""},
+		{"just after a message", RangeFlags{FromTime: at("10:00:02.000000001"), ToTime: end("10:00:05.000000001")}, moldcast.Range{First: 3, Next: 6}, ""},
+		{"just before a message", RangeFlags{FromTime: at("10:00:01.999999999"), ToTime: end("10:00:04.999999999")}, moldcast.Range{First: 2, Next: 5}, ""},
 		{"RFC 3339, another zone", RangeFlags{FromTime: at("2026-03-02T12:00:02+02:00")}, moldcast.Range{First: 2, Next: 100}, ""},
-		{"into the hole", RangeFlags{FromTime: at("10:00:12"), ToTime: at("10:00:22")}, moldcast.Range{First: 10, Next: 22}, ""},
-		{"out of the hole", RangeFlags{ToTime: at("10:00:12")}, moldcast.Range{First: 0, Next: 20}, ""},
+		{"a length from a time", RangeFlags{FromTime: at("10:00:01.5"), ToTime: end("+3s")}, moldcast.Range{First: 2, Next: 5}, ""},
+		{"a length from a message", RangeFlags{FromSeq: 484312001, ToTime: end("+3s")}, moldcast.Range{First: 2, Next: 5}, ""},
+		{"a length from the start", RangeFlags{ToTime: end("+3s")}, moldcast.Range{First: 0, Next: 3}, ""},
+		{"into the hole", RangeFlags{FromTime: at("10:00:12"), ToTime: end("10:00:22")}, moldcast.Range{First: 10, Next: 22}, ""},
+		{"out of the hole", RangeFlags{ToTime: end("10:00:12")}, moldcast.Range{First: 0, Next: 20}, ""},
 		{"before the start", RangeFlags{FromTime: at("09:00:00")}, moldcast.Range{First: 0, Next: 100}, ""},
 		{"after the end", RangeFlags{FromTime: at("10:30:00")}, moldcast.Range{}, ""},
-		{"to before the start", RangeFlags{ToTime: at("09:00:00")}, moldcast.Range{}, ""},
-		{"to after the end", RangeFlags{ToTime: at("2027-01-01T00:00:00Z")}, moldcast.Range{First: 0, Next: 100}, ""},
+		{"to before the start", RangeFlags{ToTime: end("09:00:00")}, moldcast.Range{}, ""},
+		{"to after the end", RangeFlags{ToTime: end("2027-01-01T00:00:00Z")}, moldcast.Range{First: 0, Next: 100}, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

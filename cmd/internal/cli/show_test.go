@@ -55,6 +55,8 @@ func TestShowStatesTheClockOffset(t *testing.T) {
 func TestEachEmptySelectionNamesTheClockOffset(t *testing.T) {
 	t.Parallel()
 	archive := withOffset(t, time.Date(2026, 7, 13, 14, 0, 0, 0, time.UTC), 37*time.Second)
+	const byVenue = "the venue's clock unless you add --clock arrival"
+	const byArrivalOfBooks = "arrival time unless you use --clock venue"
 	check := func(command, clock string) {
 		_, _, errs := runCLI(t, archive, strings.Fields(command+" S --tz UTC")...)
 		if !strings.Contains(errs, "selects by "+clock+", and arrival times are 37s ahead") {
@@ -66,7 +68,9 @@ func TestEachEmptySelectionNamesTheClockOffset(t *testing.T) {
 			check(command+times, byArrival)
 		}
 		check("export -o - --what trades"+times, byVenue)
+		check("export -o - --what trades --clock arrival"+times, byArrivalOfBooks)
 	}
 	check("cat --type P --from-time 14:00", byArrival)
 	check("book --at 13:00", byVenue)
+	check("book --at 13:00 --clock arrival", byArrivalOfBooks)
 }

@@ -21,7 +21,7 @@ import (
 type verifyCommand struct {
 	*env
 	FromTime config.Time  `name:"from-time" help:"Judge only the period from this time: 09:30, 'yesterday 09:30' or RFC 3339."`
-	ToTime   config.Time  `name:"to-time" help:"Judge only the period before this time."`
+	ToTime   config.End   `name:"to-time" help:"Judge only the period before this time, or a length such as +5s."`
 	Hash     bool         `name:"hash" help:"Also print the SHA-256 of each range without a hole. It is that of its export as .bin."`
 	FromSeq  moldcast.Seq `name:"from-seq" help:"Begin the hash with this sequence number."`
 	ToSeq    moldcast.Seq `name:"to-seq" help:"End the hash with this sequence number."`
@@ -152,7 +152,7 @@ func (c *verifyCommand) periodOf(v *store.View, date string) (p verify.Period, e
 	} else if info.FirstTime != nil {
 		first, last = *info.FirstTime, *info.LastTime
 	}
-	leading := cmp.Or(c.FromTime, c.ToTime).OnDay(date)
+	leading := cmp.Or(c.FromTime, c.ToTime.After(first)).OnDay(date)
 	if leading.Repeats(first, last, now) {
 		return p, usagef("%v occurs on several days of %v; want a date, as in 'yesterday %[1]v'", leading, v.Ref())
 	}
@@ -163,7 +163,7 @@ func (c *verifyCommand) periodOf(v *store.View, date string) (p verify.Period, e
 	if !c.ToTime.IsSet() {
 		return p, nil
 	}
-	p.To = c.ToTime.Next(p.From, now)
+	p.To = c.ToTime.After(p.From).Next(p.From, now)
 	if !p.To.After(p.From) {
 		return p, c.ranges().reversedTimes()
 	}

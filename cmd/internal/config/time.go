@@ -167,3 +167,30 @@ func (t Time) on(day time.Time, zone *time.Location) (instants []time.Time) {
 	}
 	return instants
 }
+
+// An End is the end of a period: a Time, or a length such as +5s. It is a type of its
+// own, so that a length is refused where there is no beginning.
+type End struct {
+	Time
+	IsLength bool
+	length   time.Duration
+}
+
+// ParseEnd reads what ParseTime reads, or a plus and a duration.
+func ParseEnd(s string) (End, bool) {
+	if duration, isLength := strings.CutPrefix(s, "+"); isLength {
+		const maxLength = 100 * 365 * 24 * time.Hour // The end must fit into a Stamp.
+		length, ok := ParseDuration(duration)
+		return End{Time: Time{text: s}, IsLength: true, length: min(length, maxLength)}, ok
+	}
+	t, ok := ParseTime(s)
+	return End{Time: t}, ok
+}
+
+// After returns the end of a period with this beginning. Only a length depends on it.
+func (e End) After(begin time.Time) Time {
+	if e.IsLength {
+		return e.FixedAt(begin.Add(e.length))
+	}
+	return e.Time
+}

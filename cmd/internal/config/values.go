@@ -68,6 +68,7 @@ func init() {
 	addKind("DUR", "a duration, such as 50ms, 1h30m or 90d", ParseDuration)
 	addKind("SIZE", "a size, such as 65536, 64MiB or 1GB", parseSize)
 	addKind("TIME", TimeForms, ParseTime)
+	addKind("TIME", TimeForms+", or a length, such as +5s", ParseEnd)
 	addKind("ZONE", "a time zone, such as UTC or America/New_York", func(s string) (Zone, bool) {
 		_, err := time.LoadLocation(s)
 		return Zone(s), err == nil
