@@ -52,7 +52,7 @@ func (rec *Recording) At(ctx context.Context, symbol string, at moldcast.Stamp, 
 	if b == nil {
 		return Look{}, fmt.Errorf("%v: %w %q up to that time", rec.view.Ref(), ErrNoSymbol, symbol)
 	}
-	return rec.look(b, at, depth), nil
+	return rec.look(b, rec.Clock, at, depth), nil
 }
 
 // Overview is At for the best prices of all symbols. The books with the most levels come first.
@@ -64,7 +64,7 @@ func (rec *Recording) Overview(ctx context.Context, at moldcast.Stamp) ([]Look, 
 	all, looks := books.All(), []Look{}
 	slices.SortStableFunc(all, func(a, b *book.Book) int { return b.Len() - a.Len() })
 	for _, b := range all {
-		looks = append(looks, rec.look(b, at, 1))
+		looks = append(looks, rec.look(b, rec.Clock, at, 1))
 	}
 	return looks, nil
 }
@@ -98,9 +98,9 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 	return r.Books, cmp.Or(at, last), nil
 }
 
-func (rec *Recording) look(b *book.Book, at moldcast.Stamp, depth int) Look {
+func (rec *Recording) look(b *book.Book, clock Clock, at moldcast.Stamp, depth int) Look {
 	look := Look{
-		Recording: rec.view.Ref().String(), Symbol: b.Symbol, Clock: rec.Clock, At: at.Time().UTC(),
+		Recording: rec.view.Ref().String(), Symbol: b.Symbol, Clock: clock, At: at.Time().UTC(),
 		Seq: b.Seq, Status: b.Status(), Fault: b.Fault,
 		Bids: b.Top(book.Bid, depth), Asks: b.Top(book.Ask, depth), Trades: b.Trades(),
 	}

@@ -44,7 +44,7 @@ func (s *Stepper) Step() (venue moldcast.Stamp, concerns bool, err error) {
 	if _, err := s.reader.Peek(); err != nil {
 		return 0, false, err
 	}
-	venue = s.reader.OwnTime()
+	venue = Venue.Of(s.reader.message())
 	event := s.reader.Apply()
 	return venue, event.Book != nil || event.All, nil // The reader keeps no other book.
 }
@@ -54,9 +54,9 @@ func (s *Stepper) Step() (venue moldcast.Stamp, concerns bool, err error) {
 func (s *Stepper) Look(at moldcast.Stamp, depth int) Look {
 	b := s.reader.Books.Book(s.symbol)
 	if b != nil {
-		return s.reader.rec.look(b, at, depth)
+		return s.reader.rec.look(b, Arrival, at, depth)
 	}
-	look := s.reader.rec.look(&book.Book{Symbol: s.symbol}, at, depth)
+	look := s.reader.rec.look(&book.Book{Symbol: s.symbol}, Arrival, at, depth)
 	look.Status = book.Unknown
 	return look
 }

@@ -152,7 +152,8 @@ func (c *verifyCommand) periodOf(v *store.View, date string) (p verify.Period, e
 	} else if info.FirstTime != nil {
 		first, last = *info.FirstTime, *info.LastTime
 	}
-	leading := cmp.Or(c.FromTime, c.ToTime.After(first)).OnDay(date)
+	end := c.ToTime.After(first)
+	leading := cmp.Or(c.FromTime, end).OnDay(date)
 	if leading.Repeats(first, last, now) {
 		return p, usagef("%v occurs on several days of %v; want a date, as in 'yesterday %[1]v'", leading, v.Ref())
 	}
