@@ -54,12 +54,12 @@ type Query struct {
 
 // Moment is the result of `show --at --json`.
 type Moment struct {
-	Recording string    `json:"recording"`
-	Clock     string    `json:"clock"` // always "arrival"
-	At        time.Time `json:"at"`
-	From      time.Time `json:"from"`
-	To        time.Time `json:"to"` // is excluded
-	Symbol    string    `json:"symbol,omitempty"`
+	Recording string      `json:"recording"`
+	Clock     books.Clock `json:"clock"` // always books.Arrival
+	At        time.Time   `json:"at"`
+	From      time.Time   `json:"from"`
+	To        time.Time   `json:"to"` // is excluded
+	Symbol    string      `json:"symbol,omitempty"`
 
 	FirstSeq moldcast.Seq `json:"first_seq"` // The period has FirstSeq to NextSeq-1.
 	NextSeq  moldcast.Seq `json:"next_seq"`
@@ -114,7 +114,7 @@ type answer struct {
 func Of(ctx context.Context, v *store.View, q Query) (Moment, error) {
 	at := q.At.UTC()
 	a := &answer{query: q, view: v, Moment: Moment{
-		Recording: v.Ref().String(), Clock: "arrival", At: at, From: at.Add(-q.Around), To: at.Add(q.Around),
+		Recording: v.Ref().String(), Clock: books.Arrival, At: at, From: at.Add(-q.Around), To: at.Add(q.Around),
 		Symbol: strings.ToUpper(q.Symbol), Messages: []Message{}, Notes: []string{},
 	}}
 	if err := a.findPeriod(); err != nil {
@@ -183,7 +183,8 @@ func (a *answer) findPeriod() (err error) {
 		return fmt.Errorf("%w: %d, and the limit is %d; choose a shorter one", ErrTooLarge, a.Stored, a.query.MaxRead)
 	}
 	inspect.NoteDoubts(a.view, a.seqs(), a.notef)
-	return nil
+	s := inspect.Selection{Seqs: a.seqs(), Held: a.view.Extent(), From: moldcast.StampOf(a.From), To: moldcast.StampOf(a.To)}
+	return s.NoteDisorder(a.view, a.notef)
 }
 
 // addTraffic adds all that does not show the content of a message.

@@ -89,14 +89,14 @@ func (c *catCommand) selectGrowing(ctx context.Context, v *store.View, cfg *insp
 		return usagef("--to-time %v: message %d has no time yet; want --from-time with it, or %s", c.ToTime, c.FromSeq, config.TimeForms)
 	}
 	s, err := resolveRange(c.env, c.RangeFlags, v)
-	cfg.Range = s.seqs
+	cfg.Range = s.Seqs
 	_, head := v.Bounds()
-	if s.seqs.First >= head {
-		cfg.Since = s.from
+	if s.Seqs.First >= head {
+		cfg.Since = s.From
 	}
-	if s.seqs.Next >= head && c.ToSeq == 0 {
+	if s.Seqs.Next >= head && c.ToSeq == 0 {
 		cfg.Range.Next = math.MaxUint64
-		cfg.Until = s.to
+		cfg.Until = s.To
 	}
 	return err
 }

@@ -383,7 +383,7 @@ func warnTable(e *env, r export.TableReport) {
 		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
 	}
 	if r.Misplaced != 0 {
-		e.notef("%s: %s are OUT OF ORDER: message %d %s, and more may follow; %s", r.Recording, timesOf[r.Clock], r.Misplaced, leftOut, selectBySeq)
+		e.notef("%s: %s are OUT OF ORDER: message %d %s, and more may follow; %s", r.Recording, timesOf[r.Clock], r.Misplaced, inspect.LeftOut, inspect.SelectBySeq)
 	}
 	if r.WrongTimes > 0 {
 		e.notef("%s: the time of %s is out of order; ranges and samples use the time before it", r.Recording, term.Count(r.WrongTimes, "message"))

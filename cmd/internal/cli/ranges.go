@@ -1,15 +1,12 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
@@ -78,61 +75,55 @@ func (f RangeFlags) fixTimes(first, last, begin, now time.Time) (RangeFlags, err
 // number may lie outside of v.Extent, but a time never leads there.
 func selectRange(e *env, f RangeFlags, v *store.View) (moldcast.Range, error) {
 	s, err := resolveRange(e, f, v)
-	if held := v.Extent(); err == nil && s.seqs.Intersect(held).Empty() {
+	if held := v.Extent(); err == nil && s.Seqs.Intersect(held).Empty() {
 		info := v.Info()
-		return s.seqs, fmt.Errorf("%w: %v has the messages %v, from %s to %s (%v)%s", errNothingSelected,
+		return s.Seqs, fmt.Errorf("%w: %v has the messages %v, from %s to %s (%v)%s", errNothingSelected,
 			v.Ref(), held, e.zone.Time(info.FirstTime), e.zone.Time(info.LastTime), e.zone, f.clockHint(v, byArrival))
 	}
 	if err != nil {
-		return s.seqs, err
+		return s.Seqs, err
 	}
-	inspect.NoteDoubts(v, s.seqs, e.notef)
-	return s.seqs, nil
+	inspect.NoteDoubts(v, s.Seqs, e.notef)
+	return s.Seqs, nil
 }
 
-// A selection is what the range flags mean in a recording. It may be empty.
-type selection struct {
-	seqs     moldcast.Range
-	held     moldcast.Range // all of the recording at that moment
-	from, to moldcast.Stamp // 0 without the flag
-}
-
-func resolveRange(e *env, f RangeFlags, v *store.View) (s selection, err error) {
+// resolveRange returns what the range flags mean in a recording. It may be empty.
+func resolveRange(e *env, f RangeFlags, v *store.View) (s inspect.Selection, err error) {
 	info, held := v.Info(), v.Extent()
 	if info.FirstTime == nil || held.Empty() {
 		return s, fmt.Errorf("%w: %v has no messages", errNothingSelected, v.Ref())
 	}
-	s.held = held
-	s.seqs = held
+	s.Held = held
+	s.Seqs = held
 	if f.FromSeq != 0 {
-		s.seqs.First = f.FromSeq
+		s.Seqs.First = f.FromSeq
 	}
 	if f.ToSeq != 0 {
-		s.seqs.Next = f.ToSeq + 1
+		s.Seqs.Next = f.ToSeq + 1
 	}
 	if !f.hasTimes() {
 		return s, nil
 	}
 	first, last := store.TimeSpan(v, held)
-	begin, _ := store.TimeSpan(v, s.seqs)
+	begin, _ := store.TimeSpan(v, s.Seqs)
 	f, err = f.fixTimes(first, last, begin, e.zone.Now())
 	if err != nil {
 		return s, err
 	}
-	s.from, s.to = f.FromTime.Stamp(), f.ToTime.Stamp()
+	s.From, s.To = f.FromTime.Stamp(), f.ToTime.Stamp()
 	if f.FromTime.IsSet() {
-		s.seqs.First, err = store.FirstSince(v, s.from)
+		s.Seqs.First, err = store.FirstSince(v, s.From)
 		if err != nil {
 			return s, err
 		}
 	}
 	if f.ToTime.IsSet() {
-		s.seqs.Next, err = store.SeqAt(v, s.seqs.First, s.to)
+		s.Seqs.Next, err = store.SeqAt(v, s.Seqs.First, s.To)
 		if err != nil {
 			return s, err
 		}
 	}
-	return s, warnDisorder(e, s, v)
+	return s, s.NoteDisorder(v, e.notef)
 }
 
 // byArrival names the clock of the commands that have no choice.
@@ -162,36 +153,3 @@ func noteEmpty(e *env, f RangeFlags, v *store.View, clock string) {
 		e.notef("%v: nothing was found at that time%s", v.Ref(), hint)
 	}
 }
-
-// warnDisorder says if a selection by time is wrong. It is one range of sequences,
-// which cannot follow times that are out of order.
-func warnDisorder(e *env, s selection, v *store.View) error {
-	before := cmp.Or(s.to, math.MaxInt64)
-	for _, wrong := range []struct {
-		possible      bool
-		seqs          moldcast.Range
-		since, before moldcast.Stamp
-		problem       string
-	}{
-		{s.from != 0, moldcast.Range{First: s.held.First, Next: s.seqs.First}, s.from, before, leftOut},
-		{s.to != 0, moldcast.Range{First: s.seqs.Next, Next: s.held.Next}, s.from, before, leftOut},
-		{s.from != 0, s.seqs, 0, s.from - moldcast.Stamp(steady.Tolerance), "is included, although its time is earlier"},
-	} {
-		if !wrong.possible {
-			continue
-		}
-		seq, err := store.FirstWithin(v, wrong.seqs, wrong.since, wrong.before)
-		if err != nil {
-			return err
-		}
-		if seq != 0 {
-			e.notef("%v: the arrival times are OUT OF ORDER: message %d %s, and more may follow; %s", v.Ref(), seq, wrong.problem, selectBySeq)
-		}
-	}
-	return nil
-}
-
-const (
-	leftOut     = "is left out, although its time is selected"
-	selectBySeq = "use --from-seq and --to-seq instead of times"
-)

@@ -1,0 +1,51 @@
+package inspect
+
+import (
+	"cmp"
+	"math"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/steady"
+	"github.com/moldtape/moldtape/store"
+)
+
+// A Selection is the range of messages that stands for a period of arrival times.
+type Selection struct {
+	Seqs     moldcast.Range
+	Held     moldcast.Range // all of the recording at that moment
+	From, To moldcast.Stamp // To is excluded. 0 sets no limit.
+}
+
+// These are parts of the notes about times that are out of order.
+const (
+	LeftOut     = "is left out, although its time is selected"
+	SelectBySeq = "use --from-seq and --to-seq instead of times"
+)
+
+// NoteDisorder says if a selection by time is wrong. It is one range of sequences,
+// which cannot follow times that are out of order.
+func (s Selection) NoteDisorder(v *store.View, notef func(format string, args ...any)) error {
+	before := cmp.Or(s.To, math.MaxInt64)
+	for _, wrong := range []struct {
+		possible      bool
+		seqs          moldcast.Range
+		since, before moldcast.Stamp
+		problem       string
+	}{
+		{s.From != 0, moldcast.Range{First: s.Held.First, Next: s.Seqs.First}, s.From, before, LeftOut},
+		{s.To != 0, moldcast.Range{First: s.Seqs.Next, Next: s.Held.Next}, s.From, before, LeftOut},
+		{s.From != 0, s.Seqs, 0, s.From - moldcast.Stamp(steady.Tolerance), "is included, although its time is earlier"},
+	} {
+		if !wrong.possible {
+			continue
+		}
+		seq, err := store.FirstWithin(v, wrong.seqs, wrong.since, wrong.before)
+		if err != nil {
+			return err
+		}
+		if seq != 0 {
+			notef("%v: the arrival times are OUT OF ORDER: message %d %s, and more may follow; %s", v.Ref(), seq, wrong.problem, SelectBySeq)
+		}
+	}
+	return nil
+}
