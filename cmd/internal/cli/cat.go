@@ -7,6 +7,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )
@@ -84,15 +85,18 @@ func (c *catCommand) selectGrowing(ctx context.Context, v *store.View, cfg *insp
 	if err := inspect.AwaitMessage(ctx, v); err != nil {
 		return err
 	}
-	s, err := resolveRange(c.env, c.RangeFlags, v)
-	cfg.Range = s.seqs
-	_, head := v.Bounds()
-	if s.seqs.First >= head {
-		cfg.Since = s.from
+	if c.ToTime.IsLength && c.FromSeq >= v.Extent().Next {
+		return usagef("--to-time %v: message %d has no time yet; want --from-time with it, or %s", c.ToTime, c.FromSeq, config.TimeForms)
 	}
-	if s.seqs.Next >= head && c.ToSeq == 0 {
+	s, err := resolveRange(c.env, c.RangeFlags, v)
+	cfg.Range = s.Seqs
+	_, head := v.Bounds()
+	if s.Seqs.First >= head {
+		cfg.Since = s.From
+	}
+	if s.Seqs.Next >= head && c.ToSeq == 0 {
 		cfg.Range.Next = math.MaxUint64
-		cfg.Until = s.to
+		cfg.Until = s.To
 	}
 	return err
 }
