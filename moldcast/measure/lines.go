@@ -139,17 +139,18 @@ func (ls *Lines) Add(p *Arrival) {
 		l.owed.First = cmp.Or(l.owed.First, r.First)
 	}
 	fresh := l.add(p)
-	leads := r.Next > ls.second(ls.opened-1).Next
-	if leads {
+	if r.Next > ls.second(ls.opened-1).Next {
 		ls.extend(p)
 		ls.race.add(leader{r.Next, p.Stamp, p.Line})
+		ls.count(p, ls.opened-1, fresh)
+		return
 	}
 	second, isOpen := ls.find(r.Next - 1)
 	if fresh == 0 || !isOpen {
 		return
 	}
 	ls.count(p, second, fresh)
-	if !leads && p.Stored == 0 {
+	if p.Stored == 0 { // Otherwise it fills a gap, and so is first.
 		ls.compare(p, second)
 	}
 }

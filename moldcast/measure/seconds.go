@@ -75,7 +75,7 @@ func (s *samples) add(d time.Duration) {
 	s.n++
 	if s.n <= maxSamples {
 		s.kept = append(s.kept, d)
-	} else if i := s.random.Uint64() % s.n; i < maxSamples {
+	} else if i := rand.New(&s.random).Uint64N(s.n); i < maxSamples {
 		s.kept[i] = d
 	}
 }

@@ -2,6 +2,7 @@ package measure
 
 import (
 	"cmp"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -234,5 +235,22 @@ func TestSecondsAtTheEdges(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
+	}
+}
+
+// BenchmarkLines measures one packet of a feed with a send time and a million packets a second.
+func BenchmarkLines(b *testing.B) {
+	for _, lines := range []int{1, 2} {
+		b.Run(fmt.Sprint(lines), func(b *testing.B) {
+			ls := NewLines(LinesConfig{Report: func(Second) {}})
+			b.ReportAllocs()
+			for i := 0; b.Loop(); i++ {
+				line, q := i%lines, moldcast.Seq(1+i/lines)
+				p := at(line, q, q+1, time.Duration(q)*time.Microsecond+time.Duration(line))
+				p.Sent = epoch
+				p.Stored = 1 - line
+				ls.Add(&p)
+			}
+		})
 	}
 }

@@ -155,12 +155,14 @@ func (l *Lines) addSeries(name string, seconds []lineSecond, steps int) {
 
 // runsOf divides seconds where their key changes.
 func runsOf[K comparable](seconds []lineSecond, key func(lineSecond) K) (runs [][]lineSecond) {
-	first := 0
-	for next := 1; next <= len(seconds); next++ {
-		if next == len(seconds) || key(seconds[next]) != key(seconds[first]) {
-			runs = append(runs, seconds[first:next])
-			first = next
+	for len(seconds) > 0 {
+		first := key(seconds[0])
+		n := slices.IndexFunc(seconds, func(s lineSecond) bool { return key(s) != first })
+		if n < 0 {
+			n = len(seconds)
 		}
+		runs = append(runs, seconds[:n])
+		seconds = seconds[n:]
 	}
 	return runs
 }

@@ -107,3 +107,24 @@ func TestLinesKeepTheLongestLateSpans(t *testing.T) {
 	last := l.Late[len(l.Late)-1]
 	Equal(t, "spans", fmt.Sprint(len(l.Late), l.OmittedLate, last.To.Sub(last.From)), "200 5 2s")
 }
+
+// BenchmarkLines measures a day with two lines in 23 segments and a journal.
+func BenchmarkLines(b *testing.B) {
+	a := Must(store.OpenWriter(b.TempDir(), store.Options{Batch: true}))
+	defer a.Close()
+	r, p := Must(a.Record(Day1)), Packet(Day1, 1, 2)
+	for second := range Seq(86400) {
+		if second%3600 == 0 {
+			Check(a.Seal(Ctx, nil))
+		}
+		p.First, p.Time = 1+second, Stamp(1000*second)
+		Must(r.Append(p))
+		r.Measured(measured(1000*second, 1000*second+999, time.Duration(second*7919%5000)))
+	}
+	Check(a.Flush(Ctx))
+	LinesOf(r.View(), Window{})
+	b.ReportAllocs()
+	for b.Loop() {
+		LinesOf(r.View(), Window{})
+	}
+}

@@ -12,27 +12,15 @@ import (
 // printLines prints the totals of each line, and when a line was late. It prints nothing without measurements.
 func printLines(w io.Writer, zone term.Zone, lines report.Lines) {
 	const mostSpans = 5
-	const heading = "lines\nLINE\tPACKETS\tFIRST\tLOST MESSAGES\tLAG MEDIAN\tLAG MAX\tLATENCY MEDIAN\tLATENCY MAX"
-	printList(w, heading, lines.Lines, func(t term.Table, l report.LineSeries) {
-		lag, maxLag := spreadTexts(l.Total.Lag)
-		latency, maxLatency := spreadTexts(l.Total.Latency)
-		t.Row(l.Line, term.Comma(l.Total.Packets), term.Comma(l.Total.First), term.Comma(l.Total.Lost), lag, maxLag, latency, maxLatency)
+	printList(w, "lines\nLINE\tPACKETS\tFIRST\tLOST MESSAGES\tLAG, MAX\tLATENCY, MAX", lines.Lines, func(t term.Table, l report.LineSeries) {
+		t.Row(l.Line, term.Comma(l.Total.Packets), term.Comma(l.Total.First), term.Comma(l.Total.Lost), lagText(l.Total.Lag), lagText(l.Total.Latency))
 	})
-	shown := lines
-	shown.KeepLongest(mostSpans)
-	for _, s := range shown.Late {
+	lines.KeepLongest(mostSpans)
+	printList(w, "late lines", lines.Late, func(t term.Table, s report.LateSpan) {
 		from, to := s.From.In(zone.Location).Format(time.TimeOnly), s.To.In(zone.Location).Format(time.TimeOnly)
-		median, most := spreadTexts(&s.Lag)
-		term.Fprintf(w, "line %s is late from %s to %s: median %s, at most %s\n", s.Line, from, to, median, most)
+		t.Row(fmt.Sprintf("line %s is late from %s to %s: median %v, at most %v", s.Line, from, to, term.Seconds(s.Lag.Median), term.Seconds(s.Lag.Max)))
+	})
+	if lines.OmittedLate > 0 {
+		term.Fprintf(w, "… and %s\n", term.Count(lines.OmittedLate, "more period"))
 	}
-	if shown.OmittedLate > 0 {
-		term.Fprintf(w, "… and %s in which a line is late\n", term.Count(shown.OmittedLate, "more period"))
-	}
-}
-
-func spreadTexts(s *report.Spread) (median, most string) {
-	if s == nil {
-		return "-", "-"
-	}
-	return fmt.Sprint(term.Seconds(s.Median)), fmt.Sprint(term.Seconds(s.Max))
 }
