@@ -251,6 +251,7 @@ func TestDatagramsAndRequestsDoNotAllocate(t *testing.T) {
 		_, _, err := a.Named(Day1.Session)[0].Append(buf, q, 100, cap(buf), cold)
 		return err
 	}
+	Must(r.View().Scan(1).Next()) // A scan leaves the cache to the requests.
 	WantError(t, request(5, false), store.ErrCold)
 	Check(request(5, true))
 	for _, q := range []Seq{5, p.First - 1000} {
