@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -121,4 +122,26 @@ func TestMomentShowsAHoleAndItsCommandsWork(t *testing.T) {
 			t.Errorf("%d lines are more than a screen:\n%s", lines, text)
 		}
 	})
+}
+
+func TestMomentsOfTheCorpus(t *testing.T) {
+	t.Parallel()
+	corpus := envtest.Corpus(t)
+	for file, c := range map[string]struct{ args, want string }{
+		"nasdaq-totalview-2016/nasdaq.pcap":   {"--at 20:50:45.0586", `(?s)clock offset .*\nA +\d+ .*\n484312\d+ +20:50:45.058600 +A .* order_delete .*order=436926780\n`},
+		"iex-tops-2017/TOPS16.pcap.gz":        {"--at 14:37:33.123 --symbol AAPL", `(?s)book of AAPL.*\n46719 [^\n]*symbol=AAPL[^\n]*\n\n`},
+		"../feeds/real/cboe-bzx.pcap.zst":     {"--at 19:21:00 --symbol AFL", `(?s)100 +63.8900 +63.9800 +100 .*DEGRADED.* 19:20:59.273723 +0x29 delete_order`},
+		"../feeds/real/nyse-arca-ab.pcap.zst": {"--at 13:29:52 --around 10s", `\nB +5,000 +4,980 +0 `},
+		"../feeds/real/cme-ab.pcap.zst":       {"--at 21:53:00 --around 10m --schema " + corpus + "/../schemas/cme-mdp3-v1.8.xml", `(?s)\nB +5,000 [^\n]* 17(\.\d)?µs, .*SecurityID=`},
+	} {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			Run(t, dir, 0, "import", filepath.Join(corpus, file))
+			out := Run(t, dir, 0, append([]string{"show", "latest", "--tz", "UTC"}, strings.Fields(c.args)...)...)
+			if !regexp.MustCompile(c.want).MatchString(out) {
+				t.Errorf("want %s in\n%s", c.want, out)
+			}
+		})
+	}
 }

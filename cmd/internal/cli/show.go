@@ -188,7 +188,7 @@ func printLists(w io.Writer, zone term.Zone, d report.Detail) {
 	printList(w, "messages stored from each line\nLINE\tPACKETS\tMESSAGES\tSIZE\tUNSEQUENCED", d.Lines, func(t term.Table, l report.LineInfo) {
 		t.Row(l.Line, term.Comma(l.Pieces), term.Comma(l.Messages), term.Bytes(l.Bytes), term.Comma(l.Unsequenced))
 	})
-	printLines(w, zone, d.LineQuality)
+	printLines(w, zone, "lines", d.LineQuality)
 	printList(w, "captures\nBEGAN\tUNTIL\tNODE\tLINE\tPACKETS\tMISSED MESSAGES\tFIRST\tSKEW 99%\tDISORDER MAX", d.CaptureList, captureRows(zone))
 	rateRow := func(t term.Table, r report.Rate) {
 		t.Row(zone.Time(&r.Time), term.Comma(r.Messages), term.Bytes(r.Bytes))

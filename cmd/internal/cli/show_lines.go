@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -10,10 +11,10 @@ import (
 )
 
 // printLines prints the totals of each line, and when a line was late. It prints nothing without measurements.
-func printLines(w io.Writer, zone term.Zone, lines report.Lines) {
+func printLines(w io.Writer, zone term.Zone, title string, lines report.Lines) {
 	const mostSpans = 5
-	printList(w, "lines\nLINE\tPACKETS\tFIRST\tLOST MESSAGES\tLAG, MAX\tLATENCY, MAX", lines.Lines, func(t term.Table, l report.LineSeries) {
-		t.Row(l.Line, term.Comma(l.Total.Packets), term.Comma(l.Total.First), term.Comma(l.Total.Lost), lagText(l.Total.Lag), lagText(l.Total.Latency))
+	printList(w, title+"\nLINE\tPACKETS\tFIRST\tLOST MESSAGES\tMEDIAN LAG, MAX\tMEDIAN LATENCY, MAX", lines.Lines, func(t term.Table, l report.LineSeries) {
+		t.Row(l.Line, term.Comma(l.Total.Packets), term.Comma(l.Total.First), term.Comma(l.Total.Lost), spreadText(l.Total.Lag), spreadText(l.Total.Latency))
 	})
 	lines.KeepLongest(mostSpans)
 	printList(w, "late lines", lines.Late, func(t term.Table, s report.LateSpan) {
@@ -23,4 +24,42 @@ func printLines(w io.Writer, zone term.Zone, lines report.Lines) {
 	if lines.OmittedLate > 0 {
 		term.Fprintf(w, "… and %s\n", term.Count(lines.OmittedLate, "more period"))
 	}
+}
+
+// printLineSteps has a row for each step, with the lines side by side.
+func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
+	if len(lines.Lines) == 0 {
+		return
+	}
+	titles := "\nSECOND"
+	for _, l := range lines.Lines {
+		titles += strings.ReplaceAll("\t@ PACKETS\tFIRST\tLOST\tLAG, MAX", "@", l.Line)
+	}
+	t := term.NewTable(w, titles)
+	defer t.Flush()
+	for i := range lines.Lines[0].Steps {
+		from := lines.From.Add(time.Duration(int64(i)*lines.StepSeconds) * time.Second)
+		cells := []any{from.In(zone.Location).Format(time.TimeOnly)}
+		for _, l := range lines.Lines {
+			s := l.Steps[i]
+			cells = append(cells, term.Comma(s.Packets), term.Comma(s.First), term.Comma(s.Lost), spreadText(s.Lag))
+		}
+		t.Row(cells...)
+	}
+}
+
+func spreadText(s *report.Spread) string {
+	if s == nil {
+		return "-"
+	}
+	return fmt.Sprintf("%v, %v", delayOf(s.Median), delayOf(s.Max))
+}
+
+// delayOf keeps the microseconds of a long delay, because a clock that counts TAI adds 37 s to each latency.
+func delayOf(seconds float64) time.Duration {
+	d := time.Duration(seconds * float64(time.Second))
+	if d.Abs() >= time.Second {
+		return d.Round(time.Microsecond)
+	}
+	return term.Brief(d)
 }

@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"text/tabwriter"
-	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -72,6 +70,7 @@ func printMoment(w io.Writer, zone term.Zone, m moment.Moment) {
 		t.Row("clock offset", m.Offset)
 	}
 	t.Flush()
+	printLines(w, zone, "lines in the whole seconds of the period", m.Lines)
 	printLineSteps(w, zone, m.Lines)
 	if m.Books != nil {
 		printBooks(w, zone, m.Books)
@@ -107,28 +106,6 @@ func printEvents(t term.Table, zone term.Zone, m moment.Moment) {
 	}
 }
 
-// printLineSteps has a row for each step, with the lines side by side.
-func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
-	if len(lines.Lines) == 0 {
-		return
-	}
-	titles := "\nFROM"
-	for _, l := range lines.Lines {
-		titles += strings.ReplaceAll("\t@ PACKETS\tFIRST\tLOST\tLAG, MAX", "@", l.Line)
-	}
-	t := term.NewTable(w, titles)
-	defer t.Flush()
-	for i := range lines.Lines[0].Steps {
-		from := lines.From.Add(time.Duration(int64(i)*lines.StepSeconds) * time.Second)
-		cells := []any{from.In(zone.Location).Format(time.TimeOnly)}
-		for _, l := range lines.Lines {
-			s := l.Steps[i]
-			cells = append(cells, term.Comma(s.Packets), term.Comma(s.First), term.Comma(s.Lost), lagText(s.Lag))
-		}
-		t.Row(cells...)
-	}
-}
-
 // printBooks prints the three books side by side.
 func printBooks(w io.Writer, zone term.Zone, b *moment.Books) {
 	term.Fprintf(w, "\nbook of %s\n", b.At.Symbol)
@@ -146,11 +123,4 @@ func printBooks(w io.Writer, zone term.Zone, b *moment.Books) {
 	if fault := cmp.Or(b.At.Fault, b.After.Fault, b.Before.Fault); fault != "" {
 		term.Fprintf(w, "DEGRADED: the levels may differ from the venue's, because %s\n", fault)
 	}
-}
-
-func lagText(s *report.Spread) string {
-	if s == nil {
-		return "-"
-	}
-	return fmt.Sprintf("%v, %v", term.Seconds(s.Median), term.Seconds(s.Max))
 }
