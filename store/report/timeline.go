@@ -255,7 +255,8 @@ func (t *Timeline) addEvent(e Event) (overlaps bool) {
 	if e.To.Before(e.From) { // The clock was set back.
 		e.From, e.To = e.To, e.From
 	}
-	until := cmp.Or(t.window.To, time.Unix(t.end, 0))
+	end := time.Unix(t.end, 0)
+	until := cmp.Or(t.window.To, end)
 	overlaps = t.touches(e.From.Unix(), e.To.Unix()) && !e.To.Before(t.window.From) && e.From.Before(until)
 	if overlaps {
 		t.Events = append(t.Events, e)

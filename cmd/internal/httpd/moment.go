@@ -22,6 +22,8 @@ const (
 	momentDepth  = 10
 )
 
+var defaultAround = moment.DefaultAround.String()
+
 var errWithheld = errors.New("this node serves messages, their books and pcaps only to its own page on loopback, " +
 	"with a password (http_config), or with the key http_messages")
 
@@ -65,7 +67,7 @@ func (c *console) serveMoment(w http.ResponseWriter, r *http.Request, v *store.V
 
 // momentQuery returns the part of a query that needs no reading.
 func (c *console) momentQuery(query url.Values, v *store.View) (moment.Query, error) {
-	around, err := time.ParseDuration(cmp.Or(query.Get("around"), moment.DefaultAround.String()))
+	around, err := time.ParseDuration(cmp.Or(query.Get("around"), defaultAround))
 	if err != nil || around <= 0 || around > maxAround {
 		return moment.Query{}, badQueryf("around %q: want a duration such as 100ms, up to 1h", query.Get("around"))
 	}

@@ -95,7 +95,8 @@ func parseWindow(query url.Values) (w report.Window, err error) {
 			return w, badQueryf("%s %q: want a time such as 2026-12-23T14:30:00Z", name, text)
 		}
 	}
-	w.Steps, err = strconv.Atoi(cmp.Or(query.Get("steps"), strconv.Itoa(report.DefaultSteps)))
+	defaultSteps := strconv.Itoa(report.DefaultSteps)
+	w.Steps, err = strconv.Atoi(cmp.Or(query.Get("steps"), defaultSteps))
 	switch {
 	case err != nil || w.Steps < 1 || w.Steps > report.MaxSteps:
 		return w, badQueryf("steps %q: want 1..%d", query.Get("steps"), report.MaxSteps)
