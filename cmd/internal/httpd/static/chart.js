@@ -111,15 +111,16 @@ export const lane = (label, y, width) =>
 export const laneMark = (name, span, y) => band(name, span, y + 2, laneHeight - 4);
 
 export function timeAxis({from, to}, {x, width}, y) {
-  const labelWidth = to - from < 6000 ? 100 : 70, least = (to - from) / ((width - left) / labelWidth), offset = offsetAt(from);
-  const every = tickMillis.find(n => n >= least) ?? Math.ceil(least / 864e5) * 864e5, ticks = [];
+  const perPixel = (to - from) / (width - left), offset = offsetAt(from), ticks = [];
+  const widthOf = step => step < 1000 ? 105 : 70; // A label with a fraction is wider.
+  const every = tickMillis.find(n => n >= widthOf(n) * perPixel) ?? Math.ceil(widthOf(864e5) * perPixel / 864e5) * 864e5;
   const length = every < 1 ? 13 : every < 1000 ? 12 : every < 60000 ? 8 : 5;
   for (let n = Math.ceil((from + offset) / every); n * every - offset < to; n++) {
     const unshifted = n * every - offset;
     const time = every > 36e5 ? n * every - offsetAt(unshifted) : unshifted; // Daylight saving time may begin or end.
     const text = brief(time) === '00:00:00' || every >= 864e5 ? date(time).slice(5) : clock(time, length);
     ticks.push(h('path.grid', {d: `M${x(time)},${y}v5`}),
-      x(time) < width - 0.4 * labelWidth && h('text.middle', {x: x(time), y: y + 18}, text));
+      x(time) < width - 0.4 * widthOf(every) && h('text.middle', {x: x(time), y: y + 18}, text));
   }
   return h('g', null, ticks);
 }
