@@ -13,9 +13,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed/flowtest"
 )
 
-// arrivalDelay is that of writeDatagrams.
-const arrivalDelay = 50 * time.Microsecond
-
 // A shownMoment is a part of the result of `show --at --json`.
 type shownMoment struct {
 	Recording       string
@@ -39,7 +36,7 @@ func momentOf(t *testing.T, dir string, at time.Time, args ...string) shownMomen
 
 // arrivedBefore returns the market after the events that have arrived before a time.
 func arrivedBefore(events []flowtest.Event, end time.Time) *flowtest.Market {
-	isLater := func(e flowtest.Event) bool { return !e.Time.Add(arrivalDelay).Before(end) }
+	isLater := func(e flowtest.Event) bool { return !e.Time.Add(wireLatency).Before(end) }
 	return flowtest.MarketOf(slices.DeleteFunc(slices.Clone(events), isLater))
 }
 
@@ -58,7 +55,7 @@ func TestMomentHasTheBooksThatHadArrived(t *testing.T) {
 		random := envtest.Rand(61, 1)
 		for range envtest.Size(40, 6) {
 			// The moment is the arrival of an event, or just before it.
-			at := events[100+random.IntN(len(events)-100)].Time.Add(arrivalDelay - time.Duration(random.IntN(2)))
+			at := events[100+random.IntN(len(events)-100)].Time.Add(wireLatency - time.Duration(random.IntN(2)))
 			around := time.Microsecond << random.IntN(23)
 			symbol := flowtest.Symbols[random.IntN(len(flowtest.Symbols))]
 			m := momentOf(t, dir, at, "--around", around.String(), "--symbol", strings.ToLower(symbol))
@@ -143,5 +140,19 @@ func TestMomentsOfTheCorpus(t *testing.T) {
 				t.Errorf("want %s in\n%s", c.want, out)
 			}
 		})
+	}
+}
+
+func TestMomentShowsJustTheLateSeconds(t *testing.T) {
+	t.Parallel()
+	out := Run(t, importLateLine(t), 0, "show", "latest", "--at", "04:30:01", "--around", "5s", "--tz", "America/New_York")
+	var late []string
+	for _, row := range regexp.MustCompile(`(?m)^(\d\d:\d\d:\d\d) +100 +0 +0 +4.98ms, 4.98ms +100 +100 +0 +0s, 0s$`).FindAllStringSubmatch(out, -1) {
+		late = append(late, row[1])
+	}
+	onTime := regexp.MustCompile(`(?m)^\d\d:\d\d:\d\d +100 +100 +0 +0s, 0s +100 +0 +0 +20µs, 20µs$`).FindAllString(out, -1)
+	isNamed := strings.Count(out, " is late ") == 1 && strings.Contains(out, "line A is late from 04:30:00 to 04:30:03")
+	if !slices.Equal(late, []string{"04:30:00", "04:30:01", "04:30:02"}) || len(onTime) != 7 || !isNamed {
+		t.Error(out)
 	}
 }

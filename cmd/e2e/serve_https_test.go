@@ -178,6 +178,11 @@ func TestNginxWorksAsTheGuideShows(t *testing.T) {
 	if events, foreign := codeOf("tape.example.com/events"), codeOf("evil.example/status"); events != 200 || foreign != 403 {
 		t.Error(events, foreign)
 	}
+	for _, host := range []string{"tape.example.com", "localhost"} {
+		if code := codeOf(host + "/pcap?recording=default/E2E&from=1971-01-01T00:00:00Z&to=2200-01-01T00:00:00Z"); code != 403 {
+			t.Errorf("a pcap from %s without a password has given %d", host, code)
+		}
+	}
 	browser := websocket.Dialer{NetDialContext: dial, TLSClientConfig: s.trust}
 	for _, host := range []string{"tape.example.com", "tape.example.com:8443"} {
 		for _, page := range []string{host, "evil.example"} {

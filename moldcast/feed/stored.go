@@ -13,13 +13,8 @@ func IsFailover(f moldcast.Feed, h moldcast.Header) bool {
 	return f.Name == (NYSE{}).Properties().Name && byte(h.Flags) == nyseFailover
 }
 
-// SendTime returns the venue's send time of a stored packet, or 0 if it has none.
-func SendTime(f moldcast.Feed, p moldcast.Piece) moldcast.Stamp {
-	return SendTimeOf(f.Name, p.Msgs, p.Header)
-}
-
-// SendTimeOf is SendTime for the parts of any packet.
-func SendTimeOf(feed string, m moldcast.Messages, h moldcast.Header) moldcast.Stamp {
+// SendTime returns the venue's send time of a packet of the named feed, or 0 if it has none.
+func SendTime(feed string, m moldcast.Messages, h moldcast.Header) moldcast.Stamp {
 	if framed := m.Framed(); feed == cmeName && len(framed) >= moldcast.LengthSize+cmeHeader {
 		return moldcast.Stamp(le.Uint64(framed[moldcast.LengthSize+4:]))
 	}

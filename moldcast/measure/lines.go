@@ -63,7 +63,7 @@ type Arrival struct {
 
 // LinesConfig configures Lines.
 type LinesConfig struct {
-	Expected int  // So many lines carry the take for sure. Any other counts once it has delivered a packet.
+	Expected int  // The number of lines that must deliver the take. Any other counts once it has delivered a packet.
 	Patient  bool // Each second waits for its full time, because a line that is not known yet may deliver it.
 
 	// Report receives each second in which a message was stored, in the order of the sequences. It may keep it.
@@ -233,7 +233,7 @@ func (ls *Lines) Close(end moldcast.Seq) {
 
 // LineTotals describe one take, or all takes of a channel.
 type LineTotals struct {
-	Lines  []LineStats // up to the highest line that has delivered a packet
+	Lines  []LineStats // up to the highest line that is expected or has delivered a packet
 	Repair Histogram   // how long recovered gaps were open, in ns
 }
 

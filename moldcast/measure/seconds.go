@@ -15,8 +15,8 @@ const (
 	maxWait    = 11  // ticks after which a second waits no longer; the first comes after less than a second
 	maxSamples = 256 // for the median of one line in one second
 
-	// A line that is active so near to the first or last packet owes nothing beyond its own
-	// first or last packet. Those messages have passed while nobody was listening.
+	// A line that is active so near to the start or the end has lost nothing before its first
+	// packet or after its last one. Those messages have passed while nobody was listening.
 	edge = moldcast.Stamp(time.Second)
 )
 

@@ -84,7 +84,7 @@ func Busiest(ctx context.Context, v *store.View, in moldcast.Range, width time.D
 
 func (f *burstFinder) scan(ctx context.Context, v *store.View, in moldcast.Range, progress func(done, total uint64)) (err error) {
 	info := v.Info()
-	if info.Messages > 1 && IsUntimed(v) && info.FirstTime != nil && info.FirstTime.Equal(*info.LastTime) {
+	if info.Messages > 1 && isUntimed(v) && info.FirstTime != nil && info.FirstTime.Equal(*info.LastTime) {
 		return fmt.Errorf("%v was %w, so it has no bursts; import a pcap, or use --itch", v.Ref(), ErrUntimed)
 	}
 	if v.Feed().Name != moldcast.DefaultFeed {
@@ -179,7 +179,7 @@ func (f *burstFinder) notes(v *store.View) []string {
 			notes = append(notes, fmt.Sprintf(format, count))
 		}
 	}
-	if IsUntimed(v) {
+	if isUntimed(v) {
 		notes = append(notes, "An imported file had no arrival times. The figures describe a replay of it, not the venue's line.")
 	}
 	note(f.missing, "Missing or damaged messages: %d. They may hide a larger burst.")
@@ -190,8 +190,15 @@ func (f *burstFinder) notes(v *store.View) []string {
 	return notes
 }
 
-// IsUntimed reports whether an import has assigned some of the arrival times.
-func IsUntimed(v *store.View) bool {
+// NoteUntimed says so if the arrival times are not measured ones.
+func NoteUntimed(v *store.View, notef func(format string, args ...any)) {
+	if isUntimed(v) {
+		notef("%v: an imported file had no arrival times, so the import has assigned them", v.Ref())
+	}
+}
+
+// isUntimed reports whether an import has assigned some of the arrival times.
+func isUntimed(v *store.View) bool {
 	for f := range v.Files() {
 		if slices.ContainsFunc(f.Notes.Imports, func(i store.Fill) bool { return i.Untimed }) {
 			return true

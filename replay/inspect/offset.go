@@ -52,7 +52,7 @@ func OffsetIn(v *store.View, in moldcast.Range) (*Offset, error) {
 // venueTime prefers the time in the last message to that in the header, because tables use it.
 func venueTime(f moldcast.Feed, protocol *fields.Protocol, calendar *itch.Calendar, p moldcast.Piece) (moldcast.Stamp, bool) {
 	if protocol == nil || !protocol.Timed {
-		sent := feed.SendTime(f, p)
+		sent := feed.SendTime(f.Name, p.Msgs, p.Header)
 		return sent, sent > 0
 	}
 	_, last := p.Msgs.Split(p.Msgs.Len() - 1)

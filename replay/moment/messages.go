@@ -3,6 +3,7 @@ package moment
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/books"
@@ -13,36 +14,32 @@ import (
 // A walk reads the period once. It lists the messages near a sequence, and follows the book.
 type walk struct {
 	*answer
-	symbol    string // empty selects all messages
 	describer *inspect.Describer
 	stepper   *books.Stepper // nil without a book
-	stops     []stop         // that the stepper has not reached yet
 
 	last, next []Message // below Query.Seq, and from it on
 }
 
-// A stop is a place at which the book is kept.
-type stop struct {
-	seq  moldcast.Seq // the first message that is not applied
-	time moldcast.Stamp
-	look *books.Look
+// newWalk prepares for the messages of a range. Without symbols, it lists all.
+func (a *answer) newWalk(ctx context.Context, seqs moldcast.Range, symbols ...string) (*walk, error) {
+	cfg := inspect.CatConfig{Range: seqs, Symbols: symbols, Schemas: a.query.Schemas, Zone: a.query.Zone, Notef: a.notef}
+	describer, err := inspect.NewDescriber(ctx, a.view, cfg)
+	return &walk{answer: a, describer: describer}, err
 }
 
-// addMessages lists the messages of a recording whose books are not used.
-func (a *answer) addMessages(ctx context.Context) error {
-	seqs := a.seqs()
-	if a.Symbol == "" { // The list then has each message, so most of the period need not be read.
-		seqs = a.nearest(a.query.Seq)
+// list returns the messages of a range without their books.
+func (a *answer) list(ctx context.Context, seqs moldcast.Range, symbols ...string) ([]Message, error) {
+	w, err := a.newWalk(ctx, seqs, symbols...)
+	if err != nil {
+		return nil, err
 	}
-	w := &walk{answer: a, symbol: a.Symbol}
 	if err := w.read(ctx, seqs); err != nil {
-		return err
+		return nil, err
 	}
-	a.Messages = w.listed()
 	if n := w.describer.Undecided(); n > 0 {
 		a.notef("messages that are left out because their symbol is unknown: %d; `moldtape cat --symbol` may find it", n)
 	}
-	return nil
+	return w.listed(), nil
 }
 
 // nearest returns the part of the period that has the listed messages, and one more on each side.
@@ -58,21 +55,22 @@ func (a *answer) nearest(anchor moldcast.Seq) moldcast.Range {
 }
 
 // addBooks lists the messages of the symbol, each with the book after it.
-func (a *answer) addBooks(ctx context.Context, rec *books.Recording) (err error) {
-	found := new(Books)
-	w := &walk{answer: a, symbol: a.Symbol, stops: []stop{
-		{a.arrived.First, moldcast.StampOf(a.From), &found.Before},
-		{a.afterAt, moldcast.StampOf(a.At), &found.At},
-		{a.NextSeq, moldcast.StampOf(a.To), &found.After},
-	}}
+func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
+	w, err := a.newWalk(ctx, a.arrived, a.Symbol)
+	if err != nil {
+		return err
+	}
 	w.stepper, err = rec.Stepper(ctx, a.Symbol, a.arrived.First)
 	if err != nil {
 		return err
 	}
-	if err := w.read(ctx, a.arrived); err != nil {
+	found := &Books{Before: w.stepper.Look(moldcast.StampOf(a.From), a.query.Depth)}
+	found.At, err = w.lookAfter(ctx, moldcast.Range{First: a.arrived.First, Next: a.afterAt}, a.At)
+	if err != nil {
 		return err
 	}
-	if err := w.advance(ctx, a.NextSeq); err != nil {
+	found.After, err = w.lookAfter(ctx, moldcast.Range{First: a.afterAt, Next: a.NextSeq}, a.To)
+	if err != nil {
 		return err
 	}
 	if err := w.stepper.CheckSymbol(); err != nil {
@@ -89,27 +87,25 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) (err error)
 // addLastChange begins the list with the message before the period that has last changed the book.
 func (a *answer) addLastChange(ctx context.Context) error {
 	book := &a.Books.Before
-	w := &walk{answer: a}
-	if err := w.read(ctx, moldcast.Range{First: book.Seq, Next: book.Seq + 1}); err != nil {
-		return err
-	}
-	for _, m := range w.listed() {
+	found, err := a.list(ctx, moldcast.Range{First: book.Seq, Next: book.Seq + 1})
+	for _, m := range found {
 		m.Venue = book.Time
 		m.Book = book
 		a.Messages = slices.Insert(a.Messages, 0, m)
 	}
-	return nil
+	return err
 }
 
-func (w *walk) read(ctx context.Context, seqs moldcast.Range) (err error) {
-	cfg := inspect.CatConfig{Range: seqs, Schemas: w.query.Schemas, Zone: w.query.Zone, Notef: w.notef}
-	if w.symbol != "" {
-		cfg.Symbols = []string{w.symbol}
+// lookAfter reads a range, and returns the book after it.
+func (w *walk) lookAfter(ctx context.Context, seqs moldcast.Range, at time.Time) (books.Look, error) {
+	if err := w.read(ctx, seqs); err != nil {
+		return books.Look{}, err
 	}
-	w.describer, err = inspect.NewDescriber(ctx, w.view, cfg)
-	if err != nil {
-		return err
-	}
+	err := w.stepper.Advance(ctx, seqs.Next) // The range may end with a hole.
+	return w.stepper.Look(moldcast.StampOf(at), w.query.Depth), err
+}
+
+func (w *walk) read(ctx context.Context, seqs moldcast.Range) error {
 	for pieces, err := range w.view.Scan(seqs.First).HeldBelow(ctx, seqs.Next) {
 		if err != nil {
 			return err
@@ -140,7 +136,7 @@ func (w *walk) readPiece(ctx context.Context, p *moldcast.Piece) error {
 			if w.stepper != nil {
 				m.Book = new(w.stepper.Look(p.Time, w.query.Depth))
 			}
-			w.list(m)
+			w.keep(m)
 		}
 	}
 	return nil
@@ -151,26 +147,14 @@ func (w *walk) step(ctx context.Context, seq moldcast.Seq) (venue moldcast.Stamp
 	if w.stepper == nil {
 		return 0, false, nil
 	}
-	if err := w.advance(ctx, seq); err != nil {
+	if err := w.stepper.Advance(ctx, seq); err != nil {
 		return 0, false, err
 	}
 	return w.stepper.Step()
 }
 
-// advance applies all below a sequence, and keeps the book at each stop on the way.
-func (w *walk) advance(ctx context.Context, next moldcast.Seq) error {
-	for ; len(w.stops) > 0 && w.stops[0].seq <= next; w.stops = w.stops[1:] {
-		stop := w.stops[0]
-		if err := w.stepper.Advance(ctx, stop.seq); err != nil {
-			return err
-		}
-		*stop.look = w.stepper.Look(stop.time, w.query.Depth)
-	}
-	return w.stepper.Advance(ctx, next)
-}
-
-// list keeps the messages that are nearest to Query.Seq.
-func (w *walk) list(m Message) {
+// keep lists the messages that are nearest to Query.Seq.
+func (w *walk) keep(m Message) {
 	switch {
 	case m.Seq < w.query.Seq:
 		w.last = append(w.last, m)

@@ -19,11 +19,8 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
-// Errors of Of.
-var (
-	ErrOutside  = books.ErrOutside
-	ErrTooLarge = errors.New("the period has too many messages")
-)
+// ErrTooLarge means that a period has more messages than Query.MaxRead.
+var ErrTooLarge = errors.New("the period has too many messages")
 
 // DefaultAround is the usual Query.Around.
 const DefaultAround = time.Second
@@ -109,7 +106,7 @@ type answer struct {
 	afterAt moldcast.Seq   // the first message after At
 }
 
-// Of describes a moment. Errors wrap ErrOutside, ErrTooLarge, books.ErrNoSymbol,
+// Of describes a moment. Errors wrap books.ErrOutside, ErrTooLarge, books.ErrNoSymbol,
 // an inspect.UsageError, or an error of Query.WithBooks.
 func Of(ctx context.Context, v *store.View, q Query) (Moment, error) {
 	at := q.At.UTC()
@@ -145,37 +142,27 @@ func (a *answer) notef(format string, args ...any) {
 	a.Notes = append(a.Notes, strings.TrimPrefix(fmt.Sprintf(format, args...), a.Recording+": "))
 }
 
-// findPeriod finds the sequences and the events of the period.
-func (a *answer) findPeriod() (err error) {
+// findPeriod finds the events, the lines and the sequences of the period.
+func (a *answer) findPeriod() error {
 	t := report.TimelineOf(a.view, report.Window{From: a.From, To: a.To, Steps: 1})
 	if t.FirstTime == nil {
-		return fmt.Errorf("%v: %w, which has no messages", a.Recording, ErrOutside)
+		return fmt.Errorf("%v: %w, which has no messages", a.Recording, books.ErrOutside)
 	}
 	if !a.To.After(*t.FirstTime) || a.From.After(*t.LastTime) {
 		const layout = "2006-01-02 15:04:05.000 MST"
 		first := t.FirstTime.In(a.query.Zone).Format(layout)
 		last := t.LastTime.In(a.query.Zone).Format(layout)
-		return fmt.Errorf("%v: %w; its messages arrived from %s to %s", a.Recording, ErrOutside, first, last)
+		return fmt.Errorf("%v: %w; its messages arrived from %s to %s", a.Recording, books.ErrOutside, first, last)
 	}
 	a.Events = t.Events
 	a.OmittedEvents = t.OmittedEvents
-
-	a.FirstSeq, err = store.FirstSince(a.view, moldcast.StampOf(a.From))
-	if err != nil {
+	a.Lines = report.LinesOf(a.view, report.Window{From: a.From, To: a.To, Steps: a.query.Steps})
+	if fault := cmp.Or(t.Fault, a.Lines.Fault); fault != "" {
+		a.notef("the repairs and the lines may be incomplete: %s; run `moldtape verify`", fault)
+	}
+	if err := a.findSeqs(); err != nil {
 		return err
 	}
-	next := a.FirstSeq
-	for _, bound := range []struct {
-		time time.Time
-		seq  *moldcast.Seq
-	}{{a.From, &a.arrived.First}, {a.At.Add(1), &a.afterAt}, {a.To, &a.NextSeq}} {
-		next, err = store.SeqAt(a.view, next, moldcast.StampOf(bound.time))
-		if err != nil {
-			return err
-		}
-		*bound.seq = next
-	}
-	a.arrived.Next = a.NextSeq
 	a.query.Seq = cmp.Or(a.query.Seq, a.afterAt)
 	a.Stored = moldcast.CountIn(a.view.Coverage(), a.seqs())
 	a.Missing = a.seqs().Len() - a.Stored
@@ -187,12 +174,25 @@ func (a *answer) findPeriod() (err error) {
 	return s.NoteDisorder(a.view, a.notef)
 }
 
-// addTraffic adds all that does not show the content of a message.
-func (a *answer) addTraffic(ctx context.Context) (err error) {
-	a.Lines = report.LinesOf(a.view, report.Window{From: a.From, To: a.To, Steps: a.query.Steps})
-	if inspect.IsUntimed(a.view) {
-		a.notef("an imported file had no arrival times, so the import has assigned them")
+func (a *answer) findSeqs() error {
+	seqs, err := store.SeqsOf(a.view, moldcast.StampOf(a.From), moldcast.StampOf(a.To))
+	if err != nil {
+		return err
 	}
+	a.FirstSeq = seqs.First
+	a.NextSeq = seqs.Next
+	a.arrived.Next = seqs.Next
+	a.arrived.First, err = store.SeqAt(a.view, seqs.First, moldcast.StampOf(a.From))
+	if err != nil {
+		return err
+	}
+	a.afterAt, err = store.SeqAt(a.view, a.arrived.First, moldcast.StampOf(a.At)+1)
+	return err
+}
+
+// addTraffic adds the offset and the burst, which do not show the content of a message.
+func (a *answer) addTraffic(ctx context.Context) (err error) {
+	inspect.NoteUntimed(a.view, a.notef)
 	a.Offset, err = inspect.OffsetIn(a.view, a.arrived)
 	if err != nil {
 		return err
@@ -200,22 +200,26 @@ func (a *answer) addTraffic(ctx context.Context) (err error) {
 	burst, err := inspect.Busiest(ctx, a.view, a.seqs(), time.Millisecond)
 	if errors.Is(err, inspect.ErrUntimed) {
 		return nil
+	} else if err != nil {
+		return err
 	}
 	burst.Replay = ReplayCommand(a.query.Command, a.view.Ref(), burst.Seqs())
 	a.Burst = &burst
-	return err
+	return nil
 }
 
-func (a *answer) addContent(ctx context.Context) error {
+func (a *answer) addContent(ctx context.Context) (err error) {
 	if a.query.NoContent {
 		return nil
 	}
-	if a.Symbol != "" {
-		err := a.query.WithBooks(ctx, a.addBooks)
-		if !errors.Is(err, books.ErrNoBooks) {
-			return err
-		}
-		a.notef("no book is shown: %v", books.ErrNoBooks)
+	if a.Symbol == "" {
+		a.Messages, err = a.list(ctx, a.nearest(a.query.Seq))
+		return err
 	}
-	return a.addMessages(ctx)
+	err = a.query.WithBooks(ctx, a.addBooks)
+	if errors.Is(err, books.ErrNoBooks) {
+		a.notef("no book is shown: %v", books.ErrNoBooks)
+		a.Messages, err = a.list(ctx, a.seqs(), a.Symbol)
+	}
+	return err
 }

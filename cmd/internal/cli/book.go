@@ -94,15 +94,19 @@ func (c *bookCommand) selectTime(v *store.View, rec *books.Recording) (moldcast.
 		c.notef("%v: the gap %d..%d was still open at that time, and was repaired at %s; the books have its messages from when they were due",
 			v.Ref(), g.FirstSeq, g.LastSeq, c.zone.Exact(&g.Closed))
 	}
-	upToAt := RangeFlags{ToTime: config.End{Time: c.At.FixedAt((at + 1).Time())}}
-	_, err := resolveRange(c.env, upToAt, v) // It warns if the times are out of order.
-	return at, err
+	held := v.Extent()
+	next, err := store.SeqAt(v, held.First, at+1)
+	if err != nil {
+		return 0, err
+	}
+	applied := inspect.Selection{Seqs: moldcast.Range{First: held.First, Next: next}, Held: held, To: at + 1}
+	return at, applied.NoteDisorder(v, c.notef)
 }
 
-// noteUntimed says if the times of arrival cannot tell the messages apart.
+// noteUntimed says if the chosen clock was not recorded.
 func noteUntimed(e *env, v *store.View, clock books.Clock) {
-	if a := v.Activity(); clock == books.Arrival && a.FirstTime == a.LastTime {
-		e.notef("%v: all messages have the same arrival time, as after the import of a file without times; use --clock venue", v.Ref())
+	if clock == books.Arrival {
+		inspect.NoteUntimed(v, e.notef)
 	}
 }
 

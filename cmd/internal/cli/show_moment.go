@@ -44,7 +44,7 @@ func (c *showCommand) showMoment(ctx context.Context, v *store.View, at config.T
 	switch {
 	case errors.As(err, new(inspect.UsageError)):
 		return usagef("%w", err)
-	case errors.Is(err, moment.ErrOutside), errors.Is(err, books.ErrNoSymbol):
+	case errors.Is(err, books.ErrOutside), errors.Is(err, books.ErrNoSymbol):
 		return notSelected{err} // Another take or unit of the day may have it.
 	case err != nil:
 		return err

@@ -46,7 +46,7 @@ type ConsoleConfig struct {
 
 	Zone *time.Location // of all times that the page shows or reads; nil means the system's
 
-	// Live serves /live. Without it the node has no /book either, because a capture builds books only for a moment.
+	// Live serves /live. Without it the node has no /book either, so a capture builds books only for /moment.
 	Live http.Handler
 
 	// Without Schemas, the console has neither /moment nor /pcap.

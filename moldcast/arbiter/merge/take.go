@@ -217,6 +217,6 @@ func (t *Take) Stats() *measure.LineTotals {
 }
 
 func (t *Take) measure(p *Packet, stored int) {
-	sent := feed.SendTimeOf(t.channel.Feed.Name, p.Msgs, p.Header)
+	sent := feed.SendTime(t.channel.Feed.Name, p.Msgs, p.Header)
 	t.lines.Add(&measure.Arrival{Line: p.Line, Range: p.Range(), Stamp: p.Stamp, Sent: sent, Bytes: p.Msgs.PayloadBytes(), Stored: stored})
 }

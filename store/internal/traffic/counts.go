@@ -47,7 +47,7 @@ type Counts struct {
 	Lines       map[uint8]*LineInfo  `json:"lines"`
 	Gaps        []Gap                `json:"gaps,omitempty"`
 	GapsOmitted int                  `json:"gaps_omitted,omitempty"`
-	LineSeconds LineSeconds          `json:"line_seconds,omitempty"` // In a seal, it hides the member of the notes.
+	LineSeconds LineSeconds          `json:"line_seconds,omitempty"` // A seal takes this member from here, and not from its notes.
 
 	repairedTo moldcast.Seq // one past the last repaired message
 }

@@ -127,9 +127,11 @@ function periodCard(now, moment, info) {
 function summary({from, to, stored, missing, events, burst, clock_offset: offset, lines: {lines, late}}) {
   const repairs = events.filter(e => e.kind === 'repair').length;
   const lineTile = ({line, total}) => {
-    const span = late.find(span => span.line === line), lost = total.lost > 0 ? `, lost ${number(total.lost)}` : '';
-    const seconds = sum(late.filter(s => s.line === line), s => Math.min(millis(s.to), millis(to)) - Math.max(millis(s.from), millis(from))) / 1000;
-    const value = span ? `${duration(span.lag.median_seconds)} late` : total.packets ? 'on time' : 'silent';
+    const spans = late.filter(s => s.line === line), lost = total.lost > 0 ? `, lost ${number(total.lost)}` : '';
+    const [span] = spans.toSorted((a, b) => b.lag.median_seconds - a.lag.median_seconds);
+    const seconds = sum(spans, s => Math.min(millis(s.to), millis(to)) - Math.max(millis(s.from), millis(from))) / 1000;
+    const lag = span && `${spans.length > 1 ? 'up to ' : ''}${duration(span.lag.median_seconds)} late`;
+    const value = lag || (total.packets ? 'on time' : 'silent');
     const detail = span ? `for ${duration(seconds)} of this period` : `came first in ${firstShare({lines}, {total})}`;
     return tile(`Line ${line}`, value, detail + lost, (span || lost || !total.packets) && 'warn');
   };
