@@ -31,12 +31,7 @@ var lateFrom = time.Date(2026, 3, 8, 8, 30, 0, 0, time.UTC)
 // importLateLine imports six hours of two lines, in which line A is 5 ms late for three seconds.
 // The 20 seconds around them have a message each 10 ms.
 func importLateLine(t *testing.T) (dir string) {
-	type frame struct {
-		time   time.Time
-		group  string
-		packet []byte
-	}
-	var frames []frame
+	var frames []timedFrame
 	day := itch.Day{Messages: 1 << 30, Symbols: 1, Orders: 12}.Generator()
 	next := func(dst []byte, _ moldcast.Seq) []byte {
 		m, _ := day.Next()
@@ -48,14 +43,25 @@ func importLateLine(t *testing.T) (dir string) {
 		if since >= 0 && since < 3*time.Second {
 			lag = 5 * time.Millisecond
 		}
-		frames = append(frames, frame{at.Add(lag), "239.1.1.1:30001", packet}, frame{at.Add(20 * time.Microsecond), "239.1.1.2:30001", packet})
+		frames = append(frames, timedFrame{at.Add(lag), "239.1.1.1:30001", packet}, timedFrame{at.Add(20 * time.Microsecond), "239.1.1.2:30001", packet})
 		if since >= -10*time.Second && since < 10*time.Second {
 			since += 10 * time.Millisecond
 		} else {
 			since += 10 * time.Second
 		}
 	}
-	slices.SortStableFunc(frames, func(a, b frame) int { return a.time.Compare(b.time) })
+	return importFrames(t, frames)
+}
+
+type timedFrame struct {
+	time   time.Time
+	group  string
+	packet []byte
+}
+
+// importFrames imports one file that has the frames in the order of their times.
+func importFrames(t *testing.T, frames []timedFrame) (dir string) {
+	slices.SortStableFunc(frames, func(a, b timedFrame) int { return a.time.Compare(b.time) })
 	var file bytes.Buffer
 	w, err := capfile.NewWriter(&file, capfile.Pcap)
 	mustSucceed(t, err)

@@ -25,6 +25,7 @@ type shownMoment struct {
 		Text string
 		Book *shownBook
 	}
+	Notes    []string
 	Commands struct{ Pcap, Replay string }
 }
 
@@ -154,5 +155,45 @@ func TestMomentShowsJustTheLateSeconds(t *testing.T) {
 	isNamed := strings.Count(out, " is late ") == 1 && strings.Contains(out, "line A is late from 04:30:00 to 04:30:03")
 	if !slices.Equal(late, []string{"04:30:00", "04:30:01", "04:30:02"}) || len(onTime) != 7 || !isNamed {
 		t.Error(out)
+	}
+}
+
+// Line A has lost a packet, and line B delivers it 3 s later. Meanwhile a handler could not go on.
+func TestMomentWaitsForASlowLine(t *testing.T) {
+	forEachVenue(t, func(t *testing.T, events []flowtest.Event, day []flowtest.Datagram) {
+		const lag, lostEvent = 3 * time.Second, 1000
+		lost := day[len(day)-len(events)+lostEvent]
+		var frames []timedFrame
+		for _, d := range day {
+			frames = append(frames, timedFrame{d.Time.Add(lag), "239.1.1.2:30001", d.Payload})
+			if d.First != lost.First {
+				frames = append(frames, timedFrame{d.Time.Add(wireLatency), "239.1.1.1:30001", d.Payload})
+			}
+		}
+		dir := importFrames(t, frames)
+		at := lost.Time.Add(2 * time.Second)
+		m := momentOf(t, dir, at, "--around", "1500ms", "--symbol", "ZAA")
+		m.Books.At.wantTopLevels(t, flowtest.MarketOf(events[:lostEvent]), "while the gap is open")
+		m.Books.After.wantTopLevels(t, arrivedBefore(events, at.Add(1500*time.Millisecond)), "after the gap")
+		if notes := strings.Join(m.Notes, "; "); !strings.Contains(notes, fmt.Sprintf("message %d was due, but had not arrived", lost.First)) {
+			t.Errorf("the notes do not name message %d: %s", lost.First, notes)
+		}
+		out := Run(t, dir, 0, "book", "latest", "--json", "--symbol", "ZAA", "--depth", "0", "--clock", "arrival", "--at", at.Format(time.RFC3339Nano))
+		Decoded[shownBook](t, out).wantLevels(t, flowtest.MarketOf(events[:lostEvent]))
+	})
+}
+
+func TestMomentInAHoleAtTheEnd(t *testing.T) {
+	t.Parallel()
+	day := flowtest.Encode(flowtest.Venues["ITCH"](), generatedFlow()[:600])
+	last := day[len(day)-1]
+	heartbeat := slices.Concat(last.Payload[:18], []byte{0, 0}) // It has the header of the last packet, without its messages.
+	stored := day[:300]
+	dir := importDatagrams(t, append(slices.Clone(stored), flowtest.Datagram{Time: last.Time, Payload: heartbeat}))
+	for _, at := range []time.Time{day[300].Time, day[500].Time} {
+		m := momentOf(t, dir, at, "--symbol", "ZAA")
+		if m.Missing != last.First-day[300].First || len(m.Events) != 1 || m.Books.After.Status != "degraded" {
+			t.Errorf("at %v: %d missing, %v, and the book is %s", at, m.Missing, m.Events, m.Books.After.Status)
+		}
 	}
 }

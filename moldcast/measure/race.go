@@ -9,7 +9,7 @@ import (
 
 const (
 	raceLength = 1 << 14
-	maxSkew    = 10 * time.Second // A larger one means that the clock was set.
+	maxSkew    = (maxWait + 2) * time.Second // No second waits so long, so a larger one means that the clock was set.
 )
 
 // A race remembers when the sequences were first reached.

@@ -2,7 +2,9 @@ package books
 
 import (
 	"cmp"
-	"slices"
+	"context"
+	"io"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
@@ -18,8 +20,8 @@ type Clock string
 const (
 	// Venue is the time in the message.
 	Venue Clock = "venue"
-	// Arrival is moldcast.Piece.Time. A message also waits for those before it, as in a feed handler.
-	// So the books at a time T have the messages below store.SeqAt of T+1.
+	// Arrival is the time at which a message and all stored ones before it have arrived, as in a
+	// feed handler. A message that is more than MaxWait late counts when it was due; see store.TimeOf.
 	Arrival Clock = "arrival"
 )
 
@@ -36,18 +38,26 @@ func (c Clock) Of(m *book.Message) moldcast.Stamp {
 	return m.Time
 }
 
+// MaxWait is how long books wait for a message from a slow line, or for a repair. A later one comes
+// from a backfill, from `moldtape repair` or from a wrong clock, and must not stop the books for hours.
+const MaxWait = moldcast.Stamp(10 * time.Second)
+
 // maxJump is how far a time may be ahead of its neighbours without a check.
 const maxJump = moldcast.Stamp(steady.Tolerance)
 
 // arrivalTime returns the time at which the next message counts by Arrival.
 func (r *Reader) arrivalTime() moldcast.Stamp {
-	own := r.message().Recorded
-	mayBeOutlier := own > r.Clock && own-cmp.Or(r.ahead.nextRecorded(), r.Clock) > maxJump
+	m := r.message()
+	due := m.Recorded
+	mayBeOutlier := due > r.Clock && due-cmp.Or(r.ahead.nextRecorded(), r.Clock) > maxJump
 	if mayBeOutlier { // The archive judges it, so that all commands agree. That is too slow for each packet.
 		judged, _ := store.TimeOf(r.rec.view, r.Seq()) // After an error, the own time counts.
-		own = cmp.Or(judged, own)
+		due = cmp.Or(judged, due)
 	}
-	return max(r.Clock, own)
+	if m.Arrival-due > MaxWait {
+		return max(r.Clock, due)
+	}
+	return max(r.Clock, due, m.Arrival)
 }
 
 // arrivalBefore returns the time of the message before q, at which a Reader begins. An outlier does not make it later.
@@ -63,24 +73,48 @@ func (rec *Recording) forCheckpoints(s Start) Start {
 	if rec.Clock == Venue || s.Time == 0 {
 		return s
 	}
-	// A search for a time before the first message could pass a step of the clock, which a Reader cannot.
-	first, _ := store.TimeOf(rec.view, 0) // SeqAt has the same error.
-	next, err := store.SeqAt(rec.view, 0, max(first, s.Time+1))
-	if err != nil {
-		return Start{Seq: 1} // The Reader reports the error if it concerns the result.
-	}
+	next := rec.settledAt(s.Time)
 	return Start{Seq: min(next, cmp.Or(s.Seq, next))}
 }
 
-// OpenGap returns a gap that was open at a time of arrival, and was repaired later. A look by
-// Arrival has its messages, because they count at the time when they were due.
-func (rec *Recording) OpenGap(at moldcast.Stamp) (gap report.Gap, found bool) {
-	isOpen := func(g report.Gap) bool { return !g.Opened.After(at.Time()) && g.Closed.After(at.Time()) }
-	for f := range rec.view.Files() {
-		counted, _ := f.Traffic() // The verification reports a damaged seal.
-		if i := slices.IndexFunc(counted.Gaps, isOpen); i >= 0 {
-			return counted.Gaps[i], true
+// settledAt returns a sequence below which no message counts after a time of arrival.
+func (rec *Recording) settledAt(at moldcast.Stamp) moldcast.Seq {
+	// A search for a time before the first message could pass a step of the clock, which a Reader cannot.
+	first, _ := store.TimeOf(rec.view, 0) // SeqAt has the same error.
+	next, err := store.SeqAt(rec.view, 0, max(first, at-MaxWait))
+	if err != nil {
+		return 1 // The Reader reports the error if it concerns the result.
+	}
+	return next
+}
+
+// SeqsAt returns for each of some ascending times the first message that books lack at that time.
+// A hole counts as soon as the message before it does. Clock must be Arrival.
+func (rec *Recording) SeqsAt(ctx context.Context, times ...moldcast.Stamp) (seqs []moldcast.Seq, _ error) {
+	r := rec.reader(book.New(rec.cfg), Checkpoint{Seq: rec.settledAt(times[0])})
+	for _, at := range times {
+		m, err := r.PeekContext(ctx)
+		for err == nil && m.Time <= at {
+			r.Skip()
+			m, err = r.PeekContext(ctx)
+		}
+		if err != nil && err != io.EOF {
+			return nil, err
+		}
+		seqs = append(seqs, r.Seq())
+	}
+	return seqs, nil
+}
+
+// NoteLate says how late messages affect the books at a time of arrival. They lack the messages from next on; see SeqsAt.
+func (rec *Recording) NoteLate(at moldcast.Stamp, next moldcast.Seq, notef func(format string, args ...any)) {
+	if due, err := store.TimeOf(rec.view, next); err == nil && due <= at {
+		notef("%v: message %d was due, but had not arrived yet; so the book lacks it and all later ones", rec.Ref(), next)
+	}
+	instant := report.Window{From: at.Time(), To: (at + 1).Time(), Steps: 1}
+	for _, e := range report.TimelineOf(rec.view, instant).Events {
+		if e.Kind == report.EventRepair && e.FirstSeq < next {
+			notef("%v: the messages %d..%d came later, by %s; the book may have them from when they were due", rec.Ref(), e.FirstSeq, e.LastSeq, e.Detail)
 		}
 	}
-	return gap, false
 }

@@ -24,6 +24,7 @@ type Reader struct {
 
 	by       Clock
 	disorder moldcast.Stamp // how far a Message.Time can lie back
+	wait     moldcast.Stamp // how long a message may rightly wait for an earlier one
 	venue    moldcast.Stamp // the latest Message.Venue so far
 
 	rec     *Recording
@@ -43,6 +44,7 @@ func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
 	if r.by == Arrival {
 		r.Clock = rec.arrivalBefore(c.Seq)
 		r.disorder = 0
+		r.wait = MaxWait
 	}
 	r.readAgain()
 	return r
@@ -112,9 +114,10 @@ func (r *Reader) inOrder() bool { return r.disorder == 0 }
 func (r *Reader) OwnTime() moldcast.Stamp { return r.by.Of(r.message()) }
 
 // HasWrongTime reports whether Peek has returned a message with another time than its own.
+// By Arrival, it is no fault to wait for a late message.
 func (r *Reader) HasWrongTime() bool {
 	own := r.OwnTime()
-	return r.next.Hole == nil && own != 0 && own != r.next.Time
+	return r.next.Hole == nil && own != 0 && max(own-r.next.Time, r.next.Time-own) > r.wait
 }
 
 // Apply applies what Peek has returned.
@@ -148,7 +151,8 @@ func (r *Reader) QueueRun(end moldcast.Seq, before moldcast.Stamp, watched bool)
 		own := r.by.Of(e)
 		inRange := e.Seq < end && own < before
 		isSteady := e.Time >= r.venue && own >= r.Clock && own-r.Clock <= maxJump
-		if !inRange || !isSteady || !r.Books.QueueLocal(e, watched) {
+		mayBeAwaited := r.wait > 0 && e.Arrival > own
+		if !inRange || !isSteady || mayBeAwaited || !r.Books.QueueLocal(e, watched) {
 			break
 		}
 		r.Clock = own

@@ -64,7 +64,7 @@ func (s *Stepper) Look(at moldcast.Stamp, depth int) Look {
 // CheckSymbol returns an error that wraps ErrNoSymbol, unless a message has named the symbol.
 func (s *Stepper) CheckSymbol() error {
 	if s.reader.Books.Book(s.symbol) == nil {
-		return fmt.Errorf("%v: %w %q up to that time", s.reader.rec.Ref(), ErrNoSymbol, s.symbol)
+		return fmt.Errorf("%v: %w %q up to that time; another recording of the day may have it", s.reader.rec.Ref(), ErrNoSymbol, s.symbol)
 	}
 	return nil
 }

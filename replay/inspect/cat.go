@@ -42,6 +42,7 @@ type cat struct {
 	CatConfig
 	view     *store.View
 	protocol *fields.Protocol
+	clock    venueClock
 	selector *fields.Selector
 	message  fields.Message // the current one
 	visit    func(*fields.Message)
@@ -68,11 +69,11 @@ func Cat(ctx context.Context, v *store.View, cfg CatConfig) (printed uint64, err
 }
 
 func newCat(v *store.View, cfg CatConfig) (*cat, error) {
-	protocol, _, err := Detect(v, cfg.Schemas...)
+	protocol, calendar, err := Detect(v, cfg.Schemas...)
 	if err != nil {
 		return nil, err
 	}
-	c := &cat{CatConfig: cfg, view: v, protocol: protocol}
+	c := &cat{CatConfig: cfg, view: v, protocol: protocol, clock: venueClock{v.Feed().Name, protocol, calendar}}
 	c.out = output{to: c.Out, printer: fields.Printer{Protocol: c.protocol, JSON: c.JSON, Zone: c.Zone}}
 	c.out.full.Workers = v.Archive().Workers()
 	if c.JSON {

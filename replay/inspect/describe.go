@@ -53,5 +53,10 @@ func (d *Describer) add(m *fields.Message) {
 	d.texts = append(d.texts, strings.TrimSpace(string(text)))
 }
 
+// VenueTime returns the venue's time of a stored message, or 0 if it needs other messages or has none.
+func (d *Describer) VenueTime(p *moldcast.Piece, data []byte) moldcast.Stamp {
+	return d.cat.clock.timeOf(p, data)
+}
+
 // Undecided counts the messages that were not selected, but may be of a selected symbol.
 func (d *Describer) Undecided() uint64 { return d.cat.selector.Undecided }

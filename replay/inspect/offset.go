@@ -29,13 +29,14 @@ func OffsetIn(v *store.View, in moldcast.Range) (*Offset, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := v.Feed()
-	protocol, calendar := s.detect(f)
+	clock := venueClock{feed: v.Feed().Name}
+	clock.protocol, clock.calendar = s.detect(v.Feed())
 	var medians []float64
 	for _, pieces := range s {
 		var offsets []float64
 		for _, p := range moldcast.Below(pieces, in.Next) {
-			if sent, ok := venueTime(f, protocol, &calendar, p); ok && p.Flags&moldcast.Repaired == 0 {
+			_, last := p.Msgs.Split(p.Msgs.Len() - 1)
+			if sent := clock.timeOf(&p, last.Next()); sent > 0 && p.Flags&moldcast.Repaired == 0 {
 				offsets = append(offsets, p.Time.Time().Sub(sent.Time()).Seconds())
 			}
 		}
@@ -49,14 +50,22 @@ func OffsetIn(v *store.View, in moldcast.Range) (*Offset, error) {
 	return &Offset{median(medians), slices.Min(medians), slices.Max(medians)}, nil
 }
 
-// venueTime prefers the time in the last message to that in the header, because tables use it.
-func venueTime(f moldcast.Feed, protocol *fields.Protocol, calendar *itch.Calendar, p moldcast.Piece) (moldcast.Stamp, bool) {
-	if protocol == nil || !protocol.Timed {
-		sent := feed.SendTime(f.Name, p.Msgs, p.Header)
-		return sent, sent > 0
+// A venueClock finds the venue's time of single messages.
+type venueClock struct {
+	feed     string
+	protocol *fields.Protocol // may be nil
+	calendar itch.Calendar
+}
+
+// timeOf prefers the time in a message to that in the header of its packet, because tables use it. It returns 0 if there is none.
+func (c *venueClock) timeOf(p *moldcast.Piece, msg []byte) moldcast.Stamp {
+	if c.protocol == nil || !c.protocol.Timed {
+		return feed.SendTime(c.feed, p.Msgs, p.Header)
 	}
-	_, last := p.Msgs.Split(p.Msgs.Len() - 1)
-	return protocol.Time(last.Next(), p.Time, calendar)
+	if own, ok := c.protocol.Time(msg, p.Time, &c.calendar); ok {
+		return own
+	}
+	return 0
 }
 
 func median(values []float64) float64 {

@@ -1,6 +1,7 @@
 package moment
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -17,7 +18,7 @@ type walk struct {
 	describer *inspect.Describer
 	stepper   *books.Stepper // nil without a book
 
-	last, next []Message // below Query.Seq, and from it on
+	last, next []Message // below the anchor, and from it on
 }
 
 // newWalk prepares for the messages of a range. Without symbols, it lists all.
@@ -56,29 +57,40 @@ func (a *answer) nearest(anchor moldcast.Seq) moldcast.Range {
 
 // addBooks lists the messages of the symbol, each with the book after it.
 func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
-	w, err := a.newWalk(ctx, a.arrived, a.Symbol)
+	rec.Clock = books.Arrival
+	seqs, err := rec.SeqsAt(ctx, moldcast.StampOf(a.From)-1, moldcast.StampOf(a.At), moldcast.StampOf(a.To)-1)
 	if err != nil {
 		return err
 	}
-	w.stepper, err = rec.Stepper(ctx, a.Symbol, a.arrived.First)
+	upToMoment := moldcast.Range{First: seqs[0], Next: seqs[1]}
+	rest := moldcast.Range{First: seqs[1], Next: seqs[2]}
+	a.anchor = cmp.Or(a.query.Seq, rest.First)
+	rec.NoteLate(moldcast.StampOf(a.At), rest.First, a.notef)
+
+	w, err := a.newWalk(ctx, upToMoment, a.Symbol)
+	if err != nil {
+		return err
+	}
+	w.stepper, err = rec.Stepper(ctx, a.Symbol, upToMoment.First)
 	if err != nil {
 		return err
 	}
 	found := &Books{Before: w.stepper.Look(moldcast.StampOf(a.From), a.query.Depth)}
-	found.At, err = w.lookAfter(ctx, moldcast.Range{First: a.arrived.First, Next: a.afterAt}, a.At)
+	found.At, err = w.lookAfter(ctx, upToMoment, a.At)
 	if err != nil {
 		return err
 	}
-	found.After, err = w.lookAfter(ctx, moldcast.Range{First: a.afterAt, Next: a.NextSeq}, a.To)
+	found.After, err = w.lookAfter(ctx, rest, a.To)
 	if err != nil {
 		return err
 	}
-	if err := w.stepper.CheckSymbol(); err != nil {
+	// Where messages are missing, these may be the ones that name the symbol.
+	if err := w.stepper.CheckSymbol(); err != nil && len(a.Events) == 0 {
 		return err
 	}
 	a.Books = found
 	a.Messages = w.listed()
-	if isQuiet := found.At.Seq < a.arrived.First; isQuiet && !a.Earlier {
+	if isQuiet := found.At.Seq < upToMoment.First; isQuiet && !a.Earlier {
 		return a.addLastChange(ctx)
 	}
 	return nil
@@ -92,6 +104,7 @@ func (a *answer) addLastChange(ctx context.Context) error {
 		m.Venue = book.Time
 		m.Book = book
 		a.Messages = slices.Insert(a.Messages, 0, m)
+		a.notef("message %d is the last change of the book; it lies before the period, so the pcap and the replay lack it", m.Seq)
 	}
 	return err
 }
@@ -128,9 +141,11 @@ func (w *walk) readPiece(ctx context.Context, p *moldcast.Piece) error {
 		if err != nil {
 			return err
 		}
-		for _, text := range w.describer.Describe(p, msgs.Next(), concernsBook) {
+		data := msgs.Next()
+		for _, text := range w.describer.Describe(p, data, concernsBook) {
+			inMessage := w.describer.VenueTime(p, data)
 			m := Message{
-				Seq: seq, Time: p.Time.Time(), Venue: venue.TimeOrNil(), Line: report.LineName(p.Line),
+				Seq: seq, Time: p.Time.Time(), Venue: cmp.Or(venue, inMessage).TimeOrNil(), Line: report.LineName(p.Line),
 				Repaired: p.Flags&moldcast.Repaired != 0, Text: text,
 			}
 			if w.stepper != nil {
@@ -153,10 +168,10 @@ func (w *walk) step(ctx context.Context, seq moldcast.Seq) (venue moldcast.Stamp
 	return w.stepper.Step()
 }
 
-// keep lists the messages that are nearest to Query.Seq.
+// keep lists the messages that are nearest to the anchor.
 func (w *walk) keep(m Message) {
 	switch {
-	case m.Seq < w.query.Seq:
+	case m.Seq < w.anchor:
 		w.last = append(w.last, m)
 	case len(w.next) < w.query.Next:
 		w.next = append(w.next, m)

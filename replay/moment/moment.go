@@ -102,8 +102,7 @@ type answer struct {
 	query Query
 	view  *store.View
 
-	arrived moldcast.Range // the period without a hole that reaches into it from before
-	afterAt moldcast.Seq   // the first message after At
+	anchor moldcast.Seq // Query.Seq, or the message for which 0 stands
 }
 
 // Of describes a moment. Errors wrap books.ErrOutside, ErrTooLarge, books.ErrNoSymbol,
@@ -114,7 +113,10 @@ func Of(ctx context.Context, v *store.View, q Query) (Moment, error) {
 		Recording: v.Ref().String(), Clock: books.Arrival, At: at, From: at.Add(-q.Around), To: at.Add(q.Around),
 		Symbol: strings.ToUpper(q.Symbol), Messages: []Message{}, Notes: []string{},
 	}}
-	if err := a.findPeriod(); err != nil {
+	if err := a.findSeqs(); err != nil {
+		return Moment{}, err
+	}
+	if err := a.addEvents(); err != nil {
 		return Moment{}, err
 	}
 	if err := a.addTraffic(ctx); err != nil {
@@ -142,13 +144,49 @@ func (a *answer) notef(format string, args ...any) {
 	a.Notes = append(a.Notes, strings.TrimPrefix(fmt.Sprintf(format, args...), a.Recording+": "))
 }
 
-// findPeriod finds the events, the lines and the sequences of the period.
-func (a *answer) findPeriod() error {
+// findSeqs finds the messages of the period.
+func (a *answer) findSeqs() error {
+	s := inspect.Selection{Held: a.view.Extent(), From: moldcast.StampOf(a.From), To: moldcast.StampOf(a.To)}
+	var err error
+	s.Seqs, err = store.SeqsOf(a.view, s.From, s.To)
+	if err != nil {
+		return err
+	}
+	if _, head := a.view.Bounds(); s.Seqs.Next >= head {
+		s.Seqs.Next = s.Held.Next // The recording may end with a hole.
+		a.noteOpenEnd()
+	}
+	a.FirstSeq = s.Seqs.First
+	a.NextSeq = s.Seqs.Next
+	a.Stored = moldcast.CountIn(a.view.Coverage(), s.Seqs)
+	a.Missing = s.Seqs.Len() - a.Stored
+	if a.Stored > cmp.Or(a.query.MaxRead, math.MaxUint64) {
+		return fmt.Errorf("%w: %d, and the limit is %d; choose a shorter one", ErrTooLarge, a.Stored, a.query.MaxRead)
+	}
+	afterAt, err := store.SeqAt(a.view, a.FirstSeq, moldcast.StampOf(a.At)+1)
+	if err != nil {
+		return err
+	}
+	a.anchor = cmp.Or(a.query.Seq, afterAt)
+	inspect.NoteDoubts(a.view, s.Seqs, a.notef)
+	return s.NoteDisorder(a.view, a.notef)
+}
+
+// noteOpenEnd is for a period that reaches beyond the last stored message.
+func (a *answer) noteOpenEnd() {
+	if _, hasEnded := a.view.Ended(); !hasEnded {
+		a.notef("the recording has no message after this period, so the venue may have sent more in it")
+	}
+}
+
+// addEvents adds the events and the lines. It comes after findSeqs, which may have found damage.
+func (a *answer) addEvents() error {
 	t := report.TimelineOf(a.view, report.Window{From: a.From, To: a.To, Steps: 1})
 	if t.FirstTime == nil {
 		return fmt.Errorf("%v: %w, which has no messages", a.Recording, books.ErrOutside)
 	}
-	if !a.To.After(*t.FirstTime) || a.From.After(*t.LastTime) {
+	isOutside := !a.To.After(*t.FirstTime) || a.From.After(*t.LastTime)
+	if isOutside && len(t.Events) == 0 {
 		const layout = "2006-01-02 15:04:05.000 MST"
 		first := t.FirstTime.In(a.query.Zone).Format(layout)
 		last := t.LastTime.In(a.query.Zone).Format(layout)
@@ -157,43 +195,16 @@ func (a *answer) findPeriod() error {
 	a.Events = t.Events
 	a.OmittedEvents = t.OmittedEvents
 	a.Lines = report.LinesOf(a.view, report.Window{From: a.From, To: a.To, Steps: a.query.Steps})
-	if fault := cmp.Or(t.Fault, a.Lines.Fault); fault != "" {
-		a.notef("the repairs and the lines may be incomplete: %s; run `moldtape verify`", fault)
+	if t.Fault != "" {
+		a.notef("the list of repairs may be incomplete: %s", t.Fault)
 	}
-	if err := a.findSeqs(); err != nil {
-		return err
-	}
-	a.query.Seq = cmp.Or(a.query.Seq, a.afterAt)
-	a.Stored = moldcast.CountIn(a.view.Coverage(), a.seqs())
-	a.Missing = a.seqs().Len() - a.Stored
-	if a.Stored > cmp.Or(a.query.MaxRead, math.MaxUint64) {
-		return fmt.Errorf("%w: %d, and the limit is %d; choose a shorter one", ErrTooLarge, a.Stored, a.query.MaxRead)
-	}
-	inspect.NoteDoubts(a.view, a.seqs(), a.notef)
-	s := inspect.Selection{Seqs: a.seqs(), Held: a.view.Extent(), From: moldcast.StampOf(a.From), To: moldcast.StampOf(a.To)}
-	return s.NoteDisorder(a.view, a.notef)
-}
-
-func (a *answer) findSeqs() error {
-	seqs, err := store.SeqsOf(a.view, moldcast.StampOf(a.From), moldcast.StampOf(a.To))
-	if err != nil {
-		return err
-	}
-	a.FirstSeq = seqs.First
-	a.NextSeq = seqs.Next
-	a.arrived.Next = seqs.Next
-	a.arrived.First, err = store.SeqAt(a.view, seqs.First, moldcast.StampOf(a.From))
-	if err != nil {
-		return err
-	}
-	a.afterAt, err = store.SeqAt(a.view, a.arrived.First, moldcast.StampOf(a.At)+1)
-	return err
+	return nil
 }
 
 // addTraffic adds the offset and the burst, which do not show the content of a message.
 func (a *answer) addTraffic(ctx context.Context) (err error) {
 	inspect.NoteUntimed(a.view, a.notef)
-	a.Offset, err = inspect.OffsetIn(a.view, a.arrived)
+	a.Offset, err = inspect.OffsetIn(a.view, a.seqs())
 	if err != nil {
 		return err
 	}
@@ -213,7 +224,7 @@ func (a *answer) addContent(ctx context.Context) (err error) {
 		return nil
 	}
 	if a.Symbol == "" {
-		a.Messages, err = a.list(ctx, a.nearest(a.query.Seq))
+		a.Messages, err = a.list(ctx, a.nearest(a.anchor))
 		return err
 	}
 	err = a.query.WithBooks(ctx, a.addBooks)

@@ -13,11 +13,16 @@ import (
 )
 
 const (
-	lateFrom = time.Millisecond // A line is late in a second in which its median lag reaches this.
-	maxLate  = 200              // spans
+	// A line is late in a second in which its median lag reaches the first, or it stalls for the second.
+	lateMedian = time.Millisecond
+	lateMax    = 50 * time.Millisecond
+
+	maxLate = 200 // spans
 
 	// The measurements of a second are written at most this long after it, perhaps into a later file.
 	measuredWithin = moldcast.Stamp(time.Minute)
+
+	measuredApart = "in some seconds not all lines were measured; an import compares two lines only if one file has both"
 )
 
 // Lines shows the quality of the lines over time. It has the steps of a Timeline for the same window.
@@ -28,12 +33,13 @@ type Lines struct {
 	Late        []LateSpan   `json:"late"`  // in order of time
 
 	OmittedLate int    `json:"omitted_late"`    // spans that are no longer than those in Late
-	Fault       string `json:"fault,omitempty"` // why a part is not shown
+	Fault       string `json:"fault,omitempty"` // why the figures are incomplete
 }
 
 // LineSeries describes one line.
 type LineSeries struct {
-	Line  string     `json:"line"` // "A", "B", …
+	Line  string     `json:"line"`  // "A", "B", …
+	Group string     `json:"group"` // its address and port, if they are known
 	Total LineStep   `json:"total"`
 	Steps []LineStep `json:"steps"`
 }
@@ -42,7 +48,7 @@ type LineSeries struct {
 // messages first arrived on any line. Heartbeats and repeated packets do not count.
 type LineStep struct {
 	Packets uint64  `json:"packets"`
-	First   uint64  `json:"first"`             // packets that arrived earlier than on any other line
+	First   uint64  `json:"first"`             // packets that arrived earlier than on any other line; 0 without Lag
 	Lost    uint64  `json:"lost"`              // messages that this line has not delivered
 	Lag     *Spread `json:"lag,omitempty"`     // behind the fastest line; nil without a second line
 	Latency *Spread `json:"latency,omitempty"` // arrival minus send time; nil if the feed has no send time
@@ -55,7 +61,7 @@ type Spread struct {
 	Max    float64 `json:"max_seconds"`
 }
 
-// LateSpan is a run of seconds in which the median lag of a line was at least 1 ms.
+// LateSpan is a run of seconds in which the median lag of a line was at least 1 ms, or its maximum 50 ms.
 // Seconds without messages do not end it.
 type LateSpan struct {
 	Line string    `json:"line"`
@@ -72,13 +78,21 @@ func LinesOf(v *store.View, w Window) Lines {
 	t.divide(w)
 	l := Lines{From: t.From, StepSeconds: t.seconds, Lines: []LineSeries{}, Late: []LateSpan{}}
 	byLine := map[uint8][]lineSecond{}
-	for _, s := range withoutRepeats(l.read(v, t)) {
+	seconds := withoutRepeats(l.read(v, t))
+	for _, s := range seconds {
 		for i, line := range s.Lines {
 			byLine[line.Line] = append(byLine[line.Line], lineSecond{&s.Lines[i], traffic.SecondOf(s.From), len(s.Lines) > 1})
 		}
 	}
 	for _, line := range slices.Sorted(maps.Keys(byLine)) {
-		l.addSeries(moldcast.LineName(int(line)), byLine[line], len(t.Messages))
+		series := LineSeries{Line: moldcast.LineName(int(line)), Steps: make([]LineStep, len(t.Messages))}
+		if groups := v.Groups(); int(line) < len(groups) {
+			series.Group = groups[line]
+		}
+		l.addSeries(series, byLine[line])
+	}
+	if slices.ContainsFunc(seconds, func(s measure.Second) bool { return len(s.Lines) < len(byLine) }) {
+		l.Fault = cmp.Or(l.Fault, measuredApart)
 	}
 	l.KeepLongest(maxLate)
 	return l
@@ -91,7 +105,7 @@ type lineSecond struct {
 	hasRival bool
 }
 
-func (s lineSecond) isLate() bool { return s.Lag.Median >= lateFrom }
+func (s lineSecond) isLate() bool { return s.Lag.Median >= lateMedian || s.Lag.Max >= lateMax }
 
 // read returns the measurements in the window of t.
 func (l *Lines) read(v *store.View, t *Timeline) (seconds []measure.Second) {
@@ -137,8 +151,8 @@ func isFuller(a, b measure.Second) bool {
 }
 
 // addSeries adds a line with its late spans. Its seconds are in order of time.
-func (l *Lines) addSeries(name string, seconds []lineSecond, steps int) {
-	series := LineSeries{Line: name, Total: sum(seconds), Steps: make([]LineStep, steps)}
+func (l *Lines) addSeries(series LineSeries, seconds []lineSecond) {
+	series.Total = sum(seconds)
 	stepOf := func(s lineSecond) int64 { return (s.unix - l.From.Unix()) / l.StepSeconds }
 	for _, run := range runsOf(seconds, stepOf) {
 		series.Steps[stepOf(run[0])] = sum(run)
@@ -147,7 +161,7 @@ func (l *Lines) addSeries(name string, seconds []lineSecond, steps int) {
 	for _, run := range runsOf(seconds, lineSecond.isLate) {
 		if run[0].isLate() {
 			from, to := time.Unix(run[0].unix, 0), time.Unix(run[len(run)-1].unix+1, 0)
-			l.Late = append(l.Late, LateSpan{name, from.UTC(), to.UTC(), *cmp.Or(sum(run).Lag, &Spread{})})
+			l.Late = append(l.Late, LateSpan{series.Line, from.UTC(), to.UTC(), *cmp.Or(sum(run).Lag, &Spread{})})
 		}
 	}
 }
@@ -170,10 +184,10 @@ func sum(seconds []lineSecond) (step LineStep) {
 	lags, latencies := make([]measure.Spread, 0, len(seconds)), make([]measure.Spread, 0, len(seconds))
 	for _, s := range seconds {
 		step.Packets += s.Packets
-		step.First += s.First
 		step.Lost += s.Lost
 		latencies = append(latencies, s.Latency)
 		if s.hasRival {
+			step.First += s.First
 			lags = append(lags, s.Lag)
 		}
 	}

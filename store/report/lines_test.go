@@ -128,3 +128,21 @@ func BenchmarkLines(b *testing.B) {
 		LinesOf(r.View(), Window{})
 	}
 }
+
+func TestLinesShowAStallAndInventNoWinner(t *testing.T) {
+	a := NewDisk().Writer()
+	defer a.Close()
+	r := Must(a.Record(Day1))
+	Fill(r, 1000, 3000)
+	stalled := measured(1000, 1999, 0)
+	stalled.Lines[1].Lag.Max = 300 * time.Millisecond
+	alone := measured(2000, 2999, 0)
+	alone.Lines = alone.Lines[:1]
+	r.Measured(stalled)
+	r.Measured(alone)
+	Check(r.Close())
+	l := LinesOf(r.View(), Window{})
+	Equal(t, "late spans", fmt.Sprint(len(l.Late), l.Late[0].Line, l.Late[0].Lag), "1B{0 0.3}")
+	Equal(t, "first", l.Lines[0].Total.First, 1000)
+	Equal(t, "fault", l.Fault, measuredApart)
+}

@@ -54,7 +54,7 @@ func (c *bookCommand) book(ctx context.Context, v *store.View) error {
 	var overview []books.Look
 	err := withBooks(c.env, v, "read", func(rec *books.Recording) (err error) {
 		rec.Clock = clock
-		at, err := c.selectTime(v, rec)
+		at, err := c.selectTime(ctx, v, rec)
 		if err != nil {
 			return err
 		}
@@ -81,7 +81,7 @@ func (c *bookCommand) book(ctx context.Context, v *store.View) error {
 }
 
 // selectTime returns the time of the look, or 0 for the end. It notes what makes a time of arrival inexact.
-func (c *bookCommand) selectTime(v *store.View, rec *books.Recording) (moldcast.Stamp, error) {
+func (c *bookCommand) selectTime(ctx context.Context, v *store.View, rec *books.Recording) (moldcast.Stamp, error) {
 	if !c.At.IsSet() {
 		return 0, nil
 	}
@@ -90,17 +90,18 @@ func (c *bookCommand) selectTime(v *store.View, rec *books.Recording) (moldcast.
 	if rec.Clock == books.Venue {
 		return at, nil
 	}
-	if g, found := rec.OpenGap(at); found {
-		c.notef("%v: the gap %d..%d was still open at that time, and was repaired at %s; the books have its messages from when they were due",
-			v.Ref(), g.FirstSeq, g.LastSeq, c.zone.Exact(&g.Closed))
-	}
-	held := v.Extent()
-	next, err := store.SeqAt(v, held.First, at+1)
+	seqs, err := rec.SeqsAt(ctx, at)
 	if err != nil {
 		return 0, err
 	}
-	applied := inspect.Selection{Seqs: moldcast.Range{First: held.First, Next: next}, Held: held, To: at + 1}
-	return at, applied.NoteDisorder(v, c.notef)
+	rec.NoteLate(at, seqs[0], c.notef)
+	held := v.Extent()
+	due, err := store.SeqAt(v, held.First, at+1)
+	if err != nil {
+		return 0, err
+	}
+	selected := inspect.Selection{Seqs: moldcast.Range{First: held.First, Next: due}, Held: held, To: at + 1}
+	return at, selected.NoteDisorder(v, c.notef)
 }
 
 // noteUntimed says if the chosen clock was not recorded.

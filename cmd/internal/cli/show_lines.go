@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,8 +14,8 @@ import (
 // printLines prints the totals of each line, and when a line was late. It prints nothing without measurements.
 func printLines(w io.Writer, zone term.Zone, title string, lines report.Lines) {
 	const mostSpans = 5
-	printList(w, title+"\nLINE\tPACKETS\tFIRST\tLOST MESSAGES\tMEDIAN LAG, MAX\tMEDIAN LATENCY, MAX", lines.Lines, func(t term.Table, l report.LineSeries) {
-		t.Row(l.Line, term.Comma(l.Total.Packets), term.Comma(l.Total.First), term.Comma(l.Total.Lost), spreadText(l.Total.Lag), spreadText(l.Total.Latency))
+	printList(w, title+"\nLINE\tPACKETS\tFIRST\tLOST MESSAGES\tMEDIAN LAG, MAX\tMEDIAN LATENCY, MAX\tGROUP", lines.Lines, func(t term.Table, l report.LineSeries) {
+		t.Row(slices.Concat([]any{l.Line}, lineCells(l.Total), []any{spreadText(l.Total.Latency), l.Group})...)
 	})
 	lines.KeepLongest(mostSpans)
 	printList(w, "late lines", lines.Late, func(t term.Table, s report.LateSpan) {
@@ -24,11 +25,15 @@ func printLines(w io.Writer, zone term.Zone, title string, lines report.Lines) {
 	if lines.OmittedLate > 0 {
 		term.Fprintf(w, "… and %s\n", term.Count(lines.OmittedLate, "more period"))
 	}
+	if lines.Fault != "" {
+		term.Fprintf(w, "note: %s\n", lines.Fault)
+	}
 }
 
 // printLineSteps has a row for each step, with the lines side by side.
 func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
 	if len(lines.Lines) == 0 {
+		term.Fprintf(w, "\nThe lines have no measurements for this period. A running capture stores them up to 11 s later.\n")
 		return
 	}
 	titles := "\nSECOND"
@@ -41,11 +46,18 @@ func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
 		from := lines.From.Add(time.Duration(int64(i)*lines.StepSeconds) * time.Second)
 		cells := []any{from.In(zone.Location).Format(time.TimeOnly)}
 		for _, l := range lines.Lines {
-			s := l.Steps[i]
-			cells = append(cells, term.Comma(s.Packets), term.Comma(s.First), term.Comma(s.Lost), spreadText(s.Lag))
+			cells = append(cells, lineCells(l.Steps[i])...)
 		}
 		t.Row(cells...)
 	}
+}
+
+func lineCells(s report.LineStep) []any {
+	first := "-" // No other line was measured.
+	if s.Lag != nil {
+		first = term.Comma(s.First)
+	}
+	return []any{term.Comma(s.Packets), first, term.Comma(s.Lost), spreadText(s.Lag)}
 }
 
 func spreadText(s *report.Spread) string {

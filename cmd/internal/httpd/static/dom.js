@@ -98,6 +98,9 @@ export function duration(seconds) {
   return seconds > 0 ? scaled(seconds, [[1e-9, 'ns'], [1e-6, 'µs'], [1e-3, 'ms'], [1, 's']]) : '0\u00a0s';
 }
 
+// delay keeps the microseconds of a long time, because a clock that counts TAI adds 37 s to each latency.
+export const delay = seconds => Math.abs(seconds) < 1 ? duration(seconds) : `${seconds.toFixed(6)}\u00a0s`;
+
 // Times are milliseconds since 1970 or RFC 3339 texts. Only a text is exact to the nanosecond.
 const fractionOf = text => (text.match(/\.(\d+)/)?.[1] ?? '').padEnd(9, '0');
 export const millis = time => typeof time === 'string' ? Date.parse(time) + fractionOf(time).slice(3) / 1e6 : time;

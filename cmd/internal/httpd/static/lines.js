@@ -1,5 +1,5 @@
 // This module draws the quality of the lines: as a chart for the view Day, and as a table for the view Moment.
-import {h, card, clock, count, dateTime, duration, millis, note, number, percent, pill, sentence, sub, sum, table} from './dom.js';
+import {h, card, clock, count, dateTime, delay, duration, empty, millis, note, number, percent, pill, sentence, sub, sum, table} from './dom.js';
 import {href, leadsTo} from './node.js';
 import {band, frame, lane, laneMark, left, pointer, timeAxis} from './chart.js';
 import {paged} from './pages.js';
@@ -11,7 +11,7 @@ const lateSpans = table('From', 'To', 'Line', '#Duration', '#Median lag', '#Maxi
 const colour = i => `line-${i % 4}`;
 const measuresOf = ({lines}) => measures.filter(([name]) => lines.some(line => line.total[name]));
 const stepStart = (lines, i) => millis(lines.from) + 1000 * i * lines.step_seconds;
-const spread = s => `${duration(s.median_seconds)}, at most ${duration(s.max_seconds)}`;
+const spread = s => `${delay(s.median_seconds)}, at most ${delay(s.max_seconds)}`;
 
 // linesCard draws the lines on the time axis of a timeline. A click on a late span leads to the place targetOf(span).
 export function linesCard(data, handlers, targetOf) {
@@ -80,16 +80,18 @@ function readout(lines) {
 
 // secondsCard has a row for each second and line.
 export function secondsCard(lines) {
-  if (!lines.lines.length) return null;
+  const title = 'The lines, second by second';
+  if (!lines.lines.length) return card(title, null, empty('This period has no measurements. A running capture stores them up to 11 s later.'));
   const shown = measuresOf(lines).map(([name]) => name);
   const rows = table('Second', 'Line', '#Packets', '#First', '#Lost', ...shown.flatMap(name => [`#Median ${name}`, `#Maximum ${name}`]));
   const isLate = (line, time) => lines.late.some(span => span.line === line && millis(span.from) <= time && time < millis(span.to));
   const row = (i, {line, steps: {[i]: s}}, n) => rows.row({class: n > 0 && 'same-second'},
     h('span', null, clock(stepStart(lines, i))), isLate(line, stepStart(lines, i)) ? pill('late', `${line} is late`) : line,
-    number(s.packets), number(s.first), s.lost ? h('span.warn', null, number(s.lost)) : h('span.zero', null, 0),
-    ...shown.flatMap(name => ['median_seconds', 'max_seconds'].map(field => s[name] ? duration(s[name][field]) : '–')));
+    number(s.packets), s.lag ? number(s.first) : '–', s.lost ? h('span.warn', null, number(s.lost)) : h('span.zero', null, 0),
+    ...shown.flatMap(name => ['median_seconds', 'max_seconds'].map(field => s[name] ? delay(s[name][field]) : '–')));
   const steps = [...lines.lines[0].steps.keys()];
-  return card('The lines, second by second', lines.step_seconds > 1 && sub(`Each row covers ${duration(lines.step_seconds)}.`),
+  return card(title, lines.step_seconds > 1 && sub(`Each row covers ${duration(lines.step_seconds)}.`),
     paged(`seconds ${lines.from} ${steps.length}`, steps,
-      page => rows.of(page.map(i => lines.lines.map((line, n) => row(i, line, n))), {class: 'seconds'})));
+      page => rows.of(page.map(i => lines.lines.map((line, n) => row(i, line, n))), {class: 'seconds'})),
+    h('p.hint', null, lines.lines.map(line => line.group && `Line ${line.line} is ${line.group}. `), lines.fault && sentence(lines.fault)));
 }

@@ -1,7 +1,7 @@
 // The view Moment shows what happened around a time: the traffic, the lines, the messages and the book.
 // The URL has the recording, "at", "around", "symbol", and the selected message as "seq". The messages
 // of an SBE packet share their sequence number, so "part" counts them.
-import {h, brief, button, card, clamp, clock, count, date, duration, empty, exact, iso, millis, nanos, note, number,
+import {h, brief, button, card, clamp, clock, count, date, delay, duration, empty, exact, iso, millis, nanos, note, number,
   pill, sentence, sub, sum, table, tile, tiles, zoneAt} from './dom.js';
 import {archive, go, lookLoader, place, redraw, replace} from './node.js';
 import {loadTimeline, timeline} from './chart.js';
@@ -128,11 +128,11 @@ function summary({from, to, stored, missing, events, burst, clock_offset: offset
   const repairs = events.filter(e => e.kind === 'repair').length;
   const lineTile = ({line, total}) => {
     const spans = late.filter(s => s.line === line), lost = total.lost > 0 ? `, lost ${number(total.lost)}` : '';
-    const [span] = spans.toSorted((a, b) => b.lag.median_seconds - a.lag.median_seconds);
+    const [span] = spans.toSorted((a, b) => b.lag.max_seconds - a.lag.max_seconds);
     const seconds = sum(spans, s => Math.min(millis(s.to), millis(to)) - Math.max(millis(s.from), millis(from))) / 1000;
-    const lag = span && `${spans.length > 1 ? 'up to ' : ''}${duration(span.lag.median_seconds)} late`;
-    const value = lag || (total.packets ? 'on time' : 'silent');
-    const detail = span ? `for ${duration(seconds)} of this period` : `came first in ${firstShare({lines}, {total})}`;
+    const value = span ? `up to ${duration(span.lag.max_seconds)} late` : total.packets ? 'on time' : 'silent';
+    const lag = total.lag ? `, at most ${duration(total.lag.max_seconds)} behind` : '';
+    const detail = span ? `for ${duration(seconds)} of this period` : `first in ${firstShare({lines}, {total})}${lag}`;
     return tile(`Line ${line}`, value, detail + lost, (span || lost || !total.packets) && 'warn');
   };
   const fastest = lines.filter(line => line.total.latency).toSorted((a, b) => b.total.first - a.total.first)[0];
@@ -140,9 +140,9 @@ function summary({from, to, stored, missing, events, burst, clock_offset: offset
     tile('Messages', number(stored), `in ${duration(Number(nanos(to) - nanos(from)) / 1e9)}, of all symbols`),
     tile('Missing', missing ? number(missing) : 'none', repairs ? count(repairs, 'repair') : 'no repair', missing && 'bad'),
     lines.length > 1 && lines.map(lineTile),
-    fastest && tile(lines.length > 1 ? `Latency of line ${fastest.line}` : 'Latency', duration(fastest.total.latency.median_seconds),
-      `median; at most ${duration(fastest.total.latency.max_seconds)}`),
-    !fastest && offset && tile('Latency', duration(offset.median_seconds), "arrival minus the venue's time"),
+    fastest && tile(lines.length > 1 ? `Latency of line ${fastest.line}` : 'Latency', delay(fastest.total.latency.median_seconds),
+      `median; at most ${delay(fastest.total.latency.max_seconds)}`),
+    !fastest && offset && tile('Latency', delay(offset.median_seconds), "arrival minus the venue's time"),
     burst?.messages > 0 && tile('Strongest burst', `${number(burst.messages)} in ${duration(burst.window_seconds)}`, `at ${clock(burst.time, 15)}`));
 }
 
@@ -175,10 +175,12 @@ function stepper(now, moment) {
     exact(m.time), m.repaired ? 'repair' : m.line, h('code', null, inRow(m.text)));
   const turn = (text, by) => button(text, () => step(by), {disabled: list[chosen + by] ? null : ''});
   const before = chosen > 0 ? list[chosen - 1].book : !moment.earlier && moment.books?.before;
+  const isAtEdge = chosen === 0 && !moment.earlier || chosen === list.length - 1 && !moment.later;
+  const tip = !moment.symbol ? sub('Type a symbol to see its book.')
+    : isAtEdge ? sub('A longer period has more messages.') : h('span.sub.keys', null, 'The keys ← and → step too.');
   return h('div.steps', {class: message.book && 'with-book'},
     card(title,
-      [moment.symbol ? h('span.sub.keys', null, 'The keys ← and → step too.') : sub('Type a symbol to see its book.'),
-        h('div.buttons', {role: 'group', 'aria-label': 'Step'}, turn('← Previous', -1), turn('Next →', 1))],
+      [tip, h('div.buttons', {role: 'group', 'aria-label': 'Step'}, turn('← Previous', -1), turn('Next →', 1))],
       messages.of(list.slice(first, first + rows).map(row), {class: 'messages', role: 'grid', tabindex: 0,
         onkeydown: keys({ArrowUp: () => step(-1), ArrowDown: () => step(1)})}),
       h('div.chosen', {'aria-live': 'polite'}, sub(origin(message, moment)), h('code', null, message.text))),
@@ -187,7 +189,8 @@ function stepper(now, moment) {
 
 // inRow begins with the fields that a trader looks for, because a row cuts off the rest. The selected message is shown as it is.
 function inRow(text) {
-  const [type, ...fields] = text.split(/ (?=\w+=)/), isKey = field => /side|size|shares|qty|price|px/i.test(field.split('=')[0]);
+  const [type, ...fields] = text.replace(/\w+=\[|[{}\]]/g, '').split(/ (?=\w+=)/); // A row leaves out the brackets of SBE groups.
+  const isKey = field => /(side|size|shares|qty|price|px|entrytype)$/i.test(field.split('=')[0]);
   return [h('b', null, type), fields.filter(isKey).map(field => ` ${field}`),
     h('span', null, fields.filter(field => !isKey(field)).map(field => ` ${field}`))];
 }
