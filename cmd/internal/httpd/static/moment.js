@@ -25,7 +25,7 @@ export function momentView(status, here) {
   const now = {...here, recording, around: here.around ?? '1s'}, info = recordings.find(r => r.name === recording);
   const {moment, isCurrent, problem} = now.at ? loadMoment(now, info) : {};
   const form = h('section.card', {key: 'form'}, askForm(now, recordings, info, isCurrent && moment), problem);
-  if (!moment) return [form, (!now.at || problem) && overview(now, info)];
+  if (!moment) return [form, !now.at || problem ? overview(now, info) : empty('The moment is loading.')];
   const fault = Object.values(moment.books ?? {}).find(book => book.fault)?.fault;
   return [form, h('div.view', {key: 'moment', class: !isCurrent && 'loading'},
     periodCard(now, moment, info),
