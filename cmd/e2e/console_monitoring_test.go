@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"go.yaml.in/yaml/v4"
 
@@ -22,6 +24,21 @@ func awaitMissing(t *testing.T, addr string, n int) {
 	t.Helper()
 	want := fmt.Sprintf("moldtape_missing_messages{channel=\"default\"} %d\n", n)
 	envtest.Eventually(t, want, func() bool { return strings.Contains(Scrape(t, addr), want) })
+}
+
+// awaitLatency sends packets of CME with a send time, until the node reports their latency.
+func awaitLatency(t *testing.T, ready map[string]any) {
+	t.Helper()
+	const emptyBookRefresh = "\x0a\x00\x00\x00\x20\x00\x01\x00\x08\x00" // size, block length, template, schema, version
+	line := DialLines(t, ready)[0]
+	seq := uint32(0)
+	envtest.Eventually(t, "the latency is measured", func() bool {
+		seq++
+		header := binary.LittleEndian.AppendUint32(nil, seq)
+		header = binary.LittleEndian.AppendUint64(header, uint64(time.Now().UnixNano()))
+		_, _ = line.Write(append(header, emptyBookRefresh...))
+		return strings.Contains(Scrape(t, ready["http"].(string)), "moldtape_line_latency_seconds{")
+	})
 }
 
 // captureWithHole starts a capture that has the messages 1..100 without 41..50.
@@ -176,6 +193,7 @@ func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
 	}
 	withQuota := Start(t, dir, "capture", "--archive", "cme", "--feed", "cme-mdp3", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0",
 		"--rerequest", "127.0.0.1:1,login=login,channel=1", "--set", "hours=Mon-Fri 09:30-16:00 UTC").Event("ready")
+	awaitLatency(t, withQuota)
 	var nodes []string
 	for _, ready := range []map[string]any{capture, server, signer, withQuota} {
 		addr := ready["http"].(string)
