@@ -59,24 +59,28 @@ func (r *race) add(lead leader) {
 	}
 }
 
-func (r *race) find(next moldcast.Seq) *leader {
+// find returns the leader for a sequence, and how exact its stamp is.
+func (r *race) find(next moldcast.Seq) (lead *leader, resolution time.Duration) {
 	lead, isSure := r.packets.find(next)
-	if !isSure {
-		lead, _ = r.millis.find(next)
+	if isSure {
+		return lead, time.Nanosecond
 	}
-	return lead
+	lead, _ = r.millis.find(next)
+	return lead, time.Millisecond
 }
 
 // compare compares the arrival of p with that of its last message on the fastest line, and counts
 // the lag for a second. It uses the kernel's times, because sockets are read in batches.
 func (ls *Lines) compare(p *Arrival, second uint) {
-	lead := ls.race.find(p.Range.Next)
+	lead, resolution := ls.race.find(p.Range.Next)
 	first, later := &ls.lines[lead.line], &ls.lines[p.Line]
-	skew := time.Duration(p.Stamp - lead.stamp)
+	skew := time.Duration(p.Stamp - lead.stamp).Truncate(resolution) // A smaller difference is a tie.
 	switch {
 	case skew.Abs() > maxSkew:
 		return
 	case skew >= 0:
+	case resolution > time.Nanosecond: // The packets of this line were held back, but had arrived earlier.
+		first, later = later, first
 	case lead.next == p.Range.Next:
 		first, later = later, first
 		*lead = leader{lead.next, p.Stamp, p.Line}

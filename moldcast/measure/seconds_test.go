@@ -254,3 +254,29 @@ func BenchmarkLines(b *testing.B) {
 		})
 	}
 }
+
+// The arbiter may hold packets until it knows their take, and then passes them on line by line.
+func TestHeldPacketsInventNoWinner(t *testing.T) {
+	const packets, every = 2 * raceLength, 300 * time.Microsecond
+	for _, lagOfA := range []time.Duration{-3 * time.Millisecond, -200 * time.Microsecond, 200 * time.Microsecond, 3 * time.Millisecond} {
+		var seconds []Second
+		ls := NewLines(LinesConfig{Expected: 2, Report: func(s Second) { seconds = append(seconds, s) }})
+		for line, lag := range []time.Duration{lagOfA, 0} {
+			for q := moldcast.Seq(1); q <= packets; q++ {
+				at := moldcast.Stamp(time.Hour + time.Duration(q)*every + lag)
+				ls.Add(&Arrival{Line: line, Range: moldcast.Range{First: q, Next: q + 1}, Stamp: at, Stored: 1 - line})
+			}
+		}
+		ls.Close(0)
+		slower := 0
+		if lagOfA < 0 {
+			slower = 1
+		}
+		for _, s := range seconds {
+			l := s.Lines[slower]
+			if l.First != 0 || (l.Lag.Median-lagOfA.Abs()).Abs() > 2*time.Millisecond {
+				t.Errorf("line %d is %v late, but has %+v", slower, lagOfA.Abs(), l)
+			}
+		}
+	}
+}
