@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -145,4 +147,23 @@ func TestLinesShowAStallAndInventNoWinner(t *testing.T) {
 	Equal(t, "late spans", fmt.Sprint(len(l.Late), l.Late[0].Line, l.Late[0].Lag), "1B{0 0.3}")
 	Equal(t, "first", l.Lines[0].Total.First, 1000)
 	Equal(t, "fault", l.Fault, measuredApart)
+}
+
+func TestAFullDiskLosesOnlyItsOwnSecondsOfTheLines(t *testing.T) {
+	d := NewDisk()
+	Virtual(t, d, func(t *testing.T, _ *store.Archive, r *store.Recording) {
+		for second, free := range []uint64{100, 49, 100} {
+			d.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 1000, AvailBytes: free})
+			Pass(time.Second)
+			first := Seq(1000 * (second + 1))
+			_, _ = r.Append(Packet(Day1, first, first+10)) // The full disk refuses it.
+			r.Measured(measured(first, first+9, 0))
+			Pass(time.Second)
+		}
+		var packets []uint64
+		for _, step := range LinesOf(r.View(), Window{}).Lines[0].Steps {
+			packets = append(packets, step.Packets)
+		}
+		Equal(t, "packets of each second", packets, []uint64{10, 0, 10})
+	})
 }
