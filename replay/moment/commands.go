@@ -30,7 +30,7 @@ func (a *answer) addCommands() {
 		return
 	}
 	ref := a.view.Ref()
-	part := Part{Ref: ref, Flags: rangeFlags(a.seqs()), File: PcapName(ref, a.At.In(a.query.Zone)), AllowHoles: a.Missing > 0}
+	part := Part{Ref: ref, Flags: rangeFlags(a.seqs()), File: PcapName(ref, a.At.In(a.query.Zone))}
 	a.Commands = part.Commands(a.query.Command)
 }
 
@@ -42,19 +42,15 @@ func PcapName(ref store.Ref, at time.Time) string {
 
 // A Part describes some messages of a recording for their Commands.
 type Part struct {
-	Ref        store.Ref
-	Flags      []string // select the messages, such as --from-seq N
-	File       string   // the name of the pcap
-	AllowHoles bool
+	Ref   store.Ref
+	Flags []string // select the messages, such as --from-seq N
+	File  string   // the name of the pcap
 }
 
-// Commands returns the command lines for the part. The replay stays on this host. It never
-// names the recorded group, because a pasted command must not reach the receivers of the venue.
+// Commands returns the command lines for the part. Both leave out missing messages. The replay
+// stays on this host. It never names the recorded group, because a pasted command must not reach the receivers of the venue.
 func (p Part) Commands(command Commander) Commands {
-	export := slices.Concat(p.Flags, []string{"-o", p.File})
-	if p.AllowHoles {
-		export = append(export, "--allow-holes")
-	}
+	export := slices.Concat(p.Flags, []string{"-o", p.File, "--allow-holes"})
 	replay := slices.Concat(p.Flags, []string{"--group", replayGroup, "--interface", "lo"})
 	name := nameWithTake(p.Ref)
 	return Commands{Pcap: command("export", name, export...), Replay: command("replay", name, replay...)}

@@ -84,8 +84,9 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	if err != nil {
 		return err
 	}
-	// Where messages are missing, these may be the ones that name the symbol.
-	if err := w.stepper.CheckSymbol(); err != nil && len(a.Events) == 0 {
+	// A repair leaves nothing out. After any other event, the messages that name the symbol may be missing.
+	mayLackMessages := slices.ContainsFunc(a.Events, func(e report.Event) bool { return e.Kind != report.EventRepair })
+	if err := w.stepper.CheckSymbol(); err != nil && !mayLackMessages {
 		return err
 	}
 	a.Books = found

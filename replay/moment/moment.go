@@ -102,7 +102,7 @@ type answer struct {
 	query Query
 	view  *store.View
 
-	anchor moldcast.Seq // Query.Seq, or the message for which 0 stands
+	anchor moldcast.Seq // Query.Seq, or else the first message after At
 }
 
 // Of describes a moment. Errors wrap books.ErrOutside, ErrTooLarge, books.ErrNoSymbol,
@@ -175,7 +175,7 @@ func (a *answer) findSeqs() error {
 // noteOpenEnd is for a period that reaches beyond the last stored message.
 func (a *answer) noteOpenEnd() {
 	if _, hasEnded := a.view.Ended(); !hasEnded {
-		a.notef("the recording has no message after this period, so the venue may have sent more in it")
+		a.notef("the recording stops before the end of this period, so the period may lack its last messages")
 	}
 }
 

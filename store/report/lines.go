@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// A line is late in a second in which its median lag reaches the first, or it stalls for the second.
+	// A line is late in a second if its median lag reaches lateMedian, or its maximum lag reaches lateMax.
 	lateMedian = time.Millisecond
 	lateMax    = 50 * time.Millisecond
 

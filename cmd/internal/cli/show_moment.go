@@ -81,7 +81,7 @@ func printMoment(w io.Writer, zone term.Zone, m moment.Moment) {
 	})
 	term.Fprintln(w)
 	if len(m.Messages) == 0 {
-		term.Fprintln(w, "note: the period has no such message up to the moment; a longer --around shows earlier ones")
+		term.Fprintln(w, "note: no message is listed, because none has arrived between the start of the period and the moment; try a longer --around")
 	}
 	printEach(w, "note: %s", m.Notes)
 	if m.Stored > 0 {

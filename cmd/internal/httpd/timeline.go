@@ -38,7 +38,7 @@ func (c *console) partOf(v *store.View, w report.Window) moment.Part {
 	if !w.To.IsZero() {
 		flags = append(flags, "--to-time", w.To.In(c.Zone).Format(time.RFC3339Nano))
 	}
-	return moment.Part{Ref: v.Ref(), Flags: flags, File: moment.PcapName(v.Ref(), named.In(c.Zone)), AllowHoles: true}
+	return moment.Part{Ref: v.Ref(), Flags: flags, File: moment.PcapName(v.Ref(), named.In(c.Zone))}
 }
 
 // serveTimeline treats a short window as a look. The others read no messages, and are shared.
