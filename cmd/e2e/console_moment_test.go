@@ -142,7 +142,7 @@ func checkSteps(b *browser) {
 		b.until("!document.querySelector('[aria-label=Step] [disabled]')")
 		marked += evaluate[int](b, "document.querySelectorAll('.steps .changed').length")
 	}
-	if marked < 35 || marked > 140 {
+	if marked != 73 { // The generated day is fixed. A replaced order changes two levels.
 		b.t.Errorf("70 messages have marked %d levels as changed", marked)
 	}
 	b.press("[aria-label=Step] button", kb.Enter)
