@@ -87,6 +87,7 @@ func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 		line := mcast.ListenConfig{
 			Addr: l.Addr, Interface: l.Interface, Senders: l.Senders, Name: moldcast.LineName(i),
 			RecvBuffer: socketBuffer, RingSize: c.RingSize, Log: c.Receiver.Log, Keeper: c.Keeper,
+			Timestamps: c.Receiver.Timestamps.Source,
 		}
 		if c.Keeper != nil { // The kernel must buffer the packets of a whole restart.
 			line.RingSize = cmp.Or(c.RingSize, mcast.KeptRingSize)

@@ -68,54 +68,68 @@ func unwrap(link uint32, b []byte) (etherType uint16, rest []byte, ok bool) {
 	return 0, nil, false
 }
 
+// A Decoder finds the UDP datagrams in frames. It is not safe for concurrent use.
+type Decoder struct {
+	o           Options
+	frag        defrag
+	notes       notes
+	frameNumber int64 // of the current frame
+}
+
+// NewDecoder returns a Decoder.
+func NewDecoder(o Options) *Decoder {
+	return &Decoder{o: o, notes: notes{byHeader: map[header]*Note{}}}
+}
+
 // decode sets p to the UDP datagram of a frame. Like the functions below, it
 // returns false for another protocol, and for a fragment that completes nothing.
-func (r *Reader) decode(f *frame, p *Packet) bool {
+func (d *Decoder) decode(f *frame, p *Packet) bool {
+	d.frameNumber = f.num
 	*p = Packet{}
 	p.Stamp = f.stamp
 	p.Pos = f.pos
 	p.Frame = f.num
-	p.File = r.o.File
+	p.File = d.o.File
 	p.NoPort = true
 	switch etherType, b, ok := unwrap(f.link, f.data); {
 	case f.invalid:
 		return p.fail(BadRecord)
 	case ok:
-		return r.network(p, etherType, b)
+		return d.network(p, etherType, b)
 	case linkSupported(f.link):
-		return r.skip(shortHeader)
+		return d.skip(shortHeader)
 	}
-	return r.skip(header{linkField, f.link})
+	return d.skip(header{linkField, f.link})
 }
 
 // network removes tags and labels until it finds an IP header.
-func (r *Reader) network(p *Packet, etherType uint16, b []byte) bool {
+func (d *Decoder) network(p *Packet, etherType uint16, b []byte) bool {
 	for {
 		switch {
 		case etherType == etherTypeIPv4:
-			return r.ipv4(p, b)
+			return d.ipv4(p, b)
 		case etherType == etherTypeIPv6:
-			return r.ipv6(p, b)
+			return d.ipv6(p, b)
 		case isVLAN(etherType) && len(b) >= 4:
 			etherType, b = be.Uint16(b[2:]), b[4:]
 			continue
 		}
 		switch next, size := shim(etherType, b); {
 		case size > len(b), isVLAN(etherType):
-			return r.skip(shortHeader)
+			return d.skip(shortHeader)
 		case size > 0:
 			etherType, b = next, b[size:]
 		case 0 < etherType && etherType <= maxLLCLength && int(etherType) <= len(b):
-			return r.skip(llcHeader)
+			return d.skip(llcHeader)
 		default:
-			return r.skip(header{etherField, uint32(etherType)})
+			return d.skip(header{etherField, uint32(etherType)})
 		}
 	}
 }
 
 // skip counts the current frame under h, and returns false.
-func (r *Reader) skip(h header) bool {
-	r.notes.skipped(h, r.frame.num)
+func (d *Decoder) skip(h header) bool {
+	d.notes.skipped(h, d.frameNumber)
 	return false
 }
 
@@ -147,7 +161,7 @@ type ipPayload struct {
 }
 
 // ipv4 reads the header of RFC 791.
-func (r *Reader) ipv4(p *Packet, b []byte) bool {
+func (d *Decoder) ipv4(p *Packet, b []byte) bool {
 	if len(b) < ipv4Size {
 		return p.fail(Cut)
 	}
@@ -161,18 +175,18 @@ func (r *Reader) ipv4(p *Packet, b []byte) bool {
 	if head > len(b) {
 		return p.fail(Cut)
 	}
-	if r.o.Checksums && fold(words(b[:head], 0)) != 0xffff {
+	if d.o.Checksums && fold(words(b[:head], 0)) != 0xffff {
 		p.Fault = BadIPSum
 	}
 	flags := be.Uint16(b[6:])
-	return r.transport(p, &ipPayload{
+	return d.transport(p, &ipPayload{
 		data: b[head:min(size, len(b))], addrs: b[12:20], cut: size > len(b), protocol: b[9],
 		id: uint32(be.Uint16(b[4:])), offset: int(flags&0x1fff) * 8, more: flags&0x2000 != 0,
 	})
 }
 
 // ipv6 reads the header and the extension headers of RFC 8200.
-func (r *Reader) ipv6(p *Packet, b []byte) bool {
+func (d *Decoder) ipv6(p *Packet, b []byte) bool {
 	const hopByHop, routing, fragment, options, mobility = 0, 43, 44, 60, 135
 	if len(b) < ipv6Size {
 		return p.fail(Cut)
@@ -201,31 +215,31 @@ func (r *Reader) ipv6(p *Packet, b []byte) bool {
 		next, ip.data = h[0], h[length:]
 	}
 	ip.protocol = next
-	return r.transport(p, &ip)
+	return d.transport(p, &ip)
 }
 
 func (ip *ipPayload) isFragment() bool { return ip.more || ip.offset > 0 }
 
 // transport decodes the content of an IP packet.
-func (r *Reader) transport(p *Packet, ip *ipPayload) bool {
+func (d *Decoder) transport(p *Packet, ip *ipPayload) bool {
 	switch proto := ip.protocol; {
 	case proto != protoUDP && proto != protoGRE && proto != protoIPv4 && proto != protoIPv6:
-		r.skip(header{protocolField, uint32(proto)})
+		d.skip(header{protocolField, uint32(proto)})
 		return p.Fault != Whole // The protocol may be the damaged field.
 	case ip.isFragment():
-		return r.fragment(p, ip)
+		return d.fragment(p, ip)
 	case proto == protoUDP:
-		return r.udp(p, ip)
+		return d.udp(p, ip)
 	case proto == protoGRE:
-		return r.gre(p, ip.data)
+		return d.gre(p, ip.data)
 	case proto == protoIPv4:
-		return r.enterTunnel(p, etherTypeIPv4, ip.data)
+		return d.enterTunnel(p, etherTypeIPv4, ip.data)
 	}
-	return r.enterTunnel(p, etherTypeIPv6, ip.data)
+	return d.enterTunnel(p, etherTypeIPv6, ip.data)
 }
 
 // fragment adds a fragment, and reads the datagram if it is complete.
-func (r *Reader) fragment(p *Packet, ip *ipPayload) (complete bool) {
+func (d *Decoder) fragment(p *Packet, ip *ipPayload) (complete bool) {
 	if ip.protocol == protoUDP && ip.offset == 0 && len(ip.data) >= 4 {
 		p.setPorts(ip.data)
 	}
@@ -235,16 +249,16 @@ func (r *Reader) fragment(p *Packet, ip *ipPayload) (complete bool) {
 	case ip.more && len(ip.data)%8 != 0, ip.offset+len(ip.data) > 65535:
 		return p.fail(BadHeader)
 	}
-	data, complete := r.frag.add(p, ip)
+	data, complete := d.frag.add(p, ip)
 	if !complete || p.Fault != Whole {
 		return complete
 	}
 	*ip = ipPayload{data: data, addrs: ip.addrs, protocol: ip.protocol}
-	return r.transport(p, ip)
+	return d.transport(p, ip)
 }
 
 // udp reads the header of RFC 768.
-func (r *Reader) udp(p *Packet, ip *ipPayload) bool {
+func (d *Decoder) udp(p *Packet, ip *ipPayload) bool {
 	b := ip.data
 	if len(b) < udpSize {
 		return p.fail(Cut)
@@ -256,12 +270,12 @@ func (r *Reader) udp(p *Packet, ip *ipPayload) bool {
 	}
 	p.Payload = slices.Clip(b[udpSize:min(n, len(b))])
 	// A datagram without a checksum keeps the result of the VXLAN packet around it.
-	if r.o.Checksums && n <= len(b) && be.Uint16(b[6:]) != 0 {
+	if d.o.Checksums && n <= len(b) && be.Uint16(b[6:]) != 0 {
 		p.sum = checkUDP(b[:n], ip.addrs)
 	}
 	switch {
 	case isVXLAN(p.Dst.Port(), p.Payload):
-		return r.enterTunnel(p, etherTypeEthernet, p.Payload[vxlanSize:])
+		return d.enterTunnel(p, etherTypeEthernet, p.Payload[vxlanSize:])
 	case n > len(b) && ip.cut:
 		return p.fail(Cut)
 	case n > len(b):

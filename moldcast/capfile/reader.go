@@ -40,6 +40,7 @@ func (f Fault) String() string { return faultTexts[f] }
 // Packet is one UDP datagram of a file.
 type Packet struct {
 	Stamp    moldcast.Stamp // of the frame, or of the last fragment; 0 if no frame so far has a time
+	Exact    moldcast.Stamp // the time in the frame that Options.Timestamps names, without its offset; 0 if there is none
 	Src, Dst netip.AddrPort // are invalid if the IP header was not captured
 	Payload  []byte         // is valid until the next call of Next or Read
 	Pos      int64          // byte position of the frame's record in the uncompressed file
@@ -59,16 +60,17 @@ type Options struct {
 
 	// File tells the files of one Survey apart, since each may have its own capture point.
 	File int32
+
+	// Timestamps names the switch whose time is read into Packet.Exact.
+	Timestamps moldcast.TimeSource
 }
 
 // Reader reads the UDP datagrams of a capture file. It is not safe for concurrent use.
 type Reader struct {
+	*Decoder
 	s     input
 	f     framer
 	frame frame
-	o     Options
-	frag  defrag
-	notes notes
 	err   error
 	close func()
 }
@@ -83,8 +85,7 @@ func NewReader(r io.Reader, o Options) (*Reader, error) {
 		}
 		return nil, err
 	}
-	x := &Reader{s: newInput(in, compressed), o: o, close: closer}
-	x.notes.byHeader = map[header]*Note{}
+	x := &Reader{Decoder: NewDecoder(o), s: newInput(in, compressed), close: closer}
 	if err := x.open(); err != nil {
 		closer()
 		return nil, err

@@ -97,10 +97,10 @@ func mpls(h []byte) (next uint16, size int) {
 }
 
 // gre reads the header of RFC 2784 and RFC 2890.
-func (r *Reader) gre(p *Packet, b []byte) bool {
+func (d *Decoder) gre(p *Packet, b []byte) bool {
 	const checksum, key, sequence, routingOrVersion = 0x8000, 0x2000, 0x1000, 0x4007
 	if len(b) < 4 {
-		return r.skip(shortHeader)
+		return d.skip(shortHeader)
 	}
 	flags, etherType := be.Uint16(b), be.Uint16(b[2:])
 	size := 4
@@ -111,13 +111,13 @@ func (r *Reader) gre(p *Packet, b []byte) bool {
 	}
 	switch {
 	case flags&routingOrVersion != 0:
-		return r.skip(header{protocolField, protoGRE})
+		return d.skip(header{protocolField, protoGRE})
 	case len(b) < size:
-		return r.skip(shortHeader)
+		return d.skip(shortHeader)
 	case etherType == etherTypeERSPAN && flags&sequence == 0: // Type I has no header of its own.
 		etherType = etherTypeEthernet
 	}
-	return r.enterTunnel(p, etherType, b[size:])
+	return d.enterTunnel(p, etherType, b[size:])
 }
 
 const vxlanSize = 8
@@ -137,11 +137,11 @@ var tunnelPorts = map[uint16]string{
 
 // enterTunnel decodes the content of a tunnel. The outer addresses and faults
 // are discarded, because the inner packet has its own.
-func (r *Reader) enterTunnel(p *Packet, etherType uint16, b []byte) bool {
+func (d *Decoder) enterTunnel(p *Packet, etherType uint16, b []byte) bool {
 	p.forgetAddresses()
 	p.Payload = nil
 	p.Fault = Whole
-	return r.network(p, etherType, b)
+	return d.network(p, etherType, b)
 }
 
 func (p *Packet) forgetAddresses() {

@@ -47,6 +47,7 @@ type Datagram struct {
 	Local netip.Addr
 
 	Stamp     moldcast.Stamp // the arrival time in the kernel
+	Exact     moldcast.Stamp // the time of ListenConfig.Timestamps, or 0 if the datagram has none
 	Line      int            // set by Inbox.Pop; -1 if no line accepts its sender
 	Truncated bool           // Data holds only the first MaxDatagram bytes
 }
@@ -95,6 +96,12 @@ type ListenConfig struct {
 	// Senders, if any, make the join source-specific. A unicast socket still
 	// receives from everyone, and an Inbox gives other senders line -1.
 	Senders []netip.Addr
+
+	// Tap makes a line of OpenInboxes passive. It joins no group, and reads a promiscuous interface.
+	Tap bool
+
+	// Timestamps is the source of Datagram.Exact.
+	Timestamps moldcast.TimeSource
 
 	Name        string       // of the line, for errors; default: its letter
 	RecvBuffer  int          // bytes; default DefaultRecvBuffer

@@ -73,6 +73,9 @@ type Config struct {
 	// OwnAnswers ignores what a venue answers to its other customers.
 	OwnAnswers bool
 
+	// Timestamps says how the time Datagram.Exact of the lines is stored.
+	Timestamps moldcast.Timestamps
+
 	// Lines is the number of lines. If a raw feed has several, each is a unit.
 	Lines int
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
@@ -83,6 +84,11 @@ func (c *Channel) framing() feed.Framing {
 	return framing
 }
 
+// Timestamps returns where the arrival times of c are taken.
+func (c *Channel) Timestamps() moldcast.Timestamps {
+	return moldcast.Timestamps{Source: moldcast.TimeSource(c.TimeSource), Offset: c.TimestampOffset.Duration}
+}
+
 func (c *Channel) calendar() hours.Calendar {
 	return hours.Calendar{Week: c.Hours, Holidays: c.Holidays}
 }
@@ -130,6 +136,7 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 			cfg.Acks.To = append(cfg.Acks.To, addr)
 		}
 		cfg.Receiver.Framing = channel.framing()
+		cfg.Receiver.Timestamps = channel.Timestamps()
 		cfg.Receiver.Clock = clock
 		cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.NakRate, totalRate)
 		configs = append(configs, cfg)

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
 
 // A Field is a struct field with a name tag: a configuration key, or a flag of
@@ -197,7 +196,7 @@ func (f Field) effective() any {
 		return nil
 	}
 	switch v := reflect.Indirect(f.value).Interface().(type) {
-	case time.Duration:
+	case interface{ Seconds() float64 }:
 		return v.Seconds()
 	default:
 		if !f.IsList() {

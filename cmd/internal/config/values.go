@@ -34,6 +34,8 @@ type (
 	Unicast string
 	// Group is an IPv4 multicast group with a port.
 	Group struct{ netip.AddrPort }
+	// Offset is a duration that may be negative.
+	Offset struct{ time.Duration }
 	// Zone is the name of a time zone. The empty name means the system's.
 	Zone string
 )
@@ -66,6 +68,10 @@ func init() {
 	addKind("N", "a number", parseNumber)
 	addKind("N", "a sequence number, 1..18446744073709551614", parseSeq)
 	addKind("DUR", "a duration, such as 50ms, 1h30m or 90d", ParseDuration)
+	addKind("DUR", "a duration, such as -37s", func(s string) (Offset, bool) {
+		d, err := time.ParseDuration(s)
+		return Offset{d}, err == nil
+	})
 	addKind("SIZE", "a size, such as 65536, 64MiB or 1GB", parseSize)
 	addKind("TIME", TimeForms, ParseTime)
 	addKind("TIME", TimeForms+", or a length, such as +5s", ParseEnd)

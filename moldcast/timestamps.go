@@ -1,0 +1,38 @@
+package moldcast
+
+import "time"
+
+// A TimeSource names the device that takes the arrival times of packets. The empty name means FromHost.
+type TimeSource string
+
+// The sources of times. Package capfile has the layouts of the switches' timestamps.
+const (
+	FromHost     TimeSource = "host"     // the kernel, or the records of a capture file
+	FromNIC      TimeSource = "nic"      // the network card
+	FromMetamako TimeSource = "metamako" // a trailer of Metamako or Arista 7130
+	FromHPT      TimeSource = "hpt"      // a trailer of Exablaze or Cisco
+	FromArista   TimeSource = "arista"   // a header of Arista 7280
+)
+
+// Timestamps says where arrival times are taken. The zero value selects the host.
+type Timestamps struct {
+	Source TimeSource
+	Offset time.Duration // is added to each time of the source; -37 s converts TAI to UTC since 2017
+}
+
+// MaxSkew is the largest difference from the host's time at which the time of a card or a
+// switch orders a recording. A time beyond it is stored only as Piece.Arrival.
+const MaxSkew = 10 * time.Minute
+
+// Times returns the time and the arrival time of a packet; see Piece. exact is the time of the
+// source, or 0 if the packet has none. isExact is false if the host's time had to replace it.
+func (t Timestamps) Times(host, exact Stamp) (at, arrival Stamp, isExact bool) {
+	if exact == 0 {
+		return host, host, false
+	}
+	exact += Stamp(t.Offset)
+	if time.Duration(exact-host).Abs() > MaxSkew {
+		return host, exact, false
+	}
+	return exact, exact, true
+}
