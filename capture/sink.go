@@ -171,6 +171,7 @@ func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *re
 	rec.Lines(c.Lines())
 	_, f := s.place(id.Unit)
 	rec.Feed(f)
+	rec.Timed(c.cfg.Receiver.Timestamps)
 	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == rec.Ref() })
 	log := s.logOf(rec)
 	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))

@@ -32,6 +32,7 @@ type Piece struct {
 	Arrival Stamp    // when they arrived; equal to Time unless they are repaired, or an import has corrected Time
 	Line    uint8    // 0 is line A, 1 line B …; AnswerLine for retransmissions
 	Flags   PieceFlags
+	IsExact bool // Time is that of a card or a switch. An archive only counts this, so a stored piece has false.
 	Header  Header
 }
 

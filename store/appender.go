@@ -40,6 +40,7 @@ type writtenRun struct {
 
 	clock         ledger.Clock // the worst that was noted
 	awaitsReading bool         // it has got messages since the latest reading of the clock
+	timing        Timing       // as noted last, without the count
 }
 
 // prepareSpare keeps room for a journal that can say what a full disk has cost. A batch

@@ -50,6 +50,8 @@ type Recording struct {
 	unenteredMarks uint64         // unsequenced packets that no record of a journal counts yet
 	headShownAt    moldcast.Stamp // see showHead
 	mayHaveLoss    bool           // otherwise a packet need not look at the doubts
+
+	timestamps moldcast.Timestamps // see Timed
 }
 
 // unwritten is what the writer has not taken yet, besides the packets in the tail.

@@ -25,6 +25,12 @@ type (
 	// Clock is the state and the maximum error of the host's clock. The zero value is unknown.
 	Clock = ledger.Clock
 
+	// A Timing says where the times of some packets were taken.
+	Timing = ledger.Timing
+
+	// Timings has one entry for each source and offset.
+	Timings = ledger.Timings
+
 	// Hold says why nothing of a recording may be removed.
 	Hold = history.Hold
 

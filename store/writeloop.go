@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -50,6 +51,8 @@ type writeLoop struct {
 	records []record.Record // of one recording
 	pending []record.Record // encoded in data, and not written yet
 	data    []byte
+
+	timestamps moldcast.Timestamps // of records
 }
 
 func newWriteLoop(w *writer) *writeLoop {
@@ -202,6 +205,7 @@ func (s *writeLoop) take(r *Recording) int64 {
 	r.view.locked(func(h *holdings) {
 		s.records = h.tail.Take(s.records[:0])
 		taken = r.takeUnwritten()
+		s.timestamps = r.timestamps
 	})
 	s.records = record.AppendMarkRecords(s.records, taken.marks)
 	if taken.factsChanged {

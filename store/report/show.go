@@ -44,7 +44,8 @@ type Detail struct {
 	Groups       []string            `json:"groups"`            // of the lines, in order
 	Senders      []netip.Addr        `json:"senders,omitempty"` // see store.View.Senders
 	Feed         FeedInfo            `json:"feed"`
-	Clock        store.Clock         `json:"clock"` // the worst of the segments with messages
+	Clock        store.Clock         `json:"clock"`      // the worst of the segments with messages
+	Timestamps   store.Timings       `json:"timestamps"` // of the segments with messages
 	HoleList     []moldcast.Hole     `json:"hole_list"`
 	Outages      store.Outages       `json:"outages,omitempty"` // across which a hole or an unchecked join lies
 	PrunedList   []moldcast.Hole     `json:"pruned_list"`
@@ -88,6 +89,8 @@ type SegmentInfo struct {
 	Object    string       `json:"object,omitempty"` // its URL, if it was uploaded
 	Moved     bool         `json:"moved,omitempty"`  // its local copy was removed
 	Fault     string       `json:"fault,omitempty"`  // why its statistics are missing
+
+	Timestamps store.Timings `json:"timestamps,omitempty"` // if it has messages
 }
 
 // DescribeFills counts the messages that repairs took from each source.
@@ -139,11 +142,14 @@ func (d *Detail) addFiles(v *store.View) {
 	counts := traffic.NewCounts()
 	notes := ledger.Notes{Fills: []store.Fill{}, Imports: []store.Fill{}, Captures: []store.CaptureInfo{}}
 	d.SegmentList = []SegmentInfo{}
+	d.Timestamps = store.Timings{}
 	for f := range v.Files() {
 		info := describeFile(f)
 		notes.Merge(f.Notes)
 		if f.Messages+f.Marks.Unsequenced > 0 {
 			d.Clock.Include(info.Clock)
+			info.Timestamps = f.Timings()
+			d.Timestamps = d.Timestamps.With(info.Timestamps...)
 		}
 		if !f.Spare {
 			if err := f.AddCounts(&counts); err != nil {

@@ -33,6 +33,7 @@ type Origin struct {
 	Arrival moldcast.Stamp
 	Line    uint8
 	Flags   moldcast.PieceFlags
+	IsExact bool
 }
 
 // Clone returns a copy that shares no bytes with p.
@@ -68,6 +69,7 @@ func (p *Packet) copyTo(piece *moldcast.Piece) {
 		piece.Arrival = o.Arrival
 		piece.Line = o.Line
 		piece.Flags = o.Flags
+		piece.IsExact = o.IsExact
 		return
 	}
 	piece.Time = p.Stamp

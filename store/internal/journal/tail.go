@@ -40,6 +40,9 @@ func (t *Tail) Add(p *moldcast.Piece) (size int64) {
 	t.open.Body = page[offset-len(t.open.Body):]
 	t.open.Raw += uint32(len(p.Msgs.Framed()))
 	t.open.Include(ledger.TimedRangeOf(p))
+	if !p.IsExact && p.Flags&moldcast.Repaired == 0 {
+		t.open.Inexact++
+	}
 	return size + int64(len(page)-offset)
 }
 

@@ -25,6 +25,9 @@ type Notes struct {
 	// zero for those of an import or a repair.
 	Clock Clock `json:"clock,omitzero"`
 
+	// Timestamps is empty if the times are the unchanged ones of the host, or of an imported file.
+	Timestamps Timings `json:"timestamps,omitempty"`
+
 	// LineSeconds is a traffic.LineSeconds. Only a record of a journal has it. Merge leaves it out,
 	// because merged notes stay in memory. A run and a seal keep it with their counts.
 	LineSeconds []byte `json:"line_seconds,omitempty"`
@@ -35,6 +38,7 @@ func (n *Notes) Merge(newer Notes) {
 	n.Facts = cmp.Or(newer.Facts, n.Facts)
 	n.LostMarks += newer.LostMarks
 	n.Clock.Include(newer.Clock)
+	n.Timestamps = n.Timestamps.With(newer.Timestamps...)
 	n.Holes = append(n.Holes, newer.Holes...)
 	for _, f := range newer.Fills {
 		n.addFill(f)

@@ -23,6 +23,9 @@ type Record struct {
 	Raw  uint32 // bytes of its messages, with their length fields
 	ledger.TimedRange
 	Body []byte
+
+	// Inexact counts its packets that are neither exact nor repaired. It is not encoded.
+	Inexact uint32
 }
 
 // Kind says what the body of a record holds.
