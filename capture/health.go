@@ -31,6 +31,7 @@ const (
 	ReasonLineConflict  = "line_conflict"  // One line carries other messages than another one.
 	ReasonUnknownSender = "unknown_sender" // The sender of a line without source= has changed within the last 10 s.
 	ReasonSessionLimit  = "session_limit"  // A session is not recorded, because too many are alive.
+	ReasonTimestamps    = "timestamps"     // A packet has lacked a usable time of its card or switch within the last 10 s.
 
 	ReasonQuota         = "quota"          // The day's quota at a venue's server is spent.
 	ReasonRequestServer = "request_server" // A venue's server refuses the login, or cannot be reached.
@@ -100,6 +101,7 @@ type health struct {
 	lines                   []condition
 	conflicts               [MaxLines]condition
 	senders                 [MaxLines]senderHealth
+	clocks                  [MaxLines]clockHealth
 	failing                 bool // as logged last
 
 	quota, requestServer venueCondition
@@ -147,6 +149,7 @@ func (c *Channel) watch(now moldcast.Instant) {
 	c.watchLines(now)
 	c.watchConflicts(now)
 	c.watchSenders(now)
+	c.watchClocks(now)
 	c.watchSessionLimit(now)
 	c.watchVenues(now, &h.quota, ReasonQuota, receiver.VenueSpent)
 	c.watchVenues(now, &h.requestServer, ReasonRequestServer, receiver.VenueRefused, receiver.VenueFailing)
@@ -326,6 +329,9 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	}
 	for i := range h.lines {
 		add(&h.senders[i].unknown, ReasonUnknownSender, moldcast.LineName(i), c.describeChange(i))
+	}
+	for i := range h.lines {
+		add(&h.clocks[i].inexact, ReasonTimestamps, moldcast.LineName(i), c.describeClock(i))
 	}
 	add(&h.sessionLimit, ReasonSessionLimit, "", sessionLimitText)
 	add(&h.quota.condition, ReasonQuota, "", h.quota.text)

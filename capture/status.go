@@ -82,6 +82,9 @@ type LineStatus struct {
 	RecentLoss float64 `json:"recent_loss,omitempty"`
 	Lossy      bool    `json:"lossy,omitempty"`
 
+	// Inexact counts the packets that had no usable time of the card or the switch.
+	Inexact uint64 `json:"inexact_packets,omitempty"`
+
 	Skew     Seconds  `json:"skew_seconds"`
 	Disorder Messages `json:"disorder_messages"`
 
@@ -308,6 +311,7 @@ func (c *Channel) status() Status {
 		if latency := st.Measured.Lines[i].Latency; latency.Packets > 0 {
 			l.Latency = &Latency{latency.Median.Seconds(), latency.Max.Seconds()}
 		}
+		l.Inexact = c.receiver.Clock(i).Inexact
 		l.State = LineSilent
 		if c.cfg.Lines[i].Standby {
 			l.State = LineStandby

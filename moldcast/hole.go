@@ -20,6 +20,17 @@ type Hole struct {
 
 	// Before and After are the times of the neighbouring messages, or 0.
 	Before, After Stamp
+
+	// Skew is what Before and After lack to be stored times; see Piece.Skew. Only an arbiter sets it.
+	Skew Stamp
+}
+
+// WithSkew returns h with its times on the clock that lacks skew to be that of stored times.
+func (h Hole) WithSkew(skew Stamp) Hole {
+	h.Before = h.Before.Shift(h.Skew - skew)
+	h.After = h.After.Shift(h.Skew - skew)
+	h.Skew = skew
+	return h
 }
 
 // TimeAt estimates the time of message q from those of the neighbours of h. It is 0 if both are unknown.

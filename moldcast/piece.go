@@ -16,6 +16,14 @@ func (s Stamp) Time() time.Time { return time.Unix(0, int64(s)).UTC() }
 // StampOf converts t, which must lie in the years 1678 to 2262.
 func StampOf(t time.Time) Stamp { return Stamp(t.UnixNano()) }
 
+// Shift returns the same moment on a clock that is ahead by skew. An unknown time stays unknown.
+func (s Stamp) Shift(skew Stamp) Stamp {
+	if s == 0 {
+		return 0
+	}
+	return s + skew
+}
+
 // PieceFlags says how a piece was obtained.
 type PieceFlags uint8
 
@@ -29,12 +37,18 @@ type Piece struct {
 	First   Seq
 	Msgs    Messages // at least one
 	Time    Stamp    // when a replay sends the messages
-	Arrival Stamp    // when they arrived; equal to Time unless they are repaired, or an import has corrected Time
+	Arrival Stamp    // when they arrived; equal to Time unless they are repaired, or their own time was wrong
 	Line    uint8    // 0 is line A, 1 line B …; AnswerLine for retransmissions
 	Flags   PieceFlags
 	IsExact bool // Time is that of a card or a switch. An archive only counts this, so a stored piece has false.
 	Header  Header
+
+	// Skew is Time minus the host's time, if a card or a switch takes the times. A stored piece has 0.
+	Skew Stamp
 }
+
+// HostTime returns Time on the clock of the host.
+func (p *Piece) HostTime() Stamp { return p.Time - p.Skew }
 
 // AnswerLine is the line of answers to requests.
 const AnswerLine = 0xFF
@@ -72,6 +86,7 @@ func Below(pieces []Piece, next Seq) []Piece {
 type Mark struct {
 	Kind  Kind // not Data
 	Stamp Stamp
+	Skew  Stamp // as in Piece
 	Line  uint8
 
 	// Next is one past the last message that was sent before it. It is 0 if the
@@ -94,6 +109,7 @@ type Held struct {
 	Holes             []Hole
 	Joins             []Doubt // the unchecked joins that are open
 	HeadTime          Stamp   // the time of the highest message, or 0
+	Skew              Stamp   // its Piece.Skew, within 10 ms
 	Ended             bool
 	End               Seq // one past the last message, when Ended
 	Floor             Seq // retention has deleted all messages below it; may be 0

@@ -1,6 +1,9 @@
 package moldcast
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // A TimeSource names the device that takes the arrival times of packets. The empty name means FromHost.
 type TimeSource string
@@ -19,6 +22,9 @@ type Timestamps struct {
 	Source TimeSource
 	Offset time.Duration // is added to each time of the source; -37 s converts TAI to UTC since 2017
 }
+
+// IsHost reports whether the host takes the times.
+func (t Timestamps) IsHost() bool { return cmp.Or(t.Source, FromHost) == FromHost }
 
 // MaxSkew is the largest difference from the host's time at which the time of a card or a
 // switch orders a recording. A time beyond it is stored only as Piece.Arrival.

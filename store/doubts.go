@@ -31,8 +31,8 @@ func (r *Recording) EndDoubt(d moldcast.Doubt) {
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Without(isSame)) })
 }
 
-// showHead notes that a packet has named the head at a time. What was lost before is a hole
-// now. The times of a batch job prove nothing, because a file may have none.
+// showHead notes that a packet has named the head at a time of the host. What was lost before is a
+// hole now. The times of a batch job prove nothing, because a file may have none.
 func (r *Recording) showHead(l *ledger.Ledger, at moldcast.Stamp) {
 	r.headShownAt = at
 	if !r.mayHaveLoss || r.writer.opts.Batch {

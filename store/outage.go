@@ -37,15 +37,17 @@ func OutagesOf(views ...*View) (outages Outages) {
 	var alive moldcast.Stamp
 	var previous *View
 	for _, f := range files {
+		skew := cmp.Or(f.Facts, &ledger.Facts{}).Skew // The dates of a capture are the host's.
 		for _, c := range f.Captures {
 			started := c.Started
 			if f.View == previous {
 				started = cmp.Or(started, c.Began) // Version 1.0 has not stored the start of its process.
 			}
+			started = started.Add(time.Duration(skew))
 			if previous != nil && started.After(alive.Time()) {
 				outages = append(outages, Outage{alive.Time(), started, c.Node})
 			}
-			alive = max(alive, moldcast.StampOf(c.Until))
+			alive = max(alive, moldcast.StampOf(c.Until)+skew)
 			previous = f.View
 		}
 		if f.IsCaptured() { // A killed process has stored packets after its last counters.

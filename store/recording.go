@@ -209,7 +209,8 @@ func (r *Recording) store(h *holdings, p *moldcast.Piece) (stored int) {
 		r.reviseFacts(l)
 	}
 	if p.Flags&moldcast.Repaired == 0 && p.Range().Next >= l.Limit() {
-		r.showHead(l, p.Time)
+		r.showHead(l, p.HostTime())
+		r.noteSkew(l, p.Skew)
 	}
 	for left := p.Msgs.Len(); left > 0; {
 		part, known := l.Covers(p.Range())
@@ -368,7 +369,7 @@ func (r *Recording) Mark(m moldcast.Mark) {
 			r.recordRefused(l)
 		}
 		if !m.Unnumbered && m.Next >= l.Limit() {
-			r.showHead(l, m.Stamp)
+			r.showHead(l, m.Stamp-m.Skew)
 		}
 		if m.Kind == moldcast.End && m.Next > l.End {
 			r.writer.noteEnd()

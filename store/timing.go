@@ -1,12 +1,15 @@
 package store
 
 import (
-	"cmp"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 )
+
+// skewStep is the least change of Facts.Skew that is stored.
+const skewStep = 10 * time.Millisecond
 
 // Timed records where the times of the appended packets are taken. Call it before the first
 // Append, and always with the same value. With a card or a switch, each stored packet that is
@@ -15,41 +18,38 @@ func (r *Recording) Timed(t moldcast.Timestamps) {
 	r.view.locked(func(*holdings) { r.timestamps = t })
 }
 
-// noteTiming notes the source of times before a record, so that no crash separates them.
-// The default source needs no note.
-func (s *writeLoop) noteTiming(run uint16, rec record.Record) {
-	t := Timing{Source: cmp.Or(s.timestamps.Source, moldcast.FromHost), Offset: s.timestamps.Offset}
-	if t.Source != moldcast.FromHost {
-		t.Inexact = uint64(rec.Inexact)
+// noteSkew keeps the skew of the highest message, so that the next capture knows when the host has received it.
+func (r *Recording) noteSkew(l *ledger.Ledger, skew moldcast.Stamp) {
+	if time.Duration(skew-l.Skew).Abs() > skewStep {
+		l.Skew = skew
+		r.reviseFacts(l)
 	}
-	if t.Source == moldcast.FromHost && t.Offset == 0 {
+}
+
+// noteTiming notes the source of times before a record, so that no crash separates them.
+func (s *writeLoop) noteTiming(run uint16, rec record.Record) {
+	if s.timestamps.IsHost() {
 		return
 	}
 	w := &s.journal.runs[run]
-	if t != w.timing {
-		s.encode(run, record.OfNotes(ledger.Notes{Timestamps: Timings{t}}))
+	source := Timing{Source: s.timestamps.Source, Offset: s.timestamps.Offset}
+	note := source
+	note.Inexact = uint64(rec.Inexact)
+	if note != w.timing {
+		s.encode(run, record.OfNotes(ledger.Notes{Timestamps: Timings{note}}))
 	}
-	t.Inexact = 0
-	w.timing = t
+	w.timing = source
 }
 
 // Timings says where the times of the file's messages were taken. Repairs during a capture are not listed.
 func (f File) Timings() Timings {
-	byDefault := ledger.FromFile
-	if f.IsCaptured() {
-		byDefault = moldcast.FromHost
-	} else if len(f.Fills) > 0 {
-		byDefault = ledger.FromRepair
+	switch {
+	case f.Timestamps != nil:
+		return f.Timestamps
+	case f.IsCaptured():
+		return Timings{{Source: moldcast.FromHost}}
+	case len(f.Fills) > 0:
+		return Timings{{Source: ledger.FromRepair}}
 	}
-	if f.Timestamps == nil {
-		return Timings{{Source: byDefault}}
-	}
-	var all Timings
-	for _, t := range f.Timestamps {
-		if t.Source == moldcast.FromHost {
-			t.Source = byDefault
-		}
-		all = append(all, t)
-	}
-	return all
+	return Timings{{Source: ledger.FromFile}}
 }

@@ -179,7 +179,7 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 	t.Parallel()
 	honest := fourDays(t)
 	honest.check(0, []string{
-		"pruned 1..1000", "stored 1..700 captured, incomplete; clock ", "hole 701..720 ", "stored 701..720 repaired, complete; clock unknown",
+		"pruned 1..1000", "stored 1..700 captured, incomplete; times from the host; host clock ", "hole 701..720 ", "stored 701..720 repaired, complete; times from the source of a repair; host clock unknown",
 		"intact; 0 of 1000 messages are here", "complete; 1000 of 1000 messages are here",
 		"OK: the files are those that were signed, with no change since 20",
 		"Z. Verdicts: 2 complete, 1 intact; PRUNED messages were not checked; some messages are NOT IN THIS FOLDER\n",

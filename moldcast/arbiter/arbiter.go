@@ -52,6 +52,7 @@ func (a *Arbiter) Silence() time.Duration { return a.channel.Silence() }
 // must be positive and must not decrease.
 func (a *Arbiter) Offer(now moldcast.Instant, p *merge.Packet) {
 	a.channel.Now = now
+	a.channel.Skew = p.Times.Skew
 	if p.Resent {
 		a.offerResent(a.find(idOf(p)), p) // It opens no session.
 		return

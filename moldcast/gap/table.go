@@ -37,6 +37,7 @@ type origin struct {
 	counted bool // an earlier process has recorded it as lost
 
 	settle time.Duration
+	skew   moldcast.Stamp // see moldcast.Hole
 }
 
 // A part is a missing range with one state. Its range, state and order change
@@ -283,7 +284,7 @@ func (s *Schedule) Prefer(r moldcast.Range) {
 }
 
 func newPart(now moldcast.Instant, h moldcast.Hole) *part {
-	gap := &origin{first: h.Range.First, opened: now, left: h.Range.Len()}
+	gap := &origin{first: h.Range.First, opened: now, left: h.Range.Len(), skew: h.Skew}
 	return &part{Range: h.Range, gap: gap, before: h.Before, after: h.After}
 }
 
@@ -325,6 +326,7 @@ func (s *Schedule) Missing(r moldcast.Range) (moldcast.Range, moldcast.Stamp) {
 func (s *Schedule) Hole(q moldcast.Seq) (h moldcast.Hole) {
 	for p := s.below(q + 1); p != nil; p = s.below(p.First) {
 		h.Range.First, h.Before = p.First, p.before
+		h.Skew = p.gap.skew
 	}
 	for p := s.below(q + 1); p != nil; p = s.below(p.Next + 1) {
 		h.Range.Next, h.After = p.Next, p.after

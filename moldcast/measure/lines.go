@@ -55,7 +55,7 @@ func (s *LineStats) Add(o *LineStats) {
 type Arrival struct {
 	Line   int
 	Range  moldcast.Range // is empty for a packet without messages
-	Stamp  moldcast.Stamp // the arrival time in the kernel
+	Stamp  moldcast.Stamp // the arrival time, on one clock for all lines
 	Sent   moldcast.Stamp // the venue's send time, or 0
 	Bytes  uint64         // of the messages, without framing
 	Stored int            // messages that were new

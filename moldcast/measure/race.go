@@ -70,7 +70,7 @@ func (r *race) find(next moldcast.Seq) (lead *leader, resolution time.Duration) 
 }
 
 // compare compares the arrival of p with that of its last message on the fastest line, and counts
-// the lag for a second. It uses the kernel's times, because sockets are read in batches.
+// the lag for a second. It uses arrival times, because sockets are read in batches.
 func (ls *Lines) compare(p *Arrival, second uint) {
 	lead, resolution := ls.race.find(p.Range.Next)
 	first, later := &ls.lines[lead.line], &ls.lines[p.Line]

@@ -120,10 +120,12 @@ type Receiver struct {
 	packet     merge.Packet // is reused for each datagram
 	copied     merge.Packet // the same for LineCopies
 	unitByLine bool
+	hasClocks  bool // a card or a switch takes the times
 	malformed  error
 	lastPacket [moldcast.AnswerLine]moldcast.Instant
 	senders    []Senders // of each line
-	linesLeft  bool      // the lines are ignored during the last repairs
+	clocks     clocks
+	linesLeft  bool // the lines are ignored during the last repairs
 }
 
 // New returns a Receiver for the lines of inbox. The caller closes the inbox,
@@ -135,6 +137,8 @@ func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
 	}
 	cfg = sources.cfg
 	r := &Receiver{Sources: sources, senders: make([]Senders, max(cfg.Lines, 1))}
+	r.clocks = clocks{timestamps: cfg.Timestamps, lines: make([]LineClock, len(r.senders)), leader: &noLeader}
+	r.hasClocks = !cfg.Timestamps.IsHost()
 	properties := cfg.Framing.Properties()
 	cfg.Arbiter.Lines = cfg.Lines
 	cfg.Arbiter.Feed = properties
@@ -215,6 +219,9 @@ func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram) {
 	case d.Line < 0:
 		r.Arbiter.Counters.WrongSession++
 	default:
+		if r.hasClocks {
+			p.Times = r.clocks.times(now, d)
+		}
 		r.copyLine(now, d)
 		r.receiveOnLine(now, d)
 	}
@@ -229,6 +236,7 @@ func (r *Receiver) copyLine(now moldcast.Instant, d *mcast.Datagram) {
 	p.Unit = uint32(d.Line + 1)
 	p.Line = d.Line
 	p.Stamp = d.Stamp
+	p.Times = r.packet.Times
 	r.LineCopies.Offer(now, p)
 }
 

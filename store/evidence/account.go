@@ -119,7 +119,7 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 	}
 	stated := state.summary(x.ref)
 	for i := range stored {
-		stored[i].Remark = fmt.Sprintf("%s, %s; clock %v", originOf(files[i]), state.verdict, files[i].Clock)
+		stored[i].Remark = fmt.Sprintf("%s, %s; times from %v; host clock %v", originOf(files[i]), state.verdict, files[i].Timings(), files[i].Clock)
 		stated.Messages += stored[i].Range.Len()
 	}
 	if slices.ContainsFunc(files, func(f *store.File) bool { return f.Clock.State == ledger.Unsynchronized }) {

@@ -76,7 +76,7 @@ func (n *node) trySign() (*evidence.Signed, error) {
 
 func (n *node) sign() *evidence.Signed { return Must(n.trySign()) }
 
-var irrelevant = regexp.MustCompile(`(?m)^# (moldtape|signed|audit).*\n|^[0-9a-f]{64} .*\n|, 20\d\d-\S+ to [^\s,]+| of unknown origin,|; clock.*`)
+var irrelevant = regexp.MustCompile(`(?m)^# (moldtape|signed|audit).*\n|^[0-9a-f]{64} .*\n|, 20\d\d-\S+ to [^\s,]+| of unknown origin,|; times from.*`)
 
 // facts signs, and returns the lines about recordings without their details.
 func (n *node) facts() string {

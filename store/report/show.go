@@ -44,7 +44,7 @@ type Detail struct {
 	Groups       []string            `json:"groups"`            // of the lines, in order
 	Senders      []netip.Addr        `json:"senders,omitempty"` // see store.View.Senders
 	Feed         FeedInfo            `json:"feed"`
-	Clock        store.Clock         `json:"clock"`      // the worst of the segments with messages
+	Clock        store.Clock         `json:"clock"`      // the host's; the worst of the segments with messages
 	Timestamps   store.Timings       `json:"timestamps"` // of the segments with messages
 	HoleList     []moldcast.Hole     `json:"hole_list"`
 	Outages      store.Outages       `json:"outages,omitempty"` // across which a hole or an unchecked join lies

@@ -119,7 +119,8 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	t.Row("state", d.State)
 	t.Row("verdict", d.Verdict)
 	t.Rowf("time", "%s to %s (%v)", zone.Exact(d.FirstTime), zone.Exact(d.LastTime), zone)
-	t.Row("clock", d.Clock)
+	t.Row("times from", cmp.Or(d.Timestamps.String(), "-"))
+	t.Row("host clock", d.Clock)
 	if d.Offset != nil {
 		t.Row("clock offset", d.Offset)
 	}
@@ -178,7 +179,7 @@ func printLists(w io.Writer, zone term.Zone, d report.Detail) {
 		t.Row(h.Range.First, h.Range.Next-1, h.Reason, from, to, zone.Time(h.Time.TimeOrNil()))
 	})
 	printOrigins(w, zone, d)
-	printList(w, "segments\nSEGMENT\tFIRST\tLAST\tBLOCKS\tMESSAGES\tSIZE\tNODE\tSEALED\tCLOCK\tNOTE", d.SegmentList, func(t term.Table, s report.SegmentInfo) {
+	printList(w, "segments\nSEGMENT\tFIRST\tLAST\tBLOCKS\tMESSAGES\tSIZE\tNODE\tSEALED\tHOST CLOCK\tNOTE", d.SegmentList, func(t term.Table, s report.SegmentInfo) {
 		if s.Moved {
 			s.Fault = cmp.Or(s.Fault, "only in the bucket")
 		}

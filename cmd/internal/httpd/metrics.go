@@ -209,6 +209,7 @@ func (e emitter) line(l capture.LineStatus, skew *measure.Histogram) {
 	}
 	e.counter("line_packets_total", "Packets received on the line.", l.Packets)
 	e.counter("line_lost_total", "Messages that the line skipped and did not deliver within a second.", l.Lost)
+	e.counter("line_inexact_packets_total", "Packets without a usable time of the card or switch that the key timestamps names.", l.Inexact)
 	e.histogram("line_skew_seconds", "Delay of packets that arrived on another line first.", skew, buckets{8, 30})
 	if l.Latency != nil {
 		e.gauge("line_latency_seconds", "Median of arrival minus the venue's send time in the newest measured second.", l.Latency.P50)

@@ -146,6 +146,13 @@ groups:
           summary: 'Messages come from a second address on a line of {{ $labels.channel }} on {{ $labels.instance }}.'
           action: Find the address with `journalctl -u moldtape`, and name each address of the venue with source= in its line.
 
+      - alert: MoldtapeTimesInexact
+        expr: increase(moldtape_line_inexact_packets_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'Packets on line {{ $labels.line }} of {{ $labels.channel }} on {{ $labels.instance }} lack a usable time of the card or switch.'
+          action: Check that the device stamps this port, and its clock; `journalctl -u moldtape` says by how much it differs.
+
       - alert: MoldtapeTooManySessions
         expr: moldtape_degraded{reason="session_limit"} == 1
         labels: {severity: critical}

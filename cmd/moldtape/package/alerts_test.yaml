@@ -170,6 +170,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="MoldtapeLinesDiffer",instance="lasting"}', value: 1}
 
+  - name: Packets lack the time of their switch
+    interval: 1m
+    input_series:
+      - {series: 'moldtape_line_inexact_packets_total{instance="one",channel="c",line="A"}', values: 0x27 1x2}
+      - {series: 'moldtape_line_inexact_packets_total{instance="back",channel="c",line="A"}', values: 0+100x20 2000x9}
+    promql_expr_test:
+      - eval_time: 30m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeTimesInexact",instance="one"}', value: 1}
+
   - name: Others send on a line
     interval: 1m
     input_series:

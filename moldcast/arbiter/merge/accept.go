@@ -55,10 +55,10 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	if p.Kind == moldcast.Data {
 		stored = t.storeMessages(snd, p, onLine, same)
 	} else {
-		t.mark(snd, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
+		t.mark(snd, p.mark(p.Kind, p.First, p.Datagram))
 	}
 	if p.Last && p.Range().Next >= t.Head {
-		t.mark(snd, moldcast.Mark{Kind: moldcast.End, Next: p.Range().Next, Stamp: p.Stamp, Line: uint8(p.Line)})
+		t.mark(snd, p.mark(moldcast.End, p.Range().Next, nil))
 	}
 	t.noteSender(snd, stored > 0)
 	t.measure(p, stored)
@@ -149,13 +149,15 @@ func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 	} else if t.Sender != nil && t.Sender.Line != snd.Line && p.Stamp-t.FirstStamp < moldcast.Stamp(joins.MaxDelay) {
 		next = t.First // It has not reached the first message yet.
 	}
-	t.Recording.Mark(moldcast.Mark{Kind: p.Kind, Next: next, Unnumbered: true, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
+	m := p.mark(p.Kind, next, p.Datagram)
+	m.Unnumbered = true
+	t.Recording.Mark(m)
 }
 
 // SkipTo notes that the messages below q exist. stamp is the time of q, or 0.
 func (t *Take) SkipTo(q moldcast.Seq, stamp moldcast.Stamp) {
 	if q > t.Known {
-		hole := moldcast.Hole{Range: moldcast.Range{First: t.Known, Next: q}, Before: t.HeadStamp, After: stamp}
+		hole := moldcast.Hole{Range: moldcast.Range{First: t.Known, Next: q}, Before: t.HeadStamp, After: stamp, Skew: t.channel.Skew}
 		t.Gaps.Add(t.channel.Now, hole, t.SettleTime())
 	}
 	t.Known = max(t.Known, q)
@@ -173,22 +175,25 @@ func (t *Take) Store(p *moldcast.Piece, source int) int {
 			return 0
 		}
 	}
-	r := p.Range()
-	t.SkipTo(r.First, p.Time)
+	r, at := p.Range(), p.HostTime()
+	t.SkipTo(r.First, at)
 	stored, err := t.Recording.Append(*p)
 	if err != nil {
 		c.QueueDropped += r.Len()
-		t.ExtendDown(r.First, r.First, p.Time)
-		t.SkipTo(r.Next, p.Time)
+		t.ExtendDown(r.First, r.First, at)
+		t.SkipTo(r.Next, at)
 		return 0
 	}
-	t.noteStored(p, stored, p.Time, source)
+	t.noteStored(p, stored, at, source)
 	return stored
 }
 
 // StoreRepair is Store for a piece of which all messages are missing. It gives them their times; see moldcast.Hole.Place.
 func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 	hole := t.Gaps.Hole(p.First)
+	p.Skew = hole.Skew
+	p.Arrival += hole.Skew
+	hole = hole.WithSkew(0)
 	var first, last moldcast.Stamp
 	rest := p
 	for rest.Msgs.Len() > 0 {
@@ -201,7 +206,7 @@ func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 		}
 		stored += n
 		first = cmp.Or(first, placed.Time)
-		last = placed.Time
+		last = placed.HostTime()
 	}
 	if p.Msgs.Len() > 0 {
 		p.Time = first
@@ -210,21 +215,21 @@ func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 	return stored
 }
 
-// noteStored updates what is missing. The messages of p have the times from p.Time to last.
+// noteStored updates what is missing. The messages of p have the host's times from that of p to last.
 func (t *Take) noteStored(p *moldcast.Piece, stored int, last moldcast.Stamp, source int) {
-	r := p.Range()
+	r, at := p.Range(), p.HostTime()
 	t.count(p, stored)
-	t.ExtendDown(r.First, r.Next, p.Time)
+	t.ExtendDown(r.First, r.Next, at)
 	inOrder := r.First == t.Head && t.Head == t.Known
 	t.Known = max(t.Known, r.Next)
 	if t.Lowest == 0 || r.First < t.Lowest {
-		t.Lowest, t.LowestStamp = r.First, p.Time
+		t.Lowest, t.LowestStamp = r.First, at
 	}
 	if r.Next > t.Head {
 		t.Head, t.HeadStamp = r.Next, last
 	}
 	if !inOrder {
-		t.Gaps.Fill(t.channel.Now, gap.Arrival{Range: r, Time: p.Time, Last: last, Source: source, Head: t.Head})
+		t.Gaps.Fill(t.channel.Now, gap.Arrival{Range: r, Time: at, Last: last, Source: source, Head: t.Head})
 	}
 }
 

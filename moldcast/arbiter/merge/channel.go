@@ -27,6 +27,7 @@ type Channel struct {
 	NamesSessions bool // Only sessions with given names are recorded.
 
 	Now      moldcast.Instant // of the call in progress
+	Skew     moldcast.Stamp   // Times.Skew of the newest packet of a line
 	Counters *Counters
 	Waiting  int  // bytes of all packets that wait for a decision
 	SawEnd   bool // An End of Session is confirmed.

@@ -10,17 +10,26 @@ import (
 	"github.com/moldtape/moldtape/moldcast/joins"
 )
 
-const packetCost = 240 // bytes of memory beside the messages
+const packetCost = 264 // bytes of memory beside the messages
 
 // Packet is a parsed datagram with its origin.
 type Packet struct {
 	feed.Packet
 	Line   int // 0 to 254
 	Sender netip.AddrPort
-	Stamp  moldcast.Stamp // the arrival time
+	Stamp  moldcast.Stamp // the arrival time on the host, by which the arbiter judges
+	Times  Times          // zero unless a card or a switch takes the times of a line
 	Origin *Origin        // nil unless it is from a file
 
 	Proved bool // It has waited in a run, and repeats a stored message.
+}
+
+// Times say what is stored in place of Packet.Stamp. No decision of the arbiter depends on them,
+// so no clock of a line can change a take or a doubt. See moldcast.Piece for the fields.
+type Times struct {
+	Skew    moldcast.Stamp
+	Arrival moldcast.Stamp // 0 means Packet.Stamp
+	IsExact bool
 }
 
 // Origin is what a file says about a packet. In an import, every packet has one.
@@ -72,9 +81,18 @@ func (p *Packet) copyTo(piece *moldcast.Piece) {
 		piece.IsExact = o.IsExact
 		return
 	}
-	piece.Time = p.Stamp
-	piece.Arrival = p.Stamp
+	piece.Time = p.storedTime()
+	piece.Arrival = cmp.Or(p.Times.Arrival, p.Stamp)
+	piece.Skew = p.Times.Skew
+	piece.IsExact = p.Times.IsExact
 	piece.Line = uint8(p.Line)
+}
+
+func (p *Packet) storedTime() moldcast.Stamp { return p.Stamp + p.Times.Skew }
+
+// mark returns a mark with the time and the line of p.
+func (p *Packet) mark(kind moldcast.Kind, next moldcast.Seq, datagram []byte) moldcast.Mark {
+	return moldcast.Mark{Kind: kind, Next: next, Stamp: p.storedTime(), Skew: p.Times.Skew, Line: uint8(p.Line), Datagram: datagram}
 }
 
 // OnLine returns p for the rule for lines.

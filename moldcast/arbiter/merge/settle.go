@@ -81,6 +81,7 @@ func (t *Take) addBelow(h moldcast.Hole) {
 	if h.Range.Empty() || h.Range.First == 0 {
 		return
 	}
+	h.Skew = t.channel.Skew
 	if len(t.patience) == 0 || h.Range.Len() > MaxBack {
 		t.Gaps.AddOld(t.channel.Now, h)
 		return

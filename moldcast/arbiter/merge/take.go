@@ -117,16 +117,17 @@ func (t *Take) Resume(h moldcast.Held, history History) {
 	t.Floor = h.Floor
 	t.Known = h.Head
 	t.End, t.Ended = h.End, h.Ended
-	t.HeadStamp, t.LastStamp = h.HeadTime, h.HeadTime
+	t.HeadStamp = h.HeadTime.Shift(-h.Skew)
+	t.LastStamp = t.HeadStamp
 	var stored moldcast.Set
 	stored.Add(moldcast.Range{First: h.First, Next: h.Head})
 	for _, hole := range h.Holes {
 		stored.Remove(hole.Range)
-		t.Gaps.AddOld(t.channel.Now, hole)
+		t.Gaps.AddOld(t.channel.Now, hole.WithSkew(h.Skew))
 	}
 	t.Lowest = stored.Bounds().First
 	t.Head = max(stored.Bounds().Next, h.Floor)
-	t.Links.ContinueAt(t.Head, h.HeadTime)
+	t.Links.ContinueAt(t.Head, t.HeadStamp)
 	for _, d := range h.Joins {
 		t.Joins.Load(d)
 	}
@@ -218,5 +219,5 @@ func (t *Take) Stats() *measure.LineTotals {
 
 func (t *Take) measure(p *Packet, stored int) {
 	sent := feed.SendTime(t.channel.Feed.Name, p.Msgs, p.Header)
-	t.lines.Add(&measure.Arrival{Line: p.Line, Range: p.Range(), Stamp: p.Stamp, Sent: sent, Bytes: p.Msgs.PayloadBytes(), Stored: stored})
+	t.lines.Add(&measure.Arrival{Line: p.Line, Range: p.Range(), Stamp: p.storedTime(), Sent: sent, Bytes: p.Msgs.PayloadBytes(), Stored: stored})
 }

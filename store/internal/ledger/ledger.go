@@ -232,6 +232,7 @@ func (l *Ledger) Covers(r moldcast.Range) (part moldcast.Range, stored bool) {
 // Resume returns what a writer continues from, without times.
 func (l *Ledger) Resume() moldcast.Held {
 	h := moldcast.Held{First: l.First(), Next: l.Next(), Head: l.Limit(), Floor: l.Floor(), Ended: l.Ended(), Holes: slices.Collect(l.EachHole)}
+	h.Skew = l.Skew
 	if h.Ended {
 		h.End = l.End
 	}

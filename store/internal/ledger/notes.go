@@ -25,7 +25,7 @@ type Notes struct {
 	// zero for those of an import or a repair.
 	Clock Clock `json:"clock,omitzero"`
 
-	// Timestamps is empty if the times are the unchanged ones of the host, or of an imported file.
+	// Timestamps is empty if the times are those of the host, or of an imported file.
 	Timestamps Timings `json:"timestamps,omitempty"`
 
 	// LineSeconds is a traffic.LineSeconds. Only a record of a journal has it. Merge leaves it out,
@@ -84,6 +84,9 @@ type Facts struct {
 
 	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"` // of the last message that the disk could not take
 
+	// Skew is the time of the highest captured message minus the host's time of its arrival.
+	Skew moldcast.Stamp `json:"skew_ns,omitempty"`
+
 	Senders    []netip.Addr        `json:"senders,omitempty"`   // see AddSender
 	OldSites   []moldcast.OldSite  `json:"old_sites,omitempty"` // see AddOldSite
 	Denials    []moldcast.Denial   `json:"denials,omitempty"`   // see AddDenial
@@ -136,6 +139,7 @@ func (f *Facts) Join(o Facts) {
 	f.Doubts = f.Doubts.Join(o.Doubts)
 	f.SupersededBy = cmp.Or(f.SupersededBy, o.SupersededBy)
 	f.Feed = cmp.Or(f.Feed, o.Feed)
+	f.Skew = cmp.Or(f.Skew, o.Skew)
 	f.Provenance = cmp.Or(f.Provenance, o.Provenance)
 	f.NotCurrent = f.NotCurrent || o.NotCurrent
 	addEach(o.Senders, f.AddSender)

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,17 +34,14 @@ type Timing struct {
 	Source moldcast.TimeSource `json:"source"`
 	Offset time.Duration       `json:"offset_ns,omitempty"` // was added to the times of the source
 
-	// Inexact counts the stored packets that had no usable time of a card or a switch. They have
-	// the time of the host, or of the capture file.
+	// Inexact counts the stored packets that had no usable time of a card or a switch. Their
+	// Piece.Time comes from the clock of the host, or of the capture file.
 	Inexact uint64 `json:"inexact_packets,omitempty"`
 }
 
 // String returns a phrase such as "a switch (hpt) with the offset -37s, except for 3 packets".
 func (t Timing) String() string {
-	text, isKnown := deviceOf[t.Source]
-	if !isKnown {
-		text = fmt.Sprintf("%+q", t.Source)
-	}
+	text := cmp.Or(deviceOf[t.Source], fmt.Sprintf("%+q", t.Source))
 	if t.Offset != 0 {
 		text += " with the offset " + strings.Replace(t.Offset.String(), "µ", "u", 1) // A statement is ASCII.
 	}

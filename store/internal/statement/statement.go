@@ -77,7 +77,7 @@ type Account struct {
 // Stored is a listed range. It has no hole, and it is pruned as a whole.
 type Stored struct {
 	Range    moldcast.Range
-	Remark   string // for people: the origin, the verdict and the clock
+	Remark   string // for people: the origin, the verdict, the source of times and the host's clock
 	Segment  uint64 // the number of the file that was read
 	Messages Hash   // of the file .bin
 	Times    Hash   // of the file .times

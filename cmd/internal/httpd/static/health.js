@@ -57,6 +57,8 @@ function degradation(c, r) {
       return problem('bad', 'lines differ', text, 'Check that all lines carry the same feed.');
     case 'unknown_sender':
       return problem('warn', 'unknown sender', text);
+    case 'timestamps':
+      return problem('warn', 'inexact times', text);
     case 'session_limit':
       return problem('bad', 'too many sessions', text);
     case 'quota':

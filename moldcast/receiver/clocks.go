@@ -1,0 +1,87 @@
+package receiver
+
+import (
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+)
+
+// This file gives all lines of a channel one clock, so that stored times do not jump to and fro.
+// The line whose clock is nearest to the host's leads. A packet keeps its own time if that agrees
+// with the leader. Any other gets the host's time, plus the leader's difference from it.
+
+const (
+	// Clocks agree if they differ by at most clockTolerance. That includes the jitter of the host's times.
+	clockTolerance = 100 * time.Millisecond
+
+	// A clock no longer leads if it has shown no usable time during clockTimeout of packets.
+	clockTimeout = 10 * time.Second
+)
+
+// LineClock describes the times that a card or a switch takes for one line.
+type LineClock struct {
+	// Inexact counts the datagrams that had no time, or one that was beyond moldcast.MaxSkew or
+	// did not agree with another line.
+	Inexact uint64
+
+	InexactAt moldcast.Instant // of the last of these, or 0
+	Lacked    bool             // The last of these had no time.
+	WrongBy   time.Duration    // Otherwise, this is its time minus the host's.
+
+	Skew time.Duration // the last usable time minus the host's
+
+	distance time.Duration    // from the host
+	usableAt moldcast.Instant // of Skew, or 0
+	packetAt moldcast.Instant
+}
+
+// noLeader leads while no line has a usable time. Each line beats it.
+var noLeader = LineClock{distance: 2 * moldcast.MaxSkew}
+
+type clocks struct {
+	timestamps moldcast.Timestamps
+	lines      []LineClock
+	leader     *LineClock
+}
+
+// times returns the times of a datagram of a line.
+func (c *clocks) times(now moldcast.Instant, d *mcast.Datagram) merge.Times {
+	l := &c.lines[d.Line]
+	_, arrival, isUsable := c.timestamps.Times(d.Stamp, d.Exact)
+	skew := time.Duration(arrival - d.Stamp)
+	if isUsable {
+		l.Skew = skew
+		l.distance = skew.Abs()
+		l.usableAt = now
+	}
+	// The timeout counts from the previous packet, because a pause of all lines says nothing about a clock.
+	c.elect(max(l.packetAt.Add(-clockTimeout), 1))
+	l.packetAt = now
+	if isUsable && (skew-c.leader.Skew).Abs() <= clockTolerance {
+		return merge.Times{Skew: moldcast.Stamp(skew), Arrival: arrival, IsExact: true}
+	}
+	l.Inexact++
+	l.InexactAt = now
+	l.Lacked = d.Exact == 0
+	l.WrongBy = skew
+	return merge.Times{Skew: moldcast.Stamp(c.leader.Skew), Arrival: arrival}
+}
+
+// elect chooses among the lines that have had a usable time since an instant. The leader wins a tie.
+func (c *clocks) elect(since moldcast.Instant) {
+	if c.leader.usableAt < since {
+		c.leader = &noLeader
+	}
+	for i := range c.lines {
+		l := &c.lines[i]
+		isNearer := l.distance+clockTolerance < c.leader.distance
+		if isNearer && l.usableAt >= since {
+			c.leader = l
+		}
+	}
+}
+
+// Clock describes the times of a line. It is zero if the host takes them.
+func (r *Receiver) Clock(line int) LineClock { return r.clocks.lines[line] }
