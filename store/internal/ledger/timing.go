@@ -73,5 +73,5 @@ func (all Timings) String() string {
 	for _, t := range all {
 		phrases = append(phrases, t.String())
 	}
-	return strings.Join(phrases, " and ")
+	return strings.Join(phrases, "; also from ")
 }
