@@ -24,6 +24,11 @@ type Timestamps struct {
 // switch orders a recording. A time beyond it is stored only as Piece.Arrival.
 const MaxSkew = 10 * time.Minute
 
+// IsSet reports whether s is from a clock that was set. Other clocks count from 1970, or stand there.
+func (s Stamp) IsSet() bool { return s >= year1980 }
+
+const year1980 Stamp = 315532800e9
+
 // Times returns the time and the arrival time of a packet; see Piece. exact is the time of the
 // source, or 0 if the packet has none. isExact is false if the host's time had to replace it.
 func (t Timestamps) Times(host, exact Stamp) (at, arrival Stamp, isExact bool) {

@@ -73,6 +73,7 @@ type Decoder struct {
 	o           Options
 	frag        defrag
 	notes       notes
+	times       switchTimes
 	frameNumber int64 // of the current frame
 }
 
@@ -85,6 +86,7 @@ func NewDecoder(o Options) *Decoder {
 // returns false for another protocol, and for a fragment that completes nothing.
 func (d *Decoder) decode(f *frame, p *Packet) bool {
 	d.frameNumber = f.num
+	d.times.frameIsCut = f.cut
 	*p = Packet{}
 	p.Stamp = f.stamp
 	p.Pos = f.pos
@@ -118,6 +120,9 @@ func (d *Decoder) network(p *Packet, etherType uint16, b []byte) bool {
 		case size > len(b), isVLAN(etherType):
 			return d.skip(shortHeader)
 		case size > 0:
+			if etherType == etherTypeArista {
+				d.arista(p, b)
+			}
 			etherType, b = next, b[size:]
 		case 0 < etherType && etherType <= maxLLCLength && int(etherType) <= len(b):
 			return d.skip(llcHeader)
@@ -178,6 +183,7 @@ func (d *Decoder) ipv4(p *Packet, b []byte) bool {
 	if d.o.Checksums && fold(words(b[:head], 0)) != 0xffff {
 		p.Fault = BadIPSum
 	}
+	d.trailer(p, b[min(size, len(b)):])
 	flags := be.Uint16(b[6:])
 	return d.transport(p, &ipPayload{
 		data: b[head:min(size, len(b))], addrs: b[12:20], cut: size > len(b), protocol: b[9],
@@ -197,6 +203,7 @@ func (d *Decoder) ipv6(p *Packet, b []byte) bool {
 	p.Src = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[8:])), 0)
 	p.Dst = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[24:])), 0)
 	next, size := b[6], ipv6Size+cmp.Or(int(be.Uint16(b[4:])), len(b)-ipv6Size)
+	d.trailer(p, b[min(size, len(b)):])
 	ip := ipPayload{data: b[ipv6Size:min(size, len(b))], addrs: b[8:40], cut: size > len(b)}
 	for !ip.isFragment() && slices.Contains([]byte{hopByHop, routing, fragment, options, mobility}, next) {
 		h, length := ip.data, 8

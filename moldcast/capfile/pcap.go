@@ -17,6 +17,7 @@ type frame struct {
 	data    []byte         // is valid until the next record is read
 	stamp   moldcast.Stamp // 0 if the record has no usable time
 	link    uint32
+	cut     bool  // The frame was longer than data.
 	invalid bool  // The record is inconsistent, but its end was found.
 	pos     int64 // of the record
 	num     int64 // counts from 1
@@ -104,6 +105,7 @@ func (p *pcapReader) next(s *input, f *frame) error {
 	}
 	f.data = b[pcapRecord:]
 	f.stamp = moldcast.Stamp(seconds*1e9 + fraction)
+	f.cut = p.order.u32(b[12:]) > n
 	f.link = p.link
 	f.pos, f.num = s.pos, p.num
 	s.pass(len(b))

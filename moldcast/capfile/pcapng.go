@@ -171,12 +171,14 @@ func (n *ngReader) packet(typ uint32, b []byte, f *frame) bool {
 		}
 		captured := min(n.order.u32(b), cmp.Or(n.ifaces[0].snap, MaxFrame), uint32(len(b)-4))
 		f.data, f.link = b[4:][:captured], n.ifaces[0].link
+		f.cut = n.order.u32(b) > captured
 		return true
 	}
 	if len(b) < 20 {
 		return false
 	}
 	id, captured := n.order.u32(b), n.order.u32(b[12:])
+	f.cut = n.order.u32(b[16:]) > captured
 	if typ == ngOldPacket {
 		id = uint32(n.order.u16(b))
 	}
