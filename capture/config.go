@@ -23,6 +23,7 @@ type Line struct {
 	Interface string         // to join on; empty: Config.Interface
 	Senders   []netip.Addr   // if any, only datagrams from these addresses are received
 	Standby   bool           // it may be silent while other lines deliver
+	Tap       bool           // it is passive; see mcast.ListenConfig.Tap
 }
 
 func (l Line) String() string {
@@ -33,15 +34,31 @@ func (l Line) String() string {
 	if len(l.Senders) > 0 {
 		s += "," + mcast.SourceOptions(l.Senders)
 	}
+	if l.Tap {
+		s += ",tap"
+	}
 	if l.Standby {
 		s += ",standby"
 	}
 	return s
 }
 
+// On returns l with the interface of its channel, unless it has its own or binds a unicast address.
+func (l Line) On(iface string) Line {
+	if l.Tap || l.Addr.Addr().IsMulticast() {
+		l.Interface = cmp.Or(l.Interface, iface)
+	}
+	return l
+}
+
+// Socket returns the settings of the line's socket that depend only on l and on the source of its times.
+func (l Line) Socket(timestamps moldcast.TimeSource) mcast.ListenConfig {
+	return mcast.ListenConfig{Addr: l.Addr, Interface: l.Interface, Senders: l.Senders, Tap: l.Tap, Timestamps: timestamps}
+}
+
 // Overlaps reports whether l and o would receive the same datagrams on one socket.
 func (l Line) Overlaps(o Line) bool {
-	sameSocket := l.Addr == o.Addr && l.Addr.Port() != 0 && l.Interface == o.Interface
+	sameSocket := l.Addr == o.Addr && l.Addr.Port() != 0 && l.Interface == o.Interface && l.Tap == o.Tap
 	return sameSocket && mcast.ShareSenders(l.Senders, o.Senders)
 }
 
@@ -49,7 +66,7 @@ func (l Line) Overlaps(o Line) bool {
 type Config struct {
 	Channel   string
 	Lines     []Line // 1 to MaxLines
-	Interface string // of the groups that name none; empty lets the system choose
+	Interface string // of the groups and taps that name none; empty lets the system choose
 	Receiver  receiver.Config
 	Acks      AckConfig
 
@@ -84,17 +101,15 @@ const socketBuffer = 32 << 20
 // listen returns the sockets of c. If several is set, errors name the channel.
 func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 	for i, l := range c.Lines {
-		line := mcast.ListenConfig{
-			Addr: l.Addr, Interface: l.Interface, Senders: l.Senders, Name: moldcast.LineName(i),
-			RecvBuffer: socketBuffer, RingSize: c.RingSize, Log: c.Receiver.Log, Keeper: c.Keeper,
-			Timestamps: c.Receiver.Timestamps.Source,
-		}
+		line := l.On(c.Interface).Socket(c.Receiver.Timestamps.Source)
+		line.Name = moldcast.LineName(i)
+		line.RecvBuffer = socketBuffer
+		line.RingSize = c.RingSize
+		line.Log = c.Receiver.Log
+		line.Keeper = c.Keeper
 		if c.Keeper != nil { // The kernel must buffer the packets of a whole restart.
 			line.RingSize = cmp.Or(c.RingSize, mcast.KeptRingSize)
 			line.RecvBuffer = max(socketBuffer, line.RingSize)
-		}
-		if l.Addr.Addr().IsMulticast() {
-			line.Interface = cmp.Or(l.Interface, c.Interface)
 		}
 		if several {
 			line.Name = c.Channel + "/" + line.Name

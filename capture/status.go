@@ -135,6 +135,7 @@ type SocketStatus struct {
 	Addr          string `json:"addr"`
 	Line          string `json:"line"`
 	RX            string `json:"rx"` // udp or ring
+	Tap           bool   `json:"tap,omitempty"`
 	Received      uint64 `json:"received"`
 	QueueDropped  uint64 `json:"queue_dropped"`
 	KernelDropped uint64 `json:"kernel_dropped"`
@@ -321,7 +322,10 @@ func (c *Channel) status() Status {
 		for _, addr := range c.receiver.Senders(i).Addrs {
 			st.Senders = append(st.Senders, SenderStatus{addr, l.Line})
 		}
-		st.Sockets = append(st.Sockets, SocketStatus{l.Addr, l.Line, socket.Backend.String(), socket.Received, socket.QueueDropped, socket.KernelDropped})
+		st.Sockets = append(st.Sockets, SocketStatus{
+			Addr: l.Addr, Line: l.Line, RX: socket.Backend.String(), Tap: c.cfg.Lines[i].Tap,
+			Received: socket.Received, QueueDropped: socket.QueueDropped, KernelDropped: socket.KernelDropped,
+		})
 	}
 	c.addHealth(&st, now)
 	return st

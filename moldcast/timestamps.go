@@ -1,6 +1,9 @@
 package moldcast
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A TimeSource names the device that takes the arrival times of packets. The empty name means FromHost.
 type TimeSource string
@@ -13,6 +16,11 @@ const (
 	FromHPT      TimeSource = "hpt"      // a trailer of Exablaze or Cisco
 	FromArista   TimeSource = "arista"   // a header of Arista 7280
 )
+
+// IsSwitch reports whether s writes its times into the frames.
+func (s TimeSource) IsSwitch() bool {
+	return slices.Contains([]TimeSource{FromMetamako, FromHPT, FromArista}, s)
+}
 
 // Timestamps says where arrival times are taken. The zero value selects the host.
 type Timestamps struct {

@@ -43,6 +43,27 @@ type defrag struct {
 	byKey map[fragKey]*partial
 	order []*partial // oldest first
 	out   []Packet   // incomplete datagrams to report
+
+	// The buffers of removed datagrams are used again, but not before the next frame.
+	// Until then, they may hold a payload, or a tunnel with a further fragment.
+	removed, spare []*partial
+}
+
+// recycle must be called between frames.
+func (d *defrag) recycle() {
+	d.spare = append(d.spare, d.removed...)
+	d.removed = d.removed[:0]
+}
+
+// newPartial returns an empty datagram that begins with the fragment p.
+func (d *defrag) newPartial(p *Packet, k fragKey) *partial {
+	if len(d.spare) == 0 {
+		return &partial{p: *p, key: k, total: -1}
+	}
+	x := d.spare[len(d.spare)-1]
+	d.spare = d.spare[:len(d.spare)-1]
+	*x = partial{p: *p, key: k, total: -1, buf: x.buf[:0], spans: x.spans[:0]}
+	return x
 }
 
 // add stores a fragment. If that completes a datagram, add updates p and returns
@@ -61,7 +82,7 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 		if len(d.order) == maxPartial {
 			d.drop(d.order[0])
 		}
-		x = &partial{p: *p, key: k, total: -1}
+		x = d.newPartial(p, k)
 		d.byKey[k] = x
 		d.order = append(d.order, x)
 	}
@@ -85,7 +106,8 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 // put ignores a fragment that it has already, because a mirror port may repeat frames.
 func (x *partial) put(offset int, more bool, body []byte) {
 	s := span{offset, offset + len(body)}
-	x.buf = append(x.buf, make([]byte, max(0, s.to-len(x.buf)))...)
+	size := max(len(x.buf), s.to)
+	x.buf = slices.Grow(x.buf, size-len(x.buf))[:size] // A complete datagram has overwritten all old bytes.
 	if !more {
 		x.total = s.to
 	}
@@ -103,6 +125,7 @@ func (x *partial) put(offset int, more bool, body []byte) {
 func (d *defrag) remove(x *partial) {
 	delete(d.byKey, x.key)
 	d.order = slices.DeleteFunc(d.order, func(o *partial) bool { return o == x })
+	d.removed = append(d.removed, x)
 }
 
 // drop reports x as incomplete.

@@ -75,17 +75,19 @@ type Decoder struct {
 	notes       notes
 	times       switchTimes
 	frameNumber int64 // of the current frame
+	verified    bool  // The kernel or the card has checked the next UDP checksum.
 }
 
 // NewDecoder returns a Decoder.
 func NewDecoder(o Options) *Decoder {
-	return &Decoder{o: o, notes: notes{byHeader: map[header]*Note{}}}
+	return &Decoder{o: o}
 }
 
 // decode sets p to the UDP datagram of a frame. Like the functions below, it
 // returns false for another protocol, and for a fragment that completes nothing.
 func (d *Decoder) decode(f *frame, p *Packet) bool {
 	d.frameNumber = f.num
+	d.frag.recycle()
 	d.times.frameIsCut = f.cut
 	*p = Packet{}
 	p.Stamp = f.stamp
@@ -134,7 +136,9 @@ func (d *Decoder) network(p *Packet, etherType uint16, b []byte) bool {
 
 // skip counts the current frame under h, and returns false.
 func (d *Decoder) skip(h header) bool {
-	d.notes.skipped(h, d.frameNumber)
+	if d.notes.byHeader != nil { // Only a Reader has notes.
+		d.notes.skipped(h, d.frameNumber)
+	}
 	return false
 }
 
@@ -260,6 +264,7 @@ func (d *Decoder) fragment(p *Packet, ip *ipPayload) (complete bool) {
 	if !complete || p.Fault != Whole {
 		return complete
 	}
+	d.verified = false // That was said of one fragment.
 	*ip = ipPayload{data: data, addrs: ip.addrs, protocol: ip.protocol}
 	return d.transport(p, ip)
 }
@@ -277,7 +282,7 @@ func (d *Decoder) udp(p *Packet, ip *ipPayload) bool {
 	}
 	p.Payload = slices.Clip(b[udpSize:min(n, len(b))])
 	// A datagram without a checksum keeps the result of the VXLAN packet around it.
-	if d.o.Checksums && n <= len(b) && be.Uint16(b[6:]) != 0 {
+	if d.o.Checksums && !d.verified && n <= len(b) && be.Uint16(b[6:]) != 0 {
 		p.sum = checkUDP(b[:n], ip.addrs)
 	}
 	switch {

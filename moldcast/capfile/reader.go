@@ -86,6 +86,7 @@ func NewReader(r io.Reader, o Options) (*Reader, error) {
 		return nil, err
 	}
 	x := &Reader{Decoder: NewDecoder(o), s: newInput(in, compressed), close: closer}
+	x.notes.byHeader = map[header]*Note{}
 	if err := x.open(); err != nil {
 		closer()
 		return nil, err

@@ -122,8 +122,13 @@ func (d *Decoder) gre(p *Packet, b []byte) bool {
 
 const vxlanSize = 8
 
-// isVXLANPort knows the port of RFC 7348 and the default of Linux.
-func isVXLANPort(port uint16) bool { return port == 4789 || port == 8472 }
+// The UDP ports on which a tunnel is decoded.
+const (
+	VXLANPort      = 4789 // RFC 7348
+	LinuxVXLANPort = 8472
+)
+
+func isVXLANPort(port uint16) bool { return port == VXLANPort || port == LinuxVXLANPort }
 
 // isVXLAN checks the flags too, because a feed may use the same port.
 func isVXLAN(port uint16, payload []byte) bool {
@@ -141,6 +146,7 @@ func (d *Decoder) enterTunnel(p *Packet, etherType uint16, b []byte) bool {
 	p.forgetAddresses()
 	p.Payload = nil
 	p.Fault = Whole
+	d.verified = false
 	return d.network(p, etherType, b)
 }
 

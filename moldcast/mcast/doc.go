@@ -13,6 +13,9 @@
 // its groups again after an outage of their interface. Both kinds of [Backend]
 // deliver the same datagrams with the same timestamps.
 //
+// A tap is a ring without UDP sockets. It gets the frames of a promiscuous interface,
+// and package capfile finds the datagrams in them.
+//
 // With a [Keeper], the sockets and rings outlive the process. The next process
 // continues with the first datagram that this one has not read.
 //

@@ -51,11 +51,11 @@ func (h inheritance) close() {
 func (o *opener) claim(k Keeper) {
 	var names []string
 	for i, set := range o.sets {
-		for _, b := range set {
+		for _, b := range socketsOf(set) {
 			b.name = b.socketName()
 			names = append(names, b.name)
 		}
-		if o.backend != UDPBackend && set[0].config().Addr.Addr().IsMulticast() {
+		if o.backend != UDPBackend && set[0].config().suitsRing() {
 			names = append(names, o.ringName(i))
 		}
 	}
@@ -77,11 +77,15 @@ func (o *opener) ringName(set int) string {
 	c := o.sets[set][0].config()
 	number := 0
 	for _, earlier := range o.sets[:set] {
-		if e := earlier[0].config(); e.Interface == c.Interface && e.Addr.Addr().IsMulticast() {
+		if earlier[0].config().path() == c.path() {
 			number++
 		}
 	}
-	return fmt.Sprintf("ring-%d-%s", number, digest(c.Interface, c.RingSize, blockSize, blockTimeout))
+	fixed := []any{c.Interface, c.RingSize, blockSize, blockTimeout}
+	if c.needsRing() { // Other rings keep the names of version 1.0, so they survive an upgrade.
+		fixed = append(fixed, c.Tap, c.Timestamps)
+	}
+	return fmt.Sprintf("ring-%d-%s", number, digest(fixed...))
 }
 
 func digest(values ...any) string {
@@ -177,7 +181,7 @@ func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 	if oldest == math.MaxUint64 {
 		return errors.New("none of its blocks is in use")
 	}
-	return attachFilter(r.fd, packetFilter(ifi.Index, r.groups))
+	return attachFilter(r.fd, r.filter(ifi))
 }
 
 // HandOver leaves all further datagrams of the lines in the kernel, for the next

@@ -62,11 +62,11 @@ func (l *link) update(p *pump) {
 	p.leave(l.ifi.Index) // They are still joined after the start, or after a failed attempt.
 	l.ifi = ifi
 	if err := p.join(ifi); err != nil {
-		l.log.Warn("interface is up, but the groups cannot be joined: retrying", "interface", ifi.Name, "err", err)
+		l.log.Warn("interface is up, but its lines cannot be opened: retrying", "interface", ifi.Name, "err", err)
 		return
 	}
 	l.joined = true
-	l.log.Info("interface is back: its groups were joined again", "interface", ifi.Name)
+	l.log.Info("interface is back: its lines are received again", "interface", ifi.Name)
 }
 
 // wentDown reads the waiting notifications. It reports whether the interface was

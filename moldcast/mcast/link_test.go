@@ -28,7 +28,7 @@ func TestGroupsAreJoinedAgainAfterAnOutage(t *testing.T) {
 	recovered := func(what string) {
 		t.Helper()
 		outages++
-		eventually(t, what, func() bool { return log.count("joined again") >= 2*outages })
+		eventually(t, what, func() bool { return log.count("interface is back") >= 2*outages })
 		va, got := inject(t, "va"), map[[2]int]bool{}
 		eventually(t, what, func() bool {
 			for _, l := range lines {

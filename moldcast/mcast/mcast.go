@@ -97,10 +97,13 @@ type ListenConfig struct {
 	// receives from everyone, and an Inbox gives other senders line -1.
 	Senders []netip.Addr
 
-	// Tap makes a line of OpenInboxes passive. It joins no group, and reads a promiscuous interface.
+	// Tap makes a line of OpenInboxes passive. It joins no group, binds no port, and reads
+	// a promiscuous interface through VLAN tags and tunnels. Addr may belong to any host.
+	// It needs a receive ring, and ignores what this host sends on the interface.
 	Tap bool
 
-	// Timestamps is the source of Datagram.Exact.
+	// Timestamps is the source of Datagram.Exact. A switch needs Tap, and the card needs a
+	// receive ring. With a time of the card, Datagram.Stamp is when the ring was read.
 	Timestamps moldcast.TimeSource
 
 	Name        string       // of the line, for errors; default: its letter
@@ -122,6 +125,7 @@ func (c *ListenConfig) prepare() error {
 	c.RecvBuffer = min(cmp.Or(c.RecvBuffer, DefaultRecvBuffer), math.MaxInt32)
 	c.RingSize = cmp.Or(c.RingSize, DefaultRingSize)
 	c.MaxDatagram = cmp.Or(c.MaxDatagram, moldcast.MaxDatagram)
+	c.Timestamps = cmp.Or(c.Timestamps, moldcast.FromHost)
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}

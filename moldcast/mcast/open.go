@@ -51,11 +51,12 @@ const (
 
 // OpenInboxes opens one Inbox for each channel. The number of a line is its
 // index in its channel. Lines with the same address and interface share a socket
-// and must differ in Senders. Channels share receive rings. Their queues share
-// twice the largest RingSize of memory, which is allocated on demand.
+// and must differ in Senders. Channels share receive rings, if they agree in Tap and
+// Timestamps. Their queues share twice the largest RingSize of memory, which is
+// allocated on demand.
 //
-// Errors wrap ErrSameLine, ErrNoRing, or an error of Listen. Nothing stays open
-// after an error.
+// Errors wrap ErrSameLine, ErrNoRing, or an error of Listen or ListenConfig.Check.
+// Nothing stays open after an error.
 func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 	all, size := slices.Concat(channels...), MinRingSize
 	for _, c := range all {
@@ -99,10 +100,48 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 // opener is the state of OpenInboxes.
 type opener struct {
 	backend   Backend
-	sets      [][]*binding // the bindings of a set share an interface, and are all multicast or all unicast
+	sets      [][]*binding // the bindings of a set have the same path
 	pumps     []*pump
 	inherited inheritance
 	explained bool // the fallback to UDP was logged
+}
+
+// A path is the way of a line through the kernel. Lines with the same path can share a pump.
+type path struct {
+	iface          string
+	suitsRing, tap bool
+	timestamps     moldcast.TimeSource
+}
+
+func (c *ListenConfig) path() path { return path{c.Interface, c.suitsRing(), c.Tap, c.Timestamps} }
+
+func (c *ListenConfig) suitsRing() bool { return c.Tap || c.Addr.Addr().IsMulticast() }
+
+func (c *ListenConfig) needsRing() bool { return c.Tap || c.Timestamps == moldcast.FromNIC }
+
+// Check returns an error if Tap or Timestamps do not suit the other settings of a line.
+// It does not examine the host.
+func (c *ListenConfig) Check(backend Backend) error {
+	isIncomplete := c.Interface == "" || c.Addr.Port() == 0 || c.Addr.Addr().IsUnspecified()
+	switch {
+	case c.Tap && isIncomplete:
+		return errors.New("a tap needs the packets' destination address and port, and interface=NAME")
+	case !c.Tap && c.Timestamps.IsSwitch():
+		return fmt.Errorf("only a passive line reads timestamps: %s; add ,tap to the line", c.Timestamps)
+	case c.needsRing() && !c.suitsRing():
+		return errors.New("timestamps: nic needs a group; add ,tap to a unicast line")
+	case c.needsRing() && backend == UDPBackend:
+		return errors.New("a tap and timestamps: nic need a receive ring; remove rx: udp")
+	}
+	return nil
+}
+
+// socketsOf returns the bindings of a set that have a UDP socket.
+func socketsOf(set []*binding) []*binding {
+	if set[0].config().Tap {
+		return nil
+	}
+	return set
 }
 
 // plan assigns a line to a binding, and a new binding to a set.
@@ -111,8 +150,10 @@ func (o *opener) plan(l *line) (err error) {
 	if err := c.prepare(); err != nil {
 		return err
 	}
-	multicast := c.Addr.Addr().IsMulticast()
-	if multicast && c.Interface == "" {
+	if err := c.Check(o.backend); err != nil {
+		return err
+	}
+	if c.Addr.Addr().IsMulticast() && c.Interface == "" {
 		c.Interface, err = routeInterface(c.Addr.Addr())
 	} else {
 		_, err = lookupInterface(c.Interface)
@@ -122,7 +163,7 @@ func (o *opener) plan(l *line) (err error) {
 	}
 	room := -1
 	for i, set := range o.sets {
-		if first := set[0].config(); first.Interface != c.Interface || first.Addr.Addr().IsMulticast() != multicast {
+		if set[0].config().path() != c.path() {
 			continue
 		}
 		for _, b := range set {
@@ -130,7 +171,7 @@ func (o *opener) plan(l *line) (err error) {
 				return b.add(l)
 			}
 		}
-		if len(set) < maxRingGroups {
+		if c.Tap || len(set) < maxRingGroups { // A second ring of a tap would decode each frame again.
 			room = i
 		}
 	}
@@ -146,16 +187,15 @@ func (o *opener) plan(l *line) (err error) {
 // open opens the sockets of a set, with a receive ring if possible.
 func (o *opener) open(set []*binding, ringName string) error {
 	c := set[0].config()
-	multicast := c.Addr.Addr().IsMulticast()
-	if o.backend == RingBackend && !multicast {
+	if o.backend == RingBackend && !c.suitsRing() {
 		return fmt.Errorf("%w for line %s: %w %v is unicast", ErrNoRing, c.Name, ErrAddress, c.Addr)
 	}
-	if o.backend != UDPBackend && multicast {
+	if o.backend != UDPBackend && c.suitsRing() {
 		err := o.addPump(&pump{backend: RingBackend, bindings: set, ringName: ringName})
 		switch {
 		case err == nil:
 			return nil
-		case o.backend == RingBackend:
+		case o.backend == RingBackend, c.needsRing():
 			return fmt.Errorf("%w for line %s: %w", ErrNoRing, c.Name, err)
 		case !o.explained:
 			o.explained = true
@@ -171,6 +211,7 @@ func (o *opener) open(set []*binding, ringName string) error {
 }
 
 func (o *opener) addPump(p *pump) error {
+	p.sockets = socketsOf(p.bindings)
 	p.batch = newBatch(BatchSize)
 	p.epoll = -1
 	if err := p.open(o.inherited); err != nil {
@@ -185,7 +226,7 @@ func (o *opener) addPump(p *pump) error {
 // it. It implements origin.
 type binding struct {
 	lines []*line
-	conn  *Conn
+	conn  *Conn // nil for a tap
 	pump  *pump
 	name  string // for a Keeper
 
@@ -225,10 +266,10 @@ func (b *binding) senders() (senders []netip.Addr) {
 }
 
 // listen adopts the socket of the previous process, or else opens one.
-func (b *binding) listen(p *pump, ifi *net.Interface, inherited inheritance) (err error) {
+func (b *binding) listen(backend Backend, ifi *net.Interface, inherited inheritance) (err error) {
 	c := *b.config()
 	c.Senders = b.senders()
-	c.ring = p.backend == RingBackend
+	c.ring = backend == RingBackend
 	fd, adopted := inherited.take(b.name)
 	if adopted {
 		b.conn, err = adopt(fd, c, ifi)
@@ -247,7 +288,6 @@ func (b *binding) listen(p *pump, ifi *net.Interface, inherited inheritance) (er
 			c.Keeper.Keep(b.name, b.conn.fd)
 		}
 	}
-	b.pump = p
 	for _, l := range b.lines {
 		l.config.Addr = b.conn.local
 	}

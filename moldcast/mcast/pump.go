@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // pump is a goroutine that moves datagrams from some sockets of one interface to
@@ -20,7 +22,8 @@ import (
 type pump struct {
 	backend  Backend
 	bindings []*binding
-	ringName string // for a Keeper
+	sockets  []*binding // those with a UDP socket: all, or none for a tap
+	ringName string     // for a Keeper
 	epoll    int
 	running  sync.WaitGroup
 	backlog  atomic.Bool // a socket has filled a whole batch
@@ -33,7 +36,7 @@ type pump struct {
 	stopped bool
 }
 
-// Tags of epoll events. Other values are indexes of pump.bindings.
+// Tags of epoll events. Other values are indexes of pump.sockets.
 const (
 	ringEvent = -1
 	linkEvent = -2
@@ -62,19 +65,27 @@ func (p *pump) open(inherited inheritance) error {
 			return err
 		}
 	}
+	if c.Timestamps == moldcast.FromNIC {
+		if err := checkCard(ifi.Name); err != nil {
+			return err
+		}
+	}
 	p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
 		return os.NewSyscallError("epoll_create1", err)
 	}
-	var groups []netip.AddrPort
-	for i, b := range p.bindings {
-		if err := b.listen(p, ifi, inherited); err != nil {
+	for i, b := range p.sockets {
+		if err := b.listen(p.backend, ifi, inherited); err != nil {
 			return err
 		}
 		if err := p.watch(b.conn.fd, i, unix.EPOLLIN); err != nil {
 			return err
 		}
-		groups = append(groups, b.conn.local)
+	}
+	var groups []netip.AddrPort
+	for _, b := range p.bindings {
+		b.pump = p
+		groups = append(groups, b.config().Addr)
 	}
 	if p.backend == RingBackend {
 		p.ring = newReceiveRing(groups, c, p.deliver)
@@ -83,12 +94,12 @@ func (p *pump) open(inherited inheritance) error {
 			return err
 		}
 	}
-	if ifi == nil || !c.Addr.Addr().IsMulticast() {
+	if ifi == nil || !c.suitsRing() {
 		return nil
 	}
 	p.link, err = newLink(ifi, c.Log)
 	if err != nil {
-		c.Log.Warn("cannot watch the interface: groups will not be joined again after an outage", "interface", ifi.Name, "err", err)
+		c.Log.Warn("cannot watch the interface: its lines may stay silent after an outage", "interface", ifi.Name, "err", err)
 		return nil
 	}
 	return p.watch(p.link.fd, linkEvent, unix.EPOLLIN)
@@ -100,7 +111,7 @@ func (p *pump) openRingAndJoin(ifi *net.Interface, inherited inheritance) error 
 	if err := p.openRing(ifi, inherited); err != nil {
 		return err
 	}
-	for _, b := range p.bindings {
+	for _, b := range p.sockets {
 		if b.adopted {
 			continue
 		}
@@ -145,7 +156,7 @@ func (p *pump) watch(fd, tag int, events uint32) error {
 func (p *pump) unwatch(fd int) { _ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
 
 func (p *pump) run() {
-	events := make([]unix.EpollEvent, len(p.bindings)+2)
+	events := make([]unix.EpollEvent, len(p.sockets)+2)
 	for {
 		n, err := unix.EpollWait(p.epoll, events, p.timeout())
 		if err == unix.EINTR {
@@ -206,7 +217,7 @@ func (p *pump) handle(events []unix.EpollEvent) (err error) {
 		case ringEvent:
 			p.ring.clearError()
 		default:
-			readErr := p.readSocket(p.bindings[e.Fd]) // The other sockets are read even after a failure.
+			readErr := p.readSocket(p.sockets[e.Fd]) // The other sockets are read even after a failure.
 			err = cmp.Or(err, readErr)
 		}
 	}
@@ -229,6 +240,9 @@ func (p *pump) flush() {
 }
 
 func (p *pump) readSocket(b *binding) error {
+	if b.conn == nil {
+		return nil
+	}
 	n, err := b.conn.TryReadBatch(p.batch)
 	if errors.Is(err, net.ErrClosed) {
 		return nil // The other sockets are still in use.
@@ -267,7 +281,7 @@ func (p *pump) readRing() {
 
 // deliver queues a datagram from the receive ring.
 func (p *pump) deliver(group int, a arrival, data []byte) {
-	switch l := p.bindings[group].lineFor(a.src.addr()); {
+	switch l := p.bindings[group].lineFor(a.src.ip.addr()); {
 	case l == nil || l.closed: // A UDP socket would not receive it either.
 	case len(data) > l.config.MaxDatagram:
 		l.truncated.Add(1)
@@ -302,11 +316,13 @@ func (p *pump) detach(b *binding, l *line) {
 	p.mu.Lock()
 	l.closed = true
 	last := !slices.ContainsFunc(p.bindings, inUse)
-	if last {
-		p.stopped = true
+	p.stopped = p.stopped || last
+	switch {
+	case b.conn == nil: // The pump of a tap wakes by itself, to read its ring.
+	case last:
 		// This wakes the pump, because the socket is always writable.
 		_ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_MOD, b.conn.fd, &unix.EpollEvent{Events: unix.EPOLLOUT})
-	} else if !inUse(b) {
+	case !inUse(b):
 		p.unwatch(b.conn.fd)
 		b.conn.Close()
 	}
@@ -334,7 +350,7 @@ func (p *pump) close() {
 
 // leave leaves all groups on the interface with the given index.
 func (p *pump) leave(index int) {
-	for _, b := range p.bindings {
+	for _, b := range p.sockets {
 		b.conn.leave(index)
 	}
 }
@@ -348,7 +364,7 @@ func (p *pump) join(ifi *net.Interface) (err error) {
 		p.ring.close()
 		err = p.openRing(ifi, nil)
 	}
-	for _, b := range p.bindings {
+	for _, b := range p.sockets {
 		joinErr := b.conn.join(ifi.Index) // One group must not keep the others from being joined.
 		err = cmp.Or(err, joinErr)
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	chunkBytes   = 80 << 10 // the size of a chunk, rounded up
+	chunkBytes   = 88 << 10 // the size of a chunk, rounded up
 	chunkEntries = 680
 	minChunks    = 3 // every queue gets these, even if its pool is exhausted
 )
@@ -25,6 +25,7 @@ type chunk struct {
 // entry describes one datagram of a chunk.
 type entry struct {
 	stamp      moldcast.Stamp
+	exact      moldcast.Stamp
 	src, local ipv4
 	port, size uint16
 	foreign    bool // no line accepts its sender
@@ -34,10 +35,18 @@ type entry struct {
 // arrival says when and between which addresses a datagram arrived. With at most four
 // fields and no array, the compiler keeps it in registers.
 type arrival struct {
-	stamp      moldcast.Stamp
-	src, local ipv4
-	port       uint16
+	stamp, exact moldcast.Stamp
+	src          endpoint
+	local        ipv4
 }
+
+// endpoint is an address and a port.
+type endpoint struct {
+	ip   ipv4
+	port uint16
+}
+
+func endpointOf(a netip.AddrPort) endpoint { return endpoint{ipv4Of(as4(a.Addr())), a.Port()} }
 
 // cursor is a position in a queue.
 type cursor struct {
@@ -131,7 +140,9 @@ func (q *queue) push(a arrival, data []byte, foreign bool) {
 		w.chunk.entries[w.entry].end, w.chunk.next = true, next
 		*w = cursor{chunk: next}
 	}
-	w.chunk.entries[w.entry] = entry{stamp: a.stamp, src: a.src, local: a.local, port: a.port, size: uint16(len(data)), foreign: foreign}
+	w.chunk.entries[w.entry] = entry{
+		stamp: a.stamp, exact: a.exact, src: a.src.ip, port: a.src.port, local: a.local, size: uint16(len(data)), foreign: foreign,
+	}
 	w.entry++
 	w.offset += copy(w.chunk.data[w.offset:], data)
 	q.pushed++
@@ -143,7 +154,7 @@ func (q *queue) pushDatagram(d *Datagram, foreign bool) {
 		q.truncated.Add(1)
 		return
 	}
-	q.push(arrival{stamp: d.Stamp, src: ipv4Of(as4(d.Src.Addr())), port: d.Src.Port(), local: ipv4Of(as4(d.Local))}, d.Data, foreign)
+	q.push(arrival{stamp: d.Stamp, exact: d.Exact, src: endpointOf(d.Src), local: ipv4Of(as4(d.Local))}, d.Data, foreign)
 }
 
 // publish shows the pushed datagrams to the consumer. It reports whether there
@@ -181,7 +192,9 @@ func (q *queue) pop(d *Datagram) {
 	e := &r.chunk.entries[r.entry]
 	end := r.offset + int(e.size)
 	d.Data = r.chunk.data[r.offset:end:end]
-	d.Src, d.Stamp = netip.AddrPortFrom(e.src.addr(), e.port), e.stamp
+	d.Src = netip.AddrPortFrom(e.src.addr(), e.port)
+	d.Stamp = e.stamp
+	d.Exact = e.exact
 	d.Local = netip.Addr{}
 	if e.local != 0 {
 		d.Local = e.local.addr()

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 	"unsafe"
 
 	"golang.org/x/net/bpf"
@@ -37,6 +38,9 @@ type receiveRing struct {
 	size    int // requested bytes
 	log     *slog.Logger
 	deliver func(group int, a arrival, data []byte)
+
+	tap       *tap // nil unless the ring is passive
+	cardTimes bool // the card's times are requested
 
 	mem      []byte // nil while the ring is closed
 	next     int    // the first block that was not returned, counted around the ring
@@ -87,10 +91,18 @@ func (f *frameInfo) size() uint32 { return cmp.Or(atomic.LoadUint32(&f.Next_offs
 // destination is a group and its port.
 type destination struct{ addr, port uint32 }
 
+// destinationOf returns the address 0 for one that is not IPv4.
+func destinationOf(a netip.AddrPort) destination {
+	return destination{uint32(ipv4Of(as4(a.Addr()))), uint32(a.Port())}
+}
+
 func newReceiveRing(groups []netip.AddrPort, c *ListenConfig, deliver func(int, arrival, []byte)) *receiveRing {
-	r := &receiveRing{size: c.RingSize, log: c.Log, deliver: deliver, fd: -1}
+	r := &receiveRing{size: c.RingSize, log: c.Log, deliver: deliver, cardTimes: c.Timestamps == moldcast.FromNIC, fd: -1}
 	for _, g := range groups {
-		r.groups = append(r.groups, destination{binary.BigEndian.Uint32(g.Addr().AsSlice()), uint32(g.Port())})
+		r.groups = append(r.groups, destinationOf(g))
+	}
+	if c.Tap {
+		r.tap = newTap(r.groups, c.Timestamps)
 	}
 	return r
 }
@@ -106,16 +118,35 @@ func (r *receiveRing) open(ifi *net.Interface) (err error) {
 	r.next = 0
 	r.loopback = ifi.Flags&net.FlagLoopback != 0
 	err = errors.Join(
-		attachFilter(r.fd, packetFilter(ifi.Index, r.groups)),
+		attachFilter(r.fd, r.filter(ifi)),
 		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VERSION, unix.TPACKET_V3),
 		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1), // reports the segment size
 	)
 	if err != nil {
 		return err
 	}
+	if r.cardTimes {
+		if err := setOption(r.fd, unix.SOL_PACKET, unix.PACKET_TIMESTAMP, unix.SOF_TIMESTAMPING_RAW_HARDWARE); err != nil {
+			return err
+		}
+	}
 	if err := r.allocate(); err != nil {
 		return err
 	}
+	if r.tap != nil {
+		return r.bindTap(ifi)
+	}
+	return r.bind(ifi)
+}
+
+func (r *receiveRing) filter(ifi *net.Interface) []bpf.Instruction {
+	if r.tap != nil {
+		return tapFilter(r.groups)
+	}
+	return packetFilter(ifi.Index, r.groups)
+}
+
+func (r *receiveRing) bind(ifi *net.Interface) error {
 	// A socket that is bound to IPv4 receives where the IP stack does: behind VLANs,
 	// bridges and bonds, and without outgoing packets.
 	if err := unix.Bind(r.fd, &unix.SockaddrLinklayer{Protocol: networkOrder(unix.ETH_P_IP), Ifindex: ifi.Index}); err != nil {
@@ -249,20 +280,44 @@ func (r *receiveRing) readFrame(h *unix.Tpacket3Hdr, frame []byte) {
 		segment = int(binary.NativeEndian.Uint16(vnet[4:]))
 	}
 	verified := segment > 0 || h.Status&(unix.TP_STATUS_CSUMNOTREADY|unix.TP_STATUS_CSUM_VALID) != 0
+	a, end := arrivalOf(h), uint32(h.Mac)+h.Snaplen
+	var group int
+	var data []byte
+	if r.tap != nil {
+		group, data = r.findTapped(frame[h.Mac:end], verified, &a)
+	} else {
+		group, data = r.find(frame[h.Net:end], verified, &a)
+	}
+	if group == noGroup {
+		return
+	}
+	for ; segment > 0 && len(data) > segment; data = data[segment:] {
+		r.deliver(group, a, data[:segment])
+	}
+	r.deliver(group, a, data)
+}
+
+// arrivalOf returns the times of a frame. A frame has only one time. If that is the
+// card's, the time of reading serves as the host's.
+func arrivalOf(h *unix.Tpacket3Hdr) arrival {
+	stamp := moldcast.Stamp(h.Sec)*1e9 + moldcast.Stamp(h.Nsec)
+	if h.Status&unix.TP_STATUS_TS_RAW_HARDWARE != 0 {
+		return arrival{stamp: moldcast.Stamp(time.Now().UnixNano()), exact: stamp}
+	}
+	return arrival{stamp: stamp}
+}
+
+const noGroup = -1
+
+// find returns the payload of an IP packet and the index of its group, or noGroup. It completes a.
+func (r *receiveRing) find(ip []byte, verified bool, a *arrival) (group int, data []byte) {
 	var p udpPacket
-	if !p.parse(frame[h.Net:uint32(h.Mac)+h.Snaplen], verified) || !r.loopback && p.martian() {
+	if !p.parse(ip, verified) || !r.loopback && p.martian() {
 		r.invalid.Add(1)
-		return
+		return noGroup, nil
 	}
-	group := slices.Index(r.groups, p.dst)
-	if group < 0 {
-		return
-	}
-	a := arrival{stamp: moldcast.Stamp(h.Sec)*1e9 + moldcast.Stamp(h.Nsec), src: ipv4Of(p.src), port: p.srcPort}
-	for ; segment > 0 && len(p.data) > segment; p.data = p.data[segment:] {
-		r.deliver(group, a, p.data[:segment])
-	}
-	r.deliver(group, a, p.data)
+	a.src = endpoint{ipv4Of(p.src), p.srcPort}
+	return slices.Index(r.groups, p.dst), p.data
 }
 
 var (
@@ -272,22 +327,10 @@ var (
 
 // packetFilter accepts UDP packets for the groups on the interface with the given index.
 func packetFilter(index int, groups []destination) []bpf.Instruction {
-	// loadDestination puts the port into X and the address into scratch word 0.
-	loadDestination := func(ip uint32) []bpf.Instruction {
-		return []bpf.Instruction{
-			bpf.LoadAbsolute{Off: ip + 9, Size: 1},
-			bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.IPPROTO_UDP, SkipTrue: 1}, reject,
-			bpf.LoadMemShift{Off: ip},
-			bpf.LoadIndirect{Off: ip + 2, Size: 2},
-			bpf.TAX{},
-			bpf.LoadAbsolute{Off: ip + 16, Size: 4},
-			bpf.StoreScratch{Src: bpf.RegA},
-		}
-	}
 	// SKF_NET_OFF finds the IP header behind VLAN tags, too, but it is slower.
 	const skfNetOff = 0xfff00000
 	plain, tagged := loadDestination(etherHeader), loadDestination(skfNetOff)
-	program := slices.Concat([]bpf.Instruction{
+	return slices.Concat([]bpf.Instruction{
 		// Higher types are for other hosts, or for a VLAN without a device.
 		bpf.LoadExtension{Num: bpf.ExtType},
 		bpf.JumpIf{Cond: bpf.JumpLessOrEqual, Val: unix.PACKET_MULTICAST, SkipTrue: 1}, reject,
@@ -296,7 +339,25 @@ func packetFilter(index int, groups []destination) []bpf.Instruction {
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(index), SkipTrue: 1}, reject,
 		bpf.LoadAbsolute{Off: 12, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IP, SkipTrue: uint8(len(tagged) + 1)},
-	}, tagged, []bpf.Instruction{bpf.Jump{Skip: uint32(len(plain))}}, plain)
+	}, tagged, []bpf.Instruction{bpf.Jump{Skip: uint32(len(plain))}}, plain, acceptOnly(groups))
+}
+
+// loadDestination rejects a packet that is not UDP. It puts the port into X, and the
+// address into A and scratch word 0. The IP header is at the offset ip.
+func loadDestination(ip uint32) []bpf.Instruction {
+	return []bpf.Instruction{
+		bpf.LoadAbsolute{Off: ip + 9, Size: 1},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.IPPROTO_UDP, SkipTrue: 1}, reject,
+		bpf.LoadMemShift{Off: ip},
+		bpf.LoadIndirect{Off: ip + 2, Size: 2},
+		bpf.TAX{},
+		bpf.LoadAbsolute{Off: ip + 16, Size: 4},
+		bpf.StoreScratch{Src: bpf.RegA},
+	}
+}
+
+// acceptOnly ends a filter. It compares the result of loadDestination with each group.
+func acceptOnly(groups []destination) (program []bpf.Instruction) {
 	for _, g := range groups {
 		program = append(program,
 			bpf.JumpIf{Cond: bpf.JumpEqual, Val: g.addr, SkipFalse: 4},

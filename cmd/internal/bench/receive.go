@@ -15,13 +15,20 @@ import (
 // All multicast traffic goes to this group on this interface. Each measurement uses a free port.
 var group, loopback = netip.AddrFrom4([4]byte{239, 255, 0, 1}), "lo"
 
-// receive measures both receive methods, with small and with full datagrams.
+// A method is a way to receive.
+type method struct {
+	name    string
+	backend mcast.Backend
+	tap     bool
+}
+
+// receive measures both receive methods and a tap, with small and with full datagrams.
 func (r *run) receive(ctx context.Context) error {
-	for _, backend := range []mcast.Backend{mcast.UDPBackend, mcast.RingBackend} {
+	for _, m := range []method{{"udp", mcast.UDPBackend, false}, {"ring", mcast.RingBackend, false}, {"tap", mcast.RingBackend, true}} {
 		for _, size := range []int{200, 1400} {
-			err := r.receiveWith(ctx, backend, size)
+			err := r.receiveWith(ctx, m, size)
 			if errors.Is(err, mcast.ErrNoRing) {
-				r.report.Skipped = append(r.report.Skipped, Skipped{r.part, backend.String(), err.Error()})
+				r.report.Skipped = append(r.report.Skipped, Skipped{r.part, m.name, err.Error()})
 				break
 			}
 			if err != nil {
@@ -32,8 +39,15 @@ func (r *run) receive(ctx context.Context) error {
 	return nil
 }
 
-func (r *run) receiveWith(ctx context.Context, backend mcast.Backend, size int) error {
-	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{{Addr: netip.AddrPortFrom(group, 0), Interface: loopback}}}, backend)
+func (r *run) receiveWith(ctx context.Context, m method, size int) error {
+	// A tap cannot choose a free port. This socket reserves one, and receives no multicast.
+	reserved, err := mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0")})
+	if err != nil {
+		return err
+	}
+	defer reserved.Close()
+	line := mcast.ListenConfig{Addr: netip.AddrPortFrom(group, reserved.LocalAddr().Port()), Interface: loopback, Tap: m.tap}
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{line}}, m.backend)
 	if err != nil {
 		return err
 	}
@@ -53,7 +67,7 @@ func (r *run) receiveWith(ctx context.Context, backend mcast.Backend, size int) 
 		}
 		costs = append(costs, cost)
 	}
-	what, c := fmt.Sprintf("%v, %d bytes", backend, size), in.Counters()
+	what, c := fmt.Sprintf("%v, %d bytes", m.name, size), in.Counters()
 	r.add(what, Quantile(costs, 0.5), "µs of CPU time per datagram")
 	if lost := c.KernelDropped + c.QueueDropped; lost > 0 {
 		r.add(what+", lost", 100*float64(lost)/float64(c.Received+c.KernelDropped), "% of the datagrams")

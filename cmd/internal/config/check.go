@@ -75,8 +75,10 @@ func (c *Config) checkChannels() (faults Faults) {
 			faultf("lines", ": the channel has %d lines; want 1..%d", n, capture.MaxLines)
 		}
 		for _, line := range channel.Lines {
-			if line.Interface == "" && line.Addr.Addr().IsMulticast() {
-				line.Interface = channel.Interface
+			line = line.On(channel.Interface)
+			socket := line.Socket(channel.Timestamps().Source)
+			if err := socket.Check(c.Backend()); err != nil {
+				faultf("lines", ": %v: %v", line, err)
 			}
 			if slices.ContainsFunc(lines, line.Overlaps) {
 				faultf("lines", ": %v is listed twice; lines must differ in group, port, interface or source", line)
@@ -148,7 +150,7 @@ func (c *Config) checkListeners() (faults Faults) {
 	// Unicast lines may share a port with each other, but not with a server.
 	for i, channel := range c.Channels {
 		for _, line := range channel.Lines {
-			if !line.Addr.Addr().IsMulticast() {
+			if !line.Tap && !line.Addr.Addr().IsMulticast() {
 				check("udp", channelPath(i, "lines"), Address(line.Addr.String()))
 			}
 		}

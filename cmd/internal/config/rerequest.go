@@ -111,7 +111,7 @@ func (c *Channel) checkServers(f feed.Properties) error {
 
 // answerInterface is where the groups of answers are joined, unless a server names another interface.
 func (c *Channel) answerInterface() string {
-	if len(c.Lines) == 0 {
+	if len(c.Lines) == 0 || c.Lines[0].Tap { // A join would send IGMP to the tap.
 		return c.Interface
 	}
 	return cmp.Or(c.Lines[0].Interface, c.Interface)

@@ -86,7 +86,7 @@ func init() {
 	addKind("ADDR", "the HOST:PORT of a server", ParsePeer)
 	addKind("ADDR", "the unicast HOST:PORT of an IPv4 server", ParseUnicast)
 	kinds[reflect.TypeFor[Server]()] = kind{"ADDR", func(s string) (any, error) { return ParseServer(s) }}
-	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR]...[,standby], such as 239.255.0.1:26400", parseLine)
+	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR]...[,tap][,standby], such as 239.255.0.1:26400", parseLine)
 	addKind("G:P", "an IPv4 multicast group and port, such as 239.255.0.1:26400", func(s string) (Group, bool) {
 		a, err := netip.ParseAddrPort(s)
 		return Group{a}, err == nil && a.Addr().Is4() && a.Addr().IsMulticast()
@@ -188,6 +188,8 @@ func parseLine(s string) (capture.Line, bool) {
 			line.Interface = value
 		case part == "standby":
 			line.Standby = true
+		case part == "tap":
+			line.Tap = true
 		case key == "source":
 			sender, _ := netip.ParseAddr(value)
 			line.Senders = append(line.Senders, sender)
