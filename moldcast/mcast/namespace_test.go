@@ -3,81 +3,23 @@ package mcast
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"io"
 	"log/slog"
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"runtime"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast/envtest"
 )
 
-// nested marks the child process that runs a test in new namespaces.
-const nested = "MOLDTAPE_TEST_NESTED"
-
-// inNamespace runs the test again in new user and network namespaces, where it has
-// all privileges. It returns true only within them.
-func inNamespace(t *testing.T) (ok bool) {
-	t.Helper()
-	if os.Getenv(nested) != "" {
-		return true
-	}
-	if _, err := exec.LookPath("ip"); err != nil {
-		t.Skipf("interfaces cannot be made here: %v", err)
-	}
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var out []byte
-	// Root may be refused a user namespace, and needs none.
-	for _, flags := range []uintptr{unix.CLONE_NEWUSER | unix.CLONE_NEWNET, unix.CLONE_NEWNET} {
-		c := exec.Command(self, "-test.run=^"+t.Name()+"$", "-test.v")
-		c.Env = append(os.Environ(), nested+"=1")
-		c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: flags}
-		if flags&unix.CLONE_NEWUSER != 0 {
-			c.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}}
-			c.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getgid(), Size: 1}}
-		}
-		out, err = c.CombinedOutput()
-		if exit := (*exec.ExitError)(nil); err == nil || errors.As(err, &exit) {
-			break
-		}
-	}
-	switch exit := (*exec.ExitError)(nil); {
-	case err == nil && strings.Contains(string(out), "SKIP"):
-		t.Skipf("in namespaces of its own:\n%s", out)
-	case err == nil:
-		t.Logf("in namespaces of its own:\n%s", out)
-	case errors.As(err, &exit):
-		t.Errorf("in namespaces of its own: %v\n%s", err, out)
-	default:
-		t.Skipf("no namespaces here: %v", err)
-	}
-	return false
-}
-
-// ip runs ip(8). It skips the test if the kernel lacks the type of device, and
-// fails it after any other error.
-func ip(t *testing.T, args string) {
-	t.Helper()
-	out, err := exec.Command("ip", strings.Fields(args)...).CombinedOutput()
-	switch {
-	case err == nil:
-	case strings.HasPrefix(args, "link add "), strings.HasPrefix(args, "tuntap add "):
-		t.Skipf("ip %s: %v: %s", args, err, out)
-	default:
-		t.Fatalf("ip %s: %v: %s", args, err, out)
-	}
-}
+var inNamespace, ip = envtest.InNamespace, envtest.IP
 
 func write(t *testing.T, file, value string) {
 	t.Helper()

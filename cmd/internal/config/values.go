@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -183,13 +184,15 @@ func parseLine(s string) (capture.Line, bool) {
 	addr, err := netip.ParseAddrPort(parts[0])
 	line, ok := capture.Line{Addr: addr}, err == nil && addr.Addr().Is4()
 	for _, part := range parts[1:] {
-		switch key, value, _ := strings.Cut(part, "="); {
+		key, value, _ := strings.Cut(part, "=")
+		isOn, err := strconv.ParseBool(cmp.Or(value, "true")) // A file may have tap: true.
+		switch isBool := err == nil; {
 		case key == "interface" && value != "" && line.Interface == "":
 			line.Interface = value
-		case part == "standby":
-			line.Standby = true
-		case part == "tap":
-			line.Tap = true
+		case key == "standby" && isBool:
+			line.Standby = isOn
+		case key == "tap" && isBool:
+			line.Tap = isOn
 		case key == "source":
 			sender, _ := netip.ParseAddr(value)
 			line.Senders = append(line.Senders, sender)
