@@ -1,6 +1,7 @@
 package moldcast
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -27,6 +28,9 @@ type Timestamps struct {
 	Source TimeSource
 	Offset time.Duration // is added to each time of the source; -37 s converts TAI to UTC since 2017
 }
+
+// IsHost reports whether the host takes the times.
+func (t Timestamps) IsHost() bool { return cmp.Or(t.Source, FromHost) == FromHost }
 
 // MaxSkew is the largest difference from the host's time at which the time of a card or a
 // switch orders a recording. A time beyond it is stored only as Piece.Arrival.
