@@ -73,18 +73,22 @@ type Decoder struct {
 	o           Options
 	frag        defrag
 	notes       notes
+	times       switchTimes
 	frameNumber int64 // of the current frame
+	verified    bool  // The kernel or the card has checked the next UDP checksum.
 }
 
 // NewDecoder returns a Decoder.
 func NewDecoder(o Options) *Decoder {
-	return &Decoder{o: o, notes: notes{byHeader: map[header]*Note{}}}
+	return &Decoder{o: o}
 }
 
 // decode sets p to the UDP datagram of a frame. Like the functions below, it
 // returns false for another protocol, and for a fragment that completes nothing.
 func (d *Decoder) decode(f *frame, p *Packet) bool {
 	d.frameNumber = f.num
+	d.frag.recycle()
+	d.times.frameIsCut = f.cut
 	*p = Packet{}
 	p.Stamp = f.stamp
 	p.Pos = f.pos
@@ -118,6 +122,9 @@ func (d *Decoder) network(p *Packet, etherType uint16, b []byte) bool {
 		case size > len(b), isVLAN(etherType):
 			return d.skip(shortHeader)
 		case size > 0:
+			if etherType == etherTypeArista {
+				d.arista(p, b)
+			}
 			etherType, b = next, b[size:]
 		case 0 < etherType && etherType <= maxLLCLength && int(etherType) <= len(b):
 			return d.skip(llcHeader)
@@ -129,7 +136,9 @@ func (d *Decoder) network(p *Packet, etherType uint16, b []byte) bool {
 
 // skip counts the current frame under h, and returns false.
 func (d *Decoder) skip(h header) bool {
-	d.notes.skipped(h, d.frameNumber)
+	if d.notes.byHeader != nil { // Only a Reader has notes.
+		d.notes.skipped(h, d.frameNumber)
+	}
 	return false
 }
 
@@ -178,6 +187,7 @@ func (d *Decoder) ipv4(p *Packet, b []byte) bool {
 	if d.o.Checksums && fold(words(b[:head], 0)) != 0xffff {
 		p.Fault = BadIPSum
 	}
+	d.trailer(p, b[min(size, len(b)):])
 	flags := be.Uint16(b[6:])
 	return d.transport(p, &ipPayload{
 		data: b[head:min(size, len(b))], addrs: b[12:20], cut: size > len(b), protocol: b[9],
@@ -197,6 +207,7 @@ func (d *Decoder) ipv6(p *Packet, b []byte) bool {
 	p.Src = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[8:])), 0)
 	p.Dst = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[24:])), 0)
 	next, size := b[6], ipv6Size+cmp.Or(int(be.Uint16(b[4:])), len(b)-ipv6Size)
+	d.trailer(p, b[min(size, len(b)):])
 	ip := ipPayload{data: b[ipv6Size:min(size, len(b))], addrs: b[8:40], cut: size > len(b)}
 	for !ip.isFragment() && slices.Contains([]byte{hopByHop, routing, fragment, options, mobility}, next) {
 		h, length := ip.data, 8
@@ -253,6 +264,7 @@ func (d *Decoder) fragment(p *Packet, ip *ipPayload) (complete bool) {
 	if !complete || p.Fault != Whole {
 		return complete
 	}
+	d.verified = false // That was said of one fragment.
 	*ip = ipPayload{data: data, addrs: ip.addrs, protocol: ip.protocol}
 	return d.transport(p, ip)
 }
@@ -270,7 +282,7 @@ func (d *Decoder) udp(p *Packet, ip *ipPayload) bool {
 	}
 	p.Payload = slices.Clip(b[udpSize:min(n, len(b))])
 	// A datagram without a checksum keeps the result of the VXLAN packet around it.
-	if d.o.Checksums && n <= len(b) && be.Uint16(b[6:]) != 0 {
+	if d.o.Checksums && !d.verified && n <= len(b) && be.Uint16(b[6:]) != 0 {
 		p.sum = checkUDP(b[:n], ip.addrs)
 	}
 	switch {
