@@ -92,6 +92,7 @@ func (n *stampedNode) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	n.stop = func() { cancel(); <-done }
+	n.t.Cleanup(n.stop)
 	go func() {
 		defer close(done)
 		if _, err := n.c.Run(ctx, n.archive.Archive); err != nil {

@@ -143,3 +143,39 @@ func TestTheClockIsUnknownWhereReadingsAreMissing(t *testing.T) {
 		Equal(t, "after the disk has hung", sealedClocks(d.Crash(0), Day1), "unknown")
 	})
 }
+
+func TestEachSegmentKeepsTheSourceOfItsTimes(t *testing.T) {
+	d := NewDisk()
+	hostClock := func() store.Clock { return goodClock }
+	record := func(timestamps moldcast.Timestamps, first Seq) {
+		d.Options.HostClock = hostClock
+		a := d.Writer()
+		defer a.Close()
+		r := Must(a.Record(Day1))
+		r.Timed(timestamps)
+		for q := first; q < first+10; q++ {
+			p := Packet(Day1, q, q+1)
+			p.IsExact = q > first+2
+			if q == first {
+				p.Flags = moldcast.Repaired
+			}
+			Must(r.Append(p))
+			Check(a.Flush(Ctx))
+		}
+		d = d.Crash(0)
+	}
+	record(moldcast.Timestamps{Source: moldcast.FromArista, Offset: -37 * time.Second}, 1)
+	record(moldcast.Timestamps{Source: moldcast.FromHost}, 11)
+	record(moldcast.Timestamps{Source: moldcast.FromArista, Offset: -37 * time.Second}, 21)
+	hostClock = nil // An import does not read it.
+	record(moldcast.Timestamps{}, 31)
+
+	const want = "a switch (arista) with the offset -37s, except for 4 packets; also from the host; also from the capture file"
+	a := d.Writer()
+	defer a.Close()
+	Equal(t, "after the crashes", Must(report.Show(a, Day1)).Timestamps, want)
+	Check(a.Seal(Ctx, nil))
+	sealed := Must(report.Show(d.Reader(), Day1))
+	Equal(t, "sealed", sealed.Timestamps, want)
+	Equal(t, "first segment", sealed.SegmentList[0].Timestamps, "a switch (arista) with the offset -37s, except for 2 packets")
+}

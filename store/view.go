@@ -215,10 +215,17 @@ func (v *View) Extent() moldcast.Range {
 // for the times of the messages next to damaged ones.
 func (v *View) Held() (held moldcast.Held) {
 	var coverage []moldcast.Range
+	var head moldcast.Seq
 	v.locked(func(h *holdings) {
 		held = h.ledger.Resume()
+		head = h.ledger.Head()
 		coverage = slices.Clone(h.ledger.Held.Ranges())
 	})
 	ledger.AddTimes(&held, coverage, v.timeOf)
+	// The index has the latest time of a range. After a step of a switch's clock, Skew belongs to another one.
+	if slices.ContainsFunc(slices.Collect(v.Files()), func(f File) bool { return f.Timestamps != nil }) {
+		highest, _ := v.Cursor(head - 1).Next() // After an error, the index counts.
+		held.HeadTime = cmp.Or(highest.Time, held.HeadTime)
+	}
 	return held
 }

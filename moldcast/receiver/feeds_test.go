@@ -81,10 +81,11 @@ func TestNoFeedAllocatesForADatagram(t *testing.T) {
 	} {
 		inbox := mcast.NewInbox()
 		cfg := Config{Framing: must(feed.ByName(name)), Arbiter: arbiter.Config{Heartbeat: time.Hour}, Lines: 2, LineCopies: new(discarder)}
+		cfg.Timestamps.Source = moldcast.FromHPT
 		r := must(New(cfg, inbox, new(discarder)))
 		encoder := must(feed.NewEncoder(moldcast.Feed{Name: name, Unit: 1}, moldcast.Session([]byte("0000000a  "))))
 		piece := moldcast.Piece{Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte(message)), 1)}
-		d := mcast.Datagram{Src: venue, Stamp: 1}
+		d := mcast.Datagram{Src: venue, Stamp: 1, Exact: 2}
 		twoLines := func() {
 			piece.First++
 			if d.Data = encoder.Append(d.Data[:0], &piece); name == "cme-mdp3" {
