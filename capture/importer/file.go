@@ -36,6 +36,8 @@ type file struct {
 	mayBeExport bool // it does not show who has sent its messages
 	lacksTimes  bool // a message or a frame has no time
 	showsLines  bool // it has frames, and each has a time
+
+	hasWrongLine bool // a line in it has a wrong clock
 }
 
 func fileOf(name string, info fs.FileInfo) *file {

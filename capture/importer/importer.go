@@ -42,6 +42,9 @@ type Config struct {
 	Named  map[netip.AddrPort]NamedChannel // by their lines; Channel and Feed take precedence
 	Lines  map[string][]string             // of each named channel, as GROUP:PORT
 
+	// Timestamps names the switch whose times are used. With the host or a card, it describes the times of the records.
+	Timestamps moldcast.Timestamps
+
 	// These apply to message files, which are BinaryFILE and ndjson. Without Rate and
 	// ITCH, a message that has no time gets the modification time of its file.
 	FirstSeq moldcast.Seq // of the first message that has no number; 0 means 1
@@ -77,7 +80,9 @@ type importer struct {
 	current     *file  // the file that is being read
 	done, total uint64 // bytes
 	sorter      sorter
-	contents    map[contentKey]*Content // of a dry run
+	wrongClocks map[netip.AddrPort]*capfile.WrongClock // by their lines
+	unusedTimes moldcast.TimeSource                    // a switch whose times the files have, although Timestamps does not name it
+	contents    map[contentKey]*Content                // of a dry run
 
 	nextSeq  moldcast.Seq // for the next message without a number
 	messages int64        // read from message files so far
@@ -180,7 +185,22 @@ func (im *importer) readFiles(ctx context.Context) error {
 	if !slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() }) {
 		slices.SortStableFunc(im.files, func(a, b *file) int { return cmp.Compare(a.began, b.began) })
 	}
-	for _, f := range im.files {
+	if err := im.importFiles(ctx, im.files, streams); err != nil {
+		return err
+	}
+	// A line with a wrong clock may be anywhere in its file, and its corrected times are estimates.
+	// So it is read last, like a file of its own, and only adds what the other lines lack.
+	streams.readsWrongLines = true
+	again := slices.DeleteFunc(slices.Clone(im.files), func(f *file) bool { return !f.hasWrongLine })
+	if err := im.importFiles(ctx, again, streams); err != nil {
+		return err
+	}
+	im.reportUnusedResent()
+	return nil
+}
+
+func (im *importer) importFiles(ctx context.Context, files []*file, streams *streams) (err error) {
+	for _, f := range files {
 		im.current = f
 		if f.Format.HasFrames() {
 			err = im.importCapture(ctx, f, streams)
@@ -196,7 +216,6 @@ func (im *importer) readFiles(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
 	}
-	im.reportUnusedResent()
 	return nil
 }
 

@@ -22,24 +22,34 @@ func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile
 		return err
 	}
 	defer raw.Close()
-	r, err := capfile.NewReader(progressReader{raw, im}, capfile.Options{Checksums: true, File: f.number})
+	options := capfile.Options{Checksums: true, File: f.number, Timestamps: im.Timestamps.Source, Offset: im.Timestamps.Offset}
+	r, err := capfile.NewReader(progressReader{raw, im}, options)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	defer func() { f.FrameNotes = r.Notes() }()
+	defer func() {
+		f.FrameNotes = r.Notes()
+		im.unusedTimes = cmp.Or(im.unusedTimes, r.UnusedTimestamps())
+	}()
 	var p capfile.Packet
-	for n := 0; err == nil; n++ {
+	for n := 0; ; n++ {
 		if n%checkEvery == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err = r.Read(&p); err == io.EOF {
+		if err := r.Read(&p); err == io.EOF {
 			return nil
-		} else if err == nil {
-			err = each(&p)
+		} else if err != nil {
+			return err
+		}
+		if clock := im.wrongClocks[p.Dst]; clock != nil {
+			clock.Correct(&p)
+			f.hasWrongLine = true
+		}
+		if err := each(&p); err != nil {
+			return err
 		}
 	}
-	return err
 }
 
 // importCapture is the second pass over a capture file.
@@ -47,7 +57,7 @@ func (im *importer) importCapture(ctx context.Context, f *file, s *streams) erro
 	f.lacksTimes = slices.ContainsFunc(f.FrameNotes, func(n capfile.Note) bool {
 		return n.Kind == capfile.TimeMissing || n.Kind == capfile.TimeInterpolated
 	})
-	f.showsLines = !f.lacksTimes
+	f.showsLines = !f.lacksTimes && !s.readsWrongLines
 	c := captureReader{im: im, file: f, streams: s, out: merge.Packet{Origin: new(merge.Origin)}}
 	err := im.readPackets(ctx, f, c.add)
 	if err := c.release(0); err != nil {
@@ -57,6 +67,7 @@ func (im *importer) importCapture(ctx context.Context, f *file, s *streams) erro
 	switch {
 	case !isBad:
 		return err
+	case s.readsWrongLines: // The damage was reported with the other lines.
 	case f.interrupted && (bad.Err == capfile.ErrTruncated || bad.Err == capfile.ErrCompressed):
 		im.report.notef("%s was interrupted inside a record, at byte %d", f.Name, bad.Pos)
 	default:
@@ -80,8 +91,9 @@ type captureReader struct {
 
 func (c *captureReader) add(p *capfile.Packet) error {
 	flow, fault := c.streams.Judge(p)
+	isWrongLine := c.im.wrongClocks[p.Dst] != nil
 	switch {
-	case flow == nil:
+	case flow == nil, isWrongLine != c.streams.readsWrongLines:
 		return nil
 	case fault != capfile.Whole:
 		return c.reject(p, fault.String())
@@ -157,7 +169,7 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 		c.file.mayBeExport = true
 	}
 	c.session = out.Session
-	*out.Origin = merge.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: isUntimed, Arrival: out.Stamp, Line: to.line}
+	*out.Origin = merge.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: isUntimed, Arrival: cmp.Or(p.Arrival, out.Stamp), Line: to.line, IsExact: p.IsExact}
 	out.Resent = (out.Resent || c.flow.Resends) && !to.isOrphan
 	if out.Resent && out.Reset {
 		return nil // It is the group's own.

@@ -178,6 +178,7 @@ func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
 
 func (s sink) wrap(rec *store.Recording) *take {
 	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: s.im.archive}, channel: s.channel}
+	rec.Timed(s.im.Timestamps)
 	t.had = everHeld(rec.View())
 	s.im.takes = append(s.im.takes, t)
 	s.im.byRef[rec.Ref()] = t

@@ -25,6 +25,8 @@ type streams struct {
 	*capfile.Survey
 	targets   map[*capfile.Flow]target
 	sightings []sighting
+
+	readsWrongLines bool // The import has reached the lines with a wrong clock, and skips all others.
 }
 
 // A target is where the packets of a stream go.
@@ -45,8 +47,8 @@ type sighting struct {
 	unassigned   capfile.Fault                     // of a frame whose UDP header could not be read
 }
 
-// survey reads every capture file once to find the streams and their channels.
-func (im *importer) survey(ctx context.Context) (*streams, error) {
+// findStreams reads every capture file once.
+func (im *importer) findStreams(ctx context.Context) (*streams, error) {
 	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Known: map[netip.AddrPort]feed.Framing{}}
 	for line, c := range im.Named {
 		options.Known[line] = cmp.Or(im.Feed, c.Feed)
@@ -62,6 +64,38 @@ func (im *importer) survey(ctx context.Context) (*streams, error) {
 		}
 	}
 	s.Finish()
+	return s, nil
+}
+
+// correctClocks returns s, unless a line has a wrong clock. Then it repeats the first pass with corrected times.
+func (im *importer) correctClocks(ctx context.Context, s *streams) (*streams, error) {
+	clocks := s.WrongClocks(moldcast.StampOf(time.Now()))
+	if len(clocks) == 0 {
+		return s, nil
+	}
+	im.wrongClocks = map[netip.AddrPort]*capfile.WrongClock{}
+	for _, c := range clocks {
+		im.wrongClocks[c.Line] = c
+		im.report.notef("%v, so it gives only the arrival times; the right clock is a running one between 1980 and now, "+
+			"then the one nearer to the venue's, then that of the first --filter or the lower group", c)
+	}
+	im.total *= 2 // Both passes are repeated.
+	return im.findStreams(ctx)
+}
+
+// survey finds the streams of the capture files, and their channels.
+func (im *importer) survey(ctx context.Context) (*streams, error) {
+	s, err := im.findStreams(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s, err = im.correctClocks(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	if im.unusedTimes != "" {
+		im.report.notef("the frames have the times of a switch, which are not used; --set timestamps=%s uses them", im.unusedTimes)
+	}
 	if n := s.Overflow(); n > 0 {
 		im.report.notef("the files have too many flows, so %d datagrams were not examined; --filter G:P selects a flow", n)
 	}
@@ -107,6 +141,8 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 	seen := sighting{file: f, destinations: map[netip.AddrPort]moldcast.Stamp{}, portless: map[netip.Addr]capfile.Fault{}}
 	var recent [2]netip.AddrPort // Nearly all packets go to two lines, so this saves the map access.
 	before, today := s.DataPackets(), moldcast.Stamp(0)
+	f.firstTime = 0
+	f.began = 0
 	f.days = map[moldcast.Stamp]bool{}
 	err := im.readPackets(ctx, f, func(p *capfile.Packet) error {
 		s.Add(p)

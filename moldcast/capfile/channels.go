@@ -16,14 +16,15 @@ const maxSamples = 2048 // messages of one session of a flow
 // A sample holds the hashes of the messages whose sequence is a multiple of
 // stride. So any two samples of overlapping flows select the same messages.
 type sample struct {
-	id       sequence
-	binary   bool           // the name is not plausible
-	bounds   moldcast.Range // of all messages
-	stride   moldcast.Seq   // a power of two
-	hashes   map[moldcast.Seq]timedHash
-	messages uint64
-	runs     []run
-	rounds   rounds
+	id        sequence
+	binary    bool           // the name is not plausible
+	bounds    moldcast.Range // of all messages
+	stride    moldcast.Seq   // a power of two
+	hashes    map[moldcast.Seq]timedHash
+	sightings map[message]sighting // of the same messages, and of later ones with their numbers
+	messages  uint64
+	runs      []run
+	rounds    rounds
 	marks
 }
 
@@ -32,20 +33,30 @@ type timedHash struct {
 	at  moldcast.Stamp
 }
 
-func (s *sample) add(p *moldcast.Packet, at moldcast.Stamp) {
+// add reports whether p has a message for the sample.
+func (s *sample) add(p *moldcast.Packet, seen sighting) bool {
 	r := p.Range()
 	s.bounds = moldcast.Range{First: min(cmp.Or(s.bounds.First, r.First), r.First), Next: max(s.bounds.Next, r.Next)}
 	if (r.First-1)|(s.stride-1) >= r.Next-1 {
-		return // The packet ends before the next multiple.
+		return false // The packet ends before the next multiple.
 	}
 	for q, m := r.First, p.Msgs; m.Len() > 0; q++ {
 		if data := m.Next(); q%s.stride == 0 {
-			s.hashes[q] = cmp.Or(s.hashes[q], timedHash{crc32.ChecksumIEEE(data), at})
+			s.keep(message{q, crc32.ChecksumIEEE(data)}, seen)
 		}
 	}
 	for len(s.hashes) > maxSamples {
 		s.stride *= 2
 		maps.DeleteFunc(s.hashes, func(q moldcast.Seq, _ timedHash) bool { return q%s.stride != 0 })
+		maps.DeleteFunc(s.sightings, func(m message, _ sighting) bool { return m.seq%s.stride != 0 })
+	}
+	return true
+}
+
+func (s *sample) keep(m message, seen sighting) {
+	s.hashes[m.seq] = cmp.Or(s.hashes[m.seq], timedHash{m.sum, seen.at})
+	if len(s.sightings) < maxSightings {
+		s.sightings[m] = cmp.Or(s.sightings[m], seen)
 	}
 }
 

@@ -47,8 +47,9 @@
 //	VXLAN        UDP ports 4789 and 8472: flags 0x08, unused 3, network 3, unused 1, Ethernet
 //
 // A frame with any other header is skipped, and [Reader.Notes] names and counts it.
-// A datagram ends at its UDP length, so padding and trailers are ignored. Its time
-// is always that of the record, never one from a header or a trailer.
+// A datagram ends at its UDP length, so padding and trailers are no payload. Its time is
+// that of the record, unless [Options.Timestamps] names a switch; switches.go has their layouts.
+// A frame that the snap length has cut has no trailer. Of several times, the innermost counts.
 // If it has no UDP checksum, that of a VXLAN packet around it counts.
 //
 // The package decodes frames itself, because gopacket misreads several valid ones
@@ -77,6 +78,7 @@
 //
 // A multicast stream whose numbers begin again and again is a loop, such as CME's snapshots.
 // It becomes a raw stream. [Survey.Channels] says which streams are lines of one channel.
+// [Survey.WrongClocks] finds the lines that have the messages of another one at other times.
 //
 // Receive offload (GRO) merges several datagrams under one UDP header. [Split]
 // separates them again, except in CME and raw feeds, whose packets have no size field.

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
@@ -31,6 +32,8 @@ type tried struct {
 	sessions map[sequence]*sample
 	order    []moldcast.Session
 	overflow bool // The flow has more than maxSessions.
+
+	skew time.Duration // the largest of a sampled packet, from its send time or else from the time of its record
 }
 
 // A sequence is what has its own numbers in a flow. In a dated feed, session is zero.
@@ -117,7 +120,10 @@ func (s *Survey) count(t *tried, at moldcast.Stamp) {
 		s.dataPackets++
 	}
 	if t.last.note(p) {
-		t.last.add(&p.Packet, at)
+		if t.last.add(&p.Packet, s.current) {
+			sent := feed.SendTime(t.framing.Properties().Name, p.Msgs, p.Header)
+			t.skew = max(t.skew, apart(at, cmp.Or(sent, s.recorded)))
+		}
 		t.last.follow(p, at)
 	}
 }
@@ -131,6 +137,7 @@ func (t *tried) session(id sequence, at moldcast.Stamp) *sample {
 		t.sessions = map[sequence]*sample{}
 	}
 	x := &sample{id: id, binary: !Plausible(t.framing, id.session), stride: 1, hashes: map[moldcast.Seq]timedHash{}}
+	x.sightings = map[message]sighting{}
 	name := id.session
 	if p := t.framing.Properties(); p.Dated() {
 		name = p.DateName(id.unit, at)

@@ -3,6 +3,8 @@ package capfile
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
+	"time"
 )
 
 // The kinds of a Note.
@@ -12,6 +14,9 @@ const (
 	TimeMissing      = "time_missing"      // Neither the frame nor an earlier one has a usable time.
 	NotDecoded       = "not_decoded"       // The frame has a header that may hide UDP.
 	NotUDP           = "not_udp"           // The frame belongs to another protocol, such as ARP or TCP.
+
+	SwitchTimeMissing = "switch_time_missing" // The frame lacks the time that Options.Timestamps names.
+	SwitchTimeSkewed  = "switch_time_skewed"  // That time is more than moldcast.MaxSkew from the record's.
 )
 
 // A Note counts the frames of a file that were corrected or skipped for one reason.
@@ -20,6 +25,10 @@ type Note struct {
 	Header     string `json:"header,omitempty"` // set for NotDecoded and NotUDP
 	Frames     int64  `json:"frames"`
 	FirstFrame int64  `json:"first_frame"`
+
+	// These describe the last frame of SwitchTimeSkewed.
+	Group netip.AddrPort `json:"group,omitzero"`
+	Skew  time.Duration  `json:"skew_ns,omitempty"` // positive if the switch is ahead
 }
 
 func (n Note) String() string {
@@ -29,6 +38,10 @@ func (n Note) String() string {
 		TimeMissing:      "the time is missing, so an import uses the first one in the file, or else its modification time",
 		NotDecoded:       n.Header + " is not decoded, so its content was skipped",
 		NotUDP:           n.Header + " was skipped",
+
+		SwitchTimeMissing: "the switch's time is missing, so that of the record is used",
+		SwitchTimeSkewed: fmt.Sprintf("the switch's clock for %v differs by %v from that of the records, so it gives only the arrival times",
+			n.Group, n.Skew.Round(time.Second)),
 	}[n.Kind]
 	if n.Frames == 1 {
 		return fmt.Sprintf("%s (frame %d)", what, n.FirstFrame)
@@ -83,12 +96,14 @@ type notes struct {
 }
 
 // corrected counts a frame whose time was changed or is missing.
-func (n *notes) corrected(kind string, frame int64) {
+func (n *notes) corrected(kind string, frame int64) *Note {
 	key := header{field: kind}
 	if n.byHeader[key] == nil {
 		n.add(key, Note{Kind: kind, FirstFrame: frame})
 	}
-	n.byHeader[key].Frames++
+	note := n.byHeader[key]
+	note.Frames++
+	return note
 }
 
 // skipped counts a frame that was not decoded beyond h.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -49,6 +50,11 @@ type Packet struct {
 	Fault    Fault          // If it is not Whole, Payload may be incomplete or damaged.
 	NoPort   bool           // The UDP header was not captured, so the ports are unknown.
 
+	// A Reader applies moldcast.Timestamps.Times. Then Stamp is the time that orders the datagrams.
+	Recorded moldcast.Stamp // the unchanged time of the record
+	Arrival  moldcast.Stamp // see moldcast.Piece
+	IsExact  bool           // Stamp is from the source that Options.Timestamps names.
+
 	sum sumState
 }
 
@@ -63,6 +69,9 @@ type Options struct {
 
 	// Timestamps names the switch whose time is read into Packet.Exact.
 	Timestamps moldcast.TimeSource
+
+	// Offset is added by a Reader to the times of that switch, or else to those of the records.
+	Offset time.Duration
 }
 
 // Reader reads the UDP datagrams of a capture file. It is not safe for concurrent use.
@@ -153,6 +162,7 @@ func (r *Reader) Read(p *Packet) (err error) {
 			at, num = r.s.pos, r.frame.num+1
 			r.err = r.nextFrame()
 			if r.err == nil && r.decode(&r.frame, p) {
+				r.setTimes(p)
 				return nil
 			}
 		case len(r.frag.order) > 0: // The file has ended before these fragments.
@@ -163,10 +173,12 @@ func (r *Reader) Read(p *Packet) (err error) {
 		}
 	}
 	*p, r.frag.out = r.frag.out[0], r.frag.out[1:]
+	r.setTimes(p)
 	return nil
 }
 
-// nextFrame sets r.frame to the next record. If it has no time, it keeps that of the previous one.
+// nextFrame sets r.frame to the next record. If it has no time, it keeps that of the previous one,
+// unless a switch gives the times.
 func (r *Reader) nextFrame() error {
 	previous := r.frame.stamp
 	err := r.f.next(&r.s, &r.frame)
@@ -175,7 +187,7 @@ func (r *Reader) nextFrame() error {
 			err = r.f.next(&r.s, &r.frame)
 		}
 	}
-	if err != nil || r.frame.stamp != 0 {
+	if err != nil || r.frame.stamp != 0 || r.o.usesSwitch() {
 		return err
 	}
 	r.frame.stamp = previous

@@ -44,7 +44,7 @@ func TestFractionOfASecondOrMoreIsCarriedOver(t *testing.T) {
 			if err != nil || len(got) != 2 || got[0].Stamp != 7e9+fraction*unit || got[1].Stamp != 9e9 {
 				t.Fatalf("fraction %d: %+v, %v", fraction, got, err)
 			}
-			if carried := slices.Equal(notes, []Note{{TimeCarried, "", 1, 1}}); carried != (fraction*unit >= 1e9) {
+			if carried := slices.Equal(notes, []Note{{Kind: TimeCarried, Frames: 1, FirstFrame: 1}}); carried != (fraction*unit >= 1e9) {
 				t.Errorf("fraction %d: notes %v", fraction, notes)
 			}
 		}
@@ -57,8 +57,8 @@ func TestFrameWithoutATimeGetsThePreviousOne(t *testing.T) {
 		have, want times
 		note       Note
 	}{
-		"two runs":     {times{10, 0, 0, 40, 0}, times{10, 10, 10, 40, 40}, Note{TimeInterpolated, "", 3, 2}},
-		"at the start": {times{0, 0, 30}, times{0, 0, 30}, Note{TimeMissing, "", 2, 1}},
+		"two runs":     {times{10, 0, 0, 40, 0}, times{10, 10, 10, 40, 40}, Note{Kind: TimeInterpolated, Frames: 3, FirstFrame: 2}},
+		"at the start": {times{0, 0, 30}, times{0, 0, 30}, Note{Kind: TimeMissing, Frames: 2, FirstFrame: 1}},
 	} {
 		for i, file := range containers(recordsAt(t, c.have...)) {
 			packets, notes, err := readWithNotes(bytes.NewReader(file))

@@ -99,6 +99,8 @@ type Survey struct {
 	recent   [2]*Flow // newest first
 	framings []feed.Framing
 	scratch  feed.Packet
+	current  sighting       // of the datagram that is examined
+	recorded moldcast.Stamp // the time of its record
 
 	overflow, dataPackets int64
 
@@ -145,6 +147,8 @@ func (s *Survey) Add(p *Packet) {
 		f.fault = fault
 		return
 	}
+	s.current = sightingOf(p)
+	s.recorded = p.Recorded
 	s.examine(f, p)
 }
 

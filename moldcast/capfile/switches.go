@@ -111,3 +111,37 @@ func stampOf(seconds int64, nanoseconds uint32) moldcast.Stamp {
 	}
 	return moldcast.Stamp(seconds*1e9 + int64(nanoseconds))
 }
+
+// usesSwitch reports whether the times are read from the frames, and not from the records.
+func (o *Options) usesSwitch() bool {
+	switch o.Timestamps {
+	case moldcast.FromMetamako, moldcast.FromHPT, moldcast.FromArista:
+		return true
+	}
+	return false
+}
+
+// setTimes applies the rule of moldcast.Timestamps to p. Its record stands for the host.
+func (r *Reader) setTimes(p *Packet) {
+	rule := moldcast.Timestamps{Source: r.o.Timestamps, Offset: r.o.Offset}
+	p.Recorded = p.Stamp
+	at, arrival, isExact := rule.Times(p.Recorded, p.Exact)
+	switch {
+	case !r.o.usesSwitch():
+		_, arrival, _ = rule.Times(p.Recorded, p.Recorded)
+		at = arrival
+		isExact = true
+	case p.Exact == 0:
+		r.notes.corrected(SwitchTimeMissing, p.Frame)
+	case !p.Recorded.IsSet():
+		at = arrival
+		isExact = true
+	case !isExact:
+		note := r.notes.corrected(SwitchTimeSkewed, p.Frame)
+		note.Group = p.Dst
+		note.Skew = time.Duration(arrival - at)
+	}
+	p.Stamp = at
+	p.Arrival = arrival
+	p.IsExact = isExact
+}

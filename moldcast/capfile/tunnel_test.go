@@ -240,7 +240,7 @@ func TestSkippedFramesAreCountedUnderTheirHeader(t *testing.T) {
 	} {
 		block := enhanced(le, 0, 1, c.data)
 		got, notes, err := readWithNotes(bytes.NewReader(cat(section(le), iface(le, c.link), block, block)))
-		if want := []Note{{c.kind, c.header, 2, 1}}; err != nil || len(got) != 0 || !slices.Equal(notes, want) {
+		if want := []Note{{Kind: c.kind, Header: c.header, Frames: 2, FirstFrame: 1}}; err != nil || len(got) != 0 || !slices.Equal(notes, want) {
 			t.Errorf("%d datagrams, %v, %v; want %v", len(got), notes, err, want)
 		}
 	}

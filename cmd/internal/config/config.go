@@ -188,7 +188,7 @@ type Channel struct {
 	Schemas   []string           `name:"schema" arg:"FILE" for:"capture import cat export show" help:"The venue's XML schema of an SBE feed. A capture or an import stores it."`
 
 	TimeSource      string `name:"timestamps" default:"host" oneof:"host|nic|metamako|hpt|arista" for:"capture import" help:"Where arrival times are taken: by the host, its network card, or a switch."`
-	TimestampOffset Offset `name:"timestamp_offset" needs:"timestamps" for:"capture import" help:"Add this to those times. With -37s, a clock that counts TAI gives UTC."`
+	TimestampOffset Offset `name:"timestamp_offset" for:"capture import" help:"Add this to those times. With -37s, a clock that counts TAI gives UTC."`
 
 	Hours    hours.Week      `name:"hours" arg:"HOURS" for:"capture import verify sign export" help:"The trading hours, such as Mon-Fri 09:30-16:00 America/New_York."`
 	Holidays []hours.Holiday `name:"holidays" arg:"DATE" for:"capture import verify sign export" help:"A date without trading, or with its early close: 2026-11-27 13:00."`

@@ -1,0 +1,148 @@
+package capfile
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// This file finds lines whose clock is wrong. Two lines receive a message at nearly the same
+// time. So each message that they share shows the difference of their clocks at that moment,
+// whether the wrong one runs, stands still or steps.
+
+const (
+	maxClockError = 45 * time.Second // A smaller difference may be the lag of a line.
+	maxOutliers   = 16               // So many packets with a wrong time are no wrong clock.
+	maxSightings  = 4 * maxSamples   // of one sample; each day of a reused name adds its own
+)
+
+// A message identifies a sampled message, even if its number is used again on another day.
+type message struct {
+	seq moldcast.Seq
+	sum uint32
+}
+
+// A sighting says where and when a flow had a message first.
+type sighting struct {
+	file  int32
+	frame int64
+	at    moldcast.Stamp
+}
+
+func sightingOf(p *Packet) sighting { return sighting{p.File, p.Frame, p.Stamp} }
+
+func (s sighting) compare(o sighting) int {
+	return cmp.Or(cmp.Compare(s.file, o.file), cmp.Compare(s.frame, o.frame))
+}
+
+// An anchor is a sighting on a line with a wrong clock, and the time of that message on another line.
+type anchor struct {
+	sighting
+	right moldcast.Stamp
+}
+
+// A WrongClock converts the times of one line to those of another.
+type WrongClock struct {
+	Line, Reference netip.AddrPort
+	Difference      time.Duration // a typical one; it is positive if Line is ahead
+
+	anchors []anchor // in the order of the files
+}
+
+func (c *WrongClock) String() string {
+	return fmt.Sprintf("the clock of %v differs by %v from that of %v", c.Line, c.Difference.Round(time.Second), c.Reference)
+}
+
+// Correct changes the Stamp of a datagram of c.Line by the difference at the nearest common message.
+// That must be of the same day, because the clock may have been set meanwhile.
+func (c *WrongClock) Correct(p *Packet) {
+	here := sightingOf(p)
+	i, _ := slices.BinarySearchFunc(c.anchors, here, anchor.compare)
+	neighbours := c.anchors[max(i-1, 0):min(i+1, len(c.anchors))]
+	nearest := slices.MinFunc(neighbours, func(a, b anchor) int {
+		byTime := cmp.Compare(distance(a.at, here.at), distance(b.at, here.at))
+		byFile := cmp.Compare(distance(a.file, here.file), distance(b.file, here.file))
+		byFrame := cmp.Compare(distance(a.frame, here.frame), distance(b.frame, here.frame))
+		return cmp.Or(byTime, byFile, byFrame)
+	})
+	if sameDay(nearest.at, p.Stamp) {
+		p.Stamp += nearest.right - nearest.at
+		p.IsExact = false
+	}
+}
+
+func distance[T ~int32 | ~int64](a, b T) T { return max(a, b) - min(a, b) }
+
+func apart(a, b moldcast.Stamp) time.Duration { return time.Duration(distance(a, b)) }
+
+// WrongClocks compares the clocks of the multicast streams that carry the same messages.
+// Call it after Finish. Of two clocks that differ, the right one is found by these rules:
+//
+//  1. It does not stand still, and lies between 1980 and now.
+//  2. It is nearer to the venue's send times, or else to the times of the records.
+//  3. Its line comes first in SurveyOptions.Only, or has the lower address.
+func (s *Survey) WrongClocks(now moldcast.Stamp) (clocks []*WrongClock) {
+	lines := slices.DeleteFunc(slices.Clone(s.order), func(f *Flow) bool {
+		return f.Feed == nil || f.Resends || !f.Dst.Addr().IsMulticast() // Retransmissions are late anyway.
+	})
+	slices.SortFunc(lines, func(a, b *Flow) int {
+		byEvidence := cmp.Compare(a.clockError(now), b.clockError(now))
+		byChoice := slices.Index(s.o.Only, a.Dst) - slices.Index(s.o.Only, b.Dst)
+		return cmp.Or(byEvidence, byChoice, a.Dst.Compare(b.Dst))
+	})
+	for i, f := range lines {
+		for _, reference := range lines[:i] {
+			if c := f.clockAgainst(reference); c != nil {
+				clocks = append(clocks, c)
+				break
+			}
+		}
+	}
+	return clocks
+}
+
+// clockError estimates how wrong the clock of f is, without regard to other lines.
+func (f *Flow) clockError(now moldcast.Stamp) time.Duration {
+	if f.From == f.To || !f.From.IsSet() || f.To > now {
+		return math.MaxInt64
+	}
+	return f.best.skew.Truncate(maxClockError / 2)
+}
+
+// clockAgainst returns nil unless f has the messages of reference at other times.
+func (f *Flow) clockAgainst(reference *Flow) *WrongClock {
+	if max(apart(f.From, reference.From), apart(f.To, reference.To)) <= maxClockError {
+		return nil // This saves the comparison of nearly all pairs.
+	}
+	anchors, different := f.anchorsIn(reference)
+	areLines := len(anchors) >= 3*different
+	slices.SortFunc(anchors, func(a, b anchor) int { return cmp.Or(a.compare(b.sighting), cmp.Compare(a.right, b.right)) })
+	anchors = slices.CompactFunc(anchors, func(a, b anchor) bool { return a.sighting == b.sighting })
+	wrong := slices.DeleteFunc(slices.Clone(anchors), func(a anchor) bool { return apart(a.at, a.right) <= maxClockError })
+	if !areLines || len(wrong) <= min(len(anchors)/2, maxOutliers) {
+		return nil
+	}
+	typical := wrong[len(wrong)/2]
+	return &WrongClock{Line: f.Dst, Reference: reference.Dst, Difference: time.Duration(typical.at - typical.right), anchors: anchors}
+}
+
+// anchorsIn returns the messages that f shares with reference. It counts those for which reference has other content.
+func (f *Flow) anchorsIn(reference *Flow) (anchors []anchor, different int) {
+	for id, ours := range f.best.sessions {
+		theirs := cmp.Or(reference.best.sessions[id], new(sample))
+		for m, seen := range ours.sightings {
+			_, hasNumber := theirs.hashes[m.seq]
+			if right, isShared := theirs.sightings[m]; isShared {
+				anchors = append(anchors, anchor{seen, right.at})
+			} else if hasNumber {
+				different++
+			}
+		}
+	}
+	return anchors, different
+}
