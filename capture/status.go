@@ -82,6 +82,9 @@ type LineStatus struct {
 	RecentLoss float64 `json:"recent_loss,omitempty"`
 	Lossy      bool    `json:"lossy,omitempty"`
 
+	// Inexact counts the packets that had no usable time of the card or the switch.
+	Inexact uint64 `json:"inexact_packets,omitempty"`
+
 	Skew     Seconds  `json:"skew_seconds"`
 	Disorder Messages `json:"disorder_messages"`
 
@@ -135,6 +138,7 @@ type SocketStatus struct {
 	Addr          string `json:"addr"`
 	Line          string `json:"line"`
 	RX            string `json:"rx"` // udp or ring
+	Tap           bool   `json:"tap,omitempty"`
 	Received      uint64 `json:"received"`
 	QueueDropped  uint64 `json:"queue_dropped"`
 	KernelDropped uint64 `json:"kernel_dropped"`
@@ -308,6 +312,7 @@ func (c *Channel) status() Status {
 		if latency := st.Measured.Lines[i].Latency; latency.Packets > 0 {
 			l.Latency = &Latency{latency.Median.Seconds(), latency.Max.Seconds()}
 		}
+		l.Inexact = c.receiver.Clock(i).Inexact
 		l.State = LineSilent
 		if c.cfg.Lines[i].Standby {
 			l.State = LineStandby
@@ -321,7 +326,10 @@ func (c *Channel) status() Status {
 		for _, addr := range c.receiver.Senders(i).Addrs {
 			st.Senders = append(st.Senders, SenderStatus{addr, l.Line})
 		}
-		st.Sockets = append(st.Sockets, SocketStatus{l.Addr, l.Line, socket.Backend.String(), socket.Received, socket.QueueDropped, socket.KernelDropped})
+		st.Sockets = append(st.Sockets, SocketStatus{
+			Addr: l.Addr, Line: l.Line, RX: socket.Backend.String(), Tap: c.cfg.Lines[i].Tap,
+			Received: socket.Received, QueueDropped: socket.QueueDropped, KernelDropped: socket.KernelDropped,
+		})
 	}
 	c.addHealth(&st, now)
 	return st

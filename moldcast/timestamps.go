@@ -1,6 +1,10 @@
 package moldcast
 
-import "time"
+import (
+	"cmp"
+	"slices"
+	"time"
+)
 
 // A TimeSource names the device that takes the arrival times of packets. The empty name means FromHost.
 type TimeSource string
@@ -14,11 +18,19 @@ const (
 	FromArista   TimeSource = "arista"   // a header of Arista 7280
 )
 
+// IsSwitch reports whether s writes its times into the frames.
+func (s TimeSource) IsSwitch() bool {
+	return slices.Contains([]TimeSource{FromMetamako, FromHPT, FromArista}, s)
+}
+
 // Timestamps says where arrival times are taken. The zero value selects the host.
 type Timestamps struct {
 	Source TimeSource
 	Offset time.Duration // is added to each time of the source; -37 s converts TAI to UTC since 2017
 }
+
+// IsHost reports whether the host takes the times.
+func (t Timestamps) IsHost() bool { return cmp.Or(t.Source, FromHost) == FromHost }
 
 // MaxSkew is the largest difference from the host's time at which the time of a card or a
 // switch orders a recording. A time beyond it is stored only as Piece.Arrival.

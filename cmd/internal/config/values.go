@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -86,7 +87,7 @@ func init() {
 	addKind("ADDR", "the HOST:PORT of a server", ParsePeer)
 	addKind("ADDR", "the unicast HOST:PORT of an IPv4 server", ParseUnicast)
 	kinds[reflect.TypeFor[Server]()] = kind{"ADDR", func(s string) (any, error) { return ParseServer(s) }}
-	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR]...[,standby], such as 239.255.0.1:26400", parseLine)
+	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR]...[,tap][,standby], such as 239.255.0.1:26400", parseLine)
 	addKind("G:P", "an IPv4 multicast group and port, such as 239.255.0.1:26400", func(s string) (Group, bool) {
 		a, err := netip.ParseAddrPort(s)
 		return Group{a}, err == nil && a.Addr().Is4() && a.Addr().IsMulticast()
@@ -183,11 +184,15 @@ func parseLine(s string) (capture.Line, bool) {
 	addr, err := netip.ParseAddrPort(parts[0])
 	line, ok := capture.Line{Addr: addr}, err == nil && addr.Addr().Is4()
 	for _, part := range parts[1:] {
-		switch key, value, _ := strings.Cut(part, "="); {
+		key, value, _ := strings.Cut(part, "=")
+		isOn, err := strconv.ParseBool(cmp.Or(value, "true")) // A file may have tap: true.
+		switch isBool := err == nil; {
 		case key == "interface" && value != "" && line.Interface == "":
 			line.Interface = value
-		case part == "standby":
-			line.Standby = true
+		case key == "standby" && isBool:
+			line.Standby = isOn
+		case key == "tap" && isBool:
+			line.Tap = isOn
 		case key == "source":
 			sender, _ := netip.ParseAddr(value)
 			line.Senders = append(line.Senders, sender)
