@@ -23,9 +23,8 @@ type clockHealth struct {
 func (c *Channel) watchClocks(now moldcast.Instant) {
 	for i := range c.cfg.Lines {
 		clock, h := c.receiver.Clock(i), &c.health.clocks[i]
-		if h.inexact.set(now, clock.InexactAt > max(now.Add(-warnEvery), 0), now) {
-			c.log.Info("recovered: line no longer lacks exact times", "line", moldcast.LineName(i), "after", now.Sub(h.inexact.since))
-		}
+		isRecent := clock.InexactAt > max(now.Add(-warnEvery), 0)
+		h.inexact.set(now, isRecent, now)
 		if h.inexact.shouldLog(now) {
 			c.log.Warn("degraded: "+c.describeClock(i), "reason", ReasonTimestamps)
 		}

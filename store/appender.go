@@ -128,7 +128,7 @@ func (p *appender) addRun(v *View) {
 	p.journal.runs = append(p.journal.runs, r)
 	p.journal.scanMu.Unlock()
 	p.ids[v] = uint16(len(p.runs))
-	p.runs = append(p.runs, writtenRun{run: r})
+	p.runs = append(p.runs, writtenRun{run: r, timing: impliedTiming})
 	p.file.Slot.Runs = append(p.file.Slot.Runs, journal.SlotRun{Ref: v.ref, Durable: r.describe(false).Durable})
 }
 

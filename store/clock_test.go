@@ -169,8 +169,10 @@ func TestEachSegmentKeepsTheSourceOfItsTimes(t *testing.T) {
 	record(moldcast.Timestamps{Source: moldcast.FromArista, Offset: -37 * time.Second}, 21)
 	hostClock = nil // An import does not read it.
 	record(moldcast.Timestamps{}, 31)
+	record(moldcast.Timestamps{Offset: time.Hour}, 41)
 
-	const want = "a switch (arista) with the offset -37s, except for 4 packets; also from the host; also from the capture file"
+	const want = "a switch (arista) with the offset -37s, except for 4 packets; also from the host; " +
+		"also from the capture file; also from the capture file with the offset 1h0m0s"
 	a := d.Writer()
 	defer a.Close()
 	Equal(t, "after the crashes", Must(report.Show(a, Day1)).Timestamps, want)

@@ -11,6 +11,9 @@ import (
 // skewStep is the least change of Facts.Skew that is stored.
 const skewStep = 10 * time.Millisecond
 
+// impliedTiming needs no note. It stands for the host too, because only an import may add an offset to such times.
+var impliedTiming = Timing{Source: ledger.FromFile}
+
 // Timed records where the times of the appended packets are taken. Call it before the first
 // Append, and always with the same value. With a card or a switch, each stored packet that is
 // neither repaired nor Piece.IsExact counts in Timing.Inexact.
@@ -28,17 +31,16 @@ func (r *Recording) noteSkew(l *ledger.Ledger, skew moldcast.Stamp) {
 
 // noteTiming notes the source of times before a record, so that no crash separates them.
 func (s *writeLoop) noteTiming(run uint16, rec record.Record) {
+	note := Timing{Source: s.timestamps.Source, Offset: s.timestamps.Offset, Inexact: uint64(rec.Inexact)}
 	if s.timestamps.IsHost() {
-		return
+		note = impliedTiming
+		note.Offset = s.timestamps.Offset
 	}
 	w := &s.journal.runs[run]
-	source := Timing{Source: s.timestamps.Source, Offset: s.timestamps.Offset}
-	note := source
-	note.Inexact = uint64(rec.Inexact)
 	if note != w.timing {
 		s.encode(run, record.OfNotes(ledger.Notes{Timestamps: Timings{note}}))
 	}
-	w.timing = source
+	w.timing = note.WithoutCount()
 }
 
 // Timings says where the times of the file's messages were taken. Repairs during a capture are not listed.

@@ -76,7 +76,7 @@ func TestReadersIgnoreAWrongArrivalTimeAndStateItsSource(t *testing.T) {
 		Run(t, wrong, 0, "evidence", "sign", "--key", tsatest.NewKey(t))
 		statement, err := os.ReadFile(filepath.Join(wrong, "archive/evidence/000001.txt"))
 		mustSucceed(t, err)
-		stated := regexp.MustCompile(`times from +a switch \(hpt\) with the offset -37s, except for \d+ packets`)
+		stated := regexp.MustCompile(`times from +a switch \(hpt\) with the offset -37s, except for [\d,]+ packets`)
 		for _, text := range []string{string(statement), Run(t, wrong, 0, "show", "latest")} {
 			if !stated.MatchString(text) {
 				t.Errorf("the source of the times is missing in\n%s", text)

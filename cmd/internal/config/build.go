@@ -3,6 +3,7 @@ package config
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"time"
 
@@ -137,6 +138,9 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 		}
 		cfg.Receiver.Framing = channel.framing()
 		cfg.Receiver.Timestamps = channel.Timestamps()
+		if t := cfg.Receiver.Timestamps; t.IsHost() && t.Offset != 0 {
+			return nil, c.Wrong(channelPath(i, "timestamp_offset"), errors.New("a capture corrects only the times of a card or a switch; set timestamps, or remove it"))
+		}
 		cfg.Receiver.Clock = clock
 		cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.NakRate, totalRate)
 		configs = append(configs, cfg)

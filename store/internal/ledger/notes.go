@@ -25,7 +25,7 @@ type Notes struct {
 	// zero for those of an import or a repair.
 	Clock Clock `json:"clock,omitzero"`
 
-	// Timestamps is empty if the times are those of the host, or of an imported file.
+	// Timestamps is empty if the times are the unchanged ones of the host, or of an imported file.
 	Timestamps Timings `json:"timestamps,omitempty"`
 
 	// LineSeconds is a traffic.LineSeconds. Only a record of a journal has it. Merge leaves it out,

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// These sources of times are never stored. They follow from the command that has written a segment.
+// These sources of times usually have no note. They follow from the command that has written a segment.
 const (
 	FromFile   moldcast.TimeSource = "file"   // the records of an imported file
 	FromRepair moldcast.TimeSource = "repair" // another node, or an interpolation
@@ -39,6 +39,9 @@ type Timing struct {
 	Inexact uint64 `json:"inexact_packets,omitempty"`
 }
 
+// WithoutCount returns the source and the offset of t.
+func (t Timing) WithoutCount() Timing { return Timing{Source: t.Source, Offset: t.Offset} }
+
 // String returns a phrase such as "a switch (hpt) with the offset -37s, except for 3 packets".
 func (t Timing) String() string {
 	text := cmp.Or(deviceOf[t.Source], fmt.Sprintf("%+q", t.Source))
@@ -58,7 +61,7 @@ type Timings []Timing
 func (all Timings) With(more ...Timing) Timings {
 	for _, t := range more {
 		all = slices.Clone(all)
-		i := slices.IndexFunc(all, func(o Timing) bool { return o.Source == t.Source && o.Offset == t.Offset })
+		i := slices.IndexFunc(all, func(o Timing) bool { return o.WithoutCount() == t.WithoutCount() })
 		if i < 0 {
 			all = append(all, t)
 		} else {
