@@ -46,6 +46,7 @@ func TestImportPassesEachFlagToTheImporter(t *testing.T) {
 		{[]string{pcap, "--channel", "C", "--session", "S"}, "C/S  1..1  1 new, 0 known, no hole", ""},
 		{[]string{pcap, "--filter", lineB.String()}, "239.1.1.2:26401/T  1..2  2 new, 0 known, no hole", ""},
 		{[]string{pcap, "--filter", lineB.String(), "--feed", "raw"}, "239.1.1.2:26401/20160913  1..1  1 new, 0 known, no hole", ""},
+		{[]string{pcap, "--session", "S", "--set", "timestamp_offset=-1h"}, "S  1..1  1 new, 0 known, no hole", "2016-09-13T19:50:31"},
 		{append(binary, "--first-seq", "100", "--rate", "1000"), "default/S  100..101  2 new, 0 known, no hole", "2016-09-13T20:50:31.001"},
 		{append(binary, "--itch", "--tz", "Asia/Tokyo"), "New_York, from the date in the file name\ndefault/S  1..2  2 new, 0 known, no hole", "2019-12-30T14:30:00Z"},
 	} {
