@@ -181,7 +181,7 @@ type Listen struct {
 type Channel struct {
 	Name      ChannelName        `name:"name" default:"default" help:"Your name for the feed."`
 	Feed      string             `name:"feed" arg:"NAME" default:"moldudp64" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw."`
-	Lines     []capture.Line     `name:"lines" help:"A group or local unicast IP: ADDR:PORT[,interface=NAME][,source=ADDR]...[,tap][,standby]."`
+	Lines     []capture.Line     `name:"lines" help:"A group or unicast IP: ADDR:PORT[,interface=NAME][,source=ADDR]...[,tap][,standby]."`
 	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish repair replay retransmit" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
 	Start     string             `name:"start" oneof:"beginning|live" help:"The default is beginning if gaps can be repaired."`
