@@ -204,7 +204,7 @@ func (c *Channel) watchLines(now moldcast.Instant) {
 	silentSince := max(c.lastPacket(), since)
 	allSilent := now.Sub(silentSince) > c.silence()
 	// Without heartbeats, an idle feed is silent on all lines.
-	noPackets := expected && allSilent && c.feed.Heartbeats != feed.HeartbeatNone
+	noPackets := expected && allSilent && c.feed.Counts != feed.CountsArrivals
 	if resolved := h.noPackets.set(now, noPackets, silentSince); resolved && !allSilent {
 		c.log.Info("recovered: packets arrive again", "after", now.Sub(h.noPackets.since))
 	}

@@ -72,7 +72,9 @@ func newSink(c *Channel, f feed.Properties) *sink {
 
 // place returns the channel and the feed of the recordings of a unit.
 func (s *sink) place(unit uint32) (channel string, f moldcast.Feed) {
-	return s.feed.Channel(s.channel.Name(), unit), moldcast.Feed{Name: s.feed.Name, Unit: unit, LineCopy: s == s.channel.copies}
+	f = s.feed.Feed(unit)
+	f.LineCopy = s == s.channel.copies
+	return s.feed.Channel(s.channel.Name(), unit), f
 }
 
 // Load works in the background, because it may have to scan a whole journal.
@@ -129,7 +131,7 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	if s.feed.Dated() && current == nil && err == nil {
 		current, err = newestTake(s.archive, channel, f) // The session may have begun on an earlier day.
 	}
-	if current == nil {
+	if current == nil || current.Feed().Row != f.Row { // A recording is read with one row, so a changed one begins a take.
 		return loaded{err: err}
 	}
 	rec, err := s.archive.Record(current.Ref())

@@ -90,7 +90,7 @@ func (c *conductor) lingerForRequests(now moldcast.Instant) {
 // because its heartbeat uses a number.
 func (o *outlet) beatAfterLast() []byte {
 	var p feed.Packet
-	framing, _ := feed.ByName(o.space.view.Feed().Name) // New has checked the feed.
+	framing, _ := feed.Of(o.space.view.Feed()) // New has checked the feed.
 	if framing.Parse(o.lastPacket, &p) != nil {
 		return nil
 	}

@@ -193,7 +193,7 @@ func cut(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.Seq, e
 	if err != nil || ended == nil || isRaw(ended) {
 		return q, err
 	}
-	framing, err := feed.ByName(ended.Feed().Name)
+	framing, err := feed.Of(ended.Feed())
 	if err != nil {
 		return q, err
 	}

@@ -124,6 +124,9 @@ func (f *track) read() error {
 		f.pos = f.holeEnd
 	case f.rest.Len() == 0:
 		f.head.kind = end
+	case f.encoder != nil && f.encoder.IsRemainder(f.rest):
+		f.take(f.rest.Len())
+		return f.read()
 	case f.encoder != nil:
 		f.encode()
 	case f.tooLong():

@@ -330,7 +330,7 @@ func TestFilesOfHeartbeatsAreExportedInTheOrderOfTime(t *testing.T) {
 func TestPartsAroundARollOverLeaveNoFalseHole(t *testing.T) {
 	selects := envtest.Sampler(5)
 	const lap = feed.Lap
-	for _, framing := range feed.All {
+	for _, framing := range feed.Detectable {
 		props := framing.Properties()
 		if !props.RollsOver {
 			continue

@@ -34,7 +34,7 @@ func (s sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 
 // place returns the channel and the feed of the recordings of a unit.
 func (s sink) place(unit uint32) (channel string, f moldcast.Feed) {
-	return s.feed.Channel(s.name, unit), moldcast.Feed{Name: s.feed.Name, Unit: unit}
+	return s.feed.Channel(s.name, unit), s.feed.Feed(unit)
 }
 
 // takes lists the recordings that the current file may continue or repeat, oldest first.
@@ -42,7 +42,8 @@ func (s sink) place(unit uint32) (channel string, f moldcast.Feed) {
 func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	channel, f := s.place(id.Unit)
 	if !s.feed.Dated() {
-		return s.im.archive.Takes(channel, id.Session)
+		takes, err := s.im.archive.Takes(channel, id.Session)
+		return slices.DeleteFunc(takes, s.hasOtherRow), err
 	}
 	inFile, earlier := map[moldcast.Session]bool{id.Session: true}, map[moldcast.Session]bool{}
 	for midnight := range s.im.current.days {
@@ -71,6 +72,12 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	}
 	slices.Reverse(found)
 	return found, err
+}
+
+// hasOtherRow reports whether a recording must not be continued, because it is read with another row.
+func (s sink) hasOtherRow(ref store.Ref) bool {
+	v, err := s.im.archive.View(ref)
+	return err == nil && v.Feed().Row != s.feed.Row // Load reports the error.
 }
 
 // storeSchemas runs before the first message, so that an interrupted import can be decoded too.

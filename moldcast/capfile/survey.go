@@ -82,7 +82,7 @@ type SurveyOptions struct {
 	// a stream if any of its datagrams is valid, whatever its session names are.
 	Only []netip.AddrPort
 
-	// Feed is the framing of all streams. If it is nil, all but feed.Raw are tried.
+	// Feed is the framing of all streams. If it is nil, those of feed.Detectable are tried.
 	// With both Only and Feed, no stream is treated as a loop.
 	Feed feed.Framing
 
@@ -109,7 +109,7 @@ type Survey struct {
 func NewSurvey(o SurveyOptions) *Survey {
 	framings := []feed.Framing{o.Feed}
 	if o.Feed == nil {
-		framings = slices.DeleteFunc(slices.Clone(feed.All), func(f feed.Framing) bool { return f == feed.Raw{} })
+		framings = feed.Detectable
 	}
 	return &Survey{o: o, framings: framings, flows: make(map[netip.AddrPort]*Flow)}
 }

@@ -16,6 +16,7 @@ const repairedSize = 1472
 type Encoder struct {
 	framing  Framing
 	maxCount int
+	minWhole int
 	packet   Packet
 	previous moldcast.Header // with the offset of the next message
 	trial    []byte
@@ -24,14 +25,19 @@ type Encoder struct {
 // NewEncoder returns an Encoder for a recording. To convert it to MoldUDP64, pass
 // the zero Feed. It fails if the feed is unknown.
 func NewEncoder(f moldcast.Feed, session moldcast.Session) (*Encoder, error) {
-	framing, err := ByName(f.Name)
+	framing, err := Of(f)
 	if err != nil {
 		return nil, err
 	}
-	e := &Encoder{framing: framing, maxCount: framing.Properties().MaxCount}
+	properties := framing.Properties()
+	e := &Encoder{framing: framing, maxCount: properties.MaxCount, minWhole: properties.minWhole}
 	e.packet.Session, e.packet.Unit = session, f.Unit
 	return e, nil
 }
+
+// IsRemainder reports whether m, which must not be empty, begins within a datagram that a Row has stored
+// whole. Such messages have no datagram of their own.
+func (e *Encoder) IsRemainder(m moldcast.Messages) bool { return len(m.Next()) < e.minWhole }
 
 // Fit returns how many leading messages of p make one datagram. That is at least
 // one. It is all of them if p is an original packet of the venue.
@@ -103,7 +109,7 @@ func (e *Encoder) AppendMark(dst []byte, m moldcast.Mark) []byte {
 }
 
 // AppendHeartbeat appends a new heartbeat. The header is that of the message next. It appends
-// nothing for CME, CTA and raw feeds, whose heartbeats are messages.
+// nothing for CME, CTA and raw feeds, whose heartbeats are messages, and for a Row.
 func (e *Encoder) AppendHeartbeat(dst []byte, next moldcast.Seq, h moldcast.Header) []byte {
 	switch e.framing.(type) {
 	case Cboe, IEX:

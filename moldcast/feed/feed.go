@@ -1,5 +1,5 @@
-// Package feed reads and writes the datagrams of market data feeds. Each venue
-// has its own [Framing] in its own file. The rest of moldtape sees only a [Packet].
+// Package feed reads and writes the datagrams of market data feeds. A venue's [Framing]
+// is a file of its own, or a [Row] of a table. The rest of moldtape sees only a [Packet].
 //
 // A framing converts the messages to the form of MoldUDP64: each follows its
 // length as a big-endian u16. If the venue counts a length field as a part of the
@@ -10,9 +10,11 @@
 package feed
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,19 +35,40 @@ type Framing interface {
 	Properties() Properties
 }
 
-// All lists the framings.
-var All = []Framing{MoldUDP64{}, IEX{}, MEMX{}, Cboe{}, NYSE{}, CME{}, CTA{}, Raw{}}
+// Detectable lists the framings that are so strict that a capture file shows which one it has.
+var Detectable = []Framing{MoldUDP64{}, IEX{}, MEMX{}, Cboe{}, NYSE{}, CME{}, CTA{}}
 
-// ByName returns a framing. The empty name means MoldUDP64.
-func ByName(name string) (Framing, error) {
-	var names []string
-	for _, f := range All {
-		if f.Properties().Name == name || name == "" {
-			return f, nil
-		}
+// All lists the framings that moldtape brings.
+var All = slices.Concat(Detectable, Rows, []Framing{Raw{}})
+
+// Names returns the names of framings.
+func Names(framings []Framing) (names []string) {
+	for _, f := range framings {
 		names = append(names, f.Properties().Name)
 	}
-	return nil, fmt.Errorf("the feed %q is unknown; want one of %s", name, strings.Join(names, ", "))
+	return names
+}
+
+// ByName returns a framing of All, or else one of more. The empty name means MoldUDP64.
+func ByName(name string, more ...Framing) (Framing, error) {
+	framings := slices.Concat(All, more)
+	name = cmp.Or(name, moldcast.DefaultFeed)
+	if i := slices.IndexFunc(framings, func(f Framing) bool { return f.Properties().Name == name }); i >= 0 {
+		return framings[i], nil
+	}
+	return nil, fmt.Errorf("the feed %q is unknown; want one of %s", name, strings.Join(Names(framings), ", "))
+}
+
+// Of returns the framing of a recording.
+func Of(f moldcast.Feed) (Framing, error) {
+	if f.Row == "" {
+		return ByName(f.Name)
+	}
+	row, err := NewRow(f.Name, f.Row)
+	if err != nil {
+		return nil, fmt.Errorf("the feed %q is unknown; a newer version may read its row: %w", f.Name, err)
+	}
+	return row, nil
 }
 
 // Packet is a datagram of any feed. It differs from a MoldUDP64 packet in this:
@@ -96,14 +119,19 @@ type Properties struct {
 	Retransmission string     `json:"retransmission"` // the venue's service and its window, for people
 	Snapshot       string     `json:"snapshot"`       // how a snapshot is aligned with the feed, for people
 
-	Requests  bool          `json:"-"` // the venue answers MoldUDP64 requests
-	Endless   bool          `json:"-"` // no packet or message ends a session
-	ResetsUp  bool          `json:"-"` // a reset may raise the numbers, and then looks like a gap to a line that lost it
-	RollsOver bool          `json:"-"` // see Lap
-	Quiet     time.Duration `json:"-"` // the longest time between two packets of an idle feed; 0 is unknown
-	MaxCount  int           `json:"-"` // of the messages in one packet
-	HasGroups bool          `json:"-"` // the venue answers requests on retransmission groups
-	MayBeSBE  bool          `json:"-"` // venues that publish an SBE schema use it
+	Row string `json:"row,omitempty"` // the text of a Row, for a recording
+
+	AcceptsAny bool          `json:"-"` // nearly any datagram passes for one of this feed
+	Requests   bool          `json:"-"` // the venue answers MoldUDP64 requests
+	Endless    bool          `json:"-"` // no packet or message ends a session
+	ResetsUp   bool          `json:"-"` // a reset may raise the numbers, and then looks like a gap to a line that lost it
+	RollsOver  bool          `json:"-"` // see Lap
+	Quiet      time.Duration `json:"-"` // the longest time between two packets of an idle feed; 0 is unknown
+	MaxCount   int           `json:"-"` // of the messages in one packet
+	HasGroups  bool          `json:"-"` // the venue answers requests on retransmission groups
+	MayBeSBE   bool          `json:"-"` // venues that publish an SBE schema use it
+
+	minWhole int // the bytes of the shortest datagram, if a Row stores it whole
 }
 
 // The types of the properties.
@@ -140,21 +168,28 @@ const Lap moldcast.Seq = 1<<32 - 1
 // OnWire returns the 32-bit number of a sequence, which must not be 0.
 func OnWire(q moldcast.Seq) moldcast.Seq { return (q-1)%Lap + 1 }
 
+// Feed returns what the recording of a unit stores about the feed.
+func (p Properties) Feed(unit uint32) moldcast.Feed {
+	return moldcast.Feed{Name: p.Name, Unit: unit, Row: p.Row}
+}
+
 // Dated reports whether the feed has no session names, so that DateName provides them.
 func (p Properties) Dated() bool { return p.Restart == RestartSequence }
 
 // IsDated reports whether a recording is of a known feed that is Dated.
 func IsDated(f moldcast.Feed) bool {
-	framing, err := ByName(f.Name)
+	framing, err := Of(f)
 	return err == nil && framing.Properties().Dated()
 }
 
 // DateName names a session after the UTC date on which it begins: 20261225. With a
-// unit it is 261225.17, and with a line 20261225.A. The names of a channel sort by date.
+// unit below 1000 it is 261225.17, and with a line 20261225.A. The names of a channel sort by date.
 func (p Properties) DateName(unit uint32, began moldcast.Stamp) moldcast.Session {
 	name := began.Time().Format("20060102") + p.suffix(unit)
-	if p.Covers == CoversUnit {
-		name = name[2:] // A session name has only 10 bytes.
+	if p.Covers == CoversUnit && unit < 1000 { // A session name has only 10 bytes.
+		name = name[2:]
+	} else if p.Covers == CoversUnit {
+		name = name[:8]
 	}
 	return moldcast.Session([]byte(fmt.Sprintf("%-10s", name)))
 }

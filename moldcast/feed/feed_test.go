@@ -96,6 +96,26 @@ var examples = []struct {
 	{"cta", "reset", ctaBlock("00 0018 54 4f 00001000 01" + ctaTime + "0004 434c"), facts{first: 4096, count: 1, reset: true}},
 	{"cta", "end of day", ctaBlock("00 0018 54 4f 00000007 01" + ctaTime + "0004 435a"), facts{first: 7, count: 1, last: true}},
 
+	{"miax-mach", "data", datagram("0700000000000000 0d00 03 01 61 0800000000000000 0c00 03 01"), facts{first: 7, count: 2}},
+	{"miax-mach", "heartbeat", datagram("0700000000000000 0c00 00 01"), facts{kind: heartbeat, first: 8}},
+	{"miax-mach", "start of session", datagram("0000000000000000 0c00 01 02"), facts{kind: heartbeat, first: 1, reset: true}},
+	{"miax-mach", "end of session", datagram("0700000000000000 0c00 02 01"), facts{kind: heartbeat, first: 8, last: true}},
+	{"ice-impact", "data", datagram("050b 00000007 0002 000001655bed428e 45 0001 61 54 0000"), facts{session: "1291", first: 7, count: 2}},
+	{"ice-impact", "no time", datagram("0000 00000007 0001 0000000000000000 54 0000"), facts{session: "0", first: 7, count: 1}},
+	{"ice-impact", "heartbeat", datagram("050b 00000007 0000 000001655bed428e"), facts{kind: heartbeat, session: "1291", first: 7}},
+	{"eurex-eobi", "only a header", datagram("2000 ca32 ffffffff 07000000 4d020000 0101000000000000" + cmeTime), facts{first: 7, count: 1}},
+	{"opra", "data", datagram("06 001a 4f 20 00 00000007 03" + ctaTime + "4f6b 4f6b 00"), facts{first: 7, count: 3}},
+	{"opra", "start of day", datagram("06 0018 4f 20 00 00000000 01" + ctaTime + "4f4843"), facts{kind: heartbeat, first: 1, reset: true}},
+	{"opra", "reset", datagram("06 0018 4f 20 00 00001000 01" + ctaTime + "4f484b"), facts{first: 4096, count: 1, reset: true}},
+	{"opra", "end of day", datagram("06 0018 4f 20 00 00000007 01" + ctaTime + "4f484a"), facts{first: 7, count: 1, last: true}},
+	{"b3-umdf", "data", datagram("32 00 3505 07000000" + cmeTime + "0400 50eb 0400 50eb"), facts{session: "1333", unit: 50, first: 7, count: 1}},
+	{"coinbase", "data", datagram(cmeTime + "0700000000000000 af04 01 01 f1f2f3f4 0300 61"), facts{unit: 1199, first: 7, count: 1}},
+	{"lse-gtp", "data", datagram("0e00 02 41 ffffffff 030061 030062"), facts{unit: 65, first: feed.Lap, count: 2}},
+	{"lse-mitch", "unsequenced", datagram("0a00 01 41 00000000 0261"), facts{kind: unsequenced, unit: 65}},
+	{"hkex-omd", "heartbeat", datagram("1000 00 20 07000000" + cmeTime), facts{kind: heartbeat, first: 8}},
+	{"hkex-omd", "sequence reset", datagram("1800 01 20 07000000" + cmeTime + "0800 6400 01000000"), facts{kind: heartbeat, first: 1, reset: true}},
+	{"euronext-optiq", "data", datagram(cmeTime + "07000000 0100 8027 616263"), facts{unit: 10112, first: 7, count: 1}},
+
 	{"raw", "empty", datagram(""), facts{count: 1}},
 	{"raw", "largest", make([]byte, moldcast.MaxDatagram), facts{count: 1}},
 }
@@ -198,6 +218,12 @@ func TestMalformedPacketsAreRefusedWithTheirReason(t *testing.T) {
 		{"cta", ctaBlock("00 0014 54 4f 00000007 00" + ctaTime), "no messages"},
 		{"cta", ctaBlock("00 0019 54 4f 00000007 01" + ctaTime + "0005 5441 61"), "padded"},
 		{"cta", ctaBlock("00 001a 54 4f 00000007 01" + ctaTime + "0005 5441 61 01"), "padded"},
+		{"miax-mach", datagram("0700000000000000 0c00 03 01 0700000000000000 0c00 00 01"), "`sequence` does not rise"},
+		{"miax-mach", datagram("ffffffffffffffff 0c00 03 01"), "exceeds"},
+		{"ice-impact", datagram("050b 00000007 0002 000001655bed428e 54 0000"), "`count`"},
+		{"ice-impact", datagram("050b 00000007 0001 000001655bed428e 54 0001"), "`length`"},
+		{"ice-impact", datagram("050b 00000007 0001 ff0001655bed428e 54 0000"), "`time`"},
+		{"lse-mitch", datagram("0b00 01 41 07000000 0261"), "`size`"},
 		{"raw", make([]byte, 1<<16), "longer than"},
 	} {
 		if err := framing(t, c.feed).Parse(c.datagram, new(feed.Packet)); err == nil || !strings.Contains(err.Error(), c.reason) {
@@ -269,8 +295,9 @@ func FuzzCTA(f *testing.F) {
 var le, be = binary.LittleEndian, binary.BigEndian
 
 func TestUnknownFeedIsRefusedWithTheKnownNames(t *testing.T) {
-	const want = `the feed "opra" is unknown; want one of moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta, raw`
-	if _, err := feed.NewEncoder(moldcast.Feed{Name: "opra"}, moldcast.Session{}); err == nil || err.Error() != want {
+	const want = `the feed "acme" is unknown; want one of moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta, ` +
+		"miax-mach, ice-impact, eurex-eobi, opra, b3-umdf, coinbase, lse-gtp, lse-mitch, hkex-omd, euronext-optiq, raw"
+	if _, err := feed.NewEncoder(moldcast.Feed{Name: "acme"}, moldcast.Session{}); err == nil || err.Error() != want {
 		t.Errorf("got %v", err)
 	}
 }
@@ -291,6 +318,7 @@ func TestNamesHaveTheUTCDateAndTheUnit(t *testing.T) {
 		{"nyse-pillar", 0, "x", "20310305  "},
 		{"cme-mdp3", 0, "x", "20310305  "},
 		{"cta", 0, "x", "20310305  "},
+		{"euronext-optiq", 10112, "x.10112", "20310305  "},
 		{"raw", 0, "x", "20310305  "},
 		{"raw", 2, "x.B", "20310305.B"},
 	} {

@@ -18,7 +18,7 @@ var errTooLong = errors.New("longer than 65,535 bytes")
 func (Raw) Properties() Properties {
 	return Properties{
 		Name: "raw", Covers: CoversLine, Counts: CountsArrivals, Restart: RestartSequence, Heartbeats: HeartbeatNone,
-		Retransmission: "unknown", Snapshot: "unknown", Endless: true, MaxCount: 1, MayBeSBE: true,
+		Retransmission: "unknown", Snapshot: "unknown", Endless: true, MaxCount: 1, MayBeSBE: true, AcceptsAny: true,
 	}
 }
 

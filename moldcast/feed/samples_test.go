@@ -9,6 +9,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -40,6 +41,7 @@ func samples(t *testing.T) (all []sample) {
 	feeds := map[string]string{
 		"iextp": "iex-tp", "memx": "memx", "cboe": "cboe-pitch", "nyse": "nyse-pillar", "cme": "cme-mdp3", "cta": "cta",
 		"asx": "moldudp64", "utp": "moldudp64",
+		"b3": "b3-umdf", "eurex": "eurex-eobi", "ice": "ice-impact", "miax": "miax-mach", "opra": "opra",
 	}
 	for _, row := range regexp.MustCompile(`(?m)^\| (\S+\.pcap) \|.*\| (.*) \|$`).FindAllStringSubmatch(string(readme), -1) {
 		s := sample{row[1], feeds[path.Dir(row[1])], row[2], payloads(t, filepath.Join(dir, row[1]))}
@@ -101,7 +103,7 @@ func stated(name string, fields []string) facts {
 	switch fields[1] {
 	case "heartbeat", "start":
 		f.kind, f.count, f.reset = moldcast.Heartbeat, 0, fields[1] == "start"
-		if name == "memx" || name == "cta" {
+		if slices.Contains([]string{"memx", "cta", "miax-mach", "opra"}, name) {
 			f.first++
 		}
 	case "unsequenced", "refresh":
@@ -116,6 +118,14 @@ func stated(name string, fields []string) facts {
 		f.session = strings.TrimRight(string(binary.BigEndian.AppendUint64(nil, number(2))), " \x00")
 	case "cme-mdp3":
 		f.count = 1
+	case "eurex-eobi": // Its heartbeat is a message, and the README takes the product for the unit.
+		f = facts{first: f.first, count: 1}
+	case "miax-mach", "opra":
+		f.session = ""
+	case "b3-umdf":
+		if f.reset { // It has no number. The next sequence version begins the new session.
+			f = facts{kind: moldcast.Unsequenced, session: f.session, unit: f.unit}
+		}
 	}
 	return f
 }
@@ -170,7 +180,7 @@ func TestCorpusSamplesAreWrittenAgainByteForByte(t *testing.T) {
 func TestCorpusSamplesOfOtherFeedsAreRefused(t *testing.T) {
 	for _, s := range samples(t) {
 		for _, d := range s.datagrams {
-			for _, f := range feed.All {
+			for _, f := range append(slices.Clone(feed.Detectable), feed.Raw{}) {
 				name := f.Properties().Name
 				// MEMX's data packets are MoldUDP64 packets, bit for bit.
 				want := name == s.feed || name == "raw" || name == "moldudp64" && s.feed == "memx" && d[0] == 2

@@ -36,7 +36,7 @@
 //
 // Packets are our second extension. They let a client store a venue's datagrams
 // as they were sent. The client requests them with a debug frame that directly
-// precedes its login. The text is "moldtape packets " and a [Take] in at most 512
+// precedes its login. The text is "moldtape packets " and a [Take] in at most 2048
 // bytes of JSON. The times are in ns since 1970.
 //
 //	moldtape packets {"channel":"bzx.3","feed":{"name":"cboe-pitch","unit":3},"from":1,"to":2}

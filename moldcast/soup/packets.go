@@ -12,7 +12,7 @@ import (
 
 const (
 	takePrefix  = "moldtape packets " // begins the debug text that requests packets
-	maxTakeSize = 512                 // of the JSON that follows it
+	maxTakeSize = 2048                // of the JSON that follows it
 	packetKind  = 'P'
 	packetSize  = 1 + 2          // of the payload without a header
 	maxPacket   = 2 * batchBytes // framed bytes, which exceed those of any datagram

@@ -29,7 +29,7 @@ func TestRequestForPacketsPrecedesTheLogin(t *testing.T) {
 		t.Errorf("%q is read as %+v: %v", sent, got, err)
 	}
 	for _, hostile := range [][]byte{
-		frames(take, take, login), frames(take, "R", login), frames(take+strings.Repeat(" ", 500), login),
+		frames(take, take, login), frames(take, "R", login), frames(take+strings.Repeat(" ", 2000), login),
 		frames("+"+takePrefix, login), frames("+"+takePrefix+"{}", login), frames(strings.Replace(take, ":1,", ":-1,", 1), login),
 	} {
 		if _, _, err := ReadFrame(bytes.NewReader(hostile), false); !errors.Is(err, ErrProtocol) {

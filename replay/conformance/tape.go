@@ -51,10 +51,11 @@ func (s *suite) record(f moldcast.Feed, session moldcast.Session, pieces []moldc
 
 // loadSample makes the tape of most scenarios. Generated messages become the View.
 func (s *suite) loadSample() (err error) {
+	f := moldcast.Feed{Name: s.Feed}
 	if s.View != nil {
-		s.Feed = s.View.Feed().Name
+		f = s.View.Feed()
 	}
-	s.framing, err = feed.ByName(s.Feed)
+	s.framing, err = feed.Of(f)
 	if err != nil {
 		return err
 	}

@@ -40,10 +40,14 @@ func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 		if err := x.writeMarks(ctx, p.First, p.Time); err != nil {
 			return err
 		}
-		x.report.Packets++
 		if x.encoder == nil {
+			x.report.Packets++
 			return x.writer.Write(p)
 		}
+		if x.encoder.IsRemainder(p.Msgs) {
+			return nil
+		}
+		x.report.Packets++
 		part := p.Cut(min(x.encoder.Fit(&p), x.marks.Fit(&p)))
 		x.datagram = x.encoder.Append(x.datagram[:0], &part)
 		if err := x.writer.WriteDatagram(part.Time, x.datagram); err != nil {

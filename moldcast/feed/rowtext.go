@@ -1,0 +1,218 @@
+package feed
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// A rowKey gives the form of a value.
+type rowKey struct {
+	pattern *regexp.Regexp
+	want    string
+}
+
+func newRowKey(pattern, want string) rowKey {
+	return rowKey{regexp.MustCompile("^(?:" + pattern + ")$"), want}
+}
+
+const (
+	rowOffset = `\d{1,3}:`
+	rowValue  = `(?:0x[[:xdigit:]]{1,16}|0|[1-9]\d{0,18})`
+)
+
+var (
+	sizeKey      = newRowKey(rowOffset+`[1-4](?:\+\d{1,3})?`, "OFFSET:WIDTH with 1 to 4 bytes, and perhaps +N, such as 0:2+2")
+	numberKey    = newRowKey(rowOffset+`[1-4]`, "OFFSET:WIDTH with 1 to 4 bytes, such as 2:1")
+	conditionKey = newRowKey(rowOffset+`[1-8]=`+rowValue+`(?:,`+rowValue+`){0,7}`, "OFFSET:WIDTH=VALUE with up to 8 values, such as 10:1=0,0x48")
+
+	rowKeys = map[string]rowKey{
+		"order":         newRowKey(`big|little`, "big or little"),
+		"header":        newRowKey(`\d{1,3}`, "a number of bytes, 0..999"),
+		"sequence":      newRowKey(rowOffset+`[4-8]`, "OFFSET:WIDTH with 4 to 8 bytes, such as 4:4"),
+		"numbers":       newRowKey(`messages|packets`, "messages or packets"),
+		"count":         numberKey,
+		"size":          sizeKey,
+		"length":        sizeKey,
+		"session":       newRowKey(rowOffset+`(?:[1-9]|10)`, "OFFSET:WIDTH with 1 to 10 bytes, such as 0:2"),
+		"unit":          numberKey,
+		"time":          newRowKey(rowOffset+`[4-8]`, "OFFSET:WIDTH with 4 to 8 bytes, such as 8:8"),
+		"time_unit":     newRowKey(`1(?:ns|us|ms|s)`, "1ns, 1us, 1ms or 1s"),
+		"heartbeat":     conditionKey,
+		"heartbeat_has": newRowKey(`next|last|none|own`, "next, last, none or own"),
+		"start":         conditionKey,
+		"reset":         conditionKey,
+		"end":           conditionKey,
+		"quiet":         newRowKey(`[1-9]\d{0,2}(?:ms|s|m)`, "a duration, such as 500ms, 5s or 1m"),
+	}
+
+	rowName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,31}$`)
+)
+
+// CheckRowKey returns what is wrong with one key of a row, or nil.
+func CheckRowKey(key, value string) error {
+	k, isKnown := rowKeys[key]
+	if !isKnown {
+		return fmt.Errorf("a feed has no key %.64q; want name, %s", key, strings.Join(slices.Sorted(maps.Keys(rowKeys)), ", "))
+	}
+	if !k.pattern.MatchString(value) {
+		return fmt.Errorf("%s %.100q: want %s", key, value, k.want)
+	}
+	return nil
+}
+
+// NewRow returns the framing that text describes. The text has pairs KEY=VALUE with spaces between them.
+// It needs order, header and sequence. A field is OFFSET:WIDTH, in bytes from the start of the datagram.
+// A condition is FIELD=VALUE[,VALUE]...
+//
+//	order          big or little, for all fields
+//	header         the bytes before the first message; with 0, each message has the fields
+//	sequence       the field with the first number; 0 is outside the sequence, and 4 bytes roll over to 1
+//	numbers        what the numbers count: messages (the default) or packets
+//	count          the field with the number of messages
+//	size           the field with the size of the datagram; +N adds the bytes that it omits
+//	length         the same for a message, from the start of that message
+//	session        the field that names the session; without it, the date does
+//	unit           the field that selects one of several sequences
+//	time           the field with the send time since 1970, in the time_unit (default 1ns)
+//	heartbeat      the condition of a packet that uses no number; so does one without messages
+//	heartbeat_has  which number it has: next (the default), last or none; with own, an empty packet uses one
+//	start          the condition of a packet that uses no number, and announces that 1 follows
+//	reset          the condition of a packet with whose number the sequence begins again
+//	end            the condition of the last packet of a session
+//	quiet          the longest time between two packets of an idle feed (default 1s)
+func NewRow(name, text string) (*Row, error) {
+	if !rowName.MatchString(name) {
+		return nil, fmt.Errorf("name %.64q: want 1 to 32 of a-z 0-9 . _ -", name)
+	}
+	values := map[string]string{}
+	for pair := range strings.FieldsSeq(text) {
+		key, value, _ := strings.Cut(pair, "=")
+		if err := CheckRowKey(key, value); err != nil {
+			return nil, err
+		}
+		values[key] = value
+	}
+	for _, key := range []string{"order", "header", "sequence"} {
+		if values[key] == "" {
+			return nil, fmt.Errorf("%s is missing; want %s", key, rowKeys[key].want)
+		}
+	}
+	r := rowText(values).row()
+	r.properties = rowText(values).properties(name, r)
+	if err := r.plan(); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// A rowText has the checked values of a row by their keys. Its methods read a missing one as zero.
+type rowText map[string]string
+
+var rowNumbers = regexp.MustCompile(`\w+`)
+
+func (t rowText) field(key string) field {
+	f := field{isLittle: t["order"] == "little"}
+	_, _ = fmt.Sscanf(t[key], "%d:%d+%d", &f.offset, &f.width, &f.add) // It stops at the first part that is absent.
+	return f
+}
+
+func (t rowText) condition(key string) condition {
+	c := condition{field: t.field(key)}
+	_, list, _ := strings.Cut(t[key], "=")
+	for _, text := range rowNumbers.FindAllString(list, -1) {
+		value, _ := strconv.ParseUint(text, 0, 64)
+		c.values = append(c.values, value)
+	}
+	return c
+}
+
+func (t rowText) duration(key string, fallback time.Duration) time.Duration {
+	d, _ := time.ParseDuration(t[key])
+	return cmp.Or(d, fallback)
+}
+
+// stored returns the text that a recording keeps. Sites with equal rows get equal texts.
+// It lacks the key quiet, on which no stored byte depends.
+func (t rowText) stored() string {
+	var pairs []string
+	for _, key := range slices.Sorted(maps.Keys(t)) {
+		if key != "quiet" {
+			pairs = append(pairs, key+"="+t[key])
+		}
+	}
+	return strings.Join(pairs, " ")
+}
+
+func (t rowText) row() *Row {
+	header, _ := strconv.Atoi(t["header"])
+	return &Row{
+		header: header, sequence: t.field("sequence"), count: t.field("count"), size: t.field("size"), length: t.field("length"),
+		session: t.field("session"), unit: t.field("unit"), time: t.field("time"), timeUnit: t.duration("time_unit", time.Nanosecond),
+		heartbeat: t.condition("heartbeat"), start: t.condition("start"), reset: t.condition("reset"), end: t.condition("end"),
+	}
+}
+
+func (t rowText) properties(name string, r *Row) Properties {
+	p := Properties{
+		Name: name, Row: t.stored(), Covers: CoversChannel, Restart: RestartSequence,
+		Counts:         cmp.Or(Counts(t["numbers"]), CountsMessages),
+		Heartbeats:     cmp.Or(Heartbeats(t["heartbeat_has"]), HeartbeatNext),
+		Retransmission: "unknown", Snapshot: "unknown",
+		Endless: !r.end.isSet(), ResetsUp: r.reset.isSet(), RollsOver: r.sequence.width == 4,
+		Quiet: t.duration("quiet", time.Second), MaxCount: maxRowCount,
+		AcceptsAny: !r.size.isSet() && !r.length.isSet(),
+	}
+	if r.unit.isSet() {
+		p.Covers = CoversUnit
+	}
+	if r.session.isSet() {
+		p.Restart = RestartSession
+	}
+	if p.Counts == CountsPackets {
+		p.MaxCount = 1
+		p.MayBeSBE = true
+	}
+	return p
+}
+
+// plan decides how r stores a datagram, or returns why its keys do not fit together.
+func (r *Row) plan() error {
+	countsMessages := r.properties.Counts == CountsMessages
+	r.splits = countsMessages && r.length.isSet()
+	r.messages = layout{header: r.length.next(), length: func(m []byte) int { return int(r.length.get(m)) }}
+	r.shortest = r.header
+	isKept := bytes.Repeat([]byte{1}, r.header)
+	for _, f := range []field{r.sequence, r.count, r.size, r.session, r.unit, r.time} {
+		r.shortest = max(r.shortest, f.next())
+		clear(f.bytesIn(isKept))
+	}
+	if !r.splits {
+		r.properties.minWhole = r.shortest
+		isKept = nil
+	}
+	for offset, kept := range isKept {
+		if kept == 1 {
+			r.kept = append(r.kept, offset)
+		}
+	}
+	if len(r.kept) > 0 || r.time.isSet() {
+		r.mark = hasHeader
+	}
+	switch {
+	case countsMessages && !r.length.isSet() && !r.count.isSet():
+		return errors.New("nothing shows how many messages a datagram has; add count or length, or set numbers to packets")
+	case countsMessages && r.properties.Heartbeats == HeartbeatOwn:
+		return errors.New("heartbeat_has own is only for numbers that count packets; if a heartbeat is a numbered message, remove the key")
+	case len(r.kept) > maxKept:
+		return fmt.Errorf("no key describes %d bytes of the header, but at most %d are kept; add time, session or unit, or use count without length", len(r.kept), maxKept)
+	}
+	return nil
+}
