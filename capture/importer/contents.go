@@ -2,6 +2,7 @@ package importer
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -27,6 +28,17 @@ type Content struct {
 
 	numbers  moldcast.Set
 	from, to moldcast.Stamp
+
+	// These show whether the row of a feed finds the numbers.
+	isOfRow   bool
+	next      map[int]moldcast.Seq // of each line
+	jumps     uint64               // packets that do not continue their line
+	firstJump jump
+}
+
+type jump struct {
+	frame     int64
+	got, want moldcast.Seq
 }
 
 type contentKey struct {
@@ -45,13 +57,36 @@ func (c *channel) count(p *merge.Packet) {
 	if x == nil {
 		x = &Content{Channel: c.feed.Channel(c.name, p.Unit), Session: c.sessionOf(p).String(), Feed: c.feed.Name, from: p.Stamp}
 		x.Groups = append([]string{}, c.groups...)
+		x.isOfRow = c.feed.Row != ""
+		x.next = map[int]moldcast.Seq{}
 		c.im.contents[key] = x
 	}
 	x.Packets++
 	x.from = min(x.from, p.Stamp)
 	x.to = max(x.to, p.Stamp)
-	if p.First != 0 {
-		x.numbers.Add(p.Range())
+	if p.First == 0 {
+		return
+	}
+	x.numbers.Add(p.Range())
+	if want := cmp.Or(x.next[p.Line], p.First); p.First != want {
+		x.jumps++
+		x.firstJump = cmp.Or(x.firstJump, jump{p.Origin.Frame, p.First, want})
+	}
+	x.next[p.Line] = p.Range().Next
+}
+
+// noteFit says whether the numbers that a row has found continue each other. A wrong field often parses without an error.
+func (r *Report) noteFit(x *Content) {
+	name := x.Channel + "/" + x.Session
+	where := fmt.Sprintf("%d of %d packets do not continue the numbers of their line; the first is frame %d, with %d in place of %d",
+		x.jumps, x.Packets, x.firstJump.frame, x.firstJump.got, x.firstJump.want)
+	switch {
+	case x.jumps == 0:
+		r.notef("%s: the row %s fits: each packet continues the numbers of its line", name, x.Feed)
+	case 2*x.jumps > x.Packets:
+		r.faultf("", "%s: the row %s does not fit: %s; check order, sequence and numbers", name, x.Feed, where)
+	default:
+		r.notef("%s: %s; unless the file has a loss there, check numbers and the heartbeat of the row %s", name, where, x.Feed)
 	}
 }
 
@@ -72,4 +107,9 @@ func (r *Report) addContents(contents map[contentKey]*Content) {
 	slices.SortFunc(r.Contents, func(a, b *Content) int {
 		return cmp.Or(cmp.Compare(a.Channel, b.Channel), cmp.Compare(a.Session, b.Session))
 	})
+	for _, x := range r.Contents {
+		if x.isOfRow {
+			r.noteFit(x)
+		}
+	}
 }

@@ -194,9 +194,9 @@ func (im *importer) explainRefusal(refused []*capfile.Flow) (none, advice string
 	}
 	if im.Feed != (feed.Raw{}) {
 		if im.Feed != nil {
-			advice += "; without --feed, all known feeds are tried"
+			advice += "; without --feed, the common feeds are tried"
 		}
-		advice += "; --feed raw stores any datagrams"
+		advice += "; `moldtape config feeds` lists more feeds, and --feed raw stores any datagrams"
 	}
 	return none, advice
 }

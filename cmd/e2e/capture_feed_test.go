@@ -2,8 +2,10 @@ package e2e
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -23,7 +25,7 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
-var venueFeeds = []string{"iex-tp", "memx", "cboe-pitch", "nyse-pillar", "cme-mdp3", "cta"}
+var venueFeeds = slices.AppendSeq([]string{"iex-tp", "memx", "cboe-pitch", "nyse-pillar", "cme-mdp3", "cta"}, maps.Keys(rowVenues))
 
 // forFeeds runs a test for all feeds at once. These tests mostly wait, so they need not
 // count against the limit of parallel tests.
@@ -48,10 +50,13 @@ type twoLines struct {
 // captureTwoLines starts a capture whose timeouts are longer than any stall of a busy machine.
 func captureTwoLines(t *testing.T, dir, feed string, args ...string) *twoLines {
 	t.Helper()
+	if feed == "acme" {
+		args = Override(withAcme(t), args...)
+	}
 	p := Start(t, dir, Override([]string{"capture", "--feed", feed, "--line", "127.0.0.1:0", "--line", "127.0.0.2:0",
 		"--http", "127.0.0.1:0", "--sync", "5ms", "--nak-budget", "1h", "--set", "heartbeat_interval=1m"}, args...)...)
 	ready := p.Event("ready")
-	c := &twoLines{Process: p, dir: dir, http: ready["http"].(string), channel: "default", lines: DialLines(t, ready)}
+	c := &twoLines{Process: p, dir: dir, http: ready["http"].(string), channel: cmp.Or(rowVenues[feed].channel, "default"), lines: DialLines(t, ready)}
 	if feed == "cboe-pitch" {
 		c.channel = "default.17"
 	}
@@ -155,10 +160,16 @@ func replayTo(t *testing.T, dir string, to *RawLine, args ...string) []string {
 }
 
 // exportedDatagrams returns the UDP payloads of a recording's pcap file.
-func exportedDatagrams(t *testing.T, dir, name string) (all []string) {
+func exportedDatagrams(t *testing.T, dir, name string) []string {
 	t.Helper()
 	Run(t, dir, 0, "export", name, "-o", "out.pcap")
-	file, err := os.ReadFile(filepath.Join(dir, "out.pcap"))
+	return datagramsOf(t, filepath.Join(dir, "out.pcap"))
+}
+
+// datagramsOf returns the UDP payloads of a pcap file.
+func datagramsOf(t *testing.T, name string) (all []string) {
+	t.Helper()
+	file, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -226,7 +237,7 @@ func TestVenueDayWithAResetIsRecordedAndReplayedByteForByte(t *testing.T) {
 		c, v := captureTwoLines(t, t.TempDir(), feed), newVenue(feed, 1)
 		takes := [][]datagram{slices.Concat(c.both(v.startOfDay()...), c.lossy(v.burst(40)), c.quiet(v), c.lossy(v.burst(40)), c.quiet(v))}
 		firsts := []uint64{1}
-		if feed == "cta" {
+		if feed == "cta" || feed == "opra" {
 			firsts = []uint64{2_000_000_000, 1, 5000}
 		}
 		for _, first := range firsts {
@@ -261,7 +272,8 @@ func TestNextDayBeginsAnotherRecording(t *testing.T) {
 	})
 }
 
-var datedFeeds = venueFeeds[2:] // They also have 32-bit numbers.
+// datedFeeds also have 32-bit numbers. There is one row for each way to store a datagram.
+var datedFeeds = []string{"cboe-pitch", "nyse-pillar", "cme-mdp3", "cta", "hkex-omd", "opra", "euronext-optiq"}
 
 // The reset follows so soon that its numbers are also those after the roll-over.
 func TestRollOverContinuesARecordingAndAResetBeginsAnother(t *testing.T) {
@@ -330,6 +342,9 @@ func TestPacketThatBothLinesLoseIsAHoleWithoutRetransmission(t *testing.T) {
 			want = append(want, moldcast.Hole{Range: moldcast.Range{First: moldcast.Seq(first), Next: moldcast.Seq(v.last) + 1}, Reason: "no_retransmission"})
 		}
 		received = append(received, c.both(v.quiet()...)...)
+		if feed == "b3-umdf" { // Its heartbeats have no number.
+			received = append(received, c.both(v.data(1))...)
+		}
 		c.await()
 		WaitStatus(t, c.http, func(s map[string]any) bool {
 			return Number(t, s, "messages_lost") >= int(v.last)-numbersIn(received)

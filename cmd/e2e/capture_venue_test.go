@@ -30,12 +30,19 @@ func newVenue(feed string, first uint64) *venue {
 	return &venue{feed: feed, unit: 17, session: 0x50a70001, next: first, last: first - 1}
 }
 
-func (v *venue) hasSessions() bool { return v.feed == "iex-tp" || v.feed == "memx" }
+func (v *venue) rollsOver() bool {
+	return v.feed != "iex-tp" && v.feed != "memx" && !rowVenues[v.feed].has64Bits
+}
+
+func (v *venue) isRow() bool { return rowVenues[v.feed].channel != "" }
 
 // message returns a new message with its length field. CTA's type has two letters.
 func (v *venue) message(typ uint16) []byte {
 	v.clock++
 	body := Message(nil, moldcast.Seq(v.clock))
+	if v.isRow() {
+		return v.rowMessage(typ, body)
+	}
 	n := uint16(len(body))
 	switch v.feed {
 	case "iex-tp":
@@ -70,6 +77,9 @@ func (v *venue) packet(flag byte, seq uint64, messages ...[]byte) []byte {
 	}
 	body, count := bytes.Join(messages, nil), len(messages)
 	sent := 1_800_000_000e9 + v.clock*7_654_321
+	if v.isRow() {
+		return v.rowPacket(flag, seq, sent, messages)
+	}
 	seconds, nanos := uint32(sent/1e9), uint32(sent%1e9)
 	switch v.feed {
 	case "iex-tp":
@@ -104,11 +114,11 @@ type datagram struct {
 // numbered returns a packet that uses the next numbers.
 func (v *venue) numbered(flag byte, messages ...[]byte) datagram {
 	d := datagram{v.packet(flag, v.next, messages...), len(messages)}
-	if v.feed == "cme-mdp3" {
+	if v.feed == "cme-mdp3" || rowVenues[v.feed].countsPackets {
 		d.numbers = 1
 	}
 	for range d.numbers {
-		if v.last, v.next = v.next, v.next+1; v.last == highest32 && !v.hasSessions() {
+		if v.last, v.next = v.next, v.next+1; v.last == highest32 && v.rollsOver() {
 			v.next = 1
 		}
 	}
@@ -122,7 +132,7 @@ func (v *venue) data(count int) datagram {
 	for range count {
 		messages = append(messages, v.message('Q'<<8|'L'))
 	}
-	return v.numbered(map[string]byte{"memx": 2, "nyse-pillar": 11}[v.feed], messages...)
+	return v.numbered(map[string]byte{"memx": 2, "nyse-pillar": 11, "miax-mach": 3, "acme": 'D'}[v.feed], messages...)
 }
 
 // burst returns data packets of various sizes.
@@ -134,6 +144,9 @@ func (v *venue) burst(packets int) (all []datagram) {
 }
 
 func (v *venue) heartbeat() datagram {
+	if v.isRow() {
+		return v.rowHeartbeat()
+	}
 	switch v.feed {
 	case "memx":
 		return datagram{bytes: v.packet(0, v.last)}
@@ -170,10 +183,10 @@ func (v *venue) startOfDay() []datagram {
 	case "cta":
 		return append([]datagram{{bytes: v.packet(0, 0, v.message('C'<<8|'A'))}}, v.quiet()...)
 	}
-	return v.quiet()
+	return append(v.rowStart(), v.quiet()...)
 }
 
-// reset begins again within a day. Only CTA can begin with another number than 1. It
+// reset begins again within a day. Only CTA and OPRA can begin with another number than 1. It
 // returns the announcement, if the feed has one.
 func (v *venue) reset(first uint64) []datagram {
 	v.session, v.next, v.last, v.offset = v.session+1, first, 0, 0
@@ -182,8 +195,10 @@ func (v *venue) reset(first uint64) []datagram {
 		return []datagram{v.numbered(12, v.message(1))}
 	case "cta":
 		return []datagram{v.numbered(0, v.message('C'<<8|'L'))}
+	case "opra":
+		return []datagram{v.numbered(0, v.message('H'<<8|'K'))}
 	}
-	return nil
+	return v.rowStart()
 }
 
 // endOfDay returns the last packet of a day, if the feed has one.
@@ -197,6 +212,12 @@ func (v *venue) endOfDay() []datagram {
 		return []datagram{v.numbered(0, v.message(0x2D))}
 	case "cta":
 		return []datagram{v.numbered(0, v.message('C'<<8|'Z'))}
+	case "opra":
+		return []datagram{v.numbered(0, v.message('H'<<8|'J'))}
+	case "miax-mach":
+		return []datagram{{bytes: v.packet(2, v.last)}}
+	case "acme":
+		return []datagram{{bytes: v.packet('E', v.last)}}
 	}
 	return nil
 }

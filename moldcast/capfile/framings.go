@@ -61,7 +61,7 @@ func (s *Survey) tryAll(f *Flow, p *Packet) (merged bool) {
 	}
 	f.countSkipped()
 	for i := range f.tried {
-		merged = s.try(&f.tried[i], p.Payload, p.Stamp) || merged
+		merged = s.try(&f.tried[i], p.Payload, p) || merged
 	}
 	if n := f.Datagrams; f.best == nil && n >= minLead && n&(n-1) == 0 {
 		if fit := f.fitting(); len(fit) == 1 {
@@ -80,15 +80,16 @@ func (f *Flow) countSkipped() {
 	f.skipped = 0
 }
 
-func (s *Survey) try(t *tried, b []byte, at moldcast.Stamp) (merged bool) {
+// try parses b, which is the payload of p or a part of it.
+func (s *Survey) try(t *tried, b []byte, p *Packet) (merged bool) {
 	err := t.framing.Parse(b, &s.scratch)
 	if err == nil {
-		s.count(t, at)
+		s.count(t, p.Stamp)
 		return false
 	}
 	parts := Split(t.framing, b, &s.scratch)
 	for _, part := range parts {
-		s.try(t, part, at)
+		s.try(t, part, p)
 	}
 	if parts != nil {
 		t.merged++
@@ -96,7 +97,7 @@ func (s *Survey) try(t *tried, b []byte, at moldcast.Stamp) (merged bool) {
 	}
 	t.malformed++
 	if t.why == "" {
-		t.why = explain(t.framing, b, err)
+		t.why = explain(t.framing, b, p.Frame, err)
 		t.sized = len(b) > 0 && claimedSize(t.framing, b) == len(b)
 	}
 	return false
@@ -153,8 +154,10 @@ func Plausible(f feed.Framing, s moldcast.Session) bool {
 }
 
 // explain describes why a datagram does not have a framing.
-func explain(f feed.Framing, b []byte, err error) string {
+func explain(f feed.Framing, b []byte, frame int64, err error) string {
 	switch _, mold := f.(feed.MoldUDP64); {
+	case f.Properties().Row != "":
+		return fmt.Sprintf("%v in frame %d, whose %d bytes begin with %.40x", err, frame, len(b), b)
 	case !mold:
 	case len(b) > vxlanSize+etherSize && be.Uint32(b) == 0x08000000 && leadsToIP(b[vxlanSize+12:]):
 		return "it looks like VXLAN, which is decoded only on ports 4789 and 8472"
@@ -208,10 +211,10 @@ func (f *Flow) nearest() *tried {
 func (f *Flow) choose(selected bool) (why string) {
 	f.countSkipped()
 	fit, near := f.fitting(), f.nearest()
-	switch _, raw := near.framing.(feed.Raw); {
+	switch {
 	case near.valid+near.malformed == 0:
 		return "no datagram is whole: " + f.fault.String()
-	case raw && !selected && !f.Dst.Addr().IsMulticast():
+	case near.framing.Properties().AcceptsAny && !selected && !f.Dst.Addr().IsMulticast():
 		return "it is not multicast"
 	case len(fit) > 1:
 		f.Ambiguous = true

@@ -6,16 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 func newConfigCommand(e *env) command {
 	return command{
 		use:     "config",
-		short:   "List the configuration keys, check a file, or print an example.",
+		short:   "List the configuration keys and the feeds, check a file, or print an example.",
 		example: "moldtape config example >node.yaml\nmoldtape config check node.yaml",
 		sub: []command{{
 			use:     "keys",
@@ -23,6 +25,12 @@ func newConfigCommand(e *env) command {
 			long:    "Set a key in the file of --config, or with --set KEY=VALUE.",
 			example: "moldtape config keys\nmoldtape config keys --json",
 			run:     func(context.Context, []string) error { return configKeys(e) },
+		}, {
+			use:     "feeds",
+			short:   "List the names for --feed.",
+			long:    "Most feeds are a row of keys. To add a venue, write such keys below feeds: in the file of --config.",
+			example: "moldtape config feeds\nmoldtape config feeds --config node.yaml",
+			run:     func(context.Context, []string) error { return configFeeds(e) },
 		}, {
 			use:         "check FILE",
 			short:       "Check the configuration file of a capture.",
@@ -73,6 +81,20 @@ func configKeys(e *env) error {
 			term.Fprintf(w, "  %-18s  %s; for %s\n      %s\n",
 				k.Key, strings.TrimSuffix(k.Type+", default "+k.Default, ", default "), cmp.Or(strings.Join(k.Commands, ", "), "all commands"), k.Help)
 		}
+	})
+}
+
+func configFeeds(e *env) error {
+	var feeds []feed.Properties
+	for _, f := range slices.Concat(feed.All, e.cfg.Feeds) {
+		feeds = append(feeds, f.Properties())
+	}
+	return e.printResult(feeds, func(w io.Writer) {
+		t := term.NewTable(w, "FEED", "COUNTS", "ROW")
+		for _, f := range feeds {
+			t.Row(f.Name, f.Counts, cmp.Or(f.Row, "-"))
+		}
+		t.Flush()
 	})
 }
 

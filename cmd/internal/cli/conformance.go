@@ -13,7 +13,6 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/replay/conformance"
 	"github.com/moldtape/moldtape/store"
@@ -57,20 +56,18 @@ moldtape conformance open.pcap --only gap,burst --against-clean -- ./book '{grou
 }
 
 func (c *conformanceCommand) run(ctx context.Context, names []string) error {
-	framing, err := feed.ByName(c.Feed)
+	framing, err := framingOfFiles(c.cfg, c.Feed)
 	switch {
 	case c.List:
 		return c.printResult(conformance.Scenarios(), printScenarios)
 	case len(c.afterDash) == 0:
 		return usagef("the handler is missing; want `moldtape conformance [RECORDING] -- COMMAND...`")
 	case err != nil:
-		return usagef("--feed: %v", err)
+		return err
 	case len(names) == 0 && c.RangeFlags != RangeFlags{}:
 		return usagef("--from-seq, --to-seq, --from-time and --to-time: want a recording or a capture file")
 	case len(names) == 0:
 		return c.testHandler(ctx, nil)
-	case c.Feed == "":
-		framing = nil
 	}
 	if err := c.check(); err != nil {
 		return err

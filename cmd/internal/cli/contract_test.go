@@ -147,17 +147,17 @@ func TestGuidesAreCurrent(t *testing.T) {
 	}
 }
 
-// A struct tag cannot be computed, so the flags repeat the names of the framings.
-func TestFeedFlagsAcceptExactlyTheFramings(t *testing.T) {
-	var names []string
-	for _, f := range feed.All {
-		names = append(names, f.Properties().Name)
+func TestUnknownFeedIsRefusedWithAllNames(t *testing.T) {
+	want := "want one of " + strings.Join(feed.Names(feed.All), ", ")
+	_, list, _ := runCLI(t, "", "config", "feeds")
+	for _, args := range [][]string{{"capture"}, {"import", "x.pcap"}} {
+		if code, _, errs := runCLI(t, "", append(args, "--feed", "acme")...); code != exitUsage || !strings.Contains(errs, want) {
+			t.Errorf("%s exits with %d, and says %s", args[0], code, errs)
+		}
 	}
-	want := strings.Join(names[:len(names)-1], ", ") + " or " + names[len(names)-1]
-	for _, command := range []string{"capture", "import"} {
-		_, help, _ := runCLI(t, "", command, "--help")
-		if _, _, errs := runCLI(t, "", command, "--feed", "opra"); !strings.Contains(errs, "want "+want+"\n") || !strings.Contains(strings.Join(strings.Fields(help), " "), want) {
-			t.Errorf("%s: want %s in the help and in the error %s", command, want, errs)
+	for _, name := range feed.Names(feed.All) {
+		if !strings.Contains(list, "\n"+name+" ") {
+			t.Errorf("config feeds lacks %s", name)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -109,6 +110,8 @@ func completeFlag(e *env, name string, field config.Field) cobra.CompletionFunc 
 		switch {
 		case name == "channel":
 			words = slices.Compact(completeRefs(e, func(r store.Ref) string { return r.Channel }))
+		case name == "feed":
+			words = feed.Names(feed.All)
 		case name == "interface":
 			interfaces, _ := net.Interfaces()
 			for _, i := range interfaces {

@@ -27,7 +27,7 @@ type importCommand struct {
 	Session  *moldcast.Session  `name:"session" help:"Select one session of a pcap, or name that of another file. Default: the date in its name."`
 	DryRun   bool               `name:"dry-run" help:"List what the files hold, and write nothing."`
 	Filter   []netip.AddrPort   `name:"filter" help:"Import only this destination, even if its session names look wrong."`
-	Feed     string             `name:"feed" arg:"NAME" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw. Default: detected."`
+	Feed     string             `name:"feed" arg:"NAME" help:"The venue's framing; moldtape config feeds lists them. Default: detected."`
 	FirstSeq moldcast.Seq       `name:"first-seq" default:"1" help:"Number the messages from here, unless the file numbers them."`
 	Rate     float64            `name:"rate" range:"0.001..1e9" help:"Assign times at this many messages a second, from the file's modification time."`
 	ITCH     bool               `name:"itch" help:"Use ITCH 5.0 timestamps. A date in the file's name or in --session gives the day."`
@@ -38,7 +38,7 @@ func newImportCommand(e *env) command {
 	return command{
 		use:   "import FILE...",
 		short: "Store the messages of pcap, pcapng, BinaryFILE or ndjson files in the archive.",
-		long: `It detects the streams of every feed but raw, and merges A and B lines. Gaps become holes.
+		long: `It detects the most common feeds, and merges A and B lines. Gaps become holes.
 A session name that is used again begins a new take. Importing a file again adds nothing.
 FILE may be a folder, or - for stdin. It may be compressed with gzip, zstd, xz, lz4 or bzip2.
 With a bucket, the command ends when all is uploaded.`,
@@ -62,9 +62,9 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 			return err
 		}
 	}
-	var framing feed.Framing
-	if c.Feed != "" {
-		framing, _ = feed.ByName(c.Feed) // The flag accepts only known names.
+	framing, err := framingOfFiles(c.cfg, c.Feed)
+	if err != nil {
+		return err
 	}
 	named, lines := namedChannels(c.cfg)
 	schemas, ownSchemas, err := c.readSchemas()
@@ -118,6 +118,18 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 	return nil
 }
 
+// framingOfFiles returns the framing that --feed names. Without a name it returns nil, which detects the feed.
+func framingOfFiles(cfg *config.Config, name string) (feed.Framing, error) {
+	if name == "" {
+		return nil, nil
+	}
+	framing, err := cfg.Framing(name)
+	if err != nil {
+		return nil, usagef("--feed: %v, or one that feeds: in --config describes", err)
+	}
+	return framing, nil
+}
+
 // readSchemas returns the default schemas, and those of each channel in the configuration.
 func (c *importCommand) readSchemas() (defaults []store.Schema, own map[string][]store.Schema, err error) {
 	own = map[string][]store.Schema{}
@@ -136,9 +148,8 @@ func namedChannels(cfg *config.Config) (map[netip.AddrPort]importer.NamedChannel
 	named, lines := map[netip.AddrPort]importer.NamedChannel{}, map[string][]string{}
 	for _, c := range cfg.Channels {
 		name := string(c.Name)
-		framing, _ := feed.ByName(c.Feed) // The key accepts only known names.
 		for _, line := range c.Lines {
-			named[line.Addr] = importer.NamedChannel{Name: name, Feed: framing}
+			named[line.Addr] = importer.NamedChannel{Name: name, Feed: c.Framing}
 			lines[name] = append(lines[name], line.Addr.String())
 		}
 	}

@@ -217,6 +217,7 @@ var (
 	heartbeatTexts = map[feed.Heartbeats]string{
 		feed.HeartbeatNext: "the number of the next message",
 		feed.HeartbeatLast: "the number of the last message",
+		feed.HeartbeatNone: "no number",
 		feed.HeartbeatOwn:  "a number of its own",
 	}
 )
@@ -230,6 +231,9 @@ func printFeed(t term.Table, f report.FeedInfo) {
 		t.Rowf("feed", "%s, unit %d", f.Name, f.Unit)
 	default:
 		t.Row("feed", f.Name)
+	}
+	if f.Row != "" {
+		t.Row("  its row", f.Row)
 	}
 	t.Rowf("  the numbers count", "%s, in each %s", f.Counts, f.Covers)
 	if f.Counts == feed.CountsArrivals {

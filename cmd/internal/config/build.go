@@ -10,7 +10,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
-	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/hours"
 	"github.com/moldtape/moldtape/moldcast/mcast"
@@ -78,12 +77,6 @@ func (c *Config) ReadAckKey() ([]byte, error) {
 	return key, nil
 }
 
-// framing returns the framing of c. The tag of Feed admits only valid names.
-func (c *Channel) framing() feed.Framing {
-	framing, _ := feed.ByName(c.Feed)
-	return framing
-}
-
 // Timestamps returns where the arrival times of c are taken.
 func (c *Channel) Timestamps() moldcast.Timestamps {
 	return moldcast.Timestamps{Source: moldcast.TimeSource(c.TimeSource), Offset: c.TimestampOffset.Duration}
@@ -135,7 +128,7 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 			}
 			cfg.Acks.To = append(cfg.Acks.To, addr)
 		}
-		cfg.Receiver.Framing = channel.framing()
+		cfg.Receiver.Framing = channel.Framing
 		cfg.Receiver.Timestamps = channel.Timestamps()
 		cfg.Receiver.Clock = clock
 		cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.NakRate, totalRate)
@@ -162,7 +155,7 @@ func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config,
 	ofAnswers := channel.answerInterface()
 	for _, s := range channel.Rerequest {
 		s.Interface = cmp.Or(s.Interface, ofAnswers)
-		if err := c.AddServer(&cfg, channel.framing().Properties().Name, s); err != nil {
+		if err := c.AddServer(&cfg, channel.Framing.Properties().Name, s); err != nil {
 			return cfg, c.Wrong(prefix+"rerequest", err)
 		}
 	}

@@ -90,7 +90,7 @@ func (c *Config) checkChannels() (faults Faults) {
 
 // checkFeed finds keys that do not suit the feed of a channel.
 func (c *Config) checkFeed(channel *Channel, faultf func(key, format string, args ...any)) {
-	f, name := channel.framing().Properties(), string(channel.Name)
+	f, name := channel.Framing.Properties(), string(channel.Name)
 	raw := f.Counts == feed.CountsArrivals
 	if err := channel.checkServers(f); err != nil {
 		faultf("rerequest", ": %v", err)

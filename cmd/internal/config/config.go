@@ -26,6 +26,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/hours"
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
 	"github.com/moldtape/moldtape/store/verify"
@@ -55,6 +56,9 @@ type Config struct {
 	Defaults Channel
 	// Channels are those of the file. Without any, capture records Defaults as its only channel.
 	Channels []Channel
+
+	// Feeds are the framings that the file describes.
+	Feeds []feed.Framing
 
 	// Hours has the calendars of Defaults and Channels, also for a command that takes no other key of a channel.
 	Hours verify.Hours
@@ -180,7 +184,7 @@ type Listen struct {
 // Channel are the keys of one channel.
 type Channel struct {
 	Name      ChannelName        `name:"name" default:"default" help:"Your name for the feed."`
-	Feed      string             `name:"feed" arg:"NAME" default:"moldudp64" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw."`
+	Feed      string             `name:"feed" arg:"NAME" default:"moldudp64" help:"The venue's framing, such as cboe-pitch or ice-impact. moldtape config feeds lists them."`
 	Lines     []capture.Line     `name:"lines" help:"A group or local unicast IP: ADDR:PORT[,interface=NAME][,source=ADDR]...[,standby]."`
 	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish repair replay retransmit" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
@@ -209,6 +213,8 @@ type Channel struct {
 
 	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture conformance publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
 	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`
+
+	Framing feed.Framing // is the one that Feed names; Load sets it
 }
 
 // Keys returns the keys at the top level of a file, bound to c.

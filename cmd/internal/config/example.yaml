@@ -7,6 +7,10 @@ retransmit_listen: 0.0.0.0:26402   # Answer requests for all channels,
 allow: [10.20.0.0/16, 127.0.0.1]   # but only from these networks. They apply to HTTP too.
 http: 127.0.0.1:8080               # Serve status and metrics.
 
+# A venue that "moldtape config feeds" does not list needs a row. A channel then names it as its feed.
+# feeds:
+#   - {name: acme, order: little, header: 8, count: "2:1", sequence: "4:4", length: "0:2"}
+
 defaults:                          # These settings apply to every channel.
   rerequest: [10.1.2.3:26400, 10.1.2.4:26400]
   nak_budget: 10s

@@ -75,32 +75,29 @@ func (d *decoder) faultf(n *yaml.Node, path, format string, args ...any) {
 
 func (d *decoder) document(root *yaml.Node) {
 	c := d.config
-	sections := d.mapping(root, "", c.Keys(), "defaults", "channels")
+	sections := d.mapping(root, "", c.Keys(), "feeds", "defaults", "channels")
+	for i, item := range d.list(sections["feeds"], "feeds") {
+		d.row(item, fmt.Sprintf("feeds[%d]", i))
+	}
 	if n := sections["defaults"]; n != nil {
 		d.mapping(n, "defaults.", slices.DeleteFunc(c.Defaults.Keys(), func(f Field) bool {
 			return f.Name == "name" || f.Name == "lines" || strings.HasSuffix(f.Name, "_listen")
 		}))
 	}
-	if n := sections["channels"]; n != nil {
-		for i, item := range d.list(n, "channels") {
-			channel := c.Defaults
-			channel.Name = ""
-			c.places[fmt.Sprintf("channels[%d]", i)] = d.place(item, "")
-			d.mapping(item, channelPath(i, ""), channel.Keys())
-			c.Channels = append(c.Channels, channel)
-		}
+	for i, item := range d.list(sections["channels"], "channels") {
+		channel := c.Defaults
+		channel.Name = ""
+		c.places[fmt.Sprintf("channels[%d]", i)] = d.place(item, "")
+		d.mapping(item, channelPath(i, ""), channel.Keys())
+		c.Channels = append(c.Channels, channel)
 	}
+	d.faults = append(d.faults, c.findFramings()...)
 }
 
 // mapping sets the keys of n. It returns the nodes of the named sections.
 func (d *decoder) mapping(n *yaml.Node, prefix string, keys []Field, sections ...string) map[string]*yaml.Node {
 	values := map[string]*yaml.Node{}
-	n = cmp.Or(n.Alias, n)
-	if n.Kind != yaml.MappingNode {
-		d.faultf(n, strings.TrimSuffix(prefix, "."), "want lines of the form KEY: VALUE")
-		return nil
-	}
-	for pair := range slices.Chunk(n.Content, 2) {
+	for pair := range slices.Chunk(d.pairs(n, strings.TrimSuffix(prefix, ".")), 2) {
 		key, value := pair[0], cmp.Or(pair[1].Alias, pair[1])
 		switch f, known := Find(keys, key.Value); {
 		case values[key.Value] != nil:
@@ -130,7 +127,21 @@ func (d *decoder) misplaced(name, prefix string) string {
 	return name + " differs for each channel; move it below channels"
 }
 
+// pairs returns the keys and values of a mapping in turn.
+func (d *decoder) pairs(n *yaml.Node, path string) []*yaml.Node {
+	n = cmp.Or(n.Alias, n)
+	if n.Kind != yaml.MappingNode {
+		d.faultf(n, path, "want lines of the form KEY: VALUE")
+		return nil
+	}
+	return n.Content
+}
+
+// list returns the items of a list. n is nil if the list is absent.
 func (d *decoder) list(n *yaml.Node, path string) []*yaml.Node {
+	if n == nil {
+		return nil
+	}
 	if n.Kind != yaml.SequenceNode {
 		d.faultf(n, path, "%s: want a list, such as [a, b]", path)
 		return nil

@@ -91,6 +91,9 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 			return nil, Faults{{Path: o.Key, Text: o.Flag + err.Error()}}
 		}
 	}
+	if faults := c.findFramings(); len(faults) > 0 { // The command line may have changed them.
+		return nil, faults.err()
+	}
 	c.Hours = c.hours()
 	if command != "capture" && command != "import" { // An import uses their names, feeds and lines.
 		c.Channels = nil

@@ -1,0 +1,64 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/moldtape/moldtape/moldcast/feed"
+)
+
+// row adds one element of the list feeds.
+func (d *decoder) row(n *yaml.Node, path string) {
+	var name, text string
+	seen := map[string]bool{}
+	earlier := len(d.faults)
+	for pair := range slices.Chunk(d.pairs(n, path), 2) {
+		key, node := pair[0].Value, cmp.Or(pair[1].Alias, pair[1])
+		value := strings.ReplaceAll(node.Value, " ", "")
+		if seen[key] {
+			d.faultf(pair[0], path+"."+key, "%s is set twice", key)
+		} else if key == "name" {
+			name = node.Value
+		} else if err := feed.CheckRowKey(key, value); err != nil {
+			d.faultf(node, path+"."+key, "%v", err)
+		} else {
+			text += fmt.Sprintf("%s=%s ", key, value)
+		}
+		seen[key] = true
+	}
+	if len(d.faults) > earlier {
+		return
+	}
+	row, err := feed.NewRow(name, text)
+	if err != nil {
+		d.faultf(n, path, "%v", err)
+		return
+	}
+	if _, err := d.config.Framing(name); err == nil {
+		d.faultf(n, path, "the feed %s exists already; want another name", name)
+	}
+	d.config.Feeds = append(d.config.Feeds, row)
+}
+
+// Framing returns a feed that moldtape brings, or one of the file. The error lists them all.
+func (c *Config) Framing(name string) (feed.Framing, error) { return feed.ByName(name, c.Feeds...) }
+
+// findFramings looks up the feed of each channel.
+func (c *Config) findFramings() (faults Faults) {
+	find := func(channel *Channel, path string) {
+		var err error
+		channel.Framing, err = c.Framing(channel.Feed)
+		if err != nil {
+			faults = append(faults, c.faultf(path, ": %v, or one that feeds: in --config describes", err))
+		}
+	}
+	find(&c.Defaults, "defaults.feed")
+	for i := range c.Channels {
+		find(&c.Channels[i], channelPath(i, "feed"))
+	}
+	return faults
+}
