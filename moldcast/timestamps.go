@@ -1,6 +1,10 @@
 package moldcast
 
-import "time"
+import (
+	"cmp"
+	"slices"
+	"time"
+)
 
 // A TimeSource names the device that takes the arrival times of packets. The empty name means FromHost.
 type TimeSource string
@@ -14,15 +18,28 @@ const (
 	FromArista   TimeSource = "arista"   // a header of Arista 7280
 )
 
+// IsSwitch reports whether s writes its times into the frames.
+func (s TimeSource) IsSwitch() bool {
+	return slices.Contains([]TimeSource{FromMetamako, FromHPT, FromArista}, s)
+}
+
 // Timestamps says where arrival times are taken. The zero value selects the host.
 type Timestamps struct {
 	Source TimeSource
 	Offset time.Duration // is added to each time of the source; -37 s converts TAI to UTC since 2017
 }
 
+// IsHost reports whether the host takes the times.
+func (t Timestamps) IsHost() bool { return cmp.Or(t.Source, FromHost) == FromHost }
+
 // MaxSkew is the largest difference from the host's time at which the time of a card or a
 // switch orders a recording. A time beyond it is stored only as Piece.Arrival.
 const MaxSkew = 10 * time.Minute
+
+// IsSet reports whether s is from a clock that was set. Other clocks count from 1970, or stand there.
+func (s Stamp) IsSet() bool { return s >= year1980 }
+
+const year1980 Stamp = 315532800e9
 
 // Times returns the time and the arrival time of a packet; see Piece. exact is the time of the
 // source, or 0 if the packet has none. isExact is false if the host's time had to replace it.
