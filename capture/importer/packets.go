@@ -30,7 +30,8 @@ func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile
 	defer r.Close()
 	defer func() {
 		f.FrameNotes = r.Notes()
-		im.unusedTimes = cmp.Or(im.unusedTimes, r.UnusedTimestamps())
+		unused := r.UnusedTimestamps()
+		im.unusedTimes = cmp.Or(im.unusedTimes, unused)
 	}()
 	var p capfile.Packet
 	for n := 0; ; n++ {

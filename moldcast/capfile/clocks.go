@@ -93,7 +93,8 @@ func (s *Survey) WrongClocks(now moldcast.Stamp) (clocks []*WrongClock) {
 	slices.SortFunc(lines, func(a, b *Flow) int {
 		byEvidence := cmp.Compare(a.clockError(now), b.clockError(now))
 		byChoice := slices.Index(s.o.Only, a.Dst) - slices.Index(s.o.Only, b.Dst)
-		return cmp.Or(byEvidence, byChoice, a.Dst.Compare(b.Dst))
+		byAddress := a.Dst.Compare(b.Dst)
+		return cmp.Or(byEvidence, byChoice, byAddress)
 	})
 	for i, f := range lines {
 		for _, reference := range lines[:i] {
@@ -134,7 +135,10 @@ func (f *Flow) clockAgainst(reference *Flow) *WrongClock {
 // anchorsIn returns the messages that f shares with reference. It counts those for which reference has other content.
 func (f *Flow) anchorsIn(reference *Flow) (anchors []anchor, different int) {
 	for id, ours := range f.best.sessions {
-		theirs := cmp.Or(reference.best.sessions[id], new(sample))
+		theirs := reference.best.sessions[id]
+		if theirs == nil {
+			continue
+		}
 		for m, seen := range ours.sightings {
 			_, hasNumber := theirs.hashes[m.seq]
 			if right, isShared := theirs.sightings[m]; isShared {
