@@ -125,12 +125,14 @@ func (o *Options) usesSwitch() bool {
 func (r *Reader) setTimes(p *Packet) {
 	rule := moldcast.Timestamps{Source: r.o.Timestamps, Offset: r.o.Offset}
 	p.Recorded = p.Stamp
+	if !r.o.usesSwitch() { // The records are the source, so the offset applies to them, whatever its size.
+		_, p.Arrival, _ = rule.Times(p.Recorded, p.Recorded)
+		p.Stamp = p.Arrival
+		p.IsExact = true
+		return
+	}
 	at, arrival, isExact := rule.Times(p.Recorded, p.Exact)
 	switch {
-	case !r.o.usesSwitch():
-		_, arrival, _ = rule.Times(p.Recorded, p.Recorded)
-		at = arrival
-		isExact = true
 	case p.Exact == 0:
 		r.notes.corrected(SwitchTimeMissing, p.Frame)
 	case !p.Recorded.IsSet():
