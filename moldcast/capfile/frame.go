@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"net/netip"
 	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/inetsum"
 )
 
 // Link types (www.tcpdump.org/linktypes.html).
@@ -184,7 +186,7 @@ func (d *Decoder) ipv4(p *Packet, b []byte) bool {
 	if head > len(b) {
 		return p.fail(Cut)
 	}
-	if d.o.Checksums && fold(words(b[:head], 0)) != 0xffff {
+	if d.o.Checksums && inetsum.Fold(inetsum.Add(b[:head], 0)) != 0xffff {
 		p.Fault = BadIPSum
 	}
 	d.trailer(p, b[min(size, len(b)):])

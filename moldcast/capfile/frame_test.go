@@ -3,12 +3,12 @@ package capfile
 import (
 	"bytes"
 	"encoding/binary"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/inetsum"
 )
 
 // No change to the headers of a frame makes the decoder panic.
@@ -47,7 +47,7 @@ func TestDamagedHeadersCauseNoPanic(t *testing.T) {
 				b = bytes.Clone(b)
 				if ip > etherSize-1 && len(b) >= ip+28 {
 					binary.BigEndian.PutUint16(b[ip+10:], 0)
-					binary.BigEndian.PutUint16(b[ip+10:], ^fold(sum(b[ip:ip+20], 0)))
+					binary.BigEndian.PutUint16(b[ip+10:], ^inetsum.Fold(inetsum.Add(b[ip:ip+20], 0)))
 					binary.BigEndian.PutUint16(b[ip+26:], 0)
 					add(b)
 				}
@@ -78,34 +78,4 @@ func sumSlow(b []byte, acc uint64) uint64 {
 		acc += uint64(c) << (8 * (1 - i%2))
 	}
 	return acc
-}
-
-func TestChecksumAgreesWithRFC1071(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 2))
-	for _, fill := range []byte{0, 0xff, 1} {
-		b := bytes.Repeat([]byte{fill}, 65535)
-		for n := range 300 {
-			if fill == 1 {
-				for i := range n {
-					b[i] = byte(rng.Uint32())
-				}
-			}
-			for _, n := range []int{n, 65535 - n} {
-				for _, acc := range []uint64{0, 1, 0xffff, 0x1fffe} {
-					if got, want := fold(sum(b[:n], acc)), fold(sumSlow(b[:n], acc)); got != want {
-						t.Fatalf("%d bytes, from %d: %#x, want %#x", n, acc, got, want)
-					}
-				}
-			}
-		}
-	}
-	for _, acc := range []uint64{1<<64 - 1, 1<<63 - 1, 0xffff0000ffff0000, 0xfffffffeffffffff} {
-		want := acc
-		for want > 0xffff {
-			want = want>>16 + want&0xffff
-		}
-		if got := fold(acc); uint64(got) != want {
-			t.Errorf("fold %#x: %#x, want %#x", acc, got, fmt.Sprint(want))
-		}
-	}
 }

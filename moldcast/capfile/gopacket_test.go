@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/inetsum"
 )
 
 // These tests cover what gopacket reads or writes wrongly.
@@ -44,12 +45,12 @@ func TestLayersThatGopacketMisreadsAreDecoded(t *testing.T) {
 		b[0] += byte(len(options) / 4)
 		be.PutUint16(b[2:], uint16(len(b)))
 		b[10], b[11] = 0, 0
-		be.PutUint16(b[10:], ^fold(sum(b[:20+len(options)], 0)))
+		be.PutUint16(b[10:], ^inetsum.Fold(inetsum.Add(b[:20+len(options)], 0)))
 		return b
 	}
 	resum := func(b []byte) []byte {
 		b[10], b[11] = 0, 0
-		be.PutUint16(b[10:], ^fold(sum(b[:20], 0)))
+		be.PutUint16(b[10:], ^inetsum.Fold(inetsum.Add(b[:20], 0)))
 		return b
 	}
 	tunnel := func(proto byte) []byte {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/inetsum"
 )
 
 // judgeAll returns the faults of all streams by frame, and the first flow.
@@ -85,7 +86,7 @@ func checksumFile(t *testing.T, letters string) []Packet {
 		case 'z':
 			clear(ip[26:28])
 		case 'p', 'P':
-			be.PutUint16(ip[26:], fold(sumSlow(ip[12:20], uint64(protoUDP+len(ip)-ipv4Size))))
+			be.PutUint16(ip[26:], inetsum.Fold(sumSlow(ip[12:20], uint64(protoUDP+len(ip)-ipv4Size))))
 		}
 		rs = append(rs, record{stamp: noon, data: ethernet(t, ip)})
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/inetsum"
 )
 
 const noon = moldcast.Stamp(1473799831523595123)
@@ -198,7 +199,7 @@ func fragments(t testing.TB, dst netip.AddrPort, id uint16, payload []byte, size
 			}
 			binary.BigEndian.PutUint16(b[6:], frag)
 			b[10], b[11] = 0, 0
-			binary.BigEndian.PutUint16(b[10:], ^fold(sum(b, 0)))
+			binary.BigEndian.PutUint16(b[10:], ^inetsum.Fold(inetsum.Add(b, 0)))
 			out = append(out, cat(b, body[off:end]))
 			continue
 		}
@@ -354,7 +355,7 @@ func TestFaultyDatagramsAreReported(t *testing.T) {
 	long := cat(good, []byte("trailer!"))
 	binary.BigEndian.PutUint16(long[ip+2:], uint16(len(long)-ip))
 	long[ip+10], long[ip+11] = 0, 0
-	binary.BigEndian.PutUint16(long[ip+10:], ^fold(sum(long[ip:udp], 0)))
+	binary.BigEndian.PutUint16(long[ip+10:], ^inetsum.Fold(inetsum.Add(long[ip:udp], 0)))
 	if got, _ := readAll(t, bytes.NewReader(pcapEth(record{data: long}))); len(got) != 1 || got[0].Fault != Whole || !bytes.Equal(got[0].Payload, mold("S", 1, "one")) {
 		t.Errorf("trailer within the IP packet: %+v", got)
 	}

@@ -2,7 +2,6 @@ package capfile
 
 import (
 	"bytes"
-	"fmt"
 	"io"
 	"math/rand/v2"
 	"testing"
@@ -132,20 +131,6 @@ func BenchmarkJudge(b *testing.B) {
 			}
 		}
 	})
-}
-
-func BenchmarkSum(b *testing.B) {
-	for _, n := range []int{20, 60, 100, 1400, 9000} {
-		b.Run(fmt.Sprintf("bytes=%d", n), func(b *testing.B) {
-			p := make([]byte, n)
-			b.SetBytes(int64(n))
-			for b.Loop() {
-				if fold(sum(p, 0)) != 0 {
-					b.Fatal("sum")
-				}
-			}
-		})
-	}
 }
 
 func TestImportDoesNotAllocate(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/google/gopacket/pcapgo"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/inetsum"
 )
 
 // ErrTooLong reports a payload that no UDP datagram can carry.
@@ -116,7 +117,7 @@ func (w *Writer) writeFragments(stamp moldcast.Stamp) error {
 			be.PutUint16(ip[4:], uint16(w.lastID))
 			be.PutUint16(ip[6:], more<<13|uint16(offset/8))
 			clear(ip[10:12])
-			be.PutUint16(ip[10:], ^fold(sum(ip, 0)))
+			be.PutUint16(ip[10:], ^inetsum.Fold(inetsum.Add(ip, 0)))
 		} else {
 			be.PutUint16(ip[4:], uint16(8+len(part)))
 			ip[6] = fragmentHeader
@@ -184,7 +185,7 @@ func (e *encoder) setDestination(dst netip.AddrPort) {
 	if a.Is4() {
 		addrs = append(senderIPv4.AsSlice(), a.AsSlice()...)
 		b = append(be.AppendUint16(b, etherTypeIPv4), 0x45, 0, 0, 0, 0, 0, dontFragment, 0, ttl, protoUDP, 0, 0)
-		e.ipSum = sum(addrs, sum(b[etherSize:], 0))
+		e.ipSum = inetsum.Add(addrs, inetsum.Add(b[etherSize:], 0))
 	} else {
 		addrs = append(senderIPv6.AsSlice(), a.AsSlice()...)
 		b = append(be.AppendUint16(b, etherTypeIPv6), 0x60, 0, 0, 0, 0, 0, protoUDP, ttl)
@@ -194,7 +195,7 @@ func (e *encoder) setDestination(dst netip.AddrPort) {
 	e.udp = len(b)
 	b = be.AppendUint16(be.AppendUint16(b, dst.Port()), dst.Port())
 	e.dst, e.head = dst, append(b, 0, 0, 0, 0)
-	e.pseudo = sum(b[e.udp:], pseudo(addrs, 0))
+	e.pseudo = inetsum.Add(b[e.udp:], pseudo(addrs, 0))
 }
 
 // append appends a frame with one datagram to dst. The parts of payload have n bytes in total.
@@ -211,13 +212,13 @@ func (e *encoder) append(b []byte, dst netip.AddrPort, n int, payload [][]byte) 
 	ip, udp := b[at+etherSize:], b[at+e.udp:]
 	if e.ipSum != 0 {
 		be.PutUint16(ip[2:], uint16(ipv4Size+size))
-		be.PutUint16(ip[10:], ^fold(e.ipSum+ipv4Size+size))
+		be.PutUint16(ip[10:], ^inetsum.Fold(e.ipSum+ipv4Size+size))
 	} else {
 		be.PutUint16(ip[4:], uint16(size))
 	}
 	be.PutUint16(udp[4:], uint16(size))
 	// The length is also in the pseudo header. A result of 0 would mean "no checksum" (RFC 768).
-	be.PutUint16(udp[6:], cmp.Or(^fold(sum(udp[udpSize:], e.pseudo+2*size)), 0xffff))
+	be.PutUint16(udp[6:], cmp.Or(^inetsum.Fold(inetsum.Add(udp[udpSize:], e.pseudo+2*size)), 0xffff))
 	return pad(b, at)
 }
 

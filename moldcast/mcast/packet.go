@@ -3,11 +3,12 @@ package mcast
 import (
 	"cmp"
 	"encoding/binary"
-	"math/bits"
 	"net"
 	"net/netip"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast/inetsum"
 )
 
 // Sizes of headers without options, in bytes.
@@ -33,7 +34,7 @@ func (p *udpPacket) parse(ip []byte, verified bool) bool {
 		return false
 	}
 	header, total := int(ip[0]&15)*4, int(be.Uint16(ip[2:]))
-	if header < ipHeader || total < header+udpHeader || total > len(ip) || fold(sum(0, ip[:header])) != 0xffff {
+	if header < ipHeader || total < header+udpHeader || total > len(ip) || inetsum.Fold(inetsum.Add(ip[:header], 0)) != 0xffff {
 		return false
 	}
 	udp := ip[header:total]
@@ -45,7 +46,7 @@ func (p *udpPacket) parse(ip []byte, verified bool) bool {
 	p.dst = destination{be.Uint32(ip[16:]), uint32(be.Uint16(udp[2:]))}
 	p.data = udp[udpHeader:length]
 	omitted := be.Uint16(udp[6:]) == 0
-	return verified || omitted || fold(sum(pseudoHeaderSum(ip, length), udp[:length])) == 0xffff
+	return verified || omitted || inetsum.Fold(inetsum.Add(udp[:length], pseudoHeaderSum(ip, length))) == 0xffff
 }
 
 // martian reports whether the kernel rejects the sender of a multicast packet
@@ -59,35 +60,7 @@ func (p *udpPacket) martian() bool {
 
 // pseudoHeaderSum returns the part of the UDP checksum that covers the IP header.
 func pseudoHeaderSum(ip []byte, udpLength int) uint64 {
-	return sum(uint64(unix.IPPROTO_UDP+udpLength), ip[12:ipHeader])
-}
-
-// sum adds b to the ones' complement sum s, 64 bits at a time (RFC 1071).
-func sum(s uint64, b []byte) uint64 {
-	var carry uint64
-	for ; len(b) >= 32; b = b[32:] {
-		s, carry = bits.Add64(s, binary.BigEndian.Uint64(b), carry)
-		s, carry = bits.Add64(s, binary.BigEndian.Uint64(b[8:]), carry)
-		s, carry = bits.Add64(s, binary.BigEndian.Uint64(b[16:]), carry)
-		s, carry = bits.Add64(s, binary.BigEndian.Uint64(b[24:]), carry)
-	}
-	var rest uint64
-	for ; len(b) >= 4; b = b[4:] {
-		rest += uint64(binary.BigEndian.Uint32(b))
-	}
-	for i, v := range b {
-		rest += uint64(v) << (24 - 8*i)
-	}
-	s, carry = bits.Add64(s, rest, carry)
-	return s + carry
-}
-
-// fold reduces a result of sum to 16 bits.
-func fold(s uint64) uint16 {
-	s = s>>32 + s&0xffffffff
-	s = s>>16 + s&0xffff
-	s = s>>16 + s&0xffff
-	return uint16(s>>16 + s&0xffff)
+	return inetsum.Add(ip[12:ipHeader], uint64(unix.IPPROTO_UDP+udpLength))
 }
 
 // frameHeader holds the Ethernet, IP and UDP headers of a multicast datagram.
@@ -118,8 +91,8 @@ func (h *frameHeader) complete(payload []byte) {
 	length := udpHeader + len(payload)
 	binary.BigEndian.PutUint16(ip[2:], uint16(ipHeader+length))
 	clear(ip[10:12])
-	binary.BigEndian.PutUint16(ip[10:], ^fold(sum(0, ip)))
+	binary.BigEndian.PutUint16(ip[10:], ^inetsum.Fold(inetsum.Add(ip, 0)))
 	binary.BigEndian.PutUint16(udp[4:], uint16(length))
-	checksum := ^fold(sum(sum(pseudoHeaderSum(ip, length), udp[:6]), payload))
+	checksum := ^inetsum.Fold(inetsum.Add(payload, inetsum.Add(udp[:6], pseudoHeaderSum(ip, length))))
 	binary.BigEndian.PutUint16(udp[6:], cmp.Or(checksum, 0xffff)) // 0 would mean no checksum
 }

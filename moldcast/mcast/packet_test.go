@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
+
+	"github.com/moldtape/moldtape/moldcast/inetsum"
 )
 
 // udpFrame describes an IPv4 UDP packet without its link header.
@@ -74,7 +76,7 @@ func TestSumIsTheInternetChecksum(t *testing.T) {
 		}
 		start := rapid.Uint32().Draw(t, "start")
 		want := slowSum(append(binary.BigEndian.AppendUint32(nil, start), b...))
-		if got := fold(sum(uint64(start), b)); got != want {
+		if got := inetsum.Fold(inetsum.Add(b, uint64(start))); got != want {
 			t.Fatalf("sum is %#x, want %#x", got, want)
 		}
 	})
