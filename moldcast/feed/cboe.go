@@ -56,9 +56,6 @@ func (Cboe) Parse(b []byte, p *Packet) error {
 
 // Append implements Framing.
 func (Cboe) Append(dst []byte, p *Packet) []byte {
-	if p.Kind != moldcast.Data {
-		return append(dst, p.Datagram...)
-	}
 	dst = le.AppendUint16(dst, uint16(cboeHeader+bareSize(p.Msgs)))
 	dst = append(dst, byte(p.Msgs.Len()), byte(p.Unit))
 	return appendBare(le.AppendUint32(dst, uint32(OnWire(p.First))), p.Msgs)

@@ -95,9 +95,6 @@ func (CTA) Parse(b []byte, p *Packet) error {
 
 // Append implements Framing.
 func (CTA) Append(dst []byte, p *Packet) []byte {
-	if p.Kind != moldcast.Data {
-		return append(dst, p.Datagram...)
-	}
 	start := len(dst)
 	flags := p.Header.Flags
 	pad := bareSize(p.Msgs) % 2

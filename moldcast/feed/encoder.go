@@ -100,11 +100,14 @@ func (e *Encoder) originalFlags(h moldcast.Header, p *moldcast.Piece) uint32 {
 // AppendMark appends the datagram of a mark. It appends nothing if the feed has no
 // such datagram. For example, only MoldUDP64 and MEMX have a packet for the end.
 func (e *Encoder) AppendMark(dst []byte, m moldcast.Mark) []byte {
-	if _, ok := e.framing.(MoldUDP64); ok && m.Kind == moldcast.Unsequenced {
+	keepsDatagrams := e.framing != MoldUDP64{} && e.framing != MEMX{}
+	if keepsDatagrams {
+		return append(dst, m.Datagram...)
+	}
+	if m.Kind == moldcast.Unsequenced {
 		return dst
 	}
 	e.packet.withoutMessages(m.Kind, m.Next)
-	e.packet.Datagram = m.Datagram
 	return e.framing.Append(dst, &e.packet)
 }
 

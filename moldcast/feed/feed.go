@@ -28,7 +28,8 @@ type Framing interface {
 	// Parse allocates only if the datagram is the longest so far.
 	Parse(b []byte, p *Packet) error
 
-	// Append writes the datagram that Parse read, byte for byte.
+	// Append writes the datagram that Parse read, byte for byte. It is not for a packet
+	// that is stored as its Datagram; see Encoder.AppendMark.
 	Append(dst []byte, p *Packet) []byte
 
 	// Properties returns how the feed numbers and repeats its messages.

@@ -172,7 +172,11 @@ func wantWrittenAgain(t *testing.T, name string, b []byte) {
 	} else {
 		encoded = e.AppendMark([]byte(before), markOf(p))
 	}
-	if got := framing(t, name).Append([]byte(before), p); !bytes.Equal(got, want) || !p.Resent && !bytes.Equal(encoded, want) {
+	got := append([]byte(before), p.Datagram...)
+	if p.Datagram == nil {
+		got = framing(t, name).Append(got, p)
+	}
+	if !bytes.Equal(got, want) || !p.Resent && !bytes.Equal(encoded, want) {
 		t.Errorf("%s:\nparsed  %x\nwritten %x\nencoded %x", name, want, got, encoded)
 	}
 }
@@ -239,10 +243,10 @@ func TestPacketsNeedNoAllocation(t *testing.T) {
 		if n := testing.AllocsPerRun(10, func() {
 			_ = f.Parse(e.datagram[:len(e.datagram)/2], refused)
 			_ = f.Parse(e.datagram, p)
-			f.Append(dst, p)
 			if p.Kind != moldcast.Data {
 				encoder.AppendMark(dst, markOf(p))
 			} else if encoder.Fit(piece) > 0 {
+				f.Append(dst, p)
 				encoder.Append(dst, piece)
 			}
 		}); n != 0 {

@@ -93,9 +93,6 @@ func (IEX) Parse(b []byte, p *Packet) error {
 
 // Append implements Framing.
 func (IEX) Append(dst []byte, p *Packet) []byte {
-	if p.Kind != moldcast.Data {
-		return append(dst, p.Datagram...)
-	}
 	var session [4]byte
 	_, _ = hex.Decode(session[:], p.Session[:8]) // Parse has written these digits.
 	dst = le.AppendUint32(dst, p.Header.Flags<<8|1)

@@ -79,9 +79,6 @@ func (NYSE) Parse(b []byte, p *Packet) error {
 
 // Append implements Framing.
 func (NYSE) Append(dst []byte, p *Packet) []byte {
-	if p.Kind != moldcast.Data {
-		return append(dst, p.Datagram...)
-	}
 	seconds, nanos := splitTime(p.Header)
 	dst = le.AppendUint16(dst, uint16(nyseHeader+bareSize(p.Msgs)))
 	dst = append(dst, cmp.Or(byte(p.Header.Flags), nyseOriginal), byte(p.Msgs.Len()))

@@ -3,8 +3,6 @@ package feed
 import (
 	"errors"
 	"math"
-
-	"github.com/moldtape/moldtape/moldcast"
 )
 
 // Raw is the framing of any other feed. Each datagram is one message. Parse leaves
@@ -33,9 +31,4 @@ func (Raw) Parse(b []byte, p *Packet) error {
 }
 
 // Append implements Framing.
-func (Raw) Append(dst []byte, p *Packet) []byte {
-	if p.Kind != moldcast.Data {
-		return append(dst, p.Datagram...)
-	}
-	return appendBare(dst, p.Msgs)
-}
+func (Raw) Append(dst []byte, p *Packet) []byte { return appendBare(dst, p.Msgs) }

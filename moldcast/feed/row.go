@@ -232,14 +232,11 @@ func (r *Row) addChecksums(b []byte, n int, p *Packet) {
 
 // Append implements Framing.
 func (r *Row) Append(dst []byte, p *Packet) []byte {
-	switch msgs := p.Msgs; {
-	case p.Kind != moldcast.Data:
-		return append(dst, p.Datagram...)
-	case r.splits:
-		return appendBare(r.appendHeader(dst, p), msgs)
-	default:
-		return append(dst, msgs.Next()...)
+	if r.splits {
+		return appendBare(r.appendHeader(dst, p), p.Msgs)
 	}
+	msgs := p.Msgs
+	return append(dst, msgs.Next()...)
 }
 
 func (r *Row) appendHeader(dst []byte, p *Packet) []byte {
