@@ -3,7 +3,6 @@ package capfile
 import (
 	"bytes"
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -170,27 +169,14 @@ func explain(f feed.Framing, b []byte, frame int64, err error) string {
 		return "it looks like VXLAN, which is decoded only on ports 4789 and 8472"
 	case err == moldcast.ErrTruncated && len(b) == moldcast.RequestSize:
 		return "it has a count but no messages, like a retransmission request"
-	case err == moldcast.ErrTruncated && littleEndian(b):
+	case err == moldcast.ErrTruncated && littleEndianMold.Parse(b, new(feed.Packet)) == nil:
 		return "its integers are little-endian, as in an older MoldUDP"
 	}
 	return err.Error()
 }
 
-// littleEndian reports whether b is a packet with little-endian integers.
-func littleEndian(b []byte) bool {
-	le := binary.LittleEndian
-	if len(b) < moldcast.HeaderSize {
-		return false
-	}
-	n := int(le.Uint16(b[18:]))
-	for b = b[moldcast.HeaderSize:]; n > 0; n-- {
-		if len(b) < 2 || int(le.Uint16(b))+2 > len(b) {
-			return false
-		}
-		b = b[int(le.Uint16(b))+2:]
-	}
-	return len(b) == 0
-}
+// littleEndianMold is MoldUDP64 with little-endian integers. It serves only to explain a refusal.
+var littleEndianMold = feed.MustRow("mold", "order=little header=20 session=0:10 sequence=10:8 count=18:2 length=0:2+2")
 
 // fitting returns the framings of which f may be a stream.
 func (f *Flow) fitting() (fit []*tried) {

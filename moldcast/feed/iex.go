@@ -36,7 +36,10 @@ const (
 	iexEndSize      = 10 // of the System Event: 'S', 'C' and a time
 )
 
-var errIEXVersion = errors.New("the version is not 1")
+var (
+	errIEXVersion = errors.New("the version is not 1")
+	iexMessages   = layout{header: 2, length: func(m []byte) int { return 2 + int(le.Uint16(m)) }}
+)
 
 // Properties implements Framing.
 func (IEX) Properties() Properties {
@@ -68,13 +71,14 @@ func (IEX) Parse(b []byte, p *Packet) error {
 		return moldcast.ErrSeqOverflow
 	}
 	for range count {
-		if len(rest) < 2 || len(rest)-2 < int(le.Uint16(rest)) {
-			return moldcast.ErrTruncated
+		withLength, after, err := iexMessages.cut(rest)
+		if err != nil {
+			return err
 		}
-		message := rest[2:][:le.Uint16(rest)]
+		message := withLength[iexMessages.header:]
 		p.add(message)
 		p.Last = len(message) == iexEndSize && message[0] == 'S' && message[1] == 'C'
-		rest = rest[2+len(message):]
+		rest = after
 	}
 	if len(rest) > 0 {
 		return moldcast.ErrTrailing
