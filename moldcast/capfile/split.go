@@ -35,26 +35,22 @@ func Split(f feed.Framing, b []byte, scratch *feed.Packet) (parts [][]byte) {
 func claimedSize(f feed.Framing, b []byte) int {
 	const iexHeader, memxHeader, memxData = 40, 18, 2
 	le := binary.LittleEndian
+	var head [iexHeader]byte // Missing bytes read as 0. Parse refuses such a packet.
+	copy(head[:], b)
 	switch f.(type) {
 	case feed.MoldUDP64:
 		return moldSize(b)
 	case feed.MEMX:
-		if len(b) > 0 && b[0] != memxData {
+		if head[0] != memxData {
 			return memxHeader
 		}
 		return moldSize(b)
 	case feed.IEX:
-		if len(b) >= iexHeader {
-			return iexHeader + int(le.Uint16(b[12:]))
-		}
+		return iexHeader + int(le.Uint16(head[12:]))
 	case feed.Cboe, feed.NYSE:
-		if len(b) >= 2 {
-			return int(le.Uint16(b))
-		}
+		return int(le.Uint16(head[:]))
 	case feed.CTA:
-		if len(b) >= 3 {
-			return int(be.Uint16(b[1:]))
-		}
+		return int(be.Uint16(head[1:]))
 	}
 	return 0
 }
