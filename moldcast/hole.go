@@ -21,11 +21,11 @@ type Hole struct {
 	// Before and After are the times of the neighbouring messages, or 0.
 	Before, After Stamp
 
-	// Skew is what Before and After lack to be stored times; see Piece.Skew. Only an arbiter sets it.
+	// Skew converts Before and After to stored times by addition; see Piece.Skew. Only an arbiter sets it.
 	Skew Stamp
 }
 
-// WithSkew returns h with its times on the clock that lacks skew to be that of stored times.
+// WithSkew returns h with another Skew. It shifts Before and After, so that their stored times stay the same.
 func (h Hole) WithSkew(skew Stamp) Hole {
 	h.Before = h.Before.Shift(h.Skew - skew)
 	h.After = h.After.Shift(h.Skew - skew)

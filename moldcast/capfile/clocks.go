@@ -27,7 +27,7 @@ type message struct {
 	sum uint32
 }
 
-// A sighting says where and when a flow had a message first.
+// A sighting is the frame in which a flow first had a message.
 type sighting struct {
 	file  int32
 	frame int64

@@ -36,7 +36,7 @@ type partial struct {
 
 type span struct{ from, to int }
 
-// defrag reassembles IPv4 and IPv6 fragments. The zero value is ready to use.
+// defrag reassembles IPv4 and IPv6 fragments.
 // It replaces ip4defrag, which has no memory bound, accepts conflicting overlaps
 // and never completes a datagram with a duplicate fragment.
 type defrag struct {
@@ -70,9 +70,6 @@ func (d *defrag) newPartial(p *Packet, k fragKey) *partial {
 // the datagram with its UDP header.
 func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 	k := fragKey{p.Src.Addr(), p.Dst.Addr(), ip.id, ip.protocol}
-	if d.byKey == nil {
-		d.byKey = make(map[fragKey]*partial)
-	}
 	x := d.byKey[k]
 	if x != nil && time.Duration(p.Stamp-x.p.Stamp).Abs() > partialAge {
 		d.drop(x)

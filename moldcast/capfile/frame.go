@@ -82,7 +82,7 @@ type Decoder struct {
 
 // NewDecoder returns a Decoder.
 func NewDecoder(o Options) *Decoder {
-	return &Decoder{o: o}
+	return &Decoder{o: o, frag: defrag{byKey: map[fragKey]*partial{}}}
 }
 
 // decode sets p to the UDP datagram of a frame. Like the functions below, it
@@ -266,7 +266,7 @@ func (d *Decoder) fragment(p *Packet, ip *ipPayload) (complete bool) {
 	if !complete || p.Fault != Whole {
 		return complete
 	}
-	d.verified = false // That was said of one fragment.
+	d.verified = false // The kernel or the card has seen only one fragment.
 	*ip = ipPayload{data: data, addrs: ip.addrs, protocol: ip.protocol}
 	return d.transport(p, ip)
 }

@@ -188,7 +188,7 @@ func (r *Reader) nextFrame() error {
 			err = r.f.next(&r.s, &r.frame)
 		}
 	}
-	if err != nil || r.frame.stamp != 0 || r.o.usesSwitch() {
+	if err != nil || r.frame.stamp != 0 || r.o.Timestamps.IsSwitch() {
 		return err
 	}
 	r.frame.stamp = previous

@@ -112,20 +112,11 @@ func stampOf(seconds int64, nanoseconds uint32) moldcast.Stamp {
 	return moldcast.Stamp(seconds*1e9 + int64(nanoseconds))
 }
 
-// usesSwitch reports whether the times are read from the frames, and not from the records.
-func (o *Options) usesSwitch() bool {
-	switch o.Timestamps {
-	case moldcast.FromMetamako, moldcast.FromHPT, moldcast.FromArista:
-		return true
-	}
-	return false
-}
-
 // setTimes applies the rule of moldcast.Timestamps to p. Its record stands for the host.
 func (r *Reader) setTimes(p *Packet) {
 	rule := moldcast.Timestamps{Source: r.o.Timestamps, Offset: r.o.Offset}
 	p.Recorded = p.Stamp
-	if !r.o.usesSwitch() { // The records are the source, so the offset applies to them, whatever its size.
+	if !r.o.Timestamps.IsSwitch() { // The records are the source, so the offset applies to them, whatever its size.
 		_, p.Arrival, _ = rule.Times(p.Recorded, p.Recorded)
 		p.Stamp = p.Arrival
 		p.IsExact = true

@@ -39,7 +39,7 @@ type Framing interface {
 // Detectable lists the framings that are so strict that a capture file shows which one it has.
 var Detectable = []Framing{MoldUDP64{}, IEX{}, MEMX{}, Cboe{}, NYSE{}, CME{}, CTA{}}
 
-// All lists the framings that moldtape brings.
+// All lists the built-in framings.
 var All = slices.Concat(Detectable, Rows, []Framing{Raw{}})
 
 // Names returns the names of framings.
@@ -187,10 +187,11 @@ func IsDated(f moldcast.Feed) bool {
 // unit below 1000 it is 261225.17, and with a line 20261225.A. The names of a channel sort by date.
 func (p Properties) DateName(unit uint32, began moldcast.Stamp) moldcast.Session {
 	name := began.Time().Format("20060102") + p.suffix(unit)
-	if p.Covers == CoversUnit && unit < 1000 { // A session name has only 10 bytes.
-		name = name[2:]
-	} else if p.Covers == CoversUnit {
+	switch { // A session name has only 10 bytes.
+	case unit >= 1000:
 		name = name[:8]
+	case p.Covers == CoversUnit:
+		name = name[2:]
 	}
 	return moldcast.Session([]byte(fmt.Sprintf("%-10s", name)))
 }

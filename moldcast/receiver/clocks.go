@@ -8,7 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
-// This file gives all lines of a channel one clock, so that stored times do not jump to and fro.
+// This file gives all lines of a channel one clock, so that stored times do not alternate between two.
 // The line whose clock is nearest to the host's leads. A packet keeps its own time if that agrees
 // with the leader. Any other gets the host's time, plus the leader's difference from it.
 

@@ -44,7 +44,7 @@ func (d *decoder) row(n *yaml.Node, path string) {
 	d.config.Feeds = append(d.config.Feeds, row)
 }
 
-// Framing returns a feed that moldtape brings, or one of the file. The error lists them all.
+// Framing returns a built-in feed, or one of the file. The error lists them all.
 func (c *Config) Framing(name string) (feed.Framing, error) { return feed.ByName(name, c.Feeds...) }
 
 // findFramings looks up the feed of each channel.
