@@ -10,9 +10,6 @@ import (
 
 // This file reports the lines that lack the times of their card or switch.
 
-// taiOffset is TAI minus UTC since 2017.
-const taiOffset = 37 * time.Second
-
 // clockHealth is what was reported about the times of one line.
 type clockHealth struct {
 	inexact condition
@@ -28,10 +25,11 @@ func (c *Channel) watchClocks(now moldcast.Instant) {
 		if h.inexact.shouldLog(now) {
 			c.log.Warn("degraded: "+c.describeClock(i), "reason", ReasonTimestamps)
 		}
-		if (clock.Skew - taiOffset).Abs() < time.Second {
+		if clock.Skew.Abs() >= moldcast.NotableSkew {
 			h.advised.Do(func() {
-				c.log.Warn("the line's clock is 37 s ahead of the host's, so it seems to count TAI; to store UTC, set timestamp_offset", "line", moldcast.LineName(i),
-					"use", c.cfg.Receiver.Timestamps.Offset-taiOffset)
+				skew := clock.Skew.Round(time.Second)
+				c.log.Warn("the line's times differ from the host's; if its clock counts TAI, set timestamp_offset", "line", moldcast.LineName(i),
+					"ahead", skew, "use", c.cfg.Receiver.Timestamps.Offset-skew)
 			})
 		}
 	}

@@ -33,8 +33,11 @@ type Timestamps struct {
 func (t Timestamps) IsHost() bool { return cmp.Or(t.Source, FromHost) == FromHost }
 
 // MaxSkew is the largest difference from the host's time at which the time of a card or a
-// switch orders a recording. A time beyond it is stored only as Piece.Arrival.
+// switch orders a recording. A time beyond it is stored only as Piece.Arrival, unless its clock was never set.
 const MaxSkew = 10 * time.Minute
+
+// NotableSkew is the difference from the host's time from which a user is told about it. TAI is 37 s ahead of UTC.
+const NotableSkew = 30 * time.Second
 
 // IsSet reports whether s is from a clock that was set. Other clocks count from 1970, or stand there.
 func (s Stamp) IsSet() bool { return s >= year1980 }
@@ -48,8 +51,11 @@ func (t Timestamps) Times(host, exact Stamp) (at, arrival Stamp, isExact bool) {
 		return host, host, false
 	}
 	exact += Stamp(t.Offset)
-	if time.Duration(exact-host).Abs() > MaxSkew {
+	switch {
+	case time.Duration(exact-host).Abs() <= MaxSkew:
+		return exact, exact, true
+	case exact.IsSet():
 		return host, exact, false
 	}
-	return exact, exact, true
+	return host, host, false
 }

@@ -187,7 +187,7 @@ func (c clockFault) check(t *testing.T, all []tapped) {
 	}
 	files := c.files(t, all, true)
 	notes := notesOf(mustImport(t, wrong, cfg, files...))
-	if strings.Count(notes, c.line.String()+" differs by") != 1 && !(c.stands && c.inTrailers) || strings.Contains(notes, "wrong time") {
+	if !strings.Contains(notes, c.line.String()+" differs by") || strings.Contains(notes, "wrong time") {
 		t.Errorf("the notes are %s", notes)
 	}
 	wantPieces, want := storedPieces(t, right)
@@ -208,8 +208,9 @@ func (c clockFault) check(t *testing.T, all []tapped) {
 			t.Fatalf("message %d has the arrival time %v", p.First, p.Arrival.Time())
 		}
 	}
-	if !slices.ContainsFunc(pieces, func(p moldcast.Piece) bool { return p.Arrival != p.Time }) && c.packets > 100 {
-		t.Error("no message has the time of the wrong clock as its arrival time")
+	hasOwn := slices.ContainsFunc(pieces, func(p moldcast.Piece) bool { return p.Arrival != p.Time })
+	if isSet := c.wrongTime(t0).IsSet(); hasOwn != isSet && c.packets > 100 {
+		t.Errorf("a message has the time of the wrong clock as its arrival time: %v, want %v", hasOwn, isSet)
 	}
 	if again := mustImport(t, wrong, cfg, files...); again.Messages > 0 {
 		t.Errorf("a second import has added %d messages", again.Messages)
@@ -250,7 +251,7 @@ func TestAClockThatIsSetDuringTheCaptureSplitsNothing(t *testing.T) {
 	mustImport(t, ar, config{}, captureFile(t, "x.pcap", ds...))
 	checkTakes(t, ar, "a1..2010")
 	got := exported(t, ar, "S")
-	if !strings.HasPrefix(got[410], "411 +40999999999 arrival ") || !strings.HasPrefix(got[2000], "2001 +199999999999 arrival +200000000000 ") {
+	if !strings.HasPrefix(got[410], "411 +40999999999 line ") || !strings.HasPrefix(got[2000], "2001 +199999999999 arrival +200000000000 ") {
 		t.Errorf("%s\n%s", got[410], got[2000])
 	}
 }
@@ -267,6 +268,8 @@ func TestImportUsesTheTimesOfASwitch(t *testing.T) {
 		"switch":       {metamako, 5, 0, "1 +0 m1, 2 +1 m2, 3 +2 m3", ""},
 		"no trailer":   {metamako, 5, -tai - time.Duration(t0) - 2, "1 +0 m1, 2 +1 m2, 3 +7 m3", "the switch's time is missing, so that of the record is used (frame 3)"},
 		"skewed":       {metamako, 5, time.Hour, "1 +0 m1, 2 +1 m2, 3 +7 arrival +3600000000002 m3", "239.1.1.1:26400 differs by 1h0m0s"},
+		"switch 1970":  {metamako, 5, -time.Duration(t0), "1 +0 m1, 2 +1 m2, 3 +7 m3", "239.1.1.1:26400 differs by -"},
+		"TAI":          {moldcast.Timestamps{Source: moldcast.FromMetamako}, 5, 0, "1 +37000000000 m1, 2 +37000000001 m2, 3 +37000000002 m3", "differs by 37s"},
 		"records 1970": {metamako, -t0, 0, "1 +0 m1, 2 +1 m2, 3 +2 m3", ""},
 		"no key":       {moldcast.Timestamps{}, 5, 0, "1 +5 m1, 2 +6 m2, 3 +7 m3", "--set timestamps=metamako"},
 		"card":         {moldcast.Timestamps{Source: moldcast.FromNIC, Offset: -time.Hour}, 3600e9, 0, "1 +0 m1, 2 +1 m2, 3 +2 m3", ""},

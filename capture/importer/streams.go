@@ -50,6 +50,8 @@ type sighting struct {
 // findStreams reads every capture file once.
 func (im *importer) findStreams(ctx context.Context) (*streams, error) {
 	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Known: map[netip.AddrPort]feed.Framing{}}
+	// A wrong field often gives the same number again and again. A dry run must report that as a misfit.
+	options.NoLoops = im.DryRun && cmp.Or[feed.Framing](im.Feed, feed.Raw{}).Properties().Row != ""
 	for line, c := range im.Named {
 		options.Known[line] = cmp.Or(im.Feed, c.Feed)
 	}
@@ -94,7 +96,7 @@ func (im *importer) survey(ctx context.Context) (*streams, error) {
 		return nil, err
 	}
 	if im.unusedTimes != "" {
-		im.report.notef("the frames have the times of a switch, which are not used; --set timestamps=%s uses them", im.unusedTimes)
+		im.report.notef("the frames have the times of a switch, which are not used; --set timestamps=%s uses them, but only for messages that are not stored yet", im.unusedTimes)
 	}
 	if n := s.Overflow(); n > 0 {
 		im.report.notef("the files have too many flows, so %d datagrams were not examined; --filter G:P selects a flow", n)

@@ -74,6 +74,9 @@ func (c *WrongClock) Correct(p *Packet) {
 		p.Stamp += nearest.right - nearest.at
 		p.IsExact = false
 	}
+	if !p.Arrival.IsSet() {
+		p.Arrival = p.Stamp
+	}
 }
 
 func distance[T ~int32 | ~int64](a, b T) T { return max(a, b) - min(a, b) }

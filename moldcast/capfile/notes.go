@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // The kinds of a Note.
@@ -16,7 +18,7 @@ const (
 	NotUDP           = "not_udp"           // The frame belongs to another protocol, such as ARP or TCP.
 
 	SwitchTimeMissing = "switch_time_missing" // The frame lacks the time that Options.Timestamps names.
-	SwitchTimeSkewed  = "switch_time_skewed"  // That time is more than moldcast.MaxSkew from the record's.
+	SwitchTimeSkewed  = "switch_time_skewed"  // That time is at least moldcast.NotableSkew from the record's.
 )
 
 // A Note counts the frames of a file that were corrected or skipped for one reason.
@@ -40,8 +42,8 @@ func (n Note) String() string {
 		NotUDP:           n.Header + " was skipped",
 
 		SwitchTimeMissing: "the switch's time is missing, so that of the record is used",
-		SwitchTimeSkewed: fmt.Sprintf("the switch's clock for %v differs by %v from that of the records, so it gives only the arrival times",
-			n.Group, n.Skew.Round(time.Second)),
+		SwitchTimeSkewed: fmt.Sprintf("the switch's clock for %v differs by %v from that of the records; check timestamp_offset; beyond %v, the records' times count",
+			n.Group, n.Skew.Round(time.Second), moldcast.MaxSkew),
 	}[n.Kind]
 	if n.Frames == 1 {
 		return fmt.Sprintf("%s (frame %d)", what, n.FirstFrame)

@@ -86,6 +86,9 @@ type SurveyOptions struct {
 	// With both Only and Feed, no stream is treated as a loop.
 	Feed feed.Framing
 
+	// NoLoops treats no stream as a loop in any case.
+	NoLoops bool
+
 	// Known has the framings of single flows. They replace Feed, and select like Only.
 	Known map[netip.AddrPort]feed.Framing
 }
@@ -212,7 +215,7 @@ func (s *Survey) Finish() {
 		}
 		f.classify(s)
 	}
-	isForced := len(s.o.Only) > 0 && s.o.Feed != nil
+	isForced := s.o.NoLoops || len(s.o.Only) > 0 && s.o.Feed != nil
 	for _, f := range s.order {
 		if f.Feed == nil {
 			continue

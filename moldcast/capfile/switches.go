@@ -117,22 +117,24 @@ func (r *Reader) setTimes(p *Packet) {
 	rule := moldcast.Timestamps{Source: r.o.Timestamps, Offset: r.o.Offset}
 	p.Recorded = p.Stamp
 	if !r.o.Timestamps.IsSwitch() { // The records are the source, so the offset applies to them, whatever its size.
-		_, p.Arrival, _ = rule.Times(p.Recorded, p.Recorded)
+		p.Arrival = p.Recorded.Shift(moldcast.Stamp(r.o.Offset))
 		p.Stamp = p.Arrival
 		p.IsExact = true
 		return
 	}
 	at, arrival, isExact := rule.Times(p.Recorded, p.Exact)
-	switch {
+	own := p.Exact + moldcast.Stamp(r.o.Offset)
+	switch skew := time.Duration(own - p.Recorded); {
 	case p.Exact == 0:
 		r.notes.corrected(SwitchTimeMissing, p.Frame)
 	case !p.Recorded.IsSet():
-		at = arrival
+		at = own
+		arrival = own
 		isExact = true
-	case !isExact:
+	case skew.Abs() >= moldcast.NotableSkew:
 		note := r.notes.corrected(SwitchTimeSkewed, p.Frame)
 		note.Group = p.Dst
-		note.Skew = time.Duration(arrival - at)
+		note.Skew = skew
 	}
 	p.Stamp = at
 	p.Arrival = arrival

@@ -49,9 +49,9 @@ const (
 )
 
 var (
-	errRowSize     = errors.New("the field `size` does not give the size of the datagram")
+	errRowSize     = errors.New("with this `order`, the field `size` does not give the size of the datagram")
 	errRowCount    = errors.New("the field `count` does not give the number of messages")
-	errRowLength   = errors.New("`header` and the field `length` do not lead to the end of the datagram")
+	errRowLength   = errors.New("with this `order`, `header` and the field `length` do not lead to the end of the datagram")
 	errRowSequence = errors.New("the field `sequence` does not rise by one from message to message")
 	errRowTime     = errors.New("the field `time` is too large for its `time_unit`")
 

@@ -50,7 +50,7 @@ type clocks struct {
 func (c *clocks) times(now moldcast.Instant, d *mcast.Datagram) merge.Times {
 	l := &c.lines[d.Line]
 	_, arrival, isUsable := c.timestamps.Times(d.Stamp, d.Exact)
-	skew := time.Duration(arrival - d.Stamp)
+	skew := time.Duration(d.Exact-d.Stamp) + c.timestamps.Offset
 	if isUsable {
 		l.Skew = skew
 		l.distance = skew.Abs()

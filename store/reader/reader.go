@@ -38,7 +38,7 @@ type Info struct {
 type Message struct {
 	Seq     uint64    // from 1
 	Time    time.Time // at which a replay sends it; the zero time if that is unknown
-	Arrival time.Time // differs from Time only if a request has repaired the message
+	Arrival time.Time // differs from Time if a request has repaired the message, or if the clock of its line was wrong
 	Data    []byte    // the caller may keep it, but must not change it
 }
 

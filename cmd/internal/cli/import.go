@@ -77,7 +77,7 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		Format: capfile.Format(c.Format), Channel: string(c.Channel), Session: c.Session,
 		Filter: c.Filter, Feed: framing, Named: named, Lines: lines, DryRun: c.DryRun,
 		FirstSeq: c.FirstSeq, Rate: c.Rate, ITCH: c.ITCH, Schemas: schemas, OwnSchemas: ownSchemas,
-		Timestamps: c.cfg.Defaults.Timestamps(),
+		Timestamps: c.cfg.ImportTimestamps(c.Channel),
 		Stdin:      c.stdin, Progress: update, Log: c.log, By: who(),
 		Open: func() (*store.Archive, error) { return openImport(ctx, c.env) },
 		Seal: func(a *store.Archive) error {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
@@ -81,6 +82,22 @@ func (c *Config) ReadAckKey() ([]byte, error) {
 // Timestamps returns where the arrival times of c are taken.
 func (c *Channel) Timestamps() moldcast.Timestamps {
 	return moldcast.Timestamps{Source: moldcast.TimeSource(c.TimeSource), Offset: c.TimestampOffset.Duration}
+}
+
+// ImportTimestamps returns the times for an import into a channel, which may be unnamed. All files are read
+// in one way. So that of Defaults counts if the channels differ, and none of them is named.
+func (c *Config) ImportTimestamps(name ChannelName) moldcast.Timestamps {
+	var all []moldcast.Timestamps
+	for _, channel := range c.Channels {
+		if channel.Name == name {
+			return channel.Timestamps()
+		}
+		all = append(all, channel.Timestamps())
+	}
+	if shared := slices.Compact(all); len(shared) == 1 {
+		return shared[0]
+	}
+	return c.Defaults.Timestamps()
 }
 
 func (c *Channel) calendar() hours.Calendar {
