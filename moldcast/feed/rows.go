@@ -4,8 +4,9 @@ package feed
 // detected in a file, because some of them accept nearly any datagram.
 // The values of quiet for Eurex, LSE and Euronext are assumptions.
 var Rows = []Framing{
-	// MIAX MACH 1.2e. Each message has its own number. The session's number is not used, because it begins at 1 each day.
-	MustRow("miax-mach", "order=little header=0 sequence=0:8 length=8:2 heartbeat=10:1=0,2 heartbeat_has=last start=10:1=1 end=10:1=2"),
+	// MIAX MACH 1.2e. Each message has its own number. A sender may restart under the same session number.
+	MustRow("miax-mach", "order=little header=0 sequence=0:8 length=8:2 session=11:1 "+
+		"heartbeat=10:1=0,2 heartbeat_has=last start=10:1=1 end=10:1=2"),
 
 	// ICE iMpact 1.1.33, as the Open Markets Initiative describes it.
 	MustRow("ice-impact", "order=big header=16 session=0:2 sequence=2:4 count=6:2 time=8:8 time_unit=1ms length=1:2+3"),

@@ -120,7 +120,7 @@ func stated(name string, fields []string) facts {
 		f.count = 1
 	case "eurex-eobi": // Its heartbeat is a message, and the README takes the product for the unit.
 		f = facts{first: f.first, count: 1}
-	case "miax-mach", "opra":
+	case "opra":
 		f.session = ""
 	case "b3-umdf":
 		if f.reset { // It has no number. The next sequence version begins the new session.
