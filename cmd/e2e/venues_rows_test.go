@@ -22,22 +22,22 @@ import (
 
 // A rowVenue describes the sender of a feed that is a row.
 type rowVenue struct {
-	channel                               string
-	countsPackets, hasSessions, has64Bits bool
+	channel                  string
+	countsPackets, has64Bits bool
 }
 
 var rowVenues = map[string]rowVenue{
 	"miax-mach":      {channel: "default", has64Bits: true},
-	"ice-impact":     {channel: "default", hasSessions: true},
+	"ice-impact":     {channel: "default"},
 	"eurex-eobi":     {channel: "default", countsPackets: true},
 	"opra":           {channel: "default"},
-	"b3-umdf":        {channel: "default.17", countsPackets: true, hasSessions: true},
+	"b3-umdf":        {channel: "default.17", countsPackets: true},
 	"coinbase":       {channel: "default.1017", has64Bits: true},
 	"lse-gtp":        {channel: "default.17"},
 	"lse-mitch":      {channel: "default.17"},
 	"hkex-omd":       {channel: "default"},
 	"euronext-optiq": {channel: "default.10017", countsPackets: true},
-	"acme":           {channel: "default", hasSessions: true, has64Bits: true},
+	"acme":           {channel: "default", has64Bits: true},
 }
 
 // acmeConfig describes a feed that does not exist. Only a capture and an import get this file.
@@ -210,9 +210,29 @@ func TestRowIsRepairedFromAnotherSite(t *testing.T) {
 	})
 }
 
+// Units of B3 have the same session name.
+func TestRecoveryStreamRepairsTwoUnitsAtOnce(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	one, two := newVenue("b3-umdf", 1), newVenue("b3-umdf", 1)
+	two.unit, two.clock = 18, 1000
+	a, b := one.burst(60), two.burst(60)
+	peer := captureTwoLines(t, t.TempDir(), "b3-umdf")
+	peer.both(slices.Concat(a, b)...)
+	peer.await()
+	peer.stop()
+	server := Start(t, peer.dir, "retransmit", "--recovery-listen", "127.0.0.1:0")
+	c := captureTwoLines(t, t.TempDir(), "b3-umdf", "--recovery", server.Event("ready")["recovery"].(string))
+	c.both(slices.Concat(a[:20], b[:20], a[23:], b[23:])...)
+	WaitStatus(t, c.http, func(s map[string]any) bool { return Number(t, s, "messages") == len(a)+len(b) })
+	c.stop()
+	wantRecorded(t, c.dir, "default.17", a)
+	wantRecorded(t, c.dir, "default.18", b)
+}
+
 func wantSame(t *testing.T, dir, other string) {
 	t.Helper()
-	if out := Run(t, dir, 0, "diff", "latest", "latest", "--with", filepath.Join(other, "archive")); !strings.Contains(out, "same") {
+	if out := Run(t, dir, 0, "diff", "latest", "--with", filepath.Join(other, "archive")); !strings.Contains(out, "same") {
 		t.Errorf("diff says %s", out)
 	}
 }

@@ -104,7 +104,7 @@ func (a *Arbiter) Deliver(now moldcast.Instant, packets []fill.Answer) (receipt 
 	for len(packets) > 0 && receipt != fill.Repeat {
 		answer := fill.FirstAnswer(packets)
 		packets = packets[len(answer):]
-		s := a.named(answer[0].Session)
+		s := a.named(answer[0].Session, answer[0].Unit)
 		if answer[0].IsShared(a.channel) {
 			s = a.find(idOf(&answer[0].Packet))
 		}

@@ -23,10 +23,11 @@ type session struct {
 	filler  *fill.Filler
 }
 
-// named returns the session that requests and answers mean by a name, or nil.
-func (a *Arbiter) named(name moldcast.Session) *session {
+// named returns the session that requests and answers mean by a name, or nil. Two units may have one name.
+func (a *Arbiter) named(name moldcast.Session, unit uint32) *session {
 	for _, s := range a.sessions {
-		if s.id.Session == name || slices.ContainsFunc(s.router.Takes, func(t *merge.Take) bool { return t.Name == name }) {
+		hasName := s.id.Session == name || slices.ContainsFunc(s.router.Takes, func(t *merge.Take) bool { return t.Name == name })
+		if hasName && s.id.Unit == unit {
 			return s
 		}
 	}

@@ -42,6 +42,7 @@ type Sampler interface {
 func (r *Request) Answer() Answer {
 	p := Answer{Source: r.Source}
 	p.Session = r.Session
+	p.Unit = r.Unit
 	if r.repairer != nil && r.repairer.channel.Venue() {
 		p.repairer = r.repairer
 	}
