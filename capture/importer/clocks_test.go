@@ -15,6 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 // A tapped is a datagram with the time of a switch, which is 0 if its frame has no trailer.
@@ -288,5 +289,57 @@ func TestImportUsesTheTimesOfASwitch(t *testing.T) {
 		if got := strings.Join(exported(t, ar, "S"), ", "); got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
+	}
+}
+
+// Each day begins with the same reference data, and only the second one has line B.
+func TestMessagesThatEachDayRepeatsShowNoWrongClock(t *testing.T) {
+	ar := archiveDir(t)
+	r := mustImport(t, ar, config{}, captureFile(t, "x.pcap", timeline(t, "A a1..400, @24h, AB a1..30, B a31..33, AB a34..90, AB b91..400")...))
+	checkTakes(t, ar, "a1..400 | a1..90 b91..400")
+	if strings.Contains(notesOf(r), "clock") {
+		t.Error(notesOf(r))
+	}
+}
+
+// The right line has few messages of the second day, whose numbers it has had on the first.
+func TestAWrongClockIsFoundAlthoughNumbersAreUsedAgain(t *testing.T) {
+	ds := timeline(t, "AB a1..400, @24h, AB b1..20, B b21..400")
+	for i := range ds {
+		if ds[i].to == lineB {
+			ds[i].at -= t0 - 1e9
+		}
+	}
+	ar := archiveDir(t)
+	r := mustImport(t, ar, config{}, captureFile(t, "x.pcap", ds...))
+	checkTakes(t, ar, "a1..400 | b1..400")
+	pieces, _ := storedPieces(t, ar)
+	if slices.ContainsFunc(pieces, func(p moldcast.Piece) bool { return p.Time < t0 }) {
+		t.Errorf("a message has a time in 1970; the notes are %s", notesOf(r))
+	}
+}
+
+// The wrong line is read last. Only it has the packet that announces the number 1.
+func TestTheStartOnAWrongLineBeginsNoTake(t *testing.T) {
+	miax := func(to netip.AddrPort, q int, packetType byte) dgram {
+		d := dataTo(to, moldcast.Stamp(q)*100e6, 1, 1)
+		d.data = append(binary.LittleEndian.AppendUint64(nil, uint64(q)), 12, 0, packetType, 1)
+		if to == lineB {
+			d.at += moldcast.Stamp(3 * time.Hour)
+		}
+		return d
+	}
+	const start, data = 1, 3
+	ds := []dgram{miax(lineB, 0, start)}
+	for q := 1; q <= 500; q++ {
+		if q > 20 {
+			ds = append(ds, miax(lineA, q, data))
+		}
+		ds = append(ds, miax(lineB, q, data))
+	}
+	row, _ := feed.ByName("miax-mach")
+	r := mustImport(t, archiveDir(t), config{Feed: row}, captureFile(t, "x.pcap", ds...))
+	if len(r.Sessions) != 1 || r.Messages != 500 {
+		t.Errorf("%d recordings have %d messages", len(r.Sessions), r.Messages)
 	}
 }

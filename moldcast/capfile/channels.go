@@ -56,7 +56,9 @@ func (s *sample) add(p *moldcast.Packet, seen sighting) bool {
 func (s *sample) keep(m message, seen sighting) {
 	s.hashes[m.seq] = cmp.Or(s.hashes[m.seq], timedHash{m.sum, seen.at})
 	if len(s.sightings) < maxSightings {
-		s.sightings[m] = cmp.Or(s.sightings[m], seen)
+		first := cmp.Or(s.sightings[m], seen)
+		first.isRepeated = apart(first.at, seen.at) > maxClockError
+		s.sightings[m] = first
 	}
 }
 

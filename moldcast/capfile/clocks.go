@@ -16,9 +16,9 @@ import (
 // whether the wrong one runs, stands still or steps.
 
 const (
-	maxClockError = 45 * time.Second // A smaller difference may be the lag of a line.
-	maxOutliers   = 16               // So many packets with a wrong time are no wrong clock.
-	maxSightings  = 4 * maxSamples   // of one sample; each day of a reused name adds its own
+	maxClockError = moldcast.NotableSkew // A smaller difference may be the lag of a line.
+	maxOutliers   = 16                   // So many packets with a wrong time are no wrong clock.
+	maxSightings  = 4 * maxSamples       // of one sample; each day of a reused name adds its own
 )
 
 // A message identifies a sampled message, even if its number is used again on another day.
@@ -32,9 +32,11 @@ type sighting struct {
 	file  int32
 	frame int64
 	at    moldcast.Stamp
+
+	isRepeated bool // The flow has it again later, as with the reference data of each day. So it shows no time.
 }
 
-func sightingOf(p *Packet) sighting { return sighting{p.File, p.Frame, p.Stamp} }
+func sightingOf(p *Packet) sighting { return sighting{file: p.File, frame: p.Frame, at: p.Stamp} }
 
 func (s sighting) compare(o sighting) int {
 	return cmp.Or(cmp.Compare(s.file, o.file), cmp.Compare(s.frame, o.frame))
@@ -135,18 +137,24 @@ func (f *Flow) clockAgainst(reference *Flow) *WrongClock {
 	return &WrongClock{Line: f.Dst, Reference: reference.Dst, Difference: time.Duration(typical.at - typical.right), anchors: anchors}
 }
 
-// anchorsIn returns the messages that f shares with reference. It counts those for which reference has other content.
+// anchorsIn returns the messages that f shares with reference. It counts the numbers for which both have
+// only different messages. A number with a shared one does not count, because it may be used in several takes.
 func (f *Flow) anchorsIn(reference *Flow) (anchors []anchor, different int) {
 	for id, ours := range f.best.sessions {
 		theirs := reference.best.sessions[id]
 		if theirs == nil {
 			continue
 		}
+		agrees := map[moldcast.Seq]bool{}
 		for m, seen := range ours.sightings {
-			_, hasNumber := theirs.hashes[m.seq]
-			if right, isShared := theirs.sightings[m]; isShared {
+			right, isShared := theirs.sightings[m]
+			agrees[m.seq] = agrees[m.seq] || isShared
+			if isShared && !right.isRepeated {
 				anchors = append(anchors, anchor{seen, right.at})
-			} else if hasNumber {
+			}
+		}
+		for q := range theirs.hashes {
+			if isShared, isOurs := agrees[q]; isOurs && !isShared {
 				different++
 			}
 		}

@@ -75,7 +75,10 @@ func (r *run) endsHome() bool {
 	// The line that began the take may have lost the reset.
 	ownReset := r.First == t.First || r.First < t.First && t.First-r.First <= merge.MaxRepeat && r.channel.Recent(t.Began)
 	nextStart := r.data == 0 && (t.Ended || r.nextDay())
-	return (!ownReset || r.conflicts() || nextStart) && r.sample(t) != merge.Same
+	// Files come in any order, and a reset that was sent before the take may be its own.
+	precedes := r.Packets[0].Timed() && r.Packets[0].Stamp < t.History.From
+	isLater := !precedes && (!ownReset || nextStart)
+	return (isLater || r.conflicts()) && r.sample(t) != merge.Same
 }
 
 // beginsBelow reports whether r begins a session of a dated feed, far below a take that
