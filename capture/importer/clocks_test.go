@@ -343,3 +343,10 @@ func TestTheStartOnAWrongLineBeginsNoTake(t *testing.T) {
 		t.Errorf("%d recordings have %d messages", len(r.Sessions), r.Messages)
 	}
 }
+
+// The first messages that the lines have for most numbers are of different takes.
+func TestLinesStayOneChannelIfOneFailsBeforeARestart(t *testing.T) {
+	ar := archiveDir(t)
+	mustImport(t, ar, config{}, captureFile(t, "x.pcap", timeline(t, "AB a1..50, B a51..400, @1m, AB b1..400")...))
+	checkTakes(t, ar, "a1..400 | b1..400")
+}

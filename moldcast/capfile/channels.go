@@ -78,8 +78,12 @@ const (
 func (s *sample) relation(o *sample) Relation {
 	common, different := 0, 0
 	for q, ours := range s.hashes {
+		theirs, ok := o.hashes[q]
+		// A line that has failed before a restart has this number only from the later take.
+		_, oursIsLater := o.sightings[message{q, ours.sum}]
+		_, theirsIsLater := s.sightings[message{q, theirs.sum}]
 		// A difference means nothing if the name may have been reused on another day.
-		if theirs, ok := o.hashes[q]; ok && ours.sum == theirs.sum {
+		if ok && (ours.sum == theirs.sum || oursIsLater || theirsIsLater) {
 			common++
 		} else if ok && sameDay(ours.at, theirs.at) {
 			common, different = common+1, different+1
