@@ -405,14 +405,3 @@ func TestCorpusSamplesOfRowsComeBackByteForByte(t *testing.T) {
 		}
 	})
 }
-
-func TestCorpusOfB3IsDecodedWithItsRow(t *testing.T) {
-	shared := filepath.Join(envtest.Corpus(t), "..")
-	t.Parallel()
-	var got outcome
-	got.add(t, "import", filepath.Join(shared, "feeds/b3/BinaryUmdf.v1.8-SecurityDefinitionMessage.pcap"),
-		"--feed", "b3-umdf", "--schema", filepath.Join(shared, "schemas/b3-umdf-v1.8.xml"))
-	if want := (outcome{decoded: 1, bookless: 1}); got != want {
-		t.Errorf("got %+v, want %+v", got, want)
-	}
-}

@@ -125,14 +125,16 @@ func TestCorpusIsDecodedOrRefused(t *testing.T) {
 	}
 }
 
-func TestCorpusOfB3IsDecodedAsARawFeed(t *testing.T) {
+func TestCorpusOfB3IsDecodedWithItsRowAndAsARawFeed(t *testing.T) {
 	shared := filepath.Join(envtest.Corpus(t), "..")
 	t.Parallel()
-	var got outcome
-	got.add(t, "import", filepath.Join(shared, "feeds/b3/BinaryUmdf.v1.8-SecurityDefinitionMessage.pcap"),
-		"--feed", "raw", "--schema", filepath.Join(shared, "schemas/b3-umdf-v1.8.xml"))
-	if want := (outcome{decoded: 1, bookless: 1}); got != want {
-		t.Errorf("got %+v, want %+v", got, want)
+	for _, feed := range []string{"b3-umdf", "raw"} {
+		var got outcome
+		got.add(t, "import", filepath.Join(shared, "feeds/b3/BinaryUmdf.v1.8-SecurityDefinitionMessage.pcap"),
+			"--feed", feed, "--schema", filepath.Join(shared, "schemas/b3-umdf-v1.8.xml"))
+		if want := (outcome{decoded: 1, bookless: 1}); got != want {
+			t.Errorf("%s: got %+v, want %+v", feed, got, want)
+		}
 	}
 }
 
