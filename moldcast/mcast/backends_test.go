@@ -57,7 +57,7 @@ func TestBackendsAgreeOnSenders(t *testing.T) {
 	}
 	ip(t, "link set lo up")
 	ip(t, "route add 224.0.0.0/4 dev lo")
-	group, linkLocal := address("239.77.0.1", 5000), address("224.0.0.77", 5000)
+	group := address("239.77.0.1", 5000)
 	both := listenBoth(t, []ListenConfig{{Addr: group, Interface: "lo"}})
 	witness := open(t, UDPBackend, ListenConfig{Addr: group})
 	s := must[*Conn](t)(Dial(SendConfig{Addr: group, TTL: new(0)}))
@@ -67,17 +67,6 @@ func TestBackendsAgreeOnSenders(t *testing.T) {
 		t.Fatalf("the sender is %v", d.Src)
 	}
 	agree(t, both, 1, []string{"A:x"})
-
-	cable(t)
-	both = listenBoth(t, []ListenConfig{{Addr: group, Interface: "vb"}, {Addr: linkLocal, Interface: "vb"}})
-	va := inject(t, "va")
-	for _, to := range []netip.AddrPort{group, linkLocal} {
-		for _, src := range []string{"0.0.0.0", "0.1.2.3", "127.0.0.1", "224.0.0.1", "240.0.0.1", "255.255.255.255"} {
-			va.send([][]byte{(&udpFrame{src: address(src, 1), dst: to, payload: []byte(src)}).bytes()})
-		}
-		va.send([][]byte{(&udpFrame{src: testSrc, dst: to, payload: []byte("end")}).bytes()})
-	}
-	agree(t, both, 2, []string{"A:0.1.2.3", "A:240.0.0.1", "B:0.0.0.0", "B:0.1.2.3", "B:240.0.0.1"})
 }
 
 func TestBackendsReceiveTheSameDatagrams(t *testing.T) {
@@ -121,8 +110,6 @@ func TestBackendsReceiveTheSameDatagrams(t *testing.T) {
 	header := frame(one, port, "bad header checksum", nil)
 	header[8]++
 	send(damaged, header)
-	send(frame(one, port, "from a group", func(u *udpFrame) { u.src = address(two, 1) }))
-	send(frame(one, port, "from loopback", func(u *udpFrame) { u.src = address("127.0.0.1", 1) }))
 	va.raw(append(ethernetTo([6]byte{2, 0, 0, 0, 0, 0x55}), frame(one, port, "another host's", nil)...))
 	// Fragments come in order, reordered, duplicated, for other groups, and incomplete.
 	send(fragments(frame(one, port, long("fragments", 4000), nil), 1, 1480)...)

@@ -11,7 +11,8 @@
 // queue is full, it drops the datagram and counts it, so a stalled channel does
 // not affect the others. Nothing is allocated for a datagram. A pump also joins
 // its groups again after an outage of their interface. Both kinds of [Backend]
-// deliver the same datagrams with the same timestamps.
+// deliver the same datagrams with the same timestamps. A ring also delivers those with
+// an impossible sender, such as 127.0.0.1 on a cable.
 //
 // A tap is a ring without UDP sockets. It gets the frames of a promiscuous interface,
 // and package capfile finds the datagrams in them.

@@ -58,7 +58,7 @@ type RXCounters struct {
 	Truncated     uint64 // discarded because they exceeded ListenConfig.MaxDatagram
 	KernelDropped uint64 // discarded because the socket buffer or the receive ring was full
 	Errors        uint64 // reads that failed temporarily
-	Invalid       uint64 // packets in a receive ring with a wrong checksum, length or sender
+	Invalid       uint64 // packets in a receive ring with a wrong checksum or length
 }
 
 // LineInfo describes one line of an Inbox. The kernel does not report which line

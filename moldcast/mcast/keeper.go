@@ -158,7 +158,6 @@ func (s *Conn) dropsBeforeBacklog() uint32 {
 // frame that was not read.
 func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 	r.fd = fd
-	r.loopback = isLoopback(ifi)
 	if !r.boundTo(ifi.Index) {
 		return errors.New("its interface was created again")
 	}

@@ -49,15 +49,6 @@ func (p *udpPacket) parse(ip []byte, verified bool) bool {
 	return verified || omitted || inetsum.Fold(inetsum.Add(udp[:length], pseudoHeaderSum(ip, length))) == 0xffff
 }
 
-// martian reports whether the kernel rejects the sender of a multicast packet
-// from a network (ip_mc_validate_source). The kernel skips this check on lo.
-func (p *udpPacket) martian() bool {
-	if p.src == [4]byte{} {
-		return p.dst.addr>>8 != 0xe00000 // Only 224.0.0.0/24 accepts this sender.
-	}
-	return p.src[0] == 127 || p.src[0]>>4 == 0xe || p.src == [4]byte{255, 255, 255, 255}
-}
-
 // pseudoHeaderSum returns the part of the UDP checksum that covers the IP header.
 func pseudoHeaderSum(ip []byte, udpLength int) uint64 {
 	return inetsum.Add(ip[12:ipHeader], uint64(unix.IPPROTO_UDP+udpLength))

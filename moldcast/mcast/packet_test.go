@@ -114,12 +114,6 @@ func TestParseChecksPacketsAsTheKernelDoes(t *testing.T) {
 		{name: "padding", frame: aFrame(func(u *udpFrame) { u.padding = 11 }), ok: true},
 		{name: "no checksum", frame: aFrame(func(u *udpFrame) { u.noChecksum = true }), ok: true},
 		{name: "not to be fragmented", frame: aFrame(func(u *udpFrame) { u.fragment = 0x4000 }), ok: true},
-		{name: "from 0.0.0.0", frame: aFrame(func(u *udpFrame) { u.src = netip.MustParseAddrPort("0.0.0.0:1") })},
-		{name: "from 0.0.0.0 on the link", frame: aFrame(func(u *udpFrame) {
-			u.src, u.dst = netip.MustParseAddrPort("0.0.0.0:1"), netip.MustParseAddrPort("224.0.0.9:520")
-		}), ok: true},
-		{name: "from a group", frame: aFrame(func(u *udpFrame) { u.src = netip.MustParseAddrPort("239.0.0.1:1") })},
-		{name: "from all", frame: aFrame(func(u *udpFrame) { u.src = netip.MustParseAddrPort("255.255.255.255:1") })},
 		{name: "first fragment", frame: aFrame(func(u *udpFrame) { u.fragment = 0x2000 })},
 		{name: "last fragment", frame: aFrame(func(u *udpFrame) { u.fragment = 7 })},
 		{name: "IPv6", spoil: func(f *frame) { f.ip[0] = 0x65 }},
@@ -150,7 +144,7 @@ func TestParseChecksPacketsAsTheKernelDoes(t *testing.T) {
 				c.spoil(&f)
 			}
 			var p udpPacket
-			ok := p.parse(f.ip, f.checked) && !p.martian()
+			ok := p.parse(f.ip, f.checked)
 			if ok != c.ok {
 				t.Fatalf("taken: %v, want %v", ok, c.ok)
 			}

@@ -42,10 +42,9 @@ type receiveRing struct {
 	tap       *tap // nil unless the ring is passive
 	cardTimes bool // the card's times are requested
 
-	mem      []byte // nil while the ring is closed
-	next     int    // the first block that was not returned, counted around the ring
-	frames   uint64 // how many were read
-	loopback bool
+	mem    []byte // nil while the ring is closed
+	next   int    // the first block that was not returned, counted around the ring
+	frames uint64 // how many were read
 
 	invalid, readErrors atomic.Uint64
 
@@ -116,7 +115,6 @@ func (r *receiveRing) open(ifi *net.Interface) (err error) {
 		return err
 	}
 	r.next = 0
-	r.loopback = ifi.Flags&net.FlagLoopback != 0
 	err = errors.Join(
 		attachFilter(r.fd, r.filter(ifi)),
 		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VERSION, unix.TPACKET_V3),
@@ -312,7 +310,7 @@ const noGroup = -1
 // find returns the payload of an IP packet and the index of its group, or noGroup. It completes a.
 func (r *receiveRing) find(ip []byte, verified bool, a *arrival) (group int, data []byte) {
 	var p udpPacket
-	if !p.parse(ip, verified) || !r.loopback && p.martian() {
+	if !p.parse(ip, verified) {
 		r.invalid.Add(1)
 		return noGroup, nil
 	}
