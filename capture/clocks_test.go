@@ -206,11 +206,19 @@ func (n *stampedNode) outcome() string {
 	return b.String()
 }
 
-// withoutLateJoins removes the doubts about late packets from an outcome, and the verdicts that only they cause.
-// They depend on the host's times of a hole. A restart loses those if the stored times have stepped since.
-func withoutLateJoins(outcome string) string {
-	outcome = regexp.MustCompile(`(?m)^late .*\n`).ReplaceAllString(outcome, "")
-	return strings.ReplaceAll(outcome, " unverified ", " complete ")
+// withoutNeedlessDoubts removes those doubts about late packets from got that want lacks. They depend on the
+// host's times of a hole, which a restart loses if the stored times have stepped. A missing doubt remains a difference.
+func withoutNeedlessDoubts(got, want string) string {
+	kept := regexp.MustCompile(`(?m)^late .*\n`).ReplaceAllStringFunc(got, func(doubt string) string {
+		if strings.Contains(want, doubt) {
+			return doubt
+		}
+		return ""
+	})
+	if kept != got && !strings.Contains(want, " unverified ") {
+		kept = strings.ReplaceAll(kept, " unverified ", " complete ")
+	}
+	return kept
 }
 
 var hpt = moldcast.Timestamps{Source: moldcast.FromHPT}
@@ -238,8 +246,8 @@ func TestNoClockOfALineChangesATakeOrAVerdict(t *testing.T) {
 			n := newStampedNode(t, hpt, clocks...)
 			delivered := n.playDay(seed)
 			got := n.outcome()
-			if mayStep := len(clocks) > 1 || day/2%len(switchClocks) >= firstUnsteady; mayStep && got != want {
-				got, want = withoutLateJoins(got), withoutLateJoins(want)
+			if mayStep := len(clocks) > 1 || day/2%len(switchClocks) >= firstUnsteady; mayStep {
+				got = withoutNeedlessDoubts(got, want)
 			}
 			if got != want {
 				t.Fatalf("day %d has the takes\n%swith the host's times:\n%s", day, got, want)
