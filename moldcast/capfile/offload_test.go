@@ -139,3 +139,20 @@ func TestOffloadedIPChecksumsDoNotHideWrongUDPChecksums(t *testing.T) {
 		t.Errorf("faults %v", faults)
 	}
 }
+
+func TestMergedDatagramsOfARowAreSplit(t *testing.T) {
+	const sent = "\x00\x00\x01\x65\x5b\xed\x42\x8e"
+	ice, _ := feed.ByName("ice-impact")
+	want := [][]byte{
+		[]byte("\x05\x0b\x00\x00\x00\x07\x00\x02" + sent + "E\x00\x01aT\x00\x00"),
+		[]byte("\x05\x0b\x00\x00\x00\x09\x00\x01" + sent + "E\x00\x04abcd"),
+		[]byte("\x05\x0b\x00\x00\x00\x0a\x00\x00" + sent),
+	}
+	merged := cat(want...)
+	if got := Split(ice, merged, new(feed.Packet)); !slices.EqualFunc(got, want, bytes.Equal) {
+		t.Errorf("got %x", got)
+	}
+	if got := Split(ice, merged[:len(merged)-1], new(feed.Packet)); got != nil {
+		t.Errorf("a cut datagram gives %x", got)
+	}
+}

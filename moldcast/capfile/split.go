@@ -37,7 +37,9 @@ func claimedSize(f feed.Framing, b []byte) int {
 	le := binary.LittleEndian
 	var head [iexHeader]byte // Missing bytes read as 0. Parse refuses such a packet.
 	copy(head[:], b)
-	switch f.(type) {
+	switch f := f.(type) {
+	case *feed.Row:
+		return f.ClaimedSize(b)
 	case feed.MoldUDP64:
 		return moldSize(b)
 	case feed.MEMX:

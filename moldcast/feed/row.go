@@ -230,6 +230,19 @@ func (r *Row) addChecksums(b []byte, n int, p *Packet) {
 	}
 }
 
+// ClaimedSize returns the size of the first datagram in b, as its count of messages gives it. It is 0 without a count.
+// If the messages have no length or do not fit, Parse refuses a datagram of that size.
+func (r *Row) ClaimedSize(b []byte) int {
+	if len(b) < r.shortest || !r.count.isSet() {
+		return 0
+	}
+	rest := b[r.header:]
+	for range min(r.count.get(b), maxRowCount) {
+		_, rest, _ = r.messages.cut(rest)
+	}
+	return len(b) - len(rest)
+}
+
 // Append implements Framing.
 func (r *Row) Append(dst []byte, p *Packet) []byte {
 	if r.splits {
