@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store"
 )
 
 // A tapped is a datagram with the time of a switch, which is 0 if its frame has no trailer.
@@ -164,9 +166,6 @@ func TestAWrongClockOfOneLineChangesNoRecording(t *testing.T) {
 			period:     pick(random, 24*time.Hour, 24*time.Hour, time.Hour),
 			packets:    pick(random, 100, 100, 5000),
 		}
-		if c.stands { // A standing clock cannot show on which side of a pause a packet lies.
-			c.takes = 1
-		}
 		name := fmt.Sprint(seed, " ", c.feed, " ", c.layout, " ", c.line, c.shift, c.stands, c.inTrailers, c.takes, c.period, c.packets)
 		t.Run(name, func(t *testing.T) { c.check(t, c.traffic(random)) })
 	}
@@ -187,8 +186,14 @@ func (c clockFault) check(t *testing.T, all []tapped) {
 		t.Errorf("right clocks have the notes %s", notes)
 	}
 	files := c.files(t, all, true)
+	if c.stands && c.takes > 1 { // Such a clock cannot show on which side of a pause a packet lies.
+		tryImport(t, wrong, cfg, files...)
+		wantNoMixedTake(t, right, wrong)
+		return
+	}
 	notes := notesOf(mustImport(t, wrong, cfg, files...))
-	if !strings.Contains(notes, c.line.String()+" differs by") || strings.Contains(notes, "wrong time") {
+	ofLines, ofSwitch := strings.Count(notes, "the clock of "+c.line.String()), strings.Count(notes, "switch's clock for "+c.line.String())
+	if max(ofLines, ofSwitch) != 1 || strings.Contains(notes, "wrong time") {
 		t.Errorf("the notes are %s", notes)
 	}
 	wantPieces, want := storedPieces(t, right)
@@ -215,6 +220,44 @@ func (c clockFault) check(t *testing.T, all []tapped) {
 	}
 	if again := mustImport(t, wrong, cfg, files...); again.Messages > 0 {
 		t.Errorf("a second import has added %d messages", again.Messages)
+	}
+}
+
+// wantNoMixedTake checks that each sound recording of one archive is a part of one recording of the right one.
+func wantNoMixedTake(t *testing.T, right, wrong string) {
+	type message struct {
+		seq  moldcast.Seq
+		data string
+	}
+	messagesOf := func(v *store.View) map[message]bool {
+		all := map[message]bool{}
+		cursor := v.Cursor(0)
+		for p, err := cursor.NextHeld(); err == nil; p, err = cursor.NextHeld() {
+			for q := p.First; p.Msgs.Len() > 0; q++ {
+				all[message{q, string(p.Msgs.Next())}] = true
+			}
+		}
+		return all
+	}
+	takesOf := func(dir string, onlySound bool) (takes []map[message]bool) {
+		a := openArchive(t, dir)
+		defer a.Close()
+		infos, _ := a.Sessions()
+		for _, info := range infos {
+			if v, _ := a.View(info.Ref()); !onlySound || v.Summary().Verdict.Sound() {
+				takes = append(takes, messagesOf(v))
+			}
+		}
+		return takes
+	}
+	truth := takesOf(right, false)
+	for _, got := range takesOf(wrong, true) {
+		holdsAll := func(take map[message]bool) bool {
+			return !slices.ContainsFunc(slices.Collect(maps.Keys(got)), func(m message) bool { return !take[m] })
+		}
+		if !slices.ContainsFunc(truth, holdsAll) {
+			t.Errorf("a sound recording with %d messages mixes two takes", len(got))
+		}
 	}
 }
 
@@ -349,4 +392,17 @@ func TestLinesStayOneChannelIfOneFailsBeforeARestart(t *testing.T) {
 	ar := archiveDir(t)
 	mustImport(t, ar, config{}, captureFile(t, "x.pcap", timeline(t, "AB a1..50, B a51..400, @1m, AB b1..400")...))
 	checkTakes(t, ar, "a1..400 | b1..400")
+}
+
+// Only the wrong line shows the restart. It lies beside the other one in the file, so it is read in its place.
+func TestARestartOnAWrongLineSplitsNothing(t *testing.T) {
+	ds := timeline(t, "AB a1..100, B a101..400, @1m, B b1..150, AB b151..900")
+	for i := range ds {
+		if ds[i].to == lineB {
+			ds[i].at -= t0 - 1e9
+		}
+	}
+	ar := archiveDir(t)
+	mustImport(t, ar, config{}, captureFile(t, "x.pcap", ds...))
+	checkTakes(t, ar, "a1..400 | b1..900")
 }

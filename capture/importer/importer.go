@@ -81,6 +81,7 @@ type importer struct {
 	done, total uint64 // bytes
 	sorter      sorter
 	wrongClocks map[netip.AddrPort]*capfile.WrongClock // by their lines
+	misplaced   map[netip.AddrPort]bool                // the lines that are read last
 	unusedTimes moldcast.TimeSource                    // a switch whose times the files have, although Timestamps does not name it
 	contents    map[contentKey]*Content                // of a dry run
 
@@ -188,8 +189,8 @@ func (im *importer) readFiles(ctx context.Context) error {
 	if err := im.importFiles(ctx, im.files, streams); err != nil {
 		return err
 	}
-	// A line with a wrong clock may be anywhere in its file, and its corrected times are estimates.
-	// So it is read last, like a file of its own, and only adds what the other lines lack.
+	// A wrong clock may have put its line anywhere in the files, and the corrected times are estimates.
+	// So such a line is read last, like a file of its own, and only adds what the other lines lack.
 	streams.readsWrongLines = true
 	again := slices.DeleteFunc(slices.Clone(im.files), func(f *file) bool { return !f.hasWrongLine })
 	if err := im.importFiles(ctx, again, streams); err != nil {

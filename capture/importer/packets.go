@@ -92,9 +92,8 @@ type captureReader struct {
 
 func (c *captureReader) add(p *capfile.Packet) error {
 	flow, fault := c.streams.Judge(p)
-	isWrongLine := c.im.wrongClocks[p.Dst] != nil
 	switch {
-	case flow == nil, isWrongLine != c.streams.readsWrongLines:
+	case flow == nil, c.im.misplaced[p.Dst] != c.streams.readsWrongLines:
 		return nil
 	case fault != capfile.Whole:
 		return c.reject(p, fault.String())

@@ -26,7 +26,7 @@ type streams struct {
 	targets   map[*capfile.Flow]target
 	sightings []sighting
 
-	readsWrongLines bool // The import has reached the lines with a wrong clock, and skips all others.
+	readsWrongLines bool // The import has reached the misplaced lines, and skips all others.
 }
 
 // A target is where the packets of a stream go.
@@ -76,10 +76,11 @@ func (im *importer) correctClocks(ctx context.Context, s *streams) (*streams, er
 		return s, nil
 	}
 	im.wrongClocks = map[netip.AddrPort]*capfile.WrongClock{}
+	im.misplaced = map[netip.AddrPort]bool{}
 	for _, c := range clocks {
+		im.misplaced[c.Line] = c.IsMisplaced
 		im.wrongClocks[c.Line] = c
-		im.report.notef("%v, so it gives only the arrival times; the right clock is a running one between 1980 and now, "+
-			"then the one nearer to the venue's, then that of the first --filter or the lower group", c)
+		im.report.notef("%v, so its packets get the times of that line; if both clocks are plausible, the first --filter names the right one", c)
 	}
 	im.total *= 2 // Both passes are repeated.
 	return im.findStreams(ctx)

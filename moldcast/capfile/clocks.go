@@ -16,9 +16,10 @@ import (
 // whether the wrong one runs, stands still or steps.
 
 const (
-	maxClockError = moldcast.NotableSkew // A smaller difference may be the lag of a line.
-	maxOutliers   = 16                   // So many packets with a wrong time are no wrong clock.
-	maxSightings  = 4 * maxSamples       // of one sample; each day of a reused name adds its own
+	maxClockError   = moldcast.NotableSkew // A smaller difference may be the lag of a line.
+	maxOutliers     = 16                   // So many packets with a wrong time are no wrong clock.
+	maxCopyDistance = 32                   // frames between the copies of a packet, in a file that is in order of arrival
+	maxSightings    = 4 * maxSamples       // of one sample; each day of a reused name adds its own
 )
 
 // A message identifies a sampled message, even if its number is used again on another day.
@@ -42,16 +43,20 @@ func (s sighting) compare(o sighting) int {
 	return cmp.Or(cmp.Compare(s.file, o.file), cmp.Compare(s.frame, o.frame))
 }
 
-// An anchor is a sighting on a line with a wrong clock, and the time of that message on another line.
+// An anchor is a sighting on a line with a wrong clock, and that of the same message on another line.
 type anchor struct {
 	sighting
-	right moldcast.Stamp
+	right sighting
 }
 
 // A WrongClock converts the times of one line to those of another.
 type WrongClock struct {
 	Line, Reference netip.AddrPort
 	Difference      time.Duration // a typical one; it is positive if Line is ahead
+
+	// IsMisplaced says that the corrected times may not fit the order of the file. That is so if the
+	// clock stands still, if the wrong times have sorted the file, or if Line has a file of its own.
+	IsMisplaced bool
 
 	anchors []anchor // in the order of the files
 }
@@ -73,7 +78,7 @@ func (c *WrongClock) Correct(p *Packet) {
 		return cmp.Or(byTime, byFile, byFrame)
 	})
 	if sameDay(nearest.at, p.Stamp) {
-		p.Stamp += nearest.right - nearest.at
+		p.Stamp += nearest.right.at - nearest.at
 		p.IsExact = false
 	}
 	if !p.Arrival.IsSet() {
@@ -127,14 +132,18 @@ func (f *Flow) clockAgainst(reference *Flow) *WrongClock {
 	}
 	anchors, different := f.anchorsIn(reference)
 	areLines := len(anchors) >= 3*different
-	slices.SortFunc(anchors, func(a, b anchor) int { return cmp.Or(a.compare(b.sighting), cmp.Compare(a.right, b.right)) })
+	slices.SortFunc(anchors, func(a, b anchor) int { return cmp.Or(a.compare(b.sighting), cmp.Compare(a.right.at, b.right.at)) })
 	anchors = slices.CompactFunc(anchors, func(a, b anchor) bool { return a.sighting == b.sighting })
-	wrong := slices.DeleteFunc(slices.Clone(anchors), func(a anchor) bool { return apart(a.at, a.right) <= maxClockError })
+	wrong := slices.DeleteFunc(slices.Clone(anchors), func(a anchor) bool { return apart(a.at, a.right.at) <= maxClockError })
 	if !areLines || len(wrong) <= min(len(anchors)/2, maxOutliers) {
 		return nil
 	}
 	typical := wrong[len(wrong)/2]
-	return &WrongClock{Line: f.Dst, Reference: reference.Dst, Difference: time.Duration(typical.at - typical.right), anchors: anchors}
+	liesApart := typical.file != typical.right.file || distance(typical.frame, typical.right.frame) > maxCopyDistance
+	return &WrongClock{
+		Line: f.Dst, Reference: reference.Dst, Difference: time.Duration(typical.at - typical.right.at), anchors: anchors,
+		IsMisplaced: liesApart || f.From == f.To,
+	}
 }
 
 // anchorsIn returns the messages that f shares with reference. It counts the numbers for which both have
@@ -150,7 +159,7 @@ func (f *Flow) anchorsIn(reference *Flow) (anchors []anchor, different int) {
 			right, isShared := theirs.sightings[m]
 			agrees[m.seq] = agrees[m.seq] || isShared
 			if isShared && !right.isRepeated {
-				anchors = append(anchors, anchor{seen, right.at})
+				anchors = append(anchors, anchor{seen, right})
 			}
 		}
 		for q := range theirs.hashes {
