@@ -242,6 +242,7 @@ func (c *conductor) position(now moldcast.Instant) moldcast.Stamp {
 func (c *conductor) moveTo(o *outlet, seq moldcast.Seq) {
 	c.passed += float64(int64(seq - o.next))
 	o.next = seq
+	o.space.at.Store(uint64(seq))
 }
 
 // fetch reports whether an item is ready. It never blocks.

@@ -47,6 +47,7 @@ func (c *conductor) send(o *outlet, items []item) error {
 	if c.answersAsVenue(o) {
 		c.announce(o, items)
 	}
+	o.space.at.Store(uint64(items[len(items)-1].Next))
 	sent := 0
 	return c.retry(o, func() error {
 		began := c.clock.Now()

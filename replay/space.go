@@ -23,6 +23,7 @@ type Space struct {
 	raw     bool         // The packets have no numbers.
 	begun   bool         // A message was published. Only the sender uses it.
 	next    atomic.Uint64
+	at      atomic.Uint64 // see Position
 	ended   atomic.Bool
 
 	everOffered boundedSet // to impaired lines; only the conductor uses it
@@ -41,7 +42,7 @@ type Space struct {
 
 func newSpace(session moldcast.Session, first moldcast.Seq) *Space {
 	s := &Space{session: session, first: first}
-	s.next.Store(uint64(first))
+	s.Publish(first)
 	return s
 }
 
@@ -57,7 +58,14 @@ func NewSpace(stream *Stream) *Space {
 }
 
 // Publish lets s serve the messages below next. It is for a Space that no Player owns.
-func (s *Space) Publish(next moldcast.Seq) { s.next.Store(uint64(next)) }
+func (s *Space) Publish(next moldcast.Seq) {
+	s.next.Store(uint64(next))
+	s.at.Store(uint64(next))
+}
+
+// Position returns the next message to be sent. Unlike Published, it follows a seek backwards.
+// It passes a packet before that is sent, so a snapshot is never older than what a receiver has seen.
+func (s *Space) Position() moldcast.Seq { return moldcast.Seq(s.at.Load()) }
 
 // Published is one past the highest message sent, or First.
 func (s *Space) Published() moldcast.Seq { return moldcast.Seq(s.next.Load()) }

@@ -23,6 +23,9 @@ type Served interface {
 	// Bounds returns the first sequence and one past the highest.
 	Bounds() (first, head moldcast.Seq)
 
+	// Position returns the first message that a snapshot lacks if it is taken now.
+	Position() moldcast.Seq
+
 	// Covers returns the leading part of r that is entirely served or entirely not. r is within Bounds.
 	Covers(r moldcast.Range) (part moldcast.Range, served bool)
 
@@ -79,6 +82,11 @@ const (
 )
 
 type stored struct{ *store.View }
+
+func (s stored) Position() moldcast.Seq {
+	_, head := s.Bounds()
+	return head
+}
 
 func (s stored) Await(next moldcast.Seq) {
 	isAwaited := func() bool {

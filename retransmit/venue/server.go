@@ -37,6 +37,9 @@ type Config struct {
 	// It must be safe for concurrent use.
 	Recordings func() []Recording
 
+	// Images is the source of snapshots. NYSE's server needs it if it has Sockets.Refresh.
+	Images Images
+
 	Sockets Sockets // Run closes them
 	Admit   admit.Config
 	Witness retransmit.Witness

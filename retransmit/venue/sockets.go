@@ -24,6 +24,8 @@ type Sockets struct {
 	TCP    net.Listener
 	UDP    mcast.Socket // only for IEX
 	Groups []Group
+
+	Refresh mcast.Socket // sends to NYSE's refresh group; may be nil
 }
 
 // Group sends to an answer group.
