@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"math/bits"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast/fields"
 )
@@ -17,13 +18,13 @@ const (
 	opUnknown
 	opMalformed
 	opSecond // gives the second from which the following messages count
+	opEvent  // names the hour of the day
 	opStartDay
 	opStartSystemHours
 	opHaltAll
 	opClearAll
 
 	// These change one book, and what is known about all.
-	opName // gives the symbol of a key
 	opScale
 	opClear
 	opQuote
@@ -36,6 +37,7 @@ const (
 	opOpen
 
 	// These change one book, and nothing else.
+	opName // gives the symbol of a key, or tells something about it that only an Image keeps
 	opLevel
 	opAdd
 	opModify  // sets size and price
@@ -54,8 +56,8 @@ const (
 	ops // their number
 )
 
-func (o op) hasBook() bool { return o >= opName }
-func (o op) isLocal() bool { return o >= opLevel }
+func (o op) hasBook() bool { return o >= opScale }
+func (o op) isLocal() bool { return o >= opName }
 
 // An adapter is the table that turns the messages of a venue into ops. It has no offsets,
 // because package fields has them. A type without a row is ignored.
@@ -71,6 +73,7 @@ type adapter struct {
 	hasScales        bool   // Each symbol has its own number of decimals.
 	firstFault       string // of all books before the first message
 	releases         halts  // that the venue ends for each symbol before its system hours
+	notices          []byte // the types of Symbol.Notices
 	rows             []row
 	conditions       []condition
 }
@@ -85,10 +88,12 @@ type row struct {
 	op        op
 	by        string
 	except    map[byte]op
-	isOldTime bool // The message has the time of an earlier event.
+	isOldTime bool      // The time of the message need not be in order with the others.
+	length    int       // if fewer bytes suffice than the layout has
+	keeps     condition // A modified order loses its priority unless this holds, and its price stays.
 }
 
-// A condition applies to a trade if the bits of mask have this value in a field of one byte.
+// A condition applies to a message if the bits of mask have this value in a field of one byte.
 type condition struct {
 	field       string
 	mask, value byte
@@ -123,9 +128,13 @@ type rule struct {
 	timestamp, seconds, nanoseconds field
 	askSize, askPrice, flags        field
 	market, decimals                field
+	stream, firm                    field
+	number, nextNumber              field // NYSE numbers the messages of each symbol.
 
 	hasLongPrice bool  // Only such a price can be too high.
 	unit         Price // of its prices; 0 if that depends on the symbol
+	notice       int   // its index in Book.notices, or -1
+	keeps        placedCondition
 	conditions   []placedCondition
 }
 
@@ -133,6 +142,8 @@ type placedCondition struct {
 	condition
 	at int
 }
+
+func (c *placedCondition) holds(m *Message) bool { return m.data[c.at]&c.mask == c.value }
 
 // units has the price of 1 for each number of decimals that a Price can hold.
 var units = [256]Price{1e6, 1e5, 1e4, 1e3, 1e2, 1e1, 1}
@@ -148,7 +159,7 @@ func newVenue(p *fields.Protocol, a adapter) *venue {
 	for _, row := range a.rows {
 		for _, code := range row.types {
 			v.rules[code] = v.newRule(p, code, row)
-			v.rules[code].length = sizes[code]
+			v.rules[code].length = cmp.Or(row.length, sizes[code])
 		}
 	}
 	return v
@@ -159,7 +170,7 @@ func (v *venue) ignoringRule(p *fields.Protocol, code byte) *rule {
 	timestamp := p.Place(code, "timestamp")
 	r := &rule{length: timestamp.Offset + timestamp.Size, timestamp: v.field(timestamp)}
 	if r.timestamp.exists() {
-		r.key = v.symbolField(p.Place(code, "symbol"))
+		r.stream = v.symbolField(p.Place(code, "symbol"))
 	}
 	return r
 }
@@ -177,25 +188,31 @@ func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
 	price := place("price", "bid_price")
 	symbol := v.symbolField(place("symbol"))
 	r := &rule{
-		byAt:      place(row.by).Offset,
-		key:       cmp.Or(named("locate", "symbol_index"), symbol),
-		symbol:    symbol,
-		order:     named("order"),
-		newOrder:  named("new_order", "order"),
-		sideAt:    place("side").Offset, // In DEEP, the type is the side.
-		size:      named("size", "shares", "bid_size"),
-		remaining: named("remaining"),
-		price:     v.field(price),
-		tradeID:   named("trade_id", "match"),
-		timestamp: named("timestamp"),
-		askSize:   named("ask_size"),
-		askPrice:  named("ask_price"),
-		flags:     named("flags"),
-		market:    named("market"),
-		decimals:  named("price_decimals"),
+		byAt:       place(row.by).Offset,
+		key:        cmp.Or(named("locate", "symbol_index"), symbol),
+		symbol:     symbol,
+		order:      named("order"),
+		newOrder:   named("new_order", "order"),
+		sideAt:     place("side").Offset, // In DEEP, the type is the side.
+		size:       named("size", "shares", "bid_size"),
+		remaining:  named("remaining"),
+		price:      v.field(price),
+		tradeID:    named("trade_id", "match"),
+		timestamp:  named("timestamp"),
+		askSize:    named("ask_size"),
+		askPrice:   named("ask_price"),
+		flags:      named("flags"),
+		market:     named("market"),
+		decimals:   named("price_decimals"),
+		firm:       named("mpid", "participant", "firm"),
+		number:     named("symbol_seq"),
+		nextNumber: named("next_symbol_seq"),
+		notice:     slices.Index(v.notices, code),
+		keeps:      placedCondition{row.keeps, place(row.keeps.field).Offset},
 	}
 	r.hasLongPrice = price.Size == 8
 	if !row.isOldTime {
+		r.stream = r.key
 		r.seconds = named("seconds")
 		r.nanoseconds = named("nanoseconds")
 	}
@@ -214,6 +231,9 @@ func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
 }
 
 func (v *venue) ruleOf(m *Message) *rule { return v.rules[m.data[v.typeAt]] }
+
+// whole returns the message without the bytes that a newer version may have appended.
+func (r *rule) whole(m *Message) []byte { return m.data[:r.length] }
 
 // A field reads an integer of up to 8 bytes. It has no branch on the size, because the
 // processor cannot predict the type of a message.

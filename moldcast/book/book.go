@@ -30,6 +30,7 @@ const (
 	maxLevels = 1 << 16 // of one side
 	maxOrders = 1 << 24 // of all books; in DEEP, levels and pending changes count as orders
 	maxEvent  = 1 << 10 // changes in one DEEP event
+	maxEvents = 64      // system events of a day
 
 	maxPrice     Price  = 1e15 // Dollars is exact up to here.
 	maxWirePrice uint64 = 1e13 // the same with the 4 decimals that all prices of 8 bytes have
@@ -76,6 +77,8 @@ type Book struct {
 	pending                    []Change             // DEEP: the changes of an event that is not complete
 	trades                     *[RecentTrades]Trade // a ring
 	tradeCount                 int
+	number                     uint32    // as in Symbol
+	notices                    [5][]byte // in the order of adapter.notices
 
 	_ [64]byte // as in lane
 }

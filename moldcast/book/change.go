@@ -1,6 +1,7 @@
 package book
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 )
@@ -22,7 +23,13 @@ var (
 )
 
 func (l *lane) change(b *Book, r *rule, m *Message) {
+	b.number = max(b.number, uint32(r.number.of(m)))
+	if r.notice >= 0 {
+		b.notices[r.notice] = append(b.notices[r.notice][:0], r.whole(m)...)
+	}
 	switch m.op {
+	case opName:
+		return
 	case opScale:
 		b.unit = units[byte(r.decimals.of(m))]
 		return
@@ -36,7 +43,7 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 	}
 	switch m.op {
 	case opAdd:
-		l.add(b, r.order.of(m), sides[m.data[r.sideAt]], r.level(b, m))
+		l.add(b, r.newOrderIn(m), r.level(b, m))
 	case opModify, opReplace:
 		l.modify(b, r, m)
 	case opDelete:
@@ -52,6 +59,7 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 		l.quote(b, r, m)
 	case opClear:
 		l.clear(b)
+		b.number = max(uint32(r.nextNumber.of(m)), 1) - 1
 	default:
 		l.event.Order.Action = SetStatus
 		b.changeHalts(haltChanges[m.op])
@@ -76,10 +84,24 @@ func (r *rule) sharesAfter(m *Message, o order) int64 {
 	return int64(o.shares) - int64(r.size.of(m))
 }
 
-func (l *lane) add(b *Book, ref uint64, side Side, offer Level) {
-	l.event.Order.set(Add, directions[side], ref, offer)
-	o := order{ref: ref, price: offer.Price, shares: uint32(offer.Size), side: side}
-	switch slot := b.orders.find(ref); {
+func (r *rule) origin(m *Message) origin {
+	return origin{time: m.Time, seq: uint32(m.Seq), number: uint32(r.number.of(m))}
+}
+
+// newOrderIn returns the order that a message adds, without its price and its shares.
+func (r *rule) newOrderIn(m *Message) order {
+	o := order{ref: r.order.of(m), side: sides[m.data[r.sideAt]], origin: r.origin(m)}
+	if firm := r.firm.bytes(m); len(bytes.TrimSpace(firm)) > 0 {
+		copy(o.firm[:], firm)
+	}
+	return o
+}
+
+func (l *lane) add(b *Book, o order, offer Level) {
+	l.event.Order.set(Add, directions[o.side], o.ref, offer)
+	o.price = offer.Price
+	o.shares = uint32(offer.Size)
+	switch slot := b.orders.find(o.ref); {
 	case b.orders.slots[slot].size > 0:
 		l.badOrder(b, "adds an order that is open already")
 	case offer.Size == 0:
@@ -92,16 +114,22 @@ func (l *lane) add(b *Book, ref uint64, side Side, offer Level) {
 	}
 }
 
-// modify deletes an order and adds it again. Only the old order has the side.
+// modify deletes an order and adds it again. Only the old order has the side and the firm.
 func (l *lane) modify(b *Book, r *rule, m *Message) {
 	ref := r.order.of(m)
 	newRef := r.newOrder.of(m)
 	offer := r.level(b, m)
 	slot, old := l.find(b, ref)
+	modified := old
+	modified.ref = newRef
+	keepsPriority := m.op == opModify && offer.Price == old.price && r.keeps.holds(m)
+	if !keepsPriority {
+		modified.origin = r.origin(m)
+	}
 	if old.shares > 0 {
 		l.setShares(b, slot, old, 0)
 		if offer.Size > 0 || m.op == opReplace {
-			l.add(b, newRef, old.side, offer)
+			l.add(b, modified, offer)
 		}
 	}
 	l.event.Order.set(Modify, old.direction(), ref, offer)
@@ -122,6 +150,10 @@ func (l *lane) resize(b *Book, r *rule, m *Message, action Action) order {
 	if shares < 0 {
 		l.badOrder(b, "takes more shares than its order has")
 		shares = 0
+	}
+	// Cboe's Order Executed at Price/Size can also change the size. The order then counts as new.
+	if m.op == opExecuteAndResize && uint64(shares)+r.size.of(m) != uint64(o.shares) {
+		o.origin = r.origin(m)
 	}
 	l.setShares(b, slot, o, uint32(shares))
 	l.event.Order.Remaining = uint64(shares)
@@ -159,7 +191,7 @@ func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
 	t.Kind = tradeKindOf[m.op]
 	for i := range r.conditions {
 		c := &r.conditions[i]
-		if m.data[c.at]&c.mask != c.value {
+		if !c.holds(m) {
 			continue
 		}
 		t.Conditions = t.Conditions.with(c.name)

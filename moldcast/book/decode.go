@@ -174,5 +174,5 @@ func (d *Decoder) Stream(m *Message) uint64 {
 	if !d.venue.isUnordered || m.Time == 0 {
 		return 0
 	}
-	return d.venue.ruleOf(m).key.of(m)
+	return d.venue.ruleOf(m).stream.of(m)
 }

@@ -1,6 +1,13 @@
 package book
 
-import "github.com/moldtape/moldtape/moldcast"
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/fields"
+)
 
 // Image is a copy of all books between two messages. It has what the snapshot of a venue needs.
 // Nobody changes it, so several goroutines may read it. On the wire, ITCH and PITCH give its times as
@@ -38,6 +45,75 @@ type Order struct {
 	Side   Side
 
 	// Firm is zero for an anonymous order. Otherwise it has the bytes of the order's first message:
-	// the MPID of ITCH, the participant and the customer indicator of PITCH, or the firm of NYSE.
+	// the MPID of ITCH, the participant of PITCH, or the firm of NYSE.
 	Firm [5]byte
+}
+
+// HasImages reports whether Books.Image suits the snapshot service of a protocol's venue.
+func HasImages(p *fields.Protocol) bool { return len(venues[p].notices) > 0 }
+
+// Image copies the books, which must have all messages below next, and gives them a time.
+// It leaves out the orders whose symbol is unknown. Their books are degraded.
+func (bs *Books) Image(next moldcast.Seq, at moldcast.Stamp) *Image {
+	keys := bs.keysOfBooks()
+	all := bs.All()
+	image := &Image{Next: next, Time: at, Fault: bs.day.fault, Events: slices.Clone(bs.day.events)}
+	var named []*Book
+	for _, b := range all {
+		image.Fault = cmp.Or(image.Fault, b.Fault)
+		if key, isNamed := keys[b]; isNamed {
+			named = append(named, b)
+			image.Symbols = append(image.Symbols, Symbol{Name: b.Symbol, Key: uint32(key), Unit: b.unit, Number: b.number, Notices: b.copyNotices()})
+		}
+	}
+	image.Orders = byPriority(named, next)
+	return image
+}
+
+// keysOfBooks has no entry for the book of an unknown symbol.
+func (bs *Books) keysOfBooks() map[*Book]uint64 {
+	keys := map[*Book]uint64{}
+	for slot, l := range bs.listings {
+		keys[l.book] = uint64(slot)
+	}
+	for i, key := range bs.keys {
+		keys[bs.listings[i+1].book] = key
+	}
+	return keys
+}
+
+func (b *Book) copyNotices() (notices [][]byte) {
+	for _, notice := range b.notices {
+		if len(notice) > 0 {
+			notices = append(notices, bytes.Clone(notice))
+		}
+	}
+	return notices
+}
+
+// byPriority returns the orders of some books. It sorts numbers, which is much faster than sorting orders.
+func byPriority(books []*Book, next moldcast.Seq) []Order {
+	count := 0
+	for _, b := range books {
+		count += b.orders.count
+	}
+	orders := make([]Order, 0, count)
+	ranks := make([]uint64, 0, count) // Each has the priority in its high half, and an index of orders in the other.
+	for i, b := range books {
+		for slot := range b.orders.slots {
+			if o := b.orders.at(slot); o.shares > 0 {
+				ranks = append(ranks, uint64(o.origin.seq-uint32(next))<<32|uint64(len(orders)))
+				orders = append(orders, Order{
+					ID: o.ref, Price: o.price, Time: o.origin.time, Size: o.shares,
+					Number: o.origin.number, Symbol: uint32(i), Side: o.side, Firm: o.firm,
+				})
+			}
+		}
+	}
+	slices.Sort(ranks)
+	sorted := make([]Order, len(ranks))
+	for i, rank := range ranks {
+		sorted[i] = orders[uint32(rank)]
+	}
+	return sorted
 }

@@ -6,11 +6,11 @@ import "github.com/moldtape/moldtape/moldcast/itch"
 // The types K and J describe an auction, whose halt has its own message H.
 var itchAdapter = adapter{
 	typeAt: 0, typeSize: 1, bigEndian: true, clock: timeOfDay, hasOrders: true,
-	keyName: "stock locate", keyIsSlot: true, firstFault: noStart, releases: tradingHalt,
+	keyName: "stock locate", keyIsSlot: true, firstFault: noStart, releases: tradingHalt, notices: []byte("HNRYh"),
 	rows: []row{
 		systemEventRow,
 		{types: []byte("W"), op: opHaltAll}, // A market-wide circuit breaker is breached.
-		{types: []byte("R"), op: opName},
+		{types: []byte("RYN"), op: opName},
 		{types: []byte("H"), op: opHalt, by: "state", except: map[byte]op{'T': opResume}},
 		{types: []byte("h"), op: opSuspend, by: "action", except: map[byte]op{'T': opUnsuspend}},
 		{types: []byte("AF"), op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}},
@@ -32,6 +32,6 @@ var itchAdapter = adapter{
 }
 
 // systemEventRow is the same at Nasdaq and IEX. The other events only name the hours of the day.
-var systemEventRow = row{types: []byte("S"), op: opIgnore, by: "event", except: map[byte]op{'O': opStartDay, 'S': opStartSystemHours}}
+var systemEventRow = row{types: []byte("S"), op: opEvent, by: "event", except: map[byte]op{'O': opStartDay, 'S': opStartSystemHours}}
 
 var itchMarkets = map[byte]itch.Market{'Q': itch.Nasdaq, 'B': itch.BX, 'X': itch.PSX}

@@ -4,6 +4,9 @@ import (
 	"math"
 	"math/bits"
 	"math/rand/v2"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // An order is open as long as it has shares.
@@ -12,6 +15,15 @@ type order struct {
 	price  Price
 	shares uint32
 	side   Side
+	firm   [5]byte // as in Order
+	origin origin
+}
+
+// An origin describes the message that has given an order its priority.
+type origin struct {
+	time   moldcast.Stamp
+	seq    uint32 // the low bits, which suffice to compare the open orders
+	number uint32 // as in Order
 }
 
 // direction is empty for the zero order, which stands for an unknown one.
@@ -22,20 +34,21 @@ func (o order) direction() Direction {
 	return directions[o.side]
 }
 
-// An entry is an order in 16 bytes, so that four fill a cache line.
+// An entry is an order in 32 bytes, so that two fill a cache line.
 type entry struct {
-	ref   uint64
-	price uint32 // in steps; or isWide
-	size  uint32 // 2·shares + side; 0 in an empty slot
+	ref    uint64
+	price  uint32 // in steps; or isWide
+	size   uint32 // 2·shares + side; 0 in an empty slot
+	origin origin
 }
 
 const (
 	step   = Dollar / 10_000
-	isWide = math.MaxUint32 // marks one of the few orders that do not fit
+	isWide = math.MaxUint32 // marks one of the few orders that do not fit, such as those with a firm
 )
 
 func (e entry) order() order {
-	return order{ref: e.ref, price: Price(e.price) * step, shares: e.size >> 1, side: Side(e.size & 1)}
+	return order{ref: e.ref, price: Price(e.price) * step, shares: e.size >> 1, side: Side(e.size & 1), origin: e.origin}
 }
 
 // orders is a hash table with linear probing. Unlike a map, it finds an order with one
@@ -83,10 +96,26 @@ func (t *orders) at(slot int) order {
 	return e.order()
 }
 
+// all returns the orders, sorted by their references.
+func (t *orders) all() []order {
+	refs := make([]uint64, 0, t.count)
+	for _, slot := range t.slots {
+		if slot.size > 0 {
+			refs = append(refs, slot.ref)
+		}
+	}
+	slices.Sort(refs)
+	all := make([]order, len(refs))
+	for i, ref := range refs {
+		all[i] = t.get(ref)
+	}
+	return all
+}
+
 // set stores an order that has shares in its slot.
 func (t *orders) set(slot int, o order) {
-	e := entry{ref: o.ref, price: min(uint32(o.price/step), isWide-1), size: o.shares<<1 | uint32(o.side)}
-	if e.order() != o {
+	e := entry{ref: o.ref, price: min(uint32(o.price/step), isWide-1), size: o.shares<<1 | uint32(o.side), origin: o.origin}
+	if e.order() != o || t.slots[slot].price == isWide {
 		e = entry{ref: o.ref, price: isWide, size: 1}
 		if t.wide == nil {
 			t.wide = map[uint64]order{}
@@ -137,7 +166,7 @@ func (t *orders) insert(slot int, o order) {
 
 // remove empties a slot. It moves up the orders that find would no longer reach.
 func (t *orders) remove(slot int) {
-	if len(t.wide) > 0 {
+	if t.slots[slot].price == isWide {
 		delete(t.wide, t.slots[slot].ref)
 	}
 	mask := len(t.slots) - 1

@@ -4,7 +4,7 @@ package book
 // A channel may carry several partitions of the matching engine, so its symbols are not in one order.
 var pillarAdapter = adapter{
 	typeAt: 2, typeSize: 2, clock: secondSince1970, isUnordered: true, hasOrders: true,
-	hasScales: true, keyName: "symbol index",
+	hasScales: true, keyName: "symbol index", notices: []byte{3, 34},
 	rows: []row{
 		{types: []byte{2}, op: opSecond},
 		{types: []byte{3}, op: opScale},
@@ -15,10 +15,12 @@ var pillarAdapter = adapter{
 		}},
 		{types: []byte{100}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}},
 		{types: []byte{106}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}, isOldTime: true},
-		{types: []byte{101}, op: opModify},
+		{types: []byte{101}, op: opModify, keeps: condition{field: "position_change", mask: 0xFF}},
 		{types: []byte{102}, op: opDelete},
 		{types: []byte{103}, op: opExecute, by: "printable", except: map[byte]op{0: opExecuteInCross}},
 		{types: []byte{104}, op: opReplace},
+		{types: []byte{105}, op: opName, isOldTime: true, length: 20}, // These two count for Symbol.Number.
+		{types: []byte{114}, op: opName, isOldTime: true},
 		{types: []byte{110}, op: opHiddenTrade, by: "printable", except: map[byte]op{0: opName}},
 		{types: []byte{111}, op: opCross},
 		{types: []byte{112}, op: opBreak},

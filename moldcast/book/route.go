@@ -31,7 +31,7 @@ func (bs *Books) route(m *Message) *Book {
 	b := bs.define(&bs.listings[slot], m, r)
 	bs.day.someOK = bs.day.someOK || restatesBook[m.op]
 	bs.followOwners(slot, m, r)
-	if b == nil || m.op == opName {
+	if b == nil {
 		return nil
 	}
 	bs.Before(b)
@@ -72,7 +72,12 @@ func (bs *Books) applyToAll(m *Message) {
 	case opClearAll:
 		bs.clearAll(m)
 	}
+	if isEvent[m.op] && len(bs.day.events) < maxEvents {
+		bs.day.events = append(bs.day.events, bytes.Clone(bs.venue.ruleOf(m).whole(m)))
+	}
 }
+
+var isEvent = [ops]bool{opEvent: true, opStartDay: true, opStartSystemHours: true}
 
 // differsFrom reports whether a message names another symbol. It has no branch on the type.
 func (l *listing) differsFrom(m *Message, r *rule) bool {

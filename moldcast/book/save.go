@@ -1,9 +1,11 @@
 package book
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/fields"
@@ -11,7 +13,7 @@ import (
 )
 
 // saveVersion must change with the format, and with every rule that changes a book.
-const saveVersion = 5
+const saveVersion = 6
 
 var (
 	errSaved   = errors.New("the saved books are damaged or have another version")
@@ -114,6 +116,14 @@ func (e *encoder) day(d day) {
 	e.bool(d.isOpen)
 	e.bool(d.otherHalt)
 	e.bool(d.isCleared)
+	e.messages(d.events)
+}
+
+func (e *encoder) messages(list [][]byte) {
+	e.uint(uint64(len(list)))
+	for _, m := range list {
+		e.text(string(m))
+	}
 }
 
 // listings ends with a 0.
@@ -133,6 +143,8 @@ func (e *encoder) book(b *Book) {
 	e.uint(uint64(b.Seq), uint64(b.Time), uint64(b.halts), uint64(b.tradingSeq), uint64(b.operationalSeq), uint64(b.unit))
 	e.text(b.Fault)
 	e.bool(b.isCleared)
+	e.uint(uint64(b.number))
+	e.messages(b.notices[:])
 	for side := range Ask + 1 {
 		levels := b.Top(side, 0)
 		e.uint(uint64(len(levels)))
@@ -157,25 +169,23 @@ func (e *encoder) book(b *Book) {
 	e.orders(&b.orders, &b.Levels)
 }
 
-// orders take most of the space. So each has only the step from the previous
-// reference, and the bits in which its price differs from the best.
+// orders take most of the space. So each has only the steps from the previous
+// order, and the bits in which its price differs from the best.
 func (e *encoder) orders(t *orders, levels *Levels) {
-	refs := make([]uint64, 0, t.count)
-	for _, slot := range t.slots {
-		if slot.size > 0 {
-			refs = append(refs, slot.ref)
-		}
-	}
-	slices.Sort(refs)
-	e.uint(uint64(len(refs)))
-	var previous uint64
-	for _, ref := range refs {
-		o := t.get(ref)
+	e.uint(uint64(t.count))
+	var previous order
+	for _, o := range t.all() {
 		price := pack(o.price) ^ pack(levels.Best(o.side).Price)
-		e.uint(ref-previous, price<<1|uint64(o.side), uint64(o.shares))
-		previous = ref
+		e.uint(o.ref-previous.ref, price<<1|uint64(o.side), uint64(o.shares))
+		e.step(int64(o.origin.time - previous.origin.time))
+		e.step(int64(int32(o.origin.seq - previous.origin.seq)))
+		e.step(int64(int32(o.origin.number - previous.origin.number)))
+		e.text(strings.TrimRight(string(o.firm[:]), "\x00"))
+		previous = o
 	}
 }
+
+func (e *encoder) step(n int64) { *e = binary.AppendVarint(*e, n) }
 
 // finePart is the place of the part of a packed price that is less than a step. It is above all steps.
 const finePart = 48
@@ -202,6 +212,12 @@ func (d *decoder) uint() uint64 {
 	return v
 }
 
+// step reverses the zigzag of binary.AppendVarint.
+func (d *decoder) step() int64 {
+	n := d.uint()
+	return int64(n>>1) ^ -int64(n&1)
+}
+
 // count reads the length of a list, whose elements have at least one byte.
 func (d *decoder) count() int {
 	n := d.uint()
@@ -218,10 +234,18 @@ func (d *decoder) bytes() (b []byte) {
 	return b
 }
 
+func (d *decoder) messages() (list [][]byte) {
+	for range d.count() {
+		list = append(list, bytes.Clone(d.bytes()))
+	}
+	return list
+}
+
 func (d *decoder) day() day {
 	return day{
 		fault: string(d.bytes()), lastLoss: moldcast.Seq(d.uint()), released: halts(d.uint()), halts: halts(d.uint()),
 		someOK: d.uint() == 1, isOpen: d.uint() == 1, otherHalt: d.uint() == 1, isCleared: d.uint() == 1,
+		events: d.messages(),
 	}
 }
 
@@ -234,6 +258,8 @@ func (d *decoder) book(b *Book) {
 	b.unit = Price(d.uint())
 	b.Fault = string(d.bytes())
 	b.isCleared = d.uint() == 1
+	b.number = uint32(d.uint())
+	copy(b.notices[:], d.messages())
 	for side := range Ask + 1 {
 		var price uint64
 		for range d.count() {
@@ -262,6 +288,11 @@ func (d *decoder) orders(t *orders, levels *Levels) {
 		o.side = Side(priceAndSide & 1)
 		o.price = unpack(priceAndSide>>1 ^ pack(levels.Best(o.side).Price))
 		o.shares = uint32(d.uint())
+		o.origin.time += moldcast.Stamp(d.step())
+		o.origin.seq += uint32(d.step())
+		o.origin.number += uint32(d.step())
+		o.firm = [5]byte{}
+		copy(o.firm[:], d.bytes())
 		t.put(o)
 	}
 }

@@ -26,6 +26,7 @@ type day struct {
 	isOpen    bool         // The system hours have begun.
 	released  halts        // the halts that a message has ended for any symbol
 	halts     halts        // of a symbol that no message has released
+	events    [][]byte     // as in Image
 }
 
 // IgnoredHalt reports whether an operational halt has named another market than Config.Market.

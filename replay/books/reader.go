@@ -52,6 +52,7 @@ func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
 
 // readAgain forgets what was read ahead.
 func (r *Reader) readAgain() {
+	r.peeked = false
 	r.ahead = window{books: r.Books, decoder: r.rec.decoderAt(r.Seq()), cursor: r.rec.view.Scan(r.Seq()), disorder: r.rec.disorder()}
 }
 
@@ -72,7 +73,6 @@ func (r *Reader) Peek() (Message, error) {
 	if r.peeked {
 		r.readAgain()
 	}
-	r.peeked = false
 	if err := r.ahead.fill(); err != nil {
 		return Message{}, err
 	}

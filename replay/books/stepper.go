@@ -28,7 +28,11 @@ func (rec *Recording) Stepper(ctx context.Context, symbol string, next moldcast.
 
 // Advance applies all messages and holes that begin below a sequence.
 func (s *Stepper) Advance(ctx context.Context, next moldcast.Seq) error {
-	for r := s.reader; r.Seq() < next; r.QueueRun(next, math.MaxInt64, false) {
+	return s.reader.advance(ctx, next)
+}
+
+func (r *Reader) advance(ctx context.Context, next moldcast.Seq) error {
+	for ; r.Seq() < next; r.QueueRun(next, math.MaxInt64, false) {
 		if _, err := r.PeekContext(ctx); err == io.EOF {
 			break
 		} else if err != nil {
