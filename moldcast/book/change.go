@@ -1,7 +1,6 @@
 package book
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 )
@@ -43,7 +42,7 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 	}
 	switch m.op {
 	case opAdd:
-		l.add(b, r.newOrderIn(m), r.level(b, m))
+		l.add(b, &newOrder{r.order.of(m), sides[m.data[r.sideAt]], r.level(b, m), r.origin(m), r.firm.bytes(m)})
 	case opModify, opReplace:
 		l.modify(b, r, m)
 	case opDelete:
@@ -85,30 +84,34 @@ func (r *rule) sharesAfter(m *Message, o order) int64 {
 }
 
 func (r *rule) origin(m *Message) origin {
-	return origin{time: m.Time, seq: uint32(m.Seq), number: uint32(r.number.of(m))}
-}
-
-// newOrderIn returns the order that a message adds, without its price and its shares.
-func (r *rule) newOrderIn(m *Message) order {
-	o := order{ref: r.order.of(m), side: sides[m.data[r.sideAt]], origin: r.origin(m)}
-	if firm := r.firm.bytes(m); len(bytes.TrimSpace(firm)) > 0 {
-		copy(o.firm[:], firm)
+	from := origin{seq: uint32(m.Seq), number: uint32(r.number.of(m))}
+	if r.nanoseconds.exists() { // GLIMPSE does not promise the times, which would make a checkpoint half as large again.
+		from.time = m.Time
 	}
-	return o
+	return from
 }
 
-func (l *lane) add(b *Book, o order, offer Level) {
-	l.event.Order.set(Add, directions[o.side], o.ref, offer)
-	o.price = offer.Price
-	o.shares = uint32(offer.Size)
-	switch slot := b.orders.find(o.ref); {
+// A newOrder is an order that enters a book.
+type newOrder struct {
+	ref   uint64
+	side  Side
+	offer Level
+	from  origin
+	firm  []byte
+}
+
+func (l *lane) add(b *Book, n *newOrder) {
+	l.event.Order.set(Add, directions[n.side], n.ref, n.offer)
+	o := order{ref: n.ref, price: n.offer.Price, shares: uint32(n.offer.Size), side: n.side}
+	switch slot := b.orders.find(n.ref); {
 	case b.orders.slots[slot].size > 0:
 		l.badOrder(b, "adds an order that is open already")
-	case offer.Size == 0:
+	case n.offer.Size == 0:
 		l.badOrder(b, "adds an order without shares")
 	case l.isFull():
 		b.degrade("exceeds the limit of open orders")
-	case l.addToLevel(b, o, int64(offer.Size)):
+	case l.addToLevel(b, o, int64(n.offer.Size)):
+		b.orders.describe(slot, n.ref, n.from, n.firm)
 		b.orders.insert(slot, o)
 		l.orders++
 	}
@@ -120,16 +123,16 @@ func (l *lane) modify(b *Book, r *rule, m *Message) {
 	newRef := r.newOrder.of(m)
 	offer := r.level(b, m)
 	slot, old := l.find(b, ref)
-	modified := old
-	modified.ref = newRef
+	firm := b.orders.firms[ref]
+	modified := newOrder{newRef, old.side, offer, r.origin(m), firm[:]}
 	keepsPriority := m.op == opModify && offer.Price == old.price && r.keeps.holds(m)
-	if !keepsPriority {
-		modified.origin = r.origin(m)
+	if keepsPriority {
+		modified.from = b.orders.slots[slot].origin
 	}
 	if old.shares > 0 {
 		l.setShares(b, slot, old, 0)
 		if offer.Size > 0 || m.op == opReplace {
-			l.add(b, modified, offer)
+			l.add(b, &modified)
 		}
 	}
 	l.event.Order.set(Modify, old.direction(), ref, offer)
@@ -153,7 +156,7 @@ func (l *lane) resize(b *Book, r *rule, m *Message, action Action) order {
 	}
 	// Cboe's Order Executed at Price/Size can also change the size. The order then counts as new.
 	if m.op == opExecuteAndResize && uint64(shares)+r.size.of(m) != uint64(o.shares) {
-		o.origin = r.origin(m)
+		b.orders.slots[slot].origin = r.origin(m)
 	}
 	l.setShares(b, slot, o, uint32(shares))
 	l.event.Order.Remaining = uint64(shares)

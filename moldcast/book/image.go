@@ -38,7 +38,7 @@ type Symbol struct {
 type Order struct {
 	ID     uint64
 	Price  Price
-	Time   moldcast.Stamp // of the message that gave it its priority
+	Time   moldcast.Stamp // of the message that gave it its priority; in ITCH, that of the Image
 	Size   uint32
 	Number uint32 // NYSE: the symbol's own sequence number in that message
 	Symbol uint32 // an index of Image.Symbols
@@ -66,7 +66,7 @@ func (bs *Books) Image(next moldcast.Seq, at moldcast.Stamp) *Image {
 			image.Symbols = append(image.Symbols, Symbol{Name: b.Symbol, Key: uint32(key), Unit: b.unit, Number: b.number, Notices: b.copyNotices()})
 		}
 	}
-	image.Orders = byPriority(named, next)
+	image.Orders = image.byPriority(named)
 	return image
 }
 
@@ -92,7 +92,7 @@ func (b *Book) copyNotices() (notices [][]byte) {
 }
 
 // byPriority returns the orders of some books. It sorts numbers, which is much faster than sorting orders.
-func byPriority(books []*Book, next moldcast.Seq) []Order {
+func (image *Image) byPriority(books []*Book) []Order {
 	count := 0
 	for _, b := range books {
 		count += b.orders.count
@@ -100,12 +100,12 @@ func byPriority(books []*Book, next moldcast.Seq) []Order {
 	orders := make([]Order, 0, count)
 	ranks := make([]uint64, 0, count) // Each has the priority in its high half, and an index of orders in the other.
 	for i, b := range books {
-		for slot := range b.orders.slots {
+		for slot, e := range b.orders.slots {
 			if o := b.orders.at(slot); o.shares > 0 {
-				ranks = append(ranks, uint64(o.origin.seq-uint32(next))<<32|uint64(len(orders)))
+				ranks = append(ranks, uint64(e.origin.seq-uint32(image.Next))<<32|uint64(len(orders)))
 				orders = append(orders, Order{
-					ID: o.ref, Price: o.price, Time: o.origin.time, Size: o.shares,
-					Number: o.origin.number, Symbol: uint32(i), Side: o.side, Firm: o.firm,
+					ID: o.ref, Price: o.price, Time: cmp.Or(e.origin.time, image.Time), Size: o.shares,
+					Number: e.origin.number, Symbol: uint32(i), Side: o.side, Firm: b.orders.firms[o.ref],
 				})
 			}
 		}

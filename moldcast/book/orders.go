@@ -1,10 +1,10 @@
 package book
 
 import (
+	"bytes"
 	"math"
 	"math/bits"
 	"math/rand/v2"
-	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -15,15 +15,6 @@ type order struct {
 	price  Price
 	shares uint32
 	side   Side
-	firm   [5]byte // as in Order
-	origin origin
-}
-
-// An origin describes the message that has given an order its priority.
-type origin struct {
-	time   moldcast.Stamp
-	seq    uint32 // the low bits, which suffice to compare the open orders
-	number uint32 // as in Order
 }
 
 // direction is empty for the zero order, which stands for an unknown one.
@@ -32,6 +23,14 @@ func (o order) direction() Direction {
 		return ""
 	}
 	return directions[o.side]
+}
+
+// An origin describes the message that has given an order its priority. Only an Image needs it.
+// It is no part of order, because that would no longer fit into the processor's registers.
+type origin struct {
+	time   moldcast.Stamp // 0 at Nasdaq
+	seq    uint32         // the low bits, which suffice to compare the open orders
+	number uint32         // as in Order
 }
 
 // An entry is an order in 32 bytes, so that two fill a cache line.
@@ -44,11 +43,11 @@ type entry struct {
 
 const (
 	step   = Dollar / 10_000
-	isWide = math.MaxUint32 // marks one of the few orders that do not fit, such as those with a firm
+	isWide = math.MaxUint32 // marks one of the few orders that do not fit
 )
 
 func (e entry) order() order {
-	return order{ref: e.ref, price: Price(e.price) * step, shares: e.size >> 1, side: Side(e.size & 1), origin: e.origin}
+	return order{ref: e.ref, price: Price(e.price) * step, shares: e.size >> 1, side: Side(e.size & 1)}
 }
 
 // orders is a hash table with linear probing. Unlike a map, it finds an order with one
@@ -57,6 +56,7 @@ type orders struct {
 	slots []entry // a power of two of them, or none
 	count int
 	wide  map[uint64]order
+	firms map[uint64][5]byte // of the few orders that are not anonymous
 }
 
 const minSlots = 8
@@ -96,33 +96,32 @@ func (t *orders) at(slot int) order {
 	return e.order()
 }
 
-// all returns the orders, sorted by their references.
-func (t *orders) all() []order {
-	refs := make([]uint64, 0, t.count)
-	for _, slot := range t.slots {
-		if slot.size > 0 {
-			refs = append(refs, slot.ref)
-		}
-	}
-	slices.Sort(refs)
-	all := make([]order, len(refs))
-	for i, ref := range refs {
-		all[i] = t.get(ref)
-	}
-	return all
-}
-
 // set stores an order that has shares in its slot.
 func (t *orders) set(slot int, o order) {
-	e := entry{ref: o.ref, price: min(uint32(o.price/step), isWide-1), size: o.shares<<1 | uint32(o.side), origin: o.origin}
-	if e.order() != o || t.slots[slot].price == isWide {
+	e := entry{ref: o.ref, price: min(uint32(o.price/step), isWide-1), size: o.shares<<1 | uint32(o.side)}
+	if e.order() != o {
 		e = entry{ref: o.ref, price: isWide, size: 1}
 		if t.wide == nil {
 			t.wide = map[uint64]order{}
 		}
 		t.wide[o.ref] = o
 	}
+	e.origin = t.slots[slot].origin
 	t.slots[slot] = e
+}
+
+// describe prepares the empty slot of an order for insert.
+func (t *orders) describe(slot int, ref uint64, from origin, firm []byte) {
+	t.slots[slot].origin = from
+	if isAnonymous := len(bytes.Trim(firm, " \x00")) == 0; isAnonymous {
+		return
+	}
+	if t.firms == nil {
+		t.firms = map[uint64][5]byte{}
+	}
+	var padded [5]byte
+	copy(padded[:], firm)
+	t.firms[ref] = padded
 }
 
 // put adds or replaces an order, or removes it if it has no shares. A full table takes no new one.
@@ -166,8 +165,9 @@ func (t *orders) insert(slot int, o order) {
 
 // remove empties a slot. It moves up the orders that find would no longer reach.
 func (t *orders) remove(slot int) {
-	if t.slots[slot].price == isWide {
+	if len(t.wide)+len(t.firms) > 0 {
 		delete(t.wide, t.slots[slot].ref)
+		delete(t.firms, t.slots[slot].ref)
 	}
 	mask := len(t.slots) - 1
 	for i := (slot + 1) & mask; t.slots[i].size > 0; i = (i + 1) & mask {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"math/bits"
 	"slices"
 	"strings"
 
@@ -169,19 +170,36 @@ func (e *encoder) book(b *Book) {
 	e.orders(&b.orders, &b.Levels)
 }
 
-// orders take most of the space. So each has only the steps from the previous
-// order, and the bits in which its price differs from the best.
+// orders take most of the space. So each has only the steps from the previous order, and the bits
+// in which its price differs from the best. One bit tells whether it has the parts that most lack.
 func (e *encoder) orders(t *orders, levels *Levels) {
-	e.uint(uint64(t.count))
-	var previous order
-	for _, o := range t.all() {
+	refs := make([]uint64, 0, t.count)
+	for _, slot := range t.slots {
+		if slot.size > 0 {
+			refs = append(refs, slot.ref)
+		}
+	}
+	slices.Sort(refs)
+	e.uint(uint64(len(refs)))
+	var previous entry
+	for _, ref := range refs {
+		slot := t.find(ref)
+		o, from := t.at(slot), t.slots[slot].origin
+		firm, hasFirm := t.firms[ref]
+		hasMore := hasFirm || from.time != 0
+		shares := uint64(o.shares) << 1
+		if hasMore {
+			shares |= 1
+		}
 		price := pack(o.price) ^ pack(levels.Best(o.side).Price)
-		e.uint(o.ref-previous.ref, price<<1|uint64(o.side), uint64(o.shares))
-		e.step(int64(o.origin.time - previous.origin.time))
-		e.step(int64(int32(o.origin.seq - previous.origin.seq)))
-		e.step(int64(int32(o.origin.number - previous.origin.number)))
-		e.text(strings.TrimRight(string(o.firm[:]), "\x00"))
-		previous = o
+		e.uint(ref-previous.ref, price<<1|uint64(o.side), shares)
+		e.step(int64(int32(from.seq - previous.origin.seq)))
+		if hasMore {
+			e.step(int64(from.time - previous.origin.time))
+			e.step(int64(int32(from.number - previous.origin.number)))
+			e.text(strings.TrimRight(string(firm[:]), "\x00"))
+		}
+		previous = t.slots[slot]
 	}
 }
 
@@ -281,18 +299,26 @@ func (d *decoder) book(b *Book) {
 }
 
 func (d *decoder) orders(t *orders, levels *Levels) {
+	count := min(d.count(), maxOrders)
+	t.resize(max(minSlots, 1<<bits.Len(uint(count*8/5)))) // It need not grow on the way.
 	var o order
-	for range d.count() {
+	var previous origin
+	for range count {
 		o.ref += d.uint()
 		priceAndSide := d.uint()
 		o.side = Side(priceAndSide & 1)
 		o.price = unpack(priceAndSide>>1 ^ pack(levels.Best(o.side).Price))
-		o.shares = uint32(d.uint())
-		o.origin.time += moldcast.Stamp(d.step())
-		o.origin.seq += uint32(d.step())
-		o.origin.number += uint32(d.step())
-		o.firm = [5]byte{}
-		copy(o.firm[:], d.bytes())
+		sharesAndMore := d.uint()
+		o.shares = uint32(sharesAndMore >> 1)
+		from := origin{seq: previous.seq + uint32(d.step())}
+		var firm []byte
+		if sharesAndMore&1 != 0 {
+			from.time = previous.time + moldcast.Stamp(d.step())
+			from.number = previous.number + uint32(d.step())
+			firm = d.bytes()
+		}
+		t.describe(t.find(o.ref), o.ref, from, firm)
 		t.put(o)
+		previous = from
 	}
 }
