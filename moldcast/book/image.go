@@ -26,7 +26,7 @@ type Image struct {
 type Symbol struct {
 	Name   string
 	Key    uint32 // the stock locate of ITCH, or the symbol index of NYSE
-	Unit   Price  // NYSE: the price of 1 in its messages
+	Unit   Price  // NYSE: the price of 1 in its messages; never 0
 	Number uint32 // NYSE: the symbol's own sequence number in its newest message
 
 	// Notices has the newest message of each type that describes the symbol, sorted by type. ITCH has
@@ -63,7 +63,7 @@ func (bs *Books) Image(next moldcast.Seq, at moldcast.Stamp) *Image {
 		image.Fault = cmp.Or(image.Fault, b.Fault)
 		if key, isNamed := keys[b]; isNamed {
 			named = append(named, b)
-			image.Symbols = append(image.Symbols, Symbol{Name: b.Symbol, Key: uint32(key), Unit: b.unit, Number: b.number, Notices: b.copyNotices()})
+			image.Symbols = append(image.Symbols, Symbol{Name: b.Symbol, Key: uint32(key), Unit: max(b.unit, 1), Number: b.number, Notices: b.copyNotices()})
 		}
 	}
 	image.Orders = image.byPriority(named)

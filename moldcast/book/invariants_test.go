@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
@@ -47,6 +48,9 @@ func checkInvariants(t *testing.T, s stream, cut int) {
 	wantBooks(t, "after a Load", resumed.All(), whole.All())
 	if !bytes.Equal(resumed.Save(), whole.Save()) {
 		t.Fatal("Save gives other bytes after a Load")
+	}
+	if next := moldcast.Seq(len(s.messages) + 1); !reflect.DeepEqual(resumed.Image(next, 1), whole.Image(next, 1)) {
+		t.Fatal("Image gives another result after a Load")
 	}
 	wantBooks(t, "the shards", inShards(t, s, book.New(s.config(nil)).Save(), 0), whole.All())
 	wantBooks(t, "the shards after a Load", inShards(t, s, saved, cut), whole.All())
@@ -235,6 +239,7 @@ func FuzzLoad(f *testing.F) {
 			s.apply(books, i)
 		}
 		books.Save()
+		books.Image(1, 1)
 	})
 }
 

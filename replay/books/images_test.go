@@ -1,0 +1,86 @@
+package books_test
+
+import (
+	"bytes"
+	"log/slog"
+	"math/rand/v2"
+	"reflect"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/replay/books"
+)
+
+func (d *day) image(source *books.Images, next moldcast.Seq) *book.Image {
+	image, err := source.At(d.t.Context(), d.writer.View(), next)
+	if err != nil {
+		d.t.Error(err)
+	}
+	return image
+}
+
+func newImages() *books.Images { return books.NewImages(slog.New(slog.DiscardHandler)) }
+
+func TestAnImageDependsOnlyOnItsPosition(t *testing.T) {
+	const messages = 6000
+	d := newDay(t, messages)
+	d.store(1, messages+1)
+	random := rand.New(rand.NewPCG(envtest.Seed(), 0))
+	fromStart := map[moldcast.Seq]*book.Image{}
+	for range 20 {
+		next := 1 + moldcast.Seq(random.IntN(messages+1))
+		fromStart[next] = d.image(newImages(), next)
+	}
+	check(t, d.open().Index(t.Context(), books.Start{}))
+	if len(d.checkpointFiles()) == 0 {
+		t.Fatal("the day has no checkpoints")
+	}
+	source := newImages()
+	var clients sync.WaitGroup
+	for next, want := range fromStart {
+		clients.Go(func() {
+			if err := source.Prepare(t.Context(), d.writer.View(), 1+next/2); err != nil {
+				t.Error(err)
+			}
+			if got := d.image(source, next); !reflect.DeepEqual(got, want) || got.Next != next {
+				t.Errorf("the image before message %d differs from the one that is built from the start", next)
+			}
+		})
+	}
+	clients.Wait()
+}
+
+func TestImagesFollowACaptureAndItsRepairs(t *testing.T) {
+	whole, d := newDay(t, 3000), newDay(t, 3000)
+	whole.store(1, 3001)
+	var log bytes.Buffer
+	source := books.NewImages(slog.New(slog.NewTextHandler(&log, nil)))
+	wantWhole := func(position, next moldcast.Seq) {
+		t.Helper()
+		if got := d.image(source, position); !reflect.DeepEqual(got, whole.image(newImages(), next)) || got.Fault != "" {
+			t.Errorf("the image at %d ends before %d and has the fault %q; want all messages below %d", position, got.Next, got.Fault, next)
+		}
+	}
+	d.store(1, 1000)
+	wantWhole(1200, 1000)
+
+	// The source reads ahead to this gap, but it is repaired in time.
+	d.store(1010, 1500)
+	wantWhole(1000, 1000)
+	d.store(1000, 1010)
+	wantWhole(1500, 1500)
+	if log.Len() > 0 {
+		t.Errorf("the source has logged %q for whole books", &log)
+	}
+
+	d.store(1600, 2000)
+	if image := d.image(source, 2000); image.Next != 2000 || !strings.Contains(log.String(), "degraded") || !strings.Contains(log.String(), "1500..1599") {
+		t.Errorf("the image ends before %d, and the log is %q; want a warning that names the hole", image.Next, &log)
+	}
+	d.store(1500, 1600)
+	wantWhole(2000, 2000)
+}
