@@ -9,10 +9,15 @@ type Exchange struct {
 	Answered moldcast.Range // from the first message of the answer to its last
 	Why      Reason         // NoReason if there is an answer
 	Err      error          // says more about Why; may be nil
+
+	// IsSnapshot marks a request for a snapshot, or for NYSE's symbol mapping. Its ranges are empty.
+	// Next is the first message that the snapshot lacks. It is 0 for a refusal and for a mapping.
+	IsSnapshot bool
+	Next       moldcast.Seq
 }
 
 // A Witness sees each Exchange before the answer is sent. If it returns false, the answer
-// is lost as if on the network. It must be safe for concurrent use, and must not wait.
+// is lost as if on the network; a snapshot is never lost. It must be safe for concurrent use, and must not wait.
 type Witness func(Exchange) (send bool)
 
 // Permits calls w. A nil Witness permits every answer.
