@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -12,46 +11,8 @@ import (
 
 // This file has what a replay needs whose requests are answered in a venue's protocol.
 
-// RequestFeed returns the feed in whose protocol one server can answer for the streams.
-// Raw streams, such as a snapshot feed, may accompany the others and get no answers.
-func RequestFeed(streams []Stream) (string, error) {
-	name := feed.Raw{}.Properties().Name
-	numbered := slices.DeleteFunc(slices.Clone(streams), func(s Stream) bool { return s.sentFeed() == name })
-	for i, a := range numbered {
-		name = a.sentFeed()
-		for _, b := range numbered[i+1:] {
-			sameNumbers := a.Native() && a.View.Feed() == b.View.Feed() && (feed.IsDated(a.View.Feed()) || a.Session == b.Session)
-			if b.sentFeed() != name || sameNumbers && a.View.Ref().Channel != b.View.Ref().Channel {
-				return "", fmt.Errorf("one server cannot answer for both %v and %v; run a replay for each", a.View.Ref(), b.View.Ref())
-			}
-		}
-	}
-	return name, nil
-}
-
-func (s *Stream) sentFeed() string {
-	if s.Native() {
-		return s.View.Feed().Name
-	}
-	return moldcast.DefaultFeed
-}
-
-// Current returns for each channel the Space that has sent last, or else its first one.
-// The takes of a channel use the same numbers, and a venue's request names no take.
-// Raw streams are omitted.
-func (p *Player) Current() (current []*Space) {
-	for _, s := range *p.spaces.Load() {
-		i := slices.IndexFunc(current, func(o *Space) bool { return o.view.Ref().Channel == s.view.Ref().Channel })
-		switch {
-		case isRaw(s.view):
-		case i < 0:
-			current = append(current, s)
-		case s.turn.Load() > current[i].turn.Load():
-			current[i] = s
-		}
-	}
-	return current
-}
+// Session returns the name under which the messages are published.
+func (s *Space) Session() moldcast.Session { return s.session }
 
 // View returns the recording.
 func (s *Space) View() *store.View { return s.view }
@@ -75,11 +36,10 @@ func (c *conductor) announce(o *outlet, items []item) {
 	}
 }
 
-// lingerForRequests keeps an ended replay running, although its feed has no End of Session.
+// lingerForRequests keeps an ended replay running, although a feed has no End of Session.
 func (c *conductor) lingerForRequests(now moldcast.Instant) {
-	current := c.player.Current()
 	for i, o := range c.outlets {
-		if slices.Contains(current, o.space) {
+		if o.venue != nil && slices.Contains(c.player.Served(o.space.servers).Current(), o.space) {
 			o.lingerEnd = now.Add(c.cfg.Linger)
 			c.revealLostTail(o, c.cfg.Streams[i].Cuts)
 		}

@@ -33,6 +33,7 @@ type Sender interface {
 type Stream struct {
 	Session moldcast.Session // published under this name; streams to one group need different ones
 	Lines   []netip.AddrPort // the addresses of lines A and B, for Connect
+	Servers string           // the channel whose own servers answer for it; "" for the common ones
 	Sender  Sender
 	View    *store.View    // the recording
 	Range   moldcast.Range // the messages to publish; only a native stream may have none
@@ -103,7 +104,7 @@ type Config struct {
 	Heartbeat time.Duration // real silence before a heartbeat; default 1 s
 	Linger    time.Duration // how long End of Session is repeated
 
-	Answers       bool   // a server answers requests, so native streams linger too
+	Answers       bool   // the replay has a server, so native streams linger too
 	RequestWindow uint64 // a Space serves only this many of the newest messages; 0 is all
 
 	ReadAhead int           // bytes, at least 256 KiB; default 16 MiB

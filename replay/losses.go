@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -113,20 +112,6 @@ func (s *Space) offered(r moldcast.Range, passed bool) {
 		}
 	}
 	s.everOffered.add(r)
-}
-
-// Requested is Space.Requested for the stream that answers under a session name.
-func (p *Player) Requested(session moldcast.Session, wanted, answered moldcast.Range) {
-	var latest *Space // The takes of a venue share one name.
-	for _, s := range slices.Backward(*p.spaces.Load()) {
-		answers := s.session == session && !s.raw
-		if answers && (latest == nil || s.turn.Load() >= latest.turn.Load()) {
-			latest = s
-		}
-	}
-	if latest != nil {
-		latest.Requested(wanted, answered)
-	}
 }
 
 // losses sums all streams and loops. Call it when the conductor has returned.

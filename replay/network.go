@@ -67,9 +67,26 @@ func AddLine(streams []Stream, to []Destination) error {
 	return nil
 }
 
-// CheckNames returns an error if receivers could not tell two streams apart. If the
-// streams share a request server, their names must differ even on different lines.
-func CheckNames(streams []Stream, sharedServer bool) error {
+// LinesOf returns the addresses of all streams, each one once.
+func LinesOf(streams []Stream) (lines []netip.AddrPort) {
+	for _, s := range streams {
+		lines = append(lines, s.Lines...)
+	}
+	return distinct(lines)
+}
+
+// distinct keeps the first of equal addresses.
+func distinct(addrs []netip.AddrPort) []netip.AddrPort {
+	seen := map[netip.AddrPort]bool{}
+	return slices.DeleteFunc(addrs, func(a netip.AddrPort) bool {
+		isRepeat := seen[a]
+		seen[a] = true
+		return isRepeat
+	})
+}
+
+// CheckNames returns an error if receivers could not tell two streams apart.
+func CheckNames(streams []Stream) error {
 	for i, a := range streams {
 		for _, b := range streams[i+1:] {
 			shared := slices.IndexFunc(a.Lines, func(l netip.AddrPort) bool { return slices.Contains(b.Lines, l) })
@@ -79,8 +96,6 @@ func CheckNames(streams []Stream, sharedServer bool) error {
 				// The venue has sent these takes to one group too, and raw datagrams have no name.
 			case shared >= 0:
 				return fmt.Errorf("%v and %v would both be session %s on %v", a.View.Ref(), b.View.Ref(), a.Session, a.Lines[shared])
-			case sharedServer && !a.Native() && !b.Native(): // RequestFeed checks the others.
-				return fmt.Errorf("%v and %v would both be session %s at the request server", a.View.Ref(), b.View.Ref(), a.Session)
 			}
 		}
 	}

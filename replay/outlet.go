@@ -44,7 +44,7 @@ func (c *conductor) send(o *outlet, items []item) error {
 		o.lines.space = o.space
 		o.lines.items = items
 	}
-	if c.answersAsVenue(o) {
+	if c.cfg.Answers {
 		c.announce(o, items)
 	}
 	o.space.at.Store(uint64(items[len(items)-1].Next))
@@ -128,7 +128,7 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 	c.nextBeat = now
 	o.space.ended.Store(true)
 	c.status.Ended = !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return !o.space.Ended() })
-	if c.status.Ended && c.answersAsVenue(o) {
+	if c.status.Ended && c.cfg.Answers {
 		c.lingerForRequests(now)
 	}
 	return nil

@@ -102,16 +102,6 @@ func (p *Player) newSpaces(loop int) {
 // Published is Space.Published of a stream in the current loop.
 func (p *Player) Published(stream int) moldcast.Seq { return (*p.spaces.Load())[stream].Published() }
 
-// Space finds the first stream with a session name, in this or the previous loop.
-func (p *Player) Space(s moldcast.Session) (*Space, bool) {
-	for _, space := range *p.spaces.Load() {
-		if space.session == s {
-			return space, true
-		}
-	}
-	return nil, false
-}
-
 // Config returns the configuration with its defaults. The caller must not change the streams.
 func (p *Player) Config() Config { return p.cfg }
 

@@ -564,7 +564,7 @@ func TestSeekMovesForwardsAndBackwards(t *testing.T) {
 		after(2500 * time.Millisecond)
 		p.SeekBy(10 * time.Second) // to 12.5 s: the next is 14 at 13 s
 		after(time.Second)
-		sp, _ := p.Space(sessionA)
+		sp, _ := p.Served("").Space(sessionA)
 		if p.Published(0) != 15 || sp.Clip(moldcast.Range{First: 2, Next: 9}) != (moldcast.Range{First: 2, Next: 4}) ||
 			!sp.Clip(moldcast.Range{First: 4, Next: 9}).Empty() || sp.Clip(moldcast.Range{First: 14, Next: 99}) != (moldcast.Range{First: 14, Next: 15}) {
 			t.Errorf("published %d, but skipped messages must not count as published", p.Published(0))
@@ -648,12 +648,12 @@ func TestLoopsAreSessionsOfTheirOwn(t *testing.T) {
 		p, result, _ := start(t, Config{Streams: []Stream{s}, Loop: 10, Linger: time.Second})
 		after(5 * time.Second) // in the third loop
 		for _, n := range []string{"LOOP03", "LOOP02"} {
-			if sp, ok := p.Space(name(n)); !ok || sp.Published() < 2 {
+			if sp, ok := p.Served("").Space(name(n)); !ok || sp.Published() < 2 {
 				t.Errorf("%s is not served", n)
 			}
 		}
 		for _, n := range []string{"LOOP", "LOOP01", "LOOP04"} {
-			if _, ok := p.Space(name(n)); ok {
+			if _, ok := p.Served("").Space(name(n)); ok {
 				t.Errorf("%s is served", n)
 			}
 		}
@@ -797,7 +797,7 @@ func TestOnlyPublishedMessagesAreServed(t *testing.T) {
 		s := new(tape).add(1, 10, 0, 4).add(11, 10, s1, 4).add(21, 10, 2*s1, 4).stream(w)
 		s.Range.First = 8
 		p, result, _ := start(t, Config{Streams: []Stream{s}, StartAt: moldcast.StampOf(time.Now().Add(time.Second))})
-		sp, ok := p.Space(sessionA)
+		sp, ok := p.Served("").Space(sessionA)
 		if !ok || p.Published(0) != 8 || !sp.Clip(moldcast.Range{First: 8, Next: 9}).Empty() {
 			t.Errorf("published %d before the start", p.Published(0))
 		}
@@ -813,7 +813,7 @@ func TestOnlyPublishedMessagesAreServed(t *testing.T) {
 				t.Errorf("requested %v: %v, want %v", tt.ask, got, tt.want)
 			}
 		}
-		if _, ok := p.Space(name("OTHER")); ok {
+		if _, ok := p.Served("").Space(name("OTHER")); ok {
 			t.Error("the replay serves an unknown session")
 		}
 		if _, err := result(); err != nil || p.Published(0) != 31 {

@@ -62,8 +62,8 @@ func StatusOf(p *Player) RemoteStatus {
 			Session: stream.View.Ref().String(), Published: name, State: "playing", Lines: stream.Lines,
 			FirstSeq: stream.Range.First, NextSeq: p.Published(i), EndSeq: stream.Range.Next,
 		}
-		switch space, ok := p.Space(name); {
-		case ok && space.Ended():
+		switch {
+		case (*p.spaces.Load())[i].Ended():
 			session.State = "ended"
 		case now.Paused:
 			session.State = "paused"

@@ -20,6 +20,7 @@ type Space struct {
 	view    *store.View
 	window  uint64       // see Config.RequestWindow
 	first   moldcast.Seq // the lowest message that is served
+	servers string       // see Stream.Servers
 	raw     bool         // The packets have no numbers.
 	begun   bool         // A message was published. Only the sender uses it.
 	next    atomic.Uint64
@@ -50,9 +51,10 @@ func newSpace(session moldcast.Session, first moldcast.Seq) *Space {
 func NewSpace(stream *Stream) *Space {
 	s := newSpace(stream.Session, stream.Range.First)
 	s.view = stream.View
+	s.servers = stream.Servers
 	if s.view != nil {
 		s.first = min(s.first, s.view.Extent().First)
-		s.raw = stream.Native() && isRaw(s.view)
+		s.raw = stream.isUnnumbered()
 	}
 	return s
 }

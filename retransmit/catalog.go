@@ -136,14 +136,14 @@ func (c *Catalog) Views() (listed []*store.View) {
 }
 
 // OfFeed lists the recordings that answer in the protocol of a venue. That is the current
-// one of each unit, or the current take of each session if requests name a session.
+// one of each unit, or the current take of each session if requests name a session, as IEX's do.
 // A name SESSION[@TAKE] selects others. Without its suffix .UNIT, it means all units.
 func (c *Catalog) OfFeed(feed, name string) []*store.View {
 	views := slices.DeleteFunc(c.served(), func(v *store.View) bool { return v.Feed().Name != feed })
 	switch {
 	case name != "":
 		return slices.DeleteFunc(views, func(v *store.View) bool { return !hasName(v.Ref(), name) })
-	case framing.IsDated(moldcast.Feed{Name: feed}):
+	case feed == moldcast.DefaultFeed || framing.IsDated(moldcast.Feed{Name: feed}):
 		return currentSessions(views)
 	}
 	return currentTakes(views)

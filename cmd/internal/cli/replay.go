@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -57,7 +58,7 @@ moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair lo
 			rangeGroup,
 			"When to send: speed rate max-idle loop",
 			"If messages are missing: on-hole strict",
-			"What to serve: retransmit-listen linger http allow",
+			"What to serve: retransmit-listen snapshot-listen snapshot-group linger http allow",
 		},
 		flags:    c,
 		realTime: true,
@@ -138,7 +139,7 @@ func (c *replayCommand) config() (replay.Config, error) {
 	}
 	needs := c.needsMoldUDP64()
 	if cfg.Answers {
-		needs = "--retransmit-listen"
+		needs = "--" + strings.ReplaceAll(c.cfg.Services()[0].FirstKey(), "_", "-")
 	}
 	changesLines := needs != "" || c.As != "" || len(c.Impair) > 0
 	switch {
@@ -208,7 +209,8 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 	if c.AsReceived {
 		return linesAsReceived(a, streams)
 	}
-	if err := replay.CheckNames(streams, c.cfg.RetransmitListen != ""); err != nil {
+	replay.AssignServers(streams, c.cfg.ServedChannels())
+	if err := replay.CheckNames(streams); err != nil {
 		return nil, usagef("%v; give each its own name with --as-session, or its own --group", err)
 	}
 	return streams, nil
@@ -290,11 +292,18 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	if err != nil {
 		return err
 	}
+	var ready node.Ready
+	services, err := node.OpenReplay(ctx, c.nodeOptions(), player, &ready)
+	if err != nil {
+		return err
+	}
 	var tasks errgroup.Group
 	beside, stop := context.WithCancel(context.Background())
 	defer stop()
-	requests, err := c.serve(beside, &tasks, player)
-	if err != nil {
+	for _, task := range services.Tasks {
+		tasks.Go(func() error { return task(beside) })
+	}
+	if err := c.announce(beside, &tasks, player, ready); err != nil {
 		stop()
 		_ = tasks.Wait() // The first error is the cause.
 		return err
@@ -304,9 +313,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	stop()
 	serveErr := tasks.Wait()
 	network.AddTo(&report)
-	if requests != nil {
-		report.RequestsServed = requests.Stats().Answered
-	}
+	report.RequestsServed = services.Servers.Stats().Answered
 	if report.Unconverted > 0 {
 		c.notef("moldtape: MoldUDP64 cannot carry packets without numbers, so the replay omitted %s", term.Count(report.Unconverted, "packet"))
 	}
@@ -332,31 +339,20 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	return nil
 }
 
-// serve starts the request server and the HTTP server, if they are configured.
-func (c *replayCommand) serve(ctx context.Context, tasks *errgroup.Group, player *replay.Player) (node.RequestServer, error) {
-	var ready node.Ready
-	var requests node.RequestServer
-	if c.cfg.RetransmitListen != "" {
-		var err error
-		requests, err = node.ListenReplay(c.cfg, player, c.log)
-		if err != nil {
-			return nil, err
-		}
-		ready.Retransmit = requests.Addr().String()
-		tasks.Go(func() error { return requests.Run(ctx) })
-	}
+// announce starts the HTTP server if there is one, and prints the ready event if the replay has any server.
+func (c *replayCommand) announce(ctx context.Context, tasks *errgroup.Group, player *replay.Player, ready node.Ready) error {
 	if c.cfg.HTTP != "" {
 		port, err := node.ListenHTTP(c.cfg, c.log, &ready)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		handler := c.handler(ctx, player)
 		tasks.Go(func() error { return port.Serve(ctx, handler) })
 	}
-	if ready.Retransmit == "" && ready.HTTP == "" {
-		return nil, nil
+	if !player.Config().Answers && ready.HTTP == "" {
+		return nil
 	}
-	return requests, c.printReady(ready)
+	return c.printReady(ready)
 }
 
 // handler serves the commands of a replay and the console.

@@ -15,7 +15,7 @@ type retransmitCommand struct {
 	*env
 	Channels []config.ChannelName `name:"channel" help:"Serve only this channel."`
 	Feed     string               `name:"feed" arg:"NAME" help:"Answer as the venue: cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp."`
-	Session  string               `name:"session" arg:"NAME" help:"With --feed, serve this session instead of the current one."`
+	Session  string               `name:"session" arg:"NAME" help:"With --feed or snapshots, serve this session instead of the current one."`
 }
 
 func newRetransmitCommand(e *env) command {
@@ -27,7 +27,7 @@ func newRetransmitCommand(e *env) command {
 With --feed, ADDR is HOST:PORT[,answers=[UNIT@]G:P][,login=FILE][,product=N][,channel=N][,schema=core].`,
 		example: `moldtape retransmit --listen 0.0.0.0:26477 --allow 10.20.0.0/16
 moldtape retransmit --recovery-listen 0.0.0.0:26478 --channel itch`,
-		groups:   []string{"Where to serve: listen=retransmit_listen recovery-listen http", "What to serve: channel feed session allow relay"},
+		groups:   []string{"Where to serve: listen=retransmit_listen snapshot-listen snapshot-group recovery-listen http", "What to serve: channel feed session allow relay"},
 		flags:    c,
 		realTime: true,
 		run:      c.run,
@@ -39,7 +39,7 @@ func (c *retransmitCommand) run(ctx context.Context, _ []string) error {
 	for _, name := range c.Channels {
 		channels = append(channels, string(name))
 	}
-	switch listens := c.cfg.RetransmitListen != "" || c.cfg.RecoveryListen != ""; {
+	switch listens := c.cfg.Shared().IsSet() || c.cfg.RecoveryListen != ""; {
 	case !listens && c.cfg.HTTP == "":
 		return usagef("--listen, --recovery-listen or --http is required: want HOST:PORT, such as 0.0.0.0:26477")
 	case c.cfg.Relay != "" && (listens || len(channels) > 0 || c.Feed != "" || c.Session != ""):
@@ -72,7 +72,7 @@ func runServer(ctx context.Context, e *env, n *node.Server) error {
 	object, _ := json.Marshal(totals) // A map of numbers cannot fail.
 	stopped := json.RawMessage(`{"event":"stopped",` + string(object[1:]))
 	return e.printEvent(stopped, func(w io.Writer) {
-		if n.Ready.Retransmit != "" {
+		if e.cfg.Shared().IsSet() {
 			term.Fprintf(w, "Answered %s of %s with %s.\n", term.Comma(totals["answered"]), term.Count(totals["requests"], "request"), term.Count(totals["messages"], "message"))
 		}
 		if n.Ready.Recovery != "" {

@@ -53,24 +53,31 @@ func (c *Config) checkNeeds(command string) (faults Faults) {
 	return faults
 }
 
+func (c *Config) checkNames() (faults Faults) {
+	names := map[ChannelName]bool{}
+	for i, channel := range c.Channels {
+		switch path := channelPath(i, "name"); {
+		case channel.Name == "":
+			faults = append(faults, c.faultf(path, " is missing; each channel needs one"))
+		case names[channel.Name]:
+			faults = append(faults, c.faultf(path, ": two channels are named %s; want different names", channel.Name))
+		}
+		names[channel.Name] = true
+	}
+	return faults
+}
+
 func (c *Config) checkChannels() (faults Faults) {
 	if len(c.Channels) > maxChannels {
 		return Faults{c.faultf(channelPath(maxChannels, "name"), ": there are too many channels; want at most %d", maxChannels)}
 	}
-	names := map[string]bool{}
+	faults = c.checkNames()
 	var lines []capture.Line
 	for i := range c.Channels {
 		channel := &c.Channels[i]
 		faultf := func(key, format string, args ...any) {
 			faults = append(faults, c.faultf(channelPath(i, key), format, args...))
 		}
-		switch name := string(channel.Name); {
-		case name == "":
-			faultf("name", " is missing; each channel needs one")
-		case names[name]:
-			faultf("name", ": two channels are named %s; want different names", name)
-		}
-		names[string(channel.Name)] = true
 		if n := len(channel.Lines); n == 0 || n > capture.MaxLines {
 			faultf("lines", ": the channel has %d lines; want 1..%d", n, capture.MaxLines)
 		}
@@ -144,7 +151,7 @@ func (c *Config) checkListeners() (faults Faults) {
 	add("udp", "retransmit_listen", c.RetransmitListen.Address())
 	add("tcp", "recovery_listen", c.RecoveryListen)
 	for i, channel := range c.Channels {
-		add("udp", channelPath(i, "retransmit_listen"), channel.RetransmitListen)
+		add("udp", channelPath(i, "retransmit_listen"), channel.RetransmitListen.Address())
 		add("tcp", channelPath(i, "recovery_listen"), channel.RecoveryListen)
 	}
 	// Unicast lines may share a port with each other, but not with a server.

@@ -16,7 +16,8 @@
 // list, and the list of a channel replaces the list in defaults. The command
 // line overrides the file, for all channels. From a file with channels, commands
 // other than capture and status take only the Common, Bucket and Evidence keys,
-// and the trading hours.
+// and the trading hours. The exception is the file of a replay. None of its channels
+// has lines, and some have a destination or a server.
 package config
 
 import (
@@ -41,16 +42,17 @@ var Example []byte
 type Config struct {
 	Common
 	Bucket
-	Evidence `for:"capture sign"`
-	Storage  `for:"capture"`
-	Node     `for:"capture"`
-	Web      `for:"capture retransmit replay status"`
-	Requests `for:"capture retransmit publish replay"`
-	Streams  `for:"capture retransmit"`
-	Live     `for:"retransmit"`
-	Replay   `for:"replay"`
-	Publish  `for:"publish"`
-	Listen   `for:"listen"`
+	Evidence  `for:"capture sign"`
+	Storage   `for:"capture"`
+	Node      `for:"capture"`
+	Web       `for:"capture retransmit replay status"`
+	Requests  `for:"capture retransmit publish replay"`
+	Snapshots `for:"retransmit replay"`
+	Streams   `for:"capture retransmit"`
+	Live      `for:"retransmit"`
+	Replay    `for:"replay"`
+	Publish   `for:"publish"`
+	Listen    `for:"listen"`
 
 	// Defaults apply to every channel. Commands other than capture read them directly.
 	Defaults Channel
@@ -65,6 +67,9 @@ type Config struct {
 
 	// Warnings name the retired keys that were set.
 	Warnings []Fault
+
+	// OfReplay is set if the channels of the file are those of a replay.
+	OfReplay bool
 
 	places map[string]place // where each key was set, by its path, such as channels[2].lines
 	venues venues.Pool      // The channels share their logins.
@@ -133,6 +138,12 @@ type Requests struct {
 	RatePerClient    *float64       `name:"rate_per_client" range:"0..1e9" help:"The most answers per second to one client; 0 is no limit. The default is 2,000, or 20,000 for a local client."`
 	RateTotal        float64        `name:"rate_total" default:"200000" range:"0..1e9" help:"The most answers per second to all clients; 0 is no limit."`
 	VenueLimits      bool           `name:"venue_limits" default:"true" needs:"retransmit_listen" for:"retransmit replay" help:"Apply the window and the quotas of a venue's protocol."`
+}
+
+// Snapshots are the keys of a venue's snapshot service.
+type Snapshots struct {
+	SnapshotListen []SnapshotPort `name:"snapshot_listen" arg:"[UNIT@]ADDR" help:"Serve snapshots here: Nasdaq's GLIMPSE, or Cboe's spin server."`
+	SnapshotGroup  SnapshotGroups `name:"snapshot_group" arg:"G:P" help:"Send NYSE's refreshes, or an empty snapshot loop of CME, to this group."`
 }
 
 // Streams are the keys of a server of recovery streams.
@@ -208,8 +219,12 @@ type Channel struct {
 	RecoveryTLSCA     string        `name:"recovery_tls_ca" arg:"FILE" needs:"recovery" for:"capture listen repair" help:"Connect with TLS, and trust only these PEM certificates."`
 	Ack               []Unicast     `name:"ack" help:"Acknowledge durable messages to this publisher."`
 
-	RetransmitListen Address `name:"retransmit_listen" help:"Answer requests for only this channel on this UDP address."`
+	RetransmitListen Service `name:"retransmit_listen" arg:"ADDR" for:"capture replay" help:"Answer requests for only this channel on this address."`
 	RecoveryListen   Address `name:"recovery_listen" help:"Serve recovery streams of only this channel on this TCP address."`
+
+	To             []Target       `name:"to" for:"replay" help:"Replay the channel to these groups or unicast IPs, as lines A and B."`
+	SnapshotListen []SnapshotPort `name:"snapshot_listen" arg:"[UNIT@]ADDR" for:"replay" help:"Serve snapshots of only this channel here."`
+	SnapshotGroup  SnapshotGroups `name:"snapshot_group" arg:"G:P" for:"replay" help:"Send snapshots of only this channel to this group."`
 
 	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture conformance publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
 	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`

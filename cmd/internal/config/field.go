@@ -132,7 +132,7 @@ func (f Field) element() reflect.Type {
 // shown returns the part of a wrong value that an error may repeat.
 func (f Field) shown(text string) string {
 	switch reflect.Zero(f.element()).Interface().(type) {
-	case Server, Service, Address, Peer, Unicast:
+	case Server, Service, SnapshotPort, Address, Peer, Unicast:
 		return ShownAddress(text)
 	}
 	return text

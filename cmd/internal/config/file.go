@@ -15,6 +15,9 @@ import (
 
 const maxFileSize = 4 << 20 // bytes
 
+// ownKeys differ for each channel, so defaults cannot have them.
+var ownKeys = []string{"name", "lines", "to", "retransmit_listen", "recovery_listen", "snapshot_listen", "snapshot_group"}
+
 // readFile reads at most limit bytes. A longer file is an error.
 func readFile(name string, limit int64) ([]byte, error) {
 	f, err := os.Open(name)
@@ -81,7 +84,7 @@ func (d *decoder) document(root *yaml.Node) {
 	}
 	if n := sections["defaults"]; n != nil {
 		d.mapping(n, "defaults.", slices.DeleteFunc(c.Defaults.Keys(), func(f Field) bool {
-			return f.Name == "name" || f.Name == "lines" || strings.HasSuffix(f.Name, "_listen")
+			return slices.Contains(ownKeys, f.Name)
 		}))
 	}
 	for i, item := range d.list(sections["channels"], "channels") {
@@ -121,7 +124,7 @@ func (d *decoder) misplaced(name, prefix string) string {
 		return fmt.Sprintf("there is no key %.64q; `moldtape config keys` lists the keys", name)
 	case key.Section != "Channel":
 		return name + " is a key of the node; move it to the top level"
-	case prefix == "" && name != "name" && name != "lines":
+	case prefix == "" && !slices.Contains(ownKeys, name):
 		return name + " is a key of a channel; move it below defaults or channels"
 	}
 	return name + " differs for each channel; move it below channels"
@@ -156,7 +159,7 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 		f.value.SetZero()
 		items = d.list(n, path)
 	}
-	hasOptions := f.Name == "rerequest" || f.Name == "lines"
+	hasOptions := slices.Contains([]string{"rerequest", "lines", "snapshot_listen"}, f.Name)
 	if i := slices.IndexFunc(items, isLoneOption); hasOptions && i > 0 && n.Style&yaml.FlowStyle != 0 {
 		d.faultf(items[i], path, `%s: a comma divides this list; put each address with its options in quotes, as in ["HOST:PORT,NAME=VALUE"]`, f.Name)
 		return

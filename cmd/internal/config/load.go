@@ -84,6 +84,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 		if faults := c.readFile(file); len(faults) > 0 {
 			return nil, faults.err()
 		}
+		c.OfReplay = c.hasChannelsOfReplay()
 		c.keepKeysOf(command)
 	}
 	for _, o := range overrides {
@@ -95,10 +96,13 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 		return nil, faults.err()
 	}
 	c.Hours = c.hours()
-	if command != "capture" && command != "import" { // An import uses their names, feeds and lines.
+	if command != c.owner() && command != "capture" && command != "import" { // An import uses their names, feeds and lines.
 		c.Channels = nil
 	}
 	faults := slices.Concat(c.checkNeeds(command), c.checkService(command), c.checkBucket(), c.checkEvidence())
+	if command == "replay" {
+		faults = append(faults, c.checkReplay()...)
+	}
 	if command == "capture" {
 		if len(c.Channels) == 0 && len(c.Defaults.Lines) == 0 {
 			return nil, Faults{{Path: "channels", Text: "--line is required, or a configuration file with channels: want GROUP:PORT, such as 239.255.0.1:26400"}}
@@ -110,10 +114,18 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 	return c, faults.err()
 }
 
+// owner returns the command that the channels of the file are for.
+func (c *Config) owner() string {
+	if c.OfReplay {
+		return "replay"
+	}
+	return "capture"
+}
+
 // keepKeysOf resets the keys of the file that are not meant for the command. A file
-// with channels describes a capture node, and no other command may take its ports.
+// with channels describes a capture node or a replay, and no other command may take its ports.
 func (c *Config) keepKeysOf(command string) {
-	ofOtherNode := len(c.Channels) > 0 && command != "capture" && command != "status"
+	ofOtherNode := len(c.Channels) > 0 && command != c.owner() && command != "status"
 	for _, f := range c.AllKeys() {
 		shared := f.Section == "Common" || f.Section == "Bucket" || f.Section == "Evidence"
 		if !f.UsedBy(command) || ofOtherNode && !shared {
@@ -176,12 +188,12 @@ func (c *Config) Wrong(key string, err error) error {
 	return Faults{c.faultf(key, ": %v", err)}
 }
 
-// MarshalJSON returns the settings that a capture would use.
+// MarshalJSON returns the settings that a capture would use, or a replay if the file is for one.
 func (c *Config) MarshalJSON() ([]byte, error) {
 	object := func(keys []Field) map[string]any {
 		values := map[string]any{}
 		for _, f := range keys {
-			if f.UsedBy("capture") {
+			if f.UsedBy(c.owner()) {
 				values[f.Name] = f.effective()
 			}
 		}

@@ -2,6 +2,7 @@ package config
 
 import (
 	"math"
+	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/replay"
@@ -11,7 +12,15 @@ import (
 // Factor is a multiple of a speed. The word max is +Inf.
 type Factor float64
 
+// Target is a group or a unicast address to send to.
+type Target struct{ netip.AddrPort }
+
 func init() {
+	addKind("G:P", "a group or unicast IP and a port, such as 239.255.0.1:26400", func(s string) (Target, bool) {
+		var d replay.Destination
+		err := d.UnmarshalText([]byte(s))
+		return Target{d.Addr}, err == nil && d.Channel == ""
+	})
 	addKind("X", "0.001..1000, or max", func(s string) (Factor, bool) {
 		if s == "max" {
 			return Factor(math.Inf(1)), true
@@ -25,10 +34,51 @@ func init() {
 func (c *Config) Player() replay.Config {
 	cfg := replay.Config{
 		CatchUp: float64(c.CatchUp), MTU: c.MTU, Heartbeat: c.Defaults.HeartbeatInterval, Paused: c.Paused,
-		Spin: replay.Spin(slices.Index(replay.SpinNames, c.Spin)), RequestWindow: c.RequestWindow, Answers: c.RetransmitListen != "",
+		Spin: replay.Spin(slices.Index(replay.SpinNames, c.Spin)), RequestWindow: c.RequestWindow, Answers: len(c.Services()) > 0,
 	}
 	if c.Packets == "repack" {
 		cfg.Packets = replay.Repack
 	}
 	return cfg
+}
+
+// hasChannelsOfReplay tells the file of a replay from that of a capture. The latter always has lines.
+// Its groups, interfaces and ports are those of production, so a replay takes none of them.
+func (c *Config) hasChannelsOfReplay() bool {
+	receives := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.Lines) > 0 })
+	sends := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.To) > 0 })
+	return !receives && (sends || len(c.ServedChannels()) > 0)
+}
+
+// ServedChannels names the channels that have servers of their own.
+func (c *Config) ServedChannels() (names []string) {
+	for _, s := range c.Services() {
+		if s.Channel != "" {
+			names = append(names, s.Channel)
+		}
+	}
+	return names
+}
+
+// Targets returns the key to of each channel that has it.
+func (c *Config) Targets() map[string][]netip.AddrPort {
+	targets := map[string][]netip.AddrPort{}
+	for _, channel := range c.Channels {
+		name := string(channel.Name)
+		for _, to := range channel.To {
+			targets[name] = append(targets[name], to.AddrPort)
+		}
+	}
+	return targets
+}
+
+// checkReplay finds the faults in the channels of a replay that need no archive to be seen.
+func (c *Config) checkReplay() Faults {
+	faults := c.checkNames()
+	for i, channel := range c.Channels {
+		if channel.Interface != c.Defaults.Interface {
+			faults = append(faults, c.faultf(channelPath(i, "interface"), ": a replay sends all channels on one interface; move it below defaults"))
+		}
+	}
+	return faults
 }

@@ -3,6 +3,10 @@ package config
 import (
 	"errors"
 	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast/recovery"
@@ -37,10 +41,105 @@ func (s Service) Options() recovery.Options {
 	return options
 }
 
+// SnapshotPort is [UNIT@]HOST:PORT[,login=FILE].
+type SnapshotPort struct {
+	Unit    uint8 // 0 if none is named
+	Service Service
+}
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (p *SnapshotPort) UnmarshalText(text []byte) error {
+	rest := string(text)
+	digits, after, _ := strings.Cut(rest, "@")
+	if unit, _ := strconv.ParseUint(digits, 10, 64); unit > 0 && unit <= math.MaxUint8 {
+		p.Unit = uint8(unit)
+		rest = after
+	}
+	err := p.Service.UnmarshalText([]byte(rest))
+	others := p.Service.Options()
+	others.LoginFile = ""
+	if err != nil || rest == "" || others.String() != "" {
+		return errors.New("want [UNIT@]HOST:PORT[,login=FILE], such as 0.0.0.0:26402")
+	}
+	return nil
+}
+
+func (p SnapshotPort) String() string {
+	return strings.TrimPrefix(fmt.Sprint(p.Unit, "@", p.Service), "0@")
+}
+
+// SnapshotGroups is G:P[,definitions=G:P]. A group that is not named is invalid.
+type SnapshotGroups struct {
+	Snapshots   netip.AddrPort `json:"group"`
+	Definitions netip.AddrPort `json:"definitions,omitzero"`
+}
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (g *SnapshotGroups) UnmarshalText(text []byte) error {
+	groups := []*netip.AddrPort{&g.Snapshots, &g.Definitions}
+	for i, part := range strings.SplitN(string(text), ",definitions=", len(groups)) {
+		group, ok := parseGroup(part)
+		if !ok || group.Port() == 0 {
+			return errors.New("want GROUP:PORT[,definitions=GROUP:PORT] with IPv4 multicast groups, such as 239.255.0.8:26408")
+		}
+		*groups[i] = group.AddrPort
+	}
+	return nil
+}
+
+// Services are the keys of the servers of one channel, or of those that the other channels share.
+type Services struct {
+	Channel  string // empty for the shared ones
+	Path     string // precedes the name of a key in Config.Wrong
+	Requests Service
+	Snapshots
+}
+
+// IsSet reports whether there is any server.
+func (s Services) IsSet() bool { return s.Requests != "" || s.Snapshots.IsSet() }
+
+// IsSet reports whether snapshots are served.
+func (s Snapshots) IsSet() bool {
+	return len(s.SnapshotListen) > 0 || s.SnapshotGroup.Snapshots.IsValid()
+}
+
+// FirstKey names a key that is set, for an error about all of them.
+func (s Services) FirstKey() string {
+	switch {
+	case s.Requests != "":
+		return "retransmit_listen"
+	case len(s.SnapshotListen) > 0:
+		return "snapshot_listen"
+	}
+	return "snapshot_group"
+}
+
+// Shared returns the services of the top level.
+func (c *Config) Shared() Services {
+	return Services{Requests: c.RetransmitListen, Snapshots: c.Snapshots}
+}
+
+// Services returns all services that are set. The shared ones come first.
+func (c *Config) Services() []Services {
+	all := []Services{c.Shared()}
+	for i, channel := range c.Channels {
+		all = append(all, Services{
+			Channel: string(channel.Name), Path: channelPath(i, ""), Requests: channel.RetransmitListen,
+			Snapshots: Snapshots{channel.SnapshotListen, channel.SnapshotGroup},
+		})
+	}
+	return slices.DeleteFunc(all, func(s Services) bool { return !s.IsSet() })
+}
+
 // checkService finds options for a command that speaks only MoldUDP64.
-func (c *Config) checkService(command string) Faults {
-	if command == "retransmit" || command == "replay" || c.RetransmitListen.Options().String() == "" {
+func (c *Config) checkService(command string) (faults Faults) {
+	if command == "retransmit" || command == "replay" || command == "import" {
 		return nil
 	}
-	return Faults{c.faultf("retransmit_listen", ": %s answers only in MoldUDP64; want HOST:PORT alone, or use `retransmit --feed`", command)}
+	for _, s := range c.Services() {
+		if s.Requests.Options().String() != "" {
+			faults = append(faults, c.faultf(s.Path+"retransmit_listen", ": %s answers only in MoldUDP64; want HOST:PORT alone, or use `retransmit --feed`", command))
+		}
+	}
+	return faults
 }

@@ -88,11 +88,13 @@ func init() {
 	addKind("ADDR", "the unicast HOST:PORT of an IPv4 server", ParseUnicast)
 	kinds[reflect.TypeFor[Server]()] = kind{"ADDR", func(s string) (any, error) { return ParseServer(s) }}
 	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR]...[,tap][,standby], such as 239.255.0.1:26400", parseLine)
-	addKind("G:P", "an IPv4 multicast group and port, such as 239.255.0.1:26400", func(s string) (Group, bool) {
-		a, err := netip.ParseAddrPort(s)
-		return Group{a}, err == nil && a.Addr().Is4() && a.Addr().IsMulticast()
-	})
+	addKind("G:P", "an IPv4 multicast group and port, such as 239.255.0.1:26400", parseGroup)
 	addKind("G:P", "an address and port, such as 239.255.0.1:26400", func(s string) (netip.AddrPort, bool) { return succeeded(netip.ParseAddrPort(s)) })
+}
+
+func parseGroup(s string) (Group, bool) {
+	a, err := netip.ParseAddrPort(s)
+	return Group{a}, err == nil && a.Addr().Is4() && a.Addr().IsMulticast()
 }
 
 func parseNumber(s string) (float64, bool) {

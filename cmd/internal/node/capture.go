@@ -111,7 +111,7 @@ func (n *Capture) prepare() (err error) {
 // serveChannel binds the addresses that serve only this channel.
 func (n *Capture) serveChannel(channel config.Channel, ready *ReadyChannel) (err error) {
 	names := []string{string(channel.Name)}
-	ready.Retransmit, err = n.serveRequests(channel.RetransmitListen, names)
+	ready.Retransmit, err = n.serveRequests(channel.RetransmitListen.Address(), names)
 	if err != nil {
 		return err
 	}

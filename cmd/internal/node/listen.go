@@ -19,10 +19,13 @@ type Ready struct {
 	Event      string         `json:"event"`
 	Channels   []ReadyChannel `json:"channels,omitempty"`
 	Retransmit string         `json:"retransmit,omitempty"`
+	Snapshot   []string       `json:"snapshot,omitempty"` // the ports in the order of their flags, or the groups
 	Recovery   string         `json:"recovery,omitempty"`
 	HTTP       string         `json:"http,omitempty"`
 	HTTPS      bool           `json:"https,omitempty"` // HTTP needs TLS.
 	Ack        string         `json:"ack,omitempty"`
+
+	Sends bool `json:"-"` // The lines are destinations.
 }
 
 // ReadyChannel has the addresses of one channel.
@@ -30,6 +33,7 @@ type ReadyChannel struct {
 	Channel    string   `json:"channel"`
 	Lines      []string `json:"lines"`
 	Retransmit string   `json:"retransmit,omitempty"`
+	Snapshot   []string `json:"snapshot,omitempty"`
 	Recovery   string   `json:"recovery,omitempty"`
 }
 

@@ -29,8 +29,7 @@ func OpenServer(o Options, archive *store.Archive, selection Selection) (_ *Serv
 			n.Log.Warn("the archive has no recording of a channel yet", "channel", name, "archive", archive.Dir())
 		}
 	}
-	n.Ready.Retransmit, err = n.serveSelection(selection)
-	if err != nil {
+	if err := n.serveSelection(selection); err != nil {
 		return nil, err
 	}
 	n.Ready.Recovery, err = n.serveStreams(n.Config.RecoveryListen, channels)

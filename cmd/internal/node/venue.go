@@ -1,158 +1,85 @@
 package node
 
 import (
-	"context"
-	"errors"
+	"cmp"
 	"fmt"
-	"log/slog"
-	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
 	framing "github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
 	"github.com/moldtape/moldtape/store"
 )
 
-// RequestServer is a request server of any protocol.
-type RequestServer interface {
-	Addr() netip.AddrPort
-	Stats() retransmit.Stats
-	Run(context.Context) error
-}
-
 // Selection says what a Server serves.
 type Selection struct {
 	Channels []string // empty for all
 	Feed     string   // the protocol of requests; empty for MoldUDP64
-	Session  string   // SESSION[@TAKE] for a venue's protocol; empty for the current one
+	Session  string   // SESSION[@TAKE] for snapshots and a venue's protocol; empty for the current one
 }
 
 func usagef(format string, args ...any) error {
 	return config.Faults{{Text: fmt.Sprintf(format, args...)}}
 }
 
-// serveSelection is serveRequests in the protocol of the selection.
-func (n *Server) serveSelection(s Selection) (string, error) {
-	listen := n.Config.RetransmitListen
-	if s.Feed != "" && s.Feed != moldcast.DefaultFeed {
-		return n.serveVenue(s)
-	}
-	if s.Session != "" || listen.Options().String() != "" {
-		return "", usagef("--session and the options of --listen are for a venue's protocol; add --feed NAME")
-	}
-	return n.serveRequests(listen.Address(), s.Channels)
-}
-
-func (n *Server) serveVenue(s Selection) (string, error) {
+// serveSelection binds the servers of requests and of snapshots, in the protocols of the selection.
+func (n *Server) serveSelection(s Selection) error {
+	keys := n.Config.Shared()
+	s.Feed = cmp.Or(s.Feed, moldcast.DefaultFeed)
+	isOfVenue := s.Feed != moldcast.DefaultFeed
+	needsRecording := isOfVenue || keys.Snapshots.IsSet() // Only the requests of MoldUDP64 name their session.
 	switch _, supported := recovery.Published(s.Feed); {
-	case !supported:
-		return "", usagef("--feed %s: want cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp; without --feed, any recording is served as MoldUDP64", s.Feed)
-	case n.Config.RetransmitListen == "" || len(s.Channels) != 1:
-		return "", usagef("--feed %s: want --listen ADDR and exactly one --channel NAME", s.Feed)
-	}
-	// These servers cannot load a recording when it is requested.
-	if s.Session != "" || !framing.IsDated(moldcast.Feed{Name: s.Feed}) {
-		if _, err := n.Archive.During(s.Channels[0], 0, store.Forever); err != nil {
-			return "", err
-		}
+	case isOfVenue && !supported:
+		return usagef("--feed %s: want cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp; without --feed, any recording is served as MoldUDP64", s.Feed)
+	case isOfVenue && !keys.IsSet():
+		return usagef("--feed %s: want --listen ADDR, or a flag for snapshots", s.Feed)
+	case needsRecording && len(s.Channels) != 1:
+		return usagef("--feed and the flags for snapshots: want exactly one --channel NAME")
+	case !needsRecording && (s.Session != "" || keys.Requests.Options().String() != ""):
+		return usagef("--session and the options of --listen are for a venue's protocol; add --feed NAME")
 	}
 	catalog := retransmit.NewCatalog(n.Archive, s.Channels, n.Log)
+	o := offer{keys: keys, feed: s.Feed, sessions: catalog, cores: n.Archive.Workers(), mayGrow: true}
+	if needsRecording {
+		list, err := n.recordingsOf(s, catalog)
+		if err != nil {
+			return err
+		}
+		o.recordings = venue.Stored(list)
+	}
+	services := newServices(n.Options)
+	bound, err := services.open(o)
+	if err != nil {
+		return err
+	}
+	n.Ready.Retransmit = bound.Retransmit
+	n.Ready.Snapshot = bound.Snapshot
+	n.requests = services.Servers
+	for _, task := range services.Tasks {
+		n.addServer(task)
+	}
+	return nil
+}
+
+// recordingsOf returns the function that lists the served recordings of a selection with one channel.
+func (n *Server) recordingsOf(s Selection, catalog *retransmit.Catalog) (func() []*store.View, error) {
+	channel := s.Channels[0]
+	// These servers cannot load a recording when it is requested.
+	if s.Session != "" || !framing.IsDated(moldcast.Feed{Name: s.Feed}) {
+		if _, err := n.Archive.During(channel, 0, store.Forever); err != nil {
+			return nil, err
+		}
+	}
 	list := func() []*store.View { return catalog.OfFeed(s.Feed, s.Session) }
 	all := catalog.Views()
 	switch hasFeed := slices.ContainsFunc(all, func(v *store.View) bool { return v.Feed().Name == s.Feed }); {
 	case len(all) > 0 && !hasFeed:
-		return "", usagef("--feed %s: %v is of the feed %s", s.Feed, all[0].Ref(), all[0].Feed().Name)
+		return nil, usagef("--feed %s: %v is of the feed %s", s.Feed, all[0].Ref(), all[0].Feed().Name)
 	case s.Session != "" && len(list()) == 0:
-		return "", fmt.Errorf("%w: %s/%s; `moldtape sessions` lists the recordings", store.ErrNotFound, s.Channels[0], s.Session)
+		return nil, fmt.Errorf("%w: %s/%s; `moldtape sessions` lists the recordings", store.ErrNotFound, channel, s.Session)
 	}
-	server, err := listenVenue(n.Config, venue.Config{Feed: s.Feed, Recordings: venue.Stored(list), Log: n.Log})
-	if err != nil {
-		return "", err
-	}
-	n.requests = append(n.requests, server)
-	n.addServer(server.Run)
-	return server.Addr().String(), nil
+	return list, nil
 }
-
-// listenVenue adds the keys to cfg, and opens the sockets. The server's Run closes them.
-func listenVenue(c *config.Config, cfg venue.Config) (_ *venue.Server, err error) {
-	cfg.Options = c.RetransmitListen.Options()
-	cfg.NoLimits = !c.VenueLimits
-	cfg.Admit = c.Admission()
-	cfg.MTU = c.MTU
-	err = cfg.Options.Check(cfg.Feed, recovery.Server)
-	if err == nil && cfg.Options.LoginFile != "" {
-		var logins []recovery.Login
-		logins, err = retransmit.ReadVenueLogins(cfg.Feed, cfg.Options.LoginFile)
-		cfg.Users = retransmit.NewUsers(logins...)
-	}
-	if err != nil {
-		return nil, c.Wrong("retransmit_listen", err)
-	}
-	addr, err := c.RetransmitListen.Address().ResolveUDP()
-	if err != nil {
-		return nil, c.Wrong("retransmit_listen", err)
-	}
-	send := mcast.SendConfig{Interface: c.Defaults.Interface, TTL: c.TTL, Log: cfg.Log}
-	cfg.Sockets, err = venue.Listen(cfg.Feed, addr, cfg.Options.Answers, send)
-	if err != nil {
-		return nil, fmt.Errorf("cannot answer requests on %v: %w", addr, err)
-	}
-	return venue.New(cfg)
-}
-
-// ListenReplay opens the request server of a replay, in the protocol of its packets.
-func ListenReplay(c *config.Config, player *replay.Player, log *slog.Logger) (RequestServer, error) {
-	feed, err := replayFeed(player.Config().Streams, c.RetransmitListen.Options())
-	if err != nil {
-		return nil, c.Wrong("retransmit_listen", err)
-	}
-	witness := func(x retransmit.Exchange) bool {
-		isUnderstood := x.Why != retransmit.UnknownSession && x.Why != retransmit.NotAllowed
-		if isUnderstood {
-			player.Requested(x.Session, x.Wanted, x.Answered)
-		}
-		return true
-	}
-	if feed == moldcast.DefaultFeed {
-		return ListenRequests(c.Requests, retransmit.Config{Sessions: replaySessions{player}, Witness: witness, Log: log})
-	}
-	published := func() []venue.Recording { return recordingsOf(player.Current()) }
-	return listenVenue(c, venue.Config{Feed: feed, Recordings: published, Witness: witness, Log: log})
-}
-
-func recordingsOf(spaces []*replay.Space) (recordings []venue.Recording) {
-	for _, space := range spaces {
-		recordings = append(recordings, venue.Recording{View: space.View(), Served: space, IsReplayed: true})
-	}
-	return recordings
-}
-
-// replayFeed returns the protocol of a replay's server, and checks its options.
-func replayFeed(streams []replay.Stream, options recovery.Options) (string, error) {
-	feed, err := replay.RequestFeed(streams)
-	if err != nil {
-		return "", err
-	}
-	_, ofVenue := recovery.Published(feed)
-	for _, s := range streams {
-		if s.Native() && !ofVenue {
-			return "", fmt.Errorf("%v is of the feed %s, whose requests moldtape cannot answer; add --as moldudp64", s.View.Ref(), s.View.Feed().Name)
-		}
-		if slices.ContainsFunc(options.Answers, func(g recovery.AnswerGroup) bool { return slices.Contains(s.Lines, g.Addr) }) {
-			return "", errors.New("an answer group is also a line; want another group after answers=")
-		}
-	}
-	return feed, options.Check(feed, recovery.Server)
-}
-
-// replaySessions finds the sessions for the MoldUDP64 server of a replay.
-type replaySessions struct{ *replay.Player }
-
-func (p replaySessions) Lookup(s moldcast.Session) (retransmit.View, bool) { return p.Space(s) }

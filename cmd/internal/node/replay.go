@@ -1,0 +1,89 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay"
+	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/retransmit/venue"
+)
+
+// OpenReplay binds the servers of a replay, in the protocols of its packets, and enters them in ready.
+// It returns when they can give a snapshot of the first position.
+func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Ready) (*Services, error) {
+	s := newServices(o)
+	for _, line := range replay.LinesOf(player.Config().Streams) {
+		s.roles[line] = "a line"
+	}
+	ready.Sends = true
+	for _, keys := range o.Config.Services() {
+		served := player.Served(keys.Channel)
+		if keys.Channel != "" && len(served.Streams()) == 0 {
+			o.Log.Warn("a channel of the file is not replayed, so its servers do not start", "channel", keys.Channel)
+			continue
+		}
+		bound, err := s.openReplayed(keys, served)
+		if err != nil {
+			return nil, err
+		}
+		if keys.Channel == "" {
+			ready.Retransmit = bound.Retransmit
+			ready.Snapshot = bound.Snapshot
+		} else {
+			ready.Channels = append(ready.Channels, bound)
+		}
+	}
+	for _, r := range s.imaged {
+		if err := s.images.Prepare(ctx, r.View, r.Served.Position()); err != nil {
+			return nil, fmt.Errorf("cannot serve snapshots: %w", err)
+		}
+	}
+	return s, nil
+}
+
+func (s *Services) openReplayed(keys config.Services, served replay.Served) (_ ReadyChannel, err error) {
+	o := offer{keys: keys, sessions: replaySessions{served}}
+	o.recordings = func() []venue.Recording { return recordingsOf(served.Current()) }
+	o.witness = func(x retransmit.Exchange) bool {
+		isUnderstood := x.Why != retransmit.UnknownSession && x.Why != retransmit.NotAllowed
+		if isUnderstood {
+			served.Requested(x.Session, x.Wanted, x.Answered)
+		}
+		return true
+	}
+	o.feed, err = served.Feed()
+	if err != nil {
+		return ReadyChannel{}, s.wrong(o, keys.FirstKey(), err)
+	}
+	bound, err := s.open(o)
+	for _, line := range replay.LinesOf(served.Streams()) {
+		bound.Lines = append(bound.Lines, line.String())
+	}
+	return bound, err
+}
+
+// ServerGroups returns the groups to which the servers of a configuration send.
+func ServerGroups(c *config.Config) (groups []netip.AddrPort) {
+	for _, keys := range c.Services() {
+		for _, g := range groupsOf(keys) {
+			groups = append(groups, g.addr)
+		}
+	}
+	return groups
+}
+
+func recordingsOf(spaces []*replay.Space) (recordings []venue.Recording) {
+	for _, space := range spaces {
+		recordings = append(recordings, venue.Recording{View: space.View(), Session: space.Session(), Served: space, IsReplayed: true})
+	}
+	return recordings
+}
+
+// replaySessions finds the sessions for the MoldUDP64 server of a replay.
+type replaySessions struct{ replay.Served }
+
+func (p replaySessions) Lookup(s moldcast.Session) (retransmit.View, bool) { return p.Space(s) }

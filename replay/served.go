@@ -1,0 +1,127 @@
+package replay
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+// AssignServers sets Stream.Servers to the name in channels that means a stream, if there is one.
+func AssignServers(streams []Stream, channels []string) {
+	for i := range streams {
+		if place := streams[i].placeIn(channels); place >= 0 {
+			streams[i].Servers = channels[place]
+		}
+	}
+}
+
+// placeIn returns the index of the stream's channel, or -1. A unit or a line that is not
+// listed itself has the place of its channel.
+func (s *Stream) placeIn(channels []string) int {
+	if i := slices.Index(channels, s.View.Ref().Channel); i >= 0 {
+		return i
+	}
+	return slices.Index(channels, s.View.Info().BaseChannel())
+}
+
+// Served is the part of a replay for which one set of servers answers. It is safe for concurrent use.
+type Served struct {
+	player  *Player
+	servers string
+}
+
+// Served returns the streams that have this value in Stream.Servers.
+func (p *Player) Served(servers string) Served { return Served{p, servers} }
+
+// Streams returns the streams of s.
+func (s Served) Streams() []Stream {
+	return slices.DeleteFunc(slices.Clone(s.player.cfg.Streams), func(o Stream) bool { return o.Servers != s.servers })
+}
+
+// answersFor leaves out raw streams, such as a snapshot feed. They only accompany the others.
+func (s Served) answersFor(space *Space) bool { return space.servers == s.servers && !space.raw }
+
+// Feed returns the feed in whose protocols the servers answer. It fails if moldtape has no such
+// servers, or if a request would not show which stream it means.
+func (s Served) Feed() (string, error) {
+	numbered := slices.DeleteFunc(s.Streams(), Stream.isUnnumbered)
+	if len(numbered) == 0 {
+		return "", errors.New("no numbered recording is left for this server; remove it, or add --as moldudp64 for a raw feed")
+	}
+	for i, a := range numbered {
+		for _, b := range numbered[i+1:] {
+			if err := checkShared(a, b); err != nil {
+				return "", err
+			}
+		}
+	}
+	first := numbered[0]
+	name := first.sentFeed()
+	if _, hasServer := recovery.Published(name); first.Native() && !hasServer {
+		return "", fmt.Errorf("%v is of the feed %s, whose requests moldtape cannot answer; add --as moldudp64", first.View.Ref(), name)
+	}
+	return name, nil
+}
+
+// checkShared returns an error unless one server can answer for two streams.
+func checkShared(a, b Stream) error {
+	sameName := a.Session == b.Session
+	sameNumbers := a.View.Feed() == b.View.Feed() && (sameName || feed.IsDated(a.View.Feed()))
+	looksAlike := a.Native() && sameNumbers && a.View.Ref().Channel != b.View.Ref().Channel
+	switch {
+	case a.sentFeed() != b.sentFeed() || looksAlike:
+		return fmt.Errorf("one server cannot answer for both %v and %v; give each channel its own in the file of --config", a.View.Ref(), b.View.Ref())
+	case sameName && !a.Native():
+		return fmt.Errorf("%v and %v would both be session %s at the request server; give each its own name with --as-session, or its own server with --config",
+			a.View.Ref(), b.View.Ref(), a.Session)
+	}
+	return nil
+}
+
+// isUnnumbered reports whether s is sent in raw datagrams, which nobody can request.
+func (s Stream) isUnnumbered() bool { return s.Native() && isRaw(s.View) }
+
+func (s *Stream) sentFeed() string {
+	if s.Native() {
+		return s.View.Feed().Name
+	}
+	return moldcast.DefaultFeed
+}
+
+// Current returns for each channel the Space that has sent last, or else its first one.
+// The takes of a channel use the same numbers, and a venue's request names no take.
+func (s Served) Current() (current []*Space) {
+	for _, space := range *s.player.spaces.Load() {
+		i := slices.IndexFunc(current, func(o *Space) bool { return o.view.Ref().Channel == space.view.Ref().Channel })
+		switch {
+		case !s.answersFor(space):
+		case i < 0:
+			current = append(current, space)
+		case space.turn.Load() > current[i].turn.Load():
+			current[i] = space
+		}
+	}
+	return current
+}
+
+// Space finds the stream that answers under a session name, in this or the previous loop.
+func (s Served) Space(session moldcast.Session) (latest *Space, found bool) {
+	for _, space := range *s.player.spaces.Load() {
+		answers := space.session == session && s.answersFor(space)
+		if answers && (latest == nil || space.turn.Load() > latest.turn.Load()) { // The takes of a venue share one name.
+			latest = space
+		}
+	}
+	return latest, latest != nil
+}
+
+// Requested is Space.Requested for the stream that answers under a session name.
+func (s Served) Requested(session moldcast.Session, wanted, answered moldcast.Range) {
+	if space, found := s.Space(session); found {
+		space.Requested(wanted, answered)
+	}
+}
