@@ -44,6 +44,7 @@ type Stream struct {
 	// after its last one. With 0, they are all sent unless Range omits messages on that side.
 	Since, Until moldcast.Stamp
 
+	toRecorded  bool // Lines are the groups on which it was recorded
 	uncorrected bool // the recorded times are used as they are
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.

@@ -1,7 +1,6 @@
 package replay
 
 import (
-
 	"github.com/moldtape/moldtape/moldcast"
 )
 

@@ -12,78 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/store"
 )
-
-// Destination is a group or a unicast address, optionally for one channel only.
-type Destination struct {
-	Channel string
-	Addr    netip.AddrPort
-}
-
-// UnmarshalText reads [CHANNEL=]ADDRESS:PORT.
-func (d *Destination) UnmarshalText(text []byte) (err error) {
-	channel, addr, named := strings.Cut(string(text), "=")
-	if !named {
-		channel, addr = "", channel
-	}
-	d.Channel = channel
-	d.Addr, err = netip.ParseAddrPort(addr)
-	ip := d.Addr.Addr()
-	validAddr := err == nil && ip.Is4() && !ip.IsUnspecified() && d.Addr.Port() != 0
-	validChannel := !named || store.ValidChannel(channel)
-	if !validAddr || !validChannel {
-		return errors.New("want [CHANNEL=]GROUP:PORT, such as 239.255.0.1:26400")
-	}
-	return nil
-}
-
-// AddLine gives each stream one more line. The destinations are one for all
-// streams, one for each stream in their order, or one for each channel. A unit or
-// line without its own address uses that of its channel.
-func AddLine(streams []Stream, to []Destination) error {
-	byChannel := slices.ContainsFunc(to, func(d Destination) bool { return d.Channel != "" })
-	if !byChannel && len(to) != 1 && len(to) != len(streams) {
-		return fmt.Errorf("there are %d addresses; want one for all recordings, or one for each (%d)", len(to), len(streams))
-	}
-	used := make([]bool, len(to))
-	for i := range streams {
-		channel, place := streams[i].View.Ref().Channel, i%len(to)
-		if byChannel {
-			place = slices.IndexFunc(to, func(d Destination) bool { return d.Channel == channel })
-		}
-		if place < 0 {
-			place = slices.IndexFunc(to, func(d Destination) bool { return d.Channel == streams[i].View.Info().BaseChannel() })
-		}
-		if place < 0 {
-			return fmt.Errorf("the channel %s has no address; want %s=GROUP:PORT", channel, channel)
-		}
-		streams[i].Lines = append(streams[i].Lines, to[place].Addr)
-		used[place] = true
-	}
-	if i := slices.Index(used, false); i >= 0 {
-		return fmt.Errorf("%v would not be used; want one CHANNEL=GROUP:PORT for each replayed channel", to[i].Addr)
-	}
-	return nil
-}
-
-// LinesOf returns the addresses of all streams, each one once.
-func LinesOf(streams []Stream) (lines []netip.AddrPort) {
-	for _, s := range streams {
-		lines = append(lines, s.Lines...)
-	}
-	return distinct(lines)
-}
-
-// distinct keeps the first of equal addresses.
-func distinct(addrs []netip.AddrPort) []netip.AddrPort {
-	seen := map[netip.AddrPort]bool{}
-	return slices.DeleteFunc(addrs, func(a netip.AddrPort) bool {
-		isRepeat := seen[a]
-		seen[a] = true
-		return isRepeat
-	})
-}
 
 // CheckNames returns an error if receivers could not tell two streams apart.
 func CheckNames(streams []Stream) error {
@@ -144,6 +73,7 @@ type Network struct {
 }
 
 // Connect opens one socket for each address in Stream.Lines, and sets each Sender and its Cuts.
+// A raw stream is not impaired beside numbered ones, because nobody could repair its losses.
 func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
 	if c.Socket.Log == nil {
 		c.Socket.Log = slog.New(slog.DiscardHandler)
@@ -158,8 +88,13 @@ func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
 			return nil, err
 		}
 	}
+	hasNumbered := slices.ContainsFunc(streams, func(s Stream) bool { return !s.isUnnumbered() })
 	for i := range streams {
-		streams[i].Sender, err = n.connect(&streams[i], i)
+		impairments := c.Impair
+		if hasNumbered && streams[i].isUnnumbered() {
+			impairments = nil
+		}
+		streams[i].Sender, err = n.connect(&streams[i], i, impairments)
 		if err != nil {
 			n.Close()
 			return nil, err
@@ -180,7 +115,7 @@ func checkLines(streams []Stream, impairments []Impairment) error {
 				return fmt.Errorf("%w: drop=%v would lose nothing; want stored messages within %v", ErrImpairment, f.Messages, streams[0].Range)
 			}
 		}
-		if m.Line == "B" && len(streams[0].Lines) < 2 {
+		if m.Line == "B" && !slices.ContainsFunc(streams, func(s Stream) bool { return len(s.Lines) > 1 }) {
 			return fmt.Errorf("%w: there is no line B", ErrImpairment)
 		}
 		if slices.ContainsFunc(impairments[:i], func(o Impairment) bool { return o.Line == m.Line }) {
@@ -196,7 +131,7 @@ func (s *Stream) hasSomeOf(r moldcast.Range) bool {
 }
 
 // connect returns the Sender of the stream with an index.
-func (n *Network) connect(s *Stream, index int) (Sender, error) {
+func (n *Network) connect(s *Stream, index int, impairments []Impairment) (Sender, error) {
 	var links []Link
 	for i, addr := range s.Lines {
 		socket, err := n.socket(addr)
@@ -204,7 +139,7 @@ func (n *Network) connect(s *Stream, index int) (Sender, error) {
 			return nil, fmt.Errorf("cannot send to %v: %w", addr, err)
 		}
 		link := Link{Name: moldcast.LineName(i), Next: socket}
-		if c := n.impairment(link.Name); !c.Harmless() {
+		if c := impairmentOf(impairments, link.Name); !c.Harmless() {
 			link.label = LineReport{Session: s.View.Ref().String(), Line: link.Name, Impairment: c.String()}
 			s.Cuts = append(s.Cuts, c.Script...)
 			c.Seed = impair.Derive(impair.Derive(c.Seed, uint64(i)), uint64(index))
@@ -222,8 +157,8 @@ func (n *Network) connect(s *Stream, index int) (Sender, error) {
 	return NewImpaired(links, n.log.recorder(s.View.Ref())), nil
 }
 
-func (n *Network) impairment(line string) (c impair.Config) {
-	for _, m := range n.cfg.Impair {
+func impairmentOf(impairments []Impairment, line string) (c impair.Config) {
+	for _, m := range impairments {
 		if m.Line == line {
 			return m.Config
 		} else if m.Line == "" {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -43,12 +44,11 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 			return nil, fmt.Errorf("%v: %w", s.View.Ref(), err)
 		}
 		for _, c := range found {
-			line := int(max(c.View.Feed().Unit, 1) - 1)
-			if line >= len(s.Lines) {
-				return nil, fmt.Errorf("%w: %v is line %s", ErrNoAddress, c.View.Ref(), moldcast.LineName(line))
+			c.Lines, err = s.addressOf(c.View)
+			if err != nil {
+				return nil, err
 			}
 			c.Session = c.View.Ref().Session
-			c.Lines = s.Lines[line : line+1]
 			c.uncorrected = true
 			if i := slices.IndexFunc(lines, func(o Stream) bool { return o.View == c.View }); i < 0 {
 				lines = append(lines, c)
@@ -59,6 +59,18 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 		}
 	}
 	return lines, nil
+}
+
+// addressOf returns where the copy of one line of s goes.
+func (s *Stream) addressOf(lineCopy *store.View) ([]netip.AddrPort, error) {
+	line := int(max(lineCopy.Feed().Unit, 1) - 1)
+	switch {
+	case s.toRecorded:
+		return recordedGroups(lineCopy)
+	case line >= len(s.Lines):
+		return nil, fmt.Errorf("%w: %v is line %s", ErrNoAddress, lineCopy.Ref(), moldcast.LineName(line))
+	}
+	return s.Lines[line : line+1], nil
 }
 
 func isRaw(v *store.View) bool { return v.Feed().Name == feed.Raw{}.Properties().Name }

@@ -33,7 +33,7 @@ func newConfigCommand(e *env) command {
 			run:     func(context.Context, []string) error { return configFeeds(e) },
 		}, {
 			use:         "check FILE",
-			short:       "Check the configuration file of a capture.",
+			short:       "Check the configuration file of a capture or a replay.",
 			long:        "It lists the faults with line and column. It does not look for interfaces, hosts or other files.\nWith --json, it prints all settings, including the defaults.",
 			example:     "moldtape config check node.yaml\nmoldtape config check node.yaml --json",
 			run:         func(_ context.Context, args []string) error { return configCheck(e, args[0]) },
@@ -106,7 +106,7 @@ type checkResult struct {
 }
 
 func configCheck(e *env, file string) error {
-	cfg, err := config.Load("capture", file, e.overrides)
+	cfg, err := config.Check(file, e.overrides)
 	var faults config.Faults
 	if errors.As(err, &faults) {
 		printEach(e.stderr, "%v", faults)
@@ -114,13 +114,29 @@ func configCheck(e *env, file string) error {
 	}
 	printEach(e.stderr, "%v", cfg.Warnings)
 	return e.printResult(checkResult{OK: true, Config: cfg}, func(w io.Writer) {
-		t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
-		for _, c := range cfg.Channels {
-			t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
+		if cfg.OfReplay {
+			printReplayChannels(w, cfg.Channels)
+		} else {
+			printCaptureChannels(w, cfg.Channels)
 		}
-		t.Flush()
 		term.Fprintf(w, "%s: %s, no fault\n", file, term.Count(len(cfg.Channels), "channel"))
 	})
+}
+
+func printCaptureChannels(w io.Writer, channels []config.Channel) {
+	t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
+	for _, c := range channels {
+		t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
+	}
+	t.Flush()
+}
+
+func printReplayChannels(w io.Writer, channels []config.Channel) {
+	t := term.NewTable(w, "CHANNEL", "TO", "REQUESTS", "SNAPSHOTS")
+	for _, c := range channels {
+		t.Row(c.Name, firstOf(c.To, "none"), cmp.Or(c.RetransmitListen.Address(), "none"), firstOf(c.SnapshotListen, cmp.Or(c.SnapshotGroup.String(), "none")))
+	}
+	t.Flush()
 }
 
 // firstOf returns the first item of a list, and how many follow.

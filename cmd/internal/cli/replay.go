@@ -31,6 +31,7 @@ type replayCommand struct {
 	RangeFlags
 	Group      []replay.Destination `name:"group" arg:"[CHANNEL=]G:P" help:"A group or unicast IP. Give one for all, or one for each recording or channel."`
 	LineB      []replay.Destination `name:"line-b" arg:"[CHANNEL=]G:P" help:"Send a second copy here, as line B."`
+	ToRecorded bool                 `name:"to-recorded-groups" help:"Send to the recorded groups, if they are silent. It needs --interface."`
 	AsReceived bool                 `name:"as-received" help:"Send lines A and B as they arrived, with their losses and delays."`
 	As         string               `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
 	AsSession  []moldcast.Session   `name:"as-session" help:"Send under this session name. Give one for each recording."`
@@ -46,15 +47,16 @@ type replayCommand struct {
 func newReplayCommand(e *env) command {
 	c := &replayCommand{env: e}
 	return command{
-		use:   "replay RECORDING... --group G:P",
+		use:   "replay RECORDING...",
 		short: "Publish recordings again, at their recorded times or at another speed.",
 		long: `The packets are the venue's own. Several recordings share one clock. A RECORDING may be a pcap file.
 Requests are answered in the feed's protocol. Cboe and NYSE need --retransmit-listen ADDR,answers=G:P.
+The file of --config may give each channel its own groups and servers.
 Keys: ` + replayKeys + ". --set paused=true starts paused.",
 		example: `moldtape replay yesterday --group 239.255.0.1:26400 --tz America/New_York --from-time 09:30 --to-time 09:45
 moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen :26401`,
 		groups: []string{
-			"Where to send: group line-b as-received as as-session impair",
+			"Where to send: group line-b to-recorded-groups as-received as as-session impair",
 			rangeGroup,
 			"When to send: speed rate max-idle loop",
 			"If messages are missing: on-hole strict",
@@ -80,6 +82,9 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 		if err != nil {
 			return err
 		}
+		if err := c.checkSilence(ctx, cfg.Streams); err != nil {
+			return err
+		}
 		network, err := replay.Connect(cfg.Streams, replay.NetworkConfig{
 			Socket: mcast.SendConfig{Interface: c.cfg.Defaults.Interface, TTL: c.cfg.TTL, Log: c.log},
 			TX:     c.cfg.TX, Impair: c.Impair, ImpairLog: c.cfg.ImpairLog,
@@ -99,6 +104,18 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 		}
 		return c.judgeReplayed(cfg)
 	})
+}
+
+// checkSilence protects a live feed from a replay to its groups. The groups of the servers may be production's, too.
+func (c *replayCommand) checkSilence(ctx context.Context, streams []replay.Stream) error {
+	if !c.ToRecorded {
+		return nil
+	}
+	for _, s := range streams {
+		c.notef("%v goes to %s.", s.View.Ref(), strings.Trim(fmt.Sprint(s.Lines), "[]"))
+	}
+	groups := append(replay.LinesOf(streams), node.ServerGroups(c.cfg)...)
+	return replay.CheckSilence(ctx, groups, c.cfg.Defaults.Interface, c.log)
 }
 
 // judgeReplayed follows the replay, because reading reveals damage. With --strict, each
@@ -142,7 +159,12 @@ func (c *replayCommand) config() (replay.Config, error) {
 		needs = "--" + strings.ReplaceAll(c.cfg.Services()[0].FirstKey(), "_", "-")
 	}
 	changesLines := needs != "" || c.As != "" || len(c.Impair) > 0
+	hasRoutes := len(c.Group) > 0 || c.ToRecorded || len(c.cfg.Targets()) > 0
 	switch {
+	case !hasRoutes:
+		return cfg, usagef("--group is required; want --group G:P, --to-recorded-groups, or channels with the key to in the file of --config")
+	case c.ToRecorded && !c.namesInterface():
+		return cfg, usagef("--to-recorded-groups: these may be production's groups; want --interface NAME on the command line")
 	case c.AsReceived && changesLines:
 		return cfg, usagef("--as-received sends the lines unchanged; want no %s", cmp.Or(needs, "--as and no --impair"))
 	case c.Rate != nil && c.Speed != 0:
@@ -161,6 +183,11 @@ func (c *replayCommand) config() (replay.Config, error) {
 		return cfg, c.cfg.Wrong("impair_log", errors.New("it has no effect without --impair"))
 	}
 	return cfg, c.check()
+}
+
+// namesInterface reports whether the command line names an interface. That of a file does not count.
+func (c *replayCommand) namesInterface() bool {
+	return slices.ContainsFunc(c.overrides, func(o config.Override) bool { return o.Key == "interface" && o.Value != "" })
 }
 
 // selectStreams returns the named recordings with their names, lines and ranges.
@@ -194,13 +221,13 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 		}
 		streams[i].Session = name
 	}
-	if err := replay.AddLine(streams, c.Group); err != nil {
+	routes := replay.Routes{Group: c.Group, Recorded: c.ToRecorded, Channels: c.cfg.Targets()}
+	given, err := routes.Apply(streams)
+	if err != nil {
 		return nil, usagef("--group: %v", err)
 	}
-	if len(c.LineB) > 0 {
-		if err := replay.AddLine(streams, c.LineB); err != nil {
-			return nil, usagef("--line-b: %v", err)
-		}
+	if err := replay.AddLine(given, c.LineB); err != nil {
+		return nil, usagef("--line-b: %v", err)
 	}
 	streams, err = c.narrowStreams(streams)
 	if err != nil {

@@ -114,6 +114,14 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 	return c, faults.err()
 }
 
+// Check is Load for the command that a file describes: a capture or a replay.
+func Check(file string, overrides []Override) (*Config, error) {
+	c := New()
+	c.readFile(file) // Load reports the faults.
+	c.OfReplay = c.hasChannelsOfReplay()
+	return Load(c.owner(), file, overrides)
+}
+
 // owner returns the command that the channels of the file are for.
 func (c *Config) owner() string {
 	if c.OfReplay {

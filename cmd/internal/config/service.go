@@ -87,6 +87,12 @@ func (g *SnapshotGroups) UnmarshalText(text []byte) error {
 	return nil
 }
 
+// String returns the group of the snapshots, or "" if it is not set.
+func (g SnapshotGroups) String() string {
+	text, _ := g.Snapshots.MarshalText() // It cannot fail.
+	return string(text)
+}
+
 // Services are the keys of the servers of one channel, or of those that the other channels share.
 type Services struct {
 	Channel  string // empty for the shared ones

@@ -1,0 +1,194 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
+)
+
+// Destination is a group or a unicast address, optionally for one channel only.
+type Destination struct {
+	Channel string
+	Addr    netip.AddrPort
+}
+
+// UnmarshalText reads [CHANNEL=]ADDRESS:PORT.
+func (d *Destination) UnmarshalText(text []byte) (err error) {
+	channel, addr, named := strings.Cut(string(text), "=")
+	if !named {
+		channel, addr = "", channel
+	}
+	d.Channel = channel
+	d.Addr, err = netip.ParseAddrPort(addr)
+	ip := d.Addr.Addr()
+	validAddr := err == nil && ip.Is4() && !ip.IsUnspecified() && d.Addr.Port() != 0
+	validChannel := !named || store.ValidChannel(channel)
+	if !validAddr || !validChannel {
+		return errors.New("want [CHANNEL=]GROUP:PORT, such as 239.255.0.1:26400")
+	}
+	return nil
+}
+
+// Routes say where the streams go. For each stream, the first field that applies to it counts.
+// A unit or a line without its own address uses that of its channel.
+type Routes struct {
+	// Group has one destination for all streams, one for each stream in their order, or one for
+	// each of some channels.
+	Group []Destination
+
+	Recorded bool                        // the groups on which a stream was recorded
+	Channels map[string][]netip.AddrPort // the lines of each channel
+}
+
+// Apply sets Stream.Lines. It returns the streams that have used Group.
+func (r Routes) Apply(streams []Stream) (given []*Stream, err error) {
+	named, listed := channelsOf(r.Group), slices.Collect(maps.Keys(r.Channels))
+	for i := range streams {
+		s := &streams[i]
+		switch place := s.placeIn(listed); {
+		case slices.Contains(named, "") || s.placeIn(named) >= 0:
+			given = append(given, s)
+		case r.Recorded:
+			s.toRecorded = true
+			s.Lines, err = recordedGroups(s.View)
+		case place >= 0:
+			s.Lines = ownLines(s.View, r.Channels[listed[place]])
+		default:
+			err = s.noAddress()
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return given, AddLine(given, r.Group)
+}
+
+func channelsOf(to []Destination) (channels []string) {
+	for _, d := range to {
+		channels = append(channels, d.Channel)
+	}
+	return channels
+}
+
+func (s *Stream) noAddress() error {
+	return fmt.Errorf("the channel %s has no address; want %[1]s=GROUP:PORT", s.View.Ref().Channel)
+}
+
+// AddLine gives each stream one more line, unless to is empty. Routes.Group describes the destinations.
+func AddLine(streams []*Stream, to []Destination) error {
+	if len(to) == 0 {
+		return nil
+	}
+	byChannel := slices.ContainsFunc(to, func(d Destination) bool { return d.Channel != "" })
+	if !byChannel && len(to) != 1 && len(to) != len(streams) {
+		return fmt.Errorf("there are %d addresses; want one for all recordings, or one for each (%d)", len(to), len(streams))
+	}
+	used := make([]bool, len(to))
+	for i, s := range streams {
+		place := i % len(to)
+		if byChannel {
+			place = s.placeIn(channelsOf(to))
+		}
+		if place < 0 {
+			return s.noAddress()
+		}
+		s.Lines = append(s.Lines, to[place].Addr)
+		used[place] = true
+	}
+	if i := slices.Index(used, false); i >= 0 {
+		return fmt.Errorf("%v would not be used; want one CHANNEL=GROUP:PORT for each replayed channel", to[i].Addr)
+	}
+	return nil
+}
+
+// ownLines returns the lines of a channel that carry a recording. A raw recording is that of one line.
+func ownLines[T any](v *store.View, lines []T) []T {
+	if line := int(v.Feed().Unit); isRaw(v) && line > 0 && line <= len(lines) {
+		return lines[line-1 : line]
+	}
+	return lines
+}
+
+// recordedGroups returns the multicast groups that have delivered a recording. A capture stores all
+// lines of its channel, also a standby line and those of other units. The measurements tell them apart.
+func recordedGroups(v *store.View) (groups []netip.AddrPort, err error) {
+	var lines []string
+	for _, l := range report.LinesOf(v, report.Window{Steps: 1}).Lines {
+		if l.Total.Packets > 0 {
+			lines = append(lines, l.Group)
+		}
+	}
+	if len(lines) == 0 {
+		lines = ownLines(v, v.Groups())
+	}
+	for _, line := range lines {
+		if group, _ := netip.ParseAddrPort(line); group.Addr().IsMulticast() {
+			groups = append(groups, group)
+		}
+	}
+	if len(groups) == 0 {
+		return nil, fmt.Errorf("%v was recorded on no known multicast group; want %s=GROUP:PORT", v.Ref(), v.Ref().Channel)
+	}
+	return distinct(groups), nil // Lines may differ only in their interface or their sender.
+}
+
+// LinesOf returns the addresses of all streams, each one once.
+func LinesOf(streams []Stream) (lines []netip.AddrPort) {
+	for _, s := range streams {
+		lines = append(lines, s.Lines...)
+	}
+	return distinct(lines)
+}
+
+// distinct keeps the first of equal addresses.
+func distinct(addrs []netip.AddrPort) []netip.AddrPort {
+	seen := map[netip.AddrPort]bool{}
+	return slices.DeleteFunc(addrs, func(a netip.AddrPort) bool {
+		isRepeat := seen[a]
+		seen[a] = true
+		return isRepeat
+	})
+}
+
+// SilenceTime is how long CheckSilence listens. An idle feed sends two heartbeats within it.
+const SilenceTime = 2*moldcast.DefaultHeartbeat + 500*time.Millisecond
+
+// CheckSilence joins the groups among addrs on an interface. It returns an error that names
+// the group and the sender if any datagram arrives within SilenceTime.
+func CheckSilence(ctx context.Context, addrs []netip.AddrPort, iface string, log *slog.Logger) error {
+	var lines []mcast.ListenConfig
+	for _, addr := range distinct(slices.Clone(addrs)) {
+		if addr.Addr().IsMulticast() {
+			lines = append(lines, mcast.ListenConfig{Addr: addr, Interface: iface, RecvBuffer: 1 << 16, RingSize: mcast.MinRingSize, Log: log})
+		}
+	}
+	// A ring also sees what a firewall or the reverse-path filter would hide.
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{lines}, mcast.Auto)
+	if err != nil {
+		return fmt.Errorf("cannot check that the groups are silent: %w", err)
+	}
+	inbox := inboxes[0]
+	defer inbox.Close()
+	defer context.AfterFunc(ctx, inbox.Kick)()
+	for end := time.Now().Add(SilenceTime); time.Now().Before(end); {
+		inbox.Wait(time.Until(end))
+		if d := inbox.Pop(); d != nil {
+			return fmt.Errorf("the group %v has traffic from %v on %s, so nothing was sent; use a network that production does not reach", d.Dst, d.Src, iface)
+		}
+		if err := errors.Join(ctx.Err(), inbox.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
