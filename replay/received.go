@@ -63,7 +63,7 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 
 // addressOf returns where the copy of one line of s goes.
 func (s *Stream) addressOf(lineCopy *store.View) ([]netip.AddrPort, error) {
-	line := int(max(lineCopy.Feed().Unit, 1) - 1)
+	line := lineOf(lineCopy)
 	switch {
 	case s.toRecorded:
 		return recordedGroups(lineCopy)

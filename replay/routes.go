@@ -114,20 +114,22 @@ func AddLine(streams []*Stream, to []Destination) error {
 
 // ownLines returns the lines of a channel that carry a recording. A raw recording is that of one line.
 func ownLines[T any](v *store.View, lines []T) []T {
-	if line := int(v.Feed().Unit); isRaw(v) && line > 0 && line <= len(lines) {
-		return lines[line-1 : line]
+	if line := lineOf(v); isRaw(v) && line < len(lines) {
+		return lines[line : line+1]
 	}
 	return lines
 }
+
+// lineOf returns the line of a raw recording, from 0.
+func lineOf(raw *store.View) int { return int(max(raw.Feed().Unit, 1) - 1) }
 
 // recordedGroups returns the multicast groups that have delivered a recording. A capture stores all
 // lines of its channel, also a standby line and those of other units. The measurements tell them apart.
 func recordedGroups(v *store.View) (groups []netip.AddrPort, err error) {
 	var lines []string
-	for _, l := range report.LinesOf(v, report.Window{Steps: 1}).Lines {
-		if l.Total.Packets > 0 {
-			lines = append(lines, l.Group)
-		}
+	measured := report.LinesOf(v, report.Window{Steps: 1}).Lines
+	for _, l := range slices.DeleteFunc(measured, func(l report.LineSeries) bool { return l.Total.Packets == 0 }) {
+		lines = append(lines, l.Group)
 	}
 	if len(lines) == 0 {
 		lines = ownLines(v, v.Groups())
@@ -143,12 +145,12 @@ func recordedGroups(v *store.View) (groups []netip.AddrPort, err error) {
 	return distinct(groups), nil // Lines may differ only in their interface or their sender.
 }
 
-// LinesOf returns the addresses of all streams, each one once.
+// LinesOf returns the addresses of all streams. They may repeat.
 func LinesOf(streams []Stream) (lines []netip.AddrPort) {
 	for _, s := range streams {
 		lines = append(lines, s.Lines...)
 	}
-	return distinct(lines)
+	return lines
 }
 
 // distinct keeps the first of equal addresses.
@@ -164,14 +166,14 @@ func distinct(addrs []netip.AddrPort) []netip.AddrPort {
 // SilenceTime is how long CheckSilence listens. An idle feed sends two heartbeats within it.
 const SilenceTime = 2*moldcast.DefaultHeartbeat + 500*time.Millisecond
 
-// CheckSilence joins the groups among addrs on an interface. It returns an error that names
+// CheckSilence joins the groups among addrs, which must differ. It returns an error that names
 // the group and the sender if any datagram arrives within SilenceTime.
 func CheckSilence(ctx context.Context, addrs []netip.AddrPort, iface string, log *slog.Logger) error {
+	groups := slices.DeleteFunc(slices.Clone(addrs), func(a netip.AddrPort) bool { return !a.Addr().IsMulticast() })
+	log.Info("checking that the groups are silent", "groups", groups, "interface", iface, "for", SilenceTime)
 	var lines []mcast.ListenConfig
-	for _, addr := range distinct(slices.Clone(addrs)) {
-		if addr.Addr().IsMulticast() {
-			lines = append(lines, mcast.ListenConfig{Addr: addr, Interface: iface, RecvBuffer: 1 << 16, RingSize: mcast.MinRingSize, Log: log})
-		}
+	for _, group := range groups {
+		lines = append(lines, mcast.ListenConfig{Addr: group, Interface: iface, RecvBuffer: 1 << 16, RingSize: mcast.MinRingSize, Log: log})
 	}
 	// A ring also sees what a firewall or the reverse-path filter would hide.
 	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{lines}, mcast.Auto)

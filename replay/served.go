@@ -50,7 +50,7 @@ func (s Served) answersFor(space *Space) bool { return space.servers == s.server
 func (s Served) Feed() (string, error) {
 	numbered := slices.DeleteFunc(s.Streams(), Stream.isUnnumbered)
 	if len(numbered) == 0 {
-		return "", errors.New("no numbered recording is left for this server; remove it, or add --as moldudp64 for a raw feed")
+		return "", errors.New("a server has no numbered recording to answer for; remove it, or add --as moldudp64 for a raw feed")
 	}
 	for i, a := range numbered {
 		for _, b := range numbered[i+1:] {

@@ -114,29 +114,14 @@ func configCheck(e *env, file string) error {
 	}
 	printEach(e.stderr, "%v", cfg.Warnings)
 	return e.printResult(checkResult{OK: true, Config: cfg}, func(w io.Writer) {
-		if cfg.OfReplay {
-			printReplayChannels(w, cfg.Channels)
-		} else {
-			printCaptureChannels(w, cfg.Channels)
+		t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
+		for _, c := range cfg.Channels {
+			lines := firstOf(c.Lines, firstOf(c.To, "none"))
+			t.Row(c.Name, c.Feed, lines, firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
 		}
+		t.Flush()
 		term.Fprintf(w, "%s: %s, no fault\n", file, term.Count(len(cfg.Channels), "channel"))
 	})
-}
-
-func printCaptureChannels(w io.Writer, channels []config.Channel) {
-	t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
-	for _, c := range channels {
-		t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
-	}
-	t.Flush()
-}
-
-func printReplayChannels(w io.Writer, channels []config.Channel) {
-	t := term.NewTable(w, "CHANNEL", "TO", "REQUESTS", "SNAPSHOTS")
-	for _, c := range channels {
-		t.Row(c.Name, firstOf(c.To, "none"), cmp.Or(c.RetransmitListen.Address(), "none"), firstOf(c.SnapshotListen, cmp.Or(c.SnapshotGroup.String(), "none")))
-	}
-	t.Flush()
 }
 
 // firstOf returns the first item of a list, and how many follow.

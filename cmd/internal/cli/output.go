@@ -102,12 +102,8 @@ func (e *env) printReadyOn(w io.Writer, r node.Ready) error {
 				parts = append(parts, what+" on "+addr)
 			}
 		}
-		verb := "receives"
-		if r.Sends {
-			verb = "sends"
-		}
 		for _, c := range r.Channels {
-			add(strings.TrimSuffix(verb+" channel "+c.Channel, " channel default"), strings.Join(c.Lines, " and "))
+			add(strings.TrimSuffix("receives channel "+c.Channel, " channel default"), strings.Join(c.Lines, " and "))
 			add("answers requests for "+c.Channel, c.Retransmit)
 			add("serves snapshots of "+c.Channel, strings.Join(c.Snapshot, " and "))
 			add("serves recovery streams of "+c.Channel, c.Recovery)

@@ -9,7 +9,6 @@ import (
 	"math"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -82,9 +81,6 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 		if err != nil {
 			return err
 		}
-		if err := c.checkSilence(ctx, cfg.Streams); err != nil {
-			return err
-		}
 		network, err := replay.Connect(cfg.Streams, replay.NetworkConfig{
 			Socket: mcast.SendConfig{Interface: c.cfg.Defaults.Interface, TTL: c.cfg.TTL, Log: c.log},
 			TX:     c.cfg.TX, Impair: c.Impair, ImpairLog: c.cfg.ImpairLog,
@@ -104,18 +100,6 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 		}
 		return c.judgeReplayed(cfg)
 	})
-}
-
-// checkSilence protects a live feed from a replay to its groups. The groups of the servers may be production's, too.
-func (c *replayCommand) checkSilence(ctx context.Context, streams []replay.Stream) error {
-	if !c.ToRecorded {
-		return nil
-	}
-	for _, s := range streams {
-		c.notef("%v goes to %s.", s.View.Ref(), strings.Trim(fmt.Sprint(s.Lines), "[]"))
-	}
-	groups := append(replay.LinesOf(streams), node.ServerGroups(c.cfg)...)
-	return replay.CheckSilence(ctx, groups, c.cfg.Defaults.Interface, c.log)
 }
 
 // judgeReplayed follows the replay, because reading reveals damage. With --strict, each
@@ -156,12 +140,12 @@ func (c *replayCommand) config() (replay.Config, error) {
 	}
 	needs := c.needsMoldUDP64()
 	if cfg.Answers {
-		needs = "--" + strings.ReplaceAll(c.cfg.Services()[0].FirstKey(), "_", "-")
+		needs = "--retransmit-listen, and no other server"
 	}
 	changesLines := needs != "" || c.As != "" || len(c.Impair) > 0
-	hasRoutes := len(c.Group) > 0 || c.ToRecorded || len(c.cfg.Targets()) > 0
+	destinations := len(c.Group) + len(c.cfg.Targets())
 	switch {
-	case !hasRoutes:
+	case destinations == 0 && !c.ToRecorded:
 		return cfg, usagef("--group is required; want --group G:P, --to-recorded-groups, or channels with the key to in the file of --config")
 	case c.ToRecorded && !c.namesInterface():
 		return cfg, usagef("--to-recorded-groups: these may be production's groups; want --interface NAME on the command line")
@@ -323,6 +307,11 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	services, err := node.OpenReplay(ctx, c.nodeOptions(), player, &ready)
 	if err != nil {
 		return err
+	}
+	if c.ToRecorded { // The groups of the servers may be production's, too.
+		if err := replay.CheckSilence(ctx, services.Groups(), c.cfg.Defaults.Interface, c.log); err != nil {
+			return err
+		}
 	}
 	var tasks errgroup.Group
 	beside, stop := context.WithCancel(context.Background())

@@ -222,9 +222,9 @@ type Channel struct {
 	RetransmitListen Service `name:"retransmit_listen" arg:"ADDR" for:"capture replay" help:"Answer requests for only this channel on this address."`
 	RecoveryListen   Address `name:"recovery_listen" help:"Serve recovery streams of only this channel on this TCP address."`
 
-	To             []Target       `name:"to" for:"replay" help:"Replay the channel to these groups or unicast IPs, as lines A and B."`
-	SnapshotListen []SnapshotPort `name:"snapshot_listen" arg:"[UNIT@]ADDR" for:"replay" help:"Serve snapshots of only this channel here."`
-	SnapshotGroup  SnapshotGroups `name:"snapshot_group" arg:"G:P" for:"replay" help:"Send snapshots of only this channel to this group."`
+	To             []netip.AddrPort `name:"to" for:"replay" help:"Replay the channel to these groups or unicast IPs, as lines A and B."`
+	SnapshotListen []SnapshotPort   `name:"snapshot_listen" arg:"[UNIT@]ADDR" for:"replay" help:"Serve snapshots of only this channel here."`
+	SnapshotGroup  SnapshotGroups   `name:"snapshot_group" arg:"G:P" for:"replay" help:"Send snapshots of only this channel to this group."`
 
 	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture conformance publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
 	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`

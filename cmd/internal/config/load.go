@@ -96,7 +96,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 		return nil, faults.err()
 	}
 	c.Hours = c.hours()
-	if command != c.owner() && command != "capture" && command != "import" { // An import uses their names, feeds and lines.
+	if command != c.owner() && command != "import" { // An import uses their names, feeds and lines.
 		c.Channels = nil
 	}
 	faults := slices.Concat(c.checkNeeds(command), c.checkService(command), c.checkBucket(), c.checkEvidence())

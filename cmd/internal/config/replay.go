@@ -12,15 +12,7 @@ import (
 // Factor is a multiple of a speed. The word max is +Inf.
 type Factor float64
 
-// Target is a group or a unicast address to send to.
-type Target struct{ netip.AddrPort }
-
 func init() {
-	addKind("G:P", "a group or unicast IP and a port, such as 239.255.0.1:26400", func(s string) (Target, bool) {
-		var d replay.Destination
-		err := d.UnmarshalText([]byte(s))
-		return Target{d.Addr}, err == nil && d.Channel == ""
-	})
 	addKind("X", "0.001..1000, or max", func(s string) (Factor, bool) {
 		if s == "max" {
 			return Factor(math.Inf(1)), true
@@ -47,15 +39,14 @@ func (c *Config) Player() replay.Config {
 func (c *Config) hasChannelsOfReplay() bool {
 	receives := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.Lines) > 0 })
 	sends := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.To) > 0 })
-	return !receives && (sends || len(c.ServedChannels()) > 0)
+	serves := slices.ContainsFunc(c.Services(), func(s Services) bool { return s.Channel != "" })
+	return !receives && (sends || serves)
 }
 
-// ServedChannels names the channels that have servers of their own.
+// ServedChannels returns the Channel of each of the Services.
 func (c *Config) ServedChannels() (names []string) {
 	for _, s := range c.Services() {
-		if s.Channel != "" {
-			names = append(names, s.Channel)
-		}
+		names = append(names, s.Channel)
 	}
 	return names
 }
@@ -64,9 +55,8 @@ func (c *Config) ServedChannels() (names []string) {
 func (c *Config) Targets() map[string][]netip.AddrPort {
 	targets := map[string][]netip.AddrPort{}
 	for _, channel := range c.Channels {
-		name := string(channel.Name)
-		for _, to := range channel.To {
-			targets[name] = append(targets[name], to.AddrPort)
+		if len(channel.To) > 0 {
+			targets[string(channel.Name)] = channel.To
 		}
 	}
 	return targets

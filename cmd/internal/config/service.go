@@ -3,7 +3,6 @@ package config
 import (
 	"errors"
 	"fmt"
-	"math"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -51,7 +50,7 @@ type SnapshotPort struct {
 func (p *SnapshotPort) UnmarshalText(text []byte) error {
 	rest := string(text)
 	digits, after, _ := strings.Cut(rest, "@")
-	if unit, _ := strconv.ParseUint(digits, 10, 64); unit > 0 && unit <= math.MaxUint8 {
+	if unit, err := strconv.ParseUint(digits, 10, 8); err == nil {
 		p.Unit = uint8(unit)
 		rest = after
 	}
@@ -79,18 +78,12 @@ func (g *SnapshotGroups) UnmarshalText(text []byte) error {
 	groups := []*netip.AddrPort{&g.Snapshots, &g.Definitions}
 	for i, part := range strings.SplitN(string(text), ",definitions=", len(groups)) {
 		group, ok := parseGroup(part)
-		if !ok || group.Port() == 0 {
+		if !ok {
 			return errors.New("want GROUP:PORT[,definitions=GROUP:PORT] with IPv4 multicast groups, such as 239.255.0.8:26408")
 		}
 		*groups[i] = group.AddrPort
 	}
 	return nil
-}
-
-// String returns the group of the snapshots, or "" if it is not set.
-func (g SnapshotGroups) String() string {
-	text, _ := g.Snapshots.MarshalText() // It cannot fail.
-	return string(text)
 }
 
 // Services are the keys of the servers of one channel, or of those that the other channels share.
@@ -107,17 +100,6 @@ func (s Services) IsSet() bool { return s.Requests != "" || s.Snapshots.IsSet() 
 // IsSet reports whether snapshots are served.
 func (s Snapshots) IsSet() bool {
 	return len(s.SnapshotListen) > 0 || s.SnapshotGroup.Snapshots.IsValid()
-}
-
-// FirstKey names a key that is set, for an error about all of them.
-func (s Services) FirstKey() string {
-	switch {
-	case s.Requests != "":
-		return "retransmit_listen"
-	case len(s.SnapshotListen) > 0:
-		return "snapshot_listen"
-	}
-	return "snapshot_group"
 }
 
 // Shared returns the services of the top level.
@@ -139,7 +121,7 @@ func (c *Config) Services() []Services {
 
 // checkService finds options for a command that speaks only MoldUDP64.
 func (c *Config) checkService(command string) (faults Faults) {
-	if command == "retransmit" || command == "replay" || command == "import" {
+	if command != "capture" && command != "publish" {
 		return nil
 	}
 	for _, s := range c.Services() {

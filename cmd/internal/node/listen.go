@@ -19,19 +19,17 @@ type Ready struct {
 	Event      string         `json:"event"`
 	Channels   []ReadyChannel `json:"channels,omitempty"`
 	Retransmit string         `json:"retransmit,omitempty"`
-	Snapshot   []string       `json:"snapshot,omitempty"` // the ports in the order of their flags, or the groups
+	Snapshot   []string       `json:"snapshot,omitempty"` // in the order of their flags
 	Recovery   string         `json:"recovery,omitempty"`
 	HTTP       string         `json:"http,omitempty"`
 	HTTPS      bool           `json:"https,omitempty"` // HTTP needs TLS.
 	Ack        string         `json:"ack,omitempty"`
-
-	Sends bool `json:"-"` // The lines are destinations.
 }
 
 // ReadyChannel has the addresses of one channel.
 type ReadyChannel struct {
 	Channel    string   `json:"channel"`
-	Lines      []string `json:"lines"`
+	Lines      []string `json:"lines,omitempty"` // a replay has none
 	Retransmit string   `json:"retransmit,omitempty"`
 	Snapshot   []string `json:"snapshot,omitempty"`
 	Recovery   string   `json:"recovery,omitempty"`

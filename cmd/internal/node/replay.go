@@ -1,9 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"net/netip"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
@@ -19,11 +19,10 @@ func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Re
 	for _, line := range replay.LinesOf(player.Config().Streams) {
 		s.roles[line] = "a line"
 	}
-	ready.Sends = true
 	for _, keys := range o.Config.Services() {
 		served := player.Served(keys.Channel)
-		if keys.Channel != "" && len(served.Streams()) == 0 {
-			o.Log.Warn("a channel of the file is not replayed, so its servers do not start", "channel", keys.Channel)
+		if len(served.Streams()) == 0 {
+			o.Log.Warn("some servers do not start, because no recording of their channel is replayed", "channel", cmp.Or(keys.Channel, "all others"))
 			continue
 		}
 		bound, err := s.openReplayed(keys, served)
@@ -57,23 +56,9 @@ func (s *Services) openReplayed(keys config.Services, served replay.Served) (_ R
 	}
 	o.feed, err = served.Feed()
 	if err != nil {
-		return ReadyChannel{}, s.wrong(o, keys.FirstKey(), err)
+		return ReadyChannel{}, usagef("%v", err)
 	}
-	bound, err := s.open(o)
-	for _, line := range replay.LinesOf(served.Streams()) {
-		bound.Lines = append(bound.Lines, line.String())
-	}
-	return bound, err
-}
-
-// ServerGroups returns the groups to which the servers of a configuration send.
-func ServerGroups(c *config.Config) (groups []netip.AddrPort) {
-	for _, keys := range c.Services() {
-		for _, g := range groupsOf(keys) {
-			groups = append(groups, g.addr)
-		}
-	}
-	return groups
+	return s.open(o)
 }
 
 func recordingsOf(spaces []*replay.Space) (recordings []venue.Recording) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -49,13 +50,21 @@ func (s *Services) open(o offer) (ready ReadyChannel, err error) {
 	if err := s.check(o); err != nil {
 		return ready, err
 	}
-	cfg, err := s.venueConfig(o)
+	c := s.options.Config
+	cfg := venue.Config{
+		Feed: o.feed, Options: o.keys.Requests.Options(), Recordings: o.recordings, Images: s.images,
+		NoLimits: !c.VenueLimits, Admit: c.Admission(), MTU: c.MTU, Log: s.options.Log,
+	}
+	refresh, err := s.openGroups(o)
 	if err != nil {
-		return ready, s.wrong(o, "retransmit_listen", err)
+		return ready, err
 	}
 	ready.Channel = o.keys.Channel
 	if o.keys.Requests != "" {
-		server, err := s.listenRequests(o, cfg)
+		if err := readOptions(&cfg); err != nil {
+			return ready, s.wrong(o, "retransmit_listen", err)
+		}
+		server, err := s.listenRequests(o, cfg, refresh)
 		if err != nil {
 			return ready, err
 		}
@@ -68,10 +77,12 @@ func (s *Services) open(o offer) (ready ReadyChannel, err error) {
 		}
 		ready.Snapshot = append(ready.Snapshot, s.add(server))
 	}
-	for _, g := range snapshotGroupsOf(o.keys) {
-		ready.Snapshot = append(ready.Snapshot, g.addr.String())
-	}
-	return ready, s.openLoop(o)
+	return ready, nil
+}
+
+// Groups returns the addresses to which the servers send, and the lines of a replay.
+func (s *Services) Groups() []netip.AddrPort {
+	return slices.SortedFunc(maps.Keys(s.roles), netip.AddrPort.Compare)
 }
 
 // A server is a request server or a snapshot server, of any protocol.
@@ -133,31 +144,18 @@ func groupsOf(keys config.Services) (groups []usedGroup) {
 	for _, g := range keys.Requests.Options().Answers {
 		groups = append(groups, usedGroup{g.Addr, "retransmit_listen", "an answer group"})
 	}
-	return append(groups, snapshotGroupsOf(keys)...)
-}
-
-func snapshotGroupsOf(keys config.Services) []usedGroup {
-	groups := []usedGroup{
-		{keys.SnapshotGroup.Snapshots, "snapshot_group", "the snapshot group"},
-		{keys.SnapshotGroup.Definitions, "snapshot_group", "the definition group"},
-	}
+	groups = append(groups,
+		usedGroup{keys.SnapshotGroup.Snapshots, "snapshot_group", "the snapshot group"},
+		usedGroup{keys.SnapshotGroup.Definitions, "snapshot_group", "the definition group"})
 	return slices.DeleteFunc(groups, func(g usedGroup) bool { return !g.addr.IsValid() })
 }
 
-// venueConfig returns what all servers of a channel have in common.
-func (s *Services) venueConfig(o offer) (cfg venue.Config, err error) {
-	c := s.options.Config
-	cfg = venue.Config{
-		Feed: o.feed, Options: o.keys.Requests.Options(), Recordings: o.recordings, Images: s.images,
-		NoLimits: !c.VenueLimits, Admit: c.Admission(), MTU: c.MTU, Log: s.options.Log,
+// readOptions checks the options of a request server, and reads its logins.
+func readOptions(cfg *venue.Config) error {
+	if err := cfg.Options.Check(cfg.Feed, recovery.Server); err != nil {
+		return err
 	}
-	if o.keys.Requests == "" {
-		return cfg, nil
-	}
-	if err := cfg.Options.Check(o.feed, recovery.Server); err != nil {
-		return cfg, err
-	}
-	return cfg, readUsers(&cfg, cfg.Options.LoginFile)
+	return readUsers(cfg, cfg.Options.LoginFile)
 }
 
 // readUsers replaces the users of cfg, unless file is empty.
@@ -187,7 +185,7 @@ func (s *Services) dial(group netip.AddrPort) (mcast.Socket, error) {
 	return socket, nil
 }
 
-func (s *Services) listenRequests(o offer, cfg venue.Config) (server, error) {
+func (s *Services) listenRequests(o offer, cfg venue.Config, refresh mcast.Socket) (server, error) {
 	if o.feed == moldcast.DefaultFeed {
 		keys := s.options.Config.Requests
 		keys.RetransmitListen = o.keys.Requests
@@ -202,13 +200,7 @@ func (s *Services) listenRequests(o offer, cfg venue.Config) (server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot answer requests on %v: %w", addr, err)
 	}
-	if group := o.keys.SnapshotGroup.Snapshots; group.IsValid() && recovery.SnapshotServiceOf(o.feed) == recovery.SnapshotRefresh {
-		cfg.Sockets.Refresh, err = s.dial(group)
-		if err != nil {
-			return nil, err
-		}
-		s.imaged = append(s.imaged, o.recordings()...)
-	}
+	cfg.Sockets.Refresh = refresh
 	return venue.New(cfg)
 }
 
@@ -239,21 +231,20 @@ func (s *Services) listenSnapshots(o offer, port config.SnapshotPort, cfg venue.
 	return venue.NewSnapshots(cfg)
 }
 
-// openLoop adds the snapshot loop, if the channel has one.
-func (s *Services) openLoop(o offer) (err error) {
-	groups := o.keys.SnapshotGroup
-	if !groups.Snapshots.IsValid() || recovery.SnapshotServiceOf(o.feed) != recovery.SnapshotLoop {
-		return nil
+// openGroups opens the snapshot groups. It adds a loop itself, but returns the socket on which
+// a request server sends its refreshes. That is nil if there is none.
+func (s *Services) openGroups(o offer) (refresh mcast.Socket, err error) {
+	socket, err := s.dial(o.keys.SnapshotGroup.Snapshots)
+	if socket == nil {
+		return nil, err
 	}
-	loop := &venue.Loop{Recordings: o.recordings, Log: s.options.Log}
-	if number := o.keys.Requests.Options().Channel; number != nil {
-		loop.Channel = *number
+	if recovery.SnapshotServiceOf(o.feed) == recovery.SnapshotRefresh {
+		s.imaged = append(s.imaged, o.recordings()...)
+		return socket, nil
 	}
-	loop.Snapshots, err = s.dial(groups.Snapshots)
-	if err != nil {
-		return err
-	}
-	loop.Definitions, err = s.dial(groups.Definitions)
+	number := cmp.Or(o.keys.Requests.Options().Channel, new(uint32(0)))
+	loop := &venue.Loop{Recordings: o.recordings, Channel: *number, Snapshots: socket, Log: s.options.Log}
+	loop.Definitions, err = s.dial(o.keys.SnapshotGroup.Definitions)
 	s.Tasks = append(s.Tasks, loop.Run)
-	return err
+	return nil, err
 }

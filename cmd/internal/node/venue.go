@@ -34,10 +34,8 @@ func (n *Server) serveSelection(s Selection) error {
 	switch _, supported := recovery.Published(s.Feed); {
 	case isOfVenue && !supported:
 		return usagef("--feed %s: want cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp; without --feed, any recording is served as MoldUDP64", s.Feed)
-	case isOfVenue && !keys.IsSet():
-		return usagef("--feed %s: want --listen ADDR, or a flag for snapshots", s.Feed)
-	case needsRecording && len(s.Channels) != 1:
-		return usagef("--feed and the flags for snapshots: want exactly one --channel NAME")
+	case needsRecording && (!keys.IsSet() || len(s.Channels) != 1):
+		return usagef("--feed %s: want exactly one --channel NAME, with --listen ADDR or a flag for snapshots", s.Feed)
 	case !needsRecording && (s.Session != "" || keys.Requests.Options().String() != ""):
 		return usagef("--session and the options of --listen are for a venue's protocol; add --feed NAME")
 	}
