@@ -67,6 +67,18 @@ func (m *Meter) Sent(client netip.Addr, messages, bytes int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.admitter.Answered(m.clock.Now(), client, bytes)
+	m.countSent(client, messages, bytes)
+}
+
+// Streamed counts a snapshot, or a part of one. It takes no tokens, because the client
+// would then wait a long time for the repair of its first gap.
+func (m *Meter) Streamed(client netip.Addr, messages, bytes int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.countSent(client, messages, bytes)
+}
+
+func (m *Meter) countSent(client netip.Addr, messages, bytes int) {
 	m.stats.Messages += uint64(messages)
 	m.stats.Bytes += uint64(bytes)
 	m.census.of(client).Bytes += uint64(bytes)

@@ -10,7 +10,11 @@ const (
 )
 
 // cboeSizes has the least size of each type of message. Messages may grow.
-var cboeSizes = map[byte]int{cboeLogin: 22, cboeLoginResponse: 3, cboeGapRequest: 9, cboeGapResponse: 10}
+var cboeSizes = map[byte]int{
+	cboeLogin: 22, cboeLoginResponse: 3, cboeGapRequest: 9, cboeGapResponse: 10,
+	cboeImageAvailable: 6, CboeOrders: 6, cboeSpinResponse: 11,
+	CboeDefinitions: 6, cboeDefinitionResponse: 11, cboeDefinitionsFinished: 2,
+}
 
 // CboeLoginStatus answers a login.
 type CboeLoginStatus byte
@@ -82,6 +86,12 @@ type (
 		Request CboeRequest
 		Status  CboeStatus
 	}
+
+	// CboeOther is a message of another type. Body points into the frame.
+	CboeOther struct {
+		Type byte
+		Body []byte
+	}
 )
 
 // SplitCboe cuts the stream of either direction into frames.
@@ -89,7 +99,7 @@ func SplitCboe(data []byte, atEOF bool) (int, []byte, error) {
 	return splitSized(data, cboeHeader, atEOF)
 }
 
-// ParseCboe returns the messages of a frame. It skips those of an unknown type.
+// ParseCboe returns the messages of a frame.
 func ParseCboe(b []byte) ([]Message, error) {
 	if len(b) < cboeHeader || int(le.Uint16(b)) != len(b) {
 		return nil, malformed("the size in the header is not that of the frame")
@@ -103,9 +113,7 @@ func ParseCboe(b []byte) ([]Message, error) {
 		if len(rest) < 2 || int(rest[0]) > len(rest) || int(rest[0]) < max(2, cboeSizes[rest[1]]) {
 			return nil, malformed("a message has a wrong length")
 		}
-		if m := parseCboeMessage(rest); m != nil {
-			messages = append(messages, m)
-		}
+		messages = append(messages, parseCboeMessage(rest[:rest[0]]))
 		rest = rest[rest[0]:]
 	}
 	if unpadded(rest) != "" {
@@ -124,18 +132,32 @@ func parseCboeMessage(m []byte) Message {
 		return parseCboeRange(m)
 	case cboeGapResponse:
 		return CboeResponse{parseCboeRange(m), CboeStatus(m[9])}
+	case CboeOrders, CboeDefinitions:
+		return CboeSpinRequest{m[1], le.Uint32(m[2:])}
 	}
-	return nil
+	return CboeOther{m[1], m[2:]}
 }
 
 func parseCboeRange(m []byte) CboeRequest {
 	return CboeRequest{Unit: m[2], First: le.Uint32(m[3:]), Count: le.Uint16(m[7:])}
 }
 
+// appendCboeHeader appends the header of a frame whose messages have size bytes.
+func appendCboeHeader(dst []byte, count byte, size int) []byte {
+	dst = le.AppendUint16(dst, uint16(cboeHeader+size))
+	return append(dst, count, 0, 0, 0, 0, 0)
+}
+
 // beginCboe appends the headers of a frame and of its only message.
 func beginCboe(dst []byte, kind byte) []byte {
-	dst = le.AppendUint16(dst, uint16(cboeHeader+cboeSizes[kind]))
-	return append(dst, 1, 0, 0, 0, 0, 0, byte(cboeSizes[kind]), kind)
+	return append(appendCboeHeader(dst, 1, cboeSizes[kind]), byte(cboeSizes[kind]), kind)
+}
+
+// Append implements Message.
+func (m CboeOther) Append(dst []byte) []byte {
+	size := 2 + len(m.Body)
+	dst = append(appendCboeHeader(dst, 1, size), byte(size), m.Type)
+	return append(dst, m.Body...)
 }
 
 // Append implements Message.

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"strconv"
 
@@ -53,6 +54,9 @@ type CMEClientMessage struct {
 	Kind  CMEKind
 	Login Login // of a Logon
 
+	// Unknown is the tag 35 of a CMEOther that is neither a heartbeat nor a test request.
+	Unknown string
+
 	// A request is for the packets First to Last, both included.
 	Channel     uint32
 	ID          string
@@ -95,8 +99,10 @@ func ParseCMEClient(b []byte) (CMEClientMessage, error) {
 		return CMEClientMessage{Kind: CMELogout}, nil
 	case "V":
 		return parseCMERequest(fields)
+	case "0", "1":
+		return CMEClientMessage{}, nil
 	}
-	return CMEClientMessage{}, nil
+	return CMEClientMessage{Unknown: fields["35"]}, nil
 }
 
 func parseCMERequest(fields map[string]string) (CMEClientMessage, error) {
@@ -111,9 +117,9 @@ func parseCMERequest(fields map[string]string) (CMEClientMessage, error) {
 	return CMEClientMessage{Kind: CMERequest, ID: fields["262"], Channel: numbers[0], First: numbers[1], Last: numbers[2]}, nil
 }
 
-// Append appends the FIX text. CMEOther becomes a heartbeat.
+// Append appends the FIX text. The zero value becomes a heartbeat.
 func (m CMEClientMessage) Append(dst []byte) []byte {
-	body := "35=0\x01"
+	body := "35=" + cmp.Or(m.Unknown, "0") + "\x01"
 	switch m.Kind {
 	case CMELogon:
 		body = fmt.Sprintf("35=A\x01553=%s\x01554=%s\x01", m.Login.User, m.Login.Password)
@@ -193,12 +199,21 @@ func (m CMEServerMessage) Append(dst []byte) []byte {
 }
 
 func (m CMEServerMessage) packetOf(template uint16, body []byte) []byte {
-	b := le.AppendUint32(nil, m.Seq)
-	b = le.AppendUint64(b, uint64(m.Sent))
-	b = le.AppendUint16(b, uint16(cmeMessageHeader+len(body)))
-	b = le.AppendUint16(b, uint16(len(body)))
-	b = le.AppendUint16(b, template)
-	b = le.AppendUint16(b, m.Schema.templates().schema)
-	b = le.AppendUint16(b, m.Schema.templates().version)
-	return append(b, body...)
+	t := m.Schema.templates()
+	return appendCMEMessage(appendCMEHeader(nil, m.Seq, m.Sent), cmeTemplate{template, t.schema, t.version}, body, nil)
+}
+
+func appendCMEHeader(dst []byte, seq uint32, sent moldcast.Stamp) []byte {
+	return le.AppendUint64(le.AppendUint32(dst, seq), uint64(sent))
+}
+
+type cmeTemplate struct{ id, schema, version uint16 }
+
+func appendCMEMessage(dst []byte, t cmeTemplate, block, groups []byte) []byte {
+	dst = le.AppendUint16(dst, uint16(cmeMessageHeader+len(block)+len(groups)))
+	dst = le.AppendUint16(dst, uint16(len(block)))
+	dst = le.AppendUint16(dst, t.id)
+	dst = le.AppendUint16(dst, t.schema)
+	dst = le.AppendUint16(dst, t.version)
+	return append(append(dst, block...), groups...)
 }

@@ -2,6 +2,8 @@ package recovery
 
 import (
 	"bytes"
+	"fmt"
+	"math"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -9,8 +11,9 @@ import (
 // NYSE's request server. See: Pillar Equities Common Client Specification 2.4p,
 // sections 5.1 and 7. A frame has the header of feed.NYSE.
 
-// The delivery flags of an answer on a retransmission group.
+// The delivery flags on a retransmission group.
 const (
+	NYSEFlagHeartbeat   = 1
 	NYSEFlagResent      = 13 // the only packet
 	NYSEFlagResentPart  = 15 // one of several
 	NYSEFlagUnavailable = 21
@@ -21,12 +24,15 @@ const NYSEMaxPacket = 1400
 
 const (
 	nyseHeader, nyseMessageHeader, nyseIDSize = 16, 4, 10
-	nyseFlagHeartbeat, nyseFlagOriginal       = 1, 11
+	nyseFlagOriginal                          = 11
 
 	nyseReset, nyseRequest, nyseResponse, nyseHeartbeatResponse, nyseUnavailable = 1, 10, 11, 12, 31
 )
 
-var nyseSizes = map[uint16]int{nyseReset: 14, nyseRequest: 24, nyseResponse: 29, nyseHeartbeatResponse: 14, nyseUnavailable: 14}
+var nyseSizes = map[uint16]int{
+	nyseReset: 14, nyseRequest: 24, nyseResponse: 29, nyseHeartbeatResponse: 14, nyseUnavailable: 14,
+	NYSEMapping: 21, NYSERefresh: 20,
+}
 
 // NYSEStatus answers a request. Every value but NYSEAccepted refuses it.
 type NYSEStatus byte
@@ -151,6 +157,9 @@ func parseNYSEMessage(h NYSEHeader, m []byte) Message {
 	case len(m) < nyseSizes[kind]:
 	case kind == nyseRequest && len(m) == nyseSizes[kind]:
 		return parseNYSERange(h, m[4:])
+	case kind == NYSERefresh, kind == NYSEMapping:
+		base := NYSERequest{Header: h, SourceID: parseSourceID(m[8:]), Channel: NYSEChannel{m[18], m[19]}}
+		return NYSERefreshRequest{kind, le.Uint32(m[4:]), base}
 	case kind == nyseResponse:
 		return NYSEResponse{h, parseNYSERange(NYSEHeader{Seq: le.Uint32(m[4:])}, m[8:]), NYSEStatus(m[28])}
 	case kind == nyseHeartbeatResponse:
@@ -173,10 +182,10 @@ func parseSourceID(b []byte) string {
 	return unpadded(id)
 }
 
-// append appends the header of a frame with one message of a size, or with none.
-func (h NYSEHeader) append(dst []byte, flag byte, size int) []byte {
+// append appends the header of a frame whose messages have size bytes.
+func (h NYSEHeader) append(dst []byte, flag, count byte, size int) []byte {
 	dst = le.AppendUint16(dst, uint16(nyseHeader+size))
-	dst = append(dst, flag, byte(min(size, 1)))
+	dst = append(dst, flag, count)
 	dst = le.AppendUint32(dst, h.Seq)
 	dst = le.AppendUint32(dst, uint32(h.Sent/1e9))
 	return le.AppendUint32(dst, uint32(h.Sent%1e9))
@@ -184,13 +193,15 @@ func (h NYSEHeader) append(dst []byte, flag byte, size int) []byte {
 
 // begin appends the headers of a frame and of its only message.
 func (h NYSEHeader) begin(dst []byte, flag byte, kind uint16) []byte {
-	dst = h.append(dst, flag, nyseSizes[kind])
+	dst = h.append(dst, flag, 1, nyseSizes[kind])
 	dst = le.AppendUint16(dst, uint16(nyseSizes[kind]))
 	return le.AppendUint16(dst, kind)
 }
 
 // Append implements Message.
-func (m NYSEHeartbeat) Append(dst []byte) []byte { return m.Header.append(dst, nyseFlagHeartbeat, 0) }
+func (m NYSEHeartbeat) Append(dst []byte) []byte {
+	return m.Header.append(dst, NYSEFlagHeartbeat, 0, 0)
+}
 
 // Append implements Message.
 func (m NYSEHeartbeatResponse) Append(dst []byte) []byte {
@@ -227,7 +238,37 @@ func (m NYSEUnavailable) Append(dst []byte) []byte {
 
 // Append implements Message.
 func (m NYSEOther) Append(dst []byte) []byte {
-	return append(m.Header.append(dst, nyseFlagOriginal, len(m.Bytes)), m.Bytes...)
+	return append(m.Header.append(dst, nyseFlagOriginal, 1, len(m.Bytes)), m.Bytes...)
+}
+
+// DescribeNYSE names the type and the size of a message, which is no heartbeat.
+func DescribeNYSE(m Message) string {
+	message := m.Append(nil)[nyseHeader:]
+	return fmt.Sprintf("type %d with %d bytes", le.Uint16(message[2:]), len(message))
+}
+
+// FillNYSE packs consecutive messages anew, so that each piece fills a packet of at most size bytes.
+// A piece has the times of its last message, because no message may be later than its packet.
+func FillNYSE(pieces []moldcast.Piece, size int) (filled []moldcast.Piece) {
+	var open moldcast.Piece // the last of filled
+	var used int            // bytes of its packet
+	for _, p := range pieces {
+		for seq := p.First; p.Msgs.Len() > 0; seq++ {
+			message := p.Msgs.Next()
+			hasRoom := used+len(message) <= size && open.Msgs.Len() < math.MaxUint8
+			if seq != open.Range().Next || !hasRoom {
+				open = moldcast.Piece{First: seq}
+				used = nyseHeader
+				filled = append(filled, open)
+			}
+			open.Msgs = moldcast.MessagesOf(moldcast.AppendMessage(open.Msgs.Framed(), message), open.Msgs.Len()+1)
+			open.Time = p.Time
+			open.Header = p.Header
+			used += len(message)
+			filled[len(filled)-1] = open
+		}
+	}
+	return filled
 }
 
 // MarkNYSEResent sets the delivery flag in all packets of one answer.

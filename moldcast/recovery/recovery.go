@@ -1,10 +1,11 @@
 // Package recovery reads and writes the messages of the venues' gap recovery:
 // Cboe's Gap Request Proxy, NYSE's request server, CME's TCP replay and IEX's gap fill.
+// It also writes a book.Image as the snapshot of Nasdaq, Cboe or NYSE, and CME's loops.
 // Clients and servers share it. Package feed reads and writes the resent packets.
 //
 // The Split functions cut a TCP stream into frames, for a bufio.Scanner. Its buffer
 // must hold MaxFrame bytes. Each Append method writes a whole frame. Numbers are
-// those on the wire: see feed.OnWire. All integers are little-endian.
+// those on the wire: see feed.OnWire. All integers are little-endian, except Nasdaq's.
 package recovery
 
 import (
@@ -40,11 +41,14 @@ type Limits struct {
 	PerSecond, PerMinute, PerDay int
 
 	LoginsPerDay, RejectsPerDay int
+
+	// NYSE counts refreshes, and each type of request for all symbols.
+	RefreshesPerDay, AllSymbolsPerDay int
 }
 
 var published = map[string]Limits{
 	Cboe: {MaxMessages: 100, Window: 1_000_000, PerSecond: 320, PerMinute: 1500, PerDay: 100_000},
-	NYSE: {MaxMessages: 1000, PerDay: 10_000, LoginsPerDay: 100, RejectsPerDay: 100},
+	NYSE: {MaxMessages: 1000, PerDay: 10_000, LoginsPerDay: 100, RejectsPerDay: 100, RefreshesPerDay: 5000, AllSymbolsPerDay: 500},
 	CME:  {MaxMessages: 2000, MaxAge: 24 * time.Hour},
 	IEX:  {MaxMessages: 1000},
 }

@@ -104,6 +104,9 @@ func AppendData(dst []byte, msgs moldcast.Messages) (out []byte, n int) {
 	return dst, n
 }
 
+// AppendMessage appends the frame of one message, which has at most MaxMessage bytes.
+func AppendMessage(dst, message []byte) []byte { return appendFrame(dst, typeSequenced, message) }
+
 // AppendHeartbeat appends a heartbeat of the server.
 func AppendHeartbeat(dst []byte) []byte { return appendFrame(dst, typeBeat, "") }
 

@@ -30,9 +30,16 @@ func (t *tally) at(now moldcast.Stamp, length time.Duration) int {
 	return t.count
 }
 
+// isSpent reports whether the period that contains now has reached a limit. The limit 0 is none.
+func (t *tally) isSpent(now moldcast.Stamp, length time.Duration, limit int) bool {
+	return limit > 0 && t.at(now, length) >= limit
+}
+
 // An account is the state of one login.
 type account struct {
 	second, minute, day tally // of requests
+	refreshes           tally
+	allSymbols          map[uint16]*tally // by the type of NYSE's request
 	logins              tally
 	holder              *conn // may have ended
 }
@@ -57,7 +64,7 @@ func (all *accounts) with(login recovery.Login, use func(*account)) {
 	defer all.mu.Unlock()
 	a, ok := all.byName.Get(login.String())
 	if !ok {
-		a = new(account)
+		a = &account{allSymbols: map[uint16]*tally{recovery.NYSERefresh: {}, recovery.NYSEMapping: {}}}
 		all.byName.Add(login.String(), a)
 	}
 	use(a)
@@ -67,19 +74,36 @@ func (all *accounts) with(login recovery.Login, use func(*account)) {
 func (all *accounts) spend(login recovery.Login) (err error) {
 	all.with(login, func(a *account) {
 		now := all.clock.Wall()
-		spent := func(t *tally, length time.Duration, limit int) bool { return limit > 0 && t.at(now, length) >= limit }
 		switch {
-		case spent(&a.day, day, all.limits.PerDay):
+		case a.day.isSpent(now, day, all.limits.PerDay):
 			err = errDay
-		case spent(&a.minute, time.Minute, all.limits.PerMinute):
+		case a.minute.isSpent(now, time.Minute, all.limits.PerMinute):
 			err = errMinute
-		case spent(&a.second, time.Second, all.limits.PerSecond):
+		case a.second.isSpent(now, time.Second, all.limits.PerSecond):
 			err = errSecond
 		default:
 			a.day.count++
 			a.minute.count++
 			a.second.count++
 		}
+	})
+	return err
+}
+
+// spendRefresh is spend for NYSE's refreshes and symbol mappings.
+func (all *accounts) spendRefresh(login recovery.Login, r recovery.NYSERefreshRequest) (err error) {
+	all.with(login, func(a *account) {
+		now := all.clock.Wall()
+		allSymbols := new(tally)
+		if r.Symbol == 0 {
+			allSymbols = a.allSymbols[r.Type]
+		}
+		if a.refreshes.isSpent(now, day, all.limits.RefreshesPerDay) || allSymbols.isSpent(now, day, all.limits.AllSymbolsPerDay) {
+			err = errRefreshes
+			return
+		}
+		a.refreshes.count++
+		allSymbols.count++
 	})
 	return err
 }
@@ -100,7 +124,7 @@ func (all *accounts) claim(login recovery.Login, c *conn) error {
 			return nil
 		}
 		select {
-		case <-holder.ended:
+		case <-holder.life.Done():
 			ended = holder
 		case <-timeout:
 			return errInUse

@@ -2,6 +2,7 @@ package venue
 
 import (
 	"cmp"
+	"fmt"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -10,10 +11,7 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
-const (
-	cboeBeat    = time.Second
-	cboeSilence = 10 * time.Second // two missed heartbeats of a client
-)
+const cboeSilence = 10 * time.Second // two missed heartbeats of a client
 
 var cboeLoginStatus = map[error]recovery.CboeLoginStatus{
 	nil:                 recovery.CboeLoggedIn,
@@ -41,58 +39,63 @@ var cboeStatus = map[error]recovery.CboeStatus{
 func cboeHeartbeat(unit uint8) []byte { return recovery.CboeHeartbeat{Unit: unit}.Append(nil) }
 
 func (c *conn) serveCboe() error {
-	messages, err := c.readCboe(time.Now().Add(stepTime))
+	login, messages, err := c.logInCboe()
 	if err != nil {
 		return err
 	}
-	login, err := c.logInCboe(messages)
-	if err != nil {
-		return err
-	}
-	received, sent := time.Now(), time.Now()
-	for {
-		switch {
-		case err == nil:
-			for _, m := range messages {
-				if request, ok := m.(recovery.CboeRequest); ok {
-					c.answerCboe(login, request)
-					sent = time.Now()
-				}
-			}
-			received = time.Now()
-		case err == errSilent && time.Since(received) < cboeSilence:
-			c.respond(recovery.CboeHeartbeat{})
-			sent = time.Now()
-		default:
-			return err
+	handle := func(message recovery.Message) {
+		switch m := message.(type) {
+		case recovery.CboeRequest:
+			c.answerCboe(login, m)
+			c.postponeBeat()
+		case recovery.CboeSpinRequest:
+			const text = "a spin request (type %#02x) has come to the request server; send it to the port of --snapshot-listen"
+			c.server.countSnapshot(c.host, refuse(retransmit.Malformed, fmt.Sprintf(text, m.Type)))
 		}
-		messages, err = c.readCboe(sent.Add(cboeBeat))
 	}
+	return c.converseCboe(messages, handle, func() { c.respond(recovery.CboeHeartbeat{}) })
 }
 
-func (c *conn) readCboe(deadline time.Time) ([]recovery.Message, error) {
-	frame, err := c.read(deadline)
+// converseCboe is converse for messages. It begins with those that have followed the login in its frame.
+// An unknown message does not end the connection, because Cboe may add types.
+func (c *conn) converseCboe(first []recovery.Message, handle func(recovery.Message), beat func()) error {
+	handleAll := func(messages []recovery.Message) {
+		for _, m := range messages {
+			if other, ok := m.(recovery.CboeOther); ok {
+				c.server.count(c.host, moldcast.Request{}, unknownRequest(fmt.Sprintf("type %#02x", other.Type)))
+			}
+			handle(m)
+		}
+	}
+	c.postponeBeat()
+	handleAll(first)
+	return c.converse(cboeSilence, func(frame []byte) error {
+		messages, err := recovery.ParseCboe(frame)
+		handleAll(messages)
+		return err
+	}, beat)
+}
+
+// logInCboe responds to the first frame, which must begin with a login. It returns the other messages.
+func (c *conn) logInCboe() (recovery.Login, []recovery.Message, error) {
+	frame, err := c.read(time.Now().Add(stepTime))
 	if err != nil {
-		return nil, err
+		return recovery.Login{}, nil, err
 	}
-	return recovery.ParseCboe(frame)
-}
-
-// logInCboe responds to the first frame, which must begin with a login.
-func (c *conn) logInCboe(messages []recovery.Message) (recovery.Login, error) {
-	if len(messages) == 0 {
-		return recovery.Login{}, errUnexpected
+	messages, err := recovery.ParseCboe(frame) // There is at least one.
+	if err != nil {
+		return recovery.Login{}, nil, err
 	}
 	m, ok := messages[0].(recovery.CboeLogin)
 	if !ok {
-		return recovery.Login{}, errUnexpected
+		return recovery.Login{}, nil, errNoLogin
 	}
-	err := c.server.cfg.Users.Check(c.host, m.Login)
+	err = c.server.cfg.Users.Check(c.host, m.Login)
 	if err == nil && !c.server.cfg.NoLimits {
 		err = c.server.accounts.claim(m.Login, c)
 	}
 	c.respond(recovery.CboeLoginResponse{Status: cboeLoginStatus[err]})
-	return m.Login, err
+	return m.Login, messages[1:], err
 }
 
 func (c *conn) answerCboe(login recovery.Login, r recovery.CboeRequest) {

@@ -1,6 +1,7 @@
 package venue
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"time"
@@ -10,6 +11,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/retransmit"
 )
+
+// cmeNoRequest has the error of a client that gives up after the Logon, for each schema of the server.
+// Its own Logon does not show what it knows. The server cannot send both, because a client may take the
+// unknown one for the feed's packet 1. Each text fits a Logout.
+var cmeNoRequest = map[recovery.CMESchema]error{
+	recovery.CMERecovery: refuse(retransmit.Silent, "the client logged on, but sent no request; "+
+		"it may know only the Logon of the core schema (template 15, not 408); then use schema=core"),
+	recovery.CMECore: refuse(retransmit.Silent, "the client logged on, but sent no request; "+
+		"it may know only the Logon of the recovery schema (template 408, not 15); then use schema=recovery"),
+}
 
 // serveCME answers one request. Only the reason in the Logout tells a refusal from a success.
 func (c *conn) serveCME() error {
@@ -46,6 +57,9 @@ func (c *conn) fetchCME() (answer, error) {
 	}
 	c.respond(recovery.CMEServerMessage{Kind: recovery.CMELogon, Seq: 1, Sent: now(), Schema: s.cfg.Options.Schema})
 	r, err := c.readCME(recovery.CMERequest)
+	if hasGivenUp := err == io.EOF || err == errSilent; hasGivenUp && c.ctx.Err() == nil {
+		return answer{}, cmeNoRequest[cmp.Or(s.cfg.Options.Schema, recovery.CMERecovery)]
+	}
 	if err != nil {
 		return answer{}, err
 	}
@@ -71,6 +85,8 @@ func (c *conn) readCME(kind recovery.CMEKind) (recovery.CMEClientMessage, error)
 			return m, err
 		case m.Kind == recovery.CMELogout:
 			return m, io.EOF
+		case m.Unknown != "":
+			return m, unknownRequest(fmt.Sprintf("type 35=%.8q", m.Unknown))
 		case m.Kind != recovery.CMEOther:
 			return m, errUnexpected
 		}

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -20,6 +21,7 @@ import (
 
 const (
 	stepTime   = 5 * time.Second  // A client has this long for a message that is due.
+	beatTime   = time.Second      // between the heartbeats of Cboe and of SoupBinTCP
 	stallTime  = 15 * time.Second // for one write
 	lingerTime = 2 * time.Second  // A client has this long to close after the server.
 	sendBuffer = 256 << 10        // bounds the kernel's memory for a client that does not read
@@ -31,17 +33,22 @@ type conn struct {
 	server *Server
 	socket net.Conn
 	host   netip.Addr
-	number int           // rises with each connection
-	ended  chan struct{} // closed when it no longer answers
+	number int // rises with each connection
 
 	frames  chan []byte
 	readErr error // valid when frames is closed
+	beatDue time.Time
+
+	life      context.Context // is done when it no longer answers
+	sender    sync.WaitGroup  // the goroutine of a snapshot
+	sendingMu sync.Mutex
+	isSending bool
 }
 
 func (s *Server) serveConn(ctx context.Context, socket net.Conn, number int) {
 	c := &conn{
 		ctx: ctx, server: s, socket: socket, host: retransmit.AddrOf(socket.RemoteAddr()).Addr(), number: number,
-		ended: make(chan struct{}), frames: make(chan []byte),
+		frames: make(chan []byte),
 	}
 	c.run()
 }
@@ -66,11 +73,13 @@ func (c *conn) run() {
 	if isTCP {
 		_ = tcp.SetWriteBuffer(sendBuffer)
 	}
+	life, end := context.WithCancel(c.ctx)
+	c.life = life
 	go c.receive()
 	if err := c.server.protocol.serve(c); err != nil && err != io.EOF {
 		c.server.count(c.host, moldcast.Request{}, err)
 	}
-	close(c.ended)
+	end()
 
 	// A socket that is closed with unread input is reset, and the client would lose the last frames.
 	if isTCP {
@@ -80,6 +89,8 @@ func (c *conn) run() {
 	for range c.frames {
 	}
 	_, _ = io.Copy(io.Discard, c.socket)
+	c.socket.Close() // A snapshot may still wait in a write.
+	c.sender.Wait()
 }
 
 func (c *conn) receive() {
@@ -112,7 +123,29 @@ func (c *conn) read(deadline time.Time) ([]byte, error) {
 	}
 }
 
-// write sends one frame. After a failure it closes the connection.
+// converse passes each frame to handle, and calls beat each second. It ends at an error of handle, or
+// if the client sends nothing for the time silence.
+func (c *conn) converse(silence time.Duration, handle func(frame []byte) error, beat func()) error {
+	for received := time.Now(); ; {
+		switch frame, err := c.read(c.beatDue); {
+		case err == nil:
+			if err := handle(frame); err != nil {
+				return err
+			}
+			received = time.Now()
+		case err == errSilent && time.Since(received) < silence:
+			beat()
+			c.postponeBeat()
+		default:
+			return err
+		}
+	}
+}
+
+func (c *conn) postponeBeat() { c.beatDue = time.Now().Add(beatTime) }
+
+// write sends whole frames. The goroutine of a snapshot may call it, too.
+// After a failure it closes the connection.
 func (c *conn) write(frame []byte) error {
 	_ = c.socket.SetWriteDeadline(time.Now().Add(stallTime))
 	_, err := c.socket.Write(frame)
@@ -131,8 +164,11 @@ func (c *conn) write(frame []byte) error {
 
 // respond sends a message that a client need not wait for. Requests that were
 // received are answered even if this fails.
-func (c *conn) respond(m recovery.Message) {
-	if err := c.write(m.Append(nil)); err == errStalled {
+func (c *conn) respond(m recovery.Message) { c.send(m.Append(nil)) }
+
+// send is respond for frames.
+func (c *conn) send(frames []byte) {
+	if err := c.write(frames); err == errStalled {
 		c.server.count(c.host, moldcast.Request{}, err)
 	}
 }

@@ -33,7 +33,7 @@ func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 		}
 		client := in[0].Src.Addr()
 		if err := r.Parse(in[0].Data); err != nil {
-			s.record(client, moldcast.Request{}, retransmit.Malformed, err)
+			s.record(client, moldcast.Request{}, retransmit.Exchange{Why: retransmit.Malformed, Err: err})
 			continue
 		}
 		request := describeIEX(&r)
@@ -43,7 +43,7 @@ func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 		case retransmit.NotAllowed:
 			s.count(client, request, errNotAllowed)
 		default:
-			s.record(client, request, why, nil)
+			s.record(client, request, retransmit.Exchange{Why: why})
 		}
 	}
 	return nil
@@ -89,7 +89,7 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 	for i, segment := range segments {
 		out[i] = mcast.Datagram{Data: segment, Dst: in.Src, Local: in.Local}
 	}
-	return inBursts(out, s.cfg.Sockets.UDP.WriteBatch)
+	return inBursts(out, mcast.BatchSize, s.cfg.Sockets.UDP.WriteBatch)
 }
 
 // leading returns at most count numbers of r.

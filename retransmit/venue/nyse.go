@@ -14,6 +14,7 @@ import (
 const (
 	nyseBeat       = time.Minute
 	nyseMaxRejects = 100 // of unknown source IDs and messages on one connection
+	nyseBurst      = 2   // packets; a slow reader with a default socket has kept up with 0.5 ms for each
 )
 
 // nyseRefusals lacks the errors of the archive. Those are reported on the answer group.
@@ -26,7 +27,6 @@ var nyseRefusals = map[error]recovery.NYSEStatus{
 	errDay:              recovery.NYSEDayQuota,
 	errChannel:          recovery.NYSENoChannel,
 	errProduct:          recovery.NYSENoProduct,
-	errUnexpected:       recovery.NYSEBadMessage,
 }
 
 func now() moldcast.Stamp { return moldcast.StampOf(time.Now()) }
@@ -63,8 +63,12 @@ func (c *conn) serveNYSE() error {
 		if err != nil {
 			return err
 		}
+		began := time.Now()
 		for _, m := range messages {
 			n.handle(m)
+		}
+		if n.awaiting { // The response to the heartbeat may wait behind these requests.
+			n.due = n.due.Add(time.Since(began))
 		}
 	}
 	return nil
@@ -77,12 +81,10 @@ func (n *nyseSession) header() recovery.NYSEHeader {
 func (n *nyseSession) handle(message recovery.Message) {
 	switch m := message.(type) {
 	case recovery.NYSERequest:
-		began := time.Now()
 		a, err := n.fetch(m)
 		n.answer(m, a, err)
-		if n.awaiting { // The response to the heartbeat may wait behind this request.
-			n.due = n.due.Add(time.Since(began))
-		}
+	case recovery.NYSERefreshRequest:
+		n.requestRefresh(m)
 	case recovery.NYSEHeartbeatResponse:
 		if n.identify(m.SourceID) == nil && n.awaiting {
 			n.awaiting = false
@@ -92,7 +94,8 @@ func (n *nyseSession) handle(message recovery.Message) {
 	default:
 		other, _ := m.(recovery.NYSEOther)
 		n.rejects++
-		n.answer(recovery.NYSERequest{Header: other.Header}, answer{}, errUnexpected)
+		n.conn.server.count(n.conn.host, moldcast.Request{}, unknownRequest(recovery.DescribeNYSE(m)))
+		n.respond(recovery.NYSERequest{Header: other.Header}, recovery.NYSEBadMessage)
 	}
 }
 
@@ -116,26 +119,36 @@ func (n *nyseSession) identify(id string) error {
 
 func (n *nyseSession) fetch(r recovery.NYSERequest) (answer, error) {
 	s := n.conn.server
-	if err := n.conn.pace(); err != nil {
+	rec, err := n.admit(r, s.accounts.spend)
+	if err != nil {
 		return answer{}, err
+	}
+	return s.fetch(rec, r.First, wireCount(r.First, r.Last))
+}
+
+// admit checks the rates, the source ID, a quota and the channel of a request.
+func (n *nyseSession) admit(r recovery.NYSERequest, spend func(recovery.Login) error) (Recording, error) {
+	s := n.conn.server
+	if err := n.conn.pace(); err != nil {
+		return Recording{}, err
 	}
 	if err := n.identify(r.SourceID); err != nil {
-		return answer{}, err
+		return Recording{}, err
 	}
-	if err := s.accounts.spend(recovery.Login{User: r.SourceID}); err != nil {
-		return answer{}, err
+	if err := spend(recovery.Login{User: r.SourceID}); err != nil {
+		return Recording{}, err
 	}
 	rec, ok := s.recordingOf(0)
 	if !ok {
-		return answer{}, errChannel
+		return Recording{}, errChannel
 	}
 	switch own, known := s.nyseChannel(rec); {
 	case known && own.Product != r.Channel.Product:
-		return answer{}, errProduct
+		return Recording{}, errProduct
 	case known && own != r.Channel:
-		return answer{}, errChannel
+		return Recording{}, errChannel
 	}
-	return s.fetch(rec, r.First, wireCount(r.First, r.Last))
+	return rec, nil
 }
 
 // nyseChannel returns the channel of the options, or else that of the recorded reset.
@@ -151,14 +164,23 @@ func (s *Server) nyseChannel(rec Recording) (recovery.NYSEChannel, bool) {
 	return recovery.NYSEChannelOf(messages.Next())
 }
 
+func (s *Server) nysePacketSize() int {
+	return min(recovery.NYSEMaxPacket, moldcast.PayloadSize(s.cfg.MTU))
+}
+
+func (n *nyseSession) respond(r recovery.NYSERequest, status recovery.NYSEStatus) {
+	n.conn.respond(recovery.NYSEResponse{Header: n.header(), Request: r, Status: status})
+	n.responses++
+}
+
 // answer responds to a request. Each accepted number is then either resent or declared unavailable.
 func (n *nyseSession) answer(r recovery.NYSERequest, a answer, err error) {
 	c, s := n.conn, n.conn.server
 	status := cmp.Or(nyseRefusals[err], recovery.NYSEAccepted)
-	c.respond(recovery.NYSEResponse{Header: n.header(), Request: r, Status: status})
-	n.responses++
+	n.respond(r, status)
 	if status == recovery.NYSEAccepted {
-		packets := a.packets(feed.NYSE{}, min(recovery.NYSEMaxPacket, moldcast.PayloadSize(s.cfg.MTU)))
+		a.pieces = recovery.FillNYSE(a.pieces, s.nysePacketSize())
+		packets := a.packets(feed.NYSE{}, s.nysePacketSize())
 		recovery.MarkNYSEResent(packets)
 		for _, hole := range a.missing() {
 			first, last := uint32(feed.OnWire(hole.First)), uint32(feed.OnWire(hole.Next-1))

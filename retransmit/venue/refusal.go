@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/retransmit"
 )
 
@@ -27,6 +28,7 @@ var (
 	errStalled    = refuse(retransmit.SendFailed, "the client does not read")
 	errStopped    = refuse(retransmit.Stopped, "the server is stopping")
 	errUnexpected = refuse(retransmit.Malformed, "the message is not expected here")
+	errNoLogin    = refuse(retransmit.Malformed, "the first message is no login")
 
 	errInUse = refuse(retransmit.Unauthorised, "another connection uses the login")
 
@@ -40,11 +42,12 @@ var (
 	errMissing   = refuse(retransmit.Missing, "the range is missing in the recording")
 	errJoin      = refuse(retransmit.Missing, "the range crosses an unchecked join of the recording; prove it with `moldtape repair`")
 
-	errTooMany = refuse(retransmit.VenueLimit, "the range is longer than the venue permits")
-	errTooOld  = refuse(retransmit.VenueLimit, "the range is older than the venue permits")
-	errSecond  = refuse(retransmit.VenueLimit, "the venue's quota of this second is spent")
-	errMinute  = refuse(retransmit.VenueLimit, "the venue's quota of this minute is spent")
-	errDay     = refuse(retransmit.VenueLimit, "the venue's quota of this day is spent")
+	errTooMany   = refuse(retransmit.VenueLimit, "the range is longer than the venue permits")
+	errTooOld    = refuse(retransmit.VenueLimit, "the range is older than the venue permits")
+	errSecond    = refuse(retransmit.VenueLimit, "the venue's quota of this second is spent")
+	errMinute    = refuse(retransmit.VenueLimit, "the venue's quota of this minute is spent")
+	errDay       = refuse(retransmit.VenueLimit, "the venue's quota of this day is spent")
+	errRefreshes = refuse(retransmit.VenueLimit, "the venue's quota of refreshes is spent for this day")
 )
 
 func reasonOf(err error) retransmit.Reason {
@@ -55,7 +58,7 @@ func reasonOf(err error) retransmit.Reason {
 		return r.why
 	case err == retransmit.ErrLogin, err == retransmit.ErrSubID:
 		return retransmit.Unauthorised
-	case errors.Is(err, recovery.ErrMalformed):
+	case errors.Is(err, recovery.ErrMalformed), errors.Is(err, soup.ErrProtocol):
 		return retransmit.Malformed
 	}
 	return retransmit.ReadFailed
@@ -67,17 +70,28 @@ func isAbsent(err error) bool { return err == errBelow || err == errBeyond || er
 // count records the outcome of a request. A refused connection counts as a request, too.
 func (s *Server) count(client netip.Addr, r moldcast.Request, err error) {
 	why := reasonOf(err)
-	s.record(client, r, why, err)
-	deservesWarning := err != nil && err != errStopped && !isAbsent(err)
+	s.record(client, r, retransmit.Exchange{Why: why, Err: err})
+	s.warn(client, why, err)
+}
+
+func (s *Server) warn(client netip.Addr, why retransmit.Reason, err error) {
+	deservesWarning := err != nil && why != retransmit.Stopped && !isAbsent(err)
 	if deservesWarning && s.MayLog(why) {
 		s.cfg.Log.Warn("a client was not served", "from", client, "reason", why.String(), "error", err)
 	}
 }
 
-// record is count without a warning.
-func (s *Server) record(client netip.Addr, r moldcast.Request, why retransmit.Reason, err error) {
-	if why != retransmit.NoReason {
-		s.cfg.Witness.Permits(retransmit.Exchange{Session: r.Session, Wanted: r.Range(), Why: why, Err: err})
+// record is count without a warning. It adds the request to the outcome x.
+func (s *Server) record(client netip.Addr, r moldcast.Request, x retransmit.Exchange) {
+	if x.Why != retransmit.NoReason {
+		x.Session = r.Session
+		x.Wanted = r.Range()
+		s.cfg.Witness.Permits(x)
 	}
-	s.Count(client, r, why)
+	s.Count(client, r, x.Why)
+}
+
+// unknownRequest is the error of a message that a protocol does not have.
+func unknownRequest(kind string) error {
+	return refuse(retransmit.Malformed, "the server does not know the request of "+kind+"; check the client's protocol and port")
 }

@@ -1,8 +1,9 @@
 // Package venue answers requests in the gap recovery protocols of Cboe, NYSE, CME
-// and IEX, from an archive or during a replay. Package recovery has their bytes.
+// and IEX, from an archive or during a replay. It also serves the snapshots of Nasdaq,
+// Cboe and NYSE, and sends CME's empty loop. Package recovery has their bytes.
 //
-// One goroutine serves each connection, and answers its requests in order. Nothing
-// is queued for a client. An answer keeps the stored packets and their send times.
+// One goroutine serves each connection, and answers its requests in order. Only NYSE's
+// refreshes are queued. A second goroutine sends a snapshot, so that the heartbeats go on.
 package venue
 
 import (
@@ -13,6 +14,7 @@ import (
 	"log/slog"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
@@ -53,16 +55,28 @@ type protocol struct {
 	split bufio.SplitFunc
 	serve func(*conn) error
 	beat  func(unit uint8) []byte // returns a heartbeat for an answer group
+	burst int                     // packets that are sent to an answer group at once
 }
 
-var protocols = map[string]protocol{
-	recovery.Cboe: {recovery.SplitCboe, (*conn).serveCboe, cboeHeartbeat},
-	recovery.NYSE: {recovery.SplitNYSE, (*conn).serveNYSE, nyseHeartbeat},
-	recovery.CME:  {recovery.SplitCMEClient, (*conn).serveCME, nil},
-	recovery.IEX:  {recovery.SplitIEXRequests, (*conn).serveIEX, nil},
+// A service is what a venue offers on one port.
+type service struct {
+	feed        string
+	isSnapshots bool
 }
 
-// Server imitates the recovery service of one venue.
+const ofGaps, ofSnapshots = false, true
+
+var protocols = map[service]protocol{
+	{recovery.Cboe, ofGaps}: {recovery.SplitCboe, (*conn).serveCboe, cboeHeartbeat, mcast.BatchSize},
+	{recovery.NYSE, ofGaps}: {recovery.SplitNYSE, (*conn).serveNYSE, nyseHeartbeat, nyseBurst},
+	{recovery.CME, ofGaps}:  {split: recovery.SplitCMEClient, serve: (*conn).serveCME},
+	{recovery.IEX, ofGaps}:  {split: recovery.SplitIEXRequests, serve: (*conn).serveIEX},
+
+	{moldcast.DefaultFeed, ofSnapshots}: {split: recovery.SplitSoup, serve: (*conn).serveGlimpse},
+	{recovery.Cboe, ofSnapshots}:        {split: recovery.SplitCboe, serve: (*conn).serveSpin},
+}
+
+// Server imitates the recovery service or the snapshot service of one venue.
 type Server struct {
 	*retransmit.Meter
 
@@ -73,6 +87,9 @@ type Server struct {
 	offsets  offsets
 	disk     chan struct{} // holds a token for each read
 	reading  chan struct{} // Only its holder may read the UDP socket.
+
+	images    *semaphore.Weighted // counts those in use
+	refreshes *refreshGroup       // nil without Sockets.Refresh
 }
 
 // New returns a Server that does nothing until Run.
@@ -84,6 +101,14 @@ func New(cfg Config) (*Server, error) {
 	if cfg.NoLimits {
 		limits = recovery.Limits{MaxMessages: limits.MaxMessages}
 	}
+	s := newServer(cfg, protocols[service{cfg.Feed, ofGaps}], limits)
+	if cfg.Sockets.Refresh != nil {
+		s.refreshes = &refreshGroup{socket: cfg.Sockets.Refresh, waiting: make(chan refresh, maxRefreshes+maxConnections)}
+	}
+	return s, nil
+}
+
+func newServer(cfg Config, p protocol, limits recovery.Limits) *Server {
 	cfg.MTU = cmp.Or(cfg.MTU, moldcast.DefaultMTU)
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -93,10 +118,11 @@ func New(cfg Config) (*Server, error) {
 	}
 	return &Server{
 		Meter: retransmit.NewMeter(retransmit.AddrOf(cfg.Sockets.TCP.Addr()), cfg.Admit, cfg.Clock, cfg.Log),
-		cfg:   cfg, protocol: protocols[cfg.Feed], limits: limits,
+		cfg:   cfg, protocol: p, limits: limits,
 		accounts: newAccounts(limits, cfg.Clock), offsets: newOffsets(),
 		disk: make(chan struct{}, diskReads), reading: make(chan struct{}, 1),
-	}, nil
+		images: semaphore.NewWeighted(imagesInUse),
+	}
 }
 
 // KernelDropped counts the UDP requests for which the socket had no room.
@@ -123,6 +149,13 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	if s.protocol.beat != nil {
 		tasks.Go(func() error { return s.beat(running) })
+	}
+	if s.cfg.Images != nil {
+		tasks.Go(func() error { return s.prepare(running) })
+	}
+	if s.refreshes != nil {
+		tasks.Go(func() error { return s.refreshes.beat(running) })
+		tasks.Go(func() error { return s.serveRefreshes(running) })
 	}
 	<-running.Done()
 	s.cfg.Sockets.Close()

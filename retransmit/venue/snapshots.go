@@ -2,14 +2,25 @@ package venue
 
 import (
 	"context"
-	"errors"
-	"log/slog"
+	"fmt"
+	"net/netip"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 )
+
+const (
+	imagesInUse  = 3                // at the same time; one of 2 million orders has about 100 MB
+	prepareEvery = 15 * time.Second // exceeds the age of the oldest image that a spin server offers
+	chunkSize    = 64 << 10         // of one write
+)
+
+var errAbandoned = refuse(retransmit.Stopped, "the connection or the server has ended before the snapshot was ready")
 
 // Images is the source of snapshots, such as books.Images. It must be safe for concurrent use.
 type Images interface {
@@ -22,16 +33,132 @@ type Images interface {
 
 // NewSnapshots returns a Server of GLIMPSE for MoldUDP64, or the spin server of one unit for Cboe.
 // It needs Config.Images and Sockets.TCP. A spin server serves the first of Config.Recordings.
-func NewSnapshots(cfg Config) (*Server, error) { return nil, errors.ErrUnsupported }
-
-// Loop sends CME's snapshot loop without orders, which lets a handler start.
-type Loop struct {
-	Recordings  func() []Recording // as in Config
-	Channel     uint32             // the venue's number; 0 if it is unknown
-	Snapshots   mcast.Socket
-	Definitions mcast.Socket // may be nil
-	Log         *slog.Logger
+func NewSnapshots(cfg Config) (*Server, error) {
+	p, ok := protocols[service{cfg.Feed, ofSnapshots}]
+	if !ok {
+		return nil, fmt.Errorf("the feed %s has no snapshot service on a port of its own", cfg.Feed)
+	}
+	return newServer(cfg, p, recovery.Limits{}), nil
 }
 
-// Run sends until ctx is done, and then closes the sockets.
-func (l *Loop) Run(ctx context.Context) error { return errors.ErrUnsupported }
+// A moment is a place between two messages of a recording.
+type moment struct {
+	view *store.View
+	next moldcast.Seq
+}
+
+func (r Recording) present() moment { return moment{r.View, r.Served.Position()} }
+
+// last returns the number on the wire of the message before m.
+func (m moment) last() uint32 { return recovery.LastOnWire(m.next) }
+
+// presentOf returns the position in the first recording, if there is one.
+func presentOf(recordings []Recording) (moment, bool) {
+	if len(recordings) == 0 {
+		return moment{}, false
+	}
+	return recordings[0].present(), true
+}
+
+// prepare keeps snapshots fast. It stays one step behind, because a spin may be of an earlier moment.
+func (s *Server) prepare(ctx context.Context) error {
+	earlier, exists := presentOf(s.cfg.Recordings())
+	for ctx.Err() == nil {
+		pause := time.Second
+		present, presentExists := presentOf(s.cfg.Recordings())
+		if exists {
+			pause = prepareEvery
+			err := s.cfg.Images.Prepare(ctx, earlier.view, earlier.next)
+			if err != nil && ctx.Err() == nil && s.MayLog(retransmit.ReadFailed) {
+				s.cfg.Log.Warn("the books for snapshots could not be prepared", "recording", earlier.view.Ref().String(), "error", err)
+			}
+		}
+		earlier = present
+		exists = presentExists
+		_ = mcast.Sleep(ctx, pause) // The loop checks ctx.
+	}
+	return nil
+}
+
+// withImage calls use with the books of a moment. It waits while too many images are in use.
+func (s *Server) withImage(ctx context.Context, m moment, use func(*book.Image) error) error {
+	if err := s.images.Acquire(ctx, 1); err != nil {
+		return errAbandoned
+	}
+	defer s.images.Release(1)
+	image, err := s.cfg.Images.At(ctx, m.view, m.next)
+	if ctx.Err() != nil {
+		return errAbandoned
+	}
+	if err != nil {
+		return fmt.Errorf("no snapshot of %v before message %d: %w", m.view.Ref(), m.next, err)
+	}
+	return use(image)
+}
+
+// showSnapshot passes a snapshot to the Witness. Refusals reach it through countSnapshot.
+func (s *Server) showSnapshot(m moment) {
+	s.cfg.Witness.Permits(retransmit.Exchange{Session: m.view.Ref().Session, Why: retransmit.NoReason, IsSnapshot: true, Next: m.next})
+}
+
+// countSnapshot is count for the request of a snapshot.
+func (s *Server) countSnapshot(client netip.Addr, err error) {
+	why := reasonOf(err)
+	s.record(client, moldcast.Request{}, retransmit.Exchange{Why: why, Err: err, IsSnapshot: true})
+	s.warn(client, why, err)
+}
+
+// An encoder passes each frame of a snapshot to emit, which must not keep it.
+type encoder func(image *book.Image, emit func(frame []byte))
+
+// beginSnapshot sends a snapshot while the caller goes on with the heartbeats. It closes the connection
+// after a failure, so that a client never takes a part for the whole.
+func (c *conn) beginSnapshot(m moment, encode encoder) {
+	c.isSending = true
+	c.sender.Go(func() {
+		err := c.pace()
+		if err == nil {
+			err = c.server.withImage(c.life, m, func(image *book.Image) error {
+				c.server.showSnapshot(m)
+				return c.stream(image, encode)
+			})
+		}
+		c.server.countSnapshot(c.host, err)
+		if err != nil {
+			c.socket.Close()
+		}
+	})
+}
+
+// stream writes whole frames, so that a heartbeat may come between two writes.
+func (c *conn) stream(image *book.Image, encode encoder) (err error) {
+	var chunk []byte
+	size := 0
+	encode(image, func(frame []byte) {
+		if len(chunk) >= chunkSize {
+			if err == nil {
+				err = c.write(chunk)
+			}
+			chunk = chunk[:0]
+		}
+		chunk = append(chunk, frame...)
+		size += len(frame)
+	})
+	if err != nil {
+		return err
+	}
+	c.server.Streamed(c.host, len(image.Orders), size)
+
+	// A client that has read the last frame must find that the snapshot has ended.
+	c.sendingMu.Lock()
+	defer c.sendingMu.Unlock()
+	c.isSending = false
+	return c.write(chunk)
+}
+
+// sendsSnapshot reports whether a snapshot has begun and not ended.
+func (c *conn) sendsSnapshot() bool {
+	c.sendingMu.Lock()
+	defer c.sendingMu.Unlock()
+	return c.isSending
+}

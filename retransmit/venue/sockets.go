@@ -77,6 +77,9 @@ func (s Sockets) Close() {
 	if s.UDP != nil {
 		s.UDP.Close()
 	}
+	if s.Refresh != nil {
+		s.Refresh.Close()
+	}
 	for _, g := range s.Groups {
 		g.Socket.Close()
 	}
@@ -93,23 +96,32 @@ func (s *Server) groupsOf(unit uint8) []Group {
 // multicast sends packets to each answer group of a unit.
 func (s *Server) multicast(unit uint8, packets ...[]byte) (err error) {
 	for _, g := range s.groupsOf(unit) {
-		if sendErr := inBursts(packets, g.Socket.Send); sendErr != nil {
+		if sendErr := inBursts(packets, s.protocol.burst, g.Socket.Send); sendErr != nil {
 			err = sendErr
 		}
 	}
 	return err
 }
 
-func inBursts[T any](datagrams []T, send func([]T) (int, error)) error {
+func inBursts[T any](datagrams []T, burst int, send func([]T) (int, error)) error {
 	var pause time.Duration
-	for batch := range slices.Chunk(datagrams, mcast.BatchSize) {
+	for batch := range slices.Chunk(datagrams, burst) {
 		time.Sleep(pause)
 		pause = burstPause
-		if _, err := send(batch); errors.Is(err, net.ErrClosed) {
-			return errStopped
-		} else if err != nil {
-			return refuse(retransmit.SendFailed, err.Error())
+		if _, err := send(batch); err != nil {
+			return sendError(err)
 		}
+	}
+	return nil
+}
+
+// sendError turns the result of sending to a group into a refusal.
+func sendError(err error) error {
+	if errors.Is(err, net.ErrClosed) {
+		return errStopped
+	}
+	if err != nil {
+		return refuse(retransmit.SendFailed, err.Error())
 	}
 	return nil
 }

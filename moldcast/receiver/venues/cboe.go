@@ -21,8 +21,11 @@ var cboePauses = map[recovery.CboeStatus]time.Duration{
 func logInCboe(ctx context.Context, c *connection) error {
 	c.frames.Split(recovery.SplitCboe)
 	c.listen(recovery.ParseCboe, func(m recovery.Message) bool {
-		_, isHeartbeat := m.(recovery.CboeHeartbeat)
-		return !isHeartbeat
+		switch m.(type) {
+		case recovery.CboeLoginResponse, recovery.CboeResponse:
+			return true
+		}
+		return false
 	})
 	c.send(recovery.CboeLogin{Login: c.login})
 	response, err := await(ctx, c, func(recovery.CboeLoginResponse) bool { return true })

@@ -1,0 +1,75 @@
+package venue
+
+import (
+	"bytes"
+	"cmp"
+	"io"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/soup"
+)
+
+// serveGlimpse sends the snapshot of the login's moment, and then heartbeats until the client leaves.
+func (c *conn) serveGlimpse() error {
+	var login *soup.Login
+	for deadline := time.Now().Add(stepTime); login == nil; {
+		frame, err := c.read(deadline)
+		if err != nil {
+			return err
+		}
+		login, err = parseSoup(frame, false)
+		if err != nil {
+			return err
+		}
+	}
+	if err := c.server.cfg.Users.Check(c.host, recovery.Login{User: login.User, Password: login.Password}); err != nil {
+		c.send(soup.AppendRejected(nil, soup.NotAuthorised))
+		return err
+	}
+	rec, ok := c.server.recordingNamed(login.Session)
+	if !ok {
+		c.send(soup.AppendRejected(nil, soup.SessionNotAvailable))
+		return errChannel
+	}
+	present := rec.present()
+	c.send(soup.AppendAccepted(nil, rec.session(), 1))
+	c.postponeBeat()
+	c.beginSnapshot(present, encodeGlimpse)
+	handle := func(frame []byte) error {
+		_, err := parseSoup(frame, true)
+		return err
+	}
+	return c.converse(login.Silence(), handle, func() { c.send(soup.AppendHeartbeat(nil)) })
+}
+
+// parseSoup returns io.EOF for a logout, and no login for a frame that means nothing.
+func parseSoup(frame []byte, loggedIn bool) (*soup.Login, error) {
+	login, logout, err := soup.ReadFrame(bytes.NewReader(frame), loggedIn)
+	if logout {
+		return nil, io.EOF
+	}
+	return login, err
+}
+
+func (r Recording) session() moldcast.Session { return cmp.Or(r.Session, r.View.Ref().Session) }
+
+// recordingNamed returns the first recording for a blank name.
+func (s *Server) recordingNamed(name moldcast.Session) (Recording, bool) {
+	for _, rec := range s.cfg.Recordings() {
+		if soup.SameName(name, soup.Blank) || soup.SameName(name, rec.session()) {
+			return rec, true
+		}
+	}
+	return Recording{}, false
+}
+
+func encodeGlimpse(image *book.Image, emit func(frame []byte)) {
+	var frame []byte
+	recovery.Glimpse(image, func(message []byte) {
+		frame = soup.AppendMessage(frame[:0], message)
+		emit(frame)
+	})
+}

@@ -1,0 +1,90 @@
+package venue
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+const spinImages = 10 // A client may request one of the last so many.
+
+var (
+	errSpinning    = refuse(retransmit.Repeated, "another spin is running on the connection")
+	errNoImage     = refuse(retransmit.BeyondHead, "the requested spin follows the newest image")
+	errDefinitions = refuse(retransmit.Malformed, "a request for definitions (type 0x84) must have the sequence 0")
+	errGapAtSpin   = refuse(retransmit.Malformed, "a gap request (type 0x03) has come to the spin server; send it to the port of the request server")
+)
+
+// spinSession is the state of a connection. An image costs nothing until it is requested.
+type spinSession struct {
+	conn    *conn
+	offered []moment // rising, and of one recording
+}
+
+func (c *conn) serveSpin() error {
+	_, messages, err := c.logInCboe()
+	if err != nil {
+		return err
+	}
+	s := spinSession{conn: c}
+	s.offer()
+	return c.converseCboe(messages, s.handle, s.offer)
+}
+
+// offer announces a new image. It sends only a heartbeat during a spin, and without a recording.
+func (s *spinSession) offer() {
+	present, exists := presentOf(s.conn.server.cfg.Recordings())
+	if !exists || s.conn.sendsSnapshot() {
+		s.conn.respond(recovery.CboeHeartbeat{})
+		return
+	}
+	// The numbers may have begun again, or a replay may have gone back.
+	isObsolete := func(m moment) bool { return m.view != present.view || m.last() > present.last() }
+	s.offered = append(slices.DeleteFunc(s.offered, isObsolete), present)
+	s.offered = s.offered[max(0, len(s.offered)-spinImages):]
+	s.conn.send(recovery.AppendImageAvailable(nil, present.last()))
+}
+
+func (s *spinSession) handle(message recovery.Message) {
+	c := s.conn
+	switch m := message.(type) {
+	case recovery.CboeSpinRequest:
+		if status, err := s.answer(m); err != nil {
+			c.server.countSnapshot(c.host, err)
+			c.send(m.AppendResponse(nil, 0, status))
+		}
+		c.postponeBeat()
+	case recovery.CboeRequest:
+		c.server.count(c.host, moldcast.Request{}, errGapAtSpin)
+	}
+}
+
+// answer begins the answer to a request, or returns the status and the cause of its refusal.
+func (s *spinSession) answer(r recovery.CboeSpinRequest) (recovery.CboeStatus, error) {
+	c := s.conn
+	switch {
+	case c.sendsSnapshot():
+		return recovery.CboeSpinning, errSpinning
+	case r.Type == recovery.CboeDefinitions && r.Last != 0:
+		return recovery.CboeOutOfRange, errDefinitions
+	case r.Type == recovery.CboeDefinitions:
+		c.send(recovery.AppendNoDefinitions(nil))
+		return recovery.CboeAccepted, nil
+	}
+	includes := func(m moment) bool { return m.last() >= r.Last }
+	if !slices.ContainsFunc(s.offered, includes) {
+		_ = mcast.Sleep(c.ctx, time.Until(c.beatDue)) // The next read notices the end.
+		s.offer()
+	}
+	i := slices.IndexFunc(s.offered, includes)
+	if i < 0 {
+		return recovery.CboeOutOfRange, fmt.Errorf("message %d: %w", r.Last, errNoImage)
+	}
+	c.beginSnapshot(s.offered[i], recovery.Spin)
+	return recovery.CboeAccepted, nil
+}
