@@ -44,8 +44,8 @@ type Stream struct {
 	// after its last one. With 0, they are all sent unless Range omits messages on that side.
 	Since, Until moldcast.Stamp
 
-	toRecorded  bool // Lines are the groups on which it was recorded
-	uncorrected bool // the recorded times are used as they are
+	recordedLines int  // the lines of its capture, if it goes to their groups; else 0
+	uncorrected   bool // the recorded times are used as they are
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.
 	open  steady.Opener

@@ -36,6 +36,7 @@ var (
 // AsReceived replaces streams by the raw recordings of their lines A and B, cut to the
 // same period. Each line goes to its address in Stream.Lines. The times of the result
 // are not corrected, because a step of the clock may show on only one line.
+// A stream that goes to its recorded groups may have more lines.
 func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) {
 	l := &lineFinder{archive: a, named: streams}
 	for _, s := range streams {
@@ -65,7 +66,7 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 func (s *Stream) addressOf(lineCopy *store.View) ([]netip.AddrPort, error) {
 	line := lineOf(lineCopy)
 	switch {
-	case s.toRecorded:
+	case s.recordedLines > 0:
 		return recordedGroups(lineCopy)
 	case line >= len(s.Lines):
 		return nil, fmt.Errorf("%w: %v is line %s", ErrNoAddress, lineCopy.Ref(), moldcast.LineName(line))
@@ -96,7 +97,7 @@ func (l *lineFinder) find(s Stream) (found []Stream, err error) {
 	if isRaw(s.View) && !s.Range.Empty() {
 		found = append(found, s)
 	}
-	for line := range uint32(2) {
+	for line := range uint32(max(2, s.recordedLines)) {
 		channel := feed.Raw{}.Properties().Channel(s.View.Info().BaseChannel(), line+1)
 		if isRaw(s.View) && slices.ContainsFunc(l.named, func(o Stream) bool { return o.View.Ref().Channel == channel }) {
 			continue

@@ -60,7 +60,7 @@ func (r Routes) Apply(streams []Stream) (given []*Stream, err error) {
 		case slices.Contains(named, "") || s.placeIn(named) >= 0:
 			given = append(given, s)
 		case r.Recorded:
-			s.toRecorded = true
+			s.recordedLines = len(s.View.Groups())
 			s.Lines, err = recordedGroups(s.View)
 		case place >= 0:
 			s.Lines = ownLines(s.View, r.Channels[listed[place]])
