@@ -30,6 +30,7 @@ type replayCommand struct {
 	RangeFlags
 	Group      []replay.Destination `name:"group" arg:"[CHANNEL=]G:P" help:"A group or unicast IP. Give one for all, or one for each recording or channel."`
 	LineB      []replay.Destination `name:"line-b" arg:"[CHANNEL=]G:P" help:"Send a second copy here, as line B."`
+	ToRecorded bool                 `name:"to-recorded-groups" help:"Send to the recorded groups, if they are silent. It needs --interface."`
 	AsReceived bool                 `name:"as-received" help:"Send lines A and B as they arrived, with their losses and delays."`
 	As         string               `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
 	AsSession  []moldcast.Session   `name:"as-session" help:"Send under this session name. Give one for each recording."`
@@ -45,19 +46,20 @@ type replayCommand struct {
 func newReplayCommand(e *env) command {
 	c := &replayCommand{env: e}
 	return command{
-		use:   "replay RECORDING... --group G:P",
+		use:   "replay RECORDING...",
 		short: "Publish recordings again, at their recorded times or at another speed.",
 		long: `The packets are the venue's own. Several recordings share one clock. A RECORDING may be a pcap file.
 Requests are answered in the feed's protocol. Cboe and NYSE need --retransmit-listen ADDR,answers=G:P.
+The file of --config may give each channel its own groups and servers.
 Keys: ` + replayKeys + ". --set paused=true starts paused.",
 		example: `moldtape replay yesterday --group 239.255.0.1:26400 --tz America/New_York --from-time 09:30 --to-time 09:45
 moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen :26401`,
 		groups: []string{
-			"Where to send: group line-b as-received as as-session impair",
+			"Where to send: group line-b to-recorded-groups as-received as as-session impair",
 			rangeGroup,
 			"When to send: speed rate max-idle loop",
 			"If messages are missing: on-hole strict",
-			"What to serve: retransmit-listen linger http allow",
+			"What to serve: retransmit-listen snapshot-listen snapshot-group linger http allow",
 		},
 		flags:    c,
 		realTime: true,
@@ -138,10 +140,15 @@ func (c *replayCommand) config() (replay.Config, error) {
 	}
 	needs := c.needsMoldUDP64()
 	if cfg.Answers {
-		needs = "--retransmit-listen"
+		needs = "--retransmit-listen, and no other server"
 	}
 	changesLines := needs != "" || c.As != "" || len(c.Impair) > 0
+	destinations := len(c.Group) + len(c.cfg.Targets())
 	switch {
+	case destinations == 0 && !c.ToRecorded:
+		return cfg, usagef("--group is required; want --group G:P, --to-recorded-groups, or channels with the key to in the file of --config")
+	case c.ToRecorded && !c.namesInterface():
+		return cfg, usagef("--to-recorded-groups: these may be production's groups; want --interface NAME on the command line")
 	case c.AsReceived && changesLines:
 		return cfg, usagef("--as-received sends the lines unchanged; want no %s", cmp.Or(needs, "--as and no --impair"))
 	case c.Rate != nil && c.Speed != 0:
@@ -160,6 +167,11 @@ func (c *replayCommand) config() (replay.Config, error) {
 		return cfg, c.cfg.Wrong("impair_log", errors.New("it has no effect without --impair"))
 	}
 	return cfg, c.check()
+}
+
+// namesInterface reports whether the command line names an interface. That of a file does not count.
+func (c *replayCommand) namesInterface() bool {
+	return slices.ContainsFunc(c.overrides, func(o config.Override) bool { return o.Key == "interface" && o.Value != "" })
 }
 
 // selectStreams returns the named recordings with their names, lines and ranges.
@@ -193,13 +205,13 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 		}
 		streams[i].Session = name
 	}
-	if err := replay.AddLine(streams, c.Group); err != nil {
+	routes := replay.Routes{Group: c.Group, Recorded: c.ToRecorded, Channels: c.cfg.Targets()}
+	given, err := routes.Apply(streams)
+	if err != nil {
 		return nil, usagef("--group: %v", err)
 	}
-	if len(c.LineB) > 0 {
-		if err := replay.AddLine(streams, c.LineB); err != nil {
-			return nil, usagef("--line-b: %v", err)
-		}
+	if err := replay.AddLine(given, c.LineB); err != nil {
+		return nil, usagef("--line-b: %v", err)
 	}
 	streams, err = c.narrowStreams(streams)
 	if err != nil {
@@ -208,7 +220,8 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 	if c.AsReceived {
 		return linesAsReceived(a, streams)
 	}
-	if err := replay.CheckNames(streams, c.cfg.RetransmitListen != ""); err != nil {
+	replay.AssignServers(streams, c.cfg.ServedChannels())
+	if err := replay.CheckNames(streams); err != nil {
 		return nil, usagef("%v; give each its own name with --as-session, or its own --group", err)
 	}
 	return streams, nil
@@ -290,11 +303,23 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	if err != nil {
 		return err
 	}
+	var ready node.Ready
+	services, err := node.OpenReplay(ctx, c.nodeOptions(), player, &ready)
+	if err != nil {
+		return err
+	}
+	if c.ToRecorded { // The groups of the servers may be production's, too.
+		if err := replay.CheckSilence(ctx, services.Groups(), c.cfg.Defaults.Interface, c.log); err != nil {
+			return err
+		}
+	}
 	var tasks errgroup.Group
 	beside, stop := context.WithCancel(context.Background())
 	defer stop()
-	requests, err := c.serve(beside, &tasks, player)
-	if err != nil {
+	for _, task := range services.Tasks {
+		tasks.Go(func() error { return task(beside) })
+	}
+	if err := c.announce(beside, &tasks, player, ready); err != nil {
 		stop()
 		_ = tasks.Wait() // The first error is the cause.
 		return err
@@ -304,9 +329,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	stop()
 	serveErr := tasks.Wait()
 	network.AddTo(&report)
-	if requests != nil {
-		report.RequestsServed = requests.Stats().Answered
-	}
+	report.RequestsServed = services.Servers.Stats().Answered
 	if report.Unconverted > 0 {
 		c.notef("moldtape: MoldUDP64 cannot carry packets without numbers, so the replay omitted %s", term.Count(report.Unconverted, "packet"))
 	}
@@ -332,31 +355,20 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	return nil
 }
 
-// serve starts the request server and the HTTP server, if they are configured.
-func (c *replayCommand) serve(ctx context.Context, tasks *errgroup.Group, player *replay.Player) (node.RequestServer, error) {
-	var ready node.Ready
-	var requests node.RequestServer
-	if c.cfg.RetransmitListen != "" {
-		var err error
-		requests, err = node.ListenReplay(c.cfg, player, c.log)
-		if err != nil {
-			return nil, err
-		}
-		ready.Retransmit = requests.Addr().String()
-		tasks.Go(func() error { return requests.Run(ctx) })
-	}
+// announce starts the HTTP server if there is one, and prints the ready event if the replay has any server.
+func (c *replayCommand) announce(ctx context.Context, tasks *errgroup.Group, player *replay.Player, ready node.Ready) error {
 	if c.cfg.HTTP != "" {
 		port, err := node.ListenHTTP(c.cfg, c.log, &ready)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		handler := c.handler(ctx, player)
 		tasks.Go(func() error { return port.Serve(ctx, handler) })
 	}
-	if ready.Retransmit == "" && ready.HTTP == "" {
-		return nil, nil
+	if !player.Config().Answers && ready.HTTP == "" {
+		return nil
 	}
-	return requests, c.printReady(ready)
+	return c.printReady(ready)
 }
 
 // handler serves the commands of a replay and the console.
