@@ -20,7 +20,7 @@ const (
 
 // These errors are made once, because any datagram can cause them.
 var (
-	errIEXHeader = malformed("not a request for messages in version 1 of IEX-TP")
+	errIEXHeader = malformed("not a request of type 1 (messages) in version 1 of IEX-TP; type 2 (bytes) is not served")
 	errIEXSize   = malformed("the number of ranges does not fit the size of the request")
 	errIEXRanges = malformed("the ranges of a request do not rise")
 )

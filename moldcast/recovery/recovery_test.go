@@ -125,6 +125,7 @@ func fuzz(f *testing.F, split bufio.SplitFunc, parse parser, seeds ...recovery.M
 func FuzzCboe(f *testing.F) {
 	r := recovery.CboeRequest{Unit: 3, First: 1<<32 - 2, Count: 4}
 	fuzz(f, recovery.SplitCboe, recovery.ParseCboe, r, recovery.CboeResponse{Request: r, Status: 'O'}, recovery.CboeHeartbeat{Unit: 2},
+		recovery.CboeSpinRequest{Type: recovery.CboeOrders, Last: 7}, recovery.CboeOther{Type: 99, Body: []byte{1}},
 		recovery.CboeLogin{Login: recovery.Login{SubID: "1", User: "AB", Password: "secret"}}, recovery.CboeLoginResponse{Status: 'N'})
 }
 
@@ -132,6 +133,7 @@ func FuzzNYSE(f *testing.F) {
 	h := recovery.NYSEHeader{Seq: 7, Sent: 1e18 + 5}
 	r := recovery.NYSERequest{Header: recovery.NYSEHeader{Seq: 2}, First: 5, Last: 9, SourceID: "A\x00B", Channel: recovery.NYSEChannel{Product: 1, Channel: 2}}
 	fuzz(f, recovery.SplitNYSE, recovery.ParseNYSE, r, recovery.NYSEResponse{Header: h, Request: r, Status: '3'},
+		recovery.NYSERefreshRequest{Type: recovery.NYSEMapping, Symbol: 3, Base: recovery.NYSERequest{Header: h, SourceID: "ID"}},
 		recovery.NYSEHeartbeat{Header: h}, recovery.NYSEHeartbeatResponse{Header: h, SourceID: "ID"}, recovery.NYSEUnavailable{First: 1, Last: 2})
 }
 
@@ -140,7 +142,7 @@ func FuzzCMEClient(f *testing.F) {
 	if got := string(message{Kind: recovery.CMELogout}.Append(nil)); got != "9=5\x0135=5\x0110=135\x01" {
 		f.Errorf("the Logout is %q", got)
 	}
-	fuzz(f, recovery.SplitCMEClient, single(recovery.ParseCMEClient), message{}, message{Kind: recovery.CMELogout},
+	fuzz(f, recovery.SplitCMEClient, single(recovery.ParseCMEClient), message{}, message{Unknown: "x"}, message{Kind: recovery.CMELogout},
 		message{Kind: recovery.CMELogon, Login: recovery.Login{User: "u", Password: "10=1"}},
 		message{Kind: recovery.CMERequest, Channel: 310, ID: "a", First: 1, Last: 1<<32 - 1})
 }

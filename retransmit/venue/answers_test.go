@@ -38,7 +38,7 @@ func TestNYSEResendsTheCorpusAfterTheClientHasLeft(t *testing.T) {
 		c := w.dial("tcp")
 		c.send(nysePacket(11, 1, 10, nyseRange(uint32(first), uint32(last))))
 		c.Close()
-		wantPackets(t, w.group.take(t, len(want)), resent(want))
+		w.wantResent(want)
 	})
 }
 
@@ -83,7 +83,7 @@ func TestCboeServesAllUnitsOnOneConnection(t *testing.T) {
 	c.want(own.take(t, 1)[0], fields([]byte{18, 0, 1, 2}, uint32(1), []byte{10, 2}, uint64(lap+1)))
 	c.cboeRequest(2, 6, 1, 'O')
 	w.awaitRefused(retransmit.BeyondHead, 3)
-	if clients, _ := w.Clients(9); len(clients) != 1 || clients[0].Requests != 12 || clients[0].Answered != 3 || w.Stats().Messages != 25 {
+	if clients, _ := w.Clients(9); len(clients) != 1 || clients[0].Requests != 13 || clients[0].Answered != 3 || w.Stats().Messages != 25 {
 		t.Errorf("%+v, %+v", clients, w.Stats())
 	}
 }
@@ -124,14 +124,14 @@ func TestNYSEResendsOrDeclinesEachNumber(t *testing.T) {
 	c.want(c.frame()[44:], []byte("9"))
 	c.send(nysePacket(11, 1, 10, request("FIRM      ", 11, 52)))
 	c.want(c.frame()[44:], []byte("0"))
-	wantPackets(t, w.group.take(t, 1), resent(k.datagrams[:1]))
+	w.wantResent(k.datagrams[:1])
 
 	wantUnavailable := func(first, last uint32) {
 		d := w.group.take(t, 1)[0]
 		c.want(fields(d[:8], d[16:]), fields([]byte{30, 0, 21, 1}, first, []uint16{14, 31}, first, last, []byte{11, 52}))
 	}
 	c.nyseRequest(nyseRange(1, 1000), '0')
-	wantPackets(t, w.group.take(t, 8), resent(k.datagrams))
+	w.wantResent(k.datagrams)
 	wantUnavailable(5, 8)
 	wantUnavailable(21, 1000)
 	c.nyseRequest(nyseRange(6, 7), '0')

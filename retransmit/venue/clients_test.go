@@ -119,15 +119,33 @@ func (c client) nyseRequest(body []byte, status byte) {
 	c.want(append(frame[:4:4], frame[16:]...), fields([]byte{45, 0, 11, 1, 29, 0, 11, 0}, uint32(1), body, status))
 }
 
-// resent returns the packets of one NYSE answer.
-func resent(original [][]byte) (packets [][]byte) {
+// wantResent receives one answer of NYSE. It must have the messages of the original packets, in full packets.
+func (w world) wantResent(original [][]byte) {
+	w.t.Helper()
+	type message struct {
+		seq         uint32
+		sent, bytes []byte
+	}
+	var rest []message
 	for _, d := range original {
-		packets = append(packets, fields(d[:2], byte(15), d[3:]))
+		for seq, b := le.Uint32(d[4:]), d[16:]; len(b) > 0; seq, b = seq+1, b[le.Uint16(b):] {
+			rest = append(rest, message{seq, d[8:16], b[:le.Uint16(b)]})
+		}
 	}
-	if len(packets) == 1 {
-		packets[0][2] = 13
+	var want [][]byte
+	for len(rest) > 0 {
+		var body []byte
+		n := 0
+		for ; n < len(rest) && rest[n].seq == rest[0].seq+uint32(n) && 16+len(body)+len(rest[n].bytes) <= 1400; n++ {
+			body = append(body, rest[n].bytes...)
+		}
+		want = append(want, fields(uint16(16+len(body)), []byte{15, byte(n)}, rest[0].seq, rest[n-1].sent, body))
+		rest = rest[n:]
 	}
-	return packets
+	if len(want) == 1 {
+		want[0][2] = 13
+	}
+	wantPackets(w.t, w.group.take(w.t, len(want)), want)
 }
 
 // fix returns a message. Clients send 0, 1 or 2 of the tags 9 and 8.

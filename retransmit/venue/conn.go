@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -27,7 +28,7 @@ const (
 	sendBuffer = 256 << 10        // bounds the kernel's memory for a client that does not read
 )
 
-// A conn is the TCP connection of a client. The goroutine of run owns it.
+// A conn is the TCP connection of a client. The goroutine of run owns it, but a snapshot writes from another one.
 type conn struct {
 	ctx    context.Context // of the server, because an answer may outlive its connection
 	server *Server
@@ -41,14 +42,14 @@ type conn struct {
 
 	life      context.Context // is done when it no longer answers
 	sender    sync.WaitGroup  // the goroutine of a snapshot
-	sendingMu sync.Mutex
-	isSending bool
+	isSending atomic.Bool     // a snapshot has begun and not ended
+	writing   chan struct{}   // holds a token during a write
 }
 
 func (s *Server) serveConn(ctx context.Context, socket net.Conn, number int) {
 	c := &conn{
 		ctx: ctx, server: s, socket: socket, host: retransmit.AddrOf(socket.RemoteAddr()).Addr(), number: number,
-		frames: make(chan []byte),
+		frames: make(chan []byte), writing: make(chan struct{}, 1),
 	}
 	c.run()
 }
@@ -144,11 +145,16 @@ func (c *conn) converse(silence time.Duration, handle func(frame []byte) error, 
 
 func (c *conn) postponeBeat() { c.beatDue = time.Now().Add(beatTime) }
 
-// write sends whole frames. The goroutine of a snapshot may call it, too.
-// After a failure it closes the connection.
-func (c *conn) write(frame []byte) error {
+// write sends whole frames. After a failure it closes the connection.
+func (c *conn) write(frames []byte) error {
+	c.writing <- struct{}{}
+	defer func() { <-c.writing }()
+	return c.writeWithToken(frames)
+}
+
+func (c *conn) writeWithToken(frames []byte) error {
 	_ = c.socket.SetWriteDeadline(time.Now().Add(stallTime))
-	_, err := c.socket.Write(frame)
+	_, err := c.socket.Write(frames)
 	if err == nil {
 		return nil
 	}

@@ -36,7 +36,7 @@ func TestNYSERefusesARangeAcrossAJoin(t *testing.T) {
 	c := w.dial("tcp")
 	c.nyseRequest(nyseRange(4, 5), '2')
 	c.nyseRequest(nyseRange(5, 10), '0')
-	wantPackets(t, w.group.take(t, 3), resent(k.datagrams[2:5]))
+	w.wantResent(k.datagrams[2:5])
 }
 
 func TestCMERefusesARangeAcrossAJoin(t *testing.T) {

@@ -105,11 +105,11 @@ func (s *Server) sendRefreshes(ctx context.Context, batch []refresh) error {
 	return s.withImage(ctx, present, func(image *book.Image) error {
 		refresher := recovery.NewNYSERefresher(image, s.nysePacketSize())
 		for _, r := range batch {
-			shown := present
+			next := image.Next
 			if r.request.Type == recovery.NYSEMapping {
-				shown.next = 0
+				next = 0
 			}
-			s.showSnapshot(shown)
+			s.showSnapshot(present.view, next)
 			s.countSnapshot(r.conn.host, s.sendRefresh(refresher, r))
 		}
 		return nil

@@ -97,8 +97,8 @@ func (s *Server) withImage(ctx context.Context, m moment, use func(*book.Image) 
 }
 
 // showSnapshot passes a snapshot to the Witness. Refusals reach it through countSnapshot.
-func (s *Server) showSnapshot(m moment) {
-	s.cfg.Witness.Permits(retransmit.Exchange{Session: m.view.Ref().Session, Why: retransmit.NoReason, IsSnapshot: true, Next: m.next})
+func (s *Server) showSnapshot(v *store.View, next moldcast.Seq) {
+	s.cfg.Witness.Permits(retransmit.Exchange{Session: v.Ref().Session, Why: retransmit.NoReason, IsSnapshot: true, Next: next})
 }
 
 // countSnapshot is count for the request of a snapshot.
@@ -114,12 +114,12 @@ type encoder func(image *book.Image, emit func(frame []byte))
 // beginSnapshot sends a snapshot while the caller goes on with the heartbeats. It closes the connection
 // after a failure, so that a client never takes a part for the whole.
 func (c *conn) beginSnapshot(m moment, encode encoder) {
-	c.isSending = true
+	c.isSending.Store(true)
 	c.sender.Go(func() {
 		err := c.pace()
 		if err == nil {
 			err = c.server.withImage(c.life, m, func(image *book.Image) error {
-				c.server.showSnapshot(m)
+				c.server.showSnapshot(m.view, image.Next)
 				return c.stream(image, encode)
 			})
 		}
@@ -150,15 +150,9 @@ func (c *conn) stream(image *book.Image, encode encoder) (err error) {
 	c.server.Streamed(c.host, len(image.Orders), size)
 
 	// A client that has read the last frame must find that the snapshot has ended.
-	c.sendingMu.Lock()
-	defer c.sendingMu.Unlock()
-	c.isSending = false
-	return c.write(chunk)
-}
-
-// sendsSnapshot reports whether a snapshot has begun and not ended.
-func (c *conn) sendsSnapshot() bool {
-	c.sendingMu.Lock()
-	defer c.sendingMu.Unlock()
-	return c.isSending
+	// But no other response may overtake that frame.
+	c.writing <- struct{}{}
+	defer func() { <-c.writing }()
+	c.isSending.Store(false)
+	return c.writeWithToken(chunk)
 }

@@ -39,7 +39,7 @@ func (c *conn) serveSpin() error {
 // offer announces a new image. It sends only a heartbeat during a spin, and without a recording.
 func (s *spinSession) offer() {
 	present, exists := presentOf(s.conn.server.cfg.Recordings())
-	if !exists || s.conn.sendsSnapshot() {
+	if !exists || s.conn.isSending.Load() {
 		s.conn.respond(recovery.CboeHeartbeat{})
 		return
 	}
@@ -68,7 +68,7 @@ func (s *spinSession) handle(message recovery.Message) {
 func (s *spinSession) answer(r recovery.CboeSpinRequest) (recovery.CboeStatus, error) {
 	c := s.conn
 	switch {
-	case c.sendsSnapshot():
+	case c.isSending.Load():
 		return recovery.CboeSpinning, errSpinning
 	case r.Type == recovery.CboeDefinitions && r.Last != 0:
 		return recovery.CboeOutOfRange, errDefinitions

@@ -25,6 +25,7 @@ import (
 
 const (
 	cboe, nyse, cme, iex = "cboe-pitch", "nyse-pillar", "cme-mdp3", "iex-tp"
+	nasdaq               = moldcast.DefaultFeed
 
 	lap  = 1<<32 - 1
 	hang = time.Minute
@@ -182,8 +183,9 @@ func (c *clock) Wall() moldcast.Stamp  { return moldcast.Stamp(c.Load()) }
 
 type world struct {
 	*venue.Server
-	t     *testing.T
-	group group
+	t         *testing.T
+	group     group
+	refreshes group
 }
 
 func newArchive(t *testing.T) *store.Archive {
@@ -210,8 +212,9 @@ func serve(t *testing.T, cfg venue.Config, takes ...take) world {
 	return run(t, cfg)
 }
 
+// run starts a snapshot service if cfg has Images, and else a request server.
 func run(t *testing.T, cfg venue.Config) world {
-	w := world{t: t, group: newGroup()}
+	w := world{t: t, group: newGroup(), refreshes: newGroup()}
 	groups := append(cfg.Sockets.Groups, venue.Group{Socket: w.group})
 	var err error
 	if cfg.Sockets.TCP == nil {
@@ -219,7 +222,13 @@ func run(t *testing.T, cfg venue.Config) world {
 		must(t, err)
 	}
 	cfg.Sockets.Groups = groups
-	w.Server, err = venue.New(cfg)
+	newServer := venue.New
+	if cfg.Images != nil && cfg.Feed == nyse {
+		cfg.Sockets.Refresh = w.refreshes
+	} else if cfg.Images != nil {
+		newServer = venue.NewSnapshots
+	}
+	w.Server, err = newServer(cfg)
 	must(t, err)
 	ctx, stop := context.WithCancel(context.Background())
 	result := make(chan error)
@@ -227,7 +236,7 @@ func run(t *testing.T, cfg venue.Config) world {
 	t.Cleanup(func() {
 		stop()
 		must(t, <-result)
-		if n := len(w.group.data); n > 0 {
+		if n := len(w.group.data) + len(w.refreshes.data); n > 0 {
 			t.Errorf("%d further packets were sent", n)
 		}
 	})

@@ -1,0 +1,241 @@
+package snapshottest
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// A Snapshot is what a client has received.
+type Snapshot struct {
+	Messages [][]byte // those that the feed has, too
+	Next     uint64   // the feed's first message that it lacks
+	Session  string   // of GLIMPSE
+}
+
+// A Client is one connection. Its methods fail the test if the server breaks the protocol.
+type Client struct {
+	t    testing.TB
+	conn net.Conn
+	in   *bufio.Reader
+}
+
+// Dial connects to HOST:PORT. The test closes the connection at its end.
+func Dial(t testing.TB, addr string) *Client {
+	t.Helper()
+	conn, err := net.Dial("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return &Client{t, conn, bufio.NewReaderSize(conn, 1<<16)}
+}
+
+// Close closes the connection.
+func (c *Client) Close() { c.conn.Close() }
+
+func (c *Client) check(ok bool, what string, got []byte) {
+	if !ok {
+		c.t.Helper()
+		c.t.Fatalf("want %s, got %x", what, got)
+	}
+}
+
+func (c *Client) write(b []byte) {
+	_ = c.conn.SetDeadline(time.Now().Add(time.Minute))
+	if _, err := c.conn.Write(b); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *Client) read(n int) []byte {
+	b := make([]byte, n)
+	if _, err := io.ReadFull(c.in, b); err != nil {
+		c.t.Fatal(err)
+	}
+	return b
+}
+
+// soupPacket answers and skips heartbeats.
+func (c *Client) soupPacket() []byte {
+	for {
+		if packet := c.read(int(be.Uint16(c.read(2)))); packet[0] != 'H' {
+			return packet
+		}
+		c.write([]byte{0, 1, 'R'})
+	}
+}
+
+// Glimpse logs in to Nasdaq's GLIMPSE, and reads the snapshot. The session may be empty.
+func (c *Client) Glimpse(user, password, session string) (s Snapshot) {
+	c.t.Helper()
+	c.write(fmt.Appendf([]byte{0, 47, 'L'}, "%-6s%-10s%10s%20d", user, password, session, 1))
+	accepted := c.soupPacket()
+	c.check(len(accepted) == 31 && accepted[0] == 'A' && string(accepted[11:]) == fmt.Sprintf("%20d", 1), "a login with sequence 1", accepted)
+	s.Session = strings.TrimSpace(string(accepted[1:11]))
+	stages := map[byte]int{'S': 1, 'R': 2, 'H': 3, 'Y': 3, 'N': 3, 'h': 3, 'A': 4, 'F': 4, 'G': 5}
+	sizes := map[byte]int{'A': 36, 'F': 40, 'G': 21}
+	for stage := 1; ; {
+		packet := c.soupPacket()
+		m := packet[1:]
+		c.check(packet[0] == 'S' && stages[m[0]] >= stage, "the types in their order", packet)
+		stage = stages[m[0]]
+		c.check(stage < 4 || len(m) == sizes[m[0]], "the size of the type", packet)
+		if m[0] == 'G' {
+			var err error
+			s.Next, err = strconv.ParseUint(strings.TrimLeft(string(m[1:]), " "), 10, 64)
+			c.check(err == nil, "a number", m)
+			return s
+		}
+		s.Messages = append(s.Messages, m)
+	}
+}
+
+// sized reads a frame of Cboe or NYSE.
+func (c *Client) sized() []byte {
+	size := c.read(2)
+	return append(size, c.read(int(u16(size))-2)...)
+}
+
+func (c *Client) writeCboe(m []byte) {
+	c.write(slices.Concat([]byte{byte(8 + len(m)), 0, 1, 0, 0, 0, 0, 0}, m))
+}
+
+// cboeBlock answers and skips heartbeats.
+func (c *Client) cboeBlock() (messages [][]byte) {
+	block := c.sized()
+	for ; block[2] == 0; block = c.sized() {
+		c.write([]byte{8, 0, 0, 0, 0, 0, 0, 0})
+	}
+	for rest := block[8:]; len(rest) > 0; rest = rest[rest[0]:] {
+		messages = append(messages, rest[:rest[0]])
+	}
+	c.check(len(block) < 1500 && len(messages) == int(block[2]) && block[3] == 0 && u32(block[4:]) == 0, "a short block without numbers", block)
+	return messages
+}
+
+// Spin logs in to Cboe's spin server, and reads the first image that it offers.
+func (c *Client) Spin(subID, user, password string) (s Snapshot) {
+	c.t.Helper()
+	c.writeCboe(fmt.Appendf([]byte{22, 1}, "%-4s%-4s  %-10s", subID, user, password))
+	login := c.cboeBlock()
+	c.check(len(login) == 1 && string(login[0]) == "\x03\x02A", "an accepted login", login[0])
+	offer := c.cboeBlock()[0]
+	c.check(len(offer) == 6 && offer[1] == 0x80, "an image", offer)
+	c.writeCboe(slices.Concat([]byte{6, 0x81}, offer[2:]))
+	block := c.cboeBlock()
+	for block[0][1] == 0x80 {
+		block = c.cboeBlock()
+	}
+	response := block[0]
+	c.check(len(block) == 1 && len(response) == 11 && response[1] == 0x82 && response[10] == 'A', "an acceptance in a block of its own", response)
+	c.check(u32(response[2:]) == u32(offer[2:]), "the requested image", response)
+	sizes := map[byte]int{0x21: 34, 0x22: 26, 0x2F: 41}
+	var orders uint64
+	var hasTime bool
+	for {
+		for _, m := range c.cboeBlock() {
+			switch m[1] {
+			case 0x83:
+				c.check(u32(m[2:]) == u32(offer[2:]) && orders == u32(response[6:]), "the end after all announced orders", m)
+				s.Next = u32(m[2:]) + 1
+				return s
+			case 0x20:
+				hasTime = true
+			case 0x21, 0x22, 0x2F:
+				c.check(hasTime && len(m) == sizes[m[1]], "a whole order after a time", m)
+				c.check(m[1] != 0x21 || m[33]&1 == 1, "a displayed order", m)
+				orders++
+			default:
+				c.check(m[1] == 0x31 || m[1] == 0x98, "a status", m)
+			}
+			s.Messages = append(s.Messages, m)
+		}
+	}
+}
+
+// The types of NYSE's requests.
+const (
+	Mapping = 13
+	Refresh = 15
+)
+
+// RequestNYSE requests something of product 11, channel 1, and returns the status. Symbol 0 means all.
+func (c *Client) RequestNYSE(kind byte, symbol uint32, sourceID string) byte {
+	c.t.Helper()
+	size := map[byte]byte{Mapping: 21, Refresh: 20}[kind]
+	request := make([]byte, 16+size)
+	copy(request, []byte{16 + size, 0, 11, 1, 7})
+	copy(request[16:], le.AppendUint32([]byte{size, 0, kind, 0}, symbol))
+	copy(request[24:], sourceID)
+	copy(request[34:], []byte{11, 1})
+	c.write(request)
+	response := c.sized()
+	want := slices.Concat([]byte{29, 0, 11, 0, 7, 0, 0, 0}, make([]byte, 8), request[24:36])
+	c.check(len(response) == 45 && slices.Equal(response[16:44], want), "a response without a range", response)
+	if response[44] == '0' {
+		beat := c.sized()
+		c.check(len(beat) == 16 && beat[2] == 1, "a heartbeat after the response", beat)
+	}
+	return response[44]
+}
+
+// A RefreshPacket is a datagram of NYSE's refresh group.
+type RefreshPacket struct {
+	Flag     byte
+	Seq      uint64
+	Messages [][]byte
+}
+
+// NextNYSE returns the next packet of the refresh group that is no heartbeat.
+func (c *Client) NextNYSE(receive func() []byte) RefreshPacket {
+	d := receive()
+	for d[2] == 1 {
+		d = receive()
+	}
+	p := RefreshPacket{Flag: d[2], Seq: u32(d[4:])}
+	for rest := d[16:]; len(rest) > 0; rest = rest[u16(rest):] {
+		p.Messages = append(p.Messages, rest[:u16(rest)])
+	}
+	c.check(len(d) <= 1400 && int(u16(d)) == len(d) && int(d[3]) == len(p.Messages), "a whole packet", d)
+	return p
+}
+
+// ReadRefresh reads a refresh of all symbols from the datagrams of the refresh group.
+// Like one real client, it accepts the flag 18 only once and stops at the first 20.
+func (c *Client) ReadRefresh(receive func() []byte) (s Snapshot) {
+	c.t.Helper()
+	var seq, packet, packets uint64
+	for isFirst := true; ; isFirst = false {
+		p := c.NextNYSE(receive)
+		header := p.Messages[0]
+		c.check(p.Flag == 20 || isFirst && p.Flag == 18 || !isFirst && p.Flag == 19, "the flags 18, 19 and 20", []byte{p.Flag})
+		c.check(isFirst || p.Seq == seq, "consecutive numbers", header)
+		seq = p.Seq + uint64(len(p.Messages))
+		if packet == packets {
+			c.check(len(header) == 16 && (isFirst || s.Next == u32(header[8:])+1), "a full header, with one number for all symbols", header)
+			s.Next = u32(header[8:]) + 1
+			packet = 0
+			packets = u16(header[6:])
+		} else {
+			c.check(len(header) == 8, "a short header", header)
+		}
+		packet++
+		c.check(u16(header[2:]) == 35 && u16(header[4:]) == packet && u16(header[6:]) == packets, "the next packet of the symbol", header)
+		for _, m := range p.Messages[1:] {
+			kind := u16(m[2:])
+			c.check(kind == 3 || kind == 34 || kind == 106 && len(m) == 43, "a mapping, a status or an order", m)
+		}
+		s.Messages = append(s.Messages, p.Messages[1:]...)
+		if p.Flag == 20 {
+			c.check(packet == packets, "the symbol's last packet", header)
+			return s
+		}
+	}
+}
