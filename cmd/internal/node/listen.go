@@ -19,6 +19,7 @@ type Ready struct {
 	Event      string         `json:"event"`
 	Channels   []ReadyChannel `json:"channels,omitempty"`
 	Retransmit string         `json:"retransmit,omitempty"`
+	Snapshot   []string       `json:"snapshot,omitempty"` // in the order of their flags
 	Recovery   string         `json:"recovery,omitempty"`
 	HTTP       string         `json:"http,omitempty"`
 	HTTPS      bool           `json:"https,omitempty"` // HTTP needs TLS.
@@ -28,8 +29,9 @@ type Ready struct {
 // ReadyChannel has the addresses of one channel.
 type ReadyChannel struct {
 	Channel    string   `json:"channel"`
-	Lines      []string `json:"lines"`
+	Lines      []string `json:"lines,omitempty"` // a replay has none
 	Retransmit string   `json:"retransmit,omitempty"`
+	Snapshot   []string `json:"snapshot,omitempty"`
 	Recovery   string   `json:"recovery,omitempty"`
 }
 
