@@ -19,6 +19,7 @@
 //  8. Six times as many messages are stored as by JetStream, each with a tenth of the CPU time.
 //  9. On two cores, each job on a trading day takes at most a few times as long as zstd on
 //     the same file; see dayJobs. It is 1.7 times as fast as on one core.
+//  10. Once checkpoints exist, a snapshot of 2 million orders begins within 2 s.
 package main
 
 import (
@@ -79,8 +80,8 @@ func main() {
 	if _, err := net.InterfaceByName(sendInterface); err != nil {
 		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
 	}
-	names := []string{"size", "capture", "store", "answer", "replay", "files", "day"}
-	parts := map[string]func(){"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay, "files": s.files, "day": s.day}
+	names := []string{"size", "capture", "store", "answer", "replay", "files", "day", "snapshot"}
+	parts := map[string]func(){"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay, "files": s.files, "day": s.day, "snapshot": s.snapshot}
 	if parts[*only] != nil {
 		names = []string{*only}
 	} else if *only != "" {

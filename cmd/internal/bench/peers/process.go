@@ -59,12 +59,16 @@ func start(cores string, argv []string) *process {
 // serve starts a tool on its core, and waits until its output matches the pattern ready.
 func serve(argv []string, ready string) *process {
 	p := start(toolCore, argv)
+	p.await(ready)
+	return p
+}
+
+func (p *process) await(ready string) {
 	for begin := time.Now(); p.find(ready) == nil; time.Sleep(10 * time.Millisecond) {
 		if !p.running() || time.Since(begin) > patience {
 			p.fail(errors.New("it did not become ready"))
 		}
 	}
-	return p
 }
 
 // run runs a tool on its core, and returns its CPU time.

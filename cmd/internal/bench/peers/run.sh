@@ -2,7 +2,7 @@
 # Compares moldtape with known tools, and prints a Markdown table on stdout.
 # Progress and the verdict on each goal go to stderr.
 #
-#   run.sh [--quick | --brief] [--only size|capture|store|answer|replay|files|day] [-v]
+#   run.sh [--quick | --brief] [--only size|capture|store|answer|replay|files|day|snapshot] [-v]
 #
 # A full run takes about 45 minutes, and --quick about 15. --brief only
 # shows that the parts work. The script needs the idle cores 0 and 1, Go, 3 GB in $TMPDIR,

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	snapshotAddr = "127.0.0.1:26402"
+	snapshotRate = 50_000 // messages per second of the replay
+)
+
+// snapshot measures goal 10, late in a trading day. The first replay only stores the checkpoints.
+func (s *session) snapshot() {
+	writeDay(dayFile, s.dayLength)
+	defer removeAll(dayFile, dayArchive)
+	run(moldtape(dayArchive, strings.Fields(dayImport.command)...))
+	first := s.dayLength / 5 * 4
+	last := first + s.scaled(3*snapshotRate)
+	replay := moldtape(dayArchive, strings.Fields(fmt.Sprintf(
+		"replay DAY --interface lo --group 239.255.0.1:26400 --rate %d --from-seq %d --to-seq %d --snapshot-listen %s --linger 2s",
+		snapshotRate, first, last, snapshotAddr))...)
+	retransmit := moldtape(dayArchive, "retransmit", "--channel", "default", "--snapshot-listen", snapshotAddr)
+	start(bothCores, replay).wait()
+
+	alone := func() []float64 { return lateSeconds(startServer(replay)) }
+	beside := func() []float64 {
+		p := startServer(replay)
+		defer p.kill()
+		return append(takeSnapshot(), lateSeconds(p)...)
+	}
+	cold := func() []float64 {
+		p := startServer(retransmit)
+		defer p.kill()
+		return takeSnapshot()
+	}
+	got := s.medians(alone, beside, cold)
+	s.notef("A snapshot has %.0f orders.", got[1][2])
+	s.add(row{figure: "GLIMPSE during a replay: first message", unit: " s", own: got[1][0], lowerIsBetter: true, goal: 10, limit: 2})
+	s.add(row{figure: "last message", unit: " s", own: got[1][1]})
+	for i, name := range []string{"median", "p99"} {
+		s.add(row{figure: name + " lateness of that replay", unit: " ms", own: 1e3 * got[1][3+i], tool: "without a snapshot", other: 1e3 * got[0][i], lowerIsBetter: true})
+	}
+	s.add(row{figure: "GLIMPSE just after the start of `retransmit`: first message", unit: " s", own: got[2][0], lowerIsBetter: true, goal: 10, limit: 2})
+}
+
+func startServer(argv []string) *process {
+	p := start(bothCores, argv)
+	p.await(moldtapeReady)
+	return p
+}
+
+// lateSeconds waits for the end of a replay, and returns the median and the p99 of its lateness.
+func lateSeconds(p *process) (late []float64) {
+	p.wait()
+	for _, name := range []string{"p50", "p99"} {
+		match := p.find(`"pacing_error_seconds":\{[^}]*"` + name + `":([-+.e0-9]+)`)
+		if match == nil {
+			p.fail(errors.New("its summary has no lateness"))
+		}
+		late = append(late, must(strconv.ParseFloat(match[1], 64)))
+	}
+	return late
+}
+
+// takeSnapshot logs in to GLIMPSE. It returns the seconds until the first and the last message, and the number of orders.
+func takeSnapshot() []float64 {
+	began := time.Now()
+	conn := must(net.Dial("tcp", snapshotAddr))
+	defer conn.Close()
+	check(conn.SetDeadline(began.Add(patience)))
+	must(fmt.Fprintf(conn, "\x00\x2fL%26s%20d", "", 1))
+	in := bufio.NewReaderSize(conn, 1<<16)
+	buffer := make([]byte, 1<<16)
+	var first time.Duration
+	for orders := 0.0; ; {
+		must(io.ReadFull(in, buffer[:2]))
+		frame := buffer[:binary.BigEndian.Uint16(buffer)]
+		must(io.ReadFull(in, frame))
+		if frame[0] != 'S' {
+			continue
+		}
+		if first == 0 {
+			first = time.Since(began)
+		}
+		switch frame[1] {
+		case 'A', 'F':
+			orders++
+		case 'G':
+			return []float64{first.Seconds(), time.Since(began).Seconds(), orders}
+		}
+	}
+}
