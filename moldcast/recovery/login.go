@@ -3,6 +3,8 @@ package recovery
 import (
 	"fmt"
 	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // Login identifies a client. It is printed and logged without its password.
@@ -46,6 +48,10 @@ func ParseLogin(feed, line string) (Login, error) {
 		form = "USER:PASSWORD, each of at most 100"
 		l.User, l.Password, _ = strings.Cut(line, ":")
 		valid = fits(l.User, 100) && fits(l.Password, 100)
+	case moldcast.DefaultFeed: // for GLIMPSE
+		form = "USER:PASSWORD, of at most 6 and 10"
+		l.User, l.Password, _ = strings.Cut(line, ":")
+		valid = fits(l.User, 6) && fits(l.Password, 10)
 	default:
 		return Login{}, fmt.Errorf("the feed %s has no login", feed)
 	}

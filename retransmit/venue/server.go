@@ -40,6 +40,7 @@ type Config struct {
 	Recordings func() []Recording
 
 	// Images is the source of snapshots. NYSE's server needs it if it has Sockets.Refresh.
+	// Other request servers ignore it.
 	Images Images
 
 	Sockets Sockets // Run closes them
@@ -88,8 +89,9 @@ type Server struct {
 	disk     chan struct{} // holds a token for each read
 	reading  chan struct{} // Only its holder may read the UDP socket.
 
-	images    *semaphore.Weighted // counts those in use
-	refreshes *refreshGroup       // nil without Sockets.Refresh
+	hasSnapshots bool
+	images       *semaphore.Weighted // counts those in use
+	refreshes    *refreshGroup       // nil without Sockets.Refresh
 }
 
 // New returns a Server that does nothing until Run.
@@ -103,6 +105,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := newServer(cfg, protocols[service{cfg.Feed, ofGaps}], limits)
 	if cfg.Sockets.Refresh != nil {
+		s.hasSnapshots = true
 		s.refreshes = &refreshGroup{socket: cfg.Sockets.Refresh, waiting: make(chan refresh, maxRefreshes+maxConnections)}
 	}
 	return s, nil
@@ -150,7 +153,7 @@ func (s *Server) Run(ctx context.Context) error {
 	if s.protocol.beat != nil {
 		tasks.Go(func() error { return s.beat(running) })
 	}
-	if s.cfg.Images != nil {
+	if s.hasSnapshots {
 		tasks.Go(func() error { return s.prepare(running) })
 	}
 	if s.refreshes != nil {

@@ -38,7 +38,9 @@ func NewSnapshots(cfg Config) (*Server, error) {
 	if !ok {
 		return nil, fmt.Errorf("the feed %s has no snapshot service on a port of its own", cfg.Feed)
 	}
-	return newServer(cfg, p, recovery.Limits{}), nil
+	s := newServer(cfg, p, recovery.Limits{})
+	s.hasSnapshots = true
+	return s, nil
 }
 
 // A moment is a place between two messages of a recording.

@@ -178,6 +178,19 @@ func TestGlimpseChecksTheLoginAndThePublishedSession(t *testing.T) {
 	})
 }
 
+func TestGlimpseGivesAnOrderTheTimeOfDayInNewYork(t *testing.T) {
+	at := moldcast.StampOf(time.Date(2026, 3, 8, 14, 0, 0, 1, flowtest.NewYork)) // The clocks have changed in that night.
+	source := &images{books: book.Image{
+		Symbols: []book.Symbol{{Name: "AAPL", Key: 13}},
+		Orders:  []book.Order{{ID: 7, Price: book.Dollar, Size: 5, Side: book.Ask, Time: at, Firm: [5]byte{'G', 'S'}}},
+	}}
+	onStage(t, venue.Config{Feed: nasdaq, Images: source}, func(t *testing.T, s stage) {
+		c := s.connect().soupLogIn("", "")
+		c.read(len(soupAccepted))
+		c.want(c.read(43), unhex(fmt.Sprintf("0029 53 46 000d 0000 %012x 0000000000000007 53 00000005 %x 00002710 %x", int64(14*time.Hour+1), "AAPL    ", "GS  ")))
+	})
+}
+
 func TestASlowSnapshotHasHeartbeatsAndTheMomentOfItsLogin(t *testing.T) {
 	source := &images{takes: 4500 * time.Millisecond}
 	onStage(t, venue.Config{Feed: nasdaq, Images: source}, func(t *testing.T, s stage) {

@@ -26,7 +26,7 @@ type Order struct {
 	Price, Size uint64
 	ID          uint64
 	Firm        string
-	Time        uint64 // of the message that gave it its priority, in nanoseconds
+	Time        uint64 // of the message that gave it its priority, in nanoseconds; 0 in ITCH, because GLIMPSE does not promise it
 	Number      uint32 // NYSE: the symbol's own number in that message
 
 	rank int
@@ -136,7 +136,6 @@ func u16(b []byte) uint64 { return uint64(le.Uint16(b)) }
 func u32(b []byte) uint64 { return uint64(le.Uint32(b)) }
 
 func (b *Book) itch(m []byte) {
-	time := be.Uint64(m[3:]) & (1<<48 - 1)
 	number := func(at int) uint64 { return uint64(be.Uint32(m[at:])) }
 	switch m[0] {
 	case 'S':
@@ -145,13 +144,13 @@ func (b *Book) itch(m []byte) {
 		b.notice(string(m[:3]), m)
 	case 'A', 'F':
 		symbol := fmt.Sprint(text(m[24:32]), " ", be.Uint16(m[1:]))
-		b.add(Order{Symbol: symbol, ID: be.Uint64(m[11:]), Side: m[19], Size: number(20), Price: number(32), Firm: text(m[36:]), Time: time})
+		b.add(Order{Symbol: symbol, ID: be.Uint64(m[11:]), Side: m[19], Size: number(20), Price: number(32), Firm: text(m[36:])})
 	case 'E', 'C', 'X':
 		b.reduce(be.Uint64(m[11:]), be.Uint32(m[19:]))
 	case 'D':
 		delete(b.orders, be.Uint64(m[11:]))
 	case 'U':
-		b.modify(be.Uint64(m[11:]), Order{ID: be.Uint64(m[19:]), Size: number(27), Price: number(31), Time: time}, false)
+		b.modify(be.Uint64(m[11:]), Order{ID: be.Uint64(m[19:]), Size: number(27), Price: number(31)}, false)
 	}
 }
 
