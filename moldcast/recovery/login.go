@@ -3,6 +3,8 @@ package recovery
 import (
 	"fmt"
 	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // Login identifies a client. It is printed and logged without its password.
@@ -25,6 +27,9 @@ func (l Login) GoString() string { return l.String() }
 // MarshalText hides the password from JSON and from logs.
 func (l Login) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
+// loginWidths are in characters. The login of MoldUDP64 is that of GLIMPSE.
+var loginWidths = map[string]struct{ user, password int }{CME: {100, 100}, moldcast.DefaultFeed: {6, 10}}
+
 // ParseLogin reads one line of a login file. Its errors quote no part of the line.
 func ParseLogin(feed, line string) (Login, error) {
 	var l Login
@@ -42,10 +47,11 @@ func ParseLogin(feed, line string) (Login, error) {
 		form = "SOURCEID, of at most 10"
 		l.User = line
 		valid = fits(line, nyseIDSize) && !strings.Contains(line, ":")
-	case CME:
-		form = "USER:PASSWORD, each of at most 100"
+	case CME, moldcast.DefaultFeed:
+		most := loginWidths[feed]
+		form = fmt.Sprintf("USER:PASSWORD, of at most %d and %d", most.user, most.password)
 		l.User, l.Password, _ = strings.Cut(line, ":")
-		valid = fits(l.User, 100) && fits(l.Password, 100)
+		valid = fits(l.User, most.user) && fits(l.Password, most.password)
 	default:
 		return Login{}, fmt.Errorf("the feed %s has no login", feed)
 	}

@@ -242,7 +242,8 @@ func (s *Services) openGroups(o offer) (refresh mcast.Socket, err error) {
 		s.imaged = append(s.imaged, o.recordings()...)
 		return socket, nil
 	}
-	number := cmp.Or(o.keys.Requests.Options().Channel, new(uint32(0)))
+	var unknown uint32
+	number := cmp.Or(o.keys.Requests.Options().Channel, &unknown)
 	loop := &venue.Loop{Recordings: o.recordings, Channel: *number, Snapshots: socket, Log: s.options.Log}
 	loop.Definitions, err = s.dial(o.keys.SnapshotGroup.Definitions)
 	s.Tasks = append(s.Tasks, loop.Run)
