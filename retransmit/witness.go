@@ -17,7 +17,8 @@ type Exchange struct {
 }
 
 // A Witness sees each Exchange before the answer is sent. If it returns false, the answer
-// is lost as if on the network; a snapshot is never lost. It must be safe for concurrent use, and must not wait.
+// is lost as if on the network; a snapshot is never lost. It must be safe for concurrent use.
+// The answer waits for it, and so may later ones.
 type Witness func(Exchange) (send bool)
 
 // Permits calls w. A nil Witness permits every answer.

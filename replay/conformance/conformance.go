@@ -15,6 +15,7 @@
 //     handler may still have been working, the scenario is repeated with a longer time.
 //     That excuses the failure only if the handler is slow again.
 //   - Only the final output is judged, because a handler may buffer it until it exits.
+//     A wrong one ends the scenario at once. If the handler then corrects it, that is repeated.
 //   - A scenario has one fault. End of Session waits for the recovery, except in end-gap.
 package conformance
 
@@ -31,6 +32,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/moldcast/scratch"
 	"github.com/moldtape/moldtape/store"
 )
@@ -84,6 +86,9 @@ type suite struct {
 	longestWait      time.Duration // without progress, since the last second try began
 	hasTriedPatience bool
 	restartsReceiver bool
+	appends          bool               // It does not change what it has written.
+	schema           recovery.CMESchema // of the Logon that it gets
+	isSchemaSettled  bool
 	hasJoined        bool
 	hasWritten       bool
 	hasPassed        bool
@@ -103,6 +108,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	s := &suite{Config: cfg, ctx: ctx, command: cfg.Command, patience: cfg.Timeout, window: windowPackets, cleanOutput: map[*tape][]byte{}}
 	s.Heartbeat = cmp.Or(s.Heartbeat, moldcast.DefaultHeartbeat)
 	s.mayWrite = s.command.mayUse(outputName) || s.AgainstClean
+	s.appends = !s.AgainstClean
 	defer s.close()
 	if err := s.open(); err != nil {
 		return report, err
@@ -185,12 +191,22 @@ func (s *suite) test(sc *Scenario) (*Result, error) {
 		return nil, err
 	}
 	r.result.Seconds = time.Since(began).Seconds()
-	s.hasPassed = s.hasPassed || !r.failed()
 	if r.failed() {
 		r.result.Repeat = fmt.Sprintf("--only %s --seed %d", sc.Name, s.Seed)
 		s.hopeless = r.whyHopeless()
 		r.keepFiles()
+	} else {
+		s.learnFrom(r)
 	}
 	r.result.Notes = r.notes
 	return &r.result, nil
+}
+
+// learnFrom notes what a run without a failure has shown about the handler.
+func (s *suite) learnFrom(r *run) {
+	s.hasPassed = true
+	s.isSchemaSettled = s.isSchemaSettled || r.result.Requests > 0
+	if r.scenario == clean && s.AgainstClean {
+		s.appends = r.handler.output.hasOnlyGrown()
+	}
 }

@@ -49,11 +49,16 @@ type handler struct {
 	reached      moldcast.Seq // the position when it was last seen
 	hasEnded     bool
 	isStopping   bool
-	wasStuck     bool // It was not reading its socket when it got SIGTERM.
-	wasRestarted bool // see stopReceiver
+	wasStuck     bool     // It was not reading its socket when it got SIGTERM.
+	wasWrong     bool     // Its output was wrong then.
+	wasRestarted bool     // see stopReceiver
+	unread       []string // sentences about the answers that it had not read then
 }
 
-func (h *handler) isListening() bool { return !h.hasEnded && !h.isOver() }
+func (h *handler) isListening() bool { return !h.hasEnded && !h.isDecided() }
+
+// isDecided reports whether further packets could not change the result.
+func (h *handler) isDecided() bool { return h.isOver() || h.output.isWrong }
 
 // poll calls done until it is true. It returns false after limit without progress.
 func (h *handler) poll(done func() bool, limit time.Duration) bool {
@@ -158,6 +163,7 @@ func (h *handler) stop() error {
 	h.observe()
 	h.isStopping = true
 	h.wasStuck = h.sockets.isStuck()
+	h.wasWrong = h.output.isWrong
 	limit := briefTime
 	if h.isOutputPending() {
 		limit = h.suite.patience

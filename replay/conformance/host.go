@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"net"
@@ -62,6 +63,40 @@ func udpSockets() procfs.NetUDP {
 	v4, _ := fs.NetUDP()
 	v6, _ := fs.NetUDP6() // A host may have no IPv6.
 	return append(v4, v6...)
+}
+
+func tcpSockets() procfs.NetTCP {
+	fs, err := procfs.NewDefaultFS()
+	if err != nil {
+		return nil
+	}
+	v4, _ := fs.NetTCP()
+	v6, _ := fs.NetTCP6()
+	return append(v4, v6...)
+}
+
+// unreadAnswers returns a sentence for each socket of the handler in which something that
+// a server has sent is still queued, or was dropped.
+func unreadAnswers(tap *Tap) (sentences []string) {
+	for _, s := range udpSockets() {
+		if !tap.hasAnswered(peer{port: uint16(s.LocalPort)}) {
+			continue
+		}
+		if s.RxQueue > 0 {
+			sentences = append(sentences, fmt.Sprintf("Answers lay unread in the handler's UDP socket with the port %d.", s.LocalPort))
+		}
+		if s.Drops != nil && *s.Drops > 0 {
+			sentences = append(sentences, fmt.Sprintf("The host dropped %s of the answers, because the handler's UDP socket with the port %d was full.",
+				counted(*s.Drops, "packet"), s.LocalPort))
+		}
+	}
+	for _, s := range tcpSockets() {
+		const fin = 1 // The end of a connection counts as a byte.
+		if s.RxQueue > fin && tap.hasAnswered(peer{uint16(s.LocalPort), uint16(s.RemPort)}) {
+			sentences = append(sentences, fmt.Sprintf("Answers lay unread in the handler's TCP connection to the port %d.", s.RemPort))
+		}
+	}
+	return sentences[:min(len(sentences), shownRequests)]
 }
 
 // sockets follows the sockets on which the handler receives the lines. It is costly to read

@@ -144,6 +144,9 @@ func (j *judge) explain(f finding) {
 	if h.requests.seen.count > 0 || !j.sender.hasRecovered() {
 		add("%s", h.requests.summary())
 	}
+	if h.requests.seen.count > 0 { // Otherwise they are only heartbeats.
+		j.result.Details = append(j.result.Details, h.unread...)
+	}
 	isUnfinished := h.isJoined && j.early == "" && f.upTo == math.MaxUint64
 	switch {
 	case isUnfinished && h.exit != nil && h.exit.Success():

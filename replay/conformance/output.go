@@ -19,21 +19,23 @@ const (
 
 // output follows the file that the handler writes.
 type output struct {
-	path      string
-	limit     int
-	anyFormat bool   // want is the output of a clean run, or nil in the first one
-	want      []byte // else it is the BinaryFILE of tapes
-	tapes     []*tape
+	path       string
+	limit      int
+	anyFormat  bool   // want is the output of a clean run, or nil in the first one
+	isAppended bool   // The handler is not expected to change what it has written.
+	want       []byte // else it is the BinaryFILE of tapes
+	tapes      []*tape
 
-	exists        bool
-	size, largest int
-	matched       int       // leading bytes that equal want
-	isWrong       bool      // It cannot become right.
-	trustUntil    time.Time // Until then, any growth is progress. A handler may write for ever.
+	exists                  bool
+	size, largest           int
+	matched                 int       // leading bytes that equal want
+	isWrong                 bool      // It cannot become right.
+	wasPartial, hasDiffered bool      // at any time
+	trustUntil              time.Time // Until then, any growth is progress. A handler may write for ever.
 }
 
 func newOutput(path string, s *suite, t *tape) output {
-	return output{path: path, limit: outputSlack + outputFactor*len(t.truth), anyFormat: s.AgainstClean, want: s.cleanOutput[t]}
+	return output{path: path, limit: outputSlack + outputFactor*len(t.truth), anyFormat: s.AgainstClean, isAppended: s.appends, want: s.cleanOutput[t]}
 }
 
 // expect adds the messages of a session.
@@ -87,7 +89,10 @@ func (o *output) compare() {
 		o.matched += same
 		if same < step {
 			// A zero may be room that a handler has mapped, and not written yet.
-			o.isWrong = !o.anyFormat && same < len(got) && got[same] != 0
+			differs := same < len(got) && got[same] != 0
+			o.isWrong = differs && o.isAppended
+			o.hasDiffered = o.hasDiffered || differs
+			o.wasPartial = o.wasPartial || !o.isComplete()
 			return
 		}
 	}
@@ -99,6 +104,9 @@ func (o *output) conclude() {
 	o.isWrong = false
 	o.refresh()
 }
+
+// hasOnlyGrown reports whether the file was seen on its way to want, and never with other bytes.
+func (o *output) hasOnlyGrown() bool { return o.wasPartial && !o.hasDiffered }
 
 // endsAt reports whether the file has this size. BinaryFILE may end with a length of zero.
 func (o *output) endsAt(size int) bool {

@@ -66,6 +66,7 @@ func (s *suite) plan(sc *Scenario) (plan, error) {
 // places are the messages that the faults hit.
 type places struct {
 	short, long moldcast.Range // They begin with the same message.
+	second      moldcast.Range // as long as short, and soon after it
 	packet      moldcast.Range // the part of short that is in its first packet
 	overlap     moldcast.Range // short begins in its middle
 	tail        moldcast.Range
@@ -79,6 +80,7 @@ func placesIn(t *tape, seed uint64) (p places) {
 	at := t.First + long + moldcast.Seq(shift)
 	p.short = span(at, short)
 	p.long = span(at, long)
+	p.second = span(p.short.Next+min(long, gapDistance), short)
 	p.packet = moldcast.Range{First: at, Next: min(p.short.Next, t.packetEnd(at))}
 	p.overlap = span(at-short/2, short)
 	p.tail = span(t.Next-short, short)

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/replay"
 )
 
@@ -18,9 +19,11 @@ type Service struct {
 	Feed    string
 	Spaces  map[moldcast.Session]*replay.Space
 	Answers netip.AddrPort // not valid unless the feed answers on a group; see SendConfig
-	Tap     *Tap           // must wrap all sockets
+	Schema  recovery.CMESchema
+	Tap     *Tap // must wrap all sockets
 
 	// Witness sees each request before its answer is sent. If it returns false, that is lost.
+	// It may wait, to hold the answer back.
 	Witness func(Request) bool
 }
 
@@ -43,7 +46,7 @@ func (r *run) serve() (addr string, err error) {
 	if !s.hasServer() {
 		return "", nil
 	}
-	service := Service{Feed: s.Feed, Spaces: r.handler.requests.spaces, Tap: r.sender.tap, Witness: r.handler.requests.witness}
+	service := Service{Feed: s.Feed, Spaces: r.handler.requests.spaces, Schema: s.schema, Tap: r.sender.tap, Witness: r.witness}
 	if s.hasAnswerGroup() {
 		service.Answers = s.groups.answers
 	}
@@ -59,6 +62,12 @@ func (r *run) serve() (addr string, err error) {
 		return <-result
 	})
 	return server.Addr().String(), nil
+}
+
+func (r *run) witness(request Request) (send bool) {
+	send = r.handler.requests.witness(request)
+	r.sender.tap.awaitRelease()
+	return send
 }
 
 // shownRequests is the number of different requests that a failure lists.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 )
 
 // runFairly runs a scenario again if the host or our own haste may have caused its failure.
@@ -14,6 +15,9 @@ func (s *suite) runFairly(sc *Scenario) (*run, error) {
 		return nil, err
 	}
 	r, err := s.runWithReference(p)
+	if err == nil && r.mayKnowOnlyCoreSchema() {
+		r, err = s.runWithCoreSchema(p, r)
+	}
 	if err == nil && r.failed() && r.hasOverflowed() && s.window > 1 {
 		dropped := r.result.HostDropped
 		s.window = 1
@@ -24,6 +28,29 @@ func (s *suite) runFairly(sc *Scenario) (*run, error) {
 		return s.runPatiently(p, r)
 	}
 	return r, err
+}
+
+// mayKnowOnlyCoreSchema reports whether a handler of CME has failed after it had connected.
+// Its Logon does not show which schema it expects in the response.
+func (r *run) mayKnowOnlyCoreSchema() bool {
+	return r.failed() && r.suite.Feed == recovery.CME && !r.suite.isSchemaSettled && r.sender.tap.hasAccepted.Load()
+}
+
+// runWithCoreSchema repeats a failed run with CME's older schema, and keeps that if the handler gets further.
+func (s *suite) runWithCoreSchema(p plan, first *run) (*run, error) {
+	first.keepFiles() // The next run replaces them.
+	s.isSchemaSettled = true
+	s.schema = recovery.CMECore
+	second, err := s.runWithReference(p)
+	if second.failed() && second.handler.requests.seen.answered <= first.handler.requests.seen.answered {
+		s.schema = recovery.CMERecovery
+		first.notef("The handler had connected. A second try with CME's core schema for Logon and Logout failed too.")
+		return first, err
+	}
+	s.forgetFiles(p.scenario)
+	second.notef("A first try failed with the Logon and Logout that CME sends since November 2024 (templates 408 and 409).")
+	second.notef("From here on, the handler gets those of the core schema (templates 15 and 16).")
+	return second, err
 }
 
 // runPatiently repeats a failed run with a longer timeout, and keeps that if it helps.

@@ -45,6 +45,7 @@ func (s *suite) run(p plan) (*run, error) {
 	r.err = r.start()
 	if r.err == nil {
 		r.play()
+		r.handler.unread = unreadAnswers(r.sender.tap)
 		r.abandon(r.handler.stop())
 	}
 	for _, closePart := range slices.Backward(r.closers) {
@@ -60,6 +61,10 @@ func (s *suite) run(p plan) (*run, error) {
 	}
 	j := judge{history: r.history, plan: p, suite: s, handler: r.handler, sender: r.sender, result: &r.result}
 	j.decide()
+	if r.handler.wasWrong && !r.handler.output.isWrong { // It has corrected its output, so we have stopped it too early.
+		s.appends = false
+		return s.run(p)
+	}
 	return r, r.err
 }
 

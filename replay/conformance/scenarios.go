@@ -12,7 +12,9 @@ import (
 const (
 	shortFault  = 4   // messages
 	longFault   = 400 // messages
+	gapDistance = 20  // messages
 	copyLag     = 20  // packets
+	oldCopies   = 600 // packets; three times the default of --max-requests
 	silentBeats = 5
 	openGap     = 50 * time.Millisecond // On lo, a gap would close before the next packet.
 	answerDelay = 200 * time.Millisecond
@@ -48,6 +50,8 @@ var scenarios = []*Scenario{
 	{"lost-answer", "The first request for a gap gets no answer.", (*script).lostAnswer, []need{requests}},
 	{"slow-answer", "Each answer takes 200 ms.", (*script).slowAnswer, []need{requests}},
 	{"double-feed", "Each packet is sent twice during a gap.", (*script).doubleFeed, []need{requests}},
+	{"second-gap", "4 more messages are lost before the answer for a gap arrives.", (*script).secondGap, []need{requests}},
+	{"old-packets", "An old packet is sent 600 times while a gap is open.", (*script).oldPackets, []need{requests}},
 	{"lagging-copy", "Each packet is sent again 20 packets later.", (*script).laggingCopy, []need{numbers}},
 	{"other-session", "A packet of another session has the expected number.", (*script).otherSession, []need{sessionNames}},
 	{"cut-packet", "A truncated packet precedes the whole one.", (*script).cutPacket, []need{numbers}},
@@ -173,10 +177,49 @@ func (s *script) doubleFeed() {
 	s.tell(s.place.short.First, "each packet from %d on was sent twice", after.First)
 	s.heartbeat()
 	s.sendUpTo(after.First)
-	s.drain()
-	// On a busy host, the answer could otherwise precede the first copy.
-	s.tap.withoutAnswers(func() { s.sendUpTo(s.tape.packetEnd(after.First)) })
+	s.holdAnswers() // On a busy host, the answer could otherwise precede the first copy.
+	s.sendUpTo(s.tape.packetEnd(after.First))
+	s.tap.release()
 	s.pauseAfter(after.First)
+	s.finish()
+}
+
+// duringRepair calls send between the request for a gap and its answer.
+func (s *script) duringRepair(send func()) {
+	s.heartbeat()
+	s.sendUpTo(s.place.short.First)
+	s.holdAnswers()
+	s.sendUpTo(s.tape.packetEnd(s.place.short.Next))
+	s.await(s.hasRecovered, briefTime)
+	s.holdUntil = time.Now().Add(briefTime)
+	send()
+	s.drain()
+	s.tap.release()
+}
+
+func (s *script) secondGap() {
+	second := s.place.second
+	s.withhold(s.place.short)
+	s.lines[0].script(impair.Drop, second, 0)
+	s.tell(second.First, "%v was lost too, before the answer for the first gap was sent", second)
+	s.duringRepair(func() { s.sendUpTo(s.tape.packetEnd(second.Next)) })
+	s.pauseAfter(second.Next)
+	s.finish()
+}
+
+// oldPackets does not repeat the first message, which a handler may take for a restart.
+func (s *script) oldPackets() {
+	old := span(s.place.short.First-1, 1)
+	packet := s.tape.encode(s.tape.session(), s.tape.piece(old))
+	s.withhold(s.place.short)
+	s.tell(s.place.short.First, "message %d was sent %d more times while that gap was open", old.First, oldCopies)
+	s.duringRepair(func() {
+		for range oldCopies {
+			s.awaitRoom()
+			s.lines[0].emit(packet)
+		}
+	})
+	s.pauseAfter(s.place.short.Next)
 	s.finish()
 }
 

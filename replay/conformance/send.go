@@ -55,6 +55,7 @@ type sender struct {
 	isLaterSession bool
 	ended          bool // End of Session was sent
 	lastSent       time.Time
+	holdUntil      time.Time // see holdAnswers
 	parsed         feed.Packet
 
 	unread struct{ packets, bytes int } // sent since the handler's sockets were empty
@@ -149,7 +150,7 @@ func (s *sender) sendUpTo(next moldcast.Seq) { s.play(next, pace.Config{Rate: ra
 func (s *sender) play(next moldcast.Seq, p pace.Config) (report replay.Report) {
 	t := s.current
 	stream := replay.Stream{Session: t.session(), View: t.view, Range: moldcast.Range{First: s.next, Next: next}, Sender: s}
-	if stream.Range.Empty() || s.isOver() {
+	if stream.Range.Empty() || s.handler.isDecided() {
 		return report
 	}
 	for _, l := range s.lines {
@@ -159,7 +160,7 @@ func (s *sender) play(next moldcast.Seq, p pace.Config) (report replay.Report) {
 	if err == nil {
 		report, err = player.Run(s.ctx)
 	}
-	if err != nil && !s.isOver() {
+	if err != nil && !s.handler.isDecided() {
 		s.abandon(err)
 	}
 	return report
@@ -171,7 +172,7 @@ func (s *sender) Send(batch [][]byte) (int, error) {
 		if err := s.suite.framing.Parse(packet, &s.parsed); err != nil {
 			s.abandon(fmt.Errorf("the packet of message %d is not valid: %w", s.next, err))
 		}
-		if s.isOver() {
+		if s.handler.isDecided() {
 			return i, net.ErrClosed
 		}
 		if s.parsed.Kind == moldcast.Data {
@@ -184,10 +185,7 @@ func (s *sender) Send(batch [][]byte) (int, error) {
 // offer puts a packet on all lines. It waits only before that, so that no pause separates
 // two swapped packets, or the copies on A and B.
 func (s *sender) offer(messages moldcast.Range, packet []byte) {
-	isFull := s.unread.packets >= s.suite.window || s.unread.bytes >= windowBytes
-	if isFull && !s.unchecked {
-		s.drain()
-	}
+	s.awaitRoom()
 	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.patience)
 	s.moveTo(messages.Next)
 	s.space.Publish(s.next)
@@ -216,6 +214,21 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	}
 }
 
+func (s *sender) awaitRoom() {
+	isFull := s.unread.packets >= s.suite.window || s.unread.bytes >= windowBytes
+	if isFull && !s.unchecked {
+		s.drain()
+	}
+}
+
+// holdAnswers makes the servers wait until the tap is released. That happens early if the
+// handler is slow, or reads nothing while it waits for an answer. It might give up otherwise.
+func (s *sender) holdAnswers() {
+	s.drain()
+	s.holdUntil = time.Now().Add(briefTime)
+	s.tap.hold()
+}
+
 // await is that of the handler, but it sends heartbeats.
 func (s *sender) await(done func() bool, limit time.Duration) bool {
 	return s.handler.await(func() bool {
@@ -239,6 +252,9 @@ func (s *sender) drain() {
 		limit = max(limit, s.suite.Wait) // It may have joined early in its start.
 	}
 	h.isDraining = true
+	if s.tap.isHeld && (time.Now().After(s.holdUntil) || !h.await(h.sockets.areEmpty, answerDelay)) {
+		s.tap.release()
+	}
 	if !h.await(h.sockets.areEmpty, limit) && h.isListening() {
 		h.sockets.ignoreUnread()
 		s.notef("The handler did not read a socket for %v before message %d, so the line no longer waited for it; see --timeout.", limit, s.next)
@@ -290,6 +306,7 @@ func (s *sender) awaitOutput(settle time.Duration) {
 		}
 		return s.hasRecovered() && !h.sockets.isStuck()
 	}
-	h.hasTimedOut = !s.ended || !s.await(isFinal, s.suite.patience)
+	hasFinished := s.ended && s.await(isFinal, s.suite.patience)
+	h.hasTimedOut = !hasFinished && !h.output.isWrong
 	s.await(never, settle)
 }

@@ -17,22 +17,28 @@ import (
 // A Tap writes the traffic of a scenario to a pcap file, which needs no privilege. It can
 // also delay requests. It is safe for concurrent use.
 type Tap struct {
-	delay atomic.Int64 // ns
+	delay       atomic.Int64 // ns
+	hasAccepted atomic.Bool  // a TCP connection
 
-	pause   sync.Mutex // see withoutAnswers
+	pause   sync.Mutex // It is locked from hold to release.
+	isHeld  bool       // Only the run uses it.
 	resumed time.Time
 
-	mu   sync.Mutex
-	file *os.File
-	pcap *capfile.Dialog
+	mu    sync.Mutex
+	file  *os.File
+	pcap  *capfile.Dialog
+	peers map[peer]bool // to which a server has sent
 }
+
+// A peer is a socket of the handler. Only one of TCP has the port of the server.
+type peer struct{ port, server uint16 }
 
 func newTap(path string) (*Tap, error) {
 	file, err := os.Create(path)
 	if err != nil {
 		return nil, err
 	}
-	return &Tap{file: file, pcap: capfile.NewDialog(file)}, nil
+	return &Tap{file: file, pcap: capfile.NewDialog(file), peers: map[peer]bool{}}, nil
 }
 
 func (t *Tap) close() error { return errors.Join(t.pcap.Flush(), t.file.Close()) }
@@ -49,21 +55,45 @@ func (t *Tap) recordTCP(src, dst netip.AddrPort, payload []byte) {
 	t.pcap.WriteTCP(moldcast.StampOf(time.Now()), src, dst, payload)
 }
 
-// withoutAnswers lets requests wait until send returns. Their delay begins then.
-func (t *Tap) withoutAnswers(send func()) {
+func (t *Tap) noteAnswer(to peer) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.peers[to] = true
+}
+
+func (t *Tap) hasAnswered(p peer) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.peers[p]
+}
+
+// hold makes awaitRelease wait.
+func (t *Tap) hold() {
 	t.pause.Lock()
-	defer t.pause.Unlock()
-	send()
-	t.resumed = time.Now()
+	t.isHeld = true
+}
+
+// release ends a hold, if there is one.
+func (t *Tap) release() {
+	if t.isHeld {
+		t.isHeld = false
+		t.resumed = time.Now()
+		t.pause.Unlock()
+	}
+}
+
+// awaitRelease precedes each answer. After a hold, the handler gets time for what it has read.
+func (t *Tap) awaitRelease() {
+	t.pause.Lock()
+	due := t.resumed.Add(openGap)
+	t.pause.Unlock()
+	time.Sleep(time.Until(due))
 }
 
 // holdBack counts the delay from the arrival, so that the delays of queued requests do not add up.
 func (t *Tap) holdBack(arrival time.Time) {
 	delay := time.Duration(t.delay.Load())
-	t.pause.Lock()
-	waited := min(time.Since(arrival), time.Since(t.resumed))
-	t.pause.Unlock()
-	time.Sleep(delay - max(0, waited))
+	time.Sleep(delay - max(0, time.Since(arrival)))
 }
 
 // Socket wraps a socket of the server. The group is the address of Send, if it has one.
@@ -89,6 +119,7 @@ func (s *tappedSocket) ReadBatch(ds []mcast.Datagram) (int, error) {
 func (s *tappedSocket) WriteBatch(ds []mcast.Datagram) (int, error) {
 	for _, d := range ds {
 		s.tap.recordUDP(time.Now(), s.LocalAddr(), d.Dst, d.Data)
+		s.tap.noteAnswer(peer{port: d.Dst.Port()})
 	}
 	return s.Socket.WriteBatch(ds)
 }
@@ -96,6 +127,7 @@ func (s *tappedSocket) WriteBatch(ds []mcast.Datagram) (int, error) {
 func (s *tappedSocket) Send(batch [][]byte) (int, error) {
 	for _, packet := range batch {
 		s.tap.recordUDP(time.Now(), s.LocalAddr(), s.group, packet)
+		s.tap.noteAnswer(peer{port: s.group.Port()})
 	}
 	return s.Socket.Send(batch)
 }
@@ -113,6 +145,7 @@ func (l *tappedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	l.tap.hasAccepted.Store(true)
 	server := c.LocalAddr().(*net.TCPAddr).AddrPort()
 	client := c.RemoteAddr().(*net.TCPAddr).AddrPort()
 	return &tappedConn{c.(*net.TCPConn), l.tap, server, client}, nil
@@ -135,5 +168,6 @@ func (c *tappedConn) Read(b []byte) (int, error) {
 
 func (c *tappedConn) Write(b []byte) (int, error) {
 	c.tap.recordTCP(c.server, c.client, b)
+	c.tap.noteAnswer(peer{c.client.Port(), c.server.Port()})
 	return c.TCPConn.Write(b)
 }

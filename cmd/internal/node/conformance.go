@@ -39,6 +39,7 @@ func ListenScenario(s conformance.Service) (conformance.Server, error) {
 }
 
 func listenVenueScenario(s conformance.Service, cfg venue.Config) (conformance.Server, error) {
+	cfg.Options.Schema = s.Schema
 	if s.Answers.IsValid() {
 		cfg.Options.Answers = []recovery.AnswerGroup{{Addr: s.Answers}}
 	}
