@@ -13,13 +13,16 @@ import (
 type parameter string
 
 const (
-	groupName    parameter = "group"
-	groupBName   parameter = "group_b"
-	requestsName parameter = "requests"
-	answersName  parameter = "answers"
-	sessionName  parameter = "session"
-	firstName    parameter = "first"
-	outputName   parameter = "output"
+	groupName           parameter = "group"
+	groupBName          parameter = "group_b"
+	requestsName        parameter = "requests"
+	answersName         parameter = "answers"
+	snapshotName        parameter = "snapshot"
+	snapshotGroupName   parameter = "snapshot_group"
+	definitionGroupName parameter = "definition_group"
+	sessionName         parameter = "session"
+	firstName           parameter = "first"
+	outputName          parameter = "output"
 )
 
 func (p parameter) placeholder() string { return "{" + string(p) + "}" }
@@ -30,9 +33,8 @@ type command []string
 
 // names reports whether c has the placeholder or the variable of a parameter.
 func (c command) names(p parameter) bool {
-	return slices.ContainsFunc(c, func(arg string) bool {
-		return strings.Contains(arg, p.placeholder()) || strings.Contains(arg, p.variable())
-	})
+	name := regexp.MustCompile(regexp.QuoteMeta(p.placeholder()) + "|" + p.variable() + `\b`) // One may begin with another.
+	return slices.ContainsFunc(c, name.MatchString)
 }
 
 // mayUse is names, but a command that does not name the group must read variables itself.

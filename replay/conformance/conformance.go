@@ -2,7 +2,7 @@
 // replays messages with one kind of fault, and judges the output and the requests.
 //
 //	tape ──▶ replay.Player ──▶ impair.Line ──▶ lo ──▶ handler ──▶ output
-//	  └────▶ replay.Space ───▶ request server ◀── Tap ──┘
+//	  └────▶ replay.Space ───▶ servers ◀───────── Tap ──┘
 //
 // A suite runs the scenarios. In each run, a script plays one through a sender, a handler
 // follows the program under test, and a judge gives the verdict.
@@ -34,6 +34,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/moldcast/scratch"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -43,7 +44,7 @@ var ErrConfig = errors.New("conformance")
 // slowFactor multiplies the timeout for a handler that shows no progress while it works.
 const slowFactor = 6
 
-// Config configures Run. Command, Timeout, Keep and Serve are required.
+// Config configures Run. Command, Timeout, Keep, Serve and ServeSnapshots are required.
 type Config struct {
 	Command []string // with placeholders
 
@@ -56,29 +57,39 @@ type Config struct {
 	Impair     impair.Config // unless it is harmless, it adds the scenario "impair"
 
 	AgainstClean bool          // compare the output with that of the scenario clean
+	Book         bool          // compare it with the final order books instead
 	MaxRequests  int           // of one scenario
 	Wait         time.Duration // for the handler to join the group
 	Timeout      time.Duration // without progress
 	Heartbeat    time.Duration // default 1 s
 
-	Keep  string // the folder for the files of failures
-	Serve func(Service) (Server, error)
+	Keep  string                        // the folder for the files of failures
+	Serve func(Service) (Server, error) // opens the request server
+
+	// ServeSnapshots opens GLIMPSE, the spin server or CME's loops. NYSE's refresh is part of Serve.
+	ServeSnapshots func(Service) (Server, error)
 
 	Began    func(*Report) // called before the first scenario; may be nil
 	Finished func(*Result) // called after each; may be nil
 }
 
+// anyFormat reports whether the output is not BinaryFILE.
+func (c *Config) anyFormat() bool { return c.AgainstClean || c.Book }
+
 // A suite is the state that the scenarios of one Run share.
 type suite struct {
 	Config
-	ctx       context.Context
-	command   command
-	framing   feed.Framing
-	dir       string // temporary
-	removeDir func()
-	archive   *store.Archive // in dir; it holds the tapes
-	groups    groups
-	sample    *tape
+	ctx         context.Context
+	command     command
+	framing     feed.Framing
+	dir         string // temporary
+	removeDir   func()
+	archive     *store.Archive // in dir; it holds the tapes
+	groups      groups
+	sample      *tape
+	isGenerated bool
+	images      *books.Images
+	offers      map[parameter]bool // the services of snapshots
 
 	// The earlier scenarios have shown this about the handler.
 	patience         time.Duration // at least Timeout
@@ -88,6 +99,7 @@ type suite struct {
 	restartsReceiver bool
 	appends          bool               // It does not change what it has written.
 	schema           recovery.CMESchema // of the Logon that it gets
+	snapshotLag      int                // see awaitFirstSnapshot
 	isSchemaSettled  bool
 	hasJoined        bool
 	hasWritten       bool
@@ -107,8 +119,8 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	}
 	s := &suite{Config: cfg, ctx: ctx, command: cfg.Command, patience: cfg.Timeout, window: windowPackets, cleanOutput: map[*tape][]byte{}}
 	s.Heartbeat = cmp.Or(s.Heartbeat, moldcast.DefaultHeartbeat)
-	s.mayWrite = s.command.mayUse(outputName) || s.AgainstClean
-	s.appends = !s.AgainstClean
+	s.mayWrite = s.command.mayUse(outputName) || s.anyFormat()
+	s.appends = !s.anyFormat()
 	defer s.close()
 	if err := s.open(); err != nil {
 		return report, err
@@ -155,8 +167,11 @@ func (s *suite) open() (err error) {
 	if err := s.command.checkSession(s.sample.session()); err != nil {
 		return err
 	}
-	if q := s.sample.firstEmpty(); q != 0 && s.mayWrite && !s.AgainstClean {
+	if q := s.sample.firstEmpty(); q != 0 && s.mayWrite && !s.anyFormat() {
 		return fmt.Errorf("%w: message %d is empty, which BinaryFILE cannot hold; select other messages, or use --against-clean", ErrConfig, q)
+	}
+	if err := s.offerSnapshots(); err != nil {
+		return err
 	}
 	if err := s.checkImpair(); err != nil {
 		return err
@@ -205,7 +220,7 @@ func (s *suite) test(sc *Scenario) (*Result, error) {
 // learnFrom notes what a run without a failure has shown about the handler.
 func (s *suite) learnFrom(r *run) {
 	s.hasPassed = true
-	s.isSchemaSettled = s.isSchemaSettled || r.result.Requests > 0
+	s.isSchemaSettled = s.isSchemaSettled || r.handler.requests.seen.answered > 0
 	if r.scenario == clean && s.AgainstClean {
 		s.appends = r.handler.output.hasOnlyGrown()
 	}

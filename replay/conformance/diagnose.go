@@ -26,6 +26,8 @@ func (o *output) diagnose(foreign [][]byte) finding {
 	switch {
 	case !o.exists:
 		return finding{text: "the handler has not created the file {output}", upTo: math.MaxUint64}
+	case o.book != nil:
+		return finding{text: o.book.describeDifference(o.read(0, o.size)), upTo: math.MaxUint64}
 	case o.isComplete() && o.endsAt(len(o.want)):
 		return finding{}
 	case o.anyFormat:

@@ -3,6 +3,7 @@ package conformance
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -16,12 +17,16 @@ var (
 	generatedOpen = moldcast.StampOf(time.Date(2026, 1, 5, 14, 30, 0, 0, time.UTC))
 )
 
+// The delivery flags of NYSE.
+const nyseOriginal, nyseReset = 11, 12
+
 // A generator makes the messages of a feed. No two are equal, so a wrong one can be named.
 // Package feed names the specifications.
 type generator struct {
 	session string
 	unit    uint32
 	flags   uint32 // of the packet header, if the feed stores one
+	resets  bool   // Message 1 is NYSE's Sequence Number Reset, which has a packet of its own.
 	message func(q moldcast.Seq, at moldcast.Stamp) []byte
 }
 
@@ -31,11 +36,13 @@ func generators(seed uint64) map[string]generator {
 		message, _ := day.Next()
 		return message
 	}
-	const nyseOriginal, iexDEEP = 11, 0x8004 << 8
+	const iexDEEP = 0x8004 << 8
+	pitch := newOrderFlow(pitchEncoder{}, seed)
+	pillar := newOrderFlow(pillarEncoder{numbers: map[int]uint32{}}, seed)
 	return map[string]generator{
 		moldcast.DefaultFeed: {session: "CONFORM001", message: nextITCH},
-		recovery.Cboe:        {session: "260105.1", unit: 1, message: cboeTime},
-		recovery.NYSE:        {session: "20260105", flags: nyseOriginal, message: nyseTimeReference},
+		recovery.Cboe:        {session: "260105.1", unit: 1, message: pitch.message},
+		recovery.NYSE:        {session: "20260105", flags: nyseOriginal, resets: true, message: pillar.message},
 		recovery.CME:         {session: "20260105", message: cmeEmptyRefresh},
 		recovery.IEX:         {session: "50000001", unit: 1, flags: iexDEEP, message: iexTrade},
 	}
@@ -63,6 +70,14 @@ func (s *suite) generate() (err error) {
 		pieces = append(pieces, p)
 		offset += uint64(len(framed))
 	}
+	if g.resets {
+		reset := pieces[0]
+		reset.Msgs, _ = reset.Msgs.Split(1)
+		reset.Header.Flags = nyseReset
+		pieces[0].Cut(1)
+		pieces = slices.Insert(pieces, 0, reset)
+	}
+	s.isGenerated = true
 	session, _ := moldcast.ParseSession(g.session)
 	s.sample, err = s.record(moldcast.Feed{Name: s.Feed, Unit: g.unit}, session, pieces)
 	if err != nil {
@@ -71,16 +86,6 @@ func (s *suite) generate() (err error) {
 	s.View = s.sample.view
 	s.Range = s.sample.Range
 	return nil
-}
-
-// cboeTime has the seconds since midnight.
-func cboeTime(q moldcast.Seq, _ moldcast.Stamp) []byte {
-	return le.AppendUint32([]byte{6, 0x20}, 34_200+uint32(q))
-}
-
-// nyseTimeReference has a partition, a reserved field and the seconds since 1970.
-func nyseTimeReference(q moldcast.Seq, at moldcast.Stamp) []byte {
-	return le.AppendUint32([]byte{16, 0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0}, uint32(at.Time().Unix())+uint32(q))
 }
 
 // cmeEmptyRefresh is a packet with an MDIncrementalRefreshVolume (template 37) without entries.

@@ -19,6 +19,7 @@ const (
 
 	startTime  = 100 * time.Millisecond // between the join and the first packet
 	settleTime = 250 * time.Millisecond // for a further request, a surplus message, or a crash
+	loopTime   = 500 * time.Millisecond // for a few rounds of CME's loops
 	briefTime  = time.Second            // for what a handler does at once, or never
 
 	// maxTimeouts bounds a wait in which progress cannot be seen, or cannot be trusted.
@@ -37,6 +38,8 @@ type handler struct {
 	sockets  sockets
 	output   output
 	requests *requestLog
+	tap      *Tap
+	answers  int64 // of the tap, when it was last seen
 
 	// The sender sets these.
 	position       moldcast.Seq // the next message of the tape, or the highest number in a later session
@@ -104,7 +107,14 @@ func (h *handler) observe() bool {
 	if allowed := h.allowedRequests(); count > allowed {
 		h.failNow(fmt.Sprintf("the handler sent more than %s; see --max-requests", counted(allowed, "request")))
 	}
-	return hasRead || hasWritten || hasFetched
+	return h.isGettingSnapshot() || hasRead || hasWritten || hasFetched
+}
+
+// isGettingSnapshot reports whether more of a snapshot was sent. A large one takes longer than the timeout.
+func (h *handler) isGettingSnapshot() bool {
+	before := h.answers
+	h.answers = h.tap.answers.Load()
+	return h.answers > before && h.requests.seen.snapshots > 0 && time.Now().Before(h.output.trustUntil)
 }
 
 // watchProcess notes when the handler ends by itself. A daemon continues after an exit with 0.
@@ -118,9 +128,10 @@ func (h *handler) watchProcess() {
 }
 
 // allowedRequests excuses the requests for losses whose number no scenario has chosen.
+// Snapshots have no limit, because a handler may request each symbol alone.
 func (h *handler) allowedRequests() int {
 	const perPacket = 4
-	allowed := h.suite.MaxRequests + perPacket*h.excusedPackets
+	allowed := h.suite.MaxRequests + perPacket*h.excusedPackets + h.requests.seen.snapshots
 	if h.sockets.dropped() > 0 {
 		allowed += perPacket * h.sockets.totalSent() // A handler may discard all that follows a gap.
 	}
@@ -139,6 +150,10 @@ func (h *handler) awaitStart(p plan) {
 	if p.usesRequests && s.hasAnswerGroup() {
 		h.awaitJoin(s.groups.answers, briefTime) // It may join at the first gap.
 	}
+	if s.hasLoop() && s.command.names(snapshotGroupName) {
+		h.awaitJoin(s.groups.snapshots, briefTime)
+		h.await(never, loopTime)
+	}
 	switch {
 	case !p.usesLineB:
 	case s.command.names(groupBName):
@@ -152,7 +167,7 @@ func (h *handler) awaitStart(p plan) {
 // awaitJoin waits until a group is joined. A handler may bind its socket after that.
 func (h *handler) awaitJoin(group netip.AddrPort, limit time.Duration) bool {
 	isJoined := h.await(func() bool { return mcast.JoinedHere("lo", group.Addr()) }, limit)
-	if isJoined && group != h.suite.groups.answers {
+	if _, isLine := h.sockets.sent[group.Port()]; isJoined && isLine {
 		h.await(func() bool { return h.sockets.isBound(group.Port()) }, briefTime)
 	}
 	return isJoined

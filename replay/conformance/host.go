@@ -17,8 +17,9 @@ var Loopback = netip.MustParseAddrPort("127.0.0.1:0")
 
 // groups are the multicast addresses of one Run. Several may run on a host at once.
 type groups struct {
-	a, b, answers netip.AddrPort
-	locks         []net.Listener
+	a, b, answers          netip.AddrPort
+	snapshots, definitions netip.AddrPort
+	locks                  []net.Listener
 }
 
 // reserve selects free UDP ports. They lie below those that Linux assigns for port 0, so
@@ -29,7 +30,7 @@ func (g *groups) reserve() error {
 	for _, s := range udpSockets() {
 		bound[uint16(s.LocalPort)] = true
 	}
-	wanted := []*netip.AddrPort{&g.a, &g.b, &g.answers}
+	wanted := []*netip.AddrPort{&g.a, &g.b, &g.answers, &g.snapshots, &g.definitions}
 	for _, i := range rand.Perm(count) {
 		port := uint16(first + i)
 		if bound[port] {

@@ -23,7 +23,7 @@ func (j *judge) decide() {
 	h.output.conclude()
 	h.observe()
 	s.hasWritten = s.hasWritten || h.output.exists
-	s.mayWrite = s.hasWritten || s.AgainstClean || s.command.names(outputName)
+	s.mayWrite = s.hasWritten || s.anyFormat() || s.command.names(outputName)
 	result.Requests = h.requests.seen.count
 	result.HostDropped = h.sockets.dropped()
 	if result.HostDropped > 0 {
@@ -79,7 +79,7 @@ func (j *judge) noteExit() {
 // noteReference says that only a timeout has ended the output with which all others are compared.
 func (j *judge) noteReference() {
 	h := j.handler
-	if j.scenario == clean && h.output.anyFormat && !h.hasEnded {
+	if j.scenario == clean && j.suite.AgainstClean && !h.hasEnded {
 		j.notef("This output of %s is the reference. It may be incomplete if the handler pauses for %v; see --timeout.",
 			counted(h.output.size, "byte"), j.suite.patience)
 	}
@@ -157,6 +157,9 @@ func (j *judge) explain(f finding) {
 	if line := h.log.tellingLine(); line != "" && h.exit != nil && (!h.exit.Success() || !h.isJoined) {
 		add("It printed: %q", line)
 	}
+	if book := j.tape.book; book != nil && book.fault != "" {
+		add("The books of the recording are degraded: %s.", book.fault)
+	}
 	if advice := j.adviceFor(f); advice != "" {
 		add("%s", advice)
 	}
@@ -166,7 +169,7 @@ func (j *judge) explain(f finding) {
 func (j *judge) adviceFor(f finding) string {
 	h := j.handler
 	s := j.suite
-	cannotRequest := !j.sender.hasRecovered() && h.requests.seen.count == 0 && !s.command.names(requestsName)
+	cannotRequest := !j.sender.hasRecovered() && h.requests.seen.count == 0 && !s.command.names(requestsName) && !s.expectsSnapshots()
 	switch {
 	case !h.isJoined && !j.sender.lastSent.IsZero():
 		return "Sending began before the handler had joined on the interface lo (127.0.0.1). If it starts slowly, raise --wait."

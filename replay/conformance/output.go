@@ -21,9 +21,10 @@ const (
 type output struct {
 	path       string
 	limit      int
-	anyFormat  bool   // want is the output of a clean run, or nil in the first one
-	isAppended bool   // The handler is not expected to change what it has written.
-	want       []byte // else it is the BinaryFILE of tapes
+	anyFormat  bool       // want is the output of a clean run, or nil in the first one
+	isAppended bool       // The handler is not expected to change what it has written.
+	want       []byte     // else it is the BinaryFILE of tapes
+	book       *finalBook // replaces want; may be nil
 	tapes      []*tape
 
 	exists                  bool
@@ -35,7 +36,7 @@ type output struct {
 }
 
 func newOutput(path string, s *suite, t *tape) output {
-	return output{path: path, limit: outputSlack + outputFactor*len(t.truth), anyFormat: s.AgainstClean, isAppended: s.appends, want: s.cleanOutput[t]}
+	return output{path: path, limit: outputSlack + outputFactor*len(t.truth), anyFormat: s.anyFormat(), book: t.book, isAppended: s.appends, want: s.cleanOutput[t]}
 }
 
 // expect adds the messages of a session.

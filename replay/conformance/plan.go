@@ -43,6 +43,8 @@ type plan struct {
 	tape         *tape
 	successor    *tape // of new-session
 	busiest      moldcast.Range
+	missed       moldcast.Range // sent before the handler starts
+	awaitsBook   bool           // see awaitOutput
 	usesLineB    bool
 	usesRequests bool
 }
@@ -60,7 +62,7 @@ func (s *suite) plan(sc *Scenario) (plan, error) {
 			return p, err
 		}
 	}
-	return p, nil
+	return p, s.prepareBooks(p.tape)
 }
 
 // places are the messages that the faults hit.
@@ -73,14 +75,16 @@ type places struct {
 }
 
 // placesIn puts the faults after 400 messages with the seed 1, and later with other seeds.
+// If the final book is judged, a loss begins with an order that is part of it.
 func placesIn(t *tape, seed uint64) (p places) {
 	long := moldcast.Seq(min(longFault, t.Len()/5))
 	short := min(shortFault, long)
 	shift := (impair.Derive(seed, 0) - impair.Derive(1, 0)) % (t.Len() - 4*uint64(long))
-	at := t.First + long + moldcast.Seq(shift)
+	at := t.book.firstLasting(moldcast.Range{First: t.First + long + moldcast.Seq(shift), Next: t.Next - 3*long})
 	p.short = span(at, short)
 	p.long = span(at, long)
-	p.second = span(p.short.Next+min(long, gapDistance), short)
+	second := t.book.firstLasting(span(p.short.Next+min(long, gapDistance), long-short))
+	p.second = span(second, short)
 	p.packet = moldcast.Range{First: at, Next: min(p.short.Next, t.packetEnd(at))}
 	p.overlap = span(at-short/2, short)
 	p.tail = span(t.Next-short, short)
@@ -109,6 +113,17 @@ func requests(s *suite, p *plan) error {
 	return nil
 }
 
+// repairs is requests, but a snapshot is as good if the output need not have each message.
+func repairs(s *suite, p *plan) error {
+	err := requests(s, p)
+	if s.takesSnapshotsAsRepairs() {
+		return nil
+	}
+	return err
+}
+
+func (s *suite) takesSnapshotsAsRepairs() bool { return s.anyFormat() && s.offersBooks() }
+
 func lineB(s *suite, p *plan) error {
 	if !s.command.mayUse(groupBName) {
 		return skipped("the command has no {group_b}")
@@ -117,10 +132,16 @@ func lineB(s *suite, p *plan) error {
 	return nil
 }
 
-func knownFirst(s *suite, p *plan) error {
-	if p.tape.First != 1 && !s.command.mayUse(firstName) {
+// mayBeginAnywhere reports whether the handler can learn where a tape begins.
+func (s *suite) mayBeginAnywhere() bool {
+	return s.command.mayUse(firstName) || s.takesSnapshotsAsRepairs()
+}
+
+func lateStart(s *suite, p *plan) error {
+	if p.tape.First != 1 && !s.mayBeginAnywhere() {
 		return skipped("the messages do not begin at 1, and the command has no {first}")
 	}
+	p.missed = p.tape.fewAnswers(leading(p.tape.Range, placesIn(p.tape, s.Seed).long.Len()))
 	return nil
 }
 
@@ -159,8 +180,8 @@ func roomForOverlap(s *suite, p *plan) error {
 }
 
 func nextSession(s *suite, p *plan) (err error) {
-	if s.AgainstClean {
-		return skipped("the output of clean does not show what a second session must give")
+	if s.anyFormat() {
+		return skipped("only BinaryFILE shows what a second session must give")
 	}
 	p.successor, err = s.successor(p.tape)
 	return err
@@ -189,7 +210,7 @@ func impairedPart(s *suite, p *plan) (err error) {
 		dropped = dropped.Span(f.Messages)
 	}
 	if s.Impair.Loses() {
-		if err := requests(s, p); err != nil {
+		if err := repairs(s, p); err != nil {
 			return err
 		}
 	}

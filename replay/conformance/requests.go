@@ -13,44 +13,74 @@ import (
 	"github.com/moldtape/moldtape/replay"
 )
 
-// Service describes the request server of one scenario. It listens on Loopback, and
-// has no limits on rates or quotas.
+// Service describes the servers of one scenario. They listen on Loopback, and
+// have no limits on rates or quotas.
 type Service struct {
-	Feed    string
-	Spaces  map[moldcast.Session]*replay.Space
-	Answers netip.AddrPort // not valid unless the feed answers on a group; see SendConfig
-	Schema  recovery.CMESchema
-	Tap     *Tap // must wrap all sockets
+	Feed   string
+	Spaces []*replay.Space // in the order of their sessions
+	Images Images
+	Tap    *Tap // must wrap all sockets
+
+	Schema     recovery.CMESchema
+	AnyChannel bool // The messages are generated, so the handler cannot know NYSE's product and channel.
+
+	// A group is not valid unless the feed has it and the handler may use it. See SendConfig.
+	Answers, Snapshots, Definitions netip.AddrPort
 
 	// Witness sees each request before its answer is sent. If it returns false, that is lost.
 	// It may wait, to hold the answer back.
 	Witness func(Request) bool
 }
 
-// Server is a request server of any protocol. Run closes its sockets.
+// Server is a server of any protocol. Run closes its sockets.
 type Server interface {
 	Addr() netip.AddrPort
 	Run(context.Context) error
 }
 
-// Request is one range that the handler has requested.
+// Request is one range that the handler has requested, or a snapshot.
 type Request struct {
 	Session          moldcast.Session
-	Wanted, Answered moldcast.Range
-	Refusal          string // the server's reason; empty if there is an answer
+	Wanted, Answered moldcast.Range // For a snapshot, both are the messages that it includes.
+	Refusal          string         // the server's reason; empty if there is an answer
+	IsSnapshot       bool
 }
 
-// serve starts the server and returns its address, if the feed has one.
-func (r *run) serve() (addr string, err error) {
+// serve starts the servers. It returns the parameters for them, which are empty if one does not exist.
+func (r *run) serve() (values map[parameter]string, err error) {
 	s := r.suite
+	values = map[parameter]string{requestsName: "", snapshotName: "", snapshotGroupName: "", definitionGroupName: ""}
 	if !s.hasServer() {
-		return "", nil
+		return values, nil
 	}
-	service := Service{Feed: s.Feed, Spaces: r.handler.requests.spaces, Schema: s.schema, Tap: r.sender.tap, Witness: r.witness}
+	service := Service{
+		Feed: s.Feed, Spaces: r.handler.requests.inOrder, Images: Images{s.images, s.View}, Tap: r.sender.tap,
+		Schema: s.schema, AnyChannel: s.isGenerated, Witness: r.witness,
+	}
 	if s.hasAnswerGroup() {
 		service.Answers = s.groups.answers
 	}
-	server, err := s.Serve(service)
+	if s.offers[definitionGroupName] {
+		service.Definitions = s.groups.definitions
+		values[definitionGroupName] = service.Definitions.String()
+	}
+	if s.offers[snapshotGroupName] {
+		service.Snapshots = s.groups.snapshots
+		values[snapshotGroupName] = service.Snapshots.String()
+	}
+	values[requestsName], err = r.startServer(s.Serve, service)
+	switch {
+	case err != nil:
+	case s.offers[snapshotName]:
+		values[snapshotName], err = r.startServer(s.ServeSnapshots, service)
+	case s.hasLoop() && s.offers[snapshotGroupName]:
+		_, err = r.startServer(s.ServeSnapshots, service)
+	}
+	return values, err
+}
+
+func (r *run) startServer(open func(Service) (Server, error), service Service) (addr string, err error) {
+	server, err := open(service)
 	if err != nil {
 		return "", err
 	}
@@ -75,19 +105,21 @@ const shownRequests = 3
 
 // requestLog follows the requests of one run.
 type requestLog struct {
-	spaces map[moldcast.Session]*replay.Space
-	seen   requestTotals // at the last refresh; the run owns it
+	spaces  map[moldcast.Session]*replay.Space
+	inOrder []*replay.Space
+	seen    requestTotals // at the last refresh; the run owns it
 
-	mu       sync.Mutex
-	count    int
-	answered map[moldcast.Session]*moldcast.Set
-	toLose   moldcast.Seq // The first answer with this message is lost.
-	shown    []string
+	mu        sync.Mutex
+	count     int
+	snapshots int // are part of count
+	answered  map[moldcast.Session]*moldcast.Set
+	toLose    moldcast.Seq // The first answer with this message is lost.
+	shown     []string
 }
 
 type requestTotals struct {
-	count    int
-	answered uint64 // different messages
+	count, snapshots int
+	answered         uint64 // different messages
 }
 
 func newRequestLog(tapes ...*tape) *requestLog {
@@ -95,6 +127,7 @@ func newRequestLog(tapes ...*tape) *requestLog {
 	for _, t := range tapes {
 		if t != nil {
 			l.spaces[t.session()] = replay.NewSpace(&replay.Stream{Session: t.session(), View: t.view, Range: t.Range})
+			l.inOrder = append(l.inOrder, l.spaces[t.session()])
 			l.answered[t.session()] = new(moldcast.Set)
 		}
 	}
@@ -111,7 +144,10 @@ func (l *requestLog) witness(r Request) (send bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.count++
-	send = !r.Answered.Contains(l.toLose)
+	if r.IsSnapshot {
+		l.snapshots++
+	}
+	send = r.IsSnapshot || !r.Answered.Contains(l.toLose)
 	if !send {
 		l.toLose = 0
 		r.Answered = moldcast.Range{}
@@ -131,8 +167,12 @@ func (l *requestLog) witness(r Request) (send bool) {
 
 func (r Request) describe(space *replay.Space) string {
 	switch {
-	case r.Wanted.Empty():
+	case r.Wanted.Empty() && r.Refusal != "":
 		return fmt.Sprintf("an invalid one (%s)", r.Refusal)
+	case r.IsSnapshot && r.Wanted.Next == 0:
+		return "the symbol mapping (answered)"
+	case r.IsSnapshot:
+		return fmt.Sprintf("a snapshot (taken before message %d)", r.Wanted.Next)
 	case space == nil:
 		return fmt.Sprintf("%v of the wrong session %q", r.Wanted, r.Session[:])
 	case r.Refusal != "":
@@ -150,7 +190,7 @@ func (l *requestLog) refresh() (count int, hasFetched bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before := l.seen.answered
-	l.seen = requestTotals{count: l.count}
+	l.seen = requestTotals{count: l.count, snapshots: l.snapshots}
 	for _, set := range l.answered {
 		l.seen.answered += set.Count()
 	}

@@ -24,6 +24,12 @@ func (s *suite) runFairly(sc *Scenario) (*run, error) {
 		r, err = s.runWithReference(p)
 		r.notef("The host dropped %d of the packets in a first try. From here on, the handler gets one packet at a time.", dropped)
 	}
+	if err == nil && r.mayHaveLackedTimeForBook() {
+		first := r.result.Reason
+		p.awaitsBook = true
+		r, err = s.runWithReference(p)
+		r.notef("A first try failed with SIGTERM soon after the last packet: %s.", first)
+	}
 	if err == nil && r.failed() && r.mayHaveBeenWorking() && !s.hasTriedPatience {
 		return s.runPatiently(p, r)
 	}
@@ -33,7 +39,7 @@ func (s *suite) runFairly(sc *Scenario) (*run, error) {
 // mayKnowOnlyCoreSchema reports whether a handler of CME has failed after it had connected.
 // Its Logon does not show which schema it expects in the response.
 func (r *run) mayKnowOnlyCoreSchema() bool {
-	return r.failed() && r.suite.Feed == recovery.CME && !r.suite.isSchemaSettled && r.sender.tap.hasAccepted.Load()
+	return r.failed() && r.suite.Feed == recovery.CME && !r.suite.isSchemaSettled && r.result.Requests > 0
 }
 
 // runWithCoreSchema repeats a failed run with CME's older schema, and keeps that if the handler gets further.
@@ -44,7 +50,7 @@ func (s *suite) runWithCoreSchema(p plan, first *run) (*run, error) {
 	second, err := s.runWithReference(p)
 	if second.failed() && second.handler.requests.seen.answered <= first.handler.requests.seen.answered {
 		s.schema = recovery.CMERecovery
-		first.notef("The handler had connected. A second try with CME's core schema for Logon and Logout failed too.")
+		first.notef("A second try with CME's core schema for Logon and Logout failed too.")
 		return first, err
 	}
 	s.forgetFiles(p.scenario)
@@ -96,6 +102,11 @@ func (s *suite) runWithReference(p plan) (*run, error) {
 	return s.run(p)
 }
 
+// mayHaveLackedTimeForBook reports whether a handler has failed that had all it needs, and got SIGTERM soon after.
+func (r *run) mayHaveLackedTimeForBook() bool {
+	return r.failed() && r.suite.Book && r.sender.ended && r.handler.exit == nil
+}
+
 // hasOverflowed reports whether the host has dropped packets although the line has waited.
 func (r *run) hasOverflowed() bool {
 	return r.result.HostDropped > 0 && !r.sender.wasUnchecked && !r.handler.sockets.stalled
@@ -133,7 +144,7 @@ func (r *run) whyHopeless() string {
 		return "the handler does not start"
 	case r.scenario != clean || r.tape != r.suite.sample:
 		return ""
-	case hasNoMessage || r.suite.AgainstClean || h.wasStuck || h.output.isTooLarge():
+	case hasNoMessage || r.suite.anyFormat() || h.wasStuck || h.output.isTooLarge():
 		return "clean has failed"
 	}
 	return ""

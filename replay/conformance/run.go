@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -36,6 +37,7 @@ func (s *suite) newRun(p plan) *run {
 	}
 	r.sender = &sender{history: r.history, suite: s, handler: r.handler}
 	r.sender.begin(p.tape)
+	r.sender.miss(p.missed)
 	return r
 }
 
@@ -78,7 +80,7 @@ func (r *run) play() {
 	if r.scenario == clean {
 		settle = 2 * briefTime // A crash at End of Session may take a while.
 	}
-	r.sender.awaitOutput(settle)
+	r.sender.awaitOutput(settle, r.awaitsBook)
 }
 
 func (r *run) start() (err error) {
@@ -93,6 +95,7 @@ func (r *run) start() (err error) {
 	if err != nil {
 		return err
 	}
+	r.handler.tap = r.sender.tap
 	r.closers = append(r.closers, r.sender.tap.close)
 	if err := r.addLine(s.groups.a); err != nil {
 		return err
@@ -102,7 +105,7 @@ func (r *run) start() (err error) {
 			return err
 		}
 	}
-	server, err := r.serve()
+	values, err := r.serve()
 	if err != nil {
 		return err
 	}
@@ -110,10 +113,11 @@ func (r *run) start() (err error) {
 	if s.framing.Properties().RollsOver {
 		first = feed.OnWire(first)
 	}
-	args, variables := s.command.expand(map[parameter]string{
+	maps.Copy(values, map[parameter]string{
 		groupName: s.groups.a.String(), groupBName: s.groups.b.String(), answersName: s.groups.answers.String(),
-		requestsName: server, sessionName: r.tape.session().String(), firstName: fmt.Sprint(first), outputName: r.handler.output.path,
+		sessionName: r.tape.session().String(), firstName: fmt.Sprint(first), outputName: r.handler.output.path,
 	})
+	args, variables := s.command.expand(values)
 	r.handler.process, err = startProcess(args, variables, &r.handler.log)
 	return err
 }

@@ -39,19 +39,19 @@ var custom = &Scenario{"impair", "The faults of --impair.", (*script).impaired, 
 
 var scenarios = []*Scenario{
 	clean,
-	{"gap", "4 messages are lost.", (*script).gap, []need{requests}},
-	{"long-gap", "400 messages are lost. They may need several requests.", (*script).longGap, []need{requests}},
-	{"late-join", "The first 400 messages are available only by request.", (*script).lateJoin, []need{requests, knownFirst}},
-	{"tail-gap", "The last messages are lost, and only heartbeats show it.", (*script).tailGap, []need{requests, packetOf(moldcast.Heartbeat, "heartbeat outside its sequence")}},
-	{"end-gap", "The last messages are lost, and only End of Session shows it.", (*script).endGap, []need{requests, packetOf(moldcast.End, "End of Session packet")}},
+	{"gap", "4 messages are lost.", (*script).gap, []need{repairs}},
+	{"long-gap", "400 messages are lost. They may need several requests.", (*script).longGap, []need{repairs}},
+	{"late-join", "The first 400 messages are available only by request or snapshot.", (*script).lateJoin, []need{repairs, lateStart}},
+	{"tail-gap", "The last messages are lost, and only heartbeats show it.", (*script).tailGap, []need{repairs, packetOf(moldcast.Heartbeat, "heartbeat outside its sequence")}},
+	{"end-gap", "The last messages are lost, and only End of Session shows it.", (*script).endGap, []need{repairs, packetOf(moldcast.End, "End of Session packet")}},
 	{"duplicate", "A packet is sent twice.", (*script).duplicate, []need{numbers}},
 	{"reorder", "Two packets are swapped.", (*script).reorder, []need{numbers}},
 	{"overlap", "A packet has two old and two new messages.", (*script).overlap, []need{numbers, roomForOverlap}},
 	{"lost-answer", "The first request for a gap gets no answer.", (*script).lostAnswer, []need{requests}},
-	{"slow-answer", "Each answer takes 200 ms.", (*script).slowAnswer, []need{requests}},
-	{"double-feed", "Each packet is sent twice during a gap.", (*script).doubleFeed, []need{requests}},
-	{"second-gap", "4 more messages are lost before the answer for a gap arrives.", (*script).secondGap, []need{requests}},
-	{"old-packets", "An old packet is sent 600 times while a gap is open.", (*script).oldPackets, []need{requests}},
+	{"slow-answer", "Each answer takes 200 ms.", (*script).slowAnswer, []need{repairs}},
+	{"double-feed", "Each packet is sent twice during a gap.", (*script).doubleFeed, []need{repairs}},
+	{"second-gap", "4 more messages are lost before the answer for a gap arrives.", (*script).secondGap, []need{repairs}},
+	{"old-packets", "An old packet is sent 600 times while a gap is open.", (*script).oldPackets, []need{repairs}},
 	{"lagging-copy", "Each packet is sent again 20 packets later.", (*script).laggingCopy, []need{numbers}},
 	{"other-session", "A packet of another session has the expected number.", (*script).otherSession, []need{sessionNames}},
 	{"cut-packet", "A truncated packet precedes the whole one.", (*script).cutPacket, []need{numbers}},
@@ -79,7 +79,7 @@ func (s *script) session() {
 }
 
 func (s *script) pauseAfter(fault moldcast.Seq) {
-	s.sendUpTo(s.tape.packetEnd(s.fewAnswers(span(fault, afterFault)).Next))
+	s.sendUpTo(s.tape.packetEnd(s.tape.fewAnswers(span(fault, afterFault)).Next))
 	hasRecovered := s.awaitRecovery(min(recoveryPause, s.suite.patience))
 	if !hasRecovered && s.handler.requests.seen.count > 0 { // It may wait longer before it repeats a request.
 		s.awaitRecovery(s.suite.patience - recoveryPause)
@@ -92,23 +92,13 @@ func (s *script) withhold(messages moldcast.Range) {
 	s.tell(messages.First, "%v was not sent", messages)
 }
 
-// fewAnswers shortens a range of long MoldUDP64 messages, because each packet needs a request.
-func (s *script) fewAnswers(messages moldcast.Range) moldcast.Range {
-	const bytes = 40 << 10
-	if s.suite.Feed != moldcast.DefaultFeed {
-		return messages
-	}
-	fitting := s.tape.messagesFrom(messages.First).Fit(int(messages.Len()), bytes)
-	return leading(messages, uint64(max(2*shortFault, fitting)))
-}
-
 func (s *script) gap() {
 	s.withhold(s.place.short)
 	s.session()
 }
 
 func (s *script) longGap() {
-	gap := s.fewAnswers(s.place.long)
+	gap := s.tape.fewAnswers(s.place.long)
 	s.withhold(gap)
 	s.heartbeat()
 	s.pauseAfter(gap.Next)
@@ -116,11 +106,9 @@ func (s *script) longGap() {
 }
 
 func (s *script) lateJoin() {
-	early := s.fewAnswers(leading(s.tape.Range, s.place.long.Len()))
-	s.lines[0].script(impair.Drop, early, 0)
-	s.tell(early.First, "the handler joined after %v", early)
+	s.tell(s.missed.First, "the handler joined after %v", s.missed)
 	s.advice = "If the handler is meant to begin with the first packet that it receives, use --skip late-join."
-	s.pauseAfter(early.Next)
+	s.pauseAfter(s.missed.Next)
 	s.finish()
 }
 
@@ -293,7 +281,7 @@ func (s *script) burst() {
 	s.sendUpTo(s.busiest.First)
 	s.drain()
 	s.tell(s.next, "%v was sent at twice its recorded speed", s.busiest)
-	s.unchecked = requests(s.suite, &s.plan) == nil
+	s.unchecked = repairs(s.suite, &s.plan) == nil
 	s.wasUnchecked = s.unchecked
 	sent := s.play(s.busiest.Next, pace.Config{Speed: 2, MaxIdle: time.Second / 2})
 	s.unchecked = false

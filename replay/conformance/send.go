@@ -52,6 +52,7 @@ type sender struct {
 	current        *tape
 	space          *replay.Space // of current
 	next           moldcast.Seq
+	offered        int // packets
 	isLaterSession bool
 	ended          bool // End of Session was sent
 	lastSent       time.Time
@@ -90,6 +91,13 @@ func (s *sender) begin(t *tape) {
 	s.moveTo(t.First)
 	s.ended = false
 	s.handler.output.expect(t)
+}
+
+// miss treats the first messages as sent, and as lost.
+func (s *sender) miss(first moldcast.Range) {
+	s.moveTo(max(s.next, first.Next))
+	s.space.Publish(s.next)
+	s.space.Drop(first)
 }
 
 func (s *sender) moveTo(next moldcast.Seq) {
@@ -187,6 +195,8 @@ func (s *sender) Send(batch [][]byte) (int, error) {
 func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	s.awaitRoom()
 	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.patience)
+	s.awaitFirstSnapshot()
+	s.offered++
 	s.moveTo(messages.Next)
 	s.space.Publish(s.next)
 	// With the real time, jitter would give another order in each run.
@@ -211,6 +221,16 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 		s.lines[0].emit(packet)
 	default:
 		s.space.Drop(messages)
+	}
+}
+
+// awaitFirstSnapshot keeps the snapshot with which a handler starts from hiding the faults.
+// It may request that before the first packet, after it, or never. The suite learns which.
+func (s *sender) awaitFirstSnapshot() {
+	h := s.handler
+	isDue := s.offered == s.suite.snapshotLag && s.offered <= 1 && s.suite.expectsSnapshots()
+	if isDue && !h.await(func() bool { return h.requests.seen.snapshots > 0 }, recoveryPause) {
+		s.suite.snapshotLag++
 	}
 }
 
@@ -298,9 +318,13 @@ func (s *sender) hasRecovered() bool {
 
 // awaitOutput waits after the last packet until the result cannot change any more.
 // It then waits for the time settle, in which the handler may still fail.
-func (s *sender) awaitOutput(settle time.Duration) {
+// A book may be written only at SIGTERM, so it gets the timeout only if awaitsBook is set.
+func (s *sender) awaitOutput(settle time.Duration, awaitsBook bool) {
 	h := s.handler
 	isFinal := func() bool {
+		if s.suite.Book {
+			return !awaitsBook
+		}
 		if s.suite.mayWrite || h.output.exists {
 			return h.output.isWrong || h.output.isComplete()
 		}

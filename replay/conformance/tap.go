@@ -17,8 +17,8 @@ import (
 // A Tap writes the traffic of a scenario to a pcap file, which needs no privilege. It can
 // also delay requests. It is safe for concurrent use.
 type Tap struct {
-	delay       atomic.Int64 // ns
-	hasAccepted atomic.Bool  // a TCP connection
+	delay   atomic.Int64 // ns
+	answers atomic.Int64 // counts what the servers send, without heartbeats
 
 	pause   sync.Mutex // It is locked from hold to release.
 	isHeld  bool       // Only the run uses it.
@@ -55,7 +55,12 @@ func (t *Tap) recordTCP(src, dst netip.AddrPort, payload []byte) {
 	t.pcap.WriteTCP(moldcast.StampOf(time.Now()), src, dst, payload)
 }
 
-func (t *Tap) noteAnswer(to peer) {
+func (t *Tap) noteAnswer(to peer, payload []byte) {
+	const longestHeartbeat = 16
+	if len(payload) <= longestHeartbeat {
+		return
+	}
+	t.answers.Add(1)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.peers[to] = true
@@ -119,7 +124,7 @@ func (s *tappedSocket) ReadBatch(ds []mcast.Datagram) (int, error) {
 func (s *tappedSocket) WriteBatch(ds []mcast.Datagram) (int, error) {
 	for _, d := range ds {
 		s.tap.recordUDP(time.Now(), s.LocalAddr(), d.Dst, d.Data)
-		s.tap.noteAnswer(peer{port: d.Dst.Port()})
+		s.tap.noteAnswer(peer{port: d.Dst.Port()}, d.Data)
 	}
 	return s.Socket.WriteBatch(ds)
 }
@@ -127,7 +132,7 @@ func (s *tappedSocket) WriteBatch(ds []mcast.Datagram) (int, error) {
 func (s *tappedSocket) Send(batch [][]byte) (int, error) {
 	for _, packet := range batch {
 		s.tap.recordUDP(time.Now(), s.LocalAddr(), s.group, packet)
-		s.tap.noteAnswer(peer{port: s.group.Port()})
+		s.tap.noteAnswer(peer{port: s.group.Port()}, packet)
 	}
 	return s.Socket.Send(batch)
 }
@@ -145,7 +150,6 @@ func (l *tappedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.tap.hasAccepted.Store(true)
 	server := c.LocalAddr().(*net.TCPAddr).AddrPort()
 	client := c.RemoteAddr().(*net.TCPAddr).AddrPort()
 	return &tappedConn{c.(*net.TCPConn), l.tap, server, client}, nil
@@ -168,6 +172,6 @@ func (c *tappedConn) Read(b []byte) (int, error) {
 
 func (c *tappedConn) Write(b []byte) (int, error) {
 	c.tap.recordTCP(c.server, c.client, b)
-	c.tap.noteAnswer(peer{c.client.Port(), c.server.Port()})
+	c.tap.noteAnswer(peer{c.client.Port(), c.server.Port()}, b)
 	return c.TCPConn.Write(b)
 }

@@ -27,7 +27,8 @@ type tape struct {
 	moldcast.Range
 	view   *store.View
 	pieces []moldcast.Piece
-	truth  []byte // the messages as BinaryFILE
+	truth  []byte     // the messages as BinaryFILE
+	book   *finalBook // nil without Config.Book
 }
 
 func (t *tape) session() moldcast.Session { return t.view.Ref().Session }
@@ -113,7 +114,7 @@ func (s *suite) tapeWith(wanted moldcast.Range) (*tape, error) {
 		return s.sample, nil
 	case isNear:
 		r.First = s.sample.First
-	case !s.command.mayUse(firstName):
+	case !s.mayBeginAnywhere():
 		return nil, skipped(fmt.Sprintf("it begins at message %d, and the command has no {first}", r.First))
 	}
 	return s.copyOf(r)
@@ -191,6 +192,16 @@ func (t *tape) mark(kind moldcast.Kind, next moldcast.Seq) []byte {
 func (t *tape) messagesFrom(q moldcast.Seq) moldcast.Messages {
 	_, rest := moldcast.MessagesOf(t.truth, int(t.Len())).Split(int(q - t.First))
 	return rest
+}
+
+// fewAnswers shortens a range of long MoldUDP64 messages, because each packet needs a request.
+func (t *tape) fewAnswers(messages moldcast.Range) moldcast.Range {
+	const bytes = 40 << 10
+	if t.view.Feed().Name != moldcast.DefaultFeed {
+		return messages
+	}
+	fitting := t.messagesFrom(messages.First).Fit(int(messages.Len()), bytes)
+	return leading(messages, uint64(max(2*shortFault, fitting)))
 }
 
 // firstEmpty returns the number of the first message without bytes, or 0.

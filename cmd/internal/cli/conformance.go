@@ -28,6 +28,7 @@ type conformanceCommand struct {
 	Impair       impair.Config `name:"impair" arg:"LIST" help:"Add the scenario impair with these faults: drop=53500..53600,loss=0.01."`
 	Seed         uint64        `name:"seed" default:"1" help:"Another seed moves the faults. The same seed sends the same packets."`
 	AgainstClean bool          `name:"against-clean" help:"Accept an output of any format. It must equal that of the scenario clean."`
+	Book         bool          `name:"book" help:"The output is the final order book, in lines such as AAPL B 320.5 300."`
 	MaxRequests  int           `name:"max-requests" default:"200" range:"0..1000000000" help:"Fail a scenario with more requests."`
 	Wait         time.Duration `name:"wait" default:"10s" range:"1ms..24h" help:"Send after this time even if the handler has not joined the group."`
 	Timeout      time.Duration `name:"timeout" default:"5s" range:"1ms..24h" help:"End a scenario after this time without progress."`
@@ -41,13 +42,15 @@ func newConformanceCommand(e *env) command {
 		use:   "conformance [RECORDING] -- COMMAND...",
 		short: "Test a feed handler with gaps, duplicates and other faults, and judge its output.",
 		long: `The messages are those of a recording or a capture file, or else generated. All traffic stays on lo.
-COMMAND may have {group}, {group_b}, {requests}, {answers}, {session}, {first} and {output}. They are also variables,
-such as MOLDTAPE_GROUP. The handler writes each message to {output}, after its length in two big-endian bytes.`,
+COMMAND may have {group}, {group_b}, {requests}, {answers}, {snapshot}, {snapshot_group}, {definition_group},
+{session}, {first} and {output}. They are also variables, such as MOLDTAPE_GROUP.
+The handler writes each message to {output}, after its length in two big-endian bytes.`,
 		example: `moldtape conformance --junit report.xml -- ./handler --feed '{group}' --requests '{requests}' -o '{output}'
-moldtape conformance open.pcap --only gap,burst --against-clean -- ./book '{group}' '{requests}' '{first}' '{output}'`,
+moldtape conformance open.pcap --only gap,burst --against-clean -- ./book '{group}' '{requests}' '{first}' '{output}'
+moldtape conformance --feed cboe-pitch --book -- ./book --line '{group}' --spin '{snapshot}' -o '{output}'`,
 		groups: []string{
 			rangeGroup + " feed", "Which scenarios: list only skip impair seed",
-			"How to judge: against-clean max-requests wait timeout", "What to write: junit keep",
+			"How to judge: against-clean book max-requests wait timeout", "What to write: junit keep",
 		},
 		flags:    c,
 		realTime: true,
@@ -64,6 +67,8 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 		return usagef("the handler is missing; want `moldtape conformance [RECORDING] -- COMMAND...`")
 	case err != nil:
 		return err
+	case c.Book && c.AgainstClean:
+		return usagef("--book and --against-clean: want only one of them")
 	case len(names) == 0 && c.RangeFlags != RangeFlags{}:
 		return usagef("--from-seq, --to-seq, --from-time and --to-time: want a recording or a capture file")
 	case len(names) == 0:
@@ -95,8 +100,8 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 func (c *conformanceCommand) testHandler(ctx context.Context, view *store.View) (err error) {
 	cfg := conformance.Config{
 		Command: c.afterDash, View: view, Feed: c.Feed, Seed: c.Seed, Only: splitNames(c.Only), Skip: splitNames(c.Skip),
-		Impair: c.Impair, AgainstClean: c.AgainstClean, MaxRequests: c.MaxRequests, Wait: c.Wait, Timeout: c.Timeout,
-		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Keep: c.Keep, Serve: node.ListenScenario,
+		Impair: c.Impair, AgainstClean: c.AgainstClean, Book: c.Book, MaxRequests: c.MaxRequests, Wait: c.Wait, Timeout: c.Timeout,
+		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Keep: c.Keep, Serve: node.ListenScenario, ServeSnapshots: node.ListenScenarioSnapshots,
 	}
 	if view != nil {
 		cfg.Range, err = selectRange(c.env, c.RangeFlags, view)

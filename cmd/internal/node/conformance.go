@@ -1,12 +1,13 @@
 package node
 
 import (
-	"maps"
+	"log/slog"
 	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/conformance"
@@ -14,11 +15,29 @@ import (
 	"github.com/moldtape/moldtape/retransmit/venue"
 )
 
+var noLimits = admit.Config{Client: admit.Unlimited, Loopback: admit.Unlimited, Total: admit.Unlimited}
+
 // ListenScenario opens the request server of a scenario, in the protocol of its feed.
 func ListenScenario(s conformance.Service) (conformance.Server, error) {
-	limits := admit.Config{Client: admit.Unlimited, Loopback: admit.Unlimited, Total: admit.Unlimited}
-	witness := func(x retransmit.Exchange) bool {
-		r := conformance.Request{Session: x.Session, Wanted: x.Wanted, Answered: x.Answered}
+	if s.Feed != moldcast.DefaultFeed {
+		return listenVenueScenario(s)
+	}
+	conn, err := retransmit.Listen(conformance.Loopback, nil)
+	if err != nil {
+		return nil, err
+	}
+	return retransmit.New(retransmit.Config{
+		Conn: s.Tap.Socket(conn, netip.AddrPort{}), Sessions: scenarioSessions(s.Spaces), Admit: noLimits, Witness: scenarioWitness(s),
+	})
+}
+
+func scenarioWitness(s conformance.Service) retransmit.Witness {
+	return func(x retransmit.Exchange) bool {
+		r := conformance.Request{Session: x.Session, Wanted: x.Wanted, Answered: x.Answered, IsSnapshot: x.IsSnapshot}
+		if x.IsSnapshot {
+			r.Wanted = moldcast.Range{First: min(1, x.Next), Next: x.Next}
+			r.Answered = r.Wanted
+		}
 		if x.Err != nil {
 			r.Refusal = x.Err.Error()
 		} else if x.Why != retransmit.NoReason {
@@ -26,20 +45,19 @@ func ListenScenario(s conformance.Service) (conformance.Server, error) {
 		}
 		return s.Witness(r)
 	}
-	if s.Feed != moldcast.DefaultFeed {
-		return listenVenueScenario(s, venue.Config{Feed: s.Feed, NoLimits: true, Admit: limits, Witness: witness})
-	}
-	conn, err := retransmit.Listen(conformance.Loopback, nil)
-	if err != nil {
-		return nil, err
-	}
-	return retransmit.New(retransmit.Config{
-		Conn: s.Tap.Socket(conn, netip.AddrPort{}), Sessions: scenarioSessions(s.Spaces), Admit: limits, Witness: witness,
-	})
 }
 
-func listenVenueScenario(s conformance.Service, cfg venue.Config) (conformance.Server, error) {
-	cfg.Options.Schema = s.Schema
+// scenarioConfig lacks the sockets.
+func scenarioConfig(s conformance.Service) venue.Config {
+	recordings := recordingsOf(s.Spaces)
+	return venue.Config{
+		Feed: s.Feed, Options: recovery.Options{Schema: s.Schema}, NoLimits: true, AnyChannel: s.AnyChannel,
+		Recordings: func() []venue.Recording { return recordings }, Images: s.Images, Admit: noLimits, Witness: scenarioWitness(s),
+	}
+}
+
+func listenVenueScenario(s conformance.Service) (conformance.Server, error) {
+	cfg := scenarioConfig(s)
 	if s.Answers.IsValid() {
 		cfg.Options.Answers = []recovery.AnswerGroup{{Addr: s.Answers}}
 	}
@@ -54,14 +72,69 @@ func listenVenueScenario(s conformance.Service, cfg venue.Config) (conformance.S
 	for _, g := range sockets.Groups {
 		cfg.Sockets.Groups = append(cfg.Sockets.Groups, venue.Group{Socket: s.Tap.Socket(g.Socket, s.Answers)})
 	}
-	recordings := recordingsOf(slices.Collect(maps.Values(s.Spaces)))
-	cfg.Recordings = func() []venue.Recording { return recordings }
+	if s.Feed == recovery.NYSE {
+		cfg.Sockets.Refresh, err = dialScenarioGroup(s, s.Snapshots)
+	}
+	if err != nil {
+		sockets.Close()
+		return nil, err
+	}
 	return venue.New(cfg)
 }
 
-type scenarioSessions map[moldcast.Session]*replay.Space
+// dialScenarioGroup returns nil if the group is not valid.
+func dialScenarioGroup(s conformance.Service, group netip.AddrPort) (mcast.Socket, error) {
+	if !group.IsValid() {
+		return nil, nil
+	}
+	socket, err := mcast.Dial(conformance.SendConfig(group))
+	if err != nil {
+		return nil, err
+	}
+	return s.Tap.Socket(socket, group), nil
+}
 
-func (m scenarioSessions) Lookup(s moldcast.Session) (retransmit.View, bool) {
-	space, ok := m[s]
-	return space, ok
+// ListenScenarioSnapshots opens GLIMPSE, the spin server or CME's loops for a scenario.
+func ListenScenarioSnapshots(s conformance.Service) (conformance.Server, error) {
+	cfg := scenarioConfig(s)
+	if s.Feed == recovery.CME {
+		return dialScenarioLoop(s, cfg)
+	}
+	sockets, err := venue.Listen(s.Feed, conformance.Loopback, nil, mcast.SendConfig{})
+	if err != nil {
+		return nil, err
+	}
+	cfg.Sockets.TCP = s.Tap.Listener(sockets.TCP)
+	return venue.NewSnapshots(cfg)
+}
+
+func dialScenarioLoop(s conformance.Service, cfg venue.Config) (_ conformance.Server, err error) {
+	loop := &venue.Loop{Recordings: cfg.Recordings, Log: slog.New(slog.DiscardHandler)}
+	loop.Snapshots, err = dialScenarioGroup(s, s.Snapshots)
+	if err != nil {
+		return nil, err
+	}
+	loop.Definitions, err = dialScenarioGroup(s, s.Definitions)
+	if err != nil {
+		loop.Snapshots.Close()
+		return nil, err
+	}
+	return scenarioLoop{loop, s.Snapshots}, nil
+}
+
+type scenarioLoop struct {
+	*venue.Loop
+	group netip.AddrPort
+}
+
+func (l scenarioLoop) Addr() netip.AddrPort { return l.group }
+
+type scenarioSessions []*replay.Space
+
+func (spaces scenarioSessions) Lookup(s moldcast.Session) (retransmit.View, bool) {
+	i := slices.IndexFunc(spaces, func(space *replay.Space) bool { return space.View().Ref().Session == s })
+	if i < 0 {
+		return nil, false
+	}
+	return spaces[i], true
 }

@@ -1,0 +1,201 @@
+package conformance
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
+)
+
+var generatedSymbols = []string{"ZAA", "ZAB", "ZAC", "ZAD", "ZAE", "ZAF", "ZAG", "ZAH"}
+
+// An order is open in a generated day.
+type order struct {
+	id     uint64
+	symbol int // an index of generatedSymbols
+	side   byte
+	size   uint32
+	price  uint32 // in 1/10,000 of a dollar
+}
+
+// An orderEncoder makes the messages of one feed. A message has the nanoseconds ns since
+// generatedOpen. An order has its size and price after the message.
+type orderEncoder interface {
+	opening() [][]byte // the messages with which a day begins
+	add(ns uint32, o order) []byte
+	modify(ns uint32, o order) []byte
+	execute(ns uint32, o order, shares uint32) []byte
+	remove(ns uint32, o order) []byte
+}
+
+// An orderFlow is a day of one second. Each message after the opening changes a book, and no book is crossed.
+type orderFlow struct {
+	encoder orderEncoder
+	opening [][]byte
+	random  *rand.Rand
+	open    []order
+}
+
+func newOrderFlow(e orderEncoder, seed uint64) *orderFlow {
+	return &orderFlow{encoder: e, opening: e.opening(), random: rand.New(rand.NewPCG(seed, 0))}
+}
+
+// message must be called for each number from 1 on.
+func (f *orderFlow) message(q moldcast.Seq, _ moldcast.Stamp) []byte {
+	if int(q) <= len(f.opening) {
+		return f.opening[q-1]
+	}
+	ns := uint32(q-1) * uint32(time.Second/sampleSize)
+	percent := f.random.IntN(100)
+	if percent < 45 || len(f.open) == 0 {
+		o := order{id: uint64(q), symbol: f.random.IntN(len(generatedSymbols)), side: "BS"[f.random.IntN(2)], size: 100 * (1 + f.random.Uint32N(9))}
+		o.price = f.priceOf(o)
+		f.open = append(f.open, o)
+		return f.encoder.add(ns, o)
+	}
+	// Young orders change most, so that some of each time stay until the end.
+	i := len(f.open) - 1 - f.random.IntN(min(len(f.open), 20))
+	o := &f.open[i]
+	var message []byte
+	switch {
+	case percent < 60:
+		o.size += 100
+		o.price = f.priceOf(*o)
+		message = f.encoder.modify(ns, *o)
+	case percent < 75:
+		o.size -= 100
+		message = f.encoder.execute(ns, *o, 100)
+	default:
+		o.size = 0
+		message = f.encoder.remove(ns, *o)
+	}
+	if o.size == 0 {
+		f.open = slices.Delete(f.open, i, i+1)
+	}
+	return message
+}
+
+// priceOf returns a price on the order's side of its symbol's middle.
+func (f *orderFlow) priceOf(o order) uint32 {
+	const cent = 100
+	middle := uint32(1+o.symbol) * 2500 * cent
+	distance := (1 + f.random.Uint32N(20)) * cent
+	if o.side == 'B' {
+		return middle - distance
+	}
+	return middle + distance
+}
+
+// pitchEncoder follows Cboe Multicast Depth of Book 2.41 for US equities. It uses the long messages.
+type pitchEncoder struct{}
+
+const pitchDisplayed = 1
+
+// pitchMessage begins with the length, the type and the time.
+func pitchMessage(code byte, time uint32, body []byte) []byte {
+	return append(le.AppendUint32([]byte{byte(6 + len(body)), code}, time), body...)
+}
+
+// opening has Time, Unit Clear, and the Trading Status of each symbol.
+func (pitchEncoder) opening() [][]byte {
+	open := generatedOpen.Time()
+	second := open.Sub(itch.Midnight(open.In(itch.Zone()))) / time.Second
+	messages := [][]byte{pitchMessage(0x20, uint32(second), nil), pitchMessage(0x97, 0, nil)}
+	for _, symbol := range generatedSymbols {
+		messages = append(messages, pitchMessage(0x31, 0, fmt.Appendf(nil, "%-8sT0  ", symbol)))
+	}
+	return messages
+}
+
+func (pitchEncoder) add(ns uint32, o order) []byte {
+	b := append(le.AppendUint64(nil, o.id), o.side)
+	b = le.AppendUint32(b, o.size)
+	b = fmt.Appendf(b, "%-6s", generatedSymbols[o.symbol])
+	b = le.AppendUint64(b, uint64(o.price))
+	return pitchMessage(0x21, ns, append(b, pitchDisplayed))
+}
+
+func (pitchEncoder) modify(ns uint32, o order) []byte {
+	b := le.AppendUint32(le.AppendUint64(nil, o.id), o.size)
+	b = le.AppendUint64(b, uint64(o.price))
+	return pitchMessage(0x27, ns, append(b, pitchDisplayed))
+}
+
+func (pitchEncoder) execute(ns uint32, o order, shares uint32) []byte {
+	b := le.AppendUint32(le.AppendUint64(nil, o.id), shares)
+	return pitchMessage(0x23, ns, le.AppendUint64(b, uint64(ns))) // The time is unique, so it is the ID of the trade.
+}
+
+func (pitchEncoder) remove(ns uint32, o order) []byte {
+	return pitchMessage(0x29, ns, le.AppendUint64(nil, o.id))
+}
+
+// pillarEncoder follows NYSE Pillar Integrated Feed 2.5 and the Common Client Specification 2.4.
+type pillarEncoder struct {
+	numbers map[int]uint32 // of the newest message of each symbol
+}
+
+const pillarProduct, pillarChannel, pillarEngine = 11, 1, 1
+
+// pillarMessage begins with the size and the type.
+func pillarMessage(code uint16, body []byte) []byte {
+	return append(le.AppendUint16(le.AppendUint16(nil, uint16(4+len(body))), code), body...)
+}
+
+// about appends the nanoseconds, the symbol index, and the symbol's next number.
+func (e pillarEncoder) about(b []byte, ns uint32, symbol int) []byte {
+	e.numbers[symbol]++
+	b = le.AppendUint32(b, ns)
+	b = le.AppendUint32(b, uint32(1+symbol))
+	return le.AppendUint32(b, e.numbers[symbol])
+}
+
+// opening has the Sequence Number Reset, the Source Time Reference, and the mapping and status of each symbol.
+func (e pillarEncoder) opening() [][]byte {
+	second := le.AppendUint32(nil, uint32(generatedOpen.Time().Unix()))
+	messages := [][]byte{
+		pillarMessage(1, slices.Concat(second, []byte{0, 0, 0, 0, pillarProduct, pillarChannel})),
+		pillarMessage(2, slices.Concat([]byte{pillarEngine, 0, 0, 0, 0, 0, 0, 0}, second)),
+	}
+	for i, symbol := range generatedSymbols {
+		mapping := make([]byte, 40)
+		le.PutUint32(mapping, uint32(1+i))
+		copy(mapping[4:], symbol)
+		copy(mapping[16:], []byte{1, 0, pillarEngine, 'N', 4, 'C', 100, 0}) // market, engine, exchange, decimals, common stock, lot
+		copy(mapping[33:], []byte{'Y', 1, 0, 100, 0})                       // round lots, tick, unit of trade
+
+		status := append(e.about(slices.Clone(second), 0, i), "O~"...) // the core session, and no halt
+		status = append(status, make([]byte, 12)...)
+		status = append(status, " \x00\x00\x00\x00\x00\x00\x00\x00~O\x00"...) // no short sale restriction
+		messages = append(messages, pillarMessage(3, mapping), pillarMessage(34, status))
+	}
+	return messages
+}
+
+func (e pillarEncoder) ofOrder(ns uint32, o order) []byte {
+	return le.AppendUint64(e.about(nil, ns, o.symbol), o.id)
+}
+
+func (e pillarEncoder) add(ns uint32, o order) []byte {
+	b := le.AppendUint32(le.AppendUint32(e.ofOrder(ns, o), o.price), o.size)
+	return pillarMessage(100, append(append(b, o.side), "     \x00"...)) // no firm
+}
+
+func (e pillarEncoder) modify(ns uint32, o order) []byte {
+	const losesPosition = 1
+	b := le.AppendUint32(le.AppendUint32(e.ofOrder(ns, o), o.price), o.size)
+	return pillarMessage(101, append(b, losesPosition, o.side, 0))
+}
+
+func (e pillarEncoder) execute(ns uint32, o order, shares uint32) []byte {
+	b := le.AppendUint32(e.ofOrder(ns, o), ns) // The time is unique, so it is the ID of the trade.
+	b = le.AppendUint32(le.AppendUint32(b, o.price), shares)
+	return pillarMessage(103, append(b, "\x01\x00@   "...)) // printable, and a regular sale
+}
+
+func (e pillarEncoder) remove(ns uint32, o order) []byte {
+	return pillarMessage(102, append(e.ofOrder(ns, o), 0))
+}
