@@ -29,17 +29,22 @@ func (a level) compare(b level) int {
 // A finalBook has the true books after the last message of a tape.
 type finalBook struct {
 	shares  map[level]float64 // whole numbers
-	fault   string            // why they are degraded, or ""
 	lasting []moldcast.Seq    // the messages of the tape that add one of their orders, in order
 }
 
 // finalBookOf builds the books from the recording, because the tape may lack its beginning.
 func (s *suite) finalBookOf(t *tape) (*finalBook, error) {
+	if t.First > s.View.Extent().First && !s.expectsSnapshots {
+		return nil, skipped(fmt.Sprintf("the book has orders from before message %d, and the command cannot get a snapshot", t.First))
+	}
+	if err := s.images.Prepare(s.ctx, s.View, t.First); err != nil { // Its checkpoints make the rest fast.
+		return nil, err
+	}
 	image, err := s.images.At(s.ctx, s.View, t.Next)
 	if err != nil {
 		return nil, err
 	}
-	final := &finalBook{shares: map[level]float64{}, fault: image.Fault}
+	final := &finalBook{shares: map[level]float64{}}
 	isOpen := map[uint64]bool{}
 	sides := [...]string{book.Bid: "B", book.Ask: "S"}
 	for _, o := range image.Orders {

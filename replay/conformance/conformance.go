@@ -79,17 +79,18 @@ func (c *Config) anyFormat() bool { return c.AgainstClean || c.Book }
 // A suite is the state that the scenarios of one Run share.
 type suite struct {
 	Config
-	ctx         context.Context
-	command     command
-	framing     feed.Framing
-	dir         string // temporary
-	removeDir   func()
-	archive     *store.Archive // in dir; it holds the tapes
-	groups      groups
-	sample      *tape
-	isGenerated bool
-	images      *books.Images
-	offers      map[parameter]bool // the services of snapshots
+	ctx              context.Context
+	command          command
+	framing          feed.Framing
+	dir              string // temporary
+	removeDir        func()
+	archive          *store.Archive // in dir; it holds the tapes
+	groups           groups
+	sample           *tape
+	isGenerated      bool
+	images           *books.Images
+	offers           []parameter // the services of snapshots
+	expectsSnapshots bool        // The handler can request the books, and probably does.
 
 	// The earlier scenarios have shown this about the handler.
 	patience         time.Duration // at least Timeout

@@ -144,9 +144,7 @@ func (j *judge) explain(f finding) {
 	if h.requests.seen.count > 0 || !j.sender.hasRecovered() {
 		add("%s", h.requests.summary())
 	}
-	if h.requests.seen.count > 0 { // Otherwise they are only heartbeats.
-		j.result.Details = append(j.result.Details, h.unread...)
-	}
+	j.result.Details = append(j.result.Details, h.unread...)
 	isUnfinished := h.isJoined && j.early == "" && f.upTo == math.MaxUint64
 	switch {
 	case isUnfinished && h.exit != nil && h.exit.Success():
@@ -157,9 +155,6 @@ func (j *judge) explain(f finding) {
 	if line := h.log.tellingLine(); line != "" && h.exit != nil && (!h.exit.Success() || !h.isJoined) {
 		add("It printed: %q", line)
 	}
-	if book := j.tape.book; book != nil && book.fault != "" {
-		add("The books of the recording are degraded: %s.", book.fault)
-	}
 	if advice := j.adviceFor(f); advice != "" {
 		add("%s", advice)
 	}
@@ -169,7 +164,7 @@ func (j *judge) explain(f finding) {
 func (j *judge) adviceFor(f finding) string {
 	h := j.handler
 	s := j.suite
-	cannotRequest := !j.sender.hasRecovered() && h.requests.seen.count == 0 && !s.command.names(requestsName) && !s.expectsSnapshots()
+	cannotRequest := !j.sender.hasRecovered() && h.requests.seen.count == 0 && !s.command.names(groupName)
 	switch {
 	case !h.isJoined && !j.sender.lastSent.IsZero():
 		return "Sending began before the handler had joined on the interface lo (127.0.0.1). If it starts slowly, raise --wait."

@@ -122,7 +122,7 @@ func repairs(s *suite, p *plan) error {
 	return err
 }
 
-func (s *suite) takesSnapshotsAsRepairs() bool { return s.anyFormat() && s.offersBooks() }
+func (s *suite) takesSnapshotsAsRepairs() bool { return s.anyFormat() && s.expectsSnapshots }
 
 func lineB(s *suite, p *plan) error {
 	if !s.command.mayUse(groupBName) {

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -24,8 +25,10 @@ type Service struct {
 	Schema     recovery.CMESchema
 	AnyChannel bool // The messages are generated, so the handler cannot know NYSE's product and channel.
 
-	// A group is not valid unless the feed has it and the handler may use it. See SendConfig.
-	Answers, Snapshots, Definitions netip.AddrPort
+	// These are groups; see SendConfig.
+	Answers     netip.AddrPort // not valid unless the feed answers on a group
+	Snapshots   netip.AddrPort // NYSE's refresh, or CME's loop; not valid unless the handler may use it
+	Definitions netip.AddrPort // CME's other loop
 
 	// Witness sees each request before its answer is sent. If it returns false, that is lost.
 	// It may wait, to hold the answer back.
@@ -46,37 +49,31 @@ type Request struct {
 	IsSnapshot       bool
 }
 
-// serve starts the servers. It returns the parameters for them, which are empty if one does not exist.
-func (r *run) serve() (values map[parameter]string, err error) {
+// serve starts the servers. The address of one that does not exist is empty.
+func (r *run) serve() (requests, snapshots string, err error) {
 	s := r.suite
-	values = map[parameter]string{requestsName: "", snapshotName: "", snapshotGroupName: "", definitionGroupName: ""}
 	if !s.hasServer() {
-		return values, nil
+		return "", "", nil
 	}
 	service := Service{
 		Feed: s.Feed, Spaces: r.handler.requests.inOrder, Images: Images{s.images, s.View}, Tap: r.sender.tap,
 		Schema: s.schema, AnyChannel: s.isGenerated, Witness: r.witness,
+		Definitions: s.groups.definitions,
+	}
+	if len(s.offers) > 0 {
+		service.Snapshots = s.groups.snapshots
 	}
 	if s.hasAnswerGroup() {
 		service.Answers = s.groups.answers
 	}
-	if s.offers[definitionGroupName] {
-		service.Definitions = s.groups.definitions
-		values[definitionGroupName] = service.Definitions.String()
+	requests, err = r.startServer(s.Serve, service)
+	if err != nil {
+		return "", "", err
 	}
-	if s.offers[snapshotGroupName] {
-		service.Snapshots = s.groups.snapshots
-		values[snapshotGroupName] = service.Snapshots.String()
+	if len(s.offers) > 0 && s.Feed != recovery.NYSE {
+		snapshots, err = r.startServer(s.ServeSnapshots, service)
 	}
-	values[requestsName], err = r.startServer(s.Serve, service)
-	switch {
-	case err != nil:
-	case s.offers[snapshotName]:
-		values[snapshotName], err = r.startServer(s.ServeSnapshots, service)
-	case s.hasLoop() && s.offers[snapshotGroupName]:
-		_, err = r.startServer(s.ServeSnapshots, service)
-	}
-	return values, err
+	return requests, snapshots, err
 }
 
 func (r *run) startServer(open func(Service) (Server, error), service Service) (addr string, err error) {
@@ -147,7 +144,7 @@ func (l *requestLog) witness(r Request) (send bool) {
 	if r.IsSnapshot {
 		l.snapshots++
 	}
-	send = r.IsSnapshot || !r.Answered.Contains(l.toLose)
+	send = r.IsSnapshot || !r.Answered.Contains(l.toLose) // A snapshot is never lost.
 	if !send {
 		l.toLose = 0
 		r.Answered = moldcast.Range{}
@@ -167,12 +164,10 @@ func (l *requestLog) witness(r Request) (send bool) {
 
 func (r Request) describe(space *replay.Space) string {
 	switch {
-	case r.Wanted.Empty() && r.Refusal != "":
-		return fmt.Sprintf("an invalid one (%s)", r.Refusal)
-	case r.IsSnapshot && r.Wanted.Next == 0:
-		return "the symbol mapping (answered)"
 	case r.IsSnapshot:
-		return fmt.Sprintf("a snapshot (taken before message %d)", r.Wanted.Next)
+		return fmt.Sprintf("a snapshot or a symbol mapping (%s)", cmp.Or(r.Refusal, "answered"))
+	case r.Wanted.Empty():
+		return fmt.Sprintf("an invalid one (%s)", r.Refusal)
 	case space == nil:
 		return fmt.Sprintf("%v of the wrong session %q", r.Wanted, r.Session[:])
 	case r.Refusal != "":

@@ -9,28 +9,29 @@ import (
 )
 
 // runFairly runs a scenario again if the host or our own haste may have caused its failure.
+// A run with an error has not failed.
 func (s *suite) runFairly(sc *Scenario) (*run, error) {
 	p, err := s.plan(sc)
 	if err != nil {
 		return nil, err
 	}
 	r, err := s.runWithReference(p)
-	if err == nil && r.mayKnowOnlyCoreSchema() {
+	if r.mayKnowOnlyCoreSchema() {
 		r, err = s.runWithCoreSchema(p, r)
 	}
-	if err == nil && r.failed() && r.hasOverflowed() && s.window > 1 {
+	if r.failed() && r.hasOverflowed() && s.window > 1 {
 		dropped := r.result.HostDropped
 		s.window = 1
 		r, err = s.runWithReference(p)
 		r.notef("The host dropped %d of the packets in a first try. From here on, the handler gets one packet at a time.", dropped)
 	}
-	if err == nil && r.mayHaveLackedTimeForBook() {
+	if r.mayHaveLackedTimeForBook() {
 		first := r.result.Reason
 		p.awaitsBook = true
 		r, err = s.runWithReference(p)
 		r.notef("A first try failed with SIGTERM soon after the last packet: %s.", first)
 	}
-	if err == nil && r.failed() && r.mayHaveBeenWorking() && !s.hasTriedPatience {
+	if r.failed() && r.mayHaveBeenWorking() && !s.hasTriedPatience {
 		return s.runPatiently(p, r)
 	}
 	return r, err

@@ -2,7 +2,6 @@ package conformance
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -105,7 +104,7 @@ func (r *run) start() (err error) {
 			return err
 		}
 	}
-	values, err := r.serve()
+	requests, snapshots, err := r.serve()
 	if err != nil {
 		return err
 	}
@@ -113,11 +112,12 @@ func (r *run) start() (err error) {
 	if s.framing.Properties().RollsOver {
 		first = feed.OnWire(first)
 	}
-	maps.Copy(values, map[parameter]string{
+	args, variables := s.command.expand(map[parameter]string{
 		groupName: s.groups.a.String(), groupBName: s.groups.b.String(), answersName: s.groups.answers.String(),
+		requestsName: requests, snapshotName: snapshots,
+		snapshotGroupName: s.groups.snapshots.String(), definitionGroupName: s.groups.definitions.String(),
 		sessionName: r.tape.session().String(), firstName: fmt.Sprint(first), outputName: r.handler.output.path,
 	})
-	args, variables := s.command.expand(values)
 	r.handler.process, err = startProcess(args, variables, &r.handler.log)
 	return err
 }

@@ -228,7 +228,7 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 // It may request that before the first packet, after it, or never. The suite learns which.
 func (s *sender) awaitFirstSnapshot() {
 	h := s.handler
-	isDue := s.offered == s.suite.snapshotLag && s.offered <= 1 && s.suite.expectsSnapshots()
+	isDue := s.offered == s.suite.snapshotLag && s.offered <= 1 && s.suite.expectsSnapshots
 	if isDue && !h.await(func() bool { return h.requests.seen.snapshots > 0 }, recoveryPause) {
 		s.suite.snapshotLag++
 	}
@@ -296,13 +296,13 @@ func (s *sender) awaitRecovery(limit time.Duration) bool {
 	s.flush()
 	s.heartbeat()
 	s.drain()
-	s.await(func() bool { return s.hasRecovered() || h.output.isWrong }, limit)
+	s.await(s.hasRecovered, limit)
 	if !s.hasRecovered() {
 		return false
 	}
 	// A handler may have discarded later packets, and still requests them.
 	sent := h.output.sizeBelow(s.current, s.next)
-	hasCaughtUp := func() bool { return h.output.isWrong || h.output.matched >= sent }
+	hasCaughtUp := func() bool { return h.output.matched >= sent }
 	if h.sockets.dropped() > 0 {
 		s.await(hasCaughtUp, min(limit, recoveryPause))
 	} else if h.requests.seen.count > 0 || s.next < s.current.Next {
@@ -326,7 +326,7 @@ func (s *sender) awaitOutput(settle time.Duration, awaitsBook bool) {
 			return !awaitsBook
 		}
 		if s.suite.mayWrite || h.output.exists {
-			return h.output.isWrong || h.output.isComplete()
+			return h.output.isComplete()
 		}
 		return s.hasRecovered() && !h.sockets.isStuck()
 	}

@@ -143,9 +143,10 @@ func (n *nyseSession) admit(r recovery.NYSERequest, spend func(recovery.Login) e
 		return Recording{}, errChannel
 	}
 	switch own, known := s.nyseChannel(rec); {
-	case known && own.Product != r.Channel.Product:
+	case !known, s.cfg.AnyChannel:
+	case own.Product != r.Channel.Product:
 		return Recording{}, errProduct
-	case known && own != r.Channel:
+	case own != r.Channel:
 		return Recording{}, errChannel
 	}
 	return rec, nil

@@ -35,6 +35,9 @@ type Config struct {
 	Users    *retransmit.Users // nil accepts every login
 	NoLimits bool              // lifts the venue's window and quotas
 
+	// AnyChannel makes NYSE's server accept every product and channel, whatever the recording's reset says.
+	AnyChannel bool
+
 	// Recordings returns one recording for each unit, or for each session of IEX.
 	// It must be safe for concurrent use.
 	Recordings func() []Recording

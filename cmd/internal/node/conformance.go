@@ -72,7 +72,7 @@ func listenVenueScenario(s conformance.Service) (conformance.Server, error) {
 	for _, g := range sockets.Groups {
 		cfg.Sockets.Groups = append(cfg.Sockets.Groups, venue.Group{Socket: s.Tap.Socket(g.Socket, s.Answers)})
 	}
-	if s.Feed == recovery.NYSE {
+	if s.Feed == recovery.NYSE && s.Snapshots.IsValid() {
 		cfg.Sockets.Refresh, err = dialScenarioGroup(s, s.Snapshots)
 	}
 	if err != nil {
@@ -82,11 +82,7 @@ func listenVenueScenario(s conformance.Service) (conformance.Server, error) {
 	return venue.New(cfg)
 }
 
-// dialScenarioGroup returns nil if the group is not valid.
 func dialScenarioGroup(s conformance.Service, group netip.AddrPort) (mcast.Socket, error) {
-	if !group.IsValid() {
-		return nil, nil
-	}
 	socket, err := mcast.Dial(conformance.SendConfig(group))
 	if err != nil {
 		return nil, err
