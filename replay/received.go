@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -35,6 +36,7 @@ var (
 // AsReceived replaces streams by the raw recordings of their lines A and B, cut to the
 // same period. Each line goes to its address in Stream.Lines. The times of the result
 // are not corrected, because a step of the clock may show on only one line.
+// A stream that goes to its recorded groups may have more lines.
 func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) {
 	l := &lineFinder{archive: a, named: streams}
 	for _, s := range streams {
@@ -43,12 +45,11 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 			return nil, fmt.Errorf("%v: %w", s.View.Ref(), err)
 		}
 		for _, c := range found {
-			line := int(max(c.View.Feed().Unit, 1) - 1)
-			if line >= len(s.Lines) {
-				return nil, fmt.Errorf("%w: %v is line %s", ErrNoAddress, c.View.Ref(), moldcast.LineName(line))
+			c.Lines, err = s.addressOf(c.View)
+			if err != nil {
+				return nil, err
 			}
 			c.Session = c.View.Ref().Session
-			c.Lines = s.Lines[line : line+1]
 			c.uncorrected = true
 			if i := slices.IndexFunc(lines, func(o Stream) bool { return o.View == c.View }); i < 0 {
 				lines = append(lines, c)
@@ -59,6 +60,18 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 		}
 	}
 	return lines, nil
+}
+
+// addressOf returns where the copy of one line of s goes.
+func (s *Stream) addressOf(lineCopy *store.View) ([]netip.AddrPort, error) {
+	line := lineOf(lineCopy)
+	switch {
+	case s.recordedLines > 0:
+		return recordedGroups(lineCopy)
+	case line >= len(s.Lines):
+		return nil, fmt.Errorf("%w: %v is line %s", ErrNoAddress, lineCopy.Ref(), moldcast.LineName(line))
+	}
+	return s.Lines[line : line+1], nil
 }
 
 func isRaw(v *store.View) bool { return v.Feed().Name == feed.Raw{}.Properties().Name }
@@ -84,7 +97,7 @@ func (l *lineFinder) find(s Stream) (found []Stream, err error) {
 	if isRaw(s.View) && !s.Range.Empty() {
 		found = append(found, s)
 	}
-	for line := range uint32(2) {
+	for line := range uint32(max(2, s.recordedLines)) {
 		channel := feed.Raw{}.Properties().Channel(s.View.Info().BaseChannel(), line+1)
 		if isRaw(s.View) && slices.ContainsFunc(l.named, func(o Stream) bool { return o.View.Ref().Channel == channel }) {
 			continue

@@ -2,6 +2,7 @@ package config
 
 import (
 	"math"
+	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/replay"
@@ -25,10 +26,49 @@ func init() {
 func (c *Config) Player() replay.Config {
 	cfg := replay.Config{
 		CatchUp: float64(c.CatchUp), MTU: c.MTU, Heartbeat: c.Defaults.HeartbeatInterval, Paused: c.Paused,
-		Spin: replay.Spin(slices.Index(replay.SpinNames, c.Spin)), RequestWindow: c.RequestWindow, Answers: c.RetransmitListen != "",
+		Spin: replay.Spin(slices.Index(replay.SpinNames, c.Spin)), RequestWindow: c.RequestWindow, Answers: len(c.Services()) > 0,
 	}
 	if c.Packets == "repack" {
 		cfg.Packets = replay.Repack
 	}
 	return cfg
+}
+
+// hasChannelsOfReplay tells the file of a replay from that of a capture. The latter always has lines.
+// Its groups, interfaces and ports are those of production, so a replay takes none of them.
+func (c *Config) hasChannelsOfReplay() bool {
+	receives := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.Lines) > 0 })
+	sends := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.To) > 0 })
+	serves := slices.ContainsFunc(c.Services(), func(s Services) bool { return s.Channel != "" })
+	return !receives && (sends || serves)
+}
+
+// ServedChannels returns the Channel of each of the Services.
+func (c *Config) ServedChannels() (names []string) {
+	for _, s := range c.Services() {
+		names = append(names, s.Channel)
+	}
+	return names
+}
+
+// Targets returns the key to of each channel that has it.
+func (c *Config) Targets() map[string][]netip.AddrPort {
+	targets := map[string][]netip.AddrPort{}
+	for _, channel := range c.Channels {
+		if len(channel.To) > 0 {
+			targets[string(channel.Name)] = channel.To
+		}
+	}
+	return targets
+}
+
+// checkReplay finds the faults in the channels of a replay that need no archive to be seen.
+func (c *Config) checkReplay() Faults {
+	faults := c.checkNames()
+	for i, channel := range c.Channels {
+		if channel.Interface != c.Defaults.Interface {
+			faults = append(faults, c.faultf(channelPath(i, "interface"), ": a replay sends all channels on one interface; move it below defaults"))
+		}
+	}
+	return faults
 }
