@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"net"
 	"net/netip"
@@ -16,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit/venue/snapshottest"
 )
 
 // A handler is the feed handler that the tests of conformance judge. Its arguments are
@@ -26,6 +28,7 @@ type handler struct {
 	packets  chan []byte
 	out      *bufio.Writer
 	server   net.Conn
+	book     *snapshottest.Book // nil unless it has the switch book
 
 	session         moldcast.Session
 	next, head, end moldcast.Seq
@@ -33,6 +36,8 @@ type handler struct {
 	last            feed.Packet // the newest of the session
 
 	requested            moldcast.Range
+	isRepairing          bool
+	hasSnapshot          bool
 	requestedAt, arrival time.Time
 }
 
@@ -66,6 +71,16 @@ func runHandler(args []string) {
 	for _, group := range []string{"ANSWERS", "GROUP_B", "GROUP"} {
 		h.join(group)
 	}
+	if h.has("loop") {
+		h.awaitLoops()
+	}
+	if h.has("book") {
+		h.clearBook()
+		defer h.writeBook()
+	}
+	if h.usesSnapshots() && !h.has("lazy") {
+		h.takeSnapshot()
+	}
 	if h.has("queue") {
 		time.Sleep(3 * time.Second) // It reads its socket, but shows nothing of its work.
 	}
@@ -83,6 +98,20 @@ func runHandler(args []string) {
 	}
 }
 
+func (h *handler) usesSnapshots() bool { return h.has("book") && !h.has("replay") }
+
+// awaitLoops begins after the packet that CME's snapshot loop names.
+func (h *handler) awaitLoops() {
+	const lastProcessedAt = 22
+	ds := make([]mcast.Datagram, 1)
+	for _, name := range []string{"DEFINITION_GROUP", "SNAPSHOT_GROUP"} {
+		socket := must(mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort(os.Getenv("MOLDTAPE_" + name)), Interface: "lo"}))
+		defer socket.Close()
+		must(socket.ReadBatch(ds))
+	}
+	h.next = moldcast.Seq(binary.LittleEndian.Uint32(ds[0].Data[lastProcessedAt:])) + 1
+}
+
 func (h *handler) isDone() bool {
 	hasEnded := h.end != 0 && (h.next >= h.end || h.has("end-gap"))
 	isSilent := h.next > 400 && time.Since(h.arrival) > 3*time.Second
@@ -98,6 +127,9 @@ func (h *handler) join(name string) {
 	socket := must(mcast.Listen(c))
 	go func() {
 		for ds := make([]mcast.Datagram, 1); must(socket.ReadBatch(ds)) > 0; {
+			if name == "ANSWERS" && h.has("deaf") {
+				select {}
+			}
 			if name != "GROUP_B" || !h.has("failover") {
 				h.packets <- bytes.Clone(ds[0].Data)
 			}
@@ -120,6 +152,13 @@ func (h *handler) receive(b []byte) {
 	}
 	if p.Kind == moldcast.End {
 		h.end = p.First
+	}
+	if h.has("lazy") && p.Kind == moldcast.Data && !h.hasSnapshot {
+		time.Sleep(300 * time.Millisecond) // The line could pass the fault meanwhile.
+		h.takeSnapshot()
+	}
+	if isOld := p.Kind == moldcast.Data && p.Range().Next <= h.next; isOld && h.isRepairing && h.has("old-packets") {
+		h.request(h.requested)
 	}
 	if h.jumpsTo(&p) {
 		h.next = p.First
@@ -170,7 +209,9 @@ func (h *handler) jumpsTo(p *feed.Packet) bool {
 func (h *handler) deliver() {
 	for ; h.waiting[h.next] != nil; h.next++ {
 		for _, message := range h.waiting[h.next] {
-			if h.has("text") {
+			if h.book != nil {
+				h.book.Apply(message)
+			} else if h.has("text") {
 				fmt.Fprintf(h.out, "%d %d\n", h.next, len(message))
 			} else {
 				h.out.Write(moldcast.AppendMessage(nil, message))
@@ -191,8 +232,17 @@ func (h *handler) repair() {
 	}
 	waited := time.Since(h.requestedAt)
 	neverRepeats := h.has("lost-answer") || h.has("long-gap")
+	wasRepairing := h.isRepairing
+	h.isRepairing = !gap.Empty()
 	switch {
 	case gap.Empty():
+	case h.usesSnapshots():
+		if h.hasSnapshot {
+			h.takeSnapshot()
+		}
+	case h.has("second-gap") && wasRepairing && gap.First > h.requested.Next: // It trusts what it has buffered.
+		h.next = gap.Next
+		h.deliver()
 	case h.has("double-feed") && len(h.waiting[gap.Next]) == 1: // Its goroutines could pass the answer on before the copy.
 	case isPending && h.has("slow-answer"):
 		h.next = gap.Next
@@ -212,9 +262,16 @@ func (h *handler) request(gap moldcast.Range) {
 		h.send("tcp", recovery.CboeLogin{Login: login}.Append(nil),
 			recovery.CboeRequest{Unit: uint8(h.last.Unit), First: first, Count: uint16(gap.Len())}.Append(nil))
 	case recovery.NYSE:
+		if h.has("unknown") {
+			h.send("tcp", nil, append([]byte{20, 0, 11, 1, 15: 0}, 4, 0, 77, 0))
+			return
+		}
 		h.send("tcp", nil, recovery.NYSERequest{First: first, Last: last, SourceID: "USER"}.Append(nil))
 	case recovery.CME:
 		h.server = nil
+		if h.has("core") && !isCoreServer() {
+			return
+		}
 		h.send("tcp", recovery.CMEClientMessage{Kind: recovery.CMELogon, Login: login}.Append(nil),
 			recovery.CMEClientMessage{Kind: recovery.CMERequest, Channel: 310, ID: "1", First: first, Last: last}.Append(nil))
 	case recovery.IEX:
@@ -230,11 +287,24 @@ func (h *handler) request(gap moldcast.Range) {
 	}
 }
 
+// isCoreServer logs on to CME's server, and reports whether the response has the core schema.
+// It leaves in any case.
+func isCoreServer() bool {
+	server := must(net.Dial("tcp", os.Getenv("MOLDTAPE_REQUESTS")))
+	defer server.Close()
+	must(server.Write(recovery.CMEClientMessage{Kind: recovery.CMELogon}.Append(nil)))
+	frames := bufio.NewScanner(server)
+	frames.Split(recovery.SplitCMEServer)
+	return frames.Scan() && must(recovery.ParseCMEServer(frames.Bytes())).Schema == recovery.CMECore
+}
+
 func (h *handler) send(network string, login, request []byte) {
 	if h.server == nil {
 		h.server = must(net.Dial(network, os.Getenv("MOLDTAPE_REQUESTS")))
 		request = append(login, request...)
-		go h.readAnswers(network, h.server)
+		if !h.has("deaf") {
+			go h.readAnswers(network, h.server)
+		}
 	}
 	if _, err := h.server.Write(request); err != nil {
 		h.server = nil

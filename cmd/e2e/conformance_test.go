@@ -109,6 +109,8 @@ func TestEachSwitchFailsItsScenarioAtTheRightMessage(t *testing.T) {
 		"lost-answer":   `401 should be message 401, .*the answer was lost`,
 		"slow-answer":   `401 should be message 401, but is message 405 .*200ms`,
 		"double-feed":   `406 should be message 406, but is message 405 again`,
+		"second-gap":    `425 should be message 425, but is message 429 .*425..428 was lost too, before the answer`,
+		"old-packets":   `the handler sent more than 200 requests.*message 400 was sent 600 more times`,
 		"lagging-copy":  `485 should be message 485, but is message 401 again`,
 		"other-session": `401 should be message 401, but is a message of the other session`,
 		"cut-packet":    `404 should be message 404, but differs from it`,
@@ -122,8 +124,70 @@ func TestEachSwitchFailsItsScenarioAtTheRightMessage(t *testing.T) {
 	}
 	sideBySide(t, cases, func(t *testing.T, name, want string) {
 		report := judge(t, t.TempDir(), 1, "--only "+name+" -- HANDLER moldudp64 "+name)
-		wantText(t, report, "^fail "+name+": output "+want)
+		wantText(t, report, "^fail "+name+": (output )?"+want)
 	})
+}
+
+// The burst is left out, because on a busy host it has such faults too.
+func TestFlawsDuringARepairFailOnlyTheirScenario(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	cases := map[string]string{}
+	for _, flaw := range []string{"second-gap", "old-packets"} {
+		cases["--skip burst -- HANDLER moldudp64 "+flaw] = flaw
+		for _, feed := range []string{"cboe-pitch", "nyse-pillar", "cme-mdp3", "iex-tp"} {
+			cases[fmt.Sprintf("--only gap,%s --feed %s -- HANDLER %[2]s %[1]s", flaw, feed)] = flaw
+		}
+	}
+	sideBySide(t, cases, func(t *testing.T, line, flaw string) {
+		report := judge(t, t.TempDir(), 1, "--set heartbeat_interval=100ms "+line)
+		wantText(t, report, "fail "+flaw)
+		if report.Failed != 1 {
+			t.Errorf("%d scenarios have failed", report.Failed)
+		}
+	})
+}
+
+func TestReportsNameTheCause(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const gap = "--only gap --timeout 1s "
+	sideBySide(t, map[string]string{
+		gap + "-- HANDLER moldudp64 deaf":                                                                            `^fail gap: .*Answers lay unread in the handler's UDP socket`,
+		gap + "--feed cboe-pitch -- HANDLER cboe-pitch deaf":                                                         `^fail gap: .*Answers lay unread in the handler's UDP socket`,
+		gap + "--feed cme-mdp3 -- HANDLER cme-mdp3 deaf":                                                             `^fail gap: .*Answers lay unread in the handler's TCP connection.*core schema.*failed too`,
+		gap + "--feed nyse-pillar -- HANDLER nyse-pillar unknown":                                                    `^fail gap: .*an invalid one \(the server does not know the request of type 77`,
+		"--only gap,long-gap --feed cme-mdp3 -- HANDLER cme-mdp3 core":                                               `^pass gap: .*From here on.*core schema.*pass long-gap: +$`,
+		"--only clean --feed cme-mdp3 -- HANDLER cme-mdp3 loop {group} {output} {snapshot_group} {definition_group}": `^pass clean`,
+	}, func(t *testing.T, line, want string) {
+		wantText(t, judge(t, t.TempDir(), strings.Count(want, "fail "), line), want)
+	})
+}
+
+func TestWrongOutputEndsTheScenario(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const line = "--set heartbeat_interval=1m --only silence "
+	const silence = 5 * 60 // seconds
+	messages := judge(t, t.TempDir(), 1, line+"-- HANDLER moldudp64 clean")
+	wantText(t, messages, "^fail silence: output 1 should be message 1, but is message 2")
+
+	// Only the third start, which follows the two of clean, is wrong.
+	const script = `echo >>starts; test $(wc -l <starts) = 3 && flaw=clean; exec "$0" HANDLER moldudp64 text slow $flaw`
+	report := judge(t, t.TempDir(), 1, line+"--against-clean -- sh -c", script, must(os.Executable()))
+	wantText(t, report, "^pass clean.*fail silence: the output differs from that of clean at byte 1")
+	if max(messages.Seconds, report.Seconds) >= silence {
+		t.Error("a scenario has waited for the end of its silence")
+	}
+}
+
+func TestCorrectedOutputIsNoFailure(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const script = `echo wait >{output}; trap : TERM; MOLDTAPE_OUTPUT=first "$0" HANDLER moldudp64; mv first {output}`
+	for _, flags := range []string{"", "--against-clean"} {
+		judge(t, t.TempDir(), 0, flags+" --only gap -- sh -c", script, must(os.Executable()))
+	}
 }
 
 // wantPasses runs command lines, each of which must pass so many scenarios and fail none.
@@ -140,17 +204,17 @@ func TestRightHandlersPass(t *testing.T) {
 	t.Parallel()
 	const early = "clean,gap,long-gap,late-join,tail-gap,end-gap,duplicate,reorder,overlap" // Two halves are faster.
 	wantPasses(t, map[string]int{
-		"--only " + early + " -- HANDLER moldudp64":                                              9,
-		"--skip " + early + " -- HANDLER moldudp64":                                              10,
-		"--only end-gap,slow-answer,failover,burst -- " + listen:                                 3,
-		"--only reorder,gap -- moldtape listen --interface lo --group {group} -o {output}":       1,
-		"--only new-session -- HANDLER moldudp64 continues":                                      1,
-		"--only burst -- HANDLER moldudp64 slow buffered":                                        1,
-		"--only gap,impair --impair drop=9990..10000,loss=0.1,jitter=1ms -- HANDLER moldudp64":   2,
-		"--only lost-answer,tail-gap --feed cboe-pitch -- HANDLER cboe-pitch":                    2,
-		"--only lost-answer,tail-gap --feed nyse-pillar -- HANDLER nyse-pillar":                  2,
-		"--only lost-answer,impair --impair drop-every=5000 --feed cme-mdp3 -- HANDLER cme-mdp3": 2,
-		"--only lost-answer,tail-gap --feed iex-tp -- HANDLER iex-tp":                            2,
+		"--only " + early + " -- HANDLER moldudp64":                                                    9,
+		"--skip " + early + " -- HANDLER moldudp64":                                                    12,
+		"--only end-gap,slow-answer,failover,burst -- " + listen:                                       3,
+		"--only reorder,gap -- moldtape listen --interface lo --group {group} -o {output}":             1,
+		"--only new-session -- HANDLER moldudp64 continues":                                            1,
+		"--only burst -- HANDLER moldudp64 slow buffered":                                              1,
+		"--only gap,impair --impair drop=9990..10000,loss=0.1,jitter=1ms -- HANDLER moldudp64":         2,
+		"--only lost-answer,tail-gap,second-gap,old-packets --feed cboe-pitch -- HANDLER cboe-pitch":   4,
+		"--only lost-answer,tail-gap,second-gap,old-packets --feed nyse-pillar -- HANDLER nyse-pillar": 4,
+		"--only lost-answer,impair --impair drop-every=5000 --feed cme-mdp3 -- HANDLER cme-mdp3":       2,
+		"--only lost-answer,tail-gap --feed iex-tp -- HANDLER iex-tp":                                  2,
 	})
 }
 
@@ -159,12 +223,12 @@ func TestRightHandlersPassWithTheCorpus(t *testing.T) {
 	corpus := envtest.Corpus(t)
 	feeds := corpus + "/../feeds/"
 	wantPasses(t, map[string]int{
-		corpus + "/nasdaq-totalview-2016/nasdaq.pcap -- " + listen:                          18,
-		feeds + "real/nasdaq-many-groups.pcap.zst/000006814X --seed 7 -- HANDLER moldudp64": 19,
-		feeds + "real/cboe-edgx-ab.pcap.zst -- HANDLER cboe-pitch":                          16,
-		feeds + "real/nyse-arca-ab.pcap.zst -- HANDLER nyse-pillar":                         16,
-		feeds + "real/cme-ab.pcap.zst -- HANDLER cme-mdp3":                                  14,
-		feeds + "iex-2026/deep.pcap.zst --impair drop=53500..53600 -- HANDLER iex-tp":       19,
+		corpus + "/nasdaq-totalview-2016/nasdaq.pcap -- " + listen:                          20,
+		feeds + "real/nasdaq-many-groups.pcap.zst/000006814X --seed 7 -- HANDLER moldudp64": 21,
+		feeds + "real/cboe-edgx-ab.pcap.zst -- HANDLER cboe-pitch":                          18,
+		feeds + "real/nyse-arca-ab.pcap.zst -- HANDLER nyse-pillar":                         18,
+		feeds + "real/cme-ab.pcap.zst -- HANDLER cme-mdp3":                                  16,
+		feeds + "iex-2026/deep.pcap.zst --impair drop=53500..53600 -- HANDLER iex-tp":       21,
 	})
 }
 
@@ -312,7 +376,7 @@ func TestFailureKeepsItsFilesAndTheSameSeedSendsTheSamePackets(t *testing.T) {
 	var lines [][]byte
 	for _, seed := range []string{"5", "5", "6"} {
 		dir := t.TempDir()
-		report := judge(t, dir, 1, "--junit report.xml --only double-feed,failover --seed "+seed+" -- HANDLER moldudp64 double-feed {group} {requests}")
+		report := judge(t, dir, 1, "--junit report.xml --only double-feed,failover --seed "+seed+" -- HANDLER moldudp64 double-feed buffered {group} {requests}")
 		files := filepath.Join(dir, report.Scenarios[0].Files)
 		line, unicast := readDialog(files + "/packets.pcap")
 		lines = append(lines, line)
@@ -345,7 +409,7 @@ func TestHandlerOfTheGuide(t *testing.T) {
 		}
 		return judge(t, dir, code, flags+" -- python3 handler.py {group} {requests} {first} {output}")
 	}
-	if report := run(program, "--set heartbeat_interval=100ms", 0); report.Passed != 18 {
+	if report := run(program, "--set heartbeat_interval=100ms", 0); report.Passed != 20 {
 		t.Errorf("%d passed", report.Passed)
 	}
 	const retry = " or time.monotonic() > requested_at + 0.1"

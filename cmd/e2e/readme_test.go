@@ -38,8 +38,8 @@ func TestReadmeTestsAHandler(t *testing.T) {
 	t.Parallel()
 	text, blocks := readme(t)
 	command := regexp.MustCompile(`(?s)\./moldtape conformance .*?\n\n`).FindString(text)
-	if out := runBlocks(t, t.TempDir(), []string{blocks[0], command}); !strings.Contains(out, "18 passed, 0 failed") {
-		t.Errorf("want 18 passed scenarios:\n%s", out)
+	if out := runBlocks(t, t.TempDir(), []string{blocks[0], command}); !strings.Contains(out, "20 passed, 0 failed") {
+		t.Errorf("want 20 passed scenarios:\n%s", out)
 	}
 }
 

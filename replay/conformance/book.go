@@ -89,20 +89,19 @@ func (b *finalBook) firstLasting(r moldcast.Range) moldcast.Seq {
 	return r.First
 }
 
+// filledLine matches a line that is not blank, without the space around it.
+var filledLine = regexp.MustCompile(`\S(?:.*\S)?`)
+
 // bookLine has a symbol, which may contain spaces, a side, a price and a size.
 var bookLine = regexp.MustCompile(`^(.+?)\s+([BS])\s+(-?\d+(?:\.\d*)?)\s+(\d+(?:\.0*)?)$`)
 
 // describeDifference compares a handler's book with b. It returns "" if they are equal.
 func (b *finalBook) describeDifference(text []byte) string {
 	got := map[level]float64{}
-	for i, line := range strings.Split(string(text), "\n") {
-		line = strings.TrimSpace(line)
-		if line == "" {
-			continue
-		}
+	for _, line := range filledLine.FindAllString(string(text), -1) {
 		fields := bookLine.FindStringSubmatch(line)
 		if fields == nil {
-			return fmt.Sprintf("line %d of the output is %s; want a symbol, B or S, a price and a size, such as AAPL B 320.5 300", i+1, excerpt([]byte(line)))
+			return fmt.Sprintf("the output has the line %s; want a symbol, B or S, a price and a size, such as AAPL B 320.5 300", excerpt([]byte(line)))
 		}
 		dollars, _ := strconv.ParseFloat(fields[3], 64) // The pattern has checked both.
 		shares, _ := strconv.ParseFloat(fields[4], 64)

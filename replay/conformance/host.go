@@ -97,7 +97,7 @@ func unreadAnswers(tap *Tap) (sentences []string) {
 			sentences = append(sentences, fmt.Sprintf("Answers lay unread in the handler's TCP connection to the port %d.", s.RemPort))
 		}
 	}
-	return sentences[:min(len(sentences), shownRequests)]
+	return slices.Compact(sentences) // A handler of CME has a connection for each request.
 }
 
 // sockets follows the sockets on which the handler receives the lines. It is costly to read

@@ -20,7 +20,7 @@ type Service struct {
 	Feed   string
 	Spaces []*replay.Space // in the order of their sessions
 	Images Images
-	Tap    *Tap // must wrap all sockets
+	Tap    *Tap // must wrap all sockets but those of the loops, which answer nothing
 
 	Schema     recovery.CMESchema
 	AnyChannel bool // The messages are generated, so the handler cannot know NYSE's product and channel.
@@ -56,7 +56,7 @@ func (r *run) serve() (requests, snapshots string, err error) {
 		return "", "", nil
 	}
 	service := Service{
-		Feed: s.Feed, Spaces: r.handler.requests.inOrder, Images: Images{s.images, s.View}, Tap: r.sender.tap,
+		Feed: s.Feed, Spaces: r.handler.requests.inOrder, Images: s.imagesForServers(), Tap: r.sender.tap,
 		Schema: s.schema, AnyChannel: s.isGenerated, Witness: r.witness,
 		Definitions: s.groups.definitions,
 	}
@@ -141,10 +141,11 @@ func (l *requestLog) witness(r Request) (send bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.count++
+	send = !r.Answered.Contains(l.toLose)
 	if r.IsSnapshot {
 		l.snapshots++
+		send = true // The servers never lose one.
 	}
-	send = r.IsSnapshot || !r.Answered.Contains(l.toLose) // A snapshot is never lost.
 	if !send {
 		l.toLose = 0
 		r.Answered = moldcast.Range{}

@@ -25,17 +25,29 @@ var snapshotNames = map[string][]parameter{
 // Images is the source of snapshots for the servers. They know only a tape, which may begin
 // within its recording. So it ignores their view, and uses the recording.
 type Images struct {
-	source *books.Images
-	view   *store.View
+	source   *books.Images
+	view     *store.View
+	earliest moldcast.Seq // A snapshot includes the messages below it, even before they are sent.
 }
 
 // At returns the books after all messages below next.
 func (i Images) At(ctx context.Context, _ *store.View, next moldcast.Seq) (*book.Image, error) {
-	return i.source.At(ctx, i.view, next)
+	return i.source.At(ctx, i.view, max(next, i.earliest))
 }
 
 // Prepare does nothing. The suite has done that if the handler is known to take snapshots.
 func (Images) Prepare(context.Context, *store.View, moldcast.Seq) error { return nil }
+
+func (s *suite) imagesForServers() Images {
+	images := Images{source: s.images, view: s.View}
+	if s.Feed == recovery.NYSE {
+		// A refresh without symbols has no packet, so a handler would wait for ever.
+		// The first messages of a day map symbols. The faults come later.
+		const opening = 20
+		images.earliest = s.View.Extent().First + moldcast.Seq(min(opening, s.sample.Len()/5))
+	}
+	return images
+}
 
 // offerSnapshots selects the services that the messages allow and that the command may use.
 func (s *suite) offerSnapshots() error {

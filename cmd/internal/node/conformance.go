@@ -73,21 +73,14 @@ func listenVenueScenario(s conformance.Service) (conformance.Server, error) {
 		cfg.Sockets.Groups = append(cfg.Sockets.Groups, venue.Group{Socket: s.Tap.Socket(g.Socket, s.Answers)})
 	}
 	if s.Feed == recovery.NYSE && s.Snapshots.IsValid() {
-		cfg.Sockets.Refresh, err = dialScenarioGroup(s, s.Snapshots)
-	}
-	if err != nil {
-		sockets.Close()
-		return nil, err
+		refresh, err := mcast.Dial(conformance.SendConfig(s.Snapshots))
+		if err != nil {
+			sockets.Close()
+			return nil, err
+		}
+		cfg.Sockets.Refresh = s.Tap.Socket(refresh, s.Snapshots)
 	}
 	return venue.New(cfg)
-}
-
-func dialScenarioGroup(s conformance.Service, group netip.AddrPort) (mcast.Socket, error) {
-	socket, err := mcast.Dial(conformance.SendConfig(group))
-	if err != nil {
-		return nil, err
-	}
-	return s.Tap.Socket(socket, group), nil
 }
 
 // ListenScenarioSnapshots opens GLIMPSE, the spin server or CME's loops for a scenario.
@@ -106,11 +99,11 @@ func ListenScenarioSnapshots(s conformance.Service) (conformance.Server, error) 
 
 func dialScenarioLoop(s conformance.Service, cfg venue.Config) (_ conformance.Server, err error) {
 	loop := &venue.Loop{Recordings: cfg.Recordings, Log: slog.New(slog.DiscardHandler)}
-	loop.Snapshots, err = dialScenarioGroup(s, s.Snapshots)
+	loop.Snapshots, err = mcast.Dial(conformance.SendConfig(s.Snapshots))
 	if err != nil {
 		return nil, err
 	}
-	loop.Definitions, err = dialScenarioGroup(s, s.Definitions)
+	loop.Definitions, err = mcast.Dial(conformance.SendConfig(s.Definitions))
 	if err != nil {
 		loop.Snapshots.Close()
 		return nil, err
