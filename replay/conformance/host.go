@@ -71,7 +71,9 @@ func tcpSockets() procfs.NetTCP {
 	if err != nil {
 		return nil
 	}
+	//lint:ignore SA1019 Netlink is faster, but the table is read only once in a run.
 	v4, _ := fs.NetTCP()
+	//lint:ignore SA1019 The same holds here.
 	v6, _ := fs.NetTCP6()
 	return append(v4, v6...)
 }

@@ -46,7 +46,6 @@ COMMAND may have {group}, {group_b}, {requests}, {answers}, {snapshot}, {snapsho
 {session}, {first} and {output}. They are also variables, such as MOLDTAPE_GROUP.
 The handler writes each message to {output}, after its length in two big-endian bytes.`,
 		example: `moldtape conformance --junit report.xml -- ./handler --feed '{group}' --requests '{requests}' -o '{output}'
-moldtape conformance open.pcap --only gap,burst --against-clean -- ./book '{group}' '{requests}' '{first}' '{output}'
 moldtape conformance --feed cboe-pitch --book -- ./book --line '{group}' --spin '{snapshot}' -o '{output}'`,
 		groups: []string{
 			rangeGroup + " feed", "Which scenarios: list only skip impair seed",
