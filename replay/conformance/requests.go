@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -9,45 +10,74 @@ import (
 	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/replay"
 )
 
-// Service describes the request server of one scenario. It listens on Loopback, and
-// has no limits on rates or quotas.
+// Service describes the servers of one scenario. They listen on Loopback, and
+// have no limits on rates or quotas.
 type Service struct {
-	Feed    string
-	Spaces  map[moldcast.Session]*replay.Space
-	Answers netip.AddrPort // not valid unless the feed answers on a group; see SendConfig
-	Tap     *Tap           // must wrap all sockets
+	Feed   string
+	Spaces []*replay.Space // in the order of their sessions
+	Images Images
+	Tap    *Tap // must wrap all sockets but those of the loops, which answer nothing
+
+	Schema     recovery.CMESchema
+	AnyChannel bool // The messages are generated, so the handler cannot know NYSE's product and channel.
+
+	// These are groups; see SendConfig.
+	Answers     netip.AddrPort // not valid unless the feed answers on a group
+	Snapshots   netip.AddrPort // NYSE's refresh, or CME's loop; not valid unless the handler may use it
+	Definitions netip.AddrPort // CME's other loop
 
 	// Witness sees each request before its answer is sent. If it returns false, that is lost.
+	// It may wait, to hold the answer back.
 	Witness func(Request) bool
 }
 
-// Server is a request server of any protocol. Run closes its sockets.
+// Server is a server of any protocol. Run closes its sockets.
 type Server interface {
 	Addr() netip.AddrPort
 	Run(context.Context) error
 }
 
-// Request is one range that the handler has requested.
+// Request is one range that the handler has requested, or a snapshot.
 type Request struct {
 	Session          moldcast.Session
-	Wanted, Answered moldcast.Range
-	Refusal          string // the server's reason; empty if there is an answer
+	Wanted, Answered moldcast.Range // For a snapshot, both are the messages that it includes.
+	Refusal          string         // the server's reason; empty if there is an answer
+	IsSnapshot       bool
 }
 
-// serve starts the server and returns its address, if the feed has one.
-func (r *run) serve() (addr string, err error) {
+// serve starts the servers. The address of one that does not exist is empty.
+func (r *run) serve() (requests, snapshots string, err error) {
 	s := r.suite
 	if !s.hasServer() {
-		return "", nil
+		return "", "", nil
 	}
-	service := Service{Feed: s.Feed, Spaces: r.handler.requests.spaces, Tap: r.sender.tap, Witness: r.handler.requests.witness}
+	service := Service{
+		Feed: s.Feed, Spaces: r.handler.requests.inOrder, Images: s.imagesForServers(), Tap: r.sender.tap,
+		Schema: s.schema, AnyChannel: s.isGenerated, Witness: r.witness,
+		Definitions: s.groups.definitions,
+	}
+	if len(s.offers) > 0 {
+		service.Snapshots = s.groups.snapshots
+	}
 	if s.hasAnswerGroup() {
 		service.Answers = s.groups.answers
 	}
-	server, err := s.Serve(service)
+	requests, err = r.startServer(s.Serve, service)
+	if err != nil {
+		return "", "", err
+	}
+	if len(s.offers) > 0 && s.Feed != recovery.NYSE {
+		snapshots, err = r.startServer(s.ServeSnapshots, service)
+	}
+	return requests, snapshots, err
+}
+
+func (r *run) startServer(open func(Service) (Server, error), service Service) (addr string, err error) {
+	server, err := open(service)
 	if err != nil {
 		return "", err
 	}
@@ -61,24 +91,32 @@ func (r *run) serve() (addr string, err error) {
 	return server.Addr().String(), nil
 }
 
+func (r *run) witness(request Request) (send bool) {
+	send = r.handler.requests.witness(request)
+	r.sender.tap.awaitRelease()
+	return send
+}
+
 // shownRequests is the number of different requests that a failure lists.
 const shownRequests = 3
 
 // requestLog follows the requests of one run.
 type requestLog struct {
-	spaces map[moldcast.Session]*replay.Space
-	seen   requestTotals // at the last refresh; the run owns it
+	spaces  map[moldcast.Session]*replay.Space
+	inOrder []*replay.Space
+	seen    requestTotals // at the last refresh; the run owns it
 
-	mu       sync.Mutex
-	count    int
-	answered map[moldcast.Session]*moldcast.Set
-	toLose   moldcast.Seq // The first answer with this message is lost.
-	shown    []string
+	mu        sync.Mutex
+	count     int
+	snapshots int // are part of count
+	answered  map[moldcast.Session]*moldcast.Set
+	toLose    moldcast.Seq // The first answer with this message is lost.
+	shown     []string
 }
 
 type requestTotals struct {
-	count    int
-	answered uint64 // different messages
+	count, snapshots int
+	answered         uint64 // different messages
 }
 
 func newRequestLog(tapes ...*tape) *requestLog {
@@ -86,6 +124,7 @@ func newRequestLog(tapes ...*tape) *requestLog {
 	for _, t := range tapes {
 		if t != nil {
 			l.spaces[t.session()] = replay.NewSpace(&replay.Stream{Session: t.session(), View: t.view, Range: t.Range})
+			l.inOrder = append(l.inOrder, l.spaces[t.session()])
 			l.answered[t.session()] = new(moldcast.Set)
 		}
 	}
@@ -103,6 +142,10 @@ func (l *requestLog) witness(r Request) (send bool) {
 	defer l.mu.Unlock()
 	l.count++
 	send = !r.Answered.Contains(l.toLose)
+	if r.IsSnapshot {
+		l.snapshots++
+		send = true // The servers never lose one.
+	}
 	if !send {
 		l.toLose = 0
 		r.Answered = moldcast.Range{}
@@ -122,6 +165,8 @@ func (l *requestLog) witness(r Request) (send bool) {
 
 func (r Request) describe(space *replay.Space) string {
 	switch {
+	case r.IsSnapshot:
+		return fmt.Sprintf("a snapshot or a symbol mapping (%s)", cmp.Or(r.Refusal, "answered"))
 	case r.Wanted.Empty():
 		return fmt.Sprintf("an invalid one (%s)", r.Refusal)
 	case space == nil:
@@ -141,7 +186,7 @@ func (l *requestLog) refresh() (count int, hasFetched bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before := l.seen.answered
-	l.seen = requestTotals{count: l.count}
+	l.seen = requestTotals{count: l.count, snapshots: l.snapshots}
 	for _, set := range l.answered {
 		l.seen.answered += set.Count()
 	}

@@ -5,25 +5,59 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 )
 
 // runFairly runs a scenario again if the host or our own haste may have caused its failure.
+// A run with an error has not failed.
 func (s *suite) runFairly(sc *Scenario) (*run, error) {
 	p, err := s.plan(sc)
 	if err != nil {
 		return nil, err
 	}
 	r, err := s.runWithReference(p)
-	if err == nil && r.failed() && r.hasOverflowed() && s.window > 1 {
+	if r.mayKnowOnlyCoreSchema() {
+		r, err = s.runWithCoreSchema(p, r)
+	}
+	if r.failed() && r.hasOverflowed() && s.window > 1 {
 		dropped := r.result.HostDropped
 		s.window = 1
 		r, err = s.runWithReference(p)
 		r.notef("The host dropped %d of the packets in a first try. From here on, the handler gets one packet at a time.", dropped)
 	}
-	if err == nil && r.failed() && r.mayHaveBeenWorking() && !s.hasTriedPatience {
+	if r.mayHaveLackedTimeForBook() {
+		first := r.result.Reason
+		p.awaitsBook = true
+		r, err = s.runWithReference(p)
+		r.notef("A first try failed with SIGTERM soon after the last packet: %s.", first)
+	}
+	if r.failed() && r.mayHaveBeenWorking() && !s.hasTriedPatience {
 		return s.runPatiently(p, r)
 	}
 	return r, err
+}
+
+// mayKnowOnlyCoreSchema reports whether a handler of CME has failed after it had connected.
+// Its Logon does not show which schema it expects in the response.
+func (r *run) mayKnowOnlyCoreSchema() bool {
+	return r.failed() && r.suite.Feed == recovery.CME && !r.suite.isSchemaSettled && r.result.Requests > 0
+}
+
+// runWithCoreSchema repeats a failed run with CME's older schema, and keeps that if the handler gets further.
+func (s *suite) runWithCoreSchema(p plan, first *run) (*run, error) {
+	first.keepFiles() // The next run replaces them.
+	s.isSchemaSettled = true
+	s.schema = recovery.CMECore
+	second, err := s.runWithReference(p)
+	if second.failed() && second.handler.requests.seen.answered <= first.handler.requests.seen.answered {
+		s.schema = recovery.CMERecovery
+		first.notef("A second try with CME's core schema for Logon and Logout failed too.")
+		return first, err
+	}
+	s.forgetFiles(p.scenario)
+	second.notef("A first try failed with the Logon and Logout that CME sends since November 2024 (templates 408 and 409).")
+	second.notef("From here on, the handler gets those of the core schema (templates 15 and 16).")
+	return second, err
 }
 
 // runPatiently repeats a failed run with a longer timeout, and keeps that if it helps.
@@ -69,6 +103,11 @@ func (s *suite) runWithReference(p plan) (*run, error) {
 	return s.run(p)
 }
 
+// mayHaveLackedTimeForBook reports whether a handler has failed that had all it needs, and got SIGTERM soon after.
+func (r *run) mayHaveLackedTimeForBook() bool {
+	return r.failed() && r.suite.Book && r.sender.ended && r.handler.exit == nil
+}
+
 // hasOverflowed reports whether the host has dropped packets although the line has waited.
 func (r *run) hasOverflowed() bool {
 	return r.result.HostDropped > 0 && !r.sender.wasUnchecked && !r.handler.sockets.stalled
@@ -106,7 +145,7 @@ func (r *run) whyHopeless() string {
 		return "the handler does not start"
 	case r.scenario != clean || r.tape != r.suite.sample:
 		return ""
-	case hasNoMessage || r.suite.AgainstClean || h.wasStuck || h.output.isTooLarge():
+	case hasNoMessage || r.suite.anyFormat() || h.wasStuck || h.output.isTooLarge():
 		return "clean has failed"
 	}
 	return ""

@@ -36,6 +36,7 @@ func (s *suite) newRun(p plan) *run {
 	}
 	r.sender = &sender{history: r.history, suite: s, handler: r.handler}
 	r.sender.begin(p.tape)
+	r.sender.miss(p.missed)
 	return r
 }
 
@@ -45,6 +46,7 @@ func (s *suite) run(p plan) (*run, error) {
 	r.err = r.start()
 	if r.err == nil {
 		r.play()
+		r.handler.unread = unreadAnswers(r.sender.tap)
 		r.abandon(r.handler.stop())
 	}
 	for _, closePart := range slices.Backward(r.closers) {
@@ -60,6 +62,10 @@ func (s *suite) run(p plan) (*run, error) {
 	}
 	j := judge{history: r.history, plan: p, suite: s, handler: r.handler, sender: r.sender, result: &r.result}
 	j.decide()
+	if r.handler.wasWrong && !r.handler.output.isWrong { // It has corrected its output, so we have stopped it too early.
+		s.appends = false
+		return s.run(p)
+	}
 	return r, r.err
 }
 
@@ -73,7 +79,7 @@ func (r *run) play() {
 	if r.scenario == clean {
 		settle = 2 * briefTime // A crash at End of Session may take a while.
 	}
-	r.sender.awaitOutput(settle)
+	r.sender.awaitOutput(settle, r.awaitsBook)
 }
 
 func (r *run) start() (err error) {
@@ -88,6 +94,7 @@ func (r *run) start() (err error) {
 	if err != nil {
 		return err
 	}
+	r.handler.tap = r.sender.tap
 	r.closers = append(r.closers, r.sender.tap.close)
 	if err := r.addLine(s.groups.a); err != nil {
 		return err
@@ -97,7 +104,7 @@ func (r *run) start() (err error) {
 			return err
 		}
 	}
-	server, err := r.serve()
+	requests, snapshots, err := r.serve()
 	if err != nil {
 		return err
 	}
@@ -107,7 +114,9 @@ func (r *run) start() (err error) {
 	}
 	args, variables := s.command.expand(map[parameter]string{
 		groupName: s.groups.a.String(), groupBName: s.groups.b.String(), answersName: s.groups.answers.String(),
-		requestsName: server, sessionName: r.tape.session().String(), firstName: fmt.Sprint(first), outputName: r.handler.output.path,
+		requestsName: requests, snapshotName: snapshots,
+		snapshotGroupName: s.groups.snapshots.String(), definitionGroupName: s.groups.definitions.String(),
+		sessionName: r.tape.session().String(), firstName: fmt.Sprint(first), outputName: r.handler.output.path,
 	})
 	r.handler.process, err = startProcess(args, variables, &r.handler.log)
 	return err

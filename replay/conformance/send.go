@@ -52,9 +52,11 @@ type sender struct {
 	current        *tape
 	space          *replay.Space // of current
 	next           moldcast.Seq
+	offered        int // packets
 	isLaterSession bool
 	ended          bool // End of Session was sent
 	lastSent       time.Time
+	holdUntil      time.Time // see holdAnswers
 	parsed         feed.Packet
 
 	unread struct{ packets, bytes int } // sent since the handler's sockets were empty
@@ -89,6 +91,13 @@ func (s *sender) begin(t *tape) {
 	s.moveTo(t.First)
 	s.ended = false
 	s.handler.output.expect(t)
+}
+
+// miss treats the first messages as sent, and as lost.
+func (s *sender) miss(first moldcast.Range) {
+	s.moveTo(max(s.next, first.Next))
+	s.space.Publish(s.next)
+	s.space.Drop(first)
 }
 
 func (s *sender) moveTo(next moldcast.Seq) {
@@ -149,7 +158,7 @@ func (s *sender) sendUpTo(next moldcast.Seq) { s.play(next, pace.Config{Rate: ra
 func (s *sender) play(next moldcast.Seq, p pace.Config) (report replay.Report) {
 	t := s.current
 	stream := replay.Stream{Session: t.session(), View: t.view, Range: moldcast.Range{First: s.next, Next: next}, Sender: s}
-	if stream.Range.Empty() || s.isOver() {
+	if stream.Range.Empty() || s.handler.isDecided() {
 		return report
 	}
 	for _, l := range s.lines {
@@ -159,7 +168,7 @@ func (s *sender) play(next moldcast.Seq, p pace.Config) (report replay.Report) {
 	if err == nil {
 		report, err = player.Run(s.ctx)
 	}
-	if err != nil && !s.isOver() {
+	if err != nil && !s.handler.isDecided() {
 		s.abandon(err)
 	}
 	return report
@@ -171,7 +180,7 @@ func (s *sender) Send(batch [][]byte) (int, error) {
 		if err := s.suite.framing.Parse(packet, &s.parsed); err != nil {
 			s.abandon(fmt.Errorf("the packet of message %d is not valid: %w", s.next, err))
 		}
-		if s.isOver() {
+		if s.handler.isDecided() {
 			return i, net.ErrClosed
 		}
 		if s.parsed.Kind == moldcast.Data {
@@ -184,11 +193,10 @@ func (s *sender) Send(batch [][]byte) (int, error) {
 // offer puts a packet on all lines. It waits only before that, so that no pause separates
 // two swapped packets, or the copies on A and B.
 func (s *sender) offer(messages moldcast.Range, packet []byte) {
-	isFull := s.unread.packets >= s.suite.window || s.unread.bytes >= windowBytes
-	if isFull && !s.unchecked {
-		s.drain()
-	}
+	s.awaitRoom()
 	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.patience)
+	s.awaitFirstSnapshot()
+	s.offered++
 	s.moveTo(messages.Next)
 	s.space.Publish(s.next)
 	// With the real time, jitter would give another order in each run.
@@ -216,6 +224,31 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	}
 }
 
+// awaitFirstSnapshot keeps the snapshot with which a handler starts from hiding the faults.
+// It may request that before the first packet, after it, or never. The suite learns which.
+func (s *sender) awaitFirstSnapshot() {
+	h := s.handler
+	isDue := s.offered == s.suite.snapshotLag && s.offered <= 1 && s.suite.expectsSnapshots
+	if isDue && !h.await(func() bool { return h.requests.seen.snapshots > 0 }, recoveryPause) {
+		s.suite.snapshotLag++
+	}
+}
+
+func (s *sender) awaitRoom() {
+	isFull := s.unread.packets >= s.suite.window || s.unread.bytes >= windowBytes
+	if isFull && !s.unchecked {
+		s.drain()
+	}
+}
+
+// holdAnswers makes the servers wait until the tap is released. That happens early if the
+// handler is slow, or reads nothing while it waits for an answer. It might give up otherwise.
+func (s *sender) holdAnswers() {
+	s.drain()
+	s.holdUntil = time.Now().Add(briefTime)
+	s.tap.hold()
+}
+
 // await is that of the handler, but it sends heartbeats.
 func (s *sender) await(done func() bool, limit time.Duration) bool {
 	return s.handler.await(func() bool {
@@ -239,6 +272,9 @@ func (s *sender) drain() {
 		limit = max(limit, s.suite.Wait) // It may have joined early in its start.
 	}
 	h.isDraining = true
+	if s.tap.isHeld && (time.Now().After(s.holdUntil) || !h.await(h.sockets.areEmpty, answerDelay)) {
+		s.tap.release()
+	}
 	if !h.await(h.sockets.areEmpty, limit) && h.isListening() {
 		h.sockets.ignoreUnread()
 		s.notef("The handler did not read a socket for %v before message %d, so the line no longer waited for it; see --timeout.", limit, s.next)
@@ -260,13 +296,13 @@ func (s *sender) awaitRecovery(limit time.Duration) bool {
 	s.flush()
 	s.heartbeat()
 	s.drain()
-	s.await(func() bool { return s.hasRecovered() || h.output.isWrong }, limit)
+	s.await(s.hasRecovered, limit)
 	if !s.hasRecovered() {
 		return false
 	}
 	// A handler may have discarded later packets, and still requests them.
 	sent := h.output.sizeBelow(s.current, s.next)
-	hasCaughtUp := func() bool { return h.output.isWrong || h.output.matched >= sent }
+	hasCaughtUp := func() bool { return h.output.matched >= sent }
 	if h.sockets.dropped() > 0 {
 		s.await(hasCaughtUp, min(limit, recoveryPause))
 	} else if h.requests.seen.count > 0 || s.next < s.current.Next {
@@ -282,14 +318,19 @@ func (s *sender) hasRecovered() bool {
 
 // awaitOutput waits after the last packet until the result cannot change any more.
 // It then waits for the time settle, in which the handler may still fail.
-func (s *sender) awaitOutput(settle time.Duration) {
+// A book may be written only at SIGTERM, so it gets the timeout only if awaitsBook is set.
+func (s *sender) awaitOutput(settle time.Duration, awaitsBook bool) {
 	h := s.handler
 	isFinal := func() bool {
+		if s.suite.Book {
+			return !awaitsBook
+		}
 		if s.suite.mayWrite || h.output.exists {
-			return h.output.isWrong || h.output.isComplete()
+			return h.output.isComplete()
 		}
 		return s.hasRecovered() && !h.sockets.isStuck()
 	}
-	h.hasTimedOut = !s.ended || !s.await(isFinal, s.suite.patience)
+	hasFinished := s.ended && s.await(isFinal, s.suite.patience)
+	h.hasTimedOut = !hasFinished && !h.output.isWrong
 	s.await(never, settle)
 }

@@ -1,0 +1,93 @@
+package conformance
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/store"
+)
+
+// snapshotNames has the parameters that exist for each feed.
+var snapshotNames = map[string][]parameter{
+	moldcast.DefaultFeed: {snapshotName},
+	recovery.Cboe:        {snapshotName},
+	recovery.NYSE:        {snapshotGroupName},
+	recovery.CME:         {snapshotGroupName, definitionGroupName},
+}
+
+// Images is the source of snapshots for the servers. They know only a tape, which may begin
+// within its recording. So it ignores their view, and uses the recording.
+type Images struct {
+	source   *books.Images
+	view     *store.View
+	earliest moldcast.Seq // A snapshot includes the messages below it, even before they are sent.
+}
+
+// At returns the books after all messages below next.
+func (i Images) At(ctx context.Context, _ *store.View, next moldcast.Seq) (*book.Image, error) {
+	return i.source.At(ctx, i.view, max(next, i.earliest))
+}
+
+// Prepare does nothing. The suite has done that if the handler is known to take snapshots.
+func (Images) Prepare(context.Context, *store.View, moldcast.Seq) error { return nil }
+
+func (s *suite) imagesForServers() Images {
+	images := Images{source: s.images, view: s.View}
+	if s.Feed == recovery.NYSE {
+		// A refresh without symbols has no packet, so a handler would wait for ever.
+		// The first messages of a day map symbols. The faults come later.
+		const opening = 20
+		images.earliest = s.View.Extent().First + moldcast.Seq(min(opening, s.sample.Len()/5))
+	}
+	return images
+}
+
+// offerSnapshots selects the services that the messages allow and that the command may use.
+func (s *suite) offerSnapshots() error {
+	s.images = books.NewImages(slog.New(slog.DiscardHandler))
+	noBooks := s.images.Prepare(s.ctx, s.View, 1)
+	if s.Book && noBooks != nil {
+		return fmt.Errorf("%w: --book: %w; use --against-clean", ErrConfig, noBooks)
+	}
+	if noBooks == nil || s.hasLoop() {
+		s.offers = slices.DeleteFunc(slices.Clone(snapshotNames[s.Feed]), func(p parameter) bool { return !s.command.mayUse(p) })
+	}
+	for _, p := range []parameter{snapshotName, snapshotGroupName, definitionGroupName} {
+		if s.command.names(p) && !slices.Contains(s.offers, p) {
+			why := cmp.Or(noBooks, fmt.Errorf("the feed %s has no such service", s.Feed))
+			return fmt.Errorf("%w: remove %s from the command: %w", ErrConfig, p.placeholder(), why)
+		}
+	}
+	// A handler that reads variables and writes each message has little use for snapshots.
+	isLikely := s.anyFormat() || s.command.names(groupName)
+	s.expectsSnapshots = noBooks == nil && len(s.offers) > 0 && isLikely
+	return nil
+}
+
+// hasLoop reports whether the feed's snapshots come without a request. They then have no orders.
+func (s *suite) hasLoop() bool { return s.Feed == recovery.CME }
+
+// prepareBooks does the slow work before the handler starts.
+func (s *suite) prepareBooks(t *tape) (err error) {
+	if s.Book && t.book == nil {
+		t.book, err = s.finalBookOf(t)
+		if err != nil {
+			return err
+		}
+	}
+	if !s.expectsSnapshots {
+		return nil
+	}
+	if err := s.images.Prepare(s.ctx, s.View, t.First); err != nil {
+		return err
+	}
+	_, err = s.images.At(s.ctx, s.View, t.First) // Unlike Prepare, it also goes back.
+	return err
+}
