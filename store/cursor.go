@@ -38,6 +38,9 @@ func (v *View) Scan(from moldcast.Seq) *Cursor {
 	return c
 }
 
+// SetWorkers sets the number of cores that decode the blocks. Call it before the first read.
+func (c *Cursor) SetWorkers(n int) { c.reader.Workers = n }
+
 // Workers returns the number of cores that a job on the archive may use. In the
 // process of a capture that is one, so that the job does not delay the capture.
 func (a *Archive) Workers() int {

@@ -183,6 +183,9 @@ func New(cfg Config) *Books {
 	return bs
 }
 
+// SetWorkers changes Config.Workers.
+func (bs *Books) SetWorkers(n int) { bs.cfg.Workers = n }
+
 // Book returns the book of a symbol, or nil if no message has named it.
 func (bs *Books) Book(symbol string) *Book {
 	bs.Flush()

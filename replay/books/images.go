@@ -19,16 +19,20 @@ const progressEvery = 5 * time.Second
 // Images is the source of the snapshots of all venues. It is safe for concurrent use.
 //
 // For each channel, it keeps the books of the last call in memory. A later position
-// costs only the messages between the two. An earlier one begins at a checkpoint.
+// costs only the messages between the two. An earlier one begins at a checkpoint. Once the books
+// are in memory, it uses one core, because more would delay the packets of a replay.
 type Images struct {
 	log      *slog.Logger
-	channels sync.Map // *imageReader by name
+	channels sync.Map // *channelBooks by name
 }
 
-// An imageReader has the books of one channel.
-type imageReader struct {
-	sync.Mutex
-	reader *Reader // may be nil
+// channelBooks has the books of one channel.
+type channelBooks struct {
+	reading sync.Mutex
+	reader  *Reader // may be nil
+
+	indexing sync.Mutex
+	indexed  *Recording // may be nil; it remembers if checkpoints cannot be stored
 }
 
 // NewImages returns a source that logs a degraded image, and the progress of a long preparation.
@@ -37,8 +41,9 @@ func NewImages(log *slog.Logger) *Images { return &Images{log: log} }
 // At returns the books of a recording after all messages below next. Errors wrap
 // ErrNoBooks unless the messages are ITCH, PITCH or Pillar.
 func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*book.Image, error) {
-	c := s.lock(v)
-	defer c.Unlock()
+	c := s.channelOf(v)
+	c.reading.Lock()
+	defer c.reading.Unlock()
 	if err := c.move(ctx, v, next); err != nil {
 		return nil, err
 	}
@@ -53,36 +58,47 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 // Prepare does the work that makes At fast for next and for later messages. It has the same errors.
 // It also stores the checkpoints up to there, so that an earlier position is not slow.
 func (s *Images) Prepare(ctx context.Context, v *store.View, next moldcast.Seq) error {
-	rec, err := openForImages(v)
-	if err != nil {
+	c := s.channelOf(v)
+	if err := c.index(ctx, v, next, s.log); err != nil {
 		return err
 	}
-	logged := time.Now()
-	rec.Progress = func(done, _ uint64) {
-		if time.Since(logged) > progressEvery {
-			s.log.Info("building the order books for snapshots; later runs use the checkpoints", "recording", v.Ref().String(), "messages", done, "up_to", next)
-			logged = time.Now()
-		}
-	}
-	if err := rec.Index(ctx, Start{Seq: next}); err != nil {
-		return err
-	}
-	c := s.lock(v)
-	defer c.Unlock()
+	c.reading.Lock()
+	defer c.reading.Unlock()
 	if c.isOf(v) && c.reader.Seq() > next {
 		return nil // A snapshot has moved the books further.
 	}
 	return c.move(ctx, v, next)
 }
 
-func (s *Images) lock(v *store.View) *imageReader {
-	stored, _ := s.channels.LoadOrStore(v.Ref().Channel, new(imageReader))
-	c := stored.(*imageReader)
-	c.Lock()
-	return c
+func (s *Images) channelOf(v *store.View) *channelBooks {
+	c, _ := s.channels.LoadOrStore(v.Ref().Channel, new(channelBooks))
+	return c.(*channelBooks)
 }
 
-func (c *imageReader) isOf(v *store.View) bool { return c.reader != nil && c.reader.rec.view == v }
+// index stores the checkpoints up to next. It builds other books than those of the snapshots, which need not wait.
+func (c *channelBooks) index(ctx context.Context, v *store.View, next moldcast.Seq, log *slog.Logger) error {
+	c.indexing.Lock()
+	defer c.indexing.Unlock()
+	if c.indexed == nil || c.indexed.view != v {
+		rec, err := openForImages(v)
+		if err != nil {
+			return err
+		}
+		c.indexed = rec
+	}
+	logged := time.Now()
+	c.indexed.Progress = func(done, _ uint64) {
+		if time.Since(logged) > progressEvery {
+			log.Info("building the order books for snapshots; later runs use the checkpoints", "recording", v.Ref().String(), "messages", done, "up_to", next)
+			logged = time.Now()
+		}
+	}
+	err := c.indexed.Index(ctx, Start{Seq: next})
+	c.indexed.cfg.Workers = 1
+	return err
+}
+
+func (c *channelBooks) isOf(v *store.View) bool { return c.reader != nil && c.reader.rec.view == v }
 
 func openForImages(v *store.View) (*Recording, error) {
 	rec, err := Open(v)
@@ -96,8 +112,10 @@ func openForImages(v *store.View) (*Recording, error) {
 }
 
 // move applies all messages below next to the books of c.
-func (c *imageReader) move(ctx context.Context, v *store.View, next moldcast.Seq) error {
+func (c *channelBooks) move(ctx context.Context, v *store.View, next moldcast.Seq) error {
 	if c.isOf(v) && c.reader.leadsTo(next) {
+		c.reader.rec.cfg.Workers = 1
+		c.reader.Books.SetWorkers(1)
 		c.reader.readAgain() // A hole that it has read ahead may be repaired by now.
 		return c.reader.advance(ctx, next)
 	}

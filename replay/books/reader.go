@@ -54,6 +54,7 @@ func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
 func (r *Reader) readAgain() {
 	r.peeked = false
 	r.ahead = window{books: r.Books, decoder: r.rec.decoderAt(r.Seq()), cursor: r.rec.view.Scan(r.Seq()), disorder: r.rec.disorder()}
+	r.ahead.cursor.SetWorkers(r.rec.Workers())
 }
 
 // Seq returns the sequence of the next message. The books stand for all below it.

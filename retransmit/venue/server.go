@@ -12,6 +12,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
@@ -60,6 +61,7 @@ type protocol struct {
 	serve func(*conn) error
 	beat  func(unit uint8) []byte // returns a heartbeat for an answer group
 	burst int                     // packets that are sent to an answer group at once
+	lag   time.Duration           // how old the moment of a snapshot may be
 }
 
 // A service is what a venue offers on one port.
@@ -71,13 +73,13 @@ type service struct {
 const ofGaps, ofSnapshots = false, true
 
 var protocols = map[service]protocol{
-	{recovery.Cboe, ofGaps}: {recovery.SplitCboe, (*conn).serveCboe, cboeHeartbeat, mcast.BatchSize},
-	{recovery.NYSE, ofGaps}: {recovery.SplitNYSE, (*conn).serveNYSE, nyseHeartbeat, nyseBurst},
+	{recovery.Cboe, ofGaps}: {split: recovery.SplitCboe, serve: (*conn).serveCboe, beat: cboeHeartbeat, burst: mcast.BatchSize},
+	{recovery.NYSE, ofGaps}: {split: recovery.SplitNYSE, serve: (*conn).serveNYSE, beat: nyseHeartbeat, burst: nyseBurst},
 	{recovery.CME, ofGaps}:  {split: recovery.SplitCMEClient, serve: (*conn).serveCME},
 	{recovery.IEX, ofGaps}:  {split: recovery.SplitIEXRequests, serve: (*conn).serveIEX},
 
 	{moldcast.DefaultFeed, ofSnapshots}: {split: recovery.SplitSoup, serve: (*conn).serveGlimpse},
-	{recovery.Cboe, ofSnapshots}:        {split: recovery.SplitCboe, serve: (*conn).serveSpin},
+	{recovery.Cboe, ofSnapshots}:        {split: recovery.SplitCboe, serve: (*conn).serveSpin, lag: spinLag},
 }
 
 // Server imitates the recovery service or the snapshot service of one venue.

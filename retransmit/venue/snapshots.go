@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	imagesInUse  = 3                // at the same time; one of 2 million orders has about 100 MB
-	prepareEvery = 15 * time.Second // exceeds the age of the oldest image that a spin server offers
-	chunkSize    = 64 << 10         // of one write
+	imagesInUse = 3                // at the same time; one of 2 million orders has about 100 MB
+	spinLag     = 15 * time.Second // exceeds the age of the oldest image that a spin server offers
+	chunkSize   = 64 << 10         // of one write
 )
 
 var errAbandoned = refuse(retransmit.Stopped, "the connection or the server has ended before the snapshot was ready")
@@ -69,7 +69,7 @@ func (s *Server) prepare(ctx context.Context) error {
 		pause := time.Second
 		present, presentExists := presentOf(s.cfg.Recordings())
 		if exists {
-			pause = prepareEvery
+			pause = max(pause, s.protocol.lag)
 			err := s.cfg.Images.Prepare(ctx, earlier.view, earlier.next)
 			if err != nil && ctx.Err() == nil && s.MayLog(retransmit.ReadFailed) {
 				s.cfg.Log.Warn("the books for snapshots could not be prepared", "recording", earlier.view.Ref().String(), "error", err)
