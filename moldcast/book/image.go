@@ -31,6 +31,7 @@ type Symbol struct {
 
 	// Notices has the newest message of each type that describes the symbol, sorted by type. ITCH has
 	// H, N, R, Y and h. PITCH has 0x31 and 0x98, and NYSE has 3 and 34. A recording may lack any of them.
+	// Each ends after the last known field, so its length field may be too high.
 	Notices [][]byte
 }
 

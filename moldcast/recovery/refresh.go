@@ -164,7 +164,7 @@ func appendNYSEOrder(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
 	dst = le.AppendUint32(dst, symbol.Key)
 	dst = le.AppendUint32(dst, o.Number)
 	dst = le.AppendUint64(dst, o.ID)
-	dst = le.AppendUint32(dst, uint32(o.Price/max(symbol.Unit, 1)))
+	dst = le.AppendUint32(dst, uint32(o.Price/symbol.Unit))
 	dst = le.AppendUint32(dst, o.Size)
 	dst = append(dst, sideCodes[o.Side])
 	dst = appendText(dst, firmOf(o), 5, ' ')

@@ -44,11 +44,14 @@ type packer struct {
 	body  []byte
 }
 
+// add also sets the length, which is the first byte at Cboe and NYSE. A notice of an image
+// lacks the fields that a newer version has appended.
 func (p *packer) add(message []byte) {
 	if len(p.body)+len(message) > p.room {
 		p.flush()
 	}
-	p.body = append(p.body, message...)
+	p.body = append(p.body, byte(len(message)))
+	p.body = append(p.body, message[1:]...)
 	p.count++
 }
 

@@ -115,7 +115,6 @@ func (s *spinner) addOrder(o *book.Order, symbol string) {
 	m = le.AppendUint64(m, uint64(o.Price/priceUnit))
 	m = append(m, cboeDisplayed)
 	m = appendText(m, firm, layout.firmSize, ' ')
-	m[0] = byte(len(m))
 	s.blocks.add(m)
 	s.message = m
 }

@@ -66,7 +66,7 @@ func imagesOf(orders ...int) *images {
 	s := new(images)
 	for i, count := range orders {
 		key := uint32(i + 1)
-		mapping := fields([]uint16{44, 3}, key, make([]byte, 36))
+		mapping := fields([]uint16{48, 3}, key, make([]byte, 36)) // It was of a newer version, with four more bytes.
 		s.books.Symbols = append(s.books.Symbols, book.Symbol{Name: fmt.Sprint("S", i), Key: key, Unit: 100, Number: 77, Notices: [][]byte{mapping}})
 		for range count {
 			id := uint64(len(s.books.Orders))
@@ -393,7 +393,7 @@ func TestTheRefreshGroupHasItsOwnNumbers(t *testing.T) {
 		c := s.connect()
 		c.want((<-s.refreshes.beats)[:8], unhex("1000 01 00 01000000"))
 		c.refresh(snapshottest.Mapping, 0, '0')
-		c.want(s.refreshed()[16:], source.books.Symbols[0].Notices[0])
+		c.want(s.refreshed()[16:], fields([]uint16{44, 3}, uint32(1), make([]byte, 36)))
 		s.await(t, "snapshot true, next 0: <nil>")
 		c.refresh(snapshottest.Refresh, 1, '0')
 		d := s.refreshed()
