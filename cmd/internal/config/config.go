@@ -68,9 +68,7 @@ type Config struct {
 	// Warnings name the retired keys that were set.
 	Warnings []Fault
 
-	// OfReplay is set if the channels of the file are those of a replay.
-	OfReplay bool
-
+	owner  string           // the command that the channels of the file are for: capture or replay
 	places map[string]place // where each key was set, by its path, such as channels[2].lines
 	venues venues.Pool      // The channels share their logins.
 }

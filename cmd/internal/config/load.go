@@ -64,7 +64,7 @@ type Override struct {
 
 // New returns the default settings.
 func New() *Config {
-	c := &Config{places: map[string]place{}}
+	c := &Config{owner: "capture", places: map[string]place{}}
 	SetDefaults(c.AllKeys())
 	return c
 }
@@ -79,14 +79,38 @@ func (c *Config) Key(name string) (Field, bool) { return Find(c.AllKeys(), name)
 // named, then the overrides. It opens no socket and resolves no host name.
 // The error is of type Faults.
 func Load(command, file string, overrides []Override) (*Config, error) {
-	c := New()
-	if file != "" {
-		if faults := c.readFile(file); len(faults) > 0 {
-			return nil, faults.err()
-		}
-		c.OfReplay = c.hasChannelsOfReplay()
-		c.keepKeysOf(command)
+	c, err := read(file)
+	if err != nil {
+		return nil, err
 	}
+	return c.complete(command, overrides)
+}
+
+// Check is Load for the command that a file describes: a capture or a replay.
+func Check(file string, overrides []Override) (*Config, error) {
+	c, err := read(file)
+	if err != nil {
+		return nil, err
+	}
+	return c.complete(c.owner, overrides)
+}
+
+// read returns the defaults, and the settings of the file if one is named.
+func read(file string) (*Config, error) {
+	c := New()
+	if file == "" {
+		return c, nil
+	}
+	faults := c.readFile(file)
+	if c.hasChannelsOfReplay() {
+		c.owner = "replay"
+	}
+	return c, faults.err()
+}
+
+// complete applies the overrides, and checks the settings of a command.
+func (c *Config) complete(command string, overrides []Override) (*Config, error) {
+	c.keepKeysOf(command)
 	for _, o := range overrides {
 		if err := c.override(command, o); err != nil {
 			return nil, Faults{{Path: o.Key, Text: o.Flag + err.Error()}}
@@ -96,7 +120,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 		return nil, faults.err()
 	}
 	c.Hours = c.hours()
-	if command != c.owner() && command != "import" { // An import uses their names, feeds and lines.
+	if command != c.owner && command != "import" { // An import uses their names, feeds and lines.
 		c.Channels = nil
 	}
 	faults := slices.Concat(c.checkNeeds(command), c.checkService(command), c.checkBucket(), c.checkEvidence())
@@ -114,26 +138,10 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 	return c, faults.err()
 }
 
-// Check is Load for the command that a file describes: a capture or a replay.
-func Check(file string, overrides []Override) (*Config, error) {
-	c := New()
-	c.readFile(file) // Load reports the faults.
-	c.OfReplay = c.hasChannelsOfReplay()
-	return Load(c.owner(), file, overrides)
-}
-
-// owner returns the command that the channels of the file are for.
-func (c *Config) owner() string {
-	if c.OfReplay {
-		return "replay"
-	}
-	return "capture"
-}
-
 // keepKeysOf resets the keys of the file that are not meant for the command. A file
 // with channels describes a capture node or a replay, and no other command may take its ports.
 func (c *Config) keepKeysOf(command string) {
-	ofOtherNode := len(c.Channels) > 0 && command != c.owner() && command != "status"
+	ofOtherNode := len(c.Channels) > 0 && command != c.owner && command != "status"
 	for _, f := range c.AllKeys() {
 		shared := f.Section == "Common" || f.Section == "Bucket" || f.Section == "Evidence"
 		if !f.UsedBy(command) || ofOtherNode && !shared {
@@ -201,7 +209,7 @@ func (c *Config) MarshalJSON() ([]byte, error) {
 	object := func(keys []Field) map[string]any {
 		values := map[string]any{}
 		for _, f := range keys {
-			if f.UsedBy(c.owner()) {
+			if f.UsedBy(c.owner) {
 				values[f.Name] = f.effective()
 			}
 		}

@@ -34,7 +34,7 @@ func (c *Config) Player() replay.Config {
 	return cfg
 }
 
-// hasChannelsOfReplay tells the file of a replay from that of a capture. The latter always has lines.
+// hasChannelsOfReplay reports whether the file describes a replay. The file of a capture always has lines.
 // Its groups, interfaces and ports are those of production, so a replay takes none of them.
 func (c *Config) hasChannelsOfReplay() bool {
 	receives := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.Lines) > 0 })
