@@ -64,22 +64,16 @@ type protocol struct {
 	lag   time.Duration           // how old the moment of a snapshot may be
 }
 
-// A service is what a venue offers on one port.
-type service struct {
-	feed        string
-	isSnapshots bool
+var gapProtocols = map[string]protocol{
+	recovery.Cboe: {split: recovery.SplitCboe, serve: (*conn).serveCboe, beat: cboeHeartbeat, burst: mcast.BatchSize},
+	recovery.NYSE: {split: recovery.SplitNYSE, serve: (*conn).serveNYSE, beat: nyseHeartbeat, burst: nyseBurst},
+	recovery.CME:  {split: recovery.SplitCMEClient, serve: (*conn).serveCME},
+	recovery.IEX:  {split: recovery.SplitIEXRequests, serve: (*conn).serveIEX},
 }
 
-const ofGaps, ofSnapshots = false, true
-
-var protocols = map[service]protocol{
-	{recovery.Cboe, ofGaps}: {split: recovery.SplitCboe, serve: (*conn).serveCboe, beat: cboeHeartbeat, burst: mcast.BatchSize},
-	{recovery.NYSE, ofGaps}: {split: recovery.SplitNYSE, serve: (*conn).serveNYSE, beat: nyseHeartbeat, burst: nyseBurst},
-	{recovery.CME, ofGaps}:  {split: recovery.SplitCMEClient, serve: (*conn).serveCME},
-	{recovery.IEX, ofGaps}:  {split: recovery.SplitIEXRequests, serve: (*conn).serveIEX},
-
-	{moldcast.DefaultFeed, ofSnapshots}: {split: recovery.SplitSoup, serve: (*conn).serveGlimpse},
-	{recovery.Cboe, ofSnapshots}:        {split: recovery.SplitCboe, serve: (*conn).serveSpin, lag: spinLag},
+var snapshotProtocols = map[string]protocol{
+	moldcast.DefaultFeed: {split: recovery.SplitSoup, serve: (*conn).serveGlimpse},
+	recovery.Cboe:        {split: recovery.SplitCboe, serve: (*conn).serveSpin, lag: spinLag},
 }
 
 // Server imitates the recovery service or the snapshot service of one venue.
@@ -108,7 +102,7 @@ func New(cfg Config) (*Server, error) {
 	if cfg.NoLimits {
 		limits = recovery.Limits{MaxMessages: limits.MaxMessages}
 	}
-	s := newServer(cfg, protocols[service{cfg.Feed, ofGaps}], limits)
+	s := newServer(cfg, gapProtocols[cfg.Feed], limits)
 	if cfg.Sockets.Refresh != nil {
 		s.hasSnapshots = true
 		s.refreshes = &refreshGroup{socket: cfg.Sockets.Refresh, waiting: make(chan refresh, maxRefreshes+maxConnections)}

@@ -34,7 +34,7 @@ type Images interface {
 // NewSnapshots returns a Server of GLIMPSE for MoldUDP64, or the spin server of one unit for Cboe.
 // It needs Config.Images and Sockets.TCP. A spin server serves the first of Config.Recordings.
 func NewSnapshots(cfg Config) (*Server, error) {
-	p, ok := protocols[service{cfg.Feed, ofSnapshots}]
+	p, ok := snapshotProtocols[cfg.Feed]
 	if !ok {
 		return nil, fmt.Errorf("the feed %s has no snapshot service on a port of its own", cfg.Feed)
 	}
