@@ -27,7 +27,8 @@ type Service struct {
 
 	// These are groups; see SendConfig.
 	Answers     netip.AddrPort // not valid unless the feed answers on a group
-	Snapshots   netip.AddrPort // NYSE's refresh, or CME's loop; not valid unless the handler may use it
+	Refresh     netip.AddrPort // not valid unless the handler may use NYSE's refresh
+	Snapshots   netip.AddrPort // CME's snapshot loop
 	Definitions netip.AddrPort // CME's other loop
 
 	// Witness sees each request before its answer is sent. If it returns false, that is lost.
@@ -58,21 +59,22 @@ func (r *run) serve() (requests, snapshots string, err error) {
 	service := Service{
 		Feed: s.Feed, Spaces: r.handler.requests.inOrder, Images: s.imagesForServers(), Tap: r.sender.tap,
 		Schema: s.schema, AnyChannel: s.isGenerated, Witness: r.witness,
-		Definitions: s.groups.definitions,
-	}
-	if len(s.offers) > 0 {
-		service.Snapshots = s.groups.snapshots
+		Snapshots: s.groups.snapshots, Definitions: s.groups.definitions,
 	}
 	if s.hasAnswerGroup() {
 		service.Answers = s.groups.answers
 	}
-	requests, err = r.startServer(s.Serve, service)
-	if err != nil {
-		return "", "", err
-	}
-	if len(s.offers) > 0 && s.Feed != recovery.NYSE {
+	switch {
+	case len(s.offers) == 0:
+	case s.snapshotService() == recovery.SnapshotRefresh:
+		service.Refresh = s.groups.snapshots
+	default:
 		snapshots, err = r.startServer(s.ServeSnapshots, service)
+		if err != nil {
+			return "", "", err
+		}
 	}
+	requests, err = r.startServer(s.Serve, service)
 	return requests, snapshots, err
 }
 

@@ -14,12 +14,11 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// snapshotNames has the parameters that exist for each feed.
-var snapshotNames = map[string][]parameter{
-	moldcast.DefaultFeed: {snapshotName},
-	recovery.Cboe:        {snapshotName},
-	recovery.NYSE:        {snapshotGroupName},
-	recovery.CME:         {snapshotGroupName, definitionGroupName},
+// snapshotNames has the parameters of each service.
+var snapshotNames = map[recovery.SnapshotService][]parameter{
+	recovery.SnapshotPorts:   {snapshotName},
+	recovery.SnapshotRefresh: {snapshotGroupName},
+	recovery.SnapshotLoop:    {snapshotGroupName, definitionGroupName},
 }
 
 // Images is the source of snapshots for the servers. They know only a tape, which may begin
@@ -40,7 +39,7 @@ func (Images) Prepare(context.Context, *store.View, moldcast.Seq) error { return
 
 func (s *suite) imagesForServers() Images {
 	images := Images{source: s.images, view: s.View}
-	if s.Feed == recovery.NYSE {
+	if s.snapshotService() == recovery.SnapshotRefresh {
 		// A refresh without symbols has no packet, so a handler would wait for ever.
 		// The first messages of a day map symbols. The faults come later.
 		const opening = 20
@@ -57,7 +56,7 @@ func (s *suite) offerSnapshots() error {
 		return fmt.Errorf("%w: --book: %w; use --against-clean", ErrConfig, noBooks)
 	}
 	if noBooks == nil || s.hasLoop() {
-		s.offers = slices.DeleteFunc(slices.Clone(snapshotNames[s.Feed]), func(p parameter) bool { return !s.command.mayUse(p) })
+		s.offers = slices.DeleteFunc(slices.Clone(snapshotNames[s.snapshotService()]), func(p parameter) bool { return !s.command.mayUse(p) })
 	}
 	for _, p := range []parameter{snapshotName, snapshotGroupName, definitionGroupName} {
 		if s.command.names(p) && !slices.Contains(s.offers, p) {
@@ -71,8 +70,10 @@ func (s *suite) offerSnapshots() error {
 	return nil
 }
 
+func (s *suite) snapshotService() recovery.SnapshotService { return recovery.SnapshotServiceOf(s.Feed) }
+
 // hasLoop reports whether the feed's snapshots come without a request. They then have no orders.
-func (s *suite) hasLoop() bool { return s.Feed == recovery.CME }
+func (s *suite) hasLoop() bool { return s.snapshotService() == recovery.SnapshotLoop }
 
 // prepareBooks does the slow work before the handler starts.
 func (s *suite) prepareBooks(t *tape) (err error) {

@@ -72,13 +72,13 @@ func listenVenueScenario(s conformance.Service) (conformance.Server, error) {
 	for _, g := range sockets.Groups {
 		cfg.Sockets.Groups = append(cfg.Sockets.Groups, venue.Group{Socket: s.Tap.Socket(g.Socket, s.Answers)})
 	}
-	if s.Feed == recovery.NYSE && s.Snapshots.IsValid() {
-		refresh, err := mcast.Dial(conformance.SendConfig(s.Snapshots))
+	if s.Refresh.IsValid() {
+		refresh, err := mcast.Dial(conformance.SendConfig(s.Refresh))
 		if err != nil {
 			sockets.Close()
 			return nil, err
 		}
-		cfg.Sockets.Refresh = s.Tap.Socket(refresh, s.Snapshots)
+		cfg.Sockets.Refresh = s.Tap.Socket(refresh, s.Refresh)
 	}
 	return venue.New(cfg)
 }
@@ -86,7 +86,7 @@ func listenVenueScenario(s conformance.Service) (conformance.Server, error) {
 // ListenScenarioSnapshots opens GLIMPSE, the spin server or CME's loops for a scenario.
 func ListenScenarioSnapshots(s conformance.Service) (conformance.Server, error) {
 	cfg := scenarioConfig(s)
-	if s.Feed == recovery.CME {
+	if recovery.SnapshotServiceOf(s.Feed) == recovery.SnapshotLoop {
 		return dialScenarioLoop(s, cfg)
 	}
 	sockets, err := venue.Listen(s.Feed, conformance.Loopback, nil, mcast.SendConfig{})
