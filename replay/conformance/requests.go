@@ -18,7 +18,7 @@ import (
 // have no limits on rates or quotas.
 type Service struct {
 	Feed   string
-	Spaces []*replay.Space // in the order of their sessions
+	Spaces Spaces
 	Images Images
 	Tap    *Tap // must wrap all sockets but those of the loops, which answer nothing
 
@@ -34,6 +34,18 @@ type Service struct {
 	// Witness sees each request before its answer is sent. If it returns false, that is lost.
 	// It may wait, to hold the answer back.
 	Witness func(Request) bool
+}
+
+// Spaces has what each session of a scenario has sent, in the order of the sessions.
+type Spaces []*replay.Space
+
+// Of returns nil for an unknown session.
+func (spaces Spaces) Of(session moldcast.Session) *replay.Space {
+	i := slices.IndexFunc(spaces, func(s *replay.Space) bool { return s.Session() == session })
+	if i < 0 {
+		return nil
+	}
+	return spaces[i]
 }
 
 // Server is a server of any protocol. Run closes its sockets.
@@ -57,7 +69,7 @@ func (r *run) serve() (requests, snapshots string, err error) {
 		return "", "", nil
 	}
 	service := Service{
-		Feed: s.Feed, Spaces: r.handler.requests.inOrder, Images: s.imagesForServers(), Tap: r.sender.tap,
+		Feed: s.Feed, Spaces: r.handler.requests.spaces, Images: s.imagesForServers(), Tap: r.sender.tap,
 		Schema: s.schema, AnyChannel: s.isGenerated, Witness: r.witness,
 		Snapshots: s.groups.snapshots, Definitions: s.groups.definitions,
 	}
@@ -104,9 +116,8 @@ const shownRequests = 3
 
 // requestLog follows the requests of one run.
 type requestLog struct {
-	spaces  map[moldcast.Session]*replay.Space
-	inOrder []*replay.Space
-	seen    requestTotals // at the last refresh; the run owns it
+	spaces Spaces
+	seen   requestTotals // at the last refresh; the run owns it
 
 	mu        sync.Mutex
 	count     int
@@ -122,11 +133,10 @@ type requestTotals struct {
 }
 
 func newRequestLog(tapes ...*tape) *requestLog {
-	l := &requestLog{spaces: map[moldcast.Session]*replay.Space{}, answered: map[moldcast.Session]*moldcast.Set{}}
+	l := &requestLog{answered: map[moldcast.Session]*moldcast.Set{}}
 	for _, t := range tapes {
 		if t != nil {
-			l.spaces[t.session()] = replay.NewSpace(&replay.Stream{Session: t.session(), View: t.view, Range: t.Range})
-			l.inOrder = append(l.inOrder, l.spaces[t.session()])
+			l.spaces = append(l.spaces, replay.NewSpace(&replay.Stream{Session: t.session(), View: t.view, Range: t.Range}))
 			l.answered[t.session()] = new(moldcast.Set)
 		}
 	}
@@ -152,7 +162,7 @@ func (l *requestLog) witness(r Request) (send bool) {
 		l.toLose = 0
 		r.Answered = moldcast.Range{}
 	}
-	space := l.spaces[r.Session]
+	space := l.spaces.Of(r.Session)
 	if space != nil {
 		space.Requested(r.Wanted, r.Answered)
 		l.answered[r.Session].Add(r.Answered)

@@ -87,7 +87,7 @@ func (s *sender) addLine(socket mcast.Socket, group netip.AddrPort) {
 func (s *sender) begin(t *tape) {
 	s.isLaterSession = s.current != nil
 	s.current = t
-	s.space = s.handler.requests.spaces[t.session()]
+	s.space = s.handler.requests.spaces.Of(t.session())
 	s.moveTo(t.First)
 	s.ended = false
 	s.handler.output.expect(t)

@@ -3,13 +3,11 @@ package node
 import (
 	"log/slog"
 	"net/netip"
-	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/conformance"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
@@ -27,7 +25,7 @@ func ListenScenario(s conformance.Service) (conformance.Server, error) {
 		return nil, err
 	}
 	return retransmit.New(retransmit.Config{
-		Conn: s.Tap.Socket(conn, netip.AddrPort{}), Sessions: scenarioSessions(s.Spaces), Admit: noLimits, Witness: scenarioWitness(s),
+		Conn: s.Tap.Socket(conn, netip.AddrPort{}), Sessions: scenarioSessions{s.Spaces}, Admit: noLimits, Witness: scenarioWitness(s),
 	})
 }
 
@@ -118,12 +116,9 @@ type scenarioLoop struct {
 
 func (l scenarioLoop) Addr() netip.AddrPort { return l.group }
 
-type scenarioSessions []*replay.Space
+type scenarioSessions struct{ spaces conformance.Spaces }
 
-func (spaces scenarioSessions) Lookup(s moldcast.Session) (retransmit.View, bool) {
-	i := slices.IndexFunc(spaces, func(space *replay.Space) bool { return space.View().Ref().Session == s })
-	if i < 0 {
-		return nil, false
-	}
-	return spaces[i], true
+func (s scenarioSessions) Lookup(session moldcast.Session) (retransmit.View, bool) {
+	space := s.spaces.Of(session)
+	return space, space != nil
 }
