@@ -135,14 +135,16 @@ func recordedGroups(v *store.View) (groups []netip.AddrPort, err error) {
 		lines = ownLines(v, v.Groups())
 	}
 	for _, line := range lines {
-		if group, _ := netip.ParseAddrPort(line); group.Addr().IsMulticast() {
+		group, _ := netip.ParseAddrPort(line)
+		isRepeat := slices.Contains(groups, group) // Lines may differ only in their interface or their sender.
+		if group.Addr().IsMulticast() && !isRepeat {
 			groups = append(groups, group)
 		}
 	}
 	if len(groups) == 0 {
 		return nil, fmt.Errorf("%v was recorded on no known multicast group; want %s=GROUP:PORT", v.Ref(), v.Ref().Channel)
 	}
-	return distinct(groups), nil // Lines may differ only in their interface or their sender.
+	return groups, nil
 }
 
 // LinesOf returns the addresses of all streams. They may repeat.
@@ -153,24 +155,14 @@ func LinesOf(streams []Stream) (lines []netip.AddrPort) {
 	return lines
 }
 
-// distinct keeps the first of equal addresses.
-func distinct(addrs []netip.AddrPort) []netip.AddrPort {
-	seen := map[netip.AddrPort]bool{}
-	return slices.DeleteFunc(addrs, func(a netip.AddrPort) bool {
-		isRepeat := seen[a]
-		seen[a] = true
-		return isRepeat
-	})
-}
-
-// SilenceTime is how long CheckSilence listens. An idle feed sends two heartbeats within it.
-const SilenceTime = 2*moldcast.DefaultHeartbeat + 500*time.Millisecond
+// silenceTime is how long CheckSilence listens. An idle feed sends two heartbeats within it.
+const silenceTime = 2*moldcast.DefaultHeartbeat + 500*time.Millisecond
 
 // CheckSilence joins the groups among addrs, which must differ. It returns an error that names
-// the group and the sender if any datagram arrives within SilenceTime.
+// the group and the sender if any datagram arrives within 2.5 seconds.
 func CheckSilence(ctx context.Context, addrs []netip.AddrPort, iface string, log *slog.Logger) error {
 	groups := slices.DeleteFunc(slices.Clone(addrs), func(a netip.AddrPort) bool { return !a.Addr().IsMulticast() })
-	log.Info("checking that the groups are silent", "groups", groups, "interface", iface, "for", SilenceTime)
+	log.Info("checking that the groups are silent", "groups", groups, "interface", iface, "for", silenceTime)
 	var lines []mcast.ListenConfig
 	for _, group := range groups {
 		lines = append(lines, mcast.ListenConfig{Addr: group, Interface: iface, RecvBuffer: 1 << 16, RingSize: mcast.MinRingSize, Log: log})
@@ -183,7 +175,7 @@ func CheckSilence(ctx context.Context, addrs []netip.AddrPort, iface string, log
 	inbox := inboxes[0]
 	defer inbox.Close()
 	defer context.AfterFunc(ctx, inbox.Kick)()
-	for end := time.Now().Add(SilenceTime); time.Now().Before(end); {
+	for end := time.Now().Add(silenceTime); time.Now().Before(end); {
 		inbox.Wait(time.Until(end))
 		if d := inbox.Pop(); d != nil {
 			return fmt.Errorf("the group %v has traffic from %v on %s, so nothing was sent; use a network that production does not reach", d.Dst, d.Src, iface)

@@ -64,7 +64,10 @@ func (p *SnapshotPort) UnmarshalText(text []byte) error {
 }
 
 func (p SnapshotPort) String() string {
-	return strings.TrimPrefix(fmt.Sprint(p.Unit, "@", p.Service), "0@")
+	if p.Unit == 0 {
+		return string(p.Service)
+	}
+	return fmt.Sprintf("%d@%s", p.Unit, p.Service)
 }
 
 // SnapshotGroups is G:P[,definitions=G:P]. A group that is not named is invalid.

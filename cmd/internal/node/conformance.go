@@ -32,8 +32,8 @@ func ListenScenario(s conformance.Service) (conformance.Server, error) {
 func scenarioWitness(s conformance.Service) retransmit.Witness {
 	return func(x retransmit.Exchange) bool {
 		r := conformance.Request{Session: x.Session, Wanted: x.Wanted, Answered: x.Answered, IsSnapshot: x.IsSnapshot}
-		if x.IsSnapshot {
-			r.Wanted = moldcast.Range{First: min(1, x.Next), Next: x.Next}
+		if hasBooks := x.Next > 0; hasBooks {
+			r.Wanted = moldcast.Range{First: 1, Next: x.Next}
 			r.Answered = r.Wanted
 		}
 		if x.Err != nil {

@@ -126,7 +126,7 @@ func (s *Services) check(o offer) error {
 	}
 	for _, g := range groupsOf(o.keys) {
 		role := g.role + " of " + cmp.Or(o.keys.Channel, "the server")
-		if other := cmp.Or(s.roles[g.addr], role); other != role {
+		if other, isUsed := s.roles[g.addr]; isUsed && other != role {
 			return s.wrong(o, g.key, fmt.Errorf("%v is also %s; want another group", g.addr, other))
 		}
 		s.roles[g.addr] = role
@@ -207,8 +207,10 @@ func (s *Services) listenRequests(o offer, cfg venue.Config, refresh mcast.Socke
 func (s *Services) listenSnapshots(o offer, port config.SnapshotPort, cfg venue.Config) (_ server, err error) {
 	cfg.Recordings = func() []venue.Recording {
 		return slices.DeleteFunc(slices.Clone(o.recordings()), func(r venue.Recording) bool {
-			f := r.View.Feed() // That of a converted recording differs, and so do its messages.
-			return f.Name != o.feed || f.Unit != cmp.Or(uint32(port.Unit), f.Unit)
+			f := r.View.Feed()
+			isConverted := f.Name != o.feed
+			isOtherUnit := port.Unit != 0 && f.Unit != uint32(port.Unit)
+			return isConverted || isOtherUnit
 		})
 	}
 	served := cfg.Recordings()
@@ -242,9 +244,10 @@ func (s *Services) openGroups(o offer) (refresh mcast.Socket, err error) {
 		s.imaged = append(s.imaged, o.recordings()...)
 		return socket, nil
 	}
-	var unknown uint32
-	number := cmp.Or(o.keys.Requests.Options().Channel, &unknown)
-	loop := &venue.Loop{Recordings: o.recordings, Channel: *number, Snapshots: socket, Log: s.options.Log}
+	loop := &venue.Loop{Recordings: o.recordings, Snapshots: socket, Log: s.options.Log}
+	if number := o.keys.Requests.Options().Channel; number != nil {
+		loop.Channel = *number
+	}
 	loop.Definitions, err = s.dial(o.keys.SnapshotGroup.Definitions)
 	s.Tasks = append(s.Tasks, loop.Run)
 	return nil, err
