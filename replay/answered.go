@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file has what a replay needs whose requests are answered in a venue's protocol.
+// This file has what the servers of a replay need from the player.
 
 // Session returns the name under which the messages are published.
 func (s *Space) Session() moldcast.Session { return s.session }

@@ -73,7 +73,7 @@ type Network struct {
 }
 
 // Connect opens one socket for each address in Stream.Lines, and sets each Sender and its Cuts.
-// A raw stream is not impaired beside numbered ones, because nobody could repair its losses.
+// A raw stream is not impaired beside numbered ones, because its losses cannot be requested.
 func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
 	if c.Socket.Log == nil {
 		c.Socket.Log = slog.New(slog.DiscardHandler)

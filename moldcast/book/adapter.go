@@ -37,7 +37,7 @@ const (
 	opOpen
 
 	// These change one book, and nothing else.
-	opName // gives the symbol of a key, or tells something about it that only an Image keeps
+	opName // gives the symbol of a key, or a fact that only an Image keeps
 	opLevel
 	opAdd
 	opModify  // sets size and price

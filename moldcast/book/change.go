@@ -85,7 +85,8 @@ func (r *rule) sharesAfter(m *Message, o order) int64 {
 
 func (r *rule) origin(m *Message) origin {
 	from := origin{seq: uint32(m.Seq), number: uint32(r.number.of(m))}
-	if r.nanoseconds.exists() { // GLIMPSE does not promise the times, which would make a checkpoint half as large again.
+	// ITCH orders keep no time. GLIMPSE does not need it, and a checkpoint would grow by half.
+	if r.nanoseconds.exists() {
 		from.time = m.Time
 	}
 	return from

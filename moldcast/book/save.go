@@ -171,7 +171,7 @@ func (e *encoder) book(b *Book) {
 }
 
 // orders take most of the space. So each has only the steps from the previous order, and the bits
-// in which its price differs from the best. One bit tells whether it has the parts that most lack.
+// in which its price differs from the best. One bit marks an order that has a time or a firm.
 func (e *encoder) orders(t *orders, levels *Levels) {
 	refs := make([]uint64, 0, t.count)
 	for _, slot := range t.slots {

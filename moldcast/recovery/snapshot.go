@@ -25,7 +25,7 @@ func LastOnWire(next moldcast.Seq) uint32 {
 	return uint32(feed.OnWire(next - 1))
 }
 
-// timeOfDay returns what the clocks of New York show.
+// timeOfDay returns the local time in New York.
 func timeOfDay(t moldcast.Stamp) time.Duration {
 	local := t.Time().In(itch.Zone())
 	hours, minutes, seconds := local.Clock()

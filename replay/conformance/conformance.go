@@ -15,7 +15,7 @@
 //     handler may still have been working, the scenario is repeated with a longer time.
 //     That excuses the failure only if the handler is slow again.
 //   - Only the final output is judged, because a handler may buffer it until it exits.
-//     A wrong one ends the scenario at once. If the handler then corrects it, that is repeated.
+//     A wrong one ends the scenario at once. If the handler then corrects it, the scenario is repeated.
 //   - A scenario has one fault. End of Session waits for the recovery, except in end-gap.
 package conformance
 

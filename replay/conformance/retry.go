@@ -103,7 +103,7 @@ func (s *suite) runWithReference(p plan) (*run, error) {
 	return s.run(p)
 }
 
-// mayHaveLackedTimeForBook reports whether a handler has failed that had all it needs, and got SIGTERM soon after.
+// mayHaveLackedTimeForBook reports whether a failed handler may have got SIGTERM before it had built its book.
 func (r *run) mayHaveLackedTimeForBook() bool {
 	return r.failed() && r.suite.Book && r.sender.ended && r.handler.exit == nil
 }

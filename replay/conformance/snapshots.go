@@ -21,8 +21,8 @@ var snapshotNames = map[recovery.SnapshotService][]parameter{
 	recovery.SnapshotLoop:    {snapshotGroupName, definitionGroupName},
 }
 
-// Images is the source of snapshots for the servers. They know only a tape, which may begin
-// within its recording. So it ignores their view, and uses the recording.
+// Images is the source of snapshots for the servers. It reads the whole recording instead
+// of their view, because that is a tape, which may lack the earlier orders.
 type Images struct {
 	source   *books.Images
 	view     *store.View

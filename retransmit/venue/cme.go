@@ -13,8 +13,8 @@ import (
 )
 
 // cmeNoRequest has the error of a client that gives up after the Logon, for each schema of the server.
-// Its own Logon does not show what it knows. The server cannot send both, because a client may take the
-// unknown one for the feed's packet 1. Each text fits a Logout.
+// A client's Logon does not show its schema. The server cannot send both Logons, because a client may take
+// the unknown one for the feed's packet 1. Each text fits a Logout.
 var cmeNoRequest = map[recovery.CMESchema]error{
 	recovery.CMERecovery: refuse(retransmit.Silent, "the client logged on, but sent no request; "+
 		"it may know only the Logon of the core schema (template 15, not 408); then use schema=core"),

@@ -13,7 +13,7 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
-const maxRefreshes = 8192 // that wait; a client may request each symbol alone
+const maxRefreshes = 8192 // in the queue; a client may request each symbol alone
 
 var errRefreshesWait = refuse(retransmit.ColdFull, "too many refreshes wait for the refresh group")
 
