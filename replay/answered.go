@@ -17,12 +17,17 @@ func (s *Space) Session() moldcast.Session { return s.session }
 // View returns the recording.
 func (s *Space) View() *store.View { return s.view }
 
+// makeCurrent sets the position of a stream, and makes it the one that the servers of its channel serve.
+func (p *Player) makeCurrent(s *Space, position moldcast.Seq) {
+	s.at.Store(uint64(position))
+	s.turn.Store(p.turns.Add(1))
+}
+
 func (c *conductor) answersAsVenue(o *outlet) bool { return c.cfg.Answers && o.venue != nil }
 
 // announce tells the server of a batch before receivers can see it. It keeps the last
 // numbered packet if the lines may lose it.
 func (c *conductor) announce(o *outlet, items []item) {
-	o.space.turn.Store(c.rep.Packets + 1)
 	o.space.sending.Store(uint64(items[len(items)-1].Next))
 	if o.lines == nil {
 		return

@@ -47,7 +47,7 @@ func (c *conductor) send(o *outlet, items []item) error {
 	if c.cfg.Answers {
 		c.announce(o, items)
 	}
-	o.space.at.Store(uint64(items[len(items)-1].Next))
+	c.player.makeCurrent(o.space, items[len(items)-1].Next)
 	sent := 0
 	return c.retry(o, func() error {
 		began := c.clock.Now()
@@ -212,7 +212,7 @@ func (c *conductor) beat(now moldcast.Instant, busy int) {
 			if recorded := c.recordedBeat(i); recorded <= now+interval/2 {
 				due = max(recorded, now) + interval/4 // The recorded one replaces it.
 			} else {
-				c.heartbeat(o, o.space.Published(), now)
+				c.heartbeat(o, min(o.space.Published(), o.space.Position()), now) // After a seek backwards, a new receiver must see no gap.
 				due = now + interval
 			}
 		}

@@ -41,6 +41,7 @@ type Player struct {
 	cfg         Config
 	first, last time.Time                // see Span
 	spaces      atomic.Pointer[[]*Space] // by stream; those of the previous loop follow
+	turns       atomic.Uint64            // the highest Space.turn
 	retired     Losses                   // of earlier loops; the conductor owns it
 
 	commands chan func(*conductor)

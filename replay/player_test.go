@@ -628,6 +628,26 @@ func TestSeekKeepsTheReplayPaused(t *testing.T) {
 	})
 }
 
+// A receiver that begins with a snapshot of the position must not see a gap.
+func TestHeartbeatsFollowASeekBackwards(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newWire(t)
+		p, result, _ := start(t, Config{Streams: []Stream{train(0, 10*s1, 20*s1, 30*s1).stream(w)}})
+		after(25 * time.Second)
+		p.Pause()
+		p.SeekBy(-20 * time.Second)
+		after(time.Minute)
+		beats := w.of(moldcast.Heartbeat)
+		if got := beats[len(beats)-1].pkt.First; got != 2 {
+			t.Errorf("the heartbeats have the number %d, want 2", got)
+		}
+		p.Resume()
+		if _, err := result(); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
 func TestQuitInterruptsTheReplay(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)

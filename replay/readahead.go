@@ -99,6 +99,7 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 	}
 	byTime := func(a, b *track) int { return cmp.Or(cmp.Compare(a.head.time, b.head.time), a.index-b.index) }
 	slices.SortFunc(tracks, byTime)
+	r.showPositions(tracks)
 	for len(tracks) > 0 {
 		f := tracks[0]
 		err := r.add(ctx, f)
@@ -120,6 +121,19 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 		tracks[place] = f
 	}
 	return nil
+}
+
+// showPositions tells the servers where the streams continue, because a pause may delay their next packets.
+// The current take of a channel is the one that sends next, or else the last one. The tracks are sorted by time.
+func (r *readAhead) showPositions(tracks []*track) {
+	for _, f := range tracks {
+		r.player.makeCurrent(r.spaces[f.index], f.head.First)
+	}
+	for _, f := range slices.Backward(tracks) {
+		if f.head.kind != end {
+			r.player.makeCurrent(r.spaces[f.index], f.head.First)
+		}
+	}
 }
 
 // add copies the head of a track into the current chunk.

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
@@ -82,7 +84,7 @@ func channelsOf(to []Destination) (channels []string) {
 }
 
 func (s *Stream) noAddress() error {
-	return fmt.Errorf("the channel %s has no address; want %[1]s=GROUP:PORT", s.View.Ref().Channel)
+	return fmt.Errorf("the channel %s has no address; want %[1]s=GROUP:PORT, or its key to in a file whose channels have no lines", s.View.Ref().Channel)
 }
 
 // AddLine gives each stream one more line, unless to is empty. Routes.Group describes the destinations.
@@ -167,8 +169,15 @@ func CheckSilence(ctx context.Context, addrs []netip.AddrPort, iface string, log
 	for _, group := range groups {
 		lines = append(lines, mcast.ListenConfig{Addr: group, Interface: iface, RecvBuffer: 1 << 16, RingSize: mcast.MinRingSize, Log: log})
 	}
-	// A ring also sees what a firewall or the reverse-path filter would hide.
-	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{lines}, mcast.Auto)
+	// Only a ring sees what a firewall or the reverse-path filter hides. Only a socket sees the senders of this host.
+	listeners, ctx := errgroup.WithContext(ctx)
+	listeners.Go(func() error { return awaitSilence(ctx, lines, mcast.Auto) })
+	listeners.Go(func() error { return awaitSilence(ctx, lines, mcast.UDPBackend) })
+	return listeners.Wait()
+}
+
+func awaitSilence(ctx context.Context, lines []mcast.ListenConfig, backend mcast.Backend) error {
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{slices.Clone(lines)}, backend)
 	if err != nil {
 		return fmt.Errorf("cannot check that the groups are silent: %w", err)
 	}
@@ -178,7 +187,7 @@ func CheckSilence(ctx context.Context, addrs []netip.AddrPort, iface string, log
 	for end := time.Now().Add(silenceTime); time.Now().Before(end); {
 		inbox.Wait(time.Until(end))
 		if d := inbox.Pop(); d != nil {
-			return fmt.Errorf("the group %v has traffic from %v on %s, so nothing was sent; use a network that production does not reach", d.Dst, d.Src, iface)
+			return fmt.Errorf("the group %v has traffic from %v on %s, so nothing was sent; use a network that production does not reach", d.Dst, d.Src, lines[0].Interface)
 		}
 		if err := errors.Join(ctx.Err(), inbox.Err()); err != nil {
 			return err

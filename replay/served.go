@@ -92,7 +92,7 @@ func (s *Stream) sentFeed() string {
 	return moldcast.DefaultFeed
 }
 
-// Current returns for each channel the Space that has sent last, or else its first one.
+// Current returns for each channel the Space that has sent last, or that sends next after a seek.
 // The takes of a channel use the same numbers, and a venue's request names no take.
 func (s Served) Current() (current []*Space) {
 	for _, space := range *s.player.spaces.Load() {

@@ -31,7 +31,7 @@ type Space struct {
 
 	// The conductor sets these before it sends a batch.
 	sending atomic.Uint64 // one past its last message
-	turn    atomic.Uint64 // rises with each batch of any stream
+	turn    atomic.Uint64 // rises with each batch of any stream, and with each seek
 
 	mu      sync.Mutex // The conductor takes it only after a seek or a loss.
 	skipped moldcast.Set

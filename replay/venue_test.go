@@ -257,3 +257,36 @@ func TestClockStepDoesNotShiftTheLines(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// A snapshot is of the current take of each channel, at its position.
+func TestASeekInAPauseMovesTheServersOfAllChannels(t *testing.T) {
+	a := newArchive(t)
+	take := func(channel string, from int64) Stream {
+		return recordFeed(t, a, channel, cboe, arrival{from, 0, pitch(1, "ab")}, arrival{from + 2000, 0, pitch(3, "c")}, arrival{from + 4000, 0, pitch(4, "d")})
+	}
+	streams := []Stream{take("x", 0), take("x", 10_000), take("y", 500)}
+	bubble(t, func(t *testing.T) {
+		for i := range streams {
+			streams[i].Sender = tap{out: new([]string)}
+		}
+		p, result, _ := start(t, Config{Streams: streams})
+		after(time.Second)
+		p.Pause()
+		for _, c := range []struct {
+			to   int64
+			want string
+		}{{3000, "x@1:4 y@1:4"}, {11_000, "x@2:3 y@1:5"}, {1000, "x@1:3 y@1:3"}, {7000, "x@2:1 y@1:5"}, {0, "x@1:1 y@1:1"}} {
+			p.SeekTo(moldcast.Stamp(day0 + c.to*ms))
+			after(time.Second)
+			var got []string
+			for _, s := range p.Served("").Current() {
+				got = append(got, fmt.Sprintf("%s@%d:%d", s.View().Ref().Channel, s.View().Ref().Take, s.Position()))
+			}
+			equal(t, fmt.Sprint("the positions at ", c.to, " ms"), got, strings.Fields(c.want))
+		}
+		p.Resume()
+		if _, err := result(); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
