@@ -77,10 +77,11 @@ func TestImageHasTheOrdersInTheirPriority(t *testing.T) {
 func TestImageHasTheNewestNoticesOfEachSymbol(t *testing.T) {
 	s := encodeAll(fields.ITCH, []string{
 		"system O", "directory BBB", "directory AAA", "status AAA H", "system S", "status AAA T", "add AAA 1 B 100 10", "system Q",
+		"operational BBB H X", // of another market
 	})
 	m := s.messages
 	image := imageOf(t, s, 1)
-	want := []book.Symbol{{Name: "AAA", Key: 'A', Unit: 1, Notices: [][]byte{m[5], m[2]}}, {Name: "BBB", Key: 'B', Unit: 1, Notices: [][]byte{m[1]}}}
+	want := []book.Symbol{{Name: "AAA", Key: 'A', Unit: 1, Notices: [][]byte{m[5], m[2]}}, {Name: "BBB", Key: 'B', Unit: 1, Notices: [][]byte{m[1], m[8]}}}
 	if !reflect.DeepEqual(image.Symbols, want) || !reflect.DeepEqual(image.Events, [][]byte{m[0], m[4], m[7]}) {
 		t.Errorf("got the symbols %v and the events %q, want %v", image.Symbols, image.Events, want)
 	}

@@ -24,7 +24,7 @@ func (bs *Books) route(m *Message) *Book {
 	r := bs.venue.ruleOf(m)
 	if market, isKnown := itchMarkets[byte(r.market.of(m))]; isKnown && market != bs.cfg.Market {
 		bs.day.otherHalt = true
-		return nil
+		m.op = opName // It stays a notice.
 	}
 	bs.day.released |= haltChanges[m.op].ends & bs.venue.releases
 	slot := bs.slotOf(m, r)

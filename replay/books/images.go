@@ -41,6 +41,9 @@ func NewImages(log *slog.Logger) *Images { return &Images{log: log} }
 // At returns the books of a recording after all messages below next. Errors wrap
 // ErrNoBooks unless the messages are ITCH, PITCH or Pillar.
 func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*book.Image, error) {
+	if v.Extent().Empty() {
+		return &book.Image{Next: 1}, nil // The day has not begun.
+	}
 	c := s.channelOf(v)
 	c.reading.Lock()
 	defer c.reading.Unlock()
@@ -58,6 +61,9 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 // Prepare does the work that makes At fast for next and for later messages. It has the same errors.
 // It also stores the checkpoints up to there, so that an earlier position is not slow.
 func (s *Images) Prepare(ctx context.Context, v *store.View, next moldcast.Seq) error {
+	if v.Extent().Empty() {
+		return nil
+	}
 	c := s.channelOf(v)
 	if err := c.index(ctx, v, next, s.log); err != nil {
 		return err

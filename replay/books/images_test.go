@@ -65,6 +65,10 @@ func TestImagesFollowACaptureAndItsRepairs(t *testing.T) {
 			t.Errorf("the image at %d ends before %d and has the fault %q; want all messages below %d", position, got.Next, got.Fault, next)
 		}
 	}
+	check(t, source.Prepare(t.Context(), d.writer.View(), 1))
+	if image := d.image(source, 1); !reflect.DeepEqual(image, &book.Image{Next: 1}) {
+		t.Errorf("before the first message, the image is %+v", image)
+	}
 	d.store(1, 1000)
 	wantWhole(1200, 1000)
 
