@@ -38,6 +38,12 @@ func (h *handler) takeSnapshot() {
 	h.clearBook()
 	h.book.Apply(s.Messages...)
 	h.next = moldcast.Seq(s.Next)
+	if h.has("repeats-last") && len(s.Messages) > 100 {
+		h.next--
+	}
+	if h.has("skips-next") && len(s.Messages) > 100 {
+		h.next++
+	}
 	maps.DeleteFunc(h.waiting, func(q moldcast.Seq, _ [][]byte) bool { return q < h.next })
 	h.deliver()
 }
@@ -104,6 +110,9 @@ func TestLostMessagesShowInTheFinalBook(t *testing.T) {
 		// The first snapshot must not hide the gap, also if it is requested only after a packet.
 		cases[fmt.Sprint("--only clean,gap --timeout 1s --seed ", i+1, " ", handler, " gap")] = `^pass clean.*fail gap: ` + wrong
 		cases[fmt.Sprint("--only gap --timeout 1s --seed ", i+4, " ", handler, " gap lazy")] = `^fail gap: ` + wrong
+		cases[fmt.Sprint("--only gap --timeout 10s --seed ", i+7, " ", handler, " gap very-lazy")] = `^fail gap: ` + wrong
+		cases["--only gap --timeout 1s "+handler+" repeats-last"] = `^fail gap: ` + wrong
+		cases["--only gap --timeout 1s "+handler+" skips-next"] = `^fail gap: ` + wrong
 	}
 	cases["--only clean,gap --book -- HANDLER moldudp64 text"] = `^fail clean: the output has the line "1 12"; want a symbol.*skip gap`
 	sideBySide(t, cases, func(t *testing.T, line, want string) { wantText(t, judge(t, t.TempDir(), 1, line), want) })

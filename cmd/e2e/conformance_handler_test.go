@@ -78,7 +78,7 @@ func runHandler(args []string) {
 		h.clearBook()
 		defer h.writeBook()
 	}
-	if h.usesSnapshots() && !h.has("lazy") {
+	if h.usesSnapshots() && !h.has("lazy") && !h.has("very-lazy") {
 		h.takeSnapshot()
 	}
 	if h.has("queue") {
@@ -155,6 +155,10 @@ func (h *handler) receive(b []byte) {
 	}
 	if h.has("lazy") && p.Kind == moldcast.Data && !h.hasSnapshot {
 		time.Sleep(300 * time.Millisecond) // The line could pass the fault meanwhile.
+		h.takeSnapshot()
+	}
+	if h.has("very-lazy") && p.First > 40 && !h.hasSnapshot {
+		time.Sleep(2 * time.Second) // It buffers some packets first.
 		h.takeSnapshot()
 	}
 	if isOld := p.Kind == moldcast.Data && p.Range().Next <= h.next; isOld && h.isRepairing && h.has("old-packets") {
@@ -280,6 +284,9 @@ func (h *handler) request(gap moldcast.Range) {
 		h.send("udp", nil, recovery.IEXRequest{Protocol: protocol, Channel: 1, Session: session, Ranges: []moldcast.Range{gap}}.Append(nil))
 	default:
 		r := moldcast.Request{Session: h.session, First: gap.First, Count: uint16(gap.Len())}
+		if h.has("garbles") {
+			r.Count = 0
+		}
 		if h.has("no-session") {
 			r.Session = moldcast.Session{}
 		}

@@ -153,10 +153,11 @@ func TestReportsNameTheCause(t *testing.T) {
 	t.Parallel()
 	const gap = "--only gap --timeout 1s "
 	sideBySide(t, map[string]string{
-		gap + "-- HANDLER moldudp64 deaf":                                                                            `^fail gap: .*Answers lay unread in the handler's UDP socket`,
-		gap + "--feed cboe-pitch -- HANDLER cboe-pitch deaf":                                                         `^fail gap: .*Answers lay unread in the handler's UDP socket`,
-		gap + "--feed cme-mdp3 -- HANDLER cme-mdp3 deaf":                                                             `^fail gap: .*Answers lay unread in the handler's TCP connection.*core schema.*failed too`,
+		gap + "-- HANDLER moldudp64 deaf":                                                                            `^fail gap: .*Answers or heartbeats lay unread in the handler's UDP socket`,
+		gap + "--feed cboe-pitch -- HANDLER cboe-pitch deaf":                                                         `^fail gap: .*Answers or heartbeats lay unread in the handler's UDP socket`,
+		gap + "--feed cme-mdp3 -- HANDLER cme-mdp3 deaf":                                                             `^fail gap: .*Answers or heartbeats lay unread in the handler's TCP connection.*core schema.*failed too`,
 		gap + "--feed nyse-pillar -- HANDLER nyse-pillar unknown":                                                    `^fail gap: .*an invalid one \(the server does not know the request of type 77`,
+		"--only gap --timeout 20s -- HANDLER moldudp64 garbles":                                                      `^fail gap: the server could not use 5 requests in a row`,
 		"--only gap,long-gap --feed cme-mdp3 -- HANDLER cme-mdp3 core":                                               `^pass gap: .*From here on.*core schema.*pass long-gap: +$`,
 		"--only clean --feed cme-mdp3 -- HANDLER cme-mdp3 loop {group} {output} {snapshot_group} {definition_group}": `^pass clean`,
 	}, func(t *testing.T, line, want string) {

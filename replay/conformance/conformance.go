@@ -93,21 +93,21 @@ type suite struct {
 	expectsSnapshots bool        // The handler can request the books, and probably does.
 
 	// The earlier scenarios have shown this about the handler.
-	patience         time.Duration // at least Timeout
-	window           int           // packets that its socket may hold
-	longestWait      time.Duration // without progress, since the last second try began
-	hasTriedPatience bool
-	restartsReceiver bool
-	appends          bool               // It does not change what it has written.
-	schema           recovery.CMESchema // of the Logon that it gets
-	snapshotLag      int                // see awaitFirstSnapshot
-	isSchemaSettled  bool
-	hasJoined        bool
-	hasWritten       bool
-	hasPassed        bool
-	mayWrite         bool
-	hopeless         string // why further scenarios would tell nothing
-	cleanOutput      map[*tape][]byte
+	patience           time.Duration // at least Timeout
+	window             int           // packets that its socket may hold
+	longestWait        time.Duration // without progress, since the last second try began
+	hasTriedPatience   bool
+	restartsReceiver   bool
+	appends            bool               // It does not change what it has written.
+	schema             recovery.CMESchema // of the Logon that it gets
+	startsWithSnapshot bool               // until a scenario shows that it does not
+	isSchemaSettled    bool
+	hasJoined          bool
+	hasWritten         bool
+	hasPassed          bool
+	mayWrite           bool
+	hopeless           string // why further scenarios would tell nothing
+	cleanOutput        map[*tape][]byte
 }
 
 // Run runs the selected scenarios. A failed one is no error. After an error, the Report

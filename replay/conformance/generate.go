@@ -17,6 +17,9 @@ var (
 	generatedOpen = moldcast.StampOf(time.Date(2026, 1, 5, 14, 30, 0, 0, time.UTC))
 )
 
+// generatedPacket is the number of messages in a packet, if the feed allows so many.
+const generatedPacket = shortFault
+
 // The delivery flags of NYSE.
 const nyseOriginal, nyseReset = 11, 12
 
@@ -30,11 +33,15 @@ type generator struct {
 	message func(q moldcast.Seq, at moldcast.Stamp) []byte
 }
 
-func generators(seed uint64) map[string]generator {
+// generators has all types of ITCH, unless the final book is judged. It then needs an orderFlow.
+func generators(seed uint64, forBook bool) map[string]generator {
 	day := itch.NewGenerator(sampleSize, seed)
 	nextITCH := func(moldcast.Seq, moldcast.Stamp) []byte {
 		message, _ := day.Next()
 		return message
+	}
+	if forBook {
+		nextITCH = newOrderFlow(itchEncoder{replaced: map[uint64]uint64{}}, seed).message
 	}
 	const iexDEEP = 0x8004 << 8
 	pitch := newOrderFlow(pitchEncoder{}, seed)
@@ -50,11 +57,11 @@ func generators(seed uint64) map[string]generator {
 
 // generate makes a sample that lasts one second.
 func (s *suite) generate() (err error) {
-	g, ok := generators(s.Seed)[s.Feed]
+	g, ok := generators(s.Seed, s.Book)[s.Feed]
 	if !ok {
 		return fmt.Errorf("%w: messages of %s cannot be generated; name a recording or a capture file", ErrConfig, s.Feed)
 	}
-	count := moldcast.Seq(min(shortFault, s.framing.Properties().MaxCount))
+	count := moldcast.Seq(min(generatedPacket, s.framing.Properties().MaxCount))
 	var pieces []moldcast.Piece
 	var offset uint64
 	for first := moldcast.Seq(1); first <= sampleSize; first += count {

@@ -107,6 +107,9 @@ func (h *handler) observe() bool {
 	if allowed := h.allowedRequests(); count > allowed {
 		h.failNow(fmt.Sprintf("the handler sent more than %s; see --max-requests", counted(allowed, "request")))
 	}
+	if h.requests.seen.invalid >= maxInvalid {
+		h.failNow(fmt.Sprintf("the server could not use %d requests in a row while a gap was open", maxInvalid))
+	}
 	return h.isGettingSnapshot() || hasRead || hasWritten || hasFetched
 }
 

@@ -86,7 +86,7 @@ func unreadAnswers(tap *Tap) (sentences []string) {
 			continue
 		}
 		if s.RxQueue > 0 {
-			sentences = append(sentences, fmt.Sprintf("Answers lay unread in the handler's UDP socket with the port %d.", s.LocalPort))
+			sentences = append(sentences, fmt.Sprintf("Answers or heartbeats lay unread in the handler's UDP socket with the port %d.", s.LocalPort))
 		}
 		if s.Drops != nil && *s.Drops > 0 {
 			sentences = append(sentences, fmt.Sprintf("The host dropped %s of the answers, because the handler's UDP socket with the port %d was full.",
@@ -96,7 +96,7 @@ func unreadAnswers(tap *Tap) (sentences []string) {
 	for _, s := range tcpSockets() {
 		const fin = 1 // The end of a connection counts as a byte.
 		if s.RxQueue > fin && tap.hasAnswered(peer{uint16(s.LocalPort), uint16(s.RemPort)}) {
-			sentences = append(sentences, fmt.Sprintf("Answers lay unread in the handler's TCP connection to the port %d.", s.RemPort))
+			sentences = append(sentences, fmt.Sprintf("Answers or heartbeats lay unread in the handler's TCP connection to the port %d.", s.RemPort))
 		}
 	}
 	return slices.Compact(sentences) // A handler of CME has a connection for each request.

@@ -1,6 +1,8 @@
 package conformance
 
 import (
+	"cmp"
+	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -32,11 +34,15 @@ type orderEncoder interface {
 }
 
 // An orderFlow is a day of one second. Each message after the opening changes a book, and no book is crossed.
+//
+// A packet begins with an order that stays, and ends with an execution of the previous packet's. So the final
+// book shows if a handler skips or repeats a packet, or is one message off after a snapshot.
 type orderFlow struct {
-	encoder orderEncoder
-	opening [][]byte
-	random  *rand.Rand
-	open    []order
+	encoder      orderEncoder
+	opening      [][]byte
+	random       *rand.Rand
+	open         []order // that may change
+	older, newer order   // that stay
 }
 
 func newOrderFlow(e orderEncoder, seed uint64) *orderFlow {
@@ -50,9 +56,16 @@ func (f *orderFlow) message(q moldcast.Seq, _ moldcast.Stamp) []byte {
 	}
 	ns := uint32(q-1) * uint32(time.Second/sampleSize)
 	percent := f.random.IntN(100)
-	if percent < 45 || len(f.open) == 0 {
-		o := order{id: uint64(q), symbol: f.random.IntN(len(generatedSymbols)), side: "BS"[f.random.IntN(2)], size: 100 * (1 + f.random.Uint32N(9))}
-		o.price = f.priceOf(o)
+	switch place := q % generatedPacket; {
+	case place == 1:
+		f.older = f.newer
+		f.newer = f.newOrder(q)
+		return f.encoder.add(ns, f.newer)
+	case place == 0 && f.older.size > 0:
+		f.older.size -= 100
+		return f.encoder.execute(ns, f.older, 100)
+	case percent < 35 || len(f.open) == 0:
+		o := f.newOrder(q)
 		f.open = append(f.open, o)
 		return f.encoder.add(ns, o)
 	}
@@ -65,7 +78,7 @@ func (f *orderFlow) message(q moldcast.Seq, _ moldcast.Stamp) []byte {
 		o.size += 100
 		o.price = f.priceOf(*o)
 		message = f.encoder.modify(ns, *o)
-	case percent < 75:
+	case percent < 70:
 		o.size -= 100
 		message = f.encoder.execute(ns, *o, 100)
 	default:
@@ -76,6 +89,12 @@ func (f *orderFlow) message(q moldcast.Seq, _ moldcast.Stamp) []byte {
 		f.open = slices.Delete(f.open, i, i+1)
 	}
 	return message
+}
+
+func (f *orderFlow) newOrder(q moldcast.Seq) order {
+	o := order{id: uint64(q), symbol: f.random.IntN(len(generatedSymbols)), side: "BS"[f.random.IntN(2)], size: 100 * (2 + f.random.Uint32N(8))}
+	o.price = f.priceOf(o)
+	return o
 }
 
 // priceOf returns a price on the order's side of its symbol's middle.
@@ -89,6 +108,58 @@ func (f *orderFlow) priceOf(o order) uint32 {
 	return middle + distance
 }
 
+// itchEncoder follows Nasdaq TotalView-ITCH 5.0.
+type itchEncoder struct {
+	replaced map[uint64]uint64 // the newest reference of a modified order
+}
+
+var be = binary.BigEndian
+
+// itchMessage begins with the type, the stock locate, the tracking number and the time.
+func itchMessage(code byte, locate int, ns uint32) []byte {
+	b := append(be.AppendUint16([]byte{code}, uint16(locate)), make([]byte, 2+6)...)
+	itch.PutTimestamp(b, openOfDay()+time.Duration(ns))
+	return b
+}
+
+// openOfDay returns generatedOpen as a time of day in New York.
+func openOfDay() time.Duration {
+	open := generatedOpen.Time()
+	return open.Sub(itch.Midnight(open.In(itch.Zone())))
+}
+
+// opening has the start of messages, the directory and trading action of each symbol, and the start of the market.
+func (itchEncoder) opening() [][]byte {
+	messages := [][]byte{append(itchMessage('S', 0, 0), 'O')}
+	for i, symbol := range generatedSymbols {
+		directory := fmt.Appendf(itchMessage('R', 1+i, 0), "%-8sQN\x00\x00\x00\x64NCZ PNN1N\x00\x00\x00\x00N", symbol) // a common stock in lots of 100
+		messages = append(messages, directory, fmt.Appendf(itchMessage('H', 1+i, 0), "%-8sT     ", symbol))
+	}
+	return append(messages, append(itchMessage('S', 0, 0), 'S'), append(itchMessage('S', 0, 0), 'Q'))
+}
+
+func (e itchEncoder) ofOrder(code byte, ns uint32, o order) []byte {
+	return be.AppendUint64(itchMessage(code, 1+o.symbol, ns), cmp.Or(e.replaced[o.id], o.id))
+}
+
+func (e itchEncoder) add(ns uint32, o order) []byte {
+	b := be.AppendUint32(append(e.ofOrder('A', ns, o), o.side), o.size)
+	return be.AppendUint32(fmt.Appendf(b, "%-8s", generatedSymbols[o.symbol]), o.price)
+}
+
+func (e itchEncoder) modify(ns uint32, o order) []byte {
+	b := e.ofOrder('U', ns, o)
+	e.replaced[o.id] = uint64(ns) // The time is unique, and above all other references.
+	b = be.AppendUint64(b, uint64(ns))
+	return be.AppendUint32(be.AppendUint32(b, o.size), o.price)
+}
+
+func (e itchEncoder) execute(ns uint32, o order, shares uint32) []byte {
+	return be.AppendUint64(be.AppendUint32(e.ofOrder('E', ns, o), shares), uint64(ns))
+}
+
+func (e itchEncoder) remove(ns uint32, o order) []byte { return e.ofOrder('D', ns, o) }
+
 // pitchEncoder follows Cboe Multicast Depth of Book 2.41 for US equities. It uses the long messages.
 type pitchEncoder struct{}
 
@@ -101,8 +172,7 @@ func pitchMessage(code byte, time uint32, body []byte) []byte {
 
 // opening has Time, Unit Clear, and the Trading Status of each symbol.
 func (pitchEncoder) opening() [][]byte {
-	open := generatedOpen.Time()
-	second := open.Sub(itch.Midnight(open.In(itch.Zone()))) / time.Second
+	second := openOfDay() / time.Second
 	messages := [][]byte{pitchMessage(0x20, uint32(second), nil), pitchMessage(0x97, 0, nil)}
 	for _, symbol := range generatedSymbols {
 		messages = append(messages, pitchMessage(0x31, 0, fmt.Appendf(nil, "%-8sT0  ", symbol)))

@@ -10,10 +10,11 @@ import (
 )
 
 func TestGeneratedDaysHaveSoundBooksAndNoEqualMessages(t *testing.T) {
-	for name, protocol := range map[string]*fields.Protocol{recovery.Cboe: fields.PITCH, recovery.NYSE: fields.Pillar} {
+	for name, protocol := range map[string]*fields.Protocol{moldcast.DefaultFeed: fields.ITCH, recovery.Cboe: fields.PITCH, recovery.NYSE: fields.Pillar} {
 		cfg := book.Config{Protocol: protocol}
+		cfg.Calendar.Learn(openOfDay(), generatedOpen)
 		books, decoder := book.New(cfg), book.NewDecoder(cfg)
-		g := generators(1)[name]
+		g := generators(1, true)[name]
 		seen := map[string]bool{}
 		actions := map[book.Action]int{}
 		for q := moldcast.Seq(1); q <= sampleSize; q++ {

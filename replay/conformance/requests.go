@@ -111,6 +111,9 @@ func (r *run) witness(request Request) (send bool) {
 	return send
 }
 
+// maxInvalid ends a scenario. Such a handler makes no progress, although it may read a packet after each try.
+const maxInvalid = 5
+
 // shownRequests is the number of different requests that a failure lists.
 const shownRequests = 3
 
@@ -122,14 +125,15 @@ type requestLog struct {
 	mu        sync.Mutex
 	count     int
 	snapshots int // are part of count
+	invalid   int // in a row, while a gap was open
 	answered  map[moldcast.Session]*moldcast.Set
 	toLose    moldcast.Seq // The first answer with this message is lost.
 	shown     []string
 }
 
 type requestTotals struct {
-	count, snapshots int
-	answered         uint64 // different messages
+	count, snapshots, invalid int
+	answered                  uint64 // different messages
 }
 
 func newRequestLog(tapes ...*tape) *requestLog {
@@ -153,6 +157,12 @@ func (l *requestLog) witness(r Request) (send bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.count++
+	isInvalid := r.Wanted.Empty() && r.Refusal != "" && !r.IsSnapshot
+	if _, missing := l.spaces[0].Owed(); isInvalid && !missing.Empty() {
+		l.invalid++
+	} else {
+		l.invalid = 0
+	}
 	send = !r.Answered.Contains(l.toLose)
 	if r.IsSnapshot {
 		l.snapshots++
@@ -198,7 +208,7 @@ func (l *requestLog) refresh() (count int, hasFetched bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before := l.seen.answered
-	l.seen = requestTotals{count: l.count, snapshots: l.snapshots}
+	l.seen = requestTotals{count: l.count, snapshots: l.snapshots, invalid: l.invalid}
 	for _, set := range l.answered {
 		l.seen.answered += set.Count()
 	}

@@ -74,7 +74,9 @@ func (r *run) play() {
 	if !r.handler.isListening() {
 		return
 	}
-	r.scenario.play(&script{sender: r.sender, plan: r.plan, place: placesIn(r.tape, r.suite.Seed)})
+	place := placesIn(r.tape, r.suite.Seed)
+	r.sender.faultAt = place.short.First
+	r.scenario.play(&script{sender: r.sender, plan: r.plan, place: place})
 	settle := settleTime
 	if r.scenario == clean {
 		settle = 2 * briefTime // A crash at End of Session may take a while.

@@ -297,6 +297,7 @@ func (s *script) impaired() {
 	s.tell(s.tape.First, "the line had the impairment %v", s.suite.Impair)
 	s.notef("This scenario sent the messages %v.", s.tape.Range)
 	s.excusesLosses = true
+	s.faultAt = s.tape.First
 	s.heartbeat()
 	s.finish()
 }

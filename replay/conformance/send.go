@@ -52,7 +52,7 @@ type sender struct {
 	current        *tape
 	space          *replay.Space // of current
 	next           moldcast.Seq
-	offered        int // packets
+	faultAt        moldcast.Seq // see awaitFirstSnapshot
 	isLaterSession bool
 	ended          bool // End of Session was sent
 	lastSent       time.Time
@@ -190,13 +190,10 @@ func (s *sender) Send(batch [][]byte) (int, error) {
 	return len(batch), nil
 }
 
-// offer puts a packet on all lines. It waits only before that, so that no pause separates
-// two swapped packets, or the copies on A and B.
+// offer puts a packet on all lines. No pause separates two swapped packets, or the copies on A and B.
 func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	s.awaitRoom()
 	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.patience)
-	s.awaitFirstSnapshot()
-	s.offered++
 	s.moveTo(messages.Next)
 	s.space.Publish(s.next)
 	// With the real time, jitter would give another order in each run.
@@ -222,15 +219,20 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	default:
 		s.space.Drop(messages)
 	}
+	s.awaitFirstSnapshot()
 }
 
-// awaitFirstSnapshot keeps the snapshot with which a handler starts from hiding the faults.
-// It may request that before the first packet, after it, or never. The suite learns which.
+// awaitFirstSnapshot keeps the snapshot with which a handler starts from hiding the fault. A handler may
+// request it after some packets or some time, so the line waits just before the fault.
 func (s *sender) awaitFirstSnapshot() {
+	if !s.suite.startsWithSnapshot || s.next < s.faultAt {
+		return
+	}
 	h := s.handler
-	isDue := s.offered == s.suite.snapshotLag && s.offered <= 1 && s.suite.expectsSnapshots
-	if isDue && !h.await(func() bool { return h.requests.seen.snapshots > 0 }, recoveryPause) {
-		s.suite.snapshotLag++
+	s.faultAt = math.MaxUint64
+	if !s.await(func() bool { return h.requests.seen.snapshots > 0 }, s.suite.patience) && h.isListening() {
+		s.suite.startsWithSnapshot = false
+		s.notef("The handler took no snapshot within %v, so no later fault waits for one. If it starts with a snapshot, raise --timeout.", s.suite.patience)
 	}
 }
 
