@@ -24,7 +24,7 @@ func refuse(why retransmit.Reason, text string) error { return &refusal{why, tex
 var (
 	errNotAllowed = refuse(retransmit.NotAllowed, "the client is outside the allowed networks; add its network to the key allow")
 	errFull       = refuse(retransmit.Full, "there are too many connections")
-	errSilent     = refuse(retransmit.Silent, "the client sent nothing in time")
+	errSilent     = refuse(retransmit.Silent, "the client sent no complete message in time; it may expect another service on this port")
 	errStalled    = refuse(retransmit.SendFailed, "the client does not read")
 	errStopped    = refuse(retransmit.Stopped, "the server is stopping")
 	errUnexpected = refuse(retransmit.Malformed, "the message is not expected here")

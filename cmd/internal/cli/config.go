@@ -114,14 +114,30 @@ func configCheck(e *env, file string) error {
 	}
 	printEach(e.stderr, "%v", cfg.Warnings)
 	return e.printResult(checkResult{OK: true, Config: cfg}, func(w io.Writer) {
-		t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
-		for _, c := range cfg.Channels {
-			lines := firstOf(c.Lines, firstOf(c.To, "none"))
-			t.Row(c.Name, c.Feed, lines, firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
-		}
-		t.Flush()
+		printChannels(w, cfg.Channels)
 		term.Fprintf(w, "%s: %s, no fault\n", file, term.Count(len(cfg.Channels), "channel"))
 	})
+}
+
+// printChannels lists the channels of a capture, which have lines, or those of a replay. There is at least one.
+func printChannels(w io.Writer, channels []config.Channel) {
+	if len(channels[0].Lines) == 0 {
+		t := term.NewTable(w, "CHANNEL", "TO", "REQUESTS", "SNAPSHOTS")
+		for _, c := range channels {
+			snapshots := firstOf(c.SnapshotListen, "none")
+			if group := c.SnapshotGroup.Snapshots; group.IsValid() {
+				snapshots = group.String()
+			}
+			t.Row(c.Name, firstOf(c.To, "none"), cmp.Or(c.RetransmitListen.Address(), "none"), snapshots)
+		}
+		t.Flush()
+		return
+	}
+	t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
+	for _, c := range channels {
+		t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
+	}
+	t.Flush()
 }
 
 // firstOf returns the first item of a list, and how many follow.

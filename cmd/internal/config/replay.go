@@ -64,7 +64,7 @@ func (c *Config) Targets() map[string][]netip.AddrPort {
 
 // checkReplay finds the faults in the channels of a replay that need no archive to be seen.
 func (c *Config) checkReplay() Faults {
-	faults := c.checkNames()
+	faults := append(c.checkNames(), c.checkOwnServers()...)
 	for i, channel := range c.Channels {
 		if channel.Interface != c.Defaults.Interface {
 			faults = append(faults, c.faultf(channelPath(i, "interface"), ": a replay sends all channels on one interface; move it below defaults"))

@@ -122,6 +122,16 @@ func (c *Config) Services() []Services {
 	return slices.DeleteFunc(all, func(s Services) bool { return !s.IsSet() })
 }
 
+// checkOwnServers finds a channel whose snapshot service would lack the shared request server, and its logins.
+func (c *Config) checkOwnServers() (faults Faults) {
+	for _, s := range c.Services() {
+		if s.Requests == "" && c.RetransmitListen != "" {
+			faults = append(faults, c.faultf(s.Path+"name", ": a channel with its own snapshots does not use the shared request server; give it its own retransmit_listen"))
+		}
+	}
+	return faults
+}
+
 // checkService finds options for a command that speaks only MoldUDP64.
 func (c *Config) checkService(command string) (faults Faults) {
 	if command != "capture" && command != "publish" {

@@ -108,7 +108,7 @@ func (s *Services) wrong(o offer, key string, err error) error {
 var snapshotAdvice = map[recovery.SnapshotService]string{
 	recovery.NoSnapshots:     "moldtape has no snapshot service for %s; remove it",
 	recovery.SnapshotPorts:   "the snapshots of %s use TCP; want --snapshot-listen ADDR, or its key",
-	recovery.SnapshotRefresh: "the request server of %s sends its snapshots; want that server, and --snapshot-group G:P without options",
+	recovery.SnapshotRefresh: "the request server of %s sends its snapshots; want that server (--retransmit-listen, or --listen of retransmit), and --snapshot-group G:P without options",
 	recovery.SnapshotLoop:    "the snapshots of %s repeat on a group; want --snapshot-group G:P, or its key",
 }
 
@@ -218,7 +218,7 @@ func (s *Services) listenSnapshots(o offer, port config.SnapshotPort, cfg venue.
 	case len(served) > 1:
 		err = fmt.Errorf("one port cannot serve both %v and %v; want UNIT@HOST:PORT for each unit, or a port for each channel", served[0].View.Ref(), served[1].View.Ref())
 	case len(served) == 0 && !o.mayGrow:
-		err = errors.New("no recording of this unit is sent in the packets of its venue; check UNIT@, and omit --as")
+		err = errors.New("no replayed recording fits this port; check UNIT@, which only Cboe has; a recording that --as converts has no snapshots")
 	default:
 		err = readUsers(&cfg, port.Service.Options().LoginFile)
 	}

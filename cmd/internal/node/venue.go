@@ -35,7 +35,7 @@ func (n *Server) serveSelection(s Selection) error {
 	case isOfVenue && !supported:
 		return usagef("--feed %s: want cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp; without --feed, any recording is served as MoldUDP64", s.Feed)
 	case needsRecording && (!keys.IsSet() || len(s.Channels) != 1):
-		return usagef("--feed %s: want exactly one --channel NAME, with --listen ADDR or a flag for snapshots", s.Feed)
+		return usagef("--feed and snapshots need exactly one --channel NAME, with --listen ADDR, --snapshot-listen ADDR or --snapshot-group G:P")
 	case !needsRecording && (s.Session != "" || keys.Requests.Options().String() != ""):
 		return usagef("--session and the options of --listen are for a venue's protocol; add --feed NAME")
 	}
@@ -75,7 +75,7 @@ func (n *Server) recordingsOf(s Selection, catalog *retransmit.Catalog) (func() 
 	all := catalog.Views()
 	switch hasFeed := slices.ContainsFunc(all, func(v *store.View) bool { return v.Feed().Name == s.Feed }); {
 	case len(all) > 0 && !hasFeed:
-		return nil, usagef("--feed %s: %v is of the feed %s", s.Feed, all[0].Ref(), all[0].Feed().Name)
+		return nil, usagef("%v is of the feed %s, not %s; want --feed %[2]s", all[0].Ref(), all[0].Feed().Name, s.Feed)
 	case s.Session != "" && len(list()) == 0:
 		return nil, fmt.Errorf("%w: %s/%s; `moldtape sessions` lists the recordings", store.ErrNotFound, channel, s.Session)
 	}
