@@ -46,18 +46,11 @@ func (s Served) Streams() []Stream {
 func (s Served) answersFor(space *Space) bool { return space.servers == s.servers && !space.raw }
 
 // Feed returns the feed in whose protocols the servers answer. It fails if moldtape has no such
-// servers, or if a request would not show which stream it means.
+// servers. The streams must have passed CheckServers.
 func (s Served) Feed() (string, error) {
 	numbered := slices.DeleteFunc(s.Streams(), Stream.isUnnumbered)
 	if len(numbered) == 0 {
 		return "", errors.New("a server has no numbered recording to answer for; remove it, or add --as moldudp64 for a raw feed")
-	}
-	for i, a := range numbered {
-		for _, b := range numbered[i+1:] {
-			if err := checkShared(a, b); err != nil {
-				return "", err
-			}
-		}
 	}
 	first := numbered[0]
 	name := first.sentFeed()
@@ -65,6 +58,19 @@ func (s Served) Feed() (string, error) {
 		return "", fmt.Errorf("%v is of the feed %s, whose requests moldtape cannot answer; add --as moldudp64", first.View.Ref(), name)
 	}
 	return name, nil
+}
+
+// CheckServers returns an error if a request to one set of servers would not show which stream it means.
+func CheckServers(streams []Stream, servers string) error {
+	served := slices.DeleteFunc(slices.Clone(streams), func(s Stream) bool { return s.Servers != servers || s.isUnnumbered() })
+	for i, a := range served {
+		for _, b := range served[i+1:] {
+			if err := checkShared(a, b); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // checkShared returns an error unless one server can answer for two streams.

@@ -224,6 +224,11 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 	if err := replay.CheckNames(streams); err != nil {
 		return nil, usagef("%v; give each its own name with --as-session, or its own --group", err)
 	}
+	for _, servers := range c.cfg.Services() {
+		if err := replay.CheckServers(streams, servers.Channel); err != nil {
+			return nil, usagef("%v", err)
+		}
+	}
 	return streams, nil
 }
 
