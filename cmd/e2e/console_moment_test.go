@@ -155,14 +155,17 @@ func checkDownload(b *browser, dir string) {
 	mustSucceed(b.t, err)
 	b.press("a.button", kb.Enter)
 	var files []string
+	var got []byte
 	envtest.Eventually(b.t, "the download", func() bool {
 		files, _ = filepath.Glob(filepath.Join(folder, "*.pcap"))
-		return len(files) > 0
+		if len(files) > 0 {
+			got, _ = os.ReadFile(files[0])
+		}
+		return len(got) > 0 // The browser may reserve the name with an empty file, and then renames the download.
 	})
 	if !strings.HasSuffix(files[0], "-E2E-043000-123.pcap") {
 		b.t.Errorf("the download is named %s", files[0])
 	}
-	got, _ := os.ReadFile(files[0])
 	Run(b.t, dir, 0, "export", "latest", "--tz", "America/New_York", "--from-time", "04:30:00.023", "--to-time", "04:30:00.223", "-o", "want.pcap")
 	if want, _ := os.ReadFile(filepath.Join(dir, "want.pcap")); !bytes.Equal(got, want) {
 		b.t.Errorf("the download has %d bytes, which are not the %d of the export", len(got), len(want))
