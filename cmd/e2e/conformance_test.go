@@ -97,34 +97,34 @@ func TestEachSwitchFailsItsScenarioAtTheRightMessage(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	cases := map[string]string{
-		"clean":         `1 should be message 1, but is message 2 `,
-		"gap":           `401 should be message 401, but is message 405 .*401..404 was not sent.*no request`,
-		"long-gap":      `443 should be message 443, but the output ends.*401..500 \(the answer had 401..442\)`,
-		"late-join":     `1 should be message 1, but is message 401 .*joined after 1..400`,
-		"tail-gap":      `9997 should be message 9997, .*only heartbeats`,
-		"end-gap":       `9997 should be message 9997, .*End of Session.*exited with code 0`,
-		"duplicate":     `405 should be message 405, but is message 401 again Before that, 401..404 was sent twice\. Repeat: --only duplicate --seed 1`,
-		"reorder":       `401 should be message 401, but is message 405 `,
-		"overlap":       `401 should be message 401, but is message 399 again`,
-		"lost-answer":   `401 should be message 401, .*the answer was lost`,
-		"slow-answer":   `401 should be message 401, but is message 405 .*200ms`,
-		"double-feed":   `406 should be message 406, but is message 405 again`,
-		"second-gap":    `425 should be message 425, but is message 429 .*425..428 was lost too, before the answer`,
+		"clean":         `output 1 should be message 1, but is message 2 `,
+		"gap":           `output 401 should be message 401, but is message 405 .*401..404 was not sent.*no request`,
+		"long-gap":      `output 443 should be message 443, but the output ends.*401..500 \(the answer had 401..442\)`,
+		"late-join":     `output 1 should be message 1, but is message 401 .*joined after 1..400`,
+		"tail-gap":      `output 9997 should be message 9997, .*only heartbeats`,
+		"end-gap":       `output 9997 should be message 9997, .*End of Session.*exited with code 0`,
+		"duplicate":     `output 405 should be message 405, but is message 401 again Before that, 401..404 was sent twice\. Repeat: --only duplicate --seed 1`,
+		"reorder":       `output 401 should be message 401, but is message 405 `,
+		"overlap":       `output 401 should be message 401, but is message 399 again`,
+		"lost-answer":   `output 401 should be message 401, .*the answer was lost`,
+		"slow-answer":   `output 401 should be message 401, but is message 405 .*200ms`,
+		"double-feed":   `output 406 should be message 406, but is message 405 again`,
+		"second-gap":    `output 425 should be message 425, but is message 429 .*425..428 was lost too, before the answer`,
 		"old-packets":   `the handler sent more than 200 requests.*message 400 was sent 600 more times`,
-		"lagging-copy":  `485 should be message 485, but is message 401 again`,
-		"other-session": `401 should be message 401, but is a message of the other session`,
-		"cut-packet":    `404 should be message 404, but differs from it`,
-		"failover":      `1201 should be message 1201, .*line A stopped`,
-		"new-session":   `10001 should be message 1 of the new session`,
-		"silence":       `401 should be message 401, .*nothing was sent for 5s`,
-		"burst":         `\d+ should be .*twice its recorded speed.*The host dropped`,
+		"lagging-copy":  `output 485 should be message 485, but is message 401 again`,
+		"other-session": `output 401 should be message 401, but is a message of the other session`,
+		"cut-packet":    `output 404 should be message 404, but differs from it`,
+		"failover":      `output 1201 should be message 1201, .*line A stopped`,
+		"new-session":   `output 10001 should be message 1 of the new session`,
+		"silence":       `output 401 should be message 401, .*nothing was sent for 5s`,
+		"burst":         `output \d+ should be .*twice its recorded speed.*The host dropped`,
 	}
 	if listed := Run(t, t.TempDir(), 0, "conformance", "--list"); strings.Count(listed, "\n") != len(cases) {
 		t.Errorf("want %d scenarios:\n%s", len(cases), listed)
 	}
 	sideBySide(t, cases, func(t *testing.T, name, want string) {
 		report := judge(t, t.TempDir(), 1, "--only "+name+" -- HANDLER moldudp64 "+name)
-		wantText(t, report, "^fail "+name+": (output )?"+want)
+		wantText(t, report, "^fail "+name+": "+want)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -33,7 +34,12 @@ func TestAnImageDependsOnlyOnItsPosition(t *testing.T) {
 	fromStart := map[moldcast.Seq]*book.Image{}
 	for range 20 {
 		next := 1 + moldcast.Seq(random.IntN(messages+1))
-		fromStart[next] = d.image(newImages(), next)
+		image := d.image(newImages(), next)
+		hasOtherTime := func(o book.Order) bool { return o.Time != timeOf(next-1) }
+		if slices.ContainsFunc(image.Orders, hasOtherTime) {
+			t.Errorf("before message %d, an order of ITCH lacks the time of the newest message", next)
+		}
+		fromStart[next] = image
 	}
 	check(t, d.open().Index(t.Context(), books.Start{}))
 	if len(d.checkpointFiles()) == 0 {
