@@ -35,7 +35,7 @@ type channelBooks struct {
 	indexed  *Recording // may be nil; it remembers if checkpoints cannot be stored
 }
 
-// NewImages returns a source that logs a degraded image, and the progress of a long preparation.
+// NewImages returns a source that logs an image that is in doubt, and the progress of a long preparation.
 func NewImages(log *slog.Logger) *Images { return &Images{log: log} }
 
 // At returns the books of a recording after all messages below next. Errors wrap
@@ -54,6 +54,10 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 	image := r.Books.Image(min(next, r.Seq()), r.venue)
 	if image.Fault != "" {
 		s.log.Warn("a snapshot has degraded books, which may differ from the venue's", "recording", v.Ref().String(), "next", image.Next, "reason", image.Fault)
+	}
+	if held := (moldcast.Range{First: 1, Next: image.Next}); v.UpToJoin(held) != held {
+		s.log.Warn("a snapshot may mix two takes, because the sender may have restarted", "recording", v.Ref().String(),
+			"messages", v.JoinsIn(held).String(), "help", "`moldtape repair` can rule that out")
 	}
 	return image, nil
 }

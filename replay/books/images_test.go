@@ -94,3 +94,16 @@ func TestImagesFollowACaptureAndItsRepairs(t *testing.T) {
 	d.store(1500, 1600)
 	wantWhole(2000, 2000)
 }
+
+func TestAnImageAcrossAnUncheckedJoinGetsAWarning(t *testing.T) {
+	d := newDay(t, 1000)
+	d.writer.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 500, Next: 502}})
+	d.store(1, 1001)
+	for next, want := range map[moldcast.Seq]bool{1: false, 400: false, 600: true} {
+		var log bytes.Buffer
+		d.image(books.NewImages(slog.New(slog.NewTextHandler(&log, nil))), next)
+		if got := strings.Contains(log.String(), "may mix two takes"); got != want {
+			t.Errorf("before message %d, the log is %q", next, &log)
+		}
+	}
+}
