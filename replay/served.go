@@ -11,12 +11,19 @@ import (
 )
 
 // AssignServers sets Stream.Servers to the name in channels that means a stream, if there is one.
-func AssignServers(streams []Stream, channels []string) {
+// The empty name stands for the shared servers. It fails if a request would not show which stream it means.
+func AssignServers(streams []Stream, channels []string) error {
 	for i := range streams {
 		if place := streams[i].placeIn(channels); place >= 0 {
 			streams[i].Servers = channels[place]
 		}
 	}
+	for _, servers := range channels {
+		if err := checkServers(streams, servers); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // placeIn returns the index of the stream's channel, or -1. A unit or a line that is not
@@ -46,7 +53,7 @@ func (s Served) Streams() []Stream {
 func (s Served) answersFor(space *Space) bool { return space.servers == s.servers && !space.raw }
 
 // Feed returns the feed in whose protocols the servers answer. It fails if moldtape has no such
-// servers. The streams must have passed CheckServers.
+// servers. The streams must have passed AssignServers.
 func (s Served) Feed() (string, error) {
 	numbered := slices.DeleteFunc(s.Streams(), Stream.isUnnumbered)
 	if len(numbered) == 0 {
@@ -60,8 +67,8 @@ func (s Served) Feed() (string, error) {
 	return name, nil
 }
 
-// CheckServers returns an error if a request to one set of servers would not show which stream it means.
-func CheckServers(streams []Stream, servers string) error {
+// checkServers returns an error unless one set of servers can answer for all of its streams.
+func checkServers(streams []Stream, servers string) error {
 	served := slices.DeleteFunc(slices.Clone(streams), func(s Stream) bool { return s.Servers != servers || s.isUnnumbered() })
 	for i, a := range served {
 		for _, b := range served[i+1:] {

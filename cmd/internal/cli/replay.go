@@ -220,14 +220,11 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 	if c.AsReceived {
 		return linesAsReceived(a, streams)
 	}
-	replay.AssignServers(streams, c.cfg.ServedChannels())
 	if err := replay.CheckNames(streams); err != nil {
 		return nil, usagef("%v; give each its own name with --as-session, or its own --group", err)
 	}
-	for _, servers := range c.cfg.Services() {
-		if err := replay.CheckServers(streams, servers.Channel); err != nil {
-			return nil, usagef("%v", err)
-		}
+	if err := replay.AssignServers(streams, c.cfg.ServedChannels()); err != nil {
+		return nil, usagef("%v", err)
 	}
 	return streams, nil
 }
