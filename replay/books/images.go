@@ -18,9 +18,9 @@ const progressEvery = 5 * time.Second
 
 // Images is the source of the snapshots of all venues. It is safe for concurrent use.
 //
-// For each channel, it keeps the books of the last call in memory. A later position
-// costs only the messages between the two. An earlier one begins at a checkpoint. Once the books
-// are in memory, it uses one core, because more would delay the packets of a replay.
+// It keeps the books of each channel in memory. To move them forwards, it applies the messages
+// between the two positions. It uses one core for that, because more would delay the packets of
+// a replay. To move them backwards, it begins again at a checkpoint.
 type Images struct {
 	log      *slog.Logger
 	channels sync.Map // *channelBooks by name
@@ -85,7 +85,7 @@ func (s *Images) channelOf(v *store.View) *channelBooks {
 	return c.(*channelBooks)
 }
 
-// index stores the checkpoints up to next. It builds other books than those of the snapshots, which need not wait.
+// index stores the checkpoints up to next. It builds its own books, so that no snapshot waits for it.
 func (c *channelBooks) index(ctx context.Context, v *store.View, next moldcast.Seq, log *slog.Logger) error {
 	c.indexing.Lock()
 	defer c.indexing.Unlock()
