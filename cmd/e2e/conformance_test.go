@@ -182,13 +182,30 @@ func TestWrongOutputEndsTheScenario(t *testing.T) {
 	}
 }
 
+// The pauses stand for a handler that starts slowly, and for one that ends slowly.
 func TestCorrectedOutputIsNoFailure(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	const script = `echo wait >{output}; trap : TERM; MOLDTAPE_OUTPUT=first "$0" HANDLER moldudp64; mv first {output}`
-	for _, flags := range []string{"", "--against-clean"} {
-		judge(t, t.TempDir(), 0, flags+" --only gap -- sh -c", script, must(os.Executable()))
-	}
+	const handler = `MOLDTAPE_OUTPUT=first "$0" HANDLER moldudp64; `
+	sideBySide(t, map[string]string{
+		"ignores SIGTERM": "trap : TERM; " + handler,
+		"ends at SIGTERM": handler,
+		"slow start":      "sleep 1; " + handler,
+		"slow end":        "trap '' TERM; " + handler + "sleep 2; ",
+	}, func(t *testing.T, _, work string) {
+		script := "echo wait >{output}; " + work + "mv first {output}"
+		for _, flags := range []string{"", "--against-clean"} {
+			judge(t, t.TempDir(), 0, flags+" --only gap -- sh -c", script, must(os.Executable()))
+		}
+	})
+}
+
+func TestBannerIsReportedAsWrongOutput(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const script = `echo banner >{output}; sleep 1; MOLDTAPE_OUTPUT=first exec "$0" HANDLER moldudp64`
+	report := judge(t, t.TempDir(), 1, "--only clean -- sh -c", script, must(os.Executable()))
+	wantText(t, report, "^fail clean: output 1 should be message 1, .*Other formats need --against-clean")
 }
 
 // wantPasses runs command lines, each of which must pass so many scenarios and fail none.

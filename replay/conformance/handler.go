@@ -210,9 +210,8 @@ func (h *handler) stopReceiver() {
 	}
 }
 
-func (h *handler) isOutputPending() bool {
-	return h.suite.mayWrite && !h.output.isComplete() && !h.output.isWrong
-}
+// isOutputPending is also true for a wrong output, because the handler may still correct that.
+func (h *handler) isOutputPending() bool { return h.suite.mayWrite && !h.output.isComplete() }
 
 func (h *handler) mayKill() bool { return h.process.Ended() || h.output.isTooLarge() }
 

@@ -36,7 +36,7 @@ type output struct {
 }
 
 func newOutput(path string, s *suite, t *tape) output {
-	return output{path: path, limit: outputSlack + outputFactor*len(t.truth), anyFormat: s.anyFormat(), book: t.book, isAppended: s.appends, want: s.cleanOutput[t]}
+	return output{path: path, limit: outputSlack + outputFactor*len(t.truth), anyFormat: s.anyFormat(), book: t.book, want: s.cleanOutput[t]}
 }
 
 // expect adds the messages of a session.

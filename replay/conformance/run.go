@@ -74,6 +74,8 @@ func (r *run) play() {
 	if !r.handler.isListening() {
 		return
 	}
+	// A wrong output may end the run only from now on. A handler that still starts could not correct it.
+	r.handler.output.isAppended = r.suite.appends
 	place := placesIn(r.tape, r.suite.Seed)
 	r.sender.faultAt = place.short.First
 	r.scenario.play(&script{sender: r.sender, plan: r.plan, place: place})
