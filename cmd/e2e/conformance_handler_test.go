@@ -252,9 +252,13 @@ func (h *handler) repair() {
 		h.next = gap.Next
 		h.deliver()
 	case !isPending, h.has("storm"), waited > 300*time.Millisecond && !neverRepeats:
+		isFirst := h.requestedAt.IsZero()
 		h.requested = gap
 		h.requestedAt = time.Now()
 		h.request(gap)
+		if isFirst && h.has("pauses") {
+			time.Sleep(2 * time.Second) // This is longer than an answer is held by default.
+		}
 	}
 }
 
@@ -309,12 +313,16 @@ func (h *handler) send(network string, login, request []byte) {
 	if h.server == nil {
 		h.server = must(net.Dial(network, os.Getenv("MOLDTAPE_REQUESTS")))
 		request = append(login, request...)
-		if !h.has("deaf") {
+		if !h.has("deaf") && !h.has("blocks") {
 			go h.readAnswers(network, h.server)
 		}
 	}
 	if _, err := h.server.Write(request); err != nil {
 		h.server = nil
+	}
+	if h.has("blocks") {
+		answer := make([]byte, 1<<16)
+		h.receive(answer[:must(h.server.Read(answer))])
 	}
 }
 

@@ -26,6 +26,9 @@ import (
 
 const listen = "moldtape listen --interface lo --group {group} --rerequest {requests} --from-seq {first} -o {output}"
 
+// holdsLong keeps a gap open for a handler that a busy host slows down.
+const holdsLong = "--timeout 5m "
+
 // sideBySide runs more cases at once than t.Parallel would, because they mostly wait.
 func sideBySide[T any](t *testing.T, cases map[string]T, test func(t *testing.T, name string, c T)) {
 	var all sync.WaitGroup
@@ -122,8 +125,9 @@ func TestEachSwitchFailsItsScenarioAtTheRightMessage(t *testing.T) {
 	if listed := Run(t, t.TempDir(), 0, "conformance", "--list"); strings.Count(listed, "\n") != len(cases) {
 		t.Errorf("want %d scenarios:\n%s", len(cases), listed)
 	}
+	flags := map[string]string{"second-gap": holdsLong, "old-packets": holdsLong}
 	sideBySide(t, cases, func(t *testing.T, name, want string) {
-		report := judge(t, t.TempDir(), 1, "--only "+name+" -- HANDLER moldudp64 "+name)
+		report := judge(t, t.TempDir(), 1, flags[name]+"--only "+name+" -- HANDLER moldudp64 "+name)
 		wantText(t, report, "^fail "+name+": "+want)
 	})
 }
@@ -140,11 +144,26 @@ func TestFlawsDuringARepairFailOnlyTheirScenario(t *testing.T) {
 		}
 	}
 	sideBySide(t, cases, func(t *testing.T, line, flaw string) {
-		report := judge(t, t.TempDir(), 1, "--set heartbeat_interval=100ms "+line)
+		report := judge(t, t.TempDir(), 1, holdsLong+"--set heartbeat_interval=100ms "+line)
 		wantText(t, report, "fail "+flaw)
 		if report.Failed != 1 {
 			t.Errorf("%d scenarios have failed", report.Failed)
 		}
+	})
+}
+
+// A handler that reads nothing until its answer arrives must get that, but is then not fully tested.
+func TestAnswerWaitsForASlowHandlerOrTheReportSaysSo(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	cases := map[string]string{}
+	for _, flaw := range []string{"second-gap", "old-packets"} {
+		line := "--only " + flaw + " -- HANDLER moldudp64 "
+		cases[holdsLong+line+flaw+" pauses"] = "^fail " + flaw
+		cases[line+"blocks"] = "^pass " + flaw + ": .*a flaw may be hidden"
+	}
+	sideBySide(t, cases, func(t *testing.T, line, want string) {
+		wantText(t, judge(t, t.TempDir(), strings.Count(want, "fail "), line), want)
 	})
 }
 

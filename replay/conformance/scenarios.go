@@ -179,7 +179,7 @@ func (s *script) duringRepair(send func()) {
 	s.holdAnswers()
 	s.sendUpTo(s.tape.packetEnd(s.place.short.Next))
 	s.await(s.hasRecovered, briefTime)
-	s.holdUntil = time.Now().Add(briefTime)
+	s.holdUntil = time.Now().Add(s.longestHold())
 	send()
 	s.drain()
 	s.tap.release()

@@ -28,6 +28,9 @@ const (
 	afterFault = 1000
 
 	recoveryPause = 1500 * time.Millisecond // Some handlers request only while packets arrive.
+
+	// An answer is held for a fifth of the timeout at most, and for a fifth of that without progress.
+	holdShare = 5
 )
 
 // A line is one multicast group with its faults.
@@ -243,12 +246,25 @@ func (s *sender) awaitRoom() {
 	}
 }
 
-// holdAnswers makes the servers wait until the tap is released. That happens early if the
-// handler is slow, or reads nothing while it waits for an answer. It might give up otherwise.
+// holdAnswers makes the servers wait until the tap is released; see limitHold.
 func (s *sender) holdAnswers() {
 	s.drain()
-	s.holdUntil = time.Now().Add(briefTime)
+	s.holdUntil = time.Now().Add(s.longestHold())
 	s.tap.hold()
+}
+
+// longestHold grows with the timeout, because a slow handler needs longer to read the whole fault.
+func (s *sender) longestHold() time.Duration { return max(briefTime, s.suite.Timeout/holdShare) }
+
+// limitHold releases the answers early if the handler is slow, or reads nothing while it waits
+// for one. It might give up otherwise. The scenario then tests less, so the report says that.
+func (s *sender) limitHold() {
+	h := s.handler
+	keepsUp := time.Now().Before(s.holdUntil) && h.await(h.sockets.areEmpty, s.longestHold()/holdShare)
+	if !keepsUp && h.isListening() {
+		s.tap.release()
+		s.notef("The answer was sent before the handler had read the whole fault, so a flaw may be hidden. If the handler is only slow, raise --timeout.")
+	}
 }
 
 // await is that of the handler, but it sends heartbeats.
@@ -274,8 +290,8 @@ func (s *sender) drain() {
 		limit = max(limit, s.suite.Wait) // It may have joined early in its start.
 	}
 	h.isDraining = true
-	if s.tap.isHeld && (time.Now().After(s.holdUntil) || !h.await(h.sockets.areEmpty, answerDelay)) {
-		s.tap.release()
+	if s.tap.isHeld {
+		s.limitHold()
 	}
 	if !h.await(h.sockets.areEmpty, limit) && h.isListening() {
 		h.sockets.ignoreUnread()
