@@ -1,7 +1,9 @@
 package books_test
 
 import (
+	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -10,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/replay/export"
@@ -27,7 +30,7 @@ func TestOutputsAreTheSameWithAnyNumberOfCores(t *testing.T) {
 	check(t, err)
 	content, err := os.ReadFile(segments[0])
 	check(t, err)
-	content[len(content)*2/3] ^= 1
+	content[offsetInRecord(t, content, 40_000)] ^= 1
 	check(t, os.WriteFile(segments[0], content, 0o644))
 
 	want := d.outputs(1)
@@ -36,6 +39,18 @@ func TestOutputsAreTheSameWithAnyNumberOfCores(t *testing.T) {
 			t.Errorf("%d cores:\n%s\nwant\n%s", cores, got, want)
 		}
 	}
+}
+
+// offsetInRecord finds the time in the header of a record near message q. A fixed offset could lie in
+// Pebble's bytes between two records, where damage costs no message. Their places differ from run to run.
+func offsetInRecord(t *testing.T, segment []byte, q moldcast.Seq) int {
+	for near := q; near < q+10_000; near++ {
+		if at := bytes.Index(segment, binary.BigEndian.AppendUint64(nil, uint64(timeOf(near)))); at >= 0 {
+			return at
+		}
+	}
+	t.Fatalf("no record begins or ends near message %d", q)
+	return 0
 }
 
 // outputs describes all tables, the books and their checkpoints.
