@@ -411,9 +411,9 @@ func TestFailureKeepsItsFilesAndTheSameSeedSendsTheSamePackets(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	var lines [][]byte
-	for _, seed := range []string{"5", "5", "6"} {
+	for _, c := range []struct{ seed, output string }{{"5", "buffered"}, {"5", "buffered"}, {"6", "buffered"}, {"5", ""}} {
 		dir := t.TempDir()
-		report := judge(t, dir, 1, "--junit report.xml --only double-feed,failover --seed "+seed+" -- HANDLER moldudp64 double-feed buffered {group} {requests}")
+		report := judge(t, dir, 1, "--junit report.xml --only double-feed,failover --seed "+c.seed+" -- HANDLER moldudp64 double-feed "+c.output+" {group} {requests}")
 		files := filepath.Join(dir, report.Scenarios[0].Files)
 		line, unicast := readDialog(files + "/packets.pcap")
 		lines = append(lines, line)
@@ -430,6 +430,10 @@ func TestFailureKeepsItsFilesAndTheSameSeedSendsTheSamePackets(t *testing.T) {
 	}
 	if !bytes.Equal(lines[0], lines[1]) || bytes.Equal(lines[0], lines[2]) {
 		t.Error("the packets do not follow the seed")
+	}
+	// The last handler shows its wrong output at once, which ends the scenario.
+	if len(lines[3]) == 0 || !bytes.HasPrefix(lines[0], lines[3]) {
+		t.Error("a scenario that ends early has other packets")
 	}
 }
 
