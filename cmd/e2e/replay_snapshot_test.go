@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"encoding/binary"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -9,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/feed/flowtest"
 	"github.com/moldtape/moldtape/retransmit/venue/snapshottest"
 )
@@ -29,51 +32,153 @@ func joinGroup(t *testing.T, group string) func() []byte {
 	}
 }
 
-func TestAHandlerJoinsARunningReplayWithASnapshot(t *testing.T) {
+// A snapshotDay is an archive with a generated day, and a handler that joins it by snapshot.
+type snapshotDay struct {
+	t         *testing.T
+	protocol  string
+	datagrams []flowtest.Datagram
+	messages  [][]byte
+	dir       string
+	refreshes string // NYSE's group
+}
+
+func forEachSnapshotService(t *testing.T, test func(*testing.T, snapshotDay)) {
 	t.Parallel()
 	for protocol, login := range map[string]string{"ITCH": "user:secret", "PITCH": "0001:FIRM:secret", "Pillar": "FIRM"} {
 		t.Run(protocol, func(t *testing.T) {
 			t.Parallel()
-			day := flowtest.Encode(flowtest.Venues[protocol](), generatedFlow())
-			dir, line, refreshes := importDatagrams(t, day), newGroup(t, 11), newGroup(t, 12)
-			writeFile(t, filepath.Join(dir, "login"), []byte(login))
-			service := "--snapshot-listen 127.0.0.1:0,login=login"
-			if protocol == "Pillar" {
-				service = fmt.Sprintf("--snapshot-group %s --retransmit-listen 127.0.0.1:0,login=login,answers=%s", refreshes, newGroup(t, 13))
-			}
-			live, start := joinGroup(t, line), day[len(day)/2].First
-			args := fmt.Sprintf("replay latest --interface lo --group %s --from-seq %d --linger 1h --set tx=udp %s", line, start, service)
-			ready := Start(t, dir, strings.Fields(args)...).Event("ready")
-			for len(live()) <= 20 { // a heartbeat
-			}
-
-			var s snapshottest.Snapshot
-			switch protocol {
-			case "ITCH":
-				s = snapshottest.Dial(t, ready["snapshot"].([]any)[0].(string)).Glimpse("user", "secret", "FLOW")
-			case "PITCH":
-				s = snapshottest.Dial(t, ready["snapshot"].([]any)[0].(string)).Spin("0001", "FIRM", "secret")
-			default:
-				receive, c := joinGroup(t, refreshes), snapshottest.Dial(t, ready["retransmit"].(string))
-				if status := c.RequestNYSE(snapshottest.Refresh, 0, "FIRM"); status != '0' {
-					t.Fatalf("the status is %q", status)
-				}
-				s = c.ReadRefresh(receive)
-			}
-			if s.Next <= start {
-				t.Fatalf("the snapshot lacks message %d, although %d was received", s.Next, start)
-			}
-			messages := storedMessages(t, dir)
-			joined, whole := snapshottest.NewBook(protocol), snapshottest.NewBook(protocol)
-			joined.Apply(s.Messages...)
-			whole.Apply(messages[:s.Next-1]...)
-			joined.Want(t, whole)
-			if protocol == "Pillar" { // A refresh does not have the feed's second.
-				joined.Second = whole.Second
-			}
-			joined.Apply(messages[s.Next-1:]...)
-			whole.Apply(messages[s.Next-1:]...)
-			joined.Want(t, whole)
+			d := snapshotDay{t: t, protocol: protocol, dir: t.TempDir(), refreshes: newGroup(t, 12)}
+			d.datagrams = flowtest.Encode(flowtest.Venues[protocol](), generatedFlow())
+			writeDatagrams(t, filepath.Join(d.dir, "day.pcap"), d.datagrams)
+			Run(t, d.dir, 0, "import", "day.pcap", "--channel", "day")
+			d.messages = storedMessages(t, d.dir)
+			writeFile(t, filepath.Join(d.dir, "login"), []byte(login))
+			test(t, d)
 		})
+	}
+}
+
+// serve starts a command with the venue's service, and returns its ready event. listen is its flag for requests.
+func (d snapshotDay) serve(command, listen string) map[string]any {
+	service := map[string]string{
+		"ITCH":   "--snapshot-listen 127.0.0.1:0,login=login",
+		"PITCH":  "--snapshot-listen 1@127.0.0.1:0,login=login",
+		"Pillar": fmt.Sprintf("--snapshot-group %s %s 127.0.0.1:0,login=login,answers=%s", d.refreshes, listen, newGroup(d.t, 13)),
+	}
+	return Start(d.t, d.dir, strings.Fields(command+" --interface lo "+service[d.protocol])...).Event("ready")
+}
+
+func (d snapshotDay) snapshot(ready map[string]any) snapshottest.Snapshot {
+	addr := ready["retransmit"]
+	if ports, ok := ready["snapshot"].([]any); ok {
+		addr = ports[0]
+	}
+	c := snapshottest.Dial(d.t, addr.(string))
+	defer c.Close()
+	switch d.protocol {
+	case "ITCH":
+		return c.Glimpse("user", "secret", "FLOW")
+	case "PITCH":
+		return c.Spin("0001", "FIRM", "secret")
+	}
+	receive := joinGroup(d.t, d.refreshes)
+	if status := c.RequestNYSE(snapshottest.Refresh, 0, "FIRM"); status != '0' {
+		d.t.Fatalf("the status is %q", status)
+	}
+	return c.ReadRefresh(receive)
+}
+
+// join checks the books of a new handler, and returns the first message that its snapshot lacks.
+func (d snapshotDay) join(ready map[string]any) uint64 {
+	s := d.snapshot(ready)
+	s.WantBooks(d.t, d.protocol, d.messages[:s.Next-1], d.messages[s.Next-1:])
+	return s.Next
+}
+
+func TestAHandlerJoinsARunningReplayWithASnapshot(t *testing.T) {
+	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {
+		line, start := newGroup(t, 11), d.datagrams[len(d.datagrams)/2].First
+		live := joinGroup(t, line)
+		ready := d.serve(fmt.Sprintf("replay latest --group %s --from-seq %d --linger 1h --set tx=udp", line, start), "--retransmit-listen")
+		for len(live()) <= 20 { // a heartbeat
+		}
+		if next := d.join(ready); next <= start {
+			t.Errorf("the snapshot lacks message %d, although %d was received", next, start)
+		}
+	})
+}
+
+func TestAHandlerJoinsAReplayAtRandomMoments(t *testing.T) {
+	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {
+		ready := d.serve("replay latest --set paused=true --http 127.0.0.1:0 --set tx=udp --group "+newGroup(t, 11), "--retransmit-listen")
+		control := &driven{t: t, http: ready["http"].(string)}
+		random := envtest.Rand(63, 1)
+		moments := d.datagrams[10:] // NYSE sends no refresh before its first symbol.
+		for range 20 {
+			want := moments[random.IntN(len(moments))].First
+			control.post(fmt.Sprint("seek?seq=", want))
+			if next := d.join(ready); next != want {
+				t.Fatalf("the snapshot lacks message %d, want %d", next, want)
+			}
+		}
+	})
+}
+
+func TestRetransmitServesTheSnapshotOfTheNewestMessage(t *testing.T) {
+	feeds := map[string]string{"ITCH": "moldudp64", "PITCH": "cboe-pitch", "Pillar": "nyse-pillar"}
+	forEachSnapshotService(t, func(t *testing.T, d snapshotDay) {
+		ready := d.serve("retransmit --channel day --feed "+feeds[d.protocol], "--listen")
+		if next := d.join(ready); next != uint64(len(d.messages)+1) {
+			t.Errorf("the snapshot lacks message %d of %d", next, len(d.messages))
+		}
+	})
+}
+
+func TestASpinServerHasTheNetworksAndLoginsOfTheRequestServer(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	p.store("pitch", "cboe-pitch", orderFlow("PITCH"), newGroup(t, 11))
+	p.file("login", "0001:FIRM:secret\n")
+	const command = "retransmit --feed cboe-pitch --channel pitch --interface lo --allow 127.0.0.1/32 --snapshot-listen 127.0.0.1:0"
+	ready := Start(t, p.dir, strings.Fields(command+" --listen 127.0.0.1:0,login=login,answers="+newGroup(t, 13))...).Event("ready")
+	for _, c := range []struct{ from, password, want string }{
+		{"127.0.0.1", "secret", "\x03\x02A"},
+		{"127.0.0.1", "guess", "\x03\x02N"},
+		{"127.0.0.2", "secret", ""},
+	} {
+		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(c.from)}}
+		conn, err := dialer.Dial("tcp", ready["snapshot"].([]any)[0].(string))
+		mustSucceed(t, err)
+		mustSucceed(t, conn.SetDeadline(time.Now().Add(Hang)))
+
+		// The server may have closed the connection, so only the response counts.
+		_, _ = conn.Write(fmt.Appendf([]byte{30, 0, 1, 0, 0, 0, 0, 0, 22, 1}, "0001FIRM  %-10s", c.password))
+		_, _ = io.CopyN(io.Discard, conn, 8)
+		got, _ := io.ReadAll(io.LimitReader(conn, 3))
+		if string(got) != c.want {
+			t.Errorf("%s with the password %s got %q, want %q", c.from, c.password, got, c.want)
+		}
+		conn.Close()
+	}
+}
+
+func TestBothCommandsSendCMEsLoopsWithoutOrders(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	p.store("es", "cme-mdp3", cmeFeed(50), newGroup(t, 11))
+	for command, want := range map[string]uint32{
+		"replay es --group 127.0.0.1:9 --from-seq 21 --set paused=true --http 127.0.0.1:0": 20,
+		"retransmit --feed cme-mdp3 --channel es":                                          50,
+	} {
+		snapshots, definitions := newGroup(t, 12), newGroup(t, 13)
+		nextSnapshot, nextDefinition := joinGroup(t, snapshots), joinGroup(t, definitions)
+		Start(t, p.dir, strings.Fields(command+" --interface lo --snapshot-group "+snapshots+",definitions="+definitions)...).Event("ready")
+		const templateAt, blockAt = 16, 22
+		if d := nextSnapshot(); d[templateAt] != 52 || binary.LittleEndian.Uint32(d[blockAt:]) != want {
+			t.Errorf("%s: want the snapshot of packet %d, got %x", command, want, d)
+		}
+		if d := nextDefinition(); d[templateAt] != 54 {
+			t.Errorf("%s: want the definition of a future, got %x", command, d)
+		}
 	}
 }

@@ -3,9 +3,12 @@ package venue_test
 import (
 	"bytes"
 	"math"
+	"net"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -162,6 +165,23 @@ func TestNYSEDividesALongPieceAcrossTheRollOver(t *testing.T) {
 		got = append(got, d[16:]...)
 	}
 	wantPackets(t, [][]byte{got}, [][]byte{want})
+}
+
+func TestNYSEPacesTheAnswerToAThousandMessages(t *testing.T) {
+	k := madeTake(t, nyse, 0, 1, 500)
+	recordings, _ := replayed(t, k)
+	synctest.Test(t, func(t *testing.T) {
+		p := pipes{t, make(chan net.Conn), new(sync.Once)}
+		w := run(t, venue.Config{Feed: nyse, Recordings: recordings, Sockets: venue.Sockets{TCP: p}})
+		p.dial(1).nyseRequest(nyseRange(1, 1000), '0')
+		began := time.Now()
+		for packets, messages := 0, 0; messages < 1000; packets++ {
+			messages += int(w.group.take(t, 1)[0][3])
+			if got, want := time.Since(began), time.Duration(packets/2)*time.Millisecond; got != want {
+				t.Errorf("packet %d came after %v, want %v", packets, got, want)
+			}
+		}
+	})
 }
 
 func TestCMEGivesItsReasonInTheLogout(t *testing.T) {

@@ -134,17 +134,7 @@ func joinAtRandom(t *testing.T, random *rand.Rand, protocol string, k take, join
 		if s.Next != at.next.Load() {
 			t.Fatalf("the snapshot lacks %d, want %d", s.Next, at.next.Load())
 		}
-		joined, whole := snapshottest.NewBook(protocol), snapshottest.NewBook(protocol)
-		joined.Apply(s.Messages...)
-		whole.Apply(messages[:sent]...)
-		joined.Want(t, whole)
-		orders += len(whole.Orders())
-		if protocol == "Pillar" { // A refresh does not have the feed's second.
-			joined.Second = whole.Second
-		}
-		joined.Apply(messages[sent:]...)
-		whole.Apply(messages[sent:]...)
-		joined.Want(t, whole)
+		orders += s.WantBooks(t, protocol, messages[:sent], messages[sent:])
 	}
 	if orders < joins {
 		t.Errorf("%d snapshots had only %d orders", len(positions), orders)

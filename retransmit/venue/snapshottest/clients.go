@@ -19,6 +19,24 @@ type Snapshot struct {
 	Session  string   // of GLIMPSE
 }
 
+// WantBooks fails the test unless s gives the same books as the messages before it. It checks that
+// again after the later messages. It returns the number of orders in s.
+func (s Snapshot) WantBooks(t testing.TB, protocol string, before, later [][]byte) (orders int) {
+	t.Helper()
+	joined, whole := NewBook(protocol), NewBook(protocol)
+	joined.Apply(s.Messages...)
+	whole.Apply(before...)
+	joined.Want(t, whole)
+	orders = len(whole.Orders())
+	if protocol == "Pillar" { // A refresh does not have the feed's second.
+		joined.Second = whole.Second
+	}
+	joined.Apply(later...)
+	whole.Apply(later...)
+	joined.Want(t, whole)
+	return orders
+}
+
 // A Client is one connection. Its methods fail the test if the server breaks the protocol.
 type Client struct {
 	t    testing.TB
@@ -34,6 +52,7 @@ func Dial(t testing.TB, addr string) *Client {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
+	_ = conn.SetDeadline(time.Now().Add(2 * time.Minute)) // Heartbeats must not keep a test waiting.
 	return &Client{t, conn, bufio.NewReaderSize(conn, 1<<16)}
 }
 
@@ -48,7 +67,6 @@ func (c *Client) check(ok bool, what string, got []byte) {
 }
 
 func (c *Client) write(b []byte) {
-	_ = c.conn.SetDeadline(time.Now().Add(time.Minute))
 	if _, err := c.conn.Write(b); err != nil {
 		c.t.Fatal(err)
 	}
