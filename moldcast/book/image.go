@@ -103,7 +103,8 @@ func (image *Image) byPriority(books []*Book) []Order {
 	for i, b := range books {
 		for slot, e := range b.orders.slots {
 			if o := b.orders.at(slot); o.shares > 0 {
-				ranks = append(ranks, uint64(e.origin.seq-uint32(image.Next))<<32|uint64(len(orders)))
+				priority := e.origin.seq - uint32(image.Next) // It wraps around, so the newest order has the highest value.
+				ranks = append(ranks, uint64(priority)<<32|uint64(len(orders)))
 				orders = append(orders, Order{
 					ID: o.ref, Price: o.price, Time: cmp.Or(e.origin.time, image.Time), Size: o.shares,
 					Number: e.origin.number, Symbol: uint32(i), Side: o.side, Firm: b.orders.firms[o.ref],

@@ -165,7 +165,7 @@ func (t *orders) insert(slot int, o order) {
 
 // remove empties a slot. It moves up the orders that find would no longer reach.
 func (t *orders) remove(slot int) {
-	if len(t.wide)+len(t.firms) > 0 {
+	if len(t.wide) > 0 || len(t.firms) > 0 {
 		delete(t.wide, t.slots[slot].ref)
 		delete(t.firms, t.slots[slot].ref)
 	}

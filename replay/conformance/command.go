@@ -37,9 +37,11 @@ func (c command) names(p parameter) bool {
 	return slices.ContainsFunc(c, name.MatchString)
 }
 
-// mayUse is names, but a command that does not name the group must read variables itself.
-// It may then read any of them.
-func (c command) mayUse(p parameter) bool { return c.names(p) || !c.names(groupName) }
+// readsVariables reports whether the handler must read the variables itself, because c does not name the group.
+func (c command) readsVariables() bool { return !c.names(groupName) }
+
+// mayUse reports whether the handler can know a parameter.
+func (c command) mayUse(p parameter) bool { return c.names(p) || c.readsVariables() }
 
 func (c command) expand(values map[parameter]string) (args, variables []string) {
 	var pairs []string

@@ -101,6 +101,7 @@ func (h *handler) observe() bool {
 	hasRead := h.isDraining && h.sockets.refresh() // To read a heartbeat is no progress.
 	hasWritten := h.output.refresh()
 	count, hasFetched := h.requests.refresh()
+	isGettingSnapshot := h.refreshSnapshot()
 	if h.output.isTooLarge() {
 		h.failNow(fmt.Sprintf("the handler wrote more than %d MiB, and was stopped", h.output.limit>>20))
 	}
@@ -110,11 +111,11 @@ func (h *handler) observe() bool {
 	if h.requests.seen.invalid >= maxInvalid {
 		h.failNow(fmt.Sprintf("the server could not use %d requests in a row while a gap was open", maxInvalid))
 	}
-	return h.isGettingSnapshot() || hasRead || hasWritten || hasFetched
+	return isGettingSnapshot || hasRead || hasWritten || hasFetched
 }
 
-// isGettingSnapshot reports whether more of a snapshot was sent. A large one takes longer than the timeout.
-func (h *handler) isGettingSnapshot() bool {
+// refreshSnapshot reports whether more of a snapshot was sent since the last call. A large one takes longer than the timeout.
+func (h *handler) refreshSnapshot() bool {
 	before := h.answers
 	h.answers = h.tap.answers.Load()
 	return h.answers > before && h.requests.seen.snapshots > 0 && time.Now().Before(h.output.trustUntil)

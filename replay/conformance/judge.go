@@ -164,7 +164,7 @@ func (j *judge) explain(f finding) {
 func (j *judge) adviceFor(f finding) string {
 	h := j.handler
 	s := j.suite
-	cannotRequest := !j.sender.hasRecovered() && h.requests.seen.count == 0 && !s.command.names(groupName)
+	cannotRequest := !j.sender.hasRecovered() && h.requests.seen.count == 0 && s.command.readsVariables()
 	switch {
 	case !h.isJoined && !j.sender.lastSent.IsZero():
 		return "Sending began before the handler had joined on the interface lo (127.0.0.1). If it starts slowly, raise --wait."

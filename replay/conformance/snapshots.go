@@ -65,7 +65,7 @@ func (s *suite) offerSnapshots() error {
 		}
 	}
 	// A handler that reads variables and writes each message has little use for snapshots.
-	isLikely := s.anyFormat() || s.command.names(groupName)
+	isLikely := s.anyFormat() || !s.command.readsVariables()
 	s.expectsSnapshots = noBooks == nil && len(s.offers) > 0 && isLikely
 	s.startsWithSnapshot = s.expectsSnapshots
 	return nil

@@ -94,16 +94,16 @@ func (all *accounts) spend(login recovery.Login) (err error) {
 func (all *accounts) spendRefresh(login recovery.Login, r recovery.NYSERefreshRequest) (err error) {
 	all.with(login, func(a *account) {
 		now := all.clock.Wall()
-		allSymbols := new(tally)
-		if r.Symbol == 0 {
-			allSymbols = a.allSymbols[r.Type]
-		}
-		if a.refreshes.isSpent(now, day, all.limits.RefreshesPerDay) || allSymbols.isSpent(now, day, all.limits.AllSymbolsPerDay) {
+		wantsAll := r.Symbol == 0
+		exceedsAllSymbols := wantsAll && a.allSymbols[r.Type].isSpent(now, day, all.limits.AllSymbolsPerDay)
+		if exceedsAllSymbols || a.refreshes.isSpent(now, day, all.limits.RefreshesPerDay) {
 			err = errRefreshes
 			return
 		}
 		a.refreshes.count++
-		allSymbols.count++
+		if wantsAll {
+			a.allSymbols[r.Type].count++
+		}
 	})
 	return err
 }

@@ -88,12 +88,9 @@ func (n *node) serveRequests(addr config.Address, channels []string) (string, er
 	cfg := retransmit.Config{Sessions: retransmit.NewCatalog(n.Archive, channels, n.Log), Cores: n.Archive.Workers(), Log: n.Log}
 	keys := n.Config.Requests
 	keys.RetransmitListen = config.Service(addr)
-	if len(n.channels) > 0 {
-		upstream := slices.DeleteFunc(slices.Clone(n.channels), func(c *capture.Channel) bool {
-			return len(channels) > 0 && !slices.Contains(channels, c.Name())
-		})
-		cfg.Upstream = upstream
-	}
+	cfg.Upstream = slices.DeleteFunc(slices.Clone(n.channels), func(c *capture.Channel) bool {
+		return len(channels) > 0 && !slices.Contains(channels, c.Name())
+	})
 	server, err := ListenRequests(keys, cfg)
 	if err != nil {
 		return "", err
