@@ -92,10 +92,10 @@ func TestHandlersThatRecoverBySnapshotPass(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	wantPasses(t, map[string]int{
-		bookHandlers[0]: 18,
-		bookHandlers[1]: 16,
-		bookHandlers[2]: 16,
-		"--only gap,late-join " + bookHandlers[0] + " lazy":                                    2,
+		bookHandlers[0]:                                     18,
+		"--timeout 3s " + bookHandlers[1]:                   16,
+		"--timeout 3s " + bookHandlers[2]:                   16,
+		"--only gap,late-join " + bookHandlers[0] + " lazy": 2,
 		"--only gap,late-join --book --feed nyse-pillar -- HANDLER nyse-pillar book replay":    2,
 		"--only gap --timeout 2s --against-clean -- HANDLER moldudp64 book {group} {snapshot}": 2,
 	})
@@ -108,22 +108,47 @@ func TestLostMessagesShowInTheFinalBook(t *testing.T) {
 	cases := map[string]string{}
 	for i, handler := range bookHandlers {
 		// The first snapshot must not hide the gap, also if it is requested only after a packet.
-		cases[fmt.Sprint("--only clean,gap --timeout 1s --seed ", i+1, " ", handler, " gap")] = `^pass clean.*fail gap: ` + wrong
-		cases[fmt.Sprint("--only gap --timeout 1s --seed ", i+4, " ", handler, " gap lazy")] = `^fail gap: ` + wrong
+		cases[fmt.Sprint("--only clean,gap --timeout 3s --seed ", i+1, " ", handler, " gap")] = `^pass clean.*fail gap: ` + wrong
+		cases[fmt.Sprint("--only gap --timeout 3s --seed ", i+4, " ", handler, " gap lazy")] = `^fail gap: ` + wrong
 		cases[fmt.Sprint("--only gap --timeout 10s --seed ", i+7, " ", handler, " gap very-lazy")] = `^fail gap: ` + wrong
-		cases["--only gap --timeout 1s "+handler+" repeats-last"] = `^fail gap: ` + wrong
-		cases["--only gap --timeout 1s "+handler+" skips-next"] = `^fail gap: ` + wrong
+		cases["--only gap --timeout 3s "+handler+" repeats-last"] = `^fail gap: ` + wrong
+		cases["--only gap --timeout 3s "+handler+" skips-next"] = `^fail gap: ` + wrong
 	}
 	cases["--only clean,gap --book -- HANDLER moldudp64 text"] = `^fail clean: the output has the line "1 12"; want a symbol.*skip gap`
 	sideBySide(t, cases, func(t *testing.T, line, want string) { wantText(t, judge(t, t.TempDir(), 1, line), want) })
 }
 
 // The handler reads its socket at once, but needs 3 s more, and loses that work at SIGTERM.
-func TestSlowBookGetsASecondTry(t *testing.T) {
+func TestSlowBookGetsTheTimeout(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	report := judge(t, t.TempDir(), 0, "--only duplicate --timeout 20s --book -- HANDLER moldudp64 book replay queue {group}")
 	wantText(t, report, "^pass duplicate")
+}
+
+// The handler has its fault only in the first run.
+func TestASporadicWrongBookFails(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const script = `mkdir first && fault=skips-next; exec "$0" HANDLER "$1" book continues $fault`
+	for _, feed := range []string{moldcast.DefaultFeed, recovery.Cboe, recovery.NYSE} {
+		t.Run(feed, func(t *testing.T) {
+			t.Parallel()
+			report := judge(t, t.TempDir(), 1, "--only gap --book --feed "+feed+" -- sh -c", script, must(os.Executable()), feed)
+			wantText(t, report, `^fail gap: the final book has .*a snapshot \(the feed continues at \d+\).*see --timeout`)
+		})
+	}
+}
+
+func TestCorpusWithoutOpenOrdersCannotJudgeABook(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	Run(t, dir, 0, "import", envtest.Corpus(t)+"/itch50-2019/start-of-day-1000.itch", "--session", "DAY")
+	p := startJudge(t, dir, "latest "+bookHandlers[0])
+	p.Exit(2)
+	if got := p.Stderr.String(); !strings.Contains(got, "has no open order after the messages 1..1000") {
+		t.Errorf("the error is %q", got)
+	}
 }
 
 func TestBooksAreThoseOfTheWholeRecording(t *testing.T) {

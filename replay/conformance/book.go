@@ -44,6 +44,10 @@ func (s *suite) finalBookOf(t *tape) (*finalBook, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(image.Orders) == 0 {
+		return nil, fmt.Errorf("%w: --book: %v has no open order after the messages %v, so any handler would pass; select others with --from-time and --to-time",
+			ErrConfig, s.View.Ref(), t.Range)
+	}
 	final := &finalBook{shares: map[level]float64{}}
 	isOpen := map[uint64]bool{}
 	sides := [...]string{book.Bid: "B", book.Ask: "S"}

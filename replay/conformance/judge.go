@@ -179,7 +179,7 @@ func (j *judge) adviceFor(f finding) string {
 	case f.index == 1 && f.isShort && j.tape.First != 1:
 		return fmt.Sprintf("The first message has the number %d. The placeholder {first} passes it.", j.tape.First)
 	case f.index == 1 && h.output.matched < h.output.size:
-		return "In BinaryFILE, each message follows its length in two big-endian bytes. Other formats need --against-clean."
+		return "In BinaryFILE, each message follows its length in two big-endian bytes. Other formats need --against-clean, or --book for a final order book."
 	case h.exit == nil && s.mayWrite && h.output.matched == h.output.size:
 		return "The handler must flush its output, at the latest at SIGTERM."
 	}

@@ -44,7 +44,6 @@ type plan struct {
 	successor    *tape // of new-session
 	busiest      moldcast.Range
 	missed       moldcast.Range // sent before the handler starts
-	awaitsBook   bool           // see awaitOutput
 	usesLineB    bool
 	usesRequests bool
 }

@@ -187,6 +187,8 @@ func (l *requestLog) witness(r Request) (send bool) {
 
 func (r Request) describe(space *replay.Space) string {
 	switch {
+	case r.IsSnapshot && r.Answered.Next > 0:
+		return fmt.Sprintf("a snapshot (the feed continues at %d)", r.Answered.Next)
 	case r.IsSnapshot:
 		return fmt.Sprintf("a snapshot or a symbol mapping (%s)", cmp.Or(r.Refusal, "answered"))
 	case r.Wanted.Empty():

@@ -25,12 +25,6 @@ func (s *suite) runFairly(sc *Scenario) (*run, error) {
 		r, err = s.runWithReference(p)
 		r.notef("The host dropped %d of the packets in a first try. From here on, the handler gets one packet at a time.", dropped)
 	}
-	if r.mayHaveLackedTimeForBook() {
-		first := r.result.Reason
-		p.awaitsBook = true
-		r, err = s.runWithReference(p)
-		r.notef("A first try failed with SIGTERM soon after the last packet: %s.", first)
-	}
 	if r.failed() && r.mayHaveBeenWorking() && !s.hasTriedPatience {
 		return s.runPatiently(p, r)
 	}
@@ -103,11 +97,6 @@ func (s *suite) runWithReference(p plan) (*run, error) {
 	return s.run(p)
 }
 
-// mayHaveLackedTimeForBook reports whether a failed handler may have got SIGTERM before it had built its book.
-func (r *run) mayHaveLackedTimeForBook() bool {
-	return r.failed() && r.suite.Book && r.sender.ended && r.handler.exit == nil
-}
-
 // hasOverflowed reports whether the host has dropped packets although the line has waited.
 func (r *run) hasOverflowed() bool {
 	return r.result.HostDropped > 0 && !r.sender.wasUnchecked && !r.handler.sockets.stalled
@@ -125,6 +114,8 @@ func (r *run) mayHaveBeenWorking() bool {
 	switch {
 	case !wasStopped:
 		return false
+	case r.suite.Book:
+		return false // An unfinished book looks like a wrong one, so a second try would excuse any sporadic fault.
 	case r.suite.mayWrite && !h.output.anyFormat:
 		return h.output.matched == h.output.size && !r.outputEndsAtFault(owed)
 	}

@@ -83,7 +83,7 @@ func (r *run) play() {
 	if r.scenario == clean {
 		settle = 2 * briefTime // A crash at End of Session may take a while.
 	}
-	r.sender.awaitOutput(settle, r.awaitsBook)
+	r.sender.awaitOutput(settle)
 }
 
 func (r *run) start() (err error) {

@@ -336,13 +336,9 @@ func (s *sender) hasRecovered() bool {
 
 // awaitOutput waits after the last packet until the result cannot change any more.
 // It then waits for the time settle, in which the handler may still fail.
-// A book may be written only at SIGTERM, so it gets the timeout only if awaitsBook is set.
-func (s *sender) awaitOutput(settle time.Duration, awaitsBook bool) {
+func (s *sender) awaitOutput(settle time.Duration) {
 	h := s.handler
 	isFinal := func() bool {
-		if s.suite.Book {
-			return !awaitsBook
-		}
 		if s.suite.mayWrite || h.output.exists {
 			return h.output.isComplete()
 		}
