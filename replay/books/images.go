@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/cache"
 )
 
 // progressEvery is the time between two log lines of a long preparation.
@@ -30,6 +31,7 @@ type Images struct {
 type channelBooks struct {
 	reading sync.Mutex
 	reader  *Reader // may be nil
+	origin  string  // of the messages that reader has applied
 
 	indexing sync.Mutex
 	indexed  *Recording // may be nil; it remembers if checkpoints cannot be stored
@@ -108,7 +110,10 @@ func (c *channelBooks) index(ctx context.Context, v *store.View, next moldcast.S
 	return err
 }
 
-func (c *channelBooks) isOf(v *store.View) bool { return c.reader != nil && c.reader.rec.view == v }
+// isOf has the rule of the checkpoints, because a recording may be replaced under its name.
+func (c *channelBooks) isOf(v *store.View) bool {
+	return c.reader != nil && c.reader.rec.view == v && c.origin == cache.OriginOf(v, c.reader.Seq())
+}
 
 func openForImages(v *store.View) (*Recording, error) {
 	rec, err := Open(v)
@@ -127,7 +132,7 @@ func (c *channelBooks) move(ctx context.Context, v *store.View, next moldcast.Se
 		c.reader.rec.cfg.Workers = 1
 		c.reader.Books.SetWorkers(1)
 		c.reader.readAgain() // A hole that it has read ahead may be repaired by now.
-		return c.reader.advance(ctx, next)
+		return c.advance(ctx, next)
 	}
 	c.reader = nil // Two sets of books would need twice the memory.
 	rec, err := openForImages(v)
@@ -135,7 +140,13 @@ func (c *channelBooks) move(ctx context.Context, v *store.View, next moldcast.Se
 		return err
 	}
 	c.reader = rec.Reader(Start{Seq: next})
-	return c.reader.advance(ctx, next)
+	return c.advance(ctx, next)
+}
+
+func (c *channelBooks) advance(ctx context.Context, next moldcast.Seq) error {
+	err := c.reader.advance(ctx, next)
+	c.origin = cache.OriginOf(c.reader.rec.view, c.reader.Seq())
+	return err
 }
 
 // leadsTo reports whether r is the best way to the books before next.

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"log/slog"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -14,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/store"
 )
 
 func (d *day) image(source *books.Images, next moldcast.Seq) *book.Image {
@@ -93,6 +96,38 @@ func TestImagesFollowACaptureAndItsRepairs(t *testing.T) {
 	}
 	d.store(1500, 1600)
 	wantWhole(2000, 2000)
+}
+
+func TestImagesFollowARecordingThatIsReplaced(t *testing.T) {
+	root := t.TempDir()
+	install := func(omitted int) *day {
+		d := newDay(t, 2000)
+		d.messages = slices.Delete(d.messages, 500, 500+omitted)
+		d.store(1, 1001)
+		check(t, d.writer.Close())
+		check(t, d.archive.Seal(t.Context(), func(store.Progress) {}))
+		check(t, os.RemoveAll(root))
+		check(t, os.CopyFS(root, os.DirFS(d.archive.Dir())))
+		return d
+	}
+	ref := install(0).writer.Ref()
+	archive, err := store.Open(root, store.Options{})
+	check(t, err)
+	defer archive.Close()
+	view, err := archive.View(ref)
+	check(t, err)
+	source := newImages()
+	check(t, source.Prepare(t.Context(), view, 1001))
+
+	check(t, os.RemoveAll(filepath.Join(root, ref.Dir())))
+	check(t, view.Refresh())
+	want := install(100).image(newImages(), 1001)
+	check(t, view.Refresh())
+	got, err := source.At(t.Context(), view, 1001)
+	check(t, err)
+	if !reflect.DeepEqual(got, want) {
+		t.Error("the image is not that of the new recording")
+	}
 }
 
 func TestAnImageAcrossAnUncheckedJoinGetsAWarning(t *testing.T) {

@@ -41,9 +41,9 @@ type File struct {
 	Bytes int64  // of the content; set by List
 }
 
-// originOf returns a hash of the files that hold the messages below q. The random magic of
+// OriginOf returns a hash of the files that hold the messages below q. The random magic of
 // its journal stands for a file, so that the hash stays the same after a seal or a prune.
-func originOf(v *store.View, q moldcast.Seq) string {
+func OriginOf(v *store.View, q moldcast.Seq) string {
 	var magics []record.Magic
 	for _, f := range slices.Concat(v.Segments(), slices.Collect(v.Files())) {
 		if f.Messages > 0 && f.Bounds.First < q {
@@ -56,7 +56,7 @@ func originOf(v *store.View, q moldcast.Seq) string {
 }
 
 func nameOf(v *store.View, f File) string {
-	return fmt.Sprintf("%d-%s.%s%s", f.Seq, f.Label, originOf(v, f.Seq), suffix)
+	return fmt.Sprintf("%d-%s.%s%s", f.Seq, f.Label, OriginOf(v, f.Seq), suffix)
 }
 
 // parseName also accepts the name of a temporary file.
