@@ -135,6 +135,19 @@ func (v *View) eachHole(yield func(moldcast.Hole) bool) {
 	}
 }
 
+// Settled returns the first message that a writer still requests, or else the head of Bounds.
+func (v *View) Settled() moldcast.Seq {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	head := v.holdings.ledger.Head()
+	for h := range v.eachHole {
+		if h.Awaited {
+			return min(head, h.Range.First)
+		}
+	}
+	return head
+}
+
 // Pruned lists the ranges that retention has removed, in order.
 func (v *View) Pruned() []moldcast.Range {
 	v.mu.Lock()

@@ -170,3 +170,40 @@ func TestAHandlerCanJoinNasdaqInTheCorpus(t *testing.T) {
 func TestAHandlerCanJoinCboeInTheCorpus(t *testing.T) {
 	joinAtRandom(t, envtest.Rand(6, 5), "PITCH", realTake(t, cboe, "real/cboe-bzx.pcap.zst"), envtest.Size(100, 8))
 }
+
+func TestASnapshotBesideACaptureEndsBeforeItsFirstOpenGap(t *testing.T) {
+	for protocol := range feedOf {
+		t.Run(protocol, func(t *testing.T) {
+			random := envtest.Rand(6, 6)
+			k := generatedTake(t, random, protocol, 1000)
+			half := len(k.pieces) / 2
+			a := newArchive(t)
+			capture := k.without(half, len(k.pieces)).record(t, a)
+			w := run(t, venue.Config{Feed: k.feed.Name, Recordings: recordingsOf(a, k.feed.Name, ""), Images: books.NewImages(slog.New(slog.DiscardHandler))})
+			messages := messagesOf(k.pieces)
+			missing := slices.Clone(k.pieces[half:])
+			for range 20 {
+				i := random.IntN(4)
+				_, err := capture.Append(missing[i])
+				must(t, err)
+				missing = slices.Delete(missing, i, i+1)
+				s := w.snapshot(protocol)
+				if s.Next != uint64(missing[0].First) {
+					t.Fatalf("the snapshot lacks %d, want %d", s.Next, missing[0].First)
+				}
+				s.WantBooks(t, protocol, messages[:s.Next-1], messages[s.Next-1:])
+			}
+
+			// A gap that the capture has given up must not hold the snapshots back.
+			last := missing[len(missing)-1]
+			_, err := capture.Append(last)
+			must(t, err)
+			for _, hole := range capture.View().Holes() {
+				capture.Hole(moldcast.Hole{Range: hole.Range, Reason: moldcast.NotCaptured, Time: last.Time})
+			}
+			if s := w.snapshot(protocol); s.Next != uint64(last.Range().Next) {
+				t.Errorf("the snapshot lacks %d, want %d", s.Next, last.Range().Next)
+			}
+		})
+	}
+}

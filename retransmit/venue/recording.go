@@ -86,10 +86,8 @@ const (
 
 type stored struct{ *store.View }
 
-func (s stored) Position() moldcast.Seq {
-	_, head := s.Bounds()
-	return head
-}
+// Position stays before an open gap. A client would keep the wrong orders after the repair.
+func (s stored) Position() moldcast.Seq { return s.Settled() }
 
 func (s stored) Await(next moldcast.Seq) {
 	isAwaited := func() bool {
