@@ -130,8 +130,9 @@ func (s *Server) sendRefresh(refresher *recovery.NYSERefresher, r refresh) (err 
 		size, err = s.refreshes.send(p)
 		s.Streamed(r.conn.host, int(p.Count), size)
 	})
-	if packets == 0 && r.request.Symbol != 0 {
-		return refuse(retransmit.UnknownSession, fmt.Sprintf("the recording has no symbol with the index %d", r.request.Symbol))
+	if packets == 0 {
+		const text = "the recording has no symbol with the index %d (0 means any); it may have begun after the symbol mappings"
+		return refuse(retransmit.UnknownSession, fmt.Sprintf(text, r.request.Symbol))
 	}
 	return err
 }

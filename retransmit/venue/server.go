@@ -168,7 +168,11 @@ func (s *Server) Run(ctx context.Context) error {
 }
 
 func (s *Server) warnOfRecordings() {
-	for _, rec := range s.cfg.Recordings() {
+	recordings := s.cfg.Recordings()
+	if len(recordings) == 0 {
+		s.cfg.Log.Warn("a server has no recording yet", "listen", s.Addr(), "help", "compare its channel and unit with `moldtape sessions`")
+	}
+	for _, rec := range recordings {
 		anyChannel := s.cfg.Feed == recovery.CME && s.cfg.Options.Channel == nil
 		if s.cfg.Feed == recovery.NYSE {
 			_, known := s.nyseChannel(rec)

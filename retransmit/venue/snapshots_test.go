@@ -405,6 +405,13 @@ func TestTheRefreshGroupHasItsOwnNumbers(t *testing.T) {
 	})
 }
 
+func TestARefreshWithoutSymbolsIsNamed(t *testing.T) {
+	onStage(t, venue.Config{Feed: nyse, Images: imagesOf()}, func(t *testing.T, s stage) {
+		s.connect().refresh(snapshottest.Refresh, 0, '0')
+		s.await(t, "it may have begun after the symbol mappings")
+	})
+}
+
 func TestRefreshesArePacedAndNeitherInterleaveNorDelayOtherRequests(t *testing.T) {
 	const packets = 1000
 	onStage(t, venue.Config{Feed: nyse, Images: imagesOf(31*packets - 1), NoLimits: true}, func(t *testing.T, s stage) {

@@ -281,7 +281,7 @@ func (c *replayCommand) narrowStreams(streams []replay.Stream) ([]replay.Stream,
 	if len(empty) == len(streams) {
 		return nil, errors.Join(empty...)
 	}
-	printEach(c.stderr, "moldtape: %v", empty)
+	printEach(c.stderr, "moldtape: the replay omits a recording, because %v", empty)
 	return slices.DeleteFunc(streams, func(s replay.Stream) bool { return s.View == nil }), nil
 }
 

@@ -122,11 +122,19 @@ func (c *Config) Services() []Services {
 	return slices.DeleteFunc(all, func(s Services) bool { return !s.IsSet() })
 }
 
-// checkOwnServers finds a channel whose snapshot service would lack the shared request server, and its logins.
+// includes reports whether s would serve a channel or a unit that has no servers of its own.
+func (s Services) includes(channel string) bool {
+	return s.Channel == "" || strings.HasPrefix(channel, s.Channel+".")
+}
+
+// checkOwnServers finds a channel or a unit that would lose a shared request server, and its logins.
 func (c *Config) checkOwnServers() (faults Faults) {
-	for _, s := range c.Services() {
-		if s.Requests == "" && c.RetransmitListen != "" {
-			faults = append(faults, c.faultf(s.Path+"name", ": a channel with its own snapshots does not use the shared request server; give it its own retransmit_listen"))
+	all := c.Services()
+	for _, s := range all {
+		wouldAnswer := func(shared Services) bool { return shared.Requests != "" && shared.includes(s.Channel) }
+		if s.Requests == "" && slices.ContainsFunc(all, wouldAnswer) {
+			faults = append(faults, c.faultf(s.Path+"name", ": %s has its own snapshots, so it would lose the shared request server and its logins; "+
+				"give it its own retransmit_listen, or set both keys in one place", s.Channel))
 		}
 	}
 	return faults

@@ -22,7 +22,7 @@ func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Re
 	for _, keys := range o.Config.Services() {
 		served := player.Served(keys.Channel)
 		if len(served.Streams()) == 0 {
-			o.Log.Warn("some servers do not start, because no recording of their channel is replayed", "channel", cmp.Or(keys.Channel, "all others"))
+			o.Log.Warn("some servers do not start, because no replayed recording uses them", "channel", cmp.Or(keys.Channel, "all others"))
 			continue
 		}
 		bound, err := s.openReplayed(keys, served)

@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -218,7 +217,7 @@ func (s *Services) listenSnapshots(o offer, port config.SnapshotPort, cfg venue.
 	case len(served) > 1:
 		err = fmt.Errorf("one port cannot serve both %v and %v; want UNIT@HOST:PORT for each unit, or a port for each channel", served[0].View.Ref(), served[1].View.Ref())
 	case len(served) == 0 && !o.mayGrow:
-		err = errors.New("no replayed recording fits this port; check UNIT@, which is only for Cboe, and do not convert the feed with --as")
+		err = fmt.Errorf("no replayed recording fits %v; check UNIT@, which is only for Cboe, and do not convert the feed with --as", port)
 	default:
 		err = readUsers(&cfg, port.Service.Options().LoginFile)
 	}
