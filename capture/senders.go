@@ -56,7 +56,7 @@ func (c *Channel) adviseOn(line int) {
 	}
 	if seen.Resends && !h.warnedResent {
 		h.warnedResent = true
-		c.log.Warn("the line carries retransmissions, which only fill gaps; name a retransmission group with answers= in --rerequest, and not as a line",
+		c.log.Warn("the line carries retransmissions, which only fill gaps; name a retransmission group with answers= in --request-server, and not as a line",
 			"line", moldcast.LineName(line), "group", configured.Addr)
 	}
 }

@@ -311,7 +311,7 @@ func (r *recording) hintFor(lost moldcast.Range, reason moldcast.HoleReason) str
 	case !hasServer && len(cfg.Peers.Addrs) == 0:
 		return "only another line or another moldtape node (--recovery) can repair this feed"
 	case len(cfg.Servers)+len(cfg.Peers.Addrs)+len(cfg.Venues) == 0:
-		return "there is no request server (--rerequest) and no recovery stream (--recovery)"
+		return "there is no request server (--request-server) and no recovery stream (--recovery)"
 	case lost.First == first:
 		return "with --start live, a session begins at its first received message"
 	}

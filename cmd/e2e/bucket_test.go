@@ -79,7 +79,7 @@ func TestBucketServesAnEmptyMachineAfterTheLocalArchiveIsDeleted(t *testing.T) {
 	s := s3test.Start(t)
 	node, group, server := machine(t, s), "239.255.79.1:"+envtest.ReservePort(t), "127.0.0.1:"+envtest.ReservePort(t)
 	writeFile(t, filepath.Join(node, "in.bin"), BinaryFile(1, n+1))
-	capture := Start(t, node, "capture", "--interface", "lo", "--line", group, "--rerequest", server, "--nak-budget", "1h",
+	capture := Start(t, node, "capture", "--interface", "lo", "--line", group, "--request-server", server, "--gap-timeout", "1h",
 		"--until-end", "--strict", "--segment-size", "512KiB", "--set", "bucket="+plainURL)
 	capture.Event("ready")
 	publisher := Start(t, node, "publish", "--interface", "lo", "--group", group, "--session", "E2E", "--input", "in.bin",
@@ -96,7 +96,7 @@ func TestBucketServesAnEmptyMachineAfterTheLocalArchiveIsDeleted(t *testing.T) {
 	}
 
 	dir, group := onBucket(t, s, plainURL), "239.255.79.2:"+envtest.ReservePort(t)
-	listen := Start(t, dir, "listen", "--interface", "lo", "--group", group, "--rerequest", server, "--nak-budget", "1h",
+	listen := Start(t, dir, "listen", "--interface", "lo", "--group", group, "--request-server", server, "--gap-timeout", "1h",
 		"--from-seq", "1", "--output", "got.bin", "--strict", "--json")
 	listen.Event("ready")
 	Start(t, dir, "replay", "E2E", "--interface", "lo", "--group", group, "--rate", "100000",
@@ -128,7 +128,7 @@ func TestBucketJoinsTwoNodesWithDifferentLosses(t *testing.T) {
 	var nodes []string
 	for _, lost := range []moldcast.Seq{201, 601} {
 		dir := machine(t, s)
-		c := StartRecorder(t, dir, "--until-end", "--nak-budget", "20ms", "--set", "bucket="+plainURL)
+		c := StartRecorder(t, dir, "--until-end", "--gap-timeout", "20ms", "--set", "bucket="+plainURL)
 		SendAll(c.Line, Packet, 1, lost-1)
 		SendAll(c.Line, Packet, lost+100, 1000)
 		c.Ended(1001, c.Line)

@@ -23,7 +23,7 @@ func TestDiffNamesTheLossesAndTheChangeOfTwoCaptures(t *testing.T) {
 		}
 		packet := func(first, next moldcast.Seq) []byte { return PacketOf(message, first, next) }
 		dir = t.TempDir()
-		c := StartRecorder(t, dir, "--until-end", "--nak-budget", "20ms")
+		c := StartRecorder(t, dir, "--until-end", "--gap-timeout", "20ms")
 		SendAll(c.Line, packet, 1, lost-1)
 		SendAll(c.Line, packet, lost+33, 1000)
 		c.Ended(1001, c.Line)

@@ -124,8 +124,8 @@ type fillingDisk struct {
 }
 
 func (d *fillingDisk) start(more ...string) {
-	d.capture = Start(d.t, d.dir, Override([]string{"capture", "--line", "127.0.0.1:0", "--rerequest", d.src.Addr(),
-		"--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1h"}, more...)...)
+	d.capture = Start(d.t, d.dir, Override([]string{"capture", "--line", "127.0.0.1:0", "--request-server", d.src.Addr(),
+		"--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--gap-timeout", "1h"}, more...)...)
 	ready := d.capture.Event("ready")
 	d.out, d.http, d.server = DialLines(d.t, ready)[0], ready["http"].(string), ready["retransmit"].(string)
 }

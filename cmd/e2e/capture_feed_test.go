@@ -54,7 +54,7 @@ func captureTwoLines(t *testing.T, dir, feed string, args ...string) *twoLines {
 		args = Override(withAcme(t), args...)
 	}
 	p := Start(t, dir, Override([]string{"capture", "--feed", feed, "--line", "127.0.0.1:0", "--line", "127.0.0.2:0",
-		"--http", "127.0.0.1:0", "--sync", "5ms", "--nak-budget", "1h", "--set", "heartbeat_interval=1m"}, args...)...)
+		"--http", "127.0.0.1:0", "--sync", "5ms", "--gap-timeout", "1h", "--set", "heartbeat_interval=1m"}, args...)...)
 	ready := p.Event("ready")
 	c := &twoLines{Process: p, dir: dir, http: ready["http"].(string), channel: cmp.Or(rowVenues[feed].channel, "default"), lines: DialLines(t, ready)}
 	if feed == "cboe-pitch" {
@@ -332,7 +332,7 @@ func TestCboeUnitsOnOneGroupAreSeparateChannels(t *testing.T) {
 func TestPacketThatBothLinesLoseIsAHoleWithoutRetransmission(t *testing.T) {
 	envtest.LongOnly(t)
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
-		c, v := captureTwoLines(t, t.TempDir(), feed, "--nak-budget", "1ms"), newVenue(feed, 1)
+		c, v := captureTwoLines(t, t.TempDir(), feed, "--gap-timeout", "1ms"), newVenue(feed, 1)
 		var want []moldcast.Hole
 		var received []datagram
 		for range 2 {

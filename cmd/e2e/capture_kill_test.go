@@ -23,7 +23,7 @@ func TestKilledCaptureResumes(t *testing.T) {
 	dir := t.TempDir()
 	src := NewSource(t, n, 0)
 	start := func() (*Process, *net.UDPConn, string) {
-		p := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.Addr(), "--until-end", "--http", "127.0.0.1:0", "--segment-size", "256KiB", "--sync", "5ms", "--nak-budget", "1h")
+		p := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--request-server", src.Addr(), "--until-end", "--http", "127.0.0.1:0", "--segment-size", "256KiB", "--sync", "5ms", "--gap-timeout", "1h")
 		ready := p.Event("ready")
 		return p, DialLines(t, ready)[0], ready["http"].(string)
 	}
@@ -78,8 +78,8 @@ func TestDurableMessagesSurviveFiveKillsUnderLoad(t *testing.T) {
 	src.Published(first)
 	line := "127.0.0.1:" + envtest.ReservePort(t)
 	start := func() (*Process, string) {
-		p := Start(t, dir, "capture", "--line", line, "--rerequest", src.Addr(), "--start", "live", "--until-end",
-			"--http", "127.0.0.1:0", "--segment-size", "1MiB", "--sync", "20ms", "--nak-budget", "1h", "--log-level", "warn")
+		p := Start(t, dir, "capture", "--line", line, "--request-server", src.Addr(), "--start", "live", "--until-end",
+			"--http", "127.0.0.1:0", "--segment-size", "1MiB", "--sync", "20ms", "--gap-timeout", "1h", "--log-level", "warn")
 		ready := p.Event("ready")
 		return p, ready["http"].(string)
 	}
@@ -201,8 +201,8 @@ func TestKilledSessionsResumeAtTheirSequence(t *testing.T) {
 			src := NewSource(t, 1<<30, 0)
 			line := "127.0.0.1:" + envtest.ReservePort(t)
 			start := func() (*Process, string) {
-				p := Start(t, dir, "capture", "--line", line, "--rerequest", src.Addr(), "--start", "live", "--until-end",
-					"--http", "127.0.0.1:0", "--sync", "5ms", "--nak-budget", "1h")
+				p := Start(t, dir, "capture", "--line", line, "--request-server", src.Addr(), "--start", "live", "--until-end",
+					"--http", "127.0.0.1:0", "--sync", "5ms", "--gap-timeout", "1h")
 				ready := p.Event("ready")
 				return p, ready["http"].(string)
 			}

@@ -19,7 +19,7 @@ func TestLossyFeedIsCapturedWhole(t *testing.T) {
 	n := moldcast.Seq(envtest.Scaled(60_000, 12_000))
 	dir := t.TempDir()
 	src := NewSource(t, int(n), 0.2)
-	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.Addr(), "--until-end", "--strict", "--nak-budget", "1h")
+	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--request-server", src.Addr(), "--until-end", "--strict", "--gap-timeout", "1h")
 	out := DialLines(t, capture.Event("ready"))[0]
 
 	rng := envtest.Rand(9, 9)
@@ -79,7 +79,7 @@ func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
 	t.Parallel()
 	n := moldcast.Seq(envtest.Scaled(60_000, 12_000))
 	dir := t.TempDir()
-	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--http", "127.0.0.1:0", "--until-end", "--strict", "--nak-budget", "1h")
+	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--http", "127.0.0.1:0", "--until-end", "--strict", "--gap-timeout", "1h")
 	ready := capture.Event("ready")
 	lines, http := DialLines(t, ready), ready["http"].(string)
 	lost := [2]int{}

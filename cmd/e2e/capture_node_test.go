@@ -34,7 +34,7 @@ func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
 
 	port := "127.0.0.1:" + envtest.ReservePort(t)
 	var file strings.Builder
-	fmt.Fprintf(&file, "archive: a\nhttp: 127.0.0.1:0\nuntil_end: true\nstrict: true\nretransmit_listen: 127.0.0.1:0\ndefaults:\n  nak_budget: 1h\n  rerequest: [%s]\nchannels:\n", src.Addr())
+	fmt.Fprintf(&file, "archive: a\nhttp: 127.0.0.1:0\nuntil_end: true\nstrict: true\nretransmit_listen: 127.0.0.1:0\ndefaults:\n  gap_timeout: 1h\n  request_server: [%s]\nchannels:\n", src.Addr())
 	sender := func(i int) net.IP { return net.IPv4(127, 0, 1, byte(i+1)) }
 	for i := range channels { // Line A has an address of its own, so that a late packet reaches no other test.
 		fmt.Fprintf(&file, "  - {name: c%02d, lines: ['127.0.0.64:0', '%s,source=%v']}\n", i, port, sender(i))

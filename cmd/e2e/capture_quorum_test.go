@@ -31,8 +31,8 @@ func newQuorumRig(t *testing.T) *quorumRig {
 
 // capture starts a capture into the archive name.
 func (r *quorumRig) capture(name string, args ...string) {
-	p := Start(r.t, r.dir, Override([]string{"capture", "--archive", name, "--interface", "lo", "--line", r.group, "--rerequest", r.requests,
-		"--set", "ack=" + r.ack, "--http", "127.0.0.1:0", "--start", "beginning", "--nak-budget", "1h"}, args...)...)
+	p := Start(r.t, r.dir, Override([]string{"capture", "--archive", name, "--interface", "lo", "--line", r.group, "--request-server", r.requests,
+		"--set", "ack=" + r.ack, "--http", "127.0.0.1:0", "--start", "beginning", "--gap-timeout", "1h"}, args...)...)
 	r.nodes[name], r.http[name] = p, p.Event("ready")["http"].(string)
 }
 
@@ -220,7 +220,7 @@ func TestQuorumDoesNotCountMessagesThatAnArchiveLost(t *testing.T) {
 				}
 			}
 			r.reach("a2", "LOST", n+1)
-			r.capture("a1", "--rerequest", "127.0.0.1:9") // Nothing answers there.
+			r.capture("a1", "--request-server", "127.0.0.1:9") // Nothing answers there.
 			WaitStatus(t, r.http["a1"], func(c map[string]any) bool {
 				a, _ := c["acks"].(map[string]any)
 				return a != nil && Number(t, a, "sent") > 0

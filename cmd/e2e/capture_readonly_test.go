@@ -28,8 +28,8 @@ func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
 	work, archive := t.TempDir(), filepath.Join(dir, "archive")
 	src := NewSourceOf(t, 1<<20, 0, 1, BigPacket)
 	start := func(more ...string) (p *Process, ready map[string]any) {
-		p = Start(t, work, Override([]string{"capture", "--archive", archive, "--line", "127.0.0.1:0", "--rerequest", src.Addr(),
-			"--http", "127.0.0.1:0", "--segment-size", "512KiB", "--sync", "5ms", "--nak-budget", "1h"}, more...)...)
+		p = Start(t, work, Override([]string{"capture", "--archive", archive, "--line", "127.0.0.1:0", "--request-server", src.Addr(),
+			"--http", "127.0.0.1:0", "--segment-size", "512KiB", "--sync", "5ms", "--gap-timeout", "1h"}, more...)...)
 		return p, p.Event("ready")
 	}
 	capture, ready := start()

@@ -111,7 +111,7 @@ func TestCaptureIsCompleteUnderAllAttacksAtOnce(t *testing.T) {
 	const messages, rate = 1_000_000, 100_000
 	dir := t.TempDir()
 	p := Start(t, dir, "capture", "--line", "127.0.0.1:0,source=127.0.0.1", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0",
-		"--nak-budget", "1h", "--until-end", "--segment-size", "16MiB", "--set", "heartbeat_interval=3s")
+		"--gap-timeout", "1h", "--until-end", "--segment-size", "16MiB", "--set", "heartbeat_interval=3s")
 	c := servingCaptureOf(p)
 	SendAll(c.line, Packet, 1, 1000)
 	c.waitFor(1000)

@@ -24,7 +24,7 @@ type servingCapture struct {
 
 func startServingCapture(t *testing.T, dir string, args ...string) servingCapture {
 	t.Helper()
-	p := Start(t, dir, Override([]string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--nak-budget", "1h"}, args...)...)
+	p := Start(t, dir, Override([]string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--gap-timeout", "1h"}, args...)...)
 	return servingCaptureOf(p)
 }
 
@@ -82,7 +82,7 @@ func TestReusedNameIsAnotherTake(t *testing.T) {
 		c.stop()
 		day2 := NewSourceOf(t, 10_000, 0, 20, OtherPacket)
 		day2.Published(2001)
-		c = startServingCapture(t, dir, "--rerequest", day2.Addr())
+		c = startServingCapture(t, dir, "--request-server", day2.Addr())
 		SendAll(c.line, OtherPacket, 1501, 2000)
 		c.waitFor(2000)
 		c.answersWith(OtherPacket)
@@ -171,7 +171,7 @@ func TestNodeThatMissedAMillionMessagesJoinsByAStream(t *testing.T) {
 	c.stop()
 	venue := NewSource(t, 500, 0)
 	venue.Published(last + 1)
-	c = startServingCapture(t, dir, "--rerequest", venue.Addr(), "--recovery", peer)
+	c = startServingCapture(t, dir, "--request-server", venue.Addr(), "--recovery", peer)
 	SendAll(c.line, Packet, last-999, last)
 	c.waitFor(last - 1000)
 	c.stop()
@@ -205,11 +205,11 @@ func TestPeerWithTheSameJoinProvesNothing(t *testing.T) {
 	}
 	venue := NewSourceOf(t, 1000, 0, 20, OtherPacket)
 	venue.Published(2001)
-	peerDir := record("--rerequest", venue.Addr())
+	peerDir := record("--request-server", venue.Addr())
 	wantVerdict(peerDir, store.Unverified)
 	peer := Start(t, peerDir, "retransmit", "--listen", "127.0.0.1:0", "--recovery-listen", "127.0.0.1:0").Event("ready")
 	server, stream := peer["retransmit"].(string), peer["recovery"].(string)
-	for _, source := range [][3]string{{"--rerequest", server, server}, {"--recovery", stream, "tcp://" + stream}} {
+	for _, source := range [][3]string{{"--request-server", server, server}, {"--recovery", stream, "tcp://" + stream}} {
 		dir := record(source[:2]...)
 		wantVerdict(dir, store.Unverified)
 		Run(t, dir, 1, "repair", "E2E", "--from", source[2])

@@ -43,7 +43,7 @@ func TestCaptureOnATerminalEndsWithFiveLines(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	terminal, screen := openTerminal(t)
-	p := Prepare(t, t.TempDir(), "capture", "--line", "127.0.0.1:0", "--until-end", "--nak-budget", "1ms", "--set", "heartbeat_interval=20ms")
+	p := Prepare(t, t.TempDir(), "capture", "--line", "127.0.0.1:0", "--until-end", "--gap-timeout", "1ms", "--set", "heartbeat_interval=20ms")
 	p.Cmd.Stdout = terminal
 	if err := p.Cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -24,7 +24,7 @@ import (
 	"github.com/moldtape/moldtape/replay/conformance"
 )
 
-const listen = "moldtape listen --interface lo --group {group} --rerequest {requests} --from-seq {first} -o {output}"
+const listen = "moldtape listen --interface lo --group {group} --request-server {requests} --from-seq {first} -o {output}"
 
 // holdsLong keeps a gap open for a handler that a busy host slows down.
 const holdsLong = "--timeout 5m "

@@ -44,7 +44,7 @@ func awaitLatency(t *testing.T, ready map[string]any) {
 // captureWithHole starts a capture that has the messages 1..100 without 41..50.
 func captureWithHole(t *testing.T, dir string) (p *Process, ready map[string]any) {
 	t.Helper()
-	p = Start(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--nak-budget", "1ms")
+	p = Start(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--gap-timeout", "1ms")
 	ready = p.Event("ready")
 	line := DialLines(t, ready)[0]
 	for q := moldcast.Seq(1); q <= 100; q++ {
@@ -68,7 +68,7 @@ func TestMetricsShowAHoleAfterARestartUntilItIsRepaired(t *testing.T) {
 	p.Exit(0)
 
 	// The next process requests the hole again, but that is no new loss.
-	p = Start(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1ms")
+	p = Start(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--gap-timeout", "1ms")
 	ready = p.Event("ready")
 	_, _ = DialLines(t, ready)[0].Write(Packet(100, 101))
 	WaitStatus(t, ready["http"].(string), func(s map[string]any) bool {
@@ -192,7 +192,7 @@ func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	withQuota := Start(t, dir, "capture", "--archive", "cme", "--feed", "cme-mdp3", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0",
-		"--rerequest", "127.0.0.1:1,login=login,channel=1", "--set", "hours=Mon-Fri 09:30-16:00 UTC").Event("ready")
+		"--request-server", "127.0.0.1:1,login=login,channel=1", "--set", "hours=Mon-Fri 09:30-16:00 UTC").Event("ready")
 	awaitLatency(t, withQuota)
 	var nodes []string
 	for _, ready := range []map[string]any{capture, server, signer, withQuota} {

@@ -173,7 +173,7 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	})
 	start := func(http, budget string) (*Process, string) {
 		p := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--start", "live", "--http", http,
-			"--rerequest", server.LocalAddr().String(), "--nak-budget", budget)
+			"--request-server", server.LocalAddr().String(), "--gap-timeout", budget)
 		ready := p.Event("ready")
 		feed.line, b.meanwhile = DialLines(t, ready)[0], feed.send
 		return p, ready["http"].(string)
@@ -233,7 +233,7 @@ func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	b, dir := newBrowser(t), t.TempDir()
-	ready := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "100ms").Event("ready")
+	ready := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--gap-timeout", "100ms").Event("ready")
 	line, day, next := DialLines(t, ready)[0], itch.Day{Messages: 1 << 30, Symbols: 1}.Generator(), moldcast.Seq(1)
 	send := func() {
 		next += 30

@@ -105,7 +105,7 @@ func checkFirstBook(b *browser) {
 
 // A late packet of a line closes a gap, but no view calls that a repair.
 func checkLossyLine(b *browser) {
-	ready := Start(b.t, b.t.TempDir(), "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1h").Event("ready")
+	ready := Start(b.t, b.t.TempDir(), "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--gap-timeout", "1h").Event("ready")
 	line := DialLines(b.t, ready)[0]
 	_, _ = line.Write(Packet(1, 11))
 	next := moldcast.Seq(41)

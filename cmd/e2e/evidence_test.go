@@ -134,7 +134,7 @@ func auditorsPath(t *testing.T) string {
 
 // recordSignedDay captures a session of 1,000 messages, of which some may be lost.
 func recordSignedDay(t *testing.T, dir, channel string, lost moldcast.Range) {
-	c := StartRecorder(t, dir, "--channel", channel, "--until-end", "--nak-budget", "100ms")
+	c := StartRecorder(t, dir, "--channel", channel, "--until-end", "--gap-timeout", "100ms")
 	c.Store(1, lost.First)
 	c.Store(lost.Next, 1001)
 	c.Ended(1001, c.Line)

@@ -76,7 +76,7 @@ type Recorder struct {
 // StartRecorder starts a capture in dir with more arguments, and waits until it is ready.
 func StartRecorder(t *testing.T, dir string, more ...string) *Recorder {
 	t.Helper()
-	p := Start(t, dir, Override([]string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1h"}, more...)...)
+	p := Start(t, dir, Override([]string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--gap-timeout", "1h"}, more...)...)
 	ready := p.Event("ready")
 	return &Recorder{Process: p, Dir: dir, HTTP: ready["http"].(string), Ready: ready, Line: DialLines(t, ready)[0]}
 }

@@ -231,7 +231,7 @@ func ResidentMemory(t *testing.T, p *Process) float64 {
 func Override(usual []string, more ...string) (args []string) {
 	isReplaced := func(flag, value string) bool {
 		switch flag {
-		case "--line", "--group", "--rerequest":
+		case "--line", "--group", "--request-server":
 			return false
 		case "--set":
 			key, _, _ := strings.Cut(value, "=")

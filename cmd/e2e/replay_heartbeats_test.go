@@ -38,8 +38,8 @@ func TestReplaySendsRecordedHeartbeatsAndRepairedMessages(t *testing.T) {
 	dir := t.TempDir()
 	src := NewSource(t, 1000, 0)
 	src.Published(end)
-	p := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--rerequest", src.Addr(),
-		"--http", "127.0.0.1:0", "--start", "live", "--until-end", "--nak-budget", "1h")
+	p := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--request-server", src.Addr(),
+		"--http", "127.0.0.1:0", "--start", "live", "--until-end", "--gap-timeout", "1h")
 	ready := p.Event("ready")
 	lines, sent := DialLines(t, ready), 0
 	type span struct{ from, to time.Time } // contains the arrival time of a packet

@@ -130,12 +130,12 @@ func TestOneReplayServesNasdaqCboeAndCMEToOneCapture(t *testing.T) {
 	p.file("cme.login", "firm:secret\n")
 	p.file("capture.yaml", `archive: copy
 sync: 5ms
-defaults: {interface: lo, nak_budget: 1h, heartbeat_interval: 1m}
+defaults: {interface: lo, gap_timeout: 1h, heartbeat_interval: 1m}
 channels:
-  - {name: itch, lines: ["%s", "%s"], rerequest: ["%s"]}
-  - {name: pitch, feed: cboe-pitch, lines: ["%s"], rerequest: ["%s,answers=%s,login=cboe.login"]}
-  - {name: es, feed: cme-mdp3, lines: ["%s"], rerequest: ["%s,channel=310,login=cme.login"]}
-  - {name: nq, feed: cme-mdp3, lines: ["%s"], rerequest: ["%s,channel=318,login=cme.login"]}
+  - {name: itch, lines: ["%s", "%s"], request_server: ["%s"]}
+  - {name: pitch, feed: cboe-pitch, lines: ["%s"], request_server: ["%s,answers=%s,login=cboe.login"]}
+  - {name: es, feed: cme-mdp3, lines: ["%s"], request_server: ["%s,channel=310,login=cme.login"]}
+  - {name: nq, feed: cme-mdp3, lines: ["%s"], request_server: ["%s,channel=318,login=cme.login"]}
   - {name: loop, feed: raw, lines: ["%s"]}
 `, itchA, itchB, server["itch"], pitch, server["pitch"], answers, es, server["es"], nq, server["nq"], loop)
 	capture := Start(t, p.dir, "capture", "--config", "capture.yaml", "--http", "127.0.0.1:0")

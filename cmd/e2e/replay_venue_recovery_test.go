@@ -63,7 +63,7 @@ func (v realVenue) recordAndRepair(t *testing.T, dir string) {
 		p := Start(t, dir, append(strings.Fields(args), more...)...)
 		return p, p.Event("ready")["http"].(string)
 	}
-	live, http := capture("--archive", "live", "--rerequest", server, "--nak-budget", "1h")
+	live, http := capture("--archive", "live", "--request-server", server, "--gap-timeout", "1h")
 	later, laterHTTP := capture("--archive", "later")
 	Start(t, dir, "replay", "v/latest", "--archive", "venue", "--interface", "lo", "--group", lineA, "--line-b", lineB,
 		"--rate", "50000", "--impair", "loss=0.1", "--impair", "line=B,loss=0.1,seed=2", "--retransmit-listen", server, "--linger", "1h")
@@ -80,7 +80,7 @@ func (v realVenue) recordAndRepair(t *testing.T, dir string) {
 	left := dayQuota(t, http)
 	live.Signal(syscall.SIGKILL)
 	live.Exit(-1)
-	live, http = capture("--archive", "live", "--rerequest", server)
+	live, http = capture("--archive", "live", "--request-server", server)
 	envtest.Eventually(t, "the quota of the killed capture", func() bool { return dayQuota(t, http) <= left })
 	WaitStatus(t, laterHTTP, func(c map[string]any) bool { return ofSession(c, "head_seq") == head })
 	for _, p := range []*Process{live, later} {

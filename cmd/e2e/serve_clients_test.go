@@ -77,7 +77,7 @@ func TestClientsShareOneRequestForMissingMessages(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	src := newSwitchedServer(t)
-	node := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.conn.LocalAddr().String(), "--start", "live", "--nak-budget", "100ms",
+	node := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--request-server", src.conn.LocalAddr().String(), "--start", "live", "--gap-timeout", "100ms",
 		"--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	ready := node.Event("ready")
 	line, addr, http := DialLines(t, ready)[0], ready["retransmit"].(string), ready["http"].(string)

@@ -99,7 +99,7 @@ func TestManyReadersGetTheSessionWhileCaptureLosesNothing(t *testing.T) {
 	const rate = 4000 // messages per second during the measurement
 	dir := t.TempDir()
 	src := NewSource(t, 1<<40, 0)
-	node := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.Addr(), "--recovery-listen", "127.0.0.1:0", "--nak-budget", "1h", "--http", "127.0.0.1:0",
+	node := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--request-server", src.Addr(), "--recovery-listen", "127.0.0.1:0", "--gap-timeout", "1h", "--http", "127.0.0.1:0",
 		"--until-end", "--log-level", "warn")
 	ready := node.Event("ready")
 	http, peer := ready["http"].(string), ready["recovery"].(string)

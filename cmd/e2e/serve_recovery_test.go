@@ -202,8 +202,8 @@ func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
 	toEarly, toLate := newThrottle(t, rate), newThrottle(t, rate)
 	lines := map[string][]any{}
 	start := func(name string, peer, of *throttle) (*Process, string) {
-		args := []string{"capture", "--rerequest", src.Addr(), "--recovery-listen", "127.0.0.1:0", "--recovery", peer.l.Addr().String(),
-			"--set", "recovery_threshold=1000", "--nak-budget", "1h", "--http", "127.0.0.1:0", "--sync", "20ms", "--log-level", "warn"}
+		args := []string{"capture", "--request-server", src.Addr(), "--recovery-listen", "127.0.0.1:0", "--recovery", peer.l.Addr().String(),
+			"--set", "recovery_threshold=1000", "--gap-timeout", "1h", "--http", "127.0.0.1:0", "--sync", "20ms", "--log-level", "warn"}
 		if lines[name] == nil {
 			lines[name] = []any{"127.0.0.1:" + envtest.ReservePort(t), "127.0.0.2:" + envtest.ReservePort(t)}
 		}

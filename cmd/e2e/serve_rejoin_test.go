@@ -39,8 +39,8 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 			server := newThrottle(t, 1_500_000)
 			answers := "127.0.0.1:" + envtest.ReservePort(t)
 			capture := func() (*Process, string) {
-				p := Start(t, dir, "capture", "--interface", "lo", "--line", line, "--rerequest", answers,
-					"--recovery-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1h", "--log-level", "warn")
+				p := Start(t, dir, "capture", "--interface", "lo", "--line", line, "--request-server", answers,
+					"--recovery-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--gap-timeout", "1h", "--log-level", "warn")
 				ready := p.Event("ready")
 				server.set(ready["recovery"].(string))
 				return p, ready["http"].(string)
@@ -61,7 +61,7 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 				server.allow(oneStep) // The recovery must still be running when the capture is killed.
 			}
 			listen := Start(t, dir, "listen", "--interface", "lo", "--group", line, "--recovery", server.l.Addr().String(),
-				"--nak-budget", "1h", // A busy capture may need longer than the default for its own gaps.
+				"--gap-timeout", "1h", // A busy capture may need longer than the default for its own gaps.
 				"--output", output, "--json", "--strict", "--log-level", "warn")
 			listen.Event("ready")
 			if kill {

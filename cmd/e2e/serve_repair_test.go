@@ -26,7 +26,7 @@ func missing(q moldcast.Seq) bool { return (q-1)%holeEvery >= 20 && (q-1)%holeEv
 func holedArchive(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--nak-budget", "20ms", "--until-end")
+	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--gap-timeout", "20ms", "--until-end")
 	line := DialLines(t, capture.Event("ready"))[0]
 	pc := Pacer{Rate: 30_000}
 	for q := moldcast.Seq(1); q <= holed; q += 4 {
@@ -85,7 +85,7 @@ func TestRepairFillsWhatAServerStillHas(t *testing.T) {
 	dir := holedArchive(t)
 	const from = 4503 // in the middle of a hole
 	addr, unanswered := partialServer(t, func(q moldcast.Seq) bool { return q >= from })
-	r := parseReport(t, Run(t, dir, 1, "repair", "E2E", "--from", addr, "--nak-budget", "1h", "--json"))
+	r := parseReport(t, Run(t, dir, 1, "repair", "E2E", "--from", addr, "--gap-timeout", "1h", "--json"))
 	if r.Holes != 150 || r.Messages != 37*4+2 || len(r.Left) != 113 || r.Left[0].First != 21 || r.Left[112].Last != 4502 {
 		t.Fatalf("%+v", r)
 	}
@@ -94,7 +94,7 @@ func TestRepairFillsWhatAServerStillHas(t *testing.T) {
 		t.Errorf("%d requests for messages that the server lacks", n)
 	}
 	addr, _ = partialServer(t, func(q moldcast.Seq) bool { return q < 3000 && q/500%2 == 0 || q > 4000 })
-	r = parseReport(t, Run(t, dir, 1, "repair", "E2E", "--from", addr, "--nak-budget", "1h", "--json"))
+	r = parseReport(t, Run(t, dir, 1, "repair", "E2E", "--from", addr, "--gap-timeout", "1h", "--json"))
 	for _, h := range r.Left {
 		if h.First < 3000 && h.First/500%2 == 0 || h.First > 4000 {
 			t.Errorf("%d..%d is left", h.First, h.Last)
@@ -120,7 +120,7 @@ func TestInterruptedRepairKeepsWhatItFilled(t *testing.T) {
 		}
 		return left > 0
 	})
-	p := Start(t, dir, "repair", "E2E", "--from", addr, "--nak-budget", "1h", "--json")
+	p := Start(t, dir, "repair", "E2E", "--from", addr, "--gap-timeout", "1h", "--json")
 	deadline := time.Now().Add(Hang)
 	for range 20 { // The repair continues to request.
 		for was := unanswered.Load(); unanswered.Load() == was; {

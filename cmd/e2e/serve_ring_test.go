@@ -17,7 +17,7 @@ func TestArchiveAnswersBeyondTheRing(t *testing.T) {
 	requests := envtest.Size(300, 100)
 	dir := t.TempDir()
 	src := NewSource(t, 500, 0)
-	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.Addr(), "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--segment-size", "256KiB", "--nak-budget", "1h")
+	capture := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--request-server", src.Addr(), "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--segment-size", "256KiB", "--gap-timeout", "1h")
 	ready := capture.Event("ready")
 	out := DialLines(t, ready)[0]
 	for q, i := moldcast.Seq(1), 0; q <= n; i++ {

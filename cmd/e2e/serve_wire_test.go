@@ -24,8 +24,8 @@ func TestTwoNodesSendOnlyWhatTheSpecificationDescribes(t *testing.T) {
 	lineA, lineB, serverA, serverB := envtest.ReservePort(t), envtest.ReservePort(t), envtest.ReservePort(t), envtest.ReservePort(t)
 	decode := startDump(t, lineA, lineB, serverA, serverB)
 	start := func(dir, line, own, peer string) servingCapture {
-		p := Start(t, dir, "capture", "--line", "127.0.0.1:"+line, "--http", "127.0.0.1:0", "--nak-budget", "1h",
-			"--retransmit-listen", "127.0.0.1:"+own, "--rerequest", "127.0.0.1:"+peer)
+		p := Start(t, dir, "capture", "--line", "127.0.0.1:"+line, "--http", "127.0.0.1:0", "--gap-timeout", "1h",
+			"--retransmit-listen", "127.0.0.1:"+own, "--request-server", "127.0.0.1:"+peer)
 		ready := p.Event("ready")
 		return servingCapture{Process: p, line: DialLines(t, ready)[0], http: ready["http"].(string)}
 	}

@@ -105,7 +105,7 @@ func newLiveRig(t *testing.T, load liveLoad) *liveRig {
 	}
 	dir := t.TempDir()
 	r.source = NewSourceOf(t, 1<<40, 0, 30, r.packet)
-	r.capture = Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", r.source.Addr(), "--nak-budget", "1h",
+	r.capture = Start(t, dir, "capture", "--line", "127.0.0.1:0", "--request-server", r.source.Addr(), "--gap-timeout", "1h",
 		"--http", "127.0.0.1:0", "--until-end", "--strict", "--log-level", "warn")
 	ready := r.capture.Event("ready")
 	r.status, r.line = ready["http"].(string), DialLines(t, ready)[0]

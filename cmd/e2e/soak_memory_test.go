@@ -42,7 +42,7 @@ func recordChannels(t *testing.T, rx string) int {
 	dir, port, server := t.TempDir(), envtest.ReservePort(t), NewSource(t, each, 0)
 	server.Published(each + 1)
 	config := fmt.Sprintf("archive: a\nrx: %s\nhttp: 127.0.0.1:0\nretransmit_listen: 127.0.0.1:0\n"+
-		"defaults:\n  interface: lo\n  nak_budget: 1h\n  rerequest: [%s]\nchannels:\n", rx, server.Addr())
+		"defaults:\n  interface: lo\n  gap_timeout: 1h\n  request_server: [%s]\nchannels:\n", rx, server.Addr())
 	var lines []*mcast.Conn
 	for i := range channels {
 		a, b := fmt.Sprintf("239.255.64.%d:%s", i+1, port), fmt.Sprintf("239.255.65.%d:%s", i+1, port)

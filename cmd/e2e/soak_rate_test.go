@@ -125,7 +125,7 @@ func TestSoakRecoversDropsAboveTheHighestRate(t *testing.T) {
 	envtest.LongOnly(t)
 	dir := t.TempDir()
 	r := &rateRig{t: t, next: 1, src: NewSourceOf(t, 1<<40, 0, 30, soakPacket)}
-	r.node = Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", r.src.Addr(), "--until-end", "--strict", "--nak-budget", "1h",
+	r.node = Start(t, dir, "capture", "--line", "127.0.0.1:0", "--request-server", r.src.Addr(), "--until-end", "--strict", "--gap-timeout", "1h",
 		"--http", "127.0.0.1:0", "--log-level", "warn")
 	ready := r.node.Event("ready")
 	r.http = ready["http"].(string)

@@ -126,7 +126,7 @@ func (s *soak) failf(format string, args ...any) {
 
 // start starts the node. After a restart, it uses the same addresses.
 func (s *soak) start() {
-	args := []string{"capture", "--rerequest", s.src.Addr(), "--until-end", "--strict", "--nak-budget", "1h",
+	args := []string{"capture", "--request-server", s.src.Addr(), "--until-end", "--strict", "--gap-timeout", "1h",
 		"--segment-size", fmt.Sprint(s.segment), "--sync", "20ms", "--log-level", "warn"}
 	lines := []any{"127.0.0.1:0", "127.0.0.2:0"}
 	if s.lines != nil {

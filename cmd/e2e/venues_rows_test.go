@@ -192,7 +192,7 @@ func TestRowIsRepairedFromAnotherSite(t *testing.T) {
 	forFeeds(t, []string{"opra", "eurex-eobi", "acme"}, func(t *testing.T, feed string) {
 		v := newVenue(feed, 1)
 		day := slices.Concat(v.startOfDay(), v.burst(60), v.endOfDay())
-		ours, theirs := captureTwoLines(t, t.TempDir(), feed, "--nak-budget", "1ms"), captureTwoLines(t, t.TempDir(), feed)
+		ours, theirs := captureTwoLines(t, t.TempDir(), feed, "--gap-timeout", "1ms"), captureTwoLines(t, t.TempDir(), feed)
 		ours.both(slices.Concat(day[:30], day[33:])...)
 		theirs.both(day...)
 		for _, site := range []*twoLines{ours, theirs} {
@@ -371,7 +371,7 @@ func TestCorpusOfARowIsImportedReplayedAndCapturedAgain(t *testing.T) {
 		// The import's own archive supplies what both lines lose.
 		server := Start(t, dir, "retransmit", "--recovery-listen", "127.0.0.1:0")
 		source := "tcp://" + server.Event("ready")["recovery"].(string)
-		c := captureTwoLines(t, t.TempDir(), feed, "--nak-budget", "1ms")
+		c := captureTwoLines(t, t.TempDir(), feed, "--gap-timeout", "1ms")
 		Run(t, dir, 0, "replay", "latest", "--group", c.lines[0].RemoteAddr().String(), "--line-b", c.lines[1].RemoteAddr().String(),
 			"--rate", "20000", "--impair", "loss=0.05", "--linger", "0s", "--set", "heartbeat_interval=1m")
 		c.Signal(syscall.SIGTERM)

@@ -25,11 +25,11 @@ func newCaptureCommand(e *env) command {
 		long: `Ctrl-C and --until-end compress the journal before the exit, and upload it if there is a bucket. SIGTERM
 exits within a second and leaves that to the next start. In both cases, all received messages are on disk.
 If the disk hangs, SIGTERM gives up after 5 seconds, and the exit code is 1.`,
-		example: `moldtape capture --channel itch --line 233.54.12.111:26477 --interface eth1 --rerequest 10.1.2.3:26400
+		example: `moldtape capture --channel itch --line 233.54.12.111:26477 --interface eth1 --request-server 10.1.2.3:26400
 moldtape capture --config node.yaml`,
 		groups: []string{
 			"What to record: channel=name feed schema line=lines session=sessions start",
-			"How to repair gaps: rerequest recovery nak-budget",
+			"How to repair gaps: request-server recovery gap-timeout",
 			"What to serve: retransmit-listen recovery-listen allow http",
 			"How to store: sync segment-size keep max-bytes",
 			"When to stop: until-end strict",

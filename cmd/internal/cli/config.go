@@ -133,9 +133,9 @@ func printChannels(w io.Writer, channels []config.Channel) {
 		t.Flush()
 		return
 	}
-	t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
+	t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REQUEST SERVER", "RECOVERY")
 	for _, c := range channels {
-		t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
+		t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.RequestServers, "none"), firstOf(c.Recovery, "none"))
 	}
 	t.Flush()
 }

@@ -37,11 +37,11 @@ func newListenCommand(e *env) command {
 		use:   "listen --group G:P",
 		short: "Receive a MoldUDP64 session, repair its gaps, and write each message once.",
 		long:  "It stops at End of Session. With --output -, the ready event and the summary go to stderr.",
-		example: `moldtape listen --group 239.255.0.1:26400 --interface lo --rerequest source:26401 -o - --format ndjson
+		example: `moldtape listen --group 239.255.0.1:26400 --interface lo --request-server source:26401 -o - --format ndjson
 moldtape listen --group 233.54.12.111:26477 --recovery 10.1.2.3:26403 -o day.itch --strict`,
 		groups: []string{
 			"What to receive: group session start from-seq snapshot",
-			"How to repair gaps: rerequest recovery nak-budget",
+			"How to repair gaps: request-server recovery gap-timeout",
 			"What to write: output format ordered",
 			"When to stop: count strict",
 		},

@@ -22,7 +22,7 @@ import (
 
 type repairCommand struct {
 	*env
-	From   []string `name:"from" arg:"SOURCE" help:"A server as in --rerequest, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
+	From   []string `name:"from" arg:"SOURCE" help:"A server as in --request-server, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
 	Accept bool     `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
 	Reason string   `name:"reason" help:"Why they are accepted, for the audit log."`
 
@@ -43,7 +43,7 @@ The exit code is 1 if holes, doubts or faults remain, or a needed source is refu
 A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,login=FILE. See capture/VENUES.md.`,
 		example: `moldtape repair yesterday --from 10.1.2.3:26400 --from /mnt/peer/moldtape
 moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`,
-		groups: []string{"Sources, in the order of use: from nak-budget", "Without a proof: accept reason"},
+		groups: []string{"Sources, in the order of use: from gap-timeout", "Without a proof: accept reason"},
 		flags:  c,
 		run: func(ctx context.Context, args []string) error {
 			if c.Accept != (strings.TrimSpace(c.Reason) != "") || len(c.Reason) > store.MaxReason {
@@ -142,7 +142,7 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 	if _, ok := config.ParsePeer(peer); ok && isStream {
 		keys, err := c.cfg.Receiver()
 		keys.Peers.Addrs = []string{peer}
-		job.AddServer(receiver.Config{Peers: keys.Peers}, c.cfg.Defaults.NakBudget)
+		job.AddServer(receiver.Config{Peers: keys.Peers}, c.cfg.Defaults.GapTimeout)
 		return err
 	}
 	server, err := config.ParseServer(from)
@@ -160,9 +160,9 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 		return usagef("--from %s: %v", config.ShownAddress(from), err)
 	}
 	if len(cfg.Venues) > 0 {
-		return job.AddVenue(cfg.Venues[0], c.cfg.Defaults.NakBudget)
+		return job.AddVenue(cfg.Venues[0], c.cfg.Defaults.GapTimeout)
 	}
-	job.AddServer(cfg, c.cfg.Defaults.NakBudget)
+	job.AddServer(cfg, c.cfg.Defaults.GapTimeout)
 	return nil
 }
 

@@ -57,7 +57,7 @@ func TestWrongAddressesShowNoPassword(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, command := range []string{
-		"capture --line 127.0.0.1:0 --rerequest ", "capture --line 127.0.0.1:0 --set rerequest=", "repair DAY --from ",
+		"capture --line 127.0.0.1:0 --request-server ", "capture --line 127.0.0.1:0 --set request_server=", "repair DAY --from ",
 		"repair DAY --from tcp://", "retransmit --listen ", "replay DAY --group 127.0.0.1:9 --retransmit-listen ",
 	} {
 		for _, addr := range []string{
@@ -74,10 +74,10 @@ func TestWrongAddressesShowNoPassword(t *testing.T) {
 func TestWrongRequestServersGetAdvice(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "node.yaml")
-	if err := os.WriteFile(file, []byte("defaults:\n  rerequest: [127.0.0.1:9,login=me:secret,secret]\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("defaults:\n  request_server: [127.0.0.1:9,login=me:secret,secret]\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	const capture = "capture --line 127.0.0.1:0 --rerequest 127.0.0.1:9"
+	const capture = "capture --line 127.0.0.1:0 --request-server 127.0.0.1:9"
 	for command, want := range map[string]string{
 		"config check " + file:             "in quotes",
 		capture + ",answers=239.255.0.9:9": "add --feed NAME",

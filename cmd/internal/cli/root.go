@@ -63,7 +63,14 @@ func newRoot(e *env) *cobra.Command {
 	root.SetHelpFunc(printHelp)
 	root.SetFlagErrorFunc(flagError)
 	addCommonFlags(e, root)
+	root.SetGlobalNormalizationFunc(currentFlag)
 	return root
+}
+
+// currentFlag lets the former name of a key work as a flag.
+func currentFlag(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+	key := config.CurrentName(strings.ReplaceAll(name, "-", "_"))
+	return pflag.NormalizedName(strings.ReplaceAll(key, "_", "-"))
 }
 
 func addCommonFlags(e *env, root *cobra.Command) {

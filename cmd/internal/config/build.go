@@ -121,7 +121,7 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 	}
 	highestRate := 0
 	for _, channel := range c.Channels {
-		highestRate = max(highestRate, channel.NakRate)
+		highestRate = max(highestRate, channel.RequestRate)
 	}
 	clock := mcast.NewClock()
 	totalRate := gap.NewLimit(highestRate)
@@ -152,7 +152,7 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 			return nil, c.Wrong(channelPath(i, "timestamp_offset"), errors.New("a capture corrects only the times of a card or a switch; set timestamps, or remove it"))
 		}
 		cfg.Receiver.Clock = clock
-		cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.NakRate, totalRate)
+		cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.RequestRate, totalRate)
 		configs = append(configs, cfg)
 	}
 	return configs, nil
@@ -164,20 +164,20 @@ func (c *Config) Receiver() (receiver.Config, error) { return c.receiver(&c.Defa
 func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config, err error) {
 	cfg.Arbiter = arbiter.Config{
 		Sessions: channel.Sessions, Heartbeat: channel.HeartbeatInterval,
-		Gap: gap.Config{Budget: channel.NakBudget, Threshold: channel.RecoveryThreshold},
+		Gap: gap.Config{Budget: channel.GapTimeout, Threshold: channel.RecoveryThreshold},
 	}
 	if channel.OnLoss == "stall" {
 		cfg.Arbiter.Gap.Budget = gap.Forever
 	}
-	canRecover := len(channel.Rerequest)+len(channel.Recovery) > 0
+	canRecover := len(channel.RequestServers)+len(channel.Recovery) > 0
 	if channel.Start == "beginning" || channel.Start == "" && canRecover {
 		cfg.Arbiter.From = 1
 	}
 	ofAnswers := channel.answerInterface()
-	for _, s := range channel.Rerequest {
+	for _, s := range channel.RequestServers {
 		s.Interface = cmp.Or(s.Interface, ofAnswers)
 		if err := c.AddServer(&cfg, channel.Framing.Properties().Name, s); err != nil {
-			return cfg, c.Wrong(prefix+"rerequest", err)
+			return cfg, c.Wrong(prefix+"request_server", err)
 		}
 	}
 	client, err := retransmit.ClientFiles{Login: channel.RecoveryLogin, TLS: channel.RecoveryTLS, CA: channel.RecoveryTLSCA}.Open()

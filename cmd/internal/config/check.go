@@ -102,7 +102,7 @@ func (c *Config) checkFeed(channel *Channel, faultf func(key, format string, arg
 	f, name := channel.Framing.Properties(), string(channel.Name)
 	raw := f.Counts == feed.CountsArrivals
 	if err := channel.checkServers(f); err != nil {
-		faultf("rerequest", ": %v", err)
+		faultf("request_server", ": %v", err)
 	}
 	if len(channel.Sessions) > 0 && f.Dated() {
 		faultf("sessions", ": %s has no session names; remove it", f.Name)

@@ -206,10 +206,10 @@ type Channel struct {
 	Hours    hours.Week      `name:"hours" arg:"HOURS" for:"capture import verify sign export" help:"The trading hours, such as Mon-Fri 09:30-16:00 America/New_York."`
 	Holidays []hours.Holiday `name:"holidays" arg:"DATE" for:"capture import verify sign export" help:"A date without trading, or with its early close: 2026-11-27 13:00."`
 
-	Rerequest         []Server      `name:"rerequest" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N] and what the feed needs."`
-	NakBudget         time.Duration `name:"nak_budget" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it is lost."`
-	NakRate           int           `name:"nak_rate" default:"20000" range:"1..1000000" help:"The most requests per second."`
-	OnLoss            string        `name:"on_loss" default:"record" oneof:"record|stall" help:"After nak_budget, record a hole, or continue to request the gap."`
+	RequestServers    []Server      `name:"request_server" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N] and what the feed needs."`
+	GapTimeout        time.Duration `name:"gap_timeout" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it is lost."`
+	RequestRate       int           `name:"request_rate" default:"20000" range:"1..1000000" help:"The most requests per second."`
+	OnLoss            string        `name:"on_loss" default:"record" oneof:"record|stall" help:"After gap_timeout, record a hole, or continue to request the gap."`
 	Recovery          []Peer        `name:"recovery" for:"capture listen" help:"Fetch long gaps from this recovery stream."`
 	RecoveryThreshold uint64        `name:"recovery_threshold" default:"10000" range:"1.." for:"capture listen" help:"A gap is long if it has more messages than this."`
 	RecoveryLogin     string        `name:"recovery_login" arg:"FILE" needs:"recovery" for:"capture listen repair" help:"Log in to recovery streams with the line USER:PASSWORD in this file."`

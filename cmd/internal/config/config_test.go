@@ -132,7 +132,7 @@ func TestEveryKeyIsDescribed(t *testing.T) {
 func TestDefaultsAgreeWithThePackages(t *testing.T) {
 	c := New()
 	got := fmt.Sprint(c.Sync, c.SegmentSize, c.SegmentTime, c.QueueBytes, c.MTU, c.RateTotal,
-		c.Defaults.NakBudget, c.Defaults.NakRate, c.Defaults.RecoveryThreshold)
+		c.Defaults.GapTimeout, c.Defaults.RequestRate, c.Defaults.RecoveryThreshold)
 	want := fmt.Sprint(store.DefaultSync, store.DefaultSegmentSize, store.DefaultSegmentTime, store.DefaultQueueBytes,
 		moldcast.DefaultMTU, admit.DefaultTotal, gap.DefaultBudget, gap.DefaultRate, gap.DefaultThreshold)
 	if got != want {
@@ -160,7 +160,7 @@ func TestAnExplicitZeroIsNotTheStoresDefault(t *testing.T) {
 }
 
 func TestRequestServersKeepTheirPortAndWindow(t *testing.T) {
-	c, err := load(t, "listen", `defaults: {rerequest: ['127.0.0.1:5,window=1000', 'source:7,window=50', '0.0.0.0:6']}`)
+	c, err := load(t, "listen", `defaults: {request_server: ['127.0.0.1:5,window=1000', 'source:7,window=50', '0.0.0.0:6']}`)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +175,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(string(Example))
 	for _, s := range []string{
 		"", "\x00", "a: b\n  c: d", "channels: &x [*x]", "defaults: 5\nchannels: {}", "channels:\n  - ", "<<: {a: 1}", "? [a]\n: b",
-		"channels: [{name: a, lines: [{group: '239.1.1.1:5'}], rerequest: ['127.0.0.1:5,window=9', 'source:7'], ack: ['10.0.0.1:5']}]",
+		"channels: [{name: a, lines: [{group: '239.1.1.1:5'}], request_server: ['127.0.0.1:5,window=9', 'source:7'], ack: ['10.0.0.1:5']}]",
 	} {
 		f.Add(s)
 	}
@@ -193,9 +193,9 @@ func FuzzLoad(f *testing.F) {
 		for i := range c.Channels { // A host name would be looked up.
 			channel := &c.Channels[i]
 			channel.Ack = nil
-			for k, s := range channel.Rerequest {
+			for k, s := range channel.RequestServers {
 				if _, err := netip.ParseAddrPort(string(s.Addr)); err != nil {
-					channel.Rerequest[k].Addr = "source:7"
+					channel.RequestServers[k].Addr = "source:7"
 				}
 			}
 		}

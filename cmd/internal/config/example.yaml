@@ -12,12 +12,12 @@ http: 127.0.0.1:8080               # Serve status and metrics.
 #   - {name: acme, order: little, header: 8, count: "2:1", sequence: "4:4", length: "0:2"}
 
 defaults:                          # These settings apply to every channel.
-  rerequest: [10.1.2.3:26400, 10.1.2.4:26400]
-  nak_budget: 10s
+  request_server: [10.1.2.3:26400, 10.1.2.4:26400]
+  gap_timeout: 10s
 
 channels:
   - name: itch
-    feed: moldudp64                # This is the default. A channel of another feed needs its own rerequest.
+    feed: moldudp64                # This is the default. A channel of another feed needs its own request_server.
     lines:                         # Lines A and B carry the same messages. Each source= names a host of the venue.
       - 233.54.12.111:26477,interface=eth1,source=206.200.43.71
       - {group: 233.49.196.111:26477, interface: eth2, source: [206.200.43.72, 206.200.44.72]}
@@ -28,10 +28,10 @@ channels:
     lines:
       - 233.54.12.112:26478,source=206.200.43.73,source=206.200.44.73
       - 233.54.12.113:26478,source=206.200.43.74
-    rerequest: [source:26400]      # Send requests to the sender of the feed.
+    request_server: [source:26400]      # Send requests to the sender of the feed.
     retransmit_listen: 0.0.0.0:26403   # Answer requests for only this channel.
-  # Cboe, NYSE, CME and IEX are asked in their own protocols. Other venues' feeds need "rerequest: []".
+  # Cboe, NYSE, CME and IEX are asked in their own protocols. Other venues' feeds need "request_server: []".
   # - name: pitch
   #   feed: cboe-pitch
   #   lines: ["239.255.0.1:26400,source=10.1.2.6"]
-  #   rerequest: ["10.1.2.5:18000,answers=239.255.0.9:26409,login=/etc/moldtape/cboe.login"]
+  #   request_server: ["10.1.2.5:18000,answers=239.255.0.9:26409,login=/etc/moldtape/cboe.login"]

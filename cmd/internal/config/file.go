@@ -102,6 +102,7 @@ func (d *decoder) mapping(n *yaml.Node, prefix string, keys []Field, sections ..
 	values := map[string]*yaml.Node{}
 	for pair := range slices.Chunk(d.pairs(n, strings.TrimSuffix(prefix, ".")), 2) {
 		key, value := pair[0], cmp.Or(pair[1].Alias, pair[1])
+		key.Value = CurrentName(key.Value)
 		switch f, known := Find(keys, key.Value); {
 		case values[key.Value] != nil:
 			d.faultf(key, prefix+key.Value, "%s is set twice", key.Value)
@@ -159,7 +160,7 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 		f.value.SetZero()
 		items = d.list(n, path)
 	}
-	hasOptions := slices.Contains([]string{"rerequest", "lines", "snapshot_listen"}, f.Name)
+	hasOptions := slices.Contains([]string{"request_server", "lines", "snapshot_listen"}, f.Name)
 	if i := slices.IndexFunc(items, isLoneOption); hasOptions && i > 0 && n.Style&yaml.FlowStyle != 0 {
 		d.faultf(items[i], path, `%s: a comma divides this list; put each address with its options in quotes, as in ["HOST:PORT,NAME=VALUE"]`, f.Name)
 		return

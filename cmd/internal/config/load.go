@@ -153,6 +153,7 @@ func (c *Config) keepKeysOf(command string) {
 
 // override applies o. The text of the error follows the name of the flag.
 func (c *Config) override(command string, o Override) error {
+	o.Key = CurrentName(o.Key)
 	key, known := c.Key(o.Key)
 	switch {
 	case retired[o.Key] != "":
@@ -211,6 +212,11 @@ func (c *Config) MarshalJSON() ([]byte, error) {
 		for _, f := range keys {
 			if f.UsedBy(c.owner) {
 				values[f.Name] = f.effective()
+			}
+		}
+		for former, name := range renamed { // No field of JSON may disappear.
+			if value, isSet := values[name]; isSet {
+				values[former] = value
 			}
 		}
 		return values

@@ -84,7 +84,7 @@ groups:
           summary: '{{ $labels.instance }} cannot upload its segments in time, so only its disk has them.'
           action: Run `moldtape status`; it shows the backlog and the error. Check the bucket and the network.
 
-      # An open gap causes a lag of up to nak_budget, which is 10 s by default.
+      # An open gap causes a lag of up to gap_timeout, which is 10 s by default.
       - alert: MoldtapeLagging
         expr: max without (session, take) (moldtape_watermark_lag_seconds) > 30
         for: 1m

@@ -16,4 +16,4 @@ channels:
     feed: moldudp64
     lines:                    # Write GROUP:PORT,interface=NAME,source=ADDR. A second entry is line B.
       - EDIT-THIS-LINE
-    # rerequest: [HOST:PORT]  # The venue's request server repairs gaps.
+    # request_server: [HOST:PORT]  # The venue's request server repairs gaps.

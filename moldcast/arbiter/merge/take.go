@@ -33,7 +33,7 @@ type Take struct {
 	Links   *joins.Lines
 	Sources []joins.Source // one for each source of repairs
 
-	Sender   *Sender    // receives the requests of --rerequest source:PORT; may be nil
+	Sender   *Sender    // receives the requests of --request-server source:PORT; may be nil
 	senders  []*Sender  // all that have followed it
 	found    []*Sender  // is reused by SendersOn
 	patience []patience // for each line, if there are several

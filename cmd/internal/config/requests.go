@@ -92,7 +92,7 @@ func (c *Channel) checkServers(f feed.Properties) error {
 	isLine := func(g recovery.AnswerGroup) bool {
 		return slices.ContainsFunc(c.Lines, func(l capture.Line) bool { return l.Addr == g.Addr })
 	}
-	for i, s := range c.Rerequest {
+	for i, s := range c.RequestServers {
 		switch err := s.check(f.Name); {
 		case !f.Requests && !isVenue:
 			return fmt.Errorf("channel %s is %s, whose requests moldtape cannot send; remove the key (or set it to [] for this channel), and use a second line or recovery", c.Name, f.Name)
@@ -102,7 +102,7 @@ func (c *Channel) checkServers(f feed.Properties) error {
 			return err
 		case slices.ContainsFunc(s.Options.Answers, isLine):
 			return errors.New("a group of answers= is also a line; name it only in answers=")
-		case isVenue && slices.ContainsFunc(c.Rerequest[:i], func(o Server) bool { return o.Addr == s.Addr }):
+		case isVenue && slices.ContainsFunc(c.RequestServers[:i], func(o Server) bool { return o.Addr == s.Addr }):
 			return fmt.Errorf("%s is listed twice; repeat answers= for several groups", s.Addr)
 		}
 	}
