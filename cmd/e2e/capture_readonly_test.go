@@ -73,11 +73,12 @@ func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
 		{"import", input, "--session", "NEW", "--channel", "new"},
 		{"hold", "E2E", "--reason", "case"},
 		{"prune", "--keep", "0"},
+		{"prune", "--max-bytes", "1"},
 		{"evidence", "sign", "--key", tsatest.NewKey(t)},
 	} {
 		p := Start(t, work, append(args, "--archive", archive)...)
 		p.Exit(1)
-		if stderr := p.Stderr.String(); !strings.Contains(stderr, "read-only file system") {
+		if stderr := p.Stderr.String(); !strings.Contains(stderr, "read-only file system") || strings.Contains(stderr, "must be kept") {
 			t.Errorf("%v: %s", args, stderr)
 		}
 	}

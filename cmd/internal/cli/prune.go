@@ -116,7 +116,7 @@ func (c *pruneCommand) prune(ctx context.Context, a *store.Archive) error {
 
 // print writes the report, and returns err.
 func (c *pruneCommand) print(report retention.Report, err error) error {
-	wasRefused := err != nil && report.BytesBefore == 0 && len(report.Items) == 0 // Its sizes would be false.
+	wasRefused := err != nil && len(report.Items)+len(report.Snapshots) == 0 // Only the error says why nothing was deleted.
 	printErr := c.printResult(report, func(w io.Writer) {
 		if !wasRefused {
 			printPrune(c.env, w, report)
