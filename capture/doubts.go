@@ -126,12 +126,11 @@ func (r *recording) reportJoins() {
 			return
 		}
 		join := doubts[i].Range
-		cause := "the sender may have restarted"
+		text := doubts[i].ExplainJoin()
 		if outages := r.View().Explain(nil, doubts[i:i+1]); len(outages) > 0 {
-			cause = outages[0].Describe(time.UTC)
+			text += "; " + outages[0].Describe(time.UTC)
 		}
-		text := "nothing shows that these messages belong to one take; " + cause
-		r.log.Warn(text, "join", doubts[i])
+		r.log.Warn("possible restart of the sender", "cause", text, "do", "to check that, run `moldtape repair "+r.Ref().String()+" --from SOURCE`")
 		entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: join.First, LastSeq: join.Next - 1, Reason: text}
 		if err := r.Archive.Audit(entry); err != nil {
 			r.log.Error("the audit log cannot be written", "err", err)

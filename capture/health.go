@@ -14,11 +14,11 @@ import (
 
 // The states of a channel.
 const (
-	StateOK       = "ok"
-	StateDegraded = "degraded" // Status.Reasons says why.
+	StateOK       = "ok"       // The channel works now. Earlier losses show in the verdict.
+	StateDegraded = "degraded" // It records, but has a problem.
 	StateEnded    = "ended"    // All sessions have ended, and no gap is open.
-	StateStopped  = "stopped"
-	StateFailed   = "failed" // Status.Error says why.
+	StateStopped  = "stopped"  // The capture has stopped it.
+	StateFailed   = "failed"   // An error has ended its recording.
 )
 
 // The reasons for StateDegraded.
@@ -30,7 +30,7 @@ const (
 
 	ReasonLineConflict  = "line_conflict"  // One line carries other messages than another one.
 	ReasonUnknownSender = "unknown_sender" // The sender of a line without source= has changed within the last 10 s.
-	ReasonSessionLimit  = "session_limit"  // A session is not recorded, because too many are alive.
+	ReasonSessionLimit  = "session_limit"  // A session is not recorded, because too many are open.
 	ReasonTimestamps    = "timestamps"     // A packet has lacked a usable time of its card or switch within the last 10 s.
 
 	ReasonQuota         = "quota"          // The day's quota at a venue's server is spent.
@@ -133,7 +133,8 @@ func (c *Channel) watch(now moldcast.Instant) {
 	h := &c.health
 	if h.gap.shouldLog(now) {
 		o := c.openGaps()
-		c.log.Warn("degraded: a gap stays open", "reason", ReasonGap, "since", c.wall(h.gap.since), "gaps", o.Gaps, "messages", o.Messages)
+		c.log.Warn("degraded: a gap stays open", "reason", ReasonGap, "since", c.wall(h.gap.since), "gaps", o.Gaps, "messages", o.Messages,
+			"check", "the lines and the request server, with `moldtape status`")
 	}
 	// The archive logs a failed seal itself, and Run returns a final failure.
 	st := c.sink.storage()
@@ -141,7 +142,7 @@ func (c *Channel) watch(now moldcast.Instant) {
 	if st.Failing() != h.failing && c.sink.archive.Err() == nil {
 		h.failing = st.Failing()
 		if h.failing {
-			c.log.Error("archive fails: messages are received but not stored", "since", st.Since, "err", st.Error, "do", st.Advice)
+			c.log.Error("the archive cannot be written: messages are received but not stored", "since", st.Since, "err", st.Error, "do", st.Advice)
 		} else {
 			c.log.Warn("archive works again", "failed_for", now.Sub(h.storage.since).Round(time.Millisecond))
 		}
@@ -177,7 +178,7 @@ func (c *Channel) watchVenues(now moldcast.Instant, cond *venueCondition, reason
 	}
 }
 
-const sessionLimitText = "too many sessions are alive, so another one is not recorded; name the venue with source=, or the right sessions with --session"
+const sessionLimitText = "too many sessions are open, so another one is not recorded; name the venue with source=, or the right sessions with --session"
 
 func (c *Channel) watchSessionLimit(now moldcast.Instant) {
 	limit, fullAt := &c.health.sessionLimit, c.receiver.Arbiter.FullAt
@@ -233,10 +234,10 @@ func (c *Channel) watchConflicts(now moldcast.Instant) {
 	for i := range c.health.lines {
 		l := &c.health.conflicts[i]
 		if l.set(now, c.receiver.Arbiter.Contradicts(i), now) {
-			c.log.Info("recovered: line no longer contradicts another one", "line", moldcast.LineName(i), "after", now.Sub(l.since))
+			c.log.Info("recovered: the lines carry the same messages again", "line", moldcast.LineName(i), "after", now.Sub(l.since))
 		}
 		if l.shouldLog(now) {
-			c.log.Warn("degraded: line contradicts another one", "reason", ReasonLineConflict,
+			c.log.Warn("degraded: the lines carry different messages", "reason", ReasonLineConflict,
 				"line", moldcast.LineName(i), "group", c.inbox.Line(i).Addr, "check", "that all lines carry the same feed")
 		}
 	}
@@ -260,7 +261,7 @@ func (c *Channel) watchCounters(now moldcast.Instant) {
 		return
 	}
 	if n.Conflicts > h.warned.Conflicts || n.Implausible > h.warned.Implausible {
-		c.log.Warn("packets that contradict the stream were dropped; check for another sender on the group, or a source of repairs with another take", "conflicts", n.Conflicts, "implausible", n.Implausible)
+		c.log.Warn("packets were dropped, because they do not fit the recorded sequence; check for another sender on the group, or a request server with another take", "conflicts", n.Conflicts, "implausible", n.Implausible)
 		h.warnedAt = now
 	}
 	if n.QueueDropped > h.warned.QueueDropped && !h.failing {

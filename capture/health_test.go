@@ -162,7 +162,7 @@ func TestContradictingLineDegrades(t *testing.T) {
 		}
 		sendOnBoth(30, 0)
 		l.want("ok")
-		l.logged("recovered: line no longer contradicts", 1)
+		l.logged("recovered: the lines carry the same", 1)
 	})
 }
 

@@ -105,9 +105,9 @@ func (l LineStatus) TotalLoss() float64 { return l.LossShare(measure.LineCounter
 
 // The states of a line.
 const (
-	LineLive    = "live"
-	LineSilent  = "silent"  // for three heartbeat intervals
-	LineStandby = "standby" // silent, as Line.Standby permits
+	LineLive    = "live"    // It delivers packets. With a loss of 1 %, tables call it `lossy`.
+	LineSilent  = "silent"  // It has delivered nothing for three heartbeat intervals.
+	LineStandby = "standby" // It is silent, and has the option `standby`.
 )
 
 // Distribution summarizes a histogram. A quantile is at most 1/32 too high.

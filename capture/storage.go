@@ -23,9 +23,9 @@ type Storage struct {
 
 // The states of Storage.
 const (
-	storageOK       = "ok"
-	storageDegraded = "degraded" // messages are stored, but a journal cannot be sealed
-	storageFailing  = "failing"  // messages are not stored
+	storageOK       = "ok"       // Messages are stored.
+	storageDegraded = "degraded" // They are stored, but a journal cannot be sealed.
+	storageFailing  = "failing"  // They are not stored.
 )
 
 // Degraded reports whether storing or sealing fails.
@@ -35,7 +35,7 @@ func (s Storage) Degraded() bool { return s.State == storageDegraded || s.Failin
 func (s Storage) Failing() bool { return s.State == storageFailing }
 
 var (
-	errStalled  = errors.New("nothing becomes durable, because the disk does not answer or another writer keeps a lock")
+	errStalled  = errors.New("nothing is synced to disk, because the disk does not answer or another writer keeps a lock")
 	errSlowLoad = errors.New("new messages wait until their recording is read from the archive")
 )
 

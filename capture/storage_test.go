@@ -62,7 +62,7 @@ func TestFullDiskShowsInStatusAndLog(t *testing.T) {
 	}
 	r.archive.disk.full.Store(false)
 	r.until("room", func(s Status) bool { return !s.Storage.Degraded() && log.count("archive works again") > 0 })
-	for _, text := range []string{"archive fails", "free some space", "archive works again"} {
+	for _, text := range []string{"the archive cannot be written", "free some space", "archive works again"} {
 		if n := log.count(text); n != 1 {
 			t.Errorf("%q is logged %d times", text, n)
 		}

@@ -294,7 +294,7 @@ func TestRestartWhileTheNodeIsDownIsNeverOneSoundTake(t *testing.T) {
 			d.stop()
 			r := d.verify()
 			if r.Sessions == 1 && !slices.ContainsFunc(r.Recordings[0].Doubts, moldcast.Doubt.IsOpenJoin) {
-				d.t.Errorf("one take without an unchecked join: %+v", r)
+				d.t.Errorf("one take without a possible restart: %+v", r)
 			}
 		})
 	}

@@ -7,10 +7,11 @@ import (
 )
 
 // A Doubt is something that a receiver has seen, and that the stored messages do not show.
-// It is an unchecked join, or a loss of unknown size.
+// It is a possible restart, or a loss of unknown size.
 //
-// An unchecked join is a place where nothing shows that both sides belong to one take. Its
+// A possible restart is a place where nothing shows that both sides belong to one take. Its
 // Range begins with a message of one side, and ends with a message of the other side.
+// The code calls that place a join. No text for users does, because they join groups.
 //
 // The Range of a loss has one message: the first one that was not known to exist.
 type Doubt struct {
@@ -23,32 +24,25 @@ type Doubt struct {
 // DoubtReason says what has caused a Doubt.
 type DoubtReason string
 
-// The reasons of an unchecked join.
+// The reasons of a possible restart.
 const (
-	Skipped  DoubtReason = "skipped"  // The numbers skip after a pause, in which the sender may have restarted.
-	Late     DoubtReason = "late"     // Messages from a line or a file lie below the head, and came much later.
-	Conflict DoubtReason = "conflict" // A sender has repeated numbers with other bytes.
-	Source   DoubtReason = "source"   // A source of repairs could not be compared with a stored message.
-	Several  DoubtReason = "several"  // Several joins were merged, or their record is damaged.
-
-	// Unconfirmed means that the source doubts these messages itself, or that they came without a
-	// comparison. Any of them may be wrong, so the two ends prove nothing.
-	Unconfirmed DoubtReason = "unconfirmed"
-
-	// Replaced means that a source has supplied all messages, so no other side is left.
-	Replaced DoubtReason = "replaced"
+	Skipped     DoubtReason = "skipped"     // The numbers skip after a pause, in which the sender may have restarted.
+	Late        DoubtReason = "late"        // Messages have filled a hole much too late.
+	Conflict    DoubtReason = "conflict"    // A sender has repeated numbers with other bytes.
+	Source      DoubtReason = "source"      // A source of repairs could not be compared with a stored message.
+	Several     DoubtReason = "several"     // Several possible restarts were merged, or their record is damaged.
+	Unconfirmed DoubtReason = "unconfirmed" // The source doubts these messages itself, or they came without a comparison.
+	Replaced    DoubtReason = "replaced"    // A source has supplied all messages, so nothing could be compared.
 )
 
 // The reasons of a loss of unknown size.
 const (
-	Dropped   DoubtReason = "dropped"   // This host has dropped packets, and no later one has shown the head.
-	Undecided DoubtReason = "undecided" // The capture was killed while packets waited for a decision.
-
-	// Unexplained is only stored as accepted. It stands for files that differ from the inventory.
-	Unexplained DoubtReason = "unexplained"
+	Dropped     DoubtReason = "dropped"     // This host has dropped packets, and no later one has shown their numbers.
+	Undecided   DoubtReason = "undecided"   // The capture was killed while packets waited for a decision.
+	Unexplained DoubtReason = "unexplained" // A person has accepted files that differ from the audit log.
 )
 
-// IsJoin reports whether d is an unchecked join. An unknown reason counts as a loss.
+// IsJoin reports whether d is a possible restart. An unknown reason counts as a loss.
 func (d Doubt) IsJoin() bool {
 	switch d.Reason {
 	case Skipped, Late, Conflict, Source, Several, Unconfirmed, Replaced:
@@ -62,7 +56,7 @@ func (d Doubt) HasTwoSides() bool {
 	return d.Reason == Skipped || d.Reason == Late || d.Reason == Source
 }
 
-// IsOpenJoin reports whether d is an unchecked join that nobody has proved or accepted.
+// IsOpenJoin reports whether d is a possible restart that nobody has proved or accepted.
 func (d Doubt) IsOpenJoin() bool { return d.State == Open && d.IsJoin() }
 
 // IsOpenLoss reports whether d is a loss that nobody has explained or accepted.
@@ -73,12 +67,10 @@ type DoubtState string
 
 // The states of a Doubt.
 const (
-	Open     DoubtState = ""
-	Accepted DoubtState = "accepted" // A person has accepted it without a proof.
-	Proved   DoubtState = "proved"   // A source has shown that nothing is wrong.
-
-	// Provisional means that the doubt is open only if its writer stops without ending it.
-	Provisional DoubtState = "provisional"
+	Open        DoubtState = ""            // It counts against the verdict.
+	Accepted    DoubtState = "accepted"    // A person has accepted it without a proof.
+	Proved      DoubtState = "proved"      // A source has shown that nothing is wrong.
+	Provisional DoubtState = "provisional" // It counts only if its writer stops without ending it.
 )
 
 // String returns a text such as "20..31 (skipped)" or "after 2000 (dropped)".
@@ -96,11 +88,16 @@ func (d Doubt) String() string {
 func (d Doubt) Describe() string {
 	switch {
 	case d.IsJoin():
-		return "unchecked join " + d.String()
+		return "possible restart " + d.String()
 	case d.Reason == Unexplained:
 		return d.String()
 	}
 	return "loss of unknown size " + d.String()
+}
+
+// ExplainJoin describes a possible restart in a sentence.
+func (d Doubt) ExplainJoin() string {
+	return fmt.Sprintf("the sender may have restarted between messages %d and %d", d.Range.First, d.Range.Next-1)
 }
 
 // doubtJSON is how a Doubt is stored and printed. Both ends are inclusive.

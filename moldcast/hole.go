@@ -73,17 +73,12 @@ type HoleReason string
 
 // The reasons of a hole.
 const (
-	NotCaptured   HoleReason = "not_captured"  // No other reason was recorded.
-	Unrecoverable HoleReason = "unrecoverable" // The messages were lost, and no repair succeeded in time.
-	Damaged       HoleReason = "damaged"       // The stored messages fail their checksum.
-	Pruned        HoleReason = "pruned"        // Retention has deleted the messages.
-
-	// Quota marks lost messages that were not requested, because the venue's quota was spent.
-	Quota HoleReason = "quota"
-
-	// NoRetransmission marks lost messages of a venue whose server was not named, or whose
-	// protocol moldtape does not speak. No line and no other moldtape node has delivered them.
-	NoRetransmission HoleReason = "no_retransmission"
+	NotCaptured      HoleReason = "not_captured"      // The capture was down, its disk was full, or an imported file lacks them.
+	Unrecoverable    HoleReason = "unrecoverable"     // The messages were lost, and no repair succeeded in time.
+	Damaged          HoleReason = "damaged"           // They fail their checksum, or their file is missing.
+	Pruned           HoleReason = "pruned"            // Retention has deleted the messages.
+	Quota            HoleReason = "quota"             // The quota at the venue's server was spent.
+	NoRetransmission HoleReason = "no_retransmission" // No server of the venue was configured, and no other node sent them.
 )
 
 // Advice returns the end of a reader's error about a hole, or "". A reader does not store the

@@ -107,7 +107,7 @@ type Held struct {
 	// the highest. All three are 0 for a new session.
 	First, Next, Head Seq
 	Holes             []Hole
-	Joins             []Doubt // the unchecked joins that are open
+	Joins             []Doubt // the possible restarts that are open
 	HeadTime          Stamp   // the time of the highest message, or 0
 	Skew              Stamp   // its Piece.Skew, within 10 ms
 	Ended             bool

@@ -28,21 +28,31 @@ type Status struct {
 // Over reports whether the last loop has ended.
 func (s Status) Over() bool { return s.Ended && s.Loop >= s.Loops }
 
+// The states of a replay.
+const (
+	stateStarting = "starting" // No packet is sent yet.
+	statePlaying  = "playing"  // It sends packets.
+	statePaused   = "paused"   // A user has paused it.
+	stateWaiting  = "waiting"  // It waits until a hole is filled.
+	stateStopping = "stopping" // It was interrupted.
+	stateEnded    = "ended"    // The last message is sent.
+)
+
 // State returns starting, playing, paused, waiting, stopping or ended.
 func (s Status) State() string {
 	switch {
 	case s.Over():
-		return "ended"
+		return stateEnded
 	case s.Stopping:
-		return "stopping"
+		return stateStopping
 	case s.Paused:
-		return "paused"
+		return statePaused
 	case s.Waiting:
-		return "waiting"
+		return stateWaiting
 	case s.Packets == 0 && !s.SentHeartbeat:
-		return "starting"
+		return stateStarting
 	}
-	return "playing"
+	return statePlaying
 }
 
 // Line describes s in one line for a terminal. It shows times in the zone of end,
@@ -57,9 +67,9 @@ func (s Status) Line(end time.Time) string {
 	}
 	line := fmt.Sprintf("%s of %s %3d%%  ", position, end.Format("15:04:05.0 MST"), int(s.Percent))
 	switch state := s.State(); {
-	case state == "waiting":
+	case state == stateWaiting:
 		line += "waiting at a hole"
-	case state != "playing":
+	case state != statePlaying:
 		line += state
 	case s.Speed == 0:
 		line += "speed max"

@@ -7,7 +7,7 @@
 // exactly one Reason.
 //
 // A receiver relies on all messages of an answer being of one take. So an answer
-// has at most one message of each unchecked join. A recovery stream cannot end
+// has at most one message of each possible restart. A recovery stream cannot end
 // there, so it announces the joins instead.
 //
 // A StreamServer sends recovery streams over SoupBinTCP: an optional snapshot,

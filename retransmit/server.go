@@ -256,7 +256,7 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	case len(packet) > moldcast.MaxDatagram:
 		return outcome{why: ReadFailed, err: errors.New("the message does not fit a datagram")}
 	case n > 0 && hidesJoin(v, packet, r.First, cold):
-		return outcome{why: Missing, err: errors.New("the message and the one before it are large, and lie in an unchecked join")}
+		return outcome{why: Missing, err: errors.New("the message and the one before it are large, and lie in a possible restart")}
 	case n > 0:
 		packet, n = endAtJoin(v, packet, r.First, n)
 		moldcast.AppendHeader(packet[:0], r.Session, r.First, uint16(n))
@@ -296,7 +296,7 @@ func (s *Server) count(now moldcast.Instant, r request, o outcome) bool {
 	}
 	switch {
 	case o.why == NotAllowed && s.log.due(int(o.why)):
-		s.log.Warn("request from outside the allow-list is not answered", "from", r.from, "session", r.Session,
+		s.log.Warn("a request from outside the allowed networks is not answered", "from", r.from, "session", r.Session,
 			"help", "to answer this client, add its network to the key allow")
 	case o.why == ReadFailed && s.log.due(int(o.why)):
 		s.log.Error("archive cannot be read for a request", "session", r.Session, "range", r.Range(), "error", o.err)

@@ -22,11 +22,11 @@ const (
 	Repeated                     // The same request still waits for its answer.
 	ClientRate                   // The client exceeds its rate.
 	TotalRate                    // All clients together exceed their rate.
-	UnknownSession               // Config.Sessions does not have the session.
-	BelowFirst                   // The request begins below the first message.
-	BeyondHead                   // The request begins at or above the head.
-	Missing                      // The request begins in a hole.
-	ColdFull                     // Too many requests wait for the disk or for Upstream.
+	UnknownSession               // No served channel has the session, or several do.
+	BelowFirst                   // The message precedes the recording, or was pruned.
+	BeyondHead                   // The message is newer than the last stored one.
+	Missing                      // The request begins in a hole, or crosses a possible restart.
+	ColdFull                     // Too many requests wait for the disk or for the capture's sources.
 	ReadFailed                   // The archive could not be read.
 	SendFailed                   // The kernel refused the answer.
 	Stopped                      // The server stopped while the request waited.
@@ -139,7 +139,7 @@ const (
 	ReaderHistory ReaderState = "history" // It receives stored messages.
 	ReaderWaiting ReaderState = "waiting" // It waits for the disk.
 	ReaderGap     ReaderState = "gap"     // It waits for missing messages.
-	ReaderLive    ReaderState = "live"    // It has reached the head.
+	ReaderLive    ReaderState = "live"    // It has reached the newest message.
 )
 
 // ReaderInfo describes the reader of a recovery stream.

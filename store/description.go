@@ -15,10 +15,10 @@ type State string
 
 // The states of a recording.
 const (
-	Live    State = "live"    // a process records it now, and it has not ended
-	Ended   State = "ended"   // it has an End of Session, or its sender continued under another name
-	Stopped State = "stopped" // it has not ended, and no process records it
-	Deleted State = "deleted" // a user has deleted all of it
+	Live    State = "live"    // A process records it now.
+	Ended   State = "ended"   // Its session has ended, or its sender has begun another session or take.
+	Stopped State = "stopped" // The capture or the imported file stopped before the end.
+	Deleted State = "deleted" // A user has deleted all of it.
 )
 
 // Info describes a recording. It is an element of `sessions --json`.

@@ -1,12 +1,11 @@
 // Package store keeps recorded messages in an archive. They are appended to a journal as
 // they arrive. In the background each journal is sealed into compressed, immutable
-// segments. A [Recording] writes, and a [View] reads both forms alike. README.md is the
-// guide for operators.
+// segments. A [Recording] writes, and a [View] reads both forms alike.
 //
 // # Packages
 //
 // Every import points down: a package imports only from lower rows. The rows below this
-// package lie in the folder internal. They know no [Archive], and FORMAT.md gives their bytes.
+// package lie in the folder internal. They know no [Archive], and cmd/manual/15-format.md gives their bytes.
 //
 //	jobs      reader      lists, reads and follows recordings in another program.
 //	   │      restore     replaces a damaged file with its exact copy.

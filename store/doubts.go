@@ -49,7 +49,7 @@ func (r *Recording) SettleDoubt(d moldcast.Doubt) {
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Settle(d)) })
 }
 
-// JoinsIn returns the bounds of the unchecked joins that have a message in r, or the zero range.
+// JoinsIn returns the bounds of the possible restarts that have a message in r, or the zero range.
 // A join counts until it is proved, even if it is accepted. It includes the neighbours of its messages in doubt.
 func (v *View) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
 	v.locked(func(h *holdings) { bounds = h.ledger.Doubts.JoinsIn(r) })
@@ -57,7 +57,7 @@ func (v *View) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
 }
 
 // UpToJoin returns the leading part of r that is known to be of one take. It has at most one
-// message of each unchecked join, and it is empty only if r is.
+// message of each possible restart, and it is empty only if r is.
 //
 // A join is stored before its messages. So call UpToJoin and JoinsIn after reading the messages.
 func (v *View) UpToJoin(r moldcast.Range) (part moldcast.Range) {

@@ -27,7 +27,7 @@ func (v *View) StoreFindings() {
 		return
 	}
 	if err := v.archive.backend.Write(nil, v, &history.Entry{Found: &history.Found{Faults: found}}); err != nil {
-		v.archive.opts.Log.Warn("what was found cannot be stored, so other commands do not show it", "recording", v.ref, "err", err)
+		v.archive.opts.Log.Warn("the result of this check cannot be stored, so other commands do not show it", "recording", v.ref, "err", err)
 	}
 }
 

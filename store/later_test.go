@@ -18,7 +18,7 @@ import (
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 )
 
-// These tests act as a later version; see "Versions" in FORMAT.md.
+// These tests act as a later version; see "Versions" in cmd/manual/15-format.md.
 
 const newer = `{"format":5,"needs":"2.3.0","id":{"another":"type"}}`
 

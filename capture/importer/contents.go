@@ -82,11 +82,11 @@ func (r *Report) noteFit(x *Content) {
 		x.jumps, x.Packets, x.firstJump.frame, x.firstJump.got, x.firstJump.want)
 	switch {
 	case x.jumps == 0:
-		r.notef("%s: the row %s fits: each of %d packets continues the numbers of its line", name, x.Feed, x.Packets)
+		r.notef("%s: the framing %s fits: each of %d packets continues the numbers of its line", name, x.Feed, x.Packets)
 	case 2*x.jumps > x.Packets:
-		r.faultf("", "%s: the row %s does not fit: %s; check order, sequence and numbers", name, x.Feed, where)
+		r.faultf("", "%s: the framing %s does not fit: %s; check order, sequence and numbers", name, x.Feed, where)
 	default:
-		r.notef("%s: %s; unless the file has a loss, a restart or a loop there, check numbers and the heartbeat of the row %s", name, where, x.Feed)
+		r.notef("%s: %s; unless the file has a loss, a restart or a loop there, check numbers and the heartbeat of the framing %s", name, where, x.Feed)
 	}
 }
 

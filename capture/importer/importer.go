@@ -222,7 +222,7 @@ func (im *importer) importFiles(ctx context.Context, files []*file, streams *str
 
 // reportUnusedResent adds a note, or a fault if the files have nothing else.
 func (im *importer) reportUnusedResent() {
-	const text = "channel %s: %d resent messages lie outside the recordings or lack evidence, and were not stored; import the lines first, or keep the group with --filter G:P --feed raw"
+	const text = "channel %s: %d resent messages cannot be matched to a recording, and were not stored; import the lines first, or keep the group with --filter G:P --feed raw"
 	for _, c := range im.channels {
 		switch n := c.arbiter.Counters.UnusedResent; {
 		case n == 0:

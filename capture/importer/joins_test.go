@@ -236,7 +236,7 @@ func TestCaptureOfTheLineProvesAFilledJoin(t *testing.T) {
 		captureFile(t, "2.pcap", timeline(t, "@1m, A a1001..2000")...))
 	whole := captureFile(t, "whole.pcap", timeline(t, "B a1..3000")...)
 	report := mustImport(t, dir, config{Channel: "c"}, whole)
-	if notes := strings.Join(report.Notes, "\n"); !strings.Contains(notes, "does not prove the join 1001..2001") {
+	if notes := strings.Join(report.Notes, "\n"); !strings.Contains(notes, "does not rule out the possible restart 1001..2001") {
 		t.Errorf("the notes on a file with the sender of an export are %q", notes)
 	}
 

@@ -104,7 +104,7 @@ func (im *importer) noteRole(f *capfile.Flow, t target) {
 	case f.Resends:
 		im.report.notef("%v is a retransmission group, so it only fills holes; --filter %[1]v --feed raw stores all its packets", f.Dst)
 	case f.Loops:
-		im.report.notef("%v is a loop, such as one of snapshots, so it is stored as a raw recording; --filter %[1]v with --feed NAME stores a take for each round; if it is no loop, the feed or its row is wrong", f.Dst)
+		im.report.notef("%v is a loop, such as one of snapshots, so it is stored as a raw recording; --filter %[1]v with --feed NAME stores a take for each round; if it is no loop, the feed or its framing is wrong", f.Dst)
 	}
 }
 

@@ -39,7 +39,7 @@ func (t *take) OpenJoin(d moldcast.Doubt) { t.AddDoubt(d) }
 func (t *take) EndJoin(d moldcast.Doubt) {
 	im := t.channel.im
 	if t.mayBeOwnExport(d.Range) {
-		im.report.notef("%v: %s does not prove the join %v, because it may be an export of this recording; import a capture of the line, or run `moldtape repair`",
+		im.report.notef("%v: %s does not rule out the possible restart %v, because it may be an export of this recording; import a capture of the line, or run `moldtape repair`",
 			t.Ref(), im.current.Name, d.Range)
 		return
 	}

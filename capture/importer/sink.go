@@ -337,7 +337,7 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 func (t *take) notePruned(first moldcast.Seq) {
 	if !t.notedPruned && first < t.View().Joinable() {
 		t.notedPruned = true
-		t.channel.im.report.notef("%v: pruned messages count as known, but are neither compared nor stored again; use another --channel to store them", t.Ref())
+		t.channel.im.report.notef("%v: pruned messages count as duplicates, but are neither compared nor stored again; use another --channel to store them", t.Ref())
 	}
 }
 

@@ -82,7 +82,7 @@ func (r *Recording) send(method string, argument, result any) {
 		return
 	}
 	if err := r.client.Call(service+"."+method, argument, result); err != nil {
-		r.err = fmt.Errorf("the capture of %v has not taken the repair: %w; run the repair again", r.Ref(), err)
+		r.err = fmt.Errorf("the capture of %v has not stored the repair: %w; run the repair again", r.Ref(), err)
 	}
 }
 

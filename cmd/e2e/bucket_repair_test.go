@@ -116,7 +116,7 @@ func TestALostCopyIsAFaultUntilAnotherNodeProvesIt(t *testing.T) {
 	wantVerdict(t, dir, store.Complete)
 }
 
-// importWithJoin leaves an unchecked join: a later file fills a hole, and has no stored message.
+// importWithJoin leaves a possible restart: a later file fills a hole, and has no stored message.
 func importWithJoin(t *testing.T, dir string) {
 	t.Helper()
 	importRanges(t, dir, 1, 101, 201, 301)

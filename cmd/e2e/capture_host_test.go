@@ -38,7 +38,7 @@ func TestAStalledCaptureIsDegradedAndEndsOnSIGTERM(t *testing.T) {
 	})
 	c.Signal(syscall.SIGTERM)
 	c.Exit(1)
-	if stderr := c.Stderr.String(); !strings.Contains(stderr, "messages that are not durable are lost") {
+	if stderr := c.Stderr.String(); !strings.Contains(stderr, "messages that are not synced are lost") {
 		t.Error(stderr)
 	}
 }

@@ -205,7 +205,7 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	key := tsatest.NewKey(t)
 	Run(t, dir, 0, "evidence", "sign", "--key", key)
 	capture, _ = start(http, "100ms")
-	feed.send() // A skip across a slow restart would be an unchecked join.
+	feed.send() // A skip across a slow restart would be a possible restart.
 	hole, lost := feed.skip()
 	feed.send()
 	b.shows(".verdict.bad", "Messages lost on channel default")

@@ -56,7 +56,7 @@ func pullAs(user, addr, session, seq string) (outcome string, file, state []byte
 			outcome = fmt.Sprintf("accepted %s at %s, ", bytes.TrimSpace(b[:10]), bytes.TrimSpace(b[10:]))
 			seq = strings.TrimSpace(string(b[10:]))
 		case 'J':
-			return "soup: login rejected: " + map[string]string{"A": "not authorised", "S": "session not available"}[string(b)], file, state
+			return "SoupBinTCP: login rejected: " + map[string]string{"A": "not authorised", "S": "session not available"}[string(b)], file, state
 		case 'U':
 			switch b[0] {
 			case 'B':

@@ -20,7 +20,7 @@ const reviewEvery = 25 * time.Millisecond
 type Arbiter struct {
 	Counters merge.Counters
 
-	// FullAt is when a session was last refused or closed because too many are alive, or 0.
+	// FullAt is when a session was last refused or closed because too many are open, or 0.
 	FullAt moldcast.Instant
 
 	cfg     Config

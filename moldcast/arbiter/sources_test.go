@@ -213,7 +213,7 @@ func TestADoubtOfAServerComesWithItsMessages(t *testing.T) {
 	}
 }
 
-// A server holds one or two takes, with an unchecked join between them. The lines carry one of
+// A server holds one or two takes, with a possible restart between them. The lines carry one of
 // the takes, and have gaps anywhere but in that join. The server comes up at any time.
 func TestAComparisonCountsOnlyForItsSideOfAServersJoin(t *testing.T) {
 	for seed := range uint64(600) {

@@ -53,11 +53,11 @@ type Status string
 
 // Only the levels of a degraded book may differ from the venue's.
 const (
-	OK       Status = "ok"
+	OK       Status = "ok"       // The book has every message since the day began, or since it was cleared.
 	Halted   Status = "halted"   // Trading is stopped, or orders wait for an auction. The book may be crossed.
 	Crossed  Status = "crossed"  // The best bid is not below the best offer, although the symbol is trading.
-	Degraded Status = "degraded" // Book.Fault has the reason.
-	Unknown  Status = "unknown"  // No message has named the symbol yet, so there is no Book.
+	Degraded Status = "degraded" // The levels may differ from the venue's.
+	Unknown  Status = "unknown"  // No message has named the symbol yet.
 )
 
 // Book is the order book of one symbol. Only Books changes it.

@@ -67,7 +67,7 @@ func Of(f moldcast.Feed) (Framing, error) {
 	}
 	row, err := NewRow(f.Name, f.Row)
 	if err != nil {
-		return nil, fmt.Errorf("the feed %q is unknown; a newer version may read its row: %w", f.Name, err)
+		return nil, fmt.Errorf("the feed %q is unknown; a newer version may read its framing: %w", f.Name, err)
 	}
 	return row, nil
 }

@@ -43,7 +43,7 @@ type Snapshot interface {
 	Done() error
 }
 
-var errNoSnapshot = errors.New("the peer has no snapshot")
+var errNoSnapshot = errors.New("the recovery server has no snapshot")
 
 // usePeers fetches the snapshot, and follows the peers while the line is silent.
 // So a session can be received after its sender has stopped.
@@ -110,7 +110,7 @@ func (l *Listener) follow(ctx context.Context, addr string) error {
 }
 
 // join fetches a snapshot while the live stream is buffered, and then starts the
-// delivery. If no peer has a snapshot, it starts without one.
+// delivery. If no recovery server has a snapshot, it starts without one.
 func (l *Listener) join(ctx context.Context) {
 	log := l.cfg.Log
 	addrs := slices.Clone(l.cfg.Peers.Addrs)
@@ -135,7 +135,7 @@ func (l *Listener) join(ctx context.Context) {
 		}
 	}
 	if seq == 0 && err == nil {
-		log.Warn("no peer has a snapshot; delivery begins without one")
+		log.Warn("no recovery server has a snapshot; delivery begins without one")
 	}
 	l.Do(ctx, func() {
 		l.err = cmp.Or(l.err, err)
@@ -151,7 +151,7 @@ func (l *Listener) beginAfterSnapshot(seq moldcast.Seq) {
 	d.first = cmp.Or(seq, wanted, 1)
 	d.paused = false
 	if d.first < d.next {
-		l.err = cmp.Or(l.err, errors.New("the peers no longer have a snapshot"))
+		l.err = cmp.Or(l.err, errors.New("the recovery servers no longer have a snapshot"))
 	}
 	d.advance(moldcast.Range{Next: d.first})
 	l.forgetDelivered()
@@ -161,7 +161,7 @@ func (l *Listener) beginAfterSnapshot(seq moldcast.Seq) {
 // an error of the Snapshot.
 func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast.Seq, failed, err error) {
 	if l.contradicts(ctx, addr) {
-		return 0, errors.New("the peer holds other messages than the live stream"), nil
+		return 0, errors.New("the recovery server holds other messages than the live stream"), nil
 	}
 	snapshot := l.delivery.Snapshot
 	login := l.cfg.Peers.Login(*l.session, snapshot.Latest())

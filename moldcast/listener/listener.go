@@ -55,7 +55,7 @@ type Delivery struct {
 	// Timeout makes Run fail after this time without a packet or a new message. 0 is never.
 	Timeout time.Duration
 
-	// Proves waits after the last message for the proofs of the unchecked joins.
+	// Proves waits after the last message for the proofs of the possible restarts.
 	Proves bool
 }
 
@@ -388,7 +388,7 @@ func (d *delivered) Lose(r moldcast.Range, _ moldcast.HoleReason) {
 
 func (d *delivered) OpenJoin(join moldcast.Doubt) {
 	if join.Reason != moldcast.Source { // Each long repair has such a join for a moment.
-		d.listener.cfg.Log.Warn("these messages may not continue the others, because the sender may have restarted; a repair can show that they do", "join", join)
+		d.listener.cfg.Log.Warn("the sender may have restarted within these messages; a request server can rule that out", "messages", join)
 	}
 	d.countDoubt(1)
 }

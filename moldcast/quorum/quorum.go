@@ -63,10 +63,10 @@ type ArchiveState uint8
 
 // The states of an archive. Only ArchiveWhole counts.
 const (
-	ArchiveWhole    ArchiveState = iota
-	ArchiveLate                  // It lacks the beginning of the session.
-	ArchiveOther                 // It holds another stream under the same name.
-	ArchiveUnproven              // It reported more than was sent, and no message is compared yet.
+	ArchiveWhole    ArchiveState = iota // It counts towards the quorum.
+	ArchiveLate                         // It lacks the beginning of the session.
+	ArchiveOther                        // It holds another stream under the same name.
+	ArchiveUnproven                     // It reported more than was sent, and no message is compared yet.
 )
 
 func (s ArchiveState) String() string { return [...]string{"whole", "late", "other", "unproven"}[s] }

@@ -75,7 +75,7 @@ func (c *Config) Connect(ctx context.Context, addr string, login soup.Login) (*C
 // Next is the sequence of the message that Read returns next.
 func (c *Connection) Next() moldcast.Seq { return c.next }
 
-// Unchecked includes the peer's unchecked joins in the messages that Read has returned last.
+// Unchecked includes the peer's possible restarts in the messages that Read has returned last.
 func (c *Connection) Unchecked() moldcast.Range { return c.unchecked }
 
 // leadsTo reports whether reading on is cheaper than the login l, and has the same result.
@@ -108,7 +108,7 @@ func (c *Connection) Read(limit moldcast.Seq, timeout time.Duration) (soup.Event
 	for {
 		for len(c.events) == 0 {
 			if c.err != nil && c.reason != "" {
-				return soup.Event{}, fmt.Errorf("%w; the peer reports %q", c.err, c.reason)
+				return soup.Event{}, fmt.Errorf("%w; the server reports %q", c.err, c.reason)
 			} else if c.err != nil {
 				return soup.Event{}, c.err
 			}

@@ -83,7 +83,7 @@ type VenueState string
 
 // The values of VenueState.
 const (
-	VenueOK      VenueState = "ok"
+	VenueOK      VenueState = "ok"          // Nothing has failed.
 	VenuePaused  VenueState = "paused"      // The quota of the second or minute is spent.
 	VenueSpent   VenueState = "quota_spent" // The quota of the day is spent.
 	VenueFailing VenueState = "failing"     // The last request has failed. The server is tried again.

@@ -27,7 +27,7 @@ const (
 	holeFormat = "hole %d..%d"
 	gapFormat  = "gap %d..%d"
 
-	// The debug texts for the server's unchecked joins.
+	// The debug texts for the server's possible restarts.
 	uncheckedFormat = "unchecked %d..%d"
 	uncheckedNone   = "unchecked none"
 )
@@ -52,8 +52,8 @@ const (
 
 // Faults of the peer. All except ErrSilent wrap ErrProtocol.
 var (
-	ErrProtocol   = errors.New("soup: protocol error")
-	ErrSilent     = errors.New("soup: the other end is silent")
+	ErrProtocol   = errors.New("SoupBinTCP: protocol error")
+	ErrSilent     = errors.New("SoupBinTCP: the other end is silent")
 	ErrEmptyFrame = fmt.Errorf("%w: frame without a type", ErrProtocol)
 	ErrType       = fmt.Errorf("%w: unexpected frame type", ErrProtocol)
 	ErrFrameSize  = fmt.Errorf("%w: wrong frame size", ErrProtocol)
@@ -86,7 +86,7 @@ func (c Code) String() string {
 // RejectedError reports that the server rejected the login.
 type RejectedError struct{ Code Code }
 
-func (e *RejectedError) Error() string { return "soup: login rejected: " + e.Code.String() }
+func (e *RejectedError) Error() string { return "SoupBinTCP: login rejected: " + e.Code.String() }
 
 // Blank is the name that selects the server's current session.
 var Blank = moldcast.Session([]byte("          "))
@@ -107,11 +107,11 @@ type Login struct {
 func (l *Login) Validate() error {
 	switch {
 	case len(l.User) > 6:
-		return fmt.Errorf("soup: user %q: want at most 6 bytes", l.User)
+		return fmt.Errorf("SoupBinTCP: user %q: want at most 6 bytes", l.User)
 	case len(l.Password) > 10:
-		return errors.New("soup: password: want at most 10 bytes")
+		return errors.New("SoupBinTCP: password: want at most 10 bytes")
 	case l.Timeout < 0 || l.Timeout > 99999:
-		return fmt.Errorf("soup: heartbeat timeout %d ms: want 0..99999", l.Timeout)
+		return fmt.Errorf("SoupBinTCP: heartbeat timeout %d ms: want 0..99999", l.Timeout)
 	}
 	return nil
 }

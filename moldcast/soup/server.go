@@ -113,7 +113,7 @@ func AppendHeartbeat(dst []byte) []byte { return appendFrame(dst, typeBeat, "") 
 // AppendEnd appends the End of Session.
 func AppendEnd(dst []byte) []byte { return appendFrame(dst, typeEnd, "") }
 
-// AppendUnchecked says that r includes all unchecked joins of the following messages.
+// AppendUnchecked says that r includes all possible restarts of the following messages.
 // It replaces the previous announcement. An empty r means that they have none.
 func AppendUnchecked(dst []byte, r moldcast.Range) []byte {
 	if r.Empty() {

@@ -15,10 +15,10 @@ type Verdict string
 
 // The verdicts.
 const (
-	Pass       Verdict = "pass"
+	Pass       Verdict = "pass"        // The output is right.
 	RequestsOK Verdict = "requests ok" // The handler has no output, so only its requests were judged.
-	Fail       Verdict = "fail"
-	Skip       Verdict = "skip"
+	Fail       Verdict = "fail"        // The output, the requests or the exit code are wrong.
+	Skip       Verdict = "skip"        // The scenario does not apply.
 )
 
 // Result describes one scenario.

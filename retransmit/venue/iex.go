@@ -58,7 +58,7 @@ func describeIEX(r *recovery.IEXRequest) moldcast.Request {
 	return request
 }
 
-// answerIEXDatagram answers for the first numbers of a request, up to the venue's limit or an unchecked join.
+// answerIEXDatagram answers for the first numbers of a request, up to the venue's limit or a possible restart.
 func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) error {
 	rec, err := s.findIEX(r)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/moldtape/moldtape/retransmit/venue"
 )
 
-// serveJoins serves the messages from 1 on, with the unchecked joins 4..5 and 10..13.
+// serveJoins serves the messages from 1 on, with the possible restarts 4..5 and 10..13.
 func serveJoins(t *testing.T, name string, isReplayed bool) (world, take) {
 	a, k := newArchive(t), madeTake(t, name, 1, 1, 20)
 	recording := k.record(t, a)
@@ -41,7 +41,7 @@ func TestNYSERefusesARangeAcrossAJoin(t *testing.T) {
 
 func TestCMERefusesARangeAcrossAJoin(t *testing.T) {
 	w, k := serveJoins(t, cme, false)
-	if got, reason := w.dial("tcp").cmeReplay(408, 1, 4, 5); len(got) > 0 || !strings.Contains(reason, "unchecked join") {
+	if got, reason := w.dial("tcp").cmeReplay(408, 1, 4, 5); len(got) > 0 || !strings.Contains(reason, "possible restart") {
 		t.Errorf("%d packets, and the reason %q", len(got), reason)
 	}
 	got, _ := w.dial("tcp").cmeReplay(408, 1, 5, 10)

@@ -16,7 +16,7 @@ type Recording struct {
 	// Session is the name under which a replay publishes the take. If it is zero, that is the recorded name.
 	Session moldcast.Session
 
-	// IsReplayed makes the server ignore the unchecked joins. A handler must be able to recover
+	// IsReplayed makes the server ignore the possible restarts. A handler must be able to recover
 	// all that a replay has sent, and it does not repeat a refused request.
 	IsReplayed bool
 }

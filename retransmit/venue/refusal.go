@@ -40,7 +40,7 @@ var (
 	errBelow     = refuse(retransmit.BelowFirst, "the range precedes the recording")
 	errBeyond    = refuse(retransmit.BeyondHead, "the range follows the newest message")
 	errMissing   = refuse(retransmit.Missing, "the range is missing in the recording")
-	errJoin      = refuse(retransmit.Missing, "the range crosses an unchecked join of the recording; prove it with `moldtape repair`")
+	errJoin      = refuse(retransmit.Missing, "the range crosses a possible restart of the sender; rule that out with `moldtape repair`")
 
 	errTooMany   = refuse(retransmit.VenueLimit, "the range is longer than the venue permits")
 	errTooOld    = refuse(retransmit.VenueLimit, "the range is older than the venue permits")

@@ -1,5 +1,5 @@
 // Package bucket uploads an archive to an S3 object store, and reads a bucket as an
-// archive. README.md is the guide for operators. store/FORMAT.md lists the objects.
+// archive. cmd/manual/15-format.md lists the objects.
 //
 // The package has two sides:
 //

@@ -19,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// Parts of keys; see store/FORMAT.md.
+// Parts of keys; see cmd/manual/15-format.md.
 const (
 	sealSuffix    = ".seal"
 	removedSuffix = ".removed"

@@ -12,16 +12,16 @@ type Outcome string
 
 // The outcomes. Same does not mean complete, because both sides may lack a range.
 const (
-	Same    Outcome = "same"
-	Unknown Outcome = "unknown" // Result.Doubts says why
-	Differs Outcome = "different"
+	Same    Outcome = "same"      // Both sides hold the same messages. Both may lack a range.
+	Unknown Outcome = "unknown"   // A side is damaged, has changed, or cannot be compared.
+	Differs Outcome = "different" // A message differs, or only one side has it.
 )
 
 // These reasons explain why a side lacks a range that is no hole.
 const (
-	BeforeJoin moldcast.HoleReason = "before_late_join"
-	AfterEnd   moldcast.HoleReason = "after_end"
-	StillLive  moldcast.HoleReason = "still_live" // The side may yet receive the messages.
+	BeforeJoin moldcast.HoleReason = "before_late_join" // The recording begins later.
+	AfterEnd   moldcast.HoleReason = "after_end"        // The recording ends earlier.
+	StillLive  moldcast.HoleReason = "still_live"       // The side may yet receive the messages.
 )
 
 // A Report is `diff --json`. Its outcome is the worst one, or Unknown without recordings.

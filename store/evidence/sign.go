@@ -1,6 +1,6 @@
 // Package evidence gives an auditor a proof that needs no moldtape. [Sign] adds a signed and
 // timestamped statement to a hash chain, and [Export] writes a folder that OpenSSH, OpenSSL
-// and coreutils can check. README.md is the guide, and package statement has the format.
+// and coreutils can check. Package statement has the format.
 //
 // The operator has the key, but cannot get an old timestamp. So a chain with one timestamp
 // a day cannot be written again later. The model is the digest files of AWS CloudTrail.

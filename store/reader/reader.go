@@ -123,7 +123,7 @@ func (r *Recording) Info() Info { return infoOf(r.view.Info()) }
 
 // Verdict returns "complete", "intact", "unverified" or "incomplete". Call it after the loop,
 // because it includes the damage that reading has found. A loop without errors proves less:
-// an unchecked join and a loss of unknown size show only here.
+// a possible restart and a loss of unknown size show only here.
 func (r *Recording) Verdict() string { return string(r.view.Info().Verdict) }
 
 // SeqAt returns the sequence of the first message at or after a time, as --from-time does.

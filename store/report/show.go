@@ -47,7 +47,7 @@ type Detail struct {
 	Clock        store.Clock         `json:"clock"`      // the host's; the worst of the segments with messages
 	Timestamps   store.Timings       `json:"timestamps"` // of the segments with messages
 	HoleList     []moldcast.Hole     `json:"hole_list"`
-	Outages      store.Outages       `json:"outages,omitempty"` // across which a hole or an unchecked join lies
+	Outages      store.Outages       `json:"outages,omitempty"` // across which a hole or a possible restart lies
 	PrunedList   []moldcast.Hole     `json:"pruned_list"`
 	GapList      []Gap               `json:"gap_list"` // at most 1,000 of each segment
 	FillList     []store.Fill        `json:"fill_list"`

@@ -42,10 +42,10 @@ type Absence string
 
 // The reasons. Only NotRecorded is a fault.
 const (
-	Closed      Absence = "closed"       // it is a weekend or a holiday
-	NotBegun    Absence = "not_begun"    // the period lies in the future
-	NotRecorded Absence = "not_recorded" // it is a trading day
-	Unknown     Absence = "unknown"      // the channel has no hours, so it may have had a holiday
+	Closed      Absence = "closed"       // It is a weekend or a holiday.
+	NotBegun    Absence = "not_begun"    // The trading hours lie in the future.
+	NotRecorded Absence = "not_recorded" // It is a trading day, so the check fails.
+	Unknown     Absence = "unknown"      // The channel has no hours, so it may have had a holiday.
 )
 
 // Hours are the calendars that a user has configured. They override those of the archive.

@@ -56,7 +56,7 @@ type Recording struct {
 	store.Summary
 	Period *Period `json:"period,omitempty"` // see Request.Period and Request.Hours
 
-	Outages store.Outages `json:"outages,omitempty"` // across which a hole or an unchecked join lies
+	Outages store.Outages `json:"outages,omitempty"` // across which a hole or a possible restart lies
 }
 
 // Run reads the given recordings completely, or all if refs is empty. It compares each file

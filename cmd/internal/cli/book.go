@@ -35,7 +35,7 @@ func newBookCommand(e *env) command {
 		short: "Show the order book and the last trades of a symbol at any moment.",
 		long: `It reads ITCH 5.0, Cboe PITCH, NYSE Pillar, and IEX DEEP+, DEEP and TOPS.
 Times are in the zone of --tz. They are those in the messages, unless you add --clock arrival.
-The first look reads from the start, and stores checkpoints that make later looks fast.`,
+The first run reads from the start, and stores checkpoints that make later runs fast.`,
 		example: "moldtape book yesterday --symbol AAPL --at 09:31:05.123 --tz America/New_York\n" +
 			"moldtape book latest",
 		groups: []string{"What to show: symbol at clock depth"},
@@ -125,7 +125,7 @@ func withBooks(e *env, v *store.View, bar string, use func(*books.Recording) err
 		e.notef("%v: an operational halt of another market is ignored; a recording counts as Nasdaq's unless its name has BX or PSX", v.Ref())
 	}
 	if rec.NotStored != nil {
-		e.notef("moldtape: %v: a checkpoint could not be stored, so the next look will be slow too: %v", v.Ref(), rec.NotStored)
+		e.notef("moldtape: %v: a checkpoint could not be stored, so the next run will be slow too: %v", v.Ref(), rec.NotStored)
 	}
 	return err
 }

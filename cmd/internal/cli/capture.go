@@ -63,7 +63,7 @@ func runCapture(ctx context.Context, e *env) error {
 	printErr := e.printEvent(stopped, func(w io.Writer) { printStopped(e, w, stopped, sealed) })
 	isLacking := !stopped.Verdict.Sound() || stopped.NeverRecorded > 0
 	if isLacking && !e.forPeople(e.stdout) {
-		e.log.Warn("the recordings are not known to be whole", "summary", verdictLine(stopped.Recordings))
+		e.log.Warn("the recordings have holes or doubts", "summary", verdictLine(stopped.Recordings))
 	}
 	if err := cmp.Or(closeErr, runErr, sealErr, printErr); err != nil {
 		return err
@@ -158,7 +158,7 @@ func exitIfStalled(e *env, archive *atomic.Pointer[store.Archive]) (stop func())
 }
 
 func exitStalled(e *env, h store.Health) {
-	const format = "moldtape: stopped without a last sync, because nothing was written to %s for %v; messages that are not durable are lost (%s in memory); " +
+	const format = "moldtape: stopped without a last sync, because nothing was written to %s for %v; messages that are not synced are lost (%s in memory); " +
 		"check the disk, and look for a moldtape process that is suspended\n"
 	e.stderr.Finish(fmt.Sprintf(format, e.cfg.ArchiveName(), blockedLimit, term.Bytes(uint64(h.Waiting))), stderrHurry)
 	os.Exit(exitFault)

@@ -28,7 +28,7 @@ func newConfigCommand(e *env) command {
 		}, {
 			use:     "feeds",
 			short:   "List the names for --feed.",
-			long:    "Most feeds are a row of keys. To add a venue, write such keys below feeds: in the file of --config.",
+			long:    "A few keys describe the framing of most feeds. To add a venue, write such keys below feeds: in the file of --config.",
 			example: "moldtape config feeds\nmoldtape config feeds --config node.yaml",
 			run:     func(context.Context, []string) error { return configFeeds(e) },
 		}, {
@@ -90,7 +90,7 @@ func configFeeds(e *env) error {
 		feeds = append(feeds, f.Properties())
 	}
 	return e.printResult(feeds, func(w io.Writer) {
-		t := term.NewTable(w, "FEED", "COUNTS", "ROW")
+		t := term.NewTable(w, "FEED", "COUNTS", "FRAMING")
 		for _, f := range feeds {
 			t.Row(f.Name, f.Counts, cmp.Or(f.Row, "-"))
 		}
@@ -119,9 +119,9 @@ func configCheck(e *env, file string) error {
 	})
 }
 
-// printChannels lists the channels of a capture, which have lines, or those of a replay. There is at least one.
+// printChannels lists the channels of a capture, which have lines, or those of a replay.
 func printChannels(w io.Writer, channels []config.Channel) {
-	if len(channels[0].Lines) == 0 {
+	if slices.ContainsFunc(channels, func(c config.Channel) bool { return len(c.Lines) == 0 }) {
 		t := term.NewTable(w, "CHANNEL", "TO", "REQUESTS", "SNAPSHOTS")
 		for _, c := range channels {
 			snapshots := firstOf(c.SnapshotListen, "none")

@@ -231,10 +231,7 @@ func (c *exportCommand) noteExported(ref store.Ref, r export.Report) {
 	if n := r.UnsequencedOmitted; n > 0 {
 		c.notef("%v: %s left out; only pcap and pcapng without --as can hold such packets", ref, term.Count(n, "unsequenced packet"))
 	}
-	var written any = moldcast.Range{First: r.FirstSeq, Next: r.NextSeq}
-	if r.NextSeq <= r.FirstSeq {
-		written = "no message"
-	}
+	written := storedSpan(r.FirstSeq, r.NextSeq)
 	c.notef("%v  %v  %s in %s, %s", ref, written, term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
 }
 

@@ -198,11 +198,7 @@ func noteFaults(e *env, r *importer.Report) {
 func printImport(w io.Writer, r *importer.Report) {
 	printEach(w, "note: %v", r.Notes)
 	for _, s := range r.Sessions {
-		var held any = "no message"
-		if s.HeadSeq > s.FirstSeq {
-			held = moldcast.Range{First: s.FirstSeq, Next: s.HeadSeq}
-		}
-		term.Fprintf(w, "%v  %v  %s new, %s known", s.Ref, held, term.Comma(s.Messages), term.Comma(s.Duplicates))
+		term.Fprintf(w, "%v  %s  %s new, %s", s.Ref, storedSpan(s.FirstSeq, s.HeadSeq), term.Comma(s.Messages), term.Count(s.Duplicates, "duplicate"))
 		if s.Unsequenced > 0 {
 			term.Fprintf(w, ", %s", term.Count(s.Unsequenced, "unsequenced packet"))
 		}
@@ -221,6 +217,9 @@ func printImport(w io.Writer, r *importer.Report) {
 		} else {
 			term.Fprintf(w, ", %s: %s\n", term.Count(s.Holes, "hole"), term.Some(holes))
 		}
+	}
+	if r.Duplicates > 0 {
+		term.Fprintln(w, "Duplicates are copies, such as those of line B or of an earlier import. Each message is stored once.")
 	}
 	if len(r.Recordings) > 0 {
 		term.Fprintln(w, verdictLine(r.Recordings))

@@ -43,12 +43,12 @@ func TestImportPassesEachFlagToTheImporter(t *testing.T) {
 		last  string // the line before the verdict
 		times string // is part of the export of S
 	}{
-		{[]string{pcap, "--channel", "C", "--session", "S"}, "C/S  1..1  1 new, 0 known, no hole", ""},
-		{[]string{pcap, "--filter", lineB.String()}, "239.1.1.2:26401/T  1..2  2 new, 0 known, no hole", ""},
-		{[]string{pcap, "--filter", lineB.String(), "--feed", "raw"}, "239.1.1.2:26401/20160913  1..1  1 new, 0 known, no hole", ""},
-		{[]string{pcap, "--session", "S", "--set", "timestamp_offset=-1h"}, "S  1..1  1 new, 0 known, no hole", "2016-09-13T19:50:31"},
-		{append(binary, "--first-seq", "100", "--rate", "1000"), "default/S  100..101  2 new, 0 known, no hole", "2016-09-13T20:50:31.001"},
-		{append(binary, "--itch", "--tz", "Asia/Tokyo"), "New_York, from the date in the file name\ndefault/S  1..2  2 new, 0 known, no hole", "2019-12-30T14:30:00Z"},
+		{[]string{pcap, "--channel", "C", "--session", "S"}, "C/S  1..1  1 new, 0 duplicates, no hole", ""},
+		{[]string{pcap, "--filter", lineB.String()}, "239.1.1.2:26401/T  1..2  2 new, 0 duplicates, no hole", ""},
+		{[]string{pcap, "--filter", lineB.String(), "--feed", "raw"}, "239.1.1.2:26401/20160913  1..1  1 new, 0 duplicates, no hole", ""},
+		{[]string{pcap, "--session", "S", "--set", "timestamp_offset=-1h"}, "S  1..1  1 new, 0 duplicates, no hole", "2016-09-13T19:50:31"},
+		{append(binary, "--first-seq", "100", "--rate", "1000"), "default/S  100..101  2 new, 0 duplicates, no hole", "2016-09-13T20:50:31.001"},
+		{append(binary, "--itch", "--tz", "Asia/Tokyo"), "New_York, from the date in the file name\ndefault/S  1..2  2 new, 0 duplicates, no hole", "2019-12-30T14:30:00Z"},
 	} {
 		ar := archiveDir(t)
 		if report, _ := mustExit(t, 0, ar, append([]string{"import"}, c.args...)...); !strings.Contains(report, c.last+"\nintact: ") {
@@ -68,7 +68,7 @@ func TestImportReportsHolesAndConflicts(t *testing.T) {
 	ar := archiveDir(t)
 	f := captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 4), dataTo(lineA, 2, 6, 1), dataOf("S", lineA, 3, 6, 1, "x"))
 	report, errs := mustExit(t, 1, ar, "import", f)
-	if !strings.Contains(report, "1..6  5 new, 0 known, 1 in conflict, 1 hole: 5..5") || !strings.Contains(errs, "message 6 differs") || strings.Count(errs, "\n") != 1 {
+	if !strings.Contains(report, "1..6  5 new, 0 duplicates, 1 in conflict, 1 hole: 5..5") || !strings.Contains(errs, "message 6 differs") || strings.Count(errs, "\n") != 1 {
 		t.Error(report, errs)
 	}
 }

@@ -112,11 +112,6 @@ func (c *listenCommand) run(ctx context.Context, _ []string) error {
 	closeErr := out.close()
 	err = cmp.Or(runErr, closeErr)
 	s := l.Summary()
-	sessionEnded := err == nil && ctx.Err() == nil
-	nothingCame := s.Delivered+s.Lost == 0 && s.SnapshotSeq == 0
-	if sessionEnded && nothingCame && c.FromSeq > 1 {
-		c.log.Warn("the session ended before --from-seq, so nothing was delivered", "from_seq", c.FromSeq)
-	}
 	printErr := c.printEventOn(out.events, s, func(w io.Writer) { printListened(w, s) })
 	if err := cmp.Or(err, printErr); err != nil {
 		return err
@@ -125,7 +120,7 @@ func (c *listenCommand) run(ctx context.Context, _ []string) error {
 		return fmt.Errorf("--strict: %s lost", term.Count(s.Lost, "message"))
 	}
 	if c.cfg.Strict && s.Doubts > 0 {
-		return fmt.Errorf("--strict: the output may mix two takes; the log names %s", term.Count(s.Doubts, "unchecked join"))
+		return fmt.Errorf("--strict: the output may mix two takes; the log names %s", term.Count(s.Doubts, "possible restart"))
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -176,4 +177,12 @@ func printEach[T any](w io.Writer, format string, items []T) {
 	for _, item := range items {
 		term.Fprintf(w, format+"\n", item)
 	}
+}
+
+// storedSpan names the first and the last message. The head is one past the last.
+func storedSpan(first, head moldcast.Seq) string {
+	if head <= first {
+		return "no message"
+	}
+	return moldcast.Range{First: first, Next: head}.String()
 }

@@ -22,7 +22,7 @@ import (
 
 type repairCommand struct {
 	*env
-	From   []string `name:"from" arg:"SOURCE" help:"A server as in --request-server, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
+	From   []string `name:"from" arg:"SOURCE" help:"A request server, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
 	Accept bool     `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
 	Reason string   `name:"reason" help:"Why they are accepted, for the audit log."`
 
@@ -37,10 +37,10 @@ func newRepairCommand(e *env) command {
 		writes: true,
 		short:  "Fill the holes and damaged ranges of recordings from a server or another archive.",
 		long: `A source is refused if it differs from the stored messages next to the holes. The messages before a late join
-are fetched too, if a source has them. Unchecked joins and faults end if a source has the same messages.
+are fetched too, if a source has them. Doubts and faults end if a source has the same messages.
 A failure does not stop the other recordings.
 The exit code is 1 if holes, doubts or faults remain, or a needed source is refused. Ctrl-C keeps what was filled.
-A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,login=FILE. See capture/VENUES.md.`,
+A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,login=FILE. See "Record" in the manual.`,
 		example: `moldtape repair yesterday --from 10.1.2.3:26400 --from /mnt/peer/moldtape
 moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`,
 		groups: []string{"Sources, in the order of use: from gap-timeout", "Without a proof: accept reason"},
@@ -170,7 +170,7 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 func printRepair(w io.Writer, r *repair.Report) {
 	printEach(w, "acknowledged: %v", r.Acknowledged)
 	for _, d := range r.Proved {
-		term.Fprintln(w, "proved harmless:", d.Describe())
+		term.Fprintln(w, "ruled out:", d.Describe())
 	}
 	printEach(w, "accepted: %v", r.Accepted)
 	printEach(w, "fault: %v", r.Faults)

@@ -442,7 +442,7 @@ func printReplayed(w io.Writer, r *replay.Report) {
 			l.Session, term.Comma(l.Lost), term.Comma(l.Duplicated), term.Comma(l.Reordered), term.Comma(l.Delayed))
 	}
 	if r.Dropped > 0 {
-		t.Rowf("dropped", "%s; %s never requested, %s never resent",
+		t.Rowf("dropped", "%s; %s never requested from this replay, %s never resent",
 			term.Count(r.Dropped, "message"), term.Comma(r.NeverRequested), term.Comma(r.NeverResent))
 	}
 	if r.RequestsServed > 0 {

@@ -124,7 +124,7 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	if d.Offset != nil {
 		t.Row("clock offset", d.Offset)
 	}
-	t.Rowf("sequences", "first %d, next %d, durable %d, head %d", d.FirstSeq, d.NextSeq, d.DurableSeq, d.HeadSeq)
+	t.Row("sequences", storedSpan(d.FirstSeq, d.HeadSeq))
 	t.Row("messages", term.Comma(d.Messages))
 	var answers, all uint64
 	for _, line := range d.Lines {
@@ -139,7 +139,7 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	if d.IsRaw() {
 		t.Row("note", rawCaveat)
 	} else {
-		t.Rowf("from answers", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
+		t.Rowf("retransmitted", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
 	}
 	if len(d.FillList) > 0 {
 		t.Row("repaired", report.DescribeFills(d.FillList))
@@ -190,7 +190,7 @@ func printLists(w io.Writer, zone term.Zone, d report.Detail) {
 		t.Row(l.Line, term.Comma(l.Pieces), term.Comma(l.Messages), term.Bytes(l.Bytes), term.Comma(l.Unsequenced))
 	})
 	printLines(w, zone, "lines", d.LineQuality)
-	printList(w, "captures\nBEGAN\tUNTIL\tNODE\tLINE\tPACKETS\tMISSED MESSAGES\tFIRST\tSKEW 99%\tDISORDER MAX", d.CaptureList, captureRows(zone))
+	printList(w, "captures\nBEGAN\tUNTIL\tNODE\tLINE\tPACKETS\tMISSED MESSAGES\tFASTEST\tLAG 99%\tREORDER DEPTH", d.CaptureList, captureRows(zone))
 	rateRow := func(t term.Table, r report.Rate) {
 		t.Row(zone.Time(&r.Time), term.Comma(r.Messages), term.Bytes(r.Bytes))
 	}
@@ -234,7 +234,7 @@ func printFeed(t term.Table, f report.FeedInfo) {
 		t.Row("feed", f.Name)
 	}
 	if f.Row != "" {
-		t.Row("  its row", f.Row)
+		t.Row("  its framing", f.Row)
 	}
 	t.Rowf("  the numbers count", "%s, in each %s", f.Counts, f.Covers)
 	if f.Counts == feed.CountsArrivals {

@@ -14,7 +14,7 @@ import (
 // printLines prints the totals of each line, and when a line was late. It prints nothing without measurements.
 func printLines(w io.Writer, zone term.Zone, title string, lines report.Lines) {
 	const mostSpans = 5
-	printList(w, title+"\nLINE\tPACKETS\tFIRST\tLOST MESSAGES\tMEDIAN LAG, MAX\tMEDIAN LATENCY, MAX\tGROUP", lines.Lines, func(t term.Table, l report.LineSeries) {
+	printList(w, title+"\nLINE\tPACKETS\tFASTEST\tMISSED MESSAGES\tMEDIAN LAG, MAX\tMEDIAN LATENCY, MAX\tGROUP", lines.Lines, func(t term.Table, l report.LineSeries) {
 		t.Row(slices.Concat([]any{l.Line}, lineCells(l.Total), []any{spreadText(l.Total.Latency), l.Group})...)
 	})
 	lines.KeepLongest(mostSpans)
@@ -38,7 +38,7 @@ func printLineSteps(w io.Writer, zone term.Zone, lines report.Lines) {
 	}
 	titles := "\nSECOND"
 	for _, l := range lines.Lines {
-		titles += strings.ReplaceAll("\t@ PACKETS\tFIRST\tLOST\tLAG, MAX", "@", l.Line)
+		titles += strings.ReplaceAll("\t@ PACKETS\tFASTEST\tMISSED\tLAG, MAX", "@", l.Line)
 	}
 	t := term.NewTable(w, titles)
 	defer t.Flush()

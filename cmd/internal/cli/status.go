@@ -41,9 +41,9 @@ func newStatusCommand(e *env) command {
 		short: "Show the state of a running capture, retransmit or replay.",
 		long: `ADDR is the --http address of the node, or its https:// URL.
 The exit code is 1 if the node is degraded, lacks messages, or does not answer.
-HEAD follows the highest stored message, NEXT is the first missing one, and DURABLE the first one not synced.
-A line MISSED messages that another line or a repair may have supplied. FIRST is the share of packets that
-it delivered first, and SKEW the delay of the others. DISORDER is how many messages a late packet was behind.`,
+GAPS are still requested, and HOLES have the LOST messages. SYNC DELAY is the longest wait for the disk or a gap.
+A line MISSED messages that another line or a repair may have supplied. FASTEST is the share of packets that
+it delivered first, and LAG the delay of the others. REORDER DEPTH is how many messages a late packet was behind.`,
 		example: "moldtape status 127.0.0.1:8080\nmoldtape status --config node.yaml --watch",
 		groups:  []string{"What to show: watch clients readers all", "How to connect: http-login http-ca"},
 		flags:   c,
@@ -385,7 +385,7 @@ func problemsFirst(d httpd.Document) []capture.Status {
 
 // printSessions lists the current recordings of each channel and the flawed ones, or else its last one.
 func (o statusTables) printSessions(w io.Writer, channels []capture.Status) {
-	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tHEAD\tNEXT\tDURABLE\tHOLES\tLOST\tLAG\tMSGS/S\tVERDICT")
+	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tSEQUENCES\tGAPS\tHOLES\tLOST\tSYNC DELAY\tMSGS/S\tVERDICT")
 	defer t.Flush()
 	for _, c := range channels {
 		name, state := c.Channel, capturedState(c)
@@ -395,12 +395,12 @@ func (o statusTables) printSessions(w io.Writer, channels []capture.Status) {
 			return s.Timing == nil && !isFlawed(s.Verdict) && !o.All
 		})
 		if len(c.Sessions) == 0 {
-			t.Row(name, state, "-", "-", "-", "-", "-", lost, "-", rate, "-")
+			t.Row(name, state, "-", "-", "-", "-", lost, "-", rate, "-")
 		} else if len(shown) == 0 {
 			shown = c.Sessions[len(c.Sessions)-1:]
 		}
 		for _, s := range shown {
-			t.Row(name, state, takeName(s.Session.String(), s.Take), s.HeadSeq, s.NextSeq, s.DurableSeq, s.Holes-s.OpenGaps, lost, term.Seconds(s.LagSeconds), rate, s.Verdict)
+			t.Row(name, state, takeName(s.Session.String(), s.Take), storedSpan(s.FirstSeq, s.HeadSeq), s.OpenGaps, s.Holes-s.OpenGaps, lost, term.Seconds(s.LagSeconds), rate, s.Verdict)
 			// Only the first row has the figures of the channel.
 			name, state = "", ""
 			rate, lost = "", ""
@@ -440,7 +440,7 @@ func withVerdict(state string, v store.Verdict) string {
 func isFlawed(v store.Verdict) bool { return v != "" && !v.Sound() }
 
 func printLineStates(w io.Writer, channels []capture.Status) {
-	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tMISSED\tFIRST\tSKEW 50%\t99%\tMAX\tDISORDER MAX\tSENDERS")
+	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tMISSED\tFASTEST\tLAG 50%\t99%\tMAX\tREORDER DEPTH\tSENDERS")
 	defer t.Flush()
 	for _, c := range channels {
 		for _, l := range c.Lines {
@@ -497,14 +497,14 @@ func (o statusTables) printProblems(w io.Writer, c capture.Status) {
 
 func (o statusTables) printServed(w io.Writer, d httpd.Document) {
 	var faults strings.Builder
-	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tRECORDING STATE\tFIRST\tNEXT\tHEAD\tMESSAGES\tHOLES", o.Zone.Title("TO"), "VERDICT")
+	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tRECORDING STATE\tSEQUENCES\tMESSAGES\tHOLES", o.Zone.Title("TO"), "VERDICT")
 	for _, c := range d.Served {
 		name, state := c.Channel, servedState(c)
 		for _, s := range c.Sessions {
 			if s.Fault != "" {
 				term.Fprintf(&faults, "%s/%s: %s\n", c.Channel, takeName(s.Session, s.Take), s.Fault)
 			}
-			t.Row(name, state, takeName(s.Session, s.Take), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, term.Comma(s.Messages), s.Holes-s.OpenGaps, o.Zone.Time(s.LastTime), s.Verdict)
+			t.Row(name, state, takeName(s.Session, s.Take), s.State, storedSpan(s.FirstSeq, s.HeadSeq), term.Comma(s.Messages), s.Holes-s.OpenGaps, o.Zone.Time(s.LastTime), s.Verdict)
 			name, state = "", ""
 		}
 	}
@@ -578,7 +578,7 @@ func printReaders(w io.Writer, r *retransmit.StreamReport, now time.Time) {
 		term.Fprintf(w, "\nNo reader of a recovery stream is connected.\n")
 		return
 	}
-	t := term.NewTable(w, "READER\tUSER\tSESSION\tSTATE\tNEXT\tLAG\tQUEUED\tCONNECTED")
+	t := term.NewTable(w, "READER\tUSER\tSESSION\tSTATE\tPOSITION\tBEHIND\tQUEUED\tCONNECTED")
 	defer t.Flush()
 	for _, x := range r.List {
 		state := string(x.State)

@@ -184,7 +184,7 @@ func TestStatusShowsNoGoodStateBesideALoss(t *testing.T) {
 			{Session: moldcast.Session([]byte("NEW       ")), Holes: 2, OpenGaps: 2, Timing: &capture.Timing{}},
 		},
 	}}}
-	wantInOrder(t, statusOf(t, d, "8 messages lost"), "itch incomplete OLD 0 0 0 1 8", "NEW 0 0 0 0", "A G:P lossy")
+	wantInOrder(t, statusOf(t, d, "8 messages lost"), "itch incomplete OLD no message 0 1 8", "NEW no message 2 0", "A G:P lossy")
 
 	d.Role = httpd.RoleRetransmit
 	d.Served = []retransmit.ServedChannel{{
@@ -214,7 +214,7 @@ func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {
 			},
 			Sessions: []capture.SessionStatus{
 				{Session: moldcast.Session{'O', 'L', 'D'}, Take: 1, State: "ended"},
-				{Session: moldcast.Session{'D', 'A', 'Y', ' ', ' ', ' ', ' ', ' ', ' ', ' '}, Take: 2, HeadSeq: 900, NextSeq: 800, DurableSeq: 700, Holes: 1, LagSeconds: 0.05, Timing: &capture.Timing{}},
+				{Session: moldcast.Session{'D', 'A', 'Y', ' ', ' ', ' ', ' ', ' ', ' ', ' '}, Take: 2, FirstSeq: 1, HeadSeq: 900, NextSeq: 800, DurableSeq: 700, Holes: 1, LagSeconds: 0.05, Timing: &capture.Timing{}},
 			},
 		},
 		degradedFor("slow", capture.ReasonGap, time.Minute),
@@ -226,8 +226,8 @@ func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {
 	}}
 	d.Streams.Readers = 2
 	wantInOrder(t, statusOf(t, d, "slow (gap)", "--readers"),
-		"itch ok DAY@2 900 800 700 1 0 50ms 12,346",
-		"slow degraded - - - - - 0 - 0",
+		"itch ok DAY@2 1..899 0 1 0 50ms 12,346",
+		"slow degraded - - - - 0 - 0",
 		"itch A 239.0.0.1:1 live 1,500 2,000 10 (0.5%) 75.0% 12µs 346µs 12.3ms 0",
 		"itch B 239.0.0.2:1 silent 0 0 0 - - - - 0",
 		"itch: fetching DAY 5..99 from 10.0.0.1:9, 1 message so far",
@@ -258,12 +258,12 @@ func TestStatusShowsWhenAClientIsAllowedAgain(t *testing.T) {
 func TestStatusShowsTheNewestServedSessionsAndAllFaults(t *testing.T) {
 	many := retransmit.ServedChannel{Channel: "many", State: "ok"}
 	for i := range 13 {
-		many.Sessions = append(many.Sessions, retransmit.ServedSession{Session: fmt.Sprint("S", i), Take: 1, State: "ended", HeadSeq: 1234})
+		many.Sessions = append(many.Sessions, retransmit.ServedSession{Session: fmt.Sprint("S", i), Take: 1, State: "ended", FirstSeq: 1, HeadSeq: 1234})
 	}
 	d := httpd.Document{Role: httpd.RoleRetransmit, Served: []retransmit.ServedChannel{many}}
 	d.Omitted.Pruned, d.Omitted.Older = 2, 3
 	d.Requests = &retransmit.Report{Stats: retransmit.Stats{Requests: 9, Answered: 6}, Refused: map[string]uint64{"missing": 1, "repeated": 2, "empty": 0}}
-	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) VERDICT many ok S0 ended 0 0 1234", "S12 ended", "9 requests: 6 answered, refused: repeated 2, missing 1", "--all also lists 2 pruned and 3 older recordings")
+	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) VERDICT many ok S0 ended 1..1233", "S12 ended", "9 requests: 6 answered, refused: repeated 2, missing 1", "--all also lists 2 pruned and 3 older recordings")
 
 	bad := retransmit.ServedSession{Session: "B", Take: 2, State: "stopped", Fault: "a segment is missing"}
 	d.Error, d.Served = "no archive", append(d.Served, retransmit.ServedChannel{Channel: "bad", State: "degraded", Sessions: []retransmit.ServedSession{bad}})

@@ -24,8 +24,8 @@ const (
 	labelChange   = "no heartbeat or end confirms the last number before the next recording"
 	labelOutside  = "no packet in the period"
 	labelAccepted = "accepted"
-	labelJoin     = "unchecked join"
-	labelStranger = "sent by a stranger"
+	labelJoin     = "possible restart"
+	labelStranger = "from an unknown sender"
 	labelLoss     = "loss of unknown size"
 )
 

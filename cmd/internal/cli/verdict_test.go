@@ -428,13 +428,13 @@ func TestReadersFollowTheVerdictOnTheirRange(t *testing.T) {
 		code          int
 		stderr        string
 	}{
-		{unverified, "S --strict", 1, "--strict: c/S is unverified: .*unchecked join"},
+		{unverified, "S --strict", 1, "--strict: c/S is unverified: .*possible restart"},
 		{unverified, "S --strict --from-seq 40 --to-seq 50", 1, "unverified"},
 		{unverified, "S --strict --loop 2 --as-session RUN", 1, "unverified"},
 		{unverified, "T S --strict", 1, "c/S is unverified"},
 		{unverified, "S --strict --to-seq 20", 0, `\A\z`},
 		{unverified, "T --strict", 0, `\A\z`},
-		{unverified, "S", 0, "in doubt: unchecked join"},
+		{unverified, "S", 0, "in doubt: possible restart"},
 		{accepted, "S --strict", 0, ""},
 		{dropped, "S --strict", 1, "incomplete: .*loss of unknown size"},
 		{dropped, "S --strict --to-seq 20", 0, `\A\z`},

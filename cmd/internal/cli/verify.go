@@ -34,7 +34,7 @@ func newVerifyCommand(e *env) command {
 		use:   "verify [RECORDING...]",
 		short: "Check that recordings are complete and undamaged.",
 		long: `It reads every message. The last line begins with the verdict, and says what stands in the way.
-"complete" is proved. "intact" has no known fault, but is not proved whole. Both give exit code 0.
+"complete" is proved. "intact" has no known fault, but may be only a part. Both give exit code 0.
 "unverified" may mix two takes, and "incomplete" has a loss or a fault. Both give exit code 1.
 A date gives one row for each channel, and judges its trading hours if it has the key hours.`,
 		example: "moldtape verify yesterday --strict\nmoldtape verify nyse/yesterday --strict --from-time 09:30 --to-time 16:00",
@@ -217,16 +217,19 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	if r.NeedsRepair() {
 		faults += " to fix with `moldtape repair`"
 	}
-	strangers := fullClause("not judged, because strangers have sent them", r.Strangers)
+	strangers := fullClause("not judged, because their sender is unknown", r.Strangers)
 	strangers += fullClause("not judged, because a user has deleted them", r.Deleted)
 	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, describeAbsences(r.Days), faults, strangers)
 }
 
-// printLosses lists the holes of a recording, and the outages that explain a hole or a join.
+// printLosses lists the holes of a recording, its first possible restart, and the outages that explain them.
 func printLosses(w io.Writer, zone term.Zone, r verify.Recording) {
 	for _, h := range r.HoleList {
 		from, to := holeTimes(zone, h)
 		term.Fprintf(w, "missing: %v %v from %s to %s (%v)\n", r.Ref(), h, from, to, zone)
+	}
+	if i := slices.IndexFunc(r.Doubts, moldcast.Doubt.IsOpenJoin); i >= 0 {
+		term.Fprintf(w, "doubt: %v: %s\n", r.Ref(), r.Doubts[i].ExplainJoin())
 	}
 	for _, o := range r.Outages {
 		term.Fprintf(w, "cause: %v: %s\n", r.Ref(), o.Describe(zone.Location))

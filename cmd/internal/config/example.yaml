@@ -7,7 +7,7 @@ retransmit_listen: 0.0.0.0:26402   # Answer requests for all channels,
 allow: [10.20.0.0/16, 127.0.0.1]   # but only from these networks. They apply to HTTP too.
 http: 127.0.0.1:8080               # Serve status and metrics.
 
-# A venue that "moldtape config feeds" does not list needs a row. A channel then names it as its feed.
+# A venue that "moldtape config feeds" does not list needs a framing. A channel then names it as its feed.
 # feeds:
 #   - {name: acme, order: little, header: 8, count: "2:1", sequence: "4:4", length: "0:2"}
 
@@ -28,9 +28,9 @@ channels:
     lines:
       - 233.54.12.112:26478,source=206.200.43.73,source=206.200.44.73
       - 233.54.12.113:26478,source=206.200.43.74
-    request_server: [source:26400]      # Send requests to the sender of the feed.
+    request_server: [source:26400]     # Send requests to the sender of the feed.
     retransmit_listen: 0.0.0.0:26403   # Answer requests for only this channel.
-  # Cboe, NYSE, CME and IEX are asked in their own protocols. Other venues' feeds need "request_server: []".
+  # Cboe, NYSE, CME and IEX get requests in their own protocols. Other venues' feeds need "request_server: []".
   # - name: pitch
   #   feed: cboe-pitch
   #   lines: ["239.255.0.1:26400,source=10.1.2.6"]

@@ -86,11 +86,15 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 	return c.complete(command, overrides)
 }
 
-// Check is Load for the command that a file describes: a capture or a replay.
+// Check is Load for the command that a file describes: a capture, a replay or an import.
 func Check(file string, overrides []Override) (*Config, error) {
 	c, err := read(file)
 	if err != nil {
 		return nil, err
+	}
+	onlyDescribesFeeds := len(c.Channels) == 0 && len(c.Feeds) > 0
+	if onlyDescribesFeeds {
+		c.owner = "import"
 	}
 	return c.complete(c.owner, overrides)
 }

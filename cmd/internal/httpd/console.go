@@ -67,7 +67,7 @@ type console struct {
 	event   answer
 }
 
-// ConsoleHandler serves the console, whose paths cmd/README.md lists, and passes all other
+// ConsoleHandler serves the console, and passes all other
 // requests to next. Viewers share every answer. Event streams end when ctx is done.
 func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) http.Handler {
 	c := &console{ConsoleConfig: cfg, ctx: ctx, reading: semaphore.NewWeighted(1), looking: semaphore.NewWeighted(1)}
@@ -134,7 +134,7 @@ func (c *console) withArchive(serve http.HandlerFunc) http.HandlerFunc {
 		return serve
 	}
 	return func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "a relay has no archive; ask the node that it relays", http.StatusNotFound)
+		http.Error(w, "a relay has no archive; use the node that it relays", http.StatusNotFound)
 	}
 }
 

@@ -9,7 +9,7 @@
 // Clients cannot slow a capture down. They share one status, which is renewed at
 // most every 50 ms. Connections, headers and the time of a request are bounded.
 //
-// A Port decides who may send requests; README.md describes it.
+// A Port decides who may send requests; see cmd/manual/12-security.md.
 package httpd
 
 import (

@@ -46,7 +46,7 @@ func (s *server) metrics(d *Document) ([]byte, error) {
 	return text.Bytes(), nil
 }
 
-// A collector turns one Document into metrics. Each of them answers a question in cmd/METRICS.md.
+// A collector turns one Document into metrics. Each of them answers a question of an operator.
 type collector struct {
 	*Document
 	logDropped uint64
@@ -146,7 +146,7 @@ func (e emitter) streams(r *retransmit.StreamReport) {
 	for _, reader := range r.List {
 		lag = max(lag, float64(reader.Lag))
 	}
-	e.gauge("stream_lag_messages", "Messages between the slowest reader and the head.", lag)
+	e.gauge("stream_lag_messages", "Messages by which the slowest reader is behind.", lag)
 }
 
 func (e emitter) captured(c *capture.Status) {
@@ -177,7 +177,7 @@ func (e emitter) captured(c *capture.Status) {
 	for _, s := range c.Sessions {
 		if s.Timing != nil { // A closed session no longer changes.
 			e := e.with("session", s.Session.String()).with("take", strconv.Itoa(s.Take))
-			e.gauge("watermark_lag_seconds", "Age of the oldest message above the durable watermark.", s.LagSeconds)
+			e.gauge("watermark_lag_seconds", "Age of the oldest message that waits for a sync or for a gap.", s.LagSeconds)
 		}
 	}
 }
@@ -189,7 +189,7 @@ func (e emitter) traffic(c merge.Counters) {
 	e.counter("malformed_total", "Packets that could not be parsed.", c.Malformed)
 	e.counter("kernel_dropped_total", "Packets that the kernel dropped because a receive buffer was full.", c.KernelDropped)
 	e.counter("queue_dropped_total", "Messages or packets dropped because a queue was full.", c.QueueDropped)
-	e.counter("gaps_opened_total", "Gaps that no line filled within the settle time.", c.GapsOpened)
+	e.counter("gaps_opened_total", "Gaps that no other line has filled in time.", c.GapsOpened)
 	e.counter("naks_sent_total", "Retransmission requests sent.", c.NaksSent)
 	e.counter("messages_repaired_total", "Messages stored from answers and recovery streams, and not from a line.", c.Repaired)
 	e.counter("messages_lost_total", "Messages that were not repaired in time and became a hole.", c.MessagesLost)

@@ -51,7 +51,7 @@ func notify(log *slog.Logger, state string, fds ...int) {
 func feedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Context) error) {
 	limit, err := daemon.SdWatchdogEnabled(false)
 	if err != nil {
-		log.Warn("the watchdog is not fed", "err", err)
+		log.Warn("the watchdog of the service manager cannot be notified", "err", err)
 	}
 	if limit == 0 {
 		return

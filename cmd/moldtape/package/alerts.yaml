@@ -1,6 +1,7 @@
 # Prometheus alert rules for moldtape. They expect the job name "moldtape".
 # A critical alert means that messages are lost now, or soon. A warning can wait for working hours.
 # In the commands, add --config FILE or --archive DIR, and run them as the user of the service.
+# The chapter Troubleshoot of the manual has an entry for each alert.
 groups:
   - name: moldtape
     rules:
@@ -43,10 +44,9 @@ groups:
           summary: '{{ $labels.channel }} on {{ $labels.instance }} lacks {{ printf "%.0f" $value }} messages.'
           action: >-
             Find the recording with `moldtape sessions`.
-            A minute after its session has ended, or with the capture stopped, run
-            `moldtape repair RECORDING --from SOURCE`.
+            Then run `moldtape repair RECORDING --from SOURCE`.
 
-      # This covers what has no size: unchecked joins, losses at the end, and deleted or changed files.
+      # This covers what has no size: possible restarts, losses at the end, and deleted or changed files.
       - alert: MoldtapeRecordingInDoubt
         expr: >-
           last_over_time(moldtape_recordings{verdict=~"unverified|incomplete"}[10m]) > 0
@@ -137,7 +137,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'The lines of {{ $labels.channel }} on {{ $labels.instance }} carry different messages.'
-          action: Check that all lines carry the same feed; `moldtape status` names the line that is not used.
+          action: Check that all lines carry the same feed; `moldtape status` names the line that differs.
 
       - alert: MoldtapeUnknownSender
         expr: increase(moldtape_degraded_seconds_total{reason="unknown_sender"}[15m]) > 0
@@ -157,7 +157,7 @@ groups:
         expr: moldtape_degraded{reason="session_limit"} == 1
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} does not record a session, because too many are alive.'
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} does not record a session, because too many are open.'
           action: Name the right sessions with the key sessions, and let the network drop spoofed addresses.
 
       - alert: MoldtapeRequestServerUnusable

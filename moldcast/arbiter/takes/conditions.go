@@ -144,7 +144,7 @@ func (r *run) hasLivePredecessor() bool {
 	return slices.ContainsFunc(r.home.SendersOn(r.sender.Line), func(o *merge.Sender) bool { return o.LastActive().Sub(r.began) > joins.MaxDelay })
 }
 
-// skipsUnchecked reports whether r would begin with an unchecked join.
+// skipsUnchecked reports whether r would begin with a possible restart.
 func (r *run) skipsUnchecked() bool {
 	return r.home.SkipsUnchecked(r.sender.Sender, &r.Packets[0].Packet)
 }

@@ -16,7 +16,7 @@ var errNoIEXHeader = errors.New("the recording has no packet that names its prot
 
 // requestIEX does not wait, because the protocol has no response. It receives until ctx is done.
 //
-// Each request has its own socket. A moldtape server ends an answer at an unchecked join,
+// Each request has its own socket. A moldtape server ends an answer at a possible restart,
 // and the answer to another request must not seem to continue it.
 func requestIEX(ctx context.Context, s *source, req *query) error {
 	protocol, hasProtocol := learn(s, req, func(p moldcast.Piece) (uint16, bool) {

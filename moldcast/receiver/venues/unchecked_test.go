@@ -39,7 +39,7 @@ func (p pipes) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-// useOwnServer replaces the venue with a moldtape server. Its recordings get an unchecked join
+// useOwnServer replaces the venue with a moldtape server. Its recordings get a possible restart
 // before the message joinAt, unless that is 0.
 func (w *world) useOwnServer(joinAt moldcast.Seq) {
 	archive := must(store.OpenWriter("/server", store.Options{FS: roomyDisk{vfs.NewMem()}}))

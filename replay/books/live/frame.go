@@ -1,5 +1,5 @@
 // Package live sends live order books and trades to WebSocket clients.
-// README.md describes the protocol.
+// cmd/manual/09-read-data.md describes the protocol.
 //
 // One goroutine, the hub, owns the books and all clients of a channel. Every 50 ms
 // it reads what is new, encodes the changes of each symbol once, and queues
@@ -21,7 +21,7 @@ import (
 // The states of a stream. Only in Live do the books show the present.
 const (
 	Loading = "loading" // The books are being built. The frame has none.
-	Live    = "live"
+	Live    = "live"    // The books have all that the capture has stored.
 	Quiet   = "quiet"   // No message has arrived for 5 s. The feed or the capture may have failed.
 	Delayed = "delayed" // The node waits for the repair of a gap, or works through a backlog.
 	Stopped = "stopped" // No capture writes the recording.

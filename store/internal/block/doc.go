@@ -14,5 +14,5 @@
 // Read plan.go first, then messages.go, packets.go, headers.go and column_writer.go.
 //
 // A block needs neither the plan nor another block, so damage stays within it. It has no
-// checksum, because its record has one. store/FORMAT.md gives the bytes.
+// checksum, because its record has one. cmd/manual/15-format.md gives the bytes.
 package block

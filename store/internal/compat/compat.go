@@ -1,5 +1,5 @@
 // Package compat has the two rules for what a later version has written: a newer format is
-// refused, and an unknown member is kept. See "Versions" in store/FORMAT.md.
+// refused, and an unknown member is kept. See "Versions" in cmd/manual/15-format.md.
 package compat
 
 import (

@@ -59,7 +59,7 @@ func TestLockErrorNamesBothFiles(t *testing.T) {
 	}
 }
 
-// Each version must lock the same byte; see FORMAT.md.
+// Each version must lock the same byte; see cmd/manual/15-format.md.
 func TestTheByteOfANameIsFixed(t *testing.T) {
 	d := RealDir(t)
 	defer Must(d.Lock("journal")).Release()

@@ -4,7 +4,7 @@
 //
 // A run is the part of a journal that belongs to one recording. The slots assign each
 // run to its recording, and say what the last sync covered. So a reader can distinguish
-// damage from an unfinished write. store/FORMAT.md gives the bytes.
+// damage from an unfinished write. cmd/manual/15-format.md gives the bytes.
 //
 // The writer holds the disk.Lock of its journal. A journal without a lock was left behind.
 package journal

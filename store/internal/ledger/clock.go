@@ -10,9 +10,9 @@ type ClockState string
 
 // The states of a clock, from the best to the worst.
 const (
-	Synchronized   ClockState = "synchronized"
-	ClockUnknown   ClockState = "unknown"
-	Unsynchronized ClockState = "unsynchronized"
+	Synchronized   ClockState = "synchronized"   // A time daemon corrects the clock.
+	ClockUnknown   ClockState = "unknown"        // The state was not read.
+	Unsynchronized ClockState = "unsynchronized" // No time daemon reports to the kernel.
 )
 
 // Clock is one reading of what the kernel claims about the host's clock, or the worst of

@@ -13,8 +13,8 @@ import (
 
 // Errors of Ledger.MissError.
 var (
-	ErrBeyond = errors.New("the sequence is at or beyond the head")
-	ErrBelow  = errors.New("the sequence is below the first message")
+	ErrBeyond = errors.New("the message is newer than the last stored one")
+	ErrBelow  = errors.New("the message is older than the first stored one")
 )
 
 // A Ledger describes one recording. The zero value is an empty one.

@@ -1,6 +1,6 @@
 // Package record encodes, checks and indexes records. A record is the unit that has a
 // checksum, in journals, segments and snapshots. One that fails its check is never used.
-// store/FORMAT.md gives the bytes.
+// cmd/manual/15-format.md gives the bytes.
 package record
 
 import (

@@ -1,5 +1,5 @@
 // Package segment writes and reads one segment: a sealed, immutable Pebble table with
-// what one journal held of one recording. store/FORMAT.md gives the bytes.
+// what one journal held of one recording. cmd/manual/15-format.md gives the bytes.
 //
 // The headers of the records repeat the index, and the seal repeats the line in the
 // manifest. So a segment with a damaged structure can still be read.

@@ -1,5 +1,5 @@
 // Package statement writes and reads the signed statements of an archive.
-// store/FORMAT.md describes their four files.
+// cmd/manual/15-format.md describes their four files.
 //
 // The first statement of a chain names no earlier one. A chain lists each message once.
 // The verdict and the lines after it are the state of a recording. They replace its
@@ -114,7 +114,7 @@ type Kind string
 const (
 	Verdict   Kind = "verdict"   // the range is the whole recording, and the text begins with the verdict
 	Hole      Kind = "hole"      // the text is the reason
-	Unchecked Kind = "unchecked" // an unchecked join
+	Unchecked Kind = "unchecked" // a possible restart
 	Doubt     Kind = "doubt"     // a loss of unknown size, or an accepted fault
 	Fault     Kind = "fault"     // the first fault of the files
 	Pruned    Kind = "pruned"

@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/measure"
 )
 
-// LineSeconds holds measurements of the lines in the encoding that store/FORMAT.md
+// LineSeconds holds measurements of the lines in the encoding that cmd/manual/15-format.md
 // gives for line_seconds. Two such values are joined by appending their bytes.
 type LineSeconds []byte
 

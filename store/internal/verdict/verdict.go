@@ -13,19 +13,10 @@ type Verdict string
 
 // The verdicts, from the best to the worst.
 const (
-	// Complete means that every message from the first to the venue's end is stored and
-	// unchanged, and that all are of one take.
-	Complete Verdict = "complete"
-
-	// Intact means that nothing is known to be missing or wrong, but that is no proof.
-	Intact Verdict = "intact"
-
-	// Unverified means that there is an unchecked join.
-	Unverified Verdict = "unverified"
-
-	// Incomplete means a hole, a loss of unknown size, damage, or files that differ from
-	// the inventory.
-	Incomplete Verdict = "incomplete"
+	Complete   Verdict = "complete"   // Every message from the first to the end is stored and unchanged, and all are of one take.
+	Intact     Verdict = "intact"     // Nothing is known to be missing or wrong, but that is no proof.
+	Unverified Verdict = "unverified" // There is a possible restart.
+	Incomplete Verdict = "incomplete" // There is a hole, a loss of unknown size, or a damaged, replaced or missing file.
 )
 
 // All lists the verdicts from the best to the worst.

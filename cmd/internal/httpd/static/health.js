@@ -23,7 +23,7 @@ const lossReasons = ['dropped', 'undecided'];
 export function doubtText(d) {
   const accepted = d.state === 'accepted' ? 'accepted: ' : '';
   if (d.reason === 'unexplained') return `${accepted}files that differ from the inventory`;
-  const what = lossReasons.includes(d.reason) ? `loss of unknown size from ${d.first_seq} on` : `unchecked join ${range(d)}`;
+  const what = lossReasons.includes(d.reason) ? `loss of unknown size from ${d.first_seq} on` : `possible restart ${range(d)}`;
   return `${accepted}${what} (${d.reason})`;
 }
 

@@ -60,19 +60,19 @@ function panel(lines, [name, title], {x, width}, panelY) {
       h('path.median', {class: colour(i), d: curve(line.steps, 'median_seconds')})]));
 }
 
-const losses = (lines, line, {x, width}, y) => h('g', null, lane(`${line.line} lost`, y, width),
+const losses = (lines, line, {x, width}, y) => h('g', null, lane(`${line.line} missed`, y, width),
   line.steps.map((step, i) => step.lost > 0 && laneMark('warn', [x(stepStart(lines, i)), x(stepStart(lines, i + 1))], y)));
 
 export const firstShare = ({lines}, line) => percent(line.total.first / Math.max(1, sum(lines, other => other.total.first)));
 
 const legend = lines => [
   lines.lines.map((line, i) => h('span.key', {class: colour(i)}, `Line ${line.line}`,
-    lines.lines.length > 1 && ` came first in ${firstShare(lines, line)}`, line.total.lost > 0 && `, lost ${count(line.total.lost, 'message')}`)),
+    lines.lines.length > 1 && ` came first in ${firstShare(lines, line)}`, line.total.lost > 0 && `, missed ${count(line.total.lost, 'message')}`)),
   measuresOf(lines).length > 0 && h('span.sub', null, 'The strong curve is the median, and the faint one the maximum.')];
 
 function readout(lines) {
   const i = Math.floor((pointer.time - millis(lines.from)) / 1000 / lines.step_seconds);
-  const facts = s => [count(s.packets, 'packet'), s.lost && `${count(s.lost, 'message')} lost`,
+  const facts = s => [count(s.packets, 'packet'), s.lost && `${count(s.lost, 'message')} missed`,
     s.lag && `lag ${spread(s.lag)}`, s.latency && `latency ${spread(s.latency)}`].filter(Boolean).join(' · ');
   return [h('strong', null, dateTime(stepStart(lines, i))),
     lines.lines.map((line, n) => line.steps[i] && h('span.key', {class: colour(n)}, `${line.line}: ${facts(line.steps[i])}`))];
@@ -83,7 +83,7 @@ export function secondsCard(lines) {
   const title = 'The lines, second by second';
   if (!lines.lines.length) return card(title, null, empty('This period has no measurements. A running capture stores them up to 11 s later.'));
   const shown = measuresOf(lines).map(([name]) => name);
-  const rows = table('Second', 'Line', '#Packets', '#First', '#Lost', ...shown.flatMap(name => [`#Median ${name}`, `#Maximum ${name}`]));
+  const rows = table('Second', 'Line', '#Packets', '#Fastest', '#Missed', ...shown.flatMap(name => [`#Median ${name}`, `#Maximum ${name}`]));
   const isLate = (line, time) => lines.late.some(span => span.line === line && millis(span.from) <= time && time < millis(span.to));
   const row = (i, {line, steps: {[i]: s}}, n) => rows.row({class: n > 0 && 'same-second'},
     h('span', null, clock(stepStart(lines, i))), isLate(line, stepStart(lines, i)) ? pill('late', `${line} is late`) : line,

@@ -1,4 +1,4 @@
-// This module follows the book of one symbol through /live. replay/books/live/README.md describes the frames.
+// This module follows the book of one symbol through /live. cmd/manual/09-read-data.md describes the frames.
 import {parse, redraw, request} from './node.js';
 
 const silenceLimit = 4000, firstBackoff = 500, lastBackoff = 15000; // in milliseconds

@@ -127,7 +127,7 @@ function periodCard(now, moment, info) {
 function summary({from, to, stored, missing, events, burst, clock_offset: offset, lines: {lines, late}}) {
   const repairs = events.filter(e => e.kind === 'repair').length;
   const lineTile = ({line, total}) => {
-    const spans = late.filter(s => s.line === line), lost = total.lost > 0 ? `, lost ${number(total.lost)}` : '';
+    const spans = late.filter(s => s.line === line), lost = total.lost > 0 ? `, missed ${number(total.lost)}` : '';
     const [span] = spans.toSorted((a, b) => b.lag.max_seconds - a.lag.max_seconds);
     const seconds = sum(spans, s => Math.min(millis(s.to), millis(to)) - Math.max(millis(s.from), millis(from))) / 1000;
     const value = span ? `up to ${duration(span.lag.max_seconds)} late` : total.packets ? 'on time' : 'silent';

@@ -9,8 +9,8 @@ import {paged} from './pages.js';
 
 const maxNotes = 4, maxRows = 10;
 const captured = table('Channel', 'State', 'Trend', '#Messages/s', '#Open gaps', '#Requests sent', '#Repaired', '#Lost',
-  '#Durable up to');
-const served = table('Recording', 'State', 'Verdict', '#Messages', '#First', '#Durable up to', '#Holes', '#Last message');
+  '#On disk up to');
+const served = table('Recording', 'State', 'Verdict', '#Messages', '#First', '#On disk up to', '#Holes', '#Last message');
 const clients = table('Client', 'Last request', '#Requests', '#Answered', '#Sent', 'Refused');
 const readers = table('Reader', 'Session', 'State', '#Next', '#Messages behind');
 
@@ -108,7 +108,7 @@ function lineRow(c, line) {
     `missed ${number(line.lost)}` +
       (line.lost ? ` (${percent(line.lost / (line.messages - line.repeated + line.lost))})` : ''),
     line.state === 'live' && line.compared && `first in ${percent(line.first / line.compared)}`,
-    line.state === 'live' && line.skew_seconds.count && `skew ${duration(line.skew_seconds.p50)}`];
+    line.state === 'live' && line.skew_seconds.count && `lag ${duration(line.skew_seconds.p50)}`];
   return h('tr.line', null,
     h('td', null, h('b', null, `Line ${line.line} `), line.addr),
     h('td', null, h('span.link', {class: tone}, word)),
