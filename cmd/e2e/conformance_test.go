@@ -441,8 +441,8 @@ func TestFailureKeepsItsFilesAndTheSameSeedSendsTheSamePackets(t *testing.T) {
 func TestHandlerOfTheGuide(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	guide := string(must(os.ReadFile("../../replay/conformance/README.md")))
-	program := regexp.MustCompile("(?s)```python\n(.*?)```").FindStringSubmatch(guide)[1]
+	guide := string(must(os.ReadFile("../manual/08-test-a-handler.md")))
+	program := blocksOf(guide, "python")[0]
 	dir := t.TempDir()
 	run := func(program, flags string, code int) conformance.Report {
 		if err := os.WriteFile(dir+"/handler.py", []byte(program), 0o644); err != nil {

@@ -15,7 +15,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -33,8 +32,7 @@ const password = "SECRET-of-ops"
 
 // fromGuide returns the block of the guide that is written in a language.
 func fromGuide(language string) string {
-	guide := must(os.ReadFile("../internal/httpd/README.md"))
-	return string(regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindSubmatch(guide)[1])
+	return blocksOf(string(must(os.ReadFile("../manual/12-security.md"))), language)[0]
 }
 
 // A site is a folder with the files of the guide.

@@ -5,9 +5,6 @@ import (
 	"fmt"
 	"log"
 	"net/netip"
-	"os"
-	"strings"
-	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
@@ -48,16 +45,4 @@ func Example() {
 	go func() { check(sender.Run(ctx, itch.NewInput(1, 1))) }() // An input needs only Next() ([]byte, error).
 	check(in.Run(ctx))                                          // It returns after End of Session.
 	// Output: message 1 has type S
-}
-
-func TestGuideShowsTheExample(t *testing.T) {
-	guide, err := os.ReadFile("../README.md")
-	check(err)
-	input, err := os.ReadFile("example_test.go")
-	check(err)
-	_, code, found := strings.Cut(string(guide), "```go\n")
-	code, _, _ = strings.Cut(code, "```")
-	if !found || !strings.Contains(string(input), code) {
-		t.Error("the Go code in moldcast/README.md differs from Example; copy the function there")
-	}
 }

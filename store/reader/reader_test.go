@@ -62,7 +62,7 @@ func TestALoopSeesEveryLoss(t *testing.T) {
 
 func TestTheGuideShowsTheExample(t *testing.T) {
 	examples := string(Must(os.ReadFile(sourceDir + "/example_test.go")))
-	guide := string(Must(os.ReadFile(sourceDir + "/../../replay/export/README.md")))
+	guide := string(Must(os.ReadFile(sourceDir + "/../../cmd/manual/09-read-data.md")))
 	for _, name := range []string{"Example", "ExampleRecording_Follow"} {
 		_, body, _ := strings.Cut(examples, "func "+name+"() {")
 		body, _, _ = strings.Cut(body, "\n}\n")

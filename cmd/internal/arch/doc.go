@@ -1,3 +1,3 @@
 // Package arch holds the tests of the repository's structure: the direction of imports,
-// the pure packages, one step a line, and the links in the guides.
+// the pure packages, one step a line, and the links and messages in the manual.
 package arch

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -18,8 +17,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the tables of flags and keys into the guides")
-
 // commandsOf returns c and all commands below it.
 func commandsOf(c *cobra.Command) []*cobra.Command {
 	all := []*cobra.Command{c}
@@ -27,17 +24,6 @@ func commandsOf(c *cobra.Command) []*cobra.Command {
 		all = append(all, commandsOf(sub)...)
 	}
 	return all
-}
-
-func ownFlags(c *cobra.Command) (flags []*pflag.Flag) {
-	for group := range strings.Lines(c.Annotations[groupsAnnotation]) {
-		_, entries, _ := strings.Cut(group, ":")
-		for entry := range strings.FieldsSeq(entries) {
-			name, _, _ := strings.Cut(entry, "=")
-			flags = append(flags, c.Flags().Lookup(name))
-		}
-	}
-	return flags
 }
 
 func TestHelpFitsTheWidthOfATerminal(t *testing.T) {
@@ -53,97 +39,50 @@ func TestHelpFitsTheWidthOfATerminal(t *testing.T) {
 
 // Each command has two examples, and the program accepts their flags and arguments.
 func TestExamplesAreValid(t *testing.T) {
-	word := regexp.MustCompile(`'[^']*'|\S+`)
 	for _, c := range commandsOf(newRoot(testEnv(t, "", io.Discard))) {
 		examples := strings.Split(strings.ReplaceAll(c.Example, "\\\n", ""), "\n")
 		if len(examples) != 2 {
 			t.Errorf("%s has %d examples, want 2", c.CommandPath(), len(examples))
 		}
 		for _, example := range examples {
-			line := regexp.MustCompile(`moldtape ([^>|]*)`).FindStringSubmatch(example)[1]
-			var args []string
-			for _, w := range word.FindAllString(line, -1) {
-				args = append(args, strings.Trim(w, "'"))
-			}
-			e := testEnv(t, "", io.Discard)
-			e.overrides = nil
-			root := newRoot(e)
-			for _, sub := range commandsOf(root) {
-				sub.RunE = func(c *cobra.Command, _ []string) error {
-					if e.configFile != "" {
-						return nil
-					}
-					return e.setUp(c.Name())
-				}
-			}
-			root.SetArgs(args)
-			if err := root.Execute(); err != nil {
-				t.Errorf("%s: %v", example, err)
-			}
+			wantValidUsage(t, example)
 		}
 	}
 }
 
-// generatedTables returns the Markdown for each marker: "commands", "flags COMMAND" and "keys SECTION".
-func generatedTables(root *cobra.Command) map[string]string {
-	tables := map[string]string{}
-	add := func(marker, header string, cells ...string) {
-		if tables[marker] == "" {
-			tables[marker] = header + "\n" + strings.Repeat("|---", len(cells)) + "|\n"
-		}
-		for _, cell := range cells {
-			tables[marker] += "| " + strings.ReplaceAll(cell, "|", `\|`) + " "
-		}
-		tables[marker] += "|\n"
-	}
-	addFlag := func(marker string, f *pflag.Flag) {
-		name, help := DescribeFlag(f)
-		add(marker, "| flag | meaning |", "`"+name+"`", help)
-	}
-	for _, c := range root.Commands() {
-		add("commands", "| command | job |", "`"+strings.TrimPrefix(usageLine(c), "moldtape ")+"`", c.Short)
-		for _, f := range ownFlags(c) {
-			addFlag("flags "+c.Name(), f)
+func TestCommandsOfTheManualAreValid(t *testing.T) {
+	command := regexp.MustCompile(`(?m)^ {4,}(\$ )?moldtape .*`)
+	expand := strings.NewReplacer("\\\n", "", "$(date +%F)", "2026-12-23")
+	pages, _ := filepath.Glob("../../manual/*.md")
+	for _, page := range pages {
+		text, _ := os.ReadFile(page)
+		for _, example := range command.FindAllString(expand.Replace(string(text)), -1) {
+			wantValidUsage(t, example)
 		}
 	}
-	for _, k := range listKeys() {
-		if k.Section == "Common" || k.Section == "Node" {
-			k.Section = "Common Node"
-		}
-		add("keys "+k.Section, "| key | type | default | meaning |", "`"+k.Key+"`", k.Type, k.Default, k.Help)
-	}
-	return tables
 }
 
-// After a change to a flag or key, run: go test ./cmd/internal/cli -run Guides -rewrite
-func TestGuidesAreCurrent(t *testing.T) {
-	tables, used := generatedTables(newRoot(testEnv(t, "", io.Discard))), map[string]bool{}
-	section := regexp.MustCompile(`(?ms)^<!-- ((?:commands|flags|keys)[ \w]*?) -->\n.*?^<!-- end -->`)
-	for _, folder := range []string{"capture", "cmd", "cmd/internal/httpd", "cmd/moldtape/package", "moldcast", "replay", "retransmit", "store", "replay/books", "replay/conformance", "replay/inspect", "store/bucket", "store/compare", "store/evidence"} {
-		name := filepath.Join("..", "..", "..", folder, "README.md")
-		old, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		text := section.ReplaceAllStringFunc(string(old), func(s string) string {
-			marker := section.FindStringSubmatch(s)[1]
-			if used[marker] = true; tables[marker] == "" {
-				t.Errorf("%s: there is no table %q", name, marker)
+// wantValidUsage checks the flags and arguments of a command line, and does not run it.
+func wantValidUsage(t *testing.T, example string) {
+	line := regexp.MustCompile(`moldtape ([^>|]*)`).FindStringSubmatch(example)[1]
+	var args []string
+	for _, w := range regexp.MustCompile(`'[^']*'|\S+`).FindAllString(line, -1) {
+		args = append(args, strings.Trim(w, "'"))
+	}
+	e := testEnv(t, "", io.Discard)
+	e.overrides = nil
+	root := newRoot(e)
+	for _, sub := range commandsOf(root) {
+		sub.RunE = func(c *cobra.Command, _ []string) error {
+			if e.configFile != "" {
+				return nil
 			}
-			return fmt.Sprintf("<!-- %s -->\n%s<!-- end -->", marker, tables[marker])
-		})
-		if *rewrite {
-			if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
-				t.Fatal(err)
-			}
-		} else if text != string(old) {
-			t.Errorf("%s is out of date; run: go test ./cmd/internal/cli -run Guides -rewrite", name)
+			return e.setUp(c.Name())
 		}
 	}
-	for marker := range tables {
-		if strings.HasPrefix(marker, "keys") && !used[marker] {
-			t.Errorf("no guide has the table %q", marker)
-		}
+	root.SetArgs(args)
+	if err := root.Execute(); err != nil {
+		t.Errorf("%s: %v", example, err)
 	}
 }
 
@@ -224,6 +163,19 @@ func TestFormerNamesOfKeysStillWork(t *testing.T) {
 			if _, _, errs := runCLI(t, "", append(command, former, "?")...); !strings.Contains(errs, name+` "?": want`) {
 				t.Errorf("%s %s: %s", command[0], former, errs)
 			}
+		}
+	}
+}
+
+func TestAFileWithOnlyFramingsCanBeChecked(t *testing.T) {
+	for order, want := range map[string]int{"little": 0, "middle": exitUsage} {
+		file := filepath.Join(t.TempDir(), "feeds.yaml")
+		text := `feeds: [{name: acme, header: 8, count: "2:1", sequence: "4:4", order: ` + order + "}]"
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if code, _, errs := runCLI(t, "", "config", "check", file); code != want {
+			t.Errorf("%s: exit %d, want %d: %s", order, code, want, errs)
 		}
 	}
 }

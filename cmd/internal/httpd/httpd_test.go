@@ -2,21 +2,19 @@ package httpd
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -24,7 +22,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	dto "github.com/prometheus/client_model/go"
@@ -32,6 +29,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/manualtest"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/measure"
@@ -233,21 +231,13 @@ func busyNode() Document {
 	return d
 }
 
-func TestTheGuideListsEveryMetric(t *testing.T) {
-	guide, err := os.ReadFile("../../METRICS.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	listed := map[string]bool{}
-	for _, name := range regexp.MustCompile("`([a-z_]+)`[,| ]").FindAllSubmatch(guide[bytes.Index(guide, []byte("\n## ")):], -1) {
-		listed["moldtape_"+string(name[1])] = true
-	}
+func TestReferenceListsEveryMetric(t *testing.T) {
 	d := busyNode()
 	d.Disk = new(store.Space)
 	d.Captured[0].Trading = new(true)
 	d.Captured[0].Venues = []receiver.VenueStatus{{Quota: []quota.Left{{}}}}
 	found := findings{map[string]*channelTally{"x": {}}, new(evidence.Status)}
-	served := map[string]bool{}
+	rows := map[string][]string{}
 	for _, d := range []Document{d, {Role: RoleRetransmit}} {
 		registry := prometheus.NewRegistry()
 		registry.MustRegister(collector{&d, 0, found, &Config{Port: new(Port), Signs: true, Stamps: true}})
@@ -256,12 +246,16 @@ func TestTheGuideListsEveryMetric(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, family := range families {
-			served[family.GetName()] = true
+			var labels []string
+			for _, label := range family.Metric[0].Label {
+				labels = append(labels, label.GetName())
+			}
+			name := strings.TrimSuffix(family.GetName()+"{"+strings.Join(labels, ",")+"}", "{}")
+			rows[name] = []string{"`" + name + "`", strings.ToLower(family.GetType().String()), family.GetHelp()}
 		}
 	}
-	if diff := cmp.Diff(listed, served); diff != "" {
-		t.Errorf("-guide +node:\n%s", diff)
-	}
+	table := manualtest.Table([]string{"metric", "type", "meaning"}, slices.SortedFunc(maps.Values(rows), slices.Compare))
+	manualtest.Check(t, "metrics", table)
 }
 
 func TestMetricsAgreeWithStatus(t *testing.T) {

@@ -2,7 +2,7 @@
 # Check this file with:  moldtape config check /etc/moldtape/moldtape.yaml
 # List all keys with:    moldtape config keys
 
-archive: /var/lib/moldtape    # Another folder needs ReadWritePaths; see /usr/share/doc/moldtape/README.md.
+archive: /var/lib/moldtape    # Another folder needs ReadWritePaths; see /usr/share/doc/moldtape/manual/01-install.md.
 http: 127.0.0.1:8080          # The web console, status and metrics. Another address needs allow or passwords.
 # http_config: /etc/moldtape/web.yaml  # TLS and passwords, in the web configuration format of Prometheus.
 # keep: 90d                   # Nothing is deleted unless you set keep or max_bytes.

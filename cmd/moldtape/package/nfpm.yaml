@@ -34,10 +34,9 @@ contents:
 
   - {src: "${STAGE}/man/*.gz", dst: /usr/share/man/man1/, expand: true}
   - {src: "${STAGE}/licenses.gz", dst: /usr/share/doc/moldtape/licenses.gz, expand: true}
-  - {src: README.md, dst: /usr/share/doc/moldtape/README.md}
-  - {src: CHANGELOG.md, dst: /usr/share/doc/moldtape/CHANGELOG.md}
-  - {src: COMPATIBILITY.md, dst: /usr/share/doc/moldtape/COMPATIBILITY.md}
-  - {src: ../../../store/FORMAT.md, dst: /usr/share/doc/moldtape/FORMAT.md}
+  - {src: "../../manual/*", dst: /usr/share/doc/moldtape/manual/}
+  - {src: ../../CHANGELOG.md, dst: /usr/share/doc/moldtape/CHANGELOG.md}
+  - {src: ../../COMPATIBILITY.md, dst: /usr/share/doc/moldtape/COMPATIBILITY.md}
   - {src: copyright, dst: /usr/share/doc/moldtape/copyright}
   - {src: lintian-overrides, dst: /usr/share/lintian/overrides/moldtape, packager: deb}
 
@@ -53,3 +52,4 @@ contents:
   - {dst: /etc/moldtape, type: dir}
   - {dst: /usr/share/moldtape, type: dir}
   - {dst: /usr/share/doc/moldtape, type: dir}
+  - {dst: /usr/share/doc/moldtape/manual, type: dir}

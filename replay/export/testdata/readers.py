@@ -16,7 +16,7 @@ READERS = {
     "DuckDB": lambda name: duckdb.read_parquet(name).df(),
 }
 
-GUIDE = pathlib.Path(__file__).resolve().parents[2] / "books" / "README.md"
+GUIDE = pathlib.Path(__file__).resolve().parents[3] / "cmd" / "manual" / "09-read-data.md"
 BARS = re.search(r"```sql\n(.*?)```", GUIDE.read_text(), re.DOTALL)[1]
 
 

@@ -22,7 +22,7 @@ The status is 0 for success, 1 for a failure or a fault that was found, 2 for wr
 
 # FILES
 The service reads /etc/moldtape/moldtape.yaml and records into /var/lib/moldtape.
-Its guide is /usr/share/doc/moldtape/README.md.
+The manual is in /usr/share/doc/moldtape/manual.
 
 # COMMANDS
 `
