@@ -17,7 +17,7 @@ func TestGoldenBucketKeepsItsMessagesAndVerdicts(t *testing.T) {
 	const url = "s3://" + s3test.Plain + "/moved" // It was written under another prefix.
 	s := s3test.Start(t)
 	dir := onBucket(t, s, url)
-	want := UnpackGolden(t, dir)["bucket"]
+	want := golden10.Unpack(t, dir)["bucket"]
 	objects := os.DirFS(filepath.Join(dir, "bucket"))
 	err := fs.WalkDir(objects, ".", func(key string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {

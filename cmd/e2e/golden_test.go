@@ -30,25 +30,35 @@ func contentOf(t *testing.T, name string) []byte {
 func TestGoldenArchiveKeepsItsMessagesAndVerdicts(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	want := UnpackGolden(t, dir)["archive"]
+	want := golden10.Unpack(t, dir)["archive"]
 	WantGolden(t, dir, 1, want)
+	wantGoldenDatagrams(t, dir, want)
+	authority := tsatest.New(t)
+	authority.SetAge(0)
+	Run(t, dir, 0, "evidence", "sign", "--key", tsatest.NewKey(t), "--tsa", authority.URL)
+	wantNoJournal(t, dir)
+	WantGolden(t, dir, 1, want)
+}
+
+func wantNoJournal(t *testing.T, dir string) {
+	t.Helper()
+	if journals := Glob(t, dir, "archive/journal/0*"); len(journals) > 0 {
+		t.Fatalf("%v are not sealed", journals)
+	}
+}
+
+func wantGoldenDatagrams(t *testing.T, dir string, want []Golden) {
+	t.Helper()
 	for _, g := range want {
 		if g.Datagrams != "" && hashOfDatagrams(t, dir, g.Recording) != g.Datagrams {
 			t.Errorf("%s has other datagrams than its venue has sent", g.Recording)
 		}
 	}
-	authority := tsatest.New(t)
-	authority.SetAge(0)
-	Run(t, dir, 0, "evidence", "sign", "--key", tsatest.NewKey(t), "--tsa", authority.URL)
-	if journals := Glob(t, dir, "archive/journal/0*"); len(journals) > 0 {
-		t.Fatalf("%v are not sealed", journals)
-	}
-	WantGolden(t, dir, 1, want)
 }
 
 func hashOfDatagrams(t *testing.T, dir, recording string) string {
 	const udpAt, udpHeader = 34, 8
-	Run(t, dir, 0, "export", recording, "-o", "out.pcap")
+	Run(t, dir, 0, "export", recording, "--allow-holes", "-o", "out.pcap")
 	r, err := pcapgo.NewReader(bytes.NewReader(contentOf(t, filepath.Join(dir, "out.pcap"))))
 	if err != nil {
 		t.Fatal(err)
@@ -83,8 +93,8 @@ func TestPythonOfTheGuideReadsTheGoldenArchive(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
-	UnpackGolden(t, dir)
-	code := regexp.MustCompile("(?s)```python\n(.*?)```").FindSubmatch(contentOf(t, "../../replay/export/README.md"))[1]
+	golden10.Unpack(t, dir)
+	code := regexp.MustCompile("(?s)```python\n(.*?)```").FindSubmatch(contentOf(t, "../manual/09-read-data.md"))[1]
 	python := exec.Command(cmp.Or(os.Getenv("MOLDTAPE_PYTHON"), "python3"), "-c", strings.Replace(string(code), `"latest"`, `"itch/DAY1"`, 1))
 	python.Dir = dir
 	out, err := python.CombinedOutput()

@@ -17,14 +17,17 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// The golden archive stands for the archives of our users. If a test of it fails, change the
-// program, and never this file or its hash. A new format gets a second file.
-const (
-	goldenFile = "../../store/testdata/format4.zip"
-	goldenHash = "16ea786fdf5144d1d143e4adf9b679f59991789b433912d0147b4c220274212f"
+// A GoldenZip stands for the archives of our users. If a test of it fails, change the program,
+// and never the file or its hash. A release that adds to the format gets a new file.
+type GoldenZip struct{ name, hash string }
+
+// The versions 1.0.0 and 1.1.0 have written these files.
+var (
+	golden10 = GoldenZip{"format4.zip", "16ea786fdf5144d1d143e4adf9b679f59991789b433912d0147b4c220274212f"}
+	golden11 = GoldenZip{"format4-1.1.zip", "01ec3c5d9eaf22ff0d560e5bcc7a44720856559e09b8075644701ac16fecf869"}
 )
 
-// Golden describes a recording of the golden archive. Its README.txt explains the fields.
+// Golden describes a recording of a golden archive. Its README.txt explains the fields.
 type Golden struct {
 	Recording                    string
 	Verdict                      store.Verdict
@@ -32,12 +35,12 @@ type Golden struct {
 	Messages, Details, Datagrams string
 }
 
-// UnpackGolden writes the golden files into dir. It returns the recordings of "archive" and "bucket".
-func UnpackGolden(t *testing.T, dir string) map[string][]Golden {
+// Unpack writes the golden files into dir. It returns the recordings of "archive" and "bucket".
+func (z GoldenZip) Unpack(t *testing.T, dir string) map[string][]Golden {
 	t.Helper()
-	packed, err := os.ReadFile(goldenFile)
-	if err != nil || HashOf(packed) != goldenHash {
-		t.Fatalf("%s was changed (%v); restore it", goldenFile, err)
+	packed, err := os.ReadFile("../../store/testdata/" + z.name)
+	if err != nil || HashOf(packed) != z.hash {
+		t.Fatalf("%s was changed (%v); restore it", z.name, err)
 	}
 	files, _ := zip.NewReader(bytes.NewReader(packed), int64(len(packed))) // The hash is right.
 	if err := os.CopyFS(dir, files); err != nil {

@@ -69,7 +69,7 @@ func runScripts(t *testing.T, folder string) {
 			"newkey": func(ts *testscript.TestScript, _ bool, args []string) {
 				ts.Check(os.Rename(tsatest.NewKey(t), ts.MkAbs(args[0])))
 			},
-			"golden":   func(ts *testscript.TestScript, _ bool, args []string) { UnpackGolden(t, ts.MkAbs(args[0])) },
+			"golden":   func(ts *testscript.TestScript, _ bool, args []string) { golden10.Unpack(t, ts.MkAbs(args[0])) },
 			"flip":     flipBit,
 			"http":     httpCall,
 			"generate": generate,

@@ -28,6 +28,7 @@ func withTake(name string) string {
 type event struct {
 	Time                         time.Time
 	Event, Session, File, SHA256 string
+	Schema                       []byte
 	Recordings                   []struct{ Session, SHA256 string }
 }
 

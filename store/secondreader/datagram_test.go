@@ -5,12 +5,23 @@ import (
 	"path"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // A venue builds the datagram of a packet.
 type venue func(p *packet, session string, unit uint32) []byte
 
 var venues = map[string]venue{"iex-tp": iex, "nyse-pillar": nyse, "cboe-pitch": cboe, "cme-mdp3": whole, "raw": whole}
+
+func (r *recording) venue() venue {
+	switch row := r.facts.Feed.Row; {
+	case row == "":
+		return venues[r.facts.Feed.Name]
+	case strings.Contains(row, "numbers=packets"), !strings.Contains(row, "length="):
+		return whole
+	}
+	return acme
+}
 
 func littleEndian(fields ...any) (out []byte) {
 	for _, field := range fields {
@@ -43,6 +54,14 @@ func nyse(p *packet, _ string, _ uint32) []byte {
 func cboe(p *packet, _ string, unit uint32) []byte {
 	body := slices.Concat(p.messages...)
 	return littleEndian(uint16(8+len(body)), byte(len(p.messages)), byte(unit), rolled(p.first), body)
+}
+
+// acme is the only golden feed whose row stores single messages. Its header ends with 7 other bytes.
+func acme(p *packet, session string, unit uint32) []byte {
+	body := slices.Concat(p.messages...)
+	h := p.header
+	return littleEndian(uint16(25+len(body)), byte(len(p.messages)), byte(unit), rolled(p.first), h.sent,
+		uint16(must(strconv.Atoi(session))), littleEndian(h.flags)[:3], uint32(h.offset>>32), body)
 }
 
 func whole(p *packet, _ string, _ uint32) []byte { return p.messages[0] }

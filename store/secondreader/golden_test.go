@@ -12,9 +12,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// golden returns a folder of the golden zip.
-func golden(dir string) fs.FS {
-	b := must(os.ReadFile("../testdata/format4.zip"))
+// The versions 1.0.0 and 1.1.0 have written these files.
+const (
+	zip10 = "format4.zip"
+	zip11 = "format4-1.1.zip"
+)
+
+// golden returns a folder of a golden zip.
+func golden(file, dir string) fs.FS {
+	b := must(os.ReadFile("../testdata/" + file))
 	files := must(zip.NewReader(bytes.NewReader(b), int64(len(b))))
 	return must(fs.Sub(files, dir))
 }
@@ -37,26 +43,30 @@ func describe(name string, r *recording) result {
 }
 
 func TestRecordings(t *testing.T) {
-	expected := parse[map[string][]result](read(golden("."), "expected.json"))
-	for place, open := range map[string]func(fs.FS) map[string]*recording{"archive": readArchive, "bucket": readBucket} {
-		all := open(golden(place))
-		if len(all) != len(expected[place]) {
-			t.Errorf("the %s has %d recordings, want %d", place, len(all), len(expected[place]))
+	expected := parse[map[string][]result](read(golden(zip10, "."), "expected.json"))
+	checkRecordings(t, "archive", readArchive(golden(zip10, "archive")), expected["archive"])
+	checkRecordings(t, "bucket", readBucket(golden(zip10, "bucket")), expected["bucket"])
+	expected = parse[map[string][]result](read(golden(zip11, "."), "expected.json"))
+	checkRecordings(t, "archive of 1.1", readArchive(golden(zip11, "archive")), append(expected["archive"], expected["deleted"]...))
+}
+
+func checkRecordings(t *testing.T, place string, all map[string]*recording, expected []result) {
+	if len(all) != len(expected) {
+		t.Errorf("the %s has %d recordings, want %d", place, len(all), len(expected))
+	}
+	for _, want := range expected {
+		r := all[withTake(want.Recording)]
+		if r == nil {
+			t.Fatalf("the %s lacks %s", place, want.Recording)
 		}
-		for _, want := range expected[place] {
-			r := all[withTake(want.Recording)]
-			if r == nil {
-				t.Fatalf("the %s lacks %s", place, want.Recording)
-			}
-			got := describe(want.Recording, r)
-			if feed := r.facts.Feed.Name; feed == "memx" || feed == "cta" {
-				want.Datagrams = "" // This reader lacks the layouts of these venues.
-			} else if want.Datagrams != "" {
-				got.Datagrams = hash(r.datagrams(want.Recording, venues[feed]))
-			}
-			if got != want {
-				t.Errorf("%s:\n got %+v\nwant %+v", place, got, want)
-			}
+		got := describe(want.Recording, r)
+		if feed := r.facts.Feed.Name; feed == "memx" || feed == "cta" {
+			want.Datagrams = "" // This reader lacks the layouts of these venues.
+		} else if want.Datagrams != "" {
+			got.Datagrams = hash(r.datagrams(want.Recording, r.venue()))
+		}
+		if got != want {
+			t.Errorf("%s:\n got %+v\nwant %+v", place, got, want)
 		}
 	}
 }
@@ -83,7 +93,11 @@ func readWithPebble(file []byte) (records []record, index, seal []byte) {
 }
 
 func TestPebbleAgreesWithSearch(t *testing.T) {
-	fsys := golden(".")
+	compareWithPebble(t, golden(zip10, "."))
+	compareWithPebble(t, golden(zip11, "."))
+}
+
+func compareWithPebble(t *testing.T, fsys fs.FS) {
 	names := append(glob(fsys, "archive/*/*/*/*.sst"), glob(fsys, "bucket/*/*/*/*.sst")...)
 	check(len(names) > 0, "no segments")
 	for _, name := range names {
@@ -105,7 +119,7 @@ func TestPebbleAgreesWithSearch(t *testing.T) {
 }
 
 func TestSnapshot(t *testing.T) {
-	fsys := golden("archive")
+	fsys := golden(zip10, "archive")
 	snapshots := map[int]*snapshot{}
 	for _, line := range readManifest(fsys, "itch/DAY1@1") {
 		delete(snapshots, line.SnapshotRemoved)
@@ -129,7 +143,7 @@ func TestSnapshot(t *testing.T) {
 }
 
 func TestGoldenExercisesFormat(t *testing.T) {
-	fsys := golden("archive")
+	fsys := golden(zip10, "archive")
 	var onlyRows, columns, parts, unsealed bool
 	for _, name := range glob(fsys, "recordings/*/*/*.sst") {
 		records, _, _ := readWithPebble(read(fsys, name))

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"time"
 )
 
 type span struct{ First, Next uint64 }
@@ -38,17 +39,27 @@ func (s *summary) spans() (spans []span) {
 }
 
 type notes struct {
-	Facts     facts
-	LostMarks int `json:"lost_marks"`
+	Facts       facts
+	LostMarks   int    `json:"lost_marks"`
+	LineSeconds []byte `json:"line_seconds"`
 }
 
 type facts struct {
 	Revision, Start, Known, End uint64
 	Feed                        struct {
-		Name string
-		Unit uint32
+		Name, Row string
+		Unit      uint32
 	}
-	Doubts []doubt
+	Doubts   []doubt
+	OldSites []struct {
+		Addr string
+		Next uint64
+	} `json:"old_sites"`
+	Denials []struct {
+		Addr       string
+		Line, Head uint64
+	}
+	Skew time.Duration `json:"skew_ns"`
 }
 
 func (f *facts) unite(other facts) {
@@ -82,6 +93,7 @@ type recording struct {
 	marks        []mark
 	facts        facts
 	pruned       []span
+	lineSeconds  []byte
 	held, faulty bool
 }
 
@@ -95,6 +107,7 @@ func (r *recording) message(seq uint64) []byte {
 
 func (r *recording) addNotes(n notes) {
 	r.faulty = r.faulty || n.LostMarks > 0
+	r.lineSeconds = append(r.lineSeconds, n.LineSeconds...)
 	if n.Facts.Revision > r.facts.Revision {
 		r.facts = n.Facts
 	} else if n.Facts.Revision == r.facts.Revision {
@@ -129,7 +142,8 @@ func (r *recording) addPackets(rec record, packets []*packet) {
 
 func (r *recording) addSegment(s *summary, file []byte) {
 	check(len(file) == s.Size && hash(file) == s.SHA256, "a segment differs from its summary")
-	records, _ := findRecords(file, s.Magic)
+	records, rest := findRecords(file, s.Magic)
+	r.lineSeconds = append(r.lineSeconds, parse[notes](findSeal(rest)).LineSeconds...)
 	for _, rec := range records {
 		r.addRecord(rec)
 	}

@@ -13,13 +13,17 @@ import (
 var archiveDir = flag.String("archive", "", "check the statements of this archive instead of the golden ones")
 
 func TestStatements(t *testing.T) {
-	archive := golden("archive")
 	if *archiveDir != "" {
-		archive = os.DirFS(*archiveDir)
-	} else {
-		bucket := golden("bucket")
-		checkStatements(t, bucket, "*/evidence/*.txt", readBucket(bucket))
+		checkEvidence(t, os.DirFS(*archiveDir))
+		return
 	}
+	checkEvidence(t, golden(zip10, "archive"))
+	checkEvidence(t, golden(zip11, "archive"))
+	bucket := golden(zip10, "bucket")
+	checkStatements(t, bucket, "*/evidence/*.txt", readBucket(bucket))
+}
+
+func checkEvidence(t *testing.T, archive fs.FS) {
 	checkStatements(t, archive, "evidence/*.txt", readArchive(archive))
 	for _, e := range parseChain[event](read(archive, "audit.log")) {
 		if e.Event == "statement" && hash(read(archive, e.File)) != e.SHA256 {
