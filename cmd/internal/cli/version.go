@@ -7,7 +7,7 @@ import (
 )
 
 // release is the only source of the version. .ci/release reads this line.
-const release = "1.0.0"
+const release = "1.1.0"
 
 // version returns the version of moldtape, its commit and the version of Go.
 func version() string {
