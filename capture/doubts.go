@@ -130,7 +130,8 @@ func (r *recording) reportJoins() {
 		if outages := r.View().Explain(nil, doubts[i:i+1]); len(outages) > 0 {
 			text += "; " + outages[0].Describe(time.UTC)
 		}
-		r.log.Warn("possible restart of the sender", "cause", text, "do", "to check that, run `moldtape repair "+r.Ref().String()+" --from SOURCE`")
+		r.log.Warn("possible restart of the sender", "reason", doubts[i].Reason, "cause", text,
+			"do", "to check that, run `moldtape repair "+r.Ref().String()+" --from SOURCE`")
 		entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: join.First, LastSeq: join.Next - 1, Reason: text}
 		if err := r.Archive.Audit(entry); err != nil {
 			r.log.Error("the audit log cannot be written", "err", err)

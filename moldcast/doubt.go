@@ -11,7 +11,7 @@ import (
 //
 // A possible restart is a place where nothing shows that both sides belong to one take. Its
 // Range begins with a message of one side, and ends with a message of the other side.
-// The code calls that place a join. No text for users does, because they join groups.
+// The code calls that place a join. In texts for users, that word means only joining a feed.
 //
 // The Range of a loss has one message: the first one that was not known to exist.
 type Doubt struct {
@@ -52,11 +52,12 @@ func (d Doubt) IsJoin() bool {
 }
 
 // HasTwoSides reports whether d is a join that its first and its last message can prove.
+// In the others, any message may be wrong, so the two ends prove nothing.
 func (d Doubt) HasTwoSides() bool {
 	return d.Reason == Skipped || d.Reason == Late || d.Reason == Source
 }
 
-// IsOpenJoin reports whether d is a possible restart that nobody has proved or accepted.
+// IsOpenJoin reports whether d is a possible restart that nobody has ruled out or accepted.
 func (d Doubt) IsOpenJoin() bool { return d.State == Open && d.IsJoin() }
 
 // IsOpenLoss reports whether d is a loss that nobody has explained or accepted.

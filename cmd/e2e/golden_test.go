@@ -94,8 +94,8 @@ func TestPythonOfTheGuideReadsTheGoldenArchive(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	golden10.Unpack(t, dir)
-	code := regexp.MustCompile("(?s)```python\n(.*?)```").FindSubmatch(contentOf(t, "../manual/09-read-data.md"))[1]
-	python := exec.Command(cmp.Or(os.Getenv("MOLDTAPE_PYTHON"), "python3"), "-c", strings.Replace(string(code), `"latest"`, `"itch/DAY1"`, 1))
+	code := blocksOf(string(contentOf(t, "../manual/09-read-data.md")), "python")[0]
+	python := exec.Command(cmp.Or(os.Getenv("MOLDTAPE_PYTHON"), "python3"), "-c", strings.Replace(code, `"latest"`, `"itch/DAY1"`, 1))
 	python.Dir = dir
 	out, err := python.CombinedOutput()
 	if err != nil || !regexp.MustCompile(`(?s)\nZAA +\d+.*\n21 ZAZ 312.7300\n`).Match(out) {

@@ -4,7 +4,7 @@
 // It is one package, because each package would link the whole program. Its tests run at
 // the same time, so they listen on port 0 or on a port from envtest.ReservePort.
 //
-// Without MOLDTAPE_LONG, only the README's tour, the golden archive and one test for each
+// Without MOLDTAPE_LONG, only the manual's tour, the golden archive and one test for each
 // job run. Any other test calls envtest.LongOnly, or is a script in testdata/long.
 package e2e
 

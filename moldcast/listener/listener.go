@@ -55,7 +55,7 @@ type Delivery struct {
 	// Timeout makes Run fail after this time without a packet or a new message. 0 is never.
 	Timeout time.Duration
 
-	// Proves waits after the last message for the proofs of the possible restarts.
+	// Proves waits after the last message until the possible restarts are ruled out.
 	Proves bool
 }
 

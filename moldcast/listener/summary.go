@@ -17,7 +17,7 @@ type Summary struct {
 	Reconnects    uint64 `json:"reconnects"`     // failed connections to recovery streams
 	BufferDropped uint64 `json:"buffer_dropped"` // found the buffer full, and were requested again
 	Conflicts     uint64 `json:"conflicts"`      // contradict delivered messages
-	Doubts        int    `json:"doubts"`         // possible restarts without a proof; see Delivery.Proves
+	Doubts        int    `json:"doubts"`         // possible restarts that are not ruled out; see Delivery.Proves
 
 	// These count packets.
 	Malformed     uint64 `json:"malformed"`

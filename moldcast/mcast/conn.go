@@ -74,7 +74,7 @@ func newConn(iface string, setUp func(*Conn, *net.Interface) error) (*Conn, erro
 	return s, nil
 }
 
-// AdvisedRmemMax is the value of net.core.rmem_max in the log, the guides and the package.
+// AdvisedRmemMax is the value of net.core.rmem_max in the log, the manual and the package.
 // It suffices for every default buffer.
 const AdvisedRmemMax = 128 << 20
 

@@ -75,7 +75,7 @@ func printCommands(w io.Writer, c *cobra.Command) {
 	}
 }
 
-// DescribeFlag returns the two cells of a flag in the help, the guides and the man pages.
+// DescribeFlag returns the two cells of a flag in the help, the manual and the man pages.
 func DescribeFlag(f *pflag.Flag) (name, help string) {
 	placeholder, help := pflag.UnquoteUsage(f)
 	name = strings.TrimSpace("--" + f.Name + " " + placeholder)

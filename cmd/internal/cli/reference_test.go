@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -46,9 +45,8 @@ func TestReferenceListsEveryKey(t *testing.T) {
 	var sections []string
 	lists := map[string]string{}
 	for _, k := range listKeys() {
-		section := cmp.Or(map[string]string{"Web": "HTTP"}[k.Section], k.Section)
-		sections = append(sections, section)
-		lists[section] += strings.TrimSuffix(fmt.Sprintf("- `%s: %s`: %s (default: %s)", k.Key, k.Type, k.Help, k.Default), " (default: )") + "\n"
+		sections = append(sections, k.Section)
+		lists[k.Section] += strings.TrimSuffix(fmt.Sprintf("- `%s: %s`: %s (default: %s)", k.Key, k.Type, k.Help, k.Default), " (default: )") + "\n"
 	}
 	var text string
 	for _, section := range slices.Compact(sections) {

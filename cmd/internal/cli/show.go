@@ -279,7 +279,7 @@ func printSenders(t term.Table, d report.Detail) {
 	}
 	switch p := d.Provenance; {
 	case p.Stranger:
-		t.Rowf("sender", "%v, a stranger; the recording does not count as the venue's", p.Sender)
+		t.Rowf("sender", "%v, an unknown one; the recording does not count as the venue's", p.Sender)
 	case p.Substitute.IsValid():
 		t.Rowf("sender", "%v, a substitute, has sent some or all of it", p.Substitute)
 	}

@@ -1,7 +1,7 @@
 // Package config defines, reads and checks the settings of moldtape.
 //
 // The struct Config is the only list of configuration keys. The file, --set, the
-// flags that set a key, "config keys" and the tables in the guides all come from
+// flags that set a key, "config keys" and the reference all come from
 // its tags. Field describes the tags.
 //
 // # The file

@@ -67,8 +67,8 @@ type console struct {
 	event   answer
 }
 
-// ConsoleHandler serves the console, and passes all other
-// requests to next. Viewers share every answer. Event streams end when ctx is done.
+// ConsoleHandler serves the console, and passes all other requests to next.
+// Viewers share every answer. Event streams end when ctx is done.
 func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) http.Handler {
 	c := &console{ConsoleConfig: cfg, ctx: ctx, reading: semaphore.NewWeighted(1), looking: semaphore.NewWeighted(1)}
 	if c.Evidence == nil {

@@ -237,7 +237,7 @@ func TestReferenceListsEveryMetric(t *testing.T) {
 	d.Captured[0].Trading = new(true)
 	d.Captured[0].Venues = []receiver.VenueStatus{{Quota: []quota.Left{{}}}}
 	found := findings{map[string]*channelTally{"x": {}}, new(evidence.Status)}
-	rows := map[string][]string{}
+	items := map[string]string{}
 	for _, d := range []Document{d, {Role: RoleRetransmit}} {
 		registry := prometheus.NewRegistry()
 		registry.MustRegister(collector{&d, 0, found, &Config{Port: new(Port), Signs: true, Stamps: true}})
@@ -251,11 +251,10 @@ func TestReferenceListsEveryMetric(t *testing.T) {
 				labels = append(labels, label.GetName())
 			}
 			name := strings.TrimSuffix(family.GetName()+"{"+strings.Join(labels, ",")+"}", "{}")
-			rows[name] = []string{"`" + name + "`", strings.ToLower(family.GetType().String()), family.GetHelp()}
+			items[name] = fmt.Sprintf("- `%s` (%s): %s\n", name, strings.ToLower(family.GetType().String()), family.GetHelp())
 		}
 	}
-	table := manualtest.Table([]string{"metric", "type", "meaning"}, slices.SortedFunc(maps.Values(rows), slices.Compare))
-	manualtest.Check(t, "metrics", table)
+	manualtest.Check(t, "metrics", strings.Join(slices.Sorted(maps.Values(items)), ""))
 }
 
 func TestMetricsAgreeWithStatus(t *testing.T) {

@@ -38,19 +38,3 @@ func Check(t *testing.T, part, want string) {
 		t.Errorf("the part %q of %s is out of date; run: %s", part, reference, rewriteCommand)
 	}
 }
-
-// Table returns a Markdown table. Each row has a cell for each title.
-func Table(titles []string, rows [][]string) string {
-	table := row(titles) + strings.Repeat("|---", len(titles)) + "|\n"
-	for _, cells := range rows {
-		table += row(cells)
-	}
-	return table
-}
-
-func row(cells []string) (line string) {
-	for _, cell := range cells {
-		line += "| " + strings.ReplaceAll(cell, "|", `\|`) + " "
-	}
-	return line + "|\n"
-}

@@ -53,7 +53,7 @@ function completeness(r) {
     r.unsequenced_lost && `${count(r.unsequenced_lost, 'unsequenced packet')} lost`, ...r.doubts.slice(0, 3).map(doubtText),
     r.never_recorded !== '0' && `1..${r.never_recorded} never recorded`,
     r.pruned_messages && `${count(r.pruned_messages, 'message')} pruned`, r.feed === 'raw' && 'no sequence numbers',
-    (r.state === 'stopped' || r.superseded_by) && 'no End of Session', r.stranger && `sent by the stranger ${r.sender}`];
+    (r.state === 'stopped' || r.superseded_by) && 'no End of Session', r.stranger && `from the unknown sender ${r.sender}`];
   return {tone: verdictTone(r.verdict), word: r.verdict, details: details.filter(Boolean)};
 }
 
