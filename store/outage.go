@@ -74,7 +74,9 @@ func (o Outage) overlaps(from, to moldcast.Stamp) bool {
 func (v *View) Explain(holes []moldcast.Hole, doubts []moldcast.Doubt) Outages {
 	ledger.AddTimes(&moldcast.Held{Holes: holes}, v.Coverage(), v.timeOf)
 	return slices.DeleteFunc(OutagesOf(v), func(o Outage) bool {
-		hasHole := slices.ContainsFunc(holes, func(h moldcast.Hole) bool { return o.overlaps(h.Before, h.After) })
+		hasHole := slices.ContainsFunc(holes, func(h moldcast.Hole) bool {
+			return h.Reason != moldcast.Damaged && o.overlaps(h.Before, h.After)
+		})
 		hasJoin := slices.ContainsFunc(doubts, func(d moldcast.Doubt) bool {
 			return d.Reason == moldcast.Skipped && o.overlaps(v.timeOf(d.Range.First), v.timeOf(d.Range.Next-1))
 		})

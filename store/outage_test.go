@@ -28,4 +28,6 @@ func TestOnlyAnotherProcessExplainsAHoleByAnOutage(t *testing.T) {
 	Equal(t, "times", []moldcast.Stamp{holes[1].Before, holes[1].After}, []moldcast.Stamp{Stamp(3995), Stamp(5000)})
 	join := moldcast.Doubt{Reason: moldcast.Skipped, Range: Between(3999, 5001)}
 	Equal(t, "outages of a join", len(v.Explain(nil, []moldcast.Doubt{join})), 1)
+	holes[1].Reason = moldcast.Damaged
+	Equal(t, "outages of damage", len(v.Explain(holes[1:], nil)), 0)
 }

@@ -55,7 +55,7 @@ func (s *server) failure() error {
 	case s.known != 0:
 		return fmt.Errorf("the server %s %w any more; it was silent for %v", s.Name(), errSilent, s.budget)
 	}
-	return fmt.Errorf("the server %s %w within %v; it is down, or lacks the messages", s.Name(), errSilent, s.budget)
+	return fmt.Errorf("the server %s %w within %v; it is down, lacks the messages, or is a recovery stream and needs tcp://", s.Name(), errSilent, s.budget)
 }
 
 // unauthorised reports whether more tries are useless. They would also lock this host out.

@@ -51,7 +51,7 @@ const (
 var (
 	errRowSize     = errors.New("with this `order`, the field `size` does not give the size of the datagram")
 	errRowCount    = errors.New("the field `count` does not give the number of messages")
-	errRowLength   = errors.New("with this `order`, `header` and the field `length` do not lead to the end of the datagram")
+	errRowLength   = errors.New("the messages do not end with the datagram (check `length`, `header` and `order`)")
 	errRowSequence = errors.New("the field `sequence` does not rise by one from message to message")
 	errRowTime     = errors.New("the field `time` is too large for its `time_unit`")
 

@@ -63,7 +63,7 @@ func runCapture(ctx context.Context, e *env) error {
 	printErr := e.printEvent(stopped, func(w io.Writer) { printStopped(e, w, stopped, sealed) })
 	isLacking := !stopped.Verdict.Sound() || stopped.NeverRecorded > 0
 	if isLacking && !e.forPeople(e.stdout) {
-		e.log.Warn("the recordings have holes or doubts", "summary", verdictLine(stopped.Recordings))
+		e.log.Warn("the recordings are not known to be complete", "summary", verdictLine(stopped.Recordings))
 	}
 	if err := cmp.Or(closeErr, runErr, sealErr, printErr); err != nil {
 		return err

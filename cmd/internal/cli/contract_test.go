@@ -168,14 +168,18 @@ func TestFormerNamesOfKeysStillWork(t *testing.T) {
 }
 
 func TestAFileWithOnlyFramingsCanBeChecked(t *testing.T) {
-	for order, want := range map[string]int{"little": 0, "middle": exitUsage} {
+	const framing = `feeds: [{name: acme, header: 8, count: "2:1", sequence: "4:4", order: `
+	for text, want := range map[string]int{
+		framing + "little}]":                       0,
+		framing + "middle}]":                       exitUsage,
+		framing + "little}]\nhttp: 127.0.0.1:8080": exitUsage, // This is a capture without channels.
+	} {
 		file := filepath.Join(t.TempDir(), "feeds.yaml")
-		text := `feeds: [{name: acme, header: 8, count: "2:1", sequence: "4:4", order: ` + order + "}]"
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if code, _, errs := runCLI(t, "", "config", "check", file); code != want {
-			t.Errorf("%s: exit %d, want %d: %s", order, code, want, errs)
+			t.Errorf("%s: exit %d, want %d: %s", text, code, want, errs)
 		}
 	}
 }

@@ -147,7 +147,7 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 	}
 	server, err := config.ParseServer(from)
 	if err == config.ErrNoServer || server.IsAtSender() {
-		return usagef("--from %q: want the IPv4 HOST:PORT of a request server, tcp://HOST:PORT, the directory of an archive, or s3://BUCKET/PREFIX", config.ShownAddress(from))
+		return usagef("--from %q: want the IPv4 HOST:PORT of a request server, tcp://HOST:PORT, an existing directory of an archive, or s3://BUCKET/PREFIX", config.ShownAddress(from))
 	}
 	var cfg receiver.Config
 	if err == nil {
@@ -191,6 +191,9 @@ func printRepair(w io.Writer, r *repair.Report) {
 	}
 	if r.Messages > 0 && r.Compared > 0 {
 		term.Fprintf(w, "The source was checked first: it matches %s.\n", term.Count(r.Compared, "stored message"))
+	}
+	if r.Verdict == store.Intact {
+		term.Fprintln(w, "note: intact is not complete, and `moldtape verify` says why. A missed end needs tcp://HOST:PORT or an archive as its source.")
 	}
 	totals := fmt.Sprintf("%s filled, %s left", term.Count(r.Messages, "message"), term.Count(len(r.Remaining), "hole"))
 	if r.Holes == 0 && r.Messages == 0 {

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -34,13 +35,11 @@ var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive,
 // verdictLine is the last line of capture, import and sessions.
 func verdictLine(list []store.Summary) string {
 	var recordings []verify.Recording
-	hasFaults := false
 	for _, s := range list {
 		recordings = append(recordings, verify.Recording{Summary: s})
-		hasFaults = hasFaults || s.Fault != ""
 	}
 	text := fmt.Sprintf("%s: %s", store.WorstOf(list), summarize(recordings))
-	if hasFaults {
+	if slices.ContainsFunc(list, func(s store.Summary) bool { return s.Fault != "" }) {
 		text += "; files have faults, which `moldtape verify` lists"
 	}
 	return text

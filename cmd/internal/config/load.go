@@ -92,7 +92,7 @@ func Check(file string, overrides []Override) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	onlyDescribesFeeds := len(c.Channels) == 0 && len(c.Feeds) > 0
+	onlyDescribesFeeds := len(c.places) == 0 && len(c.Feeds) > 0
 	if onlyDescribesFeeds {
 		c.owner = "import"
 	}

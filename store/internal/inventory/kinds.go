@@ -90,7 +90,7 @@ var Files = Terms{
 		label: "lines are missing: the manifest of %s shows a hold or a snapshot",
 	},
 	LostBeginning: {
-		problem: "the file is missing, or it has lost its beginning; if a backup has it, copy it back before a repair", remedy: verdict.AcceptOnly,
+		problem: "the file is missing, or it has lost its beginning; repair from a backup, and copy its file back first only if ours is missing", remedy: verdict.AcceptOnly,
 		label: "the file is missing, or it has lost its beginning; if a backup has it, copy it back before a repair",
 	},
 	UnknownJournal: {
