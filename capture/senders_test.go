@@ -267,7 +267,7 @@ func (l *timeline) summarize() {
 
 var mixedWithoutDoubt = regexp.MustCompile(`\b(complete|intact) [a-z]\[[^]]*\] [a-z]\[`)
 
-var senderWarnings = regexp.MustCompile(`use=.*|have sent messages on line .|carries retransmissions.*answers=`)
+var senderWarnings = regexp.MustCompile(`\buse=.*|have sent messages on line .|carries retransmissions.*answers=`)
 
 func (l *timeline) describe(v *store.View) string {
 	letters := map[byte]*moldcast.Set{}

@@ -289,7 +289,7 @@ func TestDryRunSaysWhereARowFails(t *testing.T) {
 	}{
 		{"", "", 0, "the framing acme fits"},
 		{"7:2+9", "7:2", 1, "`size` does not give the size of the datagram in frame 1, whose"},
-		{"1:1+2", "1:1+3", 1, "`length` do not lead to the end of the datagram in frame 1, whose"},
+		{"1:1+2", "1:1+3", 1, "(check `length`, `header` and `order`) in frame 1, whose"},
 		{"10:6", "9:7", 1, "the framing acme does not fit: 42 of 43 packets do not continue"},
 		{"10:6", "1:4\n    numbers: packets", 1, "does not fit: 39 of 43 packets do not continue the numbers of their line; the first is frame 2"},
 		{"has: last", "has: next", 0, "2 of 43 packets do not continue the numbers of their line; the first is frame 21, with 50 in place of 51"},
