@@ -218,9 +218,11 @@ func (d *demo) record(ctx context.Context) (err error) {
 		return err
 	}
 	defer pub.Close()
+	venue := netip.MustParseAddrPort(pub.Ready.Retransmit)
+	line := capture.Line{Addr: group, Senders: []netip.Addr{venue.Addr()}}
 	channel, err := capture.New(capture.Config{
-		Channel: d.ref.Channel, Lines: []capture.Line{{Addr: group}}, UntilEnd: true, EndTimeout: demoPatience,
-		Receiver: d.receiver(netip.MustParseAddrPort(pub.Ready.Retransmit), moldcast.DefaultHeartbeat),
+		Channel: d.ref.Channel, Lines: []capture.Line{line}, UntilEnd: true, EndTimeout: demoPatience,
+		Receiver: d.receiver(venue, moldcast.DefaultHeartbeat),
 	}, inbox)
 	if err != nil {
 		return err
