@@ -22,7 +22,10 @@ const slowSize = 300 << 10
 // serveSlowly answers one request at 4 KiB/s, and moves at most limit bytes.
 func serveSlowly(ctx context.Context, conn net.Conn, limit int) {
 	defer conn.Close()
-	request := Must(http.ReadRequest(bufio.NewReader(conn)))
+	request, err := http.ReadRequest(bufio.NewReader(conn))
+	if err != nil {
+		return // A client whose timeout ends just now closes its new connection unused.
+	}
 	piece := make([]byte, 4<<10)
 	const header = "HTTP/1.1 200 OK\r\nConnection: close\r\nETag: 1\r\nLast-Modified: Mon, 02 Jan 2006 15:04:05 GMT\r\nContent-Length: %d\r\n\r\n"
 	if request.Method == "GET" {
