@@ -13,10 +13,10 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
-	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

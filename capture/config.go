@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/hours"
-	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 )
 

@@ -7,9 +7,9 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // The states of a channel.

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
-	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
 )
 
 // late is a channel without sockets, in virtual time. The test plays its only line.

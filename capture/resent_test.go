@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // outcome returns the recordings and the states of a timeline, without their names.

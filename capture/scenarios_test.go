@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
 )
 
 func loss(share float64, burst int) link {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // Two units share both lines. Line A also loses packets at the start and after pauses, when

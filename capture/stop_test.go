@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
 )
 
 func TestStopOnALossyLineLeavesNoHole(t *testing.T) {

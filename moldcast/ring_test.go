@@ -6,7 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/moldtape/moldtape/moldcast/envtest"
+	_ "github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // ringPiece returns messages whose bytes depend on their sequence and on salt.

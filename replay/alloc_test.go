@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/steady"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/store/steady"
 )
 
 // endless is a cursor that repeats one piece every microsecond.

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/impair"
-	"github.com/moldtape/moldtape/moldcast/steady"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/steady"
 )
 
 // markCursor is a *store.MarkCursor, except in tests.

@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // markFeed places the recorded heartbeats of a MoldUDP64 stream between its items. It

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
 )
 
 // Link is one line of a stream.

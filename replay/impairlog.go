@@ -8,7 +8,7 @@ import (
 	"os"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/store"
 )
 

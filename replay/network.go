@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/impair"
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 // CheckNames returns an error if receivers could not tell two streams apart.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/store/steady"
 )
 
 func TestOriginalPacketsAreSentAtOriginalTimes(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/store/steady"
 )
 
 // Each stored message of the range is sent once, in order, unchanged and on time.

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/measure"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
 // Report summarizes a replay.

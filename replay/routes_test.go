@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 // A receive ring does not see the packets that leave its interface.

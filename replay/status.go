@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/steady"
 )
 
 // Status is the progress of a replay.

@@ -4,7 +4,7 @@ import (
 	"math"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // This file has what only the recordings of other feeds than MoldUDP64 need.

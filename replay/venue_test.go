@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
 )

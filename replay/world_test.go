@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/steady"
+	"github.com/moldtape/moldtape/store/steady"
 )
 
 const (

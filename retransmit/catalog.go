@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	framing "github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/soup"
+	framing "github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
 	"github.com/moldtape/moldtape/store"
 )
 

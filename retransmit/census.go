@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
 )
 
 // censusSize is the number of clients that have their own counters.

@@ -3,8 +3,8 @@ package retransmit
 import (
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/admit"
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 // The list also shows the last request of a client, and when the next one is

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
 // SoupBinTCP sends a user and a password in clear text, so only TLS protects them.

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
 func write(t *testing.T, text string) string {

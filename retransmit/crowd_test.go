@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
 // Each chunk is read and encoded once, wherever the readers begin.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
 // foreign is a SoupBinTCP client that shares no code with package soup. It logs in

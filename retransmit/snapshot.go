@@ -6,7 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 

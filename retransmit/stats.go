@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/measure"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
 // Reason says why a request was not answered.

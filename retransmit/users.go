@@ -12,9 +12,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/admit"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
 // An address may try ten wrong passwords, and then one a second.

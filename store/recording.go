@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/measure"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/ledger"

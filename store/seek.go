@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/steady"
 )
 
 // packetAt returns the first stored packet at or after seq, or io.EOF. The time

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
 
 // A clock returns the time for a message that has none in its file.

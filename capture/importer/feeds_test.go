@@ -15,9 +15,9 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // cboeOf returns a Cboe packet. The number 0 makes it unsequenced, and no text a heartbeat.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
 // drainTime is how long a pipe is still read after a cancellation. Ctrl-C also reaches the

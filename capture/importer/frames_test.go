@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
 // These are offsets in a record of captureFile.

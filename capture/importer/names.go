@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // The name of a channel never depends on the order of packets. Without --channel, the configuration

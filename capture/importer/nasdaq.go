@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/fields"
-	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
 
 // Nasdaq publishes each day as a BinaryFILE, with names such as S013020-v50.txt.gz,

@@ -3,7 +3,7 @@ package importer
 import (
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
 // A capture of several ports is only roughly in the order of time. But a message must be

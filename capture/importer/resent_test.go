@@ -11,8 +11,8 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // The group is lower than the lines, and must not give the channel its name.

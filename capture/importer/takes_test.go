@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // timeline builds packets from steps that are separated by commas:

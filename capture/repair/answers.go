@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 	"github.com/moldtape/moldtape/store"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 )

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 )
 
 const edgeMessages = 4096 // the usual result of source.Edge

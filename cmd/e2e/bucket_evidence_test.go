@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )

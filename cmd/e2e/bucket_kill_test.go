@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 )
 

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 // exchangeWith sends a request over TCP, and returns all that the server sends.

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 func journalFiles(t *testing.T, dir string) []string { return Glob(t, dir, "archive/journal/*") }

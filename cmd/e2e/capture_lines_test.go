@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // The feed loses, repeats and reorders packets, and the request server ignores one request

@@ -20,9 +20,9 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
 
 // lateFrom is 04:30 in New York, where daylight saving time has begun 90 minutes earlier.

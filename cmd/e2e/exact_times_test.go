@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/feed/flowtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/venue/feed/flowtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // additions11 has a part of the JSON of each command. README.txt of the zip explains the values.

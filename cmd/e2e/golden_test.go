@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/gopacket/pcapgo"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 

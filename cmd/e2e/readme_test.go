@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // On a terminal, the README's sessions print the lines that it shows. Only measured numbers may differ.

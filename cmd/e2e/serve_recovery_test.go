@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // throttle is a TCP proxy whose target can change. It limits the bytes per second from the

@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/book"
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	protocols "github.com/moldtape/moldtape/moldcast/fields"
-	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
+	protocols "github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
 	"github.com/moldtape/moldtape/replay/books/live"
 )
 

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // The tour's blocks print what its text promises.

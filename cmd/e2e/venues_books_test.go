@@ -20,9 +20,9 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/feed/flowtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/feed/flowtest"
 )
 
 const wireLatency = 50 * time.Microsecond // A time of arrival must not pass as that of the venue.

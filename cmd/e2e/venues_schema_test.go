@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/feed/flowtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/venue/feed/flowtest"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )

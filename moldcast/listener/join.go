@@ -14,11 +14,11 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
 const (

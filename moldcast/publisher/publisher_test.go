@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/impair"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
-	"github.com/moldtape/moldtape/moldcast/quorum"
+	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
 )
 
 func must[T any](v T, err error) T {

@@ -4,8 +4,8 @@ import (
 	"net/netip"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/quorum"
+	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 // Summary is the state of a Publisher for JSON. Its sequence numbers are exclusive.

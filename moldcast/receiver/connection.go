@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
 // The times of a connection to a peer.

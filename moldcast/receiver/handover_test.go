@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 // A forgetfulKeeper holds no socket.

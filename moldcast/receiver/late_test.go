@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
-	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
-	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
 )
 
 var day, _ = moldcast.ParseSession("DAY")

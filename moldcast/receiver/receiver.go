@@ -17,12 +17,12 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
-	"github.com/moldtape/moldtape/moldcast/arbiter/fill"
-	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
 
 const maxLineSenders = 16

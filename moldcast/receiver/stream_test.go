@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // The peer is compared before its first messages are stored. The line continues meanwhile, and nothing that the stream delivers is requested.

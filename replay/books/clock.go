@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/book"
-	"github.com/moldtape/moldtape/moldcast/steady"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/steady"
 )
 
 // A Clock says which time of a message counts.

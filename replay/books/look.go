@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
 // MaxDisorder is how much later than a message an earlier one can be, by the

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
 // Message is the next message of a recording, or the next hole.

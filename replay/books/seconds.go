@@ -2,7 +2,7 @@ package books
 
 import (
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
 // At Cboe and NYSE, the second of a message is in an earlier one. A reader may begin anywhere,

@@ -7,7 +7,7 @@ import (
 	"math"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
 // A Stepper follows the book of one symbol by sequence, which is the order in which a handler sees it.

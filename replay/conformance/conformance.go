@@ -30,10 +30,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/impair"
-	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/moldcast/scratch"
+	"github.com/moldtape/moldtape/moldcast/support/scratch"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )

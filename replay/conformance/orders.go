@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
 
 var generatedSymbols = []string{"ZAA", "ZAB", "ZAC", "ZAD", "ZAE", "ZAF", "ZAG", "ZAH"}

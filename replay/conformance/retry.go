@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
 // runFairly runs a scenario again if the host or our own haste may have caused its failure.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 

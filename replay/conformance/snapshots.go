@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/book"
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"

@@ -3,7 +3,7 @@ package export
 import (
 	"slices"
 
-	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay/books"
 )
 

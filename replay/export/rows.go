@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay/books"
 )
 

@@ -3,8 +3,8 @@ package export
 import (
 	"io"
 
-	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/ordered"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/replay/books"
 )
 

@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // This file writes the packets of feeds other than MoldUDP64.

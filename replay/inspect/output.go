@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/moldcast/fields"
-	"github.com/moldtape/moldtape/moldcast/ordered"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
 // The limits of a batch.

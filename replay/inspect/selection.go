@@ -5,8 +5,8 @@ import (
 	"math"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/steady"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/steady"
 )
 
 // A Selection is the range of messages that stands for a period of arrival times.

@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/moldtape/moldtape/moldcast/envtest" // fixes the seed
+	_ "github.com/moldtape/moldtape/moldcast/support/envtest" // fixes the seed
 )
 
 // send passes dues through a limiter in batches, and returns the time at which each

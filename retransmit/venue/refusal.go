@@ -5,8 +5,8 @@ import (
 	"net/netip"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
 	"github.com/moldtape/moldtape/retransmit"
 )
 

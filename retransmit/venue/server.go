@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/admit"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/retransmit"
 )
 

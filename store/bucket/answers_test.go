@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/s3"

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/disk"

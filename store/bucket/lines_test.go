@@ -3,7 +3,7 @@ package bucket
 import (
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/measure"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/report"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/disk"

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"

@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	_ "github.com/moldtape/moldtape/moldcast/envtest" // It fixes the seed.
+	_ "github.com/moldtape/moldtape/moldcast/support/envtest" // It fixes the seed.
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	. "github.com/moldtape/moldtape/store/internal/storetest"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/moldtape/moldtape/moldcast/measure"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/storetest"

@@ -15,7 +15,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 	"github.com/moldtape/moldtape/store/internal/ledger"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/hours"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )

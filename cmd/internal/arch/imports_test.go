@@ -95,7 +95,7 @@ func TestLayersRefuseImportsUpAndSideways(t *testing.T) {
 		{"capture/importer", "replay/export", false},
 		{"replay", "retransmit/venue", false},
 		{"retransmit", "capture", false},
-		{"moldcast/capfile", "store/reader", false},
+		{"moldcast/transport/capfile", "store/reader", false},
 		{"store", "capture", false},
 		{"replay", "cmd/internal/config", false},
 	} {
@@ -116,24 +116,24 @@ func TestOnlyTheStoreImportsPebble(t *testing.T) {
 // A pure package must not use sockets, files, contexts or locks.
 var pure = []string{
 	"moldcast",
-	"moldcast/admit",
-	"moldcast/arbiter",
-	"moldcast/arbiter/fill",
-	"moldcast/arbiter/merge",
-	"moldcast/arbiter/takes",
-	"moldcast/book",
-	"moldcast/feed",
-	"moldcast/fields",
-	"moldcast/gap",
-	"moldcast/hours",
-	"moldcast/joins",
-	"moldcast/impair",
-	"moldcast/measure",
-	"moldcast/quorum",
-	"moldcast/quota",
-	"moldcast/recovery",
-	"moldcast/soup",
-	"moldcast/steady",
+	"moldcast/transport/admit",
+	"moldcast/receiver/arbiter",
+	"moldcast/receiver/arbiter/fill",
+	"moldcast/receiver/arbiter/merge",
+	"moldcast/receiver/arbiter/internal/takes",
+	"moldcast/venue/book",
+	"moldcast/venue/feed",
+	"moldcast/venue/fields",
+	"moldcast/receiver/gap",
+	"moldcast/venue/hours",
+	"moldcast/receiver/joins",
+	"moldcast/transport/impair",
+	"moldcast/support/measure",
+	"moldcast/publisher/quorum",
+	"moldcast/receiver/quota",
+	"moldcast/venue/recovery",
+	"moldcast/venue/soup",
+	"store/steady",
 	"replay/pace",
 	"store/internal/block",
 	"store/internal/inventory",
@@ -165,7 +165,7 @@ func TestOnlyTestsImportHelpers(t *testing.T) {
 
 // Property tests draw a random seed unless their package imports envtest.
 func TestPropertyTestsHaveFixedSeeds(t *testing.T) {
-	const envtest = module + "/moldcast/envtest"
+	const envtest = module + "/moldcast/support/envtest"
 	folders := map[string]bool{}
 	for _, name := range repositoryFiles(t, "_test.go") {
 		folders[path.Dir(name)] = true

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 // All multicast traffic goes to this group on this interface. Each measurement uses a free port.

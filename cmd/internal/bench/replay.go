@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/bench"
-	"github.com/moldtape/moldtape/moldcast/scratch"
+	"github.com/moldtape/moldtape/moldcast/support/scratch"
 	"github.com/moldtape/moldtape/store"
 )
 

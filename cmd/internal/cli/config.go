@@ -11,7 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 func newConfigCommand(e *env) command {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/replay/conformance"
 	"github.com/moldtape/moldtape/store"
 )

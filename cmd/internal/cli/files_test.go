@@ -17,7 +17,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
 var (

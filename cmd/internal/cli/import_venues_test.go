@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
 
 func TestNasdaqNamesNeedNoFlags(t *testing.T) {

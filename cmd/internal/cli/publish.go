@@ -11,10 +11,10 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/impair"
-	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/publisher"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
 
 type publishCommand struct {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
 
 func TestARangeOfTimesSaysWhatDisorderHasDoneToIt(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/cmd/internal/manualtest"
-	"github.com/moldtape/moldtape/moldcast/quorum"
+	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
 	"github.com/moldtape/moldtape/retransmit"
 )
 
@@ -38,11 +38,11 @@ var statusWords = []struct {
 	{"Why a recovery stream ends", "retransmit/stats.go", "StreamNotAllowed", namesBelow(retransmit.StreamEnds)},
 	{"States of a replay", "replay/status.go", "stateStarting", nil},
 	{"Results of a scenario", "replay/conformance/report.go", "Pass", nil},
-	{"States of a book", "moldcast/book/book.go", "OK", nil},
+	{"States of a book", "moldcast/venue/book/book.go", "OK", nil},
 	{"States of live books", "replay/books/live/frame.go", "Loading", nil},
 	{"Results of diff", "store/compare/report.go", "Same", nil},
 	{"Why a side of diff lacks a range", "store/compare/report.go", "BeforeJoin", nil},
-	{"States of an archive in a quorum", "moldcast/quorum/quorum.go", "ArchiveWhole", namesBelow(quorum.ArchiveUnproven + 1)},
+	{"States of an archive in a quorum", "moldcast/publisher/quorum/quorum.go", "ArchiveWhole", namesBelow(quorum.ArchiveUnproven + 1)},
 }
 
 func namesBelow[N ~uint8](limit N) (names []string) {

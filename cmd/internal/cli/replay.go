@@ -18,7 +18,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"

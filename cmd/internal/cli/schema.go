@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )

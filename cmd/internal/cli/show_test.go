@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
 	"github.com/moldtape/moldtape/replay/inspect"
 )
 

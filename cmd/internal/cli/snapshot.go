@@ -10,7 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/snapshot"
 )

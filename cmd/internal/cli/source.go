@@ -9,9 +9,9 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/scratch"
+	"github.com/moldtape/moldtape/moldcast/support/scratch"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 )
 

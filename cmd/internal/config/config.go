@@ -27,9 +27,9 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/hours"
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store/verify"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/admit"
-	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/store"
 )
 

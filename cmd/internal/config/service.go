@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
 // Service is the Address of a request server, followed by the options of a venue's protocol.

@@ -13,7 +13,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/time/rate"
 
-	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
 )
 
 const maxKnownLogins = 64

@@ -14,9 +14,9 @@ import (
 	"github.com/prometheus/common/expfmt"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/moldcast/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/measure"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"

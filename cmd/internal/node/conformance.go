@@ -5,9 +5,9 @@ import (
 	"net/netip"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/admit"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/replay/conformance"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"

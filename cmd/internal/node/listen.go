@@ -10,7 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
-	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/retransmit"
 )
 

@@ -5,10 +5,10 @@ import (
 	"net/netip"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/moldcast/admit"
-	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
-	"github.com/moldtape/moldtape/moldcast/quorum"
+	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/retransmit"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/measure"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"

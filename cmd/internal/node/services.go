@@ -10,8 +10,8 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"

@@ -12,7 +12,7 @@ import (
 	"github.com/lmittmann/tint"
 	"pgregory.net/rapid"
 
-	_ "github.com/moldtape/moldtape/moldcast/envtest" // It fixes the seed.
+	_ "github.com/moldtape/moldtape/moldcast/support/envtest" // It fixes the seed.
 )
 
 func TestAnyTextStaysInItsLine(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
 // cboeHeartbeat is well below the 5 s that Cboe demands.

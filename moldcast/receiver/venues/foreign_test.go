@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
-	"github.com/moldtape/moldtape/moldcast/recovery/venuetest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery/venuetest"
 )
 
 // sendTake sends messages of the first unit from the venue's address. The take 0 is the recorded one.

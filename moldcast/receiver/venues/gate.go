@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/quota"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/quota"
 )
 
 // syncEvery is the most requests that a power failure can take out of the counts. A sync for

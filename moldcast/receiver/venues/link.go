@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/quota"
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/quota"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
 // dayPause follows the response that the day's quota is spent. The hour of its renewal is unknown.

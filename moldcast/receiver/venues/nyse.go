@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
 var errNoNYSEChannel = errors.New("the recording lacks the reset that names its product and channel; add ,product=N,channel=N to the address")

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
 const (

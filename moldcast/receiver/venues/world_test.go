@@ -19,15 +19,15 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
-	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
-	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/moldcast/recovery/venuetest"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery/venuetest"
 	"github.com/moldtape/moldtape/store"
 )
 

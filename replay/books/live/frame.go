@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
 // The states of a stream. Only in Live do the books show the present.

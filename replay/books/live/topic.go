@@ -1,6 +1,6 @@
 package live
 
-import "github.com/moldtape/moldtape/moldcast/book"
+import "github.com/moldtape/moldtape/moldcast/venue/book"
 
 // A topic is the stream of one symbol. The hub owns it. Encoded bytes are shared
 // between clients, and never change.

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
-	_ "github.com/moldtape/moldtape/moldcast/envtest" // fixes the seed
+	_ "github.com/moldtape/moldtape/moldcast/support/envtest" // fixes the seed
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/formattest"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/formattest"
 	"github.com/moldtape/moldtape/store/internal/history"

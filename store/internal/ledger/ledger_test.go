@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	_ "github.com/moldtape/moldtape/moldcast/envtest" // fixes the seed
+	_ "github.com/moldtape/moldtape/moldcast/support/envtest" // fixes the seed
 	. "github.com/moldtape/moldtape/store/internal/formattest"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/envtest"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	. "github.com/moldtape/moldtape/store/internal/formattest"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"

@@ -2,7 +2,7 @@ package segment
 
 import (
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/ordered"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 

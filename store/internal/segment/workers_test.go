@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
 	"github.com/moldtape/moldtape/store/internal/block"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/formattest"

@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/ordered"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/store/internal/block"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/ledger"

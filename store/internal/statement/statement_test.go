@@ -17,7 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	_ "github.com/moldtape/moldtape/moldcast/envtest" // It fixes the seed.
+	_ "github.com/moldtape/moldtape/moldcast/support/envtest" // It fixes the seed.
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/formattest"

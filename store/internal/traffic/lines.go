@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/measure"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
 // LineSeconds holds measurements of the lines in the encoding that cmd/manual/15-format.md

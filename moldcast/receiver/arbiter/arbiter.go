@@ -1,0 +1,245 @@
+package arbiter
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
+)
+
+const reviewEvery = 25 * time.Millisecond
+
+// Arbiter judges the packets of one channel. One goroutine owns it.
+type Arbiter struct {
+	Counters merge.Counters
+
+	// FullAt is when a session was last refused or closed because too many are open, or 0.
+	FullAt moldcast.Instant
+
+	cfg     Config
+	channel *merge.Channel
+	sink    Sink
+
+	sessions   []*session
+	last       *session           // received the last packet
+	held       map[netip.Addr]int // is reused by ofLargestHolder
+	requests   []fill.Request     // is reused by Poll
+	nextReview moldcast.Instant
+	closed     measure.LineTotals // of closed takes
+}
+
+// New returns an Arbiter without sessions.
+func New(cfg Config, sink Sink) *Arbiter {
+	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, time.Second)
+	cfg.Feed.Name = cmp.Or(cfg.Feed.Name, moldcast.DefaultFeed)
+	cfg.Gap.EnsureDefaults()
+	a := &Arbiter{cfg: cfg, sink: sink, held: map[netip.Addr]int{}}
+	a.channel = cfg.channel(&a.Counters)
+	return a
+}
+
+// Silence is the time after which a sender counts as silent.
+func (a *Arbiter) Silence() time.Duration { return a.channel.Silence() }
+
+// Offer judges a packet of a line. It copies what it keeps. In all methods, now
+// must be positive and must not decrease.
+func (a *Arbiter) Offer(now moldcast.Instant, p *merge.Packet) {
+	a.channel.Now = now
+	a.channel.Skew = p.Times.Skew
+	if p.Resent {
+		a.offerResent(a.find(idOf(p)), p) // It opens no session.
+		return
+	}
+	s := a.session(p)
+	switch {
+	case s == nil:
+		a.Counters.WrongSession++
+	case s.router.Loaded:
+		s.router.Route(p)
+	default:
+		s.early.Push(a.channel, p)
+		s.load()
+	}
+}
+
+// offerResent handles a packet that the venue has marked as resent. s may be nil.
+func (a *Arbiter) offerResent(s *session, p *merge.Packet) {
+	if p.Kind != moldcast.Data {
+		a.Counters.Packets++
+		return
+	}
+	if s == nil {
+		fill.IgnoreResent(a.channel, p)
+		return
+	}
+	s.filler.QueueResent(p)
+	s.load()
+	s.filler.StoreResent(false)
+}
+
+// OfferAnswer judges a retransmission in a file.
+func (a *Arbiter) OfferAnswer(now moldcast.Instant, p *merge.Packet) {
+	a.channel.Now = now
+	s := a.session(p)
+	if p.Resent {
+		a.offerResent(s, p)
+	} else if s != nil && p.Kind == moldcast.Data {
+		s.filler.QueueAnswer(p)
+		s.load()
+		s.filler.StoreAnswers(false)
+	}
+}
+
+// Deliver stores the missing messages of packets from one source. A venue's server may also
+// pass those that it has not requested.
+func (a *Arbiter) Deliver(now moldcast.Instant, packets []fill.Answer) (receipt fill.Receipt) {
+	a.channel.Now = now
+	for len(packets) > 0 && receipt != fill.Repeat {
+		answer := fill.FirstAnswer(packets)
+		packets = packets[len(answer):]
+		s := a.named(answer[0].Session, answer[0].Unit)
+		if answer[0].IsShared(a.channel) {
+			s = a.find(idOf(&answer[0].Packet))
+		}
+		if s == nil || answer[0].Kind != moldcast.Data {
+			a.Counters.WrongSession += uint64(len(answer))
+			receipt = fill.Stop
+			continue
+		}
+		receipt = s.filler.Deliver(answer)
+	}
+	return receipt
+}
+
+// Finish reports that a source delivers no more of r.Range, which may be a part of the request.
+func (a *Arbiter) Finish(now moldcast.Instant, r fill.Request, outcome gap.Outcome) {
+	a.channel.Now = now
+	r.Finish(now, outcome)
+}
+
+// Want requests a missing range at once, because a client waits for it. A range
+// below the beginning is requested once, and extends the take if it is answered.
+func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.Range) {
+	a.channel.Now = now
+	for _, s := range a.sessions {
+		if len(s.router.Takes) > 0 && s.router.Current.Name == name {
+			s.filler.Want(r)
+		}
+	}
+}
+
+// Dropped reports that this host has dropped so many datagrams of a raw line. Their
+// numbers are skipped, so that the recording has a hole. It returns false if the line has
+// no recording yet.
+func (a *Arbiter) Dropped(now moldcast.Instant, line int, datagrams uint64) (noted bool) {
+	a.channel.Now = now
+	for _, s := range a.sessions {
+		if s.router.Dropped(line, datagrams) {
+			noted = true
+		}
+	}
+	return noted
+}
+
+// Poll makes the decisions that are due. It returns the requests to send, which
+// are valid until the next call. Call it after each batch of packets, and at the
+// instant that it returns.
+func (a *Arbiter) Poll(now moldcast.Instant) (requests []fill.Request, next moldcast.Instant) {
+	a.channel.Now = now
+	if now >= a.nextReview {
+		a.nextReview = now.Add(reviewEvery)
+		for _, s := range slices.Backward(a.sessions) {
+			s.review()
+		}
+	}
+	a.requests = a.requests[:0]
+	next = moldcast.Never
+	for _, s := range a.sessions {
+		s.load()
+		s.router.DecideAll(false)
+		var due moldcast.Instant
+		a.requests, due = s.filler.Poll(a.requests)
+		if s.isUndecided() {
+			due = min(due, max(now.Add(time.Millisecond), s.router.RetryAt))
+		}
+		next = min(next, due, now.Add(2*reviewEvery))
+	}
+	return a.requests, next
+}
+
+// Close decides about all waiting packets and closes all takes. The Arbiter can
+// then be used again, and loads the sessions anew.
+func (a *Arbiter) Close(now moldcast.Instant) {
+	// No more packets arrive, so a take that its senders have left is over.
+	a.channel.Now = now
+	for _, s := range a.sessions {
+		s.router.DecideAll(true)
+	}
+	a.channel.Now = now.Add(2 * joins.MaxDelay)
+	for len(a.sessions) > 0 {
+		a.sessions[0].close()
+	}
+}
+
+// Takes yields the open takes.
+func (a *Arbiter) Takes(yield func(*merge.Take) bool) {
+	for _, s := range a.sessions {
+		for _, t := range s.router.Takes {
+			if !yield(t) {
+				return
+			}
+		}
+	}
+}
+
+// Busy reports whether packets wait for a decision, gaps for their repair, or
+// joins for their proof.
+func (a *Arbiter) Busy() bool {
+	return slices.ContainsFunc(a.sessions, func(s *session) bool { return s.filler.Busy() || s.isUndecided() })
+}
+
+// Ending reports whether a session has announced its end, and all other takes
+// are over too.
+func (a *Arbiter) Ending() bool {
+	ending := a.channel.SawEnd
+	for _, s := range a.sessions {
+		for _, t := range s.router.Takes {
+			if t.End == 0 && !s.over(t) {
+				return false
+			}
+			ending = ending || t.End != 0 && !t.Ended
+		}
+	}
+	return ending
+}
+
+// Ended is like Ending, but the ends are confirmed and no gap is open.
+func (a *Arbiter) Ended() bool {
+	goesOn := func(s *session) bool {
+		return slices.ContainsFunc(s.router.Takes, func(t *merge.Take) bool { return !s.over(t) })
+	}
+	return a.channel.SawEnd && !slices.ContainsFunc(a.sessions, goesOn) && !a.Busy()
+}
+
+// Contradicts reports whether a line carries other messages than a line that the current
+// take uses. Its packets then keep conflicting, or are recorded as another take.
+func (a *Arbiter) Contradicts(line int) bool {
+	return slices.ContainsFunc(a.sessions, func(s *session) bool { return s.router.Contradicts(line) })
+}
+
+// Stats returns the sum of the measurements of all takes, including closed ones.
+func (a *Arbiter) Stats() *measure.LineTotals {
+	var sum measure.LineTotals
+	sum.Add(&a.closed)
+	for t := range a.Takes {
+		sum.Add(t.Stats())
+	}
+	return &sum
+}

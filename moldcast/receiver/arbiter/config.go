@@ -1,0 +1,93 @@
+package arbiter
+
+import (
+	"errors"
+	"math"
+	"net/netip"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/internal/takes"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+const (
+	maxSessions = 256
+	maxTakes    = 16      // that are open under one name
+	maxSenders  = 64      // of one session
+	maxJump     = 100_000 // messages above the head that need no confirmation
+)
+
+// Config configures an Arbiter. A zero field selects its default.
+type Config struct {
+	Sessions  []moldcast.Session // the names to accept; empty accepts all
+	From      moldcast.Seq       // where a new take begins; 0 is its first packet
+	Lines     int                // that may deliver each message; default 1
+	Feed      feed.Properties
+	Heartbeat time.Duration // between the packets of an idle sender; default 1 s
+	Gap       gap.Config
+
+	// KeepOpen keeps takes open until Close. Otherwise a take that is over is
+	// closed after a minute of silence.
+	KeepOpen bool
+
+	// Offline is for packets from a file. Jumps need no confirmation, and the
+	// numbers of sessions, takes and senders are not limited.
+	Offline bool
+}
+
+func limitsOf(cfg *Config) merge.Limits {
+	if cfg.Offline {
+		return merge.Limits{Sessions: math.MaxInt, Takes: math.MaxInt, Senders: math.MaxInt, Jump: math.MaxUint64, Late: math.MaxUint64}
+	}
+	return merge.Limits{Sessions: maxSessions, Takes: maxTakes, Senders: maxSenders, Jump: maxJump, Late: merge.MaxBack}
+}
+
+func (cfg *Config) channel(counters *merge.Counters) *merge.Channel {
+	return &merge.Channel{
+		From: cfg.From, Lines: cfg.Lines, Feed: cfg.Feed, Heartbeat: cfg.Heartbeat, Gap: cfg.Gap,
+		Offline: cfg.Offline, Limits: limitsOf(cfg), NamesSessions: len(cfg.Sessions) > 0,
+		Counters: counters,
+	}
+}
+
+// Errors with which a Sink controls the Arbiter. After any other error the
+// packets wait in memory, and the call is repeated.
+var (
+	ErrPending  = errors.New("the disk is being read") // The call is repeated at once.
+	ErrUnwanted = takes.ErrUnwanted                    // The packets count as wrong_session.
+)
+
+// ID names a sequence of messages. In a dated feed, Session is the name for the
+// day of the packet that is being judged.
+type ID struct {
+	Session moldcast.Session
+	Unit    uint32 // see feed.Packet
+}
+
+func idOf(p *merge.Packet) ID { return ID{Session: p.Session, Unit: p.Unit} }
+
+// Sink provides the recordings. No method of a Sink or Recording may change the
+// Arbiter.
+type Sink interface {
+	// Load returns the stored takes that packets may continue, the current one last.
+	// In a dated feed they may have the names of other days.
+	Load(id ID) ([]Stored, error)
+
+	// Create begins a new take. The cause is a sentence for the log, and is empty
+	// for the first take of a session.
+	Create(id ID, cause string) (merge.Recording, error)
+}
+
+// Stored is a take that existed before.
+type Stored struct {
+	Recording merge.Recording
+	Session   moldcast.Session // its name; only a dated feed needs it
+	Held      moldcast.Held
+	History   merge.History
+	Senders   []netip.Addr       // that Recording.AddSender has received
+	OldSites  []moldcast.OldSite // that Recording.AddOldSite has received
+	Denials   []moldcast.Denial  // that Recording.AddDenial has received
+}

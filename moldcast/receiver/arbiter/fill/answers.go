@@ -1,0 +1,275 @@
+package fill
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+)
+
+// Answer holds messages from a source of repairs.
+type Answer struct {
+	merge.Packet
+	Source    int            // the index in gap.Config.Sources
+	Unchecked moldcast.Range // the joins that a recovery stream has declared
+	Time      moldcast.Stamp // when the source has received the messages, or 0
+
+	repairer *repairer // if the source has chosen its recording for that take
+}
+
+// AsRepair returns the messages of p as repaired ones, with the time of the source.
+func (p *Answer) AsRepair() moldcast.Piece {
+	piece := p.Packet.AsRepair()
+	piece.Time = p.Time
+	return piece
+}
+
+// Receipt tells a source what to do after Deliver.
+type Receipt uint8
+
+// The values of Receipt.
+const (
+	Stop     Receipt = iota // No more messages of this request are wanted now.
+	Continue                // The answers are handled.
+	Repeat                  // The disk is being read. The source may deliver the same answers again soon.
+)
+
+// FirstAnswer returns the leading packets that continue each other. They count as one answer.
+func FirstAnswer(packets []Answer) []Answer {
+	n := 1
+	for n < len(packets) && packets[n].follows(&packets[n-1]) {
+		n++
+	}
+	return packets[:n]
+}
+
+func (p *Answer) follows(before *Answer) bool {
+	return p.First == before.Range().Next && p.Unit == before.Unit && p.Sender == before.Sender
+}
+
+// IsShared reports whether p is from a venue's server, and belongs to no request of ours.
+func (p *Answer) IsShared(ch *merge.Channel) bool {
+	return p.repairer == nil && ch.Gap.Sources[p.Source].IsBatch()
+}
+
+func rangeOf(answer []Answer) moldcast.Range {
+	return answer[0].Range().Span(answer[len(answer)-1].Range())
+}
+
+// Deliver stores the missing messages of one answer.
+func (s *Filler) Deliver(answer []Answer) Receipt {
+	ch, first := s.channel, &answer[0]
+	for i := range answer {
+		if p := &answer[i]; p.IsShared(ch) {
+			p.First = s.router.Current.Number(p.First)
+		} else {
+			s.router.NoteAnswer(p.Source, &p.Packet)
+		}
+	}
+	receipt := Stop
+	for _, f := range slices.Backward(s.repairers) {
+		if receipt != Continue && f.mayReceive(first) {
+			receipt = cmp.Or(f.receive(answer), receipt)
+		}
+	}
+	if receipt != Repeat && !ch.Gap.Sources[first.Source].IsStream() {
+		ch.Counters.Packets += uint64(len(answer))
+	}
+	return receipt
+}
+
+// mayReceive reports whether p can be meant for the take.
+func (f *repairer) mayReceive(p *Answer) bool {
+	source := f.channel.Gap.Sources[p.Source]
+	switch {
+	case p.repairer != nil && p.repairer != f:
+		return false
+	case source.IsBatch():
+		return f.router.AtVenue(f.take)
+	}
+	return f.take.Name == p.Session && f.channel.AnswersFor(p.Source, &p.Packet, f.take.Sender)
+}
+
+// receive compares an answer with the stored messages, and stores it if it belongs to the take.
+func (f *repairer) receive(answer []Answer) Receipt {
+	t := f.take
+	ch, first := f.channel, &answer[0]
+	whole := rangeOf(answer)
+	match := merge.Unknown
+	for i := range answer {
+		match = max(match, t.Compare(&answer[i].Packet))
+	}
+	switch {
+	case match == merge.Pending:
+		return Repeat
+	case match == merge.Different:
+		// An open join or another take explains the difference.
+		isSurprise := len(f.router.Takes) == 1 && f.router.Runs == 0 && !t.Joins.Touches(whole)
+		if t.Sources[first.Source].Reject(ch.Now) && isSurprise {
+			ch.Counters.Conflicts++
+		}
+		return Stop
+	case match == merge.Unknown && !f.believes(first):
+		f.checkSource(first.Source, whole)
+		return Stop
+	case ch.Gap.Sources[first.Source].IsStream() && !t.Recording.Room(first.First):
+		return Stop
+	}
+	if match == merge.Same {
+		f.repeatRefused(first.Source)
+	}
+	f.storeAnswer(answer, match)
+	return Continue
+}
+
+// checkSource requests the newest message after an answer was not believed. If that message is equal,
+// the refused range is requested again. A batch server is spared, because its requests cost quota.
+func (f *repairer) checkSource(source int, refused moldcast.Range) {
+	t := f.take
+	ch := f.channel
+	missing, _ := t.Gaps.Missing(refused)
+	if !missing.Empty() && t.Lowest != 0 && !ch.Gap.Sources[source].IsBatch() && ch.Gap.Pace.Allow(ch.Now) {
+		t.Sources[source].Refused = missing
+		f.check(source, t.Head-1, t.Sender)
+	}
+}
+
+// repeatRefused requests again what a source has sent before it was believed.
+func (f *repairer) repeatRefused(source int) {
+	t := f.take
+	switch refused := t.Sources[source].Refused; {
+	case refused.Empty():
+	case f.channel.Gap.Sources[source].IsStream():
+		t.Gaps.Hurry(f.channel.Now, refused)
+	default:
+		f.request(Request{Range: refused, Source: source, Check: true}, t.Sender)
+	}
+}
+
+// believes reports whether p may be stored behind a join, although it repeats no stored message.
+func (f *repairer) believes(p *Answer) bool {
+	t := f.take
+	ch, source := f.channel, &t.Sources[p.Source]
+	wouldSeeRestart := t.End != 0 || !ch.Overdue(t.Active)
+	switch {
+	case source.Continues(ch.Now, p.First):
+		return true
+	case source.Differs(), f.router.MayRestart(f.take):
+		return false
+	case p.IsShared(ch):
+		return wouldSeeRestart && !t.Gaps.ExpectsAnswer(p.Range()) // Our own request gets the same messages with a proof.
+	case source.Holds(ch.Now, f.beliefLasts(p.Source)):
+		return true
+	case ch.Venue(), !f.router.Alone(f.take):
+		return false // The peer of a venue's feed may have guessed the channel and the day.
+	case t.Lowest == 0:
+		return true
+	}
+	// If the source has restarted, the lines show that while it ignores the checks.
+	holdsNone := source.Refuse(ch.Now)
+	return holdsNone && wouldSeeRestart
+}
+
+// beliefLasts returns how long a source is believed after an equal answer. That is long
+// enough for one more request, so that the source has hardly time to restart.
+func (f *repairer) beliefLasts(source int) time.Duration {
+	switch limits := f.channel.Gap.Sources[source]; {
+	case limits.IsBatch():
+		return gap.Forever // A check would cost quota.
+	case limits.IsStream():
+		return time.Second / 2 // The request needs a new connection and a login.
+	}
+	return f.channel.Gap.Pace.Retry(source, 1)
+}
+
+// storeAnswer stores the missing messages of an answer. An answer reveals no others.
+func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
+	t := f.take
+	ch, first := f.channel, &answer[0]
+	whole := rangeOf(answer)
+	var shown joins.Shown
+	for i := range answer {
+		part := t.Sources[first.Source].Accept(ch.Now, answer[i].First, answer[i].Msgs)
+		shown.Range = shown.Span(part.Range)
+		shown.Declared = cmp.Or(first.Unchecked, part.Declared)
+	}
+	isBatch := ch.Gap.Sources[first.Source].IsBatch()
+	if isBatch {
+		shown.Range = whole // Its answers arrive whole, so none continues another one.
+	}
+	if first.First < t.First && f.wanted.Contains(first.First) && !first.IsShared(ch) {
+		f.forClients = gap.Ration{}
+		t.ExtendDown(first.First, first.First, t.FirstStamp)
+	}
+	// A batch without a stored message may consist of the answers to other customers.
+	isUnreadable := !t.Gaps.Hole(whole.First).Range.Includes(whole)
+	if match == merge.Unknown && (isBatch || isUnreadable) {
+		shown = joins.Shown{}
+	}
+	t.Gaps.Answered(ch.Now, first.Source, whole)
+	f.proofs.Answered(ch.Now, first.Source, whole)
+	var stored uint64
+	for i := range answer {
+		stored += f.fillGaps(answer[i].AsRepair(), first.Source, func(missing moldcast.Range) {
+			missing.Next = min(t.Gaps.HoleAround(missing).Next, whole.Next)
+			f.admit(missing, shown, nil)
+		})
+	}
+	if ch.Gap.Sources[first.Source].IsStream() {
+		ch.Counters.Streamed += stored
+	}
+	f.show(shown, first)
+}
+
+// show passes a stored answer to the joins.
+func (f *repairer) show(shown joins.Shown, first *Answer) {
+	t := f.take
+	shown.Range = shown.Intersect(t.Stored())
+	if missing, _ := t.Gaps.Missing(shown.Range); !missing.Empty() {
+		return
+	}
+	if !f.proofs.Complete() {
+		progress := joins.Shown{Range: shown.Range, Declared: first.Unchecked} // A pending seam is progress too.
+		for _, seams := range progress.Seams() {
+			f.proofs.Fill(f.channel.Now, gap.Arrival{Range: seams, Source: first.Source})
+		}
+	}
+	t.Joins.Show(shown)
+}
+
+// fillGaps stores the missing messages of a piece, and calls admit before each range of them.
+// The source is gap.Live if nobody has requested them.
+func (f *repairer) fillGaps(rest moldcast.Piece, source int, admit func(moldcast.Range)) (stored uint64) {
+	for needless := rest.Range().Len(); ; {
+		missing, _ := f.take.Gaps.Missing(rest.Range())
+		if missing.Empty() {
+			f.channel.Counters.Duplicates += needless
+			return stored
+		}
+		admit(missing)
+		rest.Cut(int(missing.First - rest.First))
+		stored += uint64(f.take.StoreRepair(rest.Cut(int(missing.Len())), source))
+		needless -= missing.Len()
+	}
+}
+
+// admit precedes the storing of the new messages r, which no line has delivered. by is nil for an answer to us.
+func (f *repairer) admit(r moldcast.Range, shown joins.Shown, by any) {
+	t := f.take
+	if t.Lowest == 0 {
+		if f.channel.Overdue(t.Active) {
+			t.Links.NoteReplaced()
+		}
+		t.Links.Unlink() // Their first message is then compared with the source.
+		return
+	}
+	hole := moldcast.Range{First: t.Head, Next: max(t.Known, r.Next)}
+	if r.First < t.Head {
+		hole = t.HoleAt(r.First).Range
+	}
+	t.Joins.Admit(joins.Fill{New: r, Hole: hole, HasLower: r.First > t.Lowest, HasUpper: r.First < t.Head, Shown: shown, By: by})
+}

@@ -1,0 +1,205 @@
+package fill
+
+import (
+	"cmp"
+	"net/netip"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+)
+
+// maxClientPause keeps a client from spending the quota on messages that nobody has.
+const maxClientPause = 10 * time.Minute
+
+// Request is a request to send to a source of repairs.
+type Request struct {
+	moldcast.Range
+	Session moldcast.Session
+	Source  int        // the index in gap.Config.Sources
+	Sender  netip.Addr // of the live stream, if the source is at the sender
+	Check   bool       // It belongs to no schedule, and is repeated if needed.
+	Spare   bool       // see gap.Quota
+
+	// A venue's feed needs these to describe the take to a peer.
+	Unit     uint32
+	From, To moldcast.Stamp // The take was received at least between these times.
+	Stored   Sampler        // or nil
+
+	repairer *repairer
+	schedule *gap.Schedule // nil for a check
+}
+
+// Sampler is a Recording that shows one of its packets. Some venues want fields of it in a request.
+type Sampler interface {
+	// Sample returns the lowest stored packet. It may wait for the disk, and any goroutine may call it.
+	Sample() (moldcast.Piece, error)
+}
+
+// Answer returns an answer without messages.
+func (r *Request) Answer() Answer {
+	p := Answer{Source: r.Source}
+	p.Session = r.Session
+	p.Unit = r.Unit
+	if r.repairer != nil && r.repairer.channel.Venue() {
+		p.repairer = r.repairer
+	}
+	return p
+}
+
+// Finish reports that a source delivers no more of r.Range, which may be a part
+// of the request.
+func (r *Request) Finish(now moldcast.Instant, outcome gap.Outcome) {
+	if r.schedule != nil && !r.repairer.isClosed {
+		r.schedule.Finish(now, r.Source, r.Range, outcome)
+	}
+}
+
+// The following methods implement merge.Repairs.
+
+func (f *repairer) Room(first moldcast.Seq) bool         { return f.take.Recording.Room(first) }
+func (f *repairer) Stored() moldcast.Range               { return f.take.Stored() }
+func (f *repairer) OnItsWay(missing moldcast.Range) bool { return f.take.IsOnItsWay(missing) }
+
+func (f *repairer) Usable(source int) bool {
+	if f.channel.Gap.Sources[source].IsBatch() {
+		return f.router.AtVenue(f.take)
+	}
+	// A source with another take would delay the retries to the others.
+	sources := f.take.Sources
+	return len(sources) == 1 || !sources[source].HasJustDiffered(f.channel.Now)
+}
+
+func (f *repairer) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
+	f.take.Recording.Lose(lost, reason)
+}
+
+func (f *repairer) Request(source int, missing moldcast.Range, spare bool) {
+	f.request(Request{Range: missing, Source: source, Spare: spare, schedule: f.take.Gaps}, f.take.Sender)
+}
+
+func (f *repairer) JoinEnded(r moldcast.Range) { f.proofs.Forget(joins.Seams(r)) }
+
+// A prover is the gap.Owner of the schedule of proofs.
+type prover struct{ *repairer }
+
+func (prover) Lose(moldcast.Range, moldcast.HoleReason) {}
+func (prover) Room(moldcast.Seq) bool                   { return true } // A proof stores no message.
+
+func (p prover) Request(source int, r moldcast.Range, spare bool) {
+	p.request(Request{Range: r, Source: source, Spare: spare, schedule: p.proofs}, p.take.Sender)
+}
+
+// check requests the message q for a comparison.
+func (f *repairer) check(source int, q moldcast.Seq, snd *merge.Sender) {
+	f.request(Request{Range: moldcast.Only(q), Source: source, Check: true}, snd)
+}
+
+// request completes req and queues it for Poll. snd may be nil.
+func (f *repairer) request(req Request, snd *merge.Sender) {
+	t := f.take
+	ch := f.channel
+	if ch.Gap.Sources[req.Source].AtSender {
+		if snd == nil {
+			return
+		}
+		req.Sender = snd.Addr
+	}
+	req.Session = t.Name
+	req.Unit = f.unit
+	req.repairer = f
+	req.Stored, _ = t.Recording.(Sampler)
+	req.From, req.To = cmp.Or(t.FirstStamp, t.LastStamp), t.LastStamp
+	for _, receiver := range f.router.Takes { // An answer does not say for which take it is meant.
+		receiver.Sources[req.Source].Requested(req.First)
+	}
+	*f.requests = append(*f.requests, req)
+}
+
+// poll sends the requests of the take that are due, and returns when to call it again.
+func (f *repairer) poll() moldcast.Instant {
+	t := f.take
+	ch := f.channel
+	// Requests stop after a long silence, because the sender may have reused the session name.
+	if t.Active == 0 || ch.Now.Sub(t.Active) > CloseAfter && !f.isBusy() {
+		return moldcast.Never
+	}
+	if len(t.Sources) > 0 {
+		f.scheduleProofs()
+	}
+	return min(t.Gaps.Poll(ch.Now, t.Known), f.proofs.Poll(ch.Now, t.Known), f.pollRefused())
+}
+
+// pollRefused repeats the refused requests that are due, and returns when the next one is.
+func (f *repairer) pollRefused() moldcast.Instant {
+	next := moldcast.Never
+	for i := range f.take.Sources {
+		source := &f.take.Sources[i]
+		if source.RepeatAt > f.channel.Now {
+			next = min(next, source.RepeatAt)
+		} else if source.RepeatAt != 0 {
+			source.RepeatAt = 0
+			f.repeatRefused(i)
+		}
+	}
+	return next
+}
+
+// scheduleProofs requests what no answer has shown of a join. While the join has a hole,
+// the repair of that may still be the proof.
+func (f *repairer) scheduleProofs() {
+	t := f.take
+	for _, j := range t.Joins.Joins() {
+		missing, _ := t.Gaps.Missing(j.Range)
+		requested, _ := f.proofs.Missing(joins.Seams(j.Range))
+		isDue := missing.Empty() && j.Last() < t.Head && requested.Empty()
+		if !isDue {
+			continue
+		}
+		for _, seams := range t.Joins.Unshown(j.Range.Intersect(t.Stored())) {
+			f.proofs.AddOld(f.channel.Now, moldcast.Hole{Range: seams})
+		}
+	}
+}
+
+// Want requests a missing range of the current take at once, because a client waits for it.
+// A range below the beginning is requested once, and extends the take if it is answered.
+func (s *Filler) Want(r moldcast.Range) {
+	t := s.router.Current
+	t.Gaps.Hurry(s.channel.Now, r)
+	r = r.Intersect(moldcast.Range{First: t.Floor, Next: t.First})
+	if r.Empty() {
+		return
+	}
+	f := s.of(t)
+	f.wanted = r.Span(f.wanted)
+	for source := range t.Sources {
+		if f.mayRequestBelow(source, r.First) {
+			f.requestBelow(source, r)
+		}
+	}
+}
+
+func (f *repairer) mayRequestBelow(source int, q moldcast.Seq) bool {
+	ch, limits := f.channel, f.channel.Gap.Sources[source]
+	inWindow := limits.Window == 0 || uint64(f.take.Known-q) <= limits.Window
+	isFree := !limits.IsBatch() || f.forClients.IsDue(ch.Now) && f.router.AtVenue(f.take) && limits.Access(true) == gap.Granted
+	return !limits.IsStream() && inWindow && isFree && ch.Gap.Pace.Allow(ch.Now)
+}
+
+// requestBelow passes on the request of a client. Those messages have no stored
+// neighbour, so a check precedes them.
+func (f *repairer) requestBelow(source int, r moldcast.Range) {
+	t := f.take
+	limits := f.channel.Gap.Sources[source]
+	if limits.IsBatch() {
+		f.forClients.Count(f.channel.Now, source, maxClientPause)
+	}
+	r.Next = r.First + moldcast.Seq(min(r.Len(), cmp.Or(limits.MaxMessages, moldcast.MaxCount)))
+	if t.Lowest != 0 {
+		f.request(Request{Range: moldcast.Only(t.Head - 1), Source: source, Check: true, Spare: true}, t.Sender)
+	}
+	f.request(Request{Range: r, Source: source, Check: true, Spare: true}, t.Sender)
+}

@@ -1,0 +1,107 @@
+package takes
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+// This file chooses the current take, and says how the takes of a session relate to each other.
+// Of two takes, the senior one is that whose sender was seen first. A stored take, and the
+// addresses that have sent it, are senior to all others.
+
+// Elect changes the current take if another one replaces it.
+func (s *Router) Elect() {
+	for _, t := range slices.Backward(s.Takes) {
+		if old := s.Current; t != old && s.replaces(t, old) {
+			s.Current = t
+			setCurrent(t, true)
+			setCurrent(old, false)
+			return
+		}
+	}
+}
+
+func setCurrent(t *merge.Take, current bool) {
+	t.Current = current
+	t.Recording.SetCurrent(current)
+}
+
+// replaces reports whether t becomes current in place of old.
+func (s *Router) replaces(t, old *merge.Take) bool {
+	if t.Lowest == 0 || slices.ContainsFunc(s.Takes, func(o *merge.Take) bool { return s.yieldsTo(t, o) }) {
+		return false
+	}
+	otherSenderContinues := t.Since != old.Since && s.channel.Recent(t.StoredAt)
+	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || s.channel.Now.Sub(old.Active) > joins.MaxDelay)
+	outlived := !s.channel.Recent(old.Active) && t.Active > old.Active
+	return otherSenderContinues || outlived || left && t.Active >= old.Active
+}
+
+// yieldsTo reports whether o is senior to t, and still receives messages. If both have
+// received messages at the same time, t is no successor, so heartbeats are enough.
+func (s *Router) yieldsTo(t, o *merge.Take) bool {
+	isAlive := s.channel.Recent(o.StoredAt) || s.channel.Recent(o.Active) && o.HeadStamp > t.FirstStamp
+	return o.Since < t.Since && isAlive
+}
+
+func (s *Router) isUnused(t *merge.Take) bool {
+	return !t.Current && !slices.ContainsFunc(s.senders, func(snd *sender) bool {
+		return t.FollowedBy(snd.Sender) || snd.run != nil && snd.run.home == t
+	})
+}
+
+// Awaited reports whether t must stay open although it is silent. That is so if it
+// waits for its first numbered packet, or if it holds the count of a raw feed.
+func (s *Router) Awaited(t *merge.Take) bool {
+	if s.channel.Feed.Counts == feed.CountsArrivals {
+		return slices.ContainsFunc(s.senders, func(snd *sender) bool { return snd.Take == t })
+	}
+	return t.First == 0 && t.UnnumberedAt != 0 && t == s.Takes[len(s.Takes)-1]
+}
+
+// Alone reports whether t is the only take that answers could belong to.
+func (s *Router) Alone(t *merge.Take) bool {
+	return t.Active != 0 && len(s.Takes) == 1 && !slices.ContainsFunc(s.senders, doubted)
+}
+
+// MayRestart reports whether a sender of t seems to have restarted: a doubted run
+// has gone back in t, or a newer take is being received.
+func (s *Router) MayRestart(t *merge.Take) bool {
+	return slices.ContainsFunc(s.senders, func(snd *sender) bool {
+		newer := snd.Take != nil && snd.Take.Began > t.Began && snd.Take.FollowedBy(snd.Sender)
+		return newer || doubted(snd) && snd.run.home == t && s.channel.GoesBack(snd.run.First, snd.run.from)
+	})
+}
+
+// AtVenue reports whether t is what a venue's server holds. It serves only its newest take.
+func (s *Router) AtVenue(t *merge.Take) bool {
+	isNewer := func(o *merge.Take) bool { return o.Began > t.Began && o.First != 0 }
+	inUse := t.Followers() > 0 || t.Current && !slices.ContainsFunc(s.Takes, isNewer)
+	return t.Lowest != 0 && inUse && !s.MayRestart(t)
+}
+
+// Contradicts reports whether a line carries other messages than a line that the current
+// take uses. Its packets then keep conflicting, or are recorded as another take.
+func (s *Router) Contradicts(line int) bool {
+	for _, snd := range s.senders {
+		live := snd.Line == line && s.channel.Recent(snd.Active)
+		if live && (snd.Conflicts >= ConfirmPackets || s.runsBeside(snd.Take, s.Current)) && s.Current.UsesOtherLine(line) {
+			return true
+		}
+	}
+	return false
+}
+
+// runsBeside reports whether t and another take were both received for longer than a heartbeat interval.
+func (s *Router) runsBeside(t, o *merge.Take) bool {
+	return t != o && min(t.Active, o.Active).Sub(max(t.Began, o.Began)) > s.channel.Heartbeat
+}
+
+// HasOtherSender reports whether another address on a line has sent a packet of this session.
+func (s *Router) HasOtherSender(line int, addr netip.Addr) bool {
+	return slices.ContainsFunc(s.senders, func(o *sender) bool { return o.Line == line && o.Addr != addr })
+}

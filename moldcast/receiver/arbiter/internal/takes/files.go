@@ -1,0 +1,68 @@
+package takes
+
+import (
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+)
+
+// Files follow the same rules as the network. But they come in any order and more
+// than once, so the time of a packet selects the take that it is compared with.
+
+// Nearest returns the take that a new sender would continue with p, or nil.
+func (s *Router) Nearest(p *merge.Packet) *merge.Take {
+	best := s.Current
+	for _, t := range s.Takes {
+		if p.Timed() && t.History.From != 0 && t.Apart(p) < best.Apart(p) {
+			best = t
+		}
+	}
+	return best
+}
+
+// recognize moves snd to the take into which p was imported before, and reports
+// whether there is one. A repeated import thereby repeats its decisions.
+func (s *Router) recognize(snd *sender, p *merge.Packet) bool {
+	if !p.Timed() || p.Kind != moldcast.Data || snd.run != nil && snd.run.data >= ConfirmPackets {
+		return false
+	}
+	for _, t := range s.Takes {
+		if t == snd.Take || t.History.Holds == nil || t.Apart(p) > 0 {
+			continue
+		}
+		first := p.First
+		p.First = t.Number(first)
+		if !t.History.Holds(p) {
+			p.First = first
+			continue
+		}
+		if snd.run != nil && snd.run.data > 0 {
+			s.decide(snd, true)
+		}
+		snd.previous = snd.Position
+		snd.Follow(merge.Position{Take: t, High: p.First})
+		if snd.run != nil && snd.run.data == 0 {
+			s.acceptAll(t, snd, s.endRun(snd))
+		}
+		s.accept(t, snd, p)
+		return true
+	}
+	return false
+}
+
+// salvage ends an unconfirmed run of a file. Its messages cannot be requested
+// later, so they are stored unless something contradicts them.
+func (s *Router) salvage(snd *sender) {
+	r, t := snd.run, snd.run.home
+	if other, _ := s.otherTake(snd, false); other != nil && r.sample(other) == merge.Same {
+		t, r.different = other, 0
+	}
+	stray := snd.stray(r.Next + 1)
+	for _, p := range s.endRun(snd) {
+		p.First = t.Number(p.First)
+		if p.First == 0 || p.match == merge.Same || r.different == 0 && !t.EndsBefore(&p.Packet) {
+			s.accept(t, stray, &p.Packet)
+		} else {
+			t.Recording.Refuse(&p.Packet)
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package takes
+
+import (
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+)
+
+const maxWaiting = 128 << 20 // bytes of all packets that wait for a decision
+
+// A Queue holds copies of packets.
+type Queue struct {
+	Packets []*waitingPacket
+	Bytes   int
+}
+
+// A waitingPacket is a copy in a queue.
+type waitingPacket struct {
+	merge.Packet
+	match merge.Match // with the home of its run
+}
+
+// Push copies p. If memory is short it keeps only the first packet of a
+// queue, so that the dropped ones become a gap.
+func (q *Queue) Push(ch *merge.Channel, p *merge.Packet) {
+	if ch.Waiting > maxWaiting && len(q.Packets) > 0 {
+		ch.Drop(p)
+		return
+	}
+	size := p.Cost()
+	q.Packets = append(q.Packets, &waitingPacket{Packet: p.Clone()})
+	q.Bytes += size
+	ch.Waiting += size
+}
+
+// PopAll empties q, and returns its packets.
+func (q *Queue) PopAll(ch *merge.Channel) []*waitingPacket {
+	packets := q.Packets
+	ch.Waiting -= q.Bytes
+	*q = Queue{}
+	return packets
+}
+
+// Pop removes the first packet. q must not be empty.
+func (q *Queue) Pop(ch *merge.Channel) {
+	size := q.Packets[0].Cost()
+	q.Bytes -= size
+	ch.Waiting -= size
+	q.Packets[0] = nil
+	q.Packets = q.Packets[1:]
+}
+
+// Discard empties q, and counts its packets as dropped.
+func (q *Queue) Discard(ch *merge.Channel) {
+	for _, p := range q.PopAll(ch) {
+		ch.Drop(&p.Packet)
+	}
+}

@@ -1,0 +1,203 @@
+package takes
+
+import (
+	"bytes"
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+)
+
+// This file has the rules that MoldUDP64 does not need.
+
+const day = moldcast.Stamp(24 * time.Hour)
+
+// A reset is the newest announcement of a venue that its numbers begin again.
+type reset struct {
+	home  *merge.Take // the take that it ends
+	first moldcast.Seq
+	at    moldcast.Instant
+}
+
+// announce notes a reset. A faster line may have lost it, and already be waiting in a run.
+func (s *Router) announce(announced reset) {
+	s.reset = announced
+	for _, snd := range s.senders {
+		if r := snd.run; r != nil && s.resets(snd, &r.Packets[0].Packet) {
+			r.reset = true
+		}
+	}
+}
+
+// beganWith reports whether p is only a copy of the reset that has begun t, which may be nil.
+func (s *Router) beganWith(t *merge.Take, p *merge.Packet) bool {
+	if t == nil {
+		return false
+	}
+	match := t.Compare(p)
+	return match == merge.Same || match != merge.Different && s.channel.Recent(t.Began) && joins.Distance(t.First, p.First) <= merge.MaxRepeat
+}
+
+// resets reports whether p is a reset, or follows one that only another line has delivered.
+func (s *Router) resets(snd *sender, p *merge.Packet) bool {
+	r := &s.reset
+	if p.First == snd.High {
+		return false
+	}
+	if p.Reset {
+		return true
+	}
+	announced := r.home != nil && r.home == snd.Take && s.channel.Recent(r.at)
+	leavesOldNumbers := r.first > snd.High || p.First < snd.High
+	return announced && leavesOldNumbers && p.First >= r.first && snd.Near(p.First, r.first, ConfirmPackets)
+}
+
+// mayHideReset reports whether snd may have skipped to q because it lost a reset.
+// A gap of a few packets is not delayed for that.
+func (snd *sender) mayHideReset(q moldcast.Seq, t *merge.Take) bool {
+	if q <= t.Known || !snd.channel.Feed.Dated() {
+		return false
+	}
+	return snd.channel.Jumps(q, t.Known) || snd.channel.Feed.ResetsUp && !snd.Near(q, t.Known, joins.NearPackets) && t.Followers() > 1
+}
+
+// echoed reports whether a slower line waits with the same first packet as r. Only a
+// dated feed uses this, to store the beginning of a session at once.
+func (s *Router) echoed(r *run) bool {
+	p := r.Packets[0]
+	if !s.channel.Feed.Dated() || p.Kind != moldcast.Data || r.same > 0 {
+		return false
+	}
+	return slices.ContainsFunc(s.senders, func(o *sender) bool {
+		if o.run == nil || o.Line == r.sender.Line {
+			return false
+		}
+		other := o.run.Packets[0]
+		later := cmp.Or(cmp.Compare(other.Stamp, p.Stamp), cmp.Compare(other.Line, p.Line)) > 0
+		return later && other.First == p.First && bytes.Equal(other.Msgs.Framed(), p.Msgs.Framed())
+	})
+}
+
+// begunElsewhere returns the take that another line has begun with the first packet of r, or nil.
+func (s *Router) begunElsewhere(r *run) *merge.Take {
+	if !s.channel.Feed.Dated() || r.Packets[0].match == merge.Same {
+		return nil
+	}
+	for _, t := range slices.Backward(s.Takes) {
+		if t == r.home {
+			break
+		}
+		if t.Active != 0 && t.Compare(&r.Packets[0].Packet) == merge.Same {
+			return t
+		}
+	}
+	return nil
+}
+
+// repeats reports whether p reuses the previous number of snd with other bytes,
+// as the venue may do. Such a packet is kept without its number.
+func (snd *sender) repeats(p *merge.Packet) bool {
+	if !p.Repeatable && !snd.repeatable || p.Kind != moldcast.Data || snd.run != nil {
+		return false
+	}
+	at := &snd.Position
+	if at.Take == nil {
+		at = &snd.Last
+	}
+	atItsPlace := p.Range().Next == at.High || p.Repeatable && p.First == at.High // The new site may have used that number.
+	return at.Take != nil && atItsPlace && merge.MatchOf(at.Take.Recording.CompareRecent(p.First, p.Msgs)) == merge.Different
+}
+
+// routeUnnumbered keeps a packet that has no sequence number with the take that
+// is being received.
+func (s *Router) routeUnnumbered(snd *sender, p *merge.Packet) {
+	if snd.run != nil {
+		snd.run.Queue.Push(s.channel, p)
+		return
+	}
+	t := s.homeOf(snd, p)
+	if n := len(s.Takes); n > 0 && s.Takes[n-1].First == 0 {
+		t = s.Takes[n-1]
+	}
+	if t == nil || beginsNextDay(t, p) {
+		if newest := s.newestNamed(s.channel.NameOf(p)); newest != nil {
+			t = newest
+		} else if created, _ := s.createTake(p, ""); created != nil {
+			t = created
+		}
+	}
+	if t == nil {
+		s.channel.Drop(p)
+		return
+	}
+	t.AcceptUnnumbered(snd.Sender, p)
+}
+
+// beginsNextDay reports whether p is reference data after the end of t. That may precede the first numbered message of a day.
+func beginsNextDay(t *merge.Take, p *merge.Packet) bool {
+	isImportedAgain := p.Timed() && t.Apart(p) == 0
+	isOtherDay := p.Stamp/day != t.UnnumberedStamp/day
+	return t.Ended && p.Kind == moldcast.Unsequenced && isOtherDay && !isImportedAgain
+}
+
+// newestNamed returns the newest open take with a name, or nil.
+func (s *Router) newestNamed(name moldcast.Session) *merge.Take {
+	for _, t := range slices.Backward(s.Takes) {
+		if t.Name == name {
+			return t
+		}
+	}
+	return nil
+}
+
+// routeArrival gives a datagram of a raw feed the next number. Such a feed cannot
+// show what was lost while moldtape was stopped. So a take begins at each start, and each day.
+func (s *Router) routeArrival(p *merge.Packet) {
+	p.Sender = netip.AddrPort{} // All senders share the numbers.
+	snd := s.senderOf(p)
+	if snd.Take == nil || p.Stamp/day > snd.Take.FirstStamp/day {
+		t, first := s.takeOfArrival(p)
+		if t == nil {
+			s.channel.Drop(p)
+			return
+		}
+		snd.Follow(merge.Position{Take: t, High: first})
+	}
+	p.First = snd.High
+	s.accept(snd.Take, snd, p)
+	snd.High = p.First + 1
+}
+
+// takeOfArrival returns the take that an import continues or repeats with p, or else a new one,
+// and the number of p. The take is nil if none can be created.
+func (s *Router) takeOfArrival(p *merge.Packet) (*merge.Take, moldcast.Seq) {
+	for _, t := range slices.Backward(s.Takes) {
+		if t.History.Place == nil {
+			continue
+		}
+		if first := t.History.Place(p); first != 0 {
+			return t, first
+		}
+	}
+	p.First = 1
+	t, _ := s.createTake(p, "")
+	return t, 1
+}
+
+// Dropped reports that this host has dropped so many datagrams of a raw line. Their
+// numbers are skipped, so that the recording has a hole. It returns false if the line has
+// no recording yet.
+func (s *Router) Dropped(line int, datagrams uint64) (noted bool) {
+	for _, snd := range s.senders {
+		if snd.Line == line && snd.Take != nil {
+			snd.High += moldcast.Seq(datagrams)
+			snd.Take.SkipTo(snd.High, 0)
+			noted = true
+		}
+	}
+	return noted
+}

@@ -1,0 +1,266 @@
+package merge
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+// Accept stores the new messages of a packet that belongs to t. It returns false if the
+// packet has no number, or contradicts t.
+func (t *Take) Accept(snd *Sender, p *Packet) bool {
+	if p.First == 0 {
+		t.AcceptUnnumbered(snd, p)
+		return false
+	}
+	ch := t.channel
+	var same, different, stored int
+	if p.Kind == moldcast.Data && p.First < t.Head {
+		same, different = t.Recording.CompareRecent(p.First, p.Msgs)
+	}
+	if different > 0 {
+		t.Dispute(snd, p)
+		return false
+	}
+	if t.First == 0 {
+		t.Floor = max(t.Floor, ch.From)
+		t.Start(p.First, p.Stamp) // The take was created without a numbered packet.
+	}
+	ch.Counters.Packets++
+	t.Packets++
+	t.reportAddress(snd, p)
+	t.History.include(p.Stamp)
+	t.FirstStamp = cmp.Or(t.FirstStamp, p.Stamp)
+	if time.Duration(p.Stamp-t.LastStamp) > ch.Quiet() {
+		t.CutAt = ch.Now
+	}
+	t.LastStamp = p.Stamp
+	snd.Reached = max(snd.Reached, p.Range().Next)
+	if p.Range().Next > snd.High || p.First == snd.High {
+		t.advance(snd, p)
+	}
+	if p.Kind == moldcast.Data {
+		snd.messageAt = ch.Now
+		snd.HasSent = true
+		if t.claim.yieldsTo(snd, p) {
+			t.replaceClaim(snd, p)
+		}
+	}
+	onLine := p.OnLine()
+	t.link(snd, p, onLine, same > 0)
+	if p.Kind == moldcast.Data {
+		stored = t.storeMessages(snd, p, onLine, same)
+	} else {
+		t.mark(snd, p.mark(p.Kind, p.First, p.Datagram))
+	}
+	if p.Last && p.Range().Next >= t.Head {
+		t.mark(snd, p.mark(moldcast.End, p.Range().Next, nil))
+	}
+	t.noteSender(snd, stored > 0)
+	t.measure(p, stored)
+	if t.Gaps.Settling() {
+		t.settle()
+	}
+	return true
+}
+
+// storeMessages stores the messages of p, and returns the number of new ones.
+// same counts those that are known to equal stored messages.
+func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *joins.Packet, same int) (stored int) {
+	if same == p.Msgs.Len() && !t.channel.Offline { // An import counts the duplicates of each take in Append.
+		t.channel.Counters.Duplicates += uint64(same)
+		snd.Conflicts = 0
+	} else {
+		stored = t.Store(p.Piece(), gap.Live)
+	}
+	if t.Joins.Reaches(p.First) {
+		t.Links.ProveByLine(&snd.Joins, onLine, stored > 0)
+	}
+	return stored
+}
+
+// link opens the join that p needs, if any. equal says that p repeats a stored message.
+func (t *Take) link(snd *Sender, p *Packet, onLine *joins.Packet, equal bool) {
+	if t.channel.Feed.Counts == feed.CountsArrivals {
+		return // The numbers are our own.
+	}
+	t.noteDenial(snd, p, equal)
+	if mayHaveRestarted := t.Links.Link(&snd.Joins, onLine, equal, p.Proved); mayHaveRestarted {
+		t.Distrust()
+	}
+}
+
+// advance notes that p continues the stream of snd.
+func (t *Take) advance(snd *Sender, p *Packet) {
+	ch, next := t.channel, p.Range().Next
+	if snd.Line < len(t.patience) {
+		t.patience[snd.Line] = patience{}
+	}
+	snd.passed = snd.newest
+	snd.newest = p.First
+	snd.Active, t.Active = ch.Now, ch.Now
+	c := &t.claim
+	goesBack := snd == c.by && next < c.mark.Next && ch.Now.Sub(c.at) > joins.MaxDelay
+	if goesBack || t.EndsBefore(p) {
+		t.withdraw(snd)
+	}
+	if p.Kind != moldcast.Data {
+		return
+	}
+	snd.High = next
+	snd.Port = p.Sender.Port()
+	if t.End == 0 && next >= c.mark.Next {
+		c.by = nil
+	}
+}
+
+// Dispute counts a packet that contradicts stored messages. It may also hold new
+// messages of a standby, which are stored.
+func (t *Take) Dispute(snd *Sender, p *Packet) {
+	snd.Conflicts++
+	t.Recording.Refuse(p)
+	t.Links.NoteConflict(&snd.Joins, p.Range())
+	t.channel.Counters.Packets++
+	t.channel.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.Head}).Len()
+	if p.Range().Next > t.Head {
+		rest := p.Piece()
+		rest.Cut(int(t.Head - p.First))
+		t.Joins.Open(moldcast.Conflict, t.Links.JoinAt(t.Head))
+		t.Store(rest, gap.Live)
+		t.Links.ContinueAt(p.Range().Next, p.Stamp)
+	}
+}
+
+// AcceptUnnumbered stores a packet without a sequence number as a mark.
+func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
+	t.channel.Counters.Packets++
+	t.UnnumberedAt = t.channel.Now
+	if p.Kind == moldcast.Unsequenced {
+		t.UnnumberedStamp = p.Stamp
+	}
+	t.measure(p, 0)
+	next := t.Known
+	if snd.Take == t { // A slower line has not reached the take's newest message.
+		next = max(snd.High, snd.newest)
+	} else if t.Sender != nil && t.Sender.Line != snd.Line && p.Stamp-t.FirstStamp < moldcast.Stamp(joins.MaxDelay) {
+		next = t.First // It has not reached the first message yet.
+	}
+	m := p.mark(p.Kind, next, p.Datagram)
+	m.Unnumbered = true
+	t.Recording.Mark(m)
+}
+
+// SkipTo notes that the messages below q exist. stamp is the time of q, or 0.
+func (t *Take) SkipTo(q moldcast.Seq, stamp moldcast.Stamp) {
+	if q > t.Known {
+		hole := moldcast.Hole{Range: moldcast.Range{First: t.Known, Next: q}, Before: t.HeadStamp, After: stamp, Skew: t.channel.Skew}
+		t.Gaps.Add(t.channel.Now, hole, t.SettleTime())
+	}
+	t.Known = max(t.Known, q)
+}
+
+// Store appends a piece, updates what is missing, and returns the number of new
+// messages. It may change p.
+func (t *Take) Store(p *moldcast.Piece, source int) int {
+	c := t.channel.Counters
+	if p.First < t.Floor {
+		unwanted := min(t.Floor-p.First, moldcast.Seq(p.Msgs.Len()))
+		c.Duplicates += uint64(unwanted)
+		p.Cut(int(unwanted))
+		if p.Msgs.Len() == 0 {
+			return 0
+		}
+	}
+	r, at := p.Range(), p.HostTime()
+	t.SkipTo(r.First, at)
+	stored, err := t.Recording.Append(*p)
+	if err != nil {
+		c.QueueDropped += r.Len()
+		t.ExtendDown(r.First, r.First, at)
+		t.SkipTo(r.Next, at)
+		return 0
+	}
+	t.noteStored(p, stored, at, source)
+	return stored
+}
+
+// StoreRepair is Store for a piece of which all messages are missing. It gives them their times; see moldcast.Hole.Place.
+func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
+	hole := t.Gaps.Hole(p.First)
+	p.Skew = hole.Skew
+	p.Arrival += hole.Skew
+	hole = hole.WithSkew(0)
+	var first, last moldcast.Stamp
+	rest := p
+	for rest.Msgs.Len() > 0 {
+		placed := hole.Place(&rest)
+		n, err := t.Recording.Append(placed)
+		if err != nil {
+			t.channel.Counters.QueueDropped += uint64(placed.Msgs.Len() + rest.Msgs.Len())
+			p = p.Cut(int(placed.First - p.First))
+			break
+		}
+		stored += n
+		first = cmp.Or(first, placed.Time)
+		last = placed.HostTime()
+	}
+	if p.Msgs.Len() > 0 {
+		p.Time = first
+		t.noteStored(&p, stored, last, source)
+	}
+	return stored
+}
+
+// noteStored updates what is missing. The messages of p have the host's times from that of p to last.
+func (t *Take) noteStored(p *moldcast.Piece, stored int, last moldcast.Stamp, source int) {
+	r, at := p.Range(), p.HostTime()
+	t.count(p, stored)
+	t.ExtendDown(r.First, r.Next, at)
+	inOrder := r.First == t.Head && t.Head == t.Known
+	t.Known = max(t.Known, r.Next)
+	if t.Lowest == 0 || r.First < t.Lowest {
+		t.Lowest, t.LowestStamp = r.First, at
+	}
+	if r.Next > t.Head {
+		t.Head, t.HeadStamp = r.Next, last
+	}
+	if !inOrder {
+		t.Gaps.Fill(t.channel.Now, gap.Arrival{Range: r, Time: at, Last: last, Source: source, Head: t.Head})
+	}
+}
+
+// ExtendDown lets the take begin at first if that is lower. The messages from
+// missing up to its old beginning become a gap.
+func (t *Take) ExtendDown(first, missing moldcast.Seq, stamp moldcast.Stamp) {
+	if first < t.First {
+		t.addBelow(moldcast.Hole{Range: moldcast.Range{First: missing, Next: t.First}, Before: stamp, After: t.LowestStamp})
+		t.First = first
+		t.Recording.Start(first)
+	}
+}
+
+func (t *Take) count(p *moldcast.Piece, stored int) {
+	c := t.channel.Counters
+	c.Messages += uint64(stored)
+	c.Duplicates += uint64(p.Msgs.Len() - stored)
+	if p.Flags&moldcast.Repaired != 0 {
+		c.Repaired += uint64(stored)
+	}
+	// The new messages of a packet are its last ones, unless it fills a gap.
+	skip := p.Msgs.Len() - stored
+	if p.Range().Next <= t.Head {
+		c.Late += uint64(stored)
+		if missing, _ := t.Gaps.Missing(p.Range()); !missing.Empty() {
+			skip = min(skip, int(missing.First-p.First))
+		}
+	} else if t.Gaps.Open() > 0 || t.Gaps.Settling() {
+		c.Early += uint64(stored)
+	}
+	_, fresh := p.Msgs.Split(skip)
+	fresh, _ = fresh.Split(stored)
+	c.Bytes += fresh.PayloadBytes()
+}

@@ -1,0 +1,132 @@
+package merge
+
+import (
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+const (
+	MaxBack   = 1000 // A step back by up to this many messages is not a restart.
+	MaxRepeat = 100  // That is the limit in a short session, or after a pause.
+)
+
+// Channel holds what all sessions of an arbiter share. See arbiter.Config for the settings.
+type Channel struct {
+	From      moldcast.Seq
+	Lines     int
+	Feed      feed.Properties
+	Heartbeat time.Duration
+	Gap       gap.Config
+	Offline   bool
+	Limits    Limits
+
+	NamesSessions bool // Only sessions with given names are recorded.
+
+	Now      moldcast.Instant // of the call in progress
+	Skew     moldcast.Stamp   // Times.Skew of the newest packet of a line
+	Counters *Counters
+	Waiting  int  // bytes of all packets that wait for a decision
+	SawEnd   bool // An End of Session is confirmed.
+}
+
+// Limits holds the bounds that only a capture needs. A file is finite, and its parts come in any order.
+type Limits struct {
+	Sessions, Takes, Senders int
+	Jump                     moldcast.Seq // messages above the head that need no confirmation
+	Late                     uint64       // messages of a run that may be only late, and no restart
+}
+
+// Silence is the time after which a sender counts as silent.
+func (c *Channel) Silence() time.Duration { return 3 * c.Heartbeat }
+
+// Recent reports whether at is at most Silence ago. The instant 0 means never.
+func (c *Channel) Recent(at moldcast.Instant) bool { return at != 0 && c.Now.Sub(at) <= c.Silence() }
+
+// Overdue reports whether a sender would have sent a heartbeat since at.
+func (c *Channel) Overdue(at moldcast.Instant) bool { return c.Now.Sub(at) >= c.Heartbeat*5/4 }
+
+// Paused reports whether p has arrived after a silence that began at a time.
+func (c *Channel) Paused(since moldcast.Stamp, p *Packet) bool {
+	return time.Duration(p.Stamp-since) > c.Silence()
+}
+
+// Interval is the longest time between two packets of an idle sender.
+func (c *Channel) Interval() time.Duration { return max(c.Heartbeat, c.Feed.Quiet) }
+
+// Quiet is that interval with a margin.
+func (c *Channel) Quiet() time.Duration { return c.Interval() * 5 / 4 }
+
+// Venue reports whether the feed is not MoldUDP64.
+func (c *Channel) Venue() bool { return c.Feed.Name != moldcast.DefaultFeed }
+
+// GoesBack reports whether q is too far below high to be a standby's repetition.
+// The first packets of a restart may be lost, so "from 1" means nearer to 1.
+func (c *Channel) GoesBack(q, high moldcast.Seq) bool {
+	if c.Feed.RollsOver && q > feed.Lap && q < high {
+		q, high = feed.OnWire(q), high-q+feed.OnWire(q)
+	}
+	if q >= high {
+		return false
+	}
+	nearStart := q <= max(1, high/4) || q <= high/2 && high-q > MaxRepeat
+	return high-q > MaxBack || nearStart
+}
+
+// Jumps reports whether q is so far above head that it needs a confirmation.
+func (c *Channel) Jumps(q, head moldcast.Seq) bool {
+	return q > head && q-head > c.Limits.Jump
+}
+
+// NameOf returns the session name of a take that begins with p.
+func (c *Channel) NameOf(p *Packet) moldcast.Session {
+	if c.Feed.Dated() {
+		return c.Feed.DateName(p.Unit, p.Stamp)
+	}
+	return p.Session
+}
+
+// AnswersFor reports whether the packet of a source can be about the stream of snd, which may be nil.
+func (c *Channel) AnswersFor(source int, p *Packet, snd *Sender) bool {
+	return !c.Gap.Sources[source].AtSender || snd != nil && snd.Addr == p.Sender.Addr()
+}
+
+// Drop counts a packet that could not be stored.
+func (c *Channel) Drop(p *Packet) {
+	c.Counters.Packets++
+	c.Counters.QueueDropped += uint64(p.Msgs.Len())
+	if p.Kind == moldcast.Unsequenced {
+		c.Counters.QueueDropped++
+	}
+}
+
+// Counters of a channel only grow. Once it is judged, every datagram counts in
+// one of Packets, Malformed, Implausible and WrongSession.
+type Counters struct {
+	Packets    uint64 `json:"packets"`    // packets received from lines and request servers, including heartbeats
+	Messages   uint64 `json:"messages"`   // messages stored
+	Bytes      uint64 `json:"bytes"`      // payload bytes of the stored messages
+	Duplicates uint64 `json:"duplicates"` // messages that were received again, usually from the other line
+	gap.Counters
+	QueueDropped    uint64 `json:"queue_dropped"`     // messages or packets dropped because a queue was full
+	KernelDropped   uint64 `json:"kernel_dropped"`    // packets that the kernel dropped because a receive buffer was full
+	Malformed       uint64 `json:"malformed"`         // packets that could not be parsed
+	Implausible     uint64 `json:"implausible"`       // packets ignored because no other packet confirmed their sequence numbers
+	Conflicts       uint64 `json:"conflicts"`         // messages in packets that contradict stored messages
+	WrongSession    uint64 `json:"wrong_session"`     // packets of a session or sender that is not recorded
+	StrangerPackets uint64 `json:"stranger_packets"`  // always 0; only version 1.0 has counted them
+	NaksSent        uint64 `json:"naks_sent"`         // retransmission requests sent
+	Repaired        uint64 `json:"messages_repaired"` // messages stored from answers and recovery streams, and not from a line
+	Streamed        uint64 `json:"messages_streamed"` // messages stored from recovery streams
+	UncheckedJoins  uint64 `json:"unchecked_joins"`   // places where nothing showed that the messages belong to one take, including those that were proved later
+
+	UnusedResent uint64 `json:"-"` // resent messages that lie outside all takes, or lack evidence for one
+	Early        uint64 `json:"-"` // stored messages above an open gap
+	Late         uint64 `json:"-"` // stored messages below the head
+}
+
+// Add adds the counters of another channel.
+func (c *Counters) Add(o Counters) { measure.Add(c, o) }

@@ -1,0 +1,234 @@
+package merge
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+)
+
+// This file has the rules for heartbeats and ends. They have no bytes to compare. Those of an old
+// site mean nothing, but those of a standby show that it lacks messages.
+
+// A claim is a heartbeat above the head, or an End of Session. It has no bytes
+// to compare, so it counts only until it is contradicted.
+type claim struct {
+	by   *Sender
+	at   moldcast.Instant
+	mark moldcast.Mark
+	from moldcast.Seq // what was known before
+}
+
+// yieldsTo reports whether p lies below c, and is from another address on the same line.
+func (c *claim) yieldsTo(snd *Sender, p *Packet) bool {
+	return c.by != nil && c.by != snd && c.by.Line == snd.Line && p.Range().Next < c.mark.Next
+}
+
+// mark handles a heartbeat or an End of Session.
+func (t *Take) mark(snd *Sender, m moldcast.Mark) {
+	ch := t.channel
+	newEnd := m.Kind == moldcast.End && t.End == 0 && m.Next >= t.Head
+	if newEnd {
+		t.forgetAbove(snd, min(m.Next, t.Known))
+	}
+	if newEnd || m.Next > t.Known || t.Packets == 1 {
+		if t.claim.by == nil {
+			t.claim.from = t.Known
+		}
+		t.claim.by = snd
+		t.claim.at = ch.Now
+		t.claim.mark = m
+		t.claim.mark.Datagram = nil // It points into the packet, and an end has none.
+		t.SkipTo(m.Next, 0)
+	}
+	switch {
+	case newEnd:
+		t.End = m.Next
+		t.Known = max(t.End, t.First, t.Head)
+	case m.Kind == moldcast.Heartbeat:
+		t.Recording.Mark(m)
+	case t.Ended && m.Next == t.End:
+		t.Recording.Mark(m)
+		ch.SawEnd = true
+	}
+}
+
+// ConfirmEnd stores an End of Session that nothing has contradicted.
+func (t *Take) ConfirmEnd() {
+	if t.End != 0 && !t.Ended {
+		t.Ended = true
+		t.channel.SawEnd = true
+		t.Recording.Mark(t.claim.mark)
+	}
+}
+
+// EndsBefore reports whether p lies beyond the End of Session.
+func (t *Take) EndsBefore(p *Packet) bool { return t.End != 0 && p.Range().Next > t.End }
+
+// replaceClaim withdraws the claim of an old site. If the take has nothing else, it begins anew with p.
+func (t *Take) replaceClaim(snd *Sender, p *Packet) {
+	t.withdraw(snd)
+	if t.Lowest == 0 {
+		t.Gaps.Forget(moldcast.Range{First: 1, Next: t.Known})
+		t.Start(p.First, p.Stamp)
+		t.Links.ContinueAt(p.First, p.Stamp)
+	}
+}
+
+// withdraw cancels the claim because of a packet of snd, and with it the messages that only it announced.
+func (t *Take) withdraw(snd *Sender) {
+	c := &t.claim
+	if real := max(t.Head, t.First, c.from); c.by != nil && real < t.Known {
+		t.forgetAbove(snd, real)
+		t.Known = real
+		t.Links.ContinueAt(t.Head, t.HeadStamp)
+	}
+	t.claim = claim{}
+	t.End, t.Ended = 0, false
+	t.Recording.Withdraw()
+}
+
+// forgetAbove forgets the announced messages from q on. If snd itself has announced
+// them, it has now gone back, and may have restarted.
+func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
+	goesBack := snd == t.claim.by && snd.Report.next < t.Known
+	if goesBack && t.Lowest != 0 {
+		t.Joins.Open(moldcast.Skipped, t.joinOfHead(false))
+	}
+	t.Gaps.Forget(moldcast.Range{First: q, Next: t.Known})
+}
+
+// ContinueAbove lets a take that is only loaded continue at q, which lies above its messages.
+func (t *Take) ContinueAbove(snd *Sender, q moldcast.Seq, stamp moldcast.Stamp) {
+	skipped := moldcast.Range{First: t.Known, Next: q}
+	t.addBelow(moldcast.Hole{Range: skipped, Before: t.HeadStamp, After: stamp})
+	t.Gaps.Prefer(skipped) // A restart is no late join.
+	t.claim = claim{by: snd, at: t.channel.Now, mark: moldcast.Mark{Next: q}, from: t.Known}
+	t.Known = q
+}
+
+// A report is the next number according to the newest packet of a sender.
+type report struct {
+	next     moldcast.Seq
+	since    moldcast.Instant // when the sender first sent this number
+	Outvoted bool             // another address has gone on beside its heartbeats or ends
+	doubted  bool             // it has caused a join
+}
+
+// NoteReport notes the next number according to p.
+func (snd *Sender) NoteReport(now moldcast.Instant, p *Packet) {
+	if next := p.Range().Next; next != snd.Report.next {
+		snd.Report = report{next: next, since: now}
+	}
+}
+
+// Screen returns false if the heartbeat or end p must be ignored.
+func (t *Take) Screen(snd *Sender, p *Packet) bool {
+	ch := t.channel
+	site := moldcast.OldSite{Addr: snd.Addr, Next: p.First}
+	isStale := p.First != t.Head && (snd.Report.Outvoted || t.HasOvertaken(snd) || slices.Contains(t.OldSites, site))
+	if isStale {
+		t.Recording.AddOldSite(site)
+	}
+	if p.First < snd.Reached { // Its messages before and after p may be of two takes.
+		snd.Joins.Interrupt()
+	}
+	isLow := p.First < t.Head && time.Duration(p.Stamp-t.HeadStamp) > joins.MaxDelay
+	// An old site is harmless only while the new one is received.
+	isOldSite := isStale && !t.mayBeStandby(snd)
+	isHarmless := isOldSite && ch.Now.Sub(t.Active) <= ch.Quiet()
+	if !isLow || isHarmless {
+		return !isStale
+	}
+	t.Denies[snd] = t.Head
+	if t.contradictsLine(snd, p) {
+		t.Denied = t.Head
+		if !isOldSite && !t.Ended { // The next day's heartbeats must not change a finished recording.
+			t.Recording.AddDenial(snd.denialOf(t))
+		}
+		if !isStale && t.isStandingDenial(snd, p) {
+			snd.Report.doubted = true // No message may follow, so the join cannot wait for one.
+			t.Joins.Open(moldcast.Skipped, t.joinOfHead(t.End != 0))
+		}
+	}
+	return !isStale
+}
+
+// Recall sets what an earlier process has learned from heartbeats and ends.
+func (t *Take) Recall(sites []moldcast.OldSite, denials []moldcast.Denial) {
+	t.OldSites = sites
+	t.denials = denials
+	for _, d := range denials {
+		t.Denied = max(t.Denied, d.Head)
+	}
+}
+
+// mayBeStandby reports whether snd has never sent messages, and lacks so few that their packets may be lost by chance.
+func (t *Take) mayBeStandby(snd *Sender) bool {
+	isNear := func(o *Sender) bool { return o.Near(snd.Report.next, t.Head, joins.NearPackets) }
+	return !snd.HasSent && slices.ContainsFunc(t.senders, isNear)
+}
+
+// Outvote notes that snd is an old site of t, which may be nil.
+func (t *Take) Outvote(snd *Sender) {
+	snd.Report.Outvoted = true
+	if t == nil {
+		return
+	}
+	t.Recording.AddOldSite(moldcast.OldSite{Addr: snd.Addr, Next: snd.Report.next})
+	if !t.mayBeStandby(snd) {
+		delete(t.Denies, snd)
+		t.Denied = 0
+	}
+}
+
+// HasOvertaken reports whether another address on the line of snd has delivered messages
+// since snd first sent its present number.
+func (t *Take) HasOvertaken(snd *Sender) bool {
+	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return o != snd && o.messageAt > snd.Report.since })
+}
+
+// contradictsLine reports whether the heartbeat or end p lies below an earlier packet of its line. Otherwise
+// that line may only be slow. Of a take that is only loaded, no earlier packet is known.
+func (t *Take) contradictsLine(snd *Sender, p *Packet) bool {
+	return t.Active == 0 || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.Reached })
+}
+
+// isStandingDenial reports whether snd has repeated p for two heartbeat intervals, in which nobody
+// has continued t. The heartbeats of a restarted sender do not count, because they lead to another take.
+func (t *Take) isStandingDenial(snd *Sender, p *Packet) bool {
+	ch := t.channel
+	unopposed := ch.Now.Sub(max(snd.Report.since, t.Active)) >= 2*ch.Interval()
+	beginsAgain := p.Kind == moldcast.Heartbeat && (t.Ended || ch.GoesBack(p.First, t.Head))
+	return unopposed && !beginsAgain && !snd.Report.doubted
+}
+
+// noteDenial reports a join if p continues or ends t at a head that is in doubt.
+// A packet that repeats a stored message removes the doubt. equal says that this is known already.
+func (t *Take) noteDenial(snd *Sender, p *Packet, equal bool) {
+	if t.Lowest == 0 || t.Denies[snd] != t.Head && t.Unsure != t.Head {
+		return
+	}
+	switch {
+	case equal, t.Compare(p) == Same:
+	case p.Kind == moldcast.Data && p.Range().Next > t.Head:
+		snd.Joins.Suspect = moldcast.Skipped
+	case p.Kind == moldcast.End && p.First == t.Head && (t.End == 0 || t.Denies[snd] == t.Head):
+		t.Joins.Open(moldcast.Skipped, t.joinOfHead(true))
+	default:
+		return
+	}
+	delete(t.Denies, snd)
+	t.Unsure = 0
+}
+
+// joinOfHead returns the range that puts the highest message in doubt. Unless isLast is set, it includes the next number.
+// It includes the previous message too. Otherwise a copy of t could prove the join, since its answer would not end there.
+func (t *Take) joinOfHead(isLast bool) moldcast.Range {
+	join := moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head}
+	if !isLast {
+		join.Next++
+	}
+	return join
+}

@@ -1,0 +1,106 @@
+package merge
+
+import (
+	"bytes"
+	"cmp"
+	"net/netip"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+const packetCost = 264 // bytes of memory beside the messages
+
+// Packet is a parsed datagram with its origin.
+type Packet struct {
+	feed.Packet
+	Line   int // 0 to 254
+	Sender netip.AddrPort
+	Stamp  moldcast.Stamp // the arrival time on the host, by which the arbiter judges
+	Times  Times          // zero unless a card or a switch takes the times of a line
+	Origin *Origin        // nil unless it is from a file
+
+	Proved bool // It has waited in a run, and repeats a stored message.
+}
+
+// Times say what is stored in place of Packet.Stamp. No decision of the arbiter depends on them,
+// so no clock of a line can change a take or a doubt. See moldcast.Piece for the fields.
+type Times struct {
+	Skew    moldcast.Stamp
+	Arrival moldcast.Stamp // 0 means Packet.Stamp
+	IsExact bool
+}
+
+// Origin is what a file says about a packet. In an import, every packet has one.
+type Origin struct {
+	Pos, Frame int64 // are only passed to Recording.Refuse
+	Untimed    bool  // the file has no times, so Packet.Stamp does not show an order
+
+	// These are stored with the messages.
+	Time    moldcast.Stamp // replaces Packet.Stamp, unless it is 0
+	Arrival moldcast.Stamp
+	Line    uint8
+	Flags   moldcast.PieceFlags
+	IsExact bool
+}
+
+// Clone returns a copy that shares no bytes with p.
+func (p *Packet) Clone() Packet {
+	c := *p
+	c.Msgs, c.Datagram = p.Msgs.Clone(), bytes.Clone(p.Datagram)
+	if p.Origin != nil {
+		c.Origin = new(*p.Origin)
+	}
+	return c
+}
+
+// Cost returns the bytes of memory that a copy of p needs.
+func (p *Packet) Cost() int { return packetCost + len(p.Msgs.Framed()) + len(p.Datagram) }
+
+// Timed reports whether p is from a file with times.
+func (p *Packet) Timed() bool { return p.Origin != nil && !p.Origin.Untimed }
+
+// Piece returns the messages of p as they are stored.
+// The compiler inlines this method and OnLine, so their results are neither allocated nor copied.
+func (p *Packet) Piece() *moldcast.Piece {
+	piece := new(moldcast.Piece)
+	p.copyTo(piece)
+	return piece
+}
+
+func (p *Packet) copyTo(piece *moldcast.Piece) {
+	piece.First = p.First
+	piece.Msgs = p.Msgs
+	piece.Header = p.Header
+	if o := p.Origin; o != nil {
+		piece.Time = cmp.Or(o.Time, p.Stamp)
+		piece.Arrival = o.Arrival
+		piece.Line = o.Line
+		piece.Flags = o.Flags
+		piece.IsExact = o.IsExact
+		return
+	}
+	piece.Time = p.storedTime()
+	piece.Arrival = cmp.Or(p.Times.Arrival, p.Stamp)
+	piece.Skew = p.Times.Skew
+	piece.IsExact = p.Times.IsExact
+	piece.Line = uint8(p.Line)
+}
+
+func (p *Packet) storedTime() moldcast.Stamp { return p.Stamp + p.Times.Skew }
+
+// mark returns a mark with the time and the line of p.
+func (p *Packet) mark(kind moldcast.Kind, next moldcast.Seq, datagram []byte) moldcast.Mark {
+	return moldcast.Mark{Kind: kind, Next: next, Stamp: p.storedTime(), Skew: p.Times.Skew, Line: uint8(p.Line), Datagram: datagram}
+}
+
+// OnLine returns p for the rule for lines.
+func (p *Packet) OnLine() *joins.Packet {
+	return &joins.Packet{Range: p.Range(), Msgs: p.Msgs, Stamp: p.Stamp, IsUntimed: p.Origin != nil && p.Origin.Untimed}
+}
+
+// AsRepair returns the messages of p as repaired ones, without a time.
+func (p *Packet) AsRepair() moldcast.Piece {
+	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired, Header: p.Header}
+}

@@ -1,0 +1,105 @@
+package merge
+
+import (
+	"cmp"
+	"net/netip"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
+)
+
+// Recording stores the messages of one take.
+type Recording interface {
+	// Append copies the messages that are not stored yet, and returns their
+	// number. After an error they stay missing.
+	Append(p moldcast.Piece) (stored int, err error)
+
+	// Room reports whether repairs from first on could be stored now.
+	Room(first moldcast.Seq) bool
+
+	// CompareRecent counts the messages that equal, or differ from, the newest
+	// stored ones. It runs for every duplicate, so it must use only memory.
+	CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int)
+
+	// Compare compares with all stored messages. It serves decisions about takes, and answers.
+	Compare(first moldcast.Seq, m moldcast.Messages) Match
+
+	// Start sets the first sequence, or lowers it.
+	Start(first moldcast.Seq)
+
+	// Mark copies a heartbeat, an unsequenced packet or a confirmed End of Session.
+	Mark(m moldcast.Mark)
+
+	// Withdraw cancels the End of Session and the lost ranges above the head.
+	Withdraw()
+
+	// Lose records that a range is lost. Its messages may still arrive.
+	Lose(r moldcast.Range, reason moldcast.HoleReason)
+
+	// OpenJoin records a join before the messages behind it are appended.
+	OpenJoin(d moldcast.Doubt)
+
+	// EndJoin receives the same reason and range when that join is proved.
+	EndJoin(d moldcast.Doubt)
+
+	// AddSender receives each address that sends the take on a line, at least once.
+	// The address is zero in a raw feed.
+	AddSender(addr netip.Addr)
+
+	// AddOldSite receives the ignored heartbeats and ends of an address that the feed has left.
+	AddOldSite(site moldcast.OldSite)
+
+	// AddDenial receives each heartbeat or end that puts the highest message in doubt.
+	AddDenial(d moldcast.Denial)
+
+	// Measured receives the quality of the lines for each second, usually about two seconds later.
+	Measured(s measure.Second)
+
+	// Refuse receives a packet that contradicts the take.
+	Refuse(p *Packet)
+
+	// SetCurrent says whether the take answers for its session name.
+	SetCurrent(current bool)
+
+	// Close is the last call. If the sender has continued with another take or
+	// session, next is that one, and else nil.
+	Close(t, next *Take)
+}
+
+// Match is the result of a comparison with stored messages.
+type Match uint8
+
+// The results of a comparison.
+const (
+	Unknown   Match = iota // None of the messages is stored.
+	Same                   // All stored ones are equal.
+	Different              // At least one differs.
+	Pending                // The disk is being read. The call is repeated.
+)
+
+// MatchOf converts the counts of CompareRecent.
+func MatchOf(same, different int) Match {
+	switch {
+	case different > 0:
+		return Different
+	case same > 0:
+		return Same
+	}
+	return Unknown
+}
+
+// History describes when a stored take was received. Only an import needs it.
+type History struct {
+	From, To moldcast.Stamp // 0 if unknown
+	Pruned   moldcast.Seq   // The messages below it were deleted, and are not stored again.
+
+	// Holds reports whether the take holds p with the same bytes and the same time.
+	Holds func(p *Packet) bool
+
+	// Place returns the number that a packet of a raw feed has or gets in the take, or 0 if it belongs to another.
+	Place func(p *Packet) moldcast.Seq
+}
+
+func (h *History) include(at moldcast.Stamp) {
+	h.From, h.To = min(cmp.Or(h.From, at), at), max(h.To, at)
+}

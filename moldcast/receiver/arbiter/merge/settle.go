@@ -1,0 +1,90 @@
+package merge
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+)
+
+// This file decides when skipped messages become a gap. A timer alone cannot, because the copy
+// of another line may wait in the kernel or in a queue while the timer runs.
+
+// A skipped message may be out of order for this long, with one line or with several.
+const settleOneLine, settleLines = time.Millisecond, 5 * time.Millisecond
+
+// A patience counts the settle times that a take has waited for a line since its last packet.
+// So a dead line delays the repairs only once, and a pause of this process counts only once.
+type patience struct {
+	rounds int
+	at     moldcast.Instant // of the newest round
+}
+
+func (p patience) lasts() bool { return p.rounds < gap.MaxSettleRounds }
+
+// SettleTime is how long a skipped message may be out of order.
+func (t *Take) SettleTime() time.Duration {
+	if t.Followers() > 1 || t.expectsLine() {
+		return settleLines
+	}
+	return settleOneLine
+}
+
+// expectsLine reports whether one of several lines may be about to follow t. At the start of a
+// unit and after each pause, the fastest line is alone for a moment.
+func (t *Take) expectsLine() bool {
+	for line, p := range t.patience {
+		if p.lasts() && !t.FollowedOn(line) {
+			return true
+		}
+	}
+	return false
+}
+
+// awaits reports whether a line has not reached the end of r yet, and is worth another settle time.
+func (t *Take) awaits(r moldcast.Range) (awaited bool) {
+	for line := range t.patience {
+		hasPassed := slices.ContainsFunc(t.senders, func(snd *Sender) bool {
+			return snd.Line == line && t.FollowedBy(snd) && snd.hasReached(r.Next)
+		})
+		p := &t.patience[line]
+		if hasPassed || !p.lasts() {
+			continue
+		}
+		awaited = true
+		if now := t.channel.Now; now.Sub(p.at) >= settleLines {
+			*p = patience{p.rounds + 1, now}
+		}
+	}
+	return awaited
+}
+
+// settle turns the ranges that all live senders have passed into gaps.
+func (t *Take) settle() {
+	// A line may reorder by more than two packets. That matters where a request costs quota.
+	waitsInFull := len(t.patience) > 0 && t.channel.Venue()
+	if waitsInFull || t.expectsLine() {
+		return
+	}
+	passed := t.Known
+	for _, snd := range t.senders {
+		if t.FollowedBy(snd) {
+			passed = min(passed, snd.passed)
+		}
+	}
+	t.Gaps.Settle(t.channel.Now, passed)
+}
+
+// addBelow notes a range below the first packet of a line. A slower line may still deliver a short one.
+func (t *Take) addBelow(h moldcast.Hole) {
+	if h.Range.Empty() || h.Range.First == 0 {
+		return
+	}
+	h.Skew = t.channel.Skew
+	if len(t.patience) == 0 || h.Range.Len() > MaxBack {
+		t.Gaps.AddOld(t.channel.Now, h)
+		return
+	}
+	t.Gaps.Add(t.channel.Now, h, settleLines)
+}

@@ -1,0 +1,223 @@
+package merge
+
+import (
+	"cmp"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+// Take is an open recording. Only the owner of the arbiter may use it. Outside of the
+// arbiter, its fields are only read.
+type Take struct {
+	joins.Holdings
+	times
+	Name      moldcast.Session
+	Recording Recording
+	History   History
+	Packets   int // of the lines, with a sequence number
+
+	Current   bool // It answers the requests for its session name.
+	Undecided bool // A kill would lose packets that wait for a decision about it, or about its successor.
+
+	End   moldcast.Seq // from an End of Session, or 0
+	Ended bool         // The end is confirmed.
+	claim claim
+
+	signs
+
+	Joins   *joins.Table
+	Links   *joins.Lines
+	Sources []joins.Source // one for each source of repairs
+
+	Sender   *Sender    // receives the requests of --request-server source:PORT; may be nil
+	senders  []*Sender  // all that have followed it
+	found    []*Sender  // is reused by SendersOn
+	patience []patience // for each line, if there are several
+
+	channel *Channel
+	repairs Repairs
+	lines   *measure.Lines
+}
+
+// signs holds what heartbeats and ends have shown about a take.
+type signs struct {
+	OldSites []moldcast.OldSite // that an earlier process has found
+	denials  []moldcast.Denial  // that an earlier process has received
+
+	Denies map[*Sender]moldcast.Seq // the head that a heartbeat or end of each sender has contradicted
+	Denied moldcast.Seq             // the head at which one has contradicted its own line, or 0
+	Unsure moldcast.Seq             // the head at which another address has taken over after a silence or a denial, or 0
+}
+
+// times says when the packets of a take have arrived. An instant of 0 means never.
+type times struct {
+	Began        moldcast.Instant // when it was created or loaded
+	Active       moldcast.Instant // when a sender last continued it
+	Joined       moldcast.Instant // when it last continued after a silence
+	CutAt        moldcast.Instant // when a packet last followed a pause of more than a heartbeat interval
+	StoredAt     moldcast.Instant // when a line last delivered a new message
+	UnnumberedAt moldcast.Instant // of its newest packet without a sequence number
+	Since        moldcast.Instant // the seniority of its oldest sender
+
+	FirstStamp, LastStamp moldcast.Stamp // of its packets
+	UnnumberedStamp       moldcast.Stamp // of the newest one without a number that is no heartbeat
+}
+
+// Repairs fetches what a take lacks.
+type Repairs interface {
+	gap.Owner
+
+	// JoinEnded says that the join with this range needs no more requests.
+	JoinEnded(moldcast.Range)
+}
+
+// NewTake returns a take without messages. Call Start or Resume next, unless its first packet has no number.
+func NewTake(ch *Channel, name moldcast.Session, rec Recording, repairs Repairs) *Take {
+	t := &Take{channel: ch, Name: name, Recording: rec, repairs: repairs, times: times{Began: ch.Now, Since: moldcast.Never}}
+	t.Denies = map[*Sender]moldcast.Seq{}
+	for _, source := range ch.Gap.Sources {
+		t.Sources = append(t.Sources, joins.Source{IsServer: !source.Reports})
+	}
+	t.Joins = joins.New(t.reportJoin)
+	isEqual := func(first moldcast.Seq, m moldcast.Messages) bool { return t.compareAt(first, m) == Same }
+	t.Links = joins.NewLines(t.Joins, &t.Holdings, isEqual, ch.Quiet(), ch.Offline)
+	schedule := ch.Gap
+	if ch.Lines > 1 && ch.Feed.Covers != feed.CoversLine {
+		t.patience = make([]patience, ch.Lines)
+		schedule.Awaited = t.awaits
+	}
+	measuring := measure.LinesConfig{Patient: ch.Offline, Report: rec.Measured}
+	if ch.Feed.Covers == feed.CoversChannel {
+		measuring.Expected = ch.Lines
+	}
+	t.lines = measure.NewLines(measuring)
+	t.Gaps = gap.New(schedule, repairs, &ch.Counters.Counters)
+	return t
+}
+
+// Start begins an empty take whose first packet has the sequence q.
+func (t *Take) Start(q moldcast.Seq, stamp moldcast.Stamp) {
+	t.First = cmp.Or(t.Floor, q)
+	t.Known = max(t.First, q)
+	t.Recording.Start(t.First)
+	t.addBelow(moldcast.Hole{Range: moldcast.Range{First: t.First, Next: q}, After: stamp})
+}
+
+// Resume continues a stored take.
+func (t *Take) Resume(h moldcast.Held, history History) {
+	t.Since = 0
+	t.History = history
+	t.LowestStamp = history.From
+	t.Pruned = history.Pruned
+	t.First = h.First
+	t.Floor = h.Floor
+	t.Known = h.Head
+	t.End, t.Ended = h.End, h.Ended
+	t.HeadStamp = h.HeadTime.Shift(-h.Skew)
+	t.LastStamp = t.HeadStamp
+	var stored moldcast.Set
+	stored.Add(moldcast.Range{First: h.First, Next: h.Head})
+	for _, hole := range h.Holes {
+		stored.Remove(hole.Range)
+		t.Gaps.AddOld(t.channel.Now, hole.WithSkew(h.Skew))
+	}
+	t.Lowest = stored.Bounds().First
+	t.Head = max(stored.Bounds().Next, h.Floor)
+	t.Links.ContinueAt(t.Head, t.HeadStamp)
+	for _, d := range h.Joins {
+		t.Joins.Load(d)
+	}
+	for _, d := range h.WidenedJoins() {
+		t.Joins.Open(d.Reason, d.Range)
+	}
+}
+
+// Repairing reports whether a gap is open. A take that is only loaded has none.
+func (t *Take) Repairing() bool { return t.Active != 0 && t.Gaps.Open() > 0 }
+
+// HasMessages reports whether a message is stored.
+func (t *Take) HasMessages() bool { return t.Lowest != 0 }
+
+// Forget stops requesting and storing the messages below floor.
+func (t *Take) Forget(floor moldcast.Seq) {
+	if floor > t.Floor {
+		t.Floor = floor
+		t.First = max(t.First, floor)
+		t.Known = max(t.Known, floor)
+		t.Gaps.Forget(moldcast.Range{First: 1, Next: floor})
+	}
+}
+
+// reportJoin passes a new or ended join on.
+func (t *Take) reportJoin(d moldcast.Doubt) {
+	if d.State == moldcast.Proved {
+		t.repairs.JoinEnded(d.Range)
+		d.State = moldcast.Open
+		t.Recording.EndJoin(d)
+		return
+	}
+	if d.Reason != moldcast.Conflict || t.Joins.Conflicts().Empty() {
+		t.channel.Counters.UncheckedJoins++
+	}
+	t.Recording.OpenJoin(d)
+}
+
+// Distrust makes each source repeat a stored message again, because the sender may have restarted.
+func (t *Take) Distrust() {
+	for i := range t.Sources {
+		t.Sources[i].Forget()
+	}
+}
+
+// Compare compares p with all stored messages. It may begin to read the disk.
+func (t *Take) Compare(p *Packet) Match {
+	if p.Kind != moldcast.Data {
+		return Unknown
+	}
+	return t.compareAt(t.Number(p.First), p.Msgs)
+}
+
+func (t *Take) compareAt(first moldcast.Seq, m moldcast.Messages) Match {
+	if first >= t.Head {
+		return Unknown
+	}
+	return t.Recording.Compare(first, m)
+}
+
+// SkipsUnchecked reports whether p has new messages above a skip that needs a proof.
+func (t *Take) SkipsUnchecked(snd *Sender, p *Packet) bool {
+	return t.Links.SkipsUnchecked(&snd.Joins, p.OnLine())
+}
+
+// Review applies the rules that depend on silence.
+func (t *Take) Review() {
+	ch := t.channel
+	if ch.Overdue(t.claim.at) {
+		t.ConfirmEnd()
+	}
+	t.lines.Age(ch.Now)
+}
+
+// Close ends t. If the sender has continued with another take or session, next is that one, and else nil.
+// It returns the last measurements.
+func (t *Take) Close(next *Take) *measure.LineTotals {
+	t.ConfirmEnd()
+	t.lines.Close(t.End)
+	stats := t.Stats()
+	t.Recording.Close(t, next)
+	return stats
+}
+
+// Stats returns a copy of the measurements of t.
+func (t *Take) Stats() *measure.LineTotals {
+	return &measure.LineTotals{Lines: t.lines.Stats(), Repair: *t.Gaps.RepairTimes()}
+}
+
+func (t *Take) measure(p *Packet, stored int) {
+	sent := feed.SendTime(t.channel.Feed.Name, p.Msgs, p.Header)
+	t.lines.Add(&measure.Arrival{Line: p.Line, Range: p.Range(), Stamp: p.storedTime(), Sent: sent, Bytes: p.Msgs.PayloadBytes(), Stored: stored})
+}

@@ -1,0 +1,242 @@
+package arbiter
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/internal/takes"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+)
+
+// A session is everything that arrives under one name and unit. In a dated feed
+// the name is zero, and each take has its own. It is the takes.Host of its router.
+type session struct {
+	arbiter *Arbiter
+	id      ID
+	opener  netip.Addr       // has sent its first packet
+	active  moldcast.Instant // when its last packet arrived
+	early   takes.Queue      // Packets wait here until the stored takes are loaded.
+	router  *takes.Router
+	filler  *fill.Filler
+}
+
+// named returns the session that requests and answers mean by a name, or nil. Two units may have one name.
+func (a *Arbiter) named(name moldcast.Session, unit uint32) *session {
+	for _, s := range a.sessions {
+		hasName := s.id.Session == name || slices.ContainsFunc(s.router.Takes, func(t *merge.Take) bool { return t.Name == name })
+		if hasName && s.id.Unit == unit {
+			return s
+		}
+	}
+	return nil
+}
+
+func (a *Arbiter) find(id ID) *session {
+	if a.last == nil || a.last.id != id {
+		i := slices.IndexFunc(a.sessions, func(s *session) bool { return s.id == id })
+		if i < 0 {
+			return nil
+		}
+		a.last = a.sessions[i]
+	}
+	return a.last
+}
+
+// session finds or adds the session of p. It returns nil if that is refused.
+func (a *Arbiter) session(p *merge.Packet) *session {
+	s := a.find(idOf(p))
+	if s == nil {
+		if !a.Wants(p.Session) || !a.makeRoom(p.Sender.Addr()) {
+			return nil
+		}
+		s = &session{arbiter: a, id: idOf(p), opener: p.Sender.Addr()}
+		s.router = takes.NewRouter(a.channel, s)
+		s.filler = fill.NewFiller(a.channel, s.router)
+		a.sessions = append(a.sessions, s)
+	}
+	s.active = a.channel.Now
+	return s
+}
+
+// Wants reports whether Config.Sessions accepts a name.
+func (a *Arbiter) Wants(name moldcast.Session) bool {
+	return len(a.cfg.Sessions) == 0 || slices.Contains(a.cfg.Sessions, name)
+}
+
+// makeRoom frees a place in a full table for a session of an address. It closes a silent
+// session, or else one of an address that holds more. So a flood cannot keep the venue out.
+func (a *Arbiter) makeRoom(opener netip.Addr) bool {
+	if len(a.sessions) < a.channel.Limits.Sessions {
+		return true
+	}
+	victim := slices.MinFunc(a.sessions, func(x, y *session) int { return cmp.Compare(x.active, y.active) })
+	if a.channel.Recent(victim.active) {
+		a.FullAt = a.channel.Now
+		victim = a.ofLargestHolder(opener)
+	}
+	if victim == nil || victim.isLoading() {
+		return false
+	}
+	victim.close()
+	return true
+}
+
+// ofLargestHolder returns the quietest session of the addresses that have opened the most.
+// It returns nil if opener is one of them.
+func (a *Arbiter) ofLargestHolder(opener netip.Addr) *session {
+	clear(a.held)
+	for _, s := range a.sessions {
+		a.held[s.opener]++
+	}
+	s := slices.MaxFunc(a.sessions, func(x, y *session) int {
+		return cmp.Or(a.held[x.opener]-a.held[y.opener], cmp.Compare(y.active, x.active))
+	})
+	if a.held[s.opener] == a.held[opener] {
+		return nil
+	}
+	return s
+}
+
+// firstWaiting returns the packet for which the stored takes must be loaded, or nil.
+func (s *session) firstWaiting() *merge.Packet {
+	switch {
+	case s.router.Loaded:
+		return nil
+	case len(s.early.Packets) > 0:
+		return &s.early.Packets[0].Packet
+	}
+	return s.filler.FirstWaiting()
+}
+
+func (s *session) isLoading() bool { return s.firstWaiting() != nil }
+
+// isUndecided reports whether packets wait for the sink or for a decision.
+func (s *session) isUndecided() bool { return s.router.Runs > 0 || s.isLoading() }
+
+// load loads the stored takes, and then judges the packets that have waited.
+func (s *session) load() {
+	ch, first := s.arbiter.channel, s.firstWaiting()
+	if first == nil || ch.Now < s.router.RetryAt {
+		return
+	}
+	name := ch.NameOf(first)
+	stored, err := s.arbiter.sink.Load(ID{Session: name, Unit: s.id.Unit})
+	switch err {
+	case nil:
+		s.resume(name, stored)
+		for _, p := range s.early.PopAll(ch) {
+			s.router.Route(&p.Packet)
+		}
+	case ErrPending:
+	case ErrUnwanted:
+		ch.Counters.WrongSession += uint64(len(s.early.PopAll(ch)))
+	default:
+		s.router.RetryAt = ch.Now.Add(takes.SinkRetry)
+	}
+}
+
+func (s *session) resume(name moldcast.Session, stored []Stored) {
+	var loaded []*merge.Take
+	var senders []netip.Addr
+	for _, st := range stored {
+		t := s.filler.NewTake(cmp.Or(st.Session, name), s.id.Unit, st.Recording)
+		t.Resume(st.Held, st.History)
+		t.Recall(st.OldSites, st.Denials)
+		loaded = append(loaded, t)
+		senders = st.Senders
+	}
+	s.router.Begin(loaded, senders)
+}
+
+func (s *session) CreateTake(first *merge.Packet, cause string) (*merge.Take, error) {
+	name := s.arbiter.channel.NameOf(first)
+	rec, err := s.arbiter.sink.Create(ID{Session: name, Unit: s.id.Unit}, cause)
+	if err != nil {
+		return nil, err
+	}
+	return s.filler.NewTake(name, s.id.Unit, rec), nil
+}
+
+func (s *session) CloseTake(t *merge.Take) {
+	s.arbiter.closed.Add(t.Close(s.successor(t)))
+	s.filler.Remove(t)
+	s.router.Remove(t)
+}
+
+func (s *session) HasNewSite(line int, old netip.Addr) bool {
+	return slices.ContainsFunc(s.arbiter.sessions, func(o *session) bool {
+		return s.arbiter.channel.Recent(o.active) && o.router.HasOtherSender(line, old)
+	})
+}
+
+// review applies the rules that depend on silence.
+func (s *session) review() {
+	a := s.arbiter
+	s.router.Elect()
+	for _, t := range slices.Backward(s.router.Takes) {
+		t.Review()
+		if s.router.Runs == 0 && !a.cfg.KeepOpen && s.closable(t) {
+			s.CloseTake(t)
+		}
+	}
+	// A session without a take remembers its old sites while they send.
+	if len(s.router.Takes) == 0 && s.filler.FirstWaiting() == nil && !s.isUndecided() && !a.channel.Recent(s.active) {
+		s.close()
+	}
+}
+
+// closable reports whether nothing needs t any more. The current take is closed after all others.
+func (s *session) closable(t *merge.Take) bool {
+	// An old site that still sends heartbeats would load the take again, and nothing would show that they are old.
+	outlivesOthers := t.Current && (len(s.router.Takes) > 1 || s.arbiter.channel.Now.Sub(s.active) <= fill.CloseAfter)
+	return s.idle(t) && s.over(t) && !s.router.Awaited(t) && !outlivesOthers
+}
+
+// idle reports whether t has long received nothing, and expects no repair.
+func (s *session) idle(t *merge.Take) bool {
+	now := s.arbiter.channel.Now
+	silent := now.Sub(max(t.Active, t.Began, t.UnnumberedAt)) > fill.CloseAfter
+	return silent && (t.Active == 0 || !t.Gaps.Busy(now))
+}
+
+// over reports whether no more live messages are expected.
+func (s *session) over(t *merge.Take) bool {
+	return t.Ended || t.Followers() == 0 && (t.Packets < takes.ConfirmPackets || s.successor(t) != nil)
+}
+
+// successor returns the take with which the sender of t has continued, or nil.
+func (s *session) successor(t *merge.Take) *merge.Take {
+	if !t.Current {
+		return s.router.Current
+	}
+	if s.arbiter.channel.Now.Sub(t.Active) <= fill.CloseAfter {
+		return nil
+	}
+	for _, o := range s.arbiter.sessions {
+		i := slices.IndexFunc(o.router.Takes, func(next *merge.Take) bool { return next.Began >= t.Active })
+		if o != s && o.id.Unit == s.id.Unit && i >= 0 {
+			return o.router.Takes[i]
+		}
+	}
+	return nil
+}
+
+// close decides about all waiting packets, closes the takes, and removes s from its Arbiter.
+func (s *session) close() {
+	a := s.arbiter
+	s.router.RetryAt = 0
+	s.load()
+	s.filler.StoreAnswers(true)
+	s.router.Finish()
+	s.filler.StoreResent(true)
+	s.early.Discard(a.channel)
+	s.router.Elect()
+	for len(s.router.Takes) > 0 {
+		s.CloseTake(s.router.Takes[0])
+	}
+	a.sessions = slices.DeleteFunc(a.sessions, func(o *session) bool { return o == s })
+	a.last = nil
+}

@@ -1,0 +1,417 @@
+package gap
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/google/btree"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
+)
+
+// maxParts bounds a table to about 80 MB. Beyond it the lowest range is lost
+// and no longer requested. It stays a hole of the recording.
+const maxParts = 1 << 18
+
+type state uint8
+
+const (
+	settling state = iota
+	ready
+	requested
+	resting
+)
+
+// An origin is what the parts of one gap share.
+type origin struct {
+	first  moldcast.Seq
+	opened moldcast.Instant
+	left   uint64 // messages
+	old    bool   // it is from before the start
+	spare  bool   // see Quota
+	isGap  bool   // it has settled
+
+	counted bool // an earlier process has recorded it as lost
+
+	settle time.Duration
+	skew   moldcast.Stamp // see moldcast.Hole
+}
+
+// A part is a missing range with one state. Its range, state and order change
+// only between remove and insert.
+type part struct {
+	moldcast.Range
+	gap           *origin
+	before, after moldcast.Stamp // the times of its neighbours, or 0
+
+	state    state
+	due      moldcast.Instant // when the state ends
+	deadline moldcast.Instant // when the budget ends; 0 before the first request
+	lost     bool
+	rounds   int // of settling, after the first
+
+	tries    int // since the last progress
+	requests int // the tries that have sent a request
+	source   int // of the last request
+	sent     moldcast.Instant
+	failed   moldcast.Instant // when a stream last failed to reply
+	lacking  uint64           // a bit for each source that does not hold it
+	refused  bool             // a stream has reported that it does not hold it
+
+	continues bool // it follows directly on an answer
+	search
+
+	// These are for batch servers.
+	batch     *batch // of the last request, or nil
+	batches   int    // tries since the last progress
+	nextBatch moldcast.Instant
+	fromStart bool // the next request includes the lower neighbour
+	alone     bool // it shares no request
+}
+
+// The queue puts ranges that are likely to be answered before those that are not.
+const (
+	rankLive = iota
+	rankRetried
+	rankOld
+	rankFailing
+	rankLost
+)
+
+func (p *part) rank() int {
+	switch {
+	case p.lost && p.tries > 0:
+		return rankLost
+	case p.requests > quickTries:
+		return rankFailing
+	case p.gap.old || p.lost:
+		return rankOld
+	case p.tries > 0:
+		return rankRetried
+	}
+	return rankLive
+}
+
+func requestedEarlier(a, b *part) bool {
+	order := cmp.Compare(a.rank(), b.rank())
+	switch {
+	case order != 0:
+	case a.rank() == rankOld:
+		order = cmp.Compare(b.gap.first, a.gap.first)
+	case a.rank() != rankLive:
+		return dueEarlier(a, b)
+	}
+	return cmp.Or(order, cmp.Compare(a.First, b.First)) < 0
+}
+
+func dueEarlier(a, b *part) bool { return a.due < b.due || a.due == b.due && a.First < b.First }
+
+// timeAt interpolates the time of message q between the neighbours of p.
+func (p *part) timeAt(q moldcast.Seq) moldcast.Stamp {
+	return moldcast.Hole{Range: p.Range, Before: p.before, After: p.after}.TimeAt(q)
+}
+
+// Schedule holds the missing ranges of one recording. One goroutine owns it.
+type Schedule struct {
+	cfg      Config
+	owner    Owner
+	counters *Counters
+	random   *rand.Rand
+
+	parts  *btree.BTreeG[*part] // all, by sequence
+	queue  *btree.BTreeG[*part] // the ready ones
+	timers *btree.BTreeG[*part] // the others
+	key    part                 // for searches without allocation
+
+	open, settling uint64       // messages
+	settledBelow   moldcast.Seq // no part below is settling
+	overtaken      moldcast.Seq // messages below are counted in OutOfOrder
+	repairTimes    measure.Histogram
+
+	sources        []source
+	preferredBatch int              // the batch server that last completed a request
+	servers        int              // the number of request servers
+	hasQuota       bool             // some source has one
+	hasOthers      bool             // some source is no batch server
+	head           moldcast.Seq     // of the last Poll
+	preferred      int              // the source that answered last
+	perAnswer      uint64           // messages in a full answer
+	nextRequest    moldcast.Instant // when the queue can move again
+	nextLost       moldcast.Instant // when a lost range may be requested again
+	revivedUntil   moldcast.Instant // see Busy
+}
+
+// New returns a Schedule in which nothing is missing.
+func New(cfg Config, owner Owner, counters *Counters) *Schedule {
+	const degree = 16
+	cfg.EnsureDefaults()
+	s := &Schedule{
+		cfg: cfg, owner: owner, counters: counters, perAnswer: 32,
+		random: rand.New(rand.NewPCG(cfg.Seed, 0)),
+		parts:  btree.NewG(degree, func(a, b *part) bool { return a.Next < b.Next }),
+		queue:  btree.NewG(degree, requestedEarlier),
+		timers: btree.NewG(degree, dueEarlier),
+	}
+	for i, src := range cfg.Sources {
+		src.Outstanding = cmp.Or(src.Outstanding, MaxOutstanding)
+		s.sources = append(s.sources, source{Limits: src, server: &cfg.Pace.servers[i]})
+		if !src.Reports {
+			s.servers++
+		}
+		s.hasQuota = s.hasQuota || src.Quota != nil
+		s.hasOthers = s.hasOthers || !src.IsBatch()
+	}
+	s.preferredBatch = max(0, slices.IndexFunc(cfg.Sources, Limits.IsBatch))
+	return s
+}
+
+func (s *Schedule) insert(p *part) {
+	s.parts.ReplaceOrInsert(p)
+	s.listOf(p).ReplaceOrInsert(p)
+	s.count(p, 1)
+}
+
+func (s *Schedule) remove(p *part) {
+	s.parts.Delete(p)
+	s.listOf(p).Delete(p)
+	s.count(p, -1)
+}
+
+func (s *Schedule) listOf(p *part) *btree.BTreeG[*part] {
+	if p.state == ready {
+		return s.queue
+	}
+	return s.timers
+}
+
+// count adds p to the totals, or subtracts it if sign is -1.
+func (s *Schedule) count(p *part, sign int) {
+	if p.state == settling {
+		s.settling += uint64(sign) * p.Len()
+	} else if !p.lost {
+		s.open += uint64(sign) * p.Len()
+	}
+	if p.state == requested {
+		s.sources[p.source].outstanding += sign
+	}
+}
+
+// find returns the lowest part that overlaps r, or nil.
+func (s *Schedule) find(r moldcast.Range) (found *part) {
+	if r.Empty() {
+		return nil
+	}
+	s.key.Next = r.First + 1
+	s.parts.AscendGreaterOrEqual(&s.key, func(p *part) bool {
+		if p.First < r.Next {
+			found = p
+		}
+		return false
+	})
+	return found
+}
+
+// below returns the part that contains the message before q, or nil.
+func (s *Schedule) below(q moldcast.Seq) *part {
+	return s.find(moldcast.Range{First: q - 1, Next: q})
+}
+
+// each calls change for every part that overlaps r. The part is out of the
+// table during the call, and returns to it unless it has become empty.
+func (s *Schedule) each(r moldcast.Range, change func(*part)) {
+	for p := s.find(r); p != nil; p = s.find(r) {
+		r.First = p.Next
+		s.remove(p)
+		change(p)
+		if !p.Empty() {
+			s.insert(p)
+		}
+	}
+}
+
+// split makes q a border between parts.
+func (s *Schedule) split(q moldcast.Seq) {
+	if p := s.below(q); p != nil && q < p.Next {
+		s.remove(p)
+		upper, at := *p, p.timeAt(q)
+		p.Next, p.after = q, at
+		upper.First, upper.before = q, at
+		upper.continues = false
+		s.insert(p)
+		s.insert(&upper)
+	}
+}
+
+// Add notes that the live stream has skipped a range that overlaps no other. It
+// becomes a gap after the time settle, or earlier through Settle.
+func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Duration) {
+	// Without this, a full disk would open a gap for every packet.
+	if p := s.below(h.Range.First); p != nil && !p.lost && !p.gap.old && !s.streaming(p) && p.batches == 0 {
+		s.remove(p)
+		p.Next, p.after = h.Range.Next, h.After
+		p.lacking = 0
+		p.deadline = 0
+		p.gap.left += h.Range.Len()
+		s.insert(p)
+		return
+	}
+	p := newPart(now, h)
+	p.gap.settle = settle
+	p.due = now.Add(settle)
+	s.settledBelow = min(s.settledBelow, p.First)
+	s.insert(p)
+}
+
+// AddOld notes a gap from before the start. It must not overlap another one.
+func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
+	p := newPart(now, h)
+	p.gap.old = !s.cfg.OldestFirst
+	p.gap.spare = p.gap.old
+	p.gap.counted = h.Time != 0
+	if h.Reason == moldcast.Unrecoverable {
+		p.batches = MaxTries - 1 // An earlier process has tried it, but perhaps with a wrong login.
+	}
+	s.becomeGap(now, p)
+	s.insert(p)
+}
+
+// Prefer lets a gap from before the start use the whole quota.
+func (s *Schedule) Prefer(r moldcast.Range) {
+	s.each(r, func(p *part) { p.gap.spare = false })
+}
+
+func newPart(now moldcast.Instant, h moldcast.Hole) *part {
+	gap := &origin{first: h.Range.First, opened: now, left: h.Range.Len(), skew: h.Skew}
+	return &part{Range: h.Range, gap: gap, before: h.Before, after: h.After}
+}
+
+// Settle notes that every line has passed the messages below q.
+func (s *Schedule) Settle(now moldcast.Instant, q moldcast.Seq) {
+	s.each(moldcast.Range{First: s.settledBelow, Next: q}, func(p *part) {
+		if p.state == settling && p.Next <= q {
+			s.becomeGap(now, p)
+		}
+	})
+	s.settledBelow = max(s.settledBelow, q)
+}
+
+func (s *Schedule) isAwaited(p *part) bool {
+	return p.state == settling && p.rounds < MaxSettleRounds && s.cfg.Awaited != nil && s.cfg.Awaited(p.Range)
+}
+
+func (s *Schedule) becomeGap(now moldcast.Instant, p *part) {
+	if !p.gap.isGap {
+		p.gap.isGap = true
+		s.counters.GapsOpened++
+	}
+	p.state, p.due = ready, now
+}
+
+// Missing returns the first missing range within r, which is empty if there is
+// none. It also returns a time for it between those of its neighbours, or 0.
+func (s *Schedule) Missing(r moldcast.Range) (moldcast.Range, moldcast.Stamp) {
+	p := s.find(r)
+	if p == nil {
+		return moldcast.Range{}, 0
+	}
+	r = r.Intersect(p.Range)
+	return r, p.timeAt(r.First)
+}
+
+// Hole returns the whole missing range around q, with the times of its neighbours.
+// The range is empty if q is not missing.
+func (s *Schedule) Hole(q moldcast.Seq) (h moldcast.Hole) {
+	for p := s.below(q + 1); p != nil; p = s.below(p.First) {
+		h.Range.First, h.Before = p.First, p.before
+		h.Skew = p.gap.skew
+	}
+	for p := s.below(q + 1); p != nil; p = s.below(p.Next + 1) {
+		h.Range.Next, h.After = p.Next, p.after
+	}
+	return h
+}
+
+// Forget removes a range that is no longer wanted, or that never existed.
+func (s *Schedule) Forget(r moldcast.Range) {
+	s.split(r.First)
+	s.split(r.Next)
+	s.each(r, func(p *part) {
+		p.gap.left -= p.Len()
+		p.Next = p.First
+	})
+}
+
+// Live is the source of messages that were not requested.
+const Live = -1
+
+// Arrival describes messages that were stored.
+type Arrival struct {
+	moldcast.Range
+	Time   moldcast.Stamp
+	Last   moldcast.Stamp // the time of the last message, if that is another one
+	Source int            // or Live
+	Head   moldcast.Seq   // one past the highest message of the recording
+}
+
+// Fill removes the messages that have arrived.
+func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
+	if p := s.below(a.First); p != nil && p.Next == a.First {
+		p.after = a.Time
+	}
+	s.each(a.Range, func(p *part) {
+		s.countFill(now, p, a)
+		if p.deadline != 0 {
+			p.deadline = now.Add(s.cfg.Budget)
+		}
+		if a.Source != Live {
+			p.tries = 0
+			p.requests = 0
+			p.batches = 0
+			p.misses = 0
+			p.firstTimeout = 0
+		}
+		// After an answer, the requests grow in both directions.
+		lowerAim := p.aim
+		if p.answered {
+			lowerAim = aim{end: 2 * uint64(p.Next-a.First)}
+			isSingle := a.Len() == 1 && p.aim.end >= p.Len() // The lower neighbour would fill the next answer too.
+			p.aim = aim{most: min(4*p.aim.most, moldcast.MaxCount)}
+			if isSingle {
+				p.aim.end = p.Len()
+			}
+			s.becomeGap(now, p)
+		}
+		p.continues = p.answered
+		p.answered = false
+		if p.First < a.First {
+			lower := *p
+			lower.Next, lower.after = a.First, a.Time
+			lower.continues = false
+			lower.aim = lowerAim
+			s.insert(&lower)
+		}
+		p.First, p.before = min(a.Next, p.Next), cmp.Or(a.Last, a.Time)
+	})
+}
+
+func (s *Schedule) countFill(now moldcast.Instant, p *part, a Arrival) {
+	n := p.Intersect(a.Range).Len()
+	p.gap.left -= n
+	if !p.gap.isGap {
+		s.counters.OutOfOrder += moldcast.Range{First: max(p.Next, s.overtaken), Next: a.Head}.Len()
+		s.overtaken = a.Head
+		return
+	}
+	s.counters.MessagesRecovered += n
+	if p.lost {
+		s.counters.Stale += n
+		s.revivedUntil = now.Add(time.Second)
+	}
+	if p.gap.left == 0 {
+		s.counters.GapsRecovered++
+		s.repairTimes.Add(int64(now - p.gap.opened))
+	}
+}

@@ -1,0 +1,60 @@
+package joins
+
+import (
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+)
+
+// Holdings says which messages a take has, and which it lacks. Only the take changes them.
+type Holdings struct {
+	First        moldcast.Seq // where the recording begins
+	Floor        moldcast.Seq // nothing below is wanted
+	Pruned       moldcast.Seq // The messages below it were deleted, and are not stored again.
+	Lowest, Head moldcast.Seq // the bounds of the stored messages; Lowest is 0 without any
+	Known        moldcast.Seq // one past the highest message that is known to exist
+
+	LowestStamp moldcast.Stamp // of the lowest message, or 0
+	HeadStamp   moldcast.Stamp // of the highest message
+
+	Gaps *gap.Schedule // the missing ranges
+}
+
+// Stored returns the bounds of the stored messages, or the zero range.
+func (h *Holdings) Stored() moldcast.Range {
+	if h.Lowest == 0 {
+		return moldcast.Range{}
+	}
+	return moldcast.Range{First: h.Lowest, Next: h.Head}
+}
+
+// FirstNew returns the first message of r that the take would store, or 0.
+func (h *Holdings) FirstNew(r moldcast.Range) moldcast.Seq {
+	r.First = max(r.First, h.Floor, h.Pruned)
+	switch {
+	case r.Empty():
+		return 0
+	case r.First >= h.Head || r.First < h.Lowest:
+		return r.First
+	}
+	if missing, _ := h.Gaps.Missing(r); !missing.Empty() {
+		return missing.First
+	}
+	if r.Next > h.Head {
+		return h.Head
+	}
+	return 0
+}
+
+// FitsHole reports whether all messages of r are missing between stored ones.
+func (h *Holdings) FitsHole(r moldcast.Range) bool {
+	missing, _ := h.Gaps.Missing(r)
+	return r.First > h.Lowest && missing == r
+}
+
+// HoleAt returns the missing range around q, which must be missing and below the head.
+func (h *Holdings) HoleAt(q moldcast.Seq) moldcast.Hole {
+	if q < h.Lowest {
+		return moldcast.Hole{Range: moldcast.Range{First: q, Next: h.Lowest}, After: h.LowestStamp}
+	}
+	return h.Gaps.Hole(q)
+}

@@ -1,0 +1,236 @@
+package capfile
+
+import (
+	"cmp"
+	"hash/crc32"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+const maxSamples = 2048 // messages of one session of a flow
+
+// A sample holds the hashes of the messages whose sequence is a multiple of
+// stride. So any two samples of overlapping flows select the same messages.
+type sample struct {
+	id        sequence
+	binary    bool           // the name is not plausible
+	bounds    moldcast.Range // of all messages
+	stride    moldcast.Seq   // a power of two
+	hashes    map[moldcast.Seq]timedHash
+	sightings map[message]sighting // of the same messages, and of later ones with their numbers
+	messages  uint64
+	runs      []run
+	rounds    rounds
+	marks
+}
+
+type timedHash struct {
+	sum uint32
+	at  moldcast.Stamp
+}
+
+// add reports whether p has a message for the sample.
+func (s *sample) add(p *moldcast.Packet, seen sighting) bool {
+	r := p.Range()
+	s.bounds = moldcast.Range{First: min(cmp.Or(s.bounds.First, r.First), r.First), Next: max(s.bounds.Next, r.Next)}
+	if (r.First-1)|(s.stride-1) >= r.Next-1 {
+		return false // The packet ends before the next multiple.
+	}
+	for q, m := r.First, p.Msgs; m.Len() > 0; q++ {
+		if data := m.Next(); q%s.stride == 0 {
+			s.keep(message{q, crc32.ChecksumIEEE(data)}, seen)
+		}
+	}
+	for len(s.hashes) > maxSamples {
+		s.stride *= 2
+		maps.DeleteFunc(s.hashes, func(q moldcast.Seq, _ timedHash) bool { return q%s.stride != 0 })
+		maps.DeleteFunc(s.sightings, func(m message, _ sighting) bool { return m.seq%s.stride != 0 })
+	}
+	return true
+}
+
+func (s *sample) keep(m message, seen sighting) {
+	s.hashes[m.seq] = cmp.Or(s.hashes[m.seq], timedHash{m.sum, seen.at})
+	if len(s.sightings) < maxSightings {
+		first := cmp.Or(s.sightings[m], seen)
+		first.isRepeated = apart(first.at, seen.at) > maxClockError
+		s.sightings[m] = first
+	}
+}
+
+// Relation describes what two streams have in common.
+type Relation uint8
+
+// The relations. Of several sessions or flows, the highest one counts.
+const (
+	Unrelated     Relation = iota // They share no session name, or no unit of a dated feed.
+	Disjoint                      // They share a name, and their ranges lie apart.
+	Interleaved                   // Their ranges overlap or touch, but no common message was found.
+	Complementary                 // They have no common message, and one continues exactly where the other stops.
+	Agreeing                      // At least three quarters of their common messages are equal.
+	Differing
+)
+
+func (s *sample) relation(o *sample) Relation {
+	common, different := 0, 0
+	for q, ours := range s.hashes {
+		theirs, ok := o.hashes[q]
+		// A line that has failed before a restart has this number only from the later take.
+		_, oursIsLater := o.sightings[message{q, ours.sum}]
+		_, theirsIsLater := s.sightings[message{q, theirs.sum}]
+		// A difference means nothing if the name may have been reused on another day.
+		if ok && (ours.sum == theirs.sum || oursIsLater || theirsIsLater) {
+			common++
+		} else if ok && sameDay(ours.at, theirs.at) {
+			common, different = common+1, different+1
+		}
+	}
+	switch {
+	case different*4 > common:
+		return Differing
+	case common > 0:
+		return Agreeing
+	case max(s.bounds.First, o.bounds.First) > min(s.bounds.Next, o.bounds.Next):
+		return Disjoint
+	case s.complements(o):
+		return Complementary
+	}
+	return Interleaved
+}
+
+func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < 12*time.Hour }
+
+// Channel lists the streams of one channel, multicast ones first and retransmission groups last.
+type Channel []*Flow
+
+// Relation compares c with other streams.
+func (c Channel) Relation(others ...*Flow) (r Relation) {
+	for _, f := range c {
+		for _, o := range others {
+			for id, ours := range f.best.sessions {
+				if theirs := o.best.sessions[id]; theirs != nil && f.Feed == o.Feed {
+					r = max(r, ours.relation(theirs))
+				}
+			}
+		}
+	}
+	return r
+}
+
+// A Recording is a stored sequence that streams can be compared with.
+type Recording struct {
+	Session moldcast.Session
+	Feed    moldcast.Feed
+
+	Holds   func(moldcast.Seq) bool
+	Message func(moldcast.Seq) (data []byte, at moldcast.Stamp) // The time is 0 if it cannot be read.
+}
+
+// RelationTo is Relation for a recording. It reads at most 32 messages of each stream. Without
+// a common one, the result is Disjoint. Only messages from the same day count, because
+// different channels may begin their days with equal ones.
+func (c Channel) RelationTo(rec Recording) (r Relation) {
+	const maxRead = 32
+	props := c[0].Feed.Properties()
+	id := sequence{rec.Session, rec.Feed.Unit}
+	if props.Dated() {
+		id.session = moldcast.Session{}
+	}
+	for _, f := range c {
+		ours := f.best.sessions[id]
+		if ours == nil || props.Name != rec.Feed.Name {
+			continue
+		}
+		common := slices.DeleteFunc(slices.Sorted(maps.Keys(ours.hashes)), func(q moldcast.Seq) bool { return !rec.Holds(q) })
+		theirs := &sample{hashes: map[moldcast.Seq]timedHash{}}
+		for i := 0; i < len(common); i += len(common)/maxRead + 1 {
+			q := common[i]
+			if data, at := rec.Message(q); sameDay(at, ours.hashes[q].at) {
+				theirs.hashes[q] = timedHash{crc32.ChecksumIEEE(data), at}
+			}
+		}
+		r = max(r, ours.relation(theirs))
+	}
+	return r
+}
+
+// IsAnswer reports whether f, as a member of c, holds retransmissions. Only MoldUDP64
+// and IEX-TP answer requests with unicast packets of the same framing.
+func (c Channel) IsAnswer(f *Flow) bool {
+	if f.Resends {
+		return true
+	}
+	return (f.Feed == feed.MoldUDP64{} || f.Feed == feed.IEX{}) && !f.Dst.Addr().IsMulticast() && c[0].Dst.Addr().IsMulticast()
+}
+
+// Channels groups the streams. Streams are lines of one channel if their common messages agree.
+// So are complementary ones, which remain when a vendor removes the second copy of each packet.
+//
+// A unicast stream may hold retransmissions, which no line
+// has. It also joins a multicast channel that fits it better than all others. So does a
+// retransmission group.
+func (s *Survey) Channels() (channels []Channel) {
+	for _, multicast := range []bool{true, false} {
+		for _, f := range s.order {
+			if f.Feed != nil && !f.Resends && f.Dst.Addr().IsMulticast() == multicast {
+				channels = s.join(f, channels)
+			}
+		}
+	}
+	for _, f := range s.order {
+		if f.Resends {
+			channels = s.join(f, channels)
+		}
+	}
+	return channels
+}
+
+// join adds f to its channel, or as a new one.
+func (s *Survey) join(f *Flow, channels []Channel) []Channel {
+	i := s.channelOf(f, channels)
+	if i < 0 {
+		return append(channels, Channel{f})
+	}
+	channels[i] = append(channels[i], f)
+	return channels
+}
+
+// channelOf returns the index of the channel that f belongs to, or -1.
+func (s *Survey) channelOf(f *Flow, channels []Channel) int {
+	found, best := -1, Unrelated
+	for i, c := range channels {
+		switch r := c.Relation(f); {
+		case r == Agreeing:
+			return i
+		case r == Differing || c[0].Resends:
+		case !c.IsAnswer(f) && (r != Complementary || s.isContested(f, c)):
+		case r > best:
+			found, best = i, r
+		case r == best:
+			found = -1
+		}
+	}
+	return found
+}
+
+// isContested reports whether a third stream belongs to f or to c, but contradicts the other one.
+// Then two channels have the same numbers, and the numbers cannot show which lines belong together.
+func (s *Survey) isContested(f *Flow, c Channel) bool {
+	return slices.ContainsFunc(s.order, func(third *Flow) bool {
+		if third.Feed != f.Feed {
+			return false
+		}
+		toFlow, toChannel := Channel{f}.Relation(third), c.Relation(third)
+		weaker := min(toFlow, toChannel)
+		return max(toFlow, toChannel) == Differing && (weaker == Complementary || weaker == Agreeing)
+	})
+}
+
+// RunsBeside reports whether the first streams of c and o have datagrams in a common period.
+func (c Channel) RunsBeside(o Channel) bool {
+	return max(c[0].From, o[0].From) <= min(c[0].To, o[0].To)
+}

@@ -1,0 +1,301 @@
+package capfile
+
+import (
+	"cmp"
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/transport/internal/inetsum"
+)
+
+// Link types (www.tcpdump.org/linktypes.html).
+const (
+	linkNull     = 0
+	linkEthernet = 1
+	linkRawBSD   = 12
+	linkRawOpen  = 14
+	linkRaw      = 101
+	linkLoop     = 108
+	linkSLL      = 113
+	linkIPv4     = 228
+	linkIPv6     = 229
+	linkSLL2     = 276
+)
+
+func linkSupported(t uint32) bool {
+	switch t {
+	case linkNull, linkEthernet, linkRawBSD, linkRawOpen, linkRaw, linkLoop, linkSLL, linkIPv4, linkIPv6, linkSLL2:
+		return true
+	}
+	return false
+}
+
+const supportedLinks = "Ethernet (1), raw IP (101, 228, 229), Linux cooked (113, 276), null (0) and loopback (108)"
+
+// IP protocol numbers.
+const (
+	protoIPv4 = 4
+	protoUDP  = 17
+	protoIPv6 = 41
+	protoGRE  = 47
+)
+
+var be = binary.BigEndian
+
+// unwrap removes the link header of a frame, and returns the EtherType of the rest.
+func unwrap(link uint32, b []byte) (etherType uint16, rest []byte, ok bool) {
+	switch {
+	case link == linkEthernet && len(b) >= etherSize:
+		return be.Uint16(b[12:]), b[etherSize:], true
+	case link == linkSLL && len(b) >= 16:
+		return be.Uint16(b[14:]), b[16:], true
+	case link == linkSLL2 && len(b) >= 20:
+		return be.Uint16(b), b[20:], true
+	case link == linkIPv4:
+		return etherTypeIPv4, b, true
+	case link == linkIPv6:
+		return etherTypeIPv6, b, true
+	case (link == linkRaw || link == linkRawBSD || link == linkRawOpen) && len(b) > 0:
+		return ipEtherType(b[0]), b, ipEtherType(b[0]) != 0
+	case (link == linkNull || link == linkLoop) && len(b) >= 4:
+		// The address family has the byte order of the capturing host.
+		switch min(be.Uint32(b), binary.LittleEndian.Uint32(b)) {
+		case 2:
+			return etherTypeIPv4, b[4:], true
+		case 10, 24, 28, 30: // Linux, NetBSD, FreeBSD, macOS
+			return etherTypeIPv6, b[4:], true
+		}
+	}
+	return 0, nil, false
+}
+
+// A Decoder finds the UDP datagrams in frames. It is not safe for concurrent use.
+type Decoder struct {
+	o           Options
+	frag        defrag
+	notes       notes
+	times       switchTimes
+	frameNumber int64 // of the current frame
+	verified    bool  // The kernel or the card has checked the next UDP checksum.
+}
+
+// NewDecoder returns a Decoder.
+func NewDecoder(o Options) *Decoder {
+	return &Decoder{o: o, frag: defrag{byKey: map[fragKey]*partial{}}}
+}
+
+// decode sets p to the UDP datagram of a frame. Like the functions below, it
+// returns false for another protocol, and for a fragment that completes nothing.
+func (d *Decoder) decode(f *frame, p *Packet) bool {
+	d.frameNumber = f.num
+	d.frag.recycle()
+	d.times.frameIsCut = f.cut
+	*p = Packet{}
+	p.Stamp = f.stamp
+	p.Pos = f.pos
+	p.Frame = f.num
+	p.File = d.o.File
+	p.NoPort = true
+	switch etherType, b, ok := unwrap(f.link, f.data); {
+	case f.invalid:
+		return p.fail(BadRecord)
+	case ok:
+		return d.network(p, etherType, b)
+	case linkSupported(f.link):
+		return d.skip(shortHeader)
+	}
+	return d.skip(header{linkField, f.link})
+}
+
+// network removes tags and labels until it finds an IP header.
+func (d *Decoder) network(p *Packet, etherType uint16, b []byte) bool {
+	for {
+		switch {
+		case etherType == etherTypeIPv4:
+			return d.ipv4(p, b)
+		case etherType == etherTypeIPv6:
+			return d.ipv6(p, b)
+		case isVLAN(etherType) && len(b) >= 4:
+			etherType, b = be.Uint16(b[2:]), b[4:]
+			continue
+		}
+		switch next, size := shim(etherType, b); {
+		case size > len(b), isVLAN(etherType):
+			return d.skip(shortHeader)
+		case size > 0:
+			if etherType == etherTypeArista {
+				d.arista(p, b)
+			}
+			etherType, b = next, b[size:]
+		case 0 < etherType && etherType <= maxLLCLength && int(etherType) <= len(b):
+			return d.skip(llcHeader)
+		default:
+			return d.skip(header{etherField, uint32(etherType)})
+		}
+	}
+}
+
+// skip counts the current frame under h, and returns false.
+func (d *Decoder) skip(h header) bool {
+	if d.notes.byHeader != nil { // Only a Reader has notes.
+		d.notes.skipped(h, d.frameNumber)
+	}
+	return false
+}
+
+// fail keeps the first fault of p. It returns true, because p is still reported.
+func (p *Packet) fail(f Fault) bool {
+	if p.Fault == BadIPSum && f != BadUDPSum { // A wrong checksum is often forgiven, so it must not hide f.
+		p.Fault = f
+	}
+	p.Fault = cmp.Or(p.Fault, f)
+	return true
+}
+
+// setPorts reads the first four bytes of a UDP header.
+func (p *Packet) setPorts(b []byte) {
+	p.Src = netip.AddrPortFrom(p.Src.Addr(), be.Uint16(b))
+	p.Dst = netip.AddrPortFrom(p.Dst.Addr(), be.Uint16(b[2:]))
+	p.NoPort = false
+}
+
+// An ipPayload is the content of an IP packet, which may be a fragment.
+type ipPayload struct {
+	data     []byte
+	addrs    []byte // source and destination address, for the checksum
+	cut      bool   // The packet is longer than its frame.
+	protocol byte
+	id       uint32
+	offset   int
+	more     bool // More fragments follow.
+}
+
+// ipv4 reads the header of RFC 791.
+func (d *Decoder) ipv4(p *Packet, b []byte) bool {
+	if len(b) < ipv4Size {
+		return p.fail(Cut)
+	}
+	// Segmentation offload leaves the length 0.
+	head, size := int(b[0]&15)*4, cmp.Or(int(be.Uint16(b[2:])), min(len(b), 65535))
+	if b[0]>>4 != 4 || head < ipv4Size || head > size {
+		return p.fail(BadHeader)
+	}
+	p.Src = netip.AddrPortFrom(netip.AddrFrom4([4]byte(b[12:])), 0)
+	p.Dst = netip.AddrPortFrom(netip.AddrFrom4([4]byte(b[16:])), 0)
+	if head > len(b) {
+		return p.fail(Cut)
+	}
+	if d.o.Checksums && inetsum.Fold(inetsum.Add(b[:head], 0)) != 0xffff {
+		p.Fault = BadIPSum
+	}
+	d.trailer(p, b[min(size, len(b)):])
+	flags := be.Uint16(b[6:])
+	return d.transport(p, &ipPayload{
+		data: b[head:min(size, len(b))], addrs: b[12:20], cut: size > len(b), protocol: b[9],
+		id: uint32(be.Uint16(b[4:])), offset: int(flags&0x1fff) * 8, more: flags&0x2000 != 0,
+	})
+}
+
+// ipv6 reads the header and the extension headers of RFC 8200.
+func (d *Decoder) ipv6(p *Packet, b []byte) bool {
+	const hopByHop, routing, fragment, options, mobility = 0, 43, 44, 60, 135
+	if len(b) < ipv6Size {
+		return p.fail(Cut)
+	}
+	if b[0]>>4 != 6 {
+		return p.fail(BadHeader)
+	}
+	p.Src = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[8:])), 0)
+	p.Dst = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[24:])), 0)
+	next, size := b[6], ipv6Size+cmp.Or(int(be.Uint16(b[4:])), len(b)-ipv6Size)
+	d.trailer(p, b[min(size, len(b)):])
+	ip := ipPayload{data: b[ipv6Size:min(size, len(b))], addrs: b[8:40], cut: size > len(b)}
+	for !ip.isFragment() && slices.Contains([]byte{hopByHop, routing, fragment, options, mobility}, next) {
+		h, length := ip.data, 8
+		switch {
+		case len(h) < length:
+		case next == fragment:
+			ip.offset = int(be.Uint16(h[2:]) &^ 7)
+			ip.more = h[3]&1 != 0
+			ip.id = be.Uint32(h[4:])
+		default:
+			length += int(h[1]) * 8
+		}
+		if len(h) < length {
+			return p.fail(Cut)
+		}
+		next, ip.data = h[0], h[length:]
+	}
+	ip.protocol = next
+	return d.transport(p, &ip)
+}
+
+func (ip *ipPayload) isFragment() bool { return ip.more || ip.offset > 0 }
+
+// transport decodes the content of an IP packet.
+func (d *Decoder) transport(p *Packet, ip *ipPayload) bool {
+	switch proto := ip.protocol; {
+	case proto != protoUDP && proto != protoGRE && proto != protoIPv4 && proto != protoIPv6:
+		d.skip(header{protocolField, uint32(proto)})
+		return p.Fault != Whole // The protocol may be the damaged field.
+	case ip.isFragment():
+		return d.fragment(p, ip)
+	case proto == protoUDP:
+		return d.udp(p, ip)
+	case proto == protoGRE:
+		return d.gre(p, ip.data)
+	case proto == protoIPv4:
+		return d.enterTunnel(p, etherTypeIPv4, ip.data)
+	}
+	return d.enterTunnel(p, etherTypeIPv6, ip.data)
+}
+
+// fragment adds a fragment, and reads the datagram if it is complete.
+func (d *Decoder) fragment(p *Packet, ip *ipPayload) (complete bool) {
+	if ip.protocol == protoUDP && ip.offset == 0 && len(ip.data) >= 4 {
+		p.setPorts(ip.data)
+	}
+	switch {
+	case p.Fault != Whole || ip.cut:
+		return p.fail(Cut)
+	case ip.more && len(ip.data)%8 != 0, ip.offset+len(ip.data) > 65535:
+		return p.fail(BadHeader)
+	}
+	data, complete := d.frag.add(p, ip)
+	if !complete || p.Fault != Whole {
+		return complete
+	}
+	d.verified = false // The kernel or the card has seen only one fragment.
+	*ip = ipPayload{data: data, addrs: ip.addrs, protocol: ip.protocol}
+	return d.transport(p, ip)
+}
+
+// udp reads the header of RFC 768.
+func (d *Decoder) udp(p *Packet, ip *ipPayload) bool {
+	b := ip.data
+	if len(b) < udpSize {
+		return p.fail(Cut)
+	}
+	p.setPorts(b)
+	n := int(be.Uint16(b[4:]))
+	if n < udpSize {
+		return p.fail(BadHeader)
+	}
+	p.Payload = slices.Clip(b[udpSize:min(n, len(b))])
+	// A datagram without a checksum keeps the result of the VXLAN packet around it.
+	if d.o.Checksums && !d.verified && n <= len(b) && be.Uint16(b[6:]) != 0 {
+		p.sum = checkUDP(b[:n], ip.addrs)
+	}
+	switch {
+	case isVXLAN(p.Dst.Port(), p.Payload):
+		return d.enterTunnel(p, etherTypeEthernet, p.Payload[vxlanSize:])
+	case n > len(b) && ip.cut:
+		return p.fail(Cut)
+	case n > len(b):
+		return p.fail(BadHeader)
+	case p.sum == sumWrong:
+		return p.fail(BadUDPSum)
+	}
+	return true
+}

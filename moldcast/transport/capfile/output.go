@@ -1,0 +1,137 @@
+package capfile
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/klauspost/pgzip"
+
+	"github.com/moldtape/moldtape/moldcast/support/scratch"
+)
+
+// An Output is a buffered file that appears under its name only when it is
+// complete. Call Commit when all is written, and Discard in any case.
+type Output struct {
+	io.Writer
+	compressor io.WriteCloser // writes to buffer; nil if there is none, or if it is closed
+	buffer     *bufio.Writer
+	name       string
+	file       *os.File      // nil for stdout
+	temp       *scratch.File // holds file; nil for stdout, a device or a pipe
+}
+
+// Create opens an Output. The name "-" means stdout. A device or a pipe is written directly.
+func Create(name string, stdout io.Writer) (*Output, error) {
+	o, w := &Output{name: name}, stdout
+	if name != "-" {
+		if err := o.open(); err != nil {
+			// The inner error would name the temporary file.
+			return nil, fmt.Errorf("%s cannot be written: %w", name, errors.Unwrap(err))
+		}
+		w = o.file
+	}
+	o.buffer = bufio.NewWriterSize(w, 1<<18)
+	o.Writer = o.buffer
+	return o, nil
+}
+
+// CreateCompressed is like Create, but compresses on all cores if the name ends in .gz or .zst.
+func CreateCompressed(name string, stdout io.Writer) (*Output, error) {
+	o, err := Create(name, stdout)
+	if err != nil {
+		return nil, err
+	}
+	// With one worker, zstd would write other bytes. Each costs memory, and a job cannot feed many.
+	workers := min(max(runtime.GOMAXPROCS(0), 2), 8)
+	const chunk = 1 << 20
+	switch filepath.Ext(strings.ToLower(name)) {
+	case ".gz":
+		z := pgzip.NewWriter(o.Writer)
+		z.ModTime = time.Unix(0, 0)            // RFC 1952: no time is available.
+		_ = z.SetConcurrency(chunk, 2*workers) // Only a wrong option fails, also below.
+		o.compressor = z
+	case ".zst":
+		o.compressor, _ = zstd.NewWriter(o.Writer, zstd.WithEncoderConcurrency(workers), zstd.WithConcurrentBlocks(true), zstd.WithWindowSize(2*chunk))
+	default:
+		return o, nil
+	}
+	o.Writer = o.compressor
+	return o, nil
+}
+
+func (o *Output) open() (err error) {
+	if target, err := filepath.EvalSymlinks(o.name); err == nil {
+		o.name = target
+	}
+	info, err := os.Stat(o.name)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err // A name that is too long must fail before the work.
+	}
+	if err == nil && !info.Mode().IsRegular() {
+		o.file, err = os.OpenFile(o.name, os.O_WRONLY, 0)
+		return err
+	}
+	o.temp, err = scratch.Create(o.name)
+	if err == nil {
+		o.file = o.temp.File
+	}
+	return err
+}
+
+// Commit completes the file, syncs it and gives it its name.
+func (o *Output) Commit() error {
+	defer o.Discard()
+	if err := o.closeCompressor(); err != nil {
+		return err
+	}
+	if err := o.buffer.Flush(); err != nil {
+		return err
+	}
+	if o.file == nil {
+		return nil
+	}
+	if o.temp == nil {
+		return o.file.Close()
+	}
+	if err := o.temp.Keep(); err != nil {
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(o.name))
+	if err != nil {
+		return nil // A directory may be writable but not readable.
+	}
+	defer dir.Close()
+	if err := dir.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) { // Some file systems cannot sync one.
+		return fmt.Errorf("%s: sync its directory: %w", o.name, err)
+	}
+	return nil
+}
+
+func (o *Output) closeCompressor() error {
+	z := o.compressor
+	if z == nil {
+		return nil
+	}
+	o.compressor = nil
+	return z.Close()
+}
+
+// Discard deletes an incomplete file. An earlier file of that name stays. After Commit, it does nothing.
+func (o *Output) Discard() {
+	if o.file != nil {
+		o.file.Close()
+	}
+	_ = o.closeCompressor() // This only ends its goroutines. The closed file cannot get a valid end.
+	if o.temp != nil {
+		o.temp.Discard()
+	}
+}

@@ -1,0 +1,69 @@
+package capfile
+
+import (
+	"encoding/binary"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+// Split returns the datagrams that receive offload has merged into b. It returns nil
+// unless b consists exactly of two or more valid packets. It overwrites scratch.
+func Split(f feed.Framing, b []byte, scratch *feed.Packet) (parts [][]byte) {
+	if size := claimedSize(f, b); size == 0 || size >= len(b) {
+		return nil
+	}
+	var session moldcast.Session
+	for p := scratch; len(b) > 0; {
+		size := min(claimedSize(f, b), len(b))
+		if f.Parse(b[:size], p) != nil {
+			return nil
+		}
+		// Garbage easily passes for a heartbeat, so another session needs more evidence.
+		newSession := Plausible(f, p.Session) && (p.Kind == moldcast.Data || p.First == 1)
+		if len(parts) > 0 && p.Session != session && !newSession {
+			return nil
+		}
+		session = p.Session
+		parts = append(parts, b[:size])
+		b = b[size:]
+	}
+	return parts
+}
+
+// claimedSize returns the size that the first packet in b claims, or 0 if it claims none.
+func claimedSize(f feed.Framing, b []byte) int {
+	const iexHeader, memxHeader, memxData = 40, 18, 2
+	le := binary.LittleEndian
+	var head [iexHeader]byte // Missing bytes read as 0. Parse refuses such a packet.
+	copy(head[:], b)
+	switch f := f.(type) {
+	case *feed.Row:
+		return f.ClaimedSize(b)
+	case feed.MoldUDP64:
+		return moldSize(b)
+	case feed.MEMX:
+		if head[0] != memxData {
+			return memxHeader
+		}
+		return moldSize(b)
+	case feed.IEX:
+		return iexHeader + int(le.Uint16(head[12:]))
+	case feed.Cboe, feed.NYSE:
+		return int(le.Uint16(head[:]))
+	case feed.CTA:
+		return int(be.Uint16(head[1:]))
+	}
+	return 0
+}
+
+func moldSize(b []byte) int {
+	if len(b) < moldcast.HeaderSize {
+		return 0
+	}
+	size, count := moldcast.HeaderSize, be.Uint16(b[18:])
+	for ; count != moldcast.EndCount && count > 0 && size+moldcast.LengthSize <= len(b); count-- {
+		size += moldcast.LengthSize + int(be.Uint16(b[size:]))
+	}
+	return size
+}

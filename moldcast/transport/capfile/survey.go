@@ -1,0 +1,281 @@
+package capfile
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+const (
+	maxFlows      = 1 << 14 // in a survey
+	maxSessions   = 1 << 10 // in a flow
+	tolerateShare = 10      // One in so many datagrams of a stream may be malformed.
+
+	// A random checksum is right once in 65,536 times. So a flow's checksums
+	// count only if more than one in chanceShare is right.
+	chanceShare = 4096
+)
+
+// Flow describes the datagrams to one address and port.
+type Flow struct {
+	Dst        netip.AddrPort
+	Feed       feed.Framing // nil if the flow is no stream
+	Why        string       // is the reason if Feed is nil
+	Ambiguous  bool         // Feed is nil because several framings fit.
+	Resends    bool         // It is a retransmission group.
+	Loops      bool         // Its numbers begin again and again, so Feed is feed.Raw.
+	Selectable bool         // SurveyOptions.Only would make it a stream
+	Unreadable Fault        // why most of its datagrams could not be examined, or Whole
+	Datagrams  int64
+	From, To   moldcast.Stamp     // the lowest and the highest time
+	Merged     int64              // counts the datagrams that Split divides
+	Sessions   []moldcast.Session // in order of appearance, at most 1024; a dated feed has only its first day
+	Checksums  Checksums
+
+	tallies []tally
+	ipBad   int64
+	faulty  int64 // datagrams that were not examined
+	fault   Fault // of the last of them
+
+	tried   []tried
+	best    *tried // leads during the survey, and is the one of Feed afterwards
+	skipped int64  // datagrams that only best has read
+}
+
+// Checksums counts the UDP checksums of a flow.
+type Checksums struct {
+	Right       int64 `json:"right"`
+	Wrong       int64 `json:"wrong"`        // These datagrams are damaged.
+	NotComputed int64 `json:"not_computed"` // Damage to these datagrams cannot be detected.
+}
+
+// A tally counts the checksums of a flow in one file. Merged datagrams have their
+// own tally, because receive offload usually invalidates their checksums.
+type tally struct {
+	file   int32
+	merged bool
+	count  [sumWrong + 1]int64
+}
+
+// trusted reports whether a wrong checksum means damage.
+func (t *tally) trusted() bool {
+	return t.count[sumRight]*chanceShare > t.count[sumWrong]+t.count[sumAbsent]
+}
+
+// tally finds or adds a tally.
+func (f *Flow) tally(file int32, merged bool) *tally {
+	for i := len(f.tallies) - 1; i >= 0; i-- {
+		if t := &f.tallies[i]; t.file == file && t.merged == merged {
+			return t
+		}
+	}
+	f.tallies = append(f.tallies, tally{file: file, merged: merged})
+	return &f.tallies[len(f.tallies)-1]
+}
+
+// SurveyOptions configures a Survey.
+type SurveyOptions struct {
+	// Only restricts the survey to these flows, unless it is empty. Such a flow is
+	// a stream if any of its datagrams is valid, whatever its session names are.
+	Only []netip.AddrPort
+
+	// Feed is the framing of all streams. If it is nil, those of feed.Detectable are tried.
+	// With both Only and Feed, no stream is treated as a loop.
+	Feed feed.Framing
+
+	// NoLoops treats no stream as a loop in any case.
+	NoLoops bool
+
+	// Known has the framings of single flows. They replace Feed, and select like Only.
+	Known map[netip.AddrPort]feed.Framing
+}
+
+// Survey finds the streams among the datagrams of one or more files. Call Add for
+// every datagram, then Finish. The numbers of flows and sessions are bounded.
+type Survey struct {
+	o        SurveyOptions
+	flows    map[netip.AddrPort]*Flow
+	order    []*Flow
+	recent   [2]*Flow // newest first
+	framings []feed.Framing
+	scratch  feed.Packet
+	current  sighting       // of the datagram that is examined
+	recorded moldcast.Stamp // the time of its record
+
+	overflow, dataPackets int64
+
+	ipGood, ipBad int64
+}
+
+// NewSurvey starts a survey.
+func NewSurvey(o SurveyOptions) *Survey {
+	framings := []feed.Framing{o.Feed}
+	if o.Feed == nil {
+		framings = feed.Detectable
+	}
+	return &Survey{o: o, framings: framings, flows: make(map[netip.AddrPort]*Flow)}
+}
+
+// Add examines one datagram, which must have been read with Options.Checksums.
+func (s *Survey) Add(p *Packet) {
+	if p.Fault == BadIPSum {
+		s.ipBad++
+	} else if p.Dst.IsValid() {
+		s.ipGood++
+	}
+	if p.NoPort || len(s.o.Only) > 0 && !slices.Contains(s.o.Only, p.Dst) {
+		return
+	}
+	f := s.Flow(p.Dst)
+	if f == nil {
+		if len(s.flows) == maxFlows {
+			s.overflow++
+			return
+		}
+		f = s.newFlow(p.Dst)
+		s.flows[p.Dst] = f
+		s.order = append(s.order, f)
+	}
+	f.Datagrams++
+	f.From = min(cmp.Or(f.From, p.Stamp), p.Stamp)
+	f.To = max(f.To, p.Stamp)
+	if p.Fault == BadIPSum {
+		f.ipBad++
+	}
+	if fault := s.headerFault(p); fault != Whole {
+		f.faulty++
+		f.fault = fault
+		return
+	}
+	s.current = sightingOf(p)
+	s.recorded = p.Recorded
+	s.examine(f, p)
+}
+
+// headerFault returns the fault of p apart from its UDP checksum. If many IP
+// checksums are wrong, the network card was left to compute them.
+func (s *Survey) headerFault(p *Packet) Fault {
+	if p.Fault == BadUDPSum || p.Fault == BadIPSum && mostly(s.ipBad, s.ipGood) {
+		return Whole
+	}
+	return p.Fault
+}
+
+// examine counts the checksum of p, and parses p unless it is known to be damaged.
+func (s *Survey) examine(f *Flow, p *Packet) {
+	if p.sum == sumWrong {
+		t := f.tally(p.File, s.isMerged(p))
+		t.count[sumWrong]++
+		if !t.trusted() {
+			s.tryAll(f, p)
+		}
+		return
+	}
+	f.tally(p.File, s.tryAll(f, p)).count[p.sum]++
+}
+
+func (s *Survey) isMerged(p *Packet) bool {
+	return slices.ContainsFunc(s.framings, func(f feed.Framing) bool { return Split(f, p.Payload, &s.scratch) != nil })
+}
+
+// Flow returns the flow to dst, or nil.
+func (s *Survey) Flow(dst netip.AddrPort) *Flow {
+	r := &s.recent // Nearly all packets belong to one of two lines.
+	if f := r[0]; f != nil && f.Dst == dst {
+		return f
+	}
+	f := r[1]
+	if f == nil || f.Dst != dst {
+		f = s.flows[dst]
+		if f == nil {
+			return nil
+		}
+	}
+	r[0], r[1] = f, r[0]
+	return f
+}
+
+// mostly reports whether too many checksums are wrong for damage to be the cause.
+func mostly(bad, good int64) bool { return bad*tolerateShare > bad+good }
+
+// Finish classifies every flow. Call it once, after the last Add.
+func (s *Survey) Finish() {
+	for _, f := range s.order {
+		for _, t := range f.tallies {
+			if t.trusted() {
+				f.Checksums.Right += t.count[sumRight]
+				f.Checksums.Wrong += t.count[sumWrong]
+			} else {
+				f.Checksums.NotComputed += t.count[sumRight] + t.count[sumWrong]
+			}
+			f.Checksums.NotComputed += t.count[sumAbsent]
+		}
+		f.classify(s)
+	}
+	isForced := s.o.NoLoops || len(s.o.Only) > 0 && s.o.Feed != nil
+	for _, f := range s.order {
+		if f.Feed == nil {
+			continue
+		}
+		f.Resends = f.onlyResends()
+		mayHoldAnswers := f.Resends || !f.Dst.Addr().IsMulticast()
+		if !isForced && !mayHoldAnswers && f.isLoop() {
+			f.becomeLoop()
+		}
+	}
+}
+
+// streamTo returns the first stream to an address, or nil. An invalid address fits any stream.
+func (s *Survey) streamTo(addr netip.Addr) *Flow {
+	for _, f := range s.order {
+		if f.Feed != nil && (!addr.IsValid() || f.Dst.Addr() == addr) {
+			return f
+		}
+	}
+	return nil
+}
+
+func (f *Flow) classify(s *Survey) {
+	if f.ipBad == f.Datagrams && !mostly(s.ipBad, s.ipGood) {
+		f.Unreadable = BadIPSum
+		f.Why = "every checksum is wrong, while those of other flows are right"
+		return
+	}
+	if 2*f.faulty > f.Datagrams {
+		f.Unreadable = f.fault
+	}
+	f.Why = f.choose(len(s.o.Only) > 0 || s.o.Known[f.Dst] != nil)
+	if name := tunnelPorts[f.Dst.Port()]; name != "" && f.Feed == nil {
+		f.Why += "; the port is that of " + name + ", which is not decoded"
+	}
+}
+
+// DataPackets counts the packets with messages that any framing has read so far.
+func (s *Survey) DataPackets() int64 { return s.dataPackets }
+
+// Flows returns every flow, in order of appearance.
+func (s *Survey) Flows() []*Flow { return s.order }
+
+// Overflow counts the datagrams that were ignored because the table of 16,384 flows was full.
+func (s *Survey) Overflow() int64 { return s.overflow }
+
+// Judge returns the stream of a datagram, or nil, and its fault. Call it after Finish.
+// A checksum that the capture point did not compute is no fault. A datagram whose
+// UDP header is missing is attributed to a stream that it may belong to.
+func (s *Survey) Judge(p *Packet) (*Flow, Fault) {
+	fault := s.headerFault(p)
+	if p.NoPort {
+		return s.streamTo(p.Dst.Addr()), cmp.Or(fault, p.Fault)
+	}
+	f := s.Flow(p.Dst)
+	switch {
+	case f == nil || f.Feed == nil:
+		return nil, fault
+	case fault == Whole && p.sum == sumWrong && f.tally(p.File, s.isMerged(p)).trusted():
+		return f, BadUDPSum
+	}
+	return f, fault
+}

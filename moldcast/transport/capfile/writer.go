@@ -1,0 +1,231 @@
+package capfile
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/netip"
+
+	"github.com/google/gopacket"
+	"github.com/google/gopacket/layers"
+	"github.com/google/gopacket/pcapgo"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/internal/inetsum"
+)
+
+// ErrTooLong reports a payload that no UDP datagram can carry.
+var ErrTooLong = errors.New("payload longer than a UDP datagram")
+
+// ErrPcapTime reports a time before 1970, or one after 2106-02-07 in pcap.
+var ErrPcapTime = errors.New("time outside 1970..2106, which is all pcap can hold")
+
+const (
+	etherSize = 14
+	ipv4Size  = 20
+	ipv6Size  = 40
+	udpSize   = 8
+)
+
+const (
+	mtu         = 1500
+	minFrame    = 60
+	writeBuffer = 1 << 18
+)
+
+// The sender of every frame. A kernel drops packets from 0.0.0.0 or from one of its own
+// addresses. These are reserved for documentation (RFC 5737, RFC 3849).
+var (
+	senderMAC  = [6]byte{0x02, 0, 0, 0, 0, 0x01} // locally administered
+	senderIPv4 = netip.MustParseAddr("192.0.2.123")
+	senderIPv6 = netip.MustParseAddr("2001:db8::123")
+)
+
+// IsWriter reports whether a sender is the one that a Writer puts into its frames.
+func IsWriter(sender netip.Addr) bool { return sender == senderIPv4 || sender == senderIPv6 }
+
+// Writer writes UDP datagrams as Ethernet frames that can be sent again. The package
+// doc describes the frames. The caller must call Flush at the end.
+type Writer struct {
+	w        *bufio.Writer
+	ng       *pcapgo.NgWriter // nil for pcap
+	enc      encoder
+	frame    []byte
+	fragment []byte
+	lastID   uint32 // identifies the last fragmented datagram
+}
+
+// NewWriter writes the file header to w. A *bufio.Writer of 256 KiB or more is
+// used without a further buffer.
+func NewWriter(w io.Writer, f Format) (x *Writer, err error) {
+	x = &Writer{w: bufio.NewWriterSize(w, writeBuffer)}
+	switch f {
+	case Pcap:
+		return x, pcapgo.NewWriterNanos(x.w).WriteFileHeader(MaxFrame, layers.LinkTypeEthernet)
+	case Pcapng:
+		// pcapgo adopts x.w as its buffer, so Flush serves both formats.
+		x.ng, err = pcapgo.NewNgWriterInterface(x.w,
+			pcapgo.NgInterface{LinkType: layers.LinkTypeEthernet, SnapLength: MaxFrame},
+			pcapgo.NgWriterOptions{SectionInfo: pcapgo.NgSectionInfo{Application: "moldtape"}})
+		return x, err
+	}
+	return nil, fmt.Errorf("format %q: want pcap or pcapng", f)
+}
+
+// Write writes one datagram to dst. Its payload is the concatenation of the parts.
+// It returns ErrTooLong, ErrPcapTime or a write error.
+func (w *Writer) Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]byte) error {
+	size := 0
+	for _, p := range payload {
+		size += len(p)
+	}
+	limit := moldcast.MaxDatagram
+	if dst.Addr().Unmap().Is6() {
+		limit = 65535 - udpSize
+	}
+	if size > limit {
+		return fmt.Errorf("%w: %d bytes", ErrTooLong, size)
+	}
+	if stamp < 0 || w.ng == nil && int64(stamp)/1e9 > math.MaxUint32 {
+		return fmt.Errorf("%w: %v", ErrPcapTime, stamp.Time())
+	}
+	w.frame = w.enc.append(append(w.frame[:0], make([]byte, pcapRecord)...), dst, size, payload)
+	if len(w.frame) > pcapRecord+etherSize+mtu {
+		return w.writeFragments(stamp)
+	}
+	return w.writeRecord(stamp, w.frame)
+}
+
+// writeFragments writes w.frame as IP fragments, because an interface refuses a
+// frame above its MTU.
+func (w *Writer) writeFragments(stamp moldcast.Stamp) error {
+	const fragmentHeader, step = 44, (mtu - ipv6Size - 8) &^ 7
+	head, data := w.frame[:pcapRecord+w.enc.udp], w.frame[pcapRecord+w.enc.udp:]
+	w.lastID++
+	for offset := 0; offset < len(data); offset += step {
+		part, more := data[offset:min(offset+step, len(data))], uint16(0)
+		if offset+step < len(data) {
+			more = 1
+		}
+		b := append(w.fragment[:0], head...)
+		if ip := b[pcapRecord+etherSize:]; len(ip) == ipv4Size {
+			be.PutUint16(ip[2:], uint16(ipv4Size+len(part)))
+			be.PutUint16(ip[4:], uint16(w.lastID))
+			be.PutUint16(ip[6:], more<<13|uint16(offset/8))
+			clear(ip[10:12])
+			be.PutUint16(ip[10:], ^inetsum.Fold(inetsum.Add(ip, 0)))
+		} else {
+			be.PutUint16(ip[4:], uint16(8+len(part)))
+			ip[6] = fragmentHeader
+			b = be.AppendUint16(append(b, protoUDP, 0), uint16(offset)|more)
+			b = be.AppendUint32(b, w.lastID)
+		}
+		w.fragment = pad(append(b, part...), pcapRecord)
+		if err := w.writeRecord(stamp, w.fragment); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeRecord writes the frame in b, which begins with room for a pcap record header.
+func (w *Writer) writeRecord(stamp moldcast.Stamp, b []byte) error {
+	n := len(b) - pcapRecord
+	if w.ng != nil {
+		err := w.ng.WritePacket(gopacket.CaptureInfo{Timestamp: stamp.Time(), CaptureLength: n, Length: n}, b[pcapRecord:])
+		if err != nil {
+			return cmp.Or(w.w.Flush(), err) // pcapgo keeps only the text of a write error.
+		}
+		return nil
+	}
+	le := binary.LittleEndian
+	le.PutUint32(b, uint32(int64(stamp)/1e9))
+	le.PutUint32(b[4:], uint32(int64(stamp)%1e9))
+	le.PutUint32(b[8:], uint32(n))
+	le.PutUint32(b[12:], uint32(n))
+	_, err := w.w.Write(b)
+	return err
+}
+
+// Flush writes the buffered data.
+func (w *Writer) Flush() error { return w.w.Flush() }
+
+// encoder builds Ethernet frames from cached headers. It is much faster than gopacket's layers.
+type encoder struct {
+	dst    netip.AddrPort
+	head   []byte // holds the headers for dst, with zero lengths and checksums
+	udp    int    // offset of the UDP header in head
+	ipSum  uint64 // sum of the IPv4 header; 0 for IPv6
+	pseudo uint64 // sum of the pseudo header and the ports
+}
+
+// macOf maps a group to its MAC address (RFC 1112 section 6.4, RFC 2464 section 7).
+// The MAC address of a host is unknown, but every host accepts a broadcast.
+func macOf(a netip.Addr) []byte {
+	switch d := a.As16(); {
+	case !a.IsMulticast():
+		return layers.EthernetBroadcast
+	case a.Is4():
+		return []byte{0x01, 0x00, 0x5e, d[13] & 0x7f, d[14], d[15]}
+	default:
+		return []byte{0x33, 0x33, d[12], d[13], d[14], d[15]}
+	}
+}
+
+// setDestination builds the headers for dst.
+func (e *encoder) setDestination(dst netip.AddrPort) {
+	const ttl, dontFragment = 1, 0x40
+	a := dst.Addr().Unmap()
+	b := append(append(e.head[:0], macOf(a)...), senderMAC[:]...)
+	var addrs []byte
+	if a.Is4() {
+		addrs = append(senderIPv4.AsSlice(), a.AsSlice()...)
+		b = append(be.AppendUint16(b, etherTypeIPv4), 0x45, 0, 0, 0, 0, 0, dontFragment, 0, ttl, protoUDP, 0, 0)
+		e.ipSum = inetsum.Add(addrs, inetsum.Add(b[etherSize:], 0))
+	} else {
+		addrs = append(senderIPv6.AsSlice(), a.AsSlice()...)
+		b = append(be.AppendUint16(b, etherTypeIPv6), 0x60, 0, 0, 0, 0, 0, protoUDP, ttl)
+		e.ipSum = 0
+	}
+	b = append(b, addrs...)
+	e.udp = len(b)
+	b = be.AppendUint16(be.AppendUint16(b, dst.Port()), dst.Port())
+	e.dst, e.head = dst, append(b, 0, 0, 0, 0)
+	e.pseudo = inetsum.Add(b[e.udp:], pseudo(addrs, 0))
+}
+
+// append appends a frame with one datagram to dst. The parts of payload have n bytes in total.
+func (e *encoder) append(b []byte, dst netip.AddrPort, n int, payload [][]byte) []byte {
+	if dst != e.dst || len(e.head) == 0 {
+		e.setDestination(dst)
+	}
+	at := len(b)
+	b = append(b, e.head...)
+	for _, p := range payload {
+		b = append(b, p...)
+	}
+	size := uint64(udpSize + n)
+	ip, udp := b[at+etherSize:], b[at+e.udp:]
+	if e.ipSum != 0 {
+		be.PutUint16(ip[2:], uint16(ipv4Size+size))
+		be.PutUint16(ip[10:], ^inetsum.Fold(e.ipSum+ipv4Size+size))
+	} else {
+		be.PutUint16(ip[4:], uint16(size))
+	}
+	be.PutUint16(udp[4:], uint16(size))
+	// The length is also in the pseudo header. A result of 0 would mean "no checksum" (RFC 768).
+	be.PutUint16(udp[6:], cmp.Or(^inetsum.Fold(inetsum.Add(udp[udpSize:], e.pseudo+2*size)), 0xffff))
+	return pad(b, at)
+}
+
+// pad extends the frame that begins at b[at] to the minimum size of Ethernet.
+func pad(b []byte, at int) []byte {
+	if missing := minFrame - (len(b) - at); missing > 0 {
+		b = append(b, make([]byte, missing)...)
+	}
+	return b
+}

@@ -1,0 +1,91 @@
+package mcast
+
+import (
+	"cmp"
+	"errors"
+	"net"
+	"os"
+	"slices"
+
+	"golang.org/x/net/bpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+)
+
+// tap is the state of a passive receiveRing. Such a ring gets the frames of a
+// promiscuous interface as they arrive, before the kernel has examined them.
+type tap struct {
+	decoder *capfile.Decoder
+	packet  capfile.Packet
+	groups  map[destination]int // indexes of receiveRing.groups, which may be many
+}
+
+func newTap(groups []destination, source moldcast.TimeSource) *tap {
+	t := &tap{
+		decoder: capfile.NewDecoder(capfile.Options{Checksums: true, Timestamps: source}),
+		groups:  map[destination]int{},
+	}
+	for i, g := range groups {
+		t.groups[g] = i
+	}
+	return t
+}
+
+// bindTap is bind for a passive ring. The kernel ends the promiscuous mode when the socket closes.
+func (r *receiveRing) bindTap(ifi *net.Interface) error {
+	promiscuous := unix.PacketMreq{Ifindex: int32(ifi.Index), Type: unix.PACKET_MR_PROMISC}
+	return errors.Join(
+		setOption(r.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1), // The kernel then takes the time as early as for other lines.
+		os.NewSyscallError("bind", unix.Bind(r.fd, &unix.SockaddrLinklayer{Protocol: networkOrder(unix.ETH_P_ALL), Ifindex: ifi.Index})),
+		os.NewSyscallError("setsockopt PACKET_MR_PROMISC", unix.SetsockoptPacketMreq(r.fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, &promiscuous)),
+	)
+}
+
+// findTapped is find for a passive ring. Damage counts only if the packet is for one of the groups.
+func (r *receiveRing) findTapped(frame []byte, verified bool, a *arrival) (group int, data []byte) {
+	p := &r.tap.packet
+	if !r.tap.decoder.DecodeEthernet(frame, a.stamp, verified, p) {
+		return noGroup, nil
+	}
+	group, isWanted := r.tap.groups[destinationOf(p.Dst)]
+	if !isWanted {
+		return noGroup, nil
+	}
+	if p.Fault != capfile.Whole {
+		r.invalid.Add(1)
+		return noGroup, nil
+	}
+	a.src = endpointOf(p.Src)
+	a.exact = cmp.Or(p.Exact, a.exact) // the switch's time, or the card's
+	return group, p.Payload
+}
+
+// tapFilter rejects only frames that plainly hold no datagram for the groups, so that
+// other traffic takes no room in the ring. The decoder examines all others.
+func tapFilter(groups []destination) []bpf.Instruction {
+	const fragmentBits = 0x3fff
+	program := []bpf.Instruction{
+		// On a loopback, each outgoing frame also arrives.
+		bpf.LoadExtension{Num: bpf.ExtType},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.PACKET_OUTGOING, SkipTrue: 1}, reject,
+		// The kernel has already removed the first VLAN tag.
+		bpf.LoadAbsolute{Off: 12, Size: 2},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IP, SkipTrue: 1}, accept,
+		bpf.LoadAbsolute{Off: etherHeader + 9, Size: 1},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_TCP, SkipTrue: 1}, reject,
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.IPPROTO_UDP, SkipTrue: 1}, accept,
+		bpf.LoadAbsolute{Off: etherHeader + 6, Size: 2},
+		bpf.JumpIf{Cond: bpf.JumpBitsNotSet, Val: fragmentBits, SkipTrue: 1}, accept,
+	}
+	if len(groups) > maxRingGroups {
+		return append(program, accept)
+	}
+	return slices.Concat(program, loadDestination(etherHeader), []bpf.Instruction{
+		bpf.TXA{},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: capfile.VXLANPort, SkipTrue: 1}, accept,
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: capfile.LinuxVXLANPort, SkipTrue: 1}, accept,
+		bpf.LoadScratch{Dst: bpf.RegA},
+	}, acceptOnly(groups))
+}

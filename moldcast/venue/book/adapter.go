@@ -1,0 +1,277 @@
+package book
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math/bits"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+)
+
+// An op is what a message means for the books, at any venue.
+type op uint8
+
+const (
+	// These concern no book, or all of them.
+	opIgnore op = iota
+	opUnknown
+	opMalformed
+	opSecond // gives the second from which the following messages count
+	opEvent  // names the hour of the day
+	opStartDay
+	opStartSystemHours
+	opHaltAll
+	opClearAll
+
+	// These change one book, and what is known about all.
+	opScale
+	opClear
+	opQuote
+	opHalt
+	opResume
+	opSuspend // an operational halt
+	opUnsuspend
+	opReopen // ends both halts
+	opPreOpen
+	opOpen
+
+	// These change one book, and nothing else.
+	opName // gives the symbol of a key, or a fact that only an Image keeps
+	opLevel
+	opAdd
+	opModify  // sets size and price
+	opReplace // the same, with a new ID
+	opReduce
+	opDelete
+	opExecute
+	opExecuteAndResize // states the shares that remain
+	opExecuteInCross   // The shares are part of a later opCross.
+	opTrade
+	opHiddenTrade
+	opCross
+	opBreak
+	opCorrect
+
+	ops // their number
+)
+
+func (o op) hasBook() bool { return o >= opScale }
+func (o op) isLocal() bool { return o >= opName }
+
+// An adapter is the table that turns the messages of a venue into ops. It has no offsets,
+// because package fields has them. A type without a row is ignored.
+type adapter struct {
+	typeAt, typeSize int
+	bigEndian        bool
+	clock            clock
+	isUnordered      bool   // Only the messages of each symbol are in the order of their times.
+	hasOrders        bool   // Otherwise it has only levels.
+	needsOwners      bool   // Most messages name only an order or a trade, and no symbol.
+	keyName          string // of the number that stands for a symbol
+	keyIsSlot        bool   // That number has only 16 bits.
+	hasScales        bool   // Each symbol has its own number of decimals.
+	firstFault       string // of all books before the first message
+	releases         halts  // that the venue ends for each symbol before its system hours
+	notices          []byte // the types of Symbol.Notices
+	rows             []row
+	conditions       []condition
+}
+
+// noStart is the first fault at a venue that announces the start of a day.
+// At the others, the day starts with message 1.
+const noStart = "the recording does not include the start of the day"
+
+// A row gives the op of some types. The value of the field by may select another one.
+type row struct {
+	types     []byte
+	op        op
+	by        string
+	except    map[byte]op
+	isOldTime bool      // The time of the message need not be in order with the others.
+	length    int       // if fewer bytes suffice than the layout has
+	keeps     condition // A modified order loses its priority unless this holds, and its price stays.
+}
+
+// A condition applies to a message if the bits of mask have this value in a field of one byte.
+type condition struct {
+	field       string
+	mask, value byte
+	name        Conditions
+	isAuction   bool
+}
+
+// A venue is an adapter with the places of its fields.
+type venue struct {
+	adapter
+	rules [256]*rule // by type; nil if it is unknown
+}
+
+var venues = map[*fields.Protocol]*venue{
+	fields.ITCH:     newVenue(fields.ITCH, itchAdapter),
+	fields.PITCH:    newVenue(fields.PITCH, pitchAdapter),
+	fields.Pillar:   newVenue(fields.Pillar, pillarAdapter),
+	fields.DEEPPlus: newVenue(fields.DEEPPlus, iexAdapter(deepPlusRows, true)),
+	fields.DEEP:     newVenue(fields.DEEP, iexAdapter(deepRows, false)),
+	fields.TOPS:     newVenue(fields.TOPS, iexAdapter(topsRows, false)),
+}
+
+// A rule says how to read one type of message. A field that the type lacks is always 0.
+type rule struct {
+	length       int // the least one, in bytes
+	ops          [256]op
+	byAt, sideAt int // offsets; the byte at byAt selects one of ops
+
+	key, symbol                     field
+	order, newOrder                 field
+	size, remaining, price, tradeID field
+	timestamp, seconds, nanoseconds field
+	askSize, askPrice, flags        field
+	market, decimals                field
+	stream, firm                    field
+	number, nextNumber              field // NYSE numbers the messages of each symbol.
+
+	hasLongPrice bool  // Only such a price can be too high.
+	unit         Price // of its prices; 0 if that depends on the symbol
+	notice       int   // its index in Book.notices, or -1
+	keeps        placedCondition
+	conditions   []placedCondition
+}
+
+type placedCondition struct {
+	condition
+	at int
+}
+
+func (c *placedCondition) holds(m *Message) bool { return m.data[c.at]&c.mask == c.value }
+
+// units has the price of 1 for each number of decimals that a Price can hold.
+var units = [256]Price{1e6, 1e5, 1e4, 1e3, 1e2, 1e1, 1}
+
+func newVenue(p *fields.Protocol, a adapter) *venue {
+	v := &venue{adapter: a}
+	sizes := p.Sizes()
+	for code, size := range sizes {
+		if size > 0 {
+			v.rules[code] = v.ignoringRule(p, byte(code))
+		}
+	}
+	for _, row := range a.rows {
+		for _, code := range row.types {
+			v.rules[code] = v.newRule(p, code, row)
+			v.rules[code].length = cmp.Or(row.length, sizes[code])
+		}
+	}
+	return v
+}
+
+// ignoringRule reads only what puts a message in order with the others.
+func (v *venue) ignoringRule(p *fields.Protocol, code byte) *rule {
+	timestamp := p.Place(code, "timestamp")
+	r := &rule{length: timestamp.Offset + timestamp.Size, timestamp: v.field(timestamp)}
+	if r.timestamp.exists() {
+		r.stream = v.symbolField(p.Place(code, "symbol"))
+	}
+	return r
+}
+
+func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
+	// The venues have different names for the same field.
+	place := func(names ...string) (first fields.Place) {
+		for _, name := range names {
+			found := p.Place(code, name)
+			first = cmp.Or(first, found)
+		}
+		return first
+	}
+	named := func(names ...string) field { return v.field(place(names...)) }
+	price := place("price", "bid_price")
+	symbol := v.symbolField(place("symbol"))
+	r := &rule{
+		byAt:       place(row.by).Offset,
+		key:        cmp.Or(named("locate", "symbol_index"), symbol),
+		symbol:     symbol,
+		order:      named("order"),
+		newOrder:   named("new_order", "order"),
+		sideAt:     place("side").Offset, // In DEEP, the type is the side.
+		size:       named("size", "shares", "bid_size"),
+		remaining:  named("remaining"),
+		price:      v.field(price),
+		tradeID:    named("trade_id", "match"),
+		timestamp:  named("timestamp"),
+		askSize:    named("ask_size"),
+		askPrice:   named("ask_price"),
+		flags:      named("flags"),
+		market:     named("market"),
+		decimals:   named("price_decimals"),
+		firm:       named("mpid", "participant", "firm"),
+		number:     named("symbol_seq"),
+		nextNumber: named("next_symbol_seq"),
+		notice:     slices.Index(v.notices, code),
+		keeps:      placedCondition{row.keeps, place(row.keeps.field).Offset},
+	}
+	r.hasLongPrice = price.Size == 8
+	if !row.isOldTime {
+		r.stream = r.key
+		r.seconds = named("seconds")
+		r.nanoseconds = named("nanoseconds")
+	}
+	if price.Decimals > 0 {
+		r.unit = units[price.Decimals]
+	}
+	for value := range r.ops {
+		r.ops[value] = cmp.Or(row.except[byte(value)], row.op)
+	}
+	for _, c := range v.conditions {
+		if p := place(c.field); p.Size > 0 {
+			r.conditions = append(r.conditions, placedCondition{c, p.Offset})
+		}
+	}
+	return r
+}
+
+func (v *venue) ruleOf(m *Message) *rule { return v.rules[m.data[v.typeAt]] }
+
+// whole returns the message without the bytes that a newer version may have appended.
+func (r *rule) whole(m *Message) []byte { return m.data[:r.length] }
+
+// A field reads an integer of up to 8 bytes. It has no branch on the size, because the
+// processor cannot predict the type of a message.
+type field struct {
+	at, size  uint8
+	shift     uint8 // the bits that 8 bytes have too many
+	bigEndian bool
+	mask      uint64 // 0 if the field does not exist
+	padding   uint64
+}
+
+func (v *venue) field(p fields.Place) field {
+	if p.Size == 0 {
+		return field{}
+	}
+	shift := 64 - 8*min(p.Size, 8)
+	return field{at: uint8(p.Offset), size: uint8(p.Size), shift: uint8(shift), bigEndian: v.bigEndian, mask: ^uint64(0) >> shift}
+}
+
+// symbolField reads the first 8 characters. A shorter field is padded with spaces, so that
+// the short and the long types of PITCH give the same number.
+func (v *venue) symbolField(p fields.Place) field {
+	const spaces = 0x2020202020202020
+	f := v.field(p)
+	if f.exists() {
+		f.padding = spaces &^ f.mask
+	}
+	return f
+}
+
+func (f *field) exists() bool { return f.mask != 0 }
+
+func (f *field) of(m *Message) uint64 {
+	n := binary.LittleEndian.Uint64(m.data[f.at:])
+	if f.bigEndian {
+		n = bits.ReverseBytes64(n) >> (f.shift % 64) // The remainder spares the compiler a check.
+	}
+	return n&f.mask | f.padding
+}
+
+func (f *field) bytes(m *Message) []byte { return m.data[f.at : f.at+f.size] }

@@ -1,0 +1,216 @@
+// Package book builds order books from the messages of Nasdaq TotalView-ITCH 5.0, Cboe PITCH,
+// NYSE Pillar Integrated, and IEX DEEP+, DEEP and TOPS. It checks them as they are built.
+//
+// Each venue has an adapter: a table that says what each type of message means. All else is shared.
+//
+// A book is degraded if it may differ from the venue's. A lost message may have belonged
+// to any symbol. So a hole degrades every book until the venue starts a day, repeats the book as
+// TOPS does, or clears it and then states its status. If the venue announces the start of a day, all books begin degraded.
+//
+// A message is applied in two steps. Books finds its book, and does all that concerns
+// other books. Then the lane of that book changes it. Lanes can run on several cores.
+//
+// The package is pure. A Books value has one owner. It may keep only a shard of the symbols.
+package book
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
+)
+
+// These limits bound the memory for any input. A real day stays far below them.
+// An excess degrades the books that it affects.
+const (
+	MaxBooks  = 1 << 16
+	maxLevels = 1 << 16 // of one side
+	maxOrders = 1 << 24 // of all books; in DEEP, levels and pending changes count as orders
+	maxEvent  = 1 << 10 // changes in one DEEP event
+	maxEvents = 64      // system events of a day
+
+	maxPrice     Price  = 1e15 // Dollars is exact up to here.
+	maxWirePrice uint64 = 1e13 // the same with the 4 decimals that all prices of 8 bytes have
+)
+
+// RecentTrades is the number of trades that a Book remembers.
+const RecentTrades = 10
+
+// Builds reports whether the package can build the books of a protocol.
+func Builds(p *fields.Protocol) bool { return venues[p] != nil }
+
+// HasOrders reports whether such a protocol shows single orders. DEEP has only levels, and TOPS only the best.
+func HasOrders(p *fields.Protocol) bool { return venues[p].hasOrders }
+
+// IsUnordered reports whether only the messages of each symbol are in the order of their times.
+func IsUnordered(p *fields.Protocol) bool { return venues[p].isUnordered }
+
+// Status says whether a book can be trusted.
+type Status string
+
+// Only the levels of a degraded book may differ from the venue's.
+const (
+	OK       Status = "ok"       // The book has every message since the day began, or since it was cleared.
+	Halted   Status = "halted"   // Trading is stopped, or orders wait for an auction. The book may be crossed.
+	Crossed  Status = "crossed"  // The best bid is not below the best offer, although the symbol is trading.
+	Degraded Status = "degraded" // The levels may differ from the venue's.
+	Unknown  Status = "unknown"  // No message has named the symbol yet.
+)
+
+// Book is the order book of one symbol. Only Books changes it.
+type Book struct {
+	Levels
+	Symbol string         // printable ASCII; while it is unknown, "#12" for the venue's number 12, or "#?"
+	Seq    moldcast.Seq   // the last message that changed the book or reported a trade
+	Time   moldcast.Stamp // of that message
+	Fault  string         // the first reason why the book is degraded, or ""
+	Index  int            // counts the books from 0, in the order in which they have appeared
+
+	halts                      halts
+	tradingSeq, operationalSeq moldcast.Seq // the last message about each halt
+	orders                     orders
+	unit                       Price                // NYSE: the price of 1 in its messages; 0 if it is unknown
+	isCleared                  bool                 // The venue has cleared it after its last fault, so only its status may be wrong.
+	pending                    []Change             // DEEP: the changes of an event that is not complete
+	trades                     *[RecentTrades]Trade // a ring
+	tradeCount                 int
+	number                     uint32    // as in Symbol
+	notices                    [5][]byte // in the order of adapter.notices
+
+	_ [64]byte // as in lane
+}
+
+// Trades returns the last RecentTrades, oldest first.
+func (b *Book) Trades() []Trade {
+	trades := []Trade{}
+	for i := max(0, b.tradeCount-RecentTrades); i < b.tradeCount; i++ {
+		trades = append(trades, b.trades[i%RecentTrades])
+	}
+	return trades
+}
+
+func (b *Book) remember(t Trade) *Trade {
+	if b.trades == nil {
+		b.trades = new([RecentTrades]Trade)
+	}
+	slot := &b.trades[b.tradeCount%RecentTrades]
+	*slot = t
+	b.tradeCount++
+	return slot
+}
+
+// Status returns the worst status that applies.
+func (b *Book) Status() Status {
+	switch {
+	case b.Fault != "":
+		return Degraded
+	case b.halts != 0:
+		return Halted
+	case b.crossed():
+		return Crossed
+	}
+	return OK
+}
+
+// Checks counts what is wrong with the messages of a shard.
+type Checks struct {
+	BadOrders    uint64 `json:"bad_orders"`    // messages that do not fit the open orders
+	Crossed      uint64 `json:"crossed"`       // times that a book became Crossed
+	Malformed    uint64 `json:"malformed"`     // messages that are too short or have an impossible field
+	UnknownTypes uint64 `json:"unknown_types"` // They are ignored, because a venue may add types.
+}
+
+// Config describes a feed and a shard.
+type Config struct {
+	Protocol  *fields.Protocol         // Builds must be true for it.
+	Calendar  itch.Calendar            // gives dates to the times of ITCH and PITCH
+	Skew      moldcast.Stamp           // the venue's time minus that of a packet; see Decoder
+	IsRestart bool                     // The sender has begun its numbers again, so message 1 need not start a day.
+	Market    itch.Market              // whose operational halts count
+	Workers   int                      // the number of cores for Flush and Save
+	Keep      func(symbol string) bool // selects the shard; nil keeps all symbols
+}
+
+// Books holds the books of one shard.
+type Books struct {
+	Checks   Checks
+	Nameless uint64      // trades whose symbol is unknown, so that they may be of this shard
+	Before   func(*Book) // is called with each new book, and before a change of a book is applied or queued
+
+	// Flush calls Watch just after a message is applied, for several lanes at once. The position
+	// counts the messages of that Flush from 0. At its end, it calls Flushed with their number.
+	Watch   func(e *Event, position int)
+	Flushed func(messages int)
+
+	cfg      Config
+	venue    *venue
+	bySymbol map[string]*Book
+	all      []*Book
+	listings []listing      // by slot
+	keys     []uint64       // of the slots from 1 on, unless the key is the slot
+	slots    map[uint64]int // of these keys
+	owners   owners
+	loaded   uint64 // as in lane
+	day      day
+	orders   int
+
+	lanes  [lanes]lane
+	queue  []Message
+	bookOf []target // of the newest messages of the queue, which are in no lane yet
+	busy   []*lane  // that have tasks
+
+	// These describe the current message.
+	seq   moldcast.Seq
+	event Event // of a message without a book, or of a hole
+}
+
+// New returns the books before message 1.
+func New(cfg Config) *Books {
+	bs := &Books{
+		Before: func(*Book) {}, Watch: func(*Event, int) {}, Flushed: func(int) {},
+		cfg: cfg, venue: venues[cfg.Protocol], bySymbol: map[string]*Book{}, listings: make([]listing, 1), slots: map[uint64]int{},
+		day: day{fault: venues[cfg.Protocol].firstFault},
+	}
+	if cfg.IsRestart {
+		bs.day.fault = cmp.Or(bs.day.fault, "the recording begins with a restart of the sender")
+	}
+	for i := range bs.lanes {
+		bs.lanes[i].books = bs
+	}
+	return bs
+}
+
+// SetWorkers changes Config.Workers.
+func (bs *Books) SetWorkers(n int) { bs.cfg.Workers = n }
+
+// Book returns the book of a symbol, or nil if no message has named it.
+func (bs *Books) Book(symbol string) *Book {
+	bs.Flush()
+	return bs.bySymbol[symbol]
+}
+
+// All returns the books, sorted by symbol.
+func (bs *Books) All() []*Book {
+	bs.Flush()
+	slices.SortFunc(bs.all, func(a, b *Book) int { return strings.Compare(a.Symbol, b.Symbol) })
+	return slices.Clone(bs.all)
+}
+
+// open returns the book of a symbol, or nil if it is not in this shard.
+func (bs *Books) open(symbol string) *Book {
+	b := bs.bySymbol[symbol]
+	switch {
+	case b != nil || bs.cfg.Keep != nil && !bs.cfg.Keep(symbol):
+	case len(bs.bySymbol) == MaxBooks:
+		bs.degradeAll("the feed has more than %d symbols", MaxBooks)
+	default:
+		b = &Book{Symbol: symbol, Index: len(bs.all), Fault: bs.day.fault, halts: bs.day.halts, isCleared: bs.day.isCleared}
+		bs.all = append(bs.all, b)
+		bs.bySymbol[symbol] = b
+		bs.Before(b)
+	}
+	return b
+}

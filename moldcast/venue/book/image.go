@@ -1,0 +1,121 @@
+package book
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+)
+
+// Image is a copy of all books between two messages. It has what the snapshot of a venue needs.
+// Nobody changes it, so several goroutines may read it. On the wire, ITCH and PITCH give its times as
+// the time of day in itch.Zone.
+type Image struct {
+	Next  moldcast.Seq   // the first message that it lacks
+	Time  moldcast.Stamp // of the venue, in the newest message; 0 if there is none
+	Fault string         // why a book is degraded, or "" if none is
+
+	Events  [][]byte // ITCH: the system events of the day, as they were sent
+	Symbols []Symbol // sorted by name
+	Orders  []Order  // of all symbols, in time priority, the oldest first
+}
+
+// Symbol describes a symbol of an Image.
+type Symbol struct {
+	Name   string
+	Key    uint32 // the stock locate of ITCH, or the symbol index of NYSE
+	Unit   Price  // NYSE: the price of 1 in its messages; never 0
+	Number uint32 // NYSE: the symbol's own sequence number in its newest message
+
+	// Notices has the newest message of each type that describes the symbol, sorted by type. ITCH has
+	// H, N, R, Y and h. PITCH has 0x31 and 0x98, and NYSE has 3 and 34. A recording may lack any of them.
+	// Each ends after the last known field, so its length field may be too high.
+	Notices [][]byte
+}
+
+// Order is an open order, with its present size and price.
+type Order struct {
+	ID     uint64
+	Price  Price
+	Time   moldcast.Stamp // of the message that gave it its priority; in ITCH, that of the Image
+	Size   uint32
+	Number uint32 // NYSE: the symbol's own sequence number in that message
+	Symbol uint32 // an index of Image.Symbols
+	Side   Side
+
+	// Firm is zero for an anonymous order. Otherwise it has the bytes of the order's first message:
+	// the MPID of ITCH, the participant of PITCH, or the firm of NYSE.
+	Firm [5]byte
+}
+
+// HasImages reports whether Books.Image suits the snapshot service of a protocol's venue.
+func HasImages(p *fields.Protocol) bool { return len(venues[p].notices) > 0 }
+
+// Image copies the books, which must have all messages below next, and gives them a time.
+// It leaves out the orders whose symbol is unknown. Their books are degraded.
+func (bs *Books) Image(next moldcast.Seq, at moldcast.Stamp) *Image {
+	keys := bs.keysOfBooks()
+	all := bs.All()
+	image := &Image{Next: next, Time: at, Fault: bs.day.fault, Events: slices.Clone(bs.day.events)}
+	var named []*Book
+	for _, b := range all {
+		image.Fault = cmp.Or(image.Fault, b.Fault)
+		if key, isNamed := keys[b]; isNamed {
+			named = append(named, b)
+			image.Symbols = append(image.Symbols, Symbol{Name: b.Symbol, Key: uint32(key), Unit: max(b.unit, 1), Number: b.number, Notices: b.copyNotices()})
+		}
+	}
+	image.Orders = image.byPriority(named)
+	return image
+}
+
+// keysOfBooks has no entry for the book of an unknown symbol.
+func (bs *Books) keysOfBooks() map[*Book]uint64 {
+	keys := map[*Book]uint64{}
+	for slot, l := range bs.listings {
+		keys[l.book] = uint64(slot)
+	}
+	for i, key := range bs.keys {
+		keys[bs.listings[i+1].book] = key
+	}
+	return keys
+}
+
+func (b *Book) copyNotices() (notices [][]byte) {
+	for _, notice := range b.notices {
+		if len(notice) > 0 {
+			notices = append(notices, bytes.Clone(notice))
+		}
+	}
+	return notices
+}
+
+// byPriority returns the orders of some books. It sorts numbers, which is much faster than sorting orders.
+func (image *Image) byPriority(books []*Book) []Order {
+	count := 0
+	for _, b := range books {
+		count += b.orders.count
+	}
+	orders := make([]Order, 0, count)
+	ranks := make([]uint64, 0, count) // Each has the priority in its high half, and an index of orders in the other.
+	for i, b := range books {
+		for slot, e := range b.orders.slots {
+			if o := b.orders.at(slot); o.shares > 0 {
+				priority := e.origin.seq - uint32(image.Next) // It wraps around, so the newest order has the highest value.
+				ranks = append(ranks, uint64(priority)<<32|uint64(len(orders)))
+				orders = append(orders, Order{
+					ID: o.ref, Price: o.price, Time: cmp.Or(e.origin.time, image.Time), Size: o.shares,
+					Number: e.origin.number, Symbol: uint32(i), Side: o.side, Firm: b.orders.firms[o.ref],
+				})
+			}
+		}
+	}
+	slices.Sort(ranks)
+	sorted := make([]Order, len(ranks))
+	for i, rank := range ranks {
+		sorted[i] = orders[uint32(rank)]
+	}
+	return sorted
+}

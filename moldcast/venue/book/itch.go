@@ -1,0 +1,37 @@
+package book
+
+import "github.com/moldtape/moldtape/moldcast/venue/itch"
+
+// itchAdapter follows the Nasdaq TotalView-ITCH 5.0 specification, section 1.
+// The types K and J describe an auction, whose halt has its own message H.
+var itchAdapter = adapter{
+	typeAt: 0, typeSize: 1, bigEndian: true, clock: timeOfDay, hasOrders: true,
+	keyName: "stock locate", keyIsSlot: true, firstFault: noStart, releases: tradingHalt, notices: []byte("HNRYh"),
+	rows: []row{
+		systemEventRow,
+		{types: []byte("W"), op: opHaltAll}, // A market-wide circuit breaker is breached.
+		{types: []byte("RYN"), op: opName},
+		{types: []byte("H"), op: opHalt, by: "state", except: map[byte]op{'T': opResume}},
+		{types: []byte("h"), op: opSuspend, by: "action", except: map[byte]op{'T': opUnsuspend}},
+		{types: []byte("AF"), op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}},
+		{types: []byte("E"), op: opExecute},
+		{types: []byte("C"), op: opExecuteInCross, by: "printable", except: map[byte]op{'Y': opExecute}},
+		{types: []byte("X"), op: opReduce},
+		{types: []byte("D"), op: opDelete},
+		{types: []byte("U"), op: opReplace},
+		{types: []byte("P"), op: opHiddenTrade}, // Since 2014 its side is always B.
+		{types: []byte("Q"), op: opCross},
+		{types: []byte("B"), op: opBreak},
+	},
+	conditions: []condition{
+		{"cross_type", 0xFF, 'O', "opening", true},
+		{"cross_type", 0xFF, 'C', "closing", true},
+		{"cross_type", 0xFF, 'H', "reopening", true},
+		{"cross_type", 0xFF, 'I', "intraday_cross", true},
+	},
+}
+
+// systemEventRow is the same at Nasdaq and IEX. The other events only name the hours of the day.
+var systemEventRow = row{types: []byte("S"), op: opEvent, by: "event", except: map[byte]op{'O': opStartDay, 'S': opStartSystemHours}}
+
+var itchMarkets = map[byte]itch.Market{'Q': itch.Nasdaq, 'B': itch.BX, 'X': itch.PSX}

@@ -1,0 +1,232 @@
+package book
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
+)
+
+// MaxQueued is the most messages of one Flush.
+const MaxQueued = 1 << 19
+
+const (
+	// The books are divided into lanes, each of which fits into the processor's cache.
+	// The number of cores has no effect on any result.
+	lanes       = 512
+	minParallel = 1 << 10 // Fewer messages are not worth other cores.
+
+	atOnce           = 64      // messages whose memory a lane loads together
+	maxUndistributed = 1 << 15 // In Flush, the other cores wait for these messages.
+)
+
+// A lane changes its books. It shares no state with other lanes while it does so.
+type lane struct {
+	books  *Books // read only
+	tasks  []task
+	loaded uint64 // keeps the compiler from dropping the reads of preload
+
+	checks Checks // since the last call of collect
+	orders int    // the same
+
+	// These describe the current message.
+	event    Event
+	bid, ask Level     // before it
+	status   Status    // the same
+	changes  [2]Change // room for those of most events
+
+	_ [128]byte // Two cores must not write to the same cache line.
+}
+
+// A task is a queued message.
+type task struct {
+	position int // in Books.queue
+	book     *Book
+}
+
+// A target is a book with its lane. So a message can be queued without loading its book.
+type target struct {
+	book *Book
+	lane int
+}
+
+// target returns the zero target for nil.
+func (b *Book) target() target {
+	if b == nil {
+		return target{}
+	}
+	return target{b, b.Index % lanes}
+}
+
+// Apply applies a message at once. Messages must come in the order of their sequences,
+// with a call of Lose for each hole.
+func (bs *Books) Apply(m *Message) *Event {
+	bs.Flush()
+	b := bs.route(m)
+	if b == nil {
+		return &bs.event
+	}
+	l := &bs.lanes[b.target().lane]
+	l.apply(b, m)
+	bs.collect(l)
+	l.event.All = bs.event.All
+	return &l.event
+}
+
+// Queue is Apply for long runs of messages. It may delay the change of a book until Flush,
+// and then passes the event of a watched message to Watch. It returns Event.All.
+func (bs *Books) Queue(m *Message, watched bool) (all bool) {
+	b := bs.route(m)
+	if b != nil {
+		bs.enqueue(b.target(), m, watched)
+	}
+	return bs.event.All
+}
+
+// QueueLocal is Queue for a valid message that can change no book but its own.
+// For any other message it does nothing, and returns false.
+func (bs *Books) QueueLocal(m *Message, watched bool) bool {
+	to, isLocal := bs.routeLocal(m)
+	if to.book != nil {
+		bs.Before(to.book)
+		bs.enqueue(to, m, watched)
+	}
+	return isLocal
+}
+
+func (bs *Books) enqueue(to target, m *Message, watched bool) {
+	if len(bs.queue) == cap(bs.queue) {
+		bs.queue = slices.Grow(bs.queue, min(3*len(bs.queue), MaxQueued-len(bs.queue))) // append would leave more garbage.
+	}
+	bs.queue = append(bs.queue, *m)
+	bs.queue[len(bs.queue)-1].watched = watched
+	bs.bookOf = append(bs.bookOf, to)
+	if len(bs.bookOf) == maxUndistributed {
+		bs.distribute()
+	}
+	// A message adds at most one order. So the lanes cannot exceed the limit together.
+	if len(bs.queue) >= bs.batchSize() || bs.orders+len(bs.queue) >= maxOrders {
+		bs.Flush()
+	}
+}
+
+// batchSize returns the number of messages that are worth a Flush. Many books need a long queue,
+// so that each is fetched from memory for many messages. A short one stays in the cache.
+func (bs *Books) batchSize() int {
+	const least, perBook = 4 * minParallel, 64
+	return min(least+perBook*len(bs.all), MaxQueued)
+}
+
+// Flush applies the queued messages on all cores. The methods that return books call it.
+func (bs *Books) Flush() {
+	if len(bs.queue) == 0 {
+		return
+	}
+	var running ordered.Queue[*lane]
+	if len(bs.queue) >= minParallel {
+		running.Workers = bs.cfg.Workers
+	}
+	bs.distribute()
+	busy := bs.busy
+	// The busiest lane begins first, so that all cores end together.
+	slices.SortFunc(busy, func(a, b *lane) int { return len(b.tasks) - len(a.tasks) })
+	for _, l := range busy {
+		running.Go(l.run)
+	}
+	for running.Len() > 0 {
+		running.Next()
+	}
+	for _, l := range busy {
+		bs.collect(l)
+	}
+	messages := len(bs.queue)
+	bs.queue = bs.queue[:0]
+	bs.busy = busy[:0]
+	bs.Flushed(messages)
+}
+
+// distribute hands the newest messages of the queue to their lanes. It takes many at once,
+// so that the processor waits for their lanes at the same time.
+func (bs *Books) distribute() {
+	first := len(bs.queue) - len(bs.bookOf)
+	for i, to := range bs.bookOf {
+		l := &bs.lanes[to.lane]
+		if len(l.tasks) == 0 {
+			bs.busy = append(bs.busy, l)
+		}
+		l.tasks = append(l.tasks, task{first + i, to.book})
+	}
+	bs.bookOf = bs.bookOf[:0]
+}
+
+func (bs *Books) collect(l *lane) {
+	bs.Checks.BadOrders += l.checks.BadOrders
+	bs.Checks.Crossed += l.checks.Crossed
+	bs.orders += l.orders
+	l.checks = Checks{}
+	l.orders = 0
+}
+
+func (l *lane) run() *lane {
+	for tasks := range slices.Chunk(l.tasks, atOnce) {
+		l.preload(tasks)
+		for _, t := range tasks {
+			m := &l.books.queue[t.position]
+			l.apply(t.book, m)
+			if m.watched {
+				l.books.Watch(&l.event, t.position)
+			}
+		}
+	}
+	l.tasks = shrunk(l.tasks)[:0]
+	return l
+}
+
+// preload reads the memory that some messages will need, and has no effect but speed. In short
+// loops, the processor waits for many cache misses at once. Otherwise they take most of the time.
+func (l *lane) preload(tasks []task) {
+	queue := l.books.queue
+	var sum uint64
+	for _, t := range tasks {
+		m := &queue[t.position]
+		sum += uint64(m.Seq) + uint64(m.data[len(m.data)-1]) + uint64(t.book.orders.count)
+	}
+	needed := make([][2]*entry, 0, 2*atOnce)
+	for _, t := range tasks {
+		m := &queue[t.position]
+		r := l.books.venue.ruleOf(m)
+		needed = append(needed, t.book.orders.nearHome(r.order.of(m)))
+		if m.op == opReplace {
+			needed = append(needed, t.book.orders.nearHome(r.newOrder.of(m)))
+		}
+	}
+	sum += load(needed)
+	for _, t := range tasks {
+		sum += t.book.Best(Bid).Size + t.book.Best(Ask).Size + uint64(t.book.Seq)
+	}
+	l.loaded = sum
+}
+
+func (l *lane) apply(b *Book, m *Message) {
+	l.event = Event{Message: m, Changes: l.changes[:0]}
+	l.change(b, l.books.venue.ruleOf(m), m)
+	if l.event.Book == nil {
+		return
+	}
+	status := b.Status()
+	l.event.Quote = b.Best(Bid) != l.bid || b.Best(Ask) != l.ask || status != l.status
+	if status == Crossed && l.status != Crossed {
+		l.checks.Crossed++
+	}
+}
+
+func (l *lane) isFull() bool { return l.books.orders+l.orders >= maxOrders }
+
+// touch makes b the book of the current message. It must precede every change of b.
+func (l *lane) touch(b *Book) {
+	l.event.Book = b
+	l.bid = b.Best(Bid)
+	l.ask = b.Best(Ask)
+	l.status = b.Status()
+	b.Seq = l.event.Message.Seq
+	b.Time = l.event.Message.Time
+}

@@ -1,0 +1,324 @@
+package book
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"math/bits"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+)
+
+// saveVersion must change with the format, and with every rule that changes a book.
+const saveVersion = 6
+
+var (
+	errSaved   = errors.New("the saved books are damaged or have another version")
+	tradeKinds = []TradeKind{Regular, Hidden, Auction, Broken, Corrected}
+)
+
+// Save returns the state of all books, without Checks. Config.Keep must be nil. Each book follows its
+// symbol and its length, so that Load can skip those of other shards.
+func (bs *Books) Save() []byte {
+	var e encoder
+	e.uint(saveVersion)
+	e.day(bs.day)
+	e.listings(bs)
+	e.orders(&bs.owners.ofOrder, new(Levels))
+	e.orders(&bs.owners.ofTrade, new(Levels))
+	const booksPerTask = 64
+	tasks := ordered.Queue[[]byte]{Workers: bs.cfg.Workers}
+	for some := range slices.Chunk(bs.All(), booksPerTask) {
+		tasks.Go(func() []byte { return saveBooks(some) })
+	}
+	parts := [][]byte{e}
+	for tasks.Len() > 0 {
+		parts = append(parts, tasks.Next())
+	}
+	return slices.Concat(parts...)
+}
+
+func saveBooks(books []*Book) []byte {
+	var e, part encoder
+	for _, b := range books {
+		part = part[:0]
+		part.book(b)
+		e.text(b.Symbol)
+		e.uint(uint64(len(part)))
+		e = append(e, part...)
+	}
+	return e
+}
+
+// Load returns the books of a shard from the result of Save.
+func Load(cfg Config, saved []byte) (*Books, error) {
+	bs, d := New(cfg), decoder{rest: saved}
+	if d.uint() != saveVersion {
+		return nil, errSaved
+	}
+	bs.day = d.day()
+	for range d.count() {
+		bs.slotOfKey(d.uint())
+	}
+	for stock := d.uint(); stock != 0; stock = d.uint() {
+		slot := bs.grow(int(min(d.uint(), MaxBooks)))
+		l := &bs.listings[slot]
+		l.stock = stock
+		l.target = bs.open(string(d.bytes())).target()
+	}
+	d.orders(&bs.owners.ofOrder, new(Levels))
+	d.orders(&bs.owners.ofTrade, new(Levels))
+	for len(d.rest) > 0 {
+		if b, part := bs.open(string(d.bytes())), (decoder{rest: d.bytes()}); b != nil {
+			part.book(b)
+			d.failed = d.failed || part.failed
+			bs.orders += b.orders.count
+			if cfg.Protocol == fields.DEEP {
+				bs.orders += b.Len() + len(b.pending)
+			}
+		}
+	}
+	if d.failed {
+		return nil, errSaved
+	}
+	return bs, nil
+}
+
+// An encoder appends varints. Differences may wrap around, and do so again in the decoder.
+type encoder []byte
+
+func (e *encoder) uint(values ...uint64) {
+	for _, v := range values {
+		*e = binary.AppendUvarint(*e, v)
+	}
+}
+
+func (e *encoder) text(s string) {
+	e.uint(uint64(len(s)))
+	*e = append(*e, s...)
+}
+
+func (e *encoder) bool(v bool) {
+	if v {
+		e.uint(1)
+	} else {
+		e.uint(0)
+	}
+}
+
+func (e *encoder) day(d day) {
+	e.text(d.fault)
+	e.uint(uint64(d.lastLoss), uint64(d.released), uint64(d.halts))
+	e.bool(d.someOK)
+	e.bool(d.isOpen)
+	e.bool(d.otherHalt)
+	e.bool(d.isCleared)
+	e.messages(d.events)
+}
+
+func (e *encoder) messages(list [][]byte) {
+	e.uint(uint64(len(list)))
+	for _, m := range list {
+		e.text(string(m))
+	}
+}
+
+// listings ends with a 0.
+func (e *encoder) listings(bs *Books) {
+	e.uint(uint64(len(bs.keys)))
+	e.uint(bs.keys...)
+	for slot, l := range bs.listings {
+		if l.book != nil {
+			e.uint(l.stock, uint64(slot))
+			e.text(l.book.Symbol)
+		}
+	}
+	e.uint(0)
+}
+
+func (e *encoder) book(b *Book) {
+	e.uint(uint64(b.Seq), uint64(b.Time), uint64(b.halts), uint64(b.tradingSeq), uint64(b.operationalSeq), uint64(b.unit))
+	e.text(b.Fault)
+	e.bool(b.isCleared)
+	e.uint(uint64(b.number))
+	e.messages(b.notices[:])
+	for side := range Ask + 1 {
+		levels := b.Top(side, 0)
+		e.uint(uint64(len(levels)))
+		var previous uint64
+		for _, l := range slices.Backward(levels) {
+			e.uint(pack(l.Price)^previous, l.Size)
+			previous = pack(l.Price)
+		}
+	}
+	e.uint(uint64(len(b.pending)))
+	for _, c := range b.pending {
+		e.uint(uint64(c.Side), uint64(c.Price), c.Size)
+	}
+	trades := b.Trades()
+	e.uint(uint64(len(trades)))
+	for _, t := range trades {
+		e.uint(uint64(b.Seq-t.Seq), uint64(b.Time-moldcast.StampOf(t.Time)), uint64(t.Price), t.Size, t.ID)
+		e.uint(uint64(slices.Index(tradeKinds, t.Kind)))
+		e.text(string(t.Aggressor))
+		e.text(string(t.Conditions))
+	}
+	e.orders(&b.orders, &b.Levels)
+}
+
+// orders take most of the space. So each has only the steps from the previous order, and the bits
+// in which its price differs from the best. One bit marks an order that has a time or a firm.
+func (e *encoder) orders(t *orders, levels *Levels) {
+	refs := make([]uint64, 0, t.count)
+	for _, slot := range t.slots {
+		if slot.size > 0 {
+			refs = append(refs, slot.ref)
+		}
+	}
+	slices.Sort(refs)
+	e.uint(uint64(len(refs)))
+	var previous entry
+	for _, ref := range refs {
+		slot := t.find(ref)
+		o, from := t.at(slot), t.slots[slot].origin
+		firm, hasFirm := t.firms[ref]
+		hasMore := hasFirm || from.time != 0
+		shares := uint64(o.shares) << 1
+		if hasMore {
+			shares |= 1
+		}
+		price := pack(o.price) ^ pack(levels.Best(o.side).Price)
+		e.uint(ref-previous.ref, price<<1|uint64(o.side), shares)
+		e.step(int64(int32(from.seq - previous.origin.seq)))
+		if hasMore {
+			e.step(int64(from.time - previous.origin.time))
+			e.step(int64(int32(from.number - previous.origin.number)))
+			e.text(strings.TrimRight(string(firm[:]), "\x00"))
+		}
+		previous = t.slots[slot]
+	}
+}
+
+func (e *encoder) step(n int64) { *e = binary.AppendVarint(*e, n) }
+
+// finePart is the place of the part of a packed price that is less than a step. It is above all steps.
+const finePart = 48
+
+// pack makes a usual price a short number, because it has only whole steps.
+func pack(p Price) uint64   { return uint64(p%step)<<finePart | uint64(p/step) }
+func unpack(n uint64) Price { return Price(n%(1<<finePart))*step + Price(n>>finePart) }
+
+// A decoder returns zeros after its first failure.
+type decoder struct {
+	rest   []byte
+	failed bool
+}
+
+func (d *decoder) fail() { d.rest, d.failed = nil, true }
+
+func (d *decoder) uint() uint64 {
+	v, n := binary.Uvarint(d.rest)
+	if n <= 0 {
+		d.fail()
+		return 0
+	}
+	d.rest = d.rest[n:]
+	return v
+}
+
+// step reverses the zigzag of binary.AppendVarint.
+func (d *decoder) step() int64 {
+	n := d.uint()
+	return int64(n>>1) ^ -int64(n&1)
+}
+
+// count reads the length of a list, whose elements have at least one byte.
+func (d *decoder) count() int {
+	n := d.uint()
+	if n > uint64(len(d.rest)) {
+		d.fail()
+		return 0
+	}
+	return int(n)
+}
+
+func (d *decoder) bytes() (b []byte) {
+	n := d.count()
+	b, d.rest = d.rest[:n], d.rest[n:]
+	return b
+}
+
+func (d *decoder) messages() (list [][]byte) {
+	for range d.count() {
+		list = append(list, bytes.Clone(d.bytes()))
+	}
+	return list
+}
+
+func (d *decoder) day() day {
+	return day{
+		fault: string(d.bytes()), lastLoss: moldcast.Seq(d.uint()), released: halts(d.uint()), halts: halts(d.uint()),
+		someOK: d.uint() == 1, isOpen: d.uint() == 1, otherHalt: d.uint() == 1, isCleared: d.uint() == 1,
+		events: d.messages(),
+	}
+}
+
+func (d *decoder) book(b *Book) {
+	b.Seq = moldcast.Seq(d.uint())
+	b.Time = moldcast.Stamp(d.uint())
+	b.halts = halts(d.uint())
+	b.tradingSeq = moldcast.Seq(d.uint())
+	b.operationalSeq = moldcast.Seq(d.uint())
+	b.unit = Price(d.uint())
+	b.Fault = string(d.bytes())
+	b.isCleared = d.uint() == 1
+	b.number = uint32(d.uint())
+	copy(b.notices[:], d.messages())
+	for side := range Ask + 1 {
+		var price uint64
+		for range d.count() {
+			price ^= d.uint()
+			b.Set(side, Level{unpack(price), d.uint()})
+		}
+	}
+	for range d.count() {
+		b.pending = append(b.pending, Change{Side(d.uint() & 1), Level{Price(d.uint()), d.uint()}})
+	}
+	for range d.count() {
+		b.remember(Trade{
+			Symbol: b.Symbol, Seq: b.Seq - moldcast.Seq(d.uint()), Time: (b.Time - moldcast.Stamp(d.uint())).Time().UTC(),
+			Price: Price(d.uint()), Size: d.uint(), ID: d.uint(), Kind: tradeKinds[d.uint()%uint64(len(tradeKinds))],
+			Aggressor: Direction(d.bytes()), Conditions: Conditions(d.bytes()),
+		})
+	}
+	d.orders(&b.orders, &b.Levels)
+}
+
+func (d *decoder) orders(t *orders, levels *Levels) {
+	count := min(d.count(), maxOrders)
+	t.resize(max(minSlots, 1<<bits.Len(uint(count*8/5)))) // It need not grow on the way.
+	var o order
+	var previous origin
+	for range count {
+		o.ref += d.uint()
+		priceAndSide := d.uint()
+		o.side = Side(priceAndSide & 1)
+		o.price = unpack(priceAndSide>>1 ^ pack(levels.Best(o.side).Price))
+		sharesAndMore := d.uint()
+		o.shares = uint32(sharesAndMore >> 1)
+		from := origin{seq: previous.seq + uint32(d.step())}
+		var firm []byte
+		if sharesAndMore&1 != 0 {
+			from.time = previous.time + moldcast.Stamp(d.step())
+			from.number = previous.number + uint32(d.step())
+			firm = d.bytes()
+		}
+		t.describe(t.find(o.ref), o.ref, from, firm)
+		t.put(o)
+		previous = from
+	}
+}

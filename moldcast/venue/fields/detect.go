@@ -1,0 +1,135 @@
+package fields
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/itch"
+)
+
+// SampleSize is the number of messages that Detect and AreITCH need for a safe answer.
+const SampleSize = itch.Samples
+
+// The protocols that follow from the name of a feed.
+var (
+	tables   = map[string]*Protocol{"cboe-pitch": PITCH, "nyse-pillar": Pillar}
+	framings = map[string]*framing{"cme-mdp3": cmeFraming, "memx": memxFraming}
+)
+
+// Detect returns the protocol of a recording, or nil if nothing describes it. The sample
+// begins with its first packets. The calendar gives the dates of ITCH.
+//
+// Each SBE message is read with the schema that has its id and the nearest version. Of equal
+// schemas, the earlier one wins.
+//
+// If the sample is of another dialect than PITCH or Pillar, the result is neither of these
+// two. It decodes no message, and its Problem says so.
+func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Protocol, calendar itch.Calendar) {
+	var messages [][]byte
+	for _, p := range sample {
+		if id, isIEX := feed.IEXProtocolID(f, p.Header); isIEX && ofIEX(id) != nil {
+			return ofIEX(id), calendar
+		}
+		for p.Msgs.Len() > 0 {
+			msg := p.Msgs.Next()
+			messages = append(messages, msg)
+			if sinceMidnight, _ := itch.Timestamp(msg); isITCH(msg) {
+				calendar.Learn(sinceMidnight, p.Time)
+			}
+		}
+	}
+	switch {
+	case f.Name == moldcast.DefaultFeed && AreITCH(messages):
+		return ITCH, calendar
+	case tables[f.Name] != nil:
+		return tables[f.Name].orDialect(messages), calendar
+	case framings[f.Name] != nil:
+		return detectSBE(framings[f.Name], schemas, messages), calendar
+	case areB3(messages):
+		return detectSBE(b3Framing, schemas, messages), calendar
+	case len(schemas) > 0:
+		return detectSBE(bareFraming, schemas, messages), calendar
+	}
+	return nil, calendar
+}
+
+// A survey says how well a sample fits a protocol.
+type survey struct {
+	messages, undecoded int
+	headers             []entry // of the last message that is not decoded
+}
+
+func (p *Protocol) survey(sample [][]byte) (result survey) {
+	s, _ := NewSelector(p, nil, nil) // Only types and symbols can be wrong.
+	for _, msg := range sample {
+		s.Select(&Message{Data: msg}, func(*Message) {
+			result.messages++
+			if s.decoded.problem != "" {
+				result.undecoded++
+				result.headers = slices.Clone(s.decoded.headers)
+			}
+		})
+	}
+	return result
+}
+
+// orDialect returns p if the sample fits it. A few odd messages do not make a dialect, but in a
+// dialect even a message that fits may mean something else.
+func (p *Protocol) orDialect(sample [][]byte) *Protocol {
+	s := p.survey(sample)
+	if tolerated := 2 + s.messages/5; s.undecoded <= tolerated {
+		return p
+	}
+	dialect := *p
+	dialect.isDialect = true
+	dialect.Problem = fmt.Sprintf("%d of %d sampled messages do not fit today's %s for equities, so this is another dialect, and no message is decoded",
+		s.undecoded, s.messages, p.Name)
+	return &dialect
+}
+
+func detectSBE(f *framing, schemas []*Schema, sample [][]byte) *Protocol {
+	p := newSBE(f, schemas)
+	s := p.survey(sample)
+	if s.undecoded == 0 {
+		return p
+	}
+	problem := "the fields of SBE messages need the venue's schema"
+	var given []string
+	for _, schema := range schemas {
+		given = append(given, describeSchema(uint64(schema.ID), uint64(schema.Version)))
+	}
+	given = slices.Compact(slices.Sorted(slices.Values(given))) // A schema may be both stored and named.
+	if len(given) > 0 {
+		problem = fmt.Sprintf("%s does not fit %d of %d sampled messages", strings.Join(given, " or "), s.undecoded, s.messages)
+	}
+	h := &s.headers[1]
+	needed := describeSchema(h.number(h.slot("schema")), h.number(h.slot("version")))
+	p.Problem = fmt.Sprintf("%s: pass the XML of %s with --schema FILE; %s", problem, needed, f.source)
+	return p
+}
+
+func describeSchema(id, version uint64) string {
+	return fmt.Sprintf("schema %d version %d", id, version)
+}
+
+// AreITCH reports whether most messages of a sample are of ITCH 5.0. Neither MoldUDP64 nor
+// BinaryFILE says what it carries.
+func AreITCH(sample [][]byte) bool {
+	fitting := 0
+	for _, msg := range sample {
+		if isITCH(msg) {
+			fitting++
+		}
+	}
+	return fitting > len(sample)/2
+}
+
+// isITCH reports whether a message has a type, its exact size and a possible time of ITCH 5.0.
+func isITCH(msg []byte) bool {
+	_, hasTime := itch.Timestamp(msg)
+	l := ITCH.layoutOf(ITCH.codeOf(msg))
+	return l != nil && len(msg) == l.size && hasTime
+}

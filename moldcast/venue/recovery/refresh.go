@@ -1,0 +1,172 @@
+package recovery
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/venue/book"
+)
+
+// NYSE's refresh and symbol mapping. See: Pillar Equities Common Client Specification 2.4p,
+// sections 5.1.3 to 5.1.9, and Integrated Feed 2.5g, section 8.
+
+// The types of a NYSERefreshRequest.
+const (
+	NYSEMapping = 13
+	NYSERefresh = 15
+)
+
+const (
+	nyseSymbolMapping, nyseRefreshHeader, nyseOrderRefresh = 3, 35, 106
+	nyseFullHeaderSize, nyseOrderRefreshSize               = 16, 43
+
+	nyseFlagOnly, nyseFlagFirst, nyseFlagPart, nyseFlagLast = 17, 18, 19, 20
+)
+
+// NYSERefreshRequest requests the state or the mapping of one symbol, or of all.
+type NYSERefreshRequest struct {
+	Type   uint16
+	Symbol uint32      // its index; 0 means all
+	Base   NYSERequest // without a range, as the response repeats it
+}
+
+// Append implements Message.
+func (m NYSERefreshRequest) Append(dst []byte) []byte {
+	end := len(dst) + nyseHeader + nyseSizes[m.Type]
+	dst = m.Base.Header.begin(dst, nyseFlagOriginal, m.Type)
+	dst = le.AppendUint32(dst, m.Symbol)
+	dst = appendText(dst, m.Base.SourceID, nyseIDSize, 0)
+	dst = append(dst, m.Base.Channel.Product, m.Base.Channel.Channel)
+	return append(dst, make([]byte, end-len(dst))...)
+}
+
+// flag returns the delivery flag of a packet in the answer to m. NYSE's document gives 18 and 20
+// to all packets of the first and the last symbol. But one client accepts each of them only once.
+func (m NYSERefreshRequest) flag(isFirst, isLast bool) byte {
+	switch {
+	case m.Symbol != 0 && isFirst && isLast:
+		return nyseFlagOnly
+	case m.Symbol != 0:
+		return nyseFlagPart
+	case isLast:
+		return nyseFlagLast
+	case isFirst:
+		return nyseFlagFirst
+	}
+	return nyseFlagPart
+}
+
+// A NYSEPacket is a packet of the refresh group that has no number yet.
+type NYSEPacket struct {
+	Flag, Count byte
+	Messages    []byte
+}
+
+// Append appends the datagram.
+func (p NYSEPacket) Append(dst []byte, h NYSEHeader) []byte {
+	return append(h.append(dst, p.Flag, p.Count, len(p.Messages)), p.Messages...)
+}
+
+// A NYSERefresher answers requests from one image.
+type NYSERefresher struct {
+	image  *book.Image
+	orders [][]uint32 // for each symbol, indexes of image.Orders
+	room   int        // for the messages of a packet
+}
+
+// NewNYSERefresher returns a NYSERefresher whose datagrams have at most size bytes.
+func NewNYSERefresher(image *book.Image, size int) *NYSERefresher {
+	orders := make([][]uint32, len(image.Symbols))
+	for i := range image.Orders {
+		symbol := image.Orders[i].Symbol
+		orders[symbol] = append(orders[symbol], uint32(i))
+	}
+	return &NYSERefresher{image: image, orders: orders, room: size - nyseHeader - nyseFullHeaderSize}
+}
+
+// Answer passes each packet of the answer to emit. There is none if no symbol matches.
+func (r *NYSERefresher) Answer(request NYSERefreshRequest, emit func(NYSEPacket)) {
+	var symbols []int
+	for i := range r.image.Symbols {
+		if request.Symbol == 0 || request.Symbol == r.image.Symbols[i].Key {
+			symbols = append(symbols, i)
+		}
+	}
+	emitPart := func(packets []NYSEPacket, begins, ends bool) {
+		for i, p := range packets {
+			p.Flag = request.flag(begins && i == 0, ends && i == len(packets)-1)
+			emit(p)
+		}
+	}
+	if request.Type == NYSEMapping {
+		emitPart(r.mappings(symbols), true, true)
+		return
+	}
+	for i, symbol := range symbols {
+		emitPart(r.refresh(symbol), i == 0, i == len(symbols)-1)
+	}
+}
+
+// packer returns a packer that appends to packets.
+func (r *NYSERefresher) packer(packets *[]NYSEPacket) *packer {
+	return &packer{room: r.room, emit: func(count byte, body []byte) {
+		*packets = append(*packets, NYSEPacket{Count: count, Messages: slices.Clone(body)})
+	}}
+}
+
+func (r *NYSERefresher) mappings(symbols []int) (packets []NYSEPacket) {
+	p := r.packer(&packets)
+	for _, symbol := range symbols {
+		for _, notice := range r.image.Symbols[symbol].Notices {
+			if le.Uint16(notice[2:]) == nyseSymbolMapping {
+				p.add(notice)
+			}
+		}
+	}
+	p.flush()
+	return packets
+}
+
+// refresh returns the packets of one symbol. There is at least one.
+func (r *NYSERefresher) refresh(index int) (packets []NYSEPacket) {
+	symbol := &r.image.Symbols[index]
+	p := r.packer(&packets)
+	for _, notice := range symbol.Notices {
+		p.add(notice)
+	}
+	var m []byte
+	for _, order := range r.orders[index] {
+		m = appendNYSEOrder(m[:0], &r.image.Orders[order], symbol)
+		p.add(m)
+	}
+	p.flush()
+	if packets == nil {
+		packets = []NYSEPacket{{}}
+	}
+	numbers := le.AppendUint32(nil, LastOnWire(r.image.Next))
+	numbers = le.AppendUint32(numbers, symbol.Number)
+	for i := range packets {
+		header := le.AppendUint16(nil, uint16(8+len(numbers)))
+		header = le.AppendUint16(header, nyseRefreshHeader)
+		header = le.AppendUint16(header, uint16(i+1))
+		header = le.AppendUint16(header, uint16(len(packets)))
+		packets[i].Messages = slices.Concat(header, numbers, packets[i].Messages)
+		packets[i].Count++
+		numbers = nil // Only the first header is a full one.
+	}
+	return packets
+}
+
+func appendNYSEOrder(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
+	dst = le.AppendUint16(dst, nyseOrderRefreshSize)
+	dst = le.AppendUint16(dst, nyseOrderRefresh)
+	dst = le.AppendUint32(dst, uint32(o.Time/second))
+	dst = le.AppendUint32(dst, uint32(o.Time%second))
+	dst = le.AppendUint32(dst, symbol.Key)
+	dst = le.AppendUint32(dst, o.Number)
+	dst = le.AppendUint64(dst, o.ID)
+	dst = le.AppendUint32(dst, uint32(o.Price/symbol.Unit))
+	dst = le.AppendUint32(dst, o.Size)
+	dst = append(dst, sideCodes[o.Side])
+	dst = appendText(dst, firmOf(o), 5, ' ')
+	return append(dst, 0)
+}

@@ -1,0 +1,130 @@
+package recovery
+
+import (
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast/venue/book"
+)
+
+// Cboe's Spin Server. See: Cboe US Equities/Options Multicast Depth of Book 2.41.66,
+// pages 12 to 15 and 61 to 70. It has the frames and the login of the Gap Request Proxy.
+
+// The types of a CboeSpinRequest.
+const (
+	CboeOrders      = 0x81
+	CboeDefinitions = 0x84 // of options
+)
+
+const (
+	cboeImageAvailable, cboeSpinFinished, cboeDefinitionsFinished = 0x80, 0x83, 0x86
+	cboeSpinResponse, cboeDefinitionResponse                      = CboeOrders + 1, CboeDefinitions + 1
+	cboeTime, cboeAddLong, cboeAddExpanded                        = 0x20, 0x21, 0x2F
+
+	cboeDisplayed = 1    // a flag of an order
+	cboeMaxBlock  = 1400 // One client fails at 1,500 bytes.
+)
+
+// CboeSpinning refuses a CboeSpinRequest while another spin is running.
+const CboeSpinning CboeStatus = 'S'
+
+// CboeSpinRequest requests the image that ends with the message Last, or the definitions.
+type CboeSpinRequest struct {
+	Type byte
+	Last uint32
+}
+
+// Append implements Message.
+func (m CboeSpinRequest) Append(dst []byte) []byte {
+	return le.AppendUint32(beginCboe(dst, m.Type), m.Last)
+}
+
+// AppendResponse appends the frame that accepts or refuses m. The count is that of the orders that follow.
+func (m CboeSpinRequest) AppendResponse(dst []byte, count int, status CboeStatus) []byte {
+	dst = le.AppendUint32(beginCboe(dst, m.Type+1), m.Last)
+	dst = le.AppendUint32(dst, uint32(count))
+	return append(dst, byte(status))
+}
+
+// AppendImageAvailable appends the frame that offers the image up to the message last.
+func AppendImageAvailable(dst []byte, last uint32) []byte {
+	return le.AppendUint32(beginCboe(dst, cboeImageAvailable), last)
+}
+
+// AppendNoDefinitions appends the whole answer to a request for definitions. Equities have none.
+func AppendNoDefinitions(dst []byte) []byte {
+	dst = CboeSpinRequest{Type: CboeDefinitions}.AppendResponse(dst, 0, CboeAccepted)
+	return beginCboe(dst, cboeDefinitionsFinished)
+}
+
+// Spin passes each frame of a spin to emit, which must not keep it. The first is the response.
+func Spin(image *book.Image, emit func(frame []byte)) {
+	last := LastOnWire(image.Next)
+	block := CboeSpinRequest{CboeOrders, last}.AppendResponse(nil, len(image.Orders), CboeAccepted)
+	emit(block)
+	s := spinner{second: -1}
+	s.blocks.room = cboeMaxBlock - cboeHeader
+	s.blocks.emit = func(count byte, body []byte) {
+		block = appendCboeHeader(block[:0], count, len(body))
+		block = append(block, body...)
+		emit(block)
+	}
+	for _, symbol := range image.Symbols {
+		for _, notice := range symbol.Notices {
+			s.blocks.add(notice)
+		}
+	}
+	for i := range image.Orders {
+		order := &image.Orders[i]
+		s.addOrder(order, image.Symbols[order.Symbol].Name)
+	}
+	if image.Time != 0 { // The feed's next messages count from this second.
+		s.setSecond(timeOfDay(image.Time))
+	}
+	s.blocks.add(le.AppendUint32([]byte{6, cboeSpinFinished}, last))
+	s.blocks.flush()
+}
+
+type spinner struct {
+	blocks  packer
+	second  time.Duration // of the last Time, since midnight
+	message []byte
+}
+
+func (s *spinner) setSecond(t time.Duration) {
+	if t.Truncate(time.Second) == s.second {
+		return
+	}
+	s.second = t.Truncate(time.Second)
+	s.blocks.add(le.AppendUint32([]byte{6, cboeTime}, uint32(t/time.Second)))
+}
+
+func (s *spinner) addOrder(o *book.Order, symbol string) {
+	t := timeOfDay(o.Time)
+	s.setSecond(t)
+	firm := firmOf(o)
+	layout := cboeLongOrder
+	if firm != "" || len(symbol) > layout.symbolSize {
+		layout = cboeExpandedOrder
+	}
+	m := append(s.message[:0], 0, layout.kind)
+	m = le.AppendUint32(m, uint32(t-s.second))
+	m = le.AppendUint64(m, o.ID)
+	m = append(m, sideCodes[o.Side])
+	m = le.AppendUint32(m, o.Size)
+	m = appendText(m, symbol, layout.symbolSize, ' ')
+	m = le.AppendUint64(m, uint64(o.Price/priceUnit))
+	m = append(m, cboeDisplayed)
+	m = appendText(m, firm, layout.firmSize, ' ')
+	s.blocks.add(m)
+	s.message = m
+}
+
+type cboeOrderLayout struct {
+	kind                 byte
+	symbolSize, firmSize int
+}
+
+var (
+	cboeLongOrder     = cboeOrderLayout{kind: cboeAddLong, symbolSize: 6}
+	cboeExpandedOrder = cboeOrderLayout{kind: cboeAddExpanded, symbolSize: 8, firmSize: 5}
+)
