@@ -228,7 +228,7 @@ func (c *Channel) review(now moldcast.Instant) {
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)
 		t.Forget(rec.Floor())
-		rec.reportJoinsIfDue()
+		rec.reportDiscontinuitiesIfDue()
 		if now.Sub(rec.statsAt) >= statsEvery {
 			rec.storeStats(t)
 		}

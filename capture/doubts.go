@@ -11,7 +11,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file stores the losses and joins that only the capture can see. Without that, a
+// This file stores the losses and discontinuities that only the capture can see. Without that, a
 // recording would look intact after a stop or a kill.
 
 const (
@@ -95,25 +95,25 @@ func (r *recording) noteTail(t *merge.Take) {
 	}
 }
 
-// OpenJoin stores a join. Most are proved within milliseconds, so the report waits.
-func (r *recording) OpenJoin(d moldcast.Doubt) {
+// OpenDiscontinuity stores a discontinuity. Most are proved within milliseconds, so the report waits.
+func (r *recording) OpenDiscontinuity(d moldcast.Doubt) {
 	d.Time = r.sink.channel.clock.Wall()
 	r.unreported = cmp.Or(r.unreported, d.Time)
 	r.AddDoubt(d)
 }
 
-func (r *recording) EndJoin(d moldcast.Doubt) { r.EndDoubt(d) }
+func (r *recording) EndDiscontinuity(d moldcast.Doubt) { r.EndDoubt(d) }
 
-// reportJoinsIfDue calls reportJoins when a proof has had its time.
-func (r *recording) reportJoinsIfDue() {
+// reportDiscontinuitiesIfDue calls reportDiscontinuities when a proof has had its time.
+func (r *recording) reportDiscontinuitiesIfDue() {
 	if r.unreported != 0 && time.Duration(r.sink.channel.clock.Wall()-r.unreported).Abs() >= warnEvery {
-		r.reportJoins()
+		r.reportDiscontinuities()
 	}
 }
 
-// reportJoins writes the first new join that is still open to the log and to the audit log.
+// reportDiscontinuities writes the first new discontinuity that is still open to the log and to the audit log.
 // The recording has them all, and there may be very many.
-func (r *recording) reportJoins() {
+func (r *recording) reportDiscontinuities() {
 	since := r.unreported
 	r.unreported = 0
 	if since == 0 {
@@ -121,18 +121,18 @@ func (r *recording) reportJoins() {
 	}
 	r.sink.background.Go(func() {
 		doubts := r.View().Info().Doubts
-		i := slices.IndexFunc(doubts, func(d moldcast.Doubt) bool { return d.IsOpenJoin() && d.Time >= since })
+		i := slices.IndexFunc(doubts, func(d moldcast.Doubt) bool { return d.IsOpenDiscontinuity() && d.Time >= since })
 		if i < 0 {
 			return
 		}
-		join := doubts[i].Range
-		text := doubts[i].ExplainJoin()
+		discontinuity := doubts[i].Range
+		text := doubts[i].ExplainDiscontinuity()
 		if outages := r.View().Explain(nil, doubts[i:i+1]); len(outages) > 0 {
 			text += "; " + outages[0].Describe(time.UTC)
 		}
 		r.log.Warn("possible restart of the sender", "reason", doubts[i].Reason, "cause", text,
 			"do", "to check that, run `moldtape repair "+r.Ref().String()+" --from SOURCE`")
-		entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: join.First, LastSeq: join.Next - 1, Reason: text}
+		entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: discontinuity.First, LastSeq: discontinuity.Next - 1, Reason: text}
 		if err := r.Archive.Audit(entry); err != nil {
 			r.log.Error("the audit log cannot be written", "err", err)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
@@ -106,7 +106,7 @@ func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
 	err := r.withTake(func(t *merge.Take) {
 		for _, e := range encoded {
 			p := e.Decode()
-			t.Joins.NoteRepair(p.Range())
+			t.Discontinuities.NoteRepair(p.Range())
 			if t.Store(new(p), gap.Live) < p.Msgs.Len() {
 				doubtful = append(doubtful, p)
 			}
@@ -139,20 +139,20 @@ func (r *repairing) AddDoubt(d moldcast.Doubt, _ *nothing) error {
 func (r *repairing) EndDoubt(d moldcast.Doubt, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) {
 		recordingOf(t).EndDoubt(d)
-		endJoin(t, d)
+		endDiscontinuity(t, d)
 	})
 }
 
 func (r *repairing) SettleDoubt(d moldcast.Doubt, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) {
 		recordingOf(t).SettleDoubt(d)
-		endJoin(t, d)
+		endDiscontinuity(t, d)
 	})
 }
 
-// endJoin stops the arbiter's requests for a proof.
-func endJoin(t *merge.Take, d moldcast.Doubt) {
-	t.Joins.End(func(j *joins.Join) bool { return j.Reason == d.Reason && j.Range == d.Range })
+// endDiscontinuity stops the arbiter's requests for a proof.
+func endDiscontinuity(t *merge.Take, d moldcast.Doubt) {
+	t.Discontinuities.End(func(j *continuity.Discontinuity) bool { return j.Reason == d.Reason && j.Range == d.Range })
 }
 
 func (r *repairing) Filled(f store.Fill, _ *nothing) error {

@@ -209,7 +209,7 @@ type recording struct {
 
 	ended, replaced bool
 	undecided       bool           // see noteUndecided
-	unreported      moldcast.Stamp // of the oldest join that is not reported yet, or 0
+	unreported      moldcast.Stamp // of the oldest discontinuity that is not reported yet, or 0
 	began           moldcast.Stamp
 	statsAt         moldcast.Instant
 	stats           []byte // as stored last
@@ -255,7 +255,7 @@ func (r *recording) Mark(m moldcast.Mark) {
 	}
 }
 
-// Refuse does nothing, because the counters and a join report the conflict.
+// Refuse does nothing, because the counters and a discontinuity report the conflict.
 func (r *recording) Refuse(*merge.Packet) {}
 
 func (r *recording) Withdraw() {
@@ -331,7 +331,7 @@ func (r *recording) Close(t, next *merge.Take) {
 	r.noteTail(t)
 	r.noteUndecided(false)
 	r.storeStats(t)
-	r.reportJoins()
+	r.reportDiscontinuities()
 	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)
 	s.background.Go(func() {
 		defer close(r.released)

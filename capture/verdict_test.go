@@ -293,7 +293,7 @@ func TestRestartWhileTheNodeIsDownIsNeverOneSoundTake(t *testing.T) {
 			d.end()
 			d.stop()
 			r := d.verify()
-			if r.Sessions == 1 && !slices.ContainsFunc(r.Recordings[0].Doubts, moldcast.Doubt.IsOpenJoin) {
+			if r.Sessions == 1 && !slices.ContainsFunc(r.Recordings[0].Doubts, moldcast.Doubt.IsOpenDiscontinuity) {
 				d.t.Errorf("one take without a possible restart: %+v", r)
 			}
 		})

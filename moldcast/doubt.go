@@ -11,7 +11,7 @@ import (
 //
 // A possible restart is a place where nothing shows that both sides belong to one take. Its
 // Range begins with a message of one side, and ends with a message of the other side.
-// The code calls that place a join. In texts for users, that word means only joining a feed.
+// The code calls that place a discontinuity.
 //
 // The Range of a loss has one message: the first one that was not known to exist.
 type Doubt struct {
@@ -42,8 +42,8 @@ const (
 	Unexplained DoubtReason = "unexplained" // A person has accepted files that differ from the audit log.
 )
 
-// IsJoin reports whether d is a possible restart. An unknown reason counts as a loss.
-func (d Doubt) IsJoin() bool {
+// IsDiscontinuity reports whether d is a possible restart. An unknown reason counts as a loss.
+func (d Doubt) IsDiscontinuity() bool {
 	switch d.Reason {
 	case Skipped, Late, Conflict, Source, Several, Unconfirmed, Replaced:
 		return true
@@ -51,17 +51,17 @@ func (d Doubt) IsJoin() bool {
 	return false
 }
 
-// HasTwoSides reports whether d is a join that its first and its last message can prove.
+// HasTwoSides reports whether d is a discontinuity that its first and its last message can prove.
 // In the others, any message may be wrong, so the two ends prove nothing.
 func (d Doubt) HasTwoSides() bool {
 	return d.Reason == Skipped || d.Reason == Late || d.Reason == Source
 }
 
-// IsOpenJoin reports whether d is a possible restart that nobody has ruled out or accepted.
-func (d Doubt) IsOpenJoin() bool { return d.State == Open && d.IsJoin() }
+// IsOpenDiscontinuity reports whether d is a possible restart that nobody has ruled out or accepted.
+func (d Doubt) IsOpenDiscontinuity() bool { return d.State == Open && d.IsDiscontinuity() }
 
 // IsOpenLoss reports whether d is a loss that nobody has explained or accepted.
-func (d Doubt) IsOpenLoss() bool { return d.State == Open && !d.IsJoin() }
+func (d Doubt) IsOpenLoss() bool { return d.State == Open && !d.IsDiscontinuity() }
 
 // DoubtState says whether a Doubt still counts.
 type DoubtState string
@@ -77,7 +77,7 @@ const (
 // String returns a text such as "20..31 (skipped)" or "after 2000 (dropped)".
 func (d Doubt) String() string {
 	switch {
-	case d.IsJoin():
+	case d.IsDiscontinuity():
 		return fmt.Sprintf("%d..%d (%s)", d.Range.First, d.Range.Next-1, d.Reason)
 	case d.Reason == Unexplained:
 		return "files that differ from the inventory"
@@ -88,7 +88,7 @@ func (d Doubt) String() string {
 // Describe is String with the kind of the doubt.
 func (d Doubt) Describe() string {
 	switch {
-	case d.IsJoin():
+	case d.IsDiscontinuity():
 		return "possible restart " + d.String()
 	case d.Reason == Unexplained:
 		return d.String()
@@ -96,8 +96,8 @@ func (d Doubt) Describe() string {
 	return "loss of unknown size " + d.String()
 }
 
-// ExplainJoin describes a possible restart in a sentence.
-func (d Doubt) ExplainJoin() string {
+// ExplainDiscontinuity describes a possible restart in a sentence.
+func (d Doubt) ExplainDiscontinuity() string {
 	return fmt.Sprintf("the sender may have restarted between messages %d and %d", d.Range.First, d.Range.Next-1)
 }
 

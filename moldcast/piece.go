@@ -107,7 +107,7 @@ type Held struct {
 	// the highest. All three are 0 for a new session.
 	First, Next, Head Seq
 	Holes             []Hole
-	Joins             []Doubt // the possible restarts that are open
+	Discontinuities   []Doubt // the possible restarts that are open
 	HeadTime          Stamp   // the time of the highest message, or 0
 	Skew              Stamp   // its Piece.Skew, within 10 ms
 	Ended             bool
@@ -115,9 +115,9 @@ type Held struct {
 	Floor             Seq // retention has deleted all messages below it; may be 0
 }
 
-// WidenedJoins returns the joins that have lost a side to damage. Each then reaches to the
+// WidenedDiscontinuities returns the discontinuities that have lost a side to damage. Each then reaches to the
 // stored neighbours, because a source would prove nothing with a side that it has supplied.
-func (h Held) WidenedJoins() (widened []Doubt) {
+func (h Held) WidenedDiscontinuities() (widened []Doubt) {
 	var damaged, missing Set
 	for _, hole := range h.Holes {
 		missing.Add(hole.Range)
@@ -125,7 +125,7 @@ func (h Held) WidenedJoins() (widened []Doubt) {
 			damaged.Add(hole.Range)
 		}
 	}
-	for _, d := range h.Joins {
+	for _, d := range h.Discontinuities {
 		if !damaged.Contains(d.Range.First) && !damaged.Contains(d.Range.Next-1) {
 			continue
 		}
@@ -138,7 +138,7 @@ func (h Held) WidenedJoins() (widened []Doubt) {
 				wide.Range.Next = r.Next + 1
 			}
 		}
-		if !slices.ContainsFunc(h.Joins, func(o Doubt) bool { return o.Range == wide.Range }) {
+		if !slices.ContainsFunc(h.Discontinuities, func(o Doubt) bool { return o.Range == wide.Range }) {
 			widened = append(widened, wide)
 		}
 	}

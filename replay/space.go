@@ -125,8 +125,10 @@ func (s *Space) Await(next moldcast.Seq) {
 	}
 }
 
-// UpToJoin is store.View.UpToJoin.
-func (s *Space) UpToJoin(r moldcast.Range) moldcast.Range { return s.view.UpToJoin(r) }
+// UpToDiscontinuity is store.View.UpToDiscontinuity.
+func (s *Space) UpToDiscontinuity(r moldcast.Range) moldcast.Range {
+	return s.view.UpToDiscontinuity(r)
+}
 
 // Block is store.View.Block.
 func (s *Space) Block(q moldcast.Seq) any { return s.view.Block(q) }

@@ -256,4 +256,4 @@ func answer(v View, r moldcast.Range, payload int) (packet []byte, sent moldcast
 	return packet, p.Range(), NoReason
 }
 
-func (errView) UpToJoin(r moldcast.Range) moldcast.Range { return r }
+func (errView) UpToDiscontinuity(r moldcast.Range) moldcast.Range { return r }

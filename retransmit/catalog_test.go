@@ -351,7 +351,7 @@ func TestCatalogDoesNotAllocate(t *testing.T) {
 			if _, n, err := v.Append(dst, q, 100, 1452, false); n == 0 || err != nil {
 				t.Fatal(q, n, err)
 			}
-			v.UpToJoin(moldcast.Range{First: q, Next: q + 100})
+			v.UpToDiscontinuity(moldcast.Range{First: q, Next: q + 100})
 			if q++; q > first+20 {
 				q = first
 			}

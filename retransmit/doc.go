@@ -8,7 +8,7 @@
 //
 // A receiver relies on all messages of an answer being of one take. So an answer
 // has at most one message of each possible restart. A recovery stream cannot end
-// there, so it announces the joins instead.
+// there, so it announces the discontinuities instead.
 //
 // A StreamServer sends recovery streams over SoupBinTCP: an optional snapshot,
 // then stored messages, then live ones. Nothing is queued for a reader. A slow

@@ -221,7 +221,7 @@ func (r *reader) sendMessages(moved bool) {
 	switch missing, lost := r.holeAt(r.info.Next, err); {
 	case err == nil:
 		s.locked(func() { r.info.State = ReaderHistory })
-		r.announceJoins(moldcast.Range{First: r.info.Next, Next: c.next})
+		r.announceDiscontinuities(moldcast.Range{First: r.info.Next, Next: c.next})
 		if r.write(c.frames) {
 			s.locked(func() {
 				s.stats.Chunks++
@@ -244,10 +244,10 @@ func (r *reader) sendMessages(moved bool) {
 	}
 }
 
-// announceJoins precedes messages that have been read. A client must not take them
+// announceDiscontinuities precedes messages that have been read. A client must not take them
 // for a proof if they are in doubt here.
-func (r *reader) announceJoins(messages moldcast.Range) {
-	if unchecked := r.feed.rec.JoinsIn(messages); unchecked != r.unchecked {
+func (r *reader) announceDiscontinuities(messages moldcast.Range) {
+	if unchecked := r.feed.rec.DiscontinuitiesIn(messages); unchecked != r.unchecked {
 		r.unchecked = unchecked
 		r.write(soup.AppendUnchecked(nil, unchecked))
 	}

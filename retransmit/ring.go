@@ -36,5 +36,5 @@ func (r *ringView) Append(dst []byte, first moldcast.Seq, count, size int, _ boo
 // Block is never called, because nothing is on disk.
 func (r *ringView) Block(moldcast.Seq) any { return nil }
 
-// UpToJoin returns r, because a ring holds what its sender has sent.
-func (*ringView) UpToJoin(r moldcast.Range) moldcast.Range { return r }
+// UpToDiscontinuity returns r, because a ring holds what its sender has sent.
+func (*ringView) UpToDiscontinuity(r moldcast.Range) moldcast.Range { return r }

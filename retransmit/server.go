@@ -14,7 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
@@ -34,8 +34,8 @@ type Held interface {
 type View interface {
 	Held
 
-	// UpToJoin has the contract of store.View.UpToJoin.
-	UpToJoin(r moldcast.Range) moldcast.Range
+	// UpToDiscontinuity has the contract of store.View.UpToDiscontinuity.
+	UpToDiscontinuity(r moldcast.Range) moldcast.Range
 
 	// Block names the disk read that message q needs. Requests share a read if
 	// their names print alike. It is called only after store.ErrCold.
@@ -255,10 +255,10 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 		return outcome{why: onDisk, messages: n}
 	case len(packet) > moldcast.MaxDatagram:
 		return outcome{why: ReadFailed, err: errors.New("the message does not fit a datagram")}
-	case n > 0 && hidesJoin(v, packet, r.First, cold):
+	case n > 0 && hidesDiscontinuity(v, packet, r.First, cold):
 		return outcome{why: Missing, err: errors.New("the message and the one before it are large, and lie in a possible restart")}
 	case n > 0:
-		packet, n = endAtJoin(v, packet, r.First, n)
+		packet, n = endAtDiscontinuity(v, packet, r.First, n)
 		moldcast.AppendHeader(packet[:0], r.Session, r.First, uint16(n))
 		out.Data = packet
 		out.Dst = r.from
@@ -271,21 +271,21 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	return outcome{why: ReadFailed, err: err}
 }
 
-// endAtJoin shortens a packet with n messages, so that its receiver can rely on all being of one take.
-func endAtJoin(v View, packet []byte, first moldcast.Seq, n int) (shorter []byte, kept int) {
-	kept = int(v.UpToJoin(moldcast.Range{First: first, Next: first + moldcast.Seq(n)}).Len())
+// endAtDiscontinuity shortens a packet with n messages, so that its receiver can rely on all being of one take.
+func endAtDiscontinuity(v View, packet []byte, first moldcast.Seq, n int) (shorter []byte, kept int) {
+	kept = int(v.UpToDiscontinuity(moldcast.Range{First: first, Next: first + moldcast.Seq(n)}).Len())
 	_, rest := moldcast.MessagesOf(packet[moldcast.HeaderSize:], n).Split(kept)
 	return packet[:len(packet)-len(rest.Framed())], kept
 }
 
-// hidesJoin reports whether first lies in a join with its predecessor, and both are too large for one
-// answer. A receiver could not see that the previous answer has ended at the join, and would take both for a proof.
-func hidesJoin(v View, packet []byte, first moldcast.Seq, cold bool) bool {
+// hidesDiscontinuity reports whether first lies in a discontinuity with its predecessor, and both are too large for one
+// answer. A receiver could not see that the previous answer has ended at the discontinuity, and would take both for a proof.
+func hidesDiscontinuity(v View, packet []byte, first moldcast.Seq, cold bool) bool {
 	pair := moldcast.Range{First: first - 1, Next: first + 1}
-	if v.UpToJoin(pair) == pair {
+	if v.UpToDiscontinuity(pair) == pair {
 		return false
 	}
-	_, n, err := v.Append(packet[len(packet):], pair.First, 2, joins.FullAnswer, cold)
+	_, n, err := v.Append(packet[len(packet):], pair.First, 2, continuity.FullAnswer, cold)
 	return n == 1 || errors.Is(err, store.ErrCold)
 }
 

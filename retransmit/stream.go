@@ -26,8 +26,8 @@ import (
 type Recording interface {
 	Held
 
-	// JoinsIn has the contract of store.View.JoinsIn.
-	JoinsIn(r moldcast.Range) moldcast.Range
+	// DiscontinuitiesIn has the contract of store.View.DiscontinuitiesIn.
+	DiscontinuitiesIn(r moldcast.Range) moldcast.Range
 
 	// Pieces has the contract of store.View.Pieces.
 	Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error)

@@ -26,17 +26,17 @@ var day1 = moldcast.Session([]byte("DAY1      "))
 
 // tape is a single Recording in memory. Its message q has the text "message q".
 type tape struct {
-	mu          sync.Mutex
-	first, head moldcast.Seq
-	end         moldcast.Seq // 0: not ended
-	growing     bool
-	holes       []moldcast.Hole
-	joins       []moldcast.Range
-	padding     int // the most spaces after a message
-	fail        error
-	cold        moldcast.Seq  // the messages below it are on disk
-	disk        time.Duration // the duration of a disk read
-	next        *tape         // another take
+	mu              sync.Mutex
+	first, head     moldcast.Seq
+	end             moldcast.Seq // 0: not ended
+	growing         bool
+	holes           []moldcast.Hole
+	discontinuities []moldcast.Range
+	padding         int // the most spaces after a message
+	fail            error
+	cold            moldcast.Seq  // the messages below it are on disk
+	disk            time.Duration // the duration of a disk read
+	next            *tape         // another take
 }
 
 func (v *tape) Recording(s moldcast.Session) (moldcast.Session, Recording, bool) {
@@ -658,23 +658,23 @@ func TestReaderAtAGapLeavesAReplacedTake(t *testing.T) {
 	})
 }
 
-func (v *tape) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
+func (v *tape) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for _, join := range v.joins {
-		if join.Overlaps(r) {
-			bounds = bounds.Span(join)
+	for _, discontinuity := range v.discontinuities {
+		if discontinuity.Overlaps(r) {
+			bounds = bounds.Span(discontinuity)
 		}
 	}
 	return bounds
 }
 
-// The connection stays open while joins begin and end. Each step stores ten messages.
-func TestAStreamAnnouncesEachJoinBeforeItsMessages(t *testing.T) {
+// The connection stays open while discontinuities begin and end. Each step stores ten messages.
+func TestAStreamAnnouncesEachDiscontinuityBeforeItsMessages(t *testing.T) {
 	old, short, long := moldcast.Range{First: 4, Next: 6}, moldcast.Range{First: 20, Next: 22}, moldcast.Range{First: 35, Next: 99}
 	steps := []struct {
-		joins []moldcast.Range
-		want  moldcast.Range
+		discontinuities []moldcast.Range
+		want            moldcast.Range
 	}{
 		{[]moldcast.Range{old}, old},
 		{[]moldcast.Range{old}, moldcast.Range{}},
@@ -694,7 +694,7 @@ func TestAStreamAnnouncesEachJoinBeforeItsMessages(t *testing.T) {
 		defer conn.Close()
 		for i, step := range steps {
 			head := moldcast.Seq(11 + 10*i)
-			v.set(func() { v.joins, v.head = step.joins, head })
+			v.set(func() { v.discontinuities, v.head = step.discontinuities, head })
 			for conn.Next() < head {
 				e, err := conn.Read(head, time.Minute)
 				if err != nil || e.Kind == soup.Data && conn.Unchecked() != step.want {

@@ -107,4 +107,4 @@ func session(name string) moldcast.Session {
 	return s
 }
 
-func (*memView) UpToJoin(r moldcast.Range) moldcast.Range { return r }
+func (*memView) UpToDiscontinuity(r moldcast.Range) moldcast.Range { return r }

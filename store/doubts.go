@@ -15,7 +15,7 @@ func (r *Recording) AddDoubt(d moldcast.Doubt) {
 		d.Time = r.view.archive.now()
 	}
 	r.update(func(l *ledger.Ledger) bool {
-		if !d.IsJoin() {
+		if !d.IsDiscontinuity() {
 			d.Range = l.AtLimit()
 			r.mayHaveLoss = true
 		}
@@ -25,7 +25,7 @@ func (r *Recording) AddDoubt(d moldcast.Doubt) {
 }
 
 // EndDoubt removes what AddDoubt has recorded for d, because the receiver has proved it
-// or decided. It does nothing if that join was merged with others.
+// or decided. It does nothing if that discontinuity was merged with others.
 func (r *Recording) EndDoubt(d moldcast.Doubt) {
 	isSame := func(o moldcast.Doubt) bool { return o.State == d.State && ledger.IsAlike(o, d) }
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Without(isSame)) })
@@ -49,18 +49,18 @@ func (r *Recording) SettleDoubt(d moldcast.Doubt) {
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Settle(d)) })
 }
 
-// JoinsIn returns the bounds of the possible restarts that have a message in r, or the zero range.
-// A join counts until it is proved, even if it is accepted. It includes the neighbours of its messages in doubt.
-func (v *View) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
-	v.locked(func(h *holdings) { bounds = h.ledger.Doubts.JoinsIn(r) })
+// DiscontinuitiesIn returns the bounds of the possible restarts that have a message in r, or the zero range.
+// A discontinuity counts until it is proved, even if it is accepted. It includes the neighbours of its messages in doubt.
+func (v *View) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
+	v.locked(func(h *holdings) { bounds = h.ledger.Doubts.DiscontinuitiesIn(r) })
 	return bounds
 }
 
-// UpToJoin returns the leading part of r that is known to be of one take. It has at most one
+// UpToDiscontinuity returns the leading part of r that is known to be of one take. It has at most one
 // message of each possible restart, and it is empty only if r is.
 //
-// A join is stored before its messages. So call UpToJoin and JoinsIn after reading the messages.
-func (v *View) UpToJoin(r moldcast.Range) (part moldcast.Range) {
-	v.locked(func(h *holdings) { part = h.ledger.Doubts.UpToJoin(r) })
+// A discontinuity is stored before its messages. So call UpToDiscontinuity and DiscontinuitiesIn after reading the messages.
+func (v *View) UpToDiscontinuity(r moldcast.Range) (part moldcast.Range) {
+	v.locked(func(h *holdings) { part = h.ledger.Doubts.UpToDiscontinuity(r) })
 	return part
 }

@@ -77,9 +77,9 @@ func (v *View) Explain(holes []moldcast.Hole, doubts []moldcast.Doubt) Outages {
 		hasHole := slices.ContainsFunc(holes, func(h moldcast.Hole) bool {
 			return h.Reason != moldcast.Damaged && o.overlaps(h.Before, h.After)
 		})
-		hasJoin := slices.ContainsFunc(doubts, func(d moldcast.Doubt) bool {
+		hasDiscontinuity := slices.ContainsFunc(doubts, func(d moldcast.Doubt) bool {
 			return d.Reason == moldcast.Skipped && o.overlaps(v.timeOf(d.Range.First), v.timeOf(d.Range.Next-1))
 		})
-		return !hasHole && !hasJoin
+		return !hasHole && !hasDiscontinuity
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
@@ -142,7 +142,7 @@ func (k knownRecording) isNear(f *capfile.Flow, s *streams) bool {
 	return slices.ContainsFunc(s.sightings, func(seen sighting) bool {
 		began := seen.destinations[f.Dst]
 		nearest := min(max(began, k.from), k.to)
-		return time.Duration(began-nearest).Abs() < joins.NewDay
+		return time.Duration(began-nearest).Abs() < continuity.NewDay
 	})
 }
 

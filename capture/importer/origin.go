@@ -33,10 +33,10 @@ func (t *take) beginChange() error {
 	return err
 }
 
-func (t *take) OpenJoin(d moldcast.Doubt) { t.AddDoubt(d) }
+func (t *take) OpenDiscontinuity(d moldcast.Doubt) { t.AddDoubt(d) }
 
-// EndJoin ends a join that a file has proved. The file may be wrong, so the audit log names it.
-func (t *take) EndJoin(d moldcast.Doubt) {
+// EndDiscontinuity ends a discontinuity that a file has proved. The file may be wrong, so the audit log names it.
+func (t *take) EndDiscontinuity(d moldcast.Doubt) {
 	im := t.channel.im
 	if t.mayBeOwnExport(d.Range) {
 		im.report.notef("%v: %s does not rule out the possible restart %v, because it may be an export of this recording; import a capture of the line, or run `moldtape repair`",
@@ -49,7 +49,7 @@ func (t *take) EndJoin(d moldcast.Doubt) {
 }
 
 // mayBeOwnExport reports whether the current file may be an export of t, which repeats both
-// sides of any join. It is not one if it has added a message in r that t never had.
+// sides of any discontinuity. It is not one if it has added a message in r that t never had.
 func (t *take) mayBeOwnExport(r moldcast.Range) bool {
 	current := t.channel.im.current
 	hasNews := t.origin.file == current && !t.origin.news.Intersect(r).Empty()

@@ -7,10 +7,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
-// A silence of joins.NewDay begins a new take, but one wrong time must neither split a day
+// A silence of continuity.NewDay begins a new take, but one wrong time must neither split a day
 // nor join two. So a packet that is so far from its predecessor waits for its followers, and
 // moldcast.JudgeTime compares it with its neighbours. The arbiter judges an outlier by the time
 // of a neighbour, but its own time is stored.
@@ -39,7 +39,7 @@ func (at position) continuesWith(p *merge.Packet) bool {
 	return at.next != 0 && at.id == positionOf(p).id && isNear
 }
 
-func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < joins.NewDay }
+func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < continuity.NewDay }
 
 // add imports a packet, which must have an Origin. An error ends the import.
 func (c *channel) add(p *merge.Packet) error {
@@ -75,7 +75,7 @@ func (c *channel) releaseFirst() {
 	c.held = c.held[1:]
 	before, after := c.neighboursOf(p)
 	isFar := c.isSuspicious(p) && !sameDay(before, p.Stamp)
-	if isFar && moldcast.JudgeTime(before, p.Stamp, after, joins.NewDay/2) == moldcast.Outlier {
+	if isFar && moldcast.JudgeTime(before, p.Stamp, after, continuity.NewDay/2) == moldcast.Outlier {
 		c.im.report.notef("%s: channel %s: the packet at sequence %d has the wrong time %s; it is stored, but begins no new take",
 			c.im.current.Name, c.name, p.First, p.Stamp.Time().UTC().Format(time.RFC3339))
 		p.Origin.Time = p.Stamp

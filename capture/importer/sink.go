@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
@@ -65,7 +65,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 			return nil, err
 		}
 		last := v.Info().LastTime
-		running := last != nil && s.offered.Time().Sub(*last) < joins.NewDay
+		running := last != nil && s.offered.Time().Sub(*last) < continuity.NewDay
 		if v.Feed() == f && (inFile[ref.Session] || running) {
 			found = append(found, ref)
 		}
@@ -165,7 +165,7 @@ func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
 	if !s.feed.Dated() || s.feed.Counts == feed.CountsArrivals {
 		return
 	}
-	horizon := s.offered + moldcast.Stamp(joins.NewDay)
+	horizon := s.offered + moldcast.Stamp(continuity.NewDay)
 	for _, name := range slices.Compact([]moldcast.Session{created.Session, s.feed.DateName(unit, horizon)}) {
 		refs, _ := s.im.archive.Takes(created.Channel, name) // Load has reported a failure already.
 		for _, ref := range refs {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/store"
 )
 
-// This file applies the rule of package joins. Each answer is compared, admitted, stored and shown.
+// This file applies the rule of package continuity. Each answer is compared, admitted, stored and shown.
 
 // A target is what one fetch may store.
 type target struct {
@@ -22,16 +22,16 @@ func newTarget(holes []moldcast.Hole) *target {
 	return &target{holes: holes, wanted: setOf(rangesOf(holes))}
 }
 
-func (f *filler) loadJoins() {
-	f.table = joins.New(f.recordJoin)
-	for _, d := range f.w.View().Held().Joins {
+func (f *filler) loadDiscontinuities() {
+	f.table = continuity.New(f.recordDiscontinuity)
+	for _, d := range f.w.View().Held().Discontinuities {
 		f.table.Load(d)
 	}
 }
 
-// recordJoin stores a join that has begun or ended. One of the current source ends without a trace.
+// recordDiscontinuity stores a discontinuity that has begun or ended. One of the current source ends without a trace.
 // An older one has a time, and is left to prove.
-func (f *filler) recordJoin(d moldcast.Doubt) {
+func (f *filler) recordDiscontinuity(d moldcast.Doubt) {
 	switch {
 	case d.State != moldcast.Proved:
 		f.w.AddDoubt(d)
@@ -116,9 +116,9 @@ func (f *filler) store(batch []answer, to *target) error {
 	return nil
 }
 
-// admit precedes the storing of the missing messages r, and opens a join if they need one.
-func (f *filler) admit(r moldcast.Range, to *target, shown joins.Shown) {
-	fill := joins.Fill{New: r, Hole: holeOf(to.holes, r.First).Range, Shown: shown}
+// admit precedes the storing of the missing messages r, and opens a discontinuity if they need one.
+func (f *filler) admit(r moldcast.Range, to *target, shown continuity.Shown) {
+	fill := continuity.Fill{New: r, Hole: holeOf(to.holes, r.First).Range, Shown: shown}
 	if f.held.Len() == 0 {
 		f.table.Open(moldcast.Replaced, fill.Hole)
 		return
@@ -179,15 +179,15 @@ func (f *filler) recordSource(to *target) {
 	f.logProgress()
 }
 
-// show notes an answer whose messages equal all stored ones, and ends the joins that it completes.
+// show notes an answer whose messages equal all stored ones, and ends the discontinuities that it completes.
 func (f *filler) show(a answer) {
 	for _, run := range intersect([]moldcast.Range{a.shown.Range}, f.held) {
-		shown := joins.Shown{Range: run, Declared: a.shown.Declared}
+		shown := continuity.Shown{Range: run, Declared: a.shown.Declared}
 		f.delivered.Add(run)
 		f.table.Show(shown)
-		for _, seams := range shown.Seams() {
-			f.shown.Add(seams)
-			f.proof.Messages.Add(moldcast.Range{First: seams.First - 1, Next: seams.Next})
+		for _, boundaries := range shown.Boundaries() {
+			f.shown.Add(boundaries)
+			f.proof.Messages.Add(moldcast.Range{First: boundaries.First - 1, Next: boundaries.Next})
 		}
 	}
 }

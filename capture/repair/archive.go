@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
@@ -78,7 +78,7 @@ func (*archiveSource) Edge() uint64 { return edgeMessages }
 
 func (s *archiveSource) Close() { s.archive.Close() } // It was only read.
 
-// readDoubts lists the ranges whose seams may divide two takes. It also counts the accepted
+// readDoubts lists the ranges whose boundaries may divide two takes. It also counts the accepted
 // doubts, and the faults. A backup has those of its original.
 func (s *archiveSource) readDoubts() {
 	doubt := func(messages moldcast.Range) { s.doubts = append(s.doubts, widen(messages)) }
@@ -101,7 +101,7 @@ func (s *archiveSource) readDoubts() {
 	}
 }
 
-// declared returns the bounds of the doubts that have a seam of r, or the zero range.
+// declared returns the bounds of the doubts that have a boundary of r, or the zero range.
 func (s *archiveSource) declared(r moldcast.Range) (bounds moldcast.Range) {
 	for _, d := range s.doubts {
 		if d.Intersect(r).Len() > 1 {
@@ -123,7 +123,7 @@ func (s *archiveSource) checkDay(q moldcast.Seq, ours moldcast.Stamp) error {
 
 // areOfTwoDays is false if a time is unknown.
 func areOfTwoDays(a, b moldcast.Stamp) bool {
-	return min(a, b) != 0 && time.Duration(a-b).Abs() >= joins.NewDay
+	return min(a, b) != 0 && time.Duration(a-b).Abs() >= continuity.NewDay
 }
 
 // pieceAt returns the piece that begins with q, or the zero value if that cannot be read.
@@ -165,7 +165,7 @@ func (s *archiveSource) fetch(ctx context.Context, r moldcast.Range, fn func(ans
 			shown.First--
 		}
 		previous = p.Range()
-		if err := answers.add(p, joins.Shown{Range: shown, Declared: s.declared(shown)}); err != nil {
+		if err := answers.add(p, continuity.Shown{Range: shown, Declared: s.declared(shown)}); err != nil {
 			return err
 		}
 	}

@@ -48,7 +48,7 @@ func (f *filler) compareLast(ctx context.Context) (bool, error) {
 	return f.delivered.Contains(last.Next - 1), nil
 }
 
-func isLoss(d moldcast.Doubt) bool { return !d.IsJoin() && d.Reason != moldcast.Unexplained }
+func isLoss(d moldcast.Doubt) bool { return !d.IsDiscontinuity() && d.Reason != moldcast.Unexplained }
 
 // adoptEnd makes the further messages of an archive holes. A loss ends if that archive has
 // seen the end, or has received a message after the loss.

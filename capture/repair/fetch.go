@@ -8,8 +8,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
@@ -27,7 +27,7 @@ type fetch struct {
 	budget  time.Duration // of a range without progress
 	deliver func(answer) error
 
-	source     *joins.Source
+	source     *continuity.Source
 	lacksQuota bool // a range is lost for that reason
 
 	schedule   *gap.Schedule
@@ -116,8 +116,8 @@ func (f *fetch) pass(now moldcast.Instant, packets []fill.Answer) error {
 		shown := f.source.Accept(now, p.First, p.Msgs)
 		shown.Declared = cmp.Or(p.Unchecked, shown.Declared)
 		received := p.Range()
-		if f.query.isForSeams {
-			received = joins.Seams(shown.Range)
+		if f.query.isForBoundaries {
+			received = continuity.Boundaries(shown.Range)
 		}
 		f.schedule.Answered(now, p.Source, p.Range())
 		f.schedule.Fill(now, gap.Arrival{Range: received, Source: p.Source})

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -21,7 +21,7 @@ const (
 	stepMessages = 16384 // of the messages before a late join, so many are in memory at a time
 	logEvery     = 5 * time.Second
 
-	// Answers wait in a batch. In their order they need fewer joins, and fewer records of fills.
+	// Answers wait in a batch. In their order they need fewer discontinuities, and fewer records of fills.
 	batchBytes = 4 << 20
 	batchTime  = time.Second
 )
@@ -53,11 +53,11 @@ type filler struct {
 	silent   []string // the sources that could not be reached
 
 	held  *moldcast.Set // the stored messages
-	shown moldcast.Set  // the seams that equal answers of any source have covered
+	shown moldcast.Set  // the boundaries that equal answers of any source have covered
 
 	// These describe the use of the current source.
 	src       source
-	table     *joins.Table
+	table     *continuity.Table
 	delivered moldcast.Set   // it has these messages as they are stored now
 	lastTime  moldcast.Stamp // its time for the last compared message, or 0
 	stored    moldcast.Set   // the part of them that it has added
@@ -76,7 +76,7 @@ func newFiller(w writer, log *slog.Logger, by string, found verify.Report) *fill
 func (f *filler) run(ctx context.Context, sources []source) error {
 	w, log := f.w, f.log
 	before := w.View().Held()
-	for _, d := range before.WidenedJoins() {
+	for _, d := range before.WidenedDiscontinuities() {
 		w.AddDoubt(d)
 	}
 	for _, src := range sources {
@@ -119,7 +119,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	f.held = setOf(f.w.View().Coverage())
 	f.delivered.Clear()
 	f.lastTime = 0
-	f.loadJoins()
+	f.loadDiscontinuities()
 	defer f.reportFills()
 	if err := f.verifySource(ctx); err != nil {
 		return err
@@ -254,8 +254,8 @@ func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
 		if err := f.storeBackwards(answers, moldcast.Hole{Range: end, After: joined}); err != nil {
 			return err
 		}
-		// A lost answer leaves a join, which would grow with each further step.
-		if err := f.showSeams(ctx, []moldcast.Range{{First: end.First, Next: next + 1}}); err != nil {
+		// A lost answer leaves a discontinuity, which would grow with each further step.
+		if err := f.showBoundaries(ctx, []moldcast.Range{{First: end.First, Next: next + 1}}); err != nil {
 			return err
 		}
 		next = end.First
@@ -312,7 +312,7 @@ func (f *filler) fetchEnd(ctx context.Context, step moldcast.Range) (answers []a
 // because the highest piece is stored first. The seal restores the order.
 func (f *filler) storeBackwards(answers []answer, before moldcast.Hole) error {
 	to := newTarget([]moldcast.Hole{before})
-	f.admit(before.Range, to, joins.Shown{})
+	f.admit(before.Range, to, continuity.Shown{})
 	slices.SortFunc(answers, func(a, b answer) int { return cmp.Compare(b.shown.Next, a.shown.Next) })
 	for _, a := range answers {
 		slices.Reverse(a.pieces)

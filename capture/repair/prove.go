@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// This file ends joins and faults. The proof is always that overlapping answers
+// This file ends discontinuities and faults. The proof is always that overlapping answers
 // have the same messages as the recording.
 
 // verifySource makes an archive find its own faults, if it may have to prove something.
@@ -20,7 +20,7 @@ func (f *filler) verifySource(ctx context.Context) error {
 	if !isArchive {
 		return nil
 	}
-	if len(f.storedJoins())+len(f.needsOfFaults()) > 0 {
+	if len(f.storedDiscontinuities())+len(f.needsOfFaults()) > 0 {
 		if _, err := verify.Inspect(ctx, archive.archive, []store.Ref{archive.view.Ref()}); err != nil {
 			return err
 		}
@@ -29,10 +29,10 @@ func (f *filler) verifySource(ctx context.Context) error {
 	return nil
 }
 
-// storedJoins returns the open and the accepted joins that answers can end.
-func (f *filler) storedJoins() []moldcast.Doubt {
+// storedDiscontinuities returns the open and the accepted discontinuities that answers can end.
+func (f *filler) storedDiscontinuities() []moldcast.Doubt {
 	return slices.DeleteFunc(f.w.View().Info().Doubts, func(d moldcast.Doubt) bool {
-		return !d.IsJoin() || d.Reason == moldcast.Replaced
+		return !d.IsDiscontinuity() || d.Reason == moldcast.Replaced
 	})
 }
 
@@ -43,24 +43,24 @@ func (f *filler) needsOfFaults() (ranges []moldcast.Range) {
 		needed.Add(f.w.View().Extent())
 	}
 	for _, r := range needed.Ranges() {
-		ranges = append(ranges, widen(r)) // A single message has no seam.
+		ranges = append(ranges, widen(r)) // A single message has no boundary.
 	}
 	return ranges
 }
 
-// prove compares what is in doubt with the source, and ends the joins that it confirms.
+// prove compares what is in doubt with the source, and ends the discontinuities that it confirms.
 func (f *filler) prove(ctx context.Context) error {
-	stored := f.storedJoins()
+	stored := f.storedDiscontinuities()
 	links := linker{f.w.View().Extent(), subtract(f.held.Ranges(), messagesOf(stored))}
 	wanted := f.needsOfFaults()
 	for _, d := range stored {
 		wanted = append(wanted, links.of(d)...)
 	}
-	if err := f.showSeams(ctx, wanted); err != nil {
+	if err := f.showBoundaries(ctx, wanted); err != nil {
 		return err
 	}
 	if s, isServer := f.src.(*server); isServer && s.source.HasPending() {
-		if err := f.showSeams(ctx, wanted); err != nil {
+		if err := f.showBoundaries(ctx, wanted); err != nil {
 			return err
 		}
 	}
@@ -71,8 +71,8 @@ func (f *filler) prove(ctx context.Context) error {
 		f.proof.All = f.proof.All || f.equalsArchive(archive)
 	}
 	isProved := func(d moldcast.Doubt) bool { return slices.ContainsFunc(links.of(d), f.isShown) }
-	f.table.End(func(j *joins.Join) bool { return isProved(j.Doubt) })
-	for _, d := range f.storedJoins() {
+	f.table.End(func(j *continuity.Discontinuity) bool { return isProved(j.Doubt) })
+	for _, d := range f.storedDiscontinuities() {
 		if isProved(d) {
 			f.settle(d)
 		}
@@ -82,7 +82,7 @@ func (f *filler) prove(ctx context.Context) error {
 
 // isShown reports whether r is shown to be of one take.
 func (f *filler) isShown(r moldcast.Range) bool {
-	return f.shown.Includes(joins.Seams(r))
+	return f.shown.Includes(continuity.Boundaries(r))
 }
 
 func messagesOf(doubts []moldcast.Doubt) *moldcast.Set {
@@ -93,14 +93,14 @@ func messagesOf(doubts []moldcast.Doubt) *moldcast.Set {
 	return s
 }
 
-// A linker says what the proof of a join needs.
+// A linker says what the proof of a discontinuity needs.
 type linker struct {
 	extent  moldcast.Range
-	trusted []moldcast.Range // the stored messages that are in no join
+	trusted []moldcast.Range // the stored messages that are in no discontinuity
 }
 
-// of returns the ranges of which one must be shown to be of one take. Some joins have no message
-// of the lines. A source that holds only such a join may be where its wrong messages came from.
+// of returns the ranges of which one must be shown to be of one take. Some discontinuities have no message
+// of the lines. A source that holds only such a discontinuity may be where its wrong messages came from.
 func (l linker) of(d moldcast.Doubt) (links []moldcast.Range) {
 	r := d.Range.Intersect(l.extent) // One side may be pruned, or may never have existed.
 	switch {
@@ -115,14 +115,14 @@ func (l linker) of(d moldcast.Doubt) (links []moldcast.Range) {
 	return links
 }
 
-// showSeams requests the seams of some ranges that no answer has shown. The ranges may be in any order.
-func (f *filler) showSeams(ctx context.Context, ranges []moldcast.Range) error {
-	var seams moldcast.Set
+// showBoundaries requests the boundaries of some ranges that no answer has shown. The ranges may be in any order.
+func (f *filler) showBoundaries(ctx context.Context, ranges []moldcast.Range) error {
+	var boundaries moldcast.Set
 	for _, r := range intersect(intersect(setOf(ranges).Ranges(), f.held), setOf(f.src.Coverage())) {
-		seams.Add(joins.Seams(r))
+		boundaries.Add(continuity.Boundaries(r))
 	}
-	want := subtract(seams.Ranges(), &f.shown)
-	return f.fetchStored(ctx, query{want: want, stored: f.held.Bounds(), isForSeams: true}, nil)
+	want := subtract(boundaries.Ranges(), &f.shown)
+	return f.fetchStored(ctx, query{want: want, stored: f.held.Bounds(), isForBoundaries: true}, nil)
 }
 
 // equalsArchive reports whether the source has the whole recording without a doubt, up to the same end.
@@ -135,7 +135,7 @@ func (f *filler) equalsArchive(src *archiveSource) bool {
 	return isEqual && hasEnded && ourEnd == theirEnd && !hasUnsequenced
 }
 
-// combineLines shows the seams at which our lines and those of another site take turns. If each site
+// combineLines shows the boundaries at which our lines and those of another site take turns. If each site
 // has missed one of two neighbouring messages, their skips share just those two. Together
 // their lines have then delivered exactly the next number, which needs no proof.
 func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
@@ -156,7 +156,7 @@ func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 			}
 			isEqual := len(subtract(sides, &f.delivered)) == 0
 			if isEqual && followsOnLine(pieceAt(lower, pair.First), pieceAt(upper, pair.First+1)) {
-				f.shown.Add(joins.Seams(pair))
+				f.shown.Add(continuity.Boundaries(pair))
 			}
 		}
 	}
@@ -176,5 +176,5 @@ func skipsOf(v *store.View) (skips []moldcast.Range) {
 func followsOnLine(lower, upper moldcast.Piece) bool {
 	isFromLines := min(lower.Time, upper.Time) != 0 && (lower.Flags|upper.Flags)&moldcast.Repaired == 0
 	pause := time.Duration(upper.Time - lower.Time)
-	return isFromLines && pause >= -moldcast.ClockSkew && pause < joins.NewDay
+	return isFromLines && pause >= -moldcast.ClockSkew && pause < continuity.NewDay
 }

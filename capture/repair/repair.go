@@ -7,7 +7,7 @@
 // that has none of those messages is not used. At a venue's own server each request costs
 // quota, so only 32 messages on each side of one hole and the 32 highest ones are compared.
 //
-// The missing messages are then stored by the rule of package joins (answers.go). An archive is
+// The missing messages are then stored by the rule of package continuity (answers.go). An archive is
 // one long answer, except where it has a doubt itself. Each fill is recorded with its source.
 //
 // The messages before a late join are fetched too, if a source matches all of the

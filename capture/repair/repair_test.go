@@ -336,7 +336,7 @@ func TestServerMayPauseWithinItsBudget(t *testing.T) {
 	}
 }
 
-// Foreign messages that arrive before a difference shows are stored behind a join.
+// Foreign messages that arrive before a difference shows are stored behind a discontinuity.
 func TestServerThatRestartsIsRefused(t *testing.T) {
 	t.Parallel()
 	for name, held := range map[string][]moldcast.Range{
@@ -364,7 +364,7 @@ func TestServerThatRestartsIsRefused(t *testing.T) {
 					}
 					for q := moldcast.Seq(1); q <= 200; q++ {
 						c, _ := compare.Messages(w.View(), q, framed(q, 1, message), true)
-						if c.Different > 0 && w.View().JoinsIn(moldcast.Only(q)).Empty() {
+						if c.Different > 0 && w.View().DiscontinuitiesIn(moldcast.Only(q)).Empty() {
 							t.Fatalf("%s, down for %v after %d answers: message %d is foreign, and in no doubt", name, outage, answers, q)
 						}
 					}
@@ -467,7 +467,7 @@ func fillFrom(ctx context.Context, w *store.Recording, sources []source, log *sl
 	return f.Result, err
 }
 
-func TestFillFromAServerThatCannotBeComparedIsAnUncheckedJoin(t *testing.T) {
+func TestFillFromAServerThatCannotBeComparedIsADiscontinuity(t *testing.T) {
 	for oldest, want := range map[moldcast.Seq]store.Verdict{801: store.Unverified, 700: store.Intact} {
 		synctest.Test(t, func(t *testing.T) {
 			w := recording(t, moldcast.Range{First: 1, Next: 801})
@@ -486,13 +486,13 @@ func TestFillFromAServerThatCannotBeComparedIsAnUncheckedJoin(t *testing.T) {
 	}
 }
 
-func TestAJoinThatAServerGetsDuringTheRepairIsInherited(t *testing.T) {
+func TestADiscontinuityThatAServerGetsDuringTheRepairIsInherited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, hasJoin := holed(t), false
+		w, hasDiscontinuity := holed(t), false
 		src := answerInBubble(t, func(r moldcast.Request) [][]byte {
-			hasJoin = hasJoin || r.First > 60 && r.First < 140
+			hasDiscontinuity = hasDiscontinuity || r.First > 60 && r.First < 140
 			count := min(int(r.Count), 7)
-			if hasJoin && r.First <= 100 { // The join is 100..101.
+			if hasDiscontinuity && r.First <= 100 { // The discontinuity is 100..101.
 				count = min(count, int(101-r.First))
 			}
 			return [][]byte{packet(r.Session, r.First, count, message)}
@@ -531,7 +531,7 @@ func TestAFillNeedsAComparisonThatNoOwnDoubtCutsOff(t *testing.T) {
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 101, Next: 121}})
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 9, Next: 11}})
 		res, err := fillFrom(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler))
-		if err != nil || res.Messages != 90 || !w.View().JoinsIn(moldcast.Range{First: 50, Next: 51}).Empty() != isDoubted {
+		if err != nil || res.Messages != 90 || !w.View().DiscontinuitiesIn(moldcast.Range{First: 50, Next: 51}).Empty() != isDoubted {
 			t.Errorf("%v, %+v", err, w.View().Info())
 		}
 	}
@@ -567,7 +567,7 @@ func TestSourcesThatOverlapProveAFillTogether(t *testing.T) {
 	}
 }
 
-func TestAJoinOfEachReasonEndsOnceItHasNoHole(t *testing.T) {
+func TestADiscontinuityOfEachReasonEndsOnceItHasNoHole(t *testing.T) {
 	held := []moldcast.Range{{First: 1, Next: 51}, {First: 61, Next: 101}}
 	holed, whole := archiveOf(t, 0, held...), archiveOf(t, 0, moldcast.Range{First: 1, Next: 101})
 	for _, reason := range []moldcast.DoubtReason{
@@ -577,7 +577,7 @@ func TestAJoinOfEachReasonEndsOnceItHasNoHole(t *testing.T) {
 		w.AddDoubt(moldcast.Doubt{Reason: reason, Range: moldcast.Range{First: 40, Next: 70}})
 		for proved, src := range []source{holed, whole} {
 			res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
-			if err != nil || len(res.Proved) != proved || len(w.Held().Joins) != 1-proved {
+			if err != nil || len(res.Proved) != proved || len(w.Held().Discontinuities) != 1-proved {
 				t.Errorf("%s: %v, %+v", reason, err, res)
 			}
 		}
@@ -621,7 +621,7 @@ func TestAMatchOnlyBelowAHoleMustCloseIt(t *testing.T) {
 		_, w := recordingFrom(t, 0, moldcast.Range{First: 1, Next: c.hole}, moldcast.Range{First: 300, Next: 400})
 		src := archiveOf(t, c.sourceStart, moldcast.Range{First: 1, Next: c.sourceNext})
 		_, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
-		if err != nil || !w.View().JoinsIn(moldcast.Only(250)).Empty() != c.isInDoubt {
+		if err != nil || !w.View().DiscontinuitiesIn(moldcast.Only(250)).Empty() != c.isInDoubt {
 			t.Errorf("%s: %v, %+v", name, err, w.View().Info())
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
@@ -36,7 +36,7 @@ type server struct {
 	listen func() (mcast.Socket, error)
 
 	known     moldcast.Seq // a message that it has sent; the highest one that began an answer
-	source    joins.Source
+	source    continuity.Source
 	streamErr error // of the last connection, unless a message has arrived since
 }
 

@@ -66,7 +66,7 @@ func (d *quietDay) archiveOf(w *store.Recording) source {
 func (d *quietDay) serverOf(w *store.Recording) source {
 	losses := rand.New(rand.NewPCG(d.random.Uint64(), 0))
 	return answerInBubble(d.t, func(r moldcast.Request) [][]byte {
-		count := min(int(w.View().UpToJoin(r.Range()).Len()), 5)
+		count := min(int(w.View().UpToDiscontinuity(r.Range()).Len()), 5)
 		msgs, n, _ := w.View().Append(nil, r.First, count, 1000, true)
 		if n == 0 || losses.IntN(8) == 0 {
 			return nil
@@ -93,7 +93,7 @@ func (d *quietDay) venue() source {
 	})
 }
 
-// wantMixDoubted checks that an open join covers each seam between two takes.
+// wantMixDoubted checks that an open discontinuity covers each boundary between two takes.
 func (d *quietDay) wantMixDoubted(w *store.Recording) {
 	var lastTake byte
 	var last moldcast.Seq
@@ -104,7 +104,7 @@ func (d *quietDay) wantMixDoubted(w *store.Recording) {
 		}
 		for q := p.First; p.Msgs.Len() > 0; q++ {
 			take := p.Msgs.Next()[0]
-			if pair := (moldcast.Range{First: last, Next: q + 1}); last != 0 && take != lastTake && w.View().UpToJoin(pair) == pair {
+			if pair := (moldcast.Range{First: last, Next: q + 1}); last != 0 && take != lastTake && w.View().UpToDiscontinuity(pair) == pair {
 				d.t.Fatalf("%v: the takes change between %d and %d without a doubt: %+v", w.Ref(), last, q, w.View().Info())
 			}
 			lastTake, last = take, q

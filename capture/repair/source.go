@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
 const edgeMessages = 4096 // the usual result of source.Edge
@@ -53,14 +53,14 @@ type query struct {
 	want   []moldcast.Range
 	stored moldcast.Range // Requests include the neighbours that lie within these bounds.
 
-	// isForSeams says that a message counts only if its answer also has the one before it.
-	isForSeams bool
+	// isForBoundaries says that a message counts only if its answer also has the one before it.
+	isForBoundaries bool
 }
 
 // An answer holds consecutive messages of one take.
 type answer struct {
 	pieces []moldcast.Piece // Their Time is 0 if it is unknown.
-	shown  joins.Shown
+	shown  continuity.Shown
 	bytes  int // of memory
 }
 
@@ -71,7 +71,7 @@ type collector struct {
 }
 
 // add copies p. shown is what Source.Accept has returned for it.
-func (c *collector) add(p moldcast.Piece, shown joins.Shown) error {
+func (c *collector) add(p moldcast.Piece, shown continuity.Shown) error {
 	const pieceBytes = 64 // the memory of a piece without its messages
 	a := &c.answer
 	continues := p.First == a.shown.Next && shown.Declared == a.shown.Declared
@@ -81,7 +81,7 @@ func (c *collector) add(p moldcast.Piece, shown joins.Shown) error {
 		}
 	}
 	a.pieces = append(a.pieces, clonePiece(p))
-	a.shown = joins.Shown{Range: a.shown.Span(shown.Range), Declared: shown.Declared}
+	a.shown = continuity.Shown{Range: a.shown.Span(shown.Range), Declared: shown.Declared}
 	a.bytes += pieceBytes + len(p.Msgs.Framed())
 	return nil
 }

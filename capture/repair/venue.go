@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
 const venueEdge = 32 // Both edges and a short hole fit the smallest request of any venue.
@@ -62,7 +62,7 @@ func (*venue) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil
 // Fetch gives each wanted range its tries. It fails if the server has never answered,
 // refuses the login, or has no quota left.
 func (v *venue) Fetch(ctx context.Context, q query, fn func(answer) error) error {
-	f := &fetch{request: v.request, query: q, wanted: setOf(q.want), budget: v.budget, source: new(joins.Source)}
+	f := &fetch{request: v.request, query: q, wanted: setOf(q.want), budget: v.budget, source: new(continuity.Source)}
 	f.deliver = func(a answer) error {
 		v.hasAnswered = true
 		return fn(a)

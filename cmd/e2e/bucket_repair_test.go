@@ -116,8 +116,8 @@ func TestALostCopyIsAFaultUntilAnotherNodeProvesIt(t *testing.T) {
 	wantVerdict(t, dir, store.Complete)
 }
 
-// importWithJoin leaves a possible restart: a later file fills a hole, and has no stored message.
-func importWithJoin(t *testing.T, dir string) {
+// importWithDiscontinuity leaves a possible restart: a later file fills a hole, and has no stored message.
+func importWithDiscontinuity(t *testing.T, dir string) {
 	t.Helper()
 	importRanges(t, dir, 1, 101, 201, 301)
 	peer := t.TempDir()
@@ -134,7 +134,7 @@ func TestRepairEndsTheDoubtsOfABucket(t *testing.T) {
 	for i, args := range [][]string{{"repair", "E2E", "--from", filepath.Join(peer, "archive")}, accept} {
 		url := fmt.Sprint(plainURL, i)
 		node := machine(t, s)
-		importWithJoin(t, node)
+		importWithDiscontinuity(t, node)
 		Run(t, node, 1, "repair", "E2E", "--set", "bucket="+url)
 		dir := onBucket(t, s, url)
 		wantVerdict(t, dir, store.Unverified)

@@ -95,7 +95,7 @@ func TestReusedNameIsAnotherTake(t *testing.T) {
 }
 
 // Without a source of repairs, nothing can show whether the sender has restarted.
-func TestUncheckedJoinIsInTheAuditLog(t *testing.T) {
+func TestDiscontinuityIsInTheAuditLog(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
@@ -111,10 +111,10 @@ func TestUncheckedJoinIsInTheAuditLog(t *testing.T) {
 }
 
 // A receiver can recover each message, but a repair gets no proof from the replay.
-func TestAReplayEndsAnAnswerAtAnUncheckedJoin(t *testing.T) {
+func TestAReplayEndsAnAnswerAtADiscontinuity(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	dir := archiveWithJoin(t, 101, moldcast.Range{First: 50, Next: 53})
+	dir := archiveWithDiscontinuity(t, 101, moldcast.Range{First: 50, Next: 53})
 	replay := Start(t, dir, "replay", "E2E", "--interface", "lo", "--group", "239.255.87.1:"+envtest.ReservePort(t),
 		"--from-seq", "100", "--speed", "max", "--retransmit-listen", "127.0.0.1:0", "--linger", "1h")
 	asker := NewAsker(t, replay.Event("ready")["retransmit"].(string))
@@ -180,8 +180,8 @@ func TestNodeThatMissedAMillionMessagesJoinsByAStream(t *testing.T) {
 	}
 }
 
-// Two nodes see the same restart of a sender. Neither may take the other's word for the join.
-func TestPeerWithTheSameJoinProvesNothing(t *testing.T) {
+// Two nodes see the same restart of a sender. Neither may take the other's word for the discontinuity.
+func TestPeerWithTheSameDiscontinuityProvesNothing(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	wantVerdict := func(dir string, want store.Verdict) {

@@ -259,7 +259,7 @@ func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
 	late, lateHTTP = start("late", toEarly, toLate)
 
 	toEarly.advanceUntil("the recovery is under way again", middle)
-	// If both nodes lack the same messages, neither can prove the join of the other.
+	// If both nodes lack the same messages, neither can prove the discontinuity of the other.
 	afterDowntime := int(feed.head())
 	wait("the early node has synced what the late one has missed", func() bool {
 		session := channel(earlyHTTP)["sessions"].([]any)[0].(map[string]any)
@@ -289,7 +289,7 @@ func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
 		return len(s) == 1 && s[0].(map[string]any)["state"] == "ended" && Number(t, s[0].(map[string]any), "durable_seq") == int(feed.head())
 	}
 	wait("both ended", func() bool { return ended(lateHTTP) && ended(earlyHTTP) })
-	// A check that the stalled proxy has delayed leaves a join, whose proof comes later.
+	// A check that the stalled proxy has delayed leaves a discontinuity, whose proof comes later.
 	proved := func(http string) bool {
 		return channel(http)["sessions"].([]any)[0].(map[string]any)["verdict"] == "complete"
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Two nodes repair each other, and one of them has an open join. Their packets are plain MoldUDP64.
+// Two nodes repair each other, and one of them has an open discontinuity. Their packets are plain MoldUDP64.
 func TestTwoNodesSendOnlyWhatTheSpecificationDescribes(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
@@ -29,7 +29,7 @@ func TestTwoNodesSendOnlyWhatTheSpecificationDescribes(t *testing.T) {
 		ready := p.Event("ready")
 		return servingCapture{Process: p, line: DialLines(t, ready)[0], http: ready["http"].(string)}
 	}
-	dirA, dirB := archiveWithJoin(t, 1001, moldcast.Range{First: 500, Next: 505}), t.TempDir()
+	dirA, dirB := archiveWithDiscontinuity(t, 1001, moldcast.Range{First: 500, Next: 505}), t.TempDir()
 	a, b := start(dirA, lineA, serverA, serverB), start(dirB, lineB, serverB, serverA)
 	SendAll(b.line, Packet, 1, 480)
 	SendAll(b.line, Packet, 521, 1000)
@@ -53,7 +53,7 @@ func TestTwoNodesSendOnlyWhatTheSpecificationDescribes(t *testing.T) {
 		}
 	}
 
-	var announced, defaultTTL, requests, answersInJoin int
+	var announced, defaultTTL, requests, answersInDiscontinuity int
 	for _, p := range decode() {
 		switch p.to {
 		case lineA, lineB:
@@ -68,21 +68,21 @@ func TestTwoNodesSendOnlyWhatTheSpecificationDescribes(t *testing.T) {
 			if p.size != moldcast.HeaderSize+p.blockBytes || p.blocks != p.count || p.ttl != defaultTTL {
 				t.Errorf("the answer %+v", p)
 			}
-			if inJoin := min(p.first+p.count, 505) - max(p.first, 500); p.from == serverA && inJoin > 0 {
-				answersInJoin++
-				if inJoin > 1 {
+			if inDiscontinuity := min(p.first+p.count, 505) - max(p.first, 500); p.from == serverA && inDiscontinuity > 0 {
+				answersInDiscontinuity++
+				if inDiscontinuity > 1 {
 					t.Errorf("the answer %+v crosses the join", p)
 				}
 			}
 		}
 	}
-	if requests < 40 || answersInJoin < 5 {
-		t.Errorf("tshark has seen %d requests, and %d answers in the join", requests, answersInJoin)
+	if requests < 40 || answersInDiscontinuity < 5 {
+		t.Errorf("tshark has seen %d requests, and %d answers in the join", requests, answersInDiscontinuity)
 	}
 }
 
-// archiveWithJoin returns a directory whose archive has the messages below next.
-func archiveWithJoin(t *testing.T, next moldcast.Seq, join moldcast.Range) string {
+// archiveWithDiscontinuity returns a directory whose archive has the messages below next.
+func archiveWithDiscontinuity(t *testing.T, next moldcast.Seq, discontinuity moldcast.Range) string {
 	dir := t.TempDir()
 	c := startServingCapture(t, dir)
 	SendAll(c.line, Packet, 1, next-1)
@@ -97,7 +97,7 @@ func archiveWithJoin(t *testing.T, next moldcast.Seq, join moldcast.Range) strin
 	if err != nil {
 		t.Fatal(err)
 	}
-	recording.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: join})
+	recording.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: discontinuity})
 	if err := recording.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -386,14 +386,14 @@ func (d *delivered) Lose(r moldcast.Range, _ moldcast.HoleReason) {
 	d.advance(r)
 }
 
-func (d *delivered) OpenJoin(join moldcast.Doubt) {
-	if join.Reason != moldcast.Source { // Each long repair has such a join for a moment.
-		d.listener.cfg.Log.Warn("the sender may have restarted within these messages; a request server can rule that out", "messages", join)
+func (d *delivered) OpenDiscontinuity(discontinuity moldcast.Doubt) {
+	if discontinuity.Reason != moldcast.Source { // Each long repair has such a discontinuity for a moment.
+		d.listener.cfg.Log.Warn("the sender may have restarted within these messages; a request server can rule that out", "messages", discontinuity)
 	}
 	d.countDoubt(1)
 }
 
-func (d *delivered) EndJoin(moldcast.Doubt) { d.countDoubt(-1) }
+func (d *delivered) EndDiscontinuity(moldcast.Doubt) { d.countDoubt(-1) }
 
 func (d *delivered) countDoubt(sign int) {
 	if d == d.listener.take {

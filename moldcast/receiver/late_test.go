@@ -79,8 +79,8 @@ func (t *take) Lose(r moldcast.Range, _ moldcast.HoleReason) { t.lost.Add(r) }
 func (*take) Room(moldcast.Seq) bool                         { return true }
 func (*take) Mark(moldcast.Mark)                             {}
 func (*take) Withdraw()                                      {}
-func (*take) OpenJoin(moldcast.Doubt)                        {}
-func (*take) EndJoin(moldcast.Doubt)                         {}
+func (*take) OpenDiscontinuity(moldcast.Doubt)               {}
+func (*take) EndDiscontinuity(moldcast.Doubt)                {}
 func (*take) AddSender(netip.Addr)                           {}
 func (*take) AddDenial(moldcast.Denial)                      {}
 func (*take) AddOldSite(moldcast.OldSite)                    {}

@@ -34,7 +34,7 @@ func (d *slowDisk) Deliver(_ moldcast.Instant, answers []fill.Answer) fill.Recei
 func (*slowDisk) Finish(moldcast.Instant, fill.Request, gap.Outcome) {}
 
 // After a restart, each answer of a proof needs a read. If those answers were dropped, the
-// server would seem to be silent, and the join would stay unchecked.
+// server would seem to be silent, and the discontinuity would stay unchecked.
 func TestAnswersOfAServerWaitForTheDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := netip.MustParseAddrPort("127.0.0.1:9")

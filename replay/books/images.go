@@ -57,9 +57,9 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 	if image.Fault != "" {
 		s.log.Warn("a snapshot has degraded books, which may differ from the venue's", "recording", v.Ref().String(), "next", image.Next, "reason", image.Fault)
 	}
-	if held := (moldcast.Range{First: 1, Next: image.Next}); v.UpToJoin(held) != held {
+	if held := (moldcast.Range{First: 1, Next: image.Next}); v.UpToDiscontinuity(held) != held {
 		s.log.Warn("a snapshot may mix two takes, because the sender may have restarted", "recording", v.Ref().String(),
-			"messages", v.JoinsIn(held).String(), "help", "`moldtape repair` can rule that out")
+			"messages", v.DiscontinuitiesIn(held).String(), "help", "`moldtape repair` can rule that out")
 	}
 	return image, nil
 }

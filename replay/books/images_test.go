@@ -130,7 +130,7 @@ func TestImagesFollowARecordingThatIsReplaced(t *testing.T) {
 	}
 }
 
-func TestAnImageAcrossAnUncheckedJoinGetsAWarning(t *testing.T) {
+func TestAnImageAcrossADiscontinuityGetsAWarning(t *testing.T) {
 	d := newDay(t, 1000)
 	d.writer.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 500, Next: 502}})
 	d.store(1, 1001)

@@ -80,8 +80,8 @@ func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error
 	if err := s.read(&a); err != nil {
 		return a, err
 	}
-	if rec.crossesJoin(a.held()) { // A client could complete a shorter answer with those to others.
-		return a, errJoin
+	if rec.crossesDiscontinuity(a.held()) { // A client could complete a shorter answer with those to others.
+		return a, errDiscontinuity
 	}
 	// The newest message is the present, so that an old recording can be served.
 	age := time.Duration(rec.View.EstimateTime(head-1) - a.pieces[0].Time)

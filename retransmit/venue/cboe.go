@@ -21,19 +21,19 @@ var cboeLoginStatus = map[error]recovery.CboeLoginStatus{
 }
 
 var cboeStatus = map[error]recovery.CboeStatus{
-	nil:          recovery.CboeAccepted,
-	errChannel:   recovery.CboeNoUnit,
-	errCountZero: recovery.CboeTooMany,
-	errTooMany:   recovery.CboeTooMany,
-	errSeqZero:   recovery.CboeOutOfRange,
-	errBelow:     recovery.CboeOutOfRange,
-	errBeyond:    recovery.CboeOutOfRange,
-	errMissing:   recovery.CboeOutOfRange,
-	errJoin:      recovery.CboeOutOfRange,
-	errTooOld:    recovery.CboeOutOfRange,
-	errSecond:    recovery.CboeSecondQuota,
-	errMinute:    recovery.CboeMinuteQuota,
-	errDay:       recovery.CboeDayQuota,
+	nil:              recovery.CboeAccepted,
+	errChannel:       recovery.CboeNoUnit,
+	errCountZero:     recovery.CboeTooMany,
+	errTooMany:       recovery.CboeTooMany,
+	errSeqZero:       recovery.CboeOutOfRange,
+	errBelow:         recovery.CboeOutOfRange,
+	errBeyond:        recovery.CboeOutOfRange,
+	errMissing:       recovery.CboeOutOfRange,
+	errDiscontinuity: recovery.CboeOutOfRange,
+	errTooOld:        recovery.CboeOutOfRange,
+	errSecond:        recovery.CboeSecondQuota,
+	errMinute:        recovery.CboeMinuteQuota,
+	errDay:           recovery.CboeDayQuota,
 }
 
 func cboeHeartbeat(unit uint8) []byte { return recovery.CboeHeartbeat{Unit: unit}.Append(nil) }

@@ -71,7 +71,7 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 		left -= a.wanted.Len()
 		err = s.read(&a)
 		if err == nil {
-			a.pieces = moldcast.Below(a.pieces, rec.upToJoin(a.held()).Next)
+			a.pieces = moldcast.Below(a.pieces, rec.upToDiscontinuity(a.held()).Next)
 			s.show(&a)
 		}
 		if left == 0 || err != nil && !isAbsent(err) {
@@ -190,8 +190,8 @@ func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
 				return err
 			}
 			held = held.Span(a.held())
-			if rec.crossesJoin(held) {
-				return errJoin
+			if rec.crossesDiscontinuity(held) {
+				return errDiscontinuity
 			}
 			s.show(&a)
 			if err := c.sendIEX(&a, r); err != nil {

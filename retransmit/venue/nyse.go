@@ -22,7 +22,7 @@ var nyseRefusals = map[error]recovery.NYSEStatus{
 	retransmit.ErrLogin: recovery.NYSENoSourceID,
 	errSeqZero:          recovery.NYSEBadRange,
 	errCountZero:        recovery.NYSEBadRange,
-	errJoin:             recovery.NYSEBadRange,
+	errDiscontinuity:    recovery.NYSEBadRange,
 	errTooMany:          recovery.NYSETooMany,
 	errDay:              recovery.NYSEDayQuota,
 	errChannel:          recovery.NYSENoChannel,

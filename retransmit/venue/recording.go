@@ -37,15 +37,17 @@ type Served interface {
 	Await(next moldcast.Seq)
 }
 
-// upToJoin has the contract of store.View.UpToJoin.
-func (r Recording) upToJoin(held moldcast.Range) moldcast.Range {
+// upToDiscontinuity has the contract of store.View.UpToDiscontinuity.
+func (r Recording) upToDiscontinuity(held moldcast.Range) moldcast.Range {
 	if r.IsReplayed {
 		return held
 	}
-	return r.View.UpToJoin(held)
+	return r.View.UpToDiscontinuity(held)
 }
 
-func (r Recording) crossesJoin(held moldcast.Range) bool { return r.upToJoin(held) != held }
+func (r Recording) crossesDiscontinuity(held moldcast.Range) bool {
+	return r.upToDiscontinuity(held) != held
+}
 
 func (r Recording) unit() uint8 { return uint8(r.View.Feed().Unit) }
 

@@ -35,12 +35,12 @@ var (
 	errChannel = refuse(retransmit.UnknownSession, "no recording has the requested channel, unit or session")
 	errProduct = refuse(retransmit.UnknownSession, "no recording has the requested product")
 
-	errCountZero = refuse(retransmit.CountZero, "the range is empty")
-	errSeqZero   = refuse(retransmit.SeqZero, "the range includes the number 0")
-	errBelow     = refuse(retransmit.BelowFirst, "the range precedes the recording")
-	errBeyond    = refuse(retransmit.BeyondHead, "the range follows the newest message")
-	errMissing   = refuse(retransmit.Missing, "the range is missing in the recording")
-	errJoin      = refuse(retransmit.Missing, "the range crosses a possible restart of the sender; rule that out with `moldtape repair`")
+	errCountZero     = refuse(retransmit.CountZero, "the range is empty")
+	errSeqZero       = refuse(retransmit.SeqZero, "the range includes the number 0")
+	errBelow         = refuse(retransmit.BelowFirst, "the range precedes the recording")
+	errBeyond        = refuse(retransmit.BeyondHead, "the range follows the newest message")
+	errMissing       = refuse(retransmit.Missing, "the range is missing in the recording")
+	errDiscontinuity = refuse(retransmit.Missing, "the range crosses a possible restart of the sender; rule that out with `moldtape repair`")
 
 	errTooMany   = refuse(retransmit.VenueLimit, "the range is longer than the venue permits")
 	errTooOld    = refuse(retransmit.VenueLimit, "the range is older than the venue permits")

@@ -140,7 +140,7 @@ func (c *catalog) sealedOf(parts []*part) store.Sealed {
 	sealed := store.Sealed{Facts: new(ledger.Facts)}
 	var covered []ledger.TimedRange // by each part so far
 	for i, p := range parts {
-		sealed.Facts.Join(p.facts())
+		sealed.Facts.Merge(p.facts())
 		var whole ledger.TimedRange
 		for _, s := range p.segments {
 			upload := withObject(history.Upload{Number: s.Info.Number, URL: c.bucket.URL("")}, s.object())

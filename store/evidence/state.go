@@ -90,7 +90,7 @@ func (s *state) addDoubts(holes []moldcast.Hole, info store.Info) {
 	}
 	for _, d := range info.Doubts {
 		kind, text := statement.Doubt, d.Describe()
-		if d.IsJoin() {
+		if d.IsDiscontinuity() {
 			kind, text = statement.Unchecked, string(d.Reason)
 		}
 		if d.State != moldcast.Open {

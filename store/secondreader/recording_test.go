@@ -76,7 +76,7 @@ type doubt struct {
 	Reason, Time, State string
 }
 
-func (d doubt) isJoin() bool {
+func (d doubt) isDiscontinuity() bool {
 	return slices.Contains([]string{"skipped", "late", "conflict", "source", "several", "unconfirmed", "replaced"}, d.Reason)
 }
 
@@ -84,7 +84,7 @@ func (d doubt) isJoin() bool {
 func (f *facts) hasState(d doubt, state string) bool {
 	return slices.ContainsFunc(f.Doubts, func(e doubt) bool {
 		sameRange := d.First == e.First && d.Last == e.Last
-		return e.State == state && e.Reason == d.Reason && e.Time == d.Time && (sameRange || !d.isJoin())
+		return e.State == state && e.Reason == d.Reason && e.Time == d.Time && (sameRange || !d.isDiscontinuity())
 	})
 }
 
@@ -194,14 +194,14 @@ func (r *recording) verdict() string {
 			return "incomplete"
 		}
 	}
-	var accepted, join, loss bool
+	var accepted, discontinuity, loss bool
 	for _, d := range f.Doubts {
 		switch {
-		case f.hasState(d, "proved"), d.isJoin() && d.Last < floor, d.Reason == "dropped" && ended:
+		case f.hasState(d, "proved"), d.isDiscontinuity() && d.Last < floor, d.Reason == "dropped" && ended:
 		case f.hasState(d, "accepted"):
 			accepted = true
-		case d.isJoin():
-			join = true
+		case d.isDiscontinuity():
+			discontinuity = true
 		default:
 			loss = true
 		}
@@ -209,7 +209,7 @@ func (r *recording) verdict() string {
 	switch {
 	case loss || r.faulty:
 		return "incomplete"
-	case join:
+	case discontinuity:
 		return "unverified"
 	case begin == 1 && ended && f.Feed.Name != "raw" && len(r.pruned) == 0 && !accepted:
 		return "complete"

@@ -157,7 +157,7 @@ func (e *enclosure) addTime(at moldcast.Stamp) {
 // hasPacket reports whether a packet has arrived after the beginning of the period, and not after its end.
 func (e *enclosure) hasPacket() bool { return e.start.inside > e.end.outside }
 
-// checked also has the messages that enclose the period, because a join may lie next to them.
+// checked also has the messages that enclose the period, because a discontinuity may lie next to them.
 func (e *enclosure) checked() moldcast.Range {
 	return moldcast.Range{First: max(e.seqs.First, 1) - 1, Next: min(e.seqs.Next, ledger.MaxSeq-1) + 1}
 }
@@ -294,8 +294,8 @@ func (e *enclosure) isDoubtedBy(d moldcast.Doubt) bool {
 	case d.Reason == moldcast.Unexplained:
 		return true
 	case d.Reason == moldcast.Conflict, d.Reason == moldcast.Several:
-		return true // The wrong sender may also have supplied messages that the other one lost. Merged joins may include a conflict.
-	case d.IsJoin():
+		return true // The wrong sender may also have supplied messages that the other one lost. Merged discontinuities may include a conflict.
+	case d.IsDiscontinuity():
 		return d.Range.Intersect(e.checked()).Len() > 1 || !d.Range.Intersect(e.seqs).Empty()
 	}
 	// A loss lies after the last packet that had arrived by then.

@@ -126,7 +126,7 @@ var pure = []string{
 	"moldcast/venue/fields",
 	"moldcast/receiver/gap",
 	"moldcast/venue/hours",
-	"moldcast/receiver/joins",
+	"moldcast/receiver/continuity",
 	"moldcast/transport/impair",
 	"moldcast/support/measure",
 	"moldcast/publisher/quorum",

@@ -16,21 +16,21 @@ const rawCaveat = "raw feed without sequence numbers, so loss on the network can
 
 // The labels of what keeps a recording from being complete, in the order in which they are printed.
 const (
-	labelLate     = "joined late, never recorded"
-	labelLive     = "still live"
-	labelNoEnd    = "no End of Session"
-	labelNoBefore = "no packet before the period"
-	labelNoAfter  = "no packet after the period"
-	labelRunning  = "the period is not over"
-	labelChange   = "no heartbeat or end confirms the last number before the next recording"
-	labelOutside  = "no packet in the period"
-	labelAccepted = "accepted"
-	labelJoin     = "possible restart"
-	labelStranger = "from an unknown sender"
-	labelLoss     = "loss of unknown size"
+	labelLate          = "joined late, never recorded"
+	labelLive          = "still live"
+	labelNoEnd         = "no End of Session"
+	labelNoBefore      = "no packet before the period"
+	labelNoAfter       = "no packet after the period"
+	labelRunning       = "the period is not over"
+	labelChange        = "no heartbeat or end confirms the last number before the next recording"
+	labelOutside       = "no packet in the period"
+	labelAccepted      = "accepted"
+	labelDiscontinuity = "possible restart"
+	labelStranger      = "from an unknown sender"
+	labelLoss          = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelChange, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger}
+var labels = []string{labelLoss, labelDiscontinuity, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelChange, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger}
 
 // verdictLine is the last line of capture, import and sessions.
 func verdictLine(list []store.Summary) string {
@@ -111,8 +111,8 @@ func describeParts(list []verify.Recording, clause func(label string, items []st
 func eachReason(r verify.Recording, add func(label, detail string)) {
 	for _, d := range r.Doubts {
 		switch {
-		case d.IsOpenJoin():
-			add(labelJoin, d.String())
+		case d.IsOpenDiscontinuity():
+			add(labelDiscontinuity, d.String())
 		case d.IsOpenLoss():
 			add(labelLoss, d.String())
 		default:

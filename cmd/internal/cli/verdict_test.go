@@ -214,11 +214,11 @@ func TestImportIntoARecordingIsAuditedAndShown(t *testing.T) {
 	wantMatch(t, shown, `(?m)^.*\S+@\S+.*made-up\.pcap|^.*made-up\.pcap.*\S+@\S+`)
 }
 
-func TestJoinEndsOnlyWithAProofOrAnAcceptance(t *testing.T) {
+func TestDiscontinuityEndsOnlyWithAProofOrAnAcceptance(t *testing.T) {
 	t.Parallel()
 	whole := importOf(t, wholeSession("S", "m")...)
 	archive := joined(t, wholeSession("S", "m")[40:60])
-	mustExit(t, 1, archive, "repair", "S", "--from", copyOf(t, archive)) // A backup has the same join.
+	mustExit(t, 1, archive, "repair", "S", "--from", copyOf(t, archive)) // A backup has the same discontinuity.
 	wantVerdict(t, archive, "S", store.Unverified)
 	mustExit(t, 0, archive, "repair", "S", "--from", whole)
 	wantVerdict(t, archive, "S", store.Complete)
@@ -362,7 +362,7 @@ func TestEndBelowRepeatedHeartbeatsLeavesADoubt(t *testing.T) {
 	}
 }
 
-func TestSourceCannotProveAJoinWithASideThatItHasSupplied(t *testing.T) {
+func TestSourceCannotProveADiscontinuityWithASideThatItHasSupplied(t *testing.T) {
 	t.Parallel()
 	first, second := wholeSession("S", "a"), wholeSession("S", "b")
 	for i := range second {

@@ -228,8 +228,8 @@ func printLosses(w io.Writer, zone term.Zone, r verify.Recording) {
 		from, to := holeTimes(zone, h)
 		term.Fprintf(w, "missing: %v %v from %s to %s (%v)\n", r.Ref(), h, from, to, zone)
 	}
-	if i := slices.IndexFunc(r.Doubts, moldcast.Doubt.IsOpenJoin); i >= 0 {
-		term.Fprintf(w, "doubt: %v: %s\n", r.Ref(), r.Doubts[i].ExplainJoin())
+	if i := slices.IndexFunc(r.Doubts, moldcast.Doubt.IsOpenDiscontinuity); i >= 0 {
+		term.Fprintf(w, "doubt: %v: %s\n", r.Ref(), r.Doubts[i].ExplainDiscontinuity())
 	}
 	for _, o := range r.Outages {
 		term.Fprintf(w, "cause: %v: %s\n", r.Ref(), o.Describe(zone.Location))

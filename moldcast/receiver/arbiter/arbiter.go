@@ -9,8 +9,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
@@ -182,7 +182,7 @@ func (a *Arbiter) Close(now moldcast.Instant) {
 	for _, s := range a.sessions {
 		s.router.DecideAll(true)
 	}
-	a.channel.Now = now.Add(2 * joins.MaxDelay)
+	a.channel.Now = now.Add(2 * continuity.ReorderWindow)
 	for len(a.sessions) > 0 {
 		a.sessions[0].close()
 	}
@@ -200,7 +200,7 @@ func (a *Arbiter) Takes(yield func(*merge.Take) bool) {
 }
 
 // Busy reports whether packets wait for a decision, gaps for their repair, or
-// joins for their proof.
+// discontinuities for their proof.
 func (a *Arbiter) Busy() bool {
 	return slices.ContainsFunc(a.sessions, func(s *session) bool { return s.filler.Busy() || s.isUndecided() })
 }

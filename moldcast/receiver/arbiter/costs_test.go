@@ -26,9 +26,9 @@ func (s *sender) skip(n Seq) *sender {
 	return s
 }
 
-// isWhole reports whether all messages of s are in one take without a join.
+// isWhole reports whether all messages of s are in one take without a discontinuity.
 func (s *sender) isWhole() bool {
-	return len(s.takes) == 1 && s.takes[0].held.Count() == uint64(s.next-1) && len(s.takes[0].joins) == 0
+	return len(s.takes) == 1 && s.takes[0].held.Count() == uint64(s.next-1) && len(s.takes[0].discontinuities) == 0
 }
 
 func TestADistantServerGetsFewRequests(t *testing.T) {
@@ -90,7 +90,7 @@ func TestAServerThatIgnoresSomeRequestsRepairsEverything(t *testing.T) {
 		s.start()
 		s.upTo(20_000).skip(500).idle(moldcast.End, 30)
 		if !s.isWhole() {
-			t.Fatalf("seed %d, limit %d, lag %v: %v, joins %v", seed, limit, lag, s.takes, s.takes[0].joins)
+			t.Fatalf("seed %d, limit %d, lag %v: %v, joins %v", seed, limit, lag, s.takes, s.takes[0].discontinuities)
 		}
 	}
 }

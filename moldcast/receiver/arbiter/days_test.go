@@ -182,12 +182,12 @@ func (v *venue) isBest(t *take) bool {
 	if v.hasEnd {
 		want = fmt.Sprintf("%c[%v] ended current", v.letter, Range{First: 1, Next: v.next})
 	}
-	return t.String() == want && len(t.joins) == 0 && t.end%v.next == 0
+	return t.String() == want && len(t.discontinuities) == 0 && t.end%v.next == 0
 }
 
 // looksSound reports whether t has neither a hole nor a doubt.
 func (t *take) looksSound() bool {
-	return len(t.joins) == 0 && len(t.held.Missing(Range{First: t.first, Next: max(t.end, t.held.Bounds().Next)})) == 0
+	return len(t.discontinuities) == 0 && len(t.held.Missing(Range{First: t.first, Next: max(t.end, t.held.Bounds().Next)})) == 0
 }
 
 func (t *take) isOfTestSender() bool { return t.letters['a'] == nil && t.letters['x'] != nil }
@@ -300,7 +300,7 @@ var ordinaryDays = map[string]func(*venue){
 			}
 			v.goOn()
 			v.repeat(moldcast.Heartbeat, v.random.IntN(6))
-			if !failsOver { // A line proves a join only with the packets of one address.
+			if !failsOver { // A line proves a discontinuity only with the packets of one address.
 				oneOf(v.world, v.upgrade, func() {})()
 			}
 			v.note("it returns")

@@ -4,12 +4,12 @@
 // A take is one recording under a session name. Each part below has its own state and rules.
 // A part imports only those below it.
 //
-//	arbiter   Which sessions are open, and when do they close?
-//	fill      What is requested for a take, and which answers are stored?
-//	takes     Which take does a packet belong to? Which take is current?
-//	merge     Is a message new, a copy or a conflict? Where does the take end?
-//	joins     What is not yet shown to be of one take?
-//	gap       When is a missing range requested, and from which source?
+//	arbiter     Which sessions are open, and when do they close?
+//	fill        What is requested for a take, and which answers are stored?
+//	takes       Which take does a packet belong to? Which take is current?
+//	merge       Is a message new, a copy or a conflict? Where does the take end?
+//	continuity  What is not yet shown to be of one take?
+//	gap         When is a missing range requested, and from which source?
 //
 // # Sessions
 //

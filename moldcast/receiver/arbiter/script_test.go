@@ -184,7 +184,7 @@ func (w *world) sendWords(words []string) {
 func (w *world) summary() (s string) {
 	for _, t := range w.takes {
 		s += fmt.Sprintf("%v from %d: %v\n", t.name, t.first, t)
-		for _, d := range t.joins {
+		for _, d := range t.discontinuities {
 			s += fmt.Sprintf("  unchecked: %v\n", d)
 		}
 	}

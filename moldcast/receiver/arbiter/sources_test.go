@@ -14,10 +14,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
-// undoubted returns the messages of other letters than live that lie in no open join.
+// undoubted returns the messages of other letters than live that lie in no open discontinuity.
 func (t *take) undoubted(live byte) (foreign []Range) {
 	var doubted moldcast.Set
-	for _, d := range t.joins {
+	for _, d := range t.discontinuities {
 		doubted.Add(d.Range)
 	}
 	for letter, set := range t.letters {
@@ -30,7 +30,7 @@ func (t *take) undoubted(live byte) (foreign []Range) {
 	return foreign
 }
 
-// unseenBorders returns the places where the letter changes, and that no open join touches.
+// unseenBorders returns the places where the letter changes, and that no open discontinuity touches.
 func (t *take) unseenBorders() (borders []Range) {
 	if !t.isMixed() {
 		return nil
@@ -41,7 +41,7 @@ func (t *take) unseenBorders() (borders []Range) {
 		border := Range{First: parts[i].Next - 1, Next: upper.First + 1}
 		changes := t.letters['a'].Contains(border.First) != t.letters['a'].Contains(upper.First)
 		touches := func(d moldcast.Doubt) bool { return !d.Range.Intersect(border).Empty() }
-		if changes && !slices.ContainsFunc(t.joins, touches) {
+		if changes && !slices.ContainsFunc(t.discontinuities, touches) {
 			borders = append(borders, border)
 		}
 	}
@@ -49,8 +49,8 @@ func (t *take) unseenBorders() (borders []Range) {
 }
 
 // The line carries one take, with gaps anywhere, also at its head. Each server holds any part of
-// that take, of another one, or of both with a join between them. The node may be killed.
-func TestForeignRepairsHaveAnOpenJoin(t *testing.T) {
+// that take, of another one, or of both with a discontinuity between them. The node may be killed.
+func TestForeignRepairsHaveAnOpenDiscontinuity(t *testing.T) {
 	t.Parallel()
 	mixed := 0
 	for seed := range uint64(envtest.Scaled(10_000, 500)) {
@@ -103,7 +103,7 @@ func TestForeignRepairsHaveAnOpenJoin(t *testing.T) {
 }
 
 // A peer has its own lines, so it may change its take while ours continues.
-func TestAPeerThatChangesItsTakeLeavesAnOpenJoin(t *testing.T) {
+func TestAPeerThatChangesItsTakeLeavesAnOpenDiscontinuity(t *testing.T) {
 	for seed := range uint64(envtest.Scaled(2000, 100)) {
 		isStream := seed%2 == 0
 		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: isStream}}}}, seed)
@@ -117,7 +117,7 @@ func TestAPeerThatChangesItsTakeLeavesAnOpenJoin(t *testing.T) {
 				w.offer(packet(0, 0, 'a', Range{First: Seq(10*i + 201), Next: Seq(10*i + 211)}))
 			}
 			w.wait(50 * time.Millisecond)
-			if len(w.takes[0].undoubted('a')) > 0 || changesAt >= 100 && len(w.takes[0].joins) > 0 {
+			if len(w.takes[0].undoubted('a')) > 0 || changesAt >= 100 && len(w.takes[0].discontinuities) > 0 {
 				t.Fatalf("seed %d: %s", seed, w.summary())
 			}
 		}
@@ -150,7 +150,7 @@ func (w *world) serveFromPeer(r fill.Request) {
 	}
 	w.servers[r.Source] = server{'a', part}
 	w.declared = nil
-	for _, d := range w.peer.joins {
+	for _, d := range w.peer.discontinuities {
 		if d.Reason != moldcast.Skipped { // The archive cuts off the lower neighbour too.
 			d.Range.First--
 		}
@@ -158,9 +158,9 @@ func (w *world) serveFromPeer(r fill.Request) {
 	}
 }
 
-// A node proves nothing within its own join, so two nodes could wait for each other. They lose adjacent
+// A node proves nothing within its own discontinuity, so two nodes could wait for each other. They lose adjacent
 // packets, at the beginning and after pauses. Their link may be down for some seconds.
-func TestPeersThatRepairEachOtherKeepNoJoin(t *testing.T) {
+func TestPeersThatRepairEachOtherKeepNoDiscontinuity(t *testing.T) {
 	for seed := range uint64(envtest.Scaled(400, 20)) {
 		cfg := arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: seed%2 == 0}}}}
 		nodes := []*world{newWorld(t, cfg, seed), newWorld(t, cfg, seed)}
@@ -181,7 +181,7 @@ func TestPeersThatRepairEachOtherKeepNoJoin(t *testing.T) {
 			}
 		}
 		for _, w := range nodes {
-			if got := w.takes[0]; got.held.Count() != 12_000 || len(got.joins) > 0 {
+			if got := w.takes[0]; got.held.Count() != 12_000 || len(got.discontinuities) > 0 {
 				t.Fatalf("seed %d: %.500s", seed, w.summary())
 			}
 		}
@@ -194,7 +194,7 @@ func (w *world) run(script string) {
 	}
 }
 
-// The take has an open join exactly if the server's own join divides the repair from its neighbours.
+// The take has an open discontinuity exactly if the server's own discontinuity divides the repair from its neighbours.
 // All messages are fetched in any case.
 func TestADoubtOfAServerComesWithItsMessages(t *testing.T) {
 	for seed := range uint64(200) {
@@ -207,15 +207,15 @@ func TestADoubtOfAServerComesWithItsMessages(t *testing.T) {
 		w.run("A 221..300; A end=301; wait 20s")
 		isNeeded, isAllowed := theirs.Intersect(lost).Len() > 1, theirs.Overlaps(lost)
 		got := w.takes[0]
-		if hasDoubt := len(got.joins) > 0; got.held.Count() != 300 || isNeeded && !hasDoubt || hasDoubt && !isAllowed {
+		if hasDoubt := len(got.discontinuities) > 0; got.held.Count() != 300 || isNeeded && !hasDoubt || hasDoubt && !isAllowed {
 			t.Errorf("seed %d: the server doubts %v: %s", seed, theirs, w.summary())
 		}
 	}
 }
 
 // A server holds one or two takes, with a possible restart between them. The lines carry one of
-// the takes, and have gaps anywhere but in that join. The server comes up at any time.
-func TestAComparisonCountsOnlyForItsSideOfAServersJoin(t *testing.T) {
+// the takes, and have gaps anywhere but in that discontinuity. The server comes up at any time.
+func TestAComparisonCountsOnlyForItsSideOfAServersDiscontinuity(t *testing.T) {
 	for seed := range uint64(600) {
 		isStream := seed%3 == 0
 		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{Reports: isStream}}}}, seed)
@@ -225,7 +225,7 @@ func TestAComparisonCountsOnlyForItsSideOfAServersJoin(t *testing.T) {
 			w.restart = 300
 			live += byte(w.random.IntN(2))
 		}
-		isSilentlyMixed := func() bool { return len(w.takes[0].letters) > 1 && len(w.takes[0].joins) == 0 }
+		isSilentlyMixed := func() bool { return len(w.takes[0].letters) > 1 && len(w.takes[0].discontinuities) == 0 }
 		joinsAt, upAt := w.random.IntN(3), w.random.IntN(60)
 		for i := joinsAt; i < 60; i++ {
 			if i >= upAt {
@@ -243,7 +243,7 @@ func TestAComparisonCountsOnlyForItsSideOfAServersJoin(t *testing.T) {
 		}
 		w.wait(time.Minute)
 		got := w.takes[0]
-		isNeedless := w.restart == 0 && len(got.joins) > 0
+		isNeedless := w.restart == 0 && len(got.discontinuities) > 0
 		if isSilentlyMixed() || isNeedless {
 			t.Fatalf("seed %d: %s", seed, w.summary())
 		}
@@ -251,7 +251,7 @@ func TestAComparisonCountsOnlyForItsSideOfAServersJoin(t *testing.T) {
 }
 
 // Two answers of these servers may never overlap. They still prove their repairs, also after a pause.
-func TestEveryKindOfServerLeavesNoJoin(t *testing.T) {
+func TestEveryKindOfServerLeavesNoDiscontinuity(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(envtest.Scaled(1000, 40)) {
 		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{}}, Seed: seed}}, seed)
@@ -276,13 +276,13 @@ func TestEveryKindOfServerLeavesNoJoin(t *testing.T) {
 		s.lines = []int{0}
 		s.emit(moldcast.Data, perPacket)
 		s.idle(moldcast.Heartbeat, 15)
-		if got := w.takes[0]; got.held.Count() != uint64(s.next-1) || len(got.joins) > 0 {
+		if got := w.takes[0]; got.held.Count() != uint64(s.next-1) || len(got.discontinuities) > 0 {
 			t.Errorf("seed %d, padding %d, packets of %d: %.400s", seed, w.padding, w.resends, w.summary())
 		}
 	}
 }
 
-// A server may hold long parts of a hole. All of them are fetched, and nothing else leaves a join.
+// A server may hold long parts of a hole. All of them are fetched, and nothing else leaves a discontinuity.
 func TestAllThatASourceHoldsIsFetched(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(envtest.Scaled(1000, 30)) {
@@ -299,14 +299,14 @@ func TestAllThatASourceHoldsIsFetched(t *testing.T) {
 				t.Errorf("seed %d: the server has %v: %.400s", seed, w.peer.held.Ranges(), w.summary())
 			}
 		}
-		if w.peer.held.Count() == 400 && len(got.joins) > 0 {
+		if w.peer.held.Count() == 400 && len(got.discontinuities) > 0 {
 			t.Errorf("seed %d: %.400s", seed, w.summary())
 		}
 	}
 }
 
-// More long gaps are repaired at once than a recording can have joins.
-func TestManyJoinsAtOnceAllEnd(t *testing.T) {
+// More long gaps are repaired at once than a recording can have discontinuities.
+func TestManyDiscontinuitiesAtOnceAllEnd(t *testing.T) {
 	w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{}}}}, 1)
 	w.requestLoss = 0.4
 	w.servers[0] = server{'a', parseRange("1..300000")}
@@ -317,15 +317,15 @@ func TestManyJoinsAtOnceAllEnd(t *testing.T) {
 	for range 6000 {
 		w.offer(packet(0, 1, 'a', Range{First: 199_811, Next: 199_811}))
 		w.wait(10 * time.Millisecond)
-		most = max(most, len(w.takes[0].joins))
+		most = max(most, len(w.takes[0].discontinuities))
 	}
-	if got := w.takes[0]; got.held.Len() != 1 || len(got.joins) > 0 || most < 50 || most > 90 {
+	if got := w.takes[0]; got.held.Len() != 1 || len(got.discontinuities) > 0 || most < 50 || most > 90 {
 		t.Errorf("at most %d joins: %.400s", most, w.summary())
 	}
 }
 
 // A server whose answers never overlap changes its take at any moment. The hole lies anywhere, also at an end.
-func TestAdjoiningAnswersOfTwoTakesLeaveAnOpenJoin(t *testing.T) {
+func TestAdjoiningAnswersOfTwoTakesLeaveAnOpenDiscontinuity(t *testing.T) {
 	t.Parallel()
 	mixed := 0
 	for seed := range uint64(envtest.Scaled(5000, 300)) {
@@ -372,7 +372,7 @@ func TestLongRepairsOfLargeMessagesAreProved(t *testing.T) {
 	w.servers[0] = server{'a', parseRange("1..6000")}
 	w.offer(packet(0, 1, 'a', moldcast.Only(6000)))
 	w.wait(5 * time.Second)
-	if got := w.takes[0]; got.held.Count() != 6000 || len(got.joins) > 0 || w.datagrams > 7500 {
+	if got := w.takes[0]; got.held.Count() != 6000 || len(got.discontinuities) > 0 || w.datagrams > 7500 {
 		t.Errorf("%d requests: %.400s", w.datagrams, w.summary())
 	}
 }

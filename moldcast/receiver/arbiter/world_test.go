@@ -81,7 +81,7 @@ type world struct {
 	slow      bool               // the disk has not answered yet
 	servers   []server
 	peer      *take   // if set, it is the server
-	declared  []Range // the open joins of each server
+	declared  []Range // the open discontinuities of each server
 	padding   int     // of each message
 	resends   Seq     // if not 0, a server sends all packets of so many messages that a request touches
 	perRead   Seq     // if not 0, a stream delivers so many messages at a time
@@ -197,11 +197,11 @@ func (w *world) answer(a *arbiter.Arbiter, r fill.Request) {
 			part.Next = min(part.Next, part.First+Seq(min(perAnswer, 1400/(11+w.padding))))
 		}
 		p := fill.Answer{Source: r.Source}
-		for _, join := range w.declared {
-			switch shared := join.Intersect(part); {
+		for _, discontinuity := range w.declared {
+			switch shared := discontinuity.Intersect(part); {
 			case shared.Len() < 2:
 			case stream:
-				p.Unchecked = p.Unchecked.Span(join)
+				p.Unchecked = p.Unchecked.Span(discontinuity)
 			default:
 				part.Next = shared.First + 1
 			}
@@ -335,7 +335,7 @@ func (t *take) reopen() arbiter.Stored {
 	if !t.cfg.Offline {
 		t.ringFrom = t.held.Bounds().Next
 	}
-	h.Joins = slices.Clone(t.joins)
+	h.Discontinuities = slices.Clone(t.discontinuities)
 	t.closed = false
 	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h, Senders: t.senders, OldSites: t.oldSites, Denials: t.denials}
 	if len(t.times) > 0 {
@@ -369,7 +369,7 @@ type take struct {
 	first, end      Seq
 	time            moldcast.Stamp
 	current, closed bool
-	joins           []moldcast.Doubt // the open ones
+	discontinuities []moldcast.Doubt // the open ones
 	pieces          []piece
 	senders         []netip.Addr
 	oldSites        []moldcast.OldSite
@@ -382,20 +382,20 @@ type piece struct {
 	time moldcast.Stamp
 }
 
-// OpenJoin merges conflicts, as the archive does.
-func (t *take) OpenJoin(d moldcast.Doubt) {
-	for i, old := range t.joins {
+// OpenDiscontinuity merges conflicts, as the archive does.
+func (t *take) OpenDiscontinuity(d moldcast.Doubt) {
+	for i, old := range t.discontinuities {
 		if old == d || old.Reason == moldcast.Conflict && d.Reason == moldcast.Conflict {
-			t.joins[i].Range = Range{First: min(old.Range.First, d.Range.First), Next: max(old.Range.Next, d.Range.Next)}
+			t.discontinuities[i].Range = Range{First: min(old.Range.First, d.Range.First), Next: max(old.Range.Next, d.Range.Next)}
 			return
 		}
 	}
-	t.joins = append(t.joins, d)
+	t.discontinuities = append(t.discontinuities, d)
 }
 
-func (t *take) EndJoin(d moldcast.Doubt) {
+func (t *take) EndDiscontinuity(d moldcast.Doubt) {
 	t.logf("proved %v", d)
-	t.joins = slices.DeleteFunc(t.joins, func(open moldcast.Doubt) bool { return open == d })
+	t.discontinuities = slices.DeleteFunc(t.discontinuities, func(open moldcast.Doubt) bool { return open == d })
 }
 
 func (t *take) AddSender(addr netip.Addr) { t.senders = append(t.senders, addr) }

@@ -142,7 +142,7 @@ func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 	oldest := src.oldest(s.head)
 	upper := moldcast.Range{First: max(p.First, oldest, highest-min(highest, most-1)), Next: highest + 1}
 	lower := moldcast.Range{First: lowest, Next: lowest + min(p.Next-lowest, most)}
-	hasUpper := !s.cfg.Seams && upper.First < p.Next && stored.Contains(highest)
+	hasUpper := !s.cfg.Boundaries && upper.First < p.Next && stored.Contains(highest)
 	hasLower := lower.Next > p.First && lowest >= oldest && stored.Contains(lowest)
 	both := lower.Span(upper)
 	switch {

@@ -73,9 +73,9 @@ type Config struct {
 	// NoLines says that all gaps are known at the start, and that only the sources can fill them.
 	NoLines bool
 
-	// Seams says that each number stands for the border to the message before it. So a request
+	// Boundaries says that each number stands for the border to the message before it. So a request
 	// is useless without its lower neighbour.
-	Seams bool
+	Boundaries bool
 
 	// Awaited, if set, is called when the settle time of a range is over. If it reports that
 	// a slower line may still deliver the range, that time begins again.

@@ -113,7 +113,7 @@ func (s *Schedule) fail(now moldcast.Instant, p *part) {
 	}
 	p.misses++
 	p.aim = s.nextAim(p)
-	if s.cfg.Seams {
+	if s.cfg.Boundaries {
 		p.aim.end = 0
 	}
 	server := s.sources[p.source].server

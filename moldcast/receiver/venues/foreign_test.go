@@ -28,7 +28,7 @@ func (w *world) wantForeignDoubted() {
 		for p, err := cursor.NextHeld(); err != io.EOF; p, err = cursor.NextHeld() {
 			for q := must(p, err).First; p.Msgs.Len() > 0; q++ {
 				isForeign := string(p.Msgs.Next()) != w.sent[place{v.Feed().Unit, q}]
-				if isForeign && v.JoinsIn(moldcast.Range{First: q, Next: q + 1}).Empty() {
+				if isForeign && v.DiscontinuitiesIn(moldcast.Range{First: q, Next: q + 1}).Empty() {
 					w.Fatalf("%v: message %d is foreign, and the doubts are %v", v.Ref(), q, v.Info().Doubts)
 				}
 			}

@@ -81,7 +81,7 @@ func (w *world) wantDoubt(q moldcast.Seq) {
 		w.Errorf("missing: %v", holes)
 	}
 	for _, v := range w.archive.Views() {
-		if v.JoinsIn(moldcast.Range{First: q, Next: q + 1}).Empty() {
+		if v.DiscontinuitiesIn(moldcast.Range{First: q, Next: q + 1}).Empty() {
 			w.Errorf("%v has no doubt about message %d: %v", v.Ref(), q, v.Info().Doubts)
 		}
 	}
@@ -93,13 +93,13 @@ func (w *world) wantNoProof(q moldcast.Seq) {
 	w.holes() // This compares each message.
 	for _, v := range w.archive.Views() {
 		_, n, _ := v.Append(nil, q-1, 2, moldcast.MaxDatagram, true)
-		if n == 2 && v.JoinsIn(moldcast.Only(q)).Empty() {
+		if n == 2 && v.DiscontinuitiesIn(moldcast.Only(q)).Empty() {
 			w.Errorf("%v has no doubt about message %d: %v", v.Ref(), q, v.Info().Doubts)
 		}
 	}
 }
 
-// However the messages 21 to 2520 come from a moldtape server, they do not prove its join.
+// However the messages 21 to 2520 come from a moldtape server, they do not prove its discontinuity.
 func TestADoubtOfOurServerIsNeverProved(t *testing.T) {
 	envtest.LongOnly(t)
 	ways := map[string]func(*world){
@@ -127,7 +127,7 @@ func TestADoubtOfOurServerIsNeverProved(t *testing.T) {
 					record(w)
 					w.stop()
 					for range 2 { // The second repair could prove what the first has stored.
-						// The messages before a late join are optional, so that repair may stop at the server's join.
+						// The messages before a late join are optional, so that repair may stop at the server's discontinuity.
 						mayStop := name == "repair of late join"
 						if err := w.repair(); (err == nil) != (joinAt == 0) && (err != nil || !mayStop) {
 							w.Errorf("the result of the repair is %v", err)
@@ -157,7 +157,7 @@ func TestADoubtOfOurServerElsewhereSpoilsNothing(t *testing.T) {
 	})
 }
 
-// The second server is the venue. It has the whole join in one answer.
+// The second server is the venue. It has the whole discontinuity in one answer.
 func TestASecondServerProvesWhatTheFirstDoubts(t *testing.T) {
 	each(t, []string{recovery.IEX}, func(w *world) {
 		second, addSecond := w.config, w.add

@@ -269,7 +269,7 @@ func TestForeignAnswersAreNeverStoredUnnoticed(t *testing.T) {
 				w.run(10 * time.Second)
 				w.loseEvery.Store(0)
 				w.run(40 * time.Second)
-				if seed%2 == 0 || w.archive.Views()[0].JoinsIn(moldcast.Range{First: 1, Next: w.next}).Empty() {
+				if seed%2 == 0 || w.archive.Views()[0].DiscontinuitiesIn(moldcast.Range{First: 1, Next: w.next}).Empty() {
 					w.holes() // This compares each message.
 				}
 			})
@@ -290,7 +290,7 @@ func TestAnAnswerFromAfterARestartFillsNothingUnnoticed(t *testing.T) {
 		w.resend(w.group, 21)
 		w.run(8 * time.Second)
 		for _, v := range w.archive.Views() {
-			if v.Ref().Take == 1 && len(v.Holes()) != 1 && v.JoinsIn(moldcast.Only(21)).Empty() {
+			if v.Ref().Take == 1 && len(v.Holes()) != 1 && v.DiscontinuitiesIn(moldcast.Only(21)).Empty() {
 				w.Errorf("%v has the holes %v, and no doubt", v.Ref(), v.Holes())
 			}
 		}

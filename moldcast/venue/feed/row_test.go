@@ -110,7 +110,7 @@ func TestAnyRowFindsTheNumbersAndWritesTheDatagramAgain(t *testing.T) {
 	}
 }
 
-// A comparison of one message must show that two takes differ, or a join would be proved falsely.
+// A comparison of one message must show that two takes differ, or a discontinuity would be proved falsely.
 func TestEachMessageOfAWholeDatagramDependsOnItsBytes(t *testing.T) {
 	const header = "06 001a 4f 20 00 00000007 03" + ctaTime
 	ours, theirs := parse(t, "opra", datagram(header+"4f6b 4f6b 00")).Msgs, parse(t, "opra", datagram(header+"4f6b 4f71 00")).Msgs

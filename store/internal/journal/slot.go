@@ -61,7 +61,7 @@ func (r *SlotRun) numbers() [9]*moldcast.Seq {
 // Restore adds to a ledger what the entry knows, because records are damaged or unwritten.
 // The flag isNewer says that the entry is newer than the last intact record of facts.
 func (r SlotRun) Restore(l *ledger.Ledger, isNewer bool) {
-	l.Join(ledger.Facts{Start: r.First, Known: max(r.Known, r.Refused), End: r.End, Refused: r.Refused})
+	l.Merge(ledger.Facts{Start: r.First, Known: max(r.Known, r.Refused), End: r.End, Refused: r.Refused})
 	if !isNewer || r.First == 0 { // The entry of a new run has no bounds yet.
 		return
 	}

@@ -19,14 +19,14 @@ type Doubts []moldcast.Doubt
 // Two senders that conflict at two places may have been mixed in between, where only one
 // of them was received. So all conflicts form one doubt. So do the losses of one reason.
 func (ds Doubts) With(d moldcast.Doubt) Doubts {
-	standsAlone := d.IsJoin() && d.Reason != moldcast.Conflict
+	standsAlone := d.IsDiscontinuity() && d.Reason != moldcast.Conflict
 	i := slices.IndexFunc(ds, func(o moldcast.Doubt) bool {
 		return o.State == d.State && o.Reason == d.Reason && (o.Range == d.Range || !standsAlone)
 	})
 	if i < 0 {
 		return append(slices.Clone(ds), d).bounded()
 	}
-	if d.IsJoin() {
+	if d.IsDiscontinuity() {
 		d.Range = ds[i].Range.Span(d.Range)
 		if d.Range == ds[i].Range {
 			return ds
@@ -55,18 +55,18 @@ func (ds Doubts) Unproved() (n uint64) {
 	return n
 }
 
-// JoinsIn returns the bounds of the unproved joins that have a message in r, or the zero range.
-func (ds Doubts) JoinsIn(r moldcast.Range) (bounds moldcast.Range) {
+// DiscontinuitiesIn returns the bounds of the unproved discontinuities that have a message in r, or the zero range.
+func (ds Doubts) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
 	for _, d := range ds {
-		if join := sidesOf(d); join.Overlaps(r) {
-			bounds = bounds.Span(join)
+		if discontinuity := sidesOf(d); discontinuity.Overlaps(r) {
+			bounds = bounds.Span(discontinuity)
 		}
 	}
 	return bounds
 }
 
-// UpToJoin returns the longest leading part of r that has at most one message of each unproved join.
-func (ds Doubts) UpToJoin(r moldcast.Range) moldcast.Range {
+// UpToDiscontinuity returns the longest leading part of r that has at most one message of each unproved discontinuity.
+func (ds Doubts) UpToDiscontinuity(r moldcast.Range) moldcast.Range {
 	for _, d := range ds {
 		if shared := sidesOf(d).Intersect(r); shared.Len() > 1 {
 			r.Next = shared.First + 1
@@ -75,10 +75,10 @@ func (ds Doubts) UpToJoin(r moldcast.Range) moldcast.Range {
 	return r
 }
 
-// sidesOf returns the range from one side of an unproved join to the other, or else the zero range.
+// sidesOf returns the range from one side of an unproved discontinuity to the other, or else the zero range.
 func sidesOf(d moldcast.Doubt) moldcast.Range {
 	switch {
-	case !d.IsJoin() || d.State == moldcast.Proved:
+	case !d.IsDiscontinuity() || d.State == moldcast.Proved:
 		return moldcast.Range{}
 	case d.Reason == moldcast.Skipped:
 		return d.Range
@@ -108,11 +108,11 @@ func (ds Doubts) Abandoned() Doubts {
 }
 
 // Settle gives a doubt the state of d, and adds d if it is new. A proved doubt stays
-// in the list, so that it also ends in the copies of other nodes; see Join.
-func (ds Doubts) Settle(d moldcast.Doubt) Doubts { return ds.Join(Doubts{d}) }
+// in the list, so that it also ends in the copies of other nodes; see Merge.
+func (ds Doubts) Settle(d moldcast.Doubt) Doubts { return ds.Merge(Doubts{d}) }
 
-// Join adds the doubts of another copy. If both have one, the further state counts.
-func (ds Doubts) Join(others Doubts) Doubts {
+// Merge adds the doubts of another copy. If both have one, the further state counts.
+func (ds Doubts) Merge(others Doubts) Doubts {
 	joined := slices.Clone(ds)
 	for _, d := range others {
 		i := slices.IndexFunc(joined, func(o moldcast.Doubt) bool { return isSame(o, d) })
@@ -133,7 +133,7 @@ func isSame(a, b moldcast.Doubt) bool { return a.Time == b.Time && IsAlike(a, b)
 
 // IsAlike reports whether two doubts have the same reason and place. A loss moves with the head.
 func IsAlike(a, b moldcast.Doubt) bool {
-	return a.Reason == b.Reason && (a.Range == b.Range || !a.IsJoin())
+	return a.Reason == b.Reason && (a.Range == b.Range || !a.IsDiscontinuity())
 }
 
 // bounded sorts and shortens a list that nobody shares. The result doubts at least the
@@ -158,13 +158,13 @@ func (ds Doubts) bounded() Doubts {
 // nearest returns the two closest doubts that can be merged, or equal numbers.
 func (ds Doubts) nearest() (lower, upper int) {
 	type class struct {
-		isJoin bool
-		state  moldcast.DoubtState
+		isDiscontinuity bool
+		state           moldcast.DoubtState
 	}
 	previous := map[class]int{}
 	least := ^uint64(0)
 	for j, d := range ds {
-		c := class{d.IsJoin(), d.State}
+		c := class{d.IsDiscontinuity(), d.State}
 		if i, ok := previous[c]; ok {
 			if size := ds[i].Range.Span(d.Range).Len(); size < least {
 				lower, upper = i, j
@@ -179,7 +179,7 @@ func (ds Doubts) nearest() (lower, upper int) {
 func merge(a, b moldcast.Doubt) moldcast.Doubt {
 	a.Range = a.Range.Span(b.Range)
 	a.Time = max(a.Time, b.Time)
-	if a.IsJoin() && a.Reason != moldcast.Replaced {
+	if a.IsDiscontinuity() && a.Reason != moldcast.Replaced {
 		a.Reason = moldcast.Several
 	}
 	return a
@@ -194,11 +194,11 @@ func (l *Ledger) Remaining(writing bool) []moldcast.Doubt {
 	}
 	remaining := []moldcast.Doubt{}
 	for _, d := range doubts {
-		if d.State == moldcast.Open && !d.IsJoin() {
+		if d.State == moldcast.Open && !d.IsDiscontinuity() {
 			d.Range = l.AtLimit() // Packets from before the loss may have been stored since.
 		}
 		headIsKnown := d.Reason == moldcast.Dropped && l.Ended() // The dropped messages are holes.
-		isPruned := d.IsJoin() && l.Floor() > 0 && min(d.Range.Next, l.Head()) <= l.Floor()
+		isPruned := d.IsDiscontinuity() && l.Floor() > 0 && min(d.Range.Next, l.Head()) <= l.Floor()
 		counts := d.State != moldcast.Proved && d.State != moldcast.Provisional
 		if counts && !headIsKnown && !isPruned {
 			remaining = append(remaining, d)

@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-func TestBoundedDoubtsStillCoverEveryJoin(t *testing.T) {
+func TestBoundedDoubtsStillCoverEveryDiscontinuity(t *testing.T) {
 	random := envtest.Rand(32, 2)
 	reasons := []moldcast.DoubtReason{moldcast.Skipped, moldcast.Late, moldcast.Source, moldcast.Conflict}
 	var doubts ledger.Doubts
@@ -24,7 +24,7 @@ func TestBoundedDoubtsStillCoverEveryJoin(t *testing.T) {
 		t.Errorf("%d doubts are stored", len(doubts))
 	}
 	for _, r := range added {
-		if !slices.ContainsFunc(doubts, func(d moldcast.Doubt) bool { return d.IsOpenJoin() && d.Range.Intersect(r) == r }) {
+		if !slices.ContainsFunc(doubts, func(d moldcast.Doubt) bool { return d.IsOpenDiscontinuity() && d.Range.Intersect(r) == r }) {
 			t.Fatalf("the join %v is forgotten", r)
 		}
 	}
@@ -35,7 +35,7 @@ func TestSettledDoubtStaysSettledInAnyOrderOfCopies(t *testing.T) {
 	for _, state := range []moldcast.DoubtState{moldcast.Accepted, moldcast.Proved} {
 		settled := open
 		settled.State = state
-		for _, joined := range []ledger.Doubts{ledger.Doubts{open}.Settle(settled), ledger.Doubts{settled}.Join(ledger.Doubts{open})} {
+		for _, joined := range []ledger.Doubts{ledger.Doubts{open}.Settle(settled), ledger.Doubts{settled}.Merge(ledger.Doubts{open})} {
 			if !slices.Equal(joined, ledger.Doubts{settled}) {
 				t.Errorf("%s: %+v", state, joined)
 			}

@@ -236,7 +236,7 @@ func (l *Ledger) Resume() moldcast.Held {
 	if h.Ended {
 		h.End = l.End
 	}
-	h.Joins = slices.DeleteFunc(l.Remaining(true), func(d moldcast.Doubt) bool { return !d.IsOpenJoin() })
+	h.Discontinuities = slices.DeleteFunc(l.Remaining(true), func(d moldcast.Doubt) bool { return !d.IsOpenDiscontinuity() })
 	return h
 }
 

@@ -129,14 +129,14 @@ func addBounded[T comparable](list *[]T, v T) bool {
 	return isNew
 }
 
-// Join adds what another copy knows about the same take. It never narrows the bounds.
-func (f *Facts) Join(o Facts) {
+// Merge adds what another copy knows about the same take. It never narrows the bounds.
+func (f *Facts) Merge(o Facts) {
 	f.Start = Lowest(f.Start, o.Start)
 	f.Known = max(f.Known, o.Known)
 	f.End = max(f.End, o.End)
 	f.Refused = max(f.Refused, o.Refused)
 	f.RefusedTime = max(f.RefusedTime, o.RefusedTime)
-	f.Doubts = f.Doubts.Join(o.Doubts)
+	f.Doubts = f.Doubts.Merge(o.Doubts)
 	f.SupersededBy = cmp.Or(f.SupersededBy, o.SupersededBy)
 	f.Feed = cmp.Or(f.Feed, o.Feed)
 	f.Skew = cmp.Or(f.Skew, o.Skew)
@@ -157,7 +157,7 @@ func (f *Facts) Update(o Facts) {
 	case o.Revision > f.Revision:
 		*f = o
 	case o.Revision == f.Revision:
-		f.Join(o)
+		f.Merge(o)
 	}
 }
 

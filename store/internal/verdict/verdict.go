@@ -62,7 +62,7 @@ func Of(e Evidence) Verdict {
 	switch {
 	case e.Missing > 0, e.Damaged, slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenLoss):
 		return Incomplete
-	case slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenJoin):
+	case slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenDiscontinuity):
 		return Unverified
 	case isWhole && len(e.Doubts) == 0:
 		return Complete

@@ -7,15 +7,15 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 )
 
 // Answer holds messages from a source of repairs.
 type Answer struct {
 	merge.Packet
 	Source    int            // the index in gap.Config.Sources
-	Unchecked moldcast.Range // the joins that a recovery stream has declared
+	Unchecked moldcast.Range // the discontinuities that a recovery stream has declared
 	Time      moldcast.Stamp // when the source has received the messages, or 0
 
 	repairer *repairer // if the source has chosen its recording for that take
@@ -107,8 +107,8 @@ func (f *repairer) receive(answer []Answer) Receipt {
 	case match == merge.Pending:
 		return Repeat
 	case match == merge.Different:
-		// An open join or another take explains the difference.
-		isSurprise := len(f.router.Takes) == 1 && f.router.Runs == 0 && !t.Joins.Touches(whole)
+		// An open discontinuity or another take explains the difference.
+		isSurprise := len(f.router.Takes) == 1 && f.router.Runs == 0 && !t.Discontinuities.Touches(whole)
 		if t.Sources[first.Source].Reject(ch.Now) && isSurprise {
 			ch.Counters.Conflicts++
 		}
@@ -150,7 +150,7 @@ func (f *repairer) repeatRefused(source int) {
 	}
 }
 
-// believes reports whether p may be stored behind a join, although it repeats no stored message.
+// believes reports whether p may be stored behind a discontinuity, although it repeats no stored message.
 func (f *repairer) believes(p *Answer) bool {
 	t := f.take
 	ch, source := f.channel, &t.Sources[p.Source]
@@ -191,7 +191,7 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	t := f.take
 	ch, first := f.channel, &answer[0]
 	whole := rangeOf(answer)
-	var shown joins.Shown
+	var shown continuity.Shown
 	for i := range answer {
 		part := t.Sources[first.Source].Accept(ch.Now, answer[i].First, answer[i].Msgs)
 		shown.Range = shown.Span(part.Range)
@@ -208,7 +208,7 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	// A batch without a stored message may consist of the answers to other customers.
 	isUnreadable := !t.Gaps.Hole(whole.First).Range.Includes(whole)
 	if match == merge.Unknown && (isBatch || isUnreadable) {
-		shown = joins.Shown{}
+		shown = continuity.Shown{}
 	}
 	t.Gaps.Answered(ch.Now, first.Source, whole)
 	f.proofs.Answered(ch.Now, first.Source, whole)
@@ -225,20 +225,20 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 	f.show(shown, first)
 }
 
-// show passes a stored answer to the joins.
-func (f *repairer) show(shown joins.Shown, first *Answer) {
+// show passes a stored answer to the discontinuities.
+func (f *repairer) show(shown continuity.Shown, first *Answer) {
 	t := f.take
 	shown.Range = shown.Intersect(t.Stored())
 	if missing, _ := t.Gaps.Missing(shown.Range); !missing.Empty() {
 		return
 	}
 	if !f.proofs.Complete() {
-		progress := joins.Shown{Range: shown.Range, Declared: first.Unchecked} // A pending seam is progress too.
-		for _, seams := range progress.Seams() {
-			f.proofs.Fill(f.channel.Now, gap.Arrival{Range: seams, Source: first.Source})
+		progress := continuity.Shown{Range: shown.Range, Declared: first.Unchecked} // A pending boundary is progress too.
+		for _, boundaries := range progress.Boundaries() {
+			f.proofs.Fill(f.channel.Now, gap.Arrival{Range: boundaries, Source: first.Source})
 		}
 	}
-	t.Joins.Show(shown)
+	t.Discontinuities.Show(shown)
 }
 
 // fillGaps stores the missing messages of a piece, and calls admit before each range of them.
@@ -258,7 +258,7 @@ func (f *repairer) fillGaps(rest moldcast.Piece, source int, admit func(moldcast
 }
 
 // admit precedes the storing of the new messages r, which no line has delivered. by is nil for an answer to us.
-func (f *repairer) admit(r moldcast.Range, shown joins.Shown, by any) {
+func (f *repairer) admit(r moldcast.Range, shown continuity.Shown, by any) {
 	t := f.take
 	if t.Lowest == 0 {
 		if f.channel.Overdue(t.Active) {
@@ -271,5 +271,5 @@ func (f *repairer) admit(r moldcast.Range, shown joins.Shown, by any) {
 	if r.First < t.Head {
 		hole = t.HoleAt(r.First).Range
 	}
-	t.Joins.Admit(joins.Fill{New: r, Hole: hole, HasLower: r.First > t.Lowest, HasUpper: r.First < t.Head, Shown: shown, By: by})
+	t.Discontinuities.Admit(continuity.Fill{New: r, Hole: hole, HasLower: r.First > t.Lowest, HasUpper: r.First < t.Head, Shown: shown, By: by})
 }

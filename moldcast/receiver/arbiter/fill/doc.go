@@ -3,15 +3,15 @@
 // # Requests
 //
 // Each take has two schedules of package gap. One requests missing messages, with their stored
-// neighbours. The other requests a proof: the part of a join that no answer has shown. A proof begins when
-// the join has no hole left. A take that is only loaded, or silent for a minute without an open gap or proof,
+// neighbours. The other requests a proof: the part of a discontinuity that no answer has shown. A proof begins when
+// the discontinuity has no hole left. A take that is only loaded, or silent for a minute without an open gap or proof,
 // requests nothing. A venue's own server is only asked about the newest take. What a client requests
 // below the take is requested once, and extends the take if it is answered.
 //
 // # Answers
 //
 // An answer is compared with the stored messages. It only fills what is known to be missing.
-// Package joins says whether its messages need a join.
+// Package continuity says whether its messages need a discontinuity.
 //
 //	the answer                        its missing messages
 //	repeats a message with its bytes  are stored
@@ -30,7 +30,7 @@
 //
 // These never begin a take. They wait until a line continues the take, and are ignored near a restart
 // or far before a late join. They lack the neighbours of our gap. So their sender must repeat a message
-// of the lines at some time. Until then, its packets cannot raise the head, and are stored behind a join.
-// They also get a join if the lines are silent. A sender that contradicts the take is not used.
+// of the lines at some time. Until then, its packets cannot raise the head, and are stored behind a discontinuity.
+// They also get a discontinuity if the lines are silent. A sender that contradicts the take is not used.
 // The answer of a request server in a file counts as a packet of a line if no take is within 12 hours.
 package fill

@@ -34,7 +34,7 @@ type repairer struct {
 	requests *[]Request
 	isClosed bool
 
-	proofs     *gap.Schedule  // It misses the seams of joins, and not messages.
+	proofs     *gap.Schedule  // It misses the boundaries of discontinuities, and not messages.
 	wanted     moldcast.Range // includes what clients have requested below the take
 	forClients gap.Ration     // see requestBelow
 
@@ -53,7 +53,7 @@ func (s *Filler) NewTake(name moldcast.Session, unit uint32, rec merge.Recording
 	f := &repairer{channel: s.channel, router: s.router, unit: unit, requests: &s.requests, resenders: map[resenderID]*resender{}}
 	f.take = merge.NewTake(s.channel, name, rec, f)
 	gaps := s.channel.Gap
-	proofs := gap.Config{Sources: gaps.Sources, Threshold: gaps.Threshold, Pace: gaps.Pace, Seed: gaps.Seed, OldestFirst: true, Seams: true}
+	proofs := gap.Config{Sources: gaps.Sources, Threshold: gaps.Threshold, Pace: gaps.Pace, Seed: gaps.Seed, OldestFirst: true, Boundaries: true}
 	f.proofs = gap.New(proofs, prover{f}, new(gap.Counters))
 	s.repairers = append(s.repairers, f)
 	return f.take
@@ -87,7 +87,7 @@ func (s *Filler) Poll(requests []Request) (_ []Request, next moldcast.Instant) {
 	return requests, next
 }
 
-// Busy reports whether gaps wait for their repair, or joins for their proof.
+// Busy reports whether gaps wait for their repair, or discontinuities for their proof.
 func (s *Filler) Busy() bool {
 	return slices.ContainsFunc(s.repairers, func(f *repairer) bool { return f.take.Active != 0 && f.isBusy() })
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 )
 
 // maxClientPause keeps a client from spending the quota on messages that nobody has.
@@ -80,7 +80,7 @@ func (f *repairer) Request(source int, missing moldcast.Range, spare bool) {
 	f.request(Request{Range: missing, Source: source, Spare: spare, schedule: f.take.Gaps}, f.take.Sender)
 }
 
-func (f *repairer) JoinEnded(r moldcast.Range) { f.proofs.Forget(joins.Seams(r)) }
+func (f *repairer) DiscontinuityEnded(r moldcast.Range) { f.proofs.Forget(continuity.Boundaries(r)) }
 
 // A prover is the gap.Owner of the schedule of proofs.
 type prover struct{ *repairer }
@@ -147,19 +147,19 @@ func (f *repairer) pollRefused() moldcast.Instant {
 	return next
 }
 
-// scheduleProofs requests what no answer has shown of a join. While the join has a hole,
+// scheduleProofs requests what no answer has shown of a discontinuity. While the discontinuity has a hole,
 // the repair of that may still be the proof.
 func (f *repairer) scheduleProofs() {
 	t := f.take
-	for _, j := range t.Joins.Joins() {
+	for _, j := range t.Discontinuities.Provable() {
 		missing, _ := t.Gaps.Missing(j.Range)
-		requested, _ := f.proofs.Missing(joins.Seams(j.Range))
+		requested, _ := f.proofs.Missing(continuity.Boundaries(j.Range))
 		isDue := missing.Empty() && j.Last() < t.Head && requested.Empty()
 		if !isDue {
 			continue
 		}
-		for _, seams := range t.Joins.Unshown(j.Range.Intersect(t.Stored())) {
-			f.proofs.AddOld(f.channel.Now, moldcast.Hole{Range: seams})
+		for _, boundaries := range t.Discontinuities.Unshown(j.Range.Intersect(t.Stored())) {
+			f.proofs.AddOld(f.channel.Now, moldcast.Hole{Range: boundaries})
 		}
 	}
 }

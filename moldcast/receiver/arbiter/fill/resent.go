@@ -8,8 +8,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 )
 
 // This file has the rules for retransmissions on a line or in a file, which we have not requested.
@@ -85,7 +85,7 @@ func (f *repairer) lastHeard() moldcast.Stamp { return max(f.take.LastStamp, f.t
 func (f *repairer) isNearRestart(at moldcast.Stamp) bool {
 	isOver := f.lastHeard() <= at
 	isYoung := time.Duration(at-f.take.History.From) < f.channel.Heartbeat
-	if isOver && (f.router.MayRestart(f.take) || time.Duration(at-f.lastHeard()) >= joins.NewDay) {
+	if isOver && (f.router.MayRestart(f.take) || time.Duration(at-f.lastHeard()) >= continuity.NewDay) {
 		return true
 	}
 	return slices.ContainsFunc(f.router.Takes, func(o *merge.Take) bool {
@@ -137,12 +137,12 @@ func (f *repairer) proveResender(by *resender, p *merge.Packet) {
 	t := f.take
 	by.differs = false
 	by.equal = max(p.First, t.Lowest, t.Gaps.Hole(p.First).Range.Next)
-	t.Joins.End(func(j *joins.Join) bool { return j.By == by && f.vouchesFor(by, j.Range) })
+	t.Discontinuities.End(func(j *continuity.Discontinuity) bool { return j.By == by && f.vouchesFor(by, j.Range) })
 }
 
 // vouchesFor reports whether a resender has repeated a message of the take that r lies in.
 func (f *repairer) vouchesFor(by *resender, r moldcast.Range) bool {
-	return by.equal != 0 && !f.take.Joins.Divides(r.Span(moldcast.Only(by.equal)))
+	return by.equal != 0 && !f.take.Discontinuities.Divides(r.Span(moldcast.Only(by.equal)))
 }
 
 // admitResent precedes the storing of new messages that we have not requested. Such answers lack
@@ -150,11 +150,11 @@ func (f *repairer) vouchesFor(by *resender, r moldcast.Range) bool {
 func (f *repairer) admitResent(by *resender, r moldcast.Range) {
 	by.filled = by.filled.Span(r)
 	if f.vouchesFor(by, r) {
-		f.take.Joins.NoteRepair(r)
+		f.take.Discontinuities.NoteRepair(r)
 		return
 	}
 	f.uncompared = f.uncompared.Span(r)
-	f.admit(r, joins.Shown{}, by)
+	f.admit(r, continuity.Shown{}, by)
 }
 
 // cutAtKnown removes the messages that no line has announced. Those of another channel
@@ -184,7 +184,7 @@ func (f *repairer) disputeResent(by *resender, p *merge.Packet) {
 	f.take.Recording.Refuse(p)
 	by.differs = true
 	by.equal = 0
-	f.take.Joins.Open(moldcast.Conflict, by.filled)
+	f.take.Discontinuities.Open(moldcast.Conflict, by.filled)
 }
 
 // fillFrom stores the messages of p that the take lacks, also beyond its ends.
@@ -223,7 +223,7 @@ func (s *Filler) StoreAnswers(force bool) {
 		switch {
 		case !force && (s.router.Runs > 0 || t == nil || t.Apart(p) > s.channel.Silence()):
 			return
-		case t == nil || t.First == 0 || t.Apart(p) >= joins.NewDay:
+		case t == nil || t.First == 0 || t.Apart(p) >= continuity.NewDay:
 			s.router.Route(p)
 		case t.Compare(p) == merge.Different || t.Ended && t.EndsBefore(p):
 			t.Recording.Refuse(p)
@@ -251,8 +251,8 @@ func (f *repairer) noteAnswerOfFile(p *merge.Packet) {
 	onLine := p.OnLine()
 	switch {
 	case supplied.First == 0:
-	case t.Links.ReasonToDoubt(&joins.Sender{Size: p.Msgs.Len()}, onLine) == "":
-		t.Joins.NoteRepair(supplied)
+	case t.Links.ReasonToDoubt(&continuity.Sender{Size: p.Msgs.Len()}, onLine) == "":
+		t.Discontinuities.NoteRepair(supplied)
 	default:
 		f.admitResent(&f.fileServer, supplied)
 	}

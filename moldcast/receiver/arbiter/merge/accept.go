@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -70,26 +70,26 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 
 // storeMessages stores the messages of p, and returns the number of new ones.
 // same counts those that are known to equal stored messages.
-func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *joins.Packet, same int) (stored int) {
+func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *continuity.Packet, same int) (stored int) {
 	if same == p.Msgs.Len() && !t.channel.Offline { // An import counts the duplicates of each take in Append.
 		t.channel.Counters.Duplicates += uint64(same)
 		snd.Conflicts = 0
 	} else {
 		stored = t.Store(p.Piece(), gap.Live)
 	}
-	if t.Joins.Reaches(p.First) {
-		t.Links.ProveByLine(&snd.Joins, onLine, stored > 0)
+	if t.Discontinuities.Reaches(p.First) {
+		t.Links.ProveByLine(&snd.Continuity, onLine, stored > 0)
 	}
 	return stored
 }
 
-// link opens the join that p needs, if any. equal says that p repeats a stored message.
-func (t *Take) link(snd *Sender, p *Packet, onLine *joins.Packet, equal bool) {
+// link opens the discontinuity that p needs, if any. equal says that p repeats a stored message.
+func (t *Take) link(snd *Sender, p *Packet, onLine *continuity.Packet, equal bool) {
 	if t.channel.Feed.Counts == feed.CountsArrivals {
 		return // The numbers are our own.
 	}
 	t.noteDenial(snd, p, equal)
-	if mayHaveRestarted := t.Links.Link(&snd.Joins, onLine, equal, p.Proved); mayHaveRestarted {
+	if mayHaveRestarted := t.Links.Link(&snd.Continuity, onLine, equal, p.Proved); mayHaveRestarted {
 		t.Distrust()
 	}
 }
@@ -104,7 +104,7 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 	snd.newest = p.First
 	snd.Active, t.Active = ch.Now, ch.Now
 	c := &t.claim
-	goesBack := snd == c.by && next < c.mark.Next && ch.Now.Sub(c.at) > joins.MaxDelay
+	goesBack := snd == c.by && next < c.mark.Next && ch.Now.Sub(c.at) > continuity.ReorderWindow
 	if goesBack || t.EndsBefore(p) {
 		t.withdraw(snd)
 	}
@@ -123,13 +123,13 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 func (t *Take) Dispute(snd *Sender, p *Packet) {
 	snd.Conflicts++
 	t.Recording.Refuse(p)
-	t.Links.NoteConflict(&snd.Joins, p.Range())
+	t.Links.NoteConflict(&snd.Continuity, p.Range())
 	t.channel.Counters.Packets++
 	t.channel.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.Head}).Len()
 	if p.Range().Next > t.Head {
 		rest := p.Piece()
 		rest.Cut(int(t.Head - p.First))
-		t.Joins.Open(moldcast.Conflict, t.Links.JoinAt(t.Head))
+		t.Discontinuities.Open(moldcast.Conflict, t.Links.RangeToNeighbour(t.Head))
 		t.Store(rest, gap.Live)
 		t.Links.ContinueAt(p.Range().Next, p.Stamp)
 	}
@@ -146,7 +146,7 @@ func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 	next := t.Known
 	if snd.Take == t { // A slower line has not reached the take's newest message.
 		next = max(snd.High, snd.newest)
-	} else if t.Sender != nil && t.Sender.Line != snd.Line && p.Stamp-t.FirstStamp < moldcast.Stamp(joins.MaxDelay) {
+	} else if t.Sender != nil && t.Sender.Line != snd.Line && p.Stamp-t.FirstStamp < moldcast.Stamp(continuity.ReorderWindow) {
 		next = t.First // It has not reached the first message yet.
 	}
 	m := p.mark(p.Kind, next, p.Datagram)

@@ -121,7 +121,7 @@ type Counters struct {
 	NaksSent        uint64 `json:"naks_sent"`         // retransmission requests sent
 	Repaired        uint64 `json:"messages_repaired"` // messages stored from answers and recovery streams, and not from a line
 	Streamed        uint64 `json:"messages_streamed"` // messages stored from recovery streams
-	UncheckedJoins  uint64 `json:"unchecked_joins"`   // places where nothing showed that the messages belong to one take, including those that were proved later
+	Discontinuities uint64 `json:"unchecked_joins"`   // places where nothing showed that the messages belong to one take, including those that were proved later
 
 	UnusedResent uint64 `json:"-"` // resent messages that lie outside all takes, or lack evidence for one
 	Early        uint64 `json:"-"` // stored messages above an open gap

@@ -4,7 +4,7 @@
 //
 // A new message is stored at once, in any order. A copy counts as a duplicate. If a message
 // arrives twice with different bytes, the first bytes stay. That packet counts as conflicts and
-// opens a join with the reason conflict. Its messages above the head are still stored.
+// opens a discontinuity with the reason conflict. Its messages above the head are still stored.
 // A message that the archive refuses counts as queue_dropped, and stays missing.
 // A packet without a number is stored as a mark, from each line.
 //
@@ -24,12 +24,12 @@
 // Its heartbeats and ends are ignored, also after a restart. An empty take that it has begun begins anew.
 //
 // Any other heartbeat or end below the head shows that its sender lacks messages. A restart does not forget that.
-// The take then gets a join with the reason skipped at its head, in each of these cases:
+// The take then gets a discontinuity with the reason skipped at its head, in each of these cases:
 //   - That sender continues or ends the take, and has not repeated a stored message.
 //   - It contradicts an earlier packet of its line for two heartbeat intervals, and nobody continues the take.
 //   - It withdraws its own claim. One heartbeat is enough for that.
 //
-// The same join opens if another address continues the take after three silent intervals,
+// The same discontinuity opens if another address continues the take after three silent intervals,
 // or after such a heartbeat of a standby on another line.
-// Package joins has the other joins between packets, and says how they end.
+// Package continuity has the other discontinuities between packets, and says how they end.
 package merge

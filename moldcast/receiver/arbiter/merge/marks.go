@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
 // This file has the rules for heartbeats and ends. They have no bytes to compare. Those of an old
@@ -94,7 +94,7 @@ func (t *Take) withdraw(snd *Sender) {
 func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
 	goesBack := snd == t.claim.by && snd.Report.next < t.Known
 	if goesBack && t.Lowest != 0 {
-		t.Joins.Open(moldcast.Skipped, t.joinOfHead(false))
+		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(false))
 	}
 	t.Gaps.Forget(moldcast.Range{First: q, Next: t.Known})
 }
@@ -113,7 +113,7 @@ type report struct {
 	next     moldcast.Seq
 	since    moldcast.Instant // when the sender first sent this number
 	Outvoted bool             // another address has gone on beside its heartbeats or ends
-	doubted  bool             // it has caused a join
+	doubted  bool             // it has caused a discontinuity
 }
 
 // NoteReport notes the next number according to p.
@@ -132,9 +132,9 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 		t.Recording.AddOldSite(site)
 	}
 	if p.First < snd.Reached { // Its messages before and after p may be of two takes.
-		snd.Joins.Interrupt()
+		snd.Continuity.Interrupt()
 	}
-	isLow := p.First < t.Head && time.Duration(p.Stamp-t.HeadStamp) > joins.MaxDelay
+	isLow := p.First < t.Head && time.Duration(p.Stamp-t.HeadStamp) > continuity.ReorderWindow
 	// An old site is harmless only while the new one is received.
 	isOldSite := isStale && !t.mayBeStandby(snd)
 	isHarmless := isOldSite && ch.Now.Sub(t.Active) <= ch.Quiet()
@@ -148,8 +148,8 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 			t.Recording.AddDenial(snd.denialOf(t))
 		}
 		if !isStale && t.isStandingDenial(snd, p) {
-			snd.Report.doubted = true // No message may follow, so the join cannot wait for one.
-			t.Joins.Open(moldcast.Skipped, t.joinOfHead(t.End != 0))
+			snd.Report.doubted = true // No message may follow, so the discontinuity cannot wait for one.
+			t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(t.End != 0))
 		}
 	}
 	return !isStale
@@ -166,7 +166,7 @@ func (t *Take) Recall(sites []moldcast.OldSite, denials []moldcast.Denial) {
 
 // mayBeStandby reports whether snd has never sent messages, and lacks so few that their packets may be lost by chance.
 func (t *Take) mayBeStandby(snd *Sender) bool {
-	isNear := func(o *Sender) bool { return o.Near(snd.Report.next, t.Head, joins.NearPackets) }
+	isNear := func(o *Sender) bool { return o.Near(snd.Report.next, t.Head, continuity.NearPackets) }
 	return !snd.HasSent && slices.ContainsFunc(t.senders, isNear)
 }
 
@@ -204,7 +204,7 @@ func (t *Take) isStandingDenial(snd *Sender, p *Packet) bool {
 	return unopposed && !beginsAgain && !snd.Report.doubted
 }
 
-// noteDenial reports a join if p continues or ends t at a head that is in doubt.
+// noteDenial reports a discontinuity if p continues or ends t at a head that is in doubt.
 // A packet that repeats a stored message removes the doubt. equal says that this is known already.
 func (t *Take) noteDenial(snd *Sender, p *Packet, equal bool) {
 	if t.Lowest == 0 || t.Denies[snd] != t.Head && t.Unsure != t.Head {
@@ -213,9 +213,9 @@ func (t *Take) noteDenial(snd *Sender, p *Packet, equal bool) {
 	switch {
 	case equal, t.Compare(p) == Same:
 	case p.Kind == moldcast.Data && p.Range().Next > t.Head:
-		snd.Joins.Suspect = moldcast.Skipped
+		snd.Continuity.Suspect = moldcast.Skipped
 	case p.Kind == moldcast.End && p.First == t.Head && (t.End == 0 || t.Denies[snd] == t.Head):
-		t.Joins.Open(moldcast.Skipped, t.joinOfHead(true))
+		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(true))
 	default:
 		return
 	}
@@ -223,12 +223,12 @@ func (t *Take) noteDenial(snd *Sender, p *Packet, equal bool) {
 	t.Unsure = 0
 }
 
-// joinOfHead returns the range that puts the highest message in doubt. Unless isLast is set, it includes the next number.
-// It includes the previous message too. Otherwise a copy of t could prove the join, since its answer would not end there.
-func (t *Take) joinOfHead(isLast bool) moldcast.Range {
-	join := moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head}
+// rangeAroundHead returns the range that puts the highest message in doubt. Unless isLast is set, it includes the next number.
+// It includes the previous message too. Otherwise a copy of t could prove the discontinuity, since its answer would not end there.
+func (t *Take) rangeAroundHead(isLast bool) moldcast.Range {
+	r := moldcast.Range{First: max(t.Head, 3) - 2, Next: t.Head}
 	if !isLast {
-		join.Next++
+		r.Next++
 	}
-	return join
+	return r
 }

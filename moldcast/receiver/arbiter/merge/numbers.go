@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -38,7 +38,7 @@ func (t *Take) Number(q moldcast.Seq) moldcast.Seq {
 }
 
 // BeginsAfterRollOver reports whether the numbers have rolled over between a packet of a
-// file and t. The packet cannot join t, because its number would have to be below 1.
+// file and t. The packet cannot belong to t, because its number would have to be below 1.
 func (t *Take) BeginsAfterRollOver(p *Packet) bool {
 	if !t.channel.Feed.RollsOver || p.Origin == nil || t.Known == 0 {
 		return false
@@ -55,9 +55,9 @@ func (t *Take) Apart(p *Packet) time.Duration {
 	case t.History.From == 0, !p.Timed() && p.First == t.Known:
 		return 0
 	case t.BeginsAfterRollOver(p):
-		return max(before, joins.NewDay)
+		return max(before, continuity.NewDay)
 	case before > time.Hour && p.First > t.Known && p.Timed():
-		return max(before, joins.NewDay) // Higher numbers cannot precede their take.
+		return max(before, continuity.NewDay) // Higher numbers cannot precede their take.
 	}
 	return max(0, before, time.Duration(p.Stamp-t.History.To))
 }

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -96,8 +96,8 @@ func (p *Packet) mark(kind moldcast.Kind, next moldcast.Seq, datagram []byte) mo
 }
 
 // OnLine returns p for the rule for lines.
-func (p *Packet) OnLine() *joins.Packet {
-	return &joins.Packet{Range: p.Range(), Msgs: p.Msgs, Stamp: p.Stamp, IsUntimed: p.Origin != nil && p.Origin.Untimed}
+func (p *Packet) OnLine() *continuity.Packet {
+	return &continuity.Packet{Range: p.Range(), Msgs: p.Msgs, Stamp: p.Stamp, IsUntimed: p.Origin != nil && p.Origin.Untimed}
 }
 
 // AsRepair returns the messages of p as repaired ones, without a time.

@@ -36,11 +36,11 @@ type Recording interface {
 	// Lose records that a range is lost. Its messages may still arrive.
 	Lose(r moldcast.Range, reason moldcast.HoleReason)
 
-	// OpenJoin records a join before the messages behind it are appended.
-	OpenJoin(d moldcast.Doubt)
+	// OpenDiscontinuity records a discontinuity before the messages behind it are appended.
+	OpenDiscontinuity(d moldcast.Doubt)
 
-	// EndJoin receives the same reason and range when that join is proved.
-	EndJoin(d moldcast.Doubt)
+	// EndDiscontinuity receives the same reason and range when that discontinuity is proved.
+	EndDiscontinuity(d moldcast.Doubt)
 
 	// AddSender receives each address that sends the take on a line, at least once.
 	// The address is zero in a raw feed.

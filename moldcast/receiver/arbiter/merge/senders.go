@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
 // A Position is where a sender is in a take.
@@ -23,9 +23,9 @@ type Sender struct {
 	Line int
 	Addr netip.Addr
 	Position
-	Last  Position         // before its last pause
-	Since moldcast.Instant // its seniority; a lower instant is senior
-	Joins joins.Sender
+	Last       Position         // before its last pause
+	Since      moldcast.Instant // its seniority; a lower instant is senior
+	Continuity continuity.Sender
 
 	HasSent   bool         // It has delivered messages, perhaps to an earlier process.
 	Conflicts int          // packets with other bytes since its last equal one
@@ -53,7 +53,9 @@ func (snd *Sender) denialOf(t *Take) moldcast.Denial {
 }
 
 // Near reports whether at most so many packets of snd lie between a and b.
-func (snd *Sender) Near(a, b moldcast.Seq, packets int) bool { return snd.Joins.Near(a, b, packets) }
+func (snd *Sender) Near(a, b moldcast.Seq, packets int) bool {
+	return snd.Continuity.Near(a, b, packets)
+}
 
 // BelongsTo reports whether snd follows t, or did so before a pause.
 func (snd *Sender) BelongsTo(t *Take) bool { return snd.Take == t || snd.Last.Take == t }
@@ -120,7 +122,7 @@ func (t *Take) noteSender(snd *Sender, stored bool) {
 	t.Since = min(t.Since, snd.Since) // Both get the seniority of the older one.
 	snd.Since = t.Since
 	stopped := old == nil || !t.FollowedBy(old)
-	if stopped || stored && (old.storedAt == 0 || ch.Now.Sub(old.storedAt) > joins.MaxDelay) {
+	if stopped || stored && (old.storedAt == 0 || ch.Now.Sub(old.storedAt) > continuity.ReorderWindow) {
 		t.Sender = snd
 	}
 }

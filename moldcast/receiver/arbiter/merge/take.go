@@ -4,8 +4,8 @@ import (
 	"cmp"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
@@ -13,7 +13,7 @@ import (
 // Take is an open recording. Only the owner of the arbiter may use it. Outside of the
 // arbiter, its fields are only read.
 type Take struct {
-	joins.Holdings
+	continuity.Holdings
 	times
 	Name      moldcast.Session
 	Recording Recording
@@ -29,9 +29,9 @@ type Take struct {
 
 	signs
 
-	Joins   *joins.Table
-	Links   *joins.Lines
-	Sources []joins.Source // one for each source of repairs
+	Discontinuities *continuity.Table
+	Links           *continuity.Lines
+	Sources         []continuity.Source // one for each source of repairs
 
 	Sender   *Sender    // receives the requests of --request-server source:PORT; may be nil
 	senders  []*Sender  // all that have followed it
@@ -57,7 +57,7 @@ type signs struct {
 type times struct {
 	Began        moldcast.Instant // when it was created or loaded
 	Active       moldcast.Instant // when a sender last continued it
-	Joined       moldcast.Instant // when it last continued after a silence
+	ResumedAt    moldcast.Instant // when it last continued after a silence
 	CutAt        moldcast.Instant // when a packet last followed a pause of more than a heartbeat interval
 	StoredAt     moldcast.Instant // when a line last delivered a new message
 	UnnumberedAt moldcast.Instant // of its newest packet without a sequence number
@@ -71,8 +71,8 @@ type times struct {
 type Repairs interface {
 	gap.Owner
 
-	// JoinEnded says that the join with this range needs no more requests.
-	JoinEnded(moldcast.Range)
+	// DiscontinuityEnded says that the discontinuity with this range needs no more requests.
+	DiscontinuityEnded(moldcast.Range)
 }
 
 // NewTake returns a take without messages. Call Start or Resume next, unless its first packet has no number.
@@ -80,11 +80,11 @@ func NewTake(ch *Channel, name moldcast.Session, rec Recording, repairs Repairs)
 	t := &Take{channel: ch, Name: name, Recording: rec, repairs: repairs, times: times{Began: ch.Now, Since: moldcast.Never}}
 	t.Denies = map[*Sender]moldcast.Seq{}
 	for _, source := range ch.Gap.Sources {
-		t.Sources = append(t.Sources, joins.Source{IsServer: !source.Reports})
+		t.Sources = append(t.Sources, continuity.Source{IsServer: !source.Reports})
 	}
-	t.Joins = joins.New(t.reportJoin)
+	t.Discontinuities = continuity.New(t.reportDiscontinuity)
 	isEqual := func(first moldcast.Seq, m moldcast.Messages) bool { return t.compareAt(first, m) == Same }
-	t.Links = joins.NewLines(t.Joins, &t.Holdings, isEqual, ch.Quiet(), ch.Offline)
+	t.Links = continuity.NewLines(t.Discontinuities, &t.Holdings, isEqual, ch.Quiet(), ch.Offline)
 	schedule := ch.Gap
 	if ch.Lines > 1 && ch.Feed.Covers != feed.CoversLine {
 		t.patience = make([]patience, ch.Lines)
@@ -128,11 +128,11 @@ func (t *Take) Resume(h moldcast.Held, history History) {
 	t.Lowest = stored.Bounds().First
 	t.Head = max(stored.Bounds().Next, h.Floor)
 	t.Links.ContinueAt(t.Head, t.HeadStamp)
-	for _, d := range h.Joins {
-		t.Joins.Load(d)
+	for _, d := range h.Discontinuities {
+		t.Discontinuities.Load(d)
 	}
-	for _, d := range h.WidenedJoins() {
-		t.Joins.Open(d.Reason, d.Range)
+	for _, d := range h.WidenedDiscontinuities() {
+		t.Discontinuities.Open(d.Reason, d.Range)
 	}
 }
 
@@ -152,18 +152,18 @@ func (t *Take) Forget(floor moldcast.Seq) {
 	}
 }
 
-// reportJoin passes a new or ended join on.
-func (t *Take) reportJoin(d moldcast.Doubt) {
+// reportDiscontinuity passes a new or ended discontinuity on.
+func (t *Take) reportDiscontinuity(d moldcast.Doubt) {
 	if d.State == moldcast.Proved {
-		t.repairs.JoinEnded(d.Range)
+		t.repairs.DiscontinuityEnded(d.Range)
 		d.State = moldcast.Open
-		t.Recording.EndJoin(d)
+		t.Recording.EndDiscontinuity(d)
 		return
 	}
-	if d.Reason != moldcast.Conflict || t.Joins.Conflicts().Empty() {
-		t.channel.Counters.UncheckedJoins++
+	if d.Reason != moldcast.Conflict || t.Discontinuities.Conflicts().Empty() {
+		t.channel.Counters.Discontinuities++
 	}
-	t.Recording.OpenJoin(d)
+	t.Recording.OpenDiscontinuity(d)
 }
 
 // Distrust makes each source repeat a stored message again, because the sender may have restarted.
@@ -190,7 +190,7 @@ func (t *Take) compareAt(first moldcast.Seq, m moldcast.Messages) Match {
 
 // SkipsUnchecked reports whether p has new messages above a skip that needs a proof.
 func (t *Take) SkipsUnchecked(snd *Sender, p *Packet) bool {
-	return t.Links.SkipsUnchecked(&snd.Joins, p.OnLine())
+	return t.Links.SkipsUnchecked(&snd.Continuity, p.OnLine())
 }
 
 // Review applies the rules that depend on silence.

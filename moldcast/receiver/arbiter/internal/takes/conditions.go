@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
 // This file names the conditions of judge, judgePlace and judgeBack. Each one states
@@ -22,12 +22,12 @@ func (r *run) onlyLaterMarks() bool { return r.data == 0 && r.First > 1 }
 // nextDay reports whether a long silence lies between r and its home.
 func (r *run) nextDay() bool {
 	if r.channel.Offline {
-		return r.home.Apart(&r.Packets[0].Packet) >= joins.NewDay
+		return r.home.Apart(&r.Packets[0].Packet) >= continuity.NewDay
 	}
 	if t := r.home; t.Active == 0 {
-		return t.LastStamp != 0 && time.Duration(r.Packets[0].Stamp-t.LastStamp).Abs() >= joins.NewDay
+		return t.LastStamp != 0 && time.Duration(r.Packets[0].Stamp-t.LastStamp).Abs() >= continuity.NewDay
 	}
-	return r.began.Sub(r.home.Active) >= joins.NewDay
+	return r.began.Sub(r.home.Active) >= continuity.NewDay
 }
 
 // The conditions of judge.
@@ -42,7 +42,7 @@ func (r *run) conflicts() bool { return r.different > 1 || r.different == 1 && r
 // mayBeStandby reports whether a standby may have sent r, which does not go back. A standby
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
 func (r *run) mayBeStandby() bool {
-	newest := joins.Distance(r.First, r.from) <= merge.MaxRepeat && (r.homeLive || r.First >= r.from/2)
+	newest := continuity.Distance(r.First, r.from) <= merge.MaxRepeat && (r.homeLive || r.First >= r.from/2)
 	running := !r.home.Ended && r.home.Active != 0
 	return newest && running
 }
@@ -54,7 +54,7 @@ func (r *run) takesOver() bool {
 	if r.data == 0 {
 		return r.First == t.Head
 	}
-	reaches := r.First <= t.Known || r.sender.Near(r.First, t.Known, joins.NearPackets)
+	reaches := r.First <= t.Known || r.sender.Near(r.First, t.Known, continuity.NearPackets)
 	unopposed := r.different == 0 && r.rivalAt == 0
 	return reaches && unopposed && !r.channel.GoesBack(r.First, t.Head)
 }
@@ -108,23 +108,23 @@ func (r *run) onlyFillsAfterPause() bool {
 
 // awaitsReset reports whether a slower line may still deliver a reset that explains the jump to r.
 func (r *run) awaitsReset(e evidence) bool {
-	return r.sender.mayHideReset(r.First, r.home) && !e.final && r.channel.Now.Sub(r.began) < joins.MaxDelay
+	return r.sender.mayHideReset(r.First, r.home) && !e.final && r.channel.Now.Sub(r.began) < continuity.ReorderWindow
 }
 
 // needsNoProof reports whether a probe could show nothing new. That is so if r overlaps
 // its home, if the home is empty, or if another line has rejoined it meanwhile.
 func (r *run) needsNoProof() bool {
 	overlaps := r.same > 0 || r.different > 0
-	return overlaps || r.home.Lowest == 0 || r.home.Joined >= r.began
+	return overlaps || r.home.Lowest == 0 || r.home.ResumedAt >= r.began
 }
 
-// seamless reports whether r continues a stored take without a pause, so that the previous
+// continuesWithoutPause reports whether r continues a stored take without a pause, so that the previous
 // process would have stored it at once. During a probe, the packets of a restart would
 // pile up, and then overflow the write buffer.
-func (r *run) seamless() bool {
+func (r *run) continuesWithoutPause() bool {
 	t := r.home
 	pause := time.Duration(r.Packets[0].Stamp - t.LastStamp)
-	return t.Active == 0 && pause.Abs() < joins.MaxDelay && r.sender.Near(r.First, t.Known, joins.NearPackets)
+	return t.Active == 0 && pause.Abs() < continuity.ReorderWindow && r.sender.Near(r.First, t.Known, continuity.NearPackets)
 }
 
 // mayHaveMissedRestart reports whether the sender may have restarted unseen before r.
@@ -141,7 +141,7 @@ func (r *run) mayBeTestSender() bool { return r.newAddress && r.data > 0 && !r.t
 
 // hasLivePredecessor reports whether another address on the line of r has continued its home since r began.
 func (r *run) hasLivePredecessor() bool {
-	return slices.ContainsFunc(r.home.SendersOn(r.sender.Line), func(o *merge.Sender) bool { return o.LastActive().Sub(r.began) > joins.MaxDelay })
+	return slices.ContainsFunc(r.home.SendersOn(r.sender.Line), func(o *merge.Sender) bool { return o.LastActive().Sub(r.began) > continuity.ReorderWindow })
 }
 
 // skipsUnchecked reports whether r would begin with a possible restart.
@@ -229,6 +229,6 @@ func (r *run) looksLikeNewStream() bool { return r.same == 0 && r.consecutive &&
 func (r *run) isEarlierPart() bool {
 	first := r.Packets[0]
 	older := r.home.Active == 0 && first.Stamp <= r.home.LastStamp
-	otherLineHasJoined := r.home.Joined >= r.began && first.Stamp <= r.home.History.To
-	return older || r.channel.Offline && (!first.Timed() || otherLineHasJoined || r.sample(r.home) == merge.Same)
+	otherLineHasResumed := r.home.ResumedAt >= r.began && first.Stamp <= r.home.History.To
+	return older || r.channel.Offline && (!first.Timed() || otherLineHasResumed || r.sample(r.home) == merge.Same)
 }

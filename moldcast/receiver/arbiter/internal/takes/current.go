@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -36,7 +36,7 @@ func (s *Router) replaces(t, old *merge.Take) bool {
 		return false
 	}
 	otherSenderContinues := t.Since != old.Since && s.channel.Recent(t.StoredAt)
-	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || s.channel.Now.Sub(old.Active) > joins.MaxDelay)
+	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || s.channel.Now.Sub(old.Active) > continuity.ReorderWindow)
 	outlived := !s.channel.Recent(old.Active) && t.Active > old.Active
 	return otherSenderContinues || outlived || left && t.Active >= old.Active
 }

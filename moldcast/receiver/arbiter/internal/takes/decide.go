@@ -7,7 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
 const (
@@ -81,16 +81,16 @@ func (s *Router) decide(snd *sender, force bool) {
 	case v == reject:
 		s.endUnconfirmed(snd)
 		return
-	case v == join && (r.same > 0 || r.afterCut()):
-		s.join(snd)
+	case v == sameTake && (r.same > 0 || r.afterCut()):
+		s.continueTarget(snd)
 		return
 	}
-	switch other, pending := s.otherTake(snd, v != join); {
+	switch other, pending := s.otherTake(snd, v != sameTake); {
 	case other != nil:
 		s.move(snd, other)
 	case pending && !force:
-	case v == join:
-		s.join(snd)
+	case v == sameTake:
+		s.continueTarget(snd)
 	default:
 		s.beginTake(snd, v)
 	}
@@ -146,16 +146,16 @@ func (s *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 	return found, pending
 }
 
-// join adds the run of snd to its home.
-func (s *Router) join(snd *sender) {
+// continueTarget adds the run of snd to its home.
+func (s *Router) continueTarget(snd *sender) {
 	r, t := snd.run, snd.run.home
 	mayBeOtherTake := r.changesAddressInSilence(s.storedSenders) || r.followsDenial(s.storedSenders)
-	if r.First <= t.Head && mayBeOtherTake { // A skip after a silence is a join anyway.
+	if r.First <= t.Head && mayBeOtherTake { // A skip after a silence is a discontinuity anyway.
 		t.Unsure = t.Head
 	}
 	packets := s.endRun(snd)
 	if r.unproven() {
-		snd.Joins.Suspect = moldcast.Late
+		snd.Continuity.Suspect = moldcast.Late
 	}
 	if snd.Take != t {
 		snd.Follow(merge.Position{Take: t, High: min(r.First, t.Known), Port: r.port})
@@ -170,7 +170,7 @@ func (s *Router) join(snd *sender) {
 		t.ContinueAbove(snd.Sender, r.First, packets[0].Stamp)
 	}
 	if !r.homeLive {
-		t.Joined = s.channel.Now
+		t.ResumedAt = s.channel.Now
 	}
 	snd.Active, t.Active = s.channel.Now, s.channel.Now
 	s.acceptAll(t, snd, packets)
@@ -190,8 +190,8 @@ func (s *Router) reject(snd *sender) {
 	r := snd.run
 	packets := s.endRun(snd)
 	snd.rejected = r
-	if r.different > 0 && snd.BelongsTo(r.home) && snd.Near(r.Next, r.home.Head, joins.NearPackets) {
-		snd.Joins.Suspect = moldcast.Conflict // Its next packet may continue either stream.
+	if r.different > 0 && snd.BelongsTo(r.home) && snd.Near(r.Next, r.home.Head, continuity.NearPackets) {
+		snd.Continuity.Suspect = moldcast.Conflict // Its next packet may continue either stream.
 	}
 	for _, p := range packets {
 		switch {
@@ -208,7 +208,7 @@ func (s *Router) reject(snd *sender) {
 
 // stray returns a sender for packets of snd that must not change its position.
 func (snd *sender) stray(high moldcast.Seq) *sender {
-	return &sender{channel: snd.channel, Sender: &merge.Sender{Line: snd.Line, Joins: joins.Sender{Size: snd.Joins.Size}, Position: merge.Position{High: high}}}
+	return &sender{channel: snd.channel, Sender: &merge.Sender{Line: snd.Line, Continuity: continuity.Sender{Size: snd.Continuity.Size}, Position: merge.Position{High: high}}}
 }
 
 // move lets snd follow another take, beginning with its run.
@@ -216,7 +216,7 @@ func (s *Router) move(snd *sender, t *merge.Take) {
 	r := snd.run
 	packets := s.endRun(snd)
 	snd.previous = snd.Position
-	snd.Joins.Suspect = ""
+	snd.Continuity.Suspect = ""
 	snd.Reached = 0
 	delete(t.Denies, snd.Sender)
 	snd.Conflicts = 0
@@ -242,7 +242,7 @@ func (s *Router) beginTake(snd *sender, cause verdict) {
 	switch t, err := s.createTake(&r.Packets[0].Packet, string(cause)); err {
 	case nil:
 		if old := r.home; cause == followsEnd { // Nothing shows that the old take has not simply continued.
-			old.Joins.Open(moldcast.Conflict, old.Links.JoinAt(old.Head))
+			old.Discontinuities.Open(moldcast.Conflict, old.Links.RangeToNeighbour(old.Head))
 		}
 		if r.reset {
 			t.Floor = 0 // No lower numbers exist, so they are not requested.

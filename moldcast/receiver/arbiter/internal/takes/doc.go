@@ -6,7 +6,7 @@
 // The established stream is stored meanwhile. A run is confirmed by 16 packets in a row, or by 2 if the
 // established stream on its line stays silent for two heartbeat intervals. Then it is decided in any case.
 // So a damaged packet begins no take. A refused run is discarded, but helps to confirm one that exactly continues it.
-// If a pause precedes damaged packets, the stream after them continues the take behind a join.
+// If a pause precedes damaged packets, the stream after them continues the take behind a discontinuity.
 //
 //	the run (the first row that fits)              if confirmed    else
 //	continues the take, from any address           same take       same take, at once
@@ -26,9 +26,9 @@
 //
 // A probe requests the highest stored message and one of the run, for up to 3 s. If a source holds
 // both, the run continues the take. If the stored one differs, or a slower line delivers other bytes, the run is
-// a new take. If no source has the stored one, the run continues the take by the rules of package joins, unless:
+// a new take. If no source has the stored one, the run continues the take by the rules of package continuity, unless:
 //   - The session was silent for 12 hours.
-//   - The run begins more than 100 above the End of Session. The old take then gets a join for a conflict.
+//   - The run begins more than 100 above the End of Session. The old take then gets a discontinuity for a conflict.
 //   - The old address continues beside the new one, or the other lines stay below it for 10 s.
 //
 // The heartbeats or ends of a new address are ignored if the old address continues beside them. But those above

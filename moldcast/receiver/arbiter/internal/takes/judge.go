@@ -5,7 +5,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
 const (
@@ -24,7 +24,7 @@ type verdict string
 
 const (
 	wait     verdict = "wait"
-	join     verdict = "join"
+	sameTake verdict = "same take"
 	reject   verdict = "reject"
 	leftOver verdict = "left over" // The heartbeats or ends of an old site are ignored while they repeat their number.
 
@@ -60,7 +60,7 @@ func (e evidence) alone() evidence {
 func (r *run) weigh(force bool) (e evidence) {
 	e.forced = force
 	e.final = force || r.channel.Now >= r.due || r.rivals >= ConfirmPackets || r.isOutvoted()
-	e.unopposed = e.final && r.rivals == 0 && r.rivalAt.Sub(r.began) < joins.MaxDelay
+	e.unopposed = e.final && r.rivals == 0 && r.rivalAt.Sub(r.began) < continuity.ReorderWindow
 	switch {
 	case r.streak >= ConfirmPackets:
 		e.confirmed = true
@@ -111,7 +111,7 @@ func (r *run) judgeOutvoted(e evidence) verdict {
 	case match == merge.Pending:
 		return wait
 	case match == merge.Same, mayBeLost:
-		return join
+		return sameTake
 	}
 	return leftOver
 }
@@ -127,14 +127,14 @@ func (r *run) judgePlace(e evidence) verdict {
 		return e.ifConfirmed(wait)
 	case r.awaitsReset(e):
 		return wait
-	case r.needsNoProof(), r.seamless():
-		return join
+	case r.needsNoProof(), r.continuesWithoutPause():
+		return sameTake
 	case r.mayHaveMissedRestart():
 		return r.judgeAhead(e)
 	case r.leadsOtherLines():
 		return r.judgeOtherLine(e)
 	}
-	return join
+	return sameTake
 }
 
 // judgeOtherLine judges a line that begins above the messages of the other lines.
@@ -143,7 +143,7 @@ func (r *run) judgeOtherLine(e evidence) verdict {
 	match := r.sample(r.home)
 	if match == merge.Unknown {
 		if r.Next <= r.home.Known {
-			return join // The other lines have announced these messages, and lost them.
+			return sameTake // The other lines have announced these messages, and lost them.
 		}
 		match = r.probeSources(e.forced)
 	}
@@ -151,10 +151,10 @@ func (r *run) judgeOtherLine(e evidence) verdict {
 	case match == merge.Different:
 		return e.ifConfirmed("the lines carry different messages")
 	case match == merge.Same:
-		return join
+		return sameTake
 	case e.forced, e.final && r.channel.Overdue(r.home.Active):
-		r.sender.Joins.Suspect = moldcast.Skipped
-		return join
+		r.sender.Continuity.Suspect = moldcast.Skipped
+		return sameTake
 	case !e.final, r.channel.Now.Sub(r.began) < lineWait:
 		return wait
 	}
@@ -167,20 +167,20 @@ func (r *run) judgeBack(e evidence) verdict {
 	case r.fromAnotherDay():
 		return "the session was silent for 12 hours"
 	case r.unproven() && e.confirmed:
-		// A needless take only stores messages twice. A wrong join would discard them.
+		// A needless take only stores messages twice. Continuing the wrong take would discard them.
 		return "the sequence numbers go back, and the stored messages cannot be read"
 	case r.isSlowLine(), r.hasCaughtUp():
-		return join
+		return sameTake
 	case r.restartsAfterEnd():
 		return e.ifConfirmed("the sequence numbers begin again")
 	case r.rivals >= 2: // The established stream continues, so the run is only late.
-		return join
+		return sameTake
 	case !e.final:
 		return wait
 	case !e.confirmed, !r.looksLikeNewStream():
-		return join
+		return sameTake
 	case r.isEarlierPart(), r.connects() && !r.nextDay(), r.onlyLaterMarks():
-		return join
+		return sameTake
 	}
 	return "the sequence numbers begin again"
 }
@@ -193,7 +193,7 @@ func (r *run) judgeAhead(e evidence) verdict {
 	case match == merge.Different:
 		return "a source of repairs holds other messages than the archive"
 	case match == merge.Same:
-		return join
+		return sameTake
 	case r.nextDay() && (r.data > 0 || r.First != r.home.Known):
 		return "the session was silent for 12 hours"
 	case r.home.End != 0 && r.First > r.home.End+merge.MaxRepeat && !r.onlyEnds():
@@ -204,5 +204,5 @@ func (r *run) judgeAhead(e evidence) verdict {
 	case r.hasLivePredecessor():
 		return "another sender uses the session name at the same time"
 	}
-	return join
+	return sameTake
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -130,7 +130,7 @@ func (s *Router) routeNumbered(snd *sender, p *merge.Packet) {
 		s.channel.Counters.Packets++
 		return
 	}
-	snd.Joins.Size = max(snd.Joins.Size, p.Msgs.Len())
+	snd.Continuity.Size = max(snd.Continuity.Size, p.Msgs.Len())
 	// During a pause the sender may have restarted. Arrival times show a pause
 	// even if this process was suspended.
 	if snd.Take != nil && (!s.channel.Recent(snd.Active) || s.channel.Paused(snd.stamp, p)) {
@@ -152,8 +152,8 @@ func (s *Router) routeNumbered(snd *sender, p *merge.Packet) {
 		if r.resumesHome(p) {
 			r.noteRival()
 			// The sender may also have restarted, and then been cut off.
-			snd.Joins.Interrupt()
-			snd.Joins.Suspect = moldcast.Skipped
+			snd.Continuity.Interrupt()
+			snd.Continuity.Suspect = moldcast.Skipped
 		}
 		s.decide(snd, true)
 		if snd.run != r {
@@ -220,10 +220,10 @@ func (s *Router) returnIfContinued(snd *sender, p *merge.Packet) {
 	old := snd.previous
 	q, samePort := old.Take.Number(p.First), old.Port == snd.Port
 	switch {
-	case !s.channel.Recent(old.Active), samePort && snd.Near(snd.High, old.High, joins.NearPackets):
+	case !s.channel.Recent(old.Active), samePort && snd.Near(snd.High, old.High, continuity.NearPackets):
 		snd.previous = merge.Position{} // The two takes cannot be distinguished any more.
 	case p.Sender.Port() != old.Port, !snd.Near(q, old.High, ConfirmPackets):
-	case samePort && (snd.Near(p.First, snd.High, joins.NearPackets) || joins.Distance(p.First, snd.High) < joins.Distance(q, old.High)):
+	case samePort && (snd.Near(p.First, snd.High, continuity.NearPackets) || continuity.Distance(p.First, snd.High) < continuity.Distance(q, old.High)):
 	case merge.MatchOf(old.Take.Recording.CompareRecent(q, p.Msgs)) != merge.Different:
 		p.First = q
 		snd.Position, snd.previous = old, snd.Position
@@ -238,10 +238,10 @@ func (snd *sender) runClaims(p *merge.Packet) bool {
 		return false
 	case (port == r.port) != (port == snd.Port):
 		return port == r.port
-	case r.different > 1 && r.rivals == 0 && snd.Near(p.First, r.Next, joins.NearPackets):
+	case r.different > 1 && r.rivals == 0 && snd.Near(p.First, r.Next, continuity.NearPackets):
 		return true
 	}
-	return joins.Distance(p.First, r.Next) <= joins.Distance(p.First, snd.High)
+	return continuity.Distance(p.First, r.Next) <= continuity.Distance(p.First, snd.High)
 }
 
 // continues reports whether p certainly belongs to the take of snd.
@@ -259,7 +259,7 @@ func (s *Router) continues(snd *sender, p *merge.Packet) bool {
 	case snd.contradictsOlder(p):
 		return false
 	case p.First > t.Known && p.Sender.Port() != snd.Port: // A restarted sender usually has another port.
-		return snd.Near(p.First, t.Known, joins.NearPackets)
+		return snd.Near(p.First, t.Known, continuity.NearPackets)
 	}
 	return !s.channel.Jumps(p.First, t.Known)
 }

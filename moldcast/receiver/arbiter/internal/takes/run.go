@@ -5,7 +5,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
 const (
@@ -61,7 +61,7 @@ func (r *run) breaksRun(p *merge.Packet) bool {
 // After a pause its stream waits in a run too, where it must not confirm damaged packets.
 func (r *run) resumesHome(p *merge.Packet) bool {
 	snd := r.sender
-	skipsToHead := snd.Near(p.First, r.from, joins.NearPackets) && !snd.Near(p.First, r.Next, joins.NearPackets)
+	skipsToHead := snd.Near(p.First, r.from, continuity.NearPackets) && !snd.Near(p.First, r.Next, continuity.NearPackets)
 	return snd.BelongsTo(r.home) && r.different > 0 && skipsToHead
 }
 
@@ -144,7 +144,7 @@ func (r *run) sample(t *merge.Take) (result merge.Match) {
 // heartbeats that would confirm it, and no client waits for the decision.
 func (r *run) prolong() {
 	fits := r.same == 0 || r.Bytes < maxEqual
-	if r.channel.Offline && r.rivalAt == 0 && fits && r.channel.Now.Sub(r.began) < joins.NewDay {
+	if r.channel.Offline && r.rivalAt == 0 && fits && r.channel.Now.Sub(r.began) < continuity.NewDay {
 		r.due = max(r.due, r.channel.Now+1)
 	}
 }

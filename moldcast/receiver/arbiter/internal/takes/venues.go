@@ -9,7 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/receiver/joins"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 )
 
 // This file has the rules that MoldUDP64 does not need.
@@ -39,7 +39,7 @@ func (s *Router) beganWith(t *merge.Take, p *merge.Packet) bool {
 		return false
 	}
 	match := t.Compare(p)
-	return match == merge.Same || match != merge.Different && s.channel.Recent(t.Began) && joins.Distance(t.First, p.First) <= merge.MaxRepeat
+	return match == merge.Same || match != merge.Different && s.channel.Recent(t.Began) && continuity.Distance(t.First, p.First) <= merge.MaxRepeat
 }
 
 // resets reports whether p is a reset, or follows one that only another line has delivered.
@@ -62,7 +62,7 @@ func (snd *sender) mayHideReset(q moldcast.Seq, t *merge.Take) bool {
 	if q <= t.Known || !snd.channel.Feed.Dated() {
 		return false
 	}
-	return snd.channel.Jumps(q, t.Known) || snd.channel.Feed.ResetsUp && !snd.Near(q, t.Known, joins.NearPackets) && t.Followers() > 1
+	return snd.channel.Jumps(q, t.Known) || snd.channel.Feed.ResetsUp && !snd.Near(q, t.Known, continuity.NearPackets) && t.Followers() > 1
 }
 
 // echoed reports whether a slower line waits with the same first packet as r. Only a

@@ -8,8 +8,8 @@ import (
 	"github.com/moldtape/moldtape/retransmit/venue"
 )
 
-// serveJoins serves the messages from 1 on, with the possible restarts 4..5 and 10..13.
-func serveJoins(t *testing.T, name string, isReplayed bool) (world, take) {
+// serveDiscontinuities serves the messages from 1 on, with the possible restarts 4..5 and 10..13.
+func serveDiscontinuities(t *testing.T, name string, isReplayed bool) (world, take) {
 	a, k := newArchive(t), madeTake(t, name, 1, 1, 20)
 	recording := k.record(t, a)
 	recording.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 4, Next: 6}})
@@ -20,8 +20,8 @@ func serveJoins(t *testing.T, name string, isReplayed bool) (world, take) {
 	return run(t, venue.Config{Feed: name, Recordings: func() []venue.Recording { return recordings }}), k
 }
 
-func TestCboeRefusesARangeAcrossAJoin(t *testing.T) {
-	w, k := serveJoins(t, cboe, false)
+func TestCboeRefusesARangeAcrossADiscontinuity(t *testing.T) {
+	w, k := serveDiscontinuities(t, cboe, false)
 	c := w.dial("tcp").cboeLogIn(cboeLogin, 'A')
 	c.cboeRequest(1, 1, 5, 'O')
 	c.cboeRequest(1, 11, 2, 'O')
@@ -31,16 +31,16 @@ func TestCboeRefusesARangeAcrossAJoin(t *testing.T) {
 	w.group.take(t, 1)
 }
 
-func TestNYSERefusesARangeAcrossAJoin(t *testing.T) {
-	w, k := serveJoins(t, nyse, false)
+func TestNYSERefusesARangeAcrossADiscontinuity(t *testing.T) {
+	w, k := serveDiscontinuities(t, nyse, false)
 	c := w.dial("tcp")
 	c.nyseRequest(nyseRange(4, 5), '2')
 	c.nyseRequest(nyseRange(5, 10), '0')
 	w.wantResent(k.datagrams[2:5])
 }
 
-func TestCMERefusesARangeAcrossAJoin(t *testing.T) {
-	w, k := serveJoins(t, cme, false)
+func TestCMERefusesARangeAcrossADiscontinuity(t *testing.T) {
+	w, k := serveDiscontinuities(t, cme, false)
 	if got, reason := w.dial("tcp").cmeReplay(408, 1, 4, 5); len(got) > 0 || !strings.Contains(reason, "possible restart") {
 		t.Errorf("%d packets, and the reason %q", len(got), reason)
 	}
@@ -48,8 +48,8 @@ func TestCMERefusesARangeAcrossAJoin(t *testing.T) {
 	wantPackets(t, got, k.datagrams[4:10])
 }
 
-func TestIEXEndsAtAJoinOnUDPAndRefusesItOnTCP(t *testing.T) {
-	w, k := serveJoins(t, iex, false)
+func TestIEXEndsAtADiscontinuityOnUDPAndRefusesItOnTCP(t *testing.T) {
+	w, k := serveDiscontinuities(t, iex, false)
 	c := w.dial("udp") // A further segment would be taken for the next answer.
 	wantPackets(t, c.iexDatagrams(k.iexRequest(1, 20), 2), k.datagrams[:2])
 	wantPackets(t, c.iexDatagrams(k.iexRequest(1, 4, 5, 20), 2), k.datagrams[:2])
@@ -59,8 +59,8 @@ func TestIEXEndsAtAJoinOnUDPAndRefusesItOnTCP(t *testing.T) {
 	wantPackets(t, w.dial("tcp").iexStream(k.iexRequest(5, 10)), k.datagrams[2:5])
 }
 
-func TestAHandlerRecoversAllThatAReplayHasSentAcrossAJoin(t *testing.T) {
-	w, k := serveJoins(t, cboe, true)
+func TestAHandlerRecoversAllThatAReplayHasSentAcrossADiscontinuity(t *testing.T) {
+	w, k := serveDiscontinuities(t, cboe, true)
 	w.dial("tcp").cboeLogIn(cboeLogin, 'A').cboeRequest(1, 1, 40, 'A')
 	wantPackets(t, w.group.take(t, 20), k.datagrams)
 }

@@ -110,8 +110,8 @@ func (t *take) isMixed() bool {
 	return count('a') > 0 && count('b') > 0
 }
 
-// A take that holds the messages of two senders has an open join at each border, whether or not it has a hole.
-func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
+// A take that holds the messages of two senders has an open discontinuity at each border, whether or not it has a hole.
+func TestMixedTakesHaveAnOpenDiscontinuity(t *testing.T) {
 	t.Parallel()
 	for _, c := range hostileCases {
 		t.Run(c.name, func(t *testing.T) {
@@ -127,7 +127,7 @@ func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
 					}
 					mixed++
 					// Lines with equal numbers show a conflict only where both have arrived.
-					if len(take.unseenBorders()) == 0 || c.name == otherBytes && len(take.joins) > 0 {
+					if len(take.unseenBorders()) == 0 || c.name == otherBytes && len(take.discontinuities) > 0 {
 						continue
 					}
 					unseen++
@@ -135,7 +135,7 @@ func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
 						if take.held.Len() == 1 {
 							withoutHole++
 						}
-						t.Errorf("seed %d: no join of %v touches %v: %.300v", seed, take.joins, take.unseenBorders(), take.String())
+						t.Errorf("seed %d: no join of %v touches %v: %.300v", seed, take.discontinuities, take.unseenBorders(), take.String())
 					}
 				}
 			}
@@ -145,15 +145,15 @@ func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
 }
 
 // A day with losses on two lines, a request server, restarts of the node and quiet minutes
-// is one take without a hole or an open join.
-func TestOrdinaryDayHasNoOpenJoin(t *testing.T) {
+// is one take without a hole or an open discontinuity.
+func TestOrdinaryDayHasNoOpenDiscontinuity(t *testing.T) {
 	t.Parallel()
-	var joins uint64
+	var discontinuities uint64
 	for seed := range uint64(envtest.Scaled(2000, 40)) {
 		w := lossyWorld(t, seed)
 		s := w.sender('a', 0, 1)
 		restart := func() {
-			joins += w.arbiter.Counters.UncheckedJoins
+			discontinuities += w.arbiter.Counters.Discontinuities
 			oneOf(w, w.stop, w.kill)()
 			s.upTo(s.next+Seq(w.random.IntN(2)*w.random.IntN(3000))).idle(moldcast.Heartbeat, w.random.IntN(3))
 			w.start()
@@ -178,13 +178,13 @@ func TestOrdinaryDayHasNoOpenJoin(t *testing.T) {
 		for !w.arbiter.Ended() || w.requestLoss == 1 {
 			s.idle(moldcast.End, 5)
 		}
-		joins += w.arbiter.Counters.UncheckedJoins
+		discontinuities += w.arbiter.Counters.Discontinuities
 		want := fmt.Sprintf("[a[1..%d] ended current]", s.next-1)
-		if got := fmt.Sprint(w.takes); got != want || len(w.takes[0].joins) > 0 {
-			t.Errorf("seed %d: %s with the joins %v", seed, got, w.takes[0].joins)
+		if got := fmt.Sprint(w.takes); got != want || len(w.takes[0].discontinuities) > 0 {
+			t.Errorf("seed %d: %s with the joins %v", seed, got, w.takes[0].discontinuities)
 		}
 	}
-	t.Logf("%d joins were proved after they were reported", joins)
+	t.Logf("%d joins were proved after they were reported", discontinuities)
 }
 
 func TestUndecidedDoesNotAllocate(t *testing.T) {
@@ -199,7 +199,7 @@ func TestUndecidedDoesNotAllocate(t *testing.T) {
 }
 
 // Without a source of repairs, a slow line fills what the other one loses, also across pauses.
-func TestSlowLineLeavesNoOpenJoin(t *testing.T) {
+func TestSlowLineLeavesNoOpenDiscontinuity(t *testing.T) {
 	for seed := range uint64(envtest.Scaled(1000, 40)) {
 		w := newWorld(t, arbiter.Config{Feed: propertiesOf(t, []string{"", "cme-mdp3"}[seed%2])}, seed)
 		lag := oneOf(w, time.Millisecond, 50*time.Millisecond, 500*time.Millisecond)
@@ -220,8 +220,8 @@ func TestSlowLineLeavesNoOpenJoin(t *testing.T) {
 			}
 		}
 		w.wait(5 * time.Second)
-		if got := fmt.Sprint(w.takes); got != "[a[1..5000] current]" || len(w.takes[0].joins) > 0 {
-			t.Errorf("seed %d, lag %v: %s with the joins %v", seed, lag, got, w.takes[0].joins)
+		if got := fmt.Sprint(w.takes); got != "[a[1..5000] current]" || len(w.takes[0].discontinuities) > 0 {
+			t.Errorf("seed %d, lag %v: %s with the joins %v", seed, lag, got, w.takes[0].discontinuities)
 		}
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// openJoins lists the doubts of all recordings.
-func openJoins(t *testing.T, dir string) string {
+// openDiscontinuities lists the doubts of all recordings.
+func openDiscontinuities(t *testing.T, dir string) string {
 	t.Helper()
 	a := openArchive(t, dir)
 	defer a.Close()
@@ -27,13 +27,13 @@ func openJoins(t *testing.T, dir string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var joins []string
+	var discontinuities []string
 	for _, info := range infos {
 		for _, d := range info.Doubts {
-			joins = append(joins, d.String())
+			discontinuities = append(discontinuities, d.String())
 		}
 	}
-	return strings.Join(joins, ", ")
+	return strings.Join(discontinuities, ", ")
 }
 
 // importTwice imports the files one by one. A repetition must change nothing.
@@ -68,7 +68,7 @@ func TestWrongTimeDoesNotJoinTwoDays(t *testing.T) {
 	}
 }
 
-func TestPartsInAnyOrderLeaveNoJoin(t *testing.T) {
+func TestPartsInAnyOrderLeaveNoDiscontinuity(t *testing.T) {
 	selects := envtest.Sampler(5)
 	var parts []string
 	for _, steps := range []string{"/1s, AB a1..500", "@1m, /1s, AB a501..1000", "@1h, /1s, AB a1001..1500", "@2h, /1s, AB a1501..2000"} {
@@ -86,15 +86,15 @@ func TestPartsInAnyOrderLeaveNoJoin(t *testing.T) {
 			}
 			dir := importTwice(t, files...)
 			checkTakes(t, dir, "a1..2000")
-			if joins := openJoins(t, dir); joins != "" {
-				t.Error(joins)
+			if discontinuities := openDiscontinuities(t, dir); discontinuities != "" {
+				t.Error(discontinuities)
 			}
 		})
 	}
 }
 
 // Both lines lose packets of a slow feed, but never the same one. Their hosts may have different clocks.
-func TestOtherLineEndsTheJoinsOfALossyFile(t *testing.T) {
+func TestOtherLineEndsTheDiscontinuitiesOfALossyFile(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(envtest.Scaled(200, 3)) {
 		random := envtest.Rand(seed, 1)
@@ -112,17 +112,17 @@ func TestOtherLineEndsTheJoinsOfALossyFile(t *testing.T) {
 		}
 		dir := importTwice(t, captureFile(t, "a.pcap", a...), captureFile(t, "b.pcap", b...))
 		checkTakes(t, dir, "a1..2000")
-		if joins := openJoins(t, dir); joins != "" {
-			t.Errorf("seed %d: %s", seed, joins)
+		if discontinuities := openDiscontinuities(t, dir); discontinuities != "" {
+			t.Errorf("seed %d: %s", seed, discontinuities)
 		}
 	}
 }
 
-func TestFileThatFillsAHoleLaterLeavesAJoin(t *testing.T) {
+func TestFileThatFillsAHoleLaterLeavesADiscontinuity(t *testing.T) {
 	withHole := captureFile(t, "1.pcap", timeline(t, "A a1..1000, A a2001..3000")...)
 	later := captureFile(t, "2.pcap", timeline(t, "@1m, A b1001..2000")...)
-	if joins := openJoins(t, importTwice(t, withHole, later)); joins != "1001..2001 (late)" {
-		t.Errorf("the joins are %q", joins)
+	if discontinuities := openDiscontinuities(t, importTwice(t, withHole, later)); discontinuities != "1001..2001 (late)" {
+		t.Errorf("the joins are %q", discontinuities)
 	}
 }
 
@@ -134,14 +134,14 @@ func TestLowHeartbeatCountsInTheNextFile(t *testing.T) {
 	} {
 		first := captureFile(t, "1.pcap", timeline(t, files[0])...)
 		second := captureFile(t, "2.pcap", timeline(t, files[1])...)
-		if joins := openJoins(t, importTwice(t, first, second)); joins != "1000..1001 (skipped)" {
-			t.Errorf("%q: the joins are %q", files, joins)
+		if discontinuities := openDiscontinuities(t, importTwice(t, first, second)); discontinuities != "1000..1001 (skipped)" {
+			t.Errorf("%q: the joins are %q", files, discontinuities)
 		}
 	}
 }
 
-// An export repeats both sides of each join with equal bytes, whoever has sent them.
-func TestOwnExportProvesNoJoin(t *testing.T) {
+// An export repeats both sides of each discontinuity with equal bytes, whoever has sent them.
+func TestOwnExportProvesNoDiscontinuity(t *testing.T) {
 	selects := envtest.Sampler(5)
 	recordings := map[string][]string{
 		"skip":        {"A a1..1000, @1m, A b1501..3000"},
@@ -160,13 +160,13 @@ func TestOwnExportProvesNoJoin(t *testing.T) {
 				for _, steps := range recordings[name] {
 					mustImport(t, dir, config{Channel: "c"}, captureFile(t, "x.pcap", timeline(t, steps)...))
 				}
-				before := openJoins(t, dir)
+				before := openDiscontinuities(t, dir)
 				if before == "" {
 					t.Fatal("the recording has no join")
 				}
 				own := tempFile(t, "own."+string(format), []byte(exportAs(t, dir, "S", format)))
 				tryImport(t, dir, config{Channel: "c", Session: session("S"), Format: format}, own)
-				if after := openJoins(t, dir); !strings.Contains(after, before) {
+				if after := openDiscontinuities(t, dir); !strings.Contains(after, before) {
 					t.Errorf("the joins were %q, and are %q", before, after)
 				}
 			})
@@ -175,7 +175,7 @@ func TestOwnExportProvesNoJoin(t *testing.T) {
 }
 
 // The export then adds messages again, but they are still the recording's own.
-func TestOwnExportProvesNoJoinAfterDamage(t *testing.T) {
+func TestOwnExportProvesNoDiscontinuityAfterDamage(t *testing.T) {
 	t.Parallel()
 	withHole := captureFile(t, "1.pcap", timeline(t, "A a1..10000, A a20001..30000")...)
 	later := captureFile(t, "2.pcap", timeline(t, "@1m, A b10001..20000")...)
@@ -189,7 +189,7 @@ func TestOwnExportProvesNoJoinAfterDamage(t *testing.T) {
 			findDamage(t, dir)
 		}
 		tryImport(t, dir, config{Channel: "c"}, own)
-		if openJoins(t, dir) == "" {
+		if openDiscontinuities(t, dir) == "" {
 			t.Errorf("seed %d: the join has ended", seed)
 		}
 	}
@@ -230,7 +230,7 @@ func findDamage(t *testing.T, dir string) {
 	}
 }
 
-func TestCaptureOfTheLineProvesAFilledJoin(t *testing.T) {
+func TestCaptureOfTheLineProvesAFilledDiscontinuity(t *testing.T) {
 	dir := importTwice(t,
 		captureFile(t, "1.pcap", timeline(t, "A a1..1000, A a2001..3000")...),
 		captureFile(t, "2.pcap", timeline(t, "@1m, A a1001..2000")...))
@@ -250,7 +250,7 @@ func TestCaptureOfTheLineProvesAFilledJoin(t *testing.T) {
 		copy(sender, slices.Concat(sender[2:], sender[:2]))
 	}
 	mustImport(t, dir, config{Channel: "c"}, tempFile(t, "line.pcap", content))
-	if joins := openJoins(t, dir); joins != "" {
-		t.Errorf("the joins are %q", joins)
+	if discontinuities := openDiscontinuities(t, dir); discontinuities != "" {
+		t.Errorf("the joins are %q", discontinuities)
 	}
 }

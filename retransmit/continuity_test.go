@@ -10,16 +10,16 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
-// The joins overlap, and change between the requests. Each answer is as long as they permit.
-func TestAnAnswerHasAtMostOneMessageOfEachUnprovedJoin(t *testing.T) {
+// The discontinuities overlap, and change between the requests. Each answer is as long as they permit.
+func TestAnAnswerHasAtMostOneMessageOfEachUnprovedDiscontinuity(t *testing.T) {
 	archive, session, f := testArchive(t, t.TempDir()), testSession(t, "DAY"), feed{first: 1, n: 60}
 	w := testWriter(t, archive, "c", session, 1)
 	f.write(t, w, f.first, f.head())
 	addr, _ := serveCatalog(t, retransmit.NewCatalog(archive, nil, slog.New(slog.DiscardHandler)))
 	client, random := newAsker(t, addr), envtest.Rand(1, 2)
-	var joins []moldcast.Doubt
+	var discontinuities []moldcast.Doubt
 	isJoined := func(q moldcast.Seq) bool { // with the message before it
-		return slices.ContainsFunc(joins, func(d moldcast.Doubt) bool {
+		return slices.ContainsFunc(discontinuities, func(d moldcast.Doubt) bool {
 			if d.Reason == moldcast.Unconfirmed { // Each of its messages may be wrong.
 				return d.Range.Contains(q-1) || d.Range.Contains(q)
 			}
@@ -28,19 +28,19 @@ func TestAnAnswerHasAtMostOneMessageOfEachUnprovedJoin(t *testing.T) {
 	}
 	for round := range 20 {
 		first := moldcast.Seq(1 + random.IntN(f.n))
-		join := moldcast.Doubt{Reason: []moldcast.DoubtReason{moldcast.Skipped, moldcast.Source}[random.IntN(2)], Range: moldcast.Range{First: first, Next: first + moldcast.Seq(1+random.IntN(8))}, Time: moldcast.Stamp(1 + round)}
+		discontinuity := moldcast.Doubt{Reason: []moldcast.DoubtReason{moldcast.Skipped, moldcast.Source}[random.IntN(2)], Range: moldcast.Range{First: first, Next: first + moldcast.Seq(1+random.IntN(8))}, Time: moldcast.Stamp(1 + round)}
 		if round%2 == 0 {
-			join.State = moldcast.Accepted
+			discontinuity.State = moldcast.Accepted
 		}
 		if round%3 == 0 {
-			join.Reason = moldcast.Unconfirmed
+			discontinuity.Reason = moldcast.Unconfirmed
 		}
-		w.SettleDoubt(join)
-		joins = append(joins, join)
-		if len(joins) > 3 {
-			joins[0].State = moldcast.Proved
-			w.SettleDoubt(joins[0])
-			joins = joins[1:]
+		w.SettleDoubt(discontinuity)
+		discontinuities = append(discontinuities, discontinuity)
+		if len(discontinuities) > 3 {
+			discontinuities[0].State = moldcast.Proved
+			w.SettleDoubt(discontinuities[0])
+			discontinuities = discontinuities[1:]
 		}
 		for q := f.first; q < f.head(); q++ {
 			next := q + 1
@@ -54,8 +54,8 @@ func TestAnAnswerHasAtMostOneMessageOfEachUnprovedJoin(t *testing.T) {
 	}
 }
 
-// Two answers with one large message each count as a proof, so the second one must not cross a join.
-func TestLargeMessagesHideNoJoin(t *testing.T) {
+// Two answers with one large message each count as a proof, so the second one must not cross a discontinuity.
+func TestLargeMessagesHideNoDiscontinuity(t *testing.T) {
 	archive, session := testArchive(t, t.TempDir()), testSession(t, "DAY")
 	w := testWriter(t, archive, "c", session, 1)
 	message := append([]byte{700 >> 8, 700 & 255}, make([]byte, 700)...)

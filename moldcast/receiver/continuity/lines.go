@@ -1,4 +1,4 @@
-package joins
+package continuity
 
 import (
 	"cmp"
@@ -12,11 +12,11 @@ const (
 	// NewDay is the silence after which a session name is assumed to be reused.
 	NewDay = 12 * time.Hour
 
-	// MaxDelay is the longest delay of a packet that is only out of order. No sender restarts in so short a time.
-	MaxDelay = 100 * time.Millisecond
+	// ReorderWindow is the longest delay of a packet that is only out of order. No sender restarts in so short a time.
+	ReorderWindow = 100 * time.Millisecond
 
-	// maxDelayInStream replaces MaxDelay while the sender continues the take without a pause.
-	maxDelayInStream = time.Second
+	// reorderWindowInStream replaces ReorderWindow while the sender continues the take without a pause.
+	reorderWindowInStream = time.Second
 
 	// NearPackets is how many packets in a row may be lost by chance.
 	NearPackets = 4
@@ -42,7 +42,7 @@ func (p *Packet) finish() point { return point{p.Next, p.Stamp} }
 // A Sender is what the rule for lines knows of one address on one line.
 type Sender struct {
 	Size    int                  // the most messages in one packet
-	Suspect moldcast.DoubtReason // if set, its next new message makes a join with this reason
+	Suspect moldcast.DoubtReason // if set, its next new message makes a discontinuity with this reason
 	stretch stretch
 	inTake  moldcast.Stamp // when it last continued the newest message, or repeated a stored one
 }
@@ -72,8 +72,8 @@ func (s *stretch) include(p *Packet) {
 	s.linked = true
 }
 
-// Lines opens and ends the joins between the packets of the lines of one take. It sees each
-// packet just before it is stored, so a wrong decision about takes cannot hide a join.
+// Lines opens and ends the discontinuities between the packets of the lines of one take. It sees each
+// packet just before it is stored, so a wrong decision about takes cannot hide a discontinuity.
 type Lines struct {
 	table   *Table
 	held    *Holdings
@@ -110,7 +110,7 @@ func (l *Lines) noRestart(snd *Sender, from, to point) bool {
 	case snd.Near(from.next, to.next, NearPackets):
 		return pause <= l.quiet
 	}
-	return pause <= MaxDelay
+	return pause <= ReorderWindow
 }
 
 // inStretch reports whether p continues the stretch of snd. A long skip never does,
@@ -134,7 +134,7 @@ func (l *Lines) followsEdge(snd *Sender, p *Packet) bool {
 	case p.IsUntimed:
 		return p.First == l.edge.next
 	case p.First < l.edge.next: // A heartbeat has overtaken it.
-		return p.First >= l.held.Head && time.Duration(p.Stamp-l.edge.stamp).Abs() <= MaxDelay
+		return p.First >= l.held.Head && time.Duration(p.Stamp-l.edge.stamp).Abs() <= ReorderWindow
 	case !l.isEdgeLive && !l.offline && !snd.Near(l.edge.next, p.First, NearPackets):
 		return false // The time of a stored message may be estimated.
 	}
@@ -150,7 +150,7 @@ func (l *Lines) SkipsUnchecked(snd *Sender, p *Packet) bool {
 	return !linked && !l.followsEdge(snd, p)
 }
 
-// Link adds p to the stretch of snd, and reports the join that its messages make.
+// Link adds p to the stretch of snd, and reports the discontinuity that its messages make.
 // equal says that p repeats a stored message, and isProved that a comparison has placed it in this take.
 // The result is set for a heartbeat that skips numbers after a pause.
 func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveRestarted bool) {
@@ -174,7 +174,7 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 		if l.goesBackInEmpty(p) {
 			l.NoteReplaced()
 		}
-		l.noteJoinOf(snd, p)
+		l.openIfUnproved(snd, p)
 		s.include(p)
 	}
 	raisesHead := !p.Empty() && s.end.next > l.held.Head
@@ -188,7 +188,7 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 
 // goesBackInEmpty reports whether p fills a take that has only a hole, after a pause.
 func (l *Lines) goesBackInEmpty(p *Packet) bool {
-	isLate := time.Duration(p.Stamp-l.edge.stamp) > MaxDelay
+	isLate := time.Duration(p.Stamp-l.edge.stamp) > ReorderWindow
 	return l.held.Lowest == 0 && !l.offline && p.First < l.held.Known && l.held.First < l.held.Known && isLate
 }
 
@@ -204,29 +204,29 @@ func (l *Lines) Unlink() {
 	l.resets++
 }
 
-// noteJoinOf reports a join for the new messages of p, unless they need no proof.
-func (l *Lines) noteJoinOf(snd *Sender, p *Packet) {
+// openIfUnproved reports a discontinuity for the new messages of p, unless they need no proof.
+func (l *Lines) openIfUnproved(snd *Sender, p *Packet) {
 	reason := snd.Suspect
 	snd.Suspect = ""
 	if reason == "" && !snd.stretch.linked {
 		reason = l.ReasonToDoubt(snd, p)
 	}
-	if j := l.lateJoinOf(snd.stretch.from); reason == "" && j != nil && p.First > j.Last() {
-		reason = moldcast.Late // The sender has lost the packet that would have proved j, or shown a conflict.
+	if d := l.lateAround(snd.stretch.from); reason == "" && d != nil && p.First > d.Last() {
+		reason = moldcast.Late // The sender has lost the packet that would have proved d, or shown a conflict.
 		snd.stretch.from = 0
 	}
 	if reason != "" {
-		l.table.Open(reason, l.JoinAt(l.held.FirstNew(p.Range)))
+		l.table.Open(reason, l.RangeToNeighbour(l.held.FirstNew(p.Range)))
 	}
 }
 
-// lateJoinOf returns the open join behind which q has arrived late, or nil.
-func (l *Lines) lateJoinOf(q moldcast.Seq) *Join {
-	open := l.table.Joins()
-	mayBeInside := l.table.Reaches(q + 1) // A live stream is usually above all joins.
+// lateAround returns the open discontinuity behind which q has arrived late, or nil.
+func (l *Lines) lateAround(q moldcast.Seq) *Discontinuity {
+	open := l.table.Provable()
+	mayBeInside := l.table.Reaches(q + 1) // A live stream is usually above all discontinuities.
 	for i := 0; mayBeInside && i < len(open); i++ {
-		if j := &open[i]; j.Reason == moldcast.Late && j.Range.Contains(q) && q != j.Last() {
-			return j
+		if d := &open[i]; d.Reason == moldcast.Late && d.Range.Contains(q) && q != d.Last() {
+			return d
 		}
 	}
 	return nil
@@ -248,7 +248,7 @@ func (l *Lines) ReasonToDoubt(snd *Sender, p *Packet) moldcast.DoubtReason {
 	followsLower := hole.Before != 0 && l.noRestart(snd, point{hole.Range.First, hole.Before}, p.start())
 	leadsToUpper := l.noRestart(snd, p.finish(), point{hole.Range.Next, hole.After})
 	switch {
-	case !snd.inTime(p, hole), l.lateJoinOf(hole.Range.Next) != nil:
+	case !snd.inTime(p, hole), l.lateAround(hole.Range.Next) != nil:
 		return moldcast.Late
 	case followsLower, leadsToUpper:
 		return ""
@@ -258,23 +258,23 @@ func (l *Lines) ReasonToDoubt(snd *Sender, p *Packet) moldcast.DoubtReason {
 
 // inTime reports whether p arrived between the neighbours of a hole, or was only out of order.
 func (snd *Sender) inTime(p *Packet, hole moldcast.Hole) bool {
-	longest := MaxDelay
-	if time.Duration(p.Stamp-snd.inTake).Abs() <= MaxDelay {
-		longest = maxDelayInStream
+	longest := ReorderWindow
+	if time.Duration(p.Stamp-snd.inTake).Abs() <= ReorderWindow {
+		longest = reorderWindowInStream
 	}
 	early, late := time.Duration(hole.Before-p.Stamp), time.Duration(p.Stamp-hole.After)
-	return !p.IsUntimed && early <= MaxDelay && late <= longest
+	return !p.IsUntimed && early <= ReorderWindow && late <= longest
 }
 
-// JoinAt returns the range from the new message q to its stored neighbour.
-func (l *Lines) JoinAt(q moldcast.Seq) moldcast.Range {
+// RangeToNeighbour returns the range from the new message q to its stored neighbour.
+func (l *Lines) RangeToNeighbour(q moldcast.Seq) moldcast.Range {
 	if q >= l.held.Head {
 		return moldcast.Range{First: max(l.held.Head, 2) - 1, Next: q + 1}
 	}
 	return l.table.Link(moldcast.Only(q), max(l.held.HoleAt(q).Range.Next, q))
 }
 
-// NoteConflict reports that snd has other bytes for stored messages in r. The join grows
+// NoteConflict reports that snd has other bytes for stored messages in r. The discontinuity grows
 // when snd delivers a new message, so that it includes both sides.
 func (l *Lines) NoteConflict(snd *Sender, r moldcast.Range) {
 	snd.Suspect = moldcast.Conflict
@@ -284,31 +284,31 @@ func (l *Lines) NoteConflict(snd *Sender, r moldcast.Range) {
 	l.table.Open(moldcast.Conflict, r)
 }
 
-// ProveByLine ends the joins whose sides the stretch of snd has delivered, and those that p
+// ProveByLine ends the discontinuities whose sides the stretch of snd has delivered, and those that p
 // has closed. p is stored already, and isNew says that it had new messages.
 func (l *Lines) ProveByLine(snd *Sender, p *Packet, isNew bool) {
 	r, from := p.Range, snd.stretch.from
-	l.table.End(func(j *Join) bool {
-		if r.Contains(j.Range.First) && l.isStored(p) {
-			j.LowerBy = snd
+	l.table.End(func(d *Discontinuity) bool {
+		if r.Contains(d.Range.First) && l.isStored(p) {
+			d.LowerBy = snd
 		}
-		// The lower side of a skip was delivered before the join existed.
-		hasLower := from != 0 && from <= j.Range.First && (j.LowerBy == snd || j.Reason == moldcast.Skipped)
-		if hasLower && r.Contains(j.Last()) && l.isStored(p) {
+		// The lower side of a skip was delivered before the discontinuity existed.
+		hasLower := from != 0 && from <= d.Range.First && (d.LowerBy == snd || d.Reason == moldcast.Skipped)
+		if hasLower && r.Contains(d.Last()) && l.isStored(p) {
 			return true
 		}
-		j.Filled = j.Filled || isNew && j.Inner().Overlaps(r)
-		return r.Overlaps(j.Range) && l.skipIsGone(j)
+		d.Filled = d.Filled || isNew && d.Inner().Overlaps(r)
+		return r.Overlaps(d.Range) && l.skipIsGone(d)
 	})
 }
 
-// skipIsGone reports whether the lines have delivered all that j had skipped, and none of
+// skipIsGone reports whether the lines have delivered all that d had skipped, and none of
 // it is in doubt. Each packet then has the next number, which needs no proof.
-func (l *Lines) skipIsGone(j *Join) bool {
-	if j.Reason != moldcast.Skipped || !j.Filled || j.Repaired {
+func (l *Lines) skipIsGone(d *Discontinuity) bool {
+	if d.Reason != moldcast.Skipped || !d.Filled || d.Repaired {
 		return false
 	}
-	missing, _ := l.held.Gaps.Missing(j.Range)
-	doubtsFill := func(o Join) bool { return o.Reason != moldcast.Skipped && j.Inner().Overlaps(o.Range) }
-	return missing.Empty() && !j.Inner().Overlaps(l.table.Conflicts()) && !slices.ContainsFunc(l.table.Joins(), doubtsFill)
+	missing, _ := l.held.Gaps.Missing(d.Range)
+	doubtsFill := func(o Discontinuity) bool { return o.Reason != moldcast.Skipped && d.Inner().Overlaps(o.Range) }
+	return missing.Empty() && !d.Inner().Overlaps(l.table.Conflicts()) && !slices.ContainsFunc(l.table.Provable(), doubtsFill)
 }

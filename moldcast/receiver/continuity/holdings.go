@@ -1,4 +1,4 @@
-package joins
+package continuity
 
 import (
 	"github.com/moldtape/moldtape/moldcast"

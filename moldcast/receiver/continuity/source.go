@@ -1,4 +1,4 @@
-package joins
+package continuity
 
 import (
 	"math"
@@ -17,7 +17,7 @@ const (
 
 	// A source holds none of our messages if it has ignored so many checks, with this pause between them.
 	ignoredChecks = 5
-	checkPause    = MaxDelay / ignoredChecks
+	checkPause    = ReorderWindow / ignoredChecks
 )
 
 // Source is what one recording knows of a source of repairs. The zero value knows nothing.
@@ -39,7 +39,7 @@ type Source struct {
 	sendsSeveral bool         // It has answered one request with several packets.
 
 	ends    map[moldcast.Seq]end // by the number after each recent answer
-	pending moldcast.Set         // seams; see Accept
+	pending moldcast.Set         // boundaries; see Accept
 }
 
 // An end describes an accepted answer.
@@ -76,7 +76,7 @@ func (s *Source) Differs() bool { return s.restsUntil != 0 }
 // HasJustDiffered reports whether that comparison was less than a second ago.
 func (s *Source) HasJustDiffered(now moldcast.Instant) bool { return now < s.restsUntil }
 
-// HasPending reports whether a seam waits for another answer. See Accept.
+// HasPending reports whether a boundary waits for another answer. See Accept.
 func (s *Source) HasPending() bool { return s.pending.Len() > 0 }
 
 // Holds reports whether an answer was accepted within the given time before now.
@@ -106,8 +106,8 @@ func (s *Source) Continues(now moldcast.Instant, first moldcast.Seq) bool {
 }
 
 // adjoins reports whether a new answer begins at the end of another one, and the two cannot overlap.
-// A moldtape server also ends an answer at a join. But it never sends several packets for a request,
-// nor a message that lies in a join with the previous one, if both exceed FullAnswer.
+// A moldtape server also ends an answer at a discontinuity. But it never sends several packets for a request,
+// nor a message that lies in a discontinuity with the previous one, if both exceed FullAnswer.
 func (s *Source) adjoins(first moldcast.Seq, msgs moldcast.Messages) bool {
 	before, isEnd := s.ends[first]
 	head, _ := msgs.Split(1)
@@ -118,8 +118,8 @@ func (s *Source) adjoins(first moldcast.Seq, msgs moldcast.Messages) bool {
 // Accept notes a packet whose messages are all equal to stored ones, or are stored next.
 // It returns what the packet shows to be of one take. first is at least 1.
 //
-// The server may have changed its take between two answers that only adjoin. So their seam is
-// pending. It is shown when a later answer repeats the message below it, or below a series of such seams.
+// The server may have changed its take between two answers that only adjoin. So their boundary is
+// pending. It is shown when a later answer repeats the message below it, or below a series of such boundaries.
 func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.Messages) Shown {
 	next := first + moldcast.Seq(msgs.Len())
 	shown := Shown{Range: moldcast.Range{First: first, Next: next}}

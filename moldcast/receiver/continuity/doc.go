@@ -1,0 +1,38 @@
+// Package continuity knows which messages of a recording are not yet shown to be of one take.
+// It does no I/O, and has no clock.
+//
+// A boundary lies between two messages, and has the number of the upper one. A
+// discontinuity is a range whose boundaries may divide two takes. It is reported before its messages are
+// stored, so a crash cannot lose it.
+//
+// # The rule for all sources
+//
+// One answer comes from one take. So each request includes the stored neighbours of its gap.
+//
+//	the answer                                                 its new messages
+//	repeats the upper neighbour                                need no discontinuity
+//	repeats the lower one, and closes the hole or its tail     need no discontinuity
+//	repeats a stored message with other bytes                  are not stored
+//	is any other one                                           are stored behind a discontinuity with the reason source
+//
+// That discontinuity reaches the upper neighbour, or else the lower one. If the neighbour is in doubt
+// itself, the new discontinuity includes that doubt. Messages inside an open discontinuity need no second one.
+// A discontinuity ends when equal answers have shown all its boundaries. So the repair is the proof.
+// If two answers cannot overlap, as with large messages, a later repetition of the lower one shows their boundary.
+// A server ends each answer at an open discontinuity of its own, so two nodes cannot prove each other's doubt.
+//
+// # The rule for lines
+//
+// The new messages of a packet need no discontinuity if their sender had no time to restart:
+//   - They have the next number, within 12 hours or in a file without times.
+//   - They skip up to four packets, within 1.25 heartbeat intervals. That interval is 30 s for CME, and 10 s for CTA.
+//   - They arrive within 100 ms of a stored neighbour, or fill a hole within 1 s while their sender continues the take.
+//   - Their sender has just repeated a stored message.
+//
+// Otherwise the discontinuity has the reason skipped above the head, and late in an older hole. It ends
+// by the rule above, or when one line has delivered both of its sides with equal bytes. A skip also ends
+// when the lines alone have delivered all of it. Only the command repair ends a conflict.
+// A restart stays unseen if it hits the next number almost exactly, or passes the old head within 100 ms.
+//
+// A [Table] holds the discontinuities of one recording. A [Source] says what an answer shows, and [Lines] judges packets.
+package continuity

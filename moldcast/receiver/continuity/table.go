@@ -1,0 +1,245 @@
+package continuity
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	// maxDiscontinuities stays below the doubts that a recording stores. It merges further ones for good.
+	maxDiscontinuities = 80
+
+	maxRanges = 4096 // of a set
+)
+
+// A Discontinuity is an open discontinuity that answers can end.
+type Discontinuity struct {
+	moldcast.Doubt
+
+	By      any // see Fill.By
+	LowerBy any // the line that has delivered the lower side last
+
+	Filled   bool // A line has delivered new messages between its two sides.
+	Repaired bool // A source has done so.
+}
+
+// Last returns the upper side of d.
+func (d *Discontinuity) Last() moldcast.Seq { return d.Range.Next - 1 }
+
+// Inner returns the messages between the two sides of d.
+func (d *Discontinuity) Inner() moldcast.Range {
+	return moldcast.Range{First: d.Range.First + 1, Next: d.Last()}
+}
+
+// Doubts reports whether the message q may be of another take than the lines.
+func (d *Discontinuity) Doubts(q moldcast.Seq) bool {
+	if d.Reason == moldcast.Skipped { // The lines have delivered both sides.
+		return d.Inner().Contains(q)
+	}
+	return d.Range.Contains(q)
+}
+
+// Boundaries returns the boundaries between the messages of r.
+func Boundaries(r moldcast.Range) moldcast.Range {
+	return moldcast.Range{First: r.First + 1, Next: r.Next}
+}
+
+// Table holds the open discontinuities of one recording. One goroutine owns it.
+type Table struct {
+	report   func(moldcast.Doubt)
+	provable []Discontinuity // oldest first
+	below    moldcast.Seq    // No discontinuity reaches this far.
+	others   moldcast.Set    // the ranges of the discontinuities that cannot end here
+	shown    moldcast.Set    // boundaries
+
+	conflicts moldcast.Range
+}
+
+// New returns an empty Table. It passes each new discontinuity to report. When that discontinuity
+// has ended or was replaced by a wider one, it passes it again with the state Proved.
+func New(report func(moldcast.Doubt)) *Table { return &Table{report: report} }
+
+// Load adds a stored discontinuity. Answers can end it if its range includes both of its sides.
+func (t *Table) Load(d moldcast.Doubt) {
+	if d.Reason == moldcast.Conflict {
+		t.conflicts = t.conflicts.Span(d.Range)
+		d.Range = t.conflicts
+	}
+	if !d.HasTwoSides() {
+		t.others.AddBounded(d.Range, maxRanges)
+		return
+	}
+	if len(t.provable) == 2*maxDiscontinuities {
+		t.others.AddBounded(t.provable[0].Range, maxRanges)
+		t.provable = slices.Delete(t.provable, 0, 1)
+	}
+	t.provable = append(t.provable, Discontinuity{Doubt: d})
+	t.below = max(t.below, d.Range.Next)
+}
+
+// Open reports a new discontinuity and adds it. It ignores a conflict that adds no message to the earlier ones.
+func (t *Table) Open(reason moldcast.DoubtReason, r moldcast.Range) {
+	if reason == moldcast.Conflict && (r.Empty() || t.conflicts.Includes(r)) {
+		return
+	}
+	d := moldcast.Doubt{Reason: reason, Range: r}
+	t.report(d)
+	t.Load(d)
+}
+
+// Conflicts returns the range of all discontinuities with the reason Conflict. They form one doubt, as in the archive.
+func (t *Table) Conflicts() moldcast.Range { return t.conflicts }
+
+// Provable returns the discontinuities that answers can end, oldest first. They are valid until the Table changes.
+func (t *Table) Provable() []Discontinuity { return t.provable }
+
+// Reaches reports whether one of those discontinuities may have a message from q on. It is fast.
+func (t *Table) Reaches(q moldcast.Seq) bool { return q < t.below }
+
+// Touches reports whether any open discontinuity has a message of r.
+func (t *Table) Touches(r moldcast.Range) bool {
+	return t.others.Overlaps(r) || slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.Range.Overlaps(r) })
+}
+
+// Divides reports whether a sender may have restarted within r.
+func (t *Table) Divides(r moldcast.Range) bool {
+	divides := func(d Discontinuity) bool { return d.Reason != moldcast.Source && r.Includes(d.Range) }
+	return t.others.Overlaps(r) || slices.ContainsFunc(t.provable, divides)
+}
+
+// Link returns the range from the new messages r to a stored message that is in no doubt.
+// It leads through their stored neighbour, and through each discontinuity that has this one in doubt.
+func (t *Table) Link(r moldcast.Range, neighbour moldcast.Seq) moldcast.Range {
+	link := r.Span(moldcast.Only(neighbour))
+	for _, d := range t.provable {
+		if d.Doubts(neighbour) && !d.Range.Includes(r) {
+			link = link.Span(d.Range)
+		}
+	}
+	for _, other := range t.others.Ranges() { // These may have both of their ends in doubt.
+		switch {
+		case !other.Contains(neighbour) || other.Includes(r):
+		case neighbour < r.First:
+			link.First = min(link.First, max(other.First-1, 1))
+		default:
+			link.Next = max(link.Next, other.Next+1)
+		}
+	}
+	return link
+}
+
+// A Fill describes new messages of an answer.
+type Fill struct {
+	New  moldcast.Range
+	Hole moldcast.Range // all missing messages around New
+
+	// HasLower and HasUpper say which neighbours of Hole are stored. At least one must be.
+	HasLower, HasUpper bool
+
+	Shown Shown
+
+	// By is nil for the answer to a request. Else it names a sender of unrequested packets.
+	// That one gets discontinuities of its own, so that the owner can end them all when it trusts the sender.
+	By any
+}
+
+// Shown is a range that one answer shows to be of one take. The zero value shows nothing.
+type Shown struct {
+	moldcast.Range                // see Source.Accept
+	Declared       moldcast.Range // The boundaries in it do not count. The source has declared discontinuities there, or they are pending.
+}
+
+// Boundaries returns the boundaries that count.
+func (s Shown) Boundaries() []moldcast.Range {
+	var declared moldcast.Set
+	declared.Add(Boundaries(s.Declared))
+	return declared.Missing(Boundaries(s.Range))
+}
+
+func (s Shown) covers(r moldcast.Range) bool {
+	return s.Includes(r) && !Boundaries(r).Overlaps(Boundaries(s.Declared))
+}
+
+// neighbour returns the stored message that f rests on. Two takes may begin with the same
+// messages, so the lower neighbour is not enough for a part of a hole.
+func (f Fill) neighbour() moldcast.Seq {
+	lower, upper := f.Hole.First-1, f.Hole.Next
+	closesFromBelow := f.HasLower && f.Shown.Contains(lower) && f.New.Next == upper && !f.Shown.Contains(upper)
+	if closesFromBelow || !f.HasUpper {
+		return lower
+	}
+	return upper
+}
+
+// Admit precedes the storing of f.New. It opens a discontinuity if they need one, and returns that discontinuity
+// or nil. The result is valid until the Table changes.
+func (t *Table) Admit(f Fill) *Discontinuity {
+	t.NoteRepair(f.New)
+	link := t.Link(f.New, f.neighbour())
+	if f.Shown.covers(link) || t.includes(link, f.By) {
+		return nil
+	}
+	t.openOrWiden(link, f.By)
+	return &t.provable[len(t.provable)-1]
+}
+
+// includes reports whether one discontinuity has all of r in doubt.
+func (t *Table) includes(r moldcast.Range, by any) bool {
+	return t.others.Includes(r) || slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.By == by && d.Range.Includes(r) })
+}
+
+// openOrWiden opens a discontinuity for a source, which replaces those that it includes. In a full table it includes the nearest one.
+func (t *Table) openOrWiden(r moldcast.Range, by any) {
+	var nearest moldcast.Range
+	for _, d := range t.provable {
+		isNearer := nearest.Empty() || d.Range.Span(r).Len() < nearest.Span(r).Len()
+		if len(t.provable) >= maxDiscontinuities && d.Reason == moldcast.Source && d.By == by && isNearer {
+			nearest = d.Range
+		}
+	}
+	r = r.Span(nearest)
+	t.Open(moldcast.Source, r)
+	t.provable[len(t.provable)-1].By = by
+	t.End(func(d *Discontinuity) bool {
+		return d.Reason == moldcast.Source && d.By == by && d.Range != r && r.Includes(d.Range)
+	})
+}
+
+// NoteRepair notes that a source supplies r. Admit does that too.
+func (t *Table) NoteRepair(r moldcast.Range) {
+	for i := range t.provable {
+		d := &t.provable[i]
+		d.Repaired = d.Repaired || d.Inner().Overlaps(r)
+	}
+}
+
+// Show follows the storing of an answer. All messages of s must now be stored with the bytes
+// of that answer. It ends the discontinuities that have no other boundary.
+func (t *Table) Show(s Shown) {
+	if !slices.ContainsFunc(t.provable, func(d Discontinuity) bool { return d.Range.Overlaps(s.Range) }) {
+		return
+	}
+	for _, boundaries := range s.Boundaries() {
+		t.shown.Add(boundaries)
+	}
+	for t.shown.Len() > maxRanges {
+		t.shown.Remove(t.shown.Ranges()[0]) // That only costs another request.
+	}
+	t.End(func(d *Discontinuity) bool { return t.shown.Includes(Boundaries(d.Range)) })
+}
+
+// Unshown returns the boundaries of r that no answer has shown.
+func (t *Table) Unshown(r moldcast.Range) []moldcast.Range { return t.shown.Missing(Boundaries(r)) }
+
+// End ends each discontinuity for which isProved returns true. That function may change the discontinuity's marks.
+func (t *Table) End(isProved func(*Discontinuity) bool) {
+	for i := len(t.provable) - 1; i >= 0; i-- {
+		if d := &t.provable[i]; isProved(d) {
+			ended := d.Doubt
+			ended.State = moldcast.Proved
+			t.provable = slices.Delete(t.provable, i, i+1)
+			t.report(ended)
+		}
+	}
+}
