@@ -314,7 +314,7 @@ func TestRefusedMessagesAreRepaired(t *testing.T) {
 	const budget = time.Minute
 	clock := &skipping{Clock: mcast.NewClock()}
 	r := start(t, 1, archive, func(c *Config) {
-		c.UntilEnd, c.Receiver.Servers, c.Receiver.Arbiter.Gap.Budget, c.Receiver.Clock = true, []receiver.Server{{Addr: srv}}, budget, clock
+		c.UntilEnd, c.Receiver.Servers, c.Receiver.Arbiter.Gap.Timeout, c.Receiver.Clock = true, []receiver.Server{{Addr: srv}}, budget, clock
 	})
 	r.send(0, packet(1, 2))
 	r.send(0, packet(2, 3))

@@ -113,7 +113,7 @@ func scenarios() []scenario {
 		of("a restarted server has forgotten", func(x *scenario) {
 			x.lines = []link{{pack: 10, down: []window{{0.3, 0.5}}}}
 			x.servers = []serving{{restart: 0.4}}
-			x.tune = func(c *Config) { c.Receiver.Arbiter.Gap.Budget = 10 * time.Second }
+			x.tune = func(c *Config) { c.Receiver.Arbiter.Gap.Timeout = 10 * time.Second }
 			x.requests, x.after, x.mayDoubt = 1.7, 20*time.Second, true
 			x.lost = func(w *world) moldcast.Range {
 				first := w.seen[sess].Missing(moldcast.Range{First: 1, Next: w.n + 1})[0].First
@@ -122,7 +122,7 @@ func scenarios() []scenario {
 		}),
 		of("a server lacks some of what is missing", func(x *scenario) {
 			x.lines, x.servers = []link{{down: []window{{0.3, 0.5}}}}, []serving{{lacks: []window{{0.4003, 0.4103}}}}
-			x.tune = func(c *Config) { c.Receiver.Arbiter.Gap.Budget = 4 * time.Second }
+			x.tune = func(c *Config) { c.Receiver.Arbiter.Gap.Timeout = 4 * time.Second }
 			x.requests, x.after, x.mayDoubt = 2, 10*time.Second, true
 			x.lost = func(w *world) moldcast.Range { return w.messagesOf(x.servers[0].lacks[0]) }
 		}),

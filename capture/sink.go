@@ -107,7 +107,7 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	s.channel.acks.follow(l.rec)
 	v := l.rec.View()
 	senders := v.Senders()
-	return []arbiter.Stored{{Recording: r, Session: v.Ref().Session, Held: l.held, Senders: senders.Addrs, OldSites: senders.OldSites, Denials: senders.Denials}}, nil
+	return []arbiter.Stored{{Writer: r, Session: v.Ref().Session, Held: l.held, Senders: senders.Addrs, StaleSenders: senders.StaleSenders, SeqRegressions: senders.SeqRegressions}}, nil
 }
 
 // loading reports whether a call of Load still waits for the disk.
@@ -141,7 +141,7 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	return loaded{rec: rec, held: rec.Held()}
 }
 
-func (s *sink) Create(id arbiter.ID, cause string) (merge.Recording, error) {
+func (s *sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	channel, _ := s.place(id.Unit)
 	s.channel.creating.Store(true)
 	rec, err := s.archive.RecordNew(channel, id.Session)
@@ -216,7 +216,7 @@ type recording struct {
 	lag             lag
 }
 
-func recordingOf(t *merge.Take) *recording { return t.Recording.(*recording) }
+func recordingOf(t *merge.Take) *recording { return t.Writer.(*recording) }
 
 // Compare reads old messages into the archive's cache in the background.
 func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {

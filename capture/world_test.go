@@ -243,7 +243,7 @@ func (w *world) open() {
 	w.net, err = mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay, Clock: w.clock})
 	must(err)
 	cfg := Config{Channel: "test", Receiver: receiver.Config{
-		Clock: w.clock, Arbiter: arbiter.Config{From: 1, Gap: gap.Config{Budget: time.Minute, Seed: w.seed}},
+		Clock: w.clock, Arbiter: arbiter.Config{From: 1, Gap: gap.Config{Timeout: time.Minute, Seed: w.seed}},
 	}}
 	for i := range w.lines {
 		cfg.Lines = append(cfg.Lines, Line{Addr: group(i)})

@@ -22,15 +22,15 @@ type Provenance struct {
 // IsVoid reports whether the recording counts for no day and no verdict. Nothing continues or serves it.
 func (p Provenance) IsVoid() bool { return p.Stranger || p.Deleted }
 
-// An OldSite is an address that the feed has left, and that keeps sending a heartbeat or an End of Session.
-type OldSite struct {
+// A StaleSender is an address that the feed has left, and that keeps sending a heartbeat or an End of Session.
+type StaleSender struct {
 	Addr netip.Addr `json:"addr"`
 	Next Seq        `json:"next"` // the number of that packet
 }
 
-// A Denial says that an address has sent a heartbeat or an End of Session below the stored messages.
+// A SeqRegression says that an address has sent a heartbeat or an End of Session below the stored messages.
 // That sender may be a standby that lacks them, and uses their numbers again.
-type Denial struct {
+type SeqRegression struct {
 	Addr netip.Addr `json:"addr"`
 	Line uint8      `json:"line"` // 0 is line A; a slow line must not put the other lines in doubt
 	Head Seq        `json:"head"` // one past the highest stored message at that time

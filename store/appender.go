@@ -224,7 +224,7 @@ func (r *run) describe(unwritten bool) (entry journal.SlotRun) {
 		count := r.count()
 		entry = journal.SlotRun{
 			Ref: r.view.ref, Stored: r.totals.Bounds.Seqs(), Messages: count.Messages, Unsequenced: count.Unsequenced,
-			First: l.Origin(), Durable: l.Reach(&l.Settled), Known: l.Known, End: l.End, Doubts: l.Doubts.Unproved(),
+			First: l.Origin(), Durable: l.Reach(&l.Settled), HighWaterMark: l.HighWaterMark, End: l.End, Doubts: l.Doubts.Unproved(),
 		}
 		if rec := h.recording; unwritten && rec != nil {
 			entry.First = ledger.Lowest(entry.First, rec.refused.First)

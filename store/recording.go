@@ -254,7 +254,7 @@ func (r *Recording) recordRefused(l *ledger.Ledger) {
 	r.refused = ledger.TimedRange{}
 	r.refusedAt = time.Now()
 	l.Start = min(cmp.Or(l.Origin(), ledger.MaxSeq), refused.First)
-	l.Known = max(l.Known, refused.Next)
+	l.HighWaterMark = max(l.HighWaterMark, refused.Next)
 	l.Refused = max(l.Refused, refused.Next)
 	r.reviseFacts(l)
 }
@@ -336,7 +336,7 @@ func (r *Recording) Hole(h moldcast.Hole) {
 		}
 		l.AddReason(note)
 		r.addNote(ledger.Notes{Holes: []ledger.HoleNote{note}}, 0)
-		return note.Next > max(l.Head(), l.Known) && set(&l.Known, note.Next)
+		return note.Next > max(l.Head(), l.HighWaterMark) && set(&l.HighWaterMark, note.Next)
 	})
 }
 
@@ -344,7 +344,7 @@ func (r *Recording) Hole(h moldcast.Hole) {
 // are holes, but not lost ones: the durable watermark waits for them.
 func (r *Recording) Expect(next moldcast.Seq) {
 	r.update(func(l *ledger.Ledger) bool {
-		return l.Origin() != 0 && next > l.Limit() && !l.Ended() && set(&l.Known, next)
+		return l.Origin() != 0 && next > l.Limit() && !l.Ended() && set(&l.HighWaterMark, next)
 	})
 }
 
@@ -390,8 +390,8 @@ func (r *Recording) refuseMark(l *ledger.Ledger, m moldcast.Mark) {
 // Withdraw cancels the End of Session, because the sender did not send it.
 func (r *Recording) Withdraw() {
 	r.update(func(l *ledger.Ledger) bool {
-		changed := l.End != 0 || l.Known != 0
-		l.End, l.Known = 0, 0
+		changed := l.End != 0 || l.HighWaterMark != 0
+		l.End, l.HighWaterMark = 0, 0
 		l.Settled.Remove(ledger.Onward(l.Head()))
 		return changed
 	})
@@ -423,14 +423,14 @@ func (r *Recording) SetCurrent(current bool) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.NotCurrent, !current) })
 }
 
-// AddOldSite records an old site, so that a later capture or import ignores it too. Only the first 16 are kept.
-func (r *Recording) AddOldSite(site moldcast.OldSite) {
-	r.update(func(l *ledger.Ledger) bool { return l.AddOldSite(site) })
+// AddStaleSender records a stale sender, so that a later capture or import ignores it too. Only the first 16 are kept.
+func (r *Recording) AddStaleSender(site moldcast.StaleSender) {
+	r.update(func(l *ledger.Ledger) bool { return l.AddStaleSender(site) })
 }
 
-// AddDenial records a denial, so that a later capture or import asks for a proof too.
-func (r *Recording) AddDenial(d moldcast.Denial) {
-	r.update(func(l *ledger.Ledger) bool { return l.AddDenial(d) })
+// AddSeqRegression records a sequence regression, so that a later capture or import asks for a proof too.
+func (r *Recording) AddSeqRegression(d moldcast.SeqRegression) {
+	r.update(func(l *ledger.Ledger) bool { return l.AddSeqRegression(d) })
 }
 
 // AddSender records an address that has sent messages. Only the first 16 are kept.

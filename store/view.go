@@ -196,9 +196,9 @@ func (v *View) InChannel(name string) bool {
 
 // Senders says which addresses have sent a recording. Each list has at most 16 elements.
 type Senders struct {
-	Addrs    []netip.Addr       // see Recording.AddSender
-	OldSites []moldcast.OldSite // see Recording.AddOldSite
-	Denials  []moldcast.Denial  // see Recording.AddDenial
+	Addrs          []netip.Addr             // see Recording.AddSender
+	StaleSenders   []moldcast.StaleSender   // see Recording.AddStaleSender
+	SeqRegressions []moldcast.SeqRegression // see Recording.AddSeqRegression
 }
 
 // Senders returns a copy of what was recorded about them.
@@ -206,7 +206,7 @@ func (v *View) Senders() Senders {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	l := &v.holdings.ledger
-	return Senders{Addrs: slices.Clone(l.Senders), OldSites: slices.Clone(l.OldSites), Denials: slices.Clone(l.Denials)}
+	return Senders{Addrs: slices.Clone(l.Senders), StaleSenders: slices.Clone(l.StaleSenders), SeqRegressions: slices.Clone(l.SeqRegressions)}
 }
 
 // Groups lists the multicast groups of the lines, if they are known.

@@ -46,7 +46,7 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 	}
 	c := &channel{im: im, name: name, feed: props, now: 1, marks: knownMarks{counts: map[uint64]markCount{}}}
 	c.arbiter = arbiter.New(arbiter.Config{
-		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Budget: gap.Forever},
+		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Timeout: gap.Forever},
 	}, sink{c})
 	im.channels = append(im.channels, c)
 	return c

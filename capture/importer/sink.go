@@ -130,14 +130,14 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		t.ignoreOutliers(&held, &history)
 		v := t.View()
 		stored = append(stored, arbiter.Stored{
-			Recording: t, Session: ref.Session, Held: held, History: history,
-			Senders: v.Senders().Addrs, OldSites: v.Senders().OldSites, Denials: t.denials(),
+			Writer: t, Session: ref.Session, Held: held, History: history,
+			Senders: v.Senders().Addrs, StaleSenders: v.Senders().StaleSenders, SeqRegressions: t.seqRegressions(),
 		})
 	}
 	return stored, nil
 }
 
-func (s sink) Create(id arbiter.ID, cause string) (merge.Recording, error) {
+func (s sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	channel, f := s.place(id.Unit)
 	name := id.Session
 	previous, _ := capture.CurrentTake(s.im.archive, channel, name) // Load has reported a failure already.
@@ -275,10 +275,10 @@ func (t *take) line(number uint8) uint8 {
 	return t.lines[number] - 1
 }
 
-// AddDenial stores d with the take's own number for its line.
-func (t *take) AddDenial(d moldcast.Denial) {
+// AddSeqRegression stores d with the take's own number for its line.
+func (t *take) AddSeqRegression(d moldcast.SeqRegression) {
 	d.Line = t.line(d.Line)
-	t.Adapter.AddDenial(d)
+	t.Adapter.AddSeqRegression(d)
 }
 
 // Measured stores s with the take's own numbers for its lines. A file of messages
@@ -293,15 +293,15 @@ func (t *take) Measured(s measure.Second) {
 	t.Adapter.Measured(s)
 }
 
-// denials returns the stored denials with the channel's numbers for their lines.
-func (t *take) denials() []moldcast.Denial {
-	denials, groups := t.View().Senders().Denials, t.View().Groups()
-	for i, d := range denials {
+// seqRegressions returns the stored denials with the channel's numbers for their lines.
+func (t *take) seqRegressions() []moldcast.SeqRegression {
+	seqRegressions, groups := t.View().Senders().SeqRegressions, t.View().Groups()
+	for i, d := range seqRegressions {
 		if int(d.Line) < len(groups) {
-			denials[i].Line = lineIn(&t.channel.groups, groups[d.Line])
+			seqRegressions[i].Line = lineIn(&t.channel.groups, groups[d.Line])
 		}
 	}
-	return denials
+	return seqRegressions
 }
 
 func (t *take) Append(p moldcast.Piece) (int, error) {

@@ -24,7 +24,7 @@ type fetch struct {
 	request fill.Request // has the fields that all requests share
 	query   query
 	wanted  *moldcast.Set // the part of the query that is not received yet
-	budget  time.Duration // of a range without progress
+	timeout time.Duration // of a range without progress
 	deliver func(answer) error
 
 	source     *continuity.Source
@@ -37,7 +37,7 @@ type fetch struct {
 	err        error // of deliver
 }
 
-// run requests ranges from the one source of cfg, until each has arrived or has used up its budget.
+// run requests ranges from the one source of cfg, until each has arrived or has used up its timeout.
 // It calls step at least every 50 ms. With receiver.ErrDone, step and deliver end it without an error.
 func (f *fetch) run(ctx context.Context, cfg receiver.Config, ranges []moldcast.Range, step func(*receiver.Sources) error) error {
 	cfg.EnsureDefaults()
@@ -53,7 +53,7 @@ func (f *fetch) run(ctx context.Context, cfg receiver.Config, ranges []moldcast.
 
 	rules := cfg.Arbiter.Gap
 	rules.Sources = sources.Limits()
-	rules.Budget = f.budget
+	rules.Timeout = f.timeout
 	rules.NoLines = true
 	f.schedule = gap.New(rules, f, new(gap.Counters))
 	f.clock = cfg.Clock

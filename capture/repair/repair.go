@@ -57,7 +57,7 @@ type Job struct {
 	Accept string
 
 	// Silent is the Report.Silent of the job before. Such a server is down, or has other channels. It
-	// gets a tenth of its budget.
+	// gets a tenth of its timeout.
 	Silent []string
 
 	// Hurry limits the last seal, which also runs after an interruption.
@@ -131,17 +131,17 @@ func (j *Job) restoreLog(a, source *store.Archive) {
 }
 
 // AddServer adds the one request server or recovery stream that cfg names. The
-// server has failed if it is silent for the time budget.
-func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
+// server has failed if it is silent for the timeout.
+func (j *Job) AddServer(cfg receiver.Config, timeout time.Duration) {
 	cfg.Log = j.Log
 	cfg.Peers.Channel = j.ours.Ref().Channel
 	if f, times := j.ours.Feed(), j.ours.Activity(); f.Name != moldcast.DefaultFeed {
 		take := soup.Take{Channel: j.ours.Ref().Channel, Feed: f, From: times.FirstTime, To: times.LastTime}
 		cfg.Peers.Take = func(fill.Request) soup.Take { return take }
 	}
-	s := &server{session: j.ours.Ref().Session, config: cfg, budget: budget}
+	s := &server{session: j.ours.Ref().Session, config: cfg, timeout: timeout}
 	if slices.Contains(j.Silent, s.Name()) {
-		s.budget /= 10
+		s.timeout /= 10
 	}
 	j.sources = append(j.sources, s)
 }

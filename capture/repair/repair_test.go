@@ -128,7 +128,7 @@ func answerOn(t *testing.T, sock mcast.Socket, fn func(moldcast.Request) [][]byt
 		}
 	}()
 	s, _ := moldcast.ParseSession("S")
-	return &server{session: s, config: receiver.Config{Servers: []receiver.Server{{Addr: sock.LocalAddr()}}}, budget: 500 * time.Millisecond}
+	return &server{session: s, config: receiver.Config{Servers: []receiver.Server{{Addr: sock.LocalAddr()}}}, timeout: 500 * time.Millisecond}
 }
 
 func TestServerMayLackTheEdgesOrTheHole(t *testing.T) {
@@ -272,7 +272,7 @@ func TestAnHonestServerLeavesNoDoubt(t *testing.T) {
 				}
 				return packets
 			})
-			src.budget = time.Minute
+			src.timeout = time.Minute
 			res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 			if info := w.View().Info(); err != nil || info.Messages != length || info.Verdict != store.Intact {
 				t.Errorf("trial %d with %s: %d messages, the doubts %v, the errors %v and %v", trial, kind, info.Messages, info.Doubts, res.failures, err)
@@ -284,18 +284,18 @@ func TestAnHonestServerLeavesNoDoubt(t *testing.T) {
 func TestSilentServerIsSkipped(t *testing.T) {
 	w := holed(t)
 	silent := answerOnLoopback(t, func(moldcast.Request) [][]byte { return nil })
-	silent.budget = 50 * time.Millisecond
+	silent.timeout = 50 * time.Millisecond
 	good := answerOnLoopback(t, func(r moldcast.Request) [][]byte {
 		return [][]byte{packet(r.Session, r.First, min(int(r.Count), 20), message)}
 	})
-	good.budget = 5 * time.Minute // It is not used up, because every request is answered.
+	good.timeout = 5 * time.Minute // It is not used up, because every request is answered.
 	res, err := fillFrom(t.Context(), w, []source{silent, good}, slog.New(slog.DiscardHandler))
 	if err != nil || len(res.Remaining) != 0 || res.Messages != 99 || res.Filled[0].Source != good.Name() {
 		t.Fatalf("%+v %v", res, err)
 	}
 	// Without another source, the hole remains.
 	silent = answerOnLoopback(t, func(moldcast.Request) [][]byte { return nil })
-	silent.budget = 50 * time.Millisecond
+	silent.timeout = 50 * time.Millisecond
 	res, err = fillFrom(t.Context(), holed(t), []source{silent}, slog.New(slog.DiscardHandler))
 	if err != nil || !errors.Is(errors.Join(res.failures...), errSilent) || len(res.Remaining) != 1 {
 		t.Errorf("%+v %v", res, err)
@@ -322,7 +322,7 @@ func TestServerMayPauseWithinItsBudget(t *testing.T) {
 					}
 					return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7), message)}
 				})
-				src.budget = budget
+				src.timeout = budget
 				res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 				ok := errors.Is(errors.Join(res.failures...), errSilent)
 				if outage < budget {
@@ -356,7 +356,7 @@ func TestServerThatRestartsIsRefused(t *testing.T) {
 						}
 						return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7), text)}
 					})
-					src.budget = time.Minute
+					src.timeout = time.Minute
 					res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 					err = errors.Join(append(res.failures, err)...)
 					if err == nil {
@@ -407,7 +407,7 @@ func TestMessagesBeforeALateJoinNeverCreateAHole(t *testing.T) {
 					return message(q)
 				})}
 			})
-			src.budget = time.Minute
+			src.timeout = time.Minute
 			res, err := fillFrom(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 			if (err != nil) != (c.differs != 0) || res.failures != nil || len(res.Remaining) > 0 || res.NeverRecorded != uint64(c.wantFirst-1) || res.Messages != uint64(joined-c.wantFirst) {
 				t.Errorf("%s: %+v, %v, %v", name, res, res.failures, err)

@@ -30,7 +30,7 @@ const streamThrough = 10_000
 type server struct {
 	session moldcast.Session
 	config  receiver.Config // names one server or one peer
-	budget  time.Duration   // how long it may be silent
+	timeout time.Duration   // how long it may be silent
 
 	// listen opens a socket for requests. The default is a UDP socket.
 	listen func() (mcast.Socket, error)
@@ -40,7 +40,7 @@ type server struct {
 	streamErr error // of the last connection, unless a message has arrived since
 }
 
-// errSilent means that a server has sent nothing for its whole budget.
+// errSilent means that a server has sent nothing for its whole timeout.
 var errSilent = errors.New("does not answer")
 
 // failure explains why no message arrives.
@@ -51,11 +51,11 @@ func (s *server) failure() error {
 	case ok:
 		return fmt.Errorf("the server %s rejects the login to session %v (%v)", s.Name(), s.session, rejected.Code)
 	case s.streamErr != nil:
-		return fmt.Errorf("the server %s %w within %v: %w", s.Name(), errSilent, s.budget, s.streamErr)
+		return fmt.Errorf("the server %s %w within %v: %w", s.Name(), errSilent, s.timeout, s.streamErr)
 	case s.known != 0:
-		return fmt.Errorf("the server %s %w any more; it was silent for %v", s.Name(), errSilent, s.budget)
+		return fmt.Errorf("the server %s %w any more; it was silent for %v", s.Name(), errSilent, s.timeout)
 	}
-	return fmt.Errorf("the server %s %w within %v; it is down, lacks the messages, or is a recovery stream and needs tcp://", s.Name(), errSilent, s.budget)
+	return fmt.Errorf("the server %s %w within %v; it is down, lacks the messages, or is a recovery stream and needs tcp://", s.Name(), errSilent, s.timeout)
 }
 
 // unauthorised reports whether more tries are useless. They would also lock this host out.
@@ -88,7 +88,7 @@ func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error
 		return nil
 	}
 	// The holes come second, because their messages cannot be stored yet.
-	first := min(checkAfter, s.budget/2)
+	first := min(checkAfter, s.timeout/2)
 	if s.await(ctx, edges, first) == nil {
 		return nil
 	}
@@ -97,13 +97,13 @@ func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error
 	for _, r := range holes {
 		near.Add(widen(r))
 	}
-	return s.await(ctx, slices.Concat(subtract(edges, &near), holes), s.budget-first)
+	return s.await(ctx, slices.Concat(subtract(edges, &near), holes), s.timeout-first)
 }
 
 // await waits for any message of the ranges.
 func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.Duration) error {
 	f := s.newFetch(query{want: among}, func(answer) error { return receiver.ErrDone })
-	f.budget = limit
+	f.timeout = limit
 	if err := s.run(ctx, f, limit, func() error { return receiver.ErrDone }); err != nil || f.err != nil {
 		return err
 	}
@@ -117,9 +117,9 @@ func (s *server) Fetch(ctx context.Context, q query, fn func(answer) error) erro
 	if s.stream() {
 		silence *= 2 // A login takes several round trips.
 	}
-	f.budget = min(s.budget, checksPerRange*silence)
-	check := func() error { return s.await(ctx, []moldcast.Range{{First: s.known, Next: s.known + 1}}, s.budget) }
-	// An outage may have used up the budget of a range. So the rest is requested
+	f.timeout = min(s.timeout, checksPerRange*silence)
+	check := func() error { return s.await(ctx, []moldcast.Range{{First: s.known, Next: s.known + 1}}, s.timeout) }
+	// An outage may have used up the timeout of a range. So the rest is requested
 	// again until that yields nothing.
 	for round := 0; f.wanted.Len() > 0; round++ {
 		before := f.wanted.Count()

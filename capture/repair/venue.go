@@ -20,7 +20,7 @@ type venue struct {
 	config  receiver.Config
 	held    receiver.VenueSource // keeps the connection and the groups between two fetches
 	request fill.Request
-	budget  time.Duration
+	timeout time.Duration
 	first   moldcast.Seq // of the recording
 
 	hasAnswered bool
@@ -35,8 +35,8 @@ type sample struct {
 func (s *sample) Sample() (moldcast.Piece, error) { return s.piece, s.err }
 
 // AddVenue adds a server in the protocol of the recording's feed. It has failed if it
-// cannot be reached for the time budget.
-func (j *Job) AddVenue(server receiver.Venue, budget time.Duration) error {
+// cannot be reached for the timeout.
+func (j *Job) AddVenue(server receiver.Venue, timeout time.Duration) error {
 	cfg := receiver.Config{Venues: []receiver.Venue{server}, OwnAnswers: true, Log: j.Log}
 	cfg.EnsureDefaults()
 	held, err := server.Open(cfg.Log, false)
@@ -45,7 +45,7 @@ func (j *Job) AddVenue(server receiver.Venue, budget time.Duration) error {
 	}
 	lowest, err := j.ours.Cursor(1).NextHeld()
 	request := fill.Request{Session: j.ours.Ref().Session, Unit: j.ours.Feed().Unit, Stored: &sample{clonePiece(lowest), err}}
-	j.sources = append(j.sources, &venue{config: cfg, held: held, request: request, budget: budget, first: lowest.First})
+	j.sources = append(j.sources, &venue{config: cfg, held: held, request: request, timeout: timeout, first: lowest.First})
 	return nil
 }
 
@@ -62,7 +62,7 @@ func (*venue) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil
 // Fetch gives each wanted range its tries. It fails if the server has never answered,
 // refuses the login, or has no quota left.
 func (v *venue) Fetch(ctx context.Context, q query, fn func(answer) error) error {
-	f := &fetch{request: v.request, query: q, wanted: setOf(q.want), budget: v.budget, source: new(continuity.Source)}
+	f := &fetch{request: v.request, query: q, wanted: setOf(q.want), timeout: v.timeout, source: new(continuity.Source)}
 	f.deliver = func(a answer) error {
 		v.hasAnswered = true
 		return fn(a)

@@ -168,7 +168,7 @@ func (l *Listener) timedOut(now moldcast.Instant) bool {
 	if l.delivery.Timeout <= 0 || quiet < l.delivery.Timeout {
 		return false
 	}
-	ended := l.take != nil && l.take.end != 0 || l.Arbiter.Ending() // The budgets of the last gaps then limit the wait.
+	ended := l.take != nil && l.take.end != 0 || l.Arbiter.Ending() // The timeouts of the last gaps then limit the wait.
 	return !ended && l.inbox.Idle()
 }
 
@@ -200,7 +200,7 @@ func (l *Listener) warnSilent() {
 // forgetDelivered ends the requests for lost messages that delivery has passed.
 func (l *Listener) forgetDelivered() {
 	for t := range l.Arbiter.Takes {
-		if t.Recording == l.take {
+		if t.Writer == l.take {
 			t.Forget(l.take.next)
 		}
 	}
@@ -216,7 +216,7 @@ func (l *Listener) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 
 // Create implements arbiter.Sink. A later take delivers nothing. It exists so
 // that the arbiter can distinguish a restart from a few stray packets.
-func (l *Listener) Create(id arbiter.ID, _ string) (merge.Recording, error) {
+func (l *Listener) Create(id arbiter.ID, _ string) (merge.TakeWriter, error) {
 	if l.session == nil {
 		l.session = &id.Session
 	} else if *l.session != id.Session {
@@ -402,11 +402,11 @@ func (d *delivered) countDoubt(sign int) {
 }
 
 // A listener does not continue after a restart, so it needs no history.
-func (*delivered) AddSender(netip.Addr)        {}
-func (*delivered) AddOldSite(moldcast.OldSite) {}
-func (*delivered) AddDenial(moldcast.Denial)   {}
-func (*delivered) Measured(measure.Second)     {}
-func (*delivered) Refuse(*merge.Packet)        {}
+func (*delivered) AddSender(netip.Addr)                    {}
+func (*delivered) AddStaleSender(moldcast.StaleSender)     {}
+func (*delivered) AddSeqRegression(moldcast.SeqRegression) {}
+func (*delivered) Measured(measure.Second)                 {}
+func (*delivered) Refuse(*merge.Packet)                    {}
 
 func (d *delivered) SetCurrent(current bool) {
 	if l := d.listener; !current && d == l.take && (d.end == 0 || d.next < d.end) {

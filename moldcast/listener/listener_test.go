@@ -282,7 +282,7 @@ func TestDeliveryDoesNotAllocate(t *testing.T) {
 // long repair, and must still be possible after more than the listener remembers.
 func TestLongRepairContinuesAfterTheSenderHasStopped(t *testing.T) {
 	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}
-	cfg.Arbiter.Gap.Pace, cfg.Arbiter.Gap.Budget = gap.NewPace(1000, nil), time.Minute
+	cfg.Arbiter.Gap.Pace, cfg.Arbiter.Gap.Timeout = gap.NewPace(1000, nil), time.Minute
 	listen(t, mcasttest.Config{}, cfg, Delivery{Unordered: true}, func(t *testing.T, r *rig) {
 		r.low.Store(101)
 		r.publish('a', 600_001, 600_100)

@@ -36,14 +36,14 @@ func packet(letter byte, first, next moldcast.Seq) []byte {
 
 // A discarder is a sink, and a recording that stores nothing.
 type discarder struct {
-	merge.Recording
+	merge.TakeWriter
 }
 
-func (*discarder) Load(arbiter.ID) ([]arbiter.Stored, error)          { return nil, nil }
-func (*discarder) Create(arbiter.ID, string) (merge.Recording, error) { return new(discarder), nil }
-func (*discarder) Start(moldcast.Seq)                                 {}
-func (*discarder) AddSender(netip.Addr)                               {}
-func (*discarder) SetCurrent(bool)                                    {}
+func (*discarder) Load(arbiter.ID) ([]arbiter.Stored, error)           { return nil, nil }
+func (*discarder) Create(arbiter.ID, string) (merge.TakeWriter, error) { return new(discarder), nil }
+func (*discarder) Start(moldcast.Seq)                                  {}
+func (*discarder) AddSender(netip.Addr)                                {}
+func (*discarder) SetCurrent(bool)                                     {}
 
 func (*discarder) Compare(moldcast.Seq, moldcast.Messages) merge.Match { return merge.Same }
 

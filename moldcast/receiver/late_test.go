@@ -82,8 +82,8 @@ func (*take) Withdraw()                                      {}
 func (*take) OpenDiscontinuity(moldcast.Doubt)               {}
 func (*take) EndDiscontinuity(moldcast.Doubt)                {}
 func (*take) AddSender(netip.Addr)                           {}
-func (*take) AddDenial(moldcast.Denial)                      {}
-func (*take) AddOldSite(moldcast.OldSite)                    {}
+func (*take) AddSeqRegression(moldcast.SeqRegression)        {}
+func (*take) AddStaleSender(moldcast.StaleSender)            {}
 func (*take) Measured(measure.Second)                        {}
 func (*take) Refuse(*merge.Packet)                           {}
 func (*take) SetCurrent(bool)                                {}
@@ -101,7 +101,7 @@ type late struct {
 
 func (*late) Load(arbiter.ID) ([]arbiter.Stored, error) { return nil, nil }
 
-func (l *late) Create(arbiter.ID, string) (merge.Recording, error) {
+func (l *late) Create(arbiter.ID, string) (merge.TakeWriter, error) {
 	t := &take{messages: map[moldcast.Seq]string{}}
 	l.takes = append(l.takes, t)
 	return t, nil

@@ -95,7 +95,7 @@ func TestSilentPeerDoesNotDelayRecovery(t *testing.T) {
 func TestRecoverySkipsAnOpenGapOfThePeer(t *testing.T) {
 	p := &receivertest.Peer{First: 1, Head: 1 << 40}
 	p.Open.Add(moldcast.Range{First: 10030, Next: 10060})
-	virtual(t, true, func(c *receiver.Config) { c.Arbiter.From = 0; c.Arbiter.Gap.Budget = time.Hour }, func(l *late) {
+	virtual(t, true, func(c *receiver.Config) { c.Arbiter.From = 0; c.Arbiter.Gap.Timeout = time.Hour }, func(l *late) {
 		l.head = 16000
 		l.send(2)
 		l.until("the rest", 5*time.Second, func(st status) bool { return st.MessagesRecovered == 16000-10003-30 })
@@ -109,7 +109,7 @@ func TestRecoverySkipsAnOpenGapOfThePeer(t *testing.T) {
 	}, p)
 }
 
-// A range that no peer has becomes a hole after the budget. It is still fetched if a
+// A range that no peer has becomes a hole after the timeout. It is still fetched if a
 // peer gets it later.
 func TestPeersFillEachOthersHoles(t *testing.T) {
 	hole := func(first, next moldcast.Seq) *receivertest.Peer {

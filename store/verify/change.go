@@ -30,7 +30,7 @@ func linkChanges(enclosures []*enclosure) {
 func (e *enclosure) continues(old *enclosure) bool {
 	// If a repair has fetched the beginning, the same loss may hide the end of old.
 	beginsAtStart := e.lowest == 1
-	// This is the confirmation nearest to the change. An old site may repeat its heartbeat for hours.
+	// This is the confirmation nearest to the change. A stale sender may repeat its heartbeat for hours.
 	confirmed := min(max(e.packets.From, old.confirmed.From), old.confirmed.To)
 	isConfirmed := time.Duration(e.packets.From-confirmed).Abs() <= old.confirmationLasts()
 	wasDown := len(store.OutagesOf(old.view, e.view).Between(confirmed, e.packets.From)) > 0

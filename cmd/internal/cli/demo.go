@@ -177,7 +177,7 @@ func (d *demo) join() (*mcast.Inbox, netip.AddrPort, error) {
 func (d *demo) receiver(server netip.AddrPort, interval time.Duration) receiver.Config {
 	return receiver.Config{
 		Servers: []receiver.Server{{Addr: server}}, Log: d.Log,
-		Arbiter: arbiter.Config{From: 1, Heartbeat: interval, Gap: gap.Config{Budget: demoPatience, Seed: d.Seed}},
+		Arbiter: arbiter.Config{From: 1, Heartbeat: interval, Gap: gap.Config{Timeout: demoPatience, Seed: d.Seed}},
 	}
 }
 

@@ -77,7 +77,7 @@ func (c *listenCommand) receiver() (receiver.Config, error) {
 		a.Sessions = []moldcast.Session{*c.Session}
 	}
 	if recovers {
-		a.Gap.Patience = max(0, c.cfg.RecoveryBudget-a.Gap.Budget)
+		a.Gap.Patience = max(0, c.cfg.RecoveryBudget-a.Gap.Timeout)
 	}
 	return cfg, nil
 }

@@ -164,10 +164,10 @@ func (c *Config) Receiver() (receiver.Config, error) { return c.receiver(&c.Defa
 func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config, err error) {
 	cfg.Arbiter = arbiter.Config{
 		Sessions: channel.Sessions, Heartbeat: channel.HeartbeatInterval,
-		Gap: gap.Config{Budget: channel.GapTimeout, Threshold: channel.RecoveryThreshold},
+		Gap: gap.Config{Timeout: channel.GapTimeout, Threshold: channel.RecoveryThreshold},
 	}
 	if channel.OnLoss == "stall" {
-		cfg.Arbiter.Gap.Budget = gap.Forever
+		cfg.Arbiter.Gap.Timeout = gap.Forever
 	}
 	canRecover := len(channel.RequestServers)+len(channel.Recovery) > 0
 	if channel.Start == "beginning" || channel.Start == "" && canRecover {

@@ -134,7 +134,7 @@ func TestDefaultsAgreeWithThePackages(t *testing.T) {
 	got := fmt.Sprint(c.Sync, c.SegmentSize, c.SegmentTime, c.QueueBytes, c.MTU, c.RateTotal,
 		c.Defaults.GapTimeout, c.Defaults.RequestRate, c.Defaults.RecoveryThreshold)
 	want := fmt.Sprint(store.DefaultSync, store.DefaultSegmentSize, store.DefaultSegmentTime, store.DefaultQueueBytes,
-		moldcast.DefaultMTU, admit.DefaultTotal, gap.DefaultBudget, gap.DefaultRate, gap.DefaultThreshold)
+		moldcast.DefaultMTU, admit.DefaultTotal, gap.DefaultTimeout, gap.DefaultRate, gap.DefaultThreshold)
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

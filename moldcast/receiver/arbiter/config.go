@@ -69,7 +69,7 @@ type ID struct {
 
 func idOf(p *merge.Packet) ID { return ID{Session: p.Session, Unit: p.Unit} }
 
-// Sink provides the recordings. No method of a Sink or Recording may change the
+// Sink provides the recordings. No method of a Sink or TakeWriter may change the
 // Arbiter.
 type Sink interface {
 	// Load returns the stored takes that packets may continue, the current one last.
@@ -78,16 +78,16 @@ type Sink interface {
 
 	// Create begins a new take. The cause is a sentence for the log, and is empty
 	// for the first take of a session.
-	Create(id ID, cause string) (merge.Recording, error)
+	Create(id ID, cause string) (merge.TakeWriter, error)
 }
 
 // Stored is a take that existed before.
 type Stored struct {
-	Recording merge.Recording
-	Session   moldcast.Session // its name; only a dated feed needs it
-	Held      moldcast.Held
-	History   merge.History
-	Senders   []netip.Addr       // that Recording.AddSender has received
-	OldSites  []moldcast.OldSite // that Recording.AddOldSite has received
-	Denials   []moldcast.Denial  // that Recording.AddDenial has received
+	Writer         merge.TakeWriter
+	Session        moldcast.Session // its name; only a dated feed needs it
+	Held           moldcast.Held
+	History        merge.History
+	Senders        []netip.Addr             // that TakeWriter.AddSender has received
+	StaleSenders   []moldcast.StaleSender   // that TakeWriter.AddStaleSender has received
+	SeqRegressions []moldcast.SeqRegression // that TakeWriter.AddSeqRegression has received
 }

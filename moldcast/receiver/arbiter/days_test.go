@@ -38,7 +38,7 @@ func newVenue(t *testing.T, seed uint64) *venue {
 	case 1:
 		cfg.Offline = true
 		cfg.KeepOpen = true
-		cfg.Gap.Budget = gap.Forever
+		cfg.Gap.Timeout = gap.Forever
 	}
 	v := &venue{world: newWorld(t, cfg, seed), letter: 'a', host: 1, next: 1, hasEnd: name == ""}
 	v.size = oneOf(v.world, 1, 10)
@@ -315,7 +315,7 @@ var ordinaryDays = map[string]func(*venue){
 }
 
 // The capture starts before the session, and at first receives only the old site.
-func TestAnOldSiteThatComesFirstLeavesNothing(t *testing.T) {
+func TestAStaleSenderThatComesFirstLeavesNothing(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(envtest.Scaled(2000, 40)) {
 		v := newVenue(t, seed)

@@ -60,7 +60,7 @@ func TestRules(t *testing.T) {
 
 func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 	var servers, streams int
-	for key, value := range map[string]any{"servers": &servers, "streams": &streams, "from": (*uint64)(&cfg.From), "budget": &cfg.Gap.Budget} {
+	for key, value := range map[string]any{"servers": &servers, "streams": &streams, "from": (*uint64)(&cfg.From), "budget": &cfg.Gap.Timeout} {
 		d.MaybeScanArgs(t, key, value)
 	}
 	for i := range servers + streams {
@@ -72,7 +72,7 @@ func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 	if d.HasArg("offline") {
 		cfg.Offline = true
 		cfg.KeepOpen = true
-		cfg.Gap.Budget = gap.Forever
+		cfg.Gap.Timeout = gap.Forever
 	}
 	var name string
 	d.MaybeScanArgs(t, "feed", &name)

@@ -114,7 +114,7 @@ func (s *session) firstWaiting() *merge.Packet {
 func (s *session) isLoading() bool { return s.firstWaiting() != nil }
 
 // isUndecided reports whether packets wait for the sink or for a decision.
-func (s *session) isUndecided() bool { return s.router.Runs > 0 || s.isLoading() }
+func (s *session) isUndecided() bool { return s.router.Probations > 0 || s.isLoading() }
 
 // load loads the stored takes, and then judges the packets that have waited.
 func (s *session) load() {
@@ -142,9 +142,9 @@ func (s *session) resume(name moldcast.Session, stored []Stored) {
 	var loaded []*merge.Take
 	var senders []netip.Addr
 	for _, st := range stored {
-		t := s.filler.NewTake(cmp.Or(st.Session, name), s.id.Unit, st.Recording)
+		t := s.filler.NewTake(cmp.Or(st.Session, name), s.id.Unit, st.Writer)
 		t.Resume(st.Held, st.History)
-		t.Recall(st.OldSites, st.Denials)
+		t.Recall(st.StaleSenders, st.SeqRegressions)
 		loaded = append(loaded, t)
 		senders = st.Senders
 	}
@@ -166,7 +166,7 @@ func (s *session) CloseTake(t *merge.Take) {
 	s.router.Remove(t)
 }
 
-func (s *session) HasNewSite(line int, old netip.Addr) bool {
+func (s *session) HasOtherSender(line int, old netip.Addr) bool {
 	return slices.ContainsFunc(s.arbiter.sessions, func(o *session) bool {
 		return s.arbiter.channel.Recent(o.active) && o.router.HasOtherSender(line, old)
 	})
@@ -178,11 +178,11 @@ func (s *session) review() {
 	s.router.Elect()
 	for _, t := range slices.Backward(s.router.Takes) {
 		t.Review()
-		if s.router.Runs == 0 && !a.cfg.KeepOpen && s.closable(t) {
+		if s.router.Probations == 0 && !a.cfg.KeepOpen && s.closable(t) {
 			s.CloseTake(t)
 		}
 	}
-	// A session without a take remembers its old sites while they send.
+	// A session without a take remembers its stale senders while they send.
 	if len(s.router.Takes) == 0 && s.filler.FirstWaiting() == nil && !s.isUndecided() && !a.channel.Recent(s.active) {
 		s.close()
 	}
@@ -190,7 +190,7 @@ func (s *session) review() {
 
 // closable reports whether nothing needs t any more. The current take is closed after all others.
 func (s *session) closable(t *merge.Take) bool {
-	// An old site that still sends heartbeats would load the take again, and nothing would show that they are old.
+	// A stale sender that still sends heartbeats would load the take again, and nothing would show that they are old.
 	outlivesOthers := t.Current && (len(s.router.Takes) > 1 || s.arbiter.channel.Now.Sub(s.active) <= fill.CloseAfter)
 	return s.idle(t) && s.over(t) && !s.router.Awaited(t) && !outlivesOthers
 }

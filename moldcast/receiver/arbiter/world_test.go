@@ -337,7 +337,7 @@ func (t *take) reopen() arbiter.Stored {
 	}
 	h.Discontinuities = slices.Clone(t.discontinuities)
 	t.closed = false
-	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h, Senders: t.senders, OldSites: t.oldSites, Denials: t.denials}
+	stored := arbiter.Stored{Writer: t, Session: t.name, Held: h, Senders: t.senders, StaleSenders: t.staleSenders, SeqRegressions: t.seqRegressions}
 	if len(t.times) > 0 {
 		stored.History = merge.History{From: slices.Min(slices.Collect(maps.Values(t.times))), To: t.time, Holds: t.holds}
 	}
@@ -348,7 +348,7 @@ func (t *take) holds(p *merge.Packet) bool {
 	return t.times[p.First] == p.Stamp && t.Compare(p.First, p.Msgs) == merge.Same
 }
 
-func (w *world) Create(id arbiter.ID, cause string) (merge.Recording, error) {
+func (w *world) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	if cause != "" {
 		w.logf("new take: %s", cause)
 	}
@@ -372,8 +372,8 @@ type take struct {
 	discontinuities []moldcast.Doubt // the open ones
 	pieces          []piece
 	senders         []netip.Addr
-	oldSites        []moldcast.OldSite
-	denials         []moldcast.Denial
+	staleSenders    []moldcast.StaleSender
+	seqRegressions  []moldcast.SeqRegression
 	ringFrom        Seq // older messages were stored before the last start
 }
 
@@ -400,13 +400,15 @@ func (t *take) EndDiscontinuity(d moldcast.Doubt) {
 
 func (t *take) AddSender(addr netip.Addr) { t.senders = append(t.senders, addr) }
 
-func (t *take) AddOldSite(site moldcast.OldSite) {
-	if !slices.Contains(t.oldSites, site) {
-		t.oldSites = append(t.oldSites, site)
+func (t *take) AddStaleSender(site moldcast.StaleSender) {
+	if !slices.Contains(t.staleSenders, site) {
+		t.staleSenders = append(t.staleSenders, site)
 	}
 }
 
-func (t *take) AddDenial(d moldcast.Denial) { t.denials = append(t.denials, d) }
+func (t *take) AddSeqRegression(d moldcast.SeqRegression) {
+	t.seqRegressions = append(t.seqRegressions, d)
+}
 
 func (*take) Measured(measure.Second) {}
 

@@ -7,11 +7,11 @@ import (
 
 // Holdings says which messages a take has, and which it lacks. Only the take changes them.
 type Holdings struct {
-	First        moldcast.Seq // where the recording begins
-	Floor        moldcast.Seq // nothing below is wanted
-	Pruned       moldcast.Seq // The messages below it were deleted, and are not stored again.
-	Lowest, Head moldcast.Seq // the bounds of the stored messages; Lowest is 0 without any
-	Known        moldcast.Seq // one past the highest message that is known to exist
+	First         moldcast.Seq // where the recording begins
+	Floor         moldcast.Seq // nothing below is wanted
+	Pruned        moldcast.Seq // The messages below it were deleted, and are not stored again.
+	Lowest, Head  moldcast.Seq // the bounds of the stored messages; Lowest is 0 without any
+	HighWaterMark moldcast.Seq // one past the highest message that is known to exist
 
 	LowestStamp moldcast.Stamp // of the lowest message, or 0
 	HeadStamp   moldcast.Stamp // of the highest message

@@ -165,7 +165,7 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 	switch {
 	case p.Empty():
 		s.linked = s.linked || l.followsEdge(snd, p)
-		mayHaveRestarted = !s.linked && p.First > l.held.Known
+		mayHaveRestarted = !s.linked && p.First > l.held.HighWaterMark
 	case equal || isProved:
 		snd.Suspect = ""
 		snd.inTake = p.Stamp
@@ -189,13 +189,13 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 // goesBackInEmpty reports whether p fills a take that has only a hole, after a pause.
 func (l *Lines) goesBackInEmpty(p *Packet) bool {
 	isLate := time.Duration(p.Stamp-l.edge.stamp) > ReorderWindow
-	return l.held.Lowest == 0 && !l.offline && p.First < l.held.Known && l.held.First < l.held.Known && isLate
+	return l.held.Lowest == 0 && !l.offline && p.First < l.held.HighWaterMark && l.held.First < l.held.HighWaterMark && isLate
 }
 
 // NoteReplaced reports that the bounds of an empty take may be from before a restart.
 // No stored message is left that could prove the opposite.
 func (l *Lines) NoteReplaced() {
-	l.table.Open(moldcast.Replaced, moldcast.Range{First: l.held.First, Next: l.held.Known})
+	l.table.Open(moldcast.Replaced, moldcast.Range{First: l.held.First, Next: l.held.HighWaterMark})
 }
 
 // Unlink makes the next message of each line need a proof.

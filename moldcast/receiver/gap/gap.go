@@ -4,9 +4,9 @@
 //	settling ──► ready ──► requested ──► resting ──► ready …
 //
 // A missing range settles until its time is over, or until every line has passed it. Then it is a gap.
-// It is lost after Config.Budget without progress, and at least three tries if there is a source. The loss is reported
+// It is lost after Config.Timeout without progress, and at least three tries if there is a source. The loss is reported
 // once, and the range is still requested every few seconds. While the owner has no room for a range, it is not requested,
-// and its budget does not run. Live gaps are requested oldest first. Gaps from before the start follow newest
+// and its timeout does not run. Live gaps are requested oldest first. Gaps from before the start follow newest
 // first, because senders forget old messages first. With Config.OldestFirst, only the numbers count.
 //
 // A request includes the stored message before its range and the one after it, so that the owner can
@@ -27,14 +27,14 @@
 //
 // A stream gets the gaps above Config.Threshold or 5 s first, and the others after four tries. Its request stays
 // open until Schedule.Finish, and the next try follows after 2 ms, or 8 ms after a refusal. A range that every
-// source reports as lacking is lost at once. Config.Patience extends the budget until a stream refuses the
+// source reports as lacking is lost at once. Config.Patience extends the timeout until a stream refuses the
 // range. After that it covers only the outages of a stream.
 //
 // A source with a quota is asked after 20 ms, so that near gaps share one request. It waits up to 500 ms
 // for other sources and slower lines. A request stays open until Schedule.Finish. It has both neighbours if
 // they fit, or else the upper one. Two retries may follow, 100 ms and then 4 s apart, each with one neighbour.
 // Gaps from before the start use only the spare part of the quota. If that is spent, live gaps wait 1 s for others.
-// The budget does not end while the quota only pauses. A spent quota becomes the reason of the loss.
+// The timeout does not end while the quota only pauses. A spent quota becomes the reason of the loss.
 package gap
 
 import (
@@ -48,11 +48,11 @@ import (
 
 // Defaults and limits of a Config.
 const (
-	DefaultBudget    = 10 * time.Second
+	DefaultTimeout   = 10 * time.Second
 	DefaultThreshold = 10_000
 	DefaultRate      = 20_000
 
-	Forever        = time.Duration(math.MaxInt64) // a Budget that never ends
+	Forever        = time.Duration(math.MaxInt64) // a Timeout that never ends
 	MaxSources     = 64
 	MaxOutstanding = 64 // unanswered requests to one source
 )
@@ -60,8 +60,8 @@ const (
 // Config configures a Schedule. A zero field selects its default.
 type Config struct {
 	Sources   []Limits      // at most MaxSources
-	Budget    time.Duration // a gap without progress for this long is lost
-	Patience  time.Duration // the most that outages of a stream add to Budget
+	Timeout   time.Duration // a gap without progress for this long is lost
+	Patience  time.Duration // the most that outages of a stream add to Timeout
 	Threshold uint64        // a gap of more messages goes to a stream first
 	Pace      *Pace         // is shared by the schedules of a channel
 	Seed      uint64        // of the jitter
@@ -87,7 +87,7 @@ const MaxSettleRounds = 10
 
 // EnsureDefaults fills the fields that are zero.
 func (c *Config) EnsureDefaults() {
-	c.Budget = cmp.Or(c.Budget, DefaultBudget)
+	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
 	c.Threshold = cmp.Or(c.Threshold, DefaultThreshold)
 	if c.Pace == nil {
 		c.Pace = NewPace(DefaultRate, nil)
@@ -101,7 +101,7 @@ type Owner interface {
 	Usable(source int) bool
 
 	// Room reports whether messages from first on could be stored now. While
-	// they could not, they are not requested and their budget does not run.
+	// they could not, they are not requested and their timeout does not run.
 	Room(first moldcast.Seq) bool
 
 	// Stored returns the bounds of the messages that an answer can be compared with.

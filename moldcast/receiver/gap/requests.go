@@ -102,10 +102,10 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 	}
 	s.remove(p)
 	defer s.insert(p)
-	// The budget does not run while a range waits in the queue for its first request.
+	// The timeout does not run while a range waits in the queue for its first request.
 	p.sent = now
 	if p.tries == 0 {
-		p.deadline = now.Add(s.cfg.Budget)
+		p.deadline = now.Add(s.cfg.Timeout)
 	}
 	if source >= 0 && p.rank() == rankLost {
 		s.nextLost = now.Add(lostSpacing)
@@ -125,7 +125,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 	return true
 }
 
-// awaitRoom lets p rest without a try, and stops its budget.
+// awaitRoom lets p rest without a try, and stops its timeout.
 func (s *Schedule) awaitRoom(now moldcast.Instant, p *part) {
 	s.remove(p)
 	p.state = resting
@@ -213,12 +213,12 @@ func (s *Schedule) request(p *part, source int) {
 	s.owner.Request(source, r, p.isSpare())
 }
 
-// rest sets the time of the next try, and checks the budget. The pause begins as firstWait,
+// rest sets the time of the next try, and checks the timeout. The pause begins as firstWait,
 // and doublings says how many times it is doubled.
 func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, doublings int) {
 	p.state = resting
-	fullBudget := now.Add(s.cfg.Budget)
-	p.deadline = cmp.Or(p.deadline, fullBudget)
+	fullTimeout := now.Add(s.cfg.Timeout)
+	p.deadline = cmp.Or(p.deadline, fullTimeout)
 	if len(s.sources) == 0 {
 		p.due = p.deadline
 		if now >= p.deadline {
@@ -230,7 +230,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 	nowhere := bits.OnesCount64(p.lacking) == len(s.sources)
 	expired := now >= s.endOfPatience(p) && !p.lost && s.bestAccess(p) > Paused
 	// The tries keep a process that was suspended from giving up at once.
-	if expired && p.tries > 2 || s.isHopeless(p) || nowhere && s.cfg.Budget != Forever {
+	if expired && p.tries > 2 || s.isHopeless(p) || nowhere && s.cfg.Timeout != Forever {
 		s.becomeLost(p)
 	}
 	wait := Backoff(firstWait, max(maxRetry, 2*firstWait), doublings)
@@ -248,13 +248,13 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 }
 
 // endOfPatience returns the deadline of p, extended for outages of the streams. A peer that
-// returns needs a new budget, because it must first repair what it has missed.
+// returns needs a new timeout, because it must first repair what it has missed.
 func (s *Schedule) endOfPatience(p *part) moldcast.Instant {
 	latest := p.deadline.Add(s.cfg.Patience)
 	if !p.refused {
 		return latest
 	}
-	afterOutage := min(p.failed.Add(s.cfg.Budget), latest)
+	afterOutage := min(p.failed.Add(s.cfg.Timeout), latest)
 	return max(p.deadline, afterOutage)
 }
 

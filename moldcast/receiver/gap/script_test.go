@@ -64,7 +64,7 @@ func configOf(t *testing.T, d *datadriven.TestData, quota gap.Quota) (cfg gap.Co
 	var window, batch uint64
 	for key, value := range map[string]any{
 		"servers": &servers, "streams": &streams, "window": &window, "rate": &rate, "batch": &batch,
-		"budget": &cfg.Budget, "patience": &cfg.Patience, "threshold": &cfg.Threshold,
+		"budget": &cfg.Timeout, "patience": &cfg.Patience, "threshold": &cfg.Threshold,
 	} {
 		d.MaybeScanArgs(t, key, value)
 	}
@@ -78,7 +78,7 @@ func configOf(t *testing.T, d *datadriven.TestData, quota gap.Quota) (cfg gap.Co
 		cfg.Pace = gap.NewPace(rate, nil)
 	}
 	if d.HasArg("forever") {
-		cfg.Budget = gap.Forever
+		cfg.Timeout = gap.Forever
 	}
 	cfg.OldestFirst = d.HasArg("oldest-first")
 	return cfg

@@ -49,7 +49,7 @@ type part struct {
 
 	state    state
 	due      moldcast.Instant // when the state ends
-	deadline moldcast.Instant // when the budget ends; 0 before the first request
+	deadline moldcast.Instant // when the timeout ends; 0 before the first request
 	lost     bool
 	rounds   int // of settling, after the first
 
@@ -364,7 +364,7 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 	s.each(a.Range, func(p *part) {
 		s.countFill(now, p, a)
 		if p.deadline != 0 {
-			p.deadline = now.Add(s.cfg.Budget)
+			p.deadline = now.Add(s.cfg.Timeout)
 		}
 		if a.Source != Live {
 			p.tries = 0

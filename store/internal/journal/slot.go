@@ -42,8 +42,8 @@ type SlotRun struct {
 
 	Unsequenced uint64 // packets of the run that are synced, or recorded as refused
 
-	First, Durable, Known, End moldcast.Seq // of the recording
-	Doubts                     uint64       // of the recording, without the proved ones
+	First, Durable, HighWaterMark, End moldcast.Seq // of the recording
+	Doubts                             uint64       // of the recording, without the proved ones
 
 	// Refused is 0 unless the disk is full. It is then one past the highest message that
 	// the recording knows, and the entry also counts what no record holds.
@@ -54,14 +54,14 @@ type SlotRun struct {
 func (r *SlotRun) numbers() [9]*moldcast.Seq {
 	return [...]*moldcast.Seq{
 		&r.Stored.First, &r.Stored.Next, (*moldcast.Seq)(&r.Messages),
-		&r.First, &r.Durable, &r.Known, &r.End, (*moldcast.Seq)(&r.Doubts), &r.Refused,
+		&r.First, &r.Durable, &r.HighWaterMark, &r.End, (*moldcast.Seq)(&r.Doubts), &r.Refused,
 	}
 }
 
 // Restore adds to a ledger what the entry knows, because records are damaged or unwritten.
 // The flag isNewer says that the entry is newer than the last intact record of facts.
 func (r SlotRun) Restore(l *ledger.Ledger, isNewer bool) {
-	l.Merge(ledger.Facts{Start: r.First, Known: max(r.Known, r.Refused), End: r.End, Refused: r.Refused})
+	l.Merge(ledger.Facts{Start: r.First, HighWaterMark: max(r.HighWaterMark, r.Refused), End: r.End, Refused: r.Refused})
 	if !isNewer || r.First == 0 { // The entry of a new run has no bounds yet.
 		return
 	}

@@ -73,7 +73,7 @@ func (l *Ledger) AddMark(m moldcast.Mark) (changed bool) {
 		l.SupersededBy = ""
 		return true
 	case m.Kind == moldcast.Heartbeat && !m.Unnumbered && m.Next > l.Limit() && !l.Ended():
-		l.Known = m.Next
+		l.HighWaterMark = m.Next
 		return true
 	}
 	return changed
@@ -144,7 +144,7 @@ func (l *Ledger) Limit() moldcast.Seq {
 	if l.Ended() {
 		return l.End
 	}
-	return max(l.Head(), l.Known)
+	return max(l.Head(), l.HighWaterMark)
 }
 
 // Next is the first missing message.

@@ -63,7 +63,7 @@ func (m *model) step(t *rapid.T, l *ledger.Ledger) {
 		change = func(m *message) { m.damaged, m.settled = true, true }
 	default:
 		reason := moldcast.HoleReason(action)
-		facts := ledger.Facts{Start: r.First, Known: r.Next}
+		facts := ledger.Facts{Start: r.First, HighWaterMark: r.Next}
 		l.AddNotes(ledger.Notes{Facts: &facts, Holes: []ledger.HoleNote{{First: r.First, Next: r.Next, Reason: reason}}})
 		change = func(m *message) { m.reason, m.settled = reason, true }
 	}
@@ -133,7 +133,7 @@ func TestPrunedMessagesAreNeitherMissingNorStoredAgain(t *testing.T) {
 }
 
 func TestEndOfSessionCountsUntilAMessageLiesBeyondIt(t *testing.T) {
-	l := ledger.Ledger{Facts: ledger.Facts{End: 10, Known: 15}}
+	l := ledger.Ledger{Facts: ledger.Facts{End: 10, HighWaterMark: 15}}
 	l.AddHeld(timed(Between(1, 10)))
 	Equal(t, "ended and limit", []any{l.Ended(), l.Limit()}, "[true 10]")
 	l.AddHeld(timed(Between(10, 11)))
@@ -150,7 +150,7 @@ func TestFactsDoNotDependOnTheOrderOfTheirCopies(t *testing.T) {
 		}
 		f.Revision = rapid.Uint64Range(1, 2).Draw(t, "revision")
 		f.Start = seq("start")
-		f.Known = seq("known")
+		f.HighWaterMark = seq("known")
 		f.End = seq("end")
 		return f
 	})
@@ -165,7 +165,7 @@ func TestFactsDoNotDependOnTheOrderOfTheirCopies(t *testing.T) {
 		got := apply(all)
 		Equal(t, "facts", apply(rapid.Permutation(all).Draw(t, "order")), got)
 		for _, o := range all {
-			narrowed := o.Known > got.Known || o.End > got.End || o.Start != 0 && o.Start < got.Start
+			narrowed := o.HighWaterMark > got.HighWaterMark || o.End > got.End || o.Start != 0 && o.Start < got.Start
 			if o.Revision > got.Revision || o.Revision == got.Revision && narrowed {
 				t.Fatalf("%+v has erased %+v", got, o)
 			}

@@ -71,26 +71,26 @@ func (n *Notes) addFill(f Fill) {
 // Facts describe a whole recording. Every run stores them, and the copy with
 // the highest revision counts.
 type Facts struct {
-	Revision     uint64        `json:"revision"`
-	Start        moldcast.Seq  `json:"start,omitempty"` // the first message that is wanted
-	Known        moldcast.Seq  `json:"known,omitempty"` // one past the highest lost, refused or expected message
-	End          moldcast.Seq  `json:"end,omitempty"`   // from the End of Session
-	SupersededBy string        `json:"superseded_by,omitempty"`
-	Groups       []string      `json:"groups,omitempty"`
-	Feed         moldcast.Feed `json:"feed,omitzero"`
-	NotCurrent   bool          `json:"not_current,omitempty"` // another take answers for the session name
-	Refused      moldcast.Seq  `json:"refused,omitempty"`     // one past the highest message that the disk could not take
-	Doubts       Doubts        `json:"doubts,omitempty"`
+	Revision      uint64        `json:"revision"`
+	Start         moldcast.Seq  `json:"start,omitempty"` // the first message that is wanted
+	HighWaterMark moldcast.Seq  `json:"known,omitempty"` // one past the highest lost, refused or expected message
+	End           moldcast.Seq  `json:"end,omitempty"`   // from the End of Session
+	SupersededBy  string        `json:"superseded_by,omitempty"`
+	Groups        []string      `json:"groups,omitempty"`
+	Feed          moldcast.Feed `json:"feed,omitzero"`
+	NotCurrent    bool          `json:"not_current,omitempty"` // another take answers for the session name
+	Refused       moldcast.Seq  `json:"refused,omitempty"`     // one past the highest message that the disk could not take
+	Doubts        Doubts        `json:"doubts,omitempty"`
 
 	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"` // of the last message that the disk could not take
 
 	// Skew is the time of the highest captured message minus the host's time of its arrival.
 	Skew moldcast.Stamp `json:"skew_ns,omitempty"`
 
-	Senders    []netip.Addr        `json:"senders,omitempty"`   // see AddSender
-	OldSites   []moldcast.OldSite  `json:"old_sites,omitempty"` // see AddOldSite
-	Denials    []moldcast.Denial   `json:"denials,omitempty"`   // see AddDenial
-	Provenance moldcast.Provenance `json:"provenance,omitzero"`
+	Senders        []netip.Addr             `json:"senders,omitempty"`   // see AddSender
+	StaleSenders   []moldcast.StaleSender   `json:"old_sites,omitempty"` // see AddStaleSender
+	SeqRegressions []moldcast.SeqRegression `json:"denials,omitempty"`   // see AddSeqRegression
+	Provenance     moldcast.Provenance      `json:"provenance,omitzero"`
 }
 
 const maxSenders = 16
@@ -101,18 +101,20 @@ func (f *Facts) AddSender(addr netip.Addr) bool {
 	return addr.IsValid() && addBounded(&f.Senders, addr)
 }
 
-// AddOldSite adds an old site, and reports whether it is new. Only the first 16 are kept.
-func (f *Facts) AddOldSite(site moldcast.OldSite) bool { return addBounded(&f.OldSites, site) }
+// AddStaleSender adds a stale sender, and reports whether it is new. Only the first 16 are kept.
+func (f *Facts) AddStaleSender(site moldcast.StaleSender) bool {
+	return addBounded(&f.StaleSenders, site)
+}
 
-// AddDenial adds a denial, and reports whether it is new. It removes those of a lower head,
+// AddSeqRegression adds a sequence regression, and reports whether it is new. It removes those of a lower head,
 // because later messages have settled them.
-func (f *Facts) AddDenial(d moldcast.Denial) bool {
-	if slices.Contains(f.Denials, d) { // A repeated heartbeat must not allocate.
+func (f *Facts) AddSeqRegression(d moldcast.SeqRegression) bool {
+	if slices.Contains(f.SeqRegressions, d) { // A repeated heartbeat must not allocate.
 		return false
 	}
-	isSettled := func(o moldcast.Denial) bool { return o.Head < d.Head }
-	f.Denials = slices.DeleteFunc(slices.Clone(f.Denials), isSettled) // A copy of the facts may share the list.
-	return addBounded(&f.Denials, d)
+	isSettled := func(o moldcast.SeqRegression) bool { return o.Head < d.Head }
+	f.SeqRegressions = slices.DeleteFunc(slices.Clone(f.SeqRegressions), isSettled) // A copy of the facts may share the list.
+	return addBounded(&f.SeqRegressions, d)
 }
 
 func addEach[T any](list []T, add func(T) bool) {
@@ -132,7 +134,7 @@ func addBounded[T comparable](list *[]T, v T) bool {
 // Merge adds what another copy knows about the same take. It never narrows the bounds.
 func (f *Facts) Merge(o Facts) {
 	f.Start = Lowest(f.Start, o.Start)
-	f.Known = max(f.Known, o.Known)
+	f.HighWaterMark = max(f.HighWaterMark, o.HighWaterMark)
 	f.End = max(f.End, o.End)
 	f.Refused = max(f.Refused, o.Refused)
 	f.RefusedTime = max(f.RefusedTime, o.RefusedTime)
@@ -143,8 +145,8 @@ func (f *Facts) Merge(o Facts) {
 	f.Provenance = cmp.Or(f.Provenance, o.Provenance)
 	f.NotCurrent = f.NotCurrent || o.NotCurrent
 	addEach(o.Senders, f.AddSender)
-	addEach(o.OldSites, f.AddOldSite)
-	addEach(o.Denials, f.AddDenial)
+	addEach(o.StaleSenders, f.AddStaleSender)
+	addEach(o.SeqRegressions, f.AddSeqRegression)
 	if f.Groups == nil {
 		f.Groups = o.Groups
 	}

@@ -108,7 +108,7 @@ func (f *repairer) receive(answer []Answer) Receipt {
 		return Repeat
 	case match == merge.Different:
 		// An open discontinuity or another take explains the difference.
-		isSurprise := len(f.router.Takes) == 1 && f.router.Runs == 0 && !t.Discontinuities.Touches(whole)
+		isSurprise := len(f.router.Takes) == 1 && f.router.Probations == 0 && !t.Discontinuities.Touches(whole)
 		if t.Sources[first.Source].Reject(ch.Now) && isSurprise {
 			ch.Counters.Conflicts++
 		}
@@ -116,7 +116,7 @@ func (f *repairer) receive(answer []Answer) Receipt {
 	case match == merge.Unknown && !f.believes(first):
 		f.checkSource(first.Source, whole)
 		return Stop
-	case ch.Gap.Sources[first.Source].IsStream() && !t.Recording.Room(first.First):
+	case ch.Gap.Sources[first.Source].IsStream() && !t.Writer.Room(first.First):
 		return Stop
 	}
 	if match == merge.Same {
@@ -202,7 +202,7 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 		shown.Range = whole // Its answers arrive whole, so none continues another one.
 	}
 	if first.First < t.First && f.wanted.Contains(first.First) && !first.IsShared(ch) {
-		f.forClients = gap.Ration{}
+		f.forClients = gap.ProbeLimiter{}
 		t.ExtendDown(first.First, first.First, t.FirstStamp)
 	}
 	// A batch without a stored message may consist of the answers to other customers.
@@ -267,7 +267,7 @@ func (f *repairer) admit(r moldcast.Range, shown continuity.Shown, by any) {
 		t.Links.Unlink() // Their first message is then compared with the source.
 		return
 	}
-	hole := moldcast.Range{First: t.Head, Next: max(t.Known, r.Next)}
+	hole := moldcast.Range{First: t.Head, Next: max(t.HighWaterMark, r.Next)}
 	if r.First < t.Head {
 		hole = t.HoleAt(r.First).Range
 	}

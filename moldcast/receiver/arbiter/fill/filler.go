@@ -34,9 +34,9 @@ type repairer struct {
 	requests *[]Request
 	isClosed bool
 
-	proofs     *gap.Schedule  // It misses the boundaries of discontinuities, and not messages.
-	wanted     moldcast.Range // includes what clients have requested below the take
-	forClients gap.Ration     // see requestBelow
+	proofs     *gap.Schedule    // It misses the boundaries of discontinuities, and not messages.
+	wanted     moldcast.Range   // includes what clients have requested below the take
+	forClients gap.ProbeLimiter // see requestBelow
 
 	resenders  map[resenderID]*resender
 	fileServer resender       // of the answers in files
@@ -49,7 +49,7 @@ func NewFiller(ch *merge.Channel, router *takes.Router) *Filler {
 }
 
 // NewTake returns an empty take whose gaps s repairs.
-func (s *Filler) NewTake(name moldcast.Session, unit uint32, rec merge.Recording) *merge.Take {
+func (s *Filler) NewTake(name moldcast.Session, unit uint32, rec merge.TakeWriter) *merge.Take {
 	f := &repairer{channel: s.channel, router: s.router, unit: unit, requests: &s.requests, resenders: map[resenderID]*resender{}}
 	f.take = merge.NewTake(s.channel, name, rec, f)
 	gaps := s.channel.Gap

@@ -32,7 +32,7 @@ type Request struct {
 	schedule *gap.Schedule // nil for a check
 }
 
-// Sampler is a Recording that shows one of its packets. Some venues want fields of it in a request.
+// Sampler is a TakeWriter that shows one of its packets. Some venues want fields of it in a request.
 type Sampler interface {
 	// Sample returns the lowest stored packet. It may wait for the disk, and any goroutine may call it.
 	Sample() (moldcast.Piece, error)
@@ -59,7 +59,7 @@ func (r *Request) Finish(now moldcast.Instant, outcome gap.Outcome) {
 
 // The following methods implement merge.Repairs.
 
-func (f *repairer) Room(first moldcast.Seq) bool         { return f.take.Recording.Room(first) }
+func (f *repairer) Room(first moldcast.Seq) bool         { return f.take.Writer.Room(first) }
 func (f *repairer) Stored() moldcast.Range               { return f.take.Stored() }
 func (f *repairer) OnItsWay(missing moldcast.Range) bool { return f.take.IsOnItsWay(missing) }
 
@@ -73,7 +73,7 @@ func (f *repairer) Usable(source int) bool {
 }
 
 func (f *repairer) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
-	f.take.Recording.Lose(lost, reason)
+	f.take.Writer.Lose(lost, reason)
 }
 
 func (f *repairer) Request(source int, missing moldcast.Range, spare bool) {
@@ -110,7 +110,7 @@ func (f *repairer) request(req Request, snd *merge.Sender) {
 	req.Session = t.Name
 	req.Unit = f.unit
 	req.repairer = f
-	req.Stored, _ = t.Recording.(Sampler)
+	req.Stored, _ = t.Writer.(Sampler)
 	req.From, req.To = cmp.Or(t.FirstStamp, t.LastStamp), t.LastStamp
 	for _, receiver := range f.router.Takes { // An answer does not say for which take it is meant.
 		receiver.Sources[req.Source].Requested(req.First)
@@ -129,7 +129,7 @@ func (f *repairer) poll() moldcast.Instant {
 	if len(t.Sources) > 0 {
 		f.scheduleProofs()
 	}
-	return min(t.Gaps.Poll(ch.Now, t.Known), f.proofs.Poll(ch.Now, t.Known), f.pollRefused())
+	return min(t.Gaps.Poll(ch.Now, t.HighWaterMark), f.proofs.Poll(ch.Now, t.HighWaterMark), f.pollRefused())
 }
 
 // pollRefused repeats the refused requests that are due, and returns when the next one is.
@@ -184,7 +184,7 @@ func (s *Filler) Want(r moldcast.Range) {
 
 func (f *repairer) mayRequestBelow(source int, q moldcast.Seq) bool {
 	ch, limits := f.channel, f.channel.Gap.Sources[source]
-	inWindow := limits.Window == 0 || uint64(f.take.Known-q) <= limits.Window
+	inWindow := limits.Window == 0 || uint64(f.take.HighWaterMark-q) <= limits.Window
 	isFree := !limits.IsBatch() || f.forClients.IsDue(ch.Now) && f.router.AtVenue(f.take) && limits.Access(true) == gap.Granted
 	return !limits.IsStream() && inWindow && isFree && ch.Gap.Pace.Allow(ch.Now)
 }

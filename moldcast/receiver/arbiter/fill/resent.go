@@ -52,7 +52,7 @@ func (s *Filler) StoreResent(force bool) {
 		final := force || s.channel.Now.Sub(s.resentAt) > 2*s.channel.Quiet() || q.Bytes > maxResentBytes
 		t := s.takeAt(p.Stamp)
 		switch {
-		case t != nil && (final || s.of(t).lastHeard() > p.Stamp && s.router.Runs == 0):
+		case t != nil && (final || s.of(t).lastHeard() > p.Stamp && s.router.Probations == 0):
 			if !s.of(t).acceptResent(p, final) {
 				return
 			}
@@ -160,7 +160,7 @@ func (f *repairer) admitResent(by *resender, r moldcast.Range) {
 // cutAtKnown removes the messages that no line has announced. Those of another channel
 // would take the place of the ones that the lines are about to deliver.
 func (f *repairer) cutAtKnown(p *merge.Packet) {
-	announced := p.Range().Intersect(moldcast.Range{Next: f.take.Known}).Len()
+	announced := p.Range().Intersect(moldcast.Range{Next: f.take.HighWaterMark}).Len()
 	f.channel.Counters.UnusedResent += p.Range().Len() - announced
 	p.Msgs, _ = p.Msgs.Split(int(announced))
 }
@@ -181,7 +181,7 @@ func (f *repairer) resenderOf(p *merge.Packet) *resender {
 func (f *repairer) disputeResent(by *resender, p *merge.Packet) {
 	f.channel.Counters.Packets++
 	f.channel.Counters.Conflicts += uint64(p.Msgs.Len())
-	f.take.Recording.Refuse(p)
+	f.take.Writer.Refuse(p)
 	by.differs = true
 	by.equal = 0
 	f.take.Discontinuities.Open(moldcast.Conflict, by.filled)
@@ -221,12 +221,12 @@ func (s *Filler) StoreAnswers(force bool) {
 		t := s.router.Nearest(p)
 		p.First = t.Number(p.First)
 		switch {
-		case !force && (s.router.Runs > 0 || t == nil || t.Apart(p) > s.channel.Silence()):
+		case !force && (s.router.Probations > 0 || t == nil || t.Apart(p) > s.channel.Silence()):
 			return
 		case t == nil || t.First == 0 || t.Apart(p) >= continuity.NewDay:
 			s.router.Route(p)
 		case t.Compare(p) == merge.Different || t.Ended && t.EndsBefore(p):
-			t.Recording.Refuse(p)
+			t.Writer.Refuse(p)
 		default:
 			s.of(t).noteAnswerOfFile(p)
 			piece := p.Piece()

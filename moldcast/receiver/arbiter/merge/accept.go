@@ -20,7 +20,7 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	ch := t.channel
 	var same, different, stored int
 	if p.Kind == moldcast.Data && p.First < t.Head {
-		same, different = t.Recording.CompareRecent(p.First, p.Msgs)
+		same, different = t.Writer.CompareRecent(p.First, p.Msgs)
 	}
 	if different > 0 {
 		t.Dispute(snd, p)
@@ -88,7 +88,7 @@ func (t *Take) link(snd *Sender, p *Packet, onLine *continuity.Packet, equal boo
 	if t.channel.Feed.Counts == feed.CountsArrivals {
 		return // The numbers are our own.
 	}
-	t.noteDenial(snd, p, equal)
+	t.noteSeqRegression(snd, p, equal)
 	if mayHaveRestarted := t.Links.Link(&snd.Continuity, onLine, equal, p.Proved); mayHaveRestarted {
 		t.Distrust()
 	}
@@ -122,7 +122,7 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 // messages of a standby, which are stored.
 func (t *Take) Dispute(snd *Sender, p *Packet) {
 	snd.Conflicts++
-	t.Recording.Refuse(p)
+	t.Writer.Refuse(p)
 	t.Links.NoteConflict(&snd.Continuity, p.Range())
 	t.channel.Counters.Packets++
 	t.channel.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.Head}).Len()
@@ -143,7 +143,7 @@ func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 		t.UnnumberedStamp = p.Stamp
 	}
 	t.measure(p, 0)
-	next := t.Known
+	next := t.HighWaterMark
 	if snd.Take == t { // A slower line has not reached the take's newest message.
 		next = max(snd.High, snd.newest)
 	} else if t.Sender != nil && t.Sender.Line != snd.Line && p.Stamp-t.FirstStamp < moldcast.Stamp(continuity.ReorderWindow) {
@@ -151,16 +151,16 @@ func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 	}
 	m := p.mark(p.Kind, next, p.Datagram)
 	m.Unnumbered = true
-	t.Recording.Mark(m)
+	t.Writer.Mark(m)
 }
 
 // SkipTo notes that the messages below q exist. stamp is the time of q, or 0.
 func (t *Take) SkipTo(q moldcast.Seq, stamp moldcast.Stamp) {
-	if q > t.Known {
-		hole := moldcast.Hole{Range: moldcast.Range{First: t.Known, Next: q}, Before: t.HeadStamp, After: stamp, Skew: t.channel.Skew}
+	if q > t.HighWaterMark {
+		hole := moldcast.Hole{Range: moldcast.Range{First: t.HighWaterMark, Next: q}, Before: t.HeadStamp, After: stamp, Skew: t.channel.Skew}
 		t.Gaps.Add(t.channel.Now, hole, t.SettleTime())
 	}
-	t.Known = max(t.Known, q)
+	t.HighWaterMark = max(t.HighWaterMark, q)
 }
 
 // Store appends a piece, updates what is missing, and returns the number of new
@@ -177,7 +177,7 @@ func (t *Take) Store(p *moldcast.Piece, source int) int {
 	}
 	r, at := p.Range(), p.HostTime()
 	t.SkipTo(r.First, at)
-	stored, err := t.Recording.Append(*p)
+	stored, err := t.Writer.Append(*p)
 	if err != nil {
 		c.QueueDropped += r.Len()
 		t.ExtendDown(r.First, r.First, at)
@@ -198,7 +198,7 @@ func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 	rest := p
 	for rest.Msgs.Len() > 0 {
 		placed := hole.Place(&rest)
-		n, err := t.Recording.Append(placed)
+		n, err := t.Writer.Append(placed)
 		if err != nil {
 			t.channel.Counters.QueueDropped += uint64(placed.Msgs.Len() + rest.Msgs.Len())
 			p = p.Cut(int(placed.First - p.First))
@@ -220,8 +220,8 @@ func (t *Take) noteStored(p *moldcast.Piece, stored int, last moldcast.Stamp, so
 	r, at := p.Range(), p.HostTime()
 	t.count(p, stored)
 	t.ExtendDown(r.First, r.Next, at)
-	inOrder := r.First == t.Head && t.Head == t.Known
-	t.Known = max(t.Known, r.Next)
+	inOrder := r.First == t.Head && t.Head == t.HighWaterMark
+	t.HighWaterMark = max(t.HighWaterMark, r.Next)
 	if t.Lowest == 0 || r.First < t.Lowest {
 		t.Lowest, t.LowestStamp = r.First, at
 	}
@@ -239,7 +239,7 @@ func (t *Take) ExtendDown(first, missing moldcast.Seq, stamp moldcast.Stamp) {
 	if first < t.First {
 		t.addBelow(moldcast.Hole{Range: moldcast.Range{First: missing, Next: t.First}, Before: stamp, After: t.LowestStamp})
 		t.First = first
-		t.Recording.Start(first)
+		t.Writer.Start(first)
 	}
 }
 

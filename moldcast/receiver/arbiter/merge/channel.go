@@ -37,7 +37,7 @@ type Channel struct {
 type Limits struct {
 	Sessions, Takes, Senders int
 	Jump                     moldcast.Seq // messages above the head that need no confirmation
-	Late                     uint64       // messages of a run that may be only late, and no restart
+	Late                     uint64       // messages of a probation that may be only late, and no restart
 }
 
 // Silence is the time after which a sender counts as silent.

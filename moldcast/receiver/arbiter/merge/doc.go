@@ -20,7 +20,7 @@
 // An End of Session is confirmed after 1.25 heartbeat intervals. Heartbeats with its number
 // change nothing. Any packet with a higher number withdraws it, and the take continues.
 //
-// An old site is an address that repeats its number while another address on its line sends messages.
+// A stale sender is an address that repeats its number while another address on its line sends messages.
 // Its heartbeats and ends are ignored, also after a restart. An empty take that it has begun begins anew.
 //
 // Any other heartbeat or end below the head shows that its sender lacks messages. A restart does not forget that.

@@ -30,11 +30,11 @@ func (t *Take) mark(snd *Sender, m moldcast.Mark) {
 	ch := t.channel
 	newEnd := m.Kind == moldcast.End && t.End == 0 && m.Next >= t.Head
 	if newEnd {
-		t.forgetAbove(snd, min(m.Next, t.Known))
+		t.forgetAbove(snd, min(m.Next, t.HighWaterMark))
 	}
-	if newEnd || m.Next > t.Known || t.Packets == 1 {
+	if newEnd || m.Next > t.HighWaterMark || t.Packets == 1 {
 		if t.claim.by == nil {
-			t.claim.from = t.Known
+			t.claim.from = t.HighWaterMark
 		}
 		t.claim.by = snd
 		t.claim.at = ch.Now
@@ -45,11 +45,11 @@ func (t *Take) mark(snd *Sender, m moldcast.Mark) {
 	switch {
 	case newEnd:
 		t.End = m.Next
-		t.Known = max(t.End, t.First, t.Head)
+		t.HighWaterMark = max(t.End, t.First, t.Head)
 	case m.Kind == moldcast.Heartbeat:
-		t.Recording.Mark(m)
+		t.Writer.Mark(m)
 	case t.Ended && m.Next == t.End:
-		t.Recording.Mark(m)
+		t.Writer.Mark(m)
 		ch.SawEnd = true
 	}
 }
@@ -59,18 +59,18 @@ func (t *Take) ConfirmEnd() {
 	if t.End != 0 && !t.Ended {
 		t.Ended = true
 		t.channel.SawEnd = true
-		t.Recording.Mark(t.claim.mark)
+		t.Writer.Mark(t.claim.mark)
 	}
 }
 
 // EndsBefore reports whether p lies beyond the End of Session.
 func (t *Take) EndsBefore(p *Packet) bool { return t.End != 0 && p.Range().Next > t.End }
 
-// replaceClaim withdraws the claim of an old site. If the take has nothing else, it begins anew with p.
+// replaceClaim withdraws the claim of a stale sender. If the take has nothing else, it begins anew with p.
 func (t *Take) replaceClaim(snd *Sender, p *Packet) {
 	t.withdraw(snd)
 	if t.Lowest == 0 {
-		t.Gaps.Forget(moldcast.Range{First: 1, Next: t.Known})
+		t.Gaps.Forget(moldcast.Range{First: 1, Next: t.HighWaterMark})
 		t.Start(p.First, p.Stamp)
 		t.Links.ContinueAt(p.First, p.Stamp)
 	}
@@ -79,33 +79,33 @@ func (t *Take) replaceClaim(snd *Sender, p *Packet) {
 // withdraw cancels the claim because of a packet of snd, and with it the messages that only it announced.
 func (t *Take) withdraw(snd *Sender) {
 	c := &t.claim
-	if real := max(t.Head, t.First, c.from); c.by != nil && real < t.Known {
+	if real := max(t.Head, t.First, c.from); c.by != nil && real < t.HighWaterMark {
 		t.forgetAbove(snd, real)
-		t.Known = real
+		t.HighWaterMark = real
 		t.Links.ContinueAt(t.Head, t.HeadStamp)
 	}
 	t.claim = claim{}
 	t.End, t.Ended = 0, false
-	t.Recording.Withdraw()
+	t.Writer.Withdraw()
 }
 
 // forgetAbove forgets the announced messages from q on. If snd itself has announced
 // them, it has now gone back, and may have restarted.
 func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
-	goesBack := snd == t.claim.by && snd.Report.next < t.Known
+	goesBack := snd == t.claim.by && snd.Report.next < t.HighWaterMark
 	if goesBack && t.Lowest != 0 {
 		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(false))
 	}
-	t.Gaps.Forget(moldcast.Range{First: q, Next: t.Known})
+	t.Gaps.Forget(moldcast.Range{First: q, Next: t.HighWaterMark})
 }
 
 // ContinueAbove lets a take that is only loaded continue at q, which lies above its messages.
 func (t *Take) ContinueAbove(snd *Sender, q moldcast.Seq, stamp moldcast.Stamp) {
-	skipped := moldcast.Range{First: t.Known, Next: q}
+	skipped := moldcast.Range{First: t.HighWaterMark, Next: q}
 	t.addBelow(moldcast.Hole{Range: skipped, Before: t.HeadStamp, After: stamp})
 	t.Gaps.Prefer(skipped) // A restart is no late join.
-	t.claim = claim{by: snd, at: t.channel.Now, mark: moldcast.Mark{Next: q}, from: t.Known}
-	t.Known = q
+	t.claim = claim{by: snd, at: t.channel.Now, mark: moldcast.Mark{Next: q}, from: t.HighWaterMark}
+	t.HighWaterMark = q
 }
 
 // A report is the next number according to the newest packet of a sender.
@@ -126,28 +126,28 @@ func (snd *Sender) NoteReport(now moldcast.Instant, p *Packet) {
 // Screen returns false if the heartbeat or end p must be ignored.
 func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	ch := t.channel
-	site := moldcast.OldSite{Addr: snd.Addr, Next: p.First}
-	isStale := p.First != t.Head && (snd.Report.Outvoted || t.HasOvertaken(snd) || slices.Contains(t.OldSites, site))
+	site := moldcast.StaleSender{Addr: snd.Addr, Next: p.First}
+	isStale := p.First != t.Head && (snd.Report.Outvoted || t.HasOvertaken(snd) || slices.Contains(t.StaleSenders, site))
 	if isStale {
-		t.Recording.AddOldSite(site)
+		t.Writer.AddStaleSender(site)
 	}
 	if p.First < snd.Reached { // Its messages before and after p may be of two takes.
 		snd.Continuity.Interrupt()
 	}
 	isLow := p.First < t.Head && time.Duration(p.Stamp-t.HeadStamp) > continuity.ReorderWindow
-	// An old site is harmless only while the new one is received.
-	isOldSite := isStale && !t.mayBeStandby(snd)
-	isHarmless := isOldSite && ch.Now.Sub(t.Active) <= ch.Quiet()
+	// A stale sender is harmless only while the new one is received.
+	isOnlyStale := isStale && !t.mayBeStandby(snd)
+	isHarmless := isOnlyStale && ch.Now.Sub(t.Active) <= ch.Quiet()
 	if !isLow || isHarmless {
 		return !isStale
 	}
-	t.Denies[snd] = t.Head
+	t.SeqRegressions[snd] = t.Head
 	if t.contradictsLine(snd, p) {
-		t.Denied = t.Head
-		if !isOldSite && !t.Ended { // The next day's heartbeats must not change a finished recording.
-			t.Recording.AddDenial(snd.denialOf(t))
+		t.RegressedAt = t.Head
+		if !isOnlyStale && !t.Ended { // The next day's heartbeats must not change a finished recording.
+			t.Writer.AddSeqRegression(snd.seqRegressionOf(t))
 		}
-		if !isStale && t.isStandingDenial(snd, p) {
+		if !isStale && t.isStandingSeqRegression(snd, p) {
 			snd.Report.doubted = true // No message may follow, so the discontinuity cannot wait for one.
 			t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(t.End != 0))
 		}
@@ -156,11 +156,11 @@ func (t *Take) Screen(snd *Sender, p *Packet) bool {
 }
 
 // Recall sets what an earlier process has learned from heartbeats and ends.
-func (t *Take) Recall(sites []moldcast.OldSite, denials []moldcast.Denial) {
-	t.OldSites = sites
-	t.denials = denials
-	for _, d := range denials {
-		t.Denied = max(t.Denied, d.Head)
+func (t *Take) Recall(sites []moldcast.StaleSender, seqRegressions []moldcast.SeqRegression) {
+	t.StaleSenders = sites
+	t.storedRegressions = seqRegressions
+	for _, d := range seqRegressions {
+		t.RegressedAt = max(t.RegressedAt, d.Head)
 	}
 }
 
@@ -170,16 +170,16 @@ func (t *Take) mayBeStandby(snd *Sender) bool {
 	return !snd.HasSent && slices.ContainsFunc(t.senders, isNear)
 }
 
-// Outvote notes that snd is an old site of t, which may be nil.
+// Outvote notes that snd is a stale sender of t, which may be nil.
 func (t *Take) Outvote(snd *Sender) {
 	snd.Report.Outvoted = true
 	if t == nil {
 		return
 	}
-	t.Recording.AddOldSite(moldcast.OldSite{Addr: snd.Addr, Next: snd.Report.next})
+	t.Writer.AddStaleSender(moldcast.StaleSender{Addr: snd.Addr, Next: snd.Report.next})
 	if !t.mayBeStandby(snd) {
-		delete(t.Denies, snd)
-		t.Denied = 0
+		delete(t.SeqRegressions, snd)
+		t.RegressedAt = 0
 	}
 }
 
@@ -195,31 +195,31 @@ func (t *Take) contradictsLine(snd *Sender, p *Packet) bool {
 	return t.Active == 0 || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.Reached })
 }
 
-// isStandingDenial reports whether snd has repeated p for two heartbeat intervals, in which nobody
+// isStandingSeqRegression reports whether snd has repeated p for two heartbeat intervals, in which nobody
 // has continued t. The heartbeats of a restarted sender do not count, because they lead to another take.
-func (t *Take) isStandingDenial(snd *Sender, p *Packet) bool {
+func (t *Take) isStandingSeqRegression(snd *Sender, p *Packet) bool {
 	ch := t.channel
 	unopposed := ch.Now.Sub(max(snd.Report.since, t.Active)) >= 2*ch.Interval()
 	beginsAgain := p.Kind == moldcast.Heartbeat && (t.Ended || ch.GoesBack(p.First, t.Head))
 	return unopposed && !beginsAgain && !snd.Report.doubted
 }
 
-// noteDenial reports a discontinuity if p continues or ends t at a head that is in doubt.
+// noteSeqRegression reports a discontinuity if p continues or ends t at a head that is in doubt.
 // A packet that repeats a stored message removes the doubt. equal says that this is known already.
-func (t *Take) noteDenial(snd *Sender, p *Packet, equal bool) {
-	if t.Lowest == 0 || t.Denies[snd] != t.Head && t.Unsure != t.Head {
+func (t *Take) noteSeqRegression(snd *Sender, p *Packet, equal bool) {
+	if t.Lowest == 0 || t.SeqRegressions[snd] != t.Head && t.Unsure != t.Head {
 		return
 	}
 	switch {
 	case equal, t.Compare(p) == Same:
 	case p.Kind == moldcast.Data && p.Range().Next > t.Head:
 		snd.Continuity.Suspect = moldcast.Skipped
-	case p.Kind == moldcast.End && p.First == t.Head && (t.End == 0 || t.Denies[snd] == t.Head):
+	case p.Kind == moldcast.End && p.First == t.Head && (t.End == 0 || t.SeqRegressions[snd] == t.Head):
 		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(true))
 	default:
 		return
 	}
-	delete(t.Denies, snd)
+	delete(t.SeqRegressions, snd)
 	t.Unsure = 0
 }
 

@@ -24,14 +24,14 @@ func (t *Take) Number(q moldcast.Seq) moldcast.Seq {
 		return q
 	}
 	q = feed.OnWire(q)
-	if t.Known == 0 {
+	if t.HighWaterMark == 0 {
 		return q
 	}
-	q += t.Known - feed.OnWire(t.Known)
+	q += t.HighWaterMark - feed.OnWire(t.HighWaterMark)
 	switch {
-	case q < t.Known && q+feed.Lap-t.Known <= maxRollOver:
+	case q < t.HighWaterMark && q+feed.Lap-t.HighWaterMark <= maxRollOver:
 		return q + feed.Lap
-	case q > max(t.Known, feed.Lap) && q-t.Known > feed.Lap/2:
+	case q > max(t.HighWaterMark, feed.Lap) && q-t.HighWaterMark > feed.Lap/2:
 		return q - feed.Lap // The packet is from before the roll-over.
 	}
 	return q
@@ -40,10 +40,10 @@ func (t *Take) Number(q moldcast.Seq) moldcast.Seq {
 // BeginsAfterRollOver reports whether the numbers have rolled over between a packet of a
 // file and t. The packet cannot belong to t, because its number would have to be below 1.
 func (t *Take) BeginsAfterRollOver(p *Packet) bool {
-	if !t.channel.Feed.RollsOver || p.Origin == nil || t.Known == 0 {
+	if !t.channel.Feed.RollsOver || p.Origin == nil || t.HighWaterMark == 0 {
 		return false
 	}
-	farAbove := t.Number(p.First) > t.Known+feed.Lap/2
+	farAbove := t.Number(p.First) > t.HighWaterMark+feed.Lap/2
 	later := p.Timed() && time.Duration(p.Stamp-t.History.To) > maxLineLag
 	return farAbove && !later
 }
@@ -52,11 +52,11 @@ func (t *Take) BeginsAfterRollOver(p *Packet) bool {
 func (t *Take) Apart(p *Packet) time.Duration {
 	before := time.Duration(t.History.From - p.Stamp)
 	switch {
-	case t.History.From == 0, !p.Timed() && p.First == t.Known:
+	case t.History.From == 0, !p.Timed() && p.First == t.HighWaterMark:
 		return 0
 	case t.BeginsAfterRollOver(p):
 		return max(before, continuity.NewDay)
-	case before > time.Hour && p.First > t.Known && p.Timed():
+	case before > time.Hour && p.First > t.HighWaterMark && p.Timed():
 		return max(before, continuity.NewDay) // Higher numbers cannot precede their take.
 	}
 	return max(0, before, time.Duration(p.Stamp-t.History.To))

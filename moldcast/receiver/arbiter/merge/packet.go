@@ -21,7 +21,7 @@ type Packet struct {
 	Times  Times          // zero unless a card or a switch takes the times of a line
 	Origin *Origin        // nil unless it is from a file
 
-	Proved bool // It has waited in a run, and repeats a stored message.
+	Proved bool // It has waited in a probation, and repeats a stored message.
 }
 
 // Times say what is stored in place of Packet.Stamp. No decision of the arbiter depends on them,
@@ -34,7 +34,7 @@ type Times struct {
 
 // Origin is what a file says about a packet. In an import, every packet has one.
 type Origin struct {
-	Pos, Frame int64 // are only passed to Recording.Refuse
+	Pos, Frame int64 // are only passed to TakeWriter.Refuse
 	Untimed    bool  // the file has no times, so Packet.Stamp does not show an order
 
 	// These are stored with the messages.

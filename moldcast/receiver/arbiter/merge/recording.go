@@ -8,8 +8,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/measure"
 )
 
-// Recording stores the messages of one take.
-type Recording interface {
+// TakeWriter stores the messages of one take.
+type TakeWriter interface {
 	// Append copies the messages that are not stored yet, and returns their
 	// number. After an error they stay missing.
 	Append(p moldcast.Piece) (stored int, err error)
@@ -46,11 +46,11 @@ type Recording interface {
 	// The address is zero in a raw feed.
 	AddSender(addr netip.Addr)
 
-	// AddOldSite receives the ignored heartbeats and ends of an address that the feed has left.
-	AddOldSite(site moldcast.OldSite)
+	// AddStaleSender receives the ignored heartbeats and ends of an address that the feed has left.
+	AddStaleSender(site moldcast.StaleSender)
 
-	// AddDenial receives each heartbeat or end that puts the highest message in doubt.
-	AddDenial(d moldcast.Denial)
+	// AddSeqRegression receives each heartbeat or end that puts the highest message in doubt.
+	AddSeqRegression(d moldcast.SeqRegression)
 
 	// Measured receives the quality of the lines for each second, usually about two seconds later.
 	Measured(s measure.Second)

@@ -42,14 +42,14 @@ func (snd *Sender) Follow(at Position) {
 	snd.Position = at
 	if t := at.Take; !slices.Contains(t.senders, snd) {
 		t.senders = append(t.senders, snd)
-		if slices.Contains(t.denials, snd.denialOf(t)) {
-			t.Denies[snd] = t.Head
+		if slices.Contains(t.storedRegressions, snd.seqRegressionOf(t)) {
+			t.SeqRegressions[snd] = t.Head
 		}
 	}
 }
 
-func (snd *Sender) denialOf(t *Take) moldcast.Denial {
-	return moldcast.Denial{Addr: snd.Addr, Line: uint8(snd.Line), Head: t.Head}
+func (snd *Sender) seqRegressionOf(t *Take) moldcast.SeqRegression {
+	return moldcast.SeqRegression{Addr: snd.Addr, Line: uint8(snd.Line), Head: t.Head}
 }
 
 // Near reports whether at most so many packets of snd lie between a and b.
@@ -104,7 +104,7 @@ func (t *Take) reportAddress(snd *Sender, p *Packet) {
 	counts := p.Kind == moldcast.Data || p.First == t.Head && t.Unsure != t.Head
 	if snd.reportedTo != t && counts {
 		snd.reportedTo = t
-		t.Recording.AddSender(p.Sender.Addr())
+		t.Writer.AddSender(p.Sender.Addr())
 	}
 }
 

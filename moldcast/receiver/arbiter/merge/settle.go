@@ -67,7 +67,7 @@ func (t *Take) settle() {
 	if waitsInFull || t.expectsLine() {
 		return
 	}
-	passed := t.Known
+	passed := t.HighWaterMark
 	for _, snd := range t.senders {
 		if t.FollowedBy(snd) {
 			passed = min(passed, snd.passed)

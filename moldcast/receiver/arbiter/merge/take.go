@@ -15,10 +15,10 @@ import (
 type Take struct {
 	continuity.Holdings
 	times
-	Name      moldcast.Session
-	Recording Recording
-	History   History
-	Packets   int // of the lines, with a sequence number
+	Name    moldcast.Session
+	Writer  TakeWriter
+	History History
+	Packets int // of the lines, with a sequence number
 
 	Current   bool // It answers the requests for its session name.
 	Undecided bool // A kill would lose packets that wait for a decision about it, or about its successor.
@@ -45,12 +45,12 @@ type Take struct {
 
 // signs holds what heartbeats and ends have shown about a take.
 type signs struct {
-	OldSites []moldcast.OldSite // that an earlier process has found
-	denials  []moldcast.Denial  // that an earlier process has received
+	StaleSenders      []moldcast.StaleSender   // that an earlier process has found
+	storedRegressions []moldcast.SeqRegression // that an earlier process has received
 
-	Denies map[*Sender]moldcast.Seq // the head that a heartbeat or end of each sender has contradicted
-	Denied moldcast.Seq             // the head at which one has contradicted its own line, or 0
-	Unsure moldcast.Seq             // the head at which another address has taken over after a silence or a denial, or 0
+	SeqRegressions map[*Sender]moldcast.Seq // the head that a heartbeat or end of each sender has contradicted
+	RegressedAt    moldcast.Seq             // the head at which one has contradicted its own line, or 0
+	Unsure         moldcast.Seq             // the head at which another address has taken over after a silence or a sequence regression, or 0
 }
 
 // times says when the packets of a take have arrived. An instant of 0 means never.
@@ -76,9 +76,9 @@ type Repairs interface {
 }
 
 // NewTake returns a take without messages. Call Start or Resume next, unless its first packet has no number.
-func NewTake(ch *Channel, name moldcast.Session, rec Recording, repairs Repairs) *Take {
-	t := &Take{channel: ch, Name: name, Recording: rec, repairs: repairs, times: times{Began: ch.Now, Since: moldcast.Never}}
-	t.Denies = map[*Sender]moldcast.Seq{}
+func NewTake(ch *Channel, name moldcast.Session, rec TakeWriter, repairs Repairs) *Take {
+	t := &Take{channel: ch, Name: name, Writer: rec, repairs: repairs, times: times{Began: ch.Now, Since: moldcast.Never}}
+	t.SeqRegressions = map[*Sender]moldcast.Seq{}
 	for _, source := range ch.Gap.Sources {
 		t.Sources = append(t.Sources, continuity.Source{IsServer: !source.Reports})
 	}
@@ -102,8 +102,8 @@ func NewTake(ch *Channel, name moldcast.Session, rec Recording, repairs Repairs)
 // Start begins an empty take whose first packet has the sequence q.
 func (t *Take) Start(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.First = cmp.Or(t.Floor, q)
-	t.Known = max(t.First, q)
-	t.Recording.Start(t.First)
+	t.HighWaterMark = max(t.First, q)
+	t.Writer.Start(t.First)
 	t.addBelow(moldcast.Hole{Range: moldcast.Range{First: t.First, Next: q}, After: stamp})
 }
 
@@ -115,7 +115,7 @@ func (t *Take) Resume(h moldcast.Held, history History) {
 	t.Pruned = history.Pruned
 	t.First = h.First
 	t.Floor = h.Floor
-	t.Known = h.Head
+	t.HighWaterMark = h.Head
 	t.End, t.Ended = h.End, h.Ended
 	t.HeadStamp = h.HeadTime.Shift(-h.Skew)
 	t.LastStamp = t.HeadStamp
@@ -147,7 +147,7 @@ func (t *Take) Forget(floor moldcast.Seq) {
 	if floor > t.Floor {
 		t.Floor = floor
 		t.First = max(t.First, floor)
-		t.Known = max(t.Known, floor)
+		t.HighWaterMark = max(t.HighWaterMark, floor)
 		t.Gaps.Forget(moldcast.Range{First: 1, Next: floor})
 	}
 }
@@ -157,13 +157,13 @@ func (t *Take) reportDiscontinuity(d moldcast.Doubt) {
 	if d.State == moldcast.Proved {
 		t.repairs.DiscontinuityEnded(d.Range)
 		d.State = moldcast.Open
-		t.Recording.EndDiscontinuity(d)
+		t.Writer.EndDiscontinuity(d)
 		return
 	}
 	if d.Reason != moldcast.Conflict || t.Discontinuities.Conflicts().Empty() {
 		t.channel.Counters.Discontinuities++
 	}
-	t.Recording.OpenDiscontinuity(d)
+	t.Writer.OpenDiscontinuity(d)
 }
 
 // Distrust makes each source repeat a stored message again, because the sender may have restarted.
@@ -185,7 +185,7 @@ func (t *Take) compareAt(first moldcast.Seq, m moldcast.Messages) Match {
 	if first >= t.Head {
 		return Unknown
 	}
-	return t.Recording.Compare(first, m)
+	return t.Writer.Compare(first, m)
 }
 
 // SkipsUnchecked reports whether p has new messages above a skip that needs a proof.
@@ -208,7 +208,7 @@ func (t *Take) Close(next *Take) *measure.LineTotals {
 	t.ConfirmEnd()
 	t.lines.Close(t.End)
 	stats := t.Stats()
-	t.Recording.Close(t, next)
+	t.Writer.Close(t, next)
 	return stats
 }
 

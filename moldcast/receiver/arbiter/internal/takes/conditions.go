@@ -10,225 +10,231 @@ import (
 )
 
 // This file names the conditions of judge, judgePlace and judgeBack. Each one states
-// its rule. All need a run that has a home, and none changes anything.
+// its rule. All need a probation that has a target, and none changes anything.
 
-// onlyEnds reports whether every packet of r is an End of Session.
-func (r *run) onlyEnds() bool { return r.ends == r.compared }
+// onlyEnds reports whether every packet of pr is an End of Session.
+func (pr *probation) onlyEnds() bool { return pr.ends == pr.compared }
 
-// onlyLaterMarks reports whether r has no messages, and does not begin a session.
+// onlyLaterMarks reports whether pr has no messages, and does not begin a session.
 // Without bytes to compare, it cannot prove a restart.
-func (r *run) onlyLaterMarks() bool { return r.data == 0 && r.First > 1 }
+func (pr *probation) onlyLaterMarks() bool { return pr.data == 0 && pr.First > 1 }
 
-// nextDay reports whether a long silence lies between r and its home.
-func (r *run) nextDay() bool {
-	if r.channel.Offline {
-		return r.home.Apart(&r.Packets[0].Packet) >= continuity.NewDay
+// nextDay reports whether a long silence lies between pr and its target.
+func (pr *probation) nextDay() bool {
+	if pr.channel.Offline {
+		return pr.target.Apart(&pr.Packets[0].Packet) >= continuity.NewDay
 	}
-	if t := r.home; t.Active == 0 {
-		return t.LastStamp != 0 && time.Duration(r.Packets[0].Stamp-t.LastStamp).Abs() >= continuity.NewDay
+	if t := pr.target; t.Active == 0 {
+		return t.LastStamp != 0 && time.Duration(pr.Packets[0].Stamp-t.LastStamp).Abs() >= continuity.NewDay
 	}
-	return r.began.Sub(r.home.Active) >= continuity.NewDay
+	return pr.began.Sub(pr.target.Active) >= continuity.NewDay
 }
 
 // The conditions of judge.
 
-// isOutvoted reports whether r has no messages, and the established stream has continued beside it.
-func (r *run) isOutvoted() bool { return r.data == 0 && r.rivalAt != 0 }
+// isOutvoted reports whether pr has no messages, and the established stream has continued beside it.
+func (pr *probation) isOutvoted() bool { return pr.data == 0 && pr.rivalAt != 0 }
 
-// conflicts reports whether r contradicts stored messages. One different packet that
+// conflicts reports whether pr contradicts stored messages. One different packet that
 // equal ones follow is only damaged.
-func (r *run) conflicts() bool { return r.different > 1 || r.different == 1 && r.agreeing == 0 }
+func (pr *probation) conflicts() bool {
+	return pr.different > 1 || pr.different == 1 && pr.agreeing == 0
+}
 
-// mayBeStandby reports whether a standby may have sent r, which does not go back. A standby
+// mayBeStandby reports whether a standby may have sent pr, which does not go back. A standby
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
-func (r *run) mayBeStandby() bool {
-	newest := continuity.Distance(r.First, r.from) <= merge.MaxRepeat && (r.homeLive || r.First >= r.from/2)
-	running := !r.home.Ended && r.home.Active != 0
+func (pr *probation) mayBeStandby() bool {
+	newest := continuity.Distance(pr.First, pr.from) <= merge.MaxRepeat && (pr.targetLive || pr.First >= pr.from/2)
+	running := !pr.target.Ended && pr.target.Active != 0
 	return newest && running
 }
 
-// takesOver reports whether r simply continues its home, as after a failover. A sender that
+// takesOver reports whether pr simply continues its target, as after a failover. A sender that
 // has nothing to do with the take would hardly hit these numbers.
-func (r *run) takesOver() bool {
-	t := r.home
-	if r.data == 0 {
-		return r.First == t.Head
+func (pr *probation) takesOver() bool {
+	t := pr.target
+	if pr.data == 0 {
+		return pr.First == t.Head
 	}
-	reaches := r.First <= t.Known || r.sender.Near(r.First, t.Known, continuity.NearPackets)
-	unopposed := r.different == 0 && r.rivalAt == 0
-	return reaches && unopposed && !r.channel.GoesBack(r.First, t.Head)
+	reaches := pr.First <= t.HighWaterMark || pr.sender.Near(pr.First, t.HighWaterMark, continuity.NearPackets)
+	unopposed := pr.different == 0 && pr.rivalAt == 0
+	return reaches && unopposed && !pr.channel.GoesBack(pr.First, t.Head)
 }
 
 // continuesReset reports whether the sender has announced a reset and continued from
 // there, and its old stream has stopped. A wrong decision only causes a needless take.
-func (r *run) continuesReset() bool {
-	stopped := r.rivals == 0 && r.channel.Now.Sub(max(r.began, r.rivalAt)) >= takeoverWait
-	return r.reset && r.streak >= 2 && r.data > 0 && stopped
+func (pr *probation) continuesReset() bool {
+	stopped := pr.rivals == 0 && pr.channel.Now.Sub(max(pr.began, pr.rivalAt)) >= takeoverWait
+	return pr.reset && pr.streak >= 2 && pr.data > 0 && stopped
 }
 
-// endsHome reports whether r begins with a reset that its home does not contain.
-func (r *run) endsHome() bool {
-	t := r.home
-	if !r.reset || t.First == 0 || r.First == t.Known || r.same > 0 {
+// endsTarget reports whether pr begins with a reset that its target does not contain.
+func (pr *probation) endsTarget() bool {
+	t := pr.target
+	if !pr.reset || t.First == 0 || pr.First == t.HighWaterMark || pr.same > 0 {
 		return false
 	}
 	// The line that began the take may have lost the reset.
-	ownReset := r.First == t.First || r.First < t.First && t.First-r.First <= merge.MaxRepeat && r.channel.Recent(t.Began)
-	nextStart := r.data == 0 && (t.Ended || r.nextDay())
+	ownReset := pr.First == t.First || pr.First < t.First && t.First-pr.First <= merge.MaxRepeat && pr.channel.Recent(t.Began)
+	nextStart := pr.data == 0 && (t.Ended || pr.nextDay())
 	// Files come in any order, and a reset that was sent before the take may be its own.
-	precedes := r.Packets[0].Timed() && r.Packets[0].Stamp < t.History.From
+	precedes := pr.Packets[0].Timed() && pr.Packets[0].Stamp < t.History.From
 	isLater := !precedes && (!ownReset || nextStart)
-	return (isLater || r.conflicts()) && r.sample(t) != merge.Same
+	return (isLater || pr.conflicts()) && pr.sample(t) != merge.Same
 }
 
-// beginsBelow reports whether r begins a session of a dated feed, far below a take that
+// beginsBelow reports whether pr begins a session of a dated feed, far below a take that
 // was joined late. A new line of a new take may only be slow.
-func (r *run) beginsBelow() bool {
-	t := r.home
-	if !r.channel.Feed.Dated() || r.channel.Offline {
+func (pr *probation) beginsBelow() bool {
+	t := pr.target
+	if !pr.channel.Feed.Dated() || pr.channel.Offline {
 		return false
 	}
-	farBelow := r.First == 1 && r.data > 0 && t.Lowest > r.Next+merge.MaxBack
-	return farBelow && (r.known || !r.channel.Recent(t.Began))
+	farBelow := pr.First == 1 && pr.data > 0 && t.Lowest > pr.Next+merge.MaxBack
+	return farBelow && (pr.known || !pr.channel.Recent(t.Began))
 }
 
 // The conditions of judgePlace.
 
 // marksBelowHead reports whether heartbeats or ends below the head arrive after a pause, or
 // contradict their line. They may be from a restart or from a late copy, so they are never accepted.
-func (r *run) marksBelowHead() bool {
-	return r.onlyLaterMarks() && r.Next < r.home.Head && (!r.homeLive || r.home.Denies[r.sender.Sender] == r.home.Head)
+func (pr *probation) marksBelowHead() bool {
+	return pr.onlyLaterMarks() && pr.Next < pr.target.Head && (!pr.targetLive || pr.target.SeqRegressions[pr.sender.Sender] == pr.target.Head)
 }
 
-// onlyFillsAfterPause reports whether r begins in a hole of a silent take, with nothing
-// to compare. A restart looks the same, so it is judged like a run that goes back.
-func (r *run) onlyFillsAfterPause() bool {
-	return !r.homeLive && r.fills > 0 && r.same+r.different == 0
+// onlyFillsAfterPause reports whether pr begins in a hole of a silent take, with nothing
+// to compare. A restart looks the same, so it is judged like a probation that goes back.
+func (pr *probation) onlyFillsAfterPause() bool {
+	return !pr.targetLive && pr.fills > 0 && pr.same+pr.different == 0
 }
 
-// awaitsReset reports whether a slower line may still deliver a reset that explains the jump to r.
-func (r *run) awaitsReset(e evidence) bool {
-	return r.sender.mayHideReset(r.First, r.home) && !e.final && r.channel.Now.Sub(r.began) < continuity.ReorderWindow
+// awaitsReset reports whether a slower line may still deliver a reset that explains the jump to pr.
+func (pr *probation) awaitsReset(e evidence) bool {
+	return pr.sender.mayHideReset(pr.First, pr.target) && !e.final && pr.channel.Now.Sub(pr.began) < continuity.ReorderWindow
 }
 
-// needsNoProof reports whether a probe could show nothing new. That is so if r overlaps
-// its home, if the home is empty, or if another line has rejoined it meanwhile.
-func (r *run) needsNoProof() bool {
-	overlaps := r.same > 0 || r.different > 0
-	return overlaps || r.home.Lowest == 0 || r.home.ResumedAt >= r.began
+// needsNoProof reports whether a probe could show nothing new. That is so if pr overlaps
+// its target, if the target is empty, or if another line has rejoined it meanwhile.
+func (pr *probation) needsNoProof() bool {
+	overlaps := pr.same > 0 || pr.different > 0
+	return overlaps || pr.target.Lowest == 0 || pr.target.ResumedAt >= pr.began
 }
 
-// continuesWithoutPause reports whether r continues a stored take without a pause, so that the previous
+// continuesWithoutPause reports whether pr continues a stored take without a pause, so that the previous
 // process would have stored it at once. During a probe, the packets of a restart would
 // pile up, and then overflow the write buffer.
-func (r *run) continuesWithoutPause() bool {
-	t := r.home
-	pause := time.Duration(r.Packets[0].Stamp - t.LastStamp)
-	return t.Active == 0 && pause.Abs() < continuity.ReorderWindow && r.sender.Near(r.First, t.Known, continuity.NearPackets)
+func (pr *probation) continuesWithoutPause() bool {
+	t := pr.target
+	pause := time.Duration(pr.Packets[0].Stamp - t.LastStamp)
+	return t.Active == 0 && pause.Abs() < continuity.ReorderWindow && pr.sender.Near(pr.First, t.HighWaterMark, continuity.NearPackets)
 }
 
-// mayHaveMissedRestart reports whether the sender may have restarted unseen before r.
-// Such a run needs a probe.
-func (r *run) mayHaveMissedRestart() bool {
-	onlyLoaded := r.home.Active == 0
-	skips := r.First > r.home.Known || r.skipsUnchecked()
-	return onlyLoaded || r.nextDay() || r.newPort || skips && !r.leadsOtherLines()
+// mayHaveMissedRestart reports whether the sender may have restarted unseen before pr.
+// Such a probation needs a probe.
+func (pr *probation) mayHaveMissedRestart() bool {
+	onlyLoaded := pr.target.Active == 0
+	skips := pr.First > pr.target.HighWaterMark || pr.skipsUnchecked()
+	return onlyLoaded || pr.nextDay() || pr.newPort || skips && !pr.leadsOtherLines()
 }
 
-// mayBeTestSender reports whether r has messages from a new address, and does not simply continue
-// its home. Unless the old address has stopped, they must not displace the venue's messages.
-func (r *run) mayBeTestSender() bool { return r.newAddress && r.data > 0 && !r.takesOver() }
+// mayBeTestSender reports whether pr has messages from a new address, and does not simply continue
+// its target. Unless the old address has stopped, they must not displace the venue's messages.
+func (pr *probation) mayBeTestSender() bool { return pr.newAddress && pr.data > 0 && !pr.takesOver() }
 
-// hasLivePredecessor reports whether another address on the line of r has continued its home since r began.
-func (r *run) hasLivePredecessor() bool {
-	return slices.ContainsFunc(r.home.SendersOn(r.sender.Line), func(o *merge.Sender) bool { return o.LastActive().Sub(r.began) > continuity.ReorderWindow })
+// hasLivePredecessor reports whether another address on the line of pr has continued its target since pr began.
+func (pr *probation) hasLivePredecessor() bool {
+	return slices.ContainsFunc(pr.target.SendersOn(pr.sender.Line), func(o *merge.Sender) bool { return o.LastActive().Sub(pr.began) > continuity.ReorderWindow })
 }
 
-// skipsUnchecked reports whether r would begin with a possible restart.
-func (r *run) skipsUnchecked() bool {
-	return r.home.SkipsUnchecked(r.sender.Sender, &r.Packets[0].Packet)
+// skipsUnchecked reports whether pr would begin with a possible restart.
+func (pr *probation) skipsUnchecked() bool {
+	return pr.target.SkipsUnchecked(pr.sender.Sender, &pr.Packets[0].Packet)
 }
 
-// leadsOtherLines reports whether r is on a line that has never delivered its home, and begins above the other lines.
-func (r *run) leadsOtherLines() bool {
-	return len(r.home.SendersOn(r.sender.Line)) == 0 && r.First > r.from && !r.channel.Offline
+// leadsOtherLines reports whether pr is on a line that has never delivered its target, and begins above the other lines.
+func (pr *probation) leadsOtherLines() bool {
+	return len(pr.target.SendersOn(pr.sender.Line)) == 0 && pr.First > pr.from && !pr.channel.Offline
 }
 
-// onNewLine reports whether r is on a line on which no sender follows its home.
-func (r *run) onNewLine() bool { return !r.known && !r.newAddress }
+// onNewLine reports whether pr is on a line on which no sender follows its target.
+func (pr *probation) onNewLine() bool { return !pr.known && !pr.newAddress }
 
-// afterCut reports whether r only follows a short loss of the same socket's packets.
-func (r *run) afterCut() bool {
-	return r.known && r.homeLive && r.port == r.sender.Port && r.First > r.from
+// afterCut reports whether pr only follows a short loss of the same socket's packets.
+func (pr *probation) afterCut() bool {
+	return pr.known && pr.targetLive && pr.port == pr.sender.Port && pr.First > pr.from
 }
 
-// changesAddressInSilence reports whether r follows a silence, before which another address had sent.
+// changesAddressInSilence reports whether pr follows a silence, before which another address had sent.
 // Of a stored take, only the addresses and the time of its highest message are known.
-func (r *run) changesAddressInSilence(stored []netip.Addr) bool {
-	snd, t := r.sender, r.home
-	if time.Duration(r.Packets[0].Stamp-t.LastStamp) <= 3*r.channel.Interval() {
+func (pr *probation) changesAddressInSilence(stored []netip.Addr) bool {
+	snd, t := pr.sender, pr.target
+	if time.Duration(pr.Packets[0].Stamp-t.LastStamp) <= 3*pr.channel.Interval() {
 		return false
 	}
 	if t.Active == 0 {
-		return r.isUnlisted(stored)
+		return pr.isUnlisted(stored)
 	}
 	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *merge.Sender) bool { return o.LastActive() > snd.LastActive() })
 }
 
-// isUnlisted reports whether the stored take lists its senders, and the address of r has never sent messages.
-func (r *run) isUnlisted(stored []netip.Addr) bool { return len(stored) > 0 && !r.sender.HasSent }
+// isUnlisted reports whether the stored take lists its senders, and the address of pr has never sent messages.
+func (pr *probation) isUnlisted(stored []netip.Addr) bool {
+	return len(stored) > 0 && !pr.sender.HasSent
+}
 
-// followsDenial reports whether r is from a new address, after a heartbeat below the head.
+// followsSeqRegression reports whether pr is from a new address, after a heartbeat below the head.
 // A standby has another address on each line, and only one line may have delivered that heartbeat.
-func (r *run) followsDenial(stored []netip.Addr) bool {
-	isNew := r.newAddress || r.isUnlisted(stored)
-	return isNew && r.home.Denied == r.home.Head
+func (pr *probation) followsSeqRegression(stored []netip.Addr) bool {
+	isNew := pr.newAddress || pr.isUnlisted(stored)
+	return isNew && pr.target.RegressedAt == pr.target.Head
 }
 
 // The conditions of judgeBack.
 
-// isSlowLine reports whether r is a new line that lags behind the others. A line cannot
+// isSlowLine reports whether pr is a new line that lags behind the others. A line cannot
 // be so slow that it delivers what was sent long before the take began.
-func (r *run) isSlowLine() bool {
-	plausible := r.same+r.fills > 0 || r.channel.Recent(r.home.Began)
-	return r.onNewLine() && r.homeLive && r.data > 0 && plausible
+func (pr *probation) isSlowLine() bool {
+	plausible := pr.same+pr.fills > 0 || pr.channel.Recent(pr.target.Began)
+	return pr.onNewLine() && pr.targetLive && pr.data > 0 && plausible
 }
 
-// fromAnotherDay reports whether the times of a file show that r is not part of its home.
-func (r *run) fromAnotherDay() bool {
-	return r.sharesNoMessage() && r.Packets[0].Timed() && r.nextDay()
+// fromAnotherDay reports whether the times of a file show that pr is not part of its target.
+func (pr *probation) fromAnotherDay() bool {
+	return pr.sharesNoMessage() && pr.Packets[0].Timed() && pr.nextDay()
 }
 
-// sharesNoMessage reports whether r has messages, and none is known to equal a stored one.
-func (r *run) sharesNoMessage() bool { return r.data > 0 && r.same == 0 }
+// sharesNoMessage reports whether pr has messages, and none is known to equal a stored one.
+func (pr *probation) sharesNoMessage() bool { return pr.data > 0 && pr.same == 0 }
 
-// hasCaughtUp reports whether r has reached the place from which it went back, without
+// hasCaughtUp reports whether pr has reached the place from which it went back, without
 // a conflict. It was then only a repetition.
-func (r *run) hasCaughtUp() bool { return r.Next >= r.from }
+func (pr *probation) hasCaughtUp() bool { return pr.Next >= pr.from }
 
-// connects reports whether r fills a hole of its home, or leads up to its lowest message.
-// On the network, only a short run can be that late.
-func (r *run) connects() bool {
-	lowest := r.home.Lowest
-	leadsUp := r.First < lowest && r.Next >= lowest && r.Len() <= r.channel.Limits.Late
-	return r.fills > 0 || leadsUp
+// connects reports whether pr fills a hole of its target, or leads up to its lowest message.
+// On the network, only a short probation can be that late.
+func (pr *probation) connects() bool {
+	lowest := pr.target.Lowest
+	leadsUp := pr.First < lowest && pr.Next >= lowest && pr.Len() <= pr.channel.Limits.Late
+	return pr.fills > 0 || leadsUp
 }
 
 // restartsAfterEnd reports whether unrelated messages follow an End of Session. Rivals do not
 // count against them, because the old sender may repeat its end while the new one starts.
-func (r *run) restartsAfterEnd() bool {
-	return r.home.End != 0 && r.sharesNoMessage() && !r.connects() && !r.channel.Offline
+func (pr *probation) restartsAfterEnd() bool {
+	return pr.target.End != 0 && pr.sharesNoMessage() && !pr.connects() && !pr.channel.Offline
 }
 
-// looksLikeNewStream reports whether r has packets in sequence that repeat nothing and
+// looksLikeNewStream reports whether pr has packets in sequence that repeat nothing and
 // are not only ends. Anything less cannot begin a take.
-func (r *run) looksLikeNewStream() bool { return r.same == 0 && r.consecutive && !r.onlyEnds() }
+func (pr *probation) looksLikeNewStream() bool {
+	return pr.same == 0 && pr.consecutive && !pr.onlyEnds()
+}
 
-// isEarlierPart reports whether r may have been sent before the stored messages. The
+// isEarlierPart reports whether pr may have been sent before the stored messages. The
 // parts of a session are imported in any order.
-func (r *run) isEarlierPart() bool {
-	first := r.Packets[0]
-	older := r.home.Active == 0 && first.Stamp <= r.home.LastStamp
-	otherLineHasResumed := r.home.ResumedAt >= r.began && first.Stamp <= r.home.History.To
-	return older || r.channel.Offline && (!first.Timed() || otherLineHasResumed || r.sample(r.home) == merge.Same)
+func (pr *probation) isEarlierPart() bool {
+	first := pr.Packets[0]
+	older := pr.target.Active == 0 && first.Stamp <= pr.target.LastStamp
+	otherLineHasResumed := pr.target.ResumedAt >= pr.began && first.Stamp <= pr.target.History.To
+	return older || pr.channel.Offline && (!first.Timed() || otherLineHasResumed || pr.sample(pr.target) == merge.Same)
 }

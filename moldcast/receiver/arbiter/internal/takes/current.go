@@ -27,7 +27,7 @@ func (s *Router) Elect() {
 
 func setCurrent(t *merge.Take, current bool) {
 	t.Current = current
-	t.Recording.SetCurrent(current)
+	t.Writer.SetCurrent(current)
 }
 
 // replaces reports whether t becomes current in place of old.
@@ -50,7 +50,7 @@ func (s *Router) yieldsTo(t, o *merge.Take) bool {
 
 func (s *Router) isUnused(t *merge.Take) bool {
 	return !t.Current && !slices.ContainsFunc(s.senders, func(snd *sender) bool {
-		return t.FollowedBy(snd.Sender) || snd.run != nil && snd.run.home == t
+		return t.FollowedBy(snd.Sender) || snd.probation != nil && snd.probation.target == t
 	})
 }
 
@@ -68,12 +68,12 @@ func (s *Router) Alone(t *merge.Take) bool {
 	return t.Active != 0 && len(s.Takes) == 1 && !slices.ContainsFunc(s.senders, doubted)
 }
 
-// MayRestart reports whether a sender of t seems to have restarted: a doubted run
+// MayRestart reports whether a sender of t seems to have restarted: a doubted probation
 // has gone back in t, or a newer take is being received.
 func (s *Router) MayRestart(t *merge.Take) bool {
 	return slices.ContainsFunc(s.senders, func(snd *sender) bool {
 		newer := snd.Take != nil && snd.Take.Began > t.Began && snd.Take.FollowedBy(snd.Sender)
-		return newer || doubted(snd) && snd.run.home == t && s.channel.GoesBack(snd.run.First, snd.run.from)
+		return newer || doubted(snd) && snd.probation.target == t && s.channel.GoesBack(snd.probation.First, snd.probation.from)
 	})
 }
 

@@ -18,10 +18,10 @@ const (
 	diskWait = 10 * time.Second
 )
 
-// DecideAll ends the runs about which enough is known, or all if force is set.
+// DecideAll ends the probations about which enough is known, or all if force is set.
 func (s *Router) DecideAll(force bool) {
 	for _, snd := range s.senders {
-		if snd.run != nil {
+		if snd.probation != nil {
 			s.decide(snd, force)
 		}
 	}
@@ -31,112 +31,112 @@ func (s *Router) DecideAll(force bool) {
 }
 
 // isUndecided reports whether a kill could lose packets of t, or of its successor. That is so
-// while a run with new messages or unsequenced packets has waited for 10 ms or more.
+// while a probation with new messages or unsequenced packets has waited for 10 ms or more.
 func (s *Router) isUndecided(t *merge.Take) bool {
 	for _, snd := range s.senders {
-		r := snd.run
-		if r != nil && r.home == t && s.channel.Now.Sub(r.began) >= undecidedAfter && slices.ContainsFunc(r.Packets, r.isNew) {
+		pr := snd.probation
+		if pr != nil && pr.target == t && s.channel.Now.Sub(pr.began) >= undecidedAfter && slices.ContainsFunc(pr.Packets, pr.isNew) {
 			return true
 		}
 	}
 	return false
 }
 
-// decide ends the run of snd if enough is known, or if force is set.
+// decide ends the probation of snd if enough is known, or if force is set.
 func (s *Router) decide(snd *sender, force bool) {
-	r := snd.run
+	pr := snd.probation
 	if s.channel.Now < s.RetryAt {
 		return
 	}
-	if r.home == nil && s.Current != nil {
+	if pr.target == nil && s.Current != nil {
 		// Another sender has begun the session meanwhile.
-		for _, p := range s.endRun(snd) {
+		for _, p := range s.endProbation(snd) {
 			s.Route(&p.Packet)
 		}
 		return
 	}
-	r.prolong()
-	force = force || s.channel.Waiting > maxWaiting || s.channel.Now >= r.due.Add(diskWait)
-	var v verdict
-	if r.home == nil {
-		v = s.judgeFirst(r, force)
+	pr.prolong()
+	force = force || s.channel.Waiting > maxWaiting || s.channel.Now >= pr.due.Add(diskWait)
+	var d decision
+	if pr.target == nil {
+		d = s.judgeFirst(pr, force)
 	} else {
-		if !r.compare(force) {
+		if !pr.compare(force) {
 			return
 		}
-		if t := s.begunElsewhere(r); t != nil {
+		if t := s.begunElsewhere(pr); t != nil {
 			s.move(snd, t)
 			return
 		}
-		v = r.judge(r.weigh(force), s.echoed(r))
+		d = pr.judge(pr.weigh(force), s.echoed(pr))
 	}
 	switch {
-	case v == wait:
-		s.doubt(r)
+	case d == wait:
+		s.doubt(pr)
 		return
-	case v == leftOver:
-		r.home.Outvote(snd.Sender)
+	case d == stale:
+		pr.target.Outvote(snd.Sender)
 		s.reject(snd)
 		return
-	case v == reject:
+	case d == reject:
 		s.endUnconfirmed(snd)
 		return
-	case v == sameTake && (r.same > 0 || r.afterCut()):
+	case d == sameTake && (pr.same > 0 || pr.afterCut()):
 		s.continueTarget(snd)
 		return
 	}
-	switch other, pending := s.otherTake(snd, v != sameTake); {
+	switch other, pending := s.otherTake(snd, d != sameTake); {
 	case other != nil:
 		s.move(snd, other)
 	case pending && !force:
-	case v == sameTake:
+	case d == sameTake:
 		s.continueTarget(snd)
 	default:
-		s.beginTake(snd, v)
+		s.beginTake(snd, d)
 	}
 }
 
-// judgeFirst judges a run of a session that has no take.
-func (s *Router) judgeFirst(r *run, force bool) verdict {
+// judgeFirst judges a probation of a session that has no take.
+func (s *Router) judgeFirst(pr *probation, force bool) decision {
 	switch {
-	case !r.Empty(), s.channel.NamesSessions:
+	case !pr.Empty(), s.channel.NamesSessions:
 		return firstTake
-	case r.Packets[0].Kind == moldcast.End && s.host.HasNewSite(r.sender.Line, r.sender.Addr):
-		return leftOver // It is the end of a session that was never received.
-	case len(r.Packets) > 1, s.channel.Offline:
+	case pr.Packets[0].Kind == moldcast.End && s.host.HasOtherSender(pr.sender.Line, pr.sender.Addr):
+		return stale // It is the end of a session that was never received.
+	case len(pr.Packets) > 1, s.channel.Offline:
 		return firstTake
 	}
 	// A single packet without messages is not worth a recording.
-	return evidence{final: force || !s.channel.Recent(r.began)}.ifConfirmed(wait)
+	return evidence{final: force || !s.channel.Recent(pr.began)}.ifConfirmed(wait)
 }
 
-// doubt makes the sources of a session repeat a stored message, because the run may be a restart.
-func (s *Router) doubt(r *run) {
-	unexplained := r.same == 0 && r.fills == 0 && !r.afterCut()
-	if !r.doubted && (r.different > 0 || unexplained) {
-		r.doubted = true
+// doubt makes the sources of a session repeat a stored message, because the probation may be a restart.
+func (s *Router) doubt(pr *probation) {
+	unexplained := pr.same == 0 && pr.fills == 0 && !pr.afterCut()
+	if !pr.doubted && (pr.different > 0 || unexplained) {
+		pr.doubted = true
 		s.distrust()
 	}
 }
 
-func doubted(snd *sender) bool { return snd.run != nil && snd.run.doubted }
+func doubted(snd *sender) bool { return snd.probation != nil && snd.probation.doubted }
 
-// otherTake looks for an open take that holds the bytes of the run of snd. After
+// otherTake looks for an open take that holds the bytes of the probation of snd. After
 // a restart, it also accepts a take that another line has just begun.
 func (s *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pending bool) {
-	r, newer := snd.run, true
+	pr, newer := snd.probation, true
 	for _, t := range slices.Backward(s.Takes) {
-		if t == r.home {
+		if t == pr.target {
 			newer = false
 			continue
 		}
-		switch r.sample(t) {
+		switch pr.sample(t) {
 		case merge.Same:
 			return t, false
 		case merge.Pending:
 			pending = true
 		case merge.Unknown:
-			begun := (restarted || t.Began >= r.began) && s.channel.Recent(t.Active) && !t.FollowedOn(snd.Line)
+			begun := (restarted || t.Began >= pr.began) && s.channel.Recent(t.Active) && !t.FollowedOn(snd.Line)
 			expected := restarted && s.Awaited(t)
 			if found == nil && newer && (begun || expected) {
 				found = t
@@ -146,37 +146,37 @@ func (s *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 	return found, pending
 }
 
-// continueTarget adds the run of snd to its home.
+// continueTarget adds the probation of snd to its target.
 func (s *Router) continueTarget(snd *sender) {
-	r, t := snd.run, snd.run.home
-	mayBeOtherTake := r.changesAddressInSilence(s.storedSenders) || r.followsDenial(s.storedSenders)
-	if r.First <= t.Head && mayBeOtherTake { // A skip after a silence is a discontinuity anyway.
+	pr, t := snd.probation, snd.probation.target
+	mayBeOtherTake := pr.changesAddressInSilence(s.storedSenders) || pr.followsSeqRegression(s.storedSenders)
+	if pr.First <= t.Head && mayBeOtherTake { // A skip after a silence is a discontinuity anyway.
 		t.Unsure = t.Head
 	}
-	packets := s.endRun(snd)
-	if r.unproven() {
+	packets := s.endProbation(snd)
+	if pr.unproven() {
 		snd.Continuity.Suspect = moldcast.Late
 	}
 	if snd.Take != t {
-		snd.Follow(merge.Position{Take: t, High: min(r.First, t.Known), Port: r.port})
+		snd.Follow(merge.Position{Take: t, High: min(pr.First, t.HighWaterMark), Port: pr.port})
 		first := &packets[0].Packet
-		part := s.channel.Offline && (r.same == 0 || first.Timed() && t.Apart(first) <= s.channel.Silence())
-		if !r.homeLive && !part {
+		part := s.channel.Offline && (pr.same == 0 || first.Timed() && t.Apart(first) <= s.channel.Silence())
+		if !pr.targetLive && !part {
 			// A sender that repeats the take is compared until it reaches the head.
-			snd.High = r.from
+			snd.High = pr.from
 		}
 	}
-	if t.Active == 0 && r.First > t.Known {
-		t.ContinueAbove(snd.Sender, r.First, packets[0].Stamp)
+	if t.Active == 0 && pr.First > t.HighWaterMark {
+		t.ContinueAbove(snd.Sender, pr.First, packets[0].Stamp)
 	}
-	if !r.homeLive {
+	if !pr.targetLive {
 		t.ResumedAt = s.channel.Now
 	}
 	snd.Active, t.Active = s.channel.Now, s.channel.Now
 	s.acceptAll(t, snd, packets)
 }
 
-// endUnconfirmed ends a run that nothing has confirmed.
+// endUnconfirmed ends a probation that nothing has confirmed.
 func (s *Router) endUnconfirmed(snd *sender) {
 	if s.channel.Offline {
 		s.salvage(snd)
@@ -185,19 +185,19 @@ func (s *Router) endUnconfirmed(snd *sender) {
 	}
 }
 
-// reject discards the run of snd.
+// reject discards the probation of snd.
 func (s *Router) reject(snd *sender) {
-	r := snd.run
-	packets := s.endRun(snd)
-	snd.rejected = r
-	if r.different > 0 && snd.BelongsTo(r.home) && snd.Near(r.Next, r.home.Head, continuity.NearPackets) {
+	pr := snd.probation
+	packets := s.endProbation(snd)
+	snd.rejected = pr
+	if pr.different > 0 && snd.BelongsTo(pr.target) && snd.Near(pr.Next, pr.target.Head, continuity.NearPackets) {
 		snd.Continuity.Suspect = moldcast.Conflict // Its next packet may continue either stream.
 	}
 	for _, p := range packets {
 		switch {
 		case p.First == 0: // Nothing speaks against a packet without a number.
 			s.routeUnnumbered(snd, &p.Packet)
-		case r.different > 0:
+		case pr.different > 0:
 			s.channel.Counters.Packets++
 			s.channel.Counters.Conflicts += uint64(p.Msgs.Len())
 		default:
@@ -211,48 +211,48 @@ func (snd *sender) stray(high moldcast.Seq) *sender {
 	return &sender{channel: snd.channel, Sender: &merge.Sender{Line: snd.Line, Continuity: continuity.Sender{Size: snd.Continuity.Size}, Position: merge.Position{High: high}}}
 }
 
-// move lets snd follow another take, beginning with its run.
+// move lets snd follow another take, beginning with its probation.
 func (s *Router) move(snd *sender, t *merge.Take) {
-	r := snd.run
-	packets := s.endRun(snd)
+	pr := snd.probation
+	packets := s.endProbation(snd)
 	snd.previous = snd.Position
 	snd.Continuity.Suspect = ""
 	snd.Reached = 0
-	delete(t.Denies, snd.Sender)
+	delete(t.SeqRegressions, snd.Sender)
 	snd.Conflicts = 0
-	snd.Follow(merge.Position{Take: t, High: t.Number(r.First), Port: r.port, Active: s.channel.Now})
+	snd.Follow(merge.Position{Take: t, High: t.Number(pr.First), Port: pr.port, Active: s.channel.Now})
 	if t.Active == 0 && t.Lowest != 0 {
 		snd.High = t.Head
 	}
-	if r.home != nil && r.home.Followers() == 0 {
-		r.home.ConfirmEnd()
+	if pr.target != nil && pr.target.Followers() == 0 {
+		pr.target.ConfirmEnd()
 	}
 	t.Active = s.channel.Now
 	packets[0].First = t.Number(packets[0].First)
 	s.accept(t, snd, &packets[0].Packet)
 	for _, p := range packets[1:] {
-		s.Route(&p.Packet) // The run may contain the next restart.
+		s.Route(&p.Packet) // The probation may contain the next restart.
 	}
 	s.Elect()
 }
 
-// beginTake creates a take for the run of snd.
-func (s *Router) beginTake(snd *sender, cause verdict) {
-	r := snd.run
-	switch t, err := s.createTake(&r.Packets[0].Packet, string(cause)); err {
+// beginTake creates a take for the probation of snd.
+func (s *Router) beginTake(snd *sender, cause decision) {
+	pr := snd.probation
+	switch t, err := s.createTake(&pr.Packets[0].Packet, string(cause)); err {
 	case nil:
-		if old := r.home; cause == followsEnd { // Nothing shows that the old take has not simply continued.
+		if old := pr.target; cause == followsEnd { // Nothing shows that the old take has not simply continued.
 			old.Discontinuities.Open(moldcast.Conflict, old.Links.RangeToNeighbour(old.Head))
 		}
-		if r.reset {
+		if pr.reset {
 			t.Floor = 0 // No lower numbers exist, so they are not requested.
 		}
-		t.Start(t.Number(r.First), r.Packets[0].Stamp)
+		t.Start(t.Number(pr.First), pr.Packets[0].Stamp)
 		s.move(snd, t)
 	case errTooManyTakes:
 		s.reject(snd)
 	case ErrUnwanted:
-		s.channel.Counters.WrongSession += uint64(len(s.endRun(snd)))
+		s.channel.Counters.WrongSession += uint64(len(s.endProbation(snd)))
 	default:
 		s.RetryAt = s.channel.Now.Add(SinkRetry)
 	}

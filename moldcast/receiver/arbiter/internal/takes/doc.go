@@ -1,14 +1,14 @@
 // Package takes decides which take a packet belongs to. A [Router] does that for one session.
 //
 // A sender is an address on one line, and follows one take. Its packets are stored at once, even after
-// a gap, unless they go back or jump. One that fits a hole is stored too. Any other packet begins a run,
+// a gap, unless they go back or jump. One that fits a hole is stored too. Any other packet begins a probation,
 // which waits in memory. So does the first packet after a start, or after three silent heartbeat intervals.
-// The established stream is stored meanwhile. A run is confirmed by 16 packets in a row, or by 2 if the
+// The established stream is stored meanwhile. A probation is confirmed by 16 packets in a row, or by 2 if the
 // established stream on its line stays silent for two heartbeat intervals. Then it is decided in any case.
-// So a damaged packet begins no take. A refused run is discarded, but helps to confirm one that exactly continues it.
+// So a damaged packet begins no take. A refused probation is discarded, but helps to confirm one that exactly continues it.
 // If a pause precedes damaged packets, the stream after them continues the take behind a discontinuity.
 //
-//	the run (the first row that fits)              if confirmed    else
+//	the probation (the first row that fits)              if confirmed    else
 //	continues the take, from any address           same take       same take, at once
 //	goes back, with the same bytes                 same take       same take
 //	goes back, with other bytes                    another take    counts as conflicts
@@ -22,13 +22,13 @@
 // One packet confirms a new address if the old one sends no more messages.
 // To go back means to begin more than 1,000 below the sender's highest message, or in the first quarter.
 // If the take has ended or is only loaded from the archive, any repetition with other bytes counts as going back.
-// Another take is an open one with the same bytes, or a new one. A new take begins with the whole run.
+// Another take is an open one with the same bytes, or a new one. A new take begins with the whole probation.
 //
-// A probe requests the highest stored message and one of the run, for up to 3 s. If a source holds
-// both, the run continues the take. If the stored one differs, or a slower line delivers other bytes, the run is
-// a new take. If no source has the stored one, the run continues the take by the rules of package continuity, unless:
+// A probe requests the highest stored message and one of the probation, for up to 3 s. If a source holds
+// both, the probation continues the take. If the stored one differs, or a slower line delivers other bytes, the probation is
+// a new take. If no source has the stored one, the probation continues the take by the rules of package continuity, unless:
 //   - The session was silent for 12 hours.
-//   - The run begins more than 100 above the End of Session. The old take then gets a discontinuity for a conflict.
+//   - The probation begins more than 100 above the End of Session. The old take then gets a discontinuity for a conflict.
 //   - The old address continues beside the new one, or the other lines stay below it for 10 s.
 //
 // The heartbeats or ends of a new address are ignored if the old address continues beside them. But those above
@@ -45,6 +45,6 @@
 // day begins a take. A raw feed is numbered by arrival, and begins a take at each start and each day.
 //
 // Files may come in any order. A packet is compared with the take that is nearest in time, and a repeated
-// import finds its earlier take. A jump needs no confirmation, and an unconfirmed run is stored unless it conflicts.
+// import finds its earlier take. A jump needs no confirmation, and an unconfirmed probation is stored unless it conflicts.
 // A packet begins another take if its number is above the take, but its time is over an hour before it.
 package takes

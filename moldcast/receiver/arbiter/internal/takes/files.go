@@ -22,7 +22,7 @@ func (s *Router) Nearest(p *merge.Packet) *merge.Take {
 // recognize moves snd to the take into which p was imported before, and reports
 // whether there is one. A repeated import thereby repeats its decisions.
 func (s *Router) recognize(snd *sender, p *merge.Packet) bool {
-	if !p.Timed() || p.Kind != moldcast.Data || snd.run != nil && snd.run.data >= ConfirmPackets {
+	if !p.Timed() || p.Kind != moldcast.Data || snd.probation != nil && snd.probation.data >= ConfirmPackets {
 		return false
 	}
 	for _, t := range s.Takes {
@@ -35,13 +35,13 @@ func (s *Router) recognize(snd *sender, p *merge.Packet) bool {
 			p.First = first
 			continue
 		}
-		if snd.run != nil && snd.run.data > 0 {
+		if snd.probation != nil && snd.probation.data > 0 {
 			s.decide(snd, true)
 		}
 		snd.previous = snd.Position
 		snd.Follow(merge.Position{Take: t, High: p.First})
-		if snd.run != nil && snd.run.data == 0 {
-			s.acceptAll(t, snd, s.endRun(snd))
+		if snd.probation != nil && snd.probation.data == 0 {
+			s.acceptAll(t, snd, s.endProbation(snd))
 		}
 		s.accept(t, snd, p)
 		return true
@@ -49,20 +49,20 @@ func (s *Router) recognize(snd *sender, p *merge.Packet) bool {
 	return false
 }
 
-// salvage ends an unconfirmed run of a file. Its messages cannot be requested
+// salvage ends an unconfirmed probation of a file. Its messages cannot be requested
 // later, so they are stored unless something contradicts them.
 func (s *Router) salvage(snd *sender) {
-	r, t := snd.run, snd.run.home
-	if other, _ := s.otherTake(snd, false); other != nil && r.sample(other) == merge.Same {
-		t, r.different = other, 0
+	pr, t := snd.probation, snd.probation.target
+	if other, _ := s.otherTake(snd, false); other != nil && pr.sample(other) == merge.Same {
+		t, pr.different = other, 0
 	}
-	stray := snd.stray(r.Next + 1)
-	for _, p := range s.endRun(snd) {
+	stray := snd.stray(pr.Next + 1)
+	for _, p := range s.endProbation(snd) {
 		p.First = t.Number(p.First)
-		if p.First == 0 || p.match == merge.Same || r.different == 0 && !t.EndsBefore(&p.Packet) {
+		if p.First == 0 || p.match == merge.Same || pr.different == 0 && !t.EndsBefore(&p.Packet) {
 			s.accept(t, stray, &p.Packet)
 		} else {
-			t.Recording.Refuse(&p.Packet)
+			t.Writer.Refuse(&p.Packet)
 		}
 	}
 }

@@ -16,23 +16,23 @@ const (
 	lineWait = 10 * time.Second
 )
 
-// This file decides where a run belongs. It only reads the takes. decide.go carries the verdict out.
+// This file decides where a probation belongs. It only reads the takes. decide.go carries the decision out.
 
-// A verdict says what happens to a run. Any value other than the first four
+// A decision says what happens to a probation. Any value other than the first four
 // begins a take, and its text gives the reason.
-type verdict string
+type decision string
 
 const (
-	wait     verdict = "wait"
-	sameTake verdict = "same take"
-	reject   verdict = "reject"
-	leftOver verdict = "left over" // The heartbeats or ends of an old site are ignored while they repeat their number.
+	wait     decision = "wait"
+	sameTake decision = "same take"
+	reject   decision = "reject"
+	stale    decision = "stale" // The heartbeats or ends of a stale sender are ignored while they repeat their number.
 
-	firstTake  verdict = ""
-	followsEnd verdict = "messages follow the End of Session"
+	firstTake  decision = ""
+	followsEnd decision = "messages follow the End of Session"
 )
 
-// evidence is what time and the other packets say about a run.
+// evidence is what time and the other packets say about a probation.
 type evidence struct {
 	forced    bool // the decision cannot wait any longer
 	final     bool // the normal waiting time is over
@@ -40,11 +40,11 @@ type evidence struct {
 	confirmed bool
 }
 
-// ifConfirmed returns v for a confirmed run, and finally rejects an unconfirmed one.
-func (e evidence) ifConfirmed(v verdict) verdict {
+// ifConfirmed returns d for a confirmed probation, and finally rejects an unconfirmed one.
+func (e evidence) ifConfirmed(d decision) decision {
 	switch {
 	case e.confirmed:
-		return v
+		return d
 	case e.final:
 		return reject
 	}
@@ -57,151 +57,151 @@ func (e evidence) alone() evidence {
 	return e
 }
 
-func (r *run) weigh(force bool) (e evidence) {
+func (pr *probation) weigh(force bool) (e evidence) {
 	e.forced = force
-	e.final = force || r.channel.Now >= r.due || r.rivals >= ConfirmPackets || r.isOutvoted()
-	e.unopposed = e.final && r.rivals == 0 && r.rivalAt.Sub(r.began) < continuity.ReorderWindow
+	e.final = force || pr.channel.Now >= pr.due || pr.rivals >= ConfirmPackets || pr.isOutvoted()
+	e.unopposed = e.final && pr.rivals == 0 && pr.rivalAt.Sub(pr.began) < continuity.ReorderWindow
 	switch {
-	case r.streak >= ConfirmPackets:
+	case pr.streak >= ConfirmPackets:
 		e.confirmed = true
-	case r.different >= ConfirmPackets:
+	case pr.different >= ConfirmPackets:
 		e.confirmed = e.final // Two senders use the name at the same time.
 	default:
-		e.confirmed = r.streak >= 2 && e.unopposed
+		e.confirmed = pr.streak >= 2 && e.unopposed
 	}
 	return e
 }
 
 // judge applies the table of the package documentation. It finds strays and restarts,
-// and leaves all other runs to judgePlace. For isEchoed, see Router.echoed.
-func (r *run) judge(e evidence, isEchoed bool) verdict {
-	t := r.home
-	back := r.channel.GoesBack(r.First, r.from)
+// and leaves all other probations to judgePlace. For isEchoed, see Router.echoed.
+func (pr *probation) judge(e evidence, isEchoed bool) decision {
+	t := pr.target
+	back := pr.channel.GoesBack(pr.First, pr.from)
 	restart := e
-	if r.channel.Feed.Dated() && back || r.reset {
+	if pr.channel.Feed.Dated() && back || pr.reset {
 		// No new name announces such a session, and nobody would send its packets again.
-		restart.confirmed = isEchoed || e.alone().confirmed || r.continuesReset()
+		restart.confirmed = isEchoed || e.alone().confirmed || pr.continuesReset()
 	}
 	switch {
-	case r.isOutvoted() && !r.known:
-		return r.judgeOutvoted(e)
-	case r.endsHome():
+	case pr.isOutvoted() && !pr.known:
+		return pr.judgeOutvoted(e)
+	case pr.endsTarget():
 		return restart.ifConfirmed("the venue has reset its sequence numbers")
-	case r.conflicts() && (back || !r.mayBeStandby()):
+	case pr.conflicts() && (back || !pr.mayBeStandby()):
 		return restart.ifConfirmed("the sender repeats sequence numbers with other messages")
-	case t.BeginsAfterRollOver(&r.Packets[0].Packet):
+	case t.BeginsAfterRollOver(&pr.Packets[0].Packet):
 		return "the file is from before a roll-over of the sequence numbers"
-	case r.beginsBelow():
+	case pr.beginsBelow():
 		return restart.ifConfirmed("the sequence numbers begin again")
-	case r.newAddress && !r.takesOver() && !e.alone().confirmed && r.sample(t) != merge.Same:
+	case pr.newAddress && !pr.takesOver() && !e.alone().confirmed && pr.sample(t) != merge.Same:
 		return e.ifConfirmed(wait)
 	}
-	return r.judgePlace(e)
+	return pr.judgePlace(e)
 }
 
 // judgeOutvoted judges the heartbeats or ends of a new address, beside which the old one continues. They are
-// from an old site, unless the messages that they announce exist, or may have been lost.
-func (r *run) judgeOutvoted(e evidence) verdict {
-	t := r.home
-	if r.First <= t.Head || t.HasOvertaken(r.sender.Sender) {
-		return leftOver
+// from a stale sender, unless the messages that they announce exist, or may have been lost.
+func (pr *probation) judgeOutvoted(e evidence) decision {
+	t := pr.target
+	if pr.First <= t.Head || t.HasOvertaken(pr.sender.Sender) {
+		return stale
 	}
-	mayBeLost := r.First-t.Head <= merge.MaxRepeat || t.CutAt > t.StoredAt
-	switch match := r.probeSources(e.forced); {
+	mayBeLost := pr.First-t.Head <= merge.MaxRepeat || t.CutAt > t.StoredAt
+	switch match := pr.probeSources(e.forced); {
 	case match == merge.Pending:
 		return wait
 	case match == merge.Same, mayBeLost:
 		return sameTake
 	}
-	return leftOver
+	return stale
 }
 
-// judgePlace judges a run without a conflict by where it lies in its home.
-func (r *run) judgePlace(e evidence) verdict {
+// judgePlace judges a probation without a conflict by where it lies in its target.
+func (pr *probation) judgePlace(e evidence) decision {
 	switch {
-	case r.marksBelowHead():
+	case pr.marksBelowHead():
 		return evidence{final: e.final}.ifConfirmed(wait) // Only messages can show their take.
-	case r.channel.GoesBack(r.First, r.from), r.onlyFillsAfterPause():
-		return r.judgeBack(e)
-	case r.channel.Jumps(r.First, r.home.Known) && !e.confirmed:
+	case pr.channel.GoesBack(pr.First, pr.from), pr.onlyFillsAfterPause():
+		return pr.judgeBack(e)
+	case pr.channel.Jumps(pr.First, pr.target.HighWaterMark) && !e.confirmed:
 		return e.ifConfirmed(wait)
-	case r.awaitsReset(e):
+	case pr.awaitsReset(e):
 		return wait
-	case r.needsNoProof(), r.continuesWithoutPause():
+	case pr.needsNoProof(), pr.continuesWithoutPause():
 		return sameTake
-	case r.mayHaveMissedRestart():
-		return r.judgeAhead(e)
-	case r.leadsOtherLines():
-		return r.judgeOtherLine(e)
+	case pr.mayHaveMissedRestart():
+		return pr.judgeAhead(e)
+	case pr.leadsOtherLines():
+		return pr.judgeOtherLine(e)
 	}
 	return sameTake
 }
 
 // judgeOtherLine judges a line that begins above the messages of the other lines.
 // Usually it is only faster, and they soon deliver the same bytes.
-func (r *run) judgeOtherLine(e evidence) verdict {
-	match := r.sample(r.home)
+func (pr *probation) judgeOtherLine(e evidence) decision {
+	match := pr.sample(pr.target)
 	if match == merge.Unknown {
-		if r.Next <= r.home.Known {
+		if pr.Next <= pr.target.HighWaterMark {
 			return sameTake // The other lines have announced these messages, and lost them.
 		}
-		match = r.probeSources(e.forced)
+		match = pr.probeSources(e.forced)
 	}
 	switch {
 	case match == merge.Different:
 		return e.ifConfirmed("the lines carry different messages")
 	case match == merge.Same:
 		return sameTake
-	case e.forced, e.final && r.channel.Overdue(r.home.Active):
-		r.sender.Continuity.Suspect = moldcast.Skipped
+	case e.forced, e.final && pr.channel.Overdue(pr.target.Active):
+		pr.sender.Continuity.Suspect = moldcast.Skipped
 		return sameTake
-	case !e.final, r.channel.Now.Sub(r.began) < lineWait:
+	case !e.final, pr.channel.Now.Sub(pr.began) < lineWait:
 		return wait
 	}
 	return e.ifConfirmed("the lines carry different sequence numbers")
 }
 
-// judgeBack judges a run that goes back and has no conflict.
-func (r *run) judgeBack(e evidence) verdict {
+// judgeBack judges a probation that goes back and has no conflict.
+func (pr *probation) judgeBack(e evidence) decision {
 	switch {
-	case r.fromAnotherDay():
+	case pr.fromAnotherDay():
 		return "the session was silent for 12 hours"
-	case r.unproven() && e.confirmed:
+	case pr.unproven() && e.confirmed:
 		// A needless take only stores messages twice. Continuing the wrong take would discard them.
 		return "the sequence numbers go back, and the stored messages cannot be read"
-	case r.isSlowLine(), r.hasCaughtUp():
+	case pr.isSlowLine(), pr.hasCaughtUp():
 		return sameTake
-	case r.restartsAfterEnd():
+	case pr.restartsAfterEnd():
 		return e.ifConfirmed("the sequence numbers begin again")
-	case r.rivals >= 2: // The established stream continues, so the run is only late.
+	case pr.rivals >= 2: // The established stream continues, so the probation is only late.
 		return sameTake
 	case !e.final:
 		return wait
-	case !e.confirmed, !r.looksLikeNewStream():
+	case !e.confirmed, !pr.looksLikeNewStream():
 		return sameTake
-	case r.isEarlierPart(), r.connects() && !r.nextDay(), r.onlyLaterMarks():
+	case pr.isEarlierPart(), pr.connects() && !pr.nextDay(), pr.onlyLaterMarks():
 		return sameTake
 	}
 	return "the sequence numbers begin again"
 }
 
-// judgeAhead judges a run that has no message in common with its home.
-func (r *run) judgeAhead(e evidence) verdict {
-	switch match := r.probeSources(e.forced); {
+// judgeAhead judges a probation that has no message in common with its target.
+func (pr *probation) judgeAhead(e evidence) decision {
+	switch match := pr.probeSources(e.forced); {
 	case match == merge.Pending:
 		return wait
 	case match == merge.Different:
 		return "a source of repairs holds other messages than the archive"
 	case match == merge.Same:
 		return sameTake
-	case r.nextDay() && (r.data > 0 || r.First != r.home.Known):
+	case pr.nextDay() && (pr.data > 0 || pr.First != pr.target.HighWaterMark):
 		return "the session was silent for 12 hours"
-	case r.home.End != 0 && r.First > r.home.End+merge.MaxRepeat && !r.onlyEnds():
+	case pr.target.End != 0 && pr.First > pr.target.End+merge.MaxRepeat && !pr.onlyEnds():
 		return e.alone().ifConfirmed(followsEnd)
-	case !r.mayBeTestSender():
+	case !pr.mayBeTestSender():
 	case !e.final:
 		return wait
-	case r.hasLivePredecessor():
+	case pr.hasLivePredecessor():
 		return "another sender uses the session name at the same time"
 	}
 	return sameTake

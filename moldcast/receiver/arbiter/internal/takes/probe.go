@@ -22,45 +22,47 @@ type Check struct {
 	Take   *merge.Take
 	Source int
 	Seq    moldcast.Seq
-	Sender *merge.Sender // of the run
+	Sender *merge.Sender // of the probation
 }
 
-// A probe finds out whether a source holds both a run and its home. A source that
-// holds only the home proves nothing, because it may have missed the restart too.
+// A probe finds out whether a source holds both a probation and its target. A source that
+// holds only the target proves nothing, because it may have missed the restart too.
 type probe struct {
 	due     moldcast.Instant
 	rounds  int
-	ration  gap.Ration
+	limiter gap.ProbeLimiter
 	sources []probeResult
 
 	isAwaited bool // A decision has waited for it since its last round.
 }
 
 type probeResult struct {
-	home, run  merge.Match // home is Pending while the disk is read, until that answer is delivered again
-	runAnswers int
+	target, probation merge.Match // target is Pending while the disk is read, until that answer is delivered again
+	probationAnswers  int
 }
 
-func (r probeResult) lacksHome() bool { return r.home == merge.Unknown && r.runAnswers >= serverRounds }
+func (r probeResult) lacksTarget() bool {
+	return r.target == merge.Unknown && r.probationAnswers >= serverRounds
+}
 
-// probeSources returns how the sources of r compare with its home. It is Pending while
+// probeSources returns how the sources of pr compare with its target. It is Pending while
 // answers may still arrive.
-func (r *run) probeSources(final bool) merge.Match {
-	if !r.home.HasMessages() {
+func (pr *probation) probeSources(final bool) merge.Match {
+	if !pr.target.HasMessages() {
 		return merge.Unknown
 	}
-	p := &r.probe
+	p := &pr.probe
 	if p.sources == nil {
-		p.sources = make([]probeResult, len(r.home.Sources))
+		p.sources = make([]probeResult, len(pr.target.Sources))
 	}
 	// The wait delays the repair of live gaps, but only if a source answers at all.
 	limit := checkLimit
-	if r.First > r.home.Known && !r.afterCut() && !slices.ContainsFunc(p.sources, probeResult.lacksHome) {
+	if pr.First > pr.target.HighWaterMark && !pr.afterCut() && !slices.ContainsFunc(p.sources, probeResult.lacksTarget) {
 		limit *= 3
 	}
-	reading := slices.ContainsFunc(p.sources, func(s probeResult) bool { return s.home == merge.Pending })
-	final = final || r.channel.Now.Sub(r.began) >= limit && p.rounds > 2 && !reading
-	match, open := r.conclusion()
+	reading := slices.ContainsFunc(p.sources, func(s probeResult) bool { return s.target == merge.Pending })
+	final = final || pr.channel.Now.Sub(pr.began) >= limit && p.rounds > 2 && !reading
+	match, open := pr.conclusion()
 	if final || !open {
 		return match
 	}
@@ -69,18 +71,18 @@ func (r *run) probeSources(final bool) merge.Match {
 }
 
 // conclusion returns what the answers show so far, and whether more could change it.
-func (r *run) conclusion() (match merge.Match, open bool) {
-	for _, s := range r.probe.sources {
+func (pr *probation) conclusion() (match merge.Match, open bool) {
+	for _, s := range pr.probe.sources {
 		switch {
-		case s.home == merge.Same && (s.run == merge.Same || r.newest() == 0):
+		case s.target == merge.Same && (s.probation == merge.Same || pr.newest() == 0):
 			return merge.Same, false
-		case s.run == merge.Different || s.lacksHome():
-		case s.home == merge.Different && s.run == merge.Same && r.data > 0:
+		case s.probation == merge.Different || s.lacksTarget():
+		case s.target == merge.Different && s.probation == merge.Same && pr.data > 0:
 			return merge.Different, false
-		case s.home == merge.Different && !r.afterCut():
+		case s.target == merge.Different && !pr.afterCut():
 			// This source may itself hold a third take, so the others come first.
 			match = merge.Different
-			open = open || r.data > 0
+			open = open || pr.data > 0
 		default:
 			open = true
 		}
@@ -88,21 +90,21 @@ func (r *run) conclusion() (match merge.Match, open bool) {
 	return match, open
 }
 
-// newest returns a message of r that its home does not hold, or 0. In a run
+// newest returns a message of pr that its target does not hold, or 0. In a probation
 // without messages, it is the last one that a heartbeat announces.
-func (r *run) newest() moldcast.Seq {
-	if p := r.dataAt(r.Next); p != nil {
+func (pr *probation) newest() moldcast.Seq {
+	if p := pr.dataAt(pr.Next); p != nil {
 		return p.First
 	}
-	if r.First > r.home.Head {
-		return r.First - 1
+	if pr.First > pr.target.Head {
+		return pr.First - 1
 	}
 	return 0
 }
 
-// dataAt returns the latest data packet of r that begins at or below q, or nil.
-func (r *run) dataAt(q moldcast.Seq) *merge.Packet {
-	for _, p := range slices.Backward(r.Packets) {
+// dataAt returns the latest data packet of pr that begins at or below q, or nil.
+func (pr *probation) dataAt(q moldcast.Seq) *merge.Packet {
+	for _, p := range slices.Backward(pr.Packets) {
 		if p.Kind == moldcast.Data && p.First <= q {
 			return &p.Packet
 		}
@@ -111,68 +113,68 @@ func (r *run) dataAt(q moldcast.Seq) *merge.Packet {
 }
 
 // appendRound adds the checks of a round. The next one follows when the fastest source should have answered.
-func (r *run) appendRound(checks []Check) []Check {
-	p := &r.probe
+func (pr *probation) appendRound(checks []Check) []Check {
+	p := &pr.probe
 	p.rounds++
-	// A short ring holds only the end of the run, and a slow source only its start.
-	q := r.newest()
-	if first := r.Packets[0]; p.rounds%2 == 0 && first.Kind == moldcast.Data {
+	// A short ring holds only the end of the probation, and a slow source only its start.
+	q := pr.newest()
+	if first := pr.Packets[0]; p.rounds%2 == 0 && first.Kind == moldcast.Data {
 		q = first.First
 	}
-	chosen := p.ration.Choose(r.channel.Now, r.channel.Gap.Sources)
+	chosen := p.limiter.Choose(pr.channel.Now, pr.channel.Gap.Sources)
 	pause := checkLimit / 2
-	for source, limits := range r.channel.Gap.Sources {
+	for source, limits := range pr.channel.Gap.Sources {
 		if limits.IsBatch() && source != chosen {
 			continue
 		}
 		if q != 0 {
-			checks = append(checks, Check{r.home, source, q, r.sender.Sender})
+			checks = append(checks, Check{pr.target, source, q, pr.sender.Sender})
 		}
-		checks = append(checks, Check{r.home, source, r.home.Head - 1, r.sender.Sender})
-		pause = min(pause, r.channel.Gap.Pace.Retry(source, p.rounds))
+		checks = append(checks, Check{pr.target, source, pr.target.Head - 1, pr.sender.Sender})
+		pause = min(pause, pr.channel.Gap.Pace.Retry(source, p.rounds))
 	}
-	p.due = r.channel.Now.Add(max(pause, checkEvery))
+	p.due = pr.channel.Now.Add(max(pause, checkEvery))
 	return checks
 }
 
-func (r *run) noteAnswer(source int, p *merge.Packet) {
-	result, live := &r.probe.sources[source], r.dataAt(p.First)
+func (pr *probation) noteAnswer(source int, p *merge.Packet) {
+	result, live := &pr.probe.sources[source], pr.dataAt(p.First)
 	switch {
-	case p.First < r.home.Head:
-		result.home = cmp.Or(r.home.Compare(p), result.home)
-	case r.data == 0 && p.First == r.newest():
-		result.noteRun()
+	case p.First < pr.target.Head:
+		result.target = cmp.Or(pr.target.Compare(p), result.target)
+	case pr.data == 0 && p.First == pr.newest():
+		result.noteProbation()
 	case live == nil || live.First != p.First:
 	case sameFirstMessage(live.Msgs, p.Msgs):
-		result.noteRun()
+		result.noteProbation()
 	default:
-		result.run = merge.Different
+		result.probation = merge.Different
 	}
-	if result.run == merge.Same && result.runAnswers < serverRounds { // This round is answered.
-		r.probe.due = min(r.probe.due, r.channel.Now.Add(checkEvery))
+	if result.probation == merge.Same && result.probationAnswers < serverRounds { // This round is answered.
+		pr.probe.due = min(pr.probe.due, pr.channel.Now.Add(checkEvery))
 	}
 }
 
 func sameFirstMessage(a, b moldcast.Messages) bool { return bytes.Equal(a.Next(), b.Next()) }
 
-// noteRun records that the source has the new messages. It may have just begun a
+// noteProbation records that the source has the new messages. It may have just begun a
 // new take with them, so the stored message must be compared with it again.
-func (r *probeResult) noteRun() {
-	if r.run != merge.Same && r.home != merge.Different {
-		r.home = merge.Unknown
+func (r *probeResult) noteProbation() {
+	if r.probation != merge.Same && r.target != merge.Different {
+		r.target = merge.Unknown
 	}
-	r.run = merge.Same
-	r.runAnswers++
+	r.probation = merge.Same
+	r.probationAnswers++
 }
 
 // Checks returns the requests of the probes that are due. They are valid until the next call.
 func (s *Router) Checks() []Check {
 	s.checks = s.checks[:0]
 	for _, snd := range s.senders {
-		r, ch := snd.run, s.channel
-		if r != nil && r.probe.isAwaited && ch.Now >= r.probe.due && ch.Gap.Pace.Allow(ch.Now) {
-			r.probe.isAwaited = false
-			s.checks = r.appendRound(s.checks)
+		pr, ch := snd.probation, s.channel
+		if pr != nil && pr.probe.isAwaited && ch.Now >= pr.probe.due && ch.Gap.Pace.Allow(ch.Now) {
+			pr.probe.isAwaited = false
+			s.checks = pr.appendRound(s.checks)
 		}
 	}
 	return s.checks
@@ -181,8 +183,8 @@ func (s *Router) Checks() []Check {
 // NoteAnswer passes a packet of a source to the probes.
 func (s *Router) NoteAnswer(source int, p *merge.Packet) {
 	for _, snd := range s.senders {
-		if r := snd.run; r != nil && r.probe.sources != nil && s.channel.AnswersFor(source, p, snd.Sender) {
-			r.noteAnswer(source, p)
+		if pr := snd.probation; pr != nil && pr.probe.sources != nil && s.channel.AnswersFor(source, p, snd.Sender) {
+			pr.noteAnswer(source, p)
 		}
 	}
 }

@@ -15,7 +15,7 @@ type Queue struct {
 // A waitingPacket is a copy in a queue.
 type waitingPacket struct {
 	merge.Packet
-	match merge.Match // with the home of its run
+	match merge.Match // with the target of its probation
 }
 
 // Push copies p. If memory is short it keeps only the first packet of a

@@ -24,8 +24,8 @@ type Host interface {
 	// CloseTake closes a take, and calls Router.Remove.
 	CloseTake(*merge.Take)
 
-	// HasNewSite reports whether another address on the line is sending any session.
-	HasNewSite(line int, old netip.Addr) bool
+	// HasOtherSender reports whether another address on the line is sending any session.
+	HasOtherSender(line int, old netip.Addr) bool
 }
 
 // ErrUnwanted is the error of a Host that refuses a take for good. After any other error, the call is repeated.
@@ -33,11 +33,11 @@ var ErrUnwanted = errors.New("the recording is not wanted")
 
 // Router passes the packets of one session to its takes. Others only read its fields, except RetryAt.
 type Router struct {
-	Takes   []*merge.Take    // the open ones, oldest first
-	Current *merge.Take      // nil before the first take
-	Runs    int              // that wait for a decision
-	Loaded  bool             // The stored takes are known.
-	RetryAt moldcast.Instant // Nothing is decided before this instant, because the archive has failed.
+	Takes      []*merge.Take    // the open ones, oldest first
+	Current    *merge.Take      // nil before the first take
+	Probations int              // that wait for a decision
+	Loaded     bool             // The stored takes are known.
+	RetryAt    moldcast.Instant // Nothing is decided before this instant, because the archive has failed.
 
 	channel       *merge.Channel
 	host          Host
@@ -54,8 +54,8 @@ type sender struct {
 	previous   merge.Position // before its last restart
 	stamp      moldcast.Stamp // of its newest packet
 	repeatable bool           // of that packet; see feed.Packet
-	run        *run           // nil unless packets wait for a decision
-	rejected   *run           // the last one, without its packets
+	probation  *probation     // nil unless packets wait for a decision
+	rejected   *probation     // the last one, without its packets
 }
 
 // NewRouter returns a Router without takes. Call Begin before the first packet.
@@ -86,19 +86,19 @@ func (s *Router) Remove(t *merge.Take) {
 
 // Finish decides about all waiting packets, because no more arrive.
 func (s *Router) Finish() {
-	const restarts = 16 // A decision can begin another run, if the sender has restarted twice.
+	const restarts = 16 // A decision can begin another probation, if the sender has restarted twice.
 	for range restarts {
 		s.DecideAll(true)
 	}
 	for _, snd := range s.senders {
-		if snd.run != nil {
-			snd.run.Discard(s.channel)
-			s.endRun(snd)
+		if snd.probation != nil {
+			snd.probation.Discard(s.channel)
+			s.endProbation(snd)
 		}
 	}
 }
 
-// Route passes a packet to the take of its sender, or to a run.
+// Route passes a packet to the take of its sender, or to a probation.
 func (s *Router) Route(p *merge.Packet) {
 	if s.channel.Feed.Counts == feed.CountsArrivals {
 		s.routeArrival(p)
@@ -110,7 +110,7 @@ func (s *Router) Route(p *merge.Packet) {
 		return
 	}
 	if s.channel.Feed.RollsOver {
-		p.First = s.homeOf(snd, p).Number(p.First)
+		p.First = s.targetOf(snd, p).Number(p.First)
 	}
 	if snd.repeats(p) {
 		p.Kind = moldcast.Unsequenced
@@ -137,26 +137,26 @@ func (s *Router) routeNumbered(snd *sender, p *merge.Packet) {
 		snd.becomePaused()
 	}
 	snd.stamp = p.Stamp
-	if snd.previous.Take != nil && snd.run == nil {
+	if snd.previous.Take != nil && snd.probation == nil {
 		s.returnIfContinued(snd, p)
 	}
-	if snd.Take != nil && !snd.runClaims(p) && s.continues(snd, p) {
+	if snd.Take != nil && !snd.probationClaims(p) && s.continues(snd, p) {
 		s.accept(snd.Take, snd, p)
 		return
 	}
 	if s.recognize(snd, p) {
 		return
 	}
-	if r := snd.run; r != nil && r.breaksRun(p) {
-		r.consecutive = false // Packets in random order are not a stream.
-		if r.resumesHome(p) {
-			r.noteRival()
+	if pr := snd.probation; pr != nil && pr.isBrokenBy(p) {
+		pr.consecutive = false // Packets in random order are not a stream.
+		if pr.resumesTarget(p) {
+			pr.noteRival()
 			// The sender may also have restarted, and then been cut off.
 			snd.Continuity.Interrupt()
 			snd.Continuity.Suspect = moldcast.Skipped
 		}
 		s.decide(snd, true)
-		if snd.run != r {
+		if snd.probation != pr {
 			s.Route(p)
 			return
 		}
@@ -171,16 +171,16 @@ func (s *Router) screen(snd *sender, p *merge.Packet) bool {
 	if p.Kind == moldcast.Data {
 		return true
 	}
-	if t := s.homeOf(snd, p); t != nil {
+	if t := s.targetOf(snd, p); t != nil {
 		return t.Screen(snd.Sender, p)
 	}
 	return !snd.Report.Outvoted
 }
 
-// homeOf returns the take that the packets of snd are compared with, or nil.
-func (s *Router) homeOf(snd *sender, p *merge.Packet) *merge.Take {
-	if snd.run != nil {
-		return snd.run.home
+// targetOf returns the take that the packets of snd are compared with, or nil.
+func (s *Router) targetOf(snd *sender, p *merge.Packet) *merge.Take {
+	if snd.probation != nil {
+		return snd.probation.target
 	}
 	if t := cmp.Or(snd.Take, snd.Last.Take); t != nil {
 		return t
@@ -224,24 +224,24 @@ func (s *Router) returnIfContinued(snd *sender, p *merge.Packet) {
 		snd.previous = merge.Position{} // The two takes cannot be distinguished any more.
 	case p.Sender.Port() != old.Port, !snd.Near(q, old.High, ConfirmPackets):
 	case samePort && (snd.Near(p.First, snd.High, continuity.NearPackets) || continuity.Distance(p.First, snd.High) < continuity.Distance(q, old.High)):
-	case merge.MatchOf(old.Take.Recording.CompareRecent(q, p.Msgs)) != merge.Different:
+	case merge.MatchOf(old.Take.Writer.CompareRecent(q, p.Msgs)) != merge.Different:
 		p.First = q
 		snd.Position, snd.previous = old, snd.Position
 	}
 }
 
-// runClaims reports whether p belongs to the run of snd rather than to its take.
-func (snd *sender) runClaims(p *merge.Packet) bool {
-	r, port := snd.run, p.Sender.Port()
+// probationClaims reports whether p belongs to the probation of snd rather than to its take.
+func (snd *sender) probationClaims(p *merge.Packet) bool {
+	pr, port := snd.probation, p.Sender.Port()
 	switch {
-	case r == nil:
+	case pr == nil:
 		return false
-	case (port == r.port) != (port == snd.Port):
-		return port == r.port
-	case r.different > 1 && r.rivals == 0 && snd.Near(p.First, r.Next, continuity.NearPackets):
+	case (port == pr.port) != (port == snd.Port):
+		return port == pr.port
+	case pr.different > 1 && pr.rivals == 0 && snd.Near(p.First, pr.Next, continuity.NearPackets):
 		return true
 	}
-	return continuity.Distance(p.First, r.Next) <= continuity.Distance(p.First, snd.High)
+	return continuity.Distance(p.First, pr.Next) <= continuity.Distance(p.First, snd.High)
 }
 
 // continues reports whether p certainly belongs to the take of snd.
@@ -251,84 +251,84 @@ func (s *Router) continues(snd *sender, p *merge.Packet) bool {
 	case s.resets(snd, p):
 		return false
 	case s.channel.GoesBack(p.First, snd.High):
-		return snd.run == nil && t.FitsHole(p.Range())
+		return snd.probation == nil && t.FitsHole(p.Range())
 	case t.EndsBefore(p):
 		return false
 	case snd.mayHideReset(p.First, t), t.SkipsUnchecked(snd.Sender, p):
 		return false
 	case snd.contradictsOlder(p):
 		return false
-	case p.First > t.Known && p.Sender.Port() != snd.Port: // A restarted sender usually has another port.
-		return snd.Near(p.First, t.Known, continuity.NearPackets)
+	case p.First > t.HighWaterMark && p.Sender.Port() != snd.Port: // A restarted sender usually has another port.
+		return snd.Near(p.First, t.HighWaterMark, continuity.NearPackets)
 	}
-	return !s.channel.Jumps(p.First, t.Known)
+	return !s.channel.Jumps(p.First, t.HighWaterMark)
 }
 
 // contradictsOlder reports whether snd goes back further than a standby, and has other bytes.
 func (snd *sender) contradictsOlder(p *merge.Packet) bool {
-	return p.Kind == moldcast.Data && p.First+merge.MaxRepeat < snd.High && merge.MatchOf(snd.Take.Recording.CompareRecent(p.First, p.Msgs)) == merge.Different
+	return p.Kind == moldcast.Data && p.First+merge.MaxRepeat < snd.High && merge.MatchOf(snd.Take.Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
 }
 
-// hold adds p to the run of snd, and begins one if necessary.
+// hold adds p to the probation of snd, and begins one if necessary.
 func (s *Router) hold(snd *sender, p *merge.Packet) {
-	if snd.run == nil {
-		s.beginRun(snd, p)
-	} else if p.First == snd.run.Next {
-		snd.run.consecutive = true
+	if snd.probation == nil {
+		s.beginProbation(snd, p)
+	} else if p.First == snd.probation.Next {
+		snd.probation.consecutive = true
 	}
-	r := snd.run
-	r.First = min(r.First, p.First)
-	r.Next = max(r.Next, p.Range().Next)
-	r.rivals = 0
-	r.Queue.Push(s.channel, p)
+	pr := snd.probation
+	pr.First = min(pr.First, p.First)
+	pr.Next = max(pr.Next, p.Range().Next)
+	pr.rivals = 0
+	pr.Queue.Push(s.channel, p)
 }
 
-// beginRun gives snd an empty run for p, and converts p to the numbers of its home.
-func (s *Router) beginRun(snd *sender, p *merge.Packet) {
-	r := &run{
-		channel: s.channel, sender: snd, home: snd.Take, known: snd.Take != nil,
+// beginProbation gives snd an empty probation for p, and converts p to the numbers of its target.
+func (s *Router) beginProbation(snd *sender, p *merge.Packet) {
+	pr := &probation{
+		channel: s.channel, sender: snd, target: snd.Take, known: snd.Take != nil,
 		port: p.Sender.Port(), began: s.channel.Now, due: s.channel.Now.Add(2 * s.channel.Heartbeat), reset: s.resets(snd, p),
 	}
 	switch {
-	case r.known:
+	case pr.known:
 	case snd.Last.Take != nil && p.First == snd.Last.High:
-		r.home = snd.Last.Take
+		pr.target = snd.Last.Take
 	default:
-		r.home = s.Nearest(p)
+		pr.target = s.Nearest(p)
 	}
-	p.First = r.home.Number(p.First)
-	r.Range = p.Range()
-	if t := r.home; t != nil {
-		r.from = cmp.Or(snd.High, t.Head)
-		r.homeLive = s.channel.Recent(t.Active) && !s.channel.Paused(t.LastStamp, p)
-		r.newPort = snd.Last.Take == t && snd.Last.Port != r.port
-		r.newAddress = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
-		if !r.homeLive {
+	p.First = pr.target.Number(p.First)
+	pr.Range = p.Range()
+	if t := pr.target; t != nil {
+		pr.from = cmp.Or(snd.High, t.Head)
+		pr.targetLive = s.channel.Recent(t.Active) && !s.channel.Paused(t.LastStamp, p)
+		pr.newPort = snd.Last.Take == t && snd.Last.Port != pr.port
+		pr.newAddress = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
+		if !pr.targetLive {
 			t.ConfirmEnd()
 		}
-		r.continueRejected(snd.rejected)
+		pr.continueRejected(snd.rejected)
 	}
-	if !snd.BelongsTo(r.home) && p.Kind != moldcast.Data { // Only the next packet of the established sender can outvote it.
-		r.due = s.channel.Now.Add(2 * s.channel.Interval())
+	if !snd.BelongsTo(pr.target) && p.Kind != moldcast.Data { // Only the next packet of the established sender can outvote it.
+		pr.due = s.channel.Now.Add(2 * s.channel.Interval())
 	}
-	if p.Reset && !s.beganWith(r.home, p) {
-		s.announce(reset{r.home, p.First, s.channel.Now})
+	if p.Reset && !s.beganWith(pr.target, p) {
+		s.announce(reset{pr.target, p.First, s.channel.Now})
 	}
-	snd.run = r
+	snd.probation = pr
 	snd.rejected = nil
-	s.Runs++
+	s.Probations++
 }
 
-func (s *Router) endRun(snd *sender) []*waitingPacket {
-	r := snd.run
-	snd.run = nil
-	s.Runs--
-	return r.PopAll(s.channel)
+func (s *Router) endProbation(snd *sender) []*waitingPacket {
+	pr := snd.probation
+	snd.probation = nil
+	s.Probations--
+	return pr.PopAll(s.channel)
 }
 
 // accept passes a packet to a take.
 func (s *Router) accept(t *merge.Take, snd *sender, p *merge.Packet) {
-	if continues := t.Accept(snd.Sender, p); continues && s.Runs > 0 {
+	if continues := t.Accept(snd.Sender, p); continues && s.Probations > 0 {
 		s.noteRival(snd, p)
 	}
 }
@@ -344,16 +344,16 @@ func (s *Router) acceptAll(t *merge.Take, snd *sender, packets []*waitingPacket)
 	}
 }
 
-// noteRival notes in each run on a line that the established stream continues with p. An old
+// noteRival notes in each probation on a line that the established stream continues with p. An old
 // site may still send heartbeats, so those say nothing against the messages of another address.
 func (s *Router) noteRival(rival *sender, p *merge.Packet) {
 	for _, snd := range s.senders {
-		r := snd.run
-		if r == nil || snd.Line != rival.Line || r.home != rival.Take {
+		pr := snd.probation
+		if pr == nil || snd.Line != rival.Line || pr.target != rival.Take {
 			continue
 		}
-		if p.Kind == moldcast.Data || snd == rival || r.data == 0 {
-			r.noteRival()
+		if p.Kind == moldcast.Data || snd == rival || pr.data == 0 {
+			pr.noteRival()
 		}
 	}
 }

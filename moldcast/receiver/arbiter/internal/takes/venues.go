@@ -18,17 +18,17 @@ const day = moldcast.Stamp(24 * time.Hour)
 
 // A reset is the newest announcement of a venue that its numbers begin again.
 type reset struct {
-	home  *merge.Take // the take that it ends
-	first moldcast.Seq
-	at    moldcast.Instant
+	target *merge.Take // the take that it ends
+	first  moldcast.Seq
+	at     moldcast.Instant
 }
 
-// announce notes a reset. A faster line may have lost it, and already be waiting in a run.
+// announce notes a reset. A faster line may have lost it, and already be waiting in a probation.
 func (s *Router) announce(announced reset) {
 	s.reset = announced
 	for _, snd := range s.senders {
-		if r := snd.run; r != nil && s.resets(snd, &r.Packets[0].Packet) {
-			r.reset = true
+		if pr := snd.probation; pr != nil && s.resets(snd, &pr.Packets[0].Packet) {
+			pr.reset = true
 		}
 	}
 }
@@ -44,54 +44,54 @@ func (s *Router) beganWith(t *merge.Take, p *merge.Packet) bool {
 
 // resets reports whether p is a reset, or follows one that only another line has delivered.
 func (s *Router) resets(snd *sender, p *merge.Packet) bool {
-	r := &s.reset
+	last := &s.reset
 	if p.First == snd.High {
 		return false
 	}
 	if p.Reset {
 		return true
 	}
-	announced := r.home != nil && r.home == snd.Take && s.channel.Recent(r.at)
-	leavesOldNumbers := r.first > snd.High || p.First < snd.High
-	return announced && leavesOldNumbers && p.First >= r.first && snd.Near(p.First, r.first, ConfirmPackets)
+	announced := last.target != nil && last.target == snd.Take && s.channel.Recent(last.at)
+	leavesOldNumbers := last.first > snd.High || p.First < snd.High
+	return announced && leavesOldNumbers && p.First >= last.first && snd.Near(p.First, last.first, ConfirmPackets)
 }
 
 // mayHideReset reports whether snd may have skipped to q because it lost a reset.
 // A gap of a few packets is not delayed for that.
 func (snd *sender) mayHideReset(q moldcast.Seq, t *merge.Take) bool {
-	if q <= t.Known || !snd.channel.Feed.Dated() {
+	if q <= t.HighWaterMark || !snd.channel.Feed.Dated() {
 		return false
 	}
-	return snd.channel.Jumps(q, t.Known) || snd.channel.Feed.ResetsUp && !snd.Near(q, t.Known, continuity.NearPackets) && t.Followers() > 1
+	return snd.channel.Jumps(q, t.HighWaterMark) || snd.channel.Feed.ResetsUp && !snd.Near(q, t.HighWaterMark, continuity.NearPackets) && t.Followers() > 1
 }
 
-// echoed reports whether a slower line waits with the same first packet as r. Only a
+// echoed reports whether a slower line waits with the same first packet as pr. Only a
 // dated feed uses this, to store the beginning of a session at once.
-func (s *Router) echoed(r *run) bool {
-	p := r.Packets[0]
-	if !s.channel.Feed.Dated() || p.Kind != moldcast.Data || r.same > 0 {
+func (s *Router) echoed(pr *probation) bool {
+	p := pr.Packets[0]
+	if !s.channel.Feed.Dated() || p.Kind != moldcast.Data || pr.same > 0 {
 		return false
 	}
 	return slices.ContainsFunc(s.senders, func(o *sender) bool {
-		if o.run == nil || o.Line == r.sender.Line {
+		if o.probation == nil || o.Line == pr.sender.Line {
 			return false
 		}
-		other := o.run.Packets[0]
+		other := o.probation.Packets[0]
 		later := cmp.Or(cmp.Compare(other.Stamp, p.Stamp), cmp.Compare(other.Line, p.Line)) > 0
 		return later && other.First == p.First && bytes.Equal(other.Msgs.Framed(), p.Msgs.Framed())
 	})
 }
 
-// begunElsewhere returns the take that another line has begun with the first packet of r, or nil.
-func (s *Router) begunElsewhere(r *run) *merge.Take {
-	if !s.channel.Feed.Dated() || r.Packets[0].match == merge.Same {
+// begunElsewhere returns the take that another line has begun with the first packet of pr, or nil.
+func (s *Router) begunElsewhere(pr *probation) *merge.Take {
+	if !s.channel.Feed.Dated() || pr.Packets[0].match == merge.Same {
 		return nil
 	}
 	for _, t := range slices.Backward(s.Takes) {
-		if t == r.home {
+		if t == pr.target {
 			break
 		}
-		if t.Active != 0 && t.Compare(&r.Packets[0].Packet) == merge.Same {
+		if t.Active != 0 && t.Compare(&pr.Packets[0].Packet) == merge.Same {
 			return t
 		}
 	}
@@ -101,7 +101,7 @@ func (s *Router) begunElsewhere(r *run) *merge.Take {
 // repeats reports whether p reuses the previous number of snd with other bytes,
 // as the venue may do. Such a packet is kept without its number.
 func (snd *sender) repeats(p *merge.Packet) bool {
-	if !p.Repeatable && !snd.repeatable || p.Kind != moldcast.Data || snd.run != nil {
+	if !p.Repeatable && !snd.repeatable || p.Kind != moldcast.Data || snd.probation != nil {
 		return false
 	}
 	at := &snd.Position
@@ -109,17 +109,17 @@ func (snd *sender) repeats(p *merge.Packet) bool {
 		at = &snd.Last
 	}
 	atItsPlace := p.Range().Next == at.High || p.Repeatable && p.First == at.High // The new site may have used that number.
-	return at.Take != nil && atItsPlace && merge.MatchOf(at.Take.Recording.CompareRecent(p.First, p.Msgs)) == merge.Different
+	return at.Take != nil && atItsPlace && merge.MatchOf(at.Take.Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
 }
 
 // routeUnnumbered keeps a packet that has no sequence number with the take that
 // is being received.
 func (s *Router) routeUnnumbered(snd *sender, p *merge.Packet) {
-	if snd.run != nil {
-		snd.run.Queue.Push(s.channel, p)
+	if snd.probation != nil {
+		snd.probation.Queue.Push(s.channel, p)
 		return
 	}
-	t := s.homeOf(snd, p)
+	t := s.targetOf(snd, p)
 	if n := len(s.Takes); n > 0 && s.Takes[n-1].First == 0 {
 		t = s.Takes[n-1]
 	}

@@ -8,15 +8,15 @@ import (
 
 const minComparePause, maxComparePause = 300 * time.Millisecond, 10 * time.Second
 
-// A Ration limits the requests outside a Schedule that go to batch servers.
-type Ration struct {
+// A ProbeLimiter limits the requests outside a Schedule that go to batch servers.
+type ProbeLimiter struct {
 	rounds [MaxSources]uint16
 	due    moldcast.Instant
 }
 
 // Choose returns the batch server of the round that begins now, or -1. The servers take turns, because
 // they may share a group of answers.
-func (r *Ration) Choose(now moldcast.Instant, sources []Limits) int {
+func (r *ProbeLimiter) Choose(now moldcast.Instant, sources []Limits) int {
 	chosen := -1
 	for i, source := range sources {
 		hasRounds := source.Quota == nil || r.rounds[i] < MaxTries
@@ -33,10 +33,10 @@ func (r *Ration) Choose(now moldcast.Instant, sources []Limits) int {
 }
 
 // IsDue reports whether the pause after the last round is over.
-func (r *Ration) IsDue(now moldcast.Instant) bool { return now >= r.due }
+func (r *ProbeLimiter) IsDue(now moldcast.Instant) bool { return now >= r.due }
 
 // Count notes a round at a source. The pauses grow up to longestPause.
-func (r *Ration) Count(now moldcast.Instant, source int, longestPause time.Duration) {
+func (r *ProbeLimiter) Count(now moldcast.Instant, source int, longestPause time.Duration) {
 	r.due = now.Add(Backoff(minComparePause, longestPause, int(r.rounds[source])))
 	r.rounds[source]++
 }
