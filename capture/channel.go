@@ -72,7 +72,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 			return soup.Take{Channel: channel, Feed: f, From: req.From, To: req.To}
 		}
 	}
-	if cfg.Keeper != nil {
+	if cfg.FDStore != nil {
 		cfg.Receiver.Congested = c.congested
 	}
 	if cfg.RecordLines {

@@ -311,7 +311,7 @@ func TestAllTimesComeFromTheClockThatIsNearestToTheHost(t *testing.T) {
 						t.Errorf("message %d from line %d is off by %v", p.First, p.Line, time.Duration(p.Time-timeOf(p.First)))
 					}
 				}
-				if m := must(main.Marks(n.head).Next()); len(pieces) != 39 || m.Stamp != timeOf(39) {
+				if m := must(main.Controls(n.head).Next()); len(pieces) != 39 || m.Stamp != timeOf(39) {
 					t.Errorf("%d packets are stored, and the heartbeat is off by %v", len(pieces), time.Duration(m.Stamp-timeOf(39)))
 				}
 				copied := piecesOf(must(n.archive.View(must(n.archive.Refs("test.B"))[0])))[1]

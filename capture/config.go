@@ -83,11 +83,11 @@ type Config struct {
 	EndTimeout time.Duration // stop with ErrEndTimeout after this time without a packet; 0 is no limit
 
 	RX       mcast.Backend // Open uses the value of the first channel for all channels
-	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize, or KeptRingSize with a Keeper
+	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize, or KeptRingSize with an FDStore
 
-	// Keeper, if set, passes the sockets to the next process, so that a restart loses no
+	// FDStore, if set, passes the sockets to the next process, so that a restart loses no
 	// packet. All channels of Open must have the same one, and must be stopped together.
-	Keeper mcast.Keeper
+	FDStore mcast.FDStore
 }
 
 // Errors of Open and Run wrap these.
@@ -106,8 +106,8 @@ func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 		line.RecvBuffer = socketBuffer
 		line.RingSize = c.RingSize
 		line.Log = c.Receiver.Log
-		line.Keeper = c.Keeper
-		if c.Keeper != nil { // The kernel must buffer the packets of a whole restart.
+		line.FDStore = c.FDStore
+		if c.FDStore != nil { // The kernel must buffer the packets of a whole restart.
 			line.RingSize = cmp.Or(c.RingSize, mcast.KeptRingSize)
 			line.RecvBuffer = max(socketBuffer, line.RingSize)
 		}

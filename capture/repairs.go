@@ -37,6 +37,7 @@ func (cs Channels) ServeRepairs(ctx context.Context, archive *store.Archive) {
 }
 
 // A repairing is one connection of package remote. Its methods have the form that net/rpc demands.
+// Their names must stay, because the repair may be of another version than the running capture.
 type repairing struct {
 	ctx      context.Context
 	channel  *Channel
@@ -91,8 +92,8 @@ func (r *repairing) Expect(next moldcast.Seq, _ *nothing) error {
 }
 
 // Mark stores an End of Session. The arbiter does not learn of it, because it would close the take during the repair.
-func (r *repairing) Mark(m moldcast.Mark, _ *nothing) error {
-	return r.withTake(func(t *merge.Take) { recordingOf(t).Mark(m) })
+func (r *repairing) Mark(m moldcast.ControlPacket, _ *nothing) error {
+	return r.withTake(func(t *merge.Take) { recordingOf(t).AddControl(m) })
 }
 
 // Append stores pieces like the answers to the channel's own requests.
@@ -156,7 +157,7 @@ func endDiscontinuity(t *merge.Take, d moldcast.Doubt) {
 }
 
 func (r *repairing) Filled(f store.Fill, _ *nothing) error {
-	return r.withTake(func(t *merge.Take) { recordingOf(t).Filled(f) })
+	return r.withTake(func(t *merge.Take) { recordingOf(t).AddFill(f) })
 }
 
 func (r *repairing) Flush(bool, *nothing) error { return r.archive.Flush(r.ctx) }

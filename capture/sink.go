@@ -131,7 +131,7 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	if s.feed.Dated() && current == nil && err == nil {
 		current, err = newestTake(s.archive, channel, f) // The session may have begun on an earlier day.
 	}
-	if current == nil || current.Feed().Row != f.Row { // A recording is read with one row, so a changed one begins a take.
+	if current == nil || current.Feed().Spec != f.Spec { // A recording is read with one spec, so a changed one begins a take.
 		return loaded{err: err}
 	}
 	rec, err := s.archive.Record(current.Ref())
@@ -170,10 +170,10 @@ func (s *sink) noteOpen(err error) {
 
 func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *recording {
 	c := s.channel
-	rec.Lines(c.Lines())
+	rec.SetLines(c.Lines())
 	_, f := s.place(id.Unit)
-	rec.Feed(f)
-	rec.Timed(c.cfg.Receiver.Timestamps)
+	rec.SetFeed(f)
+	rec.SetTimestamps(c.cfg.Receiver.Timestamps)
 	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == rec.Ref() })
 	log := s.logOf(rec)
 	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
@@ -247,8 +247,8 @@ func (r *recording) read(first moldcast.Seq, m moldcast.Messages) {
 // Sample implements fill.Sampler.
 func (r *recording) Sample() (moldcast.Piece, error) { return r.View().Cursor(1).NextHeld() }
 
-func (r *recording) Mark(m moldcast.Mark) {
-	r.Recording.Mark(m)
+func (r *recording) AddControl(m moldcast.ControlPacket) {
+	r.Recording.AddControl(m)
 	if m.Kind == moldcast.End && !r.ended {
 		r.ended = true
 		r.log.Info("end of session", "end", m.Next, "missing_ranges", len(r.View().Holes()))
@@ -281,7 +281,7 @@ func (r *recording) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
 	} else if !r.sink.feed.Requests && !hasVenue {
 		reason = moldcast.NoRetransmission
 	}
-	r.Hole(moldcast.Hole{Range: lost, Reason: reason})
+	r.AddHole(moldcast.Hole{Range: lost, Reason: reason})
 	// After a restart, the old holes are lost again. That must not raise another alert.
 	c := r.sink.channel
 	if total := c.receiver.Arbiter.Counters.MessagesLost; total > r.sink.messagesLost {
@@ -350,6 +350,6 @@ func (r *recording) storeStats(t *merge.Take) {
 	r.statsAt = c.clock.Now()
 	if !bytes.Equal(stats, r.stats) {
 		r.stats = stats
-		r.Captured(c.started, r.began, c.clock.Wall(), stats)
+		r.AddCaptureStats(c.started, r.began, c.clock.Wall(), stats)
 	}
 }

@@ -172,11 +172,11 @@ func TestJournalFailureEndsTheChannel(t *testing.T) {
 	}
 }
 
-// A forgetfulKeeper holds no socket.
-type forgetfulKeeper struct{}
+// A forgetfulFDStore holds no socket.
+type forgetfulFDStore struct{}
 
-func (forgetfulKeeper) Claim([]string) map[string]int { return nil }
-func (forgetfulKeeper) Keep(string, int)              {}
+func (forgetfulFDStore) Claim([]string) map[string]int { return nil }
+func (forgetfulFDStore) Keep(string, int)              {}
 
 // The service's ring holds more than the write buffer, and delivers it at once after a pause.
 func TestBacklogOfAPauseWaitsForTheDisk(t *testing.T) {
@@ -185,7 +185,7 @@ func TestBacklogOfAPauseWaitsForTheDisk(t *testing.T) {
 	archive := newArchiveWithBuffer(t, 128<<10)
 	clock := &skipping{Clock: mcast.NewClock()}
 	r := start(t, 1, archive, func(c *Config) {
-		c.Keeper = forgetfulKeeper{}
+		c.FDStore = forgetfulFDStore{}
 		c.Receiver.Clock = clock
 	})
 	r.send(0, packet(1, 2))

@@ -8,7 +8,7 @@ const DefaultFeed = "moldudp64"
 type Feed struct {
 	Name string `json:"name"`           // of the framing
 	Unit uint32 `json:"unit,omitempty"` // see feed.Packet
-	Row  string `json:"row,omitempty"`  // describes a framing that has no code; see feed.NewRow
+	Spec string `json:"row,omitempty"`  // describes a framing that has no code; see feed.NewFramingSpec
 
 	// LineCopy marks a raw recording of one line, beside the repaired recording.
 	LineCopy bool `json:"line_copy,omitempty"`

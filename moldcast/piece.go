@@ -82,8 +82,8 @@ func Below(pieces []Piece, next Seq) []Piece {
 	return append(pieces[:whole:whole], last.Cut(int(next-last.First)))
 }
 
-// Mark is a received packet that uses no sequence numbers.
-type Mark struct {
+// ControlPacket is a received packet that uses no sequence numbers.
+type ControlPacket struct {
 	Kind  Kind // not Data
 	Stamp Stamp
 	Skew  Stamp // as in Piece

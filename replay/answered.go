@@ -12,13 +12,13 @@ import (
 // This file has what the servers of a replay need from the player.
 
 // Session returns the name under which the messages are published.
-func (s *Space) Session() moldcast.Session { return s.session }
+func (s *RetransmitWindow) Session() moldcast.Session { return s.session }
 
 // View returns the recording.
-func (s *Space) View() *store.View { return s.view }
+func (s *RetransmitWindow) View() *store.View { return s.view }
 
 // makeCurrent sets the position of a stream, and makes it the one that the servers of its channel serve.
-func (p *Player) makeCurrent(s *Space, position moldcast.Seq) {
+func (p *Player) makeCurrent(s *RetransmitWindow, position moldcast.Seq) {
 	s.at.Store(uint64(position))
 	s.turn.Store(p.turns.Add(1))
 }
@@ -28,7 +28,7 @@ func (c *conductor) answersAsVenue(o *outlet) bool { return c.cfg.Answers && o.v
 // announce tells the server of a batch before receivers can see it. It keeps the last
 // numbered packet if the lines may lose it.
 func (c *conductor) announce(o *outlet, items []item) {
-	o.space.sending.Store(uint64(items[len(items)-1].Next))
+	o.window.sending.Store(uint64(items[len(items)-1].Next))
 	if o.lines == nil {
 		return
 	}
@@ -44,7 +44,7 @@ func (c *conductor) announce(o *outlet, items []item) {
 // lingerForRequests keeps an ended replay running, although a feed has no End of Session.
 func (c *conductor) lingerForRequests(now moldcast.Instant) {
 	for i, o := range c.outlets {
-		if o.venue != nil && slices.Contains(c.player.Served(o.space.servers).Current(), o.space) {
+		if o.venue != nil && slices.Contains(c.player.Served(o.window.servers).Current(), o.window) {
 			o.lingerEnd = now.Add(c.cfg.Linger)
 			c.revealLostTail(o, c.cfg.Streams[i].Cuts)
 		}
@@ -55,7 +55,7 @@ func (c *conductor) lingerForRequests(now moldcast.Instant) {
 // because its heartbeat uses a number.
 func (o *outlet) beatAfterLast() []byte {
 	var p feed.Packet
-	framing, _ := feed.Of(o.space.view.Feed()) // New has checked the feed.
+	framing, _ := feed.Of(o.window.view.Feed()) // New has checked the feed.
 	if framing.Parse(o.lastPacket, &p) != nil {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (o *outlet) beatAfterLast() []byte {
 
 // beatTail sends the heartbeat of revealLostTail, and reports whether there is one.
 func (c *conductor) beatTail(o *outlet) bool {
-	if len(o.tailBeat) > 0 && c.sendMark(o, o.tailBeat) != nil {
+	if len(o.tailBeat) > 0 && c.sendControl(o, o.tailBeat) != nil {
 		c.rep.SendErrors++
 	}
 	return len(o.tailBeat) > 0
@@ -85,11 +85,11 @@ func (c *conductor) revealLostTail(o *outlet, drops impair.Script) {
 			return
 		}
 		c.cfg.Log.Warn("the last packet is sent in spite of drop=, because no heartbeat of this feed could show its loss",
-			"session", o.space.session.String(), "messages", o.lastRange.String())
+			"session", o.window.session.String(), "messages", o.lastRange.String())
 	}
-	if c.sendMark(o, o.lastPacket) != nil {
+	if c.sendControl(o, o.lastPacket) != nil {
 		c.rep.SendErrors++
 		return
 	}
-	o.space.offered(o.lastRange, true)
+	o.window.offered(o.lastRange, true)
 }

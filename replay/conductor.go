@@ -31,7 +31,7 @@ type conductor struct {
 	nextBeat          moldcast.Instant // no heartbeat is due earlier
 	batch             [][]byte
 	dues              [batchSize]moldcast.Instant // of the packets in batch
-	mark              []byte
+	controlPacket     []byte
 
 	status  Status
 	steps   steps
@@ -90,7 +90,7 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 	c.schedule.Pause(now)
 	c.schedule.Rewind(now)
 	for i, s := range c.cfg.Streams {
-		o := &outlet{sender: s.Sender, space: (*c.player.spaces.Load())[i], next: s.Range.First}
+		o := &outlet{sender: s.Sender, window: (*c.player.windows.Load())[i], next: s.Range.First}
 		c.outlets = append(c.outlets, o)
 		c.total += float64(s.Range.Len())
 		if lines, ok := s.Sender.(*Impaired); ok {
@@ -163,7 +163,7 @@ func (c *conductor) turn() (done bool, err error) {
 		return true, nil
 	default:
 		c.status.Loop++
-		c.player.newSpaces(c.status.Loop)
+		c.player.newWindows(c.status.Loop)
 		c.beginLoop(now)
 	}
 	return false, nil
@@ -174,7 +174,7 @@ func (c *conductor) announcePause(it *item, now, due moldcast.Instant) {
 	isLong := due != moldcast.Never && due.Sub(max(now, c.startAt)) >= longPause
 	if isLong && it.time != c.announced {
 		c.announced = it.time
-		c.cfg.Log.Warn("the recording has a long pause, or its clock has jumped forwards", "session", c.outlets[it.stream].space.session.String(),
+		c.cfg.Log.Warn("the recording has a long pause, or its clock has jumped forwards", "session", c.outlets[it.stream].window.session.String(),
 			"seq", it.First, "wait", due.Sub(now).Round(time.Second), "help", "--max-idle 1s shortens it")
 	}
 }
@@ -242,7 +242,7 @@ func (c *conductor) position(now moldcast.Instant) moldcast.Stamp {
 func (c *conductor) moveTo(o *outlet, seq moldcast.Seq) {
 	c.passed += float64(int64(seq - o.next))
 	o.next = seq
-	o.space.at.Store(uint64(seq))
+	o.window.at.Store(uint64(seq))
 }
 
 // fetch reports whether an item is ready. It never blocks.
@@ -316,7 +316,7 @@ func (c *conductor) meetHole(o *outlet, it *item) error {
 	switch c.cfg.OnHole {
 	case Stop:
 		c.rep.Holes++
-		return &StopError{o.space.session, it.Range, it.reason}
+		return &StopError{o.window.session, it.Range, it.reason}
 	case Wait:
 		c.status.Waiting = true
 		text = "the replay waits until a hole is filled"
@@ -328,7 +328,7 @@ func (c *conductor) meetHole(o *outlet, it *item) error {
 	}
 	c.holesMet++
 	if c.holesMet <= maxLogs {
-		c.cfg.Log.Warn(text, "session", o.space.session.String(), "messages", it.Range.String(), "reason", string(it.reason))
+		c.cfg.Log.Warn(text, "session", o.window.session.String(), "messages", it.Range.String(), "reason", string(it.reason))
 	} else if c.holesMet == maxLogs+1 {
 		c.cfg.Log.Warn("further holes are only counted")
 	}
@@ -345,7 +345,7 @@ func (c *conductor) meetFault(o *outlet, it *item) {
 	}
 	*count++
 	if *count <= maxLogs {
-		c.cfg.Log.Warn(text, "session", o.space.session.String(), "seq", it.First, "jump", it.fault.Jump)
+		c.cfg.Log.Warn(text, "session", o.window.session.String(), "seq", it.First, "jump", it.fault.Jump)
 	}
 }
 
@@ -371,7 +371,7 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 			c.status.Late = time.Duration(sent - dues[i])
 			c.status.MostLate = max(c.status.MostLate, c.status.Late)
 		}
-		o.space.sent(it.Range, o.afterSeek)
+		o.window.sent(it.Range, o.afterSeek)
 		o.afterSeek = false
 		c.offset = max(c.offset, it.offset)
 		if it.fault.Kind != moldcast.NoFault {

@@ -18,9 +18,9 @@ import (
 	"github.com/moldtape/moldtape/store/steady"
 )
 
-// markCursor is a *store.MarkCursor, except in tests.
-type markCursor interface {
-	Next() (moldcast.Mark, error)
+// controlCursor is a *store.ControlCursor, except in tests.
+type controlCursor interface {
+	Next() (moldcast.ControlPacket, error)
 }
 
 // Sender sends datagrams in order, and stops at the first one that fails. It returns
@@ -40,7 +40,7 @@ type Stream struct {
 	Convert bool           // send MoldUDP64, whatever the feed of the recording is
 	Cuts    impair.Script  // A packet is divided where one of these faults begins or ends.
 
-	// Since and Until bound the marks of a native stream before its first message and
+	// Since and Until bound the control packets of a native stream before its first message and
 	// after its last one. With 0, they are all sent unless Range omits messages on that side.
 	Since, Until moldcast.Stamp
 
@@ -48,16 +48,16 @@ type Stream struct {
 	uncorrected   bool // the recorded times are used as they are
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.
-	open  steady.Opener
-	marks func(from moldcast.Seq) markCursor
-	seqAt func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
+	open     steady.Opener
+	controls func(from moldcast.Seq) controlCursor
+	seqAt    func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
 }
 
 // bind makes s read its View.
 func (s *Stream) bind() {
 	v := s.View
 	if s.Until == 0 && s.Range.Next >= v.Extent().Next && v.Info().State == store.Live {
-		s.Until = moldcast.StampOf(time.Now()) // Later marks follow messages that are not in Range.
+		s.Until = moldcast.StampOf(time.Now()) // Later control packets follow messages that are not in Range.
 	}
 	s.open = func(from moldcast.Seq) (steady.Cursor, error) {
 		// Another process may have filled the hole that the replay waits for.
@@ -66,7 +66,7 @@ func (s *Stream) bind() {
 		}
 		return v.Scan(from), nil
 	}
-	s.marks = func(from moldcast.Seq) markCursor { return v.Marks(from) }
+	s.controls = func(from moldcast.Seq) controlCursor { return v.Controls(from) }
 	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return store.SeqAt(v, from, t) }
 }
 
@@ -106,7 +106,7 @@ type Config struct {
 	Linger    time.Duration // how long End of Session is repeated
 
 	Answers       bool   // the replay has a server, so native streams linger too
-	RequestWindow uint64 // a Space serves only this many of the newest messages; 0 is all
+	RequestWindow uint64 // a RetransmitWindow serves only this many of the newest messages; 0 is all
 
 	ReadAhead int           // bytes, at least 256 KiB; default 16 MiB
 	SendRetry time.Duration // how long a failing Sender is retried; default 5 s

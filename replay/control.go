@@ -122,7 +122,7 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 		from[i] = o.next
 		o.afterSeek = true
 		o.ending = false
-		o.space.ended.Store(false)
+		o.window.ended.Store(false)
 	}
 	c.nextBeat = 0
 	c.read(func(i int) (moldcast.Seq, moldcast.Stamp, error) {

@@ -6,7 +6,7 @@
 // The read-ahead goroutine corrects the recorded times (package steady), merges
 // the streams by time, and encodes datagrams into a bounded queue. The conductor has
 // a thread of its own. It waits for the due times from package pace, and sends
-// without allocating. Connect opens the Senders, and Space answers requests.
+// without allocating. Connect opens the Senders, and RetransmitWindow answers requests.
 //
 //   - All streams share one clock. It starts when the read-ahead is full, also
 //     after a seek. A slow disk makes packets late, but does not move the schedule.

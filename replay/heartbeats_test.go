@@ -11,24 +11,24 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// markList is a markCursor.
-type markList []moldcast.Mark
+// controlList is a controlCursor.
+type controlList []moldcast.ControlPacket
 
-func (l *markList) Next() (moldcast.Mark, error) {
+func (l *controlList) Next() (moldcast.ControlPacket, error) {
 	if len(*l) == 0 {
-		return moldcast.Mark{}, io.EOF
+		return moldcast.ControlPacket{}, io.EOF
 	}
 	k := (*l)[0]
 	*l = (*l)[1:]
 	return k, nil
 }
 
-// withMarks adds recorded heartbeats to s. Each is {ns after day0, line, next}.
-func withMarks(s Stream, marks ...[3]int64) Stream {
-	s.marks = func(moldcast.Seq) markCursor {
-		var l markList
-		for _, m := range marks {
-			l = append(l, moldcast.Mark{Kind: moldcast.Heartbeat, Next: moldcast.Seq(m[2]), Stamp: moldcast.Stamp(day0 + m[0]), Line: uint8(m[1])})
+// withControls adds recorded heartbeats to s. Each is {ns after day0, line, next}.
+func withControls(s Stream, controls ...[3]int64) Stream {
+	s.controls = func(moldcast.Seq) controlCursor {
+		var l controlList
+		for _, m := range controls {
+			l = append(l, moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: moldcast.Seq(m[2]), Stamp: moldcast.Stamp(day0 + m[0]), Line: uint8(m[1])})
 		}
 		return &l
 	}
@@ -46,7 +46,7 @@ func onWire(w *wire) (out []string) {
 // A recorded heartbeat is sent at its time, once for all lines, with the next
 // sequence. Heartbeats before the first packet and after the last are skipped.
 func TestRecordedHeartbeatsAreSentOnceAtTheirTime(t *testing.T) {
-	marks := [][3]int64{
+	controls := [][3]int64{
 		{-500 * ms, 0, 1},                  // before the first
 		{900 * ms, 0, 2}, {901 * ms, 1, 2}, // both lines
 		{1700 * ms, 1, 2},                    // lost on line A
@@ -56,7 +56,7 @@ func TestRecordedHeartbeatsAreSentOnceAtTheirTime(t *testing.T) {
 	}
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
-		s := withMarks(train(0, 3500*ms, 4000*ms).stream(w), marks...)
+		s := withControls(train(0, 3500*ms, 4000*ms).stream(w), controls...)
 		rep := play(t, Config{Streams: []Stream{s}})
 		equal(t, "on the wire", onWire(w), []string{
 			"0 heartbeat 1", "0 data 1", "900 heartbeat 2", "1700 heartbeat 2", "2700 heartbeat 2", "3302 heartbeat 2",
@@ -69,18 +69,18 @@ func TestRecordedHeartbeatsAreSentOnceAtTheirTime(t *testing.T) {
 	// Without recorded timing, only silence causes heartbeats.
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
-		c := Config{Streams: []Stream{withMarks(train(0, 3500*ms).stream(w), marks...)}}
+		c := Config{Streams: []Stream{withControls(train(0, 3500*ms).stream(w), controls...)}}
 		c.Pace.MaxIdle = 1500 * time.Millisecond
 		play(t, c)
 		equal(t, "on the wire", onWire(w), []string{"0 heartbeat 1", "0 data 1", "1000 heartbeat 2", "1500 data 2", "1500 end 3"})
 	})
 }
 
-// failingMarks has an error after its marks, as if a later segment could not be reached.
-type failingMarks struct{ markCursor }
+// failingControls has an error after its control packets, as if a later segment could not be reached.
+type failingControls struct{ controlCursor }
 
-func (f failingMarks) Next() (moldcast.Mark, error) {
-	k, err := f.markCursor.Next()
+func (f failingControls) Next() (moldcast.ControlPacket, error) {
+	k, err := f.controlCursor.Next()
 	if err != nil {
 		return k, errors.New("the bucket is unreachable")
 	}
@@ -90,9 +90,9 @@ func (f failingMarks) Next() (moldcast.Mark, error) {
 func TestAReplayReadsOnlyOneHeartbeatBeyondItsEnd(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
-		s := withMarks(train(0, 1000*ms).stream(w), [3]int64{800 * ms, 0, 2}, [3]int64{1800 * ms, 0, 3})
-		open := s.marks
-		s.marks = func(from moldcast.Seq) markCursor { return failingMarks{open(from)} }
+		s := withControls(train(0, 1000*ms).stream(w), [3]int64{800 * ms, 0, 2}, [3]int64{1800 * ms, 0, 3})
+		open := s.controls
+		s.controls = func(from moldcast.Seq) controlCursor { return failingControls{open(from)} }
 		play(t, Config{Streams: []Stream{s}})
 		equal(t, "on the wire", onWire(w), []string{"0 heartbeat 1", "0 data 1", "800 heartbeat 2", "1000 data 2", "1000 end 3"})
 	})
@@ -102,7 +102,7 @@ func TestAReplayReadsOnlyOneHeartbeatBeyondItsEnd(t *testing.T) {
 func TestPausePostponesRecordedHeartbeats(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
-		p, result, _ := start(t, Config{Streams: []Stream{withMarks(train(0, 1000*ms).stream(w), [3]int64{800 * ms, 0, 2})}})
+		p, result, _ := start(t, Config{Streams: []Stream{withControls(train(0, 1000*ms).stream(w), [3]int64{800 * ms, 0, 2})}})
 		after(500 * time.Millisecond)
 		p.Pause()
 		after(1200 * time.Millisecond)

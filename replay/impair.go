@@ -48,8 +48,8 @@ type Impaired struct {
 	offered int              // packets of a failed Send that are on the lines already
 
 	// The conductor describes each batch, since only it knows the framing.
-	space *Space
-	items []item
+	window *RetransmitWindow
+	items  []item
 }
 
 type link struct {
@@ -97,14 +97,14 @@ func (s *Impaired) offer(packet []byte, messages moldcast.Range) {
 		fate := l.Line.OfferMessages(s.now, messages, packet, l.enqueue)
 		passed = passed || fate.Lost == impair.NotLost
 		if s.note != nil && fate != (impair.Fate{}) {
-			s.note(Outcome{l.Name, l.Line.Counters().Offered, s.space.session, messages.First, int(messages.Len()), fate})
+			s.note(Outcome{l.Name, l.Line.Counters().Offered, s.window.session, messages.First, int(messages.Len()), fate})
 		}
 	}
-	s.space.offered(messages, passed)
+	s.window.offered(messages, passed)
 }
 
-// mark first sends the packets that wait for reordering, and then one heartbeat or End of Session.
-func (s *Impaired) mark(batch [][]byte) error {
+// emitControl first sends the packets that wait for reordering, and then one heartbeat or End of Session.
+func (s *Impaired) emitControl(batch [][]byte) error {
 	s.settle()
 	err := s.advance(s.now)
 	for _, l := range s.links {

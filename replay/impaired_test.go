@@ -183,7 +183,7 @@ func TestRetriedPacketIsImpairedOnce(t *testing.T) {
 		a.fails, b.fails = fail, fail
 		s := NewImpaired([]Link{line(t, "A", a, impair.Config{Duplicate: 1}), {Name: "B", Next: b}}, nil)
 		batch := make([][]byte, 7)
-		s.space = newSpace(sessionA, 1)
+		s.window = newRetransmitWindow(sessionA, 1)
 		s.items = make([]item, len(batch))
 		for i := range batch {
 			batch[i] = moldcast.AppendMessage(moldcast.AppendHeader(nil, sessionA, moldcast.Seq(i+1), 1), []byte("x"))
@@ -196,7 +196,7 @@ func TestRetriedPacketIsImpairedOnce(t *testing.T) {
 			}
 			batch, total = batch[n:], total+n
 		}
-		for s.mark([][]byte{moldcast.AppendHeader(nil, sessionA, 8, 0)}) != nil {
+		for s.emitControl([][]byte{moldcast.AppendHeader(nil, sessionA, 8, 0)}) != nil {
 		}
 		equal(t, "line A", a.firsts(), []moldcast.Seq{1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 6, 6, 7, 7})
 		equal(t, "line B", b.firsts(), []moldcast.Seq{1, 2, 3, 4, 5, 6, 7})
@@ -223,7 +223,7 @@ func TestImpairedDoesNotAllocate(t *testing.T) {
 	for i := range batch {
 		batch[i] = moldcast.AppendMessage(moldcast.AppendHeader(nil, sessionA, 1, 1), make([]byte, 100))
 	}
-	s.space = newSpace(sessionA, 1)
+	s.window = newRetransmitWindow(sessionA, 1)
 	s.items = make([]item, len(batch))
 	now := moldcast.Instant(0)
 	step := func() {

@@ -56,7 +56,7 @@ func (b *boundedSet) first() (r moldcast.Range) {
 }
 
 // Drop notes that no line carries some messages. Call it before a receiver can notice that.
-func (s *Space) Drop(r moldcast.Range) {
+func (s *RetransmitWindow) Drop(r moldcast.Range) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropped += r.Len()
@@ -72,7 +72,7 @@ func (s *Space) Drop(r moldcast.Range) {
 
 // Requested notes a request and its answer, which may be empty. Only the answer counts for
 // messages that are dropped later, as after a seek backwards.
-func (s *Space) Requested(wanted, answered moldcast.Range) {
+func (s *RetransmitWindow) Requested(wanted, answered moldcast.Range) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unrequested.remove(wanted)
@@ -82,13 +82,13 @@ func (s *Space) Requested(wanted, answered moldcast.Range) {
 
 // Owed returns the first dropped range that was not requested, and the first that was not
 // resent. They are empty if there is none.
-func (s *Space) Owed() (unrequested, unanswered moldcast.Range) {
+func (s *RetransmitWindow) Owed() (unrequested, unanswered moldcast.Range) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.unrequested.first(), s.unanswered.first()
 }
 
-func (s *Space) losses() Losses {
+func (s *RetransmitWindow) losses() Losses {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return Losses{Dropped: s.dropped, NeverRequested: s.unrequested.count(), NeverResent: s.unanswered.count()}
@@ -96,7 +96,7 @@ func (s *Space) losses() Losses {
 
 // offered notes whether any line carries a packet. A message that is sent several times,
 // as after a seek, needs no request if one of its packets has passed.
-func (s *Space) offered(r moldcast.Range, passed bool) {
+func (s *RetransmitWindow) offered(r moldcast.Range, passed bool) {
 	if s.raw {
 		return // Nobody can request a datagram without a number.
 	}
@@ -116,7 +116,7 @@ func (s *Space) offered(r moldcast.Range, passed bool) {
 // losses sums all streams and loops. Call it when the conductor has returned.
 func (p *Player) losses() Losses {
 	sum := p.retired
-	for _, s := range *p.spaces.Load() {
+	for _, s := range *p.windows.Load() {
 		sum.add(s.losses())
 	}
 	return sum

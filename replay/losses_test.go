@@ -95,7 +95,7 @@ func TestDroppedTailOfAVenueIsShownByHeartbeats(t *testing.T) {
 // In any order of seeks, a message needs a request only if no packet or answer has carried it.
 func TestLossesSurviveSeeks(t *testing.T) {
 	random := envtest.Rand(37, 0)
-	s := newSpace(sessionA, 1)
+	s := newRetransmitWindow(sessionA, 1)
 	var offered, passed moldcast.Set
 	for range 300 {
 		first := moldcast.Seq(1 + random.IntN(1000))

@@ -24,8 +24,8 @@ type outlet struct {
 	sender    Sender
 	lines     *Impaired     // the sender, if it has that type
 	venue     *feed.Encoder // nil unless the stream is native
-	space     *Space
-	next      moldcast.Seq // the position in the recording; unlike space, it follows seeks
+	window    *RetransmitWindow
+	next      moldcast.Seq // the position in the recording; unlike window, it follows seeks
 	lastSent  moldcast.Instant
 	afterSeek bool // no packet was sent since a seek
 
@@ -41,13 +41,13 @@ type outlet struct {
 // send sends the whole batch, which holds items.
 func (c *conductor) send(o *outlet, items []item) error {
 	if o.lines != nil {
-		o.lines.space = o.space
+		o.lines.window = o.window
 		o.lines.items = items
 	}
 	if c.cfg.Answers {
 		c.announce(o, items)
 	}
-	c.player.makeCurrent(o.space, items[len(items)-1].Next)
+	c.player.makeCurrent(o.window, items[len(items)-1].Next)
 	sent := 0
 	return c.retry(o, func() error {
 		began := c.clock.Now()
@@ -71,11 +71,11 @@ func (c *conductor) retry(o *outlet, try func() error) error {
 			since = now
 			pause = firstRetry
 			packets = c.rep.Packets
-			c.cfg.Log.Debug("sending failed, trying again", "session", o.space.session.String(), "err", err)
+			c.cfg.Log.Debug("sending failed, trying again", "session", o.window.session.String(), "err", err)
 		}
 		permanent := errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.EMSGSIZE)
 		if permanent || now-since >= moldcast.Instant(c.cfg.SendRetry) {
-			return fmt.Errorf("%w: session %s at %d: %w", ErrSend, o.space.session, o.space.Published(), err)
+			return fmt.Errorf("%w: session %s at %d: %w", ErrSend, o.window.session, o.window.Published(), err)
 		}
 		for c.clock.Now() < now+pause {
 			if c.player.quit.Load() {
@@ -116,8 +116,8 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 		}
 	}
 	var linger time.Duration
-	if mark := c.makeMark(o, seq, moldcast.EndCount); len(mark) > 0 && (o.venue == nil || seq == o.recordedEnd) {
-		if err := c.retry(o, func() error { return c.sendMark(o, mark) }); err != nil {
+	if emitControl := c.makeControl(o, seq, moldcast.EndCount); len(emitControl) > 0 && (o.venue == nil || seq == o.recordedEnd) {
+		if err := c.retry(o, func() error { return c.sendControl(o, emitControl) }); err != nil {
 			return err
 		}
 		linger = c.cfg.Linger
@@ -126,8 +126,8 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 	o.lastSent = now
 	o.lingerEnd = now + moldcast.Instant(linger)
 	c.nextBeat = now
-	o.space.ended.Store(true)
-	c.status.Ended = !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return !o.space.Ended() })
+	o.window.ended.Store(true)
+	c.status.Ended = !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return !o.window.Ended() })
 	if c.status.Ended && c.cfg.Answers {
 		c.lingerForRequests(now)
 	}
@@ -139,21 +139,21 @@ func (c *conductor) lingered(now moldcast.Instant) bool {
 	return c.status.Ended && !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return now < o.lingerEnd })
 }
 
-// makeMark returns a heartbeat or End of Session. A native stream needs only the
+// makeControl returns a heartbeat or End of Session. A native stream needs only the
 // latter, which is empty if its feed has none.
-func (c *conductor) makeMark(o *outlet, seq moldcast.Seq, count uint16) []byte {
+func (c *conductor) makeControl(o *outlet, seq moldcast.Seq, count uint16) []byte {
 	if o.venue != nil {
-		c.mark = o.venue.AppendMark(c.mark[:0], moldcast.Mark{Kind: moldcast.End, Next: seq})
+		c.controlPacket = o.venue.AppendControl(c.controlPacket[:0], moldcast.ControlPacket{Kind: moldcast.End, Next: seq})
 	} else {
-		c.mark = moldcast.AppendHeader(c.mark[:0], o.space.session, seq, count)
+		c.controlPacket = moldcast.AppendHeader(c.controlPacket[:0], o.window.session, seq, count)
 	}
-	return c.mark
+	return c.controlPacket
 }
 
 // sendRecorded sends a venue's heartbeat. With MaxIdle it does not move the schedule,
 // so the heartbeats of a shortened pause are sent at its end.
 func (c *conductor) sendRecorded(o *outlet, it *item) error {
-	if err := c.retry(o, func() error { return c.sendMark(o, it.data) }); err != nil {
+	if err := c.retry(o, func() error { return c.sendControl(o, it.data) }); err != nil {
 		return err
 	}
 	if c.cfg.Pace.MaxIdle == 0 {
@@ -165,11 +165,11 @@ func (c *conductor) sendRecorded(o *outlet, it *item) error {
 	return nil
 }
 
-// sendMark sends a packet without messages.
-func (c *conductor) sendMark(o *outlet, mark []byte) error {
-	c.batch = append(c.batch[:0], mark)
+// sendControl sends a packet without messages.
+func (c *conductor) sendControl(o *outlet, emitControl []byte) error {
+	c.batch = append(c.batch[:0], emitControl)
 	if o.lines != nil {
-		return o.lines.mark(c.batch)
+		return o.lines.emitControl(c.batch)
 	}
 	_, err := sendBatch(o.sender, c.batch)
 	return err
@@ -179,7 +179,7 @@ func (c *conductor) sendMark(o *outlet, mark []byte) error {
 // because another one follows.
 func (c *conductor) heartbeat(o *outlet, seq moldcast.Seq, now moldcast.Instant) {
 	var count uint16
-	if o.space.Ended() {
+	if o.window.Ended() {
 		seq, count = o.endSeq, moldcast.EndCount
 	}
 	o.lastSent = now
@@ -187,7 +187,7 @@ func (c *conductor) heartbeat(o *outlet, seq moldcast.Seq, now moldcast.Instant)
 		c.beatTail(o) // The feed has no End of Session to repeat.
 		return
 	}
-	if c.sendMark(o, c.makeMark(o, seq, count)) != nil {
+	if c.sendControl(o, c.makeControl(o, seq, count)) != nil {
 		c.rep.SendErrors++
 	} else if count == 0 {
 		c.rep.Heartbeats++
@@ -203,7 +203,7 @@ func (c *conductor) beat(now moldcast.Instant, busy int) {
 	c.nextBeat = moldcast.Never
 	interval := moldcast.Instant(c.cfg.Heartbeat)
 	for i, o := range c.outlets {
-		due, ended := o.lastSent+interval, o.space.Ended()
+		due, ended := o.lastSent+interval, o.window.Ended()
 		if o.venue != nil && !ended {
 			continue // Only its end is generated.
 		}
@@ -212,7 +212,7 @@ func (c *conductor) beat(now moldcast.Instant, busy int) {
 			if recorded := c.recordedBeat(i); recorded <= now+interval/2 {
 				due = max(recorded, now) + interval/4 // The recorded one replaces it.
 			} else {
-				c.heartbeat(o, min(o.space.Published(), o.space.Position()), now) // After a seek backwards, a new receiver must see no gap.
+				c.heartbeat(o, min(o.window.Published(), o.window.Position()), now) // After a seek backwards, a new receiver must see no gap.
 				due = now + interval
 			}
 		}

@@ -39,10 +39,10 @@ func (e *StopError) Unwrap() error { return ErrHole }
 // Player runs one replay. It is safe for concurrent use.
 type Player struct {
 	cfg         Config
-	first, last time.Time                // see Span
-	spaces      atomic.Pointer[[]*Space] // by stream; those of the previous loop follow
-	turns       atomic.Uint64            // the highest Space.turn
-	retired     Losses                   // of earlier loops; the conductor owns it
+	first, last time.Time                           // see Span
+	windows     atomic.Pointer[[]*RetransmitWindow] // by stream; those of the previous loop follow
+	turns       atomic.Uint64                       // the highest RetransmitWindow.turn
+	retired     Losses                              // of earlier loops; the conductor owns it
 
 	commands chan func(*conductor)
 	wake     chan struct{} // interrupts a wait of the conductor
@@ -67,7 +67,7 @@ func New(c Config) (*Player, error) {
 	}
 	p := &Player{cfg: c, commands: make(chan func(*conductor), maxCommands), wake: make(chan struct{}, 1), done: make(chan struct{})}
 	p.status = Status{Loop: 1, Loops: c.Loop, Paused: c.Paused}
-	p.newSpaces(1)
+	p.newWindows(1)
 	var silence time.Duration
 	p.first, p.last, silence = SpanOf(c.Streams)
 	keepsPauses := c.Pace == pace.Config{Speed: c.Pace.Speed}
@@ -82,26 +82,26 @@ func New(c Config) (*Player, error) {
 	return p, nil
 }
 
-// newSpaces begins a loop. Receivers may still request messages of the previous one.
-func (p *Player) newSpaces(loop int) {
-	var all []*Space
+// newWindows begins a loop. Receivers may still request messages of the previous one.
+func (p *Player) newWindows(loop int) {
+	var all []*RetransmitWindow
 	for _, s := range p.cfg.Streams {
 		s.Session, _ = LoopSession(s.Session, loop, p.cfg.Loop) // New has checked its length.
-		space := NewSpace(&s)
-		space.window = p.cfg.RequestWindow
-		all = append(all, space)
+		window := NewRetransmitWindow(&s)
+		window.window = p.cfg.RequestWindow
+		all = append(all, window)
 	}
-	if old := p.spaces.Load(); old != nil {
+	if old := p.windows.Load(); old != nil {
 		for _, s := range (*old)[len(all):] {
 			p.retired.add(s.losses())
 		}
 		all = append(all, (*old)[:len(all)]...)
 	}
-	p.spaces.Store(&all)
+	p.windows.Store(&all)
 }
 
-// Published is Space.Published of a stream in the current loop.
-func (p *Player) Published(stream int) moldcast.Seq { return (*p.spaces.Load())[stream].Published() }
+// Published is RetransmitWindow.Published of a stream in the current loop.
+func (p *Player) Published(stream int) moldcast.Seq { return (*p.windows.Load())[stream].Published() }
 
 // Config returns the configuration with its defaults. The caller must not change the streams.
 func (p *Player) Config() Config { return p.cfg }

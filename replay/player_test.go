@@ -391,16 +391,16 @@ func TestHeartbeatsFillSilenceAndTheEndIsRepeated(t *testing.T) {
 		w := newWire(t)
 		s := train(0, 3500*ms, 3600*ms).stream(w)
 		rep := play(t, Config{Streams: []Stream{s}, Linger: 2500 * time.Millisecond})
-		type mark struct {
+		type control struct {
 			kind moldcast.Kind
 			seq  moldcast.Seq
 			at   int64
 		}
-		var got []mark
+		var got []control
 		for _, s := range w.out {
-			got = append(got, mark{s.pkt.Kind, s.pkt.First, int64(s.at) / ms})
+			got = append(got, control{s.pkt.Kind, s.pkt.First, int64(s.at) / ms})
 		}
-		equal(t, "on the wire", got, []mark{
+		equal(t, "on the wire", got, []control{
 			{moldcast.Heartbeat, 1, 0}, {moldcast.Data, 1, 0}, {moldcast.Heartbeat, 2, 1000}, {moldcast.Heartbeat, 2, 2000}, {moldcast.Heartbeat, 2, 3000},
 			{moldcast.Data, 2, 3500}, {moldcast.Data, 3, 3600},
 			{moldcast.End, 4, 3600}, {moldcast.End, 4, 4600}, {moldcast.End, 4, 5600},
@@ -564,7 +564,7 @@ func TestSeekMovesForwardsAndBackwards(t *testing.T) {
 		after(2500 * time.Millisecond)
 		p.SeekBy(10 * time.Second) // to 12.5 s: the next is 14 at 13 s
 		after(time.Second)
-		sp, _ := p.Served("").Space(sessionA)
+		sp, _ := p.Served("").RetransmitWindow(sessionA)
 		if p.Published(0) != 15 || sp.Clip(moldcast.Range{First: 2, Next: 9}) != (moldcast.Range{First: 2, Next: 4}) ||
 			!sp.Clip(moldcast.Range{First: 4, Next: 9}).Empty() || sp.Clip(moldcast.Range{First: 14, Next: 99}) != (moldcast.Range{First: 14, Next: 15}) {
 			t.Errorf("published %d, but skipped messages must not count as published", p.Published(0))
@@ -668,12 +668,12 @@ func TestLoopsAreSessionsOfTheirOwn(t *testing.T) {
 		p, result, _ := start(t, Config{Streams: []Stream{s}, Loop: 10, Linger: time.Second})
 		after(5 * time.Second) // in the third loop
 		for _, n := range []string{"LOOP03", "LOOP02"} {
-			if sp, ok := p.Served("").Space(name(n)); !ok || sp.Published() < 2 {
+			if sp, ok := p.Served("").RetransmitWindow(name(n)); !ok || sp.Published() < 2 {
 				t.Errorf("%s is not served", n)
 			}
 		}
 		for _, n := range []string{"LOOP", "LOOP01", "LOOP04"} {
-			if _, ok := p.Served("").Space(name(n)); ok {
+			if _, ok := p.Served("").RetransmitWindow(name(n)); ok {
 				t.Errorf("%s is served", n)
 			}
 		}
@@ -817,7 +817,7 @@ func TestOnlyPublishedMessagesAreServed(t *testing.T) {
 		s := new(tape).add(1, 10, 0, 4).add(11, 10, s1, 4).add(21, 10, 2*s1, 4).stream(w)
 		s.Range.First = 8
 		p, result, _ := start(t, Config{Streams: []Stream{s}, StartAt: moldcast.StampOf(time.Now().Add(time.Second))})
-		sp, ok := p.Served("").Space(sessionA)
+		sp, ok := p.Served("").RetransmitWindow(sessionA)
 		if !ok || p.Published(0) != 8 || !sp.Clip(moldcast.Range{First: 8, Next: 9}).Empty() {
 			t.Errorf("published %d before the start", p.Published(0))
 		}
@@ -833,7 +833,7 @@ func TestOnlyPublishedMessagesAreServed(t *testing.T) {
 				t.Errorf("requested %v: %v, want %v", tt.ask, got, tt.want)
 			}
 		}
-		if _, ok := p.Served("").Space(name("OTHER")); ok {
+		if _, ok := p.Served("").RetransmitWindow(name("OTHER")); ok {
 			t.Error("the replay serves an unknown session")
 		}
 		if _, err := result(); err != nil || p.Published(0) != 31 {

@@ -35,7 +35,7 @@ type origin func(stream int) (moldcast.Seq, moldcast.Stamp, error)
 // readAhead reads all streams into chunks. A seek or a new loop replaces it.
 type readAhead struct {
 	player  *Player
-	spaces  []*Space
+	windows []*RetransmitWindow
 	clock   steady.Clock
 	current chunk
 	cancel  context.CancelFunc
@@ -48,7 +48,7 @@ type readAhead struct {
 
 func (p *Player) startReadAhead(from origin, speed float64) *readAhead {
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &readAhead{player: p, spaces: *p.spaces.Load(), cancel: cancel, ready: make(chan chunk, chunks), free: make(chan chunk, chunks)}
+	r := &readAhead{player: p, windows: *p.windows.Load(), cancel: cancel, ready: make(chan chunk, chunks), free: make(chan chunk, chunks)}
 	for range chunks {
 		r.free <- chunk{}
 	}
@@ -80,8 +80,8 @@ func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) 
 	first = min(max(first, f.Range.First), f.Range.Next)
 	if !cfg.Pace.Max && cfg.Pace.Rate == 0 {
 		f.window = uint64(float64(repackWait) * speed)
-		if f.marks != nil && !f.Native() && cfg.Pace.MaxIdle == 0 {
-			f.heartbeats.src = f.marks(first)
+		if f.controls != nil && !f.Native() && cfg.Pace.MaxIdle == 0 {
+			f.heartbeats.src = f.controls(first)
 		}
 	}
 	return f, f.begin(&r.clock, first, since)
@@ -127,11 +127,11 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 // The current take of a channel is the one that sends next, or else the last one. The tracks are sorted by time.
 func (r *readAhead) showPositions(tracks []*track) {
 	for _, f := range tracks {
-		r.player.makeCurrent(r.spaces[f.index], f.head.First)
+		r.player.makeCurrent(r.windows[f.index], f.head.First)
 	}
 	for _, f := range slices.Backward(tracks) {
 		if f.head.kind != end {
-			r.player.makeCurrent(r.spaces[f.index], f.head.First)
+			r.player.makeCurrent(r.windows[f.index], f.head.First)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func (r *readAhead) add(ctx context.Context, f *track) error {
 	}
 	at := len(c.arena)
 	if it.kind == packet && f.encoder == nil {
-		c.arena = moldcast.AppendHeader(c.arena, r.spaces[it.stream].session, it.First, uint16(it.Len()))
+		c.arena = moldcast.AppendHeader(c.arena, r.windows[it.stream].session, it.First, uint16(it.Len()))
 	}
 	c.arena = append(c.arena, it.data...)
 	it.data = c.arena[at:]

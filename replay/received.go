@@ -185,14 +185,14 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 }
 
 // packetSpan returns the times of the first and the last packet, with or without
-// messages. They are 0 if there is none. Unreadable marks are ignored.
+// messages. They are 0 if there is none. Unreadable control packets are ignored.
 func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 	if v.Info().FirstTime != nil && !v.Extent().Empty() {
 		begin, end := store.TimeSpan(v, v.Extent())
 		first, last = moldcast.StampOf(begin), moldcast.StampOf(end)
 	}
-	marks := v.Marks(0)
-	for m, err := marks.Next(); err == nil; m, err = marks.Next() {
+	controls := v.Controls(0)
+	for m, err := controls.Next(); err == nil; m, err = controls.Next() {
 		first = min(cmp.Or(first, math.MaxInt64), m.Stamp)
 		last = max(last, m.Stamp)
 	}

@@ -63,7 +63,7 @@ func StatusOf(p *Player) RemoteStatus {
 			FirstSeq: stream.Range.First, NextSeq: p.Published(i), EndSeq: stream.Range.Next,
 		}
 		switch {
-		case (*p.spaces.Load())[i].Ended():
+		case (*p.windows.Load())[i].Ended():
 			session.State = "ended"
 		case now.Paused:
 			session.State = "paused"

@@ -50,7 +50,9 @@ func (s Served) Streams() []Stream {
 }
 
 // answersFor leaves out raw streams, such as a snapshot feed. They only accompany the others.
-func (s Served) answersFor(space *Space) bool { return space.servers == s.servers && !space.raw }
+func (s Served) answersFor(window *RetransmitWindow) bool {
+	return window.servers == s.servers && !window.raw
+}
 
 // Feed returns the feed in whose protocols the servers answer. It fails if moldtape has no such
 // servers. The streams must have passed AssignServers.
@@ -105,36 +107,36 @@ func (s *Stream) sentFeed() string {
 	return moldcast.DefaultFeed
 }
 
-// Current returns for each channel the Space that has sent last, or that sends next after a seek.
+// Current returns for each channel the RetransmitWindow that has sent last, or that sends next after a seek.
 // The takes of a channel use the same numbers, and a venue's request names no take.
-func (s Served) Current() (current []*Space) {
-	for _, space := range *s.player.spaces.Load() {
-		i := slices.IndexFunc(current, func(o *Space) bool { return o.view.Ref().Channel == space.view.Ref().Channel })
+func (s Served) Current() (current []*RetransmitWindow) {
+	for _, window := range *s.player.windows.Load() {
+		i := slices.IndexFunc(current, func(o *RetransmitWindow) bool { return o.view.Ref().Channel == window.view.Ref().Channel })
 		switch {
-		case !s.answersFor(space):
+		case !s.answersFor(window):
 		case i < 0:
-			current = append(current, space)
-		case space.turn.Load() > current[i].turn.Load():
-			current[i] = space
+			current = append(current, window)
+		case window.turn.Load() > current[i].turn.Load():
+			current[i] = window
 		}
 	}
 	return current
 }
 
-// Space finds the stream that answers under a session name, in this or the previous loop.
-func (s Served) Space(session moldcast.Session) (latest *Space, found bool) {
-	for _, space := range *s.player.spaces.Load() {
-		answers := space.session == session && s.answersFor(space)
-		if answers && (latest == nil || space.turn.Load() > latest.turn.Load()) { // The takes of a venue share one name.
-			latest = space
+// RetransmitWindow finds the stream that answers under a session name, in this or the previous loop.
+func (s Served) RetransmitWindow(session moldcast.Session) (latest *RetransmitWindow, found bool) {
+	for _, window := range *s.player.windows.Load() {
+		answers := window.session == session && s.answersFor(window)
+		if answers && (latest == nil || window.turn.Load() > latest.turn.Load()) { // The takes of a venue share one name.
+			latest = window
 		}
 	}
 	return latest, latest != nil
 }
 
-// Requested is Space.Requested for the stream that answers under a session name.
+// Requested is RetransmitWindow.Requested for the stream that answers under a session name.
 func (s Served) Requested(session moldcast.Session, wanted, answered moldcast.Range) {
-	if space, found := s.Space(session); found {
-		space.Requested(wanted, answered)
+	if window, found := s.RetransmitWindow(session); found {
+		window.Requested(wanted, answered)
 	}
 }

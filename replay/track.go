@@ -54,9 +54,9 @@ type track struct {
 	flags    moldcast.PieceFlags // of rest
 	header   moldcast.Header     // of rest
 	datagram []byte
-	venue    venueMarks
+	venue    venueControls
 
-	heartbeats markFeed
+	heartbeats controlFeed
 	head       item // valid until the next advance
 	deferred   item // follows head if that is a heartbeat
 }
@@ -66,7 +66,7 @@ func (f *track) begin(clock *steady.Clock, first moldcast.Seq, since moldcast.St
 	f.encoder, _ = f.newEncoder() // New has checked the feed.
 	f.pos = first
 	if f.foreign() {
-		f.openMarks(since)
+		f.openControls(since)
 	}
 	f.src, err = clock.NewReader(f.open, first)
 	if err != nil {
@@ -105,14 +105,14 @@ func (f *track) advance() error {
 	return err
 }
 
-// read makes head the next packet, hole, end, or mark of a venue.
+// read makes head the next packet, hole, end, or control packet of a venue.
 func (f *track) read() error {
 	if err := f.fill(); err != nil {
 		return err
 	}
 	f.head = item{Range: moldcast.Range{First: f.pos, Next: f.pos}, stream: uint16(f.index), time: f.time, offset: f.src.Offset()}
-	if f.venue.Marks != nil && f.pos >= f.holeEnd {
-		if found, err := f.readMark(); found || err != nil {
+	if f.venue.Controls != nil && f.pos >= f.holeEnd {
+		if found, err := f.readControl(); found || err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // This file has what only the recordings of other feeds than MoldUDP64 need.
 
 // Native reports whether s is sent in the packets of a venue that does not use
-// MoldUDP64. Such a stream has all recorded marks, and no generated heartbeats.
+// MoldUDP64. Such a stream has all recorded control packets, and no generated heartbeats.
 func (s *Stream) Native() bool { return s.foreign() && !s.Convert }
 
 func (s *Stream) foreign() bool { return s.View != nil && s.View.Feed().Name != moldcast.DefaultFeed }
@@ -23,35 +23,35 @@ func (s *Stream) newEncoder() (*feed.Encoder, error) {
 	return feed.NewEncoder(s.View.Feed(), s.Session)
 }
 
-// venueMarks selects the marks of a track.
-type venueMarks struct {
-	*feed.Marks // nil for a MoldUDP64 recording
+// venueControls selects the control packets of a track.
+type venueControls struct {
+	*feed.Controls // nil for a MoldUDP64 recording
 
 	first        moldcast.Seq   // where the track began
-	since, until moldcast.Stamp // bound the marks before first and after the range; 0 is no bound
-	latest       moldcast.Stamp // of the previous packet or mark
+	since, until moldcast.Stamp // bound the control packets before first and after the range; 0 is no bound
+	latest       moldcast.Stamp // of the previous packet or control packet
 }
 
-// openMarks begins at f.pos. After a seek, since is its time.
-func (f *track) openMarks(since moldcast.Stamp) {
+// openControls begins at f.pos. After a seek, since is its time.
+func (f *track) openControls(since moldcast.Stamp) {
 	held, from := f.View.Extent(), f.pos
 	if since == 0 && from > held.First {
 		since = math.MaxInt64
 	} else if from <= held.First {
 		from = 0
 	}
-	marks := feed.NewMarks(len(f.View.Groups()), func() feed.MarkCursor { return f.marks(from) })
-	f.venue = venueMarks{Marks: marks, first: f.pos, since: since, until: f.Until}
+	controls := feed.NewControls(len(f.View.Groups()), func() feed.ControlCursor { return f.controls(from) })
+	f.venue = venueControls{Controls: controls, first: f.pos, since: since, until: f.Until}
 	if f.Until == 0 && f.Range.Next < held.Next {
 		f.venue.until = math.MinInt64
 	}
 }
 
-// readMark makes head the next mark that is due before rest, or before the end.
-func (f *track) readMark() (found bool, err error) {
+// readControl makes head the next control packet that is due before rest, or before the end.
+func (f *track) readControl() (found bool, err error) {
 	v := &f.venue
 	for {
-		var m moldcast.Mark
+		var m moldcast.ControlPacket
 		switch {
 		case f.rest.Len() > 0:
 			m, found, err = v.Before(f.pos, f.time-f.head.offset)
@@ -69,7 +69,7 @@ func (f *track) readMark() (found bool, err error) {
 		case tooEarly || tooLate:
 		case m.Kind == moldcast.End: // The end of the range sends it, if the feed has one.
 		case f.encoder != nil:
-			f.datagram = f.encoder.AppendMark(f.datagram[:0], m)
+			f.datagram = f.encoder.AppendControl(f.datagram[:0], m)
 			f.head.kind = heartbeat
 			f.head.data = f.datagram
 			f.head.time = f.timeOf(m)
@@ -84,9 +84,9 @@ func (f *track) readMark() (found bool, err error) {
 	}
 }
 
-// timeOf returns when a mark is sent: between the previous item and the next received packet.
-// A repaired piece has only an estimated time, so it waits for the mark.
-func (f *track) timeOf(m moldcast.Mark) moldcast.Stamp {
+// timeOf returns when a control packet is sent: between the previous item and the next received packet.
+// A repaired piece has only an estimated time, so it waits for the control packet.
+func (f *track) timeOf(m moldcast.ControlPacket) moldcast.Stamp {
 	at := m.Stamp + f.head.offset
 	if f.rest.Len() > 0 && f.flags&moldcast.Repaired == 0 {
 		at = min(at, f.time)
@@ -109,5 +109,5 @@ func (f *track) encode() {
 
 // tooLong reports whether the next message is a venue's, and too long for MoldUDP64.
 func (f *track) tooLong() bool {
-	return f.venue.Marks != nil && f.rest.Fit(1, moldcast.MaxDatagram-moldcast.HeaderSize) == 0
+	return f.venue.Controls != nil && f.rest.Fit(1, moldcast.MaxDatagram-moldcast.HeaderSize) == 0
 }

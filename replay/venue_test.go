@@ -50,7 +50,7 @@ func recordFeed(t *testing.T, a *store.Archive, channel string, f moldcast.Feed,
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Feed(f)
+	w.SetFeed(f)
 	framing, _ := feed.ByName(f.Name)
 	var p feed.Packet
 	var next moldcast.Seq
@@ -66,7 +66,7 @@ func recordFeed(t *testing.T, a *store.Archive, channel string, f moldcast.Feed,
 			next = p.Range().Next
 		}
 		if p.Kind != moldcast.Data {
-			w.Mark(moldcast.Mark{Kind: p.Kind, Next: next, Stamp: at, Line: d.line, Datagram: p.Datagram})
+			w.AddControl(moldcast.ControlPacket{Kind: p.Kind, Next: next, Stamp: at, Line: d.line, Datagram: p.Datagram})
 		} else if _, err := w.Append(moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: at, Arrival: at, Header: p.Header}); err != nil {
 			t.Fatal(err)
 		}
@@ -154,7 +154,7 @@ func TestVenueGetsItsOwnDatagramsAndNoOthers(t *testing.T) {
 	}
 }
 
-func TestSeekContinuesWithTheMarksAfterItsTime(t *testing.T) {
+func TestSeekContinuesWithTheControlsAfterItsTime(t *testing.T) {
 	s := cboeDay(t)
 	bubble(t, func(t *testing.T) {
 		var out []string
@@ -177,7 +177,7 @@ func TestImpairmentLogNamesAVenuesPackets(t *testing.T) {
 	equal(t, "lost", lost, []string{"1 0", "1 2", "3 1", "4 0", "4 1"})
 }
 
-func TestRecordingWithOnlyMarksIsReplayed(t *testing.T) {
+func TestRecordingWithOnlyControlsIsReplayed(t *testing.T) {
 	s := recordFeed(t, newArchive(t), "cboe.1", cboe, arrival{0, 0, pitch(0, "u")}, arrival{3000, 0, pitch(0, "v")})
 	if got, _ := tapped(t, Config{Streams: []Stream{s}}); got != "0:0u 3000:0v" {
 		t.Error(got)

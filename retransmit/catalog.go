@@ -60,10 +60,10 @@ func (c *Catalog) Lookup(name moldcast.Session) (View, bool) {
 	return nil, false
 }
 
-// IsLoaded implements Shelf.
+// IsLoaded implements SessionLoader.
 func (c *Catalog) IsLoaded(name moldcast.Session) bool { return c.archive.IsFollowed(name) }
 
-// Load implements Shelf.
+// Load implements SessionLoader.
 func (c *Catalog) Load(name moldcast.Session) { c.archive.FollowNamed(name) }
 
 // Recording implements Recordings. There is a current session only if the

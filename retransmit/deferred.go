@@ -167,7 +167,7 @@ func (j *job) run(ctx context.Context) {
 // load loads the session, or waits for the job that does.
 func (j *job) load() {
 	_, _, _ = j.server.deferred.blocks.Do(j.Session.String(), func() (any, error) {
-		j.server.cfg.Sessions.(Shelf).Load(j.Session)
+		j.server.cfg.Sessions.(SessionLoader).Load(j.Session)
 		return nil, nil
 	})
 	j.view, j.outcome = j.server.lookUpLoaded(&j.out[0], j.request)

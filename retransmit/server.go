@@ -48,8 +48,8 @@ type Sessions interface {
 	Lookup(s moldcast.Session) (View, bool)
 }
 
-// A Shelf is a Sessions that keeps only some sessions in memory.
-type Shelf interface {
+// A SessionLoader is a Sessions that keeps only some sessions in memory.
+type SessionLoader interface {
 	// IsLoaded reports whether the result of Lookup is final. It must not wait.
 	IsLoaded(moldcast.Session) bool
 
@@ -71,15 +71,15 @@ func Listen(addr netip.AddrPort, log *slog.Logger) (*mcast.Conn, error) {
 
 // Config configures a Server. Only Conn and Sessions are required.
 type Config struct {
-	Conn     mcast.Socket // Run closes it
-	Sessions Sessions
-	Admit    admit.Config
-	Upstream Upstream
-	Witness  Witness
-	MTU      int // of an answer's IPv4 packet: 128..65535 bytes, default 1500
-	Cores    int // that may decode old messages at the same time; at least 4 reads always may
-	Clock    mcast.Clock
-	Log      *slog.Logger
+	Conn        mcast.Socket // Run closes it
+	Sessions    Sessions
+	Admit       admit.Config
+	Upstream    Upstream
+	RequestHook RequestHook
+	MTU         int // of an answer's IPv4 packet: 128..65535 bytes, default 1500
+	Cores       int // that may decode old messages at the same time; at least 4 reads always may
+	Clock       mcast.Clock
+	Log         *slog.Logger
 }
 
 // Server answers requests. One goroutine answers from memory, without waiting
@@ -181,7 +181,7 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 
 // lookUp finds the take of a request, and answers from memory. The View is nil unless the take is loaded.
 func (s *Server) lookUp(out *mcast.Datagram, r request) (View, outcome) {
-	if shelf, ok := s.cfg.Sessions.(Shelf); ok && !shelf.IsLoaded(r.Session) {
+	if loader, ok := s.cfg.Sessions.(SessionLoader); ok && !loader.IsLoaded(r.Session) {
 		return nil, outcome{why: onDisk}
 	}
 	return s.lookUpLoaded(out, r)
@@ -291,7 +291,7 @@ func hidesDiscontinuity(v View, packet []byte, first moldcast.Seq, cold bool) bo
 
 // count records the final outcome of a request. It reports whether there is an answer to send.
 func (s *Server) count(now moldcast.Instant, r request, o outcome) bool {
-	if !s.cfg.Witness.Permits(o.exchange(r)) && o.why == NoReason {
+	if !s.cfg.RequestHook.Permits(o.exchange(r)) && o.why == NoReason {
 		o.why = SendFailed
 	}
 	switch {

@@ -86,7 +86,7 @@ func (v venueTake) write(t *testing.T, a *store.Archive, name string) *store.Vie
 	channel, session, _ := strings.Cut(name, "/")
 	w, err := a.RecordNew(channel, testSession(t, session))
 	must(t, err)
-	w.Feed(v.Feed)
+	w.SetFeed(v.Feed)
 	for _, p := range v.pieces {
 		_, err := w.Append(p)
 		must(t, err)

@@ -229,7 +229,7 @@ func (r *run) describe(unwritten bool) (entry journal.SlotRun) {
 		if rec := h.recording; unwritten && rec != nil {
 			entry.First = ledger.Lowest(entry.First, rec.refused.First)
 			entry.Refused = max(l.Limit(), rec.refused.Next, 1)
-			entry.Unsequenced += rec.unenteredMarks
+			entry.Unsequenced += rec.unenteredControls
 		}
 	})
 	return entry

@@ -55,7 +55,7 @@ func drawStep(t *rapid.T, d *Disk, a *store.Archive) {
 		return
 	}
 	r := Must(a.Record(ref))
-	r.Feed(feeds[channel])
+	r.SetFeed(feeds[channel])
 	if step == "message" {
 		_, _, head := r.Watermarks()
 		p := Packet(ref, max(head, 1), max(head, 1)+1)
@@ -63,7 +63,7 @@ func drawStep(t *rapid.T, d *Disk, a *store.Archive) {
 		Must(r.Append(p))
 	} else {
 		kinds := map[string]moldcast.Kind{"heartbeat": moldcast.Heartbeat, "unsequenced": moldcast.Unsequenced}
-		r.Mark(moldcast.Mark{Kind: kinds[step], Stamp: at, Datagram: []byte("packet")})
+		r.AddControl(moldcast.ControlPacket{Kind: kinds[step], Stamp: at, Datagram: []byte("packet")})
 	}
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
 }
@@ -296,7 +296,7 @@ func TestHeartbeatsOfTheEveningBeforeDoNotHideYesterday(t *testing.T) {
 	padLog(a)
 	record("FIRST", message(12))
 	record("SECOND", func(r *store.Recording) {
-		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Stamp: at(23), Datagram: []byte("beat")})
+		r.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Stamp: at(23), Datagram: []byte("beat")})
 	})
 	stores := d.Reader()
 	Must(stores.During("", 0, 0)) // This stores an index that knows only the heartbeat.

@@ -21,8 +21,8 @@ type Checked struct {
 
 	// Damaged lists the messages of a segment that no other file holds intact. Damage in
 	// a journal is shared by its recordings, so View.JournalFaults reports it.
-	Damaged      []moldcast.Range
-	DamagedMarks uint64 // unsequenced packets
+	Damaged         []moldcast.Range
+	DamagedControls uint64 // unsequenced packets
 }
 
 // Unreadable describes messages of a file that fail their checksum.
@@ -32,7 +32,7 @@ func Unreadable(f File, r moldcast.Range, problem string) Fault {
 	return fault
 }
 
-// Check decodes all messages and marks of a file, without a cache. Damage becomes holes,
+// Check decodes all messages and control packets of a file, without a cache. Damage becomes holes,
 // and is no error. The error is ErrStale if the file was sealed or pruned meanwhile.
 func (f File) Check(ctx context.Context, m *background.Meter) (Checked, error) {
 	if f.State == InJournal {
@@ -46,7 +46,7 @@ func (r *run) check(ctx context.Context, m *background.Meter) (c Checked, err er
 	if err := r.each(ctx, func([]moldcast.Piece) error { return nil }); err != nil {
 		return c, err
 	}
-	c.DamagedMarks, err = r.openMarks().CountDamaged()
+	c.DamagedControls, err = r.openControls().CountDamaged()
 	return c, err
 }
 
@@ -96,7 +96,7 @@ func (s *storedSegment) hashAndDecode(ctx context.Context, m *background.Meter) 
 	return c, decoded, err
 }
 
-// decode returns the intact messages of the segment. It counts blocks and damaged marks in c.
+// decode returns the intact messages of the segment. It counts blocks and damaged control packets in c.
 func (s *storedSegment) decode(ctx context.Context, c *Checked, m *background.Meter) (decoded moldcast.Set, err error) {
 	unread := s.Size
 	t, err := segment.Open(s.open, s.Magic)
@@ -118,6 +118,6 @@ func (s *storedSegment) decode(ctx context.Context, c *Checked, m *background.Me
 		}
 	}
 	m.Add(uint64(max(unread, 0)))
-	c.DamagedMarks, err = s.openMarks(t).CountDamaged()
+	c.DamagedControls, err = s.openControls(t).CountDamaged()
 	return decoded, err
 }

@@ -108,7 +108,7 @@ func TestReadingsAloneWriteNothing(t *testing.T) {
 		Pass(3 * time.Minute)
 		Equal(t, "journals, latest reading", []any{d.Journals(), a.Health().Clock}, "[[] unsynchronized, maximum error unknown]")
 
-		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: 6})
+		r.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: 6})
 		Check(a.Seal(Ctx, nil))
 		Equal(t, "with a segment of heartbeats", Must(report.Show(a, Day1)).Clock, goodClock)
 	})
@@ -152,7 +152,7 @@ func TestEachSegmentKeepsTheSourceOfItsTimes(t *testing.T) {
 		a := d.Writer()
 		defer a.Close()
 		r := Must(a.Record(Day1))
-		r.Timed(timestamps)
+		r.SetTimestamps(timestamps)
 		for q := first; q < first+10; q++ {
 			p := Packet(Day1, q, q+1)
 			p.IsExact = q > first+2

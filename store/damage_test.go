@@ -256,18 +256,18 @@ func TestFlippedBitErasesNoRecordedLoss(t *testing.T) {
 	t.Parallel()
 	losses := map[string]func(*store.Recording){
 		"hole at the end": func(r *store.Recording) {
-			r.Hole(moldcast.Hole{Range: Between(151, 201), Reason: moldcast.Unrecoverable})
+			r.AddHole(moldcast.Hole{Range: Between(151, 201), Reason: moldcast.Unrecoverable})
 		},
 		"expected messages":  func(r *store.Recording) { r.Expect(201) },
-		"end after the head": func(r *store.Recording) { r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 201}) },
+		"end after the head": func(r *store.Recording) { r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 201}) },
 		"hole after a withdrawn end": func(r *store.Recording) {
-			r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 151})
+			r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 151})
 			Check(r.View().Archive().Flush(Ctx))
 			r.Withdraw()
 			r.Expect(201)
 		},
 		"earlier start":  func(r *store.Recording) { r.Start(1) },
-		"refused packet": func(r *store.Recording) { r.Mark(unsequenced(1, 1<<16)) },
+		"refused packet": func(r *store.Recording) { r.AddControl(unsequenced(1, 1<<16)) },
 	}
 	for name, lose := range losses {
 		for _, hasSegment := range []bool{false, true} {
@@ -336,7 +336,7 @@ func checkFlipsOfJournal(t *testing.T, base *Disk, name string, want verify.Reco
 		Equal(t, fmt.Sprint("the loss is kept after a flip at ", at), isKept, true)
 		for range 2 { // The second writer continues from the restored facts.
 			a := d.Writer()
-			Must(a.Record(Day1)).Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: 151})
+			Must(a.Record(Day1)).AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: 151})
 			Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
 			report := d.Verify()
 			after := report.Recordings[0]

@@ -47,7 +47,7 @@ type Info struct {
 
 	Feed     string `json:"feed"`           // the name of the framing
 	Unit     uint32 `json:"unit,omitempty"` // see moldcast.Feed
-	Row      string `json:"row,omitempty"`
+	Spec     string `json:"row,omitempty"`
 	LineCopy bool   `json:"line_copy,omitempty"`
 	moldcast.Provenance
 
@@ -88,7 +88,7 @@ func (i Info) Ref() Ref {
 
 // Properties describes the feed. Of an unknown feed it has only the name.
 func (i Info) Properties() feed.Properties {
-	framing, err := feed.Of(moldcast.Feed{Name: i.Feed, Row: i.Row})
+	framing, err := feed.Of(moldcast.Feed{Name: i.Feed, Spec: i.Spec})
 	if err != nil {
 		return feed.Properties{Name: i.Feed}
 	}

@@ -20,7 +20,7 @@ type Health struct {
 	Since    time.Time // when Err began, or else SealErr
 	Waiting  int64     // bytes in memory that are not written yet
 	Unsealed int       // finished journals that wait to be sealed
-	Dropped  uint64    // marks and notes that were refused
+	Dropped  uint64    // control packets and notes that were refused
 	Clock    Clock     // the latest reading of Options.HostClock
 
 	// StalledSince is zero unless the durable watermarks stand still, because the writer waits.

@@ -18,7 +18,7 @@ type holdings struct {
 	tail             journal.Tail
 	recording        *Recording // nil unless this Archive writes it
 	writtenElsewhere bool
-	prunedMarks      record.MarkTotals
+	prunedControls   record.ControlTotals
 	found            []Fault // see findings.go
 }
 
@@ -82,7 +82,7 @@ func (h *holdings) enterSegment(s *storedSegment) {
 
 // pruneSegment notes that a segment was removed, together with its damage.
 func (h *holdings) pruneSegment(s *storedSegment) {
-	h.prunedMarks.Include(s.Marks)
+	h.prunedControls.Include(s.Controls)
 	for _, t := range s.Ranges {
 		h.pruneCopy(t.Seqs())
 	}

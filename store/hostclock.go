@@ -60,7 +60,7 @@ func (s *writeLoop) readClock() {
 
 // coverRecord notes the clock and the source of times before a record with messages or unsequenced packets.
 func (s *writeLoop) coverRecord(run uint16, rec record.Record) {
-	if rec.Kind == record.KindPackets || rec.MarkTotals().Unsequenced > 0 {
+	if rec.Kind == record.KindPackets || rec.ControlTotals().Unsequenced > 0 {
 		s.journal.runs[run].awaitsReading = true
 		s.noteClock(run, s.readings.writing)
 		s.noteTiming(run, rec)

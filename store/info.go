@@ -38,7 +38,7 @@ func (v *View) Info() Info {
 		},
 		PrunedMessages: l.Pruned.Count(), Segments: len(h.segments), Hold: hold, SupersededBy: l.SupersededBy,
 		Assessment: Assessment{Doubts: l.Remaining(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.Reach(&l.Synced) < l.Next()},
-		Feed:       cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, Row: l.Feed.Row, LineCopy: l.Feed.LineCopy, Provenance: h.provenance(),
+		Feed:       cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, Spec: l.Feed.Spec, LineCopy: l.Feed.LineCopy, Provenance: h.provenance(),
 	}
 	if h.writtenElsewhere && len(h.runs) > 0 {
 		if newest := h.runs[len(h.runs)-1]; newest.journal.Number > v.lastSegment.Load() {
@@ -125,39 +125,39 @@ func (h *holdings) state() State {
 // sumFiles adds the totals of the runs and segments to i.
 func (h *holdings) sumFiles(i *Info) {
 	var bounds ledger.TimedRange
-	var marks record.MarkTotals
+	var controls record.ControlTotals
 	if l := &h.ledger; h.recording != nil && l.Pruned.Len() == 0 && l.Damaged.Len() == 0 {
 		bounds = l.Bounds // This includes the messages that are not written yet.
 	}
 	add := func(t *record.Totals, size int64, lost, damaged uint64) {
 		bounds.Include(t.Bounds)
-		marks.Include(t.Marks)
+		controls.Include(t.Controls)
 		i.BytesRaw += t.Raw
 		i.BytesDisk += uint64(size)
-		i.Unsequenced += t.Marks.Unsequenced - damaged
+		i.Unsequenced += t.Controls.Unsequenced - damaged
 		i.UnsequencedLost += lost + damaged
 	}
 	for _, r := range h.runs {
-		add(&r.totals, r.size, r.notes.LostMarks, r.damagedMarks)
+		add(&r.totals, r.size, r.notes.LostControls, r.damagedControls)
 	}
 	for _, s := range h.segments {
 		if h.file(s.id()).Spare {
 			add(&record.Totals{Bounds: s.Bounds}, s.Size, 0, 0)
 		} else {
-			add(&s.Totals, s.Size, s.LostMarks, s.damagedMarks)
+			add(&s.Totals, s.Size, s.LostControls, s.damagedControls)
 		}
 	}
 	if h.ledger.Bounds.Next == 0 { // It has never had a message.
-		bounds.From, bounds.To = marks.From, marks.To
+		bounds.From, bounds.To = controls.From, controls.To
 	}
 	i.FirstTime, i.LastTime = bounds.From.TimeOrNil(), bounds.To.TimeOrNil()
 	if l := &h.ledger; l.Pruned.Len() > 0 && l.Bounds.From != 0 {
 		bounds = l.Bounds
 	}
-	marks.Include(h.prunedMarks)
-	all := h.ledger.LossTimes(marks.Announced)
+	controls.Include(h.prunedControls)
+	all := h.ledger.LossTimes(controls.Announced)
 	all.Add(bounds.From, bounds.To)
-	all.Include(marks.UnsequencedTimes)
+	all.Include(controls.UnsequencedTimes)
 	all.Include(h.LostTimes)
 	i.Earliest, i.Latest = all.From.TimeOrNil(), all.To.TimeOrNil()
 }

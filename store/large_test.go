@@ -50,17 +50,17 @@ func TestWhateverIsWrittenCanBeRead(t *testing.T) {
 		"gaps": func(a *store.Archive) { writeGaps(a, envtest.Size(1_000_000, 2000), func(*store.Recording, Seq) {}) },
 		"holes": func(a *store.Archive) {
 			writeGaps(a, envtest.Size(400_000, 2000), func(r *store.Recording, q Seq) {
-				r.Hole(moldcast.Hole{Range: moldcast.Only(q), Reason: moldcast.Unrecoverable})
+				r.AddHole(moldcast.Hole{Range: moldcast.Only(q), Reason: moldcast.Unrecoverable})
 			})
 		},
 		"fills from a long name": func(a *store.Archive) { // The full size exceeds one line.
 			writeGaps(a, envtest.Size(70_000, 1200), func(r *store.Recording, q Seq) {
-				r.Filled(store.Fill{FirstSeq: q - 1, LastSeq: q - 1, Source: strings.Repeat("s", 4000)})
+				r.AddFill(store.Fill{FirstSeq: q - 1, LastSeq: q - 1, Source: strings.Repeat("s", 4000)})
 			})
 		},
 		"unsequenced packets": func(a *store.Archive) {
 			writeGaps(a, envtest.Size(400_000, 2000), func(r *store.Recording, q Seq) {
-				r.Mark(moldcast.Mark{Kind: moldcast.Unsequenced, Next: q, Stamp: Stamp(q), Datagram: Message(Day1, 32)})
+				r.AddControl(moldcast.ControlPacket{Kind: moldcast.Unsequenced, Next: q, Stamp: Stamp(q), Datagram: Message(Day1, 32)})
 			})
 		},
 		"recordings with long names": func(a *store.Archive) {

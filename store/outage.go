@@ -51,7 +51,7 @@ func OutagesOf(views ...*View) (outages Outages) {
 			previous = f.View
 		}
 		if f.IsCaptured() { // A killed process has stored packets after its last counters.
-			alive = max(alive, f.Bounds.To, f.Marks.To)
+			alive = max(alive, f.Bounds.To, f.Controls.To)
 		}
 	}
 	return outages

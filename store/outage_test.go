@@ -13,7 +13,7 @@ func TestOnlyAnotherProcessExplainsAHoleByAnOutage(t *testing.T) {
 	defer a.Close()
 	capture := func(started, first, next moldcast.Seq) {
 		r := Must(a.Record(Day1))
-		r.Captured(Stamp(started), Stamp(first), Stamp(first), []byte("{}")) // Its last counters are lost.
+		r.AddCaptureStats(Stamp(started), Stamp(first), Stamp(first), []byte("{}")) // Its last counters are lost.
 		Fill(r, first, next)
 		Check(r.Close())
 		Check(a.Seal(Ctx, nil))

@@ -39,17 +39,17 @@ type Recording struct {
 	writer *writer
 
 	// The mutex of the View guards the rest.
-	lock         *disk.Lock // of the directory; nil after it was released
-	closed       bool
-	unwritten    unwritten
-	takenMarks   []byte            // the writer's until its next take; then the two buffers change places
-	refused      ledger.TimedRange // by Append, and not recorded yet
-	refusedMarks uint64            // unsequenced packets, likewise
-	refusedAt    time.Time         // when refused messages were last recorded
+	lock            *disk.Lock // of the directory; nil after it was released
+	closed          bool
+	unwritten       unwritten
+	takenControls   []byte            // the writer's until its next take; then the two buffers change places
+	refused         ledger.TimedRange // by Append, and not recorded yet
+	refusedControls uint64            // unsequenced packets, likewise
+	refusedAt       time.Time         // when refused messages were last recorded
 
-	unenteredMarks uint64         // unsequenced packets that no record of a journal counts yet
-	headShownAt    moldcast.Stamp // see showHead
-	mayHaveLoss    bool           // otherwise a packet need not look at the doubts
+	unenteredControls uint64         // unsequenced packets that no record of a journal counts yet
+	headShownAt       moldcast.Stamp // see showHead
+	mayHaveLoss       bool           // otherwise a packet need not look at the doubts
 
 	timestamps moldcast.Timestamps // see Timed
 }
@@ -59,7 +59,7 @@ type unwritten struct {
 	queued       bool  // the recording is in the queue of the writer
 	size         int64 // its part of what waits, with those packets
 	factsChanged bool
-	marks        []byte // encoded
+	controls     []byte // encoded
 	notes        []ledger.Notes
 }
 
@@ -241,9 +241,9 @@ func (r *Recording) recordRefusedIfDue(l *ledger.Ledger) {
 // recordRefused records that the refused messages exist. Otherwise a recording
 // would look complete while the disk is full.
 func (r *Recording) recordRefused(l *ledger.Ledger) {
-	if r.refusedMarks > 0 {
-		r.addNote(ledger.Notes{LostMarks: r.refusedMarks}, 0)
-		r.refusedMarks = 0
+	if r.refusedControls > 0 {
+		r.addNote(ledger.Notes{LostControls: r.refusedControls}, 0)
+		r.refusedControls = 0
 		r.refusedAt = time.Now()
 	}
 	refused := r.refused.Seqs()
@@ -272,10 +272,10 @@ func (r *Recording) enqueue(size int64) {
 // takeUnwritten passes what waits to the writer. The caller holds the mutex.
 func (r *Recording) takeUnwritten() unwritten {
 	taken := r.unwritten
-	r.unwritten = unwritten{marks: r.takenMarks[:0]}
-	r.takenMarks = taken.marks
-	if cap(taken.marks) > keptMarks {
-		r.takenMarks = nil
+	r.unwritten = unwritten{controls: r.takenControls[:0]}
+	r.takenControls = taken.controls
+	if cap(taken.controls) > keptControls {
+		r.takenControls = nil
 	}
 	return taken
 }
@@ -323,9 +323,9 @@ func (r *Recording) Start(first moldcast.Seq) {
 	})
 }
 
-// Hole records that a range is lost, and why. Its messages can still be
+// AddHole records that a range is lost, and why. Its messages can still be
 // appended later. A time of 0 means now.
-func (r *Recording) Hole(h moldcast.Hole) {
+func (r *Recording) AddHole(h moldcast.Hole) {
 	note := ledger.HoleNote{First: h.Range.First, Next: h.Range.Next, Reason: h.Reason, Time: h.Time}
 	if note.Time == 0 {
 		note.Time = r.view.archive.now()
@@ -348,24 +348,24 @@ func (r *Recording) Expect(next moldcast.Seq) {
 	})
 }
 
-// Mark records a packet that uses no sequence numbers, and copies its datagram of at
-// most 65,535 bytes. A mark that is refused counts in Health.Dropped. An unsequenced
+// AddControl records a packet that uses no sequence numbers, and copies its datagram of at
+// most 65,535 bytes. A control packet that is refused counts in Health.Dropped. An unsequenced
 // packet then also counts in Info.UnsequencedLost.
-func (r *Recording) Mark(m moldcast.Mark) {
+func (r *Recording) AddControl(m moldcast.ControlPacket) {
 	if m.Kind == moldcast.Data {
 		return
 	}
 	refused := r.writer.gate.Admit() != nil || len(m.Datagram) > record.MaxDatagram
 	r.update(func(l *ledger.Ledger) bool {
 		if m.Kind == moldcast.Unsequenced {
-			r.unenteredMarks++
+			r.unenteredControls++
 		}
 		if refused {
-			r.refuseMark(l, m)
+			r.refuseControl(l, m)
 		} else {
-			before := len(r.unwritten.marks)
-			r.unwritten.marks = record.AppendMark(r.unwritten.marks, m)
-			r.enqueue(int64(len(r.unwritten.marks) - before))
+			before := len(r.unwritten.controls)
+			r.unwritten.controls = record.AppendControl(r.unwritten.controls, m)
+			r.enqueue(int64(len(r.unwritten.controls) - before))
 			r.recordRefused(l)
 		}
 		if !m.Unnumbered && m.Next >= l.Limit() {
@@ -374,15 +374,15 @@ func (r *Recording) Mark(m moldcast.Mark) {
 		if m.Kind == moldcast.End && m.Next > l.End {
 			r.writer.noteEnd()
 		}
-		return l.AddMark(m)
+		return l.AddControl(m)
 	})
 }
 
-// refuseMark counts a mark that is not stored.
-func (r *Recording) refuseMark(l *ledger.Ledger, m moldcast.Mark) {
+// refuseControl counts a control packet that is not stored.
+func (r *Recording) refuseControl(l *ledger.Ledger, m moldcast.ControlPacket) {
 	r.writer.dropped.Add(1)
 	if m.Kind == moldcast.Unsequenced {
-		r.refusedMarks++
+		r.refusedControls++
 		r.recordRefusedIfDue(l)
 	}
 }
@@ -403,8 +403,8 @@ func (r *Recording) Supersede(by string) {
 	r.update(func(l *ledger.Ledger) bool { return !l.Ended() && set(&l.SupersededBy, by) })
 }
 
-// Lines records the multicast groups of the lines, in order.
-func (r *Recording) Lines(groups []string) {
+// SetLines records the multicast groups of the lines, in order.
+func (r *Recording) SetLines(groups []string) {
 	r.update(func(l *ledger.Ledger) bool {
 		changed := !slices.Equal(l.Groups, groups)
 		l.Groups = slices.Clone(groups)
@@ -412,9 +412,9 @@ func (r *Recording) Lines(groups []string) {
 	})
 }
 
-// Feed records from which packets the messages come. Only the first call for a
+// SetFeed records from which packets the messages come. Only the first call for a
 // recording counts, so that converted messages can fill its holes.
-func (r *Recording) Feed(f moldcast.Feed) {
+func (r *Recording) SetFeed(f moldcast.Feed) {
 	r.update(func(l *ledger.Ledger) bool { return l.Feed.Name == "" && set(&l.Feed, f) })
 }
 
@@ -448,9 +448,9 @@ func (r *Recording) SetProvenance(p moldcast.Provenance) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance, p) })
 }
 
-// Captured records the counters of a capture as a JSON document of at most
+// AddCaptureStats records the counters of a capture as a JSON document of at most
 // 64 KiB. A later call with the same beginning replaces them. The start of the process may be 0.
-func (r *Recording) Captured(started, began, until moldcast.Stamp, stats []byte) {
+func (r *Recording) AddCaptureStats(started, began, until moldcast.Stamp, stats []byte) {
 	if len(stats) > maxStats || !json.Valid(stats) {
 		r.writer.dropped.Add(1)
 		return
@@ -463,8 +463,8 @@ func (r *Recording) Captured(started, began, until moldcast.Stamp, stats []byte)
 	})
 }
 
-// Measured records the quality of the lines in one second. It records nothing while Append would fail.
-func (r *Recording) Measured(s measure.Second) {
+// AddLineStats records the quality of the lines in one second. It records nothing while Append would fail.
+func (r *Recording) AddLineStats(s measure.Second) {
 	if err := r.writer.gate.Admit(); err != nil {
 		return
 	}
@@ -475,9 +475,9 @@ func (r *Recording) Measured(s measure.Second) {
 	})
 }
 
-// Filled records from where a repair or an import has obtained messages. It sets the node,
+// AddFill records from where a repair or an import has obtained messages. It sets the node,
 // and a time that is zero. A later call for an import with the same source and time replaces it.
-func (r *Recording) Filled(f Fill) {
+func (r *Recording) AddFill(f Fill) {
 	f.Node = r.writer.opts.Node
 	if f.Time.IsZero() {
 		f.Time = r.view.archive.now().Time()

@@ -30,8 +30,8 @@ type run struct {
 	factsAt int64
 	// durable is the watermark in the slot while another process writes the run.
 	durable moldcast.Seq
-	// damagedMarks is the part of totals.Marks.Unsequenced that cannot be read.
-	damagedMarks uint64
+	// damagedControls is the part of totals.Controls.Unsequenced that cannot be read.
+	damagedControls uint64
 }
 
 // attach begins the run of a recording in a journal.
@@ -76,7 +76,7 @@ func (r *run) Enter(at int64, rec record.Record) {
 	if !ok {
 		return
 	}
-	marks := rec.MarkTotals()
+	controls := rec.ControlTotals()
 	isNew := false // It is not if a seal has counted it, or the damaged messages that it replaces.
 	r.view.locked(func(h *holdings) {
 		if r.sealed {
@@ -85,13 +85,13 @@ func (r *run) Enter(at int64, rec record.Record) {
 		switch rec.Kind {
 		case record.KindPackets:
 			r.addPackets(h, rec)
-		case record.KindMarks:
-			r.totals.Marks.Include(marks)
+		case record.KindControls:
+			r.totals.Controls.Include(controls)
 		case record.KindNotes:
 			r.addNotes(h, at, notes)
 		}
 		if w := h.recording; w != nil && r.journal.own {
-			w.unenteredMarks -= min(w.unenteredMarks, marks.Unsequenced+notes.LostMarks)
+			w.unenteredControls -= min(w.unenteredControls, controls.Unsequenced+notes.LostControls)
 		}
 		r.size += rec.Size()
 		r.index.Add(rec.Kind, rec.TimedRange, record.Span{At: at, End: at + rec.Size()})
@@ -205,7 +205,7 @@ func (r *run) markDamaged(ranges []moldcast.Range) {
 
 // count returns what the run has now. The caller holds the mutex.
 func (r *run) count() journal.Count {
-	return journal.Count{Messages: r.totals.Messages, Unsequenced: r.totals.Marks.Unsequenced + r.notes.LostMarks}
+	return journal.Count{Messages: r.totals.Messages, Unsequenced: r.totals.Controls.Unsequenced + r.notes.LostControls}
 }
 
 // setDurable notes how far another process has made the recording durable.
@@ -236,8 +236,8 @@ func (r *run) reconcile(h journal.Header, synced journal.SlotRun, beyondSync jou
 		found := r.count()
 		mayYetBeWritten := h.Growing && synced.Refused != 0
 		if unsequenced := found.Unsequenced - beyondSync.Unsequenced; unsequenced < synced.Unsequenced && !mayYetBeWritten {
-			r.totals.Marks.Unsequenced += synced.Unsequenced - unsequenced
-			r.damagedMarks += synced.Unsequenced - unsequenced
+			r.totals.Controls.Unsequenced += synced.Unsequenced - unsequenced
+			r.damagedControls += synced.Unsequenced - unsequenced
 		}
 		// If no synced message is missing, the open gaps are not damage.
 		if found.Messages-beyondSync.Messages < synced.Messages {

@@ -160,7 +160,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 	if err != nil {
 		return s, err
 	}
-	if err := r.openMarks().Each(w.AddMarks); err != nil {
+	if err := r.openControls().Each(w.AddControls); err != nil {
 		return s, err
 	}
 	if err := r.journal.scanner.EachUnknown(slices.Index(r.journal.runs, r), w.AddUnknown); err != nil {
@@ -169,7 +169,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 	var notes ledger.Notes
 	v.locked(func(*holdings) {
 		notes = r.notes
-		notes.LostMarks += r.damagedMarks
+		notes.LostControls += r.damagedControls
 	})
 	w.Seal.LineSeconds = r.counts.LineSeconds()
 	err = w.AddSeal(notes)
@@ -202,7 +202,7 @@ func (r *run) compareTable(ctx context.Context, name string, m record.Magic) err
 	if err := r.each(ctx, c.Pieces); err != nil {
 		return err
 	}
-	if err := r.openMarks().Each(c.Marks); err != nil {
+	if err := r.openControls().Each(c.Controls); err != nil {
 		return err
 	}
 	_, err = segment.ReadSeal(open)

@@ -35,9 +35,9 @@ type storedSegment struct {
 	loaded time.Time
 
 	// The mutex of the View guards the rest.
-	damaged      moldcast.Set
-	damagedMarks uint64         // the part of Marks.Unsequenced that cannot be read
-	knownUpTo    moldcast.Stamp // a file that was placed after this time may have other damage
+	damaged         moldcast.Set
+	damagedControls uint64         // the part of Controls.Unsequenced that cannot be read
+	knownUpTo       moldcast.Stamp // a file that was placed after this time may have other damage
 }
 
 func (s *storedSegment) id() fileID { return fileID{s.rank, s.Number} }

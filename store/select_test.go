@@ -39,9 +39,9 @@ func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
 	record := func(name string, f moldcast.Feed, at moldcast.Stamp) {
 		channel, session, _ := strings.Cut(name, "/")
 		r := Must(a.Record(store.Ref{Channel: channel, Session: Must(moldcast.ParseSession(session)), Take: 1}))
-		r.Feed(f)
+		r.SetFeed(f)
 		if session == "IDLE" {
-			r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Stamp: at, Datagram: []byte("beat")})
+			r.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Stamp: at, Datagram: []byte("beat")})
 		} else {
 			Must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
 		}
@@ -102,7 +102,7 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 		Must(r.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
 	}
 	heartbeat := func(r *store.Recording, next moldcast.Seq, at moldcast.Stamp) {
-		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: next, Stamp: at})
+		r.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: next, Stamp: at})
 	}
 	begin := func(session string) *store.Recording {
 		return Must(a.Record(store.Ref{Channel: "c", Session: Must(moldcast.ParseSession(session)), Take: 1}))
@@ -112,7 +112,7 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 		"LOSS":    func(r *store.Recording) { heartbeat(r, 9, night) },
 		"DROP":    func(r *store.Recording) { r.AddDoubt(moldcast.Doubt{Reason: moldcast.Dropped, Time: night}) },
 		"UNSEQ": func(r *store.Recording) {
-			r.Mark(moldcast.Mark{Kind: moldcast.Unsequenced, Stamp: night, Datagram: []byte("x")})
+			r.AddControl(moldcast.ControlPacket{Kind: moldcast.Unsequenced, Stamp: night, Datagram: []byte("x")})
 		},
 
 		// These have no part of the day.
@@ -135,7 +135,7 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 	Check(lost.Close())
 
 	accepted := begin("ACCEPTED")
-	accepted.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: 1, Stamp: night, Datagram: []byte("x")})
+	accepted.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: 1, Stamp: night, Datagram: []byte("x")})
 	accepted.SettleDoubt(moldcast.Doubt{Reason: moldcast.Unexplained, Range: moldcast.Range{First: 1, Next: 2}, State: moldcast.Accepted})
 	Check(accepted.Close())
 

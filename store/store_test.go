@@ -58,7 +58,7 @@ func TestRandomOperationsMatchAModel(t *testing.T) {
 			},
 			"hole": func(t *rapid.T) {
 				x := draw(t)
-				r.Hole(moldcast.Hole{Range: x, Reason: moldcast.Unrecoverable})
+				r.AddHole(moldcast.Hole{Range: x, Reason: moldcast.Unrecoverable})
 				settled.Add(x)
 			},
 			"seal": func(*rapid.T) { Check(a.Seal(Ctx, nil)) },
@@ -128,21 +128,21 @@ func TestExtremePacketsAreStoredUnchanged(t *testing.T) {
 	})
 }
 
-func TestMarksSurviveSealing(t *testing.T) {
+func TestControlsSurviveSealing(t *testing.T) {
 	a := NewDisk().Writer()
 	defer a.Close()
 	r := Must(a.Record(Day1))
-	const marks = 10_000
-	for q := Seq(1); q <= marks; q++ {
-		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: q, Stamp: Stamp(q), Line: 1})
+	const controls = 10_000
+	for q := Seq(1); q <= controls; q++ {
+		r.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: q, Stamp: Stamp(q), Line: 1})
 	}
 	Check(a.Flush(Ctx))
-	c := r.View().Marks(50)
-	for q := Seq(50); q <= marks; q++ {
+	c := r.View().Controls(50)
+	for q := Seq(50); q <= controls; q++ {
 		if q == 100 {
 			Check(a.Seal(Ctx, nil))
 		}
-		Equal(t, "mark", Must(c.Next()), moldcast.Mark{Kind: moldcast.Heartbeat, Next: q, Stamp: Stamp(q), Line: 1})
+		Equal(t, "mark", Must(c.Next()), moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: q, Stamp: Stamp(q), Line: 1})
 	}
 	_, err := c.Next()
 	WantError(t, err, io.EOF)

@@ -14,10 +14,10 @@ const skewStep = 10 * time.Millisecond
 // impliedTiming needs no note. It stands for the host too, because only an import may add an offset to such times.
 var impliedTiming = Timing{Source: ledger.FromFile}
 
-// Timed records where the times of the appended packets are taken. Call it before the first
+// SetTimestamps records where the times of the appended packets are taken. Call it before the first
 // Append, and always with the same value. With a card or a switch, each stored packet that is
 // neither repaired nor Piece.IsExact counts in Timing.Inexact.
-func (r *Recording) Timed(t moldcast.Timestamps) {
+func (r *Recording) SetTimestamps(t moldcast.Timestamps) {
 	r.view.locked(func(*holdings) { r.timestamps = t })
 }
 

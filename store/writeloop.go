@@ -207,7 +207,7 @@ func (s *writeLoop) take(r *Recording) int64 {
 		taken = r.takeUnwritten()
 		s.timestamps = r.timestamps
 	})
-	s.records = record.AppendMarkRecords(s.records, taken.marks)
+	s.records = record.AppendControlRecords(s.records, taken.controls)
 	if taken.factsChanged {
 		s.records = slices.Insert(s.records, 0, factsRecord(r.view))
 	}

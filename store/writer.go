@@ -19,7 +19,7 @@ const (
 	tailOfOne = 8 << 20
 	tailOfAll = 64 << 20
 
-	keptMarks = 1 << 20 // bytes; a larger buffer of marks is freed after it was written
+	keptControls = 1 << 20 // bytes; a larger buffer of control packets is freed after it was written
 
 	sharedFlushes = 1024 // so many calls of Flush can share one sync
 )

@@ -22,12 +22,12 @@ const (
 
 // A channel receives the packets of one channel.
 type channel struct {
-	im      *importer
-	name    string
-	feed    feed.Properties
-	arbiter *arbiter.Arbiter
-	groups  []string // of the lines
-	marks   knownMarks
+	im       *importer
+	name     string
+	feed     feed.Properties
+	arbiter  *arbiter.Arbiter
+	groups   []string // of the lines
+	controls knownControls
 
 	now, nextPoll moldcast.Instant
 
@@ -44,7 +44,7 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 	if i := slices.IndexFunc(im.channels, func(c *channel) bool { return c.name == name && c.feed == props }); i >= 0 {
 		return im.channels[i]
 	}
-	c := &channel{im: im, name: name, feed: props, now: 1, marks: knownMarks{counts: map[uint64]markCount{}}}
+	c := &channel{im: im, name: name, feed: props, now: 1, controls: knownControls{counts: map[uint64]controlCount{}}}
 	c.arbiter = arbiter.New(arbiter.Config{
 		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Timeout: gap.Forever},
 	}, sink{c})

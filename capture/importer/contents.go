@@ -29,8 +29,8 @@ type Content struct {
 	numbers  moldcast.Set
 	from, to moldcast.Stamp
 
-	// These show whether the row of a feed finds the numbers.
-	isOfRow   bool
+	// These show whether the spec of a feed finds the numbers.
+	isOfSpec  bool
 	next      map[int]moldcast.Seq // of each line
 	jumps     uint64               // packets that do not continue their line
 	firstJump jump
@@ -57,7 +57,7 @@ func (c *channel) count(p *merge.Packet) {
 	if x == nil {
 		x = &Content{Channel: c.feed.Channel(c.name, p.Unit), Session: c.sessionOf(p).String(), Feed: c.feed.Name, from: p.Stamp}
 		x.Groups = append([]string{}, c.groups...)
-		x.isOfRow = c.feed.Row != ""
+		x.isOfSpec = c.feed.Spec != ""
 		x.next = map[int]moldcast.Seq{}
 		c.im.contents[key] = x
 	}
@@ -75,7 +75,7 @@ func (c *channel) count(p *merge.Packet) {
 	x.next[p.Line] = p.Range().Next
 }
 
-// noteFit says whether the numbers that a row has found continue each other. A wrong field often parses without an error.
+// noteFit says whether the numbers that a spec has found continue each other. A wrong field often parses without an error.
 func (r *Report) noteFit(x *Content) {
 	name := x.Channel + "/" + x.Session
 	where := fmt.Sprintf("%d of %d packets do not continue the numbers of their line; the first is frame %d, with %d in place of %d",
@@ -108,7 +108,7 @@ func (r *Report) addContents(contents map[contentKey]*Content) {
 		return cmp.Or(cmp.Compare(a.Channel, b.Channel), cmp.Compare(a.Session, b.Session))
 	})
 	for _, x := range r.Contents {
-		if x.isOfRow {
+		if x.isOfSpec {
 			r.noteFit(x)
 		}
 	}

@@ -89,13 +89,13 @@ func (t *take) noteAdded(packet moldcast.Range, stored int) {
 	if isFirst {
 		begun := *f
 		begun.Unfinished = true
-		t.Filled(begun) // storeOrigin replaces it, unless the import is killed.
+		t.AddFill(begun) // storeOrigin replaces it, unless the import is killed.
 	}
 }
 
 // storeOrigin stores with the recording what the last file has added.
 func (t *take) storeOrigin() {
 	if t.origin.fill.Imported > 0 {
-		t.Filled(t.origin.fill)
+		t.AddFill(t.origin.fill)
 	}
 }

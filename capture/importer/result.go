@@ -47,7 +47,7 @@ func (t *take) finish() error {
 	_, r.Ended = t.View().Ended()
 	for _, h := range r.HoleList {
 		if t.used && h.Time == 0 && h.Reason == moldcast.NotCaptured {
-			t.Hole(h)
+			t.AddHole(h)
 		}
 	}
 	if err := t.Recording.Close(); err != nil {

@@ -43,7 +43,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	channel, f := s.place(id.Unit)
 	if !s.feed.Dated() {
 		takes, err := s.im.archive.Takes(channel, id.Session)
-		return slices.DeleteFunc(takes, s.hasOtherRow), err
+		return slices.DeleteFunc(takes, s.hasOtherSpec), err
 	}
 	inFile, earlier := map[moldcast.Session]bool{id.Session: true}, map[moldcast.Session]bool{}
 	for midnight := range s.im.current.days {
@@ -74,10 +74,10 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	return found, err
 }
 
-// hasOtherRow reports whether a recording must not be continued, because it is read with another row.
-func (s sink) hasOtherRow(ref store.Ref) bool {
+// hasOtherSpec reports whether a recording must not be continued, because it is read with another spec.
+func (s sink) hasOtherSpec(ref store.Ref) bool {
 	v, err := s.im.archive.View(ref)
-	return err == nil && v.Feed().Row != s.feed.Row // Load reports the error.
+	return err == nil && v.Feed().Spec != s.feed.Spec // Load reports the error.
 }
 
 // storeSchemas runs before the first message, so that an interrupted import can be decoded too.
@@ -121,7 +121,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 				return nil, err
 			}
 			t = s.wrap(rec)
-			s.marks.unread = append(s.marks.unread, t)
+			s.controls.unread = append(s.controls.unread, t)
 		}
 		held := t.Held()
 		history := t.history()
@@ -146,7 +146,7 @@ func (s sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 		s.im.fail(err)
 		return nil, arbiter.ErrUnwanted
 	}
-	rec.Feed(f)
+	rec.SetFeed(f)
 	if cause != "" && rec.Ref().Take > 1 {
 		s.im.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
 			"channel", channel, "session", name, "take", rec.Ref().Take, "why", cause)
@@ -185,7 +185,7 @@ func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
 
 func (s sink) wrap(rec *store.Recording) *take {
 	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: s.im.archive}, channel: s.channel}
-	rec.Timed(s.im.Timestamps)
+	rec.SetTimestamps(s.im.Timestamps)
 	t.had = everHeld(rec.View())
 	s.im.takes = append(s.im.takes, t)
 	s.im.byRef[rec.Ref()] = t
@@ -222,12 +222,12 @@ func (t *take) history() merge.History {
 	return merge.History{From: from, To: to, Holds: t.holds, Place: t.place}
 }
 
-// timesOf returns the times of the first and the last message, or else that of the first mark, or 0.
+// timesOf returns the times of the first and the last message, or else that of the first control packet, or 0.
 func timesOf(v *store.View) (from, to moldcast.Stamp) {
 	if info := v.Info(); info.FirstTime != nil && info.LastTime != nil {
 		return moldcast.StampOf(*info.FirstTime), moldcast.StampOf(*info.LastTime)
 	}
-	m, _ := v.Marks(0).Next()
+	m, _ := v.Controls(0).Next()
 	return m.Stamp, m.Stamp
 }
 
@@ -270,7 +270,7 @@ func (t *take) line(number uint8) uint8 {
 				t.lines[n] = lineIn(&groups, group) + 1
 			}
 		}
-		t.Lines(groups)
+		t.SetLines(groups)
 	}
 	return t.lines[number] - 1
 }
@@ -281,16 +281,16 @@ func (t *take) AddSeqRegression(d moldcast.SeqRegression) {
 	t.Adapter.AddSeqRegression(d)
 }
 
-// Measured stores s with the take's own numbers for its lines. A file of messages
+// AddLineStats stores s with the take's own numbers for its lines. A file of messages
 // does not show what the lines have delivered, and invented times show no lag.
-func (t *take) Measured(s measure.Second) {
+func (t *take) AddLineStats(s measure.Second) {
 	if !t.channel.im.current.showsLines {
 		return
 	}
 	for i, l := range s.Lines {
 		s.Lines[i].Line = t.line(l.Line)
 	}
-	t.Adapter.Measured(s)
+	t.Adapter.AddLineStats(s)
 }
 
 // seqRegressions returns the stored denials with the channel's numbers for their lines.

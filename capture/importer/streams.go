@@ -51,7 +51,7 @@ type sighting struct {
 func (im *importer) findStreams(ctx context.Context) (*streams, error) {
 	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Known: map[netip.AddrPort]feed.Framing{}}
 	// A wrong field often gives the same number again and again. A dry run must report that as a misfit.
-	options.NoLoops = im.DryRun && cmp.Or[feed.Framing](im.Feed, feed.Raw{}).Properties().Row != ""
+	options.NoLoops = im.DryRun && cmp.Or[feed.Framing](im.Feed, feed.Raw{}).Properties().Spec != ""
 	for line, c := range im.Named {
 		options.Known[line] = cmp.Or(im.Feed, c.Feed)
 	}

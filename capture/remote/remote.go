@@ -136,8 +136,8 @@ func (r *Recording) Start(first moldcast.Seq) { r.change("Start", first) }
 // Expect records that the messages below next exist.
 func (r *Recording) Expect(next moldcast.Seq) { r.change("Expect", next) }
 
-// Mark records an End of Session.
-func (r *Recording) Mark(m moldcast.Mark) { r.change("Mark", m) }
+// AddControl records an End of Session.
+func (r *Recording) AddControl(m moldcast.ControlPacket) { r.change("Mark", m) }
 
 // AddDoubt records a doubt.
 func (r *Recording) AddDoubt(d moldcast.Doubt) { r.change("AddDoubt", d) }
@@ -148,8 +148,8 @@ func (r *Recording) EndDoubt(d moldcast.Doubt) { r.change("EndDoubt", d) }
 // SettleDoubt records that a doubt is proved or accepted.
 func (r *Recording) SettleDoubt(d moldcast.Doubt) { r.change("SettleDoubt", d) }
 
-// Filled records the source of some messages.
-func (r *Recording) Filled(f store.Fill) { r.change("Filled", f) }
+// AddFill records the source of some messages.
+func (r *Recording) AddFill(f store.Fill) { r.change("Filled", f) }
 
 // Close waits until all changes are durable. The capture continues.
 func (r *Recording) Close() error {

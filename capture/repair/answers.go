@@ -173,7 +173,7 @@ func (f *filler) append(p moldcast.Piece, hole moldcast.Hole) error {
 // recordSource stores from where the newest messages came.
 func (f *filler) recordSource(to *target) {
 	for _, r := range to.unrecorded.Ranges() {
-		f.w.Filled(store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: f.src.Name(), By: f.by})
+		f.w.AddFill(store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: f.src.Name(), By: f.by})
 	}
 	to.unrecorded.Clear()
 	f.logProgress()

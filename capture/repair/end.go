@@ -68,7 +68,7 @@ func (f *filler) adoptEnd(src *archiveSource) {
 	}
 	end, hasEnded := src.view.Ended()
 	if hasEnded && end >= f.w.View().Extent().Next {
-		f.w.Mark(moldcast.Mark{Kind: moldcast.End, Next: end, Stamp: last, Line: moldcast.AnswerLine})
+		f.w.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: end, Stamp: last, Line: moldcast.AnswerLine})
 	}
 	for _, d := range ours.Doubts {
 		if isLoss(d) && (hasEnded || last > d.Time) {
@@ -90,7 +90,7 @@ func (f *filler) adoptHead(ctx context.Context, src *server) error {
 	}
 	f.w.Expect(head.next)
 	if head.hasEnded {
-		f.w.Mark(moldcast.Mark{Kind: moldcast.End, Next: head.next, Stamp: cmp.Or(head.time, held.HeadTime), Line: moldcast.AnswerLine})
+		f.w.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: head.next, Stamp: cmp.Or(head.time, held.HeadTime), Line: moldcast.AnswerLine})
 	}
 	return nil
 }

@@ -20,11 +20,11 @@ type writer interface {
 	MayExtend() bool
 	Start(first moldcast.Seq)
 	Expect(next moldcast.Seq)
-	Mark(moldcast.Mark)
+	AddControl(moldcast.ControlPacket)
 	AddDoubt(moldcast.Doubt)
 	EndDoubt(moldcast.Doubt)
 	SettleDoubt(moldcast.Doubt)
-	Filled(store.Fill)
+	AddFill(store.Fill)
 	Close() error
 }
 

@@ -25,7 +25,7 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
-var venueFeeds = slices.AppendSeq([]string{"iex-tp", "memx", "cboe-pitch", "nyse-pillar", "cme-mdp3", "cta"}, maps.Keys(rowVenues))
+var venueFeeds = slices.AppendSeq([]string{"iex-tp", "memx", "cboe-pitch", "nyse-pillar", "cme-mdp3", "cta"}, maps.Keys(specVenues))
 
 // forFeeds runs a test for all feeds at once. These tests mostly wait, so they need not
 // count against the limit of parallel tests.
@@ -56,7 +56,7 @@ func captureTwoLines(t *testing.T, dir, feed string, args ...string) *twoLines {
 	p := Start(t, dir, Override([]string{"capture", "--feed", feed, "--line", "127.0.0.1:0", "--line", "127.0.0.2:0",
 		"--http", "127.0.0.1:0", "--sync", "5ms", "--gap-timeout", "1h", "--set", "heartbeat_interval=1m"}, args...)...)
 	ready := p.Event("ready")
-	c := &twoLines{Process: p, dir: dir, http: ready["http"].(string), channel: cmp.Or(rowVenues[feed].channel, "default"), lines: DialLines(t, ready)}
+	c := &twoLines{Process: p, dir: dir, http: ready["http"].(string), channel: cmp.Or(specVenues[feed].channel, "default"), lines: DialLines(t, ready)}
 	if feed == "cboe-pitch" {
 		c.channel = "default.17"
 	}
@@ -451,7 +451,7 @@ func TestRawRecordsAnyDatagramsOfEachLine(t *testing.T) {
 	var c *twoLines
 	sameDay(func() {
 		c = captureTwoLines(t, t.TempDir(), "raw")
-		for i, b := range [][]byte{{}, {}, {0}, Packet(7, 9), Packet(7, 9), bytes.Repeat([]byte{1}, moldcast.MaxDatagram), {0}, Mark(9, moldcast.EndCount), {}} {
+		for i, b := range [][]byte{{}, {}, {0}, Packet(7, 9), Packet(7, 9), bytes.Repeat([]byte{1}, moldcast.MaxDatagram), {0}, Control(9, moldcast.EndCount), {}} {
 			c.send(0, datagram{b, 1})
 			c.send(1, datagram{b[:len(b)/(1+i%2)], 1})
 			c.await()

@@ -78,11 +78,11 @@ func (a *attack) withPackets() {
 	nth := func(n int) []byte { return OtherPacket(moldcast.Seq(n+1), moldcast.Seq(n+2)) }
 	a.forge(9, 8*time.Millisecond, func(i int) []byte { return renamed(nth(i/256), fmt.Sprint("ALIVE", i%256)) })
 	a.forge(10, time.Millisecond, func(i int) []byte { return renamed(nth(i%17), fmt.Sprint("MANY", i/17)) })
-	a.forge(11, time.Second, func(int) []byte { return renamed(Mark(1, 0), "TEST") })
+	a.forge(11, time.Second, func(int) []byte { return renamed(Control(1, 0), "TEST") })
 	a.forge(12, time.Second, func(i int) []byte { return renamed(nth(i), time.Now().Format(time.DateOnly)) })
 	a.forge(13, time.Millisecond, nth)
 	a.forge(14, time.Millisecond, func(i int) []byte { return nth(150 * i) })
-	a.forge(15, 10*time.Millisecond, func(i int) []byte { return Mark(moldcast.Seq(1500*i+1), moldcast.EndCount) })
+	a.forge(15, 10*time.Millisecond, func(i int) []byte { return Control(moldcast.Seq(1500*i+1), moldcast.EndCount) })
 }
 
 // withHTTP adds clients that never read, and some that never finish their request.

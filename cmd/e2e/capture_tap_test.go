@@ -54,7 +54,7 @@ func TestTapStoresMirroredFramesWithTheTimesOfTheirSwitch(t *testing.T) {
 		}
 		WaitStatus(t, http, func(s map[string]any) bool { return Number(t, s, "messages") == messages })
 		WaitStatus(t, http, func(s map[string]any) bool { return s["sockets"].([]any)[0].(map[string]any)["tap"] == true })
-		send(messages+1, Mark(messages+1, moldcast.EndCount))
+		send(messages+1, Control(messages+1, moldcast.EndCount))
 		p.Exit(0)
 		m.WantSilence()
 		WantComplete(t, dir, messages+1)

@@ -31,17 +31,17 @@ func newVenue(feed string, first uint64) *venue {
 }
 
 func (v *venue) rollsOver() bool {
-	return v.feed != "iex-tp" && v.feed != "memx" && !rowVenues[v.feed].has64Bits
+	return v.feed != "iex-tp" && v.feed != "memx" && !specVenues[v.feed].has64Bits
 }
 
-func (v *venue) isRow() bool { return rowVenues[v.feed].channel != "" }
+func (v *venue) isRow() bool { return specVenues[v.feed].channel != "" }
 
 // message returns a new message with its length field. CTA's type has two letters.
 func (v *venue) message(typ uint16) []byte {
 	v.clock++
 	body := Message(nil, moldcast.Seq(v.clock))
 	if v.isRow() {
-		return v.rowMessage(typ, body)
+		return v.specMessage(typ, body)
 	}
 	n := uint16(len(body))
 	switch v.feed {
@@ -78,7 +78,7 @@ func (v *venue) packet(flag byte, seq uint64, messages ...[]byte) []byte {
 	body, count := bytes.Join(messages, nil), len(messages)
 	sent := 1_800_000_000e9 + v.clock*7_654_321
 	if v.isRow() {
-		return v.rowPacket(flag, seq, sent, messages)
+		return v.specPacket(flag, seq, sent, messages)
 	}
 	seconds, nanos := uint32(sent/1e9), uint32(sent%1e9)
 	switch v.feed {
@@ -114,7 +114,7 @@ type datagram struct {
 // numbered returns a packet that uses the next numbers.
 func (v *venue) numbered(flag byte, messages ...[]byte) datagram {
 	d := datagram{v.packet(flag, v.next, messages...), len(messages)}
-	if v.feed == "cme-mdp3" || rowVenues[v.feed].countsPackets {
+	if v.feed == "cme-mdp3" || specVenues[v.feed].countsPackets {
 		d.numbers = 1
 	}
 	for range d.numbers {

@@ -30,8 +30,8 @@ func withWrongArrivals(t *testing.T, dir string) (copied string) {
 	mustSucceed(t, err)
 	r, err := to.Record(refs[0])
 	mustSucceed(t, err)
-	r.Feed(v.Feed())
-	r.Timed(moldcast.Timestamps{Source: moldcast.FromHPT, Offset: -37 * time.Second})
+	r.SetFeed(v.Feed())
+	r.SetTimestamps(moldcast.Timestamps{Source: moldcast.FromHPT, Offset: -37 * time.Second})
 	for block, err := range v.Cursor(0).HeldBelow(t.Context(), v.Extent().Next) {
 		mustSucceed(t, err)
 		for _, p := range block {

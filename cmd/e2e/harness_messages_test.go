@@ -59,8 +59,8 @@ func Packet(first, next moldcast.Seq) []byte { return PacketOf(Message, first, n
 // BinaryFile returns the messages [first, next) in BinaryFILE framing, without an end marker.
 func BinaryFile(first, next moldcast.Seq) []byte { return AppendMessages(nil, Message, first, next) }
 
-// Mark returns a packet without messages: a heartbeat, or End of Session.
-func Mark(next moldcast.Seq, count uint16) []byte {
+// Control returns a packet without messages: a heartbeat, or End of Session.
+func Control(next moldcast.Seq, count uint16) []byte {
 	return moldcast.AppendHeader(nil, Session, next, count)
 }
 

@@ -54,12 +54,12 @@ func TestReplaySendsRecordedHeartbeatsAndRepairedMessages(t *testing.T) {
 		}
 		return span{from, time.Now()}
 	}
-	want := []string{string(Mark(1, 0))} // A replay starts with a heartbeat.
+	want := []string{string(Control(1, 0))} // A replay starts with a heartbeat.
 	for q := moldcast.Seq(1); q < lost; q++ {
 		send(step, Packet(q, q+1))
 		want = append(want, string(Packet(q, q+1)))
 	}
-	beats := []span{send(step, Mark(lost, 0)), send(step, Mark(lost, 0)), send(step, Mark(lost, 0))}
+	beats := []span{send(step, Control(lost, 0)), send(step, Control(lost, 0)), send(step, Control(lost, 0))}
 	send(2*step, Packet(lost+1, end))
 	p.Ended(end, lines...)
 	p.Exit(0)
@@ -74,10 +74,10 @@ func TestReplaySendsRecordedHeartbeatsAndRepairedMessages(t *testing.T) {
 	repaired := slices.Index(got, string(Packet(lost, lost+1)))
 	beatsBefore := min(max(repaired-len(want), 0), len(beats))
 	want = slices.Concat(want,
-		slices.Repeat([]string{string(Mark(lost, 0))}, beatsBefore),
+		slices.Repeat([]string{string(Control(lost, 0))}, beatsBefore),
 		[]string{string(Packet(lost, lost+1))},
-		slices.Repeat([]string{string(Mark(lost+1, 0))}, len(beats)-beatsBefore),
-		[]string{string(Packet(lost+1, end)), string(Mark(end, moldcast.EndCount))})
+		slices.Repeat([]string{string(Control(lost+1, 0))}, len(beats)-beatsBefore),
+		[]string{string(Packet(lost+1, end)), string(Control(end, moldcast.EndCount))})
 	if !slices.Equal(want, got) || !strings.Contains(out, `"heartbeats":4,`) {
 		t.Fatal(cmp.Diff(describe(want), describe(got)), out)
 	}

@@ -40,7 +40,7 @@ func TestTwoNodesSendOnlyWhatTheSpecificationDescribes(t *testing.T) {
 			}
 		}
 		if i%25 == 24 { // Only the heartbeat shows this loss of b.
-			_, _ = b.line.Write(Mark(q+20, 0))
+			_, _ = b.line.Write(Control(q+20, 0))
 			a.waitFor(int(q + 19 - 1000))
 			b.waitFor(int(q + 19))
 		}

@@ -373,7 +373,7 @@ func (d *delivered) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match
 	return merge.MatchOf(d.CompareRecent(first, m))
 }
 
-func (d *delivered) Mark(m moldcast.Mark) {
+func (d *delivered) AddControl(m moldcast.ControlPacket) {
 	if m.Kind == moldcast.End {
 		d.end = m.Next
 	}
@@ -405,7 +405,7 @@ func (d *delivered) countDoubt(sign int) {
 func (*delivered) AddSender(netip.Addr)                    {}
 func (*delivered) AddStaleSender(moldcast.StaleSender)     {}
 func (*delivered) AddSeqRegression(moldcast.SeqRegression) {}
-func (*delivered) Measured(measure.Second)                 {}
+func (*delivered) AddLineStats(measure.Second)             {}
 func (*delivered) Refuse(*merge.Packet)                    {}
 
 func (d *delivered) SetCurrent(current bool) {

@@ -271,9 +271,9 @@ func (p *Publisher) flush() {
 	p.mu.Lock()
 	p.sender.Flush()
 	p.collect(now)
-	if mark, due := p.sender.Poll(now, p.packet[:0]); due {
+	if control, due := p.sender.Poll(now, p.packet[:0]); due {
 		p.line.Flush(p.enqueue) // Otherwise the reordered packets would look lost.
-		p.enqueue(mark)
+		p.enqueue(control)
 	}
 	p.mu.Unlock()
 	p.send()

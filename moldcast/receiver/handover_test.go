@@ -9,14 +9,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// A forgetfulKeeper holds no socket.
-type forgetfulKeeper struct{}
+// A forgetfulFDStore holds no socket.
+type forgetfulFDStore struct{}
 
-func (forgetfulKeeper) Claim([]string) map[string]int { return nil }
-func (forgetfulKeeper) Keep(string, int)              {}
+func (forgetfulFDStore) Claim([]string) map[string]int { return nil }
+func (forgetfulFDStore) Keep(string, int)              {}
 
 func TestStopReadsTheLinesUntilTheCongestionIsOver(t *testing.T) {
-	line := mcast.ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0"), Keeper: forgetfulKeeper{}}
+	line := mcast.ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0"), FDStore: forgetfulFDStore{}}
 	inbox := must(mcast.OpenInboxes([][]mcast.ListenConfig{{line}}, mcast.UDPBackend))[0]
 	defer inbox.Close()
 	out := must(mcast.Dial(mcast.SendConfig{Addr: inbox.Line(0).Addr}))

@@ -77,14 +77,14 @@ func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
 func (t *take) Start(first moldcast.Seq)                     { t.first = first }
 func (t *take) Lose(r moldcast.Range, _ moldcast.HoleReason) { t.lost.Add(r) }
 func (*take) Room(moldcast.Seq) bool                         { return true }
-func (*take) Mark(moldcast.Mark)                             {}
+func (*take) AddControl(moldcast.ControlPacket)              {}
 func (*take) Withdraw()                                      {}
 func (*take) OpenDiscontinuity(moldcast.Doubt)               {}
 func (*take) EndDiscontinuity(moldcast.Doubt)                {}
 func (*take) AddSender(netip.Addr)                           {}
 func (*take) AddSeqRegression(moldcast.SeqRegression)        {}
 func (*take) AddStaleSender(moldcast.StaleSender)            {}
-func (*take) Measured(measure.Second)                        {}
+func (*take) AddLineStats(measure.Second)                    {}
 func (*take) Refuse(*merge.Packet)                           {}
 func (*take) SetCurrent(bool)                                {}
 func (*take) Close(_, _ *merge.Take)                         {}

@@ -356,7 +356,7 @@ func TestTimeAfterTheLastMessageNeedsAnEndOfSession(t *testing.T) {
 
 	d.store(100, 200)
 	d.want(rec, 199, "")
-	d.writer.Mark(moldcast.Mark{Kind: moldcast.End, Next: 201, Stamp: timeOf(201)})
+	d.writer.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 201, Stamp: timeOf(201)})
 	d.want(rec, 9000, "missing")
 	d.store(200, 201)
 	d.want(rec, 9000, "")

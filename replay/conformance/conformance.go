@@ -2,7 +2,7 @@
 // replays messages with one kind of fault, and judges the output and the requests.
 //
 //	tape ──▶ replay.Player ──▶ impair.Line ──▶ lo ──▶ handler ──▶ output
-//	  └────▶ replay.Space ───▶ servers ◀───────── Tap ──┘
+//	  └─▶ replay.RetransmitWindow ─▶ servers ◀─── Tap ──┘
 //
 // A suite runs the scenarios. In each run, a script plays one through a sender, a handler
 // follows the program under test, and a judge gives the verdict.

@@ -89,7 +89,7 @@ func (j *judge) noteReference() {
 func (j *judge) judgeRequests() finding {
 	h := j.handler
 	f := finding{upTo: math.MaxUint64}
-	switch unrequested, unanswered := j.sender.space.Owed(); {
+	switch unrequested, unanswered := j.sender.window.Owed(); {
 	case !unrequested.Empty():
 		f.seq = unrequested.First
 		f.text = fmt.Sprintf("the handler never requested %v", unrequested)

@@ -160,7 +160,7 @@ func sessionNames(s *suite, _ *plan) error {
 
 func packetOf(kind moldcast.Kind, name string) need {
 	return func(s *suite, p *plan) error {
-		if len(p.tape.mark(kind, p.tape.Next)) == 0 {
+		if len(p.tape.control(kind, p.tape.Next)) == 0 {
 			return skipped(s.Feed + " has no " + name)
 		}
 		return nil

@@ -17,10 +17,10 @@ import (
 // Service describes the servers of one scenario. They listen on Loopback, and
 // have no limits on rates or quotas.
 type Service struct {
-	Feed   string
-	Spaces Spaces
-	Images Images
-	Tap    *Tap // must wrap all sockets but those of the loops, which answer nothing
+	Feed    string
+	Windows Windows
+	Images  Images
+	Tap     *Tap // must wrap all sockets but those of the loops, which answer nothing
 
 	Schema     recovery.CMESchema
 	AnyChannel bool // The messages are generated, so the handler cannot know NYSE's product and channel.
@@ -31,21 +31,21 @@ type Service struct {
 	Snapshots   netip.AddrPort // CME's snapshot loop
 	Definitions netip.AddrPort // CME's other loop
 
-	// Witness sees each request before its answer is sent. If it returns false, that is lost.
+	// RequestHook sees each request before its answer is sent. If it returns false, that is lost.
 	// It may wait, to hold the answer back.
-	Witness func(Request) bool
+	RequestHook func(Request) bool
 }
 
-// Spaces has what each session of a scenario has sent, in the order of the sessions.
-type Spaces []*replay.Space
+// Windows has what each session of a scenario has sent, in the order of the sessions.
+type Windows []*replay.RetransmitWindow
 
 // Of returns nil for an unknown session.
-func (spaces Spaces) Of(session moldcast.Session) *replay.Space {
-	i := slices.IndexFunc(spaces, func(s *replay.Space) bool { return s.Session() == session })
+func (windows Windows) Of(session moldcast.Session) *replay.RetransmitWindow {
+	i := slices.IndexFunc(windows, func(s *replay.RetransmitWindow) bool { return s.Session() == session })
 	if i < 0 {
 		return nil
 	}
-	return spaces[i]
+	return windows[i]
 }
 
 // Server is a server of any protocol. Run closes its sockets.
@@ -69,8 +69,8 @@ func (r *run) serve() (requests, snapshots string, err error) {
 		return "", "", nil
 	}
 	service := Service{
-		Feed: s.Feed, Spaces: r.handler.requests.spaces, Images: s.imagesForServers(), Tap: r.sender.tap,
-		Schema: s.schema, AnyChannel: s.isGenerated, Witness: r.witness,
+		Feed: s.Feed, Windows: r.handler.requests.windows, Images: s.imagesForServers(), Tap: r.sender.tap,
+		Schema: s.schema, AnyChannel: s.isGenerated, RequestHook: r.requestHook,
 		Snapshots: s.groups.snapshots, Definitions: s.groups.definitions,
 	}
 	if s.hasAnswerGroup() {
@@ -105,8 +105,8 @@ func (r *run) startServer(open func(Service) (Server, error), service Service) (
 	return server.Addr().String(), nil
 }
 
-func (r *run) witness(request Request) (send bool) {
-	send = r.handler.requests.witness(request)
+func (r *run) requestHook(request Request) (send bool) {
+	send = r.handler.requests.requestHook(request)
 	r.sender.tap.awaitRelease()
 	return send
 }
@@ -119,8 +119,8 @@ const shownRequests = 3
 
 // requestLog follows the requests of one run.
 type requestLog struct {
-	spaces Spaces
-	seen   requestTotals // at the last refresh; the run owns it
+	windows Windows
+	seen    requestTotals // at the last refresh; the run owns it
 
 	mu        sync.Mutex
 	count     int
@@ -140,7 +140,7 @@ func newRequestLog(tapes ...*tape) *requestLog {
 	l := &requestLog{answered: map[moldcast.Session]*moldcast.Set{}}
 	for _, t := range tapes {
 		if t != nil {
-			l.spaces = append(l.spaces, replay.NewSpace(&replay.Stream{Session: t.session(), View: t.view, Range: t.Range}))
+			l.windows = append(l.windows, replay.NewRetransmitWindow(&replay.Stream{Session: t.session(), View: t.view, Range: t.Range}))
 			l.answered[t.session()] = new(moldcast.Set)
 		}
 	}
@@ -153,12 +153,12 @@ func (l *requestLog) loseAnswerWith(q moldcast.Seq) {
 	l.toLose = q
 }
 
-func (l *requestLog) witness(r Request) (send bool) {
+func (l *requestLog) requestHook(r Request) (send bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.count++
 	isInvalid := r.Wanted.Empty() && r.Refusal != "" && !r.IsSnapshot
-	if _, missing := l.spaces[0].Owed(); isInvalid && !missing.Empty() {
+	if _, missing := l.windows[0].Owed(); isInvalid && !missing.Empty() {
 		l.invalid++
 	} else {
 		l.invalid = 0
@@ -172,20 +172,20 @@ func (l *requestLog) witness(r Request) (send bool) {
 		l.toLose = 0
 		r.Answered = moldcast.Range{}
 	}
-	space := l.spaces.Of(r.Session)
-	if space != nil {
-		space.Requested(r.Wanted, r.Answered)
+	window := l.windows.Of(r.Session)
+	if window != nil {
+		window.Requested(r.Wanted, r.Answered)
 		l.answered[r.Session].Add(r.Answered)
 	}
 	if len(l.shown) < shownRequests {
-		if text := r.describe(space); !slices.Contains(l.shown, text) {
+		if text := r.describe(window); !slices.Contains(l.shown, text) {
 			l.shown = append(l.shown, text)
 		}
 	}
 	return send
 }
 
-func (r Request) describe(space *replay.Space) string {
+func (r Request) describe(window *replay.RetransmitWindow) string {
 	switch {
 	case r.IsSnapshot && r.Answered.Next > 0:
 		return fmt.Sprintf("a snapshot (the feed continues at %d)", r.Answered.Next)
@@ -193,7 +193,7 @@ func (r Request) describe(space *replay.Space) string {
 		return fmt.Sprintf("a snapshot or a symbol mapping (%s)", cmp.Or(r.Refusal, "answered"))
 	case r.Wanted.Empty():
 		return fmt.Sprintf("an invalid one (%s)", r.Refusal)
-	case space == nil:
+	case window == nil:
 		return fmt.Sprintf("%v of the wrong session %q", r.Wanted, r.Session[:])
 	case r.Refusal != "":
 		return fmt.Sprintf("%v (refused: %s)", r.Wanted, r.Refusal)

@@ -110,7 +110,7 @@ func (r *run) mayHaveBeenWorking() bool {
 		return !h.wasStuck
 	}
 	wasStopped := h.isJoined && h.hasTimedOut && h.exit == nil && r.early == ""
-	_, owed := r.sender.space.Owed()
+	_, owed := r.sender.window.Owed()
 	switch {
 	case !wasStopped:
 		return false

@@ -53,7 +53,7 @@ type sender struct {
 	lines   []*line
 
 	current        *tape
-	space          *replay.Space // of current
+	window         *replay.RetransmitWindow // of current
 	next           moldcast.Seq
 	faultAt        moldcast.Seq // see awaitFirstSnapshot
 	isLaterSession bool
@@ -90,7 +90,7 @@ func (s *sender) addLine(socket mcast.Socket, group netip.AddrPort) {
 func (s *sender) begin(t *tape) {
 	s.isLaterSession = s.current != nil
 	s.current = t
-	s.space = s.handler.requests.spaces.Of(t.session())
+	s.window = s.handler.requests.windows.Of(t.session())
 	s.moveTo(t.First)
 	s.ended = false
 	s.handler.output.expect(t)
@@ -99,8 +99,8 @@ func (s *sender) begin(t *tape) {
 // miss treats the first messages as sent, and as lost.
 func (s *sender) miss(first moldcast.Range) {
 	s.moveTo(max(s.next, first.Next))
-	s.space.Publish(s.next)
-	s.space.Drop(first)
+	s.window.Publish(s.next)
+	s.window.Drop(first)
 }
 
 func (s *sender) moveTo(next moldcast.Seq) {
@@ -124,7 +124,7 @@ func (s *sender) end() {
 	s.drain()
 	s.ended = true
 	s.heartbeat()
-	hasEnd := len(s.current.mark(moldcast.End, s.next)) > 0
+	hasEnd := len(s.current.control(moldcast.End, s.next)) > 0
 	if hasEnd && s.handler.isListening() && !s.isLaterSession {
 		s.tell(s.next, "End of Session was sent")
 	}
@@ -134,15 +134,15 @@ func (s *sender) end() {
 // heartbeat sends one, or repeats End of Session.
 func (s *sender) heartbeat() {
 	s.lastSent = time.Now()
-	mark := s.current.mark(moldcast.End, s.next)
-	if !s.ended || len(mark) == 0 {
-		mark = s.current.mark(moldcast.Heartbeat, s.next)
+	control := s.current.control(moldcast.End, s.next)
+	if !s.ended || len(control) == 0 {
+		control = s.current.control(moldcast.Heartbeat, s.next)
 	}
-	if len(mark) == 0 {
+	if len(control) == 0 {
 		return
 	}
 	for _, l := range s.lines {
-		l.emit(mark)
+		l.emit(control)
 	}
 }
 
@@ -198,7 +198,7 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	s.awaitRoom()
 	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.patience)
 	s.moveTo(messages.Next)
-	s.space.Publish(s.next)
+	s.window.Publish(s.next)
 	// With the real time, jitter would give another order in each run.
 	now := moldcast.Instant(messages.First-s.current.First) * moldcast.Instant(time.Second/rate)
 	passed := false
@@ -216,11 +216,11 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	isLast := s.next == s.current.Next
 	switch {
 	case passed:
-	case isLast && len(s.current.mark(moldcast.Heartbeat, s.next)) == 0:
+	case isLast && len(s.current.control(moldcast.Heartbeat, s.next)) == 0:
 		s.notef("The last packet was not dropped, because no heartbeat could show that.")
 		s.lines[0].emit(packet)
 	default:
-		s.space.Drop(messages)
+		s.window.Drop(messages)
 	}
 	s.awaitFirstSnapshot()
 }
@@ -330,7 +330,7 @@ func (s *sender) awaitRecovery(limit time.Duration) bool {
 }
 
 func (s *sender) hasRecovered() bool {
-	_, unanswered := s.space.Owed()
+	_, unanswered := s.window.Owed()
 	return unanswered.Empty()
 }
 

@@ -38,7 +38,7 @@ func (s *suite) record(f moldcast.Feed, session moldcast.Session, pieces []moldc
 	if err != nil {
 		return nil, err
 	}
-	w.Feed(f)
+	w.SetFeed(f)
 	t := &tape{view: w.View(), pieces: pieces}
 	for _, p := range pieces {
 		if _, err := w.Append(p); err != nil {
@@ -180,11 +180,11 @@ func (t *tape) encode(session moldcast.Session, p moldcast.Piece) []byte {
 	return t.encoder(session).Append(nil, &p)
 }
 
-// mark returns the heartbeat or the End of Session before a message, if the feed has one.
-func (t *tape) mark(kind moldcast.Kind, next moldcast.Seq) []byte {
+// control returns the heartbeat or the End of Session before a message, if the feed has one.
+func (t *tape) control(kind moldcast.Kind, next moldcast.Seq) []byte {
 	e := t.encoder(t.session())
 	if kind == moldcast.End {
-		return e.AppendMark(nil, moldcast.Mark{Kind: kind, Next: next})
+		return e.AppendControl(nil, moldcast.ControlPacket{Kind: kind, Next: next})
 	}
 	return e.AppendHeartbeat(nil, next, t.from(next).Header)
 }

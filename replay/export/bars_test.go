@@ -146,7 +146,7 @@ func TestOrdersAreDescribedInFull(t *testing.T) {
 // correctedDay is of NYSE, which alone corrects trades.
 func correctedDay(t *testing.T) (*books.Recording, moldcast.Range) {
 	return record(t, func(w *store.Recording) {
-		w.Feed(moldcast.Feed{Name: "nyse-pillar"})
+		w.SetFeed(moldcast.Feed{Name: "nyse-pillar"})
 		const symbol = 7
 		for i, m := range []struct {
 			code   uint16

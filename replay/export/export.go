@@ -23,7 +23,7 @@ type Config struct {
 
 	AsMoldUDP64 bool // convert the packets of another feed in pcap and pcapng
 
-	Range      moldcast.Range // It must overlap the recording, unless that has only marks. Its parts outside are holes.
+	Range      moldcast.Range // It must overlap the recording, unless that has only control packets. Its parts outside are holes.
 	AllowHoles bool           // skip missing and damaged messages instead of failing
 
 	// Group is the destination of all packets in pcap and pcapng. The default is
@@ -59,8 +59,8 @@ type exporter struct {
 	writer *capfile.MessageWriter
 	report Report
 
-	marks    *feed.Marks   // nil for a MoldUDP64 recording
-	encoder  *feed.Encoder // nil unless the export is native
+	controls *feed.Controls // nil for a MoldUDP64 recording
+	encoder  *feed.Encoder  // nil unless the export is native
 	datagram []byte
 }
 
@@ -102,7 +102,7 @@ func (x *exporter) run(ctx context.Context, w *capfile.MessageWriter) error {
 	if err := x.write(ctx); err != nil {
 		return fmt.Errorf("%v: %w", ref, err)
 	}
-	// Reading the marks has revealed the damaged ones.
+	// Reading the control packets has revealed the damaged ones.
 	if lost := x.view.Info().UnsequencedLost; lost > 0 && x.encoder != nil && !x.AllowHoles {
 		return fmt.Errorf("%v: %d unsequenced packets are lost or damaged; run `moldtape verify`; --allow-holes leaves them out", ref, lost)
 	}
@@ -147,7 +147,7 @@ func (x *exporter) write(ctx context.Context) error {
 	if err := x.skip(after, moldcast.NotCaptured, fmt.Sprintf("the recording ends at %d", held.Next-1)); err != nil {
 		return err
 	}
-	if err := x.writeLastMarks(ctx, held); err != nil {
+	if err := x.writeLastControls(ctx, held); err != nil {
 		return err
 	}
 	end, ended := x.view.Ended()
@@ -196,7 +196,7 @@ func (x *exporter) writeBlock(ctx context.Context, block []moldcast.Piece) error
 		x.report.Messages += uint64(msgs.Len())
 		x.report.Bytes += msgs.PayloadBytes()
 	}
-	if x.marks == nil {
+	if x.controls == nil {
 		x.report.Packets += uint64(len(block))
 		return x.writer.WriteBlock(block)
 	}

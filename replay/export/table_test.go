@@ -58,7 +58,7 @@ func record(t testing.TB, write func(*store.Recording)) (*books.Recording, moldc
 // The line "lost" leaves one out. Each message arrives 1 ns after its time. TIME@TIME adds a send time.
 func recordDEEP(t *testing.T, lines ...string) (*books.Recording, moldcast.Range) {
 	return record(t, func(w *store.Recording) {
-		w.Feed(moldcast.Feed{Name: "iex-tp", Unit: 1})
+		w.SetFeed(moldcast.Feed{Name: "iex-tp", Unit: 1})
 		for i, line := range lines {
 			var since, kind, symbol string
 			var size uint32

@@ -11,10 +11,10 @@ import (
 
 // This file writes the packets of feeds other than MoldUDP64.
 //
-// A mark belongs to the range that holds the message after it. The marks after the
-// last message belong to the range that reaches it. So adjacent ranges lose no mark.
+// A control packet belongs to the range that holds the message after it. The control packets after the
+// last message belong to the range that reaches it. So adjacent ranges lose no control packet.
 
-// Native reports whether the export of a feed has the venue's own packets, with its marks.
+// Native reports whether the export of a feed has the venue's own packets, with its control packets.
 func (c *Config) Native(f moldcast.Feed) bool {
 	return f.Name != moldcast.DefaultFeed && c.Format.HasFrames() && !c.AsMoldUDP64
 }
@@ -25,19 +25,19 @@ func (x *exporter) openVenue() (err error) {
 		return nil
 	}
 	if from <= x.view.Extent().First {
-		from = 0 // Marks may precede all numbers.
+		from = 0 // Control packets may precede all numbers.
 	}
-	x.marks = feed.NewMarks(len(x.view.Groups()), func() feed.MarkCursor { return x.view.Marks(from) })
+	x.controls = feed.NewControls(len(x.view.Groups()), func() feed.ControlCursor { return x.view.Controls(from) })
 	if x.Native(f) {
 		x.encoder, err = feed.NewEncoder(f, x.view.Ref().Session)
 	}
 	return err
 }
 
-// writePiece writes p after the marks that precede it.
+// writePiece writes p after the control packets that precede it.
 func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 	for p.Msgs.Len() > 0 {
-		if err := x.writeMarks(ctx, p.First, p.Time); err != nil {
+		if err := x.writeControls(ctx, p.First, p.Time); err != nil {
 			return err
 		}
 		if x.encoder == nil {
@@ -48,7 +48,7 @@ func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 			return nil
 		}
 		x.report.Packets++
-		part := p.Cut(min(x.encoder.Fit(&p), x.marks.Fit(&p)))
+		part := p.Cut(min(x.encoder.Fit(&p), x.controls.Fit(&p)))
 		x.datagram = x.encoder.Append(x.datagram[:0], &part)
 		if err := x.writer.WriteDatagram(part.Time, x.datagram); err != nil {
 			return fmt.Errorf("message %d: %w", part.First, err)
@@ -57,22 +57,22 @@ func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 	return nil
 }
 
-// writeLastMarks writes the marks of the range that follow its last piece.
-func (x *exporter) writeLastMarks(ctx context.Context, held moldcast.Range) error {
+// writeLastControls writes the control packets of the range that follow its last piece.
+func (x *exporter) writeLastControls(ctx context.Context, held moldcast.Range) error {
 	if x.Range.Next < held.Next {
-		return x.writeMarks(ctx, x.Range.Next-1, math.MaxInt64)
+		return x.writeControls(ctx, x.Range.Next-1, math.MaxInt64)
 	}
-	return x.writeMarks(ctx, math.MaxUint64, math.MaxInt64)
+	return x.writeControls(ctx, math.MaxUint64, math.MaxInt64)
 }
 
-// writeMarks writes the marks before a piece. If the format cannot hold them, it only counts them.
-func (x *exporter) writeMarks(ctx context.Context, first moldcast.Seq, at moldcast.Stamp) error {
-	for x.marks != nil {
-		m, ok, err := x.marks.Before(first, at)
+// writeControls writes the control packets before a piece. If the format cannot hold them, it only counts them.
+func (x *exporter) writeControls(ctx context.Context, first moldcast.Seq, at moldcast.Stamp) error {
+	for x.controls != nil {
+		m, ok, err := x.controls.Before(first, at)
 		if !ok {
 			return err
 		}
-		if err := x.writeMark(m); err != nil {
+		if err := x.writeControl(m); err != nil {
 			return err
 		}
 		if err := ctx.Err(); err != nil {
@@ -82,7 +82,7 @@ func (x *exporter) writeMarks(ctx context.Context, first moldcast.Seq, at moldca
 	return nil
 }
 
-func (x *exporter) writeMark(m moldcast.Mark) error {
+func (x *exporter) writeControl(m moldcast.ControlPacket) error {
 	switch {
 	case m.Kind == moldcast.End:
 		if end, _ := x.view.Ended(); end != m.Next {
@@ -96,7 +96,7 @@ func (x *exporter) writeMark(m moldcast.Mark) error {
 	if x.encoder == nil {
 		return nil
 	}
-	x.datagram = x.encoder.AppendMark(x.datagram[:0], m)
+	x.datagram = x.encoder.AppendControl(x.datagram[:0], m)
 	if len(x.datagram) == 0 {
 		return nil
 	}

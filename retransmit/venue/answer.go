@@ -22,7 +22,7 @@ type answer struct {
 	wanted moldcast.Range
 	pieces []moldcast.Piece // in order, within wanted
 
-	lost bool // The Witness withholds the packets.
+	lost bool // The RequestHook withholds the packets.
 }
 
 // request describes a for the statistics.
@@ -92,13 +92,13 @@ func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error
 	return a, nil
 }
 
-// show passes an answer to the Witness. Refusals reach it through count.
+// show passes an answer to the RequestHook. Refusals reach it through count.
 func (s *Server) show(a *answer) {
 	x := retransmit.Exchange{Session: a.rec.View.Ref().Session, Wanted: a.wanted, Answered: a.held().Intersect(a.wanted), Why: retransmit.NoReason}
 	if a.lost {
 		x.Answered = moldcast.Range{} // It shares the fate of an earlier range in the same request.
 	}
-	if !s.cfg.Witness.Permits(x) {
+	if !s.cfg.RequestHook.Permits(x) {
 		a.lost = true
 	}
 }

@@ -199,7 +199,7 @@ func TestASnapshotBesideACaptureEndsBeforeItsFirstOpenGap(t *testing.T) {
 			_, err := capture.Append(last)
 			must(t, err)
 			for _, hole := range capture.View().Holes() {
-				capture.Hole(moldcast.Hole{Range: hole.Range, Reason: moldcast.NotCaptured, Time: last.Time})
+				capture.AddHole(moldcast.Hole{Range: hole.Range, Reason: moldcast.NotCaptured, Time: last.Time})
 			}
 			if s := w.snapshot(protocol); s.Next != uint64(last.Range().Next) {
 				t.Errorf("the snapshot lacks %d, want %d", s.Next, last.Range().Next)

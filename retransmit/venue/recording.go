@@ -21,7 +21,7 @@ type Recording struct {
 	IsReplayed bool
 }
 
-// Served selects messages of a take, as replay.Space does. It must be safe for concurrent use.
+// Served selects messages of a take, as replay.RetransmitWindow does. It must be safe for concurrent use.
 type Served interface {
 	// Bounds returns the first sequence and one past the highest.
 	Bounds() (first, head moldcast.Seq)

@@ -86,7 +86,7 @@ func (s *Server) record(client netip.Addr, r moldcast.Request, x retransmit.Exch
 	if x.Why != retransmit.NoReason {
 		x.Session = r.Session
 		x.Wanted = r.Range()
-		s.cfg.Witness.Permits(x)
+		s.cfg.RequestHook.Permits(x)
 	}
 	s.Count(client, r, x.Why)
 }

@@ -47,12 +47,12 @@ type Config struct {
 	// Other request servers ignore it.
 	Images Images
 
-	Sockets Sockets // Run closes them
-	Admit   admit.Config
-	Witness retransmit.Witness
-	MTU     int          // default 1500
-	Clock   mcast.Clock  // of the rates and the quotas; may be nil
-	Log     *slog.Logger // may be nil
+	Sockets     Sockets // Run closes them
+	Admit       admit.Config
+	RequestHook retransmit.RequestHook
+	MTU         int          // default 1500
+	Clock       mcast.Clock  // of the rates and the quotas; may be nil
+	Log         *slog.Logger // may be nil
 }
 
 // A protocol is what the servers of the venues differ in.

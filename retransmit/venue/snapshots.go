@@ -98,9 +98,9 @@ func (s *Server) withImage(ctx context.Context, m moment, use func(*book.Image) 
 	return use(image)
 }
 
-// showSnapshot passes a snapshot to the Witness. Refusals reach it through countSnapshot.
+// showSnapshot passes a snapshot to the RequestHook. Refusals reach it through countSnapshot.
 func (s *Server) showSnapshot(v *store.View, next moldcast.Seq) {
-	s.cfg.Witness.Permits(retransmit.Exchange{Session: v.Ref().Session, Why: retransmit.NoReason, IsSnapshot: true, Next: next})
+	s.cfg.RequestHook.Permits(retransmit.Exchange{Session: v.Ref().Session, Why: retransmit.NoReason, IsSnapshot: true, Next: next})
 }
 
 // countSnapshot is count for the request of a snapshot.

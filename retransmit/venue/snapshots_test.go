@@ -83,13 +83,13 @@ func (s *images) withoutNotices() *images {
 	return s
 }
 
-// witness keeps all exchanges.
-type witness struct {
+// requestHook keeps all exchanges.
+type requestHook struct {
 	mu   sync.Mutex
 	seen []retransmit.Exchange
 }
 
-func (w *witness) see(x retransmit.Exchange) bool {
+func (w *requestHook) see(x retransmit.Exchange) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seen = append(w.seen, x)
@@ -97,7 +97,7 @@ func (w *witness) see(x retransmit.Exchange) bool {
 }
 
 // await waits for an exchange whose description contains a text.
-func (w *witness) await(t *testing.T, text string) {
+func (w *requestHook) await(t *testing.T, text string) {
 	t.Helper()
 	envtest.Eventually(t, "the witness has seen "+text, func() bool {
 		w.mu.Lock()
@@ -112,19 +112,19 @@ func (w *witness) await(t *testing.T, text string) {
 type stage struct {
 	world
 	pipes
-	*witness
+	*requestHook
 	at *position
 }
 
 func onStage(t *testing.T, cfg venue.Config, test func(*testing.T, stage)) {
 	k := take{feed: moldcast.Feed{Name: nasdaq}, session: moldcast.Session([]byte("DAY       ")), pieces: []moldcast.Piece{pieceOf(1, 1e18, []byte("m"))}}
 	recordings, at := replayed(t, k) // No message is read.
-	s := stage{witness: new(witness), at: at}
+	s := stage{requestHook: new(requestHook), at: at}
 	renamed := recordings()[0]
 	renamed.Session = moldcast.Session([]byte("RENAMED   "))
 	cfg.Recordings = func() []venue.Recording { return []venue.Recording{renamed} }
 	cfg.Options = recovery.Options{Product: new(uint32(11)), Channel: new(uint32(52))}
-	cfg.Witness = s.see
+	cfg.RequestHook = s.see
 	synctest.Test(t, func(t *testing.T) {
 		s.pipes = pipes{t, make(chan net.Conn), new(sync.Once)}
 		cfg.Sockets.TCP = s.pipes
@@ -483,8 +483,8 @@ func TestAnUnknownRequestIsNamed(t *testing.T) {
 		{feed: cme, sent: fields(logon, fix(1, "35=5|")), schema: "core", want: "use schema=recovery"},
 		{feed: iex, sent: fields([]byte{1, 2}, make([]byte, 14)), want: "type 2 (bytes)"},
 	} {
-		seen := new(witness)
-		cfg := venue.Config{Feed: c.feed, Witness: seen.see, Options: recovery.Options{Schema: recovery.CMESchema(c.schema)}}
+		seen := new(requestHook)
+		cfg := venue.Config{Feed: c.feed, RequestHook: seen.see, Options: recovery.Options{Schema: recovery.CMESchema(c.schema)}}
 		if c.isSpin {
 			cfg.Images = imagesOf()
 		}

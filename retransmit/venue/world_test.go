@@ -133,7 +133,7 @@ func (k take) record(t *testing.T, a *store.Archive) *store.Recording {
 	framing, _ := feed.ByName(k.feed.Name)
 	w, err := a.RecordNew(framing.Properties().Channel("c", k.feed.Unit), k.session)
 	must(t, err)
-	w.Feed(k.feed)
+	w.SetFeed(k.feed)
 	for _, p := range k.pieces {
 		_, err := w.Append(p)
 		must(t, err)

@@ -118,21 +118,21 @@ func TestJoinedNodesDoNotRepeatUnsequencedPackets(t *testing.T) {
 		for first := part.First; first < part.Next; first += 100 {
 			r := Must(a.Record(Day1))
 			Fill(r, first, first+100)
-			r.Mark(moldcast.Mark{Kind: moldcast.Unsequenced, Next: first + 50, Stamp: Stamp(first + 50), Datagram: []byte("status")})
+			r.AddControl(moldcast.ControlPacket{Kind: moldcast.Unsequenced, Next: first + 50, Stamp: Stamp(first + 50), Datagram: []byte("status")})
 			Check(errors.Join(r.Close(), a.Seal(Ctx, nil), Upload(Ctx, a, nil)))
 		}
 	}
 	a := Must(Open(url, Options{}))
 	defer a.Close()
-	var marks []Seq
-	for c := Must(a.View(Day1)).Marks(0); ; {
+	var controls []Seq
+	for c := Must(a.View(Day1)).Controls(0); ; {
 		m, err := c.Next()
 		if err == io.EOF {
 			break
 		}
-		marks = append(marks, Must(m, err).Next)
+		controls = append(controls, Must(m, err).Next)
 	}
-	Equal(t, "marks", marks, []Seq{51, 151, 251, 351})
+	Equal(t, "marks", controls, []Seq{51, 151, 251, 351})
 	d := Must(report.Show(a, Day1))
 	Equal(t, "messages, counted ones, unsequenced packets", []uint64{d.Messages, d.Lines[0].Messages, d.Unsequenced}, []uint64{400, 400, 4})
 }

@@ -14,7 +14,7 @@ func TestABucketCountsTheLinesOfTwoNodesOnce(t *testing.T) {
 		a := uploadingNode(t, plainURL)
 		r := Must(a.Record(Day1))
 		Fill(r, 1000, 2000)
-		r.Measured(measure.Second{From: Stamp(1000), To: Stamp(1999), Lines: []measure.LineSecond{{Packets: 100, Lost: 3}}})
+		r.AddLineStats(measure.Second{From: Stamp(1000), To: Stamp(1999), Lines: []measure.LineSecond{{Packets: 100, Lost: 3}}})
 		Check(r.Close())
 		Check(a.Seal(Ctx, nil))
 		Check(Upload(Ctx, a, nil))

@@ -32,7 +32,7 @@ func sealDay(a *store.Archive, ref store.Ref, after func()) {
 		r.Start(1)
 		Fill(r, first, first+100)
 		if first == 201 {
-			r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 301, Stamp: Stamp(301)})
+			r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 301, Stamp: Stamp(301)})
 		}
 		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
 		after()

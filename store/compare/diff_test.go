@@ -52,7 +52,7 @@ func drawSite(t *rapid.T, a *store.Archive, hasFaults bool) (*store.View, map[Se
 			p.Header = moldcast.Header{Sent: p.Time + 1e9, Flags: 13} // as NYSE resends it
 			measured = 0
 		} else if rarely("fill") {
-			r.Filled(store.Fill{FirstSeq: p.First, LastSeq: next - 1})
+			r.AddFill(store.Fill{FirstSeq: p.First, LastSeq: next - 1})
 			measured = 0
 		}
 		var framed []byte
@@ -223,7 +223,7 @@ func recordingOf(t *testing.T, feed string, first, next Seq) *store.Recording {
 	a := NewDisk().Writer()
 	t.Cleanup(func() { a.Close() })
 	r := Must(a.Record(Day1))
-	r.Feed(moldcast.Feed{Name: feed})
+	r.SetFeed(moldcast.Feed{Name: feed})
 	Fill(r, first, next)
 	return r
 }

@@ -247,7 +247,7 @@ func TestALossKeepsItsDayAfterARepairOrAPrune(t *testing.T) {
 	n.write(func(a *store.Archive) {
 		r := Must(a.Record(Day1))
 		Fill(r, 1, 101)
-		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 201, Stamp: moldcast.StampOf(nextDay.Add(time.Hour))})
+		r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 201, Stamp: moldcast.StampOf(nextDay.Add(time.Hour))})
 		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
 	})
 	n.addWhole(Day2, 101)
@@ -623,5 +623,5 @@ func TestASecondRunIsRefused(t *testing.T) {
 }
 
 func end(r *store.Recording, next Seq) {
-	r.Mark(moldcast.Mark{Kind: moldcast.End, Next: next, Stamp: Stamp(next)})
+	r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: next, Stamp: Stamp(next)})
 }

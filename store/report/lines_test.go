@@ -46,8 +46,8 @@ func TestLinesSurviveRestartKillAndSeal(t *testing.T) {
 	a := d.Writer()
 	r := Must(a.Record(Day1))
 	Fill(r, 1000, 2500)
-	r.Measured(measured(1000, 1999, time.Microsecond))
-	r.Measured(measured(2000, 2499, 5*time.Millisecond))
+	r.AddLineStats(measured(1000, 1999, time.Microsecond))
+	r.AddLineStats(measured(2000, 2499, 5*time.Millisecond))
 	Check(r.Close())
 	Check(a.Close())
 
@@ -55,11 +55,11 @@ func TestLinesSurviveRestartKillAndSeal(t *testing.T) {
 	defer a.Close()
 	r = Must(a.Record(Day1))
 	Fill(r, 2500, 5000)
-	r.Measured(measured(2500, 2999, 5*time.Millisecond)) // The restart has divided this second.
+	r.AddLineStats(measured(2500, 2999, 5*time.Millisecond)) // The restart has divided this second.
 	Check(a.Seal(Ctx, nil))
-	r.Measured(measured(3000, 3999, 4*time.Millisecond)) // This journal has no messages.
-	r.Measured(measured(3100, 3200, time.Second))        // An import has measured a part again.
-	r.Measured(measured(4000, 4999, time.Microsecond))
+	r.AddLineStats(measured(3000, 3999, 4*time.Millisecond)) // This journal has no messages.
+	r.AddLineStats(measured(3100, 3200, time.Second))        // An import has measured a part again.
+	r.AddLineStats(measured(4000, 4999, time.Microsecond))
 	Check(a.Flush(Ctx))
 
 	want := func(what string, a *store.Archive) {
@@ -102,7 +102,7 @@ func TestLinesKeepTheLongestLateSpans(t *testing.T) {
 		if i == seconds {
 			lag = time.Millisecond
 		}
-		r.Measured(measured(1000*i, 1000*i+9, lag))
+		r.AddLineStats(measured(1000*i, 1000*i+9, lag))
 	}
 	Check(a.Flush(Ctx))
 	l := LinesOf(r.View(), Window{To: Stamp(1000 * (seconds + 1)).Time()})
@@ -121,7 +121,7 @@ func BenchmarkLines(b *testing.B) {
 		}
 		p.First, p.Time = 1+second, Stamp(1000*second)
 		Must(r.Append(p))
-		r.Measured(measured(1000*second, 1000*second+999, time.Duration(second*7919%5000)))
+		r.AddLineStats(measured(1000*second, 1000*second+999, time.Duration(second*7919%5000)))
 	}
 	Check(a.Flush(Ctx))
 	LinesOf(r.View(), Window{})
@@ -140,8 +140,8 @@ func TestLinesShowAStallAndInventNoWinner(t *testing.T) {
 	stalled.Lines[1].Lag.Max = 300 * time.Millisecond
 	alone := measured(2000, 2999, 0)
 	alone.Lines = alone.Lines[:1]
-	r.Measured(stalled)
-	r.Measured(alone)
+	r.AddLineStats(stalled)
+	r.AddLineStats(alone)
 	Check(r.Close())
 	l := LinesOf(r.View(), Window{})
 	Equal(t, "late spans", fmt.Sprint(len(l.Late), l.Late[0].Line, l.Late[0].Lag), "1B{0 0.3}")
@@ -157,7 +157,7 @@ func TestAFullDiskLosesOnlyItsOwnSecondsOfTheLines(t *testing.T) {
 			Pass(time.Second)
 			first := Seq(1000 * (second + 1))
 			_, _ = r.Append(Packet(Day1, first, first+10)) // The full disk refuses it.
-			r.Measured(measured(first, first+9, 0))
+			r.AddLineStats(measured(first, first+9, 0))
 			Pass(time.Second)
 		}
 		var packets []uint64

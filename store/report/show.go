@@ -146,7 +146,7 @@ func (d *Detail) addFiles(v *store.View) {
 	for f := range v.Files() {
 		info := describeFile(f)
 		notes.Merge(f.Notes)
-		if f.Messages+f.Marks.Unsequenced > 0 {
+		if f.Messages+f.Controls.Unsequenced > 0 {
 			d.Clock.Include(info.Clock)
 			info.Timestamps = f.Timings()
 			d.Timestamps = d.Timestamps.With(info.Timestamps...)

@@ -13,19 +13,19 @@ import (
 
 func TestShowDescribesARecording(t *testing.T) {
 	InEachForm(t, func(r *store.Recording) {
-		r.Lines([]string{"239.0.0.1:1"})
+		r.SetLines([]string{"239.0.0.1:1"})
 		r.Start(11)
 		Fill(r, 20, 1500)
 		Fill(r, 1510, 2500)
 		p := Packet(Day1, 1500, 1510)
 		p.Line, p.Flags, p.Arrival = moldcast.AnswerLine, moldcast.Repaired, p.Time+5e6
 		Must(r.Append(p))
-		r.Filled(store.Fill{FirstSeq: 1500, LastSeq: 1509, Source: "peer"})
-		r.Captured(0, 1, 2, []byte(`{"n":1}`))
-		r.Captured(0, 1, 3, []byte(`{"n":2}`))
-		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 9000})
+		r.AddFill(store.Fill{FirstSeq: 1500, LastSeq: 1509, Source: "peer"})
+		r.AddCaptureStats(0, 1, 2, []byte(`{"n":1}`))
+		r.AddCaptureStats(0, 1, 3, []byte(`{"n":2}`))
+		r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 9000})
 		r.Withdraw()
-		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 2600})
+		r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 2600})
 	}, func(t *testing.T, a *store.Archive, v *store.View) {
 		d := Must(Show(a, Day1))
 		Equal(t, "facts", []any{d.State, *d.EndSeq, d.Groups, d.Missing}, "[ended 2600 [239.0.0.1:1] 109]")

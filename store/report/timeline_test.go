@@ -47,8 +47,8 @@ func TestTimelineIsTheSameLiveElsewhereAndSealed(t *testing.T) {
 	Fill(r, 3200, 4000)
 	Must(r.Append(answerOf(2105, 2110)))
 	Must(r.Append(answerOf(2100, 2105)))
-	r.Hole(moldcast.Hole{Range: Between(2900, 3200), Reason: moldcast.Unrecoverable})
-	r.Hole(moldcast.Hole{Range: Between(4000, 4007), Reason: moldcast.Unrecoverable, Time: Stamp(4500)})
+	r.AddHole(moldcast.Hole{Range: Between(2900, 3200), Reason: moldcast.Unrecoverable})
+	r.AddHole(moldcast.Hole{Range: Between(4000, 4007), Reason: moldcast.Unrecoverable, Time: Stamp(4500)})
 	Check(a.Flush(Ctx))
 	other := d.Reader()
 	defer other.Close()
@@ -99,19 +99,19 @@ func TestTimelineShowsRestartsFillsAndPrunedRanges(t *testing.T) {
 	AddSegment(a, Day1, 1500, 2000)
 	Must(retention.Prune(Ctx, a, retention.Rules{Keep: 0, MaxBytes: -1}, false, "test"))
 	process(func(r *store.Recording) {
-		r.Captured(0, Stamp(2000), Stamp(2100), []byte("{}")) // It is killed later.
+		r.AddCaptureStats(0, Stamp(2000), Stamp(2100), []byte("{}")) // It is killed later.
 		Fill(r, 2000, 2500)
 	})
 	for _, first := range []Seq{4500, 4750} {
 		process(func(r *store.Recording) {
-			r.Captured(0, Stamp(4490), Stamp(first+250), []byte("{}"))
+			r.AddCaptureStats(0, Stamp(4490), Stamp(first+250), []byte("{}"))
 			Fill(r, first, first+250)
 		})
 	}
 	process(func(r *store.Recording) {
 		Fill(r, 3000, 3995)
 		Must(r.Append(answerOf(3995, 4000))) // A request server has delivered these.
-		r.Filled(fillOf(Between(3000, 4000), "peer:1"))
+		r.AddFill(fillOf(Between(3000, 4000), "peer:1"))
 	})
 	other := d.Reader()
 	defer other.Close()

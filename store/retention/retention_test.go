@@ -279,7 +279,7 @@ func TestAPrunedRecordingWithManyHolesKeepsOnlyThoseAfterItsEnd(t *testing.T) {
 	r := Must(a.Record(Day1))
 	for q := Seq(1); q < 2*holes; q += 2 {
 		Fill(r, q, q+1)
-		r.Hole(moldcast.Hole{Range: Between(q+1, q+2), Reason: moldcast.Unrecoverable})
+		r.AddHole(moldcast.Hole{Range: Between(q+1, q+2), Reason: moldcast.Unrecoverable})
 	}
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil), a.Close()))
 

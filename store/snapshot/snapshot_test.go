@@ -72,7 +72,7 @@ func TestSnapshotBeyondTheEndIsSkippedAndReported(t *testing.T) {
 	r := Must(a.Record(Day1))
 	Fill(r, 1, 100)
 	Check(errors.Join(put(r.View(), 50, "early"), put(r.View(), 200, "too late")))
-	r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 100})
+	r.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: 100})
 	Check(r.Close())
 	for _, q := range []Seq{0, 100, 200} {
 		Equal(t, "snapshot", Must(get(r.View(), q)), "early")

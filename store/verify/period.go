@@ -174,7 +174,7 @@ func enclose(ctx context.Context, v *store.View, p Period, meter *background.Met
 	if err := e.readMessages(ctx, meter); err != nil {
 		return nil, err
 	}
-	if err := e.readMarks(ctx); err != nil {
+	if err := e.readControls(ctx); err != nil {
 		return nil, err
 	}
 	end, hasEnded := v.Ended()
@@ -245,10 +245,10 @@ func (e *enclosure) addPacket(r moldcast.Range, at moldcast.Stamp) {
 	}
 }
 
-// readMarks lets heartbeats enclose the period more closely than the messages do.
-func (e *enclosure) readMarks(ctx context.Context) error {
+// readControls lets heartbeats enclose the period more closely than the messages do.
+func (e *enclosure) readControls(ctx context.Context) error {
 	next := e.view.Extent().Next
-	for c := e.view.Marks(0); ctx.Err() == nil; {
+	for c := e.view.Controls(0); ctx.Err() == nil; {
 		m, err := c.Next()
 		if err == io.EOF {
 			return nil

@@ -103,8 +103,8 @@ func (k *check) read(ctx context.Context, f store.File) (found store.Checked, ok
 	case err == store.ErrStale:
 	case err != nil:
 		k.faults = append(k.faults, k.fault(f.Name, err.Error()))
-	case found.DamagedMarks > 0:
-		problem := fmt.Sprintf("%d unsequenced packets are damaged; only a copy of this file can replace them", found.DamagedMarks)
+	case found.DamagedControls > 0:
+		problem := fmt.Sprintf("%d unsequenced packets are damaged; only a copy of this file can replace them", found.DamagedControls)
 		k.faults = append(k.faults, k.fault(f.Name, problem))
 	}
 	return found, err == nil, nil
@@ -128,7 +128,7 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 	}
 	isUnrecorded := f.Unlisted && want == "" // The inventory has that fault.
 	switch {
-	case len(found.Damaged) > 0 || found.DamagedMarks > 0:
+	case len(found.Damaged) > 0 || found.DamagedControls > 0:
 	case f.Rank == 0 && f.Recording != k.view.Ref().String(): // Each node has its own takes.
 		k.faults = append(k.faults, k.fault(f.Name, fmt.Sprintf("the segment was recorded as %s; give the directory that name again", f.Recording)))
 	case isUnrecorded:

@@ -79,12 +79,12 @@ func TestAChangeOfRecordingIsNotCompleteAcrossALossOrAnOutage(t *testing.T) {
 	} {
 		a := NewDisk().Writer()
 		old := Must(a.Record(Day1))
-		old.Captured(Stamp(1), Stamp(1), Stamp(1001), []byte("{}"))
+		old.AddCaptureStats(Stamp(1), Stamp(1), Stamp(1001), []byte("{}"))
 		Fill(old, 1, 1001)
-		old.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: 1001, Stamp: Stamp(1001)})
+		old.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: 1001, Stamp: Stamp(1001)})
 		Check(errors.Join(old.Close(), a.Seal(Ctx, nil)))
 		next := Must(a.RecordNew(Day1.Channel, Day1.Session))
-		next.Captured(Stamp(c.started), Stamp(2000), Stamp(2000), []byte("{}"))
+		next.AddCaptureStats(Stamp(c.started), Stamp(2000), Stamp(2000), []byte("{}"))
 		for q := moldcast.Seq(1); q < 10; q++ {
 			at := Stamp(2000 + q)
 			Must(next.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: at, Arrival: at, Flags: c.flags}))

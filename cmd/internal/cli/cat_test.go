@@ -177,7 +177,7 @@ func TestFollowWaitsForGapsAndPrintsLateRepairs(t *testing.T) {
 		}
 	}
 	await("1")
-	r.Hole(moldcast.Hole{Range: moldcast.Range{First: 4, Next: 6}, Reason: moldcast.Unrecoverable, Time: t0})
+	r.AddHole(moldcast.Hole{Range: moldcast.Range{First: 4, Next: 6}, Reason: moldcast.Unrecoverable, Time: t0})
 	add(2)
 	await("1 2 3 6")
 	add(5, 8)

@@ -92,7 +92,7 @@ func configFeeds(e *env) error {
 	return e.printResult(feeds, func(w io.Writer) {
 		t := term.NewTable(w, "FEED", "COUNTS", "FRAMING")
 		for _, f := range feeds {
-			t.Row(f.Name, f.Counts, cmp.Or(f.Row, "-"))
+			t.Row(f.Name, f.Counts, cmp.Or(f.Spec, "-"))
 		}
 		t.Flush()
 	})

@@ -30,7 +30,7 @@ func minutely(session string, start moldcast.Stamp, first, last int) (ds []dgram
 	return ds
 }
 
-func markOf(name string, at moldcast.Stamp, next moldcast.Seq, count uint16) []dgram {
+func controlOf(name string, at moldcast.Stamp, next moldcast.Seq, count uint16) []dgram {
 	session, _ := moldcast.ParseSession(name)
 	return []dgram{{t0 + at, lineA, moldcast.AppendHeader(nil, session, next, count)}}
 }
@@ -44,30 +44,30 @@ func importWithHours(t *testing.T, ds ...dgram) string {
 
 func TestDateJudgesTheStoredHours(t *testing.T) {
 	t.Parallel()
-	old, beat := minutely("S", 0, 1, 60), markOf("S", 59*minute+second, 61, 0)
+	old, beat := minutely("S", 0, 1, 60), controlOf("S", 59*minute+second, 61, 0)
 	next := func(first int) []dgram { return minutely("T", 59*minute+3*second, first, 120) }
-	early := slices.Concat(minutely("S", 0, 1, 9), markOf("S", 39*minute, 10, 0), markOf("S", 39*minute+second, 10, 0), markOf("S", 50*minute, 10, 0))
+	early := slices.Concat(minutely("S", 0, 1, 9), controlOf("S", 39*minute, 10, 0), controlOf("S", 39*minute+second, 10, 0), controlOf("S", 50*minute, 10, 0))
 	for name, c := range map[string]struct {
 		packets [][]dgram
 		want    store.Verdict
 		text    string
 	}{
 		"one recording":                   {[][]dgram{minutely("S", 0, 1, 180)}, store.Complete, `90 +0 +-\n`},
-		"a hole before the hours":         {[][]dgram{minutely("S", 0, 1, 9), markOf("S", 8*minute, 12, 0), minutely("S", 0, 12, 180)}, store.Complete, "2 messages missing outside"},
+		"a hole before the hours":         {[][]dgram{minutely("S", 0, 1, 9), controlOf("S", 8*minute, 12, 0), minutely("S", 0, 12, 180)}, store.Complete, "2 messages missing outside"},
 		"a hole within them":              {[][]dgram{old, minutely("S", 0, 63, 180)}, store.Incomplete, `(?s)missing: c/S 61..62 \S+ from \S+ 21:49:31\S+ to \S+ 21:52:31`},
 		"it stops within them":            {[][]dgram{old}, store.Intact, "no packet after"},
-		"heartbeats enclose a silent day": {[][]dgram{old[:9], markOf("S", 38*minute, 10, 0), markOf("S", 39*minute-second, 10, 0), markOf("S", 130*minute, 10, 0), markOf("S", 131*minute, 10, 0)}, store.Incomplete, "no recording within"},
+		"heartbeats enclose a silent day": {[][]dgram{old[:9], controlOf("S", 38*minute, 10, 0), controlOf("S", 39*minute-second, 10, 0), controlOf("S", 130*minute, 10, 0), controlOf("S", 131*minute, 10, 0)}, store.Incomplete, "no recording within"},
 		"it stops before them":            {[][]dgram{old[:9]}, store.Incomplete, "no recording within"},
 
 		"a heartbeat confirms a change":   {[][]dgram{old, beat, next(1)}, store.Complete, ""},
-		"an end confirms it":              {[][]dgram{old, markOf("S", 59*minute+second, 61, moldcast.EndCount), next(1)}, store.Complete, ""},
-		"the old one keeps its heartbeat": {[][]dgram{old, beat, next(1)[:30], markOf("S", 89*minute, 61, 0), next(1)[30:]}, store.Complete, ""},
+		"an end confirms it":              {[][]dgram{old, controlOf("S", 59*minute+second, 61, moldcast.EndCount), next(1)}, store.Complete, ""},
+		"the old one keeps its heartbeat": {[][]dgram{old, beat, next(1)[:30], controlOf("S", 89*minute, 61, 0), next(1)[30:]}, store.Complete, ""},
 		"only heartbeats precede it":      {[][]dgram{early, minutely("T", 50*minute+second, 1, 120)}, store.Complete, ""},
 		"nothing confirms it":             {[][]dgram{old, next(1)}, store.Intact, "no heartbeat or end confirms"},
-		"the heartbeat is older":          {[][]dgram{old[:59], markOf("S", 59*minute-second, 60, 0), old[59:], next(1)}, store.Intact, ""},
-		"the heartbeat shows a loss":      {[][]dgram{old, markOf("S", 59*minute+second, 63, 0), next(1)}, store.Incomplete, "61..62"},
+		"the heartbeat is older":          {[][]dgram{old[:59], controlOf("S", 59*minute-second, 60, 0), old[59:], next(1)}, store.Intact, ""},
+		"the heartbeat shows a loss":      {[][]dgram{old, controlOf("S", 59*minute+second, 63, 0), next(1)}, store.Incomplete, "61..62"},
 		"the line may have been cut":      {[][]dgram{old, beat, minutely("T", 59*minute+20*second, 1, 120)}, store.Intact, ""},
-		"a pause follows an end":          {[][]dgram{old, markOf("S", 59*minute+second, 61, moldcast.EndCount), minutely("T", 59*minute+50*second, 1, 120)}, store.Complete, ""},
+		"a pause follows an end":          {[][]dgram{old, controlOf("S", 59*minute+second, 61, moldcast.EndCount), minutely("T", 59*minute+50*second, 1, 120)}, store.Complete, ""},
 		"a long silence follows":          {[][]dgram{old, beat, minutely("T", 70*minute, 1, 120)}, store.Intact, ""},
 		"the next one is joined late":     {[][]dgram{old, beat, minutely("T", 58*minute+3*second, 2, 120)}, store.Intact, ""},
 		"the next one stops":              {[][]dgram{old, beat, next(1)[:9]}, store.Intact, "no packet after"},

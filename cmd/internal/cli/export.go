@@ -165,7 +165,7 @@ func (c *exportCommand) config(format capfile.Format) export.Config {
 	return export.Config{File: c.Output, Stdout: c.stdout, Format: format, AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles}
 }
 
-// rangeOf is selectRange, but it accepts a recording that has only marks.
+// rangeOf is selectRange, but it accepts a recording that has only control packets.
 func (c *exportCommand) rangeOf(v *store.View, f RangeFlags, cfg export.Config) (moldcast.Range, error) {
 	info := v.Info()
 	if info.Messages+info.PrunedMessages == 0 && f == (RangeFlags{}) && cfg.Native(v.Feed()) {

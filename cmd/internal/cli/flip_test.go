@@ -62,7 +62,7 @@ func flippable(t *testing.T) string {
 	noError(t, err)
 	w, err := a.Record(flipRef)
 	noError(t, err)
-	w.Lines([]string{"239.1.1.1:1000"})
+	w.SetLines([]string{"239.1.1.1:1000"})
 	put := func(first, last moldcast.Seq, flags moldcast.PieceFlags) {
 		for q := first; q <= last; q += 8 {
 			var b []byte
@@ -81,7 +81,7 @@ func flippable(t *testing.T) string {
 	put(401, 600, moldcast.Repaired)
 	noError(t, a.Seal(t.Context(), nil))
 	put(flipSealed+1, flipMessages, 0)
-	w.Mark(moldcast.Mark{Kind: moldcast.End, Next: flipMessages + 1, Stamp: t0 + 1e9})
+	w.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: flipMessages + 1, Stamp: t0 + 1e9})
 	noError(t, w.Close())
 	_, err = snapshot.Put(w.View(), 1001, strings.NewReader("the state of an application"), "officer")
 	noError(t, err)

@@ -124,7 +124,7 @@ func TestReplayOfAVenueExplainsWhatItCannotDo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Feed(moldcast.Feed{Name: "cme-mdp3"})
+	w.SetFeed(moldcast.Feed{Name: "cme-mdp3"})
 	if err := errors.Join(w.Close(), a.Close()); err != nil {
 		t.Fatal(err)
 	}

@@ -37,7 +37,7 @@ func TestVenueServersExplainWrongCommands(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.Feed(moldcast.Feed{Name: feed})
+		w.SetFeed(moldcast.Feed{Name: feed})
 		if err := errors.Join(w.Close(), a.Close()); err != nil {
 			t.Fatal(err)
 		}

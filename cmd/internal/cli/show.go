@@ -233,8 +233,8 @@ func printFeed(t term.Table, f report.FeedInfo) {
 	default:
 		t.Row("feed", f.Name)
 	}
-	if f.Row != "" {
-		t.Row("  its framing", f.Row)
+	if f.Spec != "" {
+		t.Row("  its framing", f.Spec)
 	}
 	t.Rowf("  the numbers count", "%s, in each %s", f.Counts, f.Covers)
 	if f.Counts == feed.CountsArrivals {

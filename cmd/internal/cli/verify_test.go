@@ -68,8 +68,8 @@ func TestReadingCommandsDescribeTheFeed(t *testing.T) {
 	for channel, f := range map[string]moldcast.Feed{"cboe.17": {Name: "cboe-pitch", Unit: 17}, "cboe.B": {Name: "raw", Unit: 2, LineCopy: true}} {
 		w, err := a.RecordNew(channel, flipRef.Session)
 		noError(t, err)
-		if w.Feed(f); !f.LineCopy {
-			w.Mark(moldcast.Mark{Kind: moldcast.Unsequenced, Stamp: t0, Datagram: []byte("mapping")})
+		if w.SetFeed(f); !f.LineCopy {
+			w.AddControl(moldcast.ControlPacket{Kind: moldcast.Unsequenced, Stamp: t0, Datagram: []byte("mapping")})
 		}
 		_, err = w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("first")), 1), Time: t0, Arrival: t0})
 		noError(t, err)

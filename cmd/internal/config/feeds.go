@@ -11,8 +11,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// row adds one element of the list feeds.
-func (d *decoder) row(n *yaml.Node, path string) {
+// spec adds one element of the list feeds.
+func (d *decoder) spec(n *yaml.Node, path string) {
 	var name, text string
 	seen := map[string]bool{}
 	earlier := len(d.faults)
@@ -23,7 +23,7 @@ func (d *decoder) row(n *yaml.Node, path string) {
 			d.faultf(pair[0], path+"."+key, "%s is set twice", key)
 		} else if key == "name" {
 			name = node.Value
-		} else if err := feed.CheckRowKey(key, value); err != nil {
+		} else if err := feed.CheckSpecKey(key, value); err != nil {
 			d.faultf(node, path+"."+key, "%v", err)
 		} else {
 			text += fmt.Sprintf("%s=%s ", key, value)
@@ -33,7 +33,7 @@ func (d *decoder) row(n *yaml.Node, path string) {
 	if len(d.faults) > earlier {
 		return
 	}
-	row, err := feed.NewRow(name, text)
+	spec, err := feed.NewFramingSpec(name, text)
 	if err != nil {
 		d.faultf(n, path, "%v", err)
 		return
@@ -41,7 +41,7 @@ func (d *decoder) row(n *yaml.Node, path string) {
 	if _, err := d.config.Framing(name); err == nil {
 		d.faultf(n, path, "the feed %s exists already; want another name", name)
 	}
-	d.config.Feeds = append(d.config.Feeds, row)
+	d.config.Feeds = append(d.config.Feeds, spec)
 }
 
 // Framing returns a built-in feed, or one of the file. The error lists them all.

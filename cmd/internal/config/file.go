@@ -80,7 +80,7 @@ func (d *decoder) document(root *yaml.Node) {
 	c := d.config
 	sections := d.mapping(root, "", c.Keys(), "feeds", "defaults", "channels")
 	for i, item := range d.list(sections["feeds"], "feeds") {
-		d.row(item, fmt.Sprintf("feeds[%d]", i))
+		d.spec(item, fmt.Sprintf("feeds[%d]", i))
 	}
 	if n := sections["defaults"]; n != nil {
 		d.mapping(n, "defaults.", slices.DeleteFunc(c.Defaults.Keys(), func(f Field) bool {

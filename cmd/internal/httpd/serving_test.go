@@ -68,7 +68,7 @@ func TestSurveyOfAChannelIncludesItsUnits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Feed(moldcast.Feed{Name: "cboe-pitch", Unit: 1})
+	w.SetFeed(moldcast.Feed{Name: "cboe-pitch", Unit: 1})
 	now := moldcast.StampOf(time.Now())
 	for _, q := range []moldcast.Seq{1, 9} {
 		if _, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: now, Arrival: now}); err != nil {

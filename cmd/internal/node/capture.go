@@ -38,14 +38,14 @@ func OpenCapture(o Options, openArchive func() (*store.Archive, error)) (*Captur
 	if err != nil {
 		return nil, err
 	}
-	var keeper mcast.Keeper
+	var sockets mcast.FDStore
 	if isManaged() {
-		keeper = &fdStore{Log: o.Log}
+		sockets = &fdStore{Log: o.Log}
 	}
 	lines := 0
 	for i := range configs {
 		configs[i].Receiver.Log = o.Log
-		configs[i].Keeper = keeper
+		configs[i].FDStore = sockets
 		lines += len(configs[i].Lines)
 	}
 	RaiseProcs(min(lines, maxLineThreads) + 3) // Answers, requests and sealing have threads too.

@@ -25,11 +25,11 @@ func ListenScenario(s conformance.Service) (conformance.Server, error) {
 		return nil, err
 	}
 	return retransmit.New(retransmit.Config{
-		Conn: s.Tap.Socket(conn, netip.AddrPort{}), Sessions: scenarioSessions{s.Spaces}, Admit: noLimits, Witness: scenarioWitness(s),
+		Conn: s.Tap.Socket(conn, netip.AddrPort{}), Sessions: scenarioSessions{s.Windows}, Admit: noLimits, RequestHook: scenarioRequestHook(s),
 	})
 }
 
-func scenarioWitness(s conformance.Service) retransmit.Witness {
+func scenarioRequestHook(s conformance.Service) retransmit.RequestHook {
 	return func(x retransmit.Exchange) bool {
 		r := conformance.Request{Session: x.Session, Wanted: x.Wanted, Answered: x.Answered, IsSnapshot: x.IsSnapshot}
 		if hasBooks := x.Next > 0; hasBooks {
@@ -41,16 +41,16 @@ func scenarioWitness(s conformance.Service) retransmit.Witness {
 		} else if x.Why != retransmit.NoReason {
 			r.Refusal = x.Why.String()
 		}
-		return s.Witness(r)
+		return s.RequestHook(r)
 	}
 }
 
 // scenarioConfig lacks the sockets.
 func scenarioConfig(s conformance.Service) venue.Config {
-	recordings := recordingsOf(s.Spaces)
+	recordings := recordingsOf(s.Windows)
 	return venue.Config{
 		Feed: s.Feed, Options: recovery.Options{Schema: s.Schema}, NoLimits: true, AnyChannel: s.AnyChannel,
-		Recordings: func() []venue.Recording { return recordings }, Images: s.Images, Admit: noLimits, Witness: scenarioWitness(s),
+		Recordings: func() []venue.Recording { return recordings }, Images: s.Images, Admit: noLimits, RequestHook: scenarioRequestHook(s),
 	}
 }
 
@@ -116,9 +116,9 @@ type scenarioLoop struct {
 
 func (l scenarioLoop) Addr() netip.AddrPort { return l.group }
 
-type scenarioSessions struct{ spaces conformance.Spaces }
+type scenarioSessions struct{ windows conformance.Windows }
 
 func (s scenarioSessions) Lookup(session moldcast.Session) (retransmit.View, bool) {
-	space := s.spaces.Of(session)
-	return space, space != nil
+	window := s.windows.Of(session)
+	return window, window != nil
 }

@@ -47,7 +47,7 @@ func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Re
 func (s *Services) openReplayed(keys config.Services, served replay.Served) (_ ReadyChannel, err error) {
 	o := offer{keys: keys, sessions: replaySessions{served}}
 	o.recordings = func() []venue.Recording { return recordingsOf(served.Current()) }
-	o.witness = func(x retransmit.Exchange) bool {
+	o.requestHook = func(x retransmit.Exchange) bool {
 		isUnderstood := x.Why != retransmit.UnknownSession && x.Why != retransmit.NotAllowed
 		if isUnderstood {
 			served.Requested(x.Session, x.Wanted, x.Answered)
@@ -61,9 +61,9 @@ func (s *Services) openReplayed(keys config.Services, served replay.Served) (_ R
 	return s.open(o)
 }
 
-func recordingsOf(spaces []*replay.Space) (recordings []venue.Recording) {
-	for _, space := range spaces {
-		recordings = append(recordings, venue.Recording{View: space.View(), Session: space.Session(), Served: space, IsReplayed: true})
+func recordingsOf(windows []*replay.RetransmitWindow) (recordings []venue.Recording) {
+	for _, window := range windows {
+		recordings = append(recordings, venue.Recording{View: window.View(), Session: window.Session(), Served: window, IsReplayed: true})
 	}
 	return recordings
 }
@@ -71,4 +71,6 @@ func recordingsOf(spaces []*replay.Space) (recordings []venue.Recording) {
 // replaySessions finds the sessions for the MoldUDP64 server of a replay.
 type replaySessions struct{ replay.Served }
 
-func (p replaySessions) Lookup(s moldcast.Session) (retransmit.View, bool) { return p.Space(s) }
+func (p replaySessions) Lookup(s moldcast.Session) (retransmit.View, bool) {
+	return p.RetransmitWindow(s)
+}

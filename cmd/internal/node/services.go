@@ -35,13 +35,13 @@ func newServices(o Options) *Services {
 
 // An offer is what the servers of one channel serve.
 type offer struct {
-	keys       config.Services
-	feed       string
-	recordings func() []venue.Recording // the current one of each unit
-	sessions   retransmit.Sessions      // for the requests of MoldUDP64
-	cores      int                      // see retransmit.Config
-	witness    retransmit.Witness       // of requests; may be nil
-	mayGrow    bool                     // further units may appear later
+	keys        config.Services
+	feed        string
+	recordings  func() []venue.Recording // the current one of each unit
+	sessions    retransmit.Sessions      // for the requests of MoldUDP64
+	cores       int                      // see retransmit.Config
+	requestHook retransmit.RequestHook   // of requests; may be nil
+	mayGrow     bool                     // further units may appear later
 }
 
 // open binds the servers of one channel, and returns their addresses.
@@ -188,13 +188,13 @@ func (s *Services) listenRequests(o offer, cfg venue.Config, refresh mcast.Socke
 	if o.feed == moldcast.DefaultFeed {
 		keys := s.options.Config.Requests
 		keys.RetransmitListen = o.keys.Requests
-		return ListenRequests(keys, retransmit.Config{Sessions: o.sessions, Cores: o.cores, Witness: o.witness, Log: cfg.Log})
+		return ListenRequests(keys, retransmit.Config{Sessions: o.sessions, Cores: o.cores, RequestHook: o.requestHook, Log: cfg.Log})
 	}
 	addr, err := o.keys.Requests.Address().ResolveUDP()
 	if err != nil {
 		return nil, s.wrong(o, "retransmit_listen", err)
 	}
-	cfg.Witness = o.witness
+	cfg.RequestHook = o.requestHook
 	cfg.Sockets, err = venue.Listen(o.feed, addr, cfg.Options.Answers, s.sendConfig(netip.AddrPort{}))
 	if err != nil {
 		return nil, fmt.Errorf("cannot answer requests on %v: %w", addr, err)

@@ -72,7 +72,7 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Cont
 	}
 }
 
-// fdStore is the file descriptor store of the unit. It implements mcast.Keeper.
+// fdStore is the file descriptor store of the unit. It implements mcast.FDStore.
 type fdStore struct {
 	Log *slog.Logger
 
@@ -80,7 +80,7 @@ type fdStore struct {
 	stored []string // names
 }
 
-// Claim implements mcast.Keeper. A process may call it once.
+// Claim implements mcast.FDStore. A process may call it once.
 func (s *fdStore) Claim(names []string) map[string]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,7 +105,7 @@ func (s *fdStore) Claim(names []string) map[string]int {
 	return fds
 }
 
-// Keep implements mcast.Keeper.
+// Keep implements mcast.FDStore.
 func (s *fdStore) Keep(name string, fd int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

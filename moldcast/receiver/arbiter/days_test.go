@@ -74,7 +74,7 @@ func (v *venue) deliver(p merge.Packet) {
 	}
 }
 
-func (v *venue) mark(host byte, kind moldcast.Kind, next Seq) {
+func (v *venue) control(host byte, kind moldcast.Kind, next Seq) {
 	p := packet(0, host, 0, Range{First: next, Next: next})
 	p.Kind = kind
 	v.deliver(p)
@@ -116,7 +116,7 @@ func (v *venue) repeat(kind moldcast.Kind, times int) {
 		if kind == moldcast.Heartbeat && v.countsHeartbeats() {
 			v.sendMessages(1)
 		} else {
-			v.mark(v.host, kind, v.next)
+			v.control(v.host, kind, v.next)
 		}
 		v.wait(v.interval())
 	}
@@ -138,7 +138,7 @@ func (v *venue) leaveBehind(host byte, kind moldcast.Kind, next Seq) {
 	var again func()
 	again = func() {
 		if v.host != host && !v.countsHeartbeats() {
-			v.mark(host, kind, next)
+			v.control(host, kind, next)
 			v.after(v.interval(), again)
 		}
 	}
@@ -243,7 +243,7 @@ var ordinaryDays = map[string]func(*venue){
 		kind := oneOf(v.world, moldcast.End, moldcast.Heartbeat)
 		v.leaveBehind(2, kind, yesterday)
 		if yesterday < 5000 && !v.countsHeartbeats() { // Only a later message shows that such a number is not that of a new site.
-			v.mark(2, kind, yesterday)
+			v.control(2, kind, yesterday)
 			v.wait(time.Millisecond)
 		}
 		v.goOn()

@@ -410,7 +410,7 @@ func (t *take) AddSeqRegression(d moldcast.SeqRegression) {
 	t.seqRegressions = append(t.seqRegressions, d)
 }
 
-func (*take) Measured(measure.Second) {}
+func (*take) AddLineStats(measure.Second) {}
 
 func (t *take) Refuse(p *merge.Packet) {
 	if t.cfg.Offline {
@@ -471,7 +471,7 @@ func (t *take) Compare(first Seq, m moldcast.Messages) merge.Match {
 	return merge.MatchOf(t.count(first, m))
 }
 
-func (t *take) Mark(m moldcast.Mark) {
+func (t *take) AddControl(m moldcast.ControlPacket) {
 	if m.Kind == moldcast.End {
 		t.end = m.Next
 	} else if m.Kind == moldcast.Unsequenced {

@@ -6,7 +6,7 @@
 // A missing range settles until its time is over, or until every line has passed it. Then it is a gap.
 // It is lost after Config.Timeout without progress, and at least three tries if there is a source. The loss is reported
 // once, and the range is still requested every few seconds. While the owner has no room for a range, it is not requested,
-// and its timeout does not run. Live gaps are requested oldest first. Gaps from before the start follow newest
+// and Config.Timeout does not run. Live gaps are requested oldest first. Gaps from before the start follow newest
 // first, because senders forget old messages first. With Config.OldestFirst, only the numbers count.
 //
 // A request includes the stored message before its range and the one after it, so that the owner can
@@ -27,14 +27,14 @@
 //
 // A stream gets the gaps above Config.Threshold or 5 s first, and the others after four tries. Its request stays
 // open until Schedule.Finish, and the next try follows after 2 ms, or 8 ms after a refusal. A range that every
-// source reports as lacking is lost at once. Config.Patience extends the timeout until a stream refuses the
+// source reports as lacking is lost at once. Config.Patience extends Config.Timeout until a stream refuses the
 // range. After that it covers only the outages of a stream.
 //
 // A source with a quota is asked after 20 ms, so that near gaps share one request. It waits up to 500 ms
 // for other sources and slower lines. A request stays open until Schedule.Finish. It has both neighbours if
 // they fit, or else the upper one. Two retries may follow, 100 ms and then 4 s apart, each with one neighbour.
 // Gaps from before the start use only the spare part of the quota. If that is spent, live gaps wait 1 s for others.
-// The timeout does not end while the quota only pauses. A spent quota becomes the reason of the loss.
+// Config.Timeout does not end while the quota only pauses. A spent quota becomes the reason of the loss.
 package gap
 
 import (

@@ -102,7 +102,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 	}
 	s.remove(p)
 	defer s.insert(p)
-	// The timeout does not run while a range waits in the queue for its first request.
+	// Config.Timeout does not run while a range waits in the queue for its first request.
 	p.sent = now
 	if p.tries == 0 {
 		p.deadline = now.Add(s.cfg.Timeout)
@@ -125,7 +125,7 @@ func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 	return true
 }
 
-// awaitRoom lets p rest without a try, and stops its timeout.
+// awaitRoom lets p rest without a try, and stops its deadline.
 func (s *Schedule) awaitRoom(now moldcast.Instant, p *part) {
 	s.remove(p)
 	p.state = resting
@@ -213,7 +213,7 @@ func (s *Schedule) request(p *part, source int) {
 	s.owner.Request(source, r, p.isSpare())
 }
 
-// rest sets the time of the next try, and checks the timeout. The pause begins as firstWait,
+// rest sets the time of the next try, and checks the deadline. The pause begins as firstWait,
 // and doublings says how many times it is doubled.
 func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, doublings int) {
 	p.state = resting
@@ -248,7 +248,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 }
 
 // endOfPatience returns the deadline of p, extended for outages of the streams. A peer that
-// returns needs a new timeout, because it must first repair what it has missed.
+// returns needs a new deadline, because it must first repair what it has missed.
 func (s *Schedule) endOfPatience(p *part) moldcast.Instant {
 	latest := p.deadline.Add(s.cfg.Patience)
 	if !p.refused {

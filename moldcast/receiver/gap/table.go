@@ -49,7 +49,7 @@ type part struct {
 
 	state    state
 	due      moldcast.Instant // when the state ends
-	deadline moldcast.Instant // when the timeout ends; 0 before the first request
+	deadline moldcast.Instant // when Config.Timeout ends; 0 before the first request
 	lost     bool
 	rounds   int // of settling, after the first
 

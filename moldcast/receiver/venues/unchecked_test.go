@@ -49,7 +49,7 @@ func (w *world) useOwnServer(joinAt moldcast.Seq) {
 		must(0, w.framing.Parse(datagram, &p))
 		if units[p.Unit] == nil {
 			units[p.Unit] = must(archive.RecordNew(fmt.Sprint("unit", p.Unit), recovery.IEXSessionName(0x50a70000, 1)))
-			units[p.Unit].Feed(moldcast.Feed{Name: w.config.Feed, Unit: p.Unit})
+			units[p.Unit].SetFeed(moldcast.Feed{Name: w.config.Feed, Unit: p.Unit})
 		}
 		if p.First == joinAt {
 			units[p.Unit].AddDoubt(moldcast.Doubt{Reason: moldcast.Late, Range: moldcast.Range{First: joinAt - 1, Next: joinAt + 1}})

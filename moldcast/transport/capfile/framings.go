@@ -162,7 +162,7 @@ func Plausible(f feed.Framing, s moldcast.Session) bool {
 // explain describes why a datagram does not have a framing.
 func explain(f feed.Framing, b []byte, frame int64, err error) string {
 	switch _, mold := f.(feed.MoldUDP64); {
-	case f.Properties().Row != "":
+	case f.Properties().Spec != "":
 		return fmt.Sprintf("%v in frame %d, whose %d bytes begin with %.40x", err, frame, len(b), b)
 	case !mold:
 	case len(b) > vxlanSize+etherSize && be.Uint32(b) == 0x08000000 && leadsToIP(b[vxlanSize+12:]):
@@ -176,7 +176,7 @@ func explain(f feed.Framing, b []byte, frame int64, err error) string {
 }
 
 // littleEndianMold is MoldUDP64 with little-endian integers. It serves only to explain a refusal.
-var littleEndianMold = feed.MustRow("mold", "order=little header=20 session=0:10 sequence=10:8 count=18:2 length=0:2+2")
+var littleEndianMold = feed.MustFramingSpec("mold", "order=little header=20 session=0:10 sequence=10:8 count=18:2 length=0:2+2")
 
 // fitting returns the framings of which f may be a stream.
 func (f *Flow) fitting() (fit []*tried) {

@@ -140,7 +140,7 @@ func TestOffloadedIPChecksumsDoNotHideWrongUDPChecksums(t *testing.T) {
 	}
 }
 
-func TestMergedDatagramsOfARowAreSplit(t *testing.T) {
+func TestMergedDatagramsOfASpecAreSplit(t *testing.T) {
 	const sent = "\x00\x00\x01\x65\x5b\xed\x42\x8e"
 	ice, _ := feed.ByName("ice-impact")
 	want := [][]byte{

@@ -38,7 +38,7 @@ func claimedSize(f feed.Framing, b []byte) int {
 	var head [iexHeader]byte // Missing bytes read as 0. Parse refuses such a packet.
 	copy(head[:], b)
 	switch f := f.(type) {
-	case *feed.Row:
+	case *feed.FramingSpec:
 		return f.ClaimedSize(b)
 	case feed.MoldUDP64:
 		return moldSize(b)

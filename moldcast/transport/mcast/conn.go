@@ -28,7 +28,7 @@ type Conn struct {
 	local       netip.AddrPort
 	senders     []netip.Addr // of a source-specific join
 	dialled     bool
-	kept        bool // a Keeper holds a duplicate of fd
+	kept        bool // an FDStore holds a duplicate of fd
 	recvBuffer  int
 	maxDatagram int
 	reader      *reader                       // created by the first read
@@ -84,7 +84,7 @@ func (c *ListenConfig) setOptions(s *Conn) error {
 	s.senders = c.Senders
 	s.recvBuffer = setBuffer(s.fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, c.RecvBuffer)
 	err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1)
-	if c.Keeper != nil {
+	if c.FDStore != nil {
 		err = errors.Join(err, setOption(s.fd, unix.SOL_SOCKET, unix.SO_RXQ_OVFL, 1)) // for dropsBeforeBacklog
 	}
 	if c.ring {

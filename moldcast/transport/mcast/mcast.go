@@ -112,9 +112,9 @@ type ListenConfig struct {
 	MaxDatagram int          // bytes, at most 65535; default moldcast.MaxDatagram
 	Log         *slog.Logger // may be nil
 
-	// Keeper, if set, passes the sockets of OpenInboxes to the next process. All lines
+	// FDStore, if set, passes the sockets of OpenInboxes to the next process. All lines
 	// must have the same one. See Inbox.HandOver.
-	Keeper Keeper
+	FDStore FDStore
 
 	ring bool // the socket holds the membership for a receive ring
 }

@@ -79,8 +79,8 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 			}
 		}
 	}
-	if len(all) > 0 && all[0].Keeper != nil {
-		o.claim(all[0].Keeper)
+	if len(all) > 0 && all[0].FDStore != nil {
+		o.claim(all[0].FDStore)
 		defer o.inherited.close()
 	}
 	for i, set := range o.sets {
@@ -228,7 +228,7 @@ type binding struct {
 	lines []*line
 	conn  *Conn // nil for a tap
 	pump  *pump
-	name  string // for a Keeper
+	name  string // for an FDStore
 
 	adopted bool // conn is that of the previous process
 }
@@ -283,9 +283,9 @@ func (b *binding) listen(backend Backend, ifi *net.Interface, inherited inherita
 		if err != nil {
 			return fmt.Errorf("line %s: %w", c.Name, err)
 		}
-		if c.Keeper != nil {
+		if c.FDStore != nil {
 			b.conn.kept = true
-			c.Keeper.Keep(b.name, b.conn.fd)
+			c.FDStore.Keep(b.name, b.conn.fd)
 		}
 	}
 	for _, l := range b.lines {

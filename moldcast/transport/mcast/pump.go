@@ -23,7 +23,7 @@ type pump struct {
 	backend  Backend
 	bindings []*binding
 	sockets  []*binding // those with a UDP socket: all, or none for a tap
-	ringName string     // for a Keeper
+	ringName string     // for an FDStore
 	epoll    int
 	running  sync.WaitGroup
 	backlog  atomic.Bool // a socket has filled a whole batch
@@ -133,8 +133,8 @@ func (p *pump) openRing(ifi *net.Interface, inherited inheritance) (err error) {
 		}
 	}
 	if !adopted || err != nil {
-		if err = p.ring.open(ifi); err == nil && c.Keeper != nil {
-			c.Keeper.Keep(p.ringName, p.ring.fd)
+		if err = p.ring.open(ifi); err == nil && c.FDStore != nil {
+			c.FDStore.Keep(p.ringName, p.ring.fd)
 		}
 	}
 	if err == nil {
@@ -152,7 +152,7 @@ func (p *pump) watch(fd, tag int, events uint32) error {
 	return os.NewSyscallError("epoll_ctl", unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, fd, &event))
 }
 
-// unwatch must precede a close, which has no effect on epoll while a Keeper holds a duplicate.
+// unwatch must precede a close, which has no effect on epoll while an FDStore holds a duplicate.
 func (p *pump) unwatch(fd int) { _ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
 
 func (p *pump) run() {

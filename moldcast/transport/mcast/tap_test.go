@@ -293,9 +293,9 @@ func TestNextProcessContinuesATap(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
-	m, k := taptest.NewMirror(t), newKeeper(t)
+	m, k := taptest.NewMirror(t), newFDStore(t)
 	c := tapLine(0)
-	c.Keeper = k
+	c.FDStore = k
 	// The line was an ordinary one before. Its socket and its ring must not be kept.
 	c.Tap = false
 	open(t, Auto, c).Close()

@@ -6,7 +6,7 @@ import "github.com/moldtape/moldtape/moldcast"
 // packets are unknown. It fits an Ethernet frame.
 const repairedSize = 1472
 
-// An Encoder turns the pieces and marks of one recording into datagrams again. It
+// An Encoder turns the pieces and control packets of one recording into datagrams again. It
 // does not allocate, and belongs to one goroutine.
 //
 // A whole packet gives the datagram that the venue sent. Messages that were repaired
@@ -35,7 +35,7 @@ func NewEncoder(f moldcast.Feed, session moldcast.Session) (*Encoder, error) {
 	return e, nil
 }
 
-// IsRemainder reports whether m, which must not be empty, begins within a datagram that a Row has stored
+// IsRemainder reports whether m, which must not be empty, begins within a datagram that a FramingSpec has stored
 // whole. Such messages have no datagram of their own.
 func (e *Encoder) IsRemainder(m moldcast.Messages) bool { return len(m.Next()) < e.minWhole }
 
@@ -97,9 +97,9 @@ func (e *Encoder) originalFlags(h moldcast.Header, p *moldcast.Piece) uint32 {
 	return h.Flags
 }
 
-// AppendMark appends the datagram of a mark. It appends nothing if the feed has no
+// AppendControl appends the datagram of a control packet. It appends nothing if the feed has no
 // such datagram. For example, only MoldUDP64 and MEMX have a packet for the end.
-func (e *Encoder) AppendMark(dst []byte, m moldcast.Mark) []byte {
+func (e *Encoder) AppendControl(dst []byte, m moldcast.ControlPacket) []byte {
 	keepsDatagrams := e.framing != MoldUDP64{} && e.framing != MEMX{}
 	if keepsDatagrams {
 		return append(dst, m.Datagram...)
@@ -112,14 +112,14 @@ func (e *Encoder) AppendMark(dst []byte, m moldcast.Mark) []byte {
 }
 
 // AppendHeartbeat appends a new heartbeat. The header is that of the message next. It appends
-// nothing for CME, CTA and raw feeds, whose heartbeats are messages, and for a Row.
+// nothing for CME, CTA and raw feeds, whose heartbeats are messages, and for a FramingSpec.
 func (e *Encoder) AppendHeartbeat(dst []byte, next moldcast.Seq, h moldcast.Header) []byte {
 	switch e.framing.(type) {
 	case Cboe, IEX:
 	case NYSE:
 		h.Flags = nyseHeartbeat
 	default:
-		return e.AppendMark(dst, moldcast.Mark{Kind: moldcast.Heartbeat, Next: next})
+		return e.AppendControl(dst, moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: next})
 	}
 	e.packet.withoutMessages(moldcast.Data, next)
 	e.packet.Header = h

@@ -99,11 +99,11 @@ func TestEveryFeedConvertsToMoldUDP64(t *testing.T) {
 		encoder, _ := feed.NewEncoder(moldcast.Feed{}, session)
 		switch {
 		case p.Kind == moldcast.Unsequenced:
-			if b := encoder.AppendMark(nil, markOf(p)); len(b) > 0 {
+			if b := encoder.AppendControl(nil, controlOf(p)); len(b) > 0 {
 				t.Errorf("%s, %s: got %x, but MoldUDP64 has no such packet", e.feed, e.what, b)
 			}
 		case p.First > 0:
-			b := encoder.AppendMark(nil, markOf(p))
+			b := encoder.AppendControl(nil, controlOf(p))
 			if p.Kind == moldcast.Data {
 				b = encoder.Append(nil, pieceOf(p))
 			}

@@ -1,5 +1,5 @@
 // Package feed reads and writes the datagrams of market data feeds. A venue's [Framing]
-// is a file of its own, or a [Row] of a table. The rest of moldtape sees only a [Packet].
+// is a file of its own, or a [FramingSpec]. The rest of moldtape sees only a [Packet].
 //
 // A framing converts the messages to the form of MoldUDP64: each follows its
 // length as a big-endian u16. If the venue counts a length field as a part of the
@@ -29,7 +29,7 @@ type Framing interface {
 	Parse(b []byte, p *Packet) error
 
 	// Append writes the datagram that Parse read, byte for byte. It is not for a packet
-	// that is stored as its Datagram; see Encoder.AppendMark.
+	// that is stored as its Datagram; see Encoder.AppendControl.
 	Append(dst []byte, p *Packet) []byte
 
 	// Properties returns how the feed numbers and repeats its messages.
@@ -40,7 +40,7 @@ type Framing interface {
 var Detectable = []Framing{MoldUDP64{}, IEX{}, MEMX{}, Cboe{}, NYSE{}, CME{}, CTA{}}
 
 // All lists the built-in framings.
-var All = slices.Concat(Detectable, Rows, []Framing{Raw{}})
+var All = slices.Concat(Detectable, FramingSpecs, []Framing{Raw{}})
 
 // Names returns the names of framings.
 func Names(framings []Framing) (names []string) {
@@ -62,14 +62,14 @@ func ByName(name string, more ...Framing) (Framing, error) {
 
 // Of returns the framing of a recording.
 func Of(f moldcast.Feed) (Framing, error) {
-	if f.Row == "" {
+	if f.Spec == "" {
 		return ByName(f.Name)
 	}
-	row, err := NewRow(f.Name, f.Row)
+	spec, err := NewFramingSpec(f.Name, f.Spec)
 	if err != nil {
 		return nil, fmt.Errorf("the feed %q is unknown; a newer version may read its framing: %w", f.Name, err)
 	}
-	return row, nil
+	return spec, nil
 }
 
 // Packet is a datagram of any feed. It differs from a MoldUDP64 packet in this:
@@ -120,7 +120,7 @@ type Properties struct {
 	Retransmission string     `json:"retransmission"` // the venue's service and its window, for people
 	Snapshot       string     `json:"snapshot"`       // how a snapshot is aligned with the feed, for people
 
-	Row string `json:"row,omitempty"` // the text of a Row, for a recording
+	Spec string `json:"row,omitempty"` // the text of a FramingSpec, for a recording
 
 	AcceptsAny bool          `json:"-"` // nearly any datagram passes for one of this feed
 	Requests   bool          `json:"-"` // the venue answers MoldUDP64 requests
@@ -132,7 +132,7 @@ type Properties struct {
 	HasGroups  bool          `json:"-"` // the venue answers requests on retransmission groups
 	MayBeSBE   bool          `json:"-"` // venues that publish an SBE schema use it
 
-	minWhole int // the bytes of the shortest datagram, if a Row stores it whole
+	minWhole int // the bytes of the shortest datagram, if a FramingSpec stores it whole
 }
 
 // The types of the properties.
@@ -171,7 +171,7 @@ func OnWire(q moldcast.Seq) moldcast.Seq { return (q-1)%Lap + 1 }
 
 // Feed returns what the recording of a unit stores about the feed.
 func (p Properties) Feed(unit uint32) moldcast.Feed {
-	return moldcast.Feed{Name: p.Name, Unit: unit, Row: p.Row}
+	return moldcast.Feed{Name: p.Name, Unit: unit, Spec: p.Spec}
 }
 
 // Dated reports whether the feed has no session names, so that DateName provides them.

@@ -152,8 +152,8 @@ func pieceOf(p *feed.Packet) *moldcast.Piece {
 	return &moldcast.Piece{First: p.First, Msgs: p.Msgs, Header: p.Header}
 }
 
-func markOf(p *feed.Packet) moldcast.Mark {
-	return moldcast.Mark{Kind: p.Kind, Next: p.First, Datagram: p.Datagram}
+func controlOf(p *feed.Packet) moldcast.ControlPacket {
+	return moldcast.ControlPacket{Kind: p.Kind, Next: p.First, Datagram: p.Datagram}
 }
 
 // wantWrittenAgain checks that the framing and an Encoder both append b again. The
@@ -170,7 +170,7 @@ func wantWrittenAgain(t *testing.T, name string, b []byte) {
 		}
 		p.Datagram, encoded = nil, e.Append([]byte(before), pieceOf(p))
 	} else {
-		encoded = e.AppendMark([]byte(before), markOf(p))
+		encoded = e.AppendControl([]byte(before), controlOf(p))
 	}
 	got := append([]byte(before), p.Datagram...)
 	if p.Datagram == nil {
@@ -244,7 +244,7 @@ func TestPacketsNeedNoAllocation(t *testing.T) {
 			_ = f.Parse(e.datagram[:len(e.datagram)/2], refused)
 			_ = f.Parse(e.datagram, p)
 			if p.Kind != moldcast.Data {
-				encoder.AppendMark(dst, markOf(p))
+				encoder.AppendControl(dst, controlOf(p))
 			} else if encoder.Fit(piece) > 0 {
 				f.Append(dst, p)
 				encoder.Append(dst, piece)

@@ -43,8 +43,8 @@ func samples(t *testing.T) (all []sample) {
 		"asx": "moldudp64", "utp": "moldudp64",
 		"b3": "b3-umdf", "eurex": "eurex-eobi", "ice": "ice-impact", "miax": "miax-mach", "opra": "opra",
 	}
-	for _, row := range regexp.MustCompile(`(?m)^\| (\S+\.pcap) \|.*\| (.*) \|$`).FindAllStringSubmatch(string(readme), -1) {
-		s := sample{row[1], feeds[path.Dir(row[1])], row[2], payloads(t, filepath.Join(dir, row[1]))}
+	for _, spec := range regexp.MustCompile(`(?m)^\| (\S+\.pcap) \|.*\| (.*) \|$`).FindAllStringSubmatch(string(readme), -1) {
+		s := sample{spec[1], feeds[path.Dir(spec[1])], spec[2], payloads(t, filepath.Join(dir, spec[1]))}
 		if strings.HasPrefix(s.holds, "not memx: a MoldUDP64 packet") {
 			s.feed, s.holds = "moldudp64", "data, session 000010059B, unit -, first 29632, count 1"
 		}

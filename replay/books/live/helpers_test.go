@@ -63,7 +63,7 @@ func (v *venue) begin(name string) {
 	must(v.t, err)
 	v.recording, err = v.archive.RecordNew("itch", session)
 	must(v.t, err)
-	v.recording.Feed(moldcast.Feed{Name: moldcast.DefaultFeed})
+	v.recording.SetFeed(moldcast.Feed{Name: moldcast.DefaultFeed})
 	v.generator, v.next = itch.Day{Messages: 1 << 30, Symbols: 3, Orders: 100}.Generator(), 1
 	cfg := book.Config{Protocol: fields.ITCH}
 	cfg.Calendar.Learn(9*time.Hour, moldcast.StampOf(time.Now()))

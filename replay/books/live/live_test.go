@@ -107,7 +107,7 @@ func TestClientsWaitForARepair(t *testing.T) {
 func TestBooksAreDegradedFromAHoleUntilItsRepair(t *testing.T) {
 	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, n *node) {
 		c, lost := n.connect("symbols=ZAA", 0), v.generate(10)
-		v.recording.Hole(moldcast.Hole{Range: lost.Range(), Reason: moldcast.Unrecoverable})
+		v.recording.AddHole(moldcast.Hole{Range: lost.Range(), Reason: moldcast.Unrecoverable})
 		v.trade(10, time.Second)
 		c.wantState(live.Live, v.next-1, book.Degraded)
 		v.store(lost)

@@ -20,7 +20,7 @@ type Listed struct {
 
 // ListedOf describes a segment.
 func ListedOf(s *segment.Info) Listed {
-	return Listed{Session: s.Recording, SHA256: s.SHA256, Bounds: s.Bounds, Unsequenced: s.Marks.Unsequenced}
+	return Listed{Session: s.Recording, SHA256: s.SHA256, Bounds: s.Bounds, Unsequenced: s.Controls.Unsequenced}
 }
 
 // Lost returns what l says about a segment whose seal is lost.
@@ -30,7 +30,7 @@ func (l Listed) Lost(number uint64, sealed time.Time) *segment.Info {
 	s.Number = number
 	s.Sealed = sealed
 	s.Bounds = l.Bounds
-	s.Marks.Unsequenced = l.Unsequenced
+	s.Controls.Unsequenced = l.Unsequenced
 	if !l.Bounds.Seqs().Empty() {
 		s.Ranges = []ledger.TimedRange{l.Bounds}
 	}

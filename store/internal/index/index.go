@@ -55,7 +55,7 @@ type key struct {
 type entry struct {
 	key
 	linesAt uint32       // in Index.lines; they reach up to those of the next entry
-	times   ledger.Times // of its messages and unsequenced packets, or else of its marks
+	times   ledger.Times // of its messages and unsequenced packets, or else of its control packets
 
 	// These are the highest numbers of some of its segments, or 0.
 	lastSealed, lastMessages, lastUnsequenced, lastPruned uint32

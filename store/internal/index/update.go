@@ -106,16 +106,16 @@ func (e *draft) addRecorded(d disk.Dir, r *inventory.Recorded) {
 	e.offsets = append(e.offsets, r.Positions...)
 }
 
-// readManifest adds the times that the log lacks: those of marks, and of a copied recording.
+// readManifest adds the times that the log lacks: those of control packets, and of a copied recording.
 // After an error, only its name finds the recording.
 func (e *draft) readManifest(d disk.Dir) {
 	m, _ := new(history.Manifest).Continue(d, e.ref.File(disk.ManifestFile))
 	var unsequenced ledger.Times
 	for number, s := range m.Segments {
-		unsequenced.Include(s.Marks.UnsequencedTimes)
+		unsequenced.Include(s.Controls.UnsequencedTimes)
 		e.addSegment(number, history.ListedOf(s))
 		if !e.hasMessages() {
-			e.times.Add(s.Marks.From, s.Marks.To)
+			e.times.Add(s.Controls.From, s.Controls.To)
 		}
 	}
 	e.times.Include(unsequenced)

@@ -158,7 +158,7 @@ func (t Terms) fault(kind verdict.Kind, file, subject, tag string) verdict.Fault
 // WithRemedyFor returns f with what can prove that a lost or changed segment costs nothing.
 func WithRemedyFor(s *segment.Info, f verdict.Fault) verdict.Fault {
 	switch {
-	case s.Marks.Unsequenced > 0: // No source has these packets under a number.
+	case s.Controls.Unsequenced > 0: // No source has these packets under a number.
 		f.Remedy = verdict.AcceptOnly
 	case s.IsLost(): // Its seal may have held a doubt about any message.
 		f.Remedy = verdict.CompareAll

@@ -243,8 +243,8 @@ func TestCheckRefusesWhatNoWriterStores(t *testing.T) {
 			t.Errorf("%+v passes", r)
 		}
 	}
-	notes, ok := journal.Check(record.OfNotes(ledger.Notes{LostMarks: 3}))
-	Equal(t, "notes", []any{notes.LostMarks, ok}, "[3 true]")
+	notes, ok := journal.Check(record.OfNotes(ledger.Notes{LostControls: 3}))
+	Equal(t, "notes", []any{notes.LostControls, ok}, "[3 true]")
 }
 
 func TestTailTurnsEachPacketIntoARecordOnce(t *testing.T) {
@@ -274,8 +274,8 @@ func TestTailTurnsEachPacketIntoARecordOnce(t *testing.T) {
 }
 
 // The writer checks each record that it has written.
-func TestCheckingPacketsAndMarksDoesNotAllocate(t *testing.T) {
-	for _, kind := range []record.Kind{record.KindPackets, record.KindMarks} {
+func TestCheckingPacketsAndControlsDoesNotAllocate(t *testing.T) {
+	for _, kind := range []record.Kind{record.KindPackets, record.KindControls} {
 		r := record.Record{Kind: kind}
 		Equal(t, "allocations", testing.AllocsPerRun(10, func() { journal.Check(r) }), 0.0)
 	}

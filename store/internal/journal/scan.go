@@ -19,7 +19,7 @@ func Check(r record.Record) (ledger.Notes, bool) {
 	switch r.Kind {
 	case record.KindPackets:
 		return ledger.Notes{}, 0 < r.First && r.First < r.Next
-	case record.KindMarks:
+	case record.KindControls:
 		return ledger.Notes{}, true
 	case record.KindNotes:
 		var n ledger.Notes // It is allocated, so the other kinds must not share it.
@@ -137,5 +137,5 @@ func (c *Count) Add(rec record.Record) {
 		c.Messages += rec.Seqs().Len()
 	}
 	notes, _ := Check(rec)
-	c.Unsequenced += rec.MarkTotals().Unsequenced + notes.LostMarks
+	c.Unsequenced += rec.ControlTotals().Unsequenced + notes.LostControls
 }

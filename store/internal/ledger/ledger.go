@@ -60,9 +60,9 @@ func (l *Ledger) AddDamaged(r moldcast.Range) {
 	l.Bounds.Include(TimedRange{r.First, r.Next, l.Bounds.From, l.Bounds.To})
 }
 
-// AddMark notes what a packet without messages says about the bounds. It reports whether
+// AddControl notes what a packet without messages says about the bounds. It reports whether
 // the facts have changed.
-func (l *Ledger) AddMark(m moldcast.Mark) (changed bool) {
+func (l *Ledger) AddControl(m moldcast.ControlPacket) (changed bool) {
 	if l.Origin() == 0 && m.Next != 0 {
 		l.Start = m.Next
 		changed = true

@@ -18,8 +18,8 @@ type Notes struct {
 	Imports  []Fill        `json:"imports,omitempty"` // a later one with the same source and time replaces one
 	Captures []CaptureInfo `json:"captures,omitempty"`
 
-	// LostMarks counts the unsequenced packets that were refused, or damaged in the journal.
-	LostMarks uint64 `json:"lost_marks,omitempty"`
+	// LostControls counts the unsequenced packets that were refused, or damaged in the journal.
+	LostControls uint64 `json:"lost_marks,omitempty"`
 
 	// Clock is the worst state of the host's clock while the messages were captured. It is
 	// zero for those of an import or a repair.
@@ -36,7 +36,7 @@ type Notes struct {
 // Merge adds newer notes to n.
 func (n *Notes) Merge(newer Notes) {
 	n.Facts = cmp.Or(newer.Facts, n.Facts)
-	n.LostMarks += newer.LostMarks
+	n.LostControls += newer.LostControls
 	n.Clock.Include(newer.Clock)
 	n.Timestamps = n.Timestamps.With(newer.Timestamps...)
 	n.Holes = append(n.Holes, newer.Holes...)

@@ -95,15 +95,15 @@ func (r *File) Pieces(e Extent, s *Scratch) (_ []moldcast.Piece, err error) {
 	return s.pieces, err
 }
 
-// ReadMarks returns the intact marks of an extent.
-func (r *File) ReadMarks(e Extent) (marks []moldcast.Mark, err error) {
+// ReadControls returns the intact control packets of an extent.
+func (r *File) ReadControls(e Extent) (controls []moldcast.ControlPacket, err error) {
 	buf, err := r.read(e, nil)
 	for _, rec := range All(buf, r.Magic) {
-		for m := range ParseMarks(rec.encodedMarks()) {
-			marks = append(marks, m)
+		for m := range ParseControls(rec.encodedControls()) {
+			controls = append(controls, m)
 		}
 	}
-	return marks, err
+	return controls, err
 }
 
 // Scratch is memory for reading one extent after another.

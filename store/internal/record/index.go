@@ -40,9 +40,9 @@ func (e *Extent) Clone() Extent { return Extent{e.TimedRange, slices.Clone(e.spa
 
 // Index finds the records of one recording in one file.
 type Index struct {
-	extents     *btree.BTreeG[indexEntry] // they do not overlap
-	newest      *Extent                   // the one that may still grow, or nil
-	MarkExtents []Extent                  // in order of arrival
+	extents        *btree.BTreeG[indexEntry] // they do not overlap
+	newest         *Extent                   // the one that may still grow, or nil
+	ControlExtents []Extent                  // in order of arrival
 }
 
 type indexEntry struct {
@@ -64,12 +64,12 @@ func (x *Index) Len() int { return x.extents.Len() }
 func (x *Index) Add(kind Kind, t ledger.TimedRange, s Span) {
 	fits := func(e *Extent) bool { return e.Size+s.End-s.At <= extentSize }
 	switch kind {
-	case KindMarks, KindPackedMarks:
+	case KindControls, KindPackedControls:
 		// An extent has at most one packed record, which bounds the memory of a read.
-		if n := len(x.MarkExtents); n == 0 || kind == KindPackedMarks || !fits(&x.MarkExtents[n-1]) {
-			x.MarkExtents = append(x.MarkExtents, Extent{})
+		if n := len(x.ControlExtents); n == 0 || kind == KindPackedControls || !fits(&x.ControlExtents[n-1]) {
+			x.ControlExtents = append(x.ControlExtents, Extent{})
 		}
-		x.MarkExtents[len(x.MarkExtents)-1].add(t, s)
+		x.ControlExtents[len(x.ControlExtents)-1].add(t, s)
 	case KindPackets, KindBlock:
 		if kind == KindBlock || x.newest == nil || x.newest.Next != t.First || !fits(x.newest) {
 			x.newest = &Extent{}

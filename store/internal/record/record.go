@@ -33,16 +33,16 @@ type Kind uint8
 
 // The kinds of records.
 const (
-	KindPackets     Kind = iota + 1 // consecutive messages, uncompressed
-	KindBlock                       // messages compressed by package block
-	KindMarks                       // packets that use no sequence numbers
-	KindNotes                       // ledger.Notes as JSON
-	KindBytes                       // a piece of a snapshot
-	KindPackedMarks                 // the body of KindMarks as a zstd frame; only in segments
+	KindPackets        Kind = iota + 1 // consecutive messages, uncompressed
+	KindBlock                          // messages compressed by package block
+	KindControls                       // packets that use no sequence numbers
+	KindNotes                          // ledger.Notes as JSON
+	KindBytes                          // a piece of a snapshot
+	KindPackedControls                 // the body of KindControls as a zstd frame; only in segments
 )
 
 // IsKnown is false for a kind that a later version has added.
-func (k Kind) IsKnown() bool { return KindPackets <= k && k <= KindPackedMarks }
+func (k Kind) IsKnown() bool { return KindPackets <= k && k <= KindPackedControls }
 
 // Sizes of a record in bytes.
 const (

@@ -25,7 +25,7 @@ var (
 	// These bytes lie in archives. They must never change.
 	goldenRecord = Hex(`89abcdef fc15fef1 00000002 05 0002 00000003
 		0000000000000004 0000000000000005 0000000000000006 0000000000000007 6869`)
-	goldenMarks = Hex(`01 01 0000000000000002 0000000000000003
+	goldenControls = Hex(`01 01 0000000000000002 0000000000000003
 		83 00 0000000000000004 0000000000000005 0002 6869
 		02 00 0000000000000006 0000000000000007`)
 	goldenPackets = Hex(`0000000a 0001 00 00 00000000000f4240 0008 0000000000000001
@@ -37,23 +37,23 @@ func TestRecordFormat(t *testing.T) {
 	Equal(t, "bytes", sample.AppendTo(nil, magic), goldenRecord)
 	r, ok := record.Parse(goldenRecord, magic)
 	Equal(t, "record", []any{r, ok}, []any{sample, true})
-	Equal(t, "kinds", []any{record.KindPackets, record.KindBlock, record.KindMarks, record.KindNotes}, "[1 2 3 4]")
+	Equal(t, "kinds", []any{record.KindPackets, record.KindBlock, record.KindControls, record.KindNotes}, "[1 2 3 4]")
 }
 
-func TestMarkFormat(t *testing.T) {
-	want := []moldcast.Mark{
+func TestControlFormat(t *testing.T) {
+	want := []moldcast.ControlPacket{
 		{Kind: moldcast.Heartbeat, Line: 1, Next: 2, Stamp: 3},
 		{Kind: moldcast.Unsequenced, Next: 4, Stamp: 5, Datagram: []byte("hi")},
 		{Kind: moldcast.End, Next: 6, Stamp: 7},
 	}
 	var encoded []byte
-	var got []moldcast.Mark
-	for m := range record.ParseMarks(goldenMarks) {
+	var got []moldcast.ControlPacket
+	for m := range record.ParseControls(goldenControls) {
 		got = append(got, m)
-		encoded = record.AppendMark(encoded, m)
+		encoded = record.AppendControl(encoded, m)
 	}
 	Equal(t, "marks", got, want)
-	Equal(t, "bytes", encoded, goldenMarks)
+	Equal(t, "bytes", encoded, goldenControls)
 }
 
 func TestPacketFormat(t *testing.T) {
@@ -100,16 +100,16 @@ func TestScanFindsEveryIntactRecord(t *testing.T) {
 	Equal(t, "offsets", got, want)
 }
 
-func TestMarksAreDividedIntoRecordsWithoutLoss(t *testing.T) {
-	all := bytes.Repeat(goldenMarks, 1000)
+func TestControlsAreDividedIntoRecordsWithoutLoss(t *testing.T) {
+	all := bytes.Repeat(goldenControls, 1000)
 	var joined []byte
-	var totals record.MarkTotals
-	for _, r := range record.AppendMarkRecords(nil, all) {
+	var totals record.ControlTotals
+	for _, r := range record.AppendControlRecords(nil, all) {
 		if len(r.Body) > 16<<10 || r.Next != 6 {
 			t.Errorf("a record has %d bytes, and Next %d", len(r.Body), r.Next)
 		}
 		joined = append(joined, r.Body...)
-		totals.Include(r.MarkTotals())
+		totals.Include(r.ControlTotals())
 	}
 	Equal(t, "same bytes", bytes.Equal(joined, all), true)
 	Equal(t, "totals", totals, "{1000 {5 5} {5 5} {3 6 7}}")
@@ -188,7 +188,7 @@ func TestAnswerKeepsItsLimits(t *testing.T) {
 
 // The input is read as a file, and as the body of records whose checksum is right.
 func FuzzRecord(f *testing.F) {
-	for _, seed := range [][]byte{goldenRecord, goldenMarks, goldenMarks[:37], goldenMarks[:39], goldenPackets} {
+	for _, seed := range [][]byte{goldenRecord, goldenControls, goldenControls[:37], goldenControls[:39], goldenPackets} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -198,9 +198,9 @@ func FuzzRecord(f *testing.F) {
 		bounds := ledger.TimedRange{First: 1, Next: 9}
 		file, index := indexed(
 			record.Record{Kind: record.KindPackets, TimedRange: bounds, Body: data},
-			record.Record{Kind: record.KindMarks, Body: data},
+			record.Record{Kind: record.KindControls, Body: data},
 		)
-		Must(file.ReadMarks(index.MarkExtents[0]))
+		Must(file.ReadControls(index.ControlExtents[0]))
 		for _, p := range Must(file.Pieces(*index.Seek(1), nil)) {
 			Must(moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()))
 			Equal(t, "part within the record", p.Range().Intersect(bounds.Seqs()), p.Range())

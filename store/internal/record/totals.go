@@ -5,12 +5,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// Totals count the messages and marks of a run or segment.
+// Totals count the messages and control packets of a run or segment.
 type Totals struct {
 	Bounds   ledger.TimedRange `json:"bounds"`
 	Messages uint64            `json:"messages"`
 	Raw      uint64            `json:"bytes_raw"`
-	Marks    MarkTotals        `json:"marks,omitzero"`
+	Controls ControlTotals     `json:"marks,omitzero"`
 }
 
 // Count adds messages that take raw bytes with their length fields.
@@ -20,19 +20,19 @@ func (t *Totals) Count(r ledger.TimedRange, raw uint64) {
 	t.Raw += raw
 }
 
-// MarkTotals describe the marks of a run or segment.
-type MarkTotals struct {
+// ControlTotals describe the control packets of a run or segment.
+type ControlTotals struct {
 	Unsequenced uint64 `json:"unsequenced,omitempty"`
 
-	ledger.Times // of the marks with a datagram
+	ledger.Times // of the control packets with a datagram
 
 	// These say to which days a recording belongs although it has no message on them.
 	UnsequencedTimes ledger.Times        `json:"unsequenced_times,omitzero"`
 	Announced        ledger.Announcement `json:"announced,omitzero"`
 }
 
-// Count adds one mark.
-func (t *MarkTotals) Count(m moldcast.Mark) {
+// Count adds one control packet.
+func (t *ControlTotals) Count(m moldcast.ControlPacket) {
 	if m.Kind == moldcast.Unsequenced {
 		t.Unsequenced++
 		t.UnsequencedTimes.Add(m.Stamp)
@@ -45,19 +45,19 @@ func (t *MarkTotals) Count(m moldcast.Mark) {
 }
 
 // Include adds other totals.
-func (t *MarkTotals) Include(o MarkTotals) {
+func (t *ControlTotals) Include(o ControlTotals) {
 	t.Unsequenced += o.Unsequenced
 	t.UnsequencedTimes.Include(o.UnsequencedTimes)
 	t.Announced.Include(o.Announced)
 	t.Times.Include(o.Times)
 }
 
-// MarkTotals counts the marks of a record of KindMarks. Other records have none.
-func (r Record) MarkTotals() (t MarkTotals) {
-	if r.Kind != KindMarks {
+// ControlTotals counts the control packets of a record of KindControls. Other records have none.
+func (r Record) ControlTotals() (t ControlTotals) {
+	if r.Kind != KindControls {
 		return t
 	}
-	for m := range ParseMarks(r.Body) {
+	for m := range ParseControls(r.Body) {
 		t.Count(m)
 	}
 	return t

@@ -11,20 +11,20 @@ import (
 )
 
 // A Comparer proves that a new segment holds what its journal holds. It is given the
-// packets and marks of the journal, in the order in which the Writer got them.
+// packets and control packets of the journal, in the order in which the Writer got them.
 type Comparer struct {
-	table   *Table
-	reader  Reader
-	pieces  []moldcast.Piece // read ahead
-	marks   []moldcast.Mark  // likewise
-	extents []record.Extent  // of the marks that are not read yet
+	table    *Table
+	reader   Reader
+	pieces   []moldcast.Piece         // read ahead
+	controls []moldcast.ControlPacket // likewise
+	extents  []record.Extent          // of the control packets that are not read yet
 }
 
 // NewComparer fails if the structure of the table is damaged.
 func NewComparer(t *Table, workers int) (*Comparer, error) {
 	// The comparison should see the disk, not the page cache. This is only advice.
 	_ = t.Use(func(f vfs.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) })
-	return &Comparer{table: t, reader: Reader{Workers: workers, Reuse: true}, extents: t.MarkExtents}, t.Fault
+	return &Comparer{table: t, reader: Reader{Workers: workers, Reuse: true}, extents: t.ControlExtents}, t.Fault
 }
 
 // Pieces fails unless these are the next packets of the segment.
@@ -47,20 +47,20 @@ func (c *Comparer) Pieces(pieces []moldcast.Piece) (err error) {
 	return nil
 }
 
-// Marks fails unless these are the next marks of the segment.
-func (c *Comparer) Marks(marks []moldcast.Mark) (err error) {
-	for _, want := range marks {
-		if len(c.marks) == 0 && len(c.extents) > 0 {
-			c.marks, err = c.table.ReadMarks(c.extents[0])
+// Controls fails unless these are the next control packets of the segment.
+func (c *Comparer) Controls(controls []moldcast.ControlPacket) (err error) {
+	for _, want := range controls {
+		if len(c.controls) == 0 && len(c.extents) > 0 {
+			c.controls, err = c.table.ReadControls(c.extents[0])
 			c.extents = c.extents[1:]
 		}
 		if err != nil {
 			return err
 		}
-		if len(c.marks) == 0 || !record.SameMark(c.marks[0], want) {
+		if len(c.controls) == 0 || !record.SameControl(c.controls[0], want) {
 			return fmt.Errorf("the %v packet before message %d differs from the journal", want.Kind, want.Next)
 		}
-		c.marks = c.marks[1:]
+		c.controls = c.controls[1:]
 	}
 	return nil
 }

@@ -24,11 +24,11 @@ var be = binary.BigEndian
 
 // The first byte of each key in a segment.
 const (
-	keyBlock = 'b' // and the first sequence
-	keyMarks = 'm' // and a counter
-	keyOther = 'o' // and a counter; a record that this version does not understand
-	keyIndex = 'r' // the ranges of the records
-	keySeal  = 's'
+	keyBlock    = 'b' // and the first sequence
+	keyControls = 'm' // and a counter
+	keyOther    = 'o' // and a counter; a record that this version does not understand
+	keyIndex    = 'r' // the ranges of the records
+	keySeal     = 's'
 )
 
 // indexRow is one element of the value of keyIndex. There is a row for each
@@ -40,27 +40,27 @@ type indexRow struct {
 
 // Summary is what both the seal and the manifest say about a segment.
 type Summary struct {
-	Recording string       `json:"recording"`
-	Number    uint64       `json:"number"`  // of its journal
-	Journal   record.Magic `json:"journal"` // the magic of its journal
-	Magic     record.Magic `json:"magic"`   // of its records; in the place of another segment, none of them is valid
-	Sealed    time.Time    `json:"sealed"`
-	Node      string       `json:"node,omitempty"`
-	Blocks    int          `json:"blocks"`
-	LastMark  moldcast.Seq `json:"last_mark,omitempty"` // the highest sequence in a mark
-	Ranges    rangeList    `json:"ranges"`
+	Recording   string       `json:"recording"`
+	Number      uint64       `json:"number"`  // of its journal
+	Journal     record.Magic `json:"journal"` // the magic of its journal
+	Magic       record.Magic `json:"magic"`   // of its records; in the place of another segment, none of them is valid
+	Sealed      time.Time    `json:"sealed"`
+	Node        string       `json:"node,omitempty"`
+	Blocks      int          `json:"blocks"`
+	LastControl moldcast.Seq `json:"last_mark,omitempty"` // the highest sequence in a control packet
+	Ranges      rangeList    `json:"ranges"`
 	record.Totals
 	ledger.Notes
 }
 
-// MarksPrecede reports whether s has marks with a datagram, and all arrived before the marks
+// ControlsPrecede reports whether s has control packets with a datagram, and all arrived before the control packets
 // of o. The sequences must agree, because a clock may have been set back. Both may be nil.
-func (s *Summary) MarksPrecede(o *Summary) bool {
-	if s == nil || o == nil || s.Marks.To == 0 {
+func (s *Summary) ControlsPrecede(o *Summary) bool {
+	if s == nil || o == nil || s.Controls.To == 0 {
 		return false
 	}
-	hasNoMarks := o.Marks.To == 0 && o.LastMark == 0
-	return hasNoMarks || s.Marks.To < o.Marks.From && s.LastMark <= o.LastMark
+	hasNoControls := o.Controls.To == 0 && o.LastControl == 0
+	return hasNoControls || s.Controls.To < o.Controls.From && s.LastControl <= o.LastControl
 }
 
 // Info describes the file of a segment.

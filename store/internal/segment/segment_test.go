@@ -24,7 +24,7 @@ const (
 	magic record.Magic = 0x89abcdef
 )
 
-var marks = []moldcast.Mark{
+var controls = []moldcast.ControlPacket{
 	{Kind: moldcast.Heartbeat, Next: 6, Stamp: 7},
 	{Kind: moldcast.Unsequenced, Next: 11, Stamp: 8, Datagram: []byte("hi")},
 }
@@ -39,29 +39,29 @@ func packets() (all []moldcast.Piece) {
 	return all
 }
 
-// write stores packets and marks in four blocks and two records of marks.
+// write stores packets and control packets in four blocks and two records of control packets.
 func write() (disk.Dir, segment.Seal) {
 	d := NewDir()
 	w := segment.NewWriter(Must(d.Create(name)), segment.Summary{Recording: "a/DAY1", Magic: magic}, segment.Encoding{BlockSize: 250})
 	Check(w.AddPieces(packets()))
 	w.Seal.Add(packets())
-	Check(w.AddMarks(marks[:1]))
-	Check(w.AddMarks(marks[1:]))
-	Check(w.AddSeal(ledger.Notes{LostMarks: 2}))
+	Check(w.AddControls(controls[:1]))
+	Check(w.AddControls(controls[1:]))
+	Check(w.AddSeal(ledger.Notes{LostControls: 2}))
 	Check(w.Close())
 	return d, w.Seal
 }
 
-func read(d disk.Dir) (pieces []moldcast.Piece, marks []moldcast.Mark, fault error) {
+func read(d disk.Dir) (pieces []moldcast.Piece, controls []moldcast.ControlPacket, fault error) {
 	table := Must(segment.Open(d.Opener(name), magic))
 	defer table.Close()
 	for e := table.Seek(0); e != nil; e = table.Seek(e.Next) {
 		pieces = append(pieces, Must(table.Pieces(*e, nil))...)
 	}
-	for _, e := range table.MarkExtents {
-		marks = append(marks, Must(table.ReadMarks(e))...)
+	for _, e := range table.ControlExtents {
+		controls = append(controls, Must(table.ReadControls(e))...)
 	}
-	return pieces, marks, table.Fault
+	return pieces, controls, table.Fault
 }
 
 // recordSpans returns where the records of a segment lie.
@@ -74,14 +74,14 @@ func recordSpans(file []byte) (spans []record.Span) {
 
 func TestSegmentReturnsWhatWasWritten(t *testing.T) {
 	d, written := write()
-	pieces, gotMarks, fault := read(d)
+	pieces, gotControls, fault := read(d)
 	Check(fault)
 	Equal(t, "packets", pieces, packets())
-	Equal(t, "marks", gotMarks, marks)
+	Equal(t, "marks", gotControls, controls)
 	s := Must(segment.ReadSeal(d.Opener(name)))
 	Equal(t, "seal", string(Must(json.Marshal(s))), string(Must(json.Marshal(written))))
 	Equal(t, "ranges", s.Ranges, "[{1 51 1000000 46000000} {56 101 56000000 96000000}]")
-	Equal(t, "totals", []any{s.Blocks, s.Messages, s.Raw, s.LastMark, s.Marks, s.LostMarks}, "[4 95 950 11 {1 {8 8} {8 8} {7 6 7}} 2]")
+	Equal(t, "totals", []any{s.Blocks, s.Messages, s.Raw, s.LastControl, s.Controls, s.LostControls}, "[4 95 950 11 {1 {8 8} {8 8} {7 6 7}} 2]")
 }
 
 func TestDamagedStructureCostsNoMessage(t *testing.T) {
@@ -92,8 +92,8 @@ func TestDamagedStructureCostsNoMessage(t *testing.T) {
 	faults := 0
 	for at := end; at < len(file); at += 37 {
 		WriteFile(d, name, Flipped(file, 8*at))
-		pieces, gotMarks, fault := read(d)
-		Equal(t, fmt.Sprint("content after byte ", at), []any{pieces, gotMarks}, []any{packets(), marks})
+		pieces, gotControls, fault := read(d)
+		Equal(t, fmt.Sprint("content after byte ", at), []any{pieces, gotControls}, []any{packets(), controls})
 		if fault != nil {
 			faults++
 		}
@@ -101,8 +101,8 @@ func TestDamagedStructureCostsNoMessage(t *testing.T) {
 	Equal(t, "some flips hit the index", faults > 0, true)
 
 	WriteFile(d, name, file[:end])
-	pieces, gotMarks, fault := read(d)
-	Equal(t, "without an index", []any{pieces, gotMarks, fault != nil}, []any{packets(), marks, true})
+	pieces, gotControls, fault := read(d)
+	Equal(t, "without an index", []any{pieces, gotControls, fault != nil}, []any{packets(), controls, true})
 	_, err := segment.ReadSeal(d.Opener(name))
 	Equal(t, "the seal fails", err != nil, true)
 	Equal(t, "the comparison fails", compare(d, nil, nil) != nil, true)
@@ -114,7 +114,7 @@ func TestDamagedBlockCostsOnlyItsMessages(t *testing.T) {
 	WriteFile(d, name, Flipped(file, 8*int(recordSpans(file)[1].End-1)))
 	pieces, _, _ := read(d)
 	Equal(t, "packets", pieces, slices.Delete(packets(), 5, 10))
-	Equal(t, "the comparison fails", compare(d, packets(), marks) != nil, true)
+	Equal(t, "the comparison fails", compare(d, packets(), controls) != nil, true)
 }
 
 // A scan must not hide that the file could not be reached, even if the next read works.
@@ -131,47 +131,47 @@ func TestUnreachableSegmentIsNotDamaged(t *testing.T) {
 	WantError(t, err, disk.ErrUnavailable)
 }
 
-func compare(d disk.Dir, pieces []moldcast.Piece, marks []moldcast.Mark) error {
+func compare(d disk.Dir, pieces []moldcast.Piece, controls []moldcast.ControlPacket) error {
 	table := Must(segment.Open(d.Opener(name), magic))
 	defer table.Close()
 	c, err := segment.NewComparer(table, 2)
 	if err != nil {
 		return err
 	}
-	return errors.Join(c.Pieces(pieces), c.Marks(marks))
+	return errors.Join(c.Pieces(pieces), c.Controls(controls))
 }
 
 func TestComparerFindsEachKindOfDifference(t *testing.T) {
 	d, _ := write()
-	Check(compare(d, packets(), marks))
-	differs := func(what string, pieces []moldcast.Piece, marks []moldcast.Mark) {
-		if compare(d, pieces, marks) == nil {
+	Check(compare(d, packets(), controls))
+	differs := func(what string, pieces []moldcast.Piece, controls []moldcast.ControlPacket) {
+		if compare(d, pieces, controls) == nil {
 			t.Errorf("%s: no difference was found", what)
 		}
 	}
-	for what, change := range map[string]func(*moldcast.Piece, *moldcast.Mark){
-		"sequence":     func(p *moldcast.Piece, _ *moldcast.Mark) { p.First++ },
-		"payload":      func(p *moldcast.Piece, _ *moldcast.Mark) { p.Msgs.Framed()[5]++ },
-		"count":        func(p *moldcast.Piece, _ *moldcast.Mark) { p.Msgs, _ = p.Msgs.Split(4) },
-		"time":         func(p *moldcast.Piece, _ *moldcast.Mark) { p.Time++ },
-		"arrival":      func(p *moldcast.Piece, _ *moldcast.Mark) { p.Arrival++ },
-		"line":         func(p *moldcast.Piece, _ *moldcast.Mark) { p.Line++ },
-		"flags":        func(p *moldcast.Piece, _ *moldcast.Mark) { p.Flags++ },
-		"header":       func(p *moldcast.Piece, _ *moldcast.Mark) { p.Header.Offset++ },
-		"kind of mark": func(_ *moldcast.Piece, m *moldcast.Mark) { m.Kind = moldcast.End },
-		"time of mark": func(_ *moldcast.Piece, m *moldcast.Mark) { m.Stamp++ },
-		"line of mark": func(_ *moldcast.Piece, m *moldcast.Mark) { m.Line++ },
-		"next of mark": func(_ *moldcast.Piece, m *moldcast.Mark) { m.Next++ },
-		"datagram":     func(_ *moldcast.Piece, m *moldcast.Mark) { m.Datagram = []byte("ho") },
+	for what, change := range map[string]func(*moldcast.Piece, *moldcast.ControlPacket){
+		"sequence":     func(p *moldcast.Piece, _ *moldcast.ControlPacket) { p.First++ },
+		"payload":      func(p *moldcast.Piece, _ *moldcast.ControlPacket) { p.Msgs.Framed()[5]++ },
+		"count":        func(p *moldcast.Piece, _ *moldcast.ControlPacket) { p.Msgs, _ = p.Msgs.Split(4) },
+		"time":         func(p *moldcast.Piece, _ *moldcast.ControlPacket) { p.Time++ },
+		"arrival":      func(p *moldcast.Piece, _ *moldcast.ControlPacket) { p.Arrival++ },
+		"line":         func(p *moldcast.Piece, _ *moldcast.ControlPacket) { p.Line++ },
+		"flags":        func(p *moldcast.Piece, _ *moldcast.ControlPacket) { p.Flags++ },
+		"header":       func(p *moldcast.Piece, _ *moldcast.ControlPacket) { p.Header.Offset++ },
+		"kind of mark": func(_ *moldcast.Piece, m *moldcast.ControlPacket) { m.Kind = moldcast.End },
+		"time of mark": func(_ *moldcast.Piece, m *moldcast.ControlPacket) { m.Stamp++ },
+		"line of mark": func(_ *moldcast.Piece, m *moldcast.ControlPacket) { m.Line++ },
+		"next of mark": func(_ *moldcast.Piece, m *moldcast.ControlPacket) { m.Next++ },
+		"datagram":     func(_ *moldcast.Piece, m *moldcast.ControlPacket) { m.Datagram = []byte("ho") },
 	} {
-		pieces, marks := packets(), slices.Clone(marks)
-		change(&pieces[7], &marks[1])
-		differs(what, pieces, marks)
+		pieces, controls := packets(), slices.Clone(controls)
+		change(&pieces[7], &controls[1])
+		differs(what, pieces, controls)
 	}
-	differs("lost packet", append(packets(), Packet(101, 102)), marks)
-	differs("added packet", slices.Delete(packets(), 7, 8), marks)
-	differs("lost mark", packets(), slices.Repeat(marks, 2))
-	differs("added mark", packets(), marks[1:])
+	differs("lost packet", append(packets(), Packet(101, 102)), controls)
+	differs("added packet", slices.Delete(packets(), 7, 8), controls)
+	differs("lost mark", packets(), slices.Repeat(controls, 2))
+	differs("added mark", packets(), controls[1:])
 }
 
 func TestRangeListOfAnyLengthSurvivesJSON(t *testing.T) {

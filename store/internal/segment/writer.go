@@ -19,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
-// Writer writes a segment: packets in sequence order, then marks. It compresses blocks on
+// Writer writes a segment: packets in sequence order, then control packets. It compresses blocks on
 // several cores. Their number has no effect on the file.
 type Writer struct {
 	out       *sstable.Writer
@@ -28,7 +28,7 @@ type Writer struct {
 	rows      []indexRow
 	body      []byte
 	value     []byte
-	packer    record.MarkPacker
+	packer    record.ControlPacker
 
 	current openBlock
 	full    ordered.Queue[openBlock]
@@ -132,23 +132,23 @@ func (w *Writer) writeBlock(b openBlock) error {
 	return w.addRecord(keyBlock, uint64(r.First), r)
 }
 
-// AddMarks adds one record of marks. They follow all packets.
-func (w *Writer) AddMarks(marks []moldcast.Mark) error {
-	if err := w.finishBlocks(); err != nil || len(marks) == 0 {
+// AddControls adds one record of control packets. They follow all packets.
+func (w *Writer) AddControls(controls []moldcast.ControlPacket) error {
+	if err := w.finishBlocks(); err != nil || len(controls) == 0 {
 		return err
 	}
-	r := record.Record{Kind: record.KindMarks}
-	for _, m := range marks {
+	r := record.Record{Kind: record.KindControls}
+	for _, m := range controls {
 		r.Next = max(r.Next, m.Next)
-		r.Body = record.AppendMark(r.Body, m)
-		w.Seal.Marks.Count(m)
+		r.Body = record.AppendControl(r.Body, m)
+		w.Seal.Controls.Count(m)
 	}
-	w.Seal.Counts.AddMarks(marks)
-	w.Seal.LastMark = max(w.Seal.LastMark, r.Next)
-	return w.addRecord(keyMarks, uint64(len(w.rows)), w.packer.Pack(r))
+	w.Seal.Counts.AddControls(controls)
+	w.Seal.LastControl = max(w.Seal.LastControl, r.Next)
+	return w.addRecord(keyControls, uint64(len(w.rows)), w.packer.Pack(r))
 }
 
-// AddUnknown keeps a record of a later version. It follows all marks.
+// AddUnknown keeps a record of a later version. It follows all control packets.
 func (w *Writer) AddUnknown(r record.Record) error {
 	if err := w.finishBlocks(); err != nil {
 		return err

@@ -248,7 +248,7 @@ func Sample() *Disk {
 	r := Must(a.Record(Day1))
 	for q := Seq(2001); q < SampleEnd; q += 200 {
 		Fill(r, q, q+200)
-		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: q + 200})
+		r.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: q + 200})
 		Check(a.Flush(Ctx))
 	}
 	return d.Crash(100)

@@ -94,9 +94,9 @@ func (s *Counts) Add(pieces []moldcast.Piece) {
 	}
 }
 
-// AddMarks counts the unsequenced packets among marks.
-func (s *Counts) AddMarks(marks []moldcast.Mark) {
-	for _, m := range marks {
+// AddControls counts the unsequenced packets among control packets.
+func (s *Counts) AddControls(controls []moldcast.ControlPacket) {
+	for _, m := range controls {
 		if m.Kind == moldcast.Unsequenced {
 			s.addLine(m.Line, LineInfo{Unsequenced: 1})
 		}

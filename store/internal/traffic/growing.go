@@ -21,14 +21,14 @@ type Growing struct {
 	uncounted uint64           // messages that came after MaxSeconds different seconds
 }
 
-// AddRecord counts the packets or marks of a record.
+// AddRecord counts the packets or control packets of a record.
 func (g *Growing) AddRecord(rec record.Record) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
-	case rec.Kind == record.KindMarks:
-		for m := range record.ParseMarks(rec.Body) {
-			g.counts.AddMarks([]moldcast.Mark{m})
+	case rec.Kind == record.KindControls:
+		for m := range record.ParseControls(rec.Body) {
+			g.counts.AddControls([]moldcast.ControlPacket{m})
 		}
 	case rec.Kind != record.KindPackets:
 	case len(g.counts.Seconds) >= MaxSeconds:

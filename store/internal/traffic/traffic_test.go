@@ -40,7 +40,7 @@ func recordOf(pieces ...moldcast.Piece) record.Record {
 func TestCountsFormat(t *testing.T) {
 	c := traffic.NewCounts()
 	c.Add([]moldcast.Piece{Packet(997, 999), repaired(999, 1000), repaired(1000, 1003)})
-	c.AddMarks([]moldcast.Mark{{Kind: moldcast.Unsequenced}, {Kind: moldcast.Heartbeat}})
+	c.AddControls([]moldcast.ControlPacket{{Kind: moldcast.Unsequenced}, {Kind: moldcast.Heartbeat}})
 	Equal(t, "counts", text(c), `{"seconds":{"0":[3,30],"1":[3,30]},"repaired":{"0":1,"1":3},"lines":{`+
 		`"0":{"line":"A","pieces":1,"messages":2,"bytes":20,"unsequenced":1},`+
 		`"255":{"line":"answer","pieces":2,"messages":4,"bytes":40}},"gaps":[{"first_seq":999,"last_seq":1002,`+

@@ -55,10 +55,10 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	if p.Kind == moldcast.Data {
 		stored = t.storeMessages(snd, p, onLine, same)
 	} else {
-		t.mark(snd, p.mark(p.Kind, p.First, p.Datagram))
+		t.acceptControl(snd, p.control(p.Kind, p.First, p.Datagram))
 	}
 	if p.Last && p.Range().Next >= t.Head {
-		t.mark(snd, p.mark(moldcast.End, p.Range().Next, nil))
+		t.acceptControl(snd, p.control(moldcast.End, p.Range().Next, nil))
 	}
 	t.noteSender(snd, stored > 0)
 	t.measure(p, stored)
@@ -104,7 +104,7 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 	snd.newest = p.First
 	snd.Active, t.Active = ch.Now, ch.Now
 	c := &t.claim
-	goesBack := snd == c.by && next < c.mark.Next && ch.Now.Sub(c.at) > continuity.ReorderWindow
+	goesBack := snd == c.by && next < c.control.Next && ch.Now.Sub(c.at) > continuity.ReorderWindow
 	if goesBack || t.EndsBefore(p) {
 		t.withdraw(snd)
 	}
@@ -113,7 +113,7 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 	}
 	snd.High = next
 	snd.Port = p.Sender.Port()
-	if t.End == 0 && next >= c.mark.Next {
+	if t.End == 0 && next >= c.control.Next {
 		c.by = nil
 	}
 }
@@ -135,7 +135,7 @@ func (t *Take) Dispute(snd *Sender, p *Packet) {
 	}
 }
 
-// AcceptUnnumbered stores a packet without a sequence number as a mark.
+// AcceptUnnumbered stores a packet without a sequence number as a control packet.
 func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 	t.channel.Counters.Packets++
 	t.UnnumberedAt = t.channel.Now
@@ -149,9 +149,9 @@ func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 	} else if t.Sender != nil && t.Sender.Line != snd.Line && p.Stamp-t.FirstStamp < moldcast.Stamp(continuity.ReorderWindow) {
 		next = t.First // It has not reached the first message yet.
 	}
-	m := p.mark(p.Kind, next, p.Datagram)
+	m := p.control(p.Kind, next, p.Datagram)
 	m.Unnumbered = true
-	t.Writer.Mark(m)
+	t.Writer.AddControl(m)
 }
 
 // SkipTo notes that the messages below q exist. stamp is the time of q, or 0.

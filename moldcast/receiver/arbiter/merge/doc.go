@@ -6,7 +6,7 @@
 // arrives twice with different bytes, the first bytes stay. That packet counts as conflicts and
 // opens a discontinuity with the reason conflict. Its messages above the head are still stored.
 // A message that the archive refuses counts as queue_dropped, and stays missing.
-// A packet without a number is stored as a mark, from each line.
+// A packet without a number is stored as a control packet, from each line.
 //
 // Skipped messages may only be out of order. They become a gap after 1 ms, or after 5 ms with
 // several lines, or when each live sender has sent two later packets. A line that has not

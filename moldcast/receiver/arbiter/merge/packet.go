@@ -90,9 +90,9 @@ func (p *Packet) copyTo(piece *moldcast.Piece) {
 
 func (p *Packet) storedTime() moldcast.Stamp { return p.Stamp + p.Times.Skew }
 
-// mark returns a mark with the time and the line of p.
-func (p *Packet) mark(kind moldcast.Kind, next moldcast.Seq, datagram []byte) moldcast.Mark {
-	return moldcast.Mark{Kind: kind, Next: next, Stamp: p.storedTime(), Skew: p.Times.Skew, Line: uint8(p.Line), Datagram: datagram}
+// control returns a control packet with the time and the line of p.
+func (p *Packet) control(kind moldcast.Kind, next moldcast.Seq, datagram []byte) moldcast.ControlPacket {
+	return moldcast.ControlPacket{Kind: kind, Next: next, Stamp: p.storedTime(), Skew: p.Times.Skew, Line: uint8(p.Line), Datagram: datagram}
 }
 
 // OnLine returns p for the rule for lines.

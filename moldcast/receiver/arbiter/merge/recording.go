@@ -27,8 +27,8 @@ type TakeWriter interface {
 	// Start sets the first sequence, or lowers it.
 	Start(first moldcast.Seq)
 
-	// Mark copies a heartbeat, an unsequenced packet or a confirmed End of Session.
-	Mark(m moldcast.Mark)
+	// AddControl copies a heartbeat, an unsequenced packet or a confirmed End of Session.
+	AddControl(m moldcast.ControlPacket)
 
 	// Withdraw cancels the End of Session and the lost ranges above the head.
 	Withdraw()
@@ -52,8 +52,8 @@ type TakeWriter interface {
 	// AddSeqRegression receives each heartbeat or end that puts the highest message in doubt.
 	AddSeqRegression(d moldcast.SeqRegression)
 
-	// Measured receives the quality of the lines for each second, usually about two seconds later.
-	Measured(s measure.Second)
+	// AddLineStats receives the quality of the lines for each second, usually about two seconds later.
+	AddLineStats(s measure.Second)
 
 	// Refuse receives a packet that contradicts the take.
 	Refuse(p *Packet)

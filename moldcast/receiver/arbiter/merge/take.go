@@ -90,7 +90,7 @@ func NewTake(ch *Channel, name moldcast.Session, rec TakeWriter, repairs Repairs
 		t.patience = make([]patience, ch.Lines)
 		schedule.Awaited = t.awaits
 	}
-	measuring := measure.LinesConfig{Patient: ch.Offline, Report: rec.Measured}
+	measuring := measure.LinesConfig{Patient: ch.Offline, Report: rec.AddLineStats}
 	if ch.Feed.Covers == feed.CoversChannel {
 		measuring.Expected = ch.Lines
 	}

@@ -15,9 +15,9 @@ import (
 // onlyEnds reports whether every packet of pr is an End of Session.
 func (pr *probation) onlyEnds() bool { return pr.ends == pr.compared }
 
-// onlyLaterMarks reports whether pr has no messages, and does not begin a session.
+// onlyLaterControls reports whether pr has no messages, and does not begin a session.
 // Without bytes to compare, it cannot prove a restart.
-func (pr *probation) onlyLaterMarks() bool { return pr.data == 0 && pr.First > 1 }
+func (pr *probation) onlyLaterControls() bool { return pr.data == 0 && pr.First > 1 }
 
 // nextDay reports whether a long silence lies between pr and its target.
 func (pr *probation) nextDay() bool {
@@ -96,10 +96,10 @@ func (pr *probation) beginsBelow() bool {
 
 // The conditions of judgePlace.
 
-// marksBelowHead reports whether heartbeats or ends below the head arrive after a pause, or
+// controlsBelowHead reports whether heartbeats or ends below the head arrive after a pause, or
 // contradict their line. They may be from a restart or from a late copy, so they are never accepted.
-func (pr *probation) marksBelowHead() bool {
-	return pr.onlyLaterMarks() && pr.Next < pr.target.Head && (!pr.targetLive || pr.target.SeqRegressions[pr.sender.Sender] == pr.target.Head)
+func (pr *probation) controlsBelowHead() bool {
+	return pr.onlyLaterControls() && pr.Next < pr.target.Head && (!pr.targetLive || pr.target.SeqRegressions[pr.sender.Sender] == pr.target.Head)
 }
 
 // onlyFillsAfterPause reports whether pr begins in a hole of a silent take, with nothing

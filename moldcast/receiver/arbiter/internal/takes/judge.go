@@ -119,7 +119,7 @@ func (pr *probation) judgeOutvoted(e evidence) decision {
 // judgePlace judges a probation without a conflict by where it lies in its target.
 func (pr *probation) judgePlace(e evidence) decision {
 	switch {
-	case pr.marksBelowHead():
+	case pr.controlsBelowHead():
 		return evidence{final: e.final}.ifConfirmed(wait) // Only messages can show their take.
 	case pr.channel.GoesBack(pr.First, pr.from), pr.onlyFillsAfterPause():
 		return pr.judgeBack(e)
@@ -179,7 +179,7 @@ func (pr *probation) judgeBack(e evidence) decision {
 		return wait
 	case !e.confirmed, !pr.looksLikeNewStream():
 		return sameTake
-	case pr.isEarlierPart(), pr.connects() && !pr.nextDay(), pr.onlyLaterMarks():
+	case pr.isEarlierPart(), pr.connects() && !pr.nextDay(), pr.onlyLaterControls():
 		return sameTake
 	}
 	return "the sequence numbers begin again"

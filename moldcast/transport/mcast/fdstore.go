@@ -19,9 +19,9 @@ import (
 // once three quarters of a ring are full. So this size lasts 1.5 seconds at 1 Gbit/s.
 const KeptRingSize = 256 << 20
 
-// A Keeper holds sockets open from one process to the next, such as systemd's file
+// An FDStore holds sockets open from one process to the next, such as systemd's file
 // descriptor store. The kernel then buffers the datagrams that arrive in between.
-type Keeper interface {
+type FDStore interface {
 	// Claim returns the descriptors that it holds under the given names, and drops
 	// all others, perhaps a moment later. The caller closes those that it returns.
 	Claim(names []string) map[string]int
@@ -48,7 +48,7 @@ func (h inheritance) close() {
 }
 
 // claim names the sockets and rings, and claims those of the previous process.
-func (o *opener) claim(k Keeper) {
+func (o *opener) claim(k FDStore) {
 	var names []string
 	for i, set := range o.sets {
 		for _, b := range socketsOf(set) {
@@ -92,11 +92,11 @@ func digest(values ...any) string {
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Appendln(nil, values...)))
 }
 
-// listenWhenFree is Listen, but waits while a Keeper may still be closing a socket with the same port.
+// listenWhenFree is Listen, but waits while an FDStore may still be closing a socket with the same port.
 func listenWhenFree(c ListenConfig) (*Conn, error) {
 	const pause, maxPauses = 5 * time.Millisecond, 100
 	s, err := Listen(c)
-	for n := 0; n < maxPauses && c.Keeper != nil && errors.Is(err, unix.EADDRINUSE); n++ {
+	for n := 0; n < maxPauses && c.FDStore != nil && errors.Is(err, unix.EADDRINUSE); n++ {
 		time.Sleep(pause)
 		s, err = Listen(c)
 	}
@@ -186,11 +186,11 @@ func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 // HandOver leaves all further datagrams of the lines in the kernel, for the next
 // process. Inboxes share sockets and rings, so this takes effect only when all of
 // them have called it or are closed. It reports whether that has happened, and
-// everything that was read before has been popped. Without a Keeper it returns true.
+// everything that was read before has been popped. Without an FDStore it returns true.
 func (in *Inbox) HandOver() (done bool) {
 	done = true
 	for _, l := range in.lines {
-		if b, ok := l.origin.(*binding); ok && l.config.Keeper != nil {
+		if b, ok := l.origin.(*binding); ok && l.config.FDStore != nil {
 			done = b.pump.handOver(l) && l.len() == 0 && done
 		}
 	}

@@ -12,10 +12,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// markText is a MarkCursor. Each mark is "LINE DATAGRAM NEXT SECOND,".
-type markText struct{ *strings.Reader }
+// controlText is a ControlCursor. Each control packet is "LINE DATAGRAM NEXT SECOND,".
+type controlText struct{ *strings.Reader }
 
-func (s markText) Next() (m moldcast.Mark, err error) {
+func (s controlText) Next() (m moldcast.ControlPacket, err error) {
 	var line string
 	if _, err := fmt.Fscanf(s, "%s %s %d %d,", &line, &m.Datagram, &m.Next, &m.Stamp); err != nil {
 		return m, io.EOF
@@ -24,9 +24,9 @@ func (s markText) Next() (m moldcast.Mark, err error) {
 	return m, nil
 }
 
-func TestMarksComeOnceAndWhereTheVenueSentThem(t *testing.T) {
+func TestControlsComeOnceAndWhereTheVenueSentThem(t *testing.T) {
 	// The pieces 1, 2 and 3 have the times 100, 200 and 300.
-	for _, c := range []struct{ name, marks, want string }{
+	for _, c := range []struct{ name, controls, want string }{
 		{"before and after all", "A x 0 1, B x 0 1, A y 4 400,", "x 1 2 3 y"},
 		{"repeats of a line", "A h 2 101, B h 2 101, B h 2 102, A h 2 103, B h 2 103,", "1 h h h 2 3"},
 		{"union of a lagging line", "A x 2 101, A z 2 101, B x 2 102, B y 2 102, B z 2 102,", "1 x y z 2 3"},
@@ -40,7 +40,7 @@ func TestMarksComeOnceAndWhereTheVenueSentThem(t *testing.T) {
 		{"number too low", "A x 2 150, A y 3 250, A s 1 260,", "1 x 2 y s 3"},
 		{"wrong time", "A s 2 999, A x 2 150, A y 3 1,", "1 s x 2 y 3"},
 	} {
-		m := feed.NewMarks(2, func() feed.MarkCursor { return markText{strings.NewReader(c.marks)} })
+		m := feed.NewControls(2, func() feed.ControlCursor { return controlText{strings.NewReader(c.controls)} })
 		var got []string
 		for q := moldcast.Seq(1); q <= 3; q++ {
 			for k, ok, _ := m.Before(q, moldcast.Stamp(q)*100e9); ok; k, ok, _ = m.Before(q, moldcast.Stamp(q)*100e9) {
@@ -57,10 +57,10 @@ func TestMarksComeOnceAndWhereTheVenueSentThem(t *testing.T) {
 	}
 }
 
-// A markList is a MarkCursor in memory.
-type markList []moldcast.Mark
+// A controlList is a ControlCursor in memory.
+type controlList []moldcast.ControlPacket
 
-func (l *markList) Next() (m moldcast.Mark, err error) {
+func (l *controlList) Next() (m moldcast.ControlPacket, err error) {
 	if len(*l) == 0 {
 		return m, io.EOF
 	}
@@ -70,8 +70,8 @@ func (l *markList) Next() (m moldcast.Mark, err error) {
 
 // Line B delivers its copy of the first heartbeat last. That must not move the heartbeat
 // that only B has delivered before the earlier ones.
-func TestLateCopyDoesNotReorderMarks(t *testing.T) {
-	all := markList{
+func TestLateCopyDoesNotReorderControls(t *testing.T) {
+	all := controlList{
 		{Kind: moldcast.Heartbeat, Line: 0, Next: 1, Stamp: 10},
 		{Kind: moldcast.Heartbeat, Line: 0, Next: 2, Stamp: 20},
 		{Kind: moldcast.Heartbeat, Line: 1, Next: 2, Stamp: 21},
@@ -79,7 +79,7 @@ func TestLateCopyDoesNotReorderMarks(t *testing.T) {
 		{Kind: moldcast.Heartbeat, Line: 1, Next: 1, Stamp: 40},
 	}
 	for _, cursors := range []int{1, 2} {
-		m := feed.NewMarks(cursors, func() feed.MarkCursor { return new(all) })
+		m := feed.NewControls(cursors, func() feed.ControlCursor { return new(all) })
 		var stamps []moldcast.Stamp
 		for k, ok, _ := m.Rest(); ok; k, ok, _ = m.Rest() {
 			stamps = append(stamps, k.Stamp)
@@ -90,15 +90,15 @@ func TestLateCopyDoesNotReorderMarks(t *testing.T) {
 	}
 }
 
-// The lines lose marks, and B lags. The repeats of a heartbeat are equal.
-func TestCopyFilterPassesWhatMarksReturns(t *testing.T) {
+// The lines lose control packets, and B lags. The repeats of a heartbeat are equal.
+func TestCopyFilterPassesWhatControlsReturns(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	var all markList
+	var all controlList
 	for i := range 10_000 {
 		for line := range uint8(2) {
 			if random.IntN(10) > 0 {
 				stamp := moldcast.Stamp(i)*1e9 + moldcast.Stamp(line)*50e6
-				all = append(all, moldcast.Mark{Kind: moldcast.Heartbeat, Line: line, Next: moldcast.Seq(1 + i/20), Stamp: stamp})
+				all = append(all, moldcast.ControlPacket{Kind: moldcast.Heartbeat, Line: line, Next: moldcast.Seq(1 + i/20), Stamp: stamp})
 			}
 		}
 	}
@@ -109,7 +109,7 @@ func TestCopyFilterPassesWhatMarksReturns(t *testing.T) {
 			got = append(got, k.Stamp)
 		}
 	}
-	m := feed.NewMarks(1, func() feed.MarkCursor { return &all })
+	m := feed.NewControls(1, func() feed.ControlCursor { return &all })
 	for k, ok, _ := m.Rest(); ok; k, ok, _ = m.Rest() {
 		want = append(want, k.Stamp)
 	}
@@ -123,16 +123,16 @@ func TestCopyFilterPassesWhatMarksReturns(t *testing.T) {
 func TestCopiesAreFoundHoweverLateTheyAreStored(t *testing.T) {
 	const count = 10_000
 	for _, step := range []moldcast.Stamp{1e3, 1e9} {
-		var all markList
+		var all controlList
 		for line := range uint8(2) {
 			for i := range count {
 				if i%100 != 50*int(line)+1 {
 					stamp := moldcast.Stamp(i)*step + moldcast.Stamp(line)*50e6
-					all = append(all, moldcast.Mark{Kind: moldcast.Unsequenced, Line: line, Stamp: stamp, Datagram: fmt.Append(nil, i)})
+					all = append(all, moldcast.ControlPacket{Kind: moldcast.Unsequenced, Line: line, Stamp: stamp, Datagram: fmt.Append(nil, i)})
 				}
 			}
 		}
-		m, n := feed.NewMarks(2, func() feed.MarkCursor { return new(all) }), 0
+		m, n := feed.NewControls(2, func() feed.ControlCursor { return new(all) }), 0
 		for k, ok, _ := m.Rest(); ok; k, ok, _ = m.Rest() {
 			if string(k.Datagram) != fmt.Sprint(n) {
 				t.Fatalf("step %d: mark %d is %s", step, n, k.Datagram)

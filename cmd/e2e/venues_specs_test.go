@@ -20,13 +20,13 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
-// A rowVenue describes the sender of a feed that is a row.
-type rowVenue struct {
+// A specVenue describes the sender of a feed that is a spec.
+type specVenue struct {
 	channel                  string
 	countsPackets, has64Bits bool
 }
 
-var rowVenues = map[string]rowVenue{
+var specVenues = map[string]specVenue{
 	"miax-mach":      {channel: "default", has64Bits: true},
 	"ice-impact":     {channel: "default"},
 	"eurex-eobi":     {channel: "default", countsPackets: true},
@@ -66,8 +66,8 @@ func withAcme(t *testing.T) []string {
 	return []string{"--config", file}
 }
 
-// rowMessage is venue.message for a row. The packet of MIAX adds the header of each message.
-func (v *venue) rowMessage(typ uint16, body []byte) []byte {
+// specMessage is venue.message for a spec. The packet of MIAX adds the header of each message.
+func (v *venue) specMessage(typ uint16, body []byte) []byte {
 	n := uint16(len(body))
 	switch v.feed {
 	case "miax-mach":
@@ -86,8 +86,8 @@ func (v *venue) rowMessage(typ uint16, body []byte) []byte {
 	return fields(le, n+4, typ, body)
 }
 
-// rowPacket is venue.packet for a row. The flag is the packet type of MIAX and of acme.
-func (v *venue) rowPacket(flag byte, seq, sent uint64, messages [][]byte) (b []byte) {
+// specPacket is venue.packet for a spec. The flag is the packet type of MIAX and of acme.
+func (v *venue) specPacket(flag byte, seq, sent uint64, messages [][]byte) (b []byte) {
 	body, count := bytes.Join(messages, nil), len(messages)
 	switch v.feed {
 	case "miax-mach":
@@ -250,7 +250,7 @@ func TestRangeOfWholeDatagramsBeginsWithTheNextOne(t *testing.T) {
 	Run(t, c.dir, 0, "import", "part.pcap", "--feed", "opra", "--archive", "part", "--strict")
 }
 
-// The stored messages could not be read with the other row.
+// The stored messages could not be read with the other spec.
 func TestChangedRowBeginsAnotherTake(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()

@@ -13,54 +13,54 @@ import (
 	"time"
 )
 
-// A rowKey gives the form of a value.
-type rowKey struct {
+// A specKey gives the form of a value.
+type specKey struct {
 	pattern *regexp.Regexp
 	want    string
 }
 
-func newRowKey(pattern, want string) rowKey {
-	return rowKey{regexp.MustCompile("^(?:" + pattern + ")$"), want}
+func newSpecKey(pattern, want string) specKey {
+	return specKey{regexp.MustCompile("^(?:" + pattern + ")$"), want}
 }
 
 const (
-	rowOffset = `\d{1,3}:`
-	rowValue  = `(?:0x[[:xdigit:]]{1,16}|0|[1-9]\d{0,18})`
+	specOffset = `\d{1,3}:`
+	specValue  = `(?:0x[[:xdigit:]]{1,16}|0|[1-9]\d{0,18})`
 )
 
 var (
-	sizeKey      = newRowKey(rowOffset+`[1-4](?:\+\d{1,3})?`, "OFFSET:WIDTH with 1 to 4 bytes, and perhaps +N, such as 0:2+2")
-	numberKey    = newRowKey(rowOffset+`[1-4]`, "OFFSET:WIDTH with 1 to 4 bytes, such as 2:1")
-	conditionKey = newRowKey(rowOffset+`[1-8]=`+rowValue+`(?:,`+rowValue+`){0,7}`, "OFFSET:WIDTH=VALUE with up to 8 values, such as 10:1=0,0x48")
+	sizeKey      = newSpecKey(specOffset+`[1-4](?:\+\d{1,3})?`, "OFFSET:WIDTH with 1 to 4 bytes, and perhaps +N, such as 0:2+2")
+	numberKey    = newSpecKey(specOffset+`[1-4]`, "OFFSET:WIDTH with 1 to 4 bytes, such as 2:1")
+	conditionKey = newSpecKey(specOffset+`[1-8]=`+specValue+`(?:,`+specValue+`){0,7}`, "OFFSET:WIDTH=VALUE with up to 8 values, such as 10:1=0,0x48")
 
-	rowKeys = map[string]rowKey{
-		"order":         newRowKey(`big|little`, "big or little"),
-		"header":        newRowKey(`\d{1,3}`, "a number of bytes, 0..999"),
-		"sequence":      newRowKey(rowOffset+`[4-8]`, "OFFSET:WIDTH with 4 to 8 bytes, such as 4:4"),
-		"numbers":       newRowKey(`messages|packets`, "messages or packets"),
+	specKeys = map[string]specKey{
+		"order":         newSpecKey(`big|little`, "big or little"),
+		"header":        newSpecKey(`\d{1,3}`, "a number of bytes, 0..999"),
+		"sequence":      newSpecKey(specOffset+`[4-8]`, "OFFSET:WIDTH with 4 to 8 bytes, such as 4:4"),
+		"numbers":       newSpecKey(`messages|packets`, "messages or packets"),
 		"count":         numberKey,
 		"size":          sizeKey,
 		"length":        sizeKey,
-		"session":       newRowKey(rowOffset+`(?:[1-9]|10)`, "OFFSET:WIDTH with 1 to 10 bytes, such as 0:2"),
+		"session":       newSpecKey(specOffset+`(?:[1-9]|10)`, "OFFSET:WIDTH with 1 to 10 bytes, such as 0:2"),
 		"unit":          numberKey,
-		"time":          newRowKey(rowOffset+`[4-8]`, "OFFSET:WIDTH with 4 to 8 bytes, such as 8:8"),
-		"time_unit":     newRowKey(`1(?:ns|us|ms|s)`, "1ns, 1us, 1ms or 1s"),
+		"time":          newSpecKey(specOffset+`[4-8]`, "OFFSET:WIDTH with 4 to 8 bytes, such as 8:8"),
+		"time_unit":     newSpecKey(`1(?:ns|us|ms|s)`, "1ns, 1us, 1ms or 1s"),
 		"heartbeat":     conditionKey,
-		"heartbeat_has": newRowKey(`next|last|none|own`, "next, last, none or own"),
+		"heartbeat_has": newSpecKey(`next|last|none|own`, "next, last, none or own"),
 		"start":         conditionKey,
 		"reset":         conditionKey,
 		"end":           conditionKey,
-		"quiet":         newRowKey(`[1-9]\d{0,2}(?:ms|s|m)`, "a duration, such as 500ms, 5s or 1m"),
+		"quiet":         newSpecKey(`[1-9]\d{0,2}(?:ms|s|m)`, "a duration, such as 500ms, 5s or 1m"),
 	}
 
-	rowName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,31}$`)
+	specName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,31}$`)
 )
 
-// CheckRowKey returns what is wrong with one key of a row, or nil.
-func CheckRowKey(key, value string) error {
-	k, isKnown := rowKeys[key]
+// CheckSpecKey returns what is wrong with one key of a spec, or nil.
+func CheckSpecKey(key, value string) error {
+	k, isKnown := specKeys[key]
 	if !isKnown {
-		return fmt.Errorf("a feed has no key %.64q; want name, %s", key, strings.Join(slices.Sorted(maps.Keys(rowKeys)), ", "))
+		return fmt.Errorf("a feed has no key %.64q; want name, %s", key, strings.Join(slices.Sorted(maps.Keys(specKeys)), ", "))
 	}
 	if !k.pattern.MatchString(value) {
 		return fmt.Errorf("%s %.100q: want %s", key, value, k.want)
@@ -68,7 +68,7 @@ func CheckRowKey(key, value string) error {
 	return nil
 }
 
-// NewRow returns the framing that text describes. The text has pairs KEY=VALUE with spaces between them.
+// NewFramingSpec returns the framing that text describes. The text has pairs KEY=VALUE with spaces between them.
 // It needs order, header and sequence. A field is OFFSET:WIDTH, in bytes from the start of the datagram.
 // A condition is FIELD=VALUE[,VALUE]...
 //
@@ -88,60 +88,60 @@ func CheckRowKey(key, value string) error {
 //	reset          the condition of a packet with whose number the sequence begins again
 //	end            the condition of the last packet of a session
 //	quiet          the longest time between two packets of an idle feed (default 1s)
-func NewRow(name, text string) (*Row, error) {
-	if !rowName.MatchString(name) {
+func NewFramingSpec(name, text string) (*FramingSpec, error) {
+	if !specName.MatchString(name) {
 		return nil, fmt.Errorf("name %.64q: want 1 to 32 of a-z 0-9 . _ -", name)
 	}
 	values := map[string]string{}
 	for pair := range strings.FieldsSeq(text) {
 		key, value, _ := strings.Cut(pair, "=")
-		if err := CheckRowKey(key, value); err != nil {
+		if err := CheckSpecKey(key, value); err != nil {
 			return nil, err
 		}
 		values[key] = value
 	}
 	for _, key := range []string{"order", "header", "sequence"} {
 		if values[key] == "" {
-			return nil, fmt.Errorf("%s is missing; want %s", key, rowKeys[key].want)
+			return nil, fmt.Errorf("%s is missing; want %s", key, specKeys[key].want)
 		}
 	}
-	r := rowText(values).row()
-	r.properties = rowText(values).properties(name, r)
+	r := specText(values).spec()
+	r.properties = specText(values).properties(name, r)
 	if err := r.plan(); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
-// A rowText has the checked values of a row by their keys. Its methods read a missing one as zero.
-type rowText map[string]string
+// A specText has the checked values of a spec by their keys. Its methods read a missing one as zero.
+type specText map[string]string
 
-var rowNumbers = regexp.MustCompile(`\w+`)
+var specNumbers = regexp.MustCompile(`\w+`)
 
-func (t rowText) field(key string) field {
+func (t specText) field(key string) field {
 	f := field{isLittle: t["order"] == "little"}
 	_, _ = fmt.Sscanf(t[key], "%d:%d+%d", &f.offset, &f.width, &f.add) // It stops at the first part that is absent.
 	return f
 }
 
-func (t rowText) condition(key string) condition {
+func (t specText) condition(key string) condition {
 	c := condition{field: t.field(key)}
 	_, list, _ := strings.Cut(t[key], "=")
-	for _, text := range rowNumbers.FindAllString(list, -1) {
+	for _, text := range specNumbers.FindAllString(list, -1) {
 		value, _ := strconv.ParseUint(text, 0, 64)
 		c.values = append(c.values, value)
 	}
 	return c
 }
 
-func (t rowText) duration(key string, fallback time.Duration) time.Duration {
+func (t specText) duration(key string, fallback time.Duration) time.Duration {
 	d, _ := time.ParseDuration(t[key])
 	return cmp.Or(d, fallback)
 }
 
-// stored returns the text that a recording keeps. Sites with equal rows get equal texts.
+// stored returns the text that a recording keeps. Sites with equal specs get equal texts.
 // It lacks the key quiet, on which no stored byte depends.
-func (t rowText) stored() string {
+func (t specText) stored() string {
 	var pairs []string
 	for _, key := range slices.Sorted(maps.Keys(t)) {
 		if key != "quiet" {
@@ -151,23 +151,23 @@ func (t rowText) stored() string {
 	return strings.Join(pairs, " ")
 }
 
-func (t rowText) row() *Row {
+func (t specText) spec() *FramingSpec {
 	header, _ := strconv.Atoi(t["header"])
-	return &Row{
+	return &FramingSpec{
 		header: header, sequence: t.field("sequence"), count: t.field("count"), size: t.field("size"), length: t.field("length"),
 		session: t.field("session"), unit: t.field("unit"), time: t.field("time"), timeUnit: t.duration("time_unit", time.Nanosecond),
 		heartbeat: t.condition("heartbeat"), start: t.condition("start"), reset: t.condition("reset"), end: t.condition("end"),
 	}
 }
 
-func (t rowText) properties(name string, r *Row) Properties {
+func (t specText) properties(name string, r *FramingSpec) Properties {
 	p := Properties{
-		Name: name, Row: t.stored(), Covers: CoversChannel, Restart: RestartSequence,
+		Name: name, Spec: t.stored(), Covers: CoversChannel, Restart: RestartSequence,
 		Counts:         cmp.Or(Counts(t["numbers"]), CountsMessages),
 		Heartbeats:     cmp.Or(Heartbeats(t["heartbeat_has"]), HeartbeatNext),
 		Retransmission: "unknown", Snapshot: "unknown",
 		Endless: !r.end.isSet(), ResetsUp: r.reset.isSet(), RollsOver: r.sequence.width == 4,
-		Quiet: t.duration("quiet", time.Second), MaxCount: maxRowCount,
+		Quiet: t.duration("quiet", time.Second), MaxCount: maxSpecCount,
 		AcceptsAny: !r.size.isSet() && !r.length.isSet(),
 	}
 	if r.unit.isSet() {
@@ -183,36 +183,36 @@ func (t rowText) properties(name string, r *Row) Properties {
 	return p
 }
 
-// plan decides how r stores a datagram, or returns why its keys do not fit together.
-func (r *Row) plan() error {
-	countsMessages := r.properties.Counts == CountsMessages
-	r.splits = countsMessages && r.length.isSet()
-	r.messages = layout{header: r.length.next(), length: func(m []byte) int { return int(r.length.get(m)) }}
-	r.shortest = r.header
-	isKept := bytes.Repeat([]byte{1}, r.header)
-	for _, f := range []field{r.sequence, r.count, r.size, r.session, r.unit, r.time} {
-		r.shortest = max(r.shortest, f.next())
+// plan decides how s stores a datagram, or returns why its keys do not fit together.
+func (s *FramingSpec) plan() error {
+	countsMessages := s.properties.Counts == CountsMessages
+	s.splits = countsMessages && s.length.isSet()
+	s.messages = layout{header: s.length.next(), length: func(m []byte) int { return int(s.length.get(m)) }}
+	s.shortest = s.header
+	isKept := bytes.Repeat([]byte{1}, s.header)
+	for _, f := range []field{s.sequence, s.count, s.size, s.session, s.unit, s.time} {
+		s.shortest = max(s.shortest, f.next())
 		clear(f.bytesIn(isKept))
 	}
-	if !r.splits {
-		r.properties.minWhole = r.shortest
+	if !s.splits {
+		s.properties.minWhole = s.shortest
 		isKept = nil
 	}
 	for offset, kept := range isKept {
 		if kept == 1 {
-			r.kept = append(r.kept, offset)
+			s.kept = append(s.kept, offset)
 		}
 	}
-	if len(r.kept) > 0 || r.time.isSet() {
-		r.mark = hasHeader
+	if len(s.kept) > 0 || s.time.isSet() {
+		s.mark = hasHeader
 	}
 	switch {
-	case countsMessages && !r.length.isSet() && !r.count.isSet():
+	case countsMessages && !s.length.isSet() && !s.count.isSet():
 		return errors.New("nothing shows how many messages a datagram has; add count or length, or set numbers to packets")
-	case countsMessages && r.properties.Heartbeats == HeartbeatOwn:
+	case countsMessages && s.properties.Heartbeats == HeartbeatOwn:
 		return errors.New("heartbeat_has own is only for numbers that count packets; if a heartbeat is a numbered message, remove the key")
-	case len(r.kept) > maxKept:
-		return fmt.Errorf("no key describes %d bytes of the header, but at most %d are kept; add time, session or unit, or use count without length", len(r.kept), maxKept)
+	case len(s.kept) > maxKept:
+		return fmt.Errorf("no key describes %d bytes of the header, but at most %d are kept; add time, session or unit, or use count without length", len(s.kept), maxKept)
 	}
 	return nil
 }

@@ -7,29 +7,29 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A MarkFile is a segment or a journal whose marks are read.
-type MarkFile struct {
+// A ControlFile is a segment or a journal whose control packets are read.
+type ControlFile struct {
 	Rank   int // of its node
 	Number uint64
 	Seal   *Summary       // nil for a journal
-	Until  moldcast.Stamp // if it is set, only the marks before this time are read
+	Until  moldcast.Stamp // if it is set, only the control packets before this time are read
 }
 
-// InOrderOfMarks sorts files by rank, and then by the arrival of their marks. A node may have
+// InOrderOfControls sorts files by rank, and then by the arrival of their control packets. A node may have
 // begun before those of lower rank. Its files then also come first, up to that time.
-func InOrderOfMarks(files []MarkFile) []MarkFile {
-	slices.SortFunc(files, func(a, b MarkFile) int {
+func InOrderOfControls(files []ControlFile) []ControlFile {
+	slices.SortFunc(files, func(a, b ControlFile) int {
 		byNumber := cmp.Compare(a.Number, b.Number)
 		return cmp.Or(a.Rank-b.Rank, byNumber)
 	})
-	// A later import may have added earlier marks.
-	precedes := func(a, b MarkFile) bool { return a.Rank == b.Rank && a.Seal.MarksPrecede(b.Seal) }
+	// A later import may have added earlier control packets.
+	precedes := func(a, b ControlFile) bool { return a.Rank == b.Rank && a.Seal.ControlsPrecede(b.Seal) }
 	for i := range files {
 		for ; i > 0 && precedes(files[i], files[i-1]); i-- {
 			files[i], files[i-1] = files[i-1], files[i]
 		}
 	}
-	var earlier []MarkFile
+	var earlier []ControlFile
 	var began, lowerRanksBegan moldcast.Stamp
 	at := 0 // in earlier, where each rank precedes the lower ones
 	for i, f := range files {
@@ -49,11 +49,11 @@ func InOrderOfMarks(files []MarkFile) []MarkFile {
 }
 
 // firstTime returns the time of the first packet, or 0 if that is not known.
-func (f MarkFile) firstTime() moldcast.Stamp {
+func (f ControlFile) firstTime() moldcast.Stamp {
 	if f.Seal == nil {
 		return 0
 	}
-	return earliest(f.Seal.Bounds.From, f.Seal.Marks.From)
+	return earliest(f.Seal.Bounds.From, f.Seal.Controls.From)
 }
 
 // earliest ignores a time of 0.

@@ -12,10 +12,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// wantRowWritesAgain checks that the stored text of a row, and what it has stored of b, give b again.
-func wantRowWritesAgain(t *testing.T, row feed.Framing, p *feed.Packet, b []byte) {
+// wantSpecWritesAgain checks that the stored text of a spec, and what it has stored of b, give b again.
+func wantSpecWritesAgain(t *testing.T, spec feed.Framing, p *feed.Packet, b []byte) {
 	t.Helper()
-	e, err := feed.NewEncoder(row.Properties().Feed(p.Unit), p.Session)
+	e, err := feed.NewEncoder(spec.Properties().Feed(p.Unit), p.Session)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,14 +23,14 @@ func wantRowWritesAgain(t *testing.T, row feed.Framing, p *feed.Packet, b []byte
 	if p.Kind == moldcast.Data {
 		got = e.Append(nil, pieceOf(p))
 	} else {
-		got = e.AppendMark(nil, markOf(p))
+		got = e.AppendControl(nil, controlOf(p))
 	}
 	if !bytes.Equal(got, b) {
-		t.Fatalf("%s:\nparsed  %x\nencoded %x", row.Properties().Row, b, got)
+		t.Fatalf("%s:\nparsed  %x\nencoded %x", spec.Properties().Spec, b, got)
 	}
 }
 
-// An invention is a random row with a valid datagram.
+// An invention is a random spec with a valid datagram.
 type invention struct {
 	text     string
 	datagram []byte
@@ -95,18 +95,18 @@ func invent(r *rand.Rand) (v invention) {
 	return v
 }
 
-func TestAnyRowFindsTheNumbersAndWritesTheDatagramAgain(t *testing.T) {
+func TestAnySpecFindsTheNumbersAndWritesTheDatagramAgain(t *testing.T) {
 	for seed := range uint64(3000) {
 		v := invent(rand.New(rand.NewPCG(seed, 0)))
-		row, err := feed.NewRow("acme", v.text)
+		spec, err := feed.NewFramingSpec("acme", v.text)
 		if err != nil {
 			t.Fatalf("%s: %v", v.text, err)
 		}
 		p := new(feed.Packet)
-		if err := row.Parse(v.datagram, p); err != nil || p.First != v.first || p.Msgs.Len() != v.numbers {
+		if err := spec.Parse(v.datagram, p); err != nil || p.First != v.first || p.Msgs.Len() != v.numbers {
 			t.Fatalf("%s, %x: got %+v and %v", v.text, v.datagram, factsOf(p), err)
 		}
-		wantRowWritesAgain(t, row, p, v.datagram)
+		wantSpecWritesAgain(t, spec, p, v.datagram)
 	}
 }
 
@@ -121,16 +121,16 @@ func TestEachMessageOfAWholeDatagramDependsOnItsBytes(t *testing.T) {
 	}
 }
 
-func FuzzRow(f *testing.F) {
+func FuzzSpec(f *testing.F) {
 	for _, e := range examples {
-		if text := framing(f, e.feed).Properties().Row; text != "" {
+		if text := framing(f, e.feed).Properties().Spec; text != "" {
 			f.Add(text, e.datagram)
 		}
 	}
 	f.Fuzz(func(t *testing.T, text string, b []byte) {
 		p := new(feed.Packet)
-		if row, err := feed.NewRow("acme", text); err == nil && len(b) <= moldcast.MaxDatagram && row.Parse(b, p) == nil {
-			wantRowWritesAgain(t, row, p, b)
+		if spec, err := feed.NewFramingSpec("acme", text); err == nil && len(b) <= moldcast.MaxDatagram && spec.Parse(b, p) == nil {
+			wantSpecWritesAgain(t, spec, p, b)
 		}
 	})
 }

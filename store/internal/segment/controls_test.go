@@ -11,14 +11,14 @@ import (
 )
 
 func TestHeartbeatsAreCompressed(t *testing.T) {
-	var beats []moldcast.Mark
+	var beats []moldcast.ControlPacket
 	for i := range 2000 {
-		beats = append(beats, moldcast.Mark{Kind: moldcast.Heartbeat, Next: 7, Stamp: moldcast.Stamp(1e18 + i*1e9), Datagram: fmt.Appendf(nil, "%040d", i)})
+		beats = append(beats, moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: 7, Stamp: moldcast.Stamp(1e18 + i*1e9), Datagram: fmt.Appendf(nil, "%040d", i)})
 	}
 	d := NewDir()
 	w := segment.NewWriter(Must(d.Create(name)), segment.Summary{Magic: magic}, segment.Encoding{BlockSize: 250})
-	Check(w.AddMarks(beats[:1000]))
-	Check(w.AddMarks(beats[1000:]))
+	Check(w.AddControls(beats[:1000]))
+	Check(w.AddControls(beats[1000:]))
 	Check(w.AddSeal(ledger.Notes{}))
 	Check(w.Close())
 	Check(compare(d, nil, beats))

@@ -16,10 +16,10 @@ type Exchange struct {
 	Next       moldcast.Seq
 }
 
-// A Witness sees each Exchange before the answer is sent. If it returns false, the answer
+// A RequestHook sees each Exchange before the answer is sent. If it returns false, the answer
 // is lost as if on the network; a snapshot is never lost. It must be safe for concurrent use.
 // The answer waits for it, and so may later ones.
-type Witness func(Exchange) (send bool)
+type RequestHook func(Exchange) (send bool)
 
-// Permits calls w. A nil Witness permits every answer.
-func (w Witness) Permits(x Exchange) bool { return w == nil || w(x) }
+// Permits calls w. A nil RequestHook permits every answer.
+func (w RequestHook) Permits(x Exchange) bool { return w == nil || w(x) }

@@ -14,19 +14,19 @@ import (
 // A claim is a heartbeat above the head, or an End of Session. It has no bytes
 // to compare, so it counts only until it is contradicted.
 type claim struct {
-	by   *Sender
-	at   moldcast.Instant
-	mark moldcast.Mark
-	from moldcast.Seq // what was known before
+	by      *Sender
+	at      moldcast.Instant
+	control moldcast.ControlPacket
+	from    moldcast.Seq // what was known before
 }
 
 // yieldsTo reports whether p lies below c, and is from another address on the same line.
 func (c *claim) yieldsTo(snd *Sender, p *Packet) bool {
-	return c.by != nil && c.by != snd && c.by.Line == snd.Line && p.Range().Next < c.mark.Next
+	return c.by != nil && c.by != snd && c.by.Line == snd.Line && p.Range().Next < c.control.Next
 }
 
-// mark handles a heartbeat or an End of Session.
-func (t *Take) mark(snd *Sender, m moldcast.Mark) {
+// acceptControl handles a heartbeat or an End of Session.
+func (t *Take) acceptControl(snd *Sender, m moldcast.ControlPacket) {
 	ch := t.channel
 	newEnd := m.Kind == moldcast.End && t.End == 0 && m.Next >= t.Head
 	if newEnd {
@@ -38,8 +38,8 @@ func (t *Take) mark(snd *Sender, m moldcast.Mark) {
 		}
 		t.claim.by = snd
 		t.claim.at = ch.Now
-		t.claim.mark = m
-		t.claim.mark.Datagram = nil // It points into the packet, and an end has none.
+		t.claim.control = m
+		t.claim.control.Datagram = nil // It points into the packet, and an end has none.
 		t.SkipTo(m.Next, 0)
 	}
 	switch {
@@ -47,9 +47,9 @@ func (t *Take) mark(snd *Sender, m moldcast.Mark) {
 		t.End = m.Next
 		t.HighWaterMark = max(t.End, t.First, t.Head)
 	case m.Kind == moldcast.Heartbeat:
-		t.Writer.Mark(m)
+		t.Writer.AddControl(m)
 	case t.Ended && m.Next == t.End:
-		t.Writer.Mark(m)
+		t.Writer.AddControl(m)
 		ch.SawEnd = true
 	}
 }
@@ -59,7 +59,7 @@ func (t *Take) ConfirmEnd() {
 	if t.End != 0 && !t.Ended {
 		t.Ended = true
 		t.channel.SawEnd = true
-		t.Writer.Mark(t.claim.mark)
+		t.Writer.AddControl(t.claim.control)
 	}
 }
 
@@ -104,7 +104,7 @@ func (t *Take) ContinueAbove(snd *Sender, q moldcast.Seq, stamp moldcast.Stamp) 
 	skipped := moldcast.Range{First: t.HighWaterMark, Next: q}
 	t.addBelow(moldcast.Hole{Range: skipped, Before: t.HeadStamp, After: stamp})
 	t.Gaps.Prefer(skipped) // A restart is no late join.
-	t.claim = claim{by: snd, at: t.channel.Now, mark: moldcast.Mark{Next: q}, from: t.HighWaterMark}
+	t.claim = claim{by: snd, at: t.channel.Now, control: moldcast.ControlPacket{Next: q}, from: t.HighWaterMark}
 	t.HighWaterMark = q
 }
 

@@ -7,8 +7,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// A MarkReader reads the marks of a run or a segment, and skips damaged ones.
-type MarkReader struct {
+// A ControlReader reads the control packets of a run or a segment, and skips damaged ones.
+type ControlReader struct {
 	File        *File    // may be nil if there are no extents
 	Extents     []Extent // that are not read yet
 	Unsequenced uint64   // the packets that these should hold
@@ -17,43 +17,43 @@ type MarkReader struct {
 	AtEnd func(damaged uint64)
 }
 
-// Next returns the intact marks of the next extent. After the last one, it calls AtEnd
+// Next returns the intact control packets of the next extent. After the last one, it calls AtEnd
 // and returns io.EOF.
-func (r *MarkReader) Next() (marks []moldcast.Mark, err error) {
+func (r *ControlReader) Next() (controls []moldcast.ControlPacket, err error) {
 	if len(r.Extents) == 0 {
 		r.AtEnd(r.Unsequenced)
 		return nil, io.EOF
 	}
-	marks, err = r.File.ReadMarks(r.Extents[0])
+	controls, err = r.File.ReadControls(r.Extents[0])
 	r.Extents = r.Extents[1:]
-	for _, m := range marks {
+	for _, m := range controls {
 		if m.Kind == moldcast.Unsequenced && r.Unsequenced > 0 {
 			r.Unsequenced--
 		}
 	}
-	return marks, err
+	return controls, err
 }
 
 // Each calls visit for each extent.
-func (r *MarkReader) Each(visit func([]moldcast.Mark) error) error {
+func (r *ControlReader) Each(visit func([]moldcast.ControlPacket) error) error {
 	for {
-		marks, err := r.Next()
+		controls, err := r.Next()
 		if err == io.EOF {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		if err := visit(marks); err != nil {
+		if err := visit(controls); err != nil {
 			return err
 		}
 	}
 }
 
-// CountDamaged reads all marks, and counts the unsequenced packets that are not intact.
-func (r *MarkReader) CountDamaged() (uint64, error) {
+// CountDamaged reads all control packets, and counts the unsequenced packets that are not intact.
+func (r *ControlReader) CountDamaged() (uint64, error) {
 	for {
-		err := r.Each(func([]moldcast.Mark) error { return nil })
+		err := r.Each(func([]moldcast.ControlPacket) error { return nil })
 		if !disk.LostForGood(err) { // Otherwise the next call continues after the unreadable extent.
 			return r.Unsequenced, err
 		}

@@ -10,10 +10,10 @@ import (
 
 // After any seeks, Clip returns only messages that were sent. It returns all of them
 // unless the list of skipped ranges is full.
-func TestSpaceAnswersForWhatWasSent(t *testing.T) {
+func TestWindowAnswersForWhatWasSent(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const first, size = 10, 400
-		s := newSpace(sessionA, first)
+		s := newRetransmitWindow(sessionA, first)
 		sent := make(map[moldcast.Seq]bool)
 		s.sent(moldcast.Range{First: first, Next: first + 1}, false)
 		sent[first] = true
@@ -48,8 +48,8 @@ func TestSpaceAnswersForWhatWasSent(t *testing.T) {
 }
 
 // If the list is full, some published messages are no longer served.
-func TestSpaceSkippedIsBounded(t *testing.T) {
-	s := newSpace(sessionA, 1)
+func TestWindowSkippedIsBounded(t *testing.T) {
+	s := newRetransmitWindow(sessionA, 1)
 	s.sent(moldcast.Range{First: 1, Next: 2}, false)
 	q := moldcast.Seq(1)
 	for range 2 * maxSkipped {

@@ -12,14 +12,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A Row is a framing that a line of text describes; see [NewRow]. It stores a datagram in one of three ways:
+// A FramingSpec is a framing that a line of text describes; see [NewFramingSpec]. It stores a datagram in one of three ways:
 //
 //   - If the numbers count packets, the datagram is one message.
 //   - If they count messages that have a length, each message is stored with that field.
 //     The lines may then pack them differently. The rest of the header is kept in moldcast.Header.
 //   - Otherwise the datagram is its first message, and each further one is the CRC-32C of the datagram.
 //     So a comparison of any message still distinguishes two takes.
-type Row struct {
+type FramingSpec struct {
 	properties Properties
 
 	header                                             int // bytes before the first message
@@ -35,7 +35,7 @@ type Row struct {
 }
 
 const (
-	maxRowCount = 8192 // messages in a datagram
+	maxSpecCount = 8192 // messages in a datagram
 
 	// A session field of up to so many bytes is a number. A longer one is text.
 	maxSessionNumber = 4
@@ -49,16 +49,16 @@ const (
 )
 
 var (
-	errRowSize     = errors.New("with this `order`, the field `size` does not give the size of the datagram")
-	errRowCount    = errors.New("the field `count` does not give the number of messages")
-	errRowLength   = errors.New("the messages do not end with the datagram (check `length`, `header` and `order`)")
-	errRowSequence = errors.New("the field `sequence` does not rise by one from message to message")
-	errRowTime     = errors.New("the field `time` is too large for its `time_unit`")
+	errSpecSize     = errors.New("with this `order`, the field `size` does not give the size of the datagram")
+	errSpecCount    = errors.New("the field `count` does not give the number of messages")
+	errSpecLength   = errors.New("the messages do not end with the datagram (check `length`, `header` and `order`)")
+	errSpecSequence = errors.New("the field `sequence` does not rise by one from message to message")
+	errSpecTime     = errors.New("the field `time` is too large for its `time_unit`")
 
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// A field is the place of an unsigned integer. A field that a row lacks has the width 0, and the value 0.
+// A field is the place of an unsigned integer. A field that a spec lacks has the width 0, and the value 0.
 type field struct {
 	offset, width int
 	add           uint64 // is added to the value on the wire
@@ -108,76 +108,76 @@ func (c *condition) holds(b []byte) bool {
 }
 
 // Properties implements Framing.
-func (r *Row) Properties() Properties { return r.properties }
+func (s *FramingSpec) Properties() Properties { return s.properties }
 
 // Parse implements Framing.
-func (r *Row) Parse(b []byte, p *Packet) error {
+func (s *FramingSpec) Parse(b []byte, p *Packet) error {
 	p.begin(b)
-	if len(b) < r.shortest {
+	if len(b) < s.shortest {
 		return errShort
 	}
-	if r.size.isSet() && r.size.get(b) != uint64(len(b)) {
-		return errRowSize
+	if s.size.isSet() && s.size.get(b) != uint64(len(b)) {
+		return errSpecSize
 	}
-	count, err := r.readMessages(b, p)
+	count, err := s.readMessages(b, p)
 	if err != nil {
 		return err
 	}
-	p.First = moldcast.Seq(r.sequence.get(b))
-	if p.First >= math.MaxUint64-maxRowCount {
+	p.First = moldcast.Seq(s.sequence.get(b))
+	if p.First >= math.MaxUint64-maxSpecCount {
 		return moldcast.ErrSeqOverflow
 	}
-	p.Unit = uint32(r.unit.get(b))
-	r.readSession(b, &p.Session)
-	isEmpty := count == 0 && r.properties.Heartbeats != HeartbeatOwn
+	p.Unit = uint32(s.unit.get(b))
+	s.readSession(b, &p.Session)
+	isEmpty := count == 0 && s.properties.Heartbeats != HeartbeatOwn
 	switch {
-	case r.start.holds(b):
+	case s.start.holds(b):
 		p.withoutMessages(moldcast.Heartbeat, 1)
 		p.Reset = true
-	case isEmpty, r.heartbeat.holds(b):
-		p.withoutMessages(moldcast.Heartbeat, r.nextOfHeartbeat(p.First))
+	case isEmpty, s.heartbeat.holds(b):
+		p.withoutMessages(moldcast.Heartbeat, s.nextOfHeartbeat(p.First))
 	case p.First == 0:
 		p.withoutMessages(moldcast.Unsequenced, 0)
 	default:
-		err = r.finishData(b, count, p)
+		err = s.finishData(b, count, p)
 	}
-	p.Last = r.end.holds(b)
+	p.Last = s.end.holds(b)
 	p.Repeatable = p.Last
 	return err
 }
 
 // readMessages returns the number of messages in b, which is 1 if nothing shows it. If they have a length, it adds them to p.
-func (r *Row) readMessages(b []byte, p *Packet) (int, error) {
+func (s *FramingSpec) readMessages(b []byte, p *Packet) (int, error) {
 	count := uint64(1)
-	if r.length.isSet() {
-		for rest := b[r.header:]; len(rest) > 0; {
-			message, after, err := r.messages.cut(rest)
+	if s.length.isSet() {
+		for rest := b[s.header:]; len(rest) > 0; {
+			message, after, err := s.messages.cut(rest)
 			if err != nil {
-				return 0, errRowLength
+				return 0, errSpecLength
 			}
-			if r.header == 0 && !r.follows(message, b, p.Msgs.Len()) {
-				return 0, errRowSequence
+			if s.header == 0 && !s.follows(message, b, p.Msgs.Len()) {
+				return 0, errSpecSequence
 			}
 			p.add(message)
 			rest = after
 		}
 		count = uint64(p.Msgs.Len())
-	} else if r.count.isSet() {
-		count = r.count.get(b)
+	} else if s.count.isSet() {
+		count = s.count.get(b)
 	}
-	if r.count.isSet() && r.count.get(b) != count || count > maxRowCount {
-		return 0, errRowCount
+	if s.count.isSet() && s.count.get(b) != count || count > maxSpecCount {
+		return 0, errSpecCount
 	}
 	return int(count), nil
 }
 
 // follows reports whether a message with a number of its own lies so many places after the first one.
-func (r *Row) follows(message, first []byte, places int) bool {
-	return len(message) >= r.shortest && r.sequence.get(message) == r.sequence.get(first)+uint64(places)
+func (s *FramingSpec) follows(message, first []byte, places int) bool {
+	return len(message) >= s.shortest && s.sequence.get(message) == s.sequence.get(first)+uint64(places)
 }
 
-func (r *Row) nextOfHeartbeat(onWire moldcast.Seq) moldcast.Seq {
-	switch r.properties.Heartbeats {
+func (s *FramingSpec) nextOfHeartbeat(onWire moldcast.Seq) moldcast.Seq {
+	switch s.properties.Heartbeats {
 	case HeartbeatLast:
 		return onWire + 1
 	case HeartbeatNone:
@@ -186,43 +186,43 @@ func (r *Row) nextOfHeartbeat(onWire moldcast.Seq) moldcast.Seq {
 	return onWire
 }
 
-func (r *Row) readSession(b []byte, s *moldcast.Session) {
-	if !r.session.isSet() {
+func (s *FramingSpec) readSession(b []byte, name *moldcast.Session) {
+	if !s.session.isSet() {
 		return
 	}
-	copy(s[:], "          ")
-	if r.session.width > maxSessionNumber {
-		copy(s[:], b[r.session.offset:r.session.next()])
+	copy(name[:], "          ")
+	if s.session.width > maxSessionNumber {
+		copy(name[:], b[s.session.offset:s.session.next()])
 	} else {
-		strconv.AppendUint(s[:0], r.session.get(b), 10)
+		strconv.AppendUint(name[:0], s.session.get(b), 10)
 	}
 }
 
 // finishData completes a packet whose count messages use numbers.
-func (r *Row) finishData(b []byte, count int, p *Packet) error {
-	if !r.splits {
+func (s *FramingSpec) finishData(b []byte, count int, p *Packet) error {
+	if !s.splits {
 		p.buffer = p.buffer[:0]
 		p.Msgs = moldcast.Messages{}
 		p.add(b)
-		r.addChecksums(b, min(count, r.properties.MaxCount)-1, p)
+		s.addChecksums(b, min(count, s.properties.MaxCount)-1, p)
 	}
-	p.Reset = r.reset.holds(b)
-	sent := r.time.get(b)
-	if sent > math.MaxUint64/uint64(r.timeUnit) {
-		return errRowTime
+	p.Reset = s.reset.holds(b)
+	sent := s.time.get(b)
+	if sent > math.MaxUint64/uint64(s.timeUnit) {
+		return errSpecTime
 	}
 	var kept uint64
-	for i, offset := range r.kept {
+	for i, offset := range s.kept {
 		kept |= uint64(b[offset]) << (8 * i)
 	}
-	p.Header.Sent = moldcast.Stamp(sent * uint64(r.timeUnit))
-	p.Header.Flags = r.mark | uint32(kept%hasHeader)
+	p.Header.Sent = moldcast.Stamp(sent * uint64(s.timeUnit))
+	p.Header.Flags = s.mark | uint32(kept%hasHeader)
 	p.Header.Offset = kept >> keptInFlags << 32
 	return nil
 }
 
 // addChecksums adds n messages that stand for those within the datagram b.
-func (r *Row) addChecksums(b []byte, n int, p *Packet) {
+func (s *FramingSpec) addChecksums(b []byte, n int, p *Packet) {
 	var sum [crc32.Size]byte
 	be.PutUint32(sum[:], crc32.Checksum(b, castagnoli))
 	for range n {
@@ -232,48 +232,48 @@ func (r *Row) addChecksums(b []byte, n int, p *Packet) {
 
 // ClaimedSize returns the size of the first datagram in b, as its count of messages gives it. It is 0 without a count.
 // If the messages have no length or do not fit, Parse refuses a datagram of that size.
-func (r *Row) ClaimedSize(b []byte) int {
-	if len(b) < r.shortest || !r.count.isSet() {
+func (s *FramingSpec) ClaimedSize(b []byte) int {
+	if len(b) < s.shortest || !s.count.isSet() {
 		return 0
 	}
-	rest := b[r.header:]
-	for range min(r.count.get(b), maxRowCount) {
-		_, rest, _ = r.messages.cut(rest)
+	rest := b[s.header:]
+	for range min(s.count.get(b), maxSpecCount) {
+		_, rest, _ = s.messages.cut(rest)
 	}
 	return len(b) - len(rest)
 }
 
 // Append implements Framing.
-func (r *Row) Append(dst []byte, p *Packet) []byte {
-	if r.splits {
-		return appendBare(r.appendHeader(dst, p), p.Msgs)
+func (s *FramingSpec) Append(dst []byte, p *Packet) []byte {
+	if s.splits {
+		return appendBare(s.appendHeader(dst, p), p.Msgs)
 	}
 	msgs := p.Msgs
 	return append(dst, msgs.Next()...)
 }
 
-func (r *Row) appendHeader(dst []byte, p *Packet) []byte {
-	dst = append(dst, make([]byte, r.header)...)
-	header := dst[len(dst)-r.header:]
+func (s *FramingSpec) appendHeader(dst []byte, p *Packet) []byte {
+	dst = append(dst, make([]byte, s.header)...)
+	header := dst[len(dst)-s.header:]
 	kept := p.Header.Offset>>32<<keptInFlags | uint64(p.Header.Flags%hasHeader)
-	for i, offset := range r.kept {
+	for i, offset := range s.kept {
 		header[offset] = byte(kept >> (8 * i))
 	}
 	first := p.First
-	if r.properties.RollsOver {
+	if s.properties.RollsOver {
 		first = OnWire(first)
 	}
-	r.sequence.put(header, uint64(first))
-	r.count.put(header, uint64(p.Msgs.Len()))
-	r.size.put(header, uint64(r.header+bareSize(p.Msgs)))
-	r.unit.put(header, uint64(p.Unit))
-	r.time.put(header, uint64(p.Header.Sent)/uint64(r.timeUnit))
-	if r.session.width > maxSessionNumber {
-		copy(r.session.bytesIn(header), p.Session[:])
-	} else if r.session.isSet() {
+	s.sequence.put(header, uint64(first))
+	s.count.put(header, uint64(p.Msgs.Len()))
+	s.size.put(header, uint64(s.header+bareSize(p.Msgs)))
+	s.unit.put(header, uint64(p.Unit))
+	s.time.put(header, uint64(p.Header.Sent)/uint64(s.timeUnit))
+	if s.session.width > maxSessionNumber {
+		copy(s.session.bytesIn(header), p.Session[:])
+	} else if s.session.isSet() {
 		digits := bytes.TrimRight(p.Session[:], " ")
 		number, _ := strconv.ParseUint(string(digits), 10, 64) // Parse has written them.
-		r.session.put(header, number)
+		s.session.put(header, number)
 	}
 	return dst
 }

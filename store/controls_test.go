@@ -23,37 +23,37 @@ import (
 
 // unsequenced returns a packet that arrives before all numbered ones, on line A or B.
 // Its bytes do not compress, so a test can find them in a segment.
-func unsequenced(i Seq, size int) moldcast.Mark {
+func unsequenced(i Seq, size int) moldcast.ControlPacket {
 	datagram := make([]byte, size)
 	Must(rand.NewChaCha8([32]byte{byte(i)}).Read(datagram))
-	return moldcast.Mark{Kind: moldcast.Unsequenced, Stamp: Stamp(i), Line: uint8(i % 2), Datagram: datagram}
+	return moldcast.ControlPacket{Kind: moldcast.Unsequenced, Stamp: Stamp(i), Line: uint8(i % 2), Datagram: datagram}
 }
 
-func marksOf(v *store.View, from Seq) (marks []moldcast.Mark) {
-	for c := v.Marks(from); ; {
+func controlsOf(v *store.View, from Seq) (controls []moldcast.ControlPacket) {
+	for c := v.Controls(from); ; {
 		m, err := c.Next()
 		if err == io.EOF {
-			return marks
+			return controls
 		}
-		marks = append(marks, Must(m, err))
+		controls = append(controls, Must(m, err))
 	}
 }
 
-func TestRecordingOfOnlyMarks(t *testing.T) {
-	var want []moldcast.Mark
+func TestRecordingOfOnlyControls(t *testing.T) {
+	var want []moldcast.ControlPacket
 	for i := range Seq(41) { // Together they are larger than any record.
 		want = append(want, unsequenced(i, []int{1, 9000, 65535}[i%3]))
 	}
-	want = append(want, moldcast.Mark{Kind: moldcast.Heartbeat, Stamp: Stamp(50), Datagram: []byte("beat")})
+	want = append(want, moldcast.ControlPacket{Kind: moldcast.Heartbeat, Stamp: Stamp(50), Datagram: []byte("beat")})
 	InEachForm(t, func(r *store.Recording) {
 		for _, m := range want {
 			m.Datagram = slices.Clone(m.Datagram)
-			r.Mark(m)
+			r.AddControl(m)
 			clear(m.Datagram)
 		}
 	}, func(t *testing.T, a *store.Archive, v *store.View) {
-		Equal(t, "all marks are equal", slices.EqualFunc(marksOf(v, 0), want, record.SameMark), true)
-		Equal(t, "marks from 1", marksOf(v, 1), "[]")
+		Equal(t, "all marks are equal", slices.EqualFunc(controlsOf(v, 0), want, record.SameControl), true)
+		Equal(t, "marks from 1", controlsOf(v, 1), "[]")
 		d := Must(report.Show(a, Day1))
 		Equal(t, "counts", []any{d.FirstSeq, d.Unsequenced, d.Lines[0].Unsequenced, d.Lines[1].Unsequenced}, "[0 41 21 20]")
 		Equal(t, "times", []any{d.FirstTime, d.LastTime}, []any{Stamp(0).Time(), Stamp(50).Time()})
@@ -63,10 +63,10 @@ func TestRecordingOfOnlyMarks(t *testing.T) {
 	})
 }
 
-func TestRecordingOfOnlyMarksIsContinuedAndPruned(t *testing.T) {
+func TestRecordingOfOnlyControlsIsContinuedAndPruned(t *testing.T) {
 	d := NewDisk()
 	a := d.Writer()
-	Must(a.Record(Day1)).Mark(unsequenced(1, 10))
+	Must(a.Record(Day1)).AddControl(unsequenced(1, 10))
 	Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
 
 	a = d.Writer()
@@ -76,14 +76,14 @@ func TestRecordingOfOnlyMarksIsContinuedAndPruned(t *testing.T) {
 	Fill(r, 7, 20)
 	later := unsequenced(2, 10)
 	later.Next = 20
-	r.Mark(later)
+	r.AddControl(later)
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
 	i := d.Verify().Recordings[0]
 	Equal(t, "continued", []any{i.FirstSeq, i.Missing, i.Unsequenced, i.FirstTime}, []any{7, 0, 2, Stamp(7).Time()})
-	Equal(t, "marks", marksOf(r.View(), 0), []moldcast.Mark{unsequenced(1, 10), later})
+	Equal(t, "marks", controlsOf(r.View(), 0), []moldcast.ControlPacket{unsequenced(1, 10), later})
 
 	Equal(t, "pruned segments", Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")).Removed, 2)
-	Equal(t, "after pruning", []any{marksOf(r.View(), 0), r.View().Info().Unsequenced, d.Verify().Verdict}, "[[] 0 intact]")
+	Equal(t, "after pruning", []any{controlsOf(r.View(), 0), r.View().Info().Unsequenced, d.Verify().Verdict}, "[[] 0 intact]")
 }
 
 func TestDamagedUnsequencedPacketsStayReported(t *testing.T) {
@@ -92,7 +92,7 @@ func TestDamagedUnsequencedPacketsStayReported(t *testing.T) {
 		a := d.Writer()
 		r := Must(a.Record(Day1))
 		for i := range Seq(3) { // Each gets a record of its own.
-			r.Mark(unsequenced(i, 40_000))
+			r.AddControl(unsequenced(i, 40_000))
 		}
 		if file != disk.JournalName(1) {
 			Check(a.Seal(Ctx, nil))
@@ -103,7 +103,7 @@ func TestDamagedUnsequencedPacketsStayReported(t *testing.T) {
 
 		a = d.Writer()
 		v := Must(a.View(Day1))
-		Equal(t, "read, lost", []any{len(marksOf(v, 0)), v.Info().UnsequencedLost}, "[2 1]")
+		Equal(t, "read, lost", []any{len(controlsOf(v, 0)), v.Info().UnsequencedLost}, "[2 1]")
 		Repair(a, Day1)
 		Check(a.Close())
 		report := d.Verify()
@@ -115,11 +115,11 @@ func TestDamagedUnsequencedPacketsStayReported(t *testing.T) {
 func TestRefusedUnsequencedPacketsAreCounted(t *testing.T) {
 	d := NewDisk()
 	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
-		r.Mark(unsequenced(0, 10))
+		r.AddControl(unsequenced(0, 10))
 		d.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 1000})
 		for i := range Seq(3) {
 			Pass(time.Second)
-			r.Mark(unsequenced(i, 10))
+			r.AddControl(unsequenced(i, 10))
 		}
 		Equal(t, "complete on a full disk", d.Crash(0).Verify().Complete, false)
 		d.TestingSetDiskUsage(vfs.DiskUsage{})
@@ -130,9 +130,9 @@ func TestRefusedUnsequencedPacketsAreCounted(t *testing.T) {
 	})
 }
 
-func TestMarkDoesNotAllocate(t *testing.T) {
+func TestControlDoesNotAllocate(t *testing.T) {
 	a := NewDisk().Writer()
 	defer a.Close()
 	r, m := Must(a.Record(Day1)), unsequenced(1, 100)
-	Equal(t, "allocations", testing.AllocsPerRun(5000, func() { r.Mark(m) }), 0)
+	Equal(t, "allocations", testing.AllocsPerRun(5000, func() { r.AddControl(m) }), 0)
 }

@@ -12,10 +12,10 @@ import (
 // maxSkipped bounds the list of ranges that seeks have skipped.
 const maxSkipped = 256
 
-// Space records what one stream has published in one loop. It implements
+// RetransmitWindow records what one stream has published in one loop. It implements
 // retransmit.View for those messages, and for all before the first of them. It
 // is safe for concurrent use.
-type Space struct {
+type RetransmitWindow struct {
 	session moldcast.Session
 	view    *store.View
 	window  uint64       // see Config.RequestWindow
@@ -41,15 +41,15 @@ type Space struct {
 	resent                  boundedSet // also messages that were never dropped
 }
 
-func newSpace(session moldcast.Session, first moldcast.Seq) *Space {
-	s := &Space{session: session, first: first}
+func newRetransmitWindow(session moldcast.Session, first moldcast.Seq) *RetransmitWindow {
+	s := &RetransmitWindow{session: session, first: first}
 	s.Publish(first)
 	return s
 }
 
-// NewSpace returns the Space of a stream that has sent nothing yet.
-func NewSpace(stream *Stream) *Space {
-	s := newSpace(stream.Session, stream.Range.First)
+// NewRetransmitWindow returns the RetransmitWindow of a stream that has sent nothing yet.
+func NewRetransmitWindow(stream *Stream) *RetransmitWindow {
+	s := newRetransmitWindow(stream.Session, stream.Range.First)
 	s.view = stream.View
 	s.servers = stream.Servers
 	if s.view != nil {
@@ -59,24 +59,24 @@ func NewSpace(stream *Stream) *Space {
 	return s
 }
 
-// Publish lets s serve the messages below next. It is for a Space that no Player owns.
-func (s *Space) Publish(next moldcast.Seq) {
+// Publish lets s serve the messages below next. It is for a RetransmitWindow that no Player owns.
+func (s *RetransmitWindow) Publish(next moldcast.Seq) {
 	s.next.Store(uint64(next))
 	s.at.Store(uint64(next))
 }
 
 // Position returns the next message to be sent. Unlike Published, it follows a seek backwards.
 // It passes a packet before that is sent, so a snapshot is never older than what a receiver has seen.
-func (s *Space) Position() moldcast.Seq { return moldcast.Seq(s.at.Load()) }
+func (s *RetransmitWindow) Position() moldcast.Seq { return moldcast.Seq(s.at.Load()) }
 
 // Published is one past the highest message sent, or First.
-func (s *Space) Published() moldcast.Seq { return moldcast.Seq(s.next.Load()) }
+func (s *RetransmitWindow) Published() moldcast.Seq { return moldcast.Seq(s.next.Load()) }
 
 // Ended reports whether End of Session was sent.
-func (s *Space) Ended() bool { return s.ended.Load() }
+func (s *RetransmitWindow) Ended() bool { return s.ended.Load() }
 
 // Clip returns the leading part of r that was published. It may be empty.
-func (s *Space) Clip(r moldcast.Range) moldcast.Range {
+func (s *RetransmitWindow) Clip(r moldcast.Range) moldcast.Range {
 	r.Next = min(r.Next, s.Published())
 	if s.first <= r.First && r.First < r.Next {
 		s.mu.Lock()
@@ -89,7 +89,7 @@ func (s *Space) Clip(r moldcast.Range) moldcast.Range {
 }
 
 // Bounds returns the first message that may be served, and Published.
-func (s *Space) Bounds() (first, head moldcast.Seq) {
+func (s *RetransmitWindow) Bounds() (first, head moldcast.Seq) {
 	first, head = s.first, s.Published()
 	if s.window > 0 && uint64(head-first) > s.window {
 		first = head - moldcast.Seq(s.window)
@@ -99,7 +99,7 @@ func (s *Space) Bounds() (first, head moldcast.Seq) {
 
 // Append is store.View.Append. It reports a hole for a message that a seek has
 // skipped, or that has left the window.
-func (s *Space) Append(dst []byte, first moldcast.Seq, count, size int, cold bool) ([]byte, int, error) {
+func (s *RetransmitWindow) Append(dst []byte, first moldcast.Seq, count, size int, cold bool) ([]byte, int, error) {
 	r := s.Clip(moldcast.Range{First: first, Next: first + moldcast.Seq(count)})
 	if lowest, _ := s.Bounds(); first < lowest || r.Empty() {
 		r.Next = first + 1
@@ -109,7 +109,7 @@ func (s *Space) Append(dst []byte, first moldcast.Seq, count, size int, cold boo
 }
 
 // Covers returns the leading part of r that seeks have skipped entirely or not at all.
-func (s *Space) Covers(r moldcast.Range) (part moldcast.Range, published bool) {
+func (s *RetransmitWindow) Covers(r moldcast.Range) (part moldcast.Range, published bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	part, skipped := s.skipped.Cut(r)
@@ -118,7 +118,7 @@ func (s *Space) Covers(r moldcast.Range) (part moldcast.Range, published bool) {
 
 // Await waits up to a second for those messages below next that are being sent.
 // A receiver can request them before the call that sends them has returned.
-func (s *Space) Await(next moldcast.Seq) {
+func (s *RetransmitWindow) Await(next moldcast.Seq) {
 	next = min(next, moldcast.Seq(s.sending.Load()))
 	for began := time.Now(); s.Published() < next && time.Since(began) < time.Second; {
 		time.Sleep(100 * time.Microsecond)
@@ -126,14 +126,14 @@ func (s *Space) Await(next moldcast.Seq) {
 }
 
 // UpToDiscontinuity is store.View.UpToDiscontinuity.
-func (s *Space) UpToDiscontinuity(r moldcast.Range) moldcast.Range {
+func (s *RetransmitWindow) UpToDiscontinuity(r moldcast.Range) moldcast.Range {
 	return s.view.UpToDiscontinuity(r)
 }
 
 // Block is store.View.Block.
-func (s *Space) Block(q moldcast.Seq) any { return s.view.Block(q) }
+func (s *RetransmitWindow) Block(q moldcast.Seq) any { return s.view.Block(q) }
 
-func (s *Space) sent(r moldcast.Range, afterSeek bool) {
+func (s *RetransmitWindow) sent(r moldcast.Range, afterSeek bool) {
 	next := s.Published()
 	hasSkipped := afterSeek && s.begun // A seek before the first message only moves the beginning.
 	s.begun = s.begun || !r.Empty()

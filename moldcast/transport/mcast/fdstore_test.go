@@ -12,25 +12,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// keeper holds descriptors like a service manager.
-type keeper struct {
+// fdStore holds descriptors like a service manager.
+type fdStore struct {
 	t    *testing.T
 	mu   sync.Mutex
 	fds  map[string]int
 	kept int // calls of Keep
 }
 
-func newKeeper(t *testing.T) *keeper {
-	k := &keeper{t: t, fds: map[string]int{}}
+func newFDStore(t *testing.T) *fdStore {
+	k := &fdStore{t: t, fds: map[string]int{}}
 	t.Cleanup(func() { k.Claim(nil) })
 	return k
 }
 
-func (k *keeper) dup(fd int) int {
+func (k *fdStore) dup(fd int) int {
 	return must[int](k.t)(unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0))
 }
 
-func (k *keeper) Claim(names []string) map[string]int {
+func (k *fdStore) Claim(names []string) map[string]int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	claimed := map[string]int{}
@@ -45,7 +45,7 @@ func (k *keeper) Claim(names []string) map[string]int {
 	return claimed
 }
 
-func (k *keeper) Keep(name string, fd int) {
+func (k *fdStore) Keep(name string, fd int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if old, ok := k.fds[name]; ok {
@@ -55,9 +55,9 @@ func (k *keeper) Keep(name string, fd int) {
 	k.kept++
 }
 
-func (k *keeper) line(n int) ListenConfig {
+func (k *fdStore) line(n int) ListenConfig {
 	c := groupLine(n)
-	c.Keeper = k
+	c.FDStore = k
 	return c
 }
 
@@ -99,7 +99,7 @@ func (s *numberedStream) handOver(in *Inbox) {
 
 func TestNextProcessContinuesWithTheFirstUnreadDatagram(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, backend Backend) {
-		k := newKeeper(t)
+		k := newFDStore(t)
 		s := &numberedStream{t: t, out: dial(t, k.line(0).Addr, SendConfig{})}
 		// Each round fills more than one block, so the position goes around the ring.
 		for round := range MinRingSize/blockSize + 8 {
@@ -125,7 +125,7 @@ func TestNextProcessContinuesWithTheFirstUnreadDatagram(t *testing.T) {
 
 func TestDropsDuringARestartAreCountedOnce(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, backend Backend) {
-		k := newKeeper(t)
+		k := newFDStore(t)
 		line := k.line(0)
 		line.RecvBuffer = 64 << 10
 		s := &numberedStream{t: t, out: dial(t, line.Addr, SendConfig{})}
@@ -150,7 +150,7 @@ func TestDropsDuringARestartAreCountedOnce(t *testing.T) {
 
 func TestLinesSurviveARestartThatAddsAndRemovesOthers(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, backend Backend) {
-		k := newKeeper(t)
+		k := newFDStore(t)
 		stays := &numberedStream{t: t, out: dial(t, k.line(1).Addr, SendConfig{})}
 		added := &numberedStream{t: t, out: dial(t, k.line(2).Addr, SendConfig{})}
 		open(t, backend, k.line(0), k.line(1)).Close()
@@ -178,7 +178,7 @@ func TestLinesSurviveARestartThatAddsAndRemovesOthers(t *testing.T) {
 func TestLineWaitsForThePortOfADroppedSocket(t *testing.T) {
 	dropped := must[*Conn](t)(Listen(ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0")}))
 	time.AfterFunc(20*time.Millisecond, func() { dropped.Close() }) // systemd closes it in its own time.
-	open(t, UDPBackend, ListenConfig{Addr: dropped.LocalAddr(), Keeper: newKeeper(t)})
+	open(t, UDPBackend, ListenConfig{Addr: dropped.LocalAddr(), FDStore: newFDStore(t)})
 }
 
 func TestKeptLineWorksAfterItsInterfaceWasCreatedAgain(t *testing.T) {
@@ -187,7 +187,7 @@ func TestKeptLineWorksAfterItsInterfaceWasCreatedAgain(t *testing.T) {
 	}
 	cable(t)
 	for _, backend := range []Backend{UDPBackend, RingBackend} {
-		line := newKeeper(t).line(0)
+		line := newFDStore(t).line(0)
 		line.Interface = "vb"
 		open(t, backend, line).Close()
 		ip(t, "link del va")
@@ -207,7 +207,7 @@ func TestEveryLineOfARingLearnsOfItsDrops(t *testing.T) {
 		return
 	}
 	ip(t, "link set lo up")
-	k := newKeeper(t)
+	k := newFDStore(t)
 	open(t, RingBackend, k.line(0), k.line(1)).Close()
 	(&numberedStream{t: t, out: dial(t, k.line(1).Addr, SendConfig{})}).send(5000, 1400)
 	inboxes := openAll(t, RingBackend, []ListenConfig{k.line(0)}, []ListenConfig{k.line(1)})

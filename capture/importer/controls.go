@@ -1,0 +1,109 @@
+package importer
+
+import (
+	"hash/maphash"
+	"io"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// maxControls bounds the control packets of a channel that a repeated import recognizes.
+const maxControls = 1 << 23
+
+// knownControls counts the stored control packets of a channel by their hash.
+type knownControls struct {
+	counts   map[uint64]controlCount
+	unread   []*take // Their stored control packets are not counted yet.
+	overflow bool
+}
+
+// A controlCount counts equal control packets. A line may deliver several with the same time.
+type controlCount struct {
+	stored, seen int32
+	file         int32 // in which they were seen
+}
+
+var controlSeed = maphash.MakeSeed()
+
+// hash identifies a control packet of t. A datagram is identified without its take and position,
+// because the arbiter chooses these by what is stored already.
+func (t *take) hash(m moldcast.ControlPacket, groups []string) uint64 {
+	key := struct {
+		take     *take
+		next     moldcast.Seq
+		stamp    moldcast.Stamp
+		line     uint8
+		group    string
+		datagram uint64
+	}{take: t, next: m.Next, stamp: m.Stamp, line: m.Line}
+	if len(m.Datagram) > 0 {
+		key.take, key.next = nil, 0
+		key.datagram = maphash.Bytes(controlSeed, m.Datagram)
+		if int(m.Line) < len(groups) {
+			key.line, key.group = 0, groups[m.Line]
+		}
+	}
+	return maphash.Comparable(controlSeed, key)
+}
+
+// AddControl stores a control packet unless it is stored already.
+func (t *take) AddControl(m moldcast.ControlPacket) {
+	t.used = true
+	m.Line = t.line(m.Line)
+	switch m.Kind {
+	case moldcast.End:
+		if end, _ := t.View().Ended(); end != m.Next && t.beginChange() == nil {
+			t.Recording.AddControl(m)
+		}
+		return
+	case moldcast.Unsequenced:
+		t.result.Unsequenced++
+	default:
+		t.result.Heartbeats++
+	}
+	c := t.channel
+	c.controls.unread = slices.DeleteFunc(c.controls.unread, func(o *take) bool {
+		needed := o == t || c.feed.Dated()
+		if needed {
+			o.check(o.countControls())
+		}
+		return needed
+	})
+	hash := t.hash(m, t.View().Groups())
+	n := c.controls.counts[hash]
+	if file := c.im.current.number; n.file != file || len(m.Datagram) == 0 {
+		n.file, n.seen = file, 0
+	}
+	n.seen++
+	if n.seen > n.stored && t.beginChange() == nil {
+		n.stored++
+		t.Recording.AddControl(m)
+	}
+	c.setCount(hash, n)
+}
+
+func (t *take) countControls() error {
+	for cursor, groups := t.View().Controls(0), t.View().Groups(); ; {
+		m, err := cursor.Next()
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		hash := t.hash(m, groups)
+		n := t.channel.controls.counts[hash]
+		n.stored++
+		t.channel.setCount(hash, n)
+	}
+}
+
+func (c *channel) setCount(hash uint64, n controlCount) {
+	k := &c.controls
+	if _, known := k.counts[hash]; known || len(k.counts) < maxControls {
+		k.counts[hash] = n
+	} else if !k.overflow {
+		k.overflow = true
+		c.im.report.notef("channel %s has more than %d heartbeats and unsequenced packets, so a repeated import may store some twice", c.name, maxControls)
+	}
+}

@@ -1,0 +1,227 @@
+package feed
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	controlWindow = 4096                            // control packets that are searched for an original
+	maxAhead      = controlWindow / 4               // control packets that one line may be read ahead of another
+	maxLag        = moldcast.Stamp(5 * time.Second) // between the lines
+)
+
+// ControlCursor returns control packets in order of arrival, and then io.EOF. Their datagrams
+// must stay valid. A *store.ControlCursor is one.
+type ControlCursor interface {
+	Next() (moldcast.ControlPacket, error)
+}
+
+// Controls restores the control packets that a venue has sent from those of all lines. It drops
+// the copies of other lines, and keeps the repeats of one line. Equal control packets are
+// counted for each line, and the highest count wins.
+type Controls struct {
+	lines  []*lineControls    // that have more control packets
+	leader *lineControls      // was read last
+	ahead  int                // control packets since the last copy
+	window []heldControl      // in the order in which they were sent, as far as that is known
+	lag    [64]moldcast.Stamp // of each line, as its newest copy of an unsequenced packet has shown
+
+	// No control packet is due before a piece that lies below both of these.
+	lowest   moldcast.Seq
+	earliest moldcast.Stamp
+}
+
+type heldControl struct {
+	moldcast.ControlPacket
+	lines uint64         // a bit for each line that has delivered it
+	sent  moldcast.Stamp // Stamp without the lag of its line
+}
+
+// couldBeCopiedAs reports whether k may be the same packet on another line. A datagram
+// identifies it, because the lines may have stored it at different positions.
+func (o *heldControl) couldBeCopiedAs(k *moldcast.ControlPacket) bool {
+	if o.Kind != k.Kind || k.Stamp-o.Stamp > maxLag {
+		return false
+	}
+	return (o.Next == k.Next || len(k.Datagram) > 0) && bytes.Equal(o.Datagram, k.Datagram)
+}
+
+// lineControls reads the control packets of one line, or of all lines from that one on.
+type lineControls struct {
+	src         ControlCursor
+	line, limit uint8
+	head        moldcast.ControlPacket
+	isRead      bool // head is valid
+}
+
+// NewControls returns the Controls of a recording with so many lines. It opens a cursor for
+// each line, because the copy of a control packet may be stored any distance after it.
+func NewControls(lines int, open func() ControlCursor) *Controls {
+	m, last := new(Controls), uint8(min(max(lines, 1), 16)-1)
+	for line := range last + 1 {
+		m.lines = append(m.lines, &lineControls{src: open(), line: line, limit: last})
+	}
+	return m
+}
+
+// Before removes and returns the next control packet that goes before a piece, which has the
+// sequence first and the recorded time t. Call it until ok is false.
+//
+// The position decides, and the time only exposes a stray control packet. So a caller that needs
+// rising times must keep the Stamp between the times of the neighbouring pieces.
+func (m *Controls) Before(first moldcast.Seq, t moldcast.Stamp) (control moldcast.ControlPacket, ok bool, err error) {
+	if first < m.lowest && t < m.earliest {
+		return control, false, nil
+	}
+	if err := m.fill(); err != nil {
+		return control, false, err
+	}
+	m.lowest, m.earliest = math.MaxUint64, math.MaxInt64
+	for i := range m.window {
+		switch k := &m.window[i]; {
+		case k.Next > first:
+			m.lowest = min(m.lowest, k.Next)
+		case i > 0 && k.Stamp-maxLag > t: // It arrived long after the piece, so its sequence is wrong.
+			m.earliest = min(m.earliest, k.Stamp-maxLag)
+		default:
+			if k.Stamp-maxLag > m.window[0].Stamp { // The oldest control packet has waited too long, so its sequence is wrong.
+				i = 0
+			}
+			control = m.window[i].ControlPacket
+			copy(m.window[1:], m.window[:i])
+			m.window = m.window[1:]
+			m.lowest = 0
+			return control, true, nil
+		}
+	}
+	return control, false, nil
+}
+
+// Rest removes and returns the next control packet after the last piece.
+func (m *Controls) Rest() (control moldcast.ControlPacket, ok bool, err error) {
+	return m.Before(math.MaxUint64, math.MaxInt64)
+}
+
+// Fit returns how many leading messages of p go before the next control packet. Only a repaired
+// piece can span one. Call it when Before has returned all control packets before p.
+func (m *Controls) Fit(p *moldcast.Piece) int {
+	if p.Flags&moldcast.Repaired != 0 && p.First < m.lowest && m.lowest < p.Range().Next {
+		return int(m.lowest - p.First)
+	}
+	return p.Msgs.Len()
+}
+
+func (m *Controls) fill() error {
+	for len(m.window) < controlWindow {
+		l, err := m.nextLine()
+		if l == nil {
+			return err
+		}
+		l.isRead = false
+		m.add(l.head)
+	}
+	return nil
+}
+
+// nextLine returns the line whose next control packet was sent first, or nil at the end.
+func (m *Controls) nextLine() (next *lineControls, err error) {
+	for i, l := range slices.Backward(m.lines) {
+		for !l.isRead && err == nil {
+			l.head, err = l.src.Next()
+			l.isRead = err == nil && min(l.head.Line, l.limit) == l.line
+		}
+		if errors.Is(err, io.EOF) {
+			m.lines = slices.Delete(m.lines, i, i+1)
+			err = nil
+		} else if err != nil {
+			return nil, err
+		} else if next == nil || m.sent(l) <= m.sent(next) {
+			next = l
+		}
+	}
+	// In a burst, a slow line must show its lag before the originals leave the window.
+	m.ahead++
+	if m.ahead > maxAhead && next == m.leader {
+		if i := slices.IndexFunc(m.lines, func(l *lineControls) bool { return l != next && m.sent(l)-m.sent(next) <= maxLag }); i >= 0 {
+			next = m.lines[i]
+		}
+	}
+	m.leader = next
+	return next, nil
+}
+
+func (m *Controls) sent(l *lineControls) moldcast.Stamp { return l.head.Stamp - m.lag[l.head.Line%64] }
+
+func (m *Controls) add(k moldcast.ControlPacket) {
+	line, lag := uint64(1)<<(k.Line%64), &m.lag[k.Line%64]
+	at := m.original(k, line)
+	if at < 0 {
+		at = len(m.window)
+		for at > 0 && m.window[at-1].lines&line == 0 && m.window[at-1].sent > k.Stamp-*lag {
+			at--
+		}
+		m.window = slices.Insert(m.window, at, heldControl{k, line, k.Stamp - *lag})
+		return
+	}
+	first := &m.window[at]
+	m.ahead = 0
+	if k.Kind == moldcast.Unsequenced { // Equal heartbeats may be a whole interval apart.
+		*lag = k.Stamp - first.sent
+	}
+	first.lines |= line
+	if first.Next != 0 {
+		first.Next = max(first.Next, k.Next) // The first line may have lost the packet before it.
+	}
+	// What only this line has delivered so far was sent before k. A higher sequence
+	// shows the opposite: k has arrived out of order.
+	for i := at + 1; i < len(m.window); i++ {
+		if only := m.window[i]; only.lines == line && only.Next <= k.Next {
+			copy(m.window[at+1:], m.window[at:i])
+			m.window[at] = only
+			at++
+		}
+	}
+}
+
+// A CopyFilter finds the copies among control packets that come in order of arrival. Its rule is that
+// of Controls. But it needs no later control packet, because it does not restore their order.
+type CopyFilter struct{ seen Controls }
+
+// IsCopy reports whether another line has delivered k within the last 5 s and 4,096 control packets.
+func (f *CopyFilter) IsCopy(k moldcast.ControlPacket) bool {
+	m := &f.seen
+	for len(m.window) > 0 {
+		isTooOld := k.Stamp-m.window[0].Stamp > maxLag
+		if !isTooOld && len(m.window) < controlWindow {
+			break
+		}
+		m.window = m.window[1:]
+	}
+	originals := len(m.window)
+	m.add(k)
+	return len(m.window) == originals
+}
+
+// original returns the index of the control packet of which k is a copy, or -1. It prefers the
+// oldest one after those that k's line shares with another line.
+func (m *Controls) original(k moldcast.ControlPacket, line uint64) int {
+	at := -1
+	for i := range slices.Backward(m.window) {
+		switch o := &m.window[i]; {
+		case o.lines&line != 0:
+			if at >= 0 && o.lines != line {
+				return at
+			}
+		case o.couldBeCopiedAs(&k):
+			at = i
+		}
+	}
+	return at
+}

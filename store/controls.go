@@ -1,0 +1,155 @@
+package store
+
+import (
+	"io"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/segment"
+)
+
+// openControls returns the control packets that the run has now.
+func (r *run) openControls() *record.ControlReader {
+	m := &record.ControlReader{File: r.journal.File, AtEnd: r.view.damagedControlsOf(r.journal.Name(), &r.damagedControls)}
+	r.view.locked(func(*holdings) {
+		m.Unsequenced = r.totals.Controls.Unsequenced
+		for i := range r.index.ControlExtents {
+			m.Extents = append(m.Extents, r.index.ControlExtents[i].Clone())
+		}
+	})
+	return m
+}
+
+// openControls returns the control packets in a table of the segment. The table is nil if the file is lost.
+func (s *storedSegment) openControls(t *segment.Table) *record.ControlReader {
+	m := &record.ControlReader{Unsequenced: s.Controls.Unsequenced, AtEnd: s.view.damagedControlsOf(s.name, &s.damagedControls)}
+	if t != nil {
+		m.File = t.File
+		m.Extents = t.ControlExtents
+	}
+	return m
+}
+
+// damagedControlsOf returns a function that sets the number of damaged unsequenced packets of a file.
+func (v *View) damagedControlsOf(file string, count *uint64) func(damaged uint64) {
+	return func(damaged uint64) {
+		var changed bool
+		v.locked(func(*holdings) { changed = set(count, damaged) })
+		if changed && damaged > 0 {
+			v.archive.opts.Log.Error("stored unsequenced packets are damaged; run `moldtape verify`", "recording", v.ref, "file", file, "packets", damaged)
+		}
+	}
+}
+
+// ControlCursor reads the control packets of a recording in order of arrival. It skips damaged
+// ones. Damaged unsequenced packets are logged and added to Info.UnsequencedLost.
+// It belongs to one goroutine.
+type ControlCursor struct {
+	view *View
+	from moldcast.Seq
+
+	files    []segment.ControlFile // that are left
+	done     int                   // control packets of files[0] that were read
+	skip     int                   // control packets to pass over, after the file was opened again
+	file     *record.ControlReader
+	controls []moldcast.ControlPacket
+
+	// Each further rank adds only the control packets after those of the ranks before.
+	rank          int
+	latest, since moldcast.Stamp
+}
+
+// Controls reads the control packets whose Next is at least from, so 0 selects all. It reads only
+// the disk. A process that has just called Recording.AddControl must call Flush first.
+func (v *View) Controls(from moldcast.Seq) *ControlCursor {
+	c := &ControlCursor{view: v, from: from}
+	stored := v.contents()
+	for _, s := range stored.segments {
+		if s.LastControl >= from {
+			c.files = append(c.files, segment.ControlFile{Rank: s.rank, Number: s.Number, Seal: &s.Summary})
+		}
+	}
+	for _, r := range stored.runs {
+		c.files = append(c.files, segment.ControlFile{Number: r.journal.Number})
+	}
+	c.files = segment.InOrderOfControls(c.files)
+	return c
+}
+
+// Next returns the next control packet, or io.EOF. Its datagram stays valid.
+func (c *ControlCursor) Next() (moldcast.ControlPacket, error) {
+	for {
+		var err error
+		switch {
+		case len(c.controls) > 0:
+			if m, wanted := c.take(); wanted {
+				return m, nil
+			}
+		case len(c.files) == 0:
+			return moldcast.ControlPacket{}, io.EOF
+		case c.file == nil:
+			err = c.open()
+		default:
+			c.controls, err = c.file.Next()
+		}
+		switch {
+		case err == io.EOF:
+			c.files = c.files[1:]
+			c.restart(0)
+		case err == ErrStale: // The journal was sealed, or the segment was closed.
+			c.restart(max(c.done, c.skip))
+		case err != nil && !disk.LostForGood(err):
+			return moldcast.ControlPacket{}, err
+		}
+	}
+}
+
+// open opens the next file. It returns io.EOF if that was pruned.
+func (c *ControlCursor) open() error {
+	if c.view.archive.closed.Load() {
+		return ErrClosed
+	}
+	id := fileID{c.files[0].Rank, c.files[0].Number}
+	for _, r := range c.view.contents().runs {
+		if r.id() == id {
+			c.file = r.openControls()
+			return nil
+		}
+	}
+	if id.rank != c.rank {
+		c.rank = id.rank
+		c.since = c.latest
+	}
+	s := c.view.segment(id)
+	if s == nil || s.isPruned() {
+		return io.EOF
+	}
+	t, err := s.table()
+	if err != nil && !disk.LostForGood(err) {
+		return err
+	}
+	c.file = s.openControls(t)
+	return nil
+}
+
+// take removes the first control packet that was read ahead, and reports whether Next returns it.
+func (c *ControlCursor) take() (m moldcast.ControlPacket, wanted bool) {
+	m = c.controls[0]
+	c.controls = c.controls[1:]
+	c.done++
+	if until := c.files[0].Until; until != 0 && m.Stamp >= until {
+		return m, false
+	}
+	c.latest = max(c.latest, m.Stamp)
+	wasReturned := c.done <= c.skip
+	lowerRankHasIt := c.since != 0 && m.Stamp <= c.since
+	return m, m.Next >= c.from && !wasReturned && !lowerRankHasIt
+}
+
+// restart makes the cursor open files[0], and pass over its first control packets.
+func (c *ControlCursor) restart(skip int) {
+	c.file = nil
+	c.done = 0
+	c.skip = skip
+}
