@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
 // A clock returns the time for a message that has none in its file.
@@ -29,7 +29,7 @@ func (im *importer) clockFor(f *file) clock {
 
 // itchClock reads ITCH timestamps, and notes the trading day that it has chosen.
 func (im *importer) itchClock(f *file) clock {
-	zone := itch.Zone()
+	zone := fields.NewYork()
 	day, named := dateInName(f.Name)
 	origin := "the date in the file name"
 	if !named && im.Session != nil {
@@ -41,7 +41,7 @@ func (im *importer) itchClock(f *file) clock {
 		origin = "the file's modification time; a date in its name or in --session takes precedence"
 	}
 	im.report.notef("%s: the trading day is %s in %s, from %s", f.Name, day.Format(time.DateOnly), zone, origin)
-	midnight := moldcast.StampOf(itch.Midnight(day))
+	midnight := moldcast.StampOf(fields.ITCHMidnight(day))
 	continuesDay := im.Session != nil && im.day.midnight == midnight
 	if !continuesDay {
 		im.day = itchDay{midnight: midnight}
@@ -52,13 +52,13 @@ func (im *importer) itchClock(f *file) clock {
 // An itchDay gives dates to the messages of one or more files. They may continue after midnight.
 type itchDay struct {
 	midnight         moldcast.Stamp
-	calendar         itch.Calendar
+	calendar         fields.Calendar
 	last, beforeLast moldcast.Stamp
 }
 
 func (d *itchDay) timeOf(data []byte) moldcast.Stamp {
 	last := cmp.Or(d.last, d.midnight)
-	timeOfDay, ok := itch.Timestamp(data)
+	timeOfDay, ok := fields.ITCHTime(data)
 	if !ok {
 		return last // A message without a timestamp gets that of its predecessor.
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
 func TestImportMergesLines(t *testing.T) {
@@ -239,7 +239,7 @@ func TestImportNumbersAndTimesABinaryFile(t *testing.T) {
 	msg := func(d time.Duration, tag byte) []byte {
 		m := make([]byte, 20)
 		m[0], m[19] = 'A', tag
-		itch.PutTimestamp(m, d)
+		fields.PutITCHTime(m, d)
 		return m
 	}
 	short := []byte("short")
@@ -315,7 +315,7 @@ func TestImportNumbersAndTimesABinaryFile(t *testing.T) {
 
 func TestImportReadsITCHTimesInNewYork(t *testing.T) {
 	open := make([]byte, 20)
-	itch.PutTimestamp(open, 9*time.Hour+30*time.Minute)
+	fields.PutITCHTime(open, 9*time.Hour+30*time.Minute)
 	modified := time.Date(2021, 7, 14, 2, 0, 0, 0, time.UTC) // It is still July 13 in New York.
 	for name, want := range map[string]string{
 		"12302019.NASDAQ_ITCH50": "2019-12-30T14:30:00Z",

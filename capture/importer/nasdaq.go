@@ -8,7 +8,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
 
 // Nasdaq publishes each day as a BinaryFILE, with names such as S013020-v50.txt.gz,
@@ -40,7 +39,7 @@ func (f *file) isDayOfITCH() bool {
 // sessionInName returns a name such as 20200130. It ends with BX or PX for the markets BX and PSX.
 func sessionInName(path string) (moldcast.Session, bool) {
 	day, hasDate := dateInName(path)
-	name := day.Format("20060102") + string(itch.MarketIn(filepath.Base(path)))
+	name := day.Format("20060102") + string(fields.MarketIn(filepath.Base(path)))
 	session, err := moldcast.ParseSession(name)
 	return session, hasDate && err == nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/retransmit/venue/snapshottest"
 )
@@ -156,7 +156,7 @@ func TestBooksAreThoseOfTheWholeRecording(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	var day []byte
-	for g := itch.NewGenerator(30_000, 1); len(day) < 900_000; {
+	for g := itchgen.NewGenerator(30_000, 1); len(day) < 900_000; {
 		message, _ := g.Next()
 		day = moldcast.AppendMessage(day, message)
 	}

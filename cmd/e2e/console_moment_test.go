@@ -22,7 +22,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 )
 
 // lateFrom is 04:30 in New York, where daylight saving time has begun 90 minutes earlier.
@@ -32,7 +32,7 @@ var lateFrom = time.Date(2026, 3, 8, 8, 30, 0, 0, time.UTC)
 // The 20 seconds around them have a message each 10 ms.
 func importLateLine(t *testing.T) (dir string) {
 	var frames []timedFrame
-	day := itch.Day{Messages: 1 << 30, Symbols: 1, Orders: 12}.Generator()
+	day := itchgen.Day{Messages: 1 << 30, Symbols: 1, Orders: 12}.Generator()
 	next := func(dst []byte, _ moldcast.Seq) []byte {
 		m, _ := day.Next()
 		return append(dst, m...)

@@ -19,7 +19,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
@@ -234,7 +234,7 @@ func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
 	t.Parallel()
 	b, dir := newBrowser(t), t.TempDir()
 	ready := Start(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--gap-timeout", "100ms").Event("ready")
-	line, day, next := DialLines(t, ready)[0], itch.Day{Messages: 1 << 30, Symbols: 1}.Generator(), moldcast.Seq(1)
+	line, day, next := DialLines(t, ready)[0], itchgen.Day{Messages: 1 << 30, Symbols: 1}.Generator(), moldcast.Seq(1)
 	send := func() {
 		next += 30
 		_, _ = line.Write(PacketOf(func(dst []byte, _ moldcast.Seq) []byte {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 )
 
 // The checks share a browser, because it starts slowly.
@@ -23,7 +23,7 @@ func TestConsoleAsANewUserSeesIt(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	b, dir := newBrowser(t), t.TempDir()
-	day := itch.Day{Messages: 1 << 30, Symbols: 30}.Generator()
+	day := itchgen.Day{Messages: 1 << 30, Symbols: 30}.Generator()
 	importSeconds(t, dir, "itch", func(int) []byte {
 		m, _ := day.Next()
 		return m

@@ -19,7 +19,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
@@ -116,7 +116,7 @@ func generate(ts *testscript.TestScript, neg bool, args []string) {
 	seed, err := strconv.ParseUint(args[2], 10, 64)
 	ts.Check(err)
 	var file []byte
-	g := itch.NewGenerator(n, seed)
+	g := itchgen.NewGenerator(n, seed)
 	for m, ok := g.Next(); ok; m, ok = g.Next() {
 		file = moldcast.AppendMessage(file, m)
 	}

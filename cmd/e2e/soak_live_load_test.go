@@ -19,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	protocols "github.com/moldtape/moldtape/moldcast/venue/fields"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/replay/books/live"
 )
 
@@ -61,7 +61,7 @@ type liveRig struct {
 	status, live    string // their HTTP addresses
 	line            *net.UDPConn
 	source          *Source
-	generator       *itch.Generator
+	generator       *itchgen.Generator
 
 	mu     sync.Mutex
 	framed []byte // all messages
@@ -101,7 +101,7 @@ func runLiveLoad(t *testing.T, load liveLoad) {
 func newLiveRig(t *testing.T, load liveLoad) *liveRig {
 	r := &liveRig{
 		liveLoad: load, t: t, rng: envtest.Rand(20, 4), ends: []int{0}, want: map[string]*history{},
-		generator: itch.Day{Messages: 1 << 30, Seed: envtest.Seed(), Symbols: load.symbols, Orders: 40 * load.symbols}.Generator(),
+		generator: itchgen.Day{Messages: 1 << 30, Seed: envtest.Seed(), Symbols: load.symbols, Orders: 40 * load.symbols}.Generator(),
 	}
 	dir := t.TempDir()
 	r.source = NewSourceOf(t, 1<<40, 0, 30, r.packet)

@@ -11,12 +11,12 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 )
 
 // importDayWithHole imports 300,000 ITCH messages without the 50,001st to 60,000th.
 func importDayWithHole(t *testing.T, dir string) {
-	g := itch.NewGenerator(300_000, 1)
+	g := itchgen.NewGenerator(300_000, 1)
 	first := 1
 	for part, count := range []int{50_000, 10_000, 240_000} {
 		var file []byte

@@ -11,7 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 )
 
 func check(err error) {
@@ -42,7 +42,7 @@ func Example() {
 	check(err)
 	sender, err := publisher.New(publisher.Config{Sender: moldcast.SenderConfig{Session: session}, Out: out})
 	check(err)
-	go func() { check(sender.Run(ctx, itch.NewInput(1, 1))) }() // An input needs only Next() ([]byte, error).
-	check(in.Run(ctx))                                          // It returns after End of Session.
+	go func() { check(sender.Run(ctx, itchgen.NewInput(1, 1))) }() // An input needs only Next() ([]byte, error).
+	check(in.Run(ctx))                                             // It returns after End of Session.
 	// Output: message 1 has type S
 }

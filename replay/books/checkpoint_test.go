@@ -16,7 +16,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
@@ -62,10 +63,10 @@ func newDay(t *testing.T, messages int) *day {
 	var err error
 	d.writer, err = d.archive.RecordNew("itch", session)
 	check(t, err)
-	g := itch.Day{Messages: messages, Seed: envtest.Seed(), Symbols: 10, Orders: 300}.Generator()
+	g := itchgen.Day{Messages: messages, Seed: envtest.Seed(), Symbols: 10, Orders: 300}.Generator()
 	for m, ok := g.Next(); ok; m, ok = g.Next() {
 		d.messages = append(d.messages, slices.Clone(m))
-		itch.PutTimestamp(d.messages[len(d.messages)-1], timeOfDay(moldcast.Seq(len(d.messages))))
+		fields.PutITCHTime(d.messages[len(d.messages)-1], timeOfDay(moldcast.Seq(len(d.messages))))
 	}
 	return d
 }
@@ -75,7 +76,7 @@ func timeOfDay(q moldcast.Seq) time.Duration {
 	return 10*time.Hour + time.Duration(q/2)*10*time.Millisecond
 }
 
-var midnight = time.Date(2026, 3, 2, 0, 0, 0, 0, itch.Zone())
+var midnight = time.Date(2026, 3, 2, 0, 0, 0, 0, fields.NewYork())
 
 func timeOf(q moldcast.Seq) moldcast.Stamp { return moldcast.StampOf(midnight.Add(timeOfDay(q))) }
 
@@ -162,9 +163,9 @@ func TestLaterLooksBeginAtTheNearestCheckpoint(t *testing.T) {
 func TestAWrongTimeChangesNeitherBooksNorCheckpoints(t *testing.T) {
 	right, wrong := newDay(t, 3500), newDay(t, 3500)
 	for _, q := range []int{1, 500, 3400} {
-		itch.PutTimestamp(wrong.messages[q-1], 23*time.Hour)
+		fields.PutITCHTime(wrong.messages[q-1], 23*time.Hour)
 	}
-	itch.PutTimestamp(wrong.messages[1500-1], timeOfDay(1500)+900*time.Millisecond)
+	fields.PutITCHTime(wrong.messages[1500-1], timeOfDay(1500)+900*time.Millisecond)
 	right.store(1, 3501)
 	wrong.store(1, 3501)
 	if first, last := wrong.open().Span(); first != timeOf(2) || last != timeOf(3500) {

@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )
@@ -84,7 +84,7 @@ func firstAwaited(t *testing.T, v *store.View, at moldcast.Stamp) moldcast.Seq {
 func TestLookByArrivalHasThePrefixThatHadArrived(t *testing.T) {
 	d := newDay(t, 3000)
 	for i := 50; i < len(d.messages); i += 97 { // These would degrade a look by the venue's clock.
-		itch.PutTimestamp(d.messages[i], timeOfDay(1))
+		fields.PutITCHTime(d.messages[i], timeOfDay(1))
 	}
 	times := d.storeWithFaultyTimes()
 	v := d.writer.View()

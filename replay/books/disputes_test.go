@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 )
 
@@ -19,7 +19,7 @@ const longDay = 40_000
 // setBack gives the messages of r the times of those from like on.
 func (d *day) setBack(r moldcast.Range, like moldcast.Seq) {
 	for q := r.First; q < r.Next; q++ {
-		itch.PutTimestamp(d.messages[q-1], timeOfDay(like+q-r.First))
+		fields.PutITCHTime(d.messages[q-1], timeOfDay(like+q-r.First))
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
@@ -60,7 +60,7 @@ func Open(v *store.View) (*Recording, error) {
 		return nil, err
 	}
 	rec := &Recording{Clock: Venue, Interval: 1_000_000, view: v}
-	rec.cfg = book.Config{Protocol: protocol, Calendar: calendar, Market: itch.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
+	rec.cfg = book.Config{Protocol: protocol, Calendar: calendar, Market: fields.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
 	if !book.Builds(protocol) {
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )
@@ -147,11 +147,11 @@ func messagesOf(t *testing.T, v *store.View) (all []message) {
 		}
 		check(t, err)
 		if midnight.IsZero() {
-			midnight = itch.Midnight(p.Time.Time().In(itch.Zone()))
+			midnight = fields.ITCHMidnight(p.Time.Time().In(fields.NewYork()))
 		}
 		for seq, msgs := p.First, p.Msgs.Clone(); msgs.Len() > 0; seq++ {
 			m := message{seq: seq, data: msgs.Next()}
-			sinceMidnight, _ := itch.Timestamp(m.data)
+			sinceMidnight, _ := fields.ITCHTime(m.data)
 			m.time = moldcast.StampOf(midnight.Add(sinceMidnight))
 			all = append(all, m)
 		}

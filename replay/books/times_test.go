@@ -11,7 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 )
 
@@ -30,9 +30,9 @@ func (n night) timeOf(i int) moldcast.Stamp {
 func (n night) day(t *testing.T) *day {
 	d := newDay(t, nightMessages)
 	for i, m := range d.messages {
-		local := n.timeOf(i).Time().In(itch.Zone())
+		local := n.timeOf(i).Time().In(fields.NewYork())
 		_, offset := local.Zone()
-		itch.PutTimestamp(m, (time.Duration(local.UnixNano())+time.Duration(offset)*time.Second)%(24*time.Hour))
+		fields.PutITCHTime(m, (time.Duration(local.UnixNano())+time.Duration(offset)*time.Second)%(24*time.Hour))
 	}
 	return d
 }
@@ -62,7 +62,7 @@ func (n night) check(t *testing.T, rec *books.Recording) {
 // The clocks change on March 8 and November 1.
 func nights() (all []night) {
 	for _, date := range []string{"2026-01-01", "2026-03-08", "2026-03-09", "2026-11-01", "2026-11-02"} {
-		midnight, _ := time.ParseInLocation(time.DateOnly, date, itch.Zone())
+		midnight, _ := time.ParseInLocation(time.DateOnly, date, fields.NewYork())
 		all = append(all,
 			night{midnight.Add(-10 * time.Second), 40 * time.Millisecond},
 			night{midnight.Add(-time.Nanosecond), time.Minute},
@@ -127,7 +127,7 @@ func TestAWrongTimeGivesTheRightBookOrADegradedOne(t *testing.T) {
 	for _, amount := range amounts[:envtest.Size(len(amounts), 4)] {
 		place := moldcast.Seq(50 + random.IntN(200))
 		wrong := newDay(t, messages)
-		itch.PutTimestamp(wrong.messages[place-1], timeOfDay(place)+amount)
+		fields.PutITCHTime(wrong.messages[place-1], timeOfDay(place)+amount)
 		wrong.store(1, messages+1)
 		for q := moldcast.Seq(40); q <= messages; q += moldcast.Seq(1 + random.IntN(envtest.Size(4, 30))) {
 			got, want := wrong.bestPrices(q), right.bestPrices(q)
@@ -150,7 +150,7 @@ func TestALookThatDependsOnWrongTimesIsDegraded(t *testing.T) {
 	} {
 		d := newDay(t, 6100)
 		for q := moldcast.Seq(500); q < c.wrongUntil; q++ {
-			itch.PutTimestamp(d.messages[q-1], timeOfDay(q)+c.amount)
+			fields.PutITCHTime(d.messages[q-1], timeOfDay(q)+c.amount)
 		}
 		d.store(1, 6101)
 		if look := d.look(d.open(), c.look); !strings.Contains(look.Fault, "out of order") {

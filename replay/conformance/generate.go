@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
@@ -35,7 +35,7 @@ type generator struct {
 
 // generators has all types of ITCH, unless the final book is judged. It then needs an orderFlow.
 func generators(seed uint64, forBook bool) map[string]generator {
-	day := itch.NewGenerator(sampleSize, seed)
+	day := itchgen.NewGenerator(sampleSize, seed)
 	nextITCH := func(moldcast.Seq, moldcast.Stamp) []byte {
 		message, _ := day.Next()
 		return message

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
 var generatedSymbols = []string{"ZAA", "ZAB", "ZAC", "ZAD", "ZAE", "ZAF", "ZAG", "ZAH"}
@@ -118,14 +118,14 @@ var be = binary.BigEndian
 // itchMessage begins with the type, the stock locate, the tracking number and the time.
 func itchMessage(code byte, locate int, ns uint32) []byte {
 	b := append(be.AppendUint16([]byte{code}, uint16(locate)), make([]byte, 2+6)...)
-	itch.PutTimestamp(b, openOfDay()+time.Duration(ns))
+	fields.PutITCHTime(b, openOfDay()+time.Duration(ns))
 	return b
 }
 
 // openOfDay returns generatedOpen as a time of day in New York.
 func openOfDay() time.Duration {
 	open := generatedOpen.Time()
-	return open.Sub(itch.Midnight(open.In(itch.Zone())))
+	return open.Sub(fields.ITCHMidnight(open.In(fields.NewYork())))
 }
 
 // opening has the start of messages, the directory and trading action of each symbol, and the start of the market.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
@@ -41,7 +41,7 @@ func itchMessage(t testing.TB, line string) []byte {
 	}
 	d, err := time.ParseDuration(since)
 	check(t, err)
-	itch.PutTimestamp(m, 9*time.Hour+30*time.Minute+d)
+	fields.PutITCHTime(m, 9*time.Hour+30*time.Minute+d)
 	return m
 }
 

@@ -22,7 +22,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
@@ -88,7 +88,7 @@ func recordDEEP(t *testing.T, lines ...string) (*books.Recording, moldcast.Range
 	})
 }
 
-func recordITCH(t testing.TB, day itch.Day) (*books.Recording, moldcast.Range) {
+func recordITCH(t testing.TB, day itchgen.Day) (*books.Recording, moldcast.Range) {
 	return record(t, func(w *store.Recording) {
 		g, seq := day.Generator(), moldcast.Seq(1)
 		for m, ok := g.Next(); ok; m, ok = g.Next() {
@@ -300,7 +300,7 @@ func TestTimesOfAnIEXSymbolThatGoBackDegradeThatPeriod(t *testing.T) {
 
 // The day is long enough for several cores, so the race detector sees them.
 func TestQuotesOfAllCoresEqualThoseOfOneMessageAtATime(t *testing.T) {
-	rec, all := recordITCH(t, itch.Day{Messages: 30_000})
+	rec, all := recordITCH(t, itchgen.Day{Messages: 30_000})
 	rows, _, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Quotes, Range: all})
 	check(t, err)
 	r := rec.Reader(books.Start{})
@@ -349,7 +349,7 @@ func TestThreeReadersReadParquet(t *testing.T) {
 	}
 	write(recordDEEP(t, append(slices.Clone(smallDay), `3s trade A,"B 1 2`)...))
 	write(recordDEEP(t, "1s start", "2s start"))
-	write(recordITCH(t, itch.Day{Messages: 200_000, Orders: 100})) // Its quotes fill two row groups.
+	write(recordITCH(t, itchgen.Day{Messages: 200_000, Orders: 100})) // Its quotes fill two row groups.
 	write(disorderedDay(t))
 	write(brokenDay(t))
 	write(correctedDay(t))
@@ -360,7 +360,7 @@ func TestThreeReadersReadParquet(t *testing.T) {
 
 // Run it with -cpu 1 for the rate of one core.
 func BenchmarkExport(b *testing.B) {
-	rec, all := recordITCH(b, itch.Day{Messages: 3_000_000})
+	rec, all := recordITCH(b, itchgen.Day{Messages: 3_000_000})
 	for _, format := range []capfile.Format{export.Parquet, export.CSV} {
 		for _, what := range []export.What{export.Trades, export.Quotes, export.Book} {
 			b.Run(fmt.Sprint(format, "/", what), func(b *testing.B) {

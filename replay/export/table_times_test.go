@@ -11,7 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
@@ -96,7 +96,7 @@ func TestSamplesOfITCHEqualLooksDespiteAWrongTime(t *testing.T) {
 				case 23:
 					since += amount
 				}
-				itch.PutTimestamp(m, 9*time.Hour+30*time.Minute+since)
+				fields.PutITCHTime(m, 9*time.Hour+30*time.Minute+since)
 				_, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, m), 1), Time: t0, Arrival: t0})
 				check(t, err)
 			}

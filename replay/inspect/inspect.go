@@ -8,7 +8,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -37,7 +36,7 @@ func sampleOf(v *store.View, in moldcast.Range) (s sample, err error) {
 	return s, nil
 }
 
-func (s sample) detect(f moldcast.Feed, schemas ...*fields.Schema) (*fields.Protocol, itch.Calendar) {
+func (s sample) detect(f moldcast.Feed, schemas ...*fields.Schema) (*fields.Protocol, fields.Calendar) {
 	// The parts of a short recording overlap, but each message must count once.
 	pieces := slices.Concat(s[:]...)
 	slices.SortStableFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(a.First, b.First) })
@@ -47,10 +46,10 @@ func (s sample) detect(f moldcast.Feed, schemas ...*fields.Schema) (*fields.Prot
 
 // Detect is [fields.Detect] for a recording. Its start alone would not do, because
 // different feeds of a venue begin with the same messages.
-func Detect(v *store.View, schemas ...*fields.Schema) (*fields.Protocol, itch.Calendar, error) {
+func Detect(v *store.View, schemas ...*fields.Schema) (*fields.Protocol, fields.Calendar, error) {
 	s, err := sampleOf(v, stored(v))
 	if err != nil {
-		return nil, itch.Calendar{}, err
+		return nil, fields.Calendar{}, err
 	}
 	protocol, calendar := s.detect(v.Feed(), schemas...)
 	return protocol, calendar, nil

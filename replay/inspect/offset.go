@@ -8,7 +8,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -54,7 +53,7 @@ func OffsetIn(v *store.View, in moldcast.Range) (*Offset, error) {
 type venueClock struct {
 	feed     string
 	protocol *fields.Protocol // may be nil
-	calendar itch.Calendar
+	calendar fields.Calendar
 }
 
 // timeOf prefers the time in a message to that in the header of its packet, because tables use it. It returns 0 if there is none.

@@ -83,7 +83,7 @@ func TestCboeServesAllUnitsOnOneConnection(t *testing.T) {
 	c.cboeRequest(2, lap-2, 8, 'A')
 	wantPackets(t, own.take(t, 4), two.datagrams)
 	c.cboeRequest(2, 1, 1, 'A')
-	c.want(own.take(t, 1)[0], fields([]byte{18, 0, 1, 2}, uint32(1), []byte{10, 2}, uint64(lap+1)))
+	c.want(own.take(t, 1)[0], packFields([]byte{18, 0, 1, 2}, uint32(1), []byte{10, 2}, uint64(lap+1)))
 	c.cboeRequest(2, 6, 1, 'O')
 	w.awaitRefused(retransmit.BeyondHead, 3)
 	if clients, _ := w.Clients(9); len(clients) != 1 || clients[0].Requests != 13 || clients[0].Answered != 3 || w.Stats().Messages != 25 {
@@ -114,7 +114,7 @@ func TestNYSEResendsOrDeclinesEachNumber(t *testing.T) {
 	w := serve(t, venue.Config{Users: retransmit.NewUsers(recovery.Login{User: "FIRM"})}, k)
 	c := w.dial("tcp")
 	request := func(id string, product, channel byte) []byte {
-		return fields([]uint32{1, 2}, sourceID(id), product, channel)
+		return packFields([]uint32{1, 2}, sourceID(id), product, channel)
 	}
 	c.nyseRequest(request("OTHER", 11, 52), '1')
 	c.nyseRequest(request("FIRM\x00x", 11, 52), '1')
@@ -131,7 +131,7 @@ func TestNYSEResendsOrDeclinesEachNumber(t *testing.T) {
 
 	wantUnavailable := func(first, last uint32) {
 		d := w.group.take(t, 1)[0]
-		c.want(fields(d[:8], d[16:]), fields([]byte{30, 0, 21, 1}, first, []uint16{14, 31}, first, last, []byte{11, 52}))
+		c.want(packFields(d[:8], d[16:]), packFields([]byte{30, 0, 21, 1}, first, []uint16{14, 31}, first, last, []byte{11, 52}))
 	}
 	c.nyseRequest(nyseRange(1, 1000), '0')
 	w.wantResent(k.datagrams)
@@ -142,7 +142,7 @@ func TestNYSEResendsOrDeclinesEachNumber(t *testing.T) {
 
 	// The answer begins exactly at the first number, and the new connection ends the old one.
 	w.dial("tcp").nyseRequest(nyseRange(4, 4), '0')
-	c.want(w.group.take(t, 1)[0], fields([]byte{28, 0, 13, 1}, uint32(4), k.datagrams[1][8:16], k.datagrams[1][30:]))
+	c.want(w.group.take(t, 1)[0], packFields([]byte{28, 0, 13, 1}, uint32(4), k.datagrams[1][8:16], k.datagrams[1][30:]))
 	c.want(c.rest(), nil)
 }
 
@@ -231,7 +231,7 @@ func TestIEXAnswersOnlyValidRequests(t *testing.T) {
 	w.awaitRefused(retransmit.Malformed, 14)
 	w.awaitRefused(retransmit.UnknownSession, 6)
 	wantPackets(t, c.iexDatagrams(k.iexRequest(1, 2, 5, 1100, 1101, 1200), 20), k.without(1, 2).datagrams[:20])
-	c.want(c.iexDatagrams(k.iexRequest(), 1)[0][:32], fields(k.datagrams[0][:12], uint32(0), []uint64{9600, 1201}))
+	c.want(c.iexDatagrams(k.iexRequest(), 1)[0][:32], packFields(k.datagrams[0][:12], uint32(0), []uint64{9600, 1201}))
 	wantPackets(t, w.dial("tcp").iexStream(k.iexRequest(1, 4), k.iexRequest(3, 6)), k.datagrams[:2])
 }
 
@@ -266,7 +266,7 @@ func TestIEXOffsetsAreRightAfterAnyRepair(t *testing.T) {
 		for _, i := range random.Perm(len(want)) {
 			d := want[i]
 			second := le.Uint64(d[24:]) + 1
-			c.want(c.iexDatagrams(k.iexRequest(second, second), 1)[0], fields(d[:12], []uint16{6, 1}, le.Uint64(d[16:])+10, second, d[32:40], d[50:]))
+			c.want(c.iexDatagrams(k.iexRequest(second, second), 1)[0], packFields(d[:12], []uint16{6, 1}, le.Uint64(d[16:])+10, second, d[32:40], d[50:]))
 		}
 		wantPackets(t, c.iexDatagrams(k.iexRequest(1, 1000), len(want)), want)
 	}

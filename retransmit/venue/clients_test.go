@@ -17,7 +17,7 @@ import (
 
 var le = binary.LittleEndian
 
-func fields(values ...any) (b []byte) {
+func packFields(values ...any) (b []byte) {
 	for _, value := range values {
 		var err error
 		if b, err = binary.Append(b, le, value); err != nil {
@@ -79,7 +79,7 @@ func (c client) want(got, want []byte) {
 
 // cboeBlock has a unit in its header, as one client has.
 func cboeBlock(kind byte, body []byte) []byte {
-	return fields(uint16(10+len(body)), []byte{1, 7}, uint32(0), []byte{byte(2 + len(body)), kind}, body)
+	return packFields(uint16(10+len(body)), []byte{1, 7}, uint32(0), []byte{byte(2 + len(body)), kind}, body)
 }
 
 const cboeLogin = "0001FIRM  secret    "
@@ -93,30 +93,30 @@ func (c client) cboeLogIn(login string, status byte) client {
 
 func (c client) cboeRequest(unit byte, first uint32, count uint16, status byte) {
 	c.t.Helper()
-	c.send(cboeBlock(3, fields(unit, first, count)))
+	c.send(cboeBlock(3, packFields(unit, first, count)))
 	frame := c.frame()
 	for len(frame) == 8 { // A slow test has let a heartbeat precede its request.
 		frame = c.frame()
 	}
-	c.want(frame, fields([]byte{18, 0, 1, 0, 0, 0, 0, 0, 10, 4, unit}, first, count, status))
+	c.want(frame, packFields([]byte{18, 0, 1, 0, 0, 0, 0, 0, 10, 4, unit}, first, count, status))
 }
 
 func sourceID(id string) []byte { return append([]byte(id), make([]byte, 10-len(id))...) }
 
 // nysePacket always has the sequence 1, as one client has.
 func nysePacket(flag, count byte, kind uint16, body []byte) []byte {
-	return fields(uint16(20+len(body)), flag, count, []uint32{1, 0, 0}, uint16(4+len(body)), kind, body)
+	return packFields(uint16(20+len(body)), flag, count, []uint32{1, 0, 0}, uint16(4+len(body)), kind, body)
 }
 
 func nyseRange(first, last uint32) []byte {
-	return fields(first, last, sourceID("FIRM"), []byte{11, 52})
+	return packFields(first, last, sourceID("FIRM"), []byte{11, 52})
 }
 
 func (c client) nyseRequest(body []byte, status byte) {
 	c.t.Helper()
 	c.send(nysePacket(11, 1, 10, body))
 	frame := c.frame()
-	c.want(append(frame[:4:4], frame[16:]...), fields([]byte{45, 0, 11, 1, 29, 0, 11, 0}, uint32(1), body, status))
+	c.want(append(frame[:4:4], frame[16:]...), packFields([]byte{45, 0, 11, 1, 29, 0, 11, 0}, uint32(1), body, status))
 }
 
 // wantResent receives one answer of NYSE. It must have the messages of the original packets, in full packets.
@@ -139,7 +139,7 @@ func (w world) wantResent(original [][]byte) {
 		for ; n < len(rest) && rest[n].seq == rest[0].seq+uint32(n) && 16+len(body)+len(rest[n].bytes) <= 1400; n++ {
 			body = append(body, rest[n].bytes...)
 		}
-		want = append(want, fields(uint16(16+len(body)), []byte{15, byte(n)}, rest[0].seq, rest[n-1].sent, body))
+		want = append(want, packFields(uint16(16+len(body)), []byte{15, byte(n)}, rest[0].seq, rest[n-1].sent, body))
 		rest = rest[n:]
 	}
 	if len(want) == 1 {
@@ -173,14 +173,14 @@ func (c client) cmeReplay(logon uint16, channel int, first, last uint64) (packet
 	packet, template := c.cmePacket()
 	if template == logon {
 		schema := map[uint16]uint16{15: 1, 408: 9}[logon]
-		c.want(fields(packet[:4], packet[12:20]), fields(uint32(1), []uint16{11, 1, logon, schema}))
+		c.want(packFields(packet[:4], packet[12:20]), packFields(uint32(1), []uint16{11, 1, logon, schema}))
 		request := fix(tags, fmt.Sprintf("35=V|1180=%d|262=id|1182=%d|1183=%d|", channel, first, last))
 		c.send(bytes.Repeat(request, 2)) // The second one must be ignored.
 		for packet, template = c.cmePacket(); template != logon+1; packet, template = c.cmePacket() {
 			packets = append(packets, packet)
 		}
 	}
-	c.want(packet[12:18], fields([]uint16{190, 180, logon + 1}))
+	c.want(packet[12:18], packFields([]uint16{190, 180, logon + 1}))
 	c.send(fix(tags, "35=5|"))
 	c.want(c.rest(), nil)
 	return packets, strings.TrimRight(string(packet[22:]), "\x00")
@@ -188,7 +188,7 @@ func (c client) cmeReplay(logon uint16, channel int, first, last uint64) (packet
 
 // iexRequest takes the protocol, the channel and the session from the feed.
 func (k take) iexRequest(bounds ...uint64) []byte {
-	return fields([]byte{1, 1}, k.datagrams[0][2:12], uint32(len(bounds)/2), bounds)
+	return packFields([]byte{1, 1}, k.datagrams[0][2:12], uint32(len(bounds)/2), bounds)
 }
 
 func (c client) iexStream(requests ...[]byte) (segments [][]byte) {

@@ -53,7 +53,7 @@ func TestIEXEndsAtADiscontinuityOnUDPAndRefusesItOnTCP(t *testing.T) {
 	c := w.dial("udp") // A further segment would be taken for the next answer.
 	wantPackets(t, c.iexDatagrams(k.iexRequest(1, 20), 2), k.datagrams[:2])
 	wantPackets(t, c.iexDatagrams(k.iexRequest(1, 4, 5, 20), 2), k.datagrams[:2])
-	c.want(c.iexDatagrams(k.iexRequest(11, 20), 1)[0][14:16], fields(uint16(1)))
+	c.want(c.iexDatagrams(k.iexRequest(11, 20), 1)[0][14:16], packFields(uint16(1)))
 	wantPackets(t, c.iexDatagrams(k.iexRequest(5, 20), 3), k.datagrams[2:5])
 	wantPackets(t, w.dial("tcp").iexStream(k.iexRequest(1, 6)), nil)
 	wantPackets(t, w.dial("tcp").iexStream(k.iexRequest(5, 10)), k.datagrams[2:5])

@@ -15,7 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed/flowtest"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/retransmit/venue"
 	"github.com/moldtape/moldtape/retransmit/venue/snapshottest"
@@ -160,7 +160,7 @@ func TestAHandlerCanJoinNasdaqInTheCorpus(t *testing.T) {
 	midnight := time.Date(2020, 1, 30, 0, 0, 0, 0, flowtest.NewYork)
 	for m, err := in.Next(); err != io.EOF; m, err = in.Next() {
 		must(t, err)
-		sinceMidnight, _ := itch.Timestamp(m)
+		sinceMidnight, _ := fields.ITCHTime(m)
 		k.pieces = append(k.pieces, pieceOf(moldcast.Seq(len(k.pieces)+1), moldcast.StampOf(midnight.Add(sinceMidnight)), m))
 	}
 	joinAtRandom(t, envtest.Rand(6, 4), "ITCH", k, envtest.Size(100, 8))

@@ -66,7 +66,7 @@ func imagesOf(orders ...int) *images {
 	s := new(images)
 	for i, count := range orders {
 		key := uint32(i + 1)
-		mapping := fields([]uint16{48, 3}, key, make([]byte, 36)) // It was of a newer version, with four more bytes.
+		mapping := packFields([]uint16{48, 3}, key, make([]byte, 36)) // It was of a newer version, with four more bytes.
 		s.books.Symbols = append(s.books.Symbols, book.Symbol{Name: fmt.Sprint("S", i), Key: key, Unit: 100, Number: 77, Notices: [][]byte{mapping}})
 		for range count {
 			id := uint64(len(s.books.Orders))
@@ -233,18 +233,18 @@ func TestAClientThatStopsReadingLosesItsSnapshot(t *testing.T) {
 	})
 }
 
-func cboeOffer(last uint32) []byte { return fields(unhex("0e000100 00000000 0680"), last) }
+func cboeOffer(last uint32) []byte { return packFields(unhex("0e000100 00000000 0680"), last) }
 
-func (c client) spinRequest(last uint32) { c.send(cboeBlock(0x81, fields(last))) }
+func (c client) spinRequest(last uint32) { c.send(cboeBlock(0x81, packFields(last))) }
 
 func spinResponse(last uint32, status byte) []byte {
-	return fields(unhex("13000100 00000000 0b82"), last, uint32(0), status)
+	return packFields(unhex("13000100 00000000 0b82"), last, uint32(0), status)
 }
 
 func (c client) wantEmptySpin(last uint32) {
 	c.t.Helper()
 	c.want(c.frame(), spinResponse(last, 'A'))
-	c.want(c.frame(), fields(unhex("0e000100 00000000 0683"), last))
+	c.want(c.frame(), packFields(unhex("0e000100 00000000 0683"), last))
 }
 
 func TestAnEmptySpinIsThatOfTheVenue(t *testing.T) {
@@ -256,9 +256,9 @@ func TestAnEmptySpinIsThatOfTheVenue(t *testing.T) {
 		c.spinRequest(0x138)
 		c.want(c.read(39), unhex("13000100 00000000 0b82 38010000 00000000 41 14000200 00000000 0620 b2260100 0683 38010000"))
 
-		c.send(cboeBlock(0x84, fields(uint32(0))))
+		c.send(cboeBlock(0x84, packFields(uint32(0))))
 		c.want(c.read(29), unhex("13000100 00000000 0b85 00000000 00000000 41 0a000100 00000000 0286"))
-		c.send(cboeBlock(0x84, fields(uint32(1))))
+		c.send(cboeBlock(0x84, packFields(uint32(1))))
 		c.want(c.frame()[18:], []byte("O"))
 	})
 }
@@ -302,7 +302,7 @@ func TestASecondSpinIsRefusedWhileTheFirstRuns(t *testing.T) {
 }
 
 func refreshRequest(kind uint16, symbol uint32) []byte {
-	body := fields(symbol, sourceID("FIRM"), []byte{11, 52})
+	body := packFields(symbol, sourceID("FIRM"), []byte{11, 52})
 	if kind == snapshottest.Mapping {
 		body = append(body, 0)
 	}
@@ -393,11 +393,11 @@ func TestTheRefreshGroupHasItsOwnNumbers(t *testing.T) {
 		c := s.connect()
 		c.want((<-s.refreshes.beats)[:8], unhex("1000 01 00 01000000"))
 		c.refresh(snapshottest.Mapping, 0, '0')
-		c.want(s.refreshed()[16:], fields([]uint16{44, 3}, uint32(1), make([]byte, 36)))
+		c.want(s.refreshed()[16:], packFields([]uint16{44, 3}, uint32(1), make([]byte, 36)))
 		s.await(t, "snapshot true, next 0: <nil>")
 		c.refresh(snapshottest.Refresh, 1, '0')
 		d := s.refreshed()
-		c.want(fields(d[:8], d[16:32]), unhex("7700 11 03 02000000 1000 2300 0100 0100 09000000 4d000000"))
+		c.want(packFields(d[:8], d[16:32]), unhex("7700 11 03 02000000 1000 2300 0100 0100 09000000 4d000000"))
 		c.want((<-s.refreshes.beats)[:8], unhex("1000 01 00 05000000"))
 		s.await(t, "snapshot true, next 10: <nil>")
 		c.refresh(snapshottest.Refresh, 8, '0')
@@ -473,15 +473,15 @@ func TestAnUnknownRequestIsNamed(t *testing.T) {
 		sent         []byte
 		want         string
 	}{
-		{feed: cboe, sent: fields(login, cboeBlock(0x63, nil)), want: "request of type 0x63"},
-		{feed: cboe, sent: fields(login, cboeBlock(0x81, make([]byte, 4))), want: "(type 0x81) has come to the request server; send it to the port of --snapshot-listen"},
-		{feed: cboe, isSpin: true, sent: fields(login, cboeBlock(3, make([]byte, 7))), want: "(type 0x03) has come to the spin server"},
+		{feed: cboe, sent: packFields(login, cboeBlock(0x63, nil)), want: "request of type 0x63"},
+		{feed: cboe, sent: packFields(login, cboeBlock(0x81, make([]byte, 4))), want: "(type 0x81) has come to the request server; send it to the port of --snapshot-listen"},
+		{feed: cboe, isSpin: true, sent: packFields(login, cboeBlock(3, make([]byte, 7))), want: "(type 0x03) has come to the spin server"},
 		{feed: nyse, sent: nysePacket(11, 1, 77, nil), want: "request of type 77 with 4 bytes"},
 		{feed: nyse, sent: refreshRequest(snapshottest.Refresh, 0), want: "(type 15) needs a refresh group; add --snapshot-group"},
-		{feed: cme, sent: fields(logon, fix(1, "35=0|"), fix(1, "35=x|")), want: `request of type 35="x"`},
+		{feed: cme, sent: packFields(logon, fix(1, "35=0|"), fix(1, "35=x|")), want: `request of type 35="x"`},
 		{feed: cme, sent: logon, want: "use schema=core"},
-		{feed: cme, sent: fields(logon, fix(1, "35=5|")), schema: "core", want: "use schema=recovery"},
-		{feed: iex, sent: fields([]byte{1, 2}, make([]byte, 14)), want: "type 2 (bytes)"},
+		{feed: cme, sent: packFields(logon, fix(1, "35=5|")), schema: "core", want: "use schema=recovery"},
+		{feed: iex, sent: packFields([]byte{1, 2}, make([]byte, 14)), want: "type 2 (bytes)"},
 	} {
 		seen := new(requestHook)
 		cfg := venue.Config{Feed: c.feed, RequestHook: seen.see, Options: recovery.Options{Schema: recovery.CMESchema(c.schema)}}
@@ -516,10 +516,10 @@ func TestCMEsLoopFollowsTheReplay(t *testing.T) {
 	}
 	const third, first, day, null = uint64(1_800_000_002e9), uint64(1_800_000_000e9), uint16(20833), uint64(1<<63 - 1)
 	wantPackets(t, [][]byte{d, definitions.take(t, 1)[0]}, [][]byte{
-		fields(uint32(1), third,
+		packFields(uint32(1), third,
 			[]uint16{72, 59, 52, 1, 13}, []uint32{3, 1, 1, 0}, third, third, day, byte(17), null, null, null, unhex("160000"),
 			[]uint16{41, 28, 53, 1, 13}, []uint32{3, 1, 1, 1, 1}, third, unhex("1d0000")),
-		fields(uint32(1), first,
+		packFields(uint32(1), first,
 			[]uint16{246, 224, 54, 1, 13}, byte(0), uint32(1), byte('A'), first, byte(17), uint16(310), make([]byte, 18),
 			[]byte("MOLDTAPE"), make([]byte, 12), uint32(1), make([]byte, 165), unhex("090000 040000 040000 050000")),
 	})

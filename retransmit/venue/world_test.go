@@ -96,14 +96,14 @@ func madeTake(t *testing.T, name string, unit byte, first uint64, packets int) t
 		var d []byte
 		switch name {
 		case cboe:
-			d = fields(uint16(28), []byte{2, unit}, onWire(q), []byte{10, unit}, q, []byte{10, unit}, q+1)
+			d = packFields(uint16(28), []byte{2, unit}, onWire(q), []byte{10, unit}, q, []byte{10, unit}, q+1)
 		case nyse: // Number 1 is the reset of product 11, channel 52.
-			d = fields(uint16(42), []byte{11, 2}, onWire(q), uint32(at/1e9), uint32(7), []uint16{14, uint16(min(q, 99))}, q, []byte{11, 52}, []uint16{12, 99}, q+1)
+			d = packFields(uint16(42), []byte{11, 2}, onWire(q), uint32(at/1e9), uint32(7), []uint16{14, uint16(min(q, 99))}, q, []byte{11, 52}, []uint16{12, 99}, q+1)
 		case cme:
 			q = first + i
-			d = fields(onWire(q), at, []uint16{18, 8, 46, 1, 9}, q)
+			d = packFields(onWire(q), at, []uint16{18, 8, 46, 1, 9}, q)
 		case iex:
-			d = fields([]uint16{1, 0x8004}, []uint32{1, 42}, []uint16{16, 2}, (q-1)*8, q, at, uint16(8), q, uint16(4), uint32(q))
+			d = packFields([]uint16{1, 0x8004}, []uint32{1, 42}, []uint16{16, 2}, (q-1)*8, q, at, uint16(8), q, uint16(4), uint32(q))
 		}
 		k.add(t, d, q, moldcast.Stamp(at))
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -61,7 +62,7 @@ func (f *Feed) Packet(i int) moldcast.Piece {
 func Generate(n int, perPacket float64) *Feed {
 	const midnight = moldcast.Stamp(1_473_724_800_000_000_000)
 	f := &Feed{Name: "generated"}
-	generator, random := itch.NewGenerator(n, 1), rand.New(rand.NewPCG(1, 2))
+	generator, random := itchgen.NewGenerator(n, 1), rand.New(rand.NewPCG(1, 2))
 	var framed []byte
 	for m, ok := generator.Next(); ok; {
 		count := 0
@@ -69,7 +70,7 @@ func Generate(n int, perPacket float64) *Feed {
 		sent := midnight
 		for framed = framed[:0]; ok && count < want && len(framed)+moldcast.LengthSize+len(m) <= packetRoom; count++ {
 			framed = moldcast.AppendMessage(framed, m)
-			timeOfDay, _ := itch.Timestamp(m)
+			timeOfDay, _ := fields.ITCHTime(m)
 			sent = midnight + moldcast.Stamp(timeOfDay)
 			m, ok = generator.Next()
 		}

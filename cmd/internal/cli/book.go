@@ -14,7 +14,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
@@ -133,7 +133,7 @@ func withBooks(e *env, v *store.View, bar string, use func(*books.Recording) err
 func suggestTimes(zone term.Zone, err error, rec *books.Recording) error {
 	first, last := rec.Span()
 	err = fmt.Errorf("%w; the messages are from %s to %s (%v)", err, zone.Exact(new(first.Time())), zone.Exact(new(last.Time())), zone)
-	if venue := itch.Zone().String(); zone.String() != venue {
+	if venue := fields.NewYork().String(); zone.String() != venue {
 		return fmt.Errorf("%w; for the venue's time of day, add --tz %s", err, venue)
 	}
 	return err

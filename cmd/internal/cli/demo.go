@@ -27,7 +27,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/scratch"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/retransmit"
@@ -227,7 +227,7 @@ func (d *demo) record(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	publish := func(ctx context.Context) error { return pub.Run(ctx, itch.NewInput(d.Messages, d.Seed)) }
+	publish := func(ctx context.Context) error { return pub.Run(ctx, itchgen.NewInput(d.Messages, d.Seed)) }
 	return alongside(ctx, publish, func() error {
 		status, err := channel.Run(ctx, archive)
 		r, sent := &d.report, pub.Stats()
@@ -282,12 +282,12 @@ func (d *demo) useArchive(ctx context.Context) (err error) {
 
 // An original compares messages with the published ones, in rising order.
 type original struct {
-	generator  *itch.Generator
+	generator  *itchgen.Generator
 	next, last moldcast.Seq
 }
 
 func (d *demo) original() *original {
-	return &original{itch.NewGenerator(d.Messages, d.Seed), 1, moldcast.Seq(d.Messages)}
+	return &original{itchgen.NewGenerator(d.Messages, d.Seed), 1, moldcast.Seq(d.Messages)}
 }
 
 func (o *original) compare(p moldcast.Piece) error {

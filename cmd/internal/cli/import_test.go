@@ -21,7 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
 )
@@ -32,7 +32,7 @@ func TestImportPassesEachFlagToTheImporter(t *testing.T) {
 	t.Parallel()
 	pcap := captureFile(t, "x.pcap", dataOf("S", lineA, 1, 1, 1, "m"), dataOf("T", lineB, 2, 1, 2, "m"))
 	open := make([]byte, 20)
-	itch.PutTimestamp(open, 9*time.Hour+30*time.Minute)
+	fields.PutITCHTime(open, 9*time.Hour+30*time.Minute)
 	messages := tempFile(t, "12302019.x", binaryFile(open, open))
 	if err := os.Chtimes(messages, t0.Time(), t0.Time()); err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
 func TestNasdaqNamesNeedNoFlags(t *testing.T) {
@@ -59,7 +59,7 @@ func tradesAt(t *testing.T, times string) (file []byte) {
 		at, err := time.ParseDuration(text)
 		noError(t, err)
 		msg := []byte(itchOf('P', 1, ""))
-		itch.PutTimestamp(msg, at)
+		fields.PutITCHTime(msg, at)
 		copy(msg[24:], "AAA     ")
 		file = append(file, binaryFile(msg)...)
 	}
@@ -90,7 +90,7 @@ func TestOnlyMidnightChangesTheDate(t *testing.T) {
 			if err != nil || row[1] != row[2] {
 				t.Errorf("%s: the time and the arrival are %s", times, row[0])
 			}
-			days = append(days, at.In(itch.Zone()).Format("02"))
+			days = append(days, at.In(fields.NewYork()).Format("02"))
 		}
 		if got := strings.Join(days, " "); got != want {
 			t.Errorf("%s: got the days %s, want %s", times, got, want)

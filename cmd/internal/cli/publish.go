@@ -14,7 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 )
 
 type publishCommand struct {
@@ -79,7 +79,7 @@ func (c *publishCommand) run(ctx context.Context, _ []string) error {
 	}
 	var input publisher.Input
 	if c.Generate != nil {
-		input = itch.NewInput(*c.Generate, c.Seed)
+		input = itchgen.NewInput(*c.Generate, c.Seed)
 	} else {
 		file, err := capfile.OpenBinaryInput(c.Input, c.stdin)
 		if err != nil {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
 func TestARangeOfTimesSaysWhatDisorderHasDoneToIt(t *testing.T) {
@@ -13,7 +13,7 @@ func TestARangeOfTimesSaysWhatDisorderHasDoneToIt(t *testing.T) {
 	var messages [][]byte
 	for _, minute := range []time.Duration{0, 1, 2, 50, 50, 51, 3, 4, 5, 6, 7} {
 		m := []byte(itchOf('A', 1, "AAA"))
-		itch.PutTimestamp(m, 10*time.Hour+minute*time.Minute)
+		fields.PutITCHTime(m, 10*time.Hour+minute*time.Minute)
 		messages = append(messages, m)
 	}
 	archive := archiveDir(t)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/inspect"
 )
 
@@ -35,9 +35,9 @@ func withOffset(t *testing.T, arrival time.Time, offset time.Duration) string {
 	var ds []dgram
 	for i := range 2 {
 		at := arrival.Add(time.Duration(i) * 100 * time.Second)
-		sent := at.Add(-offset).In(itch.Zone())
+		sent := at.Add(-offset).In(fields.NewYork())
 		msg := []byte(itchOf('A', 1, "AAA"))
-		itch.PutTimestamp(msg, sent.Sub(itch.Midnight(sent)))
+		fields.PutITCHTime(msg, sent.Sub(fields.ITCHMidnight(sent)))
 		ds = append(ds, moldOf(time.Duration(moldcast.StampOf(at)-t0), i+1, string(msg)))
 	}
 	return importOf(t, ds...)
@@ -45,7 +45,7 @@ func withOffset(t *testing.T, arrival time.Time, offset time.Duration) string {
 
 func TestShowStatesTheClockOffset(t *testing.T) {
 	t.Parallel()
-	midnight := time.Date(2026, 7, 13, 0, 0, 0, 0, itch.Zone())
+	midnight := time.Date(2026, 7, 13, 0, 0, 0, 0, fields.NewYork())
 	for offset, want := range map[time.Duration]string{137 * time.Second: "2m17s ahead of", -time.Hour: "1h0m0s behind", 0: "equal to"} {
 		out, _ := mustExit(t, 0, withOffset(t, midnight.Add(-time.Second), offset), "show", "S")
 		wantMatch(t, out, "clock offset +arrival times are "+want+" the venue's clock")

@@ -20,7 +20,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
 
 // These limits bound the memory for any input. A real day stays far below them.
@@ -126,10 +125,10 @@ type Checks struct {
 // Config describes a feed and a shard.
 type Config struct {
 	Protocol  *fields.Protocol         // Builds must be true for it.
-	Calendar  itch.Calendar            // gives dates to the times of ITCH and PITCH
+	Calendar  fields.Calendar          // gives dates to the times of ITCH and PITCH
 	Skew      moldcast.Stamp           // the venue's time minus that of a packet; see Decoder
 	IsRestart bool                     // The sender has begun its numbers again, so message 1 need not start a day.
-	Market    itch.Market              // whose operational halts count
+	Market    fields.Market            // whose operational halts count
 	Workers   int                      // the number of cores for Flush and Save
 	Keep      func(symbol string) bool // selects the shard; nil keeps all symbols
 }

@@ -11,7 +11,7 @@ import (
 
 // Image is a copy of all books between two messages. It has what the snapshot of a venue needs.
 // Nobody changes it, so several goroutines may read it. On the wire, ITCH and PITCH give its times as
-// the time of day in itch.Zone.
+// the time of day in fields.NewYork.
 type Image struct {
 	Next  moldcast.Seq   // the first message that it lacks
 	Time  moldcast.Stamp // of the venue, in the newest message; 0 if there is none

@@ -16,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 )
 
 // checkInvariants checks what must hold for any messages. The books are saved before the message cut.
@@ -244,7 +244,7 @@ func FuzzLoad(f *testing.F) {
 }
 
 func TestGeneratedDayPassesAllChecks(t *testing.T) {
-	for _, day := range []itch.Day{{}, {Symbols: 1, Orders: 2}, {Symbols: 8000, Orders: 2_000_000}} {
+	for _, day := range []itchgen.Day{{}, {Symbols: 1, Orders: 2}, {Symbols: 8000, Orders: 2_000_000}} {
 		day.Messages, day.Seed = envtest.Size(150_000, 15_000), envtest.Seed()
 		s := stream{protocol: fields.ITCH}
 		books, g := book.New(s.config(nil)), day.Generator()

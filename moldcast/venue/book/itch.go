@@ -1,6 +1,6 @@
 package book
 
-import "github.com/moldtape/moldtape/moldcast/venue/itch"
+import "github.com/moldtape/moldtape/moldcast/venue/fields"
 
 // itchAdapter follows the Nasdaq TotalView-ITCH 5.0 specification, section 1.
 // The types K and J describe an auction, whose halt has its own message H.
@@ -34,4 +34,4 @@ var itchAdapter = adapter{
 // systemEventRow is the same at Nasdaq and IEX. The other events only name the hours of the day.
 var systemEventRow = row{types: []byte("S"), op: opEvent, by: "event", except: map[byte]op{'O': opStartDay, 'S': opStartSystemHours}}
 
-var itchMarkets = map[byte]itch.Market{'Q': itch.Nasdaq, 'B': itch.BX, 'X': itch.PSX}
+var itchMarkets = map[byte]fields.Market{'Q': fields.Nasdaq, 'B': fields.BX, 'X': fields.PSX}

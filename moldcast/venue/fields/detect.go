@@ -7,11 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
-
-// SampleSize is the number of messages that Detect and AreITCH need for a safe answer.
-const SampleSize = itch.Samples
 
 // The protocols that follow from the name of a feed.
 var (
@@ -27,7 +23,7 @@ var (
 //
 // If the sample is of another dialect than PITCH or Pillar, the result is neither of these
 // two. It decodes no message, and its Problem says so.
-func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Protocol, calendar itch.Calendar) {
+func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Protocol, calendar Calendar) {
 	var messages [][]byte
 	for _, p := range sample {
 		if id, isIEX := feed.IEXProtocolID(f, p.Header); isIEX && ofIEX(id) != nil {
@@ -36,7 +32,7 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Pr
 		for p.Msgs.Len() > 0 {
 			msg := p.Msgs.Next()
 			messages = append(messages, msg)
-			if sinceMidnight, _ := itch.Timestamp(msg); isITCH(msg) {
+			if sinceMidnight, _ := ITCHTime(msg); isITCH(msg) {
 				calendar.Learn(sinceMidnight, p.Time)
 			}
 		}
@@ -129,7 +125,7 @@ func AreITCH(sample [][]byte) bool {
 
 // isITCH reports whether a message has a type, its exact size and a possible time of ITCH 5.0.
 func isITCH(msg []byte) bool {
-	_, hasTime := itch.Timestamp(msg)
+	_, hasTime := ITCHTime(msg)
 	l := ITCH.layoutOf(ITCH.codeOf(msg))
 	return l != nil && len(msg) == l.size && hasTime
 }

@@ -12,7 +12,6 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
 )
 
 // A Protocol describes the messages of a feed.
@@ -173,7 +172,7 @@ func (p *Protocol) Sizes() (sizes [256]int) {
 
 // Time returns the venue's time in a message of a Timed protocol, whose packet has the given
 // time. ITCH gets its date from the calendar.
-func (p *Protocol) Time(msg []byte, packet moldcast.Stamp, calendar *itch.Calendar) (moldcast.Stamp, bool) {
+func (p *Protocol) Time(msg []byte, packet moldcast.Stamp, calendar *Calendar) (moldcast.Stamp, bool) {
 	if !p.readable(msg) {
 		return 0, false
 	}
@@ -181,6 +180,6 @@ func (p *Protocol) Time(msg []byte, packet moldcast.Stamp, calendar *itch.Calend
 		t := moldcast.Stamp(binary.LittleEndian.Uint64(msg[iexTimeAt:]))
 		return t, t > 0
 	}
-	sinceMidnight, ok := itch.Timestamp(msg)
+	sinceMidnight, ok := ITCHTime(msg)
 	return calendar.At(sinceMidnight, packet), ok
 }

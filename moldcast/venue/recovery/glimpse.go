@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
 // Nasdaq's snapshot service. See: GLIMPSE 5.0, sections 1 to 1.8. Package soup has its
@@ -55,7 +55,7 @@ func appendITCHOrder(dst []byte, o *book.Order, symbol *book.Symbol) []byte {
 	dst = append(dst, 'A')
 	dst = be.AppendUint16(dst, uint16(symbol.Key))
 	dst = append(dst, make([]byte, 2+6)...) // the tracking number and the time
-	itch.PutTimestamp(dst[start:], timeOfDay(o.Time))
+	fields.PutITCHTime(dst[start:], timeOfDay(o.Time))
 	dst = be.AppendUint64(dst, o.ID)
 	dst = append(dst, sideCodes[o.Side])
 	dst = be.AppendUint32(dst, o.Size)

@@ -7,7 +7,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
 // priceUnit is the price of 1 in ITCH and in the long messages of PITCH.
@@ -27,7 +27,7 @@ func LastOnWire(next moldcast.Seq) uint32 {
 
 // timeOfDay returns the local time in New York.
 func timeOfDay(t moldcast.Stamp) time.Duration {
-	local := t.Time().In(itch.Zone())
+	local := t.Time().In(fields.NewYork())
 	hours, minutes, seconds := local.Clock()
 	return time.Duration((hours*60+minutes)*60+seconds)*time.Second + time.Duration(local.Nanosecond())
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -41,7 +41,7 @@ type venue struct {
 	t         *testing.T
 	archive   *store.Archive
 	recording *store.Recording
-	generator *itch.Generator
+	generator *itchgen.Generator
 	next      moldcast.Seq
 	books     *book.Books
 	decoder   *book.Decoder
@@ -64,7 +64,7 @@ func (v *venue) begin(name string) {
 	v.recording, err = v.archive.RecordNew("itch", session)
 	must(v.t, err)
 	v.recording.SetFeed(moldcast.Feed{Name: moldcast.DefaultFeed})
-	v.generator, v.next = itch.Day{Messages: 1 << 30, Symbols: 3, Orders: 100}.Generator(), 1
+	v.generator, v.next = itchgen.Day{Messages: 1 << 30, Symbols: 3, Orders: 100}.Generator(), 1
 	cfg := book.Config{Protocol: fields.ITCH}
 	cfg.Calendar.Learn(9*time.Hour, moldcast.StampOf(time.Now()))
 	v.books = book.New(cfg)

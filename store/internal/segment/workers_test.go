@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/venue/itch"
+	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/store/internal/block"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/formattest"
@@ -22,7 +22,7 @@ import (
 // writeChangingFeed stores a feed for which columns are better at some times, and rows at others.
 func writeChangingFeed(workers int) disk.Dir {
 	const count = 30_000
-	generator := itch.NewGenerator(count, 1)
+	generator := itchgen.NewGenerator(count, 1)
 	var pieces []moldcast.Piece
 	for i := range count {
 		message, _ := generator.Next()

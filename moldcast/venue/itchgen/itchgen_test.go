@@ -1,4 +1,4 @@
-package itch
+package itchgen
 
 import (
 	"bytes"
@@ -7,29 +7,9 @@ import (
 	"math"
 	"testing"
 	"time"
-)
 
-func TestTimestampReadsOnlyTimesOfDay(t *testing.T) {
-	m := make([]byte, 11)
-	for _, d := range []time.Duration{0, 1, 9*time.Hour + 30*time.Minute + 17, 24*time.Hour - 1} {
-		PutTimestamp(m, d)
-		if got, ok := Timestamp(m); got != d || !ok {
-			t.Errorf("%v reads back as %v, %v", d, got, ok)
-		}
-	}
-	PutTimestamp(m, 24*time.Hour)
-	if _, ok := Timestamp(m); ok {
-		t.Error("midnight of the next day was accepted as a time of day")
-	}
-	if _, ok := Timestamp(m[:10]); ok {
-		t.Error("a message of 10 bytes has a timestamp")
-	}
-	// This is a system event in its wire format.
-	event, _ := hex.DecodeString("5300000000" + "0a2d4c6f1c2a" + "4f")
-	if got, ok := Timestamp(event); !ok || got != 0x0a2d4c6f1c2a {
-		t.Errorf("%v, %v", got, ok)
-	}
-}
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+)
 
 // Users recreate files from a seed, so the output must never change.
 func TestSeedGivesTheSameMessagesInEveryVersion(t *testing.T) {
@@ -58,7 +38,7 @@ func TestGeneratorKeepsTimeOrderAndSharesOfTypes(t *testing.T) {
 		}
 		total++
 		counts[m[0]]++
-		d, ok := Timestamp(m)
+		d, ok := fields.ITCHTime(m)
 		if !ok || d < last {
 			t.Fatalf("message %d: time %v after %v", total, d, last)
 		}

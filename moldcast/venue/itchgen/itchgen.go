@@ -1,13 +1,5 @@
-// Package itch generates synthetic Nasdaq TotalView-ITCH 5.0 messages for tests and
-// demonstrations, and reads the timestamps of real ones. It decodes no other field.
-//
-// Every ITCH 5.0 message begins with this header. Integers are big-endian.
-//
-//	0  type u8
-//	1  stock locate u16
-//	3  tracking number u16
-//	5  timestamp u48, in nanoseconds since midnight at the venue
-package itch
+// Package itchgen generates synthetic Nasdaq TotalView-ITCH 5.0 messages for tests and demonstrations.
+package itchgen
 
 import (
 	"cmp"
@@ -15,42 +7,10 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
-	"sync"
 	"time"
-	_ "time/tzdata" // A minimal host or container has no time zone files.
+
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
-
-const headerSize = 11
-
-// Timestamp returns the time of day of a message. It returns false if the message
-// is too short, or if the time is 24 hours or more.
-func Timestamp(msg []byte) (time.Duration, bool) {
-	if len(msg) < headerSize {
-		return 0, false
-	}
-	d := time.Duration(uint64(binary.BigEndian.Uint16(msg[5:]))<<32 | uint64(binary.BigEndian.Uint32(msg[7:])))
-	return d, d < 24*time.Hour
-}
-
-// Zone returns the time zone of the timestamps.
-func Zone() *time.Location { return zone() }
-
-var zone = sync.OnceValue(func() *time.Location {
-	zone, _ := time.LoadLocation("America/New_York") // It cannot fail, because time/tzdata is linked.
-	return zone
-})
-
-// Midnight returns the instant from which the timestamps of trading hours count on the
-// date of day. A Calendar also knows the night, in which the date and the clocks change.
-func Midnight(day time.Time) time.Time {
-	return time.Date(day.Year(), day.Month(), day.Day(), 12, 0, 0, 0, Zone()).Add(-12 * time.Hour)
-}
-
-// PutTimestamp sets the time of day of a message, which must have at least 11 bytes.
-func PutTimestamp(msg []byte, d time.Duration) {
-	binary.BigEndian.PutUint16(msg[5:], uint16(d>>32))
-	binary.BigEndian.PutUint32(msg[7:], uint32(d))
-}
 
 // kind is a message type with its share of a busy minute of trading.
 type kind struct {
@@ -144,7 +104,7 @@ func (g *Generator) Next() ([]byte, bool) {
 	m := g.buf[:k.size]
 	clear(m)
 	m[0] = k.code
-	PutTimestamp(m, g.now)
+	fields.PutITCHTime(m, g.now)
 	switch k.code {
 	case 'S':
 		m[11] = 'O'

@@ -1,4 +1,4 @@
-package itch
+package fields
 
 import (
 	"time"
@@ -15,8 +15,8 @@ const (
 	longestNight = 9 * hour
 )
 
-// Samples is the number of messages from which a Calendar learns.
-const Samples = 100
+// SampleSize is the number of messages that Detect and AreITCH need, and from which a Calendar learns.
+const SampleSize = 100
 
 // A Calendar gives dates to the timestamps of a session, which are only times of day.
 //
@@ -32,7 +32,7 @@ type Calendar struct {
 	earliest    moldcast.Stamp
 	isLive      bool // The times of the packets follow the venue's clock.
 
-	today, tomorrow date // of the last call
+	today, tomorrow localDay // of the last call
 }
 
 // IsEmpty reports whether Learn was never called.
@@ -40,7 +40,7 @@ func (c *Calendar) IsEmpty() bool { return c.samples == 0 }
 
 // Learn takes the first messages of a session in order, and ignores later ones.
 func (c *Calendar) Learn(timeOfDay time.Duration, packet moldcast.Stamp) {
-	if c.samples == Samples {
+	if c.samples == SampleSize {
 		return
 	}
 	c.samples++
@@ -49,7 +49,7 @@ func (c *Calendar) Learn(timeOfDay time.Duration, packet moldcast.Stamp) {
 		c.begin(timeOfDay, packet)
 	case timeOfDay >= c.firstOfDay:
 	case c.hasPassedMidnight(timeOfDay, packet):
-		c.samples = Samples
+		c.samples = SampleSize
 	default: // The first time may have been wrong.
 		c.begin(timeOfDay, packet)
 	}
@@ -68,8 +68,8 @@ func (c *Calendar) hasPassedMidnight(timeOfDay time.Duration, packet moldcast.St
 }
 
 // dateNear returns the date that puts a time close to its packet, or else the date of the packet.
-func dateNear(timeOfDay time.Duration, packet moldcast.Stamp) (_ date, isClose bool) {
-	for _, near := range []date{dateOf(packet + slack), dateOf(packet - slack)} {
+func dateNear(timeOfDay time.Duration, packet moldcast.Stamp) (_ localDay, isClose bool) {
+	for _, near := range []localDay{dateOf(packet + slack), dateOf(packet - slack)} {
 		if t := near.at(timeOfDay, packet); t > packet-slack && t < packet+slack {
 			return near, true
 		}
@@ -106,17 +106,17 @@ func (c *Calendar) At(timeOfDay time.Duration, packet moldcast.Stamp) moldcast.S
 	return tomorrow
 }
 
-// A date is a day in New York. It has 23 or 25 hours if the clocks change at 02:00.
-type date struct{ start, end moldcast.Stamp }
+// A localDay is a day in New York. It has 23 or 25 hours if the clocks change at 02:00.
+type localDay struct{ start, end moldcast.Stamp }
 
-func dateOf(t moldcast.Stamp) date {
-	year, month, day := t.Time().In(Zone()).Date()
-	start := time.Date(year, month, day, 0, 0, 0, 0, Zone())
-	return date{moldcast.StampOf(start), moldcast.StampOf(start.AddDate(0, 0, 1))}
+func dateOf(t moldcast.Stamp) localDay {
+	year, month, day := t.Time().In(NewYork()).Date()
+	start := time.Date(year, month, day, 0, 0, 0, 0, NewYork())
+	return localDay{moldcast.StampOf(start), moldcast.StampOf(start.AddDate(0, 0, 1))}
 }
 
 // at returns when the clocks show a time. The packet decides in the hour that they show twice.
-func (d date) at(timeOfDay time.Duration, packet moldcast.Stamp) moldcast.Stamp {
+func (d localDay) at(timeOfDay time.Duration, packet moldcast.Stamp) moldcast.Stamp {
 	const longestDelay = hour / 12
 	change := d.start + 2*hour
 	before := d.start + moldcast.Stamp(timeOfDay)

@@ -1,4 +1,4 @@
-package itch
+package fields
 
 import (
 	"regexp"
