@@ -2,6 +2,10 @@
 // they arrive. In the background each journal is sealed into compressed, immutable
 // segments. A [Recording] writes, and a [View] reads both forms alike.
 //
+// The name of a file gives its subject. The archive_ files find and select recordings in any
+// [Backend], and the directory_ files are the Backend of a local folder. The writer_ files
+// append and seal, and the view_ files read one recording.
+//
 // # Packages
 //
 // Every import points down: a package imports only from lower rows. The rows below this
@@ -52,19 +56,19 @@
 // [Sealed] value, which replaces the one of the View. A job sees it as a list of [File] values,
 // and alters a recording only within [View.Change].
 //
-// A directory loads only the recordings that a question needs (catalogue.go). Its index finds
+// A directory loads only the recordings that a question needs (directory_catalogue.go). Its index finds
 // them, and their lines in the audit log. Verifications, holds and prunes read that whole log.
 //
 // # The path of a message
 //
-//  1. Append copies it into the tail of its recording (recording.go).
+//  1. Append copies it into the tail of its recording (writer_recording.go).
 //  2. The writer appends all tails to the journal within 10 ms, and syncs every
-//     Options.Sync. Then the durable watermark moves (writeloop.go, appender.go).
+//     Options.Sync. Then the durable watermark moves (writer_loop.go, writer_append.go).
 //  3. The sealer writes one segment for each recording of a finished journal. It reads the
 //     segment back, compares it with the journal, renames it, and adds it to the manifest
-//     and the audit log. Then it removes the journal (sealer.go, seal.go).
-//  4. A reader looks in the tail, the journals and the segments (read.go). In another
-//     process it scans the journal and follows its growth (journals.go, run.go).
+//     and the audit log. Then it removes the journal (writer_seal.go).
+//  4. A reader looks in the tail, the journals and the segments (view_read.go). In another
+//     process it scans the journal and follows its growth (directory_journals.go, view_journal.go).
 //     A Cursor decodes the blocks of a segment ahead, on [Archive.Workers] cores.
 //
 // # Damage

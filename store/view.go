@@ -242,3 +242,19 @@ func (v *View) Held() (held moldcast.Held) {
 	}
 	return held
 }
+
+// DiscontinuitiesIn returns the bounds of the possible restarts that have a message in r, or the zero range.
+// A discontinuity counts until it is proved, even if it is accepted. It includes the neighbours of its messages in doubt.
+func (v *View) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
+	v.locked(func(h *holdings) { bounds = h.ledger.Doubts.DiscontinuitiesIn(r) })
+	return bounds
+}
+
+// UpToDiscontinuity returns the leading part of r that is known to be of one take. It has at most one
+// message of each possible restart, and it is empty only if r is.
+//
+// A discontinuity is stored before its messages. So call UpToDiscontinuity and DiscontinuitiesIn after reading the messages.
+func (v *View) UpToDiscontinuity(r moldcast.Range) (part moldcast.Range) {
+	v.locked(func(h *holdings) { part = h.ledger.Doubts.UpToDiscontinuity(r) })
+	return part
+}

@@ -19,7 +19,7 @@ type holdings struct {
 	recording        *Recording // nil unless this Archive writes it
 	writtenElsewhere bool
 	prunedControls   record.ControlTotals
-	found            []Fault // see findings.go
+	found            []Fault // see view_findings.go
 }
 
 // files are the places where a recording is stored at one moment.

@@ -48,19 +48,3 @@ func (r *Recording) showHead(l *ledger.Ledger, at moldcast.Stamp) {
 func (r *Recording) SettleDoubt(d moldcast.Doubt) {
 	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Settle(d)) })
 }
-
-// DiscontinuitiesIn returns the bounds of the possible restarts that have a message in r, or the zero range.
-// A discontinuity counts until it is proved, even if it is accepted. It includes the neighbours of its messages in doubt.
-func (v *View) DiscontinuitiesIn(r moldcast.Range) (bounds moldcast.Range) {
-	v.locked(func(h *holdings) { bounds = h.ledger.Doubts.DiscontinuitiesIn(r) })
-	return bounds
-}
-
-// UpToDiscontinuity returns the leading part of r that is known to be of one take. It has at most one
-// message of each possible restart, and it is empty only if r is.
-//
-// A discontinuity is stored before its messages. So call UpToDiscontinuity and DiscontinuitiesIn after reading the messages.
-func (v *View) UpToDiscontinuity(r moldcast.Range) (part moldcast.Range) {
-	v.locked(func(h *holdings) { part = h.ledger.Doubts.UpToDiscontinuity(r) })
-	return part
-}
