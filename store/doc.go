@@ -9,7 +9,8 @@
 // # Packages
 //
 // Every import points down: a package imports only from lower rows. The rows below this
-// package lie in the folder internal. They know no [Archive], and cmd/manual/15-format.md gives their bytes.
+// package, except steady, lie in the folder internal.
+// They know no [Archive], and cmd/manual/15-format.md gives their bytes.
 //
 //	jobs      reader      lists, reads and follows recordings in another program.
 //	   │      restore     replaces a damaged file with its exact copy.
@@ -45,6 +46,7 @@
 //	basics    block       compresses the messages of a segment.
 //	          ledger      knows what is held, durable, missing, pruned or in doubt.
 //	          verdict     says whether a recording is complete.
+//	          steady      corrects the times of a faulty clock.
 //	          compat      has the rules for what a later version has written.
 //	          disk        names, syncs and locks files.
 //	          background  runs work that can wait.

@@ -105,6 +105,27 @@ func TestLayersRefuseImportsUpAndSideways(t *testing.T) {
 	}
 }
 
+// Within moldcast, imports point down this list, and to the package moldcast itself.
+var moldcastFolders = []string{"listener", "publisher", "receiver", "transport", "venue", "support"}
+
+func TestImportsPointDownWithinMoldcast(t *testing.T) {
+	depth := func(pkg string) int {
+		if pkg == "moldcast" {
+			return len(moldcastFolders)
+		}
+		return slices.Index(moldcastFolders, topFolder(strings.TrimPrefix(pkg, "moldcast/")))
+	}
+	for _, e := range importsOf(programFiles(t)) {
+		switch {
+		case topFolder(e.from) != "moldcast":
+		case depth(e.from) < 0:
+			t.Errorf("%s lies in none of the folders %v", e.file, moldcastFolders)
+		case e.ours && depth(e.to) < depth(e.from):
+			t.Errorf("%v, which does not point down in %v", e, moldcastFolders)
+		}
+	}
+}
+
 func TestOnlyTheStoreImportsPebble(t *testing.T) {
 	for _, e := range importsOf(programFiles(t)) {
 		if matches("github.com/cockroachdb/pebble/...", e.to) && !matches("store/...", e.from) {
@@ -116,34 +137,39 @@ func TestOnlyTheStoreImportsPebble(t *testing.T) {
 // A pure package must not use sockets, files, contexts or locks.
 var pure = []string{
 	"moldcast",
-	"moldcast/transport/admit",
+	"moldcast/publisher/quorum",
 	"moldcast/receiver/arbiter",
 	"moldcast/receiver/arbiter/fill",
-	"moldcast/receiver/arbiter/merge",
 	"moldcast/receiver/arbiter/internal/takes",
+	"moldcast/receiver/arbiter/merge",
+	"moldcast/receiver/continuity",
+	"moldcast/receiver/gap",
+	"moldcast/receiver/quota",
+	"moldcast/support/measure",
+	"moldcast/transport/admit",
+	"moldcast/transport/impair",
 	"moldcast/venue/book",
 	"moldcast/venue/feed",
 	"moldcast/venue/fields",
-	"moldcast/receiver/gap",
 	"moldcast/venue/hours",
-	"moldcast/receiver/continuity",
-	"moldcast/transport/impair",
-	"moldcast/support/measure",
-	"moldcast/publisher/quorum",
-	"moldcast/receiver/quota",
 	"moldcast/venue/recovery",
 	"moldcast/venue/soup",
-	"store/steady",
 	"replay/pace",
 	"store/internal/block",
 	"store/internal/inventory",
 	"store/internal/ledger",
 	"store/internal/verdict",
+	"store/steady",
 }
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
 
 func TestPurePackagesDoNoIO(t *testing.T) {
+	for _, pkg := range pure {
+		if !slices.ContainsFunc(programFiles(t), func(f sourceFile) bool { return f.pkg() == pkg }) {
+			t.Errorf("the pure package %s does not exist", pkg)
+		}
+	}
 	for _, e := range importsOf(programFiles(t)) {
 		if slices.Contains(pure, e.from) && slices.Contains(impure, e.to) {
 			t.Errorf("%v, but the package is pure", e)

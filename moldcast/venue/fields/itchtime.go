@@ -2,7 +2,6 @@ package fields
 
 import (
 	"encoding/binary"
-	"sync"
 	"time"
 	_ "time/tzdata" // A minimal host or container has no time zone files.
 )
@@ -26,12 +25,9 @@ func ITCHTime(msg []byte) (time.Duration, bool) {
 }
 
 // NewYork returns the time zone of the timestamps of ITCH and PITCH.
-func NewYork() *time.Location { return newYork() }
+func NewYork() *time.Location { return newYork }
 
-var newYork = sync.OnceValue(func() *time.Location {
-	zone, _ := time.LoadLocation("America/New_York") // It cannot fail, because time/tzdata is linked.
-	return zone
-})
+var newYork, _ = time.LoadLocation("America/New_York") // It cannot fail, because time/tzdata is linked.
 
 // ITCHMidnight returns the instant from which the timestamps of trading hours count on the
 // date of day. A Calendar also knows the night, in which the date and the clocks change.
