@@ -126,6 +126,30 @@ func TestImportsPointDownWithinMoldcast(t *testing.T) {
 	}
 }
 
+// Only the packages that are linked into the program count, and only their own imports.
+func TestTheProgramIsBuiltOnItsFiveLibraries(t *testing.T) {
+	edges := importsOf(programFiles(t))
+	linked := []string{"cmd/moldtape"}
+	for i := 0; i < len(linked); i++ {
+		for _, e := range edges {
+			if e.from == linked[i] && !slices.Contains(linked, e.to) {
+				linked = append(linked, e.to)
+			}
+		}
+	}
+	for _, library := range []string{
+		"github.com/cockroachdb/pebble/v2/...",
+		"github.com/google/gopacket/...",
+		"github.com/klauspost/compress/...",
+		"github.com/spf13/cobra",
+		"golang.org/x/net/ipv4",
+	} {
+		if !slices.ContainsFunc(linked, func(pkg string) bool { return matches(library, pkg) }) {
+			t.Errorf("the program does not import %s", library)
+		}
+	}
+}
+
 func TestOnlyTheStoreImportsPebble(t *testing.T) {
 	for _, e := range importsOf(programFiles(t)) {
 		if matches("github.com/cockroachdb/pebble/...", e.to) && !matches("store/...", e.from) {

@@ -1,8 +1,6 @@
 package mcast
 
 import (
-	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -10,7 +8,6 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -130,11 +127,8 @@ func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
 	if c.ring {
 		return nil // See pump.openRingAndJoin.
 	}
-	if ifi != nil {
-		return s.join(ifi.Index)
-	}
-	err := s.join(0)
-	if errors.Is(err, unix.ENODEV) {
+	err := s.join(ifi)
+	if ifi == nil && errors.Is(err, unix.ENODEV) {
 		return noRoute(c.Addr.Addr())
 	}
 	return err
@@ -142,9 +136,6 @@ func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
 
 func (c *SendConfig) setUp(s *Conn, ifi *net.Interface) error {
 	if ifi != nil && c.Addr.Addr().IsMulticast() {
-		if err := unix.SetsockoptIPMreqn(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_IF, &unix.IPMreqn{Ifindex: int32(ifi.Index)}); err != nil {
-			return fmt.Errorf("%w %q: sending multicast on it: %w", ErrInterface, ifi.Name, err)
-		}
 		// The kernel may choose the address of another interface. Receivers could then
 		// not send requests to the sender.
 		if own := addresses(ifi); len(own) > 0 && c.Bind.Addr().IsUnspecified() {
@@ -152,16 +143,11 @@ func (c *SendConfig) setUp(s *Conn, ifi *net.Interface) error {
 		}
 	}
 	setBuffer(s.fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, c.SendBuffer)
-	if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, c.ttlOf(ifi)); err != nil {
-		return err
+	if err := s.setMulticastOptions(c, ifi); err != nil {
+		return fmt.Errorf("sending to %v: %w", c.Addr, err)
 	}
 	if err := s.bind(c.Bind); err != nil {
 		return err
-	}
-	if c.NoLoop {
-		if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_LOOP, 0); err != nil {
-			return err
-		}
 	}
 	// A connected socket looks up its route only once.
 	switch err := unix.Connect(s.fd, &unix.SockaddrInet4{Port: int(c.Addr.Port()), Addr: c.Addr.Addr().As4()}); {
@@ -187,44 +173,6 @@ func (s *Conn) updateLocal() error {
 		s.local = netip.AddrPortFrom(netip.AddrFrom4(a.Addr), uint16(a.Port))
 	}
 	return os.NewSyscallError("getsockname", err)
-}
-
-// join joins the group on an interface. With index 0, the routing table selects it.
-func (s *Conn) join(index int) (err error) {
-	if len(s.senders) == 0 {
-		err = s.changeMembership(unix.MCAST_JOIN_GROUP, index, s.local.Addr())
-	}
-	for _, sender := range s.senders {
-		// An adopted socket has joined some senders already, so a failure does not end the loop.
-		joinErr := s.changeMembership(unix.MCAST_JOIN_SOURCE_GROUP, index, s.local.Addr(), sender)
-		err = cmp.Or(err, joinErr)
-	}
-	if err != nil {
-		return fmt.Errorf("joining %v: %w", s.local.Addr(), err)
-	}
-	return nil
-}
-
-// leave leaves the group for all senders, if it was joined.
-func (s *Conn) leave(index int) {
-	_ = s.changeMembership(unix.MCAST_LEAVE_GROUP, index, s.local.Addr())
-}
-
-// changeMembership passes a struct group_req or group_source_req (RFC 3678): an
-// interface index, padded to a word, and one sockaddr_storage for each address.
-func (s *Conn) changeMembership(option, index int, addrs ...netip.Addr) error {
-	if s.closed.Load() {
-		return nil
-	}
-	request := make([]byte, unsafe.Sizeof(uintptr(0)))
-	binary.NativeEndian.PutUint32(request, uint32(index))
-	for _, a := range addrs {
-		var storage [128]byte
-		binary.NativeEndian.PutUint16(storage[:], unix.AF_INET)
-		copy(storage[4:], a.AsSlice())
-		request = append(request, storage[:]...)
-	}
-	return unix.SetsockoptString(s.fd, unix.IPPROTO_IP, option, string(request))
 }
 
 // LocalAddr implements Socket.

@@ -291,3 +291,11 @@ func TestTTLDefaultsToZeroOnLoopback(t *testing.T) {
 		t.Errorf("TTL %d without an interface", got)
 	}
 }
+
+// A pump reads without the scheduler, so a blocking socket would stop the whole process.
+func TestAJoinLeavesTheSocketNonBlocking(t *testing.T) {
+	s := join(t, "239.77.9.9", ListenConfig{})
+	if flags, err := unix.FcntlInt(uintptr(s.fd), unix.F_GETFL, 0); err != nil || flags&unix.O_NONBLOCK == 0 {
+		t.Errorf("the flags are %#x, %v", flags, err)
+	}
+}

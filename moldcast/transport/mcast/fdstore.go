@@ -126,7 +126,7 @@ func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
 	}
 	// The interface may have been down or created again. Otherwise these calls fail and change nothing.
 	if c.Addr.Addr().IsMulticast() {
-		_ = s.join(ifi.Index)
+		_ = s.join(ifi)
 	} else if ifi != nil {
 		_ = unix.BindToDevice(fd, ifi.Name)
 	}

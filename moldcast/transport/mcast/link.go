@@ -48,7 +48,7 @@ func (l *link) retryIsDue() bool { return !l.joined && time.Since(l.checked) >= 
 func (l *link) update(p *pump) {
 	l.checked = time.Now()
 	if l.wentDown() && l.joined {
-		p.leave(l.ifi.Index)
+		p.leave(l.ifi)
 		l.joined = false
 		l.log.Warn("interface is down: waiting for it", "interface", l.ifi.Name)
 	}
@@ -59,7 +59,7 @@ func (l *link) update(p *pump) {
 	if err != nil || !running(ifi) {
 		return
 	}
-	p.leave(l.ifi.Index) // They are still joined after the start, or after a failed attempt.
+	p.leave(l.ifi) // They are still joined after the start, or after a failed attempt.
 	l.ifi = ifi
 	if err := p.join(ifi); err != nil {
 		l.log.Warn("interface is up, but its lines cannot be opened: retrying", "interface", ifi.Name, "err", err)

@@ -115,7 +115,7 @@ func (p *pump) openRingAndJoin(ifi *net.Interface, inherited inheritance) error 
 		if b.adopted {
 			continue
 		}
-		if err := b.conn.join(ifi.Index); err != nil {
+		if err := b.conn.join(ifi); err != nil {
 			return fmt.Errorf("line %s: %w", b.config().Name, err)
 		}
 	}
@@ -348,10 +348,10 @@ func (p *pump) close() {
 	unix.Close(p.epoll)
 }
 
-// leave leaves all groups on the interface with the given index.
-func (p *pump) leave(index int) {
+// leave leaves all groups on an interface.
+func (p *pump) leave(ifi *net.Interface) {
 	for _, b := range p.sockets {
-		b.conn.leave(index)
+		b.conn.leave(ifi)
 	}
 }
 
@@ -365,7 +365,7 @@ func (p *pump) join(ifi *net.Interface) (err error) {
 		err = p.openRing(ifi, nil)
 	}
 	for _, b := range p.sockets {
-		joinErr := b.conn.join(ifi.Index) // One group must not keep the others from being joined.
+		joinErr := b.conn.join(ifi) // One group must not keep the others from being joined.
 		err = cmp.Or(err, joinErr)
 	}
 	return err

@@ -26,7 +26,7 @@ type chunk struct {
 type entry struct {
 	stamp      moldcast.Stamp
 	exact      moldcast.Stamp
-	src, local ipv4
+	src, local packedAddr
 	port, size uint16
 	foreign    bool // no line accepts its sender
 	end        bool // this is no datagram: the queue continues in the next chunk
@@ -37,16 +37,16 @@ type entry struct {
 type arrival struct {
 	stamp, exact moldcast.Stamp
 	src          endpoint
-	local        ipv4
+	local        packedAddr
 }
 
 // endpoint is an address and a port.
 type endpoint struct {
-	ip   ipv4
+	ip   packedAddr
 	port uint16
 }
 
-func endpointOf(a netip.AddrPort) endpoint { return endpoint{ipv4Of(as4(a.Addr())), a.Port()} }
+func endpointOf(a netip.AddrPort) endpoint { return endpoint{packAddr(as4(a.Addr())), a.Port()} }
 
 // cursor is a position in a queue.
 type cursor struct {
@@ -154,7 +154,7 @@ func (q *queue) pushDatagram(d *Datagram, foreign bool) {
 		q.truncated.Add(1)
 		return
 	}
-	q.push(arrival{stamp: d.Stamp, exact: d.Exact, src: endpointOf(d.Src), local: ipv4Of(as4(d.Local))}, d.Data, foreign)
+	q.push(arrival{stamp: d.Stamp, exact: d.Exact, src: endpointOf(d.Src), local: packAddr(as4(d.Local))}, d.Data, foreign)
 }
 
 // publish shows the pushed datagrams to the consumer. It reports whether there
@@ -203,12 +203,12 @@ func (q *queue) pop(d *Datagram) {
 	q.popped.Add(1)
 }
 
-// ipv4 is an address as a number.
-type ipv4 uint32
+// packedAddr is an address as a number.
+type packedAddr uint32
 
-func ipv4Of(b [4]byte) ipv4 { return ipv4(binary.BigEndian.Uint32(b[:])) }
+func packAddr(b [4]byte) packedAddr { return packedAddr(binary.BigEndian.Uint32(b[:])) }
 
-func (a ipv4) addr() netip.Addr {
+func (a packedAddr) addr() netip.Addr {
 	var b [4]byte
 	binary.BigEndian.PutUint32(b[:], uint32(a))
 	return netip.AddrFrom4(b)

@@ -92,7 +92,7 @@ type destination struct{ addr, port uint32 }
 
 // destinationOf returns the address 0 for one that is not IPv4.
 func destinationOf(a netip.AddrPort) destination {
-	return destination{uint32(ipv4Of(as4(a.Addr()))), uint32(a.Port())}
+	return destination{uint32(packAddr(as4(a.Addr()))), uint32(a.Port())}
 }
 
 func newReceiveRing(groups []netip.AddrPort, c *ListenConfig, deliver func(int, arrival, []byte)) *receiveRing {
@@ -314,7 +314,7 @@ func (r *receiveRing) find(ip []byte, verified bool, a *arrival) (group int, dat
 		r.invalid.Add(1)
 		return noGroup, nil
 	}
-	a.src = endpoint{ipv4Of(p.src), p.srcPort}
+	a.src = endpoint{packAddr(p.src), p.srcPort}
 	return slices.Index(r.groups, p.dst), p.data
 }
 

@@ -1,0 +1,75 @@
+package mcast
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+
+	"golang.org/x/net/ipv4"
+	"golang.org/x/sys/unix"
+)
+
+// withIPv4 lets change set options of s. It does nothing after Close.
+//
+// Package ipv4 needs a socket in Go's network poller. So it gets a duplicate, which
+// shares its options and memberships with s, and leaves the poller after the call.
+func (s *Conn) withIPv4(change func(*ipv4.PacketConn) error) error {
+	s.inUse.RLock()
+	defer s.inUse.RUnlock()
+	if s.closed.Load() {
+		return nil
+	}
+	fd, err := unix.FcntlInt(uintptr(s.fd), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return os.NewSyscallError("fcntl", err)
+	}
+	file := os.NewFile(uintptr(fd), "socket")
+	conn, err := net.FilePacketConn(file)
+	file.Close()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return change(ipv4.NewPacketConn(conn))
+}
+
+// join joins the group on an interface. If that is nil, the routing table selects one.
+func (s *Conn) join(ifi *net.Interface) error {
+	group := ipAddr(s.local.Addr())
+	err := s.withIPv4(func(conn *ipv4.PacketConn) (err error) {
+		if len(s.senders) == 0 {
+			return conn.JoinGroup(ifi, group)
+		}
+		for _, sender := range s.senders {
+			// An adopted socket has joined some senders already, so a failure does not end the loop.
+			if joinErr := conn.JoinSourceSpecificGroup(ifi, group, ipAddr(sender)); joinErr != nil {
+				err = joinErr
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("joining %v: %w", group, err)
+	}
+	return nil
+}
+
+// leave leaves the group for all senders, if it was joined.
+func (s *Conn) leave(ifi *net.Interface) {
+	_ = s.withIPv4(func(conn *ipv4.PacketConn) error { return conn.LeaveGroup(ifi, ipAddr(s.local.Addr())) })
+}
+
+// setMulticastOptions says how s sends to a group. They have no effect on unicast.
+func (s *Conn) setMulticastOptions(c *SendConfig, ifi *net.Interface) error {
+	return s.withIPv4(func(conn *ipv4.PacketConn) error {
+		return errors.Join(
+			conn.SetMulticastInterface(ifi),
+			conn.SetMulticastTTL(c.ttlOf(ifi)),
+			conn.SetMulticastLoopback(!c.NoLoop),
+		)
+	})
+}
+
+func ipAddr(a netip.Addr) net.Addr { return &net.IPAddr{IP: a.AsSlice()} }
