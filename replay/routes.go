@@ -171,13 +171,16 @@ func CheckSilence(ctx context.Context, addrs []netip.AddrPort, iface string, log
 	}
 	// Only a ring sees what a firewall or the reverse-path filter hides. Only a socket sees the senders of this host.
 	listeners, ctx := errgroup.WithContext(ctx)
-	listeners.Go(func() error { return awaitSilence(ctx, lines, mcast.Auto) })
+	listeners.Go(func() error { return awaitSilence(ctx, lines, mcast.RingBackend) })
 	listeners.Go(func() error { return awaitSilence(ctx, lines, mcast.UDPBackend) })
 	return listeners.Wait()
 }
 
 func awaitSilence(ctx context.Context, lines []mcast.ListenConfig, backend mcast.Backend) error {
 	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{slices.Clone(lines)}, backend)
+	if errors.Is(err, mcast.ErrNoRing) {
+		return nil // The sockets check what they can see.
+	}
 	if err != nil {
 		return fmt.Errorf("cannot check that the groups are silent: %w", err)
 	}

@@ -244,6 +244,7 @@ func TestEachLineGetsASuitableBackend(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
+	readsOpenBlocks = true // Otherwise Auto selects no ring.
 	ip(t, "link set lo up")
 	ip(t, "tuntap add tun0 mode tun")
 	ip(t, "link set tun0 up")

@@ -17,7 +17,7 @@
 // A tap is a ring without UDP sockets. It gets the frames of a promiscuous interface,
 // and package capfile finds the datagrams in them.
 //
-// With a [FDStore], the sockets and rings outlive the process. The next process
+// With an [FDStore], the sockets and rings outlive the process. The next process
 // continues with the first datagram that this one has not read.
 //
 // A goroutine that waits in a system call holds a Go processor for a moment.

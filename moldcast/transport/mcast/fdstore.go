@@ -55,7 +55,7 @@ func (o *opener) claim(k FDStore) {
 			b.name = b.socketName()
 			names = append(names, b.name)
 		}
-		if o.backend != UDPBackend && set[0].config().suitsRing() {
+		if o.triesRing(set[0].config()) {
 			names = append(names, o.ringName(i))
 		}
 	}
@@ -81,7 +81,7 @@ func (o *opener) ringName(set int) string {
 			number++
 		}
 	}
-	fixed := []any{c.Interface, c.RingSize, blockSize, blockTimeout}
+	fixed := []any{c.Interface, c.RingSize, blockSize, blockTimeout()}
 	if c.needsRing() { // Other rings keep the names of version 1.0, so they survive an upgrade.
 		fixed = append(fixed, c.Tap, c.Timestamps)
 	}

@@ -58,6 +58,8 @@ func onBothBackends(t *testing.T, test func(*testing.T, Backend)) {
 		for _, b := range []Backend{UDPBackend, RingBackend} {
 			t.Run(b.String(), func(t *testing.T) { test(t, b) })
 		}
+		readsOpenBlocks = false // The test has its own process.
+		t.Run("ring outside amd64", func(t *testing.T) { test(t, RingBackend) })
 	}
 }
 

@@ -15,7 +15,8 @@ import (
 type Backend uint8
 
 const (
-	// Auto selects RingBackend where it is possible, and UDPBackend elsewhere.
+	// Auto selects RingBackend where it is possible, and UDPBackend elsewhere. Outside
+	// amd64, it selects a ring only for the lines that need one.
 	Auto Backend = iota
 
 	// UDPBackend reads one UDP socket for each group.
@@ -25,6 +26,8 @@ const (
 	// kernel. It uses far less CPU time and adds up to 2 ms of delay, or 4 ms after a
 	// silence. It needs CAP_NET_RAW, multicast, and an Ethernet or loopback interface.
 	// Firewall rules and the reverse-path filter do not apply to it.
+	//
+	// Outside amd64, it adds another 8 ms, and each 16 MiB bridge a pause of at most a second.
 	RingBackend
 )
 
@@ -184,13 +187,19 @@ func (o *opener) plan(l *line) (err error) {
 	return b.add(l)
 }
 
+// triesRing reports whether a line gets a receive ring if the host allows one.
+func (o *opener) triesRing(c *ListenConfig) bool {
+	isPreferred := o.backend == Auto && readsOpenBlocks && c.suitsRing()
+	return isPreferred || o.backend == RingBackend || c.needsRing()
+}
+
 // open opens the sockets of a set, with a receive ring if possible.
 func (o *opener) open(set []*binding, ringName string) error {
 	c := set[0].config()
 	if o.backend == RingBackend && !c.suitsRing() {
 		return fmt.Errorf("%w for line %s: %w %v is unicast", ErrNoRing, c.Name, ErrAddress, c.Addr)
 	}
-	if o.backend != UDPBackend && c.suitsRing() {
+	if o.triesRing(c) {
 		err := o.addPump(&pump{backend: RingBackend, bindings: set, ringName: ringName})
 		switch {
 		case err == nil:

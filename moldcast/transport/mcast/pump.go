@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -293,18 +294,28 @@ func (p *pump) deliver(group int, a arrival, data []byte) {
 // collect implements origin.collect. It reads on the caller's goroutine, since
 // the pump may not have been scheduled for a long time.
 func (p *pump) collect(b *binding) {
+	withheld := p.readNow(b)
+	for withheld != 0 && p.readNow(b) == withheld {
+		time.Sleep(time.Millisecond) // The kernel finishes the block after blockTimeout.
+	}
+}
+
+// readNow reads the socket of b and the ring. For the result, see receiveRing.withheldBlock.
+func (p *pump) readNow(b *binding) (withheld int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stopped {
-		return
+		return 0
 	}
 	if err := p.readSocket(b); err != nil {
 		p.fail(err)
 	}
 	p.flush()
-	if p.ring != nil {
-		p.readRing()
+	if p.ring == nil {
+		return 0
 	}
+	p.readRing()
+	return p.ring.withheldBlock()
 }
 
 // detach closes a line. A socket closes with its last line, and the pump with

@@ -21,18 +21,26 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-const (
-	blockSize    = 128 << 10 // bytes; the longest IP packet fits
-	blockTimeout = 1000      // ms until the kernel finishes a partly filled block
-)
+const blockSize = 128 << 10 // bytes; the longest IP packet fits
+
+// readsOpenBlocks says that a ring also reads the block that the kernel is still filling. The kernel
+// has no memory barrier between a packet and the field that frameInfo.written tests. So that is
+// safe only where all processors see stores in their order. Only tests change it.
+var readsOpenBlocks = runtime.GOARCH == "amd64"
+
+// blockTimeout returns the ms after which the kernel finishes a partly filled block. Such a
+// block wastes its remaining room until it is read, so a slow feed fills the ring during a
+// pause. The timeout is therefore long, unless it delays the packets.
+func blockTimeout() uint32 {
+	if readsOpenBlocks {
+		return 1000
+	}
+	return 8
+}
 
 // receiveRing receives multicast groups of one interface through a packet socket
 // with a TPACKET_V3 ring (Linux, Documentation/networking/packet_mmap.rst). The
 // mutex of its pump guards every method except counters.
-//
-// A block that the kernel finishes early wastes its remaining room until it is read.
-// With a short timeout, a slow feed would fill the ring during a short pause. So the
-// timeout is long, and the pump also reads the block that the kernel is still filling.
 type receiveRing struct {
 	groups  []destination
 	size    int // requested bytes
@@ -160,7 +168,7 @@ func (r *receiveRing) allocate() error {
 	for n := r.size / blockSize; ; n /= 2 {
 		err := unix.SetsockoptTpacketReq3(r.fd, unix.SOL_PACKET, unix.PACKET_RX_RING, &unix.TpacketReq3{
 			Block_size: blockSize, Block_nr: uint32(n), Frame_size: blockSize, Frame_nr: uint32(n),
-			Retire_blk_tov: blockTimeout, Sizeof_priv: privateSize,
+			Retire_blk_tov: blockTimeout(), Sizeof_priv: privateSize,
 		})
 		if err == unix.ENOMEM && n/2*blockSize >= MinRingSize {
 			continue
@@ -226,6 +234,9 @@ func (r *receiveRing) block(i int) (*blockHeader, []byte) {
 func (r *receiveRing) readBlock() (finished bool) {
 	header, block := r.block(r.next)
 	finished = atomic.LoadUint32(&header.Block_status)&unix.TP_STATUS_USER != 0
+	if !finished && !readsOpenBlocks {
+		return false
+	}
 	at := max(header.read, firstFrame)
 	end := atomic.LoadUint32(&header.Blk_len)
 	if !finished {
@@ -248,6 +259,17 @@ func (r *receiveRing) readBlock() (finished bool) {
 	return finished
 }
 
+// withheldBlock returns the number of a block whose frames cannot be read until the kernel finishes it, or 0.
+func (r *receiveRing) withheldBlock() int {
+	if readsOpenBlocks || r.mem == nil {
+		return 0
+	}
+	if header, _ := r.block(r.next); atomic.LoadUint32(&header.Blk_len) <= firstFrame {
+		return 0
+	}
+	return r.next + 1
+}
+
 // release returns a block to the kernel, which resets the header only when it reaches the block.
 func (h *blockHeader) release() {
 	atomic.StoreUint32(&h.Blk_len, 0)
@@ -261,11 +283,6 @@ func (h *blockHeader) release() {
 func endOfWritten(block []byte, at, reserved uint32) uint32 {
 	for at < reserved && frameAt(block, at).written() {
 		at += frameAt(block, at).size()
-	}
-	// Other processors may show the index before the packet. The kernel's memory barrier
-	// is the next instruction after it, so a short wait is enough.
-	if runtime.GOARCH != "amd64" {
-		_ = unix.Nanosleep(&unix.Timespec{Nsec: 50_000}, nil)
 	}
 	return min(at, reserved)
 }

@@ -38,6 +38,7 @@ func TestRingDeliversFromAnUnfinishedBlock(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
+	readsOpenBlocks = true
 	ip(t, "link set lo up")
 	in := open(t, RingBackend, groupLine(0))
 	s := &numberedStream{t: t, out: dial(t, groupLine(0).Addr, SendConfig{})}
@@ -51,6 +52,36 @@ func TestRingDeliversFromAnUnfinishedBlock(t *testing.T) {
 	defer p.mu.Unlock()
 	if p.ring.next >= datagrams {
 		t.Errorf("%d datagrams have needed %d blocks", datagrams, p.ring.next)
+	}
+}
+
+func TestOutsideAMD64ARingReadsOnlyFinishedBlocks(t *testing.T) {
+	if !inNamespace(t) {
+		return
+	}
+	readsOpenBlocks = false
+	ip(t, "link set lo up")
+	passive := groupLine(0)
+	passive.Tap = true
+	if got := open(t, Auto, groupLine(1)).Line(0).Backend; got != UDPBackend {
+		t.Errorf("an ordinary line gets %v", got)
+	}
+	in := open(t, Auto, passive)
+	s := &numberedStream{t: t, out: dial(t, passive.Addr, SendConfig{})}
+	witness := open(t, UDPBackend, groupLine(0)) // The kernel serves a socket after the ring.
+	p := in.lines[0].origin.(*binding).pump
+	for range 20 {
+		s.send(1, 60)
+		pop(t, witness)
+		if in.Idle() {
+			t.Fatal("the inbox is idle, so a stop would lose the datagram")
+		}
+		s.receiveAll(in)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ring.next < s.sent {
+		t.Errorf("%d datagrams were read from %d finished blocks", s.sent, p.ring.next)
 	}
 }
 
