@@ -1,8 +1,6 @@
 package listener
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -20,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
@@ -29,6 +28,7 @@ import (
 var (
 	day, _  = moldcast.ParseSession("DAY")
 	group   = netip.MustParseAddrPort("239.255.0.1:26400")
+	groupB  = netip.MustParseAddrPort("239.255.0.2:26400")
 	venue   = netip.MustParseAddrPort("10.1.0.1:26401")
 	forger  = netip.MustParseAddrPort("10.6.6.6:26401")
 	fromOne = arbiter.Config{From: 1}
@@ -56,11 +56,13 @@ type rig struct {
 	line      mcast.Socket
 	low, head atomic.Uint64 // of what the venue answers
 	delivered moldcast.Set
+	lost      moldcast.Set
 	result    chan error
 }
 
 // listen runs play beside a Listener, which must deliver only the letter a.
-func listen(t *testing.T, network mcasttest.Config, cfg receiver.Config, d Delivery, play func(*testing.T, *rig)) {
+// It must pass each number once, as a message or in a loss, and skip none.
+func listen(t *testing.T, network mcasttest.Config, cfg receiver.Config, d Config, play func(*testing.T, *rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		network.Latency = 100 * time.Microsecond
 		r := &rig{network: must(mcasttest.NewNetwork(network)), result: make(chan error, 1)}
@@ -71,21 +73,36 @@ func listen(t *testing.T, network mcasttest.Config, cfg receiver.Config, d Deliv
 		go r.answer(server)
 		inbox.Attach(must(r.network.Listen(mcast.ListenConfig{Addr: group})), 0)
 		cfg.Requests = must(r.network.Listen(mcast.ListenConfig{}))
-		d.Messages = func(p moldcast.Piece) error {
-			part, again := r.delivered.Cut(p.Range())
-			if again || part != p.Range() || !d.Unordered && p.First < r.delivered.Bounds().Next ||
-				!bytes.HasSuffix(packet('a', p.First, p.Range().Next), p.Msgs.Framed()) {
-				t.Errorf("%v is wrong after %v", p.Range(), r.delivered.Ranges())
+		inbox.Attach(must(r.network.Listen(mcast.ListenConfig{Addr: groupB})), 1)
+		d.Advanced.Receiver = cfg
+		d.From = uint64(cfg.Arbiter.From)
+		var passed moldcast.Set
+		pass := func(set *moldcast.Set, first, last uint64) {
+			next := moldcast.Range{First: moldcast.Seq(first), Next: moldcast.Seq(last + 1)}
+			if passed.Overlaps(next) || !d.Unordered && passed.Len() > 0 && next.First != passed.Bounds().Next {
+				t.Errorf("%v follows %v", next, passed.Ranges())
 			}
-			r.delivered.Add(p.Range())
+			passed.Add(next)
+			set.Add(next)
+		}
+		d.OnMessage = func(m Message) error {
+			if m.Data[0] != 'a' || binary.BigEndian.Uint64(m.Data[1:]) != m.Seq {
+				t.Errorf("message %d is %x", m.Seq, m.Data)
+			}
+			pass(&r.delivered, m.Seq, m.Seq)
 			return nil
 		}
-		r.Listener = must(New(cfg, inbox, d))
+		if onLoss := d.OnLoss; onLoss != nil {
+			d.OnLoss = func(l Loss) error {
+				pass(&r.lost, l.First, l.Last)
+				return onLoss(l)
+			}
+		}
+		r.Listener = must(newListener(d, inbox))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		go func() {
-			defer inbox.Close()
-			r.result <- cmp.Or(r.Run(ctx), ctx.Err())
+			r.result <- r.Run(ctx)
 		}()
 		play(t, r)
 	})
@@ -133,7 +150,7 @@ func (r *rig) wait(t *testing.T, wantErr, want string) {
 
 func TestLossyLineIsDeliveredCompletely(t *testing.T) {
 	network := mcasttest.Config{Multi: impair.Config{Loss: 0.03, Duplicate: 0.02, Reorder: 0.02}, Uni: impair.Config{Loss: 0.2}}
-	for name, d := range map[string]Delivery{"in order": {}, "on arrival": {Unordered: true}, "small buffer": {BufferBytes: 4 << 10}} {
+	for name, d := range map[string]Config{"in order": {}, "on arrival": {Unordered: true}, "small buffer": {BufferBytes: 4 << 10}} {
 		t.Run(name, func(t *testing.T) {
 			listen(t, network, receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}, d, func(t *testing.T, r *rig) {
 				r.publish('a', 10_001, 60_000)
@@ -143,11 +160,113 @@ func TestLossyLineIsDeliveredCompletely(t *testing.T) {
 	}
 }
 
-func TestDeliveryPassesALostRange(t *testing.T) {
-	listen(t, mcasttest.Config{}, receiver.Config{}, Delivery{}, func(t *testing.T, r *rig) {
-		r.publish('a', 101, 200)
-		r.publish('a', 301, 400)
-		r.end(t, "<nil>", "[101..200 301..400]")
+func carryOn(Loss) error { return nil }
+
+func TestALossEndsRunUnlessOnLossAcceptsIt(t *testing.T) {
+	for _, c := range []struct {
+		onLoss         func(Loss) error
+		err, delivered string
+	}{
+		{nil, "the messages 201..300 are lost", "[101..200]"},
+		{func(Loss) error { return io.ErrClosedPipe }, "closed pipe", "[101..200]"},
+		{carryOn, "<nil>", "[101..200 301..400]"},
+	} {
+		listen(t, mcasttest.Config{}, receiver.Config{}, Config{OnLoss: c.onLoss}, func(t *testing.T, r *rig) {
+			r.publish('a', 101, 200)
+			r.publish('a', 301, 400)
+			r.end(t, c.err, c.delivered)
+		})
+	}
+}
+
+func TestWithoutASourceALossWaitsOnlyForDisorder(t *testing.T) {
+	var reported time.Time
+	onLoss := func(l Loss) error {
+		reported = time.Now()
+		return l
+	}
+	listen(t, mcasttest.Config{}, receiver.Config{}, Config{OnLoss: onLoss}, func(t *testing.T, r *rig) {
+		r.publish('a', 1, 100)
+		r.publish('a', 111, 1000)
+		r.publish('a', 101, 110) // It is 89 ms late.
+		skipped := time.Now()
+		r.publish('a', 1011, 1100)
+		r.wait(t, "1001..1010 are lost", "[1..1000]")
+		if waited := reported.Sub(skipped); waited > 110*time.Millisecond {
+			t.Errorf("the loss is reported after %v of virtual time", waited)
+		}
+	})
+}
+
+// Both lines lose packets, also the first and the last. Line B lags, and may die. The
+// server, if any, lacks the beginning. Only what nobody could supply may be lost.
+func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
+	const packets = 300
+	for seed := range uint64(envtest.Scaled(1000, 40)) {
+		random := envtest.Rand(seed, 0)
+		sources := receiver.Config{Arbiter: fromOne}
+		var available moldcast.Set
+		if random.IntN(3) == 0 {
+			sources.Servers = []receiver.Server{{Addr: venue}}
+			available.Add(moldcast.Range{First: 501, Next: 10*packets + 1})
+		}
+		cfg := Config{GroupB: groupB.String(), OnLoss: carryOn, Unordered: random.IntN(3) == 0}
+		listen(t, mcasttest.Config{}, sources, cfg, func(t *testing.T, r *rig) {
+			r.low.Store(501)
+			r.head.Store(10*packets + 1)
+			lineB := must(r.network.Dial(mcast.SendConfig{Addr: groupB, Bind: netip.AddrPortFrom(venue.Addr(), 5001)}))
+			lag := []time.Duration{0, 3 * time.Millisecond, 300 * time.Millisecond, 2 * time.Second}[random.IntN(4)]
+			lastOfB := random.IntN(2 * packets)
+			for i, line := range []mcast.Socket{r.line, lineB} {
+				at := time.Duration(i) * lag
+				send := func(b []byte, pause time.Duration) {
+					time.AfterFunc(at, func() { must(line.Send([][]byte{b})) })
+					at += pause
+				}
+				for range 4 {
+					send(moldcast.AppendHeader(nil, day, 1, 0), time.Second)
+				}
+				for n := 0; n < packets && (i == 0 || n < lastOfB); n++ {
+					at += 10 * time.Millisecond
+					if q := moldcast.Seq(1 + 10*n); random.IntN(5) > 0 {
+						send(packet('a', q, q+10), 0)
+						available.Add(moldcast.Range{First: q, Next: q + 10})
+					}
+				}
+				if i == 0 || lastOfB >= packets {
+					at += time.Millisecond
+					send(moldcast.AppendHeader(nil, day, 10*packets+1, moldcast.EndCount), 0)
+				}
+			}
+			r.wait(t, "<nil>", fmt.Sprint(available.Ranges()))
+			if s := r.Summary(); s.Lost != r.lost.Count() || s.Lost+s.Delivered != 10*packets || t.Failed() {
+				t.Fatalf("seed %d, lag %v: lost %v; %+v", seed, lag, r.lost.Ranges(), s)
+			}
+		})
+	}
+}
+
+func TestTheHeartbeatsOfAStaleSenderDoNotChooseTheStart(t *testing.T) {
+	listen(t, mcasttest.Config{}, receiver.Config{}, Config{}, func(t *testing.T, r *rig) {
+		stale := r.dial(forger)
+		for range 3 {
+			must(stale.Send([][]byte{moldcast.AppendHeader(nil, day, 501, 0)}))
+			time.Sleep(time.Second)
+		}
+		r.publish('a', 1, 1000)
+		r.end(t, "<nil>", "[1..1000]")
+	})
+}
+
+func TestAStopBeforeTheEndIsAnError(t *testing.T) {
+	listen(t, mcasttest.Config{}, receiver.Config{}, Config{}, func(t *testing.T, r *rig) {
+		r.publish('a', 1, 100)
+		r.wait(t, context.DeadlineExceeded.Error(), "[1..100]")
+	})
+	listen(t, mcasttest.Config{}, receiver.Config{}, Config{}, func(t *testing.T, r *rig) {
+		r.publish('a', 1, 100)
+		r.Close()
+		r.wait(t, net.ErrClosed.Error(), "[1..100]")
 	})
 }
 
@@ -163,12 +282,12 @@ func TestADoubtStaysUnlessTheServerHasBothSides(t *testing.T) {
 	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}
 	for _, low := range []uint64{1, 201} {
 		for _, cut := range []time.Duration{300 * time.Millisecond, time.Minute} {
-			listen(t, mcasttest.Config{}, cfg, Delivery{Proves: true}, func(t *testing.T, r *rig) {
+			listen(t, mcasttest.Config{}, cfg, Config{}, func(t *testing.T, r *rig) {
 				r.publish('a', 1, 200)
 				time.Sleep(cut)
 				r.low.Store(low)
 				r.publish('a', 501, 900)
-				r.end(t, "<nil>", "[1..900]")
+				r.end(t, map[uint64]string{1: "<nil>", 201: ErrUnverified.Error()}[low], "[1..900]")
 				r.wantDoubts(t, low > 1)
 			})
 		}
@@ -177,7 +296,7 @@ func TestADoubtStaysUnlessTheServerHasBothSides(t *testing.T) {
 
 func TestCountWaitsForAProof(t *testing.T) {
 	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}
-	listen(t, mcasttest.Config{}, cfg, Delivery{Proves: true, Count: 600}, func(t *testing.T, r *rig) {
+	listen(t, mcasttest.Config{}, cfg, Config{Count: 600}, func(t *testing.T, r *rig) {
 		r.publish('a', 1, 200)
 		time.Sleep(300 * time.Millisecond)
 		r.low.Store(201)
@@ -190,7 +309,7 @@ func TestCountWaitsForAProof(t *testing.T) {
 }
 
 func TestRestartOfTheSenderEndsTheDelivery(t *testing.T) {
-	listen(t, mcasttest.Config{}, receiver.Config{}, Delivery{}, func(t *testing.T, r *rig) {
+	listen(t, mcasttest.Config{}, receiver.Config{}, Config{}, func(t *testing.T, r *rig) {
 		r.publish('a', 1, 1000)
 		r.publish('b', 1, 3000)
 		r.end(t, "restarted session DAY", "[1..1000]")
@@ -199,7 +318,7 @@ func TestRestartOfTheSenderEndsTheDelivery(t *testing.T) {
 
 func TestForeignPacketsDoNotRedirectRequests(t *testing.T) {
 	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: netip.AddrPortFrom(netip.Addr{}, venue.Port())}}}
-	listen(t, mcasttest.Config{Multi: impair.Config{Loss: 0.03}}, cfg, Delivery{}, func(t *testing.T, r *rig) {
+	listen(t, mcasttest.Config{Multi: impair.Config{Loss: 0.03}}, cfg, Config{}, func(t *testing.T, r *rig) {
 		foreign := r.dial(forger)
 		for q := moldcast.Seq(1); q < 50_000; q += 5000 {
 			must(foreign.Send([][]byte{{0}}))
@@ -236,7 +355,7 @@ func endedPeer(last moldcast.Seq) receiver.Peers {
 func TestSessionIsFetchedFromAPeerWhileTheLineIsSilent(t *testing.T) {
 	cfg := receiver.Config{Arbiter: arbiter.Config{From: 1, Sessions: []moldcast.Session{day}}, Peers: endedPeer(200_000)}
 	for _, live := range []moldcast.Seq{0, 100} {
-		listen(t, mcasttest.Config{}, cfg, Delivery{Proves: true}, func(t *testing.T, r *rig) {
+		listen(t, mcasttest.Config{}, cfg, Config{}, func(t *testing.T, r *rig) {
 			r.publish('a', 1, live)
 			r.wait(t, "<nil>", "[1..200000]")
 			r.wantDoubts(t, false)
@@ -247,34 +366,34 @@ func TestSessionIsFetchedFromAPeerWhileTheLineIsSilent(t *testing.T) {
 func TestStartBeyondTheEndNamesTheEnd(t *testing.T) {
 	cfg := receiver.Config{Arbiter: arbiter.Config{From: 900, Sessions: []moldcast.Session{day}}, Servers: []receiver.Server{{Addr: venue}}}
 	for _, first := range []moldcast.Seq{1, 601} {
-		listen(t, mcasttest.Config{}, cfg, Delivery{}, func(t *testing.T, r *rig) {
+		listen(t, mcasttest.Config{}, cfg, Config{}, func(t *testing.T, r *rig) {
 			r.head.Store(601)
 			r.publish('a', first, 600)
 			r.end(t, "ended with message 600", "[]")
 		})
 	}
 	cfg.Peers = endedPeer(600)
-	listen(t, mcasttest.Config{}, cfg, Delivery{}, func(t *testing.T, r *rig) { r.wait(t, "ended with message 600", "[]") })
+	listen(t, mcasttest.Config{}, cfg, Config{}, func(t *testing.T, r *rig) { r.wait(t, "ended with message 600", "[]") })
 }
 
 func TestDeliveryDoesNotAllocate(t *testing.T) {
 	inbox := mcast.NewInbox()
 	defer inbox.Close()
-	l := must(New(receiver.Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}, inbox, Delivery{Messages: func(moldcast.Piece) error { return nil }}))
+	l := must(newListener(Config{OnMessage: func(Message) error { return nil }, Advanced: Advanced{Receiver: receiver.Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}}}, inbox))
 	data, p, q := packet('a', 1, 41), merge.Packet{Sender: venue}, uint64(1)
 	twoLines := func() {
 		binary.BigEndian.PutUint64(data[moldcast.SessionSize:], q)
-		now := l.cfg.Clock.Now()
-		l.Arbiter.Poll(now)
+		now := l.clock.Now()
+		l.receiver.Arbiter.Poll(now)
 		for p.Line = range 2 {
-			_ = l.cfg.Framing.Parse(data, &p.Packet)
-			l.Arbiter.Offer(now, &p)
+			_ = l.sources.Framing.Parse(data, &p.Packet)
+			l.receiver.Arbiter.Offer(now, &p)
 		}
 		_ = l.step(now)
 		q += 40
 	}
-	if n := testing.AllocsPerRun(50_000, twoLines); n > 0 || l.Summary().Delivered != q-1 || l.Counters().Duplicates != q-1 {
-		t.Errorf("%v allocations a packet; %+v", n, l.Counters())
+	if n := testing.AllocsPerRun(50_000, twoLines); n > 0 || l.Summary().Delivered != q-1 || l.Summary().Duplicates != q-1 {
+		t.Errorf("%v allocations a packet; %+v", n, l.Summary())
 	}
 }
 
@@ -282,8 +401,8 @@ func TestDeliveryDoesNotAllocate(t *testing.T) {
 // long repair, and must still be possible after more than the listener remembers.
 func TestLongRepairContinuesAfterTheSenderHasStopped(t *testing.T) {
 	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}
-	cfg.Arbiter.Gap.Pace, cfg.Arbiter.Gap.Timeout = gap.NewPace(1000, nil), time.Minute
-	listen(t, mcasttest.Config{}, cfg, Delivery{Unordered: true}, func(t *testing.T, r *rig) {
+	cfg.Arbiter.Gap.Pace = gap.NewPace(1000, nil)
+	listen(t, mcasttest.Config{}, cfg, Config{Unordered: true, GapTimeout: time.Minute, OnLoss: carryOn}, func(t *testing.T, r *rig) {
 		r.low.Store(101)
 		r.publish('a', 600_001, 600_100)
 		time.Sleep(13 * time.Second)
@@ -291,7 +410,7 @@ func TestLongRepairContinuesAfterTheSenderHasStopped(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		r.low.Store(101)
 		time.Sleep(5 * time.Second)
-		r.Do(t.Context(), func() {
+		r.receiver.Do(t.Context(), func() {
 			if n := r.delivered.Count(); n != 600_000 {
 				t.Errorf("%d messages are delivered while the line is silent", n)
 			}

@@ -1,8 +1,6 @@
 package listener
 
-import "github.com/moldtape/moldtape/moldcast"
-
-// Summary has the totals of a Listener for JSON. They count messages, unless noted.
+// Summary has the totals of a Listener. They count messages, unless noted.
 type Summary struct {
 	Received   uint64 `json:"received"` // including duplicates
 	Delivered  uint64 `json:"delivered"`
@@ -17,7 +15,7 @@ type Summary struct {
 	Reconnects    uint64 `json:"reconnects"`     // failed connections to recovery streams
 	BufferDropped uint64 `json:"buffer_dropped"` // found the buffer full, and were requested again
 	Conflicts     uint64 `json:"conflicts"`      // contradict delivered messages
-	Doubts        int    `json:"doubts"`         // possible restarts that are not ruled out; see Delivery.Proves
+	Doubts        int    `json:"doubts"`         // possible restarts that are not ruled out
 
 	// These count packets.
 	Malformed     uint64 `json:"malformed"`
@@ -25,19 +23,19 @@ type Summary struct {
 	QueueDropped  uint64 `json:"queue_dropped"`
 	KernelDropped uint64 `json:"kernel_dropped"`
 
-	SnapshotSeq      moldcast.Seq `json:"snapshot_seq"` // see Listener
-	SnapshotRestarts uint64       `json:"snapshot_restarts"`
+	SnapshotSeq      uint64 `json:"snapshot_seq"`      // where the delivery began after a snapshot, or 0
+	SnapshotRestarts uint64 `json:"snapshot_restarts"` // snapshots that did not connect to the stream
 }
 
-// Summary returns the totals. Call it after Run.
+// Summary returns the totals. Call it after Run, or in a callback.
 func (l *Listener) Summary() Summary {
-	c := l.Counters()
-	bufferDropped := l.Arbiter.Counters.QueueDropped
+	c := l.receiver.Counters()
+	bufferDropped := l.receiver.Arbiter.Counters.QueueDropped
 	return Summary{
-		Received: c.Messages + c.Duplicates, Delivered: l.delivered, Duplicates: c.Duplicates, OutOfOrder: c.OutOfOrder,
-		Gaps: c.GapsOpened, Recovered: c.MessagesRecovered, Lost: c.MessagesLost, NAKSent: c.NaksSent,
-		Streamed: c.Streamed, Reconnects: l.StreamFailures.Load(), BufferDropped: bufferDropped, Conflicts: c.Conflicts,
+		Received: c.Messages + c.Duplicates, Delivered: l.totals.Delivered, Duplicates: c.Duplicates, OutOfOrder: c.OutOfOrder,
+		Gaps: c.GapsOpened, Recovered: c.MessagesRecovered, Lost: l.totals.Lost, NAKSent: c.NaksSent,
+		Streamed: c.Streamed, Reconnects: l.receiver.StreamFailures.Load(), BufferDropped: bufferDropped, Conflicts: c.Conflicts,
 		Malformed: c.Malformed, WrongSession: c.WrongSession, QueueDropped: c.QueueDropped - bufferDropped, KernelDropped: c.KernelDropped,
-		SnapshotSeq: l.SnapshotSeq, SnapshotRestarts: l.SnapshotRestarts, Doubts: l.doubts,
+		SnapshotSeq: l.totals.SnapshotSeq, SnapshotRestarts: l.totals.SnapshotRestarts, Doubts: l.totals.Doubts,
 	}
 }

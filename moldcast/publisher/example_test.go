@@ -4,45 +4,43 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"net/netip"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/listener"
 	"github.com/moldtape/moldtape/moldcast/publisher"
-	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 )
 
-func check(err error) {
-	if err != nil {
-		log.Fatal(err)
-	}
-}
-
-// This example publishes a message on the loopback interface, and receives it.
+// This example publishes two messages on the loopback interface, and receives them.
 func Example() {
-	ctx, group := context.Background(), netip.MustParseAddrPort("239.255.0.1:0") // Port 0 selects a free port.
-	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{{Addr: group, Interface: "lo"}}}, mcast.UDPBackend)
-	check(err)
-	defer inboxes[0].Close()
-	in, err := listener.New(receiver.Config{}, inboxes[0], listener.Delivery{
-		Messages: func(p moldcast.Piece) error {
-			for seq := p.First; p.Msgs.Len() > 0; seq++ {
-				fmt.Printf("message %d has type %c\n", seq, p.Msgs.Next()[0])
-			}
+	in, err := listener.Open(listener.Config{
+		Group: "239.255.0.1:0", Interface: "lo", From: 1, // Port 0 selects a free port.
+		OnMessage: func(m listener.Message) error {
+			fmt.Printf("%d %s\n", m.Seq, m.Data)
 			return nil
 		},
 	})
-	check(err)
+	if err != nil {
+		log.Fatal(err)
+	}
+	out, err := publisher.Open(publisher.Config{Group: in.Addr(), Interface: "lo", Session: "DAY1"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer out.Close()
 
-	session, err := moldcast.ParseSession("DAY1")
-	check(err)
-	out, err := mcast.Dial(mcast.SendConfig{Addr: inboxes[0].Line(0).Addr, Interface: "lo"})
-	check(err)
-	sender, err := publisher.New(publisher.Config{Sender: moldcast.SenderConfig{Session: session}, Out: out})
-	check(err)
-	go func() { check(sender.Run(ctx, itchgen.NewInput(1, 1))) }() // An input needs only Next() ([]byte, error).
-	check(in.Run(ctx))                                             // It returns after End of Session.
-	// Output: message 1 has type S
+	messages := make(chan []byte)
+	go func() {
+		if err := out.Run(context.Background(), publisher.FromChannel(messages)); err != nil {
+			log.Fatal(err)
+		}
+	}()
+	messages <- []byte("hello")
+	messages <- []byte("world")
+	close(messages)
+
+	if err := in.Run(context.Background()); err != nil { // Without OnLoss, a loss is an error.
+		log.Fatal(err)
+	}
+	// Output:
+	// 1 hello
+	// 2 world
 }

@@ -1,6 +1,7 @@
-// Package publisher runs a moldcast.Sender on a socket. It paces the messages,
-// sends heartbeats and ends the session, optionally after a quorum of archives
-// holds it. A request server reads the sender's ring through Bounds and Append.
+// Package publisher sends one MoldUDP64 session from your own Go program. It packs and paces
+// the messages, sends heartbeats, answers requests for the newest ones, and ends the session.
+//
+// Its API is stable within version 1, except for [Advanced] and its results. It works on Linux, with IPv4.
 package publisher
 
 import (
@@ -8,8 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
+	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -32,44 +34,40 @@ const MinRate, MaxRate = 1e-3, 1e9
 
 // Input provides the messages in order.
 type Input interface {
-	// Next returns a message that is valid until the next call, or io.EOF.
+	// Next returns a message of at most 65,485 bytes that is valid until the next call, or io.EOF.
 	Next() ([]byte, error)
 }
 
-// Config configures a Publisher.
-type Config struct {
-	Sender moldcast.SenderConfig
-	Out    mcast.Socket  // dialled to the group
-	Impair impair.Config // for data packets; Jitter is not supported
-	Rate   float64       // messages per second; 0 is no limit
-	Live   bool          // the Input may block, so messages do not wait for a full packet
-	Linger time.Duration // how long End of Session is repeated
-	Log    *slog.Logger  // nil: silent
+// FromChannel returns an Input that ends when the channel is closed. Do not change a message after sending it.
+func FromChannel(messages <-chan []byte) Input { return channelInput(messages) }
 
-	Quorum      *quorum.Quorum // optional; the Publisher owns it
-	Acks        mcast.Socket   // receives the acknowledgements for Quorum
-	Gate        bool           // End of Session waits until the quorum holds everything
-	GateTimeout time.Duration  // time without progress before ErrGateLost; 0: unlimited
+type channelInput <-chan []byte
+
+func (c channelInput) Next() ([]byte, error) {
+	data, isOpen := <-c
+	if !isOpen {
+		return nil, io.EOF
+	}
+	return data, nil
 }
 
-// Stats are the totals of a Publisher.
-type Stats struct {
-	moldcast.SenderStats
-	Impair     impair.Counters
-	Dropped    uint64        // packets that the system refused
-	Publishing time.Duration // of Run, without Linger
-}
-
-// Publisher publishes one session. Its methods are safe for concurrent use.
+// A Publisher publishes one session. Its methods are safe for concurrent use.
 type Publisher struct {
 	cfg   Config
 	clock mcast.Clock
 
-	mu      sync.Mutex // also guards cfg.Quorum; never held during I/O
-	sender  *moldcast.Sender
-	line    *impair.Line
-	stats   Stats
-	waiting bool // for the quorum
+	out            mcast.Socket
+	requests, acks mcast.Socket   // may be nil
+	sockets        []mcast.Socket // all that are open
+	isUsed         atomic.Bool    // by Run or Close; the first of them closes the sockets
+	closed         context.Context
+	close          context.CancelFunc
+
+	mu     sync.Mutex // never held during I/O
+	sender *moldcast.Sender
+	line   *impair.Line
+	quorum *quorum.Quorum // may be nil
+	totals Summary        // without the counters of these three
 
 	// Run owns the rest.
 	timer         *time.Timer
@@ -78,80 +76,63 @@ type Publisher struct {
 	dropWarning   rate.Sometimes
 }
 
-// New checks the configuration and returns a Publisher.
-func New(c Config) (*Publisher, error) {
-	sender, senderErr := moldcast.NewSender(c.Sender)
-	line, lineErr := impair.New(c.Impair)
-	switch {
-	case senderErr != nil || lineErr != nil:
-		return nil, errors.Join(senderErr, lineErr)
-	case c.Out == nil || c.Impair.Jitter != 0:
-		return nil, errors.New("a publisher needs a socket, and cannot delay packets")
-	case !(c.Rate == 0 || c.Rate >= MinRate && c.Rate <= MaxRate):
-		return nil, fmt.Errorf("rate %v: want 0, or 0.001..1e9 messages per second", c.Rate)
-	case (c.Quorum == nil) != (c.Acks == nil) || c.Gate && c.Quorum == nil:
-		return nil, errors.New("a gate needs a quorum, and a quorum needs a socket")
-	}
-	c.Sender = sender.Config()
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
-	return &Publisher{cfg: c, clock: mcast.NewClock(), sender: sender, line: line,
-		timer: time.NewTimer(0), dropWarning: rate.Sometimes{Interval: warnEvery}}, nil
-}
-
-// Bounds returns the oldest message in the ring, and one past the last one sent.
-func (p *Publisher) Bounds() (first, head moldcast.Seq) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.sender.Kept().First, p.sender.Sent()
-}
-
-// Append copies messages from the ring; see moldcast.Sender.Append.
-func (p *Publisher) Append(dst []byte, first moldcast.Seq, count, size int) (out []byte, n int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.sender.Append(dst, first, count, size)
-}
-
-// Stats returns the totals so far.
-func (p *Publisher) Stats() Stats {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.stats.SenderStats, p.stats.Impair = p.sender.Stats(), p.line.Counters()
-	return p.stats
-}
-
 func (p *Publisher) locked(f func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f()
 }
 
-// Run publishes the input, ends the session, lingers, and closes the sockets. It also
-// ends the session if the input fails, or if ctx is cancelled, which is no error. After
-// ErrGate or ErrGateLost the session has not ended. Call Run only once.
+// Run publishes the input, ends the session, lingers, and closes the sockets. It also ends the
+// session if the input fails or ctx is done, and then returns that error. A stop during
+// Config.Linger is no error. A second call returns net.ErrClosed.
 func (p *Publisher) Run(ctx context.Context, in Input) error {
-	defer p.cfg.Out.Close()
-	if p.cfg.Acks != nil {
-		var reader sync.WaitGroup
-		reader.Go(p.receiveAcks)
-		defer reader.Wait()
-		defer p.cfg.Acks.Close()
+	if p.isUsed.Swap(true) {
+		return net.ErrClosed
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(p.closed, cancel)()
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	defer p.closeSockets()
+	if p.requests != nil {
+		readers.Go(p.answerRequests)
+	}
+	if p.acks != nil {
+		readers.Go(p.receiveAcks)
+	}
+	return p.runSession(ctx, in)
+}
+
+// Close closes the sockets, or stops a running Run as its context would. It may be called more than once.
+func (p *Publisher) Close() error {
+	p.close()
+	if !p.isUsed.Swap(true) {
+		p.closeSockets()
+	}
+	return nil
+}
+
+func (p *Publisher) closeSockets() {
+	for _, socket := range p.sockets {
+		socket.Close()
+	}
+}
+
+func (p *Publisher) runSession(ctx context.Context, in Input) error {
 	began := time.Now()
 	p.flush() // The first heartbeat announces the first sequence.
 	err := p.publish(ctx, in)
-	if errors.Is(err, io.EOF) || err == ctx.Err() {
+	if errors.Is(err, io.EOF) {
 		err = nil
-	} else {
+	} else if err != ctx.Err() {
 		p.cfg.Log.Warn("publishing failed, so the session ends early", "err", err)
 	}
 	p.flush()
 	gateErr := p.waitForQuorum(ctx)
-	p.locked(func() { p.stats.Publishing = time.Since(began) })
+	p.locked(func() { p.totals.Elapsed = time.Since(began).Seconds() })
 	if gateErr != nil {
-		return errors.Join(gateErr, err)
+		return gateErr
 	}
 	p.locked(p.sender.Finish)
 	p.flush()
@@ -161,8 +142,8 @@ func (p *Publisher) Run(ctx context.Context, in Input) error {
 			p.locked(p.sender.Finish)
 			p.flush()
 		}
-	} else if err == nil || p.Stats().Messages > 0 {
-		p.idle(ctx, p.clock.Now()+moldcast.Instant(p.cfg.Linger), nil)
+	} else if err == nil || p.Summary().Messages > 0 {
+		p.idle(ctx, p.clock.Now().Add(max(p.cfg.Linger, 0)), nil)
 	}
 	return err
 }
@@ -193,7 +174,7 @@ func readLive(ctx context.Context, in Input, out chan<- message) {
 // publish paces the messages until the first error of the input, ctx or the sender.
 func (p *Publisher) publish(ctx context.Context, in Input) error {
 	live := make(chan message, readAhead)
-	if p.cfg.Live {
+	if !p.cfg.FullPackets {
 		reading, stop := context.WithCancel(ctx)
 		defer stop()
 		go readLive(reading, in, live)
@@ -206,7 +187,7 @@ func (p *Publisher) publish(ctx context.Context, in Input) error {
 			offset = moldcast.Instant(count * 1e9 / p.cfg.Rate)
 		}
 		switch {
-		case !p.cfg.Live:
+		case p.cfg.FullPackets:
 			m.data, m.err = in.Next()
 		case len(live) > 0:
 			m = <-live
@@ -239,10 +220,10 @@ func (p *Publisher) add(now moldcast.Instant, data []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	err := p.sender.Publish(data)
-	if p.sender.Published()-p.sender.Sent() == moldcast.Seq(p.cfg.Sender.Ring) {
+	if p.sender.Published()-p.sender.Sent() == moldcast.Seq(p.cfg.Ring) {
 		p.sender.Flush() // The ring is smaller than a packet.
 	}
-	if next := p.sender.Published(); p.cfg.Impair.Script.NextCut(next-1) == next {
+	if next := p.sender.Published(); p.cfg.Advanced.Impair.Script.NextCut(next-1) == next {
 		p.sender.Flush()
 	}
 	p.collect(now)
@@ -281,9 +262,9 @@ func (p *Publisher) flush() {
 
 // send empties the batch. Receivers can request what the system refuses.
 func (p *Publisher) send() {
-	if n, err := p.cfg.Out.Send(p.batch); n < len(p.batch) {
-		p.locked(func() { p.stats.Dropped += uint64(len(p.batch) - n) })
-		p.dropWarning.Do(func() { p.cfg.Log.Warn("packets could not be sent", "total", p.Stats().Dropped, "err", err) })
+	if n, err := p.out.Send(p.batch); n < len(p.batch) {
+		p.locked(func() { p.totals.NotSent += uint64(len(p.batch) - n) })
+		p.dropWarning.Do(func() { p.cfg.Log.Warn("packets could not be sent", "total", p.totals.NotSent, "err", err) })
 	}
 	p.arena, p.batch = p.arena[:0], p.batch[:0]
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"reflect"
 	"strconv"
 	"strings"
@@ -65,26 +66,26 @@ func (r *recorder) Send(batch [][]byte) (int, error) {
 }
 func (r *recorder) Close() error { return nil }
 
-func publish(t testing.TB, ctx context.Context, c Config, in Input) (*recorder, Stats, error) {
+func publish(t testing.TB, ctx context.Context, c Config, in Input) (*recorder, Summary, error) {
 	t.Helper()
 	out := newRecorder()
-	c.Out = out
-	c.Sender.Session = testSession
-	p := must(New(c))
+	c.Session = "NET"
+	p := must(newPublisher(c))
+	p.out = out
 	err := p.Run(ctx, in)
-	return out, p.Stats(), err
+	return out, p.Summary(), err
 }
 
 func TestPacketsAreFilledAndTheEndIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, st, err := publish(t, t.Context(), Config{
-			Sender: moldcast.SenderConfig{PacketMessages: 4}, Linger: 2500 * time.Millisecond,
+			FullPackets: true, PacketMessages: 4, Linger: 2500 * time.Millisecond,
 		}, &numbers{n: 10})
 		want := []string{"heartbeat 1+0", "data 1+4", "data 5+4", "data 9+2", "end 11+0", "end 11+0", "end 11+0"}
 		if err != nil || !reflect.DeepEqual(out.packets, want) {
 			t.Errorf("%v, %v", out.packets, err)
 		}
-		if st.Messages != 10 || st.Packets != 3 || st.Ends != 3 || st.Publishing >= 2500*time.Millisecond {
+		if st.Messages != 10 || st.Packets != 3 || !st.Ended || st.Elapsed >= 2.5 {
 			t.Errorf("%+v", st)
 		}
 	})
@@ -93,14 +94,14 @@ func TestPacketsAreFilledAndTheEndIsRepeated(t *testing.T) {
 func TestDropEverySkipsOnlyDataPackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, st, err := publish(t, t.Context(), Config{
-			Sender: moldcast.SenderConfig{PacketMessages: 1},
-			Impair: impair.Config{DropEvery: 3},
+			FullPackets: true, PacketMessages: 1,
+			Advanced: Advanced{Impair: impair.Config{DropEvery: 3}},
 		}, &numbers{n: 7})
 		want := []string{"heartbeat 1+0", "data 1+1", "data 2+1", "data 4+1", "data 5+1", "data 7+1", "end 8+0"}
 		if err != nil || !reflect.DeepEqual(out.packets, want) {
 			t.Errorf("%v, %v", out.packets, err)
 		}
-		if st.Impair.Lost != 2 || st.Packets != 7 {
+		if st.NotSent != 2 || st.Packets != 7 {
 			t.Errorf("%+v", st)
 		}
 	})
@@ -109,7 +110,7 @@ func TestDropEverySkipsOnlyDataPackets(t *testing.T) {
 func TestDropLosesExactlyItsMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		drop := impair.Fault{Action: impair.Drop, Messages: moldcast.Range{First: 3, Next: 6}}
-		out, _, err := publish(t, t.Context(), Config{Impair: impair.Config{Script: impair.Script{drop}}}, &numbers{n: 7})
+		out, _, err := publish(t, t.Context(), Config{FullPackets: true, Advanced: Advanced{Impair: impair.Config{Script: impair.Script{drop}}}}, &numbers{n: 7})
 		want := []string{"heartbeat 1+0", "data 1+2", "data 6+2", "end 8+0"}
 		if err != nil || !reflect.DeepEqual(out.packets, want) {
 			t.Errorf("%v, %v", out.packets, err)
@@ -120,8 +121,8 @@ func TestDropLosesExactlyItsMessages(t *testing.T) {
 func TestReorderedPacketsPrecedeTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, _, err := publish(t, t.Context(), Config{
-			Sender: moldcast.SenderConfig{PacketMessages: 1},
-			Impair: impair.Config{Reorder: 1, Depth: 1},
+			FullPackets: true, PacketMessages: 1,
+			Advanced: Advanced{Impair: impair.Config{Reorder: 1, Depth: 1}},
 		}, &numbers{n: 2})
 		want := []string{"heartbeat 1+0", "data 1+1", "data 2+1", "end 3+0"}
 		if err != nil || !reflect.DeepEqual(out.packets, want) {
@@ -132,7 +133,7 @@ func TestReorderedPacketsPrecedeTheEnd(t *testing.T) {
 
 func TestRateSpacesMessagesAndHeartbeatsFillPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		out, _, err := publish(t, t.Context(), Config{Rate: 0.5, Sender: moldcast.SenderConfig{Heartbeat: 1500 * time.Millisecond}}, &numbers{n: 3})
+		out, _, err := publish(t, t.Context(), Config{FullPackets: true, Rate: 0.5, Heartbeat: 1500 * time.Millisecond}, &numbers{n: 3})
 		want := []string{"heartbeat 1+0", "data 1+1", "heartbeat 2+0", "data 2+1", "heartbeat 3+0", "data 3+1", "end 4+0"}
 		if err != nil || !reflect.DeepEqual(out.packets, want) {
 			t.Errorf("%v, %v", out.packets, err)
@@ -145,31 +146,20 @@ func TestRateSpacesMessagesAndHeartbeatsFillPauses(t *testing.T) {
 	})
 }
 
-// piped is an input that blocks until a message is available.
-type piped struct{ c chan string }
-
-func (p *piped) Next() ([]byte, error) {
-	m, ok := <-p.c
-	if !ok {
-		return nil, io.EOF
-	}
-	return []byte(m), nil
-}
-
 func TestLiveMessagesDoNotWaitForAFullPacket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		in := &piped{c: make(chan string)}
+		in := make(chan []byte)
 		go func() {
 			for i := range 3 {
 				time.Sleep(400 * time.Millisecond) // virtual
-				in.c <- "a"
+				in <- []byte("a")
 				if i == 1 {
-					in.c <- "b"
+					in <- []byte("b")
 				}
 			}
-			close(in.c)
+			close(in)
 		}()
-		out, _, err := publish(t, t.Context(), Config{Live: true, Sender: moldcast.SenderConfig{Heartbeat: 300 * time.Millisecond}}, in)
+		out, _, err := publish(t, t.Context(), Config{Heartbeat: 300 * time.Millisecond}, FromChannel(in))
 		var got []string
 		for i, p := range out.packets {
 			got = append(got, fmt.Sprint(out.at[i].Round(time.Millisecond), " ", p))
@@ -188,9 +178,9 @@ func TestCancellingEndsTheSessionWithoutLingering(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2250*time.Millisecond)
 		defer cancel()
-		out, _, err := publish(t, ctx, Config{Rate: 1, Linger: time.Hour, Sender: moldcast.SenderConfig{Heartbeat: time.Minute}}, &numbers{n: 1000})
+		out, _, err := publish(t, ctx, Config{FullPackets: true, Rate: 1, Linger: time.Hour, Heartbeat: time.Minute}, &numbers{n: 1000})
 		want := []string{"heartbeat 1+0", "data 1+1", "data 2+1", "data 3+1", "end 4+0", "end 4+0", "end 4+0"}
-		if err != nil || !reflect.DeepEqual(out.packets, want) {
+		if err != ctx.Err() || !reflect.DeepEqual(out.packets, want) {
 			t.Errorf("%v, %v", out.packets, err)
 		}
 		if took := out.at[6].Round(time.Millisecond); took != 2350*time.Millisecond {
@@ -212,7 +202,7 @@ func (b *broken) Next() ([]byte, error) {
 
 func TestInputThatFailsAtOnceDoesNotLinger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		out, _, err := publish(t, t.Context(), Config{Linger: time.Hour}, &broken{})
+		out, _, err := publish(t, t.Context(), Config{FullPackets: true, Linger: time.Hour}, &broken{})
 		if want := []string{"heartbeat 1+0", "end 1+0"}; !errors.Is(err, errBroken) || !reflect.DeepEqual(out.packets, want) {
 			t.Errorf("%v, %v", out.packets, err)
 		}
@@ -222,7 +212,7 @@ func TestInputThatFailsAtOnceDoesNotLinger(t *testing.T) {
 func TestFailingInputEndsTheSession(t *testing.T) {
 	for _, live := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			out, _, err := publish(t, t.Context(), Config{Live: live}, &broken{n: 3})
+			out, _, err := publish(t, t.Context(), Config{FullPackets: !live}, &broken{n: 3})
 			if !errors.Is(err, errBroken) || out.packets[len(out.packets)-1] != "end 4+0" {
 				t.Errorf("%v, %v", out.packets, err)
 			}
@@ -234,10 +224,11 @@ func TestRingHoldsExactlyTheNewestMessages(t *testing.T) {
 	const total = 20_000
 	for _, ring := range []int{1, 7, 500, total} {
 		for _, live := range []bool{false, true} {
-			p := must(New(Config{Out: newRecorder(), Live: live, Sender: moldcast.SenderConfig{Ring: ring}}))
+			p := must(newPublisher(Config{Session: "NET", FullPackets: !live, Ring: ring}))
+			p.out = newRecorder()
 			must(0, p.Run(t.Context(), &numbers{n: total}))
 			for q := 1; q <= total+1; q++ {
-				b, n := p.Append(nil, moldcast.Seq(q), 1, 100)
+				b, n := p.sender.Append(nil, moldcast.Seq(q), 1, 100)
 				if kept := q > total-ring && q <= total; kept != (n == 1) || kept && string(b[2:]) != strconv.Itoa(q) {
 					t.Fatalf("ring %d, live %v: message %d is %q", ring, live, q, b)
 				}
@@ -253,16 +244,16 @@ func TestGateWaitsWhileTheQuorumCanComplete(t *testing.T) {
 		next    []moldcast.Seq // of the second archive, every 8 s from 1 s on
 		check   uint64
 		want    error
-		seconds time.Duration
+		seconds float64
 	}{
 		"complete":        {1, []moldcast.Seq{70, 101}, 0, nil, 9},
-		"absent":          {1, nil, 0, ErrGate, 60},
-		"within the ring": {1, []moldcast.Seq{61}, 0, ErrGate, 60},
-		"unproven":        {1, []moldcast.Seq{500}, 0, ErrGate, 60},
-		"below the ring":  {1, []moldcast.Seq{60}, 0, ErrGateLost, 11},
-		"slow repair":     {1, []moldcast.Seq{10, 20, 30}, 0, ErrGateLost, 27},
-		"late":            {50, []moldcast.Seq{101}, 0, ErrGateLost, 11},
-		"another stream":  {1, []moldcast.Seq{101}, 100, ErrGateLost, 11},
+		"absent":          {1, nil, 0, errGate, 60},
+		"within the ring": {1, []moldcast.Seq{61}, 0, errGate, 60},
+		"unproven":        {1, []moldcast.Seq{500}, 0, errGate, 60},
+		"below the ring":  {1, []moldcast.Seq{60}, 0, errGateLost, 11},
+		"slow repair":     {1, []moldcast.Seq{10, 20, 30}, 0, errGateLost, 27},
+		"late":            {50, []moldcast.Seq{101}, 0, errGateLost, 11},
+		"another stream":  {1, []moldcast.Seq{101}, 100, errGateLost, 11},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			network := must(mcasttest.NewNetwork(mcasttest.Config{}))
@@ -280,11 +271,13 @@ func TestGateWaitsWhileTheQuorumCanComplete(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			_, st, err := publish(t, ctx, Config{
-				Sender: moldcast.SenderConfig{Ring: 40}, Acks: acks, Gate: true, GateTimeout: 10 * time.Second,
-				Quorum: must(quorum.New(quorum.Config{Session: testSession, K: 2})),
-			}, &numbers{n: 100})
-			if !errors.Is(err, c.want) || (st.Ends > 0) != (err == nil) || st.Heartbeats < 8 || st.Publishing.Round(time.Second) != c.seconds*time.Second {
+			p := must(newPublisher(Config{Session: "NET", Ring: 40, Advanced: Advanced{Quorum: quorum.Config{K: 2}, Gate: true, GateTimeout: 10 * time.Second}}))
+			p.out = newRecorder()
+			p.acks = acks
+			p.sockets = []mcast.Socket{acks}
+			err := p.Run(ctx, &numbers{n: 100})
+			st := p.Summary()
+			if !errors.Is(err, c.want) || st.Ended != (err == nil) || st.Heartbeats < 8 || math.Round(st.Elapsed) != c.seconds {
 				t.Errorf("%s: %v, %+v", name, err, st)
 			}
 		})

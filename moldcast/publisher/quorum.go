@@ -14,28 +14,27 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// Errors of a Publisher with Config.Gate.
+// Errors of a Publisher with Advanced.Gate.
 var (
-	ErrGate     = errors.New("stopped before the quorum held everything; no End of Session was sent")
-	ErrGateLost = errors.New("the quorum cannot hold everything: archives lack messages that have left the ring; no End of Session was sent")
+	errGate     = errors.New("stopped before the quorum held everything; no End of Session was sent")
+	errGateLost = errors.New("the quorum cannot hold everything: archives lack messages that have left the ring; no End of Session was sent")
 )
 
 // gatePoll is the interval at which archives acknowledge progress.
 const gatePoll = moldcast.Instant(5 * time.Millisecond)
 
-// QuorumStatus is the progress of a quorum.
-type QuorumStatus struct {
+// quorumStatus is the progress of a quorum.
+type quorumStatus struct {
 	K        int
 	Seq      moldcast.Seq // K archives hold every message below it durably
 	Sent     moldcast.Seq // one past the last message sent
-	Waiting  bool         // End of Session waits for the quorum
 	At       moldcast.Instant
 	Archives []quorum.ArchiveView
 	Stats    quorum.Stats
 }
 
 // Complete counts the archives that hold every sent message durably.
-func (q QuorumStatus) Complete() (n int) {
+func (q quorumStatus) Complete() (n int) {
 	for _, a := range q.Archives {
 		if a.State == quorum.ArchiveWhole && a.Held.Next >= q.Sent {
 			n++
@@ -44,26 +43,26 @@ func (q QuorumStatus) Complete() (n int) {
 	return n
 }
 
-// Quorum returns the current status. It is zero without Config.Quorum.
-func (p *Publisher) Quorum() QuorumStatus {
+// quorumStatus returns the current status. It is zero without a quorum.
+func (p *Publisher) quorumStatus() quorumStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	q := p.cfg.Quorum
+	q := p.quorum
 	if q == nil {
-		return QuorumStatus{}
+		return quorumStatus{}
 	}
 	sent := p.sender.Sent()
 	now := p.clock.Now()
-	return QuorumStatus{K: q.K(), Seq: q.Seq(sent), Sent: sent, Waiting: p.waiting, At: now, Archives: q.Archives(now, nil), Stats: q.Stats()}
+	return quorumStatus{K: q.K(), Seq: q.Seq(sent), Sent: sent, At: now, Archives: q.Archives(now, nil), Stats: q.Stats()}
 }
 
 // receiveAcks runs until the socket is closed.
 func (p *Publisher) receiveAcks() {
-	q, log := p.cfg.Quorum, p.cfg.Log
+	q, log := p.quorum, p.cfg.Log
 	wrongKey, lowered := rate.Sometimes{Interval: warnEvery}, rate.Sometimes{Interval: warnEvery}
 	batch := []mcast.Datagram{{Data: make([]byte, 0, quorum.AckSize+1)}}
 	for d := &batch[0]; ; {
-		if _, err := p.cfg.Acks.ReadBatch(batch); err != nil {
+		if _, err := p.acks.ReadBatch(batch); err != nil {
 			return
 		}
 		p.mu.Lock()
@@ -76,20 +75,21 @@ func (p *Publisher) receiveAcks() {
 				log.Warn("an acknowledgement is not authentic; check that ack_key is the same on both sides", "from", d.Src, "total", after.Verdicts[verdict])
 			})
 		} else if after.Lowered > before.Lowered {
-			lowered.Do(func() { log.Warn("an archive holds less than before", "from", d.Src, "quorum_seq", p.Quorum().Seq) })
+			lowered.Do(func() {
+				log.Warn("an archive holds less than before", "from", d.Src, "quorum_seq", p.quorumStatus().Seq)
+			})
 		}
 	}
 }
 
 // waitForQuorum returns nil when the session may end.
 func (p *Publisher) waitForQuorum(ctx context.Context) error {
-	p.locked(func() { p.waiting = p.cfg.Gate })
-	defer p.locked(func() { p.waiting = false })
-	ring, _ := p.Bounds()
+	var ring moldcast.Seq
+	p.locked(func() { ring = p.sender.Kept().First })
 	report := rate.Sometimes{Interval: warnEvery}
 	lastHope, lastHeld := time.Now(), uint64(0)
-	for q := p.Quorum(); p.cfg.Gate && q.Seq < q.Sent; q = p.Quorum() {
-		able, held, stuck := q.outlook(p.cfg.Sender.First, ring)
+	for q := p.quorumStatus(); p.cfg.Advanced.Gate && q.Seq < q.Sent; q = p.quorumStatus() {
+		able, held, stuck := q.outlook(ring)
 		if able >= q.K || held != lastHeld {
 			lastHope, lastHeld = time.Now(), held
 		}
@@ -98,14 +98,14 @@ func (p *Publisher) waitForQuorum(ctx context.Context) error {
 				"archives_seen", len(q.Archives), "quorum_seq", q.Seq, "sent_seq", q.Sent, "lag_messages", q.Sent-q.Seq)
 			if len(stuck) > 0 {
 				p.cfg.Log.Warn("archives lack messages that have left the ring; repair them from another archive",
-					"ring_from", ring, "archives", strings.Join(stuck, ", "), "gate_timeout", p.cfg.GateTimeout)
+					"ring_from", ring, "archives", strings.Join(stuck, ", "), "gate_timeout", p.cfg.Advanced.GateTimeout)
 			}
 		})
 		switch {
 		case ctx.Err() != nil:
-			return ErrGate
-		case able < q.K && p.cfg.GateTimeout > 0 && time.Since(lastHope) >= p.cfg.GateTimeout:
-			return fmt.Errorf("%w after %v without progress", ErrGateLost, p.cfg.GateTimeout)
+			return errGate
+		case able < q.K && p.cfg.Advanced.GateTimeout > 0 && time.Since(lastHope) >= p.cfg.Advanced.GateTimeout:
+			return fmt.Errorf("%w after %v without progress", errGateLost, p.cfg.Advanced.GateTimeout)
 		}
 		p.idle(ctx, q.At+gatePoll, nil)
 	}
@@ -114,13 +114,13 @@ func (p *Publisher) waitForQuorum(ctx context.Context) error {
 
 // outlook counts the archives that can still become complete from the ring, and
 // the messages of all archives. It names those that need an older message.
-func (q QuorumStatus) outlook(first, ring moldcast.Seq) (able int, held uint64, stuck []string) {
+func (q quorumStatus) outlook(ring moldcast.Seq) (able int, held uint64, stuck []string) {
 	able = max(0, q.K-len(q.Archives)) // An unknown archive may hold everything.
 	for _, a := range q.Archives {
 		held += a.Held.Len()
 		missing := a.Held.Next
 		if a.State == quorum.ArchiveLate {
-			missing = first
+			missing = 1
 		}
 		switch {
 		case a.State == quorum.ArchiveOther:

@@ -5,24 +5,28 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
+	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
-// Summary is the state of a Publisher for JSON. Its sequence numbers are exclusive.
+// Summary is the state of a Publisher. Its sequence numbers are exclusive.
 type Summary struct {
-	Session    moldcast.Session `json:"session"`
-	NextSeq    moldcast.Seq     `json:"next_seq"`
-	Messages   uint64           `json:"messages"`
-	Bytes      uint64           `json:"bytes"`
-	Packets    uint64           `json:"packets"`
-	Heartbeats uint64           `json:"heartbeats"`
-	Elapsed    float64          `json:"elapsed_seconds"` // without Config.Linger
-	NotSent    uint64           `json:"not_sent"`        // packets that the system refused or Config.Impair lost
-	Ended      bool             `json:"ended"`           // End of Session was sent
-	Quorum     *QuorumSummary   `json:"quorum,omitempty"`
+	Session    string          `json:"session"`
+	NextSeq    uint64          `json:"next_seq"`
+	Messages   uint64          `json:"messages"`
+	Bytes      uint64          `json:"bytes"`
+	Packets    uint64          `json:"packets"`
+	Heartbeats uint64          `json:"heartbeats"`
+	Elapsed    float64         `json:"elapsed_seconds"`  // without Config.Linger
+	NotSent    uint64          `json:"not_sent"`         // packets that the system refused or Advanced.Impair lost
+	Ended      bool            `json:"ended"`            // End of Session was sent
+	Quorum     *QuorumSummary  `json:"quorum,omitempty"` // nil without Advanced.Quorum
+	Requests   uint64          `json:"requests"`
+	Answered   uint64          `json:"answered"`
+	Impaired   impair.Counters `json:"-"` // by Advanced.Impair
 }
 
-// QuorumSummary is a QuorumStatus for JSON.
+// QuorumSummary is the progress of Advanced.Quorum.
 type QuorumSummary struct {
 	K             int               `json:"k"`
 	Seq           moldcast.Seq      `json:"quorum_seq"`
@@ -49,22 +53,25 @@ type ArchiveSummary struct {
 
 // Summary returns the state so far.
 func (p *Publisher) Summary() Summary {
-	st := p.Stats()
+	p.mu.Lock()
+	sent, impaired := p.sender.Stats(), p.line.Counters()
 	s := Summary{
-		Session: p.cfg.Sender.Session, Messages: st.Messages, Bytes: st.Bytes, Packets: st.Packets, Heartbeats: st.Heartbeats,
-		Elapsed: st.Publishing.Seconds(), NotSent: st.Dropped + st.Impair.Lost, Ended: st.Ends > 0,
+		Session: p.cfg.Session, NextSeq: uint64(p.sender.Sent()), Ended: sent.Ends > 0,
+		Messages: sent.Messages, Bytes: sent.Bytes, Packets: sent.Packets, Heartbeats: sent.Heartbeats,
+		Elapsed: p.totals.Elapsed, NotSent: p.totals.NotSent + impaired.Lost, Impaired: impaired,
+		Requests: p.totals.Requests, Answered: p.totals.Answered,
 	}
-	_, s.NextSeq = p.Bounds()
-	if p.cfg.Quorum != nil {
-		s.Quorum = p.Quorum().summary()
-		if conn, ok := p.cfg.Acks.(*mcast.Conn); ok {
+	p.mu.Unlock()
+	if p.quorum != nil {
+		s.Quorum = p.quorumStatus().summary()
+		if conn, ok := p.acks.(*mcast.Conn); ok {
 			s.Quorum.KernelDropped = conn.Counters().KernelDropped
 		}
 	}
 	return s
 }
 
-func (q QuorumStatus) summary() *QuorumSummary {
+func (q quorumStatus) summary() *QuorumSummary {
 	s := &QuorumSummary{
 		K: q.K, Seq: q.Seq, Lag: uint64(q.Sent - q.Seq), Complete: q.Complete(),
 		Archives: []ArchiveSummary{}, Acks: map[string]uint64{},

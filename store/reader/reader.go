@@ -1,5 +1,5 @@
 // Package reader lists and reads recordings in your own Go program. It changes no
-// recording, and works beside a capture. Unlike the other packages, its API is stable within version 1.
+// recording, and works beside a capture. Its API is stable within version 1.
 //
 // An archive is a directory or s3://BUCKET/PREFIX.
 package reader

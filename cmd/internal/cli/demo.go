@@ -151,7 +151,6 @@ func runDemo(ctx context.Context, o demoOptions) (_ demoReport, err error) {
 	// A third of the messages leave the ring, so that only the archive has them.
 	d := &demo{demoOptions: o, keys: config.New(), ref: store.Ref{Channel: "demo", Take: 1}, ring: o.Messages * 2 / 3}
 	d.ref.Session, _ = moldcast.ParseSession("DEMO") // The name is valid.
-	d.keys.Defaults.Interface = loopback
 	d.keys.RetransmitListen = "127.0.0.1:0"
 	node.RaiseProcs(3) // Three threads read sockets: multicast, answers and requests.
 	if err = d.record(ctx); err != nil {
@@ -162,23 +161,9 @@ func runDemo(ctx context.Context, o demoOptions) (_ demoReport, err error) {
 	return d.report, err
 }
 
-// join receives a multicast group on a free port.
-func (d *demo) join() (*mcast.Inbox, netip.AddrPort, error) {
-	quiet := slog.New(slog.DiscardHandler) // A smaller buffer needs no warning, because the demo repairs every loss.
-	line := mcast.ListenConfig{Addr: netip.MustParseAddrPort("239.255.0.1:0"), Interface: loopback, RecvBuffer: 32 << 20, Log: quiet}
-	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{line}}, mcast.UDPBackend)
-	if err != nil {
-		return nil, line.Addr, err
-	}
-	return inboxes[0], inboxes[0].Line(0).Addr, nil
-}
-
-// receiver configures a receiver of the whole session.
-func (d *demo) receiver(server netip.AddrPort, interval time.Duration) receiver.Config {
-	return receiver.Config{
-		Servers: []receiver.Server{{Addr: server}}, Log: d.Log,
-		Arbiter: arbiter.Config{From: 1, Heartbeat: interval, Gap: gap.Config{Timeout: demoPatience, Seed: d.Seed}},
-	}
+// demoLine is a multicast group on a free port. A smaller buffer needs no warning, because the demo repairs every loss.
+var demoLine = mcast.ListenConfig{
+	Addr: netip.MustParseAddrPort("239.255.0.1:0"), Interface: loopback, RecvBuffer: 32 << 20, Log: slog.New(slog.DiscardHandler),
 }
 
 // alongside runs send in the background until receive returns.
@@ -204,25 +189,31 @@ func (d *demo) record(ctx context.Context) (err error) {
 		closeErr := archive.Close()
 		err = cmp.Or(err, closeErr)
 	}()
-	inbox, group, err := d.join()
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{demoLine}}, mcast.UDPBackend)
 	if err != nil {
 		return err
 	}
+	inbox := inboxes[0]
 	defer inbox.Close()
-	pub, err := node.OpenPublisher(d.keys, group, publisher.Config{
-		Sender: moldcast.SenderConfig{Session: d.ref.Session, Ring: d.ring, RingBytes: 1 << 30, PacketMessages: 4},
-		Impair: impair.Config{Loss: d.Loss, Duplicate: d.Duplicate, Reorder: d.Reorder, Depth: 4, Seed: d.Seed},
-		Rate:   min(demoRate, float64(d.ring)/demoRingSeconds), Linger: demoPatience, Log: d.Log,
+	group := inbox.Line(0).Addr
+	link := impair.Config{Loss: d.Loss, Duplicate: d.Duplicate, Reorder: d.Reorder, Depth: 4, Seed: d.Seed}
+	pub, err := publisher.Open(publisher.Config{
+		Group: group.String(), Interface: loopback, Session: d.ref.Session.String(), RequestListen: "127.0.0.1:0",
+		Ring: d.ring, PacketMessages: 4, FullPackets: true, Advanced: publisher.Advanced{RingBytes: 1 << 30, Impair: link},
+		Rate: min(demoRate, float64(d.ring)/demoRingSeconds), Linger: demoPatience, Log: d.Log,
 	})
 	if err != nil {
 		return err
 	}
 	defer pub.Close()
-	venue := netip.MustParseAddrPort(pub.Ready.Retransmit)
+	venue := netip.MustParseAddrPort(pub.RequestAddr())
 	line := capture.Line{Addr: group, Senders: []netip.Addr{venue.Addr()}}
 	channel, err := capture.New(capture.Config{
 		Channel: d.ref.Channel, Lines: []capture.Line{line}, UntilEnd: true, EndTimeout: demoPatience,
-		Receiver: d.receiver(venue, moldcast.DefaultHeartbeat),
+		Receiver: receiver.Config{
+			Servers: []receiver.Server{{Addr: venue}}, Log: d.Log,
+			Arbiter: arbiter.Config{From: 1, Gap: gap.Config{Timeout: demoPatience, Seed: d.Seed}},
+		},
 	}, inbox)
 	if err != nil {
 		return err
@@ -230,10 +221,10 @@ func (d *demo) record(ctx context.Context) (err error) {
 	publish := func(ctx context.Context) error { return pub.Run(ctx, itchgen.NewInput(d.Messages, d.Seed)) }
 	return alongside(ctx, publish, func() error {
 		status, err := channel.Run(ctx, archive)
-		r, sent := &d.report, pub.Stats()
-		r.LinkLost = sent.Impair.Lost
-		r.LinkDuplicated = sent.Impair.Duplicated
-		r.LinkReordered = sent.Impair.Reordered
+		r, sent := &d.report, pub.Summary()
+		r.LinkLost = sent.Impaired.Lost
+		r.LinkDuplicated = sent.Impaired.Duplicated
+		r.LinkReordered = sent.Impaired.Reordered
 		r.Published = sent.Messages
 		r.Recovered = status.Repaired
 		r.Stored = status.Messages
@@ -375,21 +366,27 @@ func awaitAnswer(conn *net.UDPConn, r moldcast.Request, buf []byte) (moldcast.Pa
 
 // replay sends the recording to a listener, which repairs its gaps from the archive.
 func (d *demo) replay(ctx context.Context, speed pace.Config) (seconds float64, err error) {
-	inbox, group, err := d.join()
+	want := d.original()
+	in, err := listener.Open(listener.Config{
+		Group: demoLine.Addr.String(), Interface: loopback, RequestServer: d.server.String(), From: 1,
+		GapTimeout: demoPatience, Timeout: demoPatience, Log: d.Log,
+		Advanced: listener.Advanced{
+			OnPiece: want.compare, Line: demoLine, Receiver: receiver.Config{Arbiter: arbiter.Config{Heartbeat: demoHeartbeat}},
+		},
+	})
 	if err != nil {
 		return 0, err
 	}
-	defer inbox.Close()
+	defer in.Close()
+	group := netip.MustParseAddrPort(in.Addr())
 	out, err := mcast.DialInOrder(mcast.SendConfig{Addr: group, Interface: loopback, Log: d.Log})
 	if err != nil {
 		return 0, err
 	}
 	defer out.Close()
-	want := d.original()
 	stream := replay.Stream{Session: d.ref.Session, Sender: out, View: d.view, Range: moldcast.Range{First: 1, Next: want.last + 1}}
-	player, playerErr := replay.New(replay.Config{Streams: []replay.Stream{stream}, Pace: speed, Heartbeat: demoHeartbeat, Linger: demoPatience, Log: d.Log})
-	in, err := listener.New(d.receiver(d.server, demoHeartbeat), inbox, listener.Delivery{Messages: want.compare, Timeout: demoPatience})
-	if err := cmp.Or(playerErr, err); err != nil {
+	player, err := replay.New(replay.Config{Streams: []replay.Stream{stream}, Pace: speed, Heartbeat: demoHeartbeat, Linger: demoPatience, Log: d.Log})
+	if err != nil {
 		return 0, err
 	}
 	play := func(ctx context.Context) error {

@@ -5,14 +5,13 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/listener"
-	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
@@ -20,7 +19,7 @@ import (
 
 type listenCommand struct {
 	*env
-	Group    config.Group      `name:"group" help:"The multicast group."`
+	Group    netip.AddrPort    `name:"group" help:"The multicast group, or a unicast address of this host."`
 	Session  *moldcast.Session `name:"session" help:"Receive only this session. The default is the first that arrives."`
 	Start    string            `name:"start" oneof:"beginning|live" help:"The default is beginning with --recovery, and else live."`
 	FromSeq  moldcast.Seq      `name:"from-seq" help:"Begin with this sequence number."`
@@ -51,10 +50,10 @@ moldtape listen --group 233.54.12.111:26477 --recovery 10.1.2.3:26403 -o day.itc
 	}
 }
 
-// receiver checks the flags, and adds them to the receiver that the keys describe.
-func (c *listenCommand) receiver() (receiver.Config, error) {
-	cfg, err := c.cfg.Receiver()
-	recovers, snapshot := len(cfg.Peers.Addrs) > 0, c.Snapshot != ""
+// listener checks and converts the flags and the keys. The result has no output yet.
+func (c *listenCommand) listener() (cfg listener.Config, _ error) {
+	sources, err := c.cfg.Receiver()
+	recovers, snapshot := len(sources.Peers.Addrs) > 0, c.Snapshot != ""
 	switch {
 	case err != nil:
 		return cfg, err
@@ -64,56 +63,62 @@ func (c *listenCommand) receiver() (receiver.Config, error) {
 		return cfg, usagef("--snapshot: want --recovery ADDR, which serves the snapshot")
 	case snapshot && (!c.Ordered || c.Start == "live"):
 		return cfg, usagef("--snapshot: want ordered delivery, and no --start live")
-	case snapshot && len(cfg.Peers.User) > soup.MaxSnapshotName:
-		return cfg, usagef("--snapshot: the user %q has more than %d characters; want a shorter one in recovery_login", cfg.Peers.User, soup.MaxSnapshotName)
+	case snapshot && len(sources.Peers.User) > soup.MaxSnapshotName:
+		return cfg, usagef("--snapshot: the user %q has more than %d characters; want a shorter one in recovery_login", sources.Peers.User, soup.MaxSnapshotName)
 	}
-	a := &cfg.Arbiter
-	a.From = c.FromSeq
+	gaps := &sources.Arbiter.Gap
+	if recovers {
+		gaps.Patience = max(0, c.cfg.RecoveryBudget-gaps.Timeout)
+	}
+	cfg = listener.Config{
+		Group: c.Group.String(), Interface: c.cfg.Defaults.Interface, From: uint64(c.FromSeq), GapTimeout: gaps.Timeout,
+		Unordered: !c.Ordered, BufferBytes: int(c.cfg.BufferBytes), Count: c.Count, Timeout: c.cfg.EndTimeout, Log: c.log,
+		OnLoss: func(listener.Loss) error { return nil }, // The log and the summary name it.
+		Advanced: listener.Advanced{
+			Receiver: sources, RX: c.cfg.RX, Line: mcast.ListenConfig{RingSize: int(c.cfg.RXRing)}, SkipsProofs: !c.cfg.Strict,
+		},
+	}
 	beginsByDefault := recovers && c.Start == "" && c.FromSeq == 0
 	if snapshot || c.Start == "beginning" || beginsByDefault {
-		a.From = 1
+		cfg.From = 1
 	}
 	if c.Session != nil {
-		a.Sessions = []moldcast.Session{*c.Session}
-	}
-	if recovers {
-		a.Gap.Patience = max(0, c.cfg.RecoveryBudget-a.Gap.Timeout)
+		cfg.Session = c.Session.String()
 	}
 	return cfg, nil
 }
 
 func (c *listenCommand) run(ctx context.Context, _ []string) error {
-	cfg, err := c.receiver()
+	cfg, err := c.listener()
 	if err != nil {
 		return err
 	}
-	cfg.Log = c.log
-	line := mcast.ListenConfig{Addr: c.Group.AddrPort, Interface: c.cfg.Defaults.Interface, RingSize: int(c.cfg.RXRing), Log: c.log}
-	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{line}}, c.cfg.Backend())
-	if err != nil {
-		return fmt.Errorf("group %v: %w", c.Group, err)
-	}
-	defer inboxes[0].Close()
-	out, err := c.openOutput()
+	out, err := c.connectOutput(&cfg)
 	if err != nil {
 		return err
 	}
-	l, err := listener.New(cfg, inboxes[0], out.Delivery)
-	if err == nil {
-		channel := node.ReadyChannel{Channel: "default", Lines: []string{inboxes[0].Line(0).Addr.String()}}
-		err = c.printReadyOn(out.events, node.Ready{Channels: []node.ReadyChannel{channel}})
-	}
+	l, err := listener.Open(cfg)
 	if err != nil {
+		return err
+	}
+	defer l.Close()
+	if err := c.openOutput(out); err != nil {
+		return err
+	}
+	channel := node.ReadyChannel{Channel: "default", Lines: []string{l.Addr()}}
+	if err := c.printReadyOn(out.events, node.Ready{Channels: []node.ReadyChannel{channel}}); err != nil {
 		out.close()
 		return err
 	}
 	node.RaiseProcs(2) // The line and the answers each have a reader.
 	runErr := l.Run(ctx)
+	if runErr == ctx.Err() || runErr == listener.ErrUnverified {
+		runErr = nil // A signal is an ordinary stop, and only --strict fails after a doubt.
+	}
 	closeErr := out.close()
-	err = cmp.Or(runErr, closeErr)
 	s := l.Summary()
 	printErr := c.printEventOn(out.events, s, func(w io.Writer) { printListened(w, s) })
-	if err := cmp.Or(err, printErr); err != nil {
+	if err := cmp.Or(runErr, closeErr, printErr); err != nil {
 		return err
 	}
 	if c.cfg.Strict && s.Lost > 0 {
@@ -127,17 +132,17 @@ func (c *listenCommand) run(ctx context.Context, _ []string) error {
 
 // listenOutput is where the messages, the snapshot and the events of listen go.
 type listenOutput struct {
-	listener.Delivery
+	messages *capfile.MessageWriter
 	events   io.Writer
 	file     *os.File // nil unless --output names a file
 	snapshot capfile.SnapshotFile
 }
 
-func (c *listenCommand) openOutput() (_ *listenOutput, err error) {
-	o := &listenOutput{events: c.stdout, Delivery: listener.Delivery{
-		Unordered: !c.Ordered, Count: c.Count, Timeout: c.cfg.EndTimeout, Proves: c.cfg.Strict,
-		BufferBytes: int(c.cfg.BufferBytes),
-	}}
+// connectOutput makes cfg write to an output. That is opened later, so that a wrong group overwrites no file.
+func (c *listenCommand) connectOutput(cfg *listener.Config) (*listenOutput, error) {
+	o := &listenOutput{events: c.stdout}
+	cfg.Advanced.OnPiece = func(p moldcast.Piece) error { return o.messages.Write(p) }
+	cfg.Flush = func() error { return o.messages.Flush() }
 	if c.Snapshot != "" {
 		o.snapshot = capfile.SnapshotFile{Name: c.Snapshot, MaxSeq: c.FromSeq, MaxBytes: uint64(c.cfg.SnapshotBytes)}
 		o.snapshot.Stored = func(seq moldcast.Seq, size uint64) error {
@@ -147,8 +152,12 @@ func (c *listenCommand) openOutput() (_ *listenOutput, err error) {
 		if err := o.snapshot.Check(); err != nil {
 			return nil, usagef("--snapshot: %v", err)
 		}
-		o.Snapshot = &o.snapshot
+		cfg.Advanced.Snapshot = &o.snapshot
 	}
+	return o, nil
+}
+
+func (c *listenCommand) openOutput(o *listenOutput) (err error) {
 	data := io.Discard
 	switch c.Output {
 	case "":
@@ -160,21 +169,20 @@ func (c *listenCommand) openOutput() (_ *listenOutput, err error) {
 		// The file has its name from the start, so that another program can follow it.
 		o.file, err = os.Create(c.Output)
 		if err != nil {
-			return nil, fmt.Errorf("--output: %w", err)
+			return fmt.Errorf("--output: %w", err)
 		}
 		data = o.file
 	}
-	messages, err := capfile.NewMessageWriter(data, capfile.Format(c.Format))
-	o.Messages, o.Flush = messages.Write, messages.Flush
-	return o, err
+	o.messages, err = capfile.NewMessageWriter(data, capfile.Format(c.Format))
+	return err
 }
 
 func (o *listenOutput) close() error {
 	o.snapshot.Discard()
 	if o.file == nil {
-		return o.Flush()
+		return o.messages.Flush()
 	}
-	flushErr := o.Flush()
+	flushErr := o.messages.Flush()
 	closeErr := o.file.Close()
 	return cmp.Or(flushErr, closeErr)
 }

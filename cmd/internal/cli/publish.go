@@ -5,13 +5,15 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/netip"
 	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
+	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
@@ -22,7 +24,7 @@ type publishCommand struct {
 	Input          string           `name:"input" arg:"FILE" help:"Publish this BinaryFILE, also .gz or .zst; - is stdin."`
 	Generate       *int             `name:"generate" range:"0.." help:"Publish this many synthetic ITCH 5.0 messages."`
 	Seed           uint64           `name:"seed" default:"1" help:"The same seed generates the same messages."`
-	Group          config.Group     `name:"group" help:"The multicast group."`
+	Group          netip.AddrPort   `name:"group" help:"The multicast group, or a unicast receiver."`
 	Session        moldcast.Session `name:"session" default:"DEMO" help:"The name of the session."`
 	Rate           float64          `name:"rate" range:"0..1e9" help:"Messages per second. The default is no limit."`
 	PacketMessages int              `name:"packet-messages" range:"0..65534" help:"The most messages per packet. The default is as many as fit."`
@@ -69,13 +71,35 @@ func (c *publishCommand) check() error {
 	return nil
 }
 
+// publisher converts the flags and the keys.
+func (c *publishCommand) publisher() (_ publisher.Config, err error) {
+	keys := c.cfg
+	acks := quorum.Config{K: keys.Quorum, Allow: keys.AckAllow}
+	if len(acks.Allow) == 0 {
+		acks.Allow = admit.DefaultAllow()
+	}
+	if acks.K > 0 {
+		acks.Key, err = keys.ReadAckKey()
+	}
+	return publisher.Config{
+		Group: c.Group.String(), Interface: keys.Defaults.Interface, TTL: keys.TTL, Session: c.Session.String(),
+		RequestListen: string(keys.RetransmitListen.Address()), Allow: keys.Allow, Ring: c.Ring,
+		Rate: c.Rate, MTU: keys.MTU, PacketMessages: c.PacketMessages, FullPackets: true,
+		Heartbeat: keys.Defaults.HeartbeatInterval, Linger: cmp.Or(c.Linger, -1), Log: c.log,
+		Advanced: publisher.Advanced{
+			Rates: keys.Admission(), Impair: c.Impair,
+			Quorum: acks, AckListen: string(keys.AckListen), Gate: keys.Gate, GateTimeout: keys.GateTimeout,
+		},
+	}, err
+}
+
 func (c *publishCommand) run(ctx context.Context, _ []string) error {
 	if err := c.check(); err != nil {
 		return err
 	}
-	cfg := publisher.Config{
-		Sender: moldcast.SenderConfig{Session: c.Session, Ring: c.Ring, PacketMessages: c.PacketMessages},
-		Impair: c.Impair, Rate: c.Rate, Linger: c.Linger, Log: c.log,
+	cfg, err := c.publisher()
+	if err != nil {
+		return err
 	}
 	var input publisher.Input
 	if c.Generate != nil {
@@ -87,22 +111,24 @@ func (c *publishCommand) run(ctx context.Context, _ []string) error {
 		}
 		defer file.Close()
 		input = file
-		cfg.Live = file.Live
+		cfg.FullPackets = !file.Live
 	}
-	p, err := node.OpenPublisher(c.cfg, c.Group.AddrPort, cfg)
+	p, err := publisher.Open(cfg)
 	if err != nil {
 		return err
 	}
-	if p.Ready.Retransmit != "" || p.Ready.Ack != "" {
-		if err := c.printReady(p.Ready); err != nil {
-			p.Close()
+	defer p.Close()
+	if ready := (node.Ready{Retransmit: p.RequestAddr(), Ack: p.AckAddr()}); ready.Retransmit != "" || ready.Ack != "" {
+		node.RaiseProcs(2) // The requests and the acknowledgements each have a reader.
+		if err := c.printReady(ready); err != nil {
 			return err
 		}
 	}
 	endProgress := term.StatusLine(c.stderr, func() string { return publishProgress(p.Summary()) })
-	runErr := p.Run(ctx, input)
-	closeErr := p.Close()
-	err = cmp.Or(runErr, closeErr)
+	err = p.Run(ctx, input)
+	if err == ctx.Err() {
+		err = nil // A signal is the usual way to end a live input.
+	}
 	endProgress()
 	s := p.Summary()
 	if err == nil && s.Quorum != nil && s.Quorum.Lag > 0 {
@@ -112,7 +138,7 @@ func (c *publishCommand) run(ctx context.Context, _ []string) error {
 	return cmp.Or(err, printErr)
 }
 
-func publishProgress(s node.Published) string {
+func publishProgress(s publisher.Summary) string {
 	line := "published " + term.Count(s.Messages, "message")
 	if s.Quorum != nil {
 		line += "; " + describeQuorum(s.Quorum)
@@ -128,7 +154,7 @@ func describeQuorum(q *publisher.QuorumSummary) string {
 		q.Complete, term.Count(len(q.Archives), "archive"), q.K, term.Count(q.Lag, "message"))
 }
 
-func printPublished(w io.Writer, s node.Published) {
+func printPublished(w io.Writer, s publisher.Summary) {
 	t := term.NewTable(w)
 	t.Rowf("published", "%s of %v in %v", term.Count(s.Messages, "message"), s.Session, term.Seconds(s.Elapsed))
 	t.Rowf("packets", "%s, of which %s were not sent", term.Comma(s.Packets), term.Comma(s.NotSent))

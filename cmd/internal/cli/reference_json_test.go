@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/listener"
+	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/books"
@@ -65,7 +66,7 @@ var jsonOutputs = []struct {
 	{"hold, release", holdResult{}},
 	{"prune", retention.Report{}},
 	{"snapshot", snapshotResult{}},
-	{"publish", node.Published{}},
+	{"publish", publisher.Summary{}},
 	{"listen", listener.Summary{}},
 	{"demo", demoReport{}},
 	{"bench", bench.Report{}},

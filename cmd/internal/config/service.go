@@ -84,7 +84,7 @@ func (g *SnapshotGroups) UnmarshalText(text []byte) error {
 		if !ok {
 			return errors.New("want GROUP:PORT[,definitions=GROUP:PORT] with IPv4 multicast groups, such as 239.255.0.8:26408")
 		}
-		*groups[i] = group.AddrPort
+		*groups[i] = group
 	}
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -33,8 +34,6 @@ type (
 	Peer string
 	// Unicast is the HOST:PORT of a UDP server with an IPv4 address.
 	Unicast string
-	// Group is an IPv4 multicast group with a port.
-	Group struct{ netip.AddrPort }
 	// Offset is a duration that may be negative.
 	Offset struct{ time.Duration }
 	// Zone is the name of a time zone. The empty name means the system's.
@@ -88,13 +87,12 @@ func init() {
 	addKind("ADDR", "the unicast HOST:PORT of an IPv4 server", ParseUnicast)
 	kinds[reflect.TypeFor[Server]()] = kind{"ADDR", func(s string) (any, error) { return ParseServer(s) }}
 	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR]...[,tap][,standby], such as 239.255.0.1:26400", parseLine)
-	addKind("G:P", "an IPv4 multicast group and port, such as 239.255.0.1:26400", parseGroup)
 	addKind("G:P", "an address and port, such as 239.255.0.1:26400", func(s string) (netip.AddrPort, bool) { return succeeded(netip.ParseAddrPort(s)) })
 }
 
-func parseGroup(s string) (Group, bool) {
+func parseGroup(s string) (netip.AddrPort, bool) {
 	a, err := netip.ParseAddrPort(s)
-	return Group{a}, err == nil && a.Addr().Is4() && a.Addr().IsMulticast()
+	return a, err == nil && a.Addr().Is4() && a.Addr().IsMulticast()
 }
 
 func parseNumber(s string) (float64, bool) {
@@ -227,27 +225,10 @@ func (z Zone) CheckDefault() error {
 }
 
 // ResolveUDP looks up the IPv4 address to listen on.
-func (a Address) ResolveUDP() (netip.AddrPort, error) {
-	udp, err := net.ResolveUDPAddr("udp4", string(a))
-	if err != nil {
-		return netip.AddrPort{}, fmt.Errorf("the host has no IPv4 address: %w", err)
-	}
-	ip, ok := netip.AddrFromSlice(udp.IP.To4())
-	if !ok {
-		ip = netip.IPv4Unspecified()
-	}
-	return netip.AddrPortFrom(ip, uint16(udp.Port)), nil
-}
+func (a Address) ResolveUDP() (netip.AddrPort, error) { return mcast.ResolveLocal(string(a)) }
 
-// Resolve looks up the IPv4 address to send to. The host 0.0.0.0 becomes
-// 127.0.0.1, because the answers of this host come from there.
-func (u Unicast) Resolve() (netip.AddrPort, error) {
-	a, err := Address(u).ResolveUDP()
-	if a.Addr().IsUnspecified() {
-		a = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), a.Port())
-	}
-	return a, err
-}
+// Resolve looks up the IPv4 address to send to.
+func (u Unicast) Resolve() (netip.AddrPort, error) { return mcast.ResolveRemote(string(u)) }
 
 // Since is a point in the past: a time, or a duration before now.
 type Since struct {

@@ -220,11 +220,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 	fullTimeout := now.Add(s.cfg.Timeout)
 	p.deadline = cmp.Or(p.deadline, fullTimeout)
 	if len(s.sources) == 0 {
-		p.due = p.deadline
-		if now >= p.deadline {
-			s.becomeLost(p)
-			p.due = moldcast.Never
-		}
+		s.awaitLines(now, p)
 		return
 	}
 	nowhere := bits.OnesCount64(p.lacking) == len(s.sources)
@@ -244,6 +240,18 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 	p.due = p.sent.Add(wait - time.Duration(s.random.Int64N(int64(wait/4)+1)))
 	if p.deadline > now {
 		p.due = min(p.due, p.deadline)
+	}
+}
+
+// awaitLines lets p rest while only a line can deliver it.
+func (s *Schedule) awaitLines(now moldcast.Instant, p *part) {
+	p.due = min(p.deadline, now.Add(cmp.Or(s.cfg.LineTimeout, s.cfg.Timeout)))
+	if !s.owner.OnItsWay(p.Range) {
+		p.deadline = p.due
+	}
+	if now >= p.deadline {
+		s.becomeLost(p)
+		p.due = moldcast.Never
 	}
 }
 

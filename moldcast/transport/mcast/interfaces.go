@@ -124,3 +124,35 @@ func running(ifi *net.Interface) bool {
 	const both = net.FlagUp | net.FlagRunning
 	return ifi.Flags&both == both
 }
+
+// ResolveLocal looks up the IPv4 address to listen on.
+func ResolveLocal(hostPort string) (netip.AddrPort, error) {
+	udp, err := net.ResolveUDPAddr("udp4", hostPort)
+	if err != nil {
+		return netip.AddrPort{}, fmt.Errorf("the host has no IPv4 address: %w", err)
+	}
+	ip, ok := netip.AddrFromSlice(udp.IP.To4())
+	if !ok {
+		ip = netip.IPv4Unspecified()
+	}
+	return netip.AddrPortFrom(ip, uint16(udp.Port)), nil
+}
+
+// ResolveRemote looks up the IPv4 address to send to. The host 0.0.0.0 becomes
+// 127.0.0.1, because the answers of this host come from there.
+func ResolveRemote(hostPort string) (netip.AddrPort, error) {
+	a, err := ResolveLocal(hostPort)
+	if a.Addr().IsUnspecified() {
+		a = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), a.Port())
+	}
+	return a, err
+}
+
+// ParseGroup reads the numeric address of a line, which may also be unicast.
+func ParseGroup(text string) (netip.AddrPort, error) {
+	addr, err := netip.ParseAddrPort(text)
+	if err != nil {
+		return addr, fmt.Errorf("group %q: want an IPv4 %w and a port, such as 239.255.0.1:26400", text, ErrAddress)
+	}
+	return addr, nil
+}

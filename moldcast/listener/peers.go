@@ -23,13 +23,13 @@ import (
 
 const (
 	snapshotTries = 20
-	peerLine      = 1 // A Listener treats the position of a peer like heartbeats of this line.
+	peerLine      = 2 // A Listener treats the position of a peer like heartbeats of this line.
 	lastSeq       = moldcast.Seq(math.MaxInt64)
 )
 
 // Snapshot receives an application's state after all messages below a sequence.
 // Its methods run on another goroutine than Run, before any delivery. Their
-// errors end the Listener.
+// errors end the Listener. It is a part of [Advanced].
 type Snapshot interface {
 	// Latest is the highest acceptable sequence. 0 selects the newest snapshot.
 	Latest() moldcast.Seq
@@ -52,8 +52,8 @@ func (l *Listener) usePeers(ctx context.Context) {
 	pause := receiver.MinReconnect
 	for turn := 0; mcast.Sleep(ctx, pause) == nil; turn++ {
 		var silent, needsSnapshot bool
-		running := l.Do(ctx, func() {
-			silent = l.session != nil && l.silent(l.cfg.Clock.Now())
+		running := l.receiver.Do(ctx, func() {
+			silent = l.session != nil && l.silent(l.clock.Now())
 			needsSnapshot = l.take != nil && l.take.paused
 		})
 		if !running {
@@ -62,9 +62,9 @@ func (l *Listener) usePeers(ctx context.Context) {
 		pause = receiver.MinReconnect
 		switch {
 		case needsSnapshot:
-			l.join(ctx)
+			l.startFromSnapshot(ctx)
 		case silent:
-			addr := l.cfg.Peers.Addrs[turn%len(l.cfg.Peers.Addrs)]
+			addr := l.sources.Peers.Addrs[turn%len(l.sources.Peers.Addrs)]
 			if err := l.follow(ctx, addr); err != nil && ctx.Err() == nil {
 				warn.Do(func() { l.cfg.Log.Warn("the line is silent, and a recovery stream fails", "peer", addr, "err", err) })
 			}
@@ -77,7 +77,7 @@ func (l *Listener) usePeers(ctx context.Context) {
 // requests the messages like any others.
 func (l *Listener) follow(ctx context.Context, addr string) error {
 	session := *l.session
-	conn, err := l.cfg.Connect(ctx, addr, l.cfg.Peers.Login(session, lastSeq))
+	conn, err := l.sources.Connect(ctx, addr, l.sources.Peers.Login(session, lastSeq))
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (l *Listener) follow(ctx context.Context, addr string) error {
 		} else if err != nil {
 			return err
 		}
-		p := merge.Packet{Line: peerLine, Stamp: l.cfg.Clock.Wall()}
+		p := merge.Packet{Line: peerLine, Stamp: l.clock.Wall()}
 		p.Session = session
 		p.First = max(conn.Next(), e.Range.Next)
 		p.Kind = moldcast.Heartbeat
@@ -98,22 +98,22 @@ func (l *Listener) follow(ctx context.Context, addr string) error {
 		}
 		offer := func() {
 			// The second packet confirms a long jump.
-			l.Arbiter.Offer(l.cfg.Clock.Now(), &p)
-			l.Arbiter.Offer(l.cfg.Clock.Now(), &p)
-			more = l.silent(l.cfg.Clock.Now()) && (l.take == nil || !l.take.paused)
+			l.receiver.Arbiter.Offer(l.clock.Now(), &p)
+			l.receiver.Arbiter.Offer(l.clock.Now(), &p)
+			more = l.silent(l.clock.Now()) && (l.take == nil || !l.take.paused)
 		}
-		if !l.Do(ctx, offer) {
+		if !l.receiver.Do(ctx, offer) {
 			break
 		}
 	}
 	return nil
 }
 
-// join fetches a snapshot while the live stream is buffered, and then starts the
+// startFromSnapshot fetches a snapshot while the live stream is buffered, and then starts the
 // delivery. If no recovery server has a snapshot, it starts without one.
-func (l *Listener) join(ctx context.Context) {
+func (l *Listener) startFromSnapshot(ctx context.Context) {
 	log := l.cfg.Log
-	addrs := slices.Clone(l.cfg.Peers.Addrs)
+	addrs := slices.Clone(l.sources.Peers.Addrs)
 	log.Info("recovering: the live stream is buffered until a snapshot has arrived")
 	var seq moldcast.Seq
 	var err error
@@ -137,8 +137,8 @@ func (l *Listener) join(ctx context.Context) {
 	if seq == 0 && err == nil {
 		log.Warn("no recovery server has a snapshot; delivery begins without one")
 	}
-	l.Do(ctx, func() {
-		l.err = cmp.Or(l.err, err)
+	l.receiver.Do(ctx, func() {
+		l.fail(err)
 		l.beginAfterSnapshot(seq)
 	})
 }
@@ -146,12 +146,13 @@ func (l *Listener) join(ctx context.Context) {
 // beginAfterSnapshot starts the delivery at seq, which is 0 without a snapshot.
 func (l *Listener) beginAfterSnapshot(seq moldcast.Seq) {
 	d := l.take
-	l.SnapshotSeq = seq
-	wanted := l.delivery.Snapshot.Latest()
+	l.totals.SnapshotSeq = uint64(seq)
+	wanted := l.cfg.Advanced.Snapshot.Latest()
 	d.first = cmp.Or(seq, wanted, 1)
+	d.passed = d.first
 	d.paused = false
 	if d.first < d.next {
-		l.err = cmp.Or(l.err, errors.New("the recovery servers no longer have a snapshot"))
+		l.fail(errors.New("the recovery servers no longer have a snapshot"))
 	}
 	d.advance(moldcast.Range{Next: d.first})
 	l.forgetDelivered()
@@ -163,10 +164,10 @@ func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast
 	if l.contradicts(ctx, addr) {
 		return 0, errors.New("the recovery server holds other messages than the live stream"), nil
 	}
-	snapshot := l.delivery.Snapshot
-	login := l.cfg.Peers.Login(*l.session, snapshot.Latest())
+	snapshot := l.cfg.Advanced.Snapshot
+	login := l.sources.Peers.Login(*l.session, snapshot.Latest())
 	login.User = soup.SnapshotLogin(login.User)
-	conn, failed := l.cfg.Connect(ctx, addr, login)
+	conn, failed := l.sources.Connect(ctx, addr, login)
 	if failed != nil {
 		return 0, failed, nil
 	}
@@ -186,9 +187,9 @@ func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast
 		case e.Kind == soup.SnapshotDone && l.connects(ctx, conn, seq):
 			return seq, nil, snapshot.Done()
 		case e.Kind == soup.SnapshotDone:
-			l.Do(ctx, func() {
+			l.receiver.Do(ctx, func() {
 				// Other sources may repair what follows the snapshot until the next try.
-				l.SnapshotRestarts++
+				l.totals.SnapshotRestarts++
 				l.take.next = max(l.take.next, seq)
 				l.forgetDelivered()
 			})
@@ -201,10 +202,10 @@ func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast
 // contradicts reports whether a peer holds another take than the live stream.
 func (l *Listener) contradicts(ctx context.Context, addr string) bool {
 	var live moldcast.Piece
-	if !l.Do(ctx, func() { live, _ = l.take.buffer.Min() }) || live.First == 0 {
+	if !l.receiver.Do(ctx, func() { live, _ = l.take.buffer.Min() }) || live.First == 0 {
 		return false
 	}
-	conn, err := l.cfg.Connect(ctx, addr, l.cfg.Peers.Login(*l.session, live.First))
+	conn, err := l.sources.Connect(ctx, addr, l.sources.Peers.Login(*l.session, live.First))
 	if err != nil {
 		return false
 	}
@@ -222,7 +223,7 @@ func (l *Listener) contradicts(ctx context.Context, addr string) bool {
 // the peer, or was not sent yet.
 func (l *Listener) connects(ctx context.Context, conn *receiver.Connection, seq moldcast.Seq) bool {
 	var buffered, forgotten bool
-	running := l.Do(ctx, func() {
+	running := l.receiver.Do(ctx, func() {
 		buffered = l.take.buffered(seq)
 		forgotten = seq < l.take.next
 	})

@@ -1,0 +1,292 @@
+package listener
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/google/btree"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/support/measure"
+)
+
+const (
+	recentBytes = 4 << 20 // of each ring that duplicates are compared with
+	pieceCost   = 96      // bytes of memory of a buffered piece beside its messages
+)
+
+// sink keeps the methods of arbiter.Sink out of the API.
+type sink struct{ *Listener }
+
+// Load implements arbiter.Sink.
+func (l sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
+	if l.session != nil && *l.session != id.Session {
+		return nil, arbiter.ErrUnwanted
+	}
+	return nil, nil
+}
+
+// Create implements arbiter.Sink. A later take delivers nothing. It exists so
+// that the arbiter can distinguish a restart from a few stray packets.
+func (l sink) Create(id arbiter.ID, _ string) (merge.TakeWriter, error) {
+	if l.session == nil {
+		l.session = &id.Session
+	} else if *l.session != id.Session {
+		return nil, arbiter.ErrUnwanted
+	}
+	d := &delivered{
+		listener: l.Listener, paused: l.take != nil || l.cfg.Advanced.Snapshot != nil,
+		newest: moldcast.NewRing(recentBytes), repaired: moldcast.NewRing(recentBytes),
+		buffer: btree.NewG(16, func(a, b moldcast.Piece) bool { return a.First < b.First }),
+	}
+	if l.take == nil {
+		l.take = d
+	}
+	return d, nil
+}
+
+// delivered is the recording of a Listener.
+type delivered struct {
+	listener *Listener
+
+	// Sources of repairs are checked with the highest message. A long repair must
+	// not displace it, so the messages below head have their own ring.
+	newest, repaired *moldcast.Ring
+	head             moldcast.Seq
+
+	first, next, end moldcast.Seq // nothing below next is wanted any more; next is 0 until that is known
+	passed           moldcast.Seq // In order, the application has each message below it, or its loss.
+	done             moldcast.Set // is delivered, buffered or lost
+	paused           bool         // until the snapshot has arrived
+
+	buffer *btree.BTreeG[moldcast.Piece]
+	bytes  int // in the buffer
+}
+
+var errBufferFull = errors.New("the buffer is full")
+
+func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
+	if d != d.listener.take {
+		d.remember(p)
+		return 0, nil
+	}
+	if p.First < d.first && d.isEmpty() { // The heartbeats of a stale sender may have come first.
+		d.done.Clear()
+		d.startAt(p.First)
+	}
+	if !d.immediate(p.First) && d.full() {
+		return 0, errBufferFull
+	}
+	for p.Msgs.Len() > 0 {
+		part, done := d.done.Cut(p.Range())
+		piece := p
+		piece.Msgs, p.Msgs = p.Msgs.Split(int(part.Len()))
+		p.First = part.Next
+		if done {
+			continue
+		}
+		stored += piece.Msgs.Len()
+		d.remember(piece)
+		if d.immediate(piece.First) {
+			d.deliver(piece)
+		} else {
+			piece.Msgs = piece.Msgs.Clone()
+			d.buffer.ReplaceOrInsert(piece)
+			d.count(piece, 1)
+		}
+		d.advance(part)
+	}
+	return stored, nil
+}
+
+// isEmpty reports whether no message has arrived or is lost.
+func (d *delivered) isEmpty() bool { return d.head == 0 && d.next == d.first }
+
+func (d *delivered) remember(p moldcast.Piece) {
+	if next := p.Range().Next; next > d.head {
+		d.head = next
+		d.newest.Add(p)
+	} else {
+		d.repaired.Add(p)
+	}
+}
+
+func (d *delivered) immediate(q moldcast.Seq) bool {
+	return !d.paused && (q <= d.next || d.listener.cfg.Unordered)
+}
+
+func (d *delivered) buffered(q moldcast.Seq) (found bool) {
+	d.buffer.DescendLessOrEqual(moldcast.Piece{First: q}, func(p moldcast.Piece) bool {
+		found = p.Range().Contains(q)
+		return false
+	})
+	return found
+}
+
+func (d *delivered) full() bool {
+	return d.bytes >= d.listener.cfg.BufferBytes
+}
+
+func (d *delivered) count(p moldcast.Piece, sign int) {
+	d.bytes += sign * (pieceCost + len(p.Msgs.Framed()))
+}
+
+func (d *delivered) deliver(p moldcast.Piece) {
+	next := p.Range().Next
+	if next <= d.first {
+		return
+	}
+	if p.First < d.first {
+		p.Cut(int(d.first - p.First))
+	}
+	d.skipTo(p.First)
+	d.passed = next
+	if l := d.listener; l.err == nil {
+		l.err = l.pass(p)
+	}
+}
+
+// skipTo reports each number that an ordered delivery passes over, whatever the reason is.
+func (d *delivered) skipTo(q moldcast.Seq) {
+	if q > d.passed && !d.listener.cfg.Unordered {
+		d.listener.reportLoss(moldcast.Range{First: d.passed, Next: q})
+		d.passed = q
+	}
+}
+
+func (l *Listener) reportLoss(r moldcast.Range) {
+	if l.err != nil {
+		return
+	}
+	l.totals.Lost += r.Len()
+	l.lossWarning.Do(func() { l.cfg.Log.Warn("messages are lost", "range", r, "messages", r.Len()) })
+	loss := Loss{First: uint64(r.First), Last: uint64(r.Next - 1)}
+	if l.cfg.OnLoss == nil {
+		l.err = loss
+		return
+	}
+	l.err = l.cfg.OnLoss(loss)
+}
+
+// pass hands p to the application. It returns receiver.ErrDone after Config.Count.
+func (l *Listener) pass(p moldcast.Piece) (done error) {
+	if left := l.cfg.Count - l.totals.Delivered; l.cfg.Count > 0 && left <= uint64(p.Msgs.Len()) {
+		p.Msgs, _ = p.Msgs.Split(int(left))
+		done = receiver.ErrDone
+	}
+	if onPiece := l.cfg.Advanced.OnPiece; onPiece != nil {
+		if err := onPiece(p); err != nil {
+			return err
+		}
+		l.totals.Delivered += uint64(p.Msgs.Len())
+		return done
+	}
+	arrival := p.Arrival.Time()
+	for seq := uint64(p.First); p.Msgs.Len() > 0; seq++ {
+		if err := l.cfg.OnMessage(Message{Seq: seq, Arrival: arrival, Data: slices.Clip(p.Msgs.Next())}); err != nil {
+			return err
+		}
+		l.totals.Delivered++
+	}
+	return done
+}
+
+// advance marks r as done, and delivers the buffered messages that follow.
+func (d *delivered) advance(r moldcast.Range) {
+	d.done.Add(r)
+	if d.paused {
+		return
+	}
+	d.next = d.done.Ranges()[0].Next
+	for p, ok := d.buffer.Min(); ok && p.First < d.next; p, ok = d.buffer.Min() {
+		d.buffer.DeleteMin()
+		d.count(p, -1)
+		d.deliver(p)
+	}
+	d.skipTo(d.next)
+}
+
+func (d *delivered) Start(first moldcast.Seq) {
+	if first > d.first {
+		d.startAt(first)
+	}
+}
+
+func (d *delivered) startAt(first moldcast.Seq) {
+	d.first = first
+	d.passed = first
+	d.advance(moldcast.Range{Next: first})
+}
+
+func (d *delivered) Room(first moldcast.Seq) bool {
+	return d.next != 0 && (d.immediate(first) || !d.full())
+}
+
+func (d *delivered) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
+	same, different = d.newest.Compare(first, m)
+	if same+different < m.Len() {
+		moreSame, moreDifferent := d.repaired.Compare(first, m)
+		return min(same+moreSame, m.Len()), different + moreDifferent
+	}
+	return same, different
+}
+
+func (d *delivered) Compare(first moldcast.Seq, m moldcast.Messages) merge.Match {
+	return merge.MatchOf(d.CompareRecent(first, m))
+}
+
+func (d *delivered) AddControl(m moldcast.ControlPacket) {
+	if m.Kind == moldcast.End {
+		d.end = m.Next
+	}
+}
+
+func (d *delivered) Withdraw() { d.end = 0 }
+
+func (d *delivered) Lose(r moldcast.Range, _ moldcast.HoleReason) {
+	if d.listener.cfg.Unordered && !d.paused {
+		for _, missing := range d.done.Missing(r) {
+			d.listener.reportLoss(missing)
+		}
+	}
+	d.advance(r)
+}
+
+func (d *delivered) OpenDiscontinuity(discontinuity moldcast.Doubt) {
+	if discontinuity.Reason != moldcast.Source { // Each long repair has such a discontinuity for a moment.
+		d.listener.cfg.Log.Warn("the sender may have restarted within these messages; a request server can rule that out", "messages", discontinuity)
+	}
+	d.countDoubt(1)
+}
+
+func (d *delivered) EndDiscontinuity(moldcast.Doubt) { d.countDoubt(-1) }
+
+func (d *delivered) countDoubt(sign int) {
+	if d == d.listener.take {
+		d.listener.totals.Doubts += sign
+	}
+}
+
+// A listener does not continue after a restart, so it needs no history.
+func (*delivered) AddSender(netip.Addr)                    {}
+func (*delivered) AddStaleSender(moldcast.StaleSender)     {}
+func (*delivered) AddSeqRegression(moldcast.SeqRegression) {}
+func (*delivered) AddLineStats(measure.Second)             {}
+func (*delivered) Refuse(*merge.Packet)                    {}
+
+func (d *delivered) SetCurrent(current bool) {
+	if l := d.listener; !current && d == l.take && (d.end == 0 || d.next < d.end) {
+		l.fail(fmt.Errorf("the sender restarted session %v; the delivery has ended before message %d", *l.session, d.next))
+	}
+}
+
+// Close gives up the open gaps, so that the buffered messages are delivered.
+func (d *delivered) Close(t, _ *merge.Take) {
+	d.Lose(moldcast.Range{Next: cmp.Or(d.end, t.HighWaterMark)}, moldcast.Unrecoverable)
+}

@@ -1,0 +1,64 @@
+package publisher
+
+import (
+	"golang.org/x/time/rate"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+)
+
+// answerRequests answers from the ring until the socket is closed. A request that it
+// cannot or may not answer gets no reply, because MoldUDP64 has none for that.
+func (p *Publisher) answerRequests() {
+	limits := p.cfg.Advanced.Rates
+	limits.Allow = p.cfg.Allow
+	admitter := admit.New(limits)
+	warning := rate.Sometimes{Interval: warnEvery}
+	var in, out [mcast.BatchSize]mcast.Datagram
+	for {
+		n, err := p.requests.ReadBatch(in[:])
+		if err != nil {
+			return
+		}
+		now, answers := p.clock.Now(), 0
+		for _, d := range in[:n] {
+			r, err := moldcast.ParseRequest(d.Data)
+			if err != nil {
+				continue
+			}
+			switch verdict, answer := admitter.Admit(now, d.Src), &out[answers]; {
+			case verdict == admit.NotAllowed:
+				warning.Do(func() {
+					p.cfg.Log.Warn("a request from outside the allowed networks is not answered", "from", d.Src,
+						"help", "to answer this client, add its network to the key allow")
+				})
+			case verdict == admit.Admitted && p.answer(answer, r):
+				answer.Dst = d.Src
+				answer.Local = d.Local
+				admitter.Answered(now, d.Src.Addr(), len(answer.Data))
+				answers++
+			}
+		}
+		sent, _ := p.requests.WriteBatch(out[:answers]) // The client repeats a request whose answer is lost.
+		p.locked(func() {
+			p.totals.Requests += uint64(n)
+			p.totals.Answered += uint64(sent)
+		})
+	}
+}
+
+// answer puts the packet for r into out. It returns false if the ring lacks the first message.
+func (p *Publisher) answer(out *mcast.Datagram, r moldcast.Request) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	cfg := p.sender.Config()
+	if r.Session != cfg.Session {
+		return false
+	}
+	header := moldcast.AppendHeader(out.Data[:0], r.Session, r.First, 0)
+	packet, n := p.sender.Append(header, r.First, int(r.Count), moldcast.PayloadSize(cfg.MTU)-len(header))
+	moldcast.AppendHeader(packet[:0], r.Session, r.First, uint16(n))
+	out.Data = packet
+	return n > 0
+}
