@@ -199,7 +199,7 @@ func (s *session) closable(t *merge.Take) bool {
 func (s *session) idle(t *merge.Take) bool {
 	now := s.arbiter.channel.Now
 	silent := now.Sub(max(t.Active, t.Began, t.UnnumberedAt)) > fill.CloseAfter
-	return silent && (t.Active == 0 || !t.Gaps.Busy(now))
+	return silent && (t.IsDormant() || !t.Gaps.Busy(now))
 }
 
 // over reports whether no more live messages are expected.

@@ -19,9 +19,15 @@ type Holdings struct {
 	Gaps *gap.Schedule // the missing ranges
 }
 
+// HasStarted reports whether the take has had a packet with a sequence number.
+func (h *Holdings) HasStarted() bool { return h.First != 0 }
+
+// HasMessages reports whether a message is stored.
+func (h *Holdings) HasMessages() bool { return h.Lowest != 0 }
+
 // Stored returns the bounds of the stored messages, or the zero range.
 func (h *Holdings) Stored() moldcast.Range {
-	if h.Lowest == 0 {
+	if !h.HasMessages() {
 		return moldcast.Range{}
 	}
 	return moldcast.Range{First: h.Lowest, Next: h.Head}

@@ -129,7 +129,7 @@ func (l *Lines) inStretch(snd *Sender, p *Packet) bool {
 // followsEdge reports whether p continues the newest packet of the take without a proof.
 func (l *Lines) followsEdge(snd *Sender, p *Packet) bool {
 	switch {
-	case l.held.Lowest == 0:
+	case !l.held.HasMessages():
 		return true
 	case p.IsUntimed:
 		return p.First == l.edge.next
@@ -189,7 +189,7 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 // goesBackInEmpty reports whether p fills a take that has only a hole, after a pause.
 func (l *Lines) goesBackInEmpty(p *Packet) bool {
 	isLate := time.Duration(p.Stamp-l.edge.stamp) > ReorderWindow
-	return l.held.Lowest == 0 && !l.offline && p.First < l.held.HighWaterMark && l.held.First < l.held.HighWaterMark && isLate
+	return !l.held.HasMessages() && !l.offline && p.First < l.held.HighWaterMark && l.held.First < l.held.HighWaterMark && isLate
 }
 
 // NoteReplaced reports that the bounds of an empty take may be from before a restart.

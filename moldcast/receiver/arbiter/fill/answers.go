@@ -132,7 +132,7 @@ func (f *repairer) checkSource(source int, refused moldcast.Range) {
 	t := f.take
 	ch := f.channel
 	missing, _ := t.Gaps.Missing(refused)
-	if !missing.Empty() && t.Lowest != 0 && !ch.Gap.Sources[source].IsBatch() && ch.Gap.Pace.Allow(ch.Now) {
+	if !missing.Empty() && t.HasMessages() && !ch.Gap.Sources[source].IsBatch() && ch.Gap.Pace.Allow(ch.Now) {
 		t.Sources[source].Refused = missing
 		f.check(source, t.Head-1, t.Sender)
 	}
@@ -166,7 +166,7 @@ func (f *repairer) believes(p *Answer) bool {
 		return true
 	case ch.Venue(), !f.router.Alone(f.take):
 		return false // The peer of a venue's feed may have guessed the channel and the day.
-	case t.Lowest == 0:
+	case !t.HasMessages():
 		return true
 	}
 	// If the source has restarted, the lines show that while it ignores the checks.
@@ -260,7 +260,7 @@ func (f *repairer) fillGaps(rest moldcast.Piece, source int, admit func(moldcast
 // admit precedes the storing of the new messages r, which no line has delivered. by is nil for an answer to us.
 func (f *repairer) admit(r moldcast.Range, shown continuity.Shown, by any) {
 	t := f.take
-	if t.Lowest == 0 {
+	if !t.HasMessages() {
 		if f.channel.Overdue(t.Active) {
 			t.Links.NoteReplaced()
 		}

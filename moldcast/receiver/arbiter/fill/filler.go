@@ -89,7 +89,7 @@ func (s *Filler) Poll(requests []Request) (_ []Request, next moldcast.Instant) {
 
 // Busy reports whether gaps wait for their repair, or discontinuities for their proof.
 func (s *Filler) Busy() bool {
-	return slices.ContainsFunc(s.repairers, func(f *repairer) bool { return f.take.Active != 0 && f.isBusy() })
+	return slices.ContainsFunc(s.repairers, func(f *repairer) bool { return !f.take.IsDormant() && f.isBusy() })
 }
 
 func (f *repairer) isBusy() bool {

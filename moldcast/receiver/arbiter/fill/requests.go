@@ -123,7 +123,7 @@ func (f *repairer) poll() moldcast.Instant {
 	t := f.take
 	ch := f.channel
 	// Requests stop after a long silence, because the sender may have reused the session name.
-	if t.Active == 0 || ch.Now.Sub(t.Active) > CloseAfter && !f.isBusy() {
+	if t.IsDormant() || ch.Now.Sub(t.Active) > CloseAfter && !f.isBusy() {
 		return moldcast.Never
 	}
 	if len(t.Sources) > 0 {
@@ -198,7 +198,7 @@ func (f *repairer) requestBelow(source int, r moldcast.Range) {
 		f.forClients.Count(f.channel.Now, source, maxClientPause)
 	}
 	r.Next = r.First + moldcast.Seq(min(r.Len(), cmp.Or(limits.MaxMessages, moldcast.MaxCount)))
-	if t.Lowest != 0 {
+	if t.HasMessages() {
 		f.request(Request{Range: moldcast.Only(t.Head - 1), Source: source, Check: true, Spare: true}, t.Sender)
 	}
 	f.request(Request{Range: r, Source: source, Check: true, Spare: true}, t.Sender)

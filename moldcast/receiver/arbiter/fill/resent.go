@@ -72,7 +72,7 @@ func (s *Filler) StoreResent(force bool) {
 // takeAt returns the take with messages that began last before a time, or nil.
 func (s *Filler) takeAt(at moldcast.Stamp) (found *merge.Take) {
 	for _, t := range s.router.Takes {
-		if t.Lowest != 0 && t.History.From <= at && (found == nil || t.History.From >= found.History.From) {
+		if t.HasMessages() && t.History.From <= at && (found == nil || t.History.From >= found.History.From) {
 			found = t
 		}
 	}
@@ -223,7 +223,7 @@ func (s *Filler) StoreAnswers(force bool) {
 		switch {
 		case !force && (s.router.Probations > 0 || t == nil || t.Apart(p) > s.channel.Silence()):
 			return
-		case t == nil || t.First == 0 || t.Apart(p) >= continuity.NewDay:
+		case t == nil || !t.HasStarted() || t.Apart(p) >= continuity.NewDay:
 			s.router.Route(p)
 		case t.Compare(p) == merge.Different || t.Ended && t.EndsBefore(p):
 			t.Writer.Refuse(p)

@@ -26,7 +26,7 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 		t.Dispute(snd, p)
 		return false
 	}
-	if t.First == 0 {
+	if !t.HasStarted() {
 		t.Floor = max(t.Floor, ch.From)
 		t.Start(p.First, p.Stamp) // The take was created without a numbered packet.
 	}
@@ -222,7 +222,7 @@ func (t *Take) noteStored(p *moldcast.Piece, stored int, last moldcast.Stamp, so
 	t.ExtendDown(r.First, r.Next, at)
 	inOrder := r.First == t.Head && t.Head == t.HighWaterMark
 	t.HighWaterMark = max(t.HighWaterMark, r.Next)
-	if t.Lowest == 0 || r.First < t.Lowest {
+	if !t.HasMessages() || r.First < t.Lowest {
 		t.Lowest, t.LowestStamp = r.First, at
 	}
 	if r.Next > t.Head {

@@ -69,7 +69,7 @@ func (t *Take) EndsBefore(p *Packet) bool { return t.End != 0 && p.Range().Next 
 // replaceClaim withdraws the claim of a stale sender. If the take has nothing else, it begins anew with p.
 func (t *Take) replaceClaim(snd *Sender, p *Packet) {
 	t.withdraw(snd)
-	if t.Lowest == 0 {
+	if !t.HasMessages() {
 		t.Gaps.Forget(moldcast.Range{First: 1, Next: t.HighWaterMark})
 		t.Start(p.First, p.Stamp)
 		t.Links.ContinueAt(p.First, p.Stamp)
@@ -93,7 +93,7 @@ func (t *Take) withdraw(snd *Sender) {
 // them, it has now gone back, and may have restarted.
 func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
 	goesBack := snd == t.claim.by && snd.Report.next < t.HighWaterMark
-	if goesBack && t.Lowest != 0 {
+	if goesBack && t.HasMessages() {
 		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(false))
 	}
 	t.Gaps.Forget(moldcast.Range{First: q, Next: t.HighWaterMark})
@@ -192,7 +192,7 @@ func (t *Take) HasOvertaken(snd *Sender) bool {
 // contradictsLine reports whether the heartbeat or end p lies below an earlier packet of its line. Otherwise
 // that line may only be slow. Of a take that is only loaded, no earlier packet is known.
 func (t *Take) contradictsLine(snd *Sender, p *Packet) bool {
-	return t.Active == 0 || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.Reached })
+	return t.IsDormant() || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.Reached })
 }
 
 // isStandingSeqRegression reports whether snd has repeated p for two heartbeat intervals, in which nobody
@@ -207,7 +207,7 @@ func (t *Take) isStandingSeqRegression(snd *Sender, p *Packet) bool {
 // noteSeqRegression reports a discontinuity if p continues or ends t at a head that is in doubt.
 // A packet that repeats a stored message removes the doubt. equal says that this is known already.
 func (t *Take) noteSeqRegression(snd *Sender, p *Packet, equal bool) {
-	if t.Lowest == 0 || t.SeqRegressions[snd] != t.Head && t.Unsure != t.Head {
+	if !t.HasMessages() || t.SeqRegressions[snd] != t.Head && t.Unsure != t.Head {
 		return
 	}
 	switch {

@@ -67,6 +67,9 @@ type times struct {
 	UnnumberedStamp       moldcast.Stamp // of the newest one without a number that is no heartbeat
 }
 
+// IsDormant reports whether no sender has continued the take since it was loaded or created.
+func (t *times) IsDormant() bool { return t.Active == 0 }
+
 // Repairs fetches what a take lacks.
 type Repairs interface {
 	gap.Owner
@@ -137,10 +140,7 @@ func (t *Take) Resume(h moldcast.Held, history History) {
 }
 
 // Repairing reports whether a gap is open. A take that is only loaded has none.
-func (t *Take) Repairing() bool { return t.Active != 0 && t.Gaps.Open() > 0 }
-
-// HasMessages reports whether a message is stored.
-func (t *Take) HasMessages() bool { return t.Lowest != 0 }
+func (t *Take) Repairing() bool { return !t.IsDormant() && t.Gaps.Open() > 0 }
 
 // Forget stops requesting and storing the messages below floor.
 func (t *Take) Forget(floor moldcast.Seq) {

@@ -24,7 +24,7 @@ func (pr *probation) nextDay() bool {
 	if pr.channel.Offline {
 		return pr.target.Apart(&pr.Packets[0].Packet) >= continuity.NewDay
 	}
-	if t := pr.target; t.Active == 0 {
+	if t := pr.target; t.IsDormant() {
 		return t.LastStamp != 0 && time.Duration(pr.Packets[0].Stamp-t.LastStamp).Abs() >= continuity.NewDay
 	}
 	return pr.began.Sub(pr.target.Active) >= continuity.NewDay
@@ -45,7 +45,7 @@ func (pr *probation) conflicts() bool {
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
 func (pr *probation) mayBeStandby() bool {
 	newest := continuity.Distance(pr.First, pr.from) <= merge.MaxRepeat && (pr.targetLive || pr.First >= pr.from/2)
-	running := !pr.target.Ended && pr.target.Active != 0
+	running := !pr.target.Ended && !pr.target.IsDormant()
 	return newest && running
 }
 
@@ -71,7 +71,7 @@ func (pr *probation) continuesReset() bool {
 // endsTarget reports whether pr begins with a reset that its target does not contain.
 func (pr *probation) endsTarget() bool {
 	t := pr.target
-	if !pr.reset || t.First == 0 || pr.First == t.HighWaterMark || pr.same > 0 {
+	if !pr.reset || !t.HasStarted() || pr.First == t.HighWaterMark || pr.same > 0 {
 		return false
 	}
 	// The line that began the take may have lost the reset.
@@ -117,7 +117,7 @@ func (pr *probation) awaitsReset(e evidence) bool {
 // its target, if the target is empty, or if another line has rejoined it meanwhile.
 func (pr *probation) needsNoProof() bool {
 	overlaps := pr.same > 0 || pr.different > 0
-	return overlaps || pr.target.Lowest == 0 || pr.target.ResumedAt >= pr.began
+	return overlaps || !pr.target.HasMessages() || pr.target.ResumedAt >= pr.began
 }
 
 // continuesWithoutPause reports whether pr continues a stored take without a pause, so that the previous
@@ -126,13 +126,13 @@ func (pr *probation) needsNoProof() bool {
 func (pr *probation) continuesWithoutPause() bool {
 	t := pr.target
 	pause := time.Duration(pr.Packets[0].Stamp - t.LastStamp)
-	return t.Active == 0 && pause.Abs() < continuity.ReorderWindow && pr.sender.Near(pr.First, t.HighWaterMark, continuity.NearPackets)
+	return t.IsDormant() && pause.Abs() < continuity.ReorderWindow && pr.sender.Near(pr.First, t.HighWaterMark, continuity.NearPackets)
 }
 
 // mayHaveMissedRestart reports whether the sender may have restarted unseen before pr.
 // Such a probation needs a probe.
 func (pr *probation) mayHaveMissedRestart() bool {
-	onlyLoaded := pr.target.Active == 0
+	onlyLoaded := pr.target.IsDormant()
 	skips := pr.First > pr.target.HighWaterMark || pr.skipsUnchecked()
 	return onlyLoaded || pr.nextDay() || pr.newPort || skips && !pr.leadsOtherLines()
 }
@@ -171,7 +171,7 @@ func (pr *probation) changesAddressInSilence(stored []netip.Addr) bool {
 	if time.Duration(pr.Packets[0].Stamp-t.LastStamp) <= 3*pr.channel.Interval() {
 		return false
 	}
-	if t.Active == 0 {
+	if t.IsDormant() {
 		return pr.isUnlisted(stored)
 	}
 	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *merge.Sender) bool { return o.LastActive() > snd.LastActive() })
@@ -234,7 +234,7 @@ func (pr *probation) looksLikeNewStream() bool {
 // parts of a session are imported in any order.
 func (pr *probation) isEarlierPart() bool {
 	first := pr.Packets[0]
-	older := pr.target.Active == 0 && first.Stamp <= pr.target.LastStamp
+	older := pr.target.IsDormant() && first.Stamp <= pr.target.LastStamp
 	otherLineHasResumed := pr.target.ResumedAt >= pr.began && first.Stamp <= pr.target.History.To
 	return older || pr.channel.Offline && (!first.Timed() || otherLineHasResumed || pr.sample(pr.target) == merge.Same)
 }

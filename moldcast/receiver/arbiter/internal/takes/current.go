@@ -32,7 +32,7 @@ func setCurrent(t *merge.Take, current bool) {
 
 // replaces reports whether t becomes current in place of old.
 func (s *Router) replaces(t, old *merge.Take) bool {
-	if t.Lowest == 0 || slices.ContainsFunc(s.Takes, func(o *merge.Take) bool { return s.yieldsTo(t, o) }) {
+	if !t.HasMessages() || slices.ContainsFunc(s.Takes, func(o *merge.Take) bool { return s.yieldsTo(t, o) }) {
 		return false
 	}
 	otherSenderContinues := t.Since != old.Since && s.channel.Recent(t.StoredAt)
@@ -60,12 +60,12 @@ func (s *Router) Awaited(t *merge.Take) bool {
 	if s.channel.Feed.Counts == feed.CountsArrivals {
 		return slices.ContainsFunc(s.senders, func(snd *sender) bool { return snd.Take == t })
 	}
-	return t.First == 0 && t.UnnumberedAt != 0 && t == s.Takes[len(s.Takes)-1]
+	return !t.HasStarted() && t.UnnumberedAt != 0 && t == s.Takes[len(s.Takes)-1]
 }
 
 // Alone reports whether t is the only take that answers could belong to.
 func (s *Router) Alone(t *merge.Take) bool {
-	return t.Active != 0 && len(s.Takes) == 1 && !slices.ContainsFunc(s.senders, doubted)
+	return !t.IsDormant() && len(s.Takes) == 1 && !slices.ContainsFunc(s.senders, doubted)
 }
 
 // MayRestart reports whether a sender of t seems to have restarted: a doubted probation
@@ -79,9 +79,9 @@ func (s *Router) MayRestart(t *merge.Take) bool {
 
 // AtVenue reports whether t is what a venue's server holds. It serves only its newest take.
 func (s *Router) AtVenue(t *merge.Take) bool {
-	isNewer := func(o *merge.Take) bool { return o.Began > t.Began && o.First != 0 }
+	isNewer := func(o *merge.Take) bool { return o.Began > t.Began && o.HasStarted() }
 	inUse := t.Followers() > 0 || t.Current && !slices.ContainsFunc(s.Takes, isNewer)
-	return t.Lowest != 0 && inUse && !s.MayRestart(t)
+	return t.HasMessages() && inUse && !s.MayRestart(t)
 }
 
 // Contradicts reports whether a line carries other messages than a line that the current

@@ -107,7 +107,7 @@ func (s *Router) judgeFirst(pr *probation, force bool) decision {
 		return firstTake
 	}
 	// A single packet without messages is not worth a recording.
-	return evidence{final: force || !s.channel.Recent(pr.began)}.ifConfirmed(wait)
+	return evidence{final: force || !s.channel.Recent(pr.began)}.waitOrReject()
 }
 
 // doubt makes the sources of a session repeat a stored message, because the probation may be a restart.
@@ -166,7 +166,7 @@ func (s *Router) continueTarget(snd *sender) {
 			snd.High = pr.from
 		}
 	}
-	if t.Active == 0 && pr.First > t.HighWaterMark {
+	if t.IsDormant() && pr.First > t.HighWaterMark {
 		t.ContinueAbove(snd.Sender, pr.First, packets[0].Stamp)
 	}
 	if !pr.targetLive {
@@ -221,7 +221,7 @@ func (s *Router) move(snd *sender, t *merge.Take) {
 	delete(t.SeqRegressions, snd.Sender)
 	snd.Conflicts = 0
 	snd.Follow(merge.Position{Take: t, High: t.Number(pr.First), Port: pr.port, Active: s.channel.Now})
-	if t.Active == 0 && t.Lowest != 0 {
+	if t.IsDormant() && t.HasMessages() {
 		snd.High = t.Head
 	}
 	if pr.target != nil && pr.target.Followers() == 0 {

@@ -42,10 +42,15 @@ type evidence struct {
 
 // ifConfirmed returns d for a confirmed probation, and finally rejects an unconfirmed one.
 func (e evidence) ifConfirmed(d decision) decision {
-	switch {
-	case e.confirmed:
+	if e.confirmed {
 		return d
-	case e.final:
+	}
+	return e.waitOrReject()
+}
+
+// waitOrReject waits for more evidence until the time is over.
+func (e evidence) waitOrReject() decision {
+	if e.final {
 		return reject
 	}
 	return wait
@@ -94,7 +99,7 @@ func (pr *probation) judge(e evidence, isEchoed bool) decision {
 	case pr.beginsBelow():
 		return restart.ifConfirmed("the sequence numbers begin again")
 	case pr.newAddress && !pr.takesOver() && !e.alone().confirmed && pr.sample(t) != merge.Same:
-		return e.ifConfirmed(wait)
+		return e.waitOrReject()
 	}
 	return pr.judgePlace(e)
 }
@@ -120,11 +125,11 @@ func (pr *probation) judgeOutvoted(e evidence) decision {
 func (pr *probation) judgePlace(e evidence) decision {
 	switch {
 	case pr.controlsBelowHead():
-		return evidence{final: e.final}.ifConfirmed(wait) // Only messages can show their take.
+		return e.waitOrReject() // Only messages can show their take.
 	case pr.channel.GoesBack(pr.First, pr.from), pr.onlyFillsAfterPause():
 		return pr.judgeBack(e)
 	case pr.channel.Jumps(pr.First, pr.target.HighWaterMark) && !e.confirmed:
-		return e.ifConfirmed(wait)
+		return e.waitOrReject()
 	case pr.awaitsReset(e):
 		return wait
 	case pr.needsNoProof(), pr.continuesWithoutPause():

@@ -91,7 +91,7 @@ func (s *Router) begunElsewhere(pr *probation) *merge.Take {
 		if t == pr.target {
 			break
 		}
-		if t.Active != 0 && t.Compare(&pr.Packets[0].Packet) == merge.Same {
+		if !t.IsDormant() && t.Compare(&pr.Packets[0].Packet) == merge.Same {
 			return t
 		}
 	}
@@ -120,7 +120,7 @@ func (s *Router) routeUnnumbered(snd *sender, p *merge.Packet) {
 		return
 	}
 	t := s.targetOf(snd, p)
-	if n := len(s.Takes); n > 0 && s.Takes[n-1].First == 0 {
+	if n := len(s.Takes); n > 0 && !s.Takes[n-1].HasStarted() {
 		t = s.Takes[n-1]
 	}
 	if t == nil || beginsNextDay(t, p) {
