@@ -47,7 +47,7 @@ func (c *Channel) noteDrops(now moldcast.Instant) {
 	d.total = total
 	d.noticed = c.clock.Wall()
 	for t := range c.receiver.Arbiter.Takes {
-		if t.Current {
+		if t.IsCurrent() {
 			recordingOf(t).noteDrop()
 		}
 	}

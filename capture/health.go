@@ -120,7 +120,7 @@ func (c *Channel) watchGaps(now moldcast.Instant) {
 		if rec := recordingOf(t); now >= rec.lag.due {
 			rec.lag.note(now, rec.Recording)
 			rec.noteTail(t)
-			rec.noteUndecided(t.Undecided)
+			rec.noteUndecided(t.IsUndecided())
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {

@@ -72,7 +72,7 @@ func (r *repairing) withTake(use func(t *merge.Take)) error {
 func (r *repairing) Open(ref store.Ref, isSilent *bool) error {
 	r.ref = ref
 	err := r.withTake(func(t *merge.Take) {
-		*isSilent = r.channel.clock.Now().Sub(max(t.Active, t.Began)) > r.channel.silence()
+		*isSilent = r.channel.clock.Now().Sub(max(t.ActiveAt(), t.Began)) > r.channel.silence()
 	})
 	if err != nil {
 		return err

@@ -415,9 +415,9 @@ func (t *take) Close(closed, next *merge.Take) {
 		return
 	}
 	t.created = false
-	t.Recording.SetCurrent(closed.Current)
+	t.Recording.SetCurrent(closed.IsCurrent())
 	// A stray take replaces nothing: it is not current, and no take continues it.
-	if t.previous != nil && (closed.Current || next != nil) {
+	if t.previous != nil && (closed.IsCurrent() || next != nil) {
 		t.previous.Supersede(t.Ref().String())
 	}
 }

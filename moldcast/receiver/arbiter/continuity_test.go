@@ -192,8 +192,8 @@ func TestUndecidedDoesNotAllocate(t *testing.T) {
 	w.sender('a', 0).upTo(3000)
 	w.sender('b', 0).upTo(5).wait(20 * time.Millisecond)
 	for take := range w.arbiter.Takes {
-		if n := testing.AllocsPerRun(10, func() { w.arbiter.Poll(w.now) }); n > 0 || !take.Undecided {
-			t.Errorf("%v allocations, undecided: %v", n, take.Undecided)
+		if n := testing.AllocsPerRun(10, func() { w.arbiter.Poll(w.now) }); n > 0 || !take.IsUndecided() {
+			t.Errorf("%v allocations, undecided: %v", n, take.IsUndecided())
 		}
 	}
 }

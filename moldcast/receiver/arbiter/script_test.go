@@ -131,7 +131,7 @@ func (w *world) execute(words []string) {
 func (w *world) logState() {
 	undecided := false
 	for t := range w.arbiter.Takes {
-		undecided = undecided || t.Undecided
+		undecided = undecided || t.IsUndecided()
 	}
 	w.logf("undecided=%v contradicts: A=%v B=%v", undecided, w.arbiter.Contradicts(0), w.arbiter.Contradicts(1))
 }

@@ -191,14 +191,14 @@ func (s *session) review() {
 // closable reports whether nothing needs t any more. The current take is closed after all others.
 func (s *session) closable(t *merge.Take) bool {
 	// A stale sender that still sends heartbeats would load the take again, and nothing would show that they are old.
-	outlivesOthers := t.Current && (len(s.router.Takes) > 1 || s.arbiter.channel.Now.Sub(s.active) <= fill.CloseAfter)
+	outlivesOthers := t.IsCurrent() && (len(s.router.Takes) > 1 || s.arbiter.channel.Now.Sub(s.active) <= fill.CloseAfter)
 	return s.idle(t) && s.over(t) && !s.router.Awaited(t) && !outlivesOthers
 }
 
 // idle reports whether t has long received nothing, and expects no repair.
 func (s *session) idle(t *merge.Take) bool {
 	now := s.arbiter.channel.Now
-	silent := now.Sub(max(t.Active, t.Began, t.UnnumberedAt)) > fill.CloseAfter
+	silent := now.Sub(max(t.ActiveAt(), t.Began, t.UnnumberedAt)) > fill.CloseAfter
 	return silent && (t.IsDormant() || !t.Gaps.Busy(now))
 }
 
@@ -209,14 +209,14 @@ func (s *session) over(t *merge.Take) bool {
 
 // successor returns the take with which the sender of t has continued, or nil.
 func (s *session) successor(t *merge.Take) *merge.Take {
-	if !t.Current {
+	if !t.IsCurrent() {
 		return s.router.Current
 	}
-	if s.arbiter.channel.Now.Sub(t.Active) <= fill.CloseAfter {
+	if s.arbiter.channel.Now.Sub(t.ActiveAt()) <= fill.CloseAfter {
 		return nil
 	}
 	for _, o := range s.arbiter.sessions {
-		i := slices.IndexFunc(o.router.Takes, func(next *merge.Take) bool { return next.Began >= t.Active })
+		i := slices.IndexFunc(o.router.Takes, func(next *merge.Take) bool { return next.Began >= t.ActiveAt() })
 		if o != s && o.id.Unit == s.id.Unit && i >= 0 {
 			return o.router.Takes[i]
 		}

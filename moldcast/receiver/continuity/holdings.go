@@ -8,7 +8,7 @@ import (
 // Holdings says which messages a take has, and which it lacks. Only the take changes them.
 type Holdings struct {
 	First         moldcast.Seq // where the recording begins
-	Floor         moldcast.Seq // nothing below is wanted
+	floor         moldcast.Seq // nothing below is wanted
 	Pruned        moldcast.Seq // The messages below it were deleted, and are not stored again.
 	Lowest, Head  moldcast.Seq // the bounds of the stored messages; Lowest is 0 without any
 	HighWaterMark moldcast.Seq // one past the highest message that is known to exist
@@ -18,6 +18,12 @@ type Holdings struct {
 
 	Gaps *gap.Schedule // the missing ranges
 }
+
+// Floor returns the number below which nothing is wanted, or 0.
+func (h *Holdings) Floor() moldcast.Seq { return h.floor }
+
+// RaiseFloor makes the messages below q unwanted.
+func (h *Holdings) RaiseFloor(q moldcast.Seq) { h.floor = max(h.floor, q) }
 
 // HasStarted reports whether the take has had a packet with a sequence number.
 func (h *Holdings) HasStarted() bool { return h.First != 0 }
@@ -35,7 +41,7 @@ func (h *Holdings) Stored() moldcast.Range {
 
 // FirstNew returns the first message of r that the take would store, or 0.
 func (h *Holdings) FirstNew(r moldcast.Range) moldcast.Seq {
-	r.First = max(r.First, h.Floor, h.Pruned)
+	r.First = max(r.First, h.floor, h.Pruned)
 	switch {
 	case r.Empty():
 		return 0

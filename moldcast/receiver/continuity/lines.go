@@ -41,11 +41,26 @@ func (p *Packet) finish() point { return point{p.Next, p.Stamp} }
 
 // A Sender is what the rule for lines knows of one address on one line.
 type Sender struct {
-	Size    int                  // the most messages in one packet
-	Suspect moldcast.DoubtReason // if set, its next new message makes a discontinuity with this reason
-	stretch stretch
-	inTake  moldcast.Stamp // when it last continued the newest message, or repeated a stored one
+	size      int                  // the most messages in one packet
+	suspicion moldcast.DoubtReason // if set, its next new message makes a discontinuity with this reason
+	stretch   stretch
+	inTake    moldcast.Stamp // when it last continued the newest message, or repeated a stored one
 }
+
+// NewSender returns a Sender whose packets have had up to size messages.
+func NewSender(size int) Sender { return Sender{size: size} }
+
+// Size returns the most messages that one packet of snd has had.
+func (snd *Sender) Size() int { return snd.size }
+
+// NoteSize notes a packet with so many messages.
+func (snd *Sender) NoteSize(messages int) { snd.size = max(snd.size, messages) }
+
+// Suspect makes the next new message of snd open a discontinuity, unless snd repeats a stored one first.
+func (snd *Sender) Suspect(reason moldcast.DoubtReason) { snd.suspicion = reason }
+
+// ClearSuspicion undoes Suspect.
+func (snd *Sender) ClearSuspicion() { snd.suspicion = "" }
 
 // Interrupt makes the next packet of snd need its own evidence.
 func (snd *Sender) Interrupt() { snd.stretch = stretch{} }
@@ -55,7 +70,7 @@ func Distance(a, b moldcast.Seq) moldcast.Seq { return max(a, b) - min(a, b) }
 
 // Near reports whether at most so many packets of snd lie between a and b.
 func (snd *Sender) Near(a, b moldcast.Seq, packets int) bool {
-	return Distance(a, b) <= moldcast.Seq(packets*snd.Size)
+	return Distance(a, b) <= moldcast.Seq(packets*snd.size)
 }
 
 // A stretch is a series of packets of one sender, which had no time to restart in between.
@@ -167,7 +182,7 @@ func (l *Lines) Link(snd *Sender, p *Packet, equal, isProved bool) (mayHaveResta
 		s.linked = s.linked || l.followsEdge(snd, p)
 		mayHaveRestarted = !s.linked && p.First > l.held.HighWaterMark
 	case equal || isProved:
-		snd.Suspect = ""
+		snd.ClearSuspicion()
 		snd.inTake = p.Stamp
 		s.include(p)
 	case l.held.FirstNew(p.Range) != 0:
@@ -206,8 +221,8 @@ func (l *Lines) Unlink() {
 
 // openIfUnproved reports a discontinuity for the new messages of p, unless they need no proof.
 func (l *Lines) openIfUnproved(snd *Sender, p *Packet) {
-	reason := snd.Suspect
-	snd.Suspect = ""
+	reason := snd.suspicion
+	snd.ClearSuspicion()
 	if reason == "" && !snd.stretch.linked {
 		reason = l.ReasonToDoubt(snd, p)
 	}
@@ -277,8 +292,8 @@ func (l *Lines) RangeToNeighbour(q moldcast.Seq) moldcast.Range {
 // NoteConflict reports that snd has other bytes for stored messages in r. The discontinuity grows
 // when snd delivers a new message, so that it includes both sides.
 func (l *Lines) NoteConflict(snd *Sender, r moldcast.Range) {
-	snd.Suspect = moldcast.Conflict
-	snd.stretch = stretch{}
+	snd.Suspect(moldcast.Conflict)
+	snd.Interrupt()
 	r.First = max(r.First-1, l.held.Lowest)
 	r.Next = min(r.Next, l.held.Head)
 	l.table.Open(moldcast.Conflict, r)

@@ -154,7 +154,7 @@ func (f *repairer) repeatRefused(source int) {
 func (f *repairer) believes(p *Answer) bool {
 	t := f.take
 	ch, source := f.channel, &t.Sources[p.Source]
-	wouldSeeRestart := t.End != 0 || !ch.Overdue(t.Active)
+	wouldSeeRestart := t.End != 0 || !ch.Overdue(t.ActiveAt())
 	switch {
 	case source.Continues(ch.Now, p.First):
 		return true
@@ -261,7 +261,7 @@ func (f *repairer) fillGaps(rest moldcast.Piece, source int, admit func(moldcast
 func (f *repairer) admit(r moldcast.Range, shown continuity.Shown, by any) {
 	t := f.take
 	if !t.HasMessages() {
-		if f.channel.Overdue(t.Active) {
+		if f.channel.Overdue(t.ActiveAt()) {
 			t.Links.NoteReplaced()
 		}
 		t.Links.Unlink() // Their first message is then compared with the source.

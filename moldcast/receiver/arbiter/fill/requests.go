@@ -123,7 +123,7 @@ func (f *repairer) poll() moldcast.Instant {
 	t := f.take
 	ch := f.channel
 	// Requests stop after a long silence, because the sender may have reused the session name.
-	if t.IsDormant() || ch.Now.Sub(t.Active) > CloseAfter && !f.isBusy() {
+	if t.IsDormant() || ch.Now.Sub(t.ActiveAt()) > CloseAfter && !f.isBusy() {
 		return moldcast.Never
 	}
 	if len(t.Sources) > 0 {
@@ -169,7 +169,7 @@ func (f *repairer) scheduleProofs() {
 func (s *Filler) Want(r moldcast.Range) {
 	t := s.router.Current
 	t.Gaps.Hurry(s.channel.Now, r)
-	r = r.Intersect(moldcast.Range{First: t.Floor, Next: t.First})
+	r = r.Intersect(moldcast.Range{First: t.Floor(), Next: t.First})
 	if r.Empty() {
 		return
 	}

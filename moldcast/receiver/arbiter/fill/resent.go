@@ -194,7 +194,7 @@ func (f *repairer) fillFrom(by *resender, p *merge.Packet, match merge.Match) {
 	if linesAreSilent && match != merge.Same {
 		by = new(resender) // The venue may have restarted.
 	}
-	first := max(p.First, t.Floor, t.Pruned)
+	first := max(p.First, t.Floor(), t.Pruned)
 	t.ExtendDown(first, first, t.History.From)
 	t.SkipTo(p.Range().Next, p.Stamp)
 	f.fillGaps(p.AsRepair(), gap.Live, func(missing moldcast.Range) { f.admitResent(by, missing) })
@@ -251,7 +251,7 @@ func (f *repairer) noteAnswerOfFile(p *merge.Packet) {
 	onLine := p.OnLine()
 	switch {
 	case supplied.First == 0:
-	case t.Links.ReasonToDoubt(&continuity.Sender{Size: p.Msgs.Len()}, onLine) == "":
+	case t.Links.ReasonToDoubt(new(continuity.NewSender(p.Msgs.Len())), onLine) == "":
 		t.Discontinuities.NoteRepair(supplied)
 	default:
 		f.admitResent(&f.fileServer, supplied)

@@ -27,7 +27,6 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 		return false
 	}
 	if !t.HasStarted() {
-		t.Floor = max(t.Floor, ch.From)
 		t.Start(p.First, p.Stamp) // The take was created without a numbered packet.
 	}
 	ch.Counters.Packets++
@@ -39,13 +38,13 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 		t.CutAt = ch.Now
 	}
 	t.LastStamp = p.Stamp
-	snd.Reached = max(snd.Reached, p.Range().Next)
-	if p.Range().Next > snd.High || p.First == snd.High {
+	snd.reached = max(snd.reached, p.Range().Next)
+	if p.Range().Next > snd.high || p.First == snd.high {
 		t.advance(snd, p)
 	}
 	if p.Kind == moldcast.Data {
 		snd.messageAt = ch.Now
-		snd.HasSent = true
+		snd.hasSent = true
 		if t.claim.yieldsTo(snd, p) {
 			t.replaceClaim(snd, p)
 		}
@@ -73,7 +72,7 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *continuity.Packet, same int) (stored int) {
 	if same == p.Msgs.Len() && !t.channel.Offline { // An import counts the duplicates of each take in Append.
 		t.channel.Counters.Duplicates += uint64(same)
-		snd.Conflicts = 0
+		snd.conflicts = 0
 	} else {
 		stored = t.Store(p.Piece(), gap.Live)
 	}
@@ -102,7 +101,7 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 	}
 	snd.passed = snd.newest
 	snd.newest = p.First
-	snd.Active, t.Active = ch.Now, ch.Now
+	snd.Activate(t)
 	c := &t.claim
 	goesBack := snd == c.by && next < c.control.Next && ch.Now.Sub(c.at) > continuity.ReorderWindow
 	if goesBack || t.EndsBefore(p) {
@@ -111,8 +110,8 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 	if p.Kind != moldcast.Data {
 		return
 	}
-	snd.High = next
-	snd.Port = p.Sender.Port()
+	snd.high = next
+	snd.port = p.Sender.Port()
 	if t.End == 0 && next >= c.control.Next {
 		c.by = nil
 	}
@@ -121,7 +120,7 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 // Dispute counts a packet that contradicts stored messages. It may also hold new
 // messages of a standby, which are stored.
 func (t *Take) Dispute(snd *Sender, p *Packet) {
-	snd.Conflicts++
+	snd.conflicts++
 	t.Writer.Refuse(p)
 	t.Links.NoteConflict(&snd.Continuity, p.Range())
 	t.channel.Counters.Packets++
@@ -144,8 +143,8 @@ func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
 	}
 	t.measure(p, 0)
 	next := t.HighWaterMark
-	if snd.Take == t { // A slower line has not reached the take's newest message.
-		next = max(snd.High, snd.newest)
+	if snd.take == t { // A slower line has not reached the take's newest message.
+		next = max(snd.high, snd.newest)
 	} else if t.Sender != nil && t.Sender.Line != snd.Line && p.Stamp-t.FirstStamp < moldcast.Stamp(continuity.ReorderWindow) {
 		next = t.First // It has not reached the first message yet.
 	}
@@ -167,8 +166,8 @@ func (t *Take) SkipTo(q moldcast.Seq, stamp moldcast.Stamp) {
 // messages. It may change p.
 func (t *Take) Store(p *moldcast.Piece, source int) int {
 	c := t.channel.Counters
-	if p.First < t.Floor {
-		unwanted := min(t.Floor-p.First, moldcast.Seq(p.Msgs.Len()))
+	if p.First < t.Floor() {
+		unwanted := min(t.Floor()-p.First, moldcast.Seq(p.Msgs.Len()))
 		c.Duplicates += uint64(unwanted)
 		p.Cut(int(unwanted))
 		if p.Msgs.Len() == 0 {

@@ -14,6 +14,8 @@ const (
 	MaxRepeat = 100  // That is the limit in a short session, or after a pause.
 )
 
+const maxWaiting = 128 << 20 // bytes of all packets that wait for a decision
+
 // Channel holds what all sessions of an arbiter share. See arbiter.Config for the settings.
 type Channel struct {
 	From      moldcast.Seq
@@ -29,7 +31,7 @@ type Channel struct {
 	Now      moldcast.Instant // of the call in progress
 	Skew     moldcast.Stamp   // Times.Skew of the newest packet of a line
 	Counters *Counters
-	Waiting  int  // bytes of all packets that wait for a decision
+	waiting  int  // bytes of all packets that wait for a decision
 	SawEnd   bool // An End of Session is confirmed.
 }
 
@@ -93,6 +95,15 @@ func (c *Channel) NameOf(p *Packet) moldcast.Session {
 func (c *Channel) AnswersFor(source int, p *Packet, snd *Sender) bool {
 	return !c.Gap.Sources[source].AtSender || snd != nil && snd.Addr == p.Sender.Addr()
 }
+
+// Reserve counts the memory of packets that begin to wait for a decision.
+func (c *Channel) Reserve(bytes int) { c.waiting += bytes }
+
+// Release undoes Reserve.
+func (c *Channel) Release(bytes int) { c.waiting -= bytes }
+
+// IsFull reports whether the waiting packets have used up their memory.
+func (c *Channel) IsFull() bool { return c.waiting > maxWaiting }
 
 // Drop counts a packet that could not be stored.
 func (c *Channel) Drop(p *Packet) {

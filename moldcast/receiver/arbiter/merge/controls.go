@@ -71,7 +71,7 @@ func (t *Take) replaceClaim(snd *Sender, p *Packet) {
 	t.withdraw(snd)
 	if !t.HasMessages() {
 		t.Gaps.Forget(moldcast.Range{First: 1, Next: t.HighWaterMark})
-		t.Start(p.First, p.Stamp)
+		t.StartAt(p.First, p.Stamp)
 		t.Links.ContinueAt(p.First, p.Stamp)
 	}
 }
@@ -92,7 +92,7 @@ func (t *Take) withdraw(snd *Sender) {
 // forgetAbove forgets the announced messages from q on. If snd itself has announced
 // them, it has now gone back, and may have restarted.
 func (t *Take) forgetAbove(snd *Sender, q moldcast.Seq) {
-	goesBack := snd == t.claim.by && snd.Report.next < t.HighWaterMark
+	goesBack := snd == t.claim.by && snd.report.next < t.HighWaterMark
 	if goesBack && t.HasMessages() {
 		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(false))
 	}
@@ -112,14 +112,14 @@ func (t *Take) ContinueAbove(snd *Sender, q moldcast.Seq, stamp moldcast.Stamp) 
 type report struct {
 	next     moldcast.Seq
 	since    moldcast.Instant // when the sender first sent this number
-	Outvoted bool             // another address has gone on beside its heartbeats or ends
+	outvoted bool             // another address has gone on beside its heartbeats or ends
 	doubted  bool             // it has caused a discontinuity
 }
 
 // NoteReport notes the next number according to p.
 func (snd *Sender) NoteReport(now moldcast.Instant, p *Packet) {
-	if next := p.Range().Next; next != snd.Report.next {
-		snd.Report = report{next: next, since: now}
+	if next := p.Range().Next; next != snd.report.next {
+		snd.report = report{next: next, since: now}
 	}
 }
 
@@ -127,100 +127,91 @@ func (snd *Sender) NoteReport(now moldcast.Instant, p *Packet) {
 func (t *Take) Screen(snd *Sender, p *Packet) bool {
 	ch := t.channel
 	site := moldcast.StaleSender{Addr: snd.Addr, Next: p.First}
-	isStale := p.First != t.Head && (snd.Report.Outvoted || t.HasOvertaken(snd) || slices.Contains(t.StaleSenders, site))
+	isStale := p.First != t.Head && (snd.report.outvoted || t.HasOvertaken(snd) || slices.Contains(t.staleSenders, site))
 	if isStale {
 		t.Writer.AddStaleSender(site)
 	}
-	if p.First < snd.Reached { // Its messages before and after p may be of two takes.
+	if p.First < snd.reached { // Its messages before and after p may be of two takes.
 		snd.Continuity.Interrupt()
 	}
 	isLow := p.First < t.Head && time.Duration(p.Stamp-t.HeadStamp) > continuity.ReorderWindow
 	// A stale sender is harmless only while the new one is received.
 	isOnlyStale := isStale && !t.mayBeStandby(snd)
-	isHarmless := isOnlyStale && ch.Now.Sub(t.Active) <= ch.Quiet()
+	isHarmless := isOnlyStale && ch.Now.Sub(t.active) <= ch.Quiet()
 	if !isLow || isHarmless {
 		return !isStale
 	}
-	t.SeqRegressions[snd] = t.Head
+	t.seqRegressions[snd] = t.Head
 	if t.contradictsLine(snd, p) {
-		t.RegressedAt = t.Head
+		t.regressedHead = t.Head
 		if !isOnlyStale && !t.Ended { // The next day's heartbeats must not change a finished recording.
 			t.Writer.AddSeqRegression(snd.seqRegressionOf(t))
 		}
 		if !isStale && t.isStandingSeqRegression(snd, p) {
-			snd.Report.doubted = true // No message may follow, so the discontinuity cannot wait for one.
+			snd.report.doubted = true // No message may follow, so the discontinuity cannot wait for one.
 			t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(t.End != 0))
 		}
 	}
 	return !isStale
 }
 
-// Recall sets what an earlier process has learned from heartbeats and ends.
-func (t *Take) Recall(sites []moldcast.StaleSender, seqRegressions []moldcast.SeqRegression) {
-	t.StaleSenders = sites
-	t.storedRegressions = seqRegressions
-	for _, d := range seqRegressions {
-		t.RegressedAt = max(t.RegressedAt, d.Head)
-	}
-}
-
 // mayBeStandby reports whether snd has never sent messages, and lacks so few that their packets may be lost by chance.
 func (t *Take) mayBeStandby(snd *Sender) bool {
-	isNear := func(o *Sender) bool { return o.Near(snd.Report.next, t.Head, continuity.NearPackets) }
-	return !snd.HasSent && slices.ContainsFunc(t.senders, isNear)
+	isNear := func(o *Sender) bool { return o.Near(snd.report.next, t.Head, continuity.NearPackets) }
+	return !snd.hasSent && slices.ContainsFunc(t.senders, isNear)
 }
 
 // Outvote notes that snd is a stale sender of t, which may be nil.
 func (t *Take) Outvote(snd *Sender) {
-	snd.Report.Outvoted = true
+	snd.report.outvoted = true
 	if t == nil {
 		return
 	}
-	t.Writer.AddStaleSender(moldcast.StaleSender{Addr: snd.Addr, Next: snd.Report.next})
+	t.Writer.AddStaleSender(moldcast.StaleSender{Addr: snd.Addr, Next: snd.report.next})
 	if !t.mayBeStandby(snd) {
-		delete(t.SeqRegressions, snd)
-		t.RegressedAt = 0
+		delete(t.seqRegressions, snd)
+		t.regressedHead = 0
 	}
 }
 
 // HasOvertaken reports whether another address on the line of snd has delivered messages
 // since snd first sent its present number.
 func (t *Take) HasOvertaken(snd *Sender) bool {
-	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return o != snd && o.messageAt > snd.Report.since })
+	return slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return o != snd && o.messageAt > snd.report.since })
 }
 
 // contradictsLine reports whether the heartbeat or end p lies below an earlier packet of its line. Otherwise
 // that line may only be slow. Of a take that is only loaded, no earlier packet is known.
 func (t *Take) contradictsLine(snd *Sender, p *Packet) bool {
-	return t.IsDormant() || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.Reached })
+	return t.IsDormant() || slices.ContainsFunc(t.SendersOn(snd.Line), func(o *Sender) bool { return p.First < o.reached })
 }
 
 // isStandingSeqRegression reports whether snd has repeated p for two heartbeat intervals, in which nobody
 // has continued t. The heartbeats of a restarted sender do not count, because they lead to another take.
 func (t *Take) isStandingSeqRegression(snd *Sender, p *Packet) bool {
 	ch := t.channel
-	unopposed := ch.Now.Sub(max(snd.Report.since, t.Active)) >= 2*ch.Interval()
+	unopposed := ch.Now.Sub(max(snd.report.since, t.active)) >= 2*ch.Interval()
 	beginsAgain := p.Kind == moldcast.Heartbeat && (t.Ended || ch.GoesBack(p.First, t.Head))
-	return unopposed && !beginsAgain && !snd.Report.doubted
+	return unopposed && !beginsAgain && !snd.report.doubted
 }
 
 // noteSeqRegression reports a discontinuity if p continues or ends t at a head that is in doubt.
 // A packet that repeats a stored message removes the doubt. equal says that this is known already.
 func (t *Take) noteSeqRegression(snd *Sender, p *Packet, equal bool) {
-	if !t.HasMessages() || t.SeqRegressions[snd] != t.Head && t.Unsure != t.Head {
+	if !t.HasMessages() || !snd.HasRegressed(t) && t.unsureHead != t.Head {
 		return
 	}
 	switch {
 	case equal, t.Compare(p) == Same:
 	case p.Kind == moldcast.Data && p.Range().Next > t.Head:
-		snd.Continuity.Suspect = moldcast.Skipped
-	case p.Kind == moldcast.End && p.First == t.Head && (t.End == 0 || t.SeqRegressions[snd] == t.Head):
+		snd.Continuity.Suspect(moldcast.Skipped)
+	case p.Kind == moldcast.End && p.First == t.Head && (t.End == 0 || snd.HasRegressed(t)):
 		t.Discontinuities.Open(moldcast.Skipped, t.rangeAroundHead(true))
 	default:
 		return
 	}
-	delete(t.SeqRegressions, snd)
-	t.Unsure = 0
+	delete(t.seqRegressions, snd)
+	t.unsureHead = 0
 }
 
 // rangeAroundHead returns the range that puts the highest message in doubt. Unless isLast is set, it includes the next number.

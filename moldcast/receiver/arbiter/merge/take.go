@@ -10,18 +10,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-// Take is an open recording. Only the owner of the arbiter may use it. Outside of the
-// arbiter, its fields are only read.
+// Take is an open recording. Only the owner of the arbiter may use it. Outside of this
+// package, its fields are only read.
 type Take struct {
 	continuity.Holdings
 	times
+	role
 	Name    moldcast.Session
 	Writer  TakeWriter
 	History History
 	Packets int // of the lines, with a sequence number
-
-	Current   bool // It answers the requests for its session name.
-	Undecided bool // A kill would lose packets that wait for a decision about it, or about its successor.
 
 	End   moldcast.Seq // from an End of Session, or 0
 	Ended bool         // The end is confirmed.
@@ -43,33 +41,6 @@ type Take struct {
 	lines   *measure.Lines
 }
 
-// signs holds what heartbeats and ends have shown about a take.
-type signs struct {
-	StaleSenders      []moldcast.StaleSender   // that an earlier process has found
-	storedRegressions []moldcast.SeqRegression // that an earlier process has received
-
-	SeqRegressions map[*Sender]moldcast.Seq // the head that a heartbeat or end of each sender has contradicted
-	RegressedAt    moldcast.Seq             // the head at which one has contradicted its own line, or 0
-	Unsure         moldcast.Seq             // the head at which another address has taken over after a silence or a sequence regression, or 0
-}
-
-// times says when the packets of a take have arrived. An instant of 0 means never.
-type times struct {
-	Began        moldcast.Instant // when it was created or loaded
-	Active       moldcast.Instant // when a sender last continued it
-	ResumedAt    moldcast.Instant // when it last continued after a silence
-	CutAt        moldcast.Instant // when a packet last followed a pause of more than a heartbeat interval
-	StoredAt     moldcast.Instant // when a line last delivered a new message
-	UnnumberedAt moldcast.Instant // of its newest packet without a sequence number
-	Since        moldcast.Instant // the seniority of its oldest sender
-
-	FirstStamp, LastStamp moldcast.Stamp // of its packets
-	UnnumberedStamp       moldcast.Stamp // of the newest one without a number that is no heartbeat
-}
-
-// IsDormant reports whether no sender has continued the take since it was loaded or created.
-func (t *times) IsDormant() bool { return t.Active == 0 }
-
 // Repairs fetches what a take lacks.
 type Repairs interface {
 	gap.Owner
@@ -81,7 +52,7 @@ type Repairs interface {
 // NewTake returns a take without messages. Call Start or Resume next, unless its first packet has no number.
 func NewTake(ch *Channel, name moldcast.Session, rec TakeWriter, repairs Repairs) *Take {
 	t := &Take{channel: ch, Name: name, Writer: rec, repairs: repairs, times: times{Began: ch.Now, Since: moldcast.Never}}
-	t.SeqRegressions = map[*Sender]moldcast.Seq{}
+	t.seqRegressions = map[*Sender]moldcast.Seq{}
 	for _, source := range ch.Gap.Sources {
 		t.Sources = append(t.Sources, continuity.Source{IsServer: !source.Reports})
 	}
@@ -102,9 +73,15 @@ func NewTake(ch *Channel, name moldcast.Session, rec TakeWriter, repairs Repairs
 	return t
 }
 
-// Start begins an empty take whose first packet has the sequence q.
+// Start begins an empty take whose first packet has the sequence q. The messages from Channel.From on are wanted.
 func (t *Take) Start(q moldcast.Seq, stamp moldcast.Stamp) {
-	t.First = cmp.Or(t.Floor, q)
+	t.RaiseFloor(t.channel.From)
+	t.StartAt(q, stamp)
+}
+
+// StartAt is Start without regard to Channel.From.
+func (t *Take) StartAt(q moldcast.Seq, stamp moldcast.Stamp) {
+	t.First = cmp.Or(t.Floor(), q)
 	t.HighWaterMark = max(t.First, q)
 	t.Writer.Start(t.First)
 	t.addBelow(moldcast.Hole{Range: moldcast.Range{First: t.First, Next: q}, After: stamp})
@@ -117,7 +94,7 @@ func (t *Take) Resume(h moldcast.Held, history History) {
 	t.LowestStamp = history.From
 	t.Pruned = history.Pruned
 	t.First = h.First
-	t.Floor = h.Floor
+	t.RaiseFloor(h.Floor)
 	t.HighWaterMark = h.Head
 	t.End, t.Ended = h.End, h.Ended
 	t.HeadStamp = h.HeadTime.Shift(-h.Skew)
@@ -139,13 +116,19 @@ func (t *Take) Resume(h moldcast.Held, history History) {
 	}
 }
 
+// SetCurrent sets and records whether t answers the requests for its session name.
+func (t *Take) SetCurrent(current bool) {
+	t.current = current
+	t.Writer.SetCurrent(current)
+}
+
 // Repairing reports whether a gap is open. A take that is only loaded has none.
 func (t *Take) Repairing() bool { return !t.IsDormant() && t.Gaps.Open() > 0 }
 
 // Forget stops requesting and storing the messages below floor.
 func (t *Take) Forget(floor moldcast.Seq) {
-	if floor > t.Floor {
-		t.Floor = floor
+	if floor > t.Floor() {
+		t.RaiseFloor(floor)
 		t.First = max(t.First, floor)
 		t.HighWaterMark = max(t.HighWaterMark, floor)
 		t.Gaps.Forget(moldcast.Range{First: 1, Next: floor})

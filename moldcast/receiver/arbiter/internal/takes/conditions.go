@@ -27,7 +27,7 @@ func (pr *probation) nextDay() bool {
 	if t := pr.target; t.IsDormant() {
 		return t.LastStamp != 0 && time.Duration(pr.Packets[0].Stamp-t.LastStamp).Abs() >= continuity.NewDay
 	}
-	return pr.began.Sub(pr.target.Active) >= continuity.NewDay
+	return pr.began.Sub(pr.target.ActiveAt()) >= continuity.NewDay
 }
 
 // The conditions of judge.
@@ -99,7 +99,7 @@ func (pr *probation) beginsBelow() bool {
 // controlsBelowHead reports whether heartbeats or ends below the head arrive after a pause, or
 // contradict their line. They may be from a restart or from a late copy, so they are never accepted.
 func (pr *probation) controlsBelowHead() bool {
-	return pr.onlyLaterControls() && pr.Next < pr.target.Head && (!pr.targetLive || pr.target.SeqRegressions[pr.sender.Sender] == pr.target.Head)
+	return pr.onlyLaterControls() && pr.Next < pr.target.Head && (!pr.targetLive || pr.sender.HasRegressed(pr.target))
 }
 
 // onlyFillsAfterPause reports whether pr begins in a hole of a silent take, with nothing
@@ -117,7 +117,7 @@ func (pr *probation) awaitsReset(e evidence) bool {
 // its target, if the target is empty, or if another line has rejoined it meanwhile.
 func (pr *probation) needsNoProof() bool {
 	overlaps := pr.same > 0 || pr.different > 0
-	return overlaps || !pr.target.HasMessages() || pr.target.ResumedAt >= pr.began
+	return overlaps || !pr.target.HasMessages() || pr.target.HasResumedSince(pr.began)
 }
 
 // continuesWithoutPause reports whether pr continues a stored take without a pause, so that the previous
@@ -132,9 +132,8 @@ func (pr *probation) continuesWithoutPause() bool {
 // mayHaveMissedRestart reports whether the sender may have restarted unseen before pr.
 // Such a probation needs a probe.
 func (pr *probation) mayHaveMissedRestart() bool {
-	onlyLoaded := pr.target.IsDormant()
 	skips := pr.First > pr.target.HighWaterMark || pr.skipsUnchecked()
-	return onlyLoaded || pr.nextDay() || pr.newPort || skips && !pr.leadsOtherLines()
+	return pr.target.IsDormant() || pr.nextDay() || pr.newPort || skips && !pr.leadsOtherLines()
 }
 
 // mayBeTestSender reports whether pr has messages from a new address, and does not simply continue
@@ -161,7 +160,7 @@ func (pr *probation) onNewLine() bool { return !pr.known && !pr.newAddress }
 
 // afterCut reports whether pr only follows a short loss of the same socket's packets.
 func (pr *probation) afterCut() bool {
-	return pr.known && pr.targetLive && pr.port == pr.sender.Port && pr.First > pr.from
+	return pr.known && pr.targetLive && pr.port == pr.sender.Port() && pr.First > pr.from
 }
 
 // changesAddressInSilence reports whether pr follows a silence, before which another address had sent.
@@ -179,14 +178,14 @@ func (pr *probation) changesAddressInSilence(stored []netip.Addr) bool {
 
 // isUnlisted reports whether the stored take lists its senders, and the address of pr has never sent messages.
 func (pr *probation) isUnlisted(stored []netip.Addr) bool {
-	return len(stored) > 0 && !pr.sender.HasSent
+	return len(stored) > 0 && !pr.sender.HasSent()
 }
 
 // followsSeqRegression reports whether pr is from a new address, after a heartbeat below the head.
 // A standby has another address on each line, and only one line may have delivered that heartbeat.
 func (pr *probation) followsSeqRegression(stored []netip.Addr) bool {
 	isNew := pr.newAddress || pr.isUnlisted(stored)
-	return isNew && pr.target.RegressedAt == pr.target.Head
+	return isNew && pr.target.HasRegressedAt(pr.target.Head)
 }
 
 // The conditions of judgeBack.
@@ -235,6 +234,6 @@ func (pr *probation) looksLikeNewStream() bool {
 func (pr *probation) isEarlierPart() bool {
 	first := pr.Packets[0]
 	older := pr.target.IsDormant() && first.Stamp <= pr.target.LastStamp
-	otherLineHasResumed := pr.target.ResumedAt >= pr.began && first.Stamp <= pr.target.History.To
+	otherLineHasResumed := pr.target.HasResumedSince(pr.began) && first.Stamp <= pr.target.History.To
 	return older || pr.channel.Offline && (!first.Timed() || otherLineHasResumed || pr.sample(pr.target) == merge.Same)
 }

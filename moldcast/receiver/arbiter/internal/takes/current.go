@@ -18,16 +18,11 @@ func (s *Router) Elect() {
 	for _, t := range slices.Backward(s.Takes) {
 		if old := s.Current; t != old && s.replaces(t, old) {
 			s.Current = t
-			setCurrent(t, true)
-			setCurrent(old, false)
+			t.SetCurrent(true)
+			old.SetCurrent(false)
 			return
 		}
 	}
-}
-
-func setCurrent(t *merge.Take, current bool) {
-	t.Current = current
-	t.Writer.SetCurrent(current)
 }
 
 // replaces reports whether t becomes current in place of old.
@@ -36,20 +31,20 @@ func (s *Router) replaces(t, old *merge.Take) bool {
 		return false
 	}
 	otherSenderContinues := t.Since != old.Since && s.channel.Recent(t.StoredAt)
-	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || s.channel.Now.Sub(old.Active) > continuity.ReorderWindow)
-	outlived := !s.channel.Recent(old.Active) && t.Active > old.Active
-	return otherSenderContinues || outlived || left && t.Active >= old.Active
+	left := old.Followers() == 0 && t.Followers() > 0 && (old.Ended || s.channel.Now.Sub(old.ActiveAt()) > continuity.ReorderWindow)
+	outlived := !s.channel.Recent(old.ActiveAt()) && t.ActiveAt() > old.ActiveAt()
+	return otherSenderContinues || outlived || left && t.ActiveAt() >= old.ActiveAt()
 }
 
 // yieldsTo reports whether o is senior to t, and still receives messages. If both have
 // received messages at the same time, t is no successor, so heartbeats are enough.
 func (s *Router) yieldsTo(t, o *merge.Take) bool {
-	isAlive := s.channel.Recent(o.StoredAt) || s.channel.Recent(o.Active) && o.HeadStamp > t.FirstStamp
+	isAlive := s.channel.Recent(o.StoredAt) || s.channel.Recent(o.ActiveAt()) && o.HeadStamp > t.FirstStamp
 	return o.Since < t.Since && isAlive
 }
 
 func (s *Router) isUnused(t *merge.Take) bool {
-	return !t.Current && !slices.ContainsFunc(s.senders, func(snd *sender) bool {
+	return !t.IsCurrent() && !slices.ContainsFunc(s.senders, func(snd *sender) bool {
 		return t.FollowedBy(snd.Sender) || snd.probation != nil && snd.probation.target == t
 	})
 }
@@ -58,7 +53,7 @@ func (s *Router) isUnused(t *merge.Take) bool {
 // waits for its first numbered packet, or if it holds the count of a raw feed.
 func (s *Router) Awaited(t *merge.Take) bool {
 	if s.channel.Feed.Counts == feed.CountsArrivals {
-		return slices.ContainsFunc(s.senders, func(snd *sender) bool { return snd.Take == t })
+		return slices.ContainsFunc(s.senders, func(snd *sender) bool { return snd.Take() == t })
 	}
 	return !t.HasStarted() && t.UnnumberedAt != 0 && t == s.Takes[len(s.Takes)-1]
 }
@@ -72,7 +67,7 @@ func (s *Router) Alone(t *merge.Take) bool {
 // has gone back in t, or a newer take is being received.
 func (s *Router) MayRestart(t *merge.Take) bool {
 	return slices.ContainsFunc(s.senders, func(snd *sender) bool {
-		newer := snd.Take != nil && snd.Take.Began > t.Began && snd.Take.FollowedBy(snd.Sender)
+		newer := snd.Take() != nil && snd.Take().Began > t.Began && snd.Take().FollowedBy(snd.Sender)
 		return newer || doubted(snd) && snd.probation.target == t && s.channel.GoesBack(snd.probation.First, snd.probation.from)
 	})
 }
@@ -80,7 +75,7 @@ func (s *Router) MayRestart(t *merge.Take) bool {
 // AtVenue reports whether t is what a venue's server holds. It serves only its newest take.
 func (s *Router) AtVenue(t *merge.Take) bool {
 	isNewer := func(o *merge.Take) bool { return o.Began > t.Began && o.HasStarted() }
-	inUse := t.Followers() > 0 || t.Current && !slices.ContainsFunc(s.Takes, isNewer)
+	inUse := t.Followers() > 0 || t.IsCurrent() && !slices.ContainsFunc(s.Takes, isNewer)
 	return t.HasMessages() && inUse && !s.MayRestart(t)
 }
 
@@ -88,8 +83,8 @@ func (s *Router) AtVenue(t *merge.Take) bool {
 // take uses. Its packets then keep conflicting, or are recorded as another take.
 func (s *Router) Contradicts(line int) bool {
 	for _, snd := range s.senders {
-		live := snd.Line == line && s.channel.Recent(snd.Active)
-		if live && (snd.Conflicts >= ConfirmPackets || s.runsBeside(snd.Take, s.Current)) && s.Current.UsesOtherLine(line) {
+		live := snd.Line == line && s.channel.Recent(snd.ActiveAt())
+		if live && (snd.Conflicts() >= ConfirmPackets || s.runsBeside(snd.Take(), s.Current)) && s.Current.UsesOtherLine(line) {
 			return true
 		}
 	}
@@ -98,7 +93,7 @@ func (s *Router) Contradicts(line int) bool {
 
 // runsBeside reports whether t and another take were both received for longer than a heartbeat interval.
 func (s *Router) runsBeside(t, o *merge.Take) bool {
-	return t != o && min(t.Active, o.Active).Sub(max(t.Began, o.Began)) > s.channel.Heartbeat
+	return t != o && min(t.ActiveAt(), o.ActiveAt()).Sub(max(t.Began, o.Began)) > s.channel.Heartbeat
 }
 
 // HasOtherSender reports whether another address on a line has sent a packet of this session.

@@ -26,7 +26,7 @@ func (s *Router) DecideAll(force bool) {
 		}
 	}
 	for _, t := range s.Takes {
-		t.Undecided = s.isUndecided(t)
+		t.SetUndecided(s.isUndecided(t))
 	}
 }
 
@@ -56,7 +56,7 @@ func (s *Router) decide(snd *sender, force bool) {
 		return
 	}
 	pr.prolong()
-	force = force || s.channel.Waiting > maxWaiting || s.channel.Now >= pr.due.Add(diskWait)
+	force = force || s.channel.IsFull() || s.channel.Now >= pr.due.Add(diskWait)
 	var d decision
 	if pr.target == nil {
 		d = s.judgeFirst(pr, force)
@@ -136,7 +136,7 @@ func (s *Router) otherTake(snd *sender, restarted bool) (found *merge.Take, pend
 		case merge.Pending:
 			pending = true
 		case merge.Unknown:
-			begun := (restarted || t.Began >= pr.began) && s.channel.Recent(t.Active) && !t.FollowedOn(snd.Line)
+			begun := (restarted || t.Began >= pr.began) && s.channel.Recent(t.ActiveAt()) && !t.FollowedOn(snd.Line)
 			expected := restarted && s.Awaited(t)
 			if found == nil && newer && (begun || expected) {
 				found = t
@@ -151,28 +151,29 @@ func (s *Router) continueTarget(snd *sender) {
 	pr, t := snd.probation, snd.probation.target
 	mayBeOtherTake := pr.changesAddressInSilence(s.storedSenders) || pr.followsSeqRegression(s.storedSenders)
 	if pr.First <= t.Head && mayBeOtherTake { // A skip after a silence is a discontinuity anyway.
-		t.Unsure = t.Head
+		t.BecomeUnsure(t.Head)
 	}
 	packets := s.endProbation(snd)
 	if pr.unproven() {
-		snd.Continuity.Suspect = moldcast.Late
+		snd.Continuity.Suspect(moldcast.Late)
 	}
-	if snd.Take != t {
-		snd.Follow(merge.Position{Take: t, High: min(pr.First, t.HighWaterMark), Port: pr.port})
+	if snd.Take() != t {
+		high := min(pr.First, t.HighWaterMark)
 		first := &packets[0].Packet
 		part := s.channel.Offline && (pr.same == 0 || first.Timed() && t.Apart(first) <= s.channel.Silence())
 		if !pr.targetLive && !part {
 			// A sender that repeats the take is compared until it reaches the head.
-			snd.High = pr.from
+			high = pr.from
 		}
+		snd.Follow(t, high, pr.port)
 	}
 	if t.IsDormant() && pr.First > t.HighWaterMark {
 		t.ContinueAbove(snd.Sender, pr.First, packets[0].Stamp)
 	}
 	if !pr.targetLive {
-		t.ResumedAt = s.channel.Now
+		t.EndSilence(s.channel.Now)
 	}
-	snd.Active, t.Active = s.channel.Now, s.channel.Now
+	snd.Activate(t)
 	s.acceptAll(t, snd, packets)
 }
 
@@ -191,7 +192,7 @@ func (s *Router) reject(snd *sender) {
 	packets := s.endProbation(snd)
 	snd.rejected = pr
 	if pr.different > 0 && snd.BelongsTo(pr.target) && snd.Near(pr.Next, pr.target.Head, continuity.NearPackets) {
-		snd.Continuity.Suspect = moldcast.Conflict // Its next packet may continue either stream.
+		snd.Continuity.Suspect(moldcast.Conflict) // Its next packet may continue either stream.
 	}
 	for _, p := range packets {
 		switch {
@@ -206,28 +207,19 @@ func (s *Router) reject(snd *sender) {
 	}
 }
 
-// stray returns a sender for packets of snd that must not change its position.
-func (snd *sender) stray(high moldcast.Seq) *sender {
-	return &sender{channel: snd.channel, Sender: &merge.Sender{Line: snd.Line, Continuity: continuity.Sender{Size: snd.Continuity.Size}, Position: merge.Position{High: high}}}
-}
-
 // move lets snd follow another take, beginning with its probation.
 func (s *Router) move(snd *sender, t *merge.Take) {
 	pr := snd.probation
 	packets := s.endProbation(snd)
-	snd.previous = snd.Position
-	snd.Continuity.Suspect = ""
-	snd.Reached = 0
-	delete(t.SeqRegressions, snd.Sender)
-	snd.Conflicts = 0
-	snd.Follow(merge.Position{Take: t, High: t.Number(pr.First), Port: pr.port, Active: s.channel.Now})
+	high := t.Number(pr.First)
 	if t.IsDormant() && t.HasMessages() {
-		snd.High = t.Head
+		high = t.Head
 	}
+	snd.ResetFor(t, high, pr.port)
+	snd.Activate(t)
 	if pr.target != nil && pr.target.Followers() == 0 {
 		pr.target.ConfirmEnd()
 	}
-	t.Active = s.channel.Now
 	packets[0].First = t.Number(packets[0].First)
 	s.accept(t, snd, &packets[0].Packet)
 	for _, p := range packets[1:] {
@@ -244,10 +236,12 @@ func (s *Router) beginTake(snd *sender, cause decision) {
 		if old := pr.target; cause == followsEnd { // Nothing shows that the old take has not simply continued.
 			old.Discontinuities.Open(moldcast.Conflict, old.Links.RangeToNeighbour(old.Head))
 		}
+		first, stamp := t.Number(pr.First), pr.Packets[0].Stamp
 		if pr.reset {
-			t.Floor = 0 // No lower numbers exist, so they are not requested.
+			t.StartAt(first, stamp) // No lower numbers exist, so they are not requested.
+		} else {
+			t.Start(first, stamp)
 		}
-		t.Start(t.Number(pr.First), pr.Packets[0].Stamp)
 		s.move(snd, t)
 	case errTooManyTakes:
 		s.reject(snd)
@@ -275,11 +269,10 @@ func (s *Router) createTake(first *merge.Packet, cause string) (*merge.Take, err
 	}
 	s.distrust()
 	s.Takes = append(s.Takes, t)
-	t.Floor = s.channel.From
 	if s.Current == nil {
 		s.Current = t
 	}
-	setCurrent(t, t == s.Current)
+	t.SetCurrent(t == s.Current)
 	return t, nil
 }
 

@@ -26,7 +26,7 @@ func (s *Router) recognize(snd *sender, p *merge.Packet) bool {
 		return false
 	}
 	for _, t := range s.Takes {
-		if t == snd.Take || t.History.Holds == nil || t.Apart(p) > 0 {
+		if t == snd.Take() || t.History.Holds == nil || t.Apart(p) > 0 {
 			continue
 		}
 		first := p.First
@@ -38,8 +38,7 @@ func (s *Router) recognize(snd *sender, p *merge.Packet) bool {
 		if snd.probation != nil && snd.probation.data > 0 {
 			s.decide(snd, true)
 		}
-		snd.previous = snd.Position
-		snd.Follow(merge.Position{Take: t, High: p.First})
+		snd.SwitchTo(t, p.First, 0)
 		if snd.probation != nil && snd.probation.data == 0 {
 			s.acceptAll(t, snd, s.endProbation(snd))
 		}
@@ -56,7 +55,7 @@ func (s *Router) salvage(snd *sender) {
 	if other, _ := s.otherTake(snd, false); other != nil && pr.sample(other) == merge.Same {
 		t, pr.different = other, 0
 	}
-	stray := snd.stray(pr.Next + 1)
+	stray := &sender{channel: s.channel, Sender: snd.Stray(pr.Next + 1)}
 	for _, p := range s.endProbation(snd) {
 		p.First = t.Number(p.First)
 		if p.First == 0 || p.match == merge.Same || pr.different == 0 && !t.EndsBefore(&p.Packet) {

@@ -157,8 +157,8 @@ func (pr *probation) judgeOtherLine(e evidence) decision {
 		return e.ifConfirmed("the lines carry different messages")
 	case match == merge.Same:
 		return sameTake
-	case e.forced, e.final && pr.channel.Overdue(pr.target.Active):
-		pr.sender.Continuity.Suspect = moldcast.Skipped
+	case e.forced, e.final && pr.channel.Overdue(pr.target.ActiveAt()):
+		pr.sender.Continuity.Suspect(moldcast.Skipped)
 		return sameTake
 	case !e.final, pr.channel.Now.Sub(pr.began) < lineWait:
 		return wait

@@ -75,7 +75,7 @@ func (pr *probation) noteRival() {
 // On a very quiet feed, each packet of a restart arrives after the previous probation was rejected.
 // The same holds for a slow test sender beside the venue.
 func (pr *probation) continueRejected(old *probation) {
-	if old != nil && old.target == pr.target && old.Next == pr.First && (pr.newAddress || pr.target.Active <= old.began) {
+	if old != nil && old.target == pr.target && old.Next == pr.First && (pr.newAddress || pr.target.ActiveAt() <= old.began) {
 		pr.First = old.First
 		pr.consecutive = true
 		pr.streak = old.streak

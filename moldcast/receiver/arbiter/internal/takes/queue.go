@@ -4,8 +4,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
 
-const maxWaiting = 128 << 20 // bytes of all packets that wait for a decision
-
 // A Queue holds copies of packets.
 type Queue struct {
 	Packets []*waitingPacket
@@ -21,20 +19,20 @@ type waitingPacket struct {
 // Push copies p. If memory is short it keeps only the first packet of a
 // queue, so that the dropped ones become a gap.
 func (q *Queue) Push(ch *merge.Channel, p *merge.Packet) {
-	if ch.Waiting > maxWaiting && len(q.Packets) > 0 {
+	if ch.IsFull() && len(q.Packets) > 0 {
 		ch.Drop(p)
 		return
 	}
 	size := p.Cost()
 	q.Packets = append(q.Packets, &waitingPacket{Packet: p.Clone()})
 	q.Bytes += size
-	ch.Waiting += size
+	ch.Reserve(size)
 }
 
 // PopAll empties q, and returns its packets.
 func (q *Queue) PopAll(ch *merge.Channel) []*waitingPacket {
 	packets := q.Packets
-	ch.Waiting -= q.Bytes
+	ch.Release(q.Bytes)
 	*q = Queue{}
 	return packets
 }
@@ -43,7 +41,7 @@ func (q *Queue) PopAll(ch *merge.Channel) []*waitingPacket {
 func (q *Queue) Pop(ch *merge.Channel) {
 	size := q.Packets[0].Cost()
 	q.Bytes -= size
-	ch.Waiting -= size
+	ch.Release(size)
 	q.Packets[0] = nil
 	q.Packets = q.Packets[1:]
 }

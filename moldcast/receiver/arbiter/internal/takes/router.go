@@ -51,7 +51,6 @@ type Router struct {
 type sender struct {
 	*merge.Sender
 	channel    *merge.Channel
-	previous   merge.Position // before its last restart
 	stamp      moldcast.Stamp // of its newest packet
 	repeatable bool           // of that packet; see feed.Packet
 	probation  *probation     // nil unless packets wait for a decision
@@ -68,7 +67,7 @@ func (s *Router) Begin(stored []*merge.Take, senders []netip.Addr) {
 	s.Loaded = true
 	if len(stored) > 0 {
 		s.Current = stored[len(stored)-1]
-		s.Current.Current = true
+		s.Current.RecallCurrent()
 	}
 }
 
@@ -76,11 +75,7 @@ func (s *Router) Begin(stored []*merge.Take, senders []netip.Addr) {
 func (s *Router) Remove(t *merge.Take) {
 	s.Takes = slices.DeleteFunc(s.Takes, func(o *merge.Take) bool { return o == t })
 	for _, snd := range s.senders {
-		for _, at := range []*merge.Position{&snd.Position, &snd.previous, &snd.Last} {
-			if at.Take == t {
-				*at = merge.Position{}
-			}
-		}
+		snd.Forget(t)
 	}
 }
 
@@ -130,18 +125,18 @@ func (s *Router) routeNumbered(snd *sender, p *merge.Packet) {
 		s.channel.Counters.Packets++
 		return
 	}
-	snd.Continuity.Size = max(snd.Continuity.Size, p.Msgs.Len())
+	snd.Continuity.NoteSize(p.Msgs.Len())
 	// During a pause the sender may have restarted. Arrival times show a pause
 	// even if this process was suspended.
-	if snd.Take != nil && (!s.channel.Recent(snd.Active) || s.channel.Paused(snd.stamp, p)) {
-		snd.becomePaused()
+	if snd.Take() != nil && (!s.channel.Recent(snd.ActiveAt()) || s.channel.Paused(snd.stamp, p)) {
+		snd.Pause()
 	}
 	snd.stamp = p.Stamp
-	if snd.previous.Take != nil && snd.probation == nil {
+	if snd.Previous().Take() != nil && snd.probation == nil {
 		s.returnIfContinued(snd, p)
 	}
-	if snd.Take != nil && !snd.probationClaims(p) && s.continues(snd, p) {
-		s.accept(snd.Take, snd, p)
+	if snd.Take() != nil && !snd.probationClaims(p) && s.continues(snd, p) {
+		s.accept(snd.Take(), snd, p)
 		return
 	}
 	if s.recognize(snd, p) {
@@ -153,7 +148,7 @@ func (s *Router) routeNumbered(snd *sender, p *merge.Packet) {
 			pr.noteRival()
 			// The sender may also have restarted, and then been cut off.
 			snd.Continuity.Interrupt()
-			snd.Continuity.Suspect = moldcast.Skipped
+			snd.Continuity.Suspect(moldcast.Skipped)
 		}
 		s.decide(snd, true)
 		if snd.probation != pr {
@@ -174,7 +169,7 @@ func (s *Router) screen(snd *sender, p *merge.Packet) bool {
 	if t := s.targetOf(snd, p); t != nil {
 		return t.Screen(snd.Sender, p)
 	}
-	return !snd.Report.Outvoted
+	return !snd.IsOutvoted()
 }
 
 // targetOf returns the take that the packets of snd are compared with, or nil.
@@ -182,17 +177,10 @@ func (s *Router) targetOf(snd *sender, p *merge.Packet) *merge.Take {
 	if snd.probation != nil {
 		return snd.probation.target
 	}
-	if t := cmp.Or(snd.Take, snd.Last.Take); t != nil {
+	if t := snd.PresentOrLast().Take(); t != nil {
 		return t
 	}
 	return s.Nearest(p)
-}
-
-// becomePaused makes snd follow no take, and remembers where it was.
-func (snd *sender) becomePaused() {
-	snd.Last = snd.Position
-	snd.Position = merge.Position{}
-	snd.previous = merge.Position{}
 }
 
 // senderOf finds or adds the sender of p. It returns nil if the table is full.
@@ -205,11 +193,8 @@ func (s *Router) senderOf(p *merge.Packet) *sender {
 	if len(s.senders) >= s.channel.Limits.Senders {
 		return nil
 	}
-	snd := &sender{channel: s.channel, Sender: &merge.Sender{Line: p.Line, Addr: p.Sender.Addr(), Since: s.channel.Now}}
-	if slices.Contains(s.storedSenders, snd.Addr) {
-		snd.HasSent = true
-		snd.Since = 0
-	}
+	isListed := slices.Contains(s.storedSenders, p.Sender.Addr())
+	snd := &sender{channel: s.channel, Sender: merge.NewSender(s.channel.Now, p, isListed)}
 	s.senders = append(s.senders, snd)
 	return snd
 }
@@ -217,16 +202,16 @@ func (s *Router) senderOf(p *merge.Packet) *sender {
 // returnIfContinued moves snd back to its previous take if p continues that one.
 // The packet is then late, or the restart was only a few damaged packets.
 func (s *Router) returnIfContinued(snd *sender, p *merge.Packet) {
-	old := snd.previous
-	q, samePort := old.Take.Number(p.First), old.Port == snd.Port
+	old := snd.Previous()
+	q, samePort := old.Take().Number(p.First), old.Port() == snd.Port()
 	switch {
-	case !s.channel.Recent(old.Active), samePort && snd.Near(snd.High, old.High, continuity.NearPackets):
-		snd.previous = merge.Position{} // The two takes cannot be distinguished any more.
-	case p.Sender.Port() != old.Port, !snd.Near(q, old.High, ConfirmPackets):
-	case samePort && (snd.Near(p.First, snd.High, continuity.NearPackets) || continuity.Distance(p.First, snd.High) < continuity.Distance(q, old.High)):
-	case merge.MatchOf(old.Take.Writer.CompareRecent(q, p.Msgs)) != merge.Different:
+	case !s.channel.Recent(old.ActiveAt()), samePort && snd.Near(snd.High(), old.High(), continuity.NearPackets):
+		snd.ForgetPrevious() // The two takes cannot be distinguished any more.
+	case p.Sender.Port() != old.Port(), !snd.Near(q, old.High(), ConfirmPackets):
+	case samePort && (snd.Near(p.First, snd.High(), continuity.NearPackets) || continuity.Distance(p.First, snd.High()) < continuity.Distance(q, old.High())):
+	case merge.MatchOf(old.Take().Writer.CompareRecent(q, p.Msgs)) != merge.Different:
 		p.First = q
-		snd.Position, snd.previous = old, snd.Position
+		snd.ReturnToPrevious()
 	}
 }
 
@@ -236,21 +221,21 @@ func (snd *sender) probationClaims(p *merge.Packet) bool {
 	switch {
 	case pr == nil:
 		return false
-	case (port == pr.port) != (port == snd.Port):
+	case (port == pr.port) != (port == snd.Port()):
 		return port == pr.port
 	case pr.different > 1 && pr.rivals == 0 && snd.Near(p.First, pr.Next, continuity.NearPackets):
 		return true
 	}
-	return continuity.Distance(p.First, pr.Next) <= continuity.Distance(p.First, snd.High)
+	return continuity.Distance(p.First, pr.Next) <= continuity.Distance(p.First, snd.High())
 }
 
 // continues reports whether p certainly belongs to the take of snd.
 func (s *Router) continues(snd *sender, p *merge.Packet) bool {
-	t := snd.Take
+	t := snd.Take()
 	switch {
 	case s.resets(snd, p):
 		return false
-	case s.channel.GoesBack(p.First, snd.High):
+	case s.channel.GoesBack(p.First, snd.High()):
 		return snd.probation == nil && t.FitsHole(p.Range())
 	case t.EndsBefore(p):
 		return false
@@ -258,7 +243,7 @@ func (s *Router) continues(snd *sender, p *merge.Packet) bool {
 		return false
 	case snd.contradictsOlder(p):
 		return false
-	case p.First > t.HighWaterMark && p.Sender.Port() != snd.Port: // A restarted sender usually has another port.
+	case p.First > t.HighWaterMark && p.Sender.Port() != snd.Port(): // A restarted sender usually has another port.
 		return snd.Near(p.First, t.HighWaterMark, continuity.NearPackets)
 	}
 	return !s.channel.Jumps(p.First, t.HighWaterMark)
@@ -266,7 +251,7 @@ func (s *Router) continues(snd *sender, p *merge.Packet) bool {
 
 // contradictsOlder reports whether snd goes back further than a standby, and has other bytes.
 func (snd *sender) contradictsOlder(p *merge.Packet) bool {
-	return p.Kind == moldcast.Data && p.First+merge.MaxRepeat < snd.High && merge.MatchOf(snd.Take.Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
+	return p.Kind == moldcast.Data && p.First+merge.MaxRepeat < snd.High() && merge.MatchOf(snd.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
 }
 
 // hold adds p to the probation of snd, and begins one if necessary.
@@ -286,22 +271,22 @@ func (s *Router) hold(snd *sender, p *merge.Packet) {
 // beginProbation gives snd an empty probation for p, and converts p to the numbers of its target.
 func (s *Router) beginProbation(snd *sender, p *merge.Packet) {
 	pr := &probation{
-		channel: s.channel, sender: snd, target: snd.Take, known: snd.Take != nil,
+		channel: s.channel, sender: snd, target: snd.Take(), known: snd.Take() != nil,
 		port: p.Sender.Port(), began: s.channel.Now, due: s.channel.Now.Add(2 * s.channel.Heartbeat), reset: s.resets(snd, p),
 	}
 	switch {
 	case pr.known:
-	case snd.Last.Take != nil && p.First == snd.Last.High:
-		pr.target = snd.Last.Take
+	case snd.Last().Take() != nil && p.First == snd.Last().High():
+		pr.target = snd.Last().Take()
 	default:
 		pr.target = s.Nearest(p)
 	}
 	p.First = pr.target.Number(p.First)
 	pr.Range = p.Range()
 	if t := pr.target; t != nil {
-		pr.from = cmp.Or(snd.High, t.Head)
-		pr.targetLive = s.channel.Recent(t.Active) && !s.channel.Paused(t.LastStamp, p)
-		pr.newPort = snd.Last.Take == t && snd.Last.Port != pr.port
+		pr.from = cmp.Or(snd.High(), t.Head)
+		pr.targetLive = s.channel.Recent(t.ActiveAt()) && !s.channel.Paused(t.LastStamp, p)
+		pr.newPort = snd.Last().Take() == t && snd.Last().Port() != pr.port
 		pr.newAddress = !snd.BelongsTo(t) && len(t.SendersOn(snd.Line)) > 0
 		if !pr.targetLive {
 			t.ConfirmEnd()
@@ -349,7 +334,7 @@ func (s *Router) acceptAll(t *merge.Take, snd *sender, packets []*waitingPacket)
 func (s *Router) noteRival(rival *sender, p *merge.Packet) {
 	for _, snd := range s.senders {
 		pr := snd.probation
-		if pr == nil || snd.Line != rival.Line || pr.target != rival.Take {
+		if pr == nil || snd.Line != rival.Line || pr.target != rival.Take() {
 			continue
 		}
 		if p.Kind == moldcast.Data || snd == rival || pr.data == 0 {

@@ -45,14 +45,14 @@ func (s *Router) beganWith(t *merge.Take, p *merge.Packet) bool {
 // resets reports whether p is a reset, or follows one that only another line has delivered.
 func (s *Router) resets(snd *sender, p *merge.Packet) bool {
 	last := &s.reset
-	if p.First == snd.High {
+	if p.First == snd.High() {
 		return false
 	}
 	if p.Reset {
 		return true
 	}
-	announced := last.target != nil && last.target == snd.Take && s.channel.Recent(last.at)
-	leavesOldNumbers := last.first > snd.High || p.First < snd.High
+	announced := last.target != nil && last.target == snd.Take() && s.channel.Recent(last.at)
+	leavesOldNumbers := last.first > snd.High() || p.First < snd.High()
 	return announced && leavesOldNumbers && p.First >= last.first && snd.Near(p.First, last.first, ConfirmPackets)
 }
 
@@ -104,12 +104,9 @@ func (snd *sender) repeats(p *merge.Packet) bool {
 	if !p.Repeatable && !snd.repeatable || p.Kind != moldcast.Data || snd.probation != nil {
 		return false
 	}
-	at := &snd.Position
-	if at.Take == nil {
-		at = &snd.Last
-	}
-	atItsPlace := p.Range().Next == at.High || p.Repeatable && p.First == at.High // The new site may have used that number.
-	return at.Take != nil && atItsPlace && merge.MatchOf(at.Take.Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
+	at := snd.PresentOrLast()
+	atItsPlace := p.Range().Next == at.High() || p.Repeatable && p.First == at.High() // The new site may have used that number.
+	return at.Take() != nil && atItsPlace && merge.MatchOf(at.Take().Writer.CompareRecent(p.First, p.Msgs)) == merge.Different
 }
 
 // routeUnnumbered keeps a packet that has no sequence number with the take that
@@ -159,17 +156,17 @@ func (s *Router) newestNamed(name moldcast.Session) *merge.Take {
 func (s *Router) routeArrival(p *merge.Packet) {
 	p.Sender = netip.AddrPort{} // All senders share the numbers.
 	snd := s.senderOf(p)
-	if snd.Take == nil || p.Stamp/day > snd.Take.FirstStamp/day {
+	if snd.Take() == nil || p.Stamp/day > snd.Take().FirstStamp/day {
 		t, first := s.takeOfArrival(p)
 		if t == nil {
 			s.channel.Drop(p)
 			return
 		}
-		snd.Follow(merge.Position{Take: t, High: first})
+		snd.Follow(t, first, 0)
 	}
-	p.First = snd.High
-	s.accept(snd.Take, snd, p)
-	snd.High = p.First + 1
+	p.First = snd.High()
+	s.accept(snd.Take(), snd, p)
+	snd.AdvanceTo(p.First + 1)
 }
 
 // takeOfArrival returns the take that an import continues or repeats with p, or else a new one,
@@ -193,9 +190,9 @@ func (s *Router) takeOfArrival(p *merge.Packet) (*merge.Take, moldcast.Seq) {
 // no recording yet.
 func (s *Router) Dropped(line int, datagrams uint64) (noted bool) {
 	for _, snd := range s.senders {
-		if snd.Line == line && snd.Take != nil {
-			snd.High += moldcast.Seq(datagrams)
-			snd.Take.SkipTo(snd.High, 0)
+		if snd.Line == line && snd.Take() != nil {
+			snd.AdvanceTo(snd.High() + moldcast.Seq(datagrams))
+			snd.Take().SkipTo(snd.High(), 0)
 			noted = true
 		}
 	}

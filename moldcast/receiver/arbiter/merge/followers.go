@@ -1,0 +1,82 @@
+package merge
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+)
+
+// This file says which senders follow a take.
+
+// FollowedBy reports whether snd has continued t recently.
+func (t *Take) FollowedBy(snd *Sender) bool { return snd.take == t && t.channel.Recent(snd.active) }
+
+// FollowedOn reports whether a sender on a line has continued t recently.
+func (t *Take) FollowedOn(line int) bool {
+	return slices.ContainsFunc(t.senders, func(snd *Sender) bool { return snd.Line == line && t.FollowedBy(snd) })
+}
+
+// Followers counts the senders that have continued t recently.
+func (t *Take) Followers() (n int) {
+	for _, snd := range t.senders {
+		if t.FollowedBy(snd) {
+			n++
+		}
+	}
+	return n
+}
+
+// SendersOn returns the senders on a line that follow t, or did so before a pause. The result
+// is valid until the next call.
+func (t *Take) SendersOn(line int) []*Sender {
+	found := t.found[:0]
+	for _, snd := range t.senders {
+		if snd.Line == line && snd.BelongsTo(t) {
+			found = append(found, snd)
+		}
+	}
+	t.found = found
+	return found
+}
+
+// UsesOtherLine reports whether a sender on any other line has continued t recently.
+func (t *Take) UsesOtherLine(line int) bool {
+	return slices.ContainsFunc(t.senders, func(o *Sender) bool { return o.Line != line && t.FollowedBy(o) })
+}
+
+// reportAddress records the address with the first packet that snd delivers to t. While the head is
+// in doubt, a heartbeat is not enough, so that a restart of this node finds that doubt again.
+func (t *Take) reportAddress(snd *Sender, p *Packet) {
+	counts := p.Kind == moldcast.Data || p.First == t.Head && t.unsureHead != t.Head
+	if snd.reportedTo != t && counts {
+		snd.reportedTo = t
+		t.Writer.AddSender(p.Sender.Addr())
+	}
+}
+
+// noteSender chooses the sender of t. It changes only when it has stopped, or
+// when another one delivers the new messages.
+func (t *Take) noteSender(snd *Sender, stored bool) {
+	ch, old := t.channel, t.Sender
+	if stored {
+		snd.storedAt = ch.Now
+		t.StoredAt = ch.Now
+	}
+	if snd.take != t {
+		return
+	}
+	t.Since = min(t.Since, snd.since) // Both get the seniority of the older one.
+	snd.since = t.Since
+	stopped := old == nil || !t.FollowedBy(old)
+	if stopped || stored && (old.storedAt == 0 || ch.Now.Sub(old.storedAt) > continuity.ReorderWindow) {
+		t.Sender = snd
+	}
+}
+
+// IsOnItsWay reports whether a slower line may still deliver a missing range.
+func (t *Take) IsOnItsWay(missing moldcast.Range) bool {
+	return slices.ContainsFunc(t.senders, func(snd *Sender) bool {
+		return t.FollowedBy(snd) && !snd.hasReached(missing.Next)
+	})
+}
