@@ -143,7 +143,9 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	close(durable)
 	acks.Wait()
 
-	err = cmp.Or(archive.Err(), err)
+	if cause := archive.Err(); cause != nil {
+		err = cause
+	}
 	c.final = c.status()
 	c.final.becomeStopped(err)
 	close(c.stopped)

@@ -1,7 +1,6 @@
 package capture
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -98,7 +97,9 @@ func (r *recording) noteTail(t *merge.Take) {
 // OpenDiscontinuity stores a discontinuity. Most are proved within milliseconds, so the report waits.
 func (r *recording) OpenDiscontinuity(d moldcast.Doubt) {
 	d.Time = r.sink.channel.clock.Wall()
-	r.unreported = cmp.Or(r.unreported, d.Time)
+	if r.unreported == 0 {
+		r.unreported = d.Time
+	}
 	r.AddDoubt(d)
 }
 

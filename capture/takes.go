@@ -1,7 +1,6 @@
 package capture
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -33,7 +32,9 @@ func currentView(a *store.Archive, channel string, s moldcast.Session) (highest 
 		case !x.Superseded:
 			return v, nil
 		default:
-			highest = cmp.Or(highest, v)
+			if highest == nil {
+				highest = v
+			}
 		}
 	}
 	return highest, nil

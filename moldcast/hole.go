@@ -35,8 +35,11 @@ func (h Hole) WithSkew(skew Stamp) Hole {
 
 // TimeAt estimates the time of message q from those of the neighbours of h. It is 0 if both are unknown.
 func (h Hole) TimeAt(q Seq) Stamp {
-	if h.Before == 0 || h.After == 0 {
-		return cmp.Or(h.Before, h.After)
+	if h.Before == 0 {
+		return h.After
+	}
+	if h.After == 0 {
+		return h.Before
 	}
 	share := float64(q-h.Range.First+1) / (float64(h.Range.Len()) + 1)
 	return h.Before + Stamp(math.Round(share*float64(h.After-h.Before)))

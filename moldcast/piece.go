@@ -152,3 +152,11 @@ func (s Stamp) TimeOrNil() *time.Time {
 	}
 	return new(s.Time())
 }
+
+// TimeOrZero returns the zero time for a time that is absent, so that it sorts first.
+func TimeOrZero(t *time.Time) time.Time {
+	if t == nil {
+		return time.Time{}
+	}
+	return *t
+}

@@ -1,7 +1,6 @@
 package moldcast
 
 import (
-	"cmp"
 	"strconv"
 	"time"
 )
@@ -44,8 +43,11 @@ func Only(q Seq) Range { return Range{First: q, Next: q + 1} }
 
 // Span returns the smallest range that includes r and o. The zero Range adds nothing.
 func (r Range) Span(o Range) Range {
-	if r == (Range{}) || o == (Range{}) {
-		return cmp.Or(r, o)
+	if r == (Range{}) {
+		return o
+	}
+	if o == (Range{}) {
+		return r
 	}
 	return Range{First: min(r.First, o.First), Next: max(r.Next, o.Next)}
 }
@@ -71,3 +73,11 @@ func (i Instant) Add(d time.Duration) Instant { return i + min(Instant(d), Never
 
 // Sub returns the time from earlier to i.
 func (i Instant) Sub(earlier Instant) time.Duration { return time.Duration(i - earlier) }
+
+// MinNonZero returns the lower of two numbers or times, of which 0 means none.
+func MinNonZero[T Seq | Stamp](a, b T) T {
+	if a == 0 || b != 0 && b < a {
+		return b
+	}
+	return a
+}

@@ -1,7 +1,6 @@
 package moldcast
 
 import (
-	"cmp"
 	"slices"
 	"time"
 )
@@ -30,7 +29,7 @@ type Timestamps struct {
 }
 
 // IsHost reports whether the host takes the times.
-func (t Timestamps) IsHost() bool { return cmp.Or(t.Source, FromHost) == FromHost }
+func (t Timestamps) IsHost() bool { return t.Source == "" || t.Source == FromHost }
 
 // MaxSkew is the largest difference from the host's time at which the time of a card or a
 // switch orders a recording. A time beyond it is stored only as Piece.Arrival, unless its clock was never set.

@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -357,7 +356,9 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 		sent := began + (o.lastSent-began)*moldcast.Instant(i+1)/moldcast.Instant(len(items))
 		c.rep.Packets++
 		if c.rep.Packets == 1 {
-			c.firstTime = cmp.Or(c.firstTime, it.time)
+			if c.firstTime == 0 {
+				c.firstTime = it.time
+			}
 			c.firstSent = sent
 			c.firstDue = dues[i]
 		}

@@ -100,7 +100,9 @@ func (p *Player) SeekSeq(stream int, seq moldcast.Seq, t moldcast.Stamp) {
 
 func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 	planned := c.player.firstTime()
-	c.firstTime = cmp.Or(c.firstTime, planned)
+	if c.firstTime == 0 {
+		c.firstTime = planned
+	}
 	hasTimes := c.rep.Packets > 0 || c.firstTime != 0
 	if !hasTimes || c.status.Ended {
 		return

@@ -158,7 +158,9 @@ func (s *Impaired) advance(now moldcast.Instant) (err error) {
 	for _, l := range s.links {
 		l.Line.Poll(now, l.enqueue)
 		sendErr := l.drain() // A failing line must not hold back the other one.
-		err = cmp.Or(err, sendErr)
+		if err == nil {
+			err = sendErr
+		}
 	}
 	return err
 }

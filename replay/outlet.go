@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -159,7 +158,9 @@ func (c *conductor) sendRecorded(o *outlet, it *item) error {
 	if c.cfg.Pace.MaxIdle == 0 {
 		c.schedule.Sent(it.time, 0)
 	}
-	c.firstTime = cmp.Or(c.firstTime, it.time)
+	if c.firstTime == 0 {
+		c.firstTime = it.time
+	}
 	c.status.SentHeartbeat = true
 	c.rep.Heartbeats++
 	return nil

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net/netip"
 	"slices"
 	"time"
@@ -193,7 +192,7 @@ func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 	}
 	controls := v.Controls(0)
 	for m, err := controls.Next(); err == nil; m, err = controls.Next() {
-		first = min(cmp.Or(first, math.MaxInt64), m.Stamp)
+		first = moldcast.MinNonZero(first, m.Stamp)
 		last = max(last, m.Stamp)
 	}
 	return first, last

@@ -151,8 +151,9 @@ func (c *Catalog) OfFeed(feed, name string) []*store.View {
 
 func hasName(r store.Ref, name string) bool {
 	session, take, _ := strings.Cut(name, "@")
+	take = cmp.Or(take, "1")
 	date, _, _ := strings.Cut(r.Session.String(), ".")
-	return (session == r.Session.String() || session == date) && cmp.Or(take, "1") == strconv.Itoa(r.Take)
+	return (session == r.Session.String() || session == date) && take == strconv.Itoa(r.Take)
 }
 
 // serves leaves out deleted recordings and those of strangers, so the catalog needs no other rule for them.

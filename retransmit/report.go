@@ -145,10 +145,9 @@ func (c *Catalog) Report() []ServedChannel {
 			LastTime: i.LastTime, Fault: fault, Pruned: i.IsPruned(),
 		})
 	}
-	var never time.Time
 	for _, channel := range all {
 		slices.SortStableFunc(channel.Sessions, func(a, b ServedSession) int {
-			return cmp.Or(a.LastTime, &never).Compare(*cmp.Or(b.LastTime, &never))
+			return moldcast.TimeOrZero(a.LastTime).Compare(moldcast.TimeOrZero(b.LastTime))
 		})
 	}
 	return all

@@ -147,9 +147,9 @@ type refreshState struct {
 // time, it also updates those that list returns, and forgets the loaded ones that it lacks.
 func (d *directory) refresh(last *lastRefresh, list func() ([]Ref, error)) error {
 	now := refreshState{identity.FingerprintOf(d.disk), time.Now()}
-	before := cmp.Or(last.Load(), &refreshState{})
+	before := last.Load()
 	var refs []Ref
-	if now.fingerprint != before.fingerprint || now.at.Sub(before.at) >= fullRefreshEvery {
+	if before == nil || now.fingerprint != before.fingerprint || now.at.Sub(before.at) >= fullRefreshEvery {
 		var err error
 		refs, err = d.dropDeleted(list)
 		if err != nil {

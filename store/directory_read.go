@@ -66,7 +66,10 @@ func (v *View) appendLine(e history.Entry) error { return v.archive.backend.Writ
 
 // refreshed reads the new lines of the manifest. It lists the files at first, and if lines may be lost.
 func (s sources) refreshed(d disk.Dir, ref Ref) sources {
-	earlier := cmp.Or(s.manifest, &history.Manifest{})
+	if s.manifest == nil {
+		s.manifest = &history.Manifest{}
+	}
+	earlier := s.manifest
 	s.manifest, s.err = earlier.Continue(d, ref.File(disk.ManifestFile))
 	if s.manifest.MayHaveLostLines(earlier) {
 		s.files = nil
@@ -113,7 +116,10 @@ func sealOf(d disk.Dir, ref Ref, number uint64) *segment.Info {
 
 // evidence lists each segment that the manifest, the directory or the audit log has.
 func (s sources) evidence(ref Ref, log *logged) (list []inventory.Evidence) {
-	m, files := s.manifest, cmp.Or(s.files, &segmentFiles{})
+	m, files := s.manifest, s.files
+	if files == nil { // They could not be listed.
+		files = &segmentFiles{}
+	}
 	numbers := slices.Collect(maps.Keys(log.recorded.Segments))
 	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return log.recorded.Pruned[n] })
 	numbers = slices.AppendSeq(numbers, maps.Keys(m.Segments))
@@ -136,7 +142,10 @@ func (s sources) evidence(ref Ref, log *logged) (list []inventory.Evidence) {
 
 // compare returns the value for these sources. It does no I/O.
 func (s sources) compare(ref Ref) Sealed {
-	m, log := s.manifest, cmp.Or(s.logged, &logged{})
+	m, log := s.manifest, s.logged
+	if log == nil { // The audit log is not read yet.
+		log = &logged{}
+	}
 	in := inventory.Input{
 		Ref: ref, Terms: inventory.Files, Evidence: s.evidence(ref, log),
 		Recorded: log.recorded, Settled: log.settled, Suspects: log.suspects,
@@ -167,7 +176,9 @@ func (s sources) compare(ref Ref) Sealed {
 	if lacksLine || m.IsBroken() {
 		sealed.Err = fmt.Errorf("%s is damaged or incomplete", disk.ManifestFile)
 	}
-	sealed.Err = cmp.Or(s.err, sealed.Err)
+	if s.err != nil {
+		sealed.Err = s.err
+	}
 	return sealed
 }
 

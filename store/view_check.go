@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"sync"
 
@@ -108,7 +107,10 @@ func (s *storedSegment) decode(ctx context.Context, c *Checked, m *background.Me
 		reader := segment.Reader{Workers: s.view.archive.Workers(), Reuse: true}
 		for e := t.Seek(0); e != nil; e = t.Seek(e.Next) {
 			pieces, err := reader.Pieces(t, e)
-			if err = cmp.Or(ctx.Err(), err); err != nil && !disk.LostForGood(err) {
+			if ctx.Err() != nil {
+				return decoded, ctx.Err()
+			}
+			if err != nil && !disk.LostForGood(err) {
 				return decoded, err
 			}
 			record.AddRanges(&decoded, pieces)

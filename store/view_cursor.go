@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -155,7 +154,10 @@ func (c *Cursor) HeldBelow(ctx context.Context, next moldcast.Seq) iter.Seq2[[]m
 		for c.Seq() < next {
 			block, err := c.NextBlock()
 			block = moldcast.Below(block, next)
-			switch err = cmp.Or(ctx.Err(), err); {
+			if ctx.Err() != nil {
+				err = ctx.Err()
+			}
+			switch {
 			case moldcast.IsHole(err):
 			case err == io.EOF:
 				return

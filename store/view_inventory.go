@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -134,9 +133,17 @@ func (c *segmentChanges) add(f *File, before File, v *View) {
 		c.pruned = append(c.pruned, f.segment)
 	case f.isMissing() && !before.isMissing():
 		c.missing = append(c.missing, f.segment)
-	case *cmp.Or(f.Upload, &history.Upload{}) != *cmp.Or(before.Upload, &history.Upload{}):
+	case f.upload() != before.upload():
 		c.moved = append(c.moved, f.segment)
 	}
+}
+
+// upload is zero for a file that is not in the bucket.
+func (f File) upload() history.Upload {
+	if f.Upload == nil {
+		return history.Upload{}
+	}
+	return *f.Upload
 }
 
 // isSameFile is false after a repair has restored a file, because it describes that anew.

@@ -37,7 +37,10 @@ func OutagesOf(views ...*View) (outages Outages) {
 	var alive moldcast.Stamp
 	var previous *View
 	for _, f := range files {
-		skew := cmp.Or(f.Facts, &ledger.Facts{}).Skew // The dates of a capture are the host's.
+		var skew moldcast.Stamp // The dates of a capture are the host's.
+		if f.Facts != nil {
+			skew = f.Facts.Skew
+		}
 		for _, c := range f.Captures {
 			started := c.Started
 			if f.View == previous {

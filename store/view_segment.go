@@ -113,7 +113,10 @@ func (s *storedSegment) explain(err error) error {
 		}
 	}
 	if d := s.view.archive.local; d != nil {
-		return cmp.Or(d.disk.CheckPresent(), err)
+		if err := d.disk.CheckPresent(); err != nil {
+			return err
+		}
+		return err
 	}
 	return err
 }

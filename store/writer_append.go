@@ -227,7 +227,7 @@ func (r *run) describe(unwritten bool) (entry journal.SlotRun) {
 			First: l.Origin(), Durable: l.Reach(&l.Settled), HighWaterMark: l.HighWaterMark, End: l.End, Doubts: l.Doubts.Unproved(),
 		}
 		if rec := h.recording; unwritten && rec != nil {
-			entry.First = ledger.Lowest(entry.First, rec.refused.First)
+			entry.First = moldcast.MinNonZero(entry.First, rec.refused.First)
 			entry.Refused = max(l.Limit(), rec.refused.Next, 1)
 			entry.Unsequenced += rec.unenteredControls
 		}

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -253,7 +252,7 @@ func (r *Recording) recordRefused(l *ledger.Ledger) {
 	l.RefusedTime = max(l.RefusedTime, r.refused.To)
 	r.refused = ledger.TimedRange{}
 	r.refusedAt = time.Now()
-	l.Start = min(cmp.Or(l.Origin(), ledger.MaxSeq), refused.First)
+	l.Start = moldcast.MinNonZero(l.Origin(), refused.First)
 	l.HighWaterMark = max(l.HighWaterMark, refused.Next)
 	l.Refused = max(l.Refused, refused.Next)
 	r.reviseFacts(l)
@@ -319,7 +318,8 @@ func set[T comparable](field *T, value T) bool {
 // known. Messages from there on that are not stored are holes.
 func (r *Recording) Start(first moldcast.Seq) {
 	r.update(func(l *ledger.Ledger) bool {
-		return first != 0 && first < cmp.Or(l.Origin(), ledger.MaxSeq) && set(&l.Start, first)
+		isLower := l.Origin() == 0 || first < l.Origin()
+		return first != 0 && isLower && set(&l.Start, first)
 	})
 }
 
@@ -456,7 +456,9 @@ func (r *Recording) AddCaptureStats(started, began, until moldcast.Stamp, stats 
 		return
 	}
 	c := CaptureInfo{Began: began.Time(), Until: until.Time(), Node: r.writer.opts.Node, Stats: slices.Clone(stats)}
-	c.Started = *cmp.Or(started.TimeOrNil(), &time.Time{})
+	if started != 0 {
+		c.Started = started.Time()
+	}
 	r.update(func(*ledger.Ledger) bool {
 		r.addNote(ledger.Notes{Captures: []CaptureInfo{c}}, len(stats))
 		return false

@@ -58,7 +58,9 @@ func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure er
 			return ctx.Err()
 		}
 		if err := r.seal(ctx, m); err != nil {
-			failure = cmp.Or(failure, fmt.Errorf("%s cannot be sealed for %v: %w", j.Name(), r.view.ref, err))
+			if failure == nil {
+				failure = fmt.Errorf("%s cannot be sealed for %v: %w", j.Name(), r.view.ref, err)
+			}
 		}
 	}
 	if failure != nil {
@@ -153,7 +155,9 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 	w := segment.NewWriter(f, s, segment.Encoding{Plan: plan, BlockSize: a.opts.BlockSize, Workers: a.sealer.workers()})
 	defer func() {
 		closeErr := w.Close()
-		err = cmp.Or(err, closeErr)
+		if err == nil {
+			err = closeErr
+		}
 	}()
 	err = r.each(ctx, func(pieces []moldcast.Piece) error {
 		before := w.Seal.Raw
@@ -305,12 +309,16 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 				m.Total += r.file().Raw
 			}
 		} else if err != ErrLocked {
-			unreadable = cmp.Or(unreadable, err)
+			if unreadable == nil {
+				unreadable = err
+			}
 		}
 	}
 	for _, j := range ready {
 		err := s.seal(j, m)
-		failure = cmp.Or(failure, err)
+		if failure == nil {
+			failure = err
+		}
 		if s.Context().Err() != nil {
 			return ErrClosed, nil
 		}

@@ -1,7 +1,6 @@
 package importer
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -71,7 +70,11 @@ func (c *channel) offer(p *merge.Packet) {
 		if time.Duration(c.lastOnLine[p.Line].stamp-p.Stamp) > maxRewind {
 			c.decideAll()
 		}
-		c.advance(time.Duration(p.Stamp - cmp.Or(c.latest, p.Stamp)))
+		var step time.Duration
+		if c.latest != 0 {
+			step = time.Duration(p.Stamp - c.latest)
+		}
+		c.advance(step)
 		c.latest = max(c.latest, p.Stamp)
 		c.previous = p.Stamp
 		c.lastOnLine[p.Line] = positionOf(p)

@@ -64,7 +64,7 @@ func (d *itchDay) timeOf(data []byte) moldcast.Stamp {
 	}
 	d.calendar.Learn(timeOfDay, d.midnight+moldcast.Stamp(timeOfDay))
 	// The file has no packet times. The earlier of two messages stands in, because one may be wrong.
-	t := d.calendar.At(timeOfDay, min(last, cmp.Or(d.beforeLast, last)))
+	t := d.calendar.At(timeOfDay, moldcast.MinNonZero(last, d.beforeLast))
 	if mayFollowMidnight := time.Duration(last-t) > 22*time.Hour; mayFollowMidnight {
 		t = d.calendar.At(timeOfDay, last)
 	}

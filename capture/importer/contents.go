@@ -68,9 +68,11 @@ func (c *channel) count(p *merge.Packet) {
 		return
 	}
 	x.numbers.Add(p.Range())
-	if want := cmp.Or(x.next[p.Line], p.First); p.First != want {
+	if want := x.next[p.Line]; want != 0 && p.First != want {
 		x.jumps++
-		x.firstJump = cmp.Or(x.firstJump, jump{p.Origin.Frame, p.First, want})
+		if x.jumps == 1 {
+			x.firstJump = jump{p.Origin.Frame, p.First, want}
+		}
 	}
 	x.next[p.Line] = p.Range().Next
 }

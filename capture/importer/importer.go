@@ -108,7 +108,10 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 		}
 	}()
 	if err := im.openFiles(ctx, names); err != nil {
-		return nil, cmp.Or(ctx.Err(), err)
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		return nil, err
 	}
 	read := im.readFiles
 	if slices.ContainsFunc(im.files, func(f *file) bool { return f.spooled != nil }) {
@@ -244,7 +247,9 @@ func (im *importer) openArchive() (err error) {
 
 // fail keeps the first error, and returns it.
 func (im *importer) fail(err error) error {
-	im.err = cmp.Or(im.err, err)
+	if im.err == nil {
+		im.err = err
+	}
 	return im.err
 }
 
@@ -255,7 +260,9 @@ func (im *importer) finish() (err error) {
 	}
 	for _, t := range im.takes {
 		finishErr := t.finish() // After a failure, the other takes must still be closed.
-		err = cmp.Or(err, finishErr)
+		if err == nil {
+			err = finishErr
+		}
 		if t.used {
 			im.report.add(t.result)
 		}

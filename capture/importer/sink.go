@@ -2,7 +2,6 @@ package importer
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -233,7 +232,7 @@ func timesOf(v *store.View) (from, to moldcast.Stamp) {
 
 func (t *take) holds(p *merge.Packet) bool {
 	stored, err := t.View().Cursor(p.First).Next()
-	return err == nil && stored.Time == cmp.Or(p.Origin.Time, p.Stamp) && t.Compare(p.First, p.Msgs) == merge.Same
+	return err == nil && stored.Time == p.Piece().Time && t.Compare(p.First, p.Msgs) == merge.Same
 }
 
 // place finds a datagram of a raw feed by its time. If it is new, it continues a take of this

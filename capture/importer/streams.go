@@ -135,7 +135,7 @@ func (seen sighting) has(dst netip.AddrPort) bool {
 func (seen sighting) firstOfStreams(s *streams) moldcast.Stamp {
 	first := moldcast.Stamp(math.MaxInt64)
 	for f := range s.targets {
-		first = min(first, cmp.Or(seen.destinations[f.Dst], first))
+		first = moldcast.MinNonZero(first, seen.destinations[f.Dst])
 	}
 	return first
 }
@@ -149,7 +149,9 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 	f.days = map[moldcast.Stamp]bool{}
 	err := im.readPackets(ctx, f, func(p *capfile.Packet) error {
 		s.Add(p)
-		f.firstTime = cmp.Or(f.firstTime, p.Stamp)
+		if f.firstTime == 0 {
+			f.firstTime = p.Stamp
+		}
 		if p.NoPort {
 			seen.addPortless(p)
 			return nil
@@ -162,7 +164,9 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 			today = midnight
 		}
 		if p.Dst != recent[0] && p.Dst != recent[1] && len(seen.destinations) < maxDestinations {
-			seen.destinations[p.Dst] = cmp.Or(seen.destinations[p.Dst], p.Stamp)
+			if seen.destinations[p.Dst] == 0 {
+				seen.destinations[p.Dst] = p.Stamp
+			}
 			recent = [2]netip.AddrPort{p.Dst, recent[0]}
 		}
 		return nil

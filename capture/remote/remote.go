@@ -6,7 +6,6 @@
 package remote
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/rpc"
@@ -58,7 +57,10 @@ func Open(ctx context.Context, v *store.View) (*Recording, error) {
 	r := &Recording{client: rpc.NewClient(conn), view: v, isStale: true}
 	if err := r.client.Call(service+".Open", v.Ref(), &r.isSilent); err != nil {
 		conn.Close()
-		return nil, cmp.Or(ctx.Err(), err)
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		return nil, err
 	}
 	return r, nil
 }
@@ -101,7 +103,9 @@ func (r *Recording) View() *store.View {
 		r.appended.Clear()
 		r.call("Flush", true, nil)
 		refreshErr := r.view.Refresh()
-		r.err = cmp.Or(r.err, refreshErr)
+		if r.err == nil {
+			r.err = refreshErr
+		}
 	}
 	return r.view
 }

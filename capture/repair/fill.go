@@ -94,8 +94,8 @@ func (f *filler) run(ctx context.Context, sources []source) error {
 	}
 	f.Remaining = f.remaining(before.Head)
 	f.NeverRecorded = w.View().Info().NeverRecorded
-	if f.NeverRecorded > 0 && f.refused != nil {
-		return cmp.Or(f.fatal, fmt.Errorf("the messages before the late join were not fetched: %w", f.refused))
+	if f.fatal == nil && f.NeverRecorded > 0 && f.refused != nil {
+		return fmt.Errorf("the messages before the late join were not fetched: %w", f.refused)
 	}
 	return f.fatal
 }
@@ -236,7 +236,9 @@ func (f *filler) fillBeginning(ctx context.Context) {
 		f.log.Warn("the messages before the late join were not fetched", "recording", f.w.Ref(), "err", err)
 	}
 	if errors.Is(err, errOtherTake) {
-		f.refused = cmp.Or(f.refused, err)
+		if f.refused == nil {
+			f.refused = err
+		}
 	}
 }
 

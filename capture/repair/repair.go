@@ -194,10 +194,14 @@ func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
 	report, err := j.repair(ctx, a)
 	if report != nil && j.Upload != nil {
 		uploadErr := j.Upload(j.Hurry, a) // Even a failed repair may have filled some holes.
-		err = cmp.Or(err, uploadErr)
+		if err == nil {
+			err = uploadErr
+		}
 	}
 	closeErr := a.Close()
-	err = cmp.Or(err, closeErr)
+	if err == nil {
+		err = closeErr
+	}
 	if report == nil {
 		return nil, err
 	}

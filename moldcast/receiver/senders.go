@@ -1,7 +1,6 @@
 package receiver
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 
@@ -43,7 +42,9 @@ func (s *Senders) note(now moldcast.Instant, p *merge.Packet) {
 	if p.Kind != moldcast.Data {
 		return
 	}
-	s.Since = cmp.Or(s.Since, now)
+	if s.Since == 0 {
+		s.Since = now
+	}
 	if last.IsValid() {
 		s.ChangedAt = now
 		s.From = *last

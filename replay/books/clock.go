@@ -74,7 +74,10 @@ func (rec *Recording) forCheckpoints(s Start) Start {
 		return s
 	}
 	next := rec.settledAt(s.Time)
-	return Start{Seq: min(next, cmp.Or(s.Seq, next))}
+	if s.Seq != 0 {
+		next = min(next, s.Seq)
+	}
+	return Start{Seq: next}
 }
 
 // settledAt returns a sequence below which no message counts after a time of arrival.

@@ -154,7 +154,9 @@ func (r *Reader) stopAt(ctx context.Context, at moldcast.Stamp) error {
 	}
 	fault := disputes.Fault(at)
 	for _, b := range r.Books.All() {
-		b.Fault = cmp.Or(b.Fault, fault)
+		if b.Fault == "" {
+			b.Fault = fault
+		}
 	}
 	return err
 }

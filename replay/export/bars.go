@@ -103,7 +103,9 @@ func (b *bar) add(t *trade, size uint64) {
 	b.low = min(b.low, t.Price)
 	b.close = t.Price
 	b.count++
-	b.fault = cmp.Or(b.fault, t.fault)
+	if b.fault == "" {
+		b.fault = t.fault
+	}
 	b.volume = min(b.volume+size, math.MaxInt64)
 	b.shares += float64(size)
 	b.turnover += float64(t.Price) * float64(size)

@@ -63,12 +63,13 @@ func Merge(ctx context.Context, parts []Part, cfg Config) ([]*Report, error) {
 func assignGroups(sources []*source) {
 	owners := map[netip.AddrPort]string{}
 	for _, s := range sources {
-		channel := s.channel()
-		owners[s.Group] = cmp.Or(owners[s.Group], channel)
+		if owners[s.Group] == "" {
+			owners[s.Group] = s.channel()
+		}
 	}
 	for _, s := range sources {
 		channel := s.channel()
-		for cmp.Or(owners[s.Group], channel) != channel {
+		for owners[s.Group] != "" && owners[s.Group] != channel {
 			s.Group = netip.AddrPortFrom(s.Group.Addr().Next(), s.Group.Port())
 		}
 		owners[s.Group] = channel

@@ -1,7 +1,6 @@
 package export
 
 import (
-	"cmp"
 	"math"
 	"slices"
 
@@ -52,7 +51,9 @@ func (x *tableExporter) write(r row, fault string) {
 	x.report.Rows++
 	if fault != "" {
 		x.report.Degraded++
-		x.report.Fault = cmp.Or(x.report.Fault, fault)
+		if x.report.Fault == "" {
+			x.report.Fault = fault
+		}
 	}
 }
 

@@ -264,7 +264,9 @@ func (x *tableExporter) includes(t moldcast.Stamp) bool { return t >= x.From && 
 func (x *tableExporter) noteMisplaced(m books.Message) {
 	isLeftOut := x.reader.HasWrongTime() && x.Range.Contains(m.Seq) && !x.includes(m.Time)
 	if isLeftOut && x.includes(x.reader.OwnTime()) {
-		x.report.Misplaced = cmp.Or(x.report.Misplaced, m.Seq)
+		if x.report.Misplaced == 0 {
+			x.report.Misplaced = m.Seq
+		}
 	}
 }
 

@@ -1,7 +1,6 @@
 package inspect
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -147,7 +146,10 @@ func (c *cat) print(ctx context.Context, cursor blockReader, part moldcast.Range
 		}
 	}
 	writeErr := c.out.flush()
-	return cmp.Or(ctx.Err(), writeErr)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return writeErr
 }
 
 func (c *cat) printPiece(p *moldcast.Piece, limit moldcast.Seq) {

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"strings"
 	"time"
 
@@ -160,7 +159,7 @@ func (a *answer) findSeqs() error {
 	a.NextSeq = s.Seqs.Next
 	a.Stored = moldcast.CountIn(a.view.Coverage(), s.Seqs)
 	a.Missing = s.Seqs.Len() - a.Stored
-	if a.Stored > cmp.Or(a.query.MaxRead, math.MaxUint64) {
+	if a.query.MaxRead != 0 && a.Stored > a.query.MaxRead {
 		return fmt.Errorf("%w: %d, and the limit is %d; choose a shorter one", ErrTooLarge, a.Stored, a.query.MaxRead)
 	}
 	afterAt, err := store.SeqAt(a.view, a.FirstSeq, moldcast.StampOf(a.At)+1)

@@ -81,7 +81,9 @@ func (u *uploader) confirm(a *store.Archive, sent []*transfer) (failure error) {
 		if err == nil {
 			u.lost.Delete(t.file.Name)
 		}
-		failure = cmp.Or(failure, err)
+		if failure == nil {
+			failure = err
+		}
 	}
 	return failure
 }

@@ -70,7 +70,9 @@ func (p *part) fingerprint() string {
 // facts returns the newest facts.
 func (p *part) facts() (facts ledger.Facts) {
 	for _, s := range p.segments {
-		facts.Update(*cmp.Or(s.Info.Facts, &ledger.Facts{}))
+		if s.Info.Facts != nil {
+			facts.Update(*s.Info.Facts)
+		}
 	}
 	return facts
 }

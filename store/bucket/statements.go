@@ -1,7 +1,6 @@
 package bucket
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -61,7 +60,9 @@ func (c *statementCopy) update(ctx context.Context, dir disk.Dir, files []string
 			return err
 		}
 		c.done[name] = err == nil
-		failure = cmp.Or(failure, err)
+		if failure == nil {
+			failure = err
+		}
 	}
 	return failure
 }

@@ -29,7 +29,9 @@ func (c *catalog) compare(l listing, keys []string, previous *survey) *survey {
 	s := &survey{listing: l, parts: c.partsIn(keys), pending: map[store.Ref]bool{}}
 	hashes := map[string]bool{} // of the segments that have a seal
 	for _, seal := range c.seals {
-		hashes[cmp.Or(seal, &sealObject{}).SHA256] = true
+		if seal != nil {
+			hashes[seal.SHA256] = true
+		}
 	}
 	logs := map[string]*nodeLog{} // also the empty ones of the nodes that have only segments
 	maps.Copy(logs, c.logs.nodes)
@@ -41,10 +43,11 @@ func (c *catalog) compare(l listing, keys []string, previous *survey) *survey {
 		evidence := c.evidenceOfObjects(p, l)
 		evidence = append(evidence, c.evidenceOfAbsent(p, evidence, hashes)...)
 		slices.SortFunc(evidence, func(a, b inventory.Evidence) int { return cmp.Compare(a.Number, b.Number) })
-		p.Comparison = inventory.Compare(inventory.Input{
-			Ref: p.ref, Terms: inventory.Objects, Recorded: p.recorded, Settled: c.logs.settled,
-			Evidence: evidence, Suspects: cmp.Or(previous.parts[dir], &part{}).Suspects,
-		})
+		in := inventory.Input{Ref: p.ref, Terms: inventory.Objects, Recorded: p.recorded, Settled: c.logs.settled, Evidence: evidence}
+		if before := previous.parts[dir]; before != nil {
+			in.Suspects = before.Suspects
+		}
+		p.Comparison = inventory.Compare(in)
 		p.findObjects(l, c.seals)
 		s.add(p)
 	}
@@ -72,7 +75,9 @@ func (c *catalog) partsIn(keys []string) map[string]*part {
 	for _, key := range keys {
 		k, _ := parseKey(key)
 		dir := path.Dir(key)
-		parts[dir] = cmp.Or(parts[dir], &part{node: k.node, dir: dir, ref: k.ref})
+		if parts[dir] == nil {
+			parts[dir] = &part{node: k.node, dir: dir, ref: k.ref}
+		}
 		parts[dir].keys = append(parts[dir].keys, key)
 	}
 	return parts

@@ -1,7 +1,6 @@
 package bucket
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -94,7 +93,10 @@ func (t *transfer) send(ctx context.Context) error {
 // ofOneObject is for a read that has failed although the bucket has just been listed. Its
 // error must not pass for an outage, which would stop the work on all later segments.
 func ofOneObject(ctx context.Context, err error) error {
-	return cmp.Or(ctx.Err(), fmt.Errorf("the local copy is kept: %v", err))
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return fmt.Errorf("the local copy is kept: %v", err)
 }
 
 // checkSeals fails if a listing has the seal of another segment. A damaged seal is none,

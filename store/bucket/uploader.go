@@ -82,7 +82,10 @@ func Upload(ctx context.Context, a *store.Archive, progress func(store.Progress)
 	}
 	for {
 		if err := u.pass(ctx, a, progress); err != store.ErrLocked {
-			return cmp.Or(ctx.Err(), err)
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			return err
 		}
 		if err := mcast.Sleep(ctx, lockedEvery); err != nil {
 			return err
@@ -153,7 +156,9 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 	}
 	for _, v := range a.Views() {
 		holdErr := checkHoldIsLogged(v)
-		auditErr = cmp.Or(auditErr, holdErr)
+		if auditErr == nil {
+			auditErr = holdErr
+		}
 	}
 	fileErr, err = u.uploadSegments(ctx, a, due, progress)
 	if err != nil {
@@ -196,10 +201,14 @@ func filesOf(a *store.Archive) iter.Seq[store.File] {
 func eachFile(ctx context.Context, a *store.Archive, step func(store.File) (stop bool, err error)) (fileErr, err error) {
 	for f := range filesOf(a) {
 		switch stop, err := step(f); {
-		case stop || ctx.Err() != nil:
-			return fileErr, cmp.Or(ctx.Err(), err)
+		case ctx.Err() != nil:
+			return fileErr, ctx.Err()
+		case stop:
+			return fileErr, err
 		case err != nil && err != store.ErrStale:
-			fileErr = cmp.Or(fileErr, fmt.Errorf("%s: %w", f.Name, err))
+			if fileErr == nil {
+				fileErr = fmt.Errorf("%s: %w", f.Name, err)
+			}
 		}
 	}
 	return fileErr, nil

@@ -2,7 +2,6 @@ package compare
 
 import (
 	"bytes"
-	"cmp"
 	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -41,7 +40,9 @@ func Messages(v *store.View, first moldcast.Seq, m moldcast.Messages, cold bool)
 				c.Same++
 			} else {
 				c.Different++
-				c.At = cmp.Or(c.At, at)
+				if c.At == 0 {
+					c.At = at
+				}
 			}
 		}
 	}

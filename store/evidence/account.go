@@ -56,7 +56,10 @@ func (s *signer) subjects() []*subject {
 		all[ref] = &subject{ref: ref, stated: *stated}
 	}
 	for _, v := range s.archive.Views() {
-		x := cmp.Or(all[v.Ref()], &subject{ref: v.Ref()})
+		x := all[v.Ref()]
+		if x == nil {
+			x = &subject{ref: v.Ref()}
+		}
 		x.view = v
 		x.parts = unlistedParts(v, &x.stated.Listed)
 		all[x.ref] = x

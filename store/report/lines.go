@@ -92,7 +92,9 @@ func LinesOf(v *store.View, w Window) Lines {
 		l.addSeries(series, byLine[line])
 	}
 	if slices.ContainsFunc(seconds, func(s measure.Second) bool { return len(s.Lines) < len(byLine) }) {
-		l.Fault = cmp.Or(l.Fault, measuredApart)
+		if l.Fault == "" {
+			l.Fault = measuredApart
+		}
 	}
 	l.KeepLongest(maxLate)
 	return l
@@ -115,7 +117,7 @@ func (l *Lines) read(v *store.View, t *Timeline) (seconds []measure.Second) {
 	var before moldcast.Stamp // the time of the latest message in the previous file that has any
 	for f := range v.Files() {
 		from, to := cmp.Or(f.Bounds.From, before), cmp.Or(f.Bounds.To, before)
-		earliest, latest := min(from, cmp.Or(before, from))-measuredWithin, max(to, before)
+		earliest, latest := moldcast.MinNonZero(from, before)-measuredWithin, max(to, before)
 		before = to
 		if f.Spare || isOutside(earliest, latest) {
 			continue
@@ -161,7 +163,11 @@ func (l *Lines) addSeries(series LineSeries, seconds []lineSecond) {
 	for _, run := range runsOf(seconds, lineSecond.isLate) {
 		if run[0].isLate() {
 			from, to := time.Unix(run[0].unix, 0), time.Unix(run[len(run)-1].unix+1, 0)
-			l.Late = append(l.Late, LateSpan{series.Line, from.UTC(), to.UTC(), *cmp.Or(sum(run).Lag, &Spread{})})
+			var lag Spread
+			if measured := sum(run).Lag; measured != nil {
+				lag = *measured
+			}
+			l.Late = append(l.Late, LateSpan{series.Line, from.UTC(), to.UTC(), lag})
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package retention
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -53,7 +52,9 @@ func (d Deletion) Mark(a *store.Archive) error {
 func (d Deletion) Delete(ctx context.Context, a *store.Archive) (Report, error) {
 	r, err := d.prune(ctx, a, false)
 	if !a.Loaded(d.Ref).Activity().Deleted {
-		err = cmp.Or(err, fmt.Errorf("%v is not deleted completely; repeat the command when nothing keeps the rest", d.Ref))
+		if err == nil {
+			err = fmt.Errorf("%v is not deleted completely; repeat the command when nothing keeps the rest", d.Ref)
+		}
 	}
 	return r, err
 }

@@ -29,7 +29,10 @@ func HoldDay(a *store.Archive, refs []store.Ref, reason, by string) (changes []H
 	for _, ref := range refs {
 		c := HoldChange{Ref: ref, Before: ownHold(a.Loaded(ref))}
 		// A hold that the audit log has lost is placed again.
-		kept := cmp.Or(c.Before, &store.Hold{Reason: reason}).Reason
+		kept := reason
+		if c.Before != nil {
+			kept = c.Before.Reason
+		}
 		if err := a.Hold(ref, cmp.Or(kept, reason), by); err != nil && !errors.Is(err, store.ErrOnHold) {
 			c.Err = err
 		} else if kept != reason {
@@ -67,8 +70,8 @@ func ReleaseDay(a *store.Archive, refs []store.Ref, zone *time.Location, reason,
 		}
 	}
 	for i, c := range changes {
-		if a.Loaded(c.Ref).Protection().Hold != nil {
-			changes[i].Err = cmp.Or(c.Err, errors.New("the hold belongs to another take, which may have the same messages"))
+		if c.Err == nil && a.Loaded(c.Ref).Protection().Hold != nil {
+			changes[i].Err = errors.New("the hold belongs to another take, which may have the same messages")
 		}
 	}
 	return changes

@@ -134,7 +134,9 @@ func (p *pruner) run(ctx context.Context) (failure error) {
 	for _, v := range views {
 		segments = append(segments, v.Segments()...)
 		err := p.survey(ctx, v)
-		failure = cmp.Or(failure, err)
+		if failure == nil {
+			failure = err
+		}
 	}
 	slices.SortFunc(segments, compareAge)
 	var age []time.Duration
@@ -145,7 +147,9 @@ func (p *pruner) run(ctx context.Context) (failure error) {
 		case reason == "":
 		case lost != nil && f.View.Protection().Hold == nil:
 			err := errLostEntries(f.View.Ref(), *lost)
-			failure = cmp.Or(failure, err)
+			if failure == nil {
+				failure = err
+			}
 		default:
 			if err := p.removeSegment(ctx, f, reason); err != nil {
 				return err
@@ -373,7 +377,9 @@ func (p *pruner) pruneCaches() (failure error) {
 		}
 		if !p.DryRun {
 			if err := cache.RemoveUpTo(v, upTo); err != nil {
-				failure = cmp.Or(failure, err)
+				if failure == nil {
+					failure = err
+				}
 				kept = size
 			}
 		}

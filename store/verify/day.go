@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/verdict"
@@ -118,8 +119,8 @@ func newPlanner(a *store.Archive, q Request) (*planner, error) {
 func meansDay(name string) bool { return store.MeansTime(name) && !strings.HasSuffix(name, "latest") }
 
 // earliest and latest are zero for a recording without times.
-func earliest(i store.Info) time.Time { return *cmp.Or(i.Earliest, &time.Time{}) }
-func latest(i store.Info) time.Time   { return *cmp.Or(i.Latest, &time.Time{}) }
+func earliest(i store.Info) time.Time { return moldcast.TimeOrZero(i.Earliest) }
+func latest(i store.Info) time.Time   { return moldcast.TimeOrZero(i.Latest) }
 
 // calendarOf returns the calendar of a channel or unit. Configured holidays alone add to the stored ones.
 func (p *planner) calendarOf(channel string) hours.Calendar {
@@ -240,7 +241,10 @@ func (d *Day) add(r Recording) {
 	d.Verdict = verdict.Worst(cmp.Or(d.Verdict, store.Complete), r.Verdict)
 	d.Messages += r.Messages
 	d.Missing += r.Missing - r.Awaited
-	period := cmp.Or(r.Period, &Period{})
+	var period Period
+	if r.Period != nil {
+		period = *r.Period
+	}
 	d.From, d.To = period.From, period.To
 }
 

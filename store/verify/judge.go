@@ -174,8 +174,10 @@ func (h *hearing) addPeriods() error {
 			}
 			// If no recording has a part in a period, the newest one must show that.
 			isCovered := trials[p] != nil || slices.ContainsFunc(infos, p.overlaps)
-			t := cmp.Or(trials[p], &trial{period: p, day: &Day{}})
-			trials[p] = t
+			if trials[p] == nil {
+				trials[p] = &trial{period: p, day: &Day{}}
+			}
+			t := trials[p]
 			if !isCovered || p.overlaps(info) {
 				t.refs = append(t.refs, info.Ref())
 			} else if !info.Verdict.Sound() {

@@ -1,7 +1,6 @@
 package verify
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"math"
@@ -183,7 +182,7 @@ func enclose(ctx context.Context, v *store.View, p Period, meter *background.Met
 	e.HasEnd = e.HasEnd && (e.end.isCertain() || hasEnded && e.seqs.Next == end)
 	// A repaired message also encloses the period if another node has measured its time.
 	// That is so if it lies before or after all of our own packets, because an estimate lies between them.
-	e.HasStart = e.HasStart || cmp.Or(e.repaired.From, store.Forever) < min(e.from, e.packets.From)
+	e.HasStart = e.HasStart || e.repaired.From != 0 && e.repaired.From < min(e.from, e.packets.From)
 	e.HasEnd = e.HasEnd || e.repaired.To > max(e.to, e.packets.To)
 	if p.From.IsZero() {
 		e.IsOutside = e.end.inside == 0

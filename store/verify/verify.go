@@ -6,7 +6,6 @@
 package verify
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -111,7 +110,10 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	}
 	for _, v := range views {
 		err := c.checkRecording(ctx, v)
-		if err := cmp.Or(ctx.Err(), err); err != nil {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
 			return err
 		}
 	}

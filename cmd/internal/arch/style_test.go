@@ -39,12 +39,29 @@ func denseStyle(n ast.Node) string {
 		if len(n.Rhs) > maxAssigned {
 			return "write one assignment a line"
 		}
+	case *ast.BinaryExpr:
+		if (n.Op == token.EQL || n.Op == token.NEQ) && (isOr(n.X) || isOr(n.Y)) {
+			return "this cmp.Or hides a condition; write both comparisons"
+		}
 	case *ast.CallExpr:
-		if types.ExprString(n.Fun) == "cmp.Or" && slices.ContainsFunc(n.Args[1:], mayHaveEffect) {
+		if isOr(n) && slices.ContainsFunc(n.Args, isAddress) {
+			return "this cmp.Or hides a check for nil; write it as an if"
+		}
+		if isOr(n) && slices.ContainsFunc(n.Args[1:], mayHaveEffect) {
 			return "cmp.Or runs all its calls, even after the first has failed; check each result"
 		}
 	}
 	return ""
+}
+
+func isOr(e ast.Expr) bool {
+	call, isCall := e.(*ast.CallExpr)
+	return isCall && types.ExprString(call.Fun) == "cmp.Or"
+}
+
+func isAddress(e ast.Expr) bool {
+	unary, isUnary := e.(*ast.UnaryExpr)
+	return isUnary && unary.Op == token.AND
 }
 
 // hasEffect reports whether the first statement of an if or switch does more than

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -36,7 +35,9 @@ func (r *run) answer(ctx context.Context) (err error) {
 	go func() { done <- server.Run(serving) }()
 	defer func() {
 		stop()
-		err = cmp.Or(<-done, err)
+		if cause := <-done; cause != nil {
+			err = cause
+		}
 	}()
 
 	// The first requests are more than a block apart, so each one finds the cache empty.
@@ -127,7 +128,10 @@ func (c Requester) exchange(ctx context.Context, window int, next func(i int) (m
 			messages += p.Msgs.Len()
 		}
 		if err != nil {
-			return AnswerRates{}, cmp.Or(context.Cause(ctx), err)
+			if ctx.Err() != nil {
+				return AnswerRates{}, context.Cause(ctx)
+			}
+			return AnswerRates{}, err
 		}
 	}
 	seconds := time.Since(start).Seconds()

@@ -62,7 +62,9 @@ func (f *Feed) Store(ctx context.Context, dir string, o store.Options, n int) (s
 // closeInto closes c. It sets *err unless that has an earlier error.
 func closeInto(err *error, c interface{ Close() error }) {
 	closeErr := c.Close()
-	*err = cmp.Or(*err, closeErr)
+	if *err == nil {
+		*err = closeErr
+	}
 }
 
 // syncDelays appends rate messages per second to a new recording in a, for d.

@@ -166,8 +166,11 @@ func (e *env) forEach(ctx context.Context, refs []store.Ref, do func(store.Ref) 
 	for _, ref := range refs {
 		before := len(e.results)
 		err := do(ref)
-		if ctx.Err() != nil || isUsage(ctx, err) {
-			return cmp.Or(ctx.Err(), err)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if isUsage(ctx, err) {
+			return err
 		}
 		if err == nil {
 			continue

@@ -95,7 +95,9 @@ func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	defer stop()
 	err := root.ExecuteContext(ctx)
 	if err == nil || err == errReported {
-		err = cmp.Or(e.stdout.failure(), err) // A result that was not written is a failure.
+		if cause := e.stdout.failure(); cause != nil { // A result that was not written is a failure.
+			err = cause
+		}
 	}
 	e.flushLog()
 	exit := exitOf(ctx, err)

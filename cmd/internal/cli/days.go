@@ -39,7 +39,7 @@ func printDays(w io.Writer, zone term.Zone, days []*verify.Day) {
 
 // periodText leaves out the date of the heading. Without a period, it names the recordings that were judged whole.
 func periodText(zone term.Zone, d *verify.Day) string {
-	if cmp.Or(d.From, d.To).IsZero() {
+	if d.From.IsZero() && d.To.IsZero() {
 		return cmp.Or(term.Some(d.Names), "-")
 	}
 	describe := func(t time.Time, open string) string {

@@ -187,7 +187,9 @@ func (d *demo) record(ctx context.Context) (err error) {
 	}
 	defer func() {
 		closeErr := archive.Close()
-		err = cmp.Or(err, closeErr)
+		if err == nil {
+			err = closeErr
+		}
 	}()
 	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{demoLine}}, mcast.UDPBackend)
 	if err != nil {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -163,7 +162,10 @@ func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []s
 	}
 	err = c.printResult(results, func(w io.Writer) { printEach(w, "%v", results) })
 	if failed > 0 {
-		return cmp.Or(ctx.Err(), fmt.Errorf("%s: the command has failed for %d of %d recordings", strings.Join(names, " "), failed, len(changes)))
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		return fmt.Errorf("%s: the command has failed for %d of %d recordings", strings.Join(names, " "), failed, len(changes))
 	}
 	return err
 }

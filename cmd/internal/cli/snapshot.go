@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -154,8 +153,12 @@ func (c *snapshotCommand) copyOut(ctx context.Context) (info snapshot.Info, err 
 	}
 	defer out.Discard()
 	defer context.AfterFunc(ctx, out.Discard)()
-	if _, err := io.Copy(out, stored); err != nil || ctx.Err() != nil {
-		return info, cmp.Or(ctx.Err(), err)
+	_, err = io.Copy(out, stored)
+	if ctx.Err() != nil {
+		return info, ctx.Err()
+	}
+	if err != nil {
+		return info, err
 	}
 	return stored.Info(), out.Commit()
 }

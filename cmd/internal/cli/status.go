@@ -72,7 +72,10 @@ func (c *statusCommand) fetch(ctx context.Context, client *statusClient) (httpd.
 	d, answer, err := client.fetch(ctx)
 	switch {
 	case err != nil:
-		return d, "", cmp.Or(ctx.Err(), err)
+		if ctx.Err() != nil {
+			return d, "", ctx.Err()
+		}
+		return d, "", err
 	case c.json:
 		var line strings.Builder
 		err := writeJSON(&line, json.RawMessage(answer))

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -119,7 +118,10 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 			add(labelAccepted, d.Describe())
 		}
 	}
-	period := cmp.Or(r.Period, &verify.Period{})
+	var period verify.Period
+	if r.Period != nil {
+		period = *r.Period
+	}
 	if period.From.IsZero() && r.NeverRecorded > 0 {
 		add(labelLate, fmt.Sprintf("1..%d", r.NeverRecorded))
 	}

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,7 +16,7 @@ func (d *decoder) spec(n *yaml.Node, path string) {
 	seen := map[string]bool{}
 	earlier := len(d.faults)
 	for pair := range slices.Chunk(d.pairs(n, path), 2) {
-		key, node := pair[0].Value, cmp.Or(pair[1].Alias, pair[1])
+		key, node := pair[0].Value, resolved(pair[1])
 		value := strings.ReplaceAll(node.Value, " ", "")
 		if seen[key] {
 			d.faultf(pair[0], path+"."+key, "%s is set twice", key)

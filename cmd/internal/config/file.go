@@ -2,7 +2,6 @@ package config
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -101,7 +100,7 @@ func (d *decoder) document(root *yaml.Node) {
 func (d *decoder) mapping(n *yaml.Node, prefix string, keys []Field, sections ...string) map[string]*yaml.Node {
 	values := map[string]*yaml.Node{}
 	for pair := range slices.Chunk(d.pairs(n, strings.TrimSuffix(prefix, ".")), 2) {
-		key, value := pair[0], cmp.Or(pair[1].Alias, pair[1])
+		key, value := pair[0], resolved(pair[1])
 		key.Value = CurrentName(key.Value)
 		switch f, known := Find(keys, key.Value); {
 		case values[key.Value] != nil:
@@ -133,7 +132,7 @@ func (d *decoder) misplaced(name, prefix string) string {
 
 // pairs returns the keys and values of a mapping in turn.
 func (d *decoder) pairs(n *yaml.Node, path string) []*yaml.Node {
-	n = cmp.Or(n.Alias, n)
+	n = resolved(n)
 	if n.Kind != yaml.MappingNode {
 		d.faultf(n, path, "want lines of the form KEY: VALUE")
 		return nil
@@ -166,7 +165,7 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 		return
 	}
 	for _, item := range items {
-		item = cmp.Or(item.Alias, item)
+		item = resolved(item)
 		text := item.Value
 		switch {
 		case f.Name == "lines" && item.Kind == yaml.MappingNode:
@@ -188,17 +187,25 @@ func isLoneOption(n *yaml.Node) bool { return n.Style == 0 && strings.Contains(n
 func lineText(n *yaml.Node) string {
 	var text string
 	for pair := range slices.Chunk(n.Content, 2) {
-		key, value := pair[0].Value, cmp.Or(pair[1].Alias, pair[1])
+		key, value := pair[0].Value, resolved(pair[1])
 		switch {
 		case key == "group":
 			text = value.Value + text
 		case value.Kind == yaml.SequenceNode && len(value.Content) > 0:
 			for _, item := range value.Content {
-				text += "," + key + "=" + cmp.Or(item.Alias, item).Value
+				text += "," + key + "=" + resolved(item).Value
 			}
 		default:
 			text += "," + key + "=" + value.Value
 		}
 	}
 	return text
+}
+
+// resolved returns the node that an alias refers to, or else n.
+func resolved(n *yaml.Node) *yaml.Node {
+	if n.Alias != nil {
+		return n.Alias
+	}
+	return n
 }

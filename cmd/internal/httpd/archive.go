@@ -2,7 +2,6 @@ package httpd
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -151,8 +151,9 @@ func (c *console) commander() moment.Commander { return term.Commander("--archiv
 // newestOf shortens the list of the console.
 func newestOf(infos []store.Info, omitted *Omitted) []store.Info {
 	const maxListed = 500 // of each listClass
-	var never time.Time
-	slices.SortStableFunc(infos, func(a, b store.Info) int { return cmp.Or(a.LastTime, &never).Compare(*cmp.Or(b.LastTime, &never)) })
+	slices.SortStableFunc(infos, func(a, b store.Info) int {
+		return moldcast.TimeOrZero(a.LastTime).Compare(moldcast.TimeOrZero(b.LastTime))
+	})
 	infos = shorten(infos, maxListed, storedClass, omitted)
 	slices.SortFunc(infos, func(a, b store.Info) int { return a.Ref().Compare(b.Ref()) })
 	return infos

@@ -2,7 +2,6 @@ package httpd
 
 import (
 	"bytes"
-	"cmp"
 	"maps"
 	"runtime"
 	"strconv"
@@ -83,7 +82,11 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	}
 	if u := d.Upload; u != nil {
 		e.flag("upload_failing", "1 if the last upload to the bucket has failed.", u.Error != "")
-		e.gauge("upload_backlog_seconds", "Age of the oldest sealed segment that the bucket lacks, or 0.", max(0, d.Time.Sub(*cmp.Or(u.Oldest, &d.Time)).Seconds()))
+		var backlog time.Duration
+		if u.Oldest != nil {
+			backlog = max(0, d.Time.Sub(*u.Oldest))
+		}
+		e.gauge("upload_backlog_seconds", "Age of the oldest sealed segment that the bucket lacks, or 0.", backlog.Seconds())
 	}
 	if d.Requests != nil {
 		e.requests(d.Requests)
@@ -164,7 +167,10 @@ func (e emitter) captured(c *capture.Status) {
 		e.flag("degraded", "1 while the channel is degraded for this reason.", d.Now)
 		e.emit("degraded_seconds_total", "Time for which the channel was degraded.", prometheus.CounterValue, d.Seconds)
 	}
-	open := cmp.Or(c.Open, &capture.OpenGaps{})
+	var open capture.OpenGaps
+	if c.Open != nil {
+		open = *c.Open
+	}
 	e.gauge("open_gap_messages", "Messages missing in open gaps.", float64(open.Messages))
 	e.histogram("repair_seconds", "Time from the start of a gap until it was filled.", &c.Measured.Repair, buckets{17, 36})
 	e.flag("storage_up", "1 if received messages can be stored.", !c.Storage.Failing())

@@ -1,7 +1,6 @@
 package continuity
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -83,7 +82,9 @@ type stretch struct {
 }
 
 func (s *stretch) include(p *Packet) {
-	s.from = cmp.Or(s.from, p.First)
+	if s.from == 0 {
+		s.from = p.First
+	}
 	s.linked = true
 }
 

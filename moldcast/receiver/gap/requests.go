@@ -218,7 +218,9 @@ func (s *Schedule) request(p *part, source int) {
 func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, doublings int) {
 	p.state = resting
 	fullTimeout := now.Add(s.cfg.Timeout)
-	p.deadline = cmp.Or(p.deadline, fullTimeout)
+	if p.deadline == 0 {
+		p.deadline = fullTimeout
+	}
 	if len(s.sources) == 0 {
 		s.awaitLines(now, p)
 		return

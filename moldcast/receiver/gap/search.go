@@ -76,7 +76,9 @@ func (s *Schedule) aimed(p *part, r moldcast.Range) moldcast.Range {
 func (s *Schedule) prepare(now moldcast.Instant, p *part, source int) {
 	server := s.sources[source].server
 	timeout := server.timeout()
-	p.firstTimeout = cmp.Or(p.firstTimeout, timeout)
+	if p.firstTimeout == 0 {
+		p.firstTimeout = timeout
+	}
 	// A long range that is being answered is requested in parallel. The last answer of each
 	// part is not full, so a part keeps at least 8 answers.
 	if p.continues && p.Len() >= 16*s.perAnswer && s.queue.Len() < MaxOutstanding {

@@ -287,7 +287,10 @@ type lesson struct {
 
 // learn reads a field from the recording of req. If that lacks it, the value of an earlier one counts.
 func learn[T any](s *source, req *query, read func(moldcast.Piece) (T, bool)) (value T, ok bool) {
-	last := cmp.Or(s.learned.Load(), &lesson{})
+	var last lesson
+	if learned := s.learned.Load(); learned != nil {
+		last = *learned
+	}
 	if req.Stored != nil && req.Stored != last.from {
 		if p, err := req.Stored.Sample(); err == nil {
 			value, ok = read(p)

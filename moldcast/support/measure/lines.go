@@ -1,7 +1,6 @@
 package measure
 
 import (
-	"cmp"
 	"math"
 	"time"
 
@@ -125,7 +124,9 @@ func (ls *Lines) Stats() (all []LineStats) {
 func (ls *Lines) Add(p *Arrival) {
 	ls.grow(p.Line+1, false)
 	l, r := &ls.lines[p.Line], p.Range
-	ls.began = cmp.Or(ls.began, p.Stamp)
+	if ls.began == 0 {
+		ls.began = p.Stamp
+	}
 	ls.latest = p.Stamp
 	l.latest = p.Stamp
 	l.takesPart = true
@@ -136,7 +137,9 @@ func (ls *Lines) Add(p *Arrival) {
 		return
 	}
 	if p.Stamp-ls.began < edge {
-		l.owed.First = cmp.Or(l.owed.First, r.First)
+		if l.owed.First == 0 {
+			l.owed.First = r.First
+		}
 	}
 	fresh := l.add(p)
 	if r.Next > ls.second(ls.opened-1).Next {
@@ -161,7 +164,9 @@ func (l *line) add(p *Arrival) (fresh uint64) {
 	l.Messages += r.Len()
 	l.Bytes += p.Bytes
 	l.Taken += uint64(p.Stored)
-	l.next = cmp.Or(l.next, r.First)
+	if l.next == 0 {
+		l.next = r.First
+	}
 	var repeated uint64
 	switch {
 	case r.First < l.next:

@@ -36,7 +36,7 @@ type timedHash struct {
 // add reports whether p has a message for the sample.
 func (s *sample) add(p *moldcast.Packet, seen sighting) bool {
 	r := p.Range()
-	s.bounds = moldcast.Range{First: min(cmp.Or(s.bounds.First, r.First), r.First), Next: max(s.bounds.Next, r.Next)}
+	s.bounds = moldcast.Range{First: moldcast.MinNonZero(s.bounds.First, r.First), Next: max(s.bounds.Next, r.Next)}
 	if (r.First-1)|(s.stride-1) >= r.Next-1 {
 		return false // The packet ends before the next multiple.
 	}
@@ -54,7 +54,9 @@ func (s *sample) add(p *moldcast.Packet, seen sighting) bool {
 }
 
 func (s *sample) keep(m message, seen sighting) {
-	s.hashes[m.seq] = cmp.Or(s.hashes[m.seq], timedHash{m.sum, seen.at})
+	if _, isKept := s.hashes[m.seq]; !isKept {
+		s.hashes[m.seq] = timedHash{m.sum, seen.at}
+	}
 	if len(s.sightings) < maxSightings {
 		first := cmp.Or(s.sightings[m], seen)
 		first.isRepeated = apart(first.at, seen.at) > maxClockError

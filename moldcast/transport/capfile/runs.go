@@ -1,7 +1,6 @@
 package capfile
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -86,7 +85,7 @@ func (c *rounds) add(p *feed.Packet, at moldcast.Stamp) {
 		c.restarts++
 		c.current = 0
 	}
-	c.lowest = min(cmp.Or(c.lowest, p.First), p.First)
+	c.lowest = moldcast.MinNonZero(c.lowest, p.First)
 	c.next = next
 	c.last = at
 	c.snapshots = c.snapshots || p.InLoop

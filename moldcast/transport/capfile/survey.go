@@ -140,7 +140,7 @@ func (s *Survey) Add(p *Packet) {
 		s.order = append(s.order, f)
 	}
 	f.Datagrams++
-	f.From = min(cmp.Or(f.From, p.Stamp), p.Stamp)
+	f.From = moldcast.MinNonZero(f.From, p.Stamp)
 	f.To = max(f.To, p.Stamp)
 	if p.Fault == BadIPSum {
 		f.ipBad++

@@ -138,7 +138,10 @@ func (w *Writer) writeRecord(stamp moldcast.Stamp, b []byte) error {
 	if w.ng != nil {
 		err := w.ng.WritePacket(gopacket.CaptureInfo{Timestamp: stamp.Time(), CaptureLength: n, Length: n}, b[pcapRecord:])
 		if err != nil {
-			return cmp.Or(w.w.Flush(), err) // pcapgo keeps only the text of a write error.
+			if err := w.w.Flush(); err != nil { // pcapgo keeps only the text of a write error.
+				return err
+			}
+			return err
 		}
 		return nil
 	}

@@ -152,7 +152,10 @@ func (l *Line) draw() (f Fate) {
 	secondDelay := below(l, c.Jitter+1)
 	switch {
 	case l.burst > 0 || burst:
-		l.burst = cmp.Or(l.burst, c.BurstLen) - 1
+		if l.burst == 0 {
+			l.burst = c.BurstLen
+		}
+		l.burst--
 		return Fate{Lost: InBurst}
 	case lose || c.DropEvery > 0 && l.count.Offered%uint64(c.DropEvery) == 0:
 		return Fate{Lost: Alone}

@@ -1,7 +1,6 @@
 package impair
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -113,7 +112,7 @@ func (c Config) String() string {
 	add("burst-length", c.BurstLen, c.BurstLoss > 0)
 	add("duplicate", c.Duplicate, c.Duplicate > 0)
 	add("reorder", c.Reorder, c.Reorder > 0)
-	add("depth", c.Depth, c.Reorder > 0 && cmp.Or(c.Depth, DefaultDepth) != DefaultDepth)
+	add("depth", c.Depth, c.Reorder > 0 && c.Depth != 0 && c.Depth != DefaultDepth)
 	add("jitter", c.Jitter, c.Jitter > 0)
 	add("seed", c.Seed, true)
 	return strings.Join(parts, ",")

@@ -219,7 +219,9 @@ func (p *pump) handle(events []unix.EpollEvent) (err error) {
 			p.ring.clearError()
 		default:
 			readErr := p.readSocket(p.sockets[e.Fd]) // The other sockets are read even after a failure.
-			err = cmp.Or(err, readErr)
+			if err == nil {
+				err = readErr
+			}
 		}
 	}
 	p.flush()
@@ -377,7 +379,9 @@ func (p *pump) join(ifi *net.Interface) (err error) {
 	}
 	for _, b := range p.sockets {
 		joinErr := b.conn.join(ifi) // One group must not keep the others from being joined.
-		err = cmp.Or(err, joinErr)
+		if err == nil {
+			err = joinErr
+		}
 	}
 	return err
 }

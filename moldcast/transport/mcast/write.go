@@ -1,7 +1,6 @@
 package mcast
 
 import (
-	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -88,7 +87,9 @@ func (s *Conn) sendAll(count int, set func(w *writer, slot, i int)) (sent int, f
 		}
 		if err != nil {
 			s.sendErrors.Add(1)
-			first = cmp.Or(first, err)
+			if first == nil {
+				first = err
+			}
 			next++
 		}
 	}

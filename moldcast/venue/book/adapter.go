@@ -177,12 +177,13 @@ func (v *venue) ignoringRule(p *fields.Protocol, code byte) *rule {
 
 func (v *venue) newRule(p *fields.Protocol, code byte, row row) *rule {
 	// The venues have different names for the same field.
-	place := func(names ...string) (first fields.Place) {
+	place := func(names ...string) fields.Place {
 		for _, name := range names {
-			found := p.Place(code, name)
-			first = cmp.Or(first, found)
+			if found := p.Place(code, name); found != (fields.Place{}) {
+				return found
+			}
 		}
-		return first
+		return fields.Place{}
 	}
 	named := func(names ...string) field { return v.field(place(names...)) }
 	price := place("price", "bid_price")

@@ -14,7 +14,6 @@
 package book
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -174,7 +173,9 @@ func New(cfg Config) *Books {
 		day: day{fault: venues[cfg.Protocol].firstFault},
 	}
 	if cfg.IsRestart {
-		bs.day.fault = cmp.Or(bs.day.fault, "the recording begins with a restart of the sender")
+		if bs.day.fault == "" {
+			bs.day.fault = "the recording begins with a restart of the sender"
+		}
 	}
 	for i := range bs.lanes {
 		bs.lanes[i].books = bs

@@ -61,7 +61,9 @@ func (bs *Books) Image(next moldcast.Seq, at moldcast.Stamp) *Image {
 	image := &Image{Next: next, Time: at, Fault: bs.day.fault, Events: slices.Clone(bs.day.events)}
 	var named []*Book
 	for _, b := range all {
-		image.Fault = cmp.Or(image.Fault, b.Fault)
+		if image.Fault == "" {
+			image.Fault = b.Fault
+		}
 		if key, isNamed := keys[b]; isNamed {
 			named = append(named, b)
 			image.Symbols = append(image.Symbols, Symbol{Name: b.Symbol, Key: uint32(key), Unit: max(b.unit, 1), Number: b.number, Notices: b.copyNotices()})

@@ -1,7 +1,6 @@
 package book
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -96,11 +95,15 @@ func (bs *Books) degradeAll(format string, args ...any) {
 	}
 	fault := fmt.Sprintf(format, args...)
 	bs.changeAll(func(b *Book) {
-		b.Fault = cmp.Or(b.Fault, fault)
+		if b.Fault == "" {
+			b.Fault = fault
+		}
 		b.isCleared = false
 	})
 	bs.day.isCleared = false
-	bs.day.fault = cmp.Or(bs.day.fault, fault)
+	if bs.day.fault == "" {
+		bs.day.fault = fault
+	}
 	bs.day.someOK = false
 }
 

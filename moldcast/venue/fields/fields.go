@@ -6,7 +6,6 @@
 package fields
 
 import (
-	"cmp"
 	"encoding/binary"
 	"regexp"
 	"slices"
@@ -158,7 +157,10 @@ type Place struct{ Offset, Size, Decimals int }
 
 // Place returns the zero Place if the type has no such field.
 func (p *Protocol) Place(code byte, field string) Place {
-	s := cmp.Or(p.layouts[code], &layout{}).slot(field)
+	if p.layouts[code] == nil {
+		return Place{}
+	}
+	s := p.layouts[code].slot(field)
 	return Place{s.offset, s.size, s.decimals}
 }
 

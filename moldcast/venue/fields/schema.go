@@ -293,7 +293,10 @@ func (c *compiler) value(e element) (*layout, error) {
 // setReferred compiles an element that names its type: a field, a ref, an enum or a set.
 func (c *compiler) setReferred(l *layout, e *element) error {
 	name := cmp.Or(e.Type, e.EncodingType)
-	t := *cmp.Or(c.types[name], &element{XMLName: xml.Name{Local: "type"}, Name: name, PrimitiveType: name})
+	t := element{XMLName: xml.Name{Local: "type"}, Name: name, PrimitiveType: name}
+	if declared := c.types[name]; declared != nil {
+		t = *declared
+	}
 	t.Presence = max(e.Presence, t.Presence)
 	t.NullValue = cmp.Or(e.NullValue, t.NullValue)
 	t.ValueRef = cmp.Or(e.ValueRef, t.ValueRef)

@@ -2,7 +2,6 @@ package soup
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -44,7 +43,7 @@ func (b *batch) beginTimed(text []byte, first moldcast.Seq) error {
 	timeText, countText, _ := bytes.Cut(text[len(timePrefix):], []byte(" "))
 	at, timeErr := strconv.ParseInt(string(timeText), 10, 64)
 	count, countErr := strconv.ParseUint(string(countText), 10, 16)
-	if cmp.Or(timeErr, countErr) != nil || count == 0 || uint64(first) > math.MaxUint64-count {
+	if timeErr != nil || countErr != nil || count == 0 || uint64(first) > math.MaxUint64-count {
 		return fmt.Errorf("%w: %.64q at %d", ErrPacket, text, first)
 	}
 	b.open = Packet{Next: first + moldcast.Seq(count), Time: moldcast.Stamp(at)}

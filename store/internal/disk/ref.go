@@ -102,7 +102,8 @@ type Selection struct {
 func (s Selection) Has(r Ref) bool {
 	hasChannel := s.Channel == "" || s.Channel == r.Channel
 	hasSession := s.Session == nil || *s.Session == r.Session
-	return hasChannel && hasSession && cmp.Or(s.Take, r.Take) == r.Take
+	hasTake := s.Take == 0 || s.Take == r.Take
+	return hasChannel && hasSession && hasTake
 }
 
 // Recordings lists the selected recordings that have a directory. It parses only their

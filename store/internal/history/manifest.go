@@ -123,7 +123,9 @@ func (m *Manifest) apply(e Entry) {
 	case e.Sealed != nil:
 		m.Segments[e.Sealed.Number] = e.Sealed
 	case e.Removed != nil:
-		m.Segments[e.Removed.Number] = cmp.Or(m.Segments[e.Removed.Number], e.Removed)
+		if m.Segments[e.Removed.Number] == nil {
+			m.Segments[e.Removed.Number] = e.Removed
+		}
 		m.Removed[e.Removed.Number] = true
 	case e.Uploaded != nil:
 		m.Uploads[e.Uploaded.Number] = e.Uploaded

@@ -127,7 +127,7 @@ func (l *Ledger) Floor() moldcast.Seq {
 // Origin is the first sequence of the recording, including pruned messages. It
 // is 0 if nothing is known.
 func (l *Ledger) Origin() moldcast.Seq {
-	return Lowest(l.Start, l.Bounds.First)
+	return moldcast.MinNonZero(l.Start, l.Bounds.First)
 }
 
 // First is the first sequence that was not pruned.

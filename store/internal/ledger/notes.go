@@ -133,7 +133,7 @@ func addBounded[T comparable](list *[]T, v T) bool {
 
 // Merge adds what another copy knows about the same take. It never narrows the bounds.
 func (f *Facts) Merge(o Facts) {
-	f.Start = Lowest(f.Start, o.Start)
+	f.Start = moldcast.MinNonZero(f.Start, o.Start)
 	f.HighWaterMark = max(f.HighWaterMark, o.HighWaterMark)
 	f.End = max(f.End, o.End)
 	f.Refused = max(f.Refused, o.Refused)

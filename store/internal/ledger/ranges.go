@@ -1,8 +1,6 @@
 package ledger
 
 import (
-	"cmp"
-
 	"github.com/moldtape/moldtape/moldcast"
 )
 
@@ -51,6 +49,3 @@ func (t *TimedRange) Include(o TimedRange) {
 
 // LastOf is the inclusive end of a range, or 0 for the zero range.
 func LastOf(r moldcast.Range) moldcast.Seq { return max(r.Next, 1) - 1 }
-
-// Lowest returns the lower of two sequences, of which 0 is not set.
-func Lowest(a, b moldcast.Seq) moldcast.Seq { return min(cmp.Or(a, b), cmp.Or(b, a)) }

@@ -1,8 +1,6 @@
 package ledger
 
 import (
-	"cmp"
-
 	"github.com/moldtape/moldtape/moldcast"
 )
 
@@ -16,7 +14,7 @@ type Times struct {
 func (t *Times) Add(times ...moldcast.Stamp) {
 	for _, at := range times {
 		if at != 0 {
-			t.From = min(cmp.Or(t.From, at), at)
+			t.From = moldcast.MinNonZero(t.From, at)
 			t.To = max(t.To, at)
 		}
 	}
@@ -46,7 +44,7 @@ func (a *Announcement) Include(o Announcement) {
 
 // LossTimes returns the times of the losses before the first stored message and after the last.
 func (l *Ledger) LossTimes(announced Announcement) (t Times) {
-	if l.Origin() < Lowest(l.Bounds.First, l.Limit()) {
+	if l.Origin() < moldcast.MinNonZero(l.Bounds.First, l.Limit()) {
 		t.Add(announced.Since)
 	}
 	if min(announced.Next, l.Limit()) > l.Head() {

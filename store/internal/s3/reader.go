@@ -1,7 +1,6 @@
 package s3
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -162,7 +161,10 @@ func (b *Bucket) getRange(ctx context.Context, o Object, start, end int64) (_ []
 	for range attempts {
 		body, info, header, failed := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+o.Key, options)
 		if failed != nil {
-			return nil, cmp.Or(context.Cause(ctx), failed)
+			if ctx.Err() != nil {
+				return nil, context.Cause(ctx)
+			}
+			return nil, failed
 		}
 		isRange := header.Get("Content-Range") == fmt.Sprintf("bytes %d-%d/%d", start, end-1, o.Size)
 		if !isRange && info.Size != end-start { // The answer with a whole object may name no range.

@@ -38,7 +38,7 @@ func InOrderOfControls(files []ControlFile) []ControlFile {
 			at = 0
 		}
 		first := f.firstTime()
-		began = earliest(began, first)
+		began = moldcast.MinNonZero(began, first)
 		if first != 0 && first < lowerRanksBegan {
 			f.Until = lowerRanksBegan
 			earlier = slices.Insert(earlier, at, f)
@@ -53,8 +53,5 @@ func (f ControlFile) firstTime() moldcast.Stamp {
 	if f.Seal == nil {
 		return 0
 	}
-	return earliest(f.Seal.Bounds.From, f.Seal.Controls.From)
+	return moldcast.MinNonZero(f.Seal.Bounds.From, f.Seal.Controls.From)
 }
-
-// earliest ignores a time of 0.
-func earliest(a, b moldcast.Stamp) moldcast.Stamp { return min(cmp.Or(a, b), cmp.Or(b, a)) }

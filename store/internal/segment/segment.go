@@ -7,7 +7,6 @@ package segment
 
 import (
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"encoding/binary"
 	"encoding/json"
@@ -101,7 +100,9 @@ func (l *rangeList) UnmarshalJSON(data []byte) error {
 	in := bytes.NewReader(packed)
 	step := func() int64 {
 		n, bad := binary.ReadVarint(in)
-		err = cmp.Or(err, bad)
+		if err == nil {
+			err = bad
+		}
 		return n
 	}
 	for t := (ledger.TimedRange{}); in.Len() > 0; *l = append(*l, t) {

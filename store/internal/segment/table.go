@@ -2,7 +2,6 @@ package segment
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -125,7 +124,10 @@ func valueOf(r *sstable.Reader, key byte) ([]byte, error) {
 	defer it.Close()
 	kv := it.SeekGE([]byte{key}, 0)
 	if kv == nil || !bytes.Equal(kv.K.UserKey, []byte{key}) {
-		return nil, cmp.Or(it.Error(), fmt.Errorf("the table has no key %q", key))
+		if err := it.Error(); err != nil {
+			return nil, err
+		}
+		return nil, fmt.Errorf("the table has no key %q", key)
 	}
 	value, _, err := kv.Value(nil)
 	return slices.Clone(value), err

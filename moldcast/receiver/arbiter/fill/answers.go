@@ -73,7 +73,9 @@ func (s *Filler) Deliver(answer []Answer) Receipt {
 	receipt := Stop
 	for _, f := range slices.Backward(s.repairers) {
 		if receipt != Continue && f.mayReceive(first) {
-			receipt = cmp.Or(f.receive(answer), receipt)
+			if own := f.receive(answer); own != Stop {
+				receipt = own
+			}
 		}
 	}
 	if receipt != Repeat && !ch.Gap.Sources[first.Source].IsStream() {

@@ -35,7 +35,9 @@ type resenderID struct {
 // that the venue has not restarted, and it may also reveal the gap that p fills.
 func (s *Filler) QueueResent(p *merge.Packet) {
 	s.resent.Push(s.channel, p)
-	s.resentAt = cmp.Or(s.resentAt, s.channel.Now)
+	if s.resentAt == 0 {
+		s.resentAt = s.channel.Now
+	}
 }
 
 // IgnoreResent counts a resent packet that is not used.

@@ -1,7 +1,6 @@
 package merge
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -33,7 +32,9 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	t.Packets++
 	t.reportAddress(snd, p)
 	t.History.include(p.Stamp)
-	t.FirstStamp = cmp.Or(t.FirstStamp, p.Stamp)
+	if t.FirstStamp == 0 {
+		t.FirstStamp = p.Stamp
+	}
 	if time.Duration(p.Stamp-t.LastStamp) > ch.Quiet() {
 		t.CutAt = ch.Now
 	}
@@ -204,7 +205,9 @@ func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 			break
 		}
 		stored += n
-		first = cmp.Or(first, placed.Time)
+		if first == 0 {
+			first = placed.Time
+		}
 		last = placed.HostTime()
 	}
 	if p.Msgs.Len() > 0 {

@@ -1,7 +1,6 @@
 package merge
 
 import (
-	"cmp"
 	"net/netip"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -101,5 +100,8 @@ type History struct {
 }
 
 func (h *History) include(at moldcast.Stamp) {
-	h.From, h.To = min(cmp.Or(h.From, at), at), max(h.To, at)
+	if h.From == 0 || at < h.From {
+		h.From = at
+	}
+	h.To = max(h.To, at)
 }

@@ -2,7 +2,6 @@ package takes
 
 import (
 	"bytes"
-	"cmp"
 	"slices"
 	"time"
 
@@ -141,7 +140,9 @@ func (pr *probation) noteAnswer(source int, p *merge.Packet) {
 	result, live := &pr.probe.sources[source], pr.dataAt(p.First)
 	switch {
 	case p.First < pr.target.Head:
-		result.target = cmp.Or(pr.target.Compare(p), result.target)
+		if match := pr.target.Compare(p); match != merge.Unknown {
+			result.target = match
+		}
 	case pr.data == 0 && p.First == pr.newest():
 		result.noteProbation()
 	case live == nil || live.First != p.First:
