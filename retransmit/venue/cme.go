@@ -104,3 +104,5 @@ func (c *conn) sendCME(a *answer) error {
 	}
 	return nil
 }
+
+func (s *Server) knowsCMEChannel(Recording) bool { return s.cfg.Options.Channel != nil }

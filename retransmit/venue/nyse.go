@@ -194,3 +194,8 @@ func (n *nyseSession) answer(r recovery.NYSERequest, a answer, err error) {
 	}
 	s.count(c.host, a.request(), err)
 }
+
+func (s *Server) knowsNYSEChannel(rec Recording) bool {
+	_, known := s.nyseChannel(rec)
+	return known
+}

@@ -62,13 +62,18 @@ type protocol struct {
 	beat  func(unit uint8) []byte // returns a heartbeat for an answer group
 	burst int                     // packets that are sent to an answer group at once
 	lag   time.Duration           // how old the moment of a snapshot may be
+
+	hasUDP bool // The same port also receives requests as datagrams.
+
+	// knowsChannel reports whether the venue's number of a recording is known. It is nil if requests have none.
+	knowsChannel func(*Server, Recording) bool
 }
 
 var gapProtocols = map[string]protocol{
 	recovery.Cboe: {split: recovery.SplitCboe, serve: (*conn).serveCboe, beat: cboeHeartbeat, burst: mcast.BatchSize},
-	recovery.NYSE: {split: recovery.SplitNYSE, serve: (*conn).serveNYSE, beat: nyseHeartbeat, burst: nyseBurst},
-	recovery.CME:  {split: recovery.SplitCMEClient, serve: (*conn).serveCME},
-	recovery.IEX:  {split: recovery.SplitIEXRequests, serve: (*conn).serveIEX},
+	recovery.NYSE: {split: recovery.SplitNYSE, serve: (*conn).serveNYSE, beat: nyseHeartbeat, burst: nyseBurst, knowsChannel: (*Server).knowsNYSEChannel},
+	recovery.CME:  {split: recovery.SplitCMEClient, serve: (*conn).serveCME, knowsChannel: (*Server).knowsCMEChannel},
+	recovery.IEX:  {split: recovery.SplitIEXRequests, serve: (*conn).serveIEX, hasUDP: true},
 }
 
 var snapshotProtocols = map[string]protocol{
@@ -173,12 +178,7 @@ func (s *Server) warnOfRecordings() {
 		s.cfg.Log.Warn("a server has no recording yet", "listen", s.Addr(), "help", "compare its channel and unit with `moldtape sessions`")
 	}
 	for _, rec := range recordings {
-		anyChannel := s.cfg.Feed == recovery.CME && s.cfg.Options.Channel == nil
-		if s.cfg.Feed == recovery.NYSE {
-			_, known := s.nyseChannel(rec)
-			anyChannel = !known
-		}
-		if anyChannel {
+		if knows := s.protocol.knowsChannel; knows != nil && !knows(s, rec) {
 			s.cfg.Log.Warn("the venue's number of the channel is unknown, so requests for any channel are answered",
 				"recording", rec.View.Ref().String(), "help", "add channel=N to the address, and for NYSE product=N")
 		}

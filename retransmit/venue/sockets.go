@@ -59,7 +59,7 @@ func Listen(feed string, addr netip.AddrPort, groups []recovery.AnswerGroup, sen
 
 func bind(feed string, addr netip.AddrPort) (s Sockets, err error) {
 	s.TCP, err = net.Listen("tcp4", addr.String())
-	if err != nil || feed != recovery.IEX {
+	if err != nil || !gapProtocols[feed].hasUDP {
 		return s, err
 	}
 	udp, err := mcast.Listen(mcast.ListenConfig{Addr: retransmit.AddrOf(s.TCP.Addr())})

@@ -17,7 +17,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/receiver/quota"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
 const (
@@ -118,7 +117,7 @@ func (s *source) Run(ctx context.Context, to receiver.Answers) {
 	if s.link != nil {
 		s.link.load()
 	}
-	if s.cfg.Feed == recovery.Cboe { // Its logins are free, so a wrong password shows before the first gap.
+	if s.protocol.hasFreeLogins { // So a wrong password shows before the first gap.
 		_ = s.link.request(ctx, false, nil)
 	}
 	for range workers {
@@ -275,7 +274,7 @@ func (s *source) parse(d *mcast.Datagram, p *fill.Answer) bool {
 	}
 	p.Sender = d.Src
 	p.Stamp = d.Stamp
-	isOfGroup := s.cfg.Feed == recovery.NYSE && !p.Resent // NYSE's group has a reset of its own.
+	isOfGroup := s.protocol.marksAnswers && !p.Resent
 	return p.Kind == moldcast.Data && !isOfGroup
 }
 

@@ -54,6 +54,9 @@ type protocol struct {
 	quiet       time.Duration // An answer is over after this time without a packet.
 	ownLimits   quota.Limits  // if the venue publishes none
 
+	hasFreeLogins bool // They count against no quota.
+	marksAnswers  bool // Other packets on the group of answers are its own, such as a reset.
+
 	// request sends a query, and waits for its response.
 	request func(context.Context, *source, *query) error
 
@@ -61,20 +64,13 @@ type protocol struct {
 	logIn func(context.Context, *connection) error
 }
 
-func protocolOf(name string) (protocol, bool) {
-	switch name {
-	case recovery.Cboe:
-		return protocol{framing: feed.Cboe{}, outstanding: 8, quiet: time.Second, request: requestCboe, logIn: logInCboe}, true
-	case recovery.NYSE:
-		return protocol{framing: feed.NYSE{}, outstanding: 8, quiet: time.Second, request: requestNYSE, logIn: logInNYSE}, true
-	case recovery.CME:
-		// CME logs each request, and calls this service a last resort.
-		own := quota.Limits{PerSecond: 25, PerDay: 100_000}
-		return protocol{framing: feed.CME{}, outstanding: 1, ownLimits: own, request: requestCME, logIn: logInCME}, true
-	case recovery.IEX:
-		return protocol{framing: feed.IEX{}, outstanding: 8, quiet: 250 * time.Millisecond, request: requestIEX}, true
-	}
-	return protocol{}, false
+var protocols = map[string]protocol{
+	recovery.Cboe: {framing: feed.Cboe{}, outstanding: 8, quiet: time.Second, request: requestCboe, logIn: logInCboe, hasFreeLogins: true},
+	recovery.NYSE: {framing: feed.NYSE{}, outstanding: 8, quiet: time.Second, request: requestNYSE, logIn: logInNYSE, marksAnswers: true},
+	recovery.IEX:  {framing: feed.IEX{}, outstanding: 8, quiet: 250 * time.Millisecond, request: requestIEX},
+
+	// CME logs each request, and calls this service a last resort.
+	recovery.CME: {framing: feed.CME{}, outstanding: 1, ownLimits: quota.Limits{PerSecond: 25, PerDay: 100_000}, request: requestCME, logIn: logInCME},
 }
 
 // Pool holds what the servers of one process share. It belongs to one goroutine.
@@ -103,7 +99,7 @@ type Server struct {
 
 // Server checks cfg and returns its server. It opens nothing.
 func (p *Pool) Server(cfg Config) (*Server, error) {
-	protocol, ok := protocolOf(cfg.Feed)
+	protocol, ok := protocols[cfg.Feed]
 	if !ok {
 		return nil, fmt.Errorf("moldtape cannot send the requests of %s", cfg.Feed)
 	}

@@ -26,8 +26,6 @@ import (
 type CME struct{}
 
 const (
-	cmeName = "cme-mdp3"
-
 	cmeHeader, cmeMessageHeader = 12, 10
 	cmeHeartbeat                = 12 // the template
 	cmeSchema                   = 1
@@ -42,7 +40,7 @@ var (
 // Properties implements Framing.
 func (CME) Properties() Properties {
 	return Properties{
-		Name: cmeName, Covers: CoversChannel, Counts: CountsPackets, Restart: RestartSequence, Heartbeats: HeartbeatOwn,
+		Name: CMEName, Covers: CoversChannel, Counts: CountsPackets, Restart: RestartSequence, Heartbeats: HeartbeatOwn,
 		Retransmission: "TCP requests for the last 24 hours",
 		Snapshot:       "a loop on other groups; each snapshot has the last packet's sequence",
 		Endless:        true, RollsOver: true, Quiet: 30 * time.Second, MaxCount: 1, MayBeSBE: true,

@@ -21,6 +21,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// The names of the feeds that other packages have code for.
+const (
+	CboeName = "cboe-pitch"
+	CMEName  = "cme-mdp3"
+	IEXName  = "iex-tp"
+	MEMXName = "memx"
+	NYSEName = "nyse-pillar"
+)
+
 // Framing reads and writes the datagrams of one venue's feed.
 type Framing interface {
 	// Parse reads a whole datagram into p, or returns the reason why it is not of
@@ -204,7 +213,7 @@ func (p Properties) suffix(unit uint32) string {
 	switch {
 	case p.Covers == CoversLine && unit > 0:
 		return "." + moldcast.LineName(int(unit-1))
-	case p.Covers == CoversUnit, p.Name == iexName && unit != iexUsualChannel:
+	case p.Covers == CoversUnit, p.Name == IEXName && unit != iexUsualChannel:
 		return fmt.Sprint(".", unit)
 	}
 	return ""

@@ -30,7 +30,6 @@ import (
 type IEX struct{}
 
 const (
-	iexName         = "iex-tp"
 	iexHeader       = 40
 	iexUsualChannel = 1
 	iexEndSize      = 10 // of the System Event: 'S', 'C' and a time
@@ -44,7 +43,7 @@ var (
 // Properties implements Framing.
 func (IEX) Properties() Properties {
 	return Properties{
-		Name: iexName, Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSession, Heartbeats: HeartbeatNext,
+		Name: IEXName, Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSession, Heartbeats: HeartbeatNext,
 		Retransmission: "TCP or UDP requests for the current session",
 		Snapshot:       "SNAP over TCP; its answer has the last sequence",
 		Quiet:          time.Second, MaxCount: moldcast.MaxCount,

@@ -36,7 +36,7 @@ var (
 // Properties implements Framing.
 func (MEMX) Properties() Properties {
 	return Properties{
-		Name: "memx", Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSession, Heartbeats: HeartbeatLast,
+		Name: MEMXName, Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSession, Heartbeats: HeartbeatLast,
 		Retransmission: "MEMX-TCP requests for the current session",
 		Snapshot:       "over TCP; its last message has the last sequence",
 		Quiet:          time.Second, MaxCount: moldcast.MaxCount, MayBeSBE: true,

@@ -43,7 +43,7 @@ var (
 // Properties implements Framing.
 func (NYSE) Properties() Properties {
 	return Properties{
-		Name: "nyse-pillar", Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSequence, Heartbeats: HeartbeatNext,
+		Name: NYSEName, Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSequence, Heartbeats: HeartbeatNext,
 		Retransmission: "TCP requests for the whole day, answered on other groups",
 		Snapshot:       "refresh groups; each symbol has its own last sequence",
 		Endless:        true, RollsOver: true, Quiet: time.Second, MaxCount: math.MaxUint8,

@@ -5,7 +5,7 @@ import "github.com/moldtape/moldtape/moldcast"
 // IEXProtocolID returns the protocol in the header of a stored IEX-TP packet. The ID is 0
 // if the packet was repaired without its header.
 func IEXProtocolID(f moldcast.Feed, h moldcast.Header) (id uint16, isIEX bool) {
-	return uint16(h.Flags >> 8), f.Name == iexName
+	return uint16(h.Flags >> 8), f.Name == IEXName
 }
 
 // IsFailover reports whether NYSE has marked a stored packet as part of a failover.
@@ -15,7 +15,7 @@ func IsFailover(f moldcast.Feed, h moldcast.Header) bool {
 
 // SendTime returns the venue's send time of a packet of the named feed, or 0 if it has none.
 func SendTime(feed string, m moldcast.Messages, h moldcast.Header) moldcast.Stamp {
-	if framed := m.Framed(); feed == cmeName && len(framed) >= moldcast.LengthSize+cmeHeader {
+	if framed := m.Framed(); feed == CMEName && len(framed) >= moldcast.LengthSize+cmeHeader {
 		return moldcast.Stamp(le.Uint64(framed[moldcast.LengthSize+4:]))
 	}
 	return h.Sent

@@ -11,8 +11,8 @@ import (
 
 // The protocols that follow from the name of a feed.
 var (
-	tables   = map[string]*Protocol{"cboe-pitch": PITCH, "nyse-pillar": Pillar}
-	framings = map[string]*framing{"cme-mdp3": cmeFraming, "memx": memxFraming}
+	tables   = map[string]*Protocol{feed.CboeName: PITCH, feed.NYSEName: Pillar}
+	framings = map[string]*framing{feed.CMEName: cmeFraming, feed.MEMXName: memxFraming}
 )
 
 // Detect returns the protocol of a recording, or nil if nothing describes it. The sample

@@ -15,14 +15,16 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // The names of the feeds that have a protocol here.
 const (
-	Cboe = "cboe-pitch"
-	NYSE = "nyse-pillar"
-	CME  = "cme-mdp3"
-	IEX  = "iex-tp"
+	Cboe = feed.CboeName
+	NYSE = feed.NYSEName
+	CME  = feed.CMEName
+	IEX  = feed.IEXName
 )
 
 // MaxFrame is the size of the longest frame of any protocol.
