@@ -1,5 +1,9 @@
-// Command man writes a man page for each command of moldtape into a folder. It is
+//go:build genman
+
+// Command genman writes a man page for each command of moldtape into a folder. It is
 // a program of its own, so that moldtape does not contain a Markdown converter.
+//
+// The tag keeps it out of `go install ./...`. With the tag ignore, `go mod tidy` would drop that converter.
 package main
 
 import (
@@ -29,7 +33,7 @@ The manual is in /usr/share/doc/moldtape/manual.
 
 func main() {
 	if len(os.Args) != 2 {
-		log.Fatal("usage: man FOLDER")
+		log.Fatal("usage: genman FOLDER")
 	}
 	root := cli.Commands()
 	root.Long = overview

@@ -22,7 +22,7 @@ tmp=$(realpath "$(mktemp -d)")
 trap 'rm -rf "$tmp"' EXIT
 trap 'exit 130' INT TERM
 cd "$(dirname "$0")"
-(cd ../../../.. && go build -o "$tmp/moldtape" ./cmd/moldtape)
+(cd ../../../.. && CGO_ENABLED=0 go build -o "$tmp/moldtape" ./cmd/moldtape)
 go build -o "$tmp/nats-server" github.com/nats-io/nats-server/v2
 
 # IPv6 is turned off, because it would send packets of its own.
