@@ -4,12 +4,8 @@
 # The caller's environment must not change what is tested.
 unset MOLDTAPE_LONG MOLDTAPE_SEED MOLDTAPE_CROWD MOLDTAPE_ARCHIVE NOTIFY_SOCKET "${!RAPID_@}"
 
-export CGO_ENABLED=1 # The race detector needs it.
-
-# These flags only save time. They leave out Pebble's zstd library in C, which
-# moldtape does not use, the tables for debuggers, and the pointer checks that
-# -race adds inside the compression library.
-export GOFLAGS="${GOFLAGS:-} -tags=pebblegozstd -gcflags=all=-dwarf=false -gcflags=github.com/klauspost/...=-d=checkptr=0"
+# The tests build what a release builds. Leaving out the tables for debuggers only saves time.
+export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -gcflags=all=-dwarf=false"
 
 step() { printf '\n== %s (at %d s)\n' "$*" "$SECONDS"; }
 
@@ -110,4 +106,10 @@ gotest() {
     grep -E -m 50 '^ *--- FAIL|^panic:|^FAIL|^WARNING: DATA RACE' "$log"
     return 1
   fi
+}
+
+# with_race runs a command with Go's race detector, which needs cgo. The other flags only save time. They
+# leave out Pebble's zstd library in C, and the pointer checks inside the compression library.
+with_race() {
+  CGO_ENABLED=1 GOFLAGS="$GOFLAGS -race -tags=pebblegozstd -gcflags=github.com/klauspost/...=-d=checkptr=0" "$@"
 }

@@ -56,6 +56,7 @@ func (d *day) recover() {
 // sent, and an intact one is a part of that without a gap.
 func TestCompleteMeansAllThatOneSenderSent(t *testing.T) {
 	t.Parallel()
+	envtest.RepeatFinding(t, 83000000, "622")
 	seen := map[store.Verdict]int{}
 	for seed := range uint64(envtest.Scaled(1000, 10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

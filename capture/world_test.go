@@ -637,6 +637,7 @@ func scenarioSize() (n moldcast.Seq, seeds int) {
 
 func TestCaptureIsCorrectInEveryScenario(t *testing.T) {
 	t.Parallel()
+	envtest.RepeatFinding(t, 43000000, "disorder to depth 100 of both, and nobody to ask")
 	n, seeds := scenarioSize()
 	selects := envtest.Sampler(4)
 	for _, x := range scenarios() {

@@ -70,6 +70,7 @@ func checkDamage(t *testing.T, d, backup *Disk, file string, most uint64) {
 
 func TestFlippedBits(t *testing.T) {
 	t.Parallel()
+	envtest.NotWithRace(t)
 	base := Sample()
 	size := func(file string) int { return len(base.Read(file)) }
 	journalFile, table, manifest := disk.JournalName(3), Day1.File("000002.sst"), Day1.File(disk.ManifestFile)
@@ -254,6 +255,7 @@ func TestUnmountedArchiveIsNoDamage(t *testing.T) {
 func TestFlippedBitErasesNoRecordedLoss(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
+	envtest.NotWithRace(t)
 	losses := map[string]func(*store.Recording){
 		"hole at the end": func(r *store.Recording) {
 			r.AddHole(moldcast.Hole{Range: Between(151, 201), Reason: moldcast.Unrecoverable})
@@ -294,6 +296,7 @@ func TestFlippedBitErasesNoRecordedLoss(t *testing.T) {
 // A writer takes a recording up again, which another writer has continued meanwhile.
 func TestFlippedBitErasesNoLossAfterAChangeOfWriters(t *testing.T) {
 	t.Parallel()
+	envtest.NotWithRace(t)
 	for _, otherSeals := range []bool{false, true} {
 		dir := t.TempDir() // The writers need real locks.
 		a, b := Must(store.OpenWriter(dir, store.Options{MinFree: 1})), Must(store.OpenWriter(dir, store.Options{MinFree: 1}))

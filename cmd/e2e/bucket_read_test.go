@@ -108,7 +108,7 @@ func checkReadAhead(t *testing.T, s *s3test.Server) {
 }
 
 func TestSoakReplayFromABucketNeverStarves(t *testing.T) {
-	envtest.LongOnly(t)
+	soakOnly(t)
 	s := s3test.Start(t)
 	node := largeSegment(t, s)
 	s.Intercept(delayed)

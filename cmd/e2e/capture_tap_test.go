@@ -75,7 +75,7 @@ func TestTapStoresMirroredFramesWithTheTimesOfTheirSwitch(t *testing.T) {
 
 // Two captures receive the same frames at the same time, so the load of the machine affects both.
 func TestSoakTapCostsLittleMoreThanAnOrdinaryLine(t *testing.T) {
-	envtest.LongOnly(t)
+	soakOnly(t)
 	if !envtest.InNamespace(t) {
 		return
 	}

@@ -294,7 +294,7 @@ func TestSecondTryExcusesOnlyASlowHandler(t *testing.T) {
 }
 
 func TestSoakRightHandlersPassBesideBusyLoops(t *testing.T) {
-	envtest.LongOnly(t)
+	soakOnly(t)
 	for range 2 {
 		loop := exec.CommandContext(t.Context(), "sh", "-c", "while :; do :; done")
 		if err := loop.Start(); err != nil {

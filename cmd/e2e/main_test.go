@@ -10,6 +10,7 @@ package e2e
 
 import (
 	"flag"
+	"fmt"
 	"os"
 	"runtime"
 	"strconv"
@@ -19,6 +20,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/moldtape/moldtape/cmd/internal/cli"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // Hang is the timeout for events that must occur. It is long, so that a busy machine does
@@ -30,6 +32,10 @@ const Hang = 5 * time.Minute
 func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == "HANDLER" {
 		runHandler(os.Args[2:])
+		return
+	}
+	if envtest.Race {
+		fmt.Println("These tests need the program at full speed, so the race detector skips them.")
 		return
 	}
 	// These tests mostly wait, so more of them run at once than there are cores.

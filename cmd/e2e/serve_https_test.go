@@ -230,7 +230,7 @@ func TestAFloodOfHandshakesAndGuessesFillsNeitherMemoryNorTheLog(t *testing.T) {
 	for attempts.Load() < 200 {
 		monitor()
 	}
-	if memory := ResidentMemory(t, p); memory > 200 && !envtest.Race {
+	if memory := ResidentMemory(t, p); memory > 200 {
 		t.Errorf("the node needs %.0f MB", memory)
 	}
 	p.Signal(syscall.SIGTERM)

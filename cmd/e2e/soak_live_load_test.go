@@ -37,7 +37,7 @@ func TestLiveClientsGetEveryUpdateOrTheNewestBook(t *testing.T) {
 
 // The test needs two idle cores. It runs for longer than the 30 s after which a stopped session is closed.
 func TestSoakThousandLiveClientsDoNotDelayTheCapture(t *testing.T) {
-	envtest.LongOnly(t)
+	soakOnly(t)
 	runLiveLoad(t, liveLoad{
 		rate: 50_000, symbols: *liveSymbols, clients: 1000, stoppedSymbols: 20,
 		calm: 30 * time.Second, busy: 30 * time.Second, settle: 5 * time.Second, timed: true,
@@ -82,7 +82,7 @@ func runLiveLoad(t *testing.T, load liveLoad) {
 
 	peak := peakMemory(t, r.server.Cmd.Process.Pid)
 	t.Logf("the server's peak memory is %d MB; %v", peak/1e6, r.stats())
-	if peak > 500e6 && !envtest.Race {
+	if peak > 500e6 {
 		t.Error("want at most 500 MB")
 	}
 	channel := r.channel()

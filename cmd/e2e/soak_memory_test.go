@@ -24,14 +24,14 @@ func Test64ChannelsStayWithinTheMemoryBudget(t *testing.T) {
 }
 
 func TestSoak64ChannelsWithoutRingsStayWithinTheMemoryBudget(t *testing.T) {
-	envtest.LongOnly(t)
+	soakOnly(t)
 	checkMemory(t, "udp")
 }
 
 func checkMemory(t *testing.T, rx string) {
 	peak := recordChannels(t, rx)
 	t.Logf("peak resident memory: %d MB", peak/1e6)
-	if peak >= 600e6 && !envtest.Race {
+	if peak >= 600e6 {
 		t.Error("want less than 600 MB")
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
@@ -122,7 +121,7 @@ func (r *rateRig) kernelDrops() string {
 // dropped messages, and the recording is complete. If the sender cannot overload the node,
 // the test suspends the node briefly.
 func TestSoakRecoversDropsAboveTheHighestRate(t *testing.T) {
-	envtest.LongOnly(t)
+	soakOnly(t)
 	dir := t.TempDir()
 	r := &rateRig{t: t, next: 1, src: NewSourceOf(t, 1<<40, 0, 30, soakPacket)}
 	r.node = Start(t, dir, "capture", "--line", "127.0.0.1:0", "--request-server", r.src.Addr(), "--until-end", "--strict", "--gap-timeout", "1h",

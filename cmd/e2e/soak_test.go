@@ -29,7 +29,7 @@ import (
 )
 
 var (
-	soakFor  = flag.Duration("soak", 2*time.Second, "how long TestSoakLosesNothingAndLeaksNothing publishes to a node; that it is flat is judged from 1m on")
+	soakFor  = flag.Duration("soak", 0, "run the soak tests too; TestSoakLosesNothingAndLeaksNothing publishes for this long, and that it is flat is judged from 1m on")
 	soakRate = flag.Float64("soak-rate", 20_000, "messages a second that it publishes, on each of two lines")
 )
 
@@ -351,7 +351,7 @@ func flat(t *testing.T, name string, all []usage, of func(usage) float64, share,
 }
 
 func TestSoakLosesNothingAndLeaksNothing(t *testing.T) {
-	envtest.LongOnly(t)
+	soakOnly(t)
 	t.Run("steady", func(t *testing.T) { runSoak(t, *soakFor, 0) })
 	t.Run("restarts", func(t *testing.T) { runSoak(t, *soakFor/2, max(*soakFor/12, 500*time.Millisecond)) })
 }
@@ -491,4 +491,15 @@ func (s *soak) beside(rng *rand.Rand) int {
 		t.Errorf("verify: %s", report)
 	}
 	return 1
+}
+
+// soakOnly skips a test that depends on the speed of the machine. .ci/explore runs these.
+func soakOnly(t *testing.T) {
+	t.Helper()
+	if !strings.HasPrefix(t.Name(), "TestSoak") {
+		t.Fatal("the name of a soak test must begin with TestSoak")
+	}
+	if *soakFor == 0 {
+		t.Skip("this is a soak test: add -soak 10m to run it")
+	}
 }

@@ -183,6 +183,7 @@ func checkSealed(t *testing.T, archive string) {
 // is lost. The loss is reported, and a repair restores it.
 func TestFlippedBitNeverChangesAMessage(t *testing.T) {
 	t.Parallel()
+	envtest.NotWithRace(t)
 	good := flippable(t)
 	all, _ := exportLines(t, good)
 	files := []string{

@@ -184,6 +184,9 @@ var scenarios = []scenario{
 // Each scenario runs with 3 % lost, 2 % repeated and 2 % late packets.
 func TestTakesOnLossyLines(t *testing.T) {
 	t.Parallel()
+	envtest.RepeatFinding(t, 10000012, "an end, and the next day joined at 1501")
+	envtest.RepeatFinding(t, 10000012, "joined at 1501, then a restart")
+	envtest.RepeatFinding(t, 5231000000, "joined late; line A pauses and restarts before line B")
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			want := regexp.MustCompile(`^\[` + strings.ReplaceAll(regexp.QuoteMeta(s.want), "…", `[\d. ]+`) + `\]$`)
@@ -206,6 +209,7 @@ func TestTakesOnLossyLines(t *testing.T) {
 // also have a request server that holds another take.
 func TestHostileHour(t *testing.T) {
 	t.Parallel()
+	envtest.RepeatFinding(t, 202, "")
 	for seed := range uint64(envtest.Scaled(30, 1)) {
 		w := lossyWorld(t, seed)
 		if seed%4 == 1 || seed%4 == 2 {
@@ -278,6 +282,8 @@ func (s *sender) suffer() string {
 func TestRepairsAreCompleteAndCheap(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
+	envtest.RepeatFinding(t, 3431000000, "")
+	envtest.RepeatFinding(t, 5931000000, "")
 	for _, c := range []struct {
 		name              string
 		lines, burst      int
@@ -377,6 +383,8 @@ func TestFloodOfNamesDoesNotBlockASession(t *testing.T) {
 // Any series of packets and faults ends without a panic, and with every message
 // under its own number.
 func FuzzArbiter(f *testing.F) {
+	envtest.RepeatFinding(f, 15360144430074, "seed#4")
+	envtest.RepeatFinding(f, 12766295762477, "seed#171")
 	random := envtest.Rand(1, 2)
 	for range envtest.Size(200, 20) {
 		seed := make([]byte, 400)

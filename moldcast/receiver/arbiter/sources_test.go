@@ -52,6 +52,7 @@ func (t *take) unseenBorders() (borders []Range) {
 // that take, of another one, or of both with a discontinuity between them. The node may be killed.
 func TestForeignRepairsHaveAnOpenDiscontinuity(t *testing.T) {
 	t.Parallel()
+	envtest.RepeatFinding(t, 210, "")
 	mixed := 0
 	for seed := range uint64(envtest.Scaled(10_000, 500)) {
 		sources := [][]gap.Limits{{{}}, {{Reports: true}}, {{}, {}}, {{}, {Reports: true}}}[seed%4]
@@ -285,6 +286,7 @@ func TestEveryKindOfServerLeavesNoDiscontinuity(t *testing.T) {
 // A server may hold long parts of a hole. All of them are fetched, and nothing else leaves a discontinuity.
 func TestAllThatASourceHoldsIsFetched(t *testing.T) {
 	t.Parallel()
+	envtest.RepeatFinding(t, 7000003, "")
 	for seed := range uint64(envtest.Scaled(1000, 30)) {
 		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: seed%2 == 0}}, Seed: seed}}, seed)
 		w.peer = new(take)

@@ -247,6 +247,7 @@ func TestAnswersToOthersFillWhatOurRequestsLeave(t *testing.T) {
 // The address of the venue also sends another channel or day. Whenever that hits a gap, and whichever
 // packets are lost, no foreign message is stored without a doubt.
 func TestForeignAnswersAreNeverStoredUnnoticed(t *testing.T) {
+	envtest.RepeatFinding(t, 6734616648005, "19")
 	for seed := range uint64(envtest.Size(20, 1)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			each(t, groupFeeds, func(w *world) {

@@ -86,12 +86,19 @@ func Sampler(n int) (selects func() bool) {
 	}
 }
 
-// LongOnly skips the test unless MOLDTAPE_LONG is set. Call it directly in the
-// test function: .ci/run finds the long tests by this call.
+// LongOnly skips the test unless MOLDTAPE_LONG is set.
 func LongOnly(t *testing.T) {
 	t.Helper()
 	if !Long() {
 		t.Skip("this test is long: set MOLDTAPE_LONG=1 to run it")
+	}
+}
+
+// NotWithRace skips a test that only computes, or that needs the full speed. The race detector slows code by a factor of 10 to 20.
+func NotWithRace(t *testing.T) {
+	t.Helper()
+	if Race {
+		t.Skip("the race detector makes this test too slow")
 	}
 }
 
