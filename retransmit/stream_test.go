@@ -698,7 +698,7 @@ func TestAStreamAnnouncesEachDiscontinuityBeforeItsMessages(t *testing.T) {
 			for conn.Next() < head {
 				e, err := conn.Read(head, time.Minute)
 				if err != nil || e.Kind == soup.Data && conn.Unchecked() != step.want {
-					t.Fatalf("message %d comes with the joins %v, want %v: %v", e.First, conn.Unchecked(), step.want, err)
+					t.Fatalf("message %d comes with the discontinuities %v, want %v: %v", e.First, conn.Unchecked(), step.want, err)
 				}
 			}
 		}

@@ -122,7 +122,7 @@ func TestFileThatFillsAHoleLaterLeavesADiscontinuity(t *testing.T) {
 	withHole := captureFile(t, "1.pcap", timeline(t, "A a1..1000, A a2001..3000")...)
 	later := captureFile(t, "2.pcap", timeline(t, "@1m, A b1001..2000")...)
 	if discontinuities := openDiscontinuities(t, importTwice(t, withHole, later)); discontinuities != "1001..2001 (late)" {
-		t.Errorf("the joins are %q", discontinuities)
+		t.Errorf("the discontinuities are %q", discontinuities)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestLowHeartbeatCountsInTheNextFile(t *testing.T) {
 		first := captureFile(t, "1.pcap", timeline(t, files[0])...)
 		second := captureFile(t, "2.pcap", timeline(t, files[1])...)
 		if discontinuities := openDiscontinuities(t, importTwice(t, first, second)); discontinuities != "1000..1001 (skipped)" {
-			t.Errorf("%q: the joins are %q", files, discontinuities)
+			t.Errorf("%q: the discontinuities are %q", files, discontinuities)
 		}
 	}
 }
@@ -162,12 +162,12 @@ func TestOwnExportProvesNoDiscontinuity(t *testing.T) {
 				}
 				before := openDiscontinuities(t, dir)
 				if before == "" {
-					t.Fatal("the recording has no join")
+					t.Fatal("the recording has no discontinuity")
 				}
 				own := tempFile(t, "own."+string(format), []byte(exportAs(t, dir, "S", format)))
 				tryImport(t, dir, config{Channel: "c", Session: session("S"), Format: format}, own)
 				if after := openDiscontinuities(t, dir); !strings.Contains(after, before) {
-					t.Errorf("the joins were %q, and are %q", before, after)
+					t.Errorf("the discontinuities were %q, and are %q", before, after)
 				}
 			})
 		}
@@ -190,7 +190,7 @@ func TestOwnExportProvesNoDiscontinuityAfterDamage(t *testing.T) {
 		}
 		tryImport(t, dir, config{Channel: "c"}, own)
 		if openDiscontinuities(t, dir) == "" {
-			t.Errorf("seed %d: the join has ended", seed)
+			t.Errorf("seed %d: the discontinuity has ended", seed)
 		}
 	}
 }
@@ -251,6 +251,6 @@ func TestCaptureOfTheLineProvesAFilledDiscontinuity(t *testing.T) {
 	}
 	mustImport(t, dir, config{Channel: "c"}, tempFile(t, "line.pcap", content))
 	if discontinuities := openDiscontinuities(t, dir); discontinuities != "" {
-		t.Errorf("the joins are %q", discontinuities)
+		t.Errorf("the discontinuities are %q", discontinuities)
 	}
 }

@@ -114,7 +114,7 @@ type Node struct {
 	Strict     bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing or in doubt."`
 	HTTP       Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here."`
 	Pprof      bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
-	RX         string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW."`
+	RX         string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW. On arm64, auto selects udp."`
 	RXRing     Size          `name:"rx_ring" range:"4MiB..1GiB" for:"capture listen" help:"The receive ring of each interface. The default is 32MiB, or 256MiB in a systemd service."`
 	AckKey     string        `name:"ack_key" arg:"FILE" needs:"ack quorum" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
 }
@@ -168,7 +168,7 @@ type Replay struct {
 	Packets       string        `name:"packets" default:"original" oneof:"original|repack" help:"Send the packets as recorded, or fill them up to the MTU."`
 	CatchUp       Factor        `name:"catch_up" default:"2" help:"A late replay runs this much faster until it is on time: 1.01..1000, or max."`
 	Spin          string        `name:"spin" default:"auto" oneof:"auto|always|never" help:"How to wait for a packet's time. With always, the replay uses a whole core."`
-	TX            string        `name:"tx" default:"auto" oneof:"auto|udp|packet" help:"The send method. With packet, it needs less CPU time, but CAP_NET_RAW."`
+	TX            string        `name:"tx" default:"auto" oneof:"auto|udp|packet" help:"The send method. With packet, it needs less CPU time, but CAP_NET_RAW. On arm64, auto selects udp."`
 	MaxLateness   time.Duration `name:"max_lateness" help:"Exit with 1 at the end if a packet was later than this."`
 	ImpairLog     string        `name:"impair_log" arg:"FILE" help:"List each impaired packet in this file, as one line of JSON."`
 	RequestWindow uint64        `name:"request_window" needs:"retransmit_listen" help:"Answer requests for only this many of the newest messages."`

@@ -135,11 +135,11 @@ func TestMixedTakesHaveAnOpenDiscontinuity(t *testing.T) {
 						if take.held.Len() == 1 {
 							withoutHole++
 						}
-						t.Errorf("seed %d: no join of %v touches %v: %.300v", seed, take.discontinuities, take.unseenBorders(), take.String())
+						t.Errorf("seed %d: no discontinuity of %v touches %v: %.300v", seed, take.discontinuities, take.unseenBorders(), take.String())
 					}
 				}
 			}
-			t.Logf("%d takes are mixed, %d of them without a join, %d without a hole", mixed, unseen, withoutHole)
+			t.Logf("%d takes are mixed, %d of them without a discontinuity, %d without a hole", mixed, unseen, withoutHole)
 		})
 	}
 }
@@ -181,10 +181,10 @@ func TestOrdinaryDayHasNoOpenDiscontinuity(t *testing.T) {
 		discontinuities += w.arbiter.Counters.Discontinuities
 		want := fmt.Sprintf("[a[1..%d] ended current]", s.next-1)
 		if got := fmt.Sprint(w.takes); got != want || len(w.takes[0].discontinuities) > 0 {
-			t.Errorf("seed %d: %s with the joins %v", seed, got, w.takes[0].discontinuities)
+			t.Errorf("seed %d: %s with the discontinuities %v", seed, got, w.takes[0].discontinuities)
 		}
 	}
-	t.Logf("%d joins were proved after they were reported", discontinuities)
+	t.Logf("%d discontinuities were proved after they were reported", discontinuities)
 }
 
 func TestUndecidedDoesNotAllocate(t *testing.T) {
@@ -221,7 +221,7 @@ func TestSlowLineLeavesNoOpenDiscontinuity(t *testing.T) {
 		}
 		w.wait(5 * time.Second)
 		if got := fmt.Sprint(w.takes); got != "[a[1..5000] current]" || len(w.takes[0].discontinuities) > 0 {
-			t.Errorf("seed %d, lag %v: %s with the joins %v", seed, lag, got, w.takes[0].discontinuities)
+			t.Errorf("seed %d, lag %v: %s with the discontinuities %v", seed, lag, got, w.takes[0].discontinuities)
 		}
 	}
 }

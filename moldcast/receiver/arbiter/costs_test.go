@@ -90,7 +90,7 @@ func TestAServerThatIgnoresSomeRequestsRepairsEverything(t *testing.T) {
 		s.start()
 		s.upTo(20_000).skip(500).idle(moldcast.End, 30)
 		if !s.isWhole() {
-			t.Fatalf("seed %d, limit %d, lag %v: %v, joins %v", seed, limit, lag, s.takes, s.takes[0].discontinuities)
+			t.Fatalf("seed %d, limit %d, lag %v: %v, discontinuities %v", seed, limit, lag, s.takes, s.takes[0].discontinuities)
 		}
 	}
 }

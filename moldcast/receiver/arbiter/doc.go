@@ -1,7 +1,8 @@
 // Package arbiter merges the lines of one channel into recordings, and requests what they lack.
 // It does no I/O: it takes the time as an argument, and passes its decisions to a [Sink].
 //
-// A take is one recording under a session name. Each part below has its own state and rules.
+// A take, or epoch, is one recording under a session name. A restart of the sender begins another.
+// Each part below has its own state and rules.
 // A part imports only those below it.
 //
 //	arbiter     Which sessions are open, and when do they close?

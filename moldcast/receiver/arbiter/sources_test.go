@@ -64,7 +64,7 @@ func TestForeignRepairsHaveAnOpenDiscontinuity(t *testing.T) {
 		live := oneOf[byte](w, 'a', 'b')
 		check := func() {
 			if foreign := w.takes[0].undoubted(live); len(foreign) > 0 {
-				t.Fatalf("seed %d: no join has %v: %s", seed, foreign, w.summary())
+				t.Fatalf("seed %d: no discontinuity has %v: %s", seed, foreign, w.summary())
 			}
 		}
 		joinsAt, cut := w.random.IntN(3), 0
@@ -322,7 +322,7 @@ func TestManyDiscontinuitiesAtOnceAllEnd(t *testing.T) {
 		most = max(most, len(w.takes[0].discontinuities))
 	}
 	if got := w.takes[0]; got.held.Len() != 1 || len(got.discontinuities) > 0 || most < 50 || most > 90 {
-		t.Errorf("at most %d joins: %.400s", most, w.summary())
+		t.Errorf("at most %d discontinuities: %.400s", most, w.summary())
 	}
 }
 
@@ -357,7 +357,7 @@ func TestAdjoiningAnswersOfTwoTakesLeaveAnOpenDiscontinuity(t *testing.T) {
 			w.offer(packet(0, 1, 'a', Range{First: 61, Next: 61}))
 			w.wait(time.Second / 2)
 			if foreign := w.takes[0].undoubted('a'); len(foreign) > 0 {
-				t.Fatalf("seed %d: no join has %v: %s", seed, foreign, w.summary())
+				t.Fatalf("seed %d: no discontinuity has %v: %s", seed, foreign, w.summary())
 			}
 		}
 		mixed += len(w.takes[0].letters) - 1

@@ -1,8 +1,8 @@
-// Package continuity knows which messages of a recording are not yet shown to be of one take.
+// Package continuity tracks the places in a recording where the sender may have restarted, until a proof rules that out.
 // It does no I/O, and has no clock.
 //
-// A boundary lies between two messages, and has the number of the upper one. A
-// discontinuity is a range whose boundaries may divide two takes. It is reported before its messages are
+// A boundary lies between two messages, and has the number of the upper one.
+// A discontinuity is a range whose boundaries may divide two takes. It is reported before its messages are
 // stored, so a crash cannot lose it.
 //
 // # The rule for all sources

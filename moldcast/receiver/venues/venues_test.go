@@ -239,7 +239,7 @@ func TestAnswersToOthersFillWhatOurRequestsLeave(t *testing.T) {
 		w.run(time.Second)
 		w.wantDoubt(missing)
 		if doubts := w.archive.Views()[0].Info().Doubts; len(doubts) != 1 {
-			w.Errorf("want one join for the answer: %v", doubts)
+			w.Errorf("want one discontinuity for the answer: %v", doubts)
 		}
 	})
 }

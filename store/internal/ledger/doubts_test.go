@@ -25,7 +25,7 @@ func TestBoundedDoubtsStillCoverEveryDiscontinuity(t *testing.T) {
 	}
 	for _, r := range added {
 		if !slices.ContainsFunc(doubts, func(d moldcast.Doubt) bool { return d.IsOpenDiscontinuity() && d.Range.Intersect(r) == r }) {
-			t.Fatalf("the join %v is forgotten", r)
+			t.Fatalf("the discontinuity %v is forgotten", r)
 		}
 	}
 }

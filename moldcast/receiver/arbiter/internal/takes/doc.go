@@ -1,14 +1,16 @@
-// Package takes decides which take a packet belongs to. A [Router] does that for one session.
+// Package takes decides whether a packet continues a take, also after a failover, or shows a restart of its sender.
+// A [Router] does that for one session.
 //
 // A sender is an address on one line, and follows one take. Its packets are stored at once, even after
 // a gap, unless they go back or jump. One that fits a hole is stored too. Any other packet begins a probation,
-// which waits in memory. So does the first packet after a start, or after three silent heartbeat intervals.
+// as RTP calls it (RFC 3550, A.1). It waits in memory, with the packets that follow it, and is compared with one take, its target.
+// So does the first packet after a start, or after three silent heartbeat intervals.
 // The established stream is stored meanwhile. A probation is confirmed by 16 packets in a row, or by 2 if the
 // established stream on its line stays silent for two heartbeat intervals. Then it is decided in any case.
 // So a damaged packet begins no take. A refused probation is discarded, but helps to confirm one that exactly continues it.
 // If a pause precedes damaged packets, the stream after them continues the take behind a discontinuity.
 //
-//	the probation (the first row that fits)              if confirmed    else
+//	the probation (the first row that fits)        if confirmed    else
 //	continues the take, from any address           same take       same take, at once
 //	goes back, with the same bytes                 same take       same take
 //	goes back, with other bytes                    another take    counts as conflicts
@@ -21,7 +23,7 @@
 //
 // One packet confirms a new address if the old one sends no more messages.
 // To go back means to begin more than 1,000 below the sender's highest message, or in the first quarter.
-// If the take has ended or is only loaded from the archive, any repetition with other bytes counts as going back.
+// If the take has ended or is dormant (only loaded from the archive), any repetition with other bytes counts as going back.
 // Another take is an open one with the same bytes, or a new one. A new take begins with the whole probation.
 //
 // A probe requests the highest stored message and one of the probation, for up to 3 s. If a source holds
