@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
@@ -58,7 +61,21 @@ func afterOutage(t *testing.T, more func(peer *Recorder) []string) (site, peer *
 	site = StartRecorder(t, dir, more(peer)...)
 	SendAll(site.Line, Packet, 801, 1000)
 	WaitStatus(t, site.HTTP, func(s map[string]any) bool { return Number(t, s, "messages") >= 200 })
+	awaitRepairSocket(t, dir)
 	return site, peer
+}
+
+// awaitRepairSocket waits until a capture has replaced the socket of a killed one. It records meanwhile.
+func awaitRepairSocket(t *testing.T, dir string) {
+	folder, err := os.Open(filepath.Join(dir, "archive", store.SocketDir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer folder.Close()
+	envtest.Eventually(t, "the capture accepts a repair", func() bool {
+		conn, err := net.Dial("unix", fmt.Sprintf("/proc/self/fd/%d/default.sock", folder.Fd()))
+		return err == nil && conn.Close() == nil
+	})
 }
 
 var outage = moldcast.Range{First: 201, Next: 801}
