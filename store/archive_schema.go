@@ -87,10 +87,8 @@ func schemaEntries(a *Archive) ([]AuditEntry, error) {
 	}
 	entries, breaks, err := a.backend.AuditLog(history.WithoutRecordings)
 	entries = slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return e.Event != history.AuditSchema })
-	if slices.ContainsFunc(breaks, func(b Break) bool { return !b.Acknowledged }) {
-		if err == nil {
-			err = errSchemaLost
-		}
+	if slices.ContainsFunc(breaks, func(b Break) bool { return !b.Acknowledged }) && err == nil {
+		err = errSchemaLost
 	}
 	return entries, err
 }

@@ -69,7 +69,8 @@ func (all Outages) Between(from, to moldcast.Stamp) Outages {
 }
 
 func (o Outage) overlaps(from, to moldcast.Stamp) bool {
-	return moldcast.StampOf(o.To) > from && moldcast.StampOf(o.From) < cmp.Or(to, Forever)
+	beginsInTime := to == 0 || moldcast.StampOf(o.From) < to
+	return beginsInTime && moldcast.StampOf(o.To) > from
 }
 
 // Explain gives some holes the times of their neighbours. It returns the outages across which

@@ -116,7 +116,6 @@ func (s *storedSegment) explain(err error) error {
 		if err := d.disk.CheckPresent(); err != nil {
 			return err
 		}
-		return err
 	}
 	return err
 }

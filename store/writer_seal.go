@@ -57,10 +57,8 @@ func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure er
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err := r.seal(ctx, m); err != nil {
-			if failure == nil {
-				failure = fmt.Errorf("%s cannot be sealed for %v: %w", j.Name(), r.view.ref, err)
-			}
+		if err := r.seal(ctx, m); err != nil && failure == nil {
+			failure = fmt.Errorf("%s cannot be sealed for %v: %w", j.Name(), r.view.ref, err)
 		}
 	}
 	if failure != nil {

@@ -30,8 +30,9 @@ func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile
 	defer r.Close()
 	defer func() {
 		f.FrameNotes = r.Notes()
-		unused := r.UnusedTimestamps()
-		im.unusedTimes = cmp.Or(im.unusedTimes, unused)
+		if im.unusedTimes == "" {
+			im.unusedTimes = r.UnusedTimestamps()
+		}
 	}()
 	var p capfile.Packet
 	for n := 0; ; n++ {

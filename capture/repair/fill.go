@@ -235,10 +235,8 @@ func (f *filler) fillBeginning(ctx context.Context) {
 	if err != nil {
 		f.log.Warn("the messages before the late join were not fetched", "recording", f.w.Ref(), "err", err)
 	}
-	if errors.Is(err, errOtherTake) {
-		if f.refused == nil {
-			f.refused = err
-		}
+	if errors.Is(err, errOtherTake) && f.refused == nil {
+		f.refused = err
 	}
 }
 

@@ -52,7 +52,9 @@ func (r *Reader) arrivalTime() moldcast.Stamp {
 	mayBeOutlier := due > r.Clock && due-cmp.Or(r.ahead.nextRecorded(), r.Clock) > maxJump
 	if mayBeOutlier { // The archive judges it, so that all commands agree. That is too slow for each packet.
 		judged, _ := store.TimeOf(r.rec.view, r.Seq()) // After an error, the own time counts.
-		due = cmp.Or(judged, due)
+		if judged != 0 {
+			due = judged
+		}
 	}
 	if m.Arrival-due > MaxWait {
 		return max(r.Clock, due)

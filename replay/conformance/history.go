@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -47,6 +46,16 @@ func (h *history) notef(format string, args ...any) {
 	h.notes = append(h.notes, fmt.Sprintf(format, args...))
 }
 
-func (h *history) abandon(err error)     { h.err = cmp.Or(h.err, err) }
-func (h *history) failNow(reason string) { h.early = cmp.Or(h.early, reason) }
-func (h *history) isOver() bool          { return h.early != "" || h.err != nil || h.ctx.Err() != nil }
+func (h *history) abandon(err error) {
+	if h.err == nil {
+		h.err = err
+	}
+}
+
+func (h *history) failNow(reason string) {
+	if h.early == "" {
+		h.early = reason
+	}
+}
+
+func (h *history) isOver() bool { return h.early != "" || h.err != nil || h.ctx.Err() != nil }

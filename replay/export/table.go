@@ -263,10 +263,8 @@ func (x *tableExporter) includes(t moldcast.Stamp) bool { return t >= x.From && 
 // noteMisplaced reports the next message if only its wrong place keeps it out of the table.
 func (x *tableExporter) noteMisplaced(m books.Message) {
 	isLeftOut := x.reader.HasWrongTime() && x.Range.Contains(m.Seq) && !x.includes(m.Time)
-	if isLeftOut && x.includes(x.reader.OwnTime()) {
-		if x.report.Misplaced == 0 {
-			x.report.Misplaced = m.Seq
-		}
+	if isLeftOut && x.includes(x.reader.OwnTime()) && x.report.Misplaced == 0 {
+		x.report.Misplaced = m.Seq
 	}
 }
 

@@ -1,7 +1,6 @@
 package compare
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"io"
@@ -112,7 +111,7 @@ func eachConsecutive(ctx context.Context, v *store.View, r moldcast.Range, visit
 		if err := visit(block); err != nil {
 			return seen, err
 		}
-		seen = moldcast.Range{First: cmp.Or(seen.First, block[0].First), Next: rangeOf(block).Next}
+		seen = seen.Span(rangeOf(block))
 	}
 	return seen, nil
 }

@@ -91,10 +91,8 @@ func LinesOf(v *store.View, w Window) Lines {
 		}
 		l.addSeries(series, byLine[line])
 	}
-	if slices.ContainsFunc(seconds, func(s measure.Second) bool { return len(s.Lines) < len(byLine) }) {
-		if l.Fault == "" {
-			l.Fault = measuredApart
-		}
+	if slices.ContainsFunc(seconds, func(s measure.Second) bool { return len(s.Lines) < len(byLine) }) && l.Fault == "" {
+		l.Fault = measuredApart
 	}
 	l.KeepLongest(maxLate)
 	return l

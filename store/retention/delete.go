@@ -51,10 +51,8 @@ func (d Deletion) Mark(a *store.Archive) error {
 // Delete removes all segments and snapshots. It fails if a file is left.
 func (d Deletion) Delete(ctx context.Context, a *store.Archive) (Report, error) {
 	r, err := d.prune(ctx, a, false)
-	if !a.Loaded(d.Ref).Activity().Deleted {
-		if err == nil {
-			err = fmt.Errorf("%v is not deleted completely; repeat the command when nothing keeps the rest", d.Ref)
-		}
+	if !a.Loaded(d.Ref).Activity().Deleted && err == nil {
+		err = fmt.Errorf("%v is not deleted completely; repeat the command when nothing keeps the rest", d.Ref)
 	}
 	return r, err
 }

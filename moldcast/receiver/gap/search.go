@@ -68,7 +68,10 @@ func (s *Schedule) aimed(p *part, r moldcast.Range) moldcast.Range {
 	}
 	r.First = max(r.First, src.oldest(s.head))
 	most := min(cmp.Or(src.MaxMessages, moldcast.MaxCount), src.server.limit)
-	r.Next = r.First + moldcast.Seq(min(r.Len(), most, cmp.Or(p.aim.most, most)))
+	if p.aim.most != 0 {
+		most = min(most, p.aim.most)
+	}
+	r.Next = r.First + moldcast.Seq(min(r.Len(), most))
 	return r
 }
 

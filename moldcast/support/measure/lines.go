@@ -136,10 +136,8 @@ func (ls *Lines) Add(p *Arrival) {
 		l.Heartbeats++
 		return
 	}
-	if p.Stamp-ls.began < edge {
-		if l.owed.First == 0 {
-			l.owed.First = r.First
-		}
+	if p.Stamp-ls.began < edge && l.owed.First == 0 {
+		l.owed.First = r.First
 	}
 	fresh := l.add(p)
 	if r.Next > ls.second(ls.opened-1).Next {

@@ -146,10 +146,10 @@ func (d *Decoder) skip(h header) bool {
 
 // fail keeps the first fault of p. It returns true, because p is still reported.
 func (p *Packet) fail(f Fault) bool {
-	if p.Fault == BadIPSum && f != BadUDPSum { // A wrong checksum is often forgiven, so it must not hide f.
+	mayHide := p.Fault == BadIPSum && f != BadUDPSum // A wrong checksum is often forgiven, so it must not hide f.
+	if p.Fault == 0 || mayHide {
 		p.Fault = f
 	}
-	p.Fault = cmp.Or(p.Fault, f)
 	return true
 }
 

@@ -140,7 +140,9 @@ func (s *Survey) Add(p *Packet) {
 		s.order = append(s.order, f)
 	}
 	f.Datagrams++
-	f.From = moldcast.MinNonZero(f.From, p.Stamp)
+	if f.From == 0 || p.Stamp < f.From {
+		f.From = p.Stamp
+	}
 	f.To = max(f.To, p.Stamp)
 	if p.Fault == BadIPSum {
 		f.ipBad++

@@ -172,10 +172,8 @@ func New(cfg Config) *Books {
 		cfg: cfg, venue: venues[cfg.Protocol], bySymbol: map[string]*Book{}, listings: make([]listing, 1), slots: map[uint64]int{},
 		day: day{fault: venues[cfg.Protocol].firstFault},
 	}
-	if cfg.IsRestart {
-		if bs.day.fault == "" {
-			bs.day.fault = "the recording begins with a restart of the sender"
-		}
+	if cfg.IsRestart && bs.day.fault == "" {
+		bs.day.fault = "the recording begins with a restart of the sender"
 	}
 	for i := range bs.lanes {
 		bs.lanes[i].books = bs

@@ -117,7 +117,7 @@ func (l *Ledger) reasonAt(q moldcast.Seq) int {
 // damaged. A pruned range above it does not raise the floor, and hides nothing.
 func (l *Ledger) Floor() moldcast.Seq {
 	pruned := l.Pruned.Ranges()
-	lowest := min(cmp.Or(l.Held.Bounds().First, MaxSeq), cmp.Or(l.Damaged.Bounds().First, MaxSeq))
+	lowest := cmp.Or(moldcast.MinNonZero(l.Held.Bounds().First, l.Damaged.Bounds().First), MaxSeq)
 	if i := sort.Search(len(pruned), func(i int) bool { return pruned[i].Next > lowest }); i > 0 {
 		return pruned[i-1].Next
 	}

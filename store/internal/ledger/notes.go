@@ -35,7 +35,9 @@ type Notes struct {
 
 // Merge adds newer notes to n.
 func (n *Notes) Merge(newer Notes) {
-	n.Facts = cmp.Or(newer.Facts, n.Facts)
+	if newer.Facts != nil {
+		n.Facts = newer.Facts
+	}
 	n.LostControls += newer.LostControls
 	n.Clock.Include(newer.Clock)
 	n.Timestamps = n.Timestamps.With(newer.Timestamps...)
