@@ -153,7 +153,7 @@ func (r *repairing) SettleDoubt(d moldcast.Doubt, _ *nothing) error {
 
 // endDiscontinuity stops the arbiter's requests for a proof.
 func endDiscontinuity(t *merge.Take, d moldcast.Doubt) {
-	t.Discontinuities.End(func(j *continuity.Discontinuity) bool { return j.Reason == d.Reason && j.Range == d.Range })
+	t.Discontinuities.End(func(open *continuity.Discontinuity) bool { return open.Reason == d.Reason && open.Range == d.Range })
 }
 
 func (r *repairing) Filled(f store.Fill, _ *nothing) error {

@@ -71,7 +71,7 @@ func (f *filler) prove(ctx context.Context) error {
 		f.proof.All = f.proof.All || f.equalsArchive(archive)
 	}
 	isProved := func(d moldcast.Doubt) bool { return slices.ContainsFunc(links.of(d), f.isShown) }
-	f.table.End(func(j *continuity.Discontinuity) bool { return isProved(j.Doubt) })
+	f.table.End(func(open *continuity.Discontinuity) bool { return isProved(open.Doubt) })
 	for _, d := range f.storedDiscontinuities() {
 		if isProved(d) {
 			f.settle(d)

@@ -26,9 +26,9 @@ type Source struct {
 	// IsServer is set for a MoldUDP64 request server, whose answers are single datagrams. See Accept.
 	IsServer bool
 
-	// These are for the owner, and Accept clears them.
-	Refused  moldcast.Range   // the messages of the newest answer that it has not believed
-	RepeatAt moldcast.Instant // when it requests those again, or 0
+	// Accept clears these.
+	refused  moldcast.Range   // the messages of the newest answer that was not believed
+	repeatAt moldcast.Instant // when those are requested again, or 0
 
 	equalAt    moldcast.Instant // when it last sent an answer that was believed, or 0
 	restsUntil moldcast.Instant // a second after its newest different answer, or 0 after a believed one
@@ -85,7 +85,7 @@ func (s *Source) Holds(now moldcast.Instant, within time.Duration) bool {
 }
 
 // Refuse notes an answer that repeats no stored message, and that a check follows. It reports whether
-// the source holds none of our messages. Until that is known, it sets RepeatAt, so that another check follows.
+// the source holds none of our messages. Until that is known, a repetition becomes due; see PollRepeat.
 func (s *Source) Refuse(now moldcast.Instant) (holdsNone bool) {
 	if s.refusals >= ignoredChecks {
 		return true
@@ -94,8 +94,24 @@ func (s *Source) Refuse(now moldcast.Instant) (holdsNone bool) {
 		s.refusedAt = now
 		s.refusals++
 	}
-	s.RepeatAt = s.refusedAt.Add(checkPause)
+	s.repeatAt = s.refusedAt.Add(checkPause)
 	return false
+}
+
+// NoteRefused remembers the missing messages of a refused answer, until one is accepted.
+func (s *Source) NoteRefused(missing moldcast.Range) { s.refused = missing }
+
+// Refused returns those messages.
+func (s *Source) Refused() moldcast.Range { return s.refused }
+
+// PollRepeat reports once that those messages must be requested again. Until then, it returns when that is.
+func (s *Source) PollRepeat(now moldcast.Instant) (isDue bool, next moldcast.Instant) {
+	if s.repeatAt > now {
+		return false, s.repeatAt
+	}
+	isDue = s.repeatAt != 0
+	s.repeatAt = 0
+	return isDue, moldcast.Never
 }
 
 // Continues reports whether a packet is the rest of an accepted answer. It must begin at the end of
@@ -149,7 +165,7 @@ func (s *Source) Accept(now moldcast.Instant, first moldcast.Seq, msgs moldcast.
 	s.equalAt = now
 	s.refusals = 0
 	s.restsUntil = 0
-	s.Refused = moldcast.Range{}
-	s.RepeatAt = 0
+	s.refused = moldcast.Range{}
+	s.repeatAt = 0
 	return shown
 }

@@ -135,7 +135,7 @@ func (f *repairer) checkSource(source int, refused moldcast.Range) {
 	ch := f.channel
 	missing, _ := t.Gaps.Missing(refused)
 	if !missing.Empty() && t.HasMessages() && !ch.Gap.Sources[source].IsBatch() && ch.Gap.Pace.Allow(ch.Now) {
-		t.Sources[source].Refused = missing
+		t.Sources[source].NoteRefused(missing)
 		f.check(source, t.Head-1, t.Sender)
 	}
 }
@@ -143,7 +143,7 @@ func (f *repairer) checkSource(source int, refused moldcast.Range) {
 // repeatRefused requests again what a source has sent before it was believed.
 func (f *repairer) repeatRefused(source int) {
 	t := f.take
-	switch refused := t.Sources[source].Refused; {
+	switch refused := t.Sources[source].Refused(); {
 	case refused.Empty():
 	case f.channel.Gap.Sources[source].IsStream():
 		t.Gaps.Hurry(f.channel.Now, refused)

@@ -136,11 +136,9 @@ func (f *repairer) poll() moldcast.Instant {
 func (f *repairer) pollRefused() moldcast.Instant {
 	next := moldcast.Never
 	for i := range f.take.Sources {
-		source := &f.take.Sources[i]
-		if source.RepeatAt > f.channel.Now {
-			next = min(next, source.RepeatAt)
-		} else if source.RepeatAt != 0 {
-			source.RepeatAt = 0
+		isDue, at := f.take.Sources[i].PollRepeat(f.channel.Now)
+		next = min(next, at)
+		if isDue {
 			f.repeatRefused(i)
 		}
 	}
@@ -151,14 +149,14 @@ func (f *repairer) pollRefused() moldcast.Instant {
 // the repair of that may still be the proof.
 func (f *repairer) scheduleProofs() {
 	t := f.take
-	for _, j := range t.Discontinuities.Provable() {
-		missing, _ := t.Gaps.Missing(j.Range)
-		requested, _ := f.proofs.Missing(continuity.Boundaries(j.Range))
-		isDue := missing.Empty() && j.Last() < t.Head && requested.Empty()
+	for _, open := range t.Discontinuities.Provable() {
+		missing, _ := t.Gaps.Missing(open.Range)
+		requested, _ := f.proofs.Missing(continuity.Boundaries(open.Range))
+		isDue := missing.Empty() && open.Last() < t.Head && requested.Empty()
 		if !isDue {
 			continue
 		}
-		for _, boundaries := range t.Discontinuities.Unshown(j.Range.Intersect(t.Stored())) {
+		for _, boundaries := range t.Discontinuities.Unshown(open.Range.Intersect(t.Stored())) {
 			f.proofs.AddOld(f.channel.Now, moldcast.Hole{Range: boundaries})
 		}
 	}

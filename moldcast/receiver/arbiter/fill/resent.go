@@ -139,7 +139,7 @@ func (f *repairer) proveResender(by *resender, p *merge.Packet) {
 	t := f.take
 	by.differs = false
 	by.equal = max(p.First, t.Lowest, t.Gaps.Hole(p.First).Range.Next)
-	t.Discontinuities.End(func(j *continuity.Discontinuity) bool { return j.By == by && f.vouchesFor(by, j.Range) })
+	t.Discontinuities.End(func(open *continuity.Discontinuity) bool { return open.By == by && f.vouchesFor(by, open.Range) })
 }
 
 // vouchesFor reports whether a resender has repeated a message of the take that r lies in.

@@ -71,7 +71,7 @@ func (t *Take) replaceClaim(snd *Sender, p *Packet) {
 	t.withdraw(snd)
 	if !t.HasMessages() {
 		t.Gaps.Forget(moldcast.Range{First: 1, Next: t.HighWaterMark})
-		t.StartAt(p.First, p.Stamp)
+		t.StartIgnoringFrom(p.First, p.Stamp)
 		t.Links.ContinueAt(p.First, p.Stamp)
 	}
 }

@@ -82,13 +82,13 @@ func (snd *Sender) Follow(t *Take, high moldcast.Seq, port uint16) {
 	}
 }
 
-// SwitchTo is Follow, but remembers the present position as the previous one.
+// SwitchTo makes snd follow t, and remembers the present position as the previous one.
 func (snd *Sender) SwitchTo(t *Take, high moldcast.Seq, port uint16) {
 	snd.previous = snd.position
 	snd.Follow(t, high, port)
 }
 
-// ResetFor is SwitchTo after a restart. Nothing that snd has sent before counts against it.
+// ResetFor switches snd to t after a restart. Nothing that snd has sent before counts against it.
 func (snd *Sender) ResetFor(t *Take, high moldcast.Seq, port uint16) {
 	snd.Continuity.ClearSuspicion()
 	snd.reached = 0

@@ -76,11 +76,11 @@ func NewTake(ch *Channel, name moldcast.Session, rec TakeWriter, repairs Repairs
 // Start begins an empty take whose first packet has the sequence q. The messages from Channel.From on are wanted.
 func (t *Take) Start(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.RaiseFloor(t.channel.From)
-	t.StartAt(q, stamp)
+	t.StartIgnoringFrom(q, stamp)
 }
 
-// StartAt is Start without regard to Channel.From.
-func (t *Take) StartAt(q moldcast.Seq, stamp moldcast.Stamp) {
+// StartIgnoringFrom begins an empty take at q, or at the floor that it has already.
+func (t *Take) StartIgnoringFrom(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.First = cmp.Or(t.Floor(), q)
 	t.HighWaterMark = max(t.First, q)
 	t.Writer.Start(t.First)

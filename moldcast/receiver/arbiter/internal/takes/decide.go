@@ -238,7 +238,7 @@ func (s *Router) beginTake(snd *sender, cause decision) {
 		}
 		first, stamp := t.Number(pr.First), pr.Packets[0].Stamp
 		if pr.reset {
-			t.StartAt(first, stamp) // No lower numbers exist, so they are not requested.
+			t.StartIgnoringFrom(first, stamp) // No lower numbers exist, so they are not requested.
 		} else {
 			t.Start(first, stamp)
 		}
