@@ -292,7 +292,7 @@ func (t *take) AddLineStats(s measure.Second) {
 	t.Adapter.AddLineStats(s)
 }
 
-// seqRegressions returns the stored denials with the channel's numbers for their lines.
+// seqRegressions returns the stored sequence regressions with the channel's numbers for their lines.
 func (t *take) seqRegressions() []moldcast.SeqRegression {
 	seqRegressions, groups := t.View().Senders().SeqRegressions, t.View().Groups()
 	for i, d := range seqRegressions {

@@ -55,7 +55,7 @@ type protocol struct {
 	ownLimits   quota.Limits  // if the venue publishes none
 
 	hasFreeLogins bool // They count against no quota.
-	marksAnswers  bool // Other packets on the group of answers are its own, such as a reset.
+	marksAnswers  bool // Only packets that are marked as resent are answers. NYSE's group also has a reset.
 
 	// request sends a query, and waits for its response.
 	request func(context.Context, *source, *query) error

@@ -1,5 +1,5 @@
-// Package measure counts and times what a node does. It decides nothing. It has histograms,
-// the quality of the lines of a take, and functions for structs of counters.
+// Package measure has histograms, the quality of the lines of a take, and functions for
+// structs of counters. It decides nothing, and cmd/internal/httpd makes the metrics.
 //
 // In a struct of counters, each counter is declared once. An unsigned field is a total, which
 // only grows. A signed field is a level, which may also fall. These tags describe a field:

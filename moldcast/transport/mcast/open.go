@@ -27,7 +27,7 @@ const (
 	// silence. It needs CAP_NET_RAW, multicast, and an Ethernet or loopback interface.
 	// Firewall rules and the reverse-path filter do not apply to it.
 	//
-	// Outside amd64, it adds another 8 ms, and each 16 MiB bridge a pause of at most a second.
+	// Outside amd64, it adds another 8 ms, and needs at least 16 MiB for each second that it is not read.
 	RingBackend
 )
 

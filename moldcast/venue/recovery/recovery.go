@@ -1,5 +1,5 @@
-// Package recovery reads and writes the messages of the venues' gap recovery:
-// Cboe's Gap Request Proxy, NYSE's request server, CME's TCP replay and IEX's gap fill.
+// Package recovery reads and writes the messages of the venues' gap recovery and snapshots.
+// It has Cboe's Gap Request Proxy, NYSE's request server, CME's TCP replay and IEX's gap fill.
 // It also writes a book.Image as the snapshot of Nasdaq, Cboe or NYSE, and CME's loops.
 // Clients and servers share it. Package feed reads and writes the resent packets.
 //

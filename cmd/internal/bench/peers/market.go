@@ -18,7 +18,7 @@ const (
 
 // A market writes an ITCH 5.0 day that is shaped like Nasdaq's. Its symbols have very unequal
 // activity. Nine of ten orders live for a short time, and the others rest deep in the books.
-// The generator of package itch has shallow books, which would make the jobs look too fast.
+// The generator of package itchgen has shallow books, which would make the jobs look too fast.
 type market struct {
 	*rand.Rand
 	out             *bufio.Writer

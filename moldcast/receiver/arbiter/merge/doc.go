@@ -1,4 +1,4 @@
-// Package merge stores the packets that belong to one [Take], from all lines, each message once.
+// Package merge stores each message of one [Take] once, and decides how long a skipped one waits for another line.
 //
 // # Messages
 //

@@ -4,7 +4,7 @@
 // A sender is an address on one line, and follows one take. Its packets are stored at once, even after
 // a gap, unless they go back or jump. One that fits a hole is stored too. Any other packet begins a probation,
 // as RTP calls it (RFC 3550, A.1). It waits in memory, with the packets that follow it, and is compared with one take, its target.
-// So does the first packet after a start, or after three silent heartbeat intervals.
+// The first packet after a start, or after three silent heartbeat intervals, begins one too.
 // The established stream is stored meanwhile. A probation is confirmed by 16 packets in a row, or by 2 if the
 // established stream on its line stays silent for two heartbeat intervals. Then it is decided in any case.
 // So a damaged packet begins no take. A refused probation is discarded, but helps to confirm one that exactly continues it.
