@@ -61,7 +61,7 @@ type delivered struct {
 	head             moldcast.Seq
 
 	first, next, end moldcast.Seq // nothing below next is wanted any more; next is 0 until that is known
-	passed           moldcast.Seq // In order, the application has each message below it, or its loss.
+	passed           moldcast.Seq // With ordered delivery, the application has each message below it, or its loss.
 	done             moldcast.Set // is delivered, buffered or lost
 	paused           bool         // until the snapshot has arrived
 

@@ -127,13 +127,14 @@ func (l *Listener) Run(ctx context.Context) error {
 	defer l.inbox.Close()
 	err := l.receive(ctx)
 	l.receiver.Arbiter.Close(l.clock.Now())
+	l.flush()
 	if l.totals.Doubts > 0 {
 		l.cfg.Log.Warn("no source could confirm that all messages are of one take", "unchecked_joins", l.totals.Doubts)
 	}
 	switch {
 	case err != nil:
 		return err
-	case l.err != nil && l.err != receiver.ErrDone:
+	case l.hasFailed():
 		return l.err
 	case l.take != nil && l.take.paused:
 		return errors.New("no snapshot has arrived, so nothing was delivered")
@@ -164,6 +165,18 @@ func (l *Listener) fail(err error) {
 	}
 }
 
+// flush also follows the last messages. If it fails, they have not arrived, even if Config.Count is reached.
+func (l *Listener) flush() {
+	if l.cfg.Flush == nil {
+		return
+	}
+	if err := l.cfg.Flush(); err != nil && !l.hasFailed() {
+		l.err = err
+	}
+}
+
+func (l *Listener) hasFailed() bool { return l.err != nil && l.err != receiver.ErrDone }
+
 func (l *Listener) step(now moldcast.Instant) error {
 	l.watchLine(now)
 	if l.isClosed.Load() {
@@ -172,9 +185,7 @@ func (l *Listener) step(now moldcast.Instant) error {
 	if l.err == nil && l.timedOut(now) {
 		return fmt.Errorf("no packet arrived on %v for %v", l.inbox.Line(0).Addr, l.cfg.Timeout)
 	}
-	if l.err == nil && l.cfg.Flush != nil {
-		l.err = l.cfg.Flush()
-	}
+	l.flush()
 	if l.err == receiver.ErrDone {
 		return l.awaitProofs(now)
 	}
@@ -235,7 +246,7 @@ func (l *Listener) watchLine(now moldcast.Instant) {
 	}
 	l.warned = silent
 	if c := &l.receiver.Arbiter.Counters; c.WrongSession > 0 && c.Packets == 0 && now.Sub(l.began) > l.receiver.Arbiter.Silence() {
-		l.wrongSession.Do(func() { l.cfg.Log.Warn("packets arrive, but none is of the wanted session; check --session") })
+		l.wrongSession.Do(func() { l.cfg.Log.Warn("packets arrive, but none is of the wanted session", "session", l.session) })
 	}
 }
 

@@ -418,3 +418,18 @@ func TestLongRepairContinuesAfterTheSenderHasStopped(t *testing.T) {
 		r.end(t, "<nil>", "[101..600100]")
 	})
 }
+
+func TestFlushFollowsTheLastMessageAndMayFail(t *testing.T) {
+	var playing atomic.Pointer[rig]
+	flush := func() error {
+		if r := playing.Load(); r != nil && r.delivered.Count() == 15 {
+			return io.ErrShortWrite
+		}
+		return nil
+	}
+	listen(t, mcasttest.Config{}, receiver.Config{}, Config{Count: 15, Flush: flush}, func(t *testing.T, r *rig) {
+		playing.Store(r)
+		r.publish('a', 1, 100)
+		r.wait(t, "short write", "[1..15]")
+	})
+}

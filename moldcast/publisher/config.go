@@ -150,6 +150,9 @@ func (p *Publisher) listen(hostPort string, size int) (mcast.Socket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", mcast.ErrAddress, err)
 	}
+	if addr.Addr().IsMulticast() {
+		return nil, fmt.Errorf("want a unicast %w", mcast.ErrAddress)
+	}
 	conn, err := mcast.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: size + 1, Log: p.cfg.Log})
 	if err != nil {
 		return nil, err

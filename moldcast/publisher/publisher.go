@@ -5,6 +5,7 @@
 package publisher
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -123,16 +124,17 @@ func (p *Publisher) runSession(ctx context.Context, in Input) error {
 	began := time.Now()
 	p.flush() // The first heartbeat announces the first sequence.
 	err := p.publish(ctx, in)
-	if errors.Is(err, io.EOF) {
+	stopErr := ctx.Err() // A later stop only shortens the lingering.
+	if errors.Is(err, io.EOF) || err == stopErr {
 		err = nil
-	} else if err != ctx.Err() {
+	} else {
 		p.cfg.Log.Warn("publishing failed, so the session ends early", "err", err)
 	}
 	p.flush()
 	gateErr := p.waitForQuorum(ctx)
 	p.locked(func() { p.totals.Elapsed = time.Since(began).Seconds() })
 	if gateErr != nil {
-		return gateErr
+		return errors.Join(gateErr, err)
 	}
 	p.locked(p.sender.Finish)
 	p.flush()
@@ -145,7 +147,7 @@ func (p *Publisher) runSession(ctx context.Context, in Input) error {
 	} else if err == nil || p.Summary().Messages > 0 {
 		p.idle(ctx, p.clock.Now().Add(max(p.cfg.Linger, 0)), nil)
 	}
-	return err
+	return cmp.Or(err, stopErr)
 }
 
 // message is a result of Input.Next.

@@ -1,6 +1,8 @@
 package publisher
 
 import (
+	"net"
+
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -31,7 +33,7 @@ func (p *Publisher) answerRequests() {
 			case verdict == admit.NotAllowed:
 				warning.Do(func() {
 					p.cfg.Log.Warn("a request from outside the allowed networks is not answered", "from", d.Src,
-						"help", "to answer this client, add its network to the key allow")
+						"help", "to answer this client, add its network to the setting allow")
 				})
 			case verdict == admit.Admitted && p.answer(answer, r):
 				answer.Dst = d.Src
@@ -40,7 +42,10 @@ func (p *Publisher) answerRequests() {
 				answers++
 			}
 		}
-		sent, _ := p.requests.WriteBatch(out[:answers]) // The client repeats a request whose answer is lost.
+		sent, err := p.requests.WriteBatch(out[:answers])
+		if err != nil && err != net.ErrClosed {
+			warning.Do(func() { p.cfg.Log.Warn("an answer could not be sent", "err", err) })
+		}
 		p.locked(func() {
 			p.totals.Requests += uint64(n)
 			p.totals.Answered += uint64(sent)
