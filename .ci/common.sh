@@ -109,7 +109,17 @@ gotest() {
 }
 
 # with_race runs a command with Go's race detector, which needs cgo. The other flags only save time. They
-# leave out Pebble's zstd library in C, and the pointer checks inside the compression library.
+# leave out Pebble's zstd library in C, the pointer checks inside the compression library, and a second at each exit.
 with_race() {
-  CGO_ENABLED=1 GOFLAGS="$GOFLAGS -race -tags=pebblegozstd -gcflags=github.com/klauspost/...=-d=checkptr=0" "$@"
+  CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 GOFLAGS="$GOFLAGS -race -tags=pebblegozstd -gcflags=github.com/klauspost/...=-d=checkptr=0" "$@"
+}
+
+# concurrent_packages prints the packages whose code or tests start a goroutine or share memory.
+# The others have no race to find. Package store takes longest, so the order lets it start early.
+concurrent_packages() {
+  go list -f '{{.Dir}}' ./... | sort -r | while read -r dir; do
+    if grep -qF -e $'\tgo ' -e '.Go(' -e '"sync' -e '"context"' -e '/support/ordered"' "$dir"/*.go; then
+      echo "$dir"
+    fi
+  done
 }
