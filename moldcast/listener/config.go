@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -28,12 +29,16 @@ type Config struct {
 	// GroupB is a second line with the same messages. The default of InterfaceB is Interface.
 	GroupB, InterfaceB string
 
+	Senders []netip.Addr // if set, the lines accept only these; name all sites of the venue
+
 	// RequestServer is the HOST:PORT from which gaps are requested. Without it, a gap is
 	// lost 100 ms after each line has passed it. A line that is silent for 3 s does not count.
 	RequestServer string
 	GapTimeout    time.Duration // the longest time that a gap waits without progress; default 10 s
 
-	Session string // the name, of 1 to 10 characters; the default is the first that arrives
+	// Session is the name, of 1 to 10 characters. The default is the first of which a message
+	// arrives, or two other packets.
+	Session string
 
 	// From is the first wanted message. Set it to 1 for the whole session. With 0, the
 	// delivery begins with the first packet, and earlier messages are no loss.
@@ -92,6 +97,7 @@ func (c *Config) openLines() (*mcast.Inbox, error) {
 	for i, group := range c.groups() {
 		line := c.Advanced.Line
 		line.Interface = interfaces[i]
+		line.Senders = c.Senders
 		line.Log = cmp.Or(line.Log, c.Log)
 		line.Addr, err = mcast.ParseGroup(group)
 		if err != nil {

@@ -282,7 +282,7 @@ func (*delivered) Refuse(*merge.Packet)                    {}
 
 func (d *delivered) SetCurrent(current bool) {
 	if l := d.listener; !current && d == l.take && (d.end == 0 || d.next < d.end) {
-		l.fail(fmt.Errorf("the sender restarted session %v; the delivery has ended before message %d", *l.session, d.next))
+		l.fail(fmt.Errorf("%w session %v; the delivery has ended before message %d", ErrRestart, *l.session, d.next))
 	}
 }
 

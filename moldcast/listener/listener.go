@@ -28,6 +28,12 @@ const proofLimit = 15 * time.Second
 // after a restart of the sender. A request server that holds both sides rules that out.
 var ErrUnverified = errors.New("the sender may have restarted within the delivered messages")
 
+// Further errors of Run. Test them with errors.Is.
+var (
+	ErrTimeout = errors.New("no packet arrived")    // see Config.Timeout
+	ErrRestart = errors.New("the sender restarted") // It uses the numbers again, for other messages.
+)
+
 // A Message is one numbered message of the session.
 type Message struct {
 	Seq     uint64    // from 1
@@ -91,6 +97,9 @@ func newListener(c Config, inbox *mcast.Inbox) (*Listener, error) {
 	if c.OnMessage == nil && c.Advanced.OnPiece == nil {
 		return nil, errors.New("a listener needs the function OnMessage")
 	}
+	if min(c.GapTimeout, c.Timeout) < 0 || c.BufferBytes < 0 {
+		return nil, errors.New("a listener cannot have a negative GapTimeout, Timeout or BufferBytes")
+	}
 	c.Log = sources.Log
 	c.BufferBytes = cmp.Or(c.BufferBytes, defaultBufferBytes)
 	l := &Listener{cfg: c, inbox: inbox, clock: sources.Clock, sources: sources, lossWarning: rate.Sometimes{First: 20, Interval: 10 * time.Second}}
@@ -116,9 +125,10 @@ func (l *Listener) Close() error {
 
 // Run delivers the session, and closes the sockets. It returns nil only if each message up to
 // End of Session or Config.Count was passed to OnMessage or OnLoss. Otherwise it returns a [Loss],
-// the error of a callback or of ctx, or an error such as a restart of the sender. If all was
+// the error of a callback or of ctx, or another error such as [ErrRestart]. If all was
 // delivered without a loss, but a restart is possible, it returns [ErrUnverified].
 //
+// An End of Session counts when no message has followed it for 1.25 s.
 // When ctx is done, the open gaps count as lost, and the messages behind them are still delivered.
 func (l *Listener) Run(ctx context.Context) error {
 	if l.isUsed.Swap(true) {
@@ -183,7 +193,7 @@ func (l *Listener) step(now moldcast.Instant) error {
 		l.fail(net.ErrClosed)
 	}
 	if l.err == nil && l.timedOut(now) {
-		return fmt.Errorf("no packet arrived on %v for %v", l.inbox.Line(0).Addr, l.cfg.Timeout)
+		return fmt.Errorf("%w on %v for %v (packets of other sessions or senders: %d)", ErrTimeout, l.Addr(), l.cfg.Timeout, l.receiver.Arbiter.Counters.WrongSession)
 	}
 	l.flush()
 	if l.err == receiver.ErrDone {

@@ -49,6 +49,10 @@ type Config struct {
 	// The default is 5 s. With a negative value, Run returns after the first End of Session.
 	Linger time.Duration
 
+	// AlwaysEnd sends End of Session even after a stop or an error of the Input.
+	// Receivers then take the shorter session for complete.
+	AlwaysEnd bool
+
 	Log *slog.Logger // for warnings, such as packets that could not be sent; nil is silent
 
 	Advanced Advanced

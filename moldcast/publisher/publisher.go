@@ -83,9 +83,9 @@ func (p *Publisher) locked(f func()) {
 	f()
 }
 
-// Run publishes the input, ends the session, lingers, and closes the sockets. It also ends the
-// session if the input fails or ctx is done, and then returns that error. A stop during
-// Config.Linger is no error. A second call returns net.ErrClosed.
+// Run publishes the input, ends the session, lingers, and closes the sockets. If the input fails or ctx
+// is done before its end, Run returns that error and sends no End of Session; see Config.AlwaysEnd.
+// A stop during Config.Linger is no error. A second call returns net.ErrClosed.
 func (p *Publisher) Run(ctx context.Context, in Input) error {
 	if p.isUsed.Swap(true) {
 		return net.ErrClosed
@@ -124,13 +124,16 @@ func (p *Publisher) runSession(ctx context.Context, in Input) error {
 	began := time.Now()
 	p.flush() // The first heartbeat announces the first sequence.
 	err := p.publish(ctx, in)
+	p.flush()
+	if !errors.Is(err, io.EOF) && !p.cfg.AlwaysEnd {
+		return err
+	}
 	stopErr := ctx.Err() // A later stop only shortens the lingering.
 	if errors.Is(err, io.EOF) || err == stopErr {
 		err = nil
 	} else {
 		p.cfg.Log.Warn("publishing failed, so the session ends early", "err", err)
 	}
-	p.flush()
 	gateErr := p.waitForQuorum(ctx)
 	p.locked(func() { p.totals.Elapsed = time.Since(began).Seconds() })
 	if gateErr != nil {

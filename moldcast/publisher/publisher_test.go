@@ -178,7 +178,7 @@ func TestCancellingEndsTheSessionWithoutLingering(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2250*time.Millisecond)
 		defer cancel()
-		out, _, err := publish(t, ctx, Config{FullPackets: true, Rate: 1, Linger: time.Hour, Heartbeat: time.Minute}, &numbers{n: 1000})
+		out, _, err := publish(t, ctx, Config{FullPackets: true, Rate: 1, AlwaysEnd: true, Linger: time.Hour, Heartbeat: time.Minute}, &numbers{n: 1000})
 		want := []string{"heartbeat 1+0", "data 1+1", "data 2+1", "data 3+1", "end 4+0", "end 4+0", "end 4+0"}
 		if err != ctx.Err() || !reflect.DeepEqual(out.packets, want) {
 			t.Errorf("%v, %v", out.packets, err)
@@ -202,7 +202,7 @@ func (b *broken) Next() ([]byte, error) {
 
 func TestInputThatFailsAtOnceDoesNotLinger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		out, _, err := publish(t, t.Context(), Config{FullPackets: true, Linger: time.Hour}, &broken{})
+		out, _, err := publish(t, t.Context(), Config{FullPackets: true, AlwaysEnd: true, Linger: time.Hour}, &broken{})
 		if want := []string{"heartbeat 1+0", "end 1+0"}; !errors.Is(err, errBroken) || !reflect.DeepEqual(out.packets, want) {
 			t.Errorf("%v, %v", out.packets, err)
 		}
@@ -212,12 +212,25 @@ func TestInputThatFailsAtOnceDoesNotLinger(t *testing.T) {
 func TestFailingInputEndsTheSession(t *testing.T) {
 	for _, live := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			out, _, err := publish(t, t.Context(), Config{FullPackets: !live}, &broken{n: 3})
+			out, _, err := publish(t, t.Context(), Config{FullPackets: !live, AlwaysEnd: true}, &broken{n: 3})
 			if !errors.Is(err, errBroken) || out.packets[len(out.packets)-1] != "end 4+0" {
 				t.Errorf("%v, %v", out.packets, err)
 			}
 		})
 	}
+}
+
+func TestByDefaultOnlyTheEndOfTheInputEndsTheSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, s, err := publish(t, ctx, Config{}, &broken{n: 3}); err != errBroken || s.Ended || s.NextSeq != 4 {
+			t.Errorf("after a failure: %v, %+v", err, s)
+		}
+		if _, s, err := publish(t, ctx, Config{Rate: 1}, &numbers{n: 100}); err != context.DeadlineExceeded || s.Ended {
+			t.Errorf("after a stop: %v, %+v", err, s)
+		}
+	})
 }
 
 func TestRingHoldsExactlyTheNewestMessages(t *testing.T) {

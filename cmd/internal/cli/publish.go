@@ -84,7 +84,7 @@ func (c *publishCommand) publisher() (_ publisher.Config, err error) {
 	return publisher.Config{
 		Group: c.Group.String(), Interface: keys.Defaults.Interface, TTL: keys.TTL, Session: c.Session.String(),
 		RequestListen: string(keys.RetransmitListen.Address()), Allow: keys.Allow, Ring: c.Ring,
-		Rate: c.Rate, MTU: keys.MTU, PacketMessages: c.PacketMessages, FullPackets: true,
+		Rate: c.Rate, MTU: keys.MTU, PacketMessages: c.PacketMessages, FullPackets: true, AlwaysEnd: true,
 		Heartbeat: keys.Defaults.HeartbeatInterval, Linger: cmp.Or(c.Linger, -1), Log: c.log,
 		Advanced: publisher.Advanced{
 			Rates: keys.Admission(), Impair: c.Impair,

@@ -129,7 +129,7 @@ func running(ifi *net.Interface) bool {
 func ResolveLocal(hostPort string) (netip.AddrPort, error) {
 	udp, err := net.ResolveUDPAddr("udp4", hostPort)
 	if err != nil {
-		return netip.AddrPort{}, fmt.Errorf("the host has no IPv4 address: %w", err)
+		return netip.AddrPort{}, fmt.Errorf("want a HOST:PORT with an IPv4 address: %w", err)
 	}
 	ip, ok := netip.AddrFromSlice(udp.IP.To4())
 	if !ok {
