@@ -10,7 +10,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
@@ -32,7 +31,7 @@ type Config struct {
 	Senders []netip.Addr // if set, the lines accept only these; name all sites of the venue
 
 	// RequestServer is the HOST:PORT from which gaps are requested. Without it, a gap is
-	// lost 100 ms after each line has passed it. A line that is silent for 3 s does not count.
+	// lost 0.1 to 0.3 s after each line has passed it. A line that is silent for 3 s does not count.
 	RequestServer string
 	GapTimeout    time.Duration // the longest time that a gap waits without progress; default 10 s
 
@@ -48,14 +47,16 @@ type Config struct {
 	OnMessage func(Message) error
 
 	// OnLoss is called in place of messages that are lost. If it returns nil, the delivery
-	// continues after them. Without it, the first loss ends Run.
+	// continues after them. Without it, the first loss ends Run. A long loss may hide a restart
+	// of the sender, which only Summary.Doubts shows.
 	OnLoss func(Loss) error
 
 	// Flush follows each batch of messages, and is called at least every 50 ms.
 	Flush func() error
 
 	// Unordered delivers messages on arrival. Otherwise they wait for their predecessors in
-	// a buffer of BufferBytes, by default 64 MiB. Those that do not fit become a gap.
+	// a buffer of BufferBytes, by default 64 MiB. Those that do not fit are requested again, so it should
+	// hold the feed for GapTimeout. Without a RequestServer, a full buffer ends the wait.
 	Unordered   bool
 	BufferBytes int
 
@@ -133,7 +134,6 @@ func (c *Config) receiver() (receiver.Config, error) {
 	r.Arbiter.From = moldcast.Seq(c.From)
 	r.Arbiter.KeepOpen = true
 	r.Arbiter.Gap.Timeout = c.GapTimeout
-	r.Arbiter.Gap.LineTimeout = continuity.ReorderWindow
 	r.Arbiter.Gap.OldestFirst = !c.Unordered
 	r.EnsureDefaults()
 	return r, nil

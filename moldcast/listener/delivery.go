@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 
@@ -65,6 +66,9 @@ type delivered struct {
 	done             moldcast.Set // is delivered, buffered or lost
 	paused           bool         // until the snapshot has arrived
 
+	expired moldcast.Set // is lost, but not given up yet
+	passage passage
+
 	buffer *btree.BTreeG[moldcast.Piece]
 	bytes  int // in the buffer
 }
@@ -80,8 +84,12 @@ func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 		d.done.Clear()
 		d.startAt(p.First)
 	}
-	if !d.immediate(p.First) && d.full() {
-		return 0, errBufferFull
+	for !d.immediate(p.First) && d.full() {
+		if d.listener.hasSources || d.paused {
+			return 0, errBufferFull
+		}
+		oldest, _ := d.buffer.Min() // Nobody would send p again, so the oldest gap makes room.
+		d.giveUp(moldcast.Range{Next: min(oldest.First, p.First)})
 	}
 	for p.Msgs.Len() > 0 {
 		part, done := d.done.Cut(p.Range())
@@ -105,8 +113,8 @@ func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 	return stored, nil
 }
 
-// isEmpty reports whether no message has arrived or is lost.
-func (d *delivered) isEmpty() bool { return d.head == 0 && d.next == d.first }
+// isEmpty reports whether no message has arrived.
+func (d *delivered) isEmpty() bool { return d.head == 0 }
 
 func (d *delivered) remember(p moldcast.Piece) {
 	if next := p.Range().Next; next > d.head {
@@ -152,30 +160,11 @@ func (d *delivered) deliver(p moldcast.Piece) {
 	}
 }
 
-// skipTo reports each number that an ordered delivery passes over, whatever the reason is.
-func (d *delivered) skipTo(q moldcast.Seq) {
-	if q > d.passed && !d.listener.cfg.Unordered {
-		d.listener.reportLoss(moldcast.Range{First: d.passed, Next: q})
-		d.passed = q
-	}
-}
-
-func (l *Listener) reportLoss(r moldcast.Range) {
-	if l.err != nil {
-		return
-	}
-	l.totals.Lost += r.Len()
-	l.lossWarning.Do(func() { l.cfg.Log.Warn("messages are lost", "range", r, "messages", r.Len()) })
-	loss := Loss{First: uint64(r.First), Last: uint64(r.Next - 1)}
-	if l.cfg.OnLoss == nil {
-		l.err = loss
-		return
-	}
-	l.err = l.cfg.OnLoss(loss)
-}
-
 // pass hands p to the application. It returns receiver.ErrDone after Config.Count.
 func (l *Listener) pass(p moldcast.Piece) (done error) {
+	if l.isClosed.Load() {
+		return net.ErrClosed
+	}
 	if left := l.cfg.Count - l.totals.Delivered; l.cfg.Count > 0 && left <= uint64(p.Msgs.Len()) {
 		p.Msgs, _ = p.Msgs.Split(int(left))
 		done = receiver.ErrDone
@@ -213,6 +202,9 @@ func (d *delivered) advance(r moldcast.Range) {
 }
 
 func (d *delivered) Start(first moldcast.Seq) {
+	if d.isEmpty() {
+		d.expired.Clear() // The arbiter has withdrawn what a stale sender had announced.
+	}
 	if first > d.first {
 		d.startAt(first)
 	}
@@ -249,15 +241,6 @@ func (d *delivered) AddControl(m moldcast.ControlPacket) {
 
 func (d *delivered) Withdraw() { d.end = 0 }
 
-func (d *delivered) Lose(r moldcast.Range, _ moldcast.HoleReason) {
-	if d.listener.cfg.Unordered && !d.paused {
-		for _, missing := range d.done.Missing(r) {
-			d.listener.reportLoss(missing)
-		}
-	}
-	d.advance(r)
-}
-
 func (d *delivered) OpenDiscontinuity(discontinuity moldcast.Doubt) {
 	if discontinuity.Reason != moldcast.Source { // Each long repair has such a discontinuity for a moment.
 		d.listener.cfg.Log.Warn("the sender may have restarted within these messages; a request server can rule that out", "messages", discontinuity)
@@ -288,5 +271,5 @@ func (d *delivered) SetCurrent(current bool) {
 
 // Close gives up the open gaps, so that the buffered messages are delivered.
 func (d *delivered) Close(t, _ *merge.Take) {
-	d.Lose(moldcast.Range{Next: cmp.Or(d.end, t.HighWaterMark)}, moldcast.Unrecoverable)
+	d.giveUp(moldcast.Range{Next: cmp.Or(d.end, t.HighWaterMark)})
 }

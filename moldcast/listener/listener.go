@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
@@ -55,6 +56,8 @@ type Listener struct {
 	inbox    *mcast.Inbox
 	clock    mcast.Clock
 	sources  receiver.Config
+
+	hasSources bool // of repairs
 
 	isUsed   atomic.Bool // by Run or Close; the first of them closes the inbox
 	isClosed atomic.Bool
@@ -107,7 +110,11 @@ func newListener(c Config, inbox *mcast.Inbox) (*Listener, error) {
 		l.session = &sources.Arbiter.Sessions[0]
 	}
 	l.receiver, err = receiver.New(sources, inbox, sink{l})
-	return l, err
+	if err != nil {
+		return nil, err
+	}
+	l.hasSources = len(l.receiver.Limits()) > 0
+	return l, nil
 }
 
 // Addr returns Config.Group, with the port that the kernel has selected for port 0.
@@ -129,7 +136,7 @@ func (l *Listener) Close() error {
 // delivered without a loss, but a restart is possible, it returns [ErrUnverified].
 //
 // An End of Session counts when no message has followed it for 1.25 s.
-// When ctx is done, the open gaps count as lost, and the messages behind them are still delivered.
+// When ctx is done, all that has arrived is still delivered, and the open gaps count as lost. Close stops at once.
 func (l *Listener) Run(ctx context.Context) error {
 	if l.isUsed.Swap(true) {
 		return net.ErrClosed
@@ -203,9 +210,7 @@ func (l *Listener) step(now moldcast.Instant) error {
 	if d == nil || d.paused || l.err != nil {
 		return l.err
 	}
-	if !d.isEmpty() {
-		l.forgetDelivered()
-	}
+	l.reviewGaps(now)
 	switch {
 	case d.end == 0 || d.next < d.end:
 		return nil
@@ -269,11 +274,13 @@ func (l *Listener) warnSilent() {
 	l.cfg.Log.Warn("no packets", "group", line.Addr, "interface", line.Interface, "check", l.inbox.Diagnose(0))
 }
 
-// forgetDelivered ends the requests for lost messages that delivery has passed.
-func (l *Listener) forgetDelivered() {
+// forgetDelivered ends the requests for lost messages that delivery has passed. It returns the take, or nil if that is closed.
+func (l *Listener) forgetDelivered() *merge.Take {
 	for t := range l.receiver.Arbiter.Takes {
 		if t.Writer == l.take {
 			t.Forget(l.take.next)
+			return t
 		}
 	}
+	return nil
 }

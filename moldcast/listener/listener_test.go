@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
@@ -192,7 +194,7 @@ func TestWithoutASourceALossWaitsOnlyForDisorder(t *testing.T) {
 		skipped := time.Now()
 		r.publish('a', 1011, 1100)
 		r.wait(t, "1001..1010 are lost", "[1..1000]")
-		if waited := reported.Sub(skipped); waited > 110*time.Millisecond {
+		if waited := reported.Sub(skipped); waited > 300*time.Millisecond {
 			t.Errorf("the loss is reported after %v of virtual time", waited)
 		}
 	})
@@ -216,6 +218,7 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 			r.head.Store(10*packets + 1)
 			lineB := must(r.network.Dial(mcast.SendConfig{Addr: groupB, Bind: netip.AddrPortFrom(venue.Addr(), 5001)}))
 			lag := []time.Duration{0, 3 * time.Millisecond, 300 * time.Millisecond, 2 * time.Second}[random.IntN(4)]
+			heartbeats := random.IntN(5)
 			lastOfB := random.IntN(2 * packets)
 			for i, line := range []mcast.Socket{r.line, lineB} {
 				at := time.Duration(i) * lag
@@ -223,7 +226,7 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 					time.AfterFunc(at, func() { must(line.Send([][]byte{b})) })
 					at += pause
 				}
-				for range 4 {
+				for range heartbeats {
 					send(moldcast.AppendHeader(nil, day, 1, 0), time.Second)
 				}
 				for n := 0; n < packets && (i == 0 || n < lastOfB); n++ {
@@ -238,7 +241,12 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 					send(moldcast.AppendHeader(nil, day, 10*packets+1, moldcast.EndCount), 0)
 				}
 			}
-			r.wait(t, "<nil>", fmt.Sprint(available.Ranges()))
+			// A slow line proves what it has filled only with the next packet too; see package continuity.
+			err := <-r.result
+			lacksProof := err == ErrUnverified && lag > continuity.ReorderWindow
+			if err != nil && !lacksProof || !slices.Equal(r.delivered.Ranges(), available.Ranges()) {
+				t.Errorf("delivered %v with the error %v, want %v", r.delivered.Ranges(), err, available.Ranges())
+			}
 			if s := r.Summary(); s.Lost != r.lost.Count() || s.Lost+s.Delivered != 10*packets || t.Failed() {
 				t.Fatalf("seed %d, lag %v: lost %v; %+v", seed, lag, r.lost.Ranges(), s)
 			}
@@ -246,15 +254,39 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 	}
 }
 
-func TestTheHeartbeatsOfAStaleSenderDoNotChooseTheStart(t *testing.T) {
-	listen(t, mcasttest.Config{}, receiver.Config{}, Config{}, func(t *testing.T, r *rig) {
-		stale := r.dial(forger)
-		for range 3 {
-			must(stale.Send([][]byte{moldcast.AppendHeader(nil, day, 501, 0)}))
-			time.Sleep(time.Second)
-		}
-		r.publish('a', 1, 1000)
-		r.end(t, "<nil>", "[1..1000]")
+func TestTheHeartbeatsOfAStaleSenderCostNoMessage(t *testing.T) {
+	for _, sources := range []receiver.Config{{}, {Arbiter: fromOne}, {Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}} {
+		listen(t, mcasttest.Config{}, sources, Config{}, func(t *testing.T, r *rig) {
+			stale := r.dial(forger)
+			for range 60 {
+				must(stale.Send([][]byte{moldcast.AppendHeader(nil, day, 501, 0)}))
+				time.Sleep(time.Second)
+			}
+			r.publish('a', 1, 1000)
+			r.end(t, "<nil>", "[1..1000]")
+		})
+	}
+}
+
+func TestAPauseDoesNotLoseWhatHasArrivedMeanwhile(t *testing.T) {
+	for _, pause := range []time.Duration{time.Second, 4 * time.Second} {
+		listen(t, mcasttest.Config{}, receiver.Config{}, Config{}, func(t *testing.T, r *rig) {
+			r.publish('a', 1, 100)
+			r.publish('a', 111, 200)
+			r.receiver.Post(func() { time.Sleep(pause) })
+			synctest.Wait()
+			r.publish('a', 101, 110)
+			r.publish('a', 201, 1000)
+			r.end(t, "<nil>", "[1..1000]")
+		})
+	}
+}
+
+func TestWithoutASourceAFullBufferLosesOnlyTheGap(t *testing.T) {
+	listen(t, mcasttest.Config{}, receiver.Config{}, Config{BufferBytes: 2000, OnLoss: carryOn}, func(t *testing.T, r *rig) {
+		r.publish('a', 1, 100)
+		r.publish('a', 111, 9000)
+		r.end(t, "<nil>", "[1..100 111..9000]")
 	})
 }
 

@@ -74,6 +74,7 @@ type Publisher struct {
 	timer         *time.Timer
 	packet, arena []byte
 	batch         [][]byte // in arena
+	sendErr       error    // set while the newest packets could not be sent
 	dropWarning   rate.Sometimes
 }
 
@@ -85,6 +86,7 @@ func (p *Publisher) locked(f func()) {
 
 // Run publishes the input, ends the session, lingers, and closes the sockets. If the input fails or ctx
 // is done before its end, Run returns that error and sends no End of Session; see Config.AlwaysEnd.
+// It also fails if the system refuses the last End of Session. Summary.NotSent counts earlier refusals.
 // A stop during Config.Linger is no error. A second call returns net.ErrClosed.
 func (p *Publisher) Run(ctx context.Context, in Input) error {
 	if p.isUsed.Swap(true) {
@@ -150,7 +152,7 @@ func (p *Publisher) runSession(ctx context.Context, in Input) error {
 	} else if err == nil || p.Summary().Messages > 0 {
 		p.idle(ctx, p.clock.Now().Add(max(p.cfg.Linger, 0)), nil)
 	}
-	return cmp.Or(err, stopErr)
+	return cmp.Or(err, p.sendErr, stopErr)
 }
 
 // message is a result of Input.Next.
@@ -267,7 +269,12 @@ func (p *Publisher) flush() {
 
 // send empties the batch. Receivers can request what the system refuses.
 func (p *Publisher) send() {
-	if n, err := p.out.Send(p.batch); n < len(p.batch) {
+	if len(p.batch) == 0 {
+		return
+	}
+	p.sendErr = nil
+	if n, err := p.out.Send(p.batch); err != nil {
+		p.sendErr = fmt.Errorf("the last packets could not be sent to %s: %w", p.cfg.Group, err)
 		p.locked(func() { p.totals.NotSent += uint64(len(p.batch) - n) })
 		p.dropWarning.Do(func() { p.cfg.Log.Warn("packets could not be sent", "total", p.totals.NotSent, "err", err) })
 	}

@@ -296,3 +296,15 @@ func TestGateWaitsWhileTheQuorumCanComplete(t *testing.T) {
 		})
 	}
 }
+
+type deadLink struct{ mcast.Socket }
+
+func (deadLink) Send([][]byte) (int, error) { return 0, errBroken }
+
+func TestASessionWhoseEndCannotBeSentFails(t *testing.T) {
+	p := must(newPublisher(Config{Session: "NET"}))
+	p.out = deadLink{}
+	if err := p.Run(t.Context(), &numbers{n: 3}); !errors.Is(err, errBroken) {
+		t.Errorf("got %v", err)
+	}
+}

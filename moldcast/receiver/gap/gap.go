@@ -66,10 +66,6 @@ type Config struct {
 	Pace      *Pace         // is shared by the schedules of a channel
 	Seed      uint64        // of the jitter
 
-	// LineTimeout shortens Timeout if there is no source. It begins when no slower line
-	// may still deliver the gap. The default is Timeout.
-	LineTimeout time.Duration
-
 	// OldestFirst treats gaps from before the start like live ones. A consumer
 	// that delivers in order needs them first.
 	OldestFirst bool
@@ -113,7 +109,7 @@ type Owner interface {
 	Stored() moldcast.Range
 
 	// OnItsWay reports whether a slower line may still deliver r. Unlike Config.Awaited,
-	// it is asked about an open gap, and delays only the requests that cost quota, and Config.LineTimeout.
+	// it is asked about an open gap, and delays only the requests that cost quota.
 	OnItsWay(r moldcast.Range) bool
 
 	// Request sends a request. For spare, see Quota.

@@ -1,7 +1,6 @@
 package gap
 
 import (
-	"cmp"
 	"math/bits"
 	"time"
 
@@ -217,12 +216,15 @@ func (s *Schedule) request(p *part, source int) {
 // and doublings says how many times it is doubled.
 func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, doublings int) {
 	p.state = resting
-	fullTimeout := now.Add(s.cfg.Timeout)
 	if p.deadline == 0 {
-		p.deadline = fullTimeout
+		p.deadline = now.Add(s.cfg.Timeout)
 	}
 	if len(s.sources) == 0 {
-		s.awaitLines(now, p)
+		p.due = p.deadline
+		if now >= p.deadline {
+			s.becomeLost(p)
+			p.due = moldcast.Never
+		}
 		return
 	}
 	nowhere := bits.OnesCount64(p.lacking) == len(s.sources)
@@ -242,18 +244,6 @@ func (s *Schedule) rest(now moldcast.Instant, p *part, firstWait time.Duration, 
 	p.due = p.sent.Add(wait - time.Duration(s.random.Int64N(int64(wait/4)+1)))
 	if p.deadline > now {
 		p.due = min(p.due, p.deadline)
-	}
-}
-
-// awaitLines lets p rest while only a line can deliver it.
-func (s *Schedule) awaitLines(now moldcast.Instant, p *part) {
-	p.due = min(p.deadline, now.Add(cmp.Or(s.cfg.LineTimeout, s.cfg.Timeout)))
-	if !s.owner.OnItsWay(p.Range) {
-		p.deadline = p.due
-	}
-	if now >= p.deadline {
-		s.becomeLost(p)
-		p.due = moldcast.Never
 	}
 }
 

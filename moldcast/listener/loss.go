@@ -1,0 +1,85 @@
+package listener
+
+import (
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+)
+
+// This file decides when a gap is given up, and reports it.
+
+// A passage says when all lines had passed the gaps below a number.
+type passage struct {
+	below moldcast.Seq
+	at    moldcast.Instant
+}
+
+// Lose notes a gap whose time is over. It waits for reviewGaps.
+func (d *delivered) Lose(r moldcast.Range, _ moldcast.HoleReason) { d.expired.Add(r) }
+
+// reviewGaps gives up the gaps that nothing can fill any more. Heartbeats alone cause
+// no loss, because they may be from a stale sender.
+func (l *Listener) reviewGaps(now moldcast.Instant) {
+	d := l.take
+	if d.isEmpty() && d.end == 0 {
+		return
+	}
+	for _, r := range d.expired.Ranges() {
+		d.giveUp(r)
+	}
+	d.expired.Clear()
+	t := l.forgetDelivered()
+	if l.hasSources || t == nil || t.Gaps.Open() == 0 || !l.knowsAllLines(now, t) {
+		return
+	}
+	if d.next < d.passage.below {
+		if now.Sub(d.passage.at) >= continuity.ReorderWindow {
+			d.giveUp(moldcast.Range{Next: d.passage.below})
+		}
+		return
+	}
+	for g := range t.Gaps.Gaps {
+		if !t.IsOnItsWay(g.Range) {
+			d.passage = passage{below: g.Next, at: now}
+		}
+	}
+}
+
+// knowsAllLines reports whether t shows where each line is. A timer alone cannot give up a gap:
+// after a pause of this process, its messages may wait in the kernel, or for a decision.
+func (l *Listener) knowsAllLines(now moldcast.Instant, t *merge.Take) bool {
+	mayStillBegin := t.Followers() < l.sources.Lines && now.Sub(t.Began) <= l.receiver.Arbiter.Silence()
+	return t.Followers() > 0 && !mayStillBegin && !t.IsUndecided() && l.inbox.Idle()
+}
+
+// giveUp lets the delivery pass over what is missing in r.
+func (d *delivered) giveUp(r moldcast.Range) {
+	if d.listener.cfg.Unordered && !d.paused {
+		for _, missing := range d.done.Missing(r) {
+			d.listener.reportLoss(missing)
+		}
+	}
+	d.advance(r)
+}
+
+// skipTo reports each number that an ordered delivery passes over, whatever the reason is.
+func (d *delivered) skipTo(q moldcast.Seq) {
+	if q > d.passed && !d.listener.cfg.Unordered {
+		d.listener.reportLoss(moldcast.Range{First: d.passed, Next: q})
+		d.passed = q
+	}
+}
+
+func (l *Listener) reportLoss(r moldcast.Range) {
+	if l.err != nil {
+		return
+	}
+	l.totals.Lost += r.Len()
+	l.lossWarning.Do(func() { l.cfg.Log.Warn("messages are lost", "range", r, "messages", r.Len()) })
+	loss := Loss{First: uint64(r.First), Last: uint64(r.Next - 1)}
+	if l.cfg.OnLoss == nil {
+		l.err = loss
+		return
+	}
+	l.err = l.cfg.OnLoss(loss)
+}
