@@ -219,6 +219,7 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 			lineB := must(r.network.Dial(mcast.SendConfig{Addr: groupB, Bind: netip.AddrPortFrom(venue.Addr(), 5001)}))
 			lag := []time.Duration{0, 3 * time.Millisecond, 300 * time.Millisecond, 2 * time.Second}[random.IntN(4)]
 			heartbeats := random.IntN(5)
+			var delivers [2][packets]bool
 			lastOfB := random.IntN(2 * packets)
 			for i, line := range []mcast.Socket{r.line, lineB} {
 				at := time.Duration(i) * lag
@@ -233,6 +234,7 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 					at += 10 * time.Millisecond
 					if q := moldcast.Seq(1 + 10*n); random.IntN(5) > 0 {
 						send(packet('a', q, q+10), 0)
+						delivers[i][n] = true
 						available.Add(moldcast.Range{First: q, Next: q + 10})
 					}
 				}
@@ -241,9 +243,10 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 					send(moldcast.AppendHeader(nil, day, 10*packets+1, moldcast.EndCount), 0)
 				}
 			}
-			// A slow line proves what it has filled only with the next packet too; see package continuity.
+			// If a slow line begins the session, only a copy of the first packet of line A proves that; see package continuity.
+			firstOfA := slices.Index(delivers[0][:], true)
 			err := <-r.result
-			lacksProof := err == ErrUnverified && lag > continuity.ReorderWindow
+			lacksProof := err == ErrUnverified && lag > continuity.ReorderWindow && firstOfA > 0 && !delivers[1][firstOfA]
 			if err != nil && !lacksProof || !slices.Equal(r.delivered.Ranges(), available.Ranges()) {
 				t.Errorf("delivered %v with the error %v, want %v", r.delivered.Ranges(), err, available.Ranges())
 			}
