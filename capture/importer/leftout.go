@@ -12,14 +12,29 @@ import (
 // fault, because messages may be lost. If it was examined and fits no feed, that is a note.
 // Unicast is rarely a feed, so it gets a note only if it could not be examined.
 
-// mayBeFeed reports whether dst is selected, or is a group that no common network service uses.
+// mayBeFeed reports whether dst is selected, is a configured line, or is a group that no common network service uses.
 func (im *importer) mayBeFeed(dst netip.AddrPort) bool {
-	return slices.Contains(im.Filter, dst) || dst.Addr().IsMulticast() && !isService(dst.Port())
+	_, isLine := im.Named[dst]
+	return isLine || slices.Contains(im.Filter, dst) || dst.Addr().IsMulticast() && !isService(dst)
 }
 
-func isService(port uint16) bool {
-	const ssdp, hsrp, wsDiscovery, mdns, llmnr = 1900, 1985, 3702, 5353, 5355
-	return 0 < port && port < 1024 || slices.Contains([]uint16{ssdp, hsrp, wsDiscovery, mdns, llmnr}, port)
+var (
+	// These are of NTP, PTP (2), SLP, Auto-RP, RIP (2), DHCPv6, LDP, SSDP, HSRP, WS-Discovery, mDNS and LLMNR.
+	servicePorts = []uint16{123, 319, 320, 427, 496, 520, 521, 547, 646, 1900, 1985, 3702, 5353, 5355}
+
+	serviceGroups = []netip.Prefix{
+		netip.MustParsePrefix("224.0.0.0/23"), netip.MustParsePrefix("239.255.255.248/29"), netip.MustParsePrefix("ff00::/12"),
+	}
+)
+
+// isService reports whether dst belongs to a common network service. A feed may use any port,
+// so a group must also have an address that is reserved for services.
+func isService(dst netip.AddrPort) bool {
+	hasPort := slices.Contains(servicePorts, dst.Port())
+	if dst.Addr().IsMulticast() {
+		return hasPort && slices.ContainsFunc(serviceGroups, func(p netip.Prefix) bool { return p.Contains(dst.Addr()) })
+	}
+	return hasPort || 0 < dst.Port() && dst.Port() < 1024
 }
 
 // reportLeftOut reports the flows that are no streams. The files all have a stream, too.
@@ -39,7 +54,7 @@ func (im *importer) reportLeftOut(files []sighting, s *streams) {
 			unknownNames = append(unknownNames, f.Dst.String())
 		case im.mayBeFeed(f.Dst):
 			im.report.faultf("", "%v was not imported: %v (datagrams: %d)", f.Dst, f.Unreadable, f.Datagrams)
-		case !examined && !isService(f.Dst.Port()):
+		case !examined && !isService(f.Dst):
 			unicastNames = append(unicastNames, f.Dst.String())
 		}
 	}
@@ -50,7 +65,7 @@ func (im *importer) reportLeftOut(files []sighting, s *streams) {
 	if len(unicastNames) > 0 {
 		im.report.notef("not imported: %s (cut or damaged unicast, which may be no feed)", joinSome(unicastNames, 5, ", "))
 	}
-	for _, seen := range files {
+	for _, seen := range s.sightings {
 		im.reportPortless(seen, s)
 	}
 }
