@@ -31,6 +31,8 @@ type file struct {
 	began     moldcast.Stamp          // the time of the first message of a capture file, or else of its first heartbeat
 	days      map[moldcast.Stamp]bool // the UTC midnights before its packets
 
+	damage error // ended the first pass early; the second pass reports it
+
 	inFolder    bool // no argument names it
 	interrupted bool // it is a pipe that a cancellation may have cut
 	mayBeExport bool // it does not show who has sent its messages

@@ -77,8 +77,10 @@ type importer struct {
 	report Report
 
 	files       []*file
-	current     *file  // the file that is being read
-	done, total uint64 // bytes
+	folders     map[string]bool // the real paths of those that were listed
+	unreadable  []string        // the inputs that were left out, with the reasons
+	current     *file           // the file that is being read
+	done, total uint64          // bytes
 	sorter      sorter
 	wrongClocks map[netip.AddrPort]*capfile.WrongClock // by their lines
 	misplaced   map[netip.AddrPort]bool                // the lines that are read last
@@ -96,7 +98,7 @@ type importer struct {
 	err      error // the first failure of the archive; it ends the import
 }
 
-// Import imports the named files and folders. Bad content is not an error: the Report lists it as a fault.
+// Import imports the named files and folders. The Report lists bad content and unreadable files as faults.
 // After an error or a cancellation, the messages that were read so far are kept. A pipe cannot be
 // read again, so all that it has delivered is imported in spite of a cancellation.
 // The Report is nil only if the import could not begin.
@@ -137,7 +139,7 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 func newImporter(cfg Config) *importer {
 	return &importer{
 		Config: cfg, report: newReport(), nextSeq: max(cfg.FirstSeq, 1),
-		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{},
+		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{}, folders: map[string]bool{},
 	}
 }
 
@@ -183,7 +185,7 @@ func (im *importer) readFiles(ctx context.Context) error {
 		return err
 	}
 	if skipped := im.report.Skipped; len(skipped) > 0 {
-		im.report.notef("skipped, because they are empty or no capture of a feed: %s; unpack a zip or tar file first, and import a message file by its name", joinSome(skipped, 5, ", "))
+		im.report.notef("skipped, because they are empty or no capture of a feed: %s; import a message file by its name", joinSome(skipped, 5, ", "))
 	}
 	// A restart of the sender can be recognized only in the order of time. Message files have no start time.
 	if !slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() }) {

@@ -2,8 +2,8 @@ package importer
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -25,12 +25,20 @@ func (im *importer) findFiles(ctx context.Context, names []string) error {
 			return err
 		}
 	}
-	for _, f := range im.files {
-		if err := im.setFormat(f); err != nil {
-			return err
+	im.files = slices.DeleteFunc(im.files, func(f *file) bool {
+		err := im.setFormat(f)
+		if err != nil {
+			f.close()
+			im.leaveOut(f.Name, err)
 		}
-	}
+		return err != nil
+	})
 	im.skipOtherFiles()
+	nothingIsLeft := len(im.files) == 0 && len(im.unreadable) > 0
+	mayMisnumber := im.report.Faults > 0 && slices.ContainsFunc(im.files, im.numbersOnward)
+	if nothingIsLeft || mayMisnumber {
+		return errors.New("nothing was imported: " + joinSome(im.unreadable, 5, "; "))
+	}
 	if len(im.files) == 0 {
 		return UsageError(joinSome(names, 3, ", ") + ": the format is unknown, or there is no data; want --format pcap, pcapng, binaryfile or ndjson")
 	}
@@ -42,45 +50,64 @@ func (im *importer) addArgument(ctx context.Context, name string) error {
 	if name == "-" {
 		return im.spool(ctx, name, im.Stdin)
 	}
-	info, err := os.Stat(name)
-	if err != nil {
-		return err
+	if _, err := os.Lstat(name); errors.Is(err, fs.ErrNotExist) {
+		return err // The command is mistyped.
 	}
-	switch {
-	case info.IsDir():
-		// With the separator, the folder itself may be a symbolic link.
-		return filepath.WalkDir(name+string(filepath.Separator), im.addEntry)
-	case info.Mode().IsRegular():
-		im.files = append(im.files, fileOf(name, info))
+	info, err := os.Stat(name)
+	if err != nil || info.Mode()&(fs.ModeNamedPipe|fs.ModeDevice) == 0 {
+		im.addPath(name, "")
 		return nil
 	}
 	pipe, err := os.Open(name)
 	if err != nil {
-		return err
+		im.leaveOut(name, err)
+		return nil
 	}
 	defer pipe.Close()
 	return im.spool(ctx, name, pipe)
 }
 
-func (im *importer) addEntry(path string, entry fs.DirEntry, err error) error {
-	if err != nil {
-		return err
-	}
-	if entry.IsDir() {
-		return nil
-	}
+// addPath adds a file or a folder, and follows links. parent is the real path of the
+// folder that lists it, or "" for an argument.
+func (im *importer) addPath(path, parent string) {
 	info, err := os.Stat(path)
+	switch {
+	case err != nil:
+	case info.IsDir():
+		err = im.addFolder(path, parent)
+	case info.Mode().IsRegular():
+		f := fileOf(path, info)
+		f.inFolder = parent != ""
+		im.files = append(im.files, f)
+	default:
+		im.report.Skipped = append(im.report.Skipped, path)
+	}
+	if err != nil {
+		im.leaveOut(path, err)
+	}
+}
+
+// addFolder adds the entries of a folder once, however many links lead to it.
+func (im *importer) addFolder(path, parent string) error {
+	resolved, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return err
 	}
-	if !info.Mode().IsRegular() {
-		im.report.Skipped = append(im.report.Skipped, path)
+	resolved, err = filepath.Abs(resolved)
+	if err != nil {
+		return err
+	}
+	toParent, _ := filepath.Rel(resolved, parent) // For an argument, it is empty.
+	leadsUp := filepath.IsLocal(toParent)
+	if leadsUp || im.folders[resolved] {
 		return nil
 	}
-	f := fileOf(path, info)
-	f.inFolder = true
-	im.files = append(im.files, f)
-	return nil
+	im.folders[resolved] = true
+	entries, err := os.ReadDir(path) // It also returns the entries before an error.
+	for _, entry := range entries {
+		im.addPath(filepath.Join(path, entry.Name()), resolved)
+	}
+	return err
 }
 
 // setFormat leaves the format empty if f is to be skipped.
@@ -89,7 +116,10 @@ func (im *importer) setFormat(f *file) error {
 	head, err := f.head()
 	isDamaged := errors.Is(err, capfile.ErrCompressed)
 	if err != nil && !isDamaged {
-		return fmt.Errorf("%s: %w", f.Name, err)
+		return err
+	}
+	if capfile.Sniff(head) == "" && packedStart.MatchString(hex.EncodeToString(head)) {
+		return errPacked
 	}
 	f.Format = formatOf(f.Name, head)
 	switch {

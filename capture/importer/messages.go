@@ -124,9 +124,9 @@ func (im *importer) packMessages(ctx context.Context, next messageReader, k *pac
 	}
 }
 
-// readFailed reports bad content as a fault at m. It returns an error of the file system.
+// readFailed reports a fault at m. It returns an error of the file system if the import must end.
 func (im *importer) readFailed(m *message, err error) error {
-	if errors.As(err, new(*fs.PathError)) {
+	if errors.As(err, new(*fs.PathError)) && im.numbersOnward(im.current) {
 		return err
 	}
 	im.faultAt(Fault{Position: m.pos, Line: m.line}, err.Error())

@@ -65,11 +65,14 @@ func (im *importer) importCapture(ctx context.Context, f *file, s *streams) erro
 	if err := c.release(0); err != nil {
 		return err
 	}
+	err = cmp.Or(err, f.damage)
 	bad, isBad := errors.AsType[*capfile.FormatError](err)
 	switch {
-	case !isBad:
-		return err
+	case err == nil, ctx.Err() != nil:
+		return ctx.Err()
 	case s.readsWrongLines: // The damage was reported with the other lines.
+	case !isBad:
+		im.report.faultf(f.Name, "%v; the rest of the file may not be imported", causeOf(err))
 	case f.interrupted && (bad.Err == capfile.ErrTruncated || bad.Err == capfile.ErrCompressed):
 		im.report.notef("%s was interrupted inside a record, at byte %d", f.Name, bad.Pos)
 	default:

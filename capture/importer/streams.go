@@ -3,7 +3,6 @@ package importer
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"net/netip"
@@ -43,7 +42,6 @@ type sighting struct {
 	file         *file
 	destinations map[netip.AddrPort]moldcast.Stamp // the time of the first datagram
 	portless     map[netip.Addr]capfile.Fault      // multicast addresses of datagrams whose UDP header is missing
-	damaged      bool                              // The second pass reports the damage.
 	unassigned   capfile.Fault                     // of a frame whose UDP header could not be read
 }
 
@@ -147,7 +145,7 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 	f.firstTime = 0
 	f.began = 0
 	f.days = map[moldcast.Stamp]bool{}
-	err := im.readPackets(ctx, f, func(p *capfile.Packet) error {
+	f.damage = im.readPackets(ctx, f, func(p *capfile.Packet) error {
 		s.Add(p)
 		if f.firstTime == 0 {
 			f.firstTime = p.Stamp
@@ -171,11 +169,7 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 		}
 		return nil
 	})
-	seen.damaged = errors.As(err, new(*capfile.FormatError))
-	if seen.damaged {
-		err = nil
-	}
-	return seen, err
+	return seen, ctx.Err()
 }
 
 // addPortless notes a datagram whose UDP header could not be read.
@@ -208,7 +202,7 @@ func (im *importer) requireStream(seen sighting, s *streams) bool {
 		im.report.Skipped = append(im.report.Skipped, name)
 	case len(reasons) > 0:
 		im.report.faultf(name, "%s (%s)%s", none, joinSome(reasons, 3, "; "), advice)
-	case seen.damaged:
+	case seen.file.damage != nil:
 	case len(seen.destinations) > 0 && len(im.Filter) > 0:
 		im.report.faultf(name, "%s matches --filter %v", none, im.Filter)
 	default:
@@ -221,7 +215,7 @@ func (im *importer) requireStream(seen sighting, s *streams) bool {
 func (im *importer) isIdle(seen sighting, refused []*capfile.Flow) bool {
 	mayBeFeed := slices.ContainsFunc(refused, func(f *capfile.Flow) bool { return im.mayBeFeed(f.Dst) })
 	undecoded := slices.ContainsFunc(seen.file.FrameNotes, func(n capfile.Note) bool { return n.Kind == capfile.NotDecoded })
-	return !mayBeFeed && !undecoded && !seen.damaged && seen.unassigned == capfile.Whole
+	return !mayBeFeed && !undecoded && seen.file.damage == nil && seen.unassigned == capfile.Whole
 }
 
 // explainRefusal returns what the flows are not, and the flags that may import them.

@@ -1,0 +1,51 @@
+package importer
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"regexp"
+)
+
+// An input that cannot be read does not stop the others. It is a fault, because messages may be
+// lost, unless its name shows that it is no capture.
+
+var errPacked = errors.New("it is an archive of files; unpack it first")
+
+// packedStart matches the first bytes, in hex, of zip, 7z, rar and tar.
+var packedStart = regexp.MustCompile(`^(504b0304|504b0708|377abcaf271c|526172211a07|.{514}7573746172(00|2020))`)
+
+// noCapture matches the names of system folders, checksums and documents.
+var noCapture = regexp.MustCompile(`(?i)^(` +
+	`lost\+found|System Volume Information|\$RECYCLE\.BIN|\.Trash.*|\.Spotlight-V100|\.fseventsd|\.DS_Store|` +
+	`README|LICENSE|MANIFEST|(MD5|SHA\d+|CHECK)SUMS?(\.txt)?|.*\.(md5|sha\d+)(sum)?|` +
+	`.*\.(sig|asc|md|pdf|html|xml|csv|log|yaml|docx|xlsx)|` +
+	`\D*\.txt|manifest\.json` + // Nasdaq's days have names such as S013020-v50.txt.
+	`)$`)
+
+// aliasName matches the usual names of a link to the newest of the other files.
+var aliasName = regexp.MustCompile(`(?i)^(latest|current)$`)
+
+// leaveOut reports an input that cannot be read.
+func (im *importer) leaveOut(name string, err error) {
+	base := filepath.Base(name)
+	isStaleAlias := aliasName.MatchString(base) && errors.Is(err, fs.ErrNotExist)
+	if isStaleAlias || noCapture.MatchString(base) {
+		im.report.Skipped = append(im.report.Skipped, name)
+	} else {
+		im.report.faultf(name, "not imported: %v", causeOf(err))
+	}
+	im.unreadable = append(im.unreadable, name+": "+causeOf(err).Error())
+}
+
+// causeOf removes the file's name from an error of the file system.
+func causeOf(err error) error {
+	if failure, ok := errors.AsType[*fs.PathError](err); ok {
+		return failure.Err
+	}
+	return err
+}
+
+// numbersOnward reports whether the messages of f may get their numbers from the files before it.
+// Then no file may be left out, because all later numbers would be wrong.
+func (im *importer) numbersOnward(f *file) bool { return im.Session != nil && !f.Format.HasFrames() }
