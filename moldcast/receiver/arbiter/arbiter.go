@@ -48,6 +48,9 @@ func New(cfg Config, sink Sink) *Arbiter {
 // Silence is the time after which a sender counts as silent.
 func (a *Arbiter) Silence() time.Duration { return a.channel.Silence() }
 
+// File returns Packet.File of the packet that a TakeWriter is receiving, which may have waited.
+func (a *Arbiter) File() int32 { return a.channel.File }
+
 // Offer judges a packet of a line. It copies what it keeps. In all methods, now
 // must be positive and must not decrease.
 func (a *Arbiter) Offer(now moldcast.Instant, p *merge.Packet) {

@@ -102,6 +102,7 @@ func (f *repairer) isNearRestart(at moldcast.Stamp) bool {
 func (f *repairer) acceptResent(p *merge.Packet, final bool) bool {
 	t := f.take
 	ch, by := f.channel, f.resenderOf(p)
+	ch.File = p.File
 	if f.isNearRestart(p.Stamp) {
 		IgnoreResent(ch, p)
 		return true
@@ -230,6 +231,7 @@ func (s *Filler) StoreAnswers(force bool) {
 		case t.Compare(p) == merge.Different || t.Ended && t.EndsBefore(p):
 			t.Writer.Refuse(p)
 		default:
+			s.channel.File = p.File
 			s.of(t).noteAnswerOfFile(p)
 			piece := p.Piece()
 			if _, at := t.Gaps.Missing(p.Range()); at != 0 {

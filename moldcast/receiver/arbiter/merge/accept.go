@@ -17,6 +17,7 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 		return false
 	}
 	ch := t.channel
+	ch.File = p.File
 	var same, different, stored int
 	if p.Kind == moldcast.Data && p.First < t.Head {
 		same, different = t.Writer.CompareRecent(p.First, p.Msgs)
@@ -121,6 +122,7 @@ func (t *Take) advance(snd *Sender, p *Packet) {
 // Dispute counts a packet that contradicts stored messages. It may also hold new
 // messages of a standby, which are stored.
 func (t *Take) Dispute(snd *Sender, p *Packet) {
+	t.channel.File = p.File
 	snd.conflicts++
 	t.Writer.Refuse(p)
 	t.Links.NoteConflict(&snd.Continuity, p.Range())
@@ -137,6 +139,7 @@ func (t *Take) Dispute(snd *Sender, p *Packet) {
 
 // AcceptUnnumbered stores a packet without a sequence number as a control packet.
 func (t *Take) AcceptUnnumbered(snd *Sender, p *Packet) {
+	t.channel.File = p.File
 	t.channel.Counters.Packets++
 	t.UnnumberedAt = t.channel.Now
 	if p.Kind == moldcast.Unsequenced {

@@ -30,6 +30,7 @@ type Channel struct {
 
 	Now      moldcast.Instant // of the call in progress
 	Skew     moldcast.Stamp   // Times.Skew of the newest packet of a line
+	File     int32            // Packet.File of the packet that is being stored
 	Counters *Counters
 	waiting  int  // bytes of all packets that wait for a decision
 	SawEnd   bool // An End of Session is confirmed.

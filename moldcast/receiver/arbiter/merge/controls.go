@@ -17,6 +17,7 @@ type claim struct {
 	by      *Sender
 	at      moldcast.Instant
 	control moldcast.ControlPacket
+	file    int32        // see Packet.File
 	from    moldcast.Seq // what was known before
 }
 
@@ -38,6 +39,7 @@ func (t *Take) acceptControl(snd *Sender, m moldcast.ControlPacket) {
 		}
 		t.claim.by = snd
 		t.claim.at = ch.Now
+		t.claim.file = ch.File
 		t.claim.control = m
 		t.claim.control.Datagram = nil // It points into the packet, and an end has none.
 		t.SkipTo(m.Next, 0)
@@ -59,6 +61,7 @@ func (t *Take) ConfirmEnd() {
 	if t.End != 0 && !t.Ended {
 		t.Ended = true
 		t.channel.SawEnd = true
+		t.channel.File = t.claim.file
 		t.Writer.AddControl(t.claim.control)
 	}
 }

@@ -21,7 +21,8 @@ type Packet struct {
 	Times  Times          // zero unless a card or a switch takes the times of a line
 	Origin *Origin        // nil unless it is from a file
 
-	Proved bool // It has waited in a probation, and repeats a stored message.
+	File   int32 // the caller's number for the file that it is from
+	Proved bool  // It has waited in a probation, and repeats a stored message.
 }
 
 // Times say what is stored in place of Packet.Stamp. No decision of the arbiter depends on them,
