@@ -30,7 +30,7 @@ type channel struct {
 
 	now, nextPoll moldcast.Instant
 
-	// These describe the current file.
+	// These describe the current batch.
 	latest, previous moldcast.Stamp // the highest time, and that of the last packet
 	offered          moldcast.Stamp // of the last packet, even if the file has no times
 	lastOnLine       [moldcast.AnswerLine]position
@@ -50,6 +50,9 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 	im.channels = append(im.channels, c)
 	return c
 }
+
+// file returns the file of the packet that the arbiter is storing. That packet may have waited while others were read.
+func (c *channel) file() *file { return c.im.files[c.arbiter.File()] }
 
 // lineIn finds or adds a group. Groups beyond the highest line share its number.
 func lineIn(groups *[]string, group string) uint8 {
@@ -99,8 +102,8 @@ func (c *channel) advance(step time.Duration) {
 	}
 }
 
-// endFile must be called after the last packet of each file.
-func (c *channel) endFile() {
+// endBatch must be called after the last packet of each batch.
+func (c *channel) endBatch() {
 	c.releaseAll()
 	c.decideAll()
 }

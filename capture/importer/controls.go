@@ -72,7 +72,7 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 	})
 	hash := t.hash(m, t.View().Groups())
 	n := c.controls.counts[hash]
-	if file := c.im.current.number; n.file != file || len(m.Datagram) == 0 {
+	if file := c.arbiter.File(); n.file != file || len(m.Datagram) == 0 {
 		n.file, n.seen = file, 0
 	}
 	n.seen++

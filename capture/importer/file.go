@@ -31,13 +31,19 @@ type file struct {
 	began     moldcast.Stamp          // the time of the first message of a capture file, or else of its first heartbeat
 	days      map[moldcast.Stamp]bool // the UTC midnights before its packets
 
+	// These describe the streams in a capture file; see batches.go.
+	flows  []*capfile.Flow
+	lines  map[*capfile.Flow]span
+	span   span  // of all lines
+	line   uint8 // the highest one
+	family int
+
 	damage error // ended the first pass early; the second pass reports it
 
 	inFolder    bool // no argument names it
 	interrupted bool // it is a pipe that a cancellation may have cut
 	mayBeExport bool // it does not show who has sent its messages
 	lacksTimes  bool // a message or a frame has no time
-	showsLines  bool // it has frames, and each has a time
 
 	hasWrongLine bool // a line in it has a wrong clock
 }

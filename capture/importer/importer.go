@@ -3,7 +3,7 @@
 // Each channel has an arbiter, as in a live capture, and the times in the file are its
 // clock. Every message is stored, found to be stored already, or reported as a fault.
 // A group of marked retransmissions only fills gaps, and a note counts its other messages.
-// Importing a file again adds nothing.
+// Capture files are merged by time (batches.go). Importing a file again adds nothing.
 package importer
 
 import (
@@ -76,10 +76,10 @@ type importer struct {
 	Config
 	report Report
 
-	files       []*file
+	files       []*file         // by their numbers
 	folders     map[string]bool // the real paths of those that were listed
 	unreadable  []string        // the inputs that were left out, with the reasons
-	current     *file           // the file that is being read
+	batch       *batch          // the files that are being read
 	done, total uint64          // bytes
 	sorter      sorter
 	wrongClocks map[netip.AddrPort]*capfile.WrongClock // by their lines
@@ -187,17 +187,18 @@ func (im *importer) readFiles(ctx context.Context) error {
 	if skipped := im.report.Skipped; len(skipped) > 0 {
 		im.report.notef("skipped, because they are empty or no capture of a feed: %s; import a message file by its name", joinSome(skipped, 5, ", "))
 	}
+	files := slices.Clone(im.files)
 	// A restart of the sender can be recognized only in the order of time. Message files have no start time.
 	if !slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() }) {
-		slices.SortStableFunc(im.files, func(a, b *file) int { return cmp.Compare(a.began, b.began) })
+		slices.SortStableFunc(files, func(a, b *file) int { return cmp.Compare(a.began, b.began) })
 	}
-	if err := im.importFiles(ctx, im.files, streams); err != nil {
+	if err := im.importFiles(ctx, files, streams); err != nil {
 		return err
 	}
 	// A wrong clock may have put its line anywhere in the files, and the corrected times are estimates.
 	// So such a line is read last, like a file of its own, and only adds what the other lines lack.
 	streams.readsWrongLines = true
-	again := slices.DeleteFunc(slices.Clone(im.files), func(f *file) bool { return !f.hasWrongLine })
+	again := slices.DeleteFunc(files, func(f *file) bool { return !f.hasWrongLine })
 	if err := im.importFiles(ctx, again, streams); err != nil {
 		return err
 	}
@@ -206,15 +207,16 @@ func (im *importer) readFiles(ctx context.Context) error {
 }
 
 func (im *importer) importFiles(ctx context.Context, files []*file, streams *streams) (err error) {
-	for _, f := range files {
-		im.current = f
+	for _, b := range streams.batchesOf(files) {
+		im.batch = b
+		f := b.files[0]
 		if f.Format.HasFrames() {
-			err = im.importCapture(ctx, f, streams)
+			err = im.importCaptures(ctx, b.files, streams)
 		} else {
 			err = im.importMessages(ctx, f)
 		}
 		for _, c := range im.channels {
-			c.endFile()
+			c.endBatch()
 		}
 		if im.err != nil {
 			return im.err

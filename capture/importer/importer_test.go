@@ -23,7 +23,8 @@ func start(t *testing.T, dir string) (next func() error) {
 			t.Error(err)
 		}
 	})
-	im.current = new(file)
+	im.files = []*file{{}}
+	im.batch = &batch{files: im.files}
 	c, p := im.channel("C", feed.MoldUDP64{}), &merge.Packet{Origin: new(merge.Origin)}
 	p.Session, _ = moldcast.ParseSession("S")
 	p.Msgs = moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("message")), 1)

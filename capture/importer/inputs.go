@@ -118,7 +118,7 @@ func (im *importer) setFormat(f *file) error {
 	if err != nil && !isDamaged {
 		return err
 	}
-	if capfile.Sniff(head) == "" && packedStart.MatchString(hex.EncodeToString(head)) {
+	if packedStart.MatchString(hex.EncodeToString(head)) {
 		return errPacked
 	}
 	f.Format = formatOf(f.Name, head)

@@ -140,7 +140,10 @@ func (k knownRecording) hasLine(f *capfile.Flow) bool {
 // isNear reports whether f begins in a file so near to the recording that one could continue the other.
 func (k knownRecording) isNear(f *capfile.Flow, s *streams) bool {
 	return slices.ContainsFunc(s.sightings, func(seen sighting) bool {
-		began := seen.destinations[f.Dst]
+		if !seen.has(f.Dst) {
+			return false
+		}
+		began := seen.destinations[f.Dst].from
 		nearest := min(max(began, k.from), k.to)
 		return time.Duration(began-nearest).Abs() < continuity.NewDay
 	})

@@ -70,14 +70,15 @@ func (im *importer) importMessages(ctx context.Context, f *file) error {
 	defer raw.Close()
 	plain, _, closePlain, err := capfile.Decompress(progressReader{raw, im})
 	if err != nil {
-		return im.readFailed(&message{}, err)
+		return im.readFailed(f, &message{}, err)
 	}
 	defer closePlain()
 	content := readahead.NewReader(plain) // Another core decompresses.
 	defer content.Close()
 	f.mayBeExport = true
-	k := &packer{channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
+	k := &packer{file: f, channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
 	k.packet.Session = im.beginSession(f)
+	k.packet.File = f.number
 	k.packet.Origin = &k.origin
 	k.clock = im.clockFor(f)
 	var next messageReader
@@ -103,20 +104,20 @@ func (im *importer) packMessages(ctx context.Context, next messageReader, k *pac
 		switch {
 		case err == io.EOF:
 			if k.packet.First == 0 {
-				im.report.faultf(im.current.Name, "the file holds no message")
+				im.report.faultf(k.file.Name, "the file holds no message")
 			}
 			return nil
 		case err != nil:
-			return im.readFailed(m, err)
+			return im.readFailed(k.file, m, err)
 		case seq == math.MaxUint64:
-			return im.readFailed(m, errors.New("the sequence number is above 2^64-2"))
+			return im.readFailed(k.file, m, errors.New("the sequence number is above 2^64-2"))
 		}
 		im.nextSeq = seq + 1
 		if len(m.Data) > moldcast.MaxMessage {
-			return im.readFailed(m, errTooLong(m.Data))
+			return im.readFailed(k.file, m, errTooLong(m.Data))
 		}
 		if m.Time == 0 {
-			im.current.lacksTimes = true
+			k.file.lacksTimes = true
 		}
 		if err := k.add(seq, m); err != nil {
 			return err
@@ -125,16 +126,17 @@ func (im *importer) packMessages(ctx context.Context, next messageReader, k *pac
 }
 
 // readFailed reports a fault at m. It returns an error of the file system if the import must end.
-func (im *importer) readFailed(m *message, err error) error {
-	if errors.As(err, new(*fs.PathError)) && im.numbersOnward(im.current) {
+func (im *importer) readFailed(f *file, m *message, err error) error {
+	if errors.As(err, new(*fs.PathError)) && im.numbersOnward(f) {
 		return err
 	}
-	im.faultAt(Fault{Position: m.pos, Line: m.line}, err.Error())
+	im.report.faultAt(f, Fault{Position: m.pos, Line: m.line}, err.Error())
 	return nil
 }
 
 // A packer combines the messages of a file into packets.
 type packer struct {
+	file    *file
 	channel *channel
 	clock   clock
 	size    int // the limit of len(framed)

@@ -2,6 +2,7 @@ package importer
 
 import (
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -10,24 +11,39 @@ import (
 
 // An origin is what one file has added to a take.
 type origin struct {
-	file *file // nil before the first change
-	fill store.Fill
-	news moldcast.Range // the latest packet with a message that the take never had
+	file  *file // nil before the first change
+	batch *batch
+	fill  store.Fill
+}
+
+// news is the latest packet with a message that a take never had.
+type news struct {
+	file   *file
+	packet moldcast.Range
 }
 
 // beginChange must precede each change of t. The audit log names a file before anything of
 // it is stored, so that not even a kill hides who has added messages.
 func (t *take) beginChange() error {
 	im := t.channel.im
-	if t.origin.file == im.current {
+	f := t.channel.file()
+	if i := slices.IndexFunc(t.origins, func(o *origin) bool { return o.file == f }); i >= 0 {
+		t.origin = t.origins[i]
 		return nil
 	}
-	t.storeOrigin()
-	path := im.current.Name
+	t.origins = slices.DeleteFunc(t.origins, func(o *origin) bool {
+		isOver := o.batch != im.batch || o.file.span.to < f.span.from
+		if isOver {
+			t.storeOrigin(o)
+		}
+		return isOver
+	})
+	path := f.Name
 	if absolute, err := filepath.Abs(path); err == nil && path != "-" {
 		path = absolute
 	}
-	t.origin = origin{file: im.current, fill: store.Fill{Time: time.Now().UTC(), By: im.By, Source: path}}
+	t.origin = &origin{file: f, batch: im.batch, fill: store.Fill{Time: time.Now().UTC(), By: im.By, Source: path}}
+	t.origins = append(t.origins, t.origin)
 	err := t.Archive.Audit(store.AuditEntry{Event: store.AuditImport, Session: t.Ref().String(), By: im.By, Reason: "from " + path})
 	t.check(err)
 	return err
@@ -40,7 +56,7 @@ func (t *take) EndDiscontinuity(d moldcast.Doubt) {
 	im := t.channel.im
 	if t.mayBeOwnExport(d.Range) {
 		im.report.notef("%v: %s does not rule out the possible restart %v, because it may be an export of this recording; import a capture of the line, or run `moldtape repair`",
-			t.Ref(), im.current.Name, d.Range)
+			t.Ref(), t.channel.file().Name, d.Range)
 		return
 	}
 	if t.beginChange() == nil {
@@ -50,9 +66,10 @@ func (t *take) EndDiscontinuity(d moldcast.Doubt) {
 
 // mayBeOwnExport reports whether the current file may be an export of t, which repeats both
 // sides of any discontinuity. It is not one if it has added a message in r that t never had.
+// The files of the batch that has created t count as one.
 func (t *take) mayBeOwnExport(r moldcast.Range) bool {
-	current := t.channel.im.current
-	hasNews := t.origin.file == current && !t.origin.news.Intersect(r).Empty()
+	current := t.channel.file()
+	hasNews := (t.created || t.news.file == current) && !t.news.packet.Intersect(r).Empty()
 	return current.mayBeExport && !hasNews
 }
 
@@ -76,7 +93,7 @@ func (t *take) addsTo(r moldcast.Range) bool {
 // noteAdded counts the new messages of a packet for the current file.
 func (t *take) noteAdded(packet moldcast.Range, stored int) {
 	if !t.had.Includes(packet) {
-		t.origin.news = packet
+		t.news = news{t.origin.file, packet}
 	}
 	f := &t.origin.fill
 	isFirst := f.Imported == 0
@@ -93,9 +110,9 @@ func (t *take) noteAdded(packet moldcast.Range, stored int) {
 	}
 }
 
-// storeOrigin stores with the recording what the last file has added.
-func (t *take) storeOrigin() {
-	if t.origin.fill.Imported > 0 {
-		t.AddFill(t.origin.fill)
+// storeOrigin stores with the recording what a file has added.
+func (t *take) storeOrigin(o *origin) {
+	if o.fill.Imported > 0 {
+		t.AddFill(o.fill)
 	}
 }

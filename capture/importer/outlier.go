@@ -15,7 +15,7 @@ import (
 // moldcast.JudgeTime compares it with its neighbours. The arbiter judges an outlier by the time
 // of a neighbour, but its own time is stored.
 //
-// The first and the last packet of a file have neighbours on one side only. They belong to
+// The first and the last packet of a batch have neighbours on one side only. They belong to
 // the day of those neighbours if the sequence numbers of their line continue.
 
 const (
@@ -58,7 +58,7 @@ func (c *channel) add(p *merge.Packet) error {
 	return c.im.err
 }
 
-// isSuspicious is also true for the first packet of a file.
+// isSuspicious is also true for the first packet of a batch.
 func (c *channel) isSuspicious(p *merge.Packet) bool {
 	return !p.Origin.Untimed && (c.previous == 0 || !sameDay(c.previous, p.Stamp))
 }
@@ -77,7 +77,7 @@ func (c *channel) releaseFirst() {
 	isFar := c.isSuspicious(p) && !sameDay(before, p.Stamp)
 	if isFar && moldcast.JudgeTime(before, p.Stamp, after, continuity.NewDay/2) == moldcast.Outlier {
 		c.im.report.notef("%s: channel %s: the packet at sequence %d has the wrong time %s; it is stored, but begins no new take",
-			c.im.current.Name, c.name, p.First, p.Stamp.Time().UTC().Format(time.RFC3339))
+			c.im.files[p.File].Name, c.name, p.First, p.Stamp.Time().UTC().Format(time.RFC3339))
 		p.Origin.Time = p.Stamp
 		p.Stamp = before
 	}

@@ -101,16 +101,16 @@ func (r *Report) faultf(file, format string, args ...any) {
 	r.addFault(Fault{File: file, Reason: fmt.Sprintf(format, args...), place: file})
 }
 
-// faultAt adds a fault at a position in the current file.
-func (im *importer) faultAt(f Fault, reason string) {
-	f.File, f.Reason = im.current.Name, reason
+// faultAt adds a fault at a position in a file.
+func (r *Report) faultAt(in *file, f Fault, reason string) {
+	f.File, f.Reason = in.Name, reason
 	f.place = fmt.Sprintf("%s: byte %d", f.File, f.Position)
 	if f.Frame > 0 {
 		f.place += fmt.Sprintf(" (frame %d)", f.Frame)
 	} else if f.Line > 0 {
 		f.place += fmt.Sprintf(" (line %d)", f.Line)
 	}
-	im.report.addFault(f)
+	r.addFault(f)
 }
 
 func (r *Report) add(s Result) {

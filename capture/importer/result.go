@@ -33,7 +33,9 @@ type Result struct {
 
 // finish records the new holes of t, makes it durable and completes its result.
 func (t *take) finish() error {
-	t.storeOrigin()
+	for _, o := range t.origins {
+		t.storeOrigin(o)
+	}
 	info, r := t.View().Info(), &t.result
 	r.Ref = t.Ref()
 	r.Channel = info.Channel

@@ -36,8 +36,8 @@ func (s sink) place(unit uint32) (channel string, f moldcast.Feed) {
 	return s.feed.Channel(s.name, unit), s.feed.Feed(unit)
 }
 
-// takes lists the recordings that the current file may continue or repeat, oldest first.
-// In a dated feed, they began on a day of the file, or were still running shortly before it.
+// takes lists the recordings that the current batch may continue or repeat, oldest first.
+// In a dated feed, they began on a day of the batch, or were still running shortly before it.
 func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	channel, f := s.place(id.Unit)
 	if !s.feed.Dated() {
@@ -45,7 +45,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 		return slices.DeleteFunc(takes, s.hasOtherSpec), err
 	}
 	inFile, earlier := map[moldcast.Session]bool{id.Session: true}, map[moldcast.Session]bool{}
-	for midnight := range s.im.current.days {
+	for midnight := range s.im.batch.days {
 		inFile[s.feed.DateName(id.Unit, midnight)] = true
 	}
 	refs, err := s.im.archive.Refs(channel)
@@ -173,7 +173,7 @@ func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
 			if err != nil || isNew {
 				continue
 			}
-			if began, _ := timesOf(v); s.im.current.began < began && began < horizon {
+			if began, _ := timesOf(v); s.im.batch.files[0].began < began && began < horizon {
 				s.im.report.notef("%v is earlier than %v and is stored separately, so messages that are missing between them "+
 					"leave no hole; import the oldest file first", created, ref)
 				return
@@ -183,7 +183,7 @@ func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
 }
 
 func (s sink) wrap(rec *store.Recording) *take {
-	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: s.im.archive}, channel: s.channel}
+	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: s.im.archive}, channel: s.channel, origin: new(origin)}
 	rec.SetTimestamps(s.im.Timestamps)
 	t.had = everHeld(rec.View())
 	s.im.takes = append(s.im.takes, t)
@@ -196,8 +196,10 @@ type take struct {
 	capture.Adapter
 	channel  *channel
 	result   Result
-	origin   origin
-	created  bool  // by the current file
+	origin   *origin   // of the last change
+	origins  []*origin // of the files that may still add messages
+	news     news
+	created  bool  // by the current batch
 	used     bool  // a packet belonged to it
 	previous *take // the current take of the name when this one was created, or nil
 
@@ -283,7 +285,7 @@ func (t *take) AddSeqRegression(d moldcast.SeqRegression) {
 // AddLineStats stores s with the take's own numbers for its lines. A file of messages
 // does not show what the lines have delivered, and invented times show no lag.
 func (t *take) AddLineStats(s measure.Second) {
-	if !t.channel.im.current.showsLines {
+	if !t.channel.im.batch.showsLines {
 		return
 	}
 	for i, l := range s.Lines {
@@ -311,7 +313,7 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 	if line := t.line(p.Line); line != p.Line { // A write would delay the copy of p below.
 		p.Line = line
 	}
-	if t.origin.file != t.channel.im.current && t.addsTo(p.Range()) {
+	if t.origin.file != t.channel.file() && t.addsTo(p.Range()) {
 		if err := t.beginChange(); err != nil {
 			return 0, err
 		}
@@ -396,7 +398,8 @@ func (t *take) Refuse(p *merge.Packet) {
 	case c.Same+c.Different < p.Msgs.Len():
 		reason += fmt.Sprintf(", so the rest of its packet (%v) may be missing", p.Range())
 	}
-	t.channel.im.faultAt(Fault{Position: p.Origin.Pos, Frame: p.Origin.Frame}, reason)
+	im := t.channel.im
+	im.report.faultAt(im.files[p.File], Fault{Position: p.Origin.Pos, Frame: p.Origin.Frame}, reason)
 }
 
 // Room is always true, because Append waits for the disk.

@@ -24,6 +24,7 @@ type streams struct {
 	*capfile.Survey
 	targets   map[*capfile.Flow]target
 	sightings []sighting
+	families  families
 
 	readsWrongLines bool // The import has reached the misplaced lines, and skips all others.
 }
@@ -40,9 +41,9 @@ type target struct {
 // A sighting is what the first pass found in one file.
 type sighting struct {
 	file         *file
-	destinations map[netip.AddrPort]moldcast.Stamp // the time of the first datagram
-	portless     map[netip.Addr]capfile.Fault      // multicast addresses of datagrams whose UDP header is missing
-	unassigned   capfile.Fault                     // of a frame whose UDP header could not be read
+	destinations map[netip.AddrPort]*span
+	portless     map[netip.Addr]capfile.Fault // multicast addresses of datagrams whose UDP header is missing
+	unassigned   capfile.Fault                // of a frame whose UDP header could not be read
 }
 
 // findStreams reads every capture file once.
@@ -104,10 +105,11 @@ func (im *importer) survey(ctx context.Context) (*streams, error) {
 		return nil, err
 	}
 	im.report.addFlows(s)
+	s.placeFiles()
 	var useful []sighting
 	for _, seen := range s.sightings {
 		if seen.file.began == 0 {
-			seen.file.began = seen.firstOfStreams(s)
+			seen.file.began = seen.file.span.from
 		}
 		if im.requireStream(seen, s) {
 			useful = append(useful, seen)
@@ -129,30 +131,27 @@ func (seen sighting) has(dst netip.AddrPort) bool {
 	return found
 }
 
-// firstOfStreams returns the time of the first packet of any stream. A file without one is sorted last.
-func (seen sighting) firstOfStreams(s *streams) moldcast.Stamp {
-	first := moldcast.Stamp(math.MaxInt64)
-	for f := range s.targets {
-		first = moldcast.MinNonZero(first, seen.destinations[f.Dst])
-	}
-	return first
-}
-
 func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighting, error) {
-	seen := sighting{file: f, destinations: map[netip.AddrPort]moldcast.Stamp{}, portless: map[netip.Addr]capfile.Fault{}}
-	var recent [2]netip.AddrPort // Nearly all packets go to two lines, so this saves the map access.
+	seen := sighting{file: f, destinations: map[netip.AddrPort]*span{}, portless: map[netip.Addr]capfile.Fault{}}
+	type destination struct {
+		dst   netip.AddrPort
+		times *span
+	}
+	var recent [2]destination // Nearly all packets go to two lines, so this saves the map access.
 	before, today := s.DataPackets(), moldcast.Stamp(0)
 	f.firstTime = 0
 	f.began = 0
+	f.span.from = math.MaxInt64 // A file without a stream is sorted last.
+	f.lines = map[*capfile.Flow]span{}
 	f.days = map[moldcast.Stamp]bool{}
-	f.damage = im.readPackets(ctx, f, func(p *capfile.Packet) error {
+	f.damage = im.readPackets(ctx, f, func(p *capfile.Packet) {
 		s.Add(p)
 		if f.firstTime == 0 {
 			f.firstTime = p.Stamp
 		}
 		if p.NoPort {
 			seen.addPortless(p)
-			return nil
+			return
 		}
 		if f.began == 0 && s.DataPackets() > before {
 			f.began = p.Stamp
@@ -161,15 +160,34 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 			f.days[midnight] = true
 			today = midnight
 		}
-		if p.Dst != recent[0] && p.Dst != recent[1] && len(seen.destinations) < maxDestinations {
-			if seen.destinations[p.Dst] == 0 {
-				seen.destinations[p.Dst] = p.Stamp
-			}
-			recent = [2]netip.AddrPort{p.Dst, recent[0]}
+		if p.Dst != recent[0].dst {
+			recent[0], recent[1] = recent[1], recent[0]
 		}
-		return nil
+		if p.Dst != recent[0].dst {
+			recent[0] = destination{p.Dst, seen.spanOf(p)}
+		}
+		times := recent[0].times
+		if times.from == 0 {
+			times.from = p.Stamp
+		}
+		times.to = p.Stamp
+	})
+	f.lacksTimes = slices.ContainsFunc(f.FrameNotes, func(n capfile.Note) bool {
+		return n.Kind == capfile.TimeMissing || n.Kind == capfile.TimeInterpolated
 	})
 	return seen, ctx.Err()
+}
+
+// spanOf finds or adds the span of the destination of p. A full table does not keep it.
+func (seen *sighting) spanOf(p *capfile.Packet) *span {
+	times := seen.destinations[p.Dst]
+	if times == nil {
+		times = new(span)
+		if len(seen.destinations) < maxDestinations {
+			seen.destinations[p.Dst] = times
+		}
+	}
+	return times
 }
 
 // addPortless notes a datagram whose UDP header could not be read.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -42,7 +43,7 @@ type sequence struct {
 }
 
 func (s *Survey) newFlow(dst netip.AddrPort) *Flow {
-	f := &Flow{Dst: dst}
+	f := &Flow{Dst: dst, appeared: math.MaxInt64}
 	framings := s.framings
 	if known := s.o.Known[dst]; known != nil {
 		framings = []feed.Framing{known}

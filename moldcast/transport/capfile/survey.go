@@ -35,10 +35,11 @@ type Flow struct {
 	Sessions   []moldcast.Session // in order of appearance, at most 1024; a dated feed has only its first day
 	Checksums  Checksums
 
-	tallies []tally
-	ipBad   int64
-	faulty  int64 // datagrams that were not examined
-	fault   Fault // of the last of them
+	appeared moldcast.Stamp // the earliest in any file, by Survey.clock
+	tallies  []tally
+	ipBad    int64
+	faulty   int64 // datagrams that were not examined
+	fault    Fault // of the last of them
 
 	tried   []tried
 	best    *tried // leads during the survey, and is the one of Feed afterwards
@@ -105,6 +106,9 @@ type Survey struct {
 	current  sighting       // of the datagram that is examined
 	recorded moldcast.Stamp // the time of its record
 
+	file  int32          // of the last datagram
+	clock moldcast.Stamp // the highest time in that file so far
+
 	overflow, dataPackets int64
 
 	ipGood, ipBad int64
@@ -140,6 +144,7 @@ func (s *Survey) Add(p *Packet) {
 		s.order = append(s.order, f)
 	}
 	f.Datagrams++
+	s.noteAppearance(f, p)
 	if f.From == 0 || p.Stamp < f.From {
 		f.From = p.Stamp
 	}
@@ -155,6 +160,16 @@ func (s *Survey) Add(p *Packet) {
 	s.current = sightingOf(p)
 	s.recorded = p.Recorded
 	s.examine(f, p)
+}
+
+// noteAppearance finds the time at which f would first appear if the files were merged by time.
+func (s *Survey) noteAppearance(f *Flow, p *Packet) {
+	if p.File != s.file {
+		s.file = p.File
+		s.clock = 0
+	}
+	s.clock = max(s.clock, p.Stamp)
+	f.appeared = min(f.appeared, s.clock)
 }
 
 // headerFault returns the fault of p apart from its UDP checksum. If many IP
@@ -205,6 +220,7 @@ func mostly(bad, good int64) bool { return bad*tolerateShare > bad+good }
 
 // Finish classifies every flow. Call it once, after the last Add.
 func (s *Survey) Finish() {
+	slices.SortStableFunc(s.order, func(a, b *Flow) int { return cmp.Compare(a.appeared, b.appeared) })
 	for _, f := range s.order {
 		for _, t := range f.tallies {
 			if t.trusted() {
@@ -258,7 +274,7 @@ func (f *Flow) classify(s *Survey) {
 // DataPackets counts the packets with messages that any framing has read so far.
 func (s *Survey) DataPackets() int64 { return s.dataPackets }
 
-// Flows returns every flow, in order of appearance.
+// Flows returns every flow, in order of appearance. After Finish, the files count as merged by time.
 func (s *Survey) Flows() []*Flow { return s.order }
 
 // Overflow counts the datagrams that were ignored because the table of 16,384 flows was full.

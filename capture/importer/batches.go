@@ -1,0 +1,120 @@
+package importer
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+)
+
+// This file decides which files are read together. The arbiter must see the lines of a session side
+// by side, and each line only once. So a file that repeats a period of a line begins another batch.
+
+// maxOpen bounds the files of a batch that run side by side. Each needs 700 KiB and its decompressor.
+const maxOpen = 256
+
+// A span is the times of the first and the last datagram.
+type span struct{ from, to moldcast.Stamp }
+
+// follows allows equal times on both sides of a cut, because a clock may count only microseconds.
+func (s span) follows(o span) bool { return s.from >= o.to && s != o }
+
+// A batch is files that are imported like one merged file. A file without times or frames is alone.
+type batch struct {
+	files      []*file
+	showsLines bool                    // each frame has a time of its own
+	days       map[moldcast.Stamp]bool // of all files
+	lines      map[*capfile.Flow]span  // in the last file that has each
+	running    []*file                 // when the last file begins
+	to         moldcast.Stamp
+}
+
+func (b *batch) add(f *file) {
+	b.files = append(b.files, f)
+	b.running = slices.DeleteFunc(b.running, func(o *file) bool { return o.span.to < f.span.from })
+	b.running = append(b.running, f)
+	b.to = max(b.to, f.span.to)
+	maps.Copy(b.days, f.days)
+	maps.Copy(b.lines, f.lines)
+}
+
+// isContinuedBy reports whether f can be added to b.
+func (b *batch) isContinuedBy(f *file) bool {
+	repeats := slices.ContainsFunc(f.flows, func(line *capfile.Flow) bool { return !f.lines[line].follows(b.lines[line]) })
+	isSameDay := time.Duration(f.span.from-b.to) < continuity.NewDay
+	return b.showsLines && !repeats && isSameDay && len(b.running) < maxOpen
+}
+
+// endsBefore reports whether f has a later datagram than b on any line.
+func (b *batch) endsBefore(f *file) bool {
+	return slices.ContainsFunc(f.flows, func(line *capfile.Flow) bool { return f.lines[line].to > b.lines[line].to })
+}
+
+// batchesOf divides files, and keeps their order as far as possible.
+func (s *streams) batchesOf(files []*file) (batches []*batch) {
+	newest := slices.Repeat([]*batch{{}}, len(s.families))
+	for _, f := range files {
+		family := s.families.find(f.family)
+		previous := newest[family]
+		showsLines := len(f.flows) > 0 && !f.lacksTimes && !s.readsWrongLines
+		if showsLines && previous.isContinuedBy(f) {
+			previous.add(f)
+			continue
+		}
+		b := &batch{showsLines: showsLines, days: map[moldcast.Stamp]bool{}, lines: map[*capfile.Flow]span{}}
+		b.add(f)
+		batches = append(batches, b)
+		if previous.endsBefore(f) { // A mere copy must not keep the other files apart.
+			newest[family] = b
+		}
+	}
+	return batches
+}
+
+// families is a union-find forest over the indexes of the flows. Streams are of one family if they share
+// a session or a file. Families are imported one after another, so that few files are open at once.
+type families []int
+
+func (parents families) find(i int) int {
+	for parents[i] != i {
+		i = parents[i]
+	}
+	return i
+}
+
+func (parents families) join(i, j int) {
+	i, j = parents.find(i), parents.find(j)
+	parents[max(i, j)] = min(i, j)
+}
+
+// placeFiles sets the families, and the streams and the span of each file.
+func (s *streams) placeFiles() {
+	flows := s.Flows()
+	s.families = make(families, len(flows)+1) // The files may have no flow.
+	for i, flow := range flows {
+		to, isStream := s.targets[flow]
+		if !isStream {
+			continue
+		}
+		s.families[i] = slices.IndexFunc(flows, func(o *capfile.Flow) bool {
+			return s.targets[o].channel == to.channel && capfile.Channel{flow}.Relation(o) != capfile.Unrelated
+		})
+		for _, seen := range s.sightings {
+			times := seen.destinations[flow.Dst]
+			if times == nil {
+				continue
+			}
+			f := seen.file
+			f.flows = append(f.flows, flow)
+			f.lines[flow] = *times
+			f.span.from = moldcast.MinNonZero(f.span.from, times.from)
+			f.span.to = max(f.span.to, times.to)
+			f.line = max(f.line, to.line)
+			f.family = slices.Index(flows, f.flows[0])
+			s.families.join(f.family, i)
+		}
+	}
+}

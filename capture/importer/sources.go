@@ -1,0 +1,154 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+)
+
+// A source reads the datagrams of a capture file. The first call of read opens the file.
+type source struct {
+	im     *importer
+	file   *file
+	raw    io.ReadCloser
+	reader *capfile.Reader // nil unless the file is open
+	count  int
+	packet capfile.Packet // the last one that was read
+
+	flow *capfile.Flow  // of packet, if that waits to be imported
+	due  moldcast.Stamp // when it is the turn of this source
+}
+
+func (s *source) open() (err error) {
+	s.raw, err = s.file.open()
+	if err != nil {
+		return err
+	}
+	times := s.im.Timestamps
+	options := capfile.Options{Checksums: true, File: s.file.number, Timestamps: times.Source, Offset: times.Offset}
+	s.reader, err = capfile.NewReader(progressReader{s.raw, s.im}, options)
+	if err != nil {
+		s.raw.Close()
+	}
+	return err
+}
+
+// read sets s.packet to the next datagram. It ends with io.EOF.
+func (s *source) read(ctx context.Context) error {
+	if s.count%checkEvery == 0 && ctx.Err() != nil {
+		return ctx.Err()
+	}
+	s.count++
+	if s.reader == nil {
+		if err := s.open(); err != nil {
+			return err
+		}
+	}
+	if err := s.reader.Read(&s.packet); err != nil {
+		return err
+	}
+	if clock := s.im.wrongClocks[s.packet.Dst]; clock != nil {
+		clock.Correct(&s.packet)
+		s.file.hasWrongLine = true
+	}
+	return nil
+}
+
+// close frees the file and its buffers.
+func (s *source) close() {
+	if s.reader == nil {
+		return
+	}
+	s.file.FrameNotes = s.reader.Notes()
+	if s.im.unusedTimes == "" {
+		s.im.unusedTimes = s.reader.UnusedTimestamps()
+	}
+	s.reader.Close()
+	s.raw.Close()
+	*s = source{}
+}
+
+// compare orders sources by their turn. At equal times, the lower line is first, and then the earlier file.
+func (s *source) compare(o *source) int {
+	return cmp.Or(cmp.Compare(s.due, o.due), cmp.Compare(s.file.line, o.file.line), cmp.Compare(s.file.span.from, o.file.span.from))
+}
+
+// readPackets calls each for every datagram of a capture file.
+func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile.Packet)) error {
+	s := source{im: im, file: f}
+	defer s.close()
+	for {
+		if err := s.read(ctx); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		each(&s.packet)
+	}
+}
+
+// importCaptures is the second pass. It merges capture files by time, and opens each only for its own span.
+func (im *importer) importCaptures(ctx context.Context, files []*file, streams *streams) error {
+	c := captureReader{im: im, streams: streams, out: merge.Packet{Origin: new(merge.Origin)}}
+	var queue []*source
+	for _, f := range files {
+		s := &source{im: im, file: f, due: f.span.from}
+		defer s.close()
+		queue = append(queue, s)
+	}
+	slices.SortStableFunc(queue, (*source).compare)
+	for len(queue) > 0 {
+		s := queue[0]
+		if s.flow != nil {
+			im.sorter.push(&s.packet, s.flow)
+			if err := c.release(sortWindow - 1); err != nil {
+				return err
+			}
+		}
+		if err := s.read(ctx); err != nil {
+			c.reportEnd(ctx, s.file, err)
+			s.close()
+			queue = queue[1:]
+			continue
+		}
+		s.flow = c.streamOf(&s.packet)
+		// A time after the end of the file is wrong, and must not hold back what follows.
+		if s.flow != nil && s.packet.Stamp <= s.file.span.to {
+			s.due = s.packet.Stamp
+		}
+		for i := 1; i < len(queue) && queue[i].compare(s) < 0; i++ {
+			queue[i-1], queue[i] = queue[i], s
+		}
+	}
+	if err := c.release(0); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+// reportEnd reports why a file could not be read to its end in either pass.
+func (c *captureReader) reportEnd(ctx context.Context, f *file, err error) {
+	if err == io.EOF {
+		err = f.damage
+	}
+	report := &c.im.report
+	bad, isBad := errors.AsType[*capfile.FormatError](err)
+	switch {
+	case err == nil, ctx.Err() != nil:
+	case !isBad:
+		report.faultf(f.Name, "%v; the rest of the file may not be imported", causeOf(err))
+	case c.streams.readsWrongLines: // The damage was reported with the other lines.
+	case f.interrupted && (bad.Err == capfile.ErrTruncated || bad.Err == capfile.ErrCompressed):
+		report.notef("%s was interrupted inside a record, at byte %d", f.Name, bad.Pos)
+	default:
+		problem := strings.TrimSuffix(bad.Err.Error()+": "+bad.Detail, ": ")
+		report.faultAt(f, Fault{Position: bad.Pos, Frame: bad.Frame}, problem+"; nothing after this byte is imported")
+	}
+}
