@@ -102,8 +102,8 @@ func (im *importer) addFolder(path, parent string) error {
 	if leadsUp || im.folders[resolved] {
 		return nil
 	}
-	im.folders[resolved] = true
 	entries, err := os.ReadDir(path) // It also returns the entries before an error.
+	im.folders[resolved] = err == nil
 	for _, entry := range entries {
 		im.addPath(filepath.Join(path, entry.Name()), resolved)
 	}
