@@ -16,18 +16,20 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/calendar"
 )
 
 // Channels are the channels of one node. They write to one archive.
 type Channels []*Channel
 
 // Run runs all channels until each has ended; see Channel.Run. A channel that
-// fails does not stop the others.
-func (cs Channels) Run(ctx context.Context, archive *store.Archive, log *slog.Logger) error {
+// fails does not stop the others. For source, see calendar.StoreForCapture.
+func (cs Channels) Run(ctx context.Context, archive *store.Archive, source string, log *slog.Logger) error {
 	errs := make([]error, len(cs))
 	var running sync.WaitGroup
-	calendars := store.Calendars{}
+	calendars := map[string]hours.Calendar{}
 	for i, c := range cs {
 		calendars[c.Name()] = c.cfg.Calendar
 		running.Go(func() {
@@ -37,7 +39,7 @@ func (cs Channels) Run(ctx context.Context, archive *store.Archive, log *slog.Lo
 			}
 		})
 	}
-	if err := calendars.Store(archive); err != nil {
+	if err := calendar.StoreForCapture(archive, calendars, source); err != nil {
 		log.Warn("the trading hours may not be stored, so verify needs --config until the next start", "err", err)
 	}
 	running.Wait()

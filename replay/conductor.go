@@ -96,6 +96,7 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 			o.lines = lines
 			c.impaired = append(c.impaired, o)
 		}
+		c.findTurn(o, &s)
 		o.venue, _ = s.newEncoder() // New has checked the feed.
 		if o.venue == nil {
 			c.heartbeat(o, s.Range.First, now) // Receivers then notice a lost first packet.
@@ -104,6 +105,19 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 		}
 	}
 	c.read(c.beginning)
+}
+
+// findTurn lets only one take of a session send at a time.
+func (c *conductor) findTurn(o *outlet, s *Stream) {
+	for i := range c.cfg.Streams {
+		switch other := &c.cfg.Streams[i]; {
+		case !s.takesTurnsWith(other):
+		case other.Begins < s.Begins:
+			o.earlier = append(o.earlier, (*c.player.windows.Load())[i])
+		case other.Begins > s.Begins:
+			o.isContinued = true
+		}
+	}
 }
 
 // beginning is the origin of a loop.

@@ -15,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/steady"
 )
 
@@ -44,6 +45,10 @@ type Stream struct {
 	// after its last one. With 0, they are all sent unless Range omits messages on that side.
 	Since, Until moldcast.Stamp
 
+	// Begins is the time of the first message if a date has selected the stream, and else 0.
+	// Such takes of a session follow each other under one name, as the venue has sent them.
+	Begins moldcast.Stamp
+
 	recordedLines int  // the lines of its capture, if it goes to their groups; else 0
 	uncorrected   bool // the recorded times are used as they are
 
@@ -53,11 +58,26 @@ type Stream struct {
 	seqAt    func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
 }
 
+// StreamOf returns the stream of a span under its own session name.
+func StreamOf(part span.Span) Stream {
+	s := Stream{Session: part.View.Ref().Session, View: part.View, Range: part.Held()}
+	s.Since, s.Until = part.Bounds()
+	if part.HasDay() {
+		s.Begins = moldcast.StampOf(part.Frame().First)
+	}
+	return s
+}
+
+// takesTurnsWith reports whether two streams are parts of one session; see Begins.
+func (s *Stream) takesTurnsWith(o *Stream) bool {
+	return min(s.Begins, o.Begins) > 0 && s.Session == o.Session && s.View.Ref().Channel == o.View.Ref().Channel
+}
+
 // bind makes s read its View.
 func (s *Stream) bind() {
 	v := s.View
-	if s.Until == 0 && s.Range.Next >= v.Extent().Next && v.Info().State == store.Live {
-		s.Until = moldcast.StampOf(time.Now()) // Later control packets follow messages that are not in Range.
+	if s.Range.Next >= v.Extent().Next && v.Info().State == store.Live {
+		s.Until = moldcast.MinNonZero(s.Until, moldcast.StampOf(time.Now())) // Later control packets follow messages that are not in Range.
 	}
 	s.open = func(from moldcast.Seq) (steady.Cursor, error) {
 		// Another process may have filled the hole that the replay waits for.

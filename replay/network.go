@@ -20,7 +20,7 @@ func CheckNames(streams []Stream) error {
 		for _, b := range streams[i+1:] {
 			shared := slices.IndexFunc(a.Lines, func(l netip.AddrPort) bool { return slices.Contains(b.Lines, l) })
 			switch {
-			case a.Session != b.Session:
+			case a.Session != b.Session, a.takesTurnsWith(&b):
 			case a.Native() && b.Native() && (a.View.Ref().Channel == b.View.Ref().Channel || isRaw(a.View) || isRaw(b.View)):
 				// The venue has sent these takes to one group too, and raw datagrams have no name.
 			case shared >= 0:

@@ -31,6 +31,9 @@ type outlet struct {
 	ending      bool // End of Session waits for delayed packets
 	endSeq      moldcast.Seq
 	recordedEnd moldcast.Seq // A native stream sends no other end than the venue's.
+
+	earlier     []*RetransmitWindow // of the takes that must end before this one sends heartbeats
+	isContinued bool                // a later take ends the session
 	lingerEnd   moldcast.Instant
 	lastPacket  []byte         // see revealLostTail
 	lastRange   moldcast.Range // of lastPacket
@@ -115,8 +118,9 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 		}
 	}
 	var linger time.Duration
-	if emitControl := c.makeControl(o, seq, moldcast.EndCount); len(emitControl) > 0 && (o.venue == nil || seq == o.recordedEnd) {
-		if err := c.retry(o, func() error { return c.sendControl(o, emitControl) }); err != nil {
+	sendsEnd := o.venue == nil && !o.isContinued || seq == o.recordedEnd
+	if control := c.makeControl(o, seq, moldcast.EndCount); len(control) > 0 && sendsEnd {
+		if err := c.retry(o, func() error { return c.sendControl(o, control) }); err != nil {
 			return err
 		}
 		linger = c.cfg.Linger
@@ -167,8 +171,8 @@ func (c *conductor) sendRecorded(o *outlet, it *item) error {
 }
 
 // sendControl sends a packet without messages.
-func (c *conductor) sendControl(o *outlet, emitControl []byte) error {
-	c.batch = append(c.batch[:0], emitControl)
+func (c *conductor) sendControl(o *outlet, control []byte) error {
+	c.batch = append(c.batch[:0], control)
 	if o.lines != nil {
 		return o.lines.emitControl(c.batch)
 	}
@@ -184,6 +188,9 @@ func (c *conductor) heartbeat(o *outlet, seq moldcast.Seq, now moldcast.Instant)
 		seq, count = o.endSeq, moldcast.EndCount
 	}
 	o.lastSent = now
+	if slices.ContainsFunc(o.earlier, func(w *RetransmitWindow) bool { return !w.Ended() }) {
+		return
+	}
 	if c.answersAsVenue(o) {
 		c.beatTail(o) // The feed has no End of Session to repeat.
 		return

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store/steady"
 )
@@ -116,9 +117,7 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 		if err != nil {
 			return fmt.Errorf("session %s: %w", f.Session, err)
 		}
-		place, _ := slices.BinarySearchFunc(tracks[1:], f, byTime)
-		copy(tracks, tracks[1:place+1])
-		tracks[place] = f
+		ordered.Reinsert(tracks, byTime)
 	}
 	return nil
 }

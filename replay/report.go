@@ -162,20 +162,20 @@ func (w *window) turn(t moldcast.Instant) {
 }
 
 const (
-	maxSpans  = 512
-	firstSpan = 20 // the initial timeline.shift: about 1 ms
+	maxIntervals = 512
+	firstSpan    = 20 // the initial timeline.shift: about 1 ms
 )
 
-// timeline sums the lateness in at most maxSpans spans, whose length doubles as needed.
+// timeline sums the lateness in at most maxIntervals intervals, whose length doubles as needed.
 type timeline struct {
-	origin moldcast.Instant // when the first packet was due
-	shift  int              // a span is 1<<shift ns
-	used   int
-	spans  [maxSpans]span
+	origin    moldcast.Instant // when the first packet was due
+	shift     int              // an interval is 1<<shift ns
+	used      int
+	intervals [maxIntervals]interval
 }
 
-// A span is a part of a replay's time.
-type span struct {
+// An interval is a part of a replay's time.
+type interval struct {
 	due  uint64 // packets
 	late uint64 // the sum of their lateness, in ns
 }
@@ -191,21 +191,21 @@ func (l *timeline) add(due, sent moldcast.Instant) {
 	l.extendTo(sent)
 }
 
-// extendTo returns the span that contains t, or the first one if t is earlier.
-func (l *timeline) extendTo(t moldcast.Instant) *span {
+// extendTo returns the interval that contains t, or the first one if t is earlier.
+func (l *timeline) extendTo(t moldcast.Instant) *interval {
 	d := uint64(max(t-l.origin, 0))
-	for d>>l.shift >= maxSpans {
-		for i := range maxSpans / 2 {
-			a, b := l.spans[2*i], l.spans[2*i+1]
-			l.spans[i] = span{due: a.due + b.due, late: a.late + b.late}
+	for d>>l.shift >= maxIntervals {
+		for i := range maxIntervals / 2 {
+			a, b := l.intervals[2*i], l.intervals[2*i+1]
+			l.intervals[i] = interval{due: a.due + b.due, late: a.late + b.late}
 		}
-		clear(l.spans[maxSpans/2:])
+		clear(l.intervals[maxIntervals/2:])
 		l.shift++
 		l.used = (l.used + 1) / 2
 	}
 	i := int(d >> l.shift)
 	l.used = max(l.used, i+1)
-	return &l.spans[i]
+	return &l.intervals[i]
 }
 
 // drift computes Report.Drift.
@@ -214,13 +214,13 @@ func (l *timeline) drift() float64 {
 		return 0
 	}
 	tenth := (l.used + 9) / 10
-	return meanLateness(l.spans[l.used-tenth:l.used]) - meanLateness(l.spans[:tenth])
+	return meanLateness(l.intervals[l.used-tenth:l.used]) - meanLateness(l.intervals[:tenth])
 }
 
 // meanLateness is in seconds.
-func meanLateness(spans []span) float64 {
+func meanLateness(intervals []interval) float64 {
 	var seconds, packets float64
-	for _, s := range spans {
+	for _, s := range intervals {
 		seconds += float64(s.late) / 1e9
 		packets += float64(s.due)
 	}

@@ -43,7 +43,7 @@ func TestTimelineIsBoundedAndCountsEveryPacket(t *testing.T) {
 		due := moldcast.Instant(rapid.Int64Range(1, s1).Draw(t, "first"))
 		n := rapid.IntRange(1, 300).Draw(t, "packets")
 		origin, last := due, due
-		var want span
+		var want interval
 		for range n {
 			late := rapid.SampledFrom([]int64{0, 5, 70 * us, 3 * ms}).Draw(t, "late")
 			l.add(due, due+moldcast.Instant(late))
@@ -52,13 +52,13 @@ func TestTimelineIsBoundedAndCountsEveryPacket(t *testing.T) {
 			last = max(last, due+moldcast.Instant(late))
 			due += moldcast.Instant(rapid.SampledFrom([]int64{0, us, ms, 20 * ms, 3600 * s1}).Draw(t, "gap"))
 		}
-		var got span
-		for _, s := range l.spans[:l.used] {
+		var got interval
+		for _, s := range l.intervals[:l.used] {
 			got.due += s.due
 			got.late += s.late
 		}
 		if got != want || l.used != int((last-origin)>>l.shift)+1 {
-			t.Fatalf("%d spans of 2^%d ns for %d ns hold %+v, want %+v", l.used, l.shift, last-origin, got, want)
+			t.Fatalf("%d intervals of 2^%d ns for %d ns hold %+v, want %+v", l.used, l.shift, last-origin, got, want)
 		}
 	})
 }

@@ -90,7 +90,7 @@ func checkShared(a, b Stream) error {
 	switch {
 	case a.sentFeed() != b.sentFeed() || looksAlike:
 		return fmt.Errorf("one server cannot answer for both %v and %v; give each channel its own in the file of --config", a.View.Ref(), b.View.Ref())
-	case sameName && !a.Native():
+	case sameName && !a.Native() && !a.takesTurnsWith(&b):
 		return fmt.Errorf("%v and %v would both be session %s at the request server; give each its own name with --as-session, or its own server with --config",
 			a.View.Ref(), b.View.Ref(), a.Session)
 	}

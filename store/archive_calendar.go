@@ -8,86 +8,95 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/index"
 )
 
-// Calendars are the trading hours of channels, by their names without a unit.
+// Hours are the calendars that a user has configured.
+type Hours struct {
+	Channels map[string]hours.Calendar // of a configuration file, by their names without a unit
+	Default  hours.Calendar            // of the other channels
+}
+
+// Of returns the configured calendar of a channel.
+func (h Hours) Of(channel string) hours.Calendar {
+	if c, isListed := h.Channels[channel]; isListed {
+		return c
+	}
+	return h.Default
+}
+
+// Calendars give each channel its dates and trading hours. Channels are named without a unit.
 //
-// The audit log stores them. So they also exist for a channel that has never received a
-// packet, they reach the bucket and the auditor, and each change has its time.
-type Calendars map[string]hours.Calendar
+// The audit log stores the hours; see package calendar. So they also exist for a channel that has never
+// received a packet, they reach the bucket and the auditor, and each change has its time.
+type Calendars struct {
+	Now    time.Time // in the zone of the dates without hours
+	Given  Hours
+	Stored map[string][]hours.Change
+}
 
-// ReadCalendars returns the newest calendar of each channel that has ever had one.
-func ReadCalendars(a *Archive) (Calendars, error) {
-	entries, _, err := a.backend.AuditLog(history.WithoutRecordings)
-	entries = slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return e.Event != history.AuditHours })
-	slices.SortStableFunc(entries, func(a, b AuditEntry) int { return a.Time.Compare(b.Time) }) // A bucket has several logs.
-	stored := Calendars{}
+// ReadCalendars reads the stored hours, and adds those of Options.Hours. For the scope
+// Indexed, its cost does not grow with the audit log.
+func ReadCalendars(a *Archive, now time.Time, scope Scope) (Calendars, error) {
+	cs := Calendars{Now: now, Given: a.opts.Hours, Stored: map[string][]hours.Change{}}
+	entries, err := hoursEntries(a, scope)
 	for _, e := range entries {
-		stored[e.Channel] = decodeCalendar(e.Calendar)
+		c := hours.Change{First: e.FirstDate, Last: e.LastDate, Stored: e.Time, Archive: e.Log, Source: e.Name}
+		_ = json.Unmarshal(e.Calendar, &c.Calendar) // A form of a later version counts as no hours.
+		if e.Event == history.AuditHoursCorrected {
+			c.Correction = e.Reason
+		}
+		cs.Add(e.Channel, c)
 	}
-	return stored, err
+	return cs, err
 }
 
-func decodeCalendar(encoded json.RawMessage) (c hours.Calendar) {
-	_ = json.Unmarshal(encoded, &c) // A form of a later version counts as no hours.
-	return c
+func hoursEntries(a *Archive, scope Scope) ([]AuditEntry, error) {
+	if scope == Indexed {
+		if entries, ok := indexedEntries(a, func(x *index.Index) []int64 { return x.Hours }); ok {
+			return entries, nil
+		}
+	}
+	entries, _, err := a.backend.AuditLog(history.WithoutRecordings)
+	entries = slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !e.Event.ChangesHours() })
+	if a.local == nil { // A bucket has several logs.
+		slices.SortStableFunc(entries, func(a, b AuditEntry) int { return a.Time.Compare(b.Time) })
+	}
+	return entries, err
 }
 
-// calendarsFor is ReadCalendars. For the scope Indexed, its cost does not grow with the audit log.
-func calendarsFor(a *Archive, scope Scope) (Calendars, error) {
-	if scope > Indexed || a.local == nil {
-		return ReadCalendars(a)
-	}
-	x, err := a.catalogue.index(a.local.disk)
-	if err != nil {
-		return ReadCalendars(a) // That reports the reason.
-	}
-	stored := Calendars{}
-	for channel, encoded := range x.Calendars {
-		stored[channel] = decodeCalendar(encoded)
-	}
-	return stored, nil
+// Add adds a change in memory; see hours.History.Add.
+func (cs Calendars) Add(channel string, c hours.Change) {
+	h := cs.Of(channel)
+	h.Add(c)
+	cs.Stored[channel] = h.Changes
 }
 
-// Store records the calendars that have changed. One without hours removes those of its channel.
-func (cs Calendars) Store(a *Archive) error {
-	stored, err := ReadCalendars(a)
-	if err != nil {
-		return err
-	}
-	for _, channel := range slices.Sorted(maps.Keys(cs)) {
-		c := cs[channel]
-		encoded, _ := json.Marshal(c) // All fields can be encoded.
-		old, _ := json.Marshal(stored[channel])
-		if string(encoded) == string(old) {
-			continue
-		}
-		reason := channel + ": " + cmp.Or(c.Week.String(), "none")
-		if err := a.Audit(AuditEntry{Event: history.AuditHours, Channel: channel, Calendar: encoded, Reason: reason}); err != nil {
-			return err
-		}
-	}
-	return nil
+// Of returns the history of a channel.
+func (cs Calendars) Of(channel string) hours.History {
+	return hours.History{Changes: cs.Stored[channel], Given: cs.Given.Of(channel), Zone: cs.Now.Location()}
 }
 
-// Yesterday returns the last day before today on which a channel has traded, or "". The channel "" means any.
-// A channel without a calendar has traded if one of the recordings began then. Days are those of the zone of now.
-func (cs Calendars) Yesterday(now time.Time, channel string, recordings []Info) (date string) {
-	today := now.Format(time.DateOnly)
-	for _, i := range recordings {
-		if i.Earliest == nil || cs[i.BaseChannel()].IsSet() {
-			continue
-		}
-		if began := dayIn(now.Location(), *i.Earliest); began < today {
-			date = max(date, began)
-		}
+// Channels returns the stored or configured channels in order. A name selects one of them, also by a unit. "" selects all.
+func (cs Calendars) Channels(name string) []string {
+	all := slices.AppendSeq(slices.Collect(maps.Keys(cs.Stored)), maps.Keys(cs.Given.Channels))
+	slices.Sort(all)
+	return slices.DeleteFunc(slices.Compact(all), func(channel string) bool {
+		return !strings.HasPrefix(cmp.Or(name, channel)+".", channel+".")
+	})
+}
+
+// Today returns the date of Now.
+func (cs Calendars) Today() string { return cs.Now.Format(time.DateOnly) }
+
+// OnlyDateOf returns the date of a recording that is known to begin and end on one, or else "".
+func (cs Calendars) OnlyDateOf(i Info) string {
+	day := cs.Of(i.BaseChannel()).DayAt(moldcast.TimeOrZero(i.Earliest))
+	if i.Earliest == nil || !day.Has(*i.Latest) {
+		return ""
 	}
-	for name, c := range cs {
-		if channel == "" || strings.HasPrefix(channel+".", name+".") {
-			date = max(date, c.DayBefore(now))
-		}
-	}
-	return date
+	return day.Date
 }

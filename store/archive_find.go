@@ -27,7 +27,7 @@ func (a *Archive) Find(name string) (Ref, error) {
 
 // matching returns the recordings that a name may mean. It lists no directory of a channel.
 func (a *Archive) matching(name string) ([]Ref, error) {
-	channel, session := splitName(name)
+	channel, session := SplitName(name)
 	r, isValid := disk.ParseSession(cmp.Or(channel, "any"), session)
 	if !isValid {
 		return nil, nil

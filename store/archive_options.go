@@ -26,6 +26,9 @@ type Options struct {
 	Clock func() time.Time // wall clock for seals, retention and the audit log
 	Node  string           // name of this machine in seals and in the audit log
 
+	// Hours apply to the dates for which the archive has stored none.
+	Hours Hours
+
 	// Sync is the time between two syncs of the journal. With a very small
 	// value the journal is synced as often as the disk allows.
 	Sync time.Duration

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/index"
 )
 
 // MaxSchema is the largest size of a schema, in bytes.
@@ -82,7 +83,7 @@ var errSchemaLost = errors.New(disk.AuditFile + " has damaged lines, which may h
 // schemaEntries returns the entries with a schema, the oldest first. With an intact index,
 // its cost does not grow with the audit log.
 func schemaEntries(a *Archive) ([]AuditEntry, error) {
-	if entries, ok := indexedSchemaEntries(a); ok {
+	if entries, ok := indexedEntries(a, func(x *index.Index) []int64 { return x.Schemas }); ok {
 		return entries, nil
 	}
 	entries, breaks, err := a.backend.AuditLog(history.WithoutRecordings)
@@ -93,7 +94,8 @@ func schemaEntries(a *Archive) ([]AuditEntry, error) {
 	return entries, err
 }
 
-func indexedSchemaEntries(a *Archive) (entries []AuditEntry, ok bool) {
+// indexedEntries reads the lines of the audit log that the index lists. It is false if that may not find all.
+func indexedEntries(a *Archive, offsets func(*index.Index) []int64) (entries []AuditEntry, ok bool) {
 	if a.local == nil {
 		return nil, false
 	}
@@ -101,7 +103,7 @@ func indexedSchemaEntries(a *Archive) (entries []AuditEntry, ok bool) {
 	if err != nil {
 		return nil, false
 	}
-	err = history.ReadLines(a.local.disk, x.Schemas, func(e AuditEntry, _ int64) { entries = append(entries, e) })
+	err = history.ReadLines(a.local.disk, offsets(x), func(e AuditEntry, _ int64) { entries = append(entries, e) })
 	return entries, err == nil && !x.HasGaps
 }
 

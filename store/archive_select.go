@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 )
 
 // A Scope says what a command needs besides the recordings that a name means. Each scope includes those before it.
@@ -37,12 +38,39 @@ type Selection struct {
 	Refs []Ref // each one once
 	Days []Day // one for each name that is a date or "yesterday"
 
-	// Dates says to which day of a recording a time of day refers. Without an entry, such a
-	// time means its first occurrence in the recording.
-	Dates map[Ref]string
+	// Dates has the dates that have selected a recording, in order. One without an entry is selected whole.
+	// Package span finds the messages of these dates.
+	Dates map[Ref][]string
+
+	Calendars Calendars
 
 	// Shadowed has the names that mean a time, although a session has that name too.
 	Shadowed []string
+}
+
+// DaysOf returns the selected days of a recording. One that is selected whole has a single zero Day.
+func (s Selection) DaysOf(i Info) []hours.Day {
+	dates := s.Dates[i.Ref()]
+	days := make([]hours.Day, max(1, len(dates)))
+	for n, date := range dates {
+		days[n] = s.Calendars.Of(i.BaseChannel()).Day(date)
+	}
+	return days
+}
+
+// MayGrow reports whether a process still records something that the names mean. A day may also gain takes and channels.
+func (s Selection) MayGrow(a *Archive) bool {
+	const delay = 10 * time.Second // of the last messages of a day, if they are repaired
+	isGrowing := func(i Info) bool { return i.State == Live || i.Awaited > 0 }
+	for _, day := range s.Days {
+		isRunning := func(d dated) bool {
+			return isGrowing(d.Info) && s.Calendars.Now.Sub(d.history.Day(day.Date).End) < delay
+		}
+		if slices.ContainsFunc(day.infos, isRunning) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(s.Refs, func(ref Ref) bool { return s.Dates[ref] == nil && isGrowing(a.Loaded(ref).Info()) })
 }
 
 // A Day is the day that a name has selected.
@@ -50,10 +78,11 @@ type Day struct {
 	Date    string // YYYY-MM-DD
 	Channel string // empty for all channels
 
-	word    string // the date or "yesterday"
+	HasRecordings bool
+	IsOver        bool // in all channels
+
 	infos   []dated
 	archive *Archive
-	zone    *time.Location
 }
 
 // Select resolves the names that Archive.Find accepts, and the following ones. Each of
@@ -62,16 +91,21 @@ type Day struct {
 //	latest      the recording with the newest message, the latest of each other unit
 //	            of its channel, and the live recordings if it is live too
 //	2026-12-23  the recordings of that day; see Scope
-//	yesterday   those of the last day before today on which a channel has traded; see Calendars.Yesterday
+//	yesterday   those of the last day before today on which a channel has traded
 //
 // A session with such a name needs its take, as in "latest@1". CHANNEL alone selects its
 // only recording, unless a session has that name. Below the scope WithCopies, a line copy
 // is selected only if its own channel is named.
 //
-// Days are those of the time zone of now. Errors wrap ErrNotFound or ErrAmbiguous.
+// Each channel has its own days; see hours.History. Without hours, they are those of the zone of now.
+// The recordings of a day are in the order of their channels and times. Errors wrap ErrNotFound or ErrAmbiguous.
 // After ErrNotFound, Selection.Days still has a day without recordings.
 func Select(a *Archive, now time.Time, scope Scope, names ...string) (Selection, error) {
-	s := &selector{archive: a, now: now, scope: scope, result: Selection{Dates: map[Ref]string{}}}
+	calendars, err := ReadCalendars(a, now, scope)
+	if err != nil && slices.ContainsFunc(names, MeansTime) {
+		return Selection{}, err
+	}
+	s := &selector{archive: a, scope: scope, calendars: calendars, result: Selection{Dates: map[Ref][]string{}, Calendars: calendars}}
 	for _, name := range names {
 		resolve := s.byName
 		if MeansTime(name) {
@@ -86,21 +120,21 @@ func Select(a *Archive, now time.Time, scope Scope, names ...string) (Selection,
 
 // MeansTime reports whether a name selects recordings by their time, as "itch/latest" does.
 func MeansTime(name string) bool {
-	_, word := splitName(name)
+	_, word := SplitName(name)
 	return word == "latest" || word == "yesterday" || DateIn(name) != ""
 }
 
 // DateIn returns the date in a name such as "itch/2026-12-23", or "".
 func DateIn(name string) string {
-	_, word := splitName(name)
+	_, word := SplitName(name)
 	if _, err := time.Parse(time.DateOnly, word); err != nil {
 		return ""
 	}
 	return word
 }
 
-// splitName returns the channel of a name, or "", and the rest.
-func splitName(name string) (channel, word string) {
+// SplitName returns the channel of a name, or "", and the rest.
+func SplitName(name string) (channel, word string) {
 	if i := strings.IndexByte(name, '/'); i > 0 {
 		return name[:i], name[i+1:]
 	}
@@ -110,17 +144,28 @@ func splitName(name string) (channel, word string) {
 // A selector is one call of Select.
 type selector struct {
 	archive *Archive
-	now     time.Time
 	scope   Scope
 	result  Selection
 
 	calendars Calendars
 }
 
+// add selects a whole recording.
 func (s *selector) add(ref Ref) {
+	delete(s.result.Dates, ref)
 	if !slices.Contains(s.result.Refs, ref) {
 		s.result.Refs = append(s.result.Refs, ref)
 	}
+}
+
+// addDate selects a date of a recording, unless all of it is selected.
+func (s *selector) addDate(ref Ref, date string) {
+	dates := s.result.Dates[ref]
+	if dates == nil && slices.Contains(s.result.Refs, ref) {
+		return
+	}
+	s.add(ref)
+	s.result.Dates[ref] = slices.Compact(slices.Sorted(slices.Values(append(dates, date))))
 }
 
 func (s *selector) byName(name string) error {
@@ -186,12 +231,7 @@ func isAside(i Info, channel string) bool { return i.IsVoid() || i.LineCopy && i
 
 func (s *selector) byTime(name string) error {
 	shadowed, _ := s.archive.matching(name) // The next step reports an error.
-	channel, word := splitName(name)
-	calendars, err := calendarsFor(s.archive, s.scope)
-	if err != nil {
-		return err
-	}
-	s.calendars = calendars
+	channel, word := SplitName(name)
 	infos, err := s.ofChannel(channel, word)
 	if err != nil {
 		return err
@@ -199,11 +239,11 @@ func (s *selector) byTime(name string) error {
 	var selected []dated
 	if word == "latest" {
 		selected = s.addCopies(latestOf(mainOf(infos, channel)), s.inScope(infos))
+		for _, info := range selected {
+			s.add(info.Ref())
+		}
 	} else {
-		selected = s.ofDay(Day{Channel: channel, word: word, infos: infos, archive: s.archive, zone: s.now.Location()})
-	}
-	for _, info := range selected {
-		s.add(info.Ref())
+		selected = s.addDay(Day{Date: word, Channel: channel, infos: infos, archive: s.archive})
 	}
 	if len(shadowed) > 0 {
 		s.result.Shadowed = append(s.result.Shadowed, name)
@@ -213,7 +253,7 @@ func (s *selector) byTime(name string) error {
 		return nil
 	case len(shadowed) > 0:
 		return fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", ErrNotFound, name)
-	case word == "yesterday" && len(s.calendars) == 0:
+	case word == "yesterday" && len(s.calendars.Stored) == 0:
 		return fmt.Errorf("%w, and none began before today", s.archive.notFound(name))
 	}
 	return s.archive.notFound(name)
@@ -223,6 +263,7 @@ func (s *selector) byTime(name string) error {
 type dated struct {
 	Info
 	first, last string
+	history     hours.History // of its channel
 }
 
 func (d dated) hasTimes() bool { return d.first != "" }
@@ -233,13 +274,6 @@ func (d dated) reaches(first, last string) bool {
 }
 
 func (d dated) isIdle() bool { return d.HeadSeq <= d.FirstSeq && d.Unsequenced+d.PrunedMessages == 0 }
-
-func dayIn(zone *time.Location, t time.Time) string { return t.In(zone).Format(time.DateOnly) }
-
-// IsWithinOneDay reports whether a recording is known to begin and end on one day.
-func IsWithinOneDay(i Info, zone *time.Location) bool {
-	return i.Earliest != nil && dayIn(zone, *i.Earliest) == dayIn(zone, *i.Latest)
-}
 
 // only returns a new list with the recordings that keep accepts.
 func only(infos []dated, keep func(dated) bool) []dated {
@@ -267,23 +301,29 @@ func (s *selector) ofChannel(channel, word string) ([]dated, error) {
 // aroundYesterday describes the recordings from the last trading day on.
 func (s *selector) aroundYesterday(channel string) ([]Info, error) {
 	yesterday := s.yesterday()
-	_, end := s.boundsOf(yesterday)
-	newest, err := s.archive.newest(channel, end)
+	begin, end := s.boundsOf(yesterday)
+	newest, err := around(s.archive, channel, begin, end)
 	if err != nil {
 		return nil, err
 	}
 	date := s.lastTradingDay(channel, mainOf(s.dated(newest, channel, "yesterday"), channel))
-	begin, _ := s.boundsOf(cmp.Or(date, yesterday))
+	begin, _ = s.boundsOf(cmp.Or(date, yesterday))
 	return around(s.archive, channel, begin, end)
 }
 
-func (s *selector) yesterday() string { return dayIn(s.now.Location(), s.now.AddDate(0, 0, -1)) }
+func (s *selector) yesterday() string { return hours.AddDays(s.calendars.Today(), -1) }
 
-// boundsOf returns the first and the last moment of a day.
+// boundsOf returns the first and the last moment of a date in any channel.
 func (s *selector) boundsOf(date string) (begin, end moldcast.Stamp) {
-	day, _ := time.ParseInLocation(time.DateOnly, date, s.now.Location()) // The caller has checked the date.
+	const unlisted = ""
 	epoch := time.Unix(0, 0)
-	return moldcast.Stamp(day.Sub(epoch)), moldcast.Stamp(day.AddDate(0, 0, 1).Add(-1).Sub(epoch))
+	begin = Forever
+	for _, channel := range append(s.calendars.Channels(""), unlisted) {
+		day := s.calendars.Of(channel).Day(date)
+		begin = min(begin, moldcast.Stamp(day.Begin.Sub(epoch)))
+		end = max(end, moldcast.Stamp(day.End.Add(-1).Sub(epoch)))
+	}
+	return begin, end
 }
 
 // dated returns the recordings of a channel, or all for "". Their FirstTime and LastTime
@@ -291,13 +331,13 @@ func (s *selector) boundsOf(date string) (begin, end moldcast.Stamp) {
 func (s *selector) dated(all []Info, channel, word string) []dated {
 	infos := make([]dated, len(all))
 	for i, info := range all {
-		d := dated{Info: info}
+		d := dated{Info: info, history: s.calendars.Of(info.BaseChannel())}
 		if word != "latest" {
 			d.FirstTime, d.LastTime = d.Earliest, d.Latest
 		}
 		if d.FirstTime != nil {
-			d.first = dayIn(s.now.Location(), *d.FirstTime)
-			d.last = max(d.first, dayIn(s.now.Location(), *d.LastTime))
+			d.first = d.history.DayAt(*d.FirstTime).Date
+			d.last = max(d.first, d.history.DayAt(*d.LastTime).Date)
 		}
 		infos[i] = d
 	}
@@ -312,7 +352,8 @@ func mainOf(infos []dated, channel string) []dated {
 		main = busy
 	}
 	slices.SortStableFunc(main, func(a, b dated) int {
-		return cmp.Or(cmp.Compare(a.BaseChannel(), b.BaseChannel()), cmp.Compare(a.Unit, b.Unit))
+		byTime := a.FirstTime.Compare(*b.FirstTime)
+		return cmp.Or(cmp.Compare(a.BaseChannel(), b.BaseChannel()), cmp.Compare(a.Unit, b.Unit), byTime)
 	})
 	return main
 }
@@ -350,28 +391,28 @@ func (d dated) isCopyOf(o dated) bool {
 	return overlaps && !o.LineCopy && o.In(d.BaseChannel())
 }
 
-// ofDay finds the date of a day, and returns its recordings.
-func (s *selector) ofDay(day Day) []dated {
+// addDay replaces "yesterday" by its date. It selects and returns the recordings of the day.
+func (s *selector) addDay(day Day) []dated {
 	main := mainOf(day.infos, day.Channel)
-	day.Date = day.word
-	lossUntil := day.word
-	if day.word == "yesterday" {
+	lossUntil := day.Date
+	if day.Date == "yesterday" {
 		lossUntil = s.yesterday() // The true one may have lost all its messages.
 		day.Date = s.lastTradingDay(day.Channel, main)
 	}
-	s.result.Days = append(s.result.Days, day)
 	infos := s.inScope(day.infos)
 	var selected []dated
 	if s.scope == Everything {
-		selected = s.reaching(infos, day.Date)
+		selected = reaching(infos, day.Date)
 	} else {
-		selected = s.addCopies(s.reaching(main, day.Date), infos)
+		selected = s.addCopies(reaching(main, day.Date), infos)
 	}
 	selected = addLosses(selected, infos, day.Date, lossUntil)
+	_, end := s.boundsOf(day.Date)
+	day.IsOver = s.calendars.Now.After(end.Time())
+	day.HasRecordings = len(selected) > 0
+	s.result.Days = append(s.result.Days, day)
 	for _, d := range selected {
-		if day.word == day.Date || d.first < day.Date {
-			s.result.Dates[d.Ref()] = day.Date
-		}
+		s.addDate(d.Ref(), day.Date)
 	}
 	return selected
 }
@@ -381,27 +422,32 @@ func (s *selector) inScope(infos []dated) []dated {
 	return only(infos, func(d dated) bool { return s.scope == Everything || !d.IsVoid() })
 }
 
-// reaching returns the recordings that have a part of a day, or of its trading hours. Those that began earlier come first.
-func (s *selector) reaching(infos []dated, date string) []dated {
-	infos = only(infos, func(d dated) bool { return d.reaches(date, date) || s.isInHours(d, date) })
-	began := only(infos, func(d dated) bool { return d.first >= date })
-	return append(only(infos, func(d dated) bool { return d.first < date }), began...)
+// reaching returns the recordings that have a part of a day, or of its trading hours. New hours may begin before their first day.
+func reaching(infos []dated, date string) []dated {
+	return only(infos, func(d dated) bool {
+		from, to, _ := d.history.On(date).Period(date) // Without hours, nothing matches.
+		return d.reaches(date, date) || d.Overlaps(from, to)
+	})
 }
 
-// isInHours reports whether a recording has a part of the trading hours of a date. These may lie on
-// another day, overnight or in another time zone. A date without hours has zero times, so nothing matches.
-func (s *selector) isInHours(d dated, date string) bool {
-	from, to, _ := s.calendars[d.BaseChannel()].Period(date)
-	return d.hasTimes() && d.FirstTime.Before(to) && !d.LastTime.Before(from)
-}
-
-// lastTradingDay returns the date that "yesterday" means, or "".
-func (s *selector) lastTradingDay(channel string, main []dated) string {
-	var infos []Info
-	for _, d := range main {
-		infos = append(infos, d.Info)
+// lastTradingDay returns the date that "yesterday" means, or "". A channel without hours has traded when it has sent messages.
+func (s *selector) lastTradingDay(channel string, main []dated) (date string) {
+	const evening = 6 * time.Hour // In another zone, the end of a Friday must not count as a Saturday.
+	today, yesterday := s.calendars.Today(), s.yesterday()
+	for _, name := range s.calendars.Channels(channel) {
+		date = max(date, s.calendars.Of(name).TradingDayBefore(today))
 	}
-	return s.calendars.Yesterday(s.now, channel, infos)
+	for _, d := range main {
+		switch {
+		case d.history.On(yesterday).IsSet():
+			date = max(date, d.history.TradingDayBefore(today))
+		case d.reaches(yesterday, yesterday):
+			date = yesterday
+		case d.last < yesterday:
+			date = max(date, d.first, d.history.DayAt(d.LastTime.Add(-evening)).Date)
+		}
+	}
+	return date
 }
 
 // addLosses adds the recordings that may have lost a part of some days, although no message shows that.
@@ -465,16 +511,6 @@ func (day Day) isSkippedBy(d dated) bool {
 		return false
 	}
 	v := day.archive.Loaded(d.Ref())
-	for f := range v.Files() {
-		counts, err := f.Traffic()
-		if err != nil {
-			return false
-		}
-		for _, second := range counts.Seconds {
-			if dayIn(day.zone, time.Unix(second.Unix, 0)) == day.Date {
-				return false
-			}
-		}
-	}
-	return true
+	seqs, err := SeqsOfDay(v, d.history.Day(day.Date))
+	return err == nil && moldcast.CountIn(v.Coverage(), seqs) == 0
 }

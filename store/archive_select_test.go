@@ -161,12 +161,12 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 
 	// Heartbeats do not move "yesterday", but their loss is added to it.
 	stray := begin("STRAY")
-	heartbeat(stray, 1, moldcast.StampOf(now))
-	heartbeat(stray, 3, moldcast.StampOf(now))
+	heartbeat(stray, 1, moldcast.StampOf(now.AddDate(0, 0, 1)))
+	heartbeat(stray, 3, moldcast.StampOf(now.AddDate(0, 0, 1)))
 	Check(stray.Close())
 	Check(a.Flush(t.Context()))
-	selection := sorted(Must(store.Select(a, now.AddDate(0, 0, 1), store.WholeDay, "yesterday")))
-	wantSelected(t, "a day later", selection, "[c/ACCEPTED c/ALLLOST c/DROP c/HEADLOST c/LOSS c/MESSAGE c/STRAY c/UNSEQ]")
+	selection := sorted(Must(store.Select(a, now.AddDate(0, 0, 2), store.WholeDay, "yesterday")))
+	wantSelected(t, "two days later", selection, "[c/HEADLOST c/STRAY]")
 }
 
 // A backup beside a capture lacks the journal.

@@ -25,6 +25,9 @@
 //	   │      snapshot    stores the state of an application.
 //	   │      cache       keeps results that can be computed again.
 //	   ▼
+//	   │      span        turns names and times into ranges of messages.
+//	   │      calendar    stores the trading hours of each date.
+//	   ▼
 //	archive   store       writes and reads recordings, and is the Backend of a directory.
 //	   ▼
 //	middle    index       finds recordings by name and time, and may be deleted.

@@ -103,6 +103,11 @@ func (i Info) BaseChannel() string {
 // In reports whether the recording is of a channel, or of one of its units or lines.
 func (i Info) In(channel string) bool { return i.Channel == channel || i.BaseChannel() == channel }
 
+// Overlaps reports whether the recording reaches into the period [from, to), if only with a pruned or lost part.
+func (i Info) Overlaps(from, to time.Time) bool {
+	return i.Earliest != nil && i.Earliest.Before(to) && !i.Latest.Before(from)
+}
+
 // IsRaw reports whether the feed has no sequence numbers, so that a loss on the network cannot be seen.
 func (i Info) IsRaw() bool { return i.Properties().Counts == feed.CountsArrivals }
 

@@ -39,9 +39,6 @@ func Follow(c *Cursor, until FollowUntil) *Follower {
 	return &Follower{cursor: c, until: until, mayGrow: true, wasWritten: c.view.Activity().Writing}
 }
 
-// Seq is the sequence at which the next packet or hole begins.
-func (f *Follower) Seq() moldcast.Seq { return f.cursor.Seq() }
-
 // IsAtGap reports whether the last call of NextBlock has stopped at a gap.
 func (f *Follower) IsAtGap() bool { return f.isAtGap }
 
@@ -64,22 +61,33 @@ func (f *Follower) awaits(hole moldcast.Hole) bool {
 	return isUnexplained && f.mayGrow && f.wasWritten
 }
 
-// Wait pauses, and refreshes the View. It returns io.EOF if nothing more can follow.
+// Wait is Await for one Follower. It returns io.EOF if nothing more can follow.
 func (f *Follower) Wait(ctx context.Context) error {
 	if !f.mayGrow {
 		return io.EOF
 	}
-	// One more refresh follows the end, because the capture may have written after the last scan.
-	wasGrowing := f.isGrowing()
+	return Await(ctx, f)
+}
+
+// Await pauses, and refreshes the Views, which must be of one archive.
+func Await(ctx context.Context, followers ...*Follower) (err error) {
+	var views []*View
+	for _, f := range followers {
+		f.mayGrow = f.isGrowing() // One more refresh follows the end, because the capture may have written after the last scan.
+		views = append(views, f.cursor.view)
+	}
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-time.After(FollowEvery):
 	}
-	v := f.cursor.view
-	err := v.Refresh()
-	f.mayGrow = wasGrowing || f.isGrowing()
-	f.wasWritten = f.wasWritten || v.Activity().Writing
+	if len(views) > 0 {
+		err = views[0].archive.load(views, OwnFiles)
+	}
+	for _, f := range followers {
+		f.mayGrow = f.mayGrow || f.isGrowing()
+		f.wasWritten = f.wasWritten || f.cursor.view.Activity().Writing
+	}
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/steady"
 )
@@ -81,15 +82,70 @@ func FirstSince(v *View, t moldcast.Stamp) (moldcast.Seq, error) {
 	if err != nil {
 		return seq, err
 	}
+	return withHoleBefore(v, seq, t), nil
+}
+
+// withHoleBefore moves seq to the beginning of the hole before it, if that may have a message from t on.
+func withHoleBefore(v *View, seq moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 	if found, err := TimeOf(v, seq); err == nil && found <= t {
-		return seq, nil
+		return seq
 	}
 	for _, h := range slices.Backward(v.Holes()) {
 		if h.Range.Next == seq {
 			seq = h.Range.First
 		}
 	}
-	return seq, nil
+	return seq
+}
+
+// SeqsOfDay returns the messages of a day, by the times that a replay uses. Each stored message lies in
+// exactly one day. A hole at a border lies in both, unless heartbeats show its side.
+func SeqsOfDay(v *View, day hours.Day) (moldcast.Range, error) {
+	begin, err := borderAt(v, moldcast.StampOf(day.Begin))
+	if err != nil {
+		return begin, err
+	}
+	end, err := borderAt(v, moldcast.StampOf(day.End))
+	return v.Extent().Intersect(moldcast.Range{First: begin.First, Next: end.Next}), err
+}
+
+// borderAt returns where a recording passes an instant for the first time. The result has the missing messages that
+// may lie on either side, so it is usually empty. A later instant never has an earlier border.
+func borderAt(v *View, t moldcast.Stamp) (border moldcast.Range, err error) {
+	p, err := packetAt(v, 0)
+	if err == nil && p.Time < t {
+		var seq moldcast.Seq
+		seq, err = steadySeqAt(v, 0, t)
+		if err != nil {
+			return border, err
+		}
+		p, err = packetAt(v, seq)
+	}
+	border.Next = p.First
+	if err == io.EOF {
+		border.Next = v.Extent().Next
+	} else if err != nil {
+		return border, err
+	}
+	border.First = withHoleBefore(v, border.Next, t)
+	return byHeartbeats(v, border, t), nil
+}
+
+// byHeartbeats removes from a hole what heartbeats show to lie before or after t. After an error, the rest stays.
+func byHeartbeats(v *View, hole moldcast.Range, t moldcast.Stamp) moldcast.Range {
+	for c := v.Controls(hole.First); !hole.Empty(); {
+		switch m, err := c.Next(); {
+		case err != nil:
+			return hole
+		case m.Unnumbered, m.Kind == moldcast.Unsequenced:
+		case m.Stamp < t:
+			hole.First = min(max(hole.First, m.Next), hole.Next)
+		default:
+			hole.Next = min(max(hole.First, m.Next), hole.Next)
+			return hole
+		}
+	}
+	return hole
 }
 
 // SeqsOf returns the messages of the period [from, to), as --from-time and --to-time select them.
@@ -104,10 +160,10 @@ func SeqsOf(v *View, from, to moldcast.Stamp) (seqs moldcast.Range, err error) {
 
 // TimeSpan returns the recorded times of the first and the last stored message in r;
 // see TimeOf. Unlike the bounds in Info, they are not widened by an outlier.
-// It returns those bounds if the messages cannot be read. v must not be empty.
+// It returns those bounds if the messages cannot be read. They are zero if v has no packet.
 func TimeSpan(v *View, r moldcast.Range) (first, last time.Time) {
 	info := v.Info()
-	first, last = *info.FirstTime, *info.LastTime
+	first, last = moldcast.TimeOrZero(info.FirstTime), moldcast.TimeOrZero(info.LastTime)
 	lastSeq := r.First
 	for _, held := range v.Coverage() {
 		if part := held.Intersect(r); !part.Empty() {

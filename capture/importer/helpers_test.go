@@ -44,7 +44,7 @@ func tryImport(t testing.TB, dir string, cfg config, names ...string) *importer.
 	cfg.Open = func() (*store.Archive, error) {
 		return store.OpenWriter(dir, store.Options{Batch: true, Sync: time.Second})
 	}
-	cfg.Seal = func(a *store.Archive) error { return a.Seal(t.Context(), nil) }
+	cfg.Seal = func(a *store.Archive, _ []store.Ref) error { return a.Seal(t.Context(), nil) }
 	cfg.Progress = func(_, _ uint64) {}
 	cfg.Log = slog.New(slog.DiscardHandler)
 	r, err := importer.Import(t.Context(), cfg, names)

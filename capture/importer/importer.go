@@ -52,10 +52,10 @@ type Config struct {
 	ITCH     bool         // use the ITCH 5.0 timestamps, which are in New York time; implied by ITCH with a date in its name
 
 	// These are required.
-	Stdin    io.Reader                      // the file "-"
-	Open     func() (*store.Archive, error) // called only if there is something to import, so a useless file creates no archive
-	Seal     func(*store.Archive) error     // called last, if all messages are durable
-	Progress func(done, total uint64)       // in bytes read
+	Stdin    io.Reader                               // the file "-"
+	Open     func() (*store.Archive, error)          // called only if there is something to import, so a useless file creates no archive
+	Seal     func(*store.Archive, []store.Ref) error // called last with the recordings of the files, if all messages are durable
+	Progress func(done, total uint64)                // in bytes read
 	Log      *slog.Logger
 	By       string // the user, for the audit log
 }
@@ -271,12 +271,12 @@ func (im *importer) finish() (err error) {
 			im.report.add(t.result)
 		}
 	}
-	if err == nil {
-		err = im.Seal(im.archive)
-	}
 	var refs []store.Ref
 	for _, r := range im.report.Sessions {
 		refs = append(refs, r.Ref)
+	}
+	if err == nil {
+		err = im.Seal(im.archive, refs)
 	}
 	if err == nil && len(refs) > 0 {
 		err = im.archive.Prepare(refs...)

@@ -15,7 +15,7 @@ import (
 func start(t *testing.T, dir string) (next func() error) {
 	im := newImporter(Config{
 		Open: func() (*store.Archive, error) { return store.OpenWriter(dir, store.Options{Batch: true}) },
-		Seal: func(*store.Archive) error { return nil },
+		Seal: func(*store.Archive, []store.Ref) error { return nil },
 		Log:  slog.New(slog.DiscardHandler),
 	})
 	t.Cleanup(func() {

@@ -190,7 +190,7 @@ func TestAnInterruptedPipeIsStored(t *testing.T) {
 	r, err := importer.Import(ctx, config{
 		Stdin: pipe, Progress: func(_, _ uint64) {}, Log: slog.New(slog.DiscardHandler),
 		Open: func() (*store.Archive, error) { return store.OpenWriter(archiveDir(t), store.Options{Batch: true}) },
-		Seal: func(*store.Archive) error { return nil },
+		Seal: func(*store.Archive, []store.Ref) error { return nil },
 	}, []string{"-"})
 	if !errors.Is(err, context.Canceled) || !r.Interrupted || r.Messages != 99 || r.Faults != 0 {
 		t.Errorf("%v: %+v", err, r)

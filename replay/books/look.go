@@ -38,6 +38,8 @@ type Look struct {
 	Bids      []book.Level `json:"bids"`            // best first
 	Asks      []book.Level `json:"asks"`
 	Trades    []book.Trade `json:"trades"` // the last book.RecentTrades, oldest first
+
+	Levels int `json:"-"` // on both sides, whatever the depth is
 }
 
 // At returns the book after all messages up to and including a time, with at most
@@ -102,7 +104,7 @@ func (rec *Recording) look(b *book.Book, clock Clock, at moldcast.Stamp, depth i
 	look := Look{
 		Recording: rec.view.Ref().String(), Symbol: b.Symbol, Clock: clock, At: at.Time().UTC(),
 		Seq: b.Seq, Status: b.Status(), Fault: b.Fault,
-		Bids: b.Top(book.Bid, depth), Asks: b.Top(book.Ask, depth), Trades: b.Trades(),
+		Bids: b.Top(book.Bid, depth), Asks: b.Top(book.Ask, depth), Trades: b.Trades(), Levels: b.Len(),
 	}
 	if b.Seq != 0 {
 		look.Time = new(b.Time.Time().UTC())

@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // ErrNoBooks means that the messages of a recording are of another protocol.
@@ -100,15 +101,35 @@ func (rec *Recording) TimeOf(q moldcast.Seq) moldcast.Stamp {
 }
 
 // Span returns the times of the first and the last stored message.
-func (rec *Recording) Span() (first, last moldcast.Stamp) {
+func (rec *Recording) Span() (first, last moldcast.Stamp) { return rec.timesOf(rec.view.Extent()) }
+
+func (rec *Recording) timesOf(seqs moldcast.Range) (first, last moldcast.Stamp) {
 	const tail = 1000 // The very last message may not be the latest.
-	_, head := rec.view.Bounds()
+	head := moldcast.Seq(1)
+	stored := moldcast.SetOf(rec.view.Coverage())
+	for part := range stored.Parts(seqs, true) {
+		head = part.Next
+	}
 	r := rec.reader(book.New(rec.cfg), Checkpoint{Seq: head - min(head-1, tail)})
-	for _, err := r.Peek(); err == nil; _, err = r.Peek() {
+	for _, err := r.Peek(); err == nil && r.Seq() < head; _, err = r.Peek() {
 		r.Skip()
 	}
-	first = rec.TimeOf(0)
+	first = rec.TimeOf(seqs.First)
 	return first, max(first, r.Clock)
+}
+
+// FrameOf returns the times of a span of this recording by Clock.
+func (rec *Recording) FrameOf(s span.Span) span.Frame {
+	first, last := rec.timesOf(s.Whole)
+	return span.Frame{First: first.Time(), Last: last.Time(), Begin: rec.TimeOf(s.Numbers.First).Time()}
+}
+
+// EndOf returns the time for a look at the end of a span. That is 0 at the end of the recording.
+func (rec *Recording) EndOf(s span.Span) (last moldcast.Stamp) {
+	if s.HasDay() && s.Whole.Next < rec.view.Extent().Next {
+		_, last = rec.timesOf(s.Whole)
+	}
+	return last
 }
 
 // Start says where a Reader must begin. A zero field sets no limit.

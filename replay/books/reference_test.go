@@ -240,7 +240,7 @@ func importFile(t *testing.T, file string) *store.View {
 		ITCH:     filepath.Ext(file) == ".itch",
 		Session:  map[string]*moldcast.Session{".itch": &session}[filepath.Ext(file)],
 		Open:     func() (*store.Archive, error) { return store.OpenWriter(a.Dir(), store.Options{Batch: true}) },
-		Seal:     func(*store.Archive) error { return nil },
+		Seal:     func(*store.Archive, []store.Ref) error { return nil },
 		Progress: func(done, total uint64) {},
 		Log:      slog.New(slog.DiscardHandler),
 	}, []string{file})

@@ -73,7 +73,9 @@ func (d *day) outputs(cores int) (text string) {
 			sum := sha256.New()
 			cfg.File, cfg.Stdout, cfg.Format = "-", sum, format
 			cfg.Range, cfg.AllowHoles = v.Extent(), true
-			r, err := export.Table(t.Context(), rec, cfg)
+			part, _ := export.FromBooks(rec, cfg)
+			err := export.WriteTable(t.Context(), nil, part)
+			r := part.Report
 			if err != nil || r.Holes != 2 || cfg.What == export.Book && r.Rows < 1<<18 {
 				t.Fatalf("%+v, %v", r, err)
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/replay/books"
 )
 
@@ -118,6 +119,7 @@ func (b *bar) vwap() float64 { return b.turnover / (b.shares * float64(book.Doll
 type barWriter struct {
 	x          *tableExporter
 	every      int64
+	day        hours.Day // of the last trade
 	outlook    *outlook
 	unfinished map[barKey]*bar
 	trades     int
@@ -128,12 +130,14 @@ func (x *tableExporter) writeBars(ctx context.Context, rec *books.Recording) err
 	if err != nil {
 		return err
 	}
-	w := &barWriter{x: x, every: int64(cmp.Or(x.Every, time.Minute)), outlook: o, unfinished: map[barKey]*bar{}}
+	w := &barWriter{x: x, every: int64(cmp.Or(x.Every, time.Minute)), outlook: o, unfinished: x.table.bars}
 	x.onTrade = w.add
 	if err := x.visit(ctx, rec); err != nil {
 		return err
 	}
-	w.writeUpTo(math.MaxInt64)
+	if !x.table.isContinued {
+		w.writeBefore(math.MaxInt64)
+	}
 	return nil
 }
 
@@ -164,13 +168,27 @@ func (w *barWriter) add(t *trade) {
 	}
 	w.trades++
 	if w.trades%tradesPerBatch == 0 {
-		w.writeUpTo(w.outlook.earliestAfter(w.trades) - w.every)
+		w.writeBefore(w.startOf(min(t.at, moldcast.Stamp(w.outlook.earliestAfter(w.trades)))))
 	}
 }
 
+// startOf returns the start of the bar that has a time.
+func (w *barWriter) startOf(at moldcast.Stamp) int64 {
+	origin := int64(w.x.From)
+	if origin == 0 {
+		if !w.day.Has(at.Time()) {
+			w.day = w.x.History.DayAt(at.Time())
+		}
+		origin = w.day.Begin.UnixNano()
+		if w.every == int64(24*time.Hour) { // A day may have 25 hours.
+			return origin
+		}
+	}
+	return int64(at) - (int64(at)-origin)%w.every
+}
+
 func (w *barWriter) barOf(t *trade) *bar {
-	at := int64(t.at)
-	key := barKey{at - at%w.every, t.Symbol}
+	key := barKey{w.startOf(t.at), t.Symbol}
 	b := w.unfinished[key]
 	if b == nil {
 		b = &bar{open: t.Price, low: t.Price}
@@ -182,10 +200,10 @@ func (w *barWriter) barOf(t *trade) *bar {
 	return b
 }
 
-// writeUpTo writes the bars that start at or before a time, sorted by time and symbol.
-func (w *barWriter) writeUpTo(start int64) {
+// writeBefore writes the bars that start before a time, sorted by time and symbol.
+func (w *barWriter) writeBefore(start int64) {
 	keys := slices.Collect(maps.Keys(w.unfinished))
-	keys = slices.DeleteFunc(keys, func(k barKey) bool { return k.start > start })
+	keys = slices.DeleteFunc(keys, func(k barKey) bool { return k.start >= start })
 	slices.SortFunc(keys, barKey.compare)
 	for _, k := range keys {
 		b := w.unfinished[k]

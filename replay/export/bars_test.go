@@ -87,7 +87,7 @@ func TestBarsLeaveOutWhatIsBrokenLater(t *testing.T) {
 		t.Errorf("a hole in the range: %v", err)
 	}
 	cfg.From, cfg.To = at(3*time.Second), at(10*time.Second)
-	wantTable(t, rec, cfg, header+"00,A,7,7,4,4,40,6.25,2")
+	wantTable(t, rec, cfg, header+"03,A,7,7,4,4,40,6.25,2")
 	wantTable(t, rec, export.TableConfig{What: export.Bars, Range: moldcast.Range{First: 1, Next: 10}, Symbols: []string{"B"}},
 		header+"00,B,0.1,0.1,0.1,0.1,7,0.1,1")
 }

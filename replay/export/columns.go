@@ -29,6 +29,9 @@ func required(name string, cell cellType, index int) column {
 	return column{name: name, cell: cell, index: index}
 }
 
+// The channel stands before the texts of each row.
+var channelColumn = required("channel", word, -1)
+
 // optional returns a column in which 0 or the empty text is null.
 func optional(name string, cell cellType, index int) column {
 	return column{name: name, cell: cell, index: index, optional: true, presence: index}
@@ -53,12 +56,13 @@ type rows struct {
 	numbersPerRow, textsPerRow int
 }
 
-func (rs *rows) add(r row) {
+func (rs *rows) add(channel string, r row) {
 	rs.count++
 	rs.numbers = append(rs.numbers, r.numbers...)
+	rs.texts = append(rs.texts, channel)
 	rs.texts = append(rs.texts, r.texts...)
 	rs.numbersPerRow = len(r.numbers)
-	rs.textsPerRow = len(r.texts)
+	rs.textsPerRow = 1 + len(r.texts)
 }
 
 func (rs *rows) clear() { *rs = rows{numbers: rs.numbers[:0], texts: rs.texts[:0]} }
@@ -69,7 +73,7 @@ func (rs *rows) newLike() rows {
 }
 
 func (rs *rows) number(i int, c *column) int64 { return rs.numbers[i*rs.numbersPerRow+c.index] }
-func (rs *rows) text(i int, c *column) string  { return rs.texts[i*rs.textsPerRow+c.index] }
+func (rs *rows) text(i int, c *column) string  { return rs.texts[i*rs.textsPerRow+1+c.index] }
 
 func (rs *rows) double(i int, c *column) float64 {
 	return math.Float64frombits(uint64(rs.number(i, c)))

@@ -10,7 +10,7 @@ func TestNoTextOrNameIsAFormula(t *testing.T) {
 		var out strings.Builder
 		e := newCSV(&out, []column{required(name, text, 0), required("size", signed, 0)}).newEncoder()
 		var rs rows
-		rs.add(row{[]int64{-7}, []string{name}})
+		rs.add("", row{[]int64{-7}, []string{name}})
 		if err := e.encode(&rs); err != nil {
 			t.Fatal(err)
 		}

@@ -1,5 +1,5 @@
 // Package export writes a range of a recording to a file, in any format of package capfile.
-// It also writes tables from the books with [Table], and of the fields of messages with [MessageTable].
+// It also writes tables from the books, and of the fields of messages; see [WriteTable].
 package export
 
 import (
@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // Config configures an export.
@@ -26,11 +27,20 @@ type Config struct {
 	Range      moldcast.Range // It must overlap the recording, unless that has only control packets. Its parts outside are holes.
 	AllowHoles bool           // skip missing and damaged messages instead of failing
 
+	Since, Until moldcast.Stamp // bound the control packets before and after the range; see span.Span.Bounds
+
 	// Group is the destination of all packets in pcap and pcapng. The default is
 	// the group of the first line, or of a raw recording's own line, or else capfile.DefaultGroup.
 	Group netip.AddrPort
 
 	Progress func(done, total uint64) // in sequence numbers; required
+}
+
+// For returns c with the range of a span.
+func (c Config) For(s span.Span) Config {
+	c.Range = s.Seqs
+	c.Since, c.Until = s.Bounds()
+	return c
 }
 
 // Report is the result of `export --json`.

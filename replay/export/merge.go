@@ -9,19 +9,15 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
-// A Part is what Merge takes from one recording.
-type Part struct {
-	View  *store.View
-	Range moldcast.Range // as in Config
-}
-
-// Merge writes several recordings into one pcap or pcapng file, in the order of time. Each recording
+// Merge writes several spans into one pcap or pcapng file, in the order of time. Each span
 // keeps its own order. Each channel gets its own group; see assignGroups. Config.Range is not used.
-func Merge(ctx context.Context, parts []Part, cfg Config) ([]*Report, error) {
+func Merge(ctx context.Context, spans []span.Span, cfg Config) ([]*Report, error) {
 	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
 	if err != nil {
 		return nil, err
@@ -34,10 +30,9 @@ func Merge(ctx context.Context, parts []Part, cfg Config) ([]*Report, error) {
 	var sources []*source
 	var reports []*Report
 	var done, total uint64
-	for _, p := range parts {
-		cfg.Range = p.Range
-		s := &source{exporter: newExporter(p.View, cfg)}
-		total += p.Range.Len()
+	for i, part := range spans {
+		s := &source{exporter: newExporter(part.View, cfg.For(part)), index: i}
+		total += part.Seqs.Len()
 		s.Progress = func(own, _ uint64) {
 			done += own - s.done
 			s.done = own
@@ -79,8 +74,10 @@ func assignGroups(sources []*source) {
 
 // interleave always writes the earliest datagram that a source has ready.
 func interleave(w *capfile.Writer, sources []*source) error {
-	for {
-		s := slices.MinFunc(sources, func(a, b *source) int { return cmp.Compare(a.ready.stamp, b.ready.stamp) })
+	byTime := func(a, b *source) int { return cmp.Or(cmp.Compare(a.ready.stamp, b.ready.stamp), a.index-b.index) }
+	slices.SortFunc(sources, byTime)
+	for ; ; ordered.Reinsert(sources, byTime) {
+		s := sources[0]
 		if s.ready.payload == nil {
 			return w.Flush()
 		}
@@ -96,6 +93,7 @@ func interleave(w *capfile.Writer, sources []*source) error {
 // A source is an export that pauses after each datagram.
 type source struct {
 	*exporter
+	index int
 	next  func() (datagram, bool)
 	stop  func()
 	ready datagram // after the last one, it has no payload and the latest possible time

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -15,46 +16,65 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// MessageTable writes the table Messages, which needs no books. It ignores cfg.From and cfg.To.
+// FromMessages prepares the table Messages, which needs no books. It ignores cfg.From and cfg.To.
 // The error for a wrong type or symbol is an inspect.UsageError.
-func MessageTable(ctx context.Context, v *store.View, cfg TableConfig) (TableReport, error) {
-	report := newTableReport(v.Ref(), books.Arrival, cfg)
+func FromMessages(v *store.View, cfg TableConfig) (*TablePart, error) {
 	held := cfg.Range.Intersect(v.Extent())
-	messages, err := inspect.OpenRows(v, inspect.CatConfig{
-		Range: held, Symbols: cfg.Symbols, Types: []string{cfg.Type}, Schemas: cfg.Schemas, Notef: cfg.Notef,
-	})
-	if err != nil {
-		return report, err
+	selection := inspect.CatConfig{Range: held, Symbols: cfg.Symbols, Types: []string{cfg.Type}, Schemas: cfg.Schemas, Notef: cfg.Notef, Remarkf: cfg.Notef}
+	if cfg.IsOfPlant {
+		selection.Channel = v.Ref().Channel
 	}
-	noteHole := func(h moldcast.Hole) error {
-		if err := report.noteHole(h, cfg.AllowHoles, "leaves it out"); err != nil {
-			return fmt.Errorf("%v: %w", v.Ref(), err)
+	messages, err := inspect.OpenRows(v, selection)
+	if err != nil {
+		return nil, err
+	}
+	p := &TablePart{Config: cfg, ref: v.Ref(), workers: v.Archive().Workers(), Report: newTableReport(v.Ref(), books.Arrival, cfg)}
+	w := &messageWriter{part: p, held: held, messages: messages}
+	p.addColumns, p.write = w.addColumns, w.write
+	return p, nil
+}
+
+// A messageWriter writes the rows of one recording.
+type messageWriter struct {
+	part     *TablePart
+	held     moldcast.Range
+	messages *inspect.Rows
+	cells    *messageRow
+	columns  []column // one for each of messages.Columns
+}
+
+func (w *messageWriter) addColumns(s *schema) {
+	w.cells = &s.messages
+	for _, field := range w.messages.Columns {
+		if w.part.Config.IsOfPlant && strings.EqualFold(field.Name, channelColumn.name) {
+			field.Name += "_"
 		}
+		w.columns = append(w.columns, s.columnFor(printable(field.Name), cellTypes[field.Type]))
+	}
+}
+
+func (w *messageWriter) write(ctx context.Context, t *table) error {
+	cfg, report := w.part.Config, &w.part.Report
+	noteHole := func(h moldcast.Hole) error { return report.noteHole(h, cfg.AllowHoles, "leaves it out") }
+	for _, outside := range []moldcast.Range{{First: cfg.Range.First, Next: w.held.First}, {First: w.held.Next, Next: cfg.Range.Next}} {
+		if err := noteHole(moldcast.Hole{Range: outside, Reason: moldcast.NotCaptured}); err != nil {
+			return err
+		}
+	}
+	err := w.messages.Each(ctx, noteHole, func(values []fields.Value) error {
+		w.cells.set(w.columns, values)
+		t.add(w.cells.row)
+		report.Rows++
+		return t.err
+	})
+	report.Undecoded = w.messages.Undecoded
+	if report.Rows == 0 && report.Undecoded > 0 {
+		return fmt.Errorf("none of the %d messages of this type can be decoded; `moldtape cat --type` prints their bytes", report.Undecoded)
+	}
+	if errors.Is(err, inspect.ErrIncomplete) { // The holes are allowed.
 		return nil
 	}
-	for _, outside := range []moldcast.Range{{First: cfg.Range.First, Next: held.First}, {First: held.Next, Next: cfg.Range.Next}} {
-		if err := noteHole(moldcast.Hole{Range: outside, Reason: moldcast.NotCaptured}); err != nil {
-			return report, err
-		}
-	}
-	cells := newMessageRow(messages.Columns)
-	err = writeTable(cfg, schema{cells.columns, books.Arrival}, v.Archive().Workers(), func(t *table) error {
-		err := messages.Each(ctx, noteHole, func(values []fields.Value) error {
-			cells.set(values)
-			t.add(cells.row)
-			report.Rows++
-			return t.err
-		})
-		if report.Rows == 0 && messages.Undecoded > 0 {
-			return fmt.Errorf("%v: none of the %d messages of this type can be decoded; `moldtape cat --type` prints their bytes", v.Ref(), messages.Undecoded)
-		}
-		if errors.Is(err, inspect.ErrIncomplete) { // The holes are allowed.
-			return nil
-		}
-		return err
-	})
-	report.Undecoded = messages.Undecoded
-	return report, err
+	return err
 }
 
 var cellTypes = [...]cellType{
@@ -63,33 +83,34 @@ var cellTypes = [...]cellType{
 
 // A messageRow turns the values of a message into cells. Any field may be null, and 0 is a value.
 // So each number is followed by one that says whether it is present.
-type messageRow struct {
-	columns []column
-	row     row
-}
+type messageRow struct{ row row }
 
-func newMessageRow(columns []fields.Column) *messageRow {
-	m := new(messageRow)
-	for _, field := range columns {
-		c := column{name: printable(field.Name), cell: cellTypes[field.Type], optional: true}
-		if c.isText() {
-			c.index = len(m.row.texts)
-			m.row.texts = append(m.row.texts, "")
-		} else {
-			c.index = len(m.row.numbers)
-			c.presence = c.index + 1
-			m.row.numbers = append(m.row.numbers, 0, 0)
-		}
-		m.columns = append(m.columns, c)
+// columnFor finds or adds the column of a field. Feeds share a column if it has the same name and type.
+func (s *schema) columnFor(name string, cell cellType) column {
+	i := slices.IndexFunc(s.columns, func(c column) bool { return strings.EqualFold(c.name, name) })
+	if i >= 0 && s.columns[i].cell == cell {
+		return s.columns[i]
+	} else if i >= 0 {
+		return s.columnFor(name+"_", cell)
 	}
-	return m
+	c, r := column{name: name, cell: cell, optional: true}, &s.messages.row
+	if c.isText() {
+		c.index = len(r.texts)
+		r.texts = append(r.texts, "")
+	} else {
+		c.index = len(r.numbers)
+		c.presence = c.index + 1
+		r.numbers = append(r.numbers, 0, 0)
+	}
+	s.columns = append(s.columns, c)
+	return c
 }
 
-func (m *messageRow) set(values []fields.Value) {
+func (m *messageRow) set(columns []column, values []fields.Value) {
 	clear(m.row.numbers)
 	clear(m.row.texts)
 	for i := range values {
-		switch v, c := &values[i], &m.columns[i]; v.Type {
+		switch v, c := &values[i], &columns[i]; v.Type {
 		case fields.Text:
 			m.row.texts[c.index] = printable(string(v.Text))
 		case fields.Decimal:

@@ -15,7 +15,7 @@ type parquetFile struct {
 	columns []column
 }
 
-func newParquet(w io.Writer, s schema) *parquetFile {
+func newParquet(w io.Writer, s *schema) *parquetFile {
 	root := orderedGroup{Group: parquet.Group{}}
 	for _, c := range s.columns {
 		root.Group[c.name] = c.node()

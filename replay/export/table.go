@@ -3,6 +3,7 @@ package export
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -15,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )
@@ -48,14 +50,17 @@ const (
 	Orders What = "orders" // one row for each event
 	Bars   What = "bars"   // one row for each symbol and interval with trades
 
-	Messages What = "messages" // the fields of one type; see [MessageTable]
+	Messages What = "messages" // the fields of one type; see [FromMessages]
 )
 
-// TableConfig configures a table.
+// TableConfig configures the rows of one recording. The parts of a table differ only in their schemas, ranges and days.
 type TableConfig struct {
 	File   string    // It is compressed if the name ends in .gz or .zst.
 	Stdout io.Writer // the file "-"
 	Format capfile.Format
+
+	HasChannel bool // the first column names the channel
+	IsOfPlant  bool // that column or the folder does, so a field cannot have that name
 
 	What    What
 	Symbols []string      // none means all
@@ -69,6 +74,7 @@ type TableConfig struct {
 
 	Range      moldcast.Range // Its parts outside of the recording are holes.
 	From, To   moldcast.Stamp // To is excluded. 0 sets no limit.
+	History    hours.History  // Without From, bars count from the beginning of each day.
 	AllowHoles bool           // Holes before the range are always allowed.
 }
 
@@ -118,21 +124,24 @@ func newTableReport(ref store.Ref, clock books.Clock, cfg TableConfig) TableRepo
 	return TableReport{Recording: ref.String(), File: cfg.File, Format: cfg.Format, What: cfg.What, Clock: clock}
 }
 
-// Table writes a table from the books. The file gets its name only when it is complete. The
-// error wraps books.ErrNoSymbol if the recording has none of the symbols.
-func Table(ctx context.Context, rec *books.Recording, cfg TableConfig) (report TableReport, err error) {
+// ErrNoOrders means that a feed has no table Orders.
+var ErrNoOrders = errors.New("this feed has price levels, but no single orders")
+
+// FromBooks prepares the rows that the books of a recording give. The error wraps ErrNoOrders.
+func FromBooks(rec *books.Recording, cfg TableConfig) (*TablePart, error) {
 	if cfg.What == Orders && !rec.HasOrders() {
-		return report, fmt.Errorf("%v: this feed has price levels, but no single orders; --what quotes, book and trades work for it", rec.Ref())
+		return nil, fmt.Errorf("%v: %w; --what quotes, book and trades work for it", rec.Ref(), ErrNoOrders)
 	}
-	err = writeTable(cfg, schema{columnsOf[cfg.What], rec.Clock}, rec.Workers(), func(t *table) error {
+	p := &TablePart{Config: cfg, Books: rec, ref: rec.Ref(), workers: rec.Workers(), Report: newTableReport(rec.Ref(), rec.Clock, cfg)}
+	p.addColumns = func(s *schema) { s.columns = columnsOf[cfg.What] }
+	p.write = func(ctx context.Context, t *table) error {
+		rec.Progress = t.progress
 		x := newTableExporter(rec, cfg, t)
-		if err := x.run(ctx, rec); err != nil {
-			return fmt.Errorf("%v: %w", rec.Ref(), err)
-		}
-		report = x.report
-		return nil
-	})
-	return report, err
+		err := x.run(ctx, rec)
+		p.Report = x.report
+		return err
+	}
+	return p, nil
 }
 
 func (x *tableExporter) run(ctx context.Context, rec *books.Recording) error {
@@ -151,9 +160,6 @@ func (x *tableExporter) run(ctx context.Context, rec *books.Recording) error {
 	x.report.Checks = x.reader.Books.Checks
 	x.report.Nameless = x.reader.Books.Nameless
 	x.report.Unknown = slices.DeleteFunc(slices.Clone(x.Symbols), func(s string) bool { return x.reader.Books.Book(s) != nil })
-	if n := len(x.Symbols); n > 0 && len(x.report.Unknown) == n {
-		return fmt.Errorf("%w %q up to the end of the range", books.ErrNoSymbol, strings.Join(x.Symbols, ","))
-	}
 	return nil
 }
 

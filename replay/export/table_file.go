@@ -1,11 +1,16 @@
 package export
 
 import (
+	"context"
+	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/store"
 )
 
 // A format writes a file in parts. Its close does not close the file.
@@ -28,6 +33,11 @@ type table struct {
 	current  *part
 	pending  ordered.Queue[*part]
 	err      error // the first one
+	progress func(done, total uint64)
+
+	channel     string          // of the next rows
+	isContinued bool            // the next part is of that channel too
+	bars        map[barKey]*bar // the unfinished ones; a bar may have trades of two takes
 }
 
 type part struct {
@@ -40,18 +50,45 @@ type part struct {
 type schema struct {
 	columns []column
 	clock   books.Clock // CSV has no place for it.
+
+	messages messageRow // of the table Messages
 }
 
-// writeTable writes the rows that fill adds. The file gets its name only when it is complete.
-func writeTable(cfg TableConfig, s schema, workers int, fill func(*table) error) error {
-	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
+// A TablePart has the rows of one span; see FromBooks and FromMessages.
+type TablePart struct {
+	Config TableConfig
+	Books  *books.Recording // nil for Messages
+	Report TableReport      // WriteTable completes it.
+
+	ref        store.Ref
+	workers    int
+	addColumns func(*schema)
+	write      func(context.Context, *table) error
+}
+
+// WriteTable writes one or more parts into one file, one after the other. The file gets its name
+// only when it is complete. The error wraps books.ErrNoSymbol if no part has any of the symbols.
+// The progress is that of the books of each part, and may be nil.
+func WriteTable(ctx context.Context, progress func(done, total uint64), parts ...*TablePart) error {
+	first := parts[0]
+	out, err := capfile.CreateCompressed(first.Config.File, first.Config.Stdout)
 	if err != nil {
 		return err
 	}
 	defer out.Discard()
-	t := newTable(out.Writer, cfg.Format, s, workers)
-	if err := fill(t); err != nil {
-		return err
+	t := newTable(out.Writer, first.Config.Format, schemaOf(parts), first.workers)
+	t.progress = progress
+	for i, p := range parts {
+		t.channel = p.ref.Channel
+		t.isContinued = i+1 < len(parts) && parts[i+1].ref.Channel == t.channel
+		if err := p.write(ctx, t); err != nil {
+			return fmt.Errorf("%v: %w", p.ref, err)
+		}
+	}
+	symbols := first.Config.Symbols
+	hasSymbol := func(p *TablePart) bool { return len(p.Report.Unknown) < len(symbols) }
+	if len(symbols) > 0 && !slices.ContainsFunc(parts, hasSymbol) {
+		return fmt.Errorf("%w %q up to the end of the range", books.ErrNoSymbol, strings.Join(symbols, ","))
 	}
 	if err := t.close(); err != nil {
 		return err
@@ -59,12 +96,23 @@ func writeTable(cfg TableConfig, s schema, workers int, fill func(*table) error)
 	return out.Commit()
 }
 
-func newTable(w io.Writer, f capfile.Format, s schema, workers int) *table {
+func schemaOf(parts []*TablePart) *schema {
+	s := &schema{clock: parts[0].Report.Clock}
+	for _, p := range parts {
+		p.addColumns(s)
+	}
+	if parts[0].Config.HasChannel {
+		s.columns = slices.Concat([]column{channelColumn}, s.columns)
+	}
+	return s
+}
+
+func newTable(w io.Writer, f capfile.Format, s *schema, workers int) *table {
 	const (
 		maxWorkers = 8        // The books cannot keep more busy, and each costs memory.
 		maxCells   = 10 << 17 // A wide table has fewer rows in a part.
 	)
-	t := &table{pending: ordered.Queue[*part]{Workers: min(workers, maxWorkers)}}
+	t := &table{bars: map[barKey]*bar{}, pending: ordered.Queue[*part]{Workers: min(workers, maxWorkers)}}
 	if f == CSV {
 		t.format = newCSV(w, s.columns)
 	} else {
@@ -78,7 +126,7 @@ func newTable(w io.Writer, f capfile.Format, s schema, workers int) *table {
 // add copies the cells of r.
 func (t *table) add(r row) {
 	p := t.current
-	p.rows.add(r)
+	p.rows.add(t.channel, r)
 	if p.rows.count < t.partRows {
 		return
 	}

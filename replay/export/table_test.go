@@ -104,11 +104,21 @@ func recordITCH(t testing.TB, day itchgen.Day) (*books.Recording, moldcast.Range
 	})
 }
 
+func writeTable(ctx context.Context, rec *books.Recording, cfg export.TableConfig) (export.TableReport, error) {
+	cfg.History.Zone = time.UTC
+	part, err := export.FromBooks(rec, cfg)
+	if err != nil {
+		return export.TableReport{}, err
+	}
+	err = export.WriteTable(ctx, nil, part)
+	return part.Report, err
+}
+
 // exportCSV returns the lines of a table. Its times lose the day, the hour and the minute of t0.
 func exportCSV(ctx context.Context, rec *books.Recording, cfg export.TableConfig) ([]string, export.TableReport, error) {
 	var out bytes.Buffer
 	cfg.File, cfg.Stdout, cfg.Format = "-", &out, export.CSV
-	r, err := export.Table(ctx, rec, cfg)
+	r, err := writeTable(ctx, rec, cfg)
 	return strings.Fields(strings.ReplaceAll(out.String(), "2020-12-22T14:30:", "")), r, err
 }
 
@@ -181,7 +191,7 @@ func TestOnlyHolesInTheRangeFail(t *testing.T) {
 		{export.TableConfig{Range: moldcast.Range{First: 9, Next: 11}}, ""},
 	} {
 		c.cfg.What, c.cfg.Format, c.cfg.File = export.Trades, export.Parquet, filepath.Join(t.TempDir(), "x.parquet")
-		_, err := export.Table(t.Context(), rec, c.cfg)
+		_, err := writeTable(t.Context(), rec, c.cfg)
 		_, absent := os.Stat(c.cfg.File)
 		if fails := c.hole != ""; fails != (absent != nil) || fails != strings.Contains(fmt.Sprint(err), "hole "+c.hole) {
 			t.Errorf("%+v: %v, and the file: %v", c.cfg, err, absent)
@@ -342,7 +352,7 @@ func TestThreeReadersReadParquet(t *testing.T) {
 			args = append(args, stem)
 			for _, cfg.Format = range []capfile.Format{export.CSV, export.Parquet} {
 				cfg.File = stem + "." + string(cfg.Format)
-				_, err := export.Table(t.Context(), rec, cfg)
+				_, err := writeTable(t.Context(), rec, cfg)
 				check(t, err)
 			}
 		}
@@ -366,7 +376,7 @@ func BenchmarkExport(b *testing.B) {
 			b.Run(fmt.Sprint(format, "/", what), func(b *testing.B) {
 				var rows uint64
 				for b.Loop() {
-					r, err := export.Table(b.Context(), rec, export.TableConfig{File: "-", Stdout: io.Discard, Format: format, What: what, Depth: 10, Range: all})
+					r, err := writeTable(b.Context(), rec, export.TableConfig{File: "-", Stdout: io.Discard, Format: format, What: what, Depth: 10, Range: all})
 					if check(b, err); r.Checks != (book.Checks{}) {
 						b.Fatalf("%+v", r)
 					}

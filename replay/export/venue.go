@@ -13,6 +13,7 @@ import (
 //
 // A control packet belongs to the range that holds the message after it. The control packets after the
 // last message belong to the range that reaches it. So adjacent ranges lose no control packet.
+// At the border of two days or periods, its time decides.
 
 // Native reports whether the export of a feed has the venue's own packets, with its control packets.
 func (c *Config) Native(f moldcast.Feed) bool {
@@ -59,10 +60,13 @@ func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 
 // writeLastControls writes the control packets of the range that follow its last piece.
 func (x *exporter) writeLastControls(ctx context.Context, held moldcast.Range) error {
-	if x.Range.Next < held.Next {
-		return x.writeControls(ctx, x.Range.Next-1, math.MaxInt64)
+	last := x.Range.Next
+	if last >= held.Next {
+		last = math.MaxUint64
+	} else if x.Until == 0 {
+		last--
 	}
-	return x.writeControls(ctx, math.MaxUint64, math.MaxInt64)
+	return x.writeControls(ctx, last, math.MaxInt64)
 }
 
 // writeControls writes the control packets before a piece. If the format cannot hold them, it only counts them.
@@ -83,7 +87,11 @@ func (x *exporter) writeControls(ctx context.Context, first moldcast.Seq, at mol
 }
 
 func (x *exporter) writeControl(m moldcast.ControlPacket) error {
+	tooEarly := m.Next <= x.Range.First && m.Stamp < x.Since
+	tooLate := m.Next >= x.Range.Next && x.Until != 0 && m.Stamp >= x.Until
 	switch {
+	case tooEarly, tooLate:
+		return nil
 	case m.Kind == moldcast.End:
 		if end, _ := x.view.Ended(); end != m.Next {
 			return nil // The session has continued after it.

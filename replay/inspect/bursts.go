@@ -144,11 +144,11 @@ func (f *burstFinder) countDatagram(size int) {
 	f.at.traffic[inBytes] += uint64(max(size+wireOverhead, wireMinimum))
 }
 
-// bursts lists a span once, even if it leads in several measures.
+// bursts lists an interval once, even if it leads in several measures.
 func (f *burstFinder) bursts() []Burst {
 	list := []Burst{}
 	for _, w := range f.windows {
-		indexOf := map[span]int{}
+		indexOf := map[interval]int{}
 		for m, s := range w.busiest {
 			if i, isListed := indexOf[s]; isListed {
 				list[i].Most = append(list[i].Most, measureNames[m])
@@ -161,7 +161,7 @@ func (f *burstFinder) bursts() []Burst {
 	return list
 }
 
-func (s *span) burst(width time.Duration, measure int) Burst {
+func (s *interval) burst(width time.Duration, measure int) Burst {
 	return Burst{
 		Window: width.Seconds(), Most: []string{measureNames[measure]},
 		Time: s.from.time.Time(), FirstSeq: s.from.seq, LastSeq: s.to.seq - 1,

@@ -21,12 +21,12 @@ type Describer struct {
 	texts []string
 }
 
-// NewDescriber prepares for the messages of cfg.Range. It ignores cfg.JSON and cfg.Out.
+// NewDescriber prepares for the messages of cfg.Range. It ignores cfg.JSON and cfg.Remarkf.
 // The error for wrong types or symbols is a UsageError.
 func NewDescriber(ctx context.Context, v *store.View, cfg CatConfig) (*Describer, error) {
-	cfg.Out = io.Discard
+	cfg.Remarkf = cfg.Notef
 	cfg.JSON = false
-	c, err := newCat(v, cfg)
+	c, err := newCat(v, cfg, &output{to: io.Discard})
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (d *Describer) Describe(p *moldcast.Piece, data []byte, wanted bool) []stri
 }
 
 func (d *Describer) add(m *fields.Message) {
-	text := d.cat.out.printer.AppendContent(nil, m)
+	text := d.cat.printer.AppendContent(nil, m)
 	d.texts = append(d.texts, strings.TrimSpace(string(text)))
 }
 

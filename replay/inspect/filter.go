@@ -2,14 +2,36 @@ package inspect
 
 import (
 	"context"
+	"errors"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
 )
 
 // A UsageError means that the symbols or types do not fit the recording.
 type UsageError struct{ error }
+
+// ErrUsage matches each UsageError.
+var ErrUsage = errors.New("the symbols or types do not fit")
+
+// Is implements errors.Is.
+func (UsageError) Is(target error) bool { return target == ErrUsage }
+
+// fitting returns the types or symbols that the feed can have. If that is none, it returns all, which gives an error.
+func (c *cat) fitting(names []string, try func(one []string) (*fields.Selector, error)) []string {
+	fit := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		_, err := try([]string{name})
+		return err != nil
+	})
+	if len(fit) == 0 || len(fit) == len(names) {
+		return names
+	}
+	c.remarkf("of %s, its feed has only %s", strings.Join(names, ","), strings.Join(fit, ","))
+	return fit
+}
 
 // learnKeys reads the messages outside of the range that say what its keys stand for.
 // Usually the directory in the first block gives the keys of all selected symbols.
@@ -20,7 +42,7 @@ func (c *cat) learnKeys(ctx context.Context, history moldcast.Seq) error {
 		return err
 	}
 	if names := c.selector.Keyless(); len(names) > 0 {
-		c.notef("no stored message gives the %s of %s, so messages that have only this code cannot be found",
+		c.remarkf("no stored message gives the %s of %s, so messages that have only this code cannot be found",
 			c.protocol.KeyName, strings.Join(names, ", "))
 	}
 	return c.learnWhile(ctx, c.selector.NeedsHistory, history)

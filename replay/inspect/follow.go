@@ -10,19 +10,14 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// patience is the number of polls after which a gap that holds back the output gets a note.
-const patience = int(time.Second / store.FollowEvery)
+// These count polls.
+const (
+	// patience is how long a gap holds back a recording before it gets a note. New recordings are looked for as often.
+	patience = int(time.Second / store.FollowEvery)
 
-// AwaitMessage waits until a recording has a message, or no process records it.
-func AwaitMessage(ctx context.Context, v *store.View) error {
-	f := store.Follow(v.Cursor(0), store.CaptureEnds)
-	for v.Info().Messages == 0 {
-		if err := f.Wait(ctx); err != nil {
-			return unlessEOF(err)
-		}
-	}
-	return nil
-}
+	// mergeDelay is how long a message waits for earlier ones of other recordings.
+	mergeDelay = patience / 2
+)
 
 func unlessEOF(err error) error {
 	if err == io.EOF {
@@ -31,38 +26,95 @@ func unlessEOF(err error) error {
 	return err
 }
 
-// follow prints until the range or the recording ends.
-func (c *cat) follow(ctx context.Context) error {
-	f := store.Follow(c.view.Scan(c.Range.First), store.CaptureEnds)
-	idlePolls := 0
-	for {
-		if err := c.printRepaired(ctx); err != nil {
+// Follow is Run, but it waits for more messages while a process records. From time to time it calls
+// more, which may Add new recordings. That reports whether the waiting continues.
+func (m *Cat) Follow(ctx context.Context, more func() (continues bool, err error)) error {
+	err := m.follow(ctx, more)
+	if err == nil {
+		_, err = m.printNew(ctx, store.Forever)
+	}
+	for _, r := range m.readings {
+		r.follower = nil // Open gaps are holes now.
+		NoteDoubts(r.view, r.Range, r.Notef)
+	}
+	if err != nil {
+		return m.finish(err)
+	}
+	return m.Run(ctx)
+}
+
+func (m *Cat) follow(ctx context.Context, more func() (bool, error)) error {
+	var newest [mergeDelay]moldcast.Stamp // the time of the newest message at each of the last polls
+	for poll, continues := 0, true; ; poll++ {
+		settled := newest[poll%mergeDelay]
+		followers, err := m.printNew(ctx, settled)
+		hasReachedLimits := len(followers) == 0 && len(m.readings) > 0
+		if err != nil || hasReachedLimits {
 			return err
 		}
-		before := f.Seq()
-		if err := c.print(ctx, f, c.Range); err != nil || f.Seq() >= c.Range.Next {
+		for _, r := range m.readings {
+			newest[poll%mergeDelay] = max(newest[poll%mergeDelay], r.view.Activity().LastTime)
+		}
+		err = store.Await(ctx, followers...)
+		if err != nil {
 			return err
 		}
-		idlePolls++
-		if f.Seq() > before || !f.IsAtGap() {
-			idlePolls = 0
-		} else if idlePolls == patience {
-			c.notef("waiting for message %d, which the capture still requests", f.Seq())
+		if continues && poll%patience != 0 {
+			continue
 		}
-		if err := f.Wait(ctx); err != nil {
-			return unlessEOF(err)
+		hasEnded := !continues // A second look must confirm that, because a reset ends one take just before the next one shows.
+		continues, err = more()
+		if err != nil || hasEnded && !continues {
+			return err
 		}
 	}
 }
 
+// printNew prints the packets up to a time that all recordings have reached. It returns the followers that are still needed.
+func (m *Cat) printNew(ctx context.Context, settled moldcast.Stamp) (followers []*store.Follower, _ error) {
+	for _, r := range m.readings {
+		if r.follower == nil {
+			r.follower = store.Follow(r.cursor, store.CaptureEnds)
+		}
+		if err := m.printRepaired(ctx, r.cat); err != nil {
+			return nil, err
+		}
+	}
+	upTo := settled
+	if len(m.readings) == 1 && m.readings[0].Channel == "" {
+		upTo = store.Forever
+	}
+	if err := m.merge(ctx, upTo, m.readings...); err != nil {
+		return nil, err
+	}
+	for _, r := range m.readings {
+		r.noteGap()
+		isPassed := r.Until != 0 && r.Until <= settled && !r.follower.IsAtGap() // A quiet channel must not hold up the end.
+		if !r.isRead() && !isPassed {
+			followers = append(followers, r.follower)
+		}
+	}
+	return followers, nil
+}
+
+func (r *reading) noteGap() {
+	r.gapPolls++
+	if r.cursor.Seq() != r.gap || !r.follower.IsAtGap() {
+		r.gap = r.cursor.Seq()
+		r.gapPolls = 0
+	} else if r.gapPolls == patience {
+		r.notef("waiting for message %d, which the capture still requests", r.gap)
+	}
+}
+
 // printRepaired prints the messages that were stored after their hole was reported.
-func (c *cat) printRepaired(ctx context.Context) error {
+func (m *Cat) printRepaired(ctx context.Context, c *cat) error {
 	held := moldcast.SetOf(c.view.Coverage())
 	for _, hole := range slices.Clone(c.missing.Ranges()) {
 		for part := range held.Parts(hole, true) {
 			c.missing.Remove(part)
 			c.notef("%v was repaired, and follows out of order", part)
-			if err := c.print(ctx, c.view.Scan(part.First), part); err != nil {
+			if err := m.merge(ctx, store.Forever, c.read(part)); err != nil {
 				return err
 			}
 		}

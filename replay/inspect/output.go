@@ -5,6 +5,7 @@ import (
 	"os"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -21,8 +22,8 @@ const (
 // An output formats messages on all cores, and writes their lines in order.
 type output struct {
 	to      io.Writer
-	printer fields.Printer // Each task takes a copy.
-	err     error          // of the first write that has failed
+	flushed time.Time
+	err     error // of the first write that has failed
 
 	current batch
 	full    ordered.Queue[batch]
@@ -30,6 +31,7 @@ type output struct {
 
 type batch struct {
 	messages    []fields.Message
+	printers    []*fields.Printer // one for each message; a task only adopts their settings
 	data, lines []byte
 }
 
@@ -37,12 +39,13 @@ type batch struct {
 var spareBatches = sync.Pool{New: func() any { return new(batch) }}
 
 // add copies a message.
-func (o *output) add(m *fields.Message) {
+func (o *output) add(printer *fields.Printer, m *fields.Message) {
 	b := &o.current
 	start := len(b.data)
 	b.data = append(b.data, m.Data...)
 	b.data = append(b.data, m.Packet...)
 	b.messages = append(b.messages, *m)
+	b.printers = append(b.printers, printer)
 	copied := &b.messages[len(b.messages)-1]
 	copied.Data = b.data[start:][:len(m.Data)]
 	copied.Packet = b.data[start+len(m.Data):]
@@ -56,10 +59,16 @@ func (o *output) add(m *fields.Message) {
 
 // start passes the current batch to a worker.
 func (o *output) start() {
-	b, printer := o.current, o.printer
+	b := o.current
 	o.current = *spareBatches.Get().(*batch)
 	o.full.Go(func() batch {
+		var printer fields.Printer
+		var original *fields.Printer
 		for i := range b.messages {
+			if b.printers[i] != original {
+				original = b.printers[i]
+				printer.Adopt(original)
+			}
 			b.lines = printer.Append(b.lines, &b.messages[i])
 		}
 		return b
@@ -71,10 +80,11 @@ func (o *output) writeOldest() {
 	if o.err == nil && len(b.lines) > 0 {
 		_, o.err = o.to.Write(b.lines)
 	}
-	spareBatches.Put(&batch{b.messages[:0], b.data[:0], b.lines[:0]})
+	spareBatches.Put(&batch{b.messages[:0], b.printers[:0], b.data[:0], b.lines[:0]})
 }
 
 func (o *output) flush() error {
+	o.flushed = time.Now()
 	o.start()
 	for o.full.Len() > 0 {
 		o.writeOldest()

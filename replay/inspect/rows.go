@@ -18,11 +18,10 @@ type Rows struct {
 	table *fields.Table
 }
 
-// OpenRows finds the columns of the one type in cfg.Types. It ignores cfg.JSON, cfg.Zone and
-// cfg.Out. The error for wrong types or symbols is a UsageError.
+// OpenRows finds the columns of the one type in cfg.Types. It ignores cfg.JSON and cfg.Zone.
+// The error for wrong types or symbols is a UsageError.
 func OpenRows(v *store.View, cfg CatConfig) (*Rows, error) {
-	cfg.Out = io.Discard
-	c, err := newCat(v, cfg)
+	c, err := newCat(v, cfg, &output{to: io.Discard})
 	if err != nil {
 		return nil, err
 	}
@@ -55,5 +54,9 @@ func (r *Rows) Each(ctx context.Context, atHole func(moldcast.Hole) error, visit
 		}
 	}
 	c.atHole = func(h moldcast.Hole) { c.out.err = atHole(h) }
-	return c.run(ctx)
+	m := Cat{out: c.out}
+	if err := m.add(ctx, c); err != nil {
+		return err
+	}
+	return m.Run(ctx)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/steady"
 )
 
@@ -48,4 +49,20 @@ func (s Selection) NoteDisorder(v *store.View, notef func(format string, args ..
 		}
 	}
 	return nil
+}
+
+// NoteMisplaced is NoteDisorder for a span. It also says if a step of the clock has moved messages of its day to a later one.
+func NoteMisplaced(s span.Span, notef func(format string, args ...any)) error {
+	selected := Selection{Seqs: s.Seqs, Held: s.View.Extent(), From: s.From, To: s.To}
+	if s.HasDay() && s.To == 0 {
+		later := moldcast.Range{First: s.Whole.Next, Next: selected.Held.Next}
+		seq, err := store.FirstWithin(s.View, later, moldcast.StampOf(s.Day.Begin), moldcast.StampOf(s.Day.End.Add(-steady.Tolerance)))
+		if err != nil {
+			return err
+		}
+		if seq != 0 {
+			notef("%v: the arrival times are OUT OF ORDER: message %d has a time of %s, but belongs to a later date", s, seq, s.Day.Date)
+		}
+	}
+	return selected.NoteDisorder(s.View, notef)
 }

@@ -29,13 +29,13 @@ type start struct {
 	time moldcast.Stamp // the earliest of the packets since then
 }
 
-// A span is a run of packets.
-type span struct {
+// An interval is a run of packets.
+type interval struct {
 	from start
 	to   position
 }
 
-func (s *span) amount(measure int) uint64 { return s.to.traffic[measure] - s.from.traffic[measure] }
+func (s *interval) amount(measure int) uint64 { return s.to.traffic[measure] - s.from.traffic[measure] }
 
 // A window with more than exactStarts keeps only one start in each coarseStep. That bounds
 // the memory for a second at two million starts.
@@ -51,7 +51,7 @@ type window struct {
 	starts  []start // with ascending times
 	oldest  int     // the earlier starts have left the window
 	highest moldcast.Stamp
-	busiest [measures]span
+	busiest [measures]interval
 	dropped uint64 // starts, because of exactStarts
 }
 
@@ -70,7 +70,7 @@ func (w *window) add(before, after *position, at moldcast.Stamp) {
 	from := &w.starts[w.oldest]
 	for m := range measures {
 		if after.traffic[m]-from.traffic[m] > w.busiest[m].amount(m) {
-			w.busiest[m] = span{*from, *after}
+			w.busiest[m] = interval{*from, *after}
 		}
 	}
 	if w.oldest > len(w.starts)/2 {

@@ -128,14 +128,6 @@ func Of(ctx context.Context, v *store.View, q Query) (Moment, error) {
 	return a.Moment, nil
 }
 
-// Span returns the arrival times of the first and the last message, which give a time of day its date.
-func Span(v *store.View) (first, last time.Time) {
-	if v.Info().FirstTime == nil {
-		return first, last
-	}
-	return store.TimeSpan(v, v.Extent())
-}
-
 func (a *answer) seqs() moldcast.Range { return moldcast.Range{First: a.FirstSeq, Next: a.NextSeq} }
 
 // notef takes the notes of other packages too, which begin with the name of the recording.

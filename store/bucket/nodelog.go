@@ -29,6 +29,7 @@ func (l *nodeLog) add(piece span, content []byte) {
 	l.newest = max(l.newest, piece.object.Stored)
 	offset, breaks := l.chain.Offset, len(l.chain.Breaks)
 	for _, e := range history.Parse[store.AuditEntry](content, &l.chain) {
+		e.Log = l.node
 		l.entries = append(l.entries, e)
 		l.Apply(e, piece.object.Stored)
 	}

@@ -2,6 +2,7 @@ package compare
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,18 +39,21 @@ func Diff(ctx context.Context, pairs []Pair, progress func(store.Progress)) (Rep
 	return report, nil
 }
 
+var everything = ledger.Onward(1)
+
 func diffPair(ctx context.Context, p Pair, m *background.Meter) Result {
 	if p.Here == nil || p.There == nil {
 		return Result{Outcome: Differs, Here: summaryOf(p.Here), There: summaryOf(p.There)}
 	}
-	w := walk{here: newSide("here", p.Here), there: newSide("there", p.There), meter: m}
+	within := cmp.Or(p.Within, everything)
+	w := walk{here: newSide("here", p.Here, within), there: newSide("there", p.There, within), meter: m}
 	for _, r := range SharedSegments(p.Here, p.There) {
 		w.result.SharedSegments++
 		w.untimed.Add(r)
 	}
 	addUntimed(&w.untimed, p.Here)
 	addUntimed(&w.untimed, p.There)
-	err := w.run(ctx, max(p.Here.Extent().Next, p.There.Extent().Next))
+	err := w.run(ctx, within.Intersect(moldcast.Range{Next: max(p.Here.Extent().Next, p.There.Extent().Next)}))
 	return w.judge(err)
 }
 
@@ -74,20 +78,21 @@ func addUntimed(untimed *moldcast.Set, v *store.View) {
 	}
 }
 
-// A side reads one recording from sequence 1 on. The next sequence lies in piece or in lack.
+// A side reads a range of one recording. The next sequence lies in piece or in lack.
 type side struct {
 	name   string
 	view   *store.View
+	within moldcast.Range
 	cursor *store.Cursor
 	piece  moldcast.Piece
 	lack   moldcast.Hole
 	read   uint64 // messages
 }
 
-func newSide(name string, v *store.View) *side {
+func newSide(name string, v *store.View, within moldcast.Range) *side {
 	origin := moldcast.Seq(v.Info().NeverRecorded + 1)
 	late := moldcast.Hole{Range: moldcast.Range{First: 1, Next: origin}, Reason: BeforeJoin}
-	return &side{name: name, view: v, cursor: v.Scan(origin), lack: late}
+	return &side{name: name, view: v, within: within, cursor: v.Scan(max(origin, within.First)), lack: late}
 }
 
 func (s *side) holds() bool { return s.piece.Msgs.Len() > 0 }
@@ -136,7 +141,7 @@ func (s *side) doubt(summary *store.Summary) error {
 	switch {
 	case summary.Fault != "" || slices.ContainsFunc(summary.HoleList, isDamaged):
 		return fmt.Errorf("the recording %s has damage or a fault; run `moldtape verify`", s.name)
-	case summary.Messages != s.read:
+	case moldcast.CountIn(s.view.Coverage(), s.within) != s.read:
 		return s.errChanged()
 	}
 	return nil
@@ -151,9 +156,9 @@ type walk struct {
 	result      Result
 }
 
-func (w *walk) run(ctx context.Context, end moldcast.Seq) error {
+func (w *walk) run(ctx context.Context, seqs moldcast.Range) error {
 	const stepsPerCheck = 1024
-	for at, steps := moldcast.Seq(1), 0; at < end; steps++ {
+	for at, steps := seqs.First, 0; at < seqs.Next; steps++ {
 		if steps%stepsPerCheck == 0 {
 			w.meter.Add(0) // The steps count without a report.
 			if err := ctx.Err(); err != nil {
@@ -168,7 +173,7 @@ func (w *walk) run(ctx context.Context, end moldcast.Seq) error {
 		if err != nil {
 			return err
 		}
-		r := moldcast.Range{First: at, Next: min(edgeHere, edgeThere, end)}
+		r := moldcast.Range{First: at, Next: min(edgeHere, edgeThere, seqs.Next)}
 		w.step(r)
 		at = r.Next
 	}

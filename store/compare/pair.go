@@ -8,18 +8,23 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // ErrItself means that both sides of a pair are one recording of one archive.
 var ErrItself = errors.New("a recording cannot be compared with itself")
 
 // A Pair holds the recordings of one take at two sites. One is nil if the other has no partner.
-type Pair struct{ Here, There *store.View }
+type Pair struct {
+	Here, There *store.View
+	Within      moldcast.Range // the messages to compare; all if it is zero
+}
 
 // A Site is one side of a comparison. Its recordings must be loaded.
 type Site struct {
 	Archive  *store.Archive
 	Selected []store.Ref
+	Spans    []span.Span // may limit these to a day
 
 	// IsNamed says that the user has chosen the partners, so only selected recordings are paired.
 	IsNamed bool
@@ -37,9 +42,13 @@ func (s Site) candidates(session moldcast.Session) []*store.View {
 // unless the user has named one recording at each site. Errors: ErrItself, or that of ctx.
 func Pairs(ctx context.Context, here, there Site) (pairs []Pair, err error) {
 	if here.IsNamed && there.IsNamed && len(here.Selected) == 1 && len(there.Selected) == 1 {
-		pairs = []Pair{{here.Archive.Loaded(here.Selected[0]), there.Archive.Loaded(there.Selected[0])}}
+		pairs = []Pair{{Here: here.Archive.Loaded(here.Selected[0]), There: there.Archive.Loaded(there.Selected[0])}}
 	} else {
 		pairs = pairBySession(ctx, here, there)
+	}
+	for i, p := range pairs { // The sites may see the border of a day at different messages.
+		isOfOtherPair := func(s span.Span) bool { return s.View != p.Here && s.View != p.There }
+		pairs[i].Within = span.Union(slices.DeleteFunc(slices.Concat(here.Spans, there.Spans), isOfOtherPair))
 	}
 	hasOneName := func(p Pair) bool { return p.Here != nil && p.There != nil && p.Here.Ref() == p.There.Ref() }
 	if isSameArchive(here.Archive, there.Archive) && slices.ContainsFunc(pairs, hasOneName) {
@@ -98,7 +107,7 @@ func match(rules []rule, here, there []*store.View) (pairs []Pair) {
 		for _, x := range here {
 			for _, y := range there {
 				if fits(x, y) {
-					possible = append(possible, Pair{x, y})
+					possible = append(possible, Pair{Here: x, There: y})
 					choicesHere[x]++
 					choicesThere[y]++
 				}

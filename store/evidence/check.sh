@@ -96,7 +96,7 @@ add_limit() { case $limits in *"$1"*) ;; *) limits="$limits; $1" ;; esac; }
 facts='stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished'
 known_lines() {
   grep -E '^# [a-z][a-z0-9_-]*( |$)' "$1" |
-    grep -vE "^# (moldtape|signed|rewritten|statement|verdict|hours|$facts)( |\$)" >"$tmp/unknown" &&
+    grep -vE "^# (moldtape|signed|rewritten|statement|verdict|hours|corrected|$facts)( |\$)" >"$tmp/unknown" &&
     add_limit "lines of an unknown kind were NOT READ"
   grep -vxF -f "$tmp/unknown" "$1" || true
 }
@@ -108,6 +108,7 @@ cat >"$tmp/forms" <<END
 ^# (moldtape statement [0-9]+, .*|signed [^ ]+|audit\.log from byte .*|rewritten audit\.log: .*)$
 ^# verdict $seqs (complete|intact|unverified|incomplete)(, .*)?$
 ^# hours [0-9-]{10} [^ /]+ (complete|intact|unverified|incomplete), [0-9TZ:-]+ to [0-9TZ:-]+(, $seqs)*$
+^# corrected [0-9-]{10} [^ /]+ .+$
 ^# ($facts) $seqs( .*)?$
 END
 
@@ -129,7 +130,8 @@ for s in [0-9][0-9][0-9][0-9][0-9][0-9].txt; do
   [ "$root" = none ] || check_stamp "$s"
   [ -n "$previous" ] || show "first statement: $s, $stamped"
   ! grep -q '^# rewritten ' "$s" || show "WARNING: $s records that the audit log was changed"
-  say "# statement $s, $stamped" | cat - "$tmp/known" | grep -v '^# hours ' >>"$tmp/all"
+  say "# statement $s, $stamped" | cat - "$tmp/known" | grep -vE '^# (hours|corrected) ' >>"$tmp/all"
+  grep '^# corrected ' "$tmp/known" | while read -r _ _ day _ text; do show "$s records a CORRECTION of the hours of $day: $text"; done
   grep '^# hours ' "$tmp/known" | while read -r _ _ line; do say "$s $line ($stamped)"; done >>"$tmp/hours"
   previous=$s
 done

@@ -25,7 +25,7 @@ func hoursOf(day *verify.Day, now time.Time) (statement.Hours, bool) {
 		text += fmt.Sprintf(", %s %v", statement.Folder(r.Ref()), judgedRange(r))
 	}
 	isOver := day.Hours != "" && day.Absence != verify.Closed && !now.Before(day.To)
-	return statement.Hours{Day: day.Date + " " + day.Channel, Text: text}, isOver
+	return statement.Hours{Day: "hours " + day.Date + " " + day.Channel, Text: text}, isOver
 }
 
 func judgedRange(r verify.Recording) moldcast.Range {
@@ -39,14 +39,13 @@ func (s *signer) addHours(ctx context.Context) error {
 		refs = append(refs, account.Ref)
 	}
 	now := s.archive.Options().Clock()
-	names, err := verify.TradingDays(s.archive, now, s.Hours, refs)
+	calendars, err := store.ReadCalendars(s.archive, now, store.WholeDay)
 	if err != nil {
 		return err
 	}
-	if len(names) == 0 {
-		return nil
-	}
-	judged, err := verify.Judge(ctx, s.archive, verify.Request{Names: names, Now: now, NeedsProof: true, Hours: s.Hours})
+	names := slices.Concat(verify.TradingDays(s.archive, calendars, refs), s.addCorrections(calendars))
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	judged, err := verify.Judge(ctx, s.archive, verify.Request{Names: names, Now: now, NeedsProof: true, OnlyHours: true})
 	if err != nil {
 		return err
 	}
@@ -55,12 +54,37 @@ func (s *signer) addHours(ctx context.Context) error {
 			day.Verdict = verdict.Worst(day.Verdict, store.Intact)
 		}
 		precedesChain := s.next.BeginsChain() && day.Absence == verify.NotRecorded // The archive may not have existed.
-		if hours, isOver := hoursOf(day, now); isOver && !precedesChain && s.chain.Hours[hours.Day] != hours.Text {
+		hours, isOver := hoursOf(day, now)
+		stated, wasStated := s.chain.Hours[hours.Day]
+		hasBecomeHoliday := wasStated && day.Absence == verify.Closed
+		if hasBecomeHoliday { // An empty period replaces the verdict.
+			hours.Text = fmt.Sprintf("%s, %sT00:00:00Z to %[2]sT00:00:00Z", store.Intact, day.Date)
+		}
+		if (isOver || hasBecomeHoliday) && !precedesChain && stated != hours.Text {
 			s.next.Hours = append(s.next.Hours, hours)
 			s.result.Days = append(s.result.Days, day)
 		}
 	}
 	return nil
+}
+
+// addCorrections states the corrections that no statement has. It returns the dates that must be judged again.
+func (s *signer) addCorrections(calendars store.Calendars) (dates []string) {
+	for _, channel := range calendars.Channels("") {
+		seen := map[string]bool{}
+		for _, c := range slices.Backward(calendars.Stored[channel]) {
+			if !c.IsCorrection() || seen[c.First] {
+				continue
+			}
+			seen[c.First] = true
+			line := statement.Hours{Day: "corrected " + c.First + " " + channel, Text: statement.Printable(c.Correction)}
+			if s.chain.Hours[line.Day] != line.Text {
+				s.next.Hours = append(s.next.Hours, line)
+				dates = append(dates, c.First)
+			}
+		}
+	}
+	return dates
 }
 
 // lacksHashes reports whether a judged message is in no statement, not even in the next one.

@@ -40,8 +40,6 @@ type SignOptions struct {
 	// NewChain is a reason to give up the earlier statements, and to list everything again.
 	NewChain string
 
-	Hours verify.Hours // override those of the archive
-
 	Progress func(store.Progress) // in messages
 }
 

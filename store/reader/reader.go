@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // Info describes a recording, as `moldtape sessions` does.
@@ -82,10 +83,15 @@ func infoOf(s store.Info) Info {
 
 // A Recording is an open recording, with the messages that it had at Open. Only Follow adds
 // newer ones. It is safe for concurrent use.
-type Recording struct{ view *store.View }
+type Recording struct {
+	view  *store.View
+	span  span.Span
+	limit moldcast.Seq // the first message of the next day, if it was stored at Open
+}
 
 // Open opens a recording by a name that the commands accept, such as "itch/DAY1", "itch/latest",
-// "itch/yesterday" or "itch/2026-12-23". Days are those of time.Local. The caller must call Close.
+// "itch/yesterday" or "itch/2026-12-23". A date is a trading day of the channel, or else a day of time.Local.
+// Messages and Follow then yield only that day. The caller must call Close.
 func Open(archive, name string) (*Recording, error) {
 	var o bucket.Options
 	if !store.MeansTime(name) {
@@ -95,24 +101,47 @@ func Open(archive, name string) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, err := load(a, name)
+	spans, err := span.Named(a, time.Now(), name, store.Compared) // Only the audit log shows that the last segments were deleted.
+	if len(spans) > 1 {
+		err = span.Ambiguous(name, spans)
+	}
 	if err != nil {
 		return nil, errors.Join(err, a.Close())
 	}
-	return &Recording{v}, nil
+	return &Recording{spans[0].View, spans[0], span.Union(spans).Next}, nil
 }
 
-func load(a *store.Archive, name string) (*store.View, error) {
-	selection, err := store.Select(a, time.Now(), store.Indexed, name)
-	if err != nil {
-		return nil, err
+// skipEarlierDays moves a sequence to the beginning of the day.
+func (r *Recording) skipEarlierDays(from uint64) uint64 {
+	if first := r.span.Whole.First; first > r.view.Extent().First {
+		return max(from, uint64(first))
 	}
-	if len(selection.Refs) > 1 {
-		return nil, store.Ambiguous(name, selection.Refs)
+	return from
+}
+
+// untilNextDay makes next return io.EOF at the end of the day.
+func (r *Recording) untilNextDay(next func() ([]moldcast.Piece, error)) func() ([]moldcast.Piece, error) {
+	if !r.span.HasDay() {
+		return next
 	}
-	ref := selection.Refs[0]
-	err = a.Prepare(ref) // Only the audit log shows that the last segments were deleted.
-	return a.Loaded(ref), err
+	limit, end := r.limit, moldcast.StampOf(r.span.Day.End)
+	var reached moldcast.Seq
+	return func() ([]moldcast.Piece, error) {
+		if reached >= limit {
+			return nil, io.EOF
+		}
+		block, err := next()
+		if hole, isHole := errors.AsType[*HoleError](err); isHole {
+			reached = hole.Hole.Range.Next
+		}
+		for _, p := range block {
+			reached = p.Range().Next
+			if p.First >= r.span.Whole.Next && p.Time >= end {
+				limit = min(limit, p.First)
+			}
+		}
+		return moldcast.Below(block, limit), err
+	}
 }
 
 // Close releases all files. It must follow the end of each loop over Messages or Follow.
@@ -139,6 +168,7 @@ func (r *Recording) SeqAt(t time.Time) (uint64, error) {
 // that is stored. For each hole it yields a *HoleError, and the loop may continue. Any other
 // error is the last value.
 func (r *Recording) Messages(from uint64) iter.Seq2[Message, error] {
+	from = r.skipEarlierDays(from)
 	return func(yield func(Message, error) bool) {
 		r.read(from, r.view.Cursor(moldcast.Seq(from)).NextBlock, yield)
 	}
@@ -151,6 +181,7 @@ func (r *Recording) Messages(from uint64) iter.Seq2[Message, error] {
 // capture is stopped. The loop ends after the End of Session, or when another session has
 // replaced this one. If ctx ends first, its error is the last value.
 func (r *Recording) Follow(ctx context.Context, from uint64) iter.Seq2[Message, error] {
+	from = r.skipEarlierDays(from)
 	return func(yield func(Message, error) bool) {
 		f := store.Follow(r.view.Cursor(moldcast.Seq(from)), store.SessionEnds)
 		r.read(from, func() ([]moldcast.Piece, error) { return awaitBlock(ctx, f) }, yield)
@@ -171,6 +202,7 @@ func awaitBlock(ctx context.Context, f *store.Follower) ([]moldcast.Piece, error
 
 // read yields the results of next, which begin at from, until io.EOF.
 func (r *Recording) read(from uint64, next func() ([]moldcast.Piece, error), yield func(Message, error) bool) {
+	next = r.untilNextDay(next)
 	block, err := next() // It comes first, because a new recording does not know where it begins.
 	if late := r.beforeJoin(moldcast.Seq(from)); late != nil && !yield(Message{}, late) {
 		return

@@ -3,12 +3,14 @@ package reader_test
 import (
 	"archive/zip"
 	"fmt"
+	"iter"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/reader"
@@ -129,5 +131,26 @@ func TestSeqAtNeverSkipsAMessageOrAHole(t *testing.T) {
 		time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC): 31,
 	} {
 		Equal(t, at.String(), Must(r.SeqAt(at)), want)
+	}
+}
+
+func TestADateYieldsOnlyThatDay(t *testing.T) {
+	dir := t.TempDir()
+	a := Must(store.OpenWriter(dir, store.Options{MinFree: 1}))
+	w := Must(a.Record(Day1))
+	for i := range 72 {
+		at := moldcast.StampOf(time.Date(2026, 1, 5, i, 0, 0, 0, time.Local))
+		Must(w.Append(moldcast.Piece{First: moldcast.Seq(i + 1), Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at}))
+	}
+	Check(w.Close())
+	Check(a.Close())
+	r := Must(reader.Open(dir, "2026-01-06"))
+	defer r.Close()
+	for _, messages := range []iter.Seq2[reader.Message, error]{r.Messages(0), r.Follow(t.Context(), 1)} {
+		var seqs []uint64
+		for m, err := range messages {
+			seqs = append(seqs, Must(m, err).Seq)
+		}
+		Equal(t, "first and last", []uint64{seqs[0], seqs[len(seqs)-1]}, []uint64{25, 48})
 	}
 }

@@ -3,7 +3,6 @@ package retention
 import (
 	"cmp"
 	"errors"
-	"time"
 
 	"github.com/moldtape/moldtape/store"
 )
@@ -43,19 +42,19 @@ func HoldDay(a *store.Archive, refs []store.Ref, reason, by string) (changes []H
 	return changes
 }
 
-// ReleaseDay releases the recordings of a day in a zone. A recording has only one hold, even
+// ReleaseDay releases the recordings of a day. A recording has only one hold, even
 // if two cases need it. So it ends no hold that may serve another day or another case.
-func ReleaseDay(a *store.Archive, refs []store.Ref, zone *time.Location, reason, by string) []HoldChange {
+func ReleaseDay(a *store.Archive, day store.Selection, reason, by string) []HoldChange {
 	const advice = "release it by its name if no case needs it"
-	changes := make([]HoldChange, len(refs))
+	changes := make([]HoldChange, len(day.Refs))
 	var ofDay []*HoldChange
 	reasons := map[string]bool{}
-	for i, ref := range refs {
+	for i, ref := range day.Refs {
 		c := &changes[i]
 		*c = HoldChange{Ref: ref, Before: ownHold(a.Loaded(ref))}
 		switch {
 		case c.Before == nil:
-		case store.IsWithinOneDay(a.Loaded(ref).Info(), zone):
+		case day.Calendars.OnlyDateOf(a.Loaded(ref).Info()) != "":
 			ofDay = append(ofDay, c)
 			reasons[c.Before.Reason] = true
 		default:

@@ -192,11 +192,11 @@ func TestADayEndsNoHoldThatMayServeAnotherDayOrCase(t *testing.T) {
 	Check(a.Hold(Day1, "case 1", "test"))
 	Equal(t, "hold", failed(retention.HoldDay(a, day, "case 2", "test")), []bool{true, false})
 	Equal(t, "first reason", a.Loaded(Day1).Protection().Hold.Reason, "case 1")
-	Equal(t, "two reasons", failed(retention.ReleaseDay(a, day, time.UTC, "closed", "test")), []bool{true, true})
+	Equal(t, "two reasons", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().UTC()}}, "closed", "test")), []bool{true, true})
 
 	// In this zone, midnight is one second after the first message. Only the second recording lasts that long.
 	zone := time.FixedZone("", -int((Stamp(1).Time().Unix()+1)%86400))
-	Equal(t, "two days", failed(retention.ReleaseDay(a, day, zone, "closed", "test")), []bool{false, true})
+	Equal(t, "two days", failed(retention.ReleaseDay(a, store.Selection{Refs: day, Calendars: store.Calendars{Now: time.Now().In(zone)}}, "closed", "test")), []bool{false, true})
 	Equal(t, "still held", []bool{a.Loaded(Day1).Protection().Hold != nil, a.Loaded(Day2).Protection().Hold != nil}, []bool{false, true})
 }
 

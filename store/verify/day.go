@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -23,6 +22,9 @@ type Day struct {
 	Hours string    `json:"hours,omitempty"`
 	From  time.Time `json:"from,omitzero"`
 	To    time.Time `json:"to,omitzero"`
+
+	Correction    string `json:"correction,omitempty"` // the hours that a person has given this date, and the reason
+	IgnoresConfig bool   `json:"-"`                    // the configuration has other hours than the stored ones
 
 	Verdict store.Verdict `json:"verdict,omitempty"` // empty if there was nothing to judge
 	Absence Absence       `json:"absence,omitempty"`
@@ -49,115 +51,83 @@ const (
 	Unknown     Absence = "unknown"      // The channel has no hours, so it may have had a holiday.
 )
 
-// Hours are the calendars that a user has configured. They override those of the archive.
-type Hours struct {
-	// Channels are those of a configuration file. If there are any, no other channel needs a recording.
-	Channels store.Calendars
-
-	Default hours.Calendar // of the other channels
-}
-
-// Of returns the configured calendar of a channel.
-func (h Hours) Of(channel string) hours.Calendar {
-	if c, isListed := h.Channels[channel]; isListed {
-		return c
-	}
-	return h.Default
-}
-
-// Store records the configured hours of the channels whose recordings this process has opened.
-func (h Hours) Store(a *store.Archive) error {
-	calendars := store.Calendars{}
-	for _, v := range a.Views() {
-		if channel := v.Info().BaseChannel(); h.Of(channel).IsSet() {
-			calendars[channel] = h.Of(channel)
-		}
-	}
-	return calendars.Store(a)
-}
-
-// A planner finds the trading days that the names of a request mean.
+// A planner finds the trading hours that a date has in each channel.
 type planner struct {
-	Request
+	store.Calendars
 	archive  *store.Archive
-	stored   store.Calendars
 	channels map[string][]store.Info // by the name with the unit, in the order of time
 	bases    map[string]string       // their names without the unit
 }
 
-// newPlanner returns a planner without channels if no hours apply.
-func newPlanner(a *store.Archive, q Request) (*planner, error) {
-	p := &planner{Request: q, archive: a, channels: map[string][]store.Info{}, bases: map[string]string{}}
-	if q.Period != nil || !slices.ContainsFunc(q.Names, meansDay) {
-		return p, nil
+// newPlanner needs the selection of a day, which has loaded all recordings.
+func newPlanner(a *store.Archive, s store.Selection) *planner {
+	p := &planner{Calendars: s.Calendars, archive: a, channels: map[string][]store.Info{}, bases: map[string]string{}}
+	var infos []store.Info
+	for _, v := range a.Views() {
+		infos = append(infos, v.Info())
 	}
-	var err error
-	p.stored, err = store.ReadCalendars(a)
-	if err != nil {
-		return nil, err
-	}
-	infos, err := a.Sessions()
 	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return i.IsVoid() || i.LineCopy })
 	slices.SortStableFunc(infos, func(a, b store.Info) int { return earliest(a).Compare(earliest(b)) })
-	maps.DeleteFunc(p.stored, func(channel string, _ hours.Calendar) bool {
-		_, isListed := q.Hours.Channels[channel]
-		return len(q.Hours.Channels) > 0 && !isListed
-	})
-	expected := maps.Clone(p.stored)
-	maps.Copy(expected, q.Hours.Channels)
+	for _, channel := range p.Channels("") {
+		p.bases[channel] = channel
+	}
 	for _, info := range infos {
 		p.channels[info.Channel] = append(p.channels[info.Channel], info)
 		p.bases[info.Channel] = info.BaseChannel()
-		delete(expected, info.BaseChannel())
 	}
-	for neverRecorded := range expected {
-		p.bases[neverRecorded] = neverRecorded
-	}
-	return p, err
+	return p
 }
 
-func meansDay(name string) bool { return store.MeansTime(name) && !strings.HasSuffix(name, "latest") }
-
-// earliest and latest are zero for a recording without times.
-func earliest(i store.Info) time.Time { return moldcast.TimeOrZero(i.Earliest) }
-func latest(i store.Info) time.Time   { return moldcast.TimeOrZero(i.Latest) }
-
-// calendarOf returns the calendar of a channel or unit. Configured holidays alone add to the stored ones.
-func (p *planner) calendarOf(channel string) hours.Calendar {
-	given, stored := p.Hours.Of(p.bases[channel]), p.stored[p.bases[channel]]
-	if given.IsSet() {
-		return given
-	}
-	stored.Holidays = slices.Concat(given.Holidays, stored.Holidays)
-	return stored
-}
-
-// plan returns a Day for each channel with hours that a name selects. If there is one, it
-// also replaces "yesterday" in the name by its date.
-func (p *planner) plan(name string) (dated string, days []*Day) {
-	word := name[strings.IndexByte(name, '/')+1:]
-	prefix := strings.TrimSuffix(name, word)
+// plan returns a Day for each selected channel that had hours on the date.
+func (p *planner) plan(selected store.Day) (days []*Day) {
+	date := selected.Date
 	named := slices.DeleteFunc(slices.Sorted(maps.Keys(p.bases)), func(channel string) bool {
-		return !slices.Contains([]string{"", channel + "/", p.bases[channel] + "/"}, prefix)
+		isNamed := slices.Contains([]string{"", channel, p.bases[channel]}, selected.Channel)
+		return !isNamed || !p.Of(p.bases[channel]).On(date).IsSet()
 	})
-	withHours := slices.DeleteFunc(slices.Clone(named), func(channel string) bool { return !p.calendarOf(channel).IsSet() })
-	if len(withHours) == 0 || !meansDay(name) {
-		return name, nil
+	existing := p.existing(named, date)
+	if len(existing) == 0 && !selected.HasRecordings { // The report says why there is nothing.
+		existing = named
 	}
-	lastTradingDay := p.yesterday(named)
-	yesterday := p.Now.AddDate(0, 0, -1).Format(time.DateOnly)
-	date := cmp.Or(store.DateIn(name), lastTradingDay, yesterday)
-	for _, channel := range withHours {
+	for _, channel := range existing {
 		days = append(days, p.dayOf(channel, date))
 	}
-	return prefix + date, days
+	return days
+}
+
+// existing leaves out the channels and units that were added after a date, so they do not change its report.
+func (p *planner) existing(channels []string, date string) (existing []string) {
+	isRecorded := map[string]bool{}
+	for _, channel := range channels {
+		infos := p.channels[channel]
+		if len(infos) > 0 && earliest(infos[0]).Before(p.Of(p.bases[channel]).Day(date).End) {
+			existing = append(existing, channel)
+			isRecorded[p.bases[channel]] = true
+		}
+	}
+	return append(existing, slices.DeleteFunc(slices.Clone(channels), func(channel string) bool {
+		return channel != p.bases[channel] || isRecorded[channel] || date < p.expectedFrom(channel)
+	})...)
+}
+
+// expectedFrom returns the first date on which a channel without recordings needs one.
+func (p *planner) expectedFrom(channel string) string {
+	switch h := p.Of(channel); {
+	case len(h.Changes) > 0:
+		return h.Changes[0].First
+	case len(p.Stored) > 0: // Only the configuration knows the channel, so it is new. The daily check must still miss it.
+		return h.TradingDayBefore(p.Today())
+	}
+	return ""
 }
 
 // dayOf returns a day as it is without a recording.
 func (p *planner) dayOf(channel, date string) *Day {
-	calendar := p.calendarOf(channel)
+	h := p.Of(p.bases[channel])
+	calendar := h.On(date)
 	from, to, trades := calendar.Period(date)
-	day := &Day{Date: date, Channel: channel, Hours: calendar.Week.String(), From: from.UTC(), To: to.UTC()}
+	day := &Day{Date: date, Channel: channel, Hours: calendar.Week.String(), From: from.UTC(), To: to.UTC(), Correction: h.Stored(date).Correction}
+	day.IgnoresConfig = calendar.With(h.Given).Describe(date) != calendar.Describe(date)
 	switch {
 	case !trades:
 		day.Absence = Closed
@@ -169,41 +139,24 @@ func (p *planner) dayOf(channel, date string) *Day {
 	return day
 }
 
-// yesterday is store.Calendars.Yesterday with the configured hours.
-func (p *planner) yesterday(channels []string) string {
-	calendars := store.Calendars{}
-	var recordings []store.Info
-	for _, channel := range channels {
-		calendars[p.bases[channel]] = p.calendarOf(channel)
-		recordings = append(recordings, p.channels[channel]...)
-	}
-	return calendars.Yesterday(p.Now, "", recordings)
-}
+// earliest and latest are zero for a recording without times.
+func earliest(i store.Info) time.Time { return moldcast.TimeOrZero(i.Earliest) }
+func latest(i store.Info) time.Time   { return moldcast.TimeOrZero(i.Latest) }
 
 // TradingDays returns the names of the days that a statement about some recordings should judge.
 // Those are today, the last trading day, and the days whose hours reach into the last week of a recording.
-func TradingDays(a *store.Archive, now time.Time, h Hours, refs []store.Ref) (names []string, err error) {
-	p, err := newPlanner(a, Request{Names: []string{"yesterday"}, Now: now, Hours: h})
-	if err != nil {
-		return nil, err
-	}
-	yesterday, days := p.plan("yesterday")
-	if len(days) == 0 {
-		return nil, nil
-	}
-	names = []string{yesterday, now.Format(time.DateOnly)}
+func TradingDays(a *store.Archive, cs store.Calendars, refs []store.Ref) []string {
+	names := []string{"yesterday", cs.Today()}
 	for _, ref := range refs {
 		info := a.Loaded(ref).Info()
 		for offset := -7; offset <= 1; offset++ {
 			date := latest(info).AddDate(0, 0, offset).Format(time.DateOnly)
-			from, to, trades := p.calendarOf(ref.Channel).Period(date)
-			if trades && (Period{From: from, To: to}).overlaps(info) {
+			if from, to, _ := cs.Of(info.BaseChannel()).On(date).Usual().Period(date); info.Overlaps(from, to) {
 				names = append(names, date)
 			}
 		}
 	}
-	slices.Sort(names)
-	return slices.Compact(names), nil
+	return names
 }
 
 // isOf reports whether a recording is of the channel of a day, of another of its units, or a copy of its lines.
@@ -211,16 +164,27 @@ func (p *planner) isOf(day *Day, ref store.Ref) bool {
 	return p.archive.Loaded(ref).Info().In(p.bases[day.Channel])
 }
 
-// trialOf returns the recordings that can cover the period of a day. The times of a recording are
-// those of its messages. So the heartbeats of its neighbours may lie in the period too.
+// trialOf returns the trial of a day.
 func (p *planner) trialOf(day *Day) *trial {
-	t := &trial{period: Period{From: day.From, To: day.To, IsRunning: p.Now.Before(day.To)}, day: day}
-	if day.Absence == Closed {
+	calendar := p.Of(p.bases[day.Channel]).On(day.Date)
+	t := p.trialBy(calendar, day)
+	if calendar.IsHoliday(day.Date) {
+		t.usual = p.trialBy(calendar.Usual(), day)
+	}
+	return t
+}
+
+// trialBy finds the recordings that can cover the period of a day. The times of a recording are
+// those of its messages. So the heartbeats of its neighbours may lie in the period too.
+func (p *planner) trialBy(calendar hours.Calendar, day *Day) *trial {
+	from, to, trades := calendar.Period(day.Date)
+	t := &trial{period: Period{From: from.UTC(), To: to.UTC(), IsRunning: p.Now.Before(to)}, day: day}
+	if !trades {
 		return t
 	}
 	infos := p.channels[day.Channel]
-	later, _ := slices.BinarySearchFunc(infos, day.From, func(i store.Info, from time.Time) int { return earliest(i).Compare(from) })
-	reachesEnd := slices.IndexFunc(infos, func(i store.Info) bool { return latest(i).After(day.To) })
+	later, _ := slices.BinarySearchFunc(infos, from, func(i store.Info, from time.Time) int { return earliest(i).Compare(from) })
+	reachesEnd := slices.IndexFunc(infos, func(i store.Info) bool { return latest(i).After(to) })
 	for i, info := range infos {
 		switch {
 		case t.period.overlaps(info):

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/background"
 )
@@ -20,19 +21,22 @@ type Request struct {
 	// NeedsProof leaves out line copies. They are raw, so they are never complete.
 	NeedsProof bool
 
+	// OnlyHours skips the names that select no trading hours.
+	OnlyHours bool
+
 	// Period limits the verdict to a time of each recording, unless it is nil. It implies NeedsProof.
+	// Without it, a name that means a day is judged by the trading hours of each channel that has any.
 	Period PeriodFunc
 
-	// Without a Period, a name that means a day is judged by the trading hours of each channel that has any.
-	Hours Hours
+	Faults []store.Fault // that the caller has found, such as in the file that the recordings come from
 
 	// These may be nil.
 	Selected func(store.Selection) // is called before any recording is read
 	Progress func(store.Progress)
 }
 
-// A PeriodFunc returns the period of a recording. For date, see store.Selection.Dates.
-type PeriodFunc func(v *store.View, date string) (Period, error)
+// A PeriodFunc returns the period of a recording. The day is zero unless a date has selected it.
+type PeriodFunc func(v *store.View, day hours.Day) (Period, error)
 
 // A trial is one period of one channel, with the recordings that may cover it.
 type trial struct {
@@ -43,6 +47,9 @@ type trial struct {
 	suspects   []store.Ref // are also reported for a loss or a doubt there
 
 	day *Day // gets the result; for the period of a request, nobody reads it
+
+	// On a holiday, this has the usual hours. They count if they have a hole, because the venue may have traded.
+	usual *trial
 }
 
 // A hearing is one call of Judge.
@@ -72,6 +79,7 @@ func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err erro
 		r.countVanished()
 		r.addAbsence(h.absenceOf(day))
 	}
+	r.shared = append(r.shared, q.Faults...)
 	r.Days = h.sumDays(r.Recordings)
 	r.sum()
 	if len(q.Names) == 0 {
@@ -80,38 +88,26 @@ func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err erro
 	return r, nil
 }
 
-// WithDates returns the names with the dates that Judge takes for "yesterday". It also reports
-// whether Judge applies any trading hours.
-func WithDates(a *store.Archive, q Request) (names []string, hasHours bool, err error) {
-	p, err := newPlanner(a, q)
-	if err != nil {
-		return nil, false, err
-	}
-	for _, name := range q.Names {
-		dated, days := p.plan(name)
-		names = append(names, dated)
-		hasHours = hasHours || len(days) > 0
-	}
-	return names, hasHours, nil
-}
-
 // prepare selects the recordings, and finds their periods.
 func (h *hearing) prepare() error {
 	scope := store.WithCopies
 	if h.NeedsProof || h.Period != nil {
 		scope = store.WholeDay
 	}
-	p, err := newPlanner(h.archive, h.Request)
-	if err != nil {
-		return err
-	}
-	h.selection.Dates = map[store.Ref]string{}
+	h.selection.Dates = map[store.Ref][]string{}
 	for _, name := range h.Names {
-		dated, days := p.plan(name)
-		s, err := store.Select(h.archive, h.Now, scope, dated)
-		isAbsent := len(days) > 0 && errors.Is(err, store.ErrNotFound) // The days report that.
+		s, err := store.Select(h.archive, h.Now, scope, name)
+		p := newPlanner(h.archive, s)
+		var days []*Day
+		if len(s.Days) > 0 && h.Period == nil {
+			days = p.plan(s.Days[0])
+		}
+		isAbsent := (len(days) > 0 || h.OnlyHours) && errors.Is(err, store.ErrNotFound) // The days report that.
 		if err != nil && !isAbsent {
 			return err
+		}
+		if h.OnlyHours && len(days) == 0 {
+			continue
 		}
 		h.addSelection(s)
 		for _, day := range days {
@@ -133,7 +129,10 @@ func (h *hearing) addSelection(s store.Selection) {
 	all.Refs = append(all.Refs, s.Refs...)
 	all.Days = append(all.Days, s.Days...)
 	all.Shadowed = append(all.Shadowed, s.Shadowed...)
-	maps.Copy(all.Dates, s.Dates)
+	all.Calendars = s.Calendars
+	for ref, dates := range s.Dates {
+		all.Dates[ref] = slices.Compact(append(all.Dates[ref], dates...))
+	}
 }
 
 // addWhole adds the recordings of one name that have no trading hours.
@@ -168,7 +167,7 @@ func (h *hearing) addPeriods() error {
 	for _, infos := range bySource(viewsOf(a, h.selection.Refs)) {
 		trials := map[Period]*trial{}
 		for _, info := range slices.Backward(infos) {
-			p, err := h.Period(a.Loaded(info.Ref()), h.selection.Dates[info.Ref()])
+			p, err := h.Period(a.Loaded(info.Ref()), h.selection.DaysOf(info)[0])
 			if err != nil {
 				return err
 			}
@@ -210,7 +209,7 @@ func (h *hearing) run(ctx context.Context) (Report, error) {
 // narrowed returns the recordings of all trials.
 func (h *hearing) narrowed() (refs []store.Ref) {
 	for _, t := range h.trials {
-		refs = append(refs, t.all()...)
+		refs = slices.Concat(refs, t.all(), cmp.Or(t.usual, t).all())
 	}
 	return refs
 }

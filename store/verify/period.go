@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"math"
@@ -35,13 +36,10 @@ type Period struct {
 	IsUnconfirmed bool `json:"is_unconfirmed,omitempty"`
 }
 
-// overlaps reports whether a recording reaches into the period, if only with a pruned or lost part.
+// overlaps is store.Info.Overlaps.
 func (p Period) overlaps(i store.Info) bool {
-	if i.Earliest == nil {
-		return false
-	}
-	beginsInTime := p.To.IsZero() || i.Earliest.Before(p.To)
-	return beginsInTime && !i.Latest.Before(p.From)
+	forever := store.Forever.Time()
+	return i.Overlaps(p.From, cmp.Or(p.To, forever))
 }
 
 // narrow replaces each recording that has a trial by its part in that period. A period is
@@ -58,13 +56,9 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 		return slices.Contains(narrowed, x.Ref()) && !slices.Contains(h.whole, x.Ref())
 	})
 	for _, t := range h.trials {
-		var enclosures []*enclosure
-		for _, ref := range t.all() {
-			e, err := enclose(ctx, h.archive.Loaded(ref), t.period, meter)
-			if err != nil {
-				return err
-			}
-			enclosures = append(enclosures, e)
+		t, enclosures, err := t.enclose(ctx, h.archive, meter)
+		if err != nil {
+			return err
 		}
 		linkChanges(enclosures)
 		if slices.ContainsFunc(enclosures, t.isRecorded) {
@@ -76,6 +70,30 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 	}
 	slices.SortStableFunc(r.Recordings, func(a, b Recording) int { return a.Ref().Compare(b.Ref()) })
 	return nil
+}
+
+// enclose returns the trial that counts, with an enclosure for each of its recordings.
+func (t *trial) enclose(ctx context.Context, a *store.Archive, meter *background.Meter) (_ *trial, enclosures []*enclosure, _ error) {
+	if t.usual != nil {
+		usual, enclosures, err := t.usual.enclose(ctx, a, meter)
+		if err != nil || slices.ContainsFunc(enclosures, usual.hasHole) {
+			return usual, enclosures, err
+		}
+	}
+	for _, ref := range t.all() {
+		e, err := enclose(ctx, a.Loaded(ref), t.period, meter)
+		if err != nil {
+			return nil, nil, err
+		}
+		enclosures = append(enclosures, e)
+	}
+	return t, enclosures, nil
+}
+
+func (t *trial) hasHole(e *enclosure) bool {
+	var part Recording
+	part.countWithin(e.view, e.seqs)
+	return t.isPresent(e) && len(part.HoleList) > 0
 }
 
 // isPresent reports whether a recording has a part in the period.

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
@@ -60,7 +61,7 @@ func TestAConflictCountsForEveryPeriod(t *testing.T) {
 		info := r.View().Info()
 		third := info.LastTime.Sub(*info.FirstTime) / 3
 		middle := verify.Period{From: info.FirstTime.Add(third), To: info.LastTime.Add(-third)}
-		period := func(*store.View, string) (verify.Period, error) { return middle, nil }
+		period := func(*store.View, hours.Day) (verify.Period, error) { return middle, nil }
 		report := Must(verify.Judge(Ctx, a, verify.Request{Period: period}))
 		Equal(t, "verdict of a later period", report.Verdict, want)
 		Check(a.Close())
@@ -92,7 +93,7 @@ func TestAChangeOfRecordingIsNotCompleteAcrossALossOrAnOutage(t *testing.T) {
 		}
 		Check(errors.Join(next.Close(), a.Seal(Ctx, nil)))
 
-		period := func(*store.View, string) (verify.Period, error) {
+		period := func(*store.View, hours.Day) (verify.Period, error) {
 			return verify.Period{From: Stamp(500).Time(), To: Stamp(2005).Time()}, nil
 		}
 		Equal(t, name, Must(verify.Judge(Ctx, a, verify.Request{Period: period})).Verdict, c.want)

@@ -14,12 +14,14 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/span"
 )
 
-// storeOptions adds the log, the cache, the protection of objects and the name of this host to local.
+// storeOptions adds the log, the hours, the cache, the protection of objects and the name of this host to local.
 func (e *env) storeOptions(local store.Options) bucket.Options {
 	o := e.cfg.WithCache(local)
 	o.Log = e.log
+	o.Hours = e.cfg.Hours
 	o.ObjectLock = e.cfg.ObjectLock
 	o.Encryption = e.cfg.Encryption
 	o.Node, _ = os.Hostname() // Without a name, the seals name no node.
@@ -69,11 +71,12 @@ func (e *env) warnFault(info store.Info) {
 	}
 }
 
-// warnPartial warns if a recording may have more messages than a command reads.
-func (e *env) warnPartial(info store.Info) {
+// warnPartial warns if a span may get more messages than a command reads.
+func (e *env) warnPartial(s span.Span) {
+	info := s.View.Info()
 	e.warnFault(info)
-	if info.State == store.Live && info.Messages > 0 {
-		e.notef("moldtape: %v is still being recorded; its newest message is %d", info.Ref(), info.HeadSeq-1)
+	if info.State == store.Live && info.Messages > 0 && s.Whole.Next >= info.HeadSeq {
+		e.remarkf("moldtape: %v is still being recorded; its newest message is %d", info.Ref(), info.HeadSeq-1)
 	}
 }
 
@@ -95,25 +98,15 @@ func who() string {
 // withRecording opens the archive and finds the one recording that name means.
 func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) error) error {
 	return e.withNamed([]string{name}, func(a *store.Archive) error {
-		ref, err := e.findRecording(a, name)
+		selection, err := e.loadRecordings(a, []string{name})
 		if err != nil {
 			return err
 		}
-		return use(a, ref)
+		if len(selection.Refs) > 1 {
+			return store.Ambiguous(name, selection.Refs)
+		}
+		return use(a, selection.Refs[0])
 	})
-}
-
-// findRecording loads the one recording that name means.
-func (e *env) findRecording(a *store.Archive, name string) (store.Ref, error) {
-	selection, err := store.Select(a, e.zone.Now(), store.Indexed, name)
-	if err != nil {
-		return store.Ref{}, err
-	}
-	if len(selection.Refs) > 1 {
-		return store.Ref{}, store.Ambiguous(name, selection.Refs)
-	}
-	e.noteSelected(a, []string{name}, selection)
-	return selection.Refs[0], a.Prepare(selection.Refs...)
 }
 
 // findRecordings returns the recordings that the names mean.
@@ -126,25 +119,13 @@ func (e *env) findRecordings(a *store.Archive, scope store.Scope, names ...strin
 	return selection, nil
 }
 
-// withEach opens the archive, and calls use for each recording that the names mean; see forEach.
-func (e *env) withEach(ctx context.Context, names []string, use func(*store.Archive, store.Ref) error) error {
-	return e.withSelection(names, func(a *store.Archive, s store.Selection) error {
-		return e.forEach(ctx, s.Refs, func(ref store.Ref) error { return use(a, ref) })
-	})
-}
-
-// withSelection opens the archive, and loads the recordings that the names mean.
-func (e *env) withSelection(names []string, use func(*store.Archive, store.Selection) error) error {
-	return e.withNamed(names, func(a *store.Archive) error {
-		selection, err := e.findRecordings(a, store.Indexed, names...)
-		if err != nil {
-			return err
-		}
-		if err := a.Prepare(selection.Refs...); err != nil {
-			return err
-		}
-		return use(a, selection)
-	})
+// loadRecordings is findRecordings for a command that reads. Only the audit log shows that the last segments were deleted.
+func (e *env) loadRecordings(a *store.Archive, names []string) (store.Selection, error) {
+	selection, err := e.findRecordings(a, store.Indexed, names...)
+	if err != nil {
+		return selection, err
+	}
+	return selection, a.Prepare(selection.Refs...)
 }
 
 // A failure stands in a list of results for a recording that has no result.
@@ -156,12 +137,11 @@ type failure struct {
 
 // forEach calls do for each recording, also after a failure. Wrong usage and a signal stop it.
 // With --json, the results of several recordings form one list.
-func (e *env) forEach(ctx context.Context, refs []store.Ref, do func(store.Ref) error) error {
+func forEach[T fmt.Stringer](ctx context.Context, e *env, refs []T, do func(T) error) error {
 	if len(refs) == 1 {
 		return do(refs[0])
 	}
-	e.results = []any{}
-	defer e.printResults()
+	defer e.collectResults(true)()
 	var failed []string
 	for _, ref := range refs {
 		before := len(e.results)
@@ -193,9 +173,12 @@ func (e *env) noteSelected(a *store.Archive, names []string, selection store.Sel
 	if !slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" }) {
 		return
 	}
+	for _, day := range selection.Days {
+		e.notef("Using the date %s.", day.Date)
+	}
 	for _, ref := range selection.Refs {
 		info := a.Loaded(ref).Info()
-		e.notef("Using %v, which began at %s (%v).", ref, e.zone.Time(cmp.Or(info.FirstTime, info.Earliest)), e.zone)
+		e.remarkf("Using %v, which began at %s (%v).", ref, e.zone.Time(cmp.Or(info.FirstTime, info.Earliest)), e.zone)
 	}
 }
 
@@ -225,18 +208,4 @@ func (e *env) upload(ctx context.Context, a *store.Archive) error {
 		return fmt.Errorf("the upload has failed: %w; the messages are kept in %s, and the next capture or import with the same settings uploads them", err, a.Dir())
 	}
 	return nil
-}
-
-// withView opens the one recording that name means, and warns if it may be partial.
-func (e *env) withView(name string, use func(*store.View) error) error {
-	return e.withRecording(name, func(a *store.Archive, ref store.Ref) error { return e.useView(a, ref, use) })
-}
-
-func (e *env) useView(a *store.Archive, ref store.Ref, use func(*store.View) error) error {
-	v, err := a.View(ref)
-	if err != nil {
-		return err
-	}
-	e.warnPartial(v.Info())
-	return use(v)
 }

@@ -62,6 +62,9 @@ func printAudit(e *env, w io.Writer, r auditResult) {
 			for _, r := range x.Recordings {
 				names = append(names, r.Session)
 			}
+			if x.FirstDate != "" {
+				names = []string{x.Channel + "/" + x.FirstDate}
+			}
 			if x.Session == "" {
 				x.Session = term.Some(names)
 			}

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
@@ -18,22 +17,24 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 type bookCommand struct {
 	*env
-	Symbol string      `name:"symbol" arg:"NAME" help:"Show the book of this symbol. Default: the best prices of all symbols."`
-	At     config.Time `name:"at" help:"Include all messages up to this time, such as 09:31:05.123. Default: the end."`
-	Clock  string      `name:"clock" default:"venue" oneof:"arrival|venue" help:"The clock of --at. With arrival, show the book as it was received."`
-	Depth  int         `name:"depth" default:"10" range:"0.." help:"Show this many levels, or all for 0."`
+	Symbol string    `name:"symbol" arg:"NAME" help:"Show the book of this symbol. Default: the best prices of all symbols."`
+	At     span.Time `name:"at" help:"Include all messages up to this time, such as 09:31:05.123. Default: the end."`
+	Clock  string    `name:"clock" default:"venue" oneof:"arrival|venue" help:"The clock of --at. With arrival, show the book as it was received."`
+	Depth  int       `name:"depth" default:"10" range:"0.." help:"Show this many levels, or all for 0."`
 }
 
 func newBookCommand(e *env) command {
 	c := &bookCommand{env: e}
 	return command{
-		use:   "book RECORDING",
+		use:   "book RECORDING...",
 		short: "Show the order book and the last trades of a symbol at any moment.",
 		long: `It reads ITCH 5.0, Cboe PITCH, NYSE Pillar, and IEX DEEP+, DEEP and TOPS.
+Of a day, it uses the channels that have the symbol, and the take of that time.
 Times are in the zone of --tz. They are those in the messages, unless you add --clock arrival.
 The first run reads from the start, and stores checkpoints that make later runs fast.`,
 		example: "moldtape book yesterday --symbol AAPL --at 09:31:05.123 --tz America/New_York\n" +
@@ -41,52 +42,80 @@ The first run reads from the start, and stores checkpoints that make later runs 
 		groups: []string{"What to show: symbol at clock depth"},
 		flags:  c,
 		run: func(ctx context.Context, args []string) error {
-			return c.withView(args[0], func(v *store.View) error { return c.book(ctx, v) })
+			return c.withSpans(ctx, args, RangeFlags{}, func(spans []span.Span) error { return c.book(ctx, spans) })
 		},
 	}
 }
 
-func (c *bookCommand) book(ctx context.Context, v *store.View) error {
-	inspect.NoteDoubts(v, v.Extent(), c.notef)
+func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
+	looks := []books.Look{}
+	isAnswered := map[string]bool{} // by channel and date
+	slices.Reverse(spans)           // The book of an ended take stays, so the newest one that has begun must answer.
+	_, err := c.eachSpan(spans, func(s span.Span) error {
+		key := s.Channel() + "/" + s.Day.Date
+		if isAnswered[key] {
+			return nil
+		}
+		found, err := c.look(ctx, s, len(spans) == 1)
+		isAnswered[key] = err == nil
+		looks = append(found, looks...)
+		return err
+	})
+	isOfSeveral := len(isAnswered) > 1
+	switch {
+	case err != nil:
+		return err
+	case c.Symbol == "":
+		slices.SortStableFunc(looks, func(a, b books.Look) int { return b.Levels - a.Levels })
+		return c.printResult(looks, func(w io.Writer) { printOverview(w, books.Clock(c.Clock), looks, isOfSeveral) })
+	}
+	defer c.collectResults(isOfSeveral)()
+	for _, look := range looks {
+		_ = c.printParagraph(look, func(w io.Writer) { printLook(w, c.zone, look) }) // Main reports a failed write.
+	}
+	return nil
+}
+
+// look returns the book of the symbol, or of all symbols. To suggest others costs a second reading.
+func (c *bookCommand) look(ctx context.Context, s span.Span, suggests bool) (looks []books.Look, err error) {
+	if err := c.checkSpan(s); err != nil {
+		return nil, err
+	}
 	clock := books.Clock(c.Clock)
-	noteUntimed(c.env, v, clock)
-	var look books.Look
-	var overview []books.Look
-	err := withBooks(c.env, v, "read", func(rec *books.Recording) (err error) {
+	noteUntimed(c.env, s.View, clock)
+	err = withBooks(c.env, s.View, "read", func(rec *books.Recording) (err error) {
 		rec.Clock = clock
-		at, err := c.selectTime(ctx, v, rec)
+		at, err := c.selectTime(ctx, s, rec)
 		if err != nil {
 			return err
 		}
 		symbol := strings.ToUpper(c.Symbol) // The venues send only upper case.
 		if symbol == "" {
-			overview, err = rec.Overview(ctx, at)
+			looks, err = rec.Overview(ctx, at)
 		} else {
-			look, err = rec.At(ctx, symbol, at, c.Depth)
+			looks = make([]books.Look, 1)
+			looks[0], err = rec.At(ctx, symbol, at, c.Depth)
 		}
 		if errors.Is(err, books.ErrOutside) {
-			return fmt.Errorf("%w%s", suggestTimes(c.zone, err, rec), RangeFlags{FromTime: c.At}.clockHint(v, byChoice[clock]))
-		} else if errors.Is(err, books.ErrNoSymbol) {
+			return fmt.Errorf("%w%s", suggestTimes(c.zone, err, rec), RangeFlags{FromTime: c.At}.clockHint(s.View, byChoice[clock]))
+		} else if errors.Is(err, books.ErrNoSymbol) && suggests {
 			return suggestSymbols(err, rec.Similar(ctx, symbol, at))
 		}
 		return err
 	})
-	switch {
-	case err != nil:
-		return err
-	case c.Symbol == "":
-		return c.printResult(overview, func(w io.Writer) { printOverview(w, clock, overview) })
+	if err != nil {
+		return []books.Look{}, err
 	}
-	return c.printResult(look, func(w io.Writer) { printLook(w, c.zone, look) })
+	return looks, nil
 }
 
 // selectTime returns the time of the look, or 0 for the end. It notes what makes a time of arrival inexact.
-func (c *bookCommand) selectTime(ctx context.Context, v *store.View, rec *books.Recording) (moldcast.Stamp, error) {
+func (c *bookCommand) selectTime(ctx context.Context, s span.Span, rec *books.Recording) (moldcast.Stamp, error) {
 	if !c.At.IsSet() {
-		return 0, nil
+		return rec.EndOf(s), nil
 	}
-	first, last := rec.Span()
-	at := max(1, moldcast.StampOf(c.At.From(first.Time(), last.Time(), c.zone.Now())))
+	v := s.View
+	at := max(1, moldcast.StampOf(s.Instant(c.At, rec.FrameOf(s))))
 	if rec.Clock == books.Venue {
 		return at, nil
 	}
@@ -107,7 +136,7 @@ func (c *bookCommand) selectTime(ctx context.Context, v *store.View, rec *books.
 // noteUntimed says if the chosen clock was not recorded.
 func noteUntimed(e *env, v *store.View, clock books.Clock) {
 	if clock == books.Arrival {
-		inspect.NoteUntimed(v, e.notef)
+		inspect.NoteUntimed(v, e.remarkf)
 	}
 }
 
@@ -121,13 +150,18 @@ func withBooks(e *env, v *store.View, bar string, use func(*books.Recording) err
 	rec.Progress, endBar = term.Bar(e.stderr, bar)
 	err = use(rec)
 	endBar()
+	noteBooks(e, rec)
+	return err
+}
+
+// noteBooks follows the use of books.
+func noteBooks(e *env, rec *books.Recording) {
 	if rec.IgnoredHalt {
-		e.notef("%v: an operational halt of another market is ignored; a recording counts as Nasdaq's unless its name has BX or PSX", v.Ref())
+		e.remarkf("%v: an operational halt of another market is ignored; a recording counts as Nasdaq's unless its name has BX or PSX", rec.Ref())
 	}
 	if rec.NotStored != nil {
-		e.notef("moldtape: %v: a checkpoint could not be stored, so the next run will be slow too: %v", v.Ref(), rec.NotStored)
+		e.remarkf("moldtape: %v: a checkpoint could not be stored, so the next run will be slow too: %v", rec.Ref(), rec.NotStored)
 	}
-	return err
 }
 
 func suggestTimes(zone term.Zone, err error, rec *books.Recording) error {
@@ -206,9 +240,13 @@ func ladderRow(bids, asks []book.Level, i int) []any {
 	return cells
 }
 
-func printOverview(w io.Writer, clock books.Clock, looks []books.Look) {
+func printOverview(w io.Writer, clock books.Clock, looks []books.Look, namesRecordings bool) {
+	titles := []string{"SYMBOL", "STATUS", "SIZE", "BID", "ASK", "SIZE"}
+	if namesRecordings {
+		titles = append(titles, "RECORDING")
+	}
 	term.Fprintf(w, "%s by %s; those with the most levels come first\n", term.Count(len(looks), "symbol"), clock.Phrase())
-	printList(w, "SYMBOL\tSTATUS\tSIZE\tBID\tASK\tSIZE", looks, func(t term.Table, l books.Look) {
-		t.Row(append([]any{l.Symbol, l.Status}, ladderRow(l.Bids, l.Asks, 0)...)...)
+	printList(w, strings.Join(titles, "\t"), looks, func(t term.Table, l books.Look) {
+		t.Row(slices.Concat([]any{l.Symbol, l.Status}, ladderRow(l.Bids, l.Asks, 0), []any{l.Recording})[:len(titles)]...)
 	})
 }

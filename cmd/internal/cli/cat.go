@@ -1,15 +1,18 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
 	"os/signal"
+	"slices"
+	"strings"
 	"syscall"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 type catCommand struct {
@@ -17,16 +20,21 @@ type catCommand struct {
 	RangeFlags
 	Symbols []string `name:"symbol" arg:"NAME,…" help:"Print only the messages about these symbols or SBE security ids."`
 	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as add_order, A, 0x22 or 100."`
-	Follow  bool     `name:"follow" help:"Wait for new messages until the session or its capture ends."`
+	Follow  bool     `name:"follow" help:"Wait for new messages until the day, the sessions or their capture end."`
+
+	merged        *inspect.Cat
+	namesChannels bool
+	seen          map[store.Ref]bool
 }
 
 func newCatCommand(e *env) command {
 	c := &catCommand{env: e}
 	return command{
-		use:   "cat RECORDING",
+		use:   "cat RECORDING...",
 		short: "Print one line for each message: number, arrival time, type and fields.",
 		long: `It decodes Nasdaq ITCH 5.0, IEX, Cboe PITCH and NYSE Pillar Integrated. SBE feeds, such as
 CME, MEMX and B3, need the venue's schema. Other feeds are printed in hex.
+Several channels are merged by time, and each line then names its channel.
 With --json, each line is one object. Holes are named on stderr, and give exit code 1.`,
 		example: "moldtape cat yesterday --symbol AAPL --from-time 09:30 --tz America/New_York | less\n" +
 			"moldtape cat latest --follow --type E,C,P,Q --json",
@@ -44,59 +52,114 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	cfg := inspect.CatConfig{
-		Symbols: symbols, Types: splitNames(c.Types), Follow: c.Follow,
-		JSON: c.json, Zone: c.zone.Location, Out: c.stdout.w, Notef: c.notef,
-	}
-	return c.withView(args[0], func(v *store.View) error { return c.cat(ctx, v, cfg) })
-}
-
-func (c *catCommand) cat(ctx context.Context, v *store.View, cfg inspect.CatConfig) (err error) {
-	cfg.Schemas, err = c.schemasFor(v)
-	if err != nil {
-		return err
-	}
-	if cfg.Follow && v.Activity().Writing {
-		err = c.selectGrowing(ctx, v, &cfg)
-	} else {
-		cfg.Range, err = selectRange(c.env, c.RangeFlags, v)
-	}
-	if err != nil {
-		return err
-	}
-	if cfg.Follow && !v.Activity().Writing {
-		c.notef("%v: no process records it in this archive, so --follow ends with the stored messages", v.Ref())
-	}
+	c.Symbols = symbols
 	signal.Ignore(syscall.SIGPIPE) // `cat | head` must succeed also with the shell's pipefail.
-	printed, err := inspect.Cat(ctx, v, cfg)
+	err = withSource(ctx, c.env, source{names: args, needed: args}, func(a *store.Archive, names []string) error { return c.cat(ctx, a, names) })
 	switch {
 	case errors.Is(err, syscall.EPIPE):
 		return nil
-	case errors.As(err, new(inspect.UsageError)):
-		return usagef("%w", err)
-	case err == nil && printed == 0:
-		c.notef("%v: %v%s", v.Ref(), errNothingSelected, c.clockHint(v, byArrival))
+	case err != nil:
+		return err
+	}
+	return c.checkFiles()
+}
+
+func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) error {
+	c.merged = inspect.NewCat(a, c.stdout.w)
+	c.seen = map[store.Ref]bool{}
+	spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
+	c.Follow = c.Follow && c.mayGrow(a, names)
+	isEarly := c.Follow && errors.Is(err, store.ErrNotFound)
+	if err != nil && !isEarly {
+		return err
+	}
+	mayGainChannels := c.Follow && slices.ContainsFunc(names, store.MeansTime)
+	c.namesChannels = mayGainChannels || span.HasSeveralChannels(spans)
+	if _, err := c.eachSpan(spans, func(s span.Span) error { return c.add(ctx, s) }); err != nil {
+		return err
+	}
+	if c.Follow {
+		return c.merged.Follow(ctx, func() (bool, error) { return c.addNew(ctx, a, names) })
+	}
+	err = c.merged.Run(ctx)
+	if err == nil && c.merged.Printed == 0 {
+		c.notef("%v: %v%s", spans[0], errNothingSelected, c.clockHint(spans[0].View, byArrival))
 	}
 	return err
 }
 
-// selectGrowing is selectRange for a recording that has not reached the ends of the range yet.
-func (c *catCommand) selectGrowing(ctx context.Context, v *store.View, cfg *inspect.CatConfig) error {
-	if err := inspect.AwaitMessage(ctx, v); err != nil {
+// add passes a span to the output. With --follow, it leaves a recording without messages for later, because they show its protocol.
+func (c *catCommand) add(ctx context.Context, s span.Span) (err error) {
+	if c.Follow && s.View.Info().Messages == 0 && s.View.Activity().Writing {
+		return nil
+	}
+	c.seen[s.View.Ref()] = true
+	cfg := inspect.CatConfig{
+		Range: s.Seqs, Symbols: c.Symbols, Types: splitNames(c.Types),
+		JSON: c.json, Zone: c.zone.Location, Notef: c.notef, Remarkf: c.remarkf,
+	}
+	if c.namesChannels {
+		cfg.Channel = s.Channel()
+	}
+	if c.Follow {
+		err = c.openEnds(s, &cfg)
+	} else {
+		err = c.checkSpan(s)
+	}
+	if err != nil {
 		return err
 	}
-	if c.ToTime.IsLength && c.FromSeq >= v.Extent().Next {
-		return usagef("--to-time %v: message %d has no time yet; want --from-time with it, or %s", c.ToTime, c.FromSeq, config.TimeForms)
+	cfg.Schemas, err = c.schemasFor(s.View)
+	if err != nil {
+		return err
 	}
-	s, err := resolveRange(c.env, c.RangeFlags, v)
-	cfg.Range = s.Seqs
-	_, head := v.Bounds()
+	return c.merged.Add(ctx, s.View, cfg)
+}
+
+// openEnds lets times stand for the ends of the range that a recording has not reached yet.
+func (c *catCommand) openEnds(s span.Span, cfg *inspect.CatConfig) error {
+	if c.ToTime.IsLength && c.FromSeq >= s.Whole.Next {
+		return usagef("--to-time %v: message %d has no time yet; want --from-time with it, or %s", c.ToTime, c.FromSeq, span.TimeForms)
+	}
+	c.warnPartial(s)
+	since, until := s.Bounds()
+	_, head := s.View.Bounds()
 	if s.Seqs.First >= head {
-		cfg.Since = s.From
+		cfg.Since = since
 	}
-	if s.Seqs.Next >= head && c.ToSeq == 0 {
-		cfg.Range.Next = math.MaxUint64
-		cfg.Until = s.To
+	if s.Seqs.Next >= head {
+		cfg.Range.Next = cmp.Or(c.ToSeq, math.MaxUint64-1) + 1
+		cfg.Until = until
 	}
-	return err
+	return nil
+}
+
+// mayGrow reports whether there is anything to follow, and says so if not.
+func (c *catCommand) mayGrow(a *store.Archive, names []string) bool {
+	selection, _ := store.Select(a, c.zone.Now(), store.Indexed, names...) // The caller has the error.
+	mayGrow := selection.MayGrow(a)
+	if !mayGrow {
+		c.notef("%s: no process records it in this archive, so --follow ends with the stored messages", strings.Join(names, " "))
+	}
+	return mayGrow
+}
+
+// addNew adds the takes and channels that have begun meanwhile. It reports whether more may follow.
+func (c *catCommand) addNew(ctx context.Context, a *store.Archive, names []string) (bool, error) {
+	selection, err := store.Select(a, c.zone.Now(), store.Indexed, names...)
+	if err != nil && !errors.Is(err, store.ErrNotFound) {
+		return false, err
+	}
+	mayGrow := selection.MayGrow(a)
+	selection.Refs = slices.DeleteFunc(selection.Refs, func(ref store.Ref) bool { return c.seen[ref] })
+	spans, err := span.Of(a, selection, span.Limits(c.RangeFlags), span.Apart)
+	if err != nil {
+		return false, err
+	}
+	_, err = c.eachSpan(spans, func(s span.Span) error { return c.add(ctx, s) })
+	if isReasonToOmit(err) {
+		c.remarkf("moldtape: left out a new recording: %v", err)
+		return mayGrow, nil
+	}
+	return mayGrow, err
 }

@@ -22,6 +22,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/conformance"
+	"github.com/moldtape/moldtape/replay/inspect"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 const (
@@ -58,7 +60,10 @@ func usagef(format string, args ...any) error {
 func isUsage(ctx context.Context, err error) bool { return exitOf(ctx, err).code == exitUsage }
 
 // usageErrors are the errors of other packages that mean a wrong setting.
-var usageErrors = []error{capture.ErrConfig, replay.ErrConfig, conformance.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine}
+var usageErrors = []error{
+	span.ErrReversed, span.ErrRepeats, inspect.ErrUsage,
+	capture.ErrConfig, replay.ErrConfig, conformance.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine,
+}
 
 // env is what the commands of one run share.
 type env struct {
@@ -83,12 +88,19 @@ type env struct {
 	log      *slog.Logger
 	flushLog func()
 
-	results []any // see forEach; nil unless it collects them
+	results []any // see collectResults; nil unless it collects them
+
+	separator string // see printParagraph
+
+	remarks       map[string]int // how often remarkf has got each format
+	hiddenRemarks int
+
+	files readFiles
 }
 
 // Main runs the command line and returns the exit code.
 func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	e := &env{stdin: stdin, stdout: &checkedWriter{w: stdout}, stderr: term.NewStderr(stderr), flushLog: func() {}}
+	e := &env{stdin: stdin, stdout: &checkedWriter{w: stdout}, stderr: term.NewStderr(stderr), flushLog: func() {}, remarks: map[string]int{}}
 	root := newRoot(e)
 	root.SetArgs(args)
 	ctx, stop := e.watchSignals()
@@ -98,6 +110,9 @@ func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 		if cause := e.stdout.failure(); cause != nil { // A result that was not written is a failure.
 			err = cause
 		}
+	}
+	if e.hiddenRemarks > 0 {
+		e.notef("… and %s like those above; name one channel to see its own", term.Count(e.hiddenRemarks, "more note"))
 	}
 	e.flushLog()
 	exit := exitOf(ctx, err)

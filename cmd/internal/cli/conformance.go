@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/replay/conformance"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 type conformanceCommand struct {
@@ -71,7 +72,7 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 	case len(names) == 0 && c.RangeFlags != RangeFlags{}:
 		return usagef("--from-seq, --to-seq, --from-time and --to-time: want a recording or a capture file")
 	case len(names) == 0:
-		return c.testHandler(ctx, nil)
+		return c.testHandler(ctx, span.Span{})
 	}
 	if err := c.check(); err != nil {
 		return err
@@ -80,33 +81,43 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 		if len(found) > 1 {
 			return usagef("%s has %d recordings; want one of them, such as %[1]s/%[3]s", names[0], len(found), found[0])
 		}
-		ref, err := c.findRecording(a, found[0])
+		s, err := c.findSpan(a, found[0])
 		if err != nil {
 			return err
 		}
-		view := a.Loaded(ref)
-		if c.Feed != "" && c.Feed != view.Feed().Name {
-			return usagef("--feed %s: %v is of the feed %s", c.Feed, ref, view.Feed().Name)
+		if c.Feed != "" && c.Feed != s.View.Feed().Name {
+			return usagef("--feed %s: %v is of the feed %s", c.Feed, s, s.View.Feed().Name)
 		}
-		return c.testHandler(ctx, view)
+		return c.testHandler(ctx, s)
 	})
-	if errors.Is(err, errNoFeed) {
+	if errors.Is(err, errNoFeed) || errors.Is(err, errNothingSelected) {
 		return usagef("%w", err) // Exit code 1 would blame the handler.
 	}
 	return err
 }
 
-func (c *conformanceCommand) testHandler(ctx context.Context, view *store.View) (err error) {
+// findSpan returns the only span that has selected messages. So a time chooses among the takes of a day.
+func (c *conformanceCommand) findSpan(a *store.Archive, name string) (found span.Span, _ error) {
+	spans, err := c.findSpans(a, []string{name}, c.RangeFlags, span.Apart)
+	if err != nil {
+		return found, err
+	}
+	spans, err = c.eachSpan(spans, c.checkSpan)
+	if err != nil {
+		return found, err
+	}
+	if len(spans) > 1 {
+		return found, span.Ambiguous(name, spans)
+	}
+	return spans[0], nil
+}
+
+// testHandler uses generated messages for the zero span.
+func (c *conformanceCommand) testHandler(ctx context.Context, s span.Span) (err error) {
 	cfg := conformance.Config{
-		Command: c.afterDash, View: view, Feed: c.Feed, Seed: c.Seed, Only: splitNames(c.Only), Skip: splitNames(c.Skip),
+		Command: c.afterDash, View: s.View, Range: s.Seqs, Feed: c.Feed, Seed: c.Seed, Only: splitNames(c.Only), Skip: splitNames(c.Skip),
 		Impair: c.Impair, AgainstClean: c.AgainstClean, Book: c.Book, MaxRequests: c.MaxRequests, Wait: c.Wait, Timeout: c.Timeout,
 		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Keep: c.Keep, Serve: node.ListenScenario, ServeSnapshots: node.ListenScenarioSnapshots,
-	}
-	if view != nil {
-		cfg.Range, err = selectRange(c.env, c.RangeFlags, view)
-		if err != nil {
-			return usagef("%w", err)
-		}
 	}
 	if !c.json {
 		cfg.Began = func(r *conformance.Report) { printSample(c.stdout, r) }

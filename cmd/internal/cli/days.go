@@ -2,14 +2,12 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"io"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -23,6 +21,7 @@ var absenceTexts = map[verify.Absence]string{
 
 // printDays writes a table with one row for each channel, for each date.
 func printDays(w io.Writer, zone term.Zone, days []*verify.Day) {
+	defer noteCorrections(w, days)
 	for len(days) > 0 {
 		date := days[0].Date
 		midnight, _ := time.Parse(time.DateOnly, date)
@@ -75,17 +74,19 @@ func describeAbsences(days []*verify.Day) (text string) {
 	return text
 }
 
-// judgeHours verifies the days among some names, if any of their channels has trading hours.
-// It returns the names with the date that "yesterday" has got.
-func judgeHours(ctx context.Context, e *env, a *store.Archive, names []string) ([]string, verify.Report, error) {
-	request := verify.Request{Names: names, Now: e.zone.Now(), NeedsProof: true, Hours: e.cfg.Hours}
-	names, hasHours, err := verify.WithDates(a, request)
-	if err != nil || !hasHours {
-		return names, verify.Report{}, err
+// noteCorrections names the hours that a person has corrected, and the configured ones that do not apply.
+func noteCorrections(w io.Writer, days []*verify.Day) {
+	var corrections, ignoring []string
+	for _, d := range days {
+		if d.Correction != "" {
+			corrections = append(corrections, d.Date+" "+d.Correction)
+		}
+		if d.IgnoresConfig {
+			ignoring = append(ignoring, d.Channel+"/"+d.Date)
+		}
 	}
-	var endBar func()
-	request.Progress, endBar = e.progress("verify")
-	defer endBar()
-	judged, err := verify.Judge(ctx, a, request)
-	return names, judged, err
+	printEach(w, "corrected: %s", slices.Compact(corrections))
+	if len(ignoring) > 0 {
+		term.Fprintf(w, "note: the stored hours of %s apply, and not the configured ones; `moldtape hours` corrects them\n", term.Some(ignoring))
+	}
 }

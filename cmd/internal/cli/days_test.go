@@ -1,17 +1,21 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
 // The packets of these tests begin on Tuesday, 2016-09-13, at 20:50:31 UTC. The hours begin after minute 39.
@@ -94,12 +98,13 @@ func TestOnlyATradingDayNeedsARecording(t *testing.T) {
 		{[]string{"2016-09-14"}, 1, "\nincomplete: .*no recording within the trading hours: c\n"},
 		{[]string{"yesterday"}, 1, "\nincomplete: .*no recording within"},
 		{[]string{"c/2016-09-17"}, 0, "\nintact: .*no trading: c\n"},
-		{[]string{"2016-09-14", "--set", "holidays=2016-09-14"}, 0, "no trading"},
+		{[]string{"2016-09-14", "--set", "holidays=2016-09-14"}, 1, "the stored hours of c/2016-09-14 apply"},
 		{[]string{"2200-01-01"}, 1, "\nintact: .*has not begun"},
 		{[]string{tuesday, "--from-time", "21:00", "--to-time", "21:10"}, 0, "c +21:00:00 to 21:10:00 +complete +10 "},
-		{[]string{tuesday, "--config", config}, 1, "c +22:00:00 to 22:30:00 +complete +30 .*\nmute .* incomplete "},
-		{[]string{"c/" + tuesday, "--config", config, "--set", "hours=Tue 22:00-22:05 UTC"}, 0, "\ncomplete: 5 messages"},
-		{[]string{"2016-09-14", "--config", config}, 0, "no trading: c and 1 more"},
+		{[]string{tuesday, "--config", config}, 0, "c +21:30:00 to 23:00:00 +complete +90 "},
+		{[]string{"yesterday", "--config", config}, 1, "\nmute .* incomplete "},
+		{[]string{"c/" + tuesday, "--config", config, "--set", "hours=Tue 22:00-22:05 UTC"}, 0, "\ncomplete: 90 messages"},
+		{[]string{"2016-09-14", "--config", config}, 1, "no recording within the trading hours: c\n"},
 		{[]string{tuesday, "--json"}, 0, `"days":\[\{"date":"2016-09-13","channel":"c","hours":"Mon-Fri 21:30-23:00 UTC","from":"2016-09-13T21:30:00Z"`},
 	} {
 		out, _ := mustExit(t, c.code, archive, append([]string{"verify", "--strict", "--tz", "UTC"}, c.args...)...)
@@ -155,4 +160,88 @@ func TestRepairFetchesALaterPartOnlyFromTheSameDay(t *testing.T) {
 		out, _ := mustExit(t, 0, ours, "repair", "c/S", "--from", theirs)
 		wantMatch(t, out, want)
 	}
+}
+
+// importDay imports the evening of a day in September 2016. It lacks so many messages from 22:30 on.
+func importDay(t *testing.T, archive string, day, lost int, flags ...string) {
+	t.Helper()
+	ds := minutely(fmt.Sprint("D", day), moldcast.Stamp(day-13)*24*60*minute, 1, 180)
+	mustExit(t, 0, archive, append([]string{"import", captureFile(t, "day.pcap", slices.Delete(ds, 100, 100+lost)...)}, flags...)...)
+}
+
+func TestNewHoursNeverChangeAnEarlierReport(t *testing.T) {
+	t.Parallel()
+	rnd := envtest.Rand(80, 1)
+	for range envtest.Size(2, 10) {
+		archive, reports := archiveDir(t), map[int]string{}
+		for day := 9; day < 21; day += 1 + rnd.IntN(2) {
+			text := fmt.Sprintf("defaults: {hours: %s %s UTC, holidays: [2016-09-%02d]}\nchannels: [{name: c, lines: ['%v']}, {name: d%d, lines: ['%v']}]\n",
+				[]string{"Sun-Thu", "Mon-Fri"}[rnd.IntN(2)], []string{"21:30-22:00", "21:00-23:00"}[rnd.IntN(2)], day-2+rnd.IntN(5), lineA, day/4, lineB)
+			config := tempFile(t, "node.yaml", []byte(text))
+			importDay(t, archive, day, rnd.IntN(2), "--config", config)
+			importDay(t, archive, day, 0, "--config", config, "--channel", fmt.Sprint("d", day/4))
+			for earlier := 9; earlier <= day; earlier++ {
+				_, out, _ := runCLI(t, archive, "verify", fmt.Sprintf("2016-09-%02d", earlier), "--tz", "UTC", "--json", "--config", config)
+				report := regexp.MustCompile(`"days":.*`).FindString(out)
+				if old := cmp.Or(reports[earlier], report); report != old || report == "" {
+					t.Fatalf("day %d has changed the report of day %d:\n%s\n%s", day, earlier, old, report)
+				}
+				reports[earlier] = report
+			}
+			if strings.Contains(reports[day], "not_recorded") {
+				t.Errorf("a removed channel is still required: %s", reports[day])
+			}
+		}
+	}
+}
+
+func TestAnImportGivesItsHoursOnlyToItsNewDays(t *testing.T) {
+	t.Parallel()
+	archive := archiveDir(t)
+	for _, day := range []int{12, 14} {
+		importDay(t, archive, day, 1, "--channel", "c", "--set", testHours)
+	}
+	for _, day := range []int{12, 13, 15} {
+		importDay(t, archive, day, 1, "--channel", "c", "--set", "hours=Mon-Thu 21:30-22:00 UTC")
+	}
+	for day, code := range map[int]int{12: 1, 13: 0, 14: 1, 15: 0, 16: 0} {
+		mustExit(t, code, archive, "verify", "--strict", fmt.Sprint("2016-09-", day))
+	}
+}
+
+func TestAHoleInTheUsualHoursFailsAHoliday(t *testing.T) {
+	t.Parallel()
+	for _, holiday := range []string{tuesday, tuesday + " 22:00"} {
+		for lost := range 2 {
+			archive := archiveDir(t)
+			importDay(t, archive, 13, lost, "--set", testHours, "--set", "holidays="+holiday)
+			mustExit(t, lost, archive, "verify", "--strict", tuesday)
+		}
+	}
+}
+
+func TestACorrectionIsNamedEverywhere(t *testing.T) {
+	t.Parallel()
+	archive, key := importWithHours(t, minutely("S", 0, 1, 60)...), tsatest.NewKey(t)
+	mustExit(t, 1, archive, "verify", "--strict", tuesday)
+	mustExit(t, 0, archive, "evidence", "sign", "--key", key)
+	for code := range 2 {
+		mustExit(t, code, archive, "hours", tuesday, "--holidays", tuesday, "--reason", "a day of mourning")
+		mustExit(t, 0, archive, "evidence", "sign", "--key", key)
+	}
+	report, _ := mustExit(t, 0, archive, "verify", "--strict", tuesday)
+	log, _ := mustExit(t, 0, archive, "audit")
+	next, _ := os.ReadFile(filepath.Join(archive, "evidence/000002.txt"))
+	later, _ := os.ReadFile(filepath.Join(archive, "evidence/000003.txt"))
+	for _, text := range []string{report, log, string(next)} {
+		wantMatch(t, text, "corrected.*2016-09-13.*a day of mourning")
+	}
+	wantMatch(t, string(next), "# hours 2016-09-13 c intact, 2016-09-13T00:00:00Z to 2016-09-13T00:00:00Z\n")
+	if strings.Contains(string(later), "mourning") {
+		t.Errorf("the correction is repeated:\n%s", later)
+	}
+	mustExit(t, 1, archive, "verify", "2016-09-14")
+	importDay(t, archive, 14, 0, "--channel", "new", "--set", testHours)
+	mustExit(t, 0, archive, "hours", "c/2016-09-14", "--end", "--reason", "renamed")
+	mustExit(t, 0, archive, "verify", "--strict", "2016-09-14")
 }

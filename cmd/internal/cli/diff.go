@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -26,7 +28,7 @@ func newDiffCommand(e *env) command {
 		use:   "diff RECORDING [OTHER] --with ARCHIVE",
 		short: "Compare a recording or a day with that of another site.",
 		long: `It names the ranges that only one side has, the messages that differ, and the side that received them earlier.
-OTHER is the name at the other site, if that differs. A date selects every recording that has a part of that day.
+OTHER is the name at the other site, if that differs. A date compares only that day.
 The exit code is 0 only if both sides hold the same messages. They may still lack the same ones.`,
 		example: "moldtape diff yesterday --with /mnt/chicago/moldtape\nmoldtape diff itch/DAY1 nasdaq/DAY1@2 --with s3://tape/chicago",
 		groups:  []string{"Flags: with"},
@@ -36,23 +38,33 @@ The exit code is 0 only if both sides hold the same messages. They may still lac
 				return usagef("--with: want the directory of an archive, or s3://BUCKET/PREFIX")
 			}
 			// The partner of a recording may be of another channel.
-			ours, theirs := path.Base(args[0]), path.Base(args[len(args)-1])
-			return e.withNamed([]string{ours}, func(here *store.Archive) error {
-				there, err := bucket.Open(f.With, e.readOptions([]string{theirs}))
+			ours := source{names: args[:1], needed: []string{path.Base(args[0])}}
+			return withSource(ctx, e, ours, func(here *store.Archive, names []string) error {
+				var theirs []string
+				for _, name := range slices.Concat(names, args[1:]) {
+					theirs = append(theirs, path.Base(name))
+				}
+				there, err := bucket.Open(f.With, e.readOptions(theirs))
 				if errors.Is(err, store.ErrNotArchive) { // Its advice names --archive.
 					return fmt.Errorf("--with %s: %w; want the directory of an archive, or s3://BUCKET/PREFIX", f.With, store.ErrNotArchive)
 				} else if err != nil {
 					return fmt.Errorf("--with: %w", err)
 				}
 				defer there.Close()
-				return runDiff(ctx, e, here, there, args)
+				return runDiff(ctx, e, site{here, names}, site{there, args[1:]})
 			})
 		},
 	}
 }
 
-func runDiff(ctx context.Context, e *env, here, there *store.Archive, names []string) error {
-	pairs, err := selectPairs(ctx, e, here, there, names)
+// A site is an archive with the names that the user has given for it.
+type site struct {
+	*store.Archive
+	names []string
+}
+
+func runDiff(ctx context.Context, e *env, here, there site) error {
+	pairs, err := selectPairs(ctx, e, here, there)
 	if errors.Is(err, compare.ErrItself) {
 		return usagef("--with %s: %v; want another archive, or another name as OTHER", there.Dir(), err)
 	} else if err != nil {
@@ -64,27 +76,31 @@ func runDiff(ctx context.Context, e *env, here, there *store.Archive, names []st
 	if err != nil {
 		return err
 	}
-	err = e.printResult(report, func(w io.Writer) { printDiff(w, report, here.Dir(), there.Dir()) })
+	files, dir := strings.Join(e.files.names, " "), here.Dir()
+	err = e.printResult(report, func(w io.Writer) { printDiff(w, report, cmp.Or(files, dir), there.Dir()) })
 	if err == nil && report.Outcome != compare.Same {
 		return errReported
 	}
-	return err
+	return errors.Join(err, e.checkFiles())
 }
 
 // selectPairs resolves the names at both sites. Without OTHER, one site may lack the name.
-func selectPairs(ctx context.Context, e *env, a, b *store.Archive, names []string) ([]compare.Pair, error) {
-	for _, archive := range []*store.Archive{a, b} {
+func selectPairs(ctx context.Context, e *env, a, b site) ([]compare.Pair, error) {
+	for _, archive := range []site{a, b} {
 		if err := archive.TakeInventory(); err != nil {
 			return nil, fmt.Errorf("%s: %w", archive.Dir(), err)
 		}
 	}
-	hasOther := len(names) > 1
-	here, errHere := selectSite(e, a, names[0], hasOther)
-	if errHere == nil && !hasOther && !store.MeansTime(names[0]) {
-		// The other site may use this name for another take.
-		return compare.Pairs(ctx, here, compare.Site{Archive: b})
+	hasOther := len(b.names) > 0
+	if !hasOther {
+		b.names = a.names
 	}
-	there, errThere := selectSite(e, b, names[len(names)-1], hasOther)
+	here, errHere := selectSite(e, a, hasOther)
+	if errHere == nil && !hasOther && !store.MeansTime(a.names[0]) {
+		// The other site may use this name for another take.
+		return compare.Pairs(ctx, here, compare.Site{Archive: b.Archive})
+	}
+	there, errThere := selectSite(e, b, hasOther)
 	err := errors.Join(errHere, errThere)
 	isAtOneSite := errors.Is(err, store.ErrNotFound) && (errHere == nil || errThere == nil)
 	if err != nil && (hasOther || !isAtOneSite) {
@@ -94,12 +110,13 @@ func selectPairs(ctx context.Context, e *env, a, b *store.Archive, names []strin
 }
 
 // selectSite selects the recordings that a verdict on the name would cover.
-func selectSite(e *env, a *store.Archive, name string, isNamed bool) (compare.Site, error) {
-	selection, err := e.findRecordings(a, store.WholeDay, name)
+func selectSite(e *env, a site, isNamed bool) (compare.Site, error) {
+	selection, err := e.findRecordings(a.Archive, store.WholeDay, a.names...)
 	if err != nil {
-		return compare.Site{Archive: a}, fmt.Errorf("%s: %w", a.Dir(), err)
+		return compare.Site{Archive: a.Archive}, fmt.Errorf("%s: %w", a.Dir(), err)
 	}
-	return compare.Site{Archive: a, Selected: selection.Refs, IsNamed: isNamed}, nil
+	spans, err := span.Of(a.Archive, selection, span.Limits{}, span.Apart)
+	return compare.Site{Archive: a.Archive, Selected: selection.Refs, Spans: spans, IsNamed: isNamed}, err
 }
 
 // printDiff writes a paragraph for each pair. The last line begins with the outcome of all.

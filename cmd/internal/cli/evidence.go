@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/evidence"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 func newEvidenceCommand(e *env) command {
@@ -50,7 +51,7 @@ The statement then stays, and the next run stamps and uploads it.`,
 			if err != nil {
 				return err
 			}
-			return runSign(ctx, e, evidence.SignOptions{Key: key, TSA: e.cfg.EvidenceTSA.TSA(), By: who(), NewChain: f.NewChain, Hours: e.cfg.Hours})
+			return runSign(ctx, e, evidence.SignOptions{Key: key, TSA: e.cfg.EvidenceTSA.TSA(), By: who(), NewChain: f.NewChain})
 		},
 	}
 }
@@ -161,7 +162,9 @@ The exit code is 1 if that would fail, or would show less than the archive knows
 }
 
 func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []string, folder string) error {
-	names, judged, err := judgeHours(ctx, e, a, names)
+	update, end := e.progress("verify")
+	judged, err := verify.Judge(ctx, a, verify.Request{Names: names, Now: e.zone.Now(), NeedsProof: true, OnlyHours: true, Progress: update})
+	end()
 	if err != nil {
 		return err
 	}
@@ -185,7 +188,7 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 		refs = append(refs, r.Ref())
 	}
 	slices.SortFunc(refs, store.Ref.Compare)
-	update, end := e.messageProgress("export")
+	update, end = e.messageProgress("export")
 	exported, err := evidence.Export(ctx, a, slices.Compact(refs), folder, update)
 	end()
 	if err != nil {

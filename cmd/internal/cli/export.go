@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -14,16 +13,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize/english"
-
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
-	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/export"
-	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 type exportCommand struct {
@@ -42,6 +36,16 @@ type exportCommand struct {
 	Depth   *int          `name:"depth" range:"0.." help:"Write this many levels of book, or all for 0. Default: 10."`
 	Type    string        `name:"type" arg:"TYPE" help:"The type of messages whose fields are the columns, such as add_order."`
 	Clock   string        `name:"clock" oneof:"arrival|venue" help:"The clock of the range, samples and bars. Default: venue, except for messages."`
+
+	Partition bool `name:"partition" help:"Write DIR/date=…/channel=…/, which DuckDB and Spark read as one table."`
+
+	format    capfile.Format
+	isOfMany  bool // recordings, so one summary replaces their lines
+	omissions omissions
+	degraded  degradation
+	written   []store.Ref
+	unknown   []string // the symbols that no table so far has had
+	total     uint64   // messages or rows
 }
 
 func newExportCommand(e *env) command {
@@ -51,10 +55,11 @@ func newExportCommand(e *env) command {
 		short: "Write recordings, or a part of them, to a file or a folder.",
 		long: `pcap and pcapng have the venue's own packets with their times. They can merge recordings, each to its channel's group.
 csv and parquet have a table. That of messages has the fields of one --type. The others come from the books.
+A table of several channels has the column channel.
 On stdout and in a folder the default is pcap, or csv with --what. A file appears only when it is complete.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
-		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth clock type schema"},
+		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth clock type schema partition"},
 		flags:  c,
 		run:    c.run,
 	}
@@ -84,19 +89,13 @@ func (c *exportCommand) run(ctx context.Context, names []string) error {
 		return err
 	}
 	c.Symbols = symbols
-	return c.withSelection(names, func(a *store.Archive, s store.Selection) error {
-		isSeveral := len(s.Refs) > 1
-		switch {
-		case c.isFolder(isSeveral || c.Format == ""):
-			return c.exportEach(ctx, a, s, format)
-		case !isSeveral:
-			c.RangeFlags = c.onDay(s.Dates[s.Refs[0]])
-			return c.exportOne(ctx, a, s.Refs[0], format)
-		case format.HasFrames():
-			return c.merge(ctx, a, s, format)
-		}
-		return usagef("-o %s: only pcap and pcapng hold several recordings; want a folder DIR/, or one recording, such as %v", c.Output, s.Refs[0])
-	})
+	c.unknown = slices.Clone(symbols)
+	c.format = format
+	err = c.withSpans(ctx, names, c.RangeFlags, func(spans []span.Span) error { return c.export(ctx, spans) })
+	if err != nil || c.AllowHoles {
+		return err
+	}
+	return c.checkFiles()
 }
 
 // isFolder reports whether -o names a folder. A new name without an extension may also be a file.
@@ -122,292 +121,121 @@ func (c *exportCommand) outputFormat() capfile.Format {
 	return capfile.Pcap
 }
 
-// exportEach writes a file for each recording.
-func (c *exportCommand) exportEach(ctx context.Context, a *store.Archive, s store.Selection, format capfile.Format) error {
-	if err := os.MkdirAll(c.Output, 0o755); err != nil {
-		return err
-	}
-	names := store.FileNames{}
-	empty := 0
-	return c.forEach(ctx, s.Refs, func(ref store.Ref) error {
-		one := *c
-		one.RangeFlags = c.onDay(s.Dates[ref])
-		// No channel has a plus sign, so no two recordings get the same name.
-		name := names.Of(strings.Replace(ref.String(), "/", "+", 1))
-		one.Output = filepath.Join(c.Output, name+"."+string(format))
-		return c.skipEmpty(one.exportOne(ctx, a, ref, format), &empty, len(s.Refs))
-	})
+// An output is a file with its spans.
+type output struct {
+	file  string
+	spans []span.Span
 }
 
-// skipEmpty turns the error about an empty range into a note, unless all recordings have it.
-func (e *env) skipEmpty(err error, empty *int, all int) error {
-	if !errors.Is(err, errNothingSelected) || *empty+1 == all {
-		return err
-	}
-	*empty++
-	e.notef("moldtape: %v", err)
-	return nil
-}
+func (o *output) String() string { return o.spans[0].String() }
 
-func (c *exportCommand) exportOne(ctx context.Context, a *store.Archive, ref store.Ref, format capfile.Format) error {
-	return c.useView(a, ref, func(v *store.View) error {
-		switch export.What(c.What) {
-		case "":
-			return c.export(ctx, v, c.config(format))
-		case export.Messages:
-			return c.exportMessageTable(ctx, v, c.tableConfig(format))
-		}
-		return c.exportTable(ctx, v, c.tableConfig(format))
-	})
-}
-
-func (c *exportCommand) config(format capfile.Format) export.Config {
-	return export.Config{File: c.Output, Stdout: c.stdout, Format: format, AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles}
-}
-
-// rangeOf is selectRange, but it accepts a recording that has only control packets.
-func (c *exportCommand) rangeOf(v *store.View, f RangeFlags, cfg export.Config) (moldcast.Range, error) {
-	info := v.Info()
-	if info.Messages+info.PrunedMessages == 0 && f == (RangeFlags{}) && cfg.Native(v.Feed()) {
-		return v.Extent(), nil
-	}
-	return selectRange(c.env, f, v)
-}
-
-func (c *exportCommand) export(ctx context.Context, v *store.View, cfg export.Config) (err error) {
-	cfg.Range, err = c.rangeOf(v, c.RangeFlags, cfg)
-	if err != nil {
-		return err
-	}
-	var endBar func()
-	cfg.Progress, endBar = term.Bar(c.stderr, "export")
-	r, err := export.Export(ctx, v, cfg)
-	endBar()
-	if err != nil {
-		return err
-	}
-	return c.printResult(r, func(io.Writer) { c.noteExported(v.Ref(), r) })
-}
-
-// merge writes all recordings into one file.
-func (c *exportCommand) merge(ctx context.Context, a *store.Archive, s store.Selection, format capfile.Format) error {
-	cfg := c.config(format)
-	var parts []export.Part
-	empty := 0
-	for _, ref := range s.Refs {
-		err := c.useView(a, ref, func(v *store.View) error {
-			seqs, err := c.rangeOf(v, c.onDay(s.Dates[ref]), cfg)
-			if err != nil {
-				return c.skipEmpty(err, &empty, len(s.Refs))
-			}
-			parts = append(parts, export.Part{View: v, Range: seqs})
-			return nil
-		})
+func (c *exportCommand) export(ctx context.Context, spans []span.Span) (err error) {
+	outputs := []*output{{c.Output, spans}}
+	switch isSeveral := len(spans) > 1; {
+	case c.isFolder(isSeveral || c.Format == "" || c.Partition):
+		outputs, err = c.inFolder(spans)
 		if err != nil {
 			return err
 		}
+	case c.Partition:
+		return usagef("--partition: want -o DIR/")
+	case isSeveral && !c.format.HasFrames() && c.What == "":
+		return usagef("-o %s: only pcap, pcapng and tables hold several recordings; want a folder DIR/, or one recording, such as %v", c.Output, spans[0])
 	}
+	c.isOfMany = max(len(spans), len(outputs)) > fewRecordings
+	write, unit := c.writePackets, "message"
+	if c.What != "" {
+		write, unit = c.writeTable, "row"
+	}
+	failure := forEach(ctx, c.env, outputs, func(o *output) error { return write(ctx, o) })
+	err = errors.Join(failure, c.omissions.report(c.env))
+	if d := c.degraded; d.rows > 0 {
+		c.notef("%s: DEGRADED books in %s of %s: %s", term.Some(d.recordings), term.Comma(d.rows), term.Count(d.all, "row"), d.fault)
+	}
+	if len(c.unknown) > 0 && err == nil {
+		c.notef("no message has named %s", term.Some(c.unknown))
+	}
+	if c.isOfMany && len(c.written) > 0 {
+		c.notef("%s: %s of %s, %s; --json lists each", c.Output, term.Count(c.total, unit), term.Count(len(slices.Compact(c.written)), "recording"), c.format)
+	}
+	return err
+}
+
+// inFolder gives each recording a file, or each date and channel with --partition.
+func (c *exportCommand) inFolder(spans []span.Span) (outputs []*output, _ error) {
+	names, byName := store.FileNames{}, map[string]*output{}
+	add := func(name string, s span.Span) {
+		if byName[name] == nil {
+			byName[name] = &output{file: filepath.Join(c.Output, name+"."+string(c.format))}
+			outputs = append(outputs, byName[name])
+		}
+		byName[name].spans = append(byName[name].spans, s)
+	}
+	for _, s := range spans {
+		// No channel has a plus sign, so no two recordings get the same name.
+		switch name := strings.Replace(s.String(), "/", "+", 1); {
+		case c.Partition:
+			days, err := s.ByDay()
+			if err != nil {
+				return nil, err
+			}
+			for _, day := range days {
+				add(filepath.Join("date="+day.Day.Date, "channel="+names.Of(s.Channel()), c.What), day)
+			}
+		case s.IsCut(): // The next day of a week must not replace this one.
+			add(names.Of(name+"+"+s.Day.Date), s)
+		default:
+			add(names.Of(name), s)
+		}
+	}
+	return outputs, os.MkdirAll(c.Output, 0o755)
+}
+
+func (c *exportCommand) writePackets(ctx context.Context, o *output) (err error) {
+	cfg := export.Config{File: o.file, Stdout: c.stdout, Format: c.format, AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles}
+	spans, err := c.omissions.keep(o.spans, func(s span.Span) error { return c.checkPackets(s, cfg.Native(s.View.Feed())) })
+	if len(spans) == 0 {
+		return err
+	}
+	reports := []*export.Report{{}}
 	var endBar func()
 	cfg.Progress, endBar = term.Bar(c.stderr, "export")
-	reports, err := export.Merge(ctx, parts, cfg)
+	if len(o.spans) == 1 {
+		*reports[0], err = export.Export(ctx, spans[0].View, cfg.For(spans[0]))
+	} else {
+		reports, err = export.Merge(ctx, spans, cfg)
+	}
 	endBar()
 	if err != nil {
 		return err
 	}
-	return c.printResult(reports, func(io.Writer) {
-		for i, r := range reports {
-			ref := parts[i].View.Ref()
-			c.noteExported(ref, *r)
-			c.notef("%v  is addressed to %v", ref, r.Group)
-		}
-	})
+	defer c.collectResults(len(o.spans) > 1)()
+	for i, r := range reports {
+		_ = c.printResult(r, func(io.Writer) { c.noteExported(spans[i].View.Ref(), r) }) // Main reports a failed write.
+	}
+	return nil
 }
 
 // noteExported writes to stderr, because stdout may carry the messages.
-func (c *exportCommand) noteExported(ref store.Ref, r export.Report) {
+func (c *exportCommand) noteExported(ref store.Ref, r *export.Report) {
 	for _, h := range r.HoleList {
 		c.notef("%v: %v is left out", ref, h)
 	}
 	if n := r.UnsequencedOmitted; n > 0 {
-		c.notef("%v: %s left out; only pcap and pcapng without --as can hold such packets", ref, term.Count(n, "unsequenced packet"))
+		c.remarkf("%v: %s left out; only pcap and pcapng without --as can hold such packets", ref, term.Count(n, "unsequenced packet"))
 	}
-	written := storedSpan(r.FirstSeq, r.NextSeq)
-	c.notef("%v  %v  %s in %s, %s", ref, written, term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
-}
-
-func (c *exportCommand) checkTable(format capfile.Format) error {
-	fromBooks := []string{"trades", "quotes", "book", "orders", "bars"}
-	allTables := append(slices.Clone(fromBooks), "messages")
-	isTable := format == export.CSV || format == export.Parquet
-	suffix := filepath.Ext(strings.ToLower(c.Output))
-	switch {
-	case isTable && c.What == "":
-		return usagef("the format %s is a table; want --what %s", format, english.WordSeries(allTables, "or"))
-	case !isTable && c.What != "":
-		return usagef("--what: want the format csv or parquet")
-	case isTable && c.Group.IsValid():
-		return usagef("--group: want the format pcap or pcapng")
-	case format == export.Parquet && (suffix == ".gz" || suffix == ".zst"):
-		return usagef("-o %s: Parquet is compressed already; want a name without %s", c.Output, suffix)
-	}
-	for _, flag := range []struct {
-		name    string
-		isGiven bool
-		tables  []string // that accept it
-	}{
-		{"symbol", c.Symbols != nil, allTables},
-		{"every", c.Every != 0, []string{"quotes", "book", "bars"}},
-		{"depth", c.Depth != nil, []string{"book"}},
-		{"clock venue", books.Clock(c.Clock) == books.Venue, fromBooks},
-		{"type", c.Type != "", []string{"messages"}},
-	} {
-		if flag.isGiven && !slices.Contains(flag.tables, c.What) {
-			return usagef("--%s: want --what %s", flag.name, english.WordSeries(flag.tables, "or"))
-		}
-	}
-	return nil
-}
-
-func (c *exportCommand) tableConfig(format capfile.Format) export.TableConfig {
-	cfg := export.TableConfig{
-		File: c.Output, Stdout: c.stdout, Format: format, AllowHoles: c.AllowHoles,
-		What: export.What(c.What), Symbols: c.Symbols, Every: c.Every, Depth: 10, Type: c.Type, Notef: c.notef,
-	}
-	if c.Depth != nil {
-		cfg.Depth = *c.Depth
-	}
-	return cfg
-}
-
-func (c *exportCommand) exportMessageTable(ctx context.Context, v *store.View, cfg export.TableConfig) (err error) {
-	cfg.Range, err = selectRange(c.env, c.RangeFlags, v)
-	if err != nil {
-		return err
-	}
-	cfg.Schemas, err = c.schemasFor(v)
-	if err != nil {
-		return err
-	}
-	r, err := export.MessageTable(ctx, v, cfg)
-	if errors.As(err, new(inspect.UsageError)) {
-		return usagef("%w", err)
-	} else if err != nil {
-		return err
-	}
-	return c.printTable(r, v, byArrival)
-}
-
-func (c *exportCommand) exportTable(ctx context.Context, v *store.View, cfg export.TableConfig) (err error) {
-	cfg.Range, err = selectRange(c.env, RangeFlags{FromSeq: c.FromSeq, ToSeq: c.ToSeq}, v)
-	if err != nil {
-		return err
-	}
-	clock := cmp.Or(books.Clock(c.Clock), books.Venue)
-	noteUntimed(c.env, v, clock)
-	var r export.TableReport
-	err = withBooks(c.env, v, "export", func(rec *books.Recording) (err error) {
-		rec.Clock = clock
-		cfg.From, cfg.To, err = c.selectTimes(ctx, rec, cfg.Range)
-		if err != nil {
-			return err
-		}
-		r, err = export.Table(ctx, rec, cfg)
-		if errors.Is(err, books.ErrNoSymbol) {
-			return suggestSymbols(err, rec.Similar(ctx, cfg.Symbols[0], cfg.To))
-		}
-		return err
-	})
-	switch {
-	case errors.Is(err, errNothingSelected):
-		return fmt.Errorf("%w%s", err, c.clockHint(v, byChoice[clock]))
-	case errors.Is(err, books.ErrNoBooks):
-		return fmt.Errorf("%w; --what messages needs no books", err)
-	case err != nil:
-		return err
-	}
-	if cfg.What == export.Bars {
-		c.noteLaterTake(v)
-	}
-	isSampled := cfg.What == export.Book || cfg.What == export.Quotes && cfg.Every > 0
-	if r.Rows == 0 && r.WrongTimes == 0 && isSampled {
-		c.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
-	}
-	return c.printTable(r, v, byChoice[clock])
-}
-
-// noteLaterTake says that bars may be wrong after a failover, because they see only the breaks of one recording.
-func (c *exportCommand) noteLaterTake(v *store.View) {
-	next := v.Ref()
-	next.Take++
-	if _, err := v.Archive().View(next); err == nil {
-		c.notef("%v: the session continues in %v; if a trade is broken there, these bars still include it", v.Ref(), next)
+	text := fmt.Sprintf("%v  %s in %s, %s", storedSpan(r.FirstSeq, r.NextSeq), term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
+	c.noteWritten(ref, r.Messages, text)
+	if r.Group.IsValid() && !c.isOfMany {
+		c.notef("%v  is addressed to %v", ref, r.Group)
 	}
 }
 
-func (c *exportCommand) printTable(r export.TableReport, v *store.View, clock string) error {
-	warnTable(c.env, r)
-	if r.Rows == 0 {
-		noteEmpty(c.env, c.RangeFlags, v, clock)
+// noteWritten gives a recording its line, or adds it to the summary.
+func (c *exportCommand) noteWritten(ref store.Ref, count uint64, text string) {
+	c.written = append(c.written, ref)
+	c.total += count
+	if !c.isOfMany {
+		c.notef("%v  %s", ref, text)
 	}
-	return c.printResult(r, func(io.Writer) {
-		c.notef("%s  %s  %s, %s, by %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format, r.Clock.Phrase())
-	})
-}
-
-var timesOf = map[books.Clock]string{books.Venue: "the venue's times", books.Arrival: "the arrival times"}
-
-// warnTable names everything that makes a table less than complete.
-func warnTable(e *env, r export.TableReport) {
-	for _, h := range r.HoleList {
-		e.notef("%s: %v is left out", r.Recording, h)
-	}
-	if r.Degraded > 0 {
-		e.notef("%s: DEGRADED books in %s of %s: %s", r.Recording, term.Comma(r.Degraded), term.Count(r.Rows, "row"), r.Fault)
-	}
-	if r.Nameless > 0 {
-		e.notef("%s: the symbol of %s is unknown, so --symbol cannot find them", r.Recording, term.Count(r.Nameless, "trade"))
-	}
-	if r.Unpriced > 0 {
-		e.notef("%s: the bars lack %s without a known price", r.Recording, term.Count(r.Unpriced, "trade"))
-	}
-	if r.Undecoded > 0 {
-		e.notef("%s: the table LACKS %s of this type that cannot be decoded; `moldtape cat --type` prints the bytes", r.Recording, term.Count(r.Undecoded, "message"))
-	}
-	if len(r.Unknown) > 0 {
-		e.notef("%s: no message has named %s", r.Recording, term.Some(r.Unknown))
-	}
-	if r.Late > 0 {
-		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
-	}
-	if r.Misplaced != 0 {
-		e.notef("%s: %s are OUT OF ORDER: message %d %s, and more may follow; %s", r.Recording, timesOf[r.Clock], r.Misplaced, inspect.LeftOut, inspect.SelectBySeq)
-	}
-	if r.WrongTimes > 0 {
-		e.notef("%s: the time of %s is out of order; ranges and samples use the time before it", r.Recording, term.Count(r.WrongTimes, "message"))
-	}
-	if c := r.Checks; c != (book.Checks{}) {
-		e.notef("%s: the checks have found %s, %s, %s and %s", r.Recording, term.Count(c.BadOrders, "unknown or wrong order"),
-			term.Count(c.Crossed, "crossed book"), term.Count(c.Malformed, "malformed message"), term.Count(c.UnknownTypes, "unknown message"))
-	}
-}
-
-// selectTimes returns the times that the flags select, by the clock of rec. 0 sets no limit.
-func (c *exportCommand) selectTimes(ctx context.Context, rec *books.Recording, seqs moldcast.Range) (from, to moldcast.Stamp, err error) {
-	first, last := rec.Span()
-	begin := rec.TimeOf(seqs.First)
-	f, err := c.fixTimes(first.Time(), last.Time(), begin.Time(), c.zone.Now())
-	if err != nil {
-		return 0, 0, err
-	}
-	from, to = f.FromTime.Stamp(), f.ToTime.Stamp()
-	before := cmp.Or(to, math.MaxInt64)
-	if from <= last && before > first {
-		return from, to, nil
-	}
-	// Times that go back may lie beyond those of the first and the last message.
-	found, err := rec.FirstWithin(ctx, seqs, from, before)
-	if err == nil && found == 0 {
-		err = suggestTimes(c.zone, errNothingSelected, rec)
-	}
-	return from, to, err
 }

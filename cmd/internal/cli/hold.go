@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
@@ -61,7 +60,13 @@ func (c *holdCommand) run(ctx context.Context, names []string) error {
 	if slices.ContainsFunc(names, store.MeansTime) {
 		return c.withArchive(func(a *store.Archive) error { return c.changeDay(ctx, a, names) })
 	}
-	return c.withEach(ctx, names, func(a *store.Archive, ref store.Ref) error { return c.changeOne(ctx, a, ref) })
+	return c.withNamed(names, func(a *store.Archive) error {
+		selection, err := c.loadRecordings(a, names)
+		if err != nil {
+			return err
+		}
+		return forEach(ctx, c.env, selection.Refs, func(ref store.Ref) error { return c.changeOne(ctx, a, ref) })
+	})
 }
 
 func checkReason(reason string) error {
@@ -136,11 +141,11 @@ func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []s
 	}
 	var changes []retention.HoldChange
 	if c.isRelease {
-		changes = retention.ReleaseDay(a, selection.Refs, c.zone.Location, c.Reason, who())
+		changes = retention.ReleaseDay(a, selection, c.Reason, who())
 	} else {
 		changes = retention.HoldDay(a, selection.Refs, c.Reason, who())
 		for _, day := range selection.Days {
-			if day.Date >= c.zone.Now().Format(time.DateOnly) {
+			if !day.IsOver {
 				c.notef("moldtape: %s is not over; repeat the command afterwards, for the recordings that begin later", day.Date)
 			}
 		}

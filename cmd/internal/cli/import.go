@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/calendar"
 )
 
 type importCommand struct {
@@ -73,16 +74,20 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 	}
 	update, end := term.ByteBar(c.stderr, "import")
 	endBar := sync.OnceFunc(end)
+	var days *calendar.Import
 	r, err := importer.Import(ctx, importer.Config{
 		Format: capfile.Format(c.Format), Channel: string(c.Channel), Session: c.Session,
 		Filter: c.Filter, Feed: framing, Named: named, Lines: lines, DryRun: c.DryRun,
 		FirstSeq: c.FirstSeq, Rate: c.Rate, ITCH: c.ITCH, Schemas: schemas, OwnSchemas: ownSchemas,
 		Timestamps: c.cfg.ImportTimestamps(c.Channel),
 		Stdin:      c.stdin, Progress: update, Log: c.log, By: who(),
-		Open: func() (*store.Archive, error) { return openImport(ctx, c.env) },
-		Seal: func(a *store.Archive) error {
+		Open: func() (a *store.Archive, err error) {
+			a, days, err = openImport(ctx, c.env)
+			return a, err
+		},
+		Seal: func(a *store.Archive, refs []store.Ref) error {
 			endBar()
-			if err := c.cfg.Hours.Store(a); err != nil {
+			if err := days.Store(refs); err != nil {
 				return err
 			}
 			if err := c.seal(c.hurry, a); err != nil {
@@ -101,6 +106,11 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 	if len(schemas) > 0 {
 		c.noteMisfits(r.Recordings)
 	}
+	return c.report(r, err)
+}
+
+// report prints the result of an import that has ended with err, and judges it.
+func (c *importCommand) report(r *importer.Report, err error) error {
 	printErr := c.printResult(r, func(w io.Writer) {
 		printImport(w, r)
 		printContents(w, c.zone, r.Contents)
@@ -147,7 +157,7 @@ func (c *importCommand) readSchemas() (defaults []store.Schema, own map[string][
 // namedChannels returns the channel of each line in the configuration, and the lines of each channel.
 func namedChannels(cfg *config.Config) (map[netip.AddrPort]importer.NamedChannel, map[string][]string) {
 	named, lines := map[netip.AddrPort]importer.NamedChannel{}, map[string][]string{}
-	for _, c := range cfg.Channels {
+	for _, c := range cfg.Listed {
 		name := string(c.Name)
 		for _, line := range c.Lines {
 			named[line.Addr] = importer.NamedChannel{Name: name, Feed: c.Framing}
@@ -175,15 +185,19 @@ func printContents(w io.Writer, zone term.Zone, contents []*importer.Content) {
 }
 
 // openImport tries the bucket first, so that wrong credentials do not show only after a long import.
-func openImport(ctx context.Context, e *env) (*store.Archive, error) {
-	a, err := e.openBatch()
+func openImport(ctx context.Context, e *env) (a *store.Archive, days *calendar.Import, err error) {
+	a, err = e.openBatch()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	if err := bucket.Probe(ctx, a); err != nil {
-		return nil, errors.Join(fmt.Errorf("nothing was imported: %w", err), a.Close())
+	err = bucket.Probe(ctx, a)
+	if err == nil {
+		days, err = calendar.BeforeImport(a, e.cfg.Source)
 	}
-	return a, nil
+	if err != nil {
+		return nil, nil, errors.Join(fmt.Errorf("nothing was imported: %w", err), a.Close())
+	}
+	return a, days, nil
 }
 
 // noteFaults bypasses the log, which would collapse the faults into a count.

@@ -50,11 +50,17 @@ func (e *env) printResult(v any, text func(w io.Writer)) error {
 	return nil
 }
 
-// printResults ends a list of results.
-func (e *env) printResults() {
-	results := e.results
-	e.results = nil
-	_ = e.printResult(results, func(io.Writer) {}) // Main reports a failed write.
+// collectResults lets the results up to the call of end form one list, unless they are part of one already.
+func (e *env) collectResults(isList bool) (end func()) {
+	if !isList || e.results != nil {
+		return func() {}
+	}
+	e.results = []any{}
+	return func() {
+		results := e.results
+		e.results = nil
+		_ = e.printResult(results, func(io.Writer) {}) // Main reports a failed write.
+	}
 }
 
 // checkOutput refuses to write both data and JSON to stdout.
@@ -137,6 +143,19 @@ func consoleURL(r node.Ready) string {
 // notef writes a remark for people on stderr.
 func (e *env) notef(format string, args ...any) { term.Fprintf(e.stderr, format+"\n", args...) }
 
+// fewRecordings get a line each. More get a summary.
+const fewRecordings = 4
+
+// remarkf is notef for what hundreds of channels may have in common. Never use it for a loss or a doubt.
+func (e *env) remarkf(format string, args ...any) {
+	e.remarks[format]++
+	if e.remarks[format] > fewRecordings {
+		e.hiddenRemarks++
+		return
+	}
+	e.notef(format, args...)
+}
+
 // writeJSON writes v as one line.
 func writeJSON(w io.Writer, v any) error {
 	enc := json.NewEncoder(term.PlainJSON(w))
@@ -185,4 +204,13 @@ func storedSpan(first, head moldcast.Seq) string {
 		return "no message"
 	}
 	return moldcast.Range{First: first, Next: head}.String()
+}
+
+// printParagraph is printResult, with an empty line between the texts of two recordings.
+func (e *env) printParagraph(result any, text func(io.Writer)) error {
+	return e.printResult(result, func(w io.Writer) {
+		io.WriteString(w, e.separator)
+		e.separator = "\n"
+		text(w)
+	})
 }

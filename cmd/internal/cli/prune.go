@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -11,13 +12,14 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 type pruneCommand struct {
 	*env
 	Keep     *time.Duration `name:"keep" help:"Delete segments that were sealed this long ago, such as 90d."`
 	MaxBytes *config.Size   `name:"max-bytes" help:"Delete the oldest segments until the archive fits this size."`
-	Before   config.Time    `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
+	Before   span.Time      `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
 	Reason   string         `name:"reason" help:"Why RECORDING is deleted, for the audit log."`
 	DryRun   bool           `name:"dry-run" help:"Only list what would be deleted."`
 }
@@ -56,6 +58,19 @@ func (c *pruneCommand) run(ctx context.Context, args []string) error {
 	return c.delete(ctx, args[0])
 }
 
+// checkWithinDate refuses a date for a recording that has other days too, by its hours or in the zone of --tz.
+func (c *pruneCommand) checkWithinDate(v *store.View, name string) error {
+	s, err := store.Select(v.Archive(), c.zone.Now(), store.Indexed, name)
+	if err != nil || len(s.Days) == 0 {
+		return err
+	}
+	inZone := store.Calendars{Now: c.zone.Now()}
+	if date := s.Days[0].Date; s.Calendars.OnlyDateOf(v.Info()) != date || inZone.OnlyDateOf(v.Info()) != date {
+		return fmt.Errorf("%v may have a part of another day than %s; to delete all of it, give its name", v.Ref(), date)
+	}
+	return nil
+}
+
 // delete removes the one recording that name means.
 func (c *pruneCommand) delete(ctx context.Context, name string) error {
 	d := retention.Deletion{Reason: c.Reason, By: who()}
@@ -63,6 +78,9 @@ func (c *pruneCommand) delete(ctx context.Context, name string) error {
 	err := c.withRecording(name, func(a *store.Archive, ref store.Ref) error {
 		d.Ref = ref
 		v = a.Loaded(ref)
+		if err := c.checkWithinDate(v, name); err != nil {
+			return err
+		}
 		report, err := d.Check(ctx, a)
 		if c.DryRun {
 			return c.print(report, err)

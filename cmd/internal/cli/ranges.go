@@ -1,15 +1,16 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"time"
+	"slices"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // RangeFlags select a part of a recording. The type is exported, so that
@@ -17,8 +18,8 @@ import (
 type RangeFlags struct {
 	FromSeq  moldcast.Seq `name:"from-seq" help:"Begin with this sequence number."`
 	ToSeq    moldcast.Seq `name:"to-seq" help:"End with this sequence number."`
-	FromTime config.Time  `name:"from-time" help:"Begin at this time: 09:30, 'yesterday 09:30' or RFC 3339."`
-	ToTime   config.End   `name:"to-time" help:"End before this time, or after a length such as +5s."`
+	FromTime span.Time    `name:"from-time" help:"Begin at this time: 09:30, 'yesterday 09:30' or RFC 3339."`
+	ToTime   span.End     `name:"to-time" help:"End before this time, or after a length such as +5s."`
 }
 
 const rangeGroup = "Which messages: from-seq to-seq from-time to-time"
@@ -39,91 +40,68 @@ func (f RangeFlags) check() error {
 	return nil
 }
 
-func (f RangeFlags) hasTimes() bool { return f.FromTime.IsSet() || f.ToTime.IsSet() }
+func (f RangeFlags) hasTimes() bool { return span.Limits(f).HasTimes() }
 
-// onDay gives --from-time a date, and --to-time then follows it; see store.Selection.Dates.
-func (f RangeFlags) onDay(date string) RangeFlags {
-	if f.FromTime.IsSet() {
-		f.FromTime = f.FromTime.OnDay(date)
-	}
-	return f
-}
-
-func (f RangeFlags) reversedTimes() error {
-	return usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
-}
-
-// fixTimes turns the times into instants, for messages from first to last. Without
-// --from-time, a length counts from begin, the time of the first selected message.
-func (f RangeFlags) fixTimes(first, last, begin, now time.Time) (RangeFlags, error) {
-	if f.FromTime.IsSet() {
-		first = f.FromTime.From(first, last, now)
-		f.FromTime = f.FromTime.FixedAt(first)
-		begin = first
-	}
-	if f.ToTime.IsSet() {
-		last = f.ToTime.After(begin).Until(first, last, now)
-		f.ToTime = config.End{Time: f.ToTime.FixedAt(last)}
-		if f.FromTime.IsSet() && last.Before(first) {
-			return f, f.reversedTimes()
+// withSpans opens the archive or the capture files, and finds what names and flags select there.
+func (e *env) withSpans(ctx context.Context, names []string, f RangeFlags, use func([]span.Span) error) error {
+	return withSource(ctx, e, source{names: names, needed: names}, func(a *store.Archive, names []string) error {
+		spans, err := e.findSpans(a, names, f, span.Apart)
+		if err != nil {
+			return err
 		}
-	}
-	return f, nil
+		return use(spans)
+	})
 }
 
-// selectRange returns the range that the flags select in a recording. A sequence
-// number may lie outside of v.Extent, but a time never leads there.
-func selectRange(e *env, f RangeFlags, v *store.View) (moldcast.Range, error) {
-	s, err := resolveRange(e, f, v)
-	if held := v.Extent(); err == nil && s.Seqs.Intersect(held).Empty() {
-		info := v.Info()
-		return s.Seqs, fmt.Errorf("%w: %v has the messages %v, from %s to %s (%v)%s", errNothingSelected,
-			v.Ref(), held, e.zone.Time(info.FirstTime), e.zone.Time(info.LastTime), e.zone, f.clockHint(v, byArrival))
-	}
+// findSpans returns at least one span, or an error.
+func (e *env) findSpans(a *store.Archive, names []string, f RangeFlags, sharing span.Sharing) ([]span.Span, error) {
+	selection, err := e.loadRecordings(a, names)
 	if err != nil {
-		return s.Seqs, err
+		return nil, err
+	}
+	spans, err := span.Of(a, selection, span.Limits(f), sharing)
+	if i := slices.IndexFunc(spans, func(s span.Span) bool { return s.IsCut() && !s.History.On(s.Day.Date).IsSet() }); i >= 0 {
+		e.notef("%v has other days too. Without the key hours, a date ends at midnight in %v.", spans[i], e.zone)
+	}
+	return spans, err
+}
+
+// checkSpan precedes the reading of a span. It notes what the output cannot show. The error may wrap errNothingSelected.
+func (e *env) checkSpan(s span.Span) error {
+	v, info := s.View, s.View.Info()
+	e.warnPartial(s)
+	if err := inspect.NoteMisplaced(s, e.notef); err != nil {
+		return err
+	}
+	switch {
+	case v.Extent().Empty():
+		return fmt.Errorf("%w: %v has no messages", errNothingSelected, s)
+	case s.Held().Empty():
+		return fmt.Errorf("%w: %v has the messages %v, from %s to %s (%v)%s%s", errNothingSelected,
+			s, v.Extent(), e.zone.Time(info.FirstTime), e.zone.Time(info.LastTime), e.zone, e.describeDay(s), RangeFlags(s.Limits).clockHint(v, byArrival))
 	}
 	inspect.NoteDoubts(v, s.Seqs, e.notef)
-	return s.Seqs, nil
+	return nil
 }
 
-// resolveRange returns what the range flags mean in a recording. It may be empty.
-func resolveRange(e *env, f RangeFlags, v *store.View) (s inspect.Selection, err error) {
-	info, held := v.Info(), v.Extent()
-	if info.FirstTime == nil || held.Empty() {
-		return s, fmt.Errorf("%w: %v has no messages", errNothingSelected, v.Ref())
+// checkPackets is checkSpan for a command that writes the packets without numbers too, if isNative is set.
+func (e *env) checkPackets(s span.Span, isNative bool) error {
+	err := e.checkSpan(s)
+	info := s.View.Info()
+	mayHaveControls := info.Messages+info.PrunedMessages == 0 || s.HasDay() && info.Unsequenced > 0
+	selectsNumbers := s.Limits.FromSeq+s.Limits.ToSeq != 0
+	if errors.Is(err, errNothingSelected) && isNative && s.Whole.Empty() && mayHaveControls && !selectsNumbers {
+		return nil
 	}
-	s.Held = held
-	s.Seqs = held
-	if f.FromSeq != 0 {
-		s.Seqs.First = f.FromSeq
+	return err
+}
+
+// describeDay ends a text about a span.
+func (e *env) describeDay(s span.Span) string {
+	if !s.HasDay() {
+		return ""
 	}
-	if f.ToSeq != 0 {
-		s.Seqs.Next = f.ToSeq + 1
-	}
-	if !f.hasTimes() {
-		return s, nil
-	}
-	first, last := store.TimeSpan(v, held)
-	begin, _ := store.TimeSpan(v, s.Seqs)
-	f, err = f.fixTimes(first, last, begin, e.zone.Now())
-	if err != nil {
-		return s, err
-	}
-	s.From, s.To = f.FromTime.Stamp(), f.ToTime.Stamp()
-	if f.FromTime.IsSet() {
-		s.Seqs.First, err = store.FirstSince(v, s.From)
-		if err != nil {
-			return s, err
-		}
-	}
-	if f.ToTime.IsSet() {
-		s.Seqs.Next, err = store.SeqAt(v, s.Seqs.First, s.To)
-		if err != nil {
-			return s, err
-		}
-	}
-	return s, s.NoteDisorder(v, e.notef)
+	return fmt.Sprintf("; %s lasts from %s to %s", s.Day.Date, e.zone.Time(&s.Day.Begin), e.zone.Time(&s.Day.End))
 }
 
 // byArrival names the clock of the commands that have no choice.
@@ -150,6 +128,6 @@ func (f RangeFlags) clockHint(v *store.View, clock string) string {
 // noteEmpty is for a command that succeeds although it has found nothing at the selected time.
 func noteEmpty(e *env, f RangeFlags, v *store.View, clock string) {
 	if hint := f.clockHint(v, clock); hint != "" {
-		e.notef("%v: nothing was found at that time%s", v.Ref(), hint)
+		e.remarkf("%v: nothing was found at that time%s", v.Ref(), hint)
 	}
 }

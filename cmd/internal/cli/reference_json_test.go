@@ -30,6 +30,7 @@ import (
 	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/calendar"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/evidence"
 	"github.com/moldtape/moldtape/store/retention"
@@ -62,6 +63,7 @@ var jsonOutputs = []struct {
 	{"diff", compare.Report{}},
 	{"evidence sign", evidence.Signed{}},
 	{"evidence export", evidence.Exported{}},
+	{"hours", calendar.Corrected{}},
 	{"audit", auditResult{}},
 	{"hold, release", holdResult{}},
 	{"prune", retention.Report{}},

@@ -65,7 +65,7 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 		return err
 	}
 	c.isOneOfMany = len(refs) > 1
-	return c.forEach(ctx, refs, func(ref store.Ref) error {
+	return forEach(ctx, c.env, refs, func(ref store.Ref) error {
 		report, err := c.repair(ctx, ref.Exact())
 		if report == nil {
 			return err

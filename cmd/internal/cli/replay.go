@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -176,27 +177,19 @@ func (c *replayCommand) namesInterface() bool {
 
 // selectStreams returns the named recordings with their names, lines and ranges.
 func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]replay.Stream, error) {
-	selection, err := c.findRecordings(a, store.Indexed, names...)
+	spans, err := c.findSpans(a, names, c.RangeFlags, span.Together)
 	if err != nil {
 		return nil, err
 	}
-	refs := selection.Refs
-	c.RangeFlags = c.onDay(selection.Dates[refs[0]]) // A recording that began on an earlier day comes first.
-	if err := a.Prepare(refs...); err != nil {       // Only the audit log shows that the last segments were deleted.
-		return nil, err
+	if n := len(c.AsSession); n != 0 && n != len(spans) {
+		return nil, usagef("--as-session: want one name for each recording (%d), not %d", len(spans), n)
 	}
-	if n := len(c.AsSession); n != 0 && n != len(refs) {
-		return nil, usagef("--as-session: want one name for each recording (%d), not %d", len(refs), n)
-	}
-	streams := make([]replay.Stream, len(refs))
-	for i, ref := range refs {
-		view, err := a.View(ref)
-		if err != nil {
-			return nil, err
-		}
-		streams[i] = replay.Stream{Session: ref.Session, View: view, Range: view.Extent(), Convert: c.As != ""}
+	streams := make([]replay.Stream, len(spans))
+	for i, s := range spans {
+		streams[i] = replay.StreamOf(s)
+		streams[i].Convert = c.As != ""
 		if needs := c.needsMoldUDP64(); needs != "" && streams[i].Native() {
-			return nil, usagef("%s needs MoldUDP64, but %v is of the feed %s; add --as moldudp64", needs, ref, view.Feed().Name)
+			return nil, usagef("%s needs MoldUDP64, but %v is of the feed %s; add --as moldudp64", needs, s, s.View.Feed().Name)
 		}
 	}
 	for i, name := range c.AsSession {
@@ -213,7 +206,7 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 	if err := replay.AddLine(given, c.LineB); err != nil {
 		return nil, usagef("--line-b: %v", err)
 	}
-	streams, err = c.narrowStreams(streams)
+	streams, err = c.dropEmpty(spans, streams)
 	if err != nil {
 		return nil, err
 	}
@@ -240,49 +233,22 @@ func linesAsReceived(a *store.Archive, streams []replay.Stream) ([]replay.Stream
 	return lines, err
 }
 
-// narrowStreams applies the range flags. It drops the streams that they leave empty.
-func (c *replayCommand) narrowStreams(streams []replay.Stream) ([]replay.Stream, error) {
-	f := c.RangeFlags
-	// A time of day must mean the same instant in all recordings.
-	if f.hasTimes() {
-		first, last, _ := replay.SpanOf(streams)
-		selected := slices.Clone(streams)
-		for i := range selected {
-			selected[i].Range.First = max(selected[i].Range.First, f.FromSeq)
+// dropEmpty takes a stream for each span, and returns those that have anything to send.
+func (c *replayCommand) dropEmpty(spans []span.Span, streams []replay.Stream) (kept []replay.Stream, _ error) {
+	var o omissions
+	for i, s := range spans {
+		err := c.checkPackets(s, streams[i].Native())
+		if err == nil {
+			kept = append(kept, streams[i])
 		}
-		begin, _, _ := replay.SpanOf(selected)
-		var err error
-		f, err = f.fixTimes(first, last, begin, c.zone.Now())
-		if err != nil {
+		if err := o.filter(s, err); err != nil {
 			return nil, err
 		}
-	}
-	var empty []error
-	for i := range streams {
-		s := &streams[i]
-		c.warnPartial(s.View.Info())
-		s.Since, s.Until = f.FromTime.Stamp(), f.ToTime.Stamp()
-		selectsNumbers := f.FromSeq != 0 || f.ToSeq != 0
-		if s.Native() && s.Range.Empty() && !selectsNumbers {
-			continue // It has only packets without numbers.
+		if s.Seqs.First < s.Whole.First {
+			c.notef("moldtape: %v begins at %d, so the replay begins there", s, s.Whole.First)
 		}
-		want, err := selectRange(c.env, f, s.View)
-		switch {
-		case errors.Is(err, errNothingSelected):
-			empty = append(empty, err)
-			s.View = nil
-		case err != nil:
-			return nil, err
-		case want.First < s.Range.First:
-			c.notef("moldtape: %v begins at %d, so the replay begins there", s.View.Ref(), s.Range.First)
-		}
-		s.Range = s.Range.Intersect(want)
 	}
-	if len(empty) == len(streams) {
-		return nil, errors.Join(empty...)
-	}
-	printEach(c.stderr, "moldtape: the replay omits a recording, because %v", empty)
-	return slices.DeleteFunc(streams, func(s replay.Stream) bool { return s.View == nil }), nil
+	return kept, o.report(c.env)
 }
 
 // needsMoldUDP64 names a given option that works only with MoldUDP64 packets, if any.
@@ -376,11 +342,11 @@ func (c *replayCommand) announce(ctx context.Context, tasks *errgroup.Group, pla
 // handler serves the commands of a replay and the console.
 func (c *replayCommand) handler(ctx context.Context, player *replay.Player) http.Handler {
 	commands := replay.Handler(player, func(s string) (time.Time, error) {
-		if t, ok := config.ParseTime(s); ok {
+		if t, ok := span.ParseTime(s); ok {
 			first, last := player.Span()
 			return t.From(first, last, c.zone.Now()), nil
 		}
-		return time.Time{}, errors.New("want " + config.TimeForms)
+		return time.Time{}, errors.New("want " + span.TimeForms)
 	})
 	return httpd.ConsoleHandler(ctx, httpd.ConsoleConfig{
 		Status:  func(context.Context) (any, error) { return replay.StatusOf(player), nil },

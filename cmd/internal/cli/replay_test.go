@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // recordedDay is when the recordings of these tests begin.
@@ -55,16 +56,12 @@ func recordSeconds(t *testing.T, name string, first, last moldcast.Seq, skip mol
 func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 	t.Parallel()
 	a, ref := recordSeconds(t, "TAPE", 484311999, 484312098, moldcast.Range{First: 484312009, Next: 484312019}) // at 10:00:10..19
-	v, err := a.View(ref)
-	if err != nil {
-		t.Fatal(err)
-	}
 	const first = moldcast.Seq(484311999)
-	at := func(text string) config.Time {
-		parsed, _ := config.ParseTime(text)
+	at := func(text string) span.Time {
+		parsed, _ := span.ParseTime(text)
 		return parsed
 	}
-	end := func(text string) config.End {
+	end := func(text string) span.End {
 		parsed, _ := config.ParseEnd(text)
 		return parsed
 	}
@@ -101,8 +98,8 @@ func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 			e := testEnv(t, "", io.Discard)
 			e.stderr = term.NewStderr(&stderr)
 			e.stderr.WaitUntil = t.Context()
-			c := &replayCommand{env: e, RangeFlags: tt.flags}
-			streams, err := c.narrowStreams([]replay.Stream{{View: v, Range: v.Extent()}})
+			c := &replayCommand{env: e, RangeFlags: tt.flags, Group: []replay.Destination{{Addr: lineA}}}
+			streams, err := c.selectStreams(a, []string{ref.String()})
 			if tt.want.Empty() && errors.Is(err, errNothingSelected) {
 				return
 			}

@@ -9,7 +9,8 @@ import (
 // noteMisfits says which recordings the schemas do not decode, while the right ones are easy to get.
 func (e *env) noteMisfits(recordings []store.Summary) {
 	for _, r := range recordings {
-		_ = e.withView(r.Ref().String(), func(v *store.View) error { // The import has reported any fault of the archive.
+		_ = e.withRecording(r.Ref().Exact(), func(a *store.Archive, ref store.Ref) error { // The import has reported any fault of the archive.
+			v := a.Loaded(ref)
 			schemas, _ := e.schemasFor(v)
 			protocol, _, err := inspect.Detect(v, schemas...)
 			if protocol != nil && protocol.Problem != "" {
@@ -22,5 +23,5 @@ func (e *env) noteMisfits(recordings []store.Summary) {
 
 // schemasFor is config.SchemasFor with notes on stderr.
 func (e *env) schemasFor(v *store.View) ([]*fields.Schema, error) {
-	return e.cfg.SchemasFor(v, func(note string) { e.notef("moldtape: %s", note) })
+	return e.cfg.SchemasFor(v, func(note string) { e.remarkf("moldtape: %s", note) })
 }

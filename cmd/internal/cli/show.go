@@ -4,38 +4,49 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 type showCommand struct {
 	*env
-	At     config.Time   `name:"at" help:"Show what happened at this arrival time, such as 09:30:00.123."`
+	At     span.Time     `name:"at" help:"Show what happened at this arrival time, such as 09:30:00.123."`
 	Around time.Duration `name:"around" range:"1us..24h" help:"The period begins this long before --at, and ends this long after it. Default: 1s."`
 	Symbol string        `name:"symbol" arg:"NAME" help:"Show the book and the messages of this symbol."`
 	Bursts bool          `name:"bursts" help:"Read the messages, and list the busiest 100 µs, 1 ms and 1 s."`
 	RangeFlags
 
-	separator string // see print
+	isOfSeveral bool // channels
 }
 
 // showReport is "show --json".
 type showReport struct {
 	report.Detail
 	Offset *inspect.Offset `json:"clock_offset"`
+	Day    *showDay        `json:"day,omitempty"`
+}
+
+// showDay is the part of a recording that a date has selected.
+type showDay struct {
+	hours.Day
+	FirstSeq moldcast.Seq `json:"first_seq"`
+	NextSeq  moldcast.Seq `json:"next_seq"`
+	Messages uint64       `json:"messages"`
 }
 
 func newShowCommand(e *env) command {
@@ -63,50 +74,40 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 	if err := c.check(); err != nil {
 		return err
 	}
-	return c.withSelection(names, func(a *store.Archive, s store.Selection) error {
-		empty := 0
-		return c.forEach(ctx, s.Refs, func(ref store.Ref) error {
-			return c.skipEmpty(c.show(ctx, a, ref, s.Dates[ref]), &empty, len(s.Refs))
-		})
+	return c.withSpans(ctx, names, c.RangeFlags, func(spans []span.Span) error {
+		c.isOfSeveral = span.HasSeveralChannels(spans)
+		var o omissions
+		failure := forEach(ctx, c.env, spans, func(s span.Span) error { return o.filter(s, c.show(ctx, s)) })
+		return errors.Join(failure, o.report(c.env))
 	})
 }
 
-// show describes one recording. The date is that of store.Selection.Dates.
-func (c *showCommand) show(ctx context.Context, a *store.Archive, ref store.Ref, date string) error {
+func (c *showCommand) show(ctx context.Context, s span.Span) error {
 	switch {
 	case c.At.IsSet():
-		return c.useView(a, ref, func(v *store.View) error { return c.showMoment(ctx, v, c.At.OnDay(date)) })
+		return c.showMoment(ctx, s)
 	case c.Bursts:
-		return c.useView(a, ref, func(v *store.View) error { return c.showBursts(ctx, v, c.onDay(date)) })
+		return c.showBursts(ctx, s)
 	}
-	return c.showRecording(a, ref)
+	return c.showRecording(s)
 }
 
-// print is printResult, with an empty line between the texts of two recordings.
-func (c *showCommand) print(result any, text func(io.Writer)) error {
-	return c.printResult(result, func(w io.Writer) {
-		io.WriteString(w, c.separator)
-		c.separator = "\n"
-		text(w)
-	})
-}
-
-func (c *showCommand) showRecording(a *store.Archive, ref store.Ref) error {
-	v, err := a.View(ref)
-	if err != nil {
-		return err
-	}
+func (c *showCommand) showRecording(s span.Span) (err error) {
+	v := s.View
 	var r showReport
+	if s.HasDay() {
+		r.Day = &showDay{s.Day, s.Whole.First, s.Whole.Next, moldcast.CountIn(v.Coverage(), s.Whole)}
+	}
 	r.Offset, err = inspect.OffsetOf(v) // It comes first, so that the report has any damage that it finds.
 	if err != nil {
 		c.notef("moldtape: the offset to the venue's clock is unknown: %v", err)
 	}
-	r.Detail, err = report.Show(a, ref)
+	r.Detail, err = report.Show(v.Archive(), v.Ref())
 	if err != nil {
 		return err
 	}
 	c.warnFault(r.Info)
-	return c.print(r, func(w io.Writer) {
+	return c.printParagraph(r, func(w io.Writer) {
 		printRecording(w, c.zone, r)
 		printLists(w, c.zone, r.Detail)
 	})
@@ -116,6 +117,7 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	t := term.NewTable(w)
 	defer t.Flush()
 	t.Row("recording", d.Ref())
+	printDay(t, zone, d.Day)
 	t.Row("state", d.State)
 	t.Row("verdict", d.Verdict)
 	t.Rowf("time", "%s to %s (%v)", zone.Exact(d.FirstTime), zone.Exact(d.LastTime), zone)
@@ -170,6 +172,13 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 	}
 	for i, group := range d.Groups {
 		t.Row("line "+moldcast.LineName(i), group)
+	}
+}
+
+func printDay(t term.Table, zone term.Zone, d *showDay) {
+	if d != nil {
+		t.Rowf(d.Date, "%s to %s: %s (%s); the rest describes the whole recording",
+			zone.Time(&d.Begin), zone.Time(&d.End), term.Count(d.Messages, "message"), storedSpan(d.FirstSeq, d.NextSeq))
 	}
 }
 
@@ -285,16 +294,13 @@ func printSenders(t term.Table, d report.Detail) {
 	}
 }
 
-func (c *showCommand) showBursts(ctx context.Context, v *store.View, f RangeFlags) (err error) {
-	seqs := v.Extent()
-	if f != (RangeFlags{}) {
-		seqs, err = selectRange(c.env, f, v)
-		if err != nil {
-			return err
-		}
+func (c *showCommand) showBursts(ctx context.Context, s span.Span) error {
+	if err := c.checkSpan(s); err != nil {
+		return err
 	}
+	v := s.View
 	progress, endBar := term.Bar(c.stderr, "read")
-	r, err := inspect.FindBursts(ctx, v, seqs.Intersect(v.Extent()), progress)
+	r, err := inspect.FindBursts(ctx, v, s.Held(), progress)
 	endBar()
 	if err != nil {
 		return err
@@ -302,7 +308,10 @@ func (c *showCommand) showBursts(ctx context.Context, v *store.View, f RangeFlag
 	for i, b := range r.Bursts {
 		r.Bursts[i].Replay = moment.ReplayCommand(c.commander(), v.Ref(), b.Seqs())
 	}
-	return c.print(r, func(w io.Writer) {
+	return c.printParagraph(r, func(w io.Writer) {
+		if c.isOfSeveral {
+			term.Fprintln(w, s)
+		}
 		t := term.NewTable(w, "BURST\tWINDOW\tMOST", c.zone.Title("TIME"), "PACKETS\tMESSAGES\tMBIT/S\tREPAIRED\tMISSING")
 		for i, b := range r.Bursts {
 			t.Row(i+1, term.Seconds(b.Window), strings.Join(b.Most, ", "), c.zone.Exact(&b.Time),
@@ -317,11 +326,20 @@ func (c *showCommand) showBursts(ctx context.Context, v *store.View, f RangeFlag
 	})
 }
 
-// commander writes command lines that find the same archive.
+// commander writes command lines that find the same archive, or the same capture files.
 func (e *env) commander() moment.Commander {
-	flags := []string{"--archive", e.cfg.ArchiveName()}
+	var common []string
 	if e.configFile != "" {
-		flags = append(flags, "--config", e.configFile)
+		common = []string{"--config", e.configFile}
 	}
-	return term.Commander(flags...)
+	if len(e.files.names) == 0 {
+		return term.Commander(append([]string{"--archive", e.cfg.ArchiveName()}, common...)...)
+	}
+	return func(verb, recording string, flags ...string) string {
+		var names []string
+		for _, file := range e.files.names {
+			names = append(names, file+"/"+recording)
+		}
+		return term.Commander(common...)(verb, names[0], append(names[1:], flags...)...)
+	}
 }

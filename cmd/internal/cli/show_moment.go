@@ -3,20 +3,17 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"text/tabwriter"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/books"
-	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/replay/moment"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // A moment must fit on one screen.
@@ -27,10 +24,11 @@ const (
 	momentEvents   = 4
 )
 
-func (c *showCommand) showMoment(ctx context.Context, v *store.View, at config.Time) (err error) {
-	first, last := moment.Span(v)
+func (c *showCommand) showMoment(ctx context.Context, s span.Span) (err error) {
+	v := s.View
+	c.warnPartial(s)
 	q := moment.Query{
-		At: at.From(first, last, c.zone.Now()), Around: cmp.Or(c.Around, moment.DefaultAround), Symbol: c.Symbol,
+		At: s.Instant(c.At, s.Frame()), Around: cmp.Or(c.Around, moment.DefaultAround), Symbol: c.Symbol,
 		Last: momentMessages, Depth: momentLevels, Steps: momentSteps, Zone: c.zone.Location, Command: c.commander(),
 		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {
 			return withBooks(c.env, v, "read", func(rec *books.Recording) error { return use(ctx, rec) })
@@ -41,21 +39,15 @@ func (c *showCommand) showMoment(ctx context.Context, v *store.View, at config.T
 		return err
 	}
 	m, err := moment.Of(ctx, v, q)
-	switch {
-	case errors.As(err, new(inspect.UsageError)):
-		return usagef("%w", err)
-	case errors.Is(err, books.ErrOutside), errors.Is(err, books.ErrNoSymbol):
-		return notSelected{err} // Another take or unit of the day may have it.
-	case err != nil:
+	if err != nil {
 		return err
 	}
-	return c.print(m, func(w io.Writer) { printMoment(w, c.zone, m) })
+	hasSymbol := m.Books != nil || len(m.Messages) > 0 || m.Later
+	if c.isOfSeveral && c.Symbol != "" && !hasSymbol {
+		return fmt.Errorf("%v: %w %q in that period", s, books.ErrNoSymbol, m.Symbol)
+	}
+	return c.printParagraph(m, func(w io.Writer) { printMoment(w, c.zone, m) })
 }
-
-// notSelected makes an error count as errNothingSelected, and keeps its text.
-type notSelected struct{ error }
-
-func (notSelected) Is(target error) bool { return target == errNothingSelected }
 
 func printMoment(w io.Writer, zone term.Zone, m moment.Moment) {
 	t := term.NewTable(w)

@@ -99,7 +99,7 @@ func TestMomentSkipsTheRecordingsWithoutTheSymbolOrTheTime(t *testing.T) {
 	show := []string{"show", "a/S", "b/S", "later/S", "--at", t0.Time().Format(time.RFC3339Nano), "--symbol"}
 	out, errs := mustExit(t, 0, archive, append(show, "BBB")...)
 	wantMatch(t, out, `(?s)^recording +b/S\n.*add_order.*symbol=BBB`)
-	wantMatch(t, errs, `(?s)a/S: no message has named the symbol.*later/S: the time is outside the recording; its messages arrived from`)
+	wantMatch(t, errs, `\Amoldtape: left out later: later/S: the time is outside the recording; its messages arrived from`)
 	mustExit(t, 1, archive, append(show, "CCC")...)
 	for _, wrong := range []string{"--symbol AAA", "--around 1s", "--from-seq 1", "--at 09:30 --bursts", "--at 09:30 --around 0s"} {
 		mustExit(t, 2, archive, append([]string{"show", "a/S"}, strings.Fields(wrong)...)...)

@@ -12,16 +12,31 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/scratch"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )
 
 var errNoFeed = errors.New("no packets of a known feed")
 
-// A source is what the arguments of replay and conformance name.
+// A source is what the arguments of a reading command name.
 type source struct {
 	names   []string     // recordings, or else FILE and FILE/RECORDING
 	needed  []string     // see withNamed
 	framing feed.Framing // of the files; nil detects it
+}
+
+// readFiles describes the capture files that a command reads instead of an archive.
+type readFiles struct {
+	names  []string
+	faults []importer.Fault
+}
+
+// checkFiles follows the output of a command, which lacks what a capture file has not given.
+func (e *env) checkFiles() error {
+	if len(e.files.faults) > 0 {
+		return fmt.Errorf("%w, because a capture file has a fault", inspect.ErrIncomplete)
+	}
+	return nil
 }
 
 // withSource is withNamed, but it imports capture files into a temporary archive. The
@@ -54,7 +69,7 @@ func withSource(ctx context.Context, e *env, s source, use func(a *store.Archive
 	if slices.Contains(parts, "") {
 		parts = all
 	}
-	a, err := store.Open(dir, store.Options{Log: e.log})
+	a, err := store.Open(dir, store.Options{Log: e.log, Hours: e.cfg.Hours})
 	if err != nil {
 		return err
 	}
@@ -79,21 +94,23 @@ func isImportable(name string) bool {
 // importInto returns the names of the new recordings.
 func importInto(ctx context.Context, e *env, dir string, files []string, framing feed.Framing) (names []string, err error) {
 	update, endBar := term.ByteBar(e.stderr, "read")
+	named, lines := namedChannels(e.cfg)
 	r, err := importer.Import(ctx, importer.Config{
-		Feed: framing, Progress: update, Log: e.log, By: who(),
+		Feed: framing, Named: named, Lines: lines, Progress: update, Log: e.log, By: who(),
 		Open: func() (*store.Archive, error) {
 			return store.OpenWriter(dir, store.Options{Batch: true, MinFree: 1, Log: e.log})
 		},
-		Seal: func(a *store.Archive) error { return a.Seal(ctx, func(store.Progress) {}) },
+		Seal: func(a *store.Archive, _ []store.Ref) error { return a.Seal(ctx, func(store.Progress) {}) },
 	}, files)
 	endBar()
 	if err != nil {
 		return nil, err
 	}
 	noteFaults(e, r)
+	e.files = readFiles{files, r.FaultList}
 	for _, s := range r.Sessions {
 		names = append(names, fmt.Sprintf("%s/%v@%d", s.Channel, s.Ref.Session, s.Take))
-		e.notef("Read %v: %s from number %d.", s.Ref, term.Count(s.Messages, "message"), s.FirstSeq)
+		e.remarkf("Read %v: %s from number %d.", s.Ref, term.Count(s.Messages, "message"), s.FirstSeq)
 	}
 	switch {
 	case len(names) == 0:

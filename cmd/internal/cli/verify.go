@@ -10,18 +10,19 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/span"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
 type verifyCommand struct {
 	*env
-	FromTime config.Time  `name:"from-time" help:"Judge only the period from this time: 09:30, 'yesterday 09:30' or RFC 3339."`
-	ToTime   config.End   `name:"to-time" help:"Judge only the period before this time, or a length such as +5s."`
+	FromTime span.Time    `name:"from-time" help:"Judge only the period from this time: 09:30, 'yesterday 09:30' or RFC 3339."`
+	ToTime   span.End     `name:"to-time" help:"Judge only the period before this time, or a length such as +5s."`
 	Hash     bool         `name:"hash" help:"Also print the SHA-256 of each range without a hole. It is that of its export as .bin."`
 	FromSeq  moldcast.Seq `name:"from-seq" help:"Begin the hash with this sequence number."`
 	ToSeq    moldcast.Seq `name:"to-seq" help:"End the hash with this sequence number."`
@@ -48,6 +49,8 @@ A date gives one row for each channel, and judges its trading hours if it has th
 type verifyReport struct {
 	verify.Report
 	Hashes []verifyHash `json:"hashes,omitempty"`
+
+	isOfArchive bool // A capture file cannot be repaired.
 }
 
 type verifyHash struct {
@@ -70,7 +73,7 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 	if err := (RangeFlags{FromSeq: c.FromSeq, ToSeq: c.ToSeq}).check(); err != nil {
 		return err
 	}
-	request := verify.Request{Names: names, Now: c.zone.Now(), NeedsProof: c.Strict, Hours: c.cfg.Hours}
+	request := verify.Request{Now: c.zone.Now(), NeedsProof: c.Strict}
 	if c.ranges().hasTimes() {
 		// A recording has only one period, even if it spans several dates.
 		if slices.ContainsFunc(names, func(name string) bool { return store.DateIn(name) != store.DateIn(names[0]) }) {
@@ -78,11 +81,21 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 		}
 		request.Period = c.periodOf
 	}
-	return c.withNamed(names, func(a *store.Archive) error { return c.verify(ctx, a, request) })
+	return withSource(ctx, c.env, source{names: names, needed: names}, func(a *store.Archive, names []string) error {
+		request.Names = names
+		for _, f := range c.files.faults {
+			request.Faults = append(request.Faults, store.Fault{File: f.File, Problem: f.Reason})
+		}
+		return c.verify(ctx, a, request)
+	})
 }
 
 func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request verify.Request) error {
-	request.Selected = func(s store.Selection) { c.noteSelected(a, request.Names, s) }
+	var selection store.Selection
+	request.Selected = func(s store.Selection) {
+		selection = s
+		c.noteSelected(a, request.Names, s)
+	}
 	var endBar func()
 	request.Progress, endBar = c.progress("verify")
 	judged, err := verify.Judge(ctx, a, request)
@@ -90,7 +103,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	if err != nil {
 		return err
 	}
-	r := verifyReport{Report: judged}
+	r := verifyReport{Report: judged, isOfArchive: len(c.files.names) == 0}
 	for _, absent := range r.Absences {
 		noteAbsence(c.env, absent)
 	}
@@ -101,8 +114,12 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	}
 	within := moldcast.Range{First: max(c.FromSeq, 1), Next: cmp.Or(c.ToSeq, math.MaxUint64-1) + 1}
 	if c.Hash {
+		spans, err := c.spansToHash(a, selection, judged)
+		if err != nil {
+			return err
+		}
 		update, end := term.Bar(c.stderr, "hash")
-		err = r.addHashes(ctx, a, within, update)
+		err = r.addHashes(ctx, spans, update)
 		end()
 		if err != nil {
 			return err
@@ -120,55 +137,40 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	return nil
 }
 
-func (r *verifyReport) addHashes(ctx context.Context, a *store.Archive, within moldcast.Range, progress func(done, total uint64)) error {
+// spansToHash returns what an export of the judged recordings has, by the same names and numbers.
+func (c *verifyCommand) spansToHash(a *store.Archive, selection store.Selection, judged verify.Report) ([]span.Span, error) {
+	selection.Refs = nil
+	for _, recording := range judged.Recordings {
+		selection.Refs = append(selection.Refs, recording.Ref())
+	}
+	selection.Refs = slices.Compact(selection.Refs)
+	return span.Of(a, selection, span.Limits{FromSeq: c.FromSeq, ToSeq: c.ToSeq}, span.Apart)
+}
+
+func (r *verifyReport) addHashes(ctx context.Context, spans []span.Span, progress func(done, total uint64)) error {
 	var done, total uint64
-	for _, recording := range r.Recordings {
-		total += min(recording.Messages, a.Loaded(recording.Ref()).Extent().Intersect(within).Len())
+	for _, s := range spans {
+		total += moldcast.CountIn(s.View.Coverage(), s.Seqs)
 	}
 	count := func(messages uint64) {
 		done += messages
 		progress(done, total)
 	}
-	for _, recording := range r.Recordings {
-		// Archive.View would add messages that arrived after the verdict.
-		hashes, err := compare.Hashes(ctx, a.Loaded(recording.Ref()), within, count)
+	for _, s := range spans {
+		hashes, err := compare.Hashes(ctx, s.View, s.Seqs, count)
 		if err != nil {
 			return err
 		}
 		for _, h := range hashes {
-			r.Hashes = append(r.Hashes, verifyHash{recording.Ref().String(), h.Range.First, h.Range.Next - 1, hex.EncodeToString(h.Hash[:])})
+			r.Hashes = append(r.Hashes, verifyHash{s.String(), h.Range.First, h.Range.Next - 1, hex.EncodeToString(h.Hash[:])})
 		}
 	}
 	return nil
 }
 
-// periodOf resolves the times of day within a recording. The period begins on date, unless that
-// is "" or the flag has a date. The end follows the beginning.
-func (c *verifyCommand) periodOf(v *store.View, date string) (p verify.Period, err error) {
-	now := c.zone.Now()
-	first, last := now, now
-	if info := v.Info(); info.Messages > 0 {
-		first, last = store.TimeSpan(v, v.Extent())
-	} else if info.FirstTime != nil {
-		first, last = *info.FirstTime, *info.LastTime
-	}
-	end := c.ToTime.After(first)
-	leading := cmp.Or(c.FromTime, end).OnDay(date)
-	if leading.Repeats(first, last, now) {
-		return p, usagef("%v occurs on several days of %v; want a date, as in 'yesterday %[1]v'", leading, v.Ref())
-	}
-	if !c.FromTime.IsSet() {
-		return verify.Period{To: leading.Until(first, last, now)}, nil
-	}
-	p.From = leading.From(first, last, now)
-	if !c.ToTime.IsSet() {
-		return p, nil
-	}
-	p.To = c.ToTime.After(p.From).Next(p.From, now)
-	if !p.To.After(p.From) {
-		return p, c.ranges().reversedTimes()
-	}
-	return p, nil
+func (c *verifyCommand) periodOf(v *store.View, day hours.Day) (p verify.Period, err error) {
+	p.From, p.To, err = span.Limits(c.ranges()).Period(v, day, c.zone.Now())
+	return p, err
 }
 
 // print writes the table of the days, the findings, the hashes, and the verdict as the last line.
@@ -203,7 +205,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	if r.Statements != nil {
 		term.Fprintln(w, describeStatements(r.Statements, zone.Location))
 	}
-	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 {
+	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 && r.isOfArchive {
 		name := r.Recordings[i].Ref().String()
 		if len(r.Days) > 1 {
 			name = r.Days[0].Date
@@ -214,7 +216,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	if len(r.Faults) > 0 {
 		faults = "; " + term.Count(len(r.Faults), "fault")
 	}
-	if r.NeedsRepair() {
+	if r.NeedsRepair() && r.isOfArchive {
 		faults += " to fix with `moldtape repair`"
 	}
 	strangers := fullClause("not judged, because their sender is unknown", r.Strangers)

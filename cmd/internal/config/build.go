@@ -19,7 +19,6 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
-	"github.com/moldtape/moldtape/store/verify"
 )
 
 // StoreOptions returns the options of a capture's archive.
@@ -104,8 +103,8 @@ func (c *Channel) calendar() hours.Calendar {
 	return hours.Calendar{Week: c.Hours, Holidays: c.Holidays}
 }
 
-func (c *Config) hours() verify.Hours {
-	h := verify.Hours{Default: c.Defaults.calendar(), Channels: store.Calendars{}}
+func (c *Config) hours() store.Hours {
+	h := store.Hours{Default: c.Defaults.calendar(), Channels: map[string]hours.Calendar{}}
 	for _, channel := range c.Channels {
 		h.Channels[string(channel.Name)] = channel.calendar()
 	}

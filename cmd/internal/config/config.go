@@ -30,7 +30,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
-	"github.com/moldtape/moldtape/store/verify"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // Example is a configuration file for a capture node with two channels.
@@ -58,12 +59,17 @@ type Config struct {
 	Defaults Channel
 	// Channels are those of the file. Without any, capture records Defaults as its only channel.
 	Channels []Channel
+	// Listed are those of the file for any command. They name the channels in a capture file.
+	Listed []Channel
 
 	// Feeds are the framings that the file describes.
 	Feeds []feed.Framing
 
 	// Hours has the calendars of Defaults and Channels, also for a command that takes no other key of a channel.
-	Hours verify.Hours
+	Hours store.Hours
+
+	// Source is "COMMAND FILE" if a file lists the channels, and else empty. The stored hours name it.
+	Source string
 
 	// Warnings name the retired keys that were set.
 	Warnings []Fault
@@ -163,7 +169,7 @@ type Live struct {
 type Replay struct {
 	TTL *int `name:"ttl" range:"0..255" for:"replay publish retransmit" help:"The TTL of multicast packets. The default is 1, or 0 on a loopback interface."`
 
-	StartAt       Time          `name:"start_at" help:"Start at this time: 09:30 (today) or RFC 3339."`
+	StartAt       span.Time     `name:"start_at" help:"Start at this time: 09:30 (today) or RFC 3339."`
 	Paused        bool          `name:"paused" help:"Start paused. Resume with the space key, or with POST /resume."`
 	Packets       string        `name:"packets" default:"original" oneof:"original|repack" help:"Send the packets as recorded, or fill them up to the MTU."`
 	CatchUp       Factor        `name:"catch_up" default:"2" help:"A late replay runs this much faster until it is on time: 1.01..1000, or max."`
@@ -203,8 +209,8 @@ type Channel struct {
 	TimeSource      string `name:"timestamps" default:"host" oneof:"host|nic|metamako|hpt|arista" for:"capture import" help:"Where arrival times are taken: by the host, its network card, or a switch."`
 	TimestampOffset Offset `name:"timestamp_offset" for:"capture import" help:"Add this to those times. With -37s, a clock that counts TAI gives UTC."`
 
-	Hours    hours.Week      `name:"hours" arg:"HOURS" for:"capture import verify sign export" help:"The trading hours, such as Mon-Fri 09:30-16:00 America/New_York."`
-	Holidays []hours.Holiday `name:"holidays" arg:"DATE" for:"capture import verify sign export" help:"A date without trading, or with its early close: 2026-11-27 13:00."`
+	Hours    hours.Week      `name:"hours" arg:"HOURS" for:"capture import hours verify sign export show cat book replay conformance diff repair hold release" help:"The trading hours, such as Mon-Fri 09:30-16:00 America/New_York."`
+	Holidays []hours.Holiday `name:"holidays" arg:"DATE" for:"capture import hours verify sign export show cat book replay conformance diff repair hold release" help:"A date without trading, or with its early close: 2026-11-27 13:00."`
 
 	RequestServers    []Server      `name:"request_server" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N] and what the feed needs."`
 	GapTimeout        time.Duration `name:"gap_timeout" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it is lost."`

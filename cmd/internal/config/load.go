@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -83,6 +84,10 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(c.Channels) > 0 {
+		path, _ := filepath.Abs(file) // The file was just read.
+		c.Source = command + " " + path
+	}
 	return c.complete(command, overrides)
 }
 
@@ -124,6 +129,7 @@ func (c *Config) complete(command string, overrides []Override) (*Config, error)
 		return nil, faults.err()
 	}
 	c.Hours = c.hours()
+	c.Listed = c.Channels
 	if command != c.owner && command != "import" { // An import uses their names, feeds and lines.
 		c.Channels = nil
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 type (
@@ -73,8 +74,8 @@ func init() {
 		return Offset{d}, err == nil
 	})
 	addKind("SIZE", "a size, such as 65536, 64MiB or 1GB", parseSize)
-	addKind("TIME", TimeForms, ParseTime)
-	addKind("TIME", TimeForms+", or a length, such as +5s", ParseEnd)
+	addKind("TIME", span.TimeForms, span.ParseTime)
+	addKind("TIME", span.TimeForms+", or a length, such as +5s", ParseEnd)
 	addKind("ZONE", "a time zone, such as UTC or America/New_York", func(s string) (Zone, bool) {
 		_, err := time.LoadLocation(s)
 		return Zone(s), err == nil
@@ -119,6 +120,16 @@ func ParseDuration(s string) (time.Duration, bool) {
 	}
 	d, err := time.ParseDuration(s)
 	return d, err == nil && d >= 0
+}
+
+// ParseEnd reads what span.ParseTime reads, or a plus and a duration.
+func ParseEnd(s string) (span.End, bool) {
+	if duration, isLength := strings.CutPrefix(s, "+"); isLength {
+		length, ok := ParseDuration(duration)
+		return span.Length(s, length), ok
+	}
+	t, ok := span.ParseTime(s)
+	return span.End{Time: t}, ok
 }
 
 func parseSize(s string) (Size, bool) {
@@ -232,7 +243,7 @@ func (u Unicast) Resolve() (netip.AddrPort, error) { return mcast.ResolveRemote(
 
 // Since is a point in the past: a time, or a duration before now.
 type Since struct {
-	time Time
+	time span.Time
 	ago  *time.Duration
 }
 
@@ -242,9 +253,9 @@ func (s *Since) UnmarshalText(text []byte) error {
 		s.ago = &d
 		return nil
 	}
-	t, ok := ParseTime(string(text))
+	t, ok := span.ParseTime(string(text))
 	if !ok {
-		return errors.New("want a duration, such as 7d, or " + TimeForms)
+		return errors.New("want a duration, such as 7d, or " + span.TimeForms)
 	}
 	s.time = t
 	return nil

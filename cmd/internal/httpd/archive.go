@@ -20,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // An answer is reused for costFactor times the CPU time that it took, within these limits.
@@ -182,18 +183,31 @@ func (c *console) audit(url.Values) (any, int, error) {
 	return log.Recent(), http.StatusOK, nil
 }
 
-// view returns a recording that the console shows, or an error with its HTTP status.
-func (c *console) view(name string) (*store.View, int, error) {
+// spanOf returns what the parameter "recording" names, or an error with its HTTP status. Of the takes of
+// CHANNEL/DATE, it chooses the last one that has begun at the parameter "at".
+func (c *console) spanOf(query url.Values) (s span.Span, code int, err error) {
+	name := query.Get("recording")
 	ref, valid := store.ParseRef(name)
 	if !valid {
-		return nil, http.StatusBadRequest, fmt.Errorf("recording %q: want CHANNEL/SESSION[@TAKE]", name)
+		return s, http.StatusBadRequest, fmt.Errorf("recording %q: want CHANNEL/SESSION[@TAKE]", name)
 	}
-	v, err := c.Archive.View(ref)
+	if !store.MeansTime(name) {
+		name = ref.Exact()
+	}
+	spans, err := span.Named(c.Archive, time.Now().In(c.Zone), name, store.OwnFiles)
+	spans = slices.DeleteFunc(spans, func(s span.Span) bool { return s.Channel() != ref.Channel || !isIn(c.Channels, s.View) })
 	switch {
-	case errors.Is(err, store.ErrNotFound) || v != nil && !isIn(c.Channels, v): // The error would list hidden recordings.
-		return nil, http.StatusNotFound, fmt.Errorf("there is no recording %v; /recordings lists the names", ref)
-	case err != nil:
-		return nil, http.StatusServiceUnavailable, err
+	case err != nil && !errors.Is(err, store.ErrNotFound):
+		return s, http.StatusServiceUnavailable, err
+	case len(spans) == 0: // The error would list hidden recordings.
+		return s, http.StatusNotFound, fmt.Errorf("there is no recording %v; /recordings lists the names", ref)
 	}
-	return v, http.StatusOK, nil
+	at, _ := span.ParseTime(query.Get("at"))
+	s = spans[0]
+	for _, later := range spans[1:] {
+		if f := later.Frame(); !at.IsSet() || !f.First.After(later.Instant(at, f)) {
+			s = later
+		}
+	}
+	return s, http.StatusOK, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 const (
@@ -30,7 +31,8 @@ type bookAnswer struct {
 	RankedAt time.Time `json:"ranked_at,omitzero"` // the time of those levels, unless it is the end
 }
 
-func (c *console) serveBook(w http.ResponseWriter, r *http.Request, v *store.View) error {
+func (c *console) serveBook(w http.ResponseWriter, r *http.Request, s span.Span) error {
+	v := s.View
 	query := r.URL.Query()
 	depth, err := strconv.Atoi(cmp.Or(query.Get("depth"), defaultDepth))
 	if err != nil || depth < 0 {
@@ -40,11 +42,11 @@ func (c *console) serveBook(w http.ResponseWriter, r *http.Request, v *store.Vie
 	if err != nil {
 		return err
 	}
-	first, last := rec.Span()
-	a := bookAnswer{Recording: v.Ref().String(), FirstTime: first.Time(), LastTime: last.Time()}
-	var at moldcast.Stamp // 0 means the end.
+	f := rec.FrameOf(s)
+	a := bookAnswer{Recording: v.Ref().String(), FirstTime: f.First, LastTime: f.Last}
+	at := rec.EndOf(s)
 	if text := query.Get("at"); text != "" {
-		typed, err := c.typedTime(text, a.FirstTime, a.LastTime)
+		typed, err := typedTime(text, s, f)
 		if err != nil {
 			return err
 		}

@@ -87,11 +87,11 @@ func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) h
 	mux.HandleFunc("GET /recordings", c.withArchive(limit(readers, c.shared(c.recordings))))
 	mux.HandleFunc("GET /timeline", c.withArchive(limit(readers, c.serveTimeline(looks))))
 	mux.HandleFunc("GET /audit", c.withArchive(limit(readers, c.shared(c.audit))))
-	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(looks, c.withView(c.serveBook)))))
+	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(looks, c.withSpan(c.serveBook)))))
 	mux.HandleFunc("GET /live", c.withBooks(func(w http.ResponseWriter, r *http.Request) { c.Live.ServeHTTP(w, r) }))
 	if c.Schemas != nil {
-		mux.HandleFunc("GET /moment", c.withArchive(limit(looks, c.withView(c.serveMoment))))
-		mux.HandleFunc("GET /pcap", c.withArchive(limit(semaphore.NewWeighted(maxDownloads), c.withView(c.servePcap))))
+		mux.HandleFunc("GET /moment", c.withArchive(limit(looks, c.withSpan(c.serveMoment))))
+		mux.HandleFunc("GET /pcap", c.withArchive(limit(semaphore.NewWeighted(maxDownloads), c.withSpan(c.servePcap))))
 	}
 	mux.Handle("/", next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

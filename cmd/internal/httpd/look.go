@@ -9,11 +9,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // A look is the work of a request that reads messages: a book, a moment, a pcap or a short timeline.
@@ -68,18 +68,18 @@ func (c *console) look(ctx context.Context, job func(context.Context) error) (er
 	return err
 }
 
-// A viewHandler answers a request about a recording. If it fails, it has written nothing.
-type viewHandler func(http.ResponseWriter, *http.Request, *store.View) error
+// A spanHandler answers a request about a recording. If it fails, it has written nothing.
+type spanHandler func(http.ResponseWriter, *http.Request, span.Span) error
 
-// withView passes on the recording that a request names.
-func (c *console) withView(serve viewHandler) http.HandlerFunc {
+// withSpan passes on the recording that a request names.
+func (c *console) withSpan(serve spanHandler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		v, code, err := c.view(r.URL.Query().Get("recording"))
+		s, code, err := c.spanOf(r.URL.Query())
 		if err != nil {
 			http.Error(w, err.Error(), code)
 			return
 		}
-		if err := serve(w, r, v); err != nil {
+		if err := serve(w, r, s); err != nil {
 			writeError(w, err)
 		}
 	}
@@ -88,11 +88,10 @@ func (c *console) withView(serve viewHandler) http.HandlerFunc {
 func writeError(w http.ResponseWriter, err error) {
 	code := http.StatusInternalServerError
 	refused, isRefusal := errors.AsType[refusal](err)
-	_, isUsage := errors.AsType[inspect.UsageError](err)
 	switch {
 	case isRefusal:
 		code = refused.code
-	case isUsage || errors.Is(err, moment.ErrTooLarge):
+	case errors.Is(err, inspect.ErrUsage) || errors.Is(err, moment.ErrTooLarge):
 		code = http.StatusBadRequest
 	case errors.Is(err, errLater):
 		w.Header().Set("Retry-After", "1")
@@ -103,12 +102,12 @@ func writeError(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), code)
 }
 
-// typedTime reads the parameter "at" as the commands read --at, for messages from first to last.
-func (c *console) typedTime(text string, first, last time.Time) (time.Time, error) {
-	typed, ok := config.ParseTime(text)
-	at := typed.From(first, last, time.Now().In(c.Zone))
+// typedTime reads the parameter "at" as the commands read --at.
+func typedTime(text string, s span.Span, f span.Frame) (time.Time, error) {
+	typed, ok := span.ParseTime(text)
+	at := s.Instant(typed, f)
 	if !ok || at.UnixNano() <= 0 {
-		return at, badQueryf("at %q: want %s", text, config.TimeForms)
+		return at, badQueryf("at %q: want %s", text, span.TimeForms)
 	}
 	return at, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 const (
@@ -33,7 +34,8 @@ type momentAnswer struct {
 	Withheld string `json:"withheld,omitempty"` // why it has neither messages nor books
 }
 
-func (c *console) serveMoment(w http.ResponseWriter, r *http.Request, v *store.View) error {
+func (c *console) serveMoment(w http.ResponseWriter, r *http.Request, s span.Span) error {
+	v := s.View
 	q, err := c.momentQuery(r.URL.Query(), v)
 	if err != nil {
 		return err
@@ -49,8 +51,7 @@ func (c *console) serveMoment(w http.ResponseWriter, r *http.Request, v *store.V
 		if err != nil {
 			return err
 		}
-		first, last := moment.Span(v)
-		q.At, err = c.typedTime(r.URL.Query().Get("at"), first, last)
+		q.At, err = typedTime(r.URL.Query().Get("at"), s, s.Frame())
 		if err != nil {
 			return err
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // A pcap is complete in memory before its first byte is sent. So an error is never taken for a
@@ -29,7 +30,8 @@ const (
 
 var errLargePcap = errors.New("the pcap is too large")
 
-func (c *console) servePcap(w http.ResponseWriter, r *http.Request, v *store.View) error {
+func (c *console) servePcap(w http.ResponseWriter, r *http.Request, s span.Span) error {
+	v := s.View
 	if !mayReadMessages(r) {
 		return refusal{errWithheld, http.StatusForbidden}
 	}
@@ -75,6 +77,7 @@ func writePcap(ctx context.Context, v *store.View, period report.Window, out io.
 	}
 	_, err = export.Export(ctx, v, export.Config{
 		File: "-", Stdout: out, Format: capfile.Pcap, Range: seqs, AllowHoles: true, Progress: func(_, _ uint64) {},
+		Since: moldcast.StampOf(period.From), Until: moldcast.StampOf(period.To),
 	})
 	return err
 }

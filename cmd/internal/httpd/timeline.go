@@ -11,9 +11,12 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // timelineAnswer is the answer of /timeline.
@@ -21,10 +24,16 @@ type timelineAnswer struct {
 	report.Timeline
 	Lines    report.Lines    `json:"lines"` // always in whole seconds
 	Commands moment.Commands `json:"commands"`
+	Days     []hours.Day     `json:"days"` // of the recording, but at most those of its last year
 }
 
-func (c *console) timelineOf(v *store.View, w report.Window) timelineAnswer {
-	return timelineAnswer{report.TimelineOf(v, w), report.LinesOf(v, w), c.partOf(v, w).Commands(c.commander())}
+func (c *console) timelineOf(s span.Span, w report.Window) timelineAnswer {
+	v := s.View
+	w.From, w.To = cmp.Or(w.From, s.Day.Begin), cmp.Or(w.To, s.Day.End)
+	a := v.Activity()
+	const year = moldcast.Stamp(366 * 24 * time.Hour)
+	days := s.History.Days(max(a.FirstTime, a.LastTime-year).Time(), a.LastTime.Time())
+	return timelineAnswer{report.TimelineOf(v, w), report.LinesOf(v, w), c.partOf(v, w).Commands(c.commander()), days}
 }
 
 // partOf selects a window by its times, so it reads no messages. The pcap is named after the middle, as that of a moment.
@@ -50,25 +59,26 @@ func (c *console) serveTimeline(looks *semaphore.Weighted) http.HandlerFunc {
 			return
 		}
 		if window.IsShort() {
-			limit(looks, c.withView(c.shortTimeline(window)))(w, r)
+			limit(looks, c.withSpan(c.shortTimeline(window)))(w, r)
 			return
 		}
 		c.shared(func(query url.Values) (any, int, error) {
-			v, code, err := c.view(query.Get("recording"))
+			s, code, err := c.spanOf(query)
 			if err != nil {
 				return nil, code, err
 			}
-			return c.timelineOf(v, window), http.StatusOK, nil
+			return c.timelineOf(s, window), http.StatusOK, nil
 		})(w, r)
 	}
 }
 
 // shortTimeline answers with whole seconds if it cannot count the messages.
-func (c *console) shortTimeline(window report.Window) viewHandler {
-	return func(w http.ResponseWriter, r *http.Request, v *store.View) error {
+func (c *console) shortTimeline(window report.Window) spanHandler {
+	return func(w http.ResponseWriter, r *http.Request, s span.Span) error {
+		v := s.View
 		var a timelineAnswer
 		err := c.look(r.Context(), func(ctx context.Context) error {
-			a = c.timelineOf(v, window)
+			a = c.timelineOf(s, window)
 			if err := a.Refine(ctx, v, maxRead); err != nil {
 				a.Fault = fmt.Sprintf("the steps are whole seconds, because %v", err)
 			}

@@ -144,7 +144,7 @@ func (n *Capture) Run(ctx, hurry context.Context) error {
 	defer context.AfterFunc(hurry, func() { time.AfterFunc(serverGrace, func() { close(abandon) }) })()
 	serving, stopServing := context.WithCancel(context.Background())
 	ended := n.start(serving, func(err error) { n.Log.Error("a server has stopped; the capture continues", "err", err) })
-	err := n.channels.Run(ctx, n.Archive, n.Log)
+	err := n.channels.Run(ctx, n.Archive, n.Config.Source, n.Log)
 	n.stopping.Store(true)
 	stopServing()
 	select {

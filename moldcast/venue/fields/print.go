@@ -29,15 +29,29 @@ type Printer struct {
 	Protocol *Protocol // nil prints hex
 	JSON     bool
 	Zone     *time.Location
+	Channel  string // begins each line, unless it is empty
 
 	ours, venue second
 	decoded     decoded
 	value       Value
 }
 
+// Adopt copies the settings of another Printer, and keeps the buffers. The zone must not change between two calls.
+func (p *Printer) Adopt(other *Printer) {
+	p.Protocol = other.Protocol
+	p.JSON = other.JSON
+	p.Zone = other.Zone
+	p.Channel = other.Channel
+}
+
 // Append appends the line of a message.
 func (p *Printer) Append(b []byte, m *Message) []byte {
-	b = append(b, p.either("", `{"seq":`)...)
+	b = append(b, p.either("", "{")...)
+	if p.Channel != "" {
+		b = append(b, p.either("", `"channel":`)...)
+		b = append(p.word(b, p.Channel), p.either(" ", ",")...)
+	}
+	b = append(b, p.either("", `"seq":`)...)
 	b = strconv.AppendUint(b, uint64(m.Seq), 10)
 	b = p.instant(p.column(b, `,"time":`), &p.ours, m.Time.Time())
 	b = p.AppendContent(b, m)
@@ -168,6 +182,9 @@ func (p *Printer) key(b []byte, name string) []byte {
 
 // label is a faster key.
 func (p *Printer) label(b []byte, s *slot) []byte {
+	if p.Channel != "" && s.name == "channel" { // NYSE has such a field.
+		return p.key(b, "channel_")
+	}
 	return append(b, p.either(s.label, s.jsonLabel)...)
 }
 

@@ -1,4 +1,4 @@
-// Package hours says when a venue trades. It is pure.
+// Package hours says when a venue trades, and to which date an instant belongs. It is pure.
 //
 // Each trading day has one period. An overnight period belongs to the date on which it closes,
 // as the trade date of a futures exchange does.
@@ -135,12 +135,43 @@ type Calendar struct {
 // IsSet reports whether c has hours.
 func (c Calendar) IsSet() bool { return c.Week.zone != nil }
 
+// Equal reports whether two calendars have the same texts. Holidays count only together with hours.
+func (c Calendar) Equal(o Calendar) bool {
+	return c.Week.text == o.Week.text && (!c.IsSet() || slices.Equal(c.Holidays, o.Holidays))
+}
+
+// Usual returns c without its holidays.
+func (c Calendar) Usual() Calendar { return Calendar{Week: c.Week} }
+
+// With returns the other calendar. If that has no hours, it returns c with the holidays of both.
+func (c Calendar) With(other Calendar) Calendar {
+	if other.IsSet() {
+		return other
+	}
+	return Calendar{c.Week, slices.Concat(other.Holidays, c.Holidays)}
+}
+
+func (c Calendar) holidayOn(date string) int {
+	return slices.IndexFunc(c.Holidays, func(h Holiday) bool { return h.date == date })
+}
+
+// IsHoliday reports whether a date is listed, also with an early close.
+func (c Calendar) IsHoliday(date string) bool { return c.holidayOn(date) >= 0 }
+
+// Describe returns all of c that concerns a date.
+func (c Calendar) Describe(date string) string {
+	if i := c.holidayOn(date); i >= 0 && c.IsSet() {
+		return fmt.Sprintf("%v, holiday %v", c.Week, c.Holidays[i])
+	}
+	return cmp.Or(c.Week.text, "none")
+}
+
 // Period returns the hours of a date, which is YYYY-MM-DD. The result is false if it is no trading day.
 func (c Calendar) Period(date string) (from, to time.Time, trades bool) {
 	w := c.Week
 	midnight, _ := time.Parse(time.DateOnly, date)
 	trades = w.trades[midnight.Weekday()]
-	if i := slices.IndexFunc(c.Holidays, func(h Holiday) bool { return h.date == date }); i >= 0 {
+	if i := c.holidayOn(date); i >= 0 {
 		early := c.Holidays[i].close
 		w.close = parseClose(early)
 		trades = trades && early != "" && w.open < w.close
@@ -148,10 +179,13 @@ func (c Calendar) Period(date string) (from, to time.Time, trades bool) {
 	if !trades {
 		return from, to, false
 	}
-	at := func(clock time.Duration) time.Time { // A day on which the clocks change does not have 24 hours.
-		return time.Date(midnight.Year(), midnight.Month(), midnight.Day(), 0, 0, int(clock/time.Second), 0, w.zone)
-	}
-	return at(w.open), at(w.close), true
+	return clockOn(date, w.open, w.zone), clockOn(date, w.close, w.zone), true
+}
+
+// clockOn returns when the clocks of a zone show a time. A day on which they change does not have 24 hours.
+func clockOn(date string, clock time.Duration, zone *time.Location) time.Time {
+	midnight, _ := time.Parse(time.DateOnly, date)
+	return time.Date(midnight.Year(), midnight.Month(), midnight.Day(), 0, 0, int(clock/time.Second), 0, zone)
 }
 
 // OpenSince reports whether now lies in a period, and when that began. The calendar must be set.
@@ -164,15 +198,4 @@ func (c Calendar) OpenSince(now time.Time) (since time.Time, isOpen bool) {
 		}
 	}
 	return since, false
-}
-
-// DayBefore returns the last date with a period before that of now, or "" if the last month has none.
-func (c Calendar) DayBefore(now time.Time) string {
-	for back := 1; back <= 31; back++ {
-		date := now.AddDate(0, 0, -back).Format(time.DateOnly)
-		if _, _, trades := c.Period(date); trades {
-			return date
-		}
-	}
-	return ""
 }

@@ -26,15 +26,16 @@ const (
 	AuditRepair          AuditEvent = "repair"
 	AuditSnapshot        AuditEvent = "snapshot"
 	AuditSnapshotRemoved AuditEvent = "snapshot_removed"
-	AuditDamage          AuditEvent = "damage"       // a damaged file was replaced
-	AuditAcknowledged    AuditEvent = "acknowledged" // a repair has proved that a fault costs no message
-	AuditAccepted        AuditEvent = "accepted"     // a person has accepted a fault or a doubt without a proof
-	AuditImport          AuditEvent = "import"       // a file begins to add messages
-	AuditUnchecked       AuditEvent = "unchecked"    // a capture could not rule out a restart of the sender
-	AuditHours           AuditEvent = "hours"        // the trading hours of a channel have changed
-	AuditSchema          AuditEvent = "schema"       // a venue's description of its messages is stored
-	AuditStatement       AuditEvent = "statement"    // a statement was signed
-	AuditNewChain        AuditEvent = "new_chain"    // a person has given up the earlier statements
+	AuditDamage          AuditEvent = "damage"          // a damaged file was replaced
+	AuditAcknowledged    AuditEvent = "acknowledged"    // a repair has proved that a fault costs no message
+	AuditAccepted        AuditEvent = "accepted"        // a person has accepted a fault or a doubt without a proof
+	AuditImport          AuditEvent = "import"          // a file begins to add messages
+	AuditUnchecked       AuditEvent = "unchecked"       // a capture could not rule out a restart of the sender
+	AuditHours           AuditEvent = "hours"           // the trading hours of a channel have changed
+	AuditHoursCorrected  AuditEvent = "hours_corrected" // a person has changed those of a date
+	AuditSchema          AuditEvent = "schema"          // a venue's description of its messages is stored
+	AuditStatement       AuditEvent = "statement"       // a statement was signed
+	AuditNewChain        AuditEvent = "new_chain"       // a person has given up the earlier statements
 )
 
 // These events say which files should exist. Their File is a journal.
@@ -56,6 +57,9 @@ func (e AuditEvent) IsRoutine() bool {
 	return slices.Contains([]AuditEvent{AuditCreated, AuditOpened, AuditSealed, AuditUploaded, AuditPatch, AuditStatement}, e)
 }
 
+// ChangesHours reports whether an event has a calendar.
+func (e AuditEvent) ChangesHours() bool { return e == AuditHours || e == AuditHoursCorrected }
+
 // AuditEntry is one line of the audit log.
 type AuditEntry struct {
 	Prev     string       `json:"prev,omitempty"` // SHA-256 of the line before, without its newline
@@ -72,11 +76,15 @@ type AuditEntry struct {
 	Messages uint64       `json:"messages,omitempty"`
 	Bytes    uint64       `json:"bytes,omitempty"`
 
-	Channel  string          `json:"channel,omitempty"` // without a unit
-	Calendar json.RawMessage `json:"calendar,omitempty"`
-	Feed     string          `json:"feed,omitempty"`   // the name of the channel's framing
-	Name     string          `json:"name,omitempty"`   // of the file with a schema
-	Schema   []byte          `json:"schema,omitempty"` // that file in gzip
+	Channel   string          `json:"channel,omitempty"` // without a unit
+	Calendar  json.RawMessage `json:"calendar,omitempty"`
+	FirstDate string          `json:"first_date,omitempty"` // of the calendar; see hours.Change
+	LastDate  string          `json:"last_date,omitempty"`
+	Feed      string          `json:"feed,omitempty"`   // the name of the channel's framing
+	Name      string          `json:"name,omitempty"`   // of the file with a schema, or hours.Change.Source
+	Schema    []byte          `json:"schema,omitempty"` // that file in gzip
+
+	Log string `json:"-"` // in a bucket, the ID of the archive whose log has the entry
 
 	// Recordings must stay the last member; see WithoutRecordings.
 	Recordings []Listed `json:"recordings,omitempty"`

@@ -15,7 +15,7 @@ import (
 // The file has a line of JSON, the entries as they lie in memory, their lines, and a CRC-32C of
 // all that. Any version may change it, and then changes the number of the layout.
 const (
-	layout    = 3
+	layout    = 4
 	entrySize = int(unsafe.Sizeof(entry{}))
 	maxSize   = 1 << 30 // enough for ten million recordings
 

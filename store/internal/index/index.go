@@ -11,7 +11,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"encoding/json"
 	"math"
 	"slices"
 
@@ -36,8 +35,8 @@ type header struct {
 	Modified moldcast.Stamp   // when it was last written
 	HasGaps  bool             // it has unreadable or missing lines
 
-	Calendars map[string]json.RawMessage // the newest one of each channel
-	Schemas   []int64                    // the offsets of the lines with a schema
+	Hours   []int64 // the offsets of the lines with a calendar
+	Schemas []int64 // the offsets of the lines with a schema
 
 	Channels []string // by their number in the keys
 

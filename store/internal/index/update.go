@@ -2,7 +2,6 @@ package index
 
 import (
 	"encoding/binary"
-	"encoding/json"
 	"maps"
 	"reflect"
 	"slices"
@@ -73,11 +72,8 @@ func (u *update) readLog() error {
 	}
 	err := follower.Read(u.disk, restart, func(e history.AuditEntry, offset int64) {
 		log.Apply(e, offset)
-		if e.Event == history.AuditHours {
-			calendars := map[string]json.RawMessage{} // The old index shares its map.
-			maps.Copy(calendars, u.Calendars)
-			calendars[e.Channel] = e.Calendar
-			u.Calendars = calendars
+		if e.Event.ChangesHours() {
+			u.Hours = append(slices.Clip(u.Hours), offset)
 		}
 		if e.Event == history.AuditSchema {
 			u.Schemas = append(slices.Clip(u.Schemas), offset) // The old index shares its list.

@@ -22,11 +22,11 @@ var (
 	headerPattern = regexp.MustCompile(`^# moldtape statement (\d{1,18}), archive (\S*), node (\S*), key (\S+)$`)
 	signedPattern = regexp.MustCompile(`^# signed (\S+)$`)
 	logPattern    = regexp.MustCompile(`^# audit\.log from byte (\d{1,18}) to byte (\d{1,18})$`)
-	hoursPattern  = regexp.MustCompile(`^# hours (\S+ \S+) (.+)$`)
+	hoursPattern  = regexp.MustCompile(`^# ((?:hours|corrected) \S+ \S+) (.+)$`)
 
 	// check.sh has the same two patterns. Only that script writes the kind "statement".
 	commentPattern = regexp.MustCompile(`^# [a-z][a-z0-9_-]*( |$)`)
-	knownPattern   = regexp.MustCompile(`^# (moldtape|signed|rewritten|statement|verdict|hours|stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished)( |$)`)
+	knownPattern   = regexp.MustCompile(`^# (moldtape|signed|rewritten|statement|verdict|hours|corrected|stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished)( |$)`)
 )
 
 // Parse reads a text to its end. The error wraps ErrMalformed, or it is that of r.

@@ -51,10 +51,10 @@ type Statement struct {
 	Hours    []Hours
 }
 
-// Hours is the verdict on the trading hours of one channel and day. It replaces an earlier one.
+// Hours is the verdict on the trading hours of one channel and day, or their correction. It replaces an earlier one.
 type Hours struct {
-	Day  string // "DATE CHANNEL"
-	Text string // the verdict, the period, and the recordings with their ranges
+	Day  string // "hours DATE CHANNEL" or "corrected DATE CHANNEL"
+	Text string // the verdict, the period, and the recordings with their ranges; or the new hours and the reason
 }
 
 // BeginsChain reports whether s follows no other statement.
@@ -130,7 +130,7 @@ const (
 	logFormat     = "# audit.log from byte %d to byte %d\n"
 	rewrittenLine = "# rewritten audit.log: it differs from the lines that earlier statements hold\n"
 	hashFormat    = "%x  %s\n"
-	hoursFormat   = "# hours %s %s\n"
+	hoursFormat   = "# %s %s\n"
 	storedWord    = "stored"
 	segmentMark   = "; segment "
 )

@@ -50,7 +50,7 @@ export function dayView(status, here) {
   const omitted = data.omitted_events;
   return [
     card('Timeline',
-      [choice, axisButton(), h('div.buttons', {role: 'group', 'aria-label': 'Zoom'},
+      [choice, data.days.length > 1 && dayPicker(data, here), axisButton(), h('div.buttons', {role: 'group', 'aria-label': 'Zoom'},
         button('←', () => pan(-0.5), {'aria-label': 'Earlier'}), button('→', () => pan(0.5), {'aria-label': 'Later'}),
         button('−', () => zoomBy(3), {'aria-label': 'Zoom out'}),
         button('+', () => zoomBy(1 / 3), {'aria-label': 'Zoom in'}),
@@ -67,6 +67,14 @@ export function dayView(status, here) {
       listed.length ? paged(`events ${name} ${from} ${to}`, listed, page => eventTable(data, page, e => zoomToEvent(data, e)))
         : empty('This period has none.')),
   ];
+}
+
+// dayPicker shows one trading day of a longer recording, as a date does in the commands.
+function dayPicker({recording, days}, here) {
+  const show = day => go({view: 'day', recording, from: day?.begin, to: day?.end});
+  const chosen = days.find(d => d.begin === here.from && d.end === here.to)?.date ?? '';
+  return h('select', {'aria-label': 'Trading day', value: chosen, onchange: e => show(days.find(d => d.date === e.target.value))},
+    h('option', {key: '', value: ''}, 'All days'), days.map(d => h('option', {key: d.date, value: d.date}, d.date)));
 }
 
 // roundUnit returns the largest power of ten that is not above a number of milliseconds, from 1 µs to 1 s.

@@ -1,4 +1,4 @@
-package config
+package span
 
 import (
 	"strings"
@@ -51,7 +51,7 @@ func TestTypedTimesBecomeInstants(t *testing.T) {
 		typed, ok := ParseTime(c.typed)
 		resolve := typed.From
 		if strings.HasPrefix(c.name, "end") {
-			resolve = typed.Until
+			resolve = typed.until
 		}
 		if got := resolve(at(c.first), at(c.last), now).UTC().Format(time.RFC3339Nano); !ok || got != c.want {
 			t.Errorf("%s: %q is %s (%v), want %s", c.name, c.typed, got, ok, c.want)

@@ -1,11 +1,9 @@
-package config
+package span
 
 import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/moldtape/moldtape/moldcast"
 )
 
 // TimeForms describes what ParseTime accepts.
@@ -83,8 +81,8 @@ func (t Time) From(first, last, now time.Time) time.Time {
 	return after
 }
 
-// Until is From for the end of a range. It prefers a time after the recording.
-func (t Time) Until(first, last, now time.Time) time.Time {
+// until is From for the end of a range. It prefers a time after the recording.
+func (t Time) until(first, last, now time.Time) time.Time {
 	before, after := t.around(first, now)
 	if sameDay(after, last, now) || after.Sub(last) < nearby {
 		return after
@@ -92,24 +90,18 @@ func (t Time) Until(first, last, now time.Time) time.Time {
 	return before
 }
 
-// OnDay gives a time of day a date, YYYY-MM-DD. Other times stay as they are.
-func (t Time) OnDay(date string) Time {
-	if t.day == "" {
-		t.day = date
-	}
-	return t
-}
+func (t Time) isTimeOfDay() bool { return t.day == "" && t.instant.IsZero() }
 
-// Repeats reports whether t is a time of day that occurs on several days from first to last.
-func (t Time) Repeats(first, last, now time.Time) bool {
+// repeats reports whether t is a time of day that occurs on several days from first to last.
+func (t Time) repeats(first, last, now time.Time) bool {
 	const nextDay = 2 * time.Hour // A change of the clocks repeats a time sooner.
 	_, once := t.around(first, now)
 	_, twice := t.around(once.Add(nextDay), now)
 	return twice.After(once) && !twice.After(last)
 }
 
-// Next returns the first occurrence of a time of day after an instant, or else the time itself.
-func (t Time) Next(instant, now time.Time) time.Time {
+// next returns the first occurrence of a time of day after an instant, or else the time itself.
+func (t Time) next(instant, now time.Time) time.Time {
 	_, after := t.around(instant.Add(1), now)
 	return after
 }
@@ -120,7 +112,7 @@ func sameDay(a, b, now time.Time) bool {
 
 // around returns the last occurrence before an instant, and the first one from it on.
 func (t Time) around(instant, now time.Time) (before, after time.Time) {
-	if t.day != "" || !t.instant.IsZero() {
+	if !t.isTimeOfDay() {
 		return t.At(now), t.At(now)
 	}
 	for day := instant.In(now.Location()).AddDate(0, 0, -1); ; day = day.AddDate(0, 0, 1) {
@@ -133,18 +125,10 @@ func (t Time) around(instant, now time.Time) (before, after time.Time) {
 	}
 }
 
-// FixedAt returns a Time that always means the instant, and keeps the typed text.
-func (t Time) FixedAt(instant time.Time) Time {
+// fixedAt returns a Time that always means the instant, and keeps the typed text.
+func (t Time) fixedAt(instant time.Time) Time {
 	t.instant = instant
 	return t
-}
-
-// Stamp returns the instant of FixedAt, or 0 if the time is not set.
-func (t Time) Stamp() moldcast.Stamp {
-	if !t.IsSet() {
-		return 0
-	}
-	return moldcast.StampOf(t.instant)
 }
 
 // on returns the occurrences of the time of day on the date of day. There are two
@@ -176,21 +160,16 @@ type End struct {
 	length   time.Duration
 }
 
-// ParseEnd reads what ParseTime reads, or a plus and a duration.
-func ParseEnd(s string) (End, bool) {
-	if duration, isLength := strings.CutPrefix(s, "+"); isLength {
-		const maxLength = 100 * 365 * 24 * time.Hour // The end must fit into a Stamp.
-		length, ok := ParseDuration(duration)
-		return End{Time: Time{text: s}, IsLength: true, length: min(length, maxLength)}, ok
-	}
-	t, ok := ParseTime(s)
-	return End{Time: t}, ok
+// Length returns the End of a period with a length. The text is how it was typed.
+func Length(text string, length time.Duration) End {
+	const maxLength = 100 * 365 * 24 * time.Hour // The end must fit into a Stamp.
+	return End{Time: Time{text: text}, IsLength: true, length: min(length, maxLength)}
 }
 
-// After returns the end of a period with this beginning. Only a length depends on it.
-func (e End) After(begin time.Time) Time {
+// after returns the end of a period with this beginning. Only a length depends on it.
+func (e End) after(begin time.Time) Time {
 	if e.IsLength {
-		return e.FixedAt(begin.Add(e.length))
+		return e.fixedAt(begin.Add(e.length))
 	}
 	return e.Time
 }

@@ -1,0 +1,237 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
+	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/replay/export"
+	"github.com/moldtape/moldtape/replay/inspect"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
+)
+
+func (c *exportCommand) writeTable(ctx context.Context, o *output) error {
+	cfg := export.TableConfig{
+		File: o.file, Stdout: c.stdout, Format: c.format, AllowHoles: c.AllowHoles, HasChannel: span.HasSeveralChannels(o.spans),
+		What: export.What(c.What), Symbols: c.Symbols, Every: c.Every, Depth: 10, Type: c.Type, Notef: c.remarkf,
+	}
+	cfg.IsOfPlant = cfg.HasChannel || c.Partition
+	if c.Depth != nil {
+		cfg.Depth = *c.Depth
+	}
+	open := c.openBooks
+	if cfg.What == export.Messages {
+		open = c.openMessages
+	}
+	used := c.omissions.used
+	var parts []*export.TablePart
+	spans, err := c.omissions.keep(o.spans, func(s span.Span) error {
+		part, err := open(ctx, s, cfg)
+		if err == nil {
+			parts = append(parts, part)
+		}
+		return err
+	})
+	if len(spans) == 0 {
+		return err
+	}
+	if err := c.writeParts(ctx, o.file, parts); err != nil {
+		c.omissions.used = used // Only the writing shows that they lack the symbols.
+		return c.omissions.filter(spans[0], err)
+	}
+	defer c.collectResults(len(o.spans) > 1)()
+	for i, p := range parts {
+		c.printTable(p, spans[i].View)
+	}
+	return nil
+}
+
+func (c *exportCommand) writeParts(ctx context.Context, file string, parts []*export.TablePart) error {
+	if c.Partition {
+		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+			return err
+		}
+		defer os.Remove(filepath.Dir(file)) // That succeeds only if no file was written.
+	}
+	progress, endBar := term.Bar(c.stderr, "export")
+	defer endBar()
+	err := export.WriteTable(ctx, progress, parts...)
+	if errors.Is(err, books.ErrNoSymbol) && !c.isOfMany {
+		return suggestSymbols(err, parts[0].Books.Similar(ctx, c.Symbols[0], parts[0].Config.To))
+	}
+	return err
+}
+
+func (c *exportCommand) openMessages(_ context.Context, s span.Span, cfg export.TableConfig) (_ *export.TablePart, err error) {
+	if err := c.checkSpan(s); err != nil {
+		return nil, err
+	}
+	cfg.Range = s.Seqs
+	cfg.Schemas, err = c.schemasFor(s.View)
+	if err != nil {
+		return nil, err
+	}
+	return export.FromMessages(s.View, cfg)
+}
+
+// openBooks applies the limits of time by the chosen clock. The date is cut by arrival in any case.
+func (c *exportCommand) openBooks(ctx context.Context, s span.Span, cfg export.TableConfig) (*export.TablePart, error) {
+	s.Seqs = s.Numbers
+	s.From, s.To = 0, 0
+	if err := c.checkSpan(s); err != nil {
+		return nil, err
+	}
+	rec, err := books.Open(s.View)
+	if errors.Is(err, books.ErrNoBooks) {
+		return nil, fmt.Errorf("%w; --what messages needs no books", err)
+	} else if err != nil {
+		return nil, err
+	}
+	rec.Clock = cmp.Or(books.Clock(c.Clock), books.Venue)
+	noteUntimed(c.env, s.View, rec.Clock)
+	f := rec.FrameOf(s)
+	cfg.Range, cfg.History = s.Seqs, s.History
+	cfg.From, cfg.To, _ = s.Times(f) // The arrival times have shown if they are reversed.
+	before := cmp.Or(cfg.To, math.MaxInt64)
+	if cfg.From > moldcast.StampOf(f.Last) || before <= moldcast.StampOf(f.First) {
+		// Times that go back may lie beyond those of the first and the last message.
+		found, err := rec.FirstWithin(ctx, cfg.Range, cfg.From, before)
+		if err != nil {
+			return nil, err
+		}
+		if found == 0 {
+			return nil, fmt.Errorf("%w%s", suggestTimes(c.zone, errNothingSelected, rec), c.clockHint(s.View, byChoice[rec.Clock]))
+		}
+	}
+	return export.FromBooks(rec, cfg)
+}
+
+func (c *exportCommand) printTable(p *export.TablePart, v *store.View) {
+	r, clock := p.Report, byArrival
+	if p.Books != nil {
+		noteBooks(c.env, p.Books)
+		clock = byChoice[r.Clock]
+	}
+	if r.What == export.Bars {
+		c.noteLaterTake(v)
+	}
+	isSampled := r.What == export.Book || r.What == export.Quotes && c.Every > 0
+	isEmpty := r.Rows == 0 && len(r.Unknown) < max(1, len(c.Symbols)) // Most channels lack a symbol.
+	if isEmpty && r.WrongTimes == 0 && isSampled {
+		c.remarkf("%s: no sample lies within the range; choose a shorter --every", r.Recording)
+	}
+	warnTable(c.env, r)
+	if r.Degraded > 0 {
+		c.degraded.add(r)
+	}
+	if isEmpty {
+		noteEmpty(c.env, c.RangeFlags, v, clock)
+	}
+	c.unknown = slices.DeleteFunc(c.unknown, func(symbol string) bool { return !slices.Contains(r.Unknown, symbol) })
+	_ = c.printResult(r, func(io.Writer) { // Main reports a failed write.
+		c.noteWritten(v.Ref(), r.Rows, fmt.Sprintf("%s  %s, %s, by %s", r.What, term.Count(r.Rows, "row"), r.Format, r.Clock.Phrase()))
+	})
+}
+
+func (c *exportCommand) checkTable(format capfile.Format) error {
+	fromBooks := []string{"trades", "quotes", "book", "orders", "bars"}
+	allTables := append(slices.Clone(fromBooks), "messages")
+	isTable := format == export.CSV || format == export.Parquet
+	suffix := filepath.Ext(strings.ToLower(c.Output))
+	switch {
+	case isTable && c.What == "":
+		return usagef("the format %s is a table; want --what %s", format, english.WordSeries(allTables, "or"))
+	case !isTable && c.What != "":
+		return usagef("--what: want the format csv or parquet")
+	case isTable && c.Group.IsValid():
+		return usagef("--group: want the format pcap or pcapng")
+	case format == export.Parquet && (suffix == ".gz" || suffix == ".zst"):
+		return usagef("-o %s: Parquet is compressed already; want a name without %s", c.Output, suffix)
+	}
+	for _, flag := range []struct {
+		name    string
+		isGiven bool
+		tables  []string // that accept it
+	}{
+		{"symbol", c.Symbols != nil, allTables},
+		{"partition", c.Partition, allTables},
+		{"every", c.Every != 0, []string{"quotes", "book", "bars"}},
+		{"depth", c.Depth != nil, []string{"book"}},
+		{"clock venue", books.Clock(c.Clock) == books.Venue, fromBooks},
+		{"type", c.Type != "", []string{"messages"}},
+	} {
+		if flag.isGiven && !slices.Contains(flag.tables, c.What) {
+			return usagef("--%s: want --what %s", flag.name, english.WordSeries(flag.tables, "or"))
+		}
+	}
+	return nil
+}
+
+// noteLaterTake says that bars may be wrong after a failover, because they see only the breaks of one recording.
+func (c *exportCommand) noteLaterTake(v *store.View) {
+	next := v.Ref()
+	next.Take++
+	if _, err := v.Archive().View(next); err == nil {
+		c.remarkf("%v: the session continues in %v; if a trade is broken there, these bars still include it", v.Ref(), next)
+	}
+}
+
+// degradation sums up the degraded books of all recordings. After a late join, each channel has them.
+type degradation struct {
+	recordings []string
+	rows, all  uint64
+	fault      string // the first one
+}
+
+func (d *degradation) add(r export.TableReport) {
+	d.recordings = append(d.recordings, r.Recording)
+	d.rows += r.Degraded
+	d.all += r.Rows
+	d.fault = cmp.Or(d.fault, r.Fault)
+}
+
+var timesOf = map[books.Clock]string{books.Venue: "the venue's times", books.Arrival: "the arrival times"}
+
+// warnTable names what makes a table less than complete, except for degraded books.
+func warnTable(e *env, r export.TableReport) {
+	for _, h := range r.HoleList {
+		e.notef("%s: %v is left out", r.Recording, h)
+	}
+	if r.Nameless > 0 {
+		e.notef("%s: the symbol of %s is unknown, so --symbol cannot find them", r.Recording, term.Count(r.Nameless, "trade"))
+	}
+	if r.Unpriced > 0 {
+		e.notef("%s: the bars lack %s without a known price", r.Recording, term.Count(r.Unpriced, "trade"))
+	}
+	if r.Undecoded > 0 {
+		e.notef("%s: the table LACKS %s of this type that cannot be decoded; `moldtape cat --type` prints the bytes", r.Recording, term.Count(r.Undecoded, "message"))
+	}
+	if r.Late > 0 {
+		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
+	}
+	if r.Misplaced != 0 {
+		e.notef("%s: %s are OUT OF ORDER: message %d %s, and more may follow; %s", r.Recording, timesOf[r.Clock], r.Misplaced, inspect.LeftOut, inspect.SelectBySeq)
+	}
+	if r.WrongTimes > 0 {
+		e.remarkf("%s: the time of %s is out of order; ranges and samples use the time before it", r.Recording, term.Count(r.WrongTimes, "message"))
+	}
+	if c := r.Checks; c != (book.Checks{}) {
+		e.remarkf("%s: the checks have found %s, %s, %s and %s", r.Recording, term.Count(c.BadOrders, "unknown or wrong order"),
+			term.Count(c.Crossed, "crossed book"), term.Count(c.Malformed, "malformed message"), term.Count(c.UnknownTypes, "unknown message"))
+	}
+}

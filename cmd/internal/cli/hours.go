@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/calendar"
+)
+
+type hoursCommand struct {
+	*env
+	End    bool   `name:"end" help:"The channel was removed, so it needs no recording from that date on."`
+	Reason string `name:"reason" help:"The reason, for the audit log, the report and the next statement."`
+}
+
+func newHoursCommand(e *env) command {
+	c := &hoursCommand{env: e}
+	return command{
+		use:    "hours DATE... --reason TEXT",
+		writes: true,
+		short:  "Correct the stored trading hours of a date.",
+		long: `The date gets the hours and holidays of the flags, or of --config. --holidays alone keeps the stored hours.
+CHANNEL/DATE corrects only that channel.`,
+		example: "moldtape hours itch/2026-11-26 --holidays 2026-11-26 --reason 'Thanksgiving was forgotten'\n" +
+			"moldtape hours 2026-12-21 2026-12-22 --config node.yaml --reason 'wrong zone'",
+		groups: []string{"Flags: hours holidays end reason"},
+		flags:  c,
+		run:    c.run,
+	}
+}
+
+func (c *hoursCommand) run(ctx context.Context, names []string) error {
+	if err := checkReason(c.Reason); err != nil {
+		return err
+	}
+	var corrections []calendar.Correction
+	for _, name := range names {
+		channel, date := store.SplitName(name)
+		if store.DateIn(name) == "" || c.End && channel == "" {
+			return usagef("%s: want CHANNEL/DATE, such as itch/2026-12-23; without --end, DATE means all channels", name)
+		}
+		corrections = append(corrections, calendar.Correction{Channel: channel, Date: date, Ends: c.End, Reason: c.Reason, By: who()})
+	}
+	return c.withArchive(func(a *store.Archive) error {
+		changed, err := calendar.Correct(a, corrections)
+		if err != nil {
+			return err
+		}
+		if len(changed) == 0 {
+			return errors.New("nothing was changed, because the archive has these hours already, or none at all; give others with --hours, --holidays or --config")
+		}
+		if a.Uploads() {
+			c.notef("The bucket gets the correction with the next upload of a capture, an import or `moldtape evidence sign`.")
+		}
+		return c.printResult(changed, func(w io.Writer) {
+			printList(w, "DATE\tCHANNEL\tBEFORE\tNOW", changed, func(t term.Table, x calendar.Corrected) { t.Row(x.Date, x.Channel, x.Before, x.After) })
+		})
+	})
+}

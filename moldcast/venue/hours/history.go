@@ -1,0 +1,146 @@
+package hours
+
+import (
+	"slices"
+	"time"
+)
+
+// A Day is the time that belongs to one date of a channel. Each instant lies in exactly one Day.
+type Day struct {
+	Date  string    `json:"date"`  // YYYY-MM-DD
+	Begin time.Time `json:"begin"` // in UTC
+	End   time.Time `json:"end"`   // is excluded
+}
+
+// Has reports whether an instant lies in d.
+func (d Day) Has(t time.Time) bool { return !t.Before(d.Begin) && t.Before(d.End) }
+
+// AddDays returns the date n days after another. Both are YYYY-MM-DD.
+func AddDays(date string, n int) string {
+	midnight, _ := time.Parse(time.DateOnly, date)
+	return midnight.AddDate(0, 0, n).Format(time.DateOnly)
+}
+
+// A Change gives some dates a calendar. One without hours ends those of the channel.
+type Change struct {
+	Calendar
+	First, Last string // dates, both included; without Last, it has no end
+
+	Stored     time.Time
+	Archive    string // tells the archives of a bucket apart
+	Source     string // the configuration that has listed the channel, or ""
+	Correction string // a person's reason, or ""
+}
+
+// IsCorrection reports whether a person has named the dates.
+func (c Change) IsCorrection() bool { return c.Correction != "" }
+
+func (c Change) covers(date string) bool { return c.First <= date && (c.Last == "" || date <= c.Last) }
+
+// outlasts reports whether c still applies to a date that a later change covers too.
+func (c Change) outlasts(later Change, date string) bool {
+	isPastHoliday := c.IsHoliday(date) && date < later.Stored.Format(time.DateOnly)
+	isCorrectedDate := c.IsCorrection() && c.Last == date
+	return !later.IsCorrection() && (isPastHoliday || isCorrectedDate)
+}
+
+// A History has the calendars of one channel for all dates.
+type History struct {
+	Changes []Change       // the oldest first; see Add
+	Given   Calendar       // for the dates without stored hours
+	Zone    *time.Location // of the dates without any hours; required
+}
+
+// Add appends a change. Without First, it applies from the day on which it was stored. But a day
+// that has closed keeps the hours that it had then, because its report may have been handed out.
+func (h *History) Add(c Change) {
+	if c.First == "" {
+		before := History{Changes: h.Changes, Given: c.Calendar, Zone: time.UTC} // All readers must find the same date.
+		c.First = before.DayAt(c.Stored).Date
+		old := before.Stored(c.First)
+		_, closed, _ := old.Usual().Period(c.First)
+		if old.Stored.Before(closed) && closed.Before(c.Stored) {
+			c.First = AddDays(c.First, 1)
+		}
+	}
+	h.Changes = append(h.Changes, c)
+}
+
+// Stored returns the change that applies to a date, or the zero value. The first
+// hours also apply to earlier dates.
+func (h History) Stored(date string) Change {
+	inForce := []Change{{}}
+	first := slices.IndexFunc(h.Changes, func(c Change) bool { return !c.IsCorrection() })
+	for i, c := range h.Changes {
+		isAboutDate := i == first || c.covers(date)
+		switch {
+		case !isAboutDate, inForce[len(inForce)-1].outlasts(c, date):
+		case c.IsSet(), c.IsCorrection():
+			inForce = append(inForce, c)
+		default: // Another node of the bucket may still record the channel.
+			others := slices.DeleteFunc(inForce[1:], func(o Change) bool { return o.Archive == c.Archive })
+			inForce = append(inForce[:1], others...)
+		}
+	}
+	return inForce[len(inForce)-1]
+}
+
+// Newest returns the change that applies to the far future.
+func (h History) Newest() Change { return h.Stored("9999-12-31") }
+
+// On returns the calendar of a date. The stored one wins over the given one.
+func (h History) On(date string) Calendar {
+	if stored := h.Stored(date); stored.IsSet() {
+		return stored.Calendar
+	}
+	return h.Given
+}
+
+// Day returns the time of a date. It begins where the date before ends, so new hours never change an earlier day.
+func (h History) Day(date string) Day {
+	var ends []time.Time
+	for back := 3; back >= 0; back-- { // A change of the zone and the close can move an end back by two days.
+		ends = append(ends, h.endOf(AddDays(date, -back)).UTC())
+	}
+	return Day{date, slices.MaxFunc(ends[:3], time.Time.Compare), slices.MaxFunc(ends, time.Time.Compare)}
+}
+
+// endOf is midnight, or the usual close if the hours pass midnight.
+func (h History) endOf(date string) time.Time {
+	switch w := h.On(date).Week; {
+	case w.zone == nil:
+		return clockOn(date, day, h.Zone)
+	case w.open < 0:
+		return clockOn(date, w.close, w.zone)
+	default:
+		return clockOn(date, day, w.zone)
+	}
+}
+
+// DayAt returns the day of an instant.
+func (h History) DayAt(t time.Time) Day {
+	date := t.UTC().AddDate(0, 0, -1).Format(time.DateOnly)
+	for !t.Before(h.endOf(date)) {
+		date = AddDays(date, 1)
+	}
+	return h.Day(date)
+}
+
+// Days returns the days from that of one instant to that of another.
+func (h History) Days(first, last time.Time) (days []Day) {
+	for d := h.DayAt(first); !d.Begin.After(last); d = h.DayAt(d.End) {
+		days = append(days, d)
+	}
+	return days
+}
+
+// TradingDayBefore returns the last date with a period before another, or "" if the last month has none.
+func (h History) TradingDayBefore(date string) string {
+	for range 31 {
+		date = AddDays(date, -1)
+		if _, _, trades := h.On(date).Period(date); trades {
+			return date
+		}
+	}
+	return ""
+}

@@ -1,0 +1,127 @@
+// Package calendar stores the trading hours of channels. A capture stores them for the days
+// to come, an import for the days that it brings, and a person for a named date.
+// So new hours never change the verdict of an earlier day. store.Calendars reads them.
+package calendar
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// A writer appends changes to the audit log. After its first error, it writes nothing.
+type writer struct {
+	store.Calendars
+	archive *store.Archive
+	by      string
+	err     error
+}
+
+func newWriter(a *store.Archive) *writer {
+	w := &writer{archive: a}
+	w.Calendars, w.err = store.ReadCalendars(a, a.Options().Clock().UTC(), store.WholeDay)
+	return w
+}
+
+func (w *writer) write(channel string, c hours.Change) {
+	e := store.AuditEntry{Event: history.AuditHours, Channel: channel, FirstDate: c.First, LastDate: c.Last, Name: c.Source, By: w.by}
+	e.Calendar, _ = json.Marshal(c.Calendar) // All fields can be encoded.
+	e.Reason = fmt.Sprintf("%s: %s", channel, c.Describe(c.Last))
+	if c.IsCorrection() {
+		e.Event = history.AuditHoursCorrected // Version 1.1 would apply the other event to all dates.
+		e.Reason += "; " + c.Correction
+	}
+	if w.err == nil {
+		w.err = w.archive.Audit(e)
+	}
+	c.Stored = w.Now
+	w.Add(channel, c)
+}
+
+// removed returns the channels that an earlier version of a configuration has listed, and that it no longer lists.
+// Other captures and imports may share the archive, so their channels stay. A source is "COMMAND FILE", or "".
+func (w *writer) removed(listed map[string]hours.Calendar, source string) []string {
+	command, _, _ := strings.Cut(source, " ")
+	isOurs := map[string]bool{}
+	for channel := range listed { // The file may have got another name.
+		earlier := w.Of(channel).Newest().Source
+		isOurs[earlier] = strings.HasPrefix(earlier, command+" ")
+	}
+	return slices.DeleteFunc(w.Channels(""), func(channel string) bool {
+		_, isListed := listed[channel]
+		return isListed || !isOurs[w.Of(channel).Newest().Source]
+	})
+}
+
+// end ends the hours of a channel at a date, or today for "".
+func (w *writer) end(channel, date string) {
+	w.archive.Options().Log.Warn("the configuration no longer lists a channel, so its trading hours end", "channel", channel)
+	w.write(channel, hours.Change{First: date})
+}
+
+// StoreForCapture stores the hours of a capture's channels from today on, if they have changed. It ends those of
+// the channels that its file no longer lists. The source is "capture FILE", or "" if no file lists the channels.
+func StoreForCapture(a *store.Archive, channels map[string]hours.Calendar, source string) error {
+	w := newWriter(a)
+	for _, channel := range w.removed(channels, source) {
+		w.end(channel, "")
+	}
+	for _, channel := range slices.Sorted(maps.Keys(channels)) {
+		given, old := channels[channel], w.Of(channel).Newest()
+		hasMoved := old.IsSet() && old.Source != source
+		if hasMoved || !given.Equal(old.Calendar) {
+			w.write(channel, hours.Change{Calendar: given, Source: source})
+		}
+	}
+	return w.err
+}
+
+// A Correction changes the hours of one date.
+type Correction struct {
+	Channel    string // "" means each channel that has hours
+	Date       string
+	Ends       bool // the channel has no hours from that date on
+	Reason, By string
+}
+
+// A Corrected is an element of `hours --json`.
+type Corrected struct {
+	Date    string `json:"date"`
+	Channel string `json:"channel"`
+	Before  string `json:"before"`
+	After   string `json:"after"`
+}
+
+// Correct gives dates the calendars of Options.Hours, and returns what has changed.
+// Holidays without hours keep the stored hours.
+func Correct(a *store.Archive, corrections []Correction) (changed []Corrected, err error) {
+	w := newWriter(a)
+	for _, c := range corrections {
+		changed = append(changed, w.correct(c)...)
+	}
+	return changed, w.err
+}
+
+func (w *writer) correct(c Correction) (changed []Corrected) {
+	w.by = c.By
+	for _, channel := range w.Channels(c.Channel) {
+		old := w.Of(channel).Stored(c.Date).Calendar
+		change := hours.Change{First: c.Date, Correction: c.Reason}
+		if !c.Ends {
+			change.Calendar = old.With(w.Given.Of(channel))
+			change.Last = c.Date
+		}
+		result := Corrected{c.Date, channel, old.Describe(c.Date), change.Describe(c.Date)}
+		if result.Before != result.After {
+			w.write(channel, change)
+			changed = append(changed, result)
+		}
+	}
+	return changed
+}

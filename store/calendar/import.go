@@ -1,0 +1,110 @@
+package calendar
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/index"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// An Import remembers what an archive had before an import. Its cost does not grow with the recordings.
+type Import struct {
+	archive  *store.Archive
+	source   string
+	sealed   *index.Index
+	unsealed []store.Info
+}
+
+// BeforeImport must precede the first new message. The source is "import FILE", or "" if no file lists the channels.
+func BeforeImport(a *store.Archive, source string) (*Import, error) {
+	im := &Import{archive: a, source: source}
+	d, err := a.Disk()
+	if err != nil {
+		return nil, err
+	}
+	im.unsealed, err = a.During("", store.Forever, store.Forever)
+	if err != nil {
+		return nil, err
+	}
+	im.sealed, err = index.Open(d)
+	return im, err
+}
+
+// had reports whether a channel had a recording from one time on, and before another.
+func (im *Import) had(channel string, from, to time.Time) bool {
+	reaches := func(i store.Info) bool { return i.In(channel) && i.Overlaps(from, to) }
+	times := ledger.Times{From: moldcast.StampOf(from), To: moldcast.StampOf(to) - 1}
+	return len(im.sealed.During(channel, times)) > 0 || slices.ContainsFunc(im.unsealed, reaches)
+}
+
+// Store stores Options.Hours for the days that only these imported recordings have brought.
+func (im *Import) Store(refs []store.Ref) error {
+	w := newWriter(im.archive)
+	removed := w.removed(w.Given.Channels, im.source)
+	imported := map[string][]hours.Day{}
+	for _, ref := range refs {
+		v := im.archive.Loaded(ref)
+		channel := v.Info().BaseChannel()
+		if given := w.Given.Of(channel); given.IsSet() {
+			days := hours.History{Given: given}.Days(store.TimeSpan(v, v.Extent()))
+			imported[channel] = append(imported[channel], days...)
+		}
+	}
+	var brought []hours.Day
+	for _, channel := range slices.Sorted(maps.Keys(imported)) {
+		brought = append(brought, im.storeChannel(w, channel, inOrder(imported[channel]))...)
+	}
+	brought = inOrder(brought)
+	for _, channel := range removed {
+		if i := slices.IndexFunc(brought, func(d hours.Day) bool { return im.isNewest(w, channel, d.Date) }); i >= 0 {
+			w.end(channel, brought[i].Date)
+		}
+	}
+	return w.err
+}
+
+func inOrder(days []hours.Day) []hours.Day {
+	slices.SortFunc(days, func(a, b hours.Day) int { return a.Begin.Compare(b.Begin) })
+	return slices.Compact(days)
+}
+
+// isNewest reports whether a channel had neither a recording nor a change of its hours from a date on.
+func (im *Import) isNewest(w *writer, channel, date string) bool {
+	h := w.Of(channel)
+	return h.Newest().First <= date && !im.had(channel, h.Day(date).Begin, store.Forever.Time())
+}
+
+// storeChannel returns the days that are new.
+func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (brought []hours.Day) {
+	given := w.Given.Of(channel)
+	var kept []string
+	for _, d := range days {
+		h := w.Of(channel)
+		old := h.Stored(d.Date)
+		isNew := !im.had(channel, h.Day(d.Date).Begin, h.Day(d.Date).End)
+		if isNew {
+			brought = append(brought, d)
+		}
+		change := hours.Change{Calendar: given, First: d.Date, Source: im.source}
+		switch {
+		case given.Equal(old.Calendar):
+		case len(h.Changes) == 0, im.isNewest(w, channel, d.Date):
+			w.write(channel, change)
+		case given.Describe(d.Date) == old.Describe(d.Date):
+		case isNew:
+			change.Last = d.Date
+			w.write(channel, change)
+		default:
+			kept = append(kept, d.Date)
+		}
+	}
+	if len(kept) > 0 {
+		im.archive.Options().Log.Warn("days that the archive had keep their hours; `moldtape hours` corrects them", "channel", channel, "dates", kept)
+	}
+	return brought
+}

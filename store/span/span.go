@@ -1,0 +1,318 @@
+// Package span turns names and times into ranges of messages. Every command and page that reads uses it.
+//
+// A date selects that day of each channel, across takes and within a session of a week. Any other name
+// selects whole recordings. store.SeqsOfDay has the rule for the border of two dates.
+package span
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store"
+)
+
+// ErrReversed means that Limits.ToTime precedes Limits.FromTime.
+var ErrReversed = errors.New("want a time after --from-time")
+
+// Limits narrow what a name selects. A zero field sets no limit.
+type Limits struct {
+	FromSeq  moldcast.Seq
+	ToSeq    moldcast.Seq // is included
+	FromTime Time
+	ToTime   End // is excluded
+}
+
+// HasTimes reports whether a time is set.
+func (l Limits) HasTimes() bool { return l.FromTime.IsSet() || l.ToTime.IsSet() }
+
+// A Span is the selected part of one recording. It may be empty.
+type Span struct {
+	View    *store.View
+	History hours.History // of its channel
+	Day     hours.Day     // zero unless a date has selected it
+	Limits  Limits
+
+	Whole   moldcast.Range // the messages of the day, or else of the recording
+	Numbers moldcast.Range // those within the limits of numbers; without a day, these may exceed Whole
+	Seqs    moldcast.Range // those within the limits of time too, by their arrival
+
+	From, To moldcast.Stamp // the limits of time; 0 if they are not set, or do not narrow the day
+
+	now time.Time
+	lag time.Duration // of its first message behind that of all spans with which it shares its times
+}
+
+// Sharing says which spans take a time of day, or a length, for the same instant.
+type Sharing int
+
+// The spans of one date always do.
+const (
+	Apart    Sharing = iota // each whole recording has its own times
+	Together                // all whole recordings share them, as in a replay
+)
+
+// Of returns the spans of a selection in its order, one for each recording and date. It takes the
+// recordings as they were last loaded. The error may wrap ErrReversed.
+func Of(a *store.Archive, selection store.Selection, limits Limits, sharing Sharing) (spans []Span, err error) {
+	for _, ref := range selection.Refs {
+		v := a.Loaded(ref)
+		info := v.Info()
+		s := Span{View: v, History: selection.Calendars.Of(info.BaseChannel()), Limits: limits, now: selection.Calendars.Now}
+		for _, day := range selection.DaysOf(info) {
+			if err := s.cut(day); err != nil {
+				return nil, err
+			}
+			spans = append(spans, s)
+		}
+	}
+	if limits.HasTimes() {
+		err = narrowByTimes(spans, sharing)
+	}
+	return spans, err
+}
+
+// Named selects a name, loads its recordings to a depth, and returns their spans.
+func Named(a *store.Archive, now time.Time, name string, depth store.Depth) ([]Span, error) {
+	selection, err := store.Select(a, now, store.Indexed, name)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := a.Load(depth, selection.Refs...); err != nil {
+		return nil, err
+	}
+	return Of(a, selection, Limits{}, Apart)
+}
+
+func (s Span) String() string { return s.View.Ref().String() }
+
+// Channel includes the unit.
+func (s Span) Channel() string { return s.View.Ref().Channel }
+
+// HasDay reports whether a date has selected s.
+func (s Span) HasDay() bool { return s.Day.Date != "" }
+
+// IsCut reports whether the recording has messages of other dates too.
+func (s Span) IsCut() bool { return s.HasDay() && s.Whole != s.View.Extent() }
+
+// Held returns Seqs without the numbers that lie outside of the recording.
+func (s Span) Held() moldcast.Range { return s.Seqs.Intersect(s.Whole) }
+
+// cut applies a day, which may be zero, and the limits of numbers.
+func (s *Span) cut(day hours.Day) (err error) {
+	s.Day = day
+	s.Whole = s.View.Extent()
+	s.Numbers = moldcast.Range{First: cmp.Or(s.Limits.FromSeq, s.Whole.First), Next: cmp.Or(s.Limits.ToSeq, s.Whole.Next-1) + 1}
+	if s.HasDay() {
+		s.Whole, err = store.SeqsOfDay(s.View, day)
+		s.Numbers = s.Numbers.Intersect(s.Whole)
+	}
+	s.Seqs = s.Numbers
+	return err
+}
+
+// ByDay divides a span into those of its dates.
+func (s Span) ByDay() (spans []Span, _ error) {
+	if s.HasDay() {
+		return []Span{s}, nil
+	}
+	for _, day := range s.History.Days(store.TimeSpan(s.View, s.Whole)) {
+		part := s
+		if err := part.cut(day); err != nil {
+			return nil, err
+		}
+		part.Seqs = part.Seqs.Intersect(s.Seqs)
+		part.Limits.FromTime = s.Limits.FromTime.fixedAt(s.From.Time())
+		part.Limits.ToTime = End{Time: s.Limits.ToTime.fixedAt(s.To.Time())}
+		spans = append(spans, part)
+	}
+	return spans, nil
+}
+
+// Bounds returns the times that limit the packets without messages, such as heartbeats. With 0, the numbers decide.
+func (s Span) Bounds() (since, until moldcast.Stamp) {
+	if s.HasDay() && s.Numbers.First == s.Whole.First {
+		since = moldcast.StampOf(s.Day.Begin)
+	}
+	if s.HasDay() && s.Numbers.Next == s.Whole.Next {
+		until = moldcast.StampOf(s.Day.End)
+	}
+	return cmp.Or(s.From, since), cmp.Or(s.To, until)
+}
+
+// A Frame has the times of some messages by any clock. They give a time of day its date, unless a span has a day.
+type Frame struct {
+	First, Last time.Time
+	Begin       time.Time // of the first message of Span.Numbers
+}
+
+// Frame returns the frame by arrival times.
+func (s Span) Frame() (f Frame) {
+	f.First, f.Last = store.TimeSpan(s.View, s.Whole)
+	f.Begin, _ = store.TimeSpan(s.View, s.Numbers)
+	return f
+}
+
+func (f Frame) with(o Frame) Frame {
+	earlier := func(times ...time.Time) time.Time { return slices.MinFunc(times, time.Time.Compare) }
+	later := func(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+	return Frame{earlier(f.First, o.First), later(f.Last, o.Last), earlier(f.Begin, o.Begin)}
+}
+
+// Instant returns what a typed time means in s. A time of day lies within its day.
+func (s Span) Instant(t Time, f Frame) time.Time {
+	if s.HasDay() {
+		return t.next(s.Day.Begin.Add(-1), s.now)
+	}
+	return t.From(f.First, f.Last, s.now)
+}
+
+// Times returns From and To for a frame. For ErrReversed in a day, it still returns the rest of that day.
+func (s Span) Times(f Frame) (from, to moldcast.Stamp, err error) {
+	l := s.Limits
+	first, begin := cmp.Or(s.Day.Begin, f.First), f.Begin.Add(-s.lag)
+	if l.FromTime.IsSet() {
+		first = s.Instant(l.FromTime, f)
+		begin = first
+	}
+	end := l.ToTime.after(begin)
+	last := end.until(first, f.Last, s.now)
+	leavesDay := false
+	if s.HasDay() {
+		last = end.next(first, s.now)
+		leavesDay = last.After(s.Day.End)
+	}
+	if l.FromTime.IsSet() && !first.Before(s.Day.Begin) {
+		from = moldcast.StampOf(first)
+	}
+	if end.IsSet() && !leavesDay {
+		to = moldcast.StampOf(last)
+	}
+	wrapsAround := leavesDay && end.isTimeOfDay() && !sameDay(first, last, s.now)
+	if l.FromTime.IsSet() && end.IsSet() && (last.Before(first) || wrapsAround) {
+		err = s.errReversed()
+	}
+	return from, to, err
+}
+
+func (s Span) errReversed() error {
+	err := fmt.Errorf("--to-time %v: %w %v", s.Limits.ToTime, ErrReversed, s.Limits.FromTime)
+	if s.HasDay() {
+		return fmt.Errorf("%w; %s ends at %s", err, s.Day.Date, s.Day.End.In(s.now.Location()).Format("15:04 MST"))
+	}
+	return err
+}
+
+// narrowByTimes fails only if the times are reversed in all spans, because each venue's day has its own end.
+func narrowByTimes(spans []Span, sharing Sharing) error {
+	groupOf := func(s Span) string {
+		if sharing == Together || s.HasDay() {
+			return s.Day.Date
+		}
+		return s.String()
+	}
+	own, shared := make([]Frame, len(spans)), map[string]Frame{}
+	for i, s := range spans {
+		own[i] = s.Frame()
+		if !s.Whole.Empty() {
+			shared[groupOf(s)] = cmp.Or(shared[groupOf(s)], own[i]).with(own[i])
+		}
+	}
+	errs := make([]error, len(spans))
+	for i := range spans {
+		s := &spans[i]
+		f := cmp.Or(shared[groupOf(*s)], own[i])
+		s.From, s.To, errs[i] = s.Times(f)
+		s.lag = own[i].Begin.Sub(f.Begin)
+		if err := s.findSeqs(); err != nil {
+			return err
+		}
+	}
+	if slices.Contains(errs, nil) {
+		return nil
+	}
+	return cmp.Or(errs...)
+}
+
+func (s *Span) findSeqs() (err error) {
+	if s.From != 0 {
+		s.Seqs.First, err = store.FirstSince(s.View, s.From)
+	}
+	if s.To != 0 && err == nil {
+		s.Seqs.Next, err = store.SeqAt(s.View, s.Seqs.First, s.To)
+	}
+	s.Seqs = s.Seqs.Intersect(s.Numbers)
+	return err
+}
+
+// ErrRepeats means that a time of day occurs on several days of a recording.
+var ErrRepeats = errors.New("occurs on several days")
+
+// Period returns the period of a verdict on a recording. The day may be zero, and so is an open side.
+// Unlike a Span, the period is never shortened, so it may reach into the next day. Errors wrap ErrRepeats or ErrReversed.
+func (l Limits) Period(v *store.View, day hours.Day, now time.Time) (from, to time.Time, err error) {
+	s := Span{View: v, Limits: l, now: now}
+	if err := s.cut(day); err != nil {
+		return from, to, err
+	}
+	f := cmp.Or(s.Frame(), Frame{now, now, now})
+	end := l.ToTime.after(f.First)
+	leading := cmp.Or(l.FromTime, end)
+	switch {
+	case !s.HasDay() && leading.repeats(f.First, f.Last, now):
+		return from, to, fmt.Errorf("%v %w of %v; want a date, as in 'yesterday %[1]v'", leading, ErrRepeats, s)
+	case l.FromTime.IsSet():
+		from = s.Instant(leading, f)
+	case s.HasDay():
+		return from, leading.next(day.Begin, now), nil
+	default:
+		return from, leading.until(f.First, f.Last, now), nil
+	}
+	if !l.ToTime.IsSet() {
+		return from, to, nil
+	}
+	to = l.ToTime.after(from).next(from, now)
+	if !to.After(from) {
+		err = s.errReversed()
+	}
+	return from, to, err
+}
+
+// HasSeveralChannels counts each unit as a channel.
+func HasSeveralChannels(spans []Span) bool {
+	return slices.ContainsFunc(spans, func(s Span) bool { return s.Channel() != spans[0].Channel() })
+}
+
+// Union returns the messages that any of the spans of one take has, at several sites. A side
+// that no other date bounds stays open, so it includes what only another site has there.
+func Union(spans []Span) moldcast.Range {
+	var union moldcast.Range
+	for _, s := range spans {
+		all := s.View.Extent()
+		if s.Whole.First > all.First {
+			union.First = moldcast.MinNonZero(union.First, s.Whole.First)
+		}
+		if s.Whole.Next < all.Next {
+			union.Next = max(union.Next, s.Whole.Next)
+		}
+	}
+	union = moldcast.Range{First: max(union.First, 1), Next: cmp.Or(union.Next, math.MaxUint64)}
+	for _, s := range spans {
+		union = moldcast.Range{First: moldcast.MinNonZero(union.First, s.Whole.First), Next: max(union.Next, s.Whole.Next)}
+	}
+	return union
+}
+
+// Ambiguous is store.Ambiguous for spans.
+func Ambiguous(name string, spans []Span) error {
+	var refs []store.Ref
+	for _, s := range spans {
+		refs = append(refs, s.View.Ref())
+	}
+	return store.Ambiguous(name, refs)
+}
