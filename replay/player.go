@@ -69,7 +69,7 @@ func New(c Config) (*Player, error) {
 	p.status = Status{Loop: 1, Loops: c.Loop, Paused: c.Paused}
 	p.newWindows(1)
 	var silence time.Duration
-	p.first, p.last, silence = SpanOf(c.Streams)
+	p.first, p.last, silence = timesOf(c.Streams)
 	keepsPauses := c.Pace == pace.Config{Speed: c.Pace.Speed}
 	lead := leadOf(c.Streams, p.first)
 	p.first = p.first.Add(-lead)

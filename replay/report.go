@@ -162,8 +162,8 @@ func (w *window) turn(t moldcast.Instant) {
 }
 
 const (
-	maxIntervals = 512
-	firstSpan    = 20 // the initial timeline.shift: about 1 ms
+	maxIntervals  = 512
+	firstInterval = 20 // the initial timeline.shift: about 1 ms
 )
 
 // timeline sums the lateness in at most maxIntervals intervals, whose length doubles as needed.
@@ -183,7 +183,7 @@ type interval struct {
 func (l *timeline) add(due, sent moldcast.Instant) {
 	if l.used == 0 {
 		l.origin = due
-		l.shift = firstSpan
+		l.shift = firstInterval
 	}
 	s := l.extendTo(due)
 	s.due++

@@ -82,23 +82,23 @@ func (s Status) Line(end time.Time) string {
 	return line
 }
 
-// SpanOf returns the recorded times of the first and the last message of all
+// timesOf returns the recorded times of the first and the last message of all
 // streams, and the longest period between them that no stream covers.
-func SpanOf(streams []Stream) (first, last time.Time, silence time.Duration) {
-	type span struct{ first, last time.Time }
-	var spans []span
+func timesOf(streams []Stream) (first, last time.Time, silence time.Duration) {
+	type period struct{ first, last time.Time }
+	var periods []period
 	for _, s := range streams {
 		if s.View != nil && s.View.Info().Messages == 0 {
 			if first, last := packetSpan(s.View); first != 0 {
-				spans = append(spans, span{first.Time(), last.Time()})
+				periods = append(periods, period{first.Time(), last.Time()})
 			}
 		} else if s.View != nil && s.View.Info().FirstTime != nil {
 			first, last := store.TimeSpan(s.View, s.Range)
-			spans = append(spans, span{first, last})
+			periods = append(periods, period{first, last})
 		}
 	}
-	slices.SortFunc(spans, func(a, b span) int { return a.first.Compare(b.first) })
-	for i, s := range spans {
+	slices.SortFunc(periods, func(a, b period) int { return a.first.Compare(b.first) })
+	for i, s := range periods {
 		if i == 0 {
 			first, last = s.first, s.last
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 // A Scope says what a command needs besides the recordings that a name means. Each scope includes those before it.
@@ -58,19 +59,29 @@ func (s Selection) DaysOf(i Info) []hours.Day {
 	return days
 }
 
-// MayGrow reports whether a process still records something that the names mean. A day may also gain takes and channels.
+// MayGrow reports whether a process still records something that the names mean. A day may also gain sessions and channels.
 func (s Selection) MayGrow(a *Archive) bool {
-	const delay = 10 * time.Second // of the last messages of a day, if they are repaired
-	isGrowing := func(i Info) bool { return i.State == Live || i.Awaited > 0 }
-	for _, day := range s.Days {
-		isRunning := func(d dated) bool {
-			return isGrowing(d.Info) && s.Calendars.Now.Sub(d.history.Day(day.Date).End) < delay
-		}
-		if slices.ContainsFunc(day.infos, isRunning) {
-			return true
-		}
+	isGrowing := func(ref Ref) bool {
+		v := a.Loaded(ref)
+		_ = v.Refresh() // The reading reports the error.
+		i := v.Info()
+		return i.State == Live || i.Awaited > 0
 	}
-	return slices.ContainsFunc(s.Refs, func(ref Ref) bool { return s.Dates[ref] == nil && isGrowing(a.Loaded(ref).Info()) })
+	isRunning := slices.ContainsFunc(s.Days, func(d Day) bool { return !d.IsOver })
+	if len(s.Days) > 0 && !isRunning {
+		return false
+	}
+	return slices.ContainsFunc(s.Refs, isGrowing) || isRunning && hasCapture(a)
+}
+
+// hasCapture reports whether a process has called Archive.LockChannel.
+func hasCapture(a *Archive) bool {
+	d, err := a.Disk()
+	if err != nil {
+		return false
+	}
+	channels, _ := d.List(disk.RecordingsDir) // The selection has reported the error.
+	return slices.ContainsFunc(channels, func(channel string) bool { return d.Claimed(disk.RecordingsDir + "/" + channel) })
 }
 
 // A Day is the day that a name has selected.
@@ -255,6 +266,8 @@ func (s *selector) byTime(name string) error {
 		return fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", ErrNotFound, name)
 	case word == "yesterday" && len(s.calendars.Stored) == 0:
 		return fmt.Errorf("%w, and none began before today", s.archive.notFound(name))
+	case word == "yesterday":
+		name += ", which is " + s.result.Days[len(s.result.Days)-1].Date
 	}
 	return s.archive.notFound(name)
 }

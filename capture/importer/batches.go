@@ -16,27 +16,27 @@ import (
 // maxOpen bounds the files of a batch that run side by side. Each needs 700 KiB and its decompressor.
 const maxOpen = 256
 
-// A span is the times of the first and the last datagram.
-type span struct{ from, to moldcast.Stamp }
+// A period is the times of the first and the last datagram.
+type period struct{ from, to moldcast.Stamp }
 
 // follows allows equal times on both sides of a cut, because a clock may count only microseconds.
-func (s span) follows(o span) bool { return s.from >= o.to && s != o }
+func (s period) follows(o period) bool { return s.from >= o.to && s != o }
 
 // A batch is files that are imported like one merged file. A file without times or frames is alone.
 type batch struct {
 	files      []*file
-	showsLines bool                    // each frame has a time of its own
-	days       map[moldcast.Stamp]bool // of all files
-	lines      map[*capfile.Flow]span  // in the last file that has each
-	running    []*file                 // when the last file begins
+	showsLines bool                     // each frame has a time of its own
+	days       map[moldcast.Stamp]bool  // of all files
+	lines      map[*capfile.Flow]period // in the last file that has each
+	running    []*file                  // when the last file begins
 	to         moldcast.Stamp
 }
 
 func (b *batch) add(f *file) {
 	b.files = append(b.files, f)
-	b.running = slices.DeleteFunc(b.running, func(o *file) bool { return o.span.to < f.span.from })
+	b.running = slices.DeleteFunc(b.running, func(o *file) bool { return o.period.to < f.period.from })
 	b.running = append(b.running, f)
-	b.to = max(b.to, f.span.to)
+	b.to = max(b.to, f.period.to)
 	maps.Copy(b.days, f.days)
 	maps.Copy(b.lines, f.lines)
 }
@@ -44,7 +44,7 @@ func (b *batch) add(f *file) {
 // isContinuedBy reports whether f can be added to b.
 func (b *batch) isContinuedBy(f *file) bool {
 	repeats := slices.ContainsFunc(f.flows, func(line *capfile.Flow) bool { return !f.lines[line].follows(b.lines[line]) })
-	isSameDay := time.Duration(f.span.from-b.to) < continuity.NewDay
+	isSameDay := time.Duration(f.period.from-b.to) < continuity.NewDay
 	return b.showsLines && !repeats && isSameDay && len(b.running) < maxOpen
 }
 
@@ -64,7 +64,7 @@ func (s *streams) batchesOf(files []*file) (batches []*batch) {
 			previous.add(f)
 			continue
 		}
-		b := &batch{showsLines: showsLines, days: map[moldcast.Stamp]bool{}, lines: map[*capfile.Flow]span{}}
+		b := &batch{showsLines: showsLines, days: map[moldcast.Stamp]bool{}, lines: map[*capfile.Flow]period{}}
 		b.add(f)
 		batches = append(batches, b)
 		if previous.endsBefore(f) { // A mere copy must not keep the other files apart.
@@ -90,7 +90,7 @@ func (parents families) join(i, j int) {
 	parents[max(i, j)] = min(i, j)
 }
 
-// placeFiles sets the families, and the streams and the span of each file.
+// placeFiles sets the families, and the streams and the period of each file.
 func (s *streams) placeFiles() {
 	flows := s.Flows()
 	s.families = make(families, len(flows)+1) // The files may have no flow.
@@ -110,8 +110,8 @@ func (s *streams) placeFiles() {
 			f := seen.file
 			f.flows = append(f.flows, flow)
 			f.lines[flow] = *times
-			f.span.from = moldcast.MinNonZero(f.span.from, times.from)
-			f.span.to = max(f.span.to, times.to)
+			f.period.from = moldcast.MinNonZero(f.period.from, times.from)
+			f.period.to = max(f.period.to, times.to)
 			f.line = max(f.line, to.line)
 			f.family = slices.Index(flows, f.flows[0])
 			s.families.join(f.family, i)

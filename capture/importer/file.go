@@ -33,9 +33,9 @@ type file struct {
 
 	// These describe the streams in a capture file; see batches.go.
 	flows  []*capfile.Flow
-	lines  map[*capfile.Flow]span
-	span   span  // of all lines
-	line   uint8 // the highest one
+	lines  map[*capfile.Flow]period
+	period period // of all lines
+	line   uint8  // the highest one
 	family int
 
 	damage error // ended the first pass early; the second pass reports it

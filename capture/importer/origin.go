@@ -32,7 +32,7 @@ func (t *take) beginChange() error {
 		return nil
 	}
 	t.origins = slices.DeleteFunc(t.origins, func(o *origin) bool {
-		isOver := o.batch != im.batch || o.file.span.to < f.span.from
+		isOver := o.batch != im.batch || o.file.period.to < f.period.from
 		if isOver {
 			t.storeOrigin(o)
 		}

@@ -77,7 +77,7 @@ func (s *source) close() {
 
 // compare orders sources by their turn. At equal times, the lower line is first, and then the earlier file.
 func (s *source) compare(o *source) int {
-	return cmp.Or(cmp.Compare(s.due, o.due), cmp.Compare(s.file.line, o.file.line), cmp.Compare(s.file.span.from, o.file.span.from))
+	return cmp.Or(cmp.Compare(s.due, o.due), cmp.Compare(s.file.line, o.file.line), cmp.Compare(s.file.period.from, o.file.period.from))
 }
 
 // readPackets calls each for every datagram of a capture file.
@@ -94,12 +94,12 @@ func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile
 	}
 }
 
-// importCaptures is the second pass. It merges capture files by time, and opens each only for its own span.
+// importCaptures is the second pass. It merges capture files by time, and opens each only for its own period.
 func (im *importer) importCaptures(ctx context.Context, files []*file, streams *streams) error {
 	c := captureReader{im: im, streams: streams, out: merge.Packet{Origin: new(merge.Origin)}}
 	var queue []*source
 	for _, f := range files {
-		s := &source{im: im, file: f, due: f.span.from}
+		s := &source{im: im, file: f, due: f.period.from}
 		defer s.close()
 		queue = append(queue, s)
 	}
@@ -120,7 +120,7 @@ func (im *importer) importCaptures(ctx context.Context, files []*file, streams *
 		}
 		s.flow = c.streamOf(&s.packet)
 		// A time after the end of the file is wrong, and must not hold back what follows.
-		if s.flow != nil && s.packet.Stamp <= s.file.span.to {
+		if s.flow != nil && s.packet.Stamp <= s.file.period.to {
 			s.due = s.packet.Stamp
 		}
 		for i := 1; i < len(queue) && queue[i].compare(s) < 0; i++ {

@@ -41,7 +41,7 @@ type target struct {
 // A sighting is what the first pass found in one file.
 type sighting struct {
 	file         *file
-	destinations map[netip.AddrPort]*span
+	destinations map[netip.AddrPort]*period
 	portless     map[netip.Addr]capfile.Fault // multicast addresses of datagrams whose UDP header is missing
 	unassigned   capfile.Fault                // of a frame whose UDP header could not be read
 }
@@ -109,7 +109,7 @@ func (im *importer) survey(ctx context.Context) (*streams, error) {
 	var useful []sighting
 	for _, seen := range s.sightings {
 		if seen.file.began == 0 {
-			seen.file.began = seen.file.span.from
+			seen.file.began = seen.file.period.from
 		}
 		if im.requireStream(seen, s) {
 			useful = append(useful, seen)
@@ -132,17 +132,17 @@ func (seen sighting) has(dst netip.AddrPort) bool {
 }
 
 func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighting, error) {
-	seen := sighting{file: f, destinations: map[netip.AddrPort]*span{}, portless: map[netip.Addr]capfile.Fault{}}
+	seen := sighting{file: f, destinations: map[netip.AddrPort]*period{}, portless: map[netip.Addr]capfile.Fault{}}
 	type destination struct {
 		dst   netip.AddrPort
-		times *span
+		times *period
 	}
 	var recent [2]destination // Nearly all packets go to two lines, so this saves the map access.
 	before, today := s.DataPackets(), moldcast.Stamp(0)
 	f.firstTime = 0
 	f.began = 0
-	f.span.from = math.MaxInt64 // A file without a stream is sorted last.
-	f.lines = map[*capfile.Flow]span{}
+	f.period.from = math.MaxInt64 // A file without a stream is sorted last.
+	f.lines = map[*capfile.Flow]period{}
 	f.days = map[moldcast.Stamp]bool{}
 	f.damage = im.readPackets(ctx, f, func(p *capfile.Packet) {
 		s.Add(p)
@@ -164,7 +164,7 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 			recent[0], recent[1] = recent[1], recent[0]
 		}
 		if p.Dst != recent[0].dst {
-			recent[0] = destination{p.Dst, seen.spanOf(p)}
+			recent[0] = destination{p.Dst, seen.periodOf(p)}
 		}
 		times := recent[0].times
 		if times.from == 0 {
@@ -178,11 +178,11 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 	return seen, ctx.Err()
 }
 
-// spanOf finds or adds the span of the destination of p. A full table does not keep it.
-func (seen *sighting) spanOf(p *capfile.Packet) *span {
+// periodOf finds or adds the period of the destination of p. A full table does not keep it.
+func (seen *sighting) periodOf(p *capfile.Packet) *period {
 	times := seen.destinations[p.Dst]
 	if times == nil {
-		times = new(span)
+		times = new(period)
 		if len(seen.destinations) < maxDestinations {
 			seen.destinations[p.Dst] = times
 		}

@@ -126,7 +126,7 @@ func (rec *Recording) FrameOf(s span.Span) span.Frame {
 
 // EndOf returns the time for a look at the end of a span. That is 0 at the end of the recording.
 func (rec *Recording) EndOf(s span.Span) (last moldcast.Stamp) {
-	if s.HasDay() && s.Whole.Next < rec.view.Extent().Next {
+	if s.Whole.Next < s.Extent.Next {
 		_, last = rec.timesOf(s.Whole)
 	}
 	return last

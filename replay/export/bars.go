@@ -104,9 +104,6 @@ func (b *bar) add(t *trade, size uint64) {
 	b.low = min(b.low, t.Price)
 	b.close = t.Price
 	b.count++
-	if b.fault == "" {
-		b.fault = t.fault
-	}
 	b.volume = min(b.volume+size, math.MaxInt64)
 	b.shares += float64(size)
 	b.turnover += float64(t.Price) * float64(size)
@@ -193,6 +190,11 @@ func (w *barWriter) barOf(t *trade) *bar {
 	if b == nil {
 		b = &bar{open: t.Price, low: t.Price}
 		w.unfinished[key] = b
+		w.x.report.Rows++ // The next take may write it.
+	}
+	if b.fault == "" {
+		b.fault = t.fault
+		w.x.countFault(t.fault)
 	}
 	if len(w.unfinished) == maxHeld {
 		w.x.table.err = fmt.Errorf("the times go back so far that %d bars are unfinished; choose a longer --every, or fewer symbols", maxHeld)
@@ -208,9 +210,9 @@ func (w *barWriter) writeBefore(start int64) {
 	for _, k := range keys {
 		b := w.unfinished[k]
 		delete(w.unfinished, k)
-		w.x.write(row{
+		w.x.table.add(row{
 			[]int64{k.start, priceCell(b.open), priceCell(b.high), priceCell(b.low), priceCell(b.close), int64(b.volume), doubleCell(b.vwap()), b.count},
 			[]string{k.symbol},
-		}, b.fault)
+		})
 	}
 }

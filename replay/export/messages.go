@@ -21,7 +21,7 @@ import (
 func FromMessages(v *store.View, cfg TableConfig) (*TablePart, error) {
 	held := cfg.Range.Intersect(v.Extent())
 	selection := inspect.CatConfig{Range: held, Symbols: cfg.Symbols, Types: []string{cfg.Type}, Schemas: cfg.Schemas, Notef: cfg.Notef, Remarkf: cfg.Notef}
-	if cfg.IsOfPlant {
+	if cfg.ReservesChannel {
 		selection.Channel = v.Ref().Channel
 	}
 	messages, err := inspect.OpenRows(v, selection)
@@ -46,7 +46,7 @@ type messageWriter struct {
 func (w *messageWriter) addColumns(s *schema) {
 	w.cells = &s.messages
 	for _, field := range w.messages.Columns {
-		if w.part.Config.IsOfPlant && strings.EqualFold(field.Name, channelColumn.name) {
+		if w.part.Config.ReservesChannel && strings.EqualFold(field.Name, channelColumn.name) {
 			field.Name += "_"
 		}
 		w.columns = append(w.columns, s.columnFor(printable(field.Name), cellTypes[field.Type]))

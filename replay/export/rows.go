@@ -49,6 +49,10 @@ func sizeCell(size uint64) int64   { return int64(min(size, math.MaxInt64)) }
 func (x *tableExporter) write(r row, fault string) {
 	x.table.add(r)
 	x.report.Rows++
+	x.countFault(fault)
+}
+
+func (x *tableExporter) countFault(fault string) {
 	if fault != "" {
 		x.report.Degraded++
 		if x.report.Fault == "" {

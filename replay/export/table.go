@@ -59,8 +59,8 @@ type TableConfig struct {
 	Stdout io.Writer // the file "-"
 	Format capfile.Format
 
-	HasChannel bool // the first column names the channel
-	IsOfPlant  bool // that column or the folder does, so a field cannot have that name
+	HasChannel      bool // the first column names the channel
+	ReservesChannel bool // that column or the folder does, so a field cannot have that name
 
 	What    What
 	Symbols []string      // none means all

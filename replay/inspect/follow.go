@@ -87,9 +87,10 @@ func (m *Cat) printNew(ctx context.Context, settled moldcast.Stamp) (followers [
 	if err := m.merge(ctx, upTo, m.readings...); err != nil {
 		return nil, err
 	}
+	passed := min(settled, moldcast.StampOf(time.Now())) // One wrong time must not end all channels.
 	for _, r := range m.readings {
 		r.noteGap()
-		isPassed := r.Until != 0 && r.Until <= settled && !r.follower.IsAtGap() // A quiet channel must not hold up the end.
+		isPassed := r.Until != 0 && r.Until <= passed && !r.follower.IsAtGap() // A quiet channel must not hold up the end.
 		if !r.isRead() && !isPassed {
 			followers = append(followers, r.follower)
 		}

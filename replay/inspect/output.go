@@ -31,7 +31,7 @@ type output struct {
 
 type batch struct {
 	messages    []fields.Message
-	printers    []*fields.Printer // one for each message; a task only adopts their settings
+	printers    []*fields.Printer // one for each message; a task takes copies
 	data, lines []byte
 }
 
@@ -62,12 +62,12 @@ func (o *output) start() {
 	b := o.current
 	o.current = *spareBatches.Get().(*batch)
 	o.full.Go(func() batch {
-		var printer fields.Printer
-		var original *fields.Printer
-		for i := range b.messages {
-			if b.printers[i] != original {
-				original = b.printers[i]
-				printer.Adopt(original)
+		copies := map[*fields.Printer]*fields.Printer{}
+		for i, original := range b.printers {
+			printer := copies[original]
+			if printer == nil {
+				printer = new(*original)
+				copies[original] = printer
 			}
 			b.lines = printer.Append(b.lines, &b.messages[i])
 		}

@@ -48,8 +48,8 @@ func (w *writer) write(channel string, c hours.Change) {
 // Other captures and imports may share the archive, so their channels stay. A source is "COMMAND FILE", or "".
 func (w *writer) removed(listed map[string]hours.Calendar, source string) []string {
 	command, _, _ := strings.Cut(source, " ")
-	isOurs := map[string]bool{}
-	for channel := range listed { // The file may have got another name.
+	isOurs := map[string]bool{source: command == "capture"} // A script may write one file for many imports.
+	for channel := range listed {                           // The file may have got another name.
 		earlier := w.Of(channel).Newest().Source
 		isOurs[earlier] = strings.HasPrefix(earlier, command+" ")
 	}

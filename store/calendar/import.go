@@ -59,10 +59,16 @@ func (im *Import) Store(refs []store.Ref) error {
 	for _, channel := range slices.Sorted(maps.Keys(imported)) {
 		brought = append(brought, im.storeChannel(w, channel, inOrder(imported[channel]))...)
 	}
-	brought = inOrder(brought)
-	for _, channel := range removed {
-		if i := slices.IndexFunc(brought, func(d hours.Day) bool { return im.isNewest(w, channel, d.Date) }); i >= 0 {
+	// Days before later ones only fill in the past. They do not show which channels the plant has now.
+	brought = slices.DeleteFunc(inOrder(brought), func(d hours.Day) bool { return im.had("", d.End, store.Forever.Time()) })
+	for _, channel := range w.Channels("") {
+		i := slices.IndexFunc(brought, func(d hours.Day) bool { return im.isNewest(w, channel, d.Date) })
+		switch given := w.Given.Channels[channel]; {
+		case i < 0:
+		case slices.Contains(removed, channel):
 			w.end(channel, brought[i].Date)
+		case given.IsSet(): // The report must miss a listed channel that no file has.
+			im.storeChannel(w, channel, brought[i:i+1])
 		}
 	}
 	return w.err

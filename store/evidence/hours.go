@@ -25,7 +25,7 @@ func hoursOf(day *verify.Day, now time.Time) (statement.Hours, bool) {
 		text += fmt.Sprintf(", %s %v", statement.Folder(r.Ref()), judgedRange(r))
 	}
 	isOver := day.Hours != "" && day.Absence != verify.Closed && !now.Before(day.To)
-	return statement.Hours{Day: "hours " + day.Date + " " + day.Channel, Text: text}, isOver
+	return statement.Hours{Key: "hours " + day.Date + " " + day.Channel, Text: text}, isOver
 }
 
 func judgedRange(r verify.Recording) moldcast.Range {
@@ -55,7 +55,7 @@ func (s *signer) addHours(ctx context.Context) error {
 		}
 		precedesChain := s.next.BeginsChain() && day.Absence == verify.NotRecorded // The archive may not have existed.
 		hours, isOver := hoursOf(day, now)
-		stated, wasStated := s.chain.Hours[hours.Day]
+		stated, wasStated := s.chain.Hours[hours.Key]
 		hasBecomeHoliday := wasStated && day.Absence == verify.Closed
 		if hasBecomeHoliday { // An empty period replaces the verdict.
 			hours.Text = fmt.Sprintf("%s, %sT00:00:00Z to %[2]sT00:00:00Z", store.Intact, day.Date)
@@ -77,8 +77,8 @@ func (s *signer) addCorrections(calendars store.Calendars) (dates []string) {
 				continue
 			}
 			seen[c.First] = true
-			line := statement.Hours{Day: "corrected " + c.First + " " + channel, Text: statement.Printable(c.Correction)}
-			if s.chain.Hours[line.Day] != line.Text {
+			line := statement.Hours{Key: "corrected " + c.First + " " + channel, Text: statement.Printable(c.Correction)}
+			if s.chain.Hours[line.Key] != line.Text {
 				s.next.Hours = append(s.next.Hours, line)
 				dates = append(dates, c.First)
 			}
@@ -111,7 +111,7 @@ func (x *Exported) CompareHours(days []*verify.Day, now time.Time) {
 		switch hours, isOver := hoursOf(day, now); {
 		case day.Absence == verify.NotRecorded:
 			x.Problems = append(x.Problems, fmt.Sprintf("%s has no recording within its hours on %s", day.Channel, day.Date))
-		case isOver && x.hours[hours.Day] != hours.Text:
+		case isOver && x.hours[hours.Key] != hours.Text:
 			const format = "no statement has this verdict on the hours of %s on %s; `moldtape evidence sign` judges the last two days, and those of changed recordings"
 			x.Notes = append(x.Notes, fmt.Sprintf(format, day.Channel, day.Date))
 		}

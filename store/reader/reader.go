@@ -84,9 +84,8 @@ func infoOf(s store.Info) Info {
 // A Recording is an open recording, with the messages that it had at Open. Only Follow adds
 // newer ones. It is safe for concurrent use.
 type Recording struct {
-	view  *store.View
-	span  span.Span
-	limit moldcast.Seq // the first message of the next day, if it was stored at Open
+	view *store.View
+	span span.Span
 }
 
 // Open opens a recording by a name that the commands accept, such as "itch/DAY1", "itch/latest",
@@ -108,12 +107,12 @@ func Open(archive, name string) (*Recording, error) {
 	if err != nil {
 		return nil, errors.Join(err, a.Close())
 	}
-	return &Recording{spans[0].View, spans[0], span.Union(spans).Next}, nil
+	return &Recording{spans[0].View, spans[0]}, nil
 }
 
 // skipEarlierDays moves a sequence to the beginning of the day.
 func (r *Recording) skipEarlierDays(from uint64) uint64 {
-	if first := r.span.Whole.First; first > r.view.Extent().First {
+	if first := r.span.Whole.First; first > r.span.Extent.First {
 		return max(from, uint64(first))
 	}
 	return from
@@ -124,7 +123,7 @@ func (r *Recording) untilNextDay(next func() ([]moldcast.Piece, error)) func() (
 	if !r.span.HasDay() {
 		return next
 	}
-	limit, end := r.limit, moldcast.StampOf(r.span.Day.End)
+	limit, end := span.Union([]span.Span{r.span}).Next, moldcast.StampOf(r.span.Day.End)
 	var reached moldcast.Seq
 	return func() ([]moldcast.Piece, error) {
 		if reached >= limit {

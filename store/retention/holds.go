@@ -3,6 +3,7 @@ package retention
 import (
 	"cmp"
 	"errors"
+	"slices"
 
 	"github.com/moldtape/moldtape/store"
 )
@@ -52,9 +53,11 @@ func ReleaseDay(a *store.Archive, day store.Selection, reason, by string) []Hold
 	for i, ref := range day.Refs {
 		c := &changes[i]
 		*c = HoldChange{Ref: ref, Before: ownHold(a.Loaded(ref))}
+		date := day.Calendars.OnlyDateOf(a.Loaded(ref).Info())
+		isNamed := day.Dates[ref] == nil || slices.Contains(day.Dates[ref], date)
 		switch {
 		case c.Before == nil:
-		case day.Calendars.OnlyDateOf(a.Loaded(ref).Info()) != "":
+		case date != "" && isNamed:
 			ofDay = append(ofDay, c)
 			reasons[c.Before.Reason] = true
 		default:

@@ -38,6 +38,10 @@ type Span struct {
 	Day     hours.Day     // zero unless a date has selected it
 	Limits  Limits
 
+	// A live recording grows, so these say what it had when it was cut.
+	Extent moldcast.Range
+	Head   moldcast.Seq // one past the last stored message
+
 	Whole   moldcast.Range // the messages of the day, or else of the recording
 	Numbers moldcast.Range // those within the limits of numbers; without a day, these may exceed Whole
 	Seqs    moldcast.Range // those within the limits of time too, by their arrival
@@ -51,7 +55,7 @@ type Span struct {
 // Sharing says which spans take a time of day, or a length, for the same instant.
 type Sharing int
 
-// The spans of one date always do.
+// The choices concern whole recordings. The spans of one date always share their times.
 const (
 	Apart    Sharing = iota // each whole recording has its own times
 	Together                // all whole recordings share them, as in a replay
@@ -98,7 +102,7 @@ func (s Span) Channel() string { return s.View.Ref().Channel }
 func (s Span) HasDay() bool { return s.Day.Date != "" }
 
 // IsCut reports whether the recording has messages of other dates too.
-func (s Span) IsCut() bool { return s.HasDay() && s.Whole != s.View.Extent() }
+func (s Span) IsCut() bool { return s.Whole != s.Extent }
 
 // Held returns Seqs without the numbers that lie outside of the recording.
 func (s Span) Held() moldcast.Range { return s.Seqs.Intersect(s.Whole) }
@@ -106,7 +110,9 @@ func (s Span) Held() moldcast.Range { return s.Seqs.Intersect(s.Whole) }
 // cut applies a day, which may be zero, and the limits of numbers.
 func (s *Span) cut(day hours.Day) (err error) {
 	s.Day = day
-	s.Whole = s.View.Extent()
+	s.Extent = s.View.Extent()
+	_, s.Head = s.View.Bounds()
+	s.Whole = s.Extent
 	s.Numbers = moldcast.Range{First: cmp.Or(s.Limits.FromSeq, s.Whole.First), Next: cmp.Or(s.Limits.ToSeq, s.Whole.Next-1) + 1}
 	if s.HasDay() {
 		s.Whole, err = store.SeqsOfDay(s.View, day)
@@ -114,24 +120,6 @@ func (s *Span) cut(day hours.Day) (err error) {
 	}
 	s.Seqs = s.Numbers
 	return err
-}
-
-// ByDay divides a span into those of its dates.
-func (s Span) ByDay() (spans []Span, _ error) {
-	if s.HasDay() {
-		return []Span{s}, nil
-	}
-	for _, day := range s.History.Days(store.TimeSpan(s.View, s.Whole)) {
-		part := s
-		if err := part.cut(day); err != nil {
-			return nil, err
-		}
-		part.Seqs = part.Seqs.Intersect(s.Seqs)
-		part.Limits.FromTime = s.Limits.FromTime.fixedAt(s.From.Time())
-		part.Limits.ToTime = End{Time: s.Limits.ToTime.fixedAt(s.To.Time())}
-		spans = append(spans, part)
-	}
-	return spans, nil
 }
 
 // Bounds returns the times that limit the packets without messages, such as heartbeats. With 0, the numbers decide.
@@ -293,11 +281,10 @@ func HasSeveralChannels(spans []Span) bool {
 func Union(spans []Span) moldcast.Range {
 	var union moldcast.Range
 	for _, s := range spans {
-		all := s.View.Extent()
-		if s.Whole.First > all.First {
+		if s.Whole.First > s.Extent.First {
 			union.First = moldcast.MinNonZero(union.First, s.Whole.First)
 		}
-		if s.Whole.Next < all.Next {
+		if s.Whole.Next < s.Extent.Next {
 			union.Next = max(union.Next, s.Whole.Next)
 		}
 	}

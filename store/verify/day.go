@@ -31,7 +31,7 @@ type Day struct {
 
 	Messages       uint64        `json:"messages"`
 	Missing        uint64        `json:"missing"`
-	MissingOutside uint64        `json:"missing_outside,omitempty"` // in the day's recordings, but outside the period
+	MissingOutside uint64        `json:"missing_outside,omitempty"` // on that date, but outside the period
 	Outages        store.Outages `json:"outages,omitempty"`
 
 	Names      []string    `json:"recordings,omitempty"`
@@ -213,8 +213,8 @@ func (d *Day) add(r Recording) {
 }
 
 // sum adds what lies outside of the judged messages. The selected recordings may be of any channel.
-func (d *Day) sum(a *store.Archive, selected []store.Ref) {
-	refs := slices.DeleteFunc(slices.Clone(selected), func(ref store.Ref) bool { return ref.Channel != d.Channel })
+func (d *Day) sum(a *store.Archive, selected store.Selection) {
+	refs := slices.DeleteFunc(slices.Clone(selected.Refs), func(ref store.Ref) bool { return ref.Channel != d.Channel })
 	for _, r := range d.Recordings {
 		refs = append(refs, r.Ref())
 	}
@@ -223,8 +223,10 @@ func (d *Day) sum(a *store.Archive, selected []store.Ref) {
 	}
 	views := viewsOf(a, refs)
 	for _, v := range views {
-		info := v.Info()
-		d.MissingOutside += info.Missing - info.Awaited
+		seqs, _ := store.SeqsOfDay(v, selected.Calendars.Of(v.Info().BaseChannel()).Day(d.Date)) // The verdict has read the same messages.
+		var part Recording
+		part.countWithin(v, seqs)
+		d.MissingOutside += part.Missing - part.Awaited
 	}
 	d.MissingOutside -= min(d.Missing, d.MissingOutside)
 	d.Outages = store.OutagesOf(views...).Between(max(stampOf(d.From), 0), max(stampOf(d.To), 0))

@@ -48,7 +48,7 @@ type trial struct {
 
 	day *Day // gets the result; for the period of a request, nobody reads it
 
-	// On a holiday, this has the usual hours. They count if they have a hole, because the venue may have traded.
+	// On a holiday, this has the usual hours. They count if they show a loss, because the venue may have traded.
 	usual *trial
 }
 
@@ -97,9 +97,10 @@ func (h *hearing) prepare() error {
 	h.selection.Dates = map[store.Ref][]string{}
 	for _, name := range h.Names {
 		s, err := store.Select(h.archive, h.Now, scope, name)
-		p := newPlanner(h.archive, s)
+		var p *planner
 		var days []*Day
 		if len(s.Days) > 0 && h.Period == nil {
+			p = newPlanner(h.archive, s)
 			days = p.plan(s.Days[0])
 		}
 		isAbsent := (len(days) > 0 || h.OnlyHours) && errors.Is(err, store.ErrNotFound) // The days report that.
@@ -233,7 +234,7 @@ func (h *hearing) sumDays(all []Recording) []*Day {
 				day.add(r)
 			}
 		}
-		day.sum(h.archive, h.selection.Refs)
+		day.sum(h.archive, h.selection)
 	}
 	return h.days
 }

@@ -56,7 +56,7 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 		return slices.Contains(narrowed, x.Ref()) && !slices.Contains(h.whole, x.Ref())
 	})
 	for _, t := range h.trials {
-		t, enclosures, err := t.enclose(ctx, h.archive, meter)
+		t, enclosures, err := t.enclose(ctx, h.archive, verified, meter)
 		if err != nil {
 			return err
 		}
@@ -73,13 +73,15 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 }
 
 // enclose returns the trial that counts, with an enclosure for each of its recordings.
-func (t *trial) enclose(ctx context.Context, a *store.Archive, meter *background.Meter) (_ *trial, enclosures []*enclosure, _ error) {
+func (t *trial) enclose(ctx context.Context, a *store.Archive, verified map[store.Ref]Recording, meter *background.Meter) (*trial, []*enclosure, error) {
 	if t.usual != nil {
-		usual, enclosures, err := t.usual.enclose(ctx, a, meter)
-		if err != nil || slices.ContainsFunc(enclosures, usual.hasHole) {
+		usual, enclosures, err := t.usual.enclose(ctx, a, verified, meter)
+		showsLoss := func(e *enclosure) bool { return usual.showsLoss(e, verified[e.view.Ref()]) }
+		if err != nil || slices.ContainsFunc(enclosures, showsLoss) {
 			return usual, enclosures, err
 		}
 	}
+	var enclosures []*enclosure
 	for _, ref := range t.all() {
 		e, err := enclose(ctx, a.Loaded(ref), t.period, meter)
 		if err != nil {
@@ -90,10 +92,11 @@ func (t *trial) enclose(ctx context.Context, a *store.Archive, meter *background
 	return t, enclosures, nil
 }
 
-func (t *trial) hasHole(e *enclosure) bool {
-	var part Recording
-	part.countWithin(e.view, e.seqs)
-	return t.isPresent(e) && len(part.HoleList) > 0
+// showsLoss reports whether a verified recording lacks something of the period, or is in doubt there.
+func (t *trial) showsLoss(e *enclosure, part Recording) bool {
+	part.narrow(e)
+	joinsLate := part.Messages > 0 && part.NeverRecorded > 0 && !e.HasStart
+	return t.isPresent(e) && (joinsLate || !part.Verdict.Sound())
 }
 
 // isPresent reports whether a recording has a part in the period.

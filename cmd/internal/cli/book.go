@@ -49,15 +49,17 @@ The first run reads from the start, and stores checkpoints that make later runs 
 
 func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
 	looks := []books.Look{}
-	isAnswered := map[string]bool{} // by channel and date
+	isAnswered := map[string]bool{} // by channel, and date or session
 	slices.Reverse(spans)           // The book of an ended take stays, so the newest one that has begun must answer.
 	_, err := c.eachSpan(spans, func(s span.Span) error {
-		key := s.Channel() + "/" + s.Day.Date
+		session := s.View.Ref().Session.String()
+		key := s.Channel() + "/" + cmp.Or(s.Day.Date, session)
 		if isAnswered[key] {
 			return nil
 		}
 		found, err := c.look(ctx, s, len(spans) == 1)
-		isAnswered[key] = err == nil
+		followsReset := c.At.IsSet() && s.View.Ref().Take > 1 && !isOfTime(err) // The earlier book is void then.
+		isAnswered[key] = err == nil || followsReset
 		looks = append(found, looks...)
 		return err
 	})
@@ -78,6 +80,7 @@ func (c *bookCommand) book(ctx context.Context, spans []span.Span) error {
 
 // look returns the book of the symbol, or of all symbols. To suggest others costs a second reading.
 func (c *bookCommand) look(ctx context.Context, s span.Span, suggests bool) (looks []books.Look, err error) {
+	s.Seqs.First = s.Extent.First // The doubts of earlier days concern the book too.
 	if err := c.checkSpan(s); err != nil {
 		return nil, err
 	}

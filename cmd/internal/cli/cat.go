@@ -9,21 +9,27 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
 )
 
+// followGrace lets the following of a day outlast a restart of the capture, and wait for its last repairs.
+const followGrace = 5 * time.Second
+
 type catCommand struct {
 	*env
 	RangeFlags
 	Symbols []string `name:"symbol" arg:"NAME,…" help:"Print only the messages about these symbols or SBE security ids."`
 	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as add_order, A, 0x22 or 100."`
-	Follow  bool     `name:"follow" help:"Wait for new messages until the day, the sessions or their capture end."`
+	Follow  bool     `name:"follow" help:"Wait for new messages until the named day or session ends, or its capture."`
 
 	merged        *inspect.Cat
 	namesChannels bool
+	firstChannel  string
+	waitsUntil    time.Time // for a capture that restarts
 	seen          map[store.Ref]bool
 }
 
@@ -67,14 +73,13 @@ func (c *catCommand) run(ctx context.Context, args []string) error {
 func (c *catCommand) cat(ctx context.Context, a *store.Archive, names []string) error {
 	c.merged = inspect.NewCat(a, c.stdout.w)
 	c.seen = map[store.Ref]bool{}
+	c.Follow = c.Follow && c.beginFollowing(a, names)
 	spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
-	c.Follow = c.Follow && c.mayGrow(a, names)
 	isEarly := c.Follow && errors.Is(err, store.ErrNotFound)
 	if err != nil && !isEarly {
 		return err
 	}
-	mayGainChannels := c.Follow && slices.ContainsFunc(names, store.MeansTime)
-	c.namesChannels = mayGainChannels || span.HasSeveralChannels(spans)
+	c.namesChannels = c.namesChannels || span.HasSeveralChannels(spans)
 	if _, err := c.eachSpan(spans, func(s span.Span) error { return c.add(ctx, s) }); err != nil {
 		return err
 	}
@@ -98,8 +103,10 @@ func (c *catCommand) add(ctx context.Context, s span.Span) (err error) {
 		Range: s.Seqs, Symbols: c.Symbols, Types: splitNames(c.Types),
 		JSON: c.json, Zone: c.zone.Location, Notef: c.notef, Remarkf: c.remarkf,
 	}
-	if c.namesChannels {
-		cfg.Channel = s.Channel()
+	channel := s.Channel()
+	c.firstChannel = cmp.Or(c.firstChannel, channel)
+	if c.namesChannels || channel != c.firstChannel {
+		cfg.Channel = channel
 	}
 	if c.Follow {
 		err = c.openEnds(s, &cfg)
@@ -123,25 +130,28 @@ func (c *catCommand) openEnds(s span.Span, cfg *inspect.CatConfig) error {
 	}
 	c.warnPartial(s)
 	since, until := s.Bounds()
-	_, head := s.View.Bounds()
-	if s.Seqs.First >= head {
+	if s.Seqs.First >= s.Head {
 		cfg.Since = since
 	}
-	if s.Seqs.Next >= head {
+	if s.Seqs.Next >= s.Head {
 		cfg.Range.Next = cmp.Or(c.ToSeq, math.MaxUint64-1) + 1
 		cfg.Until = until
 	}
 	return nil
 }
 
-// mayGrow reports whether there is anything to follow, and says so if not.
-func (c *catCommand) mayGrow(a *store.Archive, names []string) bool {
-	selection, _ := store.Select(a, c.zone.Now(), store.Indexed, names...) // The caller has the error.
-	mayGrow := selection.MayGrow(a)
-	if !mayGrow {
+// beginFollowing reports whether there is anything to follow, and says so if not.
+func (c *catCommand) beginFollowing(a *store.Archive, names []string) bool {
+	selection, _ := store.Select(a, c.zone.Now(), store.Indexed, names...) // The caller gets the same error.
+	if !selection.MayGrow(a) {
 		c.notef("%s: no process records it in this archive, so --follow ends with the stored messages", strings.Join(names, " "))
+		return false
 	}
-	return mayGrow
+	c.namesChannels = len(selection.Days) > 0 // It may gain some.
+	for _, v := range a.Views() {             // When the capture ends, "latest" may mean an old recording.
+		c.seen[v.Ref()] = !c.namesChannels && !v.Activity().Writing
+	}
+	return true
 }
 
 // addNew adds the takes and channels that have begun meanwhile. It reports whether more may follow.
@@ -151,6 +161,10 @@ func (c *catCommand) addNew(ctx context.Context, a *store.Archive, names []strin
 		return false, err
 	}
 	mayGrow := selection.MayGrow(a)
+	if mayGrow && len(selection.Days) > 0 {
+		c.waitsUntil = time.Now().Add(followGrace)
+	}
+	mayGrow = mayGrow || time.Now().Before(c.waitsUntil)
 	selection.Refs = slices.DeleteFunc(selection.Refs, func(ref store.Ref) bool { return c.seen[ref] })
 	spans, err := span.Of(a, selection, span.Limits(c.RangeFlags), span.Apart)
 	if err != nil {

@@ -112,7 +112,7 @@ func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 		}
 	}
 	if e.hiddenRemarks > 0 {
-		e.notef("… and %s like those above; name one channel to see its own", term.Count(e.hiddenRemarks, "more note"))
+		e.notef("… and %s like those above; name one recording to see its own", term.Count(e.hiddenRemarks, "more note"))
 	}
 	e.flushLog()
 	exit := exitOf(ctx, err)

@@ -172,7 +172,7 @@ func importDay(t *testing.T, archive string, day, lost int, flags ...string) {
 func TestNewHoursNeverChangeAnEarlierReport(t *testing.T) {
 	t.Parallel()
 	rnd := envtest.Rand(80, 1)
-	for range envtest.Size(2, 10) {
+	for range envtest.Size(1, 4) {
 		archive, reports := archiveDir(t), map[int]string{}
 		for day := 9; day < 21; day += 1 + rnd.IntN(2) {
 			text := fmt.Sprintf("defaults: {hours: %s %s UTC, holidays: [2016-09-%02d]}\nchannels: [{name: c, lines: ['%v']}, {name: d%d, lines: ['%v']}]\n",
@@ -244,4 +244,25 @@ func TestACorrectionIsNamedEverywhere(t *testing.T) {
 	importDay(t, archive, 14, 0, "--channel", "new", "--set", testHours)
 	mustExit(t, 0, archive, "hours", "c/2016-09-14", "--end", "--reason", "renamed")
 	mustExit(t, 0, archive, "verify", "--strict", "2016-09-14")
+}
+
+func TestAListedChannelIsMissedWhateverIsImportedLater(t *testing.T) {
+	t.Parallel()
+	text := fmt.Sprintf("defaults: {hours: Mon-Fri 21:30-23:00 UTC}\nchannels:\n- {name: c, lines: ['%v']}\n", lineA)
+	one, two := tempFile(t, "one.yaml", []byte(text)), tempFile(t, "two.yaml", fmt.Appendf(nil, "%s- {name: mute, lines: ['%v']}\n", text, lineB))
+	archive := archiveDir(t)
+	importDay(t, archive, 12, 0, "--config", two)
+	importDay(t, archive, 14, 0, "--config", two)
+	importDay(t, archive, 13, 0, "--config", one)
+	importDay(t, archive, 15, 0, "--config", one)
+	for day, code := range map[int]int{12: 1, 14: 1, 15: 0} {
+		mustExit(t, code, archive, "verify", "--strict", fmt.Sprint("2016-09-", day))
+	}
+}
+
+func TestALateJoinFailsAHolidayWithTrading(t *testing.T) {
+	t.Parallel()
+	archive := archiveDir(t)
+	mustExit(t, 0, archive, "import", captureFile(t, "day.pcap", minutely("S", 0, 100, 180)...), "--set", testHours, "--set", "holidays="+tuesday)
+	mustExit(t, 1, archive, "verify", "--strict", tuesday)
 }

@@ -40,6 +40,7 @@ type exportCommand struct {
 	Partition bool `name:"partition" help:"Write DIR/date=…/channel=…/, which DuckDB and Spark read as one table."`
 
 	format    capfile.Format
+	isOfOne   bool // recording, so an empty table needs an explanation
 	isOfMany  bool // recordings, so one summary replaces their lines
 	omissions omissions
 	degraded  degradation
@@ -132,6 +133,8 @@ func (o *output) String() string { return o.spans[0].String() }
 func (c *exportCommand) export(ctx context.Context, spans []span.Span) (err error) {
 	outputs := []*output{{c.Output, spans}}
 	switch isSeveral := len(spans) > 1; {
+	case c.Partition && slices.ContainsFunc(spans, func(s span.Span) bool { return !s.HasDay() }):
+		return usagef("--partition replaces the files of a date, which has all takes; want dates, such as itch/2026-12-23")
 	case c.isFolder(isSeveral || c.Format == "" || c.Partition):
 		outputs, err = c.inFolder(spans)
 		if err != nil {
@@ -142,7 +145,8 @@ func (c *exportCommand) export(ctx context.Context, spans []span.Span) (err erro
 	case isSeveral && !c.format.HasFrames() && c.What == "":
 		return usagef("-o %s: only pcap, pcapng and tables hold several recordings; want a folder DIR/, or one recording, such as %v", c.Output, spans[0])
 	}
-	c.isOfMany = max(len(spans), len(outputs)) > fewRecordings
+	c.isOfOne = len(spans) == 1
+	c.isOfMany = len(spans) > fewRecordings
 	write, unit := c.writePackets, "message"
 	if c.What != "" {
 		write, unit = c.writeTable, "row"
@@ -175,13 +179,7 @@ func (c *exportCommand) inFolder(spans []span.Span) (outputs []*output, _ error)
 		// No channel has a plus sign, so no two recordings get the same name.
 		switch name := strings.Replace(s.String(), "/", "+", 1); {
 		case c.Partition:
-			days, err := s.ByDay()
-			if err != nil {
-				return nil, err
-			}
-			for _, day := range days {
-				add(filepath.Join("date="+day.Day.Date, "channel="+names.Of(s.Channel()), c.What), day)
-			}
+			add(filepath.Join("date="+s.Day.Date, "channel="+names.Of(s.Channel()), c.What), s)
 		case s.IsCut(): // The next day of a week must not replace this one.
 			add(names.Of(name+"+"+s.Day.Date), s)
 		default:

@@ -30,7 +30,7 @@ func (c *exportCommand) writeTable(ctx context.Context, o *output) error {
 		File: o.file, Stdout: c.stdout, Format: c.format, AllowHoles: c.AllowHoles, HasChannel: span.HasSeveralChannels(o.spans),
 		What: export.What(c.What), Symbols: c.Symbols, Every: c.Every, Depth: 10, Type: c.Type, Notef: c.remarkf,
 	}
-	cfg.IsOfPlant = cfg.HasChannel || c.Partition
+	cfg.ReservesChannel = cfg.HasChannel || c.Partition
 	if c.Depth != nil {
 		cfg.Depth = *c.Depth
 	}
@@ -71,7 +71,7 @@ func (c *exportCommand) writeParts(ctx context.Context, file string, parts []*ex
 	progress, endBar := term.Bar(c.stderr, "export")
 	defer endBar()
 	err := export.WriteTable(ctx, progress, parts...)
-	if errors.Is(err, books.ErrNoSymbol) && !c.isOfMany {
+	if errors.Is(err, books.ErrNoSymbol) && c.isOfOne {
 		return suggestSymbols(err, parts[0].Books.Similar(ctx, c.Symbols[0], parts[0].Config.To))
 	}
 	return err
@@ -127,18 +127,16 @@ func (c *exportCommand) printTable(p *export.TablePart, v *store.View) {
 		noteBooks(c.env, p.Books)
 		clock = byChoice[r.Clock]
 	}
-	if r.What == export.Bars {
+	if r.What == export.Bars && r.Rows > 0 {
 		c.noteLaterTake(v)
 	}
 	isSampled := r.What == export.Book || r.What == export.Quotes && c.Every > 0
-	isEmpty := r.Rows == 0 && len(r.Unknown) < max(1, len(c.Symbols)) // Most channels lack a symbol.
+	isEmpty := r.Rows == 0 && c.isOfOne
 	if isEmpty && r.WrongTimes == 0 && isSampled {
 		c.remarkf("%s: no sample lies within the range; choose a shorter --every", r.Recording)
 	}
 	warnTable(c.env, r)
-	if r.Degraded > 0 {
-		c.degraded.add(r)
-	}
+	c.degraded.add(r)
 	if isEmpty {
 		noteEmpty(c.env, c.RangeFlags, v, clock)
 	}
@@ -199,7 +197,9 @@ type degradation struct {
 }
 
 func (d *degradation) add(r export.TableReport) {
-	d.recordings = append(d.recordings, r.Recording)
+	if r.Degraded > 0 {
+		d.recordings = append(d.recordings, r.Recording)
+	}
 	d.rows += r.Degraded
 	d.all += r.Rows
 	d.fault = cmp.Or(d.fault, r.Fault)

@@ -50,7 +50,7 @@ func (c *hoursCommand) run(ctx context.Context, names []string) error {
 			return err
 		}
 		if len(changed) == 0 {
-			return errors.New("nothing was changed, because the archive has these hours already, or none at all; give others with --hours, --holidays or --config")
+			return errors.New("nothing was changed, because the archive has these hours already, or none at all for such a channel; give others with --hours, --holidays or --config")
 		}
 		if a.Uploads() {
 			c.notef("The bucket gets the correction with the next upload of a capture, an import or `moldtape evidence sign`.")

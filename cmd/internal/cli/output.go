@@ -146,7 +146,7 @@ func (e *env) notef(format string, args ...any) { term.Fprintf(e.stderr, format+
 // fewRecordings get a line each. More get a summary.
 const fewRecordings = 4
 
-// remarkf is notef for what hundreds of channels may have in common. Never use it for a loss or a doubt.
+// remarkf is notef for what hundreds of channels may have in common. It counts those that it hides. Holes and doubts need notef.
 func (e *env) remarkf(format string, args ...any) {
 	e.remarks[format]++
 	if e.remarks[format] > fewRecordings {

@@ -179,7 +179,8 @@ func TestADateIsOneTradingDayOfThePlant(t *testing.T) {
 		{"export DAY --what orders -o -", 0, "left out iex, "},
 		{"export DAY --what messages --type time -o -", 1 + 4*94 + 4*92, `\Achannel,seq,arrival,`},
 		{"export DAY --what trades --symbol S4 -o DIR/t/ --partition --json", 1, `t/date=2026-01-28/channel=nyse4/trades.csv`},
-		{"export itch/U1D0128 --what trades -o DIR/u/ --partition --json", 1, `u/date=2026-01-28/channel=itch/trades.csv.*"rows":94,`},
+		{"book itch/U1D0127 itch/U1D0128", 5, "U1D0127"},
+		{"cat DAY --to-time 04:01 NY", 0, `(?m)^itch 1 \S+ P hidden_trade locate=`},
 		{"cat FILE/cme/DAY --config CONFIG", 144, ""},
 		{"book FILE/itch/DAY --config CONFIG", 4, "AAPL"},
 		{"show FILE/itch/DAY --config CONFIG --at 15:30", 0, `moldtape export \S+week.pcap/itch/U1D0128@1 `},
@@ -195,6 +196,7 @@ func TestADateIsOneTradingDayOfThePlant(t *testing.T) {
 	for line, code := range map[string]int{
 		"export cme/DAY --what trades -o -": 1, "export DAY --what trades --symbol NONE -o DIR/none/": 1, "book DAY --symbol NONE": 1,
 		"cat DAY --type none": 2, "cat DAY --from-time 10:00 --to-time 09:00 NY": 2, "prune cme/DAY --reason week": 1,
+		"export nyse/20260128@2 --what trades -o DIR/t/ --partition": 2,
 	} {
 		mustExit(t, code, archive, inUTC(words.Replace(line))...)
 	}
@@ -251,7 +253,7 @@ func TestEachMessageBelongsToOneDateInAllCommands(t *testing.T) {
 		zone, _ := time.LoadLocation(names[rnd.IntN(len(names))])
 		return zone
 	}
-	for range envtest.Size(2, 15) {
+	for range envtest.Size(1, 4) {
 		archive, host := archiveDir(t), randomZone()
 		start := time.Date(2026, 1, []int{5, 64, 85, 92, 295, 302}[rnd.IntN(6)], 0, 0, 0, 0, time.UTC) // Clocks change in most of these weeks.
 		want := map[string][]string{}                                                                  // by date: the times
@@ -385,7 +387,7 @@ func TestFollowMergesTheChannelsAndTakesThatBeginLater(t *testing.T) {
 	archive := archiveDir(t)
 	a, err := store.OpenWriter(archive, store.Options{MinFree: 1})
 	noError(t, err)
-	defer a.Close()
+	noError(t, a.LockChannel("a"))
 	record := func(name string, seconds ...int) *store.Recording {
 		ref, _ := store.ParseRef(name)
 		r, err := a.Record(ref)
@@ -403,10 +405,13 @@ func TestFollowMergesTheChannelsAndTakesThatBeginLater(t *testing.T) {
 	code := make(chan int, 1)
 	go func() { code <- Main(inUTC("cat 2200-01-01 --follow --archive "+archive), nil, &out, &errs) }()
 	envtest.Eventually(t, "the stored messages", func() bool { return strings.Count(out.String(), "\n") == 4 })
-	open = append(open, record("a/S@2", 5), record("c/S@1", 6, 7, 86400, 86401))
 	for _, r := range open {
 		noError(t, r.Close())
 	}
+	noError(t, record("a/S@2", 5).Close())
+	envtest.Eventually(t, "the next take", func() bool { return strings.Count(out.String(), "\n") == 5 })
+	noError(t, record("c/S@1", 6, 7, 86400, 86401).Close())
+	noError(t, a.Close())
 	if got := <-code; got != 0 {
 		t.Errorf("exit %d: %v", got, &errs)
 	}

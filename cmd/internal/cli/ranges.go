@@ -73,6 +73,9 @@ func (e *env) checkSpan(s span.Span) error {
 	if err := inspect.NoteMisplaced(s, e.notef); err != nil {
 		return err
 	}
+	if s.HasDay() && info.PrunedMessages > 0 && s.Seqs.First == s.Extent.First {
+		e.notef("%v: the messages before %d are PRUNED, and %s may have had some of them", s, s.Extent.First, s.Day.Date)
+	}
 	switch {
 	case v.Extent().Empty():
 		return fmt.Errorf("%w: %v has no messages", errNothingSelected, s)

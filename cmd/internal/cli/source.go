@@ -106,11 +106,14 @@ func importInto(ctx context.Context, e *env, dir string, files []string, framing
 	if err != nil {
 		return nil, err
 	}
+	printEach(e.stderr, "note: %v", r.Notes)
 	noteFaults(e, r)
 	e.files = readFiles{files, r.FaultList}
 	for _, s := range r.Sessions {
 		names = append(names, fmt.Sprintf("%s/%v@%d", s.Channel, s.Ref.Session, s.Take))
-		e.remarkf("Read %v: %s from number %d.", s.Ref, term.Count(s.Messages, "message"), s.FirstSeq)
+		if len(r.Sessions) <= fewRecordings {
+			e.notef("Read %v: %s from number %d.", s.Ref, term.Count(s.Messages, "message"), s.FirstSeq)
+		}
 	}
 	switch {
 	case len(names) == 0:

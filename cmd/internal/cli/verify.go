@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/span"
@@ -84,7 +85,7 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 	return withSource(ctx, c.env, source{names: names, needed: names}, func(a *store.Archive, names []string) error {
 		request.Names = names
 		for _, f := range c.files.faults {
-			request.Faults = append(request.Faults, store.Fault{File: f.File, Problem: f.Reason})
+			request.Faults = append(request.Faults, store.Fault{File: cmp.Or(f.File, c.files.names[0]), Problem: f.Reason})
 		}
 		return c.verify(ctx, a, request)
 	})
@@ -119,7 +120,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 			return err
 		}
 		update, end := term.Bar(c.stderr, "hash")
-		err = r.addHashes(ctx, spans, update)
+		err = r.addHashes(ctx, c.env, spans, update)
 		end()
 		if err != nil {
 			return err
@@ -139,17 +140,23 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 
 // spansToHash returns what an export of the judged recordings has, by the same names and numbers.
 func (c *verifyCommand) spansToHash(a *store.Archive, selection store.Selection, judged verify.Report) ([]span.Span, error) {
+	named := selection.Refs
 	selection.Refs = nil
 	for _, recording := range judged.Recordings {
-		selection.Refs = append(selection.Refs, recording.Ref())
+		if named == nil || slices.Contains(named, recording.Ref()) { // One of another day may help to enclose the period.
+			selection.Refs = append(selection.Refs, recording.Ref())
+		}
 	}
 	selection.Refs = slices.Compact(selection.Refs)
 	return span.Of(a, selection, span.Limits{FromSeq: c.FromSeq, ToSeq: c.ToSeq}, span.Apart)
 }
 
-func (r *verifyReport) addHashes(ctx context.Context, spans []span.Span, progress func(done, total uint64)) error {
+func (r *verifyReport) addHashes(ctx context.Context, e *env, spans []span.Span, progress func(done, total uint64)) error {
 	var done, total uint64
 	for _, s := range spans {
+		if err := inspect.NoteMisplaced(s, e.notef); err != nil {
+			return err
+		}
 		total += moldcast.CountIn(s.View.Coverage(), s.Seqs)
 	}
 	count := func(messages uint64) {

@@ -203,9 +203,12 @@ func (c *console) spanOf(query url.Values) (s span.Span, code int, err error) {
 		return s, http.StatusNotFound, fmt.Errorf("there is no recording %v; /recordings lists the names", ref)
 	}
 	at, _ := span.ParseTime(query.Get("at"))
+	if len(spans) > 1 && !at.IsSet() {
+		return s, http.StatusBadRequest, span.Ambiguous(name, spans)
+	}
 	s = spans[0]
 	for _, later := range spans[1:] {
-		if f := later.Frame(); !at.IsSet() || !f.First.After(later.Instant(at, f)) {
+		if f := later.Frame(); !f.First.After(later.Instant(at, f)) {
 			s = later
 		}
 	}

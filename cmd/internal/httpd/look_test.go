@@ -195,3 +195,21 @@ func TestLargePcapIsRefusedBeforeItsFirstByte(t *testing.T) {
 		t.Errorf("a small one: %d %v", w.Code, got)
 	}
 }
+
+func TestPagesHaveTheDatesOfTheCommands(t *testing.T) {
+	a := archiveOf(t, 7200, "c/S")
+	if err := a.Flush(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	h := consoleOf(t, ConsoleConfig{Archive: a, Schemas: noSchemas, Zone: time.FixedZone("", -3600)})
+	for url, want := range map[string]string{
+		"/timeline?recording=c/S":                 `{"date":"2020-01-01","begin":"2020-01-01T01:00:00Z","end":"2020-01-02T01:00:00Z"}]`,
+		"/timeline?recording=c/2020-01-01":        `"from":"2020-01-01T01:00:00Z"`,
+		"/moment?recording=c/2020-01-01&at=00:30": `"at":"2020-01-01T01:30:00Z"`,
+		"/moment?recording=c/2019-12-31&at=00:30": "outside the recording",
+	} {
+		if got := request(permitted(t), h, url).Body.String(); !strings.Contains(got, want) {
+			t.Errorf("%s lacks %s: %.300s", url, want, got)
+		}
+	}
+}

@@ -36,14 +36,6 @@ type Printer struct {
 	value       Value
 }
 
-// Adopt copies the settings of another Printer, and keeps the buffers. The zone must not change between two calls.
-func (p *Printer) Adopt(other *Printer) {
-	p.Protocol = other.Protocol
-	p.JSON = other.JSON
-	p.Zone = other.Zone
-	p.Channel = other.Channel
-}
-
 // Append appends the line of a message.
 func (p *Printer) Append(b []byte, m *Message) []byte {
 	b = append(b, p.either("", "{")...)

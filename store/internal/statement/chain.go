@@ -19,7 +19,7 @@ import (
 type Chain struct {
 	Links      []Link // the texts that can be read, in order
 	Recordings map[disk.Ref]*Recording
-	Hours      map[string]string // the newest Hours.Text for each Hours.Day
+	Hours      map[string]string // the newest Hours.Text for each Hours.Key
 	Faults     []verdict.Fault
 
 	// Last is the highest number that was used, even if that statement is lost.
@@ -216,7 +216,7 @@ func (r *reader) read(ctx context.Context, number uint64) error {
 	c.Links = append(c.Links, link)
 	r.addAccounts(s)
 	for _, h := range s.Hours {
-		c.Hours[h.Day] = h.Text
+		c.Hours[h.Key] = h.Text
 	}
 	return r.checkLogPart(ctx, link)
 }

@@ -123,7 +123,7 @@ func (p *parser) log() bool {
 func (p *parser) hours() bool {
 	groups := p.match(hoursPattern)
 	if groups != nil {
-		p.result.Hours = append(p.result.Hours, Hours{Day: groups[1], Text: groups[2]})
+		p.result.Hours = append(p.result.Hours, Hours{Key: groups[1], Text: groups[2]})
 	}
 	return groups != nil
 }

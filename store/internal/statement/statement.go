@@ -53,7 +53,7 @@ type Statement struct {
 
 // Hours is the verdict on the trading hours of one channel and day, or their correction. It replaces an earlier one.
 type Hours struct {
-	Day  string // "hours DATE CHANNEL" or "corrected DATE CHANNEL"
+	Key  string // "hours DATE CHANNEL" or "corrected DATE CHANNEL"
 	Text string // the verdict, the period, and the recordings with their ranges; or the new hours and the reason
 }
 
@@ -159,7 +159,7 @@ func (s *Statement) Encode() []byte {
 		}
 	}
 	for _, h := range s.Hours {
-		fmt.Fprintf(&b, hoursFormat, h.Day, h.Text)
+		fmt.Fprintf(&b, hoursFormat, h.Key, h.Text)
 	}
 	return b.Bytes()
 }

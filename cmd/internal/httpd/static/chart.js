@@ -33,9 +33,10 @@ export function loadTimeline(recording, zoom, info) {
   // The node reads the messages of a short period, so a past one is rarely loaded again.
   const isPast = zoom?.to < Date.parse(info?.last_time) - 60000;
   const maxAge = isPast ? 30000 : info?.state === 'live' ? 1900 : 5000;
-  const {data, error} = load(`timeline?${new URLSearchParams(query)}`, maxAge);
+  const {data, error, url} = load(`timeline?${new URLSearchParams(query)}`, maxAge);
   if (error) return {placeholder: note('bad', sentence(`The timeline cannot be loaded: ${error}`))};
-  if (data?.recording !== recording) return {placeholder: empty('The timeline is loading.')};
+  const loaded = new URLSearchParams(url?.split('?')[1]).get('recording'); // The answer to a date has another name.
+  if (loaded !== recording) return {placeholder: empty('The timeline is loading.')};
   if (!data.first_time) return {placeholder: empty('The recording has no message yet.')};
   const start = millis(data.from), step = data.step_seconds * 1000;
   const end = 1000 * Math.floor(Date.parse(data.last_time) / 1000 + 1);
