@@ -172,7 +172,7 @@ func importDay(t *testing.T, archive string, day, lost int, flags ...string) {
 func TestNewHoursNeverChangeAnEarlierReport(t *testing.T) {
 	t.Parallel()
 	rnd := envtest.Rand(80, 1)
-	for range envtest.Size(1, 4) {
+	for range envtest.Size(8, 2) {
 		archive, reports := archiveDir(t), map[int]string{}
 		for day := 9; day < 21; day += 1 + rnd.IntN(2) {
 			text := fmt.Sprintf("defaults: {hours: %s %s UTC, holidays: [2016-09-%02d]}\nchannels: [{name: c, lines: ['%v']}, {name: d%d, lines: ['%v']}]\n",

@@ -253,7 +253,7 @@ func TestEachMessageBelongsToOneDateInAllCommands(t *testing.T) {
 		zone, _ := time.LoadLocation(names[rnd.IntN(len(names))])
 		return zone
 	}
-	for range envtest.Size(1, 4) {
+	for range envtest.Size(8, 2) {
 		archive, host := archiveDir(t), randomZone()
 		start := time.Date(2026, 1, []int{5, 64, 85, 92, 295, 302}[rnd.IntN(6)], 0, 0, 0, 0, time.UTC) // Clocks change in most of these weeks.
 		want := map[string][]string{}                                                                  // by date: the times
