@@ -30,6 +30,9 @@ func newWriter(a *store.Archive) *writer {
 }
 
 func (w *writer) write(channel string, c hours.Change) {
+	c.Stored = w.Now
+	w.Add(channel, c)
+	c = w.Stored[channel][len(w.Stored[channel])-1] // Now it has its first date.
 	e := store.AuditEntry{Event: history.AuditHours, Channel: channel, FirstDate: c.First, LastDate: c.Last, Name: c.Source, By: w.by}
 	e.Calendar, _ = json.Marshal(c.Calendar) // All fields can be encoded.
 	e.Reason = fmt.Sprintf("%s: %s", channel, c.Describe(c.Last))
@@ -40,8 +43,6 @@ func (w *writer) write(channel string, c hours.Change) {
 	if w.err == nil {
 		w.err = w.archive.Audit(e)
 	}
-	c.Stored = w.Now
-	w.Add(channel, c)
 }
 
 // removed returns the channels that an earlier version of a configuration has listed, and that it no longer lists.

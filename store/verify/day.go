@@ -166,10 +166,10 @@ func (p *planner) isOf(day *Day, ref store.Ref) bool {
 
 // trialOf returns the trial of a day.
 func (p *planner) trialOf(day *Day) *trial {
-	calendar := p.Of(p.bases[day.Channel]).On(day.Date)
-	t := p.trialBy(calendar, day)
-	if calendar.IsHoliday(day.Date) {
-		t.usual = p.trialBy(calendar.Usual(), day)
+	h := p.Of(p.bases[day.Channel])
+	t := p.trialBy(h.On(day.Date), day)
+	if possible := p.trialBy(h.Possible(day.Date), day); possible.period != t.period {
+		t.possible = possible
 	}
 	return t
 }

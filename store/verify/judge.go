@@ -48,8 +48,8 @@ type trial struct {
 
 	day *Day // gets the result; for the period of a request, nobody reads it
 
-	// On a holiday, this has the usual hours. They count if they show a loss, because the venue may have traded.
-	usual *trial
+	// This has other hours in which the venue may have traded, such as the usual ones on a holiday. They count if they show a loss.
+	possible *trial
 }
 
 // A hearing is one call of Judge.
@@ -210,7 +210,7 @@ func (h *hearing) run(ctx context.Context) (Report, error) {
 // narrowed returns the recordings of all trials.
 func (h *hearing) narrowed() (refs []store.Ref) {
 	for _, t := range h.trials {
-		refs = slices.Concat(refs, t.all(), cmp.Or(t.usual, t).all())
+		refs = slices.Concat(refs, t.all(), cmp.Or(t.possible, t).all())
 	}
 	return refs
 }

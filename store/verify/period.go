@@ -74,11 +74,11 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 
 // enclose returns the trial that counts, with an enclosure for each of its recordings.
 func (t *trial) enclose(ctx context.Context, a *store.Archive, verified map[store.Ref]Recording, meter *background.Meter) (*trial, []*enclosure, error) {
-	if t.usual != nil {
-		usual, enclosures, err := t.usual.enclose(ctx, a, verified, meter)
-		showsLoss := func(e *enclosure) bool { return usual.showsLoss(e, verified[e.view.Ref()]) }
+	if t.possible != nil {
+		possible, enclosures, err := t.possible.enclose(ctx, a, verified, meter)
+		showsLoss := func(e *enclosure) bool { return possible.showsLoss(e, verified[e.view.Ref()]) }
 		if err != nil || slices.ContainsFunc(enclosures, showsLoss) {
-			return usual, enclosures, err
+			return possible, enclosures, err
 		}
 	}
 	var enclosures []*enclosure

@@ -266,3 +266,21 @@ func TestALateJoinFailsAHolidayWithTrading(t *testing.T) {
 	mustExit(t, 0, archive, "import", captureFile(t, "day.pcap", minutely("S", 0, 100, 180)...), "--set", testHours, "--set", "holidays="+tuesday)
 	mustExit(t, 1, archive, "verify", "--strict", tuesday)
 }
+
+// Version 1.1 has stored the hours of an import without their dates.
+func TestAnUpgradeHidesNoLossOfAnImportedDay(t *testing.T) {
+	t.Parallel()
+	for _, closes := range [][]string{{"22:00", "23:00"}, {"23:00", "22:00"}} {
+		archive := archiveDir(t)
+		importDay(t, archive, 13, 1, "--channel", "c")
+		importDay(t, archive, 14, 0, "--channel", "c")
+		a, err := store.Open(archive, store.Options{})
+		noError(t, err)
+		for _, close := range closes {
+			noError(t, a.Audit(store.AuditEntry{Event: "hours", Channel: "c", Calendar: fmt.Appendf(nil, `{"hours":"Mon-Fri 21:30-%s UTC"}`, close)}))
+		}
+		noError(t, a.Close())
+		mustExit(t, 1, archive, "verify", tuesday)
+		mustExit(t, 0, archive, "verify", "--strict", "2016-09-14")
+	}
+}

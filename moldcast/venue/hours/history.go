@@ -30,6 +30,8 @@ type Change struct {
 	Archive    string // tells the archives of a bucket apart
 	Source     string // the configuration that has listed the channel, or ""
 	Correction string // a person's reason, or ""
+
+	isUndated bool // it was added without First, as version 1.1 has stored all
 }
 
 // IsCorrection reports whether a person has named the dates.
@@ -39,7 +41,7 @@ func (c Change) covers(date string) bool { return c.First <= date && (c.Last == 
 
 // outlasts reports whether c still applies to a date that a later change covers too.
 func (c Change) outlasts(later Change, date string) bool {
-	isPastHoliday := c.IsHoliday(date) && date < later.Stored.Format(time.DateOnly)
+	isPastHoliday := c.isHoliday(date) && date < later.Stored.Format(time.DateOnly)
 	isCorrectedDate := c.IsCorrection() && c.Last == date
 	return !later.IsCorrection() && (isPastHoliday || isCorrectedDate)
 }
@@ -54,7 +56,8 @@ type History struct {
 // Add appends a change. Without First, it applies from the day on which it was stored. But a day
 // that has closed keeps the hours that it had then, because its report may have been handed out.
 func (h *History) Add(c Change) {
-	if c.First == "" {
+	c.isUndated = c.First == ""
+	if c.isUndated {
 		before := History{Changes: h.Changes, Given: c.Calendar, Zone: time.UTC} // All readers must find the same date.
 		c.First = before.DayAt(c.Stored).Date
 		old := before.Stored(c.First)
@@ -94,6 +97,19 @@ func (h History) On(date string) Calendar {
 		return stored.Calendar
 	}
 	return h.Given
+}
+
+// Possible returns the hours in which the venue may have traded on a date, although On says otherwise. These are the usual
+// ones on a holiday. For a day that version 1.1 has imported, the right ones are unknown, so they are those that it has applied last.
+func (h History) Possible(date string) Calendar {
+	stored := h.Stored(date)
+	isUnknown := stored.isUndated && date < stored.First
+	for _, c := range slices.Backward(h.Changes) {
+		if isUnknown && c.isUndated && c.IsSet() {
+			return c.Usual()
+		}
+	}
+	return h.On(date).Usual()
 }
 
 // Day returns the time of a date. It begins where the date before ends, so new hours never change an earlier day.

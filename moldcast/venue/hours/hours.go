@@ -155,8 +155,8 @@ func (c Calendar) holidayOn(date string) int {
 	return slices.IndexFunc(c.Holidays, func(h Holiday) bool { return h.date == date })
 }
 
-// IsHoliday reports whether a date is listed, also with an early close.
-func (c Calendar) IsHoliday(date string) bool { return c.holidayOn(date) >= 0 }
+// isHoliday reports whether a date is listed, also with an early close.
+func (c Calendar) isHoliday(date string) bool { return c.holidayOn(date) >= 0 }
 
 // Describe returns all of c that concerns a date.
 func (c Calendar) Describe(date string) string {
