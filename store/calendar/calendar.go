@@ -1,5 +1,5 @@
 // Package calendar stores the trading hours of channels. A capture stores them for the days
-// to come, an import for the days that it brings, and a person for a named date.
+// to come, an import for the days that it adds, and a person for a named date.
 // So new hours never change the verdict of an earlier day. store.Calendars reads them.
 package calendar
 

@@ -42,7 +42,7 @@ func (im *Import) had(channel string, from, to time.Time) bool {
 	return len(im.sealed.During(channel, times)) > 0 || slices.ContainsFunc(im.unsealed, reaches)
 }
 
-// Store stores Options.Hours for the days that only these imported recordings have brought.
+// Store stores Options.Hours for the days that these imported recordings have added to the archive.
 func (im *Import) Store(refs []store.Ref) error {
 	w := newWriter(im.archive)
 	removed := w.removed(w.Given.Channels, im.source)
@@ -55,20 +55,20 @@ func (im *Import) Store(refs []store.Ref) error {
 			imported[channel] = append(imported[channel], days...)
 		}
 	}
-	var brought []hours.Day
+	var added []hours.Day
 	for _, channel := range slices.Sorted(maps.Keys(imported)) {
-		brought = append(brought, im.storeChannel(w, channel, inOrder(imported[channel]))...)
+		added = append(added, im.storeChannel(w, channel, inOrder(imported[channel]))...)
 	}
-	// Days before later ones only fill in the past. They do not show which channels the plant has now.
-	brought = slices.DeleteFunc(inOrder(brought), func(d hours.Day) bool { return im.had("", d.End, store.Forever.Time()) })
+	// A backfill does not show which channels the plant has now.
+	added = slices.DeleteFunc(inOrder(added), func(d hours.Day) bool { return im.had("", d.End, store.Forever.Time()) })
 	for _, channel := range w.Channels("") {
-		i := slices.IndexFunc(brought, func(d hours.Day) bool { return im.isNewest(w, channel, d.Date) })
+		i := slices.IndexFunc(added, func(d hours.Day) bool { return im.isNewest(w, channel, d.Date) })
 		switch given := w.Given.Channels[channel]; {
 		case i < 0:
 		case slices.Contains(removed, channel):
-			w.end(channel, brought[i].Date)
+			w.end(channel, added[i].Date)
 		case given.IsSet(): // The report must miss a listed channel that no file has.
-			im.storeChannel(w, channel, brought[i:i+1])
+			im.storeChannel(w, channel, added[i:i+1])
 		}
 	}
 	return w.err
@@ -86,7 +86,7 @@ func (im *Import) isNewest(w *writer, channel, date string) bool {
 }
 
 // storeChannel returns the days that are new.
-func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (brought []hours.Day) {
+func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (added []hours.Day) {
 	given := w.Given.Of(channel)
 	var kept []string
 	for _, d := range days {
@@ -94,7 +94,7 @@ func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (bro
 		old := h.Stored(d.Date)
 		isNew := !im.had(channel, h.Day(d.Date).Begin, h.Day(d.Date).End)
 		if isNew {
-			brought = append(brought, d)
+			added = append(added, d)
 		}
 		change := hours.Change{Calendar: given, First: d.Date, Source: im.source}
 		switch {
@@ -112,5 +112,5 @@ func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (bro
 	if len(kept) > 0 {
 		im.archive.Options().Log.Warn("days that the archive had keep their hours; `moldtape hours` corrects them", "channel", channel, "dates", kept)
 	}
-	return brought
+	return added
 }

@@ -74,7 +74,7 @@ func (e *env) checkSpan(s span.Span) error {
 		return err
 	}
 	if s.HasDay() && info.PrunedMessages > 0 && s.Seqs.First == s.Extent.First {
-		e.notef("%v: the messages before %d are PRUNED, and %s may have had some of them", s, s.Extent.First, s.Day.Date)
+		e.remarkf("%v: the messages before %d are PRUNED, and %s may have had some of them", s, s.Extent.First, s.Day.Date)
 	}
 	switch {
 	case v.Extent().Empty():

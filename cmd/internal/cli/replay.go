@@ -245,7 +245,7 @@ func (c *replayCommand) dropEmpty(spans []span.Span, streams []replay.Stream) (k
 			return nil, err
 		}
 		if s.Seqs.First < s.Whole.First {
-			c.notef("moldtape: %v begins at %d, so the replay begins there", s, s.Whole.First)
+			c.remarkf("moldtape: %v begins at %d, so the replay begins there", s, s.Whole.First)
 		}
 	}
 	return kept, o.report(c.env)
