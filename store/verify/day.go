@@ -170,6 +170,7 @@ func (p *planner) trialOf(day *Day) *trial {
 	t := p.trialBy(h.On(day.Date), day)
 	if possible := p.trialBy(h.Possible(day.Date), day); possible.period != t.period {
 		t.possible = possible
+		possible.needsProof = day.Absence != Closed && h.Possible(day.Date).Week.String() != day.Hours
 	}
 	return t
 }

@@ -49,7 +49,8 @@ type trial struct {
 	day *Day // gets the result; for the period of a request, nobody reads it
 
 	// This has other hours in which the venue may have traded, such as the usual ones on a holiday. They count if they show a loss.
-	possible *trial
+	possible   *trial
+	needsProof bool // As such a trial, it also counts if packets do not enclose it.
 }
 
 // A hearing is one call of Judge.

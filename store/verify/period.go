@@ -60,7 +60,6 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 		if err != nil {
 			return err
 		}
-		linkChanges(enclosures)
 		if slices.ContainsFunc(enclosures, t.isRecorded) {
 			t.day.Absence, t.day.Verdict = "", ""
 		}
@@ -89,6 +88,7 @@ func (t *trial) enclose(ctx context.Context, a *store.Archive, verified map[stor
 		}
 		enclosures = append(enclosures, e)
 	}
+	linkChanges(enclosures)
 	return t, enclosures, nil
 }
 
@@ -96,7 +96,8 @@ func (t *trial) enclose(ctx context.Context, a *store.Archive, verified map[stor
 func (t *trial) showsLoss(e *enclosure, part Recording) bool {
 	part.narrow(e)
 	joinsLate := part.Messages > 0 && part.NeverRecorded > 0 && !e.HasStart
-	return t.isPresent(e) && (joinsLate || !part.Verdict.Sound())
+	lacksProof := t.needsProof && part.Verdict != store.Complete
+	return t.isPresent(e) && (joinsLate || lacksProof || !part.Verdict.Sound())
 }
 
 // isPresent reports whether a recording has a part in the period.

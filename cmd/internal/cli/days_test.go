@@ -274,6 +274,7 @@ func TestAnUpgradeHidesNoLossOfAnImportedDay(t *testing.T) {
 		archive := archiveDir(t)
 		importDay(t, archive, 13, 1, "--channel", "c")
 		importDay(t, archive, 14, 0, "--channel", "c")
+		mustExit(t, 0, archive, "import", captureFile(t, "short.pcap", minutely("SHORT", 48*60*minute, 1, 100)...), "--channel", "c")
 		a, err := store.Open(archive, store.Options{})
 		noError(t, err)
 		for _, close := range closes {
@@ -281,6 +282,7 @@ func TestAnUpgradeHidesNoLossOfAnImportedDay(t *testing.T) {
 		}
 		noError(t, a.Close())
 		mustExit(t, 1, archive, "verify", tuesday)
+		mustExit(t, 1, archive, "verify", "--strict", "2016-09-15")
 		mustExit(t, 0, archive, "verify", "--strict", "2016-09-14")
 	}
 }
