@@ -1,6 +1,7 @@
 package moldcast
 
 import (
+	"math"
 	"strconv"
 	"time"
 )
@@ -37,6 +38,11 @@ func (r Range) Overlaps(o Range) bool { return !r.Intersect(o).Empty() }
 
 // Includes reports whether o lies within r.
 func (r Range) Includes(o Range) bool { return r.First <= o.First && o.Next <= r.Next }
+
+// Widen adds one number to each end of r.
+func (r Range) Widen() Range {
+	return Range{First: max(r.First, 2) - 1, Next: min(r.Next, math.MaxUint64-1) + 1}
+}
 
 // Only returns the range of the one message q.
 func Only(q Seq) Range { return Range{First: q, Next: q + 1} }

@@ -306,7 +306,7 @@ func (s *selector) ofChannel(channel, word string) ([]dated, error) {
 		all, err = s.aroundYesterday(channel)
 	default:
 		begin, end := s.boundsOf(word)
-		all, err = around(s.archive, channel, begin, end)
+		all, err = Around(s.archive, channel, begin, end)
 	}
 	return s.dated(all, channel, word), err
 }
@@ -315,13 +315,13 @@ func (s *selector) ofChannel(channel, word string) ([]dated, error) {
 func (s *selector) aroundYesterday(channel string) ([]Info, error) {
 	yesterday := s.yesterday()
 	begin, end := s.boundsOf(yesterday)
-	newest, err := around(s.archive, channel, begin, end)
+	newest, err := Around(s.archive, channel, begin, end)
 	if err != nil {
 		return nil, err
 	}
 	date := s.lastTradingDay(channel, mainOf(s.dated(newest, channel, "yesterday"), channel))
 	begin, _ = s.boundsOf(cmp.Or(date, yesterday))
-	return around(s.archive, channel, begin, end)
+	return Around(s.archive, channel, begin, end)
 }
 
 func (s *selector) yesterday() string { return hours.AddDays(s.calendars.Today(), -1) }
@@ -483,6 +483,7 @@ type Absence struct {
 	Losses    []Ref    // are the last of their channel before the day, and end with a hole
 	Strangers []string // the recordings of strangers on the day
 	Deleted   []string // the recordings of the day that a user has deleted
+	Mixed     []string // see moldcast.Provenance
 }
 
 // Absence describes a day of the scope WholeDay or a wider one.
@@ -495,6 +496,8 @@ func (day Day) Absence() Absence {
 		switch {
 		case d.Deleted && d.reaches(day.Date, day.Date):
 			absent.Deleted = append(absent.Deleted, d.Ref().String())
+		case d.Mixed && d.reaches(day.Date, day.Date):
+			absent.Mixed = append(absent.Mixed, d.Ref().String())
 		case d.Stranger && d.reaches(day.Date, day.Date):
 			absent.Strangers = append(absent.Strangers, d.Ref().String())
 		case isAside(d.Info, "") || d.first > day.Date:

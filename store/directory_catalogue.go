@@ -88,9 +88,9 @@ func (a *Archive) newest(channel string, upTo moldcast.Stamp) ([]Info, error) {
 	return infos, err
 }
 
-// around is like During, but adds the recordings whose losses may reach that time.
+// Around is like During, but adds the recordings whose losses may reach that time.
 // The index has no times of losses.
-func around(a *Archive, channel string, from, to moldcast.Stamp) ([]Info, error) {
+func Around(a *Archive, channel string, from, to moldcast.Stamp) ([]Info, error) {
 	const day = moldcast.Stamp(24 * time.Hour)
 	// Recordings with only heartbeats count only if the channel has no others.
 	if _, err := a.newest(channel, Forever); err != nil {

@@ -26,6 +26,7 @@
 //	   │      cache       keeps results that can be computed again.
 //	   ▼
 //	   │      span        turns names and times into ranges of messages.
+//	   │      listing     says what an archive holds, for the repairs of another one.
 //	   │      calendar    stores the trading hours of each date.
 //	   ▼
 //	archive   store       writes and reads recordings, and is the Backend of a directory.

@@ -22,6 +22,18 @@ type (
 	// CaptureInfo holds the counters of one capture process for a recording.
 	CaptureInfo = ledger.CaptureInfo
 
+	// A Witness is what another site has seen of a take, besides its messages.
+	Witness = ledger.Witness
+
+	// A Sighting is a packet with a measured time.
+	Sighting = ledger.Sighting
+
+	// Times are the earliest and the latest of some times.
+	Times = ledger.Times
+
+	// A TimeSet is a set of instants.
+	TimeSet = ledger.TimeSet
+
 	// Clock is the state and the maximum error of the host's clock. The zero value is unknown.
 	Clock = ledger.Clock
 

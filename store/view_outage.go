@@ -18,21 +18,30 @@ type Outage struct {
 	Node string    `json:"node"` // of the next process
 }
 
+// IsBrief reports whether the outage is too short to hide a session.
+func (o Outage) IsBrief() bool { return o.To.Sub(o.From) < time.Second }
+
 // Describe returns a sentence with the times in a zone.
 func (o Outage) Describe(zone *time.Location) string {
 	const layout = time.DateTime + " MST"
+	if o.IsBrief() {
+		return "the capture was down for less than a second at " + o.From.In(zone).Format(layout)
+	}
 	return fmt.Sprintf("the capture was down from %s to %s", o.From.In(zone).Format(layout), o.To.In(zone).Format(layout))
 }
 
 // Outages are in the order of time.
 type Outages []Outage
 
-// OutagesOf returns the outages that some recordings of one channel show. It does no I/O.
-func OutagesOf(views ...*View) (outages Outages) {
-	var files []File
-	for _, v := range views {
-		files = slices.AppendSeq(files, v.Files())
-	}
+// OutagesOf returns the outages between the captures that some recordings of one channel show. It does no I/O.
+func OutagesOf(views ...*View) Outages {
+	all := DowntimeOf(views...)
+	return all[1:max(1, len(all)-1)]
+}
+
+// DowntimeOf is OutagesOf with the time from 1970 to the first capture, and that from the last sign of a capture to Forever.
+func DowntimeOf(views ...*View) (outages Outages) {
+	files := filesOf(views)
 	slices.SortStableFunc(files, func(a, b File) int { return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(a.Number, b.Number)) })
 	var alive moldcast.Stamp
 	var previous *View
@@ -43,21 +52,64 @@ func OutagesOf(views ...*View) (outages Outages) {
 		}
 		for _, c := range f.Captures {
 			started := c.Started
-			if f.View == previous {
+			if previous == nil || f.View == previous {
 				started = cmp.Or(started, c.Began) // Version 1.0 has not stored the start of its process.
 			}
 			started = started.Add(time.Duration(skew))
-			if previous != nil && started.After(alive.Time()) {
+			if started.After(alive.Time()) {
 				outages = append(outages, Outage{alive.Time(), started, c.Node})
 			}
 			alive = max(alive, moldcast.StampOf(c.Until)+skew)
 			previous = f.View
 		}
-		if f.IsCaptured() { // A killed process has stored packets after its last counters.
-			alive = max(alive, f.Bounds.To, f.Controls.To)
+		// A killed process has stored packets after its last counters. Fetched ones may be from the outage itself.
+		isOfLines := len(f.Captures) > 0 || f.IsCaptured() && len(f.Fills) == 0
+		if isOfLines {
+			alive = max(alive, f.Bounds.To, f.Controls.To, f.Controls.Last)
 		}
 	}
-	return outages
+	return append(outages, Outage{From: alive.Time(), To: Forever.Time()})
+}
+
+// Watched returns when a capture of a channel was running: ours, that of a source of repairs, or the one that
+// has written an imported file. It does no I/O.
+func Watched(views ...*View) *TimeSet {
+	var down, watched TimeSet
+	for _, o := range DowntimeOf(views...) {
+		down.Add(Times{From: moldcast.StampOf(o.From), To: moldcast.StampOf(o.To)})
+	}
+	watched.Add(down.Missing(Times{To: Forever})...)
+	imported := map[[2]string]Times{} // A vendor may use one file name on each day.
+	for _, f := range filesOf(views) {
+		for _, w := range f.Witnesses {
+			watched.Add(w.Watched...)
+		}
+		for _, fill := range f.Imports {
+			key := [2]string{fill.Source, fill.Time.Format(time.DateOnly)}
+			times := imported[key]
+			times.Add(f.Bounds.From, f.Bounds.To, f.Controls.Announced.Since, f.Controls.Last)
+			imported[key] = times
+			watched.Add(times)
+		}
+	}
+	return &watched
+}
+
+func filesOf(views []*View) (files []File) {
+	for _, v := range views {
+		files = slices.AppendSeq(files, v.Files())
+	}
+	return files
+}
+
+// Witnessed returns the packets of a recording that other sites have seen.
+func Witnessed(v *View) (packets []Sighting) {
+	for f := range v.Files() {
+		for _, w := range f.Witnesses {
+			packets = append(packets, w.Packets...)
+		}
+	}
+	return packets
 }
 
 // IsCaptured reports whether a capture has written the file.

@@ -71,6 +71,7 @@ func (w *writer) start(root *disk.Anchor) {
 	w.checkSpace()
 	go newWriteLoop(w).run()
 	w.watching.Go(w.logJournals)
+	w.watching.Go(func() { w.repeat(lookEvery, w.giveWay) })
 	w.watching.Go(func() {
 		defer root.Close()
 		w.watch(root)

@@ -40,6 +40,7 @@ type Recording struct {
 	// The mutex of the View guards the rest.
 	lock            *disk.Lock // of the directory; nil after it was released
 	closed          bool
+	onWanted        func() // see GiveWay
 	unwritten       unwritten
 	takenControls   []byte            // the writer's until its next take; then the two buffers change places
 	refused         ledger.TimedRange // by Append, and not recorded yet
@@ -135,7 +136,9 @@ func (r *Recording) Close() error {
 	if wasClosed {
 		return nil
 	}
-	r.writer.noteEnd()
+	if r.notifier() == nil { // A repair within a capture must not seal the journal of all channels.
+		r.writer.noteEnd()
+	}
 	if err := r.view.archive.Flush(context.Background()); err != nil {
 		// The writer releases the recording when it has written the rest.
 		r.writer.abandon(r)
@@ -323,6 +326,19 @@ func (r *Recording) Start(first moldcast.Seq) {
 	})
 }
 
+// JoinAt records that the messages below first precede a late join, so they are no hole. Stored messages stay.
+func (r *Recording) JoinAt(first moldcast.Seq) {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.Start, first) })
+}
+
+// AddWitness records what another site has seen of the take.
+func (r *Recording) AddWitness(w Witness) {
+	r.update(func(*ledger.Ledger) bool {
+		r.addNote(ledger.Notes{Witnesses: []Witness{w}}, noteCost*len(w.Packets))
+		return false
+	})
+}
+
 // AddHole records that a range is lost, and why. Its messages can still be
 // appended later. A time of 0 means now.
 func (r *Recording) AddHole(h moldcast.Hole) {
@@ -441,6 +457,11 @@ func (r *Recording) AddSender(addr netip.Addr) {
 // MarkDeleted records that a user deletes the recording. That counts when all its segments are pruned.
 func (r *Recording) MarkDeleted() {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Deleted, true) })
+}
+
+// MarkMixed records that the recording mixes takes, and that other recordings hold all its messages.
+func (r *Recording) MarkMixed() {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Mixed, true) })
 }
 
 // SetProvenance writes what version 1.0 wrote, so that tests can build its recordings.

@@ -11,12 +11,12 @@ import (
 // This file has the rule for a period in which a channel changes to another recording.
 
 // linkChanges lets the recordings of one channel enclose their period together.
-func linkChanges(enclosures []*enclosure) {
+func linkChanges(enclosures []*enclosure, watched *store.TimeSet) {
 	ordered := slices.DeleteFunc(slices.Clone(enclosures), func(e *enclosure) bool { return e.packets.From == 0 })
 	slices.SortStableFunc(ordered, func(a, b *enclosure) int { return cmp.Compare(a.packets.From, b.packets.From) })
 	for i := 1; i < len(ordered); i++ {
 		old, next := ordered[i-1], ordered[i]
-		if !next.continues(old) {
+		if !next.continues(old, watched) {
 			old.IsUnconfirmed = !old.HasEnd && next.hasPacket()
 			continue
 		}
@@ -27,13 +27,13 @@ func linkChanges(enclosures []*enclosure) {
 
 // continues reports whether no message can lie between old and e. A heartbeat or an end must
 // have confirmed the last number, and a line must have delivered the beginning of e right after that.
-func (e *enclosure) continues(old *enclosure) bool {
+func (e *enclosure) continues(old *enclosure, watched *store.TimeSet) bool {
 	// If a repair has fetched the beginning, the same loss may hide the end of old.
 	beginsAtStart := e.lowest == 1
 	// This is the confirmation nearest to the change. A stale sender may repeat its heartbeat for hours.
 	confirmed := min(max(e.packets.From, old.confirmed.From), old.confirmed.To)
 	isConfirmed := time.Duration(e.packets.From-confirmed).Abs() <= old.confirmationLasts()
-	wasDown := len(store.OutagesOf(old.view, e.view).Between(confirmed, e.packets.From)) > 0
+	wasDown := len(watched.Missing(store.Times{From: confirmed, To: e.packets.From})) > 0
 	return beginsAtStart && isConfirmed && !wasDown
 }
 

@@ -33,6 +33,7 @@ type Day struct {
 	Missing        uint64        `json:"missing"`
 	MissingOutside uint64        `json:"missing_outside,omitempty"` // on that date, but outside the period
 	Outages        store.Outages `json:"outages,omitempty"`
+	Blind          store.Outages `json:"blind,omitempty"` // see Recording.Blind
 
 	Names      []string    `json:"recordings,omitempty"`
 	Recordings []Recording `json:"-"` // Report.Recordings has them too
@@ -204,6 +205,7 @@ func (d *Day) add(r Recording) {
 	d.Recordings = append(d.Recordings, r)
 	d.Names = append(d.Names, r.Ref().String())
 	d.Verdict = verdict.Worst(cmp.Or(d.Verdict, store.Complete), r.Verdict)
+	d.Blind = r.Blind
 	d.Messages += r.Messages
 	d.Missing += r.Missing - r.Awaited
 	var period Period
@@ -214,7 +216,8 @@ func (d *Day) add(r Recording) {
 }
 
 // sum adds what lies outside of the judged messages. The selected recordings may be of any channel.
-func (d *Day) sum(a *store.Archive, selected store.Selection) {
+func (d *Day) sum(h *hearing) {
+	a, selected := h.archive, h.selection
 	refs := slices.DeleteFunc(slices.Clone(selected.Refs), func(ref store.Ref) bool { return ref.Channel != d.Channel })
 	for _, r := range d.Recordings {
 		refs = append(refs, r.Ref())
@@ -230,5 +233,15 @@ func (d *Day) sum(a *store.Archive, selected store.Selection) {
 		d.MissingOutside += part.Missing - part.Awaited
 	}
 	d.MissingOutside -= min(d.Missing, d.MissingOutside)
+	if !d.To.IsZero() { // An outage may end on a later day.
+		views = h.channels[d.Channel]
+	}
 	d.Outages = store.OutagesOf(views...).Between(max(stampOf(d.From), 0), max(stampOf(d.To), 0))
+	d.Outages = slices.DeleteFunc(d.Outages, store.Outage.IsBrief)
+	for _, o := range d.Blind { // These may lie before the first capture, or after the last.
+		if len(d.Outages.Between(stampOf(o.From), stampOf(o.To))) == 0 {
+			d.Outages = append(d.Outages, o)
+		}
+	}
+	slices.SortFunc(d.Outages, func(a, b store.Outage) int { return a.From.Compare(b.From) })
 }

@@ -46,6 +46,8 @@ type trial struct {
 	neighbours []store.Ref // are reported only if they have a packet in the period, or help to enclose it
 	suspects   []store.Ref // are also reported for a loss or a doubt there
 
+	blind store.Outages // see blindTimes
+
 	day *Day // gets the result; for the period of a request, nobody reads it
 
 	// This has other hours in which the venue may have traded, such as the usual ones on a holiday. They count if they show a loss.
@@ -61,6 +63,7 @@ type hearing struct {
 	whole     []store.Ref // are judged without a period
 	trials    []*trial
 	days      []*Day
+	channels  map[string][]*store.View // all loaded recordings
 }
 
 // Judge selects the recordings that a verdict covers, and verifies them as Run does.
@@ -204,6 +207,10 @@ func (h *hearing) run(ctx context.Context) (Report, error) {
 		r.countVanished()
 		r.countUnassigned()
 	}
+	h.channels = map[string][]*store.View{}
+	for _, v := range h.archive.Views() {
+		h.channels[v.Ref().Channel] = append(h.channels[v.Ref().Channel], v)
+	}
 	err := r.narrow(ctx, h)
 	return r, err
 }
@@ -235,7 +242,7 @@ func (h *hearing) sumDays(all []Recording) []*Day {
 				day.add(r)
 			}
 		}
-		day.sum(h.archive, h.selection)
+		day.sum(h)
 	}
 	return h.days
 }
@@ -244,6 +251,7 @@ func (r *Report) addAbsence(absent store.Absence) {
 	r.Absences = append(r.Absences, absent)
 	r.Strangers = append(r.Strangers, absent.Strangers...)
 	r.Deleted = append(r.Deleted, absent.Deleted...)
+	r.Mixed = append(r.Mixed, absent.Mixed...)
 	r.Uncovered = append(r.Uncovered, absent.Channels...)
 	for _, ref := range absent.Losses {
 		r.Uncovered = append(r.Uncovered, ref.String())

@@ -56,7 +56,7 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 		return slices.Contains(narrowed, x.Ref()) && !slices.Contains(h.whole, x.Ref())
 	})
 	for _, t := range h.trials {
-		t, enclosures, err := t.enclose(ctx, h.archive, verified, meter)
+		t, enclosures, err := t.enclose(ctx, h, verified, meter)
 		if err != nil {
 			return err
 		}
@@ -72,23 +72,28 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 }
 
 // enclose returns the trial that counts, with an enclosure for each of its recordings.
-func (t *trial) enclose(ctx context.Context, a *store.Archive, verified map[store.Ref]Recording, meter *background.Meter) (*trial, []*enclosure, error) {
+func (t *trial) enclose(ctx context.Context, h *hearing, verified map[store.Ref]Recording, meter *background.Meter) (*trial, []*enclosure, error) {
 	if t.possible != nil {
-		possible, enclosures, err := t.possible.enclose(ctx, a, verified, meter)
+		possible, enclosures, err := t.possible.enclose(ctx, h, verified, meter)
 		showsLoss := func(e *enclosure) bool { return possible.showsLoss(e, verified[e.view.Ref()]) }
 		if err != nil || slices.ContainsFunc(enclosures, showsLoss) {
 			return possible, enclosures, err
 		}
 	}
 	var enclosures []*enclosure
+	var channel []*store.View
 	for _, ref := range t.all() {
-		e, err := enclose(ctx, a.Loaded(ref), t.period, meter)
+		channel = h.channels[ref.Channel]
+		e, err := enclose(ctx, h.archive.Loaded(ref), t.period, meter)
 		if err != nil {
 			return nil, nil, err
 		}
 		enclosures = append(enclosures, e)
 	}
-	linkChanges(enclosures)
+	present := slices.DeleteFunc(slices.Clone(enclosures), func(e *enclosure) bool { return !t.isPresent(e) })
+	watched := watchedBy(channel, present)
+	linkChanges(enclosures, watched)
+	t.blind = t.blindTimes(watched, enclosures, h.Now)
 	return t, enclosures, nil
 }
 
@@ -116,8 +121,10 @@ func (r *Report) addPart(t *trial, e *enclosure, part Recording) {
 	outside := slices.DeleteFunc(slices.Clone(part.Faults), func(f store.Fault) bool { return f.Touches(e.checked()) })
 	r.Notes = verdict.Union(r.Notes, outside)
 	part.narrow(e)
-	part.Outages = e.view.Explain(part.HoleList, part.Doubts)
 	hasLoss := !part.Verdict.Sound() && slices.Contains(t.suspects, part.Ref())
+	part.Blind = t.blind
+	part.judge()
+	part.Outages = e.view.Explain(part.HoleList, part.Doubts)
 	if t.isPresent(e) || hasLoss || e.isLinked {
 		r.Recordings = append(r.Recordings, part)
 		t.day.add(part)
@@ -137,11 +144,15 @@ type enclosure struct {
 
 	start, end border
 
-	packets   ledger.Times // of all that have arrived on a line
-	lowest    moldcast.Seq // that one of these has begun with or announced
+	packets   ledger.Times // of all that have a measured time
+	alive     ledger.Times // of those before the end of the session
+	lowest    moldcast.Seq // that a packet of a line has begun with or announced
 	confirmed ledger.Times // of the heartbeats and ends that follow all messages
 	repaired  ledger.Times // of the repaired messages
 	isLinked  bool         // see linkChanges
+
+	next, afterEnd moldcast.Seq // one past all messages; see afterLastMessage
+	venue          *venueTimes
 }
 
 // longestSilence exceeds the heartbeat interval of each feed.
@@ -195,6 +206,10 @@ func enclose(ctx context.Context, v *store.View, p Period, meter *background.Met
 	if err := e.readMessages(ctx, meter); err != nil {
 		return nil, err
 	}
+	e.alive = e.packets
+	e.next = v.Extent().Next
+	e.afterEnd = afterLastMessage(v)
+	e.addEvidence()
 	if err := e.readControls(ctx); err != nil {
 		return nil, err
 	}
@@ -204,8 +219,14 @@ func enclose(ctx context.Context, v *store.View, p Period, meter *background.Met
 	e.HasEnd = e.HasEnd && (e.end.isCertain() || hasEnded && e.seqs.Next == end)
 	// A repaired message also encloses the period if another node has measured its time.
 	// That is so if it lies before or after all of our own packets, because an estimate lies between them.
-	e.HasStart = e.HasStart || e.repaired.From != 0 && e.repaired.From < min(e.from, e.packets.From)
-	e.HasEnd = e.HasEnd || e.repaired.To > max(e.to, e.packets.To)
+	if at := e.repaired.From; at != 0 && at < e.packets.From {
+		e.HasStart = e.HasStart || at < e.from
+		e.alive.Add(at)
+	}
+	if at := e.repaired.To; at > e.packets.To {
+		e.HasEnd = e.HasEnd || at > e.to
+		e.alive.Add(at)
+	}
 	if p.From.IsZero() {
 		e.IsOutside = e.end.inside == 0
 		e.HasStart = v.Info().NeverRecorded == 0 && !e.IsOutside
@@ -229,6 +250,10 @@ func (e *enclosure) readMessages(ctx context.Context, meter *background.Meter) e
 		if err != nil {
 			return err
 		}
+		if e.venue == nil {
+			e.venue = newVenueTimes(e, block)
+		}
+		e.venue.add(block)
 		for i := range block {
 			if p := &block[i]; p.Flags&moldcast.Repaired == 0 { // The time of an answer is only an estimate.
 				e.addPacket(p.Range(), p.Time)
@@ -266,9 +291,29 @@ func (e *enclosure) addPacket(r moldcast.Range, at moldcast.Stamp) {
 	}
 }
 
+// addEvidence adds the packets that other sites have seen, and the venue's times of fetched messages.
+func (e *enclosure) addEvidence() {
+	witnessed := store.Witnessed(e.view)
+	for _, s := range witnessed {
+		e.lowest = min(e.lowest, s.First)
+	}
+	// A packet with a wrong time must not be confirmed by its own copy; see border.isCertain.
+	isCopy := func(s store.Sighting) bool {
+		return slices.Contains([]moldcast.Stamp{e.packets.From, e.packets.To}, s.Time)
+	}
+	evidence := append(slices.DeleteFunc(witnessed, isCopy), e.venue.packets()...)
+	for _, s := range evidence {
+		if e.from < s.Time && s.Time < e.to {
+			e.inside = moldcast.Range{First: min(e.inside.First, s.First), Next: max(e.inside.Next, s.Next)}
+		}
+	}
+	for _, s := range evidence {
+		e.addSighting(s)
+	}
+}
+
 // readControls lets heartbeats enclose the period more closely than the messages do.
 func (e *enclosure) readControls(ctx context.Context) error {
-	next := e.view.Extent().Next
 	for c := e.view.Controls(0); ctx.Err() == nil; {
 		m, err := c.Next()
 		if err == io.EOF {
@@ -277,24 +322,31 @@ func (e *enclosure) readControls(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if m.Unnumbered || m.Kind == moldcast.Unsequenced {
-			continue
-		}
-		e.addTime(m.Stamp)
-		e.lowest = min(e.lowest, m.Next)
-		if m.Next == next {
-			e.confirmed.Add(m.Stamp)
-		}
-		if m.Stamp <= e.from && m.Next <= e.inside.First {
-			e.HasStart = true
-			e.seqs.First = max(e.seqs.First, m.Next)
-		}
-		if m.Stamp >= e.to && m.Next >= e.inside.Next {
-			e.HasEnd = true
-			e.seqs.Next = min(e.seqs.Next, m.Next)
+		if s, ok := ledger.SightingOf(m); ok && m.Line != moldcast.AnswerLine { // The time of a fetched end may be an estimate.
+			e.lowest = min(e.lowest, m.Next)
+			e.addSighting(s)
 		}
 	}
 	return ctx.Err()
+}
+
+// addSighting follows the calls of addPacket.
+func (e *enclosure) addSighting(s store.Sighting) {
+	e.addTime(s.Time)
+	if !s.IsEnd && s.First != e.afterEnd {
+		e.alive.Add(s.Time)
+	}
+	if s.First == e.next {
+		e.confirmed.Add(s.Time)
+	}
+	if s.Time <= e.from && s.Next <= e.inside.First {
+		e.HasStart = true
+		e.seqs.First = max(e.seqs.First, s.Next)
+	}
+	if s.Time >= e.to && s.First >= e.inside.Next {
+		e.HasEnd = true
+		e.seqs.Next = min(e.seqs.Next, s.First)
+	}
 }
 
 // narrow removes from r what lies outside of a period, and judges the rest.
@@ -307,7 +359,12 @@ func (r *Recording) narrow(e *enclosure) {
 	}
 	r.Doubts = slices.DeleteFunc(slices.Clone(r.Doubts), func(d moldcast.Doubt) bool { return !e.isDoubtedBy(d) })
 	r.countWithin(e.view, e.seqs)
-	r.Judge(verdict.Evidence{HasStart: e.HasStart, HasEnd: e.HasEnd, Pending: e.IsRunning})
+	r.judge()
+}
+
+func (r *Recording) judge() {
+	p := r.Period
+	r.Judge(verdict.Evidence{HasStart: p.HasStart, HasEnd: p.HasEnd, Pending: p.IsRunning, Blind: len(r.Blind) > 0})
 }
 
 func (e *enclosure) isDoubtedBy(d moldcast.Doubt) bool {

@@ -36,6 +36,7 @@ type Report struct {
 
 	Strangers  []string    `json:"strangers,omitempty"`  // the recordings that the verdict leaves out
 	Deleted    []string    `json:"deleted,omitempty"`    // likewise
+	Mixed      []string    `json:"mixed,omitempty"`      // likewise
 	Uncovered  []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
 	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
 
@@ -56,6 +57,9 @@ type Recording struct {
 	Period *Period `json:"period,omitempty"` // see Request.Period and Request.Hours
 
 	Outages store.Outages `json:"outages,omitempty"` // across which a hole or a possible restart lies
+
+	// Blind has the parts of the period in which no capture of the channel was running, and that no packets bridge.
+	Blind store.Outages `json:"blind,omitempty"`
 }
 
 // Run reads the given recordings completely, or all if refs is empty. It compares each file
@@ -150,6 +154,10 @@ func (r *Report) leaveOutStrangers() {
 	r.Recordings = slices.DeleteFunc(r.Recordings, func(x Recording) bool {
 		if x.Deleted {
 			r.Deleted = append(r.Deleted, x.Ref().String())
+			return true
+		}
+		if x.Mixed {
+			r.Mixed = append(r.Mixed, x.Ref().String())
 			return true
 		}
 		hasDamage := slices.ContainsFunc(x.HoleList, func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged })

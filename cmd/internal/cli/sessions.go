@@ -97,6 +97,9 @@ func printSessions(w io.Writer, zone term.Zone, list []store.Summary) {
 		if r.Hold != nil {
 			state += ",hold"
 		}
+		if r.Mixed {
+			state += ",mixed"
+		}
 		if r.Stranger {
 			state += ",stranger"
 		}

@@ -26,10 +26,11 @@ const (
 	labelAccepted      = "accepted"
 	labelDiscontinuity = "possible restart"
 	labelStranger      = "from an unknown sender"
+	labelBlind         = "an outage may hide messages"
 	labelLoss          = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelDiscontinuity, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelChange, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger}
+var labels = []string{labelLoss, labelBlind, labelDiscontinuity, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelChange, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger}
 
 // verdictLine is the last line of capture, import and sessions.
 func verdictLine(list []store.Summary) string {
@@ -124,6 +125,9 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 	}
 	if period.From.IsZero() && r.NeverRecorded > 0 {
 		add(labelLate, fmt.Sprintf("1..%d", r.NeverRecorded))
+	}
+	if len(r.Blind) > 0 {
+		add(labelBlind, "")
 	}
 	if period.IsOutside {
 		add(labelOutside, "")

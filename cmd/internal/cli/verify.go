@@ -214,7 +214,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	}
 	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 && r.isOfArchive {
 		name := r.Recordings[i].Ref().String()
-		if len(r.Days) > 1 {
+		if len(r.Days) > 0 {
 			name = r.Days[0].Date
 		}
 		term.Fprintf(w, "next: moldtape repair %v --from SOURCE, with a request server or the archive of another node\n", name)
@@ -227,6 +227,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 		faults += " to fix with `moldtape repair`"
 	}
 	strangers := fullClause("not judged, because their sender is unknown", r.Strangers)
+	strangers += fullClause("not judged, because they mix takes that other recordings hold", r.Mixed)
 	strangers += fullClause("not judged, because a user has deleted them", r.Deleted)
 	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, describeAbsences(r.Days), faults, strangers)
 }
@@ -239,6 +240,9 @@ func printLosses(w io.Writer, zone term.Zone, r verify.Recording) {
 	}
 	if i := slices.IndexFunc(r.Doubts, moldcast.Doubt.IsOpenDiscontinuity); i >= 0 {
 		term.Fprintf(w, "doubt: %v: %s\n", r.Ref(), r.Doubts[i].ExplainDiscontinuity())
+	}
+	for _, o := range r.Blind {
+		term.Fprintf(w, "doubt: %v: %s, and nothing shows what was sent then\n", r.Ref(), o.Describe(zone.Location))
 	}
 	for _, o := range r.Outages {
 		term.Fprintf(w, "cause: %v: %s\n", r.Ref(), o.Describe(zone.Location))
@@ -263,7 +267,7 @@ func describeStatements(s *verify.Statements, zone *time.Location) string {
 
 func needsSource(r verify.Recording) bool {
 	isOpen := func(d moldcast.Doubt) bool { return d.State == moldcast.Open }
-	return len(r.HoleList) > 0 || slices.ContainsFunc(r.Doubts, isOpen)
+	return len(r.HoleList)+len(r.Blind) > 0 || slices.ContainsFunc(r.Doubts, isOpen)
 }
 
 // describePeriod shows which day and zone the typed times have got.

@@ -76,7 +76,7 @@ func (IEX) Parse(b []byte, p *Packet) error {
 		}
 		message := withLength[iexMessages.header:]
 		p.add(message)
-		p.Last = len(message) == iexEndSize && message[0] == 'S' && message[1] == 'C'
+		p.Last = isIEXEnd(message)
 		rest = after
 	}
 	if len(rest) > 0 {
@@ -112,3 +112,6 @@ func (IEX) Append(dst []byte, p *Packet) []byte {
 	}
 	return dst
 }
+
+// isIEXEnd reports whether a message is the system event "End of Messages".
+func isIEXEnd(message []byte) bool { return len(message) == iexEndSize && string(message[:2]) == "SC" }

@@ -20,3 +20,13 @@ func SendTime(feed string, m moldcast.Messages, h moldcast.Header) moldcast.Stam
 	}
 	return h.Sent
 }
+
+// EndsSession reports whether the last of some messages ends a session of IEX or Cboe. These
+// are the feeds whose servers resend the end. It does not allocate.
+func EndsSession(feed string, m moldcast.Messages) bool {
+	var last []byte
+	for m.Len() > 0 {
+		last = m.Next()
+	}
+	return feed == IEXName && isIEXEnd(last) || feed == CboeName && len(last) > 1 && last[1] == cboeEndOfSession
+}

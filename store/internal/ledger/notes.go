@@ -18,6 +18,8 @@ type Notes struct {
 	Imports  []Fill        `json:"imports,omitempty"` // a later one with the same source and time replaces one
 	Captures []CaptureInfo `json:"captures,omitempty"`
 
+	Witnesses []Witness `json:"witnesses,omitempty"`
+
 	// LostControls counts the unsequenced packets that were refused, or damaged in the journal.
 	LostControls uint64 `json:"lost_marks,omitempty"`
 
@@ -42,6 +44,7 @@ func (n *Notes) Merge(newer Notes) {
 	n.Clock.Include(newer.Clock)
 	n.Timestamps = n.Timestamps.With(newer.Timestamps...)
 	n.Holes = append(n.Holes, newer.Holes...)
+	n.Witnesses = append(n.Witnesses, newer.Witnesses...)
 	for _, f := range newer.Fills {
 		n.addFill(f)
 	}

@@ -112,7 +112,7 @@ func TestControlsAreDividedIntoRecordsWithoutLoss(t *testing.T) {
 		totals.Include(r.ControlTotals())
 	}
 	Equal(t, "same bytes", bytes.Equal(joined, all), true)
-	Equal(t, "totals", totals, "{1000 {5 5} {5 5} {3 6 7}}")
+	Equal(t, "totals", totals, "{1000 {5 5} {5 5} {3 6 7} 7}")
 }
 
 // indexed stores records in a file.

@@ -29,6 +29,9 @@ type ControlTotals struct {
 	// These say to which days a recording belongs although it has no message on them.
 	UnsequencedTimes ledger.Times        `json:"unsequenced_times,omitzero"`
 	Announced        ledger.Announcement `json:"announced,omitzero"`
+
+	// Last is the time of the latest one of a line. A capture was still running then.
+	Last moldcast.Stamp `json:"last,omitempty"`
 }
 
 // Count adds one control packet.
@@ -38,6 +41,9 @@ func (t *ControlTotals) Count(m moldcast.ControlPacket) {
 		t.UnsequencedTimes.Add(m.Stamp)
 	} else if !m.Unnumbered {
 		t.Announced.Include(ledger.Announcement{Since: m.Stamp, Next: m.Next, Time: m.Stamp})
+	}
+	if m.Line != moldcast.AnswerLine {
+		t.Last = max(t.Last, m.Stamp)
 	}
 	if len(m.Datagram) > 0 {
 		t.Times.Add(m.Stamp)
@@ -50,6 +56,7 @@ func (t *ControlTotals) Include(o ControlTotals) {
 	t.UnsequencedTimes.Include(o.UnsequencedTimes)
 	t.Announced.Include(o.Announced)
 	t.Times.Include(o.Times)
+	t.Last = max(t.Last, o.Last)
 }
 
 // ControlTotals counts the control packets of a record of KindControls. Other records have none.

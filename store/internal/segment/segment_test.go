@@ -81,7 +81,7 @@ func TestSegmentReturnsWhatWasWritten(t *testing.T) {
 	s := Must(segment.ReadSeal(d.Opener(name)))
 	Equal(t, "seal", string(Must(json.Marshal(s))), string(Must(json.Marshal(written))))
 	Equal(t, "ranges", s.Ranges, "[{1 51 1000000 46000000} {56 101 56000000 96000000}]")
-	Equal(t, "totals", []any{s.Blocks, s.Messages, s.Raw, s.LastControl, s.Controls, s.LostControls}, "[4 95 950 11 {1 {8 8} {8 8} {7 6 7}} 2]")
+	Equal(t, "totals", []any{s.Blocks, s.Messages, s.Raw, s.LastControl, s.Controls, s.LostControls}, "[4 95 950 11 {1 {8 8} {8 8} {7 6 7} 8} 2]")
 }
 
 func TestDamagedStructureCostsNoMessage(t *testing.T) {

@@ -15,7 +15,7 @@ type Verdict string
 const (
 	Complete   Verdict = "complete"   // Every message from the first to the end is stored and unchanged, and all are of one take.
 	Intact     Verdict = "intact"     // Nothing is known to be missing or wrong, but that is no proof.
-	Unverified Verdict = "unverified" // There is a possible restart.
+	Unverified Verdict = "unverified" // There is a possible restart, or a blind time that may hide one.
 	Incomplete Verdict = "incomplete" // There is a hole, a loss of unknown size, or a damaged, replaced or missing file.
 )
 
@@ -54,6 +54,7 @@ type Evidence struct {
 	Missing uint64 // messages in holes, and lost unsequenced packets
 	Damaged bool   // a file has a fault
 	Doubts  []moldcast.Doubt
+	Blind   bool // no capture was running for a part of the period, and nothing bridges that time
 }
 
 // Of returns the verdict.
@@ -62,7 +63,7 @@ func Of(e Evidence) Verdict {
 	switch {
 	case e.Missing > 0, e.Damaged, slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenLoss):
 		return Incomplete
-	case slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenDiscontinuity):
+	case e.Blind, slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenDiscontinuity):
 		return Unverified
 	case isWhole && len(e.Doubts) == 0:
 		return Complete

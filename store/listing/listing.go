@@ -1,0 +1,208 @@
+// Package listing says what an archive holds, so that another one can fetch the difference.
+// A recovery stream sends the same values as JSON; see package soup.
+package listing
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+const maxRanges = 256 // of Recording.Held
+
+// A Query selects the recordings of numbered feeds that were the newest of their channel, or received packets, within some time.
+type Query struct {
+	Channel string `json:"channel"` // includes its units; "" means all channels
+	store.Times
+
+	// Borders are the instants whose neighbouring packets are wanted, such as an open and a close.
+	Borders []moldcast.Stamp `json:"borders,omitempty"`
+
+	// IsBrief leaves out all packets, so that no message is read.
+	IsBrief bool `json:"brief,omitempty"`
+}
+
+// A Recording is one entry of a list. Its Times are those of its first and its last packet.
+type Recording struct {
+	Channel string           `json:"channel"`
+	Session moldcast.Session `json:"session"`
+	Take    int              `json:"take"`
+	Feed    moldcast.Feed    `json:"feed"`
+	Lines   []string         `json:"lines"` // their groups
+	store.Times
+
+	// Extent has the numbers that a packet has shown, so it lacks what only start: beginning expects.
+	Extent moldcast.Range   `json:"extent"`
+	Held   []moldcast.Range `json:"held"`          // of very many holes, the smallest count as held
+	End    moldcast.Seq     `json:"end,omitempty"` // of the End of Session
+
+	// Doubts has the ranges whose boundaries may divide two takes. Accepted doubts and faults count too.
+	Doubts []moldcast.Range `json:"doubts,omitempty"`
+
+	// Failovers are the doubts at which a running capture has seen another address continue with the next number.
+	Failovers []moldcast.Doubt `json:"failovers,omitempty"`
+
+	store.Witness
+
+	View *store.View `json:"-"` // nil in the list of another node
+}
+
+// Ref names the recording in its archive.
+func (r *Recording) Ref() store.Ref {
+	return store.Ref{Channel: r.Channel, Session: r.Session, Take: r.Take}
+}
+
+// BaseChannel returns the channel without its unit.
+func (r *Recording) BaseChannel() string {
+	return store.Info{Channel: r.Channel, Feed: r.Feed.Name, Spec: r.Feed.Spec, Unit: r.Feed.Unit}.BaseChannel()
+}
+
+// Declared returns the bounds of the doubts that have a boundary of seqs, or the zero range.
+func (r *Recording) Declared(seqs moldcast.Range) (bounds moldcast.Range) {
+	for _, d := range r.Doubts {
+		if d.Intersect(seqs).Len() > 1 {
+			bounds = bounds.Span(d)
+		}
+	}
+	return bounds
+}
+
+// Offered is All without the void and the pruned recordings.
+func Offered(ctx context.Context, a *store.Archive, q Query) ([]*Recording, error) {
+	all, err := All(ctx, a, q)
+	return slices.DeleteFunc(all, func(r *Recording) bool { return r.View.Activity().IsVoid() || r.View.Info().IsPruned() }), err
+}
+
+// All answers a query, in the order of the first packets.
+func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, err error) {
+	infos, err := store.Around(a, q.Channel, q.From, q.To)
+	if err != nil {
+		return nil, err
+	}
+	var all []*Recording
+	views := map[string][]*store.View{}
+	for _, info := range infos {
+		if info.In(cmp.Or(q.Channel, info.Channel)) && !info.IsRaw() {
+			v := a.Loaded(info.Ref())
+			views[info.Channel] = append(views[info.Channel], v)
+			all = append(all, Describe(v))
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *Recording) int { return cmp.Compare(b.From, a.From) })
+	next := map[string]moldcast.Stamp{} // when the following recording of each channel begins
+	for _, r := range all {
+		until := cmp.Or(next[r.Channel], q.To)
+		if !r.View.Activity().IsVoid() {
+			next[r.Channel] = r.From
+		}
+		if r.From == 0 || r.From > q.To || max(r.To, until) < q.From {
+			continue
+		}
+		if !slices.ContainsFunc(r.View.Info().Doubts, moldcast.Doubt.IsOpenLoss) {
+			r.Watched = store.Watched(views[r.Channel]...).Within(store.Times{From: r.From, To: min(until, q.To)})
+		}
+		if !q.IsBrief {
+			if err := r.addPackets(ctx, slices.Concat(q.Borders, []moldcast.Stamp{until})); err != nil {
+				return nil, err
+			}
+		}
+		list = append(list, r)
+	}
+	slices.Reverse(list)
+	return list, nil
+}
+
+// Describe returns an entry without a Witness.
+func Describe(v *store.View) *Recording {
+	ref, activity := v.Ref(), v.Activity()
+	r := &Recording{Channel: ref.Channel, Session: ref.Session, Take: ref.Take, Feed: v.Feed(), Lines: v.Groups(), Extent: v.Extent(), View: v}
+	r.End, _ = v.Ended()
+	r.Add(activity.FirstTime, activity.LastTime)
+	for f := range v.Files() {
+		r.Add(f.Controls.Announced.Since, f.Controls.Last)
+	}
+	for _, s := range store.Witnessed(v) {
+		r.Add(s.Time)
+	}
+	var held moldcast.Set
+	for _, seqs := range v.Coverage() {
+		held.AddBounded(seqs, maxRanges)
+	}
+	r.Held = held.Ranges()
+	r.addDoubts(v.Info())
+	return r
+}
+
+func (r *Recording) addDoubts(info store.Info) {
+	for _, d := range info.Doubts {
+		if d.Reason != moldcast.Skipped {
+			r.Doubts = append(r.Doubts, d.Range.Widen())
+			continue
+		}
+		r.Doubts = append(r.Doubts, d.Range) // The lines have delivered both sides.
+		if isFailover(r.View, d) {
+			r.Failovers = append(r.Failovers, d)
+		}
+	}
+	for _, f := range info.Faults {
+		if !f.Unreadable { // Such messages are not delivered.
+			r.Doubts = append(r.Doubts, cmp.Or(f.Seqs(), r.Extent).Widen())
+		}
+	}
+}
+
+func isFailover(v *store.View, d moldcast.Doubt) bool {
+	senders := v.Senders()
+	hasGoneBack := slices.ContainsFunc(senders.SeqRegressions, func(s moldcast.SeqRegression) bool { return s.Head >= d.Range.Next-1 })
+	if d.Range.Len() != 2 || len(senders.Addrs) < 2 || hasGoneBack {
+		return false
+	}
+	before, _ := store.TimeOf(v, d.Range.First) // After an error, the time is 0, at which nothing was running.
+	return len(store.DowntimeOf(v).Between(before, d.Time-moldcast.Stamp(moldcast.ClockSkew))) == 0
+}
+
+// addPackets finds the packets of the lines next to some instants. Ends are searched apart from
+// the others, because they show less: another session may run beside them.
+func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) error {
+	v := r.View
+	nearest := map[bool]*ledger.Nearest{false: ledger.NewNearest(instants...), true: ledger.NewNearest(instants...)}
+	held := moldcast.SetOf(r.Held)
+	r.Extent.First = cmp.Or(held.Bounds().First, r.Extent.Next)
+	add := func(s store.Sighting) {
+		nearest[s.IsEnd].Add(s)
+		r.Extent.First = min(r.Extent.First, s.First)
+	}
+	seqs := []moldcast.Seq{held.Bounds().First, held.Bounds().Next - 1}
+	for _, at := range instants {
+		q, _ := store.SeqAt(v, 0, at) // Any other message is true evidence too.
+		seqs = append(seqs, q-1, q)
+	}
+	for _, q := range seqs {
+		if p, err := v.Cursor(q).Next(); err == nil && p.Flags&moldcast.Repaired == 0 {
+			add(store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time})
+		}
+	}
+	for _, s := range store.Witnessed(v) {
+		add(s)
+	}
+	for c := v.Controls(0); ctx.Err() == nil; {
+		m, err := c.Next()
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		if s, ok := ledger.SightingOf(m); ok && m.Line != moldcast.AnswerLine {
+			add(s)
+		}
+	}
+	r.Extent.First = max(r.Extent.First, v.Extent().First)
+	r.Packets = append(nearest[false].Packets(), nearest[true].Packets()...)
+	return ctx.Err()
+}
