@@ -160,6 +160,9 @@ var signs = map[string]func(*day){
 	"another address continues after a silence": func(d *day) {
 		time.Sleep(5 * time.Second)
 		d.mayUpgrade()
+		if !d.hasServer && len(d.lines) == 2 { // Two lines that see the change would settle it.
+			d.lines[1].isCut = true
+		}
 		d.host = 1
 		d.replaceSender(d.next())
 		d.idle(d.rng.IntN(3))

@@ -23,6 +23,9 @@ type Arbiter struct {
 	// FullAt is when a session was last refused or closed because too many are open, or 0.
 	FullAt moldcast.Instant
 
+	// IsTrading keeps the last take open after its end. So its recording shows that the capture has continued.
+	IsTrading bool
+
 	cfg     Config
 	channel *merge.Channel
 	sink    Sink

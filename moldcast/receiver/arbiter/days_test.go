@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/internal/takes"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
@@ -214,7 +215,21 @@ func playDays(t *testing.T, days map[string]func(*venue), isRestless bool, check
 	}
 }
 
+// linesSettleFailovers reports whether the node has two lines, and no server of the venue.
+func (v *venue) linesSettleFailovers() bool {
+	return len(v.lags) == 2 && !slices.ContainsFunc(v.cfg.Gap.Sources, func(l gap.Limits) bool { return !l.IsStream() })
+}
+
 var ordinaryDays = map[string]func(*venue){
+	"two lines see a failover after a silence": func(v *venue) {
+		v.repeat(moldcast.Heartbeat, takes.ConfirmPackets) // A shorter take is closed in a long silence.
+		for i := 0; i < 2 && v.linesSettleFailovers(); i++ {
+			v.wait(oneOf[time.Duration](v.world, 4, 30)*v.interval() + slices.Max(v.lags))
+			v.host = 3 - v.host
+			v.repeat(moldcast.Heartbeat, oneOf(v.world, 0, 0, 2))
+			v.goOn()
+		}
+	},
 	"a failover and back": func(v *venue) {
 		for range 1 + v.random.IntN(3) {
 			v.host = 3 - v.host
@@ -426,7 +441,9 @@ var daysWithASign = map[string]func(*venue){
 	},
 	"another address continues after a silence": func(v *venue) {
 		v.wait(oneOf[time.Duration](v.world, 4, 30)*v.interval() + slices.Max(v.lags))
-		oneOf(v.world, v.upgrade, func() {})()
+		if v.random.IntN(2) == 0 || v.linesSettleFailovers() {
+			v.upgrade()
+		}
 		v.host++
 		v.letter++
 		v.serve()

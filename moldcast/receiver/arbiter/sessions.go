@@ -61,6 +61,16 @@ func (a *Arbiter) session(p *merge.Packet) *session {
 	return s
 }
 
+// Reload closes the takes of a session, so that its next packet loads them again.
+func (a *Arbiter) Reload(id ID) {
+	if a.channel.Feed.Dated() {
+		id.Session = moldcast.Session{}
+	}
+	if s := a.find(id); s != nil {
+		s.close()
+	}
+}
+
 // Wants reports whether Config.Sessions accepts a name.
 func (a *Arbiter) Wants(name moldcast.Session) bool {
 	return len(a.cfg.Sessions) == 0 || slices.Contains(a.cfg.Sessions, name)
@@ -192,7 +202,8 @@ func (s *session) review() {
 func (s *session) closable(t *merge.Take) bool {
 	// A stale sender that still sends heartbeats would load the take again, and nothing would show that they are old.
 	outlivesOthers := t.IsCurrent() && (len(s.router.Takes) > 1 || s.arbiter.channel.Now.Sub(s.active) <= fill.CloseAfter)
-	return s.idle(t) && s.over(t) && !s.router.Awaited(t) && !outlivesOthers
+	isKept := s.arbiter.IsTrading && t.Ended && s.successor(t) == nil
+	return s.idle(t) && s.over(t) && !s.router.Awaited(t) && !outlivesOthers && !isKept
 }
 
 // idle reports whether t has long received nothing, and expects no repair.

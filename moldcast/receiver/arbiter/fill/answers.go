@@ -66,7 +66,7 @@ func (s *Filler) Deliver(answer []Answer) Receipt {
 	for i := range answer {
 		if p := &answer[i]; p.IsShared(ch) {
 			p.First = s.router.Current.Number(p.First)
-		} else {
+		} else if p.repairer == nil || slices.Contains(s.repairers, p.repairer) { // The answer for a closed take would look like a restart.
 			s.router.NoteAnswer(p.Source, &p.Packet)
 		}
 	}

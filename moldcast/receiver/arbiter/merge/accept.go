@@ -40,6 +40,9 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 		t.CutAt = ch.Now
 	}
 	t.LastStamp = p.Stamp
+	if p.First == t.failoverHead {
+		t.noteFailover(snd)
+	}
 	snd.reached = max(snd.reached, p.Range().Next)
 	if p.Range().Next > snd.high || p.First == snd.high {
 		t.advance(snd, p)
@@ -216,6 +219,9 @@ func (t *Take) StoreRepair(p moldcast.Piece, source int) (stored int) {
 	if p.Msgs.Len() > 0 {
 		p.Time = first
 		t.noteStored(&p, stored, last, source)
+	}
+	if p.Range().Next == t.HighWaterMark && feed.EndsSession(t.channel.Feed.Name, p.Msgs) {
+		t.acceptControl(t.Sender, moldcast.ControlPacket{Kind: moldcast.End, Next: t.Head, Stamp: last + p.Skew, Skew: p.Skew, Line: moldcast.AnswerLine})
 	}
 	return stored
 }

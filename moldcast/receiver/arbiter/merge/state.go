@@ -53,6 +53,9 @@ type signs struct {
 	seqRegressions map[*Sender]moldcast.Seq // the head that a heartbeat or end of each sender has contradicted
 	regressedHead  moldcast.Seq             // the head at which one has contradicted its own line, or 0
 	unsureHead     moldcast.Seq             // the head at which another address has taken over after a silence or a sequence regression, or 0
+
+	failoverHead  moldcast.Seq // where that address has begun
+	failoverLines uint64       // a bit for each line that has seen the new address begin there
 }
 
 // Recall sets what an earlier process has learned from heartbeats and ends.
@@ -64,8 +67,14 @@ func (s *signs) Recall(stale []moldcast.StaleSender, seqRegressions []moldcast.S
 	}
 }
 
-// BecomeUnsure makes the packet that continues or ends the take at head open a discontinuity.
-func (s *signs) BecomeUnsure(head moldcast.Seq) { s.unsureHead = head }
+// BecomeUnsure makes the packet that continues or ends the take at head open a discontinuity. The new address has begun at first.
+func (s *signs) BecomeUnsure(head, first moldcast.Seq) {
+	s.unsureHead = head
+	if first != s.failoverHead { // A slow line shows the same failover again.
+		s.failoverHead = first
+		s.failoverLines = 0
+	}
+}
 
 // HasRegressedAt reports whether a heartbeat or end has contradicted its own line while the take had this head.
 func (s *signs) HasRegressedAt(head moldcast.Seq) bool { return s.regressedHead == head }

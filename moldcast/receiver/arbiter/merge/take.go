@@ -135,6 +135,12 @@ func (t *Take) Forget(floor moldcast.Seq) {
 	}
 }
 
+// JoinAt stops requesting the messages below first. Unlike Forget, it still lets a source supply them.
+func (t *Take) JoinAt(first moldcast.Seq) {
+	t.First = moldcast.MinNonZero(first, t.Lowest)
+	t.Gaps.Forget(moldcast.Range{First: 1, Next: t.First})
+}
+
 // reportDiscontinuity passes a new or ended discontinuity on.
 func (t *Take) reportDiscontinuity(d moldcast.Doubt) {
 	if d.State == moldcast.Proved {
