@@ -226,6 +226,8 @@ func (c *Channel) lastPacket() moldcast.Instant {
 func (c *Channel) review(now moldcast.Instant) {
 	c.watch(now)
 	c.sample(now)
+	since, _ := c.expectsPackets(now)
+	c.receiver.Arbiter.IsTrading = since != 0
 	c.lineSamples.take(now, c.receiver.Arbiter)
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)

@@ -76,6 +76,9 @@ type Config struct {
 	// Schemas describe the messages. Channels.StoreSchemas stores them in the archive.
 	Schemas []store.Schema
 
+	// JoinsWithPeers says that the messages before a late join are no hole if a peer has joined after them too.
+	JoinsWithPeers bool
+
 	// RecordLines also keeps each line as received, in the channels CHANNEL.A, CHANNEL.B and so on.
 	RecordLines bool
 

@@ -4,21 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
-	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 )
-
-const roomPoll = 5 * time.Millisecond
 
 // ServeRepairs lets other processes of the archive's owner repair what the channels record, until
 // ctx is done; see package remote. The caller holds the locks of the channels.
@@ -98,10 +96,8 @@ func (r *repairing) Mark(m moldcast.ControlPacket, _ *nothing) error {
 
 // Append stores pieces like the answers to the channel's own requests.
 func (r *repairing) Append(encoded []remote.Piece, _ *nothing) error {
-	for !r.archive.Room() && r.archive.Health().Err == nil { // The lines come first.
-		if err := mcast.Sleep(r.ctx, roomPoll); err != nil {
-			return err
-		}
+	if err := store.AwaitRoom(r.ctx, r.archive); err != nil {
+		return err
 	}
 	var doubtful []moldcast.Piece // The take had some of their messages already, or has refused them.
 	err := r.withTake(func(t *merge.Take) {
@@ -158,6 +154,34 @@ func endDiscontinuity(t *merge.Take, d moldcast.Doubt) {
 
 func (r *repairing) Filled(f store.Fill, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) { recordingOf(t).AddFill(f) })
+}
+
+func (r *repairing) AddWitness(w store.Witness, _ *nothing) error {
+	return r.withTake(func(t *merge.Take) { recordingOf(t).AddWitness(w) })
+}
+
+func (r *repairing) JoinAt(first moldcast.Seq, _ *nothing) error {
+	return r.withTake(func(t *merge.Take) {
+		t.JoinAt(first)
+		recordingOf(t).JoinAt(first)
+	})
+}
+
+// Reload returns when the recordings of the session are closed.
+func (r *repairing) Reload(s remote.Session, _ *nothing) error {
+	c := r.channel
+	var closing []*recording
+	hasRun := c.receiver.Do(r.ctx, func() {
+		c.receiver.Arbiter.Reload(arbiter.ID{Session: s.Name, Unit: s.Unit})
+		closing = slices.Clone(c.sink.closed)
+	})
+	if !hasRun {
+		return errTakeClosed
+	}
+	for _, closed := range closing {
+		<-closed.released
+	}
+	return nil
 }
 
 func (r *repairing) Flush(bool, *nothing) error { return r.archive.Flush(r.ctx) }

@@ -134,7 +134,7 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	if current == nil || current.Feed().Spec != f.Spec { // A recording is read with one spec, so a changed one begins a take.
 		return loaded{err: err}
 	}
-	rec, err := s.archive.Record(current.Ref())
+	rec, err := store.TakeOver(s.archive, current.Ref())
 	if err != nil {
 		return loaded{err: err}
 	}
@@ -330,6 +330,7 @@ func (r *recording) Close(t, next *merge.Take) {
 	}
 	r.noteTail(t)
 	r.noteUndecided(false)
+	r.stats = nil // The last statistics mark the stop.
 	r.storeStats(t)
 	r.reportDiscontinuities()
 	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)
@@ -351,5 +352,8 @@ func (r *recording) storeStats(t *merge.Take) {
 	if !bytes.Equal(stats, r.stats) {
 		r.stats = stats
 		r.AddCaptureStats(c.started, r.began, c.clock.Wall(), stats)
+	}
+	if c.receiver.Arbiter.IsTrading {
+		r.stats = nil // The next ones are stored in any case, so that a silence does not look like an outage.
 	}
 }

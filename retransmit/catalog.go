@@ -2,6 +2,7 @@ package retransmit
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"slices"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 	framing "github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 // Catalog chooses the recording that answers for a session name. It implements
@@ -90,6 +92,10 @@ const longestTake = moldcast.Stamp(7 * 24 * time.Hour)
 // channel, and then the take that was received at the same time as the client's.
 func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, Recording, bool) {
 	c.spelled(name) // This and the next call load the candidates. The follower reports an error.
+	if t.Number != 0 {
+		ref := store.Ref{Channel: t.Channel, Session: name, Take: t.Number}
+		return c.listed(ref)
+	}
 	_, _ = c.archive.During("", max(t.From, t.To-longestTake), t.To)
 	dated := framing.IsDated(t.Feed)
 	views := slices.DeleteFunc(c.served(), func(v *store.View) bool {
@@ -107,6 +113,24 @@ func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, R
 		}
 	}
 	return name, nil, false
+}
+
+// listed returns a recording that List has loaded. The login may have changed the padding of its name.
+func (c *Catalog) listed(ref store.Ref) (moldcast.Session, Recording, bool) {
+	for _, v := range c.served() {
+		r := v.Ref()
+		if r.Channel == ref.Channel && r.Take == ref.Take && soup.SameName(r.Session, ref.Session) {
+			return r.Session, recording{v, c}, true
+		}
+	}
+	return ref.Session, nil, false
+}
+
+// List implements Recordings.
+func (c *Catalog) List(ctx context.Context, q listing.Query) ([]*listing.Recording, error) {
+	q.From = max(q.From, q.To-5*longestTake)
+	list, err := listing.Offered(ctx, c.archive, q)
+	return slices.DeleteFunc(list, func(r *listing.Recording) bool { return !c.serves(r.View) }), err
 }
 
 // onlyChannel returns the channel of the views that match, or "" unless there is exactly one.

@@ -1,6 +1,7 @@
 package retransmit
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 // gapPoll is how often a reader checks whether missing messages have arrived.
@@ -102,6 +104,10 @@ func (r *reader) serve(l *soup.Login) {
 		r.end(endUnauthorised)
 		return
 	}
+	if l.List != "" {
+		r.end(r.list(l.List))
+		return
+	}
 	name, rec, ok := s.find(l)
 	if !ok {
 		r.end(endRejected)
@@ -123,6 +129,24 @@ func (r *reader) serve(l *soup.Login) {
 	for r.ctx.Err() == nil {
 		r.step()
 	}
+}
+
+// list returns the ending that answers a query.
+func (r *reader) list(query string) *ending {
+	var q listing.Query
+	if err := json.Unmarshal([]byte(query), &q); err != nil {
+		return explained(StreamProtocol, slog.LevelWarn, "the query of a list is invalid")
+	}
+	var list []*listing.Recording
+	err := r.fromDisk(func() (err error) {
+		list, err = r.server.cfg.Recordings.List(r.ctx, q)
+		return err
+	})
+	if err != nil {
+		return unreadable("the archive cannot be listed", err)
+	}
+	text, _ := json.Marshal(append([]*listing.Recording{}, list...)) // All fields can be encoded.
+	return &ending{why: StreamComplete, frame: soup.AppendList(nil, text)}
 }
 
 func (s *StreamServer) find(l *soup.Login) (moldcast.Session, Recording, bool) {

@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 // Recording is a take from which recovery streams are sent. Two values for the
@@ -44,13 +45,16 @@ type Recording interface {
 }
 
 // Recordings finds the recording for a login. It must be safe for concurrent use,
-// and it must not wait.
+// and only List may wait.
 type Recordings interface {
 	// Recording returns the current take of a session, or of the current session for soup.Blank.
 	Recording(s moldcast.Session) (name moldcast.Session, r Recording, ok bool)
 
 	// Match returns the recording that most likely has the messages of a client's take.
 	Match(s moldcast.Session, t soup.Take) (name moldcast.Session, r Recording, ok bool)
+
+	// List answers the query of a peer. It reads the disk.
+	List(ctx context.Context, q listing.Query) ([]*listing.Recording, error)
 }
 
 // StreamConfig configures a StreamServer. Only Listener and Recordings are required.

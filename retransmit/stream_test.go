@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
@@ -52,6 +53,8 @@ func (v *tape) Recording(s moldcast.Session) (moldcast.Session, Recording, bool)
 }
 
 // A tape is not of a venue's feed.
+func (*tape) List(context.Context, listing.Query) ([]*listing.Recording, error) { return nil, nil }
+
 func (v *tape) Match(s moldcast.Session, _ soup.Take) (moldcast.Session, Recording, bool) {
 	return s, nil, false
 }

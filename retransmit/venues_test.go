@@ -234,7 +234,7 @@ func repairFrom(t *testing.T, peer *store.Archive, stream bool, ours venueTake, 
 	defer job.Close()
 	must(t, job.Select(a, ours.write(t, a, name).Ref()))
 	if stream {
-		job.AddServer(receiver.Config{Peers: receiver.Peers{Addrs: []string{serveStreams(t, peer).Addr().String()}}}, 10*time.Second)
+		job.AddServer(t.Context(), receiver.Config{Peers: receiver.Peers{Addrs: []string{serveStreams(t, peer).Addr().String()}}}, 10*time.Second)
 	} else {
 		must(t, job.AddArchive(t.Context(), peer.Dir()))
 	}

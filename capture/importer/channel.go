@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/store"
 )
 
 const (
@@ -27,6 +28,7 @@ type channel struct {
 	arbiter  *arbiter.Arbiter
 	groups   []string // of the lines
 	controls knownControls
+	captured map[arbiter.ID]*store.View // see divert
 
 	now, nextPoll moldcast.Instant
 
@@ -43,7 +45,7 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 	if i := slices.IndexFunc(im.channels, func(c *channel) bool { return c.name == name && c.feed == props }); i >= 0 {
 		return im.channels[i]
 	}
-	c := &channel{im: im, name: name, feed: props, now: 1, controls: knownControls{counts: map[uint64]controlCount{}}}
+	c := &channel{im: im, name: name, feed: props, now: 1, captured: map[arbiter.ID]*store.View{}, controls: knownControls{counts: map[uint64]controlCount{}}}
 	c.arbiter = arbiter.New(arbiter.Config{
 		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Timeout: gap.Forever},
 	}, sink{c})

@@ -91,6 +91,9 @@ type importer struct {
 	messages int64        // read from message files so far
 	day      itchDay      // of the last file with ITCH times
 
+	temporary       *store.Archive // see divert
+	removeTemporary func()
+
 	archive  *store.Archive
 	channels []*channel
 	takes    []*take // in the order in which they were opened
@@ -108,6 +111,7 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 		for _, f := range im.files {
 			f.close()
 		}
+		im.removeTemporary()
 	}()
 	if err := im.openFiles(ctx, names); err != nil {
 		if ctx.Err() != nil {
@@ -116,19 +120,20 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 		return nil, err
 	}
 	read := im.readFiles
-	if slices.ContainsFunc(im.files, func(f *file) bool { return f.spooled != nil }) {
+	im.report.CanRepeat = !slices.ContainsFunc(im.files, func(f *file) bool { return f.spooled != nil })
+	if !im.report.CanRepeat {
 		read = im.readToEnd
 	}
 	readErr := read(ctx)
 	if cfg.DryRun {
 		im.report.addContents(im.contents)
 	}
-	storeErr := im.finish()
+	storeErr := im.finish(context.WithoutCancel(ctx))
 	im.report.Interrupted = errors.Is(readErr, context.Canceled)
 	if im.report.Interrupted {
 		return &im.report, cmp.Or(storeErr, readErr)
 	}
-	err := cmp.Or(readErr, storeErr)
+	err := cmp.Or(readErr, storeErr, im.err)
 	found := len(im.report.Sessions) + len(im.report.Contents)
 	if err == nil && found == 0 && im.report.Faults == 0 && cfg.Session != nil {
 		im.report.faultf("", "--session %v: the files have no such session (have: %s)", *cfg.Session, im.report.sessionNames())
@@ -139,7 +144,7 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 func newImporter(cfg Config) *importer {
 	return &importer{
 		Config: cfg, report: newReport(), nextSeq: max(cfg.FirstSeq, 1),
-		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{}, folders: map[string]bool{},
+		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{}, folders: map[string]bool{}, removeTemporary: func() {},
 	}
 }
 
@@ -258,7 +263,7 @@ func (im *importer) fail(err error) error {
 }
 
 // finish makes all recordings durable, adds them to the report, and seals and closes the archive.
-func (im *importer) finish() (err error) {
+func (im *importer) finish(ctx context.Context) (err error) {
 	if im.archive == nil {
 		return nil
 	}
@@ -267,7 +272,9 @@ func (im *importer) finish() (err error) {
 		if err == nil {
 			err = finishErr
 		}
-		if t.used {
+		if t.Archive == im.temporary {
+			t.passOn(ctx)
+		} else if t.used {
 			im.report.add(t.result)
 		}
 	}

@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"testing"
@@ -19,7 +20,7 @@ func start(t *testing.T, dir string) (next func() error) {
 		Log:  slog.New(slog.DiscardHandler),
 	})
 	t.Cleanup(func() {
-		if err := im.finish(); err != nil {
+		if err := im.finish(context.Background()); err != nil {
 			t.Error(err)
 		}
 	})

@@ -31,6 +31,7 @@ type Report struct {
 	FaultList   []Fault       `json:"fault_list"` // the first 100
 	Notes       []string      `json:"notes"`      // the first 100 assumptions and oddities; they are not faults
 	Interrupted bool          `json:"interrupted"`
+	CanRepeat   bool          `json:"-"` // no file is a pipe
 
 	Recordings []store.Summary `json:"-"` // as in Sessions
 }

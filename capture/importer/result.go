@@ -31,13 +31,9 @@ type Result struct {
 	lost []moldcast.Range // what NotStored counts
 }
 
-// finish records the new holes of t, makes it durable and completes its result.
-func (t *take) finish() error {
-	for _, o := range t.origins {
-		t.storeOrigin(o)
-	}
-	info, r := t.View().Info(), &t.result
-	r.Ref = t.Ref()
+func (r *Result) describe(v *store.View) {
+	info := v.Info()
+	r.Ref = v.Ref()
 	r.Channel = info.Channel
 	r.Session = info.Session
 	r.Take = info.Take
@@ -45,8 +41,17 @@ func (t *take) finish() error {
 	r.NextSeq = info.NextSeq
 	r.HeadSeq = info.HeadSeq
 	r.Holes = info.Holes
-	r.HoleList = t.View().Holes()
-	_, r.Ended = t.View().Ended()
+	r.HoleList = v.Holes()
+	_, r.Ended = v.Ended()
+}
+
+// finish records the new holes of t, makes it durable and completes its result.
+func (t *take) finish() error {
+	for _, o := range t.origins {
+		t.storeOrigin(o)
+	}
+	r := &t.result
+	r.describe(t.View())
 	for _, h := range r.HoleList {
 		if t.used && h.Time == 0 && h.Reason == moldcast.NotCaptured {
 			t.AddHole(h)
@@ -56,28 +61,29 @@ func (t *take) finish() error {
 		r.dropUnsynced(t.View().Coverage(), t.Unsynced())
 		return fmt.Errorf("%v: %w", t.Ref(), err)
 	}
+	t.check(nil) // A capture may have closed it earlier.
 	return nil
 }
 
 // dropUnsynced removes from the result what a failed disk may not have stored.
-func (res *Result) dropUnsynced(held, unsynced []moldcast.Range) {
-	res.lost = unsynced
+func (r *Result) dropUnsynced(held, unsynced []moldcast.Range) {
+	r.lost = unsynced
 	if len(unsynced) == 0 {
 		return
 	}
 	durable := moldcast.SetOf(held)
-	for _, r := range res.lost {
-		res.NotStored += r.Len()
-		durable.Remove(r)
+	for _, lost := range r.lost {
+		r.NotStored += lost.Len()
+		durable.Remove(lost)
 	}
-	res.Messages -= min(res.Messages, res.NotStored)
-	res.Ended = false
+	r.Messages -= min(r.Messages, r.NotStored)
+	r.Ended = false
 	var lowest moldcast.Range
 	if durable.Len() > 0 {
 		lowest = durable.Ranges()[0]
 	}
-	res.FirstSeq, res.NextSeq = lowest.First, lowest.Next
-	res.HeadSeq = durable.Bounds().Next
-	res.HoleList = slices.DeleteFunc(res.HoleList, func(h moldcast.Hole) bool { return h.Range.First >= res.HeadSeq })
-	res.Holes = len(res.HoleList)
+	r.FirstSeq, r.NextSeq = lowest.First, lowest.Next
+	r.HeadSeq = durable.Bounds().Next
+	r.HoleList = slices.DeleteFunc(r.HoleList, func(h moldcast.Hole) bool { return h.Range.First >= r.HeadSeq })
+	r.Holes = len(r.HoleList)
 }

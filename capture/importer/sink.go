@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
@@ -40,15 +41,16 @@ func (s sink) place(unit uint32) (channel string, f moldcast.Feed) {
 // In a dated feed, they began on a day of the batch, or were still running shortly before it.
 func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	channel, f := s.place(id.Unit)
+	a := s.archiveOf(id)
 	if !s.feed.Dated() {
-		takes, err := s.im.archive.Takes(channel, id.Session)
-		return slices.DeleteFunc(takes, s.hasOtherSpec), err
+		takes, err := a.Takes(channel, id.Session)
+		return slices.DeleteFunc(takes, func(ref store.Ref) bool { return s.hasOtherSpec(a, ref) }), err
 	}
 	inFile, earlier := map[moldcast.Session]bool{id.Session: true}, map[moldcast.Session]bool{}
 	for midnight := range s.im.batch.days {
 		inFile[s.feed.DateName(id.Unit, midnight)] = true
 	}
-	refs, err := s.im.archive.Refs(channel)
+	refs, err := a.Refs(channel)
 	for _, ref := range slices.Backward(refs) {
 		if !inFile[ref.Session] {
 			if bytes.Compare(ref.Session[:], id.Session[:]) > 0 {
@@ -59,7 +61,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 				continue
 			}
 		}
-		v, err := s.im.archive.View(ref)
+		v, err := a.View(ref)
 		if err != nil {
 			return nil, err
 		}
@@ -74,8 +76,8 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 }
 
 // hasOtherSpec reports whether a recording must not be continued, because it is read with another spec.
-func (s sink) hasOtherSpec(ref store.Ref) bool {
-	v, err := s.im.archive.View(ref)
+func (s sink) hasOtherSpec(a *store.Archive, ref store.Ref) bool {
+	v, err := a.View(ref)
 	return err == nil && v.Feed().Spec != s.feed.Spec // Load reports the error.
 }
 
@@ -96,16 +98,21 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	if err := s.storeSchemas(); err != nil {
 		return nil, err
 	}
+	a := s.archiveOf(id)
 	refs, err := s.takes(id)
 	refs = slices.DeleteFunc(refs, func(ref store.Ref) bool {
-		v, err := im.archive.View(ref) // Record reports the error.
+		v, err := a.View(ref) // Record reports the error.
 		return err == nil && v.Activity().IsVoid()
 	})
 	if err != nil || len(refs) == 0 {
 		return nil, err
 	}
+	isCaptured := func(ref store.Ref) bool { return im.byRef[ref] == nil && a.Loaded(ref).Activity().Writing }
+	if i := slices.IndexFunc(refs, isCaptured); i >= 0 {
+		return nil, s.divert(id, a.Loaded(refs[i]))
+	}
 	newest := refs[len(refs)-1]
-	current, err := capture.CurrentTake(im.archive, newest.Channel, newest.Session)
+	current, err := capture.CurrentTake(a, newest.Channel, newest.Session)
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +122,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	for _, ref := range refs {
 		t := im.byRef[ref]
 		if t == nil {
-			rec, err := im.archive.Record(ref)
+			rec, err := a.Record(ref)
 			if err != nil {
 				return nil, err
 			}
@@ -139,8 +146,8 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 func (s sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	channel, f := s.place(id.Unit)
 	name := id.Session
-	previous, _ := capture.CurrentTake(s.im.archive, channel, name) // Load has reported a failure already.
-	rec, err := s.im.archive.RecordNew(channel, name)
+	previous, _ := capture.CurrentTake(s.archiveOf(id), channel, name) // Load has reported a failure already.
+	rec, err := s.archiveOf(id).RecordNew(channel, name)
 	if err != nil {
 		s.im.fail(err)
 		return nil, arbiter.ErrUnwanted
@@ -154,21 +161,21 @@ func (s sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	t.created = true
 	t.used = true
 	t.previous = s.im.byRef[previous]
-	s.noteLaterRecording(rec.Ref(), id.Unit)
+	s.noteLaterRecording(t.Archive, rec.Ref(), id.Unit)
 	return t, nil
 }
 
 // noteLaterRecording adds a note if a new recording of a dated feed may be the earlier part of a
 // stored one. A recording cannot be extended backwards across a roll-over, or to an earlier date.
-func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
+func (s sink) noteLaterRecording(a *store.Archive, created store.Ref, unit uint32) {
 	if !s.feed.Dated() || s.feed.Counts == feed.CountsArrivals {
 		return
 	}
 	horizon := s.offered + moldcast.Stamp(continuity.NewDay)
 	for _, name := range slices.Compact([]moldcast.Session{created.Session, s.feed.DateName(unit, horizon)}) {
-		refs, _ := s.im.archive.Takes(created.Channel, name) // Load has reported a failure already.
+		refs, _ := a.Takes(created.Channel, name) // Load has reported a failure already.
 		for _, ref := range refs {
-			v, err := s.im.archive.View(ref)
+			v, err := a.View(ref)
 			isNew := s.im.byRef[ref] != nil && s.im.byRef[ref].created
 			if err != nil || isNew {
 				continue
@@ -183,7 +190,8 @@ func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
 }
 
 func (s sink) wrap(rec *store.Recording) *take {
-	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: s.im.archive}, channel: s.channel, origin: new(origin)}
+	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: rec.View().Archive()}, channel: s.channel, origin: new(origin)}
+	rec.GiveWay(func() { t.isTakenOver.Store(true) })
 	rec.SetTimestamps(s.im.Timestamps)
 	t.had = everHeld(rec.View())
 	s.im.takes = append(s.im.takes, t)
@@ -205,6 +213,7 @@ type take struct {
 
 	had         moldcast.Set // before the import, even if it is damaged
 	notedPruned bool
+	isTakenOver atomic.Bool
 
 	// The arbiter compares a waiting packet twice, at different times.
 	waiting, accepted reader
@@ -213,6 +222,9 @@ type take struct {
 }
 
 func (t *take) check(err error) {
+	if t.isTakenOver.Load() {
+		err = ErrTakenOver
+	}
 	if err != nil {
 		t.channel.im.fail(fmt.Errorf("%v: %w", t.Ref(), err))
 	}

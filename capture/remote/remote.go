@@ -47,9 +47,9 @@ func (p Piece) Decode() (decoded moldcast.Piece) {
 }
 
 // Open connects to the capture of a recording. It waits while another repair of the channel runs.
-// It fails if no capture has the recording open.
-func Open(ctx context.Context, v *store.View) (*Recording, error) {
-	conn, err := dial(v.Archive(), v.Info().BaseChannel())
+// The error is an rpc.ServerError if the capture runs, but does not have the recording open.
+func Open(ctx context.Context, dial Dialer, v *store.View) (*Recording, error) {
+	conn, err := dial(v.Info().BaseChannel())
 	if err != nil {
 		return nil, err
 	}
@@ -154,6 +154,18 @@ func (r *Recording) SettleDoubt(d moldcast.Doubt) { r.change("SettleDoubt", d) }
 
 // AddFill records the source of some messages.
 func (r *Recording) AddFill(f store.Fill) { r.change("Filled", f) }
+
+// JoinAt records that the messages below first precede a late join.
+func (r *Recording) JoinAt(first moldcast.Seq) { r.change("JoinAt", first) }
+
+// AddWitness records what another site has seen. A capture of version 1.1 refuses that, which only leaves out evidence.
+func (r *Recording) AddWitness(w store.Witness) {
+	r.View()
+	if r.err == nil {
+		r.isStale = true
+		_ = r.client.Call(service+".AddWitness", w, nil)
+	}
+}
 
 // Close waits until all changes are durable. The capture continues.
 func (r *Recording) Close() error {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -23,14 +24,28 @@ func Seal(ctx context.Context, a *store.Archive) (err error) {
 	sockets, _ := fs.Glob(os.DirFS(filepath.Join(a.Dir(), store.SocketDir)), "*"+socketSuffix) // The pattern is valid.
 	request := time.Now().UnixNano()                                                           // The channels of one process share a journal, and seal it once for each value.
 	for _, socket := range sockets {
-		conn, dialErr := dial(a, strings.TrimSuffix(socket, socketSuffix))
-		if dialErr != nil {
-			continue // A killed capture has left the socket behind.
-		}
-		stop := context.AfterFunc(ctx, func() { conn.Close() })
-		err = errors.Join(err, rpc.NewClient(conn).Call(service+".Seal", request, nil))
-		stop()
-		conn.Close()
+		err = errors.Join(err, DialerOf(a).call(ctx, strings.TrimSuffix(socket, socketSuffix), "Seal", request))
 	}
 	return err
+}
+
+// A Session names the takes between which a capture decides.
+type Session struct {
+	Name moldcast.Session // is ignored in a feed without session names
+	Unit uint32
+}
+
+// Reload makes a running capture close the takes of a session. The next packet loads the current one.
+func Reload(ctx context.Context, dial Dialer, channel string, s Session) {
+	_ = dial.call(ctx, channel, "Reload", s) // A capture of version 1.1 may then begin a needless take.
+}
+
+func (dial Dialer) call(ctx context.Context, channel, method string, argument any) error {
+	conn, err := dial(channel)
+	if err != nil {
+		return nil // A killed capture has left the socket behind.
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	return rpc.NewClient(conn).Call(service+"."+method, argument, nil)
 }

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	service      = "Capture1" // A change of the methods needs a new name.
+	service      = "Capture1" // A change of an existing method needs a new name.
 	socketSuffix = ".sock"
 )
 
@@ -28,6 +28,14 @@ func withAddress(a *store.Archive, channel string, use func(address string) erro
 	}
 	defer dir.Close()
 	return use(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), channel+socketSuffix))
+}
+
+// A Dialer connects to the capture of a channel. It fails if there is none.
+type Dialer func(channel string) (net.Conn, error)
+
+// DialerOf returns the Dialer for the sockets of an archive.
+func DialerOf(a *store.Archive) Dialer {
+	return func(channel string) (net.Conn, error) { return dial(a, channel) }
 }
 
 func dial(a *store.Archive, channel string) (conn net.Conn, err error) {
@@ -67,6 +75,11 @@ func serveNext(ctx context.Context, listener net.Listener, handler any) error {
 	if err != nil {
 		return err
 	}
+	return ServeConn(ctx, conn, handler)
+}
+
+// ServeConn serves one connection of Serve.
+func ServeConn(ctx context.Context, conn net.Conn, handler any) error {
 	server := rpc.NewServer()
 	if err := server.RegisterName(service, handler); err != nil {
 		return errors.Join(err, conn.Close())

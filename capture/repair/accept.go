@@ -1,11 +1,11 @@
 package repair
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
@@ -47,17 +47,15 @@ func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report
 // accept records that the user accepts the open doubts. For faults the recording keeps
 // an accepted doubt, so it is never complete.
 func (j *Job) accept(ctx context.Context, a *store.Archive, hasFaults bool, r *Report) error {
-	w, err := j.record(ctx, a)
-	if err != nil {
+	err := withWriter(ctx, remote.DialerOf(a), a.Loaded(j.ours.Ref()), func(_ context.Context, w writer) error {
+		err := j.acceptDoubts(w, r)
+		if err == nil && hasFaults {
+			all := moldcast.Range{First: 1, Next: max(w.View().Extent().Next, 2)}
+			w.SettleDoubt(moldcast.Doubt{Reason: moldcast.Unexplained, Range: all, Time: moldcast.StampOf(time.Now()), State: moldcast.Accepted})
+		}
 		return err
-	}
-	acceptErr := j.acceptDoubts(w, r)
-	if acceptErr == nil && hasFaults {
-		all := moldcast.Range{First: 1, Next: max(w.View().Extent().Next, 2)}
-		w.SettleDoubt(moldcast.Doubt{Reason: moldcast.Unexplained, Range: all, Time: moldcast.StampOf(time.Now()), State: moldcast.Accepted})
-	}
-	closeErr := w.Close()
-	if err := cmp.Or(acceptErr, closeErr); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	if err := j.seal(j.Hurry, a); err != nil {

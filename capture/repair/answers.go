@@ -120,7 +120,9 @@ func (f *filler) store(batch []answer, to *target) error {
 func (f *filler) admit(r moldcast.Range, to *target, shown continuity.Shown) {
 	fill := continuity.Fill{New: r, Hole: holeOf(to.holes, r.First).Range, Shown: shown}
 	if f.held.Len() == 0 {
-		f.table.Open(moldcast.Replaced, fill.Hole)
+		if !f.isSameTake {
+			f.table.Open(moldcast.Replaced, fill.Hole)
+		}
 		return
 	}
 	for _, q := range neighboursOf(r, f.held.Ranges()) {

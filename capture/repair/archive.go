@@ -12,14 +12,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 // An archiveSource is a recording of another archive. Its packets keep their
 // times, boundaries, lines and flags.
 type archiveSource struct {
-	archive *store.Archive
-	view    *store.View
-	doubts  []moldcast.Range // see readDoubts
+	site string
+	*listing.Recording
 }
 
 // matchingTake selects the recording of a that can repair ours. Take numbers are
@@ -70,50 +70,21 @@ func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*sto
 	return best[max(i, 0)], nil // The repair refuses a different take, and names the message that differs.
 }
 
-func (s *archiveSource) Name() string { return s.archive.Dir() + ":" + s.view.Ref().String() }
+func (s *archiveSource) Name() string { return s.site + ":" + s.Ref().String() }
 
-func (s *archiveSource) Coverage() []moldcast.Range { return s.view.Coverage() }
+func (s *archiveSource) Coverage() []moldcast.Range {
+	return intersect(s.View.Coverage(), setOf([]moldcast.Range{s.Extent}))
+}
+
+func (s *archiveSource) Describe(context.Context) *listing.Recording { return s.Recording }
 
 func (*archiveSource) Edge() uint64 { return edgeMessages }
 
-func (s *archiveSource) Close() { s.archive.Close() } // It was only read.
-
-// readDoubts lists the ranges whose boundaries may divide two takes. It also counts the accepted
-// doubts, and the faults. A backup has those of its original.
-func (s *archiveSource) readDoubts() {
-	doubt := func(messages moldcast.Range) { s.doubts = append(s.doubts, widen(messages)) }
-	info := s.view.Info()
-	for _, d := range info.Doubts {
-		if d.Reason == moldcast.Skipped { // The lines have delivered both sides.
-			s.doubts = append(s.doubts, d.Range)
-		} else {
-			doubt(d.Range)
-		}
-	}
-	for _, f := range info.Faults {
-		switch {
-		case f.Unreadable: // These messages are not delivered.
-		case f.FirstSeq != 0:
-			doubt(f.Seqs())
-		default:
-			doubt(s.view.Extent())
-		}
-	}
-}
-
-// declared returns the bounds of the doubts that have a boundary of r, or the zero range.
-func (s *archiveSource) declared(r moldcast.Range) (bounds moldcast.Range) {
-	for _, d := range s.doubts {
-		if d.Intersect(r).Len() > 1 {
-			bounds = bounds.Span(d)
-		}
-	}
-	return bounds
-}
+func (*archiveSource) Close() {}
 
 // checkDay fails if the message q was received on another day than ours. Each time may be unknown.
 func (s *archiveSource) checkDay(q moldcast.Seq, ours moldcast.Stamp) error {
-	theirs := pieceAt(s.view, q).Time
+	theirs := pieceAt(s.View, q).Time
 	if !areOfTwoDays(ours, theirs) {
 		return nil
 	}
@@ -139,8 +110,8 @@ func (s *archiveSource) Reach(_ context.Context, _, _ []moldcast.Range) error { 
 
 // Fetch skips missing and damaged messages. It always includes the neighbours.
 func (s *archiveSource) Fetch(ctx context.Context, q query, fn func(answer) error) error {
-	for _, r := range q.want {
-		if err := s.fetch(ctx, widen(r), fn); err != nil {
+	for _, r := range intersect(q.want, setOf([]moldcast.Range{s.Extent})) {
+		if err := s.fetch(ctx, r.Widen(), fn); err != nil {
 			return err
 		}
 	}
@@ -149,7 +120,7 @@ func (s *archiveSource) Fetch(ctx context.Context, q query, fn func(answer) erro
 
 func (s *archiveSource) fetch(ctx context.Context, r moldcast.Range, fn func(answer) error) error {
 	answers := collector{deliver: fn}
-	c := s.view.Cursor(r.First)
+	c := s.View.Cursor(r.First)
 	var previous moldcast.Range
 	for ctx.Err() == nil {
 		p, err := c.NextHeld()
@@ -165,7 +136,7 @@ func (s *archiveSource) fetch(ctx context.Context, r moldcast.Range, fn func(ans
 			shown.First--
 		}
 		previous = p.Range()
-		if err := answers.add(p, continuity.Shown{Range: shown, Declared: s.declared(shown)}); err != nil {
+		if err := answers.add(p, continuity.Shown{Range: shown, Declared: s.Declared(shown)}); err != nil {
 			return err
 		}
 	}

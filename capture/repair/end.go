@@ -1,47 +1,59 @@
 package repair
 
 import (
-	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
-// findEnd learns from the source what follows the last known message. Sessions of two days may
-// begin alike. So a request server, which has no times, is only asked after a known loss.
+// This file learns from a source where a take ends, and what that site has seen of it.
+
+// findEnd learns what follows the last known message. A server that does not say where it ends gets
+// requests as long as they bring more. Those for a venue's feed cost quota, so they need a known loss.
 func (f *filler) findEnd(ctx context.Context) error {
 	v := f.w.View()
 	_, isFileLost := f.found.Needs()
 	hasLoss := isFileLost || slices.ContainsFunc(v.Info().Doubts, isLoss)
 	_, hasEnded := v.Ended()
-	if !f.w.MayExtend() || hasEnded && !hasLoss {
+	isDefault := v.Feed().Name == moldcast.DefaultFeed
+	isFinal := !f.w.MayExtend() || hasEnded && !hasLoss
+	if isFinal && f.ours == nil {
 		return nil
 	}
-	if archive, isArchive := f.src.(*archiveSource); isArchive {
-		hasLast, err := f.compareLast(ctx)
-		// Without a stored message, the fill records that nothing could be compared.
-		if hasLast || hasLoss && f.held.Len() == 0 && v.Feed().Name == moldcast.DefaultFeed {
-			f.adoptEnd(archive)
+	theirs := f.src.Describe(ctx)
+	if theirs == nil {
+		if isDefault || hasLoss {
+			return f.extendForwards(ctx)
 		}
-		return err
-	}
-	if s, isServer := f.src.(*server); isServer && s.stream() {
-		return f.adoptHead(ctx, s)
-	}
-	if !hasLoss {
 		return nil
 	}
-	return f.extendForwards(ctx)
+	if f.ours == nil && theirs.Extent.Next < f.held.Bounds().Next {
+		return nil
+	}
+	hasLast, err := f.compareLast(ctx)
+	f.isSameTake = f.isSameTake || hasLast
+	// Without a stored message, the fill records that nothing could be compared.
+	isReplaced := hasLoss && f.held.Len() == 0 && isDefault
+	if !isFinal && (f.isSameTake || isReplaced) {
+		f.adoptEnd(theirs)
+	}
+	return err
 }
 
-// compareLast reports whether the source has our highest messages, from the same day.
+// compareLast reports whether the source has the highest message that both may hold, from the same day.
 func (f *filler) compareLast(ctx context.Context) (bool, error) {
-	last := lastOf(f.held.Ranges(), f.src.Edge())
+	last := lastOf(intersect(f.src.Coverage(), f.held), f.src.Edge())
 	if err := f.compare(ctx, []moldcast.Range{last}, nil); err != nil {
 		return false, err
 	}
-	if areOfTwoDays(f.lastTime, f.w.View().Held().HeadTime) {
+	if areOfTwoDays(f.lastTime, pieceAt(f.w.View(), last.Next-1).Time) && f.ours == nil {
 		f.log.Warn("the source has received the last messages on another day, so its later ones are not fetched", "recording", f.w.Ref(), "source", f.src.Name())
 		return false, nil
 	}
@@ -50,49 +62,81 @@ func (f *filler) compareLast(ctx context.Context) (bool, error) {
 
 func isLoss(d moldcast.Doubt) bool { return !d.IsDiscontinuity() && d.Reason != moldcast.Unexplained }
 
-// adoptEnd makes the further messages of an archive holes. A loss ends if that archive has
-// seen the end, or has received a message after the loss.
-func (f *filler) adoptEnd(src *archiveSource) {
-	ours, theirs := f.w.View().Info(), src.view.Info()
-	extent := src.view.Extent()
+// adoptEnd makes the further messages of a source holes. A loss ends if that source has seen
+// the end, or has received a packet after the loss. A stream without a list does not show its own losses.
+func (f *filler) adoptEnd(theirs *listing.Recording) {
+	ours := f.w.View().Info()
 	if ours.HeadSeq == 0 {
-		f.w.Start(extent.First)
+		f.w.Start(theirs.Extent.First)
 	}
-	f.w.Expect(extent.Next)
-	if !src.declared(widen(moldcast.Range{First: ours.HeadSeq, Next: extent.Next})).Empty() {
+	f.w.Expect(theirs.Extent.Next)
+	if !theirs.Declared(moldcast.Range{First: min(ours.HeadSeq, theirs.Extent.Next), Next: theirs.Extent.Next}.Widen()).Empty() {
 		return
 	}
-	var last moldcast.Stamp
-	if theirs.LastTime != nil {
-		last = moldcast.StampOf(*theirs.LastTime)
-	}
-	end, hasEnded := src.view.Ended()
-	if hasEnded && end >= f.w.View().Extent().Next {
-		f.w.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: end, Stamp: last, Line: moldcast.AnswerLine})
+	hasEnded := theirs.End == theirs.Extent.Next && theirs.End >= f.w.View().Extent().Next
+	if hasEnded {
+		f.addEnd(theirs.End, theirs.To)
 	}
 	for _, d := range ours.Doubts {
-		if isLoss(d) && (hasEnded || last > d.Time) {
+		if isLoss(d) && theirs.Take != 0 && (hasEnded || theirs.To > d.Time) {
 			f.settle(d)
 		}
 	}
 }
 
-// adoptHead makes the further messages of a stream holes, and stores its End of Session. A loss stays open.
-func (f *filler) adoptHead(ctx context.Context, src *server) error {
-	head := src.head(ctx)
-	held := f.w.View().Held()
-	if head.next < held.Head {
+// addEnd stores a fetched End of Session. The time may be 0.
+func (f *filler) addEnd(next moldcast.Seq, at moldcast.Stamp) {
+	last := f.w.View().Activity().LastTime
+	f.w.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: next, Stamp: max(at, last), Line: moldcast.AnswerLine})
+}
+
+// noteEndMessage ends the session if its last message says so.
+func (f *filler) noteEndMessage() {
+	v := f.w.View()
+	last := pieceAt(v, v.Extent().Next-1)
+	if _, hasEnded := v.Ended(); !hasEnded && feed.EndsSession(v.Feed().Name, last.Msgs) {
+		f.addEnd(v.Extent().Next, 0)
+	}
+}
+
+// adoptEvidence stores the packets that a listed source has seen within our numbers. Its watch
+// also shows that nothing else was sent, so that counts only if we know of all its messages.
+func (f *filler) adoptEvidence() error {
+	if f.ours == nil {
 		return nil
 	}
-	hasLast, err := f.compareLast(ctx)
-	if !hasLast {
-		return err
+	v, theirs := f.w.View(), f.theirs
+	if lacking := (moldcast.Range{First: v.Extent().Next, Next: theirs.Extent.Next}); !lacking.Empty() {
+		return fmt.Errorf("the messages %v of %s were not fetched, because the lines still deliver, or no common message shows their take", lacking, f.src.Name())
 	}
-	f.w.Expect(head.next)
-	if head.hasEnded {
-		f.w.AddControl(moldcast.ControlPacket{Kind: moldcast.End, Next: head.next, Stamp: cmp.Or(head.time, held.HeadTime), Line: moldcast.AnswerLine})
+	if !f.isSameTake {
+		return nil
+	}
+	if known := min(f.ours.Extent.First, theirs.Extent.First); f.ours.From < f.beginning.OptionalBefore && known > v.Extent().First {
+		f.w.JoinAt(known)
+	}
+	w := store.Witness{Source: f.src.Name()}
+	within := v.Extent().Intersect(theirs.Extent)
+	w.Packets = slices.DeleteFunc(slices.Clone(theirs.Packets), func(s store.Sighting) bool {
+		isInDoubt := !theirs.Declared(s.Seqs().Widen()).Empty()
+		isKnown := slices.ContainsFunc(f.ours.Packets, func(o store.Sighting) bool { return isSamePacket(s, o) })
+		return !within.Includes(s.Seqs()) || isInDoubt || isKnown
+	})
+	watched := store.Watched(v)
+	w.Watched = slices.DeleteFunc(slices.Clone(theirs.Watched), func(t store.Times) bool {
+		return within != theirs.Extent || len(watched.Missing(t)) == 0
+	})
+	if len(w.Packets)+len(w.Watched) > 0 {
+		f.w.AddWitness(w)
 	}
 	return nil
+}
+
+// isSamePacket reports whether two sites have seen one packet.
+func isSamePacket(a, b store.Sighting) bool {
+	apart := time.Duration(a.Time - b.Time).Abs()
+	a.Time = b.Time
+	return a == b && apart < continuity.ReorderWindow
 }
 
 // extendForwards stores the messages of a request server that follow the head. It does not say

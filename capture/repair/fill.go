@@ -11,9 +11,11 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -42,40 +44,61 @@ type Result struct {
 // A filler stores messages in one recording.
 type filler struct {
 	Result
-	w        writer
-	by       string
-	found    verify.Report // before the repair
-	proof    verify.Proof
-	log      *slog.Logger
-	progress rate.Sometimes
-	fatal    error    // ends the repair; other errors end only the use of one source
-	refused  error    // of the first source that has another take before a late join
-	silent   []string // the sources that could not be reached
+	w         writer
+	by        string
+	found     verify.Report // before the repair
+	beginning Beginning
+	proof     verify.Proof
+	log       *slog.Logger
+	progress  rate.Sometimes
+	fatal     error    // ends the repair; other errors end only the use of one source
+	refused   error    // of the first source that has another take before a late join
+	silent    []string // the sources that could not be reached
 
 	held  *moldcast.Set // the stored messages
 	shown moldcast.Set  // the boundaries that equal answers of any source have covered
 
 	// These describe the use of the current source.
-	src       source
-	table     *continuity.Table
-	delivered moldcast.Set   // it has these messages as they are stored now
-	lastTime  moldcast.Stamp // its time for the last compared message, or 0
-	stored    moldcast.Set   // the part of them that it has added
+	src          source
+	ours, theirs *listing.Recording // nil unless a survey has chosen it
+	isSameTake   bool
+	table        *continuity.Table
+	delivered    moldcast.Set   // it has these messages as they are stored now
+	lastTime     moldcast.Stamp // its time for the last compared message, or 0
+	stored       moldcast.Set   // the part of them that it has added
 }
 
-func newFiller(w writer, log *slog.Logger, by string, found verify.Report) *filler {
-	f := &filler{w: w, by: by, found: found, log: log, progress: rate.Sometimes{Interval: logEvery}}
-	f.Result = Result{Holes: len(w.View().Holes()), Filled: []store.Fill{}}
+// after adds an earlier result for the same recording.
+func (r Result) after(earlier Result) Result {
+	r.Holes = max(r.Holes, earlier.Holes)
+	r.Messages += earlier.Messages
+	r.Compared = max(r.Compared, earlier.Compared)
+	r.Filled = append(append([]store.Fill{}, earlier.Filled...), r.Filled...)
+	r.Proved = slices.Concat(earlier.Proved, r.Proved)
+	return r
+}
+
+func newFiller(log *slog.Logger, by string, found verify.Report) *filler {
+	f := &filler{by: by, found: found, log: log, progress: rate.Sometimes{Interval: logEvery}}
 	f.progress.Do(func() {}) // A short repair logs no progress.
 	return f
+}
+
+// runOn opens a recording for run, and closes it. If a capture starts meanwhile, it continues through that one.
+// What was filled before an error is kept, and is named in the audit log.
+func (f *filler) runOn(ctx context.Context, dial remote.Dialer, v *store.View, sources []source) error {
+	err := withWriter(ctx, dial, v, func(ctx context.Context, w writer) error { return f.run(ctx, w, sources) })
+	return errors.Join(err, audit(v, f.by, f.Filled))
 }
 
 // run uses each source in turn. An error of the archive ends it.
 // It also fails if the beginning is still missing and a source of it has another
 // take. The result is always valid, and it is durable once the recording is closed.
-func (f *filler) run(ctx context.Context, sources []source) error {
-	w, log := f.w, f.log
+func (f *filler) run(ctx context.Context, w writer, sources []source) error {
+	f.w = w
+	f.fatal = nil
 	before := w.View().Held()
+	f.Holes = max(f.Holes, len(before.Holes))
 	for _, d := range before.WidenedDiscontinuities() {
 		w.AddDoubt(d)
 	}
@@ -89,9 +112,10 @@ func (f *filler) run(ctx context.Context, sources []source) error {
 		}
 		if err != nil {
 			f.failures = append(f.failures, err)
-			log.Warn("a source has failed", "recording", w.Ref(), "err", err)
+			f.log.Warn("a source has failed", "recording", w.Ref(), "err", err)
 		}
 	}
+	f.noteEndMessage()
 	f.Remaining = f.remaining(before.Head)
 	f.NeverRecorded = w.View().Info().NeverRecorded
 	if f.fatal == nil && f.NeverRecorded > 0 && f.refused != nil {
@@ -115,7 +139,14 @@ func (f *filler) remaining(head moldcast.Seq) moldcast.HoleList {
 // useSource runs the steps that need the same source. A failure to prove something only
 // leaves the doubt.
 func (f *filler) useSource(ctx context.Context, src source) error {
-	f.src = src
+	p, isListed := src.(pair)
+	f.src = cmp.Or(p.source, src)
+	f.ours, f.theirs = p.ours, p.theirs
+	// Before our first message, only the times and numbers of heartbeats can show the take.
+	f.isSameTake = isListed && f.w.View().Activity().LastTime == 0 && skipBetween(p.ours, p.theirs) == 0
+	if f.isSameTake && !f.beginning.IsUnwanted {
+		f.w.Start(p.theirs.Extent.First)
+	}
 	f.held = setOf(f.w.View().Coverage())
 	f.delivered.Clear()
 	f.lastTime = 0
@@ -138,7 +169,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	if err := f.prove(ctx); err != nil {
 		return fmt.Errorf("%s proves nothing: %w", src.Name(), err)
 	}
-	return endErr
+	return errors.Join(endErr, f.adoptEvidence())
 }
 
 func (f *filler) fillHoles(ctx context.Context) error {
@@ -151,7 +182,7 @@ func (f *filler) fillHoles(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if f.delivered.Len() == 0 {
+	if f.delivered.Len() == 0 && !f.isSameTake {
 		if err := f.judgeUncompared(holes); err != nil {
 			return err
 		}
@@ -228,7 +259,7 @@ func (f *filler) fill(ctx context.Context, holes []moldcast.Hole) error {
 // deleted the beginning of the recording.
 func (f *filler) fillBeginning(ctx context.Context) {
 	info := f.w.View().Info()
-	if info.NeverRecorded == 0 || info.FirstTime == nil || f.w.View().Held().Floor > 0 {
+	if info.NeverRecorded == 0 || info.FirstTime == nil || f.w.View().Held().Floor > 0 || f.beginning.IsUnwanted {
 		return
 	}
 	err := f.extendBackwards(ctx, info)
@@ -246,7 +277,7 @@ func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
 		return err
 	}
 	for next := info.FirstSeq; next > 1; {
-		step := moldcast.Range{First: next - min(next-1, stepMessages), Next: next}
+		step := lastOf(intersect([]moldcast.Range{{First: 1, Next: next}}, setOf(f.src.Coverage())), stepMessages)
 		answers, end, err := f.fetchEnd(ctx, step)
 		if err != nil || end.Empty() {
 			return err
@@ -263,14 +294,14 @@ func (f *filler) extendBackwards(ctx context.Context, info store.Info) error {
 	return nil
 }
 
-// compareBeginning requires all of the first messages, because only one side can be compared.
+// compareBeginning requires all of the first messages that the source may hold, because only one side can be compared.
 func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) error {
 	var edge moldcast.Set
-	for _, r := range f.held.Ranges() {
+	for _, r := range intersect(f.src.Coverage(), f.held) {
 		edge.Add(moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), f.src.Edge()-edge.Count()))})
 	}
 	if edge.Count() == 0 {
-		return errors.New("no stored message is readable, so no source can be compared")
+		return fmt.Errorf("%s has none of the stored messages, so it cannot be compared", f.src.Name())
 	}
 	if err := f.compare(ctx, edge.Ranges(), nil); err != nil {
 		return err

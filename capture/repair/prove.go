@@ -8,6 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -21,11 +22,11 @@ func (f *filler) verifySource(ctx context.Context) error {
 		return nil
 	}
 	if len(f.storedDiscontinuities())+len(f.needsOfFaults()) > 0 {
-		if _, err := verify.Inspect(ctx, archive.archive, []store.Ref{archive.view.Ref()}); err != nil {
+		if _, err := verify.Inspect(ctx, archive.View.Archive(), []store.Ref{archive.Ref()}); err != nil {
 			return err
 		}
 	}
-	archive.readDoubts()
+	archive.Doubts = slices.Concat(archive.Doubts, listing.Describe(archive.View).Doubts)
 	return nil
 }
 
@@ -43,7 +44,7 @@ func (f *filler) needsOfFaults() (ranges []moldcast.Range) {
 		needed.Add(f.w.View().Extent())
 	}
 	for _, r := range needed.Ranges() {
-		ranges = append(ranges, widen(r)) // A single message has no boundary.
+		ranges = append(ranges, r.Widen()) // A single message has no boundary.
 	}
 	return ranges
 }
@@ -70,6 +71,7 @@ func (f *filler) prove(ctx context.Context) error {
 		}
 		f.proof.All = f.proof.All || f.equalsArchive(archive)
 	}
+	f.combineSites()
 	isProved := func(d moldcast.Doubt) bool { return slices.ContainsFunc(links.of(d), f.isShown) }
 	f.table.End(func(open *continuity.Discontinuity) bool { return isProved(open.Doubt) })
 	for _, d := range f.storedDiscontinuities() {
@@ -129,9 +131,9 @@ func (f *filler) showBoundaries(ctx context.Context, ranges []moldcast.Range) er
 func (f *filler) equalsArchive(src *archiveSource) bool {
 	v := f.w.View()
 	ourEnd, hasEnded := v.Ended()
-	theirEnd, _ := src.view.Ended()
-	hasUnsequenced := v.Info().Unsequenced+src.view.Info().Unsequenced > 0 // They cannot be compared.
-	isEqual := len(f.delivered.Missing(v.Extent())) == 0 && src.declared(widen(v.Extent())).Empty()
+	theirEnd, _ := src.View.Ended()
+	hasUnsequenced := v.Info().Unsequenced+src.View.Info().Unsequenced > 0 // They cannot be compared.
+	isEqual := len(f.delivered.Missing(v.Extent())) == 0 && src.Declared(v.Extent().Widen()).Empty()
 	return isEqual && hasEnded && ourEnd == theirEnd && !hasUnsequenced
 }
 
@@ -140,7 +142,7 @@ func (f *filler) equalsArchive(src *archiveSource) bool {
 // their lines have then delivered exactly the next number, which needs no proof.
 func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 	for _, ours := range skipsOf(f.w.View()) {
-		for _, theirs := range skipsOf(src.view) {
+		for _, theirs := range skipsOf(src.View) {
 			pair := ours.Intersect(theirs)
 			if pair.Len() != 2 || pair == ours || pair == theirs {
 				continue
@@ -150,7 +152,7 @@ func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 			if err := f.compare(ctx, sides, nil); err != nil {
 				return err
 			}
-			lower, upper := f.w.View(), src.view
+			lower, upper := f.w.View(), src.View
 			if pair.First == theirs.First {
 				lower, upper = upper, lower
 			}
@@ -161,6 +163,25 @@ func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 		}
 	}
 	return nil
+}
+
+// combineSites shows the boundaries that no answer can. A listed recording is one take up to its doubts, also across its holes.
+// And two sites settle a failover that both have seen. A copy of our own archive has our time for that doubt.
+func (f *filler) combineSites() {
+	if f.ours == nil {
+		return
+	}
+	for _, hole := range f.delivered.Missing(f.delivered.Bounds()) {
+		if !f.held.Overlaps(hole) && f.theirs.Declared(hole.Widen()).Empty() {
+			f.shown.Add(continuity.Boundaries(hole.Widen()))
+		}
+	}
+	for _, ours := range f.ours.Failovers {
+		confirms := func(theirs moldcast.Doubt) bool { return theirs.Range == ours.Range && theirs.Time != ours.Time }
+		if slices.ContainsFunc(f.theirs.Failovers, confirms) && f.delivered.Includes(ours.Range) {
+			f.shown.Add(continuity.Boundaries(ours.Range))
+		}
+	}
 }
 
 func skipsOf(v *store.View) (skips []moldcast.Range) {

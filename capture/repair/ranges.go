@@ -30,11 +30,6 @@ func intersect(ranges []moldcast.Range, s *moldcast.Set) []moldcast.Range {
 	return subtract(ranges, setOf(subtract(ranges, s)))
 }
 
-// widen adds one number to each end of r.
-func widen(r moldcast.Range) moldcast.Range {
-	return moldcast.Range{First: max(r.First, 2) - 1, Next: min(r.Next, math.MaxUint64-1) + 1}
-}
-
 // lastOf returns the highest messages of some ranges, at most so many.
 func lastOf(ranges []moldcast.Range, most uint64) moldcast.Range {
 	if len(ranges) == 0 {

@@ -14,6 +14,9 @@
 // first 4,096 stored messages. They are optional, so a source that lacks them is only
 // logged. A source with another take is a failure, unless another source has them.
 //
+// An archive or one of our nodes also lists what it holds (site.go). A survey then finds the same takes (survey.go), and
+// a Sync creates the others (sync.go). Such a source also shows when its site has received the feed (end.go).
+//
 // Beside a capture, the changes go through that process (writer.go).
 //
 // A repair also ends the doubts and faults that a source proves harmless (prove.go). A
@@ -33,12 +36,12 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
-	"github.com/moldtape/moldtape/moldcast/venue/soup"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/listing"
 	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/restore"
 	"github.com/moldtape/moldtape/store/verify"
@@ -48,7 +51,7 @@ import (
 var ErrSameArchive = errors.New("this is the archive to repair; want another one")
 
 // A Job repairs one recording. Call Select, add the sources in the order of their
-// use, and call Run and Close. Only Accept, Silent, Upload and Open are optional.
+// use, and call Run and Close. Only Accept, Silent, Synced, Upload and Open are optional.
 type Job struct {
 	By  string // the user, for the audit log
 	Log *slog.Logger
@@ -59,6 +62,9 @@ type Job struct {
 	// Silent is the Report.Silent of the job before. Such a server is down, or has other channels. It
 	// gets a tenth of its timeout.
 	Silent []string
+
+	// Synced is what a Sync has done just before. The report includes it.
+	Synced Result
 
 	// Hurry limits the last seal, which also runs after an interruption.
 	Hurry context.Context
@@ -75,7 +81,8 @@ type Job struct {
 	ours     *store.View
 	oursDir  string
 	sources  []source
-	archives []*archiveSource   // a subset of sources
+	archives []*archiveSource // a subset of sources
+	opened   []*store.Archive
 	lines    []restore.Restored // of the audit log
 }
 
@@ -132,18 +139,38 @@ func (j *Job) restoreLog(a, source *store.Archive) {
 
 // AddServer adds the one request server or recovery stream that cfg names. The
 // server has failed if it is silent for the timeout.
-func (j *Job) AddServer(cfg receiver.Config, timeout time.Duration) {
+func (j *Job) AddServer(ctx context.Context, cfg receiver.Config, timeout time.Duration) {
 	cfg.Log = j.Log
-	cfg.Peers.Channel = j.ours.Ref().Channel
-	if f, times := j.ours.Feed(), j.ours.Activity(); f.Name != moldcast.DefaultFeed {
-		take := soup.Take{Channel: j.ours.Ref().Channel, Feed: f, From: times.FirstTime, To: times.LastTime}
-		cfg.Peers.Take = func(fill.Request) soup.Take { return take }
-	}
-	s := &server{session: j.ours.Ref().Session, config: cfg, timeout: timeout}
+	s := newServer(j.ours, cfg, timeout)
 	if slices.Contains(j.Silent, s.Name()) {
 		s.timeout /= 10
+	} else if s.stream() && j.addListed(ctx, PeerSite(cfg, timeout)) {
+		return
 	}
 	j.sources = append(j.sources, s)
+}
+
+// addListed adds the recordings of a site that hold our take. It reports whether that has settled the choice.
+// If not, the site may be an older node, or have another name for the channel. The repair then also reports why it cannot be used.
+func (j *Job) addListed(ctx context.Context, site Site) bool {
+	a, ours := j.ours.Archive(), listing.Describe(j.ours)
+	calendars, _ := store.ReadCalendars(a, time.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	q := queryFor(calendars, ours.BaseChannel(), store.Times{From: ours.From, To: ours.To + newDay})
+	q.Channel = ours.Channel
+	found, err := newSurvey(ctx, a, site, q)
+	if err != nil {
+		return false
+	}
+	pairs := found.pairsOf(ours.Ref())
+	for _, p := range pairs {
+		p.theirs.Watched = nil // A bucket may have hidden the other sessions.
+		j.sources = append(j.sources, p)
+		if archive, ok := p.source.(*archiveSource); ok {
+			j.archives = append(j.archives, archive)
+		}
+	}
+	mixesTakes := slices.ContainsFunc(found.refused, func(r *listing.Recording) bool { return spansChange(r, found.ours) })
+	return len(pairs) > 0 || mixesTakes
 }
 
 // AddArchive adds another archive or a bucket, which also supplies original times, packet
@@ -159,15 +186,18 @@ func (j *Job) AddArchive(ctx context.Context, dir string) error {
 		return err
 	}
 	j.restoreLog(j.ours.Archive(), a)
+	j.opened = append(j.opened, a)
+	if j.ours.Info().Fault == "" && j.addListed(ctx, ArchiveSite(a, a.Dir())) {
+		return nil
+	}
 	v, err := matchingTake(ctx, a, j.ours)
 	if err != nil {
-		a.Close()
 		if len(j.lines) > 0 && errors.Is(err, store.ErrNotFound) {
 			return nil
 		}
 		return err
 	}
-	src := &archiveSource{archive: a, view: v}
+	src := &archiveSource{a.Dir(), listing.Describe(v)}
 	j.sources = append(j.sources, src)
 	j.archives = append(j.archives, src)
 	return nil
@@ -184,6 +214,9 @@ func (j *Job) open(name string) (*store.Archive, error) {
 func (j *Job) Close() {
 	for _, src := range j.sources {
 		src.Close()
+	}
+	for _, a := range j.opened {
+		a.Close() // It was only read.
 	}
 }
 
@@ -230,22 +263,16 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	if j.isPatch(a) {
 		found.Faults = append(found.Faults, j.ours.Info().Faults...)
 	}
-	w, err := j.record(ctx, a)
-	if err != nil {
+	f := newFiller(j.Log, j.By, found)
+	err = f.runOn(ctx, remote.DialerOf(a), a.Loaded(j.ours.Ref()), j.sources)
+	if f.w == nil {
 		return nil, err
 	}
-	restored := len(report.Filled)
-	f := newFiller(w, j.Log, j.By, found)
-	f.Result = report.Result
-	err = f.run(ctx, j.sources)
-	report.Result = f.Result
+	report.Result = f.Result.after(report.Result).after(j.Synced)
 	report.Silent = slices.Compact(slices.Sorted(slices.Values(append(f.silent, j.Silent...))))
-	// What was filled before an error is kept, so each of these steps always runs.
-	closeErr := w.Close()
-	auditErr := j.audit(a, report.Filled[restored:])
-	sealErr := j.seal(j.Hurry, a)
-	report.Verdict = w.View().Info().Verdict
-	if err := cmp.Or(closeErr, err, auditErr, sealErr); err != nil {
+	sealErr := j.seal(j.Hurry, a) // What was filled before an error is kept.
+	report.Verdict = f.w.View().Info().Verdict
+	if err := cmp.Or(err, sealErr); err != nil {
 		return report, err
 	}
 	return report, j.settle(ctx, a, found, f.proof, report)
@@ -256,8 +283,8 @@ func (j *Job) restoreFiles(ctx context.Context, a *store.Archive, found verify.R
 	v := a.Loaded(j.ours.Ref())
 	var sources []*store.View
 	for _, src := range j.archives {
-		sources = append(sources, src.view)
-		if err := store.CopySchemas(v, src.view); err != nil {
+		sources = append(sources, src.View)
+		if err := store.CopySchemas(v, src.View); err != nil {
 			return found, err
 		}
 	}
@@ -339,18 +366,18 @@ func (j *Job) withResult(ctx context.Context, a *store.Archive, use func(*store.
 }
 
 // audit writes one entry for all fills.
-func (j *Job) audit(a *store.Archive, filled []store.Fill) error {
+func audit(v *store.View, by string, filled []store.Fill) error {
 	if len(filled) == 0 {
 		return nil
 	}
-	entry := store.AuditEntry{Event: store.AuditRepair, Session: j.ours.Ref().String(), By: j.By, FirstSeq: filled[0].FirstSeq}
+	entry := store.AuditEntry{Event: store.AuditRepair, Session: v.Ref().String(), By: by, FirstSeq: filled[0].FirstSeq}
 	for _, f := range filled {
 		entry.Messages += f.Seqs().Len()
 		entry.FirstSeq, entry.LastSeq = min(entry.FirstSeq, f.FirstSeq), max(entry.LastSeq, f.LastSeq)
 	}
 	reason := count(len(filled), "range") + " filled: " + report.DescribeFills(filled)
 	entry.Reason = strings.ToValidUTF8(reason[:min(len(reason), store.MaxReason)], "")
-	return a.Audit(entry)
+	return v.Archive().Audit(entry)
 }
 
 // whatRemains returns an error unless the recording is sound.

@@ -20,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/listing"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -82,7 +83,7 @@ func recordingFrom(t *testing.T, start moldcast.Stamp, ranges ...moldcast.Range)
 func archiveOf(t *testing.T, start moldcast.Stamp, ranges ...moldcast.Range) source {
 	t.Helper()
 	a, w := recordingFrom(t, start, ranges...)
-	return &archiveSource{archive: a, view: w.View()}
+	return &archiveSource{a.Dir(), listing.Describe(w.View())}
 }
 
 // answerOnLoopback starts a request server that sends the datagrams that fn returns.
@@ -462,8 +463,8 @@ func TestCrashWhileALateJoinIsFilledCannotLeaveAHole(t *testing.T) {
 
 // fillFrom repairs a recording that has no faults.
 func fillFrom(ctx context.Context, w *store.Recording, sources []source, log *slog.Logger) (Result, error) {
-	f := newFiller(local{w}, log, "test", verify.Report{})
-	err := f.run(ctx, sources)
+	f := newFiller(log, "test", verify.Report{})
+	err := f.run(ctx, local{w, ctx}, sources)
 	return f.Result, err
 }
 
@@ -516,7 +517,7 @@ func TestAFillNeedsAComparisonThatNoDoubtOfTheSourceCutsOff(t *testing.T) {
 		a, theirs := recordingFrom(t, 0, moldcast.Range{First: c.first, Next: 150}, moldcast.Range{First: 160, Next: 163}, moldcast.Range{First: 170, Next: 201})
 		theirs.AddDoubt(moldcast.Doubt{Reason: c.reason, Range: moldcast.Range{First: 162, Next: 171}})
 		w := recording(t, moldcast.Range{First: 1, Next: 51}, moldcast.Range{First: 150, Next: 160}, moldcast.Range{First: 162, Next: 201})
-		_, err := fillFrom(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler))
+		_, err := fillFrom(t.Context(), w, []source{&archiveSource{a.Dir(), listing.Describe(theirs.View())}}, slog.New(slog.DiscardHandler))
 		if info := w.View().Info(); err != nil || info.Messages != 200 || info.Verdict != c.want {
 			t.Errorf("%+v: %v, %+v", c, err, info)
 		}
@@ -530,7 +531,7 @@ func TestAFillNeedsAComparisonThatNoOwnDoubtCutsOff(t *testing.T) {
 		w := recording(t, moldcast.Range{First: 1, Next: 11}, moldcast.Range{First: 101, Next: 201})
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 101, Next: 121}})
 		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 9, Next: 11}})
-		res, err := fillFrom(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler))
+		res, err := fillFrom(t.Context(), w, []source{&archiveSource{a.Dir(), listing.Describe(theirs.View())}}, slog.New(slog.DiscardHandler))
 		if err != nil || res.Messages != 90 || !w.View().DiscontinuitiesIn(moldcast.Range{First: 50, Next: 51}).Empty() != isDoubted {
 			t.Errorf("%v, %+v", err, w.View().Info())
 		}
@@ -542,7 +543,7 @@ func TestAProofNeedsAllBetweenTheDoubtAndItsAnchor(t *testing.T) {
 	w := recording(t, moldcast.Range{First: 1, Next: 201})
 	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 51, Next: 100}})
 	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 100, Next: 151}})
-	if res, err := fillFrom(t.Context(), w, []source{&archiveSource{archive: a, view: theirs.View()}}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) > 0 {
+	if res, err := fillFrom(t.Context(), w, []source{&archiveSource{a.Dir(), listing.Describe(theirs.View())}}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) > 0 {
 		t.Errorf("%v, %+v", err, res)
 	}
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 // A request server is silent both if it is down and if it lacks the messages.
@@ -29,8 +31,9 @@ const streamThrough = 10_000
 // A server is a request server or a recovery stream.
 type server struct {
 	session moldcast.Session
-	config  receiver.Config // names one server or one peer
-	timeout time.Duration   // how long it may be silent
+	config  receiver.Config    // names one server or one peer
+	timeout time.Duration      // how long it may be silent
+	listed  *listing.Recording // nil without a list
 
 	// listen opens a socket for requests. The default is a UDP socket.
 	listen func() (mcast.Socket, error)
@@ -38,6 +41,16 @@ type server struct {
 	known     moldcast.Seq // a message that it has sent; the highest one that began an answer
 	source    continuity.Source
 	streamErr error // of the last connection, unless a message has arrived since
+}
+
+// newServer returns the one server of cfg as a source without a list. It chooses the take itself.
+func newServer(ours *store.View, cfg receiver.Config, timeout time.Duration) *server {
+	cfg.Peers.Channel = ours.Ref().Channel
+	if f, times := ours.Feed(), ours.Activity(); f.Name != moldcast.DefaultFeed {
+		take := soup.Take{Channel: ours.Ref().Channel, Feed: f, From: times.FirstTime, To: times.LastTime}
+		cfg.Peers.Take = func(fill.Request) soup.Take { return take }
+	}
+	return &server{session: ours.Ref().Session, config: cfg, timeout: timeout}
 }
 
 // errSilent means that a server has sent nothing for its whole timeout.
@@ -73,8 +86,11 @@ func (s *server) Name() string {
 	return s.config.Servers[0].Addr.String()
 }
 
-// Coverage is everything, because a server does not list what it holds.
+// Coverage is everything for a server without a list.
 func (s *server) Coverage() []moldcast.Range {
+	if s.listed != nil {
+		return setOf(s.listed.Held).Ranges()
+	}
 	return []moldcast.Range{{First: 1, Next: math.MaxUint64}}
 }
 
@@ -95,7 +111,7 @@ func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error
 	// A server answers from the first requested message, so the holes must not merge with their edges.
 	var near moldcast.Set
 	for _, r := range holes {
-		near.Add(widen(r))
+		near.Add(r.Widen())
 	}
 	return s.await(ctx, slices.Concat(subtract(edges, &near), holes), s.timeout-first)
 }
@@ -112,6 +128,7 @@ func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.D
 
 // Fetch fails if the server goes down.
 func (s *server) Fetch(ctx context.Context, q query, fn func(answer) error) error {
+	q.want = intersect(q.want, setOf(s.Coverage()))
 	f := s.newFetch(q, fn)
 	silence := checkAfter
 	if s.stream() {
@@ -169,19 +186,17 @@ func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSil
 	})
 }
 
-// A streamHead describes the newest message of a stream.
-type streamHead struct {
-	next     moldcast.Seq   // one past it, or 0 if it is unknown
-	time     moldcast.Stamp // or 0
-	hasEnded bool           // an End of Session follows
-}
-
-func (s *server) head(ctx context.Context) (head streamHead) {
+// Describe asks a stream without a list for its newest message.
+func (s *server) Describe(ctx context.Context) *listing.Recording {
+	if s.listed != nil || !s.stream() {
+		return s.listed
+	}
+	head := new(listing.Recording)
 	cfg := s.config
 	cfg.EnsureDefaults()
 	conn, err := cfg.Connect(ctx, cfg.Peers.Addrs[0], cfg.Peers.LoginFor(fill.Request{Session: s.session}))
 	if err != nil {
-		s.config.Log.Warn("a source cannot say where the session ends", "source", s.Name(), "err", err)
+		cfg.Log.Warn("a source cannot say where the session ends", "source", s.Name(), "err", err)
 		return head
 	}
 	defer conn.Close()
@@ -191,10 +206,11 @@ func (s *server) head(ctx context.Context) (head streamHead) {
 		switch e.Kind {
 		case soup.Accepted:
 		case soup.Data:
-			head.next = conn.Next()
-			head.time = e.NextPacket().Time
+			head.Extent.Next = conn.Next()
+			head.To = e.NextPacket().Time
 		case soup.End:
-			return streamHead{next: e.First, time: head.time, hasEnded: true}
+			head.Extent.Next, head.End = e.First, e.First
+			return head
 		default:
 			return head
 		}

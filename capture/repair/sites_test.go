@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 const dayLength = 40 // messages
@@ -59,7 +60,7 @@ func (d *quietDay) repair(w *store.Recording, sources ...source) {
 }
 
 func (d *quietDay) archiveOf(w *store.Recording) source {
-	return &archiveSource{archive: d.archive, view: w.View()}
+	return &archiveSource{d.archive.Dir(), listing.Describe(w.View())}
 }
 
 // serverOf answers like a moldtape node, and loses some answers.

@@ -20,7 +20,7 @@ type Restored struct {
 // deleted ones. It skips those that are damaged in the source or differ from ours.
 func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored []Restored, err error) {
 	for _, src := range j.archives {
-		for _, info := range snapshot.List(src.view) {
+		for _, info := range snapshot.List(src.View) {
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
@@ -40,7 +40,7 @@ func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored 
 
 // restoreSnapshot gets an earlier snapshot if seq is beyond the end of the session. That one is stored already.
 func (j *Job) restoreSnapshot(a *store.Archive, src *archiveSource, seq moldcast.Seq) (copied bool, err error) {
-	r, err := snapshot.Open(src.view, seq)
+	r, err := snapshot.Open(src.View, seq)
 	if err != nil {
 		return false, err
 	}

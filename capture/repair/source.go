@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 const edgeMessages = 4096 // the usual result of source.Edge
@@ -44,6 +45,9 @@ type source interface {
 
 	// Coverage lists what the source may hold.
 	Coverage() []moldcast.Range
+
+	// Describe says where the source ends, or returns nil. Only a source with a list sets the take.
+	Describe(context.Context) *listing.Recording
 
 	Close()
 }

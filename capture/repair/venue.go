@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 const venueEdge = 32 // Both edges and a short hole fit the smallest request of any venue.
@@ -55,6 +56,8 @@ func (*venue) Edge() uint64   { return venueEdge }
 func (v *venue) Close() { v.held.Close() }
 
 func (*venue) Coverage() []moldcast.Range { return []moldcast.Range{{First: 1, Next: math.MaxUint64}} }
+
+func (*venue) Describe(context.Context) *listing.Recording { return nil }
 
 // Reach sends nothing. The first Fetch fails if the server is down.
 func (*venue) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil }

@@ -1,12 +1,16 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/rpc"
+	"time"
 
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 )
@@ -25,11 +29,23 @@ type writer interface {
 	EndDoubt(moldcast.Doubt)
 	SettleDoubt(moldcast.Doubt)
 	AddFill(store.Fill)
+	AddWitness(store.Witness)
+	JoinAt(first moldcast.Seq)
 	Close() error
 }
 
 // A local is a recording that the repair has opened itself.
-type local struct{ *store.Recording }
+type local struct {
+	*store.Recording
+	ctx context.Context
+}
+
+func (l local) Append(p moldcast.Piece) (int, error) {
+	if err := store.AwaitRoom(l.ctx, l.View().Archive()); err != nil {
+		return 0, err
+	}
+	return l.Recording.Append(p)
+}
 
 func (local) MayExtend() bool { return true }
 
@@ -37,12 +53,37 @@ func (l local) Compare(p moldcast.Piece) (compare.Comparison, error) {
 	return compare.Messages(l.View(), p.First, p.Msgs, true)
 }
 
-// record opens the recording for writing.
-func (j *Job) record(ctx context.Context, a *store.Archive) (writer, error) {
-	ref := j.ours.Ref()
+// errRetry means that a capture is just opening or closing the recording.
+var errRetry = errors.New("the recording changes its writer")
+
+// withWriter opens a recording for use, and closes it. If a capture takes it over meanwhile, use is cancelled and called again.
+func withWriter(ctx context.Context, dial remote.Dialer, v *store.View, use func(context.Context, writer) error) error {
+	const pause = 200 * time.Millisecond
+	for {
+		attempt, cancel := context.WithCancelCause(ctx)
+		w, err := openWriter(attempt, dial, v, func() { cancel(errRetry) })
+		if err == nil {
+			err = use(attempt, w)
+			err = cmp.Or(w.Close(), err)
+		}
+		cancel(err)
+		if context.Cause(attempt) != errRetry {
+			return err
+		}
+		if err := mcast.Sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+}
+
+func openWriter(ctx context.Context, dial remote.Dialer, v *store.View, onWanted func()) (writer, error) {
+	a, ref := v.Archive(), v.Ref()
 	w, err := a.Record(ref)
 	if errors.Is(err, store.ErrLocked) {
-		captured, err := remote.Open(ctx, a.Loaded(ref))
+		captured, err := remote.Open(ctx, dial, a.Loaded(ref))
+		if errors.As(err, new(rpc.ServerError)) {
+			return nil, errRetry
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%v is being written by an import or another repair, or its capture cannot be reached (%w); try again later", ref, err)
 		}
@@ -51,9 +92,10 @@ func (j *Job) record(ctx context.Context, a *store.Archive) (writer, error) {
 	if err != nil {
 		return nil, err
 	}
+	w.GiveWay(onWanted)
 	// A deleted recording has been created anew, so it has yet to learn of its holes.
 	if err := a.TakeInventory(ref); err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
-	return local{w}, nil
+	return local{w, ctx}, nil
 }

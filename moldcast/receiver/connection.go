@@ -1,6 +1,7 @@
 package receiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,6 +56,7 @@ type Connection struct {
 	reason           string // the last debug packet
 
 	unchecked moldcast.Range // as the peer has announced last
+	list      []byte         // see Config.List
 }
 
 // Connect opens a connection, which is closed when ctx is done.
@@ -70,6 +72,24 @@ func (c *Config) Connect(ctx context.Context, addr string, login soup.Login) (*C
 		unwatch: context.AfterFunc(ctx, func() { socket.Close() }),
 		login:   login, next: login.Seq, buffer: make([]byte, 64<<10),
 	}, nil
+}
+
+// maxList bounds the bytes of a list. A recording needs about 1 KiB.
+const maxList = 64 << 20
+
+// List returns the answer of a peer to a query; see package soup. The error wraps a *soup.RejectedError if it gives no list.
+func (c *Config) List(ctx context.Context, addr, query string) ([]byte, error) {
+	login := c.Peers.Login(soup.ListSession, 0)
+	login.List = query
+	conn, err := c.Connect(ctx, addr, login)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	if _, err = conn.Read(0, soup.Silence); len(conn.list) == 0 {
+		return nil, cmp.Or[error](err, &soup.RejectedError{Code: soup.SessionNotAvailable})
+	}
+	return conn.list, nil
 }
 
 // Next is the sequence of the message that Read returns next.
@@ -136,6 +156,8 @@ func (c *Connection) Read(limit moldcast.Seq, timeout time.Duration) (soup.Event
 func (c *Connection) noteDebug(text string) {
 	if r, ok := soup.ParseUnchecked(text); ok {
 		c.unchecked = r
+	} else if part, ok := soup.ParseList(text); ok && len(c.list) < maxList {
+		c.list = append(c.list, part...)
 	} else {
 		c.reason = text
 	}

@@ -97,6 +97,9 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		},
 	}, names)
 	endBar()
+	if errors.Is(err, importer.ErrTakenOver) && r.CanRepeat {
+		return c.run(ctx, names)
+	}
 	if errors.As(err, new(importer.UsageError)) {
 		return usagef("%w", err)
 	} else if r == nil {

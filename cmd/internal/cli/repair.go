@@ -28,6 +28,7 @@ type repairCommand struct {
 
 	isOneOfMany bool     // A source then need not suit each recording.
 	silent      []string // see repair.Job.Silent
+	synced      map[store.Ref]repair.Result
 }
 
 func newRepairCommand(e *env) command {
@@ -55,6 +56,9 @@ moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`
 }
 
 func (c *repairCommand) run(ctx context.Context, names []string) error {
+	if err := c.syncDays(ctx, names); err != nil {
+		return err
+	}
 	var refs []store.Ref
 	err := c.withNamed(names, func(a *store.Archive) error {
 		selection, err := c.findRecordings(a, store.WithCopies, names...)
@@ -76,6 +80,68 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 	})
 }
 
+// syncDays fetches what other sites hold of the days among some names. The repair of each recording reports the result.
+func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
+	var selected store.Selection
+	err := c.withNamed(names, func(a *store.Archive) error {
+		for _, name := range slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !store.MeansTime(name) }) {
+			s, _ := store.Select(a, c.zone.Now(), store.WithCopies, name) // A day may have no recording yet.
+			selected.Days = append(selected.Days, s.Days...)
+			selected.Calendars = s.Calendars
+		}
+		return nil
+	})
+	if err != nil || len(selected.Days) == 0 || c.cfg.InBucket() {
+		return err
+	}
+	a, err := c.openBatch()
+	if err != nil {
+		return err
+	}
+	s := repair.NewSync(a, who(), c.log)
+	c.synced = s.Results
+	for _, from := range c.From {
+		if err := c.syncFrom(ctx, s, from, selected); err != nil && ctx.Err() == nil {
+			c.log.Warn("a source may hold more of the day", "err", err)
+		}
+	}
+	for _, ref := range s.Mixed {
+		c.remarkf("moldtape: %v mixes takes; other recordings now hold all its messages, so it is kept but not judged", ref)
+	}
+	return errors.Join(a.Close(), ctx.Err())
+}
+
+// syncFrom does nothing for a request server, which has no list.
+func (c *repairCommand) syncFrom(ctx context.Context, s *repair.Sync, from string, selected store.Selection) error {
+	if isArchive(from) {
+		theirs, err := bucket.Open(from, c.readOptions(nil))
+		if err != nil {
+			return err
+		}
+		defer theirs.Close()
+		return s.Days(ctx, repair.ArchiveSite(theirs, theirs.Dir()), selected)
+	}
+	peer, isStream, err := c.peerOf(from)
+	if !isStream || err != nil {
+		return nil // The repair of a recording reports the error.
+	}
+	return s.Days(ctx, repair.PeerSite(peer, c.cfg.Defaults.GapTimeout), selected)
+}
+
+func isArchive(from string) bool {
+	info, err := os.Stat(from)
+	return err == nil && info.IsDir() || bucket.IsURL(from)
+}
+
+// peerOf returns the recovery stream that a source may name.
+func (c *repairCommand) peerOf(from string) (_ receiver.Config, isStream bool, err error) {
+	addr, hasPrefix := strings.CutPrefix(from, "tcp://")
+	_, isValid := config.ParsePeer(addr)
+	keys, err := c.cfg.Receiver()
+	keys.Peers.Addrs = []string{addr}
+	return receiver.Config{Peers: keys.Peers}, hasPrefix && isValid, err
+}
+
 // repair repairs one recording, and prints nothing. The report is nil if the repair could not begin.
 func (c *repairCommand) repair(ctx context.Context, name string) (*repair.Report, error) {
 	job := &repair.Job{By: who(), Log: c.log, Hurry: c.hurry, Progress: c.progress, Upload: c.upload, Silent: c.silent}
@@ -90,6 +156,7 @@ func (c *repairCommand) repair(ctx context.Context, name string) (*repair.Report
 	var ours *store.View
 	err := c.withRecording(name, func(a *store.Archive, ref store.Ref) error {
 		ours = a.Loaded(ref)
+		job.Synced = c.synced[ref]
 		// A source may have another date as its name. And only without names does a bucket show each damaged piece of its logs.
 		if !feed.IsDated(ours.Feed()) && !c.Accept {
 			reading.Names = []string{ref.Session.String()}
@@ -130,19 +197,16 @@ func (c *repairCommand) addSources(ctx context.Context, job *repair.Job, ours *s
 }
 
 func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, feedName string) error {
-	if info, err := os.Stat(from); err == nil && info.IsDir() || bucket.IsURL(from) {
-		if err = job.AddArchive(ctx, from); errors.Is(err, repair.ErrSameArchive) {
+	if isArchive(from) {
+		if err := job.AddArchive(ctx, from); errors.Is(err, repair.ErrSameArchive) {
 			return usagef("--from %s: %v", from, err)
 		} else if err != nil {
 			return fmt.Errorf("--from %s: %w", from, err)
 		}
 		return nil
 	}
-	peer, isStream := strings.CutPrefix(from, "tcp://")
-	if _, ok := config.ParsePeer(peer); ok && isStream {
-		keys, err := c.cfg.Receiver()
-		keys.Peers.Addrs = []string{peer}
-		job.AddServer(receiver.Config{Peers: keys.Peers}, c.cfg.Defaults.GapTimeout)
+	if peer, isStream, err := c.peerOf(from); isStream {
+		job.AddServer(ctx, peer, c.cfg.Defaults.GapTimeout)
 		return err
 	}
 	server, err := config.ParseServer(from)
@@ -162,7 +226,7 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 	if len(cfg.Venues) > 0 {
 		return job.AddVenue(cfg.Venues[0], c.cfg.Defaults.GapTimeout)
 	}
-	job.AddServer(cfg, c.cfg.Defaults.GapTimeout)
+	job.AddServer(ctx, cfg, c.cfg.Defaults.GapTimeout)
 	return nil
 }
 

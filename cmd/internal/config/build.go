@@ -150,6 +150,7 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 		if t := cfg.Receiver.Timestamps; t.IsHost() && t.Offset != 0 {
 			return nil, c.Wrong(channelPath(i, "timestamp_offset"), errors.New("a capture corrects only the times of a card or a switch; set timestamps, or remove it"))
 		}
+		cfg.JoinsWithPeers = channel.Start == "" && len(channel.RequestServers) == 0
 		cfg.Receiver.Clock = clock
 		cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.RequestRate, totalRate)
 		configs = append(configs, cfg)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
@@ -77,6 +78,7 @@ func (n *Capture) prepare() (err error) {
 	}
 	n.channels.StoreSchemas(n.Archive, n.Log)
 	n.addTask(func(ctx context.Context) { n.channels.ServeRepairs(ctx, n.Archive) })
+	n.addTask(func(ctx context.Context) { n.channels.Heal(ctx, n.Archive, remote.DialerOf(n.Archive), n.User) })
 	var only []string // With one channel, a login needs no session name.
 	if len(c.Channels) == 1 {
 		only = []string{string(c.Channels[0].Name)}

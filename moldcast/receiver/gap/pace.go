@@ -34,6 +34,16 @@ func NewPace(perSecond int, process *rate.Limiter) *Pace {
 	return &Pace{unanswered: NewLimit(unansweredRate), channel: NewLimit(perSecond), process: process, servers: servers}
 }
 
+// Share returns a Pace with the same limits, for another goroutine with the same clock. It returns nil for nil.
+func (p *Pace) Share() *Pace {
+	if p == nil {
+		return nil
+	}
+	shared := NewPace(DefaultRate, p.process)
+	shared.channel = p.channel
+	return shared
+}
+
 // Allow reports whether a request may be sent now, and counts it if so.
 func (p *Pace) Allow(now moldcast.Instant) bool {
 	at := time.Unix(0, int64(now))

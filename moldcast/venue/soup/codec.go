@@ -101,6 +101,7 @@ type Login struct {
 	Take     Take             // unless it is zero, the client requests packets
 	Times    bool             // the client requests the arrival times
 	Channel  string           // the client's name for the feed, at most 64 bytes; it is only sent with Times
+	List     string           // unless it is empty, the client requests only a list, with this query
 }
 
 // Validate reports a field that does not fit the frame.
@@ -117,6 +118,9 @@ func (l *Login) Validate() error {
 }
 
 func appendLogin(dst []byte, l Login) []byte {
+	if l.List != "" {
+		dst = appendFrame(dst, typeDebug, listRequest+l.List)
+	}
 	if l.Times {
 		dst = appendFrame(dst, typeDebug, timesRequest+l.Channel)
 	}

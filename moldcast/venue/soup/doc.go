@@ -61,4 +61,14 @@
 // It says that the next COUNT messages have arrived together, NS nanoseconds after 1970. 0 is an unknown time.
 //
 //	arrived NS COUNT
+//
+// # Lists
+//
+// A client asks what the server holds with the debug text "moldtape list QUERY", directly before a login to
+// the session "LIST?". The server sends debug texts "list PART", and then rejects the login. The parts together
+// are a JSON array. QUERY has at most 2048 bytes of JSON. Package store/listing describes both. Other servers only reject the login.
+//
+//	moldtape list {"channel":"bzx","from":1,"to":2}
+//
+// A request for packets may then select a listed recording, with its session and the member "take".
 package soup

@@ -25,6 +25,9 @@ type Take struct {
 	Feed    moldcast.Feed  `json:"feed"`
 	From    moldcast.Stamp `json:"from"` // The client has received it at least between these times.
 	To      moldcast.Stamp `json:"to"`
+
+	// Number, if it is set, selects that take of the login's session. The client knows it from a list.
+	Number int `json:"take,omitempty"`
 }
 
 // WantsPackets reports whether the login requests the boundaries and headers of packets.
@@ -38,11 +41,8 @@ func appendTake(dst []byte, t Take) []byte {
 // readTake reads the rest of a request for packets, and the login that must follow.
 // The request has size bytes of JSON, of which start was read already.
 func readTake(r io.Reader, start []byte, size int) (*Login, error) {
-	if size > maxTakeSize {
-		return nil, ErrFrameSize
-	}
-	text := make([]byte, size)
-	if _, err := io.ReadFull(r, text[copy(text, start):]); err != nil {
+	text, err := readRest(r, start, size)
+	if err != nil {
 		return nil, err
 	}
 	var t Take
@@ -54,6 +54,15 @@ func readTake(r io.Reader, start []byte, size int) (*Login, error) {
 		login.Take = t
 	}
 	return login, err
+}
+
+func readRest(r io.Reader, start []byte, size int) ([]byte, error) {
+	if size > maxTakeSize {
+		return nil, ErrFrameSize
+	}
+	text := make([]byte, size)
+	_, err := io.ReadFull(r, text[copy(text, start):])
+	return text, err
 }
 
 // AppendPacket is like AppendData, but it first announces the messages as one packet.

@@ -47,6 +47,8 @@ func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err e
 		err = fmt.Errorf("%w: %q instead of the login", ErrType, typ)
 	case typ == typeDebug && !loggedIn && bytes.HasPrefix(buf[1:n], []byte(takePrefix)):
 		login, err = readTake(r, buf[1+len(takePrefix):n], size-1-len(takePrefix))
+	case !loggedIn && bytes.HasPrefix(buf[:n], []byte(string(typeDebug)+listRequest)):
+		login, err = readListLogin(r, buf[1+len(listRequest):n], size-1-len(listRequest))
 	case typ == typeDebug && state == beforeLogin && size == n && bytes.HasPrefix(buf[1:n], []byte(timesRequest)):
 		return readTimedLogin(r, string(buf[1+len(timesRequest):n]))
 	case typ == typeDebug, typ == typeUnsequenced && loggedIn:

@@ -1,0 +1,221 @@
+package capture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/bits"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/moldtape/moldtape/capture/remote"
+	"github.com/moldtape/moldtape/capture/repair"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+const (
+	// The pause between two looks at the sources doubles from firstLook to lookEvery.
+	firstLook = 3 * time.Second
+	lookEvery = 30 * time.Second
+
+	healTimeout = 3 * time.Second // of a silent source
+	healWorkers = 4               // channels at a time
+
+	lastDay      = moldcast.Stamp(24 * time.Hour)
+	longestReach = 7 * lastDay // of an outage whose recordings are fetched
+)
+
+// A healer fetches what the lines no longer show to be missing.
+type healer struct {
+	archive *store.Archive
+	dial    remote.Dialer
+	by      string
+
+	tasks map[*Channel][]*healTask
+	peers map[string]*peerList // by their addresses
+}
+
+// A healTask uses one source for one channel.
+type healTask struct {
+	source receiver.Config
+	peer   *peerList      // has no list for a request server
+	since  moldcast.Stamp // the last packet before this process, if that is more than a day ago
+
+	state string // of both sites; the task is repeated if that changes
+	looks uint   // since the state has changed, or 0 after a success
+}
+
+// A peerList is the latest brief list of a peer, for all its channels.
+type peerList struct {
+	site       repair.Site
+	recordings []*listing.Recording
+	rejections uint // looks since it has rejected the request
+	isDown     bool
+}
+
+// isDue doubles the pause after each failure.
+func isDue(looks uint) bool { return bits.OnesCount(looks) <= 1 }
+
+// Heal fetches the difference from the peers and the MoldUDP64 servers, until ctx is done. It covers the last
+// day, and the time in which the capture was down. The servers of other venues allow only the receiver's login.
+func (cs Channels) Heal(ctx context.Context, archive *store.Archive, dial remote.Dialer, by string) {
+	h := &healer{archive: archive, dial: dial, by: by, tasks: map[*Channel][]*healTask{}, peers: map[string]*peerList{}}
+	for _, c := range cs {
+		h.addTasks(c)
+	}
+	for looks := 0; len(h.tasks) > 0 && mcast.Sleep(ctx, gap.Backoff(firstLook, lookEvery, looks-1)) == nil; looks++ {
+		h.look(ctx, cs[0].clock.Wall())
+	}
+}
+
+func (h *healer) addTasks(c *Channel) {
+	all := c.cfg.Receiver
+	for _, addr := range all.Peers.Addrs {
+		source := receiver.Config{Peers: all.Peers}
+		source.Peers.Addrs = []string{addr}
+		if h.peers[addr] == nil {
+			h.peers[addr] = &peerList{site: repair.PeerSite(source, healTimeout)}
+		}
+		h.tasks[c] = append(h.tasks[c], &healTask{source: source, peer: h.peers[addr]})
+	}
+	for _, server := range all.Servers {
+		if server.Addr.Addr().IsValid() { // The other kind is at the sender of a live stream.
+			source := receiver.Config{Servers: []receiver.Server{server}, Clock: all.Clock}
+			source.Arbiter.Gap.Pace = all.Arbiter.Gap.Pace.Share()
+			h.tasks[c] = append(h.tasks[c], &healTask{source: source, peer: new(peerList)})
+		}
+	}
+}
+
+// look compares brief lists, so that a plant without a change costs one request to each peer.
+func (h *healer) look(ctx context.Context, now moldcast.Stamp) {
+	q := listing.Query{Times: store.Times{From: now - lastDay, To: now + lastDay}, IsBrief: true}
+	var asking sync.WaitGroup
+	for _, p := range h.peers {
+		asking.Go(func() { p.update(ctx, q) })
+	}
+	asking.Wait()
+	ours, _ := listing.Offered(ctx, h.archive, q) // A task reports the error.
+	var workers errgroup.Group
+	workers.SetLimit(healWorkers)
+	for c, tasks := range h.tasks {
+		workers.Go(func() error {
+			for _, t := range tasks {
+				h.runIfDue(ctx, c, t, ofChannel(ours, c))
+			}
+			return nil
+		})
+	}
+	_ = workers.Wait()
+}
+
+func (p *peerList) update(ctx context.Context, q listing.Query) {
+	if !isDue(p.rejections) {
+		p.rejections++
+		return
+	}
+	var err error
+	p.recordings, err = p.site.List(ctx, q)
+	p.isDown = false
+	if errors.As(err, new(*soup.RejectedError)) { // It is an older node, or the venue's own server.
+		p.rejections++
+	} else {
+		p.rejections = 0
+		p.isDown = err != nil
+	}
+}
+
+func ofChannel(list []*listing.Recording, c *Channel) []*listing.Recording {
+	return slices.DeleteFunc(slices.Clone(list), func(r *listing.Recording) bool { return r.Channel != c.feed.Channel(c.Name(), r.Feed.Unit) })
+}
+
+func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*listing.Recording) {
+	if t.peer.isDown || len(c.receiver.Recovering()) > 0 { // The receiver's own requests go first.
+		return
+	}
+	theirs := ofChannel(t.peer.recordings, c)
+	if len(theirs) == 0 { // Without a list, a source has nothing for a recording that the receiver repairs.
+		ours = slices.DeleteFunc(ours, func(r *listing.Recording) bool { return r.View.Activity().Local })
+	}
+	if state := stateOf(c, ours, theirs); state != t.state {
+		t.state = state
+		t.looks = 0
+	} else if t.looks == 0 {
+		return
+	}
+	t.looks++
+	if !isDue(t.looks) {
+		return
+	}
+	s := h.newSync(c)
+	err := t.run(ctx, s, c, ours)
+	for ref, result := range s.Results {
+		if result.Messages > 0 {
+			c.log.Info("missed messages are fetched", "recording", ref, "messages", result.Messages, "source", result.Filled[0].Source)
+		}
+	}
+	const warnAt = 4 // Most failures end by themselves.
+	if err == nil {
+		t.looks = 0
+	} else if t.looks == warnAt {
+		c.log.Warn("a source may hold messages that this capture has missed; it is tried again", "err", err)
+	}
+}
+
+// stateOf describes what both sites lack. It stays the same while both receive the feed.
+func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
+	var last [2]moldcast.Stamp
+	for site, list := range [][]*listing.Recording{ours, theirs} {
+		for _, r := range list {
+			var watched store.TimeSet
+			watched.Add(r.Watched...)
+			missing := r.Extent.Len() - moldcast.CountIn(r.Held, r.Extent)
+			state += fmt.Sprintln(r.Ref(), r.Extent.First, missing, r.End, r.Doubts, watched.Within(store.Times{To: c.started}))
+			last[site] = max(last[site], r.To)
+		}
+	}
+	lead := max(time.Duration(last[1]-last[0]), 0) // It grows while only our lines are silent.
+	return state + lead.Truncate(moldcast.ClockSkew).String()
+}
+
+func (h *healer) newSync(c *Channel) *repair.Sync {
+	cfg := &c.cfg.Receiver
+	s := repair.NewSync(h.archive, h.by, slog.New(slog.DiscardHandler))
+	s.Dial = h.dial
+	s.Sessions = cfg.Arbiter.Sessions
+	s.Beginning.IsUnwanted = cfg.Arbiter.From == 0
+	if c.cfg.JoinsWithPeers {
+		s.Beginning.OptionalBefore = c.started + moldcast.Stamp(c.silence())
+	}
+	return s
+}
+
+func (t *healTask) run(ctx context.Context, s *repair.Sync, c *Channel, ours []*listing.Recording) (err error) {
+	if len(ofChannel(t.peer.recordings, c)) == 0 {
+		for _, r := range ours {
+			err = errors.Join(err, s.Unlisted(ctx, r.View, t.source, healTimeout))
+		}
+		return err
+	}
+	now := c.clock.Wall()
+	for _, r := range ours {
+		t.since = moldcast.MinNonZero(t.since, max(r.To, now-longestReach))
+	}
+	calendars, _ := store.ReadCalendars(s.Archive, now.Time(), store.Indexed) // Without hours, the evidence is only less exact.
+	within := store.Times{From: moldcast.MinNonZero(t.since, now-lastDay), To: now + lastDay}
+	if err := s.Channel(ctx, repair.PeerSite(t.source, healTimeout), calendars, c.Name(), within); err != nil {
+		return err
+	}
+	t.since = 0
+	return nil
+}

@@ -1,0 +1,107 @@
+package importer
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/capture/repair"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
+	"github.com/moldtape/moldtape/moldcast/support/scratch"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// This file imports beside a capture, which owns its recordings. Their sessions go to a temporary
+// archive. That is then the source of a repair, which passes the difference through the capture's socket.
+
+// ErrTakenOver means that a capture has started, and needs a recording of the import. Importing the files again adds the rest.
+var ErrTakenOver = errors.New("a capture has taken the recording over; run the import again")
+
+// keyOf names the takes between which a capture decides.
+func (c *channel) keyOf(id arbiter.ID) arbiter.ID {
+	if c.feed.Dated() {
+		id.Session = moldcast.Session{}
+	}
+	return id
+}
+
+// archiveOf returns the archive that receives the packets of a session.
+func (c *channel) archiveOf(id arbiter.ID) *store.Archive {
+	if c.captured[c.keyOf(id)] != nil {
+		return c.im.temporary
+	}
+	return c.im.archive
+}
+
+// divert sends a session to the temporary archive, because another process writes one of its takes.
+func (c *channel) divert(id arbiter.ID, live *store.View) (err error) {
+	im := c.im
+	c.captured[c.keyOf(id)] = live
+	if im.temporary != nil {
+		return nil
+	}
+	dir, remove, err := scratch.Dir("")
+	if err != nil {
+		return err
+	}
+	im.temporary, err = store.OpenWriter(dir, store.Options{Batch: true, Sync: time.Minute, Log: im.Log})
+	if err != nil {
+		remove()
+		return err
+	}
+	im.removeTemporary = func() {
+		im.temporary.Close() // Nothing of it is needed any more.
+		remove()
+	}
+	return nil
+}
+
+// passOn repairs the archive from a closed take of the temporary one, and adds the result to the report.
+func (t *take) passOn(ctx context.Context) {
+	im, theirs := t.channel.im, listing.Describe(t.View())
+	site := repair.ArchiveSite(t.Archive, t.origin.fill.Source)
+	listAll := site.List
+	site.List = func(ctx context.Context, q listing.Query) ([]*listing.Recording, error) {
+		list, err := listAll(ctx, q)
+		list = slices.DeleteFunc(list, func(r *listing.Recording) bool { return r.View != t.View() })
+		for _, r := range list {
+			t.distrustExport(r)
+		}
+		return list, err
+	}
+	s := repair.NewSync(im.archive, im.By, im.Log)
+	calendars, _ := store.ReadCalendars(im.archive, time.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	if err := s.Channel(ctx, site, calendars, t.channel.name, theirs.Times); err != nil {
+		im.report.faultf("", "%v: %v", t.Ref(), err)
+	} else if len(s.Results) == 0 {
+		im.report.faultf("", "%v: nothing was stored, because the live recording has other messages or a fault; use another --channel", t.Ref())
+	}
+	if t.result.Unsequenced > 0 {
+		im.report.notef("%v is being captured, so the packets without numbers were not stored; import the file again later", t.Ref())
+	}
+	for _, ref := range slices.SortedFunc(maps.Keys(s.Results), store.Ref.Compare) {
+		r := t.result
+		r.describe(im.archive.Loaded(ref))
+		r.Messages = s.Results[ref].Messages
+		r.Duplicates += t.result.Messages - min(r.Messages, t.result.Messages)
+		im.report.add(r)
+	}
+}
+
+// distrustExport is the rule of mayBeOwnExport for a list. Such a file has the doubts to which it adds no message, and may have estimated times.
+func (t *take) distrustExport(theirs *listing.Recording) {
+	c := t.channel
+	if !slices.ContainsFunc(c.im.files, func(f *file) bool { return f.mayBeExport }) {
+		return
+	}
+	live := c.captured[c.keyOf(arbiter.ID{Session: theirs.Session, Unit: theirs.Feed.Unit})]
+	had := everHeld(live)
+	theirs.Witness = store.Witness{}
+	theirs.Doubts = append(theirs.Doubts, slices.DeleteFunc(listing.Describe(live).Doubts, func(d moldcast.Range) bool {
+		return moldcast.CountIn(theirs.Held, d) > moldcast.CountIn(had.Ranges(), d)
+	})...)
+}

@@ -1,0 +1,71 @@
+package repair
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
+	"github.com/moldtape/moldtape/moldcast/venue/soup"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// A Site is a source that lists its recordings. It has the same channel names as we do.
+type Site struct {
+	Name string
+	List func(context.Context, listing.Query) ([]*listing.Recording, error)
+	open func(*listing.Recording) source
+}
+
+// ArchiveSite returns an open archive as a Site. The name is recorded with each fill.
+func ArchiveSite(a *store.Archive, name string) Site {
+	return Site{
+		Name: name,
+		List: func(ctx context.Context, q listing.Query) ([]*listing.Recording, error) {
+			return listing.Offered(ctx, a, q)
+		},
+		open: func(r *listing.Recording) source { return &archiveSource{name, r} },
+	}
+}
+
+// PeerSite returns the first of some recovery streams as a Site. It has failed if it is silent for the timeout.
+// The error of List is a *soup.RejectedError if the server gives no list.
+func PeerSite(cfg receiver.Config, timeout time.Duration) Site {
+	cfg.EnsureDefaults()
+	site := Site{Name: "tcp://" + cfg.Peers.Addrs[0]}
+	site.List = func(ctx context.Context, q listing.Query) (list []*listing.Recording, err error) {
+		query, _ := json.Marshal(q) // All fields can be encoded.
+		text, err := cfg.List(ctx, cfg.Peers.Addrs[0], string(query))
+		if err == nil {
+			err = json.Unmarshal(text, &list)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s has not listed its recordings: %w", site.Name, err)
+		}
+		return slices.DeleteFunc(list, func(r *listing.Recording) bool { return r == nil }), nil
+	}
+	site.open = func(r *listing.Recording) source {
+		s := &server{session: r.Session, config: cfg, timeout: timeout, listed: r}
+		s.config.Peers.Take = func(fill.Request) soup.Take { return soup.Take{Channel: r.Channel, Feed: r.Feed, Number: r.Take} }
+		return s
+	}
+	return site
+}
+
+// queryFor requests the packets that enclose our trading hours of a channel within some time.
+func queryFor(cs store.Calendars, channel string, within store.Times) listing.Query {
+	const longest = moldcast.Stamp(31 * 24 * time.Hour) // The query must fit a login.
+	q := listing.Query{Channel: channel, Times: within}
+	history := cs.Of(channel)
+	for _, day := range history.Days(max(q.From, q.To-longest).Time(), q.To.Time()) {
+		if open, closing, trades := history.On(day.Date).Period(day.Date); trades {
+			q.Borders = append(q.Borders, moldcast.StampOf(open), moldcast.StampOf(closing))
+		}
+	}
+	return q
+}
