@@ -49,11 +49,14 @@ type Archive struct {
 }
 
 // Open opens an existing archive in a directory, for everything except Record and Seal.
-// Reading changes only caches. Errors wrap ErrNotArchive if dir is no archive.
+// Reading changes only caches, and finishes an interrupted backup into dir. Errors wrap ErrNotArchive if dir is no archive.
 func Open(dir string, o Options) (*Archive, error) {
 	a, err := newLocalArchive(dir, o)
 	if err != nil {
 		return nil, err
+	}
+	if err := a.local.disk.MergeIncoming(); err != nil {
+		a.opts.Log.Warn("the newest files may seem to be missing", "err", err)
 	}
 	if err := identity.CheckRoot(a.local.disk); err != nil {
 		return nil, err
@@ -67,6 +70,9 @@ func Open(dir string, o Options) (*Archive, error) {
 func OpenWriter(dir string, o Options) (*Archive, error) {
 	a, err := newLocalArchive(dir, o)
 	if err != nil {
+		return nil, err
+	}
+	if err := a.local.disk.MergeIncoming(); err != nil {
 		return nil, err
 	}
 	if err := a.local.identity.Initialize(); err != nil {

@@ -154,7 +154,7 @@ func (s sources) compare(ref Ref) Sealed {
 	c.AddFolder(in, log.folder)
 	sealed := Sealed{
 		Snapshots: m.Snapshots, Hold: m.Hold, Found: m.Found, FoundAt: moldcast.StampOf(m.FoundAt),
-		Settled: log.settled, LostTimes: c.LostTimes,
+		Settled: log.settled, LostTimes: c.LostTimes, ManifestSize: m.Size(),
 		sources: s, suspects: c.Suspects, isUnsure: c.IsUnsure,
 	}
 	for _, g := range log.gaps {

@@ -35,10 +35,11 @@ type Sealed struct {
 	IsReplaced bool  // another View has this name now, so this one gets no more updates
 
 	// Only a directory sets these.
-	sources    sources
-	suspects   inventory.Suspects
-	isUnsure   bool
-	lastNumber uint64 // the highest one that a segment has had
+	ManifestSize int64 // the bytes of the manifest that this value describes
+	sources      sources
+	suspects     inventory.Suspects
+	isUnsure     bool
+	lastNumber   uint64 // the highest one that a segment has had
 
 	segments []*storedSegment // those of Files that are not pruned
 	places   ledger.Places[*storedSegment]

@@ -135,7 +135,7 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 	case found.SHA256 != want || f.IsLost():
 		problem += "; every message has a copy that passes its checksum"
 		fault := inventory.WithRemedyFor(f.Info, k.fault(f.Name, problem))
-		fault.ID = history.HashOf([]byte(want + found.SHA256))
+		fault.ID = inventory.ChangeID(want, found.SHA256)
 		k.add(fault, k.sealed.Settled.Has(fault.ID))
 	default:
 		return k.checkDescription(f)

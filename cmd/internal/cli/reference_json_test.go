@@ -30,6 +30,7 @@ import (
 	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/backup"
 	"github.com/moldtape/moldtape/store/calendar"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/evidence"
@@ -65,6 +66,7 @@ var jsonOutputs = []struct {
 	{"evidence export", evidence.Exported{}},
 	{"hours", calendar.Corrected{}},
 	{"audit", auditResult{}},
+	{"backup", backup.Report{}},
 	{"hold, release", holdResult{}},
 	{"prune", retention.Report{}},
 	{"snapshot", snapshotResult{}},

@@ -32,7 +32,8 @@ func jobs(e *env) []job {
 		{"Replay", []command{newReplayCommand(e), newConformanceCommand(e)}},
 		{"Read", []command{newSessionsCommand(e), newShowCommand(e), newCatCommand(e), newBookCommand(e), newExportCommand(e)}},
 		{"Prove and retain", []command{
-			newVerifyCommand(e), newHoursCommand(e), newDiffCommand(e), newEvidenceCommand(e), newAuditCommand(e), newHoldCommand(e), newReleaseCommand(e), newPruneCommand(e),
+			newVerifyCommand(e), newHoursCommand(e), newDiffCommand(e), newEvidenceCommand(e), newAuditCommand(e),
+			newBackupCommand(e), newHoldCommand(e), newReleaseCommand(e), newPruneCommand(e),
 		}},
 		{otherJobs, []command{newDemoCommand(e), newPublishCommand(e), newListenCommand(e), newBenchCommand(e), newConfigCommand(e)}},
 	}

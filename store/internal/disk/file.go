@@ -22,9 +22,14 @@ func HashFile(ctx context.Context, open Opener) (sum string, size int64, err err
 		return "", 0, err
 	}
 	defer f.Close()
+	return Hash(ctx, f)
+}
+
+// Hash is HashFile for the rest of a reader.
+func Hash(ctx context.Context, r io.Reader) (sum string, size int64, err error) {
 	h := sha256.New()
 	for ctx.Err() == nil {
-		n, err := io.CopyN(h, f, 1<<20)
+		n, err := io.CopyN(h, r, 1<<20)
 		size += n
 		if err == io.EOF {
 			return hex.EncodeToString(h.Sum(nil)), size, nil
@@ -34,6 +39,18 @@ func HashFile(ctx context.Context, open Opener) (sum string, size int64, err err
 		}
 	}
 	return "", 0, ctx.Err()
+}
+
+// Uncached opens a synced file so that its bytes come from the disk, if the system allows that.
+func Uncached(open Opener) Opener {
+	return func() (vfs.File, error) {
+		f, err := open()
+		if err != nil {
+			return nil, err
+		}
+		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+		return f, nil
+	}
 }
 
 // WithSteadyWriteback makes the kernel write a large file while it grows. One

@@ -13,7 +13,8 @@ import (
 const (
 	IdentityFile  = "archive.json"
 	AuditFile     = "audit.log"
-	IndexFile     = "index" // a cache; see package index
+	IndexFile     = "index"    // a cache; see package index
+	IncomingDir   = "incoming" // see Dir.MergeIncoming
 	JournalDir    = "journal"
 	SpareFile     = "journal.spare" // empty; it reserves space for a journal
 	LocksDir      = "locks"

@@ -2,6 +2,7 @@ package disk
 
 import (
 	"fmt"
+	"io/fs"
 	"os/user"
 	"slices"
 
@@ -20,8 +21,8 @@ func (d Dir) IsForeign() (bool, error) {
 	return slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(harmless, name) }), nil
 }
 
-// CreateRoot creates the root with its parents, durably, and the directories in it.
-func (d Dir) CreateRoot() error {
+// CreateRoot creates the root with its parents, durably, and the directories in it. New ones get the mode.
+func (d Dir) CreateRoot(mode fs.FileMode) error {
 	if err := d.CheckOwner(); err != nil {
 		return err
 	}
@@ -30,7 +31,7 @@ func (d Dir) CreateRoot() error {
 		changed = append(changed, dir+"/..")
 	}
 	for _, dir := range []string{RecordingsDir, JournalDir} {
-		if err := d.FS.MkdirAll(d.Path(dir), 0o755); err != nil {
+		if err := d.FS.MkdirAll(d.Path(dir), mode); err != nil {
 			return err
 		}
 	}

@@ -84,14 +84,14 @@ func Packet(first, next moldcast.Seq) moldcast.Piece {
 // NewDir returns an empty archive in memory that can crash.
 func NewDir() disk.Dir {
 	d := disk.Dir{FS: vfs.NewCrashableMem(), Root: "/a"}
-	Check(d.CreateRoot())
+	Check(d.CreateRoot(0o755))
 	return d
 }
 
 // RealDir returns an empty archive on the disk, where locks work.
 func RealDir(t *testing.T) disk.Dir {
 	d := disk.Dir{FS: vfs.Default, Root: t.TempDir()}
-	Check(d.CreateRoot())
+	Check(d.CreateRoot(0o755))
 	return d
 }
 

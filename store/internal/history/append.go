@@ -84,6 +84,17 @@ func CheckFormat(d disk.Dir, name string) error {
 	return nil
 }
 
+// End returns the offset after the last whole line of a log. It is 0 after an error.
+func End(d disk.Dir, name string) (int64, error) {
+	f, err := d.Open(name)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	last, err := readLastLine(f)
+	return last.end, err
+}
+
 // lastLine describes the last whole line of a log. It is zero if there is none.
 type lastLine struct {
 	hash           string

@@ -171,6 +171,9 @@ func (m *Manifest) decodeHoles(lists map[*segment.Info][]byte) {
 	}
 }
 
+// Size returns the bytes of the lines that were read.
+func (m *Manifest) Size() int64 { return m.chain.Offset }
+
 // IsBroken reports whether a line is damaged or missing, and no repair has dealt with that.
 func (m *Manifest) IsBroken() bool {
 	return slices.ContainsFunc(m.chain.Breaks, func(b Break) bool { return !b.Acknowledged })

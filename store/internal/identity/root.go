@@ -45,7 +45,7 @@ func (k *Keeper) Initialize() error {
 	if err != nil {
 		return err
 	}
-	if err := k.Dir.CreateRoot(); err != nil {
+	if err := k.Dir.CreateRoot(0o755); err != nil {
 		return err
 	}
 	// The write also shows at once whether the archive is read-only. A full

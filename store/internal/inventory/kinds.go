@@ -155,6 +155,9 @@ func (t Terms) fault(kind verdict.Kind, file, subject, tag string) verdict.Fault
 	return f
 }
 
+// ChangeID identifies the fault of a segment whose file has another hash. A lost file has the hash "".
+func ChangeID(want, found string) string { return history.HashOf([]byte(want + found)) }
+
 // WithRemedyFor returns f with what can prove that a lost or changed segment costs nothing.
 func WithRemedyFor(s *segment.Info, f verdict.Fault) verdict.Fault {
 	switch {

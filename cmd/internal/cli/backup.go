@@ -1,0 +1,54 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/moldtape/moldtape/capture/remote"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/backup"
+	"github.com/moldtape/moldtape/store/bucket"
+)
+
+func newBackupCommand(e *env) command {
+	return command{
+		use:   "backup DIR",
+		short: "Copy what is new in the archive to another folder, also beside a capture.",
+		long: `The copy is an archive, even if a later backup is interrupted. Each new file is read back.
+Damage of the original is not copied, and gives exit code 1. Only verify reads the old files again.
+To restore, back up the copy into an empty folder.`,
+		example: "moldtape backup /backup/moldtape\nmoldtape backup /var/lib/moldtape --archive /backup/moldtape",
+		run: func(ctx context.Context, args []string) error {
+			if bucket.IsURL(args[0]) {
+				return usagef("%s is no folder; to copy the archive to a bucket, give the capture --bucket", args[0])
+			}
+			return e.withArchive(func(a *store.Archive) error { return runBackup(ctx, e, a, args[0]) })
+		},
+	}
+}
+
+func runBackup(ctx context.Context, e *env, a *store.Archive, dir string) error {
+	if err := remote.Seal(ctx, a); err != nil {
+		e.log.Warn("a capture has not sealed its journal, so the copy gets that journal", "err", err)
+	}
+	r, err := backup.Run(ctx, a, dir)
+	if err != nil {
+		return fmt.Errorf("the backup has failed: %w", err)
+	}
+	if err := e.printResult(r, func(w io.Writer) { printBackup(w, dir, r) }); err != nil || len(r.Faults) == 0 {
+		return err
+	}
+	const mostFaults = 10
+	printEach(e.stderr, "%v", r.Faults[:min(len(r.Faults), mostFaults)])
+	return fmt.Errorf("%s has %s, and only its intact files are copied; run `moldtape verify`, and `moldtape repair RECORDING --from %s`",
+		a.Dir(), term.Count(len(r.Faults), "fault"), dir)
+}
+
+func printBackup(w io.Writer, dir string, r backup.Report) {
+	term.Fprintf(w, "%s: %s; copied %s with %s\n", dir, term.Count(r.Recordings, "recording"), term.Count(r.Files, "file"), term.Bytes(r.Bytes))
+	if r.InBucket > 0 {
+		term.Fprintf(w, "The copy relies on the bucket for %s.\n", term.Count(r.InBucket, "segment"))
+	}
+}

@@ -1,0 +1,103 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/evidence"
+	"github.com/moldtape/moldtape/store/evidence/tsatest"
+)
+
+// signedFlippable is flippable with a statement. Its journal is not sealed.
+func signedFlippable(t *testing.T) string {
+	dir := flippable(t)
+	key, err := evidence.ReadKey(tsatest.NewKey(t))
+	noError(t, err)
+	a, err := store.Open(dir, store.Options{})
+	noError(t, err)
+	defer a.Close()
+	_, err = evidence.Sign(t.Context(), a, evidence.SignOptions{Key: key})
+	noError(t, err)
+	return dir
+}
+
+func TestNoDamageSpoilsABackup(t *testing.T) {
+	t.Parallel()
+	good := signedFlippable(t)
+	files := []string{
+		flipDir + "000001.sst", "journal/000003", "audit.log", flipDir + "manifest.jsonl", flipDir + "000002.sst", flipDir + "snapshots/1001",
+		"archive.json", "evidence/000001.txt", "evidence/000001.txt.sig", "evidence/000001.audit",
+	}
+	files = files[:envtest.Size(len(files), 3)]
+	for _, file := range files {
+		t.Run("damaged "+file, func(t *testing.T) {
+			bad := flipped(t, good, file, func(b []byte) int { return 8 * max(len(b)/3, len(b)-20_000) })
+			checkBackupOfDamage(t, good, bad, file)
+		})
+	}
+	for _, file := range append(files, flipDir) {
+		t.Run("deleted "+file, func(t *testing.T) {
+			bad := copyOf(t, good)
+			noError(t, os.RemoveAll(filepath.Join(bad, file)))
+			checkBackupOfDamage(t, good, bad, file)
+		})
+	}
+}
+
+// checkBackupOfDamage backs up an archive before its damage, before and after verify has found that, and after the repair.
+func checkBackupOfDamage(t *testing.T, good, bad, file string) {
+	all, _ := exportLines(t, good)
+	backup := archiveDir(t)
+	checkBackup := func() {
+		t.Helper()
+		if got, _ := exportLines(t, backup); !slices.Equal(got, all) {
+			t.Fatal("the copy has other messages")
+		}
+		mustExit(t, 0, backup, "verify", "--strict")
+	}
+	mustExit(t, 0, good, "backup", backup)
+	runCLI(t, bad, "backup", backup) // It does not read old segments, so it may succeed.
+	checkBackup()
+	mustExit(t, exitFault, bad, "verify")
+	mustExit(t, exitFault, bad, "backup", backup)
+	checkBackup()
+
+	// The manual says that these files must be copied back.
+	if _, err := os.Stat(filepath.Join(bad, "audit.log")); err != nil || strings.HasPrefix(file, "evidence/") {
+		content, err := os.ReadFile(filepath.Join(backup, file))
+		noError(t, err)
+		noError(t, os.WriteFile(filepath.Join(bad, file), content, 0o644))
+	}
+	checkRepair(t, bad, backup, all)
+	mustExit(t, 0, bad, "backup", backup)
+	checkBackup()
+	checkSealed(t, backup)
+}
+
+func TestABackupReplacesWhatTheCopyHasLost(t *testing.T) {
+	t.Parallel()
+	good, backup := flippable(t), archiveDir(t)
+	mustExit(t, 0, good, "backup", backup)
+	noError(t, os.Remove(filepath.Join(backup, flipDir, "000001.sst")))
+	mustExit(t, exitFault, backup, "verify")
+	mustExit(t, 0, good, "backup", backup)
+	mustExit(t, 0, backup, "verify", "--strict")
+	mustExit(t, 0, good, "hold", "FLIP", "--reason", "case 2")
+	mustExit(t, 0, good, "backup", backup)
+	mustExit(t, 0, backup, "verify", "--strict")
+}
+
+func TestABackupRefusesAWrongTarget(t *testing.T) {
+	t.Parallel()
+	good := flippable(t)
+	for target, want := range map[string]string{good: "itself the target", flippable(t): "does not continue", filepath.Join(good, flipDir): "other files"} {
+		if _, stderr := mustExit(t, exitFault, good, "backup", target); !strings.Contains(stderr, want) {
+			t.Errorf("want %q: %s", want, stderr)
+		}
+	}
+}

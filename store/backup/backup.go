@@ -1,0 +1,143 @@
+// Package backup keeps a copy of an archive in another directory. It has three rules:
+//
+//  1. The copy is the original at one moment, with its journals, as after kill -9 (moment.go).
+//     So a capture can continue it. The original is only read.
+//  2. New files are collected in a folder, and one rename adds them all (target.go).
+//  3. The original must continue the audit log and the journals of the copy. Any other file is
+//     copied only if it is intact (files.go).
+package backup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// Report is the result of Run, and the output of "backup --json".
+type Report struct {
+	Recordings int           `json:"recordings"` // of the original
+	Files      int           `json:"files"`      // that were written
+	Bytes      uint64        `json:"bytes"`      // of those files
+	InBucket   int           `json:"in_bucket"`  // segments that the original has only in its bucket
+	Faults     []store.Fault `json:"faults"`     // of the original
+}
+
+// maxAttempts bounds the repetitions beside processes that change the original.
+const maxAttempts = 100
+
+// Run updates the copy of a in dir, or creates it if dir is empty or missing. It may run beside any writer of a.
+// It reads no segment that the copy has already. Damage of a recording or a statement is in the
+// report, and the rest is copied. After an error or a crash, the copy has its old or its new state.
+func Run(ctx context.Context, a *store.Archive, dir string) (Report, error) {
+	from, err := a.Disk()
+	if err != nil {
+		return Report{}, err
+	}
+	to, err := openTarget(from, dir)
+	if err != nil {
+		return Report{}, err
+	}
+	defer to.close()
+	j := &job{archive: a, from: from, to: to}
+	for range maxAttempts {
+		if err := j.attempt(ctx); err != errChanged {
+			return j.report, err
+		}
+	}
+	return Report{}, errChanged
+}
+
+// A job is one call of Run.
+type job struct {
+	archive *store.Archive
+	from    disk.Dir
+	to      *target
+	report  Report // of the last attempt
+}
+
+// attempt copies the present moment. After errChanged, the next attempt uses the segments of this one.
+func (j *job) attempt(ctx context.Context) error {
+	m := &moment{}
+	defer m.close()
+	if err := m.read(j.archive, j.from); err != nil {
+		return err
+	}
+	if err := j.checkContinues(ctx, m); err != nil {
+		return err
+	}
+	earlier := j.report.Faults
+	j.report = Report{Recordings: len(m.recordings)}
+	for _, r := range m.recordings {
+		if err := j.copyRecording(ctx, r); err != nil {
+			return err
+		}
+	}
+	if err := j.copyStatements(ctx, m.statements); err != nil {
+		return err
+	}
+	j.report.Faults = verdict.Union(j.report.Faults)
+	if !slices.Equal(j.report.Faults, earlier) { // A missing file may have been pruned meanwhile.
+		return errChanged
+	}
+	return j.commit(ctx, m)
+}
+
+// checkContinues fails if the copy has a line of the audit log, or a message in a journal, that the original lacks.
+func (j *job) checkContinues(ctx context.Context, m *moment) error {
+	continues, err := startsWith(ctx, m.shared[disk.AuditFile], fileOf(j.to.dir, disk.AuditFile))
+	if err != nil {
+		return err
+	}
+	if !continues {
+		return fmt.Errorf("%s does not continue %s: that is another archive, or one of them was changed or damaged; verify both, or back up into an empty folder",
+			j.from.Path(disk.AuditFile), j.to.dir.Path(disk.AuditFile))
+	}
+	for _, run := range j.to.runs {
+		if countKnown(j.archive.Loaded(run.Ref), run.Stored) < run.Messages {
+			return fmt.Errorf("%s has lost messages that the copy has; run `moldtape repair %v --from %s`", j.from.Root, run.Ref, j.to.dir.Root)
+		}
+	}
+	return nil
+}
+
+// commit adds the files that all recordings share, and gives the copy its new state.
+func (j *job) commit(ctx context.Context, m *moment) error {
+	for name, c := range m.shared {
+		isCurrent, err := startsWith(ctx, fileOf(j.to.dir, name), c)
+		if err != nil {
+			return err
+		}
+		if isCurrent {
+			continue
+		}
+		if err := j.to.add(ctx, name, c); err != nil {
+			return err
+		}
+	}
+	if err := j.to.commit(); err != nil {
+		return err
+	}
+	j.report.Files = len(j.to.added)
+	j.report.Bytes = j.to.bytes
+	if len(j.report.Faults) > 0 { // An old journal may hold the messages of a damaged segment.
+		return nil
+	}
+	return j.removeSealedJournals(m)
+}
+
+// removeSealedJournals deletes the journals of the copy whose segments it has now.
+func (j *job) removeSealedJournals(m *moment) error {
+	for _, name := range j.to.journals {
+		if m.shared[name] != nil {
+			continue
+		}
+		if err := j.to.dir.RemoveDurably(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,154 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/inventory"
+	"github.com/moldtape/moldtape/store/internal/statement"
+	"github.com/moldtape/moldtape/store/snapshot"
+)
+
+func (j *job) addFault(r recording, file, problem string) {
+	j.report.Faults = append(j.report.Faults, store.NewFault(r.view.Ref(), file, moldcast.Range{}, problem))
+}
+
+func (j *job) copyRecording(ctx context.Context, r recording) error {
+	j.report.Faults = append(j.report.Faults, slices.Concat(r.sealed.Differences, r.sealed.Found)...)
+	for _, f := range r.sealed.Files {
+		if err := j.copySegment(ctx, r, f); err != nil {
+			return err
+		}
+	}
+	name := r.view.Ref().File(disk.ManifestFile)
+	if err := r.sealed.Err; err != nil {
+		j.addFault(r, name, err.Error())
+		return nil
+	}
+	for _, s := range r.sealed.Snapshots {
+		if err := j.copySnapshot(ctx, r, s); err != nil {
+			return err
+		}
+	}
+	return j.copyManifest(ctx, r, name)
+}
+
+// copySegment never replaces a file. It copies a changed one only if a repair has dealt with that change.
+func (j *job) copySegment(ctx context.Context, r recording, f store.File) error {
+	switch {
+	case f.State == store.Moved:
+		j.report.InBucket++
+		return nil
+	case f.State == store.Pruned, j.to.has(f.Name):
+		return nil
+	}
+	// The original is read first, so that an error of the other disk does not pass for its damage.
+	sum, _, err := disk.HashFile(ctx, f.Open)
+	isLost := disk.LostForGood(err)
+	switch {
+	case err != nil && !isLost:
+		return err
+	case sum != f.Hash && !r.sealed.Settled.Has(inventory.ChangeID(f.Hash, sum)):
+		j.addFault(r, f.Name, "the file is missing or damaged, and the copy lacks it")
+		return nil
+	case isLost:
+		return nil
+	}
+	return j.copyChecked(ctx, f.Name, f.Open)
+}
+
+// copyChecked copies a file that was intact just now, and that a prune may have deleted since.
+func (j *job) copyChecked(ctx context.Context, name string, open disk.Opener) error {
+	f, err := open()
+	if err != nil {
+		return errChanged // The next attempt finds the reason.
+	}
+	defer f.Close()
+	return j.to.add(ctx, name, contentAt(f))
+}
+
+// copySnapshot replaces a file if the snapshot was stored again. The file then begins with another magic.
+func (j *job) copySnapshot(ctx context.Context, r recording, s *history.Snapshot) error {
+	if s == nil { // It was removed.
+		return nil
+	}
+	name := r.view.Ref().File(disk.SnapshotName(s.Seq))
+	magic := binary.BigEndian.AppendUint32(nil, uint32(s.Magic))
+	if first, _ := j.to.dir.ReadFile(name, int64(len(magic))); bytes.Equal(first, magic) {
+		return nil
+	}
+	if err := snapshot.Check(r.view, s.Seq); err != nil {
+		j.addFault(r, name, err.Error())
+		return nil
+	}
+	return j.copyChecked(ctx, name, j.from.Opener(name))
+}
+
+// copyManifest leaves a manifest alone that has all lines of the original. Further ones are the findings of the copy.
+func (j *job) copyManifest(ctx context.Context, r recording, name string) error {
+	lines := linesOf(j.from, name, r.sealed.ManifestSize)
+	isCurrent, err := startsWith(ctx, fileOf(j.to.dir, name), lines)
+	if err != nil || isCurrent {
+		return err
+	}
+	if err := j.keepOtherLines(ctx, name, lines); err != nil {
+		return err
+	}
+	if err := j.to.add(ctx, name, lines); err != nil {
+		return err
+	}
+	if len(r.sealed.Found) == 0 {
+		return nil
+	}
+	// The findings of the original would turn good files of the copy into holes.
+	noFindings := history.Entry{Time: j.archive.Options().Clock().UTC(), Found: &history.Found{}}
+	return history.Append(j.to.dir, staged(name), noFindings)
+}
+
+// keepOtherLines saves a manifest that the new one does not continue, such as after the repair of a deleted folder.
+func (j *job) keepOtherLines(ctx context.Context, name string, lines content) error {
+	old := fileOf(j.to.dir, name)
+	continues, err := startsWith(ctx, lines, old)
+	if err != nil || continues {
+		return err
+	}
+	sum, _, err := old.hash(ctx, math.MaxInt64)
+	if err != nil {
+		return err
+	}
+	return j.to.add(ctx, fmt.Sprintf("%s.%.8s.old", name, sum), old)
+}
+
+// copyStatements leaves out all files of a statement with a fault, because a changed text shows as a wrong signature.
+func (j *job) copyStatements(ctx context.Context, numbers []uint64) error {
+	chain, err := statement.Read(ctx, j.from, func(store.Ref) bool { return false })
+	if err != nil {
+		return err
+	}
+	if _, err := chain.CompareWithLog(j.from); err != nil {
+		return err
+	}
+	j.report.Faults = append(j.report.Faults, chain.Faults...)
+	for _, number := range numbers {
+		isDamaged := slices.ContainsFunc(chain.Faults, func(f store.Fault) bool { return strings.HasPrefix(f.File, statement.Path(number, ".")) })
+		for _, suffix := range statement.Suffixes {
+			name := statement.Path(number, suffix)
+			if isDamaged || j.to.has(name) || j.from.Missing(name) {
+				continue
+			}
+			if err := j.to.add(ctx, name, contentOf(j.from.Opener(name))); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

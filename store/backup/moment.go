@@ -1,0 +1,99 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/identity"
+	"github.com/moldtape/moldtape/store/internal/statement"
+)
+
+var errChanged = errors.New("the archive changes faster than it can be listed; run the backup again after the import or prune")
+
+// A moment is what an archive consists of between two lines of its audit log.
+type moment struct {
+	recordings []recording
+	statements []uint64
+	shared     map[string]content // the audit log, the identity and the journals, by name
+	journals   []io.Closer        // They stay open, because a seal may remove them.
+}
+
+type recording struct {
+	view   *store.View
+	sealed *store.Sealed
+}
+
+// read takes no lock. It returns errChanged if the audit log has grown meanwhile.
+// It fails if a shared file is damaged, because no copy is sound without that.
+func (m *moment) read(a *store.Archive, d disk.Dir) error {
+	end, _ := history.End(d, disk.AuditFile) // Load reports the errors of these two files.
+	id, _ := d.ReadFile(disk.IdentityFile, identity.MaxSize)
+	m.shared = map[string]content{
+		disk.AuditFile:    linesOf(d, disk.AuditFile, end),
+		disk.IdentityFile: contentAt(bytes.NewReader(id)),
+	}
+	shared, err := a.Load(store.Audited)
+	if err != nil {
+		return err
+	}
+	faults := slices.Concat(shared.Faults, shared.Unassigned)
+	for _, v := range a.Views() {
+		m.recordings = append(m.recordings, recording{v, v.Sealed()})
+		faults = append(faults, v.JournalFaults()...)
+	}
+	m.statements, err = d.Numbers(disk.EvidenceDir, statement.TextSuffix)
+	if err != nil {
+		return err
+	}
+	if err := m.openJournals(d); err != nil {
+		return err
+	}
+	if now, _ := history.End(d, disk.AuditFile); now != end {
+		return errChanged
+	}
+	if len(faults) > 0 {
+		return fmt.Errorf("%s is damaged, so nothing is copied: %v; run `moldtape verify`, and repair it first", d.Root, faults[0])
+	}
+	// A power failure must not take a line from the original that the copy has. A read-only medium needs no sync.
+	_ = d.Sync(disk.AuditFile)
+	return nil
+}
+
+// openJournals needs no sizes. The slots of a journal come first, so a reader gets all records that they count.
+func (m *moment) openJournals(d disk.Dir) error {
+	numbers, err := d.Numbers(disk.JournalDir, "")
+	if err != nil {
+		return err
+	}
+	for _, number := range numbers {
+		name := disk.JournalName(number)
+		f, err := d.Open(name)
+		if disk.NotExist(err) {
+			return errChanged
+		}
+		if err != nil {
+			return err
+		}
+		m.journals = append(m.journals, f)
+		m.shared[name] = contentAt(f)
+	}
+	return nil
+}
+
+func (m *moment) close() {
+	for _, f := range m.journals {
+		f.Close()
+	}
+}
+
+// countKnown counts the messages of a range that are stored or pruned.
+func countKnown(v *store.View, r moldcast.Range) uint64 {
+	return moldcast.CountIn(v.Coverage(), r) + moldcast.CountIn(v.Pruned(), r)
+}
