@@ -197,7 +197,7 @@ func (d *directory) Statements() (disk.Reader, error) { return d.disk, nil }
 // Write appends to the audit log first, so that nothing changes without an entry.
 func (d *directory) Write(e *AuditEntry, v *View, line *history.Entry) error {
 	if e != nil {
-		if err := d.appendLine(disk.AuditFile, e); err != nil {
+		if err := d.appendEntry(e); err != nil {
 			return err
 		}
 	}
@@ -219,6 +219,17 @@ func (d *directory) Write(e *AuditEntry, v *View, line *history.Entry) error {
 		return err
 	}
 	return v.readManifest()
+}
+
+// appendEntry appends to the audit log. It first begins that log, if a full disk has interrupted the creation of the archive.
+func (d *directory) appendEntry(e *AuditEntry) error {
+	end, _ := history.End(d.disk, disk.AuditFile) // The append reports an error.
+	if end == 0 && d.disk.Missing(disk.IdentityFile) {
+		if err := d.appendLine(disk.AuditFile, d.archive.stamped(AuditEntry{Event: history.AuditCreated})); err != nil {
+			return err
+		}
+	}
+	return d.appendLine(disk.AuditFile, e)
 }
 
 // appendLine appends an entry to the audit log or to a manifest, durably.

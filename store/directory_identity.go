@@ -43,12 +43,12 @@ func (d *directory) newIdentity() (identity.Identity, error) {
 		return id, err
 	}
 	entry := AuditEntry{Event: history.AuditCreated}
-	if id.LastJournal > 0 || len(a.Views()) > 0 {
+	if id.LastJournal > 0 { // After a full disk, a new archive may have recordings, but no journal.
 		const reason = "the file was damaged or missing; it was replaced, and the archive has a new ID"
 		a.opts.Log.Warn(reason, "file", d.disk.Path(disk.IdentityFile))
 		entry = AuditEntry{Event: history.AuditDamage, File: disk.IdentityFile, Reason: reason}
 	}
-	if err := a.Audit(entry); err != nil {
+	if err := d.appendLine(disk.AuditFile, a.stamped(entry)); err != nil {
 		return id, err
 	}
 	return id, identity.Write(d.disk, id)
