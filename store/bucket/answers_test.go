@@ -225,3 +225,23 @@ func TestBundlesSaveRequestsAndAreNotTrusted(t *testing.T) {
 	t.Logf("%d requests with bundles, and %d with damaged ones", with, without)
 	Equal(t, "bundles save requests", with < 20 && without > 30, true)
 }
+
+// The listing does not show such damage, so the cache and the bundles still fit.
+func TestNoCacheHidesARottenLogFromACheck(t *testing.T) {
+	s := startBucket(t)
+	n := newNode(plainURL)
+	for i := range Seq(8) {
+		Check(n.upload(1+10*i, 11+10*i))
+	}
+	o := Options{CacheDir: t.TempDir(), CacheSize: 1 << 20}
+	Equal(t, "break before the damage", hasBreak(openURL(t, plainURL, o)), false)
+	s.Alter(func(q s3test.Request, r *http.Response) {
+		if q.Is("GET", "audit-000000000000.log") {
+			setBody(r, zeros(Must(io.ReadAll(r.Body))))
+		}
+	})
+	o.Names = []string{"DAY1"}
+	Equal(t, "break for a reader", hasBreak(openURL(t, plainURL, o)), false)
+	o.ChecksLogs = true
+	Equal(t, "break for a check", hasBreak(openURL(t, plainURL, o)), true)
+}

@@ -80,7 +80,8 @@ func (c *catalog) readNodeLogs(l listing, pieces map[string][]span, logs map[str
 		}
 		logs[node] = log
 		unread = append(unread, all[len(log.pieces):]...)
-		if len(log.pieces) == 0 && len(c.client.opts.Names) > 0 { // A check of the whole bucket reads each piece.
+		mayUseBundles := len(c.client.opts.Names) > 0 && !c.client.opts.ChecksLogs
+		if len(log.pieces) == 0 && mayUseBundles {
 			bundled[node] = c.readBundles(l, all)
 		}
 	}
@@ -102,6 +103,9 @@ func (c *catalog) readNodeLogs(l listing, pieces map[string][]span, logs map[str
 func (c *catalog) readSpans(spans []span, bundled map[string][]byte) ([][]byte, error) {
 	contents := make([][]byte, len(spans))
 	return contents, inParallel(len(spans), func(i int) (err error) {
+		if c.client.opts.ChecksLogs {
+			c.bucket.Forget(spans[i].object)
+		}
 		contents[i] = spans[i].within(bundled[spans[i].node])
 		if contents[i] == nil {
 			contents[i], err = readLines(c.client.ctx, c.bucket, spans[i].object)

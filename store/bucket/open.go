@@ -39,6 +39,9 @@ type Options struct {
 	CacheDir  string
 	CacheSize int64
 
+	// ChecksLogs reads each piece of the audit logs from the bucket, because a cache or a bundle would hide its damage.
+	ChecksLogs bool
+
 	// Interrupt ends all reads from a bucket, as Archive.Close does. It may be nil.
 	Interrupt context.Context
 }

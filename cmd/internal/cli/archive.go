@@ -35,6 +35,7 @@ func (e *env) withArchive(use func(*store.Archive) error) error { return e.withN
 func (e *env) readOptions(names []string) bucket.Options {
 	o := e.storeOptions(store.Options{})
 	o.Interrupt = e.interrupt
+	o.ChecksLogs = e.checksLogs
 	if !slices.ContainsFunc(names, store.MeansTime) {
 		o.Names = names
 	}

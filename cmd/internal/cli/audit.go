@@ -24,6 +24,7 @@ An entry "unchecked" marks where a capture could not rule out a restart of the s
 		groups:  []string{"Flags: all"},
 		flags:   &f,
 		run: func(context.Context, []string) error {
+			e.checksLogs = true
 			return e.withArchive(func(a *store.Archive) error { return runAudit(e, a, f.All) })
 		},
 	}

@@ -90,6 +90,8 @@ type env struct {
 
 	results []any // see collectResults; nil unless it collects them
 
+	checksLogs bool // see bucket.Options
+
 	separator string // see printParagraph
 
 	remarks       map[string]int // how often remarkf has got each format

@@ -82,6 +82,7 @@ func (c *verifyCommand) run(ctx context.Context, names []string) error {
 		}
 		request.Period = c.periodOf
 	}
+	c.checksLogs = true
 	return withSource(ctx, c.env, source{names: names, needed: names}, func(a *store.Archive, names []string) error {
 		request.Names = names
 		for _, f := range c.files.faults {
