@@ -57,7 +57,7 @@ func (j *openJournal) logRuns() error {
 }
 
 // isNeeded is false for a run that adds only heartbeats and statistics to a sealed
-// recording. In a backup without the journal, that recording keeps its verdict.
+// recording. If the journal is lost, that recording keeps its verdict.
 func (r *run) isNeeded() (needed bool) {
 	r.view.locked(func(h *holdings) {
 		l := &h.ledger

@@ -118,7 +118,7 @@ func (t *trial) isRecorded(e *enclosure) bool {
 
 // addPart adds the part of a verified recording that lies in the period of a trial, if that says anything.
 func (r *Report) addPart(t *trial, e *enclosure, part Recording) {
-	outside := slices.DeleteFunc(slices.Clone(part.Faults), func(f store.Fault) bool { return f.Touches(e.checked()) })
+	outside := slices.DeleteFunc(slices.Clone(part.Faults), e.isTouchedBy)
 	r.Notes = verdict.Union(r.Notes, outside)
 	part.narrow(e)
 	hasLoss := !part.Verdict.Sound() && slices.Contains(t.suspects, part.Ref())
@@ -353,7 +353,7 @@ func (e *enclosure) addSighting(s store.Sighting) {
 func (r *Recording) narrow(e *enclosure) {
 	r.Period = &e.Period
 	hadListedFaults := len(r.Faults) > 0
-	r.Faults = slices.DeleteFunc(slices.Clone(r.Faults), func(f store.Fault) bool { return !f.Touches(e.checked()) })
+	r.Faults = slices.DeleteFunc(slices.Clone(r.Faults), func(f store.Fault) bool { return !e.isTouchedBy(f) })
 	if hadListedFaults && len(r.Faults) == 0 {
 		r.Fault = ""
 	}
@@ -365,6 +365,11 @@ func (r *Recording) narrow(e *enclosure) {
 func (r *Recording) judge() {
 	p := r.Period
 	r.Judge(verdict.Evidence{HasStart: p.HasStart, HasEnd: p.HasEnd, Pending: p.IsRunning, Blind: len(r.Blind) > 0})
+}
+
+// isTouchedBy reports whether a fault may affect the period.
+func (e *enclosure) isTouchedBy(f store.Fault) bool {
+	return f.Touches(e.checked()) && f.Since <= max(e.to, 0)
 }
 
 func (e *enclosure) isDoubtedBy(d moldcast.Doubt) bool {

@@ -218,13 +218,24 @@ func (l *Log) FolderOf(name string, journals []uint64) Folder {
 	return f
 }
 
+// lastPacketOf returns the latest time in some segments, or 0.
+func lastPacketOf(segments []Segment) (last moldcast.Stamp) {
+	for _, s := range segments {
+		last = max(last, s.Info.Bounds.To, s.Info.Controls.To)
+	}
+	return last
+}
+
 // AddFolder continues a comparison with the journals and the directory of the recording.
 func (c *Comparison) AddFolder(in Input, f Folder) {
 	name := in.Ref.String()
 	for _, number := range slices.Sorted(maps.Keys(f.lostJournals)) {
-		if !slices.ContainsFunc(c.Segments, func(s Segment) bool { return s.Info.Number == number }) {
+		earlier, isSealed := slices.BinarySearchFunc(c.Segments, number, func(s Segment, n uint64) int { return cmp.Compare(s.Info.Number, n) })
+		if !isSealed {
 			c.LostTimes.Add(f.lostJournals[number])
-			c.report(in, Files.faultAbout(DeletedJournal, disk.JournalName(number), name))
+			fault := Files.faultAbout(DeletedJournal, disk.JournalName(number), name)
+			fault.Since = min(lastPacketOf(c.Segments[:earlier]), f.lostJournals[number])
+			c.report(in, fault)
 		}
 	}
 	if f.HasActions && !in.Recorded.HasActions {
