@@ -57,7 +57,10 @@ func (t *target) create(from disk.Dir) error {
 	if err != nil {
 		return err
 	}
-	return t.dir.CreateRoot(original.Mode().Perm() | 0o700)
+	if err := t.dir.CreateRoot(original.Mode().Perm() | 0o700); err != nil {
+		return err
+	}
+	return t.dir.Sync(".") // Without these directories, an interrupted copy would look foreign.
 }
 
 // prepare finishes or discards an interrupted backup, and reads the journals of the copy.
