@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
@@ -416,5 +417,23 @@ func TestTwoSitesSettleAFailoverThatBothHaveSeen(t *testing.T) {
 			o := s.outcome()
 			o.want(o.Verdict == verdict)
 		}
+	})
+}
+
+func TestResentEndMessageEndsTheSession(t *testing.T) {
+	virtual(t, false, func(c *Config) { c.Receiver.Framing = feed.IEX{} }, func(l *late) {
+		encoder := must(feed.NewEncoder(moldcast.Feed{Name: feed.IEXName, Unit: 1}, must(moldcast.ParseSession("7"))))
+		event := func(q moldcast.Seq, kind string) moldcast.Piece {
+			return moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("S"+kind+"12345678")), 1)}
+		}
+		l.offer(encoder.Append(nil, new(event(1, "O"))))
+		l.offer(encoder.AppendHeartbeat(nil, 3, moldcast.Header{}))
+		l.channel.receiver.Do(t.Context(), func() {
+			for take := range l.channel.receiver.Arbiter.Takes {
+				take.StoreRepair(event(2, "C"), gap.Live)
+			}
+		})
+		time.Sleep(2 * time.Second)
+		l.want("ended")
 	})
 }

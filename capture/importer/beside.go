@@ -37,7 +37,7 @@ func (c *channel) archiveOf(id arbiter.ID) *store.Archive {
 	return c.im.archive
 }
 
-// divert sends a session to the temporary archive, because another process writes one of its takes.
+// divert sends a session to the temporary archive, because a capture writes one of its takes.
 func (c *channel) divert(id arbiter.ID, live *store.View) (err error) {
 	im := c.im
 	c.captured[c.keyOf(id)] = live

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
@@ -108,7 +109,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		return nil, err
 	}
 	isCaptured := func(ref store.Ref) bool { return im.byRef[ref] == nil && a.Loaded(ref).Activity().Writing }
-	if i := slices.IndexFunc(refs, isCaptured); i >= 0 {
+	if i := slices.IndexFunc(refs, isCaptured); i >= 0 && remote.HasCapture(a, s.name) {
 		return nil, s.divert(id, a.Loaded(refs[i]))
 	}
 	newest := refs[len(refs)-1]

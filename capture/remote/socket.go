@@ -38,6 +38,16 @@ func DialerOf(a *store.Archive) Dialer {
 	return func(channel string) (net.Conn, error) { return dial(a, channel) }
 }
 
+// HasCapture reports whether a capture of a channel is running.
+func HasCapture(a *store.Archive, channel string) bool {
+	conn, err := dial(a, channel)
+	if err != nil {
+		return false
+	}
+	conn.Close()
+	return true
+}
+
 func dial(a *store.Archive, channel string) (conn net.Conn, err error) {
 	err = withAddress(a, channel, func(address string) error {
 		conn, err = net.Dial("unix", address)

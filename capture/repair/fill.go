@@ -157,6 +157,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	}
 	endErr := f.findEnd(ctx)
 	if errors.Is(endErr, errOtherTake) {
+		f.refused = endErr
 		return endErr
 	}
 	if err := f.fillHoles(ctx); err != nil {

@@ -210,7 +210,9 @@ func (s *survey) lacks(theirs *listing.Recording) bool {
 	})
 }
 
-// isLatest reports whether neither site has a later take of the same session.
+// isLatest reports whether neither site has received another take of the same session as recently.
 func (s *survey) isLatest(r *listing.Recording) bool {
-	return !slices.ContainsFunc(slices.Concat(s.ours, s.theirs), func(o *listing.Recording) bool { return haveOneSession(r, o) && o.From > r.From })
+	return !slices.ContainsFunc(slices.Concat(s.ours, s.theirs), func(o *listing.Recording) bool {
+		return haveOneSession(r, o) && o.Times != r.Times && o.To > r.To-skew
+	})
 }

@@ -37,8 +37,9 @@ func newRepairCommand(e *env) command {
 		use:    "repair RECORDING...",
 		writes: true,
 		short:  "Fill the holes and damaged ranges of recordings from a server or another archive.",
-		long: `A source is refused if it differs from the stored messages next to the holes. The messages before a late join
+		long: `A source is refused if it differs from the stored messages next to the holes. A missed beginning and end
 are fetched too, if a source has them. Doubts and faults end if a source has the same messages.
+For a date, nodes and archives come first, and also supply missed sessions.
 A failure does not stop the other recordings.
 The exit code is 1 if holes, doubts or faults remain, or a needed source is refused. Ctrl-C keeps what was filled.
 A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,login=FILE. See "Record" in the manual.`,
@@ -75,7 +76,7 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 			return err
 		}
 		c.silent = report.Silent
-		printErr := c.printResult(report, func(w io.Writer) { printRepair(w, report) })
+		printErr := c.printResult(report, func(w io.Writer) { c.print(w, report) })
 		return cmp.Or(err, printErr)
 	})
 }
@@ -230,8 +231,8 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 	return nil
 }
 
-// printRepair writes the findings, and the totals as the last line.
-func printRepair(w io.Writer, r *repair.Report) {
+// print writes the findings, and the totals as the last line.
+func (c *repairCommand) print(w io.Writer, r *repair.Report) {
 	printEach(w, "acknowledged: %v", r.Acknowledged)
 	for _, d := range r.Proved {
 		term.Fprintln(w, "ruled out:", d.Describe())
@@ -253,11 +254,11 @@ func printRepair(w io.Writer, r *repair.Report) {
 	for _, h := range r.Remaining {
 		term.Fprintf(w, "%s %d..%d missing (%s)\n", r.Session, h.Range.First, h.Range.Next-1, h.Reason)
 	}
-	if r.Messages > 0 && r.Compared > 0 {
+	if min(r.Messages, r.Compared) > 0 && !c.isOneOfMany {
 		term.Fprintf(w, "The source was checked first: it matches %s.\n", term.Count(r.Compared, "stored message"))
 	}
-	if r.Verdict == store.Intact {
-		term.Fprintln(w, "note: intact is not complete, and `moldtape verify` says why. A missed end needs tcp://HOST:PORT or an archive as its source.")
+	if r.Verdict == store.Intact && !c.isOneOfMany {
+		term.Fprintln(w, "note: intact is not complete, and `moldtape verify` says why.")
 	}
 	totals := fmt.Sprintf("%s filled, %s left", term.Count(r.Messages, "message"), term.Count(len(r.Remaining), "hole"))
 	if r.Holes == 0 && r.Messages == 0 {
