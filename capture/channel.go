@@ -49,7 +49,8 @@ type Channel struct {
 	samples           []sample
 	lineSamples       lineSamples
 	drops             drops
-	creating          atomic.Bool // Run waits until the disk has created a recording
+	silences          atomic.Uint64 // of all lines, that have ended
+	creating          atomic.Bool   // Run waits until the disk has created a recording
 
 	stopped chan struct{} // is closed when final is set
 	final   Status

@@ -35,7 +35,7 @@ const (
 	longestReach = 7 * lastDay // of an outage whose recordings are fetched
 )
 
-// A healer fetches what the lines no longer show to be missing.
+// A healer fetches the messages that the receiver does not request, such as those of an earlier session.
 type healer struct {
 	archive *store.Archive
 	dial    remote.Dialer
@@ -49,7 +49,7 @@ type healer struct {
 type healTask struct {
 	source receiver.Config
 	peer   *peerList      // has no list for a request server
-	since  moldcast.Stamp // the last packet before this process, if that is more than a day ago
+	since  moldcast.Stamp // where the search begins until it has succeeded, or 0
 
 	state string // of both sites; the task is repeated if that changes
 	looks uint   // since the state has changed, or 0 after a success
@@ -144,8 +144,8 @@ func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*
 		return
 	}
 	theirs := ofChannel(t.peer.recordings, c)
-	if len(theirs) == 0 { // Without a list, a source has nothing for a recording that the receiver repairs.
-		ours = slices.DeleteFunc(ours, func(r *listing.Recording) bool { return r.View.Activity().Local })
+	if len(theirs) == 0 { // Without a list, a source needs a stored message to compare. The receiver repairs its own recordings.
+		ours = slices.DeleteFunc(ours, func(r *listing.Recording) bool { return r.View.Activity().Local || len(r.Held) == 0 })
 	}
 	if state := stateOf(c, ours, theirs); state != t.state {
 		t.state = state
@@ -179,13 +179,12 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 		for _, r := range list {
 			var watched store.TimeSet
 			watched.Add(r.Watched...)
-			missing := r.Extent.Len() - moldcast.CountIn(r.Held, r.Extent)
-			state += fmt.Sprintln(r.Ref(), r.Extent.First, missing, r.End, r.Doubts, watched.Within(store.Times{To: c.started}))
+			state += fmt.Sprintln(r.Ref(), r.Extent.First, r.Missing(), r.End, r.Doubts, watched.Within(store.Times{To: c.started}))
 			last[site] = max(last[site], r.To)
 		}
 	}
 	lead := max(time.Duration(last[1]-last[0]), 0) // It grows while only our lines are silent.
-	return state + lead.Truncate(moldcast.ClockSkew).String()
+	return fmt.Sprintln(state, lead.Truncate(moldcast.ClockSkew), c.silences.Load())
 }
 
 func (h *healer) newSync(c *Channel) *repair.Sync {
@@ -194,9 +193,7 @@ func (h *healer) newSync(c *Channel) *repair.Sync {
 	s.Dial = h.dial
 	s.Sessions = cfg.Arbiter.Sessions
 	s.Beginning.IsUnwanted = cfg.Arbiter.From == 0
-	if c.cfg.JoinsWithPeers {
-		s.Beginning.OptionalBefore = c.started + moldcast.Stamp(c.silence())
-	}
+	s.Beginning.IsOptional = c.cfg.JoinsWithPeers
 	return s
 }
 

@@ -52,10 +52,12 @@ type plant struct {
 
 	changes       []int // of the session, or resets
 	renames       int   // 1 if each change gives the session another name, and else 0
-	failover      int   // the venue is silent for 4 s, and continues from another address
-	isUnconfirmed bool  // no heartbeat or end precedes a change
-	isOutOfStep   bool  // no take can continue another one with exactly the next number, which no packet would show
-	goesOn        bool  // the venue repeats its last heartbeat or end, and the end of its first session
+	idle          int   // seconds of heartbeats with which each later take begins
+	endsAt        int
+	failover      int  // the venue is silent for 4 s, and continues from another address
+	isUnconfirmed bool // no heartbeat or end precedes a change
+	isOutOfStep   bool // no take can continue another one with exactly the next number, which no packet would show
+	goesOn        bool // the venue repeats its last heartbeat or end, and the end of its first session
 
 	sent    []string
 	inHours map[string]bool
@@ -68,6 +70,8 @@ type site struct {
 	outages [][2]int
 	kills   bool
 	isAlone bool            // it has no peer
+	cut     [2]int          // its line delivers nothing
+	lag     time.Duration   // of its line
 	loses   map[string]bool // messages
 	server  atomic.Pointer[pipes]
 	stop    func()
@@ -75,7 +79,7 @@ type site struct {
 
 func runPlant(t *testing.T, seed uint64, play func(*plant)) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &plant{t: t, rng: envtest.Rand(seed, 81), began: time.Now(), inHours: map[string]bool{}}
+		p := &plant{t: t, rng: envtest.Rand(seed, 81), began: time.Now(), endsAt: venueEnds, inHours: map[string]bool{}}
 		p.net = must(mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay}))
 		p.framing = []feed.Framing{feed.MoldUDP64{}, feed.NYSE{}, feed.MoldUDP64{}}[seed%3]
 		p.renames = []int{1, 0, 0}[seed%3]
@@ -128,8 +132,9 @@ func (p *plant) send(over int) {
 	host := hosts[0]
 	emit := func(datagram []byte, name string) {
 		for _, s := range p.sites {
-			if !s.loses[name] {
-				_, _ = host.WriteBatch([]mcast.Datagram{{Data: datagram, Dst: group(s.line)}})
+			now, from := int(time.Since(p.began).Seconds()), host
+			if !s.loses[name] && (now < s.cut[0] || now >= s.cut[1]) {
+				time.AfterFunc(s.lag, func() { _, _ = from.WriteBatch([]mcast.Datagram{{Data: datagram, Dst: group(s.line)}}) })
 			}
 			time.Sleep(time.Millisecond)
 		}
@@ -157,11 +162,13 @@ func (p *plant) send(over int) {
 			emit(oldEnd, "")
 		}
 		switch {
-		case second > venueEnds+2 && !p.goesOn:
+		case second > p.endsAt+2 && (!p.goesOn || p.endsAt < venueEnds):
 		case second >= p.failover && second < p.failover+4:
 			host = hosts[1]
-		case second >= venueEnds, p.precedesChange(second) && !p.isUnconfirmed:
+		case second >= p.endsAt, p.precedesChange(second) && !p.isUnconfirmed:
 			emit(last(), "")
+		case take > 0 && second < p.changes[take-1]+p.idle:
+			emit(encoder.AppendHeartbeat(nil, next, moldcast.Header{}), "")
 		default:
 			count := 3 + 6*take
 			if next == 1 && p.isOutOfStep {
@@ -323,7 +330,7 @@ func (o siteDay) want(ok bool) {
 	}
 	lines := slices.Clone(p.story)
 	for _, i := range o.infos {
-		lines = append(lines, fmt.Sprintf("%v %s %+v, mixed %v, doubts %v %s", i.Ref(), i.Verdict, i.Extent, i.Mixed, i.Doubts, i.Fault))
+		lines = append(lines, fmt.Sprintf("%v %s %+v, mixed %v, doubts %v %s", i.Ref(), i.Verdict, i.Extent, i.Redundant, i.Doubts, i.Fault))
 	}
 	for _, r := range o.Recordings {
 		lines = append(lines, fmt.Sprintf("%v in the hours: %s, start %v, end %v, blind %v", r.Ref(), r.Verdict, r.Period.HasStart, r.Period.HasEnd, r.Blind))
@@ -358,9 +365,6 @@ func TestSitesThatTakeTurnsBothEndWithTheWholeDay(t *testing.T) {
 		for from := p.rng.IntN(2) * (venueBegins + p.rng.IntN(80)); from < venueEnds; from += together + p.rng.IntN(30) {
 			s := p.sites[p.rng.IntN(2)]
 			to := min(max(from, venueBegins)+2+p.rng.IntN([]int{30, 60, 200}[p.rng.IntN(3)]), allRun)
-			for p.precedesChange(to) && p.renames == 0 { // The sites would have no common message of the old take.
-				to++
-			}
 			s.outages = append(s.outages, [2]int{from, to})
 			from = to
 		}
@@ -387,6 +391,40 @@ func TestDayThatLacksAMessageNeverPasses(t *testing.T) {
 			o := s.outcome()
 			startsLate := s.outages[0][0] <= opens && o.Verdict == store.Intact // Nothing shows an earlier session.
 			o.want(!o.lacksHours() || !o.Verdict.Sound() || startsLate)
+		}
+	})
+}
+
+func TestNoTakeIsStoredTwice(t *testing.T) {
+	eachPlant(t, envtest.Size(24, 3), func(p *plant) {
+		const change = opens + 20
+		p.changes = []int{change}
+		p.idle = 8
+		if s := p.sites[1]; p.rng.IntN(2) == 0 {
+			s.lag = 4 * time.Second
+		} else {
+			s.outages = [][2]int{{change + 5, change + 10 + p.rng.IntN(5)}}
+		}
+		p.run()
+		for _, s := range p.sites {
+			o := s.outcome()
+			o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)
+		}
+	})
+}
+
+// The first session repeats its end all day, and neither site receives the second one.
+func TestSiteWithACutLineProvesNothing(t *testing.T) {
+	eachPlant(t, 1, func(p *plant) {
+		p.changes = []int{opens + 20}
+		p.endsAt = opens + 40
+		p.goesOn = true
+		p.sites[0].cut = [2]int{opens + 20, math.MaxInt}
+		p.sites[1].outages = [][2]int{{opens + 20, opens + 50}}
+		p.run()
+		for _, s := range p.sites {
+			o := s.outcome()
+			o.want(o.lacksHours() && o.Verdict == store.Unverified)
 		}
 	})
 }
@@ -428,8 +466,8 @@ func TestResentEndMessageEndsTheSession(t *testing.T) {
 		}
 		l.offer(encoder.Append(nil, new(event(1, "O"))))
 		l.offer(encoder.AppendHeartbeat(nil, 3, moldcast.Header{}))
-		l.channel.receiver.Do(t.Context(), func() {
-			for take := range l.channel.receiver.Arbiter.Takes {
+		l.c.receiver.Do(t.Context(), func() {
+			for take := range l.c.receiver.Arbiter.Takes {
 				take.StoreRepair(event(2, "C"), gap.Live)
 			}
 		})

@@ -210,6 +210,7 @@ func (c *Channel) watchLines(now moldcast.Instant) {
 	// Without heartbeats, an idle feed is silent on all lines.
 	noPackets := expected && allSilent && c.feed.Counts != feed.CountsArrivals
 	if resolved := h.noPackets.set(now, noPackets, silentSince); resolved && !allSilent {
+		c.silences.Add(1)
 		c.log.Info("recovered: packets arrive again", "after", now.Sub(h.noPackets.since))
 	}
 	logAll := !c.wrongFeed() && h.noPackets.shouldLog(now)

@@ -2,7 +2,6 @@ package capture
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -46,8 +45,6 @@ type repairing struct {
 
 type nothing = struct{}
 
-var errTakeClosed = errors.New("it does not have the recording open")
-
 // withTake runs use in the loop of the channel, so that a change cannot fall between two steps of the arbiter.
 func (r *repairing) withTake(use func(t *merge.Take)) error {
 	isOpen := false
@@ -61,7 +58,7 @@ func (r *repairing) withTake(use func(t *merge.Take)) error {
 		}
 	})
 	if !hasRun || !isOpen {
-		return errTakeClosed
+		return remote.ErrNotOpen
 	}
 	return nil
 }
@@ -176,7 +173,7 @@ func (r *repairing) Reload(s remote.Session, _ *nothing) error {
 		closing = slices.Clone(c.sink.closed)
 	})
 	if !hasRun {
-		return errTakeClosed
+		return remote.ErrNotOpen
 	}
 	for _, closed := range closing {
 		<-closed.released

@@ -264,9 +264,9 @@ func (s Status) withCounts() Status {
 }
 
 func (s *SessionStatus) count() {
+	info := s.view.Info()
 	holes := s.view.Holes()
 	s.Holes = len(holes)
-	info := s.view.Info()
 	s.Segments = info.Segments
 	s.Verdict = info.Verdict
 	s.Pruned = info.IsPruned()
@@ -352,7 +352,9 @@ func (c *Channel) lineStatus(measured *measure.LineTotals) (lines []LineStatus) 
 func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionStatus {
 	list := []SessionStatus{}
 	for _, rec := range s.closed {
-		list = append(list, rec.status())
+		if st := rec.status(); !st.Redundant {
+			list = append(list, st)
+		}
 	}
 	for t := range arb.Takes {
 		rec := recordingOf(t)

@@ -18,12 +18,12 @@ type Provenance struct {
 	// Deleted means that a user has deleted the whole recording, such as a wrong import.
 	Deleted bool `json:"deleted,omitempty"`
 
-	// Mixed means that the recording has parts of several takes, and that a repair has stored these takes with all its messages.
-	Mixed bool `json:"mixed,omitempty"`
+	// Redundant means that the recording mixes or repeats takes, and that a repair has stored these takes with all its messages.
+	Redundant bool `json:"redundant,omitempty"`
 }
 
 // IsVoid reports whether the recording counts for no day and no verdict. Nothing continues or serves it.
-func (p Provenance) IsVoid() bool { return p.Stranger || p.Deleted || p.Mixed }
+func (p Provenance) IsVoid() bool { return p.Stranger || p.Deleted || p.Redundant }
 
 // A StaleSender is an address that the feed has left, and that keeps sending a heartbeat or an End of Session.
 type StaleSender struct {

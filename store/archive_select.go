@@ -483,7 +483,7 @@ type Absence struct {
 	Losses    []Ref    // are the last of their channel before the day, and end with a hole
 	Strangers []string // the recordings of strangers on the day
 	Deleted   []string // the recordings of the day that a user has deleted
-	Mixed     []string // see moldcast.Provenance
+	Redundant []string // see moldcast.Provenance
 }
 
 // Absence describes a day of the scope WholeDay or a wider one.
@@ -496,8 +496,8 @@ func (day Day) Absence() Absence {
 		switch {
 		case d.Deleted && d.reaches(day.Date, day.Date):
 			absent.Deleted = append(absent.Deleted, d.Ref().String())
-		case d.Mixed && d.reaches(day.Date, day.Date):
-			absent.Mixed = append(absent.Mixed, d.Ref().String())
+		case d.Redundant && d.reaches(day.Date, day.Date):
+			absent.Redundant = append(absent.Redundant, d.Ref().String())
 		case d.Stranger && d.reaches(day.Date, day.Date):
 			absent.Strangers = append(absent.Strangers, d.Ref().String())
 		case isAside(d.Info, "") || d.first > day.Date:

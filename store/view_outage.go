@@ -2,7 +2,9 @@ package store
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"io"
 	"slices"
 	"time"
 
@@ -102,14 +104,42 @@ func filesOf(views []*View) (files []File) {
 	return files
 }
 
-// Witnessed returns the packets of a recording that other sites have seen.
-func Witnessed(v *View) (packets []Sighting) {
+// Witnessed returns all that other sites have seen of a recording.
+func Witnessed(v *View) (all Witness) {
 	for f := range v.Files() {
 		for _, w := range f.Witnesses {
-			packets = append(packets, w.Packets...)
+			all.Packets = append(all.Packets, w.Packets...)
+			all.Watched = append(all.Watched, w.Watched...)
+			all.Repeated = append(all.Repeated, w.Repeated...)
 		}
 	}
-	return packets
+	return all
+}
+
+// ReadSightings passes on the numbered heartbeats and ends of the lines. It returns the times
+// in which any site has received the repetitions of the end; see Witness.
+func ReadSightings(ctx context.Context, v *View, use func(Sighting)) (repeated TimeSet, _ error) {
+	const intervals = 5 // The first repetitions wait for the confirmation of the end, and are not stored.
+	pause := moldcast.Stamp(intervals * max(v.Info().Properties().Quiet, time.Second))
+	end, _ := v.Ended()
+	repeated.Add(Witnessed(v).Repeated...)
+	for c := v.Controls(0); ctx.Err() == nil; {
+		m, err := c.Next()
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			return repeated, err
+		}
+		if m.Unnumbered || m.Kind == moldcast.Unsequenced || m.Line == moldcast.AnswerLine { // The time of a fetched end may be an estimate.
+			continue
+		}
+		use(Sighting{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End})
+		if m.Next == end {
+			repeated.Add(Times{From: m.Stamp - pause, To: m.Stamp})
+		}
+	}
+	return repeated, ctx.Err()
 }
 
 // IsCaptured reports whether a capture has written the file.

@@ -459,9 +459,9 @@ func (r *Recording) MarkDeleted() {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Deleted, true) })
 }
 
-// MarkMixed records that the recording mixes takes, and that other recordings hold all its messages.
-func (r *Recording) MarkMixed() {
-	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Mixed, true) })
+// MarkRedundant records that the recording mixes or repeats takes, and that other recordings hold all its messages.
+func (r *Recording) MarkRedundant() {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Redundant, true) })
 }
 
 // SetProvenance writes what version 1.0 wrote, so that tests can build its recordings.

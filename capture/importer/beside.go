@@ -92,7 +92,8 @@ func (t *take) passOn(ctx context.Context) {
 	}
 }
 
-// distrustExport is the rule of mayBeOwnExport for a list. Such a file has the doubts to which it adds no message, and may have estimated times.
+// distrustExport is the rule of mayBeOwnExport for a list. Such a file proves only the doubts in which it has new messages.
+// Its times may be our own estimates.
 func (t *take) distrustExport(theirs *listing.Recording) {
 	c := t.channel
 	if !slices.ContainsFunc(c.im.files, func(f *file) bool { return f.mayBeExport }) {

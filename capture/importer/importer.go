@@ -128,7 +128,7 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 	if cfg.DryRun {
 		im.report.addContents(im.contents)
 	}
-	storeErr := im.finish(context.WithoutCancel(ctx))
+	storeErr := im.finish(ctx)
 	im.report.Interrupted = errors.Is(readErr, context.Canceled)
 	if im.report.Interrupted {
 		return &im.report, cmp.Or(storeErr, readErr)

@@ -18,6 +18,9 @@ import (
 // batchBytes is the most bytes of messages that delay the loop of a channel at one time.
 const batchBytes = 64 << 10
 
+// ErrNotOpen means that the capture runs, but does not write the recording. Its text must stay, because only that crosses the socket.
+const ErrNotOpen = rpc.ServerError("it does not have the recording open")
+
 // Recording writes a recording through the capture that has it open. The methods have the contracts of
 // store.Recording, but an error may be reported by a later call. After it, nothing more is changed.
 // One goroutine owns it.
@@ -47,7 +50,7 @@ func (p Piece) Decode() (decoded moldcast.Piece) {
 }
 
 // Open connects to the capture of a recording. It waits while another repair of the channel runs.
-// The error is an rpc.ServerError if the capture runs, but does not have the recording open.
+// Errors include ErrNotOpen.
 func Open(ctx context.Context, dial Dialer, v *store.View) (*Recording, error) {
 	conn, err := dial(v.Info().BaseChannel())
 	if err != nil {

@@ -111,7 +111,7 @@ func (s *archiveSource) Reach(_ context.Context, _, _ []moldcast.Range) error { 
 // Fetch skips missing and damaged messages. It always includes the neighbours.
 func (s *archiveSource) Fetch(ctx context.Context, q query, fn func(answer) error) error {
 	for _, r := range intersect(q.want, setOf([]moldcast.Range{s.Extent})) {
-		if err := s.fetch(ctx, r.Widen(), fn); err != nil {
+		if err := s.fetch(ctx, r.Widen().Intersect(s.Extent), fn); err != nil {
 			return err
 		}
 	}

@@ -24,7 +24,7 @@ func (f *filler) findEnd(ctx context.Context) error {
 	_, hasEnded := v.Ended()
 	isDefault := v.Feed().Name == moldcast.DefaultFeed
 	isFinal := !f.w.MayExtend() || hasEnded && !hasLoss
-	if isFinal && f.ours == nil {
+	if isFinal && !f.isListed() {
 		return nil
 	}
 	theirs := f.src.Describe(ctx)
@@ -34,7 +34,7 @@ func (f *filler) findEnd(ctx context.Context) error {
 		}
 		return nil
 	}
-	if f.ours == nil && theirs.Extent.Next < f.held.Bounds().Next {
+	if !f.isListed() && theirs.Extent.Next < f.held.Bounds().Next {
 		return nil
 	}
 	hasLast, err := f.compareLast(ctx)
@@ -53,7 +53,7 @@ func (f *filler) compareLast(ctx context.Context) (bool, error) {
 	if err := f.compare(ctx, []moldcast.Range{last}, nil); err != nil {
 		return false, err
 	}
-	if areOfTwoDays(f.lastTime, pieceAt(f.w.View(), last.Next-1).Time) && f.ours == nil {
+	if areOfTwoDays(f.lastTime, pieceAt(f.w.View(), last.Next-1).Time) && !f.isListed() {
 		f.log.Warn("the source has received the last messages on another day, so its later ones are not fetched", "recording", f.w.Ref(), "source", f.src.Name())
 		return false, nil
 	}
@@ -77,8 +77,9 @@ func (f *filler) adoptEnd(theirs *listing.Recording) {
 	if hasEnded {
 		f.addEnd(theirs.End, theirs.To)
 	}
+	showsLosses := theirs.Take != 0
 	for _, d := range ours.Doubts {
-		if isLoss(d) && theirs.Take != 0 && (hasEnded || theirs.To > d.Time) {
+		if isLoss(d) && showsLosses && (hasEnded || theirs.To > d.Time) {
 			f.settle(d)
 		}
 	}
@@ -100,9 +101,9 @@ func (f *filler) noteEndMessage() {
 }
 
 // adoptEvidence stores the packets that a listed source has seen within our numbers. Its watch
-// also shows that nothing else was sent, so that counts only if we know of all its messages.
+// also shows that nothing else was sent, so that counts only if we know of all its messages, and it has our last one.
 func (f *filler) adoptEvidence() error {
-	if f.ours == nil {
+	if !f.isListed() {
 		return nil
 	}
 	v, theirs := f.w.View(), f.theirs
@@ -112,21 +113,24 @@ func (f *filler) adoptEvidence() error {
 	if !f.isSameTake {
 		return nil
 	}
-	if known := min(f.ours.Extent.First, theirs.Extent.First); f.ours.From < f.beginning.OptionalBefore && known > v.Extent().First {
+	isPeer := theirs.View == nil
+	if known := min(f.ours.Extent.First, theirs.Extent.First); f.beginning.IsOptional && isPeer && known > v.Extent().First {
 		f.w.JoinAt(known)
 	}
 	w := store.Witness{Source: f.src.Name()}
 	within := v.Extent().Intersect(theirs.Extent)
 	w.Packets = slices.DeleteFunc(slices.Clone(theirs.Packets), func(s store.Sighting) bool {
-		isInDoubt := !theirs.Declared(s.Seqs().Widen()).Empty()
+		isInDoubt := s.Time <= f.since || !theirs.Declared(s.Seqs().Widen()).Empty()
 		isKnown := slices.ContainsFunc(f.ours.Packets, func(o store.Sighting) bool { return isSamePacket(s, o) })
 		return !within.Includes(s.Seqs()) || isInDoubt || isKnown
 	})
-	watched := store.Watched(v)
-	w.Watched = slices.DeleteFunc(slices.Clone(theirs.Watched), func(t store.Times) bool {
-		return within != theirs.Extent || len(watched.Missing(t)) == 0
-	})
-	if len(w.Packets)+len(w.Watched) > 0 {
+	if within == theirs.Extent && within.Next == v.Extent().Next {
+		var repeated store.TimeSet
+		repeated.Add(f.ours.Repeated...)
+		w.Watched = only(theirs.Watched, store.Watched(v).Lacks)
+		w.Repeated = only(theirs.Repeated, repeated.Lacks)
+	}
+	if len(w.Packets)+len(w.Watched)+len(w.Repeated) > 0 {
 		f.w.AddWitness(w)
 	}
 	return nil

@@ -61,6 +61,7 @@ type filler struct {
 	// These describe the use of the current source.
 	src          source
 	ours, theirs *listing.Recording // nil unless a survey has chosen it
+	since        moldcast.Stamp     // see pair
 	isSameTake   bool
 	table        *continuity.Table
 	delivered    moldcast.Set   // it has these messages as they are stored now
@@ -77,6 +78,9 @@ func (r Result) after(earlier Result) Result {
 	r.Proved = slices.Concat(earlier.Proved, r.Proved)
 	return r
 }
+
+// isListed reports whether a survey has chosen the current source.
+func (f *filler) isListed() bool { return f.theirs != nil }
 
 func newFiller(log *slog.Logger, by string, found verify.Report) *filler {
 	f := &filler{by: by, found: found, log: log, progress: rate.Sometimes{Interval: logEvery}}
@@ -141,7 +145,9 @@ func (f *filler) remaining(head moldcast.Seq) moldcast.HoleList {
 func (f *filler) useSource(ctx context.Context, src source) error {
 	p, isListed := src.(pair)
 	f.src = cmp.Or(p.source, src)
-	f.ours, f.theirs = p.ours, p.theirs
+	f.ours = p.ours
+	f.theirs = p.theirs
+	f.since = p.since
 	// Before our first message, only the times and numbers of heartbeats can show the take.
 	f.isSameTake = isListed && f.w.View().Activity().LastTime == 0 && skipBetween(p.ours, p.theirs) == 0
 	if f.isSameTake && !f.beginning.IsUnwanted {

@@ -168,7 +168,7 @@ func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 // combineSites shows the boundaries that no answer can. A listed recording is one take up to its doubts, also across its holes.
 // And two sites settle a failover that both have seen. A copy of our own archive has our time for that doubt.
 func (f *filler) combineSites() {
-	if f.ours == nil {
+	if !f.isListed() {
 		return
 	}
 	for _, hole := range f.delivered.Missing(f.delivered.Bounds()) {

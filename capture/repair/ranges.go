@@ -9,13 +9,7 @@ import (
 
 // All lists of ranges in this file are sorted and disjoint, except that of setOf.
 
-func setOf(ranges []moldcast.Range) *moldcast.Set {
-	s := new(moldcast.Set)
-	for _, r := range ranges {
-		s.Add(r)
-	}
-	return s
-}
+func setOf(ranges []moldcast.Range) *moldcast.Set { return new(moldcast.SetOf(ranges)) }
 
 // subtract returns the parts of some ranges that are not in s.
 func subtract(ranges []moldcast.Range, s *moldcast.Set) (rest []moldcast.Range) {

@@ -169,8 +169,7 @@ func (j *Job) addListed(ctx context.Context, site Site) bool {
 			j.archives = append(j.archives, archive)
 		}
 	}
-	mixesTakes := slices.ContainsFunc(found.refused, func(r *listing.Recording) bool { return spansChange(r, found.ours) })
-	return len(pairs) > 0 || mixesTakes
+	return len(pairs)+len(found.refused) > 0
 }
 
 // AddArchive adds another archive or a bucket, which also supplies original times, packet

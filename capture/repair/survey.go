@@ -27,17 +27,18 @@ const (
 // A survey compares the recordings of one channel at both sites.
 type survey struct {
 	ours, theirs []*listing.Recording
-	pairs        []pair // that may be one take; the best one first
+	pairs        []pair // of one session; the best one first
 
-	// Two recordings of one session and time have different messages. If ours spans a change of
-	// their takes, it mixes these. Otherwise theirs is refused. Neither is in the lists above.
-	mixed, refused []*listing.Recording
+	// Neither of these is in the lists above.
+	redundant []*listing.Recording // ours that mix takes, or repeat the take of a better one
+	refused   []*listing.Recording // theirs that mix takes
 }
 
 // A pair is a source that may hold the take of one of our recordings.
 type pair struct {
 	ours, theirs *listing.Recording
 	source
+	since     moldcast.Stamp // Their earlier packets are of another take that begins alike.
 	agreement compare.Agreement
 }
 
@@ -55,24 +56,40 @@ func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query
 		return nil, err
 	}
 	// A deleted recording stays in the list, so that it is not fetched again.
-	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return r.View.Activity().IsVoid() != r.View.Activity().Deleted })
+	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return r.View.Activity().Redundant || r.View.Activity().Stranger })
 	if err := s.addPairs(ctx, site, s.theirs); err != nil {
 		return nil, err
 	}
-	s.findClashes()
-	for _, mixed := range s.mixed {
-		if err := s.addPairs(ctx, ArchiveSite(a, a.Dir()), s.partsOf(mixed)); err != nil {
+	s.refused = only(s.theirs, func(r *listing.Recording) bool { return s.mixesTakes(r, s.ours) })
+	s.redundant = only(s.ours, func(r *listing.Recording) bool { return s.mixesTakes(r, s.theirs) })
+	s.remove(slices.Concat(s.refused, s.redundant))
+	s.redundant = append(s.redundant, only(s.ours, s.isSecondCopy)...)
+	s.remove(s.redundant)
+	for _, r := range s.redundant {
+		if err := s.addPairs(ctx, ArchiveSite(a, a.Dir()), s.partsOf(r)); err != nil {
 			return nil, err
 		}
 	}
-	s.pairs = slices.DeleteFunc(s.pairs, func(p pair) bool {
-		return p.agreement == compare.Different || slices.Contains(s.mixed, p.ours) || slices.Contains(s.refused, p.theirs)
-	})
-	slices.SortStableFunc(s.pairs, func(p, o pair) int {
-		closer := cmp.Compare(overlap(o.ours, o.theirs), overlap(p.ours, p.theirs))
-		return cmp.Or(cmp.Compare(o.agreement, p.agreement), closer)
-	})
 	return s, nil
+}
+
+// only returns a new list with the elements that keep accepts.
+func only[T any](list []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(list), func(e T) bool { return !keep(e) })
+}
+
+func (s *survey) remove(list []*listing.Recording) {
+	isRemoved := func(r *listing.Recording) bool { return slices.Contains(list, r) }
+	s.ours = slices.DeleteFunc(s.ours, isRemoved)
+	s.theirs = slices.DeleteFunc(s.theirs, isRemoved)
+	s.pairs = slices.DeleteFunc(s.pairs, func(p pair) bool { return slices.ContainsFunc(list, p.has) })
+}
+
+func (p pair) has(r *listing.Recording) bool { return p.ours == r || p.theirs == r }
+
+// clashes reports whether the two have different messages at the same time.
+func (p pair) clashes() bool {
+	return p.agreement == compare.Different && overlap(p.ours, p.theirs) > skew
 }
 
 func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
@@ -81,14 +98,28 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 			if !haveOneSession(ours, theirs) || overlap(ours, theirs) <= -newDay {
 				continue
 			}
-			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
+			p := pair{ours: ours, theirs: theirs, source: site.open(theirs), since: s.endOfEarlier(ours)}
 			if err := p.compare(ctx); err != nil {
 				return err
 			}
 			s.pairs = append(s.pairs, p)
 		}
 	}
+	slices.SortStableFunc(s.pairs, func(p, o pair) int {
+		closer := cmp.Compare(overlap(o.ours, o.theirs), overlap(p.ours, p.theirs))
+		return cmp.Or(cmp.Compare(o.agreement, p.agreement), closer)
+	})
 	return nil
+}
+
+// endOfEarlier returns when we last received an earlier take of the same session, or 0.
+func (s *survey) endOfEarlier(r *listing.Recording) (last moldcast.Stamp) {
+	for _, o := range s.ours {
+		if haveOneSession(r, o) && o.To < r.From {
+			last = max(last, o.To)
+		}
+	}
+	return last
 }
 
 // haveOneSession reports whether a capture would have to decide between two recordings.
@@ -141,18 +172,37 @@ func (p *pair) compare(ctx context.Context) error {
 	return err
 }
 
-func (s *survey) findClashes() {
-	for _, p := range s.pairs {
-		switch {
-		case p.agreement != compare.Different || overlap(p.ours, p.theirs) <= skew:
-		case spansChange(p.theirs, s.ours) || !spansChange(p.ours, s.theirs):
-			s.refused = append(s.refused, p.theirs)
-		case !slices.Contains(s.mixed, p.ours):
-			s.mixed = append(s.mixed, p.ours)
-		}
+// mixesTakes reports whether r has continued across a change of take that the other site has seen. The times
+// alone do not show that, because a line may lag.
+func (s *survey) mixesTakes(r *listing.Recording, others []*listing.Recording) bool {
+	pairs := only(s.pairs, func(p pair) bool { return p.has(r) })
+	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
+		return p.agreement > compare.Incomparable && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
+	})
+	if theirs := s.takeOf(r); theirs != nil && r.From < theirs.From && slices.ContainsFunc(r.View.Info().Doubts, isReplaced) {
+		return true // It has begun with the heartbeats of the take before.
 	}
-	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return slices.Contains(s.mixed, r) })
-	s.theirs = slices.DeleteFunc(s.theirs, func(r *listing.Recording) bool { return slices.Contains(s.refused, r) })
+	wasInterrupted := len(r.Doubts)+r.Outages > 0 || r.Missing() > 0
+	return wasInterrupted && !isWithinOneTake && slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, others)
+}
+
+func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }
+
+// isSecondCopy reports whether we have begun a later recording within the same take of the other site. A capture continues that one.
+func (s *survey) isSecondCopy(r *listing.Recording) bool {
+	theirs := s.takeOf(r)
+	return theirs != nil && slices.ContainsFunc(s.ours, func(o *listing.Recording) bool {
+		return o.Ref().Compare(r.Ref()) > 0 && len(o.Held) > 0 && s.takeOf(o) == theirs
+	})
+}
+
+// takeOf returns the best match for one of our recordings, if that is of the same time and has no doubt. Otherwise it returns nil.
+func (s *survey) takeOf(r *listing.Recording) *listing.Recording {
+	pairs := s.pairsOf(r.Ref())
+	if pairs == nil || pairs[0].ours != r || overlap(r, pairs[0].theirs) < 0 || len(pairs[0].theirs.Doubts) > 0 {
+		return nil
+	}
+	return pairs[0].theirs
 }
 
 // spansChange reports whether one take of another site has ended during r, and another one has then begun.
@@ -166,20 +216,20 @@ func spansChange(r *listing.Recording, others []*listing.Recording) bool {
 	return common.To-common.From <= skew
 }
 
-// partsOf cuts a mixed recording wherever its take may change. The parts may have what the other site lacks.
-func (s *survey) partsOf(mixed *listing.Recording) (parts []*listing.Recording) {
-	cuts := setOf(mixed.Doubts)
+// partsOf cuts a redundant recording wherever its take may change. The parts may have what the other site lacks.
+func (s *survey) partsOf(redundant *listing.Recording) (parts []*listing.Recording) {
+	cuts := setOf(redundant.Doubts)
 	for _, r := range s.theirs {
-		q, _ := store.SeqAt(mixed.View, 0, r.From) // The comparison reports an error.
-		if haveOneSession(r, mixed) && r.From > mixed.From+skew && r.From < mixed.To {
-			cuts.Add(moldcast.Only(q).Widen())
+		q, _ := store.SeqAt(redundant.View, 0, r.From) // The comparison reports an error.
+		if haveOneSession(r, redundant) && r.From > redundant.From+skew && r.From < redundant.To {
+			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1})
 		}
 	}
-	for _, r := range subtract(mixed.Held, cuts) {
-		part := *mixed
-		part.Extent = r
-		part.Held = []moldcast.Range{r}
-		part.Watched = nil
+	for _, r := range subtract(redundant.Held, cuts) {
+		part := *redundant
+		part.Extent = setOf(intersect([]moldcast.Range{r.Widen()}, setOf(redundant.Held))).Bounds() // A cut includes one message of each side.
+		part.Held = []moldcast.Range{part.Extent}
+		part.Witness = store.Witness{Packets: redundant.Packets}
 		parts = append(parts, &part)
 	}
 	return parts
@@ -187,9 +237,11 @@ func (s *survey) partsOf(mixed *listing.Recording) (parts []*listing.Recording) 
 
 // pairsOf returns the recordings with the same messages as one of ours, or else the nearest one that may have.
 func (s *survey) pairsOf(ref store.Ref) (pairs []pair) {
+	above := compare.Different
 	for _, p := range s.pairs {
-		if p.ours.Ref() == ref && (pairs == nil || p.agreement > compare.Incomparable) {
+		if p.ours.Ref() == ref && p.agreement > above {
 			pairs = append(pairs, p)
+			above = compare.Incomparable
 		}
 	}
 	return pairs
@@ -203,10 +255,13 @@ func (s *survey) sourcesOf(ref store.Ref) (sources []source) {
 	return sources
 }
 
-// lacks reports whether none of our recordings stands for one of theirs.
+// lacks reports whether none of our recordings stands for one of theirs. If we have recorded something else
+// in its place, the sites do not receive the same feed.
 func (s *survey) lacks(theirs *listing.Recording) bool {
-	return !slices.ContainsFunc(s.ours, func(ours *listing.Recording) bool {
-		return slices.ContainsFunc(s.pairsOf(ours.Ref()), func(p pair) bool { return p.theirs == theirs })
+	return !slices.ContainsFunc(s.pairs, func(p pair) bool {
+		chosen := s.pairsOf(p.ours.Ref())
+		isOtherFeed := chosen == nil && p.clashes()
+		return p.theirs == theirs && (slices.Contains(chosen, p) || isOtherFeed)
 	})
 }
 

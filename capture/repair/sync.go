@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/capture/remote"
@@ -34,9 +35,8 @@ type Sync struct {
 	Beginning Beginning
 
 	// These collect the results.
-	Results map[store.Ref]Result // of each recording that a source holds too
-	Mixed   []store.Ref          // have left the verdict
-	Refused []*listing.Recording // of the sites; they differ from ours of the same time
+	Results   map[store.Ref]Result // of each recording that a source holds too
+	Redundant []store.Ref          // have left the verdict
 }
 
 // NewSync returns a Sync for an archive that is opened for writing.
@@ -47,9 +47,7 @@ func NewSync(a *store.Archive, by string, log *slog.Logger) *Sync {
 // A Beginning says how a capture wants the messages before its late join. With the zero value, they are fetched if a source has them.
 type Beginning struct {
 	IsUnwanted bool
-
-	// A recording whose first packet precedes this time has no hole below the messages that the site knows.
-	OptionalBefore moldcast.Stamp
+	IsOptional bool // They are no hole if the site has started after them too.
 }
 
 // Days calls Channel for some dates. Without the name of a channel, it leaves out those that we have never recorded or configured.
@@ -85,6 +83,9 @@ func (s *Sync) day(ctx context.Context, site Site, day store.Day, cs store.Calen
 // Channel fetches what a site holds of the recordings that reach into some time. The channel has no unit.
 func (s *Sync) Channel(ctx context.Context, site Site, cs store.Calendars, channel string, within store.Times) error {
 	const rounds = 3 // The first one lets the capture decide, the second creates, and the third uses what was created.
+	if err := s.checkUndamaged(channel, within); err != nil {
+		return err
+	}
 	q := queryFor(cs, channel, within)
 	for round := 1; ; round++ {
 		found, err := newSurvey(ctx, s.Archive, site, q)
@@ -101,20 +102,37 @@ func (s *Sync) Channel(ctx context.Context, site Site, cs store.Calendars, chann
 			}
 		}
 		err = s.fillAll(ctx, found)
-		if len(missing)+len(found.mixed) == 0 || round == rounds {
-			s.Refused = append(s.Refused, found.refused...)
-			return errors.Join(err, s.retire(ctx, found))
+		if len(missing)+len(found.redundant) == 0 || round == rounds {
+			for _, redundant := range found.redundant {
+				takes := only(found.ours, func(r *listing.Recording) bool { return haveOneSession(r, redundant) })
+				err = errors.Join(err, s.retire(ctx, redundant.View, takes))
+			}
+			return err
 		}
 		s.reload(ctx, found, missing)
 	}
 }
 
-// reload lets a capture choose again which take its lines continue, if a new one is the latest or if it writes a mixed one.
+// checkUndamaged leaves a channel with lost messages to a Job, which restores their files. A survey would not recognize that recording.
+func (s *Sync) checkUndamaged(channel string, within store.Times) error {
+	infos, err := store.Around(s.Archive, channel, within.From, within.To)
+	for _, info := range infos {
+		isDamaged := func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged }
+		isOfChannel := strings.HasPrefix(info.Channel+".", channel+".") // The unit of a deleted recording is unknown.
+		isNear := info.Earliest == nil || info.Overlaps((within.From-newDay).Time(), within.To.Time())
+		if isOfChannel && isNear && slices.ContainsFunc(s.Archive.Loaded(info.Ref()).Holes(), isDamaged) {
+			return fmt.Errorf("%v is damaged, so its channel is not compared; repair it first", info.Ref())
+		}
+	}
+	return err
+}
+
+// reload lets a capture choose again which take its lines continue, if a new one is the latest or if it writes a redundant one.
 // Otherwise it would store the same messages a second time.
 func (s *Sync) reload(ctx context.Context, found *survey, missing []*listing.Recording) {
-	for _, r := range slices.Concat(missing, found.mixed) {
-		isMixedAndOpen := slices.Contains(found.mixed, r) && r.View.Activity().Writing
-		if isMixedAndOpen || found.isLatest(r) {
+	for _, r := range slices.Concat(missing, found.redundant) {
+		isToBeClosed := slices.Contains(found.redundant, r) && r.View.Activity().Writing
+		if isToBeClosed || found.isLatest(r) {
 			_ = mcast.Sleep(ctx, decisionTime-max(time.Since(r.From.Time()), 0)) // The next step notices an interruption.
 			remote.Reload(ctx, s.Dial, r.BaseChannel(), remote.Session{Name: r.Session, Unit: r.Feed.Unit})
 		}
@@ -141,7 +159,7 @@ func (s *Sync) create(found *survey, site Site, missing []*listing.Recording) er
 		ours.Times = theirs.Times
 		ours.Packets = theirs.Packets
 		found.ours = append(found.ours, ours)
-		found.pairs = append(found.pairs, pair{ours: ours, theirs: theirs, source: site.open(theirs)})
+		found.pairs = append(found.pairs, pair{ours: ours, theirs: theirs, source: site.open(theirs), agreement: compare.Incomparable})
 	}
 	return nil
 }
@@ -158,9 +176,8 @@ func (s *Sync) Unlisted(ctx context.Context, v *store.View, cfg receiver.Config,
 	return s.fill(ctx, v, []source{newServer(v, cfg, timeout)})
 }
 
-// fill leaves faults to a Job, which first tries to restore their files.
 func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error {
-	if info := v.Info(); len(sources) == 0 || info.IsPruned() || info.Fault != "" {
+	if len(sources) == 0 || v.Info().IsPruned() {
 		return nil
 	}
 	f := newFiller(s.Log, s.By, verify.Report{})
@@ -170,38 +187,39 @@ func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error 
 	return errors.Join(append(f.failures, err)...)
 }
 
-// retire takes the mixed recordings out of the verdict whose messages are all in our other ones.
-func (s *Sync) retire(ctx context.Context, found *survey) error {
-	for _, mixed := range found.mixed {
-		w, err := s.Archive.Record(mixed.Ref())
-		if err != nil {
-			return err
-		}
-		takes := slices.DeleteFunc(slices.Clone(found.ours), func(r *listing.Recording) bool { return !haveOneSession(r, mixed) })
-		err = checkContained(ctx, w.View(), takes)
-		if err == nil {
-			err = s.Archive.Audit(store.AuditEntry{
-				Event: store.AuditRepair, Session: w.Ref().String(), By: s.By, Reason: "it mixes takes; other recordings now hold all its messages, so it is not judged any more",
-			})
-		}
-		if err == nil {
-			w.MarkMixed()
-			w.SetCurrent(false) // Version 1.1 must not continue it either.
-			s.Mixed = append(s.Mixed, w.Ref())
-		}
-		if err := errors.Join(err, w.Close()); err != nil {
-			return err
-		}
+// retire takes a redundant recording out of the verdict, if all its messages are in our other ones.
+func (s *Sync) retire(ctx context.Context, redundant *store.View, takes []*listing.Recording) error {
+	messages := redundant.Info().Messages
+	if messages == 0 && redundant.Info().Unsequenced > 0 { // No other recording has these packets.
+		return nil
 	}
-	return nil
+	contained, err := countContained(ctx, redundant, takes)
+	if err != nil {
+		return err
+	}
+	w, err := s.Archive.Record(redundant.Ref()) // It cannot grow from here on.
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+	if info := redundant.Info(); contained < max(messages, info.Messages) || info.Fault != "" {
+		return fmt.Errorf("%v mixes or repeats takes, but the other recordings hold only %d of its messages; repair from another source", w.Ref(), contained)
+	}
+	const reason = "it mixes or repeats takes; other recordings now hold all its messages, so it is not judged any more"
+	if err := s.Archive.Audit(store.AuditEntry{Event: store.AuditRepair, Session: w.Ref().String(), By: s.By, Reason: reason}); err != nil {
+		return err
+	}
+	w.MarkRedundant()
+	w.SetCurrent(false) // Version 1.1 must not continue it either.
+	s.Redundant = append(s.Redundant, w.Ref())
+	return w.Close()
 }
 
-// checkContained fails unless each packet of a recording is in one of some takes.
-func checkContained(ctx context.Context, mixed *store.View, takes []*listing.Recording) error {
-	var contained uint64
-	for block, err := range mixed.Scan(0).HeldBelow(ctx, math.MaxUint64) {
+// countContained counts the messages of the packets that one of some takes holds too.
+func countContained(ctx context.Context, redundant *store.View, takes []*listing.Recording) (contained uint64, _ error) {
+	for block, err := range redundant.Scan(0).HeldBelow(ctx, math.MaxUint64) {
 		if err != nil {
-			return err
+			return 0, err
 		}
 		for _, p := range block {
 			holds := func(take *listing.Recording) bool {
@@ -213,9 +231,5 @@ func checkContained(ctx context.Context, mixed *store.View, takes []*listing.Rec
 			}
 		}
 	}
-	isDamaged := slices.ContainsFunc(mixed.Holes(), func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged })
-	if contained < mixed.Info().Messages || isDamaged {
-		return fmt.Errorf("%v mixes takes, but the other recordings hold only %d of its messages; repair from another source", mixed.Ref(), contained)
-	}
-	return nil
+	return contained, nil
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/rpc"
 	"time"
 
 	"github.com/moldtape/moldtape/capture/remote"
@@ -53,21 +52,19 @@ func (l local) Compare(p moldcast.Piece) (compare.Comparison, error) {
 	return compare.Messages(l.View(), p.First, p.Msgs, true)
 }
 
-// errRetry means that a capture is just opening or closing the recording.
-var errRetry = errors.New("the recording changes its writer")
-
-// withWriter opens a recording for use, and closes it. If a capture takes it over meanwhile, use is cancelled and called again.
+// withWriter opens a recording for use, and closes it. If a capture opens or closes it meanwhile, use is called again.
 func withWriter(ctx context.Context, dial remote.Dialer, v *store.View, use func(context.Context, writer) error) error {
 	const pause = 200 * time.Millisecond
 	for {
 		attempt, cancel := context.WithCancelCause(ctx)
-		w, err := openWriter(attempt, dial, v, func() { cancel(errRetry) })
+		w, err := openWriter(attempt, dial, v, func() { cancel(remote.ErrNotOpen) })
 		if err == nil {
-			err = use(attempt, w)
-			err = cmp.Or(w.Close(), err)
+			useErr := use(attempt, w)
+			closeErr := w.Close()
+			err = cmp.Or(closeErr, useErr)
 		}
 		cancel(err)
-		if context.Cause(attempt) != errRetry {
+		if !errors.Is(context.Cause(attempt), remote.ErrNotOpen) {
 			return err
 		}
 		if err := mcast.Sleep(ctx, pause); err != nil {
@@ -81,9 +78,6 @@ func openWriter(ctx context.Context, dial remote.Dialer, v *store.View, onWanted
 	w, err := a.Record(ref)
 	if errors.Is(err, store.ErrLocked) {
 		captured, err := remote.Open(ctx, dial, a.Loaded(ref))
-		if errors.As(err, new(rpc.ServerError)) {
-			return nil, errRetry
-		}
 		if err != nil {
 			return nil, fmt.Errorf("%v is being written by an import or another repair, or its capture cannot be reached (%w); try again later", ref, err)
 		}

@@ -35,7 +35,7 @@ func (s Site) selects(v *store.View) bool { return v != nil && slices.Contains(s
 // candidates returns the recordings of a session that may be paired.
 func (s Site) candidates(session moldcast.Session) []*store.View {
 	views := slices.Clone(s.Archive.Named(session))
-	return slices.DeleteFunc(views, func(v *store.View) bool { return s.IsNamed && !s.selects(v) })
+	return slices.DeleteFunc(views, func(v *store.View) bool { return (s.IsNamed || v.Activity().Redundant) && !s.selects(v) })
 }
 
 // Pairs returns a pair for each selected recording. Partners have the same session name,

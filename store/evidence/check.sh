@@ -199,7 +199,7 @@ read_history() {
       : >"$tmp/excused"
       widen "$range"
       [ "$verdict" != complete ] || was_complete=yes
-      case $text in *', sent by the stranger '*) whose=' (stranger)' ;; *', mixes takes '*) whose=' (replaced by its takes)' ;; *) whose='' ;; esac
+      case $text in *', sent by the stranger '*) whose=' (stranger)' ;; *', mixes or repeats '*) whose=' (redundant)' ;; *) whose='' ;; esac
       [ -z "$lists_messages" ] || note_delay "$(seconds_of "${text#*Z to }")" "$listed_at"
       ;;
     pruned) [ "$verdict" = complete ] || printf '%s\n' "$files.bin" "$files.times" >>"$tmp/excused" ;;

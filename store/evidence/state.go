@@ -128,8 +128,8 @@ func describe(result store.Verdict, exists bool, info store.Info) string {
 	if info.Deleted {
 		words = append(words, "deleted by a user")
 	}
-	if info.Mixed {
-		words = append(words, "mixes takes that other recordings hold")
+	if info.Redundant {
+		words = append(words, "mixes or repeats takes that other recordings hold")
 	}
 	if info.Stranger {
 		words = append(words, "sent by the stranger "+info.Sender.String())

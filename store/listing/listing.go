@@ -5,8 +5,8 @@ package listing
 import (
 	"cmp"
 	"context"
-	"io"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -36,10 +36,12 @@ type Recording struct {
 	Lines   []string         `json:"lines"` // their groups
 	store.Times
 
-	// Extent has the numbers that a packet has shown, so it lacks what only start: beginning expects.
+	// Extent has the messages that should be stored. After a late start, it begins with the lowest number that a packet has shown.
 	Extent moldcast.Range   `json:"extent"`
 	Held   []moldcast.Range `json:"held"`          // of very many holes, the smallest count as held
 	End    moldcast.Seq     `json:"end,omitempty"` // of the End of Session
+
+	Outages int `json:"outages,omitempty"` // of its own capture, between its packets
 
 	// Doubts has the ranges whose boundaries may divide two takes. Accepted doubts and faults count too.
 	Doubts []moldcast.Range `json:"doubts,omitempty"`
@@ -61,6 +63,9 @@ func (r *Recording) Ref() store.Ref {
 func (r *Recording) BaseChannel() string {
 	return store.Info{Channel: r.Channel, Feed: r.Feed.Name, Spec: r.Feed.Spec, Unit: r.Feed.Unit}.BaseChannel()
 }
+
+// Missing counts the messages of the extent that are not held.
+func (r *Recording) Missing() uint64 { return r.Extent.Len() - moldcast.CountIn(r.Held, r.Extent) }
 
 // Declared returns the bounds of the doubts that have a boundary of seqs, or the zero range.
 func (r *Recording) Declared(seqs moldcast.Range) (bounds moldcast.Range) {
@@ -121,12 +126,13 @@ func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, err
 func Describe(v *store.View) *Recording {
 	ref, activity := v.Ref(), v.Activity()
 	r := &Recording{Channel: ref.Channel, Session: ref.Session, Take: ref.Take, Feed: v.Feed(), Lines: v.Groups(), Extent: v.Extent(), View: v}
+	r.Outages = len(store.OutagesOf(v))
 	r.End, _ = v.Ended()
 	r.Add(activity.FirstTime, activity.LastTime)
 	for f := range v.Files() {
 		r.Add(f.Controls.Announced.Since, f.Controls.Last)
 	}
-	for _, s := range store.Witnessed(v) {
+	for _, s := range store.Witnessed(v).Packets {
 		r.Add(s.Time)
 	}
 	var held moldcast.Set
@@ -172,10 +178,12 @@ func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) e
 	v := r.View
 	nearest := map[bool]*ledger.Nearest{false: ledger.NewNearest(instants...), true: ledger.NewNearest(instants...)}
 	held := moldcast.SetOf(r.Held)
-	r.Extent.First = cmp.Or(held.Bounds().First, r.Extent.Next)
+	var highest moldcast.Seq
+	lowest := cmp.Or(held.Bounds().First, r.Extent.Next)
 	add := func(s store.Sighting) {
 		nearest[s.IsEnd].Add(s)
-		r.Extent.First = min(r.Extent.First, s.First)
+		lowest = min(lowest, s.First)
+		highest = max(highest, s.Next)
 	}
 	seqs := []moldcast.Seq{held.Bounds().First, held.Bounds().Next - 1}
 	for _, at := range instants {
@@ -187,22 +195,18 @@ func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) e
 			add(store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time})
 		}
 	}
-	for _, s := range store.Witnessed(v) {
+	repeated, err := store.ReadSightings(ctx, v, add)
+	if highest < r.Extent.Next { // Its own lines were silent, so they would not have shown another session.
+		r.Watched = nil
+	}
+	for _, s := range store.Witnessed(v).Packets {
 		add(s)
 	}
-	for c := v.Controls(0); ctx.Err() == nil; {
-		m, err := c.Next()
-		if err == io.EOF {
-			break
-		}
-		if err != nil {
-			return err
-		}
-		if s, ok := ledger.SightingOf(m); ok && m.Line != moldcast.AnswerLine {
-			add(s)
-		}
+	before := store.Times{From: r.From - moldcast.Stamp(3*max(v.Info().Properties().Quiet, time.Second)), To: r.From}
+	if hasStartedLate := store.Watched(v).Lacks(before); hasStartedLate {
+		r.Extent.First = max(r.Extent.First, lowest)
 	}
-	r.Extent.First = max(r.Extent.First, v.Extent().First)
 	r.Packets = append(nearest[false].Packets(), nearest[true].Packets()...)
-	return ctx.Err()
+	r.Repeated = repeated.Within(r.Times)
+	return err
 }

@@ -13,25 +13,15 @@ import (
 
 // This file has the rules for the times in which our own capture was down.
 
-// watchedBy returns when any known capture of a channel was running. Files cannot show that.
-// So all time counts if the recordings of a trial are only imported.
-func watchedBy(channel []*store.View, present []*enclosure) *store.TimeSet {
-	watched := store.Watched(channel...)
-	if !slices.ContainsFunc(present, (*enclosure).isCaptured) {
-		watched.Add(store.Times{To: store.Forever})
-	}
-	return watched
-}
-
 // isCaptured reports whether the recording is from a capture, ours or that of a source.
 func (e *enclosure) isCaptured() bool {
 	files := slices.Collect(e.view.Files())
 	isImported := slices.ContainsFunc(files, func(f store.File) bool { return len(f.Imports) > 0 })
-	return slices.ContainsFunc(files, store.File.IsCaptured) || !isImported && len(store.Witnessed(e.view)) > 0
+	return slices.ContainsFunc(files, store.File.IsCaptured) || !isImported && len(store.Witnessed(e.view).Packets) > 0
 }
 
 // blindTimes returns the parts of the period in which messages may have been sent unseen. No capture
-// was running then, and no take has packets on both sides. It adds to watched.
+// was running then, and no take has packets on both sides. It adds to watched, and sets t.seen.
 func (t *trial) blindTimes(watched *store.TimeSet, enclosures []*enclosure, now time.Time) (blind store.Outages) {
 	var packets store.Times
 	for _, e := range enclosures {
@@ -45,17 +35,22 @@ func (t *trial) blindTimes(watched *store.TimeSet, enclosures []*enclosure, now 
 	if !t.period.To.IsZero() {
 		judged.To = min(stampOf(t.period.To), stampOf(now))
 	}
+	late := slices.DeleteFunc(slices.Clone(enclosures), func(e *enclosure) bool { return e.HasStart || !e.hasPacket() })
+	isFilled := len(late) > 0 && !slices.ContainsFunc(late, func(e *enclosure) bool { return e.view.Info().NeverRecorded > 0 })
+	isRunning := slices.ContainsFunc(enclosures, func(e *enclosure) bool { return e.view.Activity().Writing })
+	t.seen = store.Times{From: judged.From, To: min(judged.To, packets.To)}
 	for _, gap := range watched.Missing(judged) {
-		// Neither of these cases is complete, because no packet encloses that side.
-		isExcused := slices.ContainsFunc(enclosures, func(e *enclosure) bool {
-			isFilledLateStart := gap.From == judged.From && !e.HasStart && e.hasPacket() && e.view.Info().NeverRecorded == 0
-			isOnlySilent := gap.From >= packets.To && gap.To == judged.To && e.view.Activity().Writing
-			return isFilledLateStart || isOnlySilent
-		})
 		o := store.Outage{From: gap.From.Time(), To: gap.To.Time()}
-		isQuickRestart := o.IsBrief() && gap.To < judged.To
-		if !isExcused && !isQuickRestart {
+		isExcused := o.IsBrief()
+		switch { // No packet encloses such a side, so the period is at best intact.
+		case gap.From == judged.From:
+			isExcused = isFilled
+		case gap.To == judged.To:
+			isExcused = isRunning && gap.From >= packets.To // The lines are only silent.
+		}
+		if !isExcused {
 			blind = append(blind, o)
+			t.seen.Add(gap.To)
 		}
 	}
 	return blind
@@ -105,7 +100,7 @@ func (v *venueTimes) addFetched(p moldcast.Piece) {
 
 // packets returns the messages next to the ends of the period. v is nil for a recording without messages.
 func (v *venueTimes) packets() []store.Sighting {
-	if v == nil || v.isCompared != v.agrees {
+	if v == nil || v.isCompared && !v.agrees {
 		return nil
 	}
 	return v.nearest.Packets()

@@ -22,14 +22,14 @@ func TestOnlyMeasuredTimesBridgeAnOutage(t *testing.T) {
 		clockIsOff       int // hours
 		want             store.Verdict
 	}{
-		"a late start":                   {[2]int{12, 20}, [2]int{12, 20}, 0, store.Unverified},
-		"it is filled":                   {[2]int{12, 20}, [2]int{1, 20}, 0, store.Complete},
-		"it is filled before the open":   {[2]int{12, 20}, [2]int{7, 20}, 0, store.Complete},
-		"it is filled from a replay":     {[2]int{12, 20}, [2]int{1, 20}, 1, store.Intact},
-		"an early stop":                  {[2]int{1, 12}, [2]int{1, 12}, 0, store.Unverified},
-		"a part of the rest is fetched":  {[2]int{1, 12}, [2]int{1, 15}, 0, store.Unverified},
-		"all of it is fetched":           {[2]int{1, 12}, [2]int{1, 20}, 0, store.Complete},
-		"it is fetched from the replay ": {[2]int{1, 12}, [2]int{1, 20}, 1, store.Unverified},
+		"a late start":                  {[2]int{12, 20}, [2]int{12, 20}, 0, store.Unverified},
+		"it is filled":                  {[2]int{12, 20}, [2]int{1, 20}, 0, store.Complete},
+		"it is filled before the open":  {[2]int{12, 20}, [2]int{7, 20}, 0, store.Complete},
+		"it is filled from a replay":    {[2]int{12, 20}, [2]int{1, 20}, 1, store.Intact},
+		"an early stop":                 {[2]int{1, 12}, [2]int{1, 12}, 0, store.Unverified},
+		"a part of the rest is fetched": {[2]int{1, 12}, [2]int{1, 15}, 0, store.Unverified},
+		"all of it is fetched":          {[2]int{1, 12}, [2]int{1, 20}, 0, store.Complete},
+		"it is fetched from the replay": {[2]int{1, 12}, [2]int{1, 20}, 1, store.Unverified},
 	} {
 		var o store.Options
 		Check(o.Hours.Default.Week.UnmarshalText([]byte("Mon-Fri 09:30-16:30 America/New_York")))
@@ -48,7 +48,7 @@ func TestOnlyMeasuredTimesBridgeAnOutage(t *testing.T) {
 		Check(w.Close())
 		r := Must(verify.Judge(t.Context(), a, verify.Request{Names: []string{"2026-01-28"}, Now: at(48).Time()}))
 		Equal(t, name, r.Verdict, c.want)
-		Equal(t, name+" names an outage", len(r.Days[0].Outages) > 0, c.want == store.Unverified)
+		Equal(t, name+" names an outage", len(r.Days[0].Outages), 1)
 		Check(a.Close())
 	}
 }

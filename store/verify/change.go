@@ -33,7 +33,7 @@ func (e *enclosure) continues(old *enclosure, watched *store.TimeSet) bool {
 	// This is the confirmation nearest to the change. A stale sender may repeat its heartbeat for hours.
 	confirmed := min(max(e.packets.From, old.confirmed.From), old.confirmed.To)
 	isConfirmed := time.Duration(e.packets.From-confirmed).Abs() <= old.confirmationLasts()
-	wasDown := len(watched.Missing(store.Times{From: confirmed, To: e.packets.From})) > 0
+	wasDown := watched.Lacks(store.Times{From: confirmed, To: e.packets.From})
 	return beginsAtStart && isConfirmed && !wasDown
 }
 

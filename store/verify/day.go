@@ -39,6 +39,7 @@ type Day struct {
 	Recordings []Recording `json:"-"` // Report.Recordings has them too
 
 	refs []store.Ref // that the date has selected, if no hours apply
+	seen store.Times // see trial
 }
 
 // An Absence says why a Day has no recording.
@@ -233,15 +234,11 @@ func (d *Day) sum(h *hearing) {
 		d.MissingOutside += part.Missing - part.Awaited
 	}
 	d.MissingOutside -= min(d.Missing, d.MissingOutside)
-	if !d.To.IsZero() { // An outage may end on a later day.
-		views = h.channels[d.Channel]
+	d.Outages = store.OutagesOf(views...)
+	if d.seen != (store.Times{}) { // An outage may also end on a later day, or lie before the first capture or after the last.
+		d.Outages = store.DowntimeOf(h.channels[d.Channel]...)
+		d.Outages[0].From = d.seen.From.Time()
+		d.Outages[len(d.Outages)-1].To = d.seen.To.Time()
 	}
-	d.Outages = store.OutagesOf(views...).Between(max(stampOf(d.From), 0), max(stampOf(d.To), 0))
-	d.Outages = slices.DeleteFunc(d.Outages, store.Outage.IsBrief)
-	for _, o := range d.Blind { // These may lie before the first capture, or after the last.
-		if len(d.Outages.Between(stampOf(o.From), stampOf(o.To))) == 0 {
-			d.Outages = append(d.Outages, o)
-		}
-	}
-	slices.SortFunc(d.Outages, func(a, b store.Outage) int { return a.From.Compare(b.From) })
+	d.Outages = slices.DeleteFunc(d.Outages.Between(max(stampOf(d.From), 0), max(stampOf(d.To), 0)), store.Outage.IsBrief)
 }

@@ -47,6 +47,7 @@ type trial struct {
 	suspects   []store.Ref // are also reported for a loss or a doubt there
 
 	blind store.Outages // see blindTimes
+	seen  store.Times   // the part of the period for which the outages of our capture are known; zero for imports
 
 	day *Day // gets the result; for the period of a request, nobody reads it
 
@@ -251,7 +252,7 @@ func (r *Report) addAbsence(absent store.Absence) {
 	r.Absences = append(r.Absences, absent)
 	r.Strangers = append(r.Strangers, absent.Strangers...)
 	r.Deleted = append(r.Deleted, absent.Deleted...)
-	r.Mixed = append(r.Mixed, absent.Mixed...)
+	r.Redundant = append(r.Redundant, absent.Redundant...)
 	r.Uncovered = append(r.Uncovered, absent.Channels...)
 	for _, ref := range absent.Losses {
 		r.Uncovered = append(r.Uncovered, ref.String())

@@ -3,7 +3,6 @@ package verify
 import (
 	"cmp"
 	"context"
-	"io"
 	"math"
 	"slices"
 	"time"
@@ -60,6 +59,7 @@ func (r *Report) narrow(ctx context.Context, h *hearing) error {
 		if err != nil {
 			return err
 		}
+		t.day.seen = t.seen
 		if slices.ContainsFunc(enclosures, t.isRecorded) {
 			t.day.Absence, t.day.Verdict = "", ""
 		}
@@ -91,7 +91,15 @@ func (t *trial) enclose(ctx context.Context, h *hearing, verified map[store.Ref]
 		enclosures = append(enclosures, e)
 	}
 	present := slices.DeleteFunc(slices.Clone(enclosures), func(e *enclosure) bool { return !t.isPresent(e) })
-	watched := watchedBy(channel, present)
+	watched := store.Watched(channel...)
+	if !slices.ContainsFunc(present, (*enclosure).isCaptured) { // Files cannot show an outage.
+		watched.Add(store.Times{To: store.Forever})
+		linkChanges(enclosures, watched)
+		return t, enclosures, nil
+	}
+	for _, e := range present {
+		watched.Remove(e.cut...) // A cut line or a full disk can hide a session, as an outage does.
+	}
 	linkChanges(enclosures, watched)
 	t.blind = t.blindTimes(watched, enclosures, h.Now)
 	return t, enclosures, nil
@@ -144,12 +152,13 @@ type enclosure struct {
 
 	start, end border
 
-	packets   ledger.Times // of all that have a measured time
-	alive     ledger.Times // of those before the end of the session
-	lowest    moldcast.Seq // that a packet of a line has begun with or announced
-	confirmed ledger.Times // of the heartbeats and ends that follow all messages
-	repaired  ledger.Times // of the repaired messages
-	isLinked  bool         // see linkChanges
+	packets   ledger.Times   // of all that have a measured time
+	alive     ledger.Times   // of those before the end of the session
+	cut       []ledger.Times // after that end, in which no line has delivered its repetitions
+	lowest    moldcast.Seq   // that a packet of a line has begun with or announced
+	confirmed ledger.Times   // of the heartbeats and ends that follow all messages
+	repaired  ledger.Times   // of the repaired messages
+	isLinked  bool           // see linkChanges
 
 	next, afterEnd moldcast.Seq // one past all messages; see afterLastMessage
 	venue          *venueTimes
@@ -293,7 +302,7 @@ func (e *enclosure) addPacket(r moldcast.Range, at moldcast.Stamp) {
 
 // addEvidence adds the packets that other sites have seen, and the venue's times of fetched messages.
 func (e *enclosure) addEvidence() {
-	witnessed := store.Witnessed(e.view)
+	witnessed := store.Witnessed(e.view).Packets
 	for _, s := range witnessed {
 		e.lowest = min(e.lowest, s.First)
 	}
@@ -314,20 +323,12 @@ func (e *enclosure) addEvidence() {
 
 // readControls lets heartbeats enclose the period more closely than the messages do.
 func (e *enclosure) readControls(ctx context.Context) error {
-	for c := e.view.Controls(0); ctx.Err() == nil; {
-		m, err := c.Next()
-		if err == io.EOF {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if s, ok := ledger.SightingOf(m); ok && m.Line != moldcast.AnswerLine { // The time of a fetched end may be an estimate.
-			e.lowest = min(e.lowest, m.Next)
-			e.addSighting(s)
-		}
-	}
-	return ctx.Err()
+	repeated, err := store.ReadSightings(ctx, e.view, func(s store.Sighting) {
+		e.lowest = min(e.lowest, s.Next)
+		e.addSighting(s)
+	})
+	e.cut = repeated.Missing(store.Times{From: max(e.alive.To, e.packets.From), To: e.packets.To})
+	return err
 }
 
 // addSighting follows the calls of addPacket.
@@ -369,7 +370,7 @@ func (r *Recording) judge() {
 
 // isTouchedBy reports whether a fault may affect the period.
 func (e *enclosure) isTouchedBy(f store.Fault) bool {
-	return f.Touches(e.checked()) && f.Since <= max(e.to, 0)
+	return f.Touches(e.checked()) && f.Since <= max(e.to, 0) && e.from < cmp.Or(f.Until, store.Forever)
 }
 
 func (e *enclosure) isDoubtedBy(d moldcast.Doubt) bool {

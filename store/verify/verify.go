@@ -36,7 +36,7 @@ type Report struct {
 
 	Strangers  []string    `json:"strangers,omitempty"`  // the recordings that the verdict leaves out
 	Deleted    []string    `json:"deleted,omitempty"`    // likewise
-	Mixed      []string    `json:"mixed,omitempty"`      // likewise
+	Redundant  []string    `json:"redundant,omitempty"`  // likewise
 	Uncovered  []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
 	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
 
@@ -156,8 +156,8 @@ func (r *Report) leaveOutStrangers() {
 			r.Deleted = append(r.Deleted, x.Ref().String())
 			return true
 		}
-		if x.Mixed {
-			r.Mixed = append(r.Mixed, x.Ref().String())
+		if x.Redundant && x.Fault == "" {
+			r.Redundant = append(r.Redundant, x.Ref().String())
 			return true
 		}
 		hasDamage := slices.ContainsFunc(x.HoleList, func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged })

@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 type repairCommand struct {
@@ -70,7 +71,7 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 		return err
 	}
 	c.isOneOfMany = len(refs) > 1
-	return forEach(ctx, c.env, refs, func(ref store.Ref) error {
+	err = forEach(ctx, c.env, refs, func(ref store.Ref) error {
 		report, err := c.repair(ctx, ref.Exact())
 		if report == nil {
 			return err
@@ -79,6 +80,19 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 		printErr := c.printResult(report, func(w io.Writer) { c.print(w, report) })
 		return cmp.Or(err, printErr)
 	})
+	if err != nil {
+		return err
+	}
+	return c.withNamed(names, func(a *store.Archive) error { return c.checkHours(ctx, a, names) })
+}
+
+// checkHours fails for what no single recording shows: a blind time, or a channel without a recording.
+func (c *repairCommand) checkHours(ctx context.Context, a *store.Archive, names []string) error {
+	r, err := verify.Judge(ctx, a, verify.Request{Names: names, Now: c.zone.Now(), OnlyHours: true})
+	if err != nil || r.Verdict.Sound() {
+		return err
+	}
+	return fmt.Errorf("the trading hours are still %s; `moldtape verify` says why, and another site may have what is missing", r.Verdict)
 }
 
 // syncDays fetches what other sites hold of the days among some names. The repair of each recording reports the result.
@@ -106,8 +120,8 @@ func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 			c.log.Warn("a source may hold more of the day", "err", err)
 		}
 	}
-	for _, ref := range s.Mixed {
-		c.remarkf("moldtape: %v mixes takes; other recordings now hold all its messages, so it is kept but not judged", ref)
+	for _, ref := range s.Redundant {
+		c.remarkf("moldtape: %v mixes or repeats takes; other recordings now hold all its messages, so it is kept but not judged", ref)
 	}
 	return errors.Join(a.Close(), ctx.Err())
 }

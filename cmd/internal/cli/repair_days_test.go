@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -16,14 +17,22 @@ func TestRepairFetchesTheDayOfAPlant(t *testing.T) {
 	mustExit(t, 0, peer, "import", pcap, "--config", config)
 	mustExit(t, 0, peer, inUTC("export 2026-01-26 -o "+monday)...)
 	mustExit(t, 0, ours, "import", monday, "--config", config)
-	for range 2 {
-		mustExit(t, 0, ours, inUTC("repair "+plantDay+" --from "+peer)...)
-		for _, command := range []string{"cat", "verify"} {
-			_, want, _ := runCLI(t, peer, inUTC(command+" "+plantDay)...)
-			if _, got, _ := runCLI(t, ours, inUTC(command+" "+plantDay)...); got != want {
-				t.Errorf("%s prints\n%.2000s\nwant\n%.2000s", command, got, want)
-			}
+	for _, deleted := range []string{"nothing", "nothing", "nyse/20260128@1", "cboe.1/260128*", "itch/*28*/*.sst"} {
+		files, _ := filepath.Glob(filepath.Join(ours, "recordings", deleted))
+		if files != nil {
+			copied := archiveDir(t)
+			mustExit(t, 0, ours, "backup", copied)
+			peer = copied
+			os.RemoveAll(files[0])
+		} else if deleted != "nothing" {
+			t.Fatal("the archive has no ", deleted)
 		}
+		mustExit(t, 0, ours, inUTC("repair "+plantDay+" --from "+peer)...)
+		_, want, _ := runCLI(t, peer, inUTC("cat "+plantDay)...)
+		if _, got, _ := runCLI(t, ours, inUTC("cat "+plantDay)...); got != want {
+			t.Errorf("after the loss of %s, the day has %d bytes; want %d", deleted, len(got), len(want))
+		}
+		mustExit(t, 0, ours, inUTC("verify --strict itch/"+plantDay+" cme/"+plantDay)...)
 	}
 	mustExit(t, 1, ours, inUTC("cat itch/2026-01-27")...)
 }

@@ -97,8 +97,8 @@ func printSessions(w io.Writer, zone term.Zone, list []store.Summary) {
 		if r.Hold != nil {
 			state += ",hold"
 		}
-		if r.Mixed {
-			state += ",mixed"
+		if r.Redundant {
+			state += ",redundant"
 		}
 		if r.Stranger {
 			state += ",stranger"
@@ -107,6 +107,6 @@ func printSessions(w io.Writer, zone term.Zone, list []store.Summary) {
 	}
 	t.Flush()
 	if store.WorstOf(list) != store.Complete {
-		term.Fprintln(w, verdictLine(list))
+		term.Fprintln(w, verdictLine(slices.DeleteFunc(slices.Clone(list), func(s store.Summary) bool { return s.Redundant })))
 	}
 }

@@ -228,7 +228,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 		faults += " to fix with `moldtape repair`"
 	}
 	strangers := fullClause("not judged, because their sender is unknown", r.Strangers)
-	strangers += fullClause("not judged, because they mix takes that other recordings hold", r.Mixed)
+	strangers += fullClause("not judged, because they mix or repeat takes that other recordings hold", r.Redundant)
 	strangers += fullClause("not judged, because a user has deleted them", r.Deleted)
 	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, describeAbsences(r.Days), faults, strangers)
 }

@@ -226,6 +226,18 @@ func lastPacketOf(segments []Segment) (last moldcast.Stamp) {
 	return last
 }
 
+// reopenedAfter returns when a capture first opened the recording after a time, or 0. A recording has one writer, so the earlier one had stopped.
+func reopenedAfter(segments []Segment, at moldcast.Stamp) moldcast.Stamp {
+	for _, s := range segments {
+		for _, c := range s.Info.Captures {
+			if c.Started.After(at.Time()) {
+				return moldcast.StampOf(c.Began)
+			}
+		}
+	}
+	return 0
+}
+
 // AddFolder continues a comparison with the journals and the directory of the recording.
 func (c *Comparison) AddFolder(in Input, f Folder) {
 	name := in.Ref.String()
@@ -235,6 +247,7 @@ func (c *Comparison) AddFolder(in Input, f Folder) {
 			c.LostTimes.Add(f.lostJournals[number])
 			fault := Files.faultAbout(DeletedJournal, disk.JournalName(number), name)
 			fault.Since = min(lastPacketOf(c.Segments[:earlier]), f.lostJournals[number])
+			fault.Until = reopenedAfter(c.Segments[earlier:], f.lostJournals[number])
 			c.report(in, fault)
 		}
 	}

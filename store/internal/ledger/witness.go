@@ -18,18 +18,16 @@ type Sighting struct {
 // Seqs returns the messages of the packet.
 func (s Sighting) Seqs() moldcast.Range { return moldcast.Range{First: s.First, Next: s.Next} }
 
-// SightingOf describes a heartbeat or an end. The result is not ok if the packet has no number.
-func SightingOf(m moldcast.ControlPacket) (_ Sighting, ok bool) {
-	return Sighting{m.Next, m.Next, m.Stamp, m.Kind == moldcast.End}, !m.Unnumbered && m.Kind != moldcast.Unsequenced
-}
-
 // A Witness is what another site has seen of a take, besides its messages.
 type Witness struct {
 	Source  string     `json:"source,omitempty"`
 	Packets []Sighting `json:"packets,omitempty"`
 
-	// Watched has the times in which a capture was running, and no later recording of the channel had begun.
+	// Watched has the times in which a capture was running there. They end when its next recording of the channel begins.
 	Watched []Times `json:"watched,omitempty"`
+
+	// Repeated has the times in which its lines have delivered the repetitions of the end.
+	Repeated []Times `json:"repeated,omitempty"`
 }
 
 // Nearest keeps the packets next to some instants, on both sides. It also keeps the first one and the last one.
@@ -75,6 +73,16 @@ func (s *TimeSet) Add(periods ...Times) {
 		s.set.Add(t.asRange())
 	}
 }
+
+// Remove removes periods.
+func (s *TimeSet) Remove(periods ...Times) {
+	for _, t := range periods {
+		s.set.Remove(t.asRange())
+	}
+}
+
+// Lacks reports whether a part of a period is not in s.
+func (s *TimeSet) Lacks(t Times) bool { return len(s.Missing(t)) > 0 }
 
 // Within returns the parts of a period that are in s, in order.
 func (s *TimeSet) Within(t Times) []Times { return s.parts(t, true) }

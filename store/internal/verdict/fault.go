@@ -18,8 +18,8 @@ type Fault struct {
 	// Unreadable says that these messages of the file fail their checksum.
 	Unreadable bool `json:"unreadable,omitempty"`
 
-	// Since is 0, or a time before which the fault cannot affect any packet. It is not stored.
-	Since moldcast.Stamp `json:"-"`
+	// The fault can affect only the packets between these times. 0 is no limit. They are not stored.
+	Since, Until moldcast.Stamp `json:"-"`
 
 	// The rest is for a repair. It is not stored.
 	Kind   Kind   `json:"-"`
@@ -66,7 +66,7 @@ func (f Fault) Touches(r moldcast.Range) bool {
 
 // Stored returns f without the fields that are not stored.
 func (f Fault) Stored() Fault {
-	f.Since = 0
+	f.Since, f.Until = 0, 0
 	f.Kind = ""
 	f.Remedy = NoRemedy
 	f.ID = ""
