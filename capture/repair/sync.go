@@ -121,7 +121,7 @@ func (s *Sync) checkUndamaged(channel string, within store.Times) error {
 		isOfChannel := strings.HasPrefix(info.Channel+".", channel+".") // The unit of a deleted recording is unknown.
 		isNear := info.Earliest == nil || info.Overlaps((within.From-newDay).Time(), within.To.Time())
 		if isOfChannel && isNear && slices.ContainsFunc(s.Archive.Loaded(info.Ref()).Holes(), isDamaged) {
-			return fmt.Errorf("%v is damaged, so its channel is not compared; repair it first", info.Ref())
+			return fmt.Errorf("%v is damaged, so no missed session of its channel is fetched until it is repaired", info.Ref())
 		}
 	}
 	return err

@@ -200,6 +200,9 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 			term.Fprintln(w, "period:", period)
 		}
 		printLosses(w, zone, v)
+		for _, o := range v.Blind {
+			term.Fprintf(w, "doubt: %v: %s, and nothing shows what was sent then\n", v.Ref(), o.Describe(zone.Location))
+		}
 		if details := describeContents(r.Recordings[i : i+1]); details != summary {
 			term.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, details)
 		}
@@ -241,9 +244,6 @@ func printLosses(w io.Writer, zone term.Zone, r verify.Recording) {
 	}
 	if i := slices.IndexFunc(r.Doubts, moldcast.Doubt.IsOpenDiscontinuity); i >= 0 {
 		term.Fprintf(w, "doubt: %v: %s\n", r.Ref(), r.Doubts[i].ExplainDiscontinuity())
-	}
-	for _, o := range r.Blind {
-		term.Fprintf(w, "doubt: %v: %s, and nothing shows what was sent then\n", r.Ref(), o.Describe(zone.Location))
 	}
 	for _, o := range r.Outages {
 		term.Fprintf(w, "cause: %v: %s\n", r.Ref(), o.Describe(zone.Location))
