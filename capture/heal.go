@@ -100,11 +100,11 @@ func (h *healer) addTasks(c *Channel) {
 // look compares brief lists, so that a plant without a change costs one request to each peer.
 func (h *healer) look(ctx context.Context, now moldcast.Stamp) {
 	q := listing.Query{Times: store.Times{From: now - lastDay, To: now + lastDay}, IsBrief: true}
-	var asking sync.WaitGroup
+	var updating sync.WaitGroup
 	for _, p := range h.peers {
-		asking.Go(func() { p.update(ctx, q) })
+		updating.Go(func() { p.update(ctx, q) })
 	}
-	asking.Wait()
+	updating.Wait()
 	ours, _ := listing.Offered(ctx, h.archive, q) // A task reports the error.
 	var workers errgroup.Group
 	workers.SetLimit(healWorkers)

@@ -330,7 +330,7 @@ func (o siteDay) want(ok bool) {
 	}
 	lines := slices.Clone(p.story)
 	for _, i := range o.infos {
-		lines = append(lines, fmt.Sprintf("%v %s %+v, mixed %v, doubts %v %s", i.Ref(), i.Verdict, i.Extent, i.Redundant, i.Doubts, i.Fault))
+		lines = append(lines, fmt.Sprintf("%v %s %+v, redundant %v, doubts %v %s", i.Ref(), i.Verdict, i.Extent, i.Redundant, i.Doubts, i.Fault))
 	}
 	for _, r := range o.Recordings {
 		lines = append(lines, fmt.Sprintf("%v in the hours: %s, start %v, end %v, blind %v", r.Ref(), r.Verdict, r.Period.HasStart, r.Period.HasEnd, r.Blind))

@@ -16,7 +16,7 @@ import (
 // This file learns from a source where a take ends, and what that site has seen of it.
 
 // findEnd learns what follows the last known message. A server that does not say where it ends gets
-// requests as long as they bring more. Those for a venue's feed cost quota, so they need a known loss.
+// requests as long as it sends more. Those for a venue's feed cost quota, so they need a known loss.
 func (f *filler) findEnd(ctx context.Context) error {
 	v := f.w.View()
 	_, isFileLost := f.found.Needs()

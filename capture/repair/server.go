@@ -186,7 +186,7 @@ func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSil
 	})
 }
 
-// Describe asks a stream without a list for its newest message.
+// Describe requests the newest message from a stream without a list.
 func (s *server) Describe(ctx context.Context) *listing.Recording {
 	if s.listed != nil || !s.stream() {
 		return s.listed

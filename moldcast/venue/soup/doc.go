@@ -64,7 +64,7 @@
 //
 // # Lists
 //
-// A client asks what the server holds with the debug text "moldtape list QUERY", directly before a login to
+// A client requests the list of recordings with the debug text "moldtape list QUERY", directly before a login to
 // the session "LIST?". The server sends debug texts "list PART", and then rejects the login. The parts together
 // are a JSON array. QUERY has at most 2048 bytes of JSON. Package store/listing describes both. Other servers only reject the login.
 //

@@ -219,7 +219,7 @@ func (t *Take) noteSeqRegression(snd *Sender, p *Packet, equal bool) {
 	t.unsureHead = 0
 }
 
-// noteFailover precedes a packet at the head where another address has taken over. If no server can be asked, two lines rule out a
+// noteFailover precedes a packet at the head where another address has taken over. Without a server of the venue, two lines rule out a
 // restart: each has received the old address up to that number, and the new one from exactly there.
 func (t *Take) noteFailover(snd *Sender) {
 	head := t.failoverHead
