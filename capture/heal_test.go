@@ -466,7 +466,7 @@ func TestResentEndMessageEndsTheSession(t *testing.T) {
 		}
 		l.offer(encoder.Append(nil, new(event(1, "O"))))
 		l.offer(encoder.AppendHeartbeat(nil, 3, moldcast.Header{}))
-		l.c.receiver.Do(t.Context(), func() {
+		l.c.receiver.Do(context.Background(), func() {
 			for take := range l.c.receiver.Arbiter.Takes {
 				take.StoreRepair(event(2, "C"), gap.Live)
 			}
