@@ -50,6 +50,7 @@ type Channel struct {
 	lineSamples       lineSamples
 	drops             drops
 	silences          atomic.Uint64 // of all lines, that have ended
+	isRecovering      atomic.Bool   // a recovery stream was delivering at the last review
 	creating          atomic.Bool   // Run waits until the disk has created a recording
 
 	stopped chan struct{} // is closed when final is set
@@ -227,6 +228,7 @@ func (c *Channel) lastPacket() moldcast.Instant {
 func (c *Channel) review(now moldcast.Instant) {
 	c.watch(now)
 	c.sample(now)
+	c.isRecovering.Store(len(c.receiver.Recovering()) > 0)
 	since, _ := c.expectsPackets(now)
 	c.receiver.Arbiter.IsTrading = since != 0
 	c.lineSamples.take(now, c.receiver.Arbiter)

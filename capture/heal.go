@@ -140,7 +140,7 @@ func ofChannel(list []*listing.Recording, c *Channel) []*listing.Recording {
 }
 
 func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*listing.Recording) {
-	if t.peer.isDown || len(c.receiver.Recovering()) > 0 { // The receiver's own requests go first.
+	if t.peer.isDown || c.isRecovering.Load() { // The receiver's own requests go first.
 		return
 	}
 	theirs := ofChannel(t.peer.recordings, c)
