@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store/internal/journal"
 )
 
 // Defaults and limits of Options.
@@ -17,6 +19,9 @@ const (
 	DefaultBlockSize   = 256 << 10
 	MinSegmentSize     = 16 << 10
 )
+
+// MaxJournalRuns is the number of recordings that one journal holds. One more begins the next journal.
+const MaxJournalRuns = journal.MaxRuns
 
 // Options configure an Archive. The zero value of a field selects its default.
 // The caller checks the ranges of the numbers. None may be negative.

@@ -13,7 +13,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-const maxChannels = 256
+const maxChannels = 512
 
 // changed returns the names of the keys that differ from their defaults.
 func changed(keys, defaults []Field) map[string]bool {
@@ -94,7 +94,29 @@ func (c *Config) checkChannels() (faults Faults) {
 		}
 		c.checkFeed(channel, faultf)
 	}
+	c.warnOfManyRecordings()
 	return faults
+}
+
+// warnOfManyRecordings warns if one journal may not hold all recordings. Only the
+// packets show the units of a feed, so it assumes one for each line.
+func (c *Config) warnOfManyRecordings() {
+	recordings := 0
+	for _, channel := range c.Channels {
+		if channel.Framing.Properties().Covers == feed.CoversChannel {
+			recordings++
+		} else {
+			recordings += len(channel.Lines)
+		}
+		if channel.RecordLines {
+			recordings += len(channel.Lines)
+		}
+	}
+	if recordings > store.MaxJournalRuns {
+		const text = ": their units and line copies may be %d recordings, but a journal holds %d; " +
+			"more cause very many small segments, so divide the channels among several captures"
+		c.Warnings = append(c.Warnings, c.faultf("channels", text, recordings, store.MaxJournalRuns))
+	}
 }
 
 // checkFeed finds keys that do not suit the feed of a channel.

@@ -71,7 +71,7 @@ type Config struct {
 	// Source is "COMMAND FILE" if a file lists the channels, and else empty. The stored hours name it.
 	Source string
 
-	// Warnings name the retired keys that were set.
+	// Warnings name retired keys, and settings that are valid but may work badly.
 	Warnings []Fault
 
 	owner  string           // the command that the channels of the file are for: capture or replay

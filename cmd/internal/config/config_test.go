@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -69,6 +70,34 @@ func TestFilesAndOverridesAreCheckedAndMerged(t *testing.T) {
 			return b.String()
 		})
 	})
+}
+
+func TestChannelsAreLimitedAndTooManyRecordingsGiveAWarning(t *testing.T) {
+	for _, test := range []struct {
+		channels  int
+		set, want string
+	}{
+		{512, "feed=moldudp64", "[]"},
+		{513, "feed=moldudp64", "want at most 512"},
+		{274, "record_lines=true", "[]"},
+		{275, "record_lines=true", "825 recordings, but a journal holds 824"},
+		{412, "feed=raw", "[]"},
+		{413, "feed=raw", "826 recordings"},
+		{413, "feed=" + feed.CboeName, "826 recordings"},
+	} {
+		text := []byte("channels:\n")
+		for i := range test.channels {
+			text = fmt.Appendf(text, "  - {name: c%d, lines: ['239.1.0.1:%[1]d', '239.2.0.1:%[1]d']}\n", 20000+i)
+		}
+		c, err := load(t, "capture", string(text), test.set)
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = fmt.Sprint(c.Warnings)
+		}
+		if !strings.Contains(got, test.want) {
+			t.Errorf("%d channels with %s: got %s, want %s", test.channels, test.set, got, test.want)
+		}
+	}
 }
 
 func listChanges(b *strings.Builder, prefix string, defaults, got []Field) {
