@@ -55,7 +55,7 @@ func (r *search) done(precision float64) bool { return r.low >= (1-precision)*r.
 // compareRates finds the loss-free rate of each recorder, and returns the lowest.
 func (s *session) compareRates(p packing, tx *sender) float64 {
 	const mostSteps = 10
-	recorders := []recorder{moldtapeRecorder(neverFull), dumpcap(), tcpdump()}
+	recorders := []recorder{moldtapeRecorder(neverFull), dumpcap(), tcpdump(bufferMiB)}
 	searches := []search{{high: math.Inf(1)}, {high: math.Inf(1)}, {high: math.Inf(1)}}
 	for range mostSteps {
 		for i, r := range recorders {
@@ -101,7 +101,7 @@ func (s *session) compareCPU(p packing, tx *sender, l load) {
 		}
 	}
 	own := moldtapeRecorder(neverFull)
-	m := s.medians(trial(own, false), trial(dumpcap(), false), trial(tcpdump(), false), trial(own, true), trial(dumpcap(), true))
+	m := s.medians(trial(own, false), trial(dumpcap(), false), trial(tcpdump(bufferMiB), false), trial(own, true), trial(dumpcap(), true))
 	limit := 1.0
 	if p == full {
 		limit = 4

@@ -20,6 +20,7 @@
 //  9. On two cores, each job on a trading day takes at most a few times as long as zstd on
 //     the same file; see dayJobs. It is 1.7 times as fast as on one core.
 //  10. Once checkpoints exist, a snapshot of 2 million orders begins within 2 s.
+//  11. 200 channels cost little more than one channel with as many packets; see plantFigures.
 package main
 
 import (
@@ -44,6 +45,9 @@ type effort struct {
 	precision float64       // of a loss-free rate, as a fraction
 	packings  []packing
 	dayLength int // messages of a trading day
+
+	plantRuns int           // replaces runs in the part plant, whose runs are long
+	longRun   time.Duration // of the capture that shows memory and sealing; 0 leaves it out
 }
 
 // A packing is a number of messages per packet.
@@ -57,16 +61,17 @@ var (
 	medium = packing{"4 messages per packet", 4}
 	full   = packing{"full packets", bench.FullPackets}
 
-	fullEffort  = effort{5, 3 * time.Second, 0.03, []packing{small, medium, full}, 20_000_000}
-	quickEffort = effort{3, time.Second, 0.15, []packing{small, full}, 20_000_000}
-	briefEffort = effort{1, 100 * time.Millisecond, 0.5, []packing{small, full}, 200_000}
+	fullEffort  = effort{5, 3 * time.Second, 0.03, []packing{small, medium, full}, 20_000_000, 3, 8 * time.Minute}
+	quickEffort = effort{3, time.Second, 0.15, []packing{small, full}, 20_000_000, 1, 0}
+	briefEffort = effort{1, 100 * time.Millisecond, 0.5, []packing{small, full}, 200_000, 1, 0}
 )
 
 // A session is one run of this program.
 type session struct {
 	effort
 	table
-	verbose bool
+	verbose  bool
+	duration time.Duration // of a long capture; 0 selects the default of its part
 }
 
 func main() {
@@ -75,17 +80,21 @@ func main() {
 	flag.BoolVar(&s.verbose, "v", false, "log each step of a capture")
 	flag.BoolFunc("quick", "measure for a quarter of an hour", func(string) error { s.effort = quickEffort; return nil })
 	flag.BoolFunc("brief", "only check that the parts work", func(string) error { s.effort = briefEffort; return nil })
+	flag.DurationVar(&s.duration, "duration", 0, "the length of the long capture of plant and endurance")
 	only := flag.String("only", "", "measure only this part")
 	flag.Parse()
 	if _, err := net.InterfaceByName(sendInterface); err != nil {
 		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
 	}
-	names := []string{"size", "capture", "store", "answer", "replay", "files", "day", "snapshot"}
-	parts := map[string]func(){"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay, "files": s.files, "day": s.day, "snapshot": s.snapshot}
+	names := []string{"size", "capture", "store", "answer", "replay", "files", "day", "snapshot", "plant"}
+	parts := map[string]func(){
+		"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay,
+		"files": s.files, "day": s.day, "snapshot": s.snapshot, "plant": s.plant, "endurance": s.endurance,
+	}
 	if parts[*only] != nil {
 		names = []string{*only}
 	} else if *only != "" {
-		log.Fatalf("--only %s: want one of %v", *only, names)
+		log.Fatalf("--only %s: want endurance or one of %v", *only, names)
 	}
 	var failures error
 	for _, name := range names {
@@ -131,9 +140,9 @@ func runPart(name string, measure func()) (err error) {
 
 // medians runs the trials in turns, so that other load affects all of them. A
 // trial returns a list of figures, and the result has their medians for each trial.
-func (s *session) medians(trials ...func() []float64) [][]float64 {
+func (e effort) medians(trials ...func() []float64) [][]float64 {
 	results := make([][][]float64, len(trials)) // by trial, run and figure
-	for range s.runs {
+	for range e.runs {
 		for i, trial := range trials {
 			results[i] = append(results[i], trial())
 		}

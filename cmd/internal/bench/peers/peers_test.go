@@ -1,10 +1,14 @@
 package main
 
 import (
+	"bytes"
 	"math"
 	"reflect"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/bench"
 	"github.com/moldtape/moldtape/moldcast"
 )
 
@@ -57,6 +61,35 @@ func TestSearchFindsTheLossFreeRate(t *testing.T) {
 		if r.low > want || r.low < (1-precision)*want || r.senderLimited != (capacity > senderTop) {
 			t.Errorf("a capacity of %.0f gives %+v", capacity, r)
 		}
+	}
+}
+
+func TestAnswersHaveTheMessagesThatWereSent(t *testing.T) {
+	for _, c := range newVenue(&sender{feed: bench.Generate(100, small.messages)}, 7).channels {
+		var framed []byte
+		for range 300 { // The feed repeats several times.
+			framed = append(framed, c.nextPacket().framed...)
+		}
+		sent := moldcast.MessagesOf(framed, int(c.next-1))
+		for skipped := range sent.Len() {
+			request := moldcast.Request{Session: c.session, First: moldcast.Seq(1 + skipped), Count: uint16(1 + skipped%90)}
+			_, rest := sent.Split(skipped)
+			want, _ := rest.Split(rest.Fit(int(request.Count), answerSize-moldcast.HeaderSize))
+			got, err := moldcast.Parse(c.answer(nil, request))
+			if err != nil || !bytes.Equal(got.Msgs.Framed(), want.Framed()) {
+				t.Fatalf("%v: got %d messages and the error %v, want %d", request, got.Msgs.Len(), err, want.Len())
+			}
+		}
+	}
+}
+
+func TestSealingCountsOnlyTheJournalsThatAreSealed(t *testing.T) {
+	w := newWatch()
+	for second, journals := range []string{"", "1", "1", "1 2", "1 2", "2", "2 3", "2 3", "2 3 4", "3 4", "3 4"} {
+		w.seeJournals(time.Duration(second)*time.Second, strings.Fields(journals))
+	}
+	if len(w.sealed) != 2 || w.sealedUntil != 6*time.Second || w.sealing != 5*time.Second {
+		t.Errorf("got %+v, want 2 journals of 6 s that were sealed in 5 s", w)
 	}
 }
 

@@ -92,7 +92,10 @@ func (p *process) find(pattern string) []string {
 }
 
 // count returns the number that the group of pattern matches in the output. An empty pattern gives 0.
-func (p *process) count(pattern string) int {
+func (p *process) count(pattern string) int { return int(p.number(pattern)) }
+
+// number is count for a fraction.
+func (p *process) number(pattern string) float64 {
 	if pattern == "" {
 		return 0
 	}
@@ -100,7 +103,7 @@ func (p *process) count(pattern string) int {
 	if match == nil {
 		p.fail(fmt.Errorf("its output lacks %s", pattern))
 	}
-	return must(strconv.Atoi(match[1]))
+	return must(strconv.ParseFloat(match[1], 64))
 }
 
 // fail kills the process and ends the part. The error has the command line and the output.
@@ -145,6 +148,19 @@ func (p *process) cpu() time.Duration {
 	}
 	return bench.CPUTime(int32(^p.cmd.Process.Pid<<3 | 2)) // as clock_getcpuclockid(3) computes the clock
 }
+
+// counter returns a number from a file of the running process in /proc.
+func (p *process) counter(file, name string) float64 {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.cmd.Process.Pid, file)) // After an error, the name is missing.
+	_, rest, ok := strings.Cut(string(text), name+":")
+	if !ok {
+		p.fail(errors.New("it has ended too early"))
+	}
+	return must(strconv.ParseFloat(strings.Fields(rest)[0], 64))
+}
+
+// megabytes returns the memory of the process without its files and rings.
+func (p *process) megabytes() float64 { return p.counter("status", "RssAnon") * 1024 / 1e6 }
 
 // waitUntilIdle returns how long the process continued to use a fifth of its
 // core, up to about two seconds. The window also lets a partly filled block of a ring time out.

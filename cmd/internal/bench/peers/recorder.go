@@ -49,10 +49,10 @@ func dumpcap() recorder {
 }
 
 // tcpdump does not read its last block after a signal. Therefore all packets that the kernel kept for it count.
-func tcpdump() recorder {
+func tcpdump(ringMiB int) recorder {
 	return recorder{
 		name: "`tcpdump`",
-		argv: []string{"tcpdump", "-i", receiveInterface, "-n", "-s", "0", "-B", strconv.Itoa(bufferMiB << 10), "-Z", "root",
+		argv: []string{"tcpdump", "-i", receiveInterface, "-n", "-s", "0", "-B", strconv.Itoa(ringMiB << 10), "-Z", "root",
 			"-w", "step/tcpdump.pcap", groupFilter},
 		ready: `listening on`, received: `(\d+) packets? received by filter`, droppedPackets: `(\d+) packets? dropped by kernel`,
 	}

@@ -2,14 +2,24 @@
 # Compares moldtape with known tools, and prints a Markdown table on stdout.
 # Progress and the verdict on each goal go to stderr.
 #
-#   run.sh [--quick | --brief] [--only size|capture|store|answer|replay|files|day|snapshot] [-v]
+#   run.sh [--quick | --brief] [--only PART] [--duration DUR] [-v]
 #
-# A full run takes about 45 minutes, and --quick about 15. --brief only
-# shows that the parts work. The script needs the idle cores 0 and 1, Go, 3 GB in $TMPDIR,
-# and root or user namespaces. All traffic stays in a network namespace of its own.
+# The parts are size, capture, store, answer, replay, files, day, snapshot and plant.
+# The part endurance runs only if it is selected. --duration sets the length of the long
+# capture of plant (8m, and none with --quick) and of endurance (20m).
+#
+# A full run takes about 70 minutes, and --quick about 18. --brief only
+# shows that the parts work. The script needs the idle cores 0 and 1, Go, 5 GB in $TMPDIR,
+# 8 GB of memory, and root or user namespaces. All traffic stays in a network namespace of its own.
 # If MOLDTAPE_CORPUS is set, the files */nasdaq*.pcap and */*.itch below it are measured, too.
+# If MOLDTAPE_BIN is set, that program runs instead of a new build. The parts plant and
+# endurance use nothing else of moldtape, so they can measure an earlier version.
 set -eu
-for tool in ip taskset unshare dumpcap tcpdump tcpreplay zstd xz; do
+case "$*" in
+*plant* | *endurance*) peers= ;;
+*) peers="dumpcap tcpreplay zstd xz" ;;
+esac
+for tool in ip taskset unshare tcpdump $peers; do
 	command -v $tool >/dev/null && continue
 	echo "$tool is missing: apt-get install iproute2 util-linux wireshark-common tcpdump tcpreplay zstd xz-utils" >&2
 	exit 1
@@ -21,9 +31,10 @@ namespace="unshare -n"
 tmp=$(realpath "$(mktemp -d)")
 trap 'rm -rf "$tmp"' EXIT
 trap 'exit 130' INT TERM
+[ -z "${MOLDTAPE_BIN:-}" ] || cp "$MOLDTAPE_BIN" "$tmp/moldtape"
 cd "$(dirname "$0")"
-(cd ../../../.. && CGO_ENABLED=0 go build -o "$tmp/moldtape" ./cmd/moldtape)
-go build -o "$tmp/nats-server" github.com/nats-io/nats-server/v2
+[ -e "$tmp/moldtape" ] || (cd ../../../.. && CGO_ENABLED=0 go build -o "$tmp/moldtape" ./cmd/moldtape)
+[ -z "$peers" ] || go build -o "$tmp/nats-server" github.com/nats-io/nats-server/v2
 
 # IPv6 is turned off, because it would send packets of its own.
 cat >"$tmp/setup" <<'END'

@@ -34,6 +34,7 @@ const (
 type sender struct {
 	fd      int
 	feed    *bench.Feed
+	queued  int // frames of the batch
 	headers [batchSize][moldOffset + moldcast.HeaderSize]byte
 	parts   [batchSize][2]unix.Iovec // the headers and the messages
 	batch   [batchSize]struct {      // struct mmsghdr
@@ -59,18 +60,18 @@ func newSender(feed *bench.Feed) *sender {
 // initHeaders writes the fields that all frames share. The UDP checksum stays 0,
 // so that no receiver computes what a network card would check.
 func initHeaders(frame []byte) {
-	to, from := group.Addr().As4(), senderAddr.As4()
-	copy(frame, []byte{1, 0, 0x5e, to[1] & 0x7f, to[2], to[3], 2, 0, 0, 0, 0, 2, 8, 0})
+	from := senderAddr.As4()
+	copy(frame, []byte{1, 0, 0x5e, 0, 0, 0, 2, 0, 0, 0, 0, 2, 8, 0})
 	copy(frame[ipOffset:], []byte{0x45, 0, 0, 0, 0, 0, 0x40, 0, 1, unix.IPPROTO_UDP})
 	copy(frame[ipOffset+12:], from[:])
-	copy(frame[ipOffset+16:], to[:])
 	binary.BigEndian.PutUint16(frame[udpOffset:], group.Port())
 	binary.BigEndian.PutUint16(frame[udpOffset+2:], group.Port())
 }
 
-// completeHeaders writes the lengths, the IP checksum and the MoldUDP64 header for p.
-func completeHeaders(frame []byte, p moldcast.Piece) {
-	size := len(frame) + len(p.Msgs.Framed())
+// completeHeaders writes the group, the IP checksum and the lengths for a frame of size bytes.
+func completeHeaders(frame []byte, to [4]byte, size int) {
+	copy(frame[3:], []byte{to[1] & 0x7f, to[2], to[3]})
+	copy(frame[ipOffset+16:], to[:])
 	ip := frame[ipOffset:udpOffset]
 	binary.BigEndian.PutUint16(ip[2:], uint16(size-ipOffset))
 	binary.BigEndian.PutUint16(ip[10:], 0)
@@ -81,19 +82,40 @@ func completeHeaders(frame []byte, p moldcast.Piece) {
 	sum = sum&0xffff + sum>>16
 	binary.BigEndian.PutUint16(ip[10:], ^uint16(sum+sum>>16))
 	binary.BigEndian.PutUint16(frame[udpOffset+4:], uint16(size-udpOffset))
-	moldcast.AppendHeader(frame[:moldOffset], bench.Session, p.First, uint16(p.Msgs.Len()))
 }
 
 // sendBatch sends batchSize packets of the feed, beginning with packet first.
 func (s *sender) sendBatch(first int) {
 	for i := range batchSize {
 		p := s.feed.Packet(first + i)
-		completeHeaders(s.headers[i][:], p)
-		s.parts[i][1].Base = &p.Msgs.Framed()[0]
-		s.parts[i][1].SetLen(len(p.Msgs.Framed()))
+		s.queue(group.Addr(), packet{bench.Session, p.First, uint16(p.Msgs.Len()), p.Msgs.Framed()})
 	}
-	for done := 0; done < batchSize; {
-		n, _, errno := unix.Syscall6(unix.SYS_SENDMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.batch[done])), uintptr(batchSize-done), 0, 0, 0)
+}
+
+// A packet has the fields of MoldUDP64.
+type packet struct {
+	session moldcast.Session
+	first   moldcast.Seq
+	count   uint16
+	framed  []byte
+}
+
+// queue adds a packet to the batch, and sends the batch when it is full.
+func (s *sender) queue(to netip.Addr, p packet) {
+	headers := s.headers[s.queued][:]
+	completeHeaders(headers, to.As4(), len(headers)+len(p.framed))
+	moldcast.AppendHeader(headers[:moldOffset], p.session, p.first, p.count)
+	s.parts[s.queued][1].Base = unsafe.SliceData(p.framed)
+	s.parts[s.queued][1].SetLen(len(p.framed))
+	s.queued++
+	if s.queued == batchSize {
+		s.flush()
+	}
+}
+
+func (s *sender) flush() {
+	for done := 0; done < s.queued; {
+		n, _, errno := unix.Syscall6(unix.SYS_SENDMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.batch[done])), uintptr(s.queued-done), 0, 0, 0)
 		switch errno {
 		case 0:
 			done += int(n)
@@ -102,6 +124,7 @@ func (s *sender) sendBatch(first int) {
 			check(os.NewSyscallError("sendmmsg", errno))
 		}
 	}
+	s.queued = 0
 }
 
 // A load describes what the sender sends.
