@@ -82,7 +82,7 @@ func (j *Journal) readHeader(f vfs.File) error {
 	h := &j.header
 	h.Growing = !j.claimed.Load() && j.dir.Claimed(j.Name())
 	for range 3 { // A slot that is being written looks damaged.
-		s, intact, err := readSlots(f)
+		s, intact, err := readSlots(f, h.serial)
 		if err != nil {
 			return err
 		}

@@ -105,11 +105,16 @@ func (s Slot) encode(scratch []byte) []byte {
 	return b
 }
 
-func decodeSlot(b []byte) (s Slot, ok bool) {
+// decodeSlot omits the runs unless the serial is above known. A reader checks the slots once for each
+// recording, so the time for decoding would grow with the square of their number.
+func decodeSlot(b []byte, known uint64) (s Slot, ok bool) {
 	if len(b) < slotHeader || record.Checksum(b[4:]) != be.Uint32(b) {
 		return s, false
 	}
 	s = Slot{Magic: record.Magic(be.Uint32(b[8:])), serial: be.Uint64(b[12:]), Length: int64(be.Uint64(b[20:]))}
+	if s.serial <= known {
+		return s, true
+	}
 	for in := bytes.NewBuffer(b[slotHeader:]); in.Len() > 0; {
 		var r SlotRun
 		length := in.Next(1)[0]
@@ -134,8 +139,8 @@ func decodeSlot(b []byte) (s Slot, ok bool) {
 }
 
 // readSlots returns the newest intact slot of a journal and the number of
-// intact slots.
-func readSlots(f io.ReaderAt) (newest Slot, intact int, failure error) {
+// intact slots. For known, see decodeSlot.
+func readSlots(f io.ReaderAt, known uint64) (newest Slot, intact int, failure error) {
 	for _, at := range []int64{0, SlotSize} {
 		b := make([]byte, slotHeader)
 		_, err := f.ReadAt(b, at)
@@ -145,7 +150,7 @@ func readSlots(f io.ReaderAt) (newest Slot, intact int, failure error) {
 		}
 		if err != nil && err != io.EOF {
 			failure = err
-		} else if s, ok := decodeSlot(b); ok {
+		} else if s, ok := decodeSlot(b, known); ok {
 			intact++
 			if s.serial > newest.serial {
 				newest = s
