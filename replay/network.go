@@ -67,7 +67,9 @@ type NetworkConfig struct {
 type Network struct {
 	cfg      NetworkConfig
 	sockets  map[netip.AddrPort]mcast.InOrder
+	frames   *mcast.Frames
 	tx       string
+	logged   map[string]bool // see logOnce
 	impaired []Link
 	log      *impairLog
 }
@@ -78,7 +80,7 @@ func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
 	if c.Socket.Log == nil {
 		c.Socket.Log = slog.New(slog.DiscardHandler)
 	}
-	n := &Network{cfg: c, sockets: map[netip.AddrPort]mcast.InOrder{}}
+	n := &Network{cfg: c, sockets: map[netip.AddrPort]mcast.InOrder{}, logged: map[string]bool{}}
 	if err := checkLines(streams, c.Impair); err != nil {
 		return nil, err
 	}
@@ -88,6 +90,7 @@ func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
 			return nil, err
 		}
 	}
+	n.frames = mcast.OpenFrames(c.Socket)
 	hasNumbered := slices.ContainsFunc(streams, func(s Stream) bool { return !s.isUnnumbered() })
 	for i := range streams {
 		impairments := c.Impair
@@ -194,14 +197,14 @@ func (n *Network) dial(addr netip.AddrPort) (s mcast.InOrder, tx string, err err
 	case n.cfg.TX == "udp":
 	case n.cfg.TX == "packet":
 		if joined {
-			c.Log.Warn("receivers on this host do not get Ethernet frames", "group", addr, "interface", c.Interface)
+			n.logOnce(c.Log.Warn, "receivers on this host do not get Ethernet frames", "group", addr, "interface", c.Interface)
 		}
-		s, err = mcast.DialPacket(c)
+		s, err = n.frames.Dial(c)
 		return s, "packet", err
 	case joined:
 		c.Log.Debug("the replay uses UDP because a receiver on this host has joined the group", "group", addr)
 	default:
-		s, err = mcast.DialPacket(c)
+		s, err = n.frames.Dial(c)
 		if !errors.Is(err, mcast.ErrNoFrames) {
 			return s, "packet", err
 		}
@@ -209,10 +212,18 @@ func (n *Network) dial(addr netip.AddrPort) (s mcast.InOrder, tx string, err err
 		if errors.Is(err, os.ErrPermission) { // The user can change this cause.
 			log = c.Log.Info
 		}
-		log("the replay uses UDP", "group", addr, "reason", err)
+		n.logOnce(log, "the replay uses UDP", "group", addr, "reason", err)
 	}
 	s, err = mcast.DialInOrder(c)
 	return s, "udp", err
+}
+
+// logOnce logs a message only for the first group that it concerns.
+func (n *Network) logOnce(log func(string, ...any), message string, args ...any) {
+	if !n.logged[message] {
+		n.logged[message] = true
+		log(message, args...)
+	}
 }
 
 // AddTo sets TX and Impaired in the report of a finished replay.
@@ -228,5 +239,6 @@ func (n *Network) Close() error {
 	for _, s := range n.sockets {
 		s.Close()
 	}
+	n.frames.Close()
 	return n.log.close()
 }

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -24,7 +23,7 @@ type InOrder interface {
 	Close() error
 }
 
-// ErrNoFrames means that DialPacket is not possible, but DialInOrder may be.
+// ErrNoFrames means that Frames cannot be used, but DialInOrder may be possible.
 var ErrNoFrames = errors.New("cannot send Ethernet frames directly")
 
 // DialInOrder is Dial for an InOrder. For multicast it also reports what the
@@ -37,7 +36,7 @@ func DialInOrder(c SendConfig) (InOrder, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &inOrder{Conn: conn}
+	s := &inOrder{Conn: conn, w: new(writer)}
 	// With unicast, IP_RECVERR would also report ICMP errors for earlier datagrams.
 	if c.Addr.Addr().IsMulticast() {
 		err = setOption(s.fd, unix.IPPROTO_IP, unix.IP_RECVERR, 1)
@@ -52,77 +51,96 @@ func DialInOrder(c SendConfig) (InOrder, error) {
 	return s, nil
 }
 
-// DialPacket is like DialInOrder, but builds the Ethernet frames itself. They
-// bypass routing, the firewall and the queueing discipline, which saves a third
-// of the CPU time. Receivers on this host do not get them; see JoinedHere. It
-// needs CAP_NET_RAW, a group and a named Ethernet interface, else the error wraps
-// ErrNoFrames.
-func DialPacket(c SendConfig) (InOrder, error) {
-	ifi, err := lookupInterface(c.Interface)
-	switch {
-	case err != nil:
-		return nil, err
-	case !c.Addr.Addr().IsMulticast():
-		return nil, fmt.Errorf("%w: %v is unicast", ErrNoFrames, c.Addr.Addr())
-	case isLoopback(ifi):
-		return nil, fmt.Errorf("%w: %s is a loopback", ErrNoFrames, ifi.Name)
-	}
-	if err := checkPacketAccess(ifi); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNoFrames, err)
-	}
-	s, err := DialInOrder(c)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.(*inOrder).useFrames(ifi, c); err != nil {
-		s.Close()
-		return nil, fmt.Errorf("%w: %s: %w", ErrNoFrames, ifi.Name, err)
-	}
-	return s, nil
-}
-
-// inOrder implements InOrder. With frames, the UDP socket reserves the source
-// port and sends the datagrams that need fragments.
-type inOrder struct {
-	*Conn
-	w      writer
-	link   *unix.Ifreq  // names the interface; nil if it is not known
-	down   bool         // the link was down at the last check
-	frames *frameSocket // nil for DialInOrder
-}
-
-type frameSocket struct {
-	fd, mtu int
+// Frames sends Ethernet frames that it builds itself. They bypass routing, the firewall
+// and the queueing discipline, which saves a third of the CPU time. Receivers on this host
+// do not get them; see JoinedHere.
+//
+// All groups share one packet socket, because the kernel needs about 15 ms to close one.
+// So only one goroutine may send to any of them at a time.
+type Frames struct {
+	socket  Conn
+	ifi     *net.Interface
+	err     error // why there is no socket
+	w       writer
 	headers [BatchSize]frameHeader
-	closing sync.Once
 }
 
-func (f *frameSocket) fits(data []byte) bool {
-	return f != nil && ipHeader+udpHeader+len(data) <= f.mtu
+// OpenFrames needs CAP_NET_RAW and a named Ethernet interface. Dial reports a failure. It ignores c.Addr.
+func OpenFrames(c SendConfig) *Frames {
+	f := &Frames{socket: Conn{fd: -1}}
+	f.ifi, f.err = lookupInterface(c.Interface)
+	if f.err != nil {
+		return f
+	}
+	if err := f.open(c.SendBuffer); err != nil {
+		f.err = fmt.Errorf("%w: %w", ErrNoFrames, err)
+	}
+	return f
 }
 
-func (s *inOrder) useFrames(ifi *net.Interface, c SendConfig) error {
+func (f *Frames) open(sendBuffer int) error {
+	if isLoopback(f.ifi) {
+		return fmt.Errorf("%s is a loopback", f.ifi.Name)
+	}
+	if err := checkPacketAccess(f.ifi); err != nil {
+		return err
+	}
 	fd, err := packetSocket()
 	if err != nil {
 		return err
 	}
-	s.frames = &frameSocket{fd: fd, mtu: ifi.MTU}
-	for i := range s.frames.headers {
-		s.frames.headers[i] = newFrameHeader(ifi.HardwareAddr, s.local, unmap(c.Addr), c.ttlOf(ifi))
-	}
-	setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, c.SendBuffer)
-	err = unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: ifi.Index}) // With protocol 0 it receives nothing.
+	f.socket.fd = fd
+	setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, sendBuffer)
+	err = unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: f.ifi.Index}) // With protocol 0 it receives nothing.
 	if err != nil {
 		return os.NewSyscallError("bind", err)
 	}
 	return setOption(fd, unix.SOL_PACKET, unix.PACKET_QDISC_BYPASS, 1)
 }
 
+// Dial is DialInOrder for a group on the interface of f. If frames cannot reach it, the error wraps ErrNoFrames.
+func (f *Frames) Dial(c SendConfig) (InOrder, error) {
+	if !c.Addr.Addr().IsMulticast() {
+		return nil, fmt.Errorf("%w: %v is unicast", ErrNoFrames, c.Addr.Addr())
+	}
+	if f.err != nil {
+		return nil, f.err
+	}
+	socket, err := DialInOrder(c)
+	if err != nil {
+		return nil, err
+	}
+	s := socket.(*inOrder)
+	s.frames = f
+	s.w = &f.w
+	s.mtu = f.ifi.MTU
+	s.header = newFrameHeader(f.ifi.HardwareAddr, s.local, unmap(c.Addr), c.ttlOf(f.ifi))
+	return s, nil
+}
+
+// Close closes the packet socket. Close the results of Dial first.
+func (f *Frames) Close() error { return f.socket.Close() }
+
+// inOrder implements InOrder. With frames, the UDP socket reserves the source
+// port and sends the datagrams that need fragments.
+type inOrder struct {
+	*Conn
+	w    *writer
+	link *unix.Ifreq // names the interface; nil if it is not known
+	down bool        // the link was down at the last check
+
+	frames *Frames // nil for DialInOrder
+	mtu    int     // 0 without frames
+	header frameHeader
+}
+
+func (s *inOrder) fitsFrame(data []byte) bool { return ipHeader+udpHeader+len(data) <= s.mtu }
+
 func (s *inOrder) Send(batch [][]byte) (sent int, err error) {
 	s.inUse.RLock()
 	defer s.inUse.RUnlock()
 	for n := 0; sent < len(batch) && err == nil; sent += n {
-		if part := batch[sent:min(len(batch), sent+BatchSize)]; s.frames.fits(part[0]) {
+		if part := batch[sent:min(len(batch), sent+BatchSize)]; s.fitsFrame(part[0]) {
 			n, err = s.sendFrames(part)
 		} else {
 			n, err = s.sendUDP(part)
@@ -143,7 +161,7 @@ func (s *inOrder) sendUDP(batch [][]byte) (n int, err error) {
 		s.down = s.linkIsDown()
 		return 0, errLinkDown
 	}
-	for ; n < len(batch) && !s.frames.fits(batch[n]); n++ {
+	for ; n < len(batch) && !s.fitsFrame(batch[n]); n++ {
 		s.w.setPayload(n, batch[n])
 	}
 	n, err = s.sendUntilError(s.fd, s.w.headers[:n], false)
@@ -164,28 +182,21 @@ func (s *inOrder) linkIsDown() bool {
 
 // sendFrames sends datagrams up to the first that is too long for a frame.
 func (s *inOrder) sendFrames(batch [][]byte) (n int, err error) {
-	f, w := s.frames, &s.w
-	for ; n < len(batch) && f.fits(batch[n]); n++ {
+	f, w := s.frames, s.w
+	for ; n < len(batch) && s.fitsFrame(batch[n]); n++ {
+		f.headers[n] = s.header
 		f.headers[n].complete(batch[n])
 		w.setPayload(n, f.headers[n][:])
 		w.buffers[n][1] = iovec(batch[n])
 		w.headers[n].hdr.Iovlen = 2
 	}
-	n, err = s.sendUntilError(f.fd, w.headers[:n], false)
+	n, err = s.sendUntilError(f.socket.fd, w.headers[:n], false)
 	if errors.Is(err, unix.EMSGSIZE) {
 		// The MTU was lowered. From now on, UDP sends datagrams of this size.
-		f.mtu = ipHeader + udpHeader + len(batch[n]) - 1
+		s.mtu = ipHeader + udpHeader + len(batch[n]) - 1
 		err = nil
 	}
 	return n, err
-}
-
-func (s *inOrder) Close() error {
-	err := s.Conn.Close() // waits for Send
-	if s.frames != nil {
-		s.frames.closing.Do(func() { unix.Close(s.frames.fd) })
-	}
-	return err
 }
 
 // JoinedHere reports whether a socket of this host has joined group on an interface.

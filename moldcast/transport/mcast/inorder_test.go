@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -110,7 +111,7 @@ func TestDirectFramesEqualThoseOfTheKernel(t *testing.T) {
 	c := SendConfig{Addr: group, Interface: "va", TTL: &ttl}
 	udp := must[InOrder](t)(DialInOrder(c))
 	defer udp.Close()
-	packet := must[InOrder](t)(DialPacket(c))
+	packet := must[InOrder](t)(dialFrames(t)(c))
 	defer packet.Close()
 	for _, size := range []int{0, 1, 2, 63, 64, 65, 1471, 1472} {
 		data := bytes.Repeat([]byte{0xa5, 3, 0xff}, size/3+1)[:size]
@@ -199,7 +200,7 @@ func TestDirectFramesWorkOnVLANsAndBonds(t *testing.T) {
 			group := netip.MustParseAddrPort("239.130.1.3:26400")
 			rx := must[*Conn](t)(Listen(ListenConfig{Addr: group, Interface: in}))
 			defer rx.Close()
-			tx := must[InOrder](t)(DialPacket(SendConfig{Addr: group, Interface: out}))
+			tx := must[InOrder](t)(dialFrames(t)(SendConfig{Addr: group, Interface: out}))
 			defer tx.Close()
 			batch := [][]byte{[]byte("a"), bytes.Repeat([]byte("b"), 1472), bytes.Repeat([]byte("c"), 3000)}
 			if n := must[int](t)(tx.Send(batch)); n != 3 {
@@ -214,7 +215,7 @@ func TestDirectFramesWorkOnVLANsAndBonds(t *testing.T) {
 	}
 }
 
-func TestDialPacketExplainsWhyItRefuses(t *testing.T) {
+func TestFramesExplainWhyTheyAreImpossible(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -225,11 +226,11 @@ func TestDialPacketExplainsWhyItRefuses(t *testing.T) {
 		{Addr: group, Interface: "lo"},
 		{Addr: group},
 	} {
-		if s, err := DialPacket(c); !errors.Is(err, ErrNoFrames) {
+		if s, err := dialFrames(t)(c); !errors.Is(err, ErrNoFrames) {
 			t.Errorf("%+v: %v, %v", c, s, err)
 		}
 	}
-	if _, err := DialPacket(SendConfig{Addr: group, Interface: "nosuch"}); !errors.Is(err, ErrInterface) {
+	if _, err := dialFrames(t)(SendConfig{Addr: group, Interface: "nosuch"}); !errors.Is(err, ErrInterface) {
 		t.Error(err)
 	}
 }
@@ -243,7 +244,7 @@ func TestNothingCountsAsSentWhileTheLinkIsDown(t *testing.T) {
 	group := netip.MustParseAddrPort("239.130.1.2:26400")
 	in := must[*Conn](t)(Listen(ListenConfig{Addr: group, Interface: "vb"}))
 	defer in.Close()
-	for name, dialTo := range map[string]func(SendConfig) (InOrder, error){"udp": DialInOrder, "packet": DialPacket} {
+	for name, dialTo := range map[string]func(SendConfig) (InOrder, error){"udp": DialInOrder, "packet": dialFrames(t)} {
 		out := must[InOrder](t)(dialTo(SendConfig{Addr: group, Interface: "va"}))
 		batch := [][]byte{[]byte("a"), []byte("b"), []byte("c")}
 		for _, dev := range []string{"va", "vb"} { // the interface, and its carrier
@@ -366,5 +367,41 @@ func TestInOrderDoesNotAllocate(t *testing.T) {
 	batch := [][]byte{make([]byte, 200), make([]byte, 300)}
 	if n := testing.AllocsPerRun(100, func() { must[int](t)(out.Send(batch)) }); n != 0 {
 		t.Errorf("%v allocations a batch", n)
+	}
+}
+
+// dialFrames returns a function like DialInOrder that sends frames.
+func dialFrames(t *testing.T) func(SendConfig) (InOrder, error) {
+	return func(c SendConfig) (InOrder, error) {
+		frames := OpenFrames(c)
+		t.Cleanup(func() { frames.Close() })
+		return frames.Dial(c)
+	}
+}
+
+func TestGroupsShareOnePacketSocket(t *testing.T) {
+	if !inNamespace(t) {
+		return
+	}
+	cable(t)
+	frames := OpenFrames(SendConfig{Interface: "va"})
+	defer frames.Close()
+	receivers := map[InOrder]*Conn{}
+	for i := range 10 {
+		group := netip.AddrPortFrom(netip.AddrFrom4([4]byte{239, 130, 1, byte(i)}), 26400)
+		out := must[InOrder](t)(frames.Dial(SendConfig{Addr: group, Interface: "va"}))
+		defer out.Close()
+		receivers[out] = must[*Conn](t)(Listen(ListenConfig{Addr: group, Interface: "vb"}))
+		defer receivers[out].Close()
+	}
+	for out, in := range receivers {
+		name := in.LocalAddr().String()
+		must[int](t)(out.Send([][]byte{[]byte(name)}))
+		if d := read(t, in, 1, 64)[0]; string(d.Data) != name || d.Src != out.LocalAddr() {
+			t.Errorf("%s received %q from %v", name, d.Data, d.Src)
+		}
+	}
+	if list := must[[]byte](t)(os.ReadFile("/proc/net/packet")); bytes.Count(list, []byte("\n")) != 2 {
+		t.Errorf("want one packet socket:\n%s", list)
 	}
 }
