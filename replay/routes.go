@@ -11,8 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
@@ -164,37 +162,22 @@ const silenceTime = 2*moldcast.DefaultHeartbeat + 500*time.Millisecond
 // the group and the sender if any datagram arrives within 2.5 seconds.
 func CheckSilence(ctx context.Context, addrs []netip.AddrPort, iface string, log *slog.Logger) error {
 	groups := slices.DeleteFunc(slices.Clone(addrs), func(a netip.AddrPort) bool { return !a.Addr().IsMulticast() })
-	log.Info("checking that the groups are silent", "groups", groups, "interface", iface, "for", silenceTime)
-	var lines []mcast.ListenConfig
-	for _, group := range groups {
-		lines = append(lines, mcast.ListenConfig{Addr: group, Interface: iface, RecvBuffer: 1 << 16, RingSize: mcast.MinRingSize, Log: log})
-	}
-	// Only a ring sees what a firewall or the reverse-path filter hides. Only a socket sees the senders of this host.
-	listeners, ctx := errgroup.WithContext(ctx)
-	listeners.Go(func() error { return awaitSilence(ctx, lines, mcast.RingBackend) })
-	listeners.Go(func() error { return awaitSilence(ctx, lines, mcast.UDPBackend) })
-	return listeners.Wait()
-}
-
-func awaitSilence(ctx context.Context, lines []mcast.ListenConfig, backend mcast.Backend) error {
-	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{slices.Clone(lines)}, backend)
-	if errors.Is(err, mcast.ErrNoRing) {
-		return nil // The sockets check what they can see.
-	}
+	log.Info("checking that the groups are silent", "groups", len(groups), "interface", iface, "for", silenceTime)
+	watch, err := mcast.OpenWatch(iface, groups)
 	if err != nil {
 		return fmt.Errorf("cannot check that the groups are silent: %w", err)
 	}
-	inbox := inboxes[0]
-	defer inbox.Close()
-	defer context.AfterFunc(ctx, inbox.Kick)()
-	for end := time.Now().Add(silenceTime); time.Now().Before(end); {
-		inbox.Wait(time.Until(end))
-		if d := inbox.Pop(); d != nil {
-			return fmt.Errorf("the group %v has traffic from %v on %s, so nothing was sent; use a network that production does not reach", d.Dst, d.Src, lines[0].Interface)
-		}
-		if err := errors.Join(ctx.Err(), inbox.Err()); err != nil {
-			return err
-		}
+	defer watch.Close()
+	if len(watch.Skipped) > 0 {
+		log.Warn("some groups are not checked, because another program has their port", "groups", len(watch.Skipped), "first", watch.Skipped[0],
+			"help", "set SO_REUSEADDR in that program, or give moldtape CAP_NET_RAW")
+	}
+	sender, group, err := watch.First(ctx, silenceTime)
+	if err != nil {
+		return fmt.Errorf("cannot check that the groups are silent: %w", err)
+	}
+	if group.IsValid() {
+		return fmt.Errorf("the group %v has traffic from %v on %s, so nothing was sent; use a network that production does not reach", group, sender, iface)
 	}
 	return nil
 }
