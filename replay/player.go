@@ -41,6 +41,7 @@ type Player struct {
 	cfg         Config
 	first, last time.Time                           // see Span
 	windows     atomic.Pointer[[]*RetransmitWindow] // by stream; those of the previous loop follow
+	index       atomic.Pointer[windowIndex]         // of windows
 	turns       atomic.Uint64                       // the highest RetransmitWindow.turn
 	retired     Losses                              // of earlier loops; the conductor owns it
 
@@ -98,6 +99,7 @@ func (p *Player) newWindows(loop int) {
 		all = append(all, (*old)[:len(all)]...)
 	}
 	p.windows.Store(&all)
+	p.index.Store(indexWindows(all))
 }
 
 // Published is RetransmitWindow.Published of a stream in the current loop.

@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -49,9 +50,45 @@ func (s Served) Streams() []Stream {
 	return slices.DeleteFunc(slices.Clone(s.player.cfg.Streams), func(o Stream) bool { return o.Servers != s.servers })
 }
 
-// answersFor leaves out raw streams, such as a snapshot feed. They only accompany the others.
-func (s Served) answersFor(window *RetransmitWindow) bool {
-	return window.servers == s.servers && !window.raw
+// A windowIndex finds the windows for a request. It is not changed after indexWindows.
+type windowIndex struct {
+	bySession map[servedSession][]*RetransmitWindow
+	byChannel map[servedChannel][]*RetransmitWindow
+	channels  map[string][]servedChannel // by Stream.Servers, in the order of the streams
+}
+
+type servedSession struct {
+	servers string
+	session moldcast.Session
+}
+
+type servedChannel struct{ servers, channel string }
+
+// indexWindows leaves out raw streams, such as a snapshot feed. They only accompany the others.
+func indexWindows(windows []*RetransmitWindow) *windowIndex {
+	x := &windowIndex{
+		bySession: map[servedSession][]*RetransmitWindow{},
+		byChannel: map[servedChannel][]*RetransmitWindow{},
+		channels:  map[string][]servedChannel{},
+	}
+	for _, w := range windows {
+		if w.raw {
+			continue
+		}
+		session := servedSession{w.servers, w.session}
+		x.bySession[session] = append(x.bySession[session], w)
+		channel := servedChannel{w.servers, w.channel}
+		if x.byChannel[channel] == nil {
+			x.channels[w.servers] = append(x.channels[w.servers], channel)
+		}
+		x.byChannel[channel] = append(x.byChannel[channel], w)
+	}
+	return x
+}
+
+// latestOf returns the first window with the highest turn. There must be one.
+func latestOf(takes []*RetransmitWindow) *RetransmitWindow {
+	return slices.MaxFunc(takes, func(a, b *RetransmitWindow) int { return cmp.Compare(a.turn.Load(), b.turn.Load()) })
 }
 
 // Feed returns the feed in whose protocols the servers answer. It fails if moldtape has no such
@@ -110,28 +147,20 @@ func (s *Stream) sentFeed() string {
 // Current returns for each channel the RetransmitWindow that has sent last, or that sends next after a seek.
 // The takes of a channel use the same numbers, and a venue's request names no take.
 func (s Served) Current() (current []*RetransmitWindow) {
-	for _, window := range *s.player.windows.Load() {
-		i := slices.IndexFunc(current, func(o *RetransmitWindow) bool { return o.view.Ref().Channel == window.view.Ref().Channel })
-		switch {
-		case !s.answersFor(window):
-		case i < 0:
-			current = append(current, window)
-		case window.turn.Load() > current[i].turn.Load():
-			current[i] = window
-		}
+	index := s.player.index.Load()
+	for _, channel := range index.channels[s.servers] {
+		current = append(current, latestOf(index.byChannel[channel]))
 	}
 	return current
 }
 
 // RetransmitWindow finds the stream that answers under a session name, in this or the previous loop.
 func (s Served) RetransmitWindow(session moldcast.Session) (latest *RetransmitWindow, found bool) {
-	for _, window := range *s.player.windows.Load() {
-		answers := window.session == session && s.answersFor(window)
-		if answers && (latest == nil || window.turn.Load() > latest.turn.Load()) { // The takes of a venue share one name.
-			latest = window
-		}
+	takes := s.player.index.Load().bySession[servedSession{s.servers, session}] // The takes of a venue share one name.
+	if len(takes) == 0 {
+		return nil, false
 	}
-	return latest, latest != nil
+	return latestOf(takes), true
 }
 
 // Requested is RetransmitWindow.Requested for the stream that answers under a session name.

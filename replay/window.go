@@ -21,8 +21,9 @@ type RetransmitWindow struct {
 	window  uint64       // see Config.RequestWindow
 	first   moldcast.Seq // the lowest message that is served
 	servers string       // see Stream.Servers
-	raw     bool         // The packets have no numbers.
-	begun   bool         // A message was published. Only the sender uses it.
+	channel string
+	raw     bool // The packets have no numbers.
+	begun   bool // A message was published. Only the sender uses it.
 	next    atomic.Uint64
 	at      atomic.Uint64 // see Position
 	ended   atomic.Bool
@@ -54,6 +55,7 @@ func NewRetransmitWindow(stream *Stream) *RetransmitWindow {
 	s.servers = stream.Servers
 	if s.view != nil {
 		s.first = min(s.first, s.view.Extent().First)
+		s.channel = s.view.Ref().Channel
 		s.raw = stream.isUnnumbered()
 	}
 	return s
