@@ -45,7 +45,7 @@ func (c *conductor) announce(o *outlet, items []item) {
 func (c *conductor) lingerForRequests(now moldcast.Instant) {
 	for i, o := range c.outlets {
 		if o.venue != nil && slices.Contains(c.player.Served(o.window.servers).Current(), o.window) {
-			o.lingerEnd = now.Add(c.cfg.Linger)
+			c.lingerUntil(o, now.Add(c.cfg.Linger))
 			c.revealLostTail(o, c.cfg.Streams[i].Cuts)
 		}
 	}

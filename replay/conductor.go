@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
@@ -26,11 +27,15 @@ type conductor struct {
 	items   []item // the rest of chunk
 	drained bool   // no further chunk follows
 
-	outlets, impaired []*outlet
-	nextBeat          moldcast.Instant // no heartbeat is due earlier
-	batch             [][]byte
-	dues              [batchSize]moldcast.Instant // of the packets in batch
-	controlPacket     []byte
+	outlets []*outlet
+	now     moldcast.Instant                   // when this turn began
+	beats   ordered.Earliest[moldcast.Instant] // by stream: no heartbeat is due earlier
+	delays  ordered.Earliest[moldcast.Instant] // by stream: when its lines have something to send
+	ended   int                                // streams
+
+	batch         [][]byte
+	dues          [batchSize]moldcast.Instant // of the packets in batch
+	controlPacket []byte
 
 	status  Status
 	steps   steps
@@ -67,7 +72,10 @@ func (c *conductor) run() (err error) {
 	for done := false; !done && err == nil; {
 		done, err = c.turn()
 	}
-	for _, o := range c.impaired { // Packets that are held back count as published.
+	for _, o := range c.outlets { // Packets that are held back count as published.
+		if o.lines == nil {
+			continue
+		}
 		o.lines.settle()
 		if err := o.lines.advance(moldcast.Never); err != nil {
 			c.rep.SendErrors++
@@ -81,21 +89,22 @@ func (c *conductor) run() (err error) {
 }
 
 func (c *conductor) beginLoop(now moldcast.Instant) {
-	c.outlets, c.impaired = nil, nil
+	c.outlets = nil
+	c.now = now
+	c.ended = 0
 	c.passed, c.total = 0, 0
 	c.status.Ended = false
 	c.steps = steps{}
-	c.nextBeat = now
+	c.beats = ordered.NewEarliest[moldcast.Instant](len(c.cfg.Streams))
+	c.delays = ordered.NewEarliest[moldcast.Instant](len(c.cfg.Streams))
 	c.schedule.Pause(now)
 	c.schedule.Rewind(now)
 	for i, s := range c.cfg.Streams {
-		o := &outlet{sender: s.Sender, window: (*c.player.windows.Load())[i], next: s.Range.First}
+		o := &outlet{stream: i, sender: s.Sender, window: (*c.player.windows.Load())[i], next: s.Range.First}
 		c.outlets = append(c.outlets, o)
 		c.total += float64(s.Range.Len())
-		if lines, ok := s.Sender.(*Impaired); ok {
-			o.lines = lines
-			c.impaired = append(c.impaired, o)
-		}
+		o.lines, _ = s.Sender.(*Impaired)
+		c.beats.Set(i, now)
 		c.findTurn(o, &s)
 		o.venue, _ = s.newEncoder() // New has checked the feed.
 		if o.venue == nil {
@@ -146,6 +155,7 @@ func (c *conductor) turn() (done bool, err error) {
 		(<-c.player.commands)(c)
 	}
 	now := c.clock.Now()
+	c.now = now
 	it := c.update(now)
 	if c.player.quit.Load() {
 		return true, ErrInterrupted
@@ -161,7 +171,7 @@ func (c *conductor) turn() (done bool, err error) {
 		}
 	}
 	c.beat(now, busy)
-	delayed, err := c.sendDelayed(now)
+	err = c.sendDelayed(now)
 	switch {
 	case err != nil:
 		return true, err
@@ -169,9 +179,9 @@ func (c *conductor) turn() (done bool, err error) {
 		return false, c.play(it, now)
 	case c.drained && c.ahead.err != nil:
 		return true, c.ahead.err
-	case !c.drained || !c.lingered(now):
+	case !c.drained || !c.lingered():
 		c.announcePause(it, now, due)
-		c.clock.Until(min(due, delayed, c.nextBeat, c.nextStatus(now, due)), c.player.wake)
+		c.clock.Until(min(due, c.delays.Time(), c.beats.Time(), c.nextStatus(now, due)), c.player.wake)
 	case c.status.Over():
 		return true, nil
 	default:
@@ -235,9 +245,6 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 	}
 	c.player.mu.Lock()
 	c.player.status = *s
-	for _, o := range c.impaired {
-		o.lines.publish()
-	}
 	c.player.mu.Unlock()
 	if c.settled != nil && full && c.steps == (steps{}) {
 		close(c.settled)

@@ -125,8 +125,9 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 		o.afterSeek = true
 		o.ending = false
 		o.window.ended.Store(false)
+		c.beats.Set(i, now)
 	}
-	c.nextBeat = 0
+	c.ended = 0
 	c.read(func(i int) (moldcast.Seq, moldcast.Stamp, error) {
 		switch {
 		case i == stream:

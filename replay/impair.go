@@ -44,7 +44,7 @@ type Outcome struct {
 type Impaired struct {
 	links   []*link
 	note    func(Outcome)
-	now     moldcast.Instant // of the last advance
+	now     moldcast.Instant // the conductor sets it before each use
 	offered int              // packets of a failed Send that are on the lines already
 
 	// The conductor describes each batch, since only it knows the framing.
@@ -103,9 +103,8 @@ func (s *Impaired) offer(packet []byte, messages moldcast.Range) {
 	s.window.offered(messages, passed)
 }
 
-// emitControl first sends the packets that wait for reordering, and then one heartbeat or End of Session.
+// emitControl first sends the packets that are due, and then one heartbeat or End of Session.
 func (s *Impaired) emitControl(batch [][]byte) error {
-	s.settle()
 	err := s.advance(s.now)
 	for _, l := range s.links {
 		if err == nil {

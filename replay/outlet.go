@@ -20,6 +20,7 @@ const (
 
 // An outlet is the conductor's state of one stream.
 type outlet struct {
+	stream    int
 	sender    Sender
 	lines     *Impaired     // the sender, if it has that type
 	venue     *feed.Encoder // nil unless the stream is native
@@ -45,6 +46,8 @@ func (c *conductor) send(o *outlet, items []item) error {
 	if o.lines != nil {
 		o.lines.window = o.window
 		o.lines.items = items
+		o.lines.now = c.now
+		defer c.scheduleLines(o)
 	}
 	if c.cfg.Answers {
 		c.announce(o, items)
@@ -91,27 +94,43 @@ func (c *conductor) retry(o *outlet, try func() error) error {
 	return nil
 }
 
-// sendDelayed sends what is due on impaired lines, and returns their next deadline.
-func (c *conductor) sendDelayed(now moldcast.Instant) (next moldcast.Instant, err error) {
-	next = moldcast.Never
-	for _, o := range c.impaired {
-		err = c.retry(o, func() error { return o.lines.advance(now) })
-		if err == nil && o.ending {
-			err = c.end(o, o.endSeq)
+// sendDelayed sends what is due on impaired lines.
+func (c *conductor) sendDelayed(now moldcast.Instant) error {
+	for c.delays.Time() <= now {
+		o := c.outlets[c.delays.Source()]
+		if err := c.retry(o, func() error { return o.lines.advance(now) }); err != nil {
+			return err
 		}
-		if err != nil {
-			break
+		if o.ending {
+			if err := c.end(o, o.endSeq); err != nil {
+				return err
+			}
 		}
-		next = min(next, o.lines.deadline())
+		c.scheduleLines(o)
 	}
-	return next, err
+	return nil
+}
+
+// scheduleLines notes the deadline and the counters of lines that have just sent.
+func (c *conductor) scheduleLines(o *outlet) {
+	c.delays.Set(o.stream, o.lines.deadline())
+	c.player.mu.Lock()
+	o.lines.publish()
+	c.player.mu.Unlock()
+}
+
+// settleLines releases the packets that wait for reordering. The next sendDelayed continues with them.
+func (c *conductor) settleLines(o *outlet) {
+	o.lines.now = c.now
+	o.lines.settle()
+	c.delays.Set(o.stream, c.now)
 }
 
 // end sends the first End of Session of a stream, unless packets are still delayed.
 func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 	o.endSeq = seq
 	if o.lines != nil {
-		o.lines.settle()
+		c.settleLines(o)
 		o.ending = o.lines.deadline() != moldcast.Never
 		if o.ending {
 			return nil
@@ -127,19 +146,25 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 	}
 	now := c.clock.Now()
 	o.lastSent = now
-	o.lingerEnd = now + moldcast.Instant(linger)
-	c.nextBeat = now
+	c.lingerUntil(o, now.Add(linger))
 	o.window.ended.Store(true)
-	c.status.Ended = !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return !o.window.Ended() })
+	c.ended++
+	c.status.Ended = c.ended == len(c.outlets)
 	if c.status.Ended && c.cfg.Answers {
 		c.lingerForRequests(now)
 	}
 	return nil
 }
 
+// lingerUntil makes a stream repeat its end, and keeps the replay running.
+func (c *conductor) lingerUntil(o *outlet, end moldcast.Instant) {
+	o.lingerEnd = end
+	c.beats.Set(o.stream, c.now)
+}
+
 // lingered reports whether every stream has ended at least Config.Linger ago.
-func (c *conductor) lingered(now moldcast.Instant) bool {
-	return c.status.Ended && !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return now < o.lingerEnd })
+func (c *conductor) lingered() bool {
+	return c.status.Ended && c.beats.Time() == moldcast.Never
 }
 
 // makeControl returns a heartbeat or End of Session. A native stream needs only the
@@ -174,6 +199,7 @@ func (c *conductor) sendRecorded(o *outlet, it *item) error {
 func (c *conductor) sendControl(o *outlet, control []byte) error {
 	c.batch = append(c.batch[:0], control)
 	if o.lines != nil {
+		c.settleLines(o)
 		return o.lines.emitControl(c.batch)
 	}
 	_, err := sendBatch(o.sender, c.batch)
@@ -202,34 +228,39 @@ func (c *conductor) heartbeat(o *outlet, seq moldcast.Seq, now moldcast.Instant)
 	}
 }
 
-// beat sends heartbeats on silent streams and sets nextBeat. The stream busy needs
-// none, because it has a packet due.
+// beat sends heartbeats on silent streams. The stream busy needs none, because it has a packet due.
+// A packet does not move its stream's deadline, so each stream is visited about once in an interval.
 func (c *conductor) beat(now moldcast.Instant, busy int) {
-	if now < c.nextBeat {
-		return
+	for c.beats.Time() <= now {
+		stream := c.beats.Source()
+		c.beats.Set(stream, c.beatStream(c.outlets[stream], now, stream == busy))
 	}
-	c.nextBeat = moldcast.Never
+}
+
+// beatStream sends a heartbeat if one is due. It returns the next deadline, which is after now.
+// A stream that has ended has one until its linger is over.
+func (c *conductor) beatStream(o *outlet, now moldcast.Instant, isBusy bool) moldcast.Instant {
 	interval := moldcast.Instant(c.cfg.Heartbeat)
-	for i, o := range c.outlets {
-		due, ended := o.lastSent+interval, o.window.Ended()
-		if o.venue != nil && !ended {
-			continue // Only its end is generated.
-		}
-		lingerIsOver := ended && due > o.lingerEnd
-		if due <= now && i != busy && !lingerIsOver {
-			if recorded := c.recordedBeat(i); recorded <= now+interval/2 {
-				due = max(recorded, now) + interval/4 // The recorded one replaces it.
-			} else {
-				c.heartbeat(o, min(o.window.Published(), o.window.Position()), now) // After a seek backwards, a new receiver must see no gap.
-				due = now + interval
-			}
-		}
-		if !ended {
-			c.nextBeat = min(c.nextBeat, due)
-		} else if now < o.lingerEnd {
-			c.nextBeat = min(c.nextBeat, due, o.lingerEnd)
-		}
+	due, last := o.lastSent+interval, moldcast.Never
+	if o.window.Ended() {
+		last = o.lingerEnd
+	} else if o.venue != nil {
+		return moldcast.Never // Only its end is generated.
 	}
+	switch recorded := c.recordedBeat(o.stream); {
+	case due > min(now, last):
+	case isBusy:
+		due = now + interval
+	case recorded <= now+interval/2:
+		due = max(recorded, now) + interval/4 // The recorded one replaces it.
+	default:
+		c.heartbeat(o, min(o.window.Published(), o.window.Position()), now) // After a seek backwards, a new receiver must see no gap.
+		due = now + interval
+	}
+	if now >= last {
+		return moldcast.Never
+	}
+	return min(max(due, now+1), last)
 }
 
 // recordedBeat returns the due time of a stream's next item if that is a recorded

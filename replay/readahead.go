@@ -21,6 +21,8 @@ const (
 
 	repackWait = time.Millisecond       // most real time that a message waits for a fuller packet
 	holePoll   = 200 * time.Millisecond // interval of the checks whether a hole was filled
+
+	afterEnd moldcast.Stamp = math.MaxInt64 // the time of a track that has ended
 )
 
 // A chunk passes many items to the conductor with one channel operation.
@@ -91,23 +93,23 @@ func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) 
 // run merges the streams by time, and by their order where times are equal.
 func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 	var tracks []*track
+	heads := ordered.NewEarliest[moldcast.Stamp](len(r.player.cfg.Streams))
 	for i, s := range r.player.cfg.Streams {
 		f, err := r.newTrack(i, from, speed)
 		if err != nil {
 			return fmt.Errorf("session %s: %w", s.Session, err)
 		}
 		tracks = append(tracks, f)
+		heads.Set(i, min(f.head.time, afterEnd-1))
 	}
-	byTime := func(a, b *track) int { return cmp.Or(cmp.Compare(a.head.time, b.head.time), a.index-b.index) }
-	slices.SortFunc(tracks, byTime)
 	r.showPositions(tracks)
-	for len(tracks) > 0 {
-		f := tracks[0]
+	for heads.Time() != afterEnd {
+		f := tracks[heads.Source()]
 		err := r.add(ctx, f)
 		switch {
 		case err != nil:
 		case f.head.kind == end:
-			tracks = tracks[1:]
+			heads.Set(f.index, afterEnd)
 			continue
 		case f.head.kind == hole && r.player.cfg.OnHole == Wait:
 			err = r.waitForFill(ctx, f)
@@ -117,14 +119,15 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 		if err != nil {
 			return fmt.Errorf("session %s: %w", f.Session, err)
 		}
-		ordered.Reinsert(tracks, byTime)
+		heads.Set(f.index, min(f.head.time, afterEnd-1))
 	}
 	return nil
 }
 
 // showPositions tells the servers where the streams continue, because a pause may delay their next packets.
-// The current take of a channel is the one that sends next, or else the last one. The tracks are sorted by time.
+// The current take of a channel is the one that sends next, or else the last one.
 func (r *readAhead) showPositions(tracks []*track) {
+	tracks = slices.SortedStableFunc(slices.Values(tracks), func(a, b *track) int { return cmp.Compare(a.head.time, b.head.time) })
 	for _, f := range tracks {
 		r.player.makeCurrent(r.windows[f.index], f.head.First)
 	}
