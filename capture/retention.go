@@ -22,7 +22,7 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 	defer tick.Stop()
 	var last retention.Report
 	for {
-		report, err := retention.Prune(ctx, archive, r.Rules, false, r.By)
+		report, err := retention.Apply(ctx, archive, r.Rules, r.By)
 		if report.ClockSteps > last.ClockSteps { // A failed run has found them too.
 			r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use prune --before", "steps", report.ClockSteps)
 			last.ClockSteps = report.ClockSteps

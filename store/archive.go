@@ -36,6 +36,7 @@ type Archive struct {
 	seals  *traffic.Cache[*storedSegment] // separate, so that a timeline takes nothing away from requests
 
 	catalogue catalogue // only a directory uses it
+	outlines  outlines  // likewise
 
 	closed    atomic.Bool
 	closeOnce sync.Once
@@ -215,6 +216,12 @@ func (a *Archive) Views() (views []*View) {
 	a.mu.RUnlock()
 	slices.SortFunc(views, compareViews)
 	return views
+}
+
+// sortedViews sorts a list, and removes its repetitions.
+func sortedViews(views []*View) []*View {
+	slices.SortFunc(views, compareViews)
+	return slices.Compact(views)
 }
 
 func compareViews(x, y *View) int { return x.ref.Compare(y.ref) }

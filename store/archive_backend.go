@@ -63,6 +63,14 @@ type Shared struct {
 	Unassigned []Fault // these concern the archive as a whole, and only the recordings that show them
 	Notes      []Fault // these are no faults
 	IsPending  bool    // further segments exist, so the archive as a whole is not complete
+	Awaited    []Awaited
+	Hidden     map[Ref]bool // the names, with the take 0, that are not loaded because the caller does not need them
+}
+
+// Awaited describes a recording that its node has sealed, but of which no node has uploaded a segment yet.
+type Awaited struct {
+	Ref   Ref
+	Times Times
 }
 
 // AddUnassigned adds a fault, or a note if it is settled.

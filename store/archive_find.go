@@ -69,7 +69,8 @@ func sorted(refs []Ref) []Ref {
 	return slices.Compact(refs)
 }
 
-func refsOf(views []*View) (refs []Ref) {
+// RefsOf names some recordings.
+func RefsOf(views []*View) (refs []Ref) {
 	for _, v := range views {
 		refs = append(refs, v.ref)
 	}

@@ -24,7 +24,7 @@ const (
 	// Indexed finds the recordings with the index, so its cost does not grow with the archive.
 	Indexed Scope = iota
 
-	// WholeDay opens all recordings, because a verdict or a hold must not depend on the index.
+	// WholeDay compares all recordings with the audit log, because a verdict or a hold must not depend on the index; see Survey.
 	WholeDay
 
 	// WithCopies adds the line copies of the same time, also for "latest".
@@ -44,6 +44,7 @@ type Selection struct {
 	Dates map[Ref][]string
 
 	Calendars Calendars
+	All       []Info // all recordings, if a name means a time and the scope is not Indexed
 
 	// Shadowed has the names that mean a time, although a session has that name too.
 	Shadowed []string
@@ -92,8 +93,14 @@ type Day struct {
 	HasRecordings bool
 	IsOver        bool // in all channels
 
+	period  Times // in any channel
 	infos   []dated
 	archive *Archive
+}
+
+// MayLack reports whether the awaited segments may belong to the day.
+func (day Day) MayLack(a Awaited) bool {
+	return a.Ref.MayBeIn(day.Channel) && max(a.Times.From, day.period.From) <= min(a.Times.To, day.period.To)
 }
 
 // Select resolves the names that Archive.Find accepts, and the following ones. Each of
@@ -117,6 +124,7 @@ func Select(a *Archive, now time.Time, scope Scope, names ...string) (Selection,
 		return Selection{}, err
 	}
 	s := &selector{archive: a, scope: scope, calendars: calendars, result: Selection{Dates: map[Ref][]string{}, Calendars: calendars}}
+	s.selected = map[Ref]bool{}
 	for _, name := range names {
 		resolve := s.byName
 		if MeansTime(name) {
@@ -154,17 +162,21 @@ func SplitName(name string) (channel, word string) {
 
 // A selector is one call of Select.
 type selector struct {
-	archive *Archive
-	scope   Scope
-	result  Selection
+	archive  *Archive
+	scope    Scope
+	result   Selection
+	selected map[Ref]bool // the elements of result.Refs
 
 	calendars Calendars
+	times     map[Ref]Times // of the recordings that the last name could mean
+	period    Times         // of the last day
 }
 
 // add selects a whole recording.
 func (s *selector) add(ref Ref) {
 	delete(s.result.Dates, ref)
-	if !slices.Contains(s.result.Refs, ref) {
+	if !s.selected[ref] {
+		s.selected[ref] = true
 		s.result.Refs = append(s.result.Refs, ref)
 	}
 }
@@ -172,7 +184,7 @@ func (s *selector) add(ref Ref) {
 // addDate selects a date of a recording, unless all of it is selected.
 func (s *selector) addDate(ref Ref, date string) {
 	dates := s.result.Dates[ref]
-	if dates == nil && slices.Contains(s.result.Refs, ref) {
+	if dates == nil && s.selected[ref] {
 		return
 	}
 	s.add(ref)
@@ -256,6 +268,9 @@ func (s *selector) byTime(name string) error {
 	} else {
 		selected = s.addDay(Day{Date: word, Channel: channel, infos: infos, archive: s.archive})
 	}
+	if err := s.loadNeeded(); err != nil {
+		return err
+	}
 	if len(shadowed) > 0 {
 		s.result.Shadowed = append(s.result.Shadowed, name)
 	}
@@ -270,6 +285,17 @@ func (s *selector) byTime(name string) error {
 		name += ", which is " + s.result.Days[len(s.result.Days)-1].Date
 	}
 	return s.archive.notFound(name)
+}
+
+// loadNeeded loads the recordings that were selected by their outlines, and those near their day.
+func (s *selector) loadNeeded() error {
+	if s.scope == Indexed {
+		return nil
+	}
+	near := Near(s.times, s.period)
+	maps.Copy(near, s.selected)
+	_, err := Survey(s.archive, func(x *Outline) bool { return near[x.Ref()] })
+	return err
 }
 
 // A dated is a recording with its first and its last day. Both are empty if it has no times.
@@ -299,7 +325,10 @@ func (s *selector) ofChannel(channel, word string) ([]dated, error) {
 	var err error
 	switch {
 	case s.scope > Indexed:
-		all, err = s.archive.Sessions()
+		var o Overview
+		o, err = Survey(s.archive, NoOutline)
+		all = o.Infos()
+		s.result.All = all
 	case word == "latest":
 		all, err = s.archive.newest(channel, Forever)
 	case word == "yesterday":
@@ -343,6 +372,7 @@ func (s *selector) boundsOf(date string) (begin, end moldcast.Stamp) {
 // are those that count for the word.
 func (s *selector) dated(all []Info, channel, word string) []dated {
 	infos := make([]dated, len(all))
+	s.times = map[Ref]Times{}
 	for i, info := range all {
 		d := dated{Info: info, history: s.calendars.Of(info.BaseChannel())}
 		if word != "latest" {
@@ -351,6 +381,7 @@ func (s *selector) dated(all []Info, channel, word string) []dated {
 		if d.FirstTime != nil {
 			d.first = d.history.DayAt(*d.FirstTime).Date
 			d.last = max(d.first, d.history.DayAt(*d.LastTime).Date)
+			s.times[d.Ref()] = Times{From: moldcast.StampOf(*d.FirstTime), To: moldcast.StampOf(*d.LastTime)}
 		}
 		infos[i] = d
 	}
@@ -420,8 +451,9 @@ func (s *selector) addDay(day Day) []dated {
 		selected = s.addCopies(reaching(main, day.Date), infos)
 	}
 	selected = addLosses(selected, infos, day.Date, lossUntil)
-	_, end := s.boundsOf(day.Date)
-	day.IsOver = s.calendars.Now.After(end.Time())
+	s.period.From, s.period.To = s.boundsOf(day.Date)
+	day.period = s.period
+	day.IsOver = s.calendars.Now.After(s.period.To.Time())
 	day.HasRecordings = len(selected) > 0
 	s.result.Days = append(s.result.Days, day)
 	for _, d := range selected {
@@ -512,7 +544,9 @@ func (day Day) Absence() Absence {
 			absent.Channels = append(absent.Channels, channel)
 		}
 		last := before[channel]
-		holes := day.archive.Loaded(last.Ref()).Holes()
+		v := day.archive.Loaded(last.Ref())
+		_ = v.Refresh() // One that cannot be read is loaded already.
+		holes := v.Holes()
 		if len(holes) > 0 && holes[len(holes)-1].Range.Next > last.HeadSeq {
 			absent.Losses = append(absent.Losses, last.Ref())
 		}

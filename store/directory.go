@@ -54,6 +54,11 @@ func (d *directory) close() {
 
 func (d *directory) has(r Ref) bool { return !d.disk.Missing(r.Dir()) }
 
+// existing sorts a list, and removes its repetitions and the recordings without a directory.
+func (d *directory) existing(refs []Ref) []Ref {
+	return slices.DeleteFunc(sorted(refs), func(r Ref) bool { return !d.has(r) })
+}
+
 func (d *directory) List(s disk.Selection) ([]Ref, error) {
 	others, err := d.withoutDirectory()
 	if err != nil {
@@ -93,10 +98,18 @@ func (d *directory) Load(views []*View, depth Depth) (Shared, error) {
 		err = d.refresh(new(lastRefresh), d.listAll)
 		views = d.withLogged()
 	}
-	switch {
-	case err != nil || depth == OwnFiles:
+	if err != nil {
 		return Shared{}, err
-	case depth == WithHolds:
+	}
+	return d.deepen(views, depth)
+}
+
+// deepen continues a load after the depth OwnFiles.
+func (d *directory) deepen(views []*View, depth Depth) (Shared, error) {
+	switch depth {
+	case OwnFiles:
+		return Shared{}, nil
+	case WithHolds:
 		return Shared{}, d.audit.read(d.disk)
 	}
 	return d.compare(views, depth)
@@ -120,6 +133,7 @@ func (d *directory) load(views []*View) error {
 	}
 	var errs []error
 	for _, v := range views {
+		v.isUsed.Store(true)
 		errs = append(errs, d.loadScanned(v))
 	}
 	return cmp.Or(errs...)

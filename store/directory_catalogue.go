@@ -103,7 +103,7 @@ func Around(a *Archive, channel string, from, to moldcast.Stamp) ([]Info, error)
 	})
 }
 
-// A server loads all recordings of an archive that has at most so many, so that its status lists them.
+// All recordings of an archive are loaded if it has at most so many, so that the status of a server lists them.
 const fewRecordings = 200
 
 // Follow is Refresh for a server. Of a large archive it loads only the newest recordings of each
@@ -124,7 +124,7 @@ func (a *Archive) Follow() error {
 		a.mu.RLock()
 		followed := slices.Collect(maps.Values(a.followed)) // A deleted one may return.
 		a.mu.RUnlock()
-		refs = d.withSameNames(x, slices.Concat(others, x.Newest("", Forever), refsOf(a.Views()), followed))
+		refs = d.withSameNames(x, slices.Concat(others, x.Newest("", Forever), RefsOf(a.Views()), followed))
 		return append(others, refs...), err
 	})
 	a.noteFollowed(refs)
@@ -143,7 +143,7 @@ func (d *directory) withSameNames(x *index.Index, refs []Ref) []Ref {
 			refs = append(refs, x.Named(r.Session)...)
 		}
 	}
-	return slices.DeleteFunc(sorted(refs), func(r Ref) bool { return !d.has(r) })
+	return d.existing(refs)
 }
 
 // IsFollowed reports whether Named has all recordings of a session name. It neither allocates
@@ -162,7 +162,7 @@ func (a *Archive) FollowNamed(s moldcast.Session) {
 		return
 	}
 	refs := a.catalogue.current.Load().Named(s)
-	for _, r := range slices.DeleteFunc(slices.Clone(refs), func(r Ref) bool { return !a.local.has(r) }) {
+	for _, r := range a.local.existing(slices.Clone(refs)) {
 		_ = a.view(r).Refresh() // The error is in Info.Fault.
 	}
 	a.noteFollowed(refs)

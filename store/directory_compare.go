@@ -48,8 +48,7 @@ func (d *directory) withLogged() []*View {
 			views = append(views, d.archive.view(ref))
 		}
 	})
-	slices.SortFunc(views, compareViews)
-	return slices.Compact(views)
+	return sortedViews(views)
 }
 
 // compare compares some recordings with the audit log.
@@ -82,7 +81,7 @@ func (d *directory) agreeWithTheirLines(views []*View) bool {
 	if err != nil {
 		return false
 	}
-	log, ok := x.LogOf(d.disk, refsOf(views))
+	log, ok := x.LogOf(d.disk, RefsOf(views))
 	journals, err := d.disk.Numbers(disk.JournalDir, "")
 	if !ok || err != nil {
 		return false

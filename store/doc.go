@@ -65,6 +65,7 @@
 //
 // A directory loads only the recordings that a question needs (directory_catalogue.go). Its index finds
 // them, and their lines in the audit log. Verifications, holds and prunes read that whole log.
+// A job that concerns all recordings uses a [Watch]. It sees an [Outline] of each one that needs no work.
 //
 // # The path of a message
 //
@@ -92,7 +93,7 @@
 // A reader of a Sealed value needs no lock. A goroutine takes the others in this order:
 //
 //  1. A writer's lock of the archive: Archive.changeMu or that of identity.Keeper, each with a disk.Lock.
-//  2. The lock of the Backend. It is held while the audit log or the bucket is read.
+//  2. The lock of the outlines, and then that of the Backend. They are held while the audit log or the bucket is read.
 //  3. The locks of the journals: journalSet.listMu, then logMu and scanMu of an openJournal.
 //  4. View.mu, which is never held during I/O. Only methods of View take it.
 //

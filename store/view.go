@@ -24,6 +24,7 @@ type View struct {
 	name        string        // of ref
 	lastSegment atomic.Uint64 // the highest number of a segment of rank 0
 	lastJournal atomic.Uint64 // the highest number of a journal with a run
+	isUsed      atomic.Bool   // see UnloadIdle
 
 	// Only methods of View take mu. It is on the path of a datagram, so it is never
 	// held during I/O.

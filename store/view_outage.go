@@ -43,7 +43,7 @@ func OutagesOf(views ...*View) Outages {
 
 // DowntimeOf is OutagesOf with the time from 1970 to the first capture, and that from the last sign of a capture to Forever.
 func DowntimeOf(views ...*View) (outages Outages) {
-	files := filesOf(views)
+	files := FilesOf(views)
 	slices.SortStableFunc(files, func(a, b File) int { return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(a.Number, b.Number)) })
 	var alive moldcast.Stamp
 	var previous *View
@@ -82,7 +82,7 @@ func Watched(views ...*View) *TimeSet {
 	}
 	watched.Add(down.Missing(Times{To: Forever})...)
 	imported := map[[2]string]Times{} // A vendor may use one file name on each day.
-	for _, f := range filesOf(views) {
+	for _, f := range FilesOf(views) {
 		for _, w := range f.Witnesses {
 			watched.Add(w.Watched...)
 		}
@@ -97,7 +97,8 @@ func Watched(views ...*View) *TimeSet {
 	return &watched
 }
 
-func filesOf(views []*View) (files []File) {
+// FilesOf lists the files of some recordings; see View.Files.
+func FilesOf(views []*View) (files []File) {
 	for _, v := range views {
 		files = slices.AppendSeq(files, v.Files())
 	}

@@ -222,7 +222,7 @@ const (
 	sealEvery    = time.Second
 	maxSealDelay = time.Minute
 
-	indexEvery = time.Minute
+	indexEvery = time.Hour // The file grows with the archive. A reader adds the lines of an hour quickly.
 
 	// maxUnsealed bounds the finished journals of a batch job. An import writes
 	// faster than it seals, and would otherwise fill the disk with journals.

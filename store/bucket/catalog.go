@@ -81,16 +81,11 @@ func openCatalog(url string, o Options) (_ *catalog, err error) {
 
 func (c *catalog) Name() string { return c.bucket.URL(c.only) }
 
-func (c *catalog) List(s disk.Selection) (refs []store.Ref, err error) {
+func (c *catalog) List(s disk.Selection) ([]store.Ref, error) {
 	if err := c.refresh(); err != nil {
 		return nil, err
 	}
-	for _, v := range c.archive.Views() {
-		if s.Has(v.Ref()) {
-			refs = append(refs, v.Ref())
-		}
-	}
-	return refs, nil
+	return slices.DeleteFunc(store.RefsOf(c.archive.Views()), func(r store.Ref) bool { return !s.Has(r) }), nil
 }
 
 // Load always reads everything, because each listing is compared with the audit logs.
@@ -101,6 +96,9 @@ func (c *catalog) Load(_ []*store.View, depth store.Depth) (store.Shared, error)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	shared := c.survey.shared
+	shared.Hidden = c.scope
+	isShown := func(a store.Awaited) bool { return c.groupings[nameOf(a.Ref)].takes != nil }
+	shared.Awaited = slices.DeleteFunc(slices.Clone(shared.Awaited), isShown)
 	absent := c.absentStatements()
 	shared.Notes = slices.Concat(shared.Notes, c.logs.notes, absent)
 	shared.IsPending = len(c.survey.pending)+len(absent) > 0
@@ -162,13 +160,15 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 		return nil, err
 	}
 	segments := c.segmentsIn(l)
-	c.scope = scopeOf(c.client.opts.Names, segments)
-	maps.DeleteFunc(segments, func(_ string, k parsedKey) bool { return !c.scope.shows(k.ref) })
 	keys := slices.Sorted(maps.Keys(segments))
+	parts := c.partsIn(keys)
+	c.scope = c.scopeOf(parts)
+	maps.DeleteFunc(parts, func(_ string, p *part) bool { return !c.scope.shows(p.ref) })
+	keys = slices.DeleteFunc(keys, func(key string) bool { return !c.scope.shows(segments[key].ref) })
 	if err := c.readSeals(keys, l); err != nil {
 		return nil, err
 	}
-	return c.compare(l, keys, previous), nil
+	return c.compare(l, parts, previous), nil
 }
 
 // checkFormats refuses the whole bucket if one node has a newer format, because the holds

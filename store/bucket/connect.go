@@ -74,6 +74,9 @@ func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
 	if err != nil {
 		return err
 	}
+	if err := loadIncomplete(a, l); err != nil {
+		return err
+	}
 	u.bucket = b
 	u.node = node
 	u.audit = auditCopy{bucket: b, node: node}
@@ -84,6 +87,16 @@ func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
 	u.findLost(a, l)
 	u.client.abortUploads(ctx, b, node+"/", 0)
 	return nil
+}
+
+// loadIncomplete loads the recordings that lack an object. Each segment has its seal, and its file or the note of its prune.
+func loadIncomplete(a *store.Archive, l listing) error {
+	objects := map[store.Ref]int{}
+	for key := range l {
+		k, _ := parseKey(key) // Other keys name no recording.
+		objects[k.ref]++
+	}
+	return new(store.Watch).Load(a, store.WithHolds, func(x *store.Outline) bool { return objects[x.Ref()] != 2*x.Sealed })
 }
 
 // findLost makes the segments wait again that are not below the ID of this node. The
@@ -101,6 +114,7 @@ func (u *uploader) findLost(a *store.Archive, l listing) {
 			u.client.Forget(*f.Upload) // The cache would hide the loss from an import.
 		default:
 			u.lost.Store(f.Name, true)
+			u.lost.Store(f.View.Ref(), true)
 		}
 	}
 }

@@ -30,7 +30,7 @@ type Options struct {
 	// Encryption is the server-side encryption of each new object; see CheckEncryption.
 	Encryption string
 
-	// Names are the only recordings that the caller needs, in the forms of Archive.Find. A bucket
+	// Names are the only recordings that the caller needs, in the forms of store.Select. A bucket
 	// may then hide the others, which saves one request for each of their segments.
 	Names []string
 

@@ -24,6 +24,7 @@ type part struct {
 	ref       store.Ref // with the take number of that node
 	keys      []string  // of the segments that have any object, in order
 	recorded  inventory.Recorded
+	times     store.Times // see inventory.Recorded
 
 	inventory.Comparison
 	segments []listedSegment // for each of Comparison.Segments

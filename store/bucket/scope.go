@@ -2,30 +2,62 @@ package bucket
 
 import (
 	"maps"
+	"path"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
-// A scope limits a catalog to some names; see Options.Names. Without any, it includes everything.
-type scope []string
+// A scope has the recordings that a catalog hides, with the take 0; see Options.Names.
+type scope map[store.Ref]bool
 
-func (s scope) shows(r store.Ref) bool {
-	return len(s) == 0 || slices.ContainsFunc(s, func(name string) bool { return mayMean(name, r) })
-}
+func (s scope) shows(r store.Ref) bool { return !s[nameOf(r)] }
 
-// scopeOf includes everything unless each name has a segment. Such a name may be a date, or
-// else its error lists what the bucket has.
-func scopeOf(names []string, segments map[string]parsedKey) scope {
-	all := slices.Collect(maps.Values(segments))
+// scopeOf finds dates with the times in the audit logs, so it reads no seal. It hides
+// nothing if a name selects nothing, because that may be the name of a channel.
+func (c *catalog) scopeOf(parts map[string]*part) scope {
+	times := map[store.Ref]store.Times{}
+	hidden := scope{}
+	names := c.client.opts.Names
+	for _, p := range parts {
+		times[p.onNode()] = p.times
+		hidden[nameOf(p.ref)] = len(names) > 0
+	}
 	for _, name := range names {
-		if !slices.ContainsFunc(all, func(k parsedKey) bool { return mayMean(name, k.ref) }) {
+		isSelected := func(p *part) bool { return mayMean(name, p.ref) }
+		if store.MeansTime(name) {
+			near := store.Near(times, periodOf(name, c.archive.Options().Clock()))
+			isSelected = func(p *part) bool { return near[p.onNode()] }
+		}
+		selected := slices.DeleteFunc(slices.Collect(maps.Values(parts)), func(p *part) bool { return !isSelected(p) })
+		if len(selected) == 0 {
 			return nil
 		}
+		for _, p := range selected {
+			delete(hidden, nameOf(p.ref))
+		}
 	}
-	return names
+	maps.DeleteFunc(hidden, func(_ store.Ref, isHidden bool) bool { return !isHidden })
+	return hidden
+}
+
+// onNode names a part as if each node had its own channels.
+func (p *part) onNode() store.Ref {
+	return store.Ref{Channel: path.Dir(p.dir), Session: p.ref.Session, Take: p.ref.Take}
+}
+
+// periodOf encloses the time that a name may mean. The zone moves a date, and hours that pass midnight begin on the day before.
+func periodOf(name string, now time.Time) store.Times {
+	date, err := time.Parse(time.DateOnly, store.DateIn(name))
+	if err != nil {
+		const longestClosure = 14 // days
+		return store.Times{From: moldcast.StampOf(now.AddDate(0, 0, -longestClosure)), To: store.Forever}
+	}
+	return store.Times{From: moldcast.StampOf(date.Add(-38 * time.Hour)), To: moldcast.StampOf(date.Add(36 * time.Hour))}
 }
 
 // mayMean ignores the take, because that is known only after the parts are joined.

@@ -24,9 +24,9 @@ type survey struct {
 	isUnsure bool
 }
 
-// compare compares the audit logs, the seals and the objects. The keys are those of segments.
-func (c *catalog) compare(l listing, keys []string, previous *survey) *survey {
-	s := &survey{listing: l, parts: c.partsIn(keys), pending: map[store.Ref]bool{}}
+// compare compares the audit logs, the seals and the objects.
+func (c *catalog) compare(l listing, parts map[string]*part, previous *survey) *survey {
+	s := &survey{listing: l, parts: parts, pending: map[store.Ref]bool{}}
 	hashes := map[string]bool{} // of the segments that have a seal
 	for _, seal := range c.seals {
 		if seal != nil {
@@ -66,9 +66,9 @@ func (c *catalog) compare(l listing, keys []string, previous *survey) *survey {
 func (c *catalog) partsIn(keys []string) map[string]*part {
 	parts := map[string]*part{}
 	for node, log := range c.logs.nodes {
-		for ref := range log.Refs {
-			if dir := partDir(node, ref); c.shows(node) && c.scope.shows(ref) {
-				parts[dir] = &part{node: node, dir: dir, ref: ref}
+		for ref, recorded := range log.Refs {
+			if dir := partDir(node, ref); c.shows(node) {
+				parts[dir] = &part{node: node, dir: dir, ref: ref, times: recorded.Times}
 			}
 		}
 	}
@@ -150,6 +150,7 @@ func (s *survey) add(p *part) {
 	if len(p.Awaited) > 0 {
 		problem := fmt.Sprintf("its node has not uploaded %d of its sealed segments to this bucket", len(p.Awaited))
 		s.shared.Notes = append(s.shared.Notes, store.Fault{File: p.dir, Problem: problem})
+		s.shared.Awaited = append(s.shared.Awaited, store.Awaited{Ref: p.ref, Times: p.times})
 	}
 	if len(p.segments) == 0 { // No recording would show its faults, so the archive does.
 		s.shared.Unassigned = append(s.shared.Unassigned, named(p.Faults, "")...)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -151,4 +152,24 @@ func TestAnAbsurdSizeInASealDoesNotStopVerify(t *testing.T) {
 		return history.WithChecksum(append(seal[:bytes.LastIndex(seal, []byte(`,"crc"`))], `,"bytes_disk":9000000000000000000}`...))
 	})
 	Equal(t, "missing", Must(verify.Run(Ctx, openURL(t, plainURL, Options{}), nil, nil)).Missing, 100)
+}
+
+func TestTheUploaderOfALargeArchiveLoadsOnlyWhatHasWork(t *testing.T) {
+	server, dir := startBucket(t), t.TempDir()
+	plant := Plant{Channels: 201, Days: 1, Segments: 1}
+	plant.Write(dir)
+	pass := func(keepLocal time.Duration) (loaded int) {
+		a := Must(Open(dir, Options{URL: plainURL, KeepLocal: keepLocal}))
+		defer a.Close()
+		Check(Upload(Ctx, a, nil))
+		Equal(t, "objects", len(server.Objects(s3test.Plain, ".sst")), plant.Channels)
+		return len(a.Views())
+	}
+	Equal(t, "loaded for the first upload", pass(0), plant.Channels)
+	Equal(t, "loaded without work", pass(0), 0)
+	server.Remove(s3test.Plain, server.Objects(s3test.Plain, ".sst")[7].Key)
+	Equal(t, "loaded after a loss", pass(0), 1)
+	pass(time.Hour)
+	Equal(t, "local copies", Must(filepath.Glob(dir+"/recordings/*/*/*.sst")), "[]")
+	Equal(t, "loaded after their removal", pass(time.Hour), 0)
 }

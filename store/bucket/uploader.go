@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -36,17 +37,25 @@ type uploader struct {
 	running sync.WaitGroup
 	started bool // it runs in the background
 	trouble background.Trouble
-	lost    sync.Map // the names of the segments that were uploaded, but that the bucket lacks
+	lost    sync.Map // the names of the segments that were uploaded, but that the bucket lacks, and their Refs
 
 	announcing  chan struct{} // a lock for announceErr, whose wait can be interrupted
 	announceErr error         // of the last attempt
 
 	// mu orders the passes of this process, and the lock of disk.UploadDir the processes.
 	mu         sync.Mutex
+	watch      store.Watch
 	bucket     *s3.Bucket
 	node       string // the ID under which the bucket is known to be writable
 	audit      auditCopy
 	statements statementCopy
+}
+
+// hasWork reports whether a recording may have a segment to upload, or a local copy to remove.
+func (u *uploader) hasWork(a *store.Archive, x *store.Outline) bool {
+	_, hasLost := u.lost.Load(x.Ref())
+	awaits := slices.ContainsFunc(x.OnDisk.Targets, func(url string) bool { return url != u.client.opts.URL })
+	return hasLost || awaits || u.isOld(a, x.OnDisk.Oldest.Time())
 }
 
 // uploaderOf returns nil unless the archive was opened with Options.URL.
@@ -142,7 +151,7 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 	// The statements are listed first and uploaded last, so that none arrives before its segments.
 	dir, _ := a.Disk()
 	statements, statementErr := statementFiles(dir)
-	if _, err := a.Load(store.WithHolds); err != nil {
+	if err := u.watch.Load(a, store.WithHolds, func(x *store.Outline) bool { return u.hasWork(a, x) }); err != nil {
 		return nil, err
 	}
 	if err := u.connect(ctx, a); err != nil {
@@ -183,18 +192,8 @@ func isOutage(err error) bool {
 	return errors.Is(err, store.ErrUnavailable) && !s3.IsForbidden(err)
 }
 
-// filesOf yields the files of all recordings.
-func filesOf(a *store.Archive) iter.Seq[store.File] {
-	return func(yield func(store.File) bool) {
-		for _, v := range a.Views() {
-			for f := range v.Files() {
-				if !yield(f) {
-					return
-				}
-			}
-		}
-	}
-}
+// filesOf lists the files of the loaded recordings.
+func filesOf(a *store.Archive) iter.Seq[store.File] { return slices.Values(store.FilesOf(a.Views())) }
 
 // eachFile calls step for all files. It returns the first error that concerns only one
 // file, and the error with which step or ctx has stopped it.
@@ -274,13 +273,16 @@ func (u *uploader) updateLegalHold(ctx context.Context, f store.File) error {
 
 // isDueForRemoval reports whether Options.KeepLocal selects the local copy of a segment.
 func (u *uploader) isDueForRemoval(f store.File) bool {
-	keep := u.client.opts.KeepLocal
-	if keep == 0 || f.State != store.Uploaded || !u.isInTarget(f) {
+	if f.State != store.Uploaded || !u.isInTarget(f) {
 		return false
 	}
 	p := f.View.Protection()
-	isOld := f.View.Archive().Options().Clock().Sub(f.Sealed) >= keep
-	return isOld && p.Hold == nil && p.Damaged == nil
+	return u.isOld(f.View.Archive(), f.Sealed) && p.Hold == nil && p.Damaged == nil
+}
+
+func (u *uploader) isOld(a *store.Archive, sealed time.Time) bool {
+	keep := u.client.opts.KeepLocal
+	return keep != 0 && a.Options().Clock().Sub(sealed) >= keep
 }
 
 func (u *uploader) removeLocalCopy(ctx context.Context, f store.File) error {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
 )
@@ -44,14 +45,19 @@ type Limits struct {
 	KeepLocal time.Duration    // the age at which uploaded segments leave the disk; 0 unless uploads work
 }
 
-// ForecastOf extrapolates the recent growth of an archive. The infos are the result of
-// Archive.Sessions. Space is nil if it is unknown. It does no I/O.
-func ForecastOf(a *store.Archive, infos []store.Info, space *store.Space, l Limits) Forecast {
+// ForecastNeeds reports whether a forecast needs the segments of a recording.
+func ForecastNeeds(x *store.Outline, now time.Time) bool {
+	return now.Sub(moldcast.TimeOrZero(x.LastTime)) < (forecastDays+1)*day
+}
+
+// ForecastOf extrapolates the recent growth of an archive. Space is nil if it is unknown. It does no I/O.
+func ForecastOf(a *store.Archive, all store.Overview, space *store.Space, l Limits) Forecast {
 	u := usage{now: a.Options().Clock(), space: space, retention: l.Retention, keepLocal: l.KeepLocal}
-	for _, info := range infos {
-		for f := range a.Loaded(info.Ref()).Files() {
-			u.add(f, info.Hold != nil)
-		}
+	for _, x := range all.Outlines {
+		u.bytes += x.OnDisk.Bytes
+	}
+	for _, f := range store.FilesOf(all.Views) {
+		u.add(f, f.View.Protection().Hold != nil)
 	}
 	return u.forecast()
 }

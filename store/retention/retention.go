@@ -83,17 +83,53 @@ type Report struct {
 // continued afterwards. It works beside writers and readers. The argument by names the
 // user for the audit log. After an error, the report says what was removed until then.
 func Prune(ctx context.Context, a *store.Archive, r Rules, dryRun bool, by string) (Report, error) {
+	return newPruner(a, r, dryRun, by).prune(ctx, func(*store.Outline) bool { return true })
+}
+
+// Apply is Prune for a node, which calls it often. It loads only the recordings that a rule may select.
+// For Rules.MaxBytes, it adds the oldest ones step by step. The lists of the report describe the last step.
+func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, error) {
+	latest := r.Before.Sub(time.Unix(0, 0)) // of the seals that a rule may select
+	if r.Keep >= 0 {
+		latest = max(latest, a.Options().Clock().Add(-r.Keep).Sub(time.Unix(0, 0)))
+	}
+	last := new(pruner)
+	for {
+		p := newPruner(a, r, false, by)
+		p.Removed = last.Removed
+		_, err := p.prune(ctx, func(x *store.Outline) bool {
+			return x.Oldest <= moldcast.Stamp(latest) || x.OnDisk.First <= last.horizon
+		})
+		p.BytesBefore = max(p.BytesBefore, last.BytesBefore)
+		if p.Over == 0 || p.horizon == math.MaxUint64 {
+			return p.Report, err
+		}
+		if err != nil {
+			return p.Report, err
+		}
+		last = p
+	}
+}
+
+func newPruner(a *store.Archive, r Rules, dryRun bool, by string) *pruner {
 	if r.MaxBytes < 0 {
 		r.MaxBytes = math.MaxInt64
 	}
-	p := pruner{
+	return &pruner{
 		Report:  Report{DryRun: dryRun, Items: []Item{}, Snapshots: []Item{}, Locked: []Item{}, Held: []string{}, Unreadable: []string{}},
-		archive: a, rules: r, by: by, prunable: map[*store.View]*remainder{},
+		archive: a, rules: r, by: by, prunable: map[*store.View]*remainder{}, horizon: math.MaxUint64,
 	}
-	err := p.run(ctx)
+}
+
+func (p *pruner) prune(ctx context.Context, isWanted func(*store.Outline) bool) (Report, error) {
+	all, err := store.Survey(p.archive, isWanted)
+	if err != nil {
+		return p.Report, err
+	}
+	err = p.run(ctx, all)
 	cacheErr := p.pruneCaches()
-	p.Over = p.BytesAfter - min(p.BytesAfter, uint64(r.MaxBytes))
-	if r.Keep <= 0 {
+	p.Over = p.BytesAfter - min(p.BytesAfter, uint64(p.rules.MaxBytes))
+	if p.rules.Keep <= 0 {
 		p.ClockSteps = 0
 	}
 	return p.Report, cmp.Or(err, cacheErr)
@@ -106,6 +142,7 @@ type pruner struct {
 	rules    Rules
 	by       string
 	lostEnd  *store.Fault // see findLostEnd
+	horizon  uint64       // the lowest number of a local segment that is not loaded
 	surveyed []*store.View
 	prunable map[*store.View]*remainder // the recordings that are not protected
 }
@@ -121,13 +158,27 @@ func (r *remainder) useless() int {
 	return sort.Search(len(r.snapshots), func(i int) bool { return r.snapshots[i].Seq >= r.joinable })
 }
 
-func (p *pruner) run(ctx context.Context) (failure error) {
-	if err := p.archive.TakeInventory(); err != nil {
-		return err
+// addOutlines counts the recordings that are not loaded. It returns pruned segments that stand for
+// their seals, which would otherwise look like a step of the clock.
+func (p *pruner) addOutlines(outlines []*store.Outline) (segments []store.File) {
+	var seals []store.Seal
+	for _, x := range outlines {
+		p.BytesBefore += x.OnDisk.Bytes
+		p.BytesAfter += x.OnDisk.Bytes
+		p.horizon = min(p.horizon, x.OnDisk.First)
+		seals = append(seals, x.Seals...)
 	}
+	slices.SortFunc(seals, func(a, b store.Seal) int { return cmp.Compare(a.Number, b.Number) })
+	for _, s := range slices.CompactFunc(seals, func(a, b store.Seal) bool { return a.Number == b.Number }) {
+		segments = append(segments, store.File{State: store.Pruned, Loaded: time.Now(), Info: history.Listed{}.Lost(s.Number, s.Time)})
+	}
+	return segments
+}
+
+func (p *pruner) run(ctx context.Context, all store.Overview) (failure error) {
 	p.findLostEnd()
-	var segments []store.File
-	views := p.archive.Views()
+	segments := p.addOutlines(all.Outlines)
+	views := all.Views
 	if p.rules.only != nil {
 		views = []*store.View{p.rules.only}
 	}
@@ -142,6 +193,9 @@ func (p *pruner) run(ctx context.Context) (failure error) {
 	var age []time.Duration
 	age, p.ClockSteps = ages(segments, p.archive.Options().Clock())
 	for i, f := range segments {
+		if p.prunable[f.View] == nil {
+			continue
+		}
 		f = f.Current()
 		switch reason, lost := p.reasonToRemove(f, age[i]), p.lostEntries(f.View); {
 		case reason == "":
@@ -184,9 +238,9 @@ func errLostEntries(r store.Ref, f store.Fault) error {
 // reasonToRemove names the rule that selects a segment, or returns "".
 func (p *pruner) reasonToRemove(f store.File, age time.Duration) string {
 	r := p.rules
-	isTooLarge := p.BytesAfter > uint64(r.MaxBytes)
+	isTooLarge := p.BytesAfter > uint64(r.MaxBytes) && f.Number <= p.horizon
 	switch {
-	case p.prunable[f.View] == nil || f.State == store.Pruned:
+	case f.State == store.Pruned:
 		return ""
 	case r.Keep >= 0 && age >= r.Keep:
 		return cmp.Or(r.reason, "age")

@@ -61,14 +61,10 @@ type planner struct {
 	bases    map[string]string       // their names without the unit
 }
 
-// newPlanner needs the selection of a day, which has loaded all recordings.
+// newPlanner needs the selection of a day.
 func newPlanner(a *store.Archive, s store.Selection) *planner {
 	p := &planner{Calendars: s.Calendars, archive: a, channels: map[string][]store.Info{}, bases: map[string]string{}}
-	var infos []store.Info
-	for _, v := range a.Views() {
-		infos = append(infos, v.Info())
-	}
-	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return i.IsVoid() || i.LineCopy })
+	infos := slices.DeleteFunc(slices.Clone(s.All), func(i store.Info) bool { return i.IsVoid() || i.LineCopy })
 	slices.SortStableFunc(infos, func(a, b store.Info) int { return earliest(a).Compare(earliest(b)) })
 	for _, channel := range p.Channels("") {
 		p.bases[channel] = channel

@@ -83,6 +83,7 @@ func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err erro
 	for _, day := range h.selection.Days {
 		r.countVanished()
 		r.addAbsence(h.absenceOf(day))
+		r.isPending = r.isPending || slices.ContainsFunc(r.awaited, day.MayLack)
 	}
 	r.shared = append(r.shared, q.Faults...)
 	r.Days = h.sumDays(r.Recordings)

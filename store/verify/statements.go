@@ -86,7 +86,7 @@ func (r *Report) describeChain(chain *statement.Chain) {
 }
 
 // findVanished finds the recordings of the statements of which the archive has no trace.
-func (c *verifier) findVanished() error {
+func (c *verifier) findVanished(hidden map[store.Ref]bool) error {
 	if len(c.chain.Recordings) == 0 {
 		return nil
 	}
@@ -94,7 +94,8 @@ func (c *verifier) findVanished() error {
 	if err != nil {
 		return err
 	}
-	for _, ref := range c.chain.Absent(present) {
+	isHidden := func(r store.Ref) bool { return hidden[store.Ref{Channel: r.Channel, Session: r.Session}] }
+	for _, ref := range slices.DeleteFunc(c.chain.Absent(present), isHidden) {
 		recording := c.chain.Recordings[ref]
 		problem := fmt.Sprintf("it lists %v, which has vanished without a prune; restore that recording", ref)
 		file := statement.Path(recording.Mentioned, statement.TextSuffix)

@@ -42,11 +42,12 @@ type Report struct {
 
 	Absences []store.Absence `json:"-"` // the reasons for Uncovered, for each day
 
-	shared     []store.Fault // those of Faults that no recording has
-	unassigned []store.Fault // see store.Shared
-	isPending  bool          // likewise
-	vanished   []store.Fault // see countVanished
-	ofChain    int           // how many of Faults concern only the statements
+	shared     []store.Fault   // those of Faults that no recording has
+	unassigned []store.Fault   // see store.Shared
+	isPending  bool            // likewise
+	awaited    []store.Awaited // likewise
+	vanished   []store.Fault   // see countVanished
+	ofChain    int             // how many of Faults concern only the statements
 
 	segments map[string]moldcast.Range // the bounds of those that differ from their hash, by name
 }
@@ -124,10 +125,11 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	r := &c.report
 	r.shared = slices.Concat(shared.Faults, r.shared)
 	r.unassigned = shared.Unassigned
+	r.awaited = shared.Awaited
 	r.Notes = append(r.Notes, shared.Notes...)
 	r.sum()
 	r.Notes = append(r.Notes, slices.DeleteFunc(slices.Clone(shared.Unassigned), func(f store.Fault) bool { return slices.Contains(r.Faults, f) })...)
-	if err := c.findVanished(); err != nil {
+	if err := c.findVanished(shared.Hidden); err != nil {
 		return err
 	}
 	if len(refs) == 0 {

@@ -36,9 +36,7 @@ func (e *env) readOptions(names []string) bucket.Options {
 	o := e.storeOptions(store.Options{})
 	o.Interrupt = e.interrupt
 	o.ChecksLogs = e.checksLogs
-	if !slices.ContainsFunc(names, store.MeansTime) {
-		o.Names = names
-	}
+	o.Names = names
 	return o
 }
 

@@ -43,9 +43,9 @@ func (c *sessionsCommand) sessions(a *store.Archive) error {
 	if err != nil {
 		return err
 	}
-	infos := []store.Info{}
+	infos := make([]store.Info, 0, len(all))
 	warned := map[string]bool{}
-	var summaries []store.Summary
+	summaries := make([]store.Summary, 0, len(all))
 	pruned := 0
 	for _, info := range all {
 		switch {
@@ -58,7 +58,9 @@ func (c *sessionsCommand) sessions(a *store.Archive) error {
 			}
 			warned[info.Fault] = slices.ContainsFunc(info.Faults, func(f store.Fault) bool { return f.Session == "" })
 			v := a.Loaded(info.Ref())
-			info.BytesDisk += cache.Size(v, cache.All)
+			if !v.Activity().Blank { // A recording with checkpoints or holes is loaded.
+				info.BytesDisk += cache.Size(v, cache.All)
+			}
 			infos = append(infos, info)
 			summaries = append(summaries, store.Summary{Info: info, HoleList: v.Summary().HoleList})
 		}
@@ -79,14 +81,14 @@ func (c *sessionsCommand) sessions(a *store.Archive) error {
 // candidates describes at least the recordings that match.
 func (c *sessionsCommand) candidates(a *store.Archive, since time.Time) ([]store.Info, error) {
 	if since.IsZero() && c.Channel == "" {
-		return a.Sessions()
+		all, err := store.Survey(a, func(x *store.Outline) bool { return x.Holes > 0 }) // The last line describes the holes.
+		return all.Infos(), err
 	}
 	return a.During(string(c.Channel), moldcast.Stamp(since.Sub(time.Unix(0, 0))), store.Forever)
 }
 
 func (c *sessionsCommand) matches(info store.Info, since time.Time) bool {
-	hasNewMessages := info.LastTime != nil && !info.LastTime.Before(since)
-	recent := since.IsZero() || info.State == store.Live || hasNewMessages
+	recent := info.State == store.Live || !moldcast.TimeOrZero(info.LastTime).Before(since)
 	return recent && (c.Channel == "" || info.In(string(c.Channel)))
 }
 

@@ -111,7 +111,8 @@ func isIn(channels []string, v *store.View) bool {
 }
 
 func (c *console) recordings(query url.Values) (any, int, error) {
-	infos, err := c.Archive.Sessions()
+	hidesChannels := len(c.Channels) > 0 // That needs the Views.
+	all, err := store.Survey(c.Archive, func(x *store.Outline) bool { return hidesChannels || report.ForecastNeeds(x, time.Now()) })
 	if err != nil {
 		return nil, http.StatusServiceUnavailable, err
 	}
@@ -122,7 +123,7 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 	}
 	signed := c.Evidence.Status(c.Archive)
 	list := []recording{}
-	shown := slices.DeleteFunc(slices.Clone(infos), func(i store.Info) bool { return !isIn(c.Channels, c.Archive.Loaded(i.Ref())) })
+	shown := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return !isIn(c.Channels, c.Archive.Loaded(i.Ref())) })
 	var omitted Omitted
 	if !query.Has("all") {
 		shown = newestOf(shown, &omitted)
@@ -132,7 +133,7 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 	}
 	space := c.Archive.Space()
 	limits := report.Limits{Retention: c.Retention, KeepLocal: bucket.KeepLocal(c.Archive)}
-	forecast := report.ForecastOf(c.Archive, infos, space, limits) // Hidden channels fill the disk too.
+	forecast := report.ForecastOf(c.Archive, all, space, limits) // Hidden channels fill the disk too.
 	return map[string]any{
 		"archive": c.archiveName(), "recordings": list, "omitted": omitted, "disk": space, "forecast": forecast, "evidence": statementsOf(signed),
 	}, http.StatusOK, nil

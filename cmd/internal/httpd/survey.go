@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
 )
@@ -50,13 +51,14 @@ func (s *survey) latest(archive *store.Archive, channels []string) findings {
 }
 
 func tally(archive *store.Archive, channels []string) map[string]*channelTally {
-	_ = archive.TakeInventory() // After an error, the recordings keep their last known state.
+	isRecent := func(i store.Info) bool { return time.Since(moldcast.TimeOrZero(i.LastTime)) < holesMatterFor }
+	// After an error, the recordings keep their last known state.
+	all, _ := store.Survey(archive, func(x *store.Outline) bool { return isRecent(x.Info) })
 	tallies := map[string]*channelTally{}
-	for _, v := range archive.Views() {
+	for _, v := range all.Views {
 		info := v.Info()
-		isRecent := info.LastTime != nil && time.Since(*info.LastTime) < holesMatterFor
 		// A fault can be settled, and it may be all that is left of a recording.
-		matters := isRecent && !info.IsVoid()
+		matters := isRecent(info) && !info.IsVoid()
 		if !matters && info.Fault == "" || info.LineCopy || !isIn(channels, v) {
 			continue
 		}

@@ -79,6 +79,7 @@ func (n *Capture) prepare() (err error) {
 	n.channels.StoreSchemas(n.Archive, n.Log)
 	n.addTask(func(ctx context.Context) { n.channels.ServeRepairs(ctx, n.Archive) })
 	n.addTask(func(ctx context.Context) { n.channels.Heal(ctx, n.Archive, remote.DialerOf(n.Archive), n.User) })
+	n.addTask(n.unloadIdle)
 	var only []string // With one channel, a login needs no session name.
 	if len(c.Channels) == 1 {
 		only = []string{string(c.Channels[0].Name)}
@@ -108,6 +109,13 @@ func (n *Capture) prepare() (err error) {
 		n.addTask(func(ctx context.Context) { n.channels.Acknowledge(ctx, n.Archive, n.Log) })
 	}
 	return n.serveHTTP(n.describe, served)
+}
+
+// unloadIdle frees the recordings of past days, until ctx is done.
+func (n *Capture) unloadIdle(ctx context.Context) {
+	for mcast.Sleep(ctx, time.Hour) == nil {
+		store.UnloadIdle(n.Archive)
+	}
 }
 
 // serveChannel binds the addresses that serve only this channel.

@@ -14,6 +14,7 @@ const (
 	IdentityFile  = "archive.json"
 	AuditFile     = "audit.log"
 	IndexFile     = "index"    // a cache; see package index
+	OutlinesFile  = "outlines" // a cache; see store.Outline
 	IncomingDir   = "incoming" // see Dir.MergeIncoming
 	JournalDir    = "journal"
 	SpareFile     = "journal.spare" // empty; it reserves space for a journal

@@ -7,6 +7,7 @@
 package inventory
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -34,6 +35,10 @@ type Log struct {
 	// MayLackJournals says that journals may have existed of which the log does not know.
 	MayLackJournals bool
 
+	mentioned map[disk.Ref]bool // see TakeNamed
+	prev      string            // of the last entry; that hash stands for all lines before it
+	lastNamed map[string]string // likewise, of the last entry that names each recording
+
 	hasBeginning bool
 	began        int64               // the position of the first entry
 	lastSeal     int64               // the position of the last seal, or of the creation
@@ -54,12 +59,17 @@ type Recorded struct {
 	HasActions bool    // the log has a hold or a snapshot
 	Positions  []int64 // of the entries that name it
 
+	// Times are those of its messages. A segment without any extends them to its seal, because its heartbeats may show a loss.
+	Times ledger.Times
+
 	// Since is the position of the first entry that has it in a journal, or 0.
 	Since        int64
 	firstJournal uint64
 	newAfter     int64 // it did not exist yet at this position
 
 	uploaded map[upload]bool
+	ref      disk.Ref
+	isValid  bool // the name is that of a recording
 }
 
 type upload struct {
@@ -89,7 +99,7 @@ func (s Settled) HasFor(id, name string) bool {
 func NewLog() *Log {
 	return &Log{
 		Recordings: map[string]*Recorded{}, Holds: history.Holds{}, Settled: Settled{}, Targets: map[string]bool{},
-		began: math.MaxInt64, open: map[uint64][]opened{},
+		began: math.MaxInt64, open: map[uint64][]opened{}, lastNamed: map[string]string{}, mentioned: map[disk.Ref]bool{},
 	}
 }
 
@@ -100,6 +110,7 @@ func (l *Log) Apply(e history.AuditEntry, position int64) {
 		l.began = position
 		l.hasBeginning = e.BeginsLog()
 	}
+	l.prev = e.Prev
 	l.Holds.Apply(e.Session, e)
 	number := numberOf(e.File)
 	r := l.mention(e.Session, position)
@@ -126,15 +137,14 @@ func (l *Log) Apply(e history.AuditEntry, position int64) {
 		l.Settled[e.SHA256] = append(slices.Clip(l.Settled[e.SHA256]), e.Session)
 	}
 	for _, listed := range e.Recordings {
-		l.applyListed(e, listed, position)
+		l.applyListed(&e, number, listed, position)
 	}
 	if e.Event == history.AuditSealed || e.BeginsLog() {
 		l.lastSeal = position
 	}
 }
 
-func (l *Log) applyListed(e history.AuditEntry, listed history.Listed, position int64) {
-	number := numberOf(e.File)
+func (l *Log) applyListed(e *history.AuditEntry, number uint64, listed history.Listed, position int64) {
 	r := l.mention(listed.Session, position)
 	switch e.Event {
 	case history.AuditOpened:
@@ -144,6 +154,9 @@ func (l *Log) applyListed(e history.AuditEntry, listed history.Listed, position 
 		r.uploaded[upload{listed.Number, ""}] = true
 	case history.AuditSealed, history.AuditAcknowledged, history.AuditAccepted:
 		r.Segments[number] = Sealed{listed, e.Time}
+		r.Times.From = moldcast.MinNonZero(r.Times.From, listed.Bounds.From)
+		sealed := moldcast.StampOf(e.Time)
+		r.Times.To = max(r.Times.To, cmp.Or(listed.Bounds.To, sealed))
 	}
 	if r.Since == 0 && strings.HasPrefix(e.File, disk.JournalDir) {
 		r.Since = position
@@ -161,19 +174,34 @@ func (l *Log) mention(name string, position int64) *Recorded {
 	r := l.Recordings[name]
 	if r == nil {
 		r = &Recorded{Segments: map[uint64]Sealed{}, Pruned: map[uint64]bool{}, uploaded: map[upload]bool{}}
+		r.ref, r.isValid = disk.ParseRef(name)
 		l.Recordings[name] = r
 	}
+	l.mentioned[r.ref] = r.isValid
+	l.lastNamed[name] = l.prev
 	r.Positions = append(r.Positions, position)
 	return r
 }
 
 // Refs yields the recordings that the log names.
 func (l *Log) Refs(yield func(disk.Ref, *Recorded) bool) {
-	for name, r := range l.Recordings {
-		if ref, ok := disk.ParseRef(name); ok && !yield(ref, r) {
+	for _, r := range l.Recordings {
+		if r.isValid && !yield(r.ref, r) {
 			return
 		}
 	}
+}
+
+// TakeNamed returns the recordings that entries have named since its last call.
+func (l *Log) TakeNamed() []disk.Ref {
+	named := l.mentioned
+	l.mentioned = map[disk.Ref]bool{}
+	return slices.DeleteFunc(slices.Collect(maps.Keys(named)), func(r disk.Ref) bool { return !named[r] })
+}
+
+// StateOf returns a text that changes whenever the log says something new about a recording. The journals are those that exist.
+func (l *Log) StateOf(name string, journals []uint64) string {
+	return fmt.Sprint(l.lastNamed[name], len(l.FolderOf(name, journals).lostJournals))
 }
 
 // Of returns what the log has of a recording now. Later entries do not change its segments.
