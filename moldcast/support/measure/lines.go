@@ -142,7 +142,7 @@ func (ls *Lines) Add(p *Arrival) {
 	fresh := l.add(p)
 	if r.Next > ls.second(ls.opened-1).Next {
 		ls.extend(p)
-		ls.race.add(leader{r.Next, p.Stamp, p.Line})
+		ls.race.add(leader{r.Next, p.Stamp, p.Line}, ls.second(ls.closed).First)
 		ls.count(p, ls.opened-1, fresh)
 		return
 	}

@@ -25,17 +25,25 @@ type leader struct {
 	line  int
 }
 
-// leaders is a ring of the newest leaders, in the order of their sequences.
+// leaders is a ring of the newest leaders, in the order of their sequences. Its length is a power of two.
 type leaders struct {
 	ring []leader
 	n    uint
 }
 
-func (l *leaders) at(i uint) *leader { return &l.ring[i%raceLength] }
+func (l *leaders) at(i uint) *leader { return &l.ring[i&uint(len(l.ring)-1)] }
 
-func (l *leaders) push(lead leader) {
-	if l.n < raceLength {
-		l.ring = append(l.ring, lead)
+// push replaces the oldest leader. The ring grows instead if a sequence above closed still needs that one.
+func (l *leaders) push(lead leader, closed moldcast.Seq) {
+	if l.n == 0 {
+		l.ring = make([]leader, 1)
+	}
+	if len(l.ring) < raceLength && l.at(l.n).next > closed {
+		old := *l
+		l.ring = make([]leader, 2*len(old.ring))
+		for age := range uint(len(old.ring)) {
+			*l.at(l.n - 1 - age) = *old.at(l.n - 1 - age)
+		}
 	}
 	*l.at(l.n) = lead
 	l.n++
@@ -50,12 +58,12 @@ func (l *leaders) find(next moldcast.Seq) (lead *leader, isSure bool) {
 	return l.at(l.n - uint(reached)), reached < raceLength
 }
 
-func (r *race) add(lead leader) {
-	r.packets.push(lead)
+func (r *race) add(lead leader, closed moldcast.Seq) {
+	r.packets.push(lead, closed)
 	if m := &r.millis; m.n > 0 && time.Duration(lead.stamp-m.at(m.n-1).stamp).Abs() < time.Millisecond {
 		m.at(m.n - 1).next = lead.next
 	} else {
-		m.push(lead)
+		m.push(lead, closed)
 	}
 }
 
