@@ -28,7 +28,7 @@ type Conn struct {
 	kept        bool // an FDStore holds a duplicate of fd
 	recvBuffer  int
 	maxDatagram int
-	reader      *reader                       // created by the first read
+	reader      reader
 	fault       func(call uintptr) unix.Errno // lets tests fail a system call
 
 	earlierDrops uint32 // the kernel's count before this process adopted the socket
@@ -125,7 +125,7 @@ func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
 		return err
 	}
 	if c.ring {
-		return nil // See pump.openRingAndJoin.
+		return nil // See pump.openRingsAndJoin.
 	}
 	err := s.join(ifi)
 	if ifi == nil && errors.Is(err, unix.ENODEV) {
@@ -211,9 +211,7 @@ func (s *Conn) Close() error {
 		defer s.inUse.Unlock()
 		unix.Close(s.fd)
 		s.fd = -1
-		if s.reader != nil {
-			_ = unix.Munmap(s.reader.overflow)
-		}
+		s.reader.close()
 	})
 	return nil
 }

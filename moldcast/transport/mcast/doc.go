@@ -7,9 +7,9 @@
 //	UDP sockets or ──▶ pump ──▶ one queue for ──▶ Inbox.Pop
 //	a receive ring              each line
 //
-// A pump is a goroutine that reads sockets. It never waits for a receiver. If a
-// queue is full, it drops the datagram and counts it, so a stalled channel does
-// not affect the others. Nothing is allocated for a datagram. A pump also joins
+// A pump is a goroutine that reads sockets. While a queue is full, the datagrams wait in the kernel.
+// If its receiver has stalled, the pump drops and counts them instead, so that the other channels
+// continue; see [Inbox.KeepAlive]. Nothing is allocated for a datagram. A pump also joins
 // its groups again after an outage of their interface. Both kinds of [Backend]
 // deliver the same datagrams with the same timestamps. A ring also delivers those with
 // an impossible sender, such as 127.0.0.1 on a cable.

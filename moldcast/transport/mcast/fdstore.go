@@ -50,13 +50,15 @@ func (h inheritance) close() {
 // claim names the sockets and rings, and claims those of the previous process.
 func (o *opener) claim(k FDStore) {
 	var names []string
-	for i, set := range o.sets {
+	for _, set := range o.sets {
 		for _, b := range socketsOf(set) {
 			b.name = b.socketName()
 			names = append(names, b.name)
 		}
-		if o.triesRing(set[0].config()) {
-			names = append(names, o.ringName(i))
+		if c := set[0].config(); o.triesRing(c) {
+			for number := range ringSets(set) {
+				names = append(names, c.ringName(number))
+			}
 		}
 	}
 	o.inherited = k.Claim(names)
@@ -73,14 +75,7 @@ func (b *binding) socketName() string {
 }
 
 // ringName does not depend on the groups, so a ring survives when a line is added.
-func (o *opener) ringName(set int) string {
-	c := o.sets[set][0].config()
-	number := 0
-	for _, earlier := range o.sets[:set] {
-		if earlier[0].config().path() == c.path() {
-			number++
-		}
-	}
+func (c *ListenConfig) ringName(number int) string {
 	fixed := []any{c.Interface, c.RingSize, blockSize, blockTimeout()}
 	if c.needsRing() { // Other rings keep the names of version 1.0, so they survive an upgrade.
 		fixed = append(fixed, c.Tap, c.Timestamps)

@@ -5,13 +5,14 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
 // Inbox is the queue of datagrams of one receiver goroutine, from all its
-// sockets. Only that goroutine may call Pop, Wait, Idle and Close. Any goroutine
+// sockets. Only that goroutine may call Pop, Wait, Pause, Idle and Close. Any goroutine
 // may call the other methods once the last Attach has returned.
 type Inbox struct {
 	pool  *pool
@@ -19,6 +20,7 @@ type Inbox struct {
 
 	wake   chan struct{}
 	kicked atomic.Bool
+	turns  atomic.Uint64 // calls of KeepAlive
 	err    atomic.Pointer[error]
 
 	timer   *time.Timer
@@ -29,19 +31,25 @@ type Inbox struct {
 // line is one input of an Inbox.
 type line struct {
 	*queue
-	inbox  *Inbox
+	inbox   *Inbox
+	urgency Urgency
+
+	// The mutex of its pump guards these.
+	isTouched, isUrgent, isDelayed bool   // see waker
+	leaving, closed                bool   // see Inbox.HandOver
+	turns                          uint64 // of the inbox, at aliveAt
+	aliveAt                        time.Time
+
 	number int
 	config ListenConfig // with the port and the interface that were chosen
 	origin origin
-
-	leaving, closed bool // guarded by the mutex of its pump; see Inbox.HandOver
 }
 
 // origin fills the queue of a line.
 type origin interface {
-	// collect moves datagrams from the kernel to the queue. If the queue is still
-	// empty afterwards, the kernel held none at the time of the call.
-	collect()
+	// collect moves datagrams from the kernel to the queue. If it returns true and the queue is
+	// still empty, the kernel held none at the time of the call.
+	collect() (isComplete bool)
 	// describe returns the back end and the socket's counters. Only the first line
 	// of a shared socket or ring reports its counters, so sums are correct.
 	describe(*line) (Backend, Counters)
@@ -82,7 +90,7 @@ func newInbox(p *pool) *Inbox {
 }
 
 func (in *Inbox) addLine(number int, c ListenConfig) *line {
-	l := &line{queue: newQueue(in.pool), inbox: in, number: number, config: c}
+	l := &line{queue: newQueue(in.pool), inbox: in, number: number, config: c, urgency: c.Urgency}
 	in.lines = append(in.lines, l)
 	return l
 }
@@ -119,12 +127,17 @@ func (in *Inbox) Pop() *Datagram {
 }
 
 // Wait returns when a datagram waits, Kick was called, or d has passed.
-func (in *Inbox) Wait(d time.Duration) {
-	if in.ready() || d <= 0 {
+func (in *Inbox) Wait(d time.Duration) { in.waitFor(in.ready, d) }
+
+// Pause is like Wait, but a datagram does not end it.
+func (in *Inbox) Pause(d time.Duration) { in.waitFor(in.wasKicked, d) }
+
+func (in *Inbox) waitFor(isDone func() bool, d time.Duration) {
+	if isDone() || d <= 0 {
 		return
 	}
 	in.timer.Reset(d)
-	for !in.ready() {
+	for !isDone() {
 		select {
 		case <-in.wake:
 		case <-in.timer.C:
@@ -133,7 +146,9 @@ func (in *Inbox) Wait(d time.Duration) {
 	}
 }
 
-func (in *Inbox) ready() bool { return in.kicked.Swap(false) || !in.empty() }
+func (in *Inbox) wasKicked() bool { return in.kicked.Swap(false) }
+
+func (in *Inbox) ready() bool { return in.wasKicked() || !in.empty() }
 
 func (in *Inbox) empty() bool {
 	for _, l := range in.lines {
@@ -142,6 +157,29 @@ func (in *Inbox) empty() bool {
 		}
 	}
 	return true
+}
+
+// stallLimit is the time without KeepAlive after which a receiver counts as stalled.
+const stallLimit = time.Second
+
+// KeepAlive says that the receiver works. For the next second, a full queue then makes further
+// datagrams wait in the kernel, also those of other lines in the same ring. Otherwise it drops them.
+func (in *Inbox) KeepAlive() { in.turns.Add(1) }
+
+// watchReceiver decides whether the pump waits for room in the queue.
+func (l *line) watchReceiver(now time.Time) {
+	if turns := l.inbox.turns.Load(); turns != l.turns {
+		l.turns, l.aliveAt = turns, now
+	}
+	l.isAwaited = now.Sub(l.aliveAt) < stallLimit
+}
+
+// IsBehind reports whether a line has a backlog, in its queue or in the kernel.
+func (in *Inbox) IsBehind() bool {
+	return slices.ContainsFunc(in.lines, func(l *line) bool {
+		b, ok := l.origin.(*binding)
+		return l.len() >= 4*BatchSize || ok && b.pump.isBehind.Load()
+	})
 }
 
 // Kick ends the current Wait, or else the next one.
@@ -162,8 +200,8 @@ func signal(c chan<- struct{}) {
 // popped. It does not see unread datagrams of an attached socket other than a *Conn.
 func (in *Inbox) Idle() bool {
 	for _, l := range in.lines {
-		if !in.closed && in.empty() {
-			l.origin.collect()
+		if !in.closed && in.empty() && !l.origin.collect() {
+			return false
 		}
 	}
 	return in.empty()
@@ -221,8 +259,8 @@ func (l *line) first() *line {
 	b, ok := l.origin.(*binding)
 	if !ok {
 		return l
-	} else if b.pump.backend == RingBackend {
-		b = b.pump.bindings[0]
+	} else if b.ring != nil {
+		b = b.ring.bindings[0]
 	}
 	return b.lines[0]
 }
@@ -295,10 +333,11 @@ func (a *attached) move(read func([]Datagram) (int, error)) bool {
 	return err == nil
 }
 
-func (a *attached) collect() {
+func (a *attached) collect() (isComplete bool) {
 	if conn, ok := a.socket.(*Conn); ok {
 		a.move(conn.TryReadBatch)
 	}
+	return true
 }
 
 func (a *attached) describe(*line) (Backend, Counters) {

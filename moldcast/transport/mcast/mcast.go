@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -106,9 +107,15 @@ type ListenConfig struct {
 	// receive ring. With a time of the card, Datagram.Stamp is when the ring was read.
 	Timestamps moldcast.TimeSource
 
-	Name        string       // of the line, for errors; default: its letter
-	RecvBuffer  int          // bytes; default DefaultRecvBuffer
-	RingSize    int          // bytes, MinRingSize to MaxRingSize; default DefaultRingSize
+	Name       string // of the line, for errors; default: its letter
+	RecvBuffer int    // bytes; default DefaultRecvBuffer
+	RingSize   int    // bytes, MinRingSize to MaxRingSize; default DefaultRingSize
+
+	// Delay is how long a datagram that is not urgent may be queued before it ends Inbox.Wait.
+	// All lines of OpenInboxes must have the same one. Unless it is 0, each needs its own Urgency.
+	Delay   time.Duration
+	Urgency Urgency
+
 	MaxDatagram int          // bytes, at most 65535; default moldcast.MaxDatagram
 	Log         *slog.Logger // may be nil
 

@@ -47,10 +47,7 @@ func ParseBackend(s string) (Backend, error) {
 // ErrNoRing means that RingBackend was required but is not possible.
 var ErrNoRing = errors.New("no receive ring")
 
-const (
-	maxRingGroups = 64 // the kernel's filter compares a packet with each group in turn
-	maxUDPSockets = 16 // for one goroutine, so that many busy groups use several cores
-)
+const maxRingGroups = 64 // The kernel limits the size of a filter.
 
 // OpenInboxes opens one Inbox for each channel. The number of a line is its
 // index in its channel. Lines with the same address and interface share a socket
@@ -86,8 +83,8 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 		o.claim(all[0].FDStore)
 		defer o.inherited.close()
 	}
-	for i, set := range o.sets {
-		if err := o.open(set, o.ringName(i)); err != nil {
+	for _, set := range o.sets {
+		if err := o.open(set); err != nil {
 			for _, p := range o.pumps {
 				p.close()
 			}
@@ -109,7 +106,7 @@ type opener struct {
 	explained bool // the fallback to UDP was logged
 }
 
-// A path is the way of a line through the kernel. Lines with the same path can share a pump.
+// A path is the way of a line through the kernel. Lines with the same path share a pump.
 type path struct {
 	iface          string
 	suitsRing, tap bool
@@ -147,6 +144,14 @@ func socketsOf(set []*binding) []*binding {
 	return set
 }
 
+// ringSets divides a set among its rings.
+func ringSets(set []*binding) [][]*binding {
+	if set[0].config().Tap {
+		return [][]*binding{set} // A second ring would decode each frame again.
+	}
+	return slices.Collect(slices.Chunk(set, maxRingGroups))
+}
+
 // plan assigns a line to a binding, and a new binding to a set.
 func (o *opener) plan(l *line) (err error) {
 	c := &l.config
@@ -164,23 +169,15 @@ func (o *opener) plan(l *line) (err error) {
 	if err != nil {
 		return err
 	}
-	room := -1
-	for i, set := range o.sets {
-		if set[0].config().path() != c.path() {
-			continue
-		}
-		for _, b := range set {
-			if b.config().Addr == c.Addr && c.Addr.Port() != 0 {
-				return b.add(l)
-			}
-		}
-		if c.Tap || len(set) < maxRingGroups { // A second ring of a tap would decode each frame again.
-			room = i
-		}
-	}
+	room := slices.IndexFunc(o.sets, func(set []*binding) bool { return set[0].config().path() == c.path() })
 	if room < 0 {
 		room = len(o.sets)
 		o.sets = append(o.sets, nil)
+	}
+	for _, b := range o.sets[room] {
+		if b.config().Addr == c.Addr && c.Addr.Port() != 0 {
+			return b.add(l)
+		}
 	}
 	b := new(binding)
 	o.sets[room] = append(o.sets[room], b)
@@ -194,13 +191,13 @@ func (o *opener) triesRing(c *ListenConfig) bool {
 }
 
 // open opens the sockets of a set, with a receive ring if possible.
-func (o *opener) open(set []*binding, ringName string) error {
+func (o *opener) open(set []*binding) error {
 	c := set[0].config()
 	if o.backend == RingBackend && !c.suitsRing() {
 		return fmt.Errorf("%w for line %s: %w %v is unicast", ErrNoRing, c.Name, ErrAddress, c.Addr)
 	}
 	if o.triesRing(c) {
-		err := o.addPump(&pump{backend: RingBackend, bindings: set, ringName: ringName})
+		err := o.addPump(&pump{backend: RingBackend, bindings: set})
 		switch {
 		case err == nil:
 			return nil
@@ -211,18 +208,12 @@ func (o *opener) open(set []*binding, ringName string) error {
 			c.Log.Info("lines are received by UDP sockets, which need more CPU time than a receive ring", "why", err)
 		}
 	}
-	for part := range slices.Chunk(set, maxUDPSockets) {
-		if err := o.addPump(&pump{backend: UDPBackend, bindings: part}); err != nil {
-			return err
-		}
-	}
-	return nil
+	return o.addPump(&pump{backend: UDPBackend, bindings: set})
 }
 
 func (o *opener) addPump(p *pump) error {
 	p.sockets = socketsOf(p.bindings)
 	p.batch = newBatch(BatchSize)
-	p.epoll = -1
 	if err := p.open(o.inherited); err != nil {
 		p.close()
 		return err
@@ -237,7 +228,8 @@ type binding struct {
 	lines []*line
 	conn  *Conn // nil for a tap
 	pump  *pump
-	name  string // for an FDStore
+	ring  *receiveRing // nil with UDPBackend
+	name  string       // for an FDStore
 
 	adopted bool // conn is that of the previous process
 }
@@ -317,7 +309,7 @@ func (b *binding) lineFor(src netip.Addr) (fallback *line) {
 	return fallback
 }
 
-func (b *binding) collect() { b.pump.collect(b) }
+func (b *binding) collect() (isComplete bool) { return b.pump.collect(b) }
 
 func (b *binding) detach(l *line) error {
 	b.pump.detach(b, l)
@@ -331,6 +323,6 @@ func (b *binding) describe(l *line) (Backend, Counters) {
 	case p.backend == UDPBackend:
 		return p.backend, b.conn.Counters()
 	default:
-		return p.backend, p.ring.counters()
+		return p.backend, b.ring.counters()
 	}
 }

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
-	"os"
 	"runtime"
 	"slices"
 	"sync"
@@ -18,36 +16,47 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// pump is a goroutine that moves datagrams from some sockets of one interface to
-// the queues of their lines. It never waits for a receiver.
+// pump is a goroutine that moves datagrams from the sockets and rings of one interface to
+// the queues of their lines. It visits only the lines that have received something.
 type pump struct {
 	backend  Backend
 	bindings []*binding
-	sockets  []*binding // those with a UDP socket: all, or none for a tap
-	ringName string     // for an FDStore
-	epoll    int
+	sockets  []*binding     // those with a UDP socket: all, or none for a tap
+	rings    []*receiveRing // none with UDPBackend
+	poller   *poller
 	running  sync.WaitGroup
-	backlog  atomic.Bool // a socket has filled a whole batch
-	ringWait int         // ms until the ring is read again; only run uses it
+	isBehind atomic.Bool // the last turn has left datagrams in the kernel
 
-	mu      sync.Mutex   // held while datagrams are between the kernel and the queues
-	ring    *receiveRing // nil with UDPBackend
-	link    *link        // nil for unicast, or if the interface cannot be watched
+	mu      sync.Mutex // held while datagrams are between the kernel and the queues
+	link    *link      // nil for unicast, or if the interface cannot be watched
+	reader  reader     // of all sockets
 	batch   []Datagram
+	turn    turn
+	waker   waker
 	stopped bool
+}
+
+// A turn is one look at the sockets and rings.
+type turn struct {
+	now     time.Time
+	wakeIn  time.Duration // until delayed receivers are due, or 0
+	hasRead bool
+	hasMore bool // the next turn can read at once
+	isHeld  bool // datagrams wait in the kernel for room in a queue
 }
 
 // Tags of epoll events. Other values are indexes of pump.sockets.
 const (
-	ringEvent = -1
-	linkEvent = -2
+	linkEvent  = -1
+	timerEvent = -2
+	ringEvent  = -3 // of the first ring; the others count down
 )
 
-// A pump reads its ring at these intervals, in ms: the longer one while nothing arrives.
+// A pump reads its rings at these intervals: the longer one while nothing arrives.
 // Each wake-up costs as much CPU time as some dozen packets.
 const (
-	busyRingWait = 2
-	idleRingWait = 4
+	busyRingWait = 2 * time.Millisecond
+	idleRingWait = 4 * time.Millisecond
 )
 
 // udpPause lets datagrams accumulate after the sockets were emptied, so that a
@@ -71,27 +80,25 @@ func (p *pump) open(inherited inheritance) error {
 			return err
 		}
 	}
-	p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	p.waker.delay = c.Delay
+	p.poller, err = newPoller(p.backend == RingBackend)
 	if err != nil {
-		return os.NewSyscallError("epoll_create1", err)
+		return err
 	}
 	for i, b := range p.sockets {
 		if err := b.listen(p.backend, ifi, inherited); err != nil {
 			return err
 		}
-		if err := p.watch(b.conn.fd, i, unix.EPOLLIN); err != nil {
+		if err := p.poller.watch(b.conn.fd, i, unix.EPOLLIN); err != nil {
 			return err
 		}
 	}
-	var groups []netip.AddrPort
 	for _, b := range p.bindings {
 		b.pump = p
-		groups = append(groups, b.config().Addr)
+		b.ring = nil // It may remain from a failed attempt.
 	}
 	if p.backend == RingBackend {
-		p.ring = newReceiveRing(groups, c, p.deliver)
-		p.ringWait = busyRingWait
-		if err := p.openRingAndJoin(ifi, inherited); err != nil {
+		if err := p.openRingsAndJoin(ifi, inherited); err != nil {
 			return err
 		}
 	}
@@ -103,14 +110,17 @@ func (p *pump) open(inherited inheritance) error {
 		c.Log.Warn("cannot watch the interface: its lines may stay silent after an outage", "interface", ifi.Name, "err", err)
 		return nil
 	}
-	return p.watch(p.link.fd, linkEvent, unix.EPOLLIN)
+	return p.poller.watch(p.link.fd, linkEvent, unix.EPOLLIN)
 }
 
-// openRingAndJoin joins last, because a ring takes many milliseconds to open. Packets that
+// openRingsAndJoin joins last, because a ring takes many milliseconds to open. Packets that
 // follow the join would be lost meanwhile.
-func (p *pump) openRingAndJoin(ifi *net.Interface, inherited inheritance) error {
-	if err := p.openRing(ifi, inherited); err != nil {
-		return err
+func (p *pump) openRingsAndJoin(ifi *net.Interface, inherited inheritance) error {
+	for i, set := range ringSets(p.bindings) {
+		p.rings = append(p.rings, newReceiveRing(set))
+		if err := p.openRing(i, ifi, inherited); err != nil {
+			return err
+		}
 	}
 	for _, b := range p.sockets {
 		if b.adopted {
@@ -124,75 +134,62 @@ func (p *pump) openRingAndJoin(ifi *net.Interface, inherited inheritance) error 
 }
 
 // openRing adopts the ring of the previous process, or else opens one.
-func (p *pump) openRing(ifi *net.Interface, inherited inheritance) (err error) {
+func (p *pump) openRing(number int, ifi *net.Interface, inherited inheritance) (err error) {
 	c := p.bindings[0].config()
-	fd, adopted := inherited.take(p.ringName)
+	ring, name := p.rings[number], c.ringName(number)
+	fd, adopted := inherited.take(name)
 	if adopted {
-		if err = p.ring.adopt(fd, ifi); err != nil {
+		if err = ring.adopt(fd, ifi); err != nil {
 			c.Log.Warn("the receive ring of the previous process cannot be used and is replaced", "interface", ifi.Name, "err", err)
-			p.ring.close()
+			ring.close()
 		}
 	}
 	if !adopted || err != nil {
-		if err = p.ring.open(ifi); err == nil && c.FDStore != nil {
-			c.FDStore.Keep(p.ringName, p.ring.fd)
+		if err = ring.open(ifi); err == nil && c.FDStore != nil {
+			c.FDStore.Keep(name, ring.fd)
 		}
 	}
 	if err == nil {
-		err = p.watch(p.ring.fd, ringEvent, unix.EPOLLERR)
+		err = p.poller.watch(ring.fd, ringEvent-number, unix.EPOLLERR)
 	}
 	if err != nil {
-		p.ring.close()
+		ring.close()
 		return fmt.Errorf("interface %s: %w", ifi.Name, err)
 	}
 	return nil
 }
 
-func (p *pump) watch(fd, tag int, events uint32) error {
-	event := unix.EpollEvent{Events: events, Fd: int32(tag)}
-	return os.NewSyscallError("epoll_ctl", unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, fd, &event))
-}
-
-// unwatch must precede a close, which has no effect on epoll while an FDStore holds a duplicate.
-func (p *pump) unwatch(fd int) { _ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
-
 func (p *pump) run() {
-	events := make([]unix.EpollEvent, len(p.sockets)+2)
-	for {
-		n, err := unix.EpollWait(p.epoll, events, p.timeout())
-		if err == unix.EINTR {
-			continue
-		}
+	defer p.isBehind.Store(false)
+	for last := (turn{hasMore: true}); ; {
+		events, err := p.poller.wait(p.pause(last))
 		if err == nil {
-			err = p.handle(events[:n])
+			last, err = p.handle(events)
 		}
 		if err != nil {
 			p.fail(err)
 			return
 		}
-		if p.backlog.Swap(false) {
-			continue
-		}
-		if n == 0 && p.ringWait == idleRingWait {
-			continue // No receiver was woken.
-		}
-		// The woken receivers wait for this processor. Hand it over before blocking.
-		runtime.Gosched()
-		if p.ring == nil {
-			_ = unix.Nanosleep(&udpPause, nil)
-		}
 	}
 }
 
-// timeout returns how many ms the pump may wait for an event, or -1 for no limit.
-func (p *pump) timeout() int {
+// pause lets datagrams accumulate, and returns how long the pump may then wait for an event.
+func (p *pump) pause(last turn) time.Duration {
 	switch {
-	case p.ring != nil:
-		return p.ringWait
-	case p.link != nil && !p.link.joined:
-		return int(linkRetry.Milliseconds())
+	case last.hasMore:
+		return 0
+	case last.isHeld:
+		time.Sleep(time.Millisecond) // A socket with datagrams would end the wait at once.
+		return 0
+	case p.backend == UDPBackend:
+		// The woken receivers wait for this processor. Hand it over before blocking.
+		runtime.Gosched()
+		_ = unix.Nanosleep(&udpPause, nil)
+		return cmp.Or(last.wakeIn, linkRetry)
+	case last.hasRead:
+		return busyRingWait
 	}
-	return -1
+	return idleRingWait
 }
 
 func (p *pump) fail(err error) {
@@ -203,121 +200,128 @@ func (p *pump) fail(err error) {
 	}
 }
 
-// handle reads one batch from each ready socket, so that no line runs far ahead.
-func (p *pump) handle(events []unix.EpollEvent) (err error) {
+// handle reads one batch from each ready socket and one block from each ring, so that no line runs far ahead.
+func (p *pump) handle(events []unix.EpollEvent) (_ turn, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stopped {
-		return net.ErrClosed
+		return turn{}, net.ErrClosed
 	}
+	p.turn = turn{now: time.Now(), hasMore: len(events) == maxEvents}
 	checkLink := p.link != nil && p.link.retryIsDue()
 	for _, e := range events {
-		switch e.Fd {
-		case linkEvent:
+		switch {
+		case e.Fd == timerEvent:
+		case e.Fd == linkEvent:
 			checkLink = true
-		case ringEvent:
-			p.ring.clearError()
+		case e.Fd <= ringEvent:
+			p.rings[ringEvent-e.Fd].clearError()
 		default:
-			readErr := p.readSocket(p.sockets[e.Fd]) // The other sockets are read even after a failure.
-			if err == nil {
-				err = readErr
-			}
+			err = errors.Join(err, p.readSocket(p.sockets[e.Fd])) // The other sockets are read even after a failure.
 		}
 	}
-	p.flush()
-	if p.ring != nil {
-		p.pollRing()
+	for _, ring := range p.rings {
+		p.readRing(ring)
 	}
 	if checkLink {
 		p.link.update(p)
 	}
-	return err
+	p.turn.hasRead = p.waker.publish()
+	p.turn.wakeIn = p.waker.wakeDelayed(p.turn.now)
+	p.isBehind.Store(p.turn.hasMore || p.turn.isHeld)
+	return p.turn, err
 }
 
-func (p *pump) flush() {
-	for _, b := range p.bindings {
-		for _, l := range b.lines {
-			l.flush()
+// holdsBack reports whether the datagrams of b stay in the kernel, because a receiver is about to make room for them.
+func (p *pump) holdsBack(b *binding) bool {
+	for _, l := range b.lines {
+		l.watchReceiver(p.turn.now)
+		if l.isAwaited && l.pool.isUsedUp(l.queue) {
+			p.turn.isHeld = true
+			return true
 		}
+	}
+	return false
+}
+
+// readRing reads at most one block. The lines are examined only once for each block.
+func (p *pump) readRing(r *receiveRing) {
+	if r.blocks() == 0 || r.isFinished() && slices.ContainsFunc(r.bindings, p.holdsBack) {
+		return
+	}
+	if r.readBlock() {
+		p.turn.hasMore = true
 	}
 }
 
 func (p *pump) readSocket(b *binding) error {
-	if b.conn == nil {
+	if b.conn == nil || p.holdsBack(b) {
 		return nil
 	}
-	n, err := b.conn.TryReadBatch(p.batch)
+	n, err := b.conn.tryRead(&p.reader, p.batch)
 	if errors.Is(err, net.ErrClosed) {
 		return nil // The other sockets are still in use.
 	}
 	if n == BatchSize {
-		p.backlog.Store(true)
+		p.turn.hasMore = true
 	}
 	for i := range n {
 		d := &p.batch[i]
 		named := b.lineFor(d.Src.Addr())
 		if l := cmp.Or(named, b.lines[0]); !l.closed {
 			l.pushDatagram(d, named == nil)
+			p.waker.note(l, d.Data)
 		}
 	}
 	return err
 }
 
-// pollRing reads the ring, and decides when to read it again.
-func (p *pump) pollRing() {
-	before := p.ring.frames
-	p.readRing()
-	if p.ring.frames == before {
-		p.ringWait = idleRingWait
-	} else {
-		p.ringWait = busyRingWait
-	}
-}
-
-// readRing reads what has arrived, at most once around the ring.
-func (p *pump) readRing() {
-	for n := p.ring.blocks(); n > 0 && p.ring.readBlock(); n-- {
-		p.flush()
-	}
-	p.flush()
-}
-
 // deliver queues a datagram from the receive ring.
-func (p *pump) deliver(group int, a arrival, data []byte) {
-	switch l := p.bindings[group].lineFor(a.src.ip.addr()); {
+func (b *binding) deliver(a arrival, data []byte) {
+	switch l := b.lineFor(a.src.ip.addr()); {
 	case l == nil || l.closed: // A UDP socket would not receive it either.
 	case len(data) > l.config.MaxDatagram:
 		l.truncated.Add(1)
 	default:
 		l.push(a, data, false)
+		b.pump.waker.note(l, data)
 	}
 }
 
 // collect implements origin.collect. It reads on the caller's goroutine, since
 // the pump may not have been scheduled for a long time.
-func (p *pump) collect(b *binding) {
-	withheld := p.readNow(b)
-	for withheld != 0 && p.readNow(b) == withheld {
+func (p *pump) collect(b *binding) (isComplete bool) {
+	for withheld := 0; ; {
+		last, block := p.readNow(b)
+		isNewer := withheld != 0 && block != withheld
+		if last.isHeld || block == 0 || isNewer {
+			return !last.isHeld
+		}
+		withheld = block
 		time.Sleep(time.Millisecond) // The kernel finishes the block after blockTimeout.
 	}
 }
 
-// readNow reads the socket of b and the ring. For the result, see receiveRing.withheldBlock.
-func (p *pump) readNow(b *binding) (withheld int) {
+// readNow reads the socket of b, and at most once around its ring. For withheld, see receiveRing.withheldBlock.
+func (p *pump) readNow(b *binding) (_ turn, withheld int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stopped {
-		return 0
+		return turn{}, 0
 	}
+	defer p.waker.publish()
+	p.turn = turn{now: time.Now(), hasMore: true}
 	if err := p.readSocket(b); err != nil {
 		p.fail(err)
 	}
-	p.flush()
-	if p.ring == nil {
-		return 0
+	if b.ring == nil {
+		return p.turn, 0
 	}
-	p.readRing()
-	return p.ring.withheldBlock()
+	for n := b.ring.blocks(); n > 0 && p.turn.hasMore; n-- {
+		p.turn.hasMore = false
+		p.readRing(b.ring)
+	}
+	return p.turn, b.ring.withheldBlock()
 }
 
 // detach closes a line. A socket closes with its last line, and the pump with
@@ -334,9 +338,9 @@ func (p *pump) detach(b *binding, l *line) {
 	case b.conn == nil: // The pump of a tap wakes by itself, to read its ring.
 	case last:
 		// This wakes the pump, because the socket is always writable.
-		_ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_MOD, b.conn.fd, &unix.EpollEvent{Events: unix.EPOLLOUT})
+		_ = unix.EpollCtl(p.poller.fd, unix.EPOLL_CTL_MOD, b.conn.fd, &unix.EpollEvent{Events: unix.EPOLLOUT})
 	case !inUse(b):
-		p.unwatch(b.conn.fd)
+		p.poller.unwatch(b.conn.fd)
 		b.conn.Close()
 	}
 	p.mu.Unlock()
@@ -352,13 +356,16 @@ func (p *pump) close() {
 			b.conn.Close()
 		}
 	}
-	if p.ring != nil {
-		p.ring.close()
+	for _, ring := range p.rings {
+		ring.close()
 	}
+	p.reader.close()
 	if p.link != nil {
 		unix.Close(p.link.fd)
 	}
-	unix.Close(p.epoll)
+	if p.poller != nil {
+		p.poller.close()
+	}
 }
 
 // leave leaves all groups on an interface.
@@ -371,11 +378,15 @@ func (p *pump) leave(ifi *net.Interface) {
 // join joins all groups on an interface.
 func (p *pump) join(ifi *net.Interface) (err error) {
 	// A packet socket does not follow an interface that was deleted and created again.
-	if p.ring != nil && !p.ring.boundTo(ifi.Index) {
-		p.readRing()
-		p.unwatch(p.ring.fd)
-		p.ring.close()
-		err = p.openRing(ifi, nil)
+	for i, ring := range p.rings {
+		if ring.boundTo(ifi.Index) {
+			continue
+		}
+		for n := ring.blocks(); n > 0 && ring.readBlock(); n-- {
+		}
+		p.poller.unwatch(ring.fd)
+		ring.close()
+		err = errors.Join(err, p.openRing(i, ifi, nil))
 	}
 	for _, b := range p.sockets {
 		joinErr := b.conn.join(ifi) // One group must not keep the others from being joined.

@@ -12,7 +12,8 @@ import (
 const (
 	chunkBytes   = 88 << 10 // the size of a chunk, rounded up
 	chunkEntries = 680
-	minChunks    = 3 // every queue gets these, even if its pool is exhausted
+	minChunks    = 3   // every queue gets these, even if its pool is exhausted
+	maxSpares    = 256 // the further memory of a backlog is freed
 )
 
 // chunk holds consecutive datagrams of one queue.
@@ -62,15 +63,16 @@ type pool struct {
 	mu        sync.Mutex
 	available int    // chunks that may still be handed out
 	spare     *chunk // a list of returned chunks
+	spares    int    // its length
 }
 
 func newPool(bytes int) *pool { return &pool{available: bytes / chunkBytes} }
 
-// get returns a chunk for q, or nil if q has used up its share.
+// get returns a chunk for q, or nil if q has used up its share and is not awaited.
 func (p *pool) get(q *queue) *chunk {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if q.chunks >= max(minChunks, 2*p.available) {
+	if q.chunks >= p.share() && !q.isAwaited {
 		return nil
 	}
 	q.chunks++
@@ -80,7 +82,17 @@ func (p *pool) get(q *queue) *chunk {
 		return new(chunk)
 	}
 	p.spare, c.next = c.next, nil
+	p.spares--
 	return c
+}
+
+func (p *pool) share() int { return max(minChunks, 2*p.available) }
+
+// isUsedUp reports whether q holds its share, or more.
+func (p *pool) isUsedUp(q *queue) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return q.chunks >= p.share()
 }
 
 // put takes back a chunk of q.
@@ -90,7 +102,10 @@ func (p *pool) put(q *queue, c *chunk) {
 	if q.chunks > 0 { // 0 after release
 		q.chunks--
 		p.available++
+	}
+	if p.spares < maxSpares {
 		p.spare, c.next = c, p.spare
+		p.spares++
 	}
 }
 
@@ -115,14 +130,17 @@ type queue struct {
 	write  cursor
 	pushed uint64
 
+	// isAwaited lets the queue exceed its share, because the producer then stops after one block or batch.
+	isAwaited bool
+
 	_      [64]byte // The consumer's fields have their own cache line.
 	read   cursor
 	popped atomic.Uint64
 }
 
 func newQueue(p *pool) *queue {
-	q := &queue{pool: p}
-	q.write.chunk = p.get(q)
+	q := &queue{pool: p, chunks: 1}
+	q.write.chunk = new(chunk) // Hundreds of empty queues must not exhaust the pool.
 	q.read = q.write
 	return q
 }

@@ -1,6 +1,7 @@
 package mcast
 
 import (
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -14,12 +15,12 @@ import (
 
 const controlSize = 96 // bytes for SCM_TIMESTAMPNS, SO_RXQ_OVFL and IP_PKTINFO
 
-// reader holds the arguments of recvmmsg.
+// reader holds the arguments of recvmmsg. The first read allocates them.
 type reader struct {
-	headers  [BatchSize]mmsghdr
-	buffers  [BatchSize][2]unix.Iovec // the caller's buffer, then a part of overflow
-	senders  [BatchSize]unix.RawSockaddrInet4
-	controls [BatchSize][controlSize]byte
+	headers  *[BatchSize]mmsghdr
+	buffers  *[BatchSize][2]unix.Iovec // the caller's buffer, then a part of overflow
+	senders  *[BatchSize]unix.RawSockaddrInet4
+	controls *[BatchSize][controlSize]byte
 
 	// overflow takes what exceeds the caller's buffers. It lies outside the Go heap,
 	// so it uses no memory until a long datagram arrives.
@@ -45,25 +46,27 @@ func (s *Conn) waitReadable() {
 }
 
 // TryReadBatch is like ReadBatch, but returns 0 instead of waiting.
-func (s *Conn) TryReadBatch(ds []Datagram) (int, error) {
+func (s *Conn) TryReadBatch(ds []Datagram) (int, error) { return s.tryRead(&s.reader, ds) }
+
+func (s *Conn) tryRead(r *reader, ds []Datagram) (int, error) {
 	s.inUse.RLock()
 	defer s.inUse.RUnlock()
 	if s.closed.Load() {
 		return 0, net.ErrClosed
 	}
 	ds = ds[:min(len(ds), BatchSize)]
-	if err := s.prepareRead(ds); err != nil {
+	if err := r.prepare(ds, s.maxDatagram); err != nil {
 		return 0, err
 	}
 	n, errno := uintptr(0), s.injected(unix.SYS_RECVMMSG)
 	if errno == 0 {
 		// The call never blocks, so the scheduler need not know about it.
-		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.reader.headers)), uintptr(len(ds)), 0, 0, 0)
+		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(r.headers)), uintptr(len(ds)), 0, 0, 0)
 	}
 	switch errno {
 	case 0:
 		for i := range int(n) {
-			s.finishRead(i, &ds[i])
+			s.finishRead(r, i, &ds[i])
 		}
 		return int(n), nil
 	case unix.EAGAIN, unix.EINTR:
@@ -78,20 +81,25 @@ func (s *Conn) TryReadBatch(ds []Datagram) (int, error) {
 	return 0, nil
 }
 
-func (s *Conn) prepareRead(ds []Datagram) error {
-	if s.reader == nil {
-		overflow, err := unix.Mmap(-1, 0, BatchSize*s.maxDatagram, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
+func (r *reader) close() { _ = unix.Munmap(r.overflow) } // It fails only if nothing is mapped.
+
+func (r *reader) prepare(ds []Datagram, maxDatagram int) error {
+	if r.overflow == nil {
+		overflow, err := unix.Mmap(-1, 0, BatchSize*math.MaxUint16, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
 		if err != nil {
 			return os.NewSyscallError("mmap", err)
 		}
 		_ = unix.Madvise(overflow, unix.MADV_NOHUGEPAGE) // only saves memory
-		s.reader = &reader{overflow: overflow}
+		r.overflow = overflow
+		r.headers = new([BatchSize]mmsghdr)
+		r.buffers = new([BatchSize][2]unix.Iovec)
+		r.senders = new([BatchSize]unix.RawSockaddrInet4)
+		r.controls = new([BatchSize][controlSize]byte)
 	}
-	r := s.reader
 	for i := range ds {
-		size := min(cap(ds[i].Data), s.maxDatagram)
+		size := min(cap(ds[i].Data), maxDatagram)
 		r.buffers[i][0] = iovec(ds[i].Data[:size])
-		r.buffers[i][1] = iovec(r.overflow[i*s.maxDatagram:][:s.maxDatagram-size])
+		r.buffers[i][1] = iovec(r.overflow[i*math.MaxUint16:][:maxDatagram-size])
 		h := &r.headers[i].hdr
 		h.Iov, h.Iovlen = &r.buffers[i][0], 2
 		h.Name, h.Namelen = (*byte)(unsafe.Pointer(&r.senders[i])), unix.SizeofSockaddrInet4
@@ -102,12 +110,11 @@ func (s *Conn) prepareRead(ds []Datagram) error {
 }
 
 // finishRead describes the i-th received datagram in d.
-func (s *Conn) finishRead(i int, d *Datagram) {
-	r := s.reader
+func (s *Conn) finishRead(r *reader, i int, d *Datagram) {
 	h, size := &r.headers[i].hdr, int(r.headers[i].len)
 	direct := min(size, cap(d.Data))
 	*d = Datagram{
-		Data:      append(d.Data[:direct], r.overflow[i*s.maxDatagram:][:size-direct]...),
+		Data:      append(d.Data[:direct], r.overflow[i*math.MaxUint16:][:size-direct]...),
 		Src:       netip.AddrPortFrom(netip.AddrFrom4(r.senders[i].Addr), networkOrder(r.senders[i].Port)),
 		Truncated: h.Flags&unix.MSG_TRUNC != 0,
 	}

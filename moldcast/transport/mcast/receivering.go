@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -19,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
 const blockSize = 128 << 10 // bytes; the longest IP packet fits
@@ -42,17 +44,16 @@ func blockTimeout() uint32 {
 // with a TPACKET_V3 ring (Linux, Documentation/networking/packet_mmap.rst). The
 // mutex of its pump guards every method except counters.
 type receiveRing struct {
-	groups  []destination
-	size    int // requested bytes
-	log     *slog.Logger
-	deliver func(group int, a arrival, data []byte)
+	bindings []*binding
+	groups   map[destination]*binding
+	size     int // requested bytes
+	log      *slog.Logger
 
 	tap       *tap // nil unless the ring is passive
 	cardTimes bool // the card's times are requested
 
-	mem    []byte // nil while the ring is closed
-	next   int    // the first block that was not returned, counted around the ring
-	frames uint64 // how many were read
+	mem  []byte // nil while the ring is closed
+	next int    // the first block that was not returned, counted around the ring
 
 	invalid, readErrors atomic.Uint64
 
@@ -103,13 +104,15 @@ func destinationOf(a netip.AddrPort) destination {
 	return destination{uint32(packAddr(as4(a.Addr()))), uint32(a.Port())}
 }
 
-func newReceiveRing(groups []netip.AddrPort, c *ListenConfig, deliver func(int, arrival, []byte)) *receiveRing {
-	r := &receiveRing{size: c.RingSize, log: c.Log, deliver: deliver, cardTimes: c.Timestamps == moldcast.FromNIC, fd: -1}
-	for _, g := range groups {
-		r.groups = append(r.groups, destinationOf(g))
+func newReceiveRing(bindings []*binding) *receiveRing {
+	c := bindings[0].config()
+	r := &receiveRing{bindings: bindings, groups: map[destination]*binding{}, size: c.RingSize, log: c.Log, cardTimes: c.Timestamps == moldcast.FromNIC, fd: -1}
+	for _, b := range bindings {
+		b.ring = r
+		r.groups[destinationOf(b.config().Addr)] = b
 	}
 	if c.Tap {
-		r.tap = newTap(r.groups, c.Timestamps)
+		r.tap = &tap{decoder: capfile.NewDecoder(capfile.Options{Checksums: true, Timestamps: c.Timestamps})}
 	}
 	return r
 }
@@ -146,10 +149,11 @@ func (r *receiveRing) open(ifi *net.Interface) (err error) {
 }
 
 func (r *receiveRing) filter(ifi *net.Interface) []bpf.Instruction {
+	groups := slices.Collect(maps.Keys(r.groups))
 	if r.tap != nil {
-		return tapFilter(r.groups)
+		return tapFilter(groups)
 	}
-	return packetFilter(ifi.Index, r.groups)
+	return packetFilter(ifi.Index, groups)
 }
 
 func (r *receiveRing) bind(ifi *net.Interface) error {
@@ -229,11 +233,17 @@ func (r *receiveRing) block(i int) (*blockHeader, []byte) {
 	return (*blockHeader)(unsafe.Pointer(&block[0])), block
 }
 
+// isFinished reports whether the kernel has finished the oldest block.
+func (r *receiveRing) isFinished() bool {
+	header, _ := r.block(r.next)
+	return atomic.LoadUint32(&header.Block_status)&unix.TP_STATUS_USER != 0
+}
+
 // readBlock delivers the new datagrams of the oldest block. If the kernel has finished
 // that block, readBlock returns it to the kernel and reports true.
 func (r *receiveRing) readBlock() (finished bool) {
 	header, block := r.block(r.next)
-	finished = atomic.LoadUint32(&header.Block_status)&unix.TP_STATUS_USER != 0
+	finished = r.isFinished()
 	if !finished && !readsOpenBlocks {
 		return false
 	}
@@ -247,7 +257,6 @@ func (r *receiveRing) readBlock() (finished bool) {
 		if frame.written() { // The kernel leaves a frame empty if it drops the packet late.
 			r.readFrame(&frame.Tpacket3Hdr, block[at:])
 		}
-		r.frames++
 		at += frame.size()
 	}
 	header.read = at
@@ -296,20 +305,20 @@ func (r *receiveRing) readFrame(h *unix.Tpacket3Hdr, frame []byte) {
 	}
 	verified := segment > 0 || h.Status&(unix.TP_STATUS_CSUMNOTREADY|unix.TP_STATUS_CSUM_VALID) != 0
 	a, end := arrivalOf(h), uint32(h.Mac)+h.Snaplen
-	var group int
+	var group *binding
 	var data []byte
 	if r.tap != nil {
 		group, data = r.findTapped(frame[h.Mac:end], verified, &a)
 	} else {
 		group, data = r.find(frame[h.Net:end], verified, &a)
 	}
-	if group == noGroup {
+	if group == nil {
 		return
 	}
 	for ; segment > 0 && len(data) > segment; data = data[segment:] {
-		r.deliver(group, a, data[:segment])
+		group.deliver(a, data[:segment])
 	}
-	r.deliver(group, a, data)
+	group.deliver(a, data)
 }
 
 // arrivalOf returns the times of a frame. A frame has only one time. If that is the
@@ -322,17 +331,15 @@ func arrivalOf(h *unix.Tpacket3Hdr) arrival {
 	return arrival{stamp: stamp}
 }
 
-const noGroup = -1
-
-// find returns the payload of an IP packet and the index of its group, or noGroup. It completes a.
-func (r *receiveRing) find(ip []byte, verified bool, a *arrival) (group int, data []byte) {
+// find returns the payload of an IP packet and its group, or nil. It completes a.
+func (r *receiveRing) find(ip []byte, verified bool, a *arrival) (group *binding, data []byte) {
 	var p udpPacket
 	if !p.parse(ip, verified) {
 		r.invalid.Add(1)
-		return noGroup, nil
+		return nil, nil
 	}
 	a.src = endpoint{packAddr(p.src), p.srcPort}
-	return slices.Index(r.groups, p.dst), p.data
+	return r.groups[p.dst], p.data
 }
 
 var (
@@ -371,8 +378,17 @@ func loadDestination(ip uint32) []bpf.Instruction {
 	}
 }
 
-// acceptOnly ends a filter. It compares the result of loadDestination with each group.
+// acceptOnly ends a filter. It searches for the result of loadDestination by bisection, because
+// each ring of an interface examines each packet. It sorts the groups.
 func acceptOnly(groups []destination) (program []bpf.Instruction) {
+	slices.SortFunc(groups, func(a, b destination) int { return cmp.Compare(a.addr, b.addr) })
+	const few = 8
+	middle := groups[len(groups)/2].addr
+	if lower := slices.IndexFunc(groups, func(g destination) bool { return g.addr == middle }); lower >= few {
+		below, above := acceptOnly(groups[:lower]), acceptOnly(groups[lower:])
+		choice := []bpf.Instruction{bpf.JumpIf{Cond: bpf.JumpLessThan, Val: middle, SkipTrue: 1}, bpf.Jump{Skip: uint32(len(below))}}
+		return slices.Concat(choice, below, above)
+	}
 	for _, g := range groups {
 		program = append(program,
 			bpf.JumpIf{Cond: bpf.JumpEqual, Val: g.addr, SkipFalse: 4},

@@ -50,8 +50,8 @@ func TestRingDeliversFromAnUnfinishedBlock(t *testing.T) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.ring.next >= datagrams {
-		t.Errorf("%d datagrams have needed %d blocks", datagrams, p.ring.next)
+	if p.rings[0].next >= datagrams {
+		t.Errorf("%d datagrams have needed %d blocks", datagrams, p.rings[0].next)
 	}
 }
 
@@ -80,8 +80,8 @@ func TestOutsideAMD64ARingReadsOnlyFinishedBlocks(t *testing.T) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.ring.next < s.sent {
-		t.Errorf("%d datagrams were read from %d finished blocks", s.sent, p.ring.next)
+	if p.rings[0].next < s.sent {
+		t.Errorf("%d datagrams were read from %d finished blocks", s.sent, p.rings[0].next)
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
@@ -19,18 +18,6 @@ import (
 type tap struct {
 	decoder *capfile.Decoder
 	packet  capfile.Packet
-	groups  map[destination]int // indexes of receiveRing.groups, which may be many
-}
-
-func newTap(groups []destination, source moldcast.TimeSource) *tap {
-	t := &tap{
-		decoder: capfile.NewDecoder(capfile.Options{Checksums: true, Timestamps: source}),
-		groups:  map[destination]int{},
-	}
-	for i, g := range groups {
-		t.groups[g] = i
-	}
-	return t
 }
 
 // bindTap is bind for a passive ring. The kernel ends the promiscuous mode when the socket closes.
@@ -44,18 +31,18 @@ func (r *receiveRing) bindTap(ifi *net.Interface) error {
 }
 
 // findTapped is find for a passive ring. Damage counts only if the packet is for one of the groups.
-func (r *receiveRing) findTapped(frame []byte, verified bool, a *arrival) (group int, data []byte) {
+func (r *receiveRing) findTapped(frame []byte, verified bool, a *arrival) (group *binding, data []byte) {
 	p := &r.tap.packet
 	if !r.tap.decoder.DecodeEthernet(frame, a.stamp, verified, p) {
-		return noGroup, nil
+		return nil, nil
 	}
-	group, isWanted := r.tap.groups[destinationOf(p.Dst)]
+	group, isWanted := r.groups[destinationOf(p.Dst)]
 	if !isWanted {
-		return noGroup, nil
+		return nil, nil
 	}
 	if p.Fault != capfile.Whole {
 		r.invalid.Add(1)
-		return noGroup, nil
+		return nil, nil
 	}
 	a.src = endpointOf(p.Src)
 	a.exact = cmp.Or(p.Exact, a.exact) // the switch's time, or the card's
