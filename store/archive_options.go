@@ -13,7 +13,7 @@ import (
 // Defaults and limits of Options.
 const (
 	DefaultSync        = 50 * time.Millisecond
-	DefaultSegmentSize = 1 << 30
+	DefaultSegmentSize = 1280 << 20
 	DefaultSegmentTime = time.Hour
 	DefaultQueueBytes  = 64 << 20
 	DefaultBlockSize   = 256 << 10

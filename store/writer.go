@@ -35,6 +35,7 @@ type writer struct {
 	sessionEnded atomic.Bool
 	clock        atomic.Pointer[Clock] // the latest reading
 	progress     writeProgress
+	givingWay    sync.Map // from *Recording to its argument of GiveWay
 
 	queued   chan struct{} // something waits
 	urgent   chan struct{} // much waits
@@ -114,6 +115,7 @@ func (w *writer) setOpen(r *Recording, open bool) {
 		w.open[r] = true
 	} else {
 		delete(w.open, r)
+		w.givingWay.Delete(r)
 	}
 }
 

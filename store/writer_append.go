@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
@@ -29,7 +30,8 @@ type appender struct {
 	records int
 	notes   int64 // their bytes
 	ids     map[*View]uint16
-	runs    []writtenRun // as in the slot
+	runs    []writtenRun    // as in the slot
+	changed map[uint16]bool // the runs that the next sync must describe
 }
 
 // writtenRun is a run with what its next sync will make durable.
@@ -102,7 +104,7 @@ func newAppender(d *directory, number uint64) (*appender, error) {
 		return nil, err
 	}
 	j.isPublished.Store(true)
-	return &appender{journal: j, file: file, began: time.Now(), ids: map[*View]uint16{}}, nil
+	return &appender{journal: j, file: file, began: time.Now(), ids: map[*View]uint16{}, changed: map[uint16]bool{}}, nil
 }
 
 func (p *appender) hasRun(v *View) bool {
@@ -128,6 +130,7 @@ func (p *appender) addRun(v *View) {
 	p.journal.runs = append(p.journal.runs, r)
 	p.journal.scanMu.Unlock()
 	p.ids[v] = uint16(len(p.runs))
+	p.changed[p.ids[v]] = true
 	p.runs = append(p.runs, writtenRun{run: r, timing: impliedTiming})
 	p.file.Slot.Runs = append(p.file.Slot.Runs, journal.SlotRun{Ref: v.ref, Durable: r.describe(false).Durable})
 }
@@ -141,6 +144,7 @@ func (p *appender) write(data []byte, records []record.Record) error {
 	}
 	for _, rec := range records {
 		w := &p.runs[rec.Run]
+		p.changed[rec.Run] = true
 		w.run.Enter(at, rec)
 		at += rec.Size()
 		switch rec.Kind {
@@ -167,17 +171,18 @@ func (p *appender) sync() error {
 
 // confirm moves the durable watermarks over what the last sync covered.
 func (p *appender) confirm() {
-	for i := range p.runs {
+	for i := range p.changed {
 		w := &p.runs[i]
 		w.run.confirm(w.stored, w.lost)
 		w.stored, w.lost = w.stored[:0], w.lost[:0]
 	}
 	p.describeRuns(false)
+	clear(p.changed)
 }
 
 func (p *appender) describeRuns(unwritten bool) {
-	for i, w := range p.runs {
-		p.file.Slot.Runs[i] = w.run.describe(unwritten)
+	for i := range p.changed {
+		p.file.Slot.Runs[i] = p.runs[i].run.describe(unwritten)
 	}
 }
 
@@ -189,6 +194,9 @@ func (p *appender) noteUnwritten(open []*Recording) error {
 		if !p.hasRun(r.view) && p.accepts(r.view) {
 			p.addRun(r.view)
 		}
+	}
+	for _, id := range p.ids {
+		p.changed[id] = true
 	}
 	p.describeRuns(true)
 	if slices.Equal(before, p.file.Slot.Runs) {
@@ -212,6 +220,9 @@ func (r *run) confirm(stored, lost []moldcast.Range) {
 		}
 		for _, part := range lost {
 			h.ledger.Settled.Add(part)
+		}
+		if h.recording != nil {
+			background.Signal(h.recording.onSync)
 		}
 	})
 }

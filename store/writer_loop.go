@@ -22,8 +22,12 @@ import (
 const (
 	writeSize = 512 << 10 // from this number of waiting bytes, a write begins at once
 
-	writeEvery = 10 * time.Millisecond
-	idleEvery  = 100 * time.Millisecond
+	// Each write has a record for each recording. So with more of them, the pause between two writes is longer.
+	minWritePause     = 10 * time.Millisecond
+	maxWritePause     = 50 * time.Millisecond
+	pausePerRecording = time.Millisecond
+
+	idleEvery = 100 * time.Millisecond
 
 	// The end of a session finishes the journal after endDelay, because senders
 	// repeat the End of Session. That happens at most once in endEvery.
@@ -88,9 +92,10 @@ func (s *writeLoop) repeatSteps() error {
 			return err
 		}
 		// Until the next sync is due, packets are collected into larger records.
-		if untilSync := s.opts.Sync - time.Since(s.synced); s.journal != nil && s.journal.file.Unsynced() {
+		if untilSync := s.opts.Sync - time.Since(s.synced); s.journal != nil && (s.journal.file.Unsynced() || len(s.taken) > 0) {
+			pause := max(minWritePause, time.Duration(len(s.taken))*pausePerRecording)
 			wake = s.urgent
-			timer.Reset(min(writeEvery, untilSync))
+			timer.Reset(min(pause, maxWritePause, untilSync))
 		} else {
 			wake = s.queued
 			timer.Reset(idleEvery)

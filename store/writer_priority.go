@@ -39,25 +39,19 @@ func TakeOver(a *Archive, ref Ref) (*Recording, error) {
 // Later changes are not stored, as after a crash.
 func (r *Recording) GiveWay(notify func()) {
 	r.update(func(*ledger.Ledger) bool {
-		r.onWanted = notify
+		r.writer.givingWay.Store(r, notify)
 		return false
 	})
 }
 
 // giveWay closes the recordings that a capture wants. They share one sync.
 func (w *writer) giveWay() {
-	for _, r := range w.recordings() {
-		if notify := r.notifier(); notify != nil && w.archive.local.disk.Claimed(wantedName(r.Ref())) {
-			notify()
+	for key, notify := range w.givingWay.Range {
+		if r := key.(*Recording); w.archive.local.disk.Claimed(wantedName(r.Ref())) {
+			notify.(func())()
 			go r.Close() // The archive keeps the error.
 		}
 	}
-}
-
-// notifier returns the argument of GiveWay, or nil.
-func (r *Recording) notifier() (notify func()) {
-	r.view.locked(func(*holdings) { notify = r.onWanted })
-	return notify
 }
 
 // AwaitRoom lets a repair wait while the lines may need the write buffer. It does not wait for a failed disk.
@@ -66,4 +60,11 @@ func AwaitRoom(ctx context.Context, a *Archive) error {
 		time.Sleep(takeEvery)
 	}
 	return ctx.Err()
+}
+
+// IsCongested reports whether the lines should wait too, because only an eighth of the write buffer is free.
+// It is false for a full or failed disk, which makes no room.
+func IsCongested(a *Archive) bool {
+	w := a.writer
+	return w.gate.Waiting() > w.opts.QueueBytes/8*7 && w.gate.Refusal() == nil
 }

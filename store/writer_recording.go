@@ -40,7 +40,7 @@ type Recording struct {
 	// The mutex of the View guards the rest.
 	lock            *disk.Lock // of the directory; nil after it was released
 	closed          bool
-	onWanted        func() // see GiveWay
+	onSync          chan struct{} // see NotifySynced
 	unwritten       unwritten
 	takenControls   []byte            // the writer's until its next take; then the two buffers change places
 	refused         ledger.TimedRange // by Append, and not recorded yet
@@ -136,7 +136,7 @@ func (r *Recording) Close() error {
 	if wasClosed {
 		return nil
 	}
-	if r.notifier() == nil { // A repair within a capture must not seal the journal of all channels.
+	if _, isRepair := r.writer.givingWay.Load(r); !isRepair { // A repair within a capture must not seal the journal of all channels.
 		r.writer.noteEnd()
 	}
 	if err := r.view.archive.Flush(context.Background()); err != nil {
@@ -535,6 +535,11 @@ func (r *Recording) Durable() (durable moldcast.Range) {
 		durable = moldcast.Range{First: l.First(), Next: min(l.Reach(&l.Synced), l.Next())}
 	})
 	return durable
+}
+
+// NotifySynced makes each sync of the recording send to c, unless that would block.
+func (r *Recording) NotifySynced(c chan struct{}) {
+	r.view.locked(func(*holdings) { r.onSync = c })
 }
 
 // Unsynced lists the appended messages that are not on disk yet.

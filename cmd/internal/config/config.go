@@ -90,7 +90,7 @@ type Common struct {
 // Storage are the keys that control how a capture writes its archive.
 type Storage struct {
 	Sync        time.Duration `name:"sync" default:"50ms" help:"Sync received messages to disk within this time."`
-	SegmentSize Size          `name:"segment_size" default:"1GiB" range:"16KiB.." help:"Seal the journal when it has this size."`
+	SegmentSize Size          `name:"segment_size" default:"1280MiB" range:"16KiB.." help:"Seal the journal when it has this size."`
 	SegmentTime time.Duration `name:"segment_time" default:"1h" help:"Seal the journal when it has this age. With 0, only the size counts."`
 	MinFree     *Size         `name:"min_free" help:"Pause storing below this free space. The default is 1GiB, or 5 % of a small disk."`
 	QueueBytes  Size          `name:"queue_bytes" default:"64MiB" range:"4MiB.." help:"Buffer this much while the disk is slow."`
@@ -121,7 +121,7 @@ type Node struct {
 	HTTP       Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here."`
 	Pprof      bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
 	RX         string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW. On arm64, auto selects udp."`
-	RXRing     Size          `name:"rx_ring" range:"4MiB..1GiB" for:"capture listen" help:"The receive ring of each interface. The default is 32MiB, or 256MiB in a systemd service."`
+	RXRing     Size          `name:"rx_ring" range:"4MiB..1GiB" for:"capture listen" help:"The receive ring for each 64 groups of an interface. The default is 32MiB, or 256MiB in a systemd service."`
 	AckKey     string        `name:"ack_key" arg:"FILE" needs:"ack quorum" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
 }
 

@@ -198,11 +198,14 @@ func Learn(ctx context.Context, journal *record.File, extents Extents, blockSize
 	var sample [][]moldcast.Piece
 	var passed int // extents so far
 	var wanted int // bytes that the last stretch lacks
+	// A plant has hundreds of small segments in each journal. To learn from all their blocks would take longer than to compress them.
+	const fewestStretches, extentsPerStretch = 5, 16
+	stretches := min(max(extents.Count/extentsPerStretch, fewestStretches), block.SampleBlocks)
 	for e := range extents.All {
 		if ctx.Err() != nil {
 			break
 		}
-		if wanted <= 0 && passed*block.SampleBlocks >= len(sample)*extents.Count {
+		if wanted <= 0 && passed*stretches >= len(sample)*extents.Count {
 			sample = append(sample, nil)
 			wanted = blockSize
 		}
