@@ -60,9 +60,8 @@ type Config struct {
 
 type server struct {
 	Config
-	started time.Time
-	disk    atomic.Pointer[store.Space]
-	survey  survey
+	disk   atomic.Pointer[store.Space]
+	survey survey
 
 	// The holder of turn owns last and expires. Unlike with a mutex, a request can stop waiting.
 	turn    *semaphore.Weighted
@@ -72,7 +71,7 @@ type server struct {
 
 // Handler returns the handler of a node. It measures the free disk space until ctx is done.
 func Handler(ctx context.Context, cfg Config) http.Handler {
-	s := &server{Config: cfg, started: time.Now().UTC(), turn: semaphore.NewWeighted(1), last: new(Document)}
+	s := &server{Config: cfg, turn: semaphore.NewWeighted(1), last: new(Document)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", s.statusPage())
 	mux.HandleFunc("GET /metrics", s.page(metricsType, s.metrics))
@@ -89,6 +88,9 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 		Evidence: &s.survey.evidence, Zone: cfg.Zone, Schemas: cfg.Schemas,
 	}, mux)
 }
+
+// processStart precedes every event that a node reports, although its server may start later.
+var processStart = time.Now().UTC()
 
 // watchDisk has its own goroutine, so that a hanging disk blocks no request.
 func (s *server) watchDisk(ctx context.Context) {
@@ -120,7 +122,7 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 	now := time.Now()
 	d.State = d.worstState()
 	d.Version = s.Version
-	d.Started = s.started
+	d.Started = processStart
 	d.Time = now.UTC()
 	d.Disk = s.disk.Load()
 	d.number = s.last.number + 1
