@@ -39,18 +39,19 @@ type AckStatus struct {
 }
 
 const (
-	ackBusy   = 5 * time.Millisecond    // between polls while a watermark moves
-	ackIdle   = 50 * time.Millisecond   // between polls otherwise, and between checked messages
+	ackBusy   = 5 * time.Millisecond    // between two acknowledgements of new messages
+	ackIdle   = 50 * time.Millisecond   // between checked messages
 	ackClosed = 5 * quorum.AckKeepAlive // a closed recording is still acknowledged for this long
 )
 
-// An acker polls the current takes on its own goroutine and acknowledges them.
+// An acker acknowledges the current takes on its own goroutine, after each sync.
 type acker struct {
 	to     []netip.AddrPort
 	codec  *quorum.AckCodec
 	socket mcast.Socket
 	log    *slog.Logger
 	warn   rate.Sometimes
+	wake   chan struct{}
 
 	takes         sync.Map // from moldcast.Session to *acked
 	node          atomic.Pointer[AckNode]
@@ -69,7 +70,7 @@ func newAcker(cfg AckConfig, log *slog.Logger) (*acker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("socket for acknowledgements: %w", err)
 	}
-	return &acker{to: cfg.To, codec: quorum.NewAckCodec(cfg.Key), socket: socket, log: log, warn: rate.Sometimes{Interval: warnEvery}}, nil
+	return &acker{to: cfg.To, codec: quorum.NewAckCodec(cfg.Key), socket: socket, log: log, warn: rate.Sometimes{Interval: warnEvery}, wake: make(chan struct{}, 1)}, nil
 }
 
 // Acknowledge starts the acknowledgements. Any goroutine may call it.
@@ -83,15 +84,18 @@ func (c *Channel) Acknowledge(n *AckNode) {
 func (a *acker) follow(rec *store.Recording) {
 	if a != nil {
 		a.takes.Store(rec.Ref().Session, &acked{rec: rec, openAt: time.Now()})
+		rec.NotifySynced(a.wake)
 	}
 }
 
 func (a *acker) run(stop <-chan struct{}) {
-	for pause := ackBusy; ; pause = min(2*pause, ackIdle) {
+	for pause := ackIdle; ; pause = min(2*pause, quorum.AckKeepAlive/4) {
 		if a.poll(false) {
-			pause = ackBusy
+			pause = ackIdle
+			time.Sleep(ackBusy)
 		}
 		select {
+		case <-a.wake:
 		case <-time.After(pause):
 		case <-stop:
 			// The last state is sent twice, because a datagram may be lost.

@@ -23,7 +23,7 @@ const (
 	reviewEvery = 500 * time.Millisecond
 	warnEvery   = 10 * time.Second // A lasting problem is logged at this interval.
 
-	// catchUpLimit is how long after its start or a pause a channel lets packets wait for the disk.
+	// catchUpLimit is how long packets wait for a disk that makes no room. Then they are refused.
 	catchUpLimit = 30 * time.Second
 	minPause     = time.Second // between two batches
 )
@@ -41,17 +41,17 @@ type Channel struct {
 	copies   *sink  // of the lines as received, or nil
 	acks     *acker // or nil
 
-	started           moldcast.Stamp // when the lines were open
-	began, nextReview moldcast.Instant
-	congestedAt       moldcast.Instant // see congested
-	batchAt, resumed  moldcast.Instant // the last batch, and the first after the last pause
-	health            health
-	samples           []sample
-	lineSamples       lineSamples
-	drops             drops
-	silences          atomic.Uint64 // of all lines, that have ended
-	isRecovering      atomic.Bool   // a recovery stream was delivering at the last review
-	creating          atomic.Bool   // Run waits until the disk has created a recording
+	started               moldcast.Stamp // when the lines were open
+	began, nextReview     moldcast.Instant
+	congestedAt, flowedAt moldcast.Instant // when the method congested last returned true, and when the disk last had room
+	batchAt, resumed      moldcast.Instant // the last batch, and the first after the last pause
+	health                health
+	samples               []sample
+	lineSamples           lineSamples
+	drops                 drops
+	silences              atomic.Uint64 // of all lines, that have ended
+	isRecovering          atomic.Bool   // a recovery stream was delivering at the last review
+	creating              atomic.Bool   // Run waits until the disk has created a recording
 
 	stopped chan struct{} // is closed when final is set
 	final   Status
@@ -74,9 +74,8 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 			return soup.Take{Channel: channel, Feed: f, From: req.From, To: req.To}
 		}
 	}
-	if cfg.FDStore != nil {
-		cfg.Receiver.Congested = c.congested
-	}
+	cfg.Receiver.Congested = c.congested
+	cfg.Receiver.StepEvery = reviewEvery / 2
 	if cfg.RecordLines {
 		c.copies = newSink(c, feed.Raw{}.Properties())
 		cfg.Receiver.LineCopies = c.copies
@@ -134,6 +133,10 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	}
 	err := c.receiver.Run(ctx, c.step)
 	c.noteDrops(c.clock.Now())
+	if c.receiver.LeavesBacklog {
+		c.log.Error("the capture stops before it has stored all received packets; check the disk")
+		c.noteUnknownLoss()
+	}
 	for i := range c.cfg.Lines {
 		c.adviseOn(i)
 	}
@@ -162,7 +165,7 @@ func (c *Channel) step(now moldcast.Instant) error {
 		c.noteDrops(now)
 	}
 	if now >= c.nextReview {
-		c.nextReview = now.Add(reviewEvery)
+		c.nextReview = now.Add(reviewEvery - time.Duration(now)%reviewEvery) // An idle channel has a step then.
 		c.review(now)
 	}
 	if c.cfg.UntilEnd && arb.Ended() && !c.sink.storage().Failing() {
@@ -194,23 +197,23 @@ func (c *Channel) timedOut(now moldcast.Instant) bool {
 	return !repairsLastGaps && c.inbox.Idle()
 }
 
-// congested leaves packets in the inbox while the archive scans the old journal, or
-// while its write buffer is full. The packets of a restart or a pause arrive all at
-// once, and the inbox holds far more of them than the arbiter and the write buffer.
+// congested leaves packets in the inbox while the archive loads a recording, or while its write
+// buffer is full. The inbox and the kernel hold far more of them than the arbiter and that buffer.
 func (c *Channel) congested(now moldcast.Instant) bool {
 	if now.Sub(c.batchAt) >= minPause {
 		c.resumed = now
 	}
 	c.batchAt = now
-	if now.Sub(max(c.began, c.resumed)) > catchUpLimit {
+	waitsForDisk := c.sink.loading() || store.IsCongested(c.sink.archive)
+	if !waitsForDisk {
+		c.flowedAt = now
 		return false
 	}
-	archive := c.sink.archive
-	congested := c.sink.loading() || !archive.Room() && archive.Health().Err == nil
-	if congested {
-		c.congestedAt = now
+	if now.Sub(max(c.flowedAt, c.resumed)) > catchUpLimit {
+		return false
 	}
-	return congested
+	c.congestedAt = now
+	return true
 }
 
 // readingSince is when the channel began to read its lines without interruption.
@@ -232,11 +235,13 @@ func (c *Channel) review(now moldcast.Instant) {
 	since, _ := c.expectsPackets(now)
 	c.receiver.Arbiter.IsTrading = since != 0
 	c.lineSamples.take(now, c.receiver.Arbiter)
+	// The statistics say until when the lines were watched. A kill would lose the backlog of that time.
+	isBehind := c.congestedAt == c.batchAt || c.inbox.IsBehind()
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)
 		t.Forget(rec.Floor())
 		rec.reportDiscontinuitiesIfDue()
-		if now.Sub(rec.statsAt) >= statsEvery {
+		if now.Sub(rec.statsAt) >= statsEvery && !isBehind {
 			rec.storeStats(t)
 		}
 	}
@@ -245,5 +250,10 @@ func (c *Channel) review(now moldcast.Instant) {
 // Want requests missing messages at once, because a client waits for them. It
 // does not block, and returns false if too many calls wait.
 func (c *Channel) Want(s moldcast.Session, r moldcast.Range) bool {
-	return c.receiver.Post(func() { c.receiver.Arbiter.Want(c.clock.Now(), s, r) })
+	for _, name := range c.sink.sessionOf.Range { // The other channels are not woken.
+		if name == s {
+			return c.receiver.Post(func() { c.receiver.Arbiter.Want(c.clock.Now(), s, r) })
+		}
+	}
+	return true
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 )
@@ -88,9 +89,22 @@ type Config struct {
 	RX       mcast.Backend // Open uses the value of the first channel for all channels
 	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize, or KeptRingSize with an FDStore
 
+	// Delay is how long packets that reveal no gap may wait for further ones; see DelayFor. All channels of Open must have the same one.
+	Delay time.Duration
+
 	// FDStore, if set, passes the sockets to the next process, so that a restart loses no
 	// packet. All channels of Open must have the same one, and must be stopped together.
 	FDStore mcast.FDStore
+}
+
+// DelayFor returns Config.Delay for a process with so many channels, whose messages must be durable within sync.
+// The caller subtracts it from store.Options.Sync. A few channels are cheap enough without a delay.
+func DelayFor(channels int, sync time.Duration) time.Duration {
+	const few, longest = 8, 20 * time.Millisecond
+	if channels <= few {
+		return 0
+	}
+	return min(sync/5*2, longest)
 }
 
 // Errors of Open and Run wrap these.
@@ -110,6 +124,8 @@ func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 		line.RingSize = c.RingSize
 		line.Log = c.Receiver.Log
 		line.FDStore = c.FDStore
+		line.Delay = c.Delay
+		line.Urgency = receiver.NewUrgency(cmp.Or[feed.Framing](c.Receiver.Framing, feed.MoldUDP64{}))
 		if c.FDStore != nil { // The kernel must buffer the packets of a whole restart.
 			line.RingSize = cmp.Or(c.RingSize, mcast.KeptRingSize)
 			line.RecvBuffer = max(socketBuffer, line.RingSize)
@@ -136,7 +152,9 @@ func Open(cfgs ...Config) (channels []*Channel, err error) {
 	if err != nil {
 		return nil, err
 	}
+	var clock mcast.Clock = mcast.NewClock() // With one clock, the idle channels share their wake-ups.
 	for i, cfg := range cfgs {
+		cfg.Receiver.Clock = cmp.Or(cfg.Receiver.Clock, clock)
 		c, err := New(cfg, inboxes[i])
 		if err != nil {
 			for _, c := range channels {

@@ -44,7 +44,12 @@ func (c *Channel) noteDrops(now moldcast.Instant) {
 		return
 	}
 	d.total = total
-	d.noticed = c.clock.Wall()
+	c.noteUnknownLoss()
+}
+
+// noteUnknownLoss stores that packets have arrived, but were not read.
+func (c *Channel) noteUnknownLoss() {
+	c.drops.noticed = c.clock.Wall()
 	for t := range c.receiver.Arbiter.Takes {
 		if t.IsCurrent() {
 			recordingOf(t).noteDrop()

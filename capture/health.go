@@ -117,10 +117,11 @@ func (c *Channel) watchGaps(now moldcast.Instant) {
 	open := false
 	for t := range c.receiver.Arbiter.Takes {
 		open = open || t.Repairing()
-		if rec := recordingOf(t); now >= rec.lag.due {
+		rec := recordingOf(t)
+		rec.noteUndecided(t.IsUndecided())
+		if now >= rec.lag.due {
 			rec.lag.note(now, rec.Recording)
 			rec.noteTail(t)
-			rec.noteUndecided(t.IsUndecided())
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {

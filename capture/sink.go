@@ -49,6 +49,7 @@ type sink struct {
 	lastLoss     moldcast.Stamp
 	messagesLost uint64 // at lastLoss
 
+	sessionOf  sync.Map // from each open *recording to its name
 	background sync.WaitGroup
 	reading    atomic.Bool // a comparison reads the disk
 	closeErr   atomic.Pointer[error]
@@ -183,6 +184,7 @@ func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *re
 		statsAt: c.clock.Now().Add(-statsEvery), // The first statistics are due at once, because they mark a restart.
 	}
 	r.noteDrop()
+	s.sessionOf.Store(r, rec.Ref().Session)
 	return r
 }
 
@@ -328,6 +330,7 @@ func (r *recording) Close(t, next *merge.Take) {
 			r.log.Warn("the sender has begun another session without an End of Session", "next", next.Name)
 		}
 	}
+	s.sessionOf.Delete(r)
 	r.noteTail(t)
 	r.noteUndecided(false)
 	r.stats = nil // The last statistics mark the stop.

@@ -26,8 +26,9 @@ import (
 )
 
 const (
-	batchSize = 256 // datagrams between two polls of the arbiter
-	stepEvery = 50 * time.Millisecond
+	batchSize      = 256                   // datagrams between two polls of the arbiter
+	congestedEvery = 32                    // datagrams
+	congestedWait  = 10 * time.Millisecond // between two calls of Config.Congested
 
 	// A stop reads the sockets until they are quiet, and then repairs the last gaps.
 	stopQuiet  = 20 * time.Millisecond
@@ -82,9 +83,12 @@ type Config struct {
 	// LineCopies, if set, also receives each line as a unit of a raw feed.
 	LineCopies arbiter.Sink
 
-	// Congested, if set, is called before each batch. While it returns true, the
+	// Congested, if set, is called before each 32 datagrams. While it returns true, the
 	// datagrams stay in the inbox, and a stop delays the handover of the sockets.
 	Congested func(now moldcast.Instant) bool
+
+	// StepEvery is the longest time between two steps of Run; default 50 ms, and at most 500 ms.
+	StepEvery time.Duration
 
 	Requests mcast.Socket // sends requests and receives answers; default a new UDP socket
 	Clock    mcast.Clock
@@ -107,6 +111,7 @@ func (c *Config) EnsureDefaults() {
 			return new(net.Dialer).DialContext(ctx, "tcp", addr)
 		}
 	}
+	c.StepEvery = cmp.Or(c.StepEvery, 50*time.Millisecond)
 	c.Arbiter.Gap.Seed = cmp.Or(c.Arbiter.Gap.Seed, uint64(c.Clock.Wall()))
 }
 
@@ -116,6 +121,9 @@ type Receiver struct {
 	*Sources
 	Arbiter    *arbiter.Arbiter
 	LineCopies *arbiter.Arbiter // nil without Config.LineCopies
+
+	// LeavesBacklog says that Run has stopped before it had caught up with the lines.
+	LeavesBacklog bool
 
 	packet     merge.Packet // is reused for each datagram
 	copied     merge.Packet // the same for LineCopies
@@ -155,7 +163,7 @@ func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
 var ErrDone = errors.New("the receiver is done")
 
 // Run receives until ctx is done, a socket fails, or step returns an error. It
-// calls step after each batch of packets and at least every 50 ms. Afterwards
+// calls step after each batch of packets and at each multiple of Config.StepEvery. Afterwards
 // the caller closes both arbiters. Run may be called once.
 func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) error) (err error) {
 	defer context.AfterFunc(ctx, r.inbox.Kick)()
@@ -167,7 +175,7 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 		stepErr := step(now) // It runs even after a failure, because it completes the last batch.
 		err = cmp.Or(socketErr, stepErr)
 		if err == nil && idle > 0 {
-			r.inbox.Wait(min(idle, stepEvery))
+			r.inbox.Wait(min(idle, r.cfg.StepEvery-time.Duration(now)%r.cfg.StepEvery))
 		}
 	}
 	if err == ErrDone {
@@ -182,11 +190,12 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 	now = r.cfg.Clock.Now()
 	n := 0
-	congested := r.cfg.Congested != nil && r.cfg.Congested(now)
-	if congested {
-		time.Sleep(time.Millisecond) // Inbox.Wait returns at once while datagrams wait.
-	}
-	for ; n < batchSize && !congested; n++ {
+	r.inbox.KeepAlive()
+	for ; n < batchSize; n++ {
+		if n%congestedEvery == 0 && r.cfg.Congested != nil && r.cfg.Congested(now) {
+			r.inbox.Pause(congestedWait)
+			break
+		}
 		d := r.inbox.Pop()
 		if d == nil {
 			break
@@ -272,8 +281,10 @@ func (r *Receiver) finish(handOver bool) {
 	// The kernel buffers far less than the inbox, so its turn must not begin with a backlog.
 	if handOver && r.cfg.Congested != nil {
 		r.workUntil(stopCatchUp, func(now moldcast.Instant) bool {
-			return !r.cfg.Congested(now) && r.inbox.Counters().Queued < batchSize
+			r.LeavesBacklog = r.cfg.Congested(now) || r.inbox.IsBehind()
+			return !r.LeavesBacklog
 		})
+		r.workUntil(stopQuiet, func(moldcast.Instant) bool { return r.inbox.Idle() }) // A few datagrams are no backlog.
 	}
 	// This has no time limit, because the next process cannot receive what this one has read.
 	for handOver && !r.inbox.HandOver() {

@@ -93,6 +93,7 @@ func (s *Sources) newStream(addr string) *stream {
 func (s *stream) run(ctx context.Context, to Answers) {
 	s.to = to
 	defer s.disconnect()
+	var unused <-chan time.Time
 	for {
 		select {
 		case req := <-s.queue:
@@ -100,7 +101,8 @@ func (s *stream) run(ctx context.Context, to Answers) {
 				s.noteResult(ctx, req, s.fetch(ctx, req))
 			}
 			s.finish(req, gap.Failed)
-		case <-time.After(StreamIdle):
+			unused = time.After(StreamIdle)
+		case <-unused:
 			s.disconnect()
 		case <-ctx.Done():
 			return

@@ -44,6 +44,7 @@ func runCapture(ctx context.Context, e *env) error {
 	defer exitIfStalled(e, &archive)()
 	n, err := node.OpenCapture(e.nodeOptions(), func() (*store.Archive, error) {
 		o := e.cfg.StoreOptions()
+		o.Sync -= capture.DelayFor(len(e.cfg.Channels), e.cfg.Sync)
 		o.HostClock = capture.HostClock(e.log)
 		return e.cfg.OpenWriter(e.storeOptions(o))
 	})

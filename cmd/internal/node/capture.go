@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"runtime/debug"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -20,8 +22,8 @@ import (
 )
 
 const (
-	// maxLineThreads bounds RaiseProcs. Of many lines, only a few block at one time.
-	maxLineThreads = 16
+	// gcPercent is low, because the heap consists mostly of buffers, which cost the collector little.
+	gcPercent = 40
 	// serverGrace is how long a slow client may delay an urgent exit.
 	serverGrace = 600 * time.Millisecond
 )
@@ -43,13 +45,15 @@ func OpenCapture(o Options, openArchive func() (*store.Archive, error)) (*Captur
 	if isManaged() {
 		sockets = &fdStore{Log: o.Log}
 	}
-	lines := 0
 	for i := range configs {
 		configs[i].Receiver.Log = o.Log
 		configs[i].FDStore = sockets
-		lines += len(configs[i].Lines)
+		configs[i].Delay = capture.DelayFor(len(configs), o.Config.Sync)
 	}
-	RaiseProcs(min(lines, maxLineThreads) + 3) // Answers, requests and sealing have threads too.
+	RaiseProcs(5) // Two interfaces, answers, requests and sealing have threads.
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
+	}
 	n := &Capture{node: node{Options: o}}
 	n.channels, err = capture.Open(configs...)
 	if err != nil {

@@ -175,7 +175,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []fill.Request, next mold
 		if s.isUndecided() {
 			due = min(due, max(now.Add(time.Millisecond), s.router.RetryAt))
 		}
-		next = min(next, due, now.Add(2*reviewEvery))
+		next = min(next, due, now.Add(s.reviewWait()))
 	}
 	return a.requests, next
 }

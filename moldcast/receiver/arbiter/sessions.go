@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
@@ -180,6 +181,16 @@ func (s *session) HasOtherSender(line int, old netip.Addr) bool {
 	return slices.ContainsFunc(s.arbiter.sessions, func(o *session) bool {
 		return s.arbiter.channel.Recent(o.active) && o.router.HasOtherSender(line, old)
 	})
+}
+
+// reviewWait returns how long the next review can wait. While nothing is open, its rules count in seconds.
+func (s *session) reviewWait() time.Duration {
+	all := s.router.Takes
+	hasOneSureTake := len(all) == 1 && (all[0].End == 0 || all[0].Ended)
+	if hasOneSureTake && s.filler.IsIdle() {
+		return 20 * reviewEvery
+	}
+	return 2 * reviewEvery
 }
 
 // review applies the rules that depend on silence.

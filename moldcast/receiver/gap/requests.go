@@ -44,6 +44,9 @@ func (s *Schedule) streaming(p *part) bool {
 // that it returns.
 func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instant {
 	s.head = head
+	if s.parts.Len() == 0 {
+		return moldcast.Never
+	}
 	for s.parts.Len() > maxParts {
 		p, _ := s.parts.Min()
 		s.remove(p)

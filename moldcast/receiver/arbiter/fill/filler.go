@@ -92,6 +92,13 @@ func (s *Filler) Busy() bool {
 	return slices.ContainsFunc(s.repairers, func(f *repairer) bool { return !f.take.IsDormant() && f.isBusy() })
 }
 
+// IsIdle reports whether no packet waits, and no source may still supply a message or a proof.
+func (s *Filler) IsIdle() bool {
+	return s.FirstWaiting() == nil && !slices.ContainsFunc(s.repairers, func(f *repairer) bool {
+		return f.isBusy() || len(f.take.Sources) > 0 && !f.take.Gaps.Complete()
+	})
+}
+
 func (f *repairer) isBusy() bool {
 	return f.take.Gaps.Busy(f.channel.Now) || f.proofs.Busy(f.channel.Now)
 }
