@@ -40,7 +40,7 @@ type AckStatus struct {
 
 const (
 	ackBusy   = 5 * time.Millisecond    // between two acknowledgements of new messages
-	ackIdle   = 50 * time.Millisecond   // between checked messages
+	ackIdle   = 50 * time.Millisecond   // between checked messages, and until the first look without a sync
 	ackClosed = 5 * quorum.AckKeepAlive // a closed recording is still acknowledged for this long
 )
 

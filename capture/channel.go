@@ -204,7 +204,12 @@ func (c *Channel) congested(now moldcast.Instant) bool {
 		c.resumed = now
 	}
 	c.batchAt = now
-	waitsForDisk := c.sink.loading() || store.IsCongested(c.sink.archive)
+	// After a start, all channels wait for the same journal. A channel that loads while others write must not hold their ring.
+	isLoading := c.sink.loading()
+	if !isLoading || c.sink.archive.Health().Writes == 0 {
+		c.inbox.KeepAlive()
+	}
+	waitsForDisk := isLoading || store.IsCongested(c.sink.archive)
 	if !waitsForDisk {
 		c.flowedAt = now
 		return false

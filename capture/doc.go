@@ -7,7 +7,7 @@
 // package adds the archive (sink.go), the state of a channel (health.go,
 // status.go), acknowledgements to a publisher (acks.go) and retention.
 //
-// The goroutine of a channel never waits for a write, and reads stored messages
+// The goroutine of a channel does not write itself, and reads stored messages
 // in the background. If the disk is slow, the packets stay in the inbox and the kernel. If it is full or hangs,
 // the archive refuses messages. They stay missing and are requested when there is room again.
 package capture

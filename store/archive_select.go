@@ -545,7 +545,7 @@ func (day Day) Absence() Absence {
 		}
 		last := before[channel]
 		v := day.archive.Loaded(last.Ref())
-		_ = v.Refresh() // One that cannot be read is loaded already.
+		_ = v.Refresh() // The selection has already reported an unreadable recording.
 		holes := v.Holes()
 		if len(holes) > 0 && holes[len(holes)-1].Range.Next > last.HeadSeq {
 			absent.Losses = append(absent.Losses, last.Ref())

@@ -15,7 +15,7 @@ import (
 // directory, it loads those that need attention. An Outline stands for each other one.
 type Watch struct{ refreshed lastRefresh }
 
-// Load loads those and the wanted recordings, and updates all that are loaded. After the first call
+// Load loads the recordings that need attention or are wanted, and updates all that are loaded. After the first call
 // in a process, its I/O does not depend on the number of the others. isWanted must not load anything.
 func (w *Watch) Load(a *Archive, depth Depth, isWanted func(*Outline) bool) error {
 	d := a.local

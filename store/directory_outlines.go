@@ -29,7 +29,7 @@ type Outline struct {
 	Seals   []Seal         // the first one of each day
 	Oldest  moldcast.Stamp // the earliest seal of a segment that is not pruned, or Forever
 	OnDisk  LocalFiles
-	Sources string // it is valid while this is; see outliner.sourcesOf
+	Sources string // the outline is valid while this is unchanged; see outliner.sourcesOf
 
 	// IsPlain is false if the recording must be loaded in any case. It has a writer, a fault,
 	// a hold, or other files than its manifest and its segments.

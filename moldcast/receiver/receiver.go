@@ -190,7 +190,6 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 	now = r.cfg.Clock.Now()
 	n := 0
-	r.inbox.KeepAlive()
 	for ; n < batchSize; n++ {
 		if n%congestedEvery == 0 && r.cfg.Congested != nil && r.cfg.Congested(now) {
 			r.inbox.Pause(congestedWait)
@@ -285,6 +284,7 @@ func (r *Receiver) finish(handOver bool) {
 			return !r.LeavesBacklog
 		})
 		r.workUntil(stopQuiet, func(moldcast.Instant) bool { return r.inbox.Idle() }) // A few datagrams are no backlog.
+		r.LeavesBacklog = r.LeavesBacklog && !r.inbox.Idle()
 	}
 	// This has no time limit, because the next process cannot receive what this one has read.
 	for handOver && !r.inbox.HandOver() {

@@ -101,10 +101,7 @@ func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, e
 			return x.Oldest <= moldcast.Stamp(latest) || x.OnDisk.First <= last.horizon
 		})
 		p.BytesBefore = max(p.BytesBefore, last.BytesBefore)
-		if p.Over == 0 || p.horizon == math.MaxUint64 {
-			return p.Report, err
-		}
-		if err != nil {
+		if err != nil || p.Over == 0 || p.horizon == math.MaxUint64 {
 			return p.Report, err
 		}
 		last = p

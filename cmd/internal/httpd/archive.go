@@ -123,7 +123,7 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 	}
 	signed := c.Evidence.Status(c.Archive)
 	list := []recording{}
-	shown := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return !isIn(c.Channels, c.Archive.Loaded(i.Ref())) })
+	shown := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return hidesChannels && !isIn(c.Channels, c.Archive.Loaded(i.Ref())) })
 	var omitted Omitted
 	if !query.Has("all") {
 		shown = newestOf(shown, &omitted)

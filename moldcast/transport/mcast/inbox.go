@@ -31,8 +31,7 @@ type Inbox struct {
 // line is one input of an Inbox.
 type line struct {
 	*queue
-	inbox   *Inbox
-	urgency Urgency
+	inbox *Inbox
 
 	// The mutex of its pump guards these.
 	isTouched, isUrgent, isDelayed bool   // see waker
@@ -90,7 +89,7 @@ func newInbox(p *pool) *Inbox {
 }
 
 func (in *Inbox) addLine(number int, c ListenConfig) *line {
-	l := &line{queue: newQueue(in.pool), inbox: in, number: number, config: c, urgency: c.Urgency}
+	l := &line{queue: newQueue(in.pool), inbox: in, number: number, config: c}
 	in.lines = append(in.lines, l)
 	return l
 }
@@ -126,7 +125,7 @@ func (in *Inbox) Pop() *Datagram {
 	return d
 }
 
-// Wait returns when a datagram waits, Kick was called, or d has passed.
+// Wait returns when a datagram waits, Kick was called, or d has passed. See also ListenConfig.Delay.
 func (in *Inbox) Wait(d time.Duration) { in.waitFor(in.ready, d) }
 
 // Pause is like Wait, but a datagram does not end it.
@@ -169,7 +168,8 @@ func (in *Inbox) KeepAlive() { in.turns.Add(1) }
 // watchReceiver decides whether the pump waits for room in the queue.
 func (l *line) watchReceiver(now time.Time) {
 	if turns := l.inbox.turns.Load(); turns != l.turns {
-		l.turns, l.aliveAt = turns, now
+		l.turns = turns
+		l.aliveAt = now
 	}
 	l.isAwaited = now.Sub(l.aliveAt) < stallLimit
 }

@@ -23,7 +23,8 @@ type poller struct {
 	ready int
 }
 
-// newPoller returns a poller that the caller closes if it is not nil. With parks, it waits in Go's own poller. That suits
+// newPoller may also return a poller with an error. The caller closes it.
+// With parks, it waits in Go's own poller. That suits
 // rare events: each one wakes a thread, but the runtime need not watch a thread in a system call every 20 µs.
 func newPoller(parks bool) (*poller, error) {
 	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)

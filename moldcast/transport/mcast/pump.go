@@ -17,7 +17,7 @@ import (
 )
 
 // pump is a goroutine that moves datagrams from the sockets and rings of one interface to
-// the queues of their lines. It visits only the lines that have received something.
+// the queues of their lines. Its work follows the datagrams, and not the number of lines.
 type pump struct {
 	backend  Backend
 	bindings []*binding

@@ -114,7 +114,7 @@ func (p *pool) put(q *queue, c *chunk) {
 func (p *pool) release(q *queue) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.available += q.chunks
+	p.available += q.chunks - 1 // The first one was not counted.
 	q.chunks = 0
 }
 

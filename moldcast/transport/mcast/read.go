@@ -15,12 +15,17 @@ import (
 
 const controlSize = 96 // bytes for SCM_TIMESTAMPNS, SO_RXQ_OVFL and IP_PKTINFO
 
-// reader holds the arguments of recvmmsg. The first read allocates them.
+// readArguments are those of recvmmsg.
+type readArguments struct {
+	headers  [BatchSize]mmsghdr
+	buffers  [BatchSize][2]unix.Iovec // the caller's buffer, then a part of overflow
+	senders  [BatchSize]unix.RawSockaddrInet4
+	controls [BatchSize][controlSize]byte
+}
+
+// A reader gets its memory with the first read.
 type reader struct {
-	headers  *[BatchSize]mmsghdr
-	buffers  *[BatchSize][2]unix.Iovec // the caller's buffer, then a part of overflow
-	senders  *[BatchSize]unix.RawSockaddrInet4
-	controls *[BatchSize][controlSize]byte
+	*readArguments
 
 	// overflow takes what exceeds the caller's buffers. It lies outside the Go heap,
 	// so it uses no memory until a long datagram arrives.
@@ -61,7 +66,7 @@ func (s *Conn) tryRead(r *reader, ds []Datagram) (int, error) {
 	n, errno := uintptr(0), s.injected(unix.SYS_RECVMMSG)
 	if errno == 0 {
 		// The call never blocks, so the scheduler need not know about it.
-		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(r.headers)), uintptr(len(ds)), 0, 0, 0)
+		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&r.headers)), uintptr(len(ds)), 0, 0, 0)
 	}
 	switch errno {
 	case 0:
@@ -91,10 +96,7 @@ func (r *reader) prepare(ds []Datagram, maxDatagram int) error {
 		}
 		_ = unix.Madvise(overflow, unix.MADV_NOHUGEPAGE) // only saves memory
 		r.overflow = overflow
-		r.headers = new([BatchSize]mmsghdr)
-		r.buffers = new([BatchSize][2]unix.Iovec)
-		r.senders = new([BatchSize]unix.RawSockaddrInet4)
-		r.controls = new([BatchSize][controlSize]byte)
+		r.readArguments = new(readArguments)
 	}
 	for i := range ds {
 		size := min(cap(ds[i].Data), maxDatagram)

@@ -17,7 +17,7 @@ func (w *waker) note(l *line, data []byte) {
 		l.isTouched = true
 		w.touched = append(w.touched, l)
 	}
-	if w.delay == 0 || l.urgency.IsUrgent(data) {
+	if w.delay == 0 || l.config.Urgency.IsUrgent(data) {
 		l.isUrgent = true
 	}
 }
@@ -35,7 +35,8 @@ func (w *waker) publish() (hasNew bool) {
 			l.isDelayed = true
 			w.delayed = append(w.delayed, l)
 		}
-		l.isTouched, l.isUrgent = false, false
+		l.isTouched = false
+		l.isUrgent = false
 	}
 	hasNew = len(w.touched) > 0
 	w.touched = w.touched[:0]
