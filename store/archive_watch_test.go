@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -183,6 +184,24 @@ func TestANodeFindsAnOldSegmentThatWasDeletedByHand(t *testing.T) {
 		listSessions(a)
 		Equal(t, "verdict after one round", a.Loaded(ref).Info().Verdict, store.Incomplete)
 	})
+}
+
+func TestANodeNoticesDeletedFoldersAtOnce(t *testing.T) {
+	dir := writePlant(t, smallPlant)
+	a := Must(store.Open(dir, afterPlant))
+	defer a.Close()
+	total := Must(retention.Apply(Ctx, a, retention.Rules{Keep: -1, MaxBytes: -1}, "test")).BytesAfter
+	deleted := Must(filepath.Glob(dir + "/recordings/*/*"))[10:65]
+	for _, folder := range deleted {
+		Check(os.RemoveAll(folder))
+	}
+	if r := Must(retention.Apply(Ctx, a, retention.Rules{Keep: -1, MaxBytes: int64(total * 9 / 10)}, "test")); r.Removed > 0 {
+		t.Errorf("%d segments were removed, although the archive fits", r.Removed)
+	}
+	faulty := slices.DeleteFunc(Must(store.Survey(a, store.NoOutline)).Infos(), func(i store.Info) bool { return i.Verdict == store.Complete })
+	if len(faulty) != len(deleted) {
+		t.Errorf("%d recordings are not complete, want %d", len(faulty), len(deleted))
+	}
 }
 
 func TestANodeRemovesWhatAPruneWould(t *testing.T) {

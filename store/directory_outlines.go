@@ -87,6 +87,7 @@ type outlines struct {
 	basis   outlineBasis
 	round   []Ref // are checked next, because the audit log does not show a change by hand
 	unsaved int
+	folders string // the state of the channels' folders at the last update
 }
 
 // outlineBasis is what all outlines depend on.
@@ -162,6 +163,7 @@ func (all *outlines) update(d *directory) error {
 		all.round, err = d.listAll()
 	}
 	share = min(share, len(all.round))
+	due = append(due, all.movedByHand(d)...)
 	all.check(o, sorted(slices.Concat(due, RefsOf(d.archive.Views()), all.round[:share])))
 	all.round = all.round[share:]
 	if err != nil {
@@ -173,6 +175,28 @@ func (all *outlines) update(d *directory) error {
 		writeOutlines(d.disk, all.byRef)
 	}
 	return nil
+}
+
+// movedByHand returns the recordings whose folders have vanished or appeared. Retention must not count
+// their bytes wrongly. It lists them only if the folder of a channel has changed.
+func (all *outlines) movedByHand(d *directory) (moved []Ref) {
+	channels, _ := d.disk.List(disk.RecordingsDir) // After an error, all outlines are checked.
+	var folders []byte
+	for _, channel := range slices.Sorted(slices.Values(channels)) {
+		folders = fmt.Appendln(folders, channel, d.disk.Status(disk.RecordingsDir+"/"+channel))
+	}
+	if hasChanged := set(&all.folders, string(folders)); !hasChanged {
+		return nil
+	}
+	listed, _ := d.listAll()
+	vanished := maps.Clone(all.byRef)
+	for _, r := range listed {
+		if all.byRef[r] == nil {
+			moved = append(moved, r)
+		}
+		delete(vanished, r)
+	}
+	return slices.AppendSeq(moved, maps.Keys(vanished))
 }
 
 // check replaces the outlines of some recordings, if they are no longer valid.
