@@ -381,6 +381,8 @@ func (s *selector) dated(all []Info, channel, word string) []dated {
 		if d.FirstTime != nil {
 			d.first = d.history.DayAt(*d.FirstTime).Date
 			d.last = max(d.first, d.history.DayAt(*d.LastTime).Date)
+		}
+		if d.FirstTime != nil && !d.IsVoid() { // A void recording must not displace a neighbour.
 			s.times[d.Ref()] = Times{From: moldcast.StampOf(*d.FirstTime), To: moldcast.StampOf(*d.LastTime)}
 		}
 		infos[i] = d

@@ -119,3 +119,20 @@ func TestThreeNodesAreOnePlantInTheirBucket(t *testing.T) {
 	nodes[2].importDays(0, 31, 31)
 	wantVerdict("2026-03-31", 0, store.Complete, 6)
 }
+
+func TestADeletedRecordingHidesNoOtherInABucket(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	s := s3test.Start(t)
+	n := newPlantNode(t, s, 0, "")
+	n.importDays(0, 1, 5)
+	suffix := "_" + n.groups[0][10:12]
+	Run(t, n.dir, 0, "prune", "c0/MARCH05"+suffix, "--reason", "test", "--config", "node.yaml")
+	Run(t, onBucket(t, s, plainURL), 0, "prune", "c0/MARCH05"+suffix, "--reason", "test")
+	for _, name := range []string{"c0/latest", "c0/yesterday"} {
+		r := Decoded[verify.Report](t, Run(t, onBucket(t, s, plainURL), 0, "verify", name, "--json", "--tz", "UTC"))
+		if len(r.Recordings) != 1 || r.Recordings[0].Ref().String() != "c0/MARCH04"+suffix {
+			t.Errorf("%s is %+v", name, r.Recordings)
+		}
+	}
+}

@@ -159,16 +159,31 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 	if err := c.readAudit(l); err != nil { // The holds of other nodes apply too.
 		return nil, err
 	}
+	return c.compareInScope(l, previous, map[string]bool{})
+}
+
+// compareInScope reads and compares what the caller needs. Only its seals show that a part is void.
+// Such a part is no neighbour of a date, so the scope then grows. void has their directories.
+func (c *catalog) compareInScope(l listing, previous *survey, void map[string]bool) (*survey, error) {
 	segments := c.segmentsIn(l)
 	keys := slices.Sorted(maps.Keys(segments))
 	parts := c.partsIn(keys)
-	c.scope = c.scopeOf(parts)
+	c.scope = c.scopeOf(parts, void)
 	maps.DeleteFunc(parts, func(_ string, p *part) bool { return !c.scope.shows(p.ref) })
 	keys = slices.DeleteFunc(keys, func(key string) bool { return !c.scope.shows(segments[key].ref) })
 	if err := c.readSeals(keys, l); err != nil {
 		return nil, err
 	}
-	return c.compare(l, parts, previous), nil
+	s, known := c.compare(l, parts, previous), len(void)
+	for _, p := range s.parts {
+		if p.facts().Provenance.IsVoid() {
+			void[p.dir] = true
+		}
+	}
+	if len(void) > known {
+		return c.compareInScope(l, previous, void)
+	}
+	return s, nil
 }
 
 // checkFormats refuses the whole bucket if one node has a newer format, because the holds

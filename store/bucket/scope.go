@@ -19,19 +19,21 @@ func (s scope) shows(r store.Ref) bool { return !s[nameOf(r)] }
 
 // scopeOf finds dates with the times in the audit logs, so it reads no seal. It hides
 // nothing if a name selects nothing, because that may be the name of a channel.
-func (c *catalog) scopeOf(parts map[string]*part) scope {
+func (c *catalog) scopeOf(parts map[string]*part, void map[string]bool) scope {
 	times := map[store.Ref]store.Times{}
 	hidden := scope{}
 	names := c.client.opts.Names
 	for _, p := range parts {
-		times[p.onNode()] = p.times
+		if !void[p.dir] {
+			times[p.onNode()] = p.times
+		}
 		hidden[nameOf(p.ref)] = len(names) > 0
 	}
 	for _, name := range names {
 		isSelected := func(p *part) bool { return mayMean(name, p.ref) }
 		if store.MeansTime(name) {
 			near := store.Near(times, periodOf(name, c.archive.Options().Clock()))
-			isSelected = func(p *part) bool { return near[p.onNode()] }
+			isSelected = func(p *part) bool { return near[p.onNode()] || void[p.dir] }
 		}
 		selected := slices.DeleteFunc(slices.Collect(maps.Values(parts)), func(p *part) bool { return !isSelected(p) })
 		if len(selected) == 0 {
@@ -52,6 +54,9 @@ func (p *part) onNode() store.Ref {
 
 // periodOf encloses the time that a name may mean. The zone moves a date, and hours that pass midnight begin on the day before.
 func periodOf(name string, now time.Time) store.Times {
+	if _, word := store.SplitName(name); word == "latest" {
+		return store.Times{To: store.Forever}
+	}
 	date, err := time.Parse(time.DateOnly, store.DateIn(name))
 	if err != nil {
 		const longestClosure = 14 // days
