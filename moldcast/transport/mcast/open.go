@@ -214,6 +214,7 @@ func (o *opener) open(set []*binding) error {
 func (o *opener) addPump(p *pump) error {
 	p.sockets = socketsOf(p.bindings)
 	p.batch = newBatch(BatchSize)
+	p.epoll = -1
 	if err := p.open(o.inherited); err != nil {
 		p.close()
 		return err

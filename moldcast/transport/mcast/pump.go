@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"runtime"
 	"slices"
 	"sync"
@@ -23,7 +24,7 @@ type pump struct {
 	bindings []*binding
 	sockets  []*binding     // those with a UDP socket: all, or none for a tap
 	rings    []*receiveRing // none with UDPBackend
-	poller   *poller
+	epoll    int
 	running  sync.WaitGroup
 	isBehind atomic.Bool // the last turn has left datagrams in the kernel
 
@@ -47,9 +48,8 @@ type turn struct {
 
 // Tags of epoll events. Other values are indexes of pump.sockets.
 const (
-	linkEvent  = -1
-	timerEvent = -2
-	ringEvent  = -3 // of the first ring; the others count down
+	linkEvent = -1
+	ringEvent = -2 // of the first ring; the others count down
 )
 
 // A pump reads its rings at these intervals: the longer one while nothing arrives.
@@ -61,7 +61,11 @@ const (
 
 // udpPause lets datagrams accumulate after the sockets were emptied, so that a
 // busy line does not wake the pump for each one. The kernel adds up to 50 µs.
-var udpPause = unix.Timespec{Nsec: 50_000}
+// Many sockets share the datagrams, so they can wait longer.
+const (
+	udpPause       = 50 * time.Microsecond
+	pausePerSocket = 500 * time.Nanosecond
+)
 
 func (p *pump) open(inherited inheritance) error {
 	c := p.bindings[0].config()
@@ -81,15 +85,15 @@ func (p *pump) open(inherited inheritance) error {
 		}
 	}
 	p.waker.delay = c.Delay
-	p.poller, err = newPoller(p.backend == RingBackend)
+	p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
-		return err
+		return os.NewSyscallError("epoll_create1", err)
 	}
 	for i, b := range p.sockets {
 		if err := b.listen(p.backend, ifi, inherited); err != nil {
 			return err
 		}
-		if err := p.poller.watch(b.conn.fd, i, unix.EPOLLIN); err != nil {
+		if err := p.watch(b.conn.fd, i, unix.EPOLLIN); err != nil {
 			return err
 		}
 	}
@@ -110,7 +114,7 @@ func (p *pump) open(inherited inheritance) error {
 		c.Log.Warn("cannot watch the interface: its lines may stay silent after an outage", "interface", ifi.Name, "err", err)
 		return nil
 	}
-	return p.poller.watch(p.link.fd, linkEvent, unix.EPOLLIN)
+	return p.watch(p.link.fd, linkEvent, unix.EPOLLIN)
 }
 
 // openRingsAndJoin joins last, because a ring takes many milliseconds to open. Packets that
@@ -150,7 +154,7 @@ func (p *pump) openRing(number int, ifi *net.Interface, inherited inheritance) (
 		}
 	}
 	if err == nil {
-		err = p.poller.watch(ring.fd, ringEvent-number, unix.EPOLLERR)
+		err = p.watch(ring.fd, ringEvent-number, unix.EPOLLERR)
 	}
 	if err != nil {
 		ring.close()
@@ -159,12 +163,25 @@ func (p *pump) openRing(number int, ifi *net.Interface, inherited inheritance) (
 	return nil
 }
 
+func (p *pump) watch(fd, tag int, events uint32) error {
+	event := unix.EpollEvent{Events: events, Fd: int32(tag)}
+	return os.NewSyscallError("epoll_ctl", unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, fd, &event))
+}
+
+// unwatch must precede a close, which has no effect on epoll while an FDStore holds a duplicate.
+func (p *pump) unwatch(fd int) { _ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
+
 func (p *pump) run() {
 	defer p.isBehind.Store(false)
+	events := make([]unix.EpollEvent, len(p.sockets)+len(p.rings)+1)
 	for last := (turn{hasMore: true}); ; {
-		events, err := p.poller.wait(p.pause(last))
+		timeout := (p.pause(last) + time.Millisecond - 1).Milliseconds()
+		n, err := unix.EpollWait(p.epoll, events, int(timeout))
+		if err == unix.EINTR {
+			n, err = 0, nil
+		}
 		if err == nil {
-			last, err = p.handle(events)
+			last, err = p.handle(events[:n])
 		}
 		if err != nil {
 			p.fail(err)
@@ -184,9 +201,11 @@ func (p *pump) pause(last turn) time.Duration {
 	case p.backend == UDPBackend:
 		// The woken receivers wait for this processor. Hand it over before blocking.
 		runtime.Gosched()
-		_ = unix.Nanosleep(&udpPause, nil)
+		pause := unix.NsecToTimespec(int64(udpPause + time.Duration(len(p.sockets))*pausePerSocket))
+		_ = unix.Nanosleep(&pause, nil)
 		return cmp.Or(last.wakeIn, linkRetry)
 	case last.hasRead:
+		runtime.Gosched()
 		return busyRingWait
 	}
 	return idleRingWait
@@ -207,11 +226,10 @@ func (p *pump) handle(events []unix.EpollEvent) (_ turn, err error) {
 	if p.stopped {
 		return turn{}, net.ErrClosed
 	}
-	p.turn = turn{now: time.Now(), hasMore: len(events) == maxEvents}
+	p.turn = turn{now: time.Now()}
 	checkLink := p.link != nil && p.link.retryIsDue()
 	for _, e := range events {
 		switch {
-		case e.Fd == timerEvent:
 		case e.Fd == linkEvent:
 			checkLink = true
 		case e.Fd <= ringEvent:
@@ -338,9 +356,9 @@ func (p *pump) detach(b *binding, l *line) {
 	case b.conn == nil: // The pump of a tap wakes by itself, to read its ring.
 	case last:
 		// This wakes the pump, because the socket is always writable.
-		_ = unix.EpollCtl(p.poller.fd, unix.EPOLL_CTL_MOD, b.conn.fd, &unix.EpollEvent{Events: unix.EPOLLOUT})
+		_ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_MOD, b.conn.fd, &unix.EpollEvent{Events: unix.EPOLLOUT})
 	case !inUse(b):
-		p.poller.unwatch(b.conn.fd)
+		p.unwatch(b.conn.fd)
 		b.conn.Close()
 	}
 	p.mu.Unlock()
@@ -363,9 +381,7 @@ func (p *pump) close() {
 	if p.link != nil {
 		unix.Close(p.link.fd)
 	}
-	if p.poller != nil {
-		p.poller.close()
-	}
+	unix.Close(p.epoll)
 }
 
 // leave leaves all groups on an interface.
@@ -384,7 +400,7 @@ func (p *pump) join(ifi *net.Interface) (err error) {
 		}
 		for n := ring.blocks(); n > 0 && ring.readBlock(); n-- {
 		}
-		p.poller.unwatch(ring.fd)
+		p.unwatch(ring.fd)
 		ring.close()
 		err = errors.Join(err, p.openRing(i, ifi, nil))
 	}
