@@ -41,6 +41,11 @@ func (h inheritance) take(name string) (fd int, ok bool) {
 	return fd, ok
 }
 
+func (h inheritance) has(name string) bool {
+	_, ok := h[name]
+	return ok
+}
+
 func (h inheritance) close() {
 	for _, fd := range h {
 		unix.Close(fd)
@@ -56,7 +61,7 @@ func (o *opener) claim(k FDStore) {
 			names = append(names, b.name)
 		}
 		if c := set[0].config(); o.triesRing(c) {
-			for number := range ringSets(set) {
+			for number := range maxKeptRings {
 				names = append(names, c.ringName(number))
 			}
 		}
@@ -81,6 +86,50 @@ func (c *ListenConfig) ringName(number int) string {
 		fixed = append(fixed, c.Tap, c.Timestamps)
 	}
 	return fmt.Sprintf("ring-%d-%s", number, digest(fixed...))
+}
+
+// ringSets divides the bindings among the rings. An adopted group stays in its ring, which holds its backlog.
+// An inherited ring that has lost all its groups stays open for later ones.
+func (p *pump) ringSets(inherited inheritance) (sets [][]*binding) {
+	c := p.bindings[0].config()
+	if c.Tap {
+		return [][]*binding{p.bindings} // A second ring would decode each frame again.
+	}
+	for inherited.has(c.ringName(len(sets))) {
+		sets = append(sets, nil)
+	}
+	var added []*binding
+	for _, b := range p.bindings {
+		if number := b.conn.ringNumber(); number < uint(len(sets)) {
+			sets[number] = append(sets[number], b)
+		} else {
+			added = append(added, b)
+		}
+	}
+	for _, b := range added {
+		number := slices.IndexFunc(sets, func(set []*binding) bool { return len(set) < maxRingGroups })
+		if number < 0 {
+			number = len(sets)
+			sets = append(sets, nil)
+		}
+		sets[number] = append(sets[number], b)
+		b.conn.setRingNumber(number)
+	}
+	return sets
+}
+
+// firstRingTTL stands for ring 0. The socket of a group never sends, so its TTL can carry the number
+// of its ring to the next process. The TTL of a new socket is 1.
+const firstRingTTL = 2
+
+func (s *Conn) setRingNumber(n int) {
+	_ = setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, firstRingTTL+n) // It is valid for each kept ring.
+}
+
+// ringNumber exceeds that of every ring if none was set.
+func (s *Conn) ringNumber() uint {
+	ttl, _ := unix.GetsockoptInt(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL)
+	return uint(ttl - firstRingTTL)
 }
 
 func digest(values ...any) string {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"golang.org/x/sys/unix"
 )
 
@@ -215,4 +216,38 @@ func TestEveryLineOfARingLearnsOfItsDrops(t *testing.T) {
 	if second.SharedDropped == 0 || first.KernelDropped == 0 || second.KernelDropped != 0 {
 		t.Errorf("the lines report %+v and %+v", first, second)
 	}
+}
+
+func TestNoChangeOfOtherLinesCostsALineItsBacklog(t *testing.T) {
+	onBothBackends(t, func(t *testing.T, backend Backend) {
+		const groups = 2*maxRingGroups + 10
+		k, random := newFDStore(t), envtest.Rand(t, 1)
+		var lines []ListenConfig
+		var streams []*numberedStream
+		for n := range groups {
+			lines = append(lines, k.line(n))
+			streams = append(streams, &numberedStream{t: t, out: dial(t, lines[n].Addr, SendConfig{})})
+		}
+		for _, count := range []int{100, groups, 120, 1, 70, groups} {
+			order := random.Perm(groups)
+			var channels [][]ListenConfig
+			for _, n := range order[:count] {
+				channels = append(channels, lines[n:n+1])
+			}
+			for _, n := range order[count:] {
+				streams[n].received = streams[n].sent
+			}
+			inboxes := openAll(t, backend, channels...)
+			for i, in := range inboxes {
+				streams[order[i]].send(1, 100)
+				streams[order[i]].receiveAll(in)
+			}
+			for _, in := range inboxes {
+				in.Close()
+			}
+			for _, n := range order[:count] {
+				streams[n].send(2, 100)
+			}
+		}
+	})
 }

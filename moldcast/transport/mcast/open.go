@@ -47,13 +47,16 @@ func ParseBackend(s string) (Backend, error) {
 // ErrNoRing means that RingBackend was required but is not possible.
 var ErrNoRing = errors.New("no receive ring")
 
-const maxRingGroups = 64 // The kernel limits the size of a filter.
+const (
+	maxRingGroups = 64  // The kernel limits the size of a filter.
+	maxKeptRings  = 128 // of one interface
+)
 
 // OpenInboxes opens one Inbox for each channel. The number of a line is its
 // index in its channel. Lines with the same address and interface share a socket
 // and must differ in Senders. Channels share receive rings, if they agree in Tap and
 // Timestamps. Their queues share twice the largest RingSize of memory, which is
-// allocated on demand.
+// allocated on demand. With an FDStore, that is at least twice KeptRingSize.
 //
 // Errors wrap ErrSameLine, ErrNoRing, or an error of Listen or ListenConfig.Check.
 // Nothing stays open after an error.
@@ -61,6 +64,10 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 	all, size := slices.Concat(channels...), MinRingSize
 	for _, c := range all {
 		size = max(size, cmp.Or(c.RingSize, DefaultRingSize))
+	}
+	isKept := len(all) > 0 && all[0].FDStore != nil
+	if isKept { // The receivers must first load what their predecessors have stored.
+		size = max(size, KeptRingSize)
 	}
 	memory := newPool(2 * size)
 	o := opener{backend: backend}
@@ -79,7 +86,7 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 			}
 		}
 	}
-	if len(all) > 0 && all[0].FDStore != nil {
+	if isKept {
 		o.claim(all[0].FDStore)
 		defer o.inherited.close()
 	}
@@ -142,14 +149,6 @@ func socketsOf(set []*binding) []*binding {
 		return nil
 	}
 	return set
-}
-
-// ringSets divides a set among its rings.
-func ringSets(set []*binding) [][]*binding {
-	if set[0].config().Tap {
-		return [][]*binding{set} // A second ring would decode each frame again.
-	}
-	return slices.Collect(slices.Chunk(set, maxRingGroups))
 }
 
 // plan assigns a line to a binding, and a new binding to a set.

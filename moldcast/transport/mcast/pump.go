@@ -120,8 +120,8 @@ func (p *pump) open(inherited inheritance) error {
 // openRingsAndJoin joins last, because a ring takes many milliseconds to open. Packets that
 // follow the join would be lost meanwhile.
 func (p *pump) openRingsAndJoin(ifi *net.Interface, inherited inheritance) error {
-	for i, set := range ringSets(p.bindings) {
-		p.rings = append(p.rings, newReceiveRing(set))
+	for i, set := range p.ringSets(inherited) {
+		p.rings = append(p.rings, newReceiveRing(p.bindings[0].config(), set))
 		if err := p.openRing(i, ifi, inherited); err != nil {
 			return err
 		}

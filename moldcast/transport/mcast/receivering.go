@@ -104,8 +104,7 @@ func destinationOf(a netip.AddrPort) destination {
 	return destination{uint32(packAddr(as4(a.Addr()))), uint32(a.Port())}
 }
 
-func newReceiveRing(bindings []*binding) *receiveRing {
-	c := bindings[0].config()
+func newReceiveRing(c *ListenConfig, bindings []*binding) *receiveRing {
 	r := &receiveRing{bindings: bindings, groups: map[destination]*binding{}, size: c.RingSize, log: c.Log, cardTimes: c.Timestamps == moldcast.FromNIC, fd: -1}
 	for _, b := range bindings {
 		b.ring = r
@@ -383,10 +382,10 @@ func loadDestination(ip uint32) []bpf.Instruction {
 func acceptOnly(groups []destination) (program []bpf.Instruction) {
 	slices.SortFunc(groups, func(a, b destination) int { return cmp.Compare(a.addr, b.addr) })
 	const few = 8
-	middle := groups[len(groups)/2].addr
-	if lower := slices.IndexFunc(groups, func(g destination) bool { return g.addr == middle }); lower >= few {
+	isMiddle := func(g destination) bool { return g.addr == groups[len(groups)/2].addr }
+	if lower := slices.IndexFunc(groups, isMiddle); lower >= few {
 		below, above := acceptOnly(groups[:lower]), acceptOnly(groups[lower:])
-		choice := []bpf.Instruction{bpf.JumpIf{Cond: bpf.JumpLessThan, Val: middle, SkipTrue: 1}, bpf.Jump{Skip: uint32(len(below))}}
+		choice := []bpf.Instruction{bpf.JumpIf{Cond: bpf.JumpLessThan, Val: groups[lower].addr, SkipTrue: 1}, bpf.Jump{Skip: uint32(len(below))}}
 		return slices.Concat(choice, below, above)
 	}
 	for _, g := range groups {
