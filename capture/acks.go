@@ -18,8 +18,8 @@ import (
 
 // AckConfig says where a channel acknowledges its durable messages.
 type AckConfig struct {
-	To  []netip.AddrPort // publishers
-	Key []byte           // of quorum.AckCodec
+	To  []mcast.Remote // publishers
+	Key []byte         // of quorum.AckCodec
 }
 
 // AckNode identifies the archive. The channels of one process share it.
@@ -46,7 +46,7 @@ const (
 
 // An acker acknowledges the current takes on its own goroutine, after each sync.
 type acker struct {
-	to     []netip.AddrPort
+	to     []mcast.Remote
 	codec  *quorum.AckCodec
 	socket mcast.Socket
 	log    *slog.Logger
@@ -152,9 +152,19 @@ func (t *acked) next(now time.Time, check bool) quorum.Ack {
 	return ack
 }
 
+// resolved returns the publishers whose addresses are known by now.
+func (a *acker) resolved() (all []netip.AddrPort) {
+	for _, to := range a.to {
+		if addr, err := to.AddrPort(); err == nil {
+			all = append(all, addr)
+		}
+	}
+	return all
+}
+
 func (a *acker) send(ack quorum.Ack) {
 	data := a.codec.Append(nil, ack)
-	for _, to := range a.to {
+	for _, to := range a.resolved() {
 		n, err := a.socket.WriteBatch([]mcast.Datagram{{Data: data, Dst: to}})
 		a.sent.Add(uint64(n))
 		if n == 0 {
@@ -168,7 +178,7 @@ func (a *acker) status() *AckStatus {
 	if a == nil {
 		return nil
 	}
-	st := &AckStatus{To: a.to, Sent: a.sent.Load(), NotSent: a.notSent.Load()}
+	st := &AckStatus{To: a.resolved(), Sent: a.sent.Load(), NotSent: a.notSent.Load()}
 	if n := a.node.Load(); n != nil {
 		st.Node = n.ID
 	}

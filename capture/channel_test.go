@@ -227,7 +227,7 @@ func TestGapsAreRequested(t *testing.T) {
 	t.Parallel()
 	const n = 2000
 	srv := server(t, n+1, func(k int) bool { return k%5 == 2 })
-	r := start(t, 1, newArchive(t), func(c *Config) { c.UntilEnd = true; c.Receiver.Servers = []receiver.Server{{Addr: srv}} })
+	r := start(t, 1, newArchive(t), func(c *Config) { c.UntilEnd = true; c.Receiver.Servers = []receiver.Server{{Addr: mcast.At(srv)}} })
 	for q, i := moldcast.Seq(1), 0; q <= n; i++ {
 		next := min(q+10, n+1)
 		if i%9 != 4 && next <= n-30 { // and the tail is lost
@@ -256,7 +256,7 @@ func TestAnswersAreAcceptedOnlyFromConfiguredServers(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := start(t, 1, newArchive(t), func(c *Config) {
-		c.Receiver = receiver.Config{Servers: []receiver.Server{{Addr: srv}}, Requests: requests}
+		c.Receiver = receiver.Config{Servers: []receiver.Server{{Addr: mcast.At(srv)}}, Requests: requests}
 	})
 	r.send(0, packet(100, 101))
 	r.send(0, packet(101, 102))
@@ -314,7 +314,7 @@ func TestRefusedMessagesAreRepaired(t *testing.T) {
 	const budget = time.Minute
 	clock := &skipping{Clock: mcast.NewClock()}
 	r := start(t, 1, archive, func(c *Config) {
-		c.UntilEnd, c.Receiver.Servers, c.Receiver.Arbiter.Gap.Timeout, c.Receiver.Clock = true, []receiver.Server{{Addr: srv}}, budget, clock
+		c.UntilEnd, c.Receiver.Servers, c.Receiver.Arbiter.Gap.Timeout, c.Receiver.Clock = true, []receiver.Server{{Addr: mcast.At(srv)}}, budget, clock
 	})
 	r.send(0, packet(1, 2))
 	r.send(0, packet(2, 3))

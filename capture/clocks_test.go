@@ -108,7 +108,7 @@ func (n *stampedNode) start() {
 // serve starts a request server that has all messages.
 func (n *stampedNode) serve() io.Closer {
 	addr := netip.MustParseAddrPort("10.9.0.1:26401")
-	n.cfg.Receiver.Servers = []receiver.Server{{Addr: addr}}
+	n.cfg.Receiver.Servers = []receiver.Server{{Addr: mcast.At(addr)}}
 	e := must(n.network.Listen(mcast.ListenConfig{Addr: addr}))
 	go func() {
 		ds := make([]mcast.Datagram, 1)

@@ -293,7 +293,7 @@ func (d *day) start() {
 	cfg := Config{Channel: "test", Receiver: receiver.Config{Log: silent, Arbiter: arbiter.Config{Gap: gap.Config{Seed: d.rng.Uint64()}}}}
 	if d.hasServer {
 		cfg.Receiver.Arbiter.From = 1
-		cfg.Receiver.Servers = []receiver.Server{{Addr: dayServer}}
+		cfg.Receiver.Servers = []receiver.Server{{Addr: mcast.At(dayServer)}}
 		cfg.Receiver.Requests = must(d.net.Listen(mcast.ListenConfig{}))
 	}
 	inbox := mcast.NewInbox()

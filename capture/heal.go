@@ -89,7 +89,7 @@ func (h *healer) addTasks(c *Channel) {
 		h.tasks[c] = append(h.tasks[c], &healTask{source: source, peer: h.peers[addr]})
 	}
 	for _, server := range all.Servers {
-		if server.Addr.Addr().IsValid() { // The other kind is at the sender of a live stream.
+		if !server.IsAtSender() { // Only a live stream shows its sender.
 			source := receiver.Config{Servers: []receiver.Server{server}, Clock: all.Clock}
 			source.Arbiter.Gap.Pace = all.Arbiter.Gap.Pace.Share()
 			h.tasks[c] = append(h.tasks[c], &healTask{source: source, peer: new(peerList)})

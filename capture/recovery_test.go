@@ -44,7 +44,7 @@ func virtual(t *testing.T, servers bool, tune func(*Config), fn func(l *late), p
 			Log: slog.New(slog.NewTextHandler(&l.log, nil)),
 		}}
 		if servers {
-			cfg.Receiver.Servers = []receiver.Server{{Addr: netip.MustParseAddrPort("127.0.0.1:9")}}
+			cfg.Receiver.Servers = []receiver.Server{{Addr: mcast.At(netip.MustParseAddrPort("127.0.0.1:9"))}}
 		}
 		if tune != nil {
 			tune(&cfg)

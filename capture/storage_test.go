@@ -127,7 +127,7 @@ func TestStopDoesNotWaitForRoom(t *testing.T) {
 func TestUntilEndWaitsForRoom(t *testing.T) {
 	t.Parallel()
 	srv := server(t, 21, func(int) bool { return false })
-	r := startStoring(t, func(c *Config) { c.UntilEnd, c.Receiver.Servers = true, []receiver.Server{{Addr: srv}} })
+	r := startStoring(t, func(c *Config) { c.UntilEnd, c.Receiver.Servers = true, []receiver.Server{{Addr: mcast.At(srv)}} })
 	r.fillDisk()
 	r.send(0, packet(11, 21))
 	r.send(0, control(21, moldcast.EndCount))

@@ -250,7 +250,7 @@ func (w *world) open() {
 	}
 	for i, s := range w.servers {
 		at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 9, 0, byte(i + 1)}), 26401)
-		cfg.Receiver.Servers = append(cfg.Receiver.Servers, receiver.Server{Addr: at})
+		cfg.Receiver.Servers = append(cfg.Receiver.Servers, receiver.Server{Addr: mcast.At(at)})
 		e, err := w.net.Listen(mcast.ListenConfig{Addr: at})
 		must(err)
 		w.busy.Go(func() { w.serve(i, s, e) })

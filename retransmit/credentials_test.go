@@ -10,6 +10,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/big"
 	"net"
 	"os"
@@ -32,7 +33,7 @@ func write(t *testing.T, text string) string {
 
 func TestOnlyTheRightPasswordIsAllowed(t *testing.T) {
 	file := fmt.Sprintf("# comment\n\nann:s1:%x\nbob:s2:%X\n", sha256.Sum256([]byte("s1secret")), sha256.Sum256([]byte("s2")))
-	u, err := ReadUsers(write(t, file))
+	u, err := ReadUsers(write(t, file), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +59,7 @@ func TestErrorsNameTheLine(t *testing.T) {
 		"bob+:s:" + hash:                ":1: user \"bob+\": a + at the end",
 		"a:s:" + hash + "\na:s:" + hash: ":2: user \"a\" is listed twice",
 	} {
-		if _, err := ReadUsers(write(t, text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := ReadUsers(write(t, text), slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40q: %v, want %s", text, err, want)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"strings"
@@ -32,7 +33,7 @@ var (
 // Users lists who may log in to a server, whatever its protocol is. A nil *Users
 // accepts every login. It is safe for concurrent use.
 type Users struct {
-	list  []user
+	list  func() ([]user, error) // is called at each login
 	clock mcast.Clock
 
 	mu    sync.Mutex
@@ -48,18 +49,47 @@ type user struct {
 
 // NewUsers returns the Users that have these logins.
 func NewUsers(logins ...recovery.Login) *Users {
-	u := &Users{clock: mcast.NewClock(), tries: admit.NewBuckets(1/denyAfter.Seconds(), denyBurst)}
+	list := func() ([]user, error) { return hashed(logins), nil }
+	return &Users{list: list, clock: mcast.NewClock(), tries: admit.NewBuckets(1/denyAfter.Seconds(), denyBurst)}
+}
+
+func hashed(logins []recovery.Login) (list []user) {
 	for _, l := range logins {
-		u.list = append(u.list, user{name: l.User, subID: l.SubID, hash: sha256.Sum256([]byte(l.Password))})
+		list = append(list, user{name: l.User, subID: l.SubID, hash: sha256.Sum256([]byte(l.Password))})
 	}
-	return u
+	return list
 }
 
 // ReadUsers reads the users of recovery streams. Each line of the file is USER:SALT:HASH.
-func ReadUsers(file string) (*Users, error) {
-	const form = "USER:SALT:HASH"
+func ReadUsers(file string, log *slog.Logger) (*Users, error) {
+	return usersInFile(log, func() ([]user, error) { return readHashes(file) })
+}
+
+// ReadVenueUsers reads the users of a venue's protocol; see ReadVenueLogins.
+func ReadVenueUsers(feed, file string, log *slog.Logger) (*Users, error) {
+	return usersInFile(log, func() ([]user, error) {
+		logins, err := ReadVenueLogins(feed, file)
+		return hashed(logins), err
+	})
+}
+
+// usersInFile checks a file now, and reads it again at each login. While it is wrong, nobody may log in.
+func usersInFile(log *slog.Logger, read func() ([]user, error)) (*Users, error) {
 	u := NewUsers()
-	err := readLines(file, "lines "+form, func(line string) error {
+	u.list = func() ([]user, error) {
+		list, err := read()
+		if err != nil {
+			log.Error("a login is refused, because the file of logins is wrong", "err", err)
+		}
+		return list, err
+	}
+	_, err := read()
+	return u, err
+}
+
+func readHashes(file string) (list []user, err error) {
+	const form = "USER:SALT:HASH"
+	err = readLines(file, "lines "+form, func(line string) error {
 		name, rest, _ := strings.Cut(line, ":")
 		salt, digits, _ := strings.Cut(rest, ":")
 		hash, err := hex.DecodeString(digits)
@@ -68,13 +98,13 @@ func ReadUsers(file string) (*Users, error) {
 			return errors.New("want " + form + ", where HASH is the SHA-256 of SALT and password in 64 hexadecimal digits")
 		case salt == "":
 			return errors.New("SALT is empty; want " + form)
-		case slices.ContainsFunc(u.list, func(earlier user) bool { return earlier.name == name }):
+		case slices.ContainsFunc(list, func(earlier user) bool { return earlier.name == name }):
 			return fmt.Errorf("user %q is listed twice", name)
 		}
-		u.list = append(u.list, user{name: name, salt: salt, hash: [sha256.Size]byte(hash)})
+		list = append(list, user{name: name, salt: salt, hash: [sha256.Size]byte(hash)})
 		return checkLogin(name, "")
 	})
-	return u, err
+	return list, err
 }
 
 // Check returns nil if a login is listed. An address that has failed too often
@@ -99,8 +129,12 @@ func (u *Users) Check(host netip.Addr, l recovery.Login) error {
 
 // match compares every password, so the duration of a refusal does not reveal whether the user exists.
 func (u *Users) match(l recovery.Login) error {
-	err := ErrLogin
-	for _, listed := range u.list {
+	list, err := u.list()
+	if err != nil {
+		return ErrLogin
+	}
+	err = ErrLogin
+	for _, listed := range list {
 		hash := sha256.Sum256([]byte(listed.salt + l.Password))
 		samePassword := subtle.ConstantTimeCompare(hash[:], listed.hash[:]) == 1
 		if !samePassword || listed.name != l.User {

@@ -129,7 +129,7 @@ func answerOn(t *testing.T, sock mcast.Socket, fn func(moldcast.Request) [][]byt
 		}
 	}()
 	s, _ := moldcast.ParseSession("S")
-	return &server{session: s, config: receiver.Config{Servers: []receiver.Server{{Addr: sock.LocalAddr()}}}, timeout: 500 * time.Millisecond}
+	return &server{session: s, config: receiver.Config{Servers: []receiver.Server{{Addr: mcast.At(sock.LocalAddr())}}}, timeout: 500 * time.Millisecond}
 }
 
 func TestServerMayLackTheEdgesOrTheHole(t *testing.T) {

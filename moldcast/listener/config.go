@@ -120,7 +120,7 @@ func (c *Config) receiver() (receiver.Config, error) {
 		if err != nil {
 			return r, fmt.Errorf("request server %s: %w", c.RequestServer, err)
 		}
-		r.Servers = append([]receiver.Server{{Addr: addr}}, r.Servers...)
+		r.Servers = append([]receiver.Server{{Addr: mcast.At(addr)}}, r.Servers...)
 	}
 	if c.Session != "" {
 		session, err := moldcast.ParseSession(c.Session)

@@ -154,7 +154,7 @@ func TestLossyLineIsDeliveredCompletely(t *testing.T) {
 	network := mcasttest.Config{Multi: impair.Config{Loss: 0.03, Duplicate: 0.02, Reorder: 0.02}, Uni: impair.Config{Loss: 0.2}}
 	for name, d := range map[string]Config{"in order": {}, "on arrival": {Unordered: true}, "small buffer": {BufferBytes: 4 << 10}} {
 		t.Run(name, func(t *testing.T) {
-			listen(t, network, receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}, d, func(t *testing.T, r *rig) {
+			listen(t, network, receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: mcast.At(venue)}}}, d, func(t *testing.T, r *rig) {
 				r.publish('a', 10_001, 60_000)
 				r.end(t, "<nil>", "[1..60000]")
 			})
@@ -209,7 +209,7 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 		sources := receiver.Config{Arbiter: fromOne}
 		var available moldcast.Set
 		if random.IntN(3) == 0 {
-			sources.Servers = []receiver.Server{{Addr: venue}}
+			sources.Servers = []receiver.Server{{Addr: mcast.At(venue)}}
 			available.Add(moldcast.Range{First: 501, Next: 10*packets + 1})
 		}
 		cfg := Config{GroupB: groupB.String(), OnLoss: carryOn, Unordered: random.IntN(3) == 0}
@@ -258,7 +258,7 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 }
 
 func TestTheHeartbeatsOfAStaleSenderCostNoMessage(t *testing.T) {
-	for _, sources := range []receiver.Config{{}, {Arbiter: fromOne}, {Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}} {
+	for _, sources := range []receiver.Config{{}, {Arbiter: fromOne}, {Arbiter: fromOne, Servers: []receiver.Server{{Addr: mcast.At(venue)}}}} {
 		listen(t, mcasttest.Config{}, sources, Config{}, func(t *testing.T, r *rig) {
 			stale := r.dial(forger)
 			for range 60 {
@@ -314,7 +314,7 @@ func (r *rig) wantDoubts(t *testing.T, want bool) {
 
 // The line is cut for so long that the sender may have restarted.
 func TestADoubtStaysUnlessTheServerHasBothSides(t *testing.T) {
-	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}
+	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
 	for _, low := range []uint64{1, 201} {
 		for _, cut := range []time.Duration{300 * time.Millisecond, time.Minute} {
 			listen(t, mcasttest.Config{}, cfg, Config{}, func(t *testing.T, r *rig) {
@@ -330,7 +330,7 @@ func TestADoubtStaysUnlessTheServerHasBothSides(t *testing.T) {
 }
 
 func TestCountWaitsForAProof(t *testing.T) {
-	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}
+	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
 	listen(t, mcasttest.Config{}, cfg, Config{Count: 600}, func(t *testing.T, r *rig) {
 		r.publish('a', 1, 200)
 		time.Sleep(300 * time.Millisecond)
@@ -352,7 +352,7 @@ func TestRestartOfTheSenderEndsTheDelivery(t *testing.T) {
 }
 
 func TestForeignPacketsDoNotRedirectRequests(t *testing.T) {
-	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: netip.AddrPortFrom(netip.Addr{}, venue.Port())}}}
+	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: mcast.At(netip.AddrPortFrom(netip.Addr{}, venue.Port()))}}}
 	listen(t, mcasttest.Config{Multi: impair.Config{Loss: 0.03}}, cfg, Config{}, func(t *testing.T, r *rig) {
 		foreign := r.dial(forger)
 		for q := moldcast.Seq(1); q < 50_000; q += 5000 {
@@ -399,7 +399,7 @@ func TestSessionIsFetchedFromAPeerWhileTheLineIsSilent(t *testing.T) {
 }
 
 func TestStartBeyondTheEndNamesTheEnd(t *testing.T) {
-	cfg := receiver.Config{Arbiter: arbiter.Config{From: 900, Sessions: []moldcast.Session{day}}, Servers: []receiver.Server{{Addr: venue}}}
+	cfg := receiver.Config{Arbiter: arbiter.Config{From: 900, Sessions: []moldcast.Session{day}}, Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
 	for _, first := range []moldcast.Seq{1, 601} {
 		listen(t, mcasttest.Config{}, cfg, Config{}, func(t *testing.T, r *rig) {
 			r.head.Store(601)
@@ -435,7 +435,7 @@ func TestDeliveryDoesNotAllocate(t *testing.T) {
 // The server is checked again while the line is silent. That must not disturb a
 // long repair, and must still be possible after more than the listener remembers.
 func TestLongRepairContinuesAfterTheSenderHasStopped(t *testing.T) {
-	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}
+	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
 	cfg.Arbiter.Gap.Pace = gap.NewPace(1000, nil)
 	listen(t, mcasttest.Config{}, cfg, Config{Unordered: true, GapTimeout: time.Minute, OnLoss: carryOn}, func(t *testing.T, r *rig) {
 		r.low.Store(101)

@@ -119,7 +119,7 @@ func virtual(t *testing.T, servers bool, tune func(*receiver.Config), fn func(l 
 			Requests: must(network.Listen(mcast.ListenConfig{})),
 		}
 		if servers {
-			cfg.Servers = []receiver.Server{{Addr: netip.MustParseAddrPort("127.0.0.1:9")}}
+			cfg.Servers = []receiver.Server{{Addr: mcast.At(netip.MustParseAddrPort("127.0.0.1:9"))}}
 		}
 		if tune != nil {
 			tune(&cfg)

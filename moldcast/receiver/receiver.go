@@ -13,7 +13,6 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"net/netip"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -42,10 +41,16 @@ const (
 // Server is a MoldUDP64 request server.
 type Server struct {
 	// Addr may have only a port. Requests then go to the sender of the stream.
-	Addr netip.AddrPort
+	Addr mcast.Remote
 
 	// Window is the number of newest messages that it holds, or 0 if that is unknown.
 	Window uint64
+}
+
+// IsAtSender reports whether Addr has only a port.
+func (s Server) IsAtSender() bool {
+	addr, err := s.Addr.AddrPort()
+	return err == nil && !addr.IsValid()
 }
 
 // Peers are servers of recovery streams.

@@ -21,12 +21,16 @@ type server struct {
 }
 
 func (s server) Limits() gap.Limits {
-	return gap.Limits{MaxMessages: moldcast.MaxCount, Window: s.Window, AtSender: !s.Addr.Addr().IsValid()}
+	return gap.Limits{MaxMessages: moldcast.MaxCount, Window: s.Window, AtSender: s.IsAtSender()}
 }
 
 func (s server) Request(req fill.Request) bool {
-	if host := cmp.Or(s.Addr.Addr(), req.Sender); host.IsValid() {
-		s.sources.outbox.add(req, netip.AddrPortFrom(host, s.Addr.Port()))
+	addr, err := s.Addr.AddrPort()
+	if err != nil {
+		return true // The schedule repeats the request, like a lost one.
+	}
+	if host := cmp.Or(addr.Addr(), req.Sender); host.IsValid() {
+		s.sources.outbox.add(req, netip.AddrPortFrom(host, addr.Port()))
 		s.sources.counters.NaksSent++
 	}
 	return true
@@ -60,14 +64,18 @@ func (o *outbox) send(s mcast.Socket) {
 func (s *Sources) serverAt(from netip.AddrPort) int {
 	best, bestScore := -1, 0
 	for i, server := range s.cfg.Servers {
+		addr, err := server.Addr.AddrPort()
+		if err != nil {
+			continue
+		}
 		score := 0
-		switch server.Addr.Addr() {
+		switch addr.Addr() {
 		case from.Addr():
 			score = 2
 		case netip.Addr{}:
 			score = 1
 		}
-		if score > 0 && server.Addr.Port() == from.Port() {
+		if score > 0 && addr.Port() == from.Port() {
 			score += 2
 		}
 		if score > bestScore {

@@ -39,7 +39,7 @@ func TestAnswersOfAServerWaitForTheDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := netip.MustParseAddrPort("127.0.0.1:9")
 		network := must(mcasttest.NewNetwork(mcasttest.Config{}))
-		cfg := receiver.Config{Servers: []receiver.Server{{Addr: server}}, Requests: must(network.Listen(mcast.ListenConfig{}))}
+		cfg := receiver.Config{Servers: []receiver.Server{{Addr: mcast.At(server)}}, Requests: must(network.Listen(mcast.ListenConfig{}))}
 		cfg.EnsureDefaults()
 		inbox := mcast.NewInbox()
 		defer inbox.Close()

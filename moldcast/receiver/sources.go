@@ -87,7 +87,7 @@ const (
 	VenuePaused  VenueState = "paused"      // The quota of the second or minute is spent.
 	VenueSpent   VenueState = "quota_spent" // The quota of the day is spent.
 	VenueFailing VenueState = "failing"     // The last request has failed. The server is tried again.
-	VenueRefused VenueState = "refused"     // It refuses the login or the channel, and is not used until a restart.
+	VenueRefused VenueState = "refused"     // It refuses the login or the channel, and is not used until that is corrected.
 )
 
 // A Consumer handles answers on the goroutine that owns the Sources. An Arbiter is one.

@@ -213,7 +213,7 @@ func (d *demo) record(ctx context.Context) (err error) {
 	channel, err := capture.New(capture.Config{
 		Channel: d.ref.Channel, Lines: []capture.Line{line}, UntilEnd: true, EndTimeout: demoPatience,
 		Receiver: receiver.Config{
-			Servers: []receiver.Server{{Addr: venue}}, Log: d.Log,
+			Servers: []receiver.Server{{Addr: mcast.At(venue)}}, Log: d.Log,
 			Arbiter: arbiter.Config{From: 1, Gap: gap.Config{Timeout: demoPatience, Seed: d.Seed}},
 		},
 	}, inbox)

@@ -111,8 +111,8 @@ func (c *Config) hours() store.Hours {
 	return h
 }
 
-// Capture returns the configuration of each channel. It
-// resolves host names and reads files. The error is of type Faults.
+// Capture returns the configuration of each channel. It reads files, and
+// begins to resolve the names of Remotes. The error is of type Faults.
 func (c *Config) Capture() (configs []capture.Config, err error) {
 	key, err := c.ReadAckKey()
 	if err != nil {
@@ -139,7 +139,7 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 			return nil, err
 		}
 		for _, publisher := range channel.Ack {
-			addr, err := publisher.Resolve()
+			addr, err := c.remote(publisher)
 			if err != nil {
 				return nil, c.Wrong(channelPath(i, "ack"), err)
 			}

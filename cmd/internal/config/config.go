@@ -28,6 +28,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
@@ -74,9 +75,13 @@ type Config struct {
 	// Warnings name retired keys, and settings that are valid but may work badly.
 	Warnings []Fault
 
-	owner  string           // the command that the channels of the file are for: capture or replay
-	places map[string]place // where each key was set, by its path, such as channels[2].lines
-	venues venues.Pool      // The channels share their logins.
+	// Remotes are the request servers and publishers that the method Capture has found.
+	Remotes map[Unicast]mcast.Remote
+
+	command string
+	owner   string           // the command that the channels of the file are for: capture or replay
+	places  map[string]place // where each key was set, by its path, such as channels[2].lines
+	venues  venues.Pool      // The channels share their logins.
 }
 
 // Common are the keys of all commands.

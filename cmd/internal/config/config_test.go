@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 )
@@ -194,7 +195,7 @@ func TestRequestServersKeepTheirPortAndWindow(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg, err := c.Receiver()
-	if got, want := fmt.Sprint(cfg.Servers), "[{127.0.0.1:5 1000} {invalid AddrPort 50} {127.0.0.1:6 0}]"; err != nil || got != want || cfg.Servers[1].Addr.Port() != 7 {
+	if got, want := fmt.Sprint(cfg.Servers), "[{127.0.0.1:5 1000} {invalid AddrPort 50} {127.0.0.1:6 0}]"; err != nil || got != want || cfg.Servers[1].Addr != mcast.At(netip.AddrPortFrom(netip.Addr{}, 7)) {
 		t.Errorf("servers %s, %v; want %s", got, err, want)
 	}
 }

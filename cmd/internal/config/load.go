@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 // A Fault is one wrong setting.
@@ -65,7 +67,7 @@ type Override struct {
 
 // New returns the default settings.
 func New() *Config {
-	c := &Config{owner: "capture", places: map[string]place{}}
+	c := &Config{owner: "capture", places: map[string]place{}, Remotes: map[Unicast]mcast.Remote{}}
 	SetDefaults(c.AllKeys())
 	return c
 }
@@ -119,6 +121,7 @@ func read(file string) (*Config, error) {
 
 // complete applies the overrides, and checks the settings of a command.
 func (c *Config) complete(command string, overrides []Override) (*Config, error) {
+	c.command = command
 	c.keepKeysOf(command)
 	for _, o := range overrides {
 		if err := c.override(command, o); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/retransmit"
@@ -118,17 +119,17 @@ func (c *Channel) answerInterface() string {
 }
 
 // AddServer adds s to the Servers or the Venues of cfg, as the feed demands. It resolves
-// the host and reads the login file.
+// the host and checks the login file.
 func (c *Config) AddServer(cfg *receiver.Config, feedName string, s Server) error {
 	if err := s.check(feedName); err != nil {
 		return err
 	}
 	_, port, _ := splitAddress(string(s.Addr))
 	if s.IsAtSender() { // The receiver inserts the sender's address.
-		cfg.Servers = append(cfg.Servers, receiver.Server{Addr: netip.AddrPortFrom(netip.Addr{}, port), Window: s.Window})
+		cfg.Servers = append(cfg.Servers, receiver.Server{Addr: mcast.At(netip.AddrPortFrom(netip.Addr{}, port)), Window: s.Window})
 		return nil
 	}
-	addr, err := s.Addr.Resolve()
+	addr, err := c.remote(s.Addr)
 	if err != nil {
 		return err
 	}
@@ -139,6 +140,7 @@ func (c *Config) AddServer(cfg *receiver.Config, feedName string, s Server) erro
 	venue, err := c.venue(venues.Config{
 		Feed: feedName, Addr: addr, Options: s.Options, Window: s.Window, Percent: int(s.Percent),
 		Interface: cmp.Or(s.Interface, c.Defaults.Interface),
+		Login:     func() (recovery.Login, error) { return readLogin(feedName, s.Options.LoginFile) },
 	})
 	if err != nil {
 		return err
@@ -147,13 +149,19 @@ func (c *Config) AddServer(cfg *receiver.Config, feedName string, s Server) erro
 	return nil
 }
 
-func (c *Config) venue(cfg venues.Config) (_ *venues.Server, err error) {
-	if cfg.Options.LoginFile != "" {
-		cfg.Login, err = readLogin(cfg.Feed, cfg.Options.LoginFile)
-		if err != nil {
-			return nil, err
-		}
+// remote resolves a name. A capture neither waits for that nor fails, because the recording matters more.
+func (c *Config) remote(u Unicast) (mcast.Remote, error) {
+	if c.command != "capture" {
+		addr, err := mcast.ResolveRemote(string(u))
+		return mcast.At(addr), err
 	}
+	if _, isKnown := c.Remotes[u]; !isKnown {
+		c.Remotes[u] = mcast.Named(string(u))
+	}
+	return c.Remotes[u], nil
+}
+
+func (c *Config) venue(cfg venues.Config) (_ *venues.Server, err error) {
 	c.venues.Dir, err = c.quotaDir()
 	if err != nil {
 		return nil, err

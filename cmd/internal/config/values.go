@@ -238,9 +238,6 @@ func (z Zone) CheckDefault() error {
 // ResolveUDP looks up the IPv4 address to listen on.
 func (a Address) ResolveUDP() (netip.AddrPort, error) { return mcast.ResolveLocal(string(a)) }
 
-// Resolve looks up the IPv4 address to send to.
-func (u Unicast) Resolve() (netip.AddrPort, error) { return mcast.ResolveRemote(string(u)) }
-
 // Since is a point in the past: a time, or a duration before now.
 type Since struct {
 	time span.Time

@@ -72,7 +72,7 @@ func listenStreams(c *config.Config, addr config.Address, catalog *retransmit.Ca
 		return nil, c.Wrong("recovery_tls_cert", err)
 	}
 	if c.RecoveryUsers != "" {
-		cfg.Users, err = retransmit.ReadUsers(c.RecoveryUsers)
+		cfg.Users, err = retransmit.ReadUsers(c.RecoveryUsers, log)
 		if err != nil {
 			return nil, c.Wrong("recovery_users", err)
 		}

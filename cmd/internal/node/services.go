@@ -158,12 +158,11 @@ func readOptions(cfg *venue.Config) error {
 }
 
 // readUsers replaces the users of cfg, unless file is empty.
-func readUsers(cfg *venue.Config, file string) error {
+func readUsers(cfg *venue.Config, file string) (err error) {
 	if file == "" {
 		return nil
 	}
-	logins, err := retransmit.ReadVenueLogins(cfg.Feed, file)
-	cfg.Users = retransmit.NewUsers(logins...)
+	cfg.Users, err = retransmit.ReadVenueUsers(cfg.Feed, file, cfg.Log)
 	return err
 }
 

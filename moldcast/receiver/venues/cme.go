@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"strconv"
 	"strings"
 	"time"
@@ -63,9 +64,10 @@ func requestCME(ctx context.Context, s *source, req *query) error {
 		})
 		packets, err := readCMEAnswer(c, req.Range)
 		c.send(recovery.CMEClientMessage{Kind: recovery.CMELogout})
+		sender, _ := netip.ParseAddrPort(c.socket.RemoteAddr().String())
 		var answer fill.Answer
 		for _, packet := range packets {
-			if s.parse(&mcast.Datagram{Data: packet, Src: s.cfg.Addr, Stamp: now()}, &answer) {
+			if s.parse(&mcast.Datagram{Data: packet, Src: sender, Stamp: now()}, &answer) {
 				req.exchange.add(&answer)
 			}
 		}

@@ -37,6 +37,10 @@ func requestIEX(ctx context.Context, s *source, req *query) error {
 }
 
 func (s *source) sendDatagram(ctx context.Context, request []byte, e *exchange) error {
+	to, err := s.cfg.Addr.AddrPort()
+	if err != nil {
+		return err
+	}
 	socket, err := s.listen(mcast.ListenConfig{})
 	if err != nil {
 		return err
@@ -48,6 +52,6 @@ func (s *source) sendDatagram(ctx context.Context, request []byte, e *exchange) 
 			}
 		})
 	})
-	_, err = socket.WriteBatch([]mcast.Datagram{{Data: request, Dst: s.cfg.Addr}})
+	_, err = socket.WriteBatch([]mcast.Datagram{{Data: request, Dst: to}})
 	return err
 }

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/receiver/quota"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
@@ -23,17 +23,18 @@ var errUnsent = errors.New("the request was not sent")
 // A link sends the requests of one login to one server. All channels and units share it.
 // It connects only when it has a request, because a venue may count logins.
 type link struct {
-	addr  netip.AddrPort
-	login recovery.Login
-	gate  *gate
-	dial  func(context.Context, netip.AddrPort) (net.Conn, error)
-	logIn func(context.Context, *connection) error
+	addr      mcast.Remote
+	readLogin func() (recovery.Login, error)
+	gate      *gate
+	dial      func(context.Context, mcast.Remote) (net.Conn, error)
+	logIn     func(context.Context, *connection) error
 
 	sources atomic.Int32 // that are open
 	trouble trouble
 
 	turn         chan struct{}              // Only its holder may change the following fields.
 	connection   atomic.Pointer[connection] // or nil
+	login        recovery.Login             // the last one that was read
 	rateRefusals int                        // in a row
 	spareLogons  int                        // that may still be refused; a login that has worked gets some
 }
@@ -94,6 +95,12 @@ func (l *link) pass(e quota.Event, spare bool) bool {
 // not running yet is no failure.
 func (l *link) connect(ctx context.Context, spare, isTrial bool) bool {
 	l.disconnect()
+	login, err := l.readLogin()
+	if err != nil {
+		l.trouble.fail(fmt.Errorf("its login cannot be read: %w", err), freeBackoff)
+		return false
+	}
+	l.login = login
 	if !l.pass(quota.Login, spare) {
 		return false
 	}
@@ -152,7 +159,8 @@ func (l *link) noteRefusal(r *refusal) {
 	}
 	if r.about == aboutLogin || r.about == aboutLogon {
 		l.disconnect()
-		l.trouble.stop(fmt.Errorf("it refuses the login (%w); correct the login file, and start again", r))
+		l.trouble.stop(fmt.Errorf("it refuses the login (%w); correct the login file", r))
+		l.awaitOtherLogin(l.login)
 	}
 	l.trouble.succeed()
 	// If the file fails, the next request reports that and is not sent.
@@ -161,6 +169,18 @@ func (l *link) noteRefusal(r *refusal) {
 		if r.about == aboutRate {
 			a.Pause(now(), gap.Backoff(r.pause, dayPause, l.rateRefusals))
 			l.rateRefusals++
+		}
+	})
+}
+
+// awaitOtherLogin resumes the link when its login has changed. A refused login is never
+// repeated, because the venue may lock the account.
+func (l *link) awaitOtherLogin(refused recovery.Login) {
+	time.AfterFunc(time.Second, func() {
+		if login, err := l.readLogin(); err == nil && login != refused {
+			l.trouble.resume()
+		} else if l.sources.Load() > 0 {
+			l.awaitOtherLogin(refused)
 		}
 	})
 }

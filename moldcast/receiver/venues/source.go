@@ -188,7 +188,7 @@ func (s *source) send(ctx context.Context, req *query) error {
 		s.refused.Add(1)
 		s.lastRefusal.Store(r)
 		if r.about == aboutChannel {
-			s.trouble.stop(fmt.Errorf("it refuses the channel (%w); correct product= and channel=, and start again", r))
+			s.trouble.stop(fmt.Errorf("it refuses the channel (%w); correct product= and channel=, and reload or restart", r))
 		}
 		// Old messages may be refused with good reason. CME refuses a wrong channel like a wrong range.
 		if r.about == aboutRange && !req.Spare && s.countUnanswered() {

@@ -71,12 +71,19 @@ func (t *trouble) prolong(d time.Duration) {
 	t.retryAt = t.retryAt.Add(d)
 }
 
-// stop begins a pause that never ends.
+// stop begins a pause that only resume ends.
 func (t *trouble) stop(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.err = err
 	t.final = true
+}
+
+func (t *trouble) resume() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.err = nil
+	t.final = false
 }
 
 func (t *trouble) succeed() {

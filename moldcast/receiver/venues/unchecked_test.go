@@ -60,7 +60,7 @@ func (w *world) useOwnServer(joinAt moldcast.Seq) {
 	w.serve = func(c net.Conn) { conns <- c }
 	sockets := venue.Sockets{TCP: pipes{conns, sync.OnceFunc(func() { close(conns) })}, Groups: []venue.Group{{Socket: w.group}}}
 	if w.config.Feed == recovery.IEX {
-		w.config.Addr = ownServerAddr
+		w.config.Addr = mcast.At(ownServerAddr)
 		sockets.UDP = must(w.network.Listen(mcast.ListenConfig{Addr: ownServerAddr}))
 	}
 	server := must(venue.New(venue.Config{Feed: w.config.Feed, Sockets: sockets, NoLimits: true, Recordings: venue.Stored(archive.Views)}))

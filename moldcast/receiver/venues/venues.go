@@ -15,7 +15,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"net"
-	"net/netip"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -33,12 +32,12 @@ const DefaultPercent = 80
 // Config describes the server of one channel.
 type Config struct {
 	Feed      string
-	Addr      netip.AddrPort
+	Addr      mcast.Remote
 	Options   recovery.Options
-	Login     recovery.Login
-	Interface string // of the groups; empty lets the system choose
-	Window    uint64 // replaces the venue's window, unless it is 0
-	Percent   int    // of the venue's limits, 1 to 100; default DefaultPercent
+	Login     func() (recovery.Login, error) // is called before each login, so a password may change
+	Interface string                         // of the groups; empty lets the system choose
+	Window    uint64                         // replaces the venue's window, unless it is 0
+	Percent   int                            // of the venue's limits, 1 to 100; default DefaultPercent
 }
 
 // A query is a request with the numbers on the wire. It does not cross a roll-over.
@@ -78,7 +77,7 @@ type Pool struct {
 	Dir string // has a file with the counts of each login; it is created when a source runs
 
 	// These open the sockets. The defaults are TCP and mcast.Listen.
-	Dial   func(context.Context, netip.AddrPort) (net.Conn, error)
+	Dial   func(context.Context, mcast.Remote) (net.Conn, error)
 	Listen func(mcast.ListenConfig) (mcast.Socket, error)
 
 	links []*link
@@ -112,8 +111,12 @@ func (p *Pool) Server(cfg Config) (*Server, error) {
 	if protocol.logIn == nil {
 		return s, nil
 	}
-	s.link = p.linkOf(s)
-	if s.link.login != cfg.Login || s.link.gate.current().Limits != s.limits() {
+	login, err := cfg.Login()
+	if err != nil {
+		return nil, err
+	}
+	s.link = p.linkOf(s, login)
+	if s.link.login != login || s.link.gate.current().Limits != s.limits() {
 		return nil, fmt.Errorf("%v: this login is also named with another password or quota=; use the same everywhere", cfg.Addr)
 	}
 	return s, nil
@@ -121,8 +124,8 @@ func (p *Pool) Server(cfg Config) (*Server, error) {
 
 func (p *Pool) ensureDefaults() {
 	if p.Dial == nil {
-		p.Dial = func(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", addr.String())
+		p.Dial = func(ctx context.Context, addr mcast.Remote) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp4", addr.String())
 		}
 	}
 	if p.Listen == nil {
@@ -131,20 +134,20 @@ func (p *Pool) ensureDefaults() {
 }
 
 // linkOf finds or adds the link of a server. The links of one login share its gate.
-func (p *Pool) linkOf(s *Server) *link {
+func (p *Pool) linkOf(s *Server, login recovery.Login) *link {
 	// NYSE's source ID works like a password, so the name of the file does not show it.
-	sum := sha256.Sum256([]byte(s.cfg.Login.SubID + ":" + s.cfg.Login.User))
+	sum := sha256.Sum256([]byte(login.SubID + ":" + login.User))
 	g := &gate{path: filepath.Join(p.Dir, fmt.Sprintf("%s-%x", s.cfg.Feed, sum[:8])), account: quota.Account{Limits: s.limits()}}
 	for _, l := range p.links {
 		if l.gate.path != g.path {
 			continue
 		}
-		if l.addr == s.cfg.Addr {
+		if l.addr.String() == s.cfg.Addr.String() {
 			return l
 		}
 		g = l.gate
 	}
-	l := &link{addr: s.cfg.Addr, login: s.cfg.Login, gate: g, dial: p.Dial, logIn: s.protocol.logIn, turn: make(chan struct{}, 1)}
+	l := &link{addr: s.cfg.Addr, login: login, readLogin: s.cfg.Login, gate: g, dial: p.Dial, logIn: s.protocol.logIn, turn: make(chan struct{}, 1)}
 	p.links = append(p.links, l)
 	return l
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -470,9 +471,9 @@ func TestTheLastTryOutlastsAShortFault(t *testing.T) {
 func TestASecondServerSendsWhatTheFirstLacks(t *testing.T) {
 	each(t, []string{recovery.CME}, func(w *world) {
 		pool, first := w.newPool(), w.config
-		first.Addr = netip.MustParseAddrPort("127.0.0.8:1")
+		first.Addr = mcast.At(netip.MustParseAddrPort("127.0.0.8:1"))
 		empty, dial := &venuetest.CME{User: "firm", Password: "secret", Channel: 310}, pool.Dial
-		pool.Dial = func(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
+		pool.Dial = func(ctx context.Context, addr mcast.Remote) (net.Conn, error) {
 			if addr != first.Addr {
 				return dial(ctx, addr)
 			}
@@ -527,6 +528,24 @@ func TestALongGapContinuesAfterAnswersWithoutTheirNeighbour(t *testing.T) {
 		w.SetFaults(venuetest.Faults{})
 		w.stop()
 		must(0, w.repair())
+		w.wantAll()
+	})
+}
+
+func TestARefusedLoginIsNotRepeatedUntilItChanges(t *testing.T) {
+	each(t, loginFeeds, func(w *world) {
+		right := must(w.config.Login())
+		var inFile atomic.Value
+		inFile.Store(recovery.Login{SubID: right.SubID, User: "OLD", Password: "old"})
+		w.config.Login = func() (recovery.Login, error) { return inFile.Load().(recovery.Login), nil }
+		w.start()
+		w.gap(2, 3*time.Second)
+		w.wantState(receiver.VenueRefused, capture.ReasonRequestServer)
+		if logins := len(w.Events(venuetest.Login)); logins > 1 {
+			t.Errorf("%d logins, want at most one", logins)
+		}
+		inFile.Store(right)
+		w.run(5 * time.Second)
 		w.wantAll()
 	})
 }

@@ -142,9 +142,9 @@ func newWorld(t *testing.T, name string) *world {
 		w.use(&v.Venue, v.Add, nil)
 		w.serveIEX(v)
 	}
-	w.config = venues.Config{Feed: name, Addr: serverAddr, Options: must(recovery.ParseOptions(options))}
+	w.config = venues.Config{Feed: name, Addr: mcast.At(serverAddr), Options: must(recovery.ParseOptions(options))}
 	if login != "" {
-		w.config.Login = must(recovery.ParseLogin(name, login))
+		w.config.Login = func() (recovery.Login, error) { return recovery.ParseLogin(name, login) }
 	}
 	return w
 }
@@ -195,7 +195,7 @@ func (w *world) newPool() *venues.Pool {
 	return &venues.Pool{
 		Dir:    w.quotaDir,
 		Listen: func(c mcast.ListenConfig) (mcast.Socket, error) { return w.network.Listen(c) },
-		Dial: func(context.Context, netip.AddrPort) (net.Conn, error) {
+		Dial: func(context.Context, mcast.Remote) (net.Conn, error) {
 			if w.unreachable.Load() {
 				return nil, errors.New("connection refused")
 			}

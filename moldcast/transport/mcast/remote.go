@@ -1,0 +1,80 @@
+package mcast
+
+import (
+	"errors"
+	"net/netip"
+	"sync/atomic"
+	"time"
+)
+
+// lookupPause follows a failed lookup of a name.
+const lookupPause = time.Second
+
+// ErrResolving means that the first lookup of a name is still running.
+var ErrResolving = errors.New("the name is not resolved yet")
+
+// A Remote is the IPv4 address of a server. A name is resolved in the background, so that
+// a failure of DNS delays nothing else. It is safe for concurrent use.
+type Remote struct {
+	fixed netip.AddrPort
+	name  *remoteName // nil if the address is fixed
+}
+
+type remoteName struct {
+	hostPort string
+	isBusy   atomic.Bool // during a lookup and its pause, and for ever after a success
+	last     atomic.Pointer[lookup]
+}
+
+type lookup struct {
+	addr netip.AddrPort
+	err  error
+}
+
+// At returns a Remote whose address is known.
+func At(addr netip.AddrPort) Remote { return Remote{fixed: addr} }
+
+// Named returns the Remote at HOST:PORT, as ResolveRemote finds it. It does not wait.
+func Named(hostPort string) Remote {
+	if _, err := netip.ParseAddrPort(hostPort); err == nil {
+		addr, _ := ResolveRemote(hostPort) // A number needs no lookup.
+		return At(addr)
+	}
+	name := &remoteName{hostPort: hostPort}
+	name.last.Store(&lookup{err: ErrResolving})
+	name.lookUpIfDue()
+	return Remote{name: name}
+}
+
+// AddrPort returns the address, or the error of the last lookup. It does not wait.
+// The calls repeat that lookup until it succeeds. The address then stays the same.
+func (r Remote) AddrPort() (netip.AddrPort, error) {
+	if r.name == nil {
+		return r.fixed, nil
+	}
+	r.name.lookUpIfDue()
+	last := r.name.last.Load()
+	return last.addr, last.err
+}
+
+func (n *remoteName) lookUpIfDue() {
+	if !n.isBusy.Swap(true) {
+		go n.lookUp()
+	}
+}
+
+func (n *remoteName) lookUp() {
+	addr, err := ResolveRemote(n.hostPort)
+	n.last.Store(&lookup{addr, err})
+	if err != nil {
+		time.AfterFunc(lookupPause, func() { n.isBusy.Store(false) })
+	}
+}
+
+// String returns HOST:PORT, with the name if there is one.
+func (r Remote) String() string {
+	if r.name == nil {
+		return r.fixed.String()
+	}
+	return r.name.hostPort
+}
