@@ -53,8 +53,9 @@ type Channel struct {
 	isRecovering          atomic.Bool   // a recovery stream was delivering at the last review
 	creating              atomic.Bool   // Run waits until the disk has created a recording
 
-	stopped chan struct{} // is closed when final is set
-	final   Status
+	linesClosed chan struct{}
+	stopped     chan struct{} // is closed when final is set
+	final       Status
 }
 
 // New returns a channel for lines that are open already. It owns the inbox.
@@ -62,6 +63,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.EnsureDefaults()
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
+	c.linesClosed = make(chan struct{})
 	c.started = c.clock.Wall()
 	cfg.Receiver.Lines = len(cfg.Lines)
 	cfg.Receiver.Peers.Channel = cfg.Channel
@@ -141,6 +143,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 		c.adviseOn(i)
 	}
 	c.inbox.Close()
+	close(c.linesClosed)
 	err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies))
 	if err != nil {
 		err = fmt.Errorf("channel %s: %w", c.Name(), err)

@@ -44,9 +44,12 @@ func (l Line) String() string {
 	return s
 }
 
+// IsUnicast reports whether the line binds an address of this host.
+func (l Line) IsUnicast() bool { return !l.Tap && !l.Addr.Addr().IsMulticast() }
+
 // On returns l with the interface of its channel, unless it has its own or binds a unicast address.
 func (l Line) On(iface string) Line {
-	if l.Tap || l.Addr.Addr().IsMulticast() {
+	if !l.IsUnicast() {
 		l.Interface = cmp.Or(l.Interface, iface)
 	}
 	return l
@@ -87,12 +90,12 @@ type Config struct {
 	EndTimeout time.Duration // stop with ErrEndTimeout after this time without a packet; 0 is no limit
 
 	RX       mcast.Backend // Open uses the value of the first channel for all channels
-	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize, or KeptRingSize with an FDStore
+	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize
 
 	// Delay is how long packets that reveal no gap may wait for further ones; see DelayFor. All channels of Open must have the same one.
 	Delay time.Duration
 
-	// FDStore, if set, passes the sockets to the next process, so that a restart loses no
+	// FDStore, if set, passes the sockets to the next Open, so that a restart or a reload loses no
 	// packet. All channels of Open must have the same one, and must be stopped together.
 	FDStore mcast.FDStore
 }
@@ -127,7 +130,6 @@ func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 		line.Delay = c.Delay
 		line.Urgency = receiver.NewUrgency(cmp.Or[feed.Framing](c.Receiver.Framing, feed.MoldUDP64{}))
 		if c.FDStore != nil { // The kernel must buffer the packets of a whole restart.
-			line.RingSize = cmp.Or(c.RingSize, mcast.KeptRingSize)
 			line.RecvBuffer = max(socketBuffer, line.RingSize)
 		}
 		if several {

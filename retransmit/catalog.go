@@ -43,8 +43,8 @@ func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Ca
 	}
 }
 
-// spelled is named for a name with any padding. If a spelling is ambiguous, no later one answers.
-func (c *Catalog) spelled(name moldcast.Session) *store.View {
+// Spelled loads and returns the recording of a name with any padding, or nil. If a spelling is ambiguous, no later one answers.
+func (c *Catalog) Spelled(name moldcast.Session) *store.View {
 	for _, spelling := range soup.Spellings(name) {
 		c.Load(spelling)
 		if slices.ContainsFunc(c.archive.Named(spelling), c.serves) {
@@ -73,7 +73,7 @@ func (c *Catalog) Load(name moldcast.Session) { c.archive.FollowNamed(name) }
 func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording, bool) {
 	var v *store.View
 	if name != soup.Blank {
-		v = c.spelled(name)
+		v = c.Spelled(name)
 	}
 	if v == nil && soup.SameName(name, soup.Blank) {
 		v = c.Current("")
@@ -91,7 +91,7 @@ const longestTake = moldcast.Stamp(7 * 24 * time.Hour)
 // which must also have the same name unless that is a date. It first chooses their
 // channel, and then the take that was received at the same time as the client's.
 func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, Recording, bool) {
-	c.spelled(name) // This and the next call load the candidates. The follower reports an error.
+	c.Spelled(name) // This and the next call load the candidates. The follower reports an error.
 	if t.Number != 0 {
 		ref := store.Ref{Channel: t.Channel, Session: name, Take: t.Number}
 		return c.listed(ref)

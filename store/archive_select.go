@@ -82,7 +82,12 @@ func hasCapture(a *Archive) bool {
 		return false
 	}
 	channels, _ := d.List(disk.RecordingsDir) // The selection has reported the error.
-	return slices.ContainsFunc(channels, func(channel string) bool { return d.Claimed(disk.RecordingsDir + "/" + channel) })
+	return slices.ContainsFunc(channels, func(channel string) bool { return IsCaptured(a, channel) })
+}
+
+// IsCaptured reports whether a process has called Archive.LockChannel for a channel. The archive must be a directory.
+func IsCaptured(a *Archive, channel string) bool {
+	return a.local.disk.Claimed(disk.RecordingsDir + "/" + channel)
 }
 
 // A Day is the day that a name has selected.

@@ -39,6 +39,7 @@ type snapshotDay struct {
 	datagrams []flowtest.Datagram
 	messages  [][]byte
 	dir       string
+	password  string
 	refreshes string // NYSE's group
 }
 
@@ -47,7 +48,7 @@ func forEachSnapshotService(t *testing.T, test func(*testing.T, snapshotDay)) {
 	for protocol, login := range map[string]string{"ITCH": "user:secret", "PITCH": "0001:FIRM:secret", "Pillar": "FIRM"} {
 		t.Run(protocol, func(t *testing.T) {
 			t.Parallel()
-			d := snapshotDay{t: t, protocol: protocol, dir: t.TempDir(), refreshes: newGroup(t, 12)}
+			d := snapshotDay{t: t, protocol: protocol, dir: t.TempDir(), password: "secret", refreshes: newGroup(t, 12)}
 			d.datagrams = flowtest.Encode(flowtest.Venues[protocol](), generatedFlow())
 			writeDatagrams(t, filepath.Join(d.dir, "day.pcap"), d.datagrams)
 			Run(t, d.dir, 0, "import", "day.pcap", "--channel", "day")
@@ -77,9 +78,9 @@ func (d snapshotDay) snapshot(ready map[string]any) snapshottest.Snapshot {
 	defer c.Close()
 	switch d.protocol {
 	case "ITCH":
-		return c.Glimpse("user", "secret", "FLOW")
+		return c.Glimpse("user", d.password, "FLOW")
 	case "PITCH":
-		return c.Spin("0001", "FIRM", "secret")
+		return c.Spin("0001", "FIRM", d.password)
 	}
 	receive := joinGroup(d.t, d.refreshes)
 	if status := c.RequestNYSE(snapshottest.Refresh, 0, "FIRM"); status != '0' {

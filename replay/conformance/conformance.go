@@ -44,7 +44,7 @@ var ErrConfig = errors.New("conformance")
 // slowFactor multiplies the timeout for a handler that shows no progress while it works.
 const slowFactor = 6
 
-// Config configures Run. Command, Timeout, Keep, Serve and ServeSnapshots are required.
+// Config configures Run. Command, Timeout, Keep and Serve are required.
 type Config struct {
 	Command []string // with placeholders
 
@@ -63,11 +63,8 @@ type Config struct {
 	Timeout      time.Duration // without progress
 	Heartbeat    time.Duration // default 1 s
 
-	Keep  string                        // the folder for the files of failures
-	Serve func(Service) (Server, error) // opens the request server
-
-	// ServeSnapshots opens GLIMPSE, the spin server or CME's loops. NYSE's refresh is part of Serve.
-	ServeSnapshots func(Service) (Server, error)
+	Keep  string                         // the folder for the files of failures
+	Serve func(Service) (Servers, error) // opens the servers of a scenario
 
 	Began    func(*Report) // called before the first scenario; may be nil
 	Finished func(*Result) // called after each; may be nil

@@ -22,13 +22,12 @@ type Service struct {
 	Images  Images
 	Tap     *Tap // must wrap all sockets but those of the loops, which answer nothing
 
-	Schema     recovery.CMESchema
-	AnyChannel bool // The messages are generated, so the handler cannot know NYSE's product and channel.
+	Options         recovery.Options // of the request server
+	HasSnapshotPort bool             // for GLIMPSE or the spin server
+	AnyChannel      bool             // The messages are generated, so the handler cannot know NYSE's product and channel.
 
-	// These are groups; see SendConfig.
-	Answers     netip.AddrPort // not valid unless the feed answers on a group
-	Refresh     netip.AddrPort // not valid unless the handler may use NYSE's refresh
-	Snapshots   netip.AddrPort // CME's snapshot loop
+	// These groups are valid only if the handler may use them; see SendConfig.
+	Snapshots   netip.AddrPort // NYSE's refreshes, or CME's snapshot loop
 	Definitions netip.AddrPort // CME's other loop
 
 	// RequestHook sees each request before its answer is sent. If it returns false, that is lost.
@@ -48,10 +47,10 @@ func (windows Windows) Of(session moldcast.Session) *replay.RetransmitWindow {
 	return windows[i]
 }
 
-// Server is a server of any protocol. Run closes its sockets.
-type Server interface {
-	Addr() netip.AddrPort
-	Run(context.Context) error
+// Servers are those of a Service. Run closes their sockets.
+type Servers struct {
+	Requests, Snapshots string // HOST:PORT
+	Run                 func(context.Context) error
 }
 
 // Request is one range that the handler has requested, or a snapshot.
@@ -70,39 +69,33 @@ func (r *run) serve() (requests, snapshots string, err error) {
 	}
 	service := Service{
 		Feed: s.Feed, Windows: r.handler.requests.windows, Images: s.imagesForServers(), Tap: r.sender.tap,
-		Schema: s.schema, AnyChannel: s.isGenerated, RequestHook: r.requestHook,
-		Snapshots: s.groups.snapshots, Definitions: s.groups.definitions,
+		Options: recovery.Options{Schema: s.schema}, AnyChannel: s.isGenerated, RequestHook: r.requestHook,
 	}
 	if s.hasAnswerGroup() {
-		service.Answers = s.groups.answers
+		service.Options.Answers = []recovery.AnswerGroup{{Addr: s.groups.answers}}
 	}
 	switch {
 	case len(s.offers) == 0:
 	case s.snapshotService() == recovery.SnapshotRefresh:
-		service.Refresh = s.groups.snapshots
+		service.Snapshots = s.groups.snapshots
+	case s.hasLoop():
+		service.Snapshots = s.groups.snapshots
+		service.Definitions = s.groups.definitions
 	default:
-		snapshots, err = r.startServer(s.ServeSnapshots, service)
-		if err != nil {
-			return "", "", err
-		}
+		service.HasSnapshotPort = true
 	}
-	requests, err = r.startServer(s.Serve, service)
-	return requests, snapshots, err
-}
-
-func (r *run) startServer(open func(Service) (Server, error), service Service) (addr string, err error) {
-	server, err := open(service)
+	servers, err := s.Serve(service)
 	if err != nil {
-		return "", err
+		return "", "", err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	result := make(chan error, 1)
-	go func() { result <- server.Run(ctx) }()
+	go func() { result <- servers.Run(ctx) }()
 	r.closers = append(r.closers, func() error {
 		cancel()
 		return <-result
 	})
-	return server.Addr().String(), nil
+	return servers.Requests, servers.Snapshots, nil
 }
 
 func (r *run) requestHook(request Request) (send bool) {

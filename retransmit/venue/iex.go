@@ -104,6 +104,11 @@ func (s *Server) findIEX(r *recovery.IEXRequest) (Recording, error) {
 			return rec, nil
 		}
 	}
+	if s.cfg.Older != nil {
+		if v := s.cfg.Older(name); v != nil && v.Feed().Unit == r.Channel {
+			return Recording{View: v, Served: stored{v}}, nil
+		}
+	}
 	return Recording{}, errChannel
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 )
 
 const (
@@ -42,6 +43,12 @@ type Config struct {
 	// Recordings returns one recording for each unit, or for each session of IEX.
 	// It must be safe for concurrent use.
 	Recordings func() []Recording
+
+	// Older, if set, loads a session of IEX that Recordings does not list. It may return nil.
+	Older func(moldcast.Session) *store.View
+
+	// IsCaptured says that this process records the feed, so the first recording may be yet to come.
+	IsCaptured bool
 
 	// Images is the source of snapshots. NYSE's server needs it if it has Sockets.Refresh.
 	// Other request servers ignore it.
@@ -174,7 +181,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 func (s *Server) warnOfRecordings() {
 	recordings := s.cfg.Recordings()
-	if len(recordings) == 0 {
+	if len(recordings) == 0 && !s.cfg.IsCaptured {
 		s.cfg.Log.Warn("a server has no recording yet", "listen", s.Addr(), "help", "compare its channel and unit with `moldtape sessions`")
 	}
 	for _, rec := range recordings {

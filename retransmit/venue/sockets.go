@@ -3,7 +3,6 @@ package venue
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/retransmit"
 )
 
@@ -34,27 +32,14 @@ type Group struct {
 	Socket mcast.Socket
 }
 
-// Listen opens the sockets of a feed. Port 0 selects a free port. The groups use
-// the interface and the TTL of send.
-func Listen(feed string, addr netip.AddrPort, groups []recovery.AnswerGroup, send mcast.SendConfig) (Sockets, error) {
+// Listen opens the sockets on which the server of a feed receives. Port 0 selects a free port.
+func Listen(feed string, addr netip.AddrPort) (Sockets, error) {
 	s, err := bind(feed, addr)
 	// A port that is free for TCP may be in use for UDP.
 	for tries := 0; tries < 10 && addr.Port() == 0 && errors.Is(err, syscall.EADDRINUSE); tries++ {
 		s, err = bind(feed, addr)
 	}
-	if err != nil {
-		return Sockets{}, err
-	}
-	for _, g := range groups {
-		send.Addr = g.Addr
-		socket, err := mcast.Dial(send)
-		if err != nil {
-			s.Close()
-			return Sockets{}, fmt.Errorf("answer group %v: %w", g.Addr, err)
-		}
-		s.Groups = append(s.Groups, Group{g.Unit, socket})
-	}
-	return s, nil
+	return s, err
 }
 
 func bind(feed string, addr netip.AddrPort) (s Sockets, err error) {

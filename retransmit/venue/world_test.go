@@ -218,7 +218,7 @@ func run(t *testing.T, cfg venue.Config) world {
 	groups := append(cfg.Sockets.Groups, venue.Group{Socket: w.group})
 	var err error
 	if cfg.Sockets.TCP == nil {
-		cfg.Sockets, err = venue.Listen(cfg.Feed, netip.MustParseAddrPort("127.0.0.1:0"), nil, mcast.SendConfig{})
+		cfg.Sockets, err = venue.Listen(cfg.Feed, netip.MustParseAddrPort("127.0.0.1:0"))
 		must(t, err)
 	}
 	cfg.Sockets.Groups = groups

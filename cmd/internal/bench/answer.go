@@ -11,7 +11,6 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -25,8 +24,8 @@ func (r *run) answer(ctx context.Context) (err error) {
 		return err
 	}
 	defer a.Close()
-	keys := config.Requests{RetransmitListen: "127.0.0.1:0", RatePerClient: new(0.0)}
-	server, err := node.ListenRequests(keys, retransmit.Config{Sessions: retransmit.NewCatalog(a, nil, r.Log), Log: r.Log})
+	keys := config.Requests{RatePerClient: new(0.0)}
+	server, err := node.ListenRequests(keys, a, r.Log)
 	if err != nil {
 		return err
 	}

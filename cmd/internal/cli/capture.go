@@ -19,12 +19,14 @@ import (
 
 func newCaptureCommand(e *env) command {
 	return command{
-		use:    "capture",
-		writes: true,
-		short:  "Record multicast feeds and repair their gaps.",
+		use:     "capture",
+		writes:  true,
+		reloads: true,
+		short:   "Record multicast feeds and repair their gaps.",
 		long: `Ctrl-C and --until-end compress the journal before the exit, and upload it if there is a bucket. SIGTERM
 exits within a second and leaves that to the next start. In both cases, all received messages are on disk.
-If the disk hangs, SIGTERM gives up after 5 seconds, and the exit code is 1.`,
+If the disk hangs, SIGTERM gives up after 5 seconds, and the exit code is 1.
+SIGHUP reloads the file of --config.`,
 		example: `moldtape capture --channel itch --line 233.54.12.111:26477 --interface eth1 --request-server 10.1.2.3:26400
 moldtape capture --config node.yaml`,
 		groups: []string{
@@ -44,7 +46,7 @@ func runCapture(ctx context.Context, e *env) error {
 	defer exitIfStalled(e, &archive)()
 	n, err := node.OpenCapture(e.nodeOptions(), func() (*store.Archive, error) {
 		o := e.cfg.StoreOptions()
-		o.Sync -= capture.DelayFor(len(e.cfg.Channels), e.cfg.Sync)
+		o.Sync -= e.cfg.Delay()
 		o.HostClock = capture.HostClock(e.log)
 		return e.cfg.OpenWriter(e.storeOptions(o))
 	})
@@ -56,8 +58,22 @@ func runCapture(ctx context.Context, e *env) error {
 		n.Close()
 		return err
 	}
-	go n.FeedWatchdog(e.hurry) // It also runs while the journal is sealed.
-	runErr := n.Run(ctx, e.hurry)
+	n.Start(ctx, e.hurry)
+	for e.awaitReload("capture", n) {
+		n, err = n.Reload(e.nodeOptions())
+		if err != nil {
+			return err
+		}
+		archive.Store(n.Archive)
+		n.Start(ctx, e.hurry)
+		e.printReloaded(n.Ready)
+	}
+	return finishCapture(e, n)
+}
+
+// finishCapture seals and closes the archive of a node that has ended, and prints its summary.
+func finishCapture(e *env, n *node.Capture) error {
+	runErr := n.Wait()
 	sealed, sealErr := sealUnlessHurried(e, n.Archive)
 	closeErr := n.Close()
 	stopped := n.Stopped() // Only now is it known what the disk has taken.
@@ -136,6 +152,7 @@ func printStopped(e *env, w io.Writer, s node.Stopped, sealed bool) {
 // is only slow gets all the time that it needs. The archive is nil until it is open.
 func exitIfStalled(e *env, archive *atomic.Pointer[store.Archive]) (stop func()) {
 	returned := make(chan struct{})
+	name := e.cfg.ArchiveName()
 	health := func() store.Health {
 		if a := archive.Load(); a != nil {
 			return a.Health()
@@ -151,16 +168,16 @@ func exitIfStalled(e *env, archive *atomic.Pointer[store.Archive]) (stop func())
 			case <-time.After(blockedLimit):
 			}
 			if now := health(); now.Writes == before.Writes {
-				exitStalled(e, now)
+				exitStalled(e, name, now)
 			}
 		}
 	})
 	return func() { close(returned) }
 }
 
-func exitStalled(e *env, h store.Health) {
+func exitStalled(e *env, archive string, h store.Health) {
 	const format = "moldtape: stopped without a last sync, because nothing was written to %s for %v; messages that are not synced are lost (%s in memory); " +
 		"check the disk, and look for a moldtape process that is suspended\n"
-	e.stderr.Finish(fmt.Sprintf(format, e.cfg.ArchiveName(), blockedLimit, term.Bytes(uint64(h.Waiting))), stderrHurry)
+	e.stderr.Finish(fmt.Sprintf(format, archive, blockedLimit, term.Bytes(uint64(h.Waiting))), stderrHurry)
 	os.Exit(exitFault)
 }

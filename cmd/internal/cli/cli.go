@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -75,6 +76,9 @@ type env struct {
 	interrupt, hurry context.Context
 	// mayBlock is set if the command can hang in a pipe, and is safe to abandon.
 	mayBlock atomic.Bool
+	// reloads is set if SIGHUP goes to hangups, and stops nothing.
+	reloads atomic.Bool
+	hangups chan os.Signal
 
 	// The parser of the flags sets these.
 	json       bool
@@ -144,14 +148,27 @@ func exitOf(ctx context.Context, err error) *exitError {
 }
 
 // setUp loads the settings of a command and starts the log.
-func (e *env) setUp(command string) (err error) {
-	e.cfg, err = config.Load(command, e.configFile, e.overrides)
+func (e *env) setUp(command string) error {
+	cfg, err := e.load(command)
+	if err == nil {
+		e.use(cfg)
+	}
+	return err
+}
+
+func (e *env) load(command string) (*config.Config, error) {
+	cfg, err := config.Load(command, e.configFile, e.overrides)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := e.cfg.Zone.CheckDefault(); err != nil {
-		return usagef("%v", err)
+	if err := cfg.Zone.CheckDefault(); err != nil {
+		return nil, usagef("%v", err)
 	}
+	return cfg, nil
+}
+
+func (e *env) use(cfg *config.Config) {
+	e.cfg = cfg
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(e.cfg.LogLevel)) // The key admits only valid names.
 	e.log, e.flushLog = e.stderr.Logger(e.cfg.LogFormat == "json", level)
@@ -159,9 +176,8 @@ func (e *env) setUp(command string) (err error) {
 	for _, warning := range e.cfg.Warnings {
 		e.log.Warn(warning.String())
 	}
-	return nil
 }
 
 func (e *env) nodeOptions() node.Options {
-	return node.Options{Config: e.cfg, Log: e.log, Version: version(), User: who(), LogDropped: e.stderr.Dropped}
+	return node.Options{Config: e.cfg, Log: e.log, Version: version(), Reloads: e.reloads.Load(), User: who(), LogDropped: e.stderr.Dropped}
 }

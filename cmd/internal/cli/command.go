@@ -33,6 +33,9 @@ type command struct {
 	// log lines when stderr is full. Other commands wait, such as for a pager.
 	realTime bool
 
+	// reloads is set if SIGHUP applies the file of --config again.
+	reloads bool
+
 	// writes is set if the command changes the archive.
 	writes bool
 
@@ -119,6 +122,9 @@ func prepare(e *env, c *cobra.Command, spec command) error {
 	if !spec.realTime {
 		e.stderr.WaitUntil = c.Context()
 		e.mayBlock.Store(true)
+	}
+	if spec.reloads && e.configFile != "" {
+		e.reloadOnHangup()
 	}
 	if spec.loadsItself {
 		return nil

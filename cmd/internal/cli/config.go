@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -112,15 +113,16 @@ func configCheck(e *env, file string) error {
 		printEach(e.stderr, "%v", faults)
 		return cmp.Or[error](e.printResult(checkResult{Faults: faults}, func(io.Writer) {}), &exitError{code: exitUsage})
 	}
-	printEach(e.stderr, "%v", cfg.Warnings)
+	defer printEach(e.stderr, "%v", cfg.Warnings) // Above a long table, they would scroll away.
 	return e.printResult(checkResult{OK: true, Config: cfg}, func(w io.Writer) {
-		printChannels(w, cfg.Channels)
+		printChannels(w, cfg)
 		term.Fprintf(w, "%s: %s, no fault\n", file, term.Count(len(cfg.Channels), "channel"))
 	})
 }
 
 // printChannels lists the channels of a capture, which have lines, or those of a replay.
-func printChannels(w io.Writer, channels []config.Channel) {
+func printChannels(w io.Writer, cfg *config.Config) {
+	channels := cfg.Channels
 	if slices.ContainsFunc(channels, func(c config.Channel) bool { return len(c.Lines) == 0 }) {
 		t := term.NewTable(w, "CHANNEL", "TO", "REQUESTS", "SNAPSHOTS")
 		for _, c := range channels {
@@ -133,11 +135,20 @@ func printChannels(w io.Writer, channels []config.Channel) {
 		t.Flush()
 		return
 	}
-	t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REQUEST SERVER", "RECOVERY")
-	for _, c := range channels {
-		t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.RequestServers, "none"), firstOf(c.Recovery, "none"))
+	t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REQUEST SERVER", "RECOVERY", "SERVES")
+	for i, s := range cfg.ChannelServices() {
+		c := channels[i]
+		t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.RequestServers, "none"), firstOf(c.Recovery, "none"), servedText(s))
 	}
 	t.Flush()
+}
+
+// servedText names the servers of a channel.
+func servedText(s config.Services) string {
+	isServed := map[string]bool{s.Protocol(): s.Requests != "", "snapshots": s.Snapshots.IsSet(), "streams": s.Streams != ""}
+	maps.DeleteFunc(isServed, func(_ string, is bool) bool { return !is })
+	names := strings.Join(slices.Sorted(maps.Keys(isServed)), ", ")
+	return cmp.Or(names, "none")
 }
 
 // firstOf returns the first item of a list, and how many follow.

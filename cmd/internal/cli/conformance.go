@@ -117,7 +117,7 @@ func (c *conformanceCommand) testHandler(ctx context.Context, s span.Span) (err 
 	cfg := conformance.Config{
 		Command: c.afterDash, View: s.View, Range: s.Seqs, Feed: c.Feed, Seed: c.Seed, Only: splitNames(c.Only), Skip: splitNames(c.Skip),
 		Impair: c.Impair, AgainstClean: c.AgainstClean, Book: c.Book, MaxRequests: c.MaxRequests, Wait: c.Wait, Timeout: c.Timeout,
-		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Keep: c.Keep, Serve: node.ListenScenario, ServeSnapshots: node.ListenScenarioSnapshots,
+		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Keep: c.Keep, Serve: node.ListenScenario,
 	}
 	if !c.json {
 		cfg.Began = func(r *conformance.Report) { printSample(c.stdout, r) }

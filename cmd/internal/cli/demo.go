@@ -30,7 +30,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/itchgen"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
-	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
@@ -151,8 +150,7 @@ func runDemo(ctx context.Context, o demoOptions) (_ demoReport, err error) {
 	// A third of the messages leave the ring, so that only the archive has them.
 	d := &demo{demoOptions: o, keys: config.New(), ref: store.Ref{Channel: "demo", Take: 1}, ring: o.Messages * 2 / 3}
 	d.ref.Session, _ = moldcast.ParseSession("DEMO") // The name is valid.
-	d.keys.RetransmitListen = "127.0.0.1:0"
-	node.RaiseProcs(3) // Three threads read sockets: multicast, answers and requests.
+	node.RaiseProcs(3)                               // Three threads read sockets: multicast, answers and requests.
 	if err = d.record(ctx); err != nil {
 		return d.report, fmt.Errorf("capture: %w", err)
 	}
@@ -252,7 +250,7 @@ func (d *demo) useArchive(ctx context.Context) (err error) {
 	if err := d.read(); err != nil {
 		return fmt.Errorf("archive: %w", err)
 	}
-	server, err := node.ListenRequests(d.keys.Requests, retransmit.Config{Sessions: retransmit.NewCatalog(archive, nil, d.Log), Log: d.Log})
+	server, err := node.ListenRequests(d.keys.Requests, archive, d.Log)
 	if err != nil {
 		return err
 	}

@@ -284,14 +284,11 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	var tasks errgroup.Group
 	beside, stop := context.WithCancel(context.Background())
 	defer stop()
-	for _, task := range services.Tasks {
-		tasks.Go(func() error { return task(beside) })
-	}
-	if err := c.announce(beside, &tasks, player, ready); err != nil {
-		stop()
-		_ = tasks.Wait() // The first error is the cause.
+	if err := c.announce(services, player, ready); err != nil {
+		services.Close()
 		return err
 	}
+	tasks.Go(func() error { return services.Run(beside) })
 	tasks.Go(func() error { c.console(beside, player); return nil })
 	report, runErr := player.Run(ctx)
 	stop()
@@ -323,15 +320,14 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	return nil
 }
 
-// announce starts the HTTP server if there is one, and prints the ready event if the replay has any server.
-func (c *replayCommand) announce(ctx context.Context, tasks *errgroup.Group, player *replay.Player, ready node.Ready) error {
+// announce adds the HTTP server if there is one, and prints the ready event if the replay has any server.
+func (c *replayCommand) announce(services *node.Services, player *replay.Player, ready node.Ready) error {
 	if c.cfg.HTTP != "" {
-		port, err := node.ListenHTTP(c.cfg, c.log, &ready)
+		port, err := services.ListenHTTP(&ready)
 		if err != nil {
 			return err
 		}
-		handler := c.handler(ctx, player)
-		tasks.Go(func() error { return port.Serve(ctx, handler) })
+		services.Tasks = append(services.Tasks, func(ctx context.Context) error { return port.Serve(ctx, c.handler(ctx, player)) })
 	}
 	if !player.Config().Answers && ready.HTTP == "" {
 		return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/node"
@@ -24,12 +25,14 @@ func newRetransmitCommand(e *env) command {
 		use:   "retransmit",
 		short: "Answer retransmission requests, and serve recovery streams and order books from the archive.",
 		long: `It also serves a session that another process is recording. With --http, /live has its order books.
-With --feed, ADDR is HOST:PORT[,answers=[UNIT@]G:P][,login=FILE][,product=N][,channel=N][,schema=core].`,
+With --feed, ADDR is HOST:PORT[,answers=[UNIT@]G:P][,login=FILE][,product=N][,channel=N][,schema=core].
+Without such flags, it starts the servers of the file of --config. SIGHUP reloads that file.`,
 		example: `moldtape retransmit --listen 0.0.0.0:26477 --allow 10.20.0.0/16
-moldtape retransmit --recovery-listen 0.0.0.0:26478 --channel itch`,
+moldtape retransmit --config node.yaml`,
 		groups:   []string{"Where to serve: listen=retransmit_listen snapshot-listen snapshot-group recovery-listen http", "What to serve: channel feed session allow relay"},
 		flags:    c,
 		realTime: true,
+		reloads:  true,
 		run:      c.run,
 	}
 }
@@ -39,40 +42,48 @@ func (c *retransmitCommand) run(ctx context.Context, _ []string) error {
 	for _, name := range c.Channels {
 		channels = append(channels, string(name))
 	}
-	switch listens := c.cfg.Shared().IsSet() || c.cfg.RecoveryListen != ""; {
+	selection := node.Selection{Channels: channels, Feed: c.Feed, Session: c.Session}
+	selects := len(channels) > 0 || c.Feed != "" || c.Session != ""
+	hasChannels := slices.ContainsFunc(c.cfg.ChannelServices(), config.Services.HasAny)
+	switch listens := c.cfg.Shared().HasAny() || hasChannels; {
 	case !listens && c.cfg.HTTP == "":
-		return usagef("--listen, --recovery-listen or --http is required: want HOST:PORT, such as 0.0.0.0:26477")
-	case c.cfg.Relay != "" && (listens || len(channels) > 0 || c.Feed != "" || c.Session != ""):
+		return usagef("--listen, --recovery-listen or --http is required, or a file with servers: want HOST:PORT, such as 0.0.0.0:26477")
+	case hasChannels && selects:
+		return usagef("the configuration file already says what is served: want no --channel, --feed or --session, or add --listen")
+	case c.cfg.Relay != "" && (listens || selects):
 		return usagef("--relay uses no archive: want no --listen, --recovery-listen or --channel; ?channel=NAME in its URL selects a channel")
 	case c.cfg.Relay != "":
-		n, err := node.OpenRelay(c.nodeOptions())
-		if err != nil {
-			return err
-		}
-		return runServer(ctx, c.env, n)
+		return runServer(ctx, c.env, nil, selection)
 	}
-	return c.withArchive(func(a *store.Archive) error {
-		n, err := node.OpenServer(c.nodeOptions(), a, node.Selection{Channels: channels, Feed: c.Feed, Session: c.Session})
-		if err != nil {
-			return err
-		}
-		return runServer(ctx, c.env, n)
-	})
+	return c.withArchive(func(a *store.Archive) error { return runServer(ctx, c.env, a, selection) })
 }
 
 // runServer runs a node, and prints its totals at the end.
-func runServer(ctx context.Context, e *env, n *node.Server) error {
+func runServer(ctx context.Context, e *env, a *store.Archive, selection node.Selection) error {
+	n, err := node.OpenServer(e.nodeOptions(), a, selection)
+	if err != nil {
+		return err
+	}
 	if err := e.printReady(n.Ready); err != nil {
 		return err
 	}
-	if err := n.Run(ctx); err != nil {
+	n.Start(ctx)
+	for e.awaitReload("retransmit", n) {
+		n, err = n.Reload(e.nodeOptions())
+		if err != nil {
+			return err
+		}
+		n.Start(ctx)
+		e.printReloaded(n.Ready)
+	}
+	if err := n.Wait(); err != nil {
 		return err
 	}
 	totals := n.Counters()
 	object, _ := json.Marshal(totals) // A map of numbers cannot fail.
 	stopped := json.RawMessage(`{"event":"stopped",` + string(object[1:]))
 	return e.printEvent(stopped, func(w io.Writer) {
-		if e.cfg.Shared().IsSet() {
+		if len(e.cfg.Services()) > 0 {
 			term.Fprintf(w, "Answered %s of %s with %s.\n", term.Comma(totals["answered"]), term.Count(totals["requests"], "request"), term.Count(totals["messages"], "message"))
 		}
 		if n.Ready.Recovery != "" {

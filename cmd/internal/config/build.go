@@ -111,6 +111,9 @@ func (c *Config) hours() store.Hours {
 	return h
 }
 
+// Delay returns capture.Config.Delay.
+func (c *Config) Delay() time.Duration { return capture.DelayFor(len(c.Channels), c.Sync) }
+
 // Capture returns the configuration of each channel. It reads files, and
 // begins to resolve the names of Remotes. The error is of type Faults.
 func (c *Config) Capture() (configs []capture.Config, err error) {
@@ -128,7 +131,7 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 		cfg := capture.Config{
 			Channel: string(channel.Name), RecordLines: channel.RecordLines, Calendar: channel.calendar(),
 			Lines: channel.Lines, Interface: channel.Interface, RX: c.Backend(), RingSize: int(c.RXRing),
-			UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout, Acks: capture.AckConfig{Key: key},
+			UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout, Acks: capture.AckConfig{Key: key}, Delay: c.Delay(),
 		}
 		cfg.Receiver, err = c.receiver(&channel, channelPath(i, ""))
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -149,6 +150,11 @@ func (c *Config) checkFeed(channel *Channel, faultf func(key, format string, arg
 	}
 }
 
+// requestNetworks says where the request server of each protocol listens.
+var requestNetworks = map[string][]string{
+	moldcast.DefaultFeed: {"udp"}, recovery.IEX: {"udp", "tcp"}, recovery.Cboe: {"tcp"}, recovery.NYSE: {"tcp"}, recovery.CME: {"tcp"},
+}
+
 // checkListeners finds ports that are used twice, which would stop the node at its start.
 func (c *Config) checkListeners() (faults Faults) {
 	type listener struct {
@@ -170,16 +176,19 @@ func (c *Config) checkListeners() (faults Faults) {
 	}
 	add := func(network, path string, addr Address) { taken = append(taken, check(network, path, addr)) }
 	add("tcp", "http", c.HTTP)
-	add("udp", "retransmit_listen", c.RetransmitListen.Address())
-	add("tcp", "recovery_listen", c.RecoveryListen)
-	for i, channel := range c.Channels {
-		add("udp", channelPath(i, "retransmit_listen"), channel.RetransmitListen.Address())
-		add("tcp", channelPath(i, "recovery_listen"), channel.RecoveryListen)
+	for _, s := range append([]Services{c.Shared()}, c.ChannelServices()...) {
+		for _, network := range requestNetworks[s.Protocol()] {
+			add(network, s.Path+"retransmit_listen", s.Requests.Address())
+		}
+		add("tcp", s.Path+"recovery_listen", s.Streams)
+		for _, port := range s.SnapshotListen {
+			add("tcp", s.Path+"snapshot_listen", port.Service.Address())
+		}
 	}
 	// Unicast lines may share a port with each other, but not with a server.
 	for i, channel := range c.Channels {
 		for _, line := range channel.Lines {
-			if !line.Tap && !line.Addr.Addr().IsMulticast() {
+			if line.IsUnicast() {
 				check("udp", channelPath(i, "lines"), Address(line.Addr.String()))
 			}
 		}

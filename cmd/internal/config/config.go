@@ -17,7 +17,8 @@
 // line overrides the file, for all channels. From a file with channels, commands
 // other than capture and status take only the Common, Bucket and Evidence keys,
 // and the trading hours. The exception is the file of a replay. None of its channels
-// has lines, and some have a destination or a server.
+// has lines, and some have a destination or a server. The command retransmit serves
+// either kind of file, unless its command line names the servers.
 package config
 
 import (
@@ -72,7 +73,7 @@ type Config struct {
 	// Source is "COMMAND FILE" if a file lists the channels, and else empty. The stored hours name it.
 	Source string
 
-	// Warnings name retired keys, and settings that are valid but may work badly.
+	// Warnings name ignored keys, and settings that are valid but may work badly.
 	Warnings []Fault
 
 	// Remotes are the request servers and publishers that the method Capture has found.
@@ -122,6 +123,7 @@ type Evidence struct {
 type Node struct {
 	UntilEnd   bool          `name:"until_end" help:"Stop when every session has ended and is repaired."`
 	EndTimeout time.Duration `name:"end_timeout" for:"capture listen" help:"Exit with 1 after this time without a packet."`
+	Serve      bool          `name:"serve" for:"capture retransmit" help:"Serve each channel in its venue's protocol, with its snapshots and live books."`
 	Strict     bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing or in doubt."`
 	HTTP       Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here."`
 	Pprof      bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
@@ -146,7 +148,7 @@ type Requests struct {
 	MTU              int            `name:"mtu" default:"1500" range:"128..65535" help:"The largest IP packet in bytes, unless one message needs more."`
 	RatePerClient    *float64       `name:"rate_per_client" range:"0..1e9" help:"The most answers per second to one client; 0 is no limit. The default is 2,000, or 20,000 for a local client."`
 	RateTotal        float64        `name:"rate_total" default:"200000" range:"0..1e9" help:"The most answers per second to all clients; 0 is no limit."`
-	VenueLimits      bool           `name:"venue_limits" default:"true" needs:"retransmit_listen" for:"retransmit replay" help:"Apply the window and the quotas of a venue's protocol."`
+	VenueLimits      bool           `name:"venue_limits" default:"true" needs:"retransmit_listen" for:"capture retransmit replay" help:"Apply the window and the quotas of a venue's protocol."`
 }
 
 // Snapshots are the keys of a venue's snapshot service.
@@ -167,12 +169,12 @@ type Streams struct {
 // Live are the keys of the live order books at /live.
 type Live struct {
 	Relay       string `name:"relay" arg:"URL" needs:"http" help:"Take the live books from ws[s]://HOST:PORT/live, and use no archive."`
-	LiveClients int    `name:"live_clients" default:"2000" range:"1..65536" needs:"http" help:"The most book clients of /live at one time."`
+	LiveClients int    `name:"live_clients" default:"2000" range:"1..65536" needs:"http" for:"capture retransmit" help:"The most book clients of /live at one time."`
 }
 
 // Replay are the keys of the replay command.
 type Replay struct {
-	TTL *int `name:"ttl" range:"0..255" for:"replay publish retransmit" help:"The TTL of multicast packets. The default is 1, or 0 on a loopback interface."`
+	TTL *int `name:"ttl" range:"0..255" for:"capture replay publish retransmit" help:"The TTL of multicast packets. The default is 1, or 0 on a loopback interface."`
 
 	StartAt       span.Time     `name:"start_at" help:"Start at this time: 09:30 (today) or RFC 3339."`
 	Paused        bool          `name:"paused" help:"Start paused. Resume with the space key, or with POST /resume."`
@@ -228,12 +230,12 @@ type Channel struct {
 	RecoveryTLSCA     string        `name:"recovery_tls_ca" arg:"FILE" needs:"recovery" for:"capture listen repair" help:"Connect with TLS, and trust only these PEM certificates."`
 	Ack               []Unicast     `name:"ack" help:"Acknowledge durable messages to this publisher."`
 
-	RetransmitListen Service `name:"retransmit_listen" arg:"ADDR" for:"capture replay" help:"Answer requests for only this channel on this address."`
-	RecoveryListen   Address `name:"recovery_listen" help:"Serve recovery streams of only this channel on this TCP address."`
+	RetransmitListen Service `name:"retransmit_listen" arg:"ADDR" for:"capture retransmit replay" help:"Answer requests for only this channel on this address."`
+	RecoveryListen   Address `name:"recovery_listen" for:"capture retransmit" help:"Serve recovery streams of only this channel on this TCP address."`
 
 	To             []netip.AddrPort `name:"to" for:"replay" help:"Replay the channel to these groups or unicast IPs, as lines A and B."`
-	SnapshotListen []SnapshotPort   `name:"snapshot_listen" arg:"[UNIT@]ADDR" for:"replay" help:"Serve snapshots of only this channel here."`
-	SnapshotGroup  SnapshotGroups   `name:"snapshot_group" arg:"G:P" for:"replay" help:"Send snapshots of only this channel to this group."`
+	SnapshotListen []SnapshotPort   `name:"snapshot_listen" arg:"[UNIT@]ADDR" for:"capture retransmit replay" help:"Serve snapshots of only this channel here."`
+	SnapshotGroup  SnapshotGroups   `name:"snapshot_group" arg:"G:P" for:"capture retransmit replay" help:"Send snapshots of only this channel to this group."`
 
 	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture conformance publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
 	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`

@@ -83,7 +83,9 @@ func (c *Config) Key(name string) (Field, bool) { return Find(c.AllKeys(), name)
 // The error is of type Faults.
 func Load(command, file string, overrides []Override) (*Config, error) {
 	c, err := read(file)
-	if err != nil {
+	if findsNode := command == "status" && c.HTTP != ""; findsNode { // The node still runs after it has rejected this file.
+		c.Warnings, _ = err.(Faults)
+	} else if err != nil {
 		return nil, err
 	}
 	if len(c.Channels) > 0 {
@@ -93,7 +95,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 	return c.complete(command, overrides)
 }
 
-// Check is Load for the command that a file describes: a capture, a replay or an import.
+// Check is Load for the command that a file describes: capture, replay, retransmit or import.
 func Check(file string, overrides []Override) (*Config, error) {
 	c, err := read(file)
 	if err != nil {
@@ -102,6 +104,10 @@ func Check(file string, overrides []Override) (*Config, error) {
 	onlyDescribesFeeds := len(c.places) == 0 && len(c.Feeds) > 0
 	if onlyDescribesFeeds {
 		c.owner = "import"
+	}
+	hasStreams := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return ch.RecoveryListen != "" })
+	if c.owner == "replay" && (hasStreams || c.RecoveryListen != "") { // A replay serves none.
+		return c.complete("retransmit", overrides)
 	}
 	return c.complete(c.owner, overrides)
 }
@@ -122,7 +128,8 @@ func read(file string) (*Config, error) {
 // complete applies the overrides, and checks the settings of a command.
 func (c *Config) complete(command string, overrides []Override) (*Config, error) {
 	c.command = command
-	c.keepKeysOf(command)
+	runsFile := command == c.owner || c.isServedBy(command, overrides)
+	c.keepKeysOf(command, runsFile)
 	for _, o := range overrides {
 		if err := c.override(command, o); err != nil {
 			return nil, Faults{{Path: o.Key, Text: o.Flag + err.Error()}}
@@ -133,12 +140,16 @@ func (c *Config) complete(command string, overrides []Override) (*Config, error)
 	}
 	c.Hours = c.hours()
 	c.Listed = c.Channels
-	if command != c.owner && command != "import" { // An import uses their names, feeds and lines.
+	if !runsFile && command != "import" { // An import uses their names, feeds and lines.
 		c.Channels = nil
 	}
-	faults := slices.Concat(c.checkNeeds(command), c.checkService(command), c.checkBucket(), c.checkEvidence())
+	c.applyServe()
+	faults := slices.Concat(c.checkNeeds(command), c.checkShared(), c.checkBucket(), c.checkEvidence())
 	if command == "replay" {
 		faults = append(faults, c.checkReplay()...)
+	}
+	if command == "retransmit" {
+		faults = slices.Concat(faults, c.checkNames(), c.checkServices(), c.checkListeners())
 	}
 	if command == "capture" {
 		if len(c.Channels) == 0 && len(c.Defaults.Lines) == 0 {
@@ -146,22 +157,9 @@ func (c *Config) complete(command string, overrides []Override) (*Config, error)
 		} else if len(c.Channels) == 0 {
 			c.Channels = []Channel{c.Defaults}
 		}
-		faults = slices.Concat(faults, c.checkChannels(), c.checkListeners(), c.checkExposure())
+		faults = slices.Concat(faults, c.checkChannels(), c.checkServices(), c.checkListeners(), c.checkExposure())
 	}
 	return c, faults.err()
-}
-
-// keepKeysOf resets the keys of the file that are not meant for the command. A file
-// with channels describes a capture node or a replay, and no other command may take its ports.
-func (c *Config) keepKeysOf(command string) {
-	ofOtherNode := len(c.Channels) > 0 && command != c.owner && command != "status"
-	for _, f := range c.AllKeys() {
-		shared := f.Section == "Common" || f.Section == "Bucket" || f.Section == "Evidence"
-		if !f.UsedBy(command) || ofOtherNode && !shared {
-			f.value.SetZero()
-			SetDefaults([]Field{f})
-		}
-	}
 }
 
 // override applies o. The text of the error follows the name of the flag.
@@ -218,12 +216,12 @@ func (c *Config) Wrong(key string, err error) error {
 	return Faults{c.faultf(key, ": %v", err)}
 }
 
-// MarshalJSON returns the settings that a capture would use, or a replay if the file is for one.
+// MarshalJSON returns the settings that the command uses.
 func (c *Config) MarshalJSON() ([]byte, error) {
 	object := func(keys []Field) map[string]any {
 		values := map[string]any{}
 		for _, f := range keys {
-			if f.UsedBy(c.owner) {
+			if f.UsedBy(c.command) {
 				values[f.Name] = f.effective()
 			}
 		}

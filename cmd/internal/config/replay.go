@@ -39,7 +39,7 @@ func (c *Config) Player() replay.Config {
 func (c *Config) hasChannelsOfReplay() bool {
 	receives := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.Lines) > 0 })
 	sends := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.To) > 0 })
-	serves := slices.ContainsFunc(c.Services(), func(s Services) bool { return s.Channel != "" })
+	serves := slices.ContainsFunc(c.ChannelServices(), Services.HasAny)
 	return !receives && (sends || serves)
 }
 

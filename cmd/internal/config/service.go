@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 )
 
@@ -91,14 +92,20 @@ func (g *SnapshotGroups) UnmarshalText(text []byte) error {
 
 // Services are the keys of the servers of one channel, or of those that the other channels share.
 type Services struct {
-	Channel  string // empty for the shared ones
-	Path     string // precedes the name of a key in Config.Wrong
-	Requests Service
+	Channel   string // empty for the shared ones
+	Path      string // precedes the name of a key in Config.Wrong
+	Feed      string // selects the protocols; empty if only the recordings show it
+	Interface string // on which groups are sent
+	Requests  Service
+	Streams   Address
 	Snapshots
 }
 
-// IsSet reports whether there is any server.
+// IsSet reports whether there is a server of requests or of snapshots.
 func (s Services) IsSet() bool { return s.Requests != "" || s.Snapshots.IsSet() }
+
+// HasAny is IsSet, but also counts recovery streams.
+func (s Services) HasAny() bool { return s.IsSet() || s.Streams != "" }
 
 // IsSet reports whether snapshots are served.
 func (s Snapshots) IsSet() bool {
@@ -107,19 +114,43 @@ func (s Snapshots) IsSet() bool {
 
 // Shared returns the services of the top level.
 func (c *Config) Shared() Services {
-	return Services{Requests: c.RetransmitListen, Snapshots: c.Snapshots}
+	return Services{Feed: moldcast.DefaultFeed, Interface: c.Defaults.Interface, Requests: c.RetransmitListen, Streams: c.RecoveryListen, Snapshots: c.Snapshots}
 }
 
 // Services returns all services that are set. The shared ones come first.
 func (c *Config) Services() []Services {
-	all := []Services{c.Shared()}
-	for i, channel := range c.Channels {
-		all = append(all, Services{
-			Channel: string(channel.Name), Path: channelPath(i, ""), Requests: channel.RetransmitListen,
-			Snapshots: Snapshots{channel.SnapshotListen, channel.SnapshotGroup},
-		})
-	}
+	all := append([]Services{c.Shared()}, c.ChannelServices()...)
 	return slices.DeleteFunc(all, func(s Services) bool { return !s.IsSet() })
+}
+
+// ChannelServices returns the services of each of the Channels, even if it has none.
+func (c *Config) ChannelServices() (all []Services) {
+	for i, channel := range c.Channels {
+		s := Services{
+			Channel: string(channel.Name), Path: channelPath(i, ""), Feed: channel.Feed, Interface: channel.Interface,
+			Requests: channel.RetransmitListen, Streams: channel.RecoveryListen, Snapshots: Snapshots{channel.SnapshotListen, channel.SnapshotGroup},
+		}
+		if !c.Serve {
+			s.Feed = moldcast.DefaultFeed
+		} else if len(channel.Lines) == 0 && s.Feed == moldcast.DefaultFeed {
+			s.Feed = ""
+		}
+		all = append(all, s)
+	}
+	return all
+}
+
+// Protocol names the feed in whose protocol requests are answered. That is MoldUDP64 if the venue's is not supported.
+func (s Services) Protocol() string {
+	if _, isSupported := recovery.Published(s.Feed); isSupported {
+		return s.Feed
+	}
+	return moldcast.DefaultFeed
+}
+
+// needsVenue reports whether s is more than a server of MoldUDP64.
+func (s Services) needsVenue() bool {
+	return s.Snapshots.IsSet() || s.Requests.Options().String() != ""
 }
 
 // includes reports whether s would serve a channel or a unit that has no servers of its own.
@@ -135,19 +166,6 @@ func (c *Config) checkOwnServers() (faults Faults) {
 		if s.Requests == "" && slices.ContainsFunc(all, wouldAnswer) {
 			faults = append(faults, c.faultf(s.Path+"name", ": %s has its own snapshots, so it would lose the shared request server and its logins; "+
 				"give it its own retransmit_listen, or set both keys in one place", s.Channel))
-		}
-	}
-	return faults
-}
-
-// checkService finds options for a command that speaks only MoldUDP64.
-func (c *Config) checkService(command string) (faults Faults) {
-	if command != "capture" && command != "publish" {
-		return nil
-	}
-	for _, s := range c.Services() {
-		if s.Requests.Options().String() != "" {
-			faults = append(faults, c.faultf(s.Path+"retransmit_listen", ": %s answers only in MoldUDP64; want HOST:PORT alone, or use `retransmit --feed`", command))
 		}
 	}
 	return faults

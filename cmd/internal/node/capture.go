@@ -1,9 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -30,8 +30,15 @@ const (
 
 // Capture is a node that records.
 type Capture struct {
-	node
-	stopping atomic.Bool
+	*node
+	openArchive func() (*store.Archive, error)
+	kept        mcast.FDStore // may be nil
+	stopping    atomic.Bool
+
+	stopWatchdog, abandonServers context.CancelFunc
+
+	tried   []capture.Config // see Try
+	earlier Stopped          // of the nodes that this one has replaced
 }
 
 // OpenCapture joins the lines, opens the archive and binds the servers. The lines
@@ -41,65 +48,75 @@ func OpenCapture(o Options, openArchive func() (*store.Archive, error)) (*Captur
 	if err != nil {
 		return nil, err
 	}
-	var sockets mcast.FDStore
-	if isManaged() {
-		sockets = &fdStore{Log: o.Log}
-	}
-	for i := range configs {
-		configs[i].Receiver.Log = o.Log
-		configs[i].FDStore = sockets
-		configs[i].Delay = capture.DelayFor(len(configs), o.Config.Sync)
-	}
 	RaiseProcs(5) // Two interfaces, answers, requests and sealing have threads.
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
-	n := &Capture{node: node{Options: o}}
-	n.channels, err = capture.Open(configs...)
-	if err != nil {
+	n := &Capture{node: newNode(o, nil, ifUnresolved), openArchive: openArchive}
+	if o.Reloads || isManaged() {
+		n.kept = newFDStore(o.Log)
+	}
+	if err := n.openLines(configs); err != nil {
 		return nil, err
 	}
-	n.Archive, err = openArchive()
+	return n, n.open()
+}
+
+func (n *Capture) openLines(configs []capture.Config) (err error) {
+	for i := range configs {
+		configs[i].Receiver.Log = n.Log
+		configs[i].FDStore = n.kept
+		if isManaged() { // The kernel must buffer the packets of a whole restart. A reload is much shorter.
+			configs[i].RingSize = cmp.Or(configs[i].RingSize, mcast.KeptRingSize)
+		}
+	}
+	n.channels, err = capture.Open(configs...)
+	return err
+}
+
+// open opens all but the lines. It closes those too after an error.
+func (n *Capture) open() (err error) {
+	n.Archive, err = n.openArchive()
 	if err != nil {
 		n.channels.Close()
-		return nil, err
+		return err
 	}
 	if err := n.prepare(); err != nil {
 		n.Close()
-		return nil, err
+		return err
 	}
-	return n, nil
+	return nil
 }
 
 // prepare locks the channels, stores their schemas, and adds the tasks.
-func (n *Capture) prepare() (err error) {
-	c := n.Config
+func (n *Capture) prepare() error {
 	for _, channel := range n.channels {
 		if err := n.Archive.LockChannel(channel.Name()); err != nil {
 			return err
 		}
-		n.Ready.Channels = append(n.Ready.Channels, ReadyChannel{Channel: channel.Name(), Lines: channel.Lines()})
 	}
 	n.channels.StoreSchemas(n.Archive, n.Log)
 	n.addTask(func(ctx context.Context) { n.channels.ServeRepairs(ctx, n.Archive) })
 	n.addTask(func(ctx context.Context) { n.channels.Heal(ctx, n.Archive, remote.DialerOf(n.Archive), n.User) })
 	n.addTask(n.unloadIdle)
-	var only []string // With one channel, a login needs no session name.
-	if len(c.Channels) == 1 {
-		only = []string{string(c.Channels[0].Name)}
+	return n.serve()
+}
+
+// serve binds the servers and adds their tasks. It changes nothing in the archive.
+func (n *Capture) serve() error {
+	c := n.Config
+	n.services.images = newBackgroundImages(n.services.images)
+	all := n.catalogOf()
+	shared, streamed := n.offerOf(c.Shared(), all, ""), all
+	shared.mold.Upstream = n.channels
+	if len(n.channels) == 1 { // A login then needs no session name.
+		streamed = n.catalogOf(n.channels.Names()...)
 	}
-	n.Ready.Retransmit, err = n.serveRequests(c.RetransmitListen.Address(), nil)
-	if err != nil {
+	if err := n.serveArchive(shared, streamed); err != nil {
 		return err
 	}
-	n.Ready.Recovery, err = n.serveStreams(c.RecoveryListen, only)
-	if err != nil {
-		return err
-	}
-	for i, channel := range c.Channels {
-		if err := n.serveChannel(channel, &n.Ready.Channels[i]); err != nil {
-			return fmt.Errorf("channel %s: %w", channel.Name, err)
-		}
+	if c.Serve {
+		n.serveBooks(all)
 	}
 	served := httpd.Config{Pprof: c.Pprof}
 	served.Signs = c.EvidenceKey != ""
@@ -122,17 +139,6 @@ func (n *Capture) unloadIdle(ctx context.Context) {
 	}
 }
 
-// serveChannel binds the addresses that serve only this channel.
-func (n *Capture) serveChannel(channel config.Channel, ready *ReadyChannel) (err error) {
-	names := []string{string(channel.Name)}
-	ready.Retransmit, err = n.serveRequests(channel.RetransmitListen.Address(), names)
-	if err != nil {
-		return err
-	}
-	ready.Recovery, err = n.serveStreams(channel.RecoveryListen, names)
-	return err
-}
-
 func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 	if n.stopping.Load() {
 		return d, errors.New("the node is stopping")
@@ -144,15 +150,20 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 	return d, err
 }
 
-// FeedWatchdog feeds the watchdog of systemd until ctx is done. Each channel must
+// Start records until ctx is done or every channel has ended. It then stops the
+// servers, but does not wait long for them once hurry is done. It does not seal.
+//
+// It feeds the watchdog of systemd until hurry is done. Each channel must
 // first answer from its own loop, so a channel that hangs causes a restart.
-func (n *Capture) FeedWatchdog(ctx context.Context) {
-	feedWatchdog(ctx, n.Log, n.channels.Alive)
+func (n *Capture) Start(ctx, hurry context.Context) {
+	watched, stopWatchdog := context.WithCancel(hurry)
+	n.stopWatchdog = stopWatchdog
+	go feedWatchdog(watched, n.Log, n.channels.Alive)
+	hurry, n.abandonServers = context.WithCancel(watched)
+	n.begin(ctx, func(ctx context.Context) error { return n.run(ctx, hurry) })
 }
 
-// Run records until ctx is done or every channel has ended. It then stops the
-// servers, but does not wait long for them once hurry is done. It does not seal.
-func (n *Capture) Run(ctx, hurry context.Context) error {
+func (n *Capture) run(ctx, hurry context.Context) error {
 	defer context.AfterFunc(ctx, func() { n.stopping.Store(true) })()
 	abandon := make(chan struct{})
 	defer context.AfterFunc(hurry, func() { time.AfterFunc(serverGrace, func() { close(abandon) }) })()
@@ -170,6 +181,7 @@ func (n *Capture) Run(ctx, hurry context.Context) error {
 
 // Close closes the lines and the archive. It returns the first failure of the archive.
 func (n *Capture) Close() error {
+	n.services.Close()
 	n.channels.Close()
 	failure, err := n.Archive.Err(), n.Archive.Close()
 	if failure != nil {
@@ -197,9 +209,9 @@ type Stopped struct {
 	Recordings []store.Summary `json:"-"`
 }
 
-// Stopped returns the summary after Run. It does not use the disk.
+// Stopped returns the summary after Wait. It does not use the disk.
 func (n *Capture) Stopped() Stopped {
-	s := Stopped{Event: "stopped", Upload: bucket.BacklogOf(n.Archive)}
+	s := Stopped{Event: "stopped", Counters: n.earlier.Counters, Upload: bucket.BacklogOf(n.Archive)}
 	s.Channels, _ = n.channels.Status(context.Background()) // It fails only if the context ends.
 	var sessions []capture.SessionStatus
 	for _, c := range s.Channels {
@@ -214,6 +226,11 @@ func (n *Capture) Stopped() Stopped {
 		summary := session.Summary()
 		s.Recordings = append(s.Recordings, summary)
 		s.NeverRecorded += summary.NeverRecorded
+	}
+	for _, r := range n.earlier.Recordings {
+		if !slices.ContainsFunc(s.Recordings, func(later store.Summary) bool { return later.Ref() == r.Ref() }) {
+			s.Recordings = append(s.Recordings, r)
+		}
 	}
 	s.Verdict = store.WorstOf(s.Recordings)
 	if len(sessions) == 1 {

@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 )
 
 // Ready is the event that a command prints when its sockets are open.
@@ -29,7 +30,7 @@ type Ready struct {
 // ReadyChannel has the addresses of one channel.
 type ReadyChannel struct {
 	Channel    string   `json:"channel"`
-	Lines      []string `json:"lines,omitempty"` // a replay has none
+	Lines      []string `json:"lines,omitempty"` // only of a capture
 	Retransmit string   `json:"retransmit,omitempty"`
 	Snapshot   []string `json:"snapshot,omitempty"`
 	Recovery   string   `json:"recovery,omitempty"`
@@ -44,28 +45,15 @@ func RaiseProcs(threads int) {
 	}
 }
 
-// ListenRequests opens a request server on keys.RetransmitListen. It sets the
-// socket, the limits and the MTU of cfg. The server's Run closes the socket.
-func ListenRequests(keys config.Requests, cfg retransmit.Config) (*retransmit.Server, error) {
-	addr, err := keys.RetransmitListen.Address().ResolveUDP()
-	if err != nil {
-		return nil, config.Faults{{Text: fmt.Sprintf("cannot answer requests on %s: %v", keys.RetransmitListen, err)}}
-	}
-	cfg.Conn, err = retransmit.Listen(addr, cfg.Log)
-	if err != nil {
-		return nil, fmt.Errorf("cannot answer requests on %s: %w", keys.RetransmitListen, err)
-	}
-	cfg.Admit = keys.Admission()
-	cfg.MTU = keys.MTU
-	server, err := retransmit.New(cfg)
-	if err != nil {
-		cfg.Conn.Close()
-	}
-	return server, err
+// ListenRequests opens a MoldUDP64 server of an archive on a free port of the loopback. Its Run closes the socket.
+func ListenRequests(keys config.Requests, archive *store.Archive, log *slog.Logger) (*retransmit.Server, error) {
+	s := newServices(&config.Config{Requests: keys}, log)
+	return s.listenMold(netip.MustParseAddrPort("127.0.0.1:0"), retransmit.Config{Sessions: retransmit.NewCatalog(archive, nil, log)})
 }
 
 // listenStreams opens a server of recovery streams on addr.
-func listenStreams(c *config.Config, addr config.Address, catalog *retransmit.Catalog, log *slog.Logger) (_ *retransmit.StreamServer, err error) {
+func (s *Services) listenStreams(addr config.Address, catalog *retransmit.Catalog) (_ *retransmit.StreamServer, err error) {
+	c, log := s.config, s.log
 	cfg := retransmit.StreamConfig{Recordings: catalog, Allow: c.Allow, Readers: c.RecoveryReaders, Log: log}
 	cfg.TLS, err = retransmit.ServerTLS(c.RecoveryTLSCert, c.RecoveryTLSKey)
 	if err != nil {
@@ -80,24 +68,21 @@ func listenStreams(c *config.Config, addr config.Address, catalog *retransmit.Ca
 			log.Warn("passwords of recovery streams are sent in clear text; set recovery_tls_cert to encrypt them")
 		}
 	}
-	cfg.Listener, err = listenTCP(addr)
+	cfg.Listener, err = s.listenTCP(addr)
 	if err != nil {
 		return nil, fmt.Errorf("cannot serve recovery streams on %s: %w", addr, err)
 	}
-	server, err := retransmit.NewStream(cfg)
-	if err != nil {
-		cfg.Listener.Close()
-	}
-	return server, err
+	return retransmit.NewStream(cfg)
 }
 
 // ListenHTTP opens the port of --http, and enters it in ready.
-func ListenHTTP(c *config.Config, log *slog.Logger, ready *Ready) (*httpd.Port, error) {
+func (s *Services) ListenHTTP(ready *Ready) (*httpd.Port, error) {
+	c, log := s.config, s.log
 	security, err := httpd.ReadSecurity(c.HTTPConfig)
 	if err != nil {
 		return nil, c.Wrong("http_config", err)
 	}
-	l, err := listenTCP(c.HTTP)
+	l, err := s.listenTCP(c.HTTP)
 	if err != nil {
 		return nil, fmt.Errorf("cannot serve HTTP on %s: %w", c.HTTP, err)
 	}
@@ -122,16 +107,4 @@ func ListenHTTP(c *config.Config, log *slog.Logger, ready *Ready) (*httpd.Port, 
 	ready.HTTP = l.Addr().String()
 	ready.HTTPS = security.HasTLS
 	return port, nil
-}
-
-// listenTCP keeps to the family of a numeric address. Otherwise 0.0.0.0 would include [::].
-func listenTCP(addr config.Address) (net.Listener, error) {
-	network := "tcp"
-	if numeric, err := netip.ParseAddrPort(string(addr)); err == nil {
-		network = "tcp6"
-		if numeric.Addr().Unmap().Is4() {
-			network = "tcp4"
-		}
-	}
-	return net.Listen(network, string(addr))
 }

@@ -4,9 +4,11 @@ package node
 
 import (
 	"context"
+	"errors"
 	"log/slog"
-	"slices"
+	"net"
 	"sync"
+	"sync/atomic"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/config"
@@ -21,23 +23,71 @@ type Options struct {
 	Config     *config.Config
 	Log        *slog.Logger
 	Version    string
+	Reloads    bool          // The node has a configuration file.
 	User       string        // for the audit log
 	LogDropped func() uint64 // counts the log lines that were lost
 }
 
 // node is what both kinds of node have. Its sockets open first, and its tasks start later.
+// It has one configuration; a reload replaces it by another node.
 type node struct {
 	Options
 	Archive *store.Archive
 	Ready   Ready
 
+	services *Services
 	channels capture.Channels // empty if the node only serves
 	follower *retransmit.Follower
-	requests retransmit.Servers
 	streams  retransmit.StreamServers
-	live     *live.Server // nil in a capture
+	live     *live.Server // may be nil
 	tasks    []func(context.Context) error
+
+	mayOmit  func(error) bool // reports whether the node runs without a server that cannot be opened
+	omitted  []error
+	rejected atomic.Pointer[error] // why the last reload has failed
+
+	stop  context.CancelFunc
+	ended chan struct{} // is closed when err is set
+	err   error
 }
+
+func newNode(o Options, archive *store.Archive, mayOmit func(error) bool) *node {
+	return &node{Options: o, Archive: archive, services: newServices(o.Config, o.Log), mayOmit: mayOmit, ended: make(chan struct{})}
+}
+
+// begin calls run in the background.
+func (n *node) begin(ctx context.Context, run func(context.Context) error) {
+	ctx, n.stop = context.WithCancel(ctx)
+	go func() {
+		defer close(n.ended)
+		defer n.services.Close()
+		n.err = run(ctx)
+	}()
+}
+
+// Ended is closed when the node has stopped.
+func (n *node) Ended() <-chan struct{} { return n.ended }
+
+// Wait waits until the node has stopped, and returns its failure.
+func (n *node) Wait() error {
+	<-n.ended
+	return n.err
+}
+
+// omit returns nil if the node can run without the server that has this error.
+func (n *node) omit(err error) error {
+	if err == nil || !n.mayOmit(err) {
+		return err
+	}
+	n.Log.Error("a server does not start, but the node does; correct the cause, and reload", "err", err)
+	n.omitted = append(n.omitted, err)
+	return nil
+}
+
+// These are the values of node.mayOmit.
+func never(error) bool            { return false }
+func always(error) bool           { return true }
+func ifUnresolved(err error) bool { return errors.As(err, new(*net.DNSError)) }
 
 // start runs the tasks until ctx is done. It reports their errors to failed, and
 // closes the returned channel when all have ended.
@@ -79,54 +129,15 @@ func (n *node) addServer(run func(context.Context) error) {
 	})
 }
 
-// serveRequests answers requests for the named channels, or for all, unless addr
-// is empty. It returns the address that was bound.
-func (n *node) serveRequests(addr config.Address, channels []string) (string, error) {
-	if addr == "" {
-		return "", nil
-	}
-	cfg := retransmit.Config{Sessions: retransmit.NewCatalog(n.Archive, channels, n.Log), Cores: n.Archive.Workers(), Log: n.Log}
-	keys := n.Config.Requests
-	keys.RetransmitListen = config.Service(addr)
-	cfg.Upstream = slices.DeleteFunc(slices.Clone(n.channels), func(c *capture.Channel) bool {
-		return len(channels) > 0 && !slices.Contains(channels, c.Name())
-	})
-	server, err := ListenRequests(keys, cfg)
-	if err != nil {
-		return "", err
-	}
-	n.requests = append(n.requests, server)
-	n.addServer(server.Run)
-	return server.Addr().String(), nil
-}
-
-// serveStreams is like serveRequests, for recovery streams.
-func (n *node) serveStreams(addr config.Address, channels []string) (string, error) {
-	if addr == "" {
-		return "", nil
-	}
-	catalog := retransmit.NewCatalog(n.Archive, channels, n.Log)
-	for _, c := range n.channels {
-		catalog.Captured = append(catalog.Captured, c.Name())
-	}
-	server, err := listenStreams(n.Config, addr, catalog, n.Log)
-	if err != nil {
-		return "", err
-	}
-	n.streams = append(n.streams, server)
-	n.addServer(server.Run)
-	return server.Addr().String(), nil
-}
-
 // serveHTTP serves the node, if --http is set. The function describe returns
 // the role and the channels.
 func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error), cfg httpd.Config) error {
 	if n.Config.HTTP == "" {
 		return nil
 	}
-	port, err := ListenHTTP(n.Config, n.Log, &n.Ready)
+	port, err := n.services.ListenHTTP(&n.Ready)
 	if err != nil {
-		return err
+		return n.omit(err)
 	}
 	cfg.Port = port
 	cfg.Archive = n.Archive
@@ -136,7 +147,7 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 	cfg.LogDropped = n.LogDropped
 	cfg.Describe = func(ctx context.Context) (httpd.Document, error) {
 		d, err := describe(ctx)
-		d.Requests, d.Streams = n.requests.Report(), n.streams.Report()
+		d.Requests, d.Streams = n.services.Servers.Report(), n.streams.Report()
 		if n.live != nil {
 			d.Live = new(n.live.Stats())
 		}

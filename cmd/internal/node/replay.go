@@ -15,7 +15,7 @@ import (
 // OpenReplay binds the servers of a replay, in the protocols of its packets, and enters them in ready.
 // It returns when they can give a snapshot of the first position.
 func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Ready) (*Services, error) {
-	s := newServices(o)
+	s := newServices(o.Config, o.Log)
 	for _, line := range replay.LinesOf(player.Config().Streams) {
 		s.roles[line] = "a line"
 	}
@@ -45,20 +45,29 @@ func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Re
 }
 
 func (s *Services) openReplayed(keys config.Services, served replay.Served) (_ ReadyChannel, err error) {
-	o := offer{keys: keys, sessions: replaySessions{served}}
-	o.recordings = func() []venue.Recording { return recordingsOf(served.Current()) }
-	o.requestHook = func(x retransmit.Exchange) bool {
+	o := offer{keys: keys, mold: retransmit.Config{Sessions: replaySessions{served}}, checkPort: exactlyOne}
+	o.venue.Recordings = func() []venue.Recording { return recordingsOf(served.Current()) }
+	o.mold.RequestHook = func(x retransmit.Exchange) bool {
 		isUnderstood := x.Why != retransmit.UnknownSession && x.Why != retransmit.NotAllowed
 		if isUnderstood {
 			served.Requested(x.Session, x.Wanted, x.Answered)
 		}
 		return true
 	}
-	o.feed, err = served.Feed()
+	o.venue.RequestHook = o.mold.RequestHook
+	o.keys.Feed, err = served.Feed()
 	if err != nil {
 		return ReadyChannel{}, usagef("%v", err)
 	}
-	return s.open(o)
+	return s.serve(o)
+}
+
+// exactlyOne is an offer.checkPort.
+func exactlyOne(port config.SnapshotPort, served []venue.Recording) error {
+	if len(served) == 0 {
+		return fmt.Errorf("no replayed recording fits %v; check UNIT@, which is only for Cboe, and do not convert the feed with --as", port)
+	}
+	return atMostOne(port, served)
 }
 
 func recordingsOf(windows []*replay.RetransmitWindow) (recordings []venue.Recording) {

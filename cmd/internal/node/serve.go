@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/measure"
@@ -15,59 +17,102 @@ import (
 )
 
 // Server is a node that only serves: an archive, or the live books of another node.
-type Server struct{ node }
+type Server struct {
+	*node
+	selection Selection
+}
 
-// OpenServer loads the archive and binds the servers.
-func OpenServer(o Options, archive *store.Archive, selection Selection) (_ *Server, err error) {
-	channels := selection.Channels
-	n := &Server{node{Options: o, Archive: archive}}
-	if err := archive.Follow(); err != nil {
-		return nil, err
+// Selection says what the servers of the top level serve.
+type Selection struct {
+	Channels []string // empty for all
+	Feed     string   // the protocol of requests; empty for MoldUDP64
+	Session  string   // SESSION[@TAKE] for snapshots and a venue's protocol; empty for the current one
+}
+
+func usagef(format string, args ...any) error {
+	return config.Faults{{Text: fmt.Sprintf(format, args...)}}
+}
+
+// OpenServer loads the archive and binds the servers. With the key relay, it needs no archive.
+func OpenServer(o Options, archive *store.Archive, selection Selection) (*Server, error) {
+	n := &Server{newNode(o, archive, never), selection}
+	return n, n.serve()
+}
+
+func (n *Server) serve() error {
+	if n.Config.Relay != "" {
+		return n.serveRelay()
 	}
-	for _, name := range channels {
-		if !slices.ContainsFunc(archive.Views(), func(v *store.View) bool { return v.InChannel(name) }) {
-			n.Log.Warn("the archive has no recording of a channel yet", "channel", name, "archive", archive.Dir())
+	if err := n.Archive.Follow(); err != nil {
+		return err
+	}
+	s := n.selection
+	for _, name := range s.Channels {
+		if !slices.ContainsFunc(n.Archive.Views(), func(v *store.View) bool { return v.InChannel(name) }) {
+			n.Log.Warn("the archive has no recording of a channel yet", "channel", name, "archive", n.Archive.Dir())
 		}
 	}
-	if err := n.serveSelection(selection); err != nil {
-		return nil, err
+	keys, catalog := n.Config.Shared(), n.catalogOf(s.Channels...)
+	keys.Feed = cmp.Or(s.Feed, keys.Feed)
+	if err := n.checkSelection(keys, catalog); err != nil {
+		return err
 	}
-	n.Ready.Recovery, err = n.serveStreams(n.Config.RecoveryListen, channels)
-	if err != nil {
-		return nil, err
+	if err := n.serveArchive(n.offerOf(keys, catalog, s.Session), catalog); err != nil {
+		return err
 	}
-	catalog := retransmit.NewCatalog(archive, channels, n.Log)
-	if n.Config.HTTP != "" {
-		n.live = n.newLive(catalog.Current, nil)
-		n.addServer(func(ctx context.Context) error {
-			n.live.Run(ctx)
-			return nil
-		})
-	}
+	n.serveBooks(catalog)
 	describe := func(context.Context) (httpd.Document, error) {
 		return httpd.Document{Role: httpd.RoleRetransmit, Served: catalog.Report(), Error: n.follower.Problem()}, nil
 	}
 	log := n.Log
 	if n.Ready.Retransmit != "" {
-		log = log.With("protocol", cmp.Or(selection.Feed, moldcast.DefaultFeed), "listen", n.Ready.Retransmit)
+		log = log.With("protocol", keys.Feed, "listen", n.Ready.Retransmit)
 	}
-	log.Info("serving", "archive", archive.Dir(), "recordings", len(catalog.Views()))
-	return n, n.serveHTTP(describe, httpd.Config{Channels: channels})
+	log.Info("serving", "archive", n.Archive.Dir(), "recordings", len(catalog.Views()))
+	return n.serveHTTP(describe, httpd.Config{Channels: s.Channels})
 }
 
-// OpenRelay binds a node that passes on the live books of another node.
-func OpenRelay(o Options) (*Server, error) {
-	address, err := live.ParseUpstream(o.Config.Relay)
+// checkSelection compares the flags with each other and with the archive.
+func (n *Server) checkSelection(keys config.Services, catalog *retransmit.Catalog) error {
+	s := n.selection
+	needsRecording := keys.Feed != moldcast.DefaultFeed || keys.Snapshots.IsSet() // Only the requests of MoldUDP64 name their session.
+	switch {
+	case keys.Protocol() != keys.Feed:
+		return usagef("--feed %s: want cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp; without --feed, any recording is served as MoldUDP64", s.Feed)
+	case !needsRecording && (s.Session != "" || keys.Requests.Options().String() != ""):
+		return usagef("--session and the options of --listen are for a venue's protocol; add --feed NAME")
+	case !needsRecording:
+		return nil
+	case !keys.IsSet() || len(s.Channels) != 1:
+		return usagef("--feed and snapshots need exactly one --channel NAME, with --listen ADDR, --snapshot-listen ADDR or --snapshot-group G:P")
+	}
+	if s.Session != "" { // These servers cannot load a recording when it is requested.
+		if _, err := n.Archive.During(s.Channels[0], 0, store.Forever); err != nil {
+			return err
+		}
+	}
+	all := catalog.Views()
+	switch hasFeed := slices.ContainsFunc(all, func(v *store.View) bool { return v.Feed().Name == keys.Feed }); {
+	case len(all) > 0 && !hasFeed:
+		return usagef("%v is of the feed %s, not %s; want --feed %[2]s", all[0].Ref(), all[0].Feed().Name, keys.Feed)
+	case s.Session != "" && len(catalog.OfFeed(keys.Feed, s.Session)) == 0:
+		return fmt.Errorf("%w: %s/%s; `moldtape sessions` lists the recordings", store.ErrNotFound, s.Channels[0], s.Session)
+	}
+	return nil
+}
+
+// serveRelay passes on the live books of another node.
+func (n *Server) serveRelay() error {
+	address, err := live.ParseUpstream(n.Config.Relay)
 	if err != nil {
-		return nil, o.Config.Wrong("relay", err)
+		return n.Config.Wrong("relay", err)
 	}
 	upstream := &live.Upstream{URL: address}
-	upstream.Header, upstream.TLS, err = o.Config.HTTPClient(address)
+	upstream.Header, upstream.TLS, err = n.Config.HTTPClient(address)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	n := &Server{node{Options: o}}
-	n.live = n.newLive(nil, upstream)
+	n.live = live.New(live.Config{Upstream: upstream, Clients: n.Config.LiveClients, Log: n.Log})
 	n.addTask(func(ctx context.Context) {
 		go n.live.TryUpstream(ctx) // A silent upstream must not delay a stop.
 		n.live.Run(ctx)
@@ -75,19 +120,18 @@ func OpenRelay(o Options) (*Server, error) {
 	describe := func(context.Context) (httpd.Document, error) {
 		return httpd.Document{Role: httpd.RoleRetransmit, Relay: upstream.String()}, nil
 	}
-	return n, n.serveHTTP(describe, httpd.Config{})
+	return n.serveHTTP(describe, httpd.Config{})
 }
 
-func (n *Server) newLive(current func(channel string) *store.View, upstream *live.Upstream) *live.Server {
-	c := n.Config
-	return live.New(live.Config{Current: current, Upstream: upstream, Clients: c.LiveClients, Log: n.Log})
-}
+// Start serves until ctx is done or a server fails.
+func (n *Server) Start(ctx context.Context) { n.begin(ctx, n.run) }
 
-// Run serves until ctx is done or a server fails.
-func (n *Server) Run(ctx context.Context) error {
+func (n *Server) run(ctx context.Context) error {
 	serving, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	<-n.start(serving, fail)
+	ended := n.start(serving, fail)
+	<-serving.Done() // A reload may have left no server.
+	<-ended
 	if err := context.Cause(serving); !errors.Is(err, context.Cause(ctx)) {
 		return err
 	}
@@ -96,8 +140,8 @@ func (n *Server) Run(ctx context.Context) error {
 
 // Counters returns the totals of the servers by their names in JSON.
 func (n *Server) Counters() map[string]uint64 {
-	totals := n.requests.Stats().Totals()
-	for _, s := range n.requests {
+	totals := n.services.Servers.Stats().Totals()
+	for _, s := range n.services.Servers {
 		totals["kernel_dropped"] += s.KernelDropped()
 	}
 	for _, s := range n.streams {

@@ -72,48 +72,67 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Cont
 	}
 }
 
-// fdStore is the file descriptor store of the unit. It implements mcast.FDStore.
+// fdStore implements mcast.FDStore. It holds the sockets for a reload, and passes each change
+// to the file descriptor store of the unit, which holds them for a restart.
 type fdStore struct {
-	Log *slog.Logger
+	log *slog.Logger
 
-	mu     sync.Mutex
-	stored []string // names
+	mu  sync.Mutex
+	fds map[string]int
 }
 
-// Claim implements mcast.FDStore. A process may call it once.
+// newFDStore begins with the sockets of the previous process.
+func newFDStore(log *slog.Logger) *fdStore {
+	s := &fdStore{log: log, fds: map[string]int{}}
+	for _, f := range activation.Files(true) {
+		s.duplicate(s.fds, f.Name(), int(f.Fd())) // Unlike the file, its duplicate stays out of Go's network poller.
+		f.Close()
+	}
+	if len(s.fds) > 0 {
+		log.Info("the capture continues with the sockets of the previous process", "sockets", len(s.fds))
+	}
+	return s
+}
+
+func (s *fdStore) duplicate(into map[string]int, name string, fd int) {
+	duplicate, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		s.log.Warn("a socket cannot be handed over, so its line may have a gap; raise the limit of open files", "socket", name, "err", err)
+		return
+	}
+	into[name] = duplicate
+}
+
+// Claim implements mcast.FDStore.
 func (s *fdStore) Claim(names []string) map[string]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	fds := map[string]int{}
-	for _, f := range activation.Files(true) {
-		name := f.Name()
-		if _, twice := fds[name]; !slices.Contains(names, name) {
-			s.Log.Warn("a socket of the previous process no longer fits the configuration and is closed", "socket", name)
-			notify(s.Log, "FDSTOREREMOVE=1\nFDNAME="+name)
-		} else if !twice {
-			// Unlike the file, its duplicate stays out of Go's network poller.
-			if fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0); err == nil {
-				fds[name] = fd
-			}
-			s.stored = append(s.stored, name)
+	claimed := map[string]int{}
+	for name, fd := range s.fds {
+		if slices.Contains(names, name) {
+			s.duplicate(claimed, name, fd)
+		} else {
+			s.log.Info("a socket no longer fits the configuration and is closed", "socket", name)
+			s.drop(name)
 		}
-		f.Close()
 	}
-	if len(fds) > 0 {
-		s.Log.Info("the capture continues with the sockets of the previous process", "sockets", len(fds))
-	}
-	return fds
+	return claimed
 }
 
 // Keep implements mcast.FDStore.
 func (s *fdStore) Keep(name string, fd int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if slices.Contains(s.stored, name) {
-		notify(s.Log, "FDSTOREREMOVE=1\nFDNAME="+name)
-	} else {
-		s.stored = append(s.stored, name)
-	}
+	s.drop(name)
+	s.duplicate(s.fds, name, fd)
 	// Without FDPOLL=0, systemd closes a receive ring when its interface goes down.
-	notify(s.Log, "FDSTORE=1\nFDPOLL=0\nFDNAME="+name, fd)
+	notify(s.log, "FDSTORE=1\nFDPOLL=0\nFDNAME="+name, fd)
+}
+
+func (s *fdStore) drop(name string) {
+	if fd, isHeld := s.fds[name]; isHeld {
+		unix.Close(fd)
+		delete(s.fds, name)
+		notify(s.log, "FDSTOREREMOVE=1\nFDNAME="+name)
+	}
 }

@@ -9,8 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
 // fdStore holds descriptors like a service manager.
@@ -221,7 +222,7 @@ func TestEveryLineOfARingLearnsOfItsDrops(t *testing.T) {
 func TestNoChangeOfOtherLinesCostsALineItsBacklog(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, backend Backend) {
 		const groups = 2*maxRingGroups + 10
-		k, random := newFDStore(t), envtest.Rand(t, 1)
+		k, random := newFDStore(t), envtest.Rand(1, 2)
 		var lines []ListenConfig
 		var streams []*numberedStream
 		for n := range groups {

@@ -1,0 +1,53 @@
+package capture
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Names returns the name of each channel.
+func (cs Channels) Names() (names []string) {
+	for _, c := range cs {
+		names = append(names, c.Name())
+	}
+	return names
+}
+
+// Try finds out whether other channels could replace cs, which go on recording into archive.
+// It opens them with sockets of their own, and returns them closed.
+func (cs Channels) Try(archive *store.Archive, cfgs []Config) (Channels, error) {
+	cfgs = slices.Clone(cfgs)
+	for i := range cfgs {
+		cfg := &cfgs[i]
+		if !slices.Contains(cs.Names(), cfg.Channel) && store.IsCaptured(archive, cfg.Channel) {
+			return nil, fmt.Errorf("%w: channel %s of %s is being captured already", store.ErrLocked, cfg.Channel, archive.Dir())
+		}
+		cfg.RingSize = mcast.MinRingSize
+		cfg.Lines = slices.Clone(cfg.Lines)
+		for j, l := range cfg.Lines {
+			if cs.holdsPortOf(l) {
+				cfg.Lines[j].Addr = netip.AddrPortFrom(l.Addr.Addr(), 0)
+			}
+		}
+	}
+	trial, err := Open(cfgs...)
+	Channels(trial).Close()
+	return trial, err
+}
+
+// holdsPortOf reports whether a line of cs has the port that l would bind for itself alone.
+func (cs Channels) holdsPortOf(l Line) bool {
+	hasPort := func(running Line) bool { return running.Addr.Port() == l.Addr.Port() }
+	return l.IsUnicast() && slices.ContainsFunc(cs, func(c *Channel) bool { return slices.ContainsFunc(c.cfg.Lines, hasPort) })
+}
+
+// AwaitHandOver returns when a Run that ends has closed all lines. It does not wait for the disk.
+func (cs Channels) AwaitHandOver() {
+	for _, c := range cs {
+		<-c.linesClosed
+	}
+}

@@ -1,0 +1,99 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+)
+
+// checkShared finds options for a server that speaks only MoldUDP64.
+func (c *Config) checkShared() Faults {
+	if slices.Contains([]string{"capture", "publish"}, c.command) && c.Shared().needsVenue() {
+		return Faults{c.faultf("retransmit_listen", ": %s answers only in MoldUDP64 here; want HOST:PORT alone, or the key of a channel with `serve: true`", c.command)}
+	}
+	return nil
+}
+
+// checkServices finds the faults in the servers of the channels that need no archive to be seen.
+func (c *Config) checkServices() (faults Faults) {
+	roles := c.receivedGroups()
+	for _, s := range c.ChannelServices() {
+		if !c.Serve && s.needsVenue() {
+			faults = append(faults, c.faultf(s.Path+"retransmit_listen", ": capture answers only in MoldUDP64 without `serve: true`; add that at the top level"))
+		} else if s.Feed != "" {
+			found, _ := c.CheckServices(s, roles).(Faults)
+			faults = append(faults, found...)
+		}
+	}
+	return faults
+}
+
+// Roles says what each group is used for.
+type Roles map[netip.AddrPort]string
+
+// receivedGroups returns the groups of the venues. No server may send to them.
+func (c *Config) receivedGroups() Roles {
+	roles := Roles{}
+	for _, channel := range c.Channels {
+		for _, line := range channel.Lines {
+			roles[line.Addr] = "a line of " + string(channel.Name)
+		}
+		for _, server := range channel.RequestServers {
+			for _, g := range server.Options.Answers {
+				roles[g.Addr] = "the venue's answer group for " + string(channel.Name)
+			}
+		}
+	}
+	return roles
+}
+
+// snapshotAdvice names the flag that suits each service.
+var snapshotAdvice = map[recovery.SnapshotService]string{
+	recovery.NoSnapshots:     "moldtape has no snapshot service for %s; remove it",
+	recovery.SnapshotPorts:   "the snapshots of %s use TCP; want --snapshot-listen ADDR, or its key",
+	recovery.SnapshotRefresh: "the request server of %s sends its snapshots; want that server (--retransmit-listen, or --listen of retransmit), and --snapshot-group G:P without options",
+	recovery.SnapshotLoop:    "the snapshots of %s repeat on a group; want --snapshot-group G:P, or its key",
+}
+
+// CheckServices finds the keys that do not suit the feed, and the groups that have two uses.
+// It adds the groups of s to roles. The error is of type Faults.
+func (c *Config) CheckServices(s Services, roles Roles) error {
+	service := recovery.SnapshotServiceOf(s.Feed)
+	advice := fmt.Errorf(snapshotAdvice[service], s.Feed)
+	isRefresh := service == recovery.SnapshotRefresh && s.Requests != "" && !s.SnapshotGroup.Definitions.IsValid()
+	switch err := s.Requests.Options().Check(s.Feed, recovery.Server); {
+	case len(s.SnapshotListen) > 0 && service != recovery.SnapshotPorts:
+		return c.Wrong(s.Path+"snapshot_listen", advice)
+	case s.SnapshotGroup.Snapshots.IsValid() && service != recovery.SnapshotLoop && !isRefresh:
+		return c.Wrong(s.Path+"snapshot_group", advice)
+	case s.Requests != "" && err != nil:
+		return c.Wrong(s.Path+"retransmit_listen", err)
+	}
+	for _, g := range groupsOf(s) {
+		role := g.role + " of " + cmp.Or(s.Channel, "the server")
+		if other, isUsed := roles[g.addr]; isUsed && other != role {
+			return c.Wrong(s.Path+g.key, fmt.Errorf("%v is also %s; want another group", g.addr, other))
+		}
+		roles[g.addr] = role
+	}
+	return nil
+}
+
+// A usedGroup is a group to which a server sends.
+type usedGroup struct {
+	addr      netip.AddrPort
+	key, role string
+}
+
+func groupsOf(keys Services) (groups []usedGroup) {
+	for _, g := range keys.Requests.Options().Answers {
+		groups = append(groups, usedGroup{g.Addr, "retransmit_listen", "an answer group"})
+	}
+	groups = append(groups,
+		usedGroup{keys.SnapshotGroup.Snapshots, "snapshot_group", "the snapshot group"},
+		usedGroup{keys.SnapshotGroup.Definitions, "snapshot_group", "the definition group"})
+	return slices.DeleteFunc(groups, func(g usedGroup) bool { return !g.addr.IsValid() })
+}

@@ -1,0 +1,112 @@
+package config
+
+import (
+	"errors"
+	"slices"
+	"strings"
+)
+
+// This file decides which keys of a file take effect, and warns of the others.
+
+// eachKey visits the keys at the top level, those of Defaults, and those of each channel.
+func (c *Config) eachKey(visit func(path string, f Field)) {
+	below := func(prefix string, keys []Field) {
+		for _, f := range keys {
+			visit(prefix+f.Name, f)
+		}
+	}
+	below("", c.Keys())
+	below("defaults.", c.Defaults.Keys())
+	for i := range c.Channels {
+		below(channelPath(i, ""), c.Channels[i].Keys())
+	}
+}
+
+// warnIgnored warns of a key if it is set. One warning stands for all channels.
+func (c *Config) warnIgnored(path, why string) {
+	if _, isSet := c.places[path]; !isSet {
+		return
+	}
+	warning := c.faultf(path, " is ignored, because %s", why)
+	if !slices.ContainsFunc(c.Warnings, func(w Fault) bool { return w.Text == warning.Text }) {
+		c.Warnings = append(c.Warnings, warning)
+	}
+}
+
+func (f Field) reset() {
+	f.value.SetZero()
+	SetDefaults([]Field{f})
+}
+
+// isCommon reports whether each command that has the key takes it from each file.
+func (f Field) isCommon() bool {
+	return slices.Contains([]string{"Common", "Bucket", "Evidence"}, f.Section)
+}
+
+// keepKeysOf resets the keys of the file that are not meant for the command. A file
+// with channels describes a capture node or a replay, and no other command may take its ports.
+func (c *Config) keepKeysOf(command string, runsFile bool) {
+	ofOtherNode := len(c.Channels) > 0 && !runsFile && command != "status"
+	for _, f := range c.AllKeys() {
+		if !f.UsedBy(command) || ofOtherNode && !f.isCommon() {
+			f.reset()
+		}
+	}
+	if ofOtherNode && slices.Contains([]string{"replay", "retransmit"}, command) {
+		c.warnIgnored("allow", "the command line names the servers of this "+command+"; use --allow")
+	}
+	if runsFile {
+		c.eachKey(c.warnIfUnused)
+	}
+}
+
+// warnIfUnused warns of a key that no reader of this kind of file uses.
+func (c *Config) warnIfUnused(path string, f Field) {
+	isUsed := slices.ContainsFunc([]string{c.command, c.owner, "status"}, f.UsedBy)
+	describesChannel := slices.Contains([]string{"name", "feed"}, f.Name)
+	if !isUsed && !describesChannel && !f.isCommon() {
+		c.warnIgnored(path, "in this place it is only for "+strings.Join(f.Commands, ", "))
+	}
+}
+
+// isServedBy reports whether the command is retransmit, and takes its servers from the file.
+// With servers of its own, it may run beside the capture of that file.
+func (c *Config) isServedBy(command string, overrides []Override) bool {
+	namesServer := map[string]bool{
+		"retransmit_listen": true, "recovery_listen": true, "snapshot_listen": true, "snapshot_group": true, "relay": true,
+		"http": c.owner == "capture" && !c.Serve,
+	}
+	return command == "retransmit" && !slices.ContainsFunc(overrides, func(o Override) bool { return namesServer[o.Key] })
+}
+
+// servingKeys have an effect on a capture only together with the key serve.
+var servingKeys = []string{"snapshot_listen", "snapshot_group", "venue_limits", "ttl", "live_clients"}
+
+// applyServe keeps a capture's file of version 1.1 from opening anything new.
+// The command retransmit needs the key only where such a file would have another meaning.
+func (c *Config) applyServe() {
+	if c.command != "capture" {
+		c.Serve = c.Serve || c.owner != "capture" || slices.ContainsFunc(c.Services(), Services.needsVenue)
+		return
+	}
+	c.eachKey(func(path string, f Field) {
+		if !c.Serve && slices.Contains(servingKeys, f.Name) {
+			c.warnIgnored(path, "a capture needs `serve: true` for it")
+			f.reset()
+		}
+	})
+}
+
+// fixedKeys cannot change in a reload. The node would lose its sockets, or could not try its archive.
+var fixedKeys = []string{"archive", "bucket", "relay", "rx", "rx_ring"}
+
+// CheckReload returns an error if only a restart can replace the running settings by c.
+func (c *Config) CheckReload(running *Config) error {
+	isChanged := changed(c.Keys(), running.Keys())
+	for _, key := range fixedKeys {
+		if isChanged[key] {
+			return c.Wrong(key, errors.New("a reload cannot change it; restart the node"))
+		}
+	}
+	return nil
+}

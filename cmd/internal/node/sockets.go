@@ -1,0 +1,87 @@
+package node
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+)
+
+// lookupLimit is how long the name of a local address may delay a start.
+const lookupLimit = 2 * time.Second
+
+// sockets opens those of the servers, and closes them if their servers never run.
+type sockets struct {
+	open  []io.Closer
+	ports map[string]bool  // that were named, as decimal numbers
+	hosts map[string]error // the result of each lookup
+
+	// held is set in the trial of a reload. The running node has these ports, and will free them.
+	held map[string]bool
+}
+
+// Close closes all sockets. Their servers may have done that already.
+func (s *sockets) Close() {
+	for _, socket := range s.open {
+		socket.Close()
+	}
+}
+
+// bindable returns the address to bind. The error wraps a *net.DNSError.
+func (s *sockets) bindable(addr config.Address) (config.Address, error) {
+	host, port, _ := net.SplitHostPort(string(addr)) // The configuration has checked it.
+	if _, isKnown := s.hosts[host]; !isKnown {
+		ctx, cancel := context.WithTimeout(context.Background(), lookupLimit)
+		defer cancel()
+		_, s.hosts[host] = net.DefaultResolver.LookupIPAddr(ctx, host)
+	}
+	s.ports[port] = true
+	if s.held[port] {
+		port = "0"
+	}
+	return config.Address(net.JoinHostPort(host, port)), s.hosts[host]
+}
+
+// bindableIPv4 is bindable for a request server.
+func (s *sockets) bindableIPv4(addr config.Address) (netip.AddrPort, error) {
+	addr, err := s.bindable(addr)
+	if err != nil {
+		return netip.AddrPort{}, err
+	}
+	return addr.ResolveUDP()
+}
+
+// listenTCP keeps to the family of a numeric address. Otherwise 0.0.0.0 would include [::].
+func (s *sockets) listenTCP(addr config.Address) (net.Listener, error) {
+	addr, err := s.bindable(addr)
+	if err != nil {
+		return nil, err
+	}
+	network := "tcp"
+	if numeric, err := netip.ParseAddrPort(string(addr)); err == nil {
+		network = "tcp6"
+		if numeric.Addr().Unmap().Is4() {
+			network = "tcp4"
+		}
+	}
+	l, err := net.Listen(network, string(addr))
+	if err == nil {
+		s.open = append(s.open, l)
+	}
+	return l, err
+}
+
+// A tap sees the traffic of servers, as conformance.Tap does.
+type tap interface {
+	Listener(net.Listener) net.Listener
+	Socket(s mcast.Socket, group netip.AddrPort) mcast.Socket
+}
+
+type noTap struct{}
+
+func (noTap) Listener(l net.Listener) net.Listener                 { return l }
+func (noTap) Socket(s mcast.Socket, _ netip.AddrPort) mcast.Socket { return s }
