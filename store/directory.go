@@ -23,6 +23,7 @@ type directory struct {
 	archive  *Archive
 	journals journalSet
 	free     atomic.Int64 // bytes on the disk at the last checkFree
+	evictor  evictor
 
 	identity identity.Keeper
 	channels disk.Locks

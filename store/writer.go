@@ -73,6 +73,7 @@ func (w *writer) start(root *disk.Anchor) {
 	go newWriteLoop(w).run()
 	w.watching.Go(w.logJournals)
 	w.watching.Go(func() { w.repeat(lookEvery, w.giveWay) })
+	w.watching.Go(func() { w.repeat(watchEvery, w.archive.local.makeRoom) })
 	w.watching.Go(func() {
 		defer root.Close()
 		w.watch(root)

@@ -106,13 +106,22 @@ func (a *Archive) Space() *Space {
 func (a *Archive) CheckRoom() error { return a.checkFree(true) }
 
 // checkFree returns an error that wraps ErrDiskFull if the free space is below
-// Options.MinFree. With margin it requires a quarter more.
+// Options.MinFree. With margin it requires a quarter more. It deletes cache files before it fails.
 func (a *Archive) checkFree(margin bool) error {
+	if err := measureFree(a, margin); err == nil {
+		return nil
+	}
+	a.local.makeRoom()
+	return measureFree(a, margin)
+}
+
+func measureFree(a *Archive, margin bool) error {
 	space := a.Space()
 	if space == nil {
 		return nil // If the free space is unknown, the write decides.
 	}
 	a.local.free.Store(int64(space.FreeBytes))
+	a.local.evictor.observe(space)
 	if lack := space.Lack(margin); lack != "" {
 		return fmt.Errorf("%w: %s %s", ErrDiskFull, a.Dir(), lack)
 	}

@@ -341,11 +341,8 @@ func (s *writeLoop) finishJournal() error {
 // whenRoom repeats a write while the disk is full. Another program can fill the
 // disk faster than checkSpace notices it.
 func (s *writeLoop) whenRoom(write func() error) error {
-	for lastTry := false; ; {
-		err := write()
-		if !disk.IsFull(err) {
-			return err
-		}
+	err := s.archive.local.beforeCaches(write)
+	for lastTry := false; disk.IsFull(err); err = write() {
 		err = fmt.Errorf("%w: %w", ErrDiskFull, err)
 		if lastTry {
 			return err
@@ -359,4 +356,5 @@ func (s *writeLoop) whenRoom(write func() error) error {
 		case <-time.After(idleEvery):
 		}
 	}
+	return err
 }

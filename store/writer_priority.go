@@ -54,9 +54,9 @@ func (w *writer) giveWay() {
 	}
 }
 
-// AwaitRoom lets a repair wait while the lines may need the write buffer. It does not wait for a failed disk.
+// AwaitRoom lets a job wait while the lines may need the write buffer. It does not wait for a failed disk.
 func AwaitRoom(ctx context.Context, a *Archive) error {
-	for !a.Room() && a.Health().Err == nil && ctx.Err() == nil {
+	for a.writer != nil && !a.Room() && a.Health().Err == nil && ctx.Err() == nil {
 		time.Sleep(takeEvery)
 	}
 	return ctx.Err()

@@ -1,6 +1,7 @@
 // Package cache keeps results beside a recording that can be computed again from its
 // messages, such as checkpoints of order books. Unlike a snapshot, these files are not
 // audited, verified, synced or uploaded. Only an archive in a directory has them.
+// Its writer deletes them when space is short.
 package cache
 
 import (
@@ -27,7 +28,7 @@ import (
 // A cache file lies beside the segments, so the owner of the archive can delete those of
 // other users. Its name is SEQ-LABEL.ORIGIN.books, and it ends with a CRC-32C.
 const (
-	suffix   = ".books"
+	suffix   = disk.CacheSuffix
 	maxBytes = 1 << 30 // The largest books need half of this.
 )
 
@@ -62,11 +63,9 @@ func nameOf(v *store.View, f File) string {
 // parseName also accepts the name of a temporary file.
 func parseName(name string) (f File, ok bool) {
 	stem, _, _ := strings.Cut(name, ".")
-	number, label, hasLabel := strings.Cut(stem, "-")
+	number, label, _ := strings.Cut(stem, "-")
 	seq, err := strconv.ParseUint(number, 10, 64)
-	isTemporary := strings.Contains(name, suffix+".") && strings.HasSuffix(name, disk.TempSuffix)
-	isOurs := strings.HasSuffix(name, suffix) || isTemporary
-	return File{Seq: moldcast.Seq(seq), Label: label}, err == nil && hasLabel && isOurs
+	return File{Seq: moldcast.Seq(seq), Label: label}, err == nil && disk.IsCache(name)
 }
 
 // namesUpTo returns the names below the root of the files whose Seq is at most q, with the temporary ones.
@@ -89,13 +88,15 @@ func namesUpTo(v *store.View, q moldcast.Seq) (dir disk.Dir, files map[string]Fi
 // were made from other files than the recording has now, if this user may.
 func List(v *store.View) (files []File) {
 	dir, all, _ := namesUpTo(v, All) // Without the cache, a reader is only slower.
+	activity := v.Activity()
+	knowsAllFiles := activity.Writing == activity.Local // Another process that writes may know newer ones.
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		switch f := all[name]; {
 		case name == v.Ref().File(nameOf(v, f)):
 			size, _ := dir.Size(name) // Read reports the error.
 			f.Bytes = max(0, size-crc32.Size)
 			files = append(files, f)
-		case strings.HasSuffix(name, suffix) && !v.Activity().Writing: // Otherwise its process may know newer files.
+		case strings.HasSuffix(name, suffix) && knowsAllFiles:
 			_ = dir.Remove(name)
 		}
 	}
@@ -119,7 +120,7 @@ func Put(v *store.View, f File, content []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := v.Archive().CheckRoom(); err != nil {
+	if err := store.CheckCacheRoom(v.Archive(), len(content)); err != nil {
 		return err
 	}
 	return dir.WriteCache(v.Ref().File(nameOf(v, f)), binary.BigEndian.AppendUint32(slices.Clip(content), record.Checksum(content)))

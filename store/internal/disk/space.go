@@ -23,17 +23,28 @@ func (d Dir) Space(reserve uint64) *Space {
 	if err != nil {
 		return nil
 	}
-	return &Space{usage.AvailBytes, usage.TotalBytes, cmp.Or(reserve, min(DefaultReserve, usage.TotalBytes/20))}
+	usual := defaultReserve(usage.TotalBytes)
+	return &Space{usage.AvailBytes, usage.TotalBytes, cmp.Or(reserve, usual)}
 }
 
 // Lack says why nothing may be stored, or returns "". With margin it requires a quarter more than the reserve.
 func (s Space) Lack(margin bool) string {
 	need := s.ReserveBytes
 	if margin {
-		need += need / 4
+		need = s.withMargin()
 	}
 	if s.FreeBytes >= need {
 		return ""
 	}
 	return fmt.Sprintf("has %s free, and storing needs %s", humanize.IBytes(s.FreeBytes), humanize.IBytes(need))
 }
+
+// Headroom returns the free space above the margin of Lack, after some more bytes are taken. Its unit is the default reserve.
+func (s Space) Headroom(taken int) float64 {
+	spare := float64(s.FreeBytes) - float64(taken) - float64(s.withMargin())
+	return spare / float64(defaultReserve(s.SizeBytes))
+}
+
+func (s Space) withMargin() uint64 { return s.ReserveBytes + s.ReserveBytes/4 }
+
+func defaultReserve(size uint64) uint64 { return min(DefaultReserve, size/20) }

@@ -1,0 +1,37 @@
+package disk
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+)
+
+// CacheSuffix ends the name of a file that can be computed again from the messages beside it.
+const CacheSuffix = ".books"
+
+// IsCache reports whether a name is that of a cache file, also while it is written.
+var IsCache = regexp.MustCompile(`^\d+-.*\.books(\..*\.tmp)?$`).MatchString
+
+// RemoveCaches deletes the cache files of all recordings, the oldest first, until enough reports true.
+// It ignores errors, because the caller measures the disk.
+func (d Dir) RemoveCaches(enough func() bool) (noneLeft bool) {
+	files := map[string]Status{}
+	refs, _ := d.Recordings(Selection{})
+	for _, r := range refs {
+		names, _ := d.List(r.Dir())
+		for _, name := range names {
+			if IsCache(name) {
+				files[r.File(name)] = d.Status(r.File(name))
+			}
+		}
+	}
+	byAge := func(a, b string) int { return cmp.Compare(files[a].Modified, files[b].Modified) }
+	for _, name := range slices.SortedFunc(maps.Keys(files), byAge) {
+		if enough() {
+			return false
+		}
+		_ = d.Remove(name)
+	}
+	return true
+}
