@@ -47,6 +47,24 @@ func Checkpoints(v *store.View) (valid []Checkpoint) {
 	return valid
 }
 
+// around returns the last checkpoint that start allows, and the sequence of the next one.
+// The beginning and the end of the recording stand for missing ones.
+func around(v *store.View, start Start) (last Checkpoint, next moldcast.Seq) {
+	last = Checkpoint{Seq: 1}
+	for _, c := range Checkpoints(v) {
+		if !start.allows(c) {
+			return last, c.Seq
+		}
+		last = c
+	}
+	return last, v.Extent().Next
+}
+
+func lastCheckpoint(v *store.View, start Start) Checkpoint {
+	last, _ := around(v, start)
+	return last
+}
+
 // MissingBelow counts the messages from 1 to q-1 that a recording does not hold, for any reason.
 func MissingBelow(v *store.View, q moldcast.Seq) uint64 { return missingBelow(v.Coverage(), q) }
 

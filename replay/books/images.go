@@ -2,6 +2,7 @@ package books
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -34,7 +35,8 @@ type channelBooks struct {
 	origin  string  // of the messages that reader has applied
 
 	indexing sync.Mutex
-	indexed  *Recording // may be nil; it remembers if checkpoints cannot be stored
+	indexer  indexer
+	workers  int // of the indexer; only its first run may use all cores
 }
 
 // NewImages returns a source that logs an image that is in doubt, and the progress of a long preparation.
@@ -91,23 +93,28 @@ func (s *Images) channelOf(v *store.View) *channelBooks {
 func (c *channelBooks) index(ctx context.Context, v *store.View, next moldcast.Seq, log *slog.Logger) error {
 	c.indexing.Lock()
 	defer c.indexing.Unlock()
-	if c.indexed == nil || c.indexed.view != v {
-		rec, err := openForImages(v)
-		if err != nil {
-			return err
-		}
-		c.indexed = rec
+	if c.indexer.view != v {
+		c.indexer = indexer{view: v}
+		c.workers = v.Archive().Workers()
 	}
 	logged := time.Now()
-	c.indexed.Progress = func(done, _ uint64) {
-		if time.Since(logged) > progressEvery {
-			log.Info("building the order books for snapshots; later runs use the checkpoints", "recording", v.Ref().String(), "messages", done, "up_to", next)
-			logged = time.Now()
+	// Snapshots work without checkpoints, and move reports the errors that concern them.
+	_ = c.indexer.run(ctx, func(rec *Recording) error {
+		if err := rec.checkImages(); err != nil {
+			return err
 		}
-	}
-	err := c.indexed.Index(ctx, Start{Seq: next})
-	c.indexed.cfg.Workers = 1
-	return err
+		rec.Progress = func(done, _ uint64) {
+			if time.Since(logged) > progressEvery {
+				log.Info("building the order books for snapshots; later runs use the checkpoints", "recording", v.Ref().String(), "messages", done, "up_to", next)
+				logged = time.Now()
+			}
+		}
+		rec.cfg.Workers = c.workers
+		c.workers = 1
+		err := rec.Index(ctx, Start{Seq: next})
+		return errors.Join(err, rec.NotStored)
+	})
+	return ctx.Err()
 }
 
 // isOf has the rule of the checkpoints, because a recording may be replaced under its name.
@@ -120,10 +127,14 @@ func openForImages(v *store.View) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
+	return rec, rec.checkImages()
+}
+
+func (rec *Recording) checkImages() error {
 	if !book.HasImages(rec.cfg.Protocol) {
-		return nil, fmt.Errorf("%v: %s has no snapshot service: %w", v.Ref(), rec.cfg.Protocol.Name, ErrNoBooks)
+		return fmt.Errorf("%v: %s has no snapshot service: %w", rec.Ref(), rec.cfg.Protocol.Name, ErrNoBooks)
 	}
-	return rec, nil
+	return nil
 }
 
 // move applies all messages below next to the books of c.

@@ -141,6 +141,7 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 			return r.stopAt(ctx, at)
 		default:
 			r.Queue(false)
+			r.QueueRun(math.MaxUint64, at, false)
 		}
 	}
 }

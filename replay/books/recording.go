@@ -3,6 +3,7 @@
 // Times are the venue's own or those of arrival; see [Recording.Clock]. The first look at a day
 // builds all books from the start, and stores checkpoints with the recording.
 // Later looks begin at the nearest checkpoint, and build only the books they need.
+// A [Keeper] does the work of the first look in advance.
 package books
 
 import (
@@ -14,7 +15,6 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
@@ -26,6 +26,8 @@ import (
 
 // ErrNoBooks means that the messages of a recording are of another protocol.
 var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0, Cboe PITCH for US equities, NYSE Pillar Integrated, or IEX DEEP+, DEEP or TOPS")
+
+const defaultInterval = 1_000_000
 
 // Recording gives access to the books of a recording. It belongs to one goroutine.
 type Recording struct {
@@ -60,7 +62,7 @@ func Open(v *store.View) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	rec := &Recording{Clock: Venue, Interval: 1_000_000, view: v}
+	rec := &Recording{Clock: Venue, Interval: defaultInterval, view: v}
 	rec.cfg = book.Config{Protocol: protocol, Calendar: calendar, Market: fields.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
 	if !book.Builds(protocol) {
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
@@ -175,24 +177,27 @@ func (rec *Recording) spacing(c Checkpoint) uint64 {
 // stored remains if ctx ends. If it cannot store one, it sets NotStored and returns nil.
 func (rec *Recording) Index(ctx context.Context, start Start) error {
 	start = rec.forCheckpoints(start)
-	last := Checkpoint{Seq: 1}
-	end := rec.view.Extent().Next
-	for _, c := range Checkpoints(rec.view) {
-		if !start.allows(c) {
-			end = c.Seq
-			break
-		}
-		last = c
+	_, end := around(rec.view, start)
+	return rec.index(ctx, start, moldcast.Range{First: 1, Next: end})
+}
+
+// isDue reports whether another checkpoint belongs between last and end.
+func (rec *Recording) isDue(last Checkpoint, end moldcast.Seq) bool {
+	between := moldcast.Range{First: last.Seq, Next: max(last.Seq, end)}
+	return moldcast.CountIn(rec.view.Coverage(), between) > rec.spacing(last)
+}
+
+// index is Index for the looks at some messages.
+func (rec *Recording) index(ctx context.Context, start Start, seqs moldcast.Range) error {
+	// The first checkpoint beyond start is stored too. It tells later looks that nothing is left to do.
+	needsNext := func(last Checkpoint) bool {
+		return start.allows(last) && rec.isDue(last, seqs.Next) && rec.NotStored == nil
 	}
-	missing := MissingBelow(rec.view, end) - MissingBelow(rec.view, last.Seq)
-	if uint64(end-last.Seq)-missing <= rec.spacing(last) || rec.NotStored != nil {
+	if !needsNext(lastCheckpoint(rec.view, start)) {
 		return nil
 	}
-	// The first checkpoint beyond start is stored too. It tells later looks that nothing is left to do.
 	r := rec.Reader(start)
-	writes := ordered.Queue[error]{Workers: rec.Workers()} // The books need not wait for the disk.
-	defer rec.awaitWrite(&writes)
-	for last = r.began; start.allows(last) && rec.NotStored == nil; {
+	for last := r.began; needsNext(last); {
 		for left := rec.spacing(last); left > 0; {
 			m, err := r.PeekContext(ctx)
 			switch {
@@ -208,20 +213,14 @@ func (rec *Recording) Index(ctx context.Context, start Start) error {
 		}
 		state := r.Books.Save()
 		last = Checkpoint{Seq: r.Seq(), Time: r.venue, Missing: r.missing, Bytes: int64(len(state))}
-		rec.awaitWrite(&writes)
-		file := last.File()
-		writes.Go(func() error { return cache.Put(rec.view, file, state) })
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if isTooEarly := rec.isDue(last, seqs.First); !isTooEarly {
+			rec.NotStored = cache.Put(rec.view, last.File(), state)
+		}
 	}
 	return nil
-}
-
-func (rec *Recording) awaitWrite(writes *ordered.Queue[error]) {
-	if writes.Len() == 0 {
-		return
-	}
-	if err := writes.Next(); err != nil {
-		rec.NotStored = err
-	}
 }
 
 // HasOrders reports whether the feed shows single orders. DEEP and TOPS have only levels.

@@ -201,8 +201,12 @@ func (rec *Recording) storeSurveys(current []stretch, known map[stretch]survey) 
 	if err != nil {
 		return err
 	}
-	for _, old := range rec.surveyFiles() {
+	replaced := slices.DeleteFunc(rec.surveyFiles(), func(old cache.File) bool { return old.Seq == file.Seq })
+	if err := cache.Put(rec.view, file, content); err != nil {
+		return err
+	}
+	for _, old := range replaced { // They go last, so that a look always finds a file.
 		cache.Remove(rec.view, old)
 	}
-	return cache.Put(rec.view, file, content)
+	return nil
 }

@@ -1,0 +1,185 @@
+package books
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/cache"
+)
+
+const (
+	// keptDays have checkpoints, besides the day of a channel's newest message. So Friday has them
+	// on Monday. The days are those of UTC.
+	keptDays = 3
+	day      = moldcast.Stamp(24 * time.Hour)
+
+	keepEvery = 15 * time.Second
+)
+
+// A Keeper stores the checkpoints and surveys of the last days before a look needs them, and deletes
+// older ones. It has the books of one recording in memory, and only while it works on that.
+// It logs its failures, because they make books only slower. It belongs to one goroutine.
+type Keeper struct {
+	// Interval and Progress are those of each Recording.
+	Interval uint64
+	Progress func(done, total uint64)
+
+	archive  *store.Archive
+	wants    func(store.Info) bool
+	workers  int
+	horizons horizons // of the last deletion
+	jobs     map[*store.View]*job
+}
+
+// A job is the work of a Keeper on one recording.
+type job struct {
+	indexer
+	done jobState // at the last success
+}
+
+// jobState changes when there may be new work.
+type jobState struct {
+	steps  uint64 // of settled messages
+	source string
+	cached uint64 // bytes
+}
+
+// horizons has for each channel the time at which its kept days begin.
+type horizons map[string]moldcast.Stamp
+
+// NewKeeper returns a Keeper for the channels whose recordings wants selects.
+func NewKeeper(a *store.Archive, wants func(store.Info) bool) *Keeper {
+	return &Keeper{Interval: defaultInterval, Progress: func(_, _ uint64) {}, archive: a, wants: wants, workers: a.Workers()}
+}
+
+// Keep runs a Keeper on one core at a low priority. It returns as soon as ctx is done.
+// Its worker may compute for a moment longer, but begins no further checkpoint.
+func Keep(ctx context.Context, a *store.Archive, wants func(store.Info) bool) {
+	if _, err := a.Disk(); err != nil {
+		a.Options().Log.Warn("the key books has no effect", "err", err)
+		return
+	}
+	k := NewKeeper(a, wants)
+	k.workers = 1
+	go store.WithLowPriority(func() {
+		for ctx.Err() == nil {
+			k.Update(ctx, func(store.Ref) bool { return true })
+			_ = mcast.Sleep(ctx, keepEvery) // The loop checks ctx.
+		}
+	})
+	<-ctx.Done()
+}
+
+// Update deletes what is too old, and then prepares the last days of the selected recordings, the newest first.
+func (k *Keeper) Update(ctx context.Context, selects func(store.Ref) bool) {
+	// It loads each recording that has a cache. The other jobs of the process report an error.
+	all, _ := store.Survey(k.archive, store.NoOutline)
+	infos := slices.DeleteFunc(all.Infos(), func(i store.Info) bool { return !k.wants(i) })
+	k.expire(all.Views, k.horizonsOf(infos))
+
+	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return !selects(i.Ref()) })
+	since := k.horizonsOf(infos)
+	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return i.Messages <= k.Interval || lastTime(i) < since[i.Channel] })
+	slices.SortFunc(infos, func(a, b store.Info) int { return cmp.Compare(lastTime(b), lastTime(a)) })
+	earlier := k.jobs
+	k.jobs = map[*store.View]*job{}
+	for _, i := range infos {
+		v := k.archive.Loaded(i.Ref())
+		j := earlier[v]
+		if j == nil {
+			j = &job{indexer: indexer{view: v}}
+		}
+		k.jobs[v] = j
+		err := k.update(ctx, j, since[i.Channel])
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil && !errors.Is(err, ErrNoBooks) {
+			k.archive.Options().Log.Warn("checkpoints are missing, so order books open slowly", "recording", v.Ref().String(), "err", err)
+		}
+	}
+}
+
+func lastTime(i store.Info) moldcast.Stamp { return moldcast.StampOf(moldcast.TimeOrZero(i.LastTime)) }
+
+func (k *Keeper) horizonsOf(infos []store.Info) horizons {
+	now := moldcast.StampOf(k.archive.Options().Clock()) // A time in the future must not make today old.
+	found := horizons{}
+	for _, i := range infos {
+		found[i.Channel] = max(found[i.Channel], (min(lastTime(i), now)/day-keptDays)*day)
+	}
+	return found
+}
+
+// expire works only when a channel begins a day. Until then, a look at an old day keeps what it has stored.
+func (k *Keeper) expire(views []*store.View, current horizons) {
+	for _, v := range views {
+		channel := v.Ref().Channel
+		if current[channel] > k.horizons[channel] {
+			_ = cache.RemoveUpTo(v, lastExpired(v, current[channel])) // A user who may not delete cannot store either.
+		}
+	}
+	k.horizons = current
+}
+
+// lastExpired returns the sequence up to which no look from a time on needs the cache.
+func lastExpired(v *store.View, since moldcast.Stamp) moldcast.Seq {
+	if v.Activity().LastTime < since {
+		return cache.All
+	}
+	return lastCheckpoint(v, Start{Seq: firstKept(v, since)}).Seq - 1
+}
+
+func firstKept(v *store.View, since moldcast.Stamp) moldcast.Seq {
+	q, _ := store.SeqAt(v, 0, since) // After an error, more is kept.
+	return max(q, 1)
+}
+
+// update stops before a gap that is still requested, because its repair would void the work.
+func (k *Keeper) update(ctx context.Context, j *job, since moldcast.Stamp) error {
+	const stepsPerInterval = 10
+	v := j.view
+	if err := v.Refresh(); err != nil {
+		return err
+	}
+	end := v.Settled()
+	state := jobState{uint64(end) / (k.Interval / stepsPerInterval), sourceOf(v, end), cache.Size(v, cache.All)}
+	if state == j.done {
+		return nil
+	}
+	return j.run(ctx, func(rec *Recording) error {
+		if err := k.prepare(ctx, rec, moldcast.Range{First: firstKept(v, since), Next: end}); err != nil {
+			return err
+		}
+		state.cached = cache.Size(v, cache.All)
+		j.done = state
+		return nil
+	})
+}
+
+// prepare stores all that the looks at some messages need.
+func (k *Keeper) prepare(ctx context.Context, rec *Recording, seqs moldcast.Range) error {
+	rec.Interval = k.Interval
+	rec.cfg.Workers = k.workers
+	rec.Progress = func(done, total uint64) {
+		_ = store.AwaitRoom(ctx, k.archive) // The reader checks ctx.
+		k.Progress(done, total)
+	}
+	if err := rec.index(ctx, Start{}, seqs); err != nil {
+		return err
+	}
+	if err := rec.NotStored; err != nil {
+		return err
+	}
+	seqs.Next -= min(seqs.Next, moldcast.Seq(rec.stretchSize()-1)) // Only whole stretches are stored.
+	if _, err := rec.surveys(ctx, seqs); err != nil {
+		return err
+	}
+	return rec.NotStored
+}
