@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/calendar"
@@ -93,6 +95,7 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 			if err := c.seal(c.hurry, a); err != nil {
 				return err
 			}
+			c.storeBooks(ctx, a, refs)
 			return c.upload(c.hurry, a)
 		},
 	}, names)
@@ -110,6 +113,19 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		c.noteMisfits(r.Recordings)
 	}
 	return c.report(r, err)
+}
+
+// storeBooks stores the checkpoints of the imported recordings, if the key books is set.
+func (c *importCommand) storeBooks(ctx context.Context, a *store.Archive, imported []store.Ref) {
+	wants, isUsed := c.cfg.KeptBooks()
+	if !isUsed {
+		return
+	}
+	update, end := term.Bar(c.stderr, "books")
+	defer end()
+	keeper := books.NewKeeper(a, wants)
+	keeper.Progress = update
+	keeper.Update(ctx, func(r store.Ref) bool { return slices.Contains(imported, r) })
 }
 
 // report prints the result of an import that has ended with err, and judges it.
