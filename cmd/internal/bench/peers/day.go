@@ -12,6 +12,8 @@ import (
 
 const dayFile, dayArchive = "01052026.itch", "day"
 
+const dayCheckpoints = dayArchive + "/recordings/*/*/*.books"
+
 // A dayJob is a command with its goal, as a multiple of the time of zstd.
 type dayJob struct {
 	figure, command string
@@ -38,9 +40,8 @@ func (s *session) day() {
 	defer removeAll(dayFile+"*", dayArchive)
 	s.notef("The trading day has %s in %s.", term.Count(s.dayLength, "message"), term.Bytes(uint64(diskBytes(dayFile))))
 	s.timeDayJob(dayImport, []string{"zstd", "-3", "--single-thread", "-f", dayFile}, dayArchive)
-	checkpoints := dayArchive + "/recordings/*/*/*.books"
 	for _, job := range dayJobs {
-		s.timeDayJob(job, []string{"zstd", "-d", "-f", dayFile + ".zst", "-o", os.DevNull}, checkpoints)
+		s.timeDayJob(job, []string{"zstd", "-d", "-f", dayFile + ".zst", "-o", os.DevNull}, dayCheckpoints)
 	}
 }
 

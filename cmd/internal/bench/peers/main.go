@@ -81,15 +81,16 @@ func main() {
 	flag.BoolFunc("quick", "measure for a quarter of an hour", func(string) error { s.effort = quickEffort; return nil })
 	flag.BoolFunc("brief", "only check that the parts work", func(string) error { s.effort = briefEffort; return nil })
 	flag.DurationVar(&s.duration, "duration", 0, "the length of the long capture of plant and endurance")
+	flag.IntVar(&s.dayLength, "messages", s.dayLength, "the length of the trading day of day and books")
 	only := flag.String("only", "", "measure only this part")
 	flag.Parse()
 	if _, err := net.InterfaceByName(sendInterface); err != nil {
 		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
 	}
-	names := []string{"size", "capture", "store", "answer", "replay", "files", "day", "snapshot", "plant"}
+	names := []string{"size", "capture", "store", "answer", "replay", "files", "day", "books", "snapshot", "plant"}
 	parts := map[string]func(){
 		"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay,
-		"files": s.files, "day": s.day, "snapshot": s.snapshot, "plant": s.plant, "endurance": s.endurance,
+		"files": s.files, "day": s.day, "books": s.books, "snapshot": s.snapshot, "plant": s.plant, "endurance": s.endurance,
 	}
 	if parts[*only] != nil {
 		names = []string{*only}

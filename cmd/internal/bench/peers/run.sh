@@ -2,9 +2,10 @@
 # Compares moldtape with known tools, and prints a Markdown table on stdout.
 # Progress and the verdict on each goal go to stderr.
 #
-#   run.sh [--quick | --brief] [--only PART] [--duration DUR] [-v]
+#   run.sh [--quick | --brief] [--only PART] [--duration DUR] [--messages N] [-v]
 #
-# The parts are size, capture, store, answer, replay, files, day, snapshot and plant.
+# The parts are size, capture, store, answer, replay, files, day, books, snapshot and plant.
+# --messages sets the length of the day of day and books. Each message needs 45 bytes in $TMPDIR.
 # The part endurance runs only if it is selected. --duration sets the length of the long
 # capture of plant (8m, and none with --quick) and of endurance (20m).
 #
@@ -16,7 +17,7 @@
 # endurance use nothing else of moldtape, so they can measure an earlier version.
 set -eu
 case "$*" in
-*plant* | *endurance*) peers= ;;
+*books* | *plant* | *endurance*) peers= ;;
 *) peers="dumpcap tcpreplay zstd xz" ;;
 esac
 for tool in ip taskset unshare tcpdump $peers; do
