@@ -148,11 +148,16 @@ func overlap(v *store.View, t soup.Take) moldcast.Stamp {
 	return min(a.LastTime, t.To) - max(a.FirstTime, t.From)
 }
 
-// Views lists the recordings that a request can name, and all others with a fault, because
-// Match may choose those. They are sorted by channel and session.
+// Views lists the recordings that a request to their channel can name, and all others with a fault,
+// because Match may choose those. They are sorted by channel and session.
 func (c *Catalog) Views() (listed []*store.View) {
-	for _, v := range c.served() {
-		if ofVenue(v) || c.named(v.Ref().Session) == v || v.Info().Fault != "" {
+	served := c.served()
+	isCurrent := map[*store.View]bool{}
+	for _, v := range bestOfEach(served, haveOneSession, replaces) {
+		isCurrent[v] = true
+	}
+	for _, v := range served {
+		if ofVenue(v) || isCurrent[v] || v.Info().Fault != "" {
 			listed = append(listed, v)
 		}
 	}

@@ -72,10 +72,18 @@ func (s *Images) Prepare(ctx context.Context, v *store.View, next moldcast.Seq) 
 	if v.Extent().Empty() {
 		return nil
 	}
-	c := s.channelOf(v)
-	if err := c.index(ctx, v, next, s.log); err != nil {
+	if err := s.channelOf(v).index(ctx, v, next, s.log); err != nil {
 		return err
 	}
+	return s.Advance(ctx, v, next)
+}
+
+// Advance is Prepare without storing checkpoints.
+func (s *Images) Advance(ctx context.Context, v *store.View, next moldcast.Seq) error {
+	if v.Extent().Empty() {
+		return nil
+	}
+	c := s.channelOf(v)
 	c.reading.Lock()
 	defer c.reading.Unlock()
 	if c.isOf(v) && c.reader.Seq() > next {

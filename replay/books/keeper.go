@@ -58,8 +58,7 @@ func NewKeeper(a *store.Archive, wants func(store.Info) bool) *Keeper {
 	return &Keeper{Interval: defaultInterval, Progress: func(_, _ uint64) {}, archive: a, wants: wants, workers: a.Workers()}
 }
 
-// Keep runs a Keeper on one core at a low priority. It returns as soon as ctx is done.
-// Its worker may compute for a moment longer, but begins no further checkpoint.
+// Keep runs a Keeper on one core at a low priority, until ctx is done.
 func Keep(ctx context.Context, a *store.Archive, wants func(store.Info) bool) {
 	if _, err := a.Disk(); err != nil {
 		a.Options().Log.Warn("the key books has no effect", "err", err)
@@ -67,13 +66,12 @@ func Keep(ctx context.Context, a *store.Archive, wants func(store.Info) bool) {
 	}
 	k := NewKeeper(a, wants)
 	k.workers = 1
-	go store.WithLowPriority(func() {
+	store.WithLowPriority(func() {
 		for ctx.Err() == nil {
 			k.Update(ctx, func(store.Ref) bool { return true })
 			_ = mcast.Sleep(ctx, keepEvery) // The loop checks ctx.
 		}
 	})
-	<-ctx.Done()
 }
 
 // Update deletes what is too old, and then prepares the last days of the selected recordings, the newest first.

@@ -239,7 +239,7 @@ type Channel struct {
 
 	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture conformance publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
 	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`
-	Books             bool          `name:"books" for:"capture import retransmit" help:"Store checkpoints of the last four days, so that their order books open at once."`
+	Books             bool          `name:"books" for:"capture import retransmit" help:"Store checkpoints of the last four days, so that their order books open at once. That is the default of a channel with snapshots."`
 
 	Framing feed.Framing // is the one that Feed names; Load sets it
 }

@@ -144,6 +144,9 @@ func (c *Config) complete(command string, overrides []Override) (*Config, error)
 		c.Channels = nil
 	}
 	c.applyServe()
+	if runsFile {
+		c.defaultBooks()
+	}
 	faults := slices.Concat(c.checkNeeds(command), c.checkShared(), c.checkBucket(), c.checkEvidence())
 	if command == "replay" {
 		faults = append(faults, c.checkReplay()...)

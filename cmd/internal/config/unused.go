@@ -28,7 +28,7 @@ func (c *Config) warnIgnored(path, why string) {
 		return
 	}
 	warning := c.faultf(path, " is ignored, because %s", why)
-	if !slices.ContainsFunc(c.Warnings, func(w Fault) bool { return w.Text == warning.Text }) {
+	if !slices.ContainsFunc(c.Warnings, func(w Fault) bool { return w.Text == warning.Text || w.Path == path }) {
 		c.Warnings = append(c.Warnings, warning)
 	}
 }

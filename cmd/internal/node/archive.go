@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
@@ -16,6 +17,12 @@ import (
 
 // serveArchive binds the servers of the top level, which answer as offered, and then those of each channel.
 func (n *node) serveArchive(shared offer, streamed *retransmit.Catalog) error {
+	if wants, isUsed := n.Config.KeptBooks(); isUsed {
+		n.addTask(func(ctx context.Context) { books.Keep(ctx, n.Archive, wants) })
+	}
+	if len(n.Config.Channels) > 0 {
+		n.services.images = newBackgroundImages(n.Log)
+	}
 	ready, err := n.serveOffer(shared, streamed)
 	if err := n.omit(err); err != nil {
 		return err

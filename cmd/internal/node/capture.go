@@ -105,7 +105,6 @@ func (n *Capture) prepare() error {
 // serve binds the servers and adds their tasks. It changes nothing in the archive.
 func (n *Capture) serve() error {
 	c := n.Config
-	n.services.images = newBackgroundImages(n.services.images)
 	all := n.catalogOf()
 	shared, streamed := n.offerOf(c.Shared(), all, ""), all
 	shared.mold.Upstream = n.channels

@@ -2,26 +2,28 @@ package node
 
 import (
 	"context"
+	"log/slog"
 
 	"golang.org/x/sync/semaphore"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/retransmit/venue"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )
 
-// backgroundImages builds the snapshots of a capture at a low priority, and only a few at one time.
+// backgroundImages builds the snapshots of a plant at a low priority, and only a few at one time.
 // After a start, hundreds of channels want their books, and the receivers would wait for a processor.
+// It leaves the checkpoints to books.Keep, which also deletes them.
 type backgroundImages struct {
-	source venue.Images
+	source *books.Images
 
 	// A client does not wait for the preparation of other channels.
 	forClients, preparing *semaphore.Weighted
 }
 
-func newBackgroundImages(source venue.Images) backgroundImages {
-	return backgroundImages{source, semaphore.NewWeighted(2), semaphore.NewWeighted(1)}
+func newBackgroundImages(log *slog.Logger) backgroundImages {
+	return backgroundImages{books.NewImages(log), semaphore.NewWeighted(2), semaphore.NewWeighted(1)}
 }
 
 func (b backgroundImages) At(ctx context.Context, v *store.View, next moldcast.Seq) (image *book.Image, err error) {
@@ -38,6 +40,6 @@ func (b backgroundImages) Prepare(ctx context.Context, v *store.View, next moldc
 		return err
 	}
 	defer b.preparing.Release(1)
-	store.WithLowPriority(func() { err = b.source.Prepare(ctx, v, next) })
+	store.WithLowPriority(func() { err = b.source.Advance(ctx, v, next) })
 	return err
 }

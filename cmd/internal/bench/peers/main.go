@@ -91,11 +91,12 @@ func main() {
 	parts := map[string]func(){
 		"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay,
 		"files": s.files, "day": s.day, "books": s.books, "snapshot": s.snapshot, "plant": s.plant, "endurance": s.endurance,
+		"service": s.service,
 	}
 	if parts[*only] != nil {
 		names = []string{*only}
 	} else if *only != "" {
-		log.Fatalf("--only %s: want endurance or one of %v", *only, names)
+		log.Fatalf("--only %s: want endurance, service or one of %v", *only, names)
 	}
 	var failures error
 	for _, name := range names {

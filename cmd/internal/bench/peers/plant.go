@@ -19,6 +19,7 @@ import (
 const (
 	plantChannels = 200
 	plantRate     = 200_000 // packets per second on all lines together
+	nodeFile      = "step/node.yaml"
 	plantArchive  = "step/archive"
 
 	serviceRingMiB = 256
@@ -147,16 +148,24 @@ func ring(mib int) []string {
 
 // startCapture starts a capture of all channels of a venue. It does not wait until that is ready.
 func startCapture(v *venue, flags ...string) *process {
-	const file = "step/node.yaml"
-	text := []byte("channels:\n")
+	writeNodeFile(v, "")
+	return startNode(flags...)
+}
+
+func startNode(flags ...string) *process {
+	return start(bothCores, append(moldtape(plantArchive, "capture", "--config", nodeFile, "--http", "127.0.0.1:8080"), flags...))
+}
+
+// writeNodeFile lists some other channels, and then those of a venue.
+func writeNodeFile(v *venue, others string) {
+	text := []byte("channels:\n" + others)
 	for _, c := range v.channels {
 		text = fmt.Appendf(text, "  - name: %s\n    lines:\n", c.name)
 		for _, line := range c.lines {
 			text = fmt.Appendf(text, "      - %v:%d,interface=%s,source=%v\n", line, group.Port(), receiveInterface, senderAddr)
 		}
 	}
-	check(os.WriteFile(file, text, 0o600))
-	return start(bothCores, append(moldtape(plantArchive, "capture", "--config", file, "--http", "127.0.0.1:8080"), flags...))
+	check(os.WriteFile(nodeFile, text, 0o600))
 }
 
 // stopCapture returns the percentage of the venue's messages that the archive lacks.

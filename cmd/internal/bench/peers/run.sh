@@ -6,8 +6,8 @@
 #
 # The parts are size, capture, store, answer, replay, files, day, books, snapshot and plant.
 # --messages sets the length of the day of day and books. Each message needs 45 bytes in $TMPDIR.
-# The part endurance runs only if it is selected. --duration sets the length of the long
-# capture of plant (8m, and none with --quick) and of endurance (20m).
+# The parts endurance and service run only if selected. --duration sets the length of the long
+# capture of plant (8m, and none with --quick), of endurance (20m) and of service (1m).
 #
 # A full run takes about 70 minutes, and --quick about 18. --brief only
 # shows that the parts work. The script needs the idle cores 0 and 1, Go, 5 GB in $TMPDIR,
@@ -17,7 +17,7 @@
 # endurance use nothing else of moldtape, so they can measure an earlier version.
 set -eu
 case "$*" in
-*books* | *plant* | *endurance*) peers= ;;
+*books* | *plant* | *endurance* | *service*) peers= ;;
 *) peers="dumpcap tcpreplay zstd xz" ;;
 esac
 for tool in ip taskset unshare tcpdump $peers; do

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"log"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// service records a plant that has no request server. Meanwhile it takes snapshots of a
+// trading day, and reloads the node. It fails unless every channel ends complete.
+func (s *session) service() {
+	const reloads = 3
+	pinSelf(bothCores)
+	v := newStep(newSender(s.generate(small)), plantChannels)
+	defer unix.Close(v.tx.fd)
+	defer removeAll("step", dayFile+"*")
+	writeDay(dayFile, s.dayLength)
+	run(moldtape(plantArchive, strings.Fields(dayImport.command+" --set books=true")...))
+	others := fmt.Sprintf("  - {name: default, lines: [127.0.0.1:0], snapshot_listen: [%q]}\n", snapshotAddr)
+	writeNodeFile(v, others)
+	p := startNode("--set=serve=true")
+	defer p.kill()
+	p.await(moldtapeReady)
+
+	var snapshots, pauses []float64
+	var orders float64
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for i := range reloads {
+			time.Sleep(cmp.Or(s.duration, time.Minute) / reloads)
+			snapshot := takeSnapshot()
+			snapshots = append(snapshots, snapshot[1])
+			orders = snapshot[2]
+			writeNodeFile(v, others+fmt.Sprintf("  - {name: added%d, lines: [239.9.0.%[1]d:1], interface: %s}\n", i, receiveInterface))
+			began := time.Now()
+			check(p.cmd.Process.Signal(syscall.SIGHUP))
+			p.await(fmt.Sprintf(`"channel":"added%d"`, i))
+			pauses = append(pauses, time.Since(began).Seconds())
+		}
+	}()
+	began := time.Now()
+	for isDone := false; !isDone; {
+		select {
+		case <-done:
+			isDone = true
+		default:
+		}
+		v.send(load{plantRate, 10 * time.Second}, func(time.Duration) {})
+	}
+	s.notef("A snapshot has %.0f orders. The plant has sent %.0f packets/s.", orders, float64(v.packets)/time.Since(began).Seconds())
+	s.add(row{figure: "GLIMPSE beside a capture: last message, the slowest", unit: " s", own: slices.Max(snapshots)})
+	s.add(row{figure: "from SIGHUP to the ready event, the slowest", unit: " s", own: slices.Max(pauses)})
+	s.add(row{figure: "memory at the end, without the ring", unit: " MB", own: p.megabytes()})
+	v.end()
+	p.waitUntilIdle()
+	p.stop(syscall.SIGTERM)
+	if s.verbose {
+		log.Printf("the output of the capture:\n%s", must(os.ReadFile(p.output)))
+	}
+	s.checkComplete(v)
+}
