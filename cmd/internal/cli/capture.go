@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
@@ -80,7 +81,7 @@ func finishCapture(e *env, n *node.Capture) error {
 	printErr := e.printEvent(stopped, func(w io.Writer) { printStopped(e, w, stopped, sealed) })
 	isLacking := !stopped.Verdict.Sound() || stopped.NeverRecorded > 0
 	if isLacking && !e.forPeople(e.stdout) {
-		e.log.Warn("the recordings are not known to be complete", "summary", verdictLine(stopped.Recordings))
+		e.log.Warn("the recordings are not known to be complete", "summary", explain.VerdictLine(stopped.Recordings))
 	}
 	if err := cmp.Or(closeErr, runErr, sealErr, printErr); err != nil {
 		return err
@@ -98,7 +99,7 @@ func finishCapture(e *env, n *node.Capture) error {
 // outcomeOf returns the verdict of a capture, or why it has none.
 func outcomeOf(s node.Stopped) string {
 	if len(s.Recordings) > 0 {
-		return verdictLine(s.Recordings)
+		return explain.VerdictLine(s.Recordings)
 	}
 	return "nothing was recorded; check --line, --interface, --feed and --session"
 }

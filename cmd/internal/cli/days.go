@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -55,8 +56,8 @@ func whatHappened(zone term.Zone, d *verify.Day) string {
 	for _, o := range d.Outages {
 		outages = append(outages, strings.ReplaceAll(o.Describe(zone.Location), d.Date+" ", ""))
 	}
-	_, findings := describeParts(d.Recordings, shortClause)
-	outside := counted(d.MissingOutside, "message", " missing outside the period")
+	_, findings := explain.Parts(d.Recordings, explain.ShortClause)
+	outside := explain.Counted(d.MissingOutside, "message", " missing outside the period")
 	parts := []string{absenceTexts[d.Absence], term.Some(outages), strings.TrimPrefix(findings+outside, "; ")}
 	parts = slices.DeleteFunc(parts, func(part string) bool { return part == "" })
 	return cmp.Or(strings.Join(parts, "; "), "-")
@@ -69,7 +70,7 @@ func describeAbsences(days []*verify.Day) (text string) {
 		channels[d.Absence] = append(channels[d.Absence], d.Channel)
 	}
 	for _, reason := range []verify.Absence{verify.NotRecorded, verify.NotBegun, verify.Closed} {
-		text += shortClause(absenceTexts[reason], channels[reason])
+		text += explain.ShortClause(absenceTexts[reason], channels[reason])
 	}
 	return text
 }

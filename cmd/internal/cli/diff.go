@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -145,7 +146,7 @@ func printSide(w io.Writer, side, archive string, s *store.Summary) []store.Summ
 		term.Fprintf(w, "%s: %s has no matching recording\n", side, archive)
 		return nil
 	}
-	term.Fprintf(w, "%s: %v in %s is %s: %s\n", side, s.Ref(), archive, s.Verdict, describeContents([]verify.Recording{{Summary: *s}}))
+	term.Fprintf(w, "%s: %v in %s is %s: %s\n", side, s.Ref(), archive, s.Verdict, explain.Contents([]verify.Recording{{Summary: *s}}))
 	return []store.Summary{*s}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
@@ -143,7 +144,7 @@ func (c *importCommand) report(r *importer.Report, err error) error {
 	case r.Holes > 0:
 		return fmt.Errorf("--strict: %s left", term.Count(r.Holes, "hole"))
 	case !r.Verdict.Sound() && !c.DryRun:
-		return fmt.Errorf("--strict: %s", verdictLine(r.Recordings))
+		return fmt.Errorf("--strict: %s", explain.VerdictLine(r.Recordings))
 	}
 	return nil
 }
@@ -255,6 +256,6 @@ func printImport(w io.Writer, r *importer.Report) {
 		term.Fprintln(w, "Duplicates are copies, such as those of line B or of an earlier import. Each message is stored once.")
 	}
 	if len(r.Recordings) > 0 {
-		term.Fprintln(w, verdictLine(r.Recordings))
+		term.Fprintln(w, explain.VerdictLine(r.Recordings))
 	}
 }

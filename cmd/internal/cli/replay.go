@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -111,7 +112,7 @@ func (c *replayCommand) judgeReplayed(cfg replay.Config) error {
 		lacksPackets := judged.UnsequencedLost > 0 && s.Native()
 		switch {
 		case c.cfg.Strict && !judged.Verdict.Sound():
-			return fmt.Errorf("--strict: %v is %s", s.View.Ref(), verdictLine([]store.Summary{judged}))
+			return fmt.Errorf("--strict: %v is %s", s.View.Ref(), explain.VerdictLine([]store.Summary{judged}))
 		case cfg.OnHole == replay.Stop && lacksPackets:
 			return fmt.Errorf("%v: %d unsequenced packets are lost or damaged", s.View.Ref(), judged.UnsequencedLost)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -109,6 +110,6 @@ func printSessions(w io.Writer, zone term.Zone, list []store.Summary) {
 	}
 	t.Flush()
 	if store.WorstOf(list) != store.Complete {
-		term.Fprintln(w, verdictLine(slices.DeleteFunc(slices.Clone(list), func(s store.Summary) bool { return s.Redundant })))
+		term.Fprintln(w, explain.VerdictLine(slices.DeleteFunc(slices.Clone(list), func(s store.Summary) bool { return s.Redundant })))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
@@ -139,7 +140,7 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 		t.Rowf("unsequenced", "%s stored from all lines, %s lost", term.Count(d.Unsequenced, "packet"), term.Comma(d.UnsequencedLost))
 	}
 	if d.IsRaw() {
-		t.Row("note", rawCaveat)
+		t.Row("note", explain.RawCaveat)
 	} else {
 		t.Rowf("retransmitted", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
 	}

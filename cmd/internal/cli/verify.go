@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
@@ -187,7 +188,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	printDays(w, zone, r.Days)
 	printEach(w, "note: %v", r.Notes)
 	printEach(w, "fault: %v", r.Faults)
-	summary := summarize(r.Recordings)
+	summary := explain.Summary(r.Recordings)
 	period := ""
 	isInTable := len(r.Days) > 0 && !hasTypedPeriod
 	for i, v := range r.Recordings {
@@ -203,7 +204,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 		for _, o := range v.Blind {
 			term.Fprintf(w, "doubt: %v: %s, and nothing shows what was sent then\n", v.Ref(), o.Describe(zone.Location))
 		}
-		if details := describeContents(r.Recordings[i : i+1]); details != summary {
+		if details := explain.Contents(r.Recordings[i : i+1]); details != summary {
 			term.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, details)
 		}
 	}
@@ -230,9 +231,9 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	if r.NeedsRepair() && r.isOfArchive {
 		faults += " to fix with `moldtape repair`"
 	}
-	strangers := fullClause("not judged, because their sender is unknown", r.Strangers)
-	strangers += fullClause("not judged, because they mix or repeat takes that other recordings hold", r.Redundant)
-	strangers += fullClause("not judged, because a user has deleted them", r.Deleted)
+	strangers := explain.FullClause("not judged, because their sender is unknown", r.Strangers)
+	strangers += explain.FullClause("not judged, because they mix or repeat takes that other recordings hold", r.Redundant)
+	strangers += explain.FullClause("not judged, because a user has deleted them", r.Deleted)
 	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, describeAbsences(r.Days), faults, strangers)
 }
 

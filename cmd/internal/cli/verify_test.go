@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 )
@@ -78,8 +79,8 @@ func TestReadingCommandsDescribeTheFeed(t *testing.T) {
 	for command, wants := range map[string][]string{
 		"show latest":                    {"cboe-pitch, unit 17", "a spin server", "1 packet stored from all lines, 0 lost"},
 		"show cboe/latest --json":        {`"feed":{"name":"cboe-pitch","sequence_covers":"unit",`, `"unit":17,"line_copy":false}`},
-		"show cboe.B/latest":             {"a copy of line B", rawCaveat},
-		"verify latest":                  {"intact: 2 messages in 2 recordings; 1 unsequenced packet;", rawCaveat + ": cboe.B/FLIP\n"},
+		"show cboe.B/latest":             {"a copy of line B", explain.RawCaveat},
+		"verify latest":                  {"intact: 2 messages in 2 recordings; 1 unsequenced packet;", explain.RawCaveat + ": cboe.B/FLIP\n"},
 		"sessions --channel cboe --json": {`"feed":"cboe-pitch"`, `"feed":"raw"`},
 	} {
 		stdout, _ := mustExit(t, 0, dir, strings.Fields(command)...)

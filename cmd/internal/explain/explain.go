@@ -1,4 +1,5 @@
-package cli
+// Package explain says in words why recordings have their verdict. The commands and the console share these texts.
+package explain
 
 import (
 	"fmt"
@@ -10,8 +11,8 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// rawCaveat limits every verdict on a raw feed.
-const rawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
+// RawCaveat limits every verdict on a raw feed.
+const RawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
 
 // The labels of what keeps a recording from being complete, in the order in which they are printed.
 const (
@@ -30,31 +31,31 @@ const (
 	labelLoss          = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelBlind, labelDiscontinuity, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelChange, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger}
+var labels = []string{labelLoss, labelBlind, labelDiscontinuity, labelAccepted, labelLate, labelLive, labelNoEnd, labelRunning, labelChange, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelStranger}
 
-// verdictLine is the last line of capture, import and sessions.
-func verdictLine(list []store.Summary) string {
+// VerdictLine is the last line of capture, import and sessions.
+func VerdictLine(list []store.Summary) string {
 	var recordings []verify.Recording
 	for _, s := range list {
 		recordings = append(recordings, verify.Recording{Summary: s})
 	}
-	text := fmt.Sprintf("%s: %s", store.WorstOf(list), summarize(recordings))
+	text := fmt.Sprintf("%s: %s", store.WorstOf(list), Summary(recordings))
 	if slices.ContainsFunc(list, func(s store.Summary) bool { return s.Fault != "" }) {
 		text += "; files have faults, which `moldtape verify` lists"
 	}
 	return text
 }
 
-// describeContents says in one line what recordings hold, and why they are not complete.
-func describeContents(list []verify.Recording) string { return describe(list, fullClause) }
+// Contents says in one line what recordings hold, and why they are not complete.
+func Contents(list []verify.Recording) string { return describe(list, FullClause) }
 
-// maxSummary is the most characters that summarize returns.
+// maxSummary is the most characters that Summary returns.
 const maxSummary = 180
 
-// summarize is describeContents for a last line. If that is too long, it gives fewer
+// Summary is Contents for a last line. If that is too long, it gives fewer
 // examples, then none, and then leaves out the least important reasons.
-func summarize(list []verify.Recording) (text string) {
-	for _, clause := range []func(string, []string) string{fullClause, shortClause, bareClause} {
+func Summary(list []verify.Recording) (text string) {
+	for _, clause := range []func(string, []string) string{FullClause, ShortClause, bareClause} {
 		text = describe(list, clause)
 		if len(text) <= maxSummary {
 			return text
@@ -65,12 +66,12 @@ func summarize(list []verify.Recording) (text string) {
 }
 
 func describe(list []verify.Recording, clause func(label string, items []string) string) string {
-	contents, findings := describeParts(list, clause)
+	contents, findings := Parts(list, clause)
 	return contents + findings
 }
 
-// describeParts returns the count of the messages, and the clauses that follow it.
-func describeParts(list []verify.Recording, clause func(label string, items []string) string) (contents, findings string) {
+// Parts returns the count of the messages, and the clauses that follow it.
+func Parts(list []verify.Recording, clause func(label string, items []string) string) (contents, findings string) {
 	var sum store.Info
 	var holes []string
 	reasons := map[string][]string{}
@@ -96,8 +97,8 @@ func describeParts(list []verify.Recording, clause func(label string, items []st
 	} else if sum.Messages > 0 {
 		contents += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1)
 	}
-	findings += counted(sum.Unsequenced, "unsequenced packet", "") + counted(sum.UnsequencedLost, "unsequenced packet", " lost")
-	findings += clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + counted(sum.Awaited, "message", " still requested")
+	findings += Counted(sum.Unsequenced, "unsequenced packet", "") + Counted(sum.UnsequencedLost, "unsequenced packet", " lost")
+	findings += clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + Counted(sum.Awaited, "message", " still requested")
 	if sum.PrunedMessages > 0 {
 		findings += "; " + term.Comma(sum.PrunedMessages) + " pruned"
 	}
@@ -149,38 +150,38 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 		add(labelNoEnd, "")
 	}
 	if r.IsRaw() {
-		add(rawCaveat, "")
+		add(RawCaveat, "")
 	}
 	if r.Stranger {
 		add(labelStranger, "from "+r.Sender.String())
 	}
 }
 
-// counted returns "; N nouns suffix", or nothing if n is 0.
-func counted(n uint64, noun, suffix string) string {
+// Counted returns "; N nouns suffix", or nothing if n is 0.
+func Counted(n uint64, noun, suffix string) string {
 	if n == 0 {
 		return ""
 	}
 	return "; " + term.Count(n, noun) + suffix
 }
 
-// fullClause returns "; label: items", or nothing if there are no items.
-func fullClause(label string, items []string) string {
+// FullClause returns "; label: items", or nothing if there are no items.
+func FullClause(label string, items []string) string {
 	if len(items) == 0 {
 		return ""
 	}
 	return strings.TrimSuffix("; "+label+": "+term.Some(items), ": ")
 }
 
-// shortClause is fullClause with one item.
-func shortClause(label string, items []string) string {
+// ShortClause is FullClause with one item.
+func ShortClause(label string, items []string) string {
 	if len(items) < 2 {
-		return fullClause(label, items)
+		return FullClause(label, items)
 	}
 	return fmt.Sprintf("; %s: %s and %d more", label, items[0], len(items)-1)
 }
 
-// bareClause is fullClause without the items.
+// bareClause is FullClause without the items.
 func bareClause(label string, items []string) string {
 	if len(items) == 0 {
 		return ""
