@@ -1,11 +1,7 @@
 package store
 
 import (
-	"bytes"
-	"compress/gzip"
-	"encoding/gob"
 	"fmt"
-	"io"
 	"maps"
 	"math"
 	"slices"
@@ -154,7 +150,8 @@ func (all *outlines) update(d *directory) error {
 	}
 	share := fewRecordings
 	if all.basis != o.outlineBasis {
-		all.byRef = readOutlines(d.disk)
+		all.byRef = map[Ref]*Outline{}
+		_ = d.disk.ReadValue(disk.OutlinesFile, &all.byRef) // Outline.Sources shows another layout.
 		all.round = nil
 		due = slices.AppendSeq(due, maps.Keys(all.byRef))
 		share = math.MaxInt
@@ -172,7 +169,7 @@ func (all *outlines) update(d *directory) error {
 	all.basis = o.outlineBasis
 	if all.unsaved > len(all.byRef)/100 { // So the bytes written for each change do not grow with the file.
 		all.unsaved = 0
-		writeOutlines(d.disk, all.byRef)
+		_ = d.disk.WriteValue(disk.OutlinesFile, all.byRef) // Without the file, the next process is only slower.
 	}
 	return nil
 }
@@ -221,30 +218,4 @@ func (all *outlines) check(o outliner, refs []Ref) {
 	maps.Copy(all.byRef, renewed)
 	maps.DeleteFunc(renewed, func(_ Ref, x *Outline) bool { return !x.IsPlain }) // These save no time.
 	all.unsaved += len(renewed)
-}
-
-// writeOutlines ignores errors. Without the file, the next process is only slower.
-func writeOutlines(d disk.Dir, byRef map[Ref]*Outline) {
-	var file bytes.Buffer
-	w, _ := gzip.NewWriterLevel(&file, gzip.BestSpeed)
-	_ = gob.NewEncoder(w).Encode(byRef)
-	_ = w.Close()
-	_ = d.WriteCache(disk.OutlinesFile, file.Bytes())
-}
-
-// readOutlines returns none unless the file is intact.
-func readOutlines(d disk.Dir) map[Ref]*Outline {
-	const maxSize = 1 << 30
-	byRef := map[Ref]*Outline{}
-	file, _ := d.ReadFile(disk.OutlinesFile, maxSize) // The checksum shows an error.
-	r, err := gzip.NewReader(bytes.NewReader(file))
-	if err != nil {
-		return byRef
-	}
-	content, err := io.ReadAll(io.LimitReader(r, maxSize))
-	if err != nil {
-		return byRef
-	}
-	_ = gob.NewDecoder(bytes.NewReader(content)).Decode(&byRef) // Outline.Sources shows another layout.
-	return byRef
 }

@@ -40,6 +40,8 @@ type Day struct {
 
 	refs []store.Ref // that the date has selected, if no hours apply
 	seen store.Times // see trial
+
+	parts []judgedPart // one for each of Recordings
 }
 
 // An Absence says why a Day has no recording.
@@ -181,7 +183,13 @@ func (p *planner) trialBy(calendar hours.Calendar, day *Day) *trial {
 	if !trades {
 		return t
 	}
-	infos := p.channels[day.Channel]
+	return p.withRecordings(t)
+}
+
+// withRecordings adds them to a trial that has its day and its period.
+func (p *planner) withRecordings(t *trial) *trial {
+	from, to := t.period.From, t.period.To
+	infos := p.channels[t.day.Channel]
 	later, _ := slices.BinarySearchFunc(infos, from, func(i store.Info, from time.Time) int { return earliest(i).Compare(from) })
 	reachesEnd := slices.IndexFunc(infos, func(i store.Info) bool { return latest(i).After(to) })
 	for i, info := range infos {
@@ -200,15 +208,13 @@ func (p *planner) trialBy(calendar hours.Calendar, day *Day) *trial {
 // add adds a judged recording.
 func (d *Day) add(r Recording) {
 	d.Recordings = append(d.Recordings, r)
+	d.parts = append(d.parts, judgedPart{r.Ref(), r.Period, r.seqs, r.Blind})
 	d.Names = append(d.Names, r.Ref().String())
 	d.Verdict = verdict.Worst(cmp.Or(d.Verdict, store.Complete), r.Verdict)
 	d.Blind = r.Blind
 	d.Messages += r.Messages
 	d.Missing += r.Missing - r.Awaited
-	var period Period
-	if r.Period != nil {
-		period = *r.Period
-	}
+	period := r.PeriodOrZero()
 	d.From, d.To = period.From, period.To
 }
 

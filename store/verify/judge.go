@@ -61,13 +61,14 @@ type hearing struct {
 	Request
 	archive   *store.Archive
 	selection store.Selection
+	planner   *planner    // nil unless whole days are judged
 	whole     []store.Ref // are judged without a period
 	trials    []*trial
 	days      []*Day
 	channels  map[string][]*store.View // all loaded recordings
 }
 
-// Judge selects the recordings that a verdict covers, and verifies them as Run does.
+// Judge selects the recordings that a verdict covers, and verifies them as Run does. It stores the verdicts on days for Grid.
 func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err error) {
 	h := &hearing{Request: q, archive: a}
 	if err := h.prepare(); err != nil {
@@ -91,6 +92,9 @@ func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err erro
 	if len(q.Names) == 0 {
 		r.leaveOutStrangers()
 	}
+	if h.planner != nil && len(r.Days) > 0 {
+		h.planner.storeResults(r)
+	}
 	return r, nil
 }
 
@@ -107,6 +111,7 @@ func (h *hearing) prepare() error {
 		var days []*Day
 		if len(s.Days) > 0 && h.Period == nil {
 			p = newPlanner(h.archive, s)
+			h.planner = p
 			days = p.plan(s.Days[0])
 		}
 		isAbsent := (len(days) > 0 || h.OnlyHours) && errors.Is(err, store.ErrNotFound) // The days report that.

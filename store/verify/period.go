@@ -353,6 +353,7 @@ func (e *enclosure) addSighting(s store.Sighting) {
 // narrow removes from r what lies outside of a period, and judges the rest.
 func (r *Recording) narrow(e *enclosure) {
 	r.Period = &e.Period
+	r.seqs = e.seqs
 	hadListedFaults := len(r.Faults) > 0
 	r.Faults = slices.DeleteFunc(slices.Clone(r.Faults), func(f store.Fault) bool { return !e.isTouchedBy(f) })
 	if hadListedFaults && len(r.Faults) == 0 {

@@ -61,6 +61,16 @@ type Recording struct {
 
 	// Blind has the parts of the period in which no capture of the channel was running, and that no packets bridge.
 	Blind store.Outages `json:"blind,omitempty"`
+
+	seqs moldcast.Range // that may have been sent within Period
+}
+
+// PeriodOrZero returns the zero Period if the whole recording was judged.
+func (r Recording) PeriodOrZero() Period {
+	if r.Period == nil {
+		return Period{}
+	}
+	return *r.Period
 }
 
 // Run reads the given recordings completely, or all if refs is empty. It compares each file

@@ -49,6 +49,12 @@ func VerdictLine(list []store.Summary) string {
 // Contents says in one line what recordings hold, and why they are not complete.
 func Contents(list []verify.Recording) string { return describe(list, FullClause) }
 
+// Findings lists why a recording is not complete. It counts the lost messages, and does not name them.
+func Findings(info store.Info) []string {
+	_, findings := Parts([]verify.Recording{{Summary: store.Summary{Info: info}}}, FullClause)
+	return strings.Split(Counted(info.Missing-info.Awaited, "message", " lost")+findings, "; ")[1:]
+}
+
 // maxSummary is the most characters that Summary returns.
 const maxSummary = 180
 
@@ -120,10 +126,7 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 			add(labelAccepted, d.Describe())
 		}
 	}
-	var period verify.Period
-	if r.Period != nil {
-		period = *r.Period
-	}
+	period := r.PeriodOrZero()
 	if period.From.IsZero() && r.NeverRecorded > 0 {
 		add(labelLate, fmt.Sprintf("1..%d", r.NeverRecorded))
 	}

@@ -15,6 +15,7 @@ const (
 	AuditFile     = "audit.log"
 	IndexFile     = "index"    // a cache; see package index
 	OutlinesFile  = "outlines" // a cache; see store.Outline
+	VerdictsFile  = "verdicts" // a cache; see verify.Grid
 	IncomingDir   = "incoming" // see Dir.MergeIncoming
 	JournalDir    = "journal"
 	SpareFile     = "journal.spare" // empty; it reserves space for a journal

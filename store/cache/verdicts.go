@@ -1,0 +1,40 @@
+package cache
+
+import (
+	"sync"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+)
+
+// One file in the root has the last verdicts on days. Package verify defines its content.
+
+var verdictsMu sync.Mutex
+
+// ReadVerdicts decodes the file into a pointer, if it is intact.
+func ReadVerdicts(a *store.Archive, content any) error {
+	dir, err := a.Disk()
+	if err != nil {
+		return err
+	}
+	return dir.ReadValue(disk.VerdictsFile, content)
+}
+
+// UpdateVerdicts replaces the file by the result of update. No other process changes it meanwhile.
+func UpdateVerdicts(a *store.Archive, update func() any) error {
+	dir, err := a.Disk()
+	if err != nil {
+		return err
+	}
+	return dir.Locked(disk.VerdictsFile, &verdictsMu, func() error { return dir.WriteValue(disk.VerdictsFile, update()) })
+}
+
+// VerdictsModified returns when any process has last replaced the file, or 0.
+func VerdictsModified(a *store.Archive) moldcast.Stamp {
+	dir, err := a.Disk()
+	if err != nil {
+		return 0
+	}
+	return dir.Status(disk.VerdictsFile).Modified
+}
