@@ -81,7 +81,7 @@ func (i Instant) Add(d time.Duration) Instant { return i + min(Instant(d), Never
 func (i Instant) Sub(earlier Instant) time.Duration { return time.Duration(i - earlier) }
 
 // MinNonZero returns the lower of two numbers or times, of which 0 means none.
-func MinNonZero[T Seq | Stamp](a, b T) T {
+func MinNonZero[T ~uint64 | ~int64](a, b T) T {
 	if a == 0 || b != 0 && b < a {
 		return b
 	}

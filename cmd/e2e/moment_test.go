@@ -25,6 +25,9 @@ type shownMoment struct {
 		Text string
 		Book *shownBook
 	}
+	Prices []struct {
+		Bid, Ask, Trades struct{ Low, High, Last float64 }
+	}
 	Notes    []string
 	Commands struct{ Pcap, Replay string }
 }
@@ -76,6 +79,54 @@ func TestMomentHasTheBooksThatHadArrived(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+func TestMomentKeepsTheExtremePricesInFewPoints(t *testing.T) {
+	forEachVenue(t, func(t *testing.T, events []flowtest.Event, day []flowtest.Datagram) {
+		dir, market := importDatagrams(t, day), flowtest.MarketOf(nil)
+		var want [2]float64 // the highest bid and trade
+		for _, e := range events {
+			market.Apply(e)
+			want[0] = max(want[0], append(market.Levels("ZAA", 'B'), flowtest.Level{})[0].Price)
+		}
+		for _, trade := range market.Trades {
+			if trade.Symbol == "ZAA" {
+				want[1] = max(want[1], trade.Price)
+			}
+		}
+		for _, around := range []time.Duration{day[len(day)-1].Time.Sub(day[0].Time), 24 * time.Hour} {
+			var got [2]float64
+			prices := momentOf(t, dir, day[len(day)/2].Time, "--around", around.String(), "--symbol", "ZAA").Prices
+			for _, p := range prices {
+				got = [2]float64{max(got[0], p.Bid.High), max(got[1], p.Trades.High)}
+			}
+			if got != want || len(prices) > 501 {
+				t.Errorf("%v: %d points reach %v, want %v", around, len(prices), got, want)
+			}
+		}
+	})
+}
+
+func TestMomentOfASequenceNumberEndsWithThatMessage(t *testing.T) {
+	forEachVenue(t, func(t *testing.T, _ []flowtest.Event, day []flowtest.Datagram) {
+		dir := importDatagrams(t, day)
+		show := func(seq uint64, args ...string) shownMoment {
+			return Decoded[shownMoment](t, Run(t, dir, 0, append([]string{"show", "latest", "--json", "--at", fmt.Sprint(seq)}, args...)...))
+		}
+		for _, want := range momentOf(t, dir, day[1000].Time, "--symbol", "ZAA").Messages {
+			withBook := show(want.Seq, "--symbol", "ZAA")
+			for _, m := range []shownMoment{withBook, show(want.Seq)} {
+				if got := m.Messages[len(m.Messages)-1].Seq; got != want.Seq {
+					t.Errorf("the list of message %d ends with %d", want.Seq, got)
+				}
+			}
+			if got := withBook.Books.At; !slices.Equal(got.Bids, want.Book.Bids) || !slices.Equal(got.Asks, want.Book.Asks) {
+				t.Errorf("message %d has the book %v, want %v", want.Seq, got, want.Book)
+			}
+		}
+		Run(t, dir, 1, "show", "latest", "--at", "999999999")
+		Run(t, dir, 2, "show", "latest", "--at", "0930")
 	})
 }
 

@@ -1,6 +1,7 @@
 package books
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -12,8 +13,9 @@ import (
 
 // A Stepper follows the book of one symbol by sequence, which is the order in which a handler sees it.
 type Stepper struct {
-	reader *Reader
-	symbol string
+	reader  *Reader
+	symbol  string
+	unnamed *book.Book // stands for the book until a message names the symbol
 }
 
 // Stepper returns a Stepper that has applied all messages below a sequence. It stores checkpoints on its way.
@@ -22,7 +24,7 @@ func (rec *Recording) Stepper(ctx context.Context, symbol string, next moldcast.
 	if err := rec.Index(ctx, start); err != nil {
 		return nil, err
 	}
-	s := &Stepper{rec.Reader(start, symbol), symbol}
+	s := &Stepper{rec.Reader(start, symbol), symbol, &book.Book{Symbol: symbol}}
 	return s, s.Advance(ctx, next)
 }
 
@@ -43,25 +45,34 @@ func (r *Reader) advance(ctx context.Context, next moldcast.Seq) error {
 	return nil
 }
 
-// Step applies the next message. It returns the venue's time in it, or 0, and whether it concerns the book.
-func (s *Stepper) Step() (venue moldcast.Stamp, concerns bool, err error) {
-	if _, err := s.reader.Peek(); err != nil {
-		return 0, false, err
-	}
-	venue = Venue.Of(s.reader.message())
-	event := s.reader.Apply()
-	return venue, event.Book != nil || event.All, nil // The reader keeps no other book.
+// A Step is the effect of one message.
+type Step struct {
+	Venue        moldcast.Stamp // the venue's time in it, or 0
+	ConcernsBook bool
+	Trade        *book.Trade // or nil; it is valid until the next step
 }
+
+// Step applies the next message.
+func (s *Stepper) Step() (Step, error) {
+	if _, err := s.reader.Peek(); err != nil {
+		return Step{}, err
+	}
+	venue := Venue.Of(s.reader.message())
+	event := s.reader.Apply()
+	return Step{venue, event.Book != nil || event.All, event.Trade}, nil // The reader keeps no other book.
+}
+
+// Book returns the book as it is now. It is empty if no message has named the symbol yet.
+func (s *Stepper) Book() *book.Book { return cmp.Or(s.reader.Books.Book(s.symbol), s.unnamed) }
 
 // Look returns the book as it is now, with at most depth levels a side, and gives it an arrival time.
 // Its status is book.Unknown if no message has named the symbol yet.
 func (s *Stepper) Look(at moldcast.Stamp, depth int) Look {
-	b := s.reader.Books.Book(s.symbol)
-	if b != nil {
-		return s.reader.rec.look(b, Arrival, at, depth)
+	b := s.Book()
+	look := s.reader.rec.look(b, Arrival, at, depth)
+	if b == s.unnamed {
+		look.Status = book.Unknown
 	}
-	look := s.reader.rec.look(&book.Book{Symbol: s.symbol}, Arrival, at, depth)
-	look.Status = book.Unknown
 	return look
 }
 

@@ -45,10 +45,8 @@ type amendment struct {
 	size uint64
 }
 
-func (t *trade) isAmendment() bool { return t.Kind == book.Broken || t.Kind == book.Corrected }
-
 func (o *outlook) add(t *trade) {
-	if t.isAmendment() {
+	if t.IsAmendment() {
 		o.amendments[amendmentKey{t.Symbol, t.ID, t.Kind}] = amendment{t.Seq, t.Size}
 	} else {
 		last := &o.earliest[len(o.earliest)-1]
@@ -63,7 +61,7 @@ func (o *outlook) add(t *trade) {
 // finalSize returns the shares of a trade that stand at the end of the recording.
 func (o *outlook) finalSize(t *trade) uint64 {
 	broken := o.amendments[amendmentKey{t.Symbol, t.ID, book.Broken}]
-	if t.isAmendment() || broken.seq > t.Seq {
+	if t.IsAmendment() || broken.seq > t.Seq {
 		return 0
 	}
 	corrected := o.amendments[amendmentKey{t.Symbol, t.ID, book.Corrected}]

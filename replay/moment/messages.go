@@ -19,6 +19,7 @@ type walk struct {
 	stepper   *books.Stepper // nil without a book
 
 	last, next []Message // below the anchor, and from it on
+	priceStep  int       // of the last Point
 }
 
 // newWalk prepares for the messages of a range. Without symbols, it lists all.
@@ -62,9 +63,9 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	if err != nil {
 		return err
 	}
-	upToMoment := moldcast.Range{First: seqs[0], Next: seqs[1]}
-	rest := moldcast.Range{First: seqs[1], Next: seqs[2]}
-	a.anchor = cmp.Or(a.query.Seq, rest.First)
+	next := a.cutAt(seqs[1])
+	upToMoment := moldcast.Range{First: min(seqs[0], next), Next: next}
+	rest := moldcast.Range{First: next, Next: max(seqs[2], next)}
 	rec.NoteLate(moldcast.StampOf(a.At), rest.First, a.notef)
 
 	w, err := a.newWalk(ctx, upToMoment, a.Symbol)
@@ -75,6 +76,7 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	if err != nil {
 		return err
 	}
+	w.beginPrices()
 	found := &Books{Before: w.stepper.Look(moldcast.StampOf(a.From), a.query.Depth)}
 	found.At, err = w.lookAfter(ctx, upToMoment, a.At)
 	if err != nil {
@@ -138,15 +140,15 @@ func (w *walk) listed() []Message { return append(append([]Message{}, w.last...)
 func (w *walk) readPiece(ctx context.Context, p *moldcast.Piece) error {
 	msgs := p.Msgs
 	for seq := p.First; msgs.Len() > 0; seq++ {
-		venue, concernsBook, err := w.step(ctx, seq)
+		step, err := w.step(ctx, seq, p.Time)
 		if err != nil {
 			return err
 		}
 		data := msgs.Next()
-		for _, text := range w.describer.Describe(p, data, concernsBook) {
+		for _, text := range w.describer.Describe(p, data, step.ConcernsBook) {
 			inMessage := w.describer.VenueTime(p, data)
 			m := Message{
-				Seq: seq, Time: p.Time.Time(), Venue: cmp.Or(venue, inMessage).TimeOrNil(), Line: report.LineName(p.Line),
+				Seq: seq, Time: p.Time.Time(), Venue: cmp.Or(step.Venue, inMessage).TimeOrNil(), Line: report.LineName(p.Line),
 				Repaired: p.Flags&moldcast.Repaired != 0, Text: text,
 			}
 			if w.stepper != nil {
@@ -159,14 +161,18 @@ func (w *walk) readPiece(ctx context.Context, p *moldcast.Piece) error {
 }
 
 // step applies one message to the book, if there is one.
-func (w *walk) step(ctx context.Context, seq moldcast.Seq) (venue moldcast.Stamp, concernsBook bool, err error) {
+func (w *walk) step(ctx context.Context, seq moldcast.Seq, at moldcast.Stamp) (step books.Step, err error) {
 	if w.stepper == nil {
-		return 0, false, nil
+		return step, nil
 	}
 	if err := w.stepper.Advance(ctx, seq); err != nil {
-		return 0, false, err
+		return step, err
 	}
-	return w.stepper.Step()
+	step, err = w.stepper.Step()
+	if step.ConcernsBook {
+		w.addPrices(at.Time(), step.Trade)
+	}
+	return step, err
 }
 
 // keep lists the messages that are nearest to the anchor.

@@ -3,7 +3,6 @@
 package moment
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/span"
 )
 
 // ErrTooLarge means that a period has more messages than Query.MaxRead.
@@ -26,7 +26,7 @@ const DefaultAround = time.Second
 
 // Query selects a moment. All times are arrival times.
 type Query struct {
-	At     time.Time
+	At     Position
 	Around time.Duration // The period reaches this far before and after At.
 	Symbol string        // optional; it selects the book and the messages
 
@@ -68,10 +68,11 @@ type Moment struct {
 	Burst         *inspect.Burst  `json:"burst"`        // the millisecond with the most messages, or nil
 	Offset        *inspect.Offset `json:"clock_offset"` // in the period, or nil; it is a latency also for a feed without send times
 
-	Books    *Books    `json:"books"`    // nil without a symbol, or if a note says why
-	Messages []Message `json:"messages"` // of the symbol and the period, in order; they include the last change of Books.At
-	Earlier  bool      `json:"earlier"`  // The period has more of them before the list.
-	Later    bool      `json:"later"`    // It has more after the list.
+	Books    *Books    `json:"books"`            // nil without a symbol, or if a note says why
+	Prices   []Point   `json:"prices,omitempty"` // of the symbol, if there are Books
+	Messages []Message `json:"messages"`         // of the symbol and the period, in order; they include the last change of Books.At
+	Earlier  bool      `json:"earlier"`          // The period has more of them before the list.
+	Later    bool      `json:"later"`            // It has more after the list.
 
 	Notes    []string `json:"notes"` // sentences about what is in doubt or is not shown
 	Commands Commands `json:"commands"`
@@ -98,17 +99,23 @@ type Message struct {
 // An answer is a Moment that is being built.
 type answer struct {
 	Moment
-	query Query
-	view  *store.View
+	query   Query
+	view    *store.View
+	instant instant
 
 	anchor moldcast.Seq // Query.Seq, or else the first message after At
 }
 
 // Of describes a moment. Errors wrap books.ErrOutside, ErrTooLarge, books.ErrNoSymbol,
 // an inspect.UsageError, or an error of Query.WithBooks.
-func Of(ctx context.Context, v *store.View, q Query) (Moment, error) {
-	at := q.At.UTC()
-	a := &answer{query: q, view: v, Moment: Moment{
+func Of(ctx context.Context, s span.Span, q Query) (Moment, error) {
+	instant, err := q.At.in(s)
+	if err != nil {
+		return Moment{}, err
+	}
+	at := instant.time.UTC()
+	v := s.View
+	a := &answer{query: q, view: v, instant: instant, Moment: Moment{
 		Recording: v.Ref().String(), Clock: books.Arrival, At: at, From: at.Add(-q.Around), To: at.Add(q.Around),
 		Symbol: strings.ToUpper(q.Symbol), Messages: []Message{}, Notes: []string{},
 	}}
@@ -158,7 +165,7 @@ func (a *answer) findSeqs() error {
 	if err != nil {
 		return err
 	}
-	a.anchor = cmp.Or(a.query.Seq, afterAt)
+	a.cutAt(afterAt)
 	inspect.NoteDoubts(a.view, s.Seqs, a.notef)
 	return s.NoteDisorder(a.view, a.notef)
 }

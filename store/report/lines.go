@@ -40,6 +40,7 @@ type Lines struct {
 type LineSeries struct {
 	Line  string     `json:"line"`  // "A", "B", …
 	Group string     `json:"group"` // its address and port, if they are known
+	State string     `json:"state"` // the first that applies of "silent", "missed messages", "late" and "on time"
 	Total LineStep   `json:"total"`
 	Steps []LineStep `json:"steps"`
 }
@@ -52,6 +53,19 @@ type LineStep struct {
 	Lost    uint64  `json:"lost"`              // messages that this line has not delivered
 	Lag     *Spread `json:"lag,omitempty"`     // behind the fastest line; nil without a second line
 	Latency *Spread `json:"latency,omitempty"` // arrival minus send time; nil if the feed has no send time
+	Late    bool    `json:"late,omitempty"`    // in any of the seconds; see LateSpan
+}
+
+func (s LineStep) state() string {
+	switch {
+	case s.Packets == 0:
+		return "silent"
+	case s.Lost > 0:
+		return "missed messages"
+	case s.Late:
+		return "late"
+	}
+	return "on time"
 }
 
 // Spread describes durations, in seconds. The median of several seconds is the
@@ -153,6 +167,7 @@ func isFuller(a, b measure.Second) bool {
 // addSeries adds a line with its late spans. Its seconds are in order of time.
 func (l *Lines) addSeries(series LineSeries, seconds []lineSecond) {
 	series.Total = sum(seconds)
+	series.State = series.Total.state()
 	stepOf := func(s lineSecond) int64 { return (s.unix - l.From.Unix()) / l.StepSeconds }
 	for _, run := range runsOf(seconds, stepOf) {
 		series.Steps[stepOf(run[0])] = sum(run)
@@ -195,6 +210,7 @@ func sum(seconds []lineSecond) (step LineStep) {
 			lags = append(lags, s.Lag)
 		}
 	}
+	step.Late = slices.ContainsFunc(seconds, lineSecond.isLate)
 	step.Lag = join(lags)
 	step.Latency = join(latencies)
 	return step

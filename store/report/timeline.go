@@ -67,6 +67,7 @@ type Event struct {
 	FirstSeq moldcast.Seq `json:"first_seq"`
 	LastSeq  moldcast.Seq `json:"last_seq"`
 	Detail   string       `json:"detail"`
+	Awaited  bool         `json:"awaited,omitempty"` // A capture still requests the messages of this hole.
 }
 
 // TimelineOf describes a window of a recording. It reads no messages, and a seal
@@ -93,7 +94,7 @@ func TimelineOf(v *store.View, w Window) Timeline {
 		}
 	}
 	for _, p := range pruned {
-		t.addEvent(Event{EventPruned, p.From.Time(), p.To.Time(), p.First, ledger.LastOf(p.Seqs()), "removed by retention"})
+		t.addEvent(Event{EventPruned, p.From.Time(), p.To.Time(), p.First, ledger.LastOf(p.Seqs()), "removed by retention", false})
 	}
 	t.trimEvents()
 	slices.SortFunc(t.Events, func(a, b Event) int {
@@ -203,7 +204,7 @@ func (t *Timeline) addGaps(counted traffic.Compact) {
 		if g.FilledBy != traffic.LineName(moldcast.AnswerLine) {
 			who = "line " + g.FilledBy
 		}
-		t.addEvent(Event{EventRepair, g.Opened, g.Closed, g.FirstSeq, g.LastSeq, who})
+		t.addEvent(Event{EventRepair, g.Opened, g.Closed, g.FirstSeq, g.LastSeq, who, false})
 	}
 }
 
@@ -223,7 +224,7 @@ func (t *Timeline) addHoles(v *store.View) {
 			h.After = max(h.Before, h.Time) // The last hole was noticed after the last message.
 		}
 		from, to := cmp.Or(h.Before, h.After, whole.FirstTime), cmp.Or(h.After, whole.LastTime)
-		e := Event{EventHole, min(from, to).Time(), max(from, to).Time(), h.Range.First, ledger.LastOf(h.Range), string(h.Reason)}
+		e := Event{EventHole, min(from, to).Time(), max(from, to).Time(), h.Range.First, ledger.LastOf(h.Range), string(h.Reason), h.Awaited}
 		if t.addEvent(e) {
 			t.holes = append(t.holes, e)
 		}
@@ -247,7 +248,7 @@ func (t *Timeline) addFill(v *store.View, f store.Fill) {
 	if f.Node != "" {
 		who += " on " + f.Node
 	}
-	t.addEvent(Event{EventRepair, from.Time(), to.Time(), f.FirstSeq, f.LastSeq, who})
+	t.addEvent(Event{EventRepair, from.Time(), to.Time(), f.FirstSeq, f.LastSeq, who, false})
 }
 
 // addEvent adds an event if it overlaps the window, and reports that.

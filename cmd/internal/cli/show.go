@@ -26,10 +26,10 @@ import (
 
 type showCommand struct {
 	*env
-	At     span.Time     `name:"at" help:"Show what happened at this arrival time, such as 09:30:00.123."`
-	Around time.Duration `name:"around" range:"1us..24h" help:"The period begins this long before --at, and ends this long after it. Default: 1s."`
-	Symbol string        `name:"symbol" arg:"NAME" help:"Show the book and the messages of this symbol."`
-	Bursts bool          `name:"bursts" help:"Read the messages, and list the busiest 100 µs, 1 ms and 1 s."`
+	At     moment.Position `name:"at" help:"Show what happened at this arrival time, such as 09:30:00.123, or at this sequence number."`
+	Around time.Duration   `name:"around" range:"1us..24h" help:"The period begins this long before --at, and ends this long after it. Default: 1s."`
+	Symbol string          `name:"symbol" arg:"NAME" help:"Show the book and the messages of this symbol."`
+	Bursts bool            `name:"bursts" help:"Read the messages, and list the busiest 100 µs, 1 ms and 1 s."`
 	RangeFlags
 
 	isOfSeveral bool // channels

@@ -14,8 +14,8 @@ import (
 // printLines prints the totals of each line, and when a line was late. It prints nothing without measurements.
 func printLines(w io.Writer, zone term.Zone, title string, lines report.Lines) {
 	const mostSpans = 5
-	printList(w, title+"\nLINE\tPACKETS\tFASTEST\tMISSED MESSAGES\tMEDIAN LAG, MAX\tMEDIAN LATENCY, MAX\tGROUP", lines.Lines, func(t term.Table, l report.LineSeries) {
-		t.Row(slices.Concat([]any{l.Line}, lineCells(l.Total), []any{spreadText(l.Total.Latency), l.Group})...)
+	printList(w, title+"\nLINE\tPACKETS\tFASTEST\tMISSED MESSAGES\tMEDIAN LAG, MAX\tMEDIAN LATENCY, MAX\tGROUP\tSTATE", lines.Lines, func(t term.Table, l report.LineSeries) {
+		t.Row(slices.Concat([]any{l.Line}, lineCells(l.Total), []any{spreadText(l.Total.Latency), l.Group, l.State})...)
 	})
 	lines.KeepLongest(mostSpans)
 	printList(w, "late lines", lines.Late, func(t term.Table, s report.LateSpan) {

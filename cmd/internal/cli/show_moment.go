@@ -28,7 +28,7 @@ func (c *showCommand) showMoment(ctx context.Context, s span.Span) (err error) {
 	v := s.View
 	c.warnPartial(s)
 	q := moment.Query{
-		At: s.Instant(c.At, s.Frame()), Around: cmp.Or(c.Around, moment.DefaultAround), Symbol: c.Symbol,
+		At: c.At, Around: cmp.Or(c.Around, moment.DefaultAround), Symbol: c.Symbol,
 		Last: momentMessages, Depth: momentLevels, Steps: momentSteps, Zone: c.zone.Location, Command: c.commander(),
 		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {
 			return withBooks(c.env, v, "read", func(rec *books.Recording) error { return use(ctx, rec) })
@@ -38,7 +38,7 @@ func (c *showCommand) showMoment(ctx context.Context, s span.Span) (err error) {
 	if err != nil {
 		return err
 	}
-	m, err := moment.Of(ctx, v, q)
+	m, err := moment.Of(ctx, s, q)
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/replay/moment"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
 )
@@ -76,6 +77,7 @@ func init() {
 	addKind("SIZE", "a size, such as 65536, 64MiB or 1GB", parseSize)
 	addKind("TIME", span.TimeForms, span.ParseTime)
 	addKind("TIME", span.TimeForms+", or a length, such as +5s", ParseEnd)
+	addKind("TIME|SEQ", moment.PositionForms, moment.ParsePosition)
 	addKind("ZONE", "a time zone, such as UTC or America/New_York", func(s string) (Zone, bool) {
 		_, err := time.LoadLocation(s)
 		return Zone(s), err == nil

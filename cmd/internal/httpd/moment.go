@@ -51,11 +51,7 @@ func (c *console) serveMoment(w http.ResponseWriter, r *http.Request, s span.Spa
 		if err != nil {
 			return err
 		}
-		q.At, err = typedTime(r.URL.Query().Get("at"), s, s.Frame())
-		if err != nil {
-			return err
-		}
-		a.Moment, err = moment.Of(ctx, v, q)
+		a.Moment, err = moment.Of(ctx, s, q)
 		return err
 	})
 	if err != nil {
@@ -76,8 +72,12 @@ func (c *console) momentQuery(query url.Values, v *store.View) (moment.Query, er
 	if err != nil {
 		return moment.Query{}, badQueryf("seq %q: want a sequence number", query.Get("seq"))
 	}
+	at, ok := moment.ParsePosition(query.Get("at"))
+	if !ok {
+		return moment.Query{}, badQueryf("at %q: want %s", query.Get("at"), moment.PositionForms)
+	}
 	return moment.Query{
-		Around: around, Symbol: query.Get("symbol"),
+		At: at, Around: around, Symbol: query.Get("symbol"),
 		Seq: moldcast.Seq(seq), Last: listedAround, Next: listedAround, Depth: momentDepth, MaxRead: maxRead,
 		Zone: c.Zone, Command: c.commander(), Steps: momentSteps,
 		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {

@@ -99,6 +99,9 @@ type Trade struct {
 	Conditions Conditions   `json:"conditions,omitzero"`
 }
 
+// IsAmendment reports whether t breaks or corrects an earlier trade.
+func (t *Trade) IsAmendment() bool { return t.Kind == Broken || t.Kind == Corrected }
+
 // Conditions are the venue's remarks on a trade: words that are separated by spaces, such as "extended_hours odd_lot".
 type Conditions string
 

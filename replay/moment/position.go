@@ -1,0 +1,67 @@
+package moment
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/span"
+)
+
+// A Position is a typed arrival time, or the sequence number of the message just before the moment.
+type Position struct {
+	time span.Time
+	seq  moldcast.Seq
+}
+
+// A leading zero, as in 0930, suggests a mistyped time.
+var seqPattern = regexp.MustCompile(`^[1-9]\d*$`)
+
+// PositionForms describes what ParsePosition accepts.
+const PositionForms = span.TimeForms + ", or a sequence number"
+
+// ParsePosition reads a time or a sequence number.
+func ParsePosition(text string) (Position, bool) {
+	if seqPattern.MatchString(text) {
+		seq, err := strconv.ParseUint(text, 10, 64)
+		return Position{seq: moldcast.Seq(seq)}, err == nil
+	}
+	typed, ok := span.ParseTime(text)
+	return Position{time: typed}, ok
+}
+
+// IsSet reports whether anything was typed.
+func (p Position) IsSet() bool { return p != Position{} }
+
+// An instant is a Position in one recording.
+type instant struct {
+	time time.Time
+
+	// These limit the first message after it, because the messages of a packet share their time.
+	minNext, maxNext moldcast.Seq
+}
+
+// in gives a missing message the time of a stored neighbour.
+func (p Position) in(s span.Span) (instant, error) {
+	if p.seq == 0 {
+		return instant{time: s.Instant(p.time, s.Frame()), maxNext: math.MaxUint64}, nil
+	}
+	if !s.Whole.Contains(p.seq) {
+		return instant{}, fmt.Errorf("%v: message %d: %w; want one of %v", s, p.seq, books.ErrOutside, s.Whole)
+	}
+	at, err := store.TimeOf(s.View, min(p.seq, s.Head-1))
+	return instant{at.Time(), p.seq + 1, p.seq + 1}, err
+}
+
+// cutAt returns the first message after the moment, given the first one after its time. It sets the anchor.
+func (a *answer) cutAt(afterTime moldcast.Seq) moldcast.Seq {
+	next := min(max(afterTime, a.instant.minNext), a.instant.maxNext)
+	a.anchor = cmp.Or(a.query.Seq, next)
+	return next
+}
