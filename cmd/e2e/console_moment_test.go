@@ -60,7 +60,7 @@ type timedFrame struct {
 }
 
 // importFrames imports one file that has the frames in the order of their times.
-func importFrames(t *testing.T, frames []timedFrame) (dir string) {
+func importFrames(t *testing.T, frames []timedFrame, flags ...string) (dir string) {
 	slices.SortStableFunc(frames, func(a, b timedFrame) int { return a.time.Compare(b.time) })
 	var file bytes.Buffer
 	w, err := capfile.NewWriter(&file, capfile.Pcap)
@@ -71,7 +71,7 @@ func importFrames(t *testing.T, frames []timedFrame) (dir string) {
 	mustSucceed(t, w.Flush())
 	dir = t.TempDir()
 	writeFile(t, filepath.Join(dir, "day.pcap"), file.Bytes())
-	Run(t, dir, 0, "import", "day.pcap")
+	Run(t, dir, 0, append([]string{"import", "day.pcap"}, flags...)...)
 	return dir
 }
 
@@ -128,8 +128,22 @@ func TestConsoleShowsAMoment(t *testing.T) {
 	b.press("[name=around]", kb.Home)
 	b.shows(".readout", `Messages in each 10?\sµs`)
 
+	checkPricesAndJump(b)
+
 	b.enter("at", "half past four")
 	b.shows(".note", "want a time")
+}
+
+// Message 2260 arrives at lateFrom.
+func checkPricesAndJump(b *browser) {
+	b.press("[name=around]", kb.End)
+	b.until("['.quote.bid', '.quote.ask', '.trade'].every(name => document.querySelector('path' + name)?.getBBox().width > 500)")
+	b.enter("at", "2270")
+	b.shows(".chosen", "^Message 2270 arrived on line B, at the moment")
+	b.shows("h2", "^2026-03-08 04:30:00.100020 EDT$")
+	b.shows(".tiles .warn", "^Line Alate")
+	b.enter("at", "999999")
+	b.shows(".note", `want one of 1\.\.`)
 }
 
 // checkSteps goes beyond the messages of the first answer.

@@ -320,13 +320,13 @@ func checkDay(b *browser, repaired, lost string) {
 
 func checkArchive(b *browser) {
 	b.press("nav a:last-child", kb.Enter)
-	b.shows("tr:has(.pill.bad)", `default/E2E.*10 messages lost in 1 hole1\.\.9007199254740992 never recorded`)
+	b.shows("tr:has(.pill.bad)", `default/E2E.*10 messages lost.*never recorded: 1\.\.9007199254740992`)
 	b.shows("[data-label=Evidence]", `^signed only, in part20.*statement 1[\d,]+ messages not listed$`)
 	b.shows("[aria-label=Statements]", "chain unbroken.*Last signed20.*Last stamped–none")
 	b.shows("[aria-label='Audit log']", "chain unbroken.*holddefault/E2E.*<img")
 	b.until("document.body.innerText.includes(%q) && !document.querySelector('img')", hostileReason)
 	b.fitsAPhone()
-	b.press("input", "nothing")
+	b.press("[type=search]", "nothing")
 	b.shows(".empty", "No recording matches")
 }
 

@@ -243,7 +243,7 @@ func (x *exporter) findDays(refs []store.Ref) {
 		first = x.chain.Links[0].Signed
 	}
 	var last time.Time // zero for today
-	if newest := x.chain.NewestStamp(); x.result.IsStamped && x.archive.Options().Clock().Sub(newest) > statement.MaxGap {
+	if newest := x.chain.NewestStamp(); x.result.IsStamped && IsOverdue(newest, x.archive.Options().Clock()) {
 		x.notef("the newest timestamp is of %s, so check.sh needs a last day", newest.Format(time.RFC3339))
 		last = newest
 	}
@@ -384,3 +384,6 @@ func (x *exporter) reportAbsent(v *store.View, want statement.Stored, fate state
 		x.notef("%v %v was pruned except for the messages of a repair; they have no hash of their own, and are left out", ref, want.Range)
 	}
 }
+
+// IsOverdue reports whether the pause since the newest statement or timestamp is longer than an auditor accepts.
+func IsOverdue(newest, now time.Time) bool { return now.Sub(newest) > statement.MaxGap }

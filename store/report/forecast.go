@@ -16,6 +16,7 @@ const (
 	day = 24 * time.Hour
 
 	forecastDays = 7 // A week has the quiet days too.
+	warningDays  = 7
 	minHistory   = 10 * time.Minute
 	// usualShrinking estimates a segment from its journal until a seal has shown the true ratio.
 	usualShrinking = 0.25
@@ -27,6 +28,8 @@ type Forecast struct {
 	SecondsUntilFull *uint64 `json:"seconds_until_full"` // until storing pauses; nil if never, or if unknown
 	Text             string  `json:"text"`               // one sentence: the basis, or why there is no time
 	BytesLocal       uint64  `json:"bytes_local"`        // of all recordings, without what only a bucket holds
+	IsFull           bool    `json:"is_full"`
+	IsFullSoon       bool    `json:"is_full_soon"` // within warningDays
 }
 
 // usage is all that a Forecast depends on.
@@ -95,6 +98,7 @@ func (u usage) forecast() Forecast {
 		f.Text = "The free space of the disk is unknown."
 	case u.space.FreeBytes <= u.space.ReserveBytes:
 		f.SecondsUntilFull = new(uint64(0))
+		f.IsFull = true
 		f.Text = "The disk is full, and nothing is stored until space is freed."
 	case len(u.files) > 0 && history < minHistory:
 		f.Text = fmt.Sprintf("A forecast needs %.0f minutes of recording.", minHistory.Minutes())
@@ -154,4 +158,5 @@ func (u usage) extrapolate(f *Forecast, basis string) {
 		f.Text = basis + "; retention keeps more than the disk can hold."
 	}
 	f.SecondsUntilFull = new(uint64(min(room/perDay*day.Seconds(), math.MaxInt64/2)))
+	f.IsFullSoon = room/perDay < warningDays
 }

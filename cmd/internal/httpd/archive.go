@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/moment"
@@ -21,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/span"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // An answer is reused for costFactor times the CPU time that it took, within these limits.
@@ -105,8 +107,8 @@ func threadTime() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// isIn reports whether a recording belongs to one of the channels. No channels means all of them.
-func isIn(channels []string, v *store.View) bool {
+// isIn reports whether a recording or a day belongs to one of the channels. No channels means all of them.
+func isIn(channels []string, v interface{ InChannel(string) bool }) bool {
 	return len(channels) == 0 || slices.ContainsFunc(channels, v.InChannel)
 }
 
@@ -120,6 +122,8 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 		Name string `json:"name"`
 		store.Info
 		Evidence *listing `json:"evidence,omitempty"`
+		Tone     string   `json:"tone"`
+		Findings []string `json:"findings"`
 	}
 	signed := c.Evidence.Status(c.Archive)
 	list := []recording{}
@@ -129,7 +133,7 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 		shown = newestOf(shown, &omitted)
 	}
 	for _, info := range shown {
-		list = append(list, recording{info.Ref().String(), info, listingOf(signed, info)})
+		list = append(list, recording{info.Ref().String(), info, listingOf(signed, info), meanings[verify.State(info.Verdict)].Tone, explain.Findings(info)})
 	}
 	space := c.Archive.Space()
 	limits := report.Limits{Retention: c.Retention, KeepLocal: bucket.KeepLocal(c.Archive)}

@@ -85,6 +85,7 @@ func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) h
 	mux.HandleFunc("GET /static/zone.js", serveZone(c.Zone))
 	mux.HandleFunc("GET /events", limit(viewers, c.serveEvents))
 	mux.HandleFunc("GET /recordings", c.withArchive(limit(readers, c.shared(c.recordings))))
+	mux.HandleFunc("GET /days", c.withArchive(limit(readers, c.serveDays)))
 	mux.HandleFunc("GET /timeline", c.withArchive(limit(readers, c.serveTimeline(looks))))
 	mux.HandleFunc("GET /audit", c.withArchive(limit(readers, c.shared(c.audit))))
 	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(looks, c.withSpan(c.serveBook)))))

@@ -14,10 +14,13 @@ type statements struct {
 	Stamped    time.Time `json:"stamped,omitzero"` // the newest timestamp
 	Problem    string    `json:"problem,omitempty"`
 	Unchecked  string    `json:"unchecked,omitempty"`
+
+	IsSignedOverdue  bool `json:"signed_overdue"`
+	IsStampedOverdue bool `json:"stamped_overdue"`
 }
 
 func statementsOf(s evidence.Status) statements {
-	return statements{s.Statements, s.Signed.UTC(), s.Stamped.UTC(), s.Problem, s.Unchecked}
+	return statements{s.Statements, s.Signed.UTC(), s.Stamped.UTC(), s.Problem, s.Unchecked, evidence.IsOverdue(s.Signed, time.Now()), evidence.IsOverdue(s.Stamped, time.Now())}
 }
 
 // listing describes the last statement that lists messages of a recording.

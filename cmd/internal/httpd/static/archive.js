@@ -1,26 +1,26 @@
-// The view Archive lists the recordings, the statements and the audit log, and forecasts the disk.
+// The view Archive lists the days, the recordings, the statements and the audit log, and forecasts the disk.
 import {h, button, bytes, card, count, dateTime, duration, empty, number, percent, pill, sub, sum, table, tile,
   tiles} from './dom.js';
 import {archive, href, listAll, redraw} from './node.js';
-import {doubtText, verdictTone} from './health.js';
+import {gridCard} from './grid.js';
 import {missingArchive, newestFirst} from './day.js';
 import {auditCard, stampOf, statementsCard} from './audit.js';
 import {paged} from './pages.js';
 
-const day = 86400;
 const list = table('Recording', 'Verdict', 'Evidence', 'Period', '#Messages', '#Size', 'Hold');
 let filter = '';
 
-export function archiveView() {
+export function archiveView(status, here) {
   if (!archive().data) return missingArchive(archive());
   const {recordings, omitted, disk, forecast, evidence} = archive().data;
-  const all = newestFirst(recordings).map(r => ({...r, ...completeness(r), ...stampOf(r, evidence)}));
-  const words = r => [r.name, r.state, r.word, r.stamp, dateTime(r.first_time), r.hold && `hold ${r.hold.reason}`].join(' ');
+  const all = newestFirst(recordings).map(r => ({...r, ...stampOf(r, evidence)}));
+  const words = r => [r.name, r.state, r.verdict, r.stamp, dateTime(r.first_time), r.hold && `hold ${r.hold.reason}`].join(' ');
   const matching = all.filter(r => words(r).toLowerCase().includes(filter.toLowerCase()));
   const size = sum(all, r => r.bytes_disk), incomplete = all.filter(r => r.tone === 'bad').length;
   const unverified = all.filter(r => r.verdict === 'unverified').length;
   const {seconds_until_full: left, bytes_per_day: growth} = forecast, outlook = growth ? 'not expected' : 'not known yet';
   return [
+    gridCard(here, all[0]?.last_time),
     omitted.pruned + omitted.older > 0 && h('p.hint', null,
       `The list and its totals leave out ${number(omitted.pruned)} pruned and ${count(omitted.older, 'older recording')}. `,
       omitted.flawed > 0 && `Of these, ${number(omitted.flawed)} are incomplete or unverified. `, button('List all', listAll)),
@@ -30,7 +30,7 @@ export function archiveView() {
       tile('Size', bytes(size), count(sum(all, r => r.messages), 'message')),
       tile('Growth', growth ? bytes(growth) : '–', 'a day'),
       tile('Disk full in', left === null ? '–' : duration(left), left !== null ? 'at this growth' : outlook,
-        left !== null && left < 7 * day && (left > 0 ? 'warn' : 'bad'))),
+        forecast.is_full ? 'bad' : forecast.is_full_soon && 'warn')),
     card('Disk', null, h('div.disk', null, disk && diskBar(disk, forecast.bytes_local), h('p', null, forecast.text))),
     card('Recordings',
       h('input', {type: 'search', value: filter, placeholder: 'Filter by name, date or state',
@@ -44,23 +44,10 @@ export function archiveView() {
   ];
 }
 
-// completeness shows the verdict of the node, and says why a recording is not complete.
-function completeness(r) {
-  const lost = r.missing - r.awaited;
-  const where = r.awaited ? '' : ` in ${count(r.holes, 'hole')}`; // That number includes open gaps.
-  const details = [r.fault, lost && `${count(lost, 'message')} lost${where}`,
-    r.awaited && `${count(r.awaited, 'message')} still requested`,
-    r.unsequenced_lost && `${count(r.unsequenced_lost, 'unsequenced packet')} lost`, ...r.doubts.slice(0, 3).map(doubtText),
-    r.never_recorded !== '0' && `1..${r.never_recorded} never recorded`,
-    r.pruned_messages && `${count(r.pruned_messages, 'message')} pruned`, r.feed === 'raw' && 'no sequence numbers',
-    (r.state === 'stopped' || r.superseded_by) && 'no End of Session', r.stranger && `from the unknown sender ${r.sender}`];
-  return {tone: verdictTone(r.verdict), word: r.verdict, details: details.filter(Boolean)};
-}
-
 function row(r) {
   return list.row({key: r.name},
     [h('a', {href: href({view: 'day', recording: r.name})}, r.name), sub(`${r.state} · ${r.feed}`)],
-    [pill(r.tone, r.word), r.details.map(text => sub(text))], r.stampCell,
+    [pill(r.tone, r.verdict), r.fault && sub(r.fault), r.findings.map(text => sub(text))], r.stampCell,
     [dateTime(r.first_time), sub(`to ${dateTime(r.last_time)}`)],
     number(r.messages), bytes(r.bytes_disk), r.hold ? [r.hold.reason, sub(`since ${dateTime(r.hold.time)}`)] : '–');
 }

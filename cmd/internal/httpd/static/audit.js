@@ -1,11 +1,10 @@
 // This module shows the signed statements and the audit log in the view Archive.
 import {h, card, count, dateTime, empty, note, number, pill, range, sentence, sub, table, tile, tiles} from './dom.js';
-import {loader, node} from './node.js';
+import {loader} from './node.js';
 import {command} from './commands.js';
 import {paged} from './pages.js';
 
 const maxBreaks = 3;
-const maxAge = 26 * 3600 * 1000; // An auditor accepts no longer pause between two stamps.
 const entries = table('Time', 'Event', 'Recording', 'By', 'Reason');
 const loadAudit = loader();
 
@@ -21,19 +20,18 @@ export function stampOf({evidence: e}, chain) {
     e.unlisted > 0 && sub(`${count(e.unlisted, 'message')} not listed`), chain.problem && sub('the chain is broken')]};
 }
 
-function newestTile(label, time) {
-  const isOld = time && new Date(node.status.time) - new Date(time) > maxAge;
-  return tile(label, dateTime(time), isOld ? 'more than 26 hours ago' : !time && 'none', isOld && 'warn');
-}
+const newestTile = (label, time, isOverdue) =>
+  tile(label, dateTime(time), time ? isOverdue && 'older than an auditor accepts' : 'none', time && isOverdue && 'warn');
 
-export function statementsCard({statements, signed, stamped, problem, unchecked}) {
+export function statementsCard({statements, signed, stamped, problem, unchecked, signed_overdue, stamped_overdue}) {
   if (unchecked) return card('Statements', null, empty(sentence(unchecked)));
   if (!statements && !problem) {
     return card('Statements', null, h('p.empty', null, 'The archive has no signed statement. ',
       h('code', null, 'moldtape evidence sign'), ' writes one.'));
   }
   return card('Statements', problem ? pill('bad', 'chain broken') : pill('good', 'chain unbroken'),
-    tiles(tile('Statements', number(statements)), newestTile('Last signed', signed), newestTile('Last stamped', stamped)),
+    tiles(tile('Statements', number(statements)), newestTile('Last signed', signed, signed_overdue),
+      newestTile('Last stamped', stamped, stamped_overdue)),
     problem && note('bad', h('strong', null, problem), 'Run ', command('verify'), '.'),
     h('p.hint', null, 'Only the script of ', h('code', null, 'moldtape evidence export'),
       ' checks the statements against an auditor\'s key and certificate.'));

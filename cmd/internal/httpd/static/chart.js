@@ -2,7 +2,6 @@
 import {h, brief, button, clamp, clock, compact, count, date, duration, empty, iso, millis, note, number, offsetAt,
   sentence} from './dom.js';
 import {loader, redraw} from './node.js';
-import {awaited} from './health.js';
 
 export const left = 58;
 const top = 10, laneHeight = 18, axisHeight = 26;
@@ -43,14 +42,10 @@ export function loadTimeline(recording, zoom, info) {
   // A long step shows its mean for a second. The recording or the zoom may end within it.
   const means = step <= 1000 ? data.messages
     : data.messages.map((n, i) => 1000 * n / clamp(Math.min(end, zoom?.to ?? end) - start - i * step, 1000, step));
-  return {data: {...data, start, step, means, info, ...zoom ?? {from: Math.min(start, end - 1000), to: end}}};
+  return {data: {...data, start, step, means, ...zoom ?? {from: Math.min(start, end - 1000), to: end}}};
 }
 
-// eventClass tells an open gap from a lost range. Only a live recording has open gaps.
-export function eventClass({info}, e) {
-  const unexplained = e.kind === 'hole' && e.detail === 'not_captured' && info?.state === 'live';
-  return unexplained && (awaited(info) || BigInt(e.first_seq) >= BigInt(info.durable_seq)) ? 'gap' : e.kind;
-}
+export const eventClass = e => e.awaited ? 'gap' : e.kind;
 
 // timeline draws the messages and the events. Its options are those of frame. A low one has no empty lanes.
 export function timeline(data, {isLow, ...options}) {
@@ -173,7 +168,7 @@ function marks(data, {x, width}, lanes, plotHeight) {
   return h('g', null,
     lanes.map(kind => lane(kind === 'late' ? 'late line' : `${kind}s`, laneY(kind), width)),
     [...steps, ...events].filter(e => lanes.includes(laneOf(e.kind)) && millis(e.to) >= data.from && millis(e.from) < data.to).map(e => {
-      const span = [x(millis(e.from)), x(millis(e.to))], name = eventClass(data, e);
+      const span = [x(millis(e.from)), x(millis(e.to))], name = eventClass(e);
       return [laneMark(name, span, laneY(e.kind)),
         isShaded && e.kind !== 'repair' && band(`${name} shade`, span, top, plotHeight)];
     }));

@@ -17,12 +17,13 @@ function copy({target}) {
   document.execCommand('copy');
 }
 
+export const offer = (verb, line) =>
+  h('div.command', null, h('code', null, line), button('Copy', copy, {'aria-label': `Copy the ${verb} command`}));
+
 // commandsCard offers the two commands that the node has written for a period or a recording.
 export function commandsCard(what, commands, hasHoles) {
   const title = `Export or replay this ${what}`;
   if (!commands?.pcap) return card(title, null, empty('It has no stored message.'));
-  const offer = (verb, line) =>
-    h('div.command', null, h('code', null, line), button('Copy', copy, {'aria-label': `Copy the ${verb} command`}));
   return card(title, null, offer('export', commands.pcap), offer('replay', commands.replay),
     h('p.hint', null, 'Run them on the host of this node. ', hasHoles && 'Both leave out the missing messages. ',
       'To replay to another host, change the group and the interface.'));

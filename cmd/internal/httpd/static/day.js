@@ -2,7 +2,6 @@
 import {h, brief, button, card, clamp, clock, count, date, duration, empty, hint, iso, millis, note, number, pill, range,
   sentence, sub, sum, table, tile, tiles} from './dom.js';
 import {archive, go, href, leadsTo, redraw} from './node.js';
-import {holeReason} from './health.js';
 import {axisButton, eventClass, loadTimeline, pointer, stepName, timeline} from './chart.js';
 import {commandsCard} from './commands.js';
 import {linesCard} from './lines.js';
@@ -10,8 +9,15 @@ import {paged} from './pages.js';
 
 const maxChoices = 500;
 const events = table('From', 'To', 'Event', '#Messages', 'Sequence numbers', 'Outcome');
+const holeReasons = {
+  unrecoverable: 'no line and no retransmission delivered them in time',
+  quota: 'the quota of requests at the venue was spent',
+  no_retransmission: 'no line delivered them, and moldtape cannot request them from this venue',
+  not_captured: 'the capture did not receive them',
+  damaged: 'the stored messages fail their checksum',
+};
 const kinds = {
-  hole: ['bad', 'lost', e => sentence(holeReason(e.detail))],
+  hole: ['bad', 'lost', e => sentence(holeReasons[e.detail] ?? e.detail)],
   gap: ['warn', 'gap open', () => 'The capture still waits for them.'],
   repair: ['info', 'repaired', e => `Filled by ${e.detail}.`],
   restart: ['idle', 'restart', e => `The capture on ${e.detail} was started again.`],
@@ -132,9 +138,9 @@ export const keys = actions => e => {
 const sizeOf = e => BigInt(e.last_seq) - BigInt(e.first_seq) + 1n;
 
 function summary(data) {
-  const gaps = data.events.filter(e => eventClass(data, e) === 'gap');
+  const gaps = data.events.filter(e => eventClass(e) === 'gap');
   const awaited = sum(gaps, e => Number(sizeOf(e)));
-  const lost = data.events.some(e => eventClass(data, e) === 'hole') ? sum(data.missing, n => n) - awaited : 0;
+  const lost = data.events.some(e => eventClass(e) === 'hole') ? sum(data.missing, n => n) - awaited : 0;
   return tiles(
     tile('Period', duration((data.to - data.from) / 1000), `${date(data.from)} ${brief(data.from)}`),
     tile('Messages', number(sum(data.messages, n => n)), 'in this period'),
@@ -152,7 +158,7 @@ function zoomToEvent(data, e) {
 export const eventTable = (data, list, targetOf) => events.of(list.map(e => eventRow(data, e, targetOf(e))));
 
 function eventRow(data, e, target) {
-  const [tone, word, outcome] = kinds[eventClass(data, e)], {from, to} = e;
+  const [tone, word, outcome] = kinds[eventClass(e)], {from, to} = e;
   const time = t => [date(t) !== date(data.from) && `${date(t)} `, clock(t, 12)], numbered = e.kind !== 'restart';
   return events.row({key: `${e.kind} ${e.first_seq} ${e.from}`, ...leadsTo(target)},
     h('a', {href: href(target), title: 'Go to this event'}, time(from)), time(to), pill(tone, word),

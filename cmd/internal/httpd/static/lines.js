@@ -84,9 +84,8 @@ export function secondsCard(lines) {
   if (!lines.lines.length) return card(title, null, empty('This period has no measurements. A running capture stores them up to 11 s later.'));
   const shown = measuresOf(lines).map(([name]) => name);
   const rows = table('Second', 'Line', '#Packets', '#Fastest', '#Missed', ...shown.flatMap(name => [`#Median ${name}`, `#Maximum ${name}`]));
-  const isLate = (line, time) => lines.late.some(span => span.line === line && millis(span.from) <= time && time < millis(span.to));
   const row = (i, {line, steps: {[i]: s}}, n) => rows.row({class: n > 0 && 'same-second'},
-    h('span', null, clock(stepStart(lines, i))), isLate(line, stepStart(lines, i)) ? pill('late', `${line} is late`) : line,
+    h('span', null, clock(stepStart(lines, i))), s.late ? pill('late', `${line} is late`) : line,
     number(s.packets), s.lag ? number(s.first) : '–', s.lost ? h('span.warn', null, number(s.lost)) : h('span.zero', null, 0),
     ...shown.flatMap(name => ['median_seconds', 'max_seconds'].map(field => s[name] ? delay(s[name][field]) : '–')));
   const steps = [...lines.lines[0].steps.keys()];

@@ -1,20 +1,22 @@
 // The view Moment shows what happened around a time: the traffic, the lines, the messages and the book.
-// The URL has the recording, "at", "around", "symbol", and the selected message as "seq". The messages
-// of an SBE packet share their sequence number, so "part" counts them.
+// The URL has the recording, "at" as a time or a sequence number, "around", "symbol", and the selected message as "seq".
+// The messages of an SBE packet share their sequence number, so "part" counts them.
 import {h, brief, button, card, clamp, clock, count, date, delay, duration, empty, exact, iso, millis, nanos, note, number,
-  pill, sentence, sub, sum, table, tile, tiles, zoneAt} from './dom.js';
+  pill, sentence, sub, table, tile, tiles, zoneAt} from './dom.js';
 import {archive, go, lookLoader, place, redraw, replace} from './node.js';
 import {loadTimeline, timeline} from './chart.js';
 import {eventTable, keys, missingArchive, momentNear, newestFirst, picker, rounded} from './day.js';
 import {dollars, errorText, isExact, levels} from './book.js';
 import {commandsCard} from './commands.js';
 import {firstShare, secondsCard} from './lines.js';
+import {pricesChart} from './prices.js';
 import {paged} from './pages.js';
 
-const periods = ['500us', '5ms', '20ms', '100ms', '500ms', '1s', '4s', '15s', '1m'];
+const periods = ['500us', '5ms', '20ms', '100ms', '500ms', '1s', '4s', '15s', '1m', '10m', '1h'];
 const margin = 10; // With fewer messages left on one side, the next ones are loaded.
 const messages = table('Arrival', 'Line', 'Message');
 const load = lookLoader();
+const isSeq = text => /^\d+$/.test(text);
 
 export function momentView(status, here) {
   step = null;
@@ -36,7 +38,7 @@ export function momentView(status, here) {
     secondsCard(moment.lines),
     moment.events.length > 0 && card('Holes, repairs and restarts',
       moment.omitted_events > 0 && sub(`Zoom in to see ${count(moment.omitted_events, 'more event')}.`),
-      paged(`moment ${moment.from} ${moment.to}`, moment.events, page => eventTable({...moment, info}, page, e => at(now, e.from)))),
+      paged(`moment ${moment.from} ${moment.to}`, moment.events, page => eventTable(moment, page, e => at(now, e.from)))),
     commandsCard('period', moment.commands, moment.missing > 0))];
 }
 
@@ -48,7 +50,7 @@ let wanted = {}, shown = null; // the query of the last request, and the last an
 // loadMoment keeps the last answer on the page while the next one loads. Only a step near the end of its messages needs a request.
 function loadMoment(now, info) {
   const asks = query => ['recording', 'around', 'symbol'].every(name => query[name] === now[name]);
-  const isShown = () => shown && asks(shown.query) && [shown.query.at, shown.moment.at].includes(now.at);
+  const isShown = () => shown && asks(shown.query) && (now.at === shown.query.at || now.at === shown.moment.at && !isSeq(shown.query.at));
   const {recording, around, symbol, seq} = now;
   if (!isShown()) wanted = {recording, at: now.at, around, symbol, seq};
   else if (needsMore(shown.moment, now)) wanted = wanted === shown.query && wanted.seq !== seq ? {...wanted, seq} : wanted;
@@ -59,7 +61,7 @@ function loadMoment(now, info) {
   if (data) shown = {query: wanted, moment: data};
   if (data && info?.state === 'live' && millis(data.to) > millis(info.last_time)) loaded.again ??= performance.now() + 2000;
   // A typed time may mean another one tomorrow, or on another node.
-  if (isShown() && now.at !== shown.moment.at) replace({...now, at: shown.moment.at});
+  if (isShown() && !isSeq(now.at) && now.at !== shown.moment.at) replace({...now, at: shown.moment.at});
   return {moment: shown?.query.recording === recording && shown.moment, isCurrent: isShown()};
 }
 
@@ -67,10 +69,10 @@ function needsMore({messages, earlier, later}, {seq}) {
   const below = seq && messages.filter(m => BigInt(m.seq) < toSeq(seq)).length;
   return seq && (earlier && below < margin || later && messages.length - below <= margin);
 }
-const toSeq = text => /^\d+$/.test(text) ? BigInt(text) : 0n;
+const toSeq = text => isSeq(text) ? BigInt(text) : 0n;
 
 function askForm(now, recordings, info, moment) {
-  const hasDays = info && millis(info.last_time) - millis(info.first_time) > 23 * 36e5;
+  const hasDays = info && millis(info.last_time) - millis(info.first_time) > 23 * 336e5;
   const time = isExact(now.at) ? `${hasDays ? `${date(now.at)} ` : ''}${brief(now.at)}` : now.at ?? '';
   const submit = ({elements}) => {
     const typed = elements.at.value.trim(), symbol = elements.symbol.value.trim().toUpperCase();
@@ -86,7 +88,7 @@ function askForm(now, recordings, info, moment) {
     `pcap?${new URLSearchParams({recording: now.recording, from: moment.from, to: moment.to})}`;
   return h('form.ask-moment', {onsubmit},
     field('Recording', picker({view: 'moment'}, recordings.map(r => r.name), now.recording)),
-    field(`Arrival time (${zoneAt(isExact(now.at) ? now.at : info?.first_time ?? Date.now())})`,
+    field(`Arrival time (${zoneAt(isExact(now.at) ? now.at : info?.first_time ?? Date.now())}) or sequence number`,
       h('input', {name: 'at', key: now.at, value: time, placeholder: '09:30:00.123', required: '', autocomplete: 'off'})),
     field('Period', h('select', {name: 'around', value: now.around, onchange: e => now.at && submit(e.target.form)},
       [...new Set([...periods, now.around])].map(text =>
@@ -108,9 +110,10 @@ function periodCard(now, moment, info) {
   const from = millis(moment.from), to = millis(moment.to), half = (to - from) / 2;
   const {data, placeholder} = loadTimeline(now.recording, {from, to}, info);
   const around = length => `${clamp(Number(length.toPrecision(1)), 0.5, 6e5)}ms`.replace(/000ms$/, 's').replace('0.5ms', '500us');
-  const zoomBy = factor => go(at(now, moment.at, around(half * factor)));
+  const zoomBy = factor => go(at(now, now.at, around(half * factor)));
   const pan = share => go(at(now, iso(millis(moment.at) + share * half)));
   const ondrag = (a, b) => go(at(now, iso(rounded((a + b) / 2, (b - a) / 20)), around((b - a) / 2)));
+  const onpick = (time, perPixel) => go(at(now, iso(rounded(time, perPixel))));
   const onkeydown = keys({'+': () => zoomBy(0.2), '=': () => zoomBy(0.2), '-': () => zoomBy(5)});
   return h('section.card', {key: 'period', 'aria-label': 'Period'},
     h('header', null, h('h2', null, `${date(moment.at)} ${brief(moment.at)} ${zoneAt(moment.at)}`),
@@ -119,22 +122,16 @@ function periodCard(now, moment, info) {
         button('←', () => pan(-1), {'aria-label': 'Earlier'}), button('→', () => pan(1), {'aria-label': 'Later'}),
         button('−', () => zoomBy(5), {'aria-label': 'Zoom out'}), button('+', () => zoomBy(0.2), {'aria-label': 'Zoom in'}))),
     summary(moment),
-    placeholder ?? timeline(data, {isLow: true, moment: millis(moment.at), ondrag,
-      onpick: (time, perPixel) => go(at(now, iso(rounded(time, perPixel)))),
-      attrs: {onkeydown, role: 'application', 'aria-label': 'Timeline of the period'}}));
+    placeholder ?? timeline(data, {isLow: true, moment: millis(moment.at), ondrag, onpick,
+      attrs: {onkeydown, role: 'application', 'aria-label': 'Timeline of the period'}}),
+    moment.prices && pricesChart(moment, {ondrag, onpick}));
 }
 
-function summary({from, to, stored, missing, events, burst, clock_offset: offset, lines: {lines, late}}) {
+function summary({from, to, stored, missing, events, burst, clock_offset: offset, lines: {lines}}) {
   const repairs = events.filter(e => e.kind === 'repair').length;
-  const lineTile = ({line, total}) => {
-    const spans = late.filter(s => s.line === line), lost = total.lost > 0 ? `, missed ${number(total.lost)}` : '';
-    const [span] = spans.toSorted((a, b) => b.lag.max_seconds - a.lag.max_seconds);
-    const seconds = sum(spans, s => Math.min(millis(s.to), millis(to)) - Math.max(millis(s.from), millis(from))) / 1000;
-    const value = span ? `up to ${duration(span.lag.max_seconds)} late` : total.packets ? 'on time' : 'silent';
-    const lag = total.lag ? `, at most ${duration(total.lag.max_seconds)} behind` : '';
-    const detail = span ? `for ${duration(seconds)} of this period` : `first in ${firstShare({lines}, {total})}${lag}`;
-    return tile(`Line ${line}`, value, detail + lost, (span || lost || !total.packets) && 'warn');
-  };
+  const lineTile = ({line, state, total}) => tile(`Line ${line}`, state,
+    [total.lost > 0 && `${number(total.lost)} missed, `, `first in ${firstShare({lines}, {total})}`,
+      total.lag && `, at most ${duration(total.lag.max_seconds)} behind`], state !== 'on time' && 'warn');
   const fastest = lines.filter(line => line.total.latency).toSorted((a, b) => b.total.first - a.total.first)[0];
   return tiles(
     tile('Messages', number(stored), `in ${duration(Number(nanos(to) - nanos(from)) / 1e9)}, of all symbols`),
@@ -154,10 +151,13 @@ addEventListener('keydown', e => {
 });
 
 // indexOf returns the place of the selected message. At first, that is the last one up to the moment.
-function indexOf({messages, at}, {seq, part}) {
-  const found = seq ? messages.findIndex(m => BigInt(m.seq) >= toSeq(seq)) : messages.findLastIndex(m => nanos(m.time) <= nanos(at));
+function indexOf(moment, now) {
+  const {messages} = moment, {seq, part} = now;
+  const found = seq ? messages.findIndex(m => BigInt(m.seq) >= toSeq(seq)) : messages.findLastIndex(m => !isAfter(m, moment, now));
   return clamp(found + (parseInt(part) || 0), 0, messages.length - 1);
 }
+
+const isAfter = (m, moment, now) => isSeq(now.at) ? BigInt(m.seq) > BigInt(now.at) : nanos(m.time) > nanos(moment.at);
 
 function stepper(now, moment) {
   const list = moment.messages, title = moment.symbol ? `Messages of ${moment.symbol}` : 'Messages';
@@ -170,7 +170,7 @@ function stepper(now, moment) {
   };
   step = by => select(clamp(chosen + by, 0, list.length - 1));
   const rows = innerWidth > 900 ? 9 : 5, first = clamp(chosen - (rows - 1) / 2, 0, Math.max(0, list.length - rows));
-  const row = (m, i) => messages.row({class: nanos(m.time) > nanos(moment.at) ? 'action after' : 'action',
+  const row = (m, i) => messages.row({class: isAfter(m, moment, now) ? 'action after' : 'action',
     'aria-selected': String(first + i === chosen), onclick: () => select(first + i)},
     exact(m.time), m.repaired ? 'repair' : m.line, h('code', null, inRow(m.text)));
   const turn = (text, by) => button(text, () => step(by), {disabled: list[chosen + by] ? null : ''});

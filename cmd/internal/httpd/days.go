@@ -1,0 +1,83 @@
+package httpd
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/explain"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/cache"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// daysAnswer is the answer of /days.
+type daysAnswer struct {
+	Cells    []gridCell               `json:"cells"`
+	States   []verify.State           `json:"states"` // the most urgent one first
+	Meanings map[verify.State]meaning `json:"meanings"`
+	IsBucket bool                     `json:"is_bucket"` // A bucket keeps no verdicts.
+}
+
+type gridCell struct {
+	verify.Cell
+	Text     string            `json:"text"`
+	Commands map[string]string `json:"commands"` // by their verb
+}
+
+// A meaning explains a state, and names the commands that help.
+type meaning struct {
+	Word  string   `json:"word"`
+	Tone  string   `json:"tone"`
+	Text  string   `json:"text"`
+	Verbs []string `json:"verbs"`
+}
+
+var (
+	toVerify = []string{"verify"}
+	toRepair = []string{"repair", "verify"}
+)
+
+var meanings = map[verify.State]meaning{
+	verify.State(store.Incomplete):   {"incomplete", "bad", "Messages are missing, or a file has a fault.", toRepair},
+	verify.State(verify.NotRecorded): {"not recorded", "bad", "No message is stored for the trading hours.", toRepair},
+	verify.State(store.Unverified):   {"unverified (in doubt)", "warn", "The check has found a possible restart, or an outage that may hide messages.", toRepair},
+	verify.NotVerified:               {"not verified", "warn", "This day was not verified as it is now.", toVerify},
+	verify.Running:                   {"not over", "idle", "A day gets its verdict when it is over.", nil},
+	verify.State(store.Intact):       {"intact", "idle", "No fault is known, but this may be only a part of the day.", toRepair},
+	verify.State(store.Complete):     {"complete", "good", "Every message is stored.", nil},
+	verify.State(verify.Unknown):     {"absent", "idle", "There is no recording, and no key hours that would require one.", nil},
+	verify.State(verify.Closed):      {"no trading", "idle", "It is a weekend or a holiday.", nil},
+}
+
+// serveDays shares no answer that is older than the last verification, because a user waits for its result.
+func (c *console) serveDays(w http.ResponseWriter, r *http.Request) {
+	r = r.Clone(r.Context())
+	r.URL.RawQuery += fmt.Sprintf("&stored=%d", cache.VerdictsModified(c.Archive))
+	c.shared(c.days)(w, r)
+}
+
+// days describes the week that ends with the parameter "until".
+func (c *console) days(query url.Values) (any, int, error) {
+	until := query.Get("until")
+	if _, err := time.Parse(time.DateOnly, until); err != nil {
+		return nil, http.StatusBadRequest, fmt.Errorf("until %q: want a date such as 2026-12-23", until)
+	}
+	cells, err := verify.Grid(c.Archive, time.Now().In(c.Zone), until)
+	if err != nil {
+		return nil, http.StatusServiceUnavailable, err
+	}
+	_, notLocal := c.Archive.Disk()
+	a := daysAnswer{States: verify.States, Meanings: meanings, IsBucket: notLocal != nil}
+	command := term.Commander("--archive", c.archiveName(), "--tz", c.Zone.String()) // The zone decides the dates without hours.
+	for _, cell := range slices.DeleteFunc(cells, func(cell verify.Cell) bool { return !isIn(c.Channels, cell) }) {
+		name := path.Join(cell.Channel, cell.Date)
+		commands := map[string]string{"verify": command("verify", name), "repair": command("repair", name, "--from", "SOURCE")}
+		a.Cells = append(a.Cells, gridCell{cell, explain.Contents(cell.Recordings), commands})
+	}
+	return a, http.StatusOK, nil
+}
