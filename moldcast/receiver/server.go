@@ -3,6 +3,7 @@ package receiver
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 
@@ -13,6 +14,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
+
+// String returns the address as it is configured.
+func (s Server) String() string {
+	if !s.Addr.Addr().IsValid() {
+		return fmt.Sprint("source:", s.Addr.Port())
+	}
+	return s.Addr.String()
+}
 
 // A server is a request server as a source of repairs.
 type server struct {

@@ -249,3 +249,8 @@ func (a *Arbiter) Stats() *measure.LineTotals {
 	}
 	return &sum
 }
+
+// SilentAt is gap.Pace.SilentAt. The request servers are the first sources.
+func (a *Arbiter) SilentAt(now moldcast.Instant, source int) moldcast.Instant {
+	return a.channel.Gap.Pace.SilentAt(now, source)
+}

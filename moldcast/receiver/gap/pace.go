@@ -69,6 +69,15 @@ func (p *Pace) Retry(source, tries int) time.Duration {
 	return Backoff(p.servers[source].timeout(), maxTimeout, tries-1)
 }
 
+// SilentAt returns about when a source has last failed to answer, or 0 if it does not count as silent.
+func (p *Pace) SilentAt(now moldcast.Instant, source int) moldcast.Instant {
+	v := &p.servers[source]
+	if now < v.silentAt {
+		return 0
+	}
+	return max(v.silentAt, v.nextProbe)
+}
+
 // Backoff returns least, doubled for each failure, but no more than most.
 func Backoff(least, most time.Duration, failures int) time.Duration {
 	for ; failures > 0 && least < most; failures-- {

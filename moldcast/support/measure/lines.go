@@ -20,6 +20,7 @@ type LineCounters struct {
 	Repeated   uint64 `json:"repeated"`   // messages that the line had delivered or lost before
 	Lost       uint64 `json:"lost"`       // messages that the line skipped and did not deliver within a second
 	Missing    uint64 `json:"missing"`    // messages that it skipped more recently
+	Skips      uint64 `json:"skips"`      // packets that skipped messages
 	Compared   uint64 `json:"compared"`   // packets whose arrival time was compared with another line
 	First      uint64 `json:"first"`      // compared packets that arrived on this line first
 }
@@ -174,6 +175,7 @@ func (l *line) add(p *Arrival) (fresh uint64) {
 		}
 		repeated = uint64(min(r.Next, l.next)-r.First) - late
 	case r.First > l.next:
+		l.Skips++
 		l.skipped.Add(moldcast.Range{First: l.next, Next: r.First})
 	}
 	if l.skipped.Len() > maxSkipped {

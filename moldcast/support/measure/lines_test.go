@@ -20,7 +20,7 @@ func TestSkippedMessagesAreLostUnlessTheyArriveSoon(t *testing.T) {
 	ls.Add(arrival(0, 41, 41, 0))
 	ls.Age(second)
 	ls.Add(arrival(0, 6, 21, 0)) // It repeats 5 messages, and 10 are late.
-	want := LineCounters{Packets: 4, Heartbeats: 1, Messages: 35, Repeated: 5, Missing: 10}
+	want := LineCounters{Packets: 4, Heartbeats: 1, Messages: 35, Repeated: 5, Missing: 10, Skips: 1}
 	if s := ls.Stats()[0]; s.LineCounters != want || s.Disorder.Max() != 35 {
 		t.Errorf("%+v, disorder %d", s.LineCounters, s.Disorder.Max())
 	}
