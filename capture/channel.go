@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
@@ -45,7 +46,7 @@ type Channel struct {
 	began, nextReview     moldcast.Instant
 	congestedAt, flowedAt moldcast.Instant // when the method congested last returned true, and when the disk last had room
 	batchAt, resumed      moldcast.Instant // the last batch, and the first after the last pause
-	health                health
+	health                watcher
 	samples               []sample
 	lineSamples           lineSamples
 	drops                 drops
@@ -61,6 +62,7 @@ type Channel struct {
 // New returns a channel for lines that are open already. It owns the inbox.
 func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.EnsureDefaults()
+	problems := &health.Log{To: cfg.Receiver.Log}
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
 	c.linesClosed = make(chan struct{})
@@ -69,7 +71,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.Peers.Channel = cfg.Channel
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)
-	c.health.lines = make([]condition, len(cfg.Lines))
+	c.health = watcher{conditions: newConditions(cfg), log: problems}
 	if c.feed.Name != moldcast.DefaultFeed {
 		cfg.Receiver.Peers.Take = func(req fill.Request) soup.Take {
 			channel, f := c.sink.place(req.Unit)
@@ -134,6 +136,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 		acks.Go(func() { c.acks.run(durable) })
 	}
 	err := c.receiver.Run(ctx, c.step)
+	c.health.log.Flush()
 	c.noteDrops(c.clock.Now())
 	if c.receiver.LeavesBacklog {
 		c.log.Error("the capture stops before it has stored all received packets; check the disk")
@@ -154,7 +157,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	if cause := archive.Err(); cause != nil {
 		err = cause
 	}
-	c.final = c.status()
+	c.final = c.status(c.receiver.Arbiter.Stats())
 	c.final.becomeStopped(err)
 	close(c.stopped)
 	return c.final.withCounts(), err

@@ -2,7 +2,6 @@ package capture
 
 import (
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -10,33 +9,23 @@ import (
 
 // This file reports the lines that lack the times of their card or switch.
 
-// clockHealth is what was reported about the times of one line.
-type clockHealth struct {
-	inexact condition
-	advised sync.Once
-}
-
-// watchClocks degrades the channel for a while after a line has delivered a packet without a usable time.
-func (c *Channel) watchClocks(now moldcast.Instant) {
-	for i := range c.cfg.Lines {
-		clock, h := c.receiver.Clock(i), &c.health.clocks[i]
-		isRecent := clock.InexactAt > max(now.Add(-warnEvery), 0)
-		h.inexact.set(now, isRecent, now)
-		if h.inexact.shouldLog(now) {
-			c.log.Warn("degraded: "+c.describeClock(i), "reason", ReasonTimestamps)
-		}
-		if clock.Skew.Abs() >= moldcast.NotableSkew {
-			h.advised.Do(func() {
-				skew := clock.Skew.Round(time.Second)
-				c.log.Warn("the line's times differ from the host's; if its clock counts TAI, set timestamp_offset", "line", moldcast.LineName(i),
-					"ahead", skew, "use", c.cfg.Receiver.Timestamps.Offset-skew)
-			})
-		}
+func (c *Channel) adviseOnClock(line int) {
+	if skew := c.receiver.Clock(line).Skew; skew.Abs() >= moldcast.NotableSkew {
+		c.health.clocks[line].Do(func() {
+			skew := skew.Round(time.Second)
+			c.log.Warn("the line's times differ from the host's; if its clock counts TAI, set timestamp_offset", "line", moldcast.LineName(line),
+				"ahead", skew, "use", c.cfg.Receiver.Timestamps.Offset-skew)
+		})
 	}
 }
 
-func (c *Channel) describeClock(line int) string {
+// inexactTimes lasts for a while after a line has delivered a packet without a usable time.
+func (c check) inexactTimes() string {
+	line := c.cond.line
 	clock, source := c.receiver.Clock(line), c.cfg.Receiver.Timestamps.Source
+	if !c.isRecent(clock.InexactAt, warnEvery) {
+		return ""
+	}
 	if clock.Lacked {
 		return fmt.Sprintf("packets on line %s have no %s timestamp; check the key timestamps, that the device stamps this port, and that the line of a switch has tap",
 			moldcast.LineName(line), source)

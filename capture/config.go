@@ -74,6 +74,9 @@ type Config struct {
 	Receiver  receiver.Config
 	Acks      AckConfig
 
+	// Remotes are the servers of Receiver and Acks. The channel reports one whose name does not resolve.
+	Remotes []mcast.Remote
+
 	// Calendar, if it is set, says when packets are expected. Channels.Run stores it in the archive.
 	Calendar hours.Calendar
 

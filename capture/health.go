@@ -1,15 +1,18 @@
 package capture
 
 import (
+	"fmt"
+	"net"
 	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/dustin/go-humanize/english"
-
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
-	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/store"
 )
 
 // The states of a channel.
@@ -53,8 +56,12 @@ type Degraded struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// A condition is one problem that comes and goes.
+// A condition is the state of one rule, for the channel or for one line.
 type condition struct {
+	health.Problem
+	rule *rule
+	line int
+
 	on, logged bool
 	since      moldcast.Instant
 	quietUntil moldcast.Instant // The problem is not logged again before this instant.
@@ -62,29 +69,32 @@ type condition struct {
 	past       time.Duration
 }
 
-// set updates c. It reports whether a problem has ended that was logged.
-func (c *condition) set(now moldcast.Instant, on bool, since moldcast.Instant) (resolved bool) {
-	switch {
-	case on && !c.on:
-		c.since = since
-		c.times++
-	case !on && c.on:
-		c.past += now.Sub(c.since)
-		resolved = c.logged
-		if resolved {
-			c.logged = false
-			c.quietUntil = now.Add(warnEvery)
+func newConditions(cfg Config) (all []condition) {
+	for i, r := range rules {
+		cond := condition{Problem: health.Problem{Kind: r.kind, Channel: cfg.Channel}, rule: &rules[i]}
+		if !r.ofLine {
+			all = append(all, cond)
+			continue
+		}
+		for line := range cfg.Lines {
+			cond.line = line
+			cond.Line = moldcast.LineName(line)
+			all = append(all, cond)
 		}
 	}
-	c.on = on
-	return resolved
+	return all
 }
 
-// shouldLog returns true once for a problem that has lasted a second.
-func (c *condition) shouldLog(now moldcast.Instant) bool {
-	due := c.on && !c.logged && now.Sub(c.since) >= time.Second && now >= c.quietUntil
-	c.logged = c.logged || due
-	return due
+func (c *condition) set(now moldcast.Instant, on bool) {
+	switch {
+	case on == c.on:
+	case on:
+		c.since = now
+		c.times++
+	default:
+		c.past += now.Sub(c.since)
+	}
+	c.on = on
 }
 
 func (c *condition) addTo(d *Degraded, now moldcast.Instant) {
@@ -96,17 +106,14 @@ func (c *condition) addTo(d *Degraded, now moldcast.Instant) {
 	}
 }
 
-type health struct {
-	gap, storage, noPackets condition
-	lines                   []condition
-	conflicts               [MaxLines]condition
-	senders                 [MaxLines]senderHealth
-	clocks                  [MaxLines]clockHealth
-	failing                 bool // as logged last
-
-	quota, requestServer venueCondition
-
-	sessionLimit condition
+// A watcher is what a channel remembers of its problems.
+type watcher struct {
+	conditions []condition
+	log        *health.Log
+	senders    [MaxLines]senderHealth
+	clocks     [MaxLines]sync.Once // of the advice about their offset
+	wasSilent  bool
+	peerErr    atomic.Pointer[net.OpError] // Heal sets it.
 
 	warned   merge.Counters // at the last warning about counters
 	warnedAt moldcast.Instant
@@ -124,69 +131,55 @@ func (c *Channel) watchGaps(now moldcast.Instant) {
 			rec.noteTail(t)
 		}
 	}
-	if g := &c.health.gap; g.set(now, open, now) {
-		c.log.Info("all gaps are now repaired or recorded as lost", "after", now.Sub(g.since), "messages_lost", c.receiver.Arbiter.Counters.MessagesLost)
-	}
+	c.health.conditions[0].set(now, open)
 }
 
-// watch updates the other conditions, and logs those that last.
+// watch applies the rules, and logs the problems that have lasted or ended.
 func (c *Channel) watch(now moldcast.Instant) {
 	h := &c.health
-	if h.gap.shouldLog(now) {
-		o := c.openGaps()
-		c.log.Warn("degraded: a gap stays open", "reason", ReasonGap, "since", c.wall(h.gap.since), "gaps", o.Gaps, "messages", o.Messages,
-			"check", "the lines and the request server, with `moldtape status`")
-	}
-	// The archive logs a failed seal itself, and Run returns a final failure.
-	st := c.sink.storage()
-	h.storage.set(now, st.Degraded(), now)
-	if st.Failing() != h.failing && c.sink.archive.Err() == nil {
-		h.failing = st.Failing()
-		if h.failing {
-			c.log.Error("the archive cannot be written: messages are received but not stored", "since", st.Since, "err", st.Error, "do", st.Advice)
-		} else {
-			c.log.Warn("archive works again", "failed_for", now.Sub(h.storage.since).Round(time.Millisecond))
+	at := check{Channel: c, now: now, stored: c.sink.storage(), venues: c.receiver.Venues()}
+	at.opened, at.expected = c.expectsPackets(now)
+	var begun, ended []health.Problem
+	for i := range h.conditions {
+		cond := &h.conditions[i]
+		at.cond = cond
+		cond.Text = cond.rule.find(at)
+		cond.set(now, cond.Text != "")
+		switch {
+		case cond.on == cond.logged:
+		case cond.logged:
+			cond.logged = false
+			cond.quietUntil = now.Add(cond.rule.quiet)
+			ended = append(ended, c.problemOf(cond))
+		case now >= cond.quietUntil && c.problemOf(cond).HasLasted(c.wall(now)):
+			cond.logged = true
+			begun = append(begun, at.diagnosed())
 		}
 	}
-	c.watchLines(now)
-	c.watchConflicts(now)
-	c.watchSenders(now)
-	c.watchClocks(now)
-	c.watchSessionLimit(now)
-	c.watchVenues(now, &h.quota, ReasonQuota, receiver.VenueSpent)
-	c.watchVenues(now, &h.requestServer, ReasonRequestServer, receiver.VenueRefused, receiver.VenueFailing)
-	c.watchCounters(now)
+	h.log.Note(now, begun, ended)
+	if h.wasSilent && at.isRecent(c.lastPacket(), c.silence()) {
+		c.silences.Add(1)
+	}
+	h.wasSilent = at.lacksPackets()
+	for i := range c.cfg.Lines {
+		c.watchSenders(now, i)
+		c.adviseOnClock(i)
+	}
+	c.watchCounters(now, at.stored)
 }
 
-// A venueCondition is on while any server of the venue is in certain states.
-type venueCondition struct {
-	condition
-	text string
+func (c *Channel) problemOf(cond *condition) health.Problem {
+	p := cond.Problem
+	p.Since = c.wall(cond.since)
+	return p
 }
 
-func (c *Channel) watchVenues(now moldcast.Instant, cond *venueCondition, reason string, states ...receiver.VenueState) {
-	cond.text = ""
-	for _, v := range c.receiver.Venues() {
-		if slices.Contains(states, v.State) {
-			cond.text = "the server " + v.Addr + " repairs no gaps: " + v.Problem
-		}
+func (c check) diagnosed() health.Problem {
+	p := c.problemOf(c.cond)
+	if diagnose := c.cond.rule.diagnose; diagnose != nil {
+		p.Text += "; " + diagnose(c)
 	}
-	if cond.set(now, cond.text != "", now) {
-		c.log.Info("recovered: the problem of the venue's server has ended", "reason", reason, "after", now.Sub(cond.since))
-	}
-	if cond.shouldLog(now) {
-		c.log.Error("degraded: "+cond.text, "reason", reason)
-	}
-}
-
-const sessionLimitText = "too many sessions are open, so another one is not recorded; name the venue with source=, or the right sessions with --session"
-
-func (c *Channel) watchSessionLimit(now moldcast.Instant) {
-	limit, fullAt := &c.health.sessionLimit, c.receiver.Arbiter.FullAt
-	limit.set(now, fullAt != 0 && now.Sub(fullAt) < warnEvery, now)
-	if limit.shouldLog(now) {
-		c.log.Error("degraded: "+sessionLimitText, "reason", ReasonSessionLimit)
-	}
+	return p
 }
 
 // expectsPackets reports whether a silence is a problem now. Only the silence after since counts.
@@ -203,53 +196,6 @@ func (c *Channel) expectsPackets(now moldcast.Instant) (since moldcast.Instant, 
 	return now.Add(opened.Sub(wall)), true
 }
 
-func (c *Channel) watchLines(now moldcast.Instant) {
-	h := &c.health
-	since, expected := c.expectsPackets(now)
-	silentSince := max(c.lastPacket(), since)
-	allSilent := now.Sub(silentSince) > c.silence()
-	// Without heartbeats, an idle feed is silent on all lines.
-	noPackets := expected && allSilent && c.feed.Counts != feed.CountsArrivals
-	if resolved := h.noPackets.set(now, noPackets, silentSince); resolved && !allSilent {
-		c.silences.Add(1)
-		c.log.Info("recovered: packets arrive again", "after", now.Sub(h.noPackets.since))
-	}
-	logAll := !c.wrongFeed() && h.noPackets.shouldLog(now)
-	for i := range h.lines {
-		l := &h.lines[i]
-		last := max(c.receiver.LastPacket(i), c.readingSince(), since)
-		// A line is only blamed if another one has delivered during its silence.
-		isDue := expected && !c.cfg.Lines[i].Standby
-		silent := isDue && now.Sub(last) > c.silence() && (l.on || !allSilent)
-		if resolved := l.set(now, silent, last); resolved && expected {
-			c.log.Info("recovered: line delivers again", "line", moldcast.LineName(i), "after", now.Sub(l.since))
-		}
-		if logAll {
-			c.warnSilent("degraded: no packets", ReasonNoPackets, i)
-		} else if l.shouldLog(now) {
-			c.warnSilent("degraded: line is silent", ReasonLineSilent, i)
-		}
-	}
-}
-
-func (c *Channel) watchConflicts(now moldcast.Instant) {
-	for i := range c.health.lines {
-		l := &c.health.conflicts[i]
-		if l.set(now, c.receiver.Arbiter.Contradicts(i), now) {
-			c.log.Info("recovered: the lines carry the same messages again", "line", moldcast.LineName(i), "after", now.Sub(l.since))
-		}
-		if l.shouldLog(now) {
-			c.log.Warn("degraded: the lines carry different messages", "reason", ReasonLineConflict,
-				"line", moldcast.LineName(i), "group", c.inbox.Line(i).Addr, "check", "that all lines carry the same feed")
-		}
-	}
-}
-
-func (c *Channel) warnSilent(message, reason string, line int) {
-	info := c.inbox.Line(line)
-	c.log.Warn(message, "reason", reason, "line", moldcast.LineName(line), "group", info.Addr, "interface", info.Interface, "check", c.inbox.Diagnose(line))
-}
-
 // wrongFeed reports whether only malformed packets have arrived.
 func (c *Channel) wrongFeed() bool {
 	n := &c.receiver.Arbiter.Counters
@@ -257,7 +203,7 @@ func (c *Channel) wrongFeed() bool {
 }
 
 // watchCounters logs what the path of a datagram only counts.
-func (c *Channel) watchCounters(now moldcast.Instant) {
+func (c *Channel) watchCounters(now moldcast.Instant, stored Storage) {
 	h, n := &c.health, c.receiver.Arbiter.Counters
 	if h.warnedAt != 0 && now.Sub(h.warnedAt) < warnEvery {
 		return
@@ -266,7 +212,7 @@ func (c *Channel) watchCounters(now moldcast.Instant) {
 		c.log.Warn("packets were dropped, because they do not fit the recorded sequence; check for another sender on the group, or a request server with another take", "conflicts", n.Conflicts, "implausible", n.Implausible)
 		h.warnedAt = now
 	}
-	if n.QueueDropped > h.warned.QueueDropped && !h.failing {
+	if n.QueueDropped > h.warned.QueueDropped && stored.kind != health.NotStoring {
 		c.log.Error("messages were dropped; they are requested when the disk has caught up", "queue_dropped", n.QueueDropped)
 		h.warnedAt = now
 	}
@@ -288,7 +234,6 @@ func (c *Channel) wall(at moldcast.Instant) time.Time {
 
 // addHealth sets the state of st and its reasons.
 func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
-	h := &c.health
 	st.State = StateOK
 	st.Reasons = []Degradation{}
 	if c.receiver.Arbiter.Ended() {
@@ -297,46 +242,62 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	if c.cfg.Calendar.IsSet() {
 		_, isOpen := c.expectsPackets(now)
 		st.Trading = &isOpen
+		st.isClosed = !isOpen && !slices.ContainsFunc(st.Lines, func(l LineStatus) bool { return l.State == LineLive })
 	}
-	add := func(cond *condition, reason, line, text string) {
-		if n := len(st.Degraded); n == 0 || st.Degraded[n-1].Reason != reason {
-			st.Degraded = append(st.Degraded, Degraded{Reason: reason})
+	if c.health.conditions[0].on {
+		st.Open = c.openGaps()
+	}
+	for _, cond := range c.health.conditions {
+		p := c.problemOf(&cond)
+		if cond.rule.reason != "" {
+			st.addReason(&cond, p, now)
 		}
-		cond.addTo(&st.Degraded[len(st.Degraded)-1], now)
 		if cond.on {
-			since := c.wall(cond.since)
-			st.State = StateDegraded
-			st.Reasons = append(st.Reasons, Degradation{reason, since, line, text})
-			if st.Since == nil || since.Before(*st.Since) {
-				st.Since = &since
-			}
+			st.Problems = append(st.Problems, p)
 		}
 	}
-	open := &OpenGaps{}
-	if h.gap.on {
-		open = c.openGaps()
-		st.Open = open
+}
+
+func (s *Status) addReason(cond *condition, p health.Problem, now moldcast.Instant) {
+	reason := cond.rule.reason
+	if n := len(s.Degraded); n == 0 || s.Degraded[n-1].Reason != reason {
+		s.Degraded = append(s.Degraded, Degraded{Reason: reason})
 	}
-	add(&h.gap, ReasonGap, "", english.Plural(int(open.Messages), "message", "")+" missing in "+english.Plural(open.Gaps, "gap", ""))
-	add(&h.storage, ReasonStorage, "", st.Storage.Error)
-	for i := range h.lines {
-		add(&h.lines[i], ReasonLineSilent, moldcast.LineName(i), "line "+moldcast.LineName(i)+" is silent, but another line delivers packets")
+	cond.addTo(&s.Degraded[len(s.Degraded)-1], now)
+	if cond.on {
+		s.State = StateDegraded
+		text := strings.TrimSuffix(p.Text, "; "+s.Storage.Advice) // The advice has its own field.
+		s.Reasons = append(s.Reasons, Degradation{reason, p.Since, p.Line, text})
+		s.Since = new(slices.MinFunc(s.Reasons, func(a, b Degradation) int { return a.Since.Compare(b.Since) }).Since)
 	}
-	if c.wrongFeed() {
-		add(&h.noPackets, ReasonNoPackets, "", "packets arrive, but none is "+c.feed.Name+"; check --feed")
-	} else {
-		add(&h.noPackets, ReasonNoPackets, "", "no packet on any line")
+}
+
+// Facts returns what health.Judge needs.
+func (s Status) Facts() health.Channel {
+	c := health.Channel{Name: s.Channel, Activity: s.activity(), Problems: slices.Clone(s.Problems)}
+	if s.State == StateFailed {
+		c.Problems = append(c.Problems, health.Problem{Kind: health.Failed, Channel: s.Channel, Text: s.Error})
 	}
-	for i := range h.lines {
-		add(&h.conflicts[i], ReasonLineConflict, moldcast.LineName(i), "line "+moldcast.LineName(i)+" carries other messages than another line")
+	for _, take := range s.Sessions {
+		name := store.Ref{Channel: take.Channel, Session: take.Session, Take: take.Take}.String()
+		detail := fmt.Sprint(", most recently ", take.LastLost)
+		c.Recordings = append(c.Recordings, health.Recording{Name: name, Verdict: take.Verdict, Fault: take.fault, Lost: take.Lost, Detail: detail})
+		if take.LagSeconds > maxLag.Seconds() {
+			text := fmt.Sprintf("a message of %s is not durable after %.0f s", name, take.LagSeconds)
+			c.Problems = append(c.Problems, health.Problem{Kind: health.Lagging, Channel: s.Channel, Text: text})
+		}
 	}
-	for i := range h.lines {
-		add(&h.senders[i].unknown, ReasonUnknownSender, moldcast.LineName(i), c.describeChange(i))
+	return c
+}
+
+func (s Status) activity() health.Activity {
+	switch {
+	case s.State == StateEnded, s.State == StateStopped:
+		return health.Ended
+	case s.isClosed:
+		return health.Closed
+	case s.Packets == 0:
+		return health.Waits
 	}
-	for i := range h.lines {
-		add(&h.clocks[i].inexact, ReasonTimestamps, moldcast.LineName(i), c.describeClock(i))
-	}
-	add(&h.sessionLimit, ReasonSessionLimit, "", sessionLimitText)
-	add(&h.quota.condition, ReasonQuota, "", h.quota.text)
-	add(&h.requestServer.condition, ReasonRequestServer, "", h.requestServer.text)
+	return health.Records
 }

@@ -3,9 +3,11 @@ package capture
 import (
 	"encoding/json"
 	"math"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store/report"
@@ -72,7 +74,9 @@ func TestGapDegradesUntilItIsLost(t *testing.T) {
 		if d := l.want("ok").Degraded[0]; d.Reason != ReasonGap || d.Times != 1 || d.Now || math.Round(d.Seconds) != 10 {
 			t.Errorf("%+v", d)
 		}
-		l.logged("messages_lost=10", 1)
+		l.logged("no longer: a gap stays open", 1)
+		l.wantProblems("messages_lost request_server")
+		l.logged("the request server 127.0.0.1:9 has not answered", 1)
 	})
 }
 
@@ -99,16 +103,16 @@ func TestLineIsLossyWhileItMissesMessages(t *testing.T) {
 
 func TestSilenceDegrades(t *testing.T) {
 	virtual(t, false, twoLines, func(l *late) {
-		time.Sleep(4 * time.Second)
+		time.Sleep(5 * time.Second)
 		l.want("degraded no_packets")
-		l.logged("reason=no_packets line=B group=239.255.0.2:26400", 1)
-		l.sendFor(time.Second)
+		l.logged("no packet on any line; 239.255.0.1:26400", 1)
+		l.sendFor(2 * time.Second)
 		l.want("degraded line_silentB")
-		l.logged("recovered: packets arrive again", 1)
-		l.logged("reason=line_silent line=B group=239.255.0.2:26400", 1)
+		l.logged("no longer: no packets", 1)
+		l.logged("line B (239.255.0.2:26400) is silent", 1)
 		l.offerOn(1, control(l.head, 0))
 		l.want("ok")
-		l.logged("recovered: line delivers again", 1)
+		l.logged("no longer: line B is silent", 1)
 		l.offer(control(l.head, moldcast.EndCount))
 		time.Sleep(2 * time.Minute)
 		l.want("ended")
@@ -121,7 +125,7 @@ func TestSilenceDegrades(t *testing.T) {
 // The virtual clock begins at midnight UTC.
 func TestSilenceDegradesOnlyWithinTheHours(t *testing.T) {
 	virtual(t, false, func(c *Config) {
-		twoLines(c)
+		startLive(c)
 		if err := c.Calendar.Week.UnmarshalText([]byte("Mon-Sun 00:01-00:02 UTC")); err != nil {
 			t.Fatal(err)
 		}
@@ -138,7 +142,7 @@ func TestSilenceDegradesOnlyWithinTheHours(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		l.want("ended")
-		l.logged("recovered", 0)
+		l.wantProblems("")
 	})
 }
 
@@ -156,13 +160,13 @@ func TestContradictingLineDegrades(t *testing.T) {
 		sendOnBoth(5, 0)
 		sendOnBoth(40, 1)
 		l.want("degraded line_conflictB")
-		l.logged("reason=line_conflict line=B group=239.255.0.2:26400", 1)
+		l.logged("line B (239.255.0.2:26400) carries other", 1)
 		if doubts := l.archive.take(1).Info().Doubts; len(doubts) != 1 || doubts[0].Reason != moldcast.Conflict {
 			t.Errorf("the doubts are %v", doubts)
 		}
 		sendOnBoth(30, 0)
 		l.want("ok")
-		l.logged("recovered: the lines carry the same", 1)
+		l.logged("no longer: line B differs", 1)
 	})
 }
 
@@ -215,5 +219,69 @@ func TestSilentStandbyLineIsHealthy(t *testing.T) {
 		if state := l.want("ok").Lines[1].State; state != LineStandby {
 			t.Errorf("line B is %s", state)
 		}
+	})
+}
+
+// wantProblems checks the kinds and lines that the judgement names.
+func (l *late) wantProblems(want string) {
+	l.t.Helper()
+	var got []string
+	for _, g := range health.Judge(health.Node{Now: time.Now(), Channels: []health.Channel{l.status().Facts()}}).Problems {
+		got = append(got, string(g.Kind)+g.Cases[0].Line)
+	}
+	if strings.Join(got, " ") != want {
+		l.t.Fatalf("the problems are %q, want %q", got, want)
+	}
+}
+
+func beforeTheOpen(c *Config) {
+	twoLines(c)
+	_ = c.Calendar.Week.UnmarshalText([]byte("Mon-Sun 09:30-16:00 UTC"))
+}
+
+func TestDeadLineIsFoundBeforeTheOpen(t *testing.T) {
+	virtual(t, false, beforeTheOpen, func(l *late) {
+		l.sendFor(5 * time.Second)
+		for range 3 {
+			time.Sleep(time.Minute)
+			l.wantProblems("line_silentB")
+			l.offer(control(l.head, 0))
+		}
+		l.logged("degraded", 1)
+		time.Sleep(2 * time.Minute)
+		l.wantProblems("")
+	})
+}
+
+func TestFirstPacketAfterAPauseBlamesNoLine(t *testing.T) {
+	virtual(t, false, beforeTheOpen, func(l *late) {
+		for pause := time.Second; pause < 10*time.Minute; pause *= 3 {
+			time.Sleep(pause)
+			l.send(1)
+			l.wantProblems("")
+			time.Sleep(900 * time.Millisecond)
+			l.wantProblems("")
+			l.offerOn(1, packet(l.head-1, l.head))
+		}
+		l.logged("degraded", 0)
+	})
+}
+
+func TestOnlyRepeatedLossMakesALineAProblem(t *testing.T) {
+	virtual(t, false, twoLines, func(l *late) {
+		send := func(packets int, isLost func(int) bool) {
+			for i := range packets {
+				l.sendFor(100 * time.Millisecond)
+				if !isLost(i) {
+					l.offerOn(1, packet(l.head-1, l.head))
+				}
+			}
+		}
+		send(100, func(i int) bool { return i/20 == 1 })
+		l.wantProblems("")
+		send(100, func(i int) bool { return i%12 == 0 })
+		l.wantProblems("line_lossyB")
+		send(1300, func(int) bool { return false })
+		l.wantProblems("")
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
@@ -30,7 +31,10 @@ func (cs Channels) Run(ctx context.Context, archive *store.Archive, source strin
 	errs := make([]error, len(cs))
 	var running sync.WaitGroup
 	calendars := map[string]hours.Calendar{}
+	// The heartbeats of the channels are up to a second apart, so they notice one cause at different times.
+	problems := &health.Log{To: log, Gather: time.Duration(min(len(cs)-1, 4)) * reviewEvery}
 	for i, c := range cs {
+		c.health.log = problems
 		calendars[c.Name()] = c.cfg.Calendar
 		running.Go(func() {
 			_, errs[i] = c.Run(ctx, archive)

@@ -30,8 +30,8 @@ func (c *Channel) sample(now moldcast.Instant) {
 
 // lineSamples let a new fault of a line show after days without one.
 type lineSamples struct {
-	older, newer [MaxLines]measure.LineCounters
-	due          moldcast.Instant
+	older, newer, latest [MaxLines]measure.LineCounters
+	due                  moldcast.Instant
 }
 
 func (s *lineSamples) take(now moldcast.Instant, arb *arbiter.Arbiter) {
@@ -40,9 +40,14 @@ func (s *lineSamples) take(now moldcast.Instant, arb *arbiter.Arbiter) {
 	}
 	s.due = now.Add(time.Minute)
 	s.older = s.newer
-	lines := arb.Stats().Lines
-	for i := range min(len(lines), MaxLines) {
-		s.newer[i] = lines[i].LineCounters
+	s.note(arb.Stats())
+	s.newer = s.latest
+}
+
+// note is not called at each review, because the totals are costly.
+func (s *lineSamples) note(totals *measure.LineTotals) {
+	for i := range min(len(totals.Lines), MaxLines) {
+		s.latest[i] = totals.Lines[i].LineCounters
 	}
 }
 

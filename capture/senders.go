@@ -16,32 +16,26 @@ const senderWarnEvery = 10 * time.Minute
 
 // senderHealth is what was reported about the senders of one line.
 type senderHealth struct {
-	unknown                    condition
 	warnedSource, warnedResent bool
 }
 
-// watchSenders degrades the channel for a while after the messages of a line without
-// source= have come from another address. A raw feed may have any number of senders.
-func (c *Channel) watchSenders(now moldcast.Instant) {
-	for i, line := range c.cfg.Lines {
-		seen, unknown := c.receiver.Senders(i), &c.health.senders[i].unknown
-		isWatched := len(line.Senders) == 0 && c.feed.Counts != feed.CountsArrivals
-		hasChanged := seen.ChangedAt != 0 && now.Sub(seen.ChangedAt) < warnEvery
-		unknown.set(now, isWatched && hasChanged, now)
-		if unknown.on && now >= unknown.quietUntil {
-			unknown.quietUntil = now.Add(senderWarnEvery)
-			c.log.Warn("degraded: "+c.describeChange(i), "reason", ReasonUnknownSender)
-		}
-		allHaveSent := seen.Since != 0 && now.Sub(seen.Since) >= c.silence()/2 // An idle host sends heartbeats.
-		if allHaveSent {
-			c.adviseOn(i)
-		}
+// unknownSender lasts for a while after the messages of a line without source=
+// have come from another address. A raw feed may have any number of senders.
+func (c check) unknownSender() string {
+	seen := c.receiver.Senders(c.cond.line)
+	isWatched := len(c.cfg.Lines[c.cond.line].Senders) == 0 && c.feed.Counts != feed.CountsArrivals
+	if !isWatched || !c.isRecent(seen.ChangedAt, warnEvery) {
+		return ""
 	}
+	return fmt.Sprintf("both %v and %v have sent messages on line %s", seen.From, seen.To, c.cond.Line)
 }
 
-func (c *Channel) describeChange(line int) string {
+func (c *Channel) watchSenders(now moldcast.Instant, line int) {
 	seen := c.receiver.Senders(line)
-	return fmt.Sprintf("both %v and %v have sent messages on line %s; name each address of the venue with source=ADDR", seen.From, seen.To, moldcast.LineName(line))
+	allHaveSent := seen.Since != 0 && now.Sub(seen.Since) >= c.silence()/2 // An idle host sends heartbeats.
+	if allHaveSent {
+		c.adviseOn(line)
+	}
 }
 
 // adviseOn gives each warning about the configuration of a line once.

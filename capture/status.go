@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
@@ -49,6 +50,11 @@ type Status struct {
 
 	// Measured has the histograms behind Lines and Repair.
 	Measured *measure.LineTotals `json:"-"`
+
+	// Problems has the Reasons, and those that do not degrade the channel; see Facts.
+	Problems []health.Problem `json:"-"`
+
+	isClosed bool // It is silent outside its trading hours.
 }
 
 // SenderStatus describes an address that has sent on a line.
@@ -74,6 +80,7 @@ type LineStatus struct {
 	Line       string     `json:"line"`
 	Addr       string     `json:"addr"`
 	State      string     `json:"state,omitempty"`
+	Standby    bool       `json:"standby,omitempty"` // It has that option.
 	LastPacket *time.Time `json:"last_packet,omitempty"`
 	measure.LineCounters
 
@@ -97,8 +104,6 @@ type Latency struct {
 	P50 float64 `json:"p50"`
 	Max float64 `json:"max"`
 }
-
-const lossyShare = 0.01
 
 // TotalLoss returns the share of messages that the line has missed since the start.
 func (l LineStatus) TotalLoss() float64 { return l.LossShare(measure.LineCounters{}) }
@@ -169,7 +174,8 @@ type SessionStatus struct {
 	Pruned bool `json:"pruned,omitempty"` // see store.Info.IsPruned
 
 	moldcast.Provenance
-	view *store.View
+	view  *store.View
+	fault string
 }
 
 // Timing describes the requests of an open take. 0 means unknown.
@@ -216,9 +222,11 @@ func (s Status) Holes() (n int) {
 func (c *Channel) Status(ctx context.Context) (Status, error) {
 	st := new(Status)
 	snapshot := func() {
+		measured := c.receiver.Arbiter.Stats()
+		c.lineSamples.note(measured)
 		c.watchGaps(c.clock.Now())
 		c.watch(c.clock.Now())
-		*st = c.status()
+		*st = c.status(measured)
 	}
 	if c.receiver.Do(ctx, snapshot) {
 		return st.withCounts(), nil
@@ -236,6 +244,7 @@ func (s *Status) becomeStopped(err error) {
 	s.State = StateStopped
 	s.Since = nil
 	s.Reasons = []Degradation{}
+	s.Problems = nil
 	s.Open = nil
 	for _, list := range [][]SessionStatus{s.Sessions, s.LineCopies} {
 		for i := range list {
@@ -269,6 +278,7 @@ func (s *SessionStatus) count() {
 	s.Holes = len(holes)
 	s.Segments = info.Segments
 	s.Verdict = info.Verdict
+	s.fault = info.Fault
 	s.Pruned = info.IsPruned()
 	isOpen := s.Timing != nil
 	var last moldcast.Hole
@@ -285,10 +295,10 @@ func (s *SessionStatus) count() {
 	}
 }
 
-func (c *Channel) status() Status {
+func (c *Channel) status(measured *measure.LineTotals) Status {
 	now, arb := c.clock.Now(), c.receiver.Arbiter
 	st := Status{
-		Channel: c.Name(), Feed: c.feed, Counters: c.receiver.Counters(), Measured: arb.Stats(), Rate: c.rate(now),
+		Channel: c.Name(), Feed: c.feed, Counters: c.receiver.Counters(), Measured: measured, Rate: c.rate(now),
 		Venues:     c.receiver.Venues(),
 		Recovering: c.receiver.Recovering(), Storage: c.sink.storage(), Acks: c.acks.status(), Sessions: c.sink.sessions(arb, now),
 	}
@@ -343,7 +353,8 @@ func (c *Channel) lineStatus(measured *measure.LineTotals) (lines []LineStatus) 
 		}
 		l := &measured.Lines[i]
 		lines = append(lines, LineStatus{
-			Line: moldcast.LineName(i), Addr: addr, LineCounters: l.LineCounters, Skew: secondsOf(&l.Skew), Disorder: messagesOf(&l.Disorder),
+			Line: moldcast.LineName(i), Addr: addr, Standby: c.cfg.Lines[i].Standby,
+			LineCounters: l.LineCounters, Skew: secondsOf(&l.Skew), Disorder: messagesOf(&l.Disorder),
 		})
 	}
 	return lines

@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -19,6 +20,8 @@ type Storage struct {
 	WaitingBytes int64      `json:"waiting_bytes"`     // in memory, not written yet
 	Unsealed     int        `json:"unsealed_journals"` // finished, not sealed yet
 	DroppedNotes uint64     `json:"dropped_notes"`     // heartbeats and notes that were not stored
+
+	kind health.Kind
 }
 
 // The states of Storage.
@@ -27,9 +30,6 @@ const (
 	storageDegraded = "degraded" // They are stored, but a journal cannot be sealed.
 	storageFailing  = "failing"  // They are not stored.
 )
-
-// Degraded reports whether storing or sealing fails.
-func (s Storage) Degraded() bool { return s.State == storageDegraded || s.Failing() }
 
 // Failing reports whether received messages cannot be stored.
 func (s Storage) Failing() bool { return s.State == storageFailing }
@@ -60,8 +60,9 @@ func advice(err error) string {
 func (s *sink) storage() Storage {
 	h := s.archive.Health()
 	st := Storage{State: storageOK, WaitingBytes: h.Waiting, Unsealed: h.Unsealed, DroppedNotes: h.Dropped}
-	report := func(state string, err error, since time.Time) {
+	report := func(state string, kind health.Kind, err error, since time.Time) {
 		st.State = state
+		st.kind = kind
 		st.Since = new(since.UTC())
 		st.Error = err.Error()
 		st.Advice = advice(err)
@@ -69,15 +70,15 @@ func (s *sink) storage() Storage {
 	loadingSince := s.slowLoad()
 	switch {
 	case h.Err != nil:
-		report(storageFailing, h.Err, h.Since)
+		report(storageFailing, health.NotStoring, h.Err, h.Since)
 	case s.openErr != nil:
-		report(storageFailing, s.openErr, s.openErrSince)
+		report(storageFailing, health.NotStoring, s.openErr, s.openErrSince)
 	case !h.StalledSince.IsZero():
-		report(storageFailing, errStalled, h.StalledSince)
+		report(storageFailing, health.DiskSlow, errStalled, h.StalledSince)
 	case !loadingSince.IsZero():
-		report(storageFailing, errSlowLoad, loadingSince)
+		report(storageFailing, health.DiskSlow, errSlowLoad, loadingSince)
 	case h.SealErr != nil:
-		report(storageDegraded, h.SealErr, h.Since)
+		report(storageDegraded, health.NotSealing, h.SealErr, h.Since)
 	}
 	return st
 }

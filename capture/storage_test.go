@@ -61,8 +61,10 @@ func TestFullDiskShowsInStatusAndLog(t *testing.T) {
 		t.Fatalf("storage %+v", s)
 	}
 	r.archive.disk.full.Store(false)
-	r.until("room", func(s Status) bool { return !s.Storage.Degraded() && log.count("archive works again") > 0 })
-	for _, text := range []string{"the archive cannot be written", "free some space", "archive works again"} {
+	r.until("room", func(s Status) bool {
+		return s.Storage.State == storageOK && log.count("no longer: the archive cannot") > 0
+	})
+	for _, text := range []string{"degraded: the archive cannot be written", "free some space", "no longer: the archive cannot"} {
 		if n := log.count(text); n != 1 {
 			t.Errorf("%q is logged %d times", text, n)
 		}
@@ -106,7 +108,7 @@ func TestOpenFailureShowsAndIsRetried(t *testing.T) {
 	r.until("the session", func(s Status) bool {
 		r.send(0, packet(q, q+1))
 		q++
-		return !s.Storage.Degraded() && s.Messages > 0
+		return s.Storage.State == storageOK && s.Messages > 0
 	})
 }
 

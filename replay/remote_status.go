@@ -18,6 +18,7 @@ type RemoteStatus struct {
 	Speed    float64         `json:"speed"`    // messages per second with rate; 0 with max
 	Late     float64         `json:"late_seconds"`
 	MostLate float64         `json:"late_max_seconds"`
+	IsLate   bool            `json:"late"` // It plays, and is more than 0.1 s late.
 	Packets  uint64          `json:"packets"`
 	Messages uint64          `json:"messages"`
 	Start    time.Time       `json:"start_time"` // recorded time of the first packet
@@ -48,6 +49,7 @@ func StatusOf(p *Player) RemoteStatus {
 		Late: now.Late.Seconds(), MostLate: now.MostLate.Seconds(), Packets: now.Packets, Messages: now.Messages,
 		Role: "replay", Start: start.UTC(), End: end.UTC(), Percent: now.Percent, Impaired: p.Impaired(),
 	}
+	out.IsLate = out.State == statePlaying && now.Late > 100*time.Millisecond
 	if c := p.Config().Pace; c.Max {
 		out.Pace = "max"
 	} else if c.Rate != 0 {

@@ -118,6 +118,7 @@ type ServedSession struct {
 	Messages   uint64        `json:"messages"`
 	Holes      int           `json:"holes"` // including open gaps
 	OpenGaps   int           `json:"open_gaps,omitempty"`
+	Lost       uint64        `json:"lost,omitempty"` // messages in holes that are not open gaps
 	Segments   int           `json:"segments"`
 	LastTime   *time.Time    `json:"last_time"`
 	Fault      string        `json:"fault,omitempty"`  // why messages cannot be served
@@ -142,7 +143,7 @@ func (c *Catalog) Report() []ServedChannel {
 			Session: i.Session, Take: i.Take, State: i.State, Verdict: i.Verdict,
 			FirstSeq: i.FirstSeq, NextSeq: i.NextSeq, DurableSeq: i.DurableSeq, HeadSeq: i.HeadSeq,
 			Messages: i.Messages, Holes: holes, OpenGaps: holes - len(i.HoleList), Segments: i.Segments,
-			LastTime: i.LastTime, Fault: fault, Pruned: i.IsPruned(),
+			Lost: i.Missing - i.Awaited, LastTime: i.LastTime, Fault: fault, Pruned: i.IsPruned(),
 		})
 	}
 	for _, channel := range all {

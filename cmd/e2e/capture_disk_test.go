@@ -196,7 +196,7 @@ func TestCaptureSurvivesAFullDisk(t *testing.T) {
 	if Number(t, stopped, "next_seq") != int(stored) || Number(t, stopped, "holes") != 1 || Number(t, stopped, "messages_lost") != 0 {
 		t.Errorf("stopped: %v", stopped)
 	}
-	if n := strings.Count(d.capture.Stderr.String(), "the archive cannot be written"); n != 2 {
+	if n := strings.Count(d.capture.Stderr.String(), "degraded: the archive cannot be written"); n != 2 {
 		t.Errorf("the log reports the archive failure %d times", n)
 	}
 	d.makeRoom()

@@ -270,14 +270,15 @@ func TestNoNameKeepsTheRecordingFromStarting(t *testing.T) {
 	p.file("node.yaml", `http: 127.0.0.1:0
 recovery_listen: streams..invalid:0
 channels:
-  - {name: default, lines: [127.0.0.1:0], request_server: [mold..invalid:1], ack: [publisher..invalid:1], retransmit_listen: own..invalid:0}
+  - {name: default, lines: [127.0.0.1:0], request_server: [mold..invalid:1], retransmit_listen: own..invalid:0}
+  - {name: acked, lines: [127.0.0.1:0], ack: [publisher..invalid:1]}
   - {name: es, feed: cme-mdp3, lines: [127.0.0.1:0], request_server: ["cme..invalid:1,login=login,channel=1"], recovery: [peer..invalid:1]}
 `)
 	ready := Start(t, p.dir, "capture", "--config", "node.yaml").Event("ready")
 	http := ready["http"].(string)
 	SendAll(DialLines(t, ready)[0], Packet, 1, 10)
 	envtest.Eventually(t, "the messages", func() bool { return DurableAt(t, http) == 11 })
-	for _, name := range []string{"streams", "mold", "publisher", "own", "cme"} {
+	for _, name := range []string{"mold", "publisher", "own", "cme"} {
 		envtest.Eventually(t, name, func() bool { return strings.Contains(fmt.Sprint(Status(t, http)), "lookup "+name) })
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -15,6 +16,7 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
@@ -85,6 +87,7 @@ func TestMetricsShowAHoleAfterARestartUntilItIsRepaired(t *testing.T) {
 	if at := Metric(t, addr, lastLoss); at != 0 {
 		t.Errorf("the new process reports a loss at %v", at)
 	}
+	Run(t, dir, 1, "status", addr)
 	src := NewSource(t, 100, 0)
 	src.Published(101)
 	Run(t, dir, 0, "repair", "E2E", "--from", src.Addr())
@@ -207,9 +210,14 @@ func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
 	if strings.Contains(nodes[0], "moldtape_evidence_") {
 		t.Error("a node without a key and without statements has their metrics")
 	}
+	var kinds string // A node has only the series of its present problems.
+	for _, class := range health.Classes {
+		series := regexp.MustCompile(`moldtape_problem\{.*"messages_lost".*\n`).FindString(nodes[0])
+		kinds += strings.Replace(series, "messages_lost", string(class.Kind), 1)
+	}
 	rules := "groups:\n- name: all\n  rules:\n"
 	for i, q := range monitoringQueries(t) {
-		checkQuery(t, q, strings.Join(nodes, ""))
+		checkQuery(t, q, strings.Join(nodes, "")+kinds)
 		rules += fmt.Sprintf("  - {record: query%d, expr: %q}\n", i, strings.ReplaceAll(q.expr, "$__rate_interval", "1m"))
 	}
 
@@ -225,6 +233,19 @@ func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
 		check(rules, "rules", "/dev/stdin")
 		for _, metrics := range nodes {
 			check(metrics, "metrics")
+		}
+	}
+}
+
+func TestEachProblemHasAnAlert(t *testing.T) {
+	// A gap ends as a repair or a loss. A counter has the inexact times. Only the daily report has the last two.
+	others := []health.Kind{health.Gap, health.Timestamps, health.DayDead, health.DayLossy}
+	queries := monitoringQueries(t)
+	for _, class := range health.Classes {
+		pattern := regexp.MustCompile(`["|]` + string(class.Kind) + `["|]`)
+		isItsAlert := func(q query) bool { return strings.HasPrefix(q.name, "Moldtape") && pattern.MatchString(q.expr) }
+		if !slices.Contains(others, class.Kind) && !slices.ContainsFunc(queries, isItsAlert) {
+			t.Errorf("%s has no alert", class.Kind)
 		}
 	}
 }

@@ -17,8 +17,8 @@ import (
 
 // String returns the address as it is configured.
 func (s Server) String() string {
-	if !s.Addr.Addr().IsValid() {
-		return fmt.Sprint("source:", s.Addr.Port())
+	if addr, _ := s.Addr.AddrPort(); s.IsAtSender() {
+		return fmt.Sprint("source:", addr.Port())
 	}
 	return s.Addr.String()
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store/verify"
@@ -89,5 +90,16 @@ func noteCorrections(w io.Writer, days []*verify.Day) {
 	printEach(w, "corrected: %s", slices.Compact(corrections))
 	if len(ignoring) > 0 {
 		term.Fprintf(w, "note: the stored hours of %s apply, and not the configured ones; `moldtape hours` corrects them\n", term.Some(ignoring))
+	}
+}
+
+// noteLines writes one note for each line that was dead or lossy, however many channels it has.
+func noteLines(w io.Writer, groups []health.Group) {
+	for _, g := range groups {
+		var cases []string
+		for _, p := range g.Cases {
+			cases = append(cases, p.Channel+" ("+p.Text+")")
+		}
+		term.Fprintf(w, "note: %s: %s\n", g.Title, term.Some(cases))
 	}
 }

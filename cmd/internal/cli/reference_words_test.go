@@ -29,6 +29,8 @@ var statusWords = []struct {
 	{"Days without a recording", "store/verify/day.go", "Closed", nil},
 	{"States of a channel", "capture/health.go", "StateOK", nil},
 	{"Why a channel is degraded", "capture/health.go", "ReasonGap", nil},
+	{"Kinds of problems", "capture/health/kinds.go", "Unreadable", nil},
+	{"Severities", "capture/health/kinds.go", "Critical", nil},
 	{"States of a line", "capture/status.go", "LineLive", nil},
 	{"States of the storage", "capture/storage.go", "storageOK", nil},
 	{"States of the clock", "store/internal/ledger/clock.go", "Synchronized", nil},

@@ -17,34 +17,37 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
 type statusCommand struct {
 	*env
-	Watch   bool `name:"watch" help:"Refresh every second until Ctrl-C. Channels with problems come first."`
+	Watch   bool `name:"watch" help:"Refresh every second until Ctrl-C."`
 	Clients bool `name:"clients" help:"List the clients of the request server instead of the channels."`
 	Readers bool `name:"readers" help:"Also list the readers of recovery streams."`
-	All     bool `name:"all" help:"Also list the pruned and the older recordings."`
+	All     bool `name:"all" help:"Show the tables of all channels, also with the pruned and the older recordings."`
+
+	channel string
 }
 
 func newStatusCommand(e *env) command {
 	c := &statusCommand{env: e}
 	return command{
-		use:   "status [ADDR]",
+		use:   "status [ADDR] [CHANNEL]",
 		short: "Show the state of a running capture, retransmit or replay.",
 		long: `ADDR is the --http address of the node, or its https:// URL.
-The exit code is 1 if the node is degraded, lacks messages, or does not answer.
+Problems come first. The tables follow for a CHANNEL, or if the node has at most three.
+The exit code is 1 if a problem is more than a notice, or if the node does not answer.
 GAPS are still requested, and HOLES have the LOST messages. SYNC DELAY is the longest wait for the disk or a gap.
 A line MISSED messages that another line or a repair may have supplied. FASTEST is the share of packets that
 it delivered first, and LAG the delay of the others. REORDER DEPTH is how many messages a late packet was behind.`,
-		example: "moldtape status 127.0.0.1:8080\nmoldtape status --config node.yaml --watch",
+		example: "moldtape status 127.0.0.1:8080\nmoldtape status --config node.yaml itch --watch",
 		groups:  []string{"What to show: watch clients readers all", "How to connect: http-login http-ca"},
 		flags:   c,
 		run:     c.run,
@@ -52,9 +55,15 @@ it delivered first, and LAG the delay of the others. REORDER DEPTH is how many m
 }
 
 func (c *statusCommand) run(ctx context.Context, args []string) error {
-	client, err := newStatusClient(c.cfg, strings.Join(args, ""), c.All)
+	if last := len(args) - 1; last >= 0 && !strings.Contains(args[last], ":") {
+		c.channel, args = args[last], args[:last]
+	}
+	client, err := newStatusClient(c.cfg, strings.Join(args, " "), c.All)
 	if err != nil {
 		return err
+	}
+	if c.channel != "" {
+		client.url.RawQuery += "&channel=" + url.QueryEscape(c.channel)
 	}
 	if c.Watch {
 		return c.watch(ctx, client)
@@ -84,7 +93,7 @@ func (c *statusCommand) fetch(ctx context.Context, client *statusClient) (httpd.
 		text, err := formatReplay(answer, c.zone)
 		return d, text, err
 	}
-	return d, statusTables{Zone: c.zone, Clients: c.Clients, Readers: c.Readers, Watch: c.Watch, All: c.All}.format(d), nil
+	return d, statusTables{Zone: c.zone, Clients: c.Clients, Readers: c.Readers, Named: c.channel != "", All: c.All}.format(d), nil
 }
 
 // watch continues after errors, so that it shows a node through a restart.
@@ -118,7 +127,7 @@ func (c *statusCommand) watch(ctx context.Context, client *statusClient) error {
 
 const (
 	maxDocument = 64 << 20
-	gapPatience = time.Second // A younger gap is normal on a lossy line.
+	maxDetailed = 3 // channels whose tables are shown by default
 )
 
 // A statusClient fetches the status of one node. It uses no proxy and follows no redirect.
@@ -208,76 +217,29 @@ func (c *statusClient) fetch(ctx context.Context) (d httpd.Document, text []byte
 		err = fmt.Errorf("%s answers with HTTP status %d: %.200s", addr, response.StatusCode, strings.TrimSpace(string(text)))
 	case json.Unmarshal(text, &d) != nil || d.State == "":
 		err = fmt.Errorf("%s is not a moldtape node: its answer is not a status", addr)
+	case d.Health == nil:
+		judgeOlder(&d)
 	}
 	return d, text, err
 }
 
-// checkStatus returns an error that names the first degraded channels, if there are any.
+// judgeOlder judges a node of version 1.1, which only sends its reasons.
+func judgeOlder(d *httpd.Document) {
+	for i := range d.Captured {
+		c := &d.Captured[i]
+		for _, r := range c.Reasons {
+			c.Problems = append(c.Problems, health.Problem{Kind: health.Kind(r.Reason), Channel: c.Channel, Line: r.Line, Since: r.Since, Text: r.Text})
+		}
+	}
+	d.Judge()
+}
+
+// checkStatus returns an error that names the most urgent problem, if one needs attention.
 func checkStatus(d httpd.Document) error {
-	if problems := problemsOf(d); len(problems) > 0 {
-		return errors.New("the node is degraded: " + term.Plain(term.Some(problems)))
+	if d.Health.Severity.NeedsAttention() {
+		return errors.New("the node is degraded: " + term.Plain(d.Health.Headline))
 	}
 	return nil
-}
-
-func problemsOf(d httpd.Document) (problems []string) {
-	if d.Error != "" {
-		problems = append(problems, d.Error)
-	}
-	add := func(channel string, reasons []string) {
-		if len(reasons) > 0 {
-			problems = append(problems, channel+" ("+strings.Join(reasons, ", ")+")")
-		}
-	}
-	for _, c := range d.Captured {
-		add(c.Channel, reasonsOf(c, d.Time))
-	}
-	for _, c := range d.Served {
-		var damaged []string
-		for _, s := range c.Sessions {
-			if s.Fault != "" || isFlawed(s.Verdict) {
-				damaged = append(damaged, takeName(s.Session, s.Take))
-			}
-		}
-		add(c.Channel, damaged)
-	}
-	if d.Omitted.Flawed > 0 {
-		problems = append(problems, term.Count(d.Omitted.Flawed, "older recording"))
-	}
-	return problems
-}
-
-func reasonsOf(c capture.Status, now time.Time) (reasons []string) {
-	switch c.State {
-	case capture.StateOK, capture.StateDegraded, capture.StateEnded, capture.StateStopped:
-	case capture.StateFailed:
-		reasons = append(reasons, "failed: "+c.Error)
-	default: // A state of a later version must not count as healthy.
-		reasons = append(reasons, fmt.Sprintf("unknown state %q", c.State))
-	}
-	for _, r := range c.Reasons {
-		if r.Reason != capture.ReasonGap || now.Sub(r.Since) >= gapPatience {
-			reasons = append(reasons, r.Reason)
-		}
-	}
-	if lost := lostIn(c); lost > 0 {
-		reasons = append(reasons, term.Count(lost, "message")+" lost")
-	}
-	for _, s := range c.Sessions {
-		if isFlawed(s.Verdict) && s.Lost == 0 {
-			reasons = append(reasons, fmt.Sprintf("%s is %s", takeName(s.Session.String(), s.Take), s.Verdict))
-		}
-	}
-	return reasons
-}
-
-// lostIn counts the messages that the sessions of c still lack. Unlike the counter
-// of lost messages, it falls after a repair.
-func lostIn(c capture.Status) (lost uint64) {
-	for _, s := range c.Sessions {
-		lost += s.Lost
-	}
-	return lost
 }
 
 // statusTables selects what format shows.
@@ -286,16 +248,21 @@ type statusTables struct {
 	Clients bool // the clients of the request server, instead of the channels
 	Readers bool // each reader of a recovery stream
 	All     bool // also the closed recordings of a capture
-	Watch   bool // a summary and the channels with problems first, because a screen may not hold more
+	Named   bool // the status is that of one channel
+
+	tiles map[string]health.Tile
 }
 
 // format returns the tables. They contain no control characters except line ends.
 func (o statusTables) format(d httpd.Document) string {
 	w := new(strings.Builder)
-	if o.Watch {
-		printNodeSummary(w, d)
-		d.Captured = problemsFirst(d)
+	o.tiles = map[string]health.Tile{}
+	words := map[string]int{}
+	for _, tile := range d.Health.Channels {
+		o.tiles[tile.Channel] = tile
+		words[tile.Word]++
 	}
+	o.printProblems(w, d.Health.Problems)
 	if d.Upload != nil {
 		term.Fprintf(w, "upload to %s\n\n", backlogText(d.Upload, o.Zone))
 	}
@@ -304,6 +271,9 @@ func (o statusTables) format(d httpd.Document) string {
 		printClients(w, d.Requests, d.Time)
 	case d.Relay != "":
 		term.Fprintf(w, "relay of %s\n", d.Relay)
+	case len(o.tiles) > maxDetailed && !o.All && !o.Named:
+		term.Fprintf(w, "%s: %s\n", term.Count(len(o.tiles), "channel"), countsText(words))
+		term.Fprintf(w, "The node has run for %v. Add the name of a channel, or --all, for the tables.\n", d.Time.Sub(d.Started).Round(time.Second))
 	case d.Role == httpd.RoleRetransmit:
 		o.printServed(w, d)
 	default:
@@ -311,14 +281,11 @@ func (o statusTables) format(d httpd.Document) string {
 		printLineStates(w, d.Captured)
 		printVenues(w, d.Captured)
 		for _, c := range d.Captured {
-			o.printProblems(w, c)
+			printGaps(w, c)
 		}
 	}
 	if n := d.Omitted; n.Pruned+n.Older > 0 && !o.Clients {
 		term.Fprintf(w, "\n--all also lists %s pruned and %s.\n", term.Comma(n.Pruned), term.Count(n.Older, "older recording"))
-	}
-	if state := d.Clock.State; state == store.Unsynchronized || state == store.ClockUnknown {
-		term.Fprintf(w, "\nThe state of the host's clock is %s, so the stored times may be wrong.\n", state)
 	}
 	if r := d.Streams; r != nil && r.Readers > 0 {
 		term.Fprintf(w, "\n%s of recovery streams: %s\n", term.Count(r.Readers, "reader"), countsText(r.States))
@@ -346,44 +313,11 @@ func formatReplay(text []byte, zone term.Zone) (string, error) {
 	t := term.NewTable(w, "REPLAY", zone.Title("POSITION"), "END\tDONE\tMESSAGES\tLATE")
 	t.Row(s.State, zone.Time(s.Position), zone.Time(&s.End), fmt.Sprintf("%d%%", int(s.Percent)), term.Comma(s.Messages), term.Seconds(s.Late))
 	t.Flush()
-	if len(s.Impaired) > 0 {
-		t = term.NewTable(w, "\nRECORDING\tLINE\tPACKETS\tDROPPED\tDUPLICATED\tREORDERED\tDELAYED\tIMPAIRMENT")
-		for _, l := range s.Impaired {
-			t.Row(l.Session, l.Line, term.Comma(l.Packets), term.Comma(l.Lost),
-				term.Comma(l.Duplicated), term.Comma(l.Reordered), term.Comma(l.Delayed), l.Impairment)
-		}
-		t.Flush()
-	}
+	printList(w, "RECORDING\tLINE\tPACKETS\tDROPPED\tDUPLICATED\tREORDERED\tDELAYED\tIMPAIRMENT", s.Impaired, func(t term.Table, l replay.LineReport) {
+		t.Row(l.Session, l.Line, term.Comma(l.Packets), term.Comma(l.Lost),
+			term.Comma(l.Duplicated), term.Comma(l.Reordered), term.Comma(l.Delayed), l.Impairment)
+	})
 	return w.String(), nil
-}
-
-func printNodeSummary(w io.Writer, d httpd.Document) {
-	term.Fprintf(w, "%s, started %v ago", d.Role, d.Time.Sub(d.Started).Round(time.Second))
-	if d.Role == httpd.RoleCapture {
-		var lost uint64
-		for _, c := range d.Captured {
-			lost += c.MessagesLost
-		}
-		term.Fprintf(w, ", %s lost since then", term.Count(lost, "message"))
-	}
-	if problems := problemsOf(d); len(problems) > 0 {
-		term.Fprintf(w, "\nDEGRADED: %s", term.Some(problems))
-	}
-	term.Fprintf(w, "\n\n")
-}
-
-// problemsFirst returns the channels with losses, then the degraded ones, then the others.
-func problemsFirst(d httpd.Document) []capture.Status {
-	rank := func(c capture.Status) int {
-		switch {
-		case lostIn(c) > 0:
-			return 0
-		case len(reasonsOf(c, d.Time)) > 0:
-			return 1
-		}
-		return 2
-	}
-	return slices.SortedStableFunc(slices.Values(d.Captured), func(a, b capture.Status) int { return rank(a) - rank(b) })
 }
 
 // printSessions lists the current recordings of each channel and the flawed ones, or else its last one.
@@ -391,11 +325,11 @@ func (o statusTables) printSessions(w io.Writer, channels []capture.Status) {
 	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tSEQUENCES\tGAPS\tHOLES\tLOST\tSYNC DELAY\tMSGS/S\tVERDICT")
 	defer t.Flush()
 	for _, c := range channels {
-		name, state := c.Channel, capturedState(c)
+		name, state := c.Channel, o.tiles[c.Channel].Word
 		rate := term.Comma(int64(c.Rate.Messages + 0.5))
-		lost := term.Comma(lostIn(c))
+		lost := term.Comma(o.tiles[c.Channel].Lost)
 		shown := slices.DeleteFunc(slices.Clone(c.Sessions), func(s capture.SessionStatus) bool {
-			return s.Timing == nil && !isFlawed(s.Verdict) && !o.All
+			return s.Timing == nil && s.Verdict.Sound() && !o.All
 		})
 		if len(c.Sessions) == 0 {
 			t.Row(name, state, "-", "-", "-", "-", lost, "-", rate, "-")
@@ -410,37 +344,6 @@ func (o statusTables) printSessions(w io.Writer, channels []capture.Status) {
 		}
 	}
 }
-
-// capturedState is never "ok" beside a loss. The node's own state says only whether the channel works now.
-func capturedState(c capture.Status) string {
-	state := c.State
-	for _, s := range c.Sessions {
-		if s.Lost > 0 {
-			state = withVerdict(state, store.Incomplete)
-		}
-		state = withVerdict(state, s.Verdict)
-	}
-	return state
-}
-
-func servedState(c retransmit.ServedChannel) string {
-	state := c.State
-	for _, s := range c.Sessions {
-		state = withVerdict(state, s.Verdict)
-	}
-	return state
-}
-
-// withVerdict replaces the state of a channel by the verdict of a recording, if that is worse.
-func withVerdict(state string, v store.Verdict) string {
-	isMild := state == capture.StateOK || state == string(store.Unverified)
-	if isMild && isFlawed(v) {
-		return string(v)
-	}
-	return state
-}
-
-func isFlawed(v store.Verdict) bool { return v != "" && !v.Sound() }
 
 func printLineStates(w io.Writer, channels []capture.Status) {
 	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tMISSED\tFASTEST\tLAG 50%\t99%\tMAX\tREORDER DEPTH\tSENDERS")
@@ -471,50 +374,50 @@ func sendersOf(c capture.Status, line string) string {
 	return cmp.Or(term.Some(list), "-")
 }
 
-func (o statusTables) printProblems(w io.Writer, c capture.Status) {
-	if len(c.Reasons) > 0 || len(c.Recovering) > 0 || c.Error != "" {
-		term.Fprintln(w)
+// printProblems needs a few lines for each cause, however many channels it has.
+func (o statusTables) printProblems(w io.Writer, groups []health.Group) {
+	for _, g := range groups {
+		heading := strings.ToUpper(string(g.Severity)) + ": " + g.Headline
+		if since := g.Cases[0].Since; !since.IsZero() {
+			heading += fmt.Sprintf(", since %s (%v)", o.Zone.Time(&since), o.Zone)
+		}
+		term.Fprintln(w, heading)
+		shown := 1
+		if o.All {
+			shown = len(g.Cases)
+		}
+		for _, p := range g.Cases[:shown] {
+			term.Fprintf(w, "  %s\n", strings.TrimPrefix(p.Channel+": "+p.Text, ": "))
+		}
+		if others := g.Channels()[shown:]; len(others) > 0 {
+			term.Fprintf(w, "  also %s\n", term.Some(others))
+		}
+		term.Fprintf(w, "  next: %s\n\n", g.Advice)
 	}
-	for _, r := range c.Reasons {
-		if r.Reason == capture.ReasonStorage && c.Storage.Advice != "" {
-			r.Text += "; " + c.Storage.Advice
-		}
-		term.Fprintf(w, "%s: %s since %s (%v): %s\n", c.Channel, r.Reason, o.Zone.Time(&r.Since), o.Zone, r.Text)
-		if r.Reason != capture.ReasonGap || c.Open == nil {
-			continue
-		}
+}
+
+func printGaps(w io.Writer, c capture.Status) {
+	if c.Open != nil {
+		term.Fprintf(w, "\n%s: %s, beginning with\n", c.Channel, term.Count(c.Open.Gaps, "open gap"))
 		for _, g := range c.Open.Ranges {
 			term.Fprintf(w, "  %s %d..%d, %s\n", takeName(g.Session.String(), g.Take), g.FirstSeq, g.LastSeq, term.Count(g.Tries, "attempt"))
 		}
-		if n := c.Open.Gaps - len(c.Open.Ranges); n > 0 {
-			term.Fprintf(w, "  … and %d more\n", n)
-		}
-	}
-	if c.Error != "" {
-		term.Fprintf(w, "%s: failed: %s\n", c.Channel, c.Error)
 	}
 	for _, r := range c.Recovering {
-		term.Fprintf(w, "%s: fetching %s %d..%d from %s, %s so far\n", c.Channel, r.Session, r.FirstSeq, r.LastSeq, r.Peer, term.Count(r.Messages, "message"))
+		term.Fprintf(w, "\n%s: fetching %s %d..%d from %s, %s so far\n", c.Channel, r.Session, r.FirstSeq, r.LastSeq, r.Peer, term.Count(r.Messages, "message"))
 	}
 }
 
 func (o statusTables) printServed(w io.Writer, d httpd.Document) {
-	var faults strings.Builder
 	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tRECORDING STATE\tSEQUENCES\tMESSAGES\tHOLES", o.Zone.Title("TO"), "VERDICT")
 	for _, c := range d.Served {
-		name, state := c.Channel, servedState(c)
+		name, state := c.Channel, o.tiles[c.Channel].Word
 		for _, s := range c.Sessions {
-			if s.Fault != "" {
-				term.Fprintf(&faults, "%s/%s: %s\n", c.Channel, takeName(s.Session, s.Take), s.Fault)
-			}
 			t.Row(name, state, takeName(s.Session, s.Take), s.State, storedSpan(s.FirstSeq, s.HeadSeq), term.Comma(s.Messages), s.Holes-s.OpenGaps, o.Zone.Time(s.LastTime), s.Verdict)
 			name, state = "", ""
 		}
 	}
 	t.Flush()
-	if text := strings.TrimSpace(faults.String() + term.Plain(d.Error)); text != "" {
-		io.WriteString(w, "\n"+text+"\n")
-	}
 	if r := d.Requests; r != nil {
 		term.Fprintf(w, "\n%s: %s answered, refused: %s\n", term.Count(r.Requests, "request"), term.Comma(r.Answered), countsText(r.Refused))
 	}

@@ -8,15 +8,14 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
-	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/support/measure"
@@ -78,7 +77,7 @@ func TestStatusShowsTheUploadWithoutFailing(t *testing.T) {
 	d := httpd.Document{Upload: &bucket.Backlog{Bucket: "s3://tape/ny"}}
 	wantInOrder(t, statusOf(t, d, ""), "upload to s3://tape/ny: backlog of 0 segments CHANNEL")
 	d.Upload = &bucket.Backlog{Bucket: "s3://tape/ny", Segments: 2, Bytes: 900, Oldest: &statusTime, Error: "no\x1broute", Since: &statusTime}
-	wantInOrder(t, statusOf(t, d, ""), "backlog of 2 segments, 900 B", "12:04:05", "FAILING since", "no\\x1broute")
+	wantInOrder(t, statusOf(t, d, ""), "NOTICE: the upload fails", "backlog of 2 segments, 900 B", "12:04:05", "FAILING since", "no\\x1broute")
 }
 
 func TestStatusFailsIfAChannelIsDegraded(t *testing.T) {
@@ -92,12 +91,11 @@ func TestStatusFailsIfAChannelIsDegraded(t *testing.T) {
 		{"ok", []capture.Status{ok, ended}, ""},
 		{"ended", []capture.Status{ended}, ""},
 		{"a gap that is being repaired", []capture.Status{ok, degradedFor("g", capture.ReasonGap, 999*time.Millisecond)}, ""},
-		{"a gap that stays", []capture.Status{ok, degradedFor("g", capture.ReasonGap, time.Second)}, "degraded: g (gap)"},
-		{"one has failed, one has stopped", []capture.Status{ok, {Channel: "f", State: capture.StateFailed, Error: "socket"}, {Channel: "s", State: capture.StateStopped}}, "degraded: f (failed: socket)"},
+		{"a gap that stays", []capture.Status{ok, degradedFor("g", capture.ReasonGap, time.Second)}, "degraded: a gap stays open on channel g"},
+		{"one has failed, one has stopped", []capture.Status{ok, {Channel: "f", State: capture.StateFailed, Error: "socket"}, {Channel: "s", State: capture.StateStopped}}, "recording has failed on channel f"},
 		{"stopped", []capture.Status{ended, {Channel: "s", State: capture.StateStopped}}, ""},
-		{"of a later version", []capture.Status{{Channel: "x", State: "elsewhere"}}, `degraded: x (unknown state "elsewhere")`},
-		{"silent", []capture.Status{degradedFor("a", capture.ReasonNoPackets, 0), degradedFor("b", capture.ReasonLineSilent, 0)}, "degraded: a (no_packets), b (line_silent)"},
-		{"many", slices.Repeat([]capture.Status{degradedFor("a", capture.ReasonNoPackets, 0)}, 64), "a (no_packets) and 59 more"},
+		{"of another version", []capture.Status{degradedFor("x", "elsewhere", 0)}, "elsewhere on channel x"},
+		{"silent", []capture.Status{degradedFor("b", capture.ReasonLineSilent, time.Second), degradedFor("a", capture.ReasonNoPackets, time.Second)}, "no packets on channel a"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := httpd.Document{Captured: c.channels}
@@ -108,15 +106,6 @@ func TestStatusFailsIfAChannelIsDegraded(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestStatusShowsDetailsWithTheirReason(t *testing.T) {
-	c := degradedFor("two", capture.ReasonGap, time.Minute)
-	c.Reasons = append(c.Reasons, capture.Degradation{Reason: capture.ReasonStorage, Text: "the disk is full"},
-		capture.Degradation{Reason: capture.ReasonNoPackets, Text: "no packet on any line"})
-	c.Storage.Advice = "delete files"
-	wantInOrder(t, statusOf(t, httpd.Document{Captured: []capture.Status{c}}, "two (gap, storage, no_packets)"),
-		"two: gap since", "details DAY 4..9, 2 attempts", "the disk is full; delete files two: no_packets")
 }
 
 func TestStatusFailsIfNoNodeAnswers(t *testing.T) {
@@ -139,7 +128,7 @@ func TestStatusFailsIfNoNodeAnswers(t *testing.T) {
 
 func TestStatusOfANodeCannotControlTheTerminal(t *testing.T) {
 	d := httpd.Document{Captured: []capture.Status{{Channel: "a\x1b[2Jb", State: capture.StateFailed, Error: "x\r\u009by"}}}
-	wantInOrder(t, statusOf(t, d, `a\x1b[2Jb (failed: x\r\u009by)`), `a\x1b[2Jb failed`, `x\r\u009by`)
+	wantInOrder(t, statusOf(t, d, `on channel a\x1b[2Jb`), `a\x1b[2Jb: x\r\u009by`, `a\x1b[2Jb recording has failed`)
 }
 
 func TestStatusWatchContinuesAfterAnError(t *testing.T) {
@@ -166,13 +155,33 @@ func TestStatusWatchContinuesAfterAnError(t *testing.T) {
 	}
 }
 
-func TestStatusWatchShowsProblemsFirst(t *testing.T) {
-	d := httpd.Document{Role: httpd.RoleCapture, State: "degraded", Started: statusTime.Add(-time.Minute), Time: statusTime, Captured: []capture.Status{
-		{Channel: "fine", State: capture.StateOK}, {Channel: "lossy", State: capture.StateOK}, degradedFor("quiet", capture.ReasonNoPackets, 0),
-	}}
-	d.Captured[1].MessagesLost, d.Captured[1].Sessions = 7, []capture.SessionStatus{{Lost: 5}} // Two have arrived later.
-	wantInOrder(t, statusTables{Zone: term.Zone{Location: time.UTC}, Watch: true}.format(d),
-		"capture, started 1m0s ago, 7 messages lost since then DEGRADED: lossy (5 messages lost), quiet (no_packets)", "lossy incomplete", "quiet degraded", "fine ok")
+func TestStatusOfAPlantFitsOneScreen(t *testing.T) {
+	d := httpd.Document{Role: httpd.RoleCapture}
+	for i := range 200 {
+		c := capture.Status{Channel: fmt.Sprint("c", i), State: capture.StateOK}
+		if i > 1 {
+			c.Problems = []health.Problem{{Kind: health.LineSilent, Channel: c.Channel, Line: "B", Text: "details"}}
+		}
+		d.Captured = append(d.Captured, c)
+	}
+	d.Captured[10].Sessions = []capture.SessionStatus{{Lost: 5}}
+	status := func(want int, args ...string) string {
+		t.Helper()
+		describe := func(context.Context) (httpd.Document, error) { return d, nil }
+		addr := fakeNode(t, httpd.Handler(t.Context(), httpd.Config{Describe: describe}).ServeHTTP)
+		code, stdout, stderr := runCLI(t, "", append([]string{"status", addr}, args...)...)
+		if code != want || strings.Count(stdout, "\n") > 24 {
+			t.Errorf("%v: exit code %d with\n%s%s", args, code, stdout, stderr)
+		}
+		return stdout + stderr
+	}
+	wantInOrder(t, status(1), "CRITICAL: messages lost on channel c10", "WARNING: line B is silent on 198 channels c2: details", "200 channels:", "waiting 2")
+	wantInOrder(t, status(1, "c20"), "line B is silent on channel c20", "CHANNEL STATE")
+	wantInOrder(t, status(1, "c"), "no channel of that name")
+	d.Problems = []health.Problem{{Kind: health.Reload, Text: "line 3 is wrong"}}
+	wantInOrder(t, status(1, "c1"), "WARNING: the reload has failed", "line 3 is wrong")
+	d.Problems = nil
+	wantInOrder(t, status(0, "c1"), "c1 waiting")
 }
 
 func TestStatusShowsNoGoodStateBesideALoss(t *testing.T) {
@@ -184,13 +193,13 @@ func TestStatusShowsNoGoodStateBesideALoss(t *testing.T) {
 			{Session: moldcast.Session([]byte("NEW       ")), Holes: 2, OpenGaps: 2, Timing: &capture.Timing{}},
 		},
 	}}}
-	wantInOrder(t, statusOf(t, d, "8 messages lost"), "itch incomplete OLD no message 0 1 8", "NEW no message 2 0", "A G:P lossy")
+	wantInOrder(t, statusOf(t, d, "messages lost"), "has lost 8 messages", "itch messages lost OLD no message 0 1 8", "NEW no message 2 0", "A G:P lossy")
 
 	d.Role = httpd.RoleRetransmit
 	d.Served = []retransmit.ServedChannel{{
-		Channel: "itch", State: retransmit.ServedOK, Sessions: []retransmit.ServedSession{{Session: "OLD", Verdict: store.Unverified}},
+		Channel: "itch", State: retransmit.ServedOK, Sessions: []retransmit.ServedSession{{Session: "OLD", Take: 1, Verdict: store.Unverified}},
 	}}
-	wantInOrder(t, statusOf(t, d, "itch (OLD)"), "itch unverified OLD")
+	wantInOrder(t, statusOf(t, d, "in doubt on channel itch"), "itch/OLD is unverified", "itch recording in doubt OLD")
 }
 
 func TestStatusShowsAReplay(t *testing.T) {
@@ -213,8 +222,8 @@ func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {
 				{Line: "B", Addr: "239.0.0.2:1", State: "silent"},
 			},
 			Sessions: []capture.SessionStatus{
-				{Session: moldcast.Session{'O', 'L', 'D'}, Take: 1, State: "ended"},
-				{Session: moldcast.Session{'D', 'A', 'Y', ' ', ' ', ' ', ' ', ' ', ' ', ' '}, Take: 2, FirstSeq: 1, HeadSeq: 900, NextSeq: 800, DurableSeq: 700, Holes: 1, LagSeconds: 0.05, Timing: &capture.Timing{}},
+				{Session: moldcast.Session{'O', 'L', 'D'}, Take: 1, State: "ended", Verdict: store.Complete},
+				{Session: moldcast.Session{'D', 'A', 'Y', ' ', ' ', ' ', ' ', ' ', ' ', ' '}, Take: 2, FirstSeq: 1, HeadSeq: 900, NextSeq: 800, DurableSeq: 700, Holes: 1, LagSeconds: 0.05, Verdict: store.Intact, Timing: &capture.Timing{}},
 			},
 		},
 		degradedFor("slow", capture.ReasonGap, time.Minute),
@@ -225,13 +234,14 @@ func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {
 		{Addr: "10.0.0.1:5", User: "ann", Session: day, State: "waiting", Place: 3, Next: 7, Lag: 93, Queued: 2048, Since: statusTime.Add(-time.Minute)},
 	}}
 	d.Streams.Readers = 2
-	wantInOrder(t, statusOf(t, d, "slow (gap)", "--readers"),
-		"itch ok DAY@2 1..899 0 1 0 50ms 12,346",
-		"slow degraded - - - - 0 - 0",
+	wantInOrder(t, statusOf(t, d, "on channel slow", "--readers"),
+		"a gap stays open on channel slow, since 2026-01-02 12:03:05 (Asia/Tokyo) slow: details",
+		"itch waiting DAY@2 1..899 0 1 0 50ms 12,346",
+		"slow a gap stays open - - - - 0 - 0",
 		"itch A 239.0.0.1:1 live 1,500 2,000 10 (0.5%) 75.0% 12µs 346µs 12.3ms 0",
 		"itch B 239.0.0.2:1 silent 0 0 0 - - - - 0",
 		"itch: fetching DAY 5..99 from 10.0.0.1:9, 1 message so far",
-		"slow: gap since 2026-01-02 12:03:05 (Asia/Tokyo): details DAY 4..9, 2 attempts … and 2 more",
+		"slow: 3 open gaps, beginning with DAY 4..9, 2 attempts",
 		"2 readers of recovery streams: live 1, waiting 1",
 		"10.0.0.1:5 ann DAY waiting (3) 7 93 2.0 KiB 1m0s")
 }
@@ -258,14 +268,14 @@ func TestStatusShowsWhenAClientIsAllowedAgain(t *testing.T) {
 func TestStatusShowsTheNewestServedSessionsAndAllFaults(t *testing.T) {
 	many := retransmit.ServedChannel{Channel: "many", State: "ok"}
 	for i := range 13 {
-		many.Sessions = append(many.Sessions, retransmit.ServedSession{Session: fmt.Sprint("S", i), Take: 1, State: "ended", FirstSeq: 1, HeadSeq: 1234})
+		many.Sessions = append(many.Sessions, retransmit.ServedSession{Session: fmt.Sprint("S", i), Take: 1, State: "ended", FirstSeq: 1, HeadSeq: 1234, Verdict: store.Complete})
 	}
 	d := httpd.Document{Role: httpd.RoleRetransmit, Served: []retransmit.ServedChannel{many}}
 	d.Omitted.Pruned, d.Omitted.Older = 2, 3
 	d.Requests = &retransmit.Report{Stats: retransmit.Stats{Requests: 9, Answered: 6}, Refused: map[string]uint64{"missing": 1, "repeated": 2, "empty": 0}}
-	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) VERDICT many ok S0 ended 1..1233", "S12 ended", "9 requests: 6 answered, refused: repeated 2, missing 1", "--all also lists 2 pruned and 3 older recordings")
+	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) VERDICT many serving S0 ended 1..1233", "S12 ended", "9 requests: 6 answered, refused: repeated 2, missing 1", "--all also lists 2 pruned and 3 older recordings")
 
 	bad := retransmit.ServedSession{Session: "B", Take: 2, State: "stopped", Fault: "a segment is missing"}
 	d.Error, d.Served = "no archive", append(d.Served, retransmit.ServedChannel{Channel: "bad", State: "degraded", Sessions: []retransmit.ServedSession{bad}})
-	wantInOrder(t, statusOf(t, d, "no archive, bad (B@2)"), "bad degraded B@2 stopped", "bad/B@2: a segment is missing", "no archive")
+	wantInOrder(t, statusOf(t, d, "the archive cannot be read"), "no archive", "bad/B@2: a segment is missing", "bad recording damaged B@2 stopped")
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
@@ -50,7 +52,8 @@ A date gives one row for each channel, and judges its trading hours if it has th
 // verifyReport is "verify --json".
 type verifyReport struct {
 	verify.Report
-	Hashes []verifyHash `json:"hashes,omitempty"`
+	Hashes []verifyHash   `json:"hashes,omitempty"`
+	Lines  []health.Group `json:"line_problems,omitempty"` // do not change the verdict
 
 	isOfArchive bool // A capture file cannot be repaired.
 }
@@ -106,7 +109,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	if err != nil {
 		return err
 	}
-	r := verifyReport{Report: judged, isOfArchive: len(c.files.names) == 0}
+	r := verifyReport{Report: judged, Lines: capture.LinesOfDays(a, judged.Days), isOfArchive: len(c.files.names) == 0}
 	for _, absent := range r.Absences {
 		noteAbsence(c.env, absent)
 	}
@@ -186,6 +189,7 @@ func (c *verifyCommand) periodOf(v *store.View, day hours.Day) (p verify.Period,
 func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	several := len(r.Recordings) > 1
 	printDays(w, zone, r.Days)
+	noteLines(w, r.Lines)
 	printEach(w, "note: %v", r.Notes)
 	printEach(w, "fault: %v", r.Faults)
 	summary := explain.Summary(r.Recordings)

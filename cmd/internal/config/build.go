@@ -115,7 +115,7 @@ func (c *Config) hours() store.Hours {
 func (c *Config) Delay() time.Duration { return capture.DelayFor(len(c.Channels), c.Sync) }
 
 // Capture returns the configuration of each channel. It reads files, and
-// begins to resolve the names of Remotes. The error is of type Faults.
+// begins to resolve host names. The error is of type Faults.
 func (c *Config) Capture() (configs []capture.Config, err error) {
 	key, err := c.ReadAckKey()
 	if err != nil {
@@ -147,6 +147,10 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 				return nil, c.Wrong(channelPath(i, "ack"), err)
 			}
 			cfg.Acks.To = append(cfg.Acks.To, addr)
+		}
+		cfg.Remotes = slices.Clone(cfg.Acks.To)
+		for _, server := range channel.RequestServers {
+			cfg.Remotes = append(cfg.Remotes, c.remotes[server.Addr])
 		}
 		cfg.Receiver.Framing = channel.Framing
 		cfg.Receiver.Timestamps = channel.Timestamps()

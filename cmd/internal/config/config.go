@@ -76,9 +76,7 @@ type Config struct {
 	// Warnings name ignored keys, and settings that are valid but may work badly.
 	Warnings []Fault
 
-	// Remotes are the request servers and publishers that the method Capture has found.
-	Remotes map[Unicast]mcast.Remote
-
+	remotes map[Unicast]mcast.Remote // The channels of a capture share their lookups.
 	command string
 	owner   string           // the command that the channels of the file are for: capture or replay
 	places  map[string]place // where each key was set, by its path, such as channels[2].lines

@@ -67,7 +67,7 @@ type Override struct {
 
 // New returns the default settings.
 func New() *Config {
-	c := &Config{owner: "capture", places: map[string]place{}, Remotes: map[Unicast]mcast.Remote{}}
+	c := &Config{owner: "capture", places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
 	SetDefaults(c.AllKeys())
 	return c
 }

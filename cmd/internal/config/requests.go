@@ -155,10 +155,10 @@ func (c *Config) remote(u Unicast) (mcast.Remote, error) {
 		addr, err := mcast.ResolveRemote(string(u))
 		return mcast.At(addr), err
 	}
-	if _, isKnown := c.Remotes[u]; !isKnown {
-		c.Remotes[u] = mcast.Named(string(u))
+	if _, isKnown := c.remotes[u]; !isKnown {
+		c.remotes[u] = mcast.Named(string(u))
 	}
-	return c.Remotes[u], nil
+	return c.remotes[u], nil
 }
 
 func (c *Config) venue(cfg venues.Config) (_ *venues.Server, err error) {

@@ -3,9 +3,11 @@ package httpd
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -26,6 +28,7 @@ type Document struct {
 	Role     string                   `json:"role"`
 	Started  time.Time                `json:"started"`
 	Time     time.Time                `json:"time"` // of this status
+	Health   *health.Report           `json:"health"`
 	Disk     *store.Space             `json:"disk,omitempty"`
 	Upload   *bucket.Backlog          `json:"upload,omitempty"` // does not affect State
 	Clock    store.Clock              `json:"clock,omitzero"`   // of a capture; does not affect State
@@ -39,7 +42,45 @@ type Document struct {
 	Captured []capture.Status           `json:"-"`
 	Served   []retransmit.ServedChannel `json:"-"`
 
+	Problems []health.Problem `json:"-"` // see health.Node
+
+	found  findings
 	number uint64 // counts the documents of a server from 1
+}
+
+// Judge sets Health. Captured channels keep the order of the configuration.
+func (d *Document) Judge() {
+	n := health.Node{Now: d.Time, Problems: d.Problems, Unreadable: d.Error, Statements: d.found.brokenChain, Upload: d.Upload, Clock: d.Clock}
+	for _, c := range d.Served {
+		n.Channels = append(n.Channels, servedFacts(c))
+	}
+	slices.SortStableFunc(n.Channels, func(a, b health.Channel) int { return health.CompareNames(a.Name, b.Name) })
+	for _, c := range d.Captured {
+		facts := c.Facts()
+		facts.Stored = d.found.recordings[c.Channel]
+		n.Channels = append(n.Channels, facts)
+		n.Disk = d.Disk // Only a capture needs space.
+	}
+	d.Health = health.Judge(n)
+}
+
+func servedFacts(c retransmit.ServedChannel) health.Channel {
+	facts := health.Channel{Name: c.Channel, Activity: health.Serves}
+	for _, s := range c.Sessions {
+		name := store.Info{Channel: c.Channel, Session: s.Session, Take: s.Take}.Ref().String()
+		facts.Recordings = append(facts.Recordings, health.Recording{Name: name, Verdict: s.Verdict, Fault: s.Fault, Lost: s.Lost})
+	}
+	return facts
+}
+
+// only returns the status of a channel with its units, and with the problems of the node itself.
+func (d Document) only(channel string) *Document {
+	isOther := func(name string) bool { return !strings.HasPrefix(name+".", channel+".") }
+	d.Captured = slices.DeleteFunc(slices.Clone(d.Captured), func(c capture.Status) bool { return isOther(c.Channel) })
+	d.Served = slices.DeleteFunc(slices.Clone(d.Served), func(c retransmit.ServedChannel) bool { return isOther(c.Channel) })
+	d.State = d.worstState()
+	d.Judge()
+	return &d
 }
 
 // maxListed limits the served recordings of each channel and listClass. A capture limits its own list.

@@ -1,7 +1,7 @@
 // Package httpd serves the status, health and metrics of a node over HTTP.
 //
 //	GET /              the web console; see ConsoleHandler
-//	GET /status        a Document as JSON; with ?all, it lists all recordings
+//	GET /status        a Document as JSON; with ?all, it lists all recordings, and with ?channel=NAME one channel
 //	GET /metrics       the main figures, for Prometheus
 //	GET /healthz       200 if the process works, else 503
 //	GET /debug/pprof/  Go profiles, if Config.Pprof is set
@@ -17,12 +17,15 @@ import (
 	"errors"
 	"net/http"
 	_ "net/http/pprof" // It registers its handlers with http.DefaultServeMux.
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/health"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
 )
@@ -78,6 +81,7 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	mux.HandleFunc("GET /healthz", s.healthz)
 	if cfg.Archive != nil {
 		go s.watchDisk(ctx)
+		go s.keepSurveyed(ctx)
 	}
 	if cfg.Pprof {
 		mux.Handle("GET /debug/pprof/", http.DefaultServeMux)
@@ -94,13 +98,16 @@ var processStart = time.Now().UTC()
 
 // watchDisk has its own goroutine, so that a hanging disk blocks no request.
 func (s *server) watchDisk(ctx context.Context) {
-	for tick := time.Tick(diskEvery); ; {
+	s.disk.Store(s.Archive.Space())
+	for mcast.Sleep(ctx, diskEvery) == nil {
 		s.disk.Store(s.Archive.Space())
-		select {
-		case <-tick:
-		case <-ctx.Done():
-			return
-		}
+	}
+}
+
+// keepSurveyed bounds the age of the result if a survey takes longer than a request waits.
+func (s *server) keepSurveyed(ctx context.Context) {
+	for mcast.Sleep(ctx, surveyEvery) == nil {
+		s.survey.latest(s.Archive, s.Channels)
 	}
 }
 
@@ -115,6 +122,7 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 	if time.Now().Before(s.expires) {
 		return s.last, nil
 	}
+	found := s.survey.latest(s.Archive, s.Channels)
 	d, err := s.Describe(ctx)
 	if err != nil {
 		return nil, err
@@ -125,6 +133,8 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 	d.Started = processStart
 	d.Time = now.UTC()
 	d.Disk = s.disk.Load()
+	d.found = found
+	d.Judge()
 	d.number = s.last.number + 1
 	s.last = &d
 	s.expires = now.Add(maxAge)
@@ -140,8 +150,8 @@ func (s *server) event(ctx context.Context) (any, error) {
 	return d.brief().jsonForm(), nil
 }
 
-// health is the answer of /healthz.
-type health struct {
+// liveness is the answer of /healthz.
+type liveness struct {
 	Status   string          `json:"status"` // ok, degraded or stopping
 	Error    string          `json:"error,omitempty"`
 	Channels []channelHealth `json:"channels,omitempty"` // that have failed or cannot store
@@ -156,31 +166,31 @@ type channelHealth struct {
 
 // health ignores gaps, silent lines, damaged recordings and uploads, because a
 // restart does not fix them.
-func (s *server) health(ctx context.Context) (h health, code int) {
+func (s *server) health(ctx context.Context) (h liveness, code int) {
 	ctx, cancel := context.WithTimeout(ctx, store.StallLimit)
 	defer cancel()
 	d, err := s.document(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return health{Status: "degraded", Error: "the node does not answer; it may wait for the disk: " + err.Error()}, http.StatusServiceUnavailable
+		return liveness{Status: "degraded", Error: "the node does not answer; it may wait for the disk: " + err.Error()}, http.StatusServiceUnavailable
 	}
 	if err != nil {
-		return health{Status: "stopping", Error: err.Error()}, http.StatusServiceUnavailable
+		return liveness{Status: "stopping", Error: err.Error()}, http.StatusServiceUnavailable
 	}
 	for _, c := range d.Captured {
-		if c.Storage.Failing() || c.State == capture.StateFailed {
+		if slices.ContainsFunc(c.Facts().Problems, health.Problem.IsOutage) {
 			h.Channels = append(h.Channels, channelHealth{c.Channel, c.State, c.Error, c.Storage})
 		}
 	}
-	if d.Error != "" || len(h.Channels) > 0 {
-		return health{"degraded", d.Error, h.Channels}, http.StatusServiceUnavailable
+	if slices.ContainsFunc(d.Health.Problems, func(g health.Group) bool { return g.Cases[0].IsOutage() }) {
+		return liveness{"degraded", d.Error, h.Channels}, http.StatusServiceUnavailable
 	}
-	return health{Status: "ok"}, http.StatusOK
+	return liveness{Status: "ok"}, http.StatusOK
 }
 
 func (s *server) healthz(w http.ResponseWriter, r *http.Request) {
 	h, code := s.health(r.Context())
 	if isStranger(r) {
-		h = health{Status: h.Status}
+		h = liveness{Status: h.Status}
 	}
 	WriteJSON(w, code, h)
 }

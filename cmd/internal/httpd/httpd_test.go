@@ -29,6 +29,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/manualtest"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -236,11 +237,13 @@ func TestReferenceListsEveryMetric(t *testing.T) {
 	d.Disk = new(store.Space)
 	d.Captured[0].Trading = new(true)
 	d.Captured[0].Venues = []receiver.VenueStatus{{Quota: []quota.Left{{}}}}
-	found := findings{map[string]*channelTally{"x": {}}, new(evidence.Status)}
+	found := findings{tallies: map[string]*channelTally{"x": {}}, statements: new(evidence.Status)}
 	items := map[string]string{}
 	for _, d := range []Document{d, {Role: RoleRetransmit}} {
 		registry := prometheus.NewRegistry()
-		registry.MustRegister(collector{&d, 0, found, &Config{Port: new(Port), Signs: true, Stamps: true}})
+		d.found = found
+		d.Judge()
+		registry.MustRegister(collector{&d, 0, &Config{Port: new(Port), Signs: true, Stamps: true}})
 		families, err := registry.Gather()
 		if err != nil {
 			t.Fatal(err)
@@ -392,6 +395,7 @@ func TestStatusReportsTheDisk(t *testing.T) {
 func TestHealthFollowsTheChannels(t *testing.T) {
 	full, failed := sample("full", 0), sample("failed", 0)
 	full.Storage = capture.Storage{State: "failing", Error: "no space left"}
+	full.Problems = []health.Problem{{Kind: health.NotStoring, Channel: "full"}}
 	failed.State, failed.Error = capture.StateFailed, "the socket is closed"
 	damaged := Document{Role: RoleRetransmit, Served: []retransmit.ServedChannel{{Channel: "b", State: "degraded"}}}
 	for _, c := range []struct {

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/support/measure"
@@ -31,7 +32,7 @@ const (
 
 func (s *server) metrics(d *Document) ([]byte, error) {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector{d, s.LogDropped(), s.survey.latest(s.Archive, s.Channels), &s.Config}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(collector{d, s.LogDropped(), &s.Config}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	families, err := registry.Gather()
 	if err != nil {
 		return nil, err
@@ -49,7 +50,6 @@ func (s *server) metrics(d *Document) ([]byte, error) {
 type collector struct {
 	*Document
 	logDropped uint64
-	found      findings
 	node       *Config
 }
 
@@ -63,6 +63,7 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	e.timestamp("start_time_seconds", "Unix time at which the node started.", &d.Started)
 	e.counter("log_dropped_total", "Log lines dropped because stderr was full or closed.", d.logDropped)
 	e.counter("http_refused_total", "HTTP requests refused for their host name, address or password.", d.node.Port.refused.Load())
+	e.problems(d.Health)
 	if d.Role == RoleRetransmit && d.Relay == "" {
 		e.flag("archive_up", "1 if the archive can be read.", d.Error == "")
 	}
@@ -103,6 +104,15 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	}
 	for _, c := range d.Served {
 		e.with("channel", c.Channel).flag("up", upHelp, c.State == retransmit.ServedOK)
+	}
+}
+
+func (e emitter) problems(r *health.Report) {
+	for _, g := range r.Problems {
+		e := e.with("kind", string(g.Kind)).with("severity", string(g.Severity))
+		for _, p := range g.Cases {
+			e.with("channel", p.Channel).with("line", p.Line).gauge("problem", "1 for each problem that `status` lists now.", 1)
+		}
 	}
 }
 

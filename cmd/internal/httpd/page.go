@@ -11,6 +11,9 @@ import (
 // maxFullLists limits the requests for /status?all at one time, because each can hold megabytes.
 const maxFullLists = 4
 
+// maxChannelPages limits the requests for /status?channel at one time, because they share no bytes.
+const maxChannelPages = 32
+
 // page serves the status in one format. Clients share the bytes, so a flood
 // costs little CPU time, and a client that does not read costs little memory.
 func (s *server) page(contentType string, render func(*Document) ([]byte, error)) http.HandlerFunc {
@@ -60,11 +63,33 @@ func (s *server) statusPage() http.HandlerFunc {
 	}
 	all := limit(semaphore.NewWeighted(maxFullLists), s.page("application/json", encode))
 	brief := s.page("application/json", func(d *Document) ([]byte, error) { return encode(d.brief()) })
+	one := limit(semaphore.NewWeighted(maxChannelPages), s.channelPage)
 	return func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Has("all") {
+		switch query := r.URL.Query(); {
+		case query.Get("channel") != "":
+			one(w, r)
+		case query.Has("all"):
 			all(w, r)
-		} else {
+		default:
 			brief(w, r)
 		}
+	}
+}
+
+func (s *server) channelPage(w http.ResponseWriter, r *http.Request) {
+	d, err := s.document(r.Context())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	query := r.URL.Query()
+	d = d.only(query.Get("channel"))
+	switch {
+	case len(d.Health.Channels) == 0:
+		http.Error(w, "the node has no channel of that name; --all lists its channels", http.StatusNotFound)
+	case query.Has("all"):
+		WriteJSON(w, http.StatusOK, d)
+	default:
+		WriteJSON(w, http.StatusOK, d.brief())
 	}
 }

@@ -1,9 +1,11 @@
 package httpd
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
@@ -13,6 +15,11 @@ import (
 // hole that nobody can repair ends by itself.
 const holesMatterFor = 7 * 24 * time.Hour
 
+const (
+	surveyWait  = 500 * time.Millisecond
+	surveyEvery = time.Minute // without requests
+)
+
 // A channelTally describes the recent recordings of one channel.
 type channelTally struct {
 	missing  uint64
@@ -21,8 +28,10 @@ type channelTally struct {
 
 // findings are the result of a survey. The zero value reports nothing.
 type findings struct {
-	tallies    map[string]*channelTally // by channel
-	statements *evidence.Status
+	tallies     map[string]*channelTally      // by channel
+	recordings  map[string][]health.Recording // by the channel without its unit
+	statements  *evidence.Status
+	brokenChain string
 }
 
 // A survey counts the verdicts and the missing messages of each channel, and follows the statements.
@@ -33,16 +42,22 @@ type survey struct {
 	evidence evidence.Watcher
 }
 
-// latest returns the result of the previous survey, if any, and starts the next
-// one. A hanging disk therefore blocks no scrape. No channels means all of them.
+// latest starts a survey, and waits briefly for it. Otherwise it returns the previous result, so
+// that a hanging disk blocks no request. No channels means all of them.
 func (s *survey) latest(archive *store.Archive, channels []string) findings {
 	if archive != nil && s.busy.CompareAndSwap(false, true) {
+		waiting, done := context.WithTimeout(context.Background(), surveyWait)
 		go func() {
+			defer done()
 			began := time.Now()
-			s.found.Store(&findings{tally(archive, channels), new(s.evidence.Status(archive))})
+			found := tally(archive, channels)
+			found.statements = new(s.evidence.Status(archive))
+			found.brokenChain = found.statements.Problem
+			s.found.Store(&found)
 			// The pause limits the work that frequent scrapes of a large archive cause.
 			time.AfterFunc(min(20*time.Since(began), time.Minute), func() { s.busy.Store(false) })
 		}()
+		<-waiting.Done()
 	}
 	if found := s.found.Load(); found != nil {
 		return *found
@@ -50,11 +65,12 @@ func (s *survey) latest(archive *store.Archive, channels []string) findings {
 	return findings{}
 }
 
-func tally(archive *store.Archive, channels []string) map[string]*channelTally {
+func tally(archive *store.Archive, channels []string) findings {
 	isRecent := func(i store.Info) bool { return time.Since(moldcast.TimeOrZero(i.LastTime)) < holesMatterFor }
 	// After an error, the recordings keep their last known state.
 	all, _ := store.Survey(archive, func(x *store.Outline) bool { return isRecent(x.Info) })
 	tallies := map[string]*channelTally{}
+	recordings := map[string][]health.Recording{}
 	for _, v := range all.Views {
 		info := v.Info()
 		// A fault can be settled, and it may be all that is left of a recording.
@@ -67,6 +83,8 @@ func tally(archive *store.Archive, channels []string) map[string]*channelTally {
 		}
 		tallies[info.Channel].missing += info.Missing - info.Awaited
 		tallies[info.Channel].verdicts[info.Verdict]++
+		base := info.BaseChannel()
+		recordings[base] = append(recordings[base], health.Recording{Name: v.Ref().String(), Verdict: info.Verdict, Fault: info.Fault, Lost: info.Missing - info.Awaited})
 	}
-	return tallies
+	return findings{tallies: tallies, recordings: recordings}
 }

@@ -7,10 +7,12 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/replay/books/live"
@@ -43,8 +45,8 @@ type node struct {
 	tasks    []func(context.Context) error
 
 	mayOmit  func(error) bool // reports whether the node runs without a server that cannot be opened
-	omitted  []error
-	rejected atomic.Pointer[error] // why the last reload has failed
+	omitted  []health.Problem
+	rejected atomic.Pointer[health.Problem] // set if the last reload has failed
 
 	stop  context.CancelFunc
 	ended chan struct{} // is closed when err is set
@@ -80,7 +82,7 @@ func (n *node) omit(err error) error {
 		return err
 	}
 	n.Log.Error("a server does not start, but the node does; correct the cause, and reload", "err", err)
-	n.omitted = append(n.omitted, err)
+	n.omitted = append(n.omitted, health.Problem{Kind: health.NotServing, Text: err.Error()})
 	return nil
 }
 
@@ -147,6 +149,10 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 	cfg.LogDropped = n.LogDropped
 	cfg.Describe = func(ctx context.Context) (httpd.Document, error) {
 		d, err := describe(ctx)
+		d.Problems = slices.Clone(n.omitted)
+		if p := n.rejected.Load(); p != nil {
+			d.Problems = append(d.Problems, *p)
+		}
 		d.Requests, d.Streams = n.services.Servers.Report(), n.streams.Report()
 		if n.live != nil {
 			d.Live = new(n.live.Stats())

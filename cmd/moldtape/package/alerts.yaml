@@ -2,6 +2,8 @@
 # A critical alert means that messages are lost now, or soon. A warning can wait for working hours.
 # In the commands, add --config FILE or --archive DIR, and run them as the user of the service.
 # The chapter Troubleshoot of the manual has an entry for each alert.
+# The node judges itself: moldtape_problem has what `moldtape status` lists, and a rule only says how long that may last.
+# The other rules need a history that a process lacks, or count events that may end between two scrapes.
 groups:
   - name: moldtape
     rules:
@@ -21,7 +23,7 @@ groups:
           action: Read `journalctl -u moldtape`; the lines before each start name the cause.
 
       - alert: MoldtapeChannelFailed
-        expr: moldtape_channel_state{state="failed"} == 1
+        expr: moldtape_problem{kind="failed"}
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} no longer records {{ $labels.channel }}.'
@@ -37,60 +39,54 @@ groups:
 
       # The metric comes from the archive. The range bridges a restart.
       - alert: MoldtapeHolesRemain
-        expr: last_over_time(moldtape_missing_messages[10m]) > 0
+        expr: last_over_time(moldtape_problem{kind="messages_lost"}[2m])
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} lacks {{ printf "%.0f" $value }} messages.'
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} lacks messages.'
           action: >-
-            Find the recording with `moldtape sessions`.
+            Find the recording with `moldtape status`.
             Then run `moldtape repair RECORDING --from SOURCE`.
 
-      # This covers what has no size: possible restarts, losses at the end, and deleted or changed files.
+      # This covers what has no size: possible restarts, and losses at the end.
       - alert: MoldtapeRecordingInDoubt
-        expr: >-
-          last_over_time(moldtape_recordings{verdict=~"unverified|incomplete"}[10m]) > 0
-          unless ignoring (verdict) last_over_time(moldtape_missing_messages[10m]) > 0
+        expr: last_over_time(moldtape_problem{kind="in_doubt"}[2m])
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'A recording of {{ $labels.channel }} on {{ $labels.instance }} is {{ $labels.verdict }}.'
-          action: Find it with `moldtape sessions`. Then run `moldtape verify RECORDING` and `moldtape repair RECORDING`.
+          summary: 'A recording of {{ $labels.channel }} on {{ $labels.instance }} is in doubt.'
+          action: Find it with `moldtape status`. Then run `moldtape verify RECORDING` and `moldtape repair RECORDING`.
 
       # The channels of a node share one disk, so they share one alert.
       - alert: MoldtapeNotStoring
-        expr: count without (channel) (moldtape_storage_up == 0)
+        expr: count without (channel, kind, severity) (moldtape_problem{kind=~"not_storing|disk_slow"})
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} receives messages, but cannot store them.'
           action: Run `moldtape status`; it names the cause and the remedy.
 
       - alert: MoldtapeNotSealing
-        expr: >-
-          count without (channel, reason) (
-            moldtape_degraded{reason="storage"} == 1 and ignoring (reason) moldtape_storage_up == 1)
+        expr: count without (channel, kind, severity) (moldtape_problem{kind="not_sealing"})
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} cannot compress its journals, so the disk fills faster.'
           action: Run `moldtape status`; it names the cause and the remedy.
 
-      # The age finds an upload that works, but is slower than the feed.
       - alert: MoldtapeNotUploading
-        expr: moldtape_upload_failing == 1 or moldtape_upload_backlog_seconds > 3600
+        expr: count without (channel, kind, severity) (moldtape_problem{kind=~"upload_failing|upload_behind"})
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} cannot upload its segments in time, so only its disk has them.'
           action: Run `moldtape status`; it shows the backlog and the error. Check the bucket and the network.
 
-      # An open gap causes a lag of up to gap_timeout, which is 10 s by default.
       - alert: MoldtapeLagging
-        expr: max without (session, take) (moldtape_watermark_lag_seconds) > 30
+        expr: moldtape_problem{kind="lagging"}
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind.'
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} is more than 30 s behind.'
           action: Run `moldtape status`. If it lists gaps, check the request server, and else the disk.
 
       # Without the key hours, the alert ends after an hour, because some feeds stop for the night without an End of Session.
@@ -121,18 +117,31 @@ groups:
           action: If the venue is open, check the interface, the route and the sender.
 
       - alert: MoldtapeLineSilent
-        expr: >-
-          moldtape_line_up == 0
-          and ignoring (line) moldtape_line_up == 1
-          and ignoring (line, reason) moldtape_degraded{reason="line_silent"} == 1
+        expr: moldtape_problem{kind="line_silent"}
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: 'Line {{ $labels.line }} of {{ $labels.channel }} on {{ $labels.instance }} is silent.'
           action: Check that line, because the feed has no redundancy; `journalctl -u moldtape` has a diagnosis.
 
+      - alert: MoldtapeLineLossy
+        expr: moldtape_problem{kind="line_lossy"}
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Line {{ $labels.line }} of {{ $labels.channel }} on {{ $labels.instance }} misses at least 1 % of the messages.'
+          action: Check its network path, and whether this host drops packets; `moldtape status` has the share.
+
+      - alert: MoldtapeConfiguration
+        expr: moldtape_problem{kind=~"reload|not_serving|unresolved"}
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} does not apply all of its configuration.'
+          action: Run `moldtape status`, remove the cause that it names, and reload the node.
+
       - alert: MoldtapeLinesDiffer
-        expr: moldtape_degraded{reason="line_conflict"} == 1
+        expr: moldtape_problem{kind="line_conflict"}
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -154,41 +163,44 @@ groups:
           action: Check that the device stamps this port, and its clock; `journalctl -u moldtape` says by how much it differs.
 
       - alert: MoldtapeTooManySessions
-        expr: moldtape_degraded{reason="session_limit"} == 1
+        expr: moldtape_problem{kind="session_limit"}
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.channel }} on {{ $labels.instance }} does not record a session, because too many are open.'
           action: Name the right sessions with the key sessions, and let the network drop spoofed addresses.
 
       - alert: MoldtapeRequestServerUnusable
-        expr: moldtape_degraded{reason="request_server"} == 1
+        expr: moldtape_problem{kind="request_server"}
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'The server of the venue repairs no gaps of {{ $labels.channel }} on {{ $labels.instance }}.'
+          summary: 'A request server repairs no gaps of {{ $labels.channel }} on {{ $labels.instance }}.'
           action: Read the cause in `moldtape status`. After a refused login, correct the login file and restart the service.
 
+      - alert: MoldtapePeerDown
+        expr: count without (channel) (moldtape_problem{kind="peer_down"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot reach a server of its key recovery.'
+          action: Run `moldtape status`; it names the address. Check that node and the route to it.
+
       - alert: MoldtapeQuotaSpent
-        expr: moldtape_degraded{reason="quota"} == 1
+        expr: moldtape_problem{kind="quota"}
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.channel }} on {{ $labels.instance }} has spent its quota at the venue, so gaps become holes.'
           action: Find why the lines lose packets. Fill the holes with `moldtape repair` from another archive or login.
 
       - alert: MoldtapeQuotaLow
-        expr: min without (limit) (moldtape_quota_left{limit=~".+_per_day"} / moldtape_quota_limit) < 0.25
+        expr: moldtape_problem{kind="quota_low"}
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} has less than a quarter of its quota at {{ $labels.server }}.'
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} has less than a quarter of its quota at the venue.'
           action: Find why the lines lose packets, or why the connection ends. Add a second node with the key recovery.
 
-      # The second half finds drops before the first scrape of a process.
       - alert: MoldtapeHostDrops
-        expr: >-
-          sum without (channel) (
-            increase(moldtape_kernel_dropped_total[15m]) + increase(moldtape_queue_dropped_total[15m])) > 0
-          or (sum without (channel) (moldtape_kernel_dropped_total + moldtape_queue_dropped_total) > 0
-            and time() - moldtape_start_time_seconds < 15 * 60)
+        expr: count without (channel, kind, severity) (moldtape_problem{kind="host_drops"})
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has dropped packets that it had received.'
@@ -196,7 +208,7 @@ groups:
 
       # A time daemon needs some minutes after a boot.
       - alert: MoldtapeClockUnsynchronized
-        expr: moldtape_clock_synchronized == 0
+        expr: moldtape_problem{kind="clock"}
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -228,18 +240,15 @@ groups:
           action: Read `journalctl -u moldtape-evidence`, check the timestamp authority, and start that unit again.
 
       - alert: MoldtapeStatementsBroken
-        expr: last_over_time(moldtape_evidence_chain_broken[10m]) == 1
+        expr: last_over_time(moldtape_problem{kind="statements"}[2m])
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: 'The chain of statements on {{ $labels.instance }} is broken or cannot be read.'
           action: Run `moldtape verify`; it names the statement. Restore its files from the bucket or a backup.
 
-      # Storing stops at the reserve. Only a capture has moldtape_storage_up.
       - alert: MoldtapeDiskLow
-        expr: >-
-          moldtape_disk_free_bytes - moldtape_disk_reserve_bytes < 0.05 * moldtape_disk_size_bytes
-          and ignoring (channel) moldtape_storage_up
+        expr: moldtape_problem{kind="disk_low"}
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -258,9 +267,8 @@ groups:
           summary: 'The disk of {{ $labels.instance }} will be full within four days.'
           action: Set the key keep or max_bytes and restart the node, or enlarge the disk.
 
-      # Only retransmit has moldtape_archive_up.
       - alert: MoldtapeArchiveUnreadable
-        expr: moldtape_archive_up == 0
+        expr: moldtape_problem{kind="archive_unreadable"}
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -268,9 +276,9 @@ groups:
           action: Run `moldtape status`, and check the mount and the permissions of the archive.
 
       - alert: MoldtapeArchiveDamaged
-        expr: moldtape_up == 0 and ignoring (channel) moldtape_archive_up == 1
+        expr: moldtape_problem{kind="damaged"}
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} cannot serve a damaged recording of {{ $labels.channel }}.'
+          summary: '{{ $labels.instance }} has a damaged recording of {{ $labels.channel }}.'
           action: Run `moldtape verify`, and then `moldtape repair RECORDING --from SOURCE`.

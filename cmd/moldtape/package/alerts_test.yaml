@@ -3,7 +3,7 @@
 # Time begins at 0, and the series have one value a minute unless the test sets an interval.
 rule_files: [alerts.yaml]
 tests:
-  - name: A node is down, restarts often, or has a failed channel
+  - name: A node is down, or restarts often
     interval: 1m
     input_series:
       - {series: 'up{instance="down",job="moldtape"}', values: 1 0x10}
@@ -11,15 +11,12 @@ tests:
       - {series: 'up{instance="other-job",job="other"}', values: 0x10}
       - {series: 'moldtape_start_time_seconds{instance="loop"}', values: 0 50 _ 170 230}
       - {series: 'moldtape_start_time_seconds{instance="upgrade"}', values: 0 0 110 110 110}
-      - {series: 'moldtape_channel_state{instance="failed",channel="c",state="failed"}', values: 0 1x10}
-      - {series: 'moldtape_channel_state{instance="ended",channel="c",state="ended"}', values: 0 1x10}
     promql_expr_test:
       - eval_time: 4m
         expr: &firing count by (alertname, instance) (ALERTS{alertstate="firing", instance!=""})
         exp_samples:
           - {labels: '{alertname="MoldtapeDown",instance="down"}', value: 1}
           - {labels: '{alertname="MoldtapeRestarting",instance="loop"}', value: 1}
-          - {labels: '{alertname="MoldtapeChannelFailed",instance="failed"}', value: 1}
 
   - name: Prometheus has no job for moldtape
     promql_expr_test:
@@ -46,57 +43,6 @@ tests:
       - eval_time: 46m
         expr: *firing
         exp_samples: []
-
-  - name: Holes stay visible until they are repaired
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_missing_messages{instance="hole",channel="c"}', values: 7x60}
-      - {series: 'moldtape_missing_messages{instance="restart",channel="c"}', values: 7x54 stale _ 7x5}
-      - {series: 'moldtape_missing_messages{instance="repaired",channel="c"}', values: 7x55 0x5}
-    promql_expr_test:
-      - eval_time: 1h
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeHolesRemain",instance="hole"}', value: 1}
-          - {labels: '{alertname="MoldtapeHolesRemain",instance="restart"}', value: 1}
-
-  - name: A doubt fires without a hole, and a hole does not fire twice
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_recordings{instance="join",channel="c",verdict="unverified"}', values: 1x60}
-      - {series: 'moldtape_recordings{instance="fault",channel="c",verdict="incomplete"}', values: 1x60}
-      - {series: 'moldtape_missing_messages{instance="fault",channel="c"}', values: 0x60}
-      - {series: 'moldtape_recordings{instance="hole",channel="c",verdict="incomplete"}', values: 1x60}
-      - {series: 'moldtape_missing_messages{instance="hole",channel="c"}', values: 7x60}
-      - {series: 'moldtape_recordings{instance="proved",channel="c",verdict="unverified"}', values: 1x55 0x5}
-      - {series: 'moldtape_recordings{instance="sound",channel="c",verdict="intact"}', values: 1x60}
-    promql_expr_test:
-      - eval_time: 1h
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeRecordingInDoubt",instance="join"}', value: 1}
-          - {labels: '{alertname="MoldtapeRecordingInDoubt",instance="fault"}', value: 1}
-          - {labels: '{alertname="MoldtapeHolesRemain",instance="hole"}', value: 1}
-
-  - name: Storage fails or lags
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_storage_up{instance="full",channel="a"}', values: 0x15}
-      - {series: 'moldtape_storage_up{instance="full",channel="b"}', values: 0x15}
-      - {series: 'moldtape_degraded{instance="full",channel="a",reason="storage"}', values: 1x15}
-      - {series: 'moldtape_storage_up{instance="seal",channel="c"}', values: 1x15}
-      - {series: 'moldtape_degraded{instance="seal",channel="c",reason="storage"}', values: 1x15}
-      - {series: 'moldtape_storage_up{instance="gaps",channel="c"}', values: 1x15}
-      - {series: 'moldtape_degraded{instance="gaps",channel="c",reason="gap"}', values: 1x15}
-      - {series: 'moldtape_watermark_lag_seconds{instance="gaps",channel="c",session="S",take="1"}', values: 10x15}
-      - {series: 'moldtape_watermark_lag_seconds{instance="slow",channel="c",session="S",take="1"}', values: 0+10x15}
-    promql_expr_test:
-      - eval_time: 15m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeNotStoring",instance="full"}', value: 1}
-          - {labels: '{alertname="MoldtapeNotSealing",instance="seal"}', value: 1}
-          - {labels: '{alertname="MoldtapeLagging",instance="slow"}', value: 1}
 
   - name: A feed that stops fires for an hour, unless its session has ended
     interval: 1m
@@ -141,35 +87,6 @@ tests:
         expr: *firing
         exp_samples: []
 
-  - name: One line is silent while the other one delivers
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_line_up{instance="one",channel="c",line="A"}', values: 1x5}
-      - {series: 'moldtape_line_up{instance="one",channel="c",line="B"}', values: 0x5}
-      - {series: 'moldtape_degraded{instance="one",channel="c",reason="line_silent"}', values: 1x5}
-      - {series: 'moldtape_line_up{instance="night",channel="c",line="A"}', values: 0x5}
-      - {series: 'moldtape_line_up{instance="night",channel="c",line="B"}', values: 0x5}
-      - {series: 'moldtape_degraded{instance="night",channel="c",reason="line_silent"}', values: 1x5}
-      - {series: 'moldtape_line_up{instance="ended",channel="c",line="A"}', values: 1x5}
-      - {series: 'moldtape_line_up{instance="ended",channel="c",line="B"}', values: 0x5}
-      - {series: 'moldtape_degraded{instance="ended",channel="c",reason="line_silent"}', values: 0x5}
-    promql_expr_test:
-      - eval_time: 5m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeLineSilent",instance="one"}', value: 1}
-
-  - name: One line contradicts the other one
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_degraded{instance="lasting",channel="c",reason="line_conflict"}', values: 1x5}
-      - {series: 'moldtape_degraded{instance="brief",channel="c",reason="line_conflict"}', values: 0x4 1}
-    promql_expr_test:
-      - eval_time: 5m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeLinesDiffer",instance="lasting"}', value: 1}
-
   - name: Packets lack the time of their switch
     interval: 1m
     input_series:
@@ -186,68 +103,11 @@ tests:
     input_series:
       - {series: 'moldtape_degraded_seconds_total{instance="brief",channel="c",reason="unknown_sender"}', values: 0x25 10x5}
       - {series: 'moldtape_degraded_seconds_total{instance="old",channel="c",reason="unknown_sender"}', values: 10x30}
-      - {series: 'moldtape_degraded{instance="full",channel="c",reason="session_limit"}', values: 1x30}
     promql_expr_test:
       - eval_time: 30m
         expr: *firing
         exp_samples:
           - {labels: '{alertname="MoldtapeUnknownSender",instance="brief"}', value: 1}
-          - {labels: '{alertname="MoldtapeTooManySessions",instance="full"}', value: 1}
-
-  - name: The server of the venue cannot be used
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_degraded{instance="refused",channel="c",reason="request_server"}', values: 1x30}
-      - {series: 'moldtape_degraded{instance="spent",channel="c",reason="quota"}', values: 1x30}
-      - {series: 'moldtape_quota_left{instance="low",channel="c",limit="logins_per_day"}', values: 19x30}
-      - {series: 'moldtape_quota_limit{instance="low",channel="c",limit="logins_per_day"}', values: 80x30}
-      - {series: 'moldtape_quota_left{instance="burst",channel="c",limit="requests_per_second"}', values: 0x30}
-      - {series: 'moldtape_quota_limit{instance="burst",channel="c",limit="requests_per_second"}', values: 256x30}
-    promql_expr_test:
-      - eval_time: 30m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeRequestServerUnusable",instance="refused"}', value: 1}
-          - {labels: '{alertname="MoldtapeQuotaSpent",instance="spent"}', value: 1}
-          - {labels: '{alertname="MoldtapeQuotaLow",instance="low"}', value: 1}
-
-  - name: The host drops packets
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_kernel_dropped_total{instance="kernel",channel="c"}', values: 0x25 5x5}
-      - {series: 'moldtape_queue_dropped_total{instance="kernel",channel="c"}', values: 0x30}
-      - {series: 'moldtape_kernel_dropped_total{instance="first-scrape",channel="c"}', values: _x25 0x5}
-      - {series: 'moldtape_queue_dropped_total{instance="first-scrape",channel="c"}', values: _x25 5x5}
-      - {series: 'moldtape_start_time_seconds{instance="first-scrape"}', values: _x25 1490x5}
-      - {series: 'moldtape_kernel_dropped_total{instance="old",channel="c"}', values: 5x30}
-      - {series: 'moldtape_queue_dropped_total{instance="old",channel="c"}', values: 5x30}
-      - {series: 'moldtape_start_time_seconds{instance="old"}', values: 0x30}
-    promql_expr_test:
-      - eval_time: 30m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeHostDrops",instance="kernel"}', value: 1}
-          - {labels: '{alertname="MoldtapeHostDrops",instance="first-scrape"}', value: 1}
-
-  - name: The disk of a capture is nearly at its reserve
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_disk_free_bytes{instance="low"}', values: 140x5}
-      - {series: 'moldtape_disk_size_bytes{instance="low"}', values: 1000x5}
-      - {series: 'moldtape_disk_reserve_bytes{instance="low"}', values: 100x5}
-      - {series: 'moldtape_storage_up{instance="low",channel="c"}', values: 1x5}
-      - {series: 'moldtape_disk_free_bytes{instance="enough"}', values: 160x5}
-      - {series: 'moldtape_disk_size_bytes{instance="enough"}', values: 1000x5}
-      - {series: 'moldtape_disk_reserve_bytes{instance="enough"}', values: 100x5}
-      - {series: 'moldtape_storage_up{instance="enough",channel="c"}', values: 1x5}
-      - {series: 'moldtape_disk_free_bytes{instance="retransmit"}', values: 140x5}
-      - {series: 'moldtape_disk_size_bytes{instance="retransmit"}', values: 1000x5}
-      - {series: 'moldtape_disk_reserve_bytes{instance="retransmit"}', values: 100x5}
-    promql_expr_test:
-      - eval_time: 5m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeDiskLow",instance="low"}', value: 1}
 
   - name: The disk fills, and the sawtooth of the journal does not count
     interval: 5m
@@ -269,57 +129,11 @@ tests:
         exp_samples:
           - {labels: '{alertname="MoldtapeDiskFilling",instance="filling"}', value: 1}
 
-  - name: A retransmit node cannot read its archive, or a part of it
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_archive_up{instance="unreadable"}', values: 0x5}
-      - {series: 'moldtape_up{instance="unreadable",channel="c"}', values: 0x5}
-      - {series: 'moldtape_archive_up{instance="damaged"}', values: 1x5}
-      - {series: 'moldtape_up{instance="damaged",channel="c"}', values: 0x5}
-      - {series: 'moldtape_archive_up{instance="healthy"}', values: 1x5}
-      - {series: 'moldtape_up{instance="healthy",channel="c"}', values: 1x5}
-      - {series: 'moldtape_up{instance="capture-with-gap",channel="c"}', values: 0x5}
-    promql_expr_test:
-      - eval_time: 5m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeArchiveUnreadable",instance="unreadable"}', value: 1}
-          - {labels: '{alertname="MoldtapeArchiveDamaged",instance="damaged"}', value: 1}
-
-  - name: An upload fails or falls behind, and a short outage does not count
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_upload_failing{instance="failing"}', values: 1x20}
-      - {series: 'moldtape_upload_backlog_seconds{instance="failing"}', values: 3000+60x20}
-      - {series: 'moldtape_upload_failing{instance="behind"}', values: 0x20}
-      - {series: 'moldtape_upload_backlog_seconds{instance="behind"}', values: 4000x20}
-      - {series: 'moldtape_upload_failing{instance="outage"}', values: 0x9 1x10}
-      - {series: 'moldtape_upload_backlog_seconds{instance="outage"}', values: 0x9 0+60x10}
-    promql_expr_test:
-      - eval_time: 20m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeNotUploading",instance="failing"}', value: 1}
-          - {labels: '{alertname="MoldtapeNotUploading",instance="behind"}', value: 1}
-
-  - name: A clock stays unsynchronized, and the minutes after a boot do not count
-    interval: 1m
-    input_series:
-      - {series: 'moldtape_clock_synchronized{instance="unsynchronized"}', values: 1x4 0x15}
-      - {series: 'moldtape_clock_synchronized{instance="booted"}', values: _x15 0x5}
-      - {series: 'moldtape_clock_synchronized{instance="recovered"}', values: 0x15 1x4}
-    promql_expr_test:
-      - eval_time: 20m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MoldtapeClockUnsynchronized",instance="unsynchronized"}', value: 1}
-
-  - name: A statement or a timestamp is 26 hours old or has never existed, or the chain is broken
+  - name: A statement or a timestamp is 26 hours old or has never existed
     interval: 5m
     input_series:
       - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="daily"}', values: 1x287 86400x48}
       - {series: 'moldtape_evidence_stamped_timestamp_seconds{instance="daily"}', values: 1x287 86400x48}
-      - {series: 'moldtape_evidence_chain_broken{instance="daily"}', values: 0x336}
       - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="tsa-down"}', values: 1x287 86400x48}
       - {series: 'moldtape_evidence_stamped_timestamp_seconds{instance="tsa-down"}', values: 1x336}
       - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="restart"}', values: 1x322 stale 1x12}
@@ -328,7 +142,6 @@ tests:
       - {series: 'moldtape_evidence_stamped_timestamp_seconds{instance="never"}', values: 0x336}
       - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="deleted"}', values: 1x287 86400x20 0x27}
       - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="new"}', values: _x60 0x276}
-      - {series: 'moldtape_evidence_chain_broken{instance="broken"}', values: 0x319 1x16}
       - {series: 'moldtape_start_time_seconds{instance="unused"}', values: 1x336}
     promql_expr_test:
       - eval_time: 25h55m
@@ -343,4 +156,68 @@ tests:
           - {labels: '{alertname="MoldtapeNotSigning",instance="never"}', value: 1}
           - {labels: '{alertname="MoldtapeNotStamping",instance="never"}', value: 1}
           - {labels: '{alertname="MoldtapeNotSigning",instance="deleted"}', value: 1}
-          - {labels: '{alertname="MoldtapeStatementsBroken",instance="broken"}', value: 1}
+
+  - name: A problem fires if it lasts, also across a restart, and one disk fires once
+    interval: 1m
+    input_series:
+      - {series: 'moldtape_problem{instance="failed",channel="c",kind="failed"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="not_storing",channel="c",kind="not_storing"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="disk_slow",channel="c",kind="disk_slow"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="not_sealing",channel="c",kind="not_sealing"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="upload_failing",channel="c",kind="upload_failing"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="upload_behind",channel="c",kind="upload_behind"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="lagging",channel="c",kind="lagging"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="line_silent",channel="c",kind="line_silent"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="line_conflict",channel="c",kind="line_conflict"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="session_limit",channel="c",kind="session_limit"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="request_server",channel="c",kind="request_server"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="quota",channel="c",kind="quota"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="quota_low",channel="c",kind="quota_low"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="host_drops",channel="c",kind="host_drops"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="clock",channel="c",kind="clock"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="statements",channel="c",kind="statements"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="disk_low",channel="c",kind="disk_low"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="archive_unreadable",channel="c",kind="archive_unreadable"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="damaged",channel="c",kind="damaged"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="in_doubt",channel="c",kind="in_doubt"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="messages_lost",channel="c",kind="messages_lost"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="line_lossy",channel="c",kind="line_lossy"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="reload",channel="c",kind="reload"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="unresolved",channel="c",kind="unresolved"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="not_storing",channel="d",kind="not_storing"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="restart",channel="c",kind="messages_lost"}', values: 1x15 stale 1x3}
+      - {series: 'moldtape_problem{instance="repaired",channel="c",kind="messages_lost"}', values: 1x16 stale}
+      - {series: 'moldtape_problem{instance="booted",channel="c",kind="clock"}', values: _x15 1x5}
+      - {series: 'moldtape_problem{instance="outage",channel="c",kind="upload_failing"}', values: _x10 1x10}
+      - {series: 'moldtape_problem{instance="brief",channel="c",kind="line_conflict"}', values: _x20 1}
+      - {series: 'moldtape_problem{instance="burst",channel="c",kind="line_lossy"}', values: _x18 1x2}
+      - {series: 'moldtape_problem{instance="gaps",channel="c",kind="gap"}', values: 1x20}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeChannelFailed",instance="failed"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotStoring",instance="not_storing"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotStoring",instance="disk_slow"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotSealing",instance="not_sealing"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotUploading",instance="upload_failing"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotUploading",instance="upload_behind"}', value: 1}
+          - {labels: '{alertname="MoldtapeLagging",instance="lagging"}', value: 1}
+          - {labels: '{alertname="MoldtapeLineSilent",instance="line_silent"}', value: 1}
+          - {labels: '{alertname="MoldtapeLinesDiffer",instance="line_conflict"}', value: 1}
+          - {labels: '{alertname="MoldtapeTooManySessions",instance="session_limit"}', value: 1}
+          - {labels: '{alertname="MoldtapeRequestServerUnusable",instance="request_server"}', value: 1}
+          - {labels: '{alertname="MoldtapeQuotaSpent",instance="quota"}', value: 1}
+          - {labels: '{alertname="MoldtapeQuotaLow",instance="quota_low"}', value: 1}
+          - {labels: '{alertname="MoldtapeHostDrops",instance="host_drops"}', value: 1}
+          - {labels: '{alertname="MoldtapeClockUnsynchronized",instance="clock"}', value: 1}
+          - {labels: '{alertname="MoldtapeStatementsBroken",instance="statements"}', value: 1}
+          - {labels: '{alertname="MoldtapeDiskLow",instance="disk_low"}', value: 1}
+          - {labels: '{alertname="MoldtapeArchiveUnreadable",instance="archive_unreadable"}', value: 1}
+          - {labels: '{alertname="MoldtapeArchiveDamaged",instance="damaged"}', value: 1}
+          - {labels: '{alertname="MoldtapeRecordingInDoubt",instance="in_doubt"}', value: 1}
+          - {labels: '{alertname="MoldtapeHolesRemain",instance="messages_lost"}', value: 1}
+          - {labels: '{alertname="MoldtapeLineLossy",instance="line_lossy"}', value: 1}
+          - {labels: '{alertname="MoldtapeConfiguration",instance="reload"}', value: 1}
+          - {labels: '{alertname="MoldtapeConfiguration",instance="unresolved"}', value: 1}
+          - {labels: '{alertname="MoldtapeHolesRemain",instance="restart"}', value: 1}

@@ -10,8 +10,7 @@ import (
 // lookupPause follows a failed lookup of a name.
 const lookupPause = time.Second
 
-// ErrResolving means that the first lookup of a name is still running.
-var ErrResolving = errors.New("the name is not resolved yet")
+var errResolving = errors.New("the name is not resolved yet")
 
 // A Remote is the IPv4 address of a server. A name is resolved in the background, so that
 // a failure of DNS delays nothing else. It is safe for concurrent use.
@@ -41,7 +40,7 @@ func Named(hostPort string) Remote {
 		return At(addr)
 	}
 	name := &remoteName{hostPort: hostPort}
-	name.last.Store(&lookup{err: ErrResolving})
+	name.last.Store(&lookup{err: errResolving})
 	name.lookUpIfDue()
 	return Remote{name: name}
 }

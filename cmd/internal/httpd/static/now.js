@@ -1,13 +1,15 @@
-// The view Now shows each channel and line, and the clients of the node.
+// The view Now shows the problems, a tile for each channel, and the clients of the node. A tile leads to the details.
 import {h, bytes, card, clock, count, dateTime, duration, empty, nameOf, note, number, percent, pill, range, sub, sum,
   table, tile, tiles} from './dom.js';
 import {node, href} from './node.js';
-import {channels, holesOf, verdictTone, worstFirst} from './health.js';
+import {adviceOf, heading, holesOf, toneOf, verdictTone} from './health.js';
 import {sparkline} from './chart.js';
 import {newestFirst} from './day.js';
+import {command} from './commands.js';
 import {paged} from './pages.js';
 
-const maxNotes = 4, maxRows = 10;
+const maxCases = 5, maxRows = 10;
+const maxDetailed = 3, maxLarge = 48; // channels
 const captured = table('Channel', 'State', 'Trend', '#Messages/s', '#Open gaps', '#Requests sent', '#Repaired', '#Lost',
   '#On disk up to');
 const served = table('Recording', 'State', 'Verdict', '#Messages', '#First', '#On disk up to', '#Holes', '#Last message');
@@ -22,13 +24,22 @@ const counts = byName => Object.entries(byName ?? {}).filter(([, n]) => n).sort(
   .map(([name, n]) => `${name.replaceAll('_', ' ')} ${number(n)}`).join(', ');
 const wide = (columns, content) => h('tr.wide', null, h('td', {colspan: columns}, content));
 
-export function nowView(status) {
-  const all = channels(status), {requests, streams} = status;
+const channelLink = (channel, attrs, ...text) => h('a', {href: href({view: 'now', channel}), ...attrs}, text);
+
+export function nowView(status, here) {
+  const {requests, streams, health} = status, captures = status.role === 'capture';
+  const figures = new Map(status.channels?.map(c => [c.channel, c]));
+  const all = health.channels.map(c => ({...figures.get(c.channel), ...c, tone: toneOf(c.severity)}));
+  const chosen = all.filter(c => c.channel === here.channel), details = captures ? capturedCard : servedCard;
+  if (chosen.length) {
+    const own = health.problems.map(g => ({...g, headline: g.title, cases: g.cases.filter(p => p.channel === here.channel)}));
+    return [channelLink('', {class: 'back'}, `← All ${count(all.length, 'channel')}`),
+      problemList(own.filter(g => g.cases.length), true), details(chosen, status)];
+  }
+  const isDetailed = all.length <= maxDetailed, totals = captures ? captureTiles(all, status) : servedTiles(status);
   return [
-    status.clock && status.clock.state !== 'synchronized' && note('warn',
-      h('strong', null, `The state of the host's clock is ${status.clock.state}. `),
-      'The stored times may be wrong. Check the time daemon, and the log of the node.'),
-    status.role === 'capture' ? captureCards(all, status) : servedCards(all, status),
+    problemList(health.problems, isDetailed),
+    isDetailed ? [totals, details(all, status)] : [plantCard(all, captures), totals],
     requests && card('Clients', sub(`${number(requests.answered)} of ${count(requests.received, 'request')} answered`),
       requests.top_clients.length ? clients.of(requests.top_clients.slice(0, maxRows).map(clientRow))
         : empty('No request has been received yet.'), more(requests.clients, '--clients')),
@@ -47,31 +58,44 @@ function clientRow(c) {
     number(c.received), number(c.answered), bytes(c.bytes), counts(c.refused) || '–');
 }
 
-const notes = (name, problems) => paged(`problems ${name}`, problems,
-  page => page.map(p => note(p.tone, h('strong', null, p.text), p.advice)), maxNotes);
-
-function uploadNote(u) {
-  const backlog = u.segments ? `${count(u.segments, 'segment')} (${bytes(u.bytes)})` : 'no sealed segment';
-  return note(u.error ? 'warn' : 'idle', `The bucket ${u.bucket} lacks ${backlog}. `,
-    u.error && h('strong', null, `The upload fails since ${dateTime(u.error_since)}: ${u.error}`));
+function problemList(groups, isOpen) {
+  const entry = g => h('details', {key: g.title, class: toneOf(g.severity), open: isOpen && g.severity !== 'notice' ? '' : null},
+    h('summary', null, pill(toneOf(g.severity), g.severity), h('strong', null, heading(g.headline)),
+      sub(g.cases.length > 1 ? g.cases.map(p => p.channel).join(', ') : g.cases[0].text)),
+    paged(`cases ${g.title}`, g.cases, page => page.map(caseRow), maxCases),
+    h('p.advice', null, adviceOf(g)));
+  return groups.length > 0 && h('section.card.problems', {key: isOpen, 'aria-label': 'Problems'}, groups.map(entry));
 }
 
-function captureCards(all, {disk, upload, started}) {
+const caseRow = p => h('p', {key: p.channel}, p.channel && [channelLink(p.channel, null, p.channel), ': '], p.text,
+  p.since && h('span.zero', null, ` · since ${dateTime(p.since)}`),
+  p.recording && [' · ', dayLink(p.recording, 'Show the timeline'), sub(command('repair', p.recording, '--from', 'SOURCE'))]);
+
+// plantCard keeps the order of the channels, so that a tile stays in its place.
+function plantCard(all, captures) {
+  const isLarge = all.length <= maxLarge, hasLongNames = all.some(c => c.channel.length > 7);
+  const legend = [...new Map(all.map(c => [c.word, c.tone]))].sort().map(([word, tone]) =>
+    h('span.link', {class: tone}, `${word}: ${all.filter(c => c.word === word).length}`));
+  const tileOf = c => channelLink(c.channel, {key: c.channel, class: c.tone, title: `${c.channel}: ${c.word}`},
+    h('b', null, c.channel), isLarge && sub(captures && c.tone === 'good' ? `${number(rateOf(c))} messages/s` : c.word));
+  return card('Channels', legend, h('div.plant', {class: isLarge ? 'large' : hasLongNames && 'long'}, all.map(tileOf)));
+}
+
+function captureTiles(all, {disk, upload}) {
   const gaps = sum(all, c => c.open?.gaps), lost = sum(all, c => c.lost);
-  return [
-    tiles(
-      tile('Messages/s', number(sum(all, rateOf)), `${bytes(sum(all, c => c.rate_per_second.bytes))}/s`),
-      tile('Stored', number(sum(all, c => c.messages)), 'messages since the start'),
-      tile('Open gaps', number(gaps), `${count(sum(all, c => c.open?.messages), 'message')} awaited`, gaps && 'warn'),
-      tile('Repaired', number(sum(all, c => c.messages_repaired)), 'messages since the start'),
-      tile('Lost', number(lost), 'messages in holes', lost && 'bad'),
-      disk && tile('Disk free', bytes(disk.free_bytes), `of ${bytes(disk.size_bytes)}`,
-        disk.free_bytes <= disk.reserve_bytes && 'bad')),
-    upload && uploadNote(upload),
-    card('Channels', sub(`Requests, repairs and lines are counted since the start at ${dateTime(started)}.`),
-      captured.of(all.map(channelRows), {class: 'channels'})),
-  ];
+  return tiles(
+    tile('Messages/s', number(sum(all, rateOf)), `${bytes(sum(all, c => c.rate_per_second.bytes))}/s`),
+    tile('Stored', number(sum(all, c => c.messages)), 'messages since the start'),
+    tile('Open gaps', number(gaps), `${count(sum(all, c => c.open?.messages), 'message')} awaited`, gaps && 'warn'),
+    tile('Repaired', number(sum(all, c => c.messages_repaired)), 'messages since the start'),
+    tile('Lost', number(lost), 'messages in holes', lost && 'bad'),
+    disk && tile('Disk free', bytes(disk.free_bytes), `of ${bytes(disk.size_bytes)}`),
+    upload && tile('To upload', bytes(upload.bytes), `${count(upload.segments, 'segment')} for ${upload.bucket}`));
 }
+
+const capturedCard = (shown, {started}) =>
+  card('Channels', sub(`Requests, repairs and lines are counted since the start at ${dateTime(started)}.`),
+    captured.of(shown.map(channelRows), {class: 'channels'}));
 
 function channelRows(c) {
   const s = c.sessions.findLast(s => s.state === 'live') ?? c.sessions.at(-1);
@@ -79,6 +103,7 @@ function channelRows(c) {
   const discarded = counts({dropped_by_the_kernel: c.kernel_dropped, dropped_from_a_full_queue: c.queue_dropped,
     malformed: c.malformed, implausible: c.implausible, in_conflict: c.conflicts, of_another_session: c.wrong_session});
   const remarks = [
+    c.open?.gaps && `The capture waits for ${c.open.ranges.map(range).join(', ')}${c.open.gaps > c.open.ranges.length ? ' and more' : ''}.`,
     ...c.recovering.map(r => `The capture fetches ${r.session} ${range(r)} from ${r.peer}; ${number(r.messages)} so far.`),
     discarded && `Discarded since the start: ${discarded}.`].filter(Boolean);
   const rows = [
@@ -86,18 +111,18 @@ function channelRows(c) {
       [h('strong', null, c.channel), sub(s && [dayLink(nameOf(s), live > 1 ? nameOf(s) : s.session), ' · '],
         live > 1 && `${live - 1} more · `, c.feed.name)],
       pill(c.tone, c.word), sparkline(node.rates.get(c.channel)), h('strong', null, number(rateOf(c))),
-      toned(c.open?.gaps ?? 0, 'warn'), toned(c.naks_sent), toned(c.messages_repaired), toned(c.lost, 'bad'),
+      toned(c.open?.gaps ?? 0, 'warn'), toned(c.naks_sent), toned(c.messages_repaired), toned(c.lost ?? 0, 'bad'),
       s ? [durable(s), sub(s.lag_seconds ? `${duration(s.lag_seconds)} behind` : 'up to date')] : '–'),
     c.lines.map(line => lineRow(c, line)),
-    c.problems.length + remarks.length > 0 && wide(9, [notes(c.channel, c.problems), remarks.map(text => note('idle', text))]),
+    remarks.length > 0 && wide(9, remarks.map(text => note('idle', text))),
   ];
   return rows.flat().filter(Boolean).map(row => ({...row, attrs: {...row.attrs, key: c.channel}}));
 }
 
 function lineState(c, line) {
   if (line.state === 'live') return line.lossy ? ['warn', 'lossy'] : ['good', 'live'];
-  const expected = c.reasons.some(r => r.line === line.line || r.reason === 'no_packets');
-  return [expected && line.state === 'silent' ? 'warn' : 'idle', line.state];
+  const isBlamed = c.reasons.some(r => r.line === line.line || r.reason === 'no_packets');
+  return [isBlamed && line.state === 'silent' ? 'warn' : 'idle', line.state];
 }
 
 function lineRow(c, line) {
@@ -120,21 +145,20 @@ const servedRow = s => served.row({key: s.name}, dayLink(s.name, s.name), s.stat
   s.fault ? pill('bad', 'fault') : pill(verdictTone(s.verdict), s.verdict),
   number(s.messages), s.first_seq, durable(s), toned(holesOf(s), 'bad'), dateTime(s.last_time));
 
-function servedCards(all, {requests, streams, live, relay, omitted}) {
-  const recordings = newestFirst(all.flatMap(c => c.sessions.map(s => ({...s, name: nameOf(s, c.channel)}))));
-  const problems = all.flatMap(c => c.problems).sort(worstFirst);
-  return [
-    tiles(
-      requests && [
-        tile('Requests received', number(requests.received), `from ${count(requests.clients, 'client')}`),
-        tile('Answered', number(requests.answered), `${count(requests.messages, 'message')}, ${bytes(requests.bytes)}`),
-        tile('Refused', number(sum(Object.values(requests.refused), n => n)), counts(requests.refused) || 'requests')],
-      streams && tile('Stream readers', number(streams.readers), `${count(streams.messages, 'message')} sent`),
-      live && tile('Book clients', number(live.clients),
-        `${count(live.logins, 'login')}, ${number(live.refused)} refused, ${number(live.closed_slow)} too slow`)),
-    problems.length > 0 && card('Problems', null, notes('', problems)),
-    !relay && card('Served recordings', omitted?.older > 0 && sub(`The view Archive lists ${count(omitted.older, 'older recording')}.`),
-      recordings.length ? paged('served', recordings, page => served.of(page.map(servedRow)))
-        : empty('The archive has no recording yet.')),
-  ];
+function servedTiles({requests, streams, live}) {
+  return tiles(
+    requests && [
+      tile('Requests received', number(requests.received), `from ${count(requests.clients, 'client')}`),
+      tile('Answered', number(requests.answered), `${count(requests.messages, 'message')}, ${bytes(requests.bytes)}`),
+      tile('Refused', number(sum(Object.values(requests.refused), n => n)), counts(requests.refused) || 'requests')],
+    streams && tile('Stream readers', number(streams.readers), `${count(streams.messages, 'message')} sent`),
+    live && tile('Book clients', number(live.clients),
+      `${count(live.logins, 'login')}, ${number(live.refused)} refused, ${number(live.closed_slow)} too slow`));
+}
+
+function servedCard(shown, {relay, omitted}) {
+  const recordings = newestFirst(shown.flatMap(c => c.sessions.map(s => ({...s, name: nameOf(s, c.channel)}))));
+  return !relay && card('Served recordings', omitted?.older > 0 && sub(`The view Archive lists ${count(omitted.older, 'older recording')}.`),
+    recordings.length ? paged('served', recordings, page => served.of(page.map(servedRow)))
+      : empty('The archive has no recording yet.'));
 }

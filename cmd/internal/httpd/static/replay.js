@@ -6,17 +6,15 @@ import {axisButton, loadTimeline, timeline} from './chart.js';
 import {keys, picker} from './day.js';
 import {paged} from './pages.js';
 
-const lateLimit = 0.1; // seconds
 const recordings = table('Recording', 'State', 'Sent as', 'Lines', '#First', '#Sent below', '#Last');
 const impairments = table('Line', 'Impairment', '#Packets', '#Dropped', '#Duplicated', '#Reordered', '#Delayed');
 let refusal = '';
 
-const isLate = s => s.state === 'playing' && s.late_seconds > lateLimit;
 const speedOf = s => ({max: 'maximum', rate: `${number(s.speed)}/s`})[s.pace] ?? `${Number(s.speed.toPrecision(4))}×`;
 
 export function replayVerdict(s) {
   const what = s.sessions.length === 1 ? s.sessions[0].session : count(s.sessions.length, 'recording');
-  if (isLate(s)) return ['warn', `The replay is ${duration(s.late_seconds)} late`, 'If this lasts, lower the speed.'];
+  if (s.late) return ['warn', `The replay is ${duration(s.late_seconds)} late`, 'If this lasts, lower the speed.'];
   if (s.state === 'waiting') return ['warn', 'The replay waits at a hole', 'It continues when the hole is repaired.'];
   if (s.state === 'playing' && s.impaired) {
     return ['good', `Playing ${what} with impairments`, `The replay disturbs ${count(s.impaired.length, 'line')} on purpose.`];
@@ -55,7 +53,7 @@ export function replayView(s, here) {
       tile('Progress', `${s.percent.toFixed(1)}%`,
         ['of the messages, ', s.loops > 1 && `loop ${s.loop} of ${s.loops}, `, `ends at ${clock(end)}`]),
       tile('Speed', speedOf(s), {speed: 'of the recorded pace', rate: 'messages', max: 'without pacing'}[s.pace]),
-      tile('Lateness', duration(s.late_seconds), `at most ${duration(s.late_max_seconds)}`, isLate(s) && 'warn'),
+      tile('Lateness', duration(s.late_seconds), `at most ${duration(s.late_max_seconds)}`, s.late && 'warn'),
       tile('Sent', number(s.messages), `messages in ${count(s.packets, 'packet')}`)),
     card('Timeline',
       [names.length > 1 && picker({view: 'replay'}, names, name), axisButton(), !over && h('div.buttons', {role: 'group', 'aria-label': 'Replay'},

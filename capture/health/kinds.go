@@ -1,0 +1,122 @@
+// Package health is the one judgement of a node: which problems it has, how severe they are, and what to do.
+// The command status, the metrics, /healthz, the console and the log only present it.
+//
+// A channel finds its own problems by the rules in package capture. Judge adds those of the
+// recordings and of the host, and groups them, so that one cause is one entry for all channels.
+package health
+
+import (
+	"slices"
+	"time"
+)
+
+// Severity says how urgent a problem is.
+type Severity string
+
+// The severities.
+const (
+	Critical Severity = "critical" // Messages are lost now, or soon.
+	Warning  Severity = "warning"  // Somebody must act, but the recording continues.
+	Notice   Severity = "notice"   // It matters only if it lasts, so `status` still exits with 0.
+	OK       Severity = "ok"       // There is no problem.
+	Idle     Severity = "idle"     // There is no problem, and nothing to do.
+)
+
+// NeedsAttention is also true for a severity of a later version.
+func (s Severity) NeedsAttention() bool { return !slices.Contains([]Severity{Notice, OK, Idle}, s) }
+
+// Kind is the stable name of a problem.
+type Kind string
+
+// The kinds of problems.
+const (
+	Unreadable    Kind = "archive_unreadable" // A server cannot read its archive.
+	Failed        Kind = "failed"             // An error has ended the recording of a channel.
+	NotStoring    Kind = "not_storing"        // Received messages are not stored.
+	DiskSlow      Kind = "disk_slow"          // Received messages have waited 1.5 s for the disk.
+	DiskLow       Kind = "disk_low"           // Less than 5 % of the disk is left above the reserve.
+	NoPackets     Kind = "no_packets"         // All lines are silent, although the feed should send.
+	Lost          Kind = "messages_lost"      // A recording has holes.
+	Lagging       Kind = "lagging"            // A message is not durable after 30 s.
+	LineConflict  Kind = "line_conflict"      // One line carries other messages than another one.
+	SessionLimit  Kind = "session_limit"      // A session is not recorded, because too many are open.
+	RequestServer Kind = "request_server"     // A request server refuses the login, or has not answered its last requests.
+	Quota         Kind = "quota"              // The day's quota at a venue's server is spent.
+	Reload        Kind = "reload"             // The last reload of the configuration has failed.
+	NotServing    Kind = "not_serving"        // A server of this node could not be opened.
+	Unresolved    Kind = "unresolved"         // The name of a request server or of a publisher does not resolve.
+	Damaged       Kind = "damaged"            // A file of a recording is damaged or missing.
+	InDoubt       Kind = "in_doubt"           // A recording has a possible restart, or a loss of unknown size.
+	LineSilent    Kind = "line_silent"        // One line is silent for three heartbeat intervals, while another one delivers.
+	Gap           Kind = "gap"                // Messages are missing and not lost yet.
+	LineLossy     Kind = "line_lossy"         // A line has missed 1 % of the last one to two minutes, in at least 5 places.
+	PeerDown      Kind = "peer_down"          // A server of the key recovery has accepted no connection for 45 s, while the feed sends.
+	UnknownSender Kind = "unknown_sender"     // The sender of a line without source= has changed within the last 10 s.
+	Timestamps    Kind = "timestamps"         // A packet has lacked a usable time of its card or switch within the last 10 s.
+	QuotaLow      Kind = "quota_low"          // Less than a quarter of the day's quota is left.
+	NotSealing    Kind = "not_sealing"        // A journal cannot be sealed.
+	UploadBehind  Kind = "upload_behind"      // The bucket lacks a segment that was sealed an hour ago.
+	Statements    Kind = "statements"         // The chain of statements is broken or cannot be read.
+	HostDrops     Kind = "host_drops"         // This host has dropped packets within the last 15 minutes.
+	UploadFailing Kind = "upload_failing"     // The last upload has failed.
+	Clock         Kind = "clock"              // The host's clock is not known to be synchronized.
+	DayDead       Kind = "line_was_dead"      // In `verify DATE`: only other lines have delivered messages.
+	DayLossy      Kind = "line_was_lossy"     // In `verify DATE`: a line has missed 1 % of the messages.
+)
+
+// A Class is what all problems of one kind have in common.
+type Class struct {
+	Kind     Kind
+	Severity Severity
+	Patience time.Duration // A shorter problem is normal.
+	Title    string        // LINE stands for the name of the line.
+	Advice   string
+}
+
+// Classes are in the order of urgency.
+var Classes = []Class{
+	{Unreadable, Critical, 0, "the archive cannot be read", "check the mount and the permissions of the archive"},
+	{Failed, Critical, 0, "recording has failed", "remove the cause, and restart the node"},
+	{NotStoring, Critical, 0, "the archive cannot be written", "received messages are not stored until you remove the cause"},
+	{DiskSlow, Critical, 0, "messages wait for the disk", "they are stored if the disk catches up in time"},
+	{DiskLow, Critical, 0, "the disk is almost full", "free some space now; try `moldtape prune --keep 30d --dry-run`"},
+	{NoPackets, Critical, time.Second, "no packets", "check the interface, the route and the sender; if the venue is closed, set the keys hours and holidays"},
+	{Lost, Critical, 0, "messages lost", "run `moldtape repair RECORDING --from SOURCE` with a request server or another node; a capture may continue meanwhile"},
+	{Lagging, Critical, 0, "storing lags", "if gaps are open, check the request server, and else the disk"},
+	{LineConflict, Critical, time.Second, "line LINE differs", "check that all lines carry the same feed"},
+	{SessionLimit, Critical, 0, "too many sessions", "name the venue with source=, or the right sessions with --session"},
+	{RequestServer, Critical, time.Second, "request server unusable", "check its address, the route and the login, because gaps may become holes"},
+	{Quota, Critical, 0, "quota spent", "find why the lines lose packets, and fill the holes with `moldtape repair` from another node"},
+	{Reload, Warning, 0, "the reload has failed", "the previous configuration still applies; correct the file, and reload again"},
+	{NotServing, Warning, 0, "a server has not started", "remove the cause, and reload or restart the node"},
+	{Unresolved, Warning, time.Second, "a name does not resolve", "check the name and the DNS; the lookup is repeated"},
+	{Damaged, Warning, 0, "recording damaged", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from BACKUP`"},
+	{InDoubt, Warning, 0, "recording in doubt", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from SOURCE`"},
+	{LineSilent, Warning, time.Second, "line LINE is silent", "check its interface and its multicast route; if it is meant to be silent, add the option standby"},
+	{Gap, Warning, time.Second, "a gap stays open", "if this lasts, check the lines and the request server"},
+	{LineLossy, Warning, 0, "line LINE is lossy", "check its network path, and whether this host drops packets"},
+	{PeerDown, Warning, 45 * time.Second, "recovery peer unreachable", "check that node and the route to it"},
+	{UnknownSender, Warning, 0, "another sender on line LINE", "name each address of the venue with source=ADDR"},
+	{Timestamps, Warning, 0, "inexact times on line LINE", "check the card or the switch"},
+	{QuotaLow, Warning, 0, "quota low", "find why the lines lose packets, or add a second node with the key recovery"},
+	{NotSealing, Warning, 0, "a journal cannot be sealed", "the disk fills faster until you remove the cause"},
+	{UploadBehind, Warning, 0, "the upload is behind", "check the bucket and the network"},
+	{Statements, Warning, 0, "the chain of statements is broken", "run `moldtape verify`, and restore the files that it names"},
+	{HostDrops, Notice, 0, "this host drops packets", "check the load of the CPU and the disk, and raise net.core.rmem_max or the key rx_ring"},
+	{UploadFailing, Notice, 0, "the upload fails", "it is tried again; check the bucket and the network"},
+	{Clock, Notice, 0, "the stored times may be wrong", "run `timedatectl`, and check the time daemon"},
+	{DayDead, Notice, 0, "line LINE was dead all day", "check its interface and its multicast route"},
+	{DayLossy, Notice, 0, "line LINE was lossy", "`moldtape show` has its figures"},
+}
+
+// rank is the place in Classes, or -1 for a kind of another version.
+func (k Kind) rank() int {
+	return slices.IndexFunc(Classes, func(c Class) bool { return c.Kind == k })
+}
+
+func (k Kind) class() Class {
+	if i := k.rank(); i >= 0 {
+		return Classes[i]
+	}
+	return Class{Kind: k, Severity: Warning, Title: string(k), Advice: "read the log of the node"}
+}

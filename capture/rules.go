@@ -1,0 +1,204 @@
+package capture
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/moldtape/moldtape/capture/health"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+const (
+	lossyShare = 0.01
+	lossySkips = 5 // One outage, or one packet of a sparse channel, does not make a line lossy.
+
+	maxLag      = 30 * time.Second // An open gap causes a lag of up to gap_timeout.
+	closedQuiet = 90 * time.Second // Outside the trading hours, heartbeats may be a minute apart.
+	remembered  = 15 * time.Minute // for a problem whose end cannot be seen
+)
+
+// A rule finds one problem of a channel, or of each of its lines.
+type rule struct {
+	kind   health.Kind
+	reason string // if the problem makes the channel StateDegraded
+	ofLine bool
+	find   func(check) string // returns a description, or "" without the problem
+
+	quiet    time.Duration      // the pause before the problem is logged again
+	diagnose func(check) string // is too slow for anything but the log
+}
+
+// rules with the same reason are neighbours. The one for gaps comes first; see watchGaps.
+var rules = []rule{
+	{kind: health.Gap, reason: ReasonGap, find: check.gap, quiet: warnEvery},
+	{kind: health.NotStoring, reason: ReasonStorage, find: check.storage},
+	{kind: health.DiskSlow, reason: ReasonStorage, find: check.storage, quiet: warnEvery},
+	{kind: health.NotSealing, reason: ReasonStorage, find: check.storage},
+	{kind: health.LineSilent, reason: ReasonLineSilent, ofLine: true, find: check.silentLine, quiet: warnEvery, diagnose: check.diagnoseLine},
+	{kind: health.NoPackets, reason: ReasonNoPackets, find: check.noPackets, quiet: warnEvery, diagnose: check.diagnoseLine},
+	{kind: health.LineConflict, reason: ReasonLineConflict, ofLine: true, find: check.conflict, quiet: warnEvery},
+	{kind: health.UnknownSender, reason: ReasonUnknownSender, ofLine: true, find: check.unknownSender, quiet: senderWarnEvery},
+	{kind: health.Timestamps, reason: ReasonTimestamps, ofLine: true, find: check.inexactTimes, quiet: warnEvery},
+	{kind: health.SessionLimit, reason: ReasonSessionLimit, find: check.sessionLimit},
+	{kind: health.Quota, reason: ReasonQuota, find: venueIn(receiver.VenueSpent)},
+	{kind: health.RequestServer, reason: ReasonRequestServer, find: venueIn(receiver.VenueRefused, receiver.VenueFailing), quiet: warnEvery},
+	{kind: health.RequestServer, find: check.silentServer, quiet: warnEvery},
+	{kind: health.Unresolved, find: check.unresolved},
+	{kind: health.PeerDown, find: check.unreachablePeer},
+	{kind: health.QuotaLow, find: check.lowQuota},
+	{kind: health.LineLossy, ofLine: true, find: check.lossyLine, quiet: time.Minute},
+	{kind: health.HostDrops, find: check.hostDrops},
+}
+
+// A check applies the rule of a condition at one instant.
+type check struct {
+	*Channel
+	cond *condition
+	now  moldcast.Instant
+
+	// All rules share these.
+	stored   Storage
+	venues   []receiver.VenueStatus
+	expected bool             // see expectsPackets
+	opened   moldcast.Instant // likewise
+}
+
+// isRecent reports whether something has happened within d. The instant 0 means never.
+func (c check) isRecent(at moldcast.Instant, d time.Duration) bool { return at > max(c.now.Add(-d), 0) }
+
+func (c check) lineName() string {
+	return fmt.Sprintf("line %s (%v)", c.cond.Line, c.inbox.Line(c.cond.line).Addr)
+}
+
+func (c check) diagnoseLine() string {
+	info := c.inbox.Line(c.cond.line)
+	return fmt.Sprintf("%v: %s", Line{Addr: info.Addr, Interface: info.Interface}, c.inbox.Diagnose(c.cond.line))
+}
+
+func (c check) gap() string {
+	if !c.cond.on {
+		return ""
+	}
+	open := c.openGaps()
+	return english.Plural(int(open.Messages), "message", "") + " missing in " + english.Plural(open.Gaps, "gap", "")
+}
+
+func (c check) storage() string {
+	if c.stored.kind != c.cond.Kind {
+		return ""
+	}
+	return c.stored.Error + "; " + c.stored.Advice
+}
+
+// lacksPackets is false for a feed without heartbeats, which is silent whenever it is idle.
+func (c check) lacksPackets() bool {
+	return c.expected && c.now.Sub(max(c.lastPacket(), c.opened)) > c.silence() && c.feed.Counts != feed.CountsArrivals
+}
+
+func (c check) noPackets() string {
+	switch {
+	case !c.lacksPackets():
+		return ""
+	case c.wrongFeed():
+		return "packets arrive, but none is " + c.feed.Name + "; check --feed"
+	}
+	return "no packet on any line"
+}
+
+// silentLine compares a line with the others, so it finds a dead line before the open.
+func (c check) silentLine() string {
+	own := max(c.receiver.LastPacket(c.cond.line), c.readingSince())
+	isBehind := c.lastPacket().Sub(own) > c.silence()
+	sendsWhileClosed := c.cfg.Calendar.IsSet() && c.isRecent(c.lastPacket(), closedQuiet)
+	isDue := (c.expected || sendsWhileClosed) && !c.cfg.Lines[c.cond.line].Standby
+	if !isBehind || !isDue || c.lacksPackets() {
+		return ""
+	}
+	return c.lineName() + " is silent, but another line delivers packets"
+}
+
+func (c check) lossyLine() string {
+	older, latest := c.lineSamples.older[c.cond.line], c.lineSamples.latest[c.cond.line]
+	share := latest.LossShare(older)
+	if share < lossyShare || latest.Skips < older.Skips+lossySkips {
+		return ""
+	}
+	return fmt.Sprintf("%s has missed %.1f%% of the recent messages", c.lineName(), 100*share)
+}
+
+func (c check) conflict() string {
+	if !c.receiver.Arbiter.Contradicts(c.cond.line) {
+		return ""
+	}
+	return c.lineName() + " carries other messages than another line"
+}
+
+func (c check) sessionLimit() string {
+	if !c.isRecent(c.receiver.Arbiter.FullAt, warnEvery) {
+		return ""
+	}
+	return "too many sessions are open, so another one is not recorded"
+}
+
+// venueIn finds a server of the venue that is in one of some states.
+func venueIn(states ...receiver.VenueState) func(check) string {
+	return func(c check) string {
+		i := slices.IndexFunc(c.venues, func(v receiver.VenueStatus) bool { return slices.Contains(states, v.State) })
+		if i < 0 {
+			return ""
+		}
+		return "the server " + c.venues[i].Addr + " repairs no gaps: " + c.venues[i].Problem
+	}
+}
+
+// silentServer finds a MoldUDP64 server. Only the next gap can show that it has returned.
+func (c check) silentServer() string {
+	for i, server := range c.cfg.Receiver.Servers {
+		if c.isRecent(c.receiver.Arbiter.SilentAt(c.now, i), remembered) {
+			return fmt.Sprintf("the request server %v has not answered its last requests", server)
+		}
+	}
+	return ""
+}
+
+func (c check) unresolved() string {
+	for _, remote := range c.cfg.Remotes {
+		if _, err := remote.AddrPort(); err != nil {
+			return fmt.Sprintf("%v: %v", remote, err)
+		}
+	}
+	return ""
+}
+
+// unreachablePeer counts only while the feed sends, because a venue closes its own server at night.
+func (c check) unreachablePeer() string {
+	err := c.health.peerErr.Load()
+	if err == nil || !c.isRecent(c.lastPacket(), c.silence()) {
+		return ""
+	}
+	return err.Error()
+}
+
+func (c check) lowQuota() string {
+	for _, v := range c.venues {
+		for _, q := range v.Quota {
+			if strings.HasSuffix(q.Name, "_per_day") && 4*q.Left < q.Limit {
+				return fmt.Sprintf("%d of %d %s are left at %s", q.Left, q.Limit, q.Name, v.Addr)
+			}
+		}
+	}
+	return ""
+}
+
+func (c check) hostDrops() string {
+	if c.clock.Wall().Time().Sub(c.drops.noticed.Time()) > remembered {
+		return ""
+	}
+	return english.Plural(int(c.drops.total), "packet", "") + " dropped from full buffers since the start"
+}
