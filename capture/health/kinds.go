@@ -76,7 +76,7 @@ type Class struct {
 // Classes are in the order of urgency.
 var Classes = []Class{
 	{Unreadable, Critical, 0, "the archive cannot be read", "check the mount and the permissions of the archive"},
-	{Failed, Critical, 0, "recording has failed", "remove the cause, and restart the node"},
+	{Failed, Critical, 0, "recording has failed", "remove the cause, and reload or restart the node"},
 	{NotStoring, Critical, 0, "the archive cannot be written", "received messages are not stored until you remove the cause"},
 	{DiskSlow, Critical, 0, "messages wait for the disk", "they are stored if the disk catches up in time"},
 	{DiskLow, Critical, 0, "the disk is almost full", "free some space now; try `moldtape prune --keep 30d --dry-run`"},

@@ -6,6 +6,7 @@ max_bytes: 2TB                     # or earlier if the archive exceeds this size
 retransmit_listen: 0.0.0.0:26402   # Answer requests for all channels,
 allow: [10.20.0.0/16, 127.0.0.1]   # but only from these networks. They apply to HTTP too.
 http: 127.0.0.1:8080               # Serve status and metrics.
+# serve: true                      # The servers of a channel speak its venue's protocol, and may serve snapshots.
 
 # A venue that "moldtape config feeds" does not list needs a framing. A channel then names it as its feed.
 # feeds:
@@ -30,6 +31,7 @@ channels:
       - 233.54.12.113:26478,source=206.200.43.74
     request_server: [source:26400]     # Send requests to the sender of the feed.
     retransmit_listen: 0.0.0.0:26403   # Answer requests for only this channel.
+    # snapshot_listen: [0.0.0.0:26404] # This needs serve.
   # Cboe, NYSE, CME and IEX get requests in their own protocols. Other venues' feeds need "request_server: []".
   # - name: pitch
   #   feed: cboe-pitch

@@ -46,7 +46,7 @@ type ConsoleConfig struct {
 
 	Zone *time.Location // of all times that the page shows or reads; nil means the system's
 
-	// Live serves /live. Without it the node has no /book either, so a capture builds books only for /moment.
+	// Live serves /live. Without it the node has no /book either, and builds books only for /moment.
 	Live http.Handler
 
 	// Without Schemas, the console has neither /moment nor /pcap.
@@ -145,7 +145,7 @@ func (c *console) withBooks(serve http.HandlerFunc) http.HandlerFunc {
 		return serve
 	}
 	return func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "this node builds no order books; run `moldtape retransmit --http ADDR` on its archive", http.StatusNotFound)
+		http.Error(w, "this node builds no order books; set `serve: true`, or run `moldtape retransmit --http ADDR` on its archive", http.StatusNotFound)
 	}
 }
 

@@ -1,5 +1,6 @@
 # Replace EDIT-THIS-LINE below with your feed. Then run: systemctl enable --now moldtape
 # Check this file with:  moldtape config check /etc/moldtape/moldtape.yaml
+# Apply changes with:    systemctl reload moldtape
 # List all keys with:    moldtape config keys
 
 archive: /var/lib/moldtape    # Another folder needs ReadWritePaths; see /usr/share/doc/moldtape/manual/01-install.md.
