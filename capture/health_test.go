@@ -74,7 +74,7 @@ func TestGapDegradesUntilItIsLost(t *testing.T) {
 		if d := l.want("ok").Degraded[0]; d.Reason != ReasonGap || d.Times != 1 || d.Now || math.Round(d.Seconds) != 10 {
 			t.Errorf("%+v", d)
 		}
-		l.logged("no longer: a gap stays open", 1)
+		l.logged("resolved: a gap stays open", 1)
 		l.wantProblems("messages_lost request_server")
 		l.logged("the request server 127.0.0.1:9 has not answered", 1)
 	})
@@ -106,13 +106,14 @@ func TestSilenceDegrades(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		l.want("degraded no_packets")
 		l.logged("no packet on any line; 239.255.0.1:26400", 1)
+		l.logged("; 239.255.0.2:26400", 1)
 		l.sendFor(2 * time.Second)
 		l.want("degraded line_silentB")
-		l.logged("no longer: no packets", 1)
+		l.logged("resolved: no packets", 1)
 		l.logged("line B (239.255.0.2:26400) is silent", 1)
 		l.offerOn(1, control(l.head, 0))
 		l.want("ok")
-		l.logged("no longer: line B is silent", 1)
+		l.logged("resolved: line B is silent", 1)
 		l.offer(control(l.head, moldcast.EndCount))
 		time.Sleep(2 * time.Minute)
 		l.want("ended")
@@ -166,7 +167,7 @@ func TestContradictingLineDegrades(t *testing.T) {
 		}
 		sendOnBoth(30, 0)
 		l.want("ok")
-		l.logged("no longer: line B differs", 1)
+		l.logged("resolved: line B differs", 1)
 	})
 }
 

@@ -41,7 +41,7 @@ var rules = []rule{
 	{kind: health.DiskSlow, reason: ReasonStorage, find: check.storage, quiet: warnEvery},
 	{kind: health.NotSealing, reason: ReasonStorage, find: check.storage},
 	{kind: health.LineSilent, reason: ReasonLineSilent, ofLine: true, find: check.silentLine, quiet: warnEvery, diagnose: check.diagnoseLine},
-	{kind: health.NoPackets, reason: ReasonNoPackets, find: check.noPackets, quiet: warnEvery, diagnose: check.diagnoseLine},
+	{kind: health.NoPackets, reason: ReasonNoPackets, find: check.noPackets, quiet: warnEvery, diagnose: check.diagnoseLines},
 	{kind: health.LineConflict, reason: ReasonLineConflict, ofLine: true, find: check.conflict, quiet: warnEvery},
 	{kind: health.UnknownSender, reason: ReasonUnknownSender, ofLine: true, find: check.unknownSender, quiet: senderWarnEvery},
 	{kind: health.Timestamps, reason: ReasonTimestamps, ofLine: true, find: check.inexactTimes, quiet: warnEvery},
@@ -76,9 +76,19 @@ func (c check) lineName() string {
 	return fmt.Sprintf("line %s (%v)", c.cond.Line, c.inbox.Line(c.cond.line).Addr)
 }
 
-func (c check) diagnoseLine() string {
-	info := c.inbox.Line(c.cond.line)
-	return fmt.Sprintf("%v: %s", Line{Addr: info.Addr, Interface: info.Interface}, c.inbox.Diagnose(c.cond.line))
+func (c check) diagnoseLine() string { return c.diagnosisOf(c.cond.line) }
+
+func (c check) diagnoseLines() string {
+	var all []string
+	for line := range c.cfg.Lines {
+		all = append(all, c.diagnosisOf(line))
+	}
+	return strings.Join(all, "; ")
+}
+
+func (c check) diagnosisOf(line int) string {
+	info := c.inbox.Line(line)
+	return fmt.Sprintf("%v: %s", Line{Addr: info.Addr, Interface: info.Interface}, c.inbox.Diagnose(line))
 }
 
 func (c check) gap() string {

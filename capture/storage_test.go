@@ -62,9 +62,9 @@ func TestFullDiskShowsInStatusAndLog(t *testing.T) {
 	}
 	r.archive.disk.full.Store(false)
 	r.until("room", func(s Status) bool {
-		return s.Storage.State == storageOK && log.count("no longer: the archive cannot") > 0
+		return s.Storage.State == storageOK && log.count("resolved: the archive cannot") > 0
 	})
-	for _, text := range []string{"degraded: the archive cannot be written", "free some space", "no longer: the archive cannot"} {
+	for _, text := range []string{"degraded: the archive cannot be written", "free some space", "resolved: the archive cannot"} {
 		if n := log.count(text); n != 1 {
 			t.Errorf("%q is logged %d times", text, n)
 		}

@@ -50,7 +50,7 @@ func (l *Log) write() {
 		l.about(g).Log(context.Background(), levels[g.Severity], "degraded: "+g.Headline, "what", g.Cases[0].Text, "do", g.Advice)
 	}
 	for _, g := range Grouped(l.ended) {
-		l.about(g).Info("no longer: "+g.Headline, "since", g.Cases[0].Since)
+		l.about(g).Info("resolved: "+g.Headline, "since", g.Cases[0].Since)
 	}
 	l.begun, l.ended = nil, nil
 }

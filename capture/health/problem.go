@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize/english"
+
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
 )
 
 // Problem is one thing that is wrong now.
@@ -56,27 +58,16 @@ func Grouped(problems []Problem) []Group {
 	}
 	groups := []Group{}
 	sorted := slices.SortedStableFunc(slices.Values(problems), byCause)
-	for _, same := range runsOf(sorted, func(p Problem) string { return string(p.Kind) + p.Line }) {
+	for _, same := range ordered.Runs(sorted, func(p Problem) string { return string(p.Kind) + p.Line }) {
 		class := same[0].Kind.class()
 		g := Group{Kind: class.Kind, Severity: class.Severity, Title: strings.ReplaceAll(class.Title, "LINE", same[0].Line), Advice: class.Advice}
-		for _, ofChannel := range runsOf(same, func(p Problem) string { return p.Channel }) {
+		for _, ofChannel := range ordered.Runs(same, func(p Problem) string { return p.Channel }) {
 			g.Cases = append(g.Cases, merged(ofChannel))
 		}
 		g.Headline = g.Title + where(g.Cases)
 		groups = append(groups, g)
 	}
 	return groups
-}
-
-// runsOf divides problems where their key changes.
-func runsOf(problems []Problem, key func(Problem) string) (runs [][]Problem) {
-	for i, p := range problems {
-		if i == 0 || key(p) != key(problems[i-1]) {
-			runs = append(runs, nil)
-		}
-		runs[len(runs)-1] = append(runs[len(runs)-1], p)
-	}
-	return runs
 }
 
 // merged keeps the last problem, so that the size of a report does not depend on the number of recordings.

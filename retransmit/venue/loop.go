@@ -22,12 +22,8 @@ type Loop struct {
 	Log         *slog.Logger
 }
 
-// Run sends until ctx is done, and then closes the sockets.
+// Run sends until ctx is done.
 func (l *Loop) Run(ctx context.Context) error {
-	defer l.Snapshots.Close()
-	if l.Definitions != nil {
-		defer l.Definitions.Close()
-	}
 	warning := rate.Sometimes{Interval: time.Minute}
 	for ctx.Err() == nil {
 		if err := l.sendRound(); err != nil {

@@ -54,7 +54,7 @@ type Config struct {
 	// Other request servers ignore it.
 	Images Images
 
-	Sockets     Sockets // Run closes them
+	Sockets     Sockets // Run closes those that receive.
 	Admit       admit.Config
 	RequestHook retransmit.RequestHook
 	MTU         int          // default 1500
@@ -172,7 +172,7 @@ func (s *Server) Run(ctx context.Context) error {
 		tasks.Go(func() error { return s.serveRefreshes(running) })
 	}
 	<-running.Done()
-	s.cfg.Sockets.Close()
+	s.cfg.Sockets.stopReceiving()
 	if err := tasks.Wait(); ctx.Err() == nil {
 		return err
 	}

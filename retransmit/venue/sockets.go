@@ -56,17 +56,11 @@ func bind(feed string, addr netip.AddrPort) (s Sockets, err error) {
 	return s, nil
 }
 
-// Close closes all sockets.
-func (s Sockets) Close() {
+// stopReceiving closes the sockets of Listen.
+func (s Sockets) stopReceiving() {
 	s.TCP.Close()
 	if s.UDP != nil {
 		s.UDP.Close()
-	}
-	if s.Refresh != nil {
-		s.Refresh.Close()
-	}
-	for _, g := range s.Groups {
-		g.Socket.Close()
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/measure"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
@@ -169,11 +170,11 @@ func (l *Lines) addSeries(series LineSeries, seconds []lineSecond) {
 	series.Total = sum(seconds)
 	series.State = series.Total.state()
 	stepOf := func(s lineSecond) int64 { return (s.unix - l.From.Unix()) / l.StepSeconds }
-	for _, run := range runsOf(seconds, stepOf) {
+	for _, run := range ordered.Runs(seconds, stepOf) {
 		series.Steps[stepOf(run[0])] = sum(run)
 	}
 	l.Lines = append(l.Lines, series)
-	for _, run := range runsOf(seconds, lineSecond.isLate) {
+	for _, run := range ordered.Runs(seconds, lineSecond.isLate) {
 		if run[0].isLate() {
 			from, to := time.Unix(run[0].unix, 0), time.Unix(run[len(run)-1].unix+1, 0)
 			var lag Spread
@@ -183,20 +184,6 @@ func (l *Lines) addSeries(series LineSeries, seconds []lineSecond) {
 			l.Late = append(l.Late, LateSpan{series.Line, from.UTC(), to.UTC(), lag})
 		}
 	}
-}
-
-// runsOf divides seconds where their key changes.
-func runsOf[K comparable](seconds []lineSecond, key func(lineSecond) K) (runs [][]lineSecond) {
-	for len(seconds) > 0 {
-		first := key(seconds[0])
-		n := slices.IndexFunc(seconds, func(s lineSecond) bool { return key(s) != first })
-		if n < 0 {
-			n = len(seconds)
-		}
-		runs = append(runs, seconds[:n])
-		seconds = seconds[n:]
-	}
-	return runs
 }
 
 func sum(seconds []lineSecond) (step LineStep) {

@@ -76,8 +76,7 @@ type env struct {
 	interrupt, hurry context.Context
 	// mayBlock is set if the command can hang in a pipe, and is safe to abandon.
 	mayBlock atomic.Bool
-	// reloads is set if SIGHUP goes to hangups, and stops nothing.
-	reloads atomic.Bool
+	// hangups is nil unless SIGHUP reloads the configuration.
 	hangups chan os.Signal
 
 	// The parser of the flags sets these.
@@ -179,5 +178,5 @@ func (e *env) use(cfg *config.Config) {
 }
 
 func (e *env) nodeOptions() node.Options {
-	return node.Options{Config: e.cfg, Log: e.log, Version: version(), Reloads: e.reloads.Load(), User: who(), LogDropped: e.stderr.Dropped}
+	return node.Options{Config: e.cfg, Log: e.log, Version: version(), Reloads: e.hangups != nil, User: who(), LogDropped: e.stderr.Dropped}
 }

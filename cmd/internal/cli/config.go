@@ -120,32 +120,23 @@ func configCheck(e *env, file string) error {
 	})
 }
 
-// printChannels lists the channels of a capture, which have lines, or those of a replay.
+// printChannels lists the channels of a capture or of a replay.
 func printChannels(w io.Writer, cfg *config.Config) {
-	channels := cfg.Channels
-	if slices.ContainsFunc(channels, func(c config.Channel) bool { return len(c.Lines) == 0 }) {
-		t := term.NewTable(w, "CHANNEL", "TO", "REQUESTS", "SNAPSHOTS")
-		for _, c := range channels {
-			snapshots := firstOf(c.SnapshotListen, "none")
-			if group := c.SnapshotGroup.Snapshots; group.IsValid() {
-				snapshots = group.String()
-			}
-			t.Row(c.Name, firstOf(c.To, "none"), cmp.Or(c.RetransmitListen.Address(), "none"), snapshots)
-		}
-		t.Flush()
-		return
-	}
 	t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REQUEST SERVER", "RECOVERY", "SERVES")
 	for i, s := range cfg.ChannelServices() {
-		c := channels[i]
-		t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.RequestServers, "none"), firstOf(c.Recovery, "none"), servedText(s))
+		c := cfg.Channels[i]
+		lines := firstOf(c.Lines, firstOf(c.To, "none"))
+		if s.Feed == "" {
+			c.Feed = "as recorded"
+		}
+		t.Row(c.Name, c.Feed, lines, firstOf(c.Sessions, "all"), firstOf(c.RequestServers, "none"), firstOf(c.Recovery, "none"), servedText(s))
 	}
 	t.Flush()
 }
 
 // servedText names the servers of a channel.
 func servedText(s config.Services) string {
-	isServed := map[string]bool{s.Protocol(): s.Requests != "", "snapshots": s.Snapshots.IsSet(), "streams": s.Streams != ""}
+	isServed := map[string]bool{"requests": s.Requests != "", "snapshots": s.Snapshots.IsSet(), "streams": s.Streams != ""}
 	maps.DeleteFunc(isServed, func(_ string, is bool) bool { return !is })
 	names := strings.Join(slices.Sorted(maps.Keys(isServed)), ", ")
 	return cmp.Or(names, "none")

@@ -11,7 +11,7 @@ import (
 
 // reloadOnHangup also works under nohup. Signals that arrive during a reload cause one more.
 func (e *env) reloadOnHangup() {
-	e.reloads.Store(true)
+	signal.Ignore(syscall.SIGHUP) // This takes it from watchSignals.
 	e.hangups = make(chan os.Signal, 1)
 	signal.Notify(e.hangups, syscall.SIGHUP)
 }

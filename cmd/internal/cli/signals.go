@@ -24,7 +24,7 @@ const (
 // watchSignals returns a context that the first SIGINT, SIGTERM or SIGHUP cancels.
 // The last two also cancel e.hurry. A second signal cancels it with the
 // cause errInterrupted, and ends the process if the command does not return in time.
-// After reloadOnHangup, it ignores SIGHUP.
+// After reloadOnHangup, it gets no SIGHUP.
 func (e *env) watchSignals() (ctx context.Context, stop func()) {
 	running, finish := context.WithCancel(context.Background())
 	hurry, startHurry := context.WithCancelCause(running)
@@ -49,9 +49,6 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 				e.stderr.Finish("moldtape: stopped by a signal while it waited for input or output\n", stderrHurry)
 				os.Exit(exitInterrupted)
 			case s := <-signals:
-				if s == syscall.SIGHUP && e.reloads.Load() {
-					continue
-				}
 				if s != os.Interrupt {
 					startHurry(nil)
 					if e.mayBlock.Load() {

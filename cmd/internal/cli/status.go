@@ -354,11 +354,7 @@ func printLineStates(w io.Writer, channels []capture.Status) {
 			if l.Skew.Count > 0 {
 				skew = [3]any{term.Seconds(l.Skew.P50), term.Seconds(l.Skew.P99), term.Seconds(l.Skew.Max)}
 			}
-			state := l.State
-			if l.Lossy && state == capture.LineLive {
-				state = "lossy"
-			}
-			t.Row(c.Channel, l.Line, l.Addr, state, term.Comma(l.Packets), term.Comma(l.Messages), lossText(l), firstText(l), skew[0], skew[1], skew[2], l.Disorder.Max, sendersOf(c, l.Line))
+			t.Row(c.Channel, l.Line, l.Addr, l.State, term.Comma(l.Packets), term.Comma(l.Messages), lossText(l), firstText(l), skew[0], skew[1], skew[2], l.Disorder.Max, sendersOf(c, l.Line))
 		}
 	}
 }

@@ -193,7 +193,7 @@ func TestStatusShowsNoGoodStateBesideALoss(t *testing.T) {
 			{Session: moldcast.Session([]byte("NEW       ")), Holes: 2, OpenGaps: 2, Timing: &capture.Timing{}},
 		},
 	}}}
-	wantInOrder(t, statusOf(t, d, "messages lost"), "has lost 8 messages", "itch messages lost OLD no message 0 1 8", "NEW no message 2 0", "A G:P lossy")
+	wantInOrder(t, statusOf(t, d, "messages lost"), "has lost 8 messages", "itch messages lost OLD no message 0 1 8", "NEW no message 2 0", "A G:P live")
 
 	d.Role = httpd.RoleRetransmit
 	d.Served = []retransmit.ServedChannel{{

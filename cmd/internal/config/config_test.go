@@ -17,7 +17,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
-	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 )
@@ -195,7 +194,11 @@ func TestRequestServersKeepTheirPortAndWindow(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg, err := c.Receiver()
-	if got, want := fmt.Sprint(cfg.Servers), "[{127.0.0.1:5 1000} {invalid AddrPort 50} {127.0.0.1:6 0}]"; err != nil || got != want || cfg.Servers[1].Addr != mcast.At(netip.AddrPortFrom(netip.Addr{}, 7)) {
+	var got []string
+	for _, s := range cfg.Servers {
+		got = append(got, fmt.Sprint(s, " ", s.Window))
+	}
+	if want := "127.0.0.1:5 1000, source:7 50, 127.0.0.1:6 0"; err != nil || strings.Join(got, ", ") != want {
 		t.Errorf("servers %s, %v; want %s", got, err, want)
 	}
 }

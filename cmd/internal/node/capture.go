@@ -229,6 +229,7 @@ func (n *Capture) Stopped() Stopped {
 	for _, r := range n.earlier.Recordings {
 		if !slices.ContainsFunc(s.Recordings, func(later store.Summary) bool { return later.Ref() == r.Ref() }) {
 			s.Recordings = append(s.Recordings, r)
+			s.NeverRecorded += r.NeverRecorded
 		}
 	}
 	s.Verdict = store.WorstOf(s.Recordings)

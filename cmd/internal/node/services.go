@@ -20,7 +20,7 @@ import (
 )
 
 // Services are the servers of one process, for any number of channels. The commands capture, retransmit,
-// replay and conformance differ only in what they offer. The sockets are open, and each task closes its own.
+// replay and conformance differ only in what they offer. The sockets are open until Close.
 type Services struct {
 	sockets
 	Servers retransmit.Servers
@@ -91,8 +91,9 @@ func (s *Services) serve(o offer) (ready ReadyChannel, err error) {
 	return ready, nil
 }
 
-// Run runs the tasks until ctx is done, and returns their first error.
+// Run runs the tasks until ctx is done, closes the sockets, and returns the first error.
 func (s *Services) Run(ctx context.Context) error {
+	defer s.Close()
 	var tasks errgroup.Group
 	for _, task := range s.Tasks {
 		tasks.Go(func() error { return task(ctx) })

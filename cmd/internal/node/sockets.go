@@ -14,7 +14,7 @@ import (
 // lookupLimit is how long the name of a local address may delay a start.
 const lookupLimit = 2 * time.Second
 
-// sockets opens those of the servers, and closes them if their servers never run.
+// sockets opens and owns those of the servers.
 type sockets struct {
 	open  []io.Closer
 	ports map[string]bool  // that were named, as decimal numbers

@@ -27,7 +27,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} no longer records {{ $labels.channel }}.'
-          action: Run `moldtape status`, remove the cause that it names, and restart the node.
+          action: Run `moldtape status`, remove the cause that it names, and reload the node.
 
       # The rule uses a time, because increase() misses a loss before the first scrape of a process.
       - alert: MoldtapeMessagesLost
@@ -175,7 +175,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'A request server repairs no gaps of {{ $labels.channel }} on {{ $labels.instance }}.'
-          action: Read the cause in `moldtape status`. After a refused login, correct the login file and restart the service.
+          action: Read the cause in `moldtape status`. After a refused login, correct the login file.
 
       - alert: MoldtapePeerDown
         expr: count without (channel) (moldtape_problem{kind="peer_down"})
@@ -265,7 +265,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The disk of {{ $labels.instance }} will be full within four days.'
-          action: Set the key keep or max_bytes and restart the node, or enlarge the disk.
+          action: Set the key keep or max_bytes and reload the node, or enlarge the disk.
 
       - alert: MoldtapeArchiveUnreadable
         expr: moldtape_problem{kind="archive_unreadable"}

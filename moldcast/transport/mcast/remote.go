@@ -15,6 +15,7 @@ var errResolving = errors.New("the name is not resolved yet")
 // A Remote is the IPv4 address of a server. A name is resolved in the background, so that
 // a failure of DNS delays nothing else. It is safe for concurrent use.
 type Remote struct {
+	text  string
 	fixed netip.AddrPort
 	name  *remoteName // nil if the address is fixed
 }
@@ -31,7 +32,7 @@ type lookup struct {
 }
 
 // At returns a Remote whose address is known.
-func At(addr netip.AddrPort) Remote { return Remote{fixed: addr} }
+func At(addr netip.AddrPort) Remote { return Remote{text: addr.String(), fixed: addr} }
 
 // Named returns the Remote at HOST:PORT, as ResolveRemote finds it. It does not wait.
 func Named(hostPort string) Remote {
@@ -42,7 +43,7 @@ func Named(hostPort string) Remote {
 	name := &remoteName{hostPort: hostPort}
 	name.last.Store(&lookup{err: errResolving})
 	name.lookUpIfDue()
-	return Remote{name: name}
+	return Remote{text: hostPort, name: name}
 }
 
 // AddrPort returns the address, or the error of the last lookup. It does not wait.
@@ -71,9 +72,4 @@ func (n *remoteName) lookUp() {
 }
 
 // String returns HOST:PORT, with the name if there is one.
-func (r Remote) String() string {
-	if r.name == nil {
-		return r.fixed.String()
-	}
-	return r.name.hostPort
-}
+func (r Remote) String() string { return r.text }

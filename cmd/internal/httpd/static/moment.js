@@ -72,7 +72,7 @@ function needsMore({messages, earlier, later}, {seq}) {
 const toSeq = text => isSeq(text) ? BigInt(text) : 0n;
 
 function askForm(now, recordings, info, moment) {
-  const hasDays = info && millis(info.last_time) - millis(info.first_time) > 23 * 336e5;
+  const hasDays = info && millis(info.last_time) - millis(info.first_time) > 23 * 36e5;
   const time = isExact(now.at) ? `${hasDays ? `${date(now.at)} ` : ''}${brief(now.at)}` : now.at ?? '';
   const submit = ({elements}) => {
     const typed = elements.at.value.trim(), symbol = elements.symbol.value.trim().toUpperCase();

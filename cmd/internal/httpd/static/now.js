@@ -119,10 +119,10 @@ function channelRows(c) {
   return rows.flat().filter(Boolean).map(row => ({...row, attrs: {...row.attrs, key: c.channel}}));
 }
 
+// lineState has the colour of the line's most urgent problem.
 function lineState(c, line) {
-  if (line.state === 'live') return line.lossy ? ['warn', 'lossy'] : ['good', 'live'];
-  const isBlamed = c.reasons.some(r => r.line === line.line || r.reason === 'no_packets');
-  return [isBlamed && line.state === 'silent' ? 'warn' : 'idle', line.state];
+  const group = node.status.health.problems.find(g => g.cases.some(p => p.channel === c.channel && p.line === line.line));
+  return [group ? toneOf(group.severity) : line.state === 'live' ? 'good' : 'idle', line.state];
 }
 
 function lineRow(c, line) {
