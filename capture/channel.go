@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/fill"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
@@ -54,6 +55,7 @@ type Channel struct {
 	isRecovering          atomic.Bool   // a recovery stream was delivering at the last review
 	creating              atomic.Bool   // Run waits until the disk has created a recording
 
+	ends        arbiter.Ends // at the end of Run
 	linesClosed chan struct{}
 	stopped     chan struct{} // is closed when final is set
 	final       Status
@@ -145,6 +147,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	for i := range c.cfg.Lines {
 		c.adviseOn(i)
 	}
+	c.ends = c.receiver.Arbiter.Ends()
 	c.inbox.Close()
 	close(c.linesClosed)
 	err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies))

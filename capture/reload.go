@@ -29,7 +29,7 @@ func (cs Channels) Try(archive *store.Archive, cfgs []Config) (Channels, error) 
 		cfg.RingSize = mcast.MinRingSize
 		cfg.Lines = slices.Clone(cfg.Lines)
 		for j, l := range cfg.Lines {
-			if cs.holdsPortOf(l) {
+			if cs.holdsAddrOf(l) {
 				cfg.Lines[j].Addr = netip.AddrPortFrom(l.Addr.Addr(), 0)
 			}
 		}
@@ -39,10 +39,10 @@ func (cs Channels) Try(archive *store.Archive, cfgs []Config) (Channels, error) 
 	return trial, err
 }
 
-// holdsPortOf reports whether a line of cs has the port that l would bind for itself alone.
-func (cs Channels) holdsPortOf(l Line) bool {
-	hasPort := func(running Line) bool { return running.Addr.Port() == l.Addr.Port() }
-	return l.IsUnicast() && slices.ContainsFunc(cs, func(c *Channel) bool { return slices.ContainsFunc(c.cfg.Lines, hasPort) })
+// holdsAddrOf reports whether a line of cs has the address that l would bind for itself alone.
+func (cs Channels) holdsAddrOf(l Line) bool {
+	hasAddr := func(running Line) bool { return running.Addr == l.Addr }
+	return l.IsUnicast() && slices.ContainsFunc(cs, func(c *Channel) bool { return slices.ContainsFunc(c.cfg.Lines, hasAddr) })
 }
 
 // AwaitHandOver returns when a Run that ends has closed all lines. It does not wait for the disk.
@@ -50,4 +50,25 @@ func (cs Channels) AwaitHandOver() {
 	for _, c := range cs {
 		<-c.linesClosed
 	}
+}
+
+// Continue lets each channel with unchanged lines continue the watch of its predecessor, so that a silence around
+// the handover counts as no outage. The earlier channels must have stopped, and cs must not run yet.
+func (cs Channels) Continue(earlier Channels) {
+	byWatch := map[string]*Channel{}
+	for _, c := range earlier {
+		byWatch[c.watched()] = c
+	}
+	for _, c := range cs {
+		if old := byWatch[c.watched()]; old != nil && old.final.State != StateFailed {
+			c.started = old.started
+			c.receiver.Arbiter.Continue(c.clock.Now(), old.ends)
+		}
+	}
+}
+
+// watched describes all that decides which packets a channel receives.
+func (c *Channel) watched() string {
+	r := &c.cfg.Receiver
+	return fmt.Sprintln(c.Name(), c.feed.Name, c.cfg.Lines, c.cfg.Interface, r.Timestamps.Source, r.Arbiter.Sessions)
 }

@@ -158,21 +158,18 @@ var requestNetworks = map[string][]string{
 // checkListeners finds ports that are used twice, which would stop the node at its start.
 func (c *Config) checkListeners() (faults Faults) {
 	type listener struct {
-		network, host, path string
-		port                uint16
+		network, path string
+		addr          Address
 	}
 	var taken []listener
 	check := func(network, path string, addr Address) listener {
-		host, port, _ := splitAddress(string(addr))
-		all := func(host string) bool { return host == "" || host == "0.0.0.0" || host == "::" }
+		_, port, _ := splitAddress(string(addr))
 		for _, other := range taken {
-			samePort := port != 0 && other.port == port && other.network == network
-			hostsOverlap := other.host == host || all(other.host) || all(host)
-			if samePort && hostsOverlap {
+			if other.network == network && addr.Overlaps(other.addr) {
 				faults = append(faults, c.faultf(path, ": %s already uses port %d", other.path, port))
 			}
 		}
-		return listener{network, host, path, port}
+		return listener{network, path, addr}
 	}
 	add := func(network, path string, addr Address) { taken = append(taken, check(network, path, addr)) }
 	add("tcp", "http", c.HTTP)

@@ -237,6 +237,15 @@ func (z Zone) CheckDefault() error {
 	return nil
 }
 
+// Overlaps reports whether two sockets of one protocol would exclude each other. It resolves no name.
+func (a Address) Overlaps(other Address) bool {
+	host, port, _ := splitAddress(string(a))
+	otherHost, otherPort, _ := splitAddress(string(other))
+	all := func(host string) bool { return host == "" || host == "0.0.0.0" || host == "::" }
+	hostsOverlap := host == otherHost || all(host) || all(otherHost)
+	return port != 0 && port == otherPort && hostsOverlap
+}
+
 // ResolveUDP looks up the IPv4 address to listen on.
 func (a Address) ResolveUDP() (netip.AddrPort, error) { return mcast.ResolveLocal(string(a)) }
 

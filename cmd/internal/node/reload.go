@@ -19,7 +19,7 @@ const reloadGrace = 5 * time.Second
 // trialOf returns a node that is never started. The caller closes its services.
 func (n *node) trialOf(c *config.Config) *node {
 	trial := newNode(Options{Config: c, Log: slog.New(slog.DiscardHandler)}, n.Archive, never)
-	trial.services.held = n.services.ports
+	trial.services.held = n.services.named
 	return trial
 }
 
@@ -78,6 +78,7 @@ func (n *Capture) Reload(o Options) (*Capture, error) {
 	if linesErr != nil {
 		return nil, linesErr
 	}
+	next.channels.Continue(n.channels)
 	next.earlier = n.Stopped()
 	return next, next.open()
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
@@ -17,11 +18,11 @@ const lookupLimit = 2 * time.Second
 // sockets opens and owns those of the servers.
 type sockets struct {
 	open  []io.Closer
-	ports map[string]bool  // that were named, as decimal numbers
+	named []config.Address
 	hosts map[string]error // the result of each lookup
 
-	// held is set in the trial of a reload. The running node has these ports, and will free them.
-	held map[string]bool
+	// held is set in the trial of a reload. The running node has these addresses, and will free them.
+	held []config.Address
 }
 
 // Close closes all sockets. Their servers may have done that already.
@@ -39,8 +40,8 @@ func (s *sockets) bindable(addr config.Address) (config.Address, error) {
 		defer cancel()
 		_, s.hosts[host] = net.DefaultResolver.LookupIPAddr(ctx, host)
 	}
-	s.ports[port] = true
-	if s.held[port] {
+	s.named = append(s.named, addr)
+	if slices.ContainsFunc(s.held, addr.Overlaps) {
 		port = "0"
 	}
 	return config.Address(net.JoinHostPort(host, port)), s.hosts[host]

@@ -20,6 +20,7 @@ type session struct {
 	opener  netip.Addr       // has sent its first packet
 	active  moldcast.Instant // when its last packet arrived
 	early   takes.Queue      // Packets wait here until the stored takes are loaded.
+	revived *merge.Packet    // stands for the first packet after Arbiter.Continue, or is nil
 	router  *takes.Router
 	filler  *fill.Filler
 }
@@ -119,7 +120,7 @@ func (s *session) firstWaiting() *merge.Packet {
 	case len(s.early.Packets) > 0:
 		return &s.early.Packets[0].Packet
 	}
-	return s.filler.FirstWaiting()
+	return cmp.Or(s.filler.FirstWaiting(), s.revived)
 }
 
 func (s *session) isLoading() bool { return s.firstWaiting() != nil }
