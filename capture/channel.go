@@ -55,7 +55,7 @@ type Channel struct {
 	isRecovering          atomic.Bool   // a recovery stream was delivering at the last review
 	creating              atomic.Bool   // Run waits until the disk has created a recording
 
-	ends        arbiter.Ends // at the end of Run
+	handover    arbiter.Handover // at the end of Run
 	linesClosed chan struct{}
 	stopped     chan struct{} // is closed when final is set
 	final       Status
@@ -147,7 +147,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	for i := range c.cfg.Lines {
 		c.adviseOn(i)
 	}
-	c.ends = c.receiver.Arbiter.Ends()
+	c.handover = c.receiver.Arbiter.Handover()
 	c.inbox.Close()
 	close(c.linesClosed)
 	err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies))

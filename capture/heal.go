@@ -1,13 +1,11 @@
 package capture
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"math/bits"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -63,7 +61,6 @@ type peerList struct {
 	recordings []*listing.Recording
 	rejections uint // looks since it has rejected the request
 	isDown     bool
-	dialErr    *net.OpError // A venue's own server may fail in other ways, because it has no list.
 }
 
 // isDue doubles the pause after each failure.
@@ -113,12 +110,9 @@ func (h *healer) look(ctx context.Context, now moldcast.Stamp) {
 	workers.SetLimit(healWorkers)
 	for c, tasks := range h.tasks {
 		workers.Go(func() error {
-			var dialErr *net.OpError
 			for _, t := range tasks {
-				dialErr = cmp.Or(dialErr, t.peer.dialErr)
 				h.runIfDue(ctx, c, t, ofChannel(ours, c))
 			}
-			c.health.peerErr.Store(dialErr)
 			return nil
 		})
 	}
@@ -133,10 +127,6 @@ func (p *peerList) update(ctx context.Context, q listing.Query) {
 	var err error
 	p.recordings, err = p.site.List(ctx, q)
 	p.isDown = false
-	p.dialErr = nil
-	if failure, ok := errors.AsType[*net.OpError](err); ok && failure.Op == "dial" {
-		p.dialErr = failure
-	}
 	if errors.As(err, new(*soup.RejectedError)) { // It is an older node, or the venue's own server.
 		p.rejections++
 	} else {

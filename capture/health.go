@@ -2,11 +2,9 @@ package capture
 
 import (
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/capture/health"
@@ -113,7 +111,7 @@ type watcher struct {
 	senders    [MaxLines]senderHealth
 	clocks     [MaxLines]sync.Once // of the advice about their offset
 	wasSilent  bool
-	peerErr    atomic.Pointer[net.OpError] // Heal sets it.
+	overflowed moldcast.Stamp // when the write buffer last dropped messages
 
 	warned   merge.Counters // at the last warning about counters
 	warnedAt moldcast.Instant
@@ -214,14 +212,11 @@ func (c *Channel) watchCounters(now moldcast.Instant, stored Storage) {
 	}
 	if n.QueueDropped > h.warned.QueueDropped && stored.kind != health.NotStoring {
 		c.log.Error("messages were dropped; they are requested when the disk has caught up", "queue_dropped", n.QueueDropped)
+		h.overflowed = c.clock.Wall()
 		h.warnedAt = now
 	}
 	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 {
 		c.log.Warn("packets arrive, but none is recorded; check --session and the source= of each line", "wrong_session", n.WrongSession)
-		h.warnedAt = now
-	}
-	if n.Malformed > h.warned.Malformed && c.wrongFeed() {
-		c.log.Warn("packets arrive, but they are not of this feed; check --feed", "feed", c.feed.Name, "malformed", n.Malformed, "why", c.receiver.Malformed())
 		h.warnedAt = now
 	}
 	h.warned = n

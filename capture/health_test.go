@@ -110,6 +110,7 @@ func TestSilenceDegrades(t *testing.T) {
 		l.sendFor(2 * time.Second)
 		l.want("degraded line_silentB")
 		l.logged("resolved: no packets", 1)
+		l.sendFor(4 * time.Second)
 		l.logged("line B (239.255.0.2:26400) is silent", 1)
 		l.offerOn(1, control(l.head, 0))
 		l.want("ok")
@@ -260,7 +261,7 @@ func TestFirstPacketAfterAPauseBlamesNoLine(t *testing.T) {
 			time.Sleep(pause)
 			l.send(1)
 			l.wantProblems("")
-			time.Sleep(900 * time.Millisecond)
+			time.Sleep(2500 * time.Millisecond)
 			l.wantProblems("")
 			l.offerOn(1, packet(l.head-1, l.head))
 		}
@@ -283,6 +284,28 @@ func TestOnlyRepeatedLossMakesALineAProblem(t *testing.T) {
 		send(100, func(i int) bool { return i%12 == 0 })
 		l.wantProblems("line_lossyB")
 		send(1300, func(int) bool { return false })
+		l.wantProblems("")
+	})
+}
+
+func TestADeadUnitIsFoundAmongLiveOnes(t *testing.T) {
+	virtual(t, false, func(c *Config) { c.Receiver.Framing = feed.Cboe{}; startLive(c) }, func(l *late) {
+		beat := func(seconds int, units ...byte) {
+			for range seconds {
+				time.Sleep(time.Second)
+				for _, unit := range units {
+					l.offer([]byte{8, 0, 0, unit, 21, 0, 0, 0})
+				}
+			}
+		}
+		for q := range byte(40) {
+			l.offer([]byte{10, 0, 1, 1 + q%2, 1 + q/2, 0, 0, 0, 2, 0x99})
+		}
+		beat(600, 1, 2)
+		l.wantProblems("")
+		beat(600, 1)
+		l.wantProblems("line_silentA")
+		beat(2, 1, 2)
 		l.wantProblems("")
 	})
 }

@@ -62,7 +62,7 @@ func (cs Channels) Continue(earlier Channels) {
 	for _, c := range cs {
 		if old := byWatch[c.watched()]; old != nil && old.final.State != StateFailed {
 			c.started = old.started
-			c.receiver.Arbiter.Continue(c.clock.Now(), old.ends)
+			c.receiver.Arbiter.Continue(c.clock.Now(), old.handover)
 		}
 	}
 }

@@ -49,8 +49,8 @@ var rules = []rule{
 	{kind: health.Quota, reason: ReasonQuota, find: venueIn(receiver.VenueSpent)},
 	{kind: health.RequestServer, reason: ReasonRequestServer, find: venueIn(receiver.VenueRefused, receiver.VenueFailing), quiet: warnEvery},
 	{kind: health.RequestServer, find: check.silentServer, quiet: warnEvery},
+	{kind: health.LineSilent, ofLine: true, find: check.silentUnit, quiet: warnEvery},
 	{kind: health.Unresolved, find: check.unresolved},
-	{kind: health.PeerDown, find: check.unreachablePeer},
 	{kind: health.QuotaLow, find: check.lowQuota},
 	{kind: health.LineLossy, ofLine: true, find: check.lossyLine, quiet: time.Minute},
 	{kind: health.HostDrops, find: check.hostDrops},
@@ -113,12 +113,12 @@ func (c check) lacksPackets() bool {
 
 func (c check) noPackets() string {
 	switch {
-	case !c.lacksPackets():
-		return ""
 	case c.wrongFeed():
-		return "packets arrive, but none is " + c.feed.Name + "; check --feed"
+		return fmt.Sprintf("packets arrive, but none is %s; check --feed (%v)", c.feed.Name, c.receiver.Malformed())
+	case c.lacksPackets():
+		return "no packet on any line"
 	}
-	return "no packet on any line"
+	return ""
 }
 
 // silentLine compares a line with the others, so it finds a dead line before the open.
@@ -131,6 +131,22 @@ func (c check) silentLine() string {
 		return ""
 	}
 	return c.lineName() + " is silent, but another line delivers packets"
+}
+
+// silentUnit finds a unit that has stopped on a line, while the other units keep that line alive.
+func (c check) silentUnit() string {
+	line := c.cond.line
+	isLive := c.isRecent(c.receiver.LastPacket(line), c.silence())
+	if c.feed.Covers != feed.CoversUnit || !c.expected || !isLive {
+		return ""
+	}
+	for t := range c.receiver.Arbiter.Takes {
+		hasStopped := len(t.SendersOn(line)) > 0 && !t.FollowedOn(line)
+		if hasStopped && t.IsCurrent() && t.End == 0 {
+			return fmt.Sprintf("%s no longer carries the unit %s", c.lineName(), recordingOf(t).Ref().Channel)
+		}
+	}
+	return ""
 }
 
 func (c check) lossyLine() string {
@@ -186,15 +202,6 @@ func (c check) unresolved() string {
 	return ""
 }
 
-// unreachablePeer counts only while the feed sends, because a venue closes its own server at night.
-func (c check) unreachablePeer() string {
-	err := c.health.peerErr.Load()
-	if err == nil || !c.isRecent(c.lastPacket(), c.silence()) {
-		return ""
-	}
-	return err.Error()
-}
-
 func (c check) lowQuota() string {
 	for _, v := range c.venues {
 		for _, q := range v.Quota {
@@ -207,8 +214,8 @@ func (c check) lowQuota() string {
 }
 
 func (c check) hostDrops() string {
-	if c.clock.Wall().Time().Sub(c.drops.noticed.Time()) > remembered {
+	if c.clock.Wall().Time().Sub(max(c.drops.noticed, c.health.overflowed).Time()) > remembered {
 		return ""
 	}
-	return english.Plural(int(c.drops.total), "packet", "") + " dropped from full buffers since the start"
+	return fmt.Sprintf("full buffers have dropped %d packets and %d messages since the start", c.drops.total, c.health.warned.QueueDropped)
 }

@@ -43,14 +43,13 @@ const (
 	RequestServer Kind = "request_server"     // A request server refuses the login, or has not answered its last requests.
 	Quota         Kind = "quota"              // The day's quota at a venue's server is spent.
 	Reload        Kind = "reload"             // The last reload of the configuration has failed.
-	NotServing    Kind = "not_serving"        // A server of this node could not be opened.
+	NotServing    Kind = "not_serving"        // A server of this node could not be opened, or cannot build its snapshots.
 	Unresolved    Kind = "unresolved"         // The name of a request server or of a publisher does not resolve.
 	Damaged       Kind = "damaged"            // A file of a recording is damaged or missing.
 	InDoubt       Kind = "in_doubt"           // A recording has a possible restart, or a loss of unknown size.
-	LineSilent    Kind = "line_silent"        // One line is silent for three heartbeat intervals, while another one delivers.
+	LineSilent    Kind = "line_silent"        // A line, or a unit on it, is silent for three heartbeat intervals and 5 s, while another one delivers.
 	Gap           Kind = "gap"                // Messages are missing and not lost yet.
 	LineLossy     Kind = "line_lossy"         // A line has missed 1 % of the last one to two minutes, in at least 5 places.
-	PeerDown      Kind = "peer_down"          // A server of the key recovery has accepted no connection for 45 s, while the feed sends.
 	UnknownSender Kind = "unknown_sender"     // The sender of a line without source= has changed within the last 10 s.
 	Timestamps    Kind = "timestamps"         // A packet has lacked a usable time of its card or switch within the last 10 s.
 	QuotaLow      Kind = "quota_low"          // Less than a quarter of the day's quota is left.
@@ -88,14 +87,13 @@ var Classes = []Class{
 	{RequestServer, Critical, time.Second, "request server unusable", "check its address, the route and the login, because gaps may become holes"},
 	{Quota, Critical, 0, "quota spent", "find why the lines lose packets, and fill the holes with `moldtape repair` from another node"},
 	{Reload, Warning, 0, "the reload has failed", "the previous configuration still applies; correct the file, and reload again"},
-	{NotServing, Warning, 0, "a server has not started", "remove the cause, and reload or restart the node"},
+	{NotServing, Warning, 0, "a server does not work", "remove the cause, and reload or restart the node"},
 	{Unresolved, Warning, time.Second, "a name does not resolve", "check the name and the DNS; the lookup is repeated"},
 	{Damaged, Warning, 0, "recording damaged", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from BACKUP`"},
 	{InDoubt, Warning, 0, "recording in doubt", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from SOURCE`"},
-	{LineSilent, Warning, time.Second, "line LINE is silent", "check its interface and its multicast route; if it is meant to be silent, add the option standby"},
+	{LineSilent, Warning, 5 * time.Second, "line LINE is silent", "check its interface and its multicast route; if it is meant to be silent, add the option standby"},
 	{Gap, Warning, time.Second, "a gap stays open", "if this lasts, check the lines and the request server"},
 	{LineLossy, Warning, 0, "line LINE is lossy", "check its network path, and whether this host drops packets"},
-	{PeerDown, Warning, 45 * time.Second, "recovery peer unreachable", "check that node and the route to it"},
 	{UnknownSender, Warning, 0, "another sender on line LINE", "name each address of the venue with source=ADDR"},
 	{Timestamps, Warning, 0, "inexact times on line LINE", "check the card or the switch"},
 	{QuotaLow, Warning, 0, "quota low", "find why the lines lose packets, or add a second node with the key recovery"},

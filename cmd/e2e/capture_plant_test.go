@@ -4,11 +4,14 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
@@ -162,6 +165,9 @@ func TestOneFileRecordsAndServesAPlantThroughAReload(t *testing.T) {
 	server := Start(t, p.dir, "retransmit", "--config", "plant.yaml")
 	server.Event("ready")
 	p.describe("fourth", after)
+	text, err := os.ReadFile(filepath.Join(p.dir, "plant.yaml"))
+	mustSucceed(t, err)
+	p.file("plant.yaml", "%s", regexp.MustCompile(`serve: true|feed: \S+ lines: \S+`).ReplaceAll(text, nil)) // as for a replay
 	server.Signal(syscall.SIGHUP)
 	p.wantServed(server.Event("ready"), "fourth", after)
 }
@@ -305,4 +311,35 @@ channels:
 	if log := capture.Stderr.String(); !strings.Contains(log, "snapshot_listen is ignored") {
 		t.Errorf("the log has no warning: %s", log)
 	}
+}
+
+func TestASilenceAroundAReloadIsNoOutage(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	p.file("node.yaml", "http: 127.0.0.1:0\nchannels: [{name: default, lines: [127.0.0.1:0]}]\n")
+	capture := Start(t, p.dir, "capture", "--config", "node.yaml")
+	line := DialLines(t, capture.Event("ready"))[0]
+	reload := func() (http string) {
+		capture.Signal(syscall.SIGHUP)
+		return capture.Event("ready")["http"].(string)
+	}
+	watch := store.Times{From: moldcast.StampOf(time.Now())}
+	http := reload()
+	SendAll(line, Packet, 1, 10)
+	WaitStatus(t, http, func(c map[string]any) bool {
+		_, _ = line.Write(Control(11, 0xffff))
+		return c["state"] == "ended"
+	})
+	WaitStatus(t, reload(), func(c map[string]any) bool { return c["state"] == "ended" })
+	watch.To = moldcast.StampOf(time.Now())
+	capture.Signal(syscall.SIGTERM)
+	capture.Exit(0)
+	a, err := store.Open(filepath.Join(p.dir, "archive"), store.Options{})
+	mustSucceed(t, err)
+	defer a.Close()
+	mustSucceed(t, a.Refresh())
+	if missing := store.Watched(a.Views()...).Missing(watch); len(missing) > 0 {
+		t.Errorf("the capture seems to have been down during %v", missing)
+	}
+	WantComplete(t, p.dir, 11)
 }

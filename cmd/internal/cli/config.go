@@ -126,7 +126,7 @@ func printChannels(w io.Writer, cfg *config.Config) {
 	for i, s := range cfg.ChannelServices() {
 		c := cfg.Channels[i]
 		lines := firstOf(c.Lines, firstOf(c.To, "none"))
-		if s.Feed == "" {
+		if len(c.Lines) == 0 {
 			c.Feed = "as recorded"
 		}
 		t.Row(c.Name, c.Feed, lines, firstOf(c.Sessions, "all"), firstOf(c.RequestServers, "none"), firstOf(c.Recovery, "none"), servedText(s))

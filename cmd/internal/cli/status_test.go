@@ -95,7 +95,7 @@ func TestStatusFailsIfAChannelIsDegraded(t *testing.T) {
 		{"one has failed, one has stopped", []capture.Status{ok, {Channel: "f", State: capture.StateFailed, Error: "socket"}, {Channel: "s", State: capture.StateStopped}}, "recording has failed on channel f"},
 		{"stopped", []capture.Status{ended, {Channel: "s", State: capture.StateStopped}}, ""},
 		{"of another version", []capture.Status{degradedFor("x", "elsewhere", 0)}, "elsewhere on channel x"},
-		{"silent", []capture.Status{degradedFor("b", capture.ReasonLineSilent, time.Second), degradedFor("a", capture.ReasonNoPackets, time.Second)}, "no packets on channel a"},
+		{"silent", []capture.Status{degradedFor("b", capture.ReasonLineSilent, 5*time.Second), degradedFor("a", capture.ReasonNoPackets, time.Second)}, "no packets on channel a"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := httpd.Document{Captured: c.channels}

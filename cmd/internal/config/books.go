@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/moldtape/moldtape/store"
@@ -18,14 +17,4 @@ func (c *Config) KeptBooks() (wants func(store.Info) bool, isUsed bool) {
 		return c.Defaults.Books
 	}
 	return wants, slices.ContainsFunc(channels, func(channel Channel) bool { return channel.Books })
-}
-
-// defaultBooks sets the key books of the channels that serve snapshots, unless the user has.
-// Otherwise each start would build their books from the first message.
-func (c *Config) defaultBooks() {
-	for i, s := range c.ChannelServices() {
-		if at := cmp.Or(c.places[s.Path+"books"], c.places["defaults.books"]); at == (place{}) {
-			c.Channels[i].Books = s.Snapshots.IsSet()
-		}
-	}
 }

@@ -78,6 +78,7 @@ type Config struct {
 
 	remotes map[Unicast]mcast.Remote // The channels of a capture share their lookups.
 	command string
+	readers []string         // the further commands whose keys belong in the file
 	owner   string           // the command that the channels of the file are for: capture or replay
 	places  map[string]place // where each key was set, by its path, such as channels[2].lines
 	venues  venues.Pool      // The channels share their logins.
@@ -237,7 +238,7 @@ type Channel struct {
 
 	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture conformance publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
 	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`
-	Books             bool          `name:"books" for:"capture import retransmit" help:"Store checkpoints of the last four days, so that their order books open at once. That is the default of a channel with snapshots."`
+	Books             bool          `name:"books" for:"capture import retransmit" help:"Store checkpoints of the last four days, so that their order books open at once."`
 
 	Framing feed.Framing // is the one that Feed names; Load sets it
 }

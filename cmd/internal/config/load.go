@@ -67,7 +67,7 @@ type Override struct {
 
 // New returns the default settings.
 func New() *Config {
-	c := &Config{owner: "capture", places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
+	c := &Config{owner: "capture", readers: []string{"status"}, places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
 	SetDefaults(c.AllKeys())
 	return c
 }
@@ -95,7 +95,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 	return c.complete(command, overrides)
 }
 
-// Check is Load for the command that a file describes: capture, replay, retransmit or import.
+// Check is Load for the command that a file describes: a capture, a replay or an import.
 func Check(file string, overrides []Override) (*Config, error) {
 	c, err := read(file)
 	if err != nil {
@@ -105,9 +105,8 @@ func Check(file string, overrides []Override) (*Config, error) {
 	if onlyDescribesFeeds {
 		c.owner = "import"
 	}
-	hasStreams := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return ch.RecoveryListen != "" })
-	if c.owner == "replay" && (hasStreams || c.RecoveryListen != "") { // A replay serves none.
-		return c.complete("retransmit", overrides)
+	if c.owner == "replay" {
+		c.readers = append(c.readers, "retransmit") // Its file looks the same.
 	}
 	return c.complete(c.owner, overrides)
 }
@@ -144,15 +143,12 @@ func (c *Config) complete(command string, overrides []Override) (*Config, error)
 		c.Channels = nil
 	}
 	c.applyServe()
-	if runsFile {
-		c.defaultBooks()
-	}
 	faults := slices.Concat(c.checkNeeds(command), c.checkShared(), c.checkBucket(), c.checkEvidence())
 	if command == "replay" {
 		faults = append(faults, c.checkReplay()...)
 	}
 	if command == "retransmit" {
-		faults = slices.Concat(faults, c.checkNames(), c.checkServices(), c.checkListeners())
+		faults = slices.Concat(faults, c.checkNames(), c.checkListeners())
 	}
 	if command == "capture" {
 		if len(c.Channels) == 0 && len(c.Defaults.Lines) == 0 {
@@ -219,12 +215,12 @@ func (c *Config) Wrong(key string, err error) error {
 	return Faults{c.faultf(key, ": %v", err)}
 }
 
-// MarshalJSON returns the settings that the command uses.
+// MarshalJSON returns the settings that a capture would use, or a replay if the file is for one.
 func (c *Config) MarshalJSON() ([]byte, error) {
 	object := func(keys []Field) map[string]any {
 		values := map[string]any{}
 		for _, f := range keys {
-			if f.UsedBy(c.command) {
+			if f.UsedBy(c.owner) {
 				values[f.Name] = f.effective()
 			}
 		}

@@ -94,7 +94,7 @@ func (g *SnapshotGroups) UnmarshalText(text []byte) error {
 type Services struct {
 	Channel   string // empty for the shared ones
 	Path      string // precedes the name of a key in Config.Wrong
-	Feed      string // selects the protocols; empty if only the recordings show it
+	Feed      string // selects the protocols
 	Interface string // on which groups are sent
 	Requests  Service
 	Streams   Address
@@ -132,8 +132,6 @@ func (c *Config) ChannelServices() (all []Services) {
 		}
 		if !c.Serve {
 			s.Feed = moldcast.DefaultFeed
-		} else if len(channel.Lines) == 0 && s.Feed == moldcast.DefaultFeed {
-			s.Feed = ""
 		}
 		all = append(all, s)
 	}

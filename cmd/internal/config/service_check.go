@@ -19,11 +19,11 @@ func (c *Config) checkShared() Faults {
 
 // checkServices finds the faults in the servers of the channels that need no archive to be seen.
 func (c *Config) checkServices() (faults Faults) {
-	roles := c.receivedGroups()
+	roles := c.ReceivedGroups()
 	for _, s := range c.ChannelServices() {
 		if !c.Serve && s.needsVenue() {
 			faults = append(faults, c.faultf(s.Path+"retransmit_listen", ": capture answers only in MoldUDP64 without `serve: true`; add that at the top level"))
-		} else if s.Feed != "" {
+		} else {
 			found, _ := c.CheckServices(s, roles).(Faults)
 			faults = append(faults, found...)
 		}
@@ -34,8 +34,8 @@ func (c *Config) checkServices() (faults Faults) {
 // Roles says what each group is used for.
 type Roles map[netip.AddrPort]string
 
-// receivedGroups returns the groups of the venues. No server may send to them.
-func (c *Config) receivedGroups() Roles {
+// ReceivedGroups returns the groups of the venues. No server may send to them.
+func (c *Config) ReceivedGroups() Roles {
 	roles := Roles{}
 	for _, channel := range c.Channels {
 		for _, line := range channel.Lines {

@@ -62,7 +62,7 @@ func (c *Config) keepKeysOf(command string, runsFile bool) {
 
 // warnIfUnused warns of a key that no reader of this kind of file uses.
 func (c *Config) warnIfUnused(path string, f Field) {
-	isUsed := slices.ContainsFunc([]string{c.command, c.owner, "status"}, f.UsedBy)
+	isUsed := slices.ContainsFunc(append([]string{c.command, c.owner}, c.readers...), f.UsedBy)
 	describesChannel := slices.Contains([]string{"name", "feed"}, f.Name)
 	if !isUsed && !describesChannel && !f.isCommon() {
 		c.warnIgnored(path, "in this place it is only for "+strings.Join(f.Commands, ", "))
@@ -79,9 +79,6 @@ func (c *Config) isServedBy(command string, overrides []Override) bool {
 	return command == "retransmit" && !slices.ContainsFunc(overrides, func(o Override) bool { return namesServer[o.Key] })
 }
 
-// servingKeys have an effect on a capture only together with the key serve.
-var servingKeys = []string{"snapshot_listen", "snapshot_group", "venue_limits", "ttl", "live_clients"}
-
 // applyServe keeps a capture's file of version 1.1 from opening anything new.
 // The command retransmit needs the key only where such a file would have another meaning.
 func (c *Config) applyServe() {
@@ -89,9 +86,40 @@ func (c *Config) applyServe() {
 		c.Serve = c.Serve || c.owner != "capture" || slices.ContainsFunc(c.Services(), Services.needsVenue)
 		return
 	}
+	c.dropLoneKeys()
+}
+
+// partners has keys of a capture, each with the others of which it needs one. Unlike those
+// of the tag needs, version 1.1 has accepted them alone.
+var partners = map[string][]string{
+	"allow":              {"http", "retransmit_listen", "recovery_listen", "snapshot_listen"},
+	"holidays":           {"hours"},
+	"http_ca":            {"http_config"},
+	"http_login":         {"http_config"},
+	"mtu":                {"retransmit_listen"},
+	"rate_per_client":    {"retransmit_listen", "snapshot_listen"},
+	"rate_total":         {"retransmit_listen", "snapshot_listen"},
+	"recovery_threshold": {"recovery"},
+	"request_rate":       {"request_server", "recovery"},
+
+	"live_clients":    {serving},
+	"snapshot_group":  {serving},
+	"snapshot_listen": {serving},
+	"ttl":             {serving},
+	"venue_limits":    {serving},
+}
+
+const serving = "`serve: true`"
+
+// dropLoneKeys resets the keys that lack their partners.
+func (c *Config) dropLoneKeys() {
+	isSet := map[string]bool{serving: c.Serve}
+	for path := range c.places {
+		isSet[path[strings.LastIndex(path, ".")+1:]] = true
+	}
 	c.eachKey(func(path string, f Field) {
-		if !c.Serve && slices.Contains(servingKeys, f.Name) {
-			c.warnIgnored(path, "a capture needs `serve: true` for it")
+		if needed := partners[f.Name]; needed != nil && !slices.ContainsFunc(needed, func(key string) bool { return isSet[key] }) {
+			c.warnIgnored(path, "it needs "+strings.Join(needed, " or "))
 			f.reset()
 		}
 	})

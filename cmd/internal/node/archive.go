@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
@@ -21,7 +20,7 @@ func (n *node) serveArchive(shared offer, streamed *retransmit.Catalog) error {
 		n.addTask(func(ctx context.Context) { books.Keep(ctx, n.Archive, wants) })
 	}
 	if len(n.Config.Channels) > 0 {
-		n.services.images = newBackgroundImages(n.Log)
+		n.services.images = newBackgroundImages(n.Log, &n.problems)
 	}
 	ready, err := n.serveOffer(shared, streamed)
 	if err := n.omit(err); err != nil {
@@ -45,8 +44,8 @@ func (n *node) serveArchive(shared offer, streamed *retransmit.Catalog) error {
 
 func (n *node) serveChannel(i int, keys config.Services) (ReadyChannel, error) {
 	catalog := n.catalogOf(keys.Channel)
-	if keys.Feed == "" {
-		keys.Feed = feedOf(catalog)
+	if len(n.Config.Channels[i].Lines) == 0 { // The file of a replay need not name the feed.
+		keys.Feed = feedOf(catalog, keys.Feed)
 	}
 	o := n.offerOf(keys, catalog, "")
 	var lines []string
@@ -64,14 +63,14 @@ func (n *node) serveChannel(i int, keys config.Services) (ReadyChannel, error) {
 	return ready, err
 }
 
-// feedOf returns the feed of a channel's recordings, or MoldUDP64 if it has none.
-func feedOf(catalog *retransmit.Catalog) string {
+// feedOf returns the feed of a channel's recordings, or the configured one if it has none.
+func feedOf(catalog *retransmit.Catalog, configured string) string {
 	for _, v := range catalog.Views() {
 		if !v.Feed().LineCopy {
 			return v.Feed().Name
 		}
 	}
-	return moldcast.DefaultFeed
+	return configured
 }
 
 // catalogOf returns the catalog of some channels, or of all.

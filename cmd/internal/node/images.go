@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay/books"
@@ -16,14 +17,15 @@ import (
 // After a start, hundreds of channels want their books, and the receivers would wait for a processor.
 // It leaves the checkpoints to books.Keep, which also deletes them.
 type backgroundImages struct {
-	source *books.Images
+	source   *books.Images
+	problems *problems
 
 	// A client does not wait for the preparation of other channels.
 	forClients, preparing *semaphore.Weighted
 }
 
-func newBackgroundImages(log *slog.Logger) backgroundImages {
-	return backgroundImages{books.NewImages(log), semaphore.NewWeighted(2), semaphore.NewWeighted(1)}
+func newBackgroundImages(log *slog.Logger, p *problems) backgroundImages {
+	return backgroundImages{books.NewImages(log), p, semaphore.NewWeighted(2), semaphore.NewWeighted(1)}
 }
 
 func (b backgroundImages) At(ctx context.Context, v *store.View, next moldcast.Seq) (image *book.Image, err error) {
@@ -41,5 +43,6 @@ func (b backgroundImages) Prepare(ctx context.Context, v *store.View, next moldc
 	}
 	defer b.preparing.Release(1)
 	store.WithLowPriority(func() { err = b.source.Advance(ctx, v, next) })
+	b.problems.set(v.Ref().Channel, health.NotServing, err)
 	return err
 }

@@ -7,9 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/capture/health"
@@ -45,8 +43,7 @@ type node struct {
 	tasks    []func(context.Context) error
 
 	mayOmit  func(error) bool // reports whether the node runs without a server that cannot be opened
-	omitted  []health.Problem
-	rejected atomic.Pointer[health.Problem] // set if the last reload has failed
+	problems problems
 
 	stop  context.CancelFunc
 	ended chan struct{} // is closed when err is set
@@ -82,7 +79,7 @@ func (n *node) omit(err error) error {
 		return err
 	}
 	n.Log.Error("a server does not start, but the node does; correct the cause, and reload", "err", err)
-	n.omitted = append(n.omitted, health.Problem{Kind: health.NotServing, Text: err.Error()})
+	n.problems.set(err.Error(), health.NotServing, err)
 	return nil
 }
 
@@ -149,10 +146,7 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 	cfg.LogDropped = n.LogDropped
 	cfg.Describe = func(ctx context.Context) (httpd.Document, error) {
 		d, err := describe(ctx)
-		d.Problems = slices.Clone(n.omitted)
-		if p := n.rejected.Load(); p != nil {
-			d.Problems = append(d.Problems, *p)
-		}
+		d.Problems = n.problems.list()
 		d.Requests, d.Streams = n.services.Servers.Report(), n.streams.Report()
 		if n.live != nil {
 			d.Live = new(n.live.Stats())

@@ -25,7 +25,7 @@ func (n *node) trialOf(c *config.Config) *node {
 
 // Reject reports that a reload has failed. The status shows it until one succeeds.
 func (n *node) Reject(err error) {
-	n.rejected.Store(&health.Problem{Kind: health.Reload, Since: time.Now().UTC(), Text: err.Error()})
+	n.problems.set("", health.Reload, err)
 	n.Log.Error("the reload has failed, so the earlier configuration stays in use", "err", err)
 }
 

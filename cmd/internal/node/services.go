@@ -38,7 +38,7 @@ type Services struct {
 func newServices(c *config.Config, log *slog.Logger) *Services {
 	return &Services{
 		sockets: sockets{hosts: map[string]error{"": nil}},
-		config:  c, log: log, images: books.NewImages(log), tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}, roles: config.Roles{},
+		config:  c, log: log, images: books.NewImages(log), tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}, roles: c.ReceivedGroups(),
 	}
 }
 

@@ -88,9 +88,7 @@ func newFDStore(log *slog.Logger) *fdStore {
 		s.duplicate(s.fds, f.Name(), int(f.Fd())) // Unlike the file, its duplicate stays out of Go's network poller.
 		f.Close()
 	}
-	if len(s.fds) > 0 {
-		log.Info("the capture continues with the sockets of the previous process", "sockets", len(s.fds))
-	}
+	log.Debug("sockets of the previous process are inherited", "sockets", len(s.fds))
 	return s
 }
 

@@ -177,14 +177,6 @@ groups:
           summary: 'A request server repairs no gaps of {{ $labels.channel }} on {{ $labels.instance }}.'
           action: Read the cause in `moldtape status`. After a refused login, correct the login file.
 
-      - alert: MoldtapePeerDown
-        expr: count without (channel) (moldtape_problem{kind="peer_down"})
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: '{{ $labels.instance }} cannot reach a server of its key recovery.'
-          action: Run `moldtape status`; it names the address. Check that node and the route to it.
-
       - alert: MoldtapeQuotaSpent
         expr: moldtape_problem{kind="quota"}
         labels: {severity: critical}

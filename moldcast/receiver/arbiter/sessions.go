@@ -117,10 +117,12 @@ func (s *session) firstWaiting() *merge.Packet {
 	switch {
 	case s.router.Loaded:
 		return nil
+	case s.revived != nil:
+		return s.revived
 	case len(s.early.Packets) > 0:
 		return &s.early.Packets[0].Packet
 	}
-	return cmp.Or(s.filler.FirstWaiting(), s.revived)
+	return s.filler.FirstWaiting()
 }
 
 func (s *session) isLoading() bool { return s.firstWaiting() != nil }
@@ -214,7 +216,7 @@ func (s *session) review() {
 func (s *session) closable(t *merge.Take) bool {
 	// A stale sender that still sends heartbeats would load the take again, and nothing would show that they are old.
 	outlivesOthers := t.IsCurrent() && (len(s.router.Takes) > 1 || s.arbiter.channel.Now.Sub(s.active) <= fill.CloseAfter)
-	isKept := s.arbiter.IsTrading && t.Ended && s.successor(t) == nil
+	isKept := s.arbiter.IsTrading && (t.Ended || s.revived != nil) && s.successor(t) == nil
 	return s.idle(t) && s.over(t) && !s.router.Awaited(t) && !outlivesOthers && !isKept
 }
 
@@ -240,7 +242,8 @@ func (s *session) successor(t *merge.Take) *merge.Take {
 	}
 	for _, o := range s.arbiter.sessions {
 		i := slices.IndexFunc(o.router.Takes, func(next *merge.Take) bool { return next.Began >= t.ActiveAt() })
-		if o != s && o.id.Unit == s.id.Unit && i >= 0 {
+		isNew := o != s && o.revived == nil
+		if isNew && o.id.Unit == s.id.Unit && i >= 0 {
 			return o.router.Takes[i]
 		}
 	}

@@ -183,7 +183,8 @@ function stepper(now, moment) {
       [tip, h('div.buttons', {role: 'group', 'aria-label': 'Step'}, turn('← Previous', -1), turn('Next →', 1))],
       messages.of(list.slice(first, first + rows).map(row), {class: 'messages', role: 'grid', tabindex: 0,
         onkeydown: keys({ArrowUp: () => step(-1), ArrowDown: () => step(1)})}),
-      h('div.chosen', {'aria-live': 'polite'}, sub(origin(message, moment)), h('code', null, message.text))),
+      h('div.chosen', {'aria-live': 'polite'}, isSeq(now.at) && !now.seq && String(message.seq) !== now.at && h('b', null, `Message ${now.at} is missing, or of another symbol. `),
+        sub(origin(message, moment)), h('code', null, message.text))),
     message.book && bookCard('Book after this message', null, withChanges(message.book, before, 9), lastTrade(message.book)));
 }
 
