@@ -103,6 +103,9 @@ func New(cfg Config) (*Server, error) {
 	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores)}, nil
 }
 
+// ShareWork is like StreamServer.ShareWork.
+func (s *Server) ShareWork(other *Server) { s.deferred.disk = other.deferred.disk }
+
 // Stats returns the counters. Any goroutine may call it.
 func (s *Server) Stats() Stats {
 	s.mu.Lock()

@@ -203,3 +203,10 @@ func (s *StreamServer) remove(r *reader, e *ending) {
 		s.leave(r.feed)
 	}
 }
+
+// ShareWork makes s share the limits of another server on disk reads and on CPU time. Otherwise
+// those would grow with the channels of a node. Call it before Run.
+func (s *StreamServer) ShareWork(other *StreamServer) {
+	s.disk = other.disk
+	s.turns = other.turns
+}

@@ -101,6 +101,7 @@ func (n *node) serveOffer(o offer, streamed *retransmit.Catalog) (ReadyChannel, 
 		return ready, err
 	}
 	n.streams = append(n.streams, server)
+	server.ShareWork(n.streams[0])
 	n.addServer(server.Run)
 	ready.Recovery = server.Addr().String()
 	return ready, nil

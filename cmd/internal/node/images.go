@@ -4,8 +4,6 @@ import (
 	"context"
 	"log/slog"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
@@ -13,36 +11,30 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// backgroundImages builds the snapshots of a plant at a low priority, and only a few at one time.
-// After a start, hundreds of channels want their books, and the receivers would wait for a processor.
+// backgroundImages builds the snapshots of a plant.
 // It leaves the checkpoints to books.Keep, which also deletes them.
 type backgroundImages struct {
 	source   *books.Images
 	problems *problems
 
 	// A client does not wait for the preparation of other channels.
-	forClients, preparing *semaphore.Weighted
+	forClients, preparing books.Builders
 }
 
 func newBackgroundImages(log *slog.Logger, p *problems) backgroundImages {
-	return backgroundImages{books.NewImages(log), p, semaphore.NewWeighted(2), semaphore.NewWeighted(1)}
+	return backgroundImages{books.NewImages(log), p, books.NewBuilders(2), books.NewBuilders(1)}
 }
 
 func (b backgroundImages) At(ctx context.Context, v *store.View, next moldcast.Seq) (image *book.Image, err error) {
-	if err := b.forClients.Acquire(ctx, 1); err != nil {
-		return nil, err
-	}
-	defer b.forClients.Release(1)
-	store.WithLowPriority(func() { image, err = b.source.At(ctx, v, next) })
+	err = b.forClients.Run(ctx, func() error {
+		image, err = b.source.At(ctx, v, next)
+		return err
+	})
 	return image, err
 }
 
-func (b backgroundImages) Prepare(ctx context.Context, v *store.View, next moldcast.Seq) (err error) {
-	if err := b.preparing.Acquire(ctx, 1); err != nil {
-		return err
-	}
-	defer b.preparing.Release(1)
-	store.WithLowPriority(func() { err = b.source.Advance(ctx, v, next) })
+func (b backgroundImages) Prepare(ctx context.Context, v *store.View, next moldcast.Seq) error {
+	err := b.preparing.Run(ctx, func() error { return b.source.Advance(ctx, v, next) })
 	b.problems.set(v.Ref().Channel, health.NotServing, err)
 	return err
 }

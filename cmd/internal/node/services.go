@@ -32,6 +32,7 @@ type Services struct {
 	tap    tap
 	send   mcast.SendConfig // lacks the group and the interface
 	roles  config.Roles
+	molds  []*retransmit.Server
 	imaged []venue.Recording // those whose books were served at the start
 }
 
@@ -183,7 +184,13 @@ func (s *Services) listenMold(addr netip.AddrPort, cfg retransmit.Config) (*retr
 	cfg.Admit = s.config.Admission()
 	cfg.MTU = s.config.MTU
 	cfg.Log = s.log
-	return retransmit.New(cfg)
+	server, err := retransmit.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	s.molds = append(s.molds, server)
+	server.ShareWork(s.molds[0])
+	return server, nil
 }
 
 func (s *Services) listenSnapshots(o offer, port config.SnapshotPort) (server, error) {

@@ -31,25 +31,29 @@ type follower struct {
 	missing uint64 // messages, at that time
 }
 
-func openArchive(cfg Config, channel string) opener {
+func (s *Server) openArchive(channel string) opener {
 	return func(ctx context.Context) (feeder, error) {
-		f := &follower{current: func() *store.View { return cfg.Current(channel) }, backlog: true}
+		f := &follower{current: func() *store.View { return s.Current(channel) }, backlog: true}
 		rec, err := f.open(ctx)
-		if err == nil {
-			err = rec.Index(ctx, books.Start{})
-		}
 		if err != nil {
 			return nil, err
 		}
-		f.reader = rec.Reader(books.Start{})
-		for f.backlog && err == nil {
-			_, err = f.read(func(*book.Event, moldcast.Seq) {})
-			if err == nil {
-				err = ctx.Err()
-			}
-		}
-		return f.poll, err
+		return f.poll, s.builders.Run(ctx, func() error { return f.catchUp(ctx, rec) })
 	}
+}
+
+// catchUp builds the books up to the newest message.
+func (f *follower) catchUp(ctx context.Context, rec *books.Recording) error {
+	if err := rec.Index(ctx, books.Start{}); err != nil {
+		return err
+	}
+	f.reader = rec.Reader(books.Start{})
+	for f.backlog && ctx.Err() == nil {
+		if _, err := f.read(func(*book.Event, moldcast.Seq) {}); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
 }
 
 // open waits for the first message, which shows the protocol.

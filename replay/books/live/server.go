@@ -18,6 +18,7 @@ import (
 	"github.com/gorilla/websocket"
 	"golang.org/x/time/rate"
 
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -65,6 +66,7 @@ type Server struct {
 	Config
 	upgrader   websocket.Upgrader // It refuses the pages of other sites.
 	started    time.Time
+	builders   books.Builders
 	running    sync.WaitGroup // hubs, feeders and clients
 	serving    context.Context
 	stop       func()
@@ -86,7 +88,7 @@ type Server struct {
 func New(cfg Config) *Server {
 	cfg.Clients = cmp.Or(cfg.Clients, DefaultClients)
 	cfg.Logins = cmp.Or(cfg.Logins, DefaultLogins)
-	s := &Server{Config: cfg, started: time.Now(), hubs: map[string]*hub{}}
+	s := &Server{Config: cfg, started: time.Now(), builders: books.NewBuilders(2), hubs: map[string]*hub{}}
 	s.admission = rate.NewLimiter(rate.Limit(cfg.Logins), cfg.Logins)
 	s.upgrader = websocket.Upgrader{ReadBufferSize: 256, WriteBufferSize: 32 << 10, WriteBufferPool: new(sync.Pool)}
 	s.serving, s.stop = context.WithCancel(context.Background())
@@ -217,7 +219,7 @@ func (s *Server) admit(c *client, channel string) (_ *hub, wait time.Duration, e
 	}
 	if s.hubs[channel] == nil {
 		h := &hub{server: s, joins: make(chan *client, s.Logins)}
-		open := openArchive(s.Config, channel)
+		open := s.openArchive(channel)
 		if s.Upstream != nil {
 			open = openUpstream(s.Upstream)
 		}
