@@ -231,7 +231,6 @@ func TestAWrongFileChangesNothingAndShowsInTheStatus(t *testing.T) {
 	p.file("node.yaml", "%s", right)
 	capture := Start(t, p.dir, "capture", "--config", "node.yaml")
 	line, next := DialLines(t, capture.Event("ready"))[0], moldcast.Seq(1)
-	started := Status(t, http)["started"]
 	const added = "  - {name: new, lines: [127.0.0.1:0], "
 	for want, wrong := range map[string]string{
 		"this is not YAML":       "  - {",
@@ -256,9 +255,8 @@ func TestAWrongFileChangesNothingAndShowsInTheStatus(t *testing.T) {
 	}
 	p.file("node.yaml", "%skep: 90d\n", right)
 	Run(t, p.dir, 1, "status", "--config", "node.yaml")
-	if Status(t, http)["started"] != started {
-		t.Error("a wrong file has restarted the servers")
-	}
+	// A reload would have reset the counter.
+	WaitStatus(t, http, func(c map[string]any) bool { return Number(t, c, "messages") == int(next-1) })
 	p.file("node.yaml", "%s", right)
 	capture.Signal(syscall.SIGHUP)
 	capture.Event("ready")

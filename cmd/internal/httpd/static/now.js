@@ -93,8 +93,8 @@ function captureTiles(all, {disk, upload}) {
     upload && tile('To upload', bytes(upload.bytes), `${count(upload.segments, 'segment')} for ${upload.bucket}`));
 }
 
-const capturedCard = (shown, {started}) =>
-  card('Channels', sub(`Requests, repairs and lines are counted since the start at ${dateTime(started)}.`),
+const capturedCard = shown =>
+  card('Channels', sub('Requests, repairs and lines are counted since the last start or reload.'),
     captured.of(shown.map(channelRows), {class: 'channels'}));
 
 function channelRows(c) {
