@@ -291,6 +291,13 @@ func replaces(higher, lower *store.View) bool {
 	return lower.Activity().Superseded || head > 0 && !higher.Activity().Superseded
 }
 
+// WarnOfSharedNames logs the sessions of MoldUDP64 that several channels hold, before a request fails.
+func (c *Catalog) WarnOfSharedNames() {
+	for _, v := range slices.DeleteFunc(c.served(), ofVenue) {
+		c.named(v.Ref().Session)
+	}
+}
+
 func (c *Catalog) warnAmbiguous(a, b *store.View) {
 	name := a.Ref().Session
 	c.mu.Lock()

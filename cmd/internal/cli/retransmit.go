@@ -47,7 +47,7 @@ func (c *retransmitCommand) run(ctx context.Context, _ []string) error {
 	hasChannels := slices.ContainsFunc(c.cfg.ChannelServices(), config.Services.HasAny)
 	switch listens := c.cfg.Shared().HasAny() || hasChannels; {
 	case !listens && c.cfg.HTTP == "":
-		return usagef("--listen, --recovery-listen or --http is required, or a file with servers: want HOST:PORT, such as 0.0.0.0:26477")
+		return usagef("--listen, --recovery-listen or --http is required: want HOST:PORT, such as 0.0.0.0:26477, or a --config file with servers")
 	case hasChannels && selects:
 		return usagef("the configuration file already says what is served: want no --channel, --feed or --session, or add --listen")
 	case c.cfg.Relay != "" && (listens || selects):

@@ -60,6 +60,9 @@ func (n *Server) serve() error {
 	if err := n.serveArchive(n.offerOf(keys, catalog, s.Session), catalog); err != nil {
 		return err
 	}
+	if keys.HasAny() {
+		catalog.WarnOfSharedNames()
+	}
 	n.serveBooks(catalog)
 	describe := func(context.Context) (httpd.Document, error) {
 		return httpd.Document{Role: httpd.RoleRetransmit, Served: catalog.Report(), Error: n.follower.Problem()}, nil
