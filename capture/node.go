@@ -58,7 +58,7 @@ func (cs Channels) Run(ctx context.Context, archive *store.Archive, source strin
 // messages matter more, and a full disk must not prevent a start.
 func (cs Channels) StoreSchemas(archive *store.Archive, log *slog.Logger) {
 	for _, c := range cs {
-		if err := store.StoreSchemas(archive, c.Name(), c.feed.Name, c.cfg.Schemas); err != nil {
+		if err := store.StoreSchemas(archive, c.Name(), c.feed.Feed(0).Venue().Name, c.cfg.Schemas); err != nil {
 			log.Warn("a schema is not stored, so readers need --schema until the next start", "channel", c.Name(), "err", err)
 		}
 	}

@@ -12,6 +12,26 @@ type Feed struct {
 
 	// LineCopy marks a raw recording of one line, beside the repaired recording.
 	LineCopy bool `json:"line_copy,omitempty"`
+
+	// LoopOf and LoopSpec are the Name and Spec of the venue's feed, if this is a raw recording
+	// of one of its loops. See feed.Loop.
+	LoopOf   string `json:"loop_of,omitempty"`
+	LoopSpec string `json:"loop_row,omitempty"`
+}
+
+// Venue returns the feed whose layouts and schemas describe the messages. That is f, unless f is a loop.
+func (f Feed) Venue() Feed {
+	if f.LoopOf == "" {
+		return f
+	}
+	return Feed{Name: f.LoopOf, Spec: f.LoopSpec}
+}
+
+// WithoutLoop returns f as version 1.1 stores it, for which a loop is any raw feed.
+func (f Feed) WithoutLoop() Feed {
+	f.LoopOf = ""
+	f.LoopSpec = ""
+	return f
 }
 
 // Header holds the fields of a venue's packet header that cannot be derived from

@@ -35,7 +35,7 @@ func NewSchema(name string, content []byte) Schema {
 func (s Schema) equals(other Schema) bool { return s.SHA256 == other.SHA256 }
 
 // StoreSchemas makes these the preferred schemas of a channel, durably. It writes nothing if
-// they are that already. The channel has no unit, and feed is the name of its framing.
+// they are that already. The channel has no unit, and feed is the name of its venue's framing.
 func StoreSchemas(a *Archive, channel, feed string, schemas []Schema) error {
 	if len(schemas) == 0 {
 		return nil
@@ -66,7 +66,7 @@ func StoreSchemas(a *Archive, channel, feed string, schemas []Schema) error {
 func Schemas(v *View) ([]Schema, error) {
 	entries, logErr := schemaEntries(v.archive)
 	ofChannel := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !v.InChannel(e.Channel) })
-	schemas, err := decodeSchemas(append(entries, ofChannel...), v.Feed().Name)
+	schemas, err := decodeSchemas(append(entries, ofChannel...), v.Feed().Venue().Name)
 	return schemas, cmp.Or(err, logErr)
 }
 
@@ -75,7 +75,7 @@ func CopySchemas(ours, theirs *View) error {
 	known, _ := Schemas(ours)     // A damaged one is replaced.
 	offered, _ := Schemas(theirs) // A damaged one is of no use.
 	missing := distinct(slices.Concat(known, offered))[len(known):]
-	return StoreSchemas(ours.archive, ours.Info().BaseChannel(), ours.Feed().Name, missing)
+	return StoreSchemas(ours.archive, ours.Info().BaseChannel(), ours.Feed().Venue().Name, missing)
 }
 
 var errSchemaLost = errors.New(disk.AuditFile + " has damaged lines, which may have held a schema")

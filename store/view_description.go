@@ -49,6 +49,7 @@ type Info struct {
 	Unit     uint32 `json:"unit,omitempty"` // see moldcast.Feed
 	Spec     string `json:"row,omitempty"`
 	LineCopy bool   `json:"line_copy,omitempty"`
+	LoopOf   string `json:"loop_of,omitempty"`
 	moldcast.Provenance
 
 	// Unsequenced counts the stored packets whose messages have no numbers, once for
@@ -92,7 +93,9 @@ func (i Info) Properties() feed.Properties {
 	if err != nil {
 		return feed.Properties{Name: i.Feed}
 	}
-	return framing.Properties()
+	p := framing.Properties()
+	p.LoopOf = i.LoopOf
+	return p
 }
 
 // BaseChannel returns the channel without the unit or the line that the feed has added.

@@ -38,7 +38,8 @@ func (v *View) Info() Info {
 		},
 		PrunedMessages: l.Pruned.Count(), Segments: len(h.segments), Hold: hold, SupersededBy: l.SupersededBy,
 		Assessment: Assessment{Doubts: l.Remaining(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.Reach(&l.Synced) < l.Next()},
-		Feed:       cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, Spec: l.Feed.Spec, LineCopy: l.Feed.LineCopy, Provenance: h.provenance(),
+		Feed:       cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, Spec: l.Feed.Spec, LineCopy: l.Feed.LineCopy,
+		LoopOf: l.Feed.LoopOf, Provenance: h.provenance(),
 	}
 	if h.writtenElsewhere && len(h.runs) > 0 {
 		if newest := h.runs[len(h.runs)-1]; newest.journal.Number > v.lastSegment.Load() {

@@ -55,7 +55,7 @@ func (c *channel) count(p *merge.Packet) {
 	}
 	x := c.im.contents[key]
 	if x == nil {
-		x = &Content{Channel: c.feed.Channel(c.name, p.Unit), Session: c.sessionOf(p).String(), Feed: c.feed.Name, from: p.Stamp}
+		x = &Content{Channel: c.feed.Channel(c.name, p.Unit), Session: c.sessionOf(p).String(), Feed: c.feed.FullName(), from: p.Stamp}
 		x.Groups = append([]string{}, c.groups...)
 		x.isOfSpec = c.feed.Spec != ""
 		x.next = map[int]moldcast.Seq{}

@@ -121,6 +121,9 @@ func TestCorpusSamplesAreDetectedAndExportedUnchanged(t *testing.T) {
 				}
 				want, cfg.Feed = "raw", feed.Raw{}
 			}
+			if strings.Contains(file, "RefreshHeader") || strings.Contains(file, "MdInstrumentDefinition") {
+				want += feed.LoopSuffix
+			}
 			if _, r := roundTrip(t, datagramsOf(t, file), cfg, file); r.Streams[0].Feed != want {
 				t.Error(r.Streams)
 			}

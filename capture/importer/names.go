@@ -104,7 +104,7 @@ func (im *importer) noteRole(f *capfile.Flow, t target) {
 	case f.Resends:
 		im.report.notef("%v is a retransmission group, so it only fills holes; --filter %[1]v --feed raw stores all its packets", f.Dst)
 	case f.Loops:
-		im.report.notef("%v is a loop, such as one of snapshots, so it is stored as a raw recording; --filter %[1]v with --feed NAME stores a take for each round; if it is no loop, the feed or its framing is wrong", f.Dst)
+		im.report.notef("%v is a loop of snapshots or definitions, so it is stored as %s and numbered by arrival", f.Dst, t.channel.feed.FullName())
 	}
 }
 
@@ -187,10 +187,10 @@ func (im *importer) givenName(channels []capfile.Channel) string {
 	group := lowestGroup(flows)
 	isApart := slices.ContainsFunc(earlier, func(c capfile.Channel) bool { return runApart(flows, c) })
 	switch relation, other := closest(flows, earlier); {
-	case flows[0].Loops && !channels[0][0].Loops:
+	case flows[0].Loops && flows[0].Feed != channels[0][0].Feed:
 		im.report.notef("%v is a loop beside other streams, so it is a separate channel in spite of --channel", group)
 		return groupName(group)
-	case relation == capfile.Unrelated, flows[0].Feed == feed.Raw{}:
+	case relation == capfile.Unrelated, flows[0].Feed.Properties().Counts == feed.CountsArrivals:
 	case relation >= capfile.Complementary, isApart:
 		im.report.notef(sameSession+"do not carry one sequence, so %[2]v is a separate channel in spite of --channel; %s", other, group, toMerge)
 		return groupName(group)

@@ -151,7 +151,7 @@ func (r *Report) addFlows(s *streams) {
 			}
 			continue
 		}
-		flow.Feed, flow.Channel = f.Feed.Properties().Name, s.targets[f].channel.name
+		flow.Feed, flow.Channel = f.Feed.Properties().FullName(), s.targets[f].channel.name
 		for _, name := range f.Sessions {
 			flow.Sessions = append(flow.Sessions, name.String())
 		}

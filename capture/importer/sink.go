@@ -68,7 +68,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 		}
 		last := v.Info().LastTime
 		running := last != nil && s.offered.Time().Sub(*last) < continuity.NewDay
-		if v.Feed() == f && (inFile[ref.Session] || running) {
+		if v.Feed().WithoutLoop() == f.WithoutLoop() && (inFile[ref.Session] || running) {
 			found = append(found, ref)
 		}
 	}
@@ -88,7 +88,7 @@ func (s sink) storeSchemas() error {
 	if !hasOwn {
 		schemas = s.im.Schemas
 	}
-	return store.StoreSchemas(s.im.archive, s.name, s.feed.Name, schemas)
+	return store.StoreSchemas(s.im.archive, s.name, s.feed.Feed(0).Venue().Name, schemas)
 }
 
 func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
@@ -157,6 +157,10 @@ func (s sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	if cause != "" && rec.Ref().Take > 1 {
 		s.im.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
 			"channel", channel, "session", name, "take", rec.Ref().Take, "why", cause)
+	}
+	const manyTakes = 8
+	if rec.Ref().Take == manyTakes {
+		s.im.report.notef("%s/%v has many takes; if they are the rounds of a snapshot loop, import it with --filter G:P --feed NAME%s", channel, name, feed.LoopSuffix)
 	}
 	t := s.wrap(rec)
 	t.created = true

@@ -49,10 +49,11 @@ type sighting struct {
 // findStreams reads every capture file once.
 func (im *importer) findStreams(ctx context.Context) (*streams, error) {
 	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Known: map[netip.AddrPort]feed.Framing{}}
-	// A wrong field often gives the same number again and again. A dry run must report that as a misfit.
-	options.NoLoops = im.DryRun && cmp.Or[feed.Framing](im.Feed, feed.Raw{}).Properties().Spec != ""
 	for line, c := range im.Named {
 		options.Known[line] = cmp.Or(im.Feed, c.Feed)
+		if c.Feed == (feed.Loop{Venue: im.Feed}) { // --feed names only the venue.
+			options.Known[line] = c.Feed
+		}
 	}
 	s := &streams{Survey: capfile.NewSurvey(options), targets: map[*capfile.Flow]target{}}
 	for _, f := range im.files {

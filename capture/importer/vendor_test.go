@@ -120,7 +120,7 @@ func TestALoopInAFolderIsOneRawRecording(t *testing.T) {
 	}
 }
 
-func TestOnlyFrequentRestartsAreALoop(t *testing.T) {
+func TestRestartsAreNoLoop(t *testing.T) {
 	var days, settles []dgram
 	for i := range 50 {
 		days = append(days, cmeOf(lineA, time.Duration(i/5)*24*time.Hour+time.Duration(i), uint32(i%5+1)))
@@ -130,8 +130,9 @@ func TestOnlyFrequentRestartsAreALoop(t *testing.T) {
 		name, want string
 		all        []dgram
 	}{
-		{"one round of snapshots", "raw", loopOf(lineA, 1, 52)},
+		{"one round of snapshots", "cme-mdp3/loop", loopOf(lineA, 1, 52)},
 		{"two restarts", "cme-mdp3", loopOf(lineA, 3, 46)},
+		{"many restarts", "cme-mdp3", loopOf(lineA, 40, 46)},
 		{"a restart each day", "cme-mdp3", days},
 		{"restarts before a long run", "cme-mdp3", append(loopOf(lineA, 8, 46), settles...)},
 	} {

@@ -50,7 +50,7 @@ func newCat(v *store.View, cfg CatConfig, out *output) (*cat, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &cat{CatConfig: cfg, view: v, out: out, protocol: protocol, clock: venueClock{v.Feed().Name, protocol, calendar}}
+	c := &cat{CatConfig: cfg, view: v, out: out, protocol: protocol, clock: venueClock{v.Feed().Venue().Name, protocol, calendar}}
 	c.printer = fields.Printer{Protocol: c.protocol, JSON: c.JSON, Zone: c.Zone, Channel: c.Channel}
 	if c.JSON {
 		c.printer.Zone = time.UTC

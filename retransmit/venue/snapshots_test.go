@@ -524,7 +524,10 @@ func TestCMEsLoopFollowsTheReplay(t *testing.T) {
 			[]byte("MOLDTAPE"), make([]byte, 12), uint32(1), make([]byte, 165), unhex("090000 040000 040000 050000")),
 	})
 	var p feed.Packet
-	if err := (feed.CME{}).Parse(d, &p); err != nil || !p.InLoop {
-		t.Errorf("%+v, %v", p, err)
+	parseErr := feed.CME{}.Parse(d, &p)
+	detector := feed.NewLoopDetector(feed.CME{})
+	detector.Add(&p)
+	if parseErr != nil || !detector.IsLoop() {
+		t.Errorf("%+v, %v", p, parseErr)
 	}
 }

@@ -241,7 +241,7 @@ func printFeed(t term.Table, f report.FeedInfo) {
 	case f.Covers == feed.CoversUnit:
 		t.Rowf("feed", "%s, unit %d", f.Name, f.Unit)
 	default:
-		t.Row("feed", f.Name)
+		t.Row("feed", f.FullName())
 	}
 	if f.Spec != "" {
 		t.Row("  its framing", f.Spec)

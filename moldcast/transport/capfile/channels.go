@@ -24,7 +24,6 @@ type sample struct {
 	sightings map[message]sighting // of the same messages, and of later ones with their numbers
 	messages  uint64
 	runs      []run
-	rounds    rounds
 	marks
 }
 

@@ -76,8 +76,8 @@
 // framing fits. Otherwise it names those that fit, or gives the reason of the nearest.
 // The raw framing is never tried unless it is selected. It then accepts every multicast flow.
 //
-// A multicast stream whose numbers begin again and again is a loop, such as CME's snapshots.
-// It becomes a raw stream. [Survey.Channels] says which streams are lines of one channel.
+// A stream of snapshots or repeated definitions becomes a [feed.Loop].
+// [Survey.Channels] says which streams are lines of one channel.
 // [Survey.WrongClocks] finds the lines that have the messages of another one at other times.
 //
 // Receive offload (GRO) merges several datagrams under one UDP header. [Split]

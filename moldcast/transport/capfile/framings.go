@@ -22,6 +22,7 @@ const minLead = 64
 // tried is the result of reading a flow with one framing.
 type tried struct {
 	framing feed.Framing
+	loop    feed.LoopDetector
 
 	valid, malformed, implausible, merged int64
 
@@ -49,7 +50,7 @@ func (s *Survey) newFlow(dst netip.AddrPort) *Flow {
 		framings = []feed.Framing{known}
 	}
 	for _, framing := range framings {
-		f.tried = append(f.tried, tried{framing: framing})
+		f.tried = append(f.tried, tried{framing: framing, loop: feed.NewLoopDetector(framing)})
 	}
 	return f
 }
@@ -110,6 +111,7 @@ func (s *Survey) try(t *tried, b []byte, p *Packet) (merged bool) {
 func (s *Survey) count(t *tried, at moldcast.Stamp) {
 	p := &s.scratch
 	t.valid++
+	t.loop.Add(p)
 	if id := (sequence{p.Session, p.Unit}); t.last == nil || id != t.last.id {
 		t.last = t.session(id, at)
 	}
@@ -241,6 +243,7 @@ func (t *tried) refuse() string {
 	case t.implausible*tolerateShare > t.valid:
 		return fmt.Sprintf("session %x is binary", t.binary[:])
 	case t.framing.Properties().Dated(): // A few packets may show many units.
+	case t.loop.IsLoop(): // Each round may have its own session.
 	case t.overflow || len(t.order) > 16 && int64(len(t.order))*4 > t.valid:
 		return fmt.Sprintf("%d session names in %d datagrams", len(t.order), t.valid)
 	}

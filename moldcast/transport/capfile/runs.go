@@ -8,7 +8,7 @@ import (
 )
 
 // This file judges streams by the course of their numbers. It finds lines that have
-// no message in common, and loops.
+// no message in common.
 
 const (
 	maxRuns  = 256              // of one sample; it keeps the first ones and the last
@@ -23,7 +23,7 @@ type run struct {
 	ended    bool // by an End of Session
 }
 
-// follow adds a packet with a number to the runs and rounds of s.
+// follow adds a packet with a number to the runs of s.
 func (s *sample) follow(p *feed.Packet, at moldcast.Stamp) {
 	r := run{Range: p.Range(), from: at, to: at}
 	if last := len(s.runs) - 1; last >= 0 && s.runs[last].Next == r.First {
@@ -34,7 +34,6 @@ func (s *sample) follow(p *feed.Packet, at moldcast.Stamp) {
 		s.runs = append(s.runs[:min(len(s.runs), maxRuns-1)], r)
 	}
 	s.messages += r.Len()
-	s.rounds.add(p, at)
 }
 
 // complements reports whether one sample continues exactly where the other one stops.
@@ -64,55 +63,3 @@ func (s *sample) complements(o *sample) bool {
 
 // density returns the share of the numbers within its bounds that s has.
 func (s *sample) density() float64 { return float64(s.messages) / float64(max(s.bounds.Len(), 1)) }
-
-// rounds counts how often a sequence returns to its lowest number.
-type rounds struct {
-	lowest, next moldcast.Seq
-	last         moldcast.Stamp
-	restarts     int64
-	snapshots    bool // The venue has marked a packet as a part of its loop.
-
-	total, current, longest int64 // packets
-}
-
-func (c *rounds) add(p *feed.Packet, at moldcast.Stamp) {
-	if p.Kind != moldcast.Data {
-		return
-	}
-	next := p.Range().Next
-	isRepeated := (p.Reset || p.Repeatable) && next == c.next
-	if p.First <= c.lowest && at > c.last && !isRepeated {
-		c.restarts++
-		c.current = 0
-	}
-	c.lowest = moldcast.MinNonZero(c.lowest, p.First)
-	c.next = next
-	c.last = at
-	c.snapshots = c.snapshots || p.InLoop
-	c.total++
-	c.current++
-	c.longest = max(c.longest, c.current)
-}
-
-// isLoop reports whether the numbers of a stream begin again and again, in rounds of less than an
-// hour. A sender that restarts a few times before it settles is no loop, and nor is a daily reset.
-func (f *Flow) isLoop() bool {
-	const enough = 8
-	for _, s := range f.best.sessions {
-		c := &s.rounds
-		isFrequent := c.restarts >= enough && time.Duration(f.To-f.From)/time.Duration(c.restarts) < time.Hour
-		if c.snapshots || isFrequent && 2*c.longest < c.total {
-			return true
-		}
-	}
-	return false
-}
-
-// becomeLoop makes f a raw stream, because its numbers identify no message.
-func (f *Flow) becomeLoop() {
-	f.Loops = true
-	f.Feed = feed.Raw{}
-	f.best = &tried{framing: f.Feed}
-	f.best.session(sequence{}, f.From).isLive = true
-	f.Sessions = f.best.order
-}

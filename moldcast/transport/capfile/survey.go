@@ -26,7 +26,7 @@ type Flow struct {
 	Why        string       // is the reason if Feed is nil
 	Ambiguous  bool         // Feed is nil because several framings fit.
 	Resends    bool         // It is a retransmission group.
-	Loops      bool         // Its numbers begin again and again, so Feed is feed.Raw.
+	Loops      bool         // Its packets show a loop, so Feed is a feed.Loop.
 	Selectable bool         // SurveyOptions.Only would make it a stream
 	Unreadable Fault        // why most of its datagrams could not be examined, or Whole
 	Datagrams  int64
@@ -84,11 +84,7 @@ type SurveyOptions struct {
 	Only []netip.AddrPort
 
 	// Feed is the framing of all streams. If it is nil, those of feed.Detectable are tried.
-	// With both Only and Feed, no stream is treated as a loop.
 	Feed feed.Framing
-
-	// NoLoops treats no stream as a loop in any case.
-	NoLoops bool
 
 	// Known has the framings of single flows. They replace Feed, and select like Only.
 	Known map[netip.AddrPort]feed.Framing
@@ -233,17 +229,30 @@ func (s *Survey) Finish() {
 		}
 		f.classify(s)
 	}
-	isForced := s.o.NoLoops || len(s.o.Only) > 0 && s.o.Feed != nil
 	for _, f := range s.order {
 		if f.Feed == nil {
 			continue
 		}
 		f.Resends = f.onlyResends()
-		mayHoldAnswers := f.Resends || !f.Dst.Addr().IsMulticast()
-		if !isForced && !mayHoldAnswers && f.isLoop() {
+		if s.isLoop(f) {
 			f.becomeLoop()
 		}
 	}
+}
+
+// isLoop reports whether a stream is to be stored as a loop. If the options name its group and its feed,
+// it keeps the venue's numbers where those are unique, as it would in a capture.
+func (s *Survey) isLoop(f *Flow) bool {
+	isNamed := s.o.Known[f.Dst] != nil || len(s.o.Only) > 0 && s.o.Feed != nil
+	return f.best.loop.IsLoop() && !(isNamed && f.best.loop.CountsOn())
+}
+
+func (f *Flow) becomeLoop() {
+	f.Loops = true
+	f.Feed = feed.Loop{Venue: f.Feed}
+	f.best = &tried{framing: f.Feed}
+	f.best.session(sequence{}, f.From).isLive = true
+	f.Sessions = f.best.order
 }
 
 // streamTo returns the first stream to an address, or nil. An invalid address fits any stream.

@@ -2,7 +2,6 @@ package feed
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -28,13 +27,11 @@ type CME struct{}
 const (
 	cmeHeader, cmeMessageHeader = 12, 10
 	cmeHeartbeat                = 12 // the template
-	cmeSchema                   = 1
 )
 
 var (
-	errCMEBlock  = errors.New("the block of a message is longer than the message")
-	cmeSnapshots = []uint16{38, 44, 52, 53} // the templates of books, before and since version 9
-	cmeMessages  = layout{header: cmeMessageHeader, length: func(m []byte) int { return int(le.Uint16(m)) }}
+	errCMEBlock = errors.New("the block of a message is longer than the message")
+	cmeMessages = layout{header: cmeMessageHeader, length: func(m []byte) int { return int(le.Uint16(m)) }}
 )
 
 // Properties implements Framing.
@@ -65,9 +62,7 @@ func (CME) Parse(b []byte, p *Packet) (err error) {
 	if err := (Raw{}).Parse(b, p); err != nil {
 		return err
 	}
-	template, schema := le.Uint16(b[cmeHeader+4:]), le.Uint16(b[cmeHeader+6:])
-	p.Repeatable = template == cmeHeartbeat
-	p.InLoop = schema == cmeSchema && slices.Contains(cmeSnapshots, template)
+	p.Repeatable = le.Uint16(b[cmeHeader+4:]) == cmeHeartbeat
 	p.First = moldcast.Seq(le.Uint32(b))
 	if p.First == 0 {
 		p.withoutMessages(moldcast.Unsequenced, 0)

@@ -60,16 +60,20 @@ func Names(framings []Framing) (names []string) {
 }
 
 // ByName returns a framing of All, or else one of more. The empty name means MoldUDP64.
+// With LoopSuffix, it returns the Loop of that framing.
 func ByName(name string, more ...Framing) (Framing, error) {
 	framings := slices.Concat(All, more)
-	name = cmp.Or(name, moldcast.DefaultFeed)
+	name, isLoop := strings.CutSuffix(cmp.Or(name, moldcast.DefaultFeed), LoopSuffix)
 	if i := slices.IndexFunc(framings, func(f Framing) bool { return f.Properties().Name == name }); i >= 0 {
+		if isLoop {
+			return Loop{Venue: framings[i]}, nil
+		}
 		return framings[i], nil
 	}
 	return nil, fmt.Errorf("the feed %q is unknown; want one of %s", name, strings.Join(Names(framings), ", "))
 }
 
-// Of returns the framing of a recording.
+// Of returns the framing of a recording. That of a loop is Raw.
 func Of(f moldcast.Feed) (Framing, error) {
 	if f.Spec == "" {
 		return ByName(f.Name)
@@ -112,10 +116,8 @@ type Packet struct {
 	// Repeatable means that the venue may use this number for two packets in a row.
 	Repeatable bool
 
-	// InLoop means that the packet is of a snapshot loop, whose numbers begin again in each round.
-	InLoop bool
-
-	buffer []byte // holds converted messages
+	unnumbered moldcast.Messages // of a packet that is not Data
+	buffer     []byte            // holds converted messages
 }
 
 // Properties describe a feed. The fields from Covers to Snapshot are the six things
@@ -130,6 +132,9 @@ type Properties struct {
 	Snapshot       string     `json:"snapshot"`       // how a snapshot is aligned with the feed, for people
 
 	Spec string `json:"row,omitempty"` // the text of a FramingSpec, for a recording
+
+	LoopOf   string `json:"loop_of,omitempty"` // the name of the venue's feed, in a Loop
+	loopSpec string
 
 	AcceptsAny bool          `json:"-"` // nearly any datagram passes for one of this feed
 	Requests   bool          `json:"-"` // the venue answers MoldUDP64 requests
@@ -180,7 +185,7 @@ func OnWire(q moldcast.Seq) moldcast.Seq { return (q-1)%Lap + 1 }
 
 // Feed returns what the recording of a unit stores about the feed.
 func (p Properties) Feed(unit uint32) moldcast.Feed {
-	return moldcast.Feed{Name: p.Name, Unit: unit, Spec: p.Spec}
+	return moldcast.Feed{Name: p.Name, Unit: unit, Spec: p.Spec, LoopOf: p.LoopOf, LoopSpec: p.loopSpec}
 }
 
 // Dated reports whether the feed has no session names, so that DateName provides them.
@@ -245,6 +250,7 @@ func (p *Packet) add(message []byte) {
 func (p *Packet) withoutMessages(kind moldcast.Kind, next moldcast.Seq) {
 	p.Kind = kind
 	p.First = next
+	p.unnumbered = p.Msgs
 	p.Msgs = moldcast.Messages{}
 	p.Header = moldcast.Header{}
 	p.Last = false

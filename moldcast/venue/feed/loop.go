@@ -1,0 +1,159 @@
+package feed
+
+import (
+	"math"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// LoopSuffix follows the name of a feed to name its loops: cme-mdp3/loop.
+const LoopSuffix = "/loop"
+
+// Loop is the framing of a group on which a venue repeats its snapshots or definitions.
+// The numbers there may identify no message, so it is a raw feed that knows its venue.
+type Loop struct {
+	Raw
+	Venue Framing
+}
+
+// Properties implements Framing.
+func (l Loop) Properties() Properties {
+	p, venue := l.Raw.Properties(), l.Venue.Properties()
+	p.LoopOf = venue.Name
+	p.loopSpec = venue.Spec
+	return p
+}
+
+// Messages returns what a recording of the venue's feed would store of a datagram, even if that
+// is outside the sequence. A malformed datagram is one message. The result lies in scratch.
+func (l Loop) Messages(datagram []byte, scratch *Packet) moldcast.Messages {
+	if l.Venue.Parse(datagram, scratch) != nil {
+		_ = l.Raw.Parse(datagram, scratch) // It was stored, so it is not too long.
+	}
+	if scratch.Kind == moldcast.Unsequenced {
+		return scratch.unnumbered
+	}
+	return scratch.Msgs
+}
+
+// StoresDatagrams reports whether a stored message is a whole datagram.
+func (p Properties) StoresDatagrams() bool { return p.Counts != CountsMessages || p.minWhole > 0 }
+
+// FullName returns the name that ByName accepts. It differs from Name only for a Loop.
+func (p Properties) FullName() string {
+	if p.LoopOf != "" {
+		return p.LoopOf + LoopSuffix
+	}
+	return p.Name
+}
+
+// loopMarks say how the packets of a venue's loops differ from those of its incremental feeds.
+// A template or type is that of the first message.
+type loopMarks struct {
+	snapshot   condition // Only a loop has such a packet.
+	definition condition // An incremental feed has these too, above all after a reset.
+	state      condition // Snapshots and incremental feeds have it, but no loop of definitions.
+	neutral    condition // Any group has it, like a heartbeat.
+
+	// total is the number of definitions in the loop, if the venue sets it to null elsewhere.
+	total field
+
+	isSparse bool // Only the end of a round has a mark. The other packets look like updates.
+	countsOn bool // The numbers do not begin again in each round.
+}
+
+func littleIs(offset, width int, values ...uint64) condition {
+	return condition{field: field{offset: offset, width: width, isLittle: true}, values: values}
+}
+
+// marksOf has the venues that send snapshots to a group. The others use TCP, or have none.
+var marksOf = map[string]*loopMarks{
+	// The templates below 45 are those before version 9.
+	CMEName: {
+		snapshot:   littleIs(16, 2, 38, 44, 52, 53, 59, 69),
+		definition: littleIs(16, 2, 27, 29, 41, 54, 55, 56, 57, 58, 63),
+		neutral:    littleIs(16, 2, cmeHeartbeat),
+		total:      field{offset: 23, width: 4, isLittle: true}, // TotNumReports
+	},
+	// The delivery flags of a refresh.
+	NYSEName: {snapshot: littleIs(2, 1, 17, 18, 19, 20), neutral: littleIs(2, 1, nyseReset)},
+	// The packet flags.
+	"coinbase": {snapshot: littleIs(18, 1, 2)},
+	// A SequenceReset (1) separates the rounds. A snapshot includes the status and statistics.
+	"b3-umdf": {
+		snapshot:   littleIs(22, 2, 30, 71),
+		definition: littleIs(22, 2, 4, 12),
+		neutral:    littleIs(22, 2, 1),
+		state:      littleIs(22, 2, 3, 10, 15, 16, 17, 19, 20, 21, 22, 24, 25, 27, 28, 29, 56),
+	},
+	// Product Summary, Instrument Summary and Snapshot Order; Heartbeat.
+	"eurex-eobi": {snapshot: littleIs(34, 2, 13600, 13601, 13602), neutral: littleIs(34, 2, 13001), countsOn: true},
+	// Market Snapshot with its orders or levels; Special Field.
+	"ice-impact": {snapshot: littleIs(16, 1, 'C', 'D', 'm'), neutral: littleIs(16, 1, 'b'), countsOn: true},
+	// Refresh Complete.
+	"hkex-omd": {snapshot: littleIs(18, 2, 203), isSparse: true, countsOn: true},
+	// Bit 8 of the packet flags shows an End Of Snapshot, even in a compressed packet.
+	"euronext-optiq": {snapshot: littleIs(13, 1, 1, 3), isSparse: true, countsOn: true},
+}
+
+// A LoopDetector finds out from the packets of one group whether it is a loop. Numbers that
+// begin again prove nothing by themselves, because a reset has those too.
+type LoopDetector struct {
+	marks *loopMarks // nil if the venue has no loops
+
+	snapshots, states, updates int64 // packets
+
+	repeatsDefinitions bool
+	lowest             moldcast.Seq // of all definitions
+	last               definitionID
+}
+
+// A definitionID distinguishes the next round of one packet from a duplicate.
+type definitionID struct {
+	session moldcast.Session
+	first   moldcast.Seq
+}
+
+// NewLoopDetector returns a detector for the packets that f has parsed.
+func NewLoopDetector(f Framing) LoopDetector {
+	return LoopDetector{marks: marksOf[f.Properties().Name]}
+}
+
+// Add examines the next packet.
+func (d *LoopDetector) Add(p *Packet) {
+	switch m := d.marks; {
+	case m == nil, p.Kind == moldcast.Heartbeat:
+	case m.snapshot.holds(p.Datagram):
+		d.snapshots++
+	case m.definition.holds(p.Datagram):
+		d.addDefinition(p)
+	case m.state.holds(p.Datagram):
+		d.states++
+	case !m.isSparse && !m.neutral.holds(p.Datagram):
+		d.updates++
+	}
+}
+
+func (d *LoopDetector) addDefinition(p *Packet) {
+	var total uint64
+	if f := d.marks.total; f.next() <= len(p.Datagram) {
+		total = f.get(p.Datagram)
+	}
+	id := definitionID{p.Session, p.First}
+	beginsAgain := p.First <= d.lowest && id != d.last
+	if total == math.MaxUint32 {
+		d.updates++
+	} else if total > 0 || beginsAgain {
+		d.repeatsDefinitions = true
+	}
+	d.lowest = moldcast.MinNonZero(d.lowest, p.First)
+	d.last = id
+}
+
+// IsLoop reports whether the group has mostly snapshots, or repeats definitions and nothing else.
+func (d *LoopDetector) IsLoop() bool {
+	return d.snapshots > d.updates || d.repeatsDefinitions && d.states+d.updates == 0
+}
+
+// CountsOn reports whether the loop can also be recorded under the venue's numbers. IsLoop must be true.
+func (d *LoopDetector) CountsOn() bool { return d.marks.countsOn }
