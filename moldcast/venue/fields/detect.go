@@ -24,6 +24,9 @@ var (
 // If the sample is of another dialect than PITCH or Pillar, the result is neither of these
 // two. It decodes no message, and its Problem says so.
 func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Protocol, calendar Calendar) {
+	if f.LoopOf != "" {
+		return detectLoop(f.Venue(), sample, schemas)
+	}
 	var messages [][]byte
 	for _, p := range sample {
 		if id, isIEX := feed.IEXProtocolID(f, p.Header); isIEX && ofIEX(id) != nil {

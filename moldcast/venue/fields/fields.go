@@ -37,6 +37,8 @@ type Protocol struct {
 	possible  map[field]limit
 	isDialect bool // the sample does not fit the table
 
+	loop *loop // nil unless the venue's framing must unpack each stored message
+
 	layouts   [256]*layout
 	undecoded *layout   // the fields that even a message of an unknown type has
 	all       []*layout // of the table, or of all schemas

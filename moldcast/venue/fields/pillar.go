@@ -7,6 +7,7 @@ import "regexp"
 var Pillar = newProtocol(Protocol{
 	Name: "NYSE Pillar Integrated", padding: "\x00 ", typeAt: 2, typeSize: 2, typeBase: 10,
 	symbolSize: 11, KeyName: "symbol index", keys: []string{"symbol_index"}, hasScales: true,
+	since: map[field]uint64{lastSeq: 1, lastSymbolSeq: 1}, // Only the first packet of a symbol's refresh has them.
 	possible: map[field]limit{
 		nanoseconds: belowSecond, printable: {most: 1}, pillarDecimals: {most: 9},
 		// Older versions have numbers in these places.
@@ -20,6 +21,8 @@ var (
 	seconds        = field{"seconds", 4, unsigned} // since 1970
 	symbolIndex    = field{"symbol_index", 4, indexed}
 	symbolSeq      = field{"symbol_seq", 4, unsigned}
+	lastSeq        = field{"last_seq", 4, unsigned}
+	lastSymbolSeq  = field{"last_symbol_seq", 4, unsigned}
 	pillarPrice    = field{"price", 4, scaled}
 	pillarTrade    = field{"trade_id", 4, unsigned}
 	printable      = field{"printable", 1, unsigned}
@@ -45,7 +48,7 @@ var pillarMessages = []message{
 		{"session_state", 1, text},
 	}},
 	{35, "refresh_header", []field{
-		{"packet", 2, unsigned}, {"packets", 2, unsigned}, {"last_seq", 4, unsigned}, {"last_symbol_seq", 4, unsigned},
+		{"packet", 2, unsigned}, {"packets", 2, unsigned}, lastSeq, lastSymbolSeq,
 	}},
 	{100, "add_order", []field{nanoseconds, symbolIndex, symbolSeq, order, pillarPrice, longSize, side, firm, reserved}},
 	{101, "modify_order", []field{

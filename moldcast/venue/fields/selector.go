@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // A Selector selects messages by type and symbol. It belongs to one goroutine.
@@ -31,6 +33,9 @@ type Selector struct {
 	keys    [2]meanings     // by space
 
 	decoded decoded
+
+	packet    feed.Packet // the current one of a loop
+	packetKey uint64      // see loop.key
 }
 
 // NewSelector returns an error if the types or symbols do not fit the protocol, which may be nil.
@@ -114,6 +119,10 @@ func (s *Selector) Learn(stored []byte) {
 // Select calls visit if a stored message is selected. If that is a packet with several SBE
 // messages, it calls visit for each selected one. It changes m, and passes it to visit.
 func (s *Selector) Select(m *Message, visit func(*Message)) {
+	if s.protocol.loop != nil {
+		s.selectInLoop(m, visit)
+		return
+	}
 	if s.protocol.framing == nil {
 		s.visitIfSelected(m, visit)
 		return
@@ -155,7 +164,7 @@ func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 
 // look returns the verdict on an entry with its groups, and the meaning of its first key.
 func (s *Selector) look(e *entry) (verdict, *meaning) {
-	id := e.number(&e.key.slot)
+	id := cmp.Or(e.number(&e.key.slot), s.packetKey)
 	known := s.keys[e.key.space].get(id)
 	m := known
 	symbol := s.symbolIn(e)

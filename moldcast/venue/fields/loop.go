@@ -1,0 +1,71 @@
+package fields
+
+import (
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+// A recording of a loop has whole datagrams. This file reads them for the venues whose
+// protocol describes single messages.
+
+var packetInstrument = field{"packet_instrument", 4, unsigned}
+
+// loopHeaders has the packet headers without which a snapshot cannot be used.
+var loopHeaders = map[string]*layout{
+	"coinbase": headerOf(false,
+		sendingTime, field{"packet_seq", 8, unsigned}, field{"packet_channel", 2, unsigned},
+		field{"packet_flags", 1, unsigned}, field{"packet_messages", 1, unsigned}, packetInstrument),
+}
+
+// A loop says how to take a stored datagram apart.
+type loop struct {
+	framing feed.Loop
+	key     slot // in the datagram; it applies to the messages without a key of their own
+}
+
+// detectLoop is Detect for a loop of the feed f.
+func detectLoop(f moldcast.Feed, sample []moldcast.Piece, schemas []*Schema) (*Protocol, Calendar) {
+	venue, err := feed.Of(f)
+	if err != nil || venue.Properties().StoresDatagrams() {
+		return Detect(f, sample, schemas...)
+	}
+	l := &loop{framing: feed.Loop{Venue: venue}}
+	var unpacked []moldcast.Piece
+	for _, piece := range sample { // Each has one datagram.
+		var packet feed.Packet
+		piece.Msgs = l.framing.Messages(piece.Msgs.Next(), &packet)
+		piece.Header = packet.Header
+		unpacked = append(unpacked, piece)
+	}
+	ofVenue, calendar := Detect(f, unpacked, schemas...)
+	if ofVenue == nil {
+		return nil, calendar
+	}
+	p := *ofVenue
+	p.loop = l
+	p.Timed = false
+	if header := loopHeaders[f.Name]; header != nil {
+		withHeader := *p.framing
+		withHeader.packet = header
+		p.framing = &withHeader
+		l.key = *header.slot(packetInstrument.name)
+	}
+	return &p, calendar
+}
+
+// selectInLoop is Select for a datagram of a loop.
+func (s *Selector) selectInLoop(m *Message, visit func(*Message)) {
+	l, datagram := s.protocol.loop, entry{block: m.Data}
+	s.packetKey = datagram.number(&l.key)
+	m.Packet = m.Data
+	for messages := l.framing.Messages(m.Packet, &s.packet); messages.Len() > 0; {
+		known := s.keys[0].get(s.packetKey)
+		m.Data = messages.Next()
+		m.meaning = known
+		s.visitIfSelected(m, visit)
+		if s.packetKey != 0 && m.meaning != known {
+			s.keys[0].set(s.packetKey, m.meaning)
+			s.noteKey(known, m.meaning)
+		}
+	}
+}
