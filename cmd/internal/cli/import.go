@@ -31,7 +31,7 @@ type importCommand struct {
 	Session  *moldcast.Session  `name:"session" help:"Select one session of a pcap, or name that of another file. Default: the date in its name."`
 	DryRun   bool               `name:"dry-run" help:"List what the files hold, and write nothing."`
 	Filter   []netip.AddrPort   `name:"filter" help:"Import only this destination, even if its session names look wrong."`
-	Feed     string             `name:"feed" arg:"NAME" help:"The venue's framing; moldtape config feeds lists them. NAME/loop is its snapshot loop. Default: detected."`
+	Feed     string             `name:"feed" arg:"NAME" help:"A framing from moldtape config feeds, or NAME/loop for its snapshots. Default: detected."`
 	FirstSeq moldcast.Seq       `name:"first-seq" default:"1" help:"Number the messages from here, unless the file numbers them."`
 	Rate     float64            `name:"rate" range:"0.001..1e9" help:"Assign times at this many messages a second, from the file's modification time."`
 	ITCH     bool               `name:"itch" help:"Use ITCH 5.0 timestamps. A date in the file's name or in --session gives the day."`

@@ -205,7 +205,7 @@ type Listen struct {
 // Channel are the keys of one channel.
 type Channel struct {
 	Name      ChannelName        `name:"name" default:"default" help:"Your name for the feed."`
-	Feed      string             `name:"feed" arg:"NAME" default:"moldudp64" help:"The venue's framing; moldtape config feeds lists them. NAME/loop is its snapshot loop."`
+	Feed      string             `name:"feed" arg:"NAME" default:"moldudp64" help:"A framing from moldtape config feeds, or NAME/loop for its snapshots."`
 	Lines     []capture.Line     `name:"lines" help:"A group or unicast IP: ADDR:PORT[,interface=NAME][,source=ADDR]...[,tap][,standby]."`
 	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish repair replay retransmit" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
