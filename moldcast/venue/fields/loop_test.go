@@ -49,6 +49,7 @@ func TestTheSymbolOfCoinbasesSnapshotsFollowsFromThePacket(t *testing.T) {
 		<type name="frameLength" primitiveType="uint16"/><type name="blockLength" primitiveType="uint16"/>
 		<type name="templateId" primitiveType="uint16"/><type name="schemaId" primitiveType="uint16"/>
 		<type name="version" primitiveType="uint16"/></composite><type name="Text" primitiveType="char" length="3"/></types>
+		<message name="Update" id="20"><field name="instrumentId" id="1" type="int32"/></message>
 		<message name="Start" id="110"><field name="symbol" id="1" type="Text"/></message>
 		<message name="Order" id="120"><field name="note" id="1" type="Text"/></message></messageSchema>`)
 	packet := func(instrument u32, template u16, text string) []byte {
