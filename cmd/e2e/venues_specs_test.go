@@ -129,7 +129,8 @@ func (v *venue) rowHeartbeat() datagram {
 	case "opra":
 		return datagram{bytes: v.packet(0, v.last, v.message('H'<<8|'N'))}
 	case "b3-umdf":
-		return datagram{bytes: v.packet(0, 0, v.message(2))}
+		v.clock++
+		return datagram{bytes: v.packet(0, 0, v.specMessage(2, fields(le, uint32(v.next))))}
 	case "eurex-eobi", "euronext-optiq":
 		return v.numbered(0, v.message(13001))
 	}

@@ -228,7 +228,7 @@ var (
 	heartbeatTexts = map[feed.Heartbeats]string{
 		feed.HeartbeatNext: "the number of the next message",
 		feed.HeartbeatLast: "the number of the last message",
-		feed.HeartbeatNone: "no number",
+		feed.HeartbeatNone: "no number in its header",
 		feed.HeartbeatOwn:  "a number of its own",
 	}
 )

@@ -109,6 +109,7 @@ var examples = []struct {
 	{"opra", "reset", datagram("06 0018 4f 20 00 00001000 01" + ctaTime + "4f484b"), facts{first: 4096, count: 1, reset: true}},
 	{"opra", "end of day", datagram("06 0018 4f 20 00 00000007 01" + ctaTime + "4f484a"), facts{first: 7, count: 1, last: true}},
 	{"b3-umdf", "data", datagram("32 00 3505 07000000" + cmeTime + "0400 50eb 0400 50eb"), facts{session: "1333", unit: 50, first: 7, count: 1}},
+	{"b3-umdf", "heartbeat", datagram("32 00 3505 00000000" + cmeTime + "1000 50eb 0400 0200 0200 0500 08000000"), facts{kind: heartbeat, session: "1333", unit: 50, first: 8}},
 	{"coinbase", "data", datagram(cmeTime + "0700000000000000 af04 01 01 f1f2f3f4 0300 61"), facts{unit: 1199, first: 7, count: 1}},
 	{"lse-gtp", "data", datagram("0e00 02 41 ffffffff 030061 030062"), facts{unit: 65, first: feed.Lap, count: 2}},
 	{"lse-mitch", "unsequenced", datagram("0a00 01 41 00000000 0261"), facts{kind: unsequenced, unit: 65}},

@@ -123,6 +123,9 @@ func stated(name string, fields []string) facts {
 	case "opra":
 		f.session = ""
 	case "b3-umdf":
+		if f.kind == moldcast.Heartbeat { // The README states the header. The NextSeqNo of the sample is 1.
+			f.first = 1
+		}
 		if f.reset { // It has no number. The next sequence version begins the new session.
 			f = facts{kind: moldcast.Unsequenced, session: f.session, unit: f.unit}
 		}

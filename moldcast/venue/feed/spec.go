@@ -24,6 +24,7 @@ type FramingSpec struct {
 
 	header                                             int // bytes before the first message
 	sequence, count, size, length, session, unit, time field
+	announced                                          field // of a heartbeat, with the next number
 	heartbeat, start, reset, end                       condition
 	timeUnit                                           time.Duration
 
@@ -135,7 +136,7 @@ func (s *FramingSpec) Parse(b []byte, p *Packet) error {
 		p.withoutMessages(moldcast.Heartbeat, 1)
 		p.Reset = true
 	case isEmpty, s.heartbeat.holds(b):
-		p.withoutMessages(moldcast.Heartbeat, s.nextOfHeartbeat(p.First))
+		p.withoutMessages(moldcast.Heartbeat, s.nextOfHeartbeat(b, p.First))
 	case p.First == 0:
 		p.withoutMessages(moldcast.Unsequenced, 0)
 	default:
@@ -176,7 +177,11 @@ func (s *FramingSpec) follows(message, first []byte, places int) bool {
 	return len(message) >= s.shortest && s.sequence.get(message) == s.sequence.get(first)+uint64(places)
 }
 
-func (s *FramingSpec) nextOfHeartbeat(onWire moldcast.Seq) moldcast.Seq {
+// nextOfHeartbeat returns 0 if the heartbeat b announces no number.
+func (s *FramingSpec) nextOfHeartbeat(b []byte, onWire moldcast.Seq) moldcast.Seq {
+	if len(s.announced.bytesIn(b)) > 0 {
+		return moldcast.Seq(s.announced.get(b))
+	}
 	switch s.properties.Heartbeats {
 	case HeartbeatLast:
 		return onWire + 1

@@ -19,7 +19,8 @@ var FramingSpecs = []Framing{
 		"start=22:2=0x4843 reset=22:2=0x484b end=22:2=0x484a quiet=10s"),
 
 	// B3 Binary UMDF 1.8. The session is its sequence version, and the heartbeat is the template Sequence.
-	MustFramingSpec("b3-umdf", "order=little header=16 unit=0:1 session=2:2 sequence=4:4 time=8:8 length=0:2 numbers=packets heartbeat=22:2=2 heartbeat_has=none"),
+	// That has no number in its header, but the field NextSeqNo.
+	MustFramingSpec("b3-umdf", "order=little header=16 unit=0:1 session=2:2 sequence=4:4 time=8:8 length=0:2 numbers=packets heartbeat=22:2=2 heartbeat_has=none next=28:4"),
 
 	// Coinbase Derivatives, "UDP message structure" at docs.cdp.coinbase.com. Its numbers never begin again.
 	MustFramingSpec("coinbase", "order=little header=24 time=0:8 sequence=8:8 unit=16:2 count=19:1 length=0:2 quiet=5s"),

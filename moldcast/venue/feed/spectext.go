@@ -47,6 +47,7 @@ var (
 		"time_unit":     newSpecKey(`1(?:ns|us|ms|s)`, "1ns, 1us, 1ms or 1s"),
 		"heartbeat":     conditionKey,
 		"heartbeat_has": newSpecKey(`next|last|none|own`, "next, last, none or own"),
+		"next":          newSpecKey(specOffset+`[4-8](?:\+1)?`, "OFFSET:WIDTH with 4 to 8 bytes, and perhaps +1, such as 28:4"),
 		"start":         conditionKey,
 		"reset":         conditionKey,
 		"end":           conditionKey,
@@ -84,6 +85,7 @@ func CheckSpecKey(key, value string) error {
 //	time           the field with the send time since 1970, in the time_unit (default 1ns)
 //	heartbeat      the condition of a packet that uses no number; so does one without messages
 //	heartbeat_has  which number it has: next (the default), last or none; with own, an empty packet uses one
+//	next           the field of a heartbeat with the next number, if that is not sequence; +1 if it has the last one
 //	start          the condition of a packet that uses no number, and announces that 1 follows
 //	reset          the condition of a packet with whose number the sequence begins again
 //	end            the condition of the last packet of a session
@@ -139,12 +141,16 @@ func (t specText) duration(key string, fallback time.Duration) time.Duration {
 	return cmp.Or(d, fallback)
 }
 
+// receiverKeys are the keys on which no stored message depends. A recording does not keep them, so it
+// continues when they change, and a version that does not know them can replay it.
+var receiverKeys = []string{"quiet", "next"}
+
 // stored returns the text that a recording keeps. Sites with equal specs get equal texts.
-// It lacks the key quiet, on which no stored byte depends.
+// It lacks the receiverKeys.
 func (t specText) stored() string {
 	var pairs []string
 	for _, key := range slices.Sorted(maps.Keys(t)) {
-		if key != "quiet" {
+		if !slices.Contains(receiverKeys, key) {
 			pairs = append(pairs, key+"="+t[key])
 		}
 	}
@@ -157,6 +163,7 @@ func (t specText) spec() *FramingSpec {
 		header: header, sequence: t.field("sequence"), count: t.field("count"), size: t.field("size"), length: t.field("length"),
 		session: t.field("session"), unit: t.field("unit"), time: t.field("time"), timeUnit: t.duration("time_unit", time.Nanosecond),
 		heartbeat: t.condition("heartbeat"), start: t.condition("start"), reset: t.condition("reset"), end: t.condition("end"),
+		announced: t.field("next"),
 	}
 }
 
