@@ -30,3 +30,25 @@ func EndsSession(feed string, m moldcast.Messages) bool {
 	}
 	return feed == IEXName && isIEXEnd(last) || feed == CboeName && len(last) > 1 && last[1] == cboeEndOfSession
 }
+
+// An Envelope describes the bytes of a FramingSpec that are stored with the venue's messages.
+type Envelope struct {
+	Header    int // the bytes before the first message, if whole datagrams are stored
+	Shortest  int // A stored message with fewer bytes only stands for one within the previous datagram.
+	BigEndian bool
+
+	// Each message has its length in this field, which does not count Omitted bytes. The width is 0 without one.
+	LengthAt, LengthWidth, Omitted int
+}
+
+// EnvelopeOf returns the zero Envelope for a recording that has no FramingSpec.
+func EnvelopeOf(f moldcast.Feed) Envelope {
+	s, err := NewFramingSpec(f.Name, f.Spec)
+	if err != nil {
+		return Envelope{}
+	}
+	return Envelope{
+		Header: min(s.header, s.properties.minWhole), Shortest: s.properties.minWhole, BigEndian: !s.length.isLittle,
+		LengthAt: s.length.offset, LengthWidth: s.length.width, Omitted: int(s.length.add),
+	}
+}

@@ -12,7 +12,7 @@ import (
 // The protocols that follow from the name of a feed.
 var (
 	tables   = map[string]*Protocol{feed.CboeName: PITCH, feed.NYSEName: Pillar}
-	framings = map[string]*framing{feed.CMEName: cmeFraming, feed.MEMXName: memxFraming}
+	framings = map[string]*framing{feed.CMEName: cmeFraming, feed.MEMXName: memxFraming, "b3-umdf": b3Framing, "euronext-optiq": optiqFraming}
 )
 
 // Detect returns the protocol of a recording, or nil if nothing describes it. The sample
@@ -22,7 +22,7 @@ var (
 // schemas, the earlier one wins.
 //
 // If the sample is of another dialect than PITCH or Pillar, the result is neither of these
-// two. It decodes no message, and its Problem says so.
+// two. Unless a schema fits, it decodes no message, and its Problem says so.
 func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Protocol, calendar Calendar) {
 	if f.LoopOf != "" {
 		return detectLoop(f.Venue(), sample, schemas)
@@ -44,31 +44,45 @@ func Detect(f moldcast.Feed, sample []moldcast.Piece, schemas ...*Schema) (_ *Pr
 	case f.Name == moldcast.DefaultFeed && AreITCH(messages):
 		return ITCH, calendar
 	case tables[f.Name] != nil:
-		return tables[f.Name].orDialect(messages), calendar
+		p := tables[f.Name].orDialect(messages)
+		if p.isDialect {
+			byScore := func(a, b *Protocol) int { return a.survey(messages).score - b.survey(messages).score }
+			p = slices.MaxFunc([]*Protocol{p, findSBE(f, schemas, messages)}, byScore)
+		}
+		return p, calendar
 	case framings[f.Name] != nil:
 		return detectSBE(framings[f.Name], schemas, messages), calendar
-	case areB3(messages):
+	case f.Spec == "" && areB3(messages):
 		return detectSBE(b3Framing, schemas, messages), calendar
 	case len(schemas) > 0:
-		return detectSBE(bareFraming, schemas, messages), calendar
+		return findSBE(f, schemas, messages), calendar
 	}
 	return nil, calendar
 }
 
+// scoreOfMessage is the score of a decoded message. If it has the length that it states, it gets one more, which decides a tie.
+const scoreOfMessage = 1000
+
 // A survey says how well a sample fits a protocol.
 type survey struct {
 	messages, undecoded int
+	score               int     // see scoreOfMessage
 	headers             []entry // of the last message that is not decoded
 }
 
 func (p *Protocol) survey(sample [][]byte) (result survey) {
 	s, _ := NewSelector(p, nil, nil) // Only types and symbols can be wrong.
 	for _, msg := range sample {
-		s.Select(&Message{Data: msg}, func(*Message) {
+		s.Select(&Message{Data: msg}, func(m *Message) {
 			result.messages++
 			if s.decoded.problem != "" {
 				result.undecoded++
 				result.headers = slices.Clone(s.decoded.headers)
+				return
+			}
+			result.score += scoreOfMessage
+			if s.decoded.claimedLength == len(m.Data) {
+				result.score++
 			}
 		})
 	}

@@ -90,6 +90,7 @@ const (
 	float      // of 4 or 8 bytes
 	enumerated // a number or a character that has a name
 	set        // bits that have names
+	array      // numbers with commas between them
 )
 
 var (
@@ -115,7 +116,7 @@ func (p *Protocol) compile(m message) *layout {
 		s.limit = p.possible[f]
 		s.reach = f.size
 		s.since = p.since[f]
-		s.signed = f.kind == signed || f.kind == price4 && f.size == 8
+		s.signed = slices.Contains([]kind{signed, instant}, f.kind) || f.kind == price4 && f.size == 8
 		s.decimals = priceDecimals[f.kind]
 		l.slots = append(l.slots, s)
 		switch f.kind {

@@ -17,6 +17,8 @@ type layout struct {
 	parts []part
 	taken names // by the slots and groups of a schema
 
+	partCounts [2]*slot // of a header of SBE 2.0: the numbers of groups and of data fields
+
 	// The rest is set by index.
 	required       int // the least size of the block in any version
 	end            int // of the last field
@@ -45,7 +47,11 @@ type part struct {
 
 // slot returns the field with a name in any case. It has the size 0 if there is none.
 func (l *layout) slot(name string) *slot {
-	i := slices.IndexFunc(l.slots, func(s slot) bool { return strings.EqualFold(s.name, name) })
+	return l.find(func(s slot) bool { return strings.EqualFold(s.name, name) })
+}
+
+func (l *layout) find(matches func(slot) bool) *slot {
+	i := slices.IndexFunc(l.slots, matches)
 	if i < 0 {
 		return &slot{}
 	}
@@ -94,8 +100,10 @@ type content struct {
 
 // The reasons why a message is not decoded.
 const (
-	unknown  = "unknown"
-	tooShort = "too_short"
+	unknown      = "unknown"
+	tooShort     = "too_short"
+	compressed   = "compressed"
+	unknownGroup = "unknown_group" // or data field; the places of the later fields are then unknown
 )
 
 // noCode is the type of a message that ends before its type.
@@ -108,6 +116,8 @@ type decoded struct {
 	headers []entry // of the packet and of the message; only SBE has them
 	root    entry
 	rest    []byte // the bytes after the last part
+
+	claimedLength int // by its framing
 }
 
 // decode overwrites d.
@@ -157,10 +167,10 @@ func (s *slot) allows(raw []byte) bool {
 func (e *entry) raw(s *slot) []byte {
 	end := s.offset + s.size
 	switch {
-	case s.constant != nil:
-		return s.constant
 	case end > len(e.block) || s.since > e.version:
 		return nil
+	case s.constant != nil:
+		return s.constant
 	case s.isVariable:
 		return e.contents[s.part].data
 	}
@@ -176,8 +186,9 @@ type walker struct {
 	version uint64
 	// budget limits the weight of all entries. An entry may have no bytes, so a few bytes
 	// could ask for billions of them.
-	budget int
-	failed bool
+	budget  int
+	failed  bool
+	surplus int // the most parts that a header has counted beyond those of its layout
 }
 
 // budgetPerByte is far more than the messages of a venue need.
@@ -208,13 +219,24 @@ func (w *walker) entry(l *layout, blockSize uint64) entry {
 }
 
 func (w *walker) content(p *part) (c content) {
-	header := entry{block: w.take(uint64(p.header.size)), version: w.version}
+	header := entry{layout: p.header, block: w.take(uint64(p.header.size)), version: w.version}
 	length := header.number(p.length)
 	if p.group == nil {
 		return content{data: w.take(length)}
 	}
+	w.countParts(&header, p.group)
 	for n := header.number(p.count); n > 0 && !w.failed; n-- {
 		c.entries = append(c.entries, w.entry(p.group, length))
 	}
 	return c
+}
+
+// countParts compares a layout with the numbers in its header. Those read as 0 before SBE 2.0.
+func (w *walker) countParts(header *entry, l *layout) {
+	sent := header.number(header.partCounts[0]) + header.number(header.partCounts[1])
+	w.surplus = max(w.surplus, int(sent)-len(l.parts))
+}
+
+func partCountsOf(header *layout) [2]*slot {
+	return [2]*slot{header.slot("numGroups"), header.slot("numVarDataFields")}
 }

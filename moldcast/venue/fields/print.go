@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"time"
+	"unicode/utf16"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -24,7 +25,7 @@ type Message struct {
 }
 
 // A Printer turns messages into lines of printable ASCII. A line accounts for every byte
-// of its message. A Printer belongs to one goroutine.
+// of its message, except for the framing around SBE. A Printer belongs to one goroutine.
 type Printer struct {
 	Protocol *Protocol // nil prints hex
 	JSON     bool
@@ -141,7 +142,9 @@ func (p *Printer) fields(b []byte, e *entry, m *Message) []byte {
 		case v.Type == Null:
 		case s.kind == timeOfDay: // Each line of ITCH has one, and it needs no escapes.
 			b = p.quote(append(p.quote(p.label(b, s)), v.Text...))
-		case v.Type == Text:
+		case s.isUTF8 && p.JSON:
+			b = appendUnicode(p.label(b, s), string(v.Text))
+		case v.Type == Text, bytes.HasSuffix(v.Text, []byte("Inf")): // JSON has no number for infinity.
 			b = p.text(p.label(b, s), v.Text)
 		case v.Type == Decimal:
 			b = append(p.label(b, s), v.Text...)
@@ -221,6 +224,19 @@ func (p *Printer) text(b, raw []byte) []byte {
 		}
 	}
 	return p.quote(b)
+}
+
+// appendUnicode appends a string of JSON whose escapes are characters, and not bytes.
+func appendUnicode(b []byte, s string) []byte {
+	b = append(b, '"')
+	for _, c := range utf16.Encode([]rune(s)) {
+		if isPlain[min(c, 0xff)] {
+			b = append(b, byte(c))
+		} else {
+			b = fmt.Appendf(b, `\u%04x`, c)
+		}
+	}
+	return append(b, '"')
 }
 
 // A second keeps the text around the fraction of a time. Formatting it is slow.

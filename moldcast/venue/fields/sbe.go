@@ -3,15 +3,21 @@ package fields
 import (
 	"cmp"
 	"math"
+
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
 // A framing says where the SBE messages are in a stored message.
 type framing struct {
 	packet *layout // the header of the packet, if whole packets are stored
 	prefix int     // the number of bytes before each SBE header
-	length slot    // of a message with its prefix; without it, the rest of the packet is one message
+	length slot    // of a message with its prefix; without it, a message ends with its last field
 	header header  // the usual one, for messages that no schema describes
 	source string  // where the venue publishes its schema
+
+	omitted  int  // the bytes of a message that its length does not count
+	shortest int  // see feed.Envelope
+	flags    slot // of the packet; the lowest bit says that its messages are compressed
 }
 
 // A header is that of an SBE message.
@@ -25,7 +31,7 @@ func newHeader(l *layout) header {
 		blockSize: l.slot("blockLength"), template: l.slot("templateId"),
 		schema: l.slot("schemaId"), version: l.slot("version"),
 	}
-	h.layout = &layout{size: l.size, slots: []slot{*h.schema, *h.version}}
+	h.layout = &layout{size: l.size, slots: []slot{*h.schema, *h.version}, partCounts: partCountsOf(l)}
 	h.slots[0].name = "schema"
 	h.slots[1].name = "version"
 	h.index(nil)
@@ -64,8 +70,14 @@ var (
 		prefix: 4, length: slot{size: 2}, header: standardHeader,
 		source: "B3 publishes it with the specification of Binary UMDF",
 	}
-	// bareFraming is that of any other feed for which a schema is given.
-	bareFraming = &framing{packet: headerOf(false), header: standardHeader, source: "the venue publishes it"}
+	// See: Euronext Optiq MDG Client Specifications, "Market Data Packet Header".
+	optiqFraming = &framing{
+		packet: headerOf(false, sendingTime, packetSeq, field{"packet_flags", 2, unsigned}, field{"packet_channel", 2, unsigned}),
+		prefix: 2, length: slot{size: 2}, flags: slot{offset: 12, size: 2}, header: standardHeader,
+		source: "Euronext publishes it as the SBE template of MDG; packets that are compressed with LZ4 are not supported",
+	}
+	// bareFraming has nothing around its messages.
+	bareFraming = framingOf(feed.Envelope{})
 )
 
 // areB3 reports whether the first datagram has B3's encoding type before its SBE header.
@@ -78,11 +90,9 @@ func areB3(datagrams [][]byte) bool {
 	return first.number(&slot{offset: encodingAt, size: 2}) == encoding
 }
 
-var sbeKeys = []string{"securityid"}
-
 func newSBE(f *framing, schemas []*Schema) *Protocol {
 	p := &Protocol{
-		Name: "SBE", typeBase: 10, symbolSize: maxBlock, KeyName: "security id", keys: sbeKeys,
+		Name: "SBE", typeBase: 10, symbolSize: maxBlock, KeyName: "security id",
 		undecoded: headerOf(false), framing: f, schemas: schemas,
 	}
 	for _, s := range schemas {
@@ -92,25 +102,39 @@ func newSBE(f *framing, schemas []*Schema) *Protocol {
 }
 
 // split calls visit for each SBE message of a stored one. Bytes that are no whole message
-// count as one, so that they are shown. It changes m.
+// count as one, so that they are shown. It changes m. If visit shortens m.Data, the next message begins there.
 func (f *framing) split(m *Message, visit func(*Message)) {
 	rest := m.Data
 	m.Packet = nil
-	if len(rest) > f.packet.size {
+	if len(rest) < f.shortest {
+		return
+	}
+	if len(rest) >= f.packet.size {
 		m.Packet = rest[:f.packet.size]
 		rest = rest[f.packet.size:]
 	}
-	for more := true; more; more = len(rest) > 0 {
-		m.Data = rest[:f.firstLength(rest)]
-		rest = rest[len(m.Data):]
+	isOnlyHeader := len(m.Packet) == max(len(m.Data), 1)
+	for more := !isOnlyHeader; more; more = len(rest) > 0 {
+		m.Data = rest[:f.firstLength(m.Packet, rest)]
 		visit(m)
+		rest = rest[len(m.Data):]
 	}
 }
 
-func (f *framing) firstLength(messages []byte) int {
+func (f *framing) isCompressed(packet []byte) bool {
+	e := entry{block: packet}
+	return e.number(&f.flags)&1 != 0
+}
+
+// claimedLength returns the length that the first message states, or 0 if the framing has no such field.
+func (f *framing) claimedLength(messages []byte) int {
 	first := entry{block: messages}
-	n := int(first.number(&f.length))
-	if n <= f.prefix {
+	return int(first.number(&f.length)) + f.omitted
+}
+
+func (f *framing) firstLength(packet, messages []byte) int {
+	n := f.claimedLength(messages)
+	if n <= f.prefix || f.isCompressed(packet) {
 		return len(messages)
 	}
 	return min(n, len(messages))
@@ -136,12 +160,18 @@ func (p *Protocol) schemaOf(msg []byte) (best *Schema) {
 	return best
 }
 
+// decodeSBE shortens m if it has further messages.
 func (p *Protocol) decodeSBE(d *decoded, m *Message) {
 	w := walker{rest: m.Data, budget: budgetPerByte * len(m.Data)}
 	w.take(uint64(p.framing.prefix))
 	s := p.schemaOf(w.rest)
 	h := entry{layout: s.header.layout, block: w.take(uint64(s.header.size))}
 	*d = decoded{code: noCode, headers: append(d.headers[:0], entry{layout: p.framing.packet, block: m.Packet}, h)}
+	if p.framing.isCompressed(m.Packet) {
+		d.headers[1].block = nil
+		d.fail(p, compressed)
+		return
+	}
 	if w.failed {
 		d.fail(p, tooShort)
 		return
@@ -151,9 +181,25 @@ func (p *Protocol) decodeSBE(d *decoded, m *Message) {
 	l := s.templates[d.code]
 	d.root = w.entry(cmp.Or(l, p.undecoded), h.number(s.header.blockSize))
 	d.rest = w.rest
-	if l == nil {
+	d.claimedLength = p.framing.claimedLength(m.Data)
+	w.countParts(&h, d.root.layout)
+	switch {
+	case l == nil:
 		d.fail(p, unknown)
-	} else if w.failed {
+	case w.surplus > 0:
+		d.fail(p, unknownGroup)
+	case w.failed:
 		d.fail(p, tooShort)
+	case p.framing.length.size == 0 && p.beginsMessage(d.rest):
+		m.Data = m.Data[:len(m.Data)-len(d.rest)]
+		d.rest = nil
 	}
+}
+
+// beginsMessage reports whether b begins with the header of a known schema. Without a length,
+// only that distinguishes a further message from the fields of a newer version.
+func (p *Protocol) beginsMessage(b []byte) bool {
+	b = b[min(p.framing.prefix, len(b)):]
+	s := p.schemaOf(b)
+	return s.templates != nil && len(b) >= s.header.size
 }

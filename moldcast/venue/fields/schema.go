@@ -22,6 +22,8 @@ type Schema struct {
 	header    header
 	templates map[uint64]*layout
 	all       []*layout
+
+	hasInstruments bool // some field has one of the keyNames
 }
 
 // The limits of a schema are far above those of the venues. They bound time and memory.
@@ -40,12 +42,15 @@ type document struct {
 	XMLName    xml.Name `xml:"messageSchema"`
 	ID         uint16   `xml:"id,attr"`
 	Version    uint16   `xml:"version,attr"`
-	ByteOrder  string   `xml:"byteOrder,attr"`
+	ByteOrder  setting  `xml:"byteOrder,attr"`
 	HeaderType string   `xml:"headerType,attr"`
 	Types      element  `xml:"types"`
 
 	Messages []*element `xml:"message"`
 	Wrapped  []*element `xml:"messages>message"` // since SBE 2.0
+
+	Include        include `xml:"include"`
+	WrappedInclude include `xml:"messages>include"`
 }
 
 // An element is a message, a group, a field, a type or a value.
@@ -62,9 +67,14 @@ type element struct {
 	NullValue     string     `xml:"nullValue,attr"`
 	ValueRef      string     `xml:"valueRef,attr"`
 	Offset        *uint16    `xml:"offset,attr"`
-	Length        uint16     `xml:"length,attr"`
+	Length        *uint16    `xml:"length,attr"`
 	BlockLength   uint16     `xml:"blockLength,attr"`
 	SinceVersion  uint16     `xml:"sinceVersion,attr"`
+	Encoding      setting    `xml:"characterEncoding,attr"`
+	TimeUnit      setting    `xml:"timeUnit,attr"`
+	Epoch         setting    `xml:"epoch,attr"`
+	Alignment     setting    `xml:"alignment,attr"`
+	Include       include    `xml:"include"`
 	Text          string     `xml:",chardata"`
 	Children      []*element `xml:",any"`
 }
@@ -78,10 +88,39 @@ const (
 	constant
 )
 
-func (p *presence) UnmarshalText(name []byte) error {
-	*p = map[string]presence{"required": required, "optional": optional, "constant": constant}[string(name)]
+func (p *presence) UnmarshalXMLAttr(a xml.Attr) error {
+	*p = map[string]presence{"required": required, "optional": optional, "constant": constant}[a.Value]
+	return new(setting).UnmarshalXMLAttr(a)
+}
+
+// A setting is an attribute that changes what bytes mean. So a value that is not supported is an error.
+type setting string
+
+var supported = map[string]*regexp.Regexp{
+	"byteOrder":         regexp.MustCompile(`^(little|big)Endian$`),
+	"presence":          regexp.MustCompile(`^(required|optional|constant)$`),
+	"characterEncoding": regexp.MustCompile(`(?i)^((US.?)?ASCII|ISO.?8859.1|latin.?1|UTF.?8|)$`),
+	"timeUnit":          regexp.MustCompile(`^(nano|micro|milli|)seconds?$`),
+	"epoch":             regexp.MustCompile(`(?i)^unix$`),
+	"alignment":         regexp.MustCompile(`^1$`),
+}
+
+func (s *setting) UnmarshalXMLAttr(a xml.Attr) error {
+	if !supported[a.Name.Local].MatchString(a.Value) {
+		return fmt.Errorf("%s=%+.40q is %w", a.Name.Local, a.Value, errUnsupported)
+	}
+	*s = setting(a.Value)
 	return nil
 }
+
+// An include is always an error, because the archive stores a schema as one file.
+type include struct{}
+
+func (include) UnmarshalXML(*xml.Decoder, xml.StartElement) error {
+	return fmt.Errorf("the element include is %w; join the files with `xmllint --xinclude`", errUnsupported)
+}
+
+var errUnsupported = errors.New("not supported")
 
 // primitives have the null value that holds if an optional field names none.
 var primitives = map[string]struct {
@@ -107,7 +146,12 @@ func ParseSchema(content []byte) (*Schema, error) {
 	decoder := xml.NewDecoder(bytes.NewReader(bytes.ToValidUTF8(content, []byte("?"))))
 	decoder.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil }
 	var doc document
-	if err := decoder.Decode(&doc); err != nil {
+	err := decoder.Decode(&doc)
+	if errors.Is(err, errUnsupported) {
+		line, _ := decoder.InputPos()
+		return nil, fmt.Errorf("line %d: %w", line, err)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("want the XML of an SBE schema, with the element messageSchema: %+.200q", err)
 	}
 	c := compiler{bigEndian: doc.ByteOrder == "bigEndian", types: map[string]*element{}, values: map[string]string{}}
@@ -125,6 +169,7 @@ type compiler struct {
 	types           map[string]*element
 	values          map[string]string // of enumerations, by TYPE.NAME
 	depth, elements int
+	layouts         []*layout // of all messages and groups
 }
 
 func (c *compiler) schema(doc *document) (*Schema, error) {
@@ -144,6 +189,7 @@ func (c *compiler) schema(doc *document) (*Schema, error) {
 	if len(s.all) == 0 || len(s.templates) < len(s.all) {
 		return nil, errors.New("want at least one message, and another id for each")
 	}
+	s.hasInstruments = findInstruments(c.layouts)
 	return s, nil
 }
 
@@ -175,6 +221,8 @@ func (c *compiler) check(e *element) error {
 		return errors.New("it contains itself, or is nested too deeply")
 	case c.elements > maxElements:
 		return fmt.Errorf("the schema expands to more than %d elements", maxElements)
+	case e.Offset != nil && slices.Contains([]string{"group", "data"}, e.XMLName.Local):
+		return fmt.Errorf("the offset of a group or of data is %w", errUnsupported)
 	}
 	return nil
 }
@@ -185,6 +233,7 @@ func (c *compiler) header(typeName string, members ...string) (*layout, error) {
 	if err != nil {
 		return nil, err
 	}
+	l.partCounts = partCountsOf(l)
 	for _, name := range members {
 		if l.slot(name).size == 0 {
 			return nil, fmt.Errorf("the type %s lacks the member %s", typeName, name)
@@ -201,7 +250,9 @@ func (c *compiler) layout(e *element) (*layout, error) {
 		return nil, err
 	}
 	l.size = max(l.size, int(e.BlockLength))
-	l.index(sbeKeys)
+	l.index(nil)
+	l.decimals = &slot{} // Only the prices of a table depend on their symbol.
+	c.layouts = append(c.layouts, l)
 	return l, nil
 }
 
@@ -243,12 +294,18 @@ func (c *compiler) addGroup(l *layout, e *element) error {
 }
 
 func (c *compiler) addData(l *layout, e *element) error {
-	h, err := c.header(e.Type, "length", "varData")
+	h, err := c.header(e.Type, "length")
 	if err != nil {
 		return err
 	}
-	h.size = h.slot("varData").offset
+	data := h.slots[len(h.slots)-1]
+	if !strings.EqualFold(data.name, "varData") {
+		return fmt.Errorf("the type %s lacks the member varData at its end", e.Type)
+	}
+	h.size = data.offset
 	s := slot{name: l.taken.unique(e.Name), kind: text, since: uint64(e.SinceVersion), isVariable: true, part: len(l.parts)}
+	s.isUTF8 = data.isUTF8
+	s.member = plainName(e.Name)
 	l.slots = append(l.slots, s)
 	l.parts = append(l.parts, part{since: s.since, header: h, length: h.slot("length")})
 	return nil
@@ -265,10 +322,11 @@ func (c *compiler) addField(l *layout, e element) error {
 	}
 	for _, s := range value.slots {
 		s.name = l.taken.unique(strings.TrimSuffix(e.Name+"_"+s.name, "_"))
-		s.since = max(s.since, uint64(e.SinceVersion))
-		if s.constant == nil {
-			s.offset += l.size
+		if s.member == "" {
+			s.member = plainName(e.Name)
 		}
+		s.since = max(s.since, uint64(e.SinceVersion))
+		s.offset += l.size
 		l.slots = append(l.slots, s)
 	}
 	l.size += value.size
@@ -293,7 +351,7 @@ func (c *compiler) value(e element) (*layout, error) {
 // setReferred compiles an element that names its type: a field, a ref, an enum or a set.
 func (c *compiler) setReferred(l *layout, e *element) error {
 	name := cmp.Or(e.Type, e.EncodingType)
-	t := element{XMLName: xml.Name{Local: "type"}, Name: name, PrimitiveType: name}
+	t := element{XMLName: xml.Name{Local: "type"}, Name: name, PrimitiveType: name, Length: e.Length, Encoding: e.Encoding}
 	if declared := c.types[name]; declared != nil {
 		t = *declared
 	}
@@ -301,6 +359,7 @@ func (c *compiler) setReferred(l *layout, e *element) error {
 	t.NullValue = cmp.Or(e.NullValue, t.NullValue)
 	t.ValueRef = cmp.Or(e.ValueRef, t.ValueRef)
 	t.SemanticType = cmp.Or(e.SemanticType, t.SemanticType)
+	t.TimeUnit = cmp.Or(e.TimeUnit, t.TimeUnit)
 	t.Text = cmp.Or(strings.TrimSpace(e.Text), t.Text)
 	value, err := c.value(t)
 	if err != nil {
@@ -332,6 +391,7 @@ func (c *compiler) setNames(s *slot, e *element) error {
 	s.kind = enumerated
 	if e.XMLName.Local == "set" {
 		s.kind = set
+		s.nullable = false // All its bits may be set.
 		s.namesLength = len(s.appendSet(nil, math.MaxUint64))
 	}
 	return nil
@@ -347,7 +407,10 @@ func (s *slot) parse(literal string) (uint64, error) {
 		n, err := strconv.ParseInt(literal, 10, 64)
 		return uint64(n), err
 	case float:
-		f, err := strconv.ParseFloat(literal, 64)
+		f, err := strconv.ParseFloat(literal, 8*s.size)
+		if s.size == 4 {
+			return uint64(math.Float32bits(float32(f))), err
+		}
 		return math.Float64bits(f), err
 	}
 	return strconv.ParseUint(literal, 10, 64)
@@ -359,6 +422,18 @@ var timeKinds = map[string]kind{
 	"LocalMktDate uint16": date, "LocalMktDate int32": date, "LocalMktDate uint32": date,
 }
 
+// digitsBelow has the digits that a timeUnit lacks, compared with nanoseconds.
+var digitsBelow = map[string]int{"second": 9, "millisecond": 6, "microsecond": 3}
+
+// nullCharacter reads the nullValue of a char. Schemas write it as a code, such as 0, or as the character.
+func nullCharacter(literal string) uint64 {
+	code, err := strconv.ParseUint(literal, 0, 8)
+	if err != nil {
+		return number([]byte(strings.TrimPrefix(literal, `\0`)), false)
+	}
+	return code
+}
+
 func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 	primitive, exists := primitives[e.PrimitiveType]
 	if !exists {
@@ -366,38 +441,51 @@ func (c *compiler) setPrimitive(l *layout, e *element) (err error) {
 	}
 	s := primitive.slot
 	s.bigEndian = c.bigEndian
-	s.size *= max(int(e.Length), 1)
+	s.isUTF8 = strings.HasPrefix(strings.ToUpper(string(e.Encoding)), "UTF")
+	s.coarseness = digitsBelow[strings.TrimSuffix(string(e.TimeUnit), "s")]
 	s.nullable = e.Presence == optional
 	s.null, err = s.parse(cmp.Or(e.NullValue, primitive.null))
 	if err != nil {
 		return err
 	}
-	if e.Presence == constant {
-		err = s.setConstant(cmp.Or(c.values[e.ValueRef], e.Text))
+	item := s
+	if e.Length != nil {
+		s.size *= int(*e.Length)
 	}
 	s.kind = cmp.Or(timeKinds[e.SemanticType+" "+e.PrimitiveType], s.kind)
 	switch {
 	case s.kind == text:
-		s.null = 0 // Schemas write it as 0, which is not the character.
-	case e.Length > 1:
-		s.kind = text // Other arrays show their bytes.
+		s.null = nullCharacter(e.NullValue)
+	case e.Encoding != "":
+		s.kind = text
+		s.padding = "\x00"
+	case s.size != item.size:
+		s.kind = array
+		s.item = &item
 		s.nullable = false
 	case s.kind == instant:
 		s.nullable = true // CME uses the null value without saying so.
+	}
+	if e.Presence == constant {
+		err = s.setConstant(&item, cmp.Or(c.values[e.ValueRef], e.Text))
 	}
 	s.reach = s.size
 	*l = layout{slots: []slot{s}, size: s.size}
 	return err
 }
 
-func (s *slot) setConstant(literal string) error {
-	n, err := s.parse(literal)
-	s.size = 0
-	s.constant = append([]byte{}, strings.TrimSpace(literal)...)
-	if s.kind != text {
-		s.constant = binary.BigEndian.AppendUint64(nil, n)
-		s.bigEndian = true
+func (s *slot) setConstant(item *slot, literal string) error {
+	if literal == "" {
+		return errors.New("the constant has no value, or the schema does not define its valueRef")
 	}
+	n, err := item.parse(literal)
+	s.constant = append([]byte{}, strings.TrimSpace(literal)...)
+	if item.kind != text {
+		s.constant = binary.BigEndian.AppendUint64(nil, n)[8-item.size:]
+		s.bigEndian = true
+		item.bigEndian = true
+	}
+	s.size = 0
 	return err
 }
 
@@ -424,7 +512,8 @@ func (c *compiler) setComposite(l *layout, e *element) error {
 	slices.Sort(members)
 	pair, isPair := pairs[strings.Join(members, " ")]
 	isTimeOfDay := strings.Contains(e.SemanticType+e.Name, "TimeOnly")
-	if isPair && !isTimeOfDay {
+	isInteger := slices.Contains([]kind{signed, unsigned, instant}, l.slot(pair.value).kind)
+	if isPair && isInteger && !isTimeOfDay {
 		s := *l.slot(pair.value)
 		s.name = ""
 		s.kind = pair.kind
@@ -444,7 +533,7 @@ type names map[string]int // how often each was wanted
 func newNames() names {
 	return names{
 		"seq": 1, "time": 1, "type": 1, "name": 1, "extra": 1, "repaired": 1, "arrival": 1, "schema": 1, "version": 1,
-		"sending_time": 1, "packet_seq": 1, "packet_channel": 1, "packet_reserved": 1, "packet_version": 1,
+		"sending_time": 1, "packet_seq": 1, "packet_channel": 1, "packet_reserved": 1, "packet_version": 1, "packet_flags": 1,
 	}
 }
 

@@ -61,6 +61,9 @@ func NewSelector(p *Protocol, types, symbols []string) (*Selector, error) {
 		if len(name) > p.symbolSize {
 			return nil, fmt.Errorf("--symbol: %s has more than %d characters", name, p.symbolSize)
 		}
+		if p.lacksInstruments() {
+			return nil, fmt.Errorf("--symbol: no field of the schema names an instrument; want one of %s", strings.Join(keyNames, ", "))
+		}
 		s.addSymbol(strings.ToUpper(name))
 	}
 	return s, nil
@@ -90,8 +93,9 @@ func (p *Protocol) parseType(name string) (uint64, error) {
 func (s *Selector) addSymbol(name string) {
 	s.least = noSymbol
 	s.symbols[name] = true
-	if id, err := strconv.ParseInt(name, 10, 64); s.protocol.framing != nil && err == nil {
-		s.ids[uint64(id)] = true
+	s.ids[idOfText([]byte(name))] = name != ""
+	if id, err := parseID(name); s.protocol.framing != nil && err == nil {
+		s.ids[id] = true
 	} else if s.protocol.KeyName != "" {
 		s.keyless[name] = true
 	}
@@ -164,7 +168,7 @@ func (s *Selector) visitIfSelected(m *Message, visit func(*Message)) {
 
 // look returns the verdict on an entry with its groups, and the meaning of its first key.
 func (s *Selector) look(e *entry) (verdict, *meaning) {
-	id := cmp.Or(e.number(&e.key.slot), s.packetKey)
+	id := cmp.Or(e.id(&e.key.slot), s.packetKey)
 	known := s.keys[e.key.space].get(id)
 	m := known
 	symbol := s.symbolIn(e)
@@ -213,7 +217,7 @@ func (s *Selector) symbolIn(e *entry) []byte {
 // bind lets the keys of an entry stand for m. Its first key has stood for known.
 func (s *Selector) bind(e *entry, known, m *meaning) {
 	for i := range e.keys {
-		id := e.number(&e.keys[i].slot)
+		id := e.id(&e.keys[i].slot)
 		space := &s.keys[e.keys[i].space]
 		if id == 0 || e.name == s.protocol.endsKey {
 			space.forget(id)

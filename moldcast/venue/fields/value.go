@@ -2,7 +2,6 @@ package fields
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"math"
 	"math/bits"
@@ -34,6 +33,10 @@ type slot struct {
 	null       uint64
 	scale      *slot             // the exponent of a decimal, or the unit of an instant; its offset counts from ours
 	names      map[uint64]string // of the values of an enumeration, or of the bits of a set
+	member     string            // its plainName within the innermost composite type
+	coarseness int               // An instant without a scale counts units of 10^coarseness ns.
+	item       *slot             // of an array
+	isUTF8     bool
 	// namesLength is the length of a set with all its bits.
 	namesLength int
 }
@@ -79,7 +82,7 @@ const (
 var typeOfKind = [...]Type{
 	unsigned: Unsigned, flags: Unsigned, indexed: Unsigned, unscaled: Unsigned, signed: Signed, instant: Instant,
 	decimal: Decimal, price2: Decimal, price4: Decimal, price8: Decimal, scaled: Decimal, float: Decimal,
-	text: Text, timeOfDay: Text, nameOfKey: Text, date: Text, enumerated: Text, set: Text,
+	text: Text, timeOfDay: Text, nameOfKey: Text, date: Text, enumerated: Text, set: Text, array: Text,
 }
 
 // A Value is the content of a field.
@@ -128,7 +131,7 @@ func (e *entry) read(v *Value, s *slot, m *meaning) {
 	case timeOfDay:
 		v.Text = appendTimeOfDay(v.Text, n)
 	case instant:
-		v.setInstant(int64(n), e.scaleOf(s, 9))
+		v.setInstant(n, s.signed, e.scaleOf(s, 9-s.coarseness))
 	case date:
 		v.Text = time.Unix(int64(n)*24*60*60, 0).UTC().AppendFormat(v.Text, time.DateOnly)
 	case float:
@@ -137,7 +140,22 @@ func (e *entry) read(v *Value, s *slot, m *meaning) {
 		v.Text = append(v.Text, s.nameOf(n)...)
 	case set:
 		v.Text = s.appendSet(v.Text, n)
+	case array:
+		v.Text = s.item.appendItems(v.Text, raw)
 	}
+}
+
+// appendItems appends an array of numbers.
+func (s *slot) appendItems(b, raw []byte) []byte {
+	for item := range slices.Chunk(raw, s.size) {
+		if s.kind == float {
+			b = strconv.AppendFloat(b, floatOf(s.number(item), s.size), 'g', -1, 8*s.size)
+		} else {
+			b = appendDecimal(b, s.number(item), s.signed, 0)
+		}
+		b = append(b, ',')
+	}
+	return bytes.TrimSuffix(b, []byte(","))
 }
 
 func (e *entry) scaleOf(s *slot, usual int) int {
@@ -156,26 +174,35 @@ func (v *Value) nullUnless(exists bool) {
 }
 
 // setInstant sets n, which counts seconds with that many decimals.
-func (v *Value) setInstant(n int64, decimals int) {
-	perSecond := int64(math.Pow10(min(max(decimals, 0), 9)))
-	v.Number = uint64(n / perSecond)
-	v.nanos = n % perSecond * (1e9 / perSecond)
+func (v *Value) setInstant(n uint64, signed bool, decimals int) {
+	perSecond := uint64(math.Pow10(min(max(decimals, 0), 18)))
+	v.Number = n / perSecond
+	if signed {
+		v.Number = uint64(int64(n) / int64(perSecond))
+	}
+	fraction := int64(n - v.Number*perSecond)
+	v.nanos = fraction * int64(max(1e9/perSecond, 1)) / int64(max(perSecond/1e9, 1))
 }
 
 func (v *Value) setFloat(n uint64, size int) {
-	f, bitSize := math.Float64frombits(n), 64
+	f := floatOf(n, size)
+	v.Text = strconv.AppendFloat(v.Text, f, 'g', -1, 8*size)
+	v.nullUnless(!math.IsNaN(f)) // It is the usual null of SBE, with any bits.
+}
+
+func floatOf(n uint64, size int) float64 {
 	if size == 4 {
-		f, bitSize = float64(math.Float32frombits(uint32(n))), 32
+		return float64(math.Float32frombits(uint32(n)))
 	}
-	v.Text = strconv.AppendFloat(v.Text, f, 'g', -1, bitSize)
-	isFinite := math.Abs(f) <= math.MaxFloat64
-	v.nullUnless(isFinite) // NaN is the null of SBE, and JSON has no infinity.
+	return math.Float64frombits(n)
 }
 
 // nameOf returns the number if the schema has no name for it.
 func (s *slot) nameOf(n uint64) string {
-	digits := strconv.FormatUint(n, 10)
-	return cmp.Or(s.names[n], digits)
+	if name, exists := s.names[n]; exists {
+		return name
+	}
+	return string(appendDecimal(nil, n, s.signed, 0))
 }
 
 func (s *slot) appendSet(b []byte, n uint64) []byte {

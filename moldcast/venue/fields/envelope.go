@@ -1,0 +1,85 @@
+package fields
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+// The framing of a recording does not always say where its SBE messages are: raw says nothing, and
+// any bytes may lie between a length and the SBE header. So the schema's own headers show it.
+const (
+	maxFirstHeader = 128 // bytes between the known header of a packet and its first SBE header
+	maxPrefix      = 16
+	maxExamples    = 8 // stored messages on which each possible framing is tried
+)
+
+// lengthFields are the ways in which a prefix may begin with a length. Any other length is skipped.
+var lengthFields = []feed.Envelope{
+	{},
+	{LengthWidth: 4}, {LengthWidth: 4, BigEndian: true}, {LengthWidth: 4, Omitted: 4}, {LengthWidth: 4, Omitted: 4, BigEndian: true},
+	{LengthWidth: 2}, {LengthWidth: 2, BigEndian: true}, {LengthWidth: 2, Omitted: 2}, {LengthWidth: 2, Omitted: 2, BigEndian: true},
+}
+
+// framingOf assumes that each SBE header follows the length of its message.
+func framingOf(e feed.Envelope) *framing {
+	return &framing{
+		packet: &layout{size: e.Header}, prefix: e.LengthAt + e.LengthWidth, header: standardHeader,
+		length: slot{offset: e.LengthAt, size: e.LengthWidth, bigEndian: e.BigEndian}, omitted: e.Omitted, shortest: e.Shortest,
+		source: "if the venue publishes no such schema, then the place of the SBE header is unknown too",
+	}
+}
+
+// findSBE is detectSBE for a feed whose venue is not known to use SBE.
+func findSBE(f moldcast.Feed, schemas []*Schema, sample [][]byte) *Protocol {
+	declared := newSBE(framingOf(feed.EnvelopeOf(f)), schemas)
+	return detectSBE(declared.bestFraming(sample), schemas, sample)
+}
+
+// bestFraming returns the framing with the highest score. Of equal ones, that of p wins.
+func (p *Protocol) bestFraming(sample [][]byte) *framing {
+	// The longest ones are no heartbeats, and have several messages if any has.
+	examples := slices.SortedStableFunc(slices.Values(sample), func(a, b []byte) int { return len(b) - len(a) })
+	examples = slices.DeleteFunc(examples, func(b []byte) bool { return len(b) < p.framing.shortest })
+	examples = examples[:min(len(examples), maxExamples)]
+	variants := p.framing.variants(p.firstHeader(examples))
+	scores := make([]int, len(variants))
+	trial := *p
+	for i, f := range variants {
+		trial.framing = f
+		scores[i] = trial.survey(examples).score
+	}
+	return variants[slices.Index(scores, slices.Max(scores))]
+}
+
+// firstHeader returns the lowest offset at which most examples have an SBE message, or else the assumed one.
+// Only a majority counts, because the bytes of some fields may look like a header.
+func (p *Protocol) firstHeader(examples [][]byte) int {
+	for i := range maxFirstHeader {
+		at := p.framing.packet.size + i
+		s := newSBE(framingOf(feed.Envelope{Header: at}), p.schemas).survey(examples)
+		if s.undecoded < s.messages-s.undecoded {
+			return at
+		}
+	}
+	return p.framing.packet.size + p.framing.prefix
+}
+
+// variants returns f, and the other framings that have their first SBE header at an offset.
+func (f *framing) variants(at int) (all []*framing) {
+	unexplained := at - f.packet.size
+	same := *f
+	same.prefix = unexplained
+	all = []*framing{f, &same}
+	for prefix := range min(unexplained, maxPrefix) + 1 {
+		for _, e := range lengthFields {
+			e.Header = at - prefix
+			e.Shortest = f.shortest
+			v := framingOf(e)
+			v.prefix = prefix
+			all = append(all, v)
+		}
+	}
+	return all
+}
