@@ -9,8 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
+	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 )
@@ -24,15 +27,21 @@ const progressEvery = 5 * time.Second
 // between the two positions. It uses one core for that, because more would delay the packets of
 // a replay. To move them backwards, it begins again at a checkpoint.
 type Images struct {
+	opener   *Opener
 	log      *slog.Logger
 	channels sync.Map // *channelBooks by name
 }
 
 // channelBooks has the books of one channel.
 type channelBooks struct {
+	opener *Opener
+
 	reading sync.Mutex
-	reader  *Reader // may be nil
-	origin  string  // of the messages that reader has applied
+	reader  *Reader        // may be nil
+	origin  string         // of the messages that reader has applied
+	later   []mdp.Snapshot // see laterInstruments
+	warning rate.Sometimes // A loop takes ten images a second.
+	noting  sync.Once
 
 	indexing sync.Mutex
 	indexer  indexer
@@ -40,10 +49,10 @@ type channelBooks struct {
 }
 
 // NewImages returns a source that logs an image that is in doubt, and the progress of a long preparation.
-func NewImages(log *slog.Logger) *Images { return &Images{log: log} }
+func NewImages(o *Opener, log *slog.Logger) *Images { return &Images{opener: o, log: log} }
 
-// At returns the books of a recording after all messages below next. Errors wrap
-// ErrNoBooks unless the messages are ITCH, PITCH or Pillar.
+// At returns the books of a recording after all messages below next, or at CME after the last whole event.
+// Errors wrap ErrNoBooks unless the messages are ITCH, PITCH, Pillar or MDP 3.0.
 func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*book.Image, error) {
 	if v.Extent().Empty() {
 		return &book.Image{Next: 1}, nil // The day has not begun.
@@ -56,12 +65,19 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 	}
 	r := c.reader
 	image := r.Books.Image(min(next, r.Seq()), r.venue)
+	shown := min(len(image.Instruments), len(c.later)) // Both have the same order.
+	image.Instruments = append(image.Instruments, c.later[shown:]...)
+	if r.rec.cfg.Depth == 0 && len(r.rec.directory.lacking) > 0 {
+		c.noting.Do(func() { s.log.Warn(fmt.Sprintf(DepthNote, mdp.UsualDepth), "recording", v.Ref().String()) })
+	}
 	if image.Fault != "" {
 		s.log.Warn("a snapshot has degraded books, which may differ from the venue's", "recording", v.Ref().String(), "next", image.Next, "reason", image.Fault)
 	}
 	if held := (moldcast.Range{First: 1, Next: image.Next}); v.UpToDiscontinuity(held) != held {
-		s.log.Warn("a snapshot may mix two takes, because the sender may have restarted", "recording", v.Ref().String(),
-			"messages", v.DiscontinuitiesIn(held).String(), "help", "`moldtape repair` can rule that out")
+		c.warning.Do(func() {
+			s.log.Warn("a snapshot may mix two takes, because the sender may have restarted", "recording", v.Ref().String(),
+				"messages", v.DiscontinuitiesIn(held).String(), "help", "`moldtape repair` can rule that out")
+		})
 	}
 	return image, nil
 }
@@ -93,7 +109,7 @@ func (s *Images) Advance(ctx context.Context, v *store.View, next moldcast.Seq) 
 }
 
 func (s *Images) channelOf(v *store.View) *channelBooks {
-	c, _ := s.channels.LoadOrStore(v.Ref().Channel, new(channelBooks))
+	c, _ := s.channels.LoadOrStore(v.Ref().Channel, &channelBooks{opener: s.opener, warning: rate.Sometimes{Interval: time.Minute}})
 	return c.(*channelBooks)
 }
 
@@ -102,7 +118,7 @@ func (c *channelBooks) index(ctx context.Context, v *store.View, next moldcast.S
 	c.indexing.Lock()
 	defer c.indexing.Unlock()
 	if c.indexer.view != v {
-		c.indexer = indexer{view: v}
+		c.indexer = indexer{opener: c.opener, view: v}
 		c.workers = v.Archive().Workers()
 	}
 	logged := time.Now()
@@ -130,36 +146,64 @@ func (c *channelBooks) isOf(v *store.View) bool {
 	return c.reader != nil && c.reader.rec.view == v && c.origin == cache.OriginOf(v, c.reader.Seq())
 }
 
-func openForImages(v *store.View) (*Recording, error) {
-	rec, err := Open(v)
-	if err != nil {
-		return nil, err
-	}
-	return rec, rec.checkImages()
-}
-
 func (rec *Recording) checkImages() error {
-	if !book.HasImages(rec.cfg.Protocol) {
+	if !rec.cfg.HasImages() {
 		return fmt.Errorf("%v: %s has no snapshot service: %w", rec.Ref(), rec.cfg.Protocol.Name, ErrNoBooks)
 	}
 	return nil
 }
 
-// move applies all messages below next to the books of c.
+// move applies all messages below next to the books of c. At CME, it stops before an incomplete event.
 func (c *channelBooks) move(ctx context.Context, v *store.View, next moldcast.Seq) error {
-	if c.isOf(v) && c.reader.leadsTo(next) {
-		c.reader.rec.cfg.Workers = 1
-		c.reader.Books.SetWorkers(1)
-		c.reader.readAgain() // A hole that it has read ahead may be repaired by now.
-		return c.advance(ctx, next)
+	if c.isOf(v) {
+		goal := c.reader.rec.betweenEvents(next)
+		if c.reader.leadsTo(goal) {
+			c.reader.rec.cfg.Workers = 1
+			c.reader.Books.SetWorkers(1)
+			c.reader.readAgain() // A hole that it has read ahead may be repaired by now.
+			return c.advance(ctx, goal)
+		}
 	}
 	c.reader = nil // Two sets of books would need twice the memory.
-	rec, err := openForImages(v)
+	rec, err := c.opener.Open(v)
 	if err != nil {
 		return err
 	}
-	c.reader = rec.Reader(Start{Seq: next})
-	return c.advance(ctx, next)
+	if err := rec.checkImages(); err != nil {
+		return err
+	}
+	goal := rec.betweenEvents(next)
+	c.reader = rec.Reader(Start{Seq: goal})
+	if err := c.advance(ctx, goal); err != nil {
+		return err
+	}
+	c.later, err = c.reader.laterInstruments(ctx)
+	return err
+}
+
+func (rec *Recording) betweenEvents(next moldcast.Seq) moldcast.Seq {
+	if !rec.cfg.IsCME() {
+		return next
+	}
+	return rec.decoderAt(next).BetweenEvents(next)
+}
+
+// laterInstruments returns those that the books will soon have, each as it is before its first entry. After a late
+// join, the recording shows them one by one. But a handler builds only the books that its first snapshot has named.
+func (r *Reader) laterInstruments(ctx context.Context) (later []mdp.Snapshot, _ error) {
+	const lookAhead = 200_000 // packets
+	if !r.rec.cfg.IsCME() || r.missing == 0 {
+		return nil, nil
+	}
+	books, err := book.Load(r.rec.cfg, r.Books.Save())
+	if err != nil {
+		return nil, err
+	}
+	err = r.rec.reader(books, Checkpoint{Seq: r.Seq()}).advance(ctx, r.Seq()+lookAhead)
+	for _, s := range books.Image(0, 0).Instruments {
+		later = append(later, s.BeforeFirstEntry())
+	}
+	return later, err
 }
 
 func (c *channelBooks) advance(ctx context.Context, next moldcast.Seq) error {

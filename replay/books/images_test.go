@@ -27,7 +27,7 @@ func (d *day) image(source *books.Images, next moldcast.Seq) *book.Image {
 	return image
 }
 
-func newImages() *books.Images { return books.NewImages(slog.New(slog.DiscardHandler)) }
+func newImages() *books.Images { return books.NewImages(nil, slog.New(slog.DiscardHandler)) }
 
 func TestAnImageDependsOnlyOnItsPosition(t *testing.T) {
 	const messages = 6000
@@ -67,7 +67,7 @@ func TestImagesFollowACaptureAndItsRepairs(t *testing.T) {
 	whole, d := newDay(t, 3000), newDay(t, 3000)
 	whole.store(1, 3001)
 	var log bytes.Buffer
-	source := books.NewImages(slog.New(slog.NewTextHandler(&log, nil)))
+	source := books.NewImages(nil, slog.New(slog.NewTextHandler(&log, nil)))
 	wantWhole := func(position, next moldcast.Seq) {
 		t.Helper()
 		if got := d.image(source, position); !reflect.DeepEqual(got, whole.image(newImages(), next)) || got.Fault != "" {
@@ -136,7 +136,7 @@ func TestAnImageAcrossADiscontinuityGetsAWarning(t *testing.T) {
 	d.store(1, 1001)
 	for next, want := range map[moldcast.Seq]bool{1: false, 400: false, 600: true} {
 		var log bytes.Buffer
-		d.image(books.NewImages(slog.New(slog.NewTextHandler(&log, nil))), next)
+		d.image(books.NewImages(nil, slog.New(slog.NewTextHandler(&log, nil))), next)
 		if got := strings.Contains(log.String(), "may mix two takes"); got != want {
 			t.Errorf("before message %d, the log is %q", next, &log)
 		}

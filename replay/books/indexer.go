@@ -19,8 +19,9 @@ var pauses = []time.Duration{time.Minute, time.Hour, 24 * time.Hour}
 // An indexer serves a process that extends the checkpoints of a recording again and again.
 // It pauses if they cannot be stored or do not last, so that the process does not repeat its work forever.
 type indexer struct {
-	view *store.View
-	rec  *Recording // nil before the first run, and after a failure
+	opener *Opener
+	view   *store.View
+	rec    *Recording // nil before the first run, and after a failure
 
 	reached  moldcast.Seq // the last checkpoint after the last run
 	source   string       // of the messages below it
@@ -48,7 +49,7 @@ func (x *indexer) run(ctx context.Context, index func(*Recording) error) error {
 func (x *indexer) try(index func(*Recording) error) (err error) {
 	switch {
 	case x.rec == nil || x.source != sourceOf(x.view, x.reached):
-		x.rec, err = Open(x.view)
+		x.rec, err = x.opener.Open(x.view)
 	case lastCheckpoint(x.view, Start{}).Seq < x.reached:
 		err = errDeleted
 	}

@@ -30,6 +30,7 @@ type Keeper struct {
 	Interval uint64
 	Progress func(done, total uint64)
 
+	opener   *Opener
 	archive  *store.Archive
 	wants    func(store.Info) bool
 	workers  int
@@ -54,17 +55,17 @@ type jobState struct {
 type horizons map[string]moldcast.Stamp
 
 // NewKeeper returns a Keeper for the channels whose recordings wants selects.
-func NewKeeper(a *store.Archive, wants func(store.Info) bool) *Keeper {
-	return &Keeper{Interval: defaultInterval, Progress: func(_, _ uint64) {}, archive: a, wants: wants, workers: a.Workers()}
+func NewKeeper(o *Opener, a *store.Archive, wants func(store.Info) bool) *Keeper {
+	return &Keeper{Interval: defaultInterval, Progress: func(_, _ uint64) {}, opener: o, archive: a, wants: wants, workers: a.Workers()}
 }
 
 // Keep runs a Keeper on one core at a low priority, until ctx is done.
-func Keep(ctx context.Context, a *store.Archive, wants func(store.Info) bool) {
+func Keep(ctx context.Context, o *Opener, a *store.Archive, wants func(store.Info) bool) {
 	if _, err := a.Disk(); err != nil {
 		a.Options().Log.Warn("the key books has no effect", "err", err)
 		return
 	}
-	k := NewKeeper(a, wants)
+	k := NewKeeper(o, a, wants)
 	k.workers = 1
 	store.WithLowPriority(func() {
 		for ctx.Err() == nil {
@@ -91,7 +92,7 @@ func (k *Keeper) Update(ctx context.Context, selects func(store.Ref) bool) {
 		v := k.archive.Loaded(i.Ref())
 		j := earlier[v]
 		if j == nil {
-			j = &job{indexer: indexer{view: v}}
+			j = &job{indexer: indexer{opener: k.opener, view: v}}
 		}
 		k.jobs[v] = j
 		err := k.update(ctx, j, since[i.Channel])
@@ -104,6 +105,9 @@ func (k *Keeper) Update(ctx context.Context, selects func(store.Ref) bool) {
 	}
 }
 
+func firstTime(i store.Info) moldcast.Stamp {
+	return moldcast.StampOf(moldcast.TimeOrZero(i.FirstTime))
+}
 func lastTime(i store.Info) moldcast.Stamp { return moldcast.StampOf(moldcast.TimeOrZero(i.LastTime)) }
 
 func (k *Keeper) horizonsOf(infos []store.Info) horizons {

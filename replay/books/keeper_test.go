@@ -20,7 +20,7 @@ import (
 )
 
 func (d *day) keeper() *books.Keeper {
-	k := books.NewKeeper(d.archive, func(i store.Info) bool { return i.Channel != "unwanted" })
+	k := books.NewKeeper(nil, d.archive, func(i store.Info) bool { return i.Channel != "unwanted" })
 	k.Interval = 1000
 	return k
 }

@@ -39,6 +39,11 @@ type Look struct {
 	Asks      []book.Level `json:"asks"`
 	Trades    []book.Trade `json:"trades"` // the last book.RecentTrades, oldest first
 
+	SecurityID   string       `json:"security_id,omitempty"`  // only at CME
+	ImpliedBids  []book.Level `json:"implied_bids,omitempty"` // at CME, in addition to Bids
+	ImpliedAsks  []book.Level `json:"implied_asks,omitempty"`
+	AssumedDepth int          `json:"assumed_depth,omitempty"` // set if the depth of a CME book is unknown
+
 	Levels int `json:"-"` // on both sides, whatever the depth is
 }
 
@@ -54,7 +59,7 @@ func (rec *Recording) At(ctx context.Context, symbol string, at moldcast.Stamp, 
 	if b == nil {
 		return Look{}, fmt.Errorf("%v: %w %q up to that time", rec.view.Ref(), ErrNoSymbol, symbol)
 	}
-	return rec.look(b, rec.Clock, at, depth), nil
+	return rec.look(books, b, at, depth), nil
 }
 
 // Overview is At for the best prices of all symbols. The books with the most levels come first.
@@ -66,7 +71,7 @@ func (rec *Recording) Overview(ctx context.Context, at moldcast.Stamp) ([]Look, 
 	all, looks := books.All(), []Look{}
 	slices.SortStableFunc(all, func(a, b *book.Book) int { return b.Len() - a.Len() })
 	for _, b := range all {
-		looks = append(looks, rec.look(b, rec.Clock, at, 1))
+		looks = append(looks, rec.look(books, b, at, 1))
 	}
 	return looks, nil
 }
@@ -96,15 +101,17 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 	if _, err := r.Peek(); afterLast && err != nil && r.Clock < at {
 		return nil, 0, outside // Only a wrong time was that late.
 	}
-	rec.IgnoredHalt = r.Books.IgnoredHalt()
+	rec.Review(r.Books)
 	return r.Books, cmp.Or(at, last), nil
 }
 
-func (rec *Recording) look(b *book.Book, clock Clock, at moldcast.Stamp, depth int) Look {
+func (rec *Recording) look(books *book.Books, b *book.Book, at moldcast.Stamp, depth int) Look {
 	look := Look{
-		Recording: rec.view.Ref().String(), Symbol: b.Symbol, Clock: clock, At: at.Time().UTC(),
+		Recording: rec.view.Ref().String(), Symbol: b.Symbol, Clock: rec.Clock, At: at.Time().UTC(),
 		Seq: b.Seq, Status: b.Status(), Fault: b.Fault,
 		Bids: b.Top(book.Bid, depth), Asks: b.Top(book.Ask, depth), Trades: b.Trades(), Levels: b.Len(),
+		SecurityID: books.SecurityID(b.Symbol), AssumedDepth: books.AssumedDepth(b),
+		ImpliedBids: b.Implied.Top(book.Bid, depth), ImpliedAsks: b.Implied.Top(book.Ask, depth),
 	}
 	if b.Seq != 0 {
 		look.Time = new(b.Time.Time().UTC())
@@ -167,7 +174,7 @@ func (r *Reader) stopAt(ctx context.Context, at moldcast.Stamp) error {
 // applyLate reads a little beyond a time, because at IEX and NYSE only the messages of each symbol are
 // in the order of their times.
 func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
-	const maxStreams = 1 << 17   // more than there can be books
+	const maxStreams = 2 * book.MaxBooks
 	skipped := map[uint64]bool{} // by stream
 	for len(skipped) < maxStreams {
 		m, err := r.PeekContext(ctx)

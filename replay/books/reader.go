@@ -7,7 +7,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
-// Message is the next message of a recording, or the next hole.
+// Message is the next message of a recording, or the next hole. The parts of a packet of CME have the same Seq.
 type Message struct {
 	Seq     moldcast.Seq
 	Time    moldcast.Stamp // by Recording.Clock; for a hole or a wrong time, the latest time before it
@@ -27,13 +27,14 @@ type Reader struct {
 	wait     moldcast.Stamp // how long a message may rightly wait for an earlier one
 	venue    moldcast.Stamp // the latest Message.Venue so far
 
-	rec     *Recording
-	began   Checkpoint
-	ahead   window
-	next    Message
-	peeked  bool
-	missing uint64 // messages below next.Seq that were not applied
-	polls   uint64 // messages since the last look at a context
+	rec        *Recording
+	began      Checkpoint
+	ahead      window
+	next       Message
+	peeked     bool
+	isInPacket bool   // The books have some parts of the message next.Seq.
+	missing    uint64 // messages below next.Seq that were not applied
+	polls      uint64 // messages since the last look at a context
 }
 
 func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
@@ -60,9 +61,10 @@ func (r *Reader) readAgain() {
 // Seq returns the sequence of the next message. The books stand for all below it.
 func (r *Reader) Seq() moldcast.Seq { return r.next.Seq }
 
-// Outdated reports whether messages that the books lack have been repaired since.
+// Outdated reports whether messages that the books lack have been repaired since, or their definitions recorded.
 func (r *Reader) Outdated() bool {
-	return r.missing > 0 && r.missing > MissingBelow(r.rec.view, r.Seq())
+	isRepaired := r.missing > 0 && r.missing > MissingBelow(r.rec.view, r.Seq())
+	return isRepaired || r.rec.directory.isOutdated()
 }
 
 // Peek returns what comes next, without applying it. It returns io.EOF until more
@@ -96,7 +98,7 @@ func (r *Reader) PeekContext(ctx context.Context) (Message, error) {
 	const every = 1 << 14
 	m, err := r.Peek()
 	r.polls++
-	if err != nil || r.polls < every {
+	if err != nil || r.polls < every || r.isInPacket {
 		return m, err
 	}
 	r.polls = 0
@@ -121,22 +123,38 @@ func (r *Reader) HasWrongTime() bool {
 	return r.next.Hole == nil && own != 0 && max(own-r.next.Time, r.next.Time-own) > r.wait
 }
 
-// Apply applies what Peek has returned.
-func (r *Reader) Apply() *book.Event {
-	defer r.Skip()
-	if r.next.Hole != nil {
-		return r.Books.Lose(*r.next.Hole)
+// Apply applies what Peek has returned, and passes its events to report. Only a message of CME may have none, or several.
+func (r *Reader) Apply(report func(*book.Event)) {
+	switch m := r.message(); {
+	case r.next.Hole != nil:
+		report(r.Books.Lose(*r.next.Hole))
+	case m.IsPart():
+		r.Books.ApplyPart(m, r.ahead.decoder, report)
+	default:
+		report(r.Books.Apply(m))
 	}
-	return r.Books.Apply(r.message())
+	r.Skip()
 }
 
 // Queue is Apply on all cores; see [book.Books.Queue].
 func (r *Reader) Queue(watched bool) (all bool) {
-	if r.next.Hole != nil {
-		return r.Apply().All
+	if r.next.Hole != nil || r.message().IsPart() {
+		return r.applyAtOnce(watched)
 	}
 	all = r.Books.Queue(r.message(), watched)
 	r.Skip()
+	return all
+}
+
+// applyAtOnce treats each event as a Flush of one message.
+func (r *Reader) applyAtOnce(watched bool) (all bool) {
+	r.Apply(func(e *book.Event) {
+		all = e.All
+		if watched && e.Book != nil {
+			r.Books.Watch(e, 0)
+			r.Books.Flushed(1)
+		}
+	})
 	return all
 }
 
@@ -181,7 +199,10 @@ func (r *Reader) Skip() {
 	if r.HasWrongTime() {
 		r.WrongTimes++
 	}
-	r.next.Seq++
+	r.isInPacket = !r.message().IsLast()
+	if !r.isInPacket {
+		r.next.Seq++
+	}
 	r.ahead.first++
 	r.Clock = max(r.Clock, r.next.Time)
 	r.venue = max(r.venue, r.next.Venue)

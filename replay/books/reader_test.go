@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay/books"
 )
 
@@ -34,7 +35,7 @@ func TestARunHasTheEffectOfItsSingleMessages(t *testing.T) {
 			for single.Seq() < runs.Seq() {
 				_, err := single.Peek()
 				check(t, err)
-				single.Apply()
+				apply(single)
 			}
 			if single.Clock != runs.Clock || single.WrongTimes != runs.WrongTimes {
 				t.Fatalf("offset %d: the times differ at message %d", offset, runs.Seq())
@@ -45,4 +46,10 @@ func TestARunHasTheEffectOfItsSingleMessages(t *testing.T) {
 			t.Errorf("offset %d: %d messages in runs give other books: %+v, want %+v", offset, inRuns, runs.Books.Checks, single.Books.Checks)
 		}
 	}
+}
+
+// apply returns the only event of a message.
+func apply(r *books.Reader) (event *book.Event) {
+	r.Apply(func(e *book.Event) { event = e })
+	return event
 }

@@ -8,24 +8,16 @@ package books
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"io"
 	"math"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
-	"github.com/moldtape/moldtape/moldcast/venue/feed"
-	"github.com/moldtape/moldtape/moldcast/venue/fields"
-	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 	"github.com/moldtape/moldtape/store/span"
 )
-
-// ErrNoBooks means that the messages of a recording are of another protocol.
-var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0, Cboe PITCH for US equities, NYSE Pillar Integrated, or IEX DEEP+, DEEP or TOPS")
 
 const defaultInterval = 1_000_000
 
@@ -43,33 +35,24 @@ type Recording struct {
 	SurveyStored bool
 	// IgnoredHalt is that of the books of the last look or table; see [book.Books.IgnoredHalt].
 	IgnoredHalt bool
+	// AssumedDepth is not 0 if one of those books has it; see [book.Books.AssumedDepth].
+	AssumedDepth int
 
-	view *store.View
-	cfg  book.Config
+	view      *store.View
+	cfg       book.Config
+	directory directory // of CME
 }
 
-// Open finds the protocol of a recording. Errors wrap
-// ErrNoBooks, or io.EOF if it has no message yet.
-func Open(v *store.View) (*Recording, error) {
-	sample, err := store.SampleAt(v, 0, 1)
-	if err != nil {
-		return nil, err
+// DepthNote is the format of the note about an AssumedDepth.
+const DepthNote = "without a recorded definition, the depth %d is assumed, and prices lack their display factor; " +
+	"record CME's definition loop, or name the depth with --market-depth"
+
+// Review sets IgnoredHalt and AssumedDepth for the books of a result.
+func (rec *Recording) Review(books *book.Books) {
+	rec.IgnoredHalt = books.IgnoredHalt()
+	for _, b := range books.All() {
+		rec.AssumedDepth = max(rec.AssumedDepth, books.AssumedDepth(b))
 	}
-	if len(sample) == 0 {
-		return nil, fmt.Errorf("%v has no messages that can be read (%w); `moldtape verify` shows whether some are lost", v.Ref(), io.EOF)
-	}
-	protocol, calendar, err := inspect.Detect(v)
-	if err != nil {
-		return nil, err
-	}
-	rec := &Recording{Clock: Venue, Interval: defaultInterval, view: v}
-	rec.cfg = book.Config{Protocol: protocol, Calendar: calendar, Market: fields.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
-	if !book.Builds(protocol) {
-		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
-	}
-	rec.cfg.IsRestart = v.Ref().Take > 1 || feed.IsFailover(v.Feed(), sample[0].Header)
-	rec.calibrate()
-	return rec, nil
 }
 
 // Ref returns the name of the recording.
@@ -80,7 +63,7 @@ func (rec *Recording) Workers() int { return rec.cfg.Workers }
 
 // disorder returns how much later than a message an earlier one can rightly be.
 func (rec *Recording) disorder() moldcast.Stamp {
-	if book.IsUnordered(rec.cfg.Protocol) {
+	if rec.cfg.IsUnordered() {
 		return MaxDisorder
 	}
 	return 0
@@ -205,7 +188,7 @@ func (rec *Recording) index(ctx context.Context, start Start, seqs moldcast.Rang
 				return nil
 			case err != nil:
 				return err
-			case m.Hole == nil:
+			case m.Hole == nil && r.message().IsLast():
 				left--
 			}
 			r.Queue(false)
@@ -223,5 +206,5 @@ func (rec *Recording) index(ctx context.Context, start Start, seqs moldcast.Rang
 	return nil
 }
 
-// HasOrders reports whether the feed shows single orders. DEEP and TOPS have only levels.
-func (rec *Recording) HasOrders() bool { return book.HasOrders(rec.cfg.Protocol) }
+// HasOrders reports whether the feed shows single orders. The books of DEEP, TOPS and CME have only levels.
+func (rec *Recording) HasOrders() bool { return rec.cfg.HasOrders() }

@@ -75,7 +75,7 @@ func (r *reference) apply(m message) string {
 			conditions = map[byte]book.Conditions{'O': "opening", 'C': "closing", 'H': "reopening"}[m.data[39]]
 		}
 		r.trades[symbol] = append(r.trades[symbol], book.Trade{
-			Symbol: symbol, Seq: m.seq, Time: m.time.Time().UTC(), Price: priceOf(price), Size: shares, ID: id, Kind: kind,
+			Symbol: symbol, Seq: m.seq, Time: m.time.Time().UTC(), Price: cmp.Or(priceOf(price), book.NoPrice), Size: shares, ID: id, Kind: kind,
 			Aggressor: aggressor, Conditions: conditions,
 		})
 	}
@@ -282,7 +282,7 @@ func TestCorpusBestPricesOfDEEPEqualTheQuotesOfTOPS(t *testing.T) {
 	check(t, err)
 	r, history := rec.Reader(books.Start{}), map[string][]state{}
 	for _, err = r.Peek(); err == nil; _, err = r.Peek() {
-		if e := r.Apply(); len(e.Changes) > 0 {
+		if e := apply(r); len(e.Changes) > 0 {
 			b := e.Book
 			history[b.Symbol] = append(history[b.Symbol], state{b.Time, roundLot(b.Top(book.Bid, 0)), roundLot(b.Top(book.Ask, 0))})
 			if b.Fault != "" {
@@ -330,7 +330,7 @@ func TestCorpusBooksOfTOPSRepeatItsMessages(t *testing.T) {
 			level := func(price, size int) book.Level {
 				return book.Level{Price: priceOf(le.Uint64(m.data[price:])), Size: uint64(le.Uint32(m.data[size:]))}
 			}
-			switch e := r.Apply(); m.data[0] {
+			switch e := apply(r); m.data[0] {
 			case 'Q':
 				b, flagged := e.Book, m.data[1]&0x80 != 0
 				if b.Best(book.Bid) != level(22, 18) || b.Best(book.Ask) != level(30, 38) || b.Len() > 2 || flagged && b.Status() != book.Halted {

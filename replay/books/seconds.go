@@ -5,7 +5,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 )
 
-// At Cboe and NYSE, the second of a message is in an earlier one. A reader may begin anywhere,
+// At Cboe and NYSE, the second of a message is in an earlier one. At CME, some messages have no time.
+// A reader may begin anywhere,
 // so it first looks for that message. The distances are numbers of messages.
 const (
 	nearSecond = 1 << 10
@@ -50,5 +51,8 @@ func pass(d *book.Decoder, p *moldcast.Piece, end moldcast.Seq) {
 	msgs := p.Msgs
 	for seq := p.First; seq < min(end, p.Range().Next); seq++ {
 		d.Decode(&m, msgs.Next(), seq, p)
+		for !m.IsLast() {
+			d.DecodeMore(&m)
+		}
 	}
 }

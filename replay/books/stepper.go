@@ -45,21 +45,35 @@ func (r *Reader) advance(ctx context.Context, next moldcast.Seq) error {
 	return nil
 }
 
-// A Step is the effect of one message.
-type Step struct {
-	Venue        moldcast.Stamp // the venue's time in it, or 0
-	ConcernsBook bool
-	Trade        *book.Trade // or nil; it is valid until the next step
+// Step applies the next message, and returns the venue's time in it, or 0. It calls changed
+// after each event of the book, with the trade or nil.
+func (s *Stepper) Step(changed func(*book.Trade)) (venue moldcast.Stamp, _ error) {
+	for seq := s.reader.Seq(); s.reader.Seq() == seq; {
+		if _, err := s.reader.Peek(); err != nil {
+			return 0, err
+		}
+		own := Venue.Of(s.reader.message())
+		venue = cmp.Or(venue, own)
+		s.reader.Apply(func(e *book.Event) {
+			if e.Book != nil || e.All { // The reader keeps no other book.
+				venue = own
+				changed(e.Trade)
+			}
+		})
+	}
+	return venue, nil
 }
 
-// Step applies the next message.
-func (s *Stepper) Step() (Step, error) {
-	if _, err := s.reader.Peek(); err != nil {
-		return Step{}, err
+// Best returns the best price of a side, or book.NoPrice.
+func (s *Stepper) Best(side book.Side) book.Price { return s.reader.Books.PriceOf(s.Book().Best(side)) }
+
+// Key returns what names the book in the messages. At CME, that is the security id.
+func (s *Stepper) Key() string {
+	id := s.reader.Books.SecurityID(s.symbol)
+	if id == "" && s.reader.rec.cfg.IsCME() {
+		id = s.reader.rec.directory.idOf(s.symbol)
 	}
-	venue := Venue.Of(s.reader.message())
-	event := s.reader.Apply()
-	return Step{venue, event.Book != nil || event.All, event.Trade}, nil // The reader keeps no other book.
+	return cmp.Or(id, s.symbol)
 }
 
 // Book returns the book as it is now. It is empty if no message has named the symbol yet.
@@ -69,7 +83,8 @@ func (s *Stepper) Book() *book.Book { return cmp.Or(s.reader.Books.Book(s.symbol
 // Its status is book.Unknown if no message has named the symbol yet.
 func (s *Stepper) Look(at moldcast.Stamp, depth int) Look {
 	b := s.Book()
-	look := s.reader.rec.look(b, Arrival, at, depth)
+	look := s.reader.rec.look(s.reader.Books, b, at, depth)
+	look.Clock = Arrival
 	if b == s.unnamed {
 		look.Status = book.Unknown
 	}

@@ -103,7 +103,9 @@ func (rec *Recording) survey(ctx context.Context, s stretch) (survey, error) {
 	result.Stretch.Messages = 0
 	finder := disputeFinder{ofStream: map[uint64]moldcast.Stamp{}}
 	err := rec.eachMessage(ctx, s.seqs(), func(r *Reader, m Message) {
-		result.Stretch.Messages++
+		if r.message().IsLast() {
+			result.Stretch.Messages++
+		}
 		finder.add(r, m)
 		if own := r.OwnTime(); own != 0 {
 			result.Earliest = min(result.Earliest, own)

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	windowSize = 256
+	windowSize = book.MaxAhead
 	witnesses  = 2 // the messages after a message that can show its time to be wrong
 )
 
@@ -46,6 +46,9 @@ func (w *window) fill() error {
 	w.err = nil
 	for w.end-w.first < windowSize && w.err == nil {
 		switch {
+		case !w.at(w.end - 1).IsLast():
+			w.decoder.DecodeMore(w.at(w.end))
+			w.end++
 		case w.rest.Len() > 0:
 			w.decode()
 		case len(w.block) > 0:

@@ -74,9 +74,11 @@ func (s *suite) addsOf(orders map[uint64]bool, within moldcast.Range) (adds []mo
 		if err != nil {
 			return nil, err
 		}
-		if e := r.Apply().Order; e.Action == book.Add && orders[e.ID] {
-			adds = append(adds, m.Seq)
-		}
+		r.Apply(func(e *book.Event) {
+			if e.Order.Action == book.Add && orders[e.Order.ID] {
+				adds = append(adds, m.Seq)
+			}
+		})
 	}
 	from, _ := slices.BinarySearch(adds, within.First)
 	return adds[from:], nil

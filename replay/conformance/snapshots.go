@@ -50,7 +50,7 @@ func (s *suite) imagesForServers() Images {
 
 // offerSnapshots selects the services that the messages allow and that the command may use.
 func (s *suite) offerSnapshots() error {
-	s.images = books.NewImages(slog.New(slog.DiscardHandler))
+	s.images = books.NewImages(nil, slog.New(slog.DiscardHandler))
 	noBooks := s.images.Prepare(s.ctx, s.View, 1)
 	if s.Book && noBooks != nil {
 		return fmt.Errorf("%w: --book: %w; use --against-clean", ErrConfig, noBooks)

@@ -61,7 +61,8 @@ func (o *outlook) add(t *trade) {
 // finalSize returns the shares of a trade that stand at the end of the recording.
 func (o *outlook) finalSize(t *trade) uint64 {
 	broken := o.amendments[amendmentKey{t.Symbol, t.ID, book.Broken}]
-	if t.IsAmendment() || broken.seq > t.Seq {
+	isBroken := broken.seq > t.Seq && t.ID != 0 // CME's trades had no ID before version 7.
+	if t.IsAmendment() || isBroken {
 		return 0
 	}
 	corrected := o.amendments[amendmentKey{t.Symbol, t.ID, book.Corrected}]
@@ -93,9 +94,12 @@ type bar struct {
 	volume                 uint64 // It stops at the largest number of the column.
 	fault                  string
 
-	// Doubles cannot overflow. These hold whole numbers, so they are exact up to 2⁵³.
+	// Doubles cannot overflow. At a stock exchange these hold whole numbers, so they are exact up to 2⁵³.
 	shares, turnover float64
 }
+
+// millionth is the unit of bar.turnover.
+const millionth = float64(book.Dollar / 1e6)
 
 func (b *bar) add(t *trade, size uint64) {
 	b.high = max(b.high, t.Price)
@@ -104,11 +108,13 @@ func (b *bar) add(t *trade, size uint64) {
 	b.count++
 	b.volume = min(b.volume+size, math.MaxInt64)
 	b.shares += float64(size)
-	b.turnover += float64(t.Price) * float64(size)
+	b.turnover += float64(t.Price) / millionth * float64(size)
 }
 
-// vwap rounds only once, so a bar with one price has exactly that price.
-func (b *bar) vwap() float64 { return b.turnover / (b.shares * float64(book.Dollar)) }
+// vwap is never rounded beyond the prices of the bar.
+func (b *bar) vwap() float64 {
+	return min(max(b.turnover/(b.shares*1e6), b.low.Dollars()), b.high.Dollars())
+}
 
 // A barWriter is the second pass.
 type barWriter struct {
@@ -156,7 +162,7 @@ func (x *tableExporter) lookAhead(ctx context.Context, rec *books.Recording) (*o
 func (w *barWriter) add(t *trade) {
 	switch size := w.outlook.finalSize(t); {
 	case size == 0:
-	case t.Price == 0:
+	case t.Price == book.NoPrice:
 		w.x.report.Unpriced++
 	default:
 		w.barOf(t).add(t, min(size, math.MaxInt64))
@@ -186,7 +192,7 @@ func (w *barWriter) barOf(t *trade) *bar {
 	key := barKey{w.startOf(t.at), t.Symbol}
 	b := w.unfinished[key]
 	if b == nil {
-		b = &bar{open: t.Price, low: t.Price}
+		b = &bar{open: t.Price, high: t.Price, low: t.Price}
 		w.unfinished[key] = b
 		w.x.report.Rows++ // The next take may write it.
 	}

@@ -20,9 +20,10 @@ type column struct {
 	index int // in row.texts or row.numbers
 
 	// An optional text is null if it is empty. An optional number is null if the number at
-	// the index presence is 0. That may be the number itself.
+	// the index presence equals null. That may be the number itself.
 	optional bool
 	presence int
+	null     int64
 }
 
 func required(name string, cell cellType, index int) column {
@@ -84,5 +85,5 @@ func (rs *rows) isNull(i int, c *column) bool {
 	if c.isText() {
 		return rs.text(i, c) == ""
 	}
-	return rs.numbers[i*rs.numbersPerRow+c.presence] == 0
+	return rs.numbers[i*rs.numbersPerRow+c.presence] == c.null
 }

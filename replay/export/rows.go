@@ -14,8 +14,8 @@ var (
 	timeColumn   = required("time", instant, 1)
 	symbolColumn = required("symbol", text, 0)
 	sidesColumns = []column{
-		optional("bid_price", double, 3), required("bid_size", signed, 4),
-		optional("ask_price", double, 5), required("ask_size", signed, 6), required("status", word, 1),
+		priceColumn("bid_price", 3), required("bid_size", signed, 4),
+		priceColumn("ask_price", 5), required("ask_size", signed, 6), required("status", word, 1),
 	}
 )
 
@@ -23,7 +23,7 @@ var (
 var columnsOf = map[What][]column{
 	Trades: {
 		seqColumn, timeColumn, required("arrival", instant, 2), symbolColumn,
-		optional("price", double, 3), required("size", signed, 4), required("id", unsigned, 5),
+		priceColumn("price", 3), required("size", signed, 4), required("id", unsigned, 5),
 		required("kind", word, 1), optional("aggressor", word, 2), optional("conditions", text, 3),
 	},
 	Quotes: slices.Concat([]column{seqColumn, timeColumn, optional("arrival", instant, 2), symbolColumn}, sidesColumns),
@@ -40,6 +40,13 @@ var columnsOf = map[What][]column{
 		required("open", double, 1), required("high", double, 2), required("low", double, 3), required("close", double, 4),
 		required("volume", signed, 5), required("vwap", double, 6), required("count", signed, 7),
 	},
+}
+
+// priceColumn returns a column in which book.NoPrice is null, and 0 is a price.
+func priceColumn(name string, index int) column {
+	c := optional(name, double, index)
+	c.null = priceCell(book.NoPrice)
+	return c
 }
 
 func priceCell(p book.Price) int64 { return doubleCell(p.Dollars()) }
@@ -150,6 +157,8 @@ func quoteOf(b *book.Book, m books.Message) quote {
 
 func (x *tableExporter) writeQuote(q *quote) {
 	bid, ask := q.sides.bid, q.sides.ask
+	bid.Price = x.reader.Books.PriceOf(bid)
+	ask.Price = x.reader.Books.PriceOf(ask)
 	x.write(row{
 		[]int64{q.first[0], q.first[1], q.first[2], priceCell(bid.Price), int64(bid.Size), priceCell(ask.Price), int64(ask.Size)},
 		[]string{q.symbol, string(q.sides.status)},

@@ -12,7 +12,7 @@ import (
 )
 
 // maxSampled is more than any session lasts. Without it, one wrong time could ask for centuries of samples.
-const maxSampled = moldcast.Stamp(48 * time.Hour)
+const maxSampled = moldcast.Stamp(8 * 24 * time.Hour)
 
 // A sampler writes each book at the multiples of an interval, as books.Recording.At shows it.
 //

@@ -125,7 +125,7 @@ func newTableReport(ref store.Ref, clock books.Clock, cfg TableConfig) TableRepo
 }
 
 // ErrNoOrders means that a feed has no table Orders.
-var ErrNoOrders = errors.New("this feed has price levels, but no single orders")
+var ErrNoOrders = errors.New("the books of this feed have price levels, but no single orders")
 
 // FromBooks prepares the rows that the books of a recording give. The error wraps ErrNoOrders.
 func FromBooks(rec *books.Recording, cfg TableConfig) (*TablePart, error) {
@@ -156,7 +156,7 @@ func (x *tableExporter) run(ctx context.Context, rec *books.Recording) error {
 		return err
 	}
 	x.report.WrongTimes = x.reader.WrongTimes
-	rec.IgnoredHalt = x.reader.Books.IgnoredHalt()
+	rec.Review(x.reader.Books)
 	x.report.Checks = x.reader.Books.Checks
 	x.report.Nameless = x.reader.Books.Nameless
 	x.report.Unknown = slices.DeleteFunc(slices.Clone(x.Symbols), func(s string) bool { return x.reader.Books.Book(s) != nil })

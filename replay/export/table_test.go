@@ -315,7 +315,9 @@ func TestQuotesOfAllCoresEqualThoseOfOneMessageAtATime(t *testing.T) {
 	check(t, err)
 	r := rec.Reader(books.Start{})
 	for m, err := r.Peek(); err == nil; m, err = r.Peek() {
-		if e := r.Apply(); e.Quote {
+		var e *book.Event
+		r.Apply(func(event *book.Event) { e = event })
+		if e.Quote {
 			rows = rows[1:]
 			cells, b := strings.Split(rows[0], ","), e.Book
 			if want := fmt.Sprintln(m.Seq, b.Symbol, b.Best(book.Bid).Size, b.Best(book.Ask).Size); fmt.Sprintln(cells[0], cells[3], cells[5], cells[7]) != want {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store/report"
@@ -68,14 +69,15 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	rest := moldcast.Range{First: next, Next: max(seqs[2], next)}
 	rec.NoteLate(moldcast.StampOf(a.At), rest.First, a.notef)
 
-	w, err := a.newWalk(ctx, upToMoment, a.Symbol)
+	stepper, err := rec.Stepper(ctx, a.Symbol, upToMoment.First)
 	if err != nil {
 		return err
 	}
-	w.stepper, err = rec.Stepper(ctx, a.Symbol, upToMoment.First)
+	w, err := a.newWalk(ctx, upToMoment, stepper.Key())
 	if err != nil {
 		return err
 	}
+	w.stepper = stepper
 	w.beginPrices()
 	found := &Books{Before: w.stepper.Look(moldcast.StampOf(a.From), a.query.Depth)}
 	found.At, err = w.lookAfter(ctx, upToMoment, a.At)
@@ -91,6 +93,9 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	if err := w.stepper.CheckSymbol(); err != nil && !mayLackMessages {
 		return err
 	}
+	if depth := found.After.AssumedDepth; depth > 0 {
+		a.notef(books.DepthNote, depth)
+	}
 	a.Books = found
 	a.Messages = w.listed()
 	if isQuiet := found.At.Seq < upToMoment.First; isQuiet && !a.Earlier {
@@ -103,11 +108,13 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 func (a *answer) addLastChange(ctx context.Context) error {
 	book := &a.Books.Before
 	found, err := a.list(ctx, moldcast.Range{First: book.Seq, Next: book.Seq + 1})
-	for _, m := range found {
+	for _, m := range slices.Backward(found) {
 		m.Venue = book.Time
 		m.Book = book
 		a.Messages = slices.Insert(a.Messages, 0, m)
-		a.notef("message %d is the last change of the book; it lies before the period, so the pcap and the replay lack it", m.Seq)
+	}
+	if len(found) > 0 {
+		a.notef("message %d is the last change of the book; it lies before the period, so the pcap and the replay lack it", book.Seq)
 	}
 	return err
 }
@@ -140,15 +147,15 @@ func (w *walk) listed() []Message { return append(append([]Message{}, w.last...)
 func (w *walk) readPiece(ctx context.Context, p *moldcast.Piece) error {
 	msgs := p.Msgs
 	for seq := p.First; msgs.Len() > 0; seq++ {
-		step, err := w.step(ctx, seq, p.Time)
+		venue, concernsBook, err := w.step(ctx, seq, p.Time)
 		if err != nil {
 			return err
 		}
 		data := msgs.Next()
-		for _, text := range w.describer.Describe(p, data, step.ConcernsBook) {
+		for _, text := range w.describer.Describe(p, data, concernsBook) {
 			inMessage := w.describer.VenueTime(p, data)
 			m := Message{
-				Seq: seq, Time: p.Time.Time(), Venue: cmp.Or(step.Venue, inMessage).TimeOrNil(), Line: report.LineName(p.Line),
+				Seq: seq, Time: p.Time.Time(), Venue: cmp.Or(venue, inMessage).TimeOrNil(), Line: report.LineName(p.Line),
 				Repaired: p.Flags&moldcast.Repaired != 0, Text: text,
 			}
 			if w.stepper != nil {
@@ -161,18 +168,18 @@ func (w *walk) readPiece(ctx context.Context, p *moldcast.Piece) error {
 }
 
 // step applies one message to the book, if there is one.
-func (w *walk) step(ctx context.Context, seq moldcast.Seq, at moldcast.Stamp) (step books.Step, err error) {
+func (w *walk) step(ctx context.Context, seq moldcast.Seq, at moldcast.Stamp) (venue moldcast.Stamp, concernsBook bool, err error) {
 	if w.stepper == nil {
-		return step, nil
+		return 0, false, nil
 	}
 	if err := w.stepper.Advance(ctx, seq); err != nil {
-		return step, err
+		return 0, false, err
 	}
-	step, err = w.stepper.Step()
-	if step.ConcernsBook {
-		w.addPrices(at.Time(), step.Trade)
-	}
-	return step, err
+	venue, err = w.stepper.Step(func(trade *book.Trade) {
+		concernsBook = true
+		w.addPrices(at.Time(), trade)
+	})
+	return venue, concernsBook, err
 }
 
 // keep lists the messages that are nearest to the anchor.

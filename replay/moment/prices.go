@@ -3,8 +3,8 @@ package moment
 import (
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
+	"github.com/moldtape/moldtape/replay/books"
 )
 
 // priceSteps divides the period. Moment.Prices has at most one Point for each step, and one for the beginning.
@@ -20,7 +20,7 @@ type Point struct {
 	Degraded bool       `json:"degraded"` // The prices may differ from the venue's.
 }
 
-// A PriceRange keeps the extremes, so that a wrong price shows however brief it was. 0 stands for no price.
+// A PriceRange keeps the extremes, so that a wrong price shows however brief it was. Each may be book.NoPrice.
 type PriceRange struct {
 	Low  book.Price `json:"low"`
 	High book.Price `json:"high"`
@@ -28,21 +28,28 @@ type PriceRange struct {
 }
 
 func (r *PriceRange) add(p book.Price) {
-	r.Low = moldcast.MinNonZero(r.Low, p)
+	if r.Low == book.NoPrice || p != book.NoPrice && p < r.Low {
+		r.Low = p
+	}
 	r.High = max(r.High, p)
 	r.Last = p
 }
 
-func (p *Point) addBook(b *book.Book) {
-	p.Bid.add(b.Best(book.Bid).Price)
-	p.Ask.add(b.Best(book.Ask).Price)
-	p.Degraded = b.Fault != ""
+func newPoint(at time.Time) Point {
+	none := PriceRange{book.NoPrice, book.NoPrice, book.NoPrice}
+	return Point{Time: at, Bid: none, Ask: none, Trades: none}
+}
+
+func (p *Point) addBook(s *books.Stepper) {
+	p.Bid.add(s.Best(book.Bid))
+	p.Ask.add(s.Best(book.Ask))
+	p.Degraded = s.Book().Fault != ""
 }
 
 // beginPrices adds the book at the beginning of the period.
 func (w *walk) beginPrices() {
-	w.Prices = []Point{{Time: w.From}}
-	w.Prices[0].addBook(w.stepper.Book())
+	w.Prices = []Point{newPoint(w.From)}
+	w.Prices[0].addBook(w.stepper)
 }
 
 // addPrices adds the book as it is now, and a trade unless that is nil. A time that goes back counts for the last Point.
@@ -50,10 +57,10 @@ func (w *walk) addPrices(at time.Time, trade *book.Trade) {
 	step := min(at.Sub(w.From)/(w.To.Sub(w.From)/priceSteps+1)+1, priceSteps)
 	if int(step) > w.priceStep {
 		w.priceStep = int(step)
-		w.Prices = append(w.Prices, Point{Time: at})
+		w.Prices = append(w.Prices, newPoint(at))
 	}
 	p := &w.Prices[len(w.Prices)-1]
-	p.addBook(w.stepper.Book())
+	p.addBook(w.stepper)
 	if trade != nil && !trade.IsAmendment() {
 		p.Trades.add(trade.Price)
 		p.Volume += trade.Size

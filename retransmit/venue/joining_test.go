@@ -118,7 +118,7 @@ func (w world) snapshot(protocol string) snapshottest.Snapshot {
 // joinAtRandom checks that a snapshot and the messages after it give the book of all messages.
 func joinAtRandom(t *testing.T, random *rand.Rand, protocol string, k take, joins int) {
 	recordings, at := replayed(t, k)
-	w := run(t, venue.Config{Feed: k.feed.Name, Recordings: recordings, Images: books.NewImages(slog.New(slog.DiscardHandler))})
+	w := run(t, venue.Config{Feed: k.feed.Name, Recordings: recordings, Images: books.NewImages(nil, slog.New(slog.DiscardHandler))})
 	messages, first := messagesOf(k.pieces), uint64(k.pieces[0].First)
 	positions := []int{len(messages)}
 	if protocol != "Pillar" { // A channel without symbols sends nothing.
@@ -179,7 +179,7 @@ func TestASnapshotBesideACaptureEndsBeforeItsFirstOpenGap(t *testing.T) {
 			half := len(k.pieces) / 2
 			a := newArchive(t)
 			capture := k.without(half, len(k.pieces)).record(t, a)
-			w := run(t, venue.Config{Feed: k.feed.Name, Recordings: recordingsOf(a, k.feed.Name, ""), Images: books.NewImages(slog.New(slog.DiscardHandler))})
+			w := run(t, venue.Config{Feed: k.feed.Name, Recordings: recordingsOf(a, k.feed.Name, ""), Images: books.NewImages(nil, slog.New(slog.DiscardHandler))})
 			messages := messagesOf(k.pieces)
 			missing := slices.Clone(k.pieces[half:])
 			for range 20 {

@@ -2,49 +2,115 @@ package venue
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
+	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+	"github.com/moldtape/moldtape/store"
 )
 
-const loopPause = 100 * time.Millisecond // between two rounds
+const (
+	loopPause = 100 * time.Millisecond // between two rounds
+	loopBurst = 2                      // packets
+)
 
-// Loop sends CME's snapshot loop without orders, which lets a handler start.
+// NewRounds returns the limit that the loops of a process share. With 200 channels, each has a round every 2 s.
+func NewRounds() *rate.Limiter { return rate.NewLimiter(100, 1) }
+
+// Loop sends CME's price books again and again. Without a schema, it sends one placeholder, which lets a handler start.
 type Loop struct {
-	Recordings  func() []Recording // as in Config
-	Channel     uint32             // the venue's number; 0 if it is unknown
-	Snapshots   mcast.Socket
-	Definitions mcast.Socket // may be nil
-	Log         *slog.Logger
+	Recordings func() []Recording // as in Config
+	Images     Images
+	Rounds     *rate.Limiter // from NewRounds
+	Channel    uint32        // the venue's number; 0 if it is unknown
+	Log        *slog.Logger
+
+	// See recovery.CMERound. Only Snapshots is required.
+	Snapshots, Orders, Definitions mcast.Socket
+
+	schemaless *store.View // the recording for which the placeholder stands
+	partial    int         // the books with an unknown level, as last logged
+	counting   rate.Sometimes
 }
 
 // Run sends until ctx is done.
 func (l *Loop) Run(ctx context.Context) error {
 	warning := rate.Sometimes{Interval: time.Minute}
-	for ctx.Err() == nil {
-		if err := l.sendRound(); err != nil {
-			warning.Do(func() { l.Log.Warn("a packet of the snapshot loop could not be sent", "error", err) })
+	l.counting.Interval = time.Minute
+	for l.Rounds.Wait(ctx) == nil {
+		if err := l.sendRound(ctx); err != nil && ctx.Err() == nil {
+			warning.Do(func() { l.Log.Warn("a round of the snapshot loop could not be sent", "error", err) })
 		}
 		_ = mcast.Sleep(ctx, loopPause) // The loop checks ctx.
 	}
 	return nil
 }
 
-func (l *Loop) sendRound() error {
+func (l *Loop) sendRound(ctx context.Context) error {
 	present, exists := presentOf(l.Recordings())
 	if !exists {
 		return nil
 	}
-	t := present.view.EstimateTime(max(present.next-1, 1))
-	if l.Definitions != nil {
-		if _, err := l.Definitions.Send([][]byte{recovery.CMEDefinition(l.Channel, t)}); err != nil {
-			return err
-		}
+	v := present.view
+	sample, err := store.SampleAt(v, present.next-1, 1)
+	if len(sample) == 0 {
+		return err
 	}
-	_, err := l.Snapshots.Send([][]byte{recovery.CMEEmptySnapshot(present.last(), t)})
-	return err
+	image, err := l.imageAt(ctx, present)
+	if err != nil {
+		return err
+	}
+	l.logPartial(v, image.Instruments)
+	round := recovery.CMERound{
+		Version: mdp.Version(sample[0].Msgs.Next()), Channel: l.Channel, Instruments: image.Instruments,
+		Last: recovery.LastOnWire(image.Next), Time: v.EstimateTime(max(image.Next-1, 1)),
+	}
+	snapshots := round.Prices
+	if v == l.schemaless { // No handler has a book of the placeholder, so both kinds can share its loop.
+		snapshots = round.Orders
+	}
+	return errors.Join(sendPaced(ctx, l.Snapshots, snapshots), sendPaced(ctx, l.Orders, round.Orders), sendPaced(ctx, l.Definitions, round.Definitions))
+}
+
+func (l *Loop) imageAt(ctx context.Context, m moment) (*book.Image, error) {
+	if m.view != l.schemaless {
+		image, err := l.Images.At(ctx, m.view, m.next)
+		if !errors.Is(err, book.ErrNoSchema) {
+			return image, err
+		}
+		l.schemaless = m.view
+		l.Log.Warn("the snapshot loop has only an empty placeholder; real books need the venue's schema", "reason", err)
+	}
+	return &book.Image{Next: m.next, Instruments: []mdp.Snapshot{recovery.CMEPlaceholder()}}, nil
+}
+
+func (l *Loop) logPartial(v *store.View, all []mdp.Snapshot) {
+	partial := len(slices.DeleteFunc(slices.Clone(all), func(s mdp.Snapshot) bool { return s.IsWhole }))
+	if partial == l.partial {
+		return
+	}
+	l.counting.Do(func() {
+		l.partial = partial
+		l.Log.Warn("the snapshot loop leaves out the levels that the recording has not shown",
+			"recording", v.Ref().String(), "books", len(all), "with_unknown_levels", partial)
+	})
+}
+
+func sendPaced(ctx context.Context, socket mcast.Socket, packets func() [][]byte) error {
+	if socket == nil {
+		return nil
+	}
+	return inBursts(packets(), loopBurst, func(burst [][]byte) (int, error) {
+		if err := ctx.Err(); err != nil { // A round of options takes seconds.
+			return 0, err
+		}
+		return socket.Send(burst)
+	})
 }

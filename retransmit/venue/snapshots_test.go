@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"slices"
 	"strings"
@@ -20,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/feed/flowtest"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
 	"github.com/moldtape/moldtape/retransmit/venue/snapshottest"
@@ -497,10 +499,14 @@ func TestAnUnknownRequestIsNamed(t *testing.T) {
 	}
 }
 
-func TestCMEsLoopFollowsTheReplay(t *testing.T) {
+func TestCMEsLoopFollowsTheReplayWithoutASchema(t *testing.T) {
 	recordings, at := replayed(t, madeTake(t, cme, 0, 1, 5))
 	snapshots, definitions := newGroup(), newGroup()
-	loop := venue.Loop{Recordings: recordings, Channel: 310, Snapshots: snapshots, Definitions: definitions}
+	log := slog.New(slog.DiscardHandler)
+	loop := venue.Loop{
+		Recordings: recordings, Images: books.NewImages(nil, log), Rounds: venue.NewRounds(), Log: log,
+		Channel: 310, Snapshots: snapshots, Definitions: definitions,
+	}
 	ctx, stop := context.WithCancel(t.Context())
 	result := make(chan error)
 	go func() { result <- loop.Run(ctx) }()
@@ -517,11 +523,12 @@ func TestCMEsLoopFollowsTheReplay(t *testing.T) {
 	const third, first, day, null = uint64(1_800_000_002e9), uint64(1_800_000_000e9), uint16(20833), uint64(1<<63 - 1)
 	wantPackets(t, [][]byte{d, definitions.take(t, 1)[0]}, [][]byte{
 		packFields(uint32(1), third,
-			[]uint16{72, 59, 52, 1, 13}, []uint32{3, 1, 1, 0}, third, third, day, byte(17), null, null, null, unhex("160000"),
-			[]uint16{41, 28, 53, 1, 13}, []uint32{3, 1, 1, 1, 1}, third, unhex("1d0000")),
+			[]uint16{72, 59, 52, 1, 9}, []uint32{3, 1, 1, 0}, third, third, day, byte(17), null, null, null, unhex("160000"),
+			[]uint16{41, 28, 53, 1, 9}, []uint32{3, 1, 1, 1, 1}, third, unhex("1d0000")),
 		packFields(uint32(1), first,
-			[]uint16{246, 224, 54, 1, 13}, byte(0), uint32(1), byte('A'), first, byte(17), uint16(310), make([]byte, 18),
-			[]byte("MOLDTAPE"), make([]byte, 12), uint32(1), make([]byte, 165), unhex("090000 040000 040000 050000")),
+			[]uint16{254, 224, 54, 1, 9}, byte(0), uint32(1), byte('A'), first, byte(17), uint16(310), make([]byte, 18),
+			[]byte("MOLDTAPE"), make([]byte, 12), uint32(1), make([]byte, 40), int64(1e9), make([]byte, 117),
+			unhex("090000 040002 4742580a 47424902 040000 050000")),
 	})
 	var p feed.Packet
 	parseErr := feed.CME{}.Parse(d, &p)

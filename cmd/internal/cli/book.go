@@ -22,7 +22,7 @@ import (
 
 type bookCommand struct {
 	*env
-	Symbol string    `name:"symbol" arg:"NAME" help:"Show the book of this symbol. Default: the best prices of all symbols."`
+	Symbol string    `name:"symbol" arg:"NAME" help:"Show the book of this symbol or CME security id. Default: the best prices of all symbols."`
 	At     span.Time `name:"at" help:"Include all messages up to this time, such as 09:31:05.123. Default: the end."`
 	Clock  string    `name:"clock" default:"venue" oneof:"arrival|venue" help:"The clock of --at. With arrival, show the book as it was received."`
 	Depth  int       `name:"depth" default:"10" range:"0.." help:"Show this many levels, or all for 0."`
@@ -33,13 +33,13 @@ func newBookCommand(e *env) command {
 	return command{
 		use:   "book RECORDING...",
 		short: "Show the order book and the last trades of a symbol at any moment.",
-		long: `It reads ITCH 5.0, Cboe PITCH, NYSE Pillar, and IEX DEEP+, DEEP and TOPS.
+		long: `It reads ITCH 5.0, Cboe PITCH, NYSE Pillar, IEX DEEP+, DEEP and TOPS, and CME MDP 3.0 with its schema.
 Of a day, it uses the channels that have the symbol, and the take of that time.
 Times are in the zone of --tz. They are those in the messages, unless you add --clock arrival.
 The first run reads from the start, and stores checkpoints that make later runs fast.`,
 		example: "moldtape book yesterday --symbol AAPL --at 09:31:05.123 --tz America/New_York\n" +
 			"moldtape book latest",
-		groups: []string{"What to show: symbol at clock depth"},
+		groups: []string{"What to show: symbol at clock depth", "For CME: schema market-depth"},
 		flags:  c,
 		run: func(ctx context.Context, args []string) error {
 			return c.withSpans(ctx, args, RangeFlags{}, func(spans []span.Span) error { return c.book(ctx, spans) })
@@ -145,7 +145,7 @@ func noteUntimed(e *env, v *store.View, clock books.Clock) {
 
 // withBooks opens the books of a recording, and shows a progress bar while use runs.
 func withBooks(e *env, v *store.View, bar string, use func(*books.Recording) error) error {
-	rec, err := books.Open(v)
+	rec, err := e.cfg.Opener.Open(v)
 	if err != nil {
 		return err
 	}
@@ -161,6 +161,9 @@ func withBooks(e *env, v *store.View, bar string, use func(*books.Recording) err
 func noteBooks(e *env, rec *books.Recording) {
 	if rec.IgnoredHalt {
 		e.remarkf("%v: an operational halt of another market is ignored; a recording counts as Nasdaq's unless its name has BX or PSX", rec.Ref())
+	}
+	if rec.AssumedDepth > 0 {
+		e.remarkf("%v: "+books.DepthNote, rec.Ref(), rec.AssumedDepth)
 	}
 	if rec.NotStored != nil {
 		e.remarkf("moldtape: %v: a checkpoint could not be stored, so the next run will be slow too: %v", rec.Ref(), rec.NotStored)
@@ -208,13 +211,13 @@ func printLook(w io.Writer, zone term.Zone, l books.Look) {
 	}
 	t.Flush()
 	printLadder(w, l.Bids, l.Asks)
+	if len(l.ImpliedBids)+len(l.ImpliedAsks) > 0 {
+		term.Fprintf(w, "\nimplied levels, in addition")
+		printLadder(w, l.ImpliedBids, l.ImpliedAsks)
+	}
 	slices.Reverse(l.Trades)
 	printList(w, "last trades, newest first\nTIME\tSEQ\tPRICE\tSIZE\tKIND\tAGGRESSOR\tCONDITIONS", l.Trades, func(t term.Table, trade book.Trade) {
-		var price any = trade.Price
-		if trade.Price == 0 {
-			price = "-"
-		}
-		t.Row(zone.Exact(&trade.Time), trade.Seq, price, term.Comma(trade.Size), trade.Kind, cmp.Or(trade.Aggressor, "-"), cmp.Or(trade.Conditions, "-"))
+		t.Row(zone.Exact(&trade.Time), trade.Seq, trade.Price, term.Comma(trade.Size), trade.Kind, cmp.Or(trade.Aggressor, "-"), cmp.Or(trade.Conditions, "-"))
 	})
 }
 

@@ -96,7 +96,7 @@ func (c *exportCommand) openBooks(ctx context.Context, s span.Span, cfg export.T
 	if err := c.checkSpan(s); err != nil {
 		return nil, err
 	}
-	rec, err := books.Open(s.View)
+	rec, err := c.cfg.Opener.Open(s.View)
 	if errors.Is(err, books.ErrNoBooks) {
 		return nil, fmt.Errorf("%w; --what messages needs no books", err)
 	} else if err != nil {

@@ -124,7 +124,7 @@ func (c *importCommand) storeBooks(ctx context.Context, a *store.Archive, import
 	}
 	update, end := term.Bar(c.stderr, "books")
 	defer end()
-	keeper := books.NewKeeper(a, wants)
+	keeper := books.NewKeeper(c.cfg.Opener, a, wants)
 	keeper.Progress = update
 	keeper.Update(ctx, func(r store.Ref) bool { return slices.Contains(imported, r) })
 }

@@ -57,7 +57,7 @@ func newShowCommand(e *env) command {
 		short: "Describe a recording, one moment of it, or its bursts.",
 		example: "moldtape show yesterday --at 09:30:00.123 --symbol AAPL --tz America/New_York\n" +
 			"moldtape show yesterday --bursts --from-time 15:50 --to-time +10m",
-		groups: []string{"A moment: at around symbol schema", "Bursts: bursts from-seq to-seq from-time to-time"},
+		groups: []string{"A moment: at around symbol schema market-depth", "Bursts: bursts from-seq to-seq from-time to-time"},
 		flags:  c,
 		run:    c.run,
 	}

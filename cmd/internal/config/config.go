@@ -32,6 +32,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
 )
@@ -72,6 +73,9 @@ type Config struct {
 
 	// Source is "COMMAND FILE" if a file lists the channels, and else empty. The stored hours name it.
 	Source string
+
+	// Opener opens books with the keys schema and market_depth.
+	Opener *books.Opener
 
 	// Warnings name ignored keys, and settings that are valid but may work badly.
 	Warnings []Fault
@@ -153,7 +157,7 @@ type Requests struct {
 // Snapshots are the keys of a venue's snapshot service.
 type Snapshots struct {
 	SnapshotListen []SnapshotPort `name:"snapshot_listen" arg:"[UNIT@]ADDR" help:"Serve snapshots here: Nasdaq's GLIMPSE, or Cboe's spin server."`
-	SnapshotGroup  SnapshotGroups `name:"snapshot_group" arg:"G:P" help:"Send NYSE's refreshes, or an empty snapshot loop of CME, to this group."`
+	SnapshotGroup  SnapshotGroups `name:"snapshot_group" arg:"G:P" help:"Send NYSE's refreshes, or the price books of CME, to this group."`
 }
 
 // Streams are the keys of a server of recovery streams.
@@ -210,7 +214,7 @@ type Channel struct {
 	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish repair replay retransmit" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
 	Start     string             `name:"start" oneof:"beginning|live" help:"The default is beginning if gaps can be repaired."`
-	Schemas   []string           `name:"schema" arg:"FILE" for:"capture import cat export show" help:"The venue's XML schema of an SBE feed. A capture or an import stores it."`
+	Schemas   []string           `name:"schema" arg:"FILE" for:"capture import book cat export replay retransmit show" help:"The venue's XML schema of an SBE feed. A capture or an import stores it."`
 
 	TimeSource      string `name:"timestamps" default:"host" oneof:"host|nic|metamako|hpt|arista" for:"capture import" help:"Where arrival times are taken: by the host, its network card, or a switch."`
 	TimestampOffset Offset `name:"timestamp_offset" for:"capture import" help:"Add this to those times. With -37s, a clock that counts TAI gives UTC."`
@@ -239,6 +243,7 @@ type Channel struct {
 	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture conformance publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
 	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`
 	Books             bool          `name:"books" for:"capture import retransmit" help:"Store checkpoints of the last four days, so that their order books open at once."`
+	MarketDepth       int           `name:"market_depth" range:"1..25" for:"capture import book export replay retransmit show" help:"The levels on each side of a CME book without a recorded definition. Otherwise 10 are assumed."`
 
 	Framing feed.Framing // is the one that Feed names; Load sets it
 }

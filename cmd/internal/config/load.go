@@ -69,6 +69,7 @@ type Override struct {
 func New() *Config {
 	c := &Config{owner: "capture", readers: []string{"status"}, places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
 	SetDefaults(c.AllKeys())
+	c.Opener = newOpener(c)
 	return c
 }
 

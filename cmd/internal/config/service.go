@@ -71,21 +71,24 @@ func (p SnapshotPort) String() string {
 	return fmt.Sprintf("%d@%s", p.Unit, p.Service)
 }
 
-// SnapshotGroups is G:P[,definitions=G:P]. A group that is not named is invalid.
+// SnapshotGroups is G:P[,definitions=G:P][,orders=G:P]. A group that is not named is invalid.
 type SnapshotGroups struct {
 	Snapshots   netip.AddrPort `json:"group"`
 	Definitions netip.AddrPort `json:"definitions,omitzero"`
+	Orders      netip.AddrPort `json:"orders,omitzero"`
 }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (g *SnapshotGroups) UnmarshalText(text []byte) error {
-	groups := []*netip.AddrPort{&g.Snapshots, &g.Definitions}
-	for i, part := range strings.SplitN(string(text), ",definitions=", len(groups)) {
-		group, ok := parseGroup(part)
-		if !ok {
-			return errors.New("want GROUP:PORT[,definitions=GROUP:PORT] with IPv4 multicast groups, such as 239.255.0.8:26408")
+	groups := map[string]*netip.AddrPort{"": &g.Snapshots, "definitions": &g.Definitions, "orders": &g.Orders}
+	for part := range strings.SplitSeq("="+string(text), ",") {
+		name, value, _ := strings.Cut(part, "=")
+		group, ok := parseGroup(value)
+		if !ok || groups[name] == nil {
+			return errors.New("want GROUP:PORT[,definitions=GROUP:PORT][,orders=GROUP:PORT] with IPv4 multicast groups, such as 239.255.0.8:26408")
 		}
-		*groups[i] = group
+		*groups[name] = group
+		delete(groups, name)
 	}
 	return nil
 }

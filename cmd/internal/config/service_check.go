@@ -63,7 +63,7 @@ var snapshotAdvice = map[recovery.SnapshotService]string{
 func (c *Config) CheckServices(s Services, roles Roles) error {
 	service := recovery.SnapshotServiceOf(s.Feed)
 	advice := fmt.Errorf(snapshotAdvice[service], s.Feed)
-	isRefresh := service == recovery.SnapshotRefresh && s.Requests != "" && !s.SnapshotGroup.Definitions.IsValid()
+	isRefresh := service == recovery.SnapshotRefresh && s.Requests != "" && s.SnapshotGroup == SnapshotGroups{Snapshots: s.SnapshotGroup.Snapshots}
 	switch err := s.Requests.Options().Check(s.Feed, recovery.Server); {
 	case len(s.SnapshotListen) > 0 && service != recovery.SnapshotPorts:
 		return c.Wrong(s.Path+"snapshot_listen", advice)
@@ -94,6 +94,7 @@ func groupsOf(keys Services) (groups []usedGroup) {
 	}
 	groups = append(groups,
 		usedGroup{keys.SnapshotGroup.Snapshots, "snapshot_group", "the snapshot group"},
-		usedGroup{keys.SnapshotGroup.Definitions, "snapshot_group", "the definition group"})
+		usedGroup{keys.SnapshotGroup.Definitions, "snapshot_group", "the definition group"},
+		usedGroup{keys.SnapshotGroup.Orders, "snapshot_group", "the group of the books by order"})
 	return slices.DeleteFunc(groups, func(g usedGroup) bool { return !g.addr.IsValid() })
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
 	"github.com/moldtape/moldtape/store/retention"
@@ -51,6 +52,7 @@ type ConsoleConfig struct {
 
 	// Without Schemas, the console has neither /moment nor /pcap.
 	Schemas SchemaSource
+	Books   *books.Opener
 }
 
 // A SchemaSource returns the schemas that may decode a recording, and notes those that it cannot use.

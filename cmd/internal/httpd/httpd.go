@@ -26,6 +26,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
 )
@@ -55,6 +56,7 @@ type Config struct {
 	// These are as in ConsoleConfig.
 	Zone    *time.Location
 	Schemas SchemaSource
+	Opener  *books.Opener
 
 	// These say that the node is configured for statements and for their timestamps. The
 	// metrics then report that there is none yet.
@@ -89,7 +91,7 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	}
 	return ConsoleHandler(ctx, ConsoleConfig{
 		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention, Live: cfg.Live,
-		Evidence: &s.survey.evidence, Zone: cfg.Zone, Schemas: cfg.Schemas,
+		Evidence: &s.survey.evidence, Zone: cfg.Zone, Schemas: cfg.Schemas, Books: cfg.Opener,
 	}, mux)
 }
 

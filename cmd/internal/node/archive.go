@@ -17,10 +17,10 @@ import (
 // serveArchive binds the servers of the top level, which answer as offered, and then those of each channel.
 func (n *node) serveArchive(shared offer, streamed *retransmit.Catalog) error {
 	if wants, isUsed := n.Config.KeptBooks(); isUsed {
-		n.addTask(func(ctx context.Context) { books.Keep(ctx, n.Archive, wants) })
+		n.addTask(func(ctx context.Context) { books.Keep(ctx, n.Config.Opener, n.Archive, wants) })
 	}
 	if len(n.Config.Channels) > 0 {
-		n.services.images = newBackgroundImages(n.Log, &n.problems)
+		n.services.images = newBackgroundImages(books.NewImages(n.Config.Opener, n.Log), &n.problems)
 	}
 	ready, err := n.serveOffer(shared, streamed)
 	if err := n.omit(err); err != nil {
@@ -112,7 +112,7 @@ func (n *node) serveBooks(catalog *retransmit.Catalog) {
 	if n.Config.HTTP == "" {
 		return
 	}
-	n.live = live.New(live.Config{Current: catalog.Current, Clients: n.Config.LiveClients, Log: n.Log})
+	n.live = live.New(live.Config{Current: catalog.Current, Books: n.Config.Opener, Clients: n.Config.LiveClients, Log: n.Log})
 	n.addServer(func(ctx context.Context) error {
 		n.live.Run(ctx)
 		return nil

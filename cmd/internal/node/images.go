@@ -2,12 +2,12 @@ package node
 
 import (
 	"context"
-	"log/slog"
 
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/retransmit/venue"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -17,12 +17,20 @@ type backgroundImages struct {
 	source   *books.Images
 	problems *problems
 
-	// A client does not wait for the preparation of other channels.
-	forClients, preparing books.Builders
+	// A client does not wait for the preparation of other channels, nor for their loops.
+	forClients, forLoops, preparing books.Builders
 }
 
-func newBackgroundImages(log *slog.Logger, p *problems) backgroundImages {
-	return backgroundImages{books.NewImages(log), p, books.NewBuilders(2), books.NewBuilders(1)}
+func newBackgroundImages(source *books.Images, p *problems) backgroundImages {
+	return backgroundImages{source, p, books.NewBuilders(2), books.NewBuilders(2), books.NewBuilders(1)}
+}
+
+func forLoops(images venue.Images) venue.Images {
+	if b, isBackground := images.(backgroundImages); isBackground {
+		b.forClients = b.forLoops
+		return b
+	}
+	return images
 }
 
 func (b backgroundImages) At(ctx context.Context, v *store.View, next moldcast.Seq) (image *book.Image, err error) {

@@ -142,6 +142,7 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 	cfg.Archive = n.Archive
 	cfg.Zone = n.Config.Zone.Location()
 	cfg.Schemas = n.Config.SchemasFor
+	cfg.Opener = n.Config.Opener
 	cfg.Version = n.Version
 	cfg.LogDropped = n.LogDropped
 	cfg.Describe = func(ctx context.Context) (httpd.Document, error) {

@@ -3,10 +3,12 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
@@ -37,7 +39,8 @@ func OpenReplay(ctx context.Context, o Options, player *replay.Player, ready *Re
 		}
 	}
 	for _, r := range s.imaged {
-		if err := s.images.Prepare(ctx, r.View, r.Served.Position()); err != nil {
+		err := s.images.Prepare(ctx, r.View, r.Served.Position())
+		if err != nil && !errors.Is(err, book.ErrNoSchema) { // The loop reports that.
 			return nil, fmt.Errorf("cannot serve snapshots: %w", err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
@@ -29,6 +30,7 @@ type Services struct {
 	config *config.Config
 	log    *slog.Logger
 	images venue.Images
+	rounds *rate.Limiter
 	tap    tap
 	send   mcast.SendConfig // lacks the group and the interface
 	roles  config.Roles
@@ -39,7 +41,8 @@ type Services struct {
 func newServices(c *config.Config, log *slog.Logger) *Services {
 	return &Services{
 		sockets: sockets{hosts: map[string]error{"": nil}},
-		config:  c, log: log, images: books.NewImages(log), tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}, roles: c.ReceivedGroups(),
+		config:  c, log: log, images: books.NewImages(c.Opener, log), rounds: venue.NewRounds(),
+		tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}, roles: c.ReceivedGroups(),
 	}
 }
 
@@ -239,13 +242,17 @@ func (s *Services) openGroups(o offer) (refresh mcast.Socket, err error) {
 	if socket == nil {
 		return nil, err
 	}
+	s.imaged = append(s.imaged, o.venue.Recordings()...)
 	if recovery.SnapshotServiceOf(o.keys.Feed) == recovery.SnapshotRefresh {
-		s.imaged = append(s.imaged, o.venue.Recordings()...)
 		return s.tap.Socket(socket, groups.Snapshots), nil
 	}
-	loop := &venue.Loop{Recordings: o.venue.Recordings, Snapshots: socket, Log: s.log}
+	loop := &venue.Loop{Recordings: o.venue.Recordings, Images: forLoops(s.images), Rounds: s.rounds, Snapshots: socket, Log: s.log}
 	if number := o.venue.Options.Channel; number != nil {
 		loop.Channel = *number
+	}
+	loop.Orders, err = s.dial(o, groups.Orders)
+	if err != nil {
+		return nil, err
 	}
 	loop.Definitions, err = s.dial(o, groups.Definitions)
 	s.Tasks = append(s.Tasks, loop.Run)

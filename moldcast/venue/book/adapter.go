@@ -23,6 +23,8 @@ const (
 	opStartSystemHours
 	opHaltAll
 	opClearAll
+	opPart // of a packet of CME; see Books.ApplyPart
+	opLastPart
 
 	// These change one book, and what is known about all.
 	opScale
@@ -145,8 +147,8 @@ type placedCondition struct {
 
 func (c *placedCondition) holds(m *Message) bool { return m.data[c.at]&c.mask == c.value }
 
-// units has the price of 1 for each number of decimals that a Price can hold.
-var units = [256]Price{1e6, 1e5, 1e4, 1e3, 1e2, 1e1, 1}
+// units has the price of 1 for each number of decimals that a stock exchange uses.
+var units = [256]Price{1e9, 1e8, 1e7, 1e6, 1e5, 1e4, 1e3}
 
 func newVenue(p *fields.Protocol, a adapter) *venue {
 	v := &venue{adapter: a}

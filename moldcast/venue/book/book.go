@@ -1,7 +1,7 @@
 // Package book builds order books from the messages of Nasdaq TotalView-ITCH 5.0, Cboe PITCH,
-// NYSE Pillar Integrated, and IEX DEEP+, DEEP and TOPS. It checks them as they are built.
+// NYSE Pillar Integrated, IEX DEEP+, DEEP and TOPS, and CME MDP 3.0. It checks them as they are built.
 //
-// Each venue has an adapter: a table that says what each type of message means. All else is shared.
+// Each stock exchange has an adapter: a table that says what each type of message means. CME's rules are in package mdp.
 //
 // A book is degraded if it may differ from the venue's. A lost message may have belonged
 // to any symbol. So a hole degrades every book until the venue starts a day, repeats the book as
@@ -14,37 +14,43 @@
 package book
 
 import (
+	"cmp"
+	"errors"
 	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 )
 
 // These limits bound the memory for any input. A real day stays far below them.
 // An excess degrades the books that it affects.
 const (
-	MaxBooks  = 1 << 16
+	MaxBooks  = mdp.MaxInstruments
 	maxLevels = 1 << 16 // of one side
 	maxOrders = 1 << 24 // of all books; in DEEP, levels and pending changes count as orders
 	maxEvent  = 1 << 10 // changes in one DEEP event
 	maxEvents = 64      // system events of a day
 
-	maxPrice     Price  = 1e15 // Dollars is exact up to here.
+	maxPrice     Price  = 1e9 * Dollar
 	maxWirePrice uint64 = 1e13 // the same with the 4 decimals that all prices of 8 bytes have
 )
 
 // RecentTrades is the number of trades that a Book remembers.
 const RecentTrades = 10
 
-// Builds reports whether the package can build the books of a protocol.
+// ErrNoSchema means that the books of CME cannot be built, because no schema fits the messages.
+var ErrNoSchema = errors.New("the books of CME need its schema")
+
+// Builds reports whether the package has an adapter for a protocol.
 func Builds(p *fields.Protocol) bool { return venues[p] != nil }
 
-// HasOrders reports whether such a protocol shows single orders. DEEP has only levels, and TOPS only the best.
-func HasOrders(p *fields.Protocol) bool { return venues[p].hasOrders }
+// HasOrders reports whether the feed shows single orders. DEEP has only levels, and TOPS only the best.
+func (c Config) HasOrders() bool { return c.venue().hasOrders }
 
 // IsUnordered reports whether only the messages of each symbol are in the order of their times.
-func IsUnordered(p *fields.Protocol) bool { return venues[p].isUnordered }
+func (c Config) IsUnordered() bool { return c.venue().isUnordered }
 
 // Status says whether a book can be trusted.
 type Status string
@@ -77,6 +83,8 @@ type Book struct {
 	tradeCount                 int
 	number                     uint32    // as in Symbol
 	notices                    [5][]byte // in the order of adapter.notices
+
+	Implied Levels // CME derives them from the orders in related instruments. They are no part of the other levels.
 
 	_ [64]byte // as in lane
 }
@@ -115,7 +123,7 @@ func (b *Book) Status() Status {
 
 // Checks counts what is wrong with the messages of a shard.
 type Checks struct {
-	BadOrders    uint64 `json:"bad_orders"`    // messages that do not fit the open orders
+	BadOrders    uint64 `json:"bad_orders"`    // messages that do not fit the open orders or levels
 	Crossed      uint64 `json:"crossed"`       // times that a book became Crossed
 	Malformed    uint64 `json:"malformed"`     // messages that are too short or have an impossible field
 	UnknownTypes uint64 `json:"unknown_types"` // They are ignored, because a venue may add types.
@@ -123,14 +131,23 @@ type Checks struct {
 
 // Config describes a feed and a shard.
 type Config struct {
-	Protocol  *fields.Protocol         // Builds must be true for it.
+	Protocol  *fields.Protocol         // Builds must be true for it, except at CME.
 	Calendar  fields.Calendar          // gives dates to the times of ITCH and PITCH
 	Skew      moldcast.Stamp           // the venue's time minus that of a packet; see Decoder
 	IsRestart bool                     // The sender has begun its numbers again, so message 1 need not start a day.
 	Market    fields.Market            // whose operational halts count
 	Workers   int                      // the number of cores for Flush and Save
 	Keep      func(symbol string) bool // selects the shard; nil keeps all symbols
+
+	// Definition must be set for CME, and only there. It finds the definitions that the feed itself lacks.
+	Definition func(id int32) (_ mdp.Definition, exists bool)
+	Depth      int // of CME's books without a definition; see Books.AssumedDepth
 }
+
+// IsCME reports whether the messages are packets of CME.
+func (c Config) IsCME() bool { return c.Definition != nil }
+
+func (c Config) venue() *venue { return cmp.Or(venues[c.Protocol], cmeVenue) }
 
 // Books holds the books of one shard.
 type Books struct {
@@ -145,6 +162,7 @@ type Books struct {
 
 	cfg      Config
 	venue    *venue
+	cme      *cmeBooks // nil at the other venues
 	bySymbol map[string]*Book
 	all      []*Book
 	listings []listing      // by slot
@@ -169,8 +187,8 @@ type Books struct {
 func New(cfg Config) *Books {
 	bs := &Books{
 		Before: func(*Book) {}, Watch: func(*Event, int) {}, Flushed: func(int) {},
-		cfg: cfg, venue: venues[cfg.Protocol], bySymbol: map[string]*Book{}, listings: make([]listing, 1), slots: map[uint64]int{},
-		day: day{fault: venues[cfg.Protocol].firstFault},
+		cfg: cfg, venue: cfg.venue(), bySymbol: map[string]*Book{}, listings: make([]listing, 1), slots: map[uint64]int{},
+		day: day{fault: cfg.venue().firstFault},
 	}
 	if cfg.IsRestart && bs.day.fault == "" {
 		bs.day.fault = "the recording begins with a restart of the sender"
@@ -178,15 +196,21 @@ func New(cfg Config) *Books {
 	for i := range bs.lanes {
 		bs.lanes[i].books = bs
 	}
+	if cfg.IsCME() {
+		bs.cme = newCMEBooks(bs)
+	}
 	return bs
 }
 
 // SetWorkers changes Config.Workers.
 func (bs *Books) SetWorkers(n int) { bs.cfg.Workers = n }
 
-// Book returns the book of a symbol, or nil if no message has named it.
+// Book returns the book of a symbol or of a security id of CME, or nil if no message has named it.
 func (bs *Books) Book(symbol string) *Book {
 	bs.Flush()
+	if i := bs.instrument(symbol); i != nil {
+		symbol = i.Name
+	}
 	return bs.bySymbol[symbol]
 }
 

@@ -187,10 +187,16 @@ func (l *lane) report(b *Book, r *rule, m *Message) {
 	l.trade(b, r, m, Trade{Price: traded.Price, Size: traded.Size})
 }
 
-func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
+// stamped returns a trade of the book's last message.
+func (b *Book) stamped(t Trade) Trade {
 	t.Symbol = b.Symbol
 	t.Seq = b.Seq
 	t.Time = b.Time.Time()
+	return t
+}
+
+func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
+	t.Price = cmp.Or(t.Price, NoPrice)
 	t.ID = r.tradeID.of(m)
 	t.Kind = tradeKindOf[m.op]
 	for i := range r.conditions {
@@ -204,7 +210,7 @@ func (l *lane) trade(b *Book, r *rule, m *Message, t Trade) {
 			t.Aggressor = ""
 		}
 	}
-	l.event.Trade = b.remember(t)
+	l.event.Trade = b.remember(b.stamped(t))
 }
 
 func (l *lane) clear(b *Book) {

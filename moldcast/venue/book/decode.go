@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 )
 
 // Message is a copy of all that books need of a message.
@@ -27,6 +28,7 @@ const (
 	timeOfDay                    // nanoseconds since midnight in New York
 	secondOfDay                  // nanoseconds since the last opSecond, which counts from that midnight
 	secondSince1970              // the same, but opSecond counts from 1970
+	lastEvent                    // an instant, or else that of an earlier message
 )
 
 const (
@@ -41,6 +43,7 @@ const (
 type Decoder struct {
 	cfg   Config
 	venue *venue
+	parts *partDecoder // nil except at CME
 
 	next      moldcast.Seq
 	hasSecond bool           // Any message has got its second from an earlier one.
@@ -49,9 +52,15 @@ type Decoder struct {
 }
 
 // NewDecoder returns a Decoder that has read no message.
-func NewDecoder(cfg Config) *Decoder { return &Decoder{cfg: cfg, venue: venues[cfg.Protocol]} }
+func NewDecoder(cfg Config) *Decoder {
+	d := &Decoder{cfg: cfg, venue: cfg.venue()}
+	if cfg.IsCME() {
+		d.parts = &partDecoder{parser: mdp.NewParser(cfg.Protocol)}
+	}
+	return d
+}
 
-// NeedsSecond reports whether the feed has messages that give the second, and none was used yet.
+// NeedsSecond reports whether the feed has messages that give the time of later ones, and none was used yet.
 func (d *Decoder) NeedsSecond() bool { return d.venue.clock >= secondOfDay && !d.hasSecond }
 
 // Config returns the configuration with what the messages have shown about the venue's clock.
@@ -63,6 +72,10 @@ func (d *Decoder) Decode(m *Message, data []byte, seq moldcast.Seq, p *moldcast.
 	m.Arrival = p.Arrival
 	m.Recorded = p.Time
 	m.Time = 0
+	if d.parts != nil {
+		d.beginPacket(m, data, p)
+		return
+	}
 	copy(m.data[:], data)
 	if seq != d.next {
 		d.second = 0

@@ -1,6 +1,7 @@
 package book
 
 import (
+	"encoding/json"
 	"strings"
 	"time"
 
@@ -82,7 +83,7 @@ const (
 	Regular   TradeKind = "regular"
 	Hidden    TradeKind = "hidden"    // The order was not displayed. DEEP and TOPS do not say so.
 	Auction   TradeKind = "auction"   // all shares of a cross
-	Broken    TradeKind = "broken"    // It cancels the earlier trade with the same ID. Only IEX gives price and size.
+	Broken    TradeKind = "broken"    // It cancels the earlier trade with the same ID. Only IEX and CME give price and size.
 	Corrected TradeKind = "corrected" // The earlier cross with the same ID has this size instead. Only NYSE sends it.
 )
 
@@ -91,12 +92,19 @@ type Trade struct {
 	Symbol     string       `json:"symbol"`
 	Seq        moldcast.Seq `json:"seq"`
 	Time       time.Time    `json:"time"`           // of the venue
-	Price      Price        `json:"price,omitzero"` // 0 if it is unknown, because a message is missing
+	Price      Price        `json:"price,omitzero"` // absent if it is unknown, because a message is missing
 	Size       uint64       `json:"size"`
 	ID         uint64       `json:"id"` // the venue's match number; unique within a symbol
 	Kind       TradeKind    `json:"kind"`
 	Aggressor  Direction    `json:"aggressor,omitzero"` // the side of the order that arrived and took the displayed one
 	Conditions Conditions   `json:"conditions,omitzero"`
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (t *Trade) UnmarshalJSON(text []byte) error {
+	type plain Trade
+	t.Price = NoPrice
+	return json.Unmarshal(text, (*plain)(t))
 }
 
 // IsAmendment reports whether t breaks or corrects an earlier trade.

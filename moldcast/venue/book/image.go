@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 )
 
 // Image is a copy of all books between two messages. It has what the snapshot of a venue needs.
@@ -20,6 +20,8 @@ type Image struct {
 	Events  [][]byte // ITCH: the system events of the day, as they were sent
 	Symbols []Symbol // sorted by name
 	Orders  []Order  // of all symbols, in time priority, the oldest first
+
+	Instruments []mdp.Snapshot // CME has only these.
 }
 
 // Symbol describes a symbol of an Image.
@@ -50,12 +52,15 @@ type Order struct {
 	Firm [5]byte
 }
 
-// HasImages reports whether Books.Image suits the snapshot service of a protocol's venue.
-func HasImages(p *fields.Protocol) bool { return len(venues[p].notices) > 0 }
+// HasImages reports whether Books.Image suits the snapshot service of the venue.
+func (c Config) HasImages() bool { return len(c.venue().notices) > 0 || c.IsCME() }
 
 // Image copies the books, which must have all messages below next, and gives them a time.
 // It leaves out the orders whose symbol is unknown. Their books are degraded.
 func (bs *Books) Image(next moldcast.Seq, at moldcast.Stamp) *Image {
+	if bs.cme != nil {
+		return &Image{Next: next, Time: at, Instruments: bs.cme.channel.Snapshots()}
+	}
 	keys := bs.keysOfBooks()
 	all := bs.All()
 	image := &Image{Next: next, Time: at, Fault: bs.day.fault, Events: slices.Clone(bs.day.events)}

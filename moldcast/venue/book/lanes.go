@@ -209,9 +209,13 @@ func (l *lane) preload(tasks []task) {
 func (l *lane) apply(b *Book, m *Message) {
 	l.event = Event{Message: m, Changes: l.changes[:0]}
 	l.change(b, l.books.venue.ruleOf(m), m)
-	if l.event.Book == nil {
-		return
+	if l.event.Book != nil {
+		l.finish(b)
 	}
+}
+
+// finish completes the event that touch has begun.
+func (l *lane) finish(b *Book) {
 	status := b.Status()
 	l.event.Quote = b.Best(Bid) != l.bid || b.Best(Ask) != l.ask || status != l.status
 	if status == Crossed && l.status != Crossed {

@@ -9,30 +9,48 @@ import (
 	"strings"
 )
 
-// Price is in millionths of a dollar, the finest unit of all protocols. In JSON it is a number of dollars.
+// Price is in billionths of a dollar, the finest unit of all protocols. In JSON it is a number of dollars.
+// At CME, it has the unit in which the instrument is quoted, and may be 0 or negative.
 type Price int64
 
 // Dollar is the price of one dollar.
-const Dollar Price = 1e6
+const Dollar Price = 1e9
 
-// Dollars returns the nearest float64. Its shortest decimal form is the exact price.
+// NoPrice stands for an unknown price, or for that of an empty side. In JSON it is null or absent.
+const NoPrice Price = math.MinInt64
+
+// IsZero lets the JSON option omitzero leave out NoPrice instead of 0.
+func (p Price) IsZero() bool { return p == NoPrice }
+
+// Dollars returns the nearest float64. Its shortest decimal form is the exact price, up to 15 digits.
 func (p Price) Dollars() float64 { return float64(p) / float64(Dollar) }
 
-// String returns the dollars with four decimals, or with six if it needs them.
+// String returns the dollars with four decimals, or with more if it needs them.
 func (p Price) String() string {
-	return strings.TrimSuffix(strconv.FormatFloat(p.Dollars(), 'f', 6, 64), "00")
+	if p == NoPrice {
+		return "-"
+	}
+	whole, fraction, _ := strings.Cut(strconv.FormatFloat(p.Dollars(), 'f', -1, 64), ".")
+	return whole + "." + fraction + "0000"[min(len(fraction), 4):]
 }
 
 // MarshalJSON implements json.Marshaler.
 func (p Price) MarshalJSON() ([]byte, error) {
+	if p == NoPrice {
+		return []byte("null"), nil
+	}
 	return strconv.AppendFloat(nil, p.Dollars(), 'f', -1, 64), nil
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (p *Price) UnmarshalJSON(text []byte) error {
+	if string(text) == "null" {
+		*p = NoPrice
+		return nil
+	}
 	dollars, err := strconv.ParseFloat(string(text), 64)
-	if err != nil || dollars < 0 || dollars > maxPrice.Dollars() {
-		return fmt.Errorf("price %.20s: want a number from 0 to %v", text, maxPrice)
+	if err != nil || math.Abs(dollars) > maxPrice.Dollars() {
+		return fmt.Errorf("price %.20s: want a number within ±%v", text, maxPrice)
 	}
 	*p = Price(math.Round(dollars * float64(Dollar)))
 	return nil

@@ -14,10 +14,10 @@ import (
 )
 
 // saveVersion must change with the format, and with every rule that changes a book.
-const saveVersion = 6
+const saveVersion = 7
 
 var (
-	errSaved   = errors.New("the saved books are damaged or have another version")
+	errSaved   = errors.New("the saved books are damaged, or have another version or other definitions")
 	tradeKinds = []TradeKind{Regular, Hidden, Auction, Broken, Corrected}
 )
 
@@ -26,11 +26,14 @@ var (
 func (bs *Books) Save() []byte {
 	var e encoder
 	e.uint(saveVersion)
+	if bs.cme != nil {
+		e.text(string(bs.cme.channel.Save(bs.cfg.Protocol.SchemaNames())))
+	}
 	e.day(bs.day)
 	e.listings(bs)
 	e.orders(&bs.owners.ofOrder, new(Levels))
 	e.orders(&bs.owners.ofTrade, new(Levels))
-	const booksPerTask = 64
+	const booksPerTask = 74
 	tasks := ordered.Queue[[]byte]{Workers: bs.cfg.Workers}
 	for some := range slices.Chunk(bs.All(), booksPerTask) {
 		tasks.Go(func() []byte { return saveBooks(some) })
@@ -58,6 +61,9 @@ func saveBooks(books []*Book) []byte {
 func Load(cfg Config, saved []byte) (*Books, error) {
 	bs, d := New(cfg), decoder{rest: saved}
 	if d.uint() != saveVersion {
+		return nil, errSaved
+	}
+	if bs.cme != nil && !bs.cme.channel.Load(d.bytes(), cfg.Protocol.SchemaNames()) {
 		return nil, errSaved
 	}
 	bs.day = d.day()
@@ -146,15 +152,8 @@ func (e *encoder) book(b *Book) {
 	e.bool(b.isCleared)
 	e.uint(uint64(b.number))
 	e.messages(b.notices[:])
-	for side := range Ask + 1 {
-		levels := b.Top(side, 0)
-		e.uint(uint64(len(levels)))
-		var previous uint64
-		for _, l := range slices.Backward(levels) {
-			e.uint(pack(l.Price)^previous, l.Size)
-			previous = pack(l.Price)
-		}
-	}
+	e.levels(&b.Levels)
+	e.levels(&b.Implied)
 	e.uint(uint64(len(b.pending)))
 	for _, c := range b.pending {
 		e.uint(uint64(c.Side), uint64(c.Price), c.Size)
@@ -168,6 +167,20 @@ func (e *encoder) book(b *Book) {
 		e.text(string(t.Conditions))
 	}
 	e.orders(&b.orders, &b.Levels)
+}
+
+func (e *encoder) levels(both *Levels) {
+	for side := range Ask + 1 {
+		levels := both.Top(side, 0)
+		e.uint(uint64(len(levels)))
+		var previous Price
+		for _, l := range slices.Backward(levels) {
+			e.step(int64((l.Price - previous) / step))
+			e.step(int64((l.Price - previous) % step))
+			e.uint(l.Size)
+			previous = l.Price
+		}
+	}
 }
 
 // orders take most of the space. So each has only the steps from the previous order, and the bits
@@ -206,7 +219,7 @@ func (e *encoder) orders(t *orders, levels *Levels) {
 func (e *encoder) step(n int64) { *e = binary.AppendVarint(*e, n) }
 
 // finePart is the place of the part of a packed price that is less than a step. It is above all steps.
-const finePart = 48
+const finePart = 46
 
 // pack makes a usual price a short number, because it has only whole steps.
 func pack(p Price) uint64   { return uint64(p%step)<<finePart | uint64(p/step) }
@@ -278,13 +291,8 @@ func (d *decoder) book(b *Book) {
 	b.isCleared = d.uint() == 1
 	b.number = uint32(d.uint())
 	copy(b.notices[:], d.messages())
-	for side := range Ask + 1 {
-		var price uint64
-		for range d.count() {
-			price ^= d.uint()
-			b.Set(side, Level{unpack(price), d.uint()})
-		}
-	}
+	d.levels(&b.Levels)
+	d.levels(&b.Implied)
 	for range d.count() {
 		b.pending = append(b.pending, Change{Side(d.uint() & 1), Level{Price(d.uint()), d.uint()}})
 	}
@@ -296,6 +304,17 @@ func (d *decoder) book(b *Book) {
 		})
 	}
 	d.orders(&b.orders, &b.Levels)
+}
+
+func (d *decoder) levels(both *Levels) {
+	for side := range Ask + 1 {
+		var price Price
+		for range d.count() {
+			price += Price(d.step()) * step
+			price += Price(d.step())
+			both.Set(side, Level{price, d.uint()})
+		}
+	}
 }
 
 func (d *decoder) orders(t *orders, levels *Levels) {

@@ -90,6 +90,9 @@ func (bs *Books) changeAll(change func(*Book)) {
 
 func (bs *Books) degradeAll(format string, args ...any) {
 	bs.day.lastLoss = bs.seq
+	if bs.cme != nil {
+		bs.cme.channel.Lose(fmt.Sprintf(format, args...))
+	}
 	if bs.day.fault != "" && !bs.day.someOK {
 		return
 	}

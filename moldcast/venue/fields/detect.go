@@ -109,6 +109,7 @@ func detectSBE(f *framing, schemas []*Schema, sample [][]byte) *Protocol {
 	if s.undecoded == 0 {
 		return p
 	}
+	p.IsMisfit = s.undecoded > s.messages/2
 	problem := "the fields of SBE messages need the venue's schema"
 	var given []string
 	for _, schema := range schemas {

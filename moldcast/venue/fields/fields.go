@@ -20,6 +20,8 @@ type Protocol struct {
 	Timed bool
 	// Problem is set by Detect. It says why messages of the sample are not decoded, and what to do.
 	Problem string
+	// IsMisfit says that the schemas do not decode most messages of the sample.
+	IsMisfit bool
 	// KeyName is the venue's term for a number that stands for a symbol all day, if it has one.
 	KeyName string
 

@@ -1,65 +1,170 @@
 package recovery
 
 import (
+	"bytes"
+	"cmp"
 	"math"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/moldcast/venue/mdp"
 )
 
-// CME's snapshot and definition loops. See: schema Mdp3 1.13. Each round of these has one packet
-// and one invented future, because some handlers never start with a loop of no instruments.
+// CME's snapshot and definition loops. See: the schemas Mdp3 1.6, 1.8 and 1.13. Version 9 has
+// new templates with the same offsets, whose prices have 9 decimals instead of 7.
 
-const (
-	cmePriceBook, cmeOrderBook, cmeFuture = 52, 53, 54
-	cmeLoopSchema, cmeLoopVersion         = 1, 13
-
-	cmeSecurityID = 1
-	cmeSymbol     = "MOLDTAPE"
-	cmeOpen       = 17 // a trading status
-	cmeNullPrice  = math.MaxInt64
-)
-
-// CMEEmptySnapshot returns a round of the snapshot loop. It includes the incremental packets
-// up to last, whose time is t.
-func CMEEmptySnapshot(last uint32, t moldcast.Stamp) []byte {
-	prices := cmeBookBlock(59, last)
-	le.PutUint64(prices[16:], uint64(t)) // of the last event
-	le.PutUint64(prices[24:], uint64(t)) // of the definition
-	le.PutUint16(prices[32:], uint16(t/moldcast.Stamp(24*time.Hour)))
-	prices[34] = cmeOpen
-	le.PutUint64(prices[35:], cmeNullPrice) // the high limit
-	le.PutUint64(prices[43:], cmeNullPrice) // the low limit
-	le.PutUint64(prices[51:], cmeNullPrice) // the largest variation
-
-	orders := cmeBookBlock(28, last)
-	le.PutUint32(orders[12:], 1) // chunks
-	le.PutUint32(orders[16:], 1) // this chunk
-	le.PutUint64(orders[20:], uint64(t))
-
-	packet := appendCMEHeader(nil, 1, t)
-	packet = appendCMEMessage(packet, cmeTemplate{cmePriceBook, cmeLoopSchema, cmeLoopVersion}, prices, []byte{22, 0, 0})
-	return appendCMEMessage(packet, cmeTemplate{cmeOrderBook, cmeLoopSchema, cmeLoopVersion}, orders, []byte{29, 0, 0})
+type cmeLoopTemplates struct {
+	priceBook, orderBook, future uint16
+	futureSize                   int
+	priceUnit                    int64 // in billionths
 }
 
-func cmeBookBlock(size int, last uint32) []byte {
+const (
+	cmeLoopSchema   = 1
+	cmeOrdersSince  = 7 // the first version with books by order
+	cmeLoopDatagram = 1420
+	cmeNullPrice    = math.MaxInt64
+)
+
+// CMEPlaceholder stands for the books that cannot be built. Some handlers never start with a loop of no instruments.
+func CMEPlaceholder() mdp.Snapshot {
+	s := mdp.Snapshot{Definition: mdp.Undefined(1, 0), Status: mdp.ReadyToTrade, IsWhole: true}
+	s.Symbol = "MOLDTAPE"
+	return s
+}
+
+// A CMERound is one round of the loops of a channel.
+type CMERound struct {
+	Version     uint16 // of the recording's schema
+	Channel     uint32
+	Last        uint32         // the last incremental packet that the books include
+	Time        moldcast.Stamp // of that packet
+	Instruments []mdp.Snapshot
+}
+
+func (r *CMERound) templates() cmeLoopTemplates {
+	if r.Version < 9 {
+		return cmeLoopTemplates{38, 44, 27, 216, 100}
+	}
+	return cmeLoopTemplates{52, 53, 54, 224, 1}
+}
+
+// Prices returns the packets with the price books. They leave out the unknown levels.
+func (r *CMERound) Prices() [][]byte { return r.packets(r.priceBook) }
+
+// Orders is Prices with an empty book by order after each price book. A handler of orders
+// needs both to start, but a handler of prices may fail on the second.
+func (r *CMERound) Orders() [][]byte {
+	if r.Version < cmeOrdersSince {
+		return r.Prices()
+	}
+	return r.packets(func(s *mdp.Snapshot) []byte { return append(r.priceBook(s), r.orderBook(s)...) })
+}
+
+// Definitions returns the packets of the definition loop.
+func (r *CMERound) Definitions() [][]byte { return r.packets(r.definition) }
+
+func (r *CMERound) packets(encode func(*mdp.Snapshot) []byte) (packets [][]byte) {
+	for i := range r.Instruments {
+		messages := encode(&r.Instruments[i])
+		if i == 0 || len(packets[len(packets)-1])+len(messages) > cmeLoopDatagram {
+			packets = append(packets, appendCMEHeader(nil, uint32(len(packets)+1), r.Time))
+		}
+		last := &packets[len(packets)-1]
+		*last = append(*last, messages...)
+	}
+	return packets
+}
+
+func (r *CMERound) message(template uint16, block, groups []byte) []byte {
+	return appendCMEMessage(nil, cmeTemplate{template, cmeLoopSchema, r.Version}, block, groups)
+}
+
+func (r *CMERound) bookBlock(size int, s *mdp.Snapshot) []byte {
 	block := make([]byte, size)
-	le.PutUint32(block, last)
-	le.PutUint32(block[4:], 1) // instruments in the loop
-	le.PutUint32(block[8:], cmeSecurityID)
+	le.PutUint32(block, r.Last)
+	le.PutUint32(block[4:], uint32(len(r.Instruments)))
+	le.PutUint32(block[8:], uint32(s.ID))
 	return block
 }
 
-// CMEDefinition returns a round of the definition loop of a channel.
-func CMEDefinition(channel uint32, t moldcast.Stamp) []byte {
-	block := make([]byte, 224)
-	le.PutUint32(block[1:], 1) // definitions in the loop
-	block[5] = 'A'             // It is added.
-	le.PutUint64(block[6:], uint64(t))
-	block[14] = cmeOpen
-	le.PutUint16(block[15:], uint16(channel))
-	copy(block[35:], cmeSymbol)
-	le.PutUint32(block[55:], cmeSecurityID)
-	emptyGroups := []byte{9, 0, 0, 4, 0, 0, 4, 0, 0, 5, 0, 0}
-	return appendCMEMessage(appendCMEHeader(nil, 1, t), cmeTemplate{cmeFuture, cmeLoopSchema, cmeLoopVersion}, block, emptyGroups)
+func (r *CMERound) priceBook(s *mdp.Snapshot) []byte {
+	block := r.bookBlock(59, s)
+	le.PutUint32(block[12:], s.RptSeq)
+	le.PutUint64(block[16:], r.eventTime(s))
+	le.PutUint64(block[24:], r.eventTime(s)) // of the definition
+	le.PutUint16(block[32:], cmeTradeDate(r.Time))
+	block[34] = cmeStatus(s)
+	le.PutUint64(block[35:], cmeNullPrice) // the high limit
+	le.PutUint64(block[43:], cmeNullPrice) // the low limit
+	le.PutUint64(block[51:], cmeNullPrice) // the largest variation
+
+	group := []byte{22, 0, 0}
+	for side, list := range s.Lists {
+		for i, level := range list {
+			if level.Size > 0 && level.Size < math.MaxInt32 {
+				group[2]++
+				group = r.appendLevel(group, level, byte(i+1), mdp.Sides[side])
+			}
+		}
+	}
+	return r.message(r.templates().priceBook, block, group)
+}
+
+func (r *CMERound) appendLevel(dst []byte, level mdp.Level, number, entryType byte) []byte {
+	dst = le.AppendUint64(dst, uint64(level.Price/r.templates().priceUnit))
+	dst = le.AppendUint32(dst, uint32(level.Size))
+	dst = le.AppendUint32(dst, uint32(cmp.Or(level.Orders, math.MaxInt32)))
+	return append(dst, number, 0xFF, 0xFF, 0xFF, 0x80, entryType) // The date and both flags of a settlement are null.
+}
+
+func (r *CMERound) orderBook(s *mdp.Snapshot) []byte {
+	block := r.bookBlock(28, s)
+	le.PutUint32(block[12:], 1) // chunks
+	le.PutUint32(block[16:], 1) // this chunk
+	le.PutUint64(block[20:], r.eventTime(s))
+	return r.message(r.templates().orderBook, block, []byte{29, 0, 0})
+}
+
+func (r *CMERound) eventTime(s *mdp.Snapshot) uint64 { return uint64(cmp.Or(s.Time, r.Time)) }
+
+func cmeStatus(s *mdp.Snapshot) byte { return cmp.Or(s.Status, math.MaxUint8) }
+
+// cmeTradeDate returns days since 1970. The next date begins at 17:00 in New York.
+func cmeTradeDate(t moldcast.Stamp) uint16 {
+	const day, ahead = 24 * 60 * 60, 7 * time.Hour
+	local := t.Time().Add(ahead).In(fields.NewYork())
+	_, offset := local.Zone()
+	return uint16((local.Unix() + int64(offset)) / day)
+}
+
+func (r *CMERound) definition(s *mdp.Snapshot) []byte {
+	const totalAt = cmeMessageHeader + 1 // in each template
+	message := bytes.Clone(s.Message)
+	if len(message) < totalAt+4 {
+		message = r.future(s)
+	}
+	le.PutUint32(message[totalAt:], uint32(len(r.Instruments)))
+	return message
+}
+
+// future stands for a definition that was not recorded. It has only what a book needs.
+func (r *CMERound) future(s *mdp.Snapshot) []byte {
+	t := r.templates()
+	block := make([]byte, t.futureSize)
+	block[5] = 'A' // It is added.
+	le.PutUint64(block[6:], uint64(r.Time))
+	block[14] = cmeStatus(s)
+	le.PutUint16(block[15:], uint16(r.Channel))
+	copy(block[35:], s.Symbol)
+	le.PutUint32(block[55:], uint32(s.ID))
+	le.PutUint64(block[99:], uint64(s.DisplayFactor/t.priceUnit))
+	groups := []byte{
+		9, 0, 0, // events
+		4, 0, 2, 'G', 'B', 'X', byte(s.Depth), 'G', 'B', 'I', byte(s.ImpliedDepth),
+		4, 0, 0, // attributes
+		5, 0, 0, // lot types
+	}
+	return r.message(t.future, block, groups)
 }

@@ -34,7 +34,7 @@ type follower struct {
 func (s *Server) openArchive(channel string) opener {
 	return func(ctx context.Context) (feeder, error) {
 		f := &follower{current: func() *store.View { return s.Current(channel) }, backlog: true}
-		rec, err := f.open(ctx)
+		rec, err := f.open(ctx, s.Books)
 		if err != nil {
 			return nil, err
 		}
@@ -57,11 +57,11 @@ func (f *follower) catchUp(ctx context.Context, rec *books.Recording) error {
 }
 
 // open waits for the first message, which shows the protocol.
-func (f *follower) open(ctx context.Context) (*books.Recording, error) {
+func (f *follower) open(ctx context.Context, o *books.Opener) (*books.Recording, error) {
 	for {
 		f.view = f.current()
 		if f.view != nil {
-			if rec, err := books.Open(f.view); !errors.Is(err, io.EOF) {
+			if rec, err := o.Open(f.view); !errors.Is(err, io.EOF) {
 				return rec, err
 			}
 		}
@@ -78,6 +78,7 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 		return Stopped, err
 	}
 	capture := f.view.Activity()
+	apply := func(e *book.Event) { report(e, f.reader.Seq()) }
 	for range maxPerTick {
 		m, err := f.reader.Peek()
 		switch {
@@ -96,7 +97,7 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 		case m.Hole != nil && m.Hole.Reason == moldcast.NotCaptured && capture.Writing && m.Seq >= f.view.Extent().First:
 			return Delayed, nil // The capture either repairs the gap or records it as lost.
 		}
-		report(f.reader.Apply(), m.Seq)
+		f.reader.Apply(apply)
 	}
 	f.backlog = true
 	return Delayed, nil
@@ -108,7 +109,7 @@ func (f *follower) poll(h *hub) error {
 	}
 	state, err := f.read(func(e *book.Event, seq moldcast.Seq) {
 		if e.Book != nil {
-			report(h.touch(e.Book.Symbol), e, seq)
+			f.report(h.touch(e.Book.Symbol), e, seq)
 		}
 		if e.All {
 			f.reportAll(h)
@@ -131,31 +132,31 @@ func (f *follower) check() error {
 	}
 	// A long repair must not close the clients again and again.
 	if f.missing == before && f.reader.Outdated() {
-		return errors.New("a hole was repaired, so the books are built again")
+		return errors.New("a hole was repaired or a definition found, so the books are built again")
 	}
 	return nil
 }
 
 func (f *follower) reportAll(h *hub) {
 	for _, b := range f.reader.Books.All() {
-		describe(h.touch(b.Symbol), b, true)
+		f.describe(h.touch(b.Symbol), b, true)
 	}
 }
 
-func report(t *topic, e *book.Event, seq moldcast.Seq) {
+func (f *follower) report(t *topic, e *book.Event, seq moldcast.Seq) {
 	for _, c := range e.Changes {
 		t.addChange(c.Side, Change{seq, c.Level})
 	}
 	if len(e.Changes) > 0 || e.Quote || t.update.Status == book.Unknown {
-		describe(t, e.Book, false)
+		f.describe(t, e.Book, false)
 	}
 	if e.Trade != nil {
 		t.trades = append(t.trades, *e.Trade)
 	}
 }
 
-func describe(t *topic, b *book.Book, replaced bool) {
-	u := Update{Snapshot: replaced, Seq: b.Seq, Status: b.Status(), Fault: b.Fault}
+func (f *follower) describe(t *topic, b *book.Book, replaced bool) {
+	u := Update{Snapshot: replaced, Seq: b.Seq, Status: b.Status(), Fault: b.Fault, AssumedDepth: f.reader.Books.AssumedDepth(b)}
 	if b.Seq != 0 {
 		u.Time = b.Time.Time().UTC()
 	}

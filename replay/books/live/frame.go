@@ -55,6 +55,8 @@ type Update struct {
 	Ask      book.Level   `json:"ask,omitzero"`
 	Bids     []Change     `json:"bids,omitempty"`
 	Asks     []Change     `json:"asks,omitempty"`
+
+	AssumedDepth int `json:"assumed_depth,omitzero"` // set if the depth of a CME book is unknown
 }
 
 // Change is the size of a level after the message Seq. The size 0 removes the level.

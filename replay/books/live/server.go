@@ -30,7 +30,7 @@ const (
 
 const (
 	maxSymbols     = 500 // of one client
-	maxSymbolBytes = 11  // at NYSE
+	maxSymbolBytes = 20  // at CME
 	maxAllClients  = 16  // Each costs as much as hundreds of others.
 	maxRetryAfter  = 30 * time.Second
 	stopTimeout    = 500 * time.Millisecond // for the clients to read why the node stops
@@ -41,9 +41,10 @@ var errStopping = errors.New("the node stops")
 // Config configures a Server. It needs Log, and Current or Upstream.
 type Config struct {
 	Current  func(channel string) *store.View // see retransmit.Catalog.Current
-	Upstream *Upstream                        // of a relay
-	Clients  int                              // at a time; 0 means DefaultClients
-	Logins   int                              // a second; 0 means DefaultLogins
+	Books    *books.Opener
+	Upstream *Upstream // of a relay
+	Clients  int       // at a time; 0 means DefaultClients
+	Logins   int       // a second; 0 means DefaultLogins
 	Log      *slog.Logger
 }
 

@@ -30,6 +30,7 @@ func (t *topic) describe(u Update) {
 	t.update.Time = u.Time
 	t.update.Status = u.Status
 	t.update.Fault = u.Fault
+	t.update.AssumedDepth = u.AssumedDepth
 	t.update.Bid = t.levels.Best(book.Bid)
 	t.update.Ask = t.levels.Best(book.Ask)
 	t.changed = true

@@ -30,7 +30,7 @@ const remarks = {
   crossed: 'The book is crossed, although the symbol is trading.',
 };
 
-export const dollars = new Intl.NumberFormat('en-US', {minimumFractionDigits: 2, maximumFractionDigits: 6}).format;
+export const dollars = new Intl.NumberFormat('en-US', {minimumFractionDigits: 2, maximumFractionDigits: 9}).format;
 // An error may begin with the name of the recording, which must not get a capital letter.
 export const errorText = (error, recording) => error.startsWith(recording) ? `${error}.` : sentence(error);
 
@@ -182,8 +182,8 @@ function judge({source, book}) {
 }
 
 function bookCards(book) {
-  const [bid] = book.bids, [ask] = book.asks, last = book.trades.findLast(t => t.price && t.kind !== 'broken');
-  const priced = (label, x) => tile(label, x ? dollars(x.price) : '–', x && `${number(x.size)} shares`);
+  const [bid] = book.bids, [ask] = book.asks, last = book.trades.findLast(t => t.price != null && t.kind !== 'broken');
+  const priced = (label, x) => tile(label, x ? dollars(x.price) : '–', x && `size ${number(x.size)}`);
   return [
     tiles(priced('Best bid', bid), priced('Best ask', ask),
       tile('Spread', bid && ask ? dollars(ask.price - bid.price) : '–',
@@ -191,7 +191,8 @@ function bookCards(book) {
       priced('Last trade', last),
       tile('Last change', book.time ? clock(book.time, 12) : '–', book.time && `by the venue's clock, message ${book.seq}`)),
     card(`Levels of ${book.symbol}`, null,
-      levels(book)),
+      levels(book),
+      book.assumed_depth && h('p.hint', null, `The depth ${book.assumed_depth} is assumed, because no definition is recorded.`)),
     card('Latest trades', null,
       book.trades.length ? trades.of(book.trades.toReversed().map(tradeRow), {class: 'trades'})
         : empty('No trade is known.')),
@@ -212,4 +213,4 @@ export function levels({bids, asks}) {
   return rows.length ? ladder.of(rows, {class: 'ladder'}) : empty('The book is empty.');
 }
 
-const tradeRow = t => trades.row({key: t.seq}, exact(t.time), t.price ? dollars(t.price) : '–', number(t.size), t.kind);
+const tradeRow = t => trades.row({key: `${t.seq} ${t.id} ${t.price} ${t.kind}`}, exact(t.time), t.price != null ? dollars(t.price) : '–', number(t.size), t.kind);

@@ -204,7 +204,7 @@ function origin(m, moment) {
 }
 
 function lastTrade({trades}) {
-  const last = trades.findLast(t => t.price && t.kind !== 'broken');
+  const last = trades.findLast(t => t.price != null && t.kind !== 'broken');
   return last && h('p.hint', null, `Last trade: ${number(last.size)} at ${dollars(last.price)}`,
     sub(`${exact(last.time)} by the venue's clock`));
 }

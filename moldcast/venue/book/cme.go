@@ -1,0 +1,265 @@
+package book
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/mdp"
+)
+
+// A stored message of CME is a packet. Each of its parts is a Message with its own time, and
+// may change many books. Package mdp follows the levels, and this file shows them as books.
+
+var cmeVenue = &venue{adapter: adapter{clock: lastEvent}}
+
+// MaxAhead is the number of messages that a caller may decode before it applies the first one.
+const MaxAhead = 256
+
+// IsPart reports whether m needs ApplyPart instead of Apply or Queue.
+func (m *Message) IsPart() bool { return m.op == opPart || m.op == opLastPart }
+
+// IsLast reports whether the next message has another sequence.
+func (m *Message) IsLast() bool { return m.op != opPart }
+
+// A partDecoder keeps the content of the last parts, which would not fit into a Message.
+type partDecoder struct {
+	parser *mdp.Parser
+	ring   [MaxAhead]mdp.Message
+	index  uint8
+
+	packet    Message // what all its parts have in common
+	sent      moldcast.Stamp
+	isInEvent bool
+	boundary  moldcast.Seq // the last packet that has begun between two events
+}
+
+func (d *Decoder) beginPacket(m *Message, data []byte, p *moldcast.Piece) {
+	d.parts.parser.Begin(data)
+	d.parts.packet = *m
+	d.parts.sent = feed.SendTime(feed.CMEName, p.Msgs, p.Header)
+	d.parts.boundary = d.BetweenEvents(m.Seq)
+	d.DecodeMore(m)
+}
+
+// DecodeMore follows Decode until a message IsLast.
+func (d *Decoder) DecodeMore(m *Message) {
+	const maxDelay = 2 * second // from an event to its packet
+	p := d.parts
+	p.index++
+	part := &p.ring[p.index]
+	p.parser.Next(part)
+	part.Seq = p.packet.Seq
+	p.isInEvent = part.LeavesEventOpen(p.isInEvent)
+	d.hasSecond = d.hasSecond || part.Time != 0
+	// A heartbeat or a definition must not be ahead of the next event.
+	assumed := max(d.latest, p.sent-maxDelay)
+	d.latest = cmp.Or(part.Time, assumed)
+
+	*m = p.packet
+	m.Time = d.latest
+	m.data[0] = p.index
+	m.op = opLastPart
+	if p.parser.HasMore() {
+		m.op = opPart
+	}
+}
+
+// BetweenEvents returns the sequence of the next packet, or an earlier one if an event of CME continues there.
+func (d *Decoder) BetweenEvents(next moldcast.Seq) moldcast.Seq {
+	if d.parts.isInEvent {
+		return d.parts.boundary
+	}
+	return next
+}
+
+// cmeBooks is the mdp.Listener of Books.
+type cmeBooks struct {
+	*Books
+	channel *mdp.Channel
+	lane    *lane
+	bookOf  map[*mdp.Instrument]*Book // nil for those of other shards
+	levels  []Level
+
+	// These belong to the current call of ApplyPart.
+	message *Message
+	report  func(*Event)
+}
+
+func newCMEBooks(bs *Books) *cmeBooks {
+	c := &cmeBooks{Books: bs, lane: &bs.lanes[0], bookOf: map[*mdp.Instrument]*Book{}}
+	c.channel = mdp.NewChannel(c.definitionOf, c)
+	if bs.cfg.IsRestart {
+		c.channel.Lose(bs.day.fault)
+	}
+	if keep := bs.cfg.Keep; keep != nil {
+		bs.cfg.Keep = func(symbol string) bool { return keep(symbol) || keep(bs.SecurityID(symbol)) }
+	}
+	return c
+}
+
+func (c *cmeBooks) definitionOf(id int32) mdp.Definition {
+	if d, exists := c.cfg.Definition(id); exists {
+		return d
+	}
+	return mdp.Undefined(id, c.cfg.Depth)
+}
+
+// SecurityID returns CME's number for a symbol, or "" if there is none.
+func (bs *Books) SecurityID(symbol string) string {
+	if i := bs.instrument(symbol); i != nil {
+		return strconv.Itoa(int(i.ID))
+	}
+	return ""
+}
+
+func (bs *Books) instrument(name string) *mdp.Instrument {
+	if bs.cme == nil {
+		return nil
+	}
+	return bs.cme.channel.Named(name)
+}
+
+// ApplyPart applies a message of d that IsPart, and passes each of its events to report.
+func (bs *Books) ApplyPart(m *Message, d *Decoder, report func(*Event)) {
+	bs.cme.message = m
+	bs.cme.report = report
+	err := bs.cme.channel.Apply(&d.parts.ring[m.data[0]])
+	switch err {
+	case nil:
+		return
+	case mdp.ErrUnknown:
+		bs.Checks.UnknownTypes++
+	default:
+		bs.Checks.Malformed++
+	}
+	bs.event = Event{}
+	bs.degradeAll("message %d %v", m.Seq, err)
+	report(&bs.event)
+}
+
+func (c *cmeBooks) book(i *mdp.Instrument) *Book {
+	b, isKnown := c.bookOf[i]
+	if !isKnown {
+		b = c.open(printable([]byte(i.Name)))
+		c.bookOf[i] = b
+	}
+	return b
+}
+
+// change reports the effect of a function on a book, which may be nil.
+func (c *cmeBooks) change(b *Book, apply func(*Book)) {
+	if b == nil {
+		return
+	}
+	l := c.lane
+	c.Before(b)
+	l.event = Event{Message: c.message, Changes: l.event.Changes[:0]}
+	l.touch(b)
+	apply(b)
+	l.finish(b)
+	c.collect(l)
+	c.report(&l.event)
+}
+
+func (c *cmeBooks) Changed(i *mdp.Instrument) {
+	c.day.someOK = true
+	c.change(c.book(i), func(b *Book) {
+		for side := range Ask + 1 {
+			levels := c.known(i, i.Lists[side])
+			c.lane.event.Changes = b.appendChanges(c.lane.event.Changes, side, levels)
+			b.sides[side].assign(levels)
+			b.Implied.sides[side].assign(c.known(i, i.Lists[2+side]))
+		}
+		b.Fault = c.channel.Fault(i)
+		b.halts = 0
+		if c.channel.IsHalted(i, b.crossed()) {
+			b.halts = tradingHalt
+		}
+	})
+}
+
+// known returns the known levels of a list, the best one last. They are valid until the next call.
+func (c *cmeBooks) known(i *mdp.Instrument, list mdp.List) []Level {
+	c.levels = c.levels[:0]
+	for _, level := range slices.Backward(list) {
+		if level.Size > 0 {
+			c.levels = append(c.levels, Level{Price(i.Quoted(level.Price)), level.Size})
+		}
+	}
+	return c.levels
+}
+
+// appendChanges appends what turns a short side into these levels.
+func (l *Levels) appendChanges(changes []Change, side Side, levels []Level) []Change {
+	before := l.sides[side].top
+	for _, old := range before {
+		if !slices.ContainsFunc(levels, func(level Level) bool { return level.Price == old.Price }) {
+			changes = append(changes, Change{side, Level{Price: old.Price}})
+		}
+	}
+	for _, level := range levels {
+		if !slices.Contains(before, level) {
+			changes = append(changes, Change{side, level})
+		}
+	}
+	return changes
+}
+
+// assign replaces the levels of a short side.
+func (d *ladder) assign(levels []Level) {
+	d.replace(0, append(d.top[:0], levels...))
+	d.count = int32(len(levels))
+}
+
+var cmeAggressors = map[int64]Direction{1: Buy, 2: Sell}
+
+func (c *cmeBooks) Traded(i *mdp.Instrument, from mdp.Trade) {
+	t := Trade{Price: Price(i.Quoted(from.Price)), Size: from.Size, ID: from.ID, Aggressor: cmeAggressors[from.Aggressor]}
+	if from.IsResent {
+		t.Conditions = "resent"
+	}
+	report := func(b *Book) { c.lane.event.Trade = b.remember(b.stamped(t)) }
+	if from.Cancels {
+		t.Kind = Broken
+		c.change(c.book(i), report)
+	}
+	if from.Stands {
+		t.Kind = Regular
+		c.change(c.book(i), report)
+	}
+}
+
+func (c *cmeBooks) Renamed(i *mdp.Instrument, former string) {
+	delete(c.bookOf, i)
+	c.change(c.bySymbol[former], func(b *Book) {
+		c.lane.clear(b)
+		b.Implied = Levels{}
+		b.Fault = fmt.Sprintf("message %d has given the instrument the symbol %q", b.Seq, i.Name)
+	})
+}
+
+func (c *cmeBooks) Misfit(i *mdp.Instrument) {
+	if c.book(i) != nil {
+		c.Checks.BadOrders++
+	}
+}
+
+// AssumedDepth returns the depth of a CME book if neither a definition nor Config.Depth gives it, and else 0.
+func (bs *Books) AssumedDepth(b *Book) int {
+	if i := bs.instrument(b.Symbol); i != nil && i.Message == nil && bs.cfg.Depth == 0 {
+		return i.Depth
+	}
+	return 0
+}
+
+// PriceOf returns the price of a level, or NoPrice. Only at CME is 0 a price.
+func (bs *Books) PriceOf(level Level) Price {
+	if level.Size == 0 || level.Price == 0 && bs.cme == nil {
+		return NoPrice
+	}
+	return level.Price
+}

@@ -1,0 +1,314 @@
+package mdp
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// MaxInstruments bounds the memory of a Channel.
+const MaxInstruments = 1 << 18
+
+// The errors of Apply. They continue the words "message N".
+var (
+	ErrUnknown   = errors.New("has a template that the schema lacks")
+	errMalformed = errors.New("is not valid MDP 3.0")
+	errFull      = fmt.Errorf("exceeds the limit of %d instruments", MaxInstruments)
+)
+
+// A Listener receives the effects of a message.
+type Listener interface {
+	// Changed is called at the end of an event, for each instrument whose book may have changed.
+	Changed(*Instrument)
+	// Traded is called at once.
+	Traded(*Instrument, Trade)
+	// Renamed is called when a definition changes Instrument.Name.
+	Renamed(i *Instrument, former string)
+	// Misfit is called when a message contradicts the known levels.
+	Misfit(*Instrument)
+}
+
+// A Trade is the sum of the fills at one price in one event.
+type Trade struct {
+	Price     int64 // as in Level
+	Size, ID  uint64
+	Aggressor int64 // 1 buys, 2 sells, and 0 is none
+
+	Cancels  bool // the earlier trade with this ID
+	Stands   bool // An adjusted trade has both.
+	IsResent bool // during a recovery of the venue, so it may be a duplicate
+}
+
+// A Channel has the instruments of an incremental feed. It has one owner.
+type Channel struct {
+	state
+	define   func(id int32) Definition
+	listener Listener
+	byID     map[int32]*Instrument
+	byName   map[string]*Instrument
+}
+
+// state is what Save stores.
+type state struct {
+	Instruments []*Instrument
+	Pending     []int32 // ids
+	IsInEvent   bool
+	Time        moldcast.Stamp // of the last event
+
+	Losses int    // since the last reset
+	Loss   string // describes the last one
+
+	Products map[Product]Status
+	Statuses uint64 // counts their messages
+}
+
+// NewChannel returns a Channel before packet 1. It calls define for an instrument whose first entry precedes its definition.
+func NewChannel(define func(id int32) Definition, l Listener) *Channel {
+	return &Channel{
+		state:  state{Products: map[Product]Status{}},
+		define: define, listener: l, byID: map[int32]*Instrument{}, byName: map[string]*Instrument{},
+	}
+}
+
+// Lose reports that messages are missing. Each book is then in doubt, until its RptSeq shows whether it lacks any.
+func (c *Channel) Lose(reason string) {
+	c.Losses++
+	c.Loss = reason
+}
+
+// Apply applies the next message. After an error, the caller must call Lose.
+func (c *Channel) Apply(m *Message) error {
+	if len(c.Instruments) >= MaxInstruments || len(c.Products) >= MaxInstruments {
+		return errFull
+	}
+	c.Time = max(c.Time, m.Time)
+	switch m.kind {
+	case unknown:
+		return ErrUnknown
+	case malformed:
+		return errMalformed
+	case reset:
+		c.reset()
+	case definition:
+		c.applyDefinition(m)
+	case status:
+		c.applyStatus(m)
+	default:
+		for entry := range slices.Chunk(m.entries, m.width) {
+			c.applyEntry(m, entry)
+		}
+	}
+	c.IsInEvent = m.LeavesEventOpen(c.IsInEvent)
+	if !c.IsInEvent {
+		c.endEvent(m)
+	}
+	return nil
+}
+
+func (c *Channel) endEvent(m *Message) {
+	for _, id := range c.Pending {
+		i := c.byID[id]
+		i.IsPending = false
+		if !i.isSorted() {
+			c.misfit(i, m)
+		}
+		c.listener.Changed(i)
+	}
+	c.Pending = c.Pending[:0]
+}
+
+func (c *Channel) markChanged(i *Instrument) {
+	if !i.IsPending {
+		i.IsPending = true
+		c.Pending = append(c.Pending, i.ID)
+	}
+}
+
+func (c *Channel) misfit(i *Instrument, m *Message) {
+	i.forget(fmt.Sprintf("message %d does not fit the book; its depth may not be %d", m.Seq, i.Depth))
+	c.listener.Misfit(i)
+}
+
+// reset empties all books. The venue then sends them again, from RptSeq 1.
+func (c *Channel) reset() {
+	c.Losses = 0
+	for _, i := range c.Instruments {
+		i.RptSeq = 0
+		i.Losses = 0
+		i.fill(Level{})
+		c.markChanged(i)
+	}
+}
+
+// instrument adds the instrument if it is new.
+func (c *Channel) instrument(id int32, define func(int32) Definition) *Instrument {
+	i := c.byID[id]
+	if i == nil {
+		i = &Instrument{Definition: define(id)}
+		i.fill(Level{})
+		c.Instruments = append(c.Instruments, i)
+		c.name(i)
+		c.markChanged(i)
+	}
+	return i
+}
+
+// name lets an instrument have its symbol, unless another one has that.
+func (c *Channel) name(i *Instrument) {
+	delete(c.byName, i.Name)
+	i.Name = i.Symbol
+	if c.byName[i.Name] != nil {
+		i.Name = nameOf(i.ID)
+	}
+	c.index(i)
+}
+
+func (c *Channel) index(i *Instrument) {
+	c.byID[i.ID] = i
+	c.byName[i.Name] = i
+	c.byName[nameOf(i.ID)] = i
+}
+
+// Named returns the instrument with a name or a security id, or nil.
+func (c *Channel) Named(name string) *Instrument { return c.byName[name] }
+
+func (c *Channel) applyDefinition(m *Message) {
+	d := m.Definition()
+	i := c.instrument(d.ID, func(int32) Definition { return d })
+	former := *i
+	i.Definition = d
+	i.HasOwnDefinition = true
+	if i.Depth != former.Depth || i.ImpliedDepth != former.ImpliedDepth {
+		i.forget(fmt.Sprintf("message %d has changed the depth", m.Seq))
+	}
+	c.name(i)
+	if i.Name != former.Name {
+		c.listener.Renamed(i, former.Name)
+	}
+	i.Status = c.nextStatus(i.Status, m.int("MDSecurityTradingStatus"))
+	c.markChanged(i)
+}
+
+func (c *Channel) applyEntry(m *Message, entry []byte) {
+	f := &m.template.entry
+	rptSeq := uint32(f.rptSeq.Int(entry))
+	if rptSeq == 0 { // Single orders have none.
+		return
+	}
+	i := c.instrument(int32(f.id.Int(entry)), c.define)
+	c.count(i, m, rptSeq)
+	switch m.kind {
+	case levels:
+		c.applyLevel(i, m, entry)
+	case trades:
+		action := f.action.Int(entry)
+		price, _ := f.price.Billionths(entry)
+		c.listener.Traded(i, Trade{
+			Price: price, Size: uint64(max(f.size.Int(entry), 0)), ID: uint64(max(f.tradeID.Int(entry), f.formerTradeID.Int(entry))),
+			Aggressor: f.aggressor.Int(entry), Cancels: action != actionNew, Stands: action != actionDelete, IsResent: m.flags&resent != 0,
+		})
+	}
+}
+
+// count has the rule for late joins and losses: the levels hold if RptSeq rises by 1.
+func (c *Channel) count(i *Instrument, m *Message, rptSeq uint32) {
+	followsLoss := i.Losses != c.Losses
+	skips := rptSeq != i.RptSeq+1
+	i.RptSeq = rptSeq - 1
+	switch {
+	case skips && followsLoss:
+		i.forget(c.Loss)
+	case skips:
+		i.forget(fmt.Sprintf("message %d does not continue the instrument's RptSeq", m.Seq))
+	}
+	if skips || followsLoss {
+		c.markChanged(i)
+	}
+	i.RptSeq = rptSeq
+	i.FirstRptSeq = cmp.Or(i.FirstRptSeq, rptSeq)
+	i.Losses = c.Losses
+	i.Time = c.Time
+}
+
+func (c *Channel) applyLevel(i *Instrument, m *Message, entry []byte) {
+	const emptyBook, firstImplied = 'J', 2
+	f := &m.template.entry
+	c.markChanged(i)
+	entryType := byte(f.side.Int(entry))
+	if entryType == emptyBook {
+		i.fill(Level{})
+	}
+	side := strings.IndexByte(Sides, entryType)
+	if side < 0 {
+		return
+	}
+	i.HasImplied = i.HasImplied || side >= firstImplied
+	var level Level
+	if price, exists := f.price.Billionths(entry); exists {
+		level = Level{Price: price, Size: uint64(max(f.size.Int(entry), 0)), Orders: int32(f.orders.Int(entry))}
+	}
+	if !i.Lists[side].apply(f.action.Int(entry), uint(f.level.Int(entry)-1), level) {
+		c.misfit(i, m)
+	}
+}
+
+// Fault returns why the levels of an instrument may differ from the venue's, or "".
+func (c *Channel) Fault(i *Instrument) string {
+	switch {
+	case i.Losses != c.Losses:
+		return c.Loss
+	case slices.ContainsFunc(i.Lists[:2], List.hasUnknown):
+		return "some levels are unknown, because " + i.Cause
+	case i.HasImplied && slices.ContainsFunc(i.Lists[2:], List.hasUnknown):
+		return "only implied levels are unknown, because " + i.Cause
+	}
+	return ""
+}
+
+// Snapshots copies all instruments, in the order in which they have appeared.
+func (c *Channel) Snapshots() []Snapshot {
+	all := make([]Snapshot, len(c.Instruments))
+	for n, i := range c.Instruments {
+		all[n] = Snapshot{
+			Definition: i.Definition, RptSeq: i.RptSeq, Time: i.Time, Status: c.statusOf(i), IsWhole: c.Fault(i) == "", firstRptSeq: i.FirstRptSeq,
+		}
+		for side, list := range i.Lists {
+			all[n].Lists[side] = slices.Clone(list)
+		}
+	}
+	return all
+}
+
+type saved struct {
+	State   *state
+	Schemas map[string]bool
+}
+
+// Save returns the state of the channel, which was read with these schemas.
+func (c *Channel) Save(schemas map[string]bool) []byte {
+	var b bytes.Buffer
+	_ = gob.NewEncoder(&b).Encode(saved{&c.state, schemas}) // A buffer takes everything.
+	return b.Bytes()
+}
+
+// Load gives a new Channel the result of Save. It fails if that rests on other schemas, definitions or depths.
+func (c *Channel) Load(content []byte, schemas map[string]bool) (ok bool) {
+	found := saved{State: &c.state}
+	if err := gob.NewDecoder(bytes.NewReader(content)).Decode(&found); err != nil {
+		return false
+	}
+	for _, i := range c.Instruments {
+		if !i.HasOwnDefinition && i.Terms != c.define(i.ID).Terms {
+			return false
+		}
+		c.index(i)
+	}
+	return maps.Equal(found.Schemas, schemas)
+}

@@ -1,0 +1,72 @@
+package mdp
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+)
+
+// The depths of books, in levels on each side.
+const (
+	UsualDepth   = 10 // of a future
+	MaxDepth     = 25 // A deeper book would not fit into one packet of a snapshot.
+	impliedDepth = 2
+)
+
+const one = 1e9 // in billionths
+
+// A Definition describes an instrument.
+type Definition struct {
+	Terms
+	Message []byte // as it was recorded; nil if none was
+}
+
+// Terms are those parts of a Definition on which a book depends.
+type Terms struct {
+	ID                  int32
+	Symbol              string
+	Product             Product
+	Depth, ImpliedDepth int
+	DisplayFactor       int64 // in billionths
+}
+
+// A Product names the instruments that open and close together. Without Asset, it is a whole group.
+type Product struct{ Group, Asset string }
+
+// Undefined returns what stands for the definition of an instrument. The depth 0 means UsualDepth.
+func Undefined(id int32, depth int) Definition {
+	return Definition{Terms: Terms{ID: id, Symbol: nameOf(id), Depth: cmp.Or(depth, UsualDepth), ImpliedDepth: impliedDepth, DisplayFactor: one}}
+}
+
+func nameOf(id int32) string { return strconv.Itoa(int(id)) }
+
+// Quoted returns a price as traders quote it. Both are in billionths.
+func (t *Terms) Quoted(price int64) int64 {
+	return int64(math.Round(float64(price) / (one / float64(t.DisplayFactor)))) // This divisor is a whole number.
+}
+
+// IsDefinition reports whether the methods Definition and Total apply.
+func (m *Message) IsDefinition() bool { return m.kind == definition }
+
+// Total returns the number of definitions in a round of the loop, or 0.
+func (m *Message) Total() int { return int(m.int("TotNumReports")) }
+
+// Definition returns a copy of the message's content.
+func (m *Message) Definition() Definition {
+	depths := map[string]int{}
+	for e := range slices.Chunk(m.entries, m.width) {
+		depths[m.template.entry.feedType.Text(e)] = min(int(uint8(m.template.entry.depth.Int(e))), MaxDepth)
+	}
+	factor, _ := m.template.Field("DisplayFactor").Billionths(m.block)
+	d := Undefined(int32(m.int("SecurityID")), depths["GBX"])
+	d.Symbol = m.text("Symbol")
+	d.Product = m.product()
+	d.ImpliedDepth = max(depths["GBI"], impliedDepth)
+	d.DisplayFactor = cmp.Or(max(factor, 0), one)
+	d.Message = bytes.Clone(m.whole)
+	return d
+}
+
+func (m *Message) product() Product { return Product{m.text("SecurityGroup"), m.text("Asset")} }

@@ -1,0 +1,144 @@
+package mdp
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Sides has the MDEntryType of each list of levels: bids, offers, implied bids and implied offers.
+const Sides = "01EF"
+
+// A Level is empty or unknown if its size is 0.
+type Level struct {
+	Price     int64 // in billionths, as on the wire; it may be 0 or negative
+	Size      uint64
+	Orders    int32 // 0 if the venue does not count them
+	IsUnknown bool
+}
+
+// A List has as many levels as its depth, the best one first.
+type List []Level
+
+// The values of MDUpdateAction.
+const (
+	actionNew = iota
+	actionChange
+	actionDelete
+	actionDeleteThru
+	actionDeleteFrom
+	actionOverlay
+)
+
+// apply reports whether an update fits the list. The index counts from 0.
+func (l List) apply(action int64, index uint, level Level) (fits bool) {
+	if action == actionDeleteThru {
+		clear(l)
+		return true
+	}
+	if index >= uint(len(l)) {
+		return false
+	}
+	old := l[index]
+	repeatsPrice := old.IsUnknown || old.Size > 0 && old.Price == level.Price
+	switch action {
+	case actionNew: // The last level vanishes without a message.
+		copy(l[index+1:], l[index:])
+		l[index] = level
+	case actionChange:
+		l[index] = level
+		return repeatsPrice
+	case actionDelete:
+		l[index:].dropFirst(1)
+		return repeatsPrice
+	case actionDeleteFrom:
+		l.dropFirst(index + 1)
+	case actionOverlay:
+		l[index] = level
+	default:
+		return false
+	}
+	return true
+}
+
+// dropFirst leaves the last levels empty. If the venue has deeper ones, it adds them in the same event.
+func (l List) dropFirst(n uint) {
+	kept := copy(l, l[n:])
+	clear(l[kept:])
+}
+
+// isSorted reports whether the known prices, multiplied by sign, fall from level to level.
+func (l List) isSorted(sign int64) bool {
+	better := Level{IsUnknown: true}
+	for _, level := range l {
+		follows := better.IsUnknown || better.Size > 0 && sign*better.Price > sign*level.Price
+		if level.Size > 0 && !follows {
+			return false
+		}
+		if !level.IsUnknown {
+			better = level
+		}
+	}
+	return true
+}
+
+func (l List) hasUnknown() bool {
+	return slices.ContainsFunc(l, func(level Level) bool { return level.IsUnknown })
+}
+
+// An Instrument is the state of one book. Only its Channel changes it.
+type Instrument struct {
+	Definition
+	HasOwnDefinition bool   // It is from the channel's incremental feed.
+	Name             string // is unique in the channel: the symbol, or else the id
+
+	Lists      [len(Sides)]List
+	HasImplied bool   // Most instruments never get implied levels. Their unknown ones do not count.
+	Cause      string // of the unknown levels
+
+	RptSeq, FirstRptSeq uint32         // of its last and its first entry; 0 before that
+	Time                moldcast.Stamp // of the last event with an entry
+	Losses              int            // of the channel, which have not concerned these lists
+	Status              Status
+
+	IsPending bool // It has changed in the current event.
+}
+
+// fill gives all lists their depth, and the same content.
+func (i *Instrument) fill(level Level) {
+	for side, depth := range [...]int{i.Depth, i.Depth, i.ImpliedDepth, i.ImpliedDepth} {
+		i.Lists[side] = slices.Repeat(List{level}, depth)
+	}
+}
+
+// forget makes all levels unknown. Before the first entry, a book is known to be empty.
+func (i *Instrument) forget(cause string) {
+	i.fill(Level{IsUnknown: i.RptSeq > 0})
+	i.Cause = cause
+}
+
+func (i *Instrument) isSorted() bool {
+	for side, sign := range [...]int64{1, -1, 1, -1} {
+		if !i.Lists[side].isSorted(sign) {
+			return false
+		}
+	}
+	return true
+}
+
+// A Snapshot is the state of an instrument between two events. Nobody changes it.
+type Snapshot struct {
+	Definition
+	Lists   [len(Sides)]List
+	RptSeq  uint32
+	Time    moldcast.Stamp // of its last event, or 0
+	Status  uint8          // as in Status
+	IsWhole bool           // All its levels are known.
+
+	firstRptSeq uint32
+}
+
+// BeforeFirstEntry returns the state of the instrument before the channel has shown it.
+func (s Snapshot) BeforeFirstEntry() Snapshot {
+	return Snapshot{Definition: s.Definition, RptSeq: max(s.firstRptSeq, 1) - 1, IsWhole: s.firstRptSeq == 1}
+}

@@ -1,0 +1,127 @@
+package mdptest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// A Handler builds price books from definitions, snapshots and updates of any version. An empty
+// or unknown level is zero. After a snapshot, it accepts no other instrument, and no gap in RptSeq.
+type Handler struct {
+	Books     map[int32]*Book
+	RptSeqs   map[int32]uint32
+	Symbols   map[int32]string
+	Templates map[[2]uint16]int // counts the messages by template and version
+	Last      uint32            // the last packet that the snapshot includes
+	Total     int               // the instruments in the loop
+	IsInEvent bool
+	Err       error
+
+	depths map[int32]int
+}
+
+// NewHandler returns a Handler that has read some packets.
+func NewHandler(packets ...[]byte) *Handler {
+	h := &Handler{
+		Books: map[int32]*Book{}, RptSeqs: map[int32]uint32{}, Symbols: map[int32]string{}, Templates: map[[2]uint16]int{}, depths: map[int32]int{},
+	}
+	h.Read(packets...)
+	return h
+}
+
+// Read takes valid packets.
+func (h *Handler) Read(packets ...[]byte) {
+	for _, p := range packets {
+		for m := p[12:]; len(m) > 0; m = m[le.Uint16(m):] {
+			template := le.Uint16(m[4:])
+			h.Templates[[2]uint16{template, le.Uint16(m[8:])}]++
+			h.read(template, m[10:], m[10+le.Uint16(m[2:]):le.Uint16(m)])
+		}
+	}
+}
+
+// idAt is the offset of SecurityID in the entries of a template. RptSeq follows it.
+var idAt = map[uint16]int{32: 12, 46: 12, 42: 12, 48: 12, 35: 8, 37: 4}
+
+func cutGroup(b []byte) (entries [][]byte, rest []byte) {
+	width := int(le.Uint16(b))
+	end := 3 + width*int(b[2])
+	return slices.Collect(slices.Chunk(b[3:end], width)), b[end:]
+}
+
+func (h *Handler) read(template uint16, block, groups []byte) {
+	switch template {
+	case 4:
+		for id := range h.Books {
+			h.open(id, 0)
+		}
+	case 27, 54:
+		id := int32(le.Uint32(block[55:]))
+		_, groups = cutGroup(groups)
+		feeds, _ := cutGroup(groups)
+		h.depths[id] = int(feeds[0][3])
+		h.Symbols[id] = strings.TrimRight(string(block[35:55]), "\x00")
+	case 38, 52:
+		h.Last = le.Uint32(block)
+		h.Total = int(le.Uint32(block[4:]))
+		b := h.open(int32(le.Uint32(block[8:])), le.Uint32(block[12:]))
+		entries, _ := cutGroup(groups)
+		for _, e := range entries {
+			b[strings.IndexByte(entryTypes, e[21])][e[16]-1] = levelOf(template, e)
+		}
+	}
+	if idAt[template] > 0 {
+		h.IsInEvent = block[8]&0x80 == 0
+		entries, _ := cutGroup(groups)
+		for _, e := range entries {
+			h.update(template, e)
+		}
+	}
+}
+
+func levelOf(template uint16, entry []byte) Level {
+	l := Level{int64(le.Uint64(entry)), le.Uint32(entry[8:])}
+	if template < 45 {
+		l.Price *= 100
+	}
+	return l
+}
+
+func (h *Handler) open(id int32, rptSeq uint32) *Book {
+	depth, isDefined := h.depths[id]
+	if !isDefined {
+		depth = 10
+	}
+	b := new(Book)
+	for side := range b {
+		b[side] = make([]Level, depthOf(depth, side))
+	}
+	h.Books[id] = b
+	h.RptSeqs[id] = rptSeq
+	return b
+}
+
+func (h *Handler) update(template uint16, e []byte) {
+	id, rptSeq := int32(le.Uint32(e[idAt[template]:])), le.Uint32(e[idAt[template]+4:])
+	if h.Books[id] == nil || rptSeq != h.RptSeqs[id]+1 {
+		if h.Total > 0 {
+			h.Err = fmt.Errorf("the instrument %d has the RptSeq %d after %d", id, rptSeq, h.RptSeqs[id])
+		}
+		h.open(id, 0)
+	}
+	h.RptSeqs[id] = rptSeq
+	if template != 32 && template != 46 {
+		return
+	}
+	levels := h.Books[id][strings.IndexByte(entryTypes, e[26])]
+	at, stated := int(e[24])-1, []Level{levelOf(template, e)}
+	after := map[byte][]Level{
+		0: slices.Concat(levels[:at], stated, levels[at:]),
+		1: slices.Concat(levels[:at], stated, levels[at+1:]),
+		2: slices.Concat(levels[:at], levels[at+1:]),
+		4: levels[at+1:],
+		5: slices.Concat(levels[:at], stated, levels[at+1:]),
+	}[e[25]]
+	clear(levels[copy(levels, after):])
+}

@@ -1,0 +1,67 @@
+package mdp
+
+import (
+	"cmp"
+	"slices"
+)
+
+// A Status is the trading status of an instrument or a Product.
+type Status struct {
+	Code  uint8  // SecurityTradingStatus; 0 if it is unknown
+	Order uint64 // is higher for a later message
+}
+
+// ReadyToTrade is the Code of an open market.
+const ReadyToTrade = 17
+
+// isHalted has the codes that state a status. The others, such as 103 (no change), leave it as it is.
+var isHalted = map[uint8]bool{
+	2: true, 4: true, 15: true, 18: true, 21: true, 24: true, 26: true,
+	ReadyToTrade: false, 25: false, 201: false, 202: false,
+}
+
+func (c *Channel) nextStatus(old Status, code int64) Status {
+	if _, isStated := isHalted[uint8(code)]; !isStated {
+		return old
+	}
+	c.Statuses++
+	return Status{uint8(code), c.Statuses}
+}
+
+func (c *Channel) applyStatus(m *Message) {
+	code := m.int("SecurityTradingStatus")
+	if id := m.int("SecurityID"); id != 0 {
+		i := c.instrument(int32(id), c.define)
+		i.Status = c.nextStatus(i.Status, code)
+		c.markChanged(i)
+		return
+	}
+	p := m.product()
+	c.Products[p] = c.nextStatus(c.Products[p], code)
+	for _, i := range c.Instruments {
+		if i.Product.Group == p.Group {
+			c.markChanged(i)
+		}
+	}
+}
+
+// statusOf returns the Code that was stated last for an instrument, its asset or its group.
+func (c *Channel) statusOf(i *Instrument) uint8 {
+	stated := []Status{i.Status, c.Products[i.Product], c.Products[Product{Group: i.Product.Group}]}
+	return slices.MaxFunc(stated, func(a, b Status) int { return cmp.Compare(a.Order, b.Order) }).Code
+}
+
+// IsHalted reports whether an instrument does not trade. Its status may be unknown, because only a definition
+// names its group. Then a crossed book shows that orders wait for the open, unless all groups are open.
+func (c *Channel) IsHalted(i *Instrument, isCrossed bool) bool {
+	code := c.statusOf(i)
+	if code != 0 || !isCrossed {
+		return isHalted[code]
+	}
+	for _, s := range c.Products {
+		if isHalted[s.Code] {
+			return true
+		}
+	}
+	return len(c.Products) == 0
+}

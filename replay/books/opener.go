@@ -1,0 +1,91 @@
+package books
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/moldtape/moldtape/moldcast/venue/book"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/replay/inspect"
+	"github.com/moldtape/moldtape/store"
+)
+
+// ErrNoBooks means that the messages of a recording are of another protocol, or lack their schema.
+var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0, Cboe PITCH for equities, NYSE Pillar Integrated, IEX, or CME with a schema")
+
+// Settings are what the books of a CME recording need besides its messages.
+type Settings struct {
+	Schemas []*fields.Schema // as in inspect.CatConfig
+	Depth   int              // of the books without a definition, up to mdp.MaxDepth; 0 assumes one
+}
+
+// An Opener opens the books of recordings. It is safe for concurrent use. The nil Opener has no schemas.
+type Opener struct {
+	settings   func(*store.View) (Settings, error)
+	catalogues *lru.Cache[catalogueKey, *catalogue]
+}
+
+// NewOpener returns an Opener that calls settings for each recording of CME.
+func NewOpener(settings func(*store.View) (Settings, error)) *Opener {
+	catalogues, _ := lru.New[catalogueKey, *catalogue](keptCatalogues) // The size is positive.
+	return &Opener{settings, catalogues}
+}
+
+// Open is Opener.Open for the feeds that need no schema.
+func Open(v *store.View) (*Recording, error) { return (*Opener)(nil).Open(v) }
+
+// Open finds the protocol of a recording. Errors wrap ErrNoBooks, perhaps with book.ErrNoSchema,
+// or io.EOF if it has no message yet.
+func (o *Opener) Open(v *store.View) (*Recording, error) {
+	sample, err := store.SampleAt(v, 0, 1)
+	if err != nil {
+		return nil, err
+	}
+	if len(sample) == 0 {
+		return nil, fmt.Errorf("%v has no messages that can be read (%w); `moldtape verify` shows whether some are lost", v.Ref(), io.EOF)
+	}
+	isCME := v.Feed().Name == feed.CMEName
+	var settings Settings
+	if isCME && o != nil {
+		settings, err = o.settings(v)
+		if err != nil {
+			return nil, err
+		}
+	}
+	protocol, calendar, err := inspect.Detect(v, settings.Schemas...)
+	if err != nil {
+		return nil, err
+	}
+	rec := &Recording{Clock: Venue, Interval: defaultInterval, view: v}
+	rec.cfg = book.Config{Protocol: protocol, Calendar: calendar, Market: fields.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
+	switch {
+	case isCME && protocol.IsMisfit:
+		return nil, noSchema{fmt.Errorf("%v: no books, because %s", v.Ref(), protocol.Problem)}
+	case isCME:
+		key := catalogueKey{v.Archive(), (sample[0].Time/day + 1) * day}
+		rec.directory = newDirectory(o.catalogueOf(key), protocol)
+		rec.cfg.Definition = rec.directory.lookup
+		rec.cfg.Depth = settings.Depth
+	case !book.Builds(protocol):
+		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
+	}
+	rec.cfg.IsRestart = v.Ref().Take > 1 || feed.IsFailover(v.Feed(), sample[0].Header)
+	rec.calibrate()
+	return rec, nil
+}
+
+// noSchema has its own text, which names the schema.
+type noSchema struct{ error }
+
+func (noSchema) Unwrap() []error { return []error{ErrNoBooks, book.ErrNoSchema} }
+
+func (o *Opener) catalogueOf(key catalogueKey) *catalogue {
+	fresh := &catalogue{catalogueKey: key}
+	known, _, _ := o.catalogues.PeekOrAdd(key, fresh)
+	return cmp.Or(known, fresh)
+}
