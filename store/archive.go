@@ -35,8 +35,9 @@ type Archive struct {
 	blocks *lru.Cache[Block, []moldcast.Piece]
 	seals  *traffic.Cache[*storedSegment] // separate, so that a timeline takes nothing away from requests
 
-	catalogue catalogue // only a directory uses it
-	outlines  outlines  // likewise
+	catalogue catalogue   // only a directory uses it
+	outlines  outlines    // likewise
+	schemas   schemaLines // likewise
 
 	closed    atomic.Bool
 	closeOnce sync.Once

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
@@ -83,7 +84,7 @@ var errSchemaLost = errors.New(disk.AuditFile + " has damaged lines, which may h
 // schemaEntries returns the entries with a schema, the oldest first. With an intact index,
 // its cost does not grow with the audit log.
 func schemaEntries(a *Archive) ([]AuditEntry, error) {
-	if entries, ok := indexedEntries(a, func(x *index.Index) []int64 { return x.Schemas }); ok {
+	if entries, ok := a.schemas.read(a); ok {
 		return entries, nil
 	}
 	entries, breaks, err := a.backend.AuditLog(history.WithoutRecordings)
@@ -92,6 +93,30 @@ func schemaEntries(a *Archive) ([]AuditEntry, error) {
 		err = errSchemaLost
 	}
 	return entries, err
+}
+
+// schemaLines has the entries with a schema that were read so far. Each channel of a plant has its own
+// long line, and needs those of all others.
+type schemaLines struct {
+	mu      sync.Mutex
+	offsets []int64
+	entries []AuditEntry
+}
+
+// read is indexedEntries for the schemas. It reads only the new lines.
+func (l *schemaLines) read(a *Archive) ([]AuditEntry, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	added, ok := indexedEntries(a, func(x *index.Index) []int64 {
+		n := len(l.entries)
+		if isReplaced := !slices.Equal(l.offsets[:n], x.Schemas[:min(n, len(x.Schemas))]); isReplaced {
+			l.entries = nil
+		}
+		l.offsets = x.Schemas
+		return l.offsets[len(l.entries):]
+	})
+	l.entries = append(l.entries, added...)
+	return slices.Clone(l.entries), ok
 }
 
 // indexedEntries reads the lines of the audit log that the index lists. It is false if that may not find all.

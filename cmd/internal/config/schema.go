@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"path/filepath"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/store"
 )
@@ -25,7 +27,7 @@ func (c *Config) SchemasFor(v *store.View, note func(string)) (schemas []*fields
 		note(fmt.Sprintf("%v: %v; run `moldtape verify`, and name the venue's file with --schema", v.Ref(), err))
 	}
 	for _, file := range append(given, stored...) {
-		s, err := fields.ParseSchema(file.Content)
+		s, err := parseSchema(file.Content)
 		if err != nil {
 			note(fmt.Sprintf("%v: the stored schema %s is not used: %v", v.Ref(), file.Name, err))
 			continue
@@ -46,10 +48,25 @@ func (c *Config) readSchemas(channel *Channel, path string) (schemas []store.Sch
 		if err != nil {
 			return nil, c.Wrong(path, err)
 		}
-		if _, err := fields.ParseSchema(content); err != nil {
+		if _, err := parseSchema(content); err != nil {
 			return nil, c.Wrong(path, fmt.Errorf("%s: %w", name, err))
 		}
 		schemas = append(schemas, store.NewSchema(filepath.Base(name), content))
 	}
 	return schemas, nil
+}
+
+// parsedSchemas saves seconds in a plant, whose channels have the same schema.
+var parsedSchemas, _ = lru.New[string, *fields.Schema](8)
+
+func parseSchema(content []byte) (*fields.Schema, error) {
+	if s, exists := parsedSchemas.Get(string(content)); exists {
+		return s, nil
+	}
+	s, err := fields.ParseSchema(content)
+	if err != nil {
+		return nil, err
+	}
+	parsedSchemas.Add(string(content), s)
+	return s, nil
 }
