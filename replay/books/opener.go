@@ -72,7 +72,7 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 		rec.cfg.Definition = rec.directory.lookup
 		rec.cfg.Depth = settings.Depth
 	case !book.Builds(protocol):
-		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
+		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Info().Properties().FullName())
 	}
 	rec.cfg.IsRestart = v.Ref().Take > 1 || feed.IsFailover(v.Feed(), sample[0].Header)
 	rec.calibrate()

@@ -176,6 +176,7 @@ var pure = []string{
 	"moldcast/venue/feed",
 	"moldcast/venue/fields",
 	"moldcast/venue/hours",
+	"moldcast/venue/mdp",
 	"moldcast/venue/recovery",
 	"moldcast/venue/soup",
 	"replay/pace",

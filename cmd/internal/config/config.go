@@ -243,7 +243,7 @@ type Channel struct {
 	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture conformance publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
 	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`
 	Books             bool          `name:"books" for:"capture import retransmit" help:"Store checkpoints of the last four days, so that their order books open at once."`
-	MarketDepth       int           `name:"market_depth" range:"1..25" for:"capture import book export replay retransmit show" help:"The levels on each side of a CME book without a recorded definition. Otherwise 10 are assumed."`
+	MarketDepth       int           `name:"market_depth" range:"1..25" for:"capture import book export replay retransmit show" help:"The depth of a CME book without a recorded definition. Default: assume 10."`
 
 	Framing feed.Framing // is the one that Feed names; Load sets it
 }
