@@ -120,7 +120,7 @@ func TestNYSEResendsOrDeclinesEachNumber(t *testing.T) {
 	c.nyseRequest(request("FIRM\x00x", 11, 52), '1')
 	c.nyseRequest(request("FIRM", 11, 53), '7')
 	c.nyseRequest(request("FIRM", 12, 52), '8')
-	c.nyseRequest(nyseRange(0, 1), '2')
+	c.nyseRequest(nyseRange(0, 1), '3')
 	c.nyseRequest(nyseRange(1, 1001), '3')
 	c.nyseRequest(nyseRange(5, 4), '3')
 	c.send(nysePacket(11, 1, 10, append(nyseRange(1, 2), 0)))

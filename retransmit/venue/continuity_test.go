@@ -34,7 +34,7 @@ func TestCboeRefusesARangeAcrossADiscontinuity(t *testing.T) {
 func TestNYSERefusesARangeAcrossADiscontinuity(t *testing.T) {
 	w, k := serveDiscontinuities(t, nyse, false)
 	c := w.dial("tcp")
-	c.nyseRequest(nyseRange(4, 5), '2')
+	c.nyseRequest(nyseRange(4, 5), '6')
 	c.nyseRequest(nyseRange(5, 10), '0')
 	w.wantResent(k.datagrams[2:5])
 }

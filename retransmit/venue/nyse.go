@@ -20,11 +20,13 @@ const (
 // nyseRefusals lacks the errors of the archive. Those are reported on the answer group.
 var nyseRefusals = map[error]recovery.NYSEStatus{
 	retransmit.ErrLogin: recovery.NYSENoSourceID,
-	errSeqZero:          recovery.NYSEBadRange,
-	errCountZero:        recovery.NYSEBadRange,
-	errDiscontinuity:    recovery.NYSEBadRange,
+	errSeqZero:          recovery.NYSETooMany,
+	errCountZero:        recovery.NYSETooMany,
+	errDiscontinuity:    recovery.NYSETooOld, // A client then needs a refresh.
 	errTooMany:          recovery.NYSETooMany,
 	errDay:              recovery.NYSEDayQuota,
+	errRefreshes:        recovery.NYSERefreshQuota,
+	errRefreshesWait:    recovery.NYSERefreshQuota,
 	errChannel:          recovery.NYSENoChannel,
 	errProduct:          recovery.NYSENoProduct,
 }

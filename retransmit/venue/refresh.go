@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
@@ -26,10 +27,37 @@ type refresh struct {
 // refreshGroup numbers the packets of NYSE's refresh group. It is safe for concurrent use.
 type refreshGroup struct {
 	socket  mcast.Socket
-	waiting chan refresh // has room for maxRefreshes, and for one more of each connection
+	waiting chan refresh              // has room for maxRefreshes, and for one more of each connection
+	symbols atomic.Pointer[directory] // of the newest image; nil if that has failed
 
 	mu   sync.Mutex
 	sent uint32 // messages
+	err  error  // of the newest packet
+}
+
+// A directory is an image without its orders. It shows which requests have an answer.
+type directory struct {
+	at        moment
+	refresher *recovery.NYSERefresher
+}
+
+// answers reports whether a request will have an answer at m. A recording only gains symbols. It accepts a nil d.
+func (d *directory) answers(r recovery.NYSERefreshRequest, m moment) (hasPacket bool) {
+	if d != nil && d.at.view == m.view && d.at.next <= m.next {
+		d.refresher.Answer(r, func(recovery.NYSEPacket) { hasPacket = true })
+	}
+	return hasPacket
+}
+
+func unknownSymbol(r recovery.NYSERefreshRequest) error {
+	const text = "the recording has no symbol with the index %d (0 means any); it may have begun after the symbol mappings"
+	return refuse(retransmit.UnknownSession, fmt.Sprintf(text, r.Symbol))
+}
+
+func (g *refreshGroup) lastError() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.err
 }
 
 func (g *refreshGroup) send(p recovery.NYSEPacket) (size int, err error) {
@@ -38,7 +66,8 @@ func (g *refreshGroup) send(p recovery.NYSEPacket) (size int, err error) {
 	datagram := p.Append(nil, recovery.NYSEHeader{Seq: g.sent + 1, Sent: now()})
 	g.sent += uint32(p.Count)
 	_, err = g.socket.Send([][]byte{datagram})
-	return len(datagram), sendError(err)
+	g.err = sendError(err)
+	return len(datagram), g.err
 }
 
 // beat sends heartbeats. One client requests nothing before the first.
@@ -50,7 +79,7 @@ func (g *refreshGroup) beat(ctx context.Context) error {
 	return nil
 }
 
-// requestRefresh responds at once. The data follows when the group is free.
+// requestRefresh responds without waiting for the group. The data follows when that is free.
 func (n *nyseSession) requestRefresh(r recovery.NYSERefreshRequest) {
 	c, s := n.conn, n.conn.server
 	if s.refreshes == nil {
@@ -65,14 +94,52 @@ func (n *nyseSession) requestRefresh(r recovery.NYSERefreshRequest) {
 		}
 		return s.accounts.spendRefresh(login, r)
 	}
-	if _, err := n.admit(r.Base, spend); err != nil {
+	rec, err := n.admit(r.Base, spend)
+	if err == nil {
+		err = s.checkRefresh(c.life, r, rec.present())
+	}
+	if err != nil {
 		s.countSnapshot(c.host, err)
-		n.respond(r.Base, cmp.Or(nyseRefusals[err], recovery.NYSERefreshQuota))
+		n.respond(r.Base, cmp.Or(nyseRefusals[err], recovery.NYSENoChannel)) // NYSE has no status for missing books.
 		return
 	}
 	n.respond(r.Base, recovery.NYSEAccepted)
 	c.respond(recovery.NYSEHeartbeat{Header: n.header()}) // One client reads past the response, and loses data while it waits.
 	s.refreshes.waiting <- refresh{r, c}
+}
+
+// checkRefresh returns why a request cannot be answered. It builds an image only if the previous one has no answer.
+func (s *Server) checkRefresh(ctx context.Context, r recovery.NYSERefreshRequest, m moment) error {
+	if !s.refreshes.symbols.Load().answers(r, m) {
+		_, symbols, err := s.refreshImage(ctx, m)
+		if err != nil {
+			return err
+		}
+		if !symbols.answers(r, m) {
+			return unknownSymbol(r)
+		}
+	}
+	return s.refreshes.lastError()
+}
+
+// refreshImage is imageAt, but it also keeps the directory for later requests.
+func (s *Server) refreshImage(ctx context.Context, m moment) (*book.Image, *directory, error) {
+	image, err := s.imageAt(ctx, m)
+	if err != nil {
+		s.refreshes.symbols.Store(nil)
+		return nil, nil, err
+	}
+	symbols := &directory{m, recovery.NewNYSERefresher(&book.Image{Next: image.Next, Symbols: image.Symbols}, s.nysePacketSize())}
+	s.refreshes.symbols.Store(symbols)
+	return image, symbols, nil
+}
+
+// finish counts the outcome. A failure ends the connection, because NYSE has no message that withdraws an acceptance.
+func (r refresh) finish(err error) {
+	r.conn.server.countSnapshot(r.conn.host, err)
+	if err != nil {
+		r.conn.socket.Close()
+	}
 }
 
 // serveRefreshes sends one answer after the other. All requests that wait share the next image.
@@ -88,8 +155,7 @@ func (s *Server) serveRefreshes(ctx context.Context) error {
 			}
 			if err := s.sendRefreshes(ctx, batch); err != nil {
 				for _, r := range batch {
-					s.countSnapshot(r.conn.host, err)
-					r.conn.socket.Close() // NYSE has no message that withdraws an acceptance.
+					r.finish(err)
 				}
 			}
 		}
@@ -102,18 +168,20 @@ func (s *Server) sendRefreshes(ctx context.Context, batch []refresh) error {
 	if !exists {
 		return errChannel
 	}
-	return s.withImage(ctx, present, func(image *book.Image) error {
-		refresher := recovery.NewNYSERefresher(image, s.nysePacketSize())
-		for _, r := range batch {
-			next := image.Next
-			if r.request.Type == recovery.NYSEMapping {
-				next = 0
-			}
-			s.showSnapshot(present.view, next)
-			s.countSnapshot(r.conn.host, s.sendRefresh(refresher, r))
+	image, _, err := s.refreshImage(ctx, present)
+	if err != nil {
+		return err
+	}
+	refresher := recovery.NewNYSERefresher(image, s.nysePacketSize())
+	for _, r := range batch {
+		next := image.Next
+		if r.request.Type == recovery.NYSEMapping {
+			next = 0
 		}
-		return nil
-	})
+		s.showSnapshot(present.view, next)
+		r.finish(s.sendRefresh(refresher, r))
+	}
+	return nil
 }
 
 func (s *Server) sendRefresh(refresher *recovery.NYSERefresher, r refresh) (err error) {
@@ -130,9 +198,8 @@ func (s *Server) sendRefresh(refresher *recovery.NYSERefresher, r refresh) (err 
 		size, err = s.refreshes.send(p)
 		s.Streamed(r.conn.host, int(p.Count), size)
 	})
-	if packets == 0 {
-		const text = "the recording has no symbol with the index %d (0 means any); it may have begun after the symbol mappings"
-		return refuse(retransmit.UnknownSession, fmt.Sprintf(text, r.request.Symbol))
+	if packets == 0 { // A replay has moved back since the request.
+		return unknownSymbol(r.request)
 	}
 	return err
 }

@@ -101,7 +101,7 @@ type Server struct {
 	reading  chan struct{} // Only its holder may read the UDP socket.
 
 	hasSnapshots bool
-	images       *semaphore.Weighted // counts those in use
+	images       *semaphore.Weighted // counts those that are being built
 	refreshes    *refreshGroup       // nil without Sockets.Refresh
 }
 
@@ -135,7 +135,7 @@ func newServer(cfg Config, p protocol, limits recovery.Limits) *Server {
 		cfg:   cfg, protocol: p, limits: limits,
 		accounts: newAccounts(limits, cfg.Clock), offsets: newOffsets(),
 		disk: make(chan struct{}, diskReads), reading: make(chan struct{}, 1),
-		images: semaphore.NewWeighted(imagesInUse),
+		images: semaphore.NewWeighted(imageBuilds),
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	imagesInUse = 3                // at the same time; one of 2 million orders has about 100 MB
+	imageBuilds = 3                // at the same time; one of 2 million orders has about 100 MB
 	spinLag     = 15 * time.Second // exceeds the age of the oldest image that a spin server offers
 	chunkSize   = 64 << 10         // of one write
 )
@@ -82,20 +82,20 @@ func (s *Server) prepare(ctx context.Context) error {
 	return nil
 }
 
-// withImage calls use with the books of a moment. It waits while too many images are in use.
-func (s *Server) withImage(ctx context.Context, m moment, use func(*book.Image) error) error {
+// imageAt returns the books of a moment. It may wait for other builds, but never for a client.
+func (s *Server) imageAt(ctx context.Context, m moment) (*book.Image, error) {
 	if err := s.images.Acquire(ctx, 1); err != nil {
-		return errAbandoned
+		return nil, errAbandoned
 	}
 	defer s.images.Release(1)
 	image, err := s.cfg.Images.At(ctx, m.view, m.next)
 	if ctx.Err() != nil {
-		return errAbandoned
+		return nil, errAbandoned
 	}
 	if err != nil {
-		return fmt.Errorf("no snapshot of %v before message %d: %w", m.view.Ref(), m.next, err)
+		return nil, fmt.Errorf("no snapshot of %v before message %d: %w", m.view.Ref(), m.next, err)
 	}
-	return use(image)
+	return image, nil
 }
 
 // showSnapshot passes a snapshot to the RequestHook. Refusals reach it through countSnapshot.
@@ -118,13 +118,7 @@ type encoder func(image *book.Image, emit func(frame []byte))
 func (c *conn) beginSnapshot(m moment, encode encoder) {
 	c.isSending.Store(true)
 	c.sender.Go(func() {
-		err := c.pace()
-		if err == nil {
-			err = c.server.withImage(c.life, m, func(image *book.Image) error {
-				c.server.showSnapshot(m.view, image.Next)
-				return c.stream(image, encode)
-			})
-		}
+		err := c.sendSnapshot(m, encode)
 		c.server.countSnapshot(c.host, err)
 		if err != nil {
 			c.socket.Close()
@@ -132,14 +126,32 @@ func (c *conn) beginSnapshot(m moment, encode encoder) {
 	})
 }
 
+func (c *conn) sendSnapshot(m moment, encode encoder) error {
+	if err := c.pace(); err != nil {
+		return err
+	}
+	image, err := c.server.imageAt(c.life, m)
+	if err != nil {
+		return err
+	}
+	t := transfers.begin(image, c.socket)
+	c.server.showSnapshot(m.view, image.Next)
+	streamErr := c.stream(image, encode, t)
+	if err := transfers.end(t); err != nil {
+		return err
+	}
+	return streamErr
+}
+
 // stream writes whole frames, so that a heartbeat may come between two writes.
-func (c *conn) stream(image *book.Image, encode encoder) (err error) {
+func (c *conn) stream(image *book.Image, encode encoder, t *transfer) (err error) {
 	var chunk []byte
 	size := 0
 	encode(image, func(frame []byte) {
 		if len(chunk) >= chunkSize {
 			if err == nil {
 				err = c.write(chunk)
+				transfers.noteWrite(t)
 			}
 			chunk = chunk[:0]
 		}

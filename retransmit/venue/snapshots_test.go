@@ -203,7 +203,7 @@ func TestASlowSnapshotHasHeartbeatsAndTheMomentOfItsLogin(t *testing.T) {
 	})
 }
 
-func TestOnlyAFewImagesAreInUseAndAClientThatLeavesFreesItsOwn(t *testing.T) {
+func TestOnlyAFewImagesAreBuiltAtOnceAndAClientThatLeavesFreesItsOwn(t *testing.T) {
 	source := &images{takes: time.Hour}
 	onStage(t, venue.Config{Feed: nasdaq, Images: source}, func(t *testing.T, s stage) {
 		var clients []client
@@ -232,6 +232,67 @@ func TestAClientThatStopsReadingLosesItsSnapshot(t *testing.T) {
 		if stats := s.Stats(); stats.Answered != 0 || stats.Unanswered[retransmit.SendFailed] == 0 {
 			t.Errorf("%+v", stats)
 		}
+	})
+}
+
+// A pipe has no buffer, so each client holds its image until it has read that.
+func TestSlowClientsDelayNoOtherAndHaveBoundedMemory(t *testing.T) {
+	const clients, fitting = 30, 22
+	source := imagesOf(10_000).withoutNotices()
+	source.books.Orders = append(make([]book.Order, 0, 1_000_000), source.books.Orders...)
+	for name, request := range map[string]func(client){
+		nasdaq: func(c client) { c.soupLogIn("", "") },
+		cboe:   func(c client) { c.cboeLogIn(cboeLogin, 'A').frame(); c.spinRequest(0) },
+	} {
+		onStage(t, venue.Config{Feed: name, Images: source, NoLimits: true}, func(t *testing.T, s stage) {
+			began := time.Now()
+			var all []client
+			for i := range clients {
+				all = append(all, s.connect())
+				request(all[i])
+				all[i].read(1000)
+				all[0].read(5000) // The oldest one keeps reading.
+				synctest.Wait()
+			}
+			if took := time.Since(began); took > 0 {
+				t.Errorf("%s: the clients have waited for %v", name, took)
+			}
+			s.wantRefused(retransmit.SendFailed, clients-fitting)
+			s.await(t, "another one needs the memory")
+			for _, c := range all[1+clients-fitting:] {
+				c.read(200_000)
+			}
+		})
+	}
+}
+
+func TestARefreshThatFailsAfterItsAcceptanceEndsTheConnectionAndTheNextIsRefused(t *testing.T) {
+	for _, spoil := range []func(*images){
+		func(s *images) { s.err = errors.New("no books") },
+		func(s *images) { s.books = book.Image{} },
+	} {
+		source := imagesOf(1)
+		source.takes = time.Second
+		onStage(t, venue.Config{Feed: nyse, Images: source}, func(t *testing.T, s stage) {
+			c := s.connect()
+			c.refresh(snapshottest.Refresh, 1, '0')
+			source.mu.Lock()
+			spoil(source)
+			source.mu.Unlock()
+			c.want(c.rest(), nil)
+			s.connect().refresh(snapshottest.Refresh, 1, '7')
+		})
+	}
+}
+
+func TestAMappingIsRefusedUntilItIsRecorded(t *testing.T) {
+	source := imagesOf(1).withoutNotices()
+	onStage(t, venue.Config{Feed: nyse, Images: source}, func(t *testing.T, s stage) {
+		c := s.connect()
+		c.refresh(snapshottest.Mapping, 1, '7')
+		source.books = imagesOf(1).books
+		c.refresh(snapshottest.Mapping, 1, '0')
+		s.refreshed()
 	})
 }
 
@@ -324,7 +385,7 @@ func TestAClientNeverGetsAnEmptyBookForAFailure(t *testing.T) {
 	for name, request := range map[string]func(client){
 		nasdaq: func(c client) { c.soupLogIn("", "").read(len(soupAccepted)) },
 		cboe:   func(c client) { c.cboeLogIn(cboeLogin, 'A').frame(); c.spinRequest(0) },
-		nyse:   func(c client) { c.refresh(snapshottest.Refresh, 0, '0') },
+		nyse:   func(c client) { c.refresh(snapshottest.Refresh, 0, '7'); c.frame() }, // It ignores the heartbeat.
 	} {
 		onStage(t, venue.Config{Feed: name, Images: &images{err: errors.New("no books")}}, func(t *testing.T, s stage) {
 			c := s.connect()
@@ -380,7 +441,11 @@ func TestTheFlagsOfRefreshesAndMappings(t *testing.T) {
 		{make([]int, 70), mapping, 0, []byte{18, 19, 20}},
 	} {
 		onStage(t, venue.Config{Feed: nyse, Images: imagesOf(c.orders...)}, func(t *testing.T, s stage) {
-			s.connect().refresh(c.kind, c.symbol, '0')
+			status := byte('0')
+			if c.want == nil {
+				status = '7'
+			}
+			s.connect().refresh(c.kind, c.symbol, status)
 			if got := s.flagsOfRefreshes(); !bytes.Equal(got, c.want) {
 				t.Errorf("%+v: %v", c, got)
 			}
@@ -402,14 +467,14 @@ func TestTheRefreshGroupHasItsOwnNumbers(t *testing.T) {
 		c.want(packFields(d[:8], d[16:32]), unhex("7700 11 03 02000000 1000 2300 0100 0100 09000000 4d000000"))
 		c.want((<-s.refreshes.beats)[:8], unhex("1000 01 00 05000000"))
 		s.await(t, "snapshot true, next 10: <nil>")
-		c.refresh(snapshottest.Refresh, 8, '0')
+		c.refresh(snapshottest.Refresh, 8, '7')
 		s.await(t, "no symbol with the index 8")
 	})
 }
 
 func TestARefreshWithoutSymbolsIsNamed(t *testing.T) {
 	onStage(t, venue.Config{Feed: nyse, Images: imagesOf()}, func(t *testing.T, s stage) {
-		s.connect().refresh(snapshottest.Refresh, 0, '0')
+		s.connect().refresh(snapshottest.Refresh, 0, '7')
 		s.await(t, "it may have begun after the symbol mappings")
 	})
 }
@@ -422,7 +487,7 @@ func TestRefreshesArePacedAndNeitherInterleaveNorDelayOtherRequests(t *testing.T
 		first.refresh(snapshottest.Refresh, 0, '0')
 		second.refresh(snapshottest.Refresh, 0, '0')
 		second.Close() // Its answer is still sent.
-		first.nyseRequest(nyseRange(0, 1), '2')
+		first.nyseRequest(nyseRange(0, 1), '3')
 		if took := time.Since(began); took > 0 {
 			t.Errorf("the responses took %v", took)
 		}
@@ -438,11 +503,12 @@ func TestRefreshesArePacedAndNeitherInterleaveNorDelayOtherRequests(t *testing.T
 }
 
 func TestRefreshesHaveTheirOwnQuotas(t *testing.T) {
-	onStage(t, venue.Config{Feed: nyse, Images: imagesOf()}, func(t *testing.T, s stage) {
+	onStage(t, venue.Config{Feed: nyse, Images: imagesOf(0)}, func(t *testing.T, s stage) {
 		c := s.connect()
 		spend := func(kind uint16, symbol uint32, requests int) {
 			for range requests {
 				c.refresh(kind, symbol, '0')
+				s.refreshed()
 			}
 			c.refresh(kind, symbol, '5')
 		}

@@ -41,7 +41,7 @@ type NYSEStatus byte
 const (
 	NYSEAccepted     NYSEStatus = '0'
 	NYSENoSourceID   NYSEStatus = '1'
-	NYSEBadRange     NYSEStatus = '2'
+	NYSEBadRange     NYSEStatus = '2' // Only older servers send it.
 	NYSETooMany      NYSEStatus = '3'
 	NYSEDayQuota     NYSEStatus = '4'
 	NYSERefreshQuota NYSEStatus = '5'
