@@ -31,9 +31,26 @@ func (h *handler) clearBook() {
 	h.book = snapshottest.NewBook(map[string]string{moldcast.DefaultFeed: "ITCH", recovery.Cboe: "PITCH", recovery.NYSE: "Pillar"}[h.feed])
 }
 
-// takeSnapshot reads no packet of the line meanwhile.
+// takeSnapshot reads no packet of the line meanwhile, unless it has the switch trusts-buffer.
 func (h *handler) takeSnapshot() {
-	s := h.fetchSnapshot()
+	fetched := make(chan snapshottest.Snapshot)
+	go func() { fetched <- h.fetchSnapshot() }()
+	var packets chan []byte
+	if h.has("trusts-buffer") && h.hasSnapshot {
+		packets = h.packets
+	}
+	for {
+		select {
+		case packet := <-packets:
+			h.receive(packet)
+		case s := <-fetched:
+			h.applySnapshot(s)
+			return
+		}
+	}
+}
+
+func (h *handler) applySnapshot(s snapshottest.Snapshot) {
 	h.hasSnapshot = true
 	h.clearBook()
 	h.book.Apply(s.Messages...)
@@ -164,7 +181,7 @@ func TestBooksAreThoseOfTheWholeRecording(t *testing.T) {
 		t.Fatal(err)
 	}
 	Run(t, dir, 0, "import", "day.bin", "--session", "DAY")
-	const within = "latest --from-seq 15000 --only clean,gap,late-join "
+	const within = noPause + "latest --from-seq 15000 --only clean,gap,late-join "
 	wantText(t, judge(t, dir, 0, within+bookHandlers[0]), "^pass clean.*pass gap.*pass late-join")
 	wantText(t, judge(t, dir, 1, within+bookHandlers[0]+" replay"), "^fail clean: the final book has")
 	judge(t, dir, 2, within+"--book -- true {group} {requests} {first}")

@@ -20,8 +20,11 @@ import (
 	"github.com/moldtape/moldtape/retransmit/venue/snapshottest"
 )
 
+const loadTime = 2 * time.Second
+
 // A handler is the feed handler that the tests of conformance judge. Its arguments are
 // the feed and switches. A switch with the name of a scenario has the fault of that scenario.
+// With the switch loads, it only buffers and sorts for loadTime. The switches after that one then take effect.
 type handler struct {
 	feed     string
 	switches []string
@@ -37,6 +40,7 @@ type handler struct {
 
 	requested            moldcast.Range
 	isRepairing          bool
+	isLoading            bool
 	hasSnapshot          bool
 	requestedAt, arrival time.Time
 }
@@ -78,16 +82,33 @@ func runHandler(args []string) {
 		h.clearBook()
 		defer h.writeBook()
 	}
-	if h.usesSnapshots() && !h.has("lazy") && !h.has("very-lazy") {
+	if h.usesSnapshots() && !h.has("late-join") && !h.has("lazy") && !h.has("very-lazy") {
 		h.takeSnapshot()
 	}
 	if h.has("queue") {
 		time.Sleep(3 * time.Second) // It reads its socket, but shows nothing of its work.
 	}
+	var loaded <-chan time.Time
+	if i := slices.Index(h.switches, "loads"); i >= 0 {
+		h.switches = h.switches[:i]
+		h.isLoading = true
+		loaded = time.After(loadTime)
+	}
+	h.loop(loaded, stop, args[1:])
+}
+
+func (h *handler) loop(loaded <-chan time.Time, stop <-chan os.Signal, allSwitches []string) {
 	for ticks := time.Tick(10 * time.Millisecond); !h.isDone(); h.repair() {
 		select {
+		case <-loaded:
+			h.isLoading = false
+			h.deliver()
+			h.switches = allSwitches
 		case packet := <-h.packets:
 			h.receive(packet)
+			if h.isLoading && h.has("trusts-buffer") && h.head < 370 { // A busy host needs long to reach the fault.
+				loaded = time.After(loadTime)
+			}
 		case <-ticks:
 			if !h.has("buffered") {
 				h.out.Flush()
@@ -114,6 +135,7 @@ func (h *handler) awaitLoops() {
 
 func (h *handler) isDone() bool {
 	hasEnded := h.end != 0 && (h.next >= h.end || h.has("end-gap"))
+	hasEnded = hasEnded || h.has("exits") && h.next > 10_000 // That saves the timeout where a feed has no end.
 	isSilent := h.next > 400 && time.Since(h.arrival) > 3*time.Second
 	stays := h.has("new-session") || h.has("continues")
 	return hasEnded && !stays || isSilent && h.has("silence")
@@ -150,6 +172,9 @@ func (h *handler) receive(b []byte) {
 	if err != nil || !h.accepts(&p) || p.Kind == moldcast.Heartbeat && h.has("tail-gap") {
 		return
 	}
+	if p.Kind == moldcast.Heartbeat && p.First <= 1 && h.next > 1 { // It is of the answer group.
+		return
+	}
 	if p.Kind == moldcast.End {
 		h.end = p.First
 	}
@@ -175,7 +200,7 @@ func (h *handler) receive(b []byte) {
 	h.head = max(h.head, p.Range().Next)
 	for q := p.First; p.Msgs.Len() > 0; q++ {
 		message := p.Msgs.Next()
-		if q >= h.next && (h.waiting[q] == nil || h.has("double-feed")) {
+		if q >= h.next && (h.waiting[q] == nil || h.has("double-feed") || h.has("trusts-buffer")) {
 			h.waiting[q] = append(h.waiting[q], message)
 		}
 	}
@@ -184,7 +209,7 @@ func (h *handler) receive(b []byte) {
 
 func (h *handler) accepts(p *feed.Packet) bool {
 	isNew := p.Session != h.session && p.Session != moldcast.Session{}
-	followsSessions := h.has("continues") || h.feed == recovery.IEX
+	followsSessions := h.has("continues") || h.feed == recovery.IEX && !h.has("new-session")
 	if isNew && p.First == 1 && followsSessions {
 		h.session = p.Session
 		h.next, h.head, h.end = 1, 1, 0
@@ -196,7 +221,7 @@ func (h *handler) accepts(p *feed.Packet) bool {
 // jumpsTo reports whether a switch makes the handler continue with p, which is wrong.
 func (h *handler) jumpsTo(p *feed.Packet) bool {
 	switch r := p.Range(); {
-	case h.has("gap"), h.has("burst"):
+	case h.has("gap"), h.has("burst") && h.next > 400:
 		return r.First > h.next
 	case h.has("late-join"):
 		return h.arrival.IsZero()
@@ -205,13 +230,16 @@ func (h *handler) jumpsTo(p *feed.Packet) bool {
 	case h.has("overlap"):
 		return r.Contains(h.next)
 	case h.has("lagging-copy"):
-		return r.Next+50 < h.next
+		return r.Next+15 < h.next
 	}
 	return h.has("reorder")
 }
 
 func (h *handler) deliver() {
-	for ; h.waiting[h.next] != nil; h.next++ {
+	for ; h.waiting[h.next] != nil && !h.isLoading; h.next++ {
+		if h.next > 9990 && h.has("drops-tail") {
+			continue
+		}
 		for _, message := range h.waiting[h.next] {
 			if h.book != nil {
 				h.book.Apply(message)
@@ -234,13 +262,16 @@ func (h *handler) repair() {
 	if h.feed == moldcast.DefaultFeed && !h.has("long-gap") { // An answer has one packet.
 		isPending = h.requested.First == gap.First
 	}
+	if h.feed != moldcast.DefaultFeed && h.has("long-gap") { // It sends one request for a gap of any length.
+		isPending = !h.requested.Empty()
+	}
 	waited := time.Since(h.requestedAt)
 	neverRepeats := h.has("lost-answer") || h.has("long-gap")
 	wasRepairing := h.isRepairing
 	h.isRepairing = !gap.Empty()
 	switch {
-	case gap.Empty():
-	case h.usesSnapshots():
+	case gap.Empty(), h.isLoading, h.has("reorder"), h.has("burst") && h.next > 400:
+	case h.usesSnapshots() && !h.has("requests"):
 		if h.hasSnapshot {
 			h.takeSnapshot()
 		}

@@ -29,6 +29,9 @@ const listen = "moldtape listen --interface lo --group {group} --request-server 
 // holdsLong keeps a gap open for a handler that a busy host slows down.
 const holdsLong = "--timeout 5m "
 
+// noPause saves the time of a second run where the handler's start is not the subject.
+const noPause = "--start-time 0s "
+
 // sideBySide runs more cases at once than t.Parallel would, because they mostly wait.
 func sideBySide[T any](t *testing.T, cases map[string]T, test func(t *testing.T, name string, c T)) {
 	var all sync.WaitGroup
@@ -187,7 +190,7 @@ func TestReportsNameTheCause(t *testing.T) {
 func TestWrongOutputEndsTheScenario(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	const line = "--set heartbeat_interval=1m --only silence "
+	const line = noPause + "--set heartbeat_interval=1m --only silence "
 	const silence = 5 * 60 // seconds
 	messages := judge(t, t.TempDir(), 1, line+"-- HANDLER moldudp64 clean")
 	wantText(t, messages, "^fail silence: output 1 should be message 1, but is message 2")
@@ -214,7 +217,7 @@ func TestCorrectedOutputIsNoFailure(t *testing.T) {
 	}, func(t *testing.T, _, work string) {
 		script := "echo wait >{output}; " + work + "mv first {output}"
 		for _, flags := range []string{"", "--against-clean"} {
-			judge(t, t.TempDir(), 0, flags+" --only gap -- sh -c", script, must(os.Executable()))
+			judge(t, t.TempDir(), 0, noPause+flags+" --only gap -- sh -c", script, must(os.Executable()))
 		}
 	})
 }
@@ -230,7 +233,7 @@ func TestBannerIsReportedAsWrongOutput(t *testing.T) {
 // wantPasses runs command lines, each of which must pass so many scenarios and fail none.
 func wantPasses(t *testing.T, cases map[string]int) {
 	sideBySide(t, cases, func(t *testing.T, line string, want int) {
-		if report := judge(t, t.TempDir(), 0, "--set heartbeat_interval=100ms "+line); report.Passed != want {
+		if report := judge(t, t.TempDir(), 0, noPause+"--set heartbeat_interval=100ms "+line); report.Passed != want {
 			t.Errorf("%d passed, want %d", report.Passed, want)
 		}
 	})
@@ -269,25 +272,25 @@ func TestRightHandlersPassWithTheCorpus(t *testing.T) {
 	})
 }
 
-// Each handler passes with its second try.
+// The first handler cannot request what the host drops. The second needs longer to start than the timeout.
 func TestHostAndHasteCauseNoFailure(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	wantPasses(t, map[string]int{
-		"--only duplicate -- HANDLER moldudp64 burst":                                1,
-		"--only tail-gap --timeout 1s -- HANDLER moldudp64 queue buffered continues": 1,
+	wantVerdicts(t, map[string]string{
+		noPause + "--only duplicate -- HANDLER moldudp64 burst {group} {output}":                     "^pass duplicate",
+		"--only tail-gap --start-time 5s --timeout 1s -- HANDLER moldudp64 queue buffered continues": "^pass tail-gap",
 	})
 }
 
 // The handler loses the end of its output, but only in its first start.
-func TestSecondTryExcusesOnlyASlowHandler(t *testing.T) {
+func TestAShortOutputFailsAndNamesTheTimeout(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	const script = `test -e first && exec "$0" HANDLER moldudp64
 		MOLDTAPE_OUTPUT=first "$0" HANDLER moldudp64; head -c 100000 first >{output}; sleep 1000`
 	dir := t.TempDir()
-	report := judge(t, dir, 1, "--only duplicate --timeout 10s -- sh -c", script, must(os.Executable()))
-	wantText(t, report, "^fail duplicate: .*does not occur in each run")
+	report := judge(t, dir, 1, noPause+"--only duplicate --timeout 2s -- sh -c", script, must(os.Executable()))
+	wantText(t, report, "^fail duplicate: .*see --timeout")
 	if size := must(os.Stat(dir + "/conformance-failures/duplicate/output")).Size(); size != 100_000 {
 		t.Errorf("the kept output has %d bytes, so it is not that of the failure", size)
 	}
@@ -314,7 +317,7 @@ func TestRequestsAndOtherOutputsAreJudged(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
 	const silent = " -- HANDLER moldudp64 {group} {requests} no-output "
-	const text = " --against-clean -- HANDLER moldudp64 text "
+	const text = " --start-time 0s --against-clean -- HANDLER moldudp64 text "
 	sideBySide(t, map[string]string{
 		"--only long-gap,failover" + silent:                              `^requests ok long-gap: .*skip failover`,
 		"--only gap --timeout 2s" + silent + "no-session":                `^fail gap: the handler never requested 401..404 .*wrong session`,
@@ -365,7 +368,7 @@ func TestPipelinesLoseNoOutput(t *testing.T) {
 		"named pipe":    "mkfifo pipe; cat pipe >{output} & MOLDTAPE_OUTPUT=pipe " + handler,
 		"later command": "trap 'kill 0' EXIT; MOLDTAPE_OUTPUT=first " + handler + "; cp first {output}",
 	}, func(t *testing.T, _, script string) {
-		report := judge(t, t.TempDir(), 0, "--only gap -- bash -c", script, must(os.Executable()))
+		report := judge(t, t.TempDir(), 0, noPause+"--only gap -- bash -c", script, must(os.Executable()))
 		wantText(t, report, "^pass gap")
 	})
 }
@@ -413,7 +416,7 @@ func TestFailureKeepsItsFilesAndTheSameSeedSendsTheSamePackets(t *testing.T) {
 	var lines [][]byte
 	for _, c := range []struct{ seed, output string }{{"5", "buffered"}, {"5", "buffered"}, {"6", "buffered"}, {"5", ""}} {
 		dir := t.TempDir()
-		report := judge(t, dir, 1, "--junit report.xml --only double-feed,failover --seed "+c.seed+" -- HANDLER moldudp64 double-feed "+c.output+" {group} {requests}")
+		report := judge(t, dir, 1, noPause+"--junit report.xml --only double-feed,failover --seed "+c.seed+" -- HANDLER moldudp64 double-feed "+c.output+" {group} {requests}")
 		files := filepath.Join(dir, report.Scenarios[0].Files)
 		line, unicast := readDialog(files + "/packets.pcap")
 		lines = append(lines, line)

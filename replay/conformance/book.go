@@ -60,6 +60,9 @@ func (s *suite) finalBookOf(t *tape) (*finalBook, error) {
 		isOpen[o.ID] = true
 	}
 	final.lasting, err = s.addsOf(isOpen, t.Range)
+	if s.isGenerated { // Only a fault of a whole packet is sure to show; see orderFlow.
+		final.lasting = slices.DeleteFunc(final.lasting, func(q moldcast.Seq) bool { return q%generatedPacket != 1 })
+	}
 	return final, err
 }
 

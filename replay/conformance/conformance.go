@@ -11,12 +11,17 @@
 //
 //   - The line waits until the handler has read its socket, so the host drops nothing.
 //     If it does, and the scenario fails, that is repeated with one packet at a time.
-//   - A wait ends after a time without progress, and never at a fixed time. If the
-//     handler may still have been working, the scenario is repeated with a longer time.
-//     That excuses the failure only if the handler is slow again.
+//   - A wait ends after a time without progress, and never at a fixed time.
 //   - Only the final output is judged, because a handler may buffer it until it exits.
 //     A wrong one ends the scenario at once. If the handler then corrects it, the scenario is repeated.
 //   - A scenario has one fault. End of Session waits for the recovery, except in end-gap.
+//
+// These rules prevent a false pass:
+//
+//   - A handler may buffer and sort the packets while it starts, so the fault waits for the end of that.
+//     Unless the output shows a quick start, a second run has the fault during the start. Both must pass.
+//   - A failure stands if the handler could get all messages, and its output is wrong. So does one after
+//     a timeout, because unfinished work looks like a loss.
 package conformance
 
 import (
@@ -41,9 +46,6 @@ import (
 // ErrConfig is wrapped by the errors for a wrong Config.
 var ErrConfig = errors.New("conformance")
 
-// slowFactor multiplies the timeout for a handler that shows no progress while it works.
-const slowFactor = 6
-
 // Config configures Run. Command, Timeout, Keep and Serve are required.
 type Config struct {
 	Command []string // with placeholders
@@ -60,6 +62,7 @@ type Config struct {
 	Book         bool          // compare it with the final order books instead
 	MaxRequests  int           // of one scenario
 	Wait         time.Duration // for the handler to join the group
+	StartTime    time.Duration // for its start, after its first packets and its snapshot; with 0, no fault waits for it
 	Timeout      time.Duration // without progress
 	Heartbeat    time.Duration // default 1 s
 
@@ -86,14 +89,12 @@ type suite struct {
 	sample           *tape
 	isGenerated      bool
 	images           *books.Images
-	offers           []parameter // the services of snapshots
-	expectsSnapshots bool        // The handler can request the books, and probably does.
+	offers           []parameter   // the services of snapshots
+	expectsSnapshots bool          // The handler can request the books, and probably does.
+	patience         time.Duration // the timeout of the present run
 
 	// The earlier scenarios have shown this about the handler.
-	patience           time.Duration // at least Timeout
-	window             int           // packets that its socket may hold
-	longestWait        time.Duration // without progress, since the last second try began
-	hasTriedPatience   bool
+	window             int // packets that its socket may hold
 	restartsReceiver   bool
 	appends            bool               // It does not change what it has written.
 	schema             recovery.CMESchema // of the Logon that it gets
@@ -115,7 +116,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err != nil {
 		return report, err
 	}
-	s := &suite{Config: cfg, ctx: ctx, command: cfg.Command, patience: cfg.Timeout, window: windowPackets, cleanOutput: map[*tape][]byte{}}
+	s := &suite{Config: cfg, ctx: ctx, command: cfg.Command, window: windowPackets, cleanOutput: map[*tape][]byte{}}
 	s.Heartbeat = cmp.Or(s.Heartbeat, moldcast.DefaultHeartbeat)
 	s.mayWrite = s.command.mayUse(outputName) || s.anyFormat()
 	s.appends = !s.anyFormat()
@@ -196,7 +197,7 @@ func (s skipped) Error() string { return string(s) }
 func (s *suite) test(sc *Scenario) (*Result, error) {
 	began := time.Now()
 	s.forgetFiles(sc)
-	r, err := s.runFairly(sc)
+	r, err := s.runScenario(sc)
 	if why, ok := errors.AsType[skipped](err); ok {
 		return &Result{Name: sc.Name, Verdict: Skip, Reason: string(why)}, nil
 	}
@@ -218,7 +219,6 @@ func (s *suite) test(sc *Scenario) (*Result, error) {
 // learnFrom notes what a run without a failure has shown about the handler.
 func (s *suite) learnFrom(r *run) {
 	s.hasPassed = true
-	s.isSchemaSettled = s.isSchemaSettled || r.handler.requests.seen.answered > 0
 	if r.scenario == clean && s.AgainstClean {
 		s.appends = r.handler.output.hasOnlyGrown()
 	}

@@ -17,7 +17,7 @@ const (
 	// handler has not had that time either.
 	longestTick = 50 * time.Millisecond
 
-	startTime  = 100 * time.Millisecond // between the join and the first packet
+	joinTime   = 100 * time.Millisecond // between the join and the first packet
 	settleTime = 250 * time.Millisecond // for a further request, a surplus message, or a crash
 	loopTime   = 500 * time.Millisecond // for a few rounds of CME's loops
 	briefTime  = time.Second            // for what a handler does at once, or never
@@ -66,7 +66,6 @@ func (h *handler) isDecided() bool { return h.isOver() || h.output.isWrong }
 // poll calls done until it is true. It returns false after limit without progress.
 func (h *handler) poll(done func() bool, limit time.Duration) bool {
 	var idle time.Duration
-	isTimeout := limit >= h.suite.patience/2 // Shorter waits are pauses of the scenario.
 	for pause := firstPoll; ; pause = min(pause+pause/2, lastPoll) {
 		began := time.Now()
 		if h.observe() {
@@ -80,9 +79,6 @@ func (h *handler) poll(done func() bool, limit time.Duration) bool {
 		}
 		time.Sleep(pause)
 		idle += min(time.Since(began), longestTick)
-		if isTimeout {
-			h.suite.longestWait = max(h.suite.longestWait, idle)
-		}
 	}
 }
 
@@ -165,7 +161,7 @@ func (h *handler) awaitStart(p plan) {
 	case !h.awaitJoin(s.groups.b, briefTime) && h.isListening():
 		h.abandon(skipped("the handler has not joined $" + groupBName.variable()))
 	}
-	h.await(never, startTime)
+	h.await(never, joinTime)
 }
 
 // awaitJoin waits until a group is joined. A handler may bind its socket after that.

@@ -46,6 +46,7 @@ type plan struct {
 	missed       moldcast.Range // sent before the handler starts
 	usesLineB    bool
 	usesRequests bool
+	isEarly      bool // The fault comes while the handler may still be starting.
 }
 
 // A need adds to a plan. It returns a skipped if the scenario does not apply.
@@ -69,6 +70,7 @@ type places struct {
 	short, long moldcast.Range // They begin with the same message.
 	second      moldcast.Range // as long as short, and soon after it
 	packet      moldcast.Range // the part of short that is in its first packet
+	cut         moldcast.Range // packet, or only its lasting order, because the end of another message may not change a book
 	overlap     moldcast.Range // short begins in its middle
 	tail        moldcast.Range
 }
@@ -85,6 +87,10 @@ func placesIn(t *tape, seed uint64) (p places) {
 	second := t.book.firstLasting(span(p.short.Next+min(long, gapDistance), long-short))
 	p.second = span(second, short)
 	p.packet = moldcast.Range{First: at, Next: min(p.short.Next, t.packetEnd(at))}
+	p.cut = p.packet
+	if t.book != nil {
+		p.cut = span(at, 1)
+	}
 	p.overlap = span(at-short/2, short)
 	p.tail = span(t.Next-short, short)
 	return p

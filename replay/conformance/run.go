@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
@@ -77,7 +78,9 @@ func (r *run) play() {
 	// A wrong output may end the run only from now on. A handler that still starts could not correct it.
 	r.handler.output.isAppended = r.suite.appends
 	place := placesIn(r.tape, r.suite.Seed)
-	r.sender.faultAt = place.short.First
+	// A handler may need a few more packets to leave its start.
+	r.sender.pauseAt = place.short.First - moldcast.Seq(min(gapDistance, place.long.Len()/2))
+	r.sender.awaitsStart = !r.isEarly && r.suite.StartTime > 0
 	r.scenario.play(&script{sender: r.sender, plan: r.plan, place: place})
 	settle := settleTime
 	if r.scenario == clean {

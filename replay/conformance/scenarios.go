@@ -163,11 +163,7 @@ func (s *script) doubleFeed() {
 	s.tap.delay.Store(int64(openGap))
 	s.lines[0].script(impair.Repeat, after, 0)
 	s.tell(s.place.short.First, "each packet from %d on was sent twice", after.First)
-	s.heartbeat()
-	s.sendUpTo(after.First)
-	s.holdAnswers() // On a busy host, the answer could otherwise precede the first copy.
-	s.sendUpTo(s.tape.packetEnd(after.First))
-	s.tap.release()
+	s.duringRepair(func() { s.sendUpTo(s.tape.packetEnd(s.place.second.Next)) }) // A snapshot lacks these.
 	s.pauseAfter(after.First)
 	s.finish()
 }
@@ -178,7 +174,7 @@ func (s *script) duringRepair(send func()) {
 	s.sendUpTo(s.place.short.First)
 	s.holdAnswers()
 	s.sendUpTo(s.tape.packetEnd(s.place.short.Next))
-	s.await(s.hasRecovered, briefTime)
+	s.await(s.hasRecovered, recoveryPause) // A spin server offers an image only once a second.
 	s.holdUntil = time.Now().Add(s.longestHold())
 	send()
 	s.drain()
@@ -235,8 +231,8 @@ func (s *script) otherSession() {
 }
 
 func (s *script) cutPacket() {
-	s.lines[0].script(impair.Truncate, s.place.packet, cutBytes)
-	s.tell(s.place.packet.First, "the packet with %v was sent without its last %d bytes, and then whole", s.place.packet, cutBytes)
+	s.lines[0].script(impair.Truncate, s.place.cut, cutBytes)
+	s.tell(s.place.packet.First, "the packet with %v was sent without its last %d bytes, and then whole", s.place.cut, cutBytes)
 	s.session()
 }
 
@@ -277,6 +273,10 @@ func (s *script) silence() {
 // burst lets the host drop packets only if the handler can request them. Otherwise the
 // load of the host would decide the result.
 func (s *script) burst() {
+	leadIn := leading(s.tape.Range, min(longFault, s.busiest.Len()/10)) // The handler starts with these.
+	s.busiest.First = max(s.busiest.First, leadIn.Next)
+	s.busiest.Next = min(s.busiest.Next, s.tape.Next-1) // Without heartbeats, only a later message shows what the host drops.
+	s.pauseAt = s.busiest.First
 	s.heartbeat()
 	s.sendUpTo(s.busiest.First)
 	s.drain()
@@ -297,7 +297,7 @@ func (s *script) impaired() {
 	s.tell(s.tape.First, "the line had the impairment %v", s.suite.Impair)
 	s.notef("This scenario sent the messages %v.", s.tape.Range)
 	s.excusesLosses = true
-	s.faultAt = s.tape.First
+	s.pauseAt = s.tape.First
 	s.heartbeat()
 	s.finish()
 }

@@ -55,7 +55,7 @@ type sender struct {
 	current        *tape
 	window         *replay.RetransmitWindow // of current
 	next           moldcast.Seq
-	faultAt        moldcast.Seq // see awaitFirstSnapshot
+	pauseAt        moldcast.Seq // see pauseBeforeFault
 	isLaterSession bool
 	ended          bool // End of Session was sent
 	lastSent       time.Time
@@ -65,6 +65,8 @@ type sender struct {
 	unread struct{ packets, bytes int } // sent since the handler's sockets were empty
 
 	unchecked, wasUnchecked bool // The line does not wait for the handler.
+	awaitsStart             bool // The fault comes after the handler's start.
+	startsSlowly            bool // The output has not shown the end of that at once.
 	excusesLosses           bool // The handler may send more requests for each impaired packet.
 }
 
@@ -222,17 +224,30 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	default:
 		s.window.Drop(messages)
 	}
-	s.awaitFirstSnapshot()
+	if s.next >= s.pauseAt {
+		s.pauseAt = math.MaxUint64
+		s.pauseBeforeFault()
+	}
 }
 
-// awaitFirstSnapshot keeps the snapshot with which a handler starts from hiding the fault. A handler may
-// request it after some packets or some time, so the line waits just before the fault.
-func (s *sender) awaitFirstSnapshot() {
-	if !s.suite.startsWithSnapshot || s.next < s.faultAt {
-		return
+// pauseBeforeFault keeps the handler's start from hiding the fault. A handler may begin that only
+// after some packets, so the pause is as late as possible. Only a delivered message shows its end.
+func (s *sender) pauseBeforeFault() {
+	s.flush()
+	if s.suite.startsWithSnapshot {
+		s.awaitFirstSnapshot()
 	}
+	if s.awaitsStart {
+		s.drain()
+		hasStarted := s.handler.output.hasMessage
+		s.startsSlowly = !s.await(hasStarted, settleTime)
+		s.await(hasStarted, s.suite.StartTime)
+	}
+}
+
+// awaitFirstSnapshot waits for the request, because a later snapshot would include the messages of the fault.
+func (s *sender) awaitFirstSnapshot() {
 	h := s.handler
-	s.faultAt = math.MaxUint64
 	if !s.await(func() bool { return h.requests.seen.snapshots > 0 }, s.suite.patience) && h.isListening() {
 		s.suite.startsWithSnapshot = false
 		s.notef("The handler took no snapshot within %v, so no later fault waits for one. If it starts with a snapshot, raise --timeout.", s.suite.patience)

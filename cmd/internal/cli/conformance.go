@@ -32,6 +32,7 @@ type conformanceCommand struct {
 	Book         bool          `name:"book" help:"The output is the final order book, in lines such as AAPL B 320.5 300."`
 	MaxRequests  int           `name:"max-requests" default:"200" range:"0..1000000000" help:"Fail a scenario with more requests."`
 	Wait         time.Duration `name:"wait" default:"10s" range:"1ms..24h" help:"Send after this time even if the handler has not joined the group."`
+	StartTime    time.Duration `name:"start-time" default:"3s" range:"0s..24h" help:"Give the handler this time to load its snapshot before a fault."`
 	Timeout      time.Duration `name:"timeout" default:"5s" range:"1ms..24h" help:"End a scenario after this time without progress."`
 	JUnit        string        `name:"junit" arg:"FILE" help:"Write a JUnit XML report."`
 	Keep         string        `name:"keep" arg:"DIR" default:"conformance-failures" help:"Keep the pcap, output and stderr of each failure here."`
@@ -50,7 +51,7 @@ The handler writes each message to {output}, after its length in two big-endian 
 moldtape conformance --feed cboe-pitch --book -- ./book --line '{group}' --spin '{snapshot}' -o '{output}'`,
 		groups: []string{
 			rangeGroup + " feed", "Which scenarios: list only skip impair seed",
-			"How to judge: against-clean book max-requests wait timeout", "What to write: junit keep",
+			"How to judge: against-clean book max-requests wait start-time timeout", "What to write: junit keep",
 		},
 		flags:    c,
 		realTime: true,
@@ -116,7 +117,7 @@ func (c *conformanceCommand) findSpan(a *store.Archive, name string) (found span
 func (c *conformanceCommand) testHandler(ctx context.Context, s span.Span) (err error) {
 	cfg := conformance.Config{
 		Command: c.afterDash, View: s.View, Range: s.Seqs, Feed: c.Feed, Seed: c.Seed, Only: splitNames(c.Only), Skip: splitNames(c.Skip),
-		Impair: c.Impair, AgainstClean: c.AgainstClean, Book: c.Book, MaxRequests: c.MaxRequests, Wait: c.Wait, Timeout: c.Timeout,
+		Impair: c.Impair, AgainstClean: c.AgainstClean, Book: c.Book, MaxRequests: c.MaxRequests, Wait: c.Wait, StartTime: c.StartTime, Timeout: c.Timeout,
 		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Keep: c.Keep, Serve: node.ListenScenario,
 	}
 	if !c.json {

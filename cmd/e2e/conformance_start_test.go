@@ -1,0 +1,99 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/replay/conformance"
+)
+
+// handlerKinds has each feed, with and without books, and the scenarios whose flaw it cannot have.
+var handlerKinds = []struct{ line, lacks string }{
+	{"-- HANDLER moldudp64", ""},
+	{"--feed cboe-pitch -- HANDLER cboe-pitch", "end-gap other-session new-session"},
+	{"--feed nyse-pillar -- HANDLER nyse-pillar", "end-gap other-session new-session"},
+	{"--feed cme-mdp3 -- HANDLER cme-mdp3", "clean tail-gap overlap end-gap other-session new-session"},
+	{"--feed iex-tp -- HANDLER iex-tp", "end-gap"},
+	{"--book -- HANDLER moldudp64 book requests", "new-session"},
+	{"--book --feed cboe-pitch -- HANDLER cboe-pitch book requests", "end-gap other-session new-session"},
+	{"--book --feed nyse-pillar -- HANDLER nyse-pillar book requests", "end-gap other-session new-session"},
+}
+
+// judges limits the runs at one time. Each reads the table of all sockets, so many are slower than a few.
+var judges = make(chan struct{}, 14)
+
+// wantVerdicts runs command lines, some at a time, and matches their results.
+func wantVerdicts(t *testing.T, cases map[string]string) {
+	sideBySide(t, cases, func(t *testing.T, line, want string) {
+		judges <- struct{}{}
+		defer func() { <-judges }()
+		wantText(t, judge(t, t.TempDir(), strings.Count(want, "fail "), line), want)
+	})
+}
+
+// The kinds of handlers take turns, so that each scenario meets one with books. A search with a new seed tries all.
+func TestEachFlawFailsWhetherTheHandlerLoadsAtOnceOrSlowly(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const flawed = `^fail \S+ (output|the output|the final book|the handler sent more)`
+	cases := map[string]string{}
+	for i, sc := range conformance.Scenarios() {
+		var lines []string
+		for _, kind := range handlerKinds {
+			if !slices.Contains(strings.Fields(kind.lacks), sc.Name) {
+				lines = append(lines, kind.line)
+			}
+		}
+		if envtest.Seed() == 0 {
+			lines = []string{lines[len(lines)-1-i%max(1, len(lines)-5)]}
+		}
+		for _, handler := range lines {
+			line := fmt.Sprintf("--only %s --seed %d %s exits ", sc.Name, 1+envtest.Seed(), handler)
+			if sc.Name == "second-gap" || sc.Name == "old-packets" || sc.Name == "double-feed" {
+				line = "--timeout 20s " + line // The answer then waits longer for a busy host.
+			}
+			slow := "loads " + sc.Name
+			if sc.Name == "late-join" || sc.Name == "burst" { // These flaws lie in the start.
+				slow = sc.Name + " loads"
+			}
+			cases["--start-time 10ms "+line] = "^pass "
+			cases[line+"loads"] = "^pass "
+			cases["--start-time 10ms "+line+sc.Name] = flawed
+			cases[line+slow] = flawed
+		}
+	}
+	wantVerdicts(t, cases)
+}
+
+func TestNeitherASnapshotNorThePauseHidesAFlaw(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const duringStart = "^fail duplicate: .*while the handler was starting"
+	cases := map[string]string{"--only duplicate -- HANDLER moldudp64 trusts-buffer loads": duringStart}
+	for _, handler := range bookHandlers {
+		cases["--only duplicate "+handler+" exits trusts-buffer loads"] = duringStart
+		cases["--only double-feed --timeout 20s "+handler+" exits loads trusts-buffer"] = "^fail double-feed: the final book"
+		cases["--only gap "+handler+" exits loads"] = "^pass gap"
+	}
+	wantVerdicts(t, cases)
+}
+
+// Each handler loses messages only in its first start.
+func TestASecondTryExcusesNoLoss(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	sideBySide(t, map[string]string{
+		"--only duplicate --timeout 2s":           "drops-tail moldudp64 continues buffered",
+		"--only duplicate":                        "burst moldudp64",
+		"--only second-gap --feed cme-mdp3":       "slow-answer cme-mdp3",
+		"--only gap --timeout 2s --feed cme-mdp3": "drops-tail cme-mdp3",
+	}, func(t *testing.T, flags, switches string) {
+		flaw, handler, _ := strings.Cut(switches, " ")
+		script := fmt.Sprintf(`mkdir first && flaw=%s; exec "$0" HANDLER %s $flaw`, flaw, handler)
+		wantText(t, judge(t, t.TempDir(), 1, noPause+flags+" -- sh -c", script, must(os.Executable())), "^fail .*: output")
+	})
+}
