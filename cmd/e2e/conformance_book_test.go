@@ -202,7 +202,7 @@ func TestMissingSnapshotServicesAreExplained(t *testing.T) {
 	for line, want := range map[string]string{
 		"-- true {snapshot_group}":              "the feed moldudp64 has no such service",
 		"--feed nyse-pillar -- true {snapshot}": "the feed nyse-pillar has no such service",
-		"--feed cme-mdp3 --book -- true":        "order books need",
+		"--feed cme-mdp3 --book -- true":        "needs single orders",
 		"--book --against-clean -- true":        "want only one of them",
 	} {
 		p := startJudge(t, t.TempDir(), line)

@@ -9,6 +9,7 @@ import (
 // A reader may begin anywhere,
 // so it first looks for that message. The distances are numbers of messages.
 const (
+	nearEvent  = 1 << 4
 	nearSecond = 1 << 10
 	farSecond  = 1 << 22 // more than a channel sends in a second
 )
@@ -32,7 +33,11 @@ func (rec *Recording) calibrate() {
 // decoderAt returns a decoder for the messages from q on.
 func (rec *Recording) decoderAt(q moldcast.Seq) *book.Decoder {
 	d := book.NewDecoder(rec.cfg)
-	for back := moldcast.Seq(nearSecond); d.NeedsSecond() && back <= farSecond; back *= 8 {
+	back := moldcast.Seq(nearSecond)
+	if rec.cfg.IsCME() {
+		back = nearEvent
+	}
+	for ; d.NeedsSecond() && back <= farSecond; back *= 8 {
 		d = book.NewDecoder(rec.cfg)
 		for c := rec.view.Scan(q - min(back, q-1)); c.Seq() < q; {
 			p, err := c.NextHeld()

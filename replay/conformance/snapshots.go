@@ -3,6 +3,7 @@ package conformance
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -52,6 +53,9 @@ func (s *suite) imagesForServers() Images {
 func (s *suite) offerSnapshots() error {
 	s.images = books.NewImages(nil, slog.New(slog.DiscardHandler))
 	noBooks := s.images.Prepare(s.ctx, s.View, 1)
+	if s.hasLoop() {
+		noBooks = errors.New("this test needs single orders, which the books of CME lack")
+	}
 	if s.Book && noBooks != nil {
 		return fmt.Errorf("%w: --book: %w; use --against-clean", ErrConfig, noBooks)
 	}
@@ -73,7 +77,7 @@ func (s *suite) offerSnapshots() error {
 
 func (s *suite) snapshotService() recovery.SnapshotService { return recovery.SnapshotServiceOf(s.Feed) }
 
-// hasLoop reports whether the feed's snapshots come without a request. They then have no orders.
+// hasLoop reports whether the feed's snapshots come without a request. They then have only a placeholder.
 func (s *suite) hasLoop() bool { return s.snapshotService() == recovery.SnapshotLoop }
 
 // prepareBooks does the slow work before the handler starts.

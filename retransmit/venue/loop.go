@@ -21,8 +21,8 @@ const (
 	loopBurst = 2                      // packets
 )
 
-// NewRounds returns the limit that the loops of a process share. With 200 channels, each has a round every 2 s.
-func NewRounds() *rate.Limiter { return rate.NewLimiter(100, 1) }
+// NewRounds returns the limit that the loops of a process share. With 200 channels, each has a round every 4 s.
+func NewRounds() *rate.Limiter { return rate.NewLimiter(50, 1) }
 
 // Loop sends CME's price books again and again. Without a schema, it sends one placeholder, which lets a handler start.
 type Loop struct {

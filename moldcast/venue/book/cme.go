@@ -54,7 +54,6 @@ func (d *Decoder) DecodeMore(m *Message) {
 	p.parser.Next(part)
 	part.Seq = p.packet.Seq
 	p.isInEvent = part.LeavesEventOpen(p.isInEvent)
-	d.hasSecond = d.hasSecond || part.Time != 0
 	// A heartbeat or a definition must not be ahead of the next event.
 	assumed := max(d.latest, p.sent-maxDelay)
 	d.latest = cmp.Or(part.Time, assumed)
@@ -65,6 +64,8 @@ func (d *Decoder) DecodeMore(m *Message) {
 	m.op = opLastPart
 	if p.parser.HasMore() {
 		m.op = opPart
+	} else if part.Time != 0 && !p.isInEvent {
+		d.hasSecond = true // No earlier packet matters any more.
 	}
 }
 
