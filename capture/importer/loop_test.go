@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
-	"slices"
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -50,12 +49,6 @@ func iceMarked(_, seq, mark uint32) []byte {
 	return packetWith(19, map[int]uint32{1: 1, 5: seq, 7: 1, 16: mark})
 }
 
-func hkexMarked(_, seq, mark uint32) []byte {
-	return packetWith(24, map[int]uint32{0: 24, 2: 1, 4: seq, 16: 8, 18: mark})
-}
-
-func optiqMarked(_, seq, mark uint32) []byte { return packetWith(30, map[int]uint32{8: seq, 12: mark}) }
-
 func roundsOf(packet roundPacket, rounds uint32, marks ...uint32) (all []dgram) {
 	for round := range rounds {
 		for i, mark := range marks {
@@ -79,13 +72,11 @@ func TestTheLoopOfEachVenueIsOneRecording(t *testing.T) {
 		"cme-mdp3": {
 			roundsOf(cmeWithTotal(3), 5, 38, 12, 44), roundsOf(cmeWithTotal(3), 5, 27, 29, 41, 12), roundsOf(cmeWithTotal(9), 1, 54),
 		},
-		"b3-umdf":        {roundsOf(b3Marked, 2000, 30, 71, 1), roundsOf(b3Marked, 2, 12, 1)},
-		"coinbase":       {roundsOf(coinbaseMarked, 5, 2)},
-		"nyse-pillar":    {roundsOf(nyseMarked, 2, 18, 19, 20)},
-		"eurex-eobi":     {roundsOf(eurexMarked, 1, 13600, 13001, 13001)},
-		"ice-impact":     {roundsOf(iceMarked, 1, 'C', 'D')},
-		"hkex-omd":       {roundsOf(hkexMarked, 1, 30, 30, 203)},
-		"euronext-optiq": {roundsOf(optiqMarked, 1, 0x81, 1, 0x101)},
+		"b3-umdf":     {roundsOf(b3Marked, 2000, 30, 71, 1), roundsOf(b3Marked, 2, 12, 1)},
+		"coinbase":    {roundsOf(coinbaseMarked, 5, 2)},
+		"nyse-pillar": {roundsOf(nyseMarked, 2, 18, 19, 20)},
+		"eurex-eobi":  {roundsOf(eurexMarked, 1, 13600, 13001, 13001)},
+		"ice-impact":  {roundsOf(iceMarked, 1, 'C', 'D')},
 	} {
 		for _, all := range loops {
 			ar, file := archiveDir(t), captureFile(t, "x.pcap", all...)
@@ -137,9 +128,4 @@ func TestANamedGroupKeepsOnlyUniqueNumbers(t *testing.T) {
 			t.Errorf("%s, want %s", got, c.want)
 		}
 	}
-}
-
-func TestMergedPacketsOfALoopAreSeparated(t *testing.T) {
-	merged := dgram{t0, lineA, slices.Concat(nyseMarked(1, 1, 18), nyseMarked(1, 2, 20))}
-	wantTakes(t, mustImport(t, archiveDir(t), config{Channel: "c"}, captureFile(t, "x.pcap", merged)), "c/20160913@1 1..2")
 }

@@ -72,10 +72,6 @@ func (c *captureReader) addMerged(p *capfile.Packet, cause error) error {
 func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 	out, to := &c.out, c.target
 	file := c.im.files[p.File]
-	// A loop accepts any datagram, so no error reveals a merged one.
-	if loop, isLoop := c.flow.Feed.(feed.Loop); isLoop && capfile.Split(loop, payload, &out.Packet) != nil {
-		return c.addMerged(p, nil)
-	}
 	err := c.flow.Feed.Parse(payload, &out.Packet)
 	if to.channel.feed.Covers == feed.CoversLine && len(to.channel.groups) > 1 {
 		out.Unit = uint32(to.line) + 1

@@ -138,7 +138,6 @@ type Receiver struct {
 	lastPacket [moldcast.AnswerLine]moldcast.Instant
 	senders    []Senders // of each line
 	clocks     clocks
-	loopCheck  loopCheck
 	linesLeft  bool // the lines are ignored during the last repairs
 }
 
@@ -153,7 +152,6 @@ func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
 	r := &Receiver{Sources: sources, senders: make([]Senders, max(cfg.Lines, 1))}
 	r.clocks = clocks{timestamps: cfg.Timestamps, lines: make([]LineClock, len(r.senders)), leader: &noLeader}
 	r.hasClocks = !cfg.Timestamps.IsHost()
-	r.loopCheck.detector = feed.NewLoopDetector(cfg.Framing)
 	properties := cfg.Framing.Properties()
 	cfg.Arbiter.Lines = cfg.Lines
 	cfg.Arbiter.Feed = properties
@@ -178,7 +176,6 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 	defer stop()
 	for err == nil && ctx.Err() == nil {
 		now, idle := r.work()
-		r.loopCheck.warn(r.cfg.Log, r.cfg.Framing)
 		socketErr := r.inbox.Err()
 		stepErr := step(now) // It runs even after a failure, because it completes the last batch.
 		err = cmp.Or(socketErr, stepErr)
@@ -263,7 +260,6 @@ func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
 		r.malformed = err
 		return
 	}
-	r.loopCheck.add(&p.Packet)
 	if r.unitByLine {
 		p.Unit = uint32(d.Line + 1)
 	}

@@ -10,9 +10,6 @@ import (
 // Split returns the datagrams that receive offload has merged into b. It returns nil
 // unless b consists exactly of two or more valid packets. It overwrites scratch.
 func Split(f feed.Framing, b []byte, scratch *feed.Packet) (parts [][]byte) {
-	if loop, isLoop := f.(feed.Loop); isLoop {
-		f = loop.Venue
-	}
 	if size := claimedSize(f, b); size == 0 || size >= len(b) {
 		return nil
 	}

@@ -58,7 +58,6 @@ type loopMarks struct {
 	// total is the number of definitions in the loop, if the venue sets it to null elsewhere.
 	total field
 
-	isSparse bool // Only the end of a round has a mark. The other packets look like updates.
 	countsOn bool // The numbers do not begin again in each round.
 }
 
@@ -66,7 +65,8 @@ func littleIs(offset, width int, values ...uint64) condition {
 	return condition{field: field{offset: offset, width: width, isLittle: true}, values: values}
 }
 
-// marksOf has the venues that send snapshots to a group. The others use TCP, or have none.
+// marksOf has the venues that send snapshots to a group. HKEX and Euronext mark only the end of a round,
+// and their numbers are unique, so their loops are ordinary recordings.
 var marksOf = map[string]*loopMarks{
 	// The templates below 45 are those before version 9.
 	CMEName: {
@@ -90,10 +90,6 @@ var marksOf = map[string]*loopMarks{
 	"eurex-eobi": {snapshot: littleIs(34, 2, 13600, 13601, 13602), neutral: littleIs(34, 2, 13001), countsOn: true},
 	// Market Snapshot with its orders or levels; Special Field.
 	"ice-impact": {snapshot: littleIs(16, 1, 'C', 'D', 'm'), neutral: littleIs(16, 1, 'b'), countsOn: true},
-	// Refresh Complete.
-	"hkex-omd": {snapshot: littleIs(18, 2, 203), isSparse: true, countsOn: true},
-	// Bit 8 of the packet flags shows an End Of Snapshot, even in a compressed packet.
-	"euronext-optiq": {snapshot: littleIs(13, 1, 1, 3), isSparse: true, countsOn: true},
 }
 
 // A LoopDetector finds out from the packets of one group whether it is a loop. Numbers that
@@ -129,7 +125,7 @@ func (d *LoopDetector) Add(p *Packet) {
 		d.addDefinition(p)
 	case m.state.holds(p.Datagram):
 		d.states++
-	case !m.isSparse && !m.neutral.holds(p.Datagram):
+	case !m.neutral.holds(p.Datagram):
 		d.updates++
 	}
 }
