@@ -199,3 +199,16 @@ func TestAHandlerJoinsCMEByTheLoops(t *testing.T) {
 		}
 	}
 }
+
+// In a large archive, a command loads only the recordings that it names.
+func TestCMEsDefinitionsAreFoundInALargeArchive(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	dir, _ := cmeArchive(t)
+	var days [][]byte
+	for i := range 300 {
+		days = append(days, mdptest.DefinitionLoop(cmeOpen.AddDate(-2, 0, i))...)
+	}
+	importCME(t, dir, "earlier", days)
+	Run(t, dir, 0, "book", "es", "--symbol", "ESH7")
+}

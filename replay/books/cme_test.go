@@ -42,7 +42,11 @@ func openCME(t *testing.T, v *store.View, depth int) *books.Recording {
 
 // storePackets leaves out those that are nil.
 func storePackets(t *testing.T, a *store.Archive, f moldcast.Feed, packets [][]byte) *store.View {
-	w, err := a.RecordNew(f.Name, session)
+	return storeIn(t, a, f.Name, f, packets)
+}
+
+func storeIn(t *testing.T, a *store.Archive, channel string, f moldcast.Feed, packets [][]byte) *store.View {
+	w, err := a.RecordNew(channel, session)
 	check(t, err)
 	w.SetFeed(f)
 	for i, p := range packets {
@@ -247,6 +251,73 @@ func TestARunningServerFindsTheDefinitionsThatAreRecordedLater(t *testing.T) {
 			t.Errorf("%+v\n%s", image.Instruments, &log)
 		}
 	})
+}
+
+func TestLaterTakesKeepTheDefinitionsOfTheirWeek(t *testing.T) {
+	a := storeCME(t, cmeWeek(1)).Archive()
+	for _, days := range []int{1, 2, 7} {
+		venue := mdptest.NewVenue(envtest.Rand(3, 84), midnight.AddDate(0, 0, days))
+		venue.Reset()
+		venue.Run(100 * (days - 1)) // The second take names no instrument.
+		v := storePackets(t, a, moldcast.Feed{Name: feed.CMEName}, venue.Packets)
+		if want := map[int]string{2: "ZTH7", 7: "102"}[days]; want != "" {
+			if look := cmeLook(t, openCME(t, v, 0), "102", venue.Now); look.Symbol != want {
+				t.Errorf("after %d days: %+v", days, look)
+			}
+		}
+	}
+}
+
+func TestTheNearestDefinitionsOfTheFirstAndTheLastDayHold(t *testing.T) {
+	venue, _ := undefinedWeek()
+	venue.Step = 48 * time.Hour
+	venue.Run(1)
+	v := storeCME(t, venue)
+	loop := moldcast.Feed{Name: "raw", LoopOf: feed.CMEName}
+	alone := func(instrument, days int) [][]byte {
+		packet := mdptest.DefinitionLoop(midnight.AddDate(0, 0, days))[instrument]
+		packet[23] = 1 // TotNumReports
+		return [][]byte{packet}
+	}
+	storeIn(t, v.Archive(), "daily", loop, alone(0, 0))
+	storeIn(t, v.Archive(), "daily", loop, alone(1, 2))
+	storeIn(t, v.Archive(), "old", loop, [][]byte{bytes.ReplaceAll(alone(0, -3)[0], []byte("ESH7"), []byte("ESZ6"))})
+	rec := openCME(t, v, 0)
+	cmeLook(t, rec, "ESH7", venue.Now)
+	cmeLook(t, rec, "ZTH7", venue.Now)
+}
+
+func TestAHoleLeavesNoOldLevelInTheLoopAndNoOldHalt(t *testing.T) {
+	venue := cmeWeek(1)
+	venue.Step = time.Second
+	venue.SetStatus("ES", 21)
+	venue.SetStatus("ES", 17)
+	lost := len(venue.Packets)
+	venue.Run(60)
+	venue.Packets[lost-1] = nil
+	v := storeCME(t, venue)
+	image, err := books.NewImages(cmeOpener(t, mdptest.Schema, 0), slog.New(slog.DiscardHandler)).At(t.Context(), v, moldcast.Seq(lost+1))
+	check(t, err)
+	for _, s := range image.Instruments {
+		if s.IsWhole || s.Status != 0 || len(slices.Concat(s.Lists[:]...)) > 0 {
+			t.Errorf("just after the hole: %+v", s)
+		}
+	}
+	if look := cmeLook(t, openCME(t, v, 0), "ESH7", venue.Now); look.Status != book.OK {
+		t.Errorf("later: %+v", look)
+	}
+}
+
+func TestTheLoopHasTheRptSeqOfAnInstrumentThatIsOnlyDefined(t *testing.T) {
+	venue, _ := undefinedWeek()
+	missed := len(venue.Packets)
+	venue.Step = time.Second
+	venue.SetStatus("ES", 17)
+	venue.Define()
+	defined := len(venue.Packets) - missed
+	venue.Run(200)
+	clear(venue.Packets[:missed])
+	checkLoops(t, cmeOpener(t, mdptest.Schema, 0), storeCME(t, venue), defined)
 }
 
 func packetsOf(t *testing.T, v *store.View) (packets [][]byte) {

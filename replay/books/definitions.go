@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -16,11 +15,12 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// CME's incremental feed has the definitions only at the start of its week. After a late join,
-// they come from the definition loops in the archive. A security id is unique across all channels.
+// CME's incremental feed has the definitions only at the start of its week. After a late join or a reset,
+// they come from the definition loops in the archive, or from the previous recording.
+// A security id is unique across all channels.
 
 const (
-	maxDefinitions = 1 << 20 // A book notes if it has none.
+	maxDefinitions = 1 << 20 // bounds the memory; the books of further ones note that they have none
 	maxLoopAge     = 7 * day // The venue uses the ids of expired instruments again.
 	keptCatalogues = 8
 )
@@ -65,8 +65,13 @@ func (c *catalogue) read(parser *mdp.Parser) definitions {
 	isRead := map[string]bool{}
 	for _, i := range loops {
 		if !isRead[i.BaseChannel()] && len(found) < maxDefinitions {
-			round, total := roundAt(c.archive.Loaded(i.Ref()), c.at, parser)
+			loop, err := c.archive.View(i.Ref())
+			if err != nil {
+				continue
+			}
+			round, total := roundAt(loop, c.at, parser)
 			isRead[i.BaseChannel()] = len(round) >= total
+			maps.DeleteFunc(round, func(id int32, _ mdp.Definition) bool { return found[id].Message != nil }) // The nearer one holds.
 			maps.Copy(found, round)
 		}
 	}
@@ -102,40 +107,77 @@ func roundAt(loop *store.View, at moldcast.Stamp, parser *mdp.Parser) (round def
 
 // A directory has the definitions that the books of one recording use.
 type directory struct {
-	current func() definitions
-	used    func() definitions // the result of the first call of current
-	lacking map[int32]bool
+	sources   []func() definitions // each is read once, and only if the earlier ones lack an instrument
+	inherited func() definitions   // the last of them
+	newest    func() definitions   // of the loops, as they are now
+	lacking   map[int32]bool
 }
 
-func newDirectory(c *catalogue, p *fields.Protocol) directory {
-	current := func() definitions { return c.current(p) }
-	return directory{current, sync.OnceValue(current), map[int32]bool{}}
+func (o *Opener) directoryOf(v *store.View, p *fields.Protocol) directory {
+	first := firstTime(v.Info())
+	oldest := func() definitions { return o.catalogueAt(v.Archive(), first).current(p) }
+	d := directory{lacking: map[int32]bool{}}
+	d.newest = func() definitions { return o.catalogueAt(v.Archive(), v.Activity().LastTime).current(p) }
+	d.inherited = sync.OnceValue(func() definitions { return o.inherit(v) })
+	d.sources = []func() definitions{sync.OnceValue(oldest), sync.OnceValue(d.newest), d.inherited}
+	return d
+}
+
+func (o *Opener) catalogueAt(a *store.Archive, t moldcast.Stamp) *catalogue {
+	fresh := &catalogue{catalogueKey: catalogueKey{a, (t/day + 1) * day}}
+	known, _, _ := o.catalogues.PeekOrAdd(fresh.catalogueKey, fresh)
+	return cmp.Or(known, fresh)
+}
+
+// inherit returns the definitions of the channel's earlier recordings in the same week. After an error,
+// it returns fewer, and the books note that.
+func (o *Opener) inherit(v *store.View) definitions {
+	const week, saturdayNoon = 7 * day, 2*day + day/2 // The year 1970 began on a Thursday.
+	found := definitions{}
+	began := firstTime(v.Info())
+	weekBegan := began - (began-saturdayNoon)%week
+	all, _ := store.Survey(v.Archive(), store.NoOutline)
+	earlier := slices.DeleteFunc(all.Infos(), func(i store.Info) bool {
+		return i.Channel != v.Ref().Channel || firstTime(i) < weekBegan || firstTime(i) >= began
+	})
+	if len(earlier) == 0 {
+		return found
+	}
+	previous, err := v.Archive().View(earlier[len(earlier)-1].Ref())
+	if err != nil {
+		return found
+	}
+	rec, err := o.Open(previous)
+	if err != nil || !rec.cfg.IsCME() {
+		return found
+	}
+	books, _, err := rec.booksAt(context.Background(), 0)
+	if err != nil {
+		return found
+	}
+	found = rec.directory.inherited()
+	for _, s := range books.Image(0, 0).Instruments {
+		found[s.ID] = s.Definition
+	}
+	return found
 }
 
 func (d directory) lookup(id int32) (mdp.Definition, bool) {
-	found, exists := d.used()[id]
-	if !exists {
-		d.lacking[id] = true
+	for _, source := range d.sources {
+		if found := source()[id]; found.Message != nil {
+			return found, true
+		}
 	}
-	return found, exists
+	d.lacking[id] = true
+	return mdp.Definition{}, false
 }
 
 // isOutdated reports whether a definition that the books lack has been recorded since.
 func (d directory) isOutdated() bool {
 	for id := range d.lacking {
-		if _, exists := d.current()[id]; exists {
+		if _, exists := d.newest()[id]; exists {
 			return true
 		}
 	}
 	return false
-}
-
-// idOf returns the security id of a symbol, or "".
-func (d directory) idOf(symbol string) string {
-	for id, definition := range d.used() {
-		if definition.Symbol == symbol {
-			return strconv.Itoa(int(id))
-		}
-	}
-	return ""
 }

@@ -36,12 +36,13 @@ type Images struct {
 type channelBooks struct {
 	opener *Opener
 
-	reading sync.Mutex
-	reader  *Reader        // may be nil
-	origin  string         // of the messages that reader has applied
-	later   []mdp.Snapshot // see laterInstruments
-	warning rate.Sometimes // A loop takes ten images a second.
-	noting  sync.Once
+	reading  sync.Mutex
+	reader   *Reader        // may be nil
+	origin   string         // of the messages that reader has applied
+	later    []mdp.Snapshot // see lookAhead
+	nextLook moldcast.Seq
+	warning  rate.Sometimes // A loop takes ten images a second.
+	noting   sync.Once
 
 	indexing sync.Mutex
 	indexer  indexer
@@ -63,10 +64,12 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 	if err := c.move(ctx, v, next); err != nil {
 		return nil, err
 	}
+	if err := c.lookAhead(ctx); err != nil {
+		return nil, err
+	}
 	r := c.reader
 	image := r.Books.Image(min(next, r.Seq()), r.venue)
-	shown := min(len(image.Instruments), len(c.later)) // Both have the same order.
-	image.Instruments = append(image.Instruments, c.later[shown:]...)
+	image.Instruments = mdp.WithLater(image.Instruments, c.later)
 	if r.rec.cfg.Depth == 0 && len(r.rec.directory.lacking) > 0 {
 		c.noting.Do(func() { s.log.Warn(fmt.Sprintf(DepthNote, mdp.UsualDepth), "recording", v.Ref().String()) })
 	}
@@ -174,11 +177,8 @@ func (c *channelBooks) move(ctx context.Context, v *store.View, next moldcast.Se
 	}
 	goal := rec.betweenEvents(next)
 	c.reader = rec.Reader(Start{Seq: goal})
-	if err := c.advance(ctx, goal); err != nil {
-		return err
-	}
-	c.later, err = c.reader.laterInstruments(ctx)
-	return err
+	c.nextLook = 0
+	return c.advance(ctx, goal)
 }
 
 func (rec *Recording) betweenEvents(next moldcast.Seq) moldcast.Seq {
@@ -188,22 +188,22 @@ func (rec *Recording) betweenEvents(next moldcast.Seq) moldcast.Seq {
 	return rec.decoderAt(next).BetweenEvents(next)
 }
 
-// laterInstruments returns those that the books will soon have, each as it is before its first entry. After a late
-// join, the recording shows them one by one. But a handler builds only the books that its first snapshot has named.
-func (r *Reader) laterInstruments(ctx context.Context) (later []mdp.Snapshot, _ error) {
-	const lookAhead = 200_000 // packets
-	if !r.rec.cfg.IsCME() || r.missing == 0 {
-		return nil, nil
+// lookAhead finds the instruments that the books of CME will soon have. A recording shows them
+// one by one, but a handler builds only the books that its first snapshot has named.
+func (c *channelBooks) lookAhead(ctx context.Context) error {
+	const packets = 200_000
+	r := c.reader
+	if !r.rec.cfg.IsCME() || r.Seq() < c.nextLook {
+		return nil
 	}
 	books, err := book.Load(r.rec.cfg, r.Books.Save())
 	if err != nil {
-		return nil, err
+		return err
 	}
-	err = r.rec.reader(books, Checkpoint{Seq: r.Seq()}).advance(ctx, r.Seq()+lookAhead)
-	for _, s := range books.Image(0, 0).Instruments {
-		later = append(later, s.BeforeFirstEntry())
-	}
-	return later, err
+	err = r.rec.reader(books, Checkpoint{Seq: r.Seq()}).advance(ctx, r.Seq()+packets)
+	c.later = books.Image(0, 0).Instruments
+	c.nextLook = r.Seq() + packets*3/4
+	return err
 }
 
 func (c *channelBooks) advance(ctx context.Context, next moldcast.Seq) error {

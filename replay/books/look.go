@@ -101,7 +101,7 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 	if _, err := r.Peek(); afterLast && err != nil && r.Clock < at {
 		return nil, 0, outside // Only a wrong time was that late.
 	}
-	rec.Review(r.Books)
+	rec.NoteAssumptions(r.Books)
 	return r.Books, cmp.Or(at, last), nil
 }
 

@@ -1,7 +1,6 @@
 package books
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -67,8 +66,7 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 	case isCME && protocol.IsMisfit:
 		return nil, noSchema{fmt.Errorf("%v: no books, because %s", v.Ref(), protocol.Problem)}
 	case isCME:
-		key := catalogueKey{v.Archive(), (sample[0].Time/day + 1) * day}
-		rec.directory = newDirectory(o.catalogueOf(key), protocol)
+		rec.directory = o.directoryOf(v, protocol)
 		rec.cfg.Definition = rec.directory.lookup
 		rec.cfg.Depth = settings.Depth
 	case !book.Builds(protocol):
@@ -83,9 +81,3 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 type noSchema struct{ error }
 
 func (noSchema) Unwrap() []error { return []error{ErrNoBooks, book.ErrNoSchema} }
-
-func (o *Opener) catalogueOf(key catalogueKey) *catalogue {
-	fresh := &catalogue{catalogueKey: key}
-	known, _, _ := o.catalogues.PeekOrAdd(key, fresh)
-	return cmp.Or(known, fresh)
-}

@@ -47,8 +47,8 @@ type Recording struct {
 const DepthNote = "without a recorded definition, the depth %d is assumed, and prices lack their display factor; " +
 	"record CME's definition loop, or name the depth with --market-depth"
 
-// Review sets IgnoredHalt and AssumedDepth for the books of a result.
-func (rec *Recording) Review(books *book.Books) {
+// NoteAssumptions sets IgnoredHalt and AssumedDepth for the books of a result.
+func (rec *Recording) NoteAssumptions(books *book.Books) {
 	rec.IgnoredHalt = books.IgnoredHalt()
 	for _, b := range books.All() {
 		rec.AssumedDepth = max(rec.AssumedDepth, books.AssumedDepth(b))

@@ -6,8 +6,7 @@ import (
 )
 
 // At Cboe and NYSE, the second of a message is in an earlier one. At CME, some messages have no time.
-// A reader may begin anywhere,
-// so it first looks for that message. The distances are numbers of messages.
+// A reader may begin anywhere, so it first looks for that message. The distances are numbers of messages.
 const (
 	nearEvent  = 1 << 4
 	nearSecond = 1 << 10
@@ -19,7 +18,7 @@ const (
 func (rec *Recording) calibrate() {
 	d := book.NewDecoder(rec.cfg)
 	c := rec.view.Scan(0)
-	for left := farSecond; d.NeedsSecond() && left > 0; {
+	for left := farSecond; d.NeedsHistory() && left > 0; {
 		p, err := c.NextHeld()
 		if err != nil {
 			break // A reader reports the error.
@@ -37,7 +36,7 @@ func (rec *Recording) decoderAt(q moldcast.Seq) *book.Decoder {
 	if rec.cfg.IsCME() {
 		back = nearEvent
 	}
-	for ; d.NeedsSecond() && back <= farSecond; back *= 8 {
+	for ; d.NeedsHistory() && back <= farSecond; back *= 8 {
 		d = book.NewDecoder(rec.cfg)
 		for c := rec.view.Scan(q - min(back, q-1)); c.Seq() < q; {
 			p, err := c.NextHeld()

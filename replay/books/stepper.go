@@ -67,13 +67,16 @@ func (s *Stepper) Step(changed func(*book.Trade)) (venue moldcast.Stamp, _ error
 // Best returns the best price of a side, or book.NoPrice.
 func (s *Stepper) Best(side book.Side) book.Price { return s.reader.Books.PriceOf(s.Book().Best(side)) }
 
-// Key returns what names the book in the messages. At CME, that is the security id.
-func (s *Stepper) Key() string {
-	id := s.reader.Books.SecurityID(s.symbol)
-	if id == "" && s.reader.rec.cfg.IsCME() {
-		id = s.reader.rec.directory.idOf(s.symbol)
+// Key returns what names the book in the messages below a sequence. At CME, that is the security id.
+func (s *Stepper) Key(ctx context.Context, next moldcast.Seq) (_ string, err error) {
+	if s.Book() == s.unnamed {
+		s, err = s.reader.rec.Stepper(ctx, s.symbol, next)
+		if err != nil {
+			return "", err
+		}
 	}
-	return cmp.Or(id, s.symbol)
+	id := s.reader.Books.SecurityID(s.symbol)
+	return cmp.Or(id, s.symbol), nil
 }
 
 // Book returns the book as it is now. It is empty if no message has named the symbol yet.

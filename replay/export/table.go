@@ -156,7 +156,7 @@ func (x *tableExporter) run(ctx context.Context, rec *books.Recording) error {
 		return err
 	}
 	x.report.WrongTimes = x.reader.WrongTimes
-	rec.Review(x.reader.Books)
+	rec.NoteAssumptions(x.reader.Books)
 	x.report.Checks = x.reader.Books.Checks
 	x.report.Nameless = x.reader.Books.Nameless
 	x.report.Unknown = slices.DeleteFunc(slices.Clone(x.Symbols), func(s string) bool { return x.reader.Books.Book(s) != nil })

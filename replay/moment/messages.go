@@ -73,7 +73,11 @@ func (a *answer) addBooks(ctx context.Context, rec *books.Recording) error {
 	if err != nil {
 		return err
 	}
-	w, err := a.newWalk(ctx, upToMoment, stepper.Key())
+	key, err := stepper.Key(ctx, rest.Next)
+	if err != nil {
+		return err
+	}
+	w, err := a.newWalk(ctx, upToMoment, key)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func (c *console) serveBook(w http.ResponseWriter, r *http.Request, s span.Span)
 	if err != nil || depth < 0 {
 		return badQueryf("depth %q: want a number of levels, or 0 for all", query.Get("depth"))
 	}
-	rec, err := c.Books.Open(v)
+	rec, err := c.Opener.Open(v)
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ type ConsoleConfig struct {
 
 	// Without Schemas, the console has neither /moment nor /pcap.
 	Schemas SchemaSource
-	Books   *books.Opener
+	Opener  *books.Opener
 }
 
 // A SchemaSource returns the schemas that may decode a recording, and notes those that it cannot use.

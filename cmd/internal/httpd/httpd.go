@@ -91,7 +91,7 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	}
 	return ConsoleHandler(ctx, ConsoleConfig{
 		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention, Live: cfg.Live,
-		Evidence: &s.survey.evidence, Zone: cfg.Zone, Schemas: cfg.Schemas, Books: cfg.Opener,
+		Evidence: &s.survey.evidence, Zone: cfg.Zone, Schemas: cfg.Schemas, Opener: cfg.Opener,
 	}, mux)
 }
 

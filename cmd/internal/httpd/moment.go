@@ -81,7 +81,7 @@ func (c *console) momentQuery(query url.Values, v *store.View) (moment.Query, er
 		Seq: moldcast.Seq(seq), Last: listedAround, Next: listedAround, Depth: momentDepth, MaxRead: maxRead,
 		Zone: c.Zone, Command: c.commander(), Steps: momentSteps,
 		WithBooks: func(ctx context.Context, use func(context.Context, *books.Recording) error) error {
-			rec, err := c.Books.Open(v)
+			rec, err := c.Opener.Open(v)
 			if err != nil {
 				return err
 			}

@@ -57,7 +57,7 @@ type Status string
 
 // Only the levels of a degraded book may differ from the venue's.
 const (
-	OK       Status = "ok"       // The book has every message since the day began, or since it was cleared.
+	OK       Status = "ok"       // The book has every message since the day began, or since it was cleared. At CME, all its levels are known.
 	Halted   Status = "halted"   // Trading is stopped, or orders wait for an auction. The book may be crossed.
 	Crossed  Status = "crossed"  // The best bid is not below the best offer, although the symbol is trading.
 	Degraded Status = "degraded" // The levels may differ from the venue's.

@@ -65,7 +65,7 @@ func (d *Decoder) DecodeMore(m *Message) {
 	if p.parser.HasMore() {
 		m.op = opPart
 	} else if part.Time != 0 && !p.isInEvent {
-		d.hasSecond = true // No earlier packet matters any more.
+		d.hasHistory = true // No earlier packet matters any more.
 	}
 }
 
@@ -220,17 +220,19 @@ var cmeAggressors = map[int64]Direction{1: Buy, 2: Sell}
 
 func (c *cmeBooks) Traded(i *mdp.Instrument, from mdp.Trade) {
 	t := Trade{Price: Price(i.Quoted(from.Price)), Size: from.Size, ID: from.ID, Aggressor: cmeAggressors[from.Aggressor]}
-	if from.IsResent {
-		t.Conditions = "resent"
-	}
 	report := func(b *Book) { c.lane.event.Trade = b.remember(b.stamped(t)) }
 	if from.Cancels {
 		t.Kind = Broken
 		c.change(c.book(i), report)
 	}
 	if from.Stands {
-		t.Kind = Regular
-		c.change(c.book(i), report)
+		c.change(c.book(i), func(b *Book) {
+			t.Kind = Regular
+			if t.Aggressor == "" && b.halts != 0 { // While the market is open, such a trade is of implied orders.
+				t.Kind = Auction
+			}
+			report(b)
+		})
 	}
 }
 

@@ -45,10 +45,10 @@ type Decoder struct {
 	venue *venue
 	parts *partDecoder // nil except at CME
 
-	next      moldcast.Seq
-	hasSecond bool           // Any message has got its second from an earlier one.
-	second    moldcast.Stamp // 0 if it is unknown
-	latest    moldcast.Stamp // since that second began; a message without a time gets it
+	next       moldcast.Seq
+	hasHistory bool           // Any message has got its second from an earlier one, or a packet of CME has ended an event.
+	second     moldcast.Stamp // 0 if it is unknown
+	latest     moldcast.Stamp // since that second began; a message without a time gets it
 }
 
 // NewDecoder returns a Decoder that has read no message.
@@ -60,8 +60,8 @@ func NewDecoder(cfg Config) *Decoder {
 	return d
 }
 
-// NeedsSecond reports whether the feed has messages that give the time of later ones, and none was used yet.
-func (d *Decoder) NeedsSecond() bool { return d.venue.clock >= secondOfDay && !d.hasSecond }
+// NeedsHistory reports whether the next messages may depend on some that precede those read so far.
+func (d *Decoder) NeedsHistory() bool { return d.venue.clock >= secondOfDay && !d.hasHistory }
 
 // Config returns the configuration with what the messages have shown about the venue's clock.
 func (d *Decoder) Config() Config { return d.cfg }
@@ -128,7 +128,7 @@ func (d *Decoder) timeOf(m *Message, r *rule, p *moldcast.Piece) moldcast.Stamp 
 	case d.second == 0:
 		t = nearest(nanoseconds, packet+d.cfg.Skew)
 	default:
-		d.hasSecond = true
+		d.hasHistory = true
 		t = ofOwnPartition(d.second+nanoseconds, p.Header.Sent)
 	}
 	if t >= d.latest {

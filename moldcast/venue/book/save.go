@@ -33,7 +33,7 @@ func (bs *Books) Save() []byte {
 	e.listings(bs)
 	e.orders(&bs.owners.ofOrder, new(Levels))
 	e.orders(&bs.owners.ofTrade, new(Levels))
-	const booksPerTask = 74
+	const booksPerTask = 64
 	tasks := ordered.Queue[[]byte]{Workers: bs.cfg.Workers}
 	for some := range slices.Chunk(bs.All(), booksPerTask) {
 		tasks.Go(func() []byte { return saveBooks(some) })

@@ -41,9 +41,8 @@ type Trade struct {
 	Size, ID  uint64
 	Aggressor int64 // 1 buys, 2 sells, and 0 is none
 
-	Cancels  bool // the earlier trade with this ID
-	Stands   bool // An adjusted trade has both.
-	IsResent bool // during a recovery of the venue, so it may be a duplicate
+	Cancels bool // the earlier trade with this ID
+	Stands  bool // An adjusted trade has both.
 }
 
 // A Channel has the instruments of an incremental feed. It has one owner.
@@ -65,8 +64,9 @@ type state struct {
 	Losses int    // since the last reset
 	Loss   string // describes the last one
 
-	Products map[Product]Status
-	Statuses uint64 // counts their messages
+	Products   map[Product]Status
+	Statuses   uint64 // counts their messages
+	LostStatus Status // makes all earlier ones unknown, because RptSeq does not show the loss of a status
 }
 
 // NewChannel returns a Channel before packet 1. It calls define for an instrument whose first entry precedes its definition.
@@ -81,6 +81,9 @@ func NewChannel(define func(id int32) Definition, l Listener) *Channel {
 func (c *Channel) Lose(reason string) {
 	c.Losses++
 	c.Loss = reason
+	c.Statuses++
+	c.LostStatus = Status{Order: c.Statuses}
+	clear(c.Products)
 }
 
 // Apply applies the next message. After an error, the caller must call Lose.
@@ -203,22 +206,22 @@ func (c *Channel) applyEntry(m *Message, entry []byte) {
 		return
 	}
 	i := c.instrument(int32(f.id.Int(entry)), c.define)
-	c.count(i, m, rptSeq)
-	switch m.kind {
-	case levels:
+	c.checkRptSeq(i, m, rptSeq)
+	switch {
+	case m.kind == levels:
 		c.applyLevel(i, m, entry)
-	case trades:
+	case m.kind == trades && m.flags&resent == 0: // A recovery of the venue repeats old trades.
 		action := f.action.Int(entry)
 		price, _ := f.price.Billionths(entry)
 		c.listener.Traded(i, Trade{
 			Price: price, Size: uint64(max(f.size.Int(entry), 0)), ID: uint64(max(f.tradeID.Int(entry), f.formerTradeID.Int(entry))),
-			Aggressor: f.aggressor.Int(entry), Cancels: action != actionNew, Stands: action != actionDelete, IsResent: m.flags&resent != 0,
+			Aggressor: f.aggressor.Int(entry), Cancels: action != actionNew, Stands: action != actionDelete,
 		})
 	}
 }
 
-// count has the rule for late joins and losses: the levels hold if RptSeq rises by 1.
-func (c *Channel) count(i *Instrument, m *Message, rptSeq uint32) {
+// checkRptSeq has the rule for late joins and losses: the levels hold if RptSeq rises by 1.
+func (c *Channel) checkRptSeq(i *Instrument, m *Message, rptSeq uint32) {
 	followsLoss := i.Losses != c.Losses
 	skips := rptSeq != i.RptSeq+1
 	i.RptSeq = rptSeq - 1
@@ -278,6 +281,9 @@ func (c *Channel) Snapshots() []Snapshot {
 	for n, i := range c.Instruments {
 		all[n] = Snapshot{
 			Definition: i.Definition, RptSeq: i.RptSeq, Time: i.Time, Status: c.statusOf(i), IsWhole: c.Fault(i) == "", firstRptSeq: i.FirstRptSeq,
+		}
+		if i.Losses != c.Losses { // Each level may have changed since.
+			continue
 		}
 		for side, list := range i.Lists {
 			all[n].Lists[side] = slices.Clone(list)

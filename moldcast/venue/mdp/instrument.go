@@ -138,7 +138,22 @@ type Snapshot struct {
 	firstRptSeq uint32
 }
 
-// BeforeFirstEntry returns the state of the instrument before the channel has shown it.
-func (s Snapshot) BeforeFirstEntry() Snapshot {
-	return Snapshot{Definition: s.Definition, RptSeq: max(s.firstRptSeq, 1) - 1, IsWhole: s.firstRptSeq == 1}
+// WithLater completes the Snapshots of a channel with later ones. These show the RptSeq
+// of the instruments that have had no entry yet. It changes now.
+func WithLater(now, later []Snapshot) []Snapshot {
+	indexOf := map[int32]int{}
+	for n, s := range now {
+		indexOf[s.ID] = n
+	}
+	for _, s := range later {
+		n, exists := indexOf[s.ID]
+		if !exists {
+			n = len(now)
+			now = append(now, Snapshot{Definition: s.Definition, IsWhole: s.firstRptSeq == 1})
+		}
+		if now[n].firstRptSeq == 0 {
+			now[n].RptSeq = max(s.firstRptSeq, 1) - 1
+		}
+	}
+	return now
 }

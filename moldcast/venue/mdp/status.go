@@ -47,7 +47,7 @@ func (c *Channel) applyStatus(m *Message) {
 
 // statusOf returns the Code that was stated last for an instrument, its asset or its group.
 func (c *Channel) statusOf(i *Instrument) uint8 {
-	stated := []Status{i.Status, c.Products[i.Product], c.Products[Product{Group: i.Product.Group}]}
+	stated := []Status{c.LostStatus, i.Status, c.Products[i.Product], c.Products[Product{Group: i.Product.Group}]}
 	return slices.MaxFunc(stated, func(a, b Status) int { return cmp.Compare(a.Order, b.Order) }).Code
 }
 

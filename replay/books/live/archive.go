@@ -34,7 +34,7 @@ type follower struct {
 func (s *Server) openArchive(channel string) opener {
 	return func(ctx context.Context) (feeder, error) {
 		f := &follower{current: func() *store.View { return s.Current(channel) }, backlog: true}
-		rec, err := f.open(ctx, s.Books)
+		rec, err := f.open(ctx, s.Opener)
 		if err != nil {
 			return nil, err
 		}

@@ -41,7 +41,7 @@ var errStopping = errors.New("the node stops")
 // Config configures a Server. It needs Log, and Current or Upstream.
 type Config struct {
 	Current  func(channel string) *store.View // see retransmit.Catalog.Current
-	Books    *books.Opener
+	Opener   *books.Opener
 	Upstream *Upstream // of a relay
 	Clients  int       // at a time; 0 means DefaultClients
 	Logins   int       // a second; 0 means DefaultLogins

@@ -192,7 +192,7 @@ function bookCards(book) {
       tile('Last change', book.time ? clock(book.time, 12) : '–', book.time && `by the venue's clock, message ${book.seq}`)),
     card(`Levels of ${book.symbol}`, null,
       levels(book),
-      book.assumed_depth && h('p.hint', null, `The depth ${book.assumed_depth} is assumed, because no definition is recorded.`)),
+      book.assumed_depth && h('p.hint', null, `Without a definition, the depth ${book.assumed_depth} is assumed, and prices are unscaled.`)),
     card('Latest trades', null,
       book.trades.length ? trades.of(book.trades.toReversed().map(tradeRow), {class: 'trades'})
         : empty('No trade is known.')),

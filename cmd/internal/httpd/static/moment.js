@@ -191,7 +191,7 @@ function stepper(now, moment) {
 // inRow begins with the fields that a trader looks for, because a row cuts off the rest. The selected message is shown as it is.
 function inRow(text) {
   const [type, ...fields] = text.replace(/\w+=\[|[{}\]]/g, '').split(/ (?=\w+=)/); // A row leaves out the brackets of SBE groups.
-  const isKey = field => /(side|size|shares|qty|price|px|entrytype)$/i.test(field.split('=')[0]);
+  const isKey = field => /(side|size|shares|qty|price|px|entrytype|updateaction|pricelevel)$/i.test(field.split('=')[0]);
   return [h('b', null, type), fields.filter(isKey).map(field => ` ${field}`),
     h('span', null, fields.filter(field => !isKey(field)).map(field => ` ${field}`))];
 }
