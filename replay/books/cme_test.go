@@ -135,7 +135,7 @@ func TestAfterAnyLossACMEBookIsRightOrDegraded(t *testing.T) {
 		v := storeCME(t, venue)
 		storeDefinitions(t, v.Archive(), midnight)
 		r := openCME(t, v, 0).Reader(books.Start{})
-		whole := 0
+		whole, hasImplied := 0, false
 		for _, e := range venue.Events {
 			for m, err := r.Peek(); err == nil && m.Time <= moldcast.StampOf(e.Time); m, err = r.Peek() {
 				r.Queue(false)
@@ -146,8 +146,10 @@ func TestAfterAnyLossACMEBookIsRightOrDegraded(t *testing.T) {
 					continue
 				}
 				whole++
+				hasImplied = hasImplied || b.Implied.Len() > 0
 				for side := range book.Ask + 1 {
-					if !slices.Equal(b.Top(side, 0), quoted(e.Books[i][side], instrument.Divisor)) {
+					lacksImplied := hasImplied && !slices.Equal(b.Implied.Top(side, 0), quoted(e.Books[i][2+side], instrument.Divisor))
+					if lacksImplied || !slices.Equal(b.Top(side, 0), quoted(e.Books[i][side], instrument.Divisor)) {
 						t.Fatalf("seed %d, packet %d: %s has %v, want %v", seed, e.Packet, b.Symbol, b.Top(side, 0), e.Books[i][side])
 					}
 				}

@@ -59,6 +59,7 @@ type state struct {
 	Instruments []*Instrument
 	Pending     []int32 // ids
 	IsInEvent   bool
+	HasImplied  bool           // as in any Instrument
 	Time        moldcast.Stamp // of the last event
 
 	Losses int    // since the last reset
@@ -252,7 +253,10 @@ func (c *Channel) applyLevel(i *Instrument, m *Message, entry []byte) {
 	if side < 0 {
 		return
 	}
-	i.HasImplied = i.HasImplied || side >= firstImplied
+	if side >= firstImplied {
+		i.HasImplied = true
+		c.HasImplied = true
+	}
 	var level Level
 	if price, exists := f.price.Billionths(entry); exists {
 		level = Level{Price: price, Size: uint64(max(f.size.Int(entry), 0)), Orders: int32(f.orders.Int(entry))}
@@ -264,12 +268,14 @@ func (c *Channel) applyLevel(i *Instrument, m *Message, entry []byte) {
 
 // Fault returns why the levels of an instrument may differ from the venue's, or "".
 func (c *Channel) Fault(i *Instrument) string {
+	// Most instruments never get implied levels, so those would stay unknown for ever.
+	usesImplied := i.HasImplied || i.MayBeImplied && c.HasImplied
 	switch {
 	case i.Losses != c.Losses:
 		return c.Loss
 	case slices.ContainsFunc(i.Lists[:2], List.hasUnknown):
 		return "some levels are unknown, because " + i.Cause
-	case i.HasImplied && slices.ContainsFunc(i.Lists[2:], List.hasUnknown):
+	case usesImplied && slices.ContainsFunc(i.Lists[2:], List.hasUnknown):
 		return "only implied levels are unknown, because " + i.Cause
 	}
 	return ""

@@ -29,6 +29,7 @@ type Terms struct {
 	Symbol              string
 	Product             Product
 	Depth, ImpliedDepth int
+	MayBeImplied        bool
 	DisplayFactor       int64 // in billionths
 }
 
@@ -64,6 +65,7 @@ func (m *Message) Definition() Definition {
 	d.Symbol = m.text("Symbol")
 	d.Product = m.product()
 	d.ImpliedDepth = max(depths["GBI"], impliedDepth)
+	d.MayBeImplied = depths["GBI"] > 0
 	d.DisplayFactor = cmp.Or(max(factor, 0), one)
 	d.Message = bytes.Clone(m.whole)
 	return d

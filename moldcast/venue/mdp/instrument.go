@@ -93,7 +93,7 @@ type Instrument struct {
 	Name             string // is unique in the channel: the symbol, or else the id
 
 	Lists      [len(Sides)]List
-	HasImplied bool   // Most instruments never get implied levels. Their unknown ones do not count.
+	HasImplied bool   // It has had an entry for an implied level.
 	Cause      string // of the unknown levels
 
 	RptSeq, FirstRptSeq uint32         // of its last and its first entry; 0 before that

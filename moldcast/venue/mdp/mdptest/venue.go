@@ -119,7 +119,7 @@ func definition(i Instrument, total uint32) []byte {
 	copy(block[35:], i.Symbol)
 	le.PutUint32(block[55:], uint32(i.ID))
 	le.PutUint64(block[99:], uint64(1e9/i.Divisor))
-	return message(54, block, pack([]byte{9, 0, 1}, [9]byte{}, []byte{4, 0, 1, 'G', 'B', 'X', byte(i.Depth), 4, 0, 0, 5, 0, 0}))
+	return message(54, block, pack([]byte{9, 0, 1}, [9]byte{}, []byte{4, 0, 2, 'G', 'B', 'X', byte(i.Depth), 'G', 'B', 'I', byte(i.Lists - 2), 4, 0, 0, 5, 0, 0}))
 }
 
 // Define sends the definitions, as at the start of a week.
