@@ -61,8 +61,7 @@ func (o *outlook) add(t *trade) {
 // finalSize returns the shares of a trade that stand at the end of the recording.
 func (o *outlook) finalSize(t *trade) uint64 {
 	broken := o.amendments[amendmentKey{t.Symbol, t.ID, book.Broken}]
-	isBroken := broken.seq > t.Seq && t.ID != 0 // CME's trades had no ID before version 7.
-	if t.IsAmendment() || isBroken {
+	if t.IsAmendment() || broken.seq > t.Seq {
 		return 0
 	}
 	corrected := o.amendments[amendmentKey{t.Symbol, t.ID, book.Corrected}]

@@ -223,6 +223,7 @@ func (c *cmeBooks) Traded(i *mdp.Instrument, from mdp.Trade) {
 	report := func(b *Book) { c.lane.event.Trade = b.remember(b.stamped(t)) }
 	if from.Cancels {
 		t.Kind = Broken
+		t.ID = cmp.Or(t.ID, uint64(i.RptSeq)) // Before version 7, all trades have the ID 0, and must not all be broken.
 		c.change(c.book(i), report)
 	}
 	if from.Stands {
