@@ -18,7 +18,7 @@ type clock func(data []byte) moldcast.Stamp
 func (im *importer) clockFor(f *file) clock {
 	start := moldcast.StampOf(f.modified)
 	switch {
-	case im.ITCH, im.Rate == 0 && f.isDayOfITCH():
+	case im.ITCH, im.Rate == 0 && im.isDayOfITCH(f):
 		return im.itchClock(f)
 	case im.Rate > 0:
 		step := 1e9 / im.Rate

@@ -142,20 +142,20 @@ func (p progressReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// CutCapture reports whether an argument is FILE or FILE/REST, where FILE is pcap or pcapng by
-// its name or its content. Such a name need not exist, so that the import reports it.
-func CutCapture(arg string) (name, rest string, ok bool) {
+// CutFile reports whether an argument is FILE or FILE/REST, where FILE has a known format by
+// its name or its content. The name of a pcap need not exist, so that the import reports it.
+func CutFile(arg string) (name, rest string, ok bool) {
 	for name = arg; name != ""; name = name[:max(0, strings.LastIndexByte(name, '/'))] {
 		info, err := os.Stat(name)
 		if err == nil && !info.IsDir() {
 			isPipe := !info.Mode().IsRegular() // It can be read only once.
-			return name, strings.TrimPrefix(arg[len(name):], "/"), isPipe || fileOf(name, info).hasFrames()
+			return name, strings.TrimPrefix(arg[len(name):], "/"), isPipe || fileOf(name, info).hasFormat()
 		}
 	}
 	return arg, "", capfile.InputFormatOf(arg).HasFrames()
 }
 
-func (f *file) hasFrames() bool {
+func (f *file) hasFormat() bool {
 	head, _ := f.head() // The import reports the error.
-	return formatOf(f.Name, head).HasFrames()
+	return formatOf(f.Name, head) != ""
 }

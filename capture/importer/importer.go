@@ -16,6 +16,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"golang.org/x/time/rate"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
@@ -47,9 +49,10 @@ type Config struct {
 
 	// These apply to message files, which are BinaryFILE and ndjson. Without Rate and
 	// ITCH, a message that has no time gets the modification time of its file.
-	FirstSeq moldcast.Seq // of the first message that has no number; 0 means 1
-	Rate     float64      // messages per second, beginning at the modification time
-	ITCH     bool         // use the ITCH 5.0 timestamps, which are in New York time; implied by ITCH with a date in its name
+	FirstSeq    moldcast.Seq // of the first message that has no number; 0 means 1
+	Rate        float64      // messages per second, beginning at the modification time
+	ITCH        bool         // use the ITCH 5.0 timestamps, which are in New York time; implied by ITCH with a date in its name
+	AssumesDate bool         // A name without a date stands for the day of the modification time.
 
 	// These are required.
 	Stdin    io.Reader                               // the file "-"
@@ -94,11 +97,12 @@ type importer struct {
 	temporary       *store.Archive // see divert
 	removeTemporary func()
 
-	archive  *store.Archive
-	channels []*channel
-	takes    []*take // in the order in which they were opened
-	byRef    map[store.Ref]*take
-	err      error // the first failure of the archive; it ends the import
+	archive     *store.Archive
+	channels    []*channel
+	takes       []*take        // in the order in which they were opened
+	takeNotices rate.Sometimes // A plant has hundreds of new takes, and the Report lists them all.
+	byRef       map[store.Ref]*take
+	err         error // the first failure of the archive; it ends the import
 }
 
 // Import imports the named files and folders. The Report lists bad content and unreadable files as faults.
@@ -143,7 +147,7 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 
 func newImporter(cfg Config) *importer {
 	return &importer{
-		Config: cfg, report: newReport(), nextSeq: max(cfg.FirstSeq, 1),
+		Config: cfg, report: newReport(), takeNotices: rate.Sometimes{First: 10}, nextSeq: max(cfg.FirstSeq, 1),
 		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{}, folders: map[string]bool{}, removeTemporary: func() {},
 	}
 }

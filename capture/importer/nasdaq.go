@@ -30,16 +30,19 @@ func beginsWithITCH(head []byte) bool {
 }
 
 // isDayOfITCH reports whether both the times and the date of a message file are known.
-func (f *file) isDayOfITCH() bool {
-	_, hasDate := dateInName(f.Name)
+func (im *importer) isDayOfITCH(f *file) bool {
+	_, hasDate := im.sessionOf(f)
 	head, _ := f.head() // The import reports the error.
 	return hasDate && beginsWithITCH(head)
 }
 
-// sessionInName returns a name such as 20200130. It ends with BX or PX for the markets BX and PSX.
-func sessionInName(path string) (moldcast.Session, bool) {
-	day, hasDate := dateInName(path)
-	name := day.Format("20060102") + string(fields.MarketIn(filepath.Base(path)))
+// sessionOf returns a name such as 20200130. It ends with BX or PX for the markets BX and PSX.
+func (im *importer) sessionOf(f *file) (moldcast.Session, bool) {
+	day, hasDate := dateInName(f.Name)
+	if !hasDate {
+		day, hasDate = f.modified.In(fields.NewYork()), im.AssumesDate
+	}
+	name := day.Format("20060102") + string(fields.MarketIn(filepath.Base(f.Name)))
 	session, err := moldcast.ParseSession(name)
 	return session, hasDate && err == nil
 }
@@ -48,7 +51,7 @@ func sessionInName(path string) (moldcast.Session, bool) {
 func (im *importer) checkSessionNames() error {
 	nameOf := map[moldcast.Session]string{}
 	for _, f := range im.files {
-		session, ok := sessionInName(f.Name)
+		session, ok := im.sessionOf(f)
 		switch {
 		case f.Format.HasFrames():
 			continue
@@ -69,6 +72,6 @@ func (im *importer) beginSession(f *file) moldcast.Session {
 		return *im.Session
 	}
 	im.nextSeq = max(im.FirstSeq, 1)
-	session, _ := sessionInName(f.Name)
+	session, _ := im.sessionOf(f)
 	return session
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -34,6 +35,7 @@ type Report struct {
 	CanRepeat   bool          `json:"-"` // no file is a pipe
 
 	Recordings []store.Summary `json:"-"` // as in Sessions
+	Fits       []feed.Framing  `json:"-"` // those that Config.Feed could name, if the files have no stream
 }
 
 // File is one input.
@@ -141,6 +143,7 @@ func (r *Report) addVerdicts(a *store.Archive) {
 }
 
 func (r *Report) addFlows(s *streams) {
+	r.Fits = fitsOf(s.Flows())
 	for _, f := range s.Flows() {
 		flow := Flow{Group: f.Dst.String(), Datagrams: f.Datagrams}
 		if f.Feed == nil {

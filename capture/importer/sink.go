@@ -155,8 +155,10 @@ func (s sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 	}
 	rec.SetFeed(f)
 	if cause != "" && rec.Ref().Take > 1 {
-		s.im.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
-			"channel", channel, "session", name, "take", rec.Ref().Take, "why", cause)
+		s.im.takeNotices.Do(func() {
+			s.im.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
+				"channel", channel, "session", name, "take", rec.Ref().Take, "why", cause)
+		})
 	}
 	const manyTakes = 8
 	if rec.Ref().Take == manyTakes {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -219,6 +220,8 @@ func (im *importer) requireStream(seen sighting, s *streams) bool {
 	switch name := seen.file.Name; {
 	case len(s.targets) > 0 && im.isIdle(seen, refused):
 		im.report.Skipped = append(im.report.Skipped, name)
+	case len(fitsOf(refused)) > 0 && im.Feed == nil:
+		im.report.faultf(name, "%s%s", none, advice)
 	case len(reasons) > 0:
 		im.report.faultf(name, "%s (%s)%s", none, joinSome(reasons, 3, "; "), advice)
 	case seen.file.damage != nil:
@@ -239,9 +242,17 @@ func (im *importer) isIdle(seen sighting, refused []*capfile.Flow) bool {
 
 // explainRefusal returns what the flows are not, and the flags that may import them.
 func (im *importer) explainRefusal(refused []*capfile.Flow) (none, advice string) {
-	none = "no stream of a known feed"
-	if im.Feed != nil {
+	fits := fitsOf(refused)
+	switch {
+	case im.Feed != nil:
 		none = "no " + im.Feed.Properties().Name + " stream"
+	case len(fits) > 0:
+		none = "this feed must be named"
+	default:
+		none = "no stream of a known feed"
+	}
+	if len(fits) > 0 {
+		return none, "; the packets fit `moldtape import --feed " + strings.Join(feed.Names(fits), "` or `--feed ") + "`"
 	}
 	for _, f := range refused {
 		if f.Selectable || im.Feed == (feed.Raw{}) && len(im.Filter) == 0 {
@@ -255,6 +266,13 @@ func (im *importer) explainRefusal(refused []*capfile.Flow) (none, advice string
 		advice += "; `moldtape config feeds` lists more feeds, and --feed raw stores any datagrams"
 	}
 	return none, advice
+}
+
+// fitsOf returns the framings that are never detected, but fit one of the flows that are no streams.
+func fitsOf(flows []*capfile.Flow) []feed.Framing {
+	return slices.DeleteFunc(slices.Clone(feed.FramingSpecs), func(framing feed.Framing) bool {
+		return !slices.ContainsFunc(flows, func(f *capfile.Flow) bool { return slices.Contains(f.Fits(), framing) })
+	})
 }
 
 // whyNoFlow explains a file without flows. It denies UDP only if every frame was understood.

@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/calendar"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 type importCommand struct {
@@ -133,6 +134,7 @@ func (c *importCommand) storeBooks(ctx context.Context, a *store.Archive, import
 func (c *importCommand) report(r *importer.Report, err error) error {
 	printErr := c.printResult(r, func(w io.Writer) {
 		printImport(w, r)
+		c.printOutcome(w, r)
 		printContents(w, c.zone, r.Contents)
 	})
 	switch err := cmp.Or(err, printErr); {
@@ -228,7 +230,7 @@ func noteFaults(e *env, r *importer.Report) {
 	}
 }
 
-// printImport writes the notes, one line for each recording, and the verdict.
+// printImport writes the notes, and one line for each recording.
 func printImport(w io.Writer, r *importer.Report) {
 	printEach(w, "note: %v", r.Notes)
 	for _, s := range r.Sessions {
@@ -255,7 +257,25 @@ func printImport(w io.Writer, r *importer.Report) {
 	if r.Duplicates > 0 {
 		term.Fprintln(w, "Duplicates are copies, such as those of line B or of an earlier import. Each message is stored once.")
 	}
-	if len(r.Recordings) > 0 {
+}
+
+// printOutcome writes the feeds, the next command, and the verdict.
+func (c *importCommand) printOutcome(w io.Writer, r *importer.Report) {
+	if len(r.Recordings) == 0 {
+		return
+	}
+	var feeds []string
+	var recordings []verify.Recording
+	for _, s := range r.Recordings {
+		feeds = append(feeds, s.Properties().FullName())
+		recordings = append(recordings, verify.Recording{Summary: s})
+	}
+	slices.Sort(feeds)
+	term.Fprintln(w, "feed:", strings.Join(slices.Compact(feeds), ", "))
+	term.Fprintln(w, "next: moldtape console --archive", term.ShellWord(c.cfg.ArchiveName()))
+	if r.Verdict == store.Intact && r.Faults == 0 {
+		term.Fprintf(w, "%s: %s\n", r.Verdict, explain.IntactFiles(recordings))
+	} else {
 		term.Fprintln(w, explain.VerdictLine(r.Recordings))
 	}
 }

@@ -40,7 +40,7 @@ func TestImportPassesEachFlagToTheImporter(t *testing.T) {
 	binary := []string{messages, "--format", "binaryfile", "--session", "S"}
 	for _, c := range []struct {
 		args  []string
-		last  string // the line before the verdict
+		last  string // the line before the feed
 		times string // is part of the export of S
 	}{
 		{[]string{pcap, "--channel", "C", "--session", "S"}, "C/S  1..1  1 new, 0 duplicates, no hole", ""},
@@ -51,7 +51,7 @@ func TestImportPassesEachFlagToTheImporter(t *testing.T) {
 		{append(binary, "--itch", "--tz", "Asia/Tokyo"), "New_York, from the date in the file name\ndefault/S  1..2  2 new, 0 duplicates, no hole", "2019-12-30T14:30:00Z"},
 	} {
 		ar := archiveDir(t)
-		if report, _ := mustExit(t, 0, ar, append([]string{"import"}, c.args...)...); !strings.Contains(report, c.last+"\nintact: ") {
+		if report, _ := mustExit(t, 0, ar, append([]string{"import"}, c.args...)...); !strings.Contains(report, c.last+"\nfeed: ") || !strings.Contains(report, "\nintact: ") {
 			t.Errorf("%v: %s", c.args, report)
 		}
 		if c.times == "" {

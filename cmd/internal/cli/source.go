@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/support/scratch"
-	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
@@ -44,11 +42,9 @@ func (e *env) checkFiles() error {
 func withSource(ctx context.Context, e *env, s source, use func(a *store.Archive, names []string) error) error {
 	var files, parts []string
 	for _, name := range s.names {
-		if file, part, ok := importer.CutCapture(name); ok {
+		if file, part, ok := importer.CutFile(name); ok {
 			files = append(files, file)
 			parts = append(parts, part)
-		} else if isImportable(name) {
-			return usagef("%s is no pcap or pcapng file; store it with `moldtape import`, and name its recording", name)
 		}
 	}
 	if len(files) == 0 {
@@ -62,41 +58,37 @@ func withSource(ctx context.Context, e *env, s source, use func(a *store.Archive
 		return err
 	}
 	defer remove()
-	all, err := importInto(ctx, e, dir, slices.Compact(files), s.framing)
-	if err != nil {
-		return err
-	}
-	if slices.Contains(parts, "") {
-		parts = all
-	}
-	a, err := store.Open(dir, store.Options{Log: e.log, Hours: e.cfg.Hours})
+	a, all, err := importInto(ctx, e, dir, slices.Compact(files), s.framing)
 	if err != nil {
 		return err
 	}
 	defer a.Close()
+	if slices.Contains(parts, "") {
+		parts = all
+	}
 	return use(a, parts)
 }
 
 // suggestImport adds advice to the error of a command that got a file in place of a recording.
 func suggestImport(err error, names []string) error {
 	isUnknown := errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrNotArchive)
-	if isUnknown && slices.ContainsFunc(names, isImportable) {
+	if isUnknown && slices.ContainsFunc(names, isFile) {
 		return fmt.Errorf("%w; this command reads a file only after `moldtape import`", err)
 	}
 	return err
 }
 
-func isImportable(name string) bool {
-	info, err := os.Stat(name)
-	return err == nil && !info.IsDir() && capfile.InputFormatOf(name) != ""
+func isFile(name string) bool {
+	_, part, ok := importer.CutFile(name)
+	return ok && part == ""
 }
 
-// importInto returns the names of the new recordings.
-func importInto(ctx context.Context, e *env, dir string, files []string, framing feed.Framing) (names []string, err error) {
+// importInto returns the new archive, and the names of its recordings.
+func importInto(ctx context.Context, e *env, dir string, files []string, framing feed.Framing) (a *store.Archive, names []string, err error) {
 	update, endBar := term.ByteBar(e.stderr, "read")
 	named, lines := namedChannels(e.cfg)
 	r, err := importer.Import(ctx, importer.Config{
-		Feed: framing, Named: named, Lines: lines, Progress: update, Log: e.log, By: who(),
+		Feed: framing, Named: named, Lines: lines, AssumesDate: true, Progress: update, Log: e.log, By: who(),
 		Open: func() (*store.Archive, error) {
 			return store.OpenWriter(dir, store.Options{Batch: true, MinFree: 1, Log: e.log})
 		},
@@ -104,22 +96,28 @@ func importInto(ctx context.Context, e *env, dir string, files []string, framing
 	}, files)
 	endBar()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
+	}
+	hasOnlyOneFit := framing == nil && len(r.Sessions) == 0 && len(r.Fits) == 1
+	if hasOnlyOneFit && r.CanRepeat { // Unlike in an import, a wrong guess leaves nothing behind.
+		e.notef("note: the feed is assumed to be %s, because no other one fits", r.Fits[0].Properties().Name)
+		return importInto(ctx, e, dir, files, r.Fits[0])
 	}
 	printEach(e.stderr, "note: %v", r.Notes)
 	noteFaults(e, r)
 	e.files = readFiles{files, r.FaultList}
-	for _, s := range r.Sessions {
+	for i, s := range r.Sessions {
 		names = append(names, fmt.Sprintf("%s/%v@%d", s.Channel, s.Ref.Session, s.Take))
 		if len(r.Sessions) <= fewRecordings {
-			e.notef("Read %v: %s from number %d.", s.Ref, term.Count(s.Messages, "message"), s.FirstSeq)
+			e.notef("Read %v: %s from number %d, as %s.", s.Ref, term.Count(s.Messages, "message"), s.FirstSeq, r.Recordings[i].Properties().Name)
 		}
 	}
 	switch {
 	case len(names) == 0:
-		return nil, fmt.Errorf("%s has %w; `moldtape import` has flags for such a file", files[0], errNoFeed)
+		return nil, nil, fmt.Errorf("%s has %w; `moldtape import` has flags for such a file", files[0], errNoFeed)
 	case r.Faults > 0 && e.cfg.Strict:
-		return nil, fmt.Errorf("--strict: %s in the capture files", term.Count(r.Faults, "fault"))
+		return nil, nil, fmt.Errorf("--strict: %s in the capture files", term.Count(r.Faults, "fault"))
 	}
-	return names, nil
+	a, err = store.Open(dir, store.Options{Log: e.log, Hours: e.cfg.Hours})
+	return a, names, err
 }

@@ -37,7 +37,7 @@ func newVerifyCommand(e *env) command {
 	c := &verifyCommand{env: e}
 	return command{
 		use:   "verify [RECORDING...]",
-		short: "Check that recordings are complete and undamaged.",
+		short: "Check that recordings or capture files are complete and undamaged.",
 		long: `It reads every message. The last line begins with the verdict, and says what stands in the way.
 "complete" is proved. "intact" has no known fault, but may be only a part. Both give exit code 0.
 "unverified" may mix two takes, and "incomplete" has a loss or a fault. Both give exit code 1.
@@ -192,7 +192,11 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	noteLines(w, r.Lines)
 	printEach(w, "note: %v", r.Notes)
 	printEach(w, "fault: %v", r.Faults)
-	summary := explain.Summary(r.Recordings)
+	summarize, detail := explain.Summary, explain.Contents
+	if !r.isOfArchive && r.Verdict == store.Intact {
+		summarize, detail = explain.IntactFiles, explain.IntactFiles
+	}
+	summary := summarize(r.Recordings)
 	period := ""
 	isInTable := len(r.Days) > 0 && !hasTypedPeriod
 	for i, v := range r.Recordings {
@@ -208,7 +212,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 		for _, o := range v.Blind {
 			term.Fprintf(w, "doubt: %v: %s, and nothing shows what was sent then\n", v.Ref(), o.Describe(zone.Location))
 		}
-		if details := explain.Contents(r.Recordings[i : i+1]); details != summary {
+		if details := detail(r.Recordings[i : i+1]); details != summary {
 			term.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, details)
 		}
 	}

@@ -49,6 +49,24 @@ func VerdictLine(list []store.Summary) string {
 // Contents says in one line what recordings hold, and why they are not complete.
 func Contents(list []verify.Recording) string { return describe(list, FullClause) }
 
+// IntactFiles is Summary for intact recordings from files. Nearly every file lacks the start
+// or the end of its session, so that must not sound like a fault.
+func IntactFiles(list []verify.Recording) string {
+	var edges []string
+	text := describe(list, func(label string, items []string) string {
+		edge := map[string]string{labelLate: "start", labelNoEnd: "end"}[label]
+		if edge == "" || len(items) == 0 {
+			return ShortClause(label, items)
+		}
+		edges = append(edges, edge)
+		return ""
+	})
+	if len(edges) == 0 {
+		return text
+	}
+	return text + `; no gap was found ("complete" also needs proof of the session's ` + strings.Join(edges, " and ") + ")"
+}
+
 // Findings lists why a recording is not complete. It counts the lost messages, and does not name them.
 func Findings(info store.Info) []string {
 	_, findings := Parts([]verify.Recording{{Summary: store.Summary{Info: info}}}, FullClause)

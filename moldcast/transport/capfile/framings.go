@@ -44,7 +44,7 @@ type sequence struct {
 }
 
 func (s *Survey) newFlow(dst netip.AddrPort) *Flow {
-	f := &Flow{Dst: dst, appeared: math.MaxInt64}
+	f := &Flow{Dst: dst, appeared: math.MaxInt64, guesses: newGuesses()}
 	framings := s.framings
 	if known := s.o.Known[dst]; known != nil {
 		framings = []feed.Framing{known}
@@ -66,6 +66,9 @@ func (s *Survey) tryAll(f *Flow, p *Packet) (merged bool) {
 	f.countSkipped()
 	for i := range f.tried {
 		merged = s.try(&f.tried[i], p.Payload, p) || merged
+	}
+	for i := range f.guesses {
+		f.guesses[i].add(p.Payload, &s.scratch)
 	}
 	if n := f.Datagrams; f.best == nil && n >= minLead && n&(n-1) == 0 {
 		if fit := f.fitting(); len(fit) == 1 {

@@ -41,6 +41,7 @@ type Flow struct {
 	faulty   int64 // datagrams that were not examined
 	fault    Fault // of the last of them
 
+	guesses []guess
 	tried   []tried
 	best    *tried // leads during the survey, and is the one of Feed afterwards
 	skipped int64  // datagrams that only best has read
