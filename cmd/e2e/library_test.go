@@ -33,8 +33,10 @@ func TestAnotherModuleGetsEachMessageOrEachLoss(t *testing.T) {
 	}
 	example := read("moldcast/listener/example_test.go")
 	_, body, _ := strings.Cut(strings.TrimSuffix(example, "}\n"), "func Example() {")
-	if !strings.Contains(read("cmd/manual/09-read-data.md"), strings.ReplaceAll(body, "\n\t", "\n")) {
-		t.Error("the manual lacks the example")
+	for _, page := range []string{"README.md", "cmd/manual/09-read-data.md"} {
+		if !strings.Contains(read(page), strings.ReplaceAll(body, "\n\t", "\n")) {
+			t.Errorf("%s lacks the example", page)
+		}
 	}
 	dir := t.TempDir()
 	for name, text := range map[string]string{
