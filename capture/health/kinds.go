@@ -46,6 +46,7 @@ const (
 	NotServing    Kind = "not_serving"        // A server of this node could not be opened, or cannot build its snapshots.
 	Unresolved    Kind = "unresolved"         // The name of a request server or of a publisher does not resolve.
 	Damaged       Kind = "damaged"            // A file of a recording is damaged or missing.
+	FileFault     Kind = "file_fault"         // A part of a capture file cannot be read.
 	InDoubt       Kind = "in_doubt"           // A recording has a possible restart, or a loss of unknown size.
 	LineSilent    Kind = "line_silent"        // A line, or a unit on it, is silent for three heartbeat intervals and 5 s, while another one delivers.
 	Gap           Kind = "gap"                // Messages are missing and not lost yet.
@@ -89,6 +90,7 @@ var Classes = []Class{
 	{Reload, Warning, 0, "the reload has failed", "the previous configuration still applies; correct the file, and reload again"},
 	{NotServing, Warning, 0, "a server does not work", "remove the cause, and reload or restart the node"},
 	{Unresolved, Warning, time.Second, "a name does not resolve", "check the name and the DNS; the lookup is repeated"},
+	{FileFault, Warning, 0, "capture file not read in full", "the pages lack that part; get another copy of the file"},
 	{Damaged, Warning, 0, "recording damaged", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from BACKUP`"},
 	{InDoubt, Warning, 0, "recording in doubt", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from SOURCE`"},
 	{LineSilent, Warning, 5 * time.Second, "line LINE is silent", "check its interface and its multicast route; if it is meant to be silent, add the option standby"},

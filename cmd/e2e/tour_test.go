@@ -22,7 +22,7 @@ func TestTourWorks(t *testing.T) {
 	out := runBlocks(t, t.TempDir(), blocks)
 	for pattern, want := range map[string]int{
 		`^tour/DAY1 +ended .* 50,000 +0 `:         1,
-		`^complete: 50,000 messages, 1\.\.50000$`: 3,
+		`^complete: 50,000 messages, 1\.\.50000$`: 2,
 		`^same: 50,000 equal messages`:            1,
 		`^same bytes$`:                            1,
 	} {

@@ -103,7 +103,7 @@ func (u usage) forecast() Forecast {
 	case len(u.files) > 0 && history < minHistory:
 		f.Text = fmt.Sprintf("A forecast needs %.0f minutes of recording.", minHistory.Minutes())
 	case f.BytesPerDay == 0:
-		f.Text = fmt.Sprintf("The archive has no messages of the last %d days, so it does not grow.", forecastDays)
+		f.Text = "The archive has no recent messages, so it does not grow."
 	default:
 		u.extrapolate(&f, basis)
 	}

@@ -41,8 +41,8 @@ func newDemoCommand(e *env) command {
 		short: "Record, repair, serve and replay a test feed, and compare every byte.",
 		long: `It runs in one process on the loopback interface, and needs no setup. The link loses, duplicates and
 reorders packets. The archive is deleted afterwards, unless --archive names a new directory.`,
-		example:  "moldtape demo\nmoldtape demo --messages 1000000 --loss 0.05 --archive demo",
-		groups:   []string{"What to send: messages requests seed", "How bad the link is: loss duplicate reorder"},
+		example:  "moldtape demo --console\nmoldtape demo --messages 1000000 --loss 0.05 --archive demo",
+		groups:   []string{"What to send: messages requests seed", "How bad the link is: loss duplicate reorder", "In a browser: console http"},
 		flags:    &o,
 		realTime: true,
 		run: func(ctx context.Context, _ []string) error {
@@ -54,6 +54,9 @@ reorders packets. The archive is deleted afterwards, unless --archive names a ne
 			}
 			if entries, _ := os.ReadDir(o.Archive); len(entries) > 0 {
 				return usagef("--archive %s: the directory is not empty; want a new one", o.Archive)
+			}
+			if o.Console {
+				return showPlant(ctx, e, o)
 			}
 			r, err := runDemo(ctx, o)
 			if ctx.Err() != nil {
@@ -102,6 +105,8 @@ type demoOptions struct {
 	Loss      float64 `name:"loss" default:"0.02" range:"0..0.5" arg:"P" help:"The share of packets that are lost."`
 	Duplicate float64 `name:"duplicate" default:"0.01" range:"0..0.5" arg:"P" help:"The share of packets that arrive twice."`
 	Reorder   float64 `name:"reorder" default:"0.01" range:"0..0.5" arg:"P" help:"The share of packets that arrive late."`
+	Console   bool    `name:"console" help:"Instead, show a small plant with an incident to find."`
+	ConsoleFlags
 
 	Archive string // an empty directory; the default is a temporary one
 	Log     *slog.Logger

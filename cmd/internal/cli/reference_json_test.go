@@ -73,6 +73,7 @@ var jsonOutputs = []struct {
 	{"publish", publisher.Summary{}},
 	{"listen", listener.Summary{}},
 	{"demo", demoReport{}},
+	{"version", versionResult{}},
 	{"bench", bench.Report{}},
 	{"config keys", keyInfo{}},
 	{"config feeds", feed.Properties{}},

@@ -30,12 +30,12 @@ func jobs(e *env) []job {
 		{"Record", []command{newCaptureCommand(e), newStatusCommand(e), newImportCommand(e), newRepairCommand(e)}},
 		{"Answer requests", []command{newRetransmitCommand(e), newSnapshotCommand(e)}},
 		{"Replay", []command{newReplayCommand(e), newConformanceCommand(e)}},
-		{"Read", []command{newSessionsCommand(e), newShowCommand(e), newCatCommand(e), newBookCommand(e), newExportCommand(e)}},
+		{"Read", []command{newConsoleCommand(e), newSessionsCommand(e), newShowCommand(e), newCatCommand(e), newBookCommand(e), newExportCommand(e)}},
 		{"Prove and retain", []command{
 			newVerifyCommand(e), newHoursCommand(e), newDiffCommand(e), newEvidenceCommand(e), newAuditCommand(e),
 			newBackupCommand(e), newHoldCommand(e), newReleaseCommand(e), newPruneCommand(e),
 		}},
-		{otherJobs, []command{newDemoCommand(e), newPublishCommand(e), newListenCommand(e), newBenchCommand(e), newConfigCommand(e)}},
+		{otherJobs, []command{newDemoCommand(e), newPublishCommand(e), newListenCommand(e), newBenchCommand(e), newConfigCommand(e), newVersionCommand(e)}},
 	}
 }
 
@@ -44,7 +44,7 @@ func newRoot(e *env) *cobra.Command {
 	root := buildCommand(e, command{
 		use:     "moldtape",
 		short:   "Record, repair, serve and replay multicast market data feeds.",
-		example: "moldtape demo\nmoldtape capture --help",
+		example: "moldtape console day.pcap\nmoldtape capture --help",
 	})
 	for _, job := range jobs(e) {
 		root.AddGroup(&cobra.Group{ID: job.title, Title: job.title})

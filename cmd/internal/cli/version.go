@@ -1,13 +1,34 @@
 package cli
 
 import (
+	"context"
+	"io"
 	"regexp"
 	"runtime"
 	"runtime/debug"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
 // release is the only source of the version. .ci/release reads this line.
-const release = "1.1.0"
+const release = "1.2.0"
+
+// versionResult is "version --json".
+type versionResult struct {
+	Version string `json:"version"`
+}
+
+func newVersionCommand(e *env) command {
+	return command{
+		use:         "version",
+		short:       "Print the version.",
+		example:     "moldtape version\nmoldtape version --json",
+		loadsItself: true,
+		run: func(context.Context, []string) error {
+			return e.printResult(versionResult{version()}, func(w io.Writer) { term.Fprintln(w, "moldtape version", version()) })
+		},
+	}
+}
 
 // version returns the version of moldtape, its commit and the version of Go.
 func version() string {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
@@ -125,6 +126,9 @@ func (n *Server) serveRelay() error {
 	}
 	return n.serveHTTP(describe, httpd.Config{})
 }
+
+// AddFileFault shows a fault of the files from which the archive was imported. The recordings alone may look sound.
+func (n *Server) AddFileFault(fault error) { n.problems.set(fault.Error(), health.FileFault, fault) }
 
 // Start serves until ctx is done or a server fails.
 func (n *Server) Start(ctx context.Context) { n.begin(ctx, n.run) }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
@@ -62,6 +63,9 @@ type Day struct {
 	Seed     uint64
 	Symbols  int // named ZAA, ZAB and so on; default 200, at most 65,535
 	Orders   int // limit of open orders; default 4,096. About ten messages add one.
+
+	// TradesAtBest executes the best order of a side, instead of a random one. Each trade then reads all open orders.
+	TradesAtBest bool
 }
 
 // A Generator produces messages. It uses only integer arithmetic, so a seed gives
@@ -209,6 +213,9 @@ func (g *Generator) change(m []byte) {
 	// Young orders change most.
 	i := max(g.rng.IntN(len(g.live)), g.rng.IntN(len(g.live)))
 	o := &g.live[i]
+	if g.day.TradesAtBest && strings.IndexByte("ECP", m[0]) >= 0 {
+		o = g.bestBeside(o)
+	}
 	binary.BigEndian.PutUint16(m[1:], o.locate)
 	binary.BigEndian.PutUint64(m[11:], o.ref)
 	part := min(o.shares, uint32(1+g.rng.IntN(4))*100)
@@ -252,6 +259,17 @@ func (g *Generator) change(m []byte) {
 		last := len(g.live) - 1
 		*o, g.live = g.live[last], g.live[:last]
 	}
+}
+
+// bestBeside returns an order with the best price on the side of another one.
+func (g *Generator) bestBeside(best *order) *order {
+	for i, o := range g.live {
+		isBetter := (o.price > best.price) == (o.side == 'B')
+		if o.locate == best.locate && o.side == best.side && isBetter {
+			best = &g.live[i]
+		}
+	}
+	return best
 }
 
 // putStock writes a synthetic symbol, padded with spaces.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Compares moldtape with known tools, and prints a Markdown table on stdout.
+# Compares moldtape with known tools, and prints their versions and a Markdown table on stdout.
 # Progress and the verdict on each goal go to stderr.
 #
 #   run.sh [--quick | --brief] [--only PART] [--duration DUR] [--messages N] [-v]
@@ -36,6 +36,11 @@ trap 'exit 130' INT TERM
 cd "$(dirname "$0")"
 [ -e "$tmp/moldtape" ] || (cd ../../../.. && CGO_ENABLED=0 go build -o "$tmp/moldtape" ./cmd/moldtape)
 [ -z "$peers" ] || go build -o "$tmp/nats-server" github.com/nats-io/nats-server/v2
+
+for tool in "$tmp/moldtape" tcpdump $peers ${peers:+"$tmp/nats-server"}; do
+	"$tool" --version 2>&1 | sed -n '1s/^/- /p'
+done
+echo
 
 # IPv6 is turned off, because it would send packets of its own.
 cat >"$tmp/setup" <<'END'

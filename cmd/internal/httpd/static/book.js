@@ -13,7 +13,7 @@ const askForSymbol = empty('Type a symbol, and press Enter. The console of the r
 const symbolsPerPage = 16, triesPerChannel = 3;
 const loadSpan = loader(), loadBook = lookLoader(), loadSymbols = lookLoader();
 const bookless = new Set(); // the names of recordings whose messages have turned out to be of another protocol
-const protocols = 'Books need Nasdaq ITCH 5.0, Cboe PITCH, NYSE Pillar Integrated, or IEX DEEP+, DEEP or TOPS.';
+const protocols = 'Books need Nasdaq ITCH 5.0, Cboe PITCH, NYSE Pillar Integrated, CME MDP 3.0, or IEX DEEP+, DEEP or TOPS.';
 
 // A state is a tone, a word, a text, and whether the levels may be shown as valid.
 const state = (tone, word, text, valid = false) => ({tone, word, text, valid});
@@ -88,7 +88,7 @@ function archived(here) {
     isReplaced && empty(`${here.recording} has no order books, so this is ${recording}. ${protocols}`),
     list.symbols ? symbolList(now, list.symbols) : empty(list.text),
     symbol && span && timeControls(now, {...span, growing}, found?.book));
-  return {controls, found};
+  return {controls, found: found && {...found, isIntact: recordings.some(r => r.name === recording && r.verdict === 'intact')}};
 }
 
 // symbolsOf returns the answer of the node, or a text to show instead.
@@ -169,8 +169,11 @@ function pastBook(now) {
 }
 
 // judge adds the status of the book to the state of its source.
-function judge({source, book}) {
+function judge({source, book, isIntact}) {
   const text = (...more) => [...more, source.text].join(' '), word = status => `${source.word}, ${status}`;
+  if (book?.status === 'degraded' && isIntact && source.valid && book.fault.startsWith('the messages 1..')) { // as in most capture files
+    return state('warn', word('degraded'), text('The recording begins within the session, so the levels lack older orders.'), true);
+  }
   if (book?.status === 'degraded') {
     return state('bad', word('degraded'), text(`The levels may differ from the venue's: ${book.fault}.`));
   }

@@ -17,6 +17,9 @@ function overall() {
   return status.role === 'replay' ? replayVerdict(status) : verdict(status);
 }
 
+// A server that answers no requests is only a console.
+const roleOf = ({role, requests, streams, relay}) => role === 'retransmit' && !(requests || streams || relay) ? 'console' : role;
+
 function viewsOf(status) {
   const now = ['now', 'Now', nowView], day = ['day', 'Day', dayView], book = ['book', 'Book', bookView];
   const archive = ['archive', 'Archive', archiveView], moment = ['moment', 'Moment', momentView];
@@ -35,7 +38,7 @@ function draw() {
   document.title = document.hidden ? 'moldtape' : `${title} · moldtape`;
   patch(document.body, [
     h('header.top', null,
-      h('span.brand', null, 'moldtape', h('span.role', null, status?.role)),
+      h('span.brand', null, 'moldtape', h('span.role', null, status && roleOf(status))),
       h('nav', {'aria-label': 'Views'}, views.map(tab)),
       h('span.link', {class: live ? 'good' : tone}, live ? location.host : 'not connected')),
     h('section.verdict', {class: tone},

@@ -145,8 +145,9 @@ const servedRow = s => served.row({key: s.name}, dayLink(s.name, s.name), s.stat
   s.fault ? pill('bad', 'fault') : pill(verdictTone(s.verdict), s.verdict),
   number(s.messages), s.first_seq, durable(s), toned(holesOf(s), 'bad'), dateTime(s.last_time));
 
-function servedTiles({requests, streams, live}) {
-  return tiles(
+function servedTiles({requests, streams, live, relay}) {
+  const hasClients = Boolean(requests || streams || relay || live?.logins || live?.refused);
+  return hasClients && tiles(
     requests && [
       tile('Requests received', number(requests.received), `from ${count(requests.clients, 'client')}`),
       tile('Answered', number(requests.answered), `${count(requests.messages, 'message')}, ${bytes(requests.bytes)}`),

@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/store"
+)
+
+// ConsoleFlags are those of console and demo. They ignore the key http, because a node may be using that port.
+type ConsoleFlags struct {
+	HTTP config.Address `name:"http" default:"127.0.0.1:0" help:"The loopback address of the console."`
+}
+
+type consoleCommand struct {
+	*env
+	ConsoleFlags
+	Feed string `name:"feed" arg:"NAME" help:"The framing of the files. Default: detected."`
+}
+
+func newConsoleCommand(e *env) command {
+	c := &consoleCommand{env: e}
+	return command{
+		use:     "console [FILE...]",
+		short:   "Show the archive, or capture files, in a browser.",
+		long:    "It prints the address, and runs until Ctrl-C. Files are read into a temporary archive in $TMPDIR.",
+		example: "moldtape console day.pcap.zst --tz America/New_York\nmoldtape console --archive /var/lib/moldtape --http 127.0.0.1:8081",
+		groups:  []string{"Flags: http feed schema"},
+		flags:   c,
+		run:     c.run,
+	}
+}
+
+func (c *consoleCommand) run(ctx context.Context, files []string) error {
+	if err := c.checkLoopback(); err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(files, func(name string) bool { return !isFile(name) }); i >= 0 {
+		return usagef("%s is no capture file; want FILE, FOLDER/*.pcap, or --archive DIR", files[i])
+	}
+	framing, err := framingOfFiles(c.cfg, c.Feed)
+	if err != nil {
+		return err
+	}
+	return withSource(ctx, c.env, source{names: files, framing: framing}, func(a *store.Archive, _ []string) error {
+		if len(files) > 0 { // Of many recordings, the server would judge only the recent ones.
+			if err := a.Refresh(); err != nil {
+				return err
+			}
+		}
+		return c.serveConsole(ctx, c.env, a)
+	})
+}
+
+func (f ConsoleFlags) checkLoopback() error {
+	addr, err := net.ResolveTCPAddr("tcp", string(f.HTTP))
+	if err != nil || !addr.IP.IsLoopback() {
+		return usagef("--http %s: want a loopback address, such as 127.0.0.1:8081; other hosts need `ssh -L` or `moldtape retransmit --http`", f.HTTP)
+	}
+	return nil
+}
+
+// serveConsole runs the server of retransmit with only its HTTP port, until ctx is done.
+func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive) error {
+	e.cfg.HTTP = f.HTTP
+	n, err := node.OpenServer(e.nodeOptions(), a, node.Selection{})
+	if err != nil {
+		return err
+	}
+	for _, fault := range e.files.faults {
+		n.AddFileFault(errors.New(fault.String()))
+	}
+	n.Ready.Event = "ready"
+	if err := e.printEvent(n.Ready, func(io.Writer) {}); err != nil {
+		return err
+	}
+	e.notef("Open %s in a browser. Ctrl-C stops the console.", consoleURL(n.Ready))
+	n.Start(ctx)
+	return n.Wait()
+}

@@ -1,0 +1,86 @@
+package cli
+
+import (
+	"encoding/binary"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+)
+
+func TestOnlyAFileWithAFaultSoundsLikeOne(t *testing.T) {
+	t.Parallel()
+	const calm = `; no gap was found ("complete" also needs proof of the session's `
+	end := control(lineA, 3, 21, moldcast.EndCount)
+	for want, datagrams := range map[string][]dgram{
+		"complete: 20 messages, 1..20\n":                         {dataTo(lineA, 1, 1, 20), end},
+		"intact: 20 messages, 1..20" + calm + "end)\n":           {dataTo(lineA, 1, 1, 20)},
+		"intact: 15 messages, 6..20" + calm + "start)\n":         {dataTo(lineA, 1, 6, 15), end},
+		"intact: 15 messages, 6..20" + calm + "start and end)\n": {dataTo(lineA, 1, 6, 15)},
+		"1..20; 3 missing: 8..10 (not_captured)\n":               {dataTo(lineA, 1, 1, 7), dataTo(lineA, 2, 11, 10), end},
+	} {
+		file, ar := captureFile(t, "x.pcap", datagrams...), archiveDir(t)
+		_, verified, _ := runCLI(t, ar, "verify", file)
+		imported, _ := mustExit(t, 0, ar, "import", file)
+		hasNext := strings.Contains(imported, "feed: moldudp64\nnext: moldtape console --archive "+ar+"\n")
+		if !strings.HasSuffix(verified, want) || !strings.HasSuffix(imported, want) || !hasNext {
+			t.Errorf("want %s\n%s\n%s", want, verified, imported)
+		}
+	}
+}
+
+func TestImportNamesTheFramingOfRealFiles(t *testing.T) {
+	t.Parallel()
+	for pattern, name := range map[string]string{
+		"rows/ice*": "ice-impact", "rows/miax*": "miax-mach", "eurex/*.pcap": "eurex-eobi", "opra/*.pcap": "opra", "../samples/coinbase/*.pcap": "coinbase",
+	} {
+		files, _ := filepath.Glob(filepath.Join(envtest.Corpus(t), "../feeds", pattern))
+		if len(files) == 0 {
+			t.Errorf("%s matches no file", pattern)
+		}
+		for _, file := range files {
+			if _, errs := mustExit(t, 1, archiveDir(t), "import", file); !strings.Contains(errs, "--feed "+name+"`") {
+				t.Errorf("want %s: %s", name, errs)
+			}
+		}
+	}
+}
+
+// Euronext's framing accepts any datagram of 16 bytes.
+func TestALaxFramingFitsOnlyIfItsNumbersCountUp(t *testing.T) {
+	t.Parallel()
+	for step, fits := range map[uint32]bool{0: false, 1: true, 77: false} {
+		var datagrams []dgram
+		for i := range uint32(50) {
+			payload := []byte(strings.Repeat("x", 40))
+			binary.LittleEndian.PutUint32(payload[8:], 5+i*step)
+			datagrams = append(datagrams, dgram{t0 + moldcast.Stamp(i), lineA, payload})
+		}
+		file := captureFile(t, "x.pcap", datagrams...)
+		_, advice := mustExit(t, 1, archiveDir(t), "import", file)
+		_, verdict, _ := runCLI(t, archiveDir(t), "verify", file)
+		if strings.Contains(advice, "--feed euronext-optiq") != fits || strings.HasPrefix(verdict, "intact: 50 messages") != fits {
+			t.Errorf("step %d: %s%s", step, advice, verdict)
+		}
+	}
+}
+
+func TestReadingCommandsTakeNasdaqsFiles(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"S013020-v50.txt", "sample.itch"} {
+		file := tempFile(t, name, tradesAt(t, "9h30m 9h31m"))
+		if out, _ := mustExit(t, 0, archiveDir(t), "cat", file, "--from-time", "09:31", "--tz", "America/New_York"); strings.Count(out, "\n") != 1 {
+			t.Errorf("%s: want one message:\n%s", name, out)
+		}
+	}
+}
+
+func TestVersionIsACommandAndAFlag(t *testing.T) {
+	t.Parallel()
+	command, _ := mustExit(t, 0, archiveDir(t), "version")
+	if flag, _ := mustExit(t, 0, archiveDir(t), "--version"); command != flag || !strings.Contains(command, release) {
+		t.Errorf("%q differs from %q", command, flag)
+	}
+}
