@@ -2,6 +2,7 @@ package repair
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -154,10 +155,52 @@ func (f *filler) extendForwards(ctx context.Context) error {
 	if !hasLast {
 		return err
 	}
-	for next := held.Head; ; next += stepMessages {
-		step := moldcast.Hole{Range: moldcast.Range{First: next, Next: next + stepMessages}, Before: held.HeadTime}
-		if err := f.fill(ctx, []moldcast.Hole{step}); err != nil || !f.held.Contains(step.Range.Next-1) {
+	// A running session grows during the repair. So the last turn begins when less than one turn is left.
+	for isBehind := true; isBehind; {
+		from := f.held.Bounds().Next
+		if isDone, err := f.extendFor(ctx, turnTime, held.HeadTime); isDone {
+			return err
+		}
+		if err := f.fillHoles(ctx); err != nil {
+			return err
+		}
+		next := f.held.Bounds().Next
+		isBehind, err = f.sourceHas(ctx, next+(next-from))
+		if err != nil {
 			return err
 		}
 	}
+	isDone, err := f.extendFor(ctx, 2*turnTime, held.HeadTime)
+	if !isDone {
+		f.log.Warn("the session still runs; repair it again after its end", "recording", f.w.Ref())
+	}
+	return err
+}
+
+// turnTime is much longer than a request waits for a message that the server lacks.
+const turnTime = 5 * time.Second
+
+// extendFor stores further messages with the time at. It is done if the server ends or fails within the limit.
+func (f *filler) extendFor(ctx context.Context, limit time.Duration, at moldcast.Stamp) (isDone bool, _ error) {
+	turn, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for next := f.held.Bounds().Next; ; next += stepMessages {
+		step := moldcast.Hole{Range: moldcast.Range{First: next, Next: next + stepMessages}, Before: at}
+		err := f.fill(turn, []moldcast.Hole{step})
+		if errors.Is(err, context.DeadlineExceeded) {
+			return false, nil
+		}
+		if err != nil || !f.held.Contains(step.Range.Next-1) {
+			return true, err
+		}
+	}
+}
+
+// sourceHas requests one message, and does not store it.
+func (f *filler) sourceHas(ctx context.Context, q moldcast.Seq) (has bool, err error) {
+	err = f.src.Fetch(ctx, query{want: []moldcast.Range{moldcast.Only(q)}}, func(answer) error {
+		has = true
+		return nil
+	})
+	return has, err
 }

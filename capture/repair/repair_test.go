@@ -627,3 +627,28 @@ func TestAMatchOnlyBelowAHoleMustCloseIt(t *testing.T) {
 		}
 	}
 }
+
+func TestRepairCatchesUpWithARunningSessionAndEnds(t *testing.T) {
+	for _, c := range []struct{ backlog, perSecond float64 }{{300, 3}, {300, 200}, {9000, 0}, {9000, 20}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := recording(t, moldcast.Range{First: 1, Next: 51}, moldcast.Range{First: 150, Next: 201})
+			began := time.Now()
+			src := answerInBubble(t, func(r moldcast.Request) [][]byte {
+				sent := moldcast.Range{First: 1, Next: 1 + moldcast.Seq(c.backlog+c.perSecond*time.Since(began).Seconds())}
+				if !sent.Contains(r.First) {
+					return nil
+				}
+				time.Sleep(20 * time.Millisecond)
+				return [][]byte{packet(r.Session, r.First, min(10, int(r.Range().Intersect(sent).Len())), message)}
+			})
+			src.timeout = time.Minute
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+			defer cancel()
+			res, err := fillFrom(ctx, w, []source{src}, slog.New(slog.DiscardHandler))
+			if info := w.View().Info(); err != nil || res.failures != nil || info.Messages < uint64(c.backlog) || info.Verdict != store.Intact {
+				t.Errorf("%+v: %d messages are %s: %v, %v", c, info.Messages, info.Verdict, err, res.failures)
+			}
+			time.Sleep(time.Minute) // The server finishes its answers.
+		})
+	}
+}
