@@ -12,7 +12,7 @@ import (
 
 const (
 	maxOpen    = 16  // seconds that wait for a line
-	maxWait    = 11  // ticks after which a second waits no longer; the first comes after less than a second
+	maxWait    = 12  // ticks after which a second waits no longer; its last message has then waited at least 10 s
 	maxSamples = 256 // for the median of one line in one second
 
 	// A line that is active so near to the start or the end has lost nothing before its first

@@ -280,3 +280,19 @@ func TestHeldPacketsInventNoWinner(t *testing.T) {
 		}
 	}
 }
+
+func TestALineThatLagsLessThanTenSecondsLosesNothing(t *testing.T) {
+	for phase := time.Duration(0); phase < time.Second; phase += 130 * time.Millisecond {
+		var packets []Arrival
+		for q := moldcast.Seq(1); q <= 2000; q++ {
+			sent := phase + time.Duration(q)*10*time.Millisecond
+			packets = append(packets, at(0, q, q+1, sent), at(1, q, q+1, sent+9900*time.Millisecond))
+		}
+		slices.SortFunc(packets, byStamp)
+		for _, s := range play(LinesConfig{Expected: 2}, 0, packets) {
+			if b := s.Lines[1]; b.Lost > 0 {
+				t.Fatalf("phase %v: %+v", phase, b)
+			}
+		}
+	}
+}
