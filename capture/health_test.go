@@ -3,6 +3,7 @@ package capture
 import (
 	"encoding/json"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -261,7 +262,7 @@ func TestFirstPacketAfterAPauseBlamesNoLine(t *testing.T) {
 			time.Sleep(pause)
 			l.send(1)
 			l.wantProblems("")
-			time.Sleep(2500 * time.Millisecond)
+			time.Sleep(4 * time.Second)
 			l.wantProblems("")
 			l.offerOn(1, packet(l.head-1, l.head))
 		}
@@ -308,4 +309,47 @@ func TestADeadUnitIsFoundAmongLiveOnes(t *testing.T) {
 		beat(2, 1, 2)
 		l.wantProblems("")
 	})
+}
+
+func TestHostDropsAreAProblemForAWhile(t *testing.T) {
+	virtual(t, false, beforeTheOpen, func(l *late) {
+		l.wantProblems("")
+		l.c.receiver.Do(l.t.Context(), l.c.noteUnknownLoss)
+		time.Sleep(time.Second)
+		l.send(1)
+		time.Sleep(remembered - time.Minute)
+		l.wantProblems(string(health.HostDrops))
+		time.Sleep(2 * time.Minute)
+		l.wantProblems("")
+	})
+}
+
+func TestMessagesThatStayUndurableAreAProblem(t *testing.T) {
+	virtual(t, true, func(c *Config) {
+		startLive(c)
+		c.Receiver.Arbiter.Gap.Timeout = 2 * maxLag
+	}, func(l *late) {
+		l.head++
+		for i, want := range []bool{false, true, false} {
+			l.sendFor(maxLag - 5*time.Second)
+			problems := l.status().Facts().Problems
+			if slices.ContainsFunc(problems, func(p health.Problem) bool { return p.Kind == health.Lagging }) != want {
+				t.Errorf("step %d: %+v", i, problems)
+			}
+		}
+	})
+}
+
+func TestOnlyTheLastQuarterOfADailyQuotaIsLow(t *testing.T) {
+	for quota, isLow := range map[string]bool{
+		`{"name": "requests_per_day", "limit": 100, "left": 25}`:   false,
+		`{"name": "requests_per_day", "limit": 100, "left": 24}`:   true,
+		`{"name": "requests_per_second", "limit": 100, "left": 0}`: false,
+	} {
+		var c check
+		must(0, json.Unmarshal([]byte(`[{"quota": [`+quota+`]}]`), &c.venues))
+		if text := c.lowQuota(); (text != "") != isLow {
+			t.Errorf("%s: %q", quota, text)
+		}
+	}
 }

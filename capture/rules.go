@@ -19,6 +19,7 @@ const (
 	lossySkips = 5 // One outage, or one packet of a sparse channel, does not make a line lossy.
 
 	maxLag      = 30 * time.Second // An open gap causes a lag of up to gap_timeout.
+	maxLineLag  = 10 * time.Second // of one line behind another
 	closedQuiet = 90 * time.Second // Outside the trading hours, heartbeats may be a minute apart.
 	remembered  = 15 * time.Minute // for a problem whose end cannot be seen
 )
@@ -123,8 +124,11 @@ func (c check) noPackets() string {
 
 // silentLine compares a line with the others, so it finds a dead line before the open.
 func (c check) silentLine() string {
-	own := max(c.receiver.LastPacket(c.cond.line), c.readingSince())
-	isBehind := c.lastPacket().Sub(own) > c.silence()
+	own := c.receiver.LastPacket(c.cond.line)
+	if own != 0 && !c.isRecent(c.lastPacket(), c.silence()) {
+		own = own.Add(maxLineLag) // The last packet before this pause may be the copy on a slower line.
+	}
+	isBehind := c.lastPacket().Sub(max(own, c.readingSince())) > c.silence()
 	sendsWhileClosed := c.cfg.Calendar.IsSet() && c.isRecent(c.lastPacket(), closedQuiet)
 	isDue := (c.expected || sendsWhileClosed) && !c.cfg.Lines[c.cond.line].Standby
 	if !isBehind || !isDue || c.lacksPackets() {
