@@ -213,6 +213,21 @@ channels:
 	}
 }
 
+// wantHealthy checks that a capture has no urgent problem, except that the disk of this host may be almost full.
+func wantHealthy(t *testing.T, dir, http string) {
+	t.Helper()
+	envtest.Eventually(t, "the disk is measured", func() bool { return Status(t, http)["disk"] != nil })
+	code := 0
+	for _, problem := range Status(t, http)["health"].(map[string]any)["problems"].([]any) {
+		if p := problem.(map[string]any); p["kind"] == "disk_low" {
+			code = 1
+		} else if p["severity"] != "notice" {
+			t.Errorf("the node has the problem %v", p)
+		}
+	}
+	Run(t, dir, code, "status", http)
+}
+
 func socketsOf(t *testing.T, p *Process) (count int) {
 	for _, fd := range Glob(t, fmt.Sprint("/proc/", p.Cmd.Process.Pid), "fd/*") {
 		if target, _ := os.Readlink(fd); strings.HasPrefix(target, "socket:") {
@@ -260,7 +275,7 @@ func TestAWrongFileChangesNothingAndShowsInTheStatus(t *testing.T) {
 	p.file("node.yaml", "%s", right)
 	capture.Signal(syscall.SIGHUP)
 	capture.Event("ready")
-	Run(t, p.dir, 0, "status", http)
+	wantHealthy(t, p.dir, http)
 	capture.Signal(syscall.SIGTERM)
 	capture.Exit(0)
 	WantComplete(t, p.dir, next)
