@@ -34,3 +34,9 @@ func JudgeTime(before, own, after Stamp, tolerance time.Duration) TimeFault {
 
 // distance does not overflow, even for damaged times.
 func distance(a, b Stamp) uint64 { return uint64(max(a, b)) - uint64(min(a, b)) }
+
+// NewDay is the silence after which a session name is assumed to be reused.
+const NewDay = 12 * time.Hour
+
+// SameDay reports whether two times are less than NewDay apart.
+func SameDay(a, b Stamp) bool { return distance(a, b) < uint64(NewDay) }

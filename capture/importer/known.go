@@ -5,10 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
@@ -145,7 +143,7 @@ func (k knownRecording) isNear(f *capfile.Flow, s *streams) bool {
 		}
 		began := seen.destinations[f.Dst].from
 		nearest := min(max(began, k.from), k.to)
-		return time.Duration(began-nearest).Abs() < continuity.NewDay
+		return moldcast.SameDay(began, nearest)
 	})
 }
 

@@ -39,8 +39,6 @@ func (at position) continuesWith(p *merge.Packet) bool {
 	return at.next != 0 && at.id == positionOf(p).id && isNear
 }
 
-func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < continuity.NewDay }
-
 // add imports a packet, which must have an Origin. An error ends the import.
 func (c *channel) add(p *merge.Packet) error {
 	if c.im.DryRun {
@@ -60,7 +58,7 @@ func (c *channel) add(p *merge.Packet) error {
 
 // isSuspicious is also true for the first packet of a batch.
 func (c *channel) isSuspicious(p *merge.Packet) bool {
-	return !p.Origin.Untimed && (c.previous == 0 || !sameDay(c.previous, p.Stamp))
+	return !p.Origin.Untimed && (c.previous == 0 || !moldcast.SameDay(c.previous, p.Stamp))
 }
 
 // releaseAll offers the packets that wait, because no other one follows.
@@ -74,7 +72,7 @@ func (c *channel) releaseFirst() {
 	p := c.held[0]
 	c.held = c.held[1:]
 	before, after := c.neighboursOf(p)
-	isFar := c.isSuspicious(p) && !sameDay(before, p.Stamp)
+	isFar := c.isSuspicious(p) && !moldcast.SameDay(before, p.Stamp)
 	if isFar && moldcast.JudgeTime(before, p.Stamp, after, continuity.NewDay/2) == moldcast.Outlier {
 		c.im.report.notef("%s: channel %s: the packet at sequence %d has the wrong time %s; it is stored, but begins no new take",
 			c.im.files[p.File].Name, c.name, p.First, p.Stamp.Time().UTC().Format(time.RFC3339))
@@ -120,13 +118,13 @@ func (t *take) ignoreOutliers(held *moldcast.Held, h *merge.History) {
 		return
 	}
 	begin, end := median(first[:min(len(first), maxHeld)]), median(last[max(0, len(last)-maxHeld):])
-	if h.From < begin && !sameDay(h.From, begin) {
+	if h.From < begin && !moldcast.SameDay(h.From, begin) {
 		h.From = begin
 	}
-	if h.To > end && !sameDay(h.To, end) {
+	if h.To > end && !moldcast.SameDay(h.To, end) {
 		h.To = end
 	}
-	if !sameDay(held.HeadTime, end) {
+	if !moldcast.SameDay(held.HeadTime, end) {
 		held.HeadTime = end
 	}
 }

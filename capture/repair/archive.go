@@ -94,7 +94,7 @@ func (s *archiveSource) checkDay(q moldcast.Seq, ours moldcast.Stamp) error {
 
 // areOfTwoDays is false if a time is unknown.
 func areOfTwoDays(a, b moldcast.Stamp) bool {
-	return min(a, b) != 0 && time.Duration(a-b).Abs() >= continuity.NewDay
+	return min(a, b) != 0 && !moldcast.SameDay(a, b)
 }
 
 // pieceAt returns the piece that begins with q, or the zero value if that cannot be read.

@@ -9,7 +9,7 @@ import (
 
 const (
 	// NewDay is the silence after which a session name is assumed to be reused.
-	NewDay = 12 * time.Hour
+	NewDay = moldcast.NewDay
 
 	// ReorderWindow is the longest delay of a packet that is only out of order. No sender restarts in so short a time.
 	ReorderWindow = 100 * time.Millisecond

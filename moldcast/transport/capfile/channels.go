@@ -5,7 +5,6 @@ import (
 	"hash/crc32"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
@@ -86,7 +85,7 @@ func (s *sample) relation(o *sample) Relation {
 		// A difference means nothing if the name may have been reused on another day.
 		if ok && (ours.sum == theirs.sum || oursIsLater || theirsIsLater) {
 			common++
-		} else if ok && sameDay(ours.at, theirs.at) {
+		} else if ok && moldcast.SameDay(ours.at, theirs.at) {
 			common, different = common+1, different+1
 		}
 	}
@@ -102,8 +101,6 @@ func (s *sample) relation(o *sample) Relation {
 	}
 	return Interleaved
 }
-
-func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < 12*time.Hour }
 
 // Channel lists the streams of one channel, multicast ones first and retransmission groups last.
 type Channel []*Flow
@@ -150,7 +147,7 @@ func (c Channel) RelationTo(rec Recording) (r Relation) {
 		theirs := &sample{hashes: map[moldcast.Seq]timedHash{}}
 		for i := 0; i < len(common); i += len(common)/maxRead + 1 {
 			q := common[i]
-			if data, at := rec.Message(q); sameDay(at, ours.hashes[q].at) {
+			if data, at := rec.Message(q); moldcast.SameDay(at, ours.hashes[q].at) {
 				theirs.hashes[q] = timedHash{crc32.ChecksumIEEE(data), at}
 			}
 		}

@@ -77,7 +77,7 @@ func (c *WrongClock) Correct(p *Packet) {
 		byFrame := cmp.Compare(distance(a.frame, here.frame), distance(b.frame, here.frame))
 		return cmp.Or(byTime, byFile, byFrame)
 	})
-	if sameDay(nearest.at, p.Stamp) {
+	if moldcast.SameDay(nearest.at, p.Stamp) {
 		p.Stamp += nearest.right.at - nearest.at
 		p.IsExact = false
 	}
