@@ -120,12 +120,21 @@ func NewNDJSONReader(r io.Reader) *NDJSONReader {
 func (r *NDJSONReader) Pos() (pos, line int64) { return r.pos, r.line + 1 }
 
 type jsonLine struct {
-	Seq     json.RawMessage `json:"seq"`
+	Seq     uint64          `json:"seq"`
 	Time    json.RawMessage `json:"time"`
 	Arrival json.RawMessage `json:"arrival"`
-	Line    json.RawMessage `json:"line"`
-	Flags   json.RawMessage `json:"flags"`
-	Data    json.RawMessage `json:"data"`
+	Line    uint8           `json:"line"`
+	Flags   []string        `json:"flags"`
+	Data    *string         `json:"data"`
+}
+
+// wantedTypes describes a jsonLine without naming Go types.
+var wantedTypes = map[string]string{
+	"":      `the line is not a JSON object; want {"seq":…,"data":…}`,
+	"seq":   "seq: want a whole number, 1 to 18446744073709551614",
+	"line":  "line: want a whole number, 0 to 255",
+	"flags": `flags: want a list of "repaired" and "more"`,
+	"data":  "data: want a string of standard base64, with its padding",
 }
 
 // Next returns the next message, and skips empty lines. The error is io.EOF, a
@@ -154,9 +163,6 @@ func (r *NDJSONReader) Next() (Message, error) {
 		if len(text) == 0 {
 			continue
 		}
-		if m, ok := parseFast(text); ok {
-			return m, nil
-		}
 		m, bad := parseLine(text)
 		if bad != nil {
 			if err == io.EOF { // A last line without a newline was probably truncated.
@@ -172,33 +178,21 @@ func (r *NDJSONReader) Next() (Message, error) {
 
 func parseLine(b []byte) (m Message, err error) {
 	var w jsonLine
-	if err := json.Unmarshal(b, &w); err != nil {
-		return Message{}, notJSON(err)
+	err = json.Unmarshal(b, &w)
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		field, _, _ := strings.Cut(wrong.Field, ".")
+		return Message{}, errors.New(wantedTypes[strings.ToLower(field)])
 	}
-	if given(w.Seq) {
-		n, err := strconv.ParseUint(string(w.Seq), 10, 64)
-		if err != nil {
-			return Message{}, wrongField("seq", w.Seq, "a whole number, 1 to 18446744073709551614")
-		}
-		m.Seq = moldcast.Seq(n)
+	if err != nil {
+		return Message{}, fmt.Errorf("invalid JSON: %w", err)
 	}
-	if given(w.Line) {
-		n, err := strconv.ParseUint(string(w.Line), 10, 8)
-		if err != nil {
-			return Message{}, wrongField("line", w.Line, "a whole number, 0 to 255")
-		}
-		m.Line = uint8(n)
-	}
-	if !given(w.Data) {
+	if w.Data == nil {
 		return Message{}, errNoData
 	}
-	var text string
-	if err := json.Unmarshal(w.Data, &text); err != nil {
-		return Message{}, wrongField("data", w.Data, "a string of base64")
-	}
-	m.Data, err = base64.StdEncoding.AppendDecode([]byte{}, []byte(text))
+	m = Message{Seq: moldcast.Seq(w.Seq), Line: w.Line}
+	m.Data, err = base64.StdEncoding.DecodeString(*w.Data)
 	if err != nil {
-		return Message{}, wrongField("data", w.Data, "standard base64, with its padding")
+		return Message{}, errors.New(wantedTypes["data"])
 	}
 	m.Time, err = parseStamp("time", w.Time)
 	if err != nil {
@@ -211,58 +205,28 @@ func parseLine(b []byte) (m Message, err error) {
 			return Message{}, err
 		}
 	}
-	if given(w.Flags) {
-		var names []string
-		if err := json.Unmarshal(w.Flags, &names); err != nil {
-			return Message{}, wrongField("flags", w.Flags, `a list of "repaired" and "more"`)
-		}
-		for _, n := range names {
-			switch n {
-			case "repaired":
-				m.Flags |= moldcast.Repaired
-			case "more":
-				m.More = true
-			default:
-				return Message{}, fmt.Errorf("unknown flag %q", n)
-			}
+	for _, name := range w.Flags {
+		switch name {
+		case "repaired":
+			m.Flags |= moldcast.Repaired
+		case "more":
+			m.More = true
+		default:
+			return Message{}, fmt.Errorf("unknown flag %q", name)
 		}
 	}
 	return m, nil
 }
 
-// given reports whether a field is present and not null.
-func given(v json.RawMessage) bool { return len(v) > 0 && string(v) != "null" }
-
-func wrongField(member string, v json.RawMessage, want string) error {
-	const most = 40
-	text := string(v)
-	if len(text) > most {
-		text = strings.ToValidUTF8(text[:most], "") + "…"
-	}
-	return fmt.Errorf("%s is %s: want %s", member, text, want)
-}
-
-// notJSON describes an error of the JSON decoder without naming Go types.
-func notJSON(err error) error {
-	var s *json.SyntaxError
-	if errors.As(err, &s) {
-		return fmt.Errorf("invalid JSON at byte %d of the line: %s", s.Offset, s.Error())
-	}
-	return errors.New("the line is not a JSON object; want {\"seq\":…,\"data\":…}")
-}
-
-func parseStamp(member string, v json.RawMessage) (moldcast.Stamp, error) {
-	if !given(v) {
+func parseStamp(field string, v json.RawMessage) (moldcast.Stamp, error) {
+	if len(v) == 0 || string(v) == "null" {
 		return 0, nil
 	}
 	var text string
-	err := json.Unmarshal(v, &text)
-	var t time.Time
-	if err == nil {
-		t, err = time.Parse(time.RFC3339Nano, text)
-	}
+	_ = json.Unmarshal(v, &text) // Another type leaves it empty.
+	t, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
-		return 0, wrongField(member, v, "RFC 3339, like 2016-09-13T20:50:31.523595Z")
+		return 0, fmt.Errorf("%s is %.40s: want RFC 3339, like 2016-09-13T20:50:31.523595Z", field, v)
 	}
 	if y := t.Year(); y <= 1678 || y >= 2262 {
 		return 0, ErrTime

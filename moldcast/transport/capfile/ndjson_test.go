@@ -122,34 +122,11 @@ func FuzzNDJSONReader(f *testing.F) {
 	})
 }
 
-// Both parsers give the same result for every line that parseFast accepts.
-func FuzzParseFast(f *testing.F) {
-	f.Add(bytes.TrimSpace(appendNDJSON(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")})))
-	f.Add([]byte(`{"seq":0,"time":null,"arrival":"2016-09-13T20:50:31.5Z","flags":["more"],"data":""}`))
-	f.Add([]byte(`{"seq":1,"time":"1970-01-01T00:00:00Z","flags":[],"data":""}`))
-	f.Add([]byte(`{"seq":07,"time":null,"flags":[],"data":"AA=="}`))
-	f.Add([]byte("{\"seq\":7,\"time\":null,\"flags\":[],\"data\":\"AA\r\n==\"}"))
-	f.Add([]byte("{\"seq\":7,\"time\":null,\"flags\":[],\"data\":\"AA==\n\"}"))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		got, ok := parseFast(b)
-		if !ok {
-			return
-		}
-		if want, err := parseLine(b); err != nil || !cmp.Equal(got, want) {
-			t.Fatalf("%+v, want %+v, %v", got, want, err)
-		}
-	})
-}
-
-func TestParseFastReadsWhatIsWritten(t *testing.T) {
-	for _, m := range []Message{
-		{Seq: 1, Data: []byte{}},
-		{Seq: 484311999, Time: 1473799831523595000, Arrival: 1473799831523595000, Data: []byte("abc")},
-		{Seq: 1 << 60, Time: 1, Arrival: 2, Line: 255, Flags: moldcast.Repaired, More: true, Data: []byte("a")},
-		{Seq: 2, Time: 1, Arrival: 1, More: true, Data: []byte("ab")},
-	} {
-		if got, ok := parseFast(bytes.TrimSpace(appendNDJSON(nil, m))); !ok || !cmp.Equal(got, m) {
-			t.Errorf("%+v, %v, want %+v", got, ok, m)
+func TestAFieldOfAnotherTypeIsNamed(t *testing.T) {
+	for field, value := range map[string]string{"seq": "-1", "line": "256", "flags": "[1]", "data": "1", "time": "1"} {
+		_, err := parseLine([]byte(`{"data":"","` + field + `":` + value + "}"))
+		if err == nil || !strings.HasPrefix(err.Error(), field) {
+			t.Errorf("%s: %v", field, err)
 		}
 	}
 }
