@@ -37,7 +37,6 @@ type Flow struct {
 
 	appeared moldcast.Stamp // the earliest in any file, by Survey.clock
 	tallies  []tally
-	ipBad    int64
 	faulty   int64 // datagrams that were not examined
 	fault    Fault // of the last of them
 
@@ -146,9 +145,6 @@ func (s *Survey) Add(p *Packet) {
 		f.From = p.Stamp
 	}
 	f.To = max(f.To, p.Stamp)
-	if p.Fault == BadIPSum {
-		f.ipBad++
-	}
 	if fault := s.headerFault(p); fault != Whole {
 		f.faulty++
 		f.fault = fault
@@ -267,11 +263,6 @@ func (s *Survey) streamTo(addr netip.Addr) *Flow {
 }
 
 func (f *Flow) classify(s *Survey) {
-	if f.ipBad == f.Datagrams && !mostly(s.ipBad, s.ipGood) {
-		f.Unreadable = BadIPSum
-		f.Why = "every checksum is wrong, while those of other flows are right"
-		return
-	}
 	if 2*f.faulty > f.Datagrams {
 		f.Unreadable = f.fault
 	}
