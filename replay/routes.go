@@ -168,11 +168,11 @@ func CheckSilence(ctx context.Context, addrs []netip.AddrPort, iface string, log
 		return fmt.Errorf("cannot check that the groups are silent: %w", err)
 	}
 	defer watch.Close()
+	sender, group, err := watch.First(ctx, silenceTime)
 	if len(watch.Skipped) > 0 {
 		log.Warn("some groups are not checked, because another program has their port", "groups", len(watch.Skipped), "first", watch.Skipped[0],
 			"help", "set SO_REUSEADDR in that program, or give moldtape CAP_NET_RAW")
 	}
-	sender, group, err := watch.First(ctx, silenceTime)
 	if err != nil {
 		return fmt.Errorf("cannot check that the groups are silent: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"regexp"
 	"slices"
 	"time"
 
@@ -20,13 +21,16 @@ const (
 	watchStep      = 20 // ms between two checks of the context
 )
 
-// A Watch finds out whether any of some groups has traffic. With CAP_NET_RAW it binds no port,
-// so it does not conflict with the receivers of this host. It belongs to one goroutine.
+// A Watch finds out whether any of some groups has traffic. It binds no port, so it does not conflict with
+// the receivers of this host. Without CAP_NET_RAW, that holds while the host has no other traffic of this kind.
+// It belongs to one goroutine.
 type Watch struct {
 	// Skipped lists the groups of a loopback that cannot be watched without CAP_NET_RAW, because another
-	// program has their port for itself. On any other interface, that is an error.
+	// program has their port for itself. On any other interface, that is an error. First sets it.
 	Skipped []netip.AddrPort
 
+	ifi     *net.Interface
+	isRaw   bool
 	groups  []netip.AddrPort
 	sockets []*Conn // one without a local address receives IP packets
 	polled  []unix.PollFd
@@ -38,14 +42,10 @@ func OpenWatch(iface string, groups []netip.AddrPort) (*Watch, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &Watch{groups: groups}
-	join := w.joinUnbound
-	err = w.openRaw(ifi)
-	if err != nil {
-		join = w.listen
-	}
+	w := &Watch{ifi: ifi, groups: groups}
+	w.isRaw = w.openRaw(ifi) == nil
 	for _, group := range groups {
-		if err := join(ifi, group); err != nil {
+		if err := w.joinUnbound(ifi, group); err != nil {
 			w.Close()
 			return nil, err
 		}
@@ -132,8 +132,49 @@ func (w *Watch) listen(ifi *net.Interface, group netip.AddrPort) error {
 	return nil
 }
 
-// First returns the sender and the group of the first datagram. They are zero if none arrives within d.
+// These match counters of the host. On a loopback, the first would include the IGMP reports of the Watch itself.
+var (
+	inMcastPkts  = regexp.MustCompile(`IpExt: \d+ \d+ \d+`)
+	outDatagrams = regexp.MustCompile(`Udp: \d+ \d+ \d+ \d+`)
+)
+
+// isHostSilent waits for d, and reports whether the host's counters rule out a packet of the groups.
+func (w *Watch) isHostSilent(ctx context.Context, d time.Duration) bool {
+	file, counters := "netstat", inMcastPkts
+	if isLoopback(w.ifi) {
+		file, counters = "snmp", outDatagrams
+	}
+	count := func() string {
+		text, _ := os.ReadFile("/proc/thread-self/net/" + file)
+		return counters.FindString(string(text))
+	}
+	before := count()
+	for end := time.Now().Add(d); time.Now().Before(end); {
+		if Sleep(ctx, watchStep*time.Millisecond) != nil || count() != before {
+			return false
+		}
+	}
+	return before != ""
+}
+
+// First returns the sender and the group of a datagram. They are zero if the groups are silent for d. Call it once.
 func (w *Watch) First(ctx context.Context, d time.Duration) (sender, group netip.AddrPort, err error) {
+	if w.isRaw {
+		return w.read(ctx, d)
+	}
+	if w.isHostSilent(ctx, d) {
+		return sender, group, nil
+	}
+	w.Close()
+	for _, watched := range w.groups {
+		if err := w.listen(w.ifi, watched); err != nil {
+			return sender, group, err
+		}
+	}
+	return w.read(ctx, d)
+}
+
+func (w *Watch) read(ctx context.Context, d time.Duration) (sender, group netip.AddrPort, err error) {
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		if err := ctx.Err(); err != nil {
 			return sender, group, err
@@ -177,4 +218,6 @@ func (w *Watch) Close() {
 	for _, s := range w.sockets {
 		s.Close()
 	}
+	w.sockets = nil
+	w.polled = nil
 }

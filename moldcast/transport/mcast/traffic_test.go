@@ -59,7 +59,7 @@ func TestAWatchLeavesThePortsToHandlers(t *testing.T) {
 	}
 }
 
-func TestAWatchWithoutPrivilegesSkipsATakenPortOnlyOnALoopback(t *testing.T) {
+func TestAWatchWithoutPrivilegesNeedsPortsOnlyIfTheHostReceivesMulticast(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -72,13 +72,30 @@ func TestAWatchWithoutPrivilegesSkipsATakenPortOnlyOnALoopback(t *testing.T) {
 	}
 	groups := []netip.AddrPort{netip.MustParseAddrPort("239.130.1.1:26400"), netip.MustParseAddrPort("239.130.1.2:26400")}
 	bindExclusively(t, groups[0])
-	if _, err := OpenWatch("vb", groups); !errors.Is(err, unix.EADDRINUSE) {
+	watch := func(iface string, d time.Duration) (*Watch, netip.AddrPort, error) {
+		w := must[*Watch](t)(OpenWatch(iface, groups))
+		defer w.Close()
+		_, group, err := w.First(t.Context(), d)
+		return w, group, err
+	}
+	for _, iface := range []string{"vb", "lo"} {
+		if w, group, err := watch(iface, 100*time.Millisecond); err != nil || group.IsValid() || len(w.Skipped) > 0 {
+			t.Errorf("%s is silent, but has traffic on %v, and skips %v: %v", iface, group, w.Skipped, err)
+		}
+	}
+	for _, iface := range []string{"va", "lo"} {
+		out := must[*Conn](t)(Dial(SendConfig{Addr: groups[1], Interface: iface}))
+		defer out.Close()
+		go func() {
+			for Sleep(t.Context(), time.Millisecond) == nil {
+				_, _ = out.Send([][]byte{nil}) // It fails after Close.
+			}
+		}()
+	}
+	if _, _, err := watch("vb", time.Minute); !errors.Is(err, unix.EADDRINUSE) {
 		t.Errorf("got %v for a group that cannot be watched", err)
 	}
-	w := must[*Watch](t)(OpenWatch("lo", groups))
-	defer w.Close()
-	if !slices.Equal(w.Skipped, groups[:1]) {
-		t.Errorf("skipped %v", w.Skipped)
+	if w, group, err := watch("lo", time.Minute); group != groups[1] || !slices.Equal(w.Skipped, groups[:1]) {
+		t.Errorf("traffic on %v, skipped %v: %v", group, w.Skipped, err)
 	}
-	expectTraffic(t, w, SendConfig{Addr: groups[1], Interface: "lo"})
 }
