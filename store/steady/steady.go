@@ -65,6 +65,7 @@ type Reader struct {
 
 	seen, begun bool           // a packet was read; a packet was returned
 	high        moldcast.Stamp // the highest recorded time since the last step
+	interval    moldcast.Stamp // from high to the previous packet, before that was corrected
 	step        *step          // the last step
 	earlier     moldcast.Stamp // the sum of the steps before it
 }
@@ -146,6 +147,8 @@ func (r *Reader) judge(p *moldcast.Piece) moldcast.TimeFault {
 		}
 		return moldcast.JudgeTime(second, p.Time, third, edgeTolerance)
 	}
+	rhythm := r.interval
+	r.interval = p.Time - r.high
 	isRepairedEarlier := p.Time < r.high && p.Flags&moldcast.Repaired != 0
 	if time.Duration(p.Time-r.high).Abs() <= Tolerance || isRepairedEarlier {
 		return moldcast.NoFault // Nearly all packets need no look ahead, which copies them.
@@ -153,6 +156,11 @@ func (r *Reader) judge(p *moldcast.Piece) moldcast.TimeFault {
 	after := r.follower(p, 1)
 	if after == 0 {
 		return moldcast.JudgeTime(r.high, p.Time, r.high, edgeTolerance)
+	}
+	// In a slow feed, the times on both sides of a small step look like outliers. But each keeps the rhythm to one neighbour.
+	keepsRhythm := func(d moldcast.Stamp) bool { return time.Duration(d-rhythm).Abs() < time.Duration(rhythm/10) }
+	if keepsRhythm(r.interval) || keepsRhythm(after-p.Time) {
+		after = p.Time
 	}
 	return moldcast.JudgeTime(r.high, p.Time, after, Tolerance)
 }
