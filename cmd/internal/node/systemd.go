@@ -85,20 +85,16 @@ type fdStore struct {
 func newFDStore(log *slog.Logger) *fdStore {
 	s := &fdStore{log: log, fds: map[string]int{}}
 	for _, f := range activation.Files(true) {
-		s.duplicate(s.fds, f.Name(), int(f.Fd())) // Unlike the file, its duplicate stays out of Go's network poller.
+		fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0) // Unlike the file, its duplicate stays out of Go's network poller.
 		f.Close()
+		if err != nil {
+			log.Warn("a socket cannot be handed over, so its line may have a gap; raise the limit of open files", "socket", f.Name(), "err", err)
+			continue
+		}
+		s.fds[f.Name()] = fd
 	}
 	log.Debug("sockets of the previous process are inherited", "sockets", len(s.fds))
 	return s
-}
-
-func (s *fdStore) duplicate(into map[string]int, name string, fd int) {
-	duplicate, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
-	if err != nil {
-		s.log.Warn("a socket cannot be handed over, so its line may have a gap; raise the limit of open files", "socket", name, "err", err)
-		return
-	}
-	into[name] = duplicate
 }
 
 // Claim implements mcast.FDStore.
@@ -108,7 +104,7 @@ func (s *fdStore) Claim(names []string) map[string]int {
 	claimed := map[string]int{}
 	for name, fd := range s.fds {
 		if slices.Contains(names, name) {
-			s.duplicate(claimed, name, fd)
+			claimed[name] = fd
 		} else {
 			s.log.Info("a socket no longer fits the configuration and is closed", "socket", name)
 			s.drop(name)
@@ -122,7 +118,7 @@ func (s *fdStore) Keep(name string, fd int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.drop(name)
-	s.duplicate(s.fds, name, fd)
+	s.fds[name] = fd
 	// Without FDPOLL=0, systemd closes a receive ring when its interface goes down.
 	notify(s.log, "FDSTORE=1\nFDPOLL=0\nFDNAME="+name, fd)
 }

@@ -4,8 +4,13 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"net/netip"
+	"os"
 	"path/filepath"
+	"slices"
 	"testing"
+
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
 func TestWatchdogIsNotFedWhileTheCheckHangs(t *testing.T) {
@@ -36,5 +41,27 @@ func TestWatchdogIsNotFedWhileTheCheckHangs(t *testing.T) {
 		if n, _, err := manager.ReadFrom(b); string(b[:n]) != want {
 			t.Fatalf("got %q, %v; want %q", b[:n], err, want)
 		}
+	}
+}
+
+func TestLinesThatSurviveAReloadNeedNoFurtherDescriptors(t *testing.T) {
+	const lines = 100
+	count := func() int {
+		open, _ := os.ReadDir("/proc/self/fd")
+		return len(open)
+	}
+	kept := newFDStore(slog.New(slog.DiscardHandler))
+	defer kept.Claim(nil)
+	channel := slices.Repeat([]mcast.ListenConfig{{Addr: netip.MustParseAddrPort("127.0.0.1:0"), FDStore: kept}}, lines)
+	before := count()
+	for range 3 {
+		inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{channel}, mcast.UDPBackend)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if used := count() - before; used > lines+10 {
+			t.Errorf("%d lines use %d descriptors", lines, used)
+		}
+		inboxes[0].Close()
 	}
 }

@@ -25,7 +25,7 @@ type Conn struct {
 	local       netip.AddrPort
 	senders     []netip.Addr // of a source-specific join
 	dialled     bool
-	kept        bool // an FDStore holds a duplicate of fd
+	kept        bool // an FDStore owns fd
 	recvBuffer  int
 	maxDatagram int
 	reader      reader
@@ -205,11 +205,11 @@ func (s *Conn) Close() error {
 		// also affect the next owner of a kept socket, for which only a pump waits.
 		if !s.kept {
 			_ = unix.Shutdown(s.fd, unix.SHUT_RDWR)
+			defer unix.Close(s.fd) // after the running calls
 		}
 		s.Counters() // Keep the last drops.
 		s.inUse.Lock()
 		defer s.inUse.Unlock()
-		unix.Close(s.fd)
 		s.fd = -1
 		s.reader.close()
 	})

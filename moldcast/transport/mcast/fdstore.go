@@ -23,10 +23,11 @@ const KeptRingSize = 256 << 20
 // descriptor store. The kernel then buffers the datagrams that arrive in between.
 type FDStore interface {
 	// Claim returns the descriptors that it holds under the given names, and drops
-	// all others, perhaps a moment later. The caller closes those that it returns.
+	// all others, perhaps a moment later. It still owns those that it returns.
+	// The inboxes of an earlier call must be closed.
 	Claim(names []string) map[string]int
 
-	// Keep holds a duplicate of fd, and drops an earlier one of that name. The name
+	// Keep becomes the owner of fd, and drops an earlier one of that name. The name
 	// consists of ASCII letters, digits, dots and hyphens. Any goroutine may call it.
 	Keep(name string, fd int)
 }
@@ -34,7 +35,7 @@ type FDStore interface {
 // inheritance holds the descriptors of the previous process that are not in use yet.
 type inheritance map[string]int
 
-// take returns a descriptor that the caller then owns.
+// take returns a descriptor only once.
 func (h inheritance) take(name string) (fd int, ok bool) {
 	fd, ok = h[name]
 	delete(h, name)
@@ -44,12 +45,6 @@ func (h inheritance) take(name string) (fd int, ok bool) {
 func (h inheritance) has(name string) bool {
 	_, ok := h[name]
 	return ok
-}
-
-func (h inheritance) close() {
-	for _, fd := range h {
-		unix.Close(fd)
-	}
 }
 
 // claim names the sockets and rings, and claims those of the previous process.
@@ -157,7 +152,7 @@ func (c *ListenConfig) setUpAdopted(s *Conn) error {
 	return s.updateLocal()
 }
 
-// adopt is Listen for a socket that the previous process has bound. It closes fd after an error.
+// adopt is Listen for a socket that the previous process has bound.
 func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
 	s := &Conn{fd: fd, kept: true}
 	// Beside a ring, even a moment without the filter would deliver datagrams twice.
@@ -202,6 +197,7 @@ func (s *Conn) dropsBeforeBacklog() uint32 {
 // frame that was not read.
 func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 	r.fd = fd
+	r.kept = true
 	if !r.boundTo(ifi.Index) {
 		return errors.New("its interface was created again")
 	}

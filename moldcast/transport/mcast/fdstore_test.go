@@ -16,20 +16,15 @@ import (
 
 // fdStore holds descriptors like a service manager.
 type fdStore struct {
-	t    *testing.T
 	mu   sync.Mutex
 	fds  map[string]int
 	kept int // calls of Keep
 }
 
 func newFDStore(t *testing.T) *fdStore {
-	k := &fdStore{t: t, fds: map[string]int{}}
+	k := &fdStore{fds: map[string]int{}}
 	t.Cleanup(func() { k.Claim(nil) })
 	return k
-}
-
-func (k *fdStore) dup(fd int) int {
-	return must[int](k.t)(unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0))
 }
 
 func (k *fdStore) Claim(names []string) map[string]int {
@@ -38,7 +33,7 @@ func (k *fdStore) Claim(names []string) map[string]int {
 	claimed := map[string]int{}
 	for name, fd := range maps.Clone(k.fds) {
 		if slices.Contains(names, name) {
-			claimed[name] = k.dup(fd)
+			claimed[name] = fd
 		} else {
 			unix.Close(fd)
 			delete(k.fds, name)
@@ -53,7 +48,7 @@ func (k *fdStore) Keep(name string, fd int) {
 	if old, ok := k.fds[name]; ok {
 		unix.Close(old)
 	}
-	k.fds[name] = k.dup(fd)
+	k.fds[name] = fd
 	k.kept++
 }
 

@@ -88,7 +88,6 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 	}
 	if isKept {
 		o.claim(all[0].FDStore)
-		defer o.inherited.close()
 	}
 	for _, set := range o.sets {
 		if err := o.open(set); err != nil {

@@ -150,6 +150,7 @@ func (p *pump) openRing(number int, ifi *net.Interface, inherited inheritance) (
 	}
 	if !adopted || err != nil {
 		if err = ring.open(ifi); err == nil && c.FDStore != nil {
+			ring.kept = true
 			c.FDStore.Keep(name, ring.fd)
 		}
 	}
@@ -168,7 +169,7 @@ func (p *pump) watch(fd, tag int, events uint32) error {
 	return os.NewSyscallError("epoll_ctl", unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, fd, &event))
 }
 
-// unwatch must precede a close, which has no effect on epoll while an FDStore holds a duplicate.
+// unwatch must precede a close, which has no effect on epoll while an FDStore holds the socket.
 func (p *pump) unwatch(fd int) { _ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
 
 func (p *pump) run() {

@@ -59,6 +59,7 @@ type receiveRing struct {
 
 	mu      sync.Mutex // guards dropped, and changes of fd
 	fd      int
+	kept    bool // an FDStore owns fd
 	dropped uint64
 }
 
@@ -196,7 +197,10 @@ func (r *receiveRing) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	_ = unix.Munmap(r.mem) // fails only if nothing is mapped
-	unix.Close(r.fd)
+	if !r.kept {
+		unix.Close(r.fd)
+	}
+	r.kept = false
 	r.mem, r.fd = nil, -1
 }
 
