@@ -16,7 +16,11 @@ const (
 	patience = int(time.Second / store.FollowEvery)
 
 	// mergeDelay is how long a message waits for earlier ones of other recordings.
-	mergeDelay = patience / 2
+	// It exceeds patience, so that a new take is found in time.
+	mergeDelay = patience * 3 / 2
+
+	// gapDelay is how long a gap holds back the other recordings. It exceeds the default of a capture's gap timeout.
+	gapDelay = 15 * patience
 )
 
 func unlessEOF(err error) error {
@@ -96,6 +100,11 @@ func (m *Cat) printNew(ctx context.Context, settled moldcast.Stamp) (followers [
 		}
 	}
 	return followers, nil
+}
+
+// holdsOthers reports whether r waits for messages that may precede those of the other recordings.
+func (r *reading) holdsOthers() bool {
+	return r.follower != nil && r.follower.IsAtGap() && r.gapPolls < gapDelay
 }
 
 func (r *reading) noteGap() {

@@ -117,7 +117,7 @@ type reading struct {
 	index    int
 
 	block []moldcast.Piece // read, but not printed
-	time  moldcast.Stamp   // of the first of these; store.Forever if there is none
+	time  moldcast.Stamp   // of the first of these; without any, store.Forever, or 0 if it holds the others back
 
 	gap      moldcast.Seq // where it has last waited
 	gapPolls int
@@ -140,6 +140,9 @@ func (r *reading) fill(ctx context.Context) error {
 	r.time = store.Forever
 	for len(r.block) == 0 {
 		if err := r.readBlock(ctx); err != nil {
+			if r.holdsOthers() {
+				r.time = 0
+			}
 			return unlessEOF(err)
 		}
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -12,11 +13,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -416,4 +419,49 @@ func TestFollowMergesTheChannelsAndTakesThatBeginLater(t *testing.T) {
 		t.Errorf("exit %d: %v", got, &errs)
 	}
 	wantMatch(t, out.String(), `\Aa 2 .*\nb 1 .*\nb 2 .*\na 3 .*\na 1 .*\nc 1 .*\nc 2 .*\n\z`)
+}
+
+func TestFollowKeepsTheOrderOfTimeAcrossANewTakeAndAGap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		archive := archiveDir(t)
+		a, err := store.OpenWriter(archive, store.Options{MinFree: 1})
+		noError(t, err)
+		defer a.Close()
+		recordings := map[string]*store.Recording{}
+		found := make(chan store.Ref, 3)
+		add := func(channel string, seq moldcast.Seq, second moldcast.Stamp) {
+			if recordings[channel] == nil {
+				ref, _ := store.ParseRef(channel + "/S@1")
+				recordings[channel], err = a.Record(ref)
+				noError(t, err)
+				defer func() { found <- ref }()
+			}
+			at := t0 + second*1e9
+			_, err := recordings[channel].Append(moldcast.Piece{First: seq, Msgs: moldcast.MessagesOf([]byte{0, 1, 'm'}, 1), Time: at, Arrival: at})
+			noError(t, err)
+			noError(t, a.Flush(t.Context()))
+		}
+		add("a", 1, 1)
+		go func() {
+			time.Sleep(1100 * time.Millisecond)
+			add("b", 1, 2)
+			add("a", 2, 3)
+			add("b", 3, 5)
+			add("a", 3, 6)
+			time.Sleep(5 * time.Second)
+			add("b", 2, 4)
+		}()
+		var out bytes.Buffer
+		merged, end := inspect.NewCat(a, &out), time.Now().Add(10*time.Second)
+		noError(t, merged.Follow(t.Context(), func() (bool, error) {
+			for len(found) > 0 {
+				ref := <-found
+				cfg := inspect.CatConfig{Range: moldcast.Range{First: 1, Next: 10}, Channel: ref.Channel, Zone: time.UTC, Notef: t.Logf, Remarkf: t.Logf}
+				noError(t, merged.Add(t.Context(), a.Loaded(ref), cfg))
+			}
+			return time.Now().Before(end), nil
+		}))
+		wantMatch(t, out.String(), `\Aa 1 .*\nb 1 .*\na 2 .*\nb 2 .*\nb 3 .*\na 3 .*\n\z`)
+	})
 }
