@@ -151,28 +151,25 @@ func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []s
 		}
 	}
 	// The uploads come last, so that a slow bucket delays no hold.
-	var results []holdResult
-	failed := 0
-	for _, change := range changes {
-		result := holdResult{Before: change.Before}
-		if change.Err != nil {
-			result.Error = change.Err.Error()
-			failed++
-		} else if err := c.uploadHold(ctx, a.Loaded(change.Ref)); err != nil {
-			result.Error = fmt.Sprintf("its bucket does not show that: %v; %s", err, holdAdvice)
-			failed++
+	defer c.collectResults(true)()
+	return forEach(ctx, c.env, selection.Refs, func(ref store.Ref) error {
+		return c.finishChange(ctx, a.Loaded(ref), changes[slices.Index(selection.Refs, ref)])
+	})
+}
+
+// finishChange uploads and prints the change of one recording of a day.
+func (c *holdCommand) finishChange(ctx context.Context, v *store.View, change retention.HoldChange) error {
+	if change.Err == nil {
+		if err := c.uploadHold(ctx, v); err != nil {
+			change.Err = fmt.Errorf("its bucket does not show that: %w; %s", err, holdAdvice)
 		}
-		result.Info = a.Loaded(change.Ref).Info()
-		results = append(results, result)
 	}
-	err = c.printResult(results, func(w io.Writer) { printEach(w, "%v", results) })
-	if failed > 0 {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		return fmt.Errorf("%s: the command has failed for %d of %d recordings", strings.Join(names, " "), failed, len(changes))
+	result := holdResult{Info: v.Info(), Before: change.Before}
+	if change.Err != nil {
+		result.Error = change.Err.Error()
 	}
-	return err
+	_ = c.printResult(result, func(w io.Writer) { term.Fprintln(w, result) }) // Main reports a failed write.
+	return change.Err
 }
 
 // String returns the line for people.
