@@ -27,7 +27,7 @@ func (c *Config) InBucket() bool { return bucket.IsURL(c.ArchiveName()) }
 // looksLikeURL finds mistyped URLs, which would otherwise become local directories.
 var looksLikeURL = regexp.MustCompile(`^[A-Za-z0-9]+:/`)
 
-func (c *Config) checkBucket() (faults Faults) {
+func (c checker) checkBucket() (faults Faults) {
 	check := func(key string, wrong bool, text any) {
 		if wrong {
 			faults = append(faults, c.faultf(key, ": %v", text))

@@ -103,7 +103,7 @@ func (c *Channel) calendar() hours.Calendar {
 	return hours.Calendar{Week: c.Hours, Holidays: c.Holidays}
 }
 
-func (c *Config) hours() store.Hours {
+func (c *loader) hours() store.Hours {
 	h := store.Hours{Default: c.Defaults.calendar(), Channels: map[string]hours.Calendar{}}
 	for _, channel := range c.Channels {
 		h.Channels[string(channel.Name)] = channel.calendar()

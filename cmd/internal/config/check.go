@@ -16,6 +16,22 @@ import (
 
 const maxChannels = 512
 
+// A checker finds the faults of loaded settings.
+type checker struct{ *Config }
+
+func (c checker) check() Faults {
+	faults := slices.Concat(c.checkNeeds(c.command), c.checkShared(), c.checkBucket(), c.checkEvidence())
+	switch c.command {
+	case "replay":
+		return append(faults, c.checkReplay()...)
+	case "retransmit":
+		return slices.Concat(faults, c.checkNames(), c.checkListeners())
+	case "capture":
+		return slices.Concat(faults, c.checkChannels(), c.checkServices(), c.checkListeners(), c.checkExposure())
+	}
+	return faults
+}
+
 // changed returns the names of the keys that differ from their defaults.
 func changed(keys, defaults []Field) map[string]bool {
 	names := map[string]bool{}
@@ -27,7 +43,7 @@ func changed(keys, defaults []Field) map[string]bool {
 
 // checkNeeds finds keys that have no effect without another one. A user who sets
 // passwords or TLS must not believe that they protect anything then.
-func (c *Config) checkNeeds(command string) (faults Faults) {
+func (c checker) checkNeeds(command string) (faults Faults) {
 	all := c.AllKeys()
 	check := func(prefix string, keys []Field, isSet map[string]bool) {
 		for _, f := range keys {
@@ -54,7 +70,7 @@ func (c *Config) checkNeeds(command string) (faults Faults) {
 	return faults
 }
 
-func (c *Config) checkNames() (faults Faults) {
+func (c checker) checkNames() (faults Faults) {
 	names := map[ChannelName]bool{}
 	for i, channel := range c.Channels {
 		switch path := channelPath(i, "name"); {
@@ -68,7 +84,7 @@ func (c *Config) checkNames() (faults Faults) {
 	return faults
 }
 
-func (c *Config) checkChannels() (faults Faults) {
+func (c checker) checkChannels() (faults Faults) {
 	if len(c.Channels) > maxChannels {
 		return Faults{c.faultf(channelPath(maxChannels, "name"), ": there are too many channels; want at most %d", maxChannels)}
 	}
@@ -101,7 +117,7 @@ func (c *Config) checkChannels() (faults Faults) {
 
 // warnOfManyRecordings warns if one journal may not hold all recordings. Only the
 // packets show the units of a feed, so it assumes one for each line.
-func (c *Config) warnOfManyRecordings() {
+func (c checker) warnOfManyRecordings() {
 	recordings := 0
 	for _, channel := range c.Channels {
 		if channel.Framing.Properties().Covers == feed.CoversChannel {
@@ -121,7 +137,7 @@ func (c *Config) warnOfManyRecordings() {
 }
 
 // checkFeed finds keys that do not suit the feed of a channel.
-func (c *Config) checkFeed(channel *Channel, faultf func(key, format string, args ...any)) {
+func (c checker) checkFeed(channel *Channel, faultf func(key, format string, args ...any)) {
 	f, name := channel.Framing.Properties(), string(channel.Name)
 	raw := f.Counts == feed.CountsArrivals
 	if err := channel.checkServers(f); err != nil {
@@ -156,7 +172,7 @@ var requestNetworks = map[string][]string{
 }
 
 // checkListeners finds ports that are used twice, which would stop the node at its start.
-func (c *Config) checkListeners() (faults Faults) {
+func (c checker) checkListeners() (faults Faults) {
 	type listener struct {
 		network, path string
 		addr          Address

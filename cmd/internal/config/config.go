@@ -82,7 +82,6 @@ type Config struct {
 
 	remotes map[Unicast]mcast.Remote // The channels of a capture share their lookups.
 	command string
-	readers []string         // the further commands whose keys belong in the file
 	owner   string           // the command that the channels of the file are for: capture or replay
 	places  map[string]place // where each key was set, by its path, such as channels[2].lines
 	venues  venues.Pool      // The channels share their logins.

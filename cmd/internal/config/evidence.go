@@ -26,7 +26,7 @@ func (u TSAURL) TSA() *evidence.TSA {
 	return tsa
 }
 
-func (c *Config) checkEvidence() Faults {
+func (c checker) checkEvidence() Faults {
 	if _, err := evidence.ParseTSA(string(c.EvidenceTSA)); err != nil && c.EvidenceTSA != "" {
 		return Faults{c.faultf("evidence_tsa", ": %v", err)}
 	}

@@ -47,7 +47,7 @@ func (d *decoder) spec(n *yaml.Node, path string) {
 func (c *Config) Framing(name string) (feed.Framing, error) { return feed.ByName(name, c.Feeds...) }
 
 // findFramings looks up the feed of each channel.
-func (c *Config) findFramings() (faults Faults) {
+func (c *loader) findFramings() (faults Faults) {
 	find := func(channel *Channel, path string) {
 		var err error
 		channel.Framing, err = c.Framing(channel.Feed)

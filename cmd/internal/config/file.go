@@ -34,12 +34,12 @@ func readFile(name string, limit int64) ([]byte, error) {
 // A decoder applies a YAML document to a Config. It walks the nodes itself, so
 // that it reports every fault with its position, and keeps 000010059B a name.
 type decoder struct {
-	config *Config
+	config *loader
 	file   string
 	faults Faults
 }
 
-func (c *Config) readFile(name string) Faults {
+func (c *loader) readFile(name string) Faults {
 	data, err := readFile(name, maxFileSize)
 	if err != nil {
 		return Faults{{Text: "the configuration file cannot be read: " + err.Error()}}

@@ -24,7 +24,7 @@ func init() {
 var ErrExposed = errors.New("other hosts can reach this address; name their networks with --allow, or set passwords with http_config")
 
 // checkExposure finds ErrExposed where that needs no other file and no DNS. The start finds the other cases.
-func (c *Config) checkExposure() Faults {
+func (c checker) checkExposure() Faults {
 	host, _, isSet := splitAddress(string(c.HTTP))
 	ip, err := netip.ParseAddr(host)
 	isExposed := host == "" || err == nil && !ip.IsLoopback()

@@ -67,7 +67,7 @@ type Override struct {
 
 // New returns the default settings.
 func New() *Config {
-	c := &Config{owner: "capture", readers: []string{"status"}, places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
+	c := &Config{owner: "capture", places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
 	SetDefaults(c.AllKeys())
 	c.Opener = newOpener(c)
 	return c
@@ -112,9 +112,15 @@ func Check(file string, overrides []Override) (*Config, error) {
 	return c.complete(c.owner, overrides)
 }
 
+// A loader applies a file and a command line to the default settings.
+type loader struct {
+	*Config
+	readers []string // the further commands whose keys belong in the file
+}
+
 // read returns the defaults, and the settings of the file if one is named.
-func read(file string) (*Config, error) {
-	c := New()
+func read(file string) (*loader, error) {
+	c := &loader{Config: New(), readers: []string{"status"}}
 	if file == "" {
 		return c, nil
 	}
@@ -126,7 +132,7 @@ func read(file string) (*Config, error) {
 }
 
 // complete applies the overrides, and checks the settings of a command.
-func (c *Config) complete(command string, overrides []Override) (*Config, error) {
+func (c *loader) complete(command string, overrides []Override) (*Config, error) {
 	c.command = command
 	runsFile := command == c.owner || c.isServedBy(command, overrides)
 	c.keepKeysOf(command, runsFile)
@@ -144,26 +150,17 @@ func (c *Config) complete(command string, overrides []Override) (*Config, error)
 		c.Channels = nil
 	}
 	c.applyServe()
-	faults := slices.Concat(c.checkNeeds(command), c.checkShared(), c.checkBucket(), c.checkEvidence())
-	if command == "replay" {
-		faults = append(faults, c.checkReplay()...)
-	}
-	if command == "retransmit" {
-		faults = slices.Concat(faults, c.checkNames(), c.checkListeners())
-	}
-	if command == "capture" {
-		if len(c.Channels) == 0 && len(c.Defaults.Lines) == 0 {
+	if command == "capture" && len(c.Channels) == 0 {
+		if len(c.Defaults.Lines) == 0 {
 			return nil, Faults{{Path: "channels", Text: "--line is required, or a configuration file with channels: want GROUP:PORT, such as 239.255.0.1:26400"}}
-		} else if len(c.Channels) == 0 {
-			c.Channels = []Channel{c.Defaults}
 		}
-		faults = slices.Concat(faults, c.checkChannels(), c.checkServices(), c.checkListeners(), c.checkExposure())
+		c.Channels = []Channel{c.Defaults}
 	}
-	return c, faults.err()
+	return c.Config, checker{c.Config}.check().err()
 }
 
 // override applies o. The text of the error follows the name of the flag.
-func (c *Config) override(command string, o Override) error {
+func (c *loader) override(command string, o Override) error {
 	o.Key = CurrentName(o.Key)
 	key, known := c.Key(o.Key)
 	switch {

@@ -36,7 +36,7 @@ func (c *Config) Player() replay.Config {
 
 // hasChannelsOfReplay reports whether the file describes a replay. The file of a capture always has lines.
 // Its groups, interfaces and ports are those of production, so a replay takes none of them.
-func (c *Config) hasChannelsOfReplay() bool {
+func (c *loader) hasChannelsOfReplay() bool {
 	receives := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.Lines) > 0 })
 	sends := slices.ContainsFunc(c.Channels, func(ch Channel) bool { return len(ch.To) > 0 })
 	serves := slices.ContainsFunc(c.ChannelServices(), Services.HasAny)
@@ -63,7 +63,7 @@ func (c *Config) Targets() map[string][]netip.AddrPort {
 }
 
 // checkReplay finds the faults in the channels of a replay that need no archive to be seen.
-func (c *Config) checkReplay() Faults {
+func (c checker) checkReplay() Faults {
 	faults := append(c.checkNames(), c.checkOwnServers()...)
 	for i, channel := range c.Channels {
 		if channel.Interface != c.Defaults.Interface {

@@ -20,7 +20,7 @@ var retired = map[string]string{
 	"snapshot_max":    "HTTP accepts no snapshots, so use `moldtape snapshot put`",
 }
 
-func (c *Config) warnRetired(at place, key string) {
+func (c *loader) warnRetired(at place, key string) {
 	text := fmt.Sprintf("the key %s is retired and has no effect: %s; remove it", key, retired[key])
 	c.Warnings = append(c.Warnings, at.fault(key, text))
 }

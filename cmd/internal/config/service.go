@@ -160,7 +160,7 @@ func (s Services) includes(channel string) bool {
 }
 
 // checkOwnServers finds a channel or a unit that would lose a shared request server, and its logins.
-func (c *Config) checkOwnServers() (faults Faults) {
+func (c checker) checkOwnServers() (faults Faults) {
 	all := c.Services()
 	for _, s := range all {
 		wouldAnswer := func(shared Services) bool { return shared.Requests != "" && shared.includes(s.Channel) }

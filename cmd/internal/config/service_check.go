@@ -10,7 +10,7 @@ import (
 )
 
 // checkShared finds options for a server that speaks only MoldUDP64.
-func (c *Config) checkShared() Faults {
+func (c checker) checkShared() Faults {
 	if slices.Contains([]string{"capture", "publish"}, c.command) && c.Shared().needsVenue() {
 		return Faults{c.faultf("retransmit_listen", ": %s answers only in MoldUDP64 here; want HOST:PORT alone, or the key of a channel with `serve: true`", c.command)}
 	}
@@ -18,7 +18,7 @@ func (c *Config) checkShared() Faults {
 }
 
 // checkServices finds the faults in the servers of the channels that need no archive to be seen.
-func (c *Config) checkServices() (faults Faults) {
+func (c checker) checkServices() (faults Faults) {
 	roles := c.ReceivedGroups()
 	for _, s := range c.ChannelServices() {
 		if !c.Serve && s.needsVenue() {

@@ -9,7 +9,7 @@ import (
 // This file decides which keys of a file take effect, and warns of the others.
 
 // eachKey visits the keys at the top level, those of Defaults, and those of each channel.
-func (c *Config) eachKey(visit func(path string, f Field)) {
+func (c *loader) eachKey(visit func(path string, f Field)) {
 	below := func(prefix string, keys []Field) {
 		for _, f := range keys {
 			visit(prefix+f.Name, f)
@@ -23,7 +23,7 @@ func (c *Config) eachKey(visit func(path string, f Field)) {
 }
 
 // warnIgnored warns of a key if it is set. One warning stands for all channels.
-func (c *Config) warnIgnored(path, why string) {
+func (c *loader) warnIgnored(path, why string) {
 	if _, isSet := c.places[path]; !isSet {
 		return
 	}
@@ -45,7 +45,7 @@ func (f Field) isCommon() bool {
 
 // keepKeysOf resets the keys of the file that are not meant for the command. A file
 // with channels describes a capture node or a replay, and no other command may take its ports.
-func (c *Config) keepKeysOf(command string, runsFile bool) {
+func (c *loader) keepKeysOf(command string, runsFile bool) {
 	ofOtherNode := len(c.Channels) > 0 && !runsFile && command != "status"
 	for _, f := range c.AllKeys() {
 		if !f.UsedBy(command) || ofOtherNode && !f.isCommon() {
@@ -61,7 +61,7 @@ func (c *Config) keepKeysOf(command string, runsFile bool) {
 }
 
 // warnIfUnused warns of a key that no reader of this kind of file uses.
-func (c *Config) warnIfUnused(path string, f Field) {
+func (c *loader) warnIfUnused(path string, f Field) {
 	isUsed := slices.ContainsFunc(append([]string{c.command, c.owner}, c.readers...), f.UsedBy)
 	describesChannel := slices.Contains([]string{"name", "feed"}, f.Name)
 	if !isUsed && !describesChannel && !f.isCommon() {
@@ -71,7 +71,7 @@ func (c *Config) warnIfUnused(path string, f Field) {
 
 // isServedBy reports whether the command is retransmit, and takes its servers from the file.
 // With servers of its own, it may run beside the capture of that file.
-func (c *Config) isServedBy(command string, overrides []Override) bool {
+func (c *loader) isServedBy(command string, overrides []Override) bool {
 	namesServer := map[string]bool{
 		"retransmit_listen": true, "recovery_listen": true, "snapshot_listen": true, "snapshot_group": true, "relay": true,
 		"http": c.owner == "capture" && !c.Serve,
@@ -81,7 +81,7 @@ func (c *Config) isServedBy(command string, overrides []Override) bool {
 
 // applyServe keeps a capture's file of version 1.1 from opening anything new.
 // The command retransmit needs the key only where such a file would have another meaning.
-func (c *Config) applyServe() {
+func (c *loader) applyServe() {
 	if c.command != "capture" {
 		c.Serve = c.Serve || c.owner != "capture" || slices.ContainsFunc(c.Services(), Services.needsVenue)
 		return
@@ -112,7 +112,7 @@ var partners = map[string][]string{
 const serving = "`serve: true`"
 
 // dropLoneKeys resets the keys that lack their partners.
-func (c *Config) dropLoneKeys() {
+func (c *loader) dropLoneKeys() {
 	isSet := map[string]bool{serving: c.Serve}
 	for path := range c.places {
 		isSet[path[strings.LastIndex(path, ".")+1:]] = true
