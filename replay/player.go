@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/store"
 )
 
 // Errors of Run.
@@ -145,4 +147,18 @@ func (p *Player) Run(ctx context.Context) (Report, error) {
 	}()
 	<-p.done
 	return c.report(), err
+}
+
+// FollowRepairs lets the replay and its servers use what other processes repair, until ctx is done.
+// A hole that the replay has already read ahead stays one, but receivers can request its messages.
+func (p *Player) FollowRepairs(ctx context.Context) {
+	var flawed []store.Ref
+	for _, s := range p.cfg.Streams {
+		if info := s.View.Info(); !info.Verdict.Sound() || info.Missing+info.NeverRecorded > 0 {
+			flawed = append(flawed, info.Ref())
+		}
+	}
+	for len(flawed) > 0 && mcast.Sleep(ctx, time.Second) == nil {
+		_, _ = p.cfg.Streams[0].View.Archive().Load(store.OwnFiles, flawed...) // A read reports what concerns the replay.
+	}
 }

@@ -290,6 +290,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 		return err
 	}
 	tasks.Go(func() error { return services.Run(beside) })
+	tasks.Go(func() error { player.FollowRepairs(beside); return nil })
 	tasks.Go(func() error { c.console(beside, player); return nil })
 	report, runErr := player.Run(ctx)
 	stop()
