@@ -114,6 +114,7 @@ func (day Day) MayLack(a Awaited) bool {
 //	latest      the recording with the newest message, the latest of each other unit
 //	            of its channel, and the live recordings if it is live too
 //	2026-12-23  the recordings of that day; see Scope
+//	today       those of the date of now, unless a session has that name
 //	yesterday   those of the last day before today on which a channel has traded
 //
 // A session with such a name needs its take, as in "latest@1". CHANNEL alone selects its
@@ -145,7 +146,7 @@ func Select(a *Archive, now time.Time, scope Scope, names ...string) (Selection,
 // MeansTime reports whether a name selects recordings by their time, as "itch/latest" does.
 func MeansTime(name string) bool {
 	_, word := SplitName(name)
-	return word == "latest" || word == "yesterday" || DateIn(name) != ""
+	return word == "latest" || word == "yesterday" || word == "today" || DateIn(name) != ""
 }
 
 // DateIn returns the date in a name such as "itch/2026-12-23", or "".
@@ -260,6 +261,12 @@ func isAside(i Info, channel string) bool { return i.IsVoid() || i.LineCopy && i
 func (s *selector) byTime(name string) error {
 	shadowed, _ := s.archive.matching(name) // The next step reports an error.
 	channel, word := SplitName(name)
+	if word == "today" {
+		if len(shadowed) > 0 { // The format gives such a session a name without a take.
+			return s.byName(name)
+		}
+		word = s.calendars.Today()
+	}
 	infos, err := s.ofChannel(channel, word)
 	if err != nil {
 		return err

@@ -188,6 +188,7 @@ func TestARecordingWhoseOnlyJournalIsMissingBelongsToTheDayOfThatJournal(t *test
 	defer a.Close()
 	wantSelected(t, "yesterday", Must(store.Select(a, now, store.WholeDay, "yesterday")), "[c/OLD]")
 	wantSelected(t, "today", Must(store.Select(a, now, store.WholeDay, "2026-03-11")), "[c/NEW]")
+	wantSelected(t, "today", Must(store.Select(a, now, store.WholeDay, "c/today")), "[c/NEW]")
 }
 
 func TestALastHoleWithoutATimeIsNamedForTheNextDay(t *testing.T) {
