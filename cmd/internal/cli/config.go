@@ -88,7 +88,11 @@ func configKeys(e *env) error {
 func configFeeds(e *env) error {
 	var feeds []feed.Properties
 	for _, f := range slices.Concat(feed.All, e.cfg.Feeds) {
-		feeds = append(feeds, f.Properties())
+		p := f.Properties()
+		if spec, isSpec := f.(*feed.FramingSpec); isSpec {
+			p.Spec = spec.Keys()
+		}
+		feeds = append(feeds, p)
 	}
 	return e.printResult(feeds, func(w io.Writer) {
 		t := term.NewTable(w, "FEED", "COUNTS", "FRAMING")

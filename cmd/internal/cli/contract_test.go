@@ -89,6 +89,7 @@ func wantValidUsage(t *testing.T, example string) {
 func TestUnknownFeedIsRefusedWithAllNames(t *testing.T) {
 	want := "want one of " + strings.Join(feed.Names(feed.All), ", ")
 	_, list, _ := runCLI(t, "", "config", "feeds")
+	wantMatch(t, list, `b3-umdf .* next=28:4`)
 	for _, args := range [][]string{{"capture"}, {"import", "x.pcap"}} {
 		if code, _, errs := runCLI(t, "", append(args, "--feed", "acme")...); code != exitUsage || !strings.Contains(errs, want) {
 			t.Errorf("%s exits with %d, and says %s", args[0], code, errs)

@@ -21,6 +21,7 @@ import (
 //     So a comparison of any message still distinguishes two takes.
 type FramingSpec struct {
 	properties Properties
+	text       string
 
 	header                                             int // bytes before the first message
 	sequence, count, size, length, session, unit, time field

@@ -109,10 +109,16 @@ func NewFramingSpec(name, text string) (*FramingSpec, error) {
 	}
 	r := specText(values).spec()
 	r.properties = specText(values).properties(name, r)
+	r.text = text
 	if err := r.plan(); err != nil {
 		return nil, err
 	}
 	return r, nil
+}
+
+// Keys returns all keys of s, also those that a recording does not keep.
+func (s *FramingSpec) Keys() string {
+	return strings.Join(slices.Sorted(strings.FieldsSeq(s.text)), " ")
 }
 
 // A specText has the checked values of a spec by their keys. Its methods read a missing one as zero.
