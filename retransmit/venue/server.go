@@ -47,8 +47,8 @@ type Config struct {
 	// Older, if set, loads a session of IEX that Recordings does not list. It may return nil.
 	Older func(moldcast.Session) *store.View
 
-	// IsCaptured says that this process records the feed, so the first recording may be yet to come.
-	IsCaptured bool
+	// MayBeEmpty says that the caller knows that the first recording may be yet to come.
+	MayBeEmpty bool
 
 	// Images is the source of snapshots. NYSE's server needs it if it has Sockets.Refresh.
 	// Other request servers ignore it.
@@ -181,7 +181,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 func (s *Server) warnOfRecordings() {
 	recordings := s.cfg.Recordings()
-	if len(recordings) == 0 && !s.cfg.IsCaptured {
+	if len(recordings) == 0 && !s.cfg.MayBeEmpty {
 		s.cfg.Log.Warn("a server has no recording yet", "listen", s.Addr(), "help", "compare its channel and unit with `moldtape sessions`")
 	}
 	for _, rec := range recordings {

@@ -52,7 +52,7 @@ func (n *node) serveChannel(i int, keys config.Services) (ReadyChannel, error) {
 	if isCapture := len(n.channels) > 0; isCapture {
 		lines = n.channels[i].Lines()
 		o.mold.Upstream = n.channels[i : i+1]
-		o.venue.IsCaptured = true
+		o.venue.MayBeEmpty = true
 		o.checkPort = anyNumber // A unit that the venue has added must not prevent the next start.
 	}
 	ready, err := n.serveOffer(o, catalog)

@@ -48,17 +48,19 @@ func (n *Server) serve() error {
 		return err
 	}
 	s := n.selection
+	keys, catalog := n.Config.Shared(), n.catalogOf(s.Channels...)
+	keys.Feed = cmp.Or(s.Feed, keys.Feed)
+	shared := n.offerOf(keys, catalog, s.Session)
 	for _, name := range s.Channels {
 		if !slices.ContainsFunc(n.Archive.Views(), func(v *store.View) bool { return v.InChannel(name) }) {
 			n.Log.Warn("the archive has no recording of a channel yet", "channel", name, "archive", n.Archive.Dir())
+			shared.venue.MayBeEmpty = true
 		}
 	}
-	keys, catalog := n.Config.Shared(), n.catalogOf(s.Channels...)
-	keys.Feed = cmp.Or(s.Feed, keys.Feed)
 	if err := n.checkSelection(keys, catalog); err != nil {
 		return err
 	}
-	if err := n.serveArchive(n.offerOf(keys, catalog, s.Session), catalog); err != nil {
+	if err := n.serveArchive(shared, catalog); err != nil {
 		return err
 	}
 	if keys.HasAny() {
