@@ -39,12 +39,8 @@ func (c *SenderConfig) EnsureDefaults() {
 // Validate checks the ranges of a config that has its defaults.
 func (c *SenderConfig) Validate() error {
 	switch {
-	case c.First == ^Seq(0):
-		return fmt.Errorf("first sequence %d: want 1..2^64-2", c.First)
 	case c.Ring < 1 || c.Ring > 1<<30:
 		return fmt.Errorf("ring of %d messages: want 1..2^30", c.Ring)
-	case c.RingBytes < 64<<10 || c.RingBytes > 1<<30:
-		return fmt.Errorf("ring of %d bytes: want 65536..2^30", c.RingBytes)
 	case c.MTU < 64 || c.MTU > 65535:
 		return fmt.Errorf("MTU %d: want 64..65535", c.MTU)
 	case c.PacketMessages < 1 || c.PacketMessages > MaxCount:
@@ -57,10 +53,9 @@ func (c *SenderConfig) Validate() error {
 
 // Errors of Publish.
 var (
-	ErrTooLong   = errors.New("message longer than 65485 bytes")
-	ErrRingFull  = errors.New("ring is full of messages that were not sent yet")
-	ErrFinished  = errors.New("session has ended")
-	ErrExhausted = errors.New("session has used its last sequence number")
+	ErrTooLong  = errors.New("message longer than 65485 bytes")
+	ErrRingFull = errors.New("ring is full of messages that were not sent yet")
+	ErrFinished = errors.New("session has ended")
 )
 
 // Sender packs the messages of a session into packets, and keeps the newest in a
@@ -125,7 +120,7 @@ func (s *Sender) Message(q Seq) (data []byte, kept bool) {
 func (s *Sender) Stats() SenderStats { return s.stats }
 
 // Publish copies a message of 0..MaxMessage bytes. Next returns it when its
-// packet is full, or after Flush. Errors: ErrTooLong, ErrFinished, ErrExhausted,
+// packet is full, or after Flush. Errors: ErrTooLong, ErrFinished,
 // and ErrRingFull until Flush and Next are called.
 func (s *Sender) Publish(data []byte) error {
 	switch {
@@ -133,8 +128,6 @@ func (s *Sender) Publish(data []byte) error {
 		return ErrTooLong
 	case s.finishing:
 		return ErrFinished
-	case s.Published() == ^Seq(0):
-		return ErrExhausted
 	case s.unsent.n == s.cfg.Ring || len(s.unsent.b) >= s.cfg.RingBytes:
 		return ErrRingFull
 	}
@@ -180,9 +173,6 @@ func (s *Sender) Finish() {
 	s.finishing = true
 	s.deadline = 0
 }
-
-// Ended reports whether Poll has returned End of Session.
-func (s *Sender) Ended() bool { return s.stats.Ends > 0 }
 
 // Poll appends the heartbeat or End of Session that is due, or returns false. The
 // first heartbeat is due at once, so that receivers notice a lost first packet.

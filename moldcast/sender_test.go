@@ -173,9 +173,6 @@ func TestSenderRefusesWhatExceedsItsLimits(t *testing.T) {
 
 	s = newTestSender(t, SenderConfig{First: ^Seq(0) - 2})
 	mustPublish(t, s, "x", "y")
-	if err := s.Publish([]byte("z")); !errors.Is(err, ErrExhausted) {
-		t.Errorf("last sequence: %v", err)
-	}
 	s.Finish()
 	equal(t, "at the end of numbers", drain(t, s, 1),
 		[]string{fmt.Sprintf("data %d [x y]", ^Seq(0)-2), fmt.Sprintf("end %d", ^Seq(0))})
@@ -193,7 +190,7 @@ func TestSenderRefusesWhatExceedsItsLimits(t *testing.T) {
 	}
 	equal(t, "kept by bytes", s.Kept(), Range{First: 3, Next: 4})
 
-	for _, c := range []SenderConfig{{Ring: -1}, {RingBytes: 100}, {MTU: 63}, {MTU: 70000}, {PacketMessages: EndCount}, {First: ^Seq(0)}, {Heartbeat: -1}} {
+	for _, c := range []SenderConfig{{Ring: -1}, {MTU: 63}, {MTU: 70000}, {PacketMessages: EndCount}, {Heartbeat: -1}} {
 		if _, err := NewSender(c); err == nil {
 			t.Errorf("%+v is accepted", c)
 		}

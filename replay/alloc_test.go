@@ -56,10 +56,7 @@ func runningConductor(t testing.TB, c Config) *conductor {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sched, err := pace.New(p.cfg.Pace)
-	if err != nil {
-		t.Fatal(err)
-	}
+	sched := pace.New(p.cfg.Pace)
 	cd := newConductor(p, sched)
 	cd.beginLoop(cd.clock.Now())
 	for !cd.ahead.full.Load() {

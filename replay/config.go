@@ -110,6 +110,7 @@ const (
 )
 
 // Config configures a Player. Only Streams is required. The caller checks the ranges of the numbers.
+// A native stream cannot be looped, renamed or repacked.
 type Config struct {
 	Streams []Stream
 
@@ -155,22 +156,13 @@ func (c *Config) ensureDefaults() {
 }
 
 func (c *Config) validate() error {
-	if err := c.Pace.Validate(); err != nil {
-		return err
-	}
 	fault := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, args...))
 	}
-	if len(c.Streams) == 0 || len(c.Streams) > math.MaxUint16 {
+	if len(c.Streams) > math.MaxUint16 {
 		return fault("%d streams, want 1..%d", len(c.Streams), math.MaxUint16)
 	}
 	for i, s := range c.Streams {
-		switch {
-		case !s.Native() && (s.Range.Empty() || s.Range.First == 0):
-			return fault("stream %d has nothing to publish", i)
-		case s.Native() && (c.Loop > 1 || c.Packets == Repack || s.Session != s.View.Ref().Session):
-			return fault("stream %d must be converted before it can be renamed or repacked", i)
-		}
 		if _, err := s.newEncoder(); err != nil {
 			return fault("stream %d: %w", i, err)
 		}

@@ -3,7 +3,6 @@ package replay
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"os"
 	"slices"
@@ -57,7 +56,7 @@ var ErrImpairment = errors.New("wrong impairment")
 
 // NetworkConfig configures a Network.
 type NetworkConfig struct {
-	Socket    mcast.SendConfig // without Addr
+	Socket    mcast.SendConfig // with Log, and without Addr
 	TX        string           // "udp", "packet" for Ethernet frames, or else frames where they work
 	Impair    []Impairment
 	ImpairLog string // the file that lists impaired packets; may be empty
@@ -77,9 +76,6 @@ type Network struct {
 // Connect opens one socket for each address in Stream.Lines, and sets each Sender and its Cuts.
 // A raw stream is not impaired beside numbered ones, because its losses cannot be requested.
 func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
-	if c.Socket.Log == nil {
-		c.Socket.Log = slog.New(slog.DiscardHandler)
-	}
 	n := &Network{cfg: c, sockets: map[netip.AddrPort]mcast.InOrder{}, logged: map[string]bool{}}
 	if err := checkLines(streams, c.Impair); err != nil {
 		return nil, err

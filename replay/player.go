@@ -56,7 +56,7 @@ type Player struct {
 	status Status
 }
 
-// New returns a Player. Errors wrap ErrConfig or pace.ErrConfig.
+// New returns a Player. Errors wrap ErrConfig.
 func New(c Config) (*Player, error) {
 	c.ensureDefaults()
 	if err := c.validate(); err != nil {
@@ -132,11 +132,8 @@ func (p *Player) wakeUp() {
 // Run publishes all streams and lingers. An interruption of the final linger is
 // no error. The report is valid even after an error. Call it once.
 func (p *Player) Run(ctx context.Context) (Report, error) {
-	schedule, err := pace.New(p.cfg.Pace)
-	if err != nil {
-		return Report{}, err
-	}
-	c := newConductor(p, schedule)
+	var err error
+	c := newConductor(p, pace.New(p.cfg.Pace))
 	if ctx.Err() != nil {
 		p.Quit()
 	}

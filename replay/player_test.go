@@ -914,8 +914,6 @@ func TestInvalidConfigIsRefused(t *testing.T) {
 	w := newWire(t)
 	ok := func() Config { return Config{Streams: []Stream{train(0).stream(w)}} }
 	for i, spoil := range []func(*Config){
-		func(c *Config) { c.Streams = nil },
-		func(c *Config) { c.Streams[0].Range = moldcast.Range{First: 3, Next: 3} },
 		func(c *Config) { c.Loop = 1000 }, // SESSIONA1000 is too long
 	} {
 		c := ok()
@@ -923,11 +921,6 @@ func TestInvalidConfigIsRefused(t *testing.T) {
 		if _, err := New(c); !errors.Is(err, ErrConfig) {
 			t.Errorf("case %d: %v", i, err)
 		}
-	}
-	c := ok()
-	c.Pace.Speed = -1
-	if _, err := New(c); !errors.Is(err, pace.ErrConfig) {
-		t.Errorf("%v", err)
 	}
 	if _, err := New(ok()); err != nil {
 		t.Error(err)

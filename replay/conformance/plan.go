@@ -231,8 +231,8 @@ func impairedPart(s *suite, p *plan) (err error) {
 
 // checkImpair refuses faults that cannot be tested. The user has named them, so a skip would not do.
 func (s *suite) checkImpair() error {
-	if err := s.Impair.Validate(); err != nil || s.Impair.Harmless() {
-		return err
+	if s.Impair.Harmless() {
+		return nil
 	}
 	_, err := s.plan(custom)
 	if why, ok := errors.AsType[skipped](err); ok {

@@ -10,8 +10,6 @@ package pace
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"math"
 	"math/bits"
 	"time"
@@ -33,10 +31,7 @@ const (
 	MaxRate  = 1e9
 )
 
-// ErrConfig is wrapped by the errors of Validate.
-var ErrConfig = errors.New("pace")
-
-// Config selects the pacing: Max, or else Rate if it is not 0, or else Speed.
+// Config selects the pacing: Max, or else Rate if it is not 0, or else Speed. The caller checks the limits.
 type Config struct {
 	Speed   float64       // MinSpeed..MaxSpeed; 2 is twice as fast as recorded; 0 is 1
 	Rate    float64       // messages a second, regardless of the recorded times
@@ -46,21 +41,6 @@ type Config struct {
 
 // EnsureDefaults fills in the fields that are zero.
 func (c *Config) EnsureDefaults() { c.Speed = cmp.Or(c.Speed, 1) }
-
-// Validate checks c after EnsureDefaults. Its error wraps ErrConfig.
-func (c Config) Validate() error {
-	switch {
-	case !(c.Speed >= MinSpeed && c.Speed <= MaxSpeed):
-		return fmt.Errorf("%w: speed %v outside %v..%v", ErrConfig, c.Speed, MinSpeed, MaxSpeed)
-	case c.Rate != 0 && !(c.Rate >= MinRate && c.Rate <= MaxRate):
-		return fmt.Errorf("%w: rate %v outside %v..%v", ErrConfig, c.Rate, MinRate, float64(MaxRate))
-	case c.Max && c.Rate != 0:
-		return fmt.Errorf("%w: Rate and Max exclude each other", ErrConfig)
-	case c.MaxIdle < 0:
-		return fmt.Errorf("%w: MaxIdle %v is negative", ErrConfig, c.MaxIdle)
-	}
-	return nil
-}
 
 // ratio is num position units to den ns of real time.
 type ratio struct{ num, den uint64 }
@@ -99,15 +79,12 @@ type Schedule struct {
 	msgs   uint64 // messages sent
 }
 
-// New returns a stopped Schedule, or the error of Validate.
-func New(c Config) (*Schedule, error) {
+// New returns a stopped Schedule.
+func New(c Config) *Schedule {
 	c.EnsureDefaults()
-	if err := c.Validate(); err != nil {
-		return nil, err
-	}
 	s := &Schedule{cfg: c}
 	s.rescale()
-	return s, nil
+	return s
 }
 
 func (s *Schedule) rescale() {
@@ -161,9 +138,9 @@ func (s *Schedule) Speed() float64 {
 func (s *Schedule) Scale(now Instant, by float64) { s.Set(now, s.Speed()*by) }
 
 // Set changes the speed or the rate from now on, within its limits. It does nothing
-// with Config.Max, or if speed is not positive.
+// with Config.Max.
 func (s *Schedule) Set(now Instant, speed float64) {
-	if s.cfg.Max || !(speed > 0) {
+	if s.cfg.Max {
 		return
 	}
 	s.base = s.at(now)

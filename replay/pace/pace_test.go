@@ -1,7 +1,6 @@
 package pace
 
 import (
-	"errors"
 	"math"
 	"math/big"
 	"testing"
@@ -16,14 +15,6 @@ const (
 	ms  = int64(time.Millisecond)
 	sec = int64(time.Second)
 )
-
-func mustNew(t interface{ Fatal(...any) }, c Config) *Schedule {
-	s, err := New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return s
-}
 
 // dues returns the due times of single messages, relative to the start of the schedule.
 func dues(s *Schedule, stamps ...int64) []int64 {
@@ -65,7 +56,7 @@ func TestDueTimesFollowTheConfiguredPace(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got := dues(mustNew(t, tt.cfg), tt.stamps...)
+			got := dues(New(tt.cfg), tt.stamps...)
 			for i := range got {
 				if got[i] != tt.want[i] {
 					t.Errorf("packet %d, stamp %d: due %d, want %d", i, tt.stamps[i], got[i], tt.want[i])
@@ -76,7 +67,7 @@ func TestDueTimesFollowTheConfiguredPace(t *testing.T) {
 }
 
 func TestRateCountsMessages(t *testing.T) {
-	s := mustNew(t, Config{Rate: 1000})
+	s := New(Config{Rate: 1000})
 	s.Start(0)
 	for _, p := range []struct{ msgs, due int64 }{{3, 0}, {1, 3 * ms}, {46, 4 * ms}, {1, 50 * ms}} {
 		if got := s.Due(0); int64(got) != p.due {
@@ -86,20 +77,8 @@ func TestRateCountsMessages(t *testing.T) {
 	}
 }
 
-func TestInvalidConfigIsRefused(t *testing.T) {
-	bad := []Config{
-		{Speed: 0.0009}, {Speed: 1000.1}, {Speed: -1}, {Speed: math.NaN()}, {Speed: math.Inf(1)},
-		{Rate: -1}, {Rate: math.NaN()}, {Rate: 2e9}, {Rate: 5, Max: true}, {MaxIdle: -1},
-	}
-	for _, c := range bad {
-		if _, err := New(c); !errors.Is(err, ErrConfig) {
-			t.Errorf("%+v: %v, want an ErrConfig", c, err)
-		}
-	}
-}
-
 func TestNothingIsDueWhileStopped(t *testing.T) {
-	s := mustNew(t, Config{})
+	s := New(Config{})
 	if d := s.Due(5); d != moldcast.Never {
 		t.Errorf("due %d before the start", d)
 	}
@@ -116,7 +95,7 @@ func TestNothingIsDueWhileStopped(t *testing.T) {
 
 // A pause shifts all later due times by exactly its length.
 func TestPauseShiftsDueTimesByItsLength(t *testing.T) {
-	s := mustNew(t, Config{Speed: 2})
+	s := New(Config{Speed: 2})
 	s.Start(0)
 	s.Sent(0, 1)
 	s.Pause(Instant(1 * sec)) // at recorded 2 s
@@ -131,7 +110,7 @@ func TestPauseShiftsDueTimesByItsLength(t *testing.T) {
 }
 
 func TestScaleChangesTheSpeedFromNowOn(t *testing.T) {
-	s := mustNew(t, Config{})
+	s := New(Config{})
 	s.Start(0)
 	s.Sent(0, 1)
 	s.Scale(Instant(10*sec), 4)
@@ -146,13 +125,8 @@ func TestScaleChangesTheSpeedFromNowOn(t *testing.T) {
 	if s.Speed() != MaxSpeed {
 		t.Errorf("speed %v", s.Speed())
 	}
-	s.Scale(Instant(11*sec), 0)
-	s.Scale(Instant(11*sec), math.NaN())
-	if s.Speed() != MaxSpeed {
-		t.Errorf("speed %v after an invalid factor", s.Speed())
-	}
 
-	r := mustNew(t, Config{Rate: 10})
+	r := New(Config{Rate: 10})
 	r.Start(0)
 	for range 10 {
 		r.Sent(0, 1)
@@ -167,7 +141,7 @@ func TestScaleChangesTheSpeedFromNowOn(t *testing.T) {
 }
 
 func TestSeekMakesItsTargetDueAtOnce(t *testing.T) {
-	s := mustNew(t, Config{MaxIdle: 5 * time.Second})
+	s := New(Config{MaxIdle: 5 * time.Second})
 	s.Start(0)
 	s.Sent(0, 1)
 	s.Sent(Stamp(100*sec), 1)
@@ -194,7 +168,7 @@ func TestSeekMakesItsTargetDueAtOnce(t *testing.T) {
 }
 
 func TestStepMovesOnlyAPausedClock(t *testing.T) {
-	s := mustNew(t, Config{})
+	s := New(Config{})
 	s.Start(0)
 	s.Sent(0, 1)
 	s.Pause(Instant(sec))
@@ -211,7 +185,7 @@ func TestStepMovesOnlyAPausedClock(t *testing.T) {
 }
 
 func TestPositionFollowsTheClockAndStopsInAPause(t *testing.T) {
-	s := mustNew(t, Config{Speed: 2})
+	s := New(Config{Speed: 2})
 	if s.Position(5) != 0 {
 		t.Error("a position before the first packet")
 	}
@@ -235,7 +209,7 @@ func TestPositionFollowsTheClockAndStopsInAPause(t *testing.T) {
 // result of exact arithmetic, at any speed.
 func TestNoDriftOverHours(t *testing.T) {
 	for _, speed := range []float64{1, 0.001, 0.3, 1.7, 3, 333.333, 1000} {
-		s := mustNew(t, Config{Speed: speed})
+		s := New(Config{Speed: speed})
 		const start = Instant(12345)
 		s.Start(start)
 		stamp, x := int64(1_473_799_891_000_000_000), uint64(1)
@@ -265,7 +239,7 @@ func TestDueTimesNeverDecrease(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		speed := rapid.Float64Range(MinSpeed, MaxSpeed).Draw(t, "speed")
 		idle := time.Duration(rapid.SampledFrom([]int64{0, 1, 1000, sec}).Draw(t, "idle"))
-		s := mustNew(t, Config{Speed: speed, MaxIdle: idle})
+		s := New(Config{Speed: speed, MaxIdle: idle})
 		now := Instant(rapid.Int64Range(0, sec).Draw(t, "start"))
 		s.Start(now)
 		stamp := rapid.Int64Range(0, 1<<60).Draw(t, "first")
@@ -320,7 +294,7 @@ func TestDueTimesNeverDecrease(t *testing.T) {
 }
 
 func TestDueDoesNotAllocate(t *testing.T) {
-	s := mustNew(t, Config{Speed: 1.7, MaxIdle: time.Second})
+	s := New(Config{Speed: 1.7, MaxIdle: time.Second})
 	s.Start(0)
 	var x Stamp
 	if n := testing.AllocsPerRun(1000, func() {
@@ -333,7 +307,7 @@ func TestDueDoesNotAllocate(t *testing.T) {
 }
 
 func BenchmarkDue(b *testing.B) {
-	s := mustNew(b, Config{Speed: 1.7})
+	s := New(Config{Speed: 1.7})
 	s.Start(0)
 	b.ReportAllocs()
 	var x Stamp

@@ -24,8 +24,7 @@ type Conn struct {
 
 	local       netip.AddrPort
 	senders     []netip.Addr // of a source-specific join
-	dialled     bool
-	kept        bool // an FDStore owns fd
+	kept        bool         // an FDStore owns fd
 	recvBuffer  int
 	maxDatagram int
 	reader      reader
@@ -79,7 +78,7 @@ const AdvisedRmemMax = 128 << 20
 func (c *ListenConfig) setOptions(s *Conn) error {
 	s.maxDatagram = c.MaxDatagram
 	s.senders = c.Senders
-	s.recvBuffer = setBuffer(s.fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, c.RecvBuffer)
+	s.recvBuffer = setRecvBuffer(s.fd, c.RecvBuffer)
 	err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1)
 	if c.FDStore != nil {
 		err = errors.Join(err, setOption(s.fd, unix.SOL_SOCKET, unix.SO_RXQ_OVFL, 1)) // for dropsBeforeBacklog
@@ -142,7 +141,6 @@ func (c *SendConfig) setUp(s *Conn, ifi *net.Interface) error {
 			c.Bind = netip.AddrPortFrom(own[0], c.Bind.Port())
 		}
 	}
-	setBuffer(s.fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, c.SendBuffer)
 	if err := s.setMulticastOptions(c, ifi); err != nil {
 		return fmt.Errorf("sending to %v: %w", c.Addr, err)
 	}
@@ -156,7 +154,6 @@ func (c *SendConfig) setUp(s *Conn, ifi *net.Interface) error {
 	case err != nil:
 		return fmt.Errorf("sending to %v: %w", c.Addr, os.NewSyscallError("connect", err))
 	}
-	s.dialled = true
 	return s.updateLocal()
 }
 

@@ -72,13 +72,13 @@ func OpenFrames(c SendConfig) *Frames {
 	if f.err != nil {
 		return f
 	}
-	if err := f.open(c.SendBuffer); err != nil {
+	if err := f.open(); err != nil {
 		f.err = fmt.Errorf("%w: %w", ErrNoFrames, err)
 	}
 	return f
 }
 
-func (f *Frames) open(sendBuffer int) error {
+func (f *Frames) open() error {
 	if isLoopback(f.ifi) {
 		return fmt.Errorf("%s is a loopback", f.ifi.Name)
 	}
@@ -90,7 +90,6 @@ func (f *Frames) open(sendBuffer int) error {
 		return err
 	}
 	f.socket.fd = fd
-	setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, sendBuffer)
 	err = unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: f.ifi.Index}) // With protocol 0 it receives nothing.
 	if err != nil {
 		return os.NewSyscallError("bind", err)

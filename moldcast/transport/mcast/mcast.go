@@ -9,7 +9,6 @@ import (
 	"math"
 	"net"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -24,7 +23,6 @@ const (
 	DefaultRecvBuffer = 8 << 20
 	DefaultRingSize   = 32 << 20
 	MinRingSize       = 4 << 20
-	MaxRingSize       = 1 << 30
 )
 
 // Errors in the configuration of a socket.
@@ -109,7 +107,7 @@ type ListenConfig struct {
 
 	Name       string // of the line, for errors; default: its letter
 	RecvBuffer int    // bytes; default DefaultRecvBuffer
-	RingSize   int    // bytes, MinRingSize to MaxRingSize; default DefaultRingSize
+	RingSize   int    // bytes, MinRingSize to 1 GiB; default DefaultRingSize
 
 	// Delay is how long a datagram that is not urgent may be queued before it ends Inbox.Wait.
 	// All lines of OpenInboxes must have the same one. Unless it is 0, each needs its own Urgency.
@@ -126,7 +124,7 @@ type ListenConfig struct {
 	ring bool // the socket holds the membership for a receive ring
 }
 
-// prepare sets the defaults and validates c.
+// prepare sets the defaults and checks the address.
 func (c *ListenConfig) prepare() error {
 	c.Addr = bindAddress(c.Addr)
 	c.RecvBuffer = min(cmp.Or(c.RecvBuffer, DefaultRecvBuffer), math.MaxInt32)
@@ -136,29 +134,20 @@ func (c *ListenConfig) prepare() error {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	wrong := slices.IndexFunc(c.Senders, func(a netip.Addr) bool { return !a.Is4() || a.IsMulticast() })
-	switch {
-	case !c.Addr.Addr().Is4():
+	if !c.Addr.Addr().Is4() {
 		return fmt.Errorf("%w %v: not IPv4", ErrAddress, c.Addr)
-	case wrong >= 0:
-		return fmt.Errorf("%w: source=%v is not an IPv4 unicast address", ErrAddress, c.Senders[wrong])
-	case c.RecvBuffer < 0 || c.MaxDatagram < 0 || c.MaxDatagram > math.MaxUint16:
-		return fmt.Errorf("receive buffer of %d bytes, datagrams of %d: want positive sizes, and datagrams up to 65535", c.RecvBuffer, c.MaxDatagram)
-	case c.RingSize < MinRingSize || c.RingSize > MaxRingSize:
-		return fmt.Errorf("receive ring of %d bytes: want %d to %d", c.RingSize, MinRingSize, MaxRingSize)
 	}
 	return nil
 }
 
 // SendConfig describes where to send.
 type SendConfig struct {
-	Addr       netip.AddrPort // an IPv4 group or unicast address, with a port
-	Interface  string         // for multicast; default: from the routing table
-	Bind       netip.AddrPort // the local address; default: chosen by the kernel
-	TTL        *int           // for multicast, 0 to 255; default 1, on a loopback 0
-	NoLoop     bool           // hides multicast from receivers on this host
-	SendBuffer int            // bytes; default: the kernel's
-	Log        *slog.Logger   // may be nil
+	Addr      netip.AddrPort // an IPv4 group or unicast address, with a port
+	Interface string         // for multicast; default: from the routing table
+	Bind      netip.AddrPort // the local address; default: chosen by the kernel
+	TTL       *int           // for multicast, 0 to 255; default 1, on a loopback 0
+	NoLoop    bool           // hides multicast from receivers on this host
+	Log       *slog.Logger   // may be nil
 }
 
 // prepare sets the defaults and validates c.
@@ -167,8 +156,6 @@ func (c *SendConfig) prepare() error {
 	switch {
 	case !c.Addr.Addr().Is4() || c.Addr.Port() == 0:
 		return fmt.Errorf("%w %v: want an IPv4 address and a port to send to", ErrAddress, c.Addr)
-	case !c.Bind.Addr().Is4():
-		return fmt.Errorf("%w %v: not IPv4", ErrAddress, c.Bind)
 	case c.TTL != nil && (*c.TTL < 0 || *c.TTL > 255):
 		return fmt.Errorf("TTL %d: want 0..255", *c.TTL)
 	}

@@ -35,7 +35,7 @@ type reader struct {
 // ReadBatch implements Socket.
 func (s *Conn) ReadBatch(ds []Datagram) (int, error) {
 	for {
-		if n, err := s.TryReadBatch(ds); n > 0 || err != nil || len(ds) == 0 {
+		if n, err := s.TryReadBatch(ds); n > 0 || err != nil {
 			return n, err
 		}
 		s.waitReadable()

@@ -80,14 +80,14 @@ func checkPacketAccess(ifi *net.Interface) error {
 	return nil
 }
 
-// setBuffer requests a socket buffer of size bytes, unless size is 0. It tries the
+// setRecvBuffer requests a receive buffer of size bytes. It tries the
 // privileged option first, and returns the resulting size.
-func setBuffer(fd, privileged, option, size int) int {
+func setRecvBuffer(fd, size int) int {
 	// The kernel doubles the value to allow for its own overhead.
-	if size > 0 && setOption(fd, unix.SOL_SOCKET, privileged, size/2) != nil {
-		_ = setOption(fd, unix.SOL_SOCKET, option, size/2)
+	if setOption(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, size/2) != nil {
+		_ = setOption(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, size/2)
 	}
-	size, _ = unix.GetsockoptInt(fd, unix.SOL_SOCKET, option)
+	size, _ = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF)
 	return size
 }
 

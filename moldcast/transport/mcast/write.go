@@ -1,7 +1,6 @@
 package mcast
 
 import (
-	"fmt"
 	"net"
 	"os"
 	"sync"
@@ -44,7 +43,7 @@ func (w *writer) setDatagram(i int, d *Datagram) {
 		w.targets[i].Family = unix.AF_INET6 // The kernel refuses it.
 	}
 	h.Name, h.Namelen = (*byte)(unsafe.Pointer(&w.targets[i])), unix.SizeofSockaddrInet4
-	if local := as4(d.Local); local != [4]byte{} && !d.Local.IsMulticast() {
+	if local := as4(d.Local); local != [4]byte{} {
 		c := &w.senders[i]
 		c.Level, c.Type = unix.IPPROTO_IP, unix.IP_PKTINFO
 		c.Spec_dst = local
@@ -59,11 +58,8 @@ func (s *Conn) WriteBatch(ds []Datagram) (int, error) {
 	return s.sendAll(len(ds), func(w *writer, slot, i int) { w.setDatagram(slot, &ds[i]) })
 }
 
-// Send implements Socket. It returns ErrAddress unless s was opened by Dial.
+// Send implements Socket. It fails unless s was opened by Dial.
 func (s *Conn) Send(batch [][]byte) (int, error) {
-	if !s.dialled {
-		return 0, fmt.Errorf("%w: socket %v was not dialled", ErrAddress, s.local)
-	}
 	return s.sendAll(len(batch), func(w *writer, slot, i int) { w.setPayload(slot, batch[i]) })
 }
 
