@@ -201,12 +201,7 @@ func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 	if !r.boundTo(ifi.Index) {
 		return errors.New("its interface was created again")
 	}
-	// Only a mapping of the exact size succeeds, and allocate may have halved it.
-	err := r.mapBlocks(r.size / blockSize)
-	for n := r.size / blockSize / 2; err != nil && n*blockSize >= MinRingSize; n /= 2 {
-		err = r.mapBlocks(n)
-	}
-	if err != nil {
+	if err := r.mapBlocks(); err != nil {
 		return err
 	}
 	// The kernel numbers each block when it begins to fill it, and readBlock clears the number.

@@ -189,13 +189,7 @@ func (s *inOrder) sendFrames(batch [][]byte) (n int, err error) {
 		w.buffers[n][1] = iovec(batch[n])
 		w.headers[n].hdr.Iovlen = 2
 	}
-	n, err = s.sendUntilError(f.socket.fd, w.headers[:n], false)
-	if errors.Is(err, unix.EMSGSIZE) {
-		// The MTU was lowered. From now on, UDP sends datagrams of this size.
-		s.mtu = ipHeader + udpHeader + len(batch[n]) - 1
-		err = nil
-	}
-	return n, err
+	return s.sendUntilError(f.socket.fd, w.headers[:n], false)
 }
 
 // JoinedHere reports whether a socket of this host has joined group on an interface.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
-	"log/slog"
+	"fmt"
 	"maps"
 	"net"
 	"net/netip"
@@ -47,7 +47,6 @@ type receiveRing struct {
 	bindings []*binding
 	groups   map[destination]*binding
 	size     int // requested bytes
-	log      *slog.Logger
 
 	tap       *tap // nil unless the ring is passive
 	cardTimes bool // the card's times are requested
@@ -106,7 +105,7 @@ func destinationOf(a netip.AddrPort) destination {
 }
 
 func newReceiveRing(c *ListenConfig, bindings []*binding) *receiveRing {
-	r := &receiveRing{bindings: bindings, groups: map[destination]*binding{}, size: c.RingSize, log: c.Log, cardTimes: c.Timestamps == moldcast.FromNIC, fd: -1}
+	r := &receiveRing{bindings: bindings, groups: map[destination]*binding{}, size: c.RingSize, cardTimes: c.Timestamps == moldcast.FromNIC, fd: -1}
 	for _, b := range bindings {
 		b.ring = r
 		r.groups[destinationOf(b.config().Addr)] = b
@@ -167,28 +166,21 @@ func (r *receiveRing) bind(ifi *net.Interface) error {
 	return setOption(r.fd, unix.SOL_PACKET, unix.PACKET_FANOUT, int(int32(fanout)))
 }
 
-// allocate creates and maps the ring. It halves the size while memory is short.
+// allocate creates and maps the ring.
 func (r *receiveRing) allocate() error {
-	for n := r.size / blockSize; ; n /= 2 {
-		err := unix.SetsockoptTpacketReq3(r.fd, unix.SOL_PACKET, unix.PACKET_RX_RING, &unix.TpacketReq3{
-			Block_size: blockSize, Block_nr: uint32(n), Frame_size: blockSize, Frame_nr: uint32(n),
-			Retire_blk_tov: blockTimeout(), Sizeof_priv: privateSize,
-		})
-		if err == unix.ENOMEM && n/2*blockSize >= MinRingSize {
-			continue
-		}
-		if err != nil {
-			return os.NewSyscallError("setsockopt PACKET_RX_RING", err)
-		}
-		if n < r.size/blockSize {
-			r.log.Warn("receive ring is smaller than requested: the kernel may drop bursts", "requested", r.size, "got", n*blockSize)
-		}
-		return r.mapBlocks(n)
+	n := uint32(r.size / blockSize)
+	err := unix.SetsockoptTpacketReq3(r.fd, unix.SOL_PACKET, unix.PACKET_RX_RING, &unix.TpacketReq3{
+		Block_size: blockSize, Block_nr: n, Frame_size: blockSize, Frame_nr: n,
+		Retire_blk_tov: blockTimeout(), Sizeof_priv: privateSize,
+	})
+	if err != nil {
+		return fmt.Errorf("allocating a receive ring of %d bytes: %w", r.size, err)
 	}
+	return r.mapBlocks()
 }
 
-func (r *receiveRing) mapBlocks(n int) (err error) {
-	r.mem, err = unix.Mmap(r.fd, 0, n*blockSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
+func (r *receiveRing) mapBlocks() (err error) {
+	r.mem, err = unix.Mmap(r.fd, 0, r.size/blockSize*blockSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
 	return os.NewSyscallError("mmap", err)
 }
 
