@@ -71,16 +71,12 @@ func New(c Config) (*Player, error) {
 	p := &Player{cfg: c, commands: make(chan func(*conductor), maxCommands), wake: make(chan struct{}, 1), done: make(chan struct{})}
 	p.status = Status{Loop: 1, Loops: c.Loop, Paused: c.Paused}
 	p.newWindows(1)
-	var silence time.Duration
-	p.first, p.last, silence = timesOf(c.Streams)
+	p.first, p.last = timesOf(c.Streams)
 	keepsPauses := c.Pace == pace.Config{Speed: c.Pace.Speed}
 	lead := leadOf(c.Streams, p.first)
 	p.first = p.first.Add(-lead)
 	if keepsPauses && lead.Seconds()/c.Pace.Speed >= longLead.Seconds() {
 		c.Log.Info("the recording begins with packets that have no messages", "for", lead.Round(time.Second), "help", "--max-idle 1s skips the wait")
-	}
-	if keepsPauses && silence >= time.Hour {
-		c.Log.Warn("the recordings lie far apart, and nothing is sent between them", "silence", silence.Round(time.Second))
 	}
 	return p, nil
 }

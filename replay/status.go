@@ -82,9 +82,8 @@ func (s Status) Line(end time.Time) string {
 	return line
 }
 
-// timesOf returns the recorded times of the first and the last message of all
-// streams, and the longest period between them that no stream covers.
-func timesOf(streams []Stream) (first, last time.Time, silence time.Duration) {
+// timesOf returns the recorded times of the first and the last message of all streams.
+func timesOf(streams []Stream) (first, last time.Time) {
 	type period struct{ first, last time.Time }
 	var periods []period
 	for _, s := range streams {
@@ -102,12 +101,11 @@ func timesOf(streams []Stream) (first, last time.Time, silence time.Duration) {
 		if i == 0 {
 			first, last = s.first, s.last
 		}
-		silence = max(silence, s.first.Sub(last))
 		if s.last.After(last) {
 			last = s.last
 		}
 	}
-	return first, last, silence
+	return first, last
 }
 
 // leadOf returns how long before the first message the streams send their first packet.
