@@ -52,6 +52,7 @@ type Channel struct {
 	lineSamples           lineSamples
 	drops                 drops
 	silences              atomic.Uint64 // of all lines, that have ended
+	splitAt               atomic.Int64  // see arbiter.Arbiter.SplitAt
 	isRecovering          atomic.Bool   // a recovery stream was delivering at the last review
 	creating              atomic.Bool   // Run waits until the disk has created a recording
 
@@ -170,6 +171,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 func (c *Channel) step(now moldcast.Instant) error {
 	arb := c.receiver.Arbiter
 	c.watchGaps(now)
+	c.splitAt.Store(int64(arb.SplitAt()))
 	if now >= c.drops.due {
 		c.noteDrops(now)
 	}

@@ -99,7 +99,7 @@ func (n *stampedNode) start() {
 	n.t.Cleanup(n.stop)
 	go func() {
 		defer close(done)
-		if _, err := n.c.Run(ctx, n.archive.Archive); err != nil {
+		if err := (Channels{n.c}).Run(ctx, n.archive.Archive, "", n.c.log); err != nil {
 			n.t.Error(err)
 		}
 	}()

@@ -28,6 +28,12 @@ type Channels []*Channel
 // Run runs all channels until each has ended; see Channel.Run. A channel that
 // fails does not stop the others. For source, see calendar.StoreForCapture.
 func (cs Channels) Run(ctx context.Context, archive *store.Archive, source string, log *slog.Logger) error {
+	receiving, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	defer context.AfterFunc(ctx, func() {
+		cs.awaitSlowLines(receiving)
+		stop()
+	})()
 	errs := make([]error, len(cs))
 	var running sync.WaitGroup
 	calendars := map[string]hours.Calendar{}
@@ -37,7 +43,7 @@ func (cs Channels) Run(ctx context.Context, archive *store.Archive, source strin
 		c.health.log = problems
 		calendars[c.Name()] = c.cfg.Calendar
 		running.Go(func() {
-			_, errs[i] = c.Run(ctx, archive)
+			_, errs[i] = c.Run(receiving, archive)
 			if errs[i] != nil && len(cs) > 1 && archive.Err() == nil {
 				log.Error("a channel has stopped; the others continue", "channel", c.Name(), "err", errs[i])
 			}

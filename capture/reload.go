@@ -1,10 +1,13 @@
 package capture
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 )
@@ -43,6 +46,24 @@ func (cs Channels) Try(archive *store.Archive, cfgs []Config) (Channels, error) 
 func (cs Channels) holdsAddrOf(l Line) bool {
 	hasAddr := func(running Line) bool { return running.Addr == l.Addr }
 	return l.IsUnicast() && slices.ContainsFunc(cs, func(c *Channel) bool { return slices.ContainsFunc(c.cfg.Lines, hasAddr) })
+}
+
+// slowLineWait is how long after a reset a stop waits for a slower line.
+const slowLineWait = 4 * time.Second
+
+// awaitSlowLines delays a stop while the lines of a channel are on both sides of a reset. All channels record meanwhile.
+func (cs Channels) awaitSlowLines(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, slowLineWait)
+	defer cancel()
+	isSplit := func(c *Channel) bool {
+		at := moldcast.Instant(c.splitAt.Load())
+		return at != 0 && c.clock.Now().Sub(at) < slowLineWait
+	}
+	for slices.ContainsFunc(cs, isSplit) {
+		if err := mcast.Sleep(ctx, 10*time.Millisecond); err != nil {
+			return
+		}
+	}
 }
 
 // AwaitHandOver returns when a Run that ends has closed all lines. It does not wait for the disk.

@@ -86,7 +86,8 @@ func (c *Config) List(ctx context.Context, addr, query string) ([]byte, error) {
 		return nil, err
 	}
 	defer conn.Close()
-	if _, err = conn.Read(0, soup.Silence); len(conn.list) == 0 {
+	_, err = conn.Read(0, soup.Silence)
+	if len(conn.list) == 0 {
 		return nil, cmp.Or[error](err, &soup.RejectedError{Code: soup.SessionNotAvailable})
 	}
 	return conn.list, nil

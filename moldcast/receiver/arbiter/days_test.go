@@ -222,7 +222,7 @@ func (v *venue) linesSettleFailovers() bool {
 
 var ordinaryDays = map[string]func(*venue){
 	"two lines see a failover after a silence": func(v *venue) {
-		v.repeat(moldcast.Heartbeat, takes.ConfirmPackets) // A shorter take is closed in a long silence.
+		v.repeat(moldcast.Heartbeat, oneOf(v.world, 0, takes.ConfirmPackets))
 		for i := 0; i < 2 && v.linesSettleFailovers(); i++ {
 			v.wait(oneOf[time.Duration](v.world, 4, 30)*v.interval() + slices.Max(v.lags))
 			v.host = 3 - v.host
@@ -355,6 +355,7 @@ func TestAStaleSenderThatComesFirstLeavesNothing(t *testing.T) {
 func TestDayOnWhichEveryMessageArrivesIsOneTakeWithoutADoubt(t *testing.T) {
 	t.Parallel()
 	envtest.RepeatFinding(t, 6734616648005, "a failover and back")
+	envtest.RepeatFinding(t, 32956626689843, "a failover and back")
 	envtest.RepeatFinding(t, 5231000000, "a failover and back")
 	envtest.RepeatFinding(t, 21900060, "the old site still sends the end of yesterday")
 	playDays(t, ordinaryDays, !restless, func(v *venue, seed uint64) {

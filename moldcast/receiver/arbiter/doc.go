@@ -22,6 +22,7 @@
 //
 // A take is over when its End of Session is confirmed. It is also over when no sender follows it
 // and the feed has continued with another take or session, or when it had fewer than 16 packets.
+// Such a short take stays open if several senders have delivered it.
 // It is closed when it is over, has been silent for a minute, and has no open gap. The current take
 // of a session is closed last. A packet for a closed session loads it again.
 //

@@ -1,6 +1,8 @@
 package arbiter
 
 import (
+	"slices"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 )
@@ -33,4 +35,21 @@ func (a *Arbiter) Continue(now moldcast.Instant, h Handover) {
 	for _, p := range h.sessions {
 		a.session(p).revived = p
 	}
+}
+
+// SplitAt returns when the newest take has begun that a slower line has not reached, or 0.
+// A successor loads only that take, so it would store the rest of that line as another one.
+func (a *Arbiter) SplitAt() (at moldcast.Instant) {
+	for _, s := range a.sessions {
+		all := s.router.Takes
+		if n := len(all); n > 1 && lacksLineOf(all[n-1], all[n-2]) {
+			at = max(at, all[n-1].Began)
+		}
+	}
+	return at
+}
+
+// lacksLineOf reports whether a line of an earlier take has not reached t.
+func lacksLineOf(t, earlier *merge.Take) bool {
+	return slices.ContainsFunc(earlier.Senders(), func(snd *merge.Sender) bool { return len(t.SendersOn(snd.Line)) == 0 })
 }

@@ -216,7 +216,9 @@ func (s *session) review() {
 func (s *session) closable(t *merge.Take) bool {
 	// A stale sender that still sends heartbeats would load the take again, and nothing would show that they are old.
 	outlivesOthers := t.IsCurrent() && (len(s.router.Takes) > 1 || s.arbiter.channel.Now.Sub(s.active) <= fill.CloseAfter)
-	isKept := s.arbiter.IsTrading && (t.Ended || s.revived != nil) && s.successor(t) == nil
+	showsWatch := s.arbiter.IsTrading && (t.Ended || s.revived != nil)
+	mayFailOver := !t.Ended && len(t.Senders()) > 1 // Only the positions of its lines can rule out a restart then.
+	isKept := (showsWatch || mayFailOver) && s.successor(t) == nil
 	return s.idle(t) && s.over(t) && !s.router.Awaited(t) && !outlivesOthers && !isKept
 }
 

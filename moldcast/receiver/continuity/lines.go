@@ -72,6 +72,11 @@ func (snd *Sender) Near(a, b moldcast.Seq, packets int) bool {
 	return Distance(a, b) <= moldcast.Seq(packets*snd.size)
 }
 
+// LowestNear returns the lowest number from which snd may have skipped to q by chance.
+func (snd *Sender) LowestNear(q moldcast.Seq) moldcast.Seq {
+	return q - min(q, moldcast.Seq(NearPackets*snd.size))
+}
+
 // A stretch is a series of packets of one sender, which had no time to restart in between.
 type stretch struct {
 	rule   *Lines
@@ -310,12 +315,21 @@ func (l *Lines) ProveByLine(snd *Sender, p *Packet, isNew bool) {
 		}
 		// The lower side of a skip was delivered before the discontinuity existed.
 		hasLower := from != 0 && from <= d.Range.First && (d.LowerBy == snd || d.Reason == moldcast.Skipped)
-		if hasLower && r.Contains(d.Last()) && l.isStored(p) {
+		if hasLower && l.showsUpperSide(snd, d, r) && l.isStored(p) {
 			return true
 		}
 		d.Filled = d.Filled || isNew && d.Inner().Overlaps(r)
 		return r.Overlaps(d.Range) && l.skipIsGone(d)
 	})
+}
+
+// showsUpperSide reports whether the stored messages r of snd are of the take of the upper side of d.
+// A slow line may have lost that side itself. If r was new, openIfUnproved has put it in doubt.
+func (l *Lines) showsUpperSide(snd *Sender, d *Discontinuity, r moldcast.Range) bool {
+	if r.First > d.Last() && l.lateAround(snd.stretch.from) == d {
+		return !l.table.Touches(moldcast.Range{First: d.Range.Next, Next: r.Next})
+	}
+	return r.Contains(d.Last())
 }
 
 // skipIsGone reports whether the lines have delivered all that d had skipped, and none of

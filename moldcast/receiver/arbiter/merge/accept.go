@@ -33,13 +33,7 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	t.Packets++
 	t.reportAddress(snd, p)
 	t.History.include(p.Stamp)
-	if t.FirstStamp == 0 {
-		t.FirstStamp = p.Stamp
-	}
-	if time.Duration(p.Stamp-t.LastStamp) > ch.Quiet() {
-		t.CutAt = ch.Now
-	}
-	t.LastStamp = p.Stamp
+	t.noteTime(ch, p)
 	if p.First == t.failoverHead {
 		t.noteFailover(snd)
 	}
@@ -72,6 +66,22 @@ func (t *Take) Accept(snd *Sender, p *Packet) bool {
 	return true
 }
 
+// noteTime adds p to the times of t.
+func (t *times) noteTime(ch *Channel, p *Packet) {
+	if t.FirstStamp == 0 {
+		t.FirstStamp = p.Stamp
+	}
+	received := p.ReceivedAt(ch.Now)
+	if received < t.lastAt {
+		return // p has waited beside newer packets. Its time would make the next packet seem to follow a silence.
+	}
+	if time.Duration(p.Stamp-t.LastStamp) > ch.Quiet() {
+		t.CutAt = ch.Now
+	}
+	t.LastStamp = p.Stamp
+	t.lastAt = received
+}
+
 // storeMessages stores the messages of p, and returns the number of new ones.
 // same counts those that are known to equal stored messages.
 func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *continuity.Packet, same int) (stored int) {
@@ -81,7 +91,7 @@ func (t *Take) storeMessages(snd *Sender, p *Packet, onLine *continuity.Packet, 
 	} else {
 		stored = t.Store(p.Piece(), gap.Live)
 	}
-	if t.Discontinuities.Reaches(p.First) {
+	if t.Discontinuities.Reaches(snd.Continuity.LowestNear(p.First)) {
 		t.Links.ProveByLine(&snd.Continuity, onLine, stored > 0)
 	}
 	return stored

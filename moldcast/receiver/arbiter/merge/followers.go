@@ -27,6 +27,9 @@ func (t *Take) Followers() (n int) {
 	return n
 }
 
+// Senders returns all senders that have followed t. The caller must not change them.
+func (t *Take) Senders() []*Sender { return t.senders }
+
 // SendersOn returns the senders on a line that follow t, or did so before a pause. The result
 // is valid until the next call.
 func (t *Take) SendersOn(line int) []*Sender {
@@ -38,11 +41,6 @@ func (t *Take) SendersOn(line int) []*Sender {
 	}
 	t.found = found
 	return found
-}
-
-// UsesOtherLine reports whether a sender on any other line has continued t recently.
-func (t *Take) UsesOtherLine(line int) bool {
-	return slices.ContainsFunc(t.senders, func(o *Sender) bool { return o.Line != line && t.FollowedBy(o) })
 }
 
 // reportAddress records the address with the first packet that snd delivers to t. While the head is

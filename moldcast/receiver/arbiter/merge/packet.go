@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
-const packetCost = 264 // bytes of memory beside the messages
+const packetCost = 272 // bytes of memory beside the messages
 
 // Packet is a parsed datagram with its origin.
 type Packet struct {
@@ -20,6 +20,8 @@ type Packet struct {
 	Stamp  moldcast.Stamp // the arrival time on the host, by which the arbiter judges
 	Times  Times          // zero unless a card or a switch takes the times of a line
 	Origin *Origin        // nil unless it is from a file
+
+	QueuedAt moldcast.Instant // when it began to wait for a decision, or 0
 
 	File   int32 // the caller's number for the file that it is from
 	Proved bool  // It has waited in a probation, and repeats a stored message.
@@ -54,6 +56,11 @@ func (p *Packet) Clone() Packet {
 		c.Origin = new(*p.Origin)
 	}
 	return c
+}
+
+// ReceivedAt returns when the arbiter has received p.
+func (p *Packet) ReceivedAt(now moldcast.Instant) moldcast.Instant {
+	return moldcast.MinNonZero(p.QueuedAt, now)
 }
 
 // Cost returns the bytes of memory that a copy of p needs.

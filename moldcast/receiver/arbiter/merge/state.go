@@ -23,6 +23,7 @@ func (r *role) SetUndecided(undecided bool) { r.undecided = undecided }
 type times struct {
 	Began        moldcast.Instant // when it was created or loaded
 	active       moldcast.Instant // when a sender last continued it
+	lastAt       moldcast.Instant // of the packet with LastStamp
 	resumedAt    moldcast.Instant // when it last continued after a silence
 	CutAt        moldcast.Instant // when a packet last followed a pause of more than a heartbeat interval
 	StoredAt     moldcast.Instant // when a line last delivered a new message

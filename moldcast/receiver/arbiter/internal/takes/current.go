@@ -84,11 +84,16 @@ func (s *Router) AtVenue(t *merge.Take) bool {
 func (s *Router) Contradicts(line int) bool {
 	for _, snd := range s.senders {
 		live := snd.Line == line && s.channel.Recent(snd.ActiveAt())
-		if live && (snd.Conflicts() >= ConfirmPackets || s.runsBeside(snd.Take(), s.Current)) && s.Current.UsesOtherLine(line) {
+		if live && (snd.Conflicts() >= ConfirmPackets || s.runsBeside(snd.Take(), s.Current)) && usesOtherLine(s.Current, line) {
 			return true
 		}
 	}
 	return false
+}
+
+// usesOtherLine reports whether a sender on any other line has continued t recently.
+func usesOtherLine(t *merge.Take, line int) bool {
+	return slices.ContainsFunc(t.Senders(), func(o *merge.Sender) bool { return o.Line != line && t.FollowedBy(o) })
 }
 
 // runsBeside reports whether t and another take were both received for longer than a heartbeat interval.

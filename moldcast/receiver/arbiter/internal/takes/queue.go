@@ -24,7 +24,9 @@ func (q *Queue) Push(ch *merge.Channel, p *merge.Packet) {
 		return
 	}
 	size := p.Cost()
-	q.Packets = append(q.Packets, &waitingPacket{Packet: p.Clone()})
+	waiting := &waitingPacket{Packet: p.Clone()}
+	waiting.QueuedAt = p.ReceivedAt(ch.Now)
+	q.Packets = append(q.Packets, waiting)
 	q.Bytes += size
 	ch.Reserve(size)
 }
