@@ -36,7 +36,7 @@ type Config struct {
 	GapTimeout    time.Duration // the longest time that a gap waits without progress; default 10 s
 
 	// Session is the name, of 1 to 10 characters. The default is the first of which a message
-	// arrives, or two other packets.
+	// arrives, or that ends before any message.
 	Session string
 
 	// From is the first wanted message. Set it to 1 for the whole session. With 0, the
@@ -55,8 +55,8 @@ type Config struct {
 	Flush func() error
 
 	// Unordered delivers messages on arrival. Otherwise they wait for their predecessors in
-	// a buffer of BufferBytes, by default 64 MiB. Those that do not fit are requested again, so it should
-	// hold the feed for GapTimeout. Without a RequestServer, a full buffer ends the wait.
+	// a buffer of BufferBytes, by default 64 MiB. Those that do not fit are requested again. A full buffer ends the wait
+	// if there is no RequestServer, or if that is dead and OnLoss is set. A server is dead after about 4 s, or later with a long GapTimeout.
 	Unordered   bool
 	BufferBytes int
 

@@ -27,27 +27,51 @@ type sink struct{ *Listener }
 
 // Load implements arbiter.Sink.
 func (l sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
-	if l.session != nil && *l.session != id.Session {
+	if !l.wants(id.Session) {
 		return nil, arbiter.ErrUnwanted
 	}
 	return nil, nil
 }
 
+// wants reports whether a session is selected, or may still be. The arbiter applies Config.Session.
+func (l *Listener) wants(s moldcast.Session) bool {
+	return l.take == nil || l.mayChangeSession() || *l.session == s
+}
+
+// mayChangeSession reports whether only heartbeats have selected the session. They may be those of yesterday.
+func (l *Listener) mayChangeSession() bool { return l.take.isEmpty() && l.cfg.Advanced.Snapshot == nil }
+
+// selectTake makes d the take that is delivered.
+func (l *Listener) selectTake(d *delivered) {
+	l.take = d
+	l.session = &d.session
+	l.totals.Doubts = d.doubts
+	d.paused = l.cfg.Advanced.Snapshot != nil
+}
+
+// closeUnwanted closes a session that was not selected. Its packets then count as those of a wrong session.
+func (l *Listener) closeUnwanted() {
+	for t := range l.receiver.Arbiter.Takes {
+		if !l.wants(t.Name) {
+			l.receiver.Arbiter.Reload(arbiter.ID{Session: t.Name})
+			return
+		}
+	}
+}
+
 // Create implements arbiter.Sink. A later take delivers nothing. It exists so
 // that the arbiter can distinguish a restart from a few stray packets.
 func (l sink) Create(id arbiter.ID, _ string) (merge.TakeWriter, error) {
-	if l.session == nil {
-		l.session = &id.Session
-	} else if *l.session != id.Session {
+	if !l.wants(id.Session) {
 		return nil, arbiter.ErrUnwanted
 	}
 	d := &delivered{
-		listener: l.Listener, paused: l.take != nil || l.cfg.Advanced.Snapshot != nil,
+		listener: l.Listener, session: id.Session, paused: true,
 		newest: moldcast.NewRing(recentBytes), repaired: moldcast.NewRing(recentBytes),
 		buffer: btree.NewG(16, func(a, b moldcast.Piece) bool { return a.First < b.First }),
 	}
 	if l.take == nil {
-		l.take = d
+		l.selectTake(d)
 	}
 	return d, nil
 }
@@ -55,6 +79,8 @@ func (l sink) Create(id arbiter.ID, _ string) (merge.TakeWriter, error) {
 // delivered is the recording of a Listener.
 type delivered struct {
 	listener *Listener
+	session  moldcast.Session
+	doubts   int
 
 	// Sources of repairs are checked with the highest message. A long repair must
 	// not displace it, so the messages below head have their own ring.
@@ -64,7 +90,7 @@ type delivered struct {
 	first, next, end moldcast.Seq // nothing below next is wanted any more; next is 0 until that is known
 	passed           moldcast.Seq // With ordered delivery, the application has each message below it, or its loss.
 	done             moldcast.Set // is delivered, buffered or lost
-	paused           bool         // until the snapshot has arrived
+	paused           bool         // until it is selected, and the snapshot has arrived
 
 	expired moldcast.Set // is lost, but not given up yet
 	passage passage
@@ -76,6 +102,11 @@ type delivered struct {
 var errBufferFull = errors.New("the buffer is full")
 
 func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
+	if l := d.listener; l.mayChangeSession() && d.session != *l.session {
+		l.take.paused = true
+		l.selectTake(d)
+		d.startAt(d.first)
+	}
 	if d != d.listener.take {
 		d.remember(p)
 		return 0, nil
@@ -85,7 +116,7 @@ func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 		d.startAt(p.First)
 	}
 	for !d.immediate(p.First) && d.full() {
-		if d.listener.hasSources || d.paused {
+		if d.listener.expectsAnswers() || d.paused {
 			return 0, errBufferFull
 		}
 		oldest, _ := d.buffer.Min() // Nobody would send p again, so the oldest gap makes room.
@@ -251,9 +282,8 @@ func (d *delivered) OpenDiscontinuity(discontinuity moldcast.Doubt) {
 func (d *delivered) EndDiscontinuity(moldcast.Doubt) { d.countDoubt(-1) }
 
 func (d *delivered) countDoubt(sign int) {
-	if d == d.listener.take {
-		d.listener.totals.Doubts += sign
-	}
+	d.doubts += sign
+	d.listener.totals.Doubts = d.listener.take.doubts
 }
 
 // A listener does not continue after a restart, so it needs no history.

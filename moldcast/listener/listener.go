@@ -57,7 +57,7 @@ type Listener struct {
 	clock    mcast.Clock
 	sources  receiver.Config
 
-	hasSources bool // of repairs
+	sourceCount int // of repairs
 
 	isUsed   atomic.Bool // by Run or Close; the first of them closes the inbox
 	isClosed atomic.Bool
@@ -113,7 +113,7 @@ func newListener(c Config, inbox *mcast.Inbox) (*Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.hasSources = len(l.receiver.Limits()) > 0
+	l.sourceCount = len(l.receiver.Limits())
 	return l, nil
 }
 
@@ -195,6 +195,7 @@ func (l *Listener) flush() {
 func (l *Listener) hasFailed() bool { return l.err != nil && l.err != receiver.ErrDone }
 
 func (l *Listener) step(now moldcast.Instant) error {
+	l.closeUnwanted()
 	l.watchLine(now)
 	if l.isClosed.Load() {
 		l.fail(net.ErrClosed)

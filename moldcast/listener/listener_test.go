@@ -243,10 +243,12 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 					send(moldcast.AppendHeader(nil, day, 10*packets+1, moldcast.EndCount), 0)
 				}
 			}
-			// If a slow line begins the session, only a copy of the first packet of line A proves that; see package continuity.
+			// If a slow line begins the session, a copy of a packet of line A must precede its next new one; see package continuity.
 			firstOfA := slices.Index(delivers[0][:], true)
 			err := <-r.result
-			lacksProof := err == ErrUnverified && lag > continuity.ReorderWindow && firstOfA > 0 && !delivers[1][firstOfA]
+			lostByB := slices.Index(delivers[1][firstOfA:], true)
+			hasCopy := lostByB >= 0 && lostByB <= continuity.NearPackets && delivers[0][firstOfA+lostByB]
+			lacksProof := err == ErrUnverified && lag > continuity.ReorderWindow && firstOfA > 0 && !hasCopy
 			if err != nil && !lacksProof || !slices.Equal(r.delivered.Ranges(), available.Ranges()) {
 				t.Errorf("delivered %v with the error %v, want %v", r.delivered.Ranges(), err, available.Ranges())
 			}
@@ -267,6 +269,59 @@ func TestTheHeartbeatsOfAStaleSenderCostNoMessage(t *testing.T) {
 			}
 			r.publish('a', 1, 1000)
 			r.end(t, "<nil>", "[1..1000]")
+		})
+	}
+}
+
+func TestASlowLineMayLoseTheFirstPacketOfTheOther(t *testing.T) {
+	listen(t, mcasttest.Config{}, receiver.Config{Arbiter: fromOne}, Config{GroupB: groupB.String()}, func(t *testing.T, r *rig) {
+		r.publish('a', 11, 1000)
+		time.Sleep(time.Second)
+		r.line = must(r.network.Dial(mcast.SendConfig{Addr: groupB, Bind: netip.AddrPortFrom(venue.Addr(), 5001)}))
+		r.publish('a', 1, 10)
+		r.publish('a', 21, 1000)
+		r.end(t, "<nil>", "[1..1000]")
+	})
+}
+
+func TestTheFirstMessageSelectsTheSession(t *testing.T) {
+	yesterday := must(moldcast.ParseSession("YESTERDAY"))
+	for _, sources := range []receiver.Config{{}, {Arbiter: fromOne}} {
+		for _, early := range []int{0, 5} { // heartbeats of today
+			listen(t, mcasttest.Config{}, sources, Config{}, func(t *testing.T, r *rig) {
+				for left := 20; left > 0; left-- {
+					must(r.line.Send([][]byte{moldcast.AppendHeader(nil, yesterday, 501, 0)}))
+					if left <= early {
+						must(r.line.Send([][]byte{moldcast.AppendHeader(nil, day, 1, 0)}))
+					}
+					time.Sleep(time.Second)
+				}
+				r.publish('a', 1, 500)
+				must(r.line.Send([][]byte{moldcast.AppendMessage(moldcast.AppendHeader(nil, yesterday, 501, 1), []byte("x"))}))
+				r.publish('a', 501, 1000)
+				r.end(t, "<nil>", "[1..1000]")
+				if s := r.Summary(); s.WrongSession != 1 {
+					t.Errorf("want one packet of a wrong session: %+v", s)
+				}
+			})
+		}
+	}
+}
+
+// The larger buffer holds 5 s of the feed.
+func TestADeadServerCostsOnlyWhatOverflowsBeforeItIsSilent(t *testing.T) {
+	sources := receiver.Config{Servers: []receiver.Server{{Addr: mcast.At(venue)}}}
+	for buffer, most := range map[int]uint64{1 << 20: 20, 2000: 50_000} {
+		listen(t, mcasttest.Config{}, sources, Config{BufferBytes: buffer, OnLoss: carryOn}, func(t *testing.T, r *rig) {
+			r.low.Store(1 << 40)
+			r.publish('a', 1, 100)
+			r.publish('a', 111, 120_000)
+			r.publish('a', 120_011, 240_000)
+			r.Close()
+			<-r.result
+			if s := r.Summary(); s.Lost > most || s.Lost+s.Delivered != 240_000 {
+				t.Errorf("with a buffer of %d bytes: %+v", buffer, s)
+			}
 		})
 	}
 }

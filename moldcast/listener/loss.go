@@ -1,6 +1,8 @@
 package listener
 
 import (
+	"time"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
@@ -29,7 +31,7 @@ func (l *Listener) reviewGaps(now moldcast.Instant) {
 	}
 	d.expired.Clear()
 	t := l.forgetDelivered()
-	if l.hasSources || t == nil || t.Gaps.Open() == 0 || !l.knowsAllLines(now, t) {
+	if l.sourceCount > 0 || t == nil || t.Gaps.Open() == 0 || !l.knowsAllLines(now, t) {
 		return
 	}
 	if d.next < d.passage.below {
@@ -50,6 +52,18 @@ func (l *Listener) reviewGaps(now moldcast.Instant) {
 func (l *Listener) knowsAllLines(now moldcast.Instant, t *merge.Take) bool {
 	mayStillBegin := t.Followers() < l.sources.Lines && now.Sub(t.Began) <= l.receiver.Arbiter.Silence()
 	return t.Followers() > 0 && !mayStillBegin && !t.IsUndecided() && l.inbox.Idle()
+}
+
+// expectsAnswers reports whether a source may send again what a full buffer drops. With dead
+// servers, each drop would be the next gap. But without OnLoss, a longer wait cannot lose more.
+func (l *Listener) expectsAnswers() bool {
+	since := l.clock.Now().Add(-max(time.Second, l.cfg.GapTimeout/10)) // A server that only lacks the gap answers a probe meanwhile.
+	for source := range l.sourceCount {
+		if l.cfg.OnLoss == nil || l.receiver.Arbiter.SilentAt(since, source) == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // giveUp lets the delivery pass over what is missing in r.

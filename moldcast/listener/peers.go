@@ -52,8 +52,10 @@ func (l *Listener) usePeers(ctx context.Context) {
 	pause := receiver.MinReconnect
 	for turn := 0; mcast.Sleep(ctx, pause) == nil; turn++ {
 		var silent, needsSnapshot bool
+		var session *moldcast.Session
 		running := l.receiver.Do(ctx, func() {
-			silent = l.session != nil && l.silent(l.clock.Now())
+			session = l.session
+			silent = session != nil && l.silent(l.clock.Now())
 			needsSnapshot = l.take != nil && l.take.paused
 		})
 		if !running {
@@ -65,7 +67,7 @@ func (l *Listener) usePeers(ctx context.Context) {
 			l.startFromSnapshot(ctx)
 		case silent:
 			addr := l.sources.Peers.Addrs[turn%len(l.sources.Peers.Addrs)]
-			if err := l.follow(ctx, addr); err != nil && ctx.Err() == nil {
+			if err := l.follow(ctx, addr, *session); err != nil && ctx.Err() == nil {
 				warn.Do(func() { l.cfg.Log.Warn("the line is silent, and a recovery stream fails", "peer", addr, "err", err) })
 			}
 			pause = receiver.StreamIdle
@@ -75,8 +77,7 @@ func (l *Listener) usePeers(ctx context.Context) {
 
 // follow reports the head and the end of a peer to the arbiter, which then
 // requests the messages like any others.
-func (l *Listener) follow(ctx context.Context, addr string) error {
-	session := *l.session
+func (l *Listener) follow(ctx context.Context, addr string, session moldcast.Session) error {
 	conn, err := l.sources.Connect(ctx, addr, l.sources.Peers.Login(session, lastSeq))
 	if err != nil {
 		return err
