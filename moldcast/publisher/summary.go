@@ -36,7 +36,7 @@ type QuorumSummary struct {
 	Acks          map[string]uint64 `json:"acks"` // by quorum.AckVerdict
 	Lowered       uint64            `json:"lowered"`
 	Replaced      uint64            `json:"replaced"`
-	Evicted       uint64            `json:"evicted"`
+	Evicted       uint64            `json:"evicted"` // always 0 since version 1.2
 	KernelDropped uint64            `json:"kernel_dropped"`
 }
 
@@ -75,7 +75,7 @@ func (q quorumStatus) summary() *QuorumSummary {
 	s := &QuorumSummary{
 		K: q.K, Seq: q.Seq, Lag: uint64(q.Sent - q.Seq), Complete: q.Complete(),
 		Archives: []ArchiveSummary{}, Acks: map[string]uint64{},
-		Lowered: q.Stats.Lowered, Replaced: q.Stats.Replaced, Evicted: q.Stats.Evicted,
+		Lowered: q.Stats.Lowered, Replaced: q.Stats.Replaced,
 	}
 	for _, a := range q.Archives {
 		s.Archives = append(s.Archives, ArchiveSummary{

@@ -7,7 +7,6 @@
 package quorum
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -15,20 +14,18 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// DefaultArchives is the default of Config.Archives.
-const DefaultArchives = 64
+// maxArchives limits the archives that are tracked.
+const maxArchives = 64
 
 // An archive is silent if it has sent no acknowledgement for silentAfter.
 const silentAfter = moldcast.Instant(3 * AckKeepAlive)
 
 // Config configures a Quorum. Session and K are required.
 type Config struct {
-	Session  moldcast.Session
-	First    moldcast.Seq   // as in moldcast.SenderConfig
-	K        int            // archives that must hold a message, 1..Archives
-	Archives int            // limit of the archives that are tracked, 1..4096
-	Allow    []netip.Prefix // networks that may acknowledge; nil: all
-	Key      []byte         // see AckCodec
+	Session moldcast.Session
+	K       int            // archives that must hold a message, 1..64
+	Allow   []netip.Prefix // networks that may acknowledge; nil: all
+	Key     []byte         // see AckCodec
 }
 
 // AckVerdict is the result of an acknowledgement.
@@ -55,7 +52,6 @@ type Stats struct {
 	Verdicts [AckVerdicts]uint64
 	Lowered  uint64 // times that an archive held less than before
 	Replaced uint64 // archives replaced by a new one at the same place
-	Evicted  uint64 // silent archives that were dropped from a full table
 }
 
 // ArchiveState says whether an archive counts towards the quorum.
@@ -89,7 +85,7 @@ type ArchiveView struct {
 //
 //   - An archive counts once, by its NodeID. A copy of an archive has the same one.
 //   - Its newest acknowledgement counts, even if it reports less than before.
-//   - A silent archive still counts, until a full table needs its row.
+//   - A silent archive still counts.
 //   - A new archive with the Place and address of another replaces it. So two
 //     containers with the same directory, host name and address count as one.
 //
@@ -112,12 +108,10 @@ type archive struct {
 
 // New checks the ranges of c and returns a Quorum.
 func New(c Config) (*Quorum, error) {
-	c.First = cmp.Or(c.First, 1)
-	c.Archives = cmp.Or(c.Archives, DefaultArchives)
-	if c.K < 1 || c.K > c.Archives || c.Archives > 4096 {
-		return nil, fmt.Errorf("quorum of %d with %d archives: want a quorum from 1 to the number of archives, and at most 4096 archives", c.K, c.Archives)
+	if c.K < 1 || c.K > maxArchives {
+		return nil, fmt.Errorf("quorum of %d: want 1 to %d archives", c.K, maxArchives)
 	}
-	return &Quorum{cfg: c, codec: NewAckCodec(c.Key), rows: make([]archive, 0, c.Archives)}, nil
+	return &Quorum{cfg: c, codec: NewAckCodec(c.Key), rows: make([]archive, 0, maxArchives)}, nil
 }
 
 // K returns the number of archives that must hold a message.
@@ -146,7 +140,7 @@ func (q *Quorum) offer(now moldcast.Instant, from netip.Addr, datagram []byte, s
 	case a.Session != q.cfg.Session:
 		return AckOtherSession
 	}
-	r := q.row(now, from, &a)
+	r := q.row(from, &a)
 	switch {
 	case r == nil:
 		return AckFull
@@ -172,7 +166,7 @@ func (q *Quorum) offer(now moldcast.Instant, from netip.Addr, datagram []byte, s
 }
 
 // row finds or adds the archive that sent a. It returns nil if the table is full.
-func (q *Quorum) row(now moldcast.Instant, from netip.Addr, a *Ack) *archive {
+func (q *Quorum) row(from netip.Addr, a *Ack) *archive {
 	for i := range q.rows {
 		if q.rows[i].Node == a.Node {
 			return &q.rows[i]
@@ -189,22 +183,12 @@ func (q *Quorum) row(now moldcast.Instant, from netip.Addr, a *Ack) *archive {
 		q.rows = append(q.rows, archive{})
 		return &q.rows[len(q.rows)-1]
 	}
-	var least *archive
-	for i := range q.rows {
-		if r := &q.rows[i]; now-r.lastAck >= silentAfter && (least == nil || q.vote(r) < q.vote(least)) {
-			least = r
-		}
-	}
-	if least != nil {
-		q.stats.Evicted++
-		*least = archive{}
-	}
-	return least
+	return nil
 }
 
 func (q *Quorum) state(r *archive) ArchiveState {
 	switch {
-	case r.Held.First > q.cfg.First:
+	case r.Held.First > 1:
 		return ArchiveLate
 	case r.other:
 		return ArchiveOther
@@ -232,10 +216,10 @@ func (q *Quorum) Seq(sent moldcast.Seq) moldcast.Seq {
 		}
 	}
 	if len(q.votes) < q.cfg.K {
-		return q.cfg.First
+		return 1
 	}
 	slices.Sort(q.votes)
-	return max(q.cfg.First, min(q.votes[len(q.votes)-q.cfg.K], sent))
+	return max(1, min(q.votes[len(q.votes)-q.cfg.K], sent))
 }
 
 // Archives appends the known archives in order of their first acknowledgement.

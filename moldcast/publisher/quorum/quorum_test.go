@@ -3,7 +3,6 @@ package quorum
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 	"testing"
 	"time"
 
@@ -27,7 +26,7 @@ func quorumMessage(q moldcast.Seq) []byte { return fmt.Appendf(nil, "message %d"
 
 func newQuorumRig(t *testing.T, n, ring int, c Config) *quorumRig {
 	t.Helper()
-	s, err := moldcast.NewSender(moldcast.SenderConfig{Session: ackSession, First: c.First, Ring: ring})
+	s, err := moldcast.NewSender(moldcast.SenderConfig{Session: ackSession, Ring: ring})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,17 +100,6 @@ func TestQuorumAdvancesWithKArchives(t *testing.T) {
 	r.seq(50)
 	r.offer(1, ack(1, 1, 2, 1, 101), AckTaken)
 	r.seq(101) // everything
-}
-
-func TestQuorumWorksFromAnyFirstSequence(t *testing.T) {
-	for _, first := range []moldcast.Seq{1, 484_311_999, ^moldcast.Seq(0) - 20} {
-		r := newQuorumRig(t, 10, 0, Config{K: 1, First: first})
-		r.seq(first)
-		r.offer(1, ack(1, 1, 1, first, first), AckTaken)
-		r.seq(first)
-		r.offer(1, ack(1, 1, 2, first, first+10), AckTaken)
-		r.seq(first + 10)
-	}
 }
 
 func TestQuorumCountsEachArchiveOnce(t *testing.T) {
@@ -293,27 +281,17 @@ func TestQuorumCountsRefusedAcksByReason(t *testing.T) {
 	}
 }
 
-// The silent archive that holds the fewest messages is evicted first.
-func TestFullQuorumEvictsOnlySilentArchives(t *testing.T) {
-	r := newQuorumRig(t, 100, 0, Config{K: 1, Archives: 3})
-	r.offer(1, ack(1, 1, 1, 1, 80), AckTaken)
-	r.offer(1, ack(2, 1, 1, 1, 60), AckTaken)
-	r.offer(2*second, ack(3, 1, 1, 1, 10), AckTaken)
-	r.offer(2*second, ack(4, 1, 1, 1, 90), AckFull)
+func TestFullQuorumRefusesAnotherArchive(t *testing.T) {
+	r := newQuorumRig(t, 100, 0, Config{K: 1})
+	for node := range byte(maxArchives) {
+		r.offer(1, ack(node+1, 1, 1, 1, 80), AckTaken)
+	}
+	r.offer(4*second, ack(maxArchives+1, 1, 1, 1, 90), AckFull)
 	r.seq(80)
-	r.offer(4*second, ack(4, 1, 1, 1, 90), AckTaken)
-	r.seq(90)
-	nodes := []byte{}
-	for _, a := range r.q.Archives(0, nil) {
-		nodes = append(nodes, a.Node[0])
-	}
-	if !slices.Equal(nodes, []byte{1, 4, 3}) {
-		t.Errorf("archives %v", nodes)
-	}
 }
 
 func TestQuorumRefusesInvalidLimits(t *testing.T) {
-	for _, c := range []Config{{}, {K: -1}, {K: 65}, {K: 1, Archives: 5000}, {K: 1, Archives: -1}} {
+	for _, c := range []Config{{}, {K: -1}, {K: 65}} {
 		if _, err := New(c); err == nil {
 			t.Errorf("%+v was taken", c)
 		}

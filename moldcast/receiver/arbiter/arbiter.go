@@ -2,7 +2,6 @@ package arbiter
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -20,7 +19,7 @@ const reviewEvery = 25 * time.Millisecond
 type Arbiter struct {
 	Counters merge.Counters
 
-	// FullAt is when a session was last refused or closed because too many are open, or 0.
+	// FullAt is when a session was last refused because too many are open, or 0.
 	FullAt moldcast.Instant
 
 	// IsTrading keeps the last take open after its end. So its recording shows that the capture has continued.
@@ -31,9 +30,8 @@ type Arbiter struct {
 	sink    Sink
 
 	sessions   []*session
-	last       *session           // received the last packet
-	held       map[netip.Addr]int // is reused by ofLargestHolder
-	requests   []fill.Request     // is reused by Poll
+	last       *session       // received the last packet
+	requests   []fill.Request // is reused by Poll
 	nextReview moldcast.Instant
 	closed     measure.LineTotals // of closed takes
 }
@@ -43,7 +41,7 @@ func New(cfg Config, sink Sink) *Arbiter {
 	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, time.Second)
 	cfg.Feed.Name = cmp.Or(cfg.Feed.Name, moldcast.DefaultFeed)
 	cfg.Gap.EnsureDefaults()
-	a := &Arbiter{cfg: cfg, sink: sink, held: map[netip.Addr]int{}}
+	a := &Arbiter{cfg: cfg, sink: sink}
 	a.channel = cfg.channel(&a.Counters)
 	return a
 }

@@ -27,7 +27,7 @@
 // of a session is closed last. A packet for a closed session loads it again.
 //
 // At most 256 sessions are open, each with at most 16 takes and 64 senders. In a full table,
-// a silent session is closed, or else one of the address that holds the most.
+// a silent session is closed, or else the new one is refused.
 //
 // [Arbiter.Close] decides at once about all waiting packets, and confirms each End of Session.
 package arbiter

@@ -362,17 +362,16 @@ func TestUnansweredRequestsAreLimited(t *testing.T) {
 	}
 }
 
-func TestFloodOfNamesDoesNotBlockASession(t *testing.T) {
+func TestOpenSessionsAreLimitedAndSilentOnesMakeRoom(t *testing.T) {
 	w := lossyWorld(t, 1)
 	s := w.sender('a', 0)
 	for i := range 2000 {
 		p := packet(0, byte(9+i%3), 'x', Range{First: 1, Next: 2})
 		binary.BigEndian.PutUint64(p.Session[:], uint64(i))
-		if w.offer(p); i > 1000 {
-			s.upTo(s.next)
-		}
+		w.offer(p)
 	}
-	s.rest()
+	w.wait(2 * w.arbiter.Silence())
+	s.upTo(999).rest()
 	open := slices.Collect(w.arbiter.Takes)
 	isWhole := func(t *take) bool { return t.String() == "a[1..999] current" }
 	if len(open) > 256 || !slices.ContainsFunc(w.takes, isWhole) {

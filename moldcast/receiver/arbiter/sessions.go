@@ -17,7 +17,6 @@ import (
 type session struct {
 	arbiter *Arbiter
 	id      ID
-	opener  netip.Addr       // has sent its first packet
 	active  moldcast.Instant // when its last packet arrived
 	early   takes.Queue      // Packets wait here until the stored takes are loaded.
 	revived *merge.Packet    // stands for the first packet after Arbiter.Continue, or is nil
@@ -51,10 +50,10 @@ func (a *Arbiter) find(id ID) *session {
 func (a *Arbiter) session(p *merge.Packet) *session {
 	s := a.find(idOf(p))
 	if s == nil {
-		if !a.Wants(p.Session) || !a.makeRoom(p.Sender.Addr()) {
+		if !a.Wants(p.Session) || !a.makeRoom() {
 			return nil
 		}
-		s = &session{arbiter: a, id: idOf(p), opener: p.Sender.Addr()}
+		s = &session{arbiter: a, id: idOf(p)}
 		s.router = takes.NewRouter(a.channel, s)
 		s.filler = fill.NewFiller(a.channel, s.router)
 		a.sessions = append(a.sessions, s)
@@ -78,38 +77,18 @@ func (a *Arbiter) Wants(name moldcast.Session) bool {
 	return len(a.cfg.Sessions) == 0 || slices.Contains(a.cfg.Sessions, name)
 }
 
-// makeRoom frees a place in a full table for a session of an address. It closes a silent
-// session, or else one of an address that holds more. So a flood cannot keep the venue out.
-func (a *Arbiter) makeRoom(opener netip.Addr) bool {
+// makeRoom closes a silent session if the table is full. It reports whether a place is free.
+func (a *Arbiter) makeRoom() bool {
 	if len(a.sessions) < a.channel.Limits.Sessions {
 		return true
 	}
 	victim := slices.MinFunc(a.sessions, func(x, y *session) int { return cmp.Compare(x.active, y.active) })
-	if a.channel.Recent(victim.active) {
+	if a.channel.Recent(victim.active) || victim.isLoading() {
 		a.FullAt = a.channel.Now
-		victim = a.ofLargestHolder(opener)
-	}
-	if victim == nil || victim.isLoading() {
 		return false
 	}
 	victim.close()
 	return true
-}
-
-// ofLargestHolder returns the quietest session of the addresses that have opened the most.
-// It returns nil if opener is one of them.
-func (a *Arbiter) ofLargestHolder(opener netip.Addr) *session {
-	clear(a.held)
-	for _, s := range a.sessions {
-		a.held[s.opener]++
-	}
-	s := slices.MaxFunc(a.sessions, func(x, y *session) int {
-		return cmp.Or(a.held[x.opener]-a.held[y.opener], cmp.Compare(y.active, x.active))
-	})
-	if a.held[s.opener] == a.held[opener] {
-		return nil
-	}
-	return s
 }
 
 // firstWaiting returns the packet for which the stored takes must be loaded, or nil.
