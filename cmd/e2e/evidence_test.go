@@ -120,7 +120,7 @@ func (a *audit) args(names ...string) []string {
 // auditorsPath has OpenSSH, OpenSSL, grep and some of coreutils, but no moldtape.
 func auditorsPath(t *testing.T) string {
 	dir := t.TempDir()
-	for name := range strings.FieldsSeq("ssh-keygen openssl grep sha256sum cat comm cp cut date head mktemp paste rm sort tr uniq wc") {
+	for name := range strings.FieldsSeq("ssh-keygen openssl grep sha256sum cat comm cp cut date head mktemp paste rm sort tail tr uniq wc") {
 		program, err := exec.LookPath(name)
 		if err == nil {
 			err = os.Symlink(program, filepath.Join(dir, name))
@@ -277,6 +277,10 @@ var excuses = []struct{ name, want, script string }{
 	{"a shortened recording", "NOT IN THIS FOLDER", "sed -i '/^# stored last/i # verdict last/E2E@1 1..2000 incomplete' 000004.txt"},
 	{"messages that are never listed", "NOT IN THIS FOLDER",
 		`printf '# verdict last/E2E@1 1..2000 intact\n# unlisted last/E2E@1 1001..2000\n' >>000004.txt`},
+	{"complete hours that are not all listed", "NOT IN THIS FOLDER",
+		`printf '# verdict last/E2E@1 1..2000 intact\n# hours 2020-01-01 last complete, 0 to 0, last/E2E@1 900..1001\n' >>000004.txt`},
+	{"complete hours within a longer recording", "only the trading hours are whole",
+		`printf '# verdict last/E2E@1 1..2000 intact\n# hours 2020-01-01 last complete, 0 to 0, last/E2E@1 900..1000, last/IDLE@1 none\n' >>000004.txt`},
 	{"numbers beyond those of the shell", "NOT PROVED", "echo '# verdict last/E2E@1 1..18000000000000000000 complete' >>000004.txt"},
 	{"a message after the end", "ADDED to a complete recording", `date +%s%N | tee last/E2E@1/1001-1001.bin >last/E2E@1/1001-1001.times
 		{ echo '# stored last/E2E@1 1001..1001'; sha256sum last/E2E@1/1001-*; echo '# verdict last/E2E@1 1..1001 complete'; } >>000004.txt`},

@@ -18,7 +18,7 @@ trap 'unable "a command of this script has stopped with an error"' EXIT
 [ $# -ge 3 ] || usage "an argument is missing"
 keys=$1 root=$2 days=$3
 shift 3
-for tool in tr ssh-keygen sha256sum grep cat comm cp cut date head mktemp paste rm sort uniq wc; do
+for tool in tr ssh-keygen sha256sum grep cat comm cp cut date head mktemp paste rm sort tail uniq wc; do
   command -v $tool >/dev/null || { say "NOT CHECKED: $tool is not installed; this says nothing about the evidence"; leave 2; }
 done
 tmp=$(mktemp -d)
@@ -143,6 +143,11 @@ for file in [0-9]*.txt.tsr [0-9]*.txt.sig [0-9]*.audit; do
   [ ! -f "$file" ] || [ -f "${file%%.*}.txt" ] || fail "the statement of $file is missing"
 done
 
+sort -r "$tmp/hours" | sort -s -u -k2,3 >"$tmp/newest-hours"
+
+# parts_of_hours reads lines about hours. It prints each recording that has messages in them, with their range.
+parts_of_hours() { grep -oE '[^ ]+@[0-9]+ [0-9]+\.\.[0-9]+' || true; }
+
 # note_delay ARRIVAL STAMP says if a message was stamped late. Both are seconds since 1970.
 note_delay() {
   [ "$root" = none ] || [ "$1" -ge $(($2 - 2 * max_gap)) ] 2>/dev/null ||
@@ -195,7 +200,7 @@ read_history() {
       ;;
     verdict)
       [ "$verdict" = "${text%%,*}" ] || rely_on "$listed_at"
-      verdict=${text%%,*} whole=$range
+      verdict=${text%%,*} whole=$range last_time=${text#*Z to }
       : >"$tmp/excused"
       widen "$range"
       [ "$verdict" != complete ] || was_complete=yes
@@ -259,19 +264,67 @@ check_files() {
   [ "$(wc -l <"$tmp/absent")" = $((2 * pruned)) ] || add_limit "a repair has REPLACED TIMES after their stamp, so these are not proved"
 }
 
+# has_range RANGE succeeds if the files of the current recording have all those messages.
+has_range() {
+  next=${1%..*}
+  while read -r from to; do
+    if [ "$from" -le "$next" ] && [ "$next" -le "$to" ]; then next=$((to + 1)); fi
+  done <"$tmp/here"
+  [ "$next" -gt "${1#*..}" ]
+}
+
+# has_date DATE succeeds if those files have no gap between a message before that date and one after it.
+has_date() {
+  begins=$(date -d "$1" +%s%N) ends=$(date -d "$1 tomorrow" +%s%N) first=$lowest last=$highest has_begun=''
+  while read -r from to; do
+    times=$folder/$from-$to.times
+    if [ -z "$has_begun" ] && [ "$(head -n1 <"$times")" -lt "$begins" ]; then first=$from; else has_begun=yes; fi
+    [ "$(head -n1 <"$times")" -ge "$ends" ] || last=$highest
+    if [ "$last" = "$highest" ] && [ "$(tail -n1 <"$times")" -ge "$ends" ]; then last=$to; fi
+  done <"$tmp/here"
+  has_range "$first..$last"
+}
+
+# has_periods RECORDING succeeds if it lacks no message of its periods, and sets their dates. These are the dates that
+# you have named, or else those whose trading hours have its messages, or else that of its last message.
+has_periods() {
+  named_dates=$(grep -F " $1 " "$tmp/selected" | cut -d' ' -f1 | sort -u | paste -sd' ')
+  dates=${named_dates:-$(grep -F " $1 " "$tmp/newest-hours" | cut -d' ' -f2 | paste -sd' ')}
+  dates=${dates:-$(date -d "@$(seconds_of "$last_time")" +%F)}
+  for day in $dates; do
+    if line=$(grep -F " $day ${1%%/*} " "$tmp/newest-hours"); then
+      case $line in *' complete, '*) ;; *) return 1 ;; esac
+      say "$line" | parts_of_hours >"$tmp/parts"
+      while read -r name range; do [ "$name" != "$1" ] || has_range "$range" || return 1; done <"$tmp/parts"
+    else
+      [ -n "$named_dates" ] && has_date "$day" || return 1
+    fi
+  done
+}
+
 # count_messages RECORDING says how much of it was checked, and since when. It trusts only
 # the files and the stamps, because the operator writes the verdict.
 count_messages() {
   checked=0 named=$((highest - lowest + 1))
   while read -r from to listed_at; do
     [ -e "$folder/$from-$to.bin" ] || continue
+    say "$from $to"
     checked=$((checked + to - from + 1))
     rely_on "$listed_at"
     [ -e "$folder/$from-$to.times" ] || continue
     note_delay "$(cut -c1-10 <"$folder/$from-$to.times" | uniq | sort -n | head -n1)" "$listed_at"
-  done <"$tmp/stamps"
-  [ $checked = $named ] || add_limit "some messages are NOT IN THIS FOLDER"
+  done <"$tmp/stamps" >"$tmp/here"
+  sort -n -o "$tmp/here" "$tmp/here"
   say "  $verdict; $checked of $named messages are here and match their hashes"
+  [ $checked != $named ] || return 0
+  if [ "$whose" = ' (redundant)' ]; then
+    say "  other recordings replace it"
+  elif has_periods "$1" 2>/dev/null; then # A file of times may be absent. A comparison then fails.
+    say "  the others lie outside the period of $dates"
+    [ -n "$named_dates" ] || add_limit "of some recordings, only the trading hours are whole"
+  else
+    add_limit "some messages are NOT IN THIS FOLDER"
+  fi
 }
 
 # select_day DATE selects the recordings that have a part of that day, in your time zone.
@@ -286,9 +339,12 @@ select_day() {
     if [ "$first" \< "$to" ] && ! [ "$last" \< "$from" ]; then say "$name"; fi
   done >"$tmp/day"
   # In another time zone, the trading hours of that date may lie on another day.
-  sort -r "$tmp/hours" | sort -s -u -k2,3 | grep -F " $1 " | tr ' ' '\n' | grep -F @ >>"$tmp/day" || true
+  # One that has only heartbeats is in no other line of a statement.
+  grep -F " $1 " "$tmp/newest-hours" | tr ' ' '\n' | grep -xF -f "$tmp/stated" >>"$tmp/day" || true
+  grep -F " $1 " "$tmp/newest-hours" | parts_of_hours | cut -d' ' -f1 >>"$tmp/day"
   [ -s "$tmp/day" ] || fail "no statement has a recording of $1"
   cat "$tmp/day" >>"$tmp/named"
+  while read -r name; do say "$1 $name "; done <"$tmp/day" >>"$tmp/selected"
   # A recording whose first verdict has a loss and no times may belong to any day.
   grep '^# verdict ' "$tmp/all" | sort -s -u -k3,3 | grep -v 'Z to ' >"$tmp/undated" || true
   grep -E "^# verdict $seqs (incomplete|unverified)" "$tmp/undated" | cut -d' ' -f3 >>"$tmp/named"
@@ -297,6 +353,7 @@ select_day() {
 # Step 2: each recording has the files that the statements list.
 grep '^# verdict ' "$tmp/all" | cut -d' ' -f3 | sort -u >"$tmp/stated"
 [ $# -gt 0 ] || cp "$tmp/stated" "$tmp/named"
+: >"$tmp/selected"
 for argument; do
   case $argument in
   */*@*) say "$argument" >>"$tmp/named" ;;
@@ -338,9 +395,9 @@ done 3<"$tmp/wanted"
 
 # Step 3: the newest verdict on the trading hours of each day that you have named, or else of these recordings.
 [ -s "$tmp/dates" ] || while read -r name; do say " $name "; done <"$tmp/wanted" >"$tmp/dates"
-sort -r "$tmp/hours" | sort -s -u -k2,3 | grep -F -f "$tmp/dates" | while read -r s day channel verdict text; do
+grep -F -f "$tmp/dates" "$tmp/newest-hours" | while read -r s day channel verdict text; do
   verdict=${verdict%,}
-  say "$text" | tr ' ' '\n' | grep -F @ | grep -qvxF -f "$tmp/wanted" && verdict=unproved text="a recording is NOT IN THIS FOLDER, $text"
+  say "$text" | parts_of_hours | cut -d' ' -f1 | grep -qvxF -f "$tmp/wanted" && verdict=unproved text="a recording is NOT IN THIS FOLDER, $text"
   show "trading hours of $channel on $day: $verdict; $text, in $s"
   say "$verdict" >>"$tmp/of-hours"
 done

@@ -286,3 +286,73 @@ func TestAnUpgradeHidesNoLossOfAnImportedDay(t *testing.T) {
 		mustExit(t, 0, archive, "verify", "--strict", "2016-09-14")
 	}
 }
+
+func TestTheAuditorIsWarnedOnlyOfMessagesThatThePeriodLacks(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const wednesday, ofNextDay = "2016-09-14", 24*60 + 100
+	key := filepath.Join(t.TempDir(), "key")
+	noError(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).Run())
+	week := minutely("S", 0, 1, 2*24*60)
+	without := func(q int) []dgram {
+		return slices.Concat(week[:q-1], controlOf("S", moldcast.Stamp(q-1)*minute, moldcast.Seq(q+1), 0), week[q:])
+	}
+	stayLive := func(a *store.Archive) {
+		ref, _ := store.ParseRef("c/S")
+		w, err := a.Record(ref)
+		noError(t, err)
+		at := t0 + 180*minute
+		_, err = w.Append(moldcast.Piece{First: 181, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: at, Arrival: at})
+		noError(t, err)
+		noError(t, a.Flush(t.Context()))
+	}
+	heal := func(a *store.Archive) {
+		ref, _ := store.ParseRef("c/MIXED")
+		w, err := a.Record(ref)
+		noError(t, err)
+		w.MarkRedundant()
+		noError(t, w.Close())
+		noError(t, a.Seal(t.Context(), nil))
+	}
+	for name, c := range map[string]struct {
+		files   [][]dgram
+		noHours bool
+		change  func(*store.Archive)
+		warns   map[string]bool // by the auditor's argument
+	}{
+		"live":                     {[][]dgram{week[:180]}, false, stayLive, map[string]bool{tuesday: false, "c/S": false}},
+		"live without hours":       {[][]dgram{week[:180]}, true, stayLive, map[string]bool{tuesday: true, "c/S": true}},
+		"a later hole":             {[][]dgram{without(ofNextDay)}, false, nil, map[string]bool{tuesday: false, wednesday: true, "c/S": true}},
+		"an earlier hole":          {[][]dgram{without(100)}, false, nil, map[string]bool{tuesday: true, wednesday: false}},
+		"a later one, no hours":    {[][]dgram{without(ofNextDay)}, true, nil, map[string]bool{tuesday: false, wednesday: true, "c/S": true}},
+		"an earlier one, no hours": {[][]dgram{without(100)}, true, nil, map[string]bool{tuesday: true, wednesday: false}},
+		"a healed reset":           {[][]dgram{slices.Delete(minutely("MIXED", 0, 1, 180), 60, 70), week[:180]}, false, heal, map[string]bool{tuesday: false, "c/S": false}},
+	} {
+		archive, folder := archiveDir(t), filepath.Join(t.TempDir(), "folder")
+		for _, packets := range c.files {
+			args := []string{"import", captureFile(t, "day.pcap", packets...), "--channel", "c"}
+			if !c.noHours {
+				args = append(args, "--set", testHours)
+			}
+			mustExit(t, 0, archive, args...)
+		}
+		a, err := store.OpenWriter(archive, store.Options{MinFree: 1})
+		noError(t, err)
+		if c.change != nil {
+			c.change(a)
+		}
+		mustExit(t, 0, archive, "evidence", "sign", "--key", key)
+		mustExit(t, 0, archive, "evidence", "export", tuesday, "--tz", "UTC", "-o", folder)
+		noError(t, a.Close())
+		for wanted, warns := range c.warns {
+			script := exec.Command("sh", "check.sh", key+".pub", "none", "2016-01-01", wanted)
+			script.Dir = folder
+			script.Env = append(os.Environ(), "TZ=UTC")
+			out, err := script.CombinedOutput()
+			isExcused := regexp.MustCompile("the others lie outside|other recordings replace it").Match(out)
+			if err != nil || strings.Contains(string(out), "NOT IN THIS FOLDER") != warns || isExcused == warns {
+				t.Errorf("%s, %s: want a warning: %v; got %v:\n%s", name, wanted, warns, err, out)
+			}
+		}
+	}
+}
