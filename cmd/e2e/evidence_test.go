@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/digitorus/timestamp"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
@@ -162,6 +164,7 @@ func fourDays(t *testing.T) *audit {
 	recordSignedDay(t, dir, "second", moldcast.Range{First: 701, Next: 721})
 	noteDate("second")
 	sign(2)
+	a.authority.SetStatus(timestamp.GrantedWithMods)
 	sign(3)
 	source := NewSource(t, 1000, 0)
 	source.Published(1001)

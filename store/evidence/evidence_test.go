@@ -375,6 +375,15 @@ func TestAStatementStaysWithoutItsStampAndGetsItLater(t *testing.T) {
 	}
 }
 
+func TestOnlyAGrantedTimestampCounts(t *testing.T) {
+	for status := range timestamp.RevocationNotification + 1 {
+		n := newNode(t)
+		n.authority.SetStatus(status)
+		n.sign()
+		Equal(t, status.String(), !n.chain().NewestStamp().IsZero(), status <= timestamp.GrantedWithMods)
+	}
+}
+
 func TestGapsAndOddStampsAreNamedWhenTheyArise(t *testing.T) {
 	n := newNode(t)
 	sign := func(daysAgo int) []string {

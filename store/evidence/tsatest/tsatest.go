@@ -41,6 +41,7 @@ type Authority struct {
 	age    time.Duration
 	change func(*timestamp.Request)
 	isDown bool
+	status timestamp.Status
 }
 
 // New starts an authority that needs no other program. Its clock is two hours late, unless
@@ -66,6 +67,9 @@ func (a *Authority) SetAge(age time.Duration) { a.locked(func() { a.age = age })
 // SetDown makes further requests fail with HTTP status 503, or ends that.
 func (a *Authority) SetDown(isDown bool) { a.locked(func() { a.isDown = isDown }) }
 
+// SetStatus gives further answers over HTTP this status. They keep their token.
+func (a *Authority) SetStatus(status timestamp.Status) { a.locked(func() { a.status = status }) }
+
 // Misread makes the authority answer a changed request. With nil, it ends that.
 func (a *Authority) Misread(change func(*timestamp.Request)) { a.locked(func() { a.change = change }) }
 
@@ -84,8 +88,15 @@ func (a *Authority) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil || answer == nil {
 		a.t.Log("the authority does not answer:", err)
 		w.WriteHeader(http.StatusServiceUnavailable)
+		return
 	}
-	w.Write(answer)
+	var response struct {
+		Info  struct{ Status timestamp.Status }
+		Token asn1.RawValue
+	}
+	must(asn1.Unmarshal(answer, &response))
+	a.locked(func() { response.Info.Status = a.status })
+	w.Write(must(asn1.Marshal(response)))
 }
 
 // Answer returns the answer to a query, or nil if the authority is down.

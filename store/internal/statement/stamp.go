@@ -5,6 +5,7 @@ import (
 	"crypto"
 	"crypto/rand"
 	"crypto/x509"
+	"encoding/asn1"
 	"errors"
 	"fmt"
 	"math/big"
@@ -61,7 +62,7 @@ func parseStamp(answer []byte, text Hash) (stamp Stamp, err error) {
 			err = errors.New("it is no valid timestamp")
 		}
 	}()
-	parsed, err := timestamp.ParseResponse(answer)
+	parsed, err := parseResponse(answer)
 	if err != nil {
 		return stamp, fmt.Errorf("it is no valid timestamp of RFC 3161 (%.100s)", Printable(err.Error()))
 	}
@@ -76,6 +77,19 @@ func parseStamp(answer []byte, text Hash) (stamp Stamp, err error) {
 	signer := parsed.Certificates[i]
 	issuer := Printable(fmt.Sprintf("%v (key ID %x)", signer.Issuer, signer.AuthorityKeyId))
 	return Stamp{Time: parsed.Time.UTC(), Issuer: issuer, nonce: parsed.Nonce}, nil
+}
+
+// parseResponse also accepts the status grantedWithMods, which the library refuses; see RFC 3161, section 2.4.2.
+func parseResponse(answer []byte) (*timestamp.Timestamp, error) {
+	var response struct {
+		Info  struct{ Status timestamp.Status }
+		Token asn1.RawValue
+	}
+	_, err := asn1.Unmarshal(answer, &response)
+	if err == nil && response.Info.Status == timestamp.GrantedWithMods {
+		return timestamp.Parse(response.Token.FullBytes)
+	}
+	return timestamp.ParseResponse(answer)
 }
 
 // mayStamp reports whether a certificate has the key usage of RFC 3161, section 2.3.
