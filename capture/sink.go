@@ -174,6 +174,7 @@ func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *re
 	rec.SetLines(c.Lines())
 	_, f := s.place(id.Unit)
 	rec.SetFeed(f)
+	rec.SetQuiet(s.feed.Quiet)
 	rec.SetTimestamps(c.cfg.Receiver.Timestamps)
 	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == rec.Ref() })
 	log := s.logOf(rec)

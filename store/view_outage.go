@@ -117,11 +117,18 @@ func Witnessed(v *View) (all Witness) {
 	return all
 }
 
+// QuietOf returns the longest time between two packets of a recording's idle feed. 0 is unknown.
+func QuietOf(v *View) time.Duration {
+	var stored time.Duration
+	v.locked(func(h *holdings) { stored = h.ledger.Quiet })
+	return cmp.Or(stored, v.Info().Properties().Quiet)
+}
+
 // ReadSightings passes on the numbered heartbeats and ends of the lines. It returns the times
 // in which any site has received the repetitions of the end; see Witness.
 func ReadSightings(ctx context.Context, v *View, use func(Sighting)) (repeated TimeSet, _ error) {
 	const intervals = 5 // The first repetitions wait for the confirmation of the end, and are not stored.
-	pause := moldcast.Stamp(intervals * max(v.Info().Properties().Quiet, time.Second))
+	pause := moldcast.Stamp(intervals * max(QuietOf(v), time.Second))
 	end, _ := v.Ended()
 	repeated.Add(Witnessed(v).Repeated...)
 	for c := v.Controls(0); ctx.Err() == nil; {

@@ -434,6 +434,11 @@ func (r *Recording) SetFeed(f moldcast.Feed) {
 	r.update(func(l *ledger.Ledger) bool { return l.Feed.Name == "" && set(&l.Feed, f) })
 }
 
+// SetQuiet records the heartbeat interval of a framing without code. Call it after SetFeed.
+func (r *Recording) SetQuiet(quiet time.Duration) {
+	r.update(func(l *ledger.Ledger) bool { return l.Feed.Spec != "" && set(&l.Quiet, quiet) })
+}
+
 // SetCurrent records whether this take answers for its session name. A new take does.
 func (r *Recording) SetCurrent(current bool) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.NotCurrent, !current) })

@@ -154,6 +154,7 @@ func (s sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {
 		return nil, arbiter.ErrUnwanted
 	}
 	rec.SetFeed(f)
+	rec.SetQuiet(s.feed.Quiet)
 	if cause != "" && rec.Ref().Take > 1 {
 		s.im.takeNotices.Do(func() {
 			s.im.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",

@@ -147,6 +147,7 @@ func (s *Sync) create(found *survey, site Site, missing []*listing.Recording) er
 			return err
 		}
 		w.SetFeed(theirs.Feed)
+		w.SetQuiet(theirs.Quiet)
 		w.SetLines(theirs.Lines)
 		w.SetCurrent(found.isLatest(theirs))
 		w.Start(theirs.Extent.First)

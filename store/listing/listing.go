@@ -33,7 +33,8 @@ type Recording struct {
 	Session moldcast.Session `json:"session"`
 	Take    int              `json:"take"`
 	Feed    moldcast.Feed    `json:"feed"`
-	Lines   []string         `json:"lines"` // their groups
+	Quiet   time.Duration    `json:"quiet_ns,omitempty"` // see store.QuietOf
+	Lines   []string         `json:"lines"`              // their groups
 	store.Times
 
 	// Extent has the messages that should be stored. After a late start, it begins with the lowest number that a packet has shown.
@@ -127,6 +128,7 @@ func Describe(v *store.View) *Recording {
 	ref, activity := v.Ref(), v.Activity()
 	r := &Recording{Channel: ref.Channel, Session: ref.Session, Take: ref.Take, Feed: v.Feed(), Lines: v.Groups(), Extent: v.Extent(), View: v}
 	r.Outages = len(store.OutagesOf(v))
+	r.Quiet = store.QuietOf(v)
 	r.End, _ = v.Ended()
 	r.Add(activity.FirstTime, activity.LastTime)
 	for f := range v.Files() {
@@ -202,7 +204,7 @@ func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) e
 	for _, s := range store.Witnessed(v).Packets {
 		add(s)
 	}
-	before := store.Times{From: r.From - moldcast.Stamp(3*max(v.Info().Properties().Quiet, time.Second)), To: r.From}
+	before := store.Times{From: r.From - moldcast.Stamp(3*max(r.Quiet, time.Second)), To: r.From}
 	if hasStartedLate := store.Watched(v).Lacks(before); hasStartedLate {
 		r.Extent.First = max(r.Extent.First, lowest)
 	}

@@ -43,5 +43,5 @@ func (e *enclosure) confirmationLasts() time.Duration {
 	if _, hasEnded := e.view.Ended(); hasEnded {
 		return longestSilence
 	}
-	return min(3*e.view.Info().Properties().Quiet, longestSilence)
+	return min(3*store.QuietOf(e.view), longestSilence)
 }

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -123,4 +125,60 @@ func TestOnlyAStrangersRecordingStaysOutsideTheVerdict(t *testing.T) {
 		Equal(t, "it is named as left out", len(report.Strangers) == 1, by.Stranger)
 		Equal(t, "provenance", Must(reader.View(r.Ref())).Info().Provenance, by)
 	}
+}
+
+func TestAHeartbeatConfirmsAChangeForThreeIntervalsOfItsFraming(t *testing.T) {
+	opra := Must(feed.ByName("opra")).Properties().Feed(0)
+	own := moldcast.Feed{Name: "own", Spec: opra.Spec}
+	at := func(second int) moldcast.Stamp { return Stamp(1) + moldcast.Stamp(second)*1e9 }
+	for _, c := range []struct {
+		feed  moldcast.Feed
+		quiet time.Duration // Version 1.1 has not stored it.
+		want  store.Verdict
+	}{
+		{opra, 0, store.Complete},
+		{own, 7 * time.Second, store.Complete},
+		{own, 6 * time.Second, store.Intact},
+		{own, 0, store.Intact},
+	} {
+		d := NewDisk()
+		a := d.Writer()
+		for _, begin := range []int{0, 29} { // The second take follows the heartbeat after 20 s.
+			w := Must(a.RecordNew(Day1.Channel, Day1.Session))
+			w.SetFeed(c.feed)
+			w.SetQuiet(c.quiet)
+			for q := 1; q < 10; q++ {
+				Must(w.Append(moldcast.Piece{First: moldcast.Seq(q), Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: at(begin + q), Arrival: at(begin + q)}))
+			}
+			w.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: 10, Stamp: at(begin + 10)})
+			Check(w.Close())
+		}
+		Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
+		period := func(*store.View, hours.Day) (verify.Period, error) {
+			return verify.Period{From: at(5).Time(), To: at(35).Time()}, nil
+		}
+		a = d.Reader()
+		Equal(t, c.feed.Name+" "+c.quiet.String(), Must(verify.Judge(Ctx, a, verify.Request{Period: period})).Verdict, c.want)
+		Check(a.Close())
+	}
+}
+
+func TestThePacketsOfAPeerLimitAPeriod(t *testing.T) {
+	a := NewDisk().Writer()
+	defer a.Close()
+	w := Must(a.Record(Day1))
+	var peer store.Witness
+	for q := moldcast.Seq(1); q <= 100; q++ {
+		Must(w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: Stamp(q), Arrival: Stamp(999), Flags: moldcast.Repaired}))
+	}
+	for _, q := range []moldcast.Seq{1, 20, 21, 60, 61, 100} {
+		peer.Packets = append(peer.Packets, store.Sighting{First: q, Next: q + 1, Time: Stamp(q)})
+	}
+	w.AddWitness(peer)
+	Check(w.Close())
+	period := func(*store.View, hours.Day) (verify.Period, error) {
+		return verify.Period{From: (Stamp(20) + 1).Time(), To: (Stamp(60) + 1).Time()}, nil
+	}
+	r := Must(verify.Judge(Ctx, a, verify.Request{Period: period}))
+	Equal(t, "result", []any{r.Verdict, r.Messages}, "[complete 40]")
 }

@@ -82,6 +82,9 @@ func Of(f moldcast.Feed) (Framing, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the feed %q is unknown; a newer version may read its framing: %w", f.Name, err)
 	}
+	if builtIn, err := ByName(f.Name); err == nil {
+		spec.properties.Quiet = builtIn.Properties().Quiet // The stored text lacks it.
+	}
 	return spec, nil
 }
 

@@ -92,6 +92,9 @@ type Facts struct {
 	// Skew is the time of the highest captured message minus the host's time of its arrival.
 	Skew moldcast.Stamp `json:"skew_ns,omitempty"`
 
+	// Quiet is the key quiet of Feed.Spec. It may change within a take, so it is no part of Feed.
+	Quiet time.Duration `json:"quiet_ns,omitempty"`
+
 	Senders        []netip.Addr             `json:"senders,omitempty"`   // see AddSender
 	StaleSenders   []moldcast.StaleSender   `json:"old_sites,omitempty"` // see AddStaleSender
 	SeqRegressions []moldcast.SeqRegression `json:"denials,omitempty"`   // see AddSeqRegression
@@ -146,6 +149,7 @@ func (f *Facts) Merge(o Facts) {
 	f.Doubts = f.Doubts.Merge(o.Doubts)
 	f.SupersededBy = cmp.Or(f.SupersededBy, o.SupersededBy)
 	f.Feed = cmp.Or(f.Feed, o.Feed)
+	f.Quiet = max(f.Quiet, o.Quiet)
 	f.Skew = cmp.Or(f.Skew, o.Skew)
 	f.Provenance = cmp.Or(f.Provenance, o.Provenance)
 	f.NotCurrent = f.NotCurrent || o.NotCurrent
