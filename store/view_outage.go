@@ -18,6 +18,9 @@ type Outage struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
 	Node string    `json:"node"` // of the next process
+
+	// IsOpen says that no next process is known. One that has received nothing leaves no trace.
+	IsOpen bool `json:"-"`
 }
 
 // IsBrief reports whether the outage is too short to hide a session.
@@ -25,11 +28,19 @@ func (o Outage) IsBrief() bool { return o.To.Sub(o.From) < time.Second }
 
 // Describe returns a sentence with the times in a zone.
 func (o Outage) Describe(zone *time.Location) string {
+	if o.IsOpen {
+		return "the capture was down or received nothing " + o.When(zone)
+	}
+	return "the capture was down " + o.When(zone)
+}
+
+// When returns the end of that sentence.
+func (o Outage) When(zone *time.Location) string {
 	const layout = time.DateTime + " MST"
 	if o.IsBrief() {
-		return "the capture was down for less than a second at " + o.From.In(zone).Format(layout)
+		return "for less than a second at " + o.From.In(zone).Format(layout)
 	}
-	return fmt.Sprintf("the capture was down from %s to %s", o.From.In(zone).Format(layout), o.To.In(zone).Format(layout))
+	return fmt.Sprintf("from %s to %s", o.From.In(zone).Format(layout), o.To.In(zone).Format(layout))
 }
 
 // Outages are in the order of time.
@@ -59,7 +70,7 @@ func DowntimeOf(views ...*View) (outages Outages) {
 			}
 			started = started.Add(time.Duration(skew))
 			if started.After(alive.Time()) {
-				outages = append(outages, Outage{alive.Time(), started, c.Node})
+				outages = append(outages, Outage{From: alive.Time(), To: started, Node: c.Node})
 			}
 			alive = max(alive, moldcast.StampOf(c.Until)+skew)
 			previous = f.View
@@ -70,7 +81,7 @@ func DowntimeOf(views ...*View) (outages Outages) {
 			alive = max(alive, f.Bounds.To, f.Controls.To, f.Controls.Last)
 		}
 	}
-	return append(outages, Outage{From: alive.Time(), To: Forever.Time()})
+	return append(outages, Outage{From: alive.Time(), To: Forever.Time(), IsOpen: true})
 }
 
 // Watched returns when a capture of a channel was running: ours, that of a source of repairs, or the one that

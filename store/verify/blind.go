@@ -40,7 +40,7 @@ func (t *trial) blindTimes(watched *store.TimeSet, enclosures []*enclosure, now 
 	isRunning := slices.ContainsFunc(enclosures, func(e *enclosure) bool { return e.view.Activity().Writing })
 	t.seen = store.Times{From: judged.From, To: min(judged.To, packets.To)}
 	for _, gap := range watched.Missing(judged) {
-		o := store.Outage{From: gap.From.Time(), To: gap.To.Time()}
+		o := store.Outage{From: gap.From.Time(), To: gap.To.Time(), IsOpen: gap.To == judged.To}
 		isExcused := o.IsBrief()
 		switch { // No packet encloses such a side, so the period is at best intact.
 		case gap.From == judged.From:

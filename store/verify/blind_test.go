@@ -49,6 +49,7 @@ func TestOnlyMeasuredTimesBridgeAnOutage(t *testing.T) {
 		r := Must(verify.Judge(t.Context(), a, verify.Request{Names: []string{"2026-01-28"}, Now: at(48).Time()}))
 		Equal(t, name, r.Verdict, c.want)
 		Equal(t, name+" names an outage", len(r.Days[0].Outages), 1)
+		Equal(t, name+" may have ended unseen", r.Days[0].Outages[0].IsOpen, c.received[1] < 20)
 		Check(a.Close())
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -55,7 +56,11 @@ func periodText(zone term.Zone, d *verify.Day) string {
 func whatHappened(zone term.Zone, d *verify.Day) string {
 	var outages []string
 	for _, o := range d.Outages {
-		outages = append(outages, strings.ReplaceAll(o.Describe(zone.Location), d.Date+" ", ""))
+		text := o.Describe(zone.Location)
+		if d.Verdict == store.Complete {
+			text = "a lossless interruption " + o.When(zone.Location)
+		}
+		outages = append(outages, strings.ReplaceAll(text, d.Date+" ", ""))
 	}
 	_, findings := explain.Parts(d.Recordings, explain.ShortClause)
 	outside := explain.Counted(d.MissingOutside, "message", " missing outside the period")
@@ -64,13 +69,13 @@ func whatHappened(zone term.Zone, d *verify.Day) string {
 	return cmp.Or(strings.Join(parts, "; "), "-")
 }
 
-// describeAbsences returns the clauses of a last line about channels whose hours have no recording.
+// describeAbsences returns the clauses of a last line about channels without a recording.
 func describeAbsences(days []*verify.Day) (text string) {
 	channels := map[verify.Absence][]string{}
 	for _, d := range days {
 		channels[d.Absence] = append(channels[d.Absence], d.Channel)
 	}
-	for _, reason := range []verify.Absence{verify.NotRecorded, verify.NotBegun, verify.Closed} {
+	for _, reason := range []verify.Absence{verify.NotRecorded, verify.Unknown, verify.NotBegun, verify.Closed} {
 		text += explain.ShortClause(absenceTexts[reason], channels[reason])
 	}
 	return text

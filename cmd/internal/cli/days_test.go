@@ -12,10 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence/tsatest"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // The packets of these tests begin on Tuesday, 2016-09-13, at 20:50:31 UTC. The hours begin after minute 39.
@@ -354,5 +356,19 @@ func TestTheAuditorIsWarnedOnlyOfMessagesThatThePeriodLacks(t *testing.T) {
 				t.Errorf("%s, %s: want a warning: %v; got %v:\n%s", name, wanted, warns, err, out)
 			}
 		}
+	}
+}
+
+func TestTheReportClaimsOnlyWhatIsKnownOfAnOutage(t *testing.T) {
+	known := store.Outage{From: t0.Time(), To: (t0 + minute).Time()}
+	open := known
+	open.IsOpen = true
+	for want, day := range map[string]*verify.Day{
+		"^a lossless interruption from":                  {Verdict: store.Complete, Outages: store.Outages{known}},
+		"^the capture was down from":                     {Verdict: store.Incomplete, Outages: store.Outages{known}},
+		"^the capture was down or received nothing from": {Verdict: store.Unverified, Outages: store.Outages{open}},
+	} {
+		day.Date = tuesday
+		wantMatch(t, whatHappened(term.Zone{Location: time.UTC}, day), want)
 	}
 }
