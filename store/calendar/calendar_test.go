@@ -26,8 +26,10 @@ func TestACaptureStoresItsHoursForTheDaysToCome(t *testing.T) {
 		Check(calendar.StoreForCapture(a, listed, "capture "+file))
 	}
 	start("06T08", "one.yaml", "a b", "16")
-	start("06T08", "two.yaml", "other", "16")
+	start("06T08", "two.yaml", "other early noon", "16")
+	start("07T08", "two.yaml", "other noon", "16")
 	start("07T08", "one.yaml", "a b", "17")
+	start("07T12", "two.yaml", "other", "16")
 	start("08T18", "renamed.yaml", "a", "18") // after the close
 	lines, _, _ := a.AuditLog()
 	start("09T08", "renamed.yaml", "a", "18")
@@ -36,7 +38,10 @@ func TestACaptureStoresItsHoursForTheDaysToCome(t *testing.T) {
 
 	for _, scope := range []store.Scope{store.Indexed, store.WholeDay} {
 		stored := Must(store.ReadCalendars(a, now, scope))
-		for channel, want := range map[string][]int{"a": {16, 16, 17, 17, 18}, "b": {16, 16, 17, 17, 0}, "other": {16, 16, 16, 16, 16}} {
+		for channel, want := range map[string][]int{
+			"early": {16, 16, 0, 0, 0}, "noon": {16, 16, 16, 0, 0},
+			"a": {16, 16, 17, 17, 18}, "b": {16, 16, 17, 17, 0}, "other": {16, 16, 16, 16, 16},
+		} {
 			for i, hour := range want {
 				date := hours.AddDays("2026-01-05", i)
 				_, close, _ := stored.Of(channel).On(date).Period(date)

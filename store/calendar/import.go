@@ -100,6 +100,7 @@ func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (add
 		switch {
 		case given.Equal(old.Calendar):
 		case len(h.Changes) == 0, im.isNewest(w, channel, d.Date):
+			im.addHolidaysBefore(w, channel, d.Date)
 			w.write(channel, change)
 		case given.Describe(d.Date) == old.Describe(d.Date):
 		case isNew:
@@ -113,4 +114,19 @@ func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (add
 		im.archive.Options().Log.Warn("days that the archive had keep their hours; `moldtape hours` corrects them", "channel", channel, "dates", kept)
 	}
 	return added
+}
+
+// addHolidaysBefore stores the new holidays just before a date, such as 1 January. No file exists for them,
+// so no import brings their hours. They are corrections, because their verdict changes.
+func (im *Import) addHolidaysBefore(w *writer, channel, date string) {
+	given := w.Given.Of(channel)
+	usual := hours.History{Given: given.Usual()}
+	traded := hours.History{Given: given}.TradingDayBefore(date)
+	for holiday := usual.TradingDayBefore(date); holiday > traded; holiday = usual.TradingDayBefore(holiday) {
+		_, _, isRequired := w.Of(channel).Stored(holiday).Period(holiday)
+		if !isRequired || !im.isNewest(w, channel, holiday) {
+			return
+		}
+		w.write(channel, hours.Change{Calendar: given, First: holiday, Last: holiday, Correction: "the next import lists this holiday"})
+	}
 }

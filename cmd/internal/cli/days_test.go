@@ -372,3 +372,17 @@ func TestTheReportClaimsOnlyWhatIsKnownOfAnOutage(t *testing.T) {
 		wantMatch(t, whatHappened(term.Zone{Location: time.UTC}, day), want)
 	}
 }
+
+func TestAnImportBringsTheHolidaysJustBeforeItsDay(t *testing.T) {
+	t.Parallel()
+	archive := archiveDir(t)
+	importDay(t, archive, 14, 0, "--channel", "c", "--set", testHours)
+	importDay(t, archive, 19, 0, "--channel", "c", "--set", testHours, "--set", "holidays=2016-09-16")
+	mustExit(t, 1, archive, "verify", "2016-09-15")
+	out, _ := mustExit(t, 0, archive, "verify", "--strict", "2016-09-16")
+	wantMatch(t, out, "corrected: .*the next import lists this holiday")
+
+	importDay(t, archive, 20, 0, "--channel", "c", "--set", testHours, "--set", "holidays=2016-09-19")
+	out, _ = mustExit(t, 0, archive, "verify", "--strict", "2016-09-19")
+	wantMatch(t, out, "\ncomplete: 90 messages")
+}

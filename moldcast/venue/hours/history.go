@@ -61,8 +61,12 @@ func (h *History) Add(c Change) {
 		before := History{Changes: h.Changes, Given: c.Calendar, Zone: time.UTC} // All readers must find the same date.
 		c.First = before.DayAt(c.Stored).Date
 		old := before.Stored(c.First)
-		_, closed, _ := old.Usual().Period(c.First)
-		if old.Stored.Before(closed) && closed.Before(c.Stored) {
+		opened, closed, _ := old.Usual().Period(c.First)
+		keptFrom := closed
+		if !c.IsSet() { // Without its hours, a day that has begun would lose its outages.
+			keptFrom = opened
+		}
+		if old.Stored.Before(closed) && keptFrom.Before(c.Stored) {
 			c.First = AddDays(c.First, 1)
 		}
 	}
