@@ -245,3 +245,17 @@ func TestNoCacheHidesARottenLogFromACheck(t *testing.T) {
 	o.ChecksLogs = true
 	Equal(t, "break for a check", hasBreak(openURL(t, plainURL, o)), true)
 }
+
+func TestNoCacheHidesARottenSealFromACheck(t *testing.T) {
+	s := startBucket(t)
+	Check(newNode(plainURL).upload(1, 11))
+	o := Options{CacheDir: t.TempDir(), CacheSize: 1 << 20, ChecksLogs: true}
+	hasFault := func() bool { return len(Must(verify.Inspect(Ctx, openURL(t, plainURL, o), nil)).Faults) > 0 }
+	Equal(t, "before the damage", hasFault(), false)
+	s.Alter(func(q s3test.Request, r *http.Response) {
+		if q.Is("GET", sealSuffix) {
+			setBody(r, zeros(Must(io.ReadAll(r.Body))))
+		}
+	})
+	Equal(t, "after it", hasFault(), true)
+}

@@ -103,12 +103,9 @@ func (c *catalog) readNodeLogs(l listing, pieces map[string][]span, logs map[str
 func (c *catalog) readSpans(spans []span, bundled map[string][]byte) ([][]byte, error) {
 	contents := make([][]byte, len(spans))
 	return contents, inParallel(len(spans), func(i int) (err error) {
-		if c.client.opts.ChecksLogs {
-			c.bucket.Forget(spans[i].object)
-		}
 		contents[i] = spans[i].within(bundled[spans[i].node])
 		if contents[i] == nil {
-			contents[i], err = readLines(c.client.ctx, c.bucket, spans[i].object)
+			contents[i], err = readLines(c.client.ctx, c.bucket, c.uncachedForCheck(spans[i].object))
 		}
 		return err
 	})

@@ -199,9 +199,17 @@ func (c *catalog) checkFormats(l listing, nodes []string) error {
 	})
 }
 
+// uncachedForCheck returns o. With Options.ChecksLogs, its next read comes from the bucket.
+func (c *catalog) uncachedForCheck(o s3.Object) s3.Object {
+	if c.client.opts.ChecksLogs {
+		c.bucket.Forget(o)
+	}
+	return o
+}
+
 // readLine returns an object with one line. It fails if that declares a newer format.
 func (c *catalog) readLine(o s3.Object) ([]byte, error) {
-	content, err := readLines(c.client.ctx, c.bucket, o)
+	content, err := readLines(c.client.ctx, c.bucket, c.uncachedForCheck(o))
 	if err != nil {
 		return nil, err
 	}

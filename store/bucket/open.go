@@ -39,7 +39,7 @@ type Options struct {
 	CacheDir  string
 	CacheSize int64
 
-	// ChecksLogs reads each piece of the audit logs from the bucket, because a cache or a bundle would hide its damage.
+	// ChecksLogs reads the audit logs, seals and statements from the bucket, because a cache or a bundle would hide their damage.
 	ChecksLogs bool
 
 	// Interrupt ends all reads from a bucket, as Archive.Close does. It may be nil.

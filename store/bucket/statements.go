@@ -177,5 +177,5 @@ func (n nodeFiles) Open(name string) (vfs.File, error) {
 	if !ok {
 		return nil, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
 	}
-	return n.catalog.client.Open(withObject(history.Upload{URL: n.catalog.bucket.URL("")}, object))
+	return n.catalog.client.Open(withObject(history.Upload{URL: n.catalog.bucket.URL("")}, n.catalog.uncachedForCheck(object)))
 }
