@@ -31,6 +31,11 @@ func Line(prev string, entry any) ([]byte, error) {
 // overwrites an unfinished append. A disk.Lock orders the processes. On a file system
 // in memory, the caller must order its goroutines.
 func Append(d disk.Dir, name string, entry any) error {
+	return edit(d, name, func(f vfs.File) error { return appendTo(f, d, name, entry) })
+}
+
+// edit locks and opens a log for one change.
+func edit(d disk.Dir, name string, change func(vfs.File) error) error {
 	lock, err := d.Lock(name)
 	if err != nil {
 		return err
@@ -41,6 +46,10 @@ func Append(d disk.Dir, name string, entry any) error {
 		return err
 	}
 	defer f.Close()
+	return change(f)
+}
+
+func appendTo(f vfs.File, d disk.Dir, name string, entry any) error {
 	last, err := readLastLine(f)
 	switch {
 	case err != nil:

@@ -6,6 +6,8 @@ import (
 	"io"
 	"slices"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
@@ -53,7 +55,7 @@ func Restore(d disk.Dir, name string, copies func() []Copy) (all []Restored, err
 				open = append(open, s)
 				continue
 			}
-			if err := s.write(d, name); err != nil {
+			if err := edit(d, name, s.write); err != nil {
 				return all, err
 			}
 			all = append(all, Restored{s.at, int64(len(s.mended)), c.Name, breakID})
@@ -136,17 +138,7 @@ func (s stretch) check() (breakID string, fits bool) {
 
 var errChanged = errors.New("the end of the log has changed meanwhile; run the repair again")
 
-func (s stretch) write(d disk.Dir, name string) error {
-	lock, err := d.Lock(name)
-	if err != nil {
-		return err
-	}
-	defer lock.Release()
-	f, err := d.OpenReadWrite(name)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
+func (s stretch) write(f vfs.File) error {
 	now, _ := io.ReadAll(io.NewSectionReader(f, s.at, int64(len(s.damaged))))
 	if !bytes.Equal(now, s.damaged) {
 		return errChanged
