@@ -42,18 +42,24 @@ func StoreSchemas(a *Archive, channel, feed string, schemas []Schema) error {
 		return nil
 	}
 	entries, _ := schemaEntries(a) // What cannot be read is stored again.
-	entries = slices.DeleteFunc(entries, func(e AuditEntry) bool { return e.Channel != channel })
-	stored, _ := decodeSchemas(entries, feed)
+	entries = resolved(entries, feed)
+	isOwn := func(e AuditEntry) bool { return e.Channel == channel }
+	own := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !isOwn(e) })
+	stored, _ := decodeSchemas(own, feed)
 	schemas = distinct(schemas)
 	if slices.EqualFunc(schemas, stored[:min(len(schemas), len(stored))], Schema.equals) {
 		return nil
 	}
+	shared, _ := decodeSchemas(slices.DeleteFunc(entries, isOwn), feed)
 	for _, s := range slices.Backward(schemas) { // The last line is preferred.
-		err := a.Audit(AuditEntry{
-			Event: history.AuditSchema, Channel: channel, Feed: feed, Reason: channel + ": " + s.Name,
-			SHA256: s.SHA256, Bytes: uint64(len(s.Content)), Name: s.Name, Schema: compressed(s.Content),
-		})
-		if err != nil {
+		e := AuditEntry{Event: history.AuditSchema, Channel: channel, Reason: channel + ": " + s.Name, SHA256: s.SHA256}
+		if !slices.ContainsFunc(shared, s.equals) { // Version 1.1 skips a line without a feed, and uses that of the other channel.
+			e.Feed = feed
+			e.Name = s.Name
+			e.Bytes = uint64(len(s.Content))
+			e.Schema = compressed(s.Content)
+		}
+		if err := a.Audit(e); err != nil {
 			return fmt.Errorf("store the schema %s: %w", s.Name, err)
 		}
 		a.opts.Log.Info("the schema is stored", "channel", channel, "file", s.Name)
@@ -66,6 +72,7 @@ func StoreSchemas(a *Archive, channel, feed string, schemas []Schema) error {
 // An error says that some may be missing. The others are returned with it, and are intact.
 func Schemas(v *View) ([]Schema, error) {
 	entries, logErr := schemaEntries(v.archive)
+	entries = resolved(entries, v.Feed().Venue().Name)
 	ofChannel := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !v.InChannel(e.Channel) })
 	schemas, err := decodeSchemas(append(entries, ofChannel...), v.Feed().Venue().Name)
 	return schemas, cmp.Or(err, logErr)
@@ -96,7 +103,7 @@ func schemaEntries(a *Archive) ([]AuditEntry, error) {
 }
 
 // schemaLines has the entries with a schema that were read so far. Each channel of a plant has its own
-// long line, and needs those of all others.
+// line, and needs those of all others.
 type schemaLines struct {
 	mu      sync.Mutex
 	offsets []int64
@@ -130,6 +137,21 @@ func indexedEntries(a *Archive, offsets func(*index.Index) []int64) (entries []A
 	}
 	err = history.ReadLines(a.local.disk, offsets(x), func(e AuditEntry, _ int64) { entries = append(entries, e) })
 	return entries, err == nil && !x.HasGaps
+}
+
+// resolved replaces each entry that has only a hash by the feed's last entry with that file. The channel stays.
+func resolved(entries []AuditEntry, feed string) []AuditEntry {
+	files := map[[2]string]AuditEntry{}
+	for _, e := range entries {
+		files[[2]string{e.Feed, e.SHA256}] = e
+	}
+	for i, e := range entries {
+		if e.Feed == "" {
+			entries[i] = files[[2]string{feed, e.SHA256}]
+			entries[i].Channel = e.Channel
+		}
+	}
+	return entries
 }
 
 // decodeSchemas returns each intact schema of a feed once, that of the last entry first.

@@ -86,3 +86,17 @@ func TestDamagedOrChangedSchemaIsReportedAndStoredAgain(t *testing.T) {
 		})
 	}
 }
+
+func TestChannelsShareOneCopyOfASchemaAndKeepTheirPreference(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	defer a.Close()
+	AddSegment(a, Day1, 1, 100)
+	for _, channel := range []string{"first", "itch", "third", "itch"} {
+		storeSchemas(a, channel, moldcast.DefaultFeed, "shared")
+	}
+	Equal(t, "lines", bytes.Count(d.Read(disk.AuditFile), []byte(`"event":"schema"`)), 3)
+	Equal(t, "copies", bytes.Count(d.Read(disk.AuditFile), []byte(`"schema":"`)), 1)
+	storeSchemas(a, "first", moldcast.DefaultFeed, "newer")
+	Equal(t, "schemas", Must(schemasOfDay1(d)), "[shared newer]")
+}
