@@ -24,7 +24,9 @@ func (cs Channels) ServeRepairs(ctx context.Context, archive *store.Archive) {
 	var serving sync.WaitGroup
 	for _, c := range cs {
 		serving.Go(func() {
-			newHandler := func() any { return &repairing{ctx: ctx, channel: c, archive: archive, lastSeal: &lastSeal} }
+			newHandler := func(awaitTurn func()) any {
+				return &repairing{ctx: ctx, channel: c, archive: archive, lastSeal: &lastSeal, awaitTurn: awaitTurn}
+			}
 			if err := remote.Serve(ctx, archive, c.Name(), newHandler); ctx.Err() == nil {
 				c.log.Warn("the command repair cannot reach this capture until its next start", "err", err)
 			}
@@ -41,6 +43,8 @@ type repairing struct {
 	archive  *store.Archive
 	lastSeal *atomic.Int64 // is shared by all channels
 	ref      store.Ref     // is set by Open
+
+	awaitTurn func() // see remote.NewHandler
 }
 
 type nothing = struct{}
@@ -65,6 +69,7 @@ func (r *repairing) withTake(use func(t *merge.Take)) error {
 
 // Open selects the recording.
 func (r *repairing) Open(ref store.Ref, isSilent *bool) error {
+	r.awaitTurn()
 	r.ref = ref
 	err := r.withTake(func(t *merge.Take) {
 		*isSilent = r.channel.clock.Now().Sub(max(t.ActiveAt(), t.Began)) > r.channel.silence()
@@ -166,6 +171,7 @@ func (r *repairing) JoinAt(first moldcast.Seq, _ *nothing) error {
 
 // Reload returns when the recordings of the session are closed.
 func (r *repairing) Reload(s remote.Session, _ *nothing) error {
+	r.awaitTurn()
 	c := r.channel
 	var closing []*recording
 	hasRun := c.receiver.Do(r.ctx, func() {

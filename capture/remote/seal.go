@@ -14,7 +14,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// sealLimit is how long Seal waits for a busy capture, or for a repair that uses its socket.
+// sealLimit is how long Seal waits for a busy capture.
 const sealLimit = 10 * time.Minute
 
 // Seal makes each running capture of an archive seal its journal, and waits for that.

@@ -9,6 +9,7 @@ import (
 	"net/rpc"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 
 	"github.com/moldtape/moldtape/store"
@@ -56,9 +57,15 @@ func dial(a *store.Archive, channel string) (conn net.Conn, err error) {
 	return conn, err
 }
 
-// Serve serves one repair of a channel after the other, until ctx is done or the socket fails. For each, newHandler
-// returns a value with the methods that Recording calls. The caller holds the lock of the channel.
-func Serve(ctx context.Context, a *store.Archive, channel string, newHandler func() any) error {
+// A NewHandler returns a value with the methods that one connection calls. Those that begin to change a recording
+// first call awaitTurn. It waits until each other connection that has done so is closed.
+type NewHandler func(awaitTurn func()) any
+
+// Serve serves the socket of a channel, until ctx is done or the socket fails. The caller holds the lock of the channel.
+func Serve(ctx context.Context, a *store.Archive, channel string, newHandler NewHandler) error {
+	var turn sync.Mutex
+	var serving sync.WaitGroup
+	defer serving.Wait()
 	return withAddress(a, channel, func(address string) error {
 		_ = os.Remove(address) // A killed capture leaves it behind. Listen reports if it is still there.
 		listener, err := (&net.ListenConfig{Control: restrictToOwner}).Listen(ctx, "unix", address)
@@ -67,10 +74,13 @@ func Serve(ctx context.Context, a *store.Archive, channel string, newHandler fun
 		}
 		defer listener.Close()
 		defer context.AfterFunc(ctx, func() { listener.Close() })()
-		for err == nil {
-			err = serveNext(ctx, listener, newHandler())
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return err
+			}
+			serving.Go(func() { serveInTurn(ctx, conn, &turn, newHandler) })
 		}
-		return err
 	})
 }
 
@@ -80,12 +90,14 @@ func restrictToOwner(_, _ string, socket syscall.RawConn) (err error) {
 	return cmp.Or(controlErr, err)
 }
 
-func serveNext(ctx context.Context, listener net.Listener, handler any) error {
-	conn, err := listener.Accept()
-	if err != nil {
-		return err
-	}
-	return ServeConn(ctx, conn, handler)
+func serveInTurn(ctx context.Context, conn net.Conn, turn *sync.Mutex, newHandler NewHandler) {
+	endTurn := func() {}
+	awaitTurn := sync.OnceFunc(func() {
+		turn.Lock()
+		endTurn = turn.Unlock
+	})
+	_ = ServeConn(ctx, conn, newHandler(awaitTurn)) // It fails only for a handler without methods.
+	endTurn()
 }
 
 // ServeConn serves one connection of Serve.
