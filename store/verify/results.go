@@ -90,11 +90,15 @@ func (p *planner) review(day *Day, parts []judgedPart) (recordings []Recording, 
 	for _, part := range parts {
 		v := p.archive.Loaded(part.Ref)
 		r := Recording{Summary: v.Summary(), Blind: part.Blind}
+		var messages uint64 // A whole recording may grow, as long as its verdict stays.
 		if part.Period != nil {
 			r.narrow(&enclosure{Period: *part.Period, view: v, seqs: part.Seqs, from: stampOf(part.Period.From), to: stampOf(part.Period.To)})
-			facts = fmt.Appendln(facts, r.Messages) // A whole recording may grow, as long as its verdict stays.
+			messages = r.Messages
 		}
-		facts = fmt.Appendln(facts, r.Verdict, r.Missing-r.Awaited, r.PrunedMessages, r.IsVoid())
+		facts = fmt.Appendln(facts, r.Verdict, r.IsVoid())
+		if r.Fault == "" { // A running process counts the messages of a deleted file until it reads them.
+			facts = fmt.Appendln(facts, messages, r.Missing-r.Awaited, r.PrunedMessages)
+		}
 		recordings = append(recordings, r)
 	}
 	return recordings, sha256.Sum256(facts)

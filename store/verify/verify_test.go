@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -181,4 +183,19 @@ func TestThePacketsOfAPeerLimitAPeriod(t *testing.T) {
 	}
 	r := Must(verify.Judge(Ctx, a, verify.Request{Period: period}))
 	Equal(t, "result", []any{r.Verdict, r.Messages}, "[complete 40]")
+}
+
+func TestTheGridOfARunningProcessShowsADeletedSegment(t *testing.T) {
+	dir, now := t.TempDir(), Stamp(1).Time().AddDate(0, 0, 2)
+	date := Stamp(1).Time().Format(time.DateOnly)
+	running := Must(store.OpenWriter(dir, store.Options{MinFree: 1}))
+	defer running.Close()
+	AddSegment(running, Day1, 1, 101)
+	AddSegment(running, Day1, 101, 201)
+	Check(os.Remove(filepath.Join(dir, Day1.File(disk.SegmentName(1)))))
+	other := Must(store.Open(dir, store.Options{}))
+	defer other.Close()
+	Must(verify.Judge(Ctx, other, verify.Request{Names: []string{date}, Now: now}))
+	cells := Must(verify.Grid(running, now, date))
+	Equal(t, "state", cells[len(cells)-1].State, verify.State(store.Incomplete))
 }
