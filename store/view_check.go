@@ -66,7 +66,6 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 			}
 		}
 	})
-	s.noteRead()
 	return c, nil
 }
 

@@ -22,8 +22,7 @@ type Sealed struct {
 	Hold           *Hold
 	HoldIsBorrowed bool // see Protection
 
-	Found   []Fault // what a verification has stored
-	FoundAt moldcast.Stamp
+	Found []Fault // what a verification has stored
 
 	// These come from the last comparison with the audit log.
 	Differences []Fault
@@ -185,7 +184,6 @@ func (f File) NotePruned() {
 func (a *Archive) Show(ref Ref, s Sealed) *View {
 	v := a.view(ref)
 	v.Replace(func(Sealed) Sealed { return s })
-	v.recheck()
 	a.addLoaded(v)
 	return v
 }
