@@ -111,7 +111,7 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 	x.stated.Stored = append(x.stated.Stored, stored...)
 	state := stateOf(x.view, x.stated)
 	if x.view != nil && state.hasChanged(x.stated.State, stored) {
-		if err := x.checkFiles(ctx, files, state.verdict); err != nil {
+		if err := x.checkFiles(ctx, files); err != nil {
 			return err
 		}
 		state = stateOf(x.view, x.stated)
@@ -175,23 +175,13 @@ func (s *signer) hashParts(ctx context.Context, x *subject) (stored []statement.
 	return stored, files, nil
 }
 
-// checkFiles keeps a changed file from getting a good verdict. The seals of the segments that
-// were not read count only if the verdict has improved, because an edit could hide a doubt.
-func (x *subject) checkFiles(ctx context.Context, read []*store.File, now store.Verdict) error {
-	isRead := map[string]bool{}
+// checkFiles keeps a changed file from getting a good verdict.
+func (x *subject) checkFiles(ctx context.Context, read []*store.File) error {
+	decoded := map[string]store.File{}
 	for _, f := range read {
-		isRead[f.Name] = true
+		decoded[f.Name] = *f
 	}
-	hasImproved := isBetter(now, verdictIn(x.stated.State))
-	var decoded, others []store.File
-	for f := range x.view.Files() {
-		if isRead[f.Name] {
-			decoded = append(decoded, f)
-		} else if hasImproved && f.State != store.InJournal {
-			others = append(others, f)
-		}
-	}
-	return verify.Quick(ctx, x.view, decoded, others)
+	return verify.Quick(ctx, x.view, slices.Collect(maps.Values(decoded)))
 }
 
 // originOf says which command has written a segment.

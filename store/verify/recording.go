@@ -1,9 +1,7 @@
 package verify
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,10 +10,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/disk"
-	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/inventory"
 	"github.com/moldtape/moldtape/store/internal/ledger"
-	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
@@ -137,34 +133,8 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 		fault := inventory.WithRemedyFor(f.Info, k.fault(f.Name, problem))
 		fault.ID = inventory.ChangeID(want, found.SHA256)
 		k.add(fault, k.sealed.Settled.Has(fault.ID))
-	default:
-		return k.checkDescription(f)
 	}
 	return nil
-}
-
-// checkDescription compares what the manifest or the bucket says about an unchanged segment
-// with the seal inside it. The hash covers only that seal, so an edit could hide a doubt.
-func (k *check) checkDescription(f store.File) error {
-	seal, err := segment.ReadSeal(f.Open)
-	if errors.Is(err, store.ErrUnavailable) {
-		return err
-	}
-	got, want := encode(f.Summary), encode(seal.Summary)
-	if err != nil || bytes.Equal(got, want) { // After an error, the segment was pruned meanwhile.
-		return nil
-	}
-	fault := k.fault(f.Name, "its description was changed, and differs from the seal inside it")
-	fault.Remedy = verdict.AcceptOnly
-	fault.ID = history.HashOf(slices.Concat(got, want))
-	k.add(fault, k.sealed.Settled.Has(fault.ID))
-	return nil
-}
-
-// encode returns a form of a description that can be compared.
-func encode(s segment.Summary) []byte {
-	encoded, _ := json.Marshal(s) // It was read from JSON.
-	return encoded
 }
 
 // checkNodes compares all common messages of the nodes that have recorded the session. Their

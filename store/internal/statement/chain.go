@@ -294,7 +294,6 @@ func (r *reader) checkLogPart(ctx context.Context, link Link) error {
 func (r *reader) addAccounts(s *Statement) {
 	c := r.chain
 	_, hasJournals := r.files.(disk.Dir) // A bucket gets messages only after their seal.
-	isRepeated := false
 	for _, a := range s.Accounts {
 		if c.Recordings[a.Ref] == nil {
 			c.Recordings[a.Ref] = &Recording{}
@@ -305,7 +304,6 @@ func (r *reader) addAccounts(s *Statement) {
 		}
 		recording.Mentioned = s.Number
 		for i, stored := range a.Stored {
-			isRepeated = isRepeated || recording.Listed.Overlaps(stored.Range)
 			recording.Listed.Add(stored.Range)
 			recording.Named.Add(stored.Range)
 			recording.Statement = s.Number
@@ -322,8 +320,5 @@ func (r *reader) addAccounts(s *Statement) {
 			recording.Stored = append(recording.Stored, a.Stored...)
 			recording.State = a.State
 		}
-	}
-	if isRepeated {
-		c.addBreak(s.Number, "it lists a message for the second time")
 	}
 }
