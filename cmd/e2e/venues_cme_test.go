@@ -212,3 +212,14 @@ func TestCMEsDefinitionsAreFoundInALargeArchive(t *testing.T) {
 	importCME(t, dir, "earlier", days)
 	Run(t, dir, 0, "book", "es", "--symbol", "ESH7")
 }
+
+func TestTheBooksOfADayDoNotMentionItsLoops(t *testing.T) {
+	t.Parallel()
+	dir, _ := cmeArchive(t)
+	if _, notes, exit := outputs(t, dir, "book", "2026-03-10"); exit != 0 || strings.Contains(notes, "left out") {
+		t.Errorf("the day: exit code %d and %s", exit, notes)
+	}
+	if _, notes, exit := outputs(t, dir, "book", "definitions"); exit != 1 || !strings.Contains(notes, "other messages") {
+		t.Errorf("the loop alone: exit code %d and %s", exit, notes)
+	}
+}

@@ -18,6 +18,7 @@ var reasonsToOmit = []error{books.ErrNoSymbol, books.ErrOutside, errNothingSelec
 // omissions lets a command leave out such spans. It fails only if none is left.
 type omissions struct {
 	omitted []omission
+	ofLoop  error    // of a loop without books, which gets no note
 	used    int      // spans
 	inTime  []string // the channels with a span that has the wanted time
 }
@@ -39,6 +40,10 @@ func isOfTime(err error) bool {
 func (o *omissions) filter(s span.Span, err error) error {
 	if !isOfTime(err) {
 		o.inTime = append(o.inTime, s.Channel())
+	}
+	if errors.Is(err, books.ErrNoBooks) && s.View.Feed().LoopOf != "" {
+		o.ofLoop = err
+		return nil
 	}
 	if isReasonToOmit(err) {
 		o.omitted = append(o.omitted, omission{s.Channel(), err})
@@ -68,7 +73,10 @@ func (o *omissions) report(e *env) (err error) {
 			e.notef("moldtape: left out %s: %v", term.Some(slices.Compact(channels)), first)
 		}
 	}
-	return err
+	if o.used == 0 {
+		return cmp.Or(err, o.ofLoop)
+	}
+	return nil
 }
 
 // keep returns the spans for which do succeeds. It stops at an error that is no reason to omit one.
