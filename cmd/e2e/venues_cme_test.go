@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"testing"
@@ -221,5 +222,28 @@ func TestTheBooksOfADayDoNotMentionItsLoops(t *testing.T) {
 	}
 	if _, notes, exit := outputs(t, dir, "book", "definitions"); exit != 1 || !strings.Contains(notes, "other messages") {
 		t.Errorf("the loop alone: exit code %d and %s", exit, notes)
+	}
+}
+
+func TestAfterALateJoinEachKnownLevelHasTheNumberOfTheVenue(t *testing.T) {
+	t.Parallel()
+	dir, venue := t.TempDir(), mdptest.NewVenue(envtest.Rand(8, 4), cmeOpen)
+	venue.Run(1000)
+	missed := len(venue.Packets)
+	venue.Step = time.Second
+	venue.Run(60)
+	importCME(t, dir, "es", venue.Packets[missed:], "--schema", "cme.xml")
+	importCME(t, dir, "definitions", mdptest.DefinitionLoop(cmeOpen), "--feed", "cme-mdp3/loop")
+	table := Run(t, dir, 0, "export", "es", "--what", "book", "--symbol", mdptest.Instruments[0].Symbol, "-o", "-")
+	for _, row := range csvCells(table, 0, 8) {
+		cells := strings.Split(row, ",")
+		at := Decoded[time.Time](t, strconv.Quote(cells[1]))
+		next := sort.Search(len(venue.Events), func(i int) bool { return venue.Events[i].Time.After(at) })
+		for side, levels := range venue.Events[next-1].Books[0][:2] {
+			got := cells[4+2*side] + "," + cells[5+2*side]
+			if got != ",0" && got != cmeCells(0, levels[Decoded[int](t, cells[3])-1]) {
+				t.Fatalf("got the row %s, want the levels %v", row, levels)
+			}
+		}
 	}
 }

@@ -186,7 +186,7 @@ func (x *tableExporter) watchQuotes() {
 }
 
 func (x *tableExporter) writeLevels(b *book.Book, at moldcast.Stamp) {
-	bids, asks := b.Top(book.Bid, x.Depth), b.Top(book.Ask, x.Depth)
+	bids, asks := b.Ranked(book.Bid, x.Depth), b.Ranked(book.Ask, x.Depth)
 	// An empty book has a row too, so that its previous sample does not look current.
 	for i := range max(1, len(bids), len(asks)) {
 		first := [3]int64{int64(b.Seq), int64(at), int64(i + 1)}

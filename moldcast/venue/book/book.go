@@ -84,7 +84,8 @@ type Book struct {
 	number                     uint32    // as in Symbol
 	notices                    [5][]byte // in the order of adapter.notices
 
-	Implied Levels // CME derives them from the orders in related instruments. They are no part of the other levels.
+	Implied Levels    // CME derives them from the orders in related instruments. They are no part of the other levels.
+	unknown [2][]byte // CME: the rising indexes of the levels that the feed has not shown, for each side
 
 	_ [64]byte // as in lane
 }

@@ -173,6 +173,7 @@ func (c *cmeBooks) Changed(i *mdp.Instrument) {
 			levels := c.known(i, i.Lists[side])
 			c.lane.event.Changes = b.appendChanges(c.lane.event.Changes, side, levels)
 			b.sides[side].assign(levels)
+			b.unknown[side] = appendUnknown(b.unknown[side][:0], i.Lists[side])
 			b.Implied.sides[side].assign(c.known(i, i.Lists[2+side]))
 		}
 		b.Fault = c.channel.Fault(i)
@@ -192,6 +193,29 @@ func (c *cmeBooks) known(i *mdp.Instrument, list mdp.List) []Level {
 		}
 	}
 	return c.levels
+}
+
+func appendUnknown(indexes []byte, list mdp.List) []byte {
+	for i, level := range list {
+		if level.IsUnknown {
+			indexes = append(indexes, byte(i))
+		}
+	}
+	return indexes
+}
+
+// Ranked is Top, but each level has the index that it has at the venue. An unknown one is zero.
+func (b *Book) Ranked(side Side, n int) []Level {
+	levels := b.Top(side, n)
+	for _, i := range b.unknown[side] {
+		if int(i) < len(levels) {
+			levels = slices.Insert(levels, int(i), Level{})
+		}
+	}
+	if n == 0 {
+		return levels
+	}
+	return levels[:min(n, len(levels))]
 }
 
 // appendChanges appends what turns a short side into these levels.

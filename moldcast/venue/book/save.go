@@ -14,7 +14,7 @@ import (
 )
 
 // saveVersion must change with the format, and with every rule that changes a book.
-const saveVersion = 7
+const saveVersion = 8
 
 var (
 	errSaved   = errors.New("the saved books are damaged, or have another version or other definitions")
@@ -154,6 +154,7 @@ func (e *encoder) book(b *Book) {
 	e.messages(b.notices[:])
 	e.levels(&b.Levels)
 	e.levels(&b.Implied)
+	e.messages(b.unknown[:])
 	e.uint(uint64(len(b.pending)))
 	for _, c := range b.pending {
 		e.uint(uint64(c.Side), uint64(c.Price), c.Size)
@@ -293,6 +294,7 @@ func (d *decoder) book(b *Book) {
 	copy(b.notices[:], d.messages())
 	d.levels(&b.Levels)
 	d.levels(&b.Implied)
+	copy(b.unknown[:], d.messages())
 	for range d.count() {
 		b.pending = append(b.pending, Change{Side(d.uint() & 1), Level{Price(d.uint()), d.uint()}})
 	}
