@@ -240,21 +240,6 @@ func TestMessageOneOfAFailoverStartsNoDay(t *testing.T) {
 	}
 }
 
-func TestBarsNameALaterTake(t *testing.T) {
-	t.Parallel()
-	day, flagAt, _ := pillarFlow()
-	later := flowtest.Generate(envtest.Rand(60, 2), day[len(day)-1].Time.Add(time.Minute), 50)
-	afterFailover := flowtest.Encode(flowtest.Venues["Pillar"](), later)
-	afterFailover[0].Payload[flagAt] = 10
-	dir := importDatagrams(t, append(day, afterFailover...))
-	for take, continues := range map[string]bool{"20260310@1": true, "20260310@2": false} {
-		_, notes, exit := outputs(t, dir, "export", take, "--what", "bars", "-o", "-")
-		if exit != 0 || strings.Contains(notes, "the session continues in") != continues {
-			t.Errorf("%s: exit code %d and %s", take, exit, notes)
-		}
-	}
-}
-
 // NYSE's feed of best prices begins a day with the same messages as the Integrated Feed.
 func TestAnotherFeedOfNYSEHasNoBooks(t *testing.T) {
 	t.Parallel()
@@ -377,5 +362,33 @@ func TestCorpusOfCboeEqualsANaiveBuilder(t *testing.T) {
 	}
 	if len(unseen) > 0 || len(market.Orders) == 0 {
 		t.Errorf("these symbols have no book: %v", slices.Sorted(maps.Keys(unseen)))
+	}
+}
+
+// someEvents returns events of one symbol, of which each has the ID, the size and the trade n.
+func someEvents(from time.Time, kind flowtest.Kind, numbers ...uint64) (events []flowtest.Event) {
+	for i, n := range numbers {
+		at := from.Add(time.Duration(i) * 300 * time.Millisecond)
+		events = append(events, flowtest.Event{Kind: kind, Time: at, Symbol: flowtest.Symbols[0], ID: n, Trade: n, Size: n, Side: 'B', Price: 10_000})
+	}
+	return events
+}
+
+func TestBarsLeaveOutWhatALaterTakeBreaks(t *testing.T) {
+	t.Parallel()
+	open := time.Date(2026, 3, 10, 15, 0, 0, 0, time.UTC)
+	for _, name := range []string{"Pillar", "PITCH"} {
+		take := func(after time.Duration, traded []uint64, broken ...uint64) []flowtest.Datagram {
+			from := open.Add(after)
+			events := append(someEvents(from, flowtest.Hidden, traded...), someEvents(from.Add(time.Minute), flowtest.Break, broken...)...)
+			return flowtest.Encode(flowtest.Venues[name](), events)
+		}
+		// The second take uses the IDs 2 and 4 again, so their breaks do not concern the first.
+		dir := importDatagrams(t, slices.Concat(
+			take(0, []uint64{1, 2, 4, 8, 16}), take(time.Hour, []uint64{2, 4}, 1, 2), take(2*time.Hour, []uint64{32, 64}, 4, 8)))
+		bars := Run(t, dir, 0, "export", "2026-03-10", "--what", "bars", "--symbol", flowtest.Symbols[0], "-o", "-")
+		if got := csvCells(bars, 6, 7); !slices.Equal(got, []string{"22", "96"}) {
+			t.Errorf("%s has the volumes %v", name, got)
+		}
 	}
 }

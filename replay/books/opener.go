@@ -7,6 +7,7 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
@@ -60,7 +61,7 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	rec := &Recording{Clock: Venue, Interval: defaultInterval, view: v}
+	rec := &Recording{Clock: Venue, Interval: defaultInterval, opener: o, view: v}
 	rec.cfg = book.Config{Protocol: protocol, Calendar: calendar, Market: fields.MarketIn(v.Ref().String()), Workers: v.Archive().Workers()}
 	switch {
 	case isCME && protocol.IsMisfit:
@@ -75,6 +76,24 @@ func (o *Opener) Open(v *store.View) (*Recording, error) {
 	rec.cfg.IsRestart = v.Ref().Take > 1 || feed.IsFailover(v.Feed(), sample[0].Header)
 	rec.calibrate()
 	return rec, nil
+}
+
+// NextTake returns the books that follow a restart of the sender before a time of arrival, or nil.
+func (rec *Recording) NextTake(before moldcast.Stamp) (*Recording, error) {
+	for ref := rec.Ref(); ; {
+		ref.Take++
+		v, err := rec.view.Archive().View(ref)
+		if errors.Is(err, store.ErrNotFound) {
+			return nil, nil
+		}
+		if err != nil || v.Activity().FirstTime >= before {
+			return nil, err
+		}
+		next, err := rec.opener.Open(v)
+		if !errors.Is(err, io.EOF) && !errors.Is(err, ErrNoBooks) {
+			return next, err
+		}
+	}
 }
 
 // noSchema has its own text, which names the schema.

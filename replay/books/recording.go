@@ -38,6 +38,7 @@ type Recording struct {
 	// AssumedDepth is not 0 if one of those books has it; see [book.Books.AssumedDepth].
 	AssumedDepth int
 
+	opener    *Opener
 	view      *store.View
 	cfg       book.Config
 	directory directory // of CME

@@ -16,7 +16,7 @@ import (
 )
 
 // Bars are made of exactly the rows that Trades would have. That takes two passes. The first one
-// reads to the end of the recording, and finds what later messages mean for earlier trades.
+// reads to the end of the last take, and finds what later messages mean for earlier trades.
 
 const (
 	// Finished bars are written after each batch of trades.
@@ -58,15 +58,24 @@ func (o *outlook) add(t *trade) {
 	}
 }
 
-// finalSize returns the shares of a trade that stand at the end of the recording.
-func (o *outlook) finalSize(t *trade) uint64 {
-	broken := o.amendments[amendmentKey{t.Symbol, t.ID, book.Broken}]
-	if t.IsAmendment() || broken.seq > t.Seq {
-		return 0
+// amendmentOf finds what breaks or corrects a trade. A break at Cboe has no symbol if its trade is in another take.
+func (o *outlook) amendmentOf(t *trade) (_ amendmentKey, exists bool) {
+	for _, symbol := range [...]string{t.Symbol, book.NoSymbol} {
+		if key := (amendmentKey{symbol, t.ID, book.Broken}); o.amendments[key].seq > t.Seq {
+			return key, !t.IsAmendment()
+		}
 	}
-	corrected := o.amendments[amendmentKey{t.Symbol, t.ID, book.Corrected}]
-	if t.Kind == book.Auction && corrected.seq > t.Seq {
-		return corrected.size
+	key := amendmentKey{t.Symbol, t.ID, book.Corrected}
+	return key, t.Kind == book.Auction && o.amendments[key].seq > t.Seq
+}
+
+// finalSize returns the shares of a trade that stand in the end.
+func (o *outlook) finalSize(t *trade) uint64 {
+	switch key, exists := o.amendmentOf(t); {
+	case t.IsAmendment() || key.kind == book.Broken:
+		return 0
+	case exists:
+		return o.amendments[key].size
 	}
 	return t.Size
 }
@@ -143,19 +152,56 @@ func (x *tableExporter) writeBars(ctx context.Context, rec *books.Recording) err
 
 // lookAhead is the first pass. A trade may be broken long after the range.
 func (x *tableExporter) lookAhead(ctx context.Context, rec *books.Recording) (*outlook, error) {
-	cfg := x.TableConfig
-	cfg.Range.Next = math.MaxUint64
-	cfg.To = endOfTime
-	cfg.AllowHoles = true // The second pass judges those in the range.
-	first := newTableExporter(rec, cfg, x.table)
-	o := &outlook{amendments: map[amendmentKey]amendment{}, earliest: []int64{math.MaxInt64}}
-	first.onTrade = func(t *trade) {
+	later, err := x.amendmentsAfter(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	o := &outlook{amendments: later, earliest: []int64{math.MaxInt64}}
+	return o, x.eachTrade(ctx, rec, func(t *trade) {
 		o.add(t)
 		if len(o.amendments) == maxHeld {
 			x.table.err = fmt.Errorf("%d trades are broken or corrected up to message %d; choose fewer with --symbol", maxHeld, t.Seq)
 		}
+	})
+}
+
+// amendmentsAfter returns those of the day's later takes that concern no trade of these takes.
+func (x *tableExporter) amendmentsAfter(ctx context.Context, rec *books.Recording) (map[amendmentKey]amendment, error) {
+	_, last := rec.Span()
+	next, err := rec.NextTake(moldcast.StampOf(x.History.DayAt(last.Time()).End))
+	if next == nil {
+		return map[amendmentKey]amendment{}, err
 	}
-	return o, first.visit(ctx, rec)
+	whole := *x
+	whole.Range.First = 1
+	whole.From = 0
+	if len(x.Symbols) > 0 {
+		whole.Symbols = append([]string{book.NoSymbol}, x.Symbols...)
+	}
+	o, err := whole.lookAhead(ctx, next)
+	if err != nil {
+		return nil, err
+	}
+	err = whole.eachTrade(ctx, next, func(t *trade) { // A sender may use its IDs again after a restart.
+		if key, exists := o.amendmentOf(t); exists {
+			delete(o.amendments, key)
+		}
+	})
+	for key, a := range o.amendments {
+		o.amendments[key] = amendment{math.MaxUint64, a.size}
+	}
+	return o.amendments, err
+}
+
+// eachTrade reads from the beginning of the range to the end of the recording.
+func (x *tableExporter) eachTrade(ctx context.Context, rec *books.Recording, use func(*trade)) error {
+	cfg := x.TableConfig
+	cfg.Range.Next = math.MaxUint64
+	cfg.To = endOfTime
+	cfg.AllowHoles = true // The second pass judges those in the range.
+	pass := newTableExporter(rec, cfg, x.table)
+	pass.onTrade = use
+	return pass.visit(ctx, rec)
 }
 
 func (w *barWriter) add(t *trade) {

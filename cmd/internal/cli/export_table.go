@@ -127,9 +127,6 @@ func (c *exportCommand) printTable(p *export.TablePart, v *store.View) {
 		noteBooks(c.env, p.Books)
 		clock = byChoice[r.Clock]
 	}
-	if r.What == export.Bars && r.Rows > 0 {
-		c.noteLaterTake(v)
-	}
 	isSampled := r.What == export.Book || r.What == export.Quotes && c.Every > 0
 	isEmpty := r.Rows == 0 && c.isOfOne
 	if isEmpty && r.WrongTimes == 0 && isSampled {
@@ -178,15 +175,6 @@ func (c *exportCommand) checkTable(format capfile.Format) error {
 		}
 	}
 	return nil
-}
-
-// noteLaterTake says that bars may be wrong after a failover, because they see only the breaks of one recording.
-func (c *exportCommand) noteLaterTake(v *store.View) {
-	next := v.Ref()
-	next.Take++
-	if _, err := v.Archive().View(next); err == nil {
-		c.remarkf("%v: the session continues in %v; if a trade is broken there, these bars still include it", v.Ref(), next)
-	}
 }
 
 // degradation sums up the degraded books of all recordings. After a late join, each channel has them.

@@ -113,6 +113,9 @@ func (bs *Books) OfStream(stream uint64) *Book {
 	return bs.listings[slot].book
 }
 
+// NoSymbol names the book of the messages that have only the ID of an unknown order or trade.
+const NoSymbol = "#?"
+
 // define returns the book of a listing, or nil. It learns the symbol if the message has one.
 func (bs *Books) define(l *listing, m *Message, r *rule) *Book {
 	key := r.key.of(m)
@@ -132,7 +135,7 @@ func (bs *Books) define(l *listing, m *Message, r *rule) *Book {
 	}
 	if bs.venue.keyName == "" {
 		bs.degradeAll("message %d refers to an unknown order or trade", m.Seq)
-		return bs.open("#?")
+		return bs.open(NoSymbol)
 	}
 	bs.degradeAll("message %d has %s %d, which no message has defined", m.Seq, bs.venue.keyName, key)
 	return bs.open(fmt.Sprint("#", key))
