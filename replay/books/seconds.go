@@ -1,8 +1,12 @@
 package books
 
 import (
+	"cmp"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/store"
 )
 
 // At Cboe and NYSE, the second of a message is in an earlier one. At CME, some messages have no time.
@@ -16,8 +20,16 @@ const (
 // calibrate compares the venue's clock with the times of the packets, at the first message whose
 // second is known. That dates the messages before it.
 func (rec *Recording) calibrate() {
+	rec.cfg = rec.readToSecond(0).Config()
+	if rec.cfg.Protocol == fields.PITCH { // NYSE's packets have a send time, which is the same on each line.
+		rec.cfg.NextSecond = func(q moldcast.Seq) moldcast.Stamp { return cmp.Or(rec.readToSecond(q).Second(), store.Forever) }
+	}
+}
+
+// readToSecond returns a decoder that has read from q to the first message whose second is known.
+func (rec *Recording) readToSecond(q moldcast.Seq) *book.Decoder {
 	d := book.NewDecoder(rec.cfg)
-	c := rec.view.Scan(0)
+	c := rec.view.Scan(q)
 	for left := farSecond; d.NeedsHistory() && left > 0; {
 		p, err := c.NextHeld()
 		if err != nil {
@@ -26,7 +38,7 @@ func (rec *Recording) calibrate() {
 		pass(d, &p, p.Range().Next)
 		left -= p.Msgs.Len()
 	}
-	rec.cfg = d.Config()
+	return d
 }
 
 // decoderAt returns a decoder for the messages from q on.

@@ -140,6 +140,9 @@ type Config struct {
 	Workers   int                      // the number of cores for Flush and Save
 	Keep      func(symbol string) bool // selects the shard; nil keeps all symbols
 
+	// NextSecond may be nil. It returns the first second that Cboe announces after a message, or the latest possible time.
+	NextSecond func(moldcast.Seq) moldcast.Stamp
+
 	// Definition must be set for CME, and only there. It finds the definitions that the feed itself lacks.
 	Definition func(id int32) (_ mdp.Definition, exists bool)
 	Depth      int // of CME's books without a definition; see Books.AssumedDepth

@@ -48,6 +48,7 @@ type Decoder struct {
 	next       moldcast.Seq
 	hasHistory bool           // Any message has got its second from an earlier one, or a packet of CME has ended an event.
 	second     moldcast.Stamp // 0 if it is unknown
+	nextSecond moldcast.Stamp // from Config.NextSecond, or 0
 	latest     moldcast.Stamp // since that second began; a message without a time gets it
 }
 
@@ -126,7 +127,7 @@ func (d *Decoder) timeOf(m *Message, r *rule, p *moldcast.Piece) moldcast.Stamp 
 	case !r.nanoseconds.exists():
 		return cmp.Or(d.latest, packet+d.cfg.Skew)
 	case d.second == 0:
-		t = nearest(nanoseconds, packet+d.cfg.Skew)
+		t = d.betweenSeconds(nearest(nanoseconds, packet+d.cfg.Skew), m.Seq)
 	default:
 		d.hasHistory = true
 		t = ofOwnPartition(d.second+nanoseconds, p.Header.Sent)
@@ -137,6 +138,21 @@ func (d *Decoder) timeOf(m *Message, r *rule, p *moldcast.Piece) moldcast.Stamp 
 	}
 	return t
 }
+
+// betweenSeconds moves an estimated time between the seconds that are known before and after its hole.
+// The packet may be from a line that lags by seconds.
+func (d *Decoder) betweenSeconds(t moldcast.Stamp, seq moldcast.Seq) moldcast.Stamp {
+	if d.cfg.NextSecond == nil || !d.hasHistory {
+		return t
+	}
+	if d.nextSecond == 0 {
+		d.nextSecond = d.cfg.NextSecond(seq)
+	}
+	return max(d.latest/second, min(t/second, d.nextSecond/second-1))*second + t%second
+}
+
+// Second returns the second from which the next messages count, or 0 if it is unknown.
+func (d *Decoder) Second() moldcast.Stamp { return d.second }
 
 // dated returns the instant of a time of day, or 0.
 func (d *Decoder) dated(sinceMidnight moldcast.Stamp, p *moldcast.Piece) moldcast.Stamp {
@@ -160,6 +176,7 @@ func (d *Decoder) beginSecond(seconds moldcast.Stamp, p *moldcast.Piece) moldcas
 		return d.latest
 	}
 	d.second = seconds
+	d.nextSecond = 0
 	d.latest = seconds
 	return seconds
 }
