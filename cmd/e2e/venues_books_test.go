@@ -410,3 +410,17 @@ func TestALaggingLineMisdatesNoTradeAfterALostTimeMessage(t *testing.T) {
 		t.Errorf("the trades have the times %v", got)
 	}
 }
+
+func TestANYSEBookIsDegradedUntilTheLastOrderOfItsRefresh(t *testing.T) {
+	t.Parallel()
+	var events []flowtest.Event
+	for i, kind := range []flowtest.Kind{flowtest.Add, flowtest.Clear, flowtest.Resume, flowtest.Refresh, flowtest.Refresh, flowtest.Add} {
+		events = append(events, someEvents(time.Date(2026, 3, 10, 15, 0, 0, i, time.UTC), kind, uint64(i+1))...)
+		events[i].Symbol = flowtest.Symbols[len(flowtest.Symbols)-1] // It is cleared last.
+	}
+	dir := importDatagrams(t, flowtest.Encode(flowtest.Venues["Pillar"](), events))
+	got := csvCells(Run(t, dir, 0, "export", "latest", "--what", "quotes", "-o", "-"), 5, 9)
+	if want := strings.Fields("1,,0,ok 0,,0,degraded 4,,0,degraded 9,,0,ok 15,,0,ok"); !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

@@ -70,6 +70,9 @@ func (w *window) decode() {
 	e := w.at(w.end)
 	seq := w.piece.First + moldcast.Seq(w.piece.Msgs.Len()-w.rest.Len())
 	w.decoder.Decode(e, w.rest.Next(), seq, w.piece)
+	if w.decoder.IsRefresh(e) {
+		w.decoder.JoinRefresh(e, w.at(w.end-1), w.at(w.end-2))
+	}
 	if e.Time < w.lastTime {
 		w.lastStep = w.end
 	}

@@ -37,6 +37,9 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 		return
 	}
 	l.touch(b)
+	if b.Fault == refreshFault {
+		b.Fault = ""
+	}
 	if l.books.venue.hasScales && b.unit == 0 {
 		b.degrade("is about a symbol whose decimals are unknown or more than 6")
 	}
@@ -62,6 +65,9 @@ func (l *lane) change(b *Book, r *rule, m *Message) {
 	default:
 		l.event.Order.Action = SetStatus
 		b.changeHalts(haltChanges[m.op])
+	}
+	if m.marks&refreshContinues != 0 {
+		b.Fault = cmp.Or(b.Fault, refreshFault)
 	}
 }
 

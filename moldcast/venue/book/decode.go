@@ -15,10 +15,16 @@ type Message struct {
 	Arrival  moldcast.Stamp
 	Recorded moldcast.Stamp // the Time of its piece
 
-	data    [46]byte // No field for books begins in the last 7 bytes, so each can be read as 8.
-	op      op
-	watched bool // while it is queued
+	data  [46]byte // No field for books begins in the last 7 bytes, so each can be read as 8.
+	op    op
+	marks uint8 // They share a byte, so that a Message has 80.
 }
+
+// The marks of a Message.
+const (
+	isWatched        = 1 << iota // while it is queued
+	refreshContinues             // see Decoder.JoinRefresh
+)
 
 // A clock is the way in which a venue states the time of a message.
 type clock uint8
@@ -73,6 +79,7 @@ func (d *Decoder) Decode(m *Message, data []byte, seq moldcast.Seq, p *moldcast.
 	m.Arrival = p.Arrival
 	m.Recorded = p.Time
 	m.Time = 0
+	m.marks = 0
 	if d.parts != nil {
 		d.beginPacket(m, data, p)
 		return

@@ -98,7 +98,9 @@ func (bs *Books) enqueue(to target, m *Message, watched bool) {
 		bs.queue = slices.Grow(bs.queue, min(3*len(bs.queue), MaxQueued-len(bs.queue))) // append would leave more garbage.
 	}
 	bs.queue = append(bs.queue, *m)
-	bs.queue[len(bs.queue)-1].watched = watched
+	if watched {
+		bs.queue[len(bs.queue)-1].marks |= isWatched
+	}
 	bs.bookOf = append(bs.bookOf, to)
 	if len(bs.bookOf) == maxUndistributed {
 		bs.distribute()
@@ -172,7 +174,7 @@ func (l *lane) run() *lane {
 		for _, t := range tasks {
 			m := &l.books.queue[t.position]
 			l.apply(t.book, m)
-			if m.watched {
+			if m.marks&isWatched != 0 {
 				l.books.Watch(&l.event, t.position)
 			}
 		}

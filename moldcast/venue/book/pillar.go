@@ -1,5 +1,9 @@
 package book
 
+import "github.com/moldtape/moldtape/moldcast"
+
+const pillarRefresh = 106 // Add Order Refresh
+
 // pillarAdapter follows NYSE Pillar Integrated Feed 2.5 and the Common Client Specification 2.4.
 // A channel may carry several partitions of the matching engine, so its symbols are not in one order.
 var pillarAdapter = adapter{
@@ -14,7 +18,7 @@ var pillarAdapter = adapter{
 			'P': opPreOpen, 'B': opPreOpen, 'E': opOpen, 'O': opOpen, 'L': opOpen,
 		}},
 		{types: []byte{100}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}},
-		{types: []byte{106}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}, isOldTime: true},
+		{types: []byte{pillarRefresh}, op: opMalformed, by: "side", except: map[byte]op{'B': opAdd, 'S': opAdd}, isOldTime: true},
 		{types: []byte{101}, op: opModify, keeps: condition{field: "position_change", mask: 0xFF}},
 		{types: []byte{102}, op: opDelete},
 		{types: []byte{103}, op: opExecute, by: "printable", except: map[byte]op{0: opExecuteInCross}},
@@ -43,4 +47,27 @@ var pillarAdapter = adapter{
 		{"condition_4", 0xFF, 'I', "odd_lot", false},
 		{"condition_4", 0xFF, 'V', "contingent", false},
 	},
+}
+
+const refreshFault = "the venue has not sent all orders of its refresh yet"
+
+// IsRefresh reports whether m is an order that NYSE repeats after it has cleared the book.
+func (d *Decoder) IsRefresh(m *Message) bool {
+	return d.venue.hasScales && m.op == opAdd && m.data[d.venue.typeAt] == pillarRefresh
+}
+
+// JoinRefresh takes an order that IsRefresh, and the two messages before it. It marks those that are
+// part of the same refresh, because no message announces its end. Their book stays degraded.
+func (d *Decoder) JoinRefresh(order, previous, beforeThat *Message) {
+	keyOf := func(m *Message) uint64 { return d.venue.ruleOf(m).key.of(m) }
+	for i, m := range [...]*Message{previous, beforeThat} {
+		isAdjacent := m.Seq+moldcast.Seq(i+1) == order.Seq
+		if !isAdjacent || !m.op.hasBook() || keyOf(m) != keyOf(order) {
+			return
+		}
+		m.marks |= refreshContinues
+		if m.op == opClear {
+			return
+		}
+	}
 }

@@ -28,6 +28,7 @@ const (
 	Halt                  // Symbol
 	Resume                // Symbol
 	Clear                 // It removes all orders.
+	Refresh               // as Add; only NYSE encodes it, and a Market does not read it
 )
 
 // An Event is one change of a market. A generated one has all fields that any venue sends.

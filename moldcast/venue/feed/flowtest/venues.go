@@ -289,6 +289,8 @@ func (v *pillar) event(e Event) []byte {
 	switch e.Kind {
 	case Add:
 		return m(100, e.ID, price, size, e.Side, "     ", reserved)
+	case Refresh:
+		return v.message(106, uint32(v.second), v.about(e.Time, e.Symbol), e.ID, price, size, e.Side, "     ", reserved)
 	case Modify:
 		return m(101, e.ID, price, size, uint8(1), e.Side, reserved)
 	case Cancel:
