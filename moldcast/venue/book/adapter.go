@@ -64,20 +64,18 @@ func (o op) isLocal() bool { return o >= opName }
 // An adapter is the table that turns the messages of a venue into ops. It has no offsets,
 // because package fields has them. A type without a row is ignored.
 type adapter struct {
-	typeAt, typeSize int
-	bigEndian        bool
-	clock            clock
-	isUnordered      bool   // Only the messages of each symbol are in the order of their times.
-	hasOrders        bool   // Otherwise it has only levels.
-	needsOwners      bool   // Most messages name only an order or a trade, and no symbol.
-	keyName          string // of the number that stands for a symbol
-	keyIsSlot        bool   // That number has only 16 bits.
-	hasScales        bool   // Each symbol has its own number of decimals.
-	firstFault       string // of all books before the first message
-	releases         halts  // that the venue ends for each symbol before its system hours
-	notices          []byte // the types of Symbol.Notices
-	rows             []row
-	conditions       []condition
+	clock       clock
+	isUnordered bool   // Only the messages of each symbol are in the order of their times.
+	hasOrders   bool   // Otherwise it has only levels.
+	needsOwners bool   // Most messages name only an order or a trade, and no symbol.
+	keyName     string // of the number that stands for a symbol
+	keyIsSlot   bool   // That number has only 16 bits.
+	hasScales   bool   // Each symbol has its own number of decimals.
+	firstFault  string // of all books before the first message
+	releases    halts  // that the venue ends for each symbol before its system hours
+	notices     []byte // the types of Symbol.Notices
+	rows        []row
+	conditions  []condition
 }
 
 // noStart is the first fault at a venue that announces the start of a day.
@@ -106,7 +104,9 @@ type condition struct {
 // A venue is an adapter with the places of its fields.
 type venue struct {
 	adapter
-	rules [256]*rule // by type; nil if it is unknown
+	typeAt, typeSize int
+	bigEndian        bool
+	rules            [256]*rule // by type; nil if it is unknown
 }
 
 var venues = map[*fields.Protocol]*venue{
@@ -152,6 +152,7 @@ var units = [256]Price{1e9, 1e8, 1e7, 1e6, 1e5, 1e4, 1e3}
 
 func newVenue(p *fields.Protocol, a adapter) *venue {
 	v := &venue{adapter: a}
+	v.typeAt, v.typeSize, v.bigEndian = p.Encoding()
 	sizes := p.Sizes()
 	for code, size := range sizes {
 		if size > 0 {

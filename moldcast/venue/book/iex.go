@@ -5,7 +5,7 @@ import "slices"
 // iexAdapter follows the specifications of IEX DEEP 1.08, TOPS 1.66 and DEEP+ 1.04.
 func iexAdapter(own []row, hasOrders bool) adapter {
 	return adapter{
-		typeAt: 0, typeSize: 1, clock: instant, isUnordered: true, hasOrders: hasOrders,
+		clock: instant, isUnordered: true, hasOrders: hasOrders,
 		firstFault: noStart, releases: tradingHalt | operationalHalt,
 		rows: slices.Concat(iexRows, own),
 		conditions: []condition{

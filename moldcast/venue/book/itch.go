@@ -5,7 +5,7 @@ import "github.com/moldtape/moldtape/moldcast/venue/fields"
 // itchAdapter follows the Nasdaq TotalView-ITCH 5.0 specification, section 1.
 // The types K and J describe an auction, whose halt has its own message H.
 var itchAdapter = adapter{
-	typeAt: 0, typeSize: 1, bigEndian: true, clock: timeOfDay, hasOrders: true,
+	clock: timeOfDay, hasOrders: true,
 	keyName: "stock locate", keyIsSlot: true, firstFault: noStart, releases: tradingHalt, notices: []byte("HNRYh"),
 	rows: []row{
 		systemEventRow,

@@ -7,7 +7,7 @@ const pillarRefresh = 106 // Add Order Refresh
 // pillarAdapter follows NYSE Pillar Integrated Feed 2.5 and the Common Client Specification 2.4.
 // A channel may carry several partitions of the matching engine, so its symbols are not in one order.
 var pillarAdapter = adapter{
-	typeAt: 2, typeSize: 2, clock: secondSince1970, isUnordered: true, hasOrders: true,
+	clock: secondSince1970, isUnordered: true, hasOrders: true,
 	hasScales: true, keyName: "symbol index", notices: []byte{3, 34},
 	rows: []row{
 		{types: []byte{2}, op: opSecond},

@@ -3,7 +3,7 @@ package book
 // pitchAdapter follows Cboe US Equities/Options Multicast Depth of Book (PITCH) 2.41.
 // The feed does not mark the executions of an auction. Its Auction Summary only repeats their sum.
 var pitchAdapter = adapter{
-	typeAt: 1, typeSize: 1, clock: secondOfDay, hasOrders: true, needsOwners: true, notices: []byte{0x31, 0x98},
+	clock: secondOfDay, hasOrders: true, needsOwners: true, notices: []byte{0x31, 0x98},
 	rows: []row{
 		{types: []byte{0x20}, op: opSecond},
 		{types: []byte{0x97}, op: opClearAll}, // Unit Clear

@@ -169,6 +169,11 @@ func (p *Protocol) Place(code byte, field string) Place {
 	return Place{s.offset, s.size, s.decimals}
 }
 
+// Encoding returns the place of the type in each message, and the byte order of the fields.
+func (p *Protocol) Encoding() (typeAt, typeSize int, bigEndian bool) {
+	return p.typeAt, p.typeSize, p.bigEndian
+}
+
 // Sizes returns the least size of each type of message in bytes, and 0 for an unknown type.
 func (p *Protocol) Sizes() (sizes [256]int) {
 	for _, l := range p.all {
