@@ -5,11 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/escape"
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
@@ -49,7 +48,7 @@ func (w *messageWriter) addColumns(s *schema) {
 		if w.part.Config.ReservesChannel && strings.EqualFold(field.Name, channelColumn.name) {
 			field.Name += "_"
 		}
-		w.columns = append(w.columns, s.columnFor(printable(field.Name), cellTypes[field.Type]))
+		w.columns = append(w.columns, s.columnFor(escape.Plain(field.Name), cellTypes[field.Type]))
 	}
 }
 
@@ -112,7 +111,7 @@ func (m *messageRow) set(columns []column, values []fields.Value) {
 	for i := range values {
 		switch v, c := &values[i], &columns[i]; v.Type {
 		case fields.Text:
-			m.row.texts[c.index] = printable(string(v.Text))
+			m.row.texts[c.index] = escape.Plain(string(v.Text)) // DuckDB refuses a whole file for invalid UTF-8.
 		case fields.Decimal:
 			m.setNumber(c, doubleCell(v.Float()))
 		case fields.Instant:
@@ -126,14 +125,4 @@ func (m *messageRow) set(columns []column, values []fields.Value) {
 func (m *messageRow) setNumber(c *column, n int64) {
 	m.row.numbers[c.index] = n
 	m.row.numbers[c.presence] = 1
-}
-
-// printable escapes a text as Go does, if it could harm a terminal. DuckDB refuses a whole file for invalid UTF-8.
-func printable(s string) string {
-	isHarmful := func(r rune) bool { return r == utf8.RuneError || !strconv.IsPrint(r) }
-	if !strings.ContainsFunc(s, isHarmful) {
-		return s
-	}
-	quoted := strconv.Quote(s)
-	return quoted[1 : len(quoted)-1]
 }

@@ -3,28 +3,15 @@ package term
 import (
 	"fmt"
 	"io"
-	"strconv"
-	"strings"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/moldtape/moldtape/moldcast/support/escape"
 )
 
-// Plain returns text as one line that cannot control a terminal. All that is not printable
-// becomes an escape as in Go: line ends, tabs, controls, marks of direction, and invalid UTF-8.
-func Plain(text string) string {
-	var plain strings.Builder
-	for text != "" {
-		r, size := utf8.DecodeRuneInString(text)
-		if unicode.IsPrint(r) && r != utf8.RuneError {
-			plain.WriteRune(r)
-		} else {
-			plain.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))
-		}
-		text = text[size:]
-	}
-	return plain.String()
-}
+// Plain returns text as one line that cannot control a terminal.
+func Plain(text string) string { return escape.Plain(text) }
 
 // Fprintf is like fmt.Fprintf, but makes each argument Plain. Only the format can begin a line.
 func Fprintf(w io.Writer, format string, args ...any) {
