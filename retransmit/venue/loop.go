@@ -21,15 +21,23 @@ const (
 	loopBurst = 2                      // packets
 )
 
-// NewRounds returns the limit that the loops of a process share. With 200 channels, each has a round every 4 s.
-func NewRounds() *rate.Limiter { return rate.NewLimiter(50, 1) }
+// Rounds has the limits that the loops of a process share.
+type Rounds struct {
+	turns             *rate.Limiter
+	failures, partial rate.Sometimes // warnings
+}
+
+// NewRounds returns limits with which each of 200 channels has a round every 4 s.
+func NewRounds() *Rounds {
+	return &Rounds{rate.NewLimiter(50, 1), rate.Sometimes{Interval: time.Minute}, rate.Sometimes{Interval: time.Minute}}
+}
 
 // Loop sends CME's price books again and again. Without a schema, it sends one placeholder, which lets a handler start.
 type Loop struct {
 	Recordings func() []Recording // as in Config
 	Images     Images
-	Rounds     *rate.Limiter // from NewRounds
-	Channel    uint32        // the venue's number; 0 if it is unknown
+	Rounds     *Rounds
+	Channel    uint32 // the venue's number; 0 if it is unknown
 	Log        *slog.Logger
 
 	// See recovery.CMERound. Only Snapshots is required.
@@ -37,16 +45,13 @@ type Loop struct {
 
 	schemaless *store.View // the recording for which the placeholder stands
 	partial    int         // the books with an unknown level, as last logged
-	counting   rate.Sometimes
 }
 
 // Run sends until ctx is done.
 func (l *Loop) Run(ctx context.Context) error {
-	warning := rate.Sometimes{Interval: time.Minute}
-	l.counting.Interval = time.Minute
-	for l.Rounds.Wait(ctx) == nil {
+	for l.Rounds.turns.Wait(ctx) == nil {
 		if err := l.sendRound(ctx); err != nil && ctx.Err() == nil {
-			warning.Do(func() { l.Log.Warn("a round of the snapshot loop could not be sent", "error", err) })
+			l.Rounds.failures.Do(func() { l.Log.Warn("a round of the snapshot loop could not be sent", "error", err) })
 		}
 		_ = mcast.Sleep(ctx, loopPause) // The loop checks ctx.
 	}
@@ -96,7 +101,7 @@ func (l *Loop) logPartial(v *store.View, all []mdp.Snapshot) {
 	if partial == l.partial {
 		return
 	}
-	l.counting.Do(func() {
+	l.Rounds.partial.Do(func() {
 		l.partial = partial
 		l.Log.Warn("the snapshot loop leaves out the levels that the recording has not shown",
 			"recording", v.Ref().String(), "books", len(all), "with_unknown_levels", partial)

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
@@ -30,7 +29,7 @@ type Services struct {
 	config *config.Config
 	log    *slog.Logger
 	images venue.Images
-	rounds *rate.Limiter
+	rounds *venue.Rounds
 	tap    tap
 	send   mcast.SendConfig // lacks the group and the interface
 	roles  config.Roles
