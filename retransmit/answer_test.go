@@ -241,7 +241,7 @@ func TestAnswerIsTheLongestPrefixThatFits(t *testing.T) {
 // answer sends one request to a new server.
 func answer(v View, r moldcast.Range, payload int) (packet []byte, sent moldcast.Range, why Reason) {
 	conn := newTestConn()
-	s, _ := New(Config{Conn: conn, Sessions: memSessions{s1: v}, MTU: payload + 28})
+	s := New(Config{Conn: conn, Sessions: memSessions{s1: v}, MTU: payload + 28})
 	server := running{s, conn, serving(s.Run)}
 	defer server.stop()
 	server.send(mcast.Datagram{Src: client1, Data: moldcast.AppendHeader(nil, s1, r.First, uint16(r.Len()))})

@@ -140,10 +140,7 @@ func serveCatalog(t *testing.T, src *retransmit.Catalog) (netip.AddrPort, func()
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, err := retransmit.New(retransmit.Config{Conn: conn, Sessions: src})
-	if err != nil {
-		t.Fatal(err)
-	}
+	server := retransmit.New(retransmit.Config{Conn: conn, Sessions: src})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- server.Run(ctx) }()

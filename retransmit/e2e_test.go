@@ -22,10 +22,7 @@ func serve(t *testing.T, cfg Config) (*Server, func() Stats) {
 		t.Fatal(err)
 	}
 	cfg.Conn = conn
-	s, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := New(cfg)
 	over := serving(s.Run)
 	stop := sync.OnceValue(func() Stats {
 		if err := over(); err != nil {

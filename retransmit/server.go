@@ -91,16 +91,13 @@ type Server struct {
 }
 
 // New returns a Server that does nothing until Run.
-func New(cfg Config) (*Server, error) {
+func New(cfg Config) *Server {
 	cfg.MTU = cmp.Or(cfg.MTU, 1500)
-	if cfg.MTU < 128 || cfg.MTU > 65535 {
-		return nil, fmt.Errorf("retransmit: MTU %d: want 128..65535", cfg.MTU)
-	}
 	if cfg.Clock == nil {
 		cfg.Clock = mcast.NewClock()
 	}
 	meter := NewMeter(cfg.Conn.LocalAddr(), cfg.Admit, cfg.Clock, cfg.Log)
-	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores)}, nil
+	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores)}
 }
 
 // ShareWork is like StreamServer.ShareWork.

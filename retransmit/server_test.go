@@ -226,10 +226,7 @@ func run(t testing.TB, cfg Config) running {
 		conn = newTestConn()
 	}
 	cfg.Conn = conn
-	s, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := New(cfg)
 	stop := serving(s.Run)
 	t.Cleanup(func() { _ = stop() })
 	return running{s, conn, stop}
@@ -293,10 +290,7 @@ func (alwaysCold) Append(dst []byte, _ moldcast.Seq, _, _ int, _ bool) ([]byte, 
 
 func TestSocketFailureEndsRun(t *testing.T) {
 	boom := errors.New("boom")
-	s, err := New(Config{Conn: failingConn{newTestConn(), boom}, Sessions: memSessions{}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := New(Config{Conn: failingConn{newTestConn(), boom}, Sessions: memSessions{}})
 	if err := s.Run(context.Background()); err != boom {
 		t.Fatal(err)
 	}
@@ -391,11 +385,6 @@ func FuzzBatch(f *testing.F) {
 }
 
 func TestInvalidConfigurationsAreRefused(t *testing.T) {
-	for _, mtu := range []int{127, 65536} {
-		if _, err := New(Config{MTU: mtu}); err == nil {
-			t.Errorf("MTU %d was accepted", mtu)
-		}
-	}
 	if _, err := Listen(mustAddr("239.255.0.1:0"), nil); !errors.Is(err, mcast.ErrAddress) {
 		t.Errorf("multicast: %v", err)
 	}

@@ -40,8 +40,7 @@ type account struct {
 	second, minute, day tally // of requests
 	refreshes           tally
 	allSymbols          map[uint16]*tally // by the type of NYSE's request
-	logins              tally
-	holder              *conn // may have ended
+	holder              *conn             // may have ended
 }
 
 // accounts applies the venue's quotas. It is safe for concurrent use.
@@ -133,8 +132,7 @@ func (all *accounts) claim(login recovery.Login, c *conn) error {
 }
 
 // takeOver gives a login to the newer of c and its holder, and closes the other.
-// It reports whether c is the first connection above the day's limit.
-func (all *accounts) takeOver(login recovery.Login, c *conn) (exceeds bool) {
+func (all *accounts) takeOver(login recovery.Login, c *conn) {
 	all.with(login, func(a *account) {
 		switch {
 		case a.holder == c:
@@ -146,8 +144,5 @@ func (all *accounts) takeOver(login recovery.Login, c *conn) (exceeds bool) {
 			a.holder.socket.Close()
 		}
 		a.holder = c
-		exceeds = a.logins.at(all.clock.Wall(), day) == all.limits.LoginsPerDay
-		a.logins.count++
 	})
-	return exceeds
 }

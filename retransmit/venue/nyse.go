@@ -113,8 +113,8 @@ func (n *nyseSession) identify(id string) error {
 		return retransmit.ErrLogin
 	}
 	n.sourceID = id
-	if !s.cfg.NoLimits && s.accounts.takeOver(login, n.conn) {
-		s.cfg.Log.Warn("a client connects so often that NYSE may lock it out", "from", n.conn.host, "limit", s.limits.LoginsPerDay)
+	if !s.cfg.NoLimits {
+		s.accounts.takeOver(login, n.conn)
 	}
 	return nil
 }

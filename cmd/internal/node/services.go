@@ -186,10 +186,7 @@ func (s *Services) listenMold(addr netip.AddrPort, cfg retransmit.Config) (*retr
 	cfg.Admit = s.config.Admission()
 	cfg.MTU = s.config.MTU
 	cfg.Log = s.log
-	server, err := retransmit.New(cfg)
-	if err != nil {
-		return nil, err
-	}
+	server := retransmit.New(cfg)
 	s.molds = append(s.molds, server)
 	server.ShareWork(s.molds[0])
 	return server, nil

@@ -160,11 +160,8 @@ func (p *Protocol) readable(msg []byte) bool {
 // A Place says where a field is in its message. Decimals is set only for prices with a fixed scale.
 type Place struct{ Offset, Size, Decimals int }
 
-// Place returns the zero Place if the type has no such field.
+// Place returns the zero Place if the type has no such field. The type must exist.
 func (p *Protocol) Place(code byte, field string) Place {
-	if p.layouts[code] == nil {
-		return Place{}
-	}
 	s := p.layouts[code].slot(field)
 	return Place{s.offset, s.size, s.decimals}
 }

@@ -99,10 +99,10 @@ func SplitCboe(data []byte, atEOF bool) (int, []byte, error) {
 	return splitSized(data, cboeHeader, atEOF)
 }
 
-// ParseCboe returns the messages of a frame.
+// ParseCboe returns the messages of a frame of SplitCboe.
 func ParseCboe(b []byte) ([]Message, error) {
-	if len(b) < cboeHeader || int(le.Uint16(b)) != len(b) {
-		return nil, malformed("the size in the header is not that of the frame")
+	if len(b) < cboeHeader {
+		return nil, malformed("a frame is shorter than its header")
 	}
 	var messages []Message
 	count, rest := b[2], b[cboeHeader:]

@@ -158,7 +158,7 @@ func SplitCMEServer(data []byte, atEOF bool) (int, []byte, error) {
 // ParseCMEServer reads a frame of SplitCMEServer, in either schema. A heartbeat of
 // the core schema is CMEData, because the feed has numbered heartbeats.
 func ParseCMEServer(b []byte) (CMEServerMessage, error) {
-	if len(b) < 2+cmeHeader+cmeMessageHeader || int(le.Uint16(b)) != len(b)-2 {
+	if len(b) < 2+cmeHeader+cmeMessageHeader {
 		return CMEServerMessage{}, malformed("a frame of %d bytes holds no packet", len(b))
 	}
 	packet := b[2:]

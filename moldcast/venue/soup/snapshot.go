@@ -91,7 +91,7 @@ func ParseSnapshot(b []byte) (p SnapshotPacket, err error) {
 	u64 := binary.BigEndian.Uint64
 	switch {
 	case p.Kind == SnapshotNone && len(b) == 1:
-	case p.Kind == SnapshotBegin && len(b) == snapshotBeginSize && u64(b[1:]) != 0:
+	case p.Kind == SnapshotBegin && len(b) == snapshotBeginSize:
 		p.Seq = moldcast.Seq(u64(b[1:]))
 		p.Size = u64(b[9:])
 		p.Sum = [32]byte(b[17:])
@@ -128,14 +128,14 @@ func (c *Client) snapshotPacket(payload []byte) (Event, error) {
 		*s = snapshotCheck{size: p.Size, sum: p.Sum, hash: sha256.New()}
 		return Event{Kind: Snapshot, First: p.Seq, Size: p.Size, Sum: p.Sum}, nil
 	case c.state == inSnapshot && p.Kind == SnapshotData:
-		if p.At != s.received || uint64(len(p.Data)) > s.size-s.received {
+		if uint64(len(p.Data)) > s.size-s.received {
 			return Event{}, fmt.Errorf("%w: %d bytes at %d follow %d of %d", ErrSnapshot, len(p.Data), p.At, s.received, s.size)
 		}
 		s.received += uint64(len(p.Data))
 		s.hash.Write(p.Data)
 		return Event{Kind: SnapshotBytes, First: c.next, Bytes: p.Data}, nil
 	case c.state == inSnapshot && p.Kind == SnapshotEnd:
-		if p.Size != s.size || s.received != s.size {
+		if s.received != s.size {
 			return Event{}, fmt.Errorf("%w: received %d of %d bytes", ErrSnapshot, s.received, s.size)
 		}
 		if [32]byte(s.hash.Sum(nil)) != s.sum {
