@@ -73,7 +73,8 @@ func showPlant(ctx context.Context, e *env, o demoOptions) error {
 	if err := writePlant(file, open, datagrams); err != nil {
 		return err
 	}
-	a, _, err := importInto(ctx, e, cmp.Or(o.Archive, filepath.Join(dir, "archive")), []string{file}, nil)
+	temporary := filepath.Join(dir, "archive")
+	a, _, err := importInto(ctx, e, cmp.Or(o.Archive, temporary), []string{file}, nil)
 	if err != nil {
 		return err
 	}
