@@ -2,7 +2,9 @@ package e2e
 
 import (
 	"os"
+	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -11,12 +13,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 )
 
-// additions11 has a part of the JSON of each command. README.txt of the zip explains the values.
-var additions11 = []struct {
+// An addition has a part of the JSON of a command. README.txt of the zip explains the values.
+type addition struct {
 	command string
 	code    int
 	want    string
-}{
+}
+
+var additions11 = []addition{
 	{"cat sbe.5/9 --from-seq 160", 0, `{"name": "Harvest", "apples": 1160}`},
 	{"verify 2026-12-29", 1, `{"deleted": ["mold/WRONG"], "statements": {"messages": 786, "unstamped": 0}, "days": [
 		{"channel": "acme.3", "verdict": "complete", "from": "2026-12-29T14:30:00Z", "to": "2026-12-29T14:31:00Z"},
@@ -43,7 +47,7 @@ func TestGoldenArchive11KeepsItsAdditions(t *testing.T) {
 	want := golden11.Unpack(t, dir)["archive"]
 	indexed := time.Unix(0, 1798674783166802737) // With another time of the log, the stored index is not used.
 	mustSucceed(t, os.Chtimes(filepath.Join(dir, "archive/audit.log"), indexed, indexed))
-	wantAdditions(t, dir)
+	wantAdditions(t, dir, additions11)
 	WantGolden(t, dir, 1, want)
 	wantGoldenDatagrams(t, dir, want)
 
@@ -51,13 +55,78 @@ func TestGoldenArchive11KeepsItsAdditions(t *testing.T) {
 	Run(t, dir, 0, "export", "sbe.5/9", "-o", "again.pcap")
 	Run(t, dir, 0, "import", "again.pcap", "--feed", "b3-umdf", "--channel", "sbe")
 	wantNoJournal(t, dir)
-	wantAdditions(t, dir)
+	wantAdditions(t, dir, additions11)
 	WantGolden(t, dir, 1, want)
 }
 
-func wantAdditions(t *testing.T, dir string) {
+// additions12 needs the date of the capture.
+func additions12(date string) []addition {
+	return []addition{
+		{"cat cmeloop --from-seq 15", 0, `{"packet_seq": 5, "apples": 1005}`},
+		{"cat killed --from-seq 15", 0, `{"name": "Harvest", "apples": 1005}`},
+		{"show acme.3/7", 0, `{"hole_list": [{"first_seq": 21, "last_seq": 22}]}`},
+		{"verify week/2026-12-21 week/2026-12-22 week/2026-12-23 week/2026-12-24", 0, `{"days": [
+			{"verdict": "complete", "to": "2026-12-21T14:31:00Z", "messages": 12},
+			{"verdict": "complete", "to": "2026-12-22T14:32:00Z", "messages": 24},
+			{"verdict": "complete", "to": "2026-12-23T14:31:00Z", "messages": 12},
+			{"absence": "closed"}], "statements": {"last": 3, "unstamped": 0}}`},
+		// Only the evidence of the peer makes these two complete.
+		{"verify tail/" + date, 0, `{"days": [{"verdict": "complete", "messages": 46}]}`},
+		{"verify reset/" + date, 0, `{"days": [{"verdict": "complete", "messages": 90, "recordings": ["reset.3/8@2", "reset.3/8@3"]}]}`},
+		// This fails unless the hours of the channels week and removed have ended.
+		{"verify " + date, 0, `{"redundant": ["reset.3/8"]}`},
+	}
+}
+
+func wantGolden12(t *testing.T, dir string, want map[string][]Golden) {
 	t.Helper()
-	for _, a := range additions11 {
+	wantAdditions(t, dir, additions12(path.Base(want["day"][0].Recording)))
+	for _, g := range slices.Concat(want["redundant"], want["day"]) {
+		var got Golden
+		got.hash(t, Run(t, dir, 0, "export", g.Recording, "--allow-holes", "--format", "ndjson", "-o", "-"))
+		if got.Messages != g.Messages {
+			t.Errorf("%s has other messages than its venue has sent", g.Recording)
+		}
+	}
+}
+
+func TestGoldenArchive12KeepsItsAdditions(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	want := golden12.Unpack(t, dir)
+	wantGolden12(t, dir, want)
+	WantGolden(t, dir, 1, want["archive"])
+	wantGoldenDatagrams(t, dir, want["archive"])
+}
+
+func TestGoldenBackup12RestoresItsArchive(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	want := golden12.Unpack(t, dir)
+	Run(t, dir, 0, "backup", "backup") // The mirror can be continued.
+
+	dir = t.TempDir()
+	golden12.Unpack(t, dir)
+	mustSucceed(t, os.RemoveAll(filepath.Join(dir, "archive")))
+	Run(t, dir, 0, "backup", "archive", "--archive", "backup")
+	wantGolden12(t, dir, want)
+	WantGolden(t, dir, 1, want["archive"])
+}
+
+// Only a large archive reads the cache "outlines".
+func TestGoldenArchive12KeepsItsAdditionsWhenItGrows(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	dir := t.TempDir()
+	want := golden12.Unpack(t, dir)
+	Run(t, dir, 0, "import", "many.pcap", "--filter", "239.255.0.4:26400", "--channel", "many")
+	wantNoJournal(t, dir)
+	wantGolden12(t, dir, want)
+}
+
+func wantAdditions(t *testing.T, dir string, additions []addition) {
+	t.Helper()
+	for _, a := range additions {
 		got := Run(t, dir, a.code, strings.Fields(a.command+" --json --tz UTC")...)
 		if !includesJSON(Decoded[any](t, got), Decoded[any](t, a.want)) {
 			t.Errorf("%s:\ngot  %s\nwant %s", a.command, got, a.want)
@@ -83,16 +152,28 @@ func includesJSON(got, want any) bool {
 	return got == want
 }
 
-func TestGoldenStatement11ProvesItsTradingHours(t *testing.T) {
+func TestGoldenStatementsProveTheirTradingHours(t *testing.T) {
 	envtest.LongOnly(t)
 	t.Parallel()
-	dir := t.TempDir()
-	golden11.Unpack(t, dir)
-	Run(t, dir, 0, "evidence", "export", "2026-12-29", "--tz", "UTC", "-o", "proof")
-	out := runShell(t, dir, "cd proof; sh check.sh ../key.pub ../tsa-root.pem 2026-12-30..2026-12-30 2026-12-29")
-	for _, want := range []string{"sbe.5 on 2026-12-29: complete", "bulk on 2026-12-29: incomplete", "\nOK"} {
-		if !strings.Contains(out, want) {
-			t.Errorf("check.sh does not print %q:\n%s", want, out)
+	signedOn := regexp.MustCompile(`# signed (.{10})`)
+	for _, c := range []struct {
+		zip  GoldenZip
+		date string
+		want []string
+	}{
+		{golden11, "2026-12-29", []string{"sbe.5 on 2026-12-29: complete", "bulk on 2026-12-29: incomplete", "\nOK"}},
+		{golden12, "2026-12-23", []string{"week on 2026-12-23: complete", "an early close", "\nOK"}},
+	} {
+		dir := t.TempDir()
+		c.zip.Unpack(t, dir)
+		Run(t, dir, 0, "evidence", "export", c.date, "--tz", "UTC", "-o", "proof")
+		signed := signedOn.FindAllStringSubmatch(runShell(t, dir, "cat archive/evidence/*.txt"), -1)
+		days := signed[0][1] + ".." + signed[len(signed)-1][1]
+		out := runShell(t, dir, "cd proof; TZ=UTC sh check.sh ../key.pub ../tsa-root.pem "+days+" "+c.date)
+		for _, want := range c.want {
+			if !strings.Contains(out, want) {
+				t.Errorf("%s: check.sh does not print %q:\n%s", c.zip.name, want, out)
+			}
 		}
 	}
 }

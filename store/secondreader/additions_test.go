@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -60,5 +61,64 @@ func TestNotesOfCaptures(t *testing.T) {
 		if got := fmt.Sprint(f.OldSites, f.Denials, f.Skew.Round(10*time.Millisecond)); got != want.facts {
 			t.Errorf("%s has the old sites, denials and skew %s, want %s", name, got, want.facts)
 		}
+	}
+}
+
+func TestHoursByDate(t *testing.T) {
+	var got []string
+	for _, e := range parseChain[event](read(golden(zip12, "archive"), "audit.log")) {
+		if e.Channel == "week" {
+			got = append(got, fmt.Sprintf("%s %s..%s %v", e.Event, e.FirstDate, e.LastDate, e.Calendar))
+		}
+	}
+	want := []string{
+		"hours 2026-12-22.. {Mon-Fri 09:30-09:32 America/New_York []}",
+		"hours 2026-12-21..2026-12-21 {Mon-Fri 09:30-09:31 America/New_York []}",
+		"hours_corrected 2026-12-25.. { []}",
+		"hours_corrected 2026-12-23..2026-12-23 {Mon-Fri 09:30-09:32 America/New_York [2026-12-23 09:31]}",
+		"hours_corrected 2026-12-24..2026-12-24 {Mon-Fri 09:30-09:32 America/New_York [2026-12-24 09:31]}",
+		"hours_corrected 2026-12-24..2026-12-24 {Mon-Fri 09:30-09:32 America/New_York [2026-12-24 2026-12-24 09:31]}",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got  %q\nwant %q", got, want)
+	}
+}
+
+func TestLoopsAndRedundantRecordings(t *testing.T) {
+	all := readArchive(golden(zip12, "archive"))
+	venueOf := map[string][2]string{"cmeloop": {"cme-mdp3"}, "killed": {"acme", all["acme.3/7@1"].facts.Feed.Row}}
+	for name, r := range all {
+		channel, _, _ := strings.Cut(name, "/")
+		f := r.facts
+		if venueOf[channel] != [2]string{f.Feed.LoopOf, f.Feed.LoopRow} || f.Provenance.Redundant != (name == "reset.3/8@1") {
+			t.Errorf("%s has the facts %+v", name, f)
+		}
+	}
+}
+
+func TestFramingKeepsItsHeartbeatInterval(t *testing.T) {
+	all := readArchive(golden(zip12, "archive"))
+	for _, name := range []string{"acme.3/7@1", "reset.3/8@1", "reset.3/8@2"} {
+		if all[name].facts.Quiet != 5*time.Second {
+			t.Errorf("%s has %v, want 5s", name, all[name].facts.Quiet)
+		}
+	}
+}
+
+func TestSecondChannelNamesASchemaByItsHash(t *testing.T) {
+	fsys := golden(zip12, ".")
+	log := parseChain[event](read(fsys, "archive/audit.log"))
+	second := log[slices.IndexFunc(log, func(e event) bool { return e.Channel == "killed" })]
+	first := log[slices.IndexFunc(log, func(e event) bool { return e.SHA256 == second.SHA256 })]
+	if second.Schema != nil || !bytes.Equal(must(gunzip(first.Schema)), read(fsys, "orchard.xml")) {
+		t.Error("the schema differs, or is stored twice")
+	}
+}
+
+func TestWitnessHasSeenTheEnd(t *testing.T) {
+	w := readArchive(golden(zip12, "archive"))["tail/DAY@1"].witnesses[0]
+	last := w.Packets[len(w.Packets)-1]
+	if !last.End || last.Next != 51 || w.Watched[0].To < last.Time || w.Repeated[0].To != last.Time {
+		t.Errorf("got %+v", w)
 	}
 }

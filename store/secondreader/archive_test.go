@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"testing/fstest"
 	"time"
 )
 
@@ -30,6 +31,14 @@ type event struct {
 	Event, Session, File, SHA256 string
 	Schema                       []byte
 	Recordings                   []struct{ Session, SHA256 string }
+
+	Channel  string
+	Calendar struct {
+		Hours    string
+		Holidays []string
+	}
+	FirstDate string `json:"first_date"`
+	LastDate  string `json:"last_date"`
 }
 
 // inventory returns the hashes of a recording's segments by their numbers.
@@ -78,6 +87,21 @@ func readSegment(fsys fs.FS, name string, number int) []byte {
 type source struct {
 	sealed, removed *summary
 	run             []record
+}
+
+// withIncoming finishes an interrupted backup in memory.
+func withIncoming(fsys fs.FS) fs.FS {
+	merged := fstest.MapFS{}
+	for _, folder := range []string{".", "incoming"} {
+		err := fs.WalkDir(fsys, folder, func(name string, entry fs.DirEntry, err error) error {
+			if !must(entry, err).IsDir() {
+				merged[strings.TrimPrefix(name, folder+"/")] = &fstest.MapFile{Data: read(fsys, name)}
+			}
+			return nil
+		})
+		check(err == nil, "a folder cannot be read")
+	}
+	return merged
 }
 
 // readArchive returns the recordings by their names with the take.

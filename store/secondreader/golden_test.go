@@ -12,10 +12,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// The versions 1.0.0 and 1.1.0 have written these files.
+// The versions 1.0.0, 1.1.0 and 1.2.0 have written these files.
 const (
 	zip10 = "format4.zip"
 	zip11 = "format4-1.1.zip"
+	zip12 = "format4-1.2.zip"
 )
 
 // golden returns a folder of a golden zip.
@@ -48,6 +49,10 @@ func TestRecordings(t *testing.T) {
 	checkRecordings(t, "bucket", readBucket(golden(zip10, "bucket")), expected["bucket"])
 	expected = parse[map[string][]result](read(golden(zip11, "."), "expected.json"))
 	checkRecordings(t, "archive of 1.1", readArchive(golden(zip11, "archive")), append(expected["archive"], expected["deleted"]...))
+	expected = parse[map[string][]result](read(golden(zip12, "."), "expected.json"))
+	all := append(expected["archive"], expected["redundant"]...)
+	checkRecordings(t, "archive of 1.2", readArchive(golden(zip12, "archive")), all)
+	checkRecordings(t, "backup of 1.2", readArchive(withIncoming(golden(zip12, "backup"))), all)
 }
 
 func checkRecordings(t *testing.T, place string, all map[string]*recording, expected []result) {
@@ -95,6 +100,7 @@ func readWithPebble(file []byte) (records []record, index, seal []byte) {
 func TestPebbleAgreesWithSearch(t *testing.T) {
 	compareWithPebble(t, golden(zip10, "."))
 	compareWithPebble(t, golden(zip11, "."))
+	compareWithPebble(t, golden(zip12, "."))
 }
 
 func compareWithPebble(t *testing.T, fsys fs.FS) {

@@ -42,6 +42,16 @@ type notes struct {
 	Facts       facts
 	LostMarks   int    `json:"lost_marks"`
 	LineSeconds []byte `json:"line_seconds"`
+	Witnesses   []witness
+}
+
+type witness struct {
+	Packets []struct {
+		Next uint64
+		Time int64
+		End  bool
+	}
+	Watched, Repeated []struct{ From, To int64 }
 }
 
 type facts struct {
@@ -49,6 +59,8 @@ type facts struct {
 	Feed                        struct {
 		Name, Row string
 		Unit      uint32
+		LoopOf    string `json:"loop_of"`
+		LoopRow   string `json:"loop_row"`
 	}
 	Doubts   []doubt
 	OldSites []struct {
@@ -59,7 +71,9 @@ type facts struct {
 		Addr       string
 		Line, Head uint64
 	}
-	Skew time.Duration `json:"skew_ns"`
+	Skew       time.Duration `json:"skew_ns"`
+	Quiet      time.Duration `json:"quiet_ns"`
+	Provenance struct{ Redundant bool }
 }
 
 func (f *facts) unite(other facts) {
@@ -94,6 +108,7 @@ type recording struct {
 	facts        facts
 	pruned       []span
 	lineSeconds  []byte
+	witnesses    []witness
 	held, faulty bool
 }
 
@@ -108,6 +123,7 @@ func (r *recording) message(seq uint64) []byte {
 func (r *recording) addNotes(n notes) {
 	r.faulty = r.faulty || n.LostMarks > 0
 	r.lineSeconds = append(r.lineSeconds, n.LineSeconds...)
+	r.witnesses = append(r.witnesses, n.Witnesses...)
 	if n.Facts.Revision > r.facts.Revision {
 		r.facts = n.Facts
 	} else if n.Facts.Revision == r.facts.Revision {
