@@ -51,9 +51,6 @@ With --json, each line is one object. Holes are named on stderr, and give exit c
 }
 
 func (c *catCommand) run(ctx context.Context, args []string) error {
-	if err := c.check(); err != nil {
-		return err
-	}
 	symbols, err := parseSymbols(c.Symbols)
 	if err != nil {
 		return err

@@ -46,6 +46,9 @@ type command struct {
 	sub []command
 }
 
+// checkedFlags are command.flags with a check that precedes the command. It may come from an embedded struct, such as RangeFlags.
+type checkedFlags interface{ check() error }
+
 const groupsAnnotation = "groups"
 
 func buildCommand(e *env, spec command) *cobra.Command {
@@ -60,6 +63,11 @@ func buildCommand(e *env, spec command) *cobra.Command {
 		}
 		if err := prepare(e, c, spec); err != nil {
 			return err
+		}
+		if flags, ok := spec.flags.(checkedFlags); ok {
+			if err := flags.check(); err != nil {
+				return err
+			}
 		}
 		args, e.afterDash = splitAtDash(c, args)
 		return spec.run(c.Context(), args)

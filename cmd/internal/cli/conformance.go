@@ -75,9 +75,6 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 	case len(names) == 0:
 		return c.testHandler(ctx, span.Span{})
 	}
-	if err := c.check(); err != nil {
-		return err
-	}
 	err = withSource(ctx, c.env, source{names, names, framing}, func(a *store.Archive, found []string) error {
 		if len(found) > 1 {
 			return usagef("%s has %d recordings; want one of them, such as %[1]s/%[3]s", names[0], len(found), found[0])

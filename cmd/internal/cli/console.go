@@ -37,9 +37,6 @@ func newConsoleCommand(e *env) command {
 }
 
 func (c *consoleCommand) run(ctx context.Context, files []string) error {
-	if err := c.checkLoopback(); err != nil {
-		return err
-	}
 	if i := slices.IndexFunc(files, func(name string) bool { return !isFile(name) }); i >= 0 {
 		return usagef("%s is no capture file; want FILE, FOLDER/*.pcap, or --archive DIR", files[i])
 	}
@@ -57,7 +54,7 @@ func (c *consoleCommand) run(ctx context.Context, files []string) error {
 	})
 }
 
-func (f ConsoleFlags) checkLoopback() error {
+func (f ConsoleFlags) check() error {
 	addr, err := net.ResolveTCPAddr("tcp", string(f.HTTP))
 	if err != nil || !addr.IP.IsLoopback() {
 		return usagef("--http %s: want a loopback address, such as 127.0.0.1:8081; other hosts need `ssh -L` or `moldtape retransmit --http`", f.HTTP)

@@ -53,9 +53,6 @@ type plantDatagram struct {
 
 // showPlant imports and verifies the plant, and serves its console.
 func showPlant(ctx context.Context, e *env, o demoOptions) error {
-	if err := o.checkLoopback(); err != nil {
-		return err
-	}
 	dir, remove, err := scratch.Dir("")
 	if err != nil {
 		return err

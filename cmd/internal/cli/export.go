@@ -79,9 +79,6 @@ func (c *exportCommand) run(ctx context.Context, names []string) error {
 	if err := c.checkOutput(c.Output); err != nil {
 		return err
 	}
-	if err := c.check(); err != nil {
-		return err
-	}
 	if err := c.checkTable(format); err != nil {
 		return err
 	}

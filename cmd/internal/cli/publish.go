@@ -94,9 +94,6 @@ func (c *publishCommand) publisher() (_ publisher.Config, err error) {
 }
 
 func (c *publishCommand) run(ctx context.Context, _ []string) error {
-	if err := c.check(); err != nil {
-		return err
-	}
 	cfg, err := c.publisher()
 	if err != nil {
 		return err

@@ -168,7 +168,7 @@ func (c *replayCommand) config() (replay.Config, error) {
 	case c.cfg.ImpairLog != "" && len(c.Impair) == 0:
 		return cfg, c.cfg.Wrong("impair_log", errors.New("it has no effect without --impair"))
 	}
-	return cfg, c.check()
+	return cfg, nil
 }
 
 // namesInterface reports whether the command line names an interface. That of a file does not count.

@@ -72,9 +72,6 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 	case !c.Bursts && c.RangeFlags != RangeFlags{}:
 		return usagef("a range of messages or times: want --bursts; for a moment, use --at TIME and --around")
 	}
-	if err := c.check(); err != nil {
-		return err
-	}
 	return c.withSpans(ctx, names, c.RangeFlags, func(spans []span.Span) error {
 		c.isOfSeveral = span.HasSeveralChannels(spans)
 		var o omissions
