@@ -185,7 +185,8 @@ func checkArgs(c *cobra.Command, args []string) error {
 		if flag == nil {
 			flag = c.Flags().ShorthandLookup(words[0][1:])
 		}
-		if !flag.Changed {
+		given := flag.Value.(*singleValue).given // No list is required.
+		if strings.TrimSpace(strings.Join(given, "")) == "" {
 			return usagef("%s is required; want `%s`", words[0], usage)
 		}
 	}

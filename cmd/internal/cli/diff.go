@@ -35,9 +35,6 @@ The exit code is 0 only if both sides hold the same messages. They may still lac
 		groups:  []string{"Flags: with"},
 		flags:   &f,
 		run: func(ctx context.Context, args []string) error {
-			if f.With == "" {
-				return usagef("--with: want the directory of an archive, or s3://BUCKET/PREFIX")
-			}
 			// The partner of a recording may be of another channel.
 			ours := source{names: args[:1], needed: []string{path.Base(args[0])}}
 			return withSource(ctx, e, ours, func(here *store.Archive, names []string) error {

@@ -28,7 +28,7 @@ func newEvidenceCommand(e *env) command {
 
 func newEvidenceSignCommand(e *env) command {
 	var f struct {
-		NewChain string `name:"new-chain" arg:"REASON" help:"Give up the earlier statements, if one is lost, and list everything again."`
+		NewChain reasonText `name:"new-chain" arg:"REASON" help:"Give up the earlier statements, if one is lost, and list everything again."`
 	}
 	return command{
 		use:    "sign",
@@ -44,14 +44,11 @@ The statement then stays, and the next run stamps and uploads it.`,
 			if e.cfg.EvidenceKey == "" {
 				return usagef("--key is required, or the key evidence_key: want the file of a private key from `ssh-keygen -t ed25519`")
 			}
-			if len(f.NewChain) > store.MaxReason {
-				return usagef("--new-chain: want a text of 1 to %d bytes", store.MaxReason)
-			}
 			key, err := evidence.ReadKey(e.cfg.EvidenceKey)
 			if err != nil {
 				return err
 			}
-			return runSign(ctx, e, evidence.SignOptions{Key: key, TSA: e.cfg.EvidenceTSA.TSA(), By: who(), NewChain: f.NewChain})
+			return runSign(ctx, e, evidence.SignOptions{Key: key, TSA: e.cfg.EvidenceTSA.TSA(), By: who(), NewChain: string(f.NewChain)})
 		},
 	}
 }
@@ -153,7 +150,7 @@ The exit code is 1 if that would fail, or would show less than the archive knows
 		groups:  []string{"Flags: output"},
 		flags:   &f,
 		run: func(ctx context.Context, names []string) error {
-			if f.Output == "" || f.Output == "-" {
+			if f.Output == "-" {
 				return usagef("-o: want the name of a folder")
 			}
 			return e.withArchive(func(a *store.Archive) error { return exportEvidence(ctx, e, a, names, f.Output) })

@@ -69,8 +69,6 @@ On stdout and in a folder the default is pcap, or csv with --what. A file appear
 func (c *exportCommand) run(ctx context.Context, names []string) error {
 	format := c.outputFormat()
 	switch {
-	case c.Output == "":
-		return usagef("-o: want a FILE, or - for stdout")
 	case format == "":
 		return usagef("-o %s: the name implies no format; want --format pcap, pcapng, binaryfile, ndjson, raw, csv or parquet, or a folder DIR/", c.Output)
 	case c.As != "" && !format.HasFrames():

@@ -17,7 +17,7 @@ import (
 // A holdCommand is hold or release.
 type holdCommand struct {
 	*env
-	Reason string `name:"reason" help:"The reason, for the audit log."`
+	Reason reasonText `name:"reason" arg:"TEXT" help:"The reason, for the audit log."`
 
 	isRelease bool
 }
@@ -54,9 +54,6 @@ func (c *holdCommand) complete(spec command) command {
 }
 
 func (c *holdCommand) run(ctx context.Context, names []string) error {
-	if err := checkReason(c.Reason); err != nil {
-		return err
-	}
 	if slices.ContainsFunc(names, store.MeansTime) {
 		return c.withArchive(func(a *store.Archive) error { return c.changeDay(ctx, a, names) })
 	}
@@ -69,12 +66,19 @@ func (c *holdCommand) run(ctx context.Context, names []string) error {
 	})
 }
 
-func checkReason(reason string) error {
-	if strings.TrimSpace(reason) == "" || len(reason) > store.MaxReason {
-		return usagef("--reason: want a text of 1 to %d bytes", store.MaxReason)
+// A reasonText is a user's reason for the audit log.
+type reasonText string
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (r *reasonText) UnmarshalText(text []byte) error {
+	if len(text) > store.MaxReason {
+		return fmt.Errorf("want a text of 1 to %d bytes", store.MaxReason)
 	}
+	*r = reasonText(text)
 	return nil
 }
+
+func (r reasonText) isSet() bool { return strings.TrimSpace(string(r)) != "" }
 
 // changeOne holds or releases a recording that the user has named.
 func (c *holdCommand) changeOne(ctx context.Context, a *store.Archive, ref store.Ref) error {
@@ -83,7 +87,7 @@ func (c *holdCommand) changeOne(ctx context.Context, a *store.Archive, ref store
 		change = a.Release
 	}
 	// A repeated hold is uploaded too, because the first attempt may have failed at that.
-	changeErr := change(ref, c.Reason, who())
+	changeErr := change(ref, string(c.Reason), who())
 	if changeErr != nil && !errors.Is(changeErr, store.ErrOnHold) {
 		return changeErr
 	}
@@ -141,9 +145,9 @@ func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []s
 	}
 	var changes []retention.HoldChange
 	if c.isRelease {
-		changes = retention.ReleaseDay(a, selection, c.Reason, who())
+		changes = retention.ReleaseDay(a, selection, string(c.Reason), who())
 	} else {
-		changes = retention.HoldDay(a, selection.Refs, c.Reason, who())
+		changes = retention.HoldDay(a, selection.Refs, string(c.Reason), who())
 		for _, day := range selection.Days {
 			if !day.IsOver {
 				c.notef("moldtape: %s is not over; repeat the command afterwards, for the recordings that begin later", day.Date)

@@ -12,8 +12,8 @@ import (
 
 type hoursCommand struct {
 	*env
-	End    bool   `name:"end" help:"The channel was removed, so it needs no recording from that date on."`
-	Reason string `name:"reason" help:"The reason, for the audit log, the report and the next statement."`
+	End    bool       `name:"end" help:"The channel was removed, so it needs no recording from that date on."`
+	Reason reasonText `name:"reason" arg:"TEXT" help:"The reason, for the audit log, the report and the next statement."`
 }
 
 func newHoursCommand(e *env) command {
@@ -33,16 +33,13 @@ CHANNEL/DATE corrects only that channel.`,
 }
 
 func (c *hoursCommand) run(ctx context.Context, names []string) error {
-	if err := checkReason(c.Reason); err != nil {
-		return err
-	}
 	var corrections []calendar.Correction
 	for _, name := range names {
 		channel, date := store.SplitName(name)
 		if store.DateIn(name) == "" || c.End && channel == "" {
 			return usagef("%s: want CHANNEL/DATE, such as itch/2026-12-23; without --end, DATE means all channels", name)
 		}
-		corrections = append(corrections, calendar.Correction{Channel: channel, Date: date, Ends: c.End, Reason: c.Reason, By: who()})
+		corrections = append(corrections, calendar.Correction{Channel: channel, Date: date, Ends: c.End, Reason: string(c.Reason), By: who()})
 	}
 	return c.withArchive(func(a *store.Archive) error {
 		changed, err := calendar.Correct(a, corrections)

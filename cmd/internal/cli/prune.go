@@ -20,7 +20,7 @@ type pruneCommand struct {
 	Keep     *time.Duration `name:"keep" help:"Delete segments that were sealed this long ago, such as 90d."`
 	MaxBytes *config.Size   `name:"max-bytes" help:"Delete the oldest segments until the archive fits this size."`
 	Before   span.Time      `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
-	Reason   string         `name:"reason" help:"Why RECORDING is deleted, for the audit log."`
+	Reason   reasonText     `name:"reason" arg:"TEXT" help:"Why RECORDING is deleted, for the audit log."`
 	DryRun   bool           `name:"dry-run" help:"Only list what would be deleted."`
 }
 
@@ -49,11 +49,8 @@ func (c *pruneCommand) run(ctx context.Context, args []string) error {
 		return usagef("want --keep DUR, --max-bytes SIZE or --before TIME, such as --keep 90d; or else RECORDING --reason TEXT")
 	case isByLimit:
 		return c.withArchive(func(a *store.Archive) error { return c.prune(ctx, a) })
-	case len(args) == 0:
-		return usagef("--reason: want the name of a recording too")
-	}
-	if err := checkReason(c.Reason); err != nil {
-		return err
+	case len(args) == 0 || !c.Reason.isSet():
+		return usagef("RECORDING and --reason: want both")
 	}
 	return c.delete(ctx, args[0])
 }
@@ -73,7 +70,7 @@ func (c *pruneCommand) checkWithinDate(v *store.View, name string) error {
 
 // delete removes the one recording that name means.
 func (c *pruneCommand) delete(ctx context.Context, name string) error {
-	d := retention.Deletion{Reason: c.Reason, By: who()}
+	d := retention.Deletion{Reason: string(c.Reason), By: who()}
 	var v *store.View
 	err := c.withRecording(name, func(a *store.Archive, ref store.Ref) error {
 		d.Ref = ref

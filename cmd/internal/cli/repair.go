@@ -23,9 +23,9 @@ import (
 
 type repairCommand struct {
 	*env
-	From   []string `name:"from" arg:"SOURCE" help:"A request server, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
-	Accept bool     `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
-	Reason string   `name:"reason" help:"Why they are accepted, for the audit log."`
+	From   []string   `name:"from" arg:"SOURCE" help:"A request server, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
+	Accept bool       `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
+	Reason reasonText `name:"reason" arg:"TEXT" help:"Why they are accepted, for the audit log."`
 
 	isOneOfMany bool     // A source then need not suit each recording.
 	silent      []string // see repair.Job.Silent
@@ -49,8 +49,8 @@ moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`
 		groups: []string{"Sources, in the order of use: from gap-timeout", "Without a proof: accept reason"},
 		flags:  c,
 		run: func(ctx context.Context, args []string) error {
-			if c.Accept != (strings.TrimSpace(c.Reason) != "") || len(c.Reason) > store.MaxReason {
-				return usagef("--accept and --reason: want both, with a text of 1 to %d bytes", store.MaxReason)
+			if c.Accept != c.Reason.isSet() {
+				return usagef("--accept and --reason: want both")
 			}
 			return c.run(ctx, args)
 		},
@@ -160,9 +160,7 @@ func (c *repairCommand) peerOf(from string) (_ receiver.Config, isStream bool, e
 // repair repairs one recording, and prints nothing. The report is nil if the repair could not begin.
 func (c *repairCommand) repair(ctx context.Context, name string) (*repair.Report, error) {
 	job := &repair.Job{By: who(), Log: c.log, Hurry: c.hurry, Progress: c.progress, Upload: c.upload, Silent: c.silent}
-	if c.Accept {
-		job.Accept = c.Reason
-	}
+	job.Accept = strings.TrimSpace(string(c.Reason)) // Only --accept has one.
 	reading := c.storeOptions(store.Options{})
 	reading.Interrupt = ctx
 	job.Open = func(name string) (*store.Archive, error) { return bucket.Open(name, reading) }
