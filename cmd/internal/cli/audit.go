@@ -44,8 +44,9 @@ func runAudit(e *env, a *store.Archive, all bool) error {
 		return err
 	}
 	result := auditResult{log.Entries, log.Lines, len(log.Breaks) == 0, log.Breaks}
-	if err := e.printResult(result, func(w io.Writer) { printAudit(e, w, result) }); err != nil || result.OK {
-		return err
+	_ = e.printResult(result, func(w io.Writer) { printAudit(e, w, result) }) // Main reports a failed write.
+	if result.OK {
+		return nil
 	}
 	printEach(e.stderr, "audit.log %v", log.Breaks)
 	return fmt.Errorf("the chain of the audit log has %s; `moldtape repair RECORDING --from BACKUP` restores damaged lines", term.Count(len(log.Breaks), "break"))

@@ -37,8 +37,9 @@ func runBackup(ctx context.Context, e *env, a *store.Archive, dir string) error 
 	if err != nil {
 		return fmt.Errorf("the backup has failed: %w", err)
 	}
-	if err := e.printResult(r, func(w io.Writer) { printBackup(w, dir, r) }); err != nil || len(r.Faults) == 0 {
-		return err
+	_ = e.printResult(r, func(w io.Writer) { printBackup(w, dir, r) }) // Main reports a failed write.
+	if len(r.Faults) == 0 {
+		return nil
 	}
 	const mostFaults = 10
 	printEach(e.stderr, "%v", r.Faults[:min(len(r.Faults), mostFaults)])

@@ -136,11 +136,11 @@ func (c *conformanceCommand) testHandler(ctx context.Context, s span.Span) (err 
 	if err != nil {
 		return err
 	}
-	err = c.printResult(report, func(w io.Writer) { printConformance(w, report) })
-	if err == nil && report.Failed > 0 {
+	_ = c.printResult(report, func(w io.Writer) { printConformance(w, report) }) // Main reports a failed write.
+	if report.Failed > 0 {
 		return errReported
 	}
-	return err
+	return nil
 }
 
 // printScenarios lists the scenarios of conformance.

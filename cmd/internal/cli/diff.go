@@ -75,11 +75,11 @@ func runDiff(ctx context.Context, e *env, here, there site) error {
 		return err
 	}
 	files, dir := strings.Join(e.files.names, " "), here.Dir()
-	err = e.printResult(report, func(w io.Writer) { printDiff(w, report, cmp.Or(files, dir), there.Dir()) })
-	if err == nil && report.Outcome != compare.Same {
+	_ = e.printResult(report, func(w io.Writer) { printDiff(w, report, cmp.Or(files, dir), there.Dir()) }) // Main reports a failed write.
+	if report.Outcome != compare.Same {
 		return errReported
 	}
-	return errors.Join(err, e.checkFiles())
+	return e.checkFiles()
 }
 
 // selectPairs resolves the names at both sites. Without OTHER, one site may lack the name.

@@ -77,9 +77,7 @@ func runSign(ctx context.Context, e *env, o evidence.SignOptions) error {
 	if err := bucket.Upload(ctx, a, nil); err != nil && ctx.Err() == nil {
 		signed.Problems = append(signed.Problems, fmt.Sprintf("the upload has failed: %v; the next capture or run repeats it", err))
 	}
-	if err := e.printResult(signed, func(w io.Writer) { printSigned(w, e.zone, signed) }); err != nil {
-		return err
-	}
+	_ = e.printResult(signed, func(w io.Writer) { printSigned(w, e.zone, signed) }) // Main reports a failed write.
 	return reportProblems(ctx, e, signed.Notes, signed.Problems)
 }
 
@@ -192,9 +190,7 @@ func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []strin
 		return err
 	}
 	exported.CompareHours(judged.Days, e.zone.Now())
-	if err := e.printResult(exported, func(w io.Writer) { printExported(w, e.zone, exported, len(wholeDays) > 0) }); err != nil {
-		return err
-	}
+	_ = e.printResult(exported, func(w io.Writer) { printExported(w, e.zone, exported, len(wholeDays) > 0) }) // Main reports a failed write.
 	return reportProblems(ctx, e, exported.Notes, exported.Problems)
 }
 

@@ -23,11 +23,16 @@ type checkedWriter struct {
 
 func (c *checkedWriter) Write(b []byte) (int, error) {
 	n, err := c.w.Write(b)
+	return n, c.keep(err)
+}
+
+// keep stores err if it is the first one, and returns it.
+func (c *checkedWriter) keep(err error) error {
 	if err != nil {
 		wrapped := fmt.Errorf("stdout: %w", err)
 		c.err.CompareAndSwap(nil, &wrapped)
 	}
-	return n, err
+	return err
 }
 
 func (c *checkedWriter) failure() error {
@@ -45,7 +50,7 @@ func (e *env) printResult(v any, text func(w io.Writer)) error {
 	case e.results != nil:
 		e.results = append(e.results, v)
 	default:
-		return writeJSON(e.stdout, v)
+		return e.stdout.keep(writeJSON(e.stdout, v))
 	}
 	return nil
 }

@@ -81,9 +81,6 @@ func (c *statusCommand) fetch(ctx context.Context, client *statusClient) (httpd.
 	d, answer, err := client.fetch(ctx)
 	switch {
 	case err != nil:
-		if ctx.Err() != nil {
-			return d, "", ctx.Err()
-		}
 		return d, "", err
 	case c.json:
 		var line strings.Builder

@@ -131,9 +131,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 			return err
 		}
 	}
-	if err := c.printResult(r, func(w io.Writer) { r.print(w, c.zone, c.ranges().hasTimes()) }); err != nil {
-		return err
-	}
+	_ = c.printResult(r, func(w io.Writer) { r.print(w, c.zone, c.ranges().hasTimes()) }) // Main reports a failed write.
 	switch {
 	case c.hasSeqs() && len(r.Hashes) == 0:
 		return fmt.Errorf("--from-seq, --to-seq: no message of %v is stored", within)
