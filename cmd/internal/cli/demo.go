@@ -142,7 +142,7 @@ type demo struct {
 }
 
 // runDemo publishes over a lossy link, records, answers requests from the archive, and replays
-// twice. Each step compares every byte with the original. Its error names the step that failed.
+// twice. Each replay compares every byte with the original. Its error names the step that failed.
 func runDemo(ctx context.Context, o demoOptions) (_ demoReport, err error) {
 	if o.Archive == "" {
 		dir, remove, err := scratch.Dir("")
@@ -241,7 +241,7 @@ func (d *demo) record(ctx context.Context) (err error) {
 	})
 }
 
-// useArchive reads, serves and replays the recording.
+// useArchive measures, serves and replays the recording.
 func (d *demo) useArchive(ctx context.Context) (err error) {
 	archive, err := store.Open(d.Archive, store.Options{Log: d.Log})
 	if err != nil {
@@ -252,9 +252,9 @@ func (d *demo) useArchive(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := d.read(); err != nil {
-		return fmt.Errorf("archive: %w", err)
-	}
+	info := d.view.Info()
+	d.report.BytesPerMessage = float64(info.BytesDisk) / float64(d.Messages)
+	d.report.RawBytesPerMessage = float64(info.BytesRaw) / float64(d.Messages)
 	server, err := node.ListenRequests(d.keys.Requests, archive, d.Log)
 	if err != nil {
 		return err
@@ -305,27 +305,8 @@ func (o *original) checkEnd() error {
 	return nil
 }
 
-// read compares the recording, and measures its size.
-func (d *demo) read() error {
-	info, n := d.view.Info(), float64(d.Messages)
-	d.report.BytesPerMessage = float64(info.BytesDisk) / n
-	d.report.RawBytesPerMessage = float64(info.BytesRaw) / n
-	for want, cursor := d.original(), d.view.Cursor(1); ; {
-		p, err := cursor.Next()
-		if errors.Is(err, io.EOF) {
-			return want.checkEnd()
-		}
-		if err != nil {
-			return err
-		}
-		if err := want.compare(p); err != nil {
-			return err
-		}
-	}
-}
-
 // request sends random requests for messages that have left the publisher's ring.
-// It compares the answers with the recording, which read has checked.
+// It compares the answers with the recording, which the replays check.
 func (d *demo) request(ctx context.Context) error {
 	conn, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(d.server))
 	if err != nil {
