@@ -45,8 +45,8 @@ func (a answer) nextAge(cost time.Duration) time.Duration {
 	return min(max(costFactor*min(cost, a.cost), minAnswerAge), maxAnswerAge)
 }
 
-// A query returns a value for JSON, or an error with its HTTP status.
-type query func(url.Values) (value any, code int, err error)
+// A query returns a value for JSON.
+type query func(url.Values) (any, error)
 
 // shared runs one query at a time, and gives its answer to all who send the same URL.
 func (c *console) shared(run query) http.HandlerFunc {
@@ -54,9 +54,9 @@ func (c *console) shared(run query) http.HandlerFunc {
 		if err := c.reading.Acquire(r.Context(), 1); err != nil {
 			return // The client has left.
 		}
-		a, code, err := c.answer(r.URL, run)
+		a, err := c.answer(r.URL, run)
 		if err != nil {
-			http.Error(w, err.Error(), code)
+			writeError(w, err)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -66,30 +66,27 @@ func (c *console) shared(run query) http.HandlerFunc {
 }
 
 // answer releases c.reading, so that a slow viewer does not hold it.
-func (c *console) answer(u *url.URL, run query) (a answer, code int, err error) {
+func (c *console) answer(u *url.URL, run query) (a answer, err error) {
 	defer c.reading.Release(1)
 	key := u.Path + "?" + u.Query().Encode()
 	last, _ := c.answers.Get(key)
 	if time.Now().Before(last.expires) {
-		return last, http.StatusOK, nil
+		return last, nil
 	}
 	a.cost = cpuTime(func() {
 		var value any
-		value, code, err = run(u.Query())
+		value, err = run(u.Query())
 		if err != nil {
 			return
 		}
 		a.body, err = json.Marshal(value)
-		if err != nil {
-			code = http.StatusBadRequest // A time of the query is beyond the year 9999 in UTC.
-		}
 		a.tag = tagOf(a.body)
 	})
 	if err == nil {
 		a.expires = time.Now().Add(last.nextAge(a.cost))
 		c.answers.Add(key, a)
 	}
-	return a, code, err
+	return a, err
 }
 
 // cpuTime runs f, and returns the CPU time that it took.
@@ -112,11 +109,11 @@ func isIn(channels []string, v interface{ InChannel(string) bool }) bool {
 	return len(channels) == 0 || slices.ContainsFunc(channels, v.InChannel)
 }
 
-func (c *console) recordings(query url.Values) (any, int, error) {
+func (c *console) recordings(query url.Values) (any, error) {
 	hidesChannels := len(c.Channels) > 0 // That needs the Views.
 	all, err := store.Survey(c.Archive, func(x *store.Outline) bool { return hidesChannels || report.ForecastNeeds(x, time.Now()) })
 	if err != nil {
-		return nil, http.StatusServiceUnavailable, err
+		return nil, refusal{err, http.StatusServiceUnavailable}
 	}
 	type recording struct {
 		Name string `json:"name"`
@@ -140,7 +137,7 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 	forecast := report.ForecastOf(c.Archive, all, space, limits) // Hidden channels fill the disk too.
 	return map[string]any{
 		"archive": c.archiveName(), "recordings": list, "omitted": omitted, "disk": space, "forecast": forecast, "evidence": statementsOf(signed),
-	}, http.StatusOK, nil
+	}, nil
 }
 
 // archiveName returns a value for --archive that works in any directory.
@@ -172,10 +169,10 @@ func storedClass(i store.Info) listClass {
 	return classOf(i.IsPruned(), i.Verdict, i.State)
 }
 
-func (c *console) audit(url.Values) (any, int, error) {
+func (c *console) audit(url.Values) (any, error) {
 	log, err := report.ReadBriefAudit(c.Archive)
 	if err != nil {
-		return nil, http.StatusServiceUnavailable, fmt.Errorf("the audit log cannot be read: %w", err)
+		return nil, refusal{fmt.Errorf("the audit log cannot be read: %w", err), http.StatusServiceUnavailable}
 	}
 	if len(c.Channels) > 0 {
 		shown := map[string]bool{}
@@ -185,16 +182,16 @@ func (c *console) audit(url.Values) (any, int, error) {
 		// An entry without a recording may name hidden ones in its reason.
 		log.Entries = slices.DeleteFunc(log.Entries, func(e store.AuditEntry) bool { return !shown[e.Session] })
 	}
-	return log.Recent(), http.StatusOK, nil
+	return log.Recent(), nil
 }
 
-// spanOf returns what the parameter "recording" names, or an error with its HTTP status. Of the takes of
+// spanOf returns what the parameter "recording" names. Of the takes of
 // CHANNEL/DATE, it chooses the last one that has begun at the parameter "at".
-func (c *console) spanOf(query url.Values) (s span.Span, code int, err error) {
+func (c *console) spanOf(query url.Values) (s span.Span, err error) {
 	name := query.Get("recording")
 	ref, valid := store.ParseRef(name)
 	if !valid {
-		return s, http.StatusBadRequest, fmt.Errorf("recording %q: want CHANNEL/SESSION[@TAKE]", name)
+		return s, badQueryf("recording %q: want CHANNEL/SESSION[@TAKE]", name)
 	}
 	if !store.MeansTime(name) {
 		name = ref.Exact()
@@ -203,13 +200,13 @@ func (c *console) spanOf(query url.Values) (s span.Span, code int, err error) {
 	spans = slices.DeleteFunc(spans, func(s span.Span) bool { return s.Channel() != ref.Channel || !isIn(c.Channels, s.View) })
 	switch {
 	case err != nil && !errors.Is(err, store.ErrNotFound):
-		return s, http.StatusServiceUnavailable, err
+		return s, refusal{err, http.StatusServiceUnavailable}
 	case len(spans) == 0: // The error would list hidden recordings.
-		return s, http.StatusNotFound, fmt.Errorf("there is no recording %v; /recordings lists the names", ref)
+		return s, refusal{fmt.Errorf("there is no recording %v; /recordings lists the names", ref), http.StatusNotFound}
 	}
 	at, _ := span.ParseTime(query.Get("at"))
 	if len(spans) > 1 && !at.IsSet() {
-		return s, http.StatusBadRequest, span.Ambiguous(name, spans)
+		return s, refusal{span.Ambiguous(name, spans), http.StatusBadRequest}
 	}
 	s = spans[0]
 	for _, later := range spans[1:] {
@@ -217,5 +214,5 @@ func (c *console) spanOf(query url.Values) (s span.Span, code int, err error) {
 			s = later
 		}
 	}
-	return s, http.StatusOK, nil
+	return s, nil
 }

@@ -62,14 +62,14 @@ func (c *console) serveDays(w http.ResponseWriter, r *http.Request) {
 }
 
 // days describes the week that ends with the parameter "until".
-func (c *console) days(query url.Values) (any, int, error) {
+func (c *console) days(query url.Values) (any, error) {
 	until := query.Get("until")
 	if _, err := time.Parse(time.DateOnly, until); err != nil {
-		return nil, http.StatusBadRequest, fmt.Errorf("until %q: want a date such as 2026-12-23", until)
+		return nil, badQueryf("until %q: want a date such as 2026-12-23", until)
 	}
 	cells, err := verify.Grid(c.Archive, time.Now().In(c.Zone), until)
 	if err != nil {
-		return nil, http.StatusServiceUnavailable, err
+		return nil, refusal{err, http.StatusServiceUnavailable}
 	}
 	_, notLocal := c.Archive.Disk()
 	a := daysAnswer{States: verify.States, Meanings: meanings, IsBucket: notLocal != nil}
@@ -79,5 +79,5 @@ func (c *console) days(query url.Values) (any, int, error) {
 		commands := map[string]string{"verify": command("verify", name), "repair": command("repair", name, "--from", "SOURCE")}
 		a.Cells = append(a.Cells, gridCell{cell, explain.Contents(cell.Recordings), commands})
 	}
-	return a, http.StatusOK, nil
+	return a, nil
 }

@@ -74,9 +74,9 @@ type spanHandler func(http.ResponseWriter, *http.Request, span.Span) error
 // withSpan passes on the recording that a request names.
 func (c *console) withSpan(serve spanHandler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		s, code, err := c.spanOf(r.URL.Query())
+		s, err := c.spanOf(r.URL.Query())
 		if err != nil {
-			http.Error(w, err.Error(), code)
+			writeError(w, err)
 			return
 		}
 		if err := serve(w, r, s); err != nil {

@@ -2,6 +2,7 @@ package httpd
 
 import (
 	"encoding/json"
+	"errors"
 	"net/http"
 	"sync"
 
@@ -26,7 +27,7 @@ func (s *server) page(contentType string, render func(*Document) ([]byte, error)
 		}
 		body, err := latest.of(d)
 		if err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
+			writeError(w, err)
 			return
 		}
 		w.Header().Set("Content-Type", contentType)
@@ -57,12 +58,8 @@ func (r *rendering) of(d *Document) ([]byte, error) {
 
 // statusPage lists all recordings only on request, and only for a few clients at a time.
 func (s *server) statusPage() http.HandlerFunc {
-	encode := func(d *Document) ([]byte, error) {
-		text, err := json.Marshal(d.jsonForm())
-		return append(text, '\n'), err
-	}
-	all := limit(semaphore.NewWeighted(maxFullLists), s.page("application/json", encode))
-	brief := s.page("application/json", func(d *Document) ([]byte, error) { return encode(d.brief()) })
+	all := limit(semaphore.NewWeighted(maxFullLists), s.page("application/json", encodeStatus))
+	brief := s.page("application/json", func(d *Document) ([]byte, error) { return encodeStatus(d.brief()) })
 	one := limit(semaphore.NewWeighted(maxChannelPages), s.channelPage)
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch query := r.URL.Query(); {
@@ -76,20 +73,21 @@ func (s *server) statusPage() http.HandlerFunc {
 	}
 }
 
+func encodeStatus(d *Document) ([]byte, error) {
+	text, err := json.Marshal(d.jsonForm())
+	return append(text, '\n'), err
+}
+
 func (s *server) channelPage(w http.ResponseWriter, r *http.Request) {
-	d, err := s.document(r.Context())
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
 	query := r.URL.Query()
-	d = d.only(query.Get("channel"))
-	switch {
-	case len(d.Health.Channels) == 0:
-		http.Error(w, "the node has no channel of that name; --all lists its channels", http.StatusNotFound)
-	case query.Has("all"):
-		WriteJSON(w, http.StatusOK, d)
-	default:
-		WriteJSON(w, http.StatusOK, d.brief())
-	}
+	s.page("application/json", func(d *Document) ([]byte, error) {
+		d = d.only(query.Get("channel"))
+		switch {
+		case len(d.Health.Channels) == 0:
+			return nil, refusal{errors.New("the node has no channel of that name; --all lists its channels"), http.StatusNotFound}
+		case query.Has("all"):
+			return encodeStatus(d)
+		}
+		return encodeStatus(d.brief())
+	})(w, r)
 }

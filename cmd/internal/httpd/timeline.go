@@ -62,12 +62,12 @@ func (c *console) serveTimeline(looks *semaphore.Weighted) http.HandlerFunc {
 			limit(looks, c.withSpan(c.shortTimeline(window)))(w, r)
 			return
 		}
-		c.shared(func(query url.Values) (any, int, error) {
-			s, code, err := c.spanOf(query)
+		c.shared(func(query url.Values) (any, error) {
+			s, err := c.spanOf(query)
 			if err != nil {
-				return nil, code, err
+				return nil, err
 			}
-			return c.timelineOf(s, window), http.StatusOK, nil
+			return c.timelineOf(s, window), nil
 		})(w, r)
 	}
 }
