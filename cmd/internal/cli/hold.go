@@ -97,9 +97,6 @@ func (c *holdCommand) changeOne(ctx context.Context, a *store.Archive, ref store
 		state = "on hold"
 	}
 	if err := c.uploadHold(ctx, a.Loaded(ref)); err != nil {
-		if changeErr != nil {
-			state = "on hold already"
-		}
 		return fmt.Errorf("%v is %s in this archive, but not in its bucket: %w; %s", ref, state, err, holdAdvice)
 	}
 	if changeErr != nil {

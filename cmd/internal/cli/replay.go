@@ -90,8 +90,6 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 		switch {
 		case errors.Is(err, replay.ErrImpairment):
 			return usagef("--impair: %v", err)
-		case errors.Is(err, mcast.ErrNoFrames):
-			return fmt.Errorf("%w; use --set tx=udp", err)
 		case err != nil:
 			return err
 		}

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"io"
 	"os"
 
@@ -131,9 +129,7 @@ func (c *snapshotCommand) get(ctx context.Context) error {
 		return err
 	}
 	info, err := c.copyOut(ctx)
-	if damaged, ok := errors.AsType[*snapshot.DamageError](err); ok {
-		return fmt.Errorf("%w; --seq %d fetches the one before, and `moldtape repair --from` restores it from another archive", err, damaged.Seq-1)
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	return c.printResult(snapshotResult{c.view.Ref().String(), info}, func(io.Writer) {

@@ -463,9 +463,6 @@ func printClients(w io.Writer, r *retransmit.Report, now time.Time) {
 			last, lowest, term.Brief(max(0, now.Sub(c.Last))), allowed, countsText(c.Refused))
 	}
 	t.Flush()
-	if r.Forgotten > 0 {
-		term.Fprintf(w, "\nThe counters of %s with few requests were dropped.\n", term.Count(r.Forgotten, "client"))
-	}
 }
 
 func printReaders(w io.Writer, r *retransmit.StreamReport, now time.Time) {

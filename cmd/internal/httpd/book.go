@@ -129,8 +129,6 @@ func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, look 
 		return err
 	case advanced():
 		return fmt.Errorf("the books of %v are being built, and %.0f%% of it is read; %w", v.Ref(), percent, errLater)
-	case rec.NotStored != nil:
-		return fmt.Errorf("this book needs more than %v, because the node cannot store checkpoints (%v); use `moldtape book`", lookLimit, rec.NotStored)
 	}
 	return fmt.Errorf("this book needs more than %v; use `moldtape book`", lookLimit)
 }

@@ -1,7 +1,6 @@
 package httpd
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -11,7 +10,6 @@ import (
 
 	toolkit "github.com/prometheus/exporter-toolkit/web"
 	"go.yaml.in/yaml/v4"
-	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/sys/unix"
 )
 
@@ -41,9 +39,6 @@ func ReadSecurity(name string) (s Security, err error) {
 		return Security{}, err
 	}
 	err = toolkit.Validate(name)
-	if errors.Is(err, bcrypt.ErrHashTooShort) {
-		err = errors.New("a user has no bcrypt hash; htpasswd -nBC 10 USER prints one")
-	}
 	if err != nil {
 		return Security{}, faultIn(name, err)
 	}
