@@ -29,15 +29,8 @@ func (r *run) answer(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	serving, stop := context.WithCancel(context.Background())
-	done := make(chan error)
-	go func() { done <- server.Run(serving) }()
-	defer func() {
-		stop()
-		if cause := <-done; cause != nil {
-			err = cause
-		}
-	}()
+	stop := server.Start()
+	defer func() { err = errors.Join(stop(), err) }()
 
 	// The first requests are more than a block apart, so each one finds the cache empty.
 	client := Requester{server.Addr(), messages}

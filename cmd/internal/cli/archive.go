@@ -88,10 +88,8 @@ func who() string {
 	if caller := os.Getenv("SUDO_USER"); caller != "" {
 		name = caller + " as " + name
 	}
-	if host, _ := os.Hostname(); host != "" {
-		name += "@" + host
-	}
-	return name
+	host, _ := os.Hostname() // Linux always has one.
+	return name + "@" + host
 }
 
 // withRecording opens the archive and finds the one recording that name means.

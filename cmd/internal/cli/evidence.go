@@ -94,9 +94,7 @@ func openExisting(e *env) (*store.Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := existing.Close(); err != nil {
-		return nil, err
-	}
+	existing.Close() // It was only read.
 	return e.openBatch()
 }
 

@@ -78,9 +78,7 @@ func (c *publishCommand) publisher() (_ publisher.Config, err error) {
 	if len(acks.Allow) == 0 {
 		acks.Allow = admit.DefaultAllow()
 	}
-	if acks.K > 0 {
-		acks.Key, err = keys.ReadAckKey()
-	}
+	acks.Key, err = keys.ReadAckKey()
 	return publisher.Config{
 		Group: c.Group.String(), Interface: keys.Defaults.Interface, TTL: keys.TTL, Session: c.Session.String(),
 		RequestListen: string(keys.RetransmitListen.Address()), Allow: keys.Allow, Ring: c.Ring,

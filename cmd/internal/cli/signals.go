@@ -72,15 +72,11 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 }
 
 // cancelable returns a reader that fails once ctx is done, even while r blocks.
-// It begins to read r only when it is read itself.
 func cancelable(ctx context.Context, r io.Reader) io.Reader {
 	pr, pw := io.Pipe()
 	context.AfterFunc(ctx, func() { pw.CloseWithError(ctx.Err()) })
 	go func() {
-		_, err := pw.Write(nil) // This waits for the first Read.
-		if err == nil {
-			_, err = io.Copy(pw, r)
-		}
+		_, err := io.Copy(pw, r)
 		pw.CloseWithError(err)
 	}()
 	return pr

@@ -117,9 +117,7 @@ func (l pacedListener) Accept() (net.Conn, error) {
 // connLimit leaves half of the file descriptors to the archive.
 func connLimit(clients int) int {
 	var files unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil {
-		return maxConns + clients
-	}
+	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // It fails only for wrong arguments.
 	return int(min(uint64(maxConns+clients), files.Cur/2))
 }
 

@@ -49,10 +49,7 @@ func notify(log *slog.Logger, state string, fds ...int) {
 // feedWatchdog feeds the watchdog of the unit until ctx is done, but only while
 // check succeeds. It returns at once if the unit has no watchdog.
 func feedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Context) error) {
-	limit, err := daemon.SdWatchdogEnabled(false)
-	if err != nil {
-		log.Warn("the watchdog of the service manager cannot be notified", "err", err)
-	}
+	limit, _ := daemon.SdWatchdogEnabled(false) // systemd sets only valid values.
 	if limit == 0 {
 		return
 	}

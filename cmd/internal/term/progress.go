@@ -24,11 +24,7 @@ func fileOf(stream any) *os.File {
 
 // Size returns the size of a terminal, and false if the stream is none.
 func Size(stream any) (columns, rows int, ok bool) {
-	f := fileOf(stream)
-	if f == nil {
-		return 0, 0, false
-	}
-	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	size, err := unix.IoctlGetWinsize(int(fileOf(stream).Fd()), unix.TIOCGWINSZ) // It fails for a nil file.
 	if err != nil || size.Col == 0 || size.Row == 0 {
 		return 80, 24, err == nil
 	}
