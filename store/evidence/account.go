@@ -126,7 +126,7 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 		stated.Messages += stored[i].Range.Len()
 	}
 	if slices.ContainsFunc(files, func(f *store.File) bool { return f.Clock.State == ledger.Unsynchronized }) {
-		s.notef("%v was captured with an unsynchronized clock, and the statement says so", x.ref)
+		s.notef("messages were captured with an unsynchronized clock, and the statement names them")
 	}
 	s.next.Accounts = append(s.next.Accounts, statement.Account{Ref: x.ref, Stored: stored, State: state.lines})
 	s.result.Recordings = append(s.result.Recordings, stated)

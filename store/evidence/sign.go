@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/store"
@@ -117,7 +118,7 @@ func (s *signer) problemf(format string, args ...any) {
 }
 
 func (s *signer) notef(format string, args ...any) {
-	s.result.Notes = append(s.result.Notes, fmt.Sprintf(format, args...))
+	s.result.Notes = slices.Compact(append(s.result.Notes, fmt.Sprintf(format, args...))) // Many channels may share a note.
 }
 
 // prepare fills the next statement.
