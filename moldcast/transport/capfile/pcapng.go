@@ -94,8 +94,8 @@ func (n *ngReader) skipBlock(s *input, total uint32) error {
 		return err
 	}
 	at := s.pos
-	if done, err := s.skip(int64(total)); err != nil {
-		return truncated(at, 0, err, fmt.Sprintf("%d of %d bytes are present", done, total))
+	if done, err := s.skip(int(total)); err != nil {
+		return truncated(at, 0, s.fault(0, err), fmt.Sprintf("%d of %d bytes are present", done, total))
 	}
 	return nil
 }
