@@ -51,12 +51,8 @@ func readBinary(content io.Reader) messageReader {
 func readNDJSON(content io.Reader) messageReader {
 	r := capfile.NewNDJSONReader(content)
 	return func(m *message) (err error) {
-		m.pos, m.line = r.Pos()
 		m.Message, err = r.Next()
-		if bad, ok := err.(*capfile.LineError); ok {
-			m.pos, m.line = bad.Pos, bad.Line
-			return bad.Err
-		}
+		m.pos, m.line = r.Pos()
 		return err
 	}
 }

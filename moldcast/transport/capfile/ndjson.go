@@ -83,21 +83,9 @@ const BOM = "\xef\xbb\xbf"
 // maxLine bounds a line. It is enough for the longest message in base64.
 const maxLine = 256 << 10
 
-// LineError is a fault in a file, with its position.
-type LineError struct {
-	Pos  int64 // byte position of the line
-	Line int64 // its number, from 1
-	Err  error
-}
-
-func (e *LineError) Error() string { return fmt.Sprintf("byte %d (line %d): %v", e.Pos, e.Line, e.Err) }
-
-func (e *LineError) Unwrap() error { return e.Err }
-
 // The faults of a line, apart from invalid JSON.
 var (
 	errLineTooLong = errors.New("the line is longer than 256 KiB")
-	errCutLine     = errors.New("the file ends inside a line")
 	errNoData      = errors.New(`the field "data" is missing`)
 	ErrTime        = errors.New("the time is outside the years 1679..2261")
 	ErrTimeZero    = errors.New("the time 1970-01-01T00:00:00Z cannot be stored; omit it or use another")
@@ -105,10 +93,9 @@ var (
 
 // NDJSONReader reads lines.
 type NDJSONReader struct {
-	br   *bufio.Reader
-	pos  int64
-	line int64
-	err  error
+	br       *bufio.Reader
+	pos, end int64 // of the last line
+	line     int64
 }
 
 // NewNDJSONReader returns a NDJSONReader of r.
@@ -116,8 +103,8 @@ func NewNDJSONReader(r io.Reader) *NDJSONReader {
 	return &NDJSONReader{br: bufio.NewReaderSize(r, maxLine)}
 }
 
-// Pos returns the byte position and the number of the next line.
-func (r *NDJSONReader) Pos() (pos, line int64) { return r.pos, r.line + 1 }
+// Pos returns the byte position and the number of the line that Next has last read or refused.
+func (r *NDJSONReader) Pos() (pos, line int64) { return r.pos, r.line }
 
 type jsonLine struct {
 	Seq     uint64          `json:"seq"`
@@ -137,43 +124,24 @@ var wantedTypes = map[string]string{
 	"data":  "data: want a string of standard base64, with its padding",
 }
 
-// Next returns the next message, and skips empty lines. The error is io.EOF, a
-// *LineError or that of the underlying reader. All later calls return it again.
+// Next returns the next message, and skips empty lines. It ends with io.EOF.
 func (r *NDJSONReader) Next() (Message, error) {
-	for r.err == nil {
+	for {
 		b, err := r.br.ReadSlice('\n')
-		at := r.pos
-		r.pos += int64(len(b))
+		r.pos = r.end
+		r.end += int64(len(b))
 		r.line++
+		text := bytes.TrimSpace(bytes.TrimPrefix(b, []byte(BOM)))
+		isWhole := err == nil || err == io.EOF // The last line needs no newline.
 		switch {
 		case err == bufio.ErrBufferFull:
-			r.err = &LineError{at, r.line, errLineTooLong}
-			continue
-		case err == io.EOF && len(b) == 0:
-			r.err = io.EOF
-			continue
-		case err != nil && err != io.EOF:
-			r.err = err
-			continue
+			return Message{}, errLineTooLong
+		case isWhole && len(text) > 0:
+			return parseLine(text)
+		case err != nil:
+			return Message{}, err
 		}
-		if at == 0 {
-			b = bytes.TrimPrefix(b, []byte(BOM))
-		}
-		text := bytes.TrimSpace(b)
-		if len(text) == 0 {
-			continue
-		}
-		m, bad := parseLine(text)
-		if bad != nil {
-			if err == io.EOF { // A last line without a newline was probably truncated.
-				bad = fmt.Errorf("%w (%v)", errCutLine, bad)
-			}
-			r.err = &LineError{at, r.line, bad}
-			continue
-		}
-		return m, nil
 	}
-	return Message{}, r.err
 }
 
 func parseLine(b []byte) (m Message, err error) {
