@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"math"
@@ -35,16 +34,7 @@ func readBinary(content io.Reader) messageReader {
 		m.pos = r.Pos()
 		m.More = true
 		m.Data, err = r.Next()
-		if err == nil {
-			return nil
-		} else if err != io.EOF {
-			return errors.Unwrap(err)
-		}
-		n, err := r.Rest()
-		if n > 0 {
-			return fmt.Errorf("there are %d bytes after the zero length that ends the file", n)
-		}
-		return cmp.Or(err, io.EOF)
+		return err
 	}
 }
 

@@ -2,6 +2,7 @@ package capfile
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -26,52 +27,36 @@ func readMessages(r *BinaryReader) (msgs [][]byte, err error) {
 func TestBinaryReaderStopsAtTheEndOrAFault(t *testing.T) {
 	long := append([]byte{0xFF, 0xFF}, make([]byte, maxBinaryMessage)...)
 	for _, c := range []struct {
-		name  string
-		in    []byte
-		msgs  int
-		pos   int64
-		ended bool
-		err   error // nil: io.EOF
+		name string
+		in   []byte
+		msgs int
+		pos  int64
+		err  error // nil: io.EOF
 	}{
-		{"nothing", nil, 0, 0, false, nil},
-		{"end only", []byte{0, 0}, 0, 2, true, nil},
-		{"two messages", []byte{0, 1, 'a', 0, 2, 'b', 'c'}, 2, 7, false, nil},
-		{"with an end", []byte{0, 1, 'a', 0, 0}, 1, 5, true, nil},
-		{"bytes after the end", []byte{0, 1, 'a', 0, 0, 9, 9}, 1, 5, true, nil},
-		{"cut length", []byte{0, 1, 'a', 0}, 1, 3, false, errCutMessage},
-		{"cut message", []byte{0, 1, 'a', 0, 4, 'b', 'c'}, 1, 3, false, errCutMessage},
-		{"cut before its first byte", []byte{0, 1}, 0, 0, false, errCutMessage},
-		{"longest", long, 1, 65537, false, nil},
-		{"longest, cut", long[:65536], 0, 0, false, errCutMessage},
+		{"nothing", nil, 0, 0, nil},
+		{"end only", []byte{0, 0}, 0, 0, nil},
+		{"two messages", []byte{0, 1, 'a', 0, 2, 'b', 'c'}, 2, 7, nil},
+		{"with an end", []byte{0, 1, 'a', 0, 0}, 1, 3, nil},
+		{"bytes after the end", []byte{0, 1, 'a', 0, 0, 9, 9}, 1, 3, errEarlyEnd},
+		{"cut length", []byte{0, 1, 'a', 0}, 1, 3, errCutMessage},
+		{"cut message", []byte{0, 1, 'a', 0, 4, 'b', 'c'}, 1, 3, errCutMessage},
+		{"cut before its first byte", []byte{0, 1}, 0, 0, errCutMessage},
+		{"longest", long, 1, 65537, nil},
+		{"longest, cut", long[:65536], 0, 0, errCutMessage},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, in := range []io.Reader{bytes.NewReader(c.in), iotest.OneByteReader(bytes.NewReader(c.in)), iotest.DataErrReader(bytes.NewReader(c.in))} {
 				r := NewBinaryReader(in)
 				msgs, err := readMessages(r)
-				if len(msgs) != c.msgs || r.Pos() != c.pos || r.Ended() != c.ended {
-					t.Errorf("%d messages, at byte %d, ended %v; want %d, %d, %v", len(msgs), r.Pos(), r.Ended(), c.msgs, c.pos, c.ended)
-				}
-				var at *binaryError
-				switch {
-				case c.err == nil && err != io.EOF:
-					t.Errorf("got %v, want io.EOF", err)
-				case c.err != nil && (!errors.Is(err, c.err) || !errors.As(err, &at) || at.Pos != c.pos):
-					t.Errorf("got %v, want %v at byte %d", err, c.err, c.pos)
-				}
-				if _, again := r.Next(); again != err {
-					t.Errorf("the error is not repeated: %v", again)
+				if len(msgs) != c.msgs || r.Pos() != c.pos || !errors.Is(err, cmp.Or(c.err, io.EOF)) {
+					t.Errorf("%d messages, at byte %d, %v; want %d, %d, %v", len(msgs), r.Pos(), err, c.msgs, c.pos, c.err)
 				}
 			}
 		})
 	}
-	r := NewBinaryReader(bytes.NewReader([]byte{0, 0, 1, 2, 3}))
-	_, _ = r.Next()
-	if n, err := r.Rest(); n != 3 || err != nil {
-		t.Errorf("rest: %d, %v", n, err)
-	}
 	broken := errors.New("broken")
 	_, err := readMessages(NewBinaryReader(io.MultiReader(bytes.NewReader([]byte{0, 1, 'a', 0}), iotest.ErrReader(broken))))
-	if !errors.Is(err, broken) || err.Error() != "byte 3: broken" {
+	if !errors.Is(err, broken) {
 		t.Errorf("broken reader: %v", err)
 	}
 }
@@ -110,16 +95,13 @@ func FuzzBinaryReader(f *testing.F) {
 		if !bytes.HasPrefix(in, again) {
 			t.Fatalf("read %x from the input %x", again, in)
 		}
-		if bad := (*binaryError)(nil); err != io.EOF && (!errors.As(err, &bad) || bad.Pos != int64(n) || !errors.Is(err, errCutMessage)) {
+		if err != io.EOF && err != errCutMessage && !errors.Is(err, errEarlyEnd) {
 			t.Fatalf("%v at byte %d", err, n)
-		}
-		if r.Ended() {
-			n += 2
 		}
 		if int64(n) != r.Pos() || n > len(in) {
 			t.Fatalf("%d bytes of messages, position %d of %d", n, r.Pos(), len(in))
 		}
-		if err == io.EOF && !r.Ended() && n != len(in) {
+		if err == io.EOF && string(in[n:]) != "\x00\x00" && n != len(in) {
 			t.Fatalf("ends at %d of %d", n, len(in))
 		}
 	})

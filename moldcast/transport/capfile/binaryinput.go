@@ -42,32 +42,21 @@ func OpenBinaryInput(name string, stdin io.Reader) (*BinaryInput, error) {
 // Next returns a message that is valid until the next call, or io.EOF. Any other
 // error names the file and the byte.
 func (s *BinaryInput) Next() ([]byte, error) {
-	msg, err := s.next()
-	if err != nil && err != io.EOF {
-		return nil, fmt.Errorf("%s: %w", s.name, err)
-	}
-	return msg, err
-}
-
-func (s *BinaryInput) next() ([]byte, error) {
 	if s.reader == nil {
 		content, _, free, err := Decompress(s.in)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("%s: %w", s.name, err)
 		}
 		s.reader, s.freeDecoder = NewBinaryReader(content), free
+		s.reader.isLive = s.Live
 	}
 	at := s.reader.Pos()
 	msg, err := s.reader.Next()
 	if len(msg) > moldcast.MaxMessage {
-		return nil, fmt.Errorf("byte %d: the message has %d bytes; a datagram carries at most %d", at, len(msg), moldcast.MaxMessage)
+		err = fmt.Errorf("the message has %d bytes; a datagram carries at most %d", len(msg), moldcast.MaxMessage)
 	}
-	if s.reader.Ended() && !s.Live { // A pipe may stay open after the end mark.
-		if n, err := s.reader.Rest(); err != nil {
-			return nil, fmt.Errorf("byte %d: %w", s.reader.Pos(), err)
-		} else if n > 0 {
-			return nil, fmt.Errorf("byte %d: a length of zero ends the file, but %d bytes follow", at, n)
-		}
+	if err != nil && err != io.EOF {
+		return nil, fmt.Errorf("%s: byte %d: %w", s.name, at, err)
 	}
 	return msg, err
 }
