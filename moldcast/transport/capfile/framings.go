@@ -27,7 +27,6 @@ type tried struct {
 	valid, malformed, implausible, merged int64
 
 	why      string           // explains the first malformed datagram
-	sized    bool             // That datagram has the size that its header claims.
 	binary   moldcast.Session // is an implausible name
 	last     *sample          // of the last packet
 	sessions map[sequence]*sample
@@ -105,7 +104,6 @@ func (s *Survey) try(t *tried, b []byte, p *Packet) (merged bool) {
 	t.malformed++
 	if t.why == "" {
 		t.why = explain(t.framing, b, p.Frame, err)
-		t.sized = len(b) > 0 && claimedSize(t.framing, b) == len(b)
 	}
 	return false
 }
@@ -171,8 +169,6 @@ func explain(f feed.Framing, b []byte, frame int64, err error) string {
 	case f.Properties().Spec != "":
 		return fmt.Sprintf("%v in frame %d, whose %d bytes begin with %.40x", err, frame, len(b), b)
 	case !mold:
-	case len(b) > vxlanSize+etherSize && be.Uint32(b) == 0x08000000 && leadsToIP(b[vxlanSize+12:]):
-		return "it looks like VXLAN, which is decoded only on ports 4789 and 8472"
 	case err == moldcast.ErrTruncated && len(b) == moldcast.RequestSize:
 		return "it has a count but no messages, like a retransmission request"
 	case err == moldcast.ErrTruncated && littleEndianMold.Parse(b, new(feed.Packet)) == nil:
@@ -194,12 +190,11 @@ func (f *Flow) fitting() (fit []*tried) {
 	return fit
 }
 
-// nearest returns the framing that has read the most datagrams of f. Of equal ones,
-// it prefers one whose size field is right, and then MoldUDP64.
+// nearest returns the framing that has read the most datagrams of f. Of equal ones, it prefers MoldUDP64.
 func (f *Flow) nearest() *tried {
 	best := &f.tried[0]
 	for i := range f.tried {
-		if t := &f.tried[i]; t.valid > best.valid || t.valid == best.valid && t.sized && !best.sized {
+		if t := &f.tried[i]; t.valid > best.valid {
 			best = t
 		}
 	}

@@ -267,9 +267,6 @@ func (f *Flow) classify(s *Survey) {
 		f.Unreadable = f.fault
 	}
 	f.Why = f.choose(len(s.o.Only) > 0 || s.o.Known[f.Dst] != nil)
-	if name := tunnelPorts[f.Dst.Port()]; name != "" && f.Feed == nil {
-		f.Why += "; the port is that of " + name + ", which is not decoded"
-	}
 }
 
 // DataPackets counts the packets with messages that any framing has read so far.

@@ -90,7 +90,7 @@ func TestSurveyAcceptsStreamsAndExplainsOtherFlows(t *testing.T) {
 		{"cboe after junk", append(junk, repeat(1000, cboe)...), feed.Cboe{}, ""},
 		{"cboe after a little MoldUDP64", append(repeat(100, nul), repeat(1000, cboe)...), feed.Cboe{}, ""},
 		{"two feeds in turn", append(repeat(300, nul), repeat(200, cboe)...), nil, "as moldudp64, 200 of 500"},
-		{"broken cboe", repeat(1, []byte{10, 0, 1, 7, 9, 0, 0, 0, 3, 0x20}), nil, "as cboe-pitch"},
+		{"broken cboe", repeat(1, []byte{10, 0, 1, 7, 9, 0, 0, 0, 3, 0x20}), nil, "as moldudp64"},
 		{"two framings fit", repeat(100, cboeOrNYSE), nil, "cboe-pitch and nyse-pillar, so choose one with --feed"},
 		{"iex", []Packet{whole(groupA, iex(0x43cd0000, 1, "one", "two"))}, feed.IEX{}, ""},
 		{"iex heartbeat", []Packet{whole(groupA, iex(0x43cd0000, 1))}, feed.IEX{}, ""},

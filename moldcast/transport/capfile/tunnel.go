@@ -135,11 +135,6 @@ func isVXLAN(port uint16, payload []byte) bool {
 	return isVXLANPort(port) && len(payload) >= vxlanSize && payload[0]&0x7f == 0x08
 }
 
-// tunnelPorts names the tunnels over UDP that are not decoded.
-var tunnelPorts = map[uint16]string{
-	1701: "L2TP", 2152: "GTP-U", 4754: "GRE in UDP", 4790: "VXLAN-GPE", 6081: "Geneve", 6635: "MPLS in UDP", 37008: "TZSP",
-}
-
 // enterTunnel decodes the content of a tunnel. The outer addresses and faults
 // are discarded, because the inner packet has its own.
 func (d *Decoder) enterTunnel(p *Packet, etherType uint16, b []byte) bool {

@@ -253,14 +253,14 @@ func TestSkippedFramesAreCountedUnderTheirHeader(t *testing.T) {
 	}
 }
 
-func TestAnyPortCarriesAStreamAndTunnelsOverUDPAreNamed(t *testing.T) {
+func TestAnyPortCarriesAStream(t *testing.T) {
 	packet := mold("88888888", 1, "one")
 	vxlan := cat([]byte{8, 0, 0, 0, 0, 0, 7, 0}, ethernet(t, ipUDP(t, groupA, packet)))
 	for _, c := range []struct {
 		port    uint16
 		payload []byte
 		why     string
-	}{{0, packet, ""}, {4789, packet, ""}, {6081, packet, ""}, {6081, vxlan[1:], "Geneve"}, {5000, vxlan, "VXLAN"}} {
+	}{{0, packet, ""}, {4789, packet, ""}, {6081, packet, ""}, {5000, vxlan, "as moldudp64"}} {
 		dst := netip.AddrPortFrom(groupA.Addr(), c.port)
 		all, _ := readAll(t, bytes.NewReader(pcapEth(record{data: ethernet(t, ipUDP(t, dst, c.payload))})))
 		for _, only := range [][]netip.AddrPort{nil, {dst}} {
