@@ -17,9 +17,6 @@ import (
 
 // findFiles sets im.files.
 func (im *importer) findFiles(ctx context.Context, names []string) error {
-	if i := slices.Index(names, "-"); i >= 0 && slices.Contains(names[i+1:], "-") {
-		return UsageError("- means stdin, which can be read only once")
-	}
 	for _, name := range names {
 		if err := im.addArgument(ctx, name); err != nil {
 			return err

@@ -144,7 +144,6 @@ func (c *captureReader) reportEnd(ctx context.Context, f *file, err error) {
 	case err == nil, ctx.Err() != nil:
 	case !isBad:
 		report.faultf(f.Name, "%v; the rest of the file may not be imported", causeOf(err))
-	case c.streams.readsWrongLines: // The damage was reported with the other lines.
 	case f.interrupted && (bad.Err == capfile.ErrTruncated || bad.Err == capfile.ErrCompressed):
 		report.notef("%s was interrupted inside a record, at byte %d", f.Name, bad.Pos)
 	default:

@@ -52,7 +52,7 @@ type filler struct {
 	log       *slog.Logger
 	progress  rate.Sometimes
 	fatal     error    // ends the repair; other errors end only the use of one source
-	refused   error    // of the first source that has another take before a late join
+	refused   error    // of a source that has another take before a late join
 	silent    []string // the sources that could not be reached
 
 	held  *moldcast.Set // the stored messages
@@ -273,7 +273,7 @@ func (f *filler) fillBeginning(ctx context.Context) {
 	if err != nil {
 		f.log.Warn("the messages before the late join were not fetched", "recording", f.w.Ref(), "err", err)
 	}
-	if errors.Is(err, errOtherTake) && f.refused == nil {
+	if errors.Is(err, errOtherTake) {
 		f.refused = err
 	}
 }

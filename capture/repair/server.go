@@ -65,8 +65,6 @@ func (s *server) failure() error {
 		return fmt.Errorf("the server %s rejects the login to session %v (%v)", s.Name(), s.session, rejected.Code)
 	case s.streamErr != nil:
 		return fmt.Errorf("the server %s %w within %v: %w", s.Name(), errSilent, s.timeout, s.streamErr)
-	case s.known != 0:
-		return fmt.Errorf("the server %s %w any more; it was silent for %v", s.Name(), errSilent, s.timeout)
 	}
 	return fmt.Errorf("the server %s %w within %v; it is down, lacks the messages, or is a recovery stream and needs tcp://", s.Name(), errSilent, s.timeout)
 }

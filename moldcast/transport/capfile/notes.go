@@ -110,7 +110,7 @@ func (n *notes) corrected(kind string, frame int64) *Note {
 
 // skipped counts a frame that was not decoded beyond h.
 func (n *notes) skipped(h header, frame int64) {
-	if n.byHeader[h] == nil && len(n.list) >= maxNotes && otherProtocols[h] == "" {
+	if n.byHeader[h] == nil && len(n.list) >= maxNotes {
 		h = otherHeader
 	}
 	if n.byHeader[h] == nil {
