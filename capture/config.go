@@ -113,11 +113,8 @@ func DelayFor(channels int, sync time.Duration) time.Duration {
 	return min(sync/5*2, longest)
 }
 
-// Errors of Open and Run wrap these.
-var (
-	ErrConfig     = errors.New("capture configuration")
-	ErrEndTimeout = errors.New("no packet for the end_timeout of")
-)
+// ErrEndTimeout is wrapped by the error of a Run that Config.EndTimeout has ended.
+var ErrEndTimeout = errors.New("no packet for the end_timeout of")
 
 const socketBuffer = 32 << 20
 
@@ -148,9 +145,6 @@ func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 func Open(cfgs ...Config) (channels []*Channel, err error) {
 	var lines [][]mcast.ListenConfig
 	for _, cfg := range cfgs {
-		if n := len(cfg.Lines); n < 1 || n > MaxLines {
-			return nil, fmt.Errorf("%w: channel %s has %d lines; want 1 to %d", ErrConfig, cfg.Channel, n, MaxLines)
-		}
 		lines = append(lines, cfg.listen(len(cfgs) > 1))
 	}
 	inboxes, err := mcast.OpenInboxes(lines, cfgs[0].RX)

@@ -43,8 +43,8 @@ func (im *importer) sessionOf(f *file) (moldcast.Session, bool) {
 		day, hasDate = f.modified.In(fields.NewYork()), im.AssumesDate
 	}
 	name := day.Format("20060102") + string(fields.MarketIn(filepath.Base(f.Name)))
-	session, err := moldcast.ParseSession(name)
-	return session, hasDate && err == nil
+	session, _ := moldcast.ParseSession(name) // It has at most 10 characters.
+	return session, hasDate
 }
 
 // checkSessionNames fails unless the name of each message file gives a session of its own.

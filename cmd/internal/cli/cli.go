@@ -16,7 +16,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -63,7 +62,7 @@ func isUsage(ctx context.Context, err error) bool { return exitOf(ctx, err).code
 // usageErrors are the errors of other packages that mean a wrong setting.
 var usageErrors = []error{
 	span.ErrReversed, span.ErrRepeats, inspect.ErrUsage,
-	capture.ErrConfig, replay.ErrConfig, conformance.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine,
+	replay.ErrConfig, conformance.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine,
 }
 
 // env is what the commands of one run share.

@@ -128,7 +128,7 @@ type Recording struct {
 	Message func(moldcast.Seq) (data []byte, at moldcast.Stamp) // The time is 0 if it cannot be read.
 }
 
-// RelationTo is Relation for a recording. It reads at most 32 messages of each stream. Without
+// RelationTo is Relation for a recording of the same feed. It reads at most 32 messages of each stream. Without
 // a common one, the result is Disjoint. Only messages from the same day count, because
 // different channels may begin their days with equal ones.
 func (c Channel) RelationTo(rec Recording) (r Relation) {
@@ -140,7 +140,7 @@ func (c Channel) RelationTo(rec Recording) (r Relation) {
 	}
 	for _, f := range c {
 		ours := f.best.sessions[id]
-		if ours == nil || props.Name != rec.Feed.Name {
+		if ours == nil {
 			continue
 		}
 		common := slices.DeleteFunc(slices.Sorted(maps.Keys(ours.hashes)), func(q moldcast.Seq) bool { return !rec.Holds(q) })

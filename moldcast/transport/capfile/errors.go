@@ -30,15 +30,7 @@ type FormatError struct {
 }
 
 func (e *FormatError) Error() string {
-	s := fmt.Sprintf("byte %d", e.Pos)
-	if e.Frame > 0 {
-		s += fmt.Sprintf(" (frame %d)", e.Frame)
-	}
-	s += ": " + e.Err.Error()
-	if e.Detail != "" {
-		s += ": " + e.Detail
-	}
-	return s
+	return fmt.Sprintf("byte %d: %v: %s", e.Pos, e.Err, e.Detail)
 }
 
 func (e *FormatError) Unwrap() error { return e.Err }

@@ -39,12 +39,8 @@ func NewFramingWriter(frames FrameWriter) *MessageWriter {
 // NewMessageWriter returns a writer to w. Its Group is DefaultGroup.
 func NewMessageWriter(w io.Writer, format Format) (m *MessageWriter, err error) {
 	m = &MessageWriter{Group: DefaultGroup, format: format, buffer: bufio.NewWriterSize(w, writeBuffer)}
-	switch format {
-	case Pcap, Pcapng:
+	if format.HasFrames() {
 		m.frames, err = NewWriter(m.buffer, format)
-	case BinaryFile, NDJSON, Raw:
-	default:
-		err = fmt.Errorf("format %q: want pcap, pcapng, binaryfile, ndjson or raw", format)
 	}
 	return m, err
 }
