@@ -382,6 +382,7 @@ func (d *day) repair(backup *dayDisk) {
 	for _, info := range infos {
 		job := repair.Job{By: "test", Log: silent, Hurry: d.t.Context()}
 		job.Progress = func(string) (func(store.Progress), func()) { return nil, func() {} }
+		job.Upload = func(context.Context, *store.Archive) error { return nil }
 		job.Open = func(string) (*store.Archive, error) { return store.Open(dayArchive, backup.options()) }
 		if job.Select(ours, info.Ref()) != nil || job.AddArchive(d.t.Context(), "/backup") != nil {
 			continue

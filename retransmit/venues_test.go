@@ -231,6 +231,8 @@ func repairFrom(t *testing.T, peer *store.Archive, stream bool, ours venueTake, 
 	job := &repair.Job{By: "test", Log: quiet, Hurry: t.Context(), Progress: func(string) (func(store.Progress), func()) {
 		return func(store.Progress) {}, func() {}
 	}}
+	job.Upload = func(context.Context, *store.Archive) error { return nil }
+	job.Open = func(dir string) (*store.Archive, error) { return store.Open(dir, store.Options{Log: quiet}) }
 	defer job.Close()
 	must(t, job.Select(a, ours.write(t, a, name).Ref()))
 	if stream {

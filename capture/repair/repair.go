@@ -51,7 +51,7 @@ import (
 var ErrSameArchive = errors.New("this is the archive to repair; want another one")
 
 // A Job repairs one recording. Call Select, add the sources in the order of their
-// use, and call Run and Close. Only Accept, Silent, Synced, Upload and Open are optional.
+// use, and call Run and Close. Only Accept, Silent and Synced are optional.
 type Job struct {
 	By  string // the user, for the audit log
 	Log *slog.Logger
@@ -75,7 +75,7 @@ type Job struct {
 	// Upload runs after the last seal.
 	Upload func(context.Context, *store.Archive) error
 
-	// Open opens a source that is an archive. The default is store.Open.
+	// Open opens a source that is an archive.
 	Open func(name string) (*store.Archive, error)
 
 	ours     *store.View
@@ -180,7 +180,7 @@ func (j *Job) AddArchive(ctx context.Context, dir string) error {
 	if ours, _ := os.Stat(j.oursDir); os.SameFile(ours, theirs) {
 		return ErrSameArchive
 	}
-	a, err := j.open(dir)
+	a, err := j.Open(dir)
 	if err != nil {
 		return err
 	}
@@ -202,13 +202,6 @@ func (j *Job) AddArchive(ctx context.Context, dir string) error {
 	return nil
 }
 
-func (j *Job) open(name string) (*store.Archive, error) {
-	if j.Open != nil {
-		return j.Open(name)
-	}
-	return store.Open(name, store.Options{Log: j.Log})
-}
-
 // Close closes the sources.
 func (j *Job) Close() {
 	for _, src := range j.sources {
@@ -224,7 +217,7 @@ func (j *Job) Close() {
 // What was filled before an error or an interruption is kept.
 func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
 	report, err := j.repair(ctx, a)
-	if report != nil && j.Upload != nil {
+	if report != nil {
 		uploadErr := j.Upload(j.Hurry, a) // Even a failed repair may have filled some holes.
 		if err == nil {
 			err = uploadErr
@@ -337,7 +330,7 @@ func (j *Job) isPatch(a *store.Archive) bool { return a.Dir() != j.oursDir }
 
 // uploadPatch makes the bucket show what a patch has sealed.
 func (j *Job) uploadPatch(a *store.Archive) error {
-	if !j.isPatch(a) || j.Upload == nil {
+	if !j.isPatch(a) {
 		return nil
 	}
 	return j.Upload(j.Hurry, a)
@@ -350,7 +343,7 @@ func (j *Job) withResult(ctx context.Context, a *store.Archive, use func(*store.
 		return err
 	}
 	if j.isPatch(a) {
-		patched, err := j.open(j.oursDir)
+		patched, err := j.Open(j.oursDir)
 		if err != nil {
 			return err
 		}

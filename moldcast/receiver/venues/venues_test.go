@@ -391,6 +391,7 @@ func (w *world) repair() (err error) {
 			Log: slog.New(slog.DiscardHandler), Hurry: context.Background(),
 			Progress: func(string) (func(store.Progress), func()) { return func(store.Progress) {}, func() {} },
 		}
+		job.Upload = func(context.Context, *store.Archive) error { return nil }
 		must(0, job.Select(w.archive, v.Ref()))
 		must(0, job.AddVenue(must(w.newPool().Server(w.config)), 10*time.Second))
 		_, err = job.Run(context.Background(), w.archive)
