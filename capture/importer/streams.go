@@ -252,7 +252,7 @@ func (im *importer) explainRefusal(refused []*capfile.Flow) (none, advice string
 		none = "no stream of a known feed"
 	}
 	if len(fits) > 0 {
-		return none, "; the packets fit `moldtape import --feed " + strings.Join(feed.Names(fits), "` or `--feed ") + "`"
+		return none, "; the packets fit `moldtape import --feed " + strings.Join(feed.Names(fits), "` or `--feed ") + "`, and --feed raw stores any datagrams"
 	}
 	for _, f := range refused {
 		if f.Selectable || im.Feed == (feed.Raw{}) && len(im.Filter) == 0 {
