@@ -1,9 +1,11 @@
 package moldcast
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
-	"strconv"
+	"net/url"
+	"strings"
 )
 
 // SessionSize is the length of a session name on the wire.
@@ -20,17 +22,14 @@ var ErrSessionName = errors.New("session name")
 // a blank name is %20. The bytes '%', '/', '@' and those outside '!'..'~' become
 // %XX. The result is safe in a URL path, and as a file name with a suffix.
 func (s Session) String() string {
-	n := SessionSize
-	for n > 0 && s[n-1] == ' ' {
-		n--
-	}
-	if n == 0 {
+	name := bytes.TrimRight(s[:], " ")
+	if len(name) == 0 {
 		return "%20"
 	}
 	const hex = "0123456789ABCDEF"
 	b := make([]byte, 0, 3*SessionSize)
-	for _, c := range s[:n] {
-		if c < '!' || c > '~' || c == '%' || c == '/' || c == '@' {
+	for _, c := range name {
+		if c == '%' || needsEscape(rune(c)) {
 			b = append(b, '%', hex[c>>4], hex[c&15])
 			continue
 		}
@@ -38,6 +37,8 @@ func (s Session) String() string {
 	}
 	return string(b)
 }
+
+func needsEscape(c rune) bool { return c < '!' || c > '~' || c == '/' || c == '@' }
 
 // MarshalText returns the same text as String.
 func (s Session) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
@@ -55,30 +56,17 @@ func ParseSession(text string) (Session, error) {
 	bad := func(why string) (Session, error) {
 		return Session{}, fmt.Errorf("%w %q: %s; want 1 to 10 printable characters, other bytes as %%XX", ErrSessionName, text, why)
 	}
-	n := 0
-	for i := 0; i < len(text); i++ {
-		c := text[i]
-		if c == '%' {
-			if i+2 >= len(text) {
-				return bad("incomplete escape")
-			}
-			value, err := strconv.ParseUint(text[i+1:i+3], 16, 8)
-			if err != nil {
-				return bad("invalid escape " + text[i:i+3])
-			}
-			c = byte(value)
-			i += 2
-		} else if c < '!' || c > '~' || c == '/' || c == '@' {
-			return bad(fmt.Sprintf("character %q", rune(c)))
-		}
-		if n == SessionSize {
-			return bad("longer than 10 bytes")
-		}
-		s[n] = c
-		n++
-	}
-	if n == 0 {
+	name, err := url.PathUnescape(text)
+	switch wrong := strings.IndexFunc(text, needsEscape); {
+	case wrong >= 0:
+		return bad(fmt.Sprintf("character %q", text[wrong]))
+	case err != nil:
+		return bad("invalid escape")
+	case len(name) > SessionSize:
+		return bad("longer than 10 bytes")
+	case name == "":
 		return bad("empty")
 	}
+	copy(s[:], name)
 	return s, nil
 }

@@ -58,10 +58,10 @@ func TestInvalidSessionNamesAreExplained(t *testing.T) {
 		"CH@2":                    `character '@'`,
 		"caf\xc3\xa9":             "character",
 		"a\x00":                   `character '\x00'`,
-		"a%":                      "incomplete escape",
-		"a%4":                     "incomplete escape",
-		"%4G":                     "invalid escape %4G",
-		"%G4":                     "invalid escape %G4",
+		"a%":                      "invalid escape",
+		"a%4":                     "invalid escape",
+		"%4G":                     "invalid escape",
+		"%G4":                     "invalid escape",
 	} {
 		_, err := ParseSession(text)
 		if !errors.Is(err, ErrSessionName) || !strings.Contains(err.Error(), why) {
