@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"sort"
 )
 
 // Set is a set of sequences, kept as sorted ranges that do not touch. The zero
@@ -17,16 +18,7 @@ type Set struct {
 // after returns the index of the first range that ends beyond q.
 func (s *Set) after(q Seq) int {
 	rs := s.list.items()
-	lo, hi := 0, len(rs)
-	for lo < hi {
-		mid := int(uint(lo+hi) >> 1)
-		if rs[mid].Next > q {
-			hi = mid
-		} else {
-			lo = mid + 1
-		}
-	}
-	return lo
+	return sort.Search(len(rs), func(i int) bool { return rs[i].Next > q })
 }
 
 // Add puts r into s. It merges r with the ranges that it overlaps or touches.
@@ -57,8 +49,7 @@ func (s *Set) Add(r Range) {
 		r.First = min(r.First, rs[i].First)
 		r.Next = max(r.Next, rs[j-1].Next)
 	}
-	s.list.splice(i, j, 1)
-	s.list.items()[i] = r
+	s.list.replace(i, j, r)
 	s.count += r.Len()
 }
 
@@ -124,8 +115,7 @@ func (s *Set) Remove(r Range) {
 			s.count += p.Len()
 		}
 	}
-	s.list.splice(i, j, k)
-	copy(s.list.items()[i:], keep[:k])
+	s.list.replace(i, j, keep[:k]...)
 }
 
 // SetOf returns the set of some ranges.
