@@ -72,7 +72,7 @@ type stampedNode struct {
 }
 
 func newStampedNode(t *testing.T, timestamps moldcast.Timestamps, clocks ...switchClock) *stampedNode {
-	n := &stampedNode{network: must(mcasttest.NewNetwork(mcasttest.Config{})), clocks: clocks}
+	n := &stampedNode{network: mcasttest.NewNetwork(mcasttest.Config{}), clocks: clocks}
 	n.t = t
 	n.archive = newArchive(t)
 	n.head = 1

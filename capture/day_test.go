@@ -155,7 +155,7 @@ var (
 func runDay(t *testing.T, seed uint64, lines int, fn func(*day)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &day{t: t, rng: envtest.Rand(seed, 32), disk: newDayDisk(vfs.NewCrashableMem()), senders: []sent{{next: 1}}}
-		d.net = must(mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay}))
+		d.net = mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay})
 		d.lines = make([]dayLine, lines)
 		for i := range d.hosts {
 			d.hosts[i] = must(d.net.Listen(mcast.ListenConfig{Addr: netip.AddrPortFrom(hostAddr(i+1), 5000)}))

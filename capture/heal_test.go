@@ -80,7 +80,7 @@ type site struct {
 func runPlant(t *testing.T, seed uint64, play func(*plant)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &plant{t: t, rng: envtest.Rand(seed, 81), began: time.Now(), endsAt: venueEnds, inHours: map[string]bool{}}
-		p.net = must(mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay}))
+		p.net = mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay})
 		p.framing = []feed.Framing{feed.MoldUDP64{}, feed.NYSE{}, feed.MoldUDP64{}}[seed%3]
 		p.renames = []int{1, 0, 0}[seed%3]
 		p.goesOn = p.rng.IntN(2) == 0

@@ -37,7 +37,7 @@ func virtual(t *testing.T, servers bool, tune func(*Config), fn func(l *late), p
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		l := &late{t: t, archive: newArchive(t), head: 10001, done: make(chan Status, 1)}
-		network := must(mcasttest.NewNetwork(mcasttest.Config{}))
+		network := mcasttest.NewNetwork(mcasttest.Config{})
 		cfg := Config{Channel: "test", Lines: []Line{{Addr: group(0)}}, Receiver: receiver.Config{
 			Arbiter: arbiter.Config{From: 1, Gap: gap.Config{Threshold: 1000, Seed: 12}},
 			Peers:   receivertest.Peers(peers...), Requests: must(network.Listen(mcast.ListenConfig{})),

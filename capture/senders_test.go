@@ -82,7 +82,7 @@ func playTimeline(t *testing.T, script string, cboe bool) (result string) {
 		l.nyse = strings.Contains(script, " nyse ")
 		l.lines = 2
 		l.clock = &steppedClock{SystemClock: mcast.NewClock()}
-		l.network = checked(mcasttest.NewNetwork(mcasttest.Config{Clock: l.clock}))
+		l.network = mcasttest.NewNetwork(mcasttest.Config{Clock: l.clock})
 		for line := range strings.Lines(script) {
 			l.parse(strings.Fields(line))
 		}

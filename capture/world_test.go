@@ -240,8 +240,7 @@ func (w *world) open() {
 		}
 	}
 	var err error
-	w.net, err = mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay, Clock: w.clock})
-	must(err)
+	w.net = mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay, Clock: w.clock})
 	cfg := Config{Channel: "test", Receiver: receiver.Config{
 		Clock: w.clock, Arbiter: arbiter.Config{From: 1, Gap: gap.Config{Timeout: time.Minute, Seed: w.seed}},
 	}}
@@ -290,11 +289,7 @@ func group(line int) netip.AddrPort {
 func (w *world) send(line int, l link) {
 	rng := rand.New(rand.NewPCG(w.seed, uint64(line)))
 	l.Impair.Seed = w.seed*16 + 8 + uint64(line)
-	m, err := impair.New(l.Impair)
-	if err != nil {
-		w.t.Error(err)
-		return
-	}
+	m := impair.New(l.Impair)
 	out, err := w.net.Dial(mcast.SendConfig{Addr: group(line)})
 	if err != nil {
 		w.t.Error(err)

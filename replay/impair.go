@@ -65,7 +65,7 @@ func NewImpaired(links []Link, note func(Outcome)) *Impaired {
 	s := &Impaired{note: note}
 	for _, l := range links {
 		if l.Line == nil {
-			l.Line, _ = impair.New(impair.Config{}) // The zero Config is valid.
+			l.Line = impair.New(impair.Config{})
 		}
 		s.links = append(s.links, &link{Link: l})
 	}

@@ -15,10 +15,7 @@ import (
 
 func line(t *testing.T, name string, next Sender, c impair.Config) Link {
 	t.Helper()
-	l, err := impair.New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := impair.New(c)
 	return Link{Name: name, Next: next, Line: l}
 }
 

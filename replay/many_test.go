@@ -77,9 +77,6 @@ func randomImpairedStream(t *testing.T, seed uint64, w *wire) Stream {
 		t.Fatal(err)
 	}
 	c.Seed = seed
-	line, err := impair.New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	line := impair.New(c)
 	return train(times...).stream(NewImpaired([]Link{{Next: w, Line: line}, {Next: w}}, nil))
 }

@@ -142,10 +142,7 @@ func (n *Network) connect(s *Stream, index int, impairments []Impairment) (Sende
 			link.label = LineReport{Session: s.View.Ref().String(), Line: link.Name, Impairment: c.String()}
 			s.Cuts = append(s.Cuts, c.Script...)
 			c.Seed = impair.Derive(impair.Derive(c.Seed, uint64(i)), uint64(index))
-			link.Line, err = impair.New(c)
-			if err != nil {
-				return nil, err
-			}
+			link.Line = impair.New(c)
 			n.impaired = append(n.impaired, link)
 		}
 		links = append(links, link)

@@ -75,7 +75,7 @@ func importedLines(t *testing.T, dir string, cfg config, files ...string) report
 func capturedLines(t *testing.T, all []dgram) (lines report.Lines, st capture.Status) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := mcast.NewClock()
-		network := must(mcasttest.NewNetwork(mcasttest.Config{Clock: clock}))
+		network := mcasttest.NewNetwork(mcasttest.Config{Clock: clock})
 		cfg := capture.Config{Channel: "x", Receiver: receiver.Config{Clock: clock, Framing: feedNamed("cme-mdp3"), Log: slog.New(slog.DiscardHandler)}}
 		inbox := mcast.NewInbox()
 		senders := map[netip.AddrPort]*mcasttest.Endpoint{}

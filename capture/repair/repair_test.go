@@ -100,10 +100,7 @@ func answerOnLoopback(t *testing.T, fn func(moldcast.Request) [][]byte) *server 
 // up a budget there.
 func answerInBubble(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
 	t.Helper()
-	network, err := mcasttest.NewNetwork(mcasttest.Config{Latency: time.Millisecond})
-	if err != nil {
-		t.Fatal(err)
-	}
+	network := mcasttest.NewNetwork(mcasttest.Config{Latency: time.Millisecond})
 	sock, err := network.Listen(mcast.ListenConfig{})
 	if err != nil {
 		t.Fatal(err)

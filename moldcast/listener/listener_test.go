@@ -67,7 +67,7 @@ type rig struct {
 func listen(t *testing.T, network mcasttest.Config, cfg receiver.Config, d Config, play func(*testing.T, *rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		network.Latency = 100 * time.Microsecond
-		r := &rig{network: must(mcasttest.NewNetwork(network)), result: make(chan error, 1)}
+		r := &rig{network: mcasttest.NewNetwork(network), result: make(chan error, 1)}
 		r.line = r.dial(venue)
 		r.head.Store(1)
 		server, inbox := must(r.network.Listen(mcast.ListenConfig{Addr: venue})), mcast.NewInbox()

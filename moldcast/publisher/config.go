@@ -3,7 +3,6 @@ package publisher
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -94,8 +93,6 @@ func newPublisher(c Config) (*Publisher, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case c.Advanced.Impair.Jitter != 0:
-		return nil, errors.New("a publisher cannot delay packets")
 	case !(c.Rate == 0 || c.Rate >= MinRate && c.Rate <= MaxRate):
 		return nil, fmt.Errorf("rate %v: want 0, or 0.001..1e9 messages per second", c.Rate)
 	}
@@ -111,10 +108,7 @@ func newPublisher(c Config) (*Publisher, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.line, err = impair.New(c.Advanced.Impair)
-	if err != nil {
-		return nil, err
-	}
+	p.line = impair.New(c.Advanced.Impair)
 	if acks := c.Advanced.Quorum; acks.K > 0 || c.Advanced.Gate {
 		acks.Session = session
 		p.quorum, err = quorum.New(acks)

@@ -269,7 +269,7 @@ func TestGateWaitsWhileTheQuorumCanComplete(t *testing.T) {
 		"another stream":  {1, []moldcast.Seq{101}, 100, errGateLost, 11},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			network := must(mcasttest.NewNetwork(mcasttest.Config{}))
+			network := mcasttest.NewNetwork(mcasttest.Config{})
 			acks := must(network.Listen(mcast.ListenConfig{}))
 			archives := must(network.Dial(mcast.SendConfig{Addr: acks.LocalAddr()}))
 			sendAt := func(seconds int, a quorum.Ack) {

@@ -112,7 +112,7 @@ func (l *late) Create(arbiter.ID, string) (merge.TakeWriter, error) {
 func virtual(t *testing.T, servers bool, tune func(*receiver.Config), fn func(l *late), peers ...*receivertest.Peer) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		network := must(mcasttest.NewNetwork(mcasttest.Config{}))
+		network := mcasttest.NewNetwork(mcasttest.Config{})
 		cfg := receiver.Config{
 			Arbiter:  arbiter.Config{From: 1, Gap: gap.Config{Threshold: 1000, Seed: 12}},
 			Peers:    receivertest.Peers(peers...),

@@ -38,7 +38,7 @@ func (*slowDisk) Finish(moldcast.Instant, fill.Request, gap.Outcome) {}
 func TestAnswersOfAServerWaitForTheDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := netip.MustParseAddrPort("127.0.0.1:9")
-		network := must(mcasttest.NewNetwork(mcasttest.Config{}))
+		network := mcasttest.NewNetwork(mcasttest.Config{})
 		cfg := receiver.Config{Servers: []receiver.Server{{Addr: mcast.At(server)}}, Requests: must(network.Listen(mcast.ListenConfig{}))}
 		cfg.EnsureDefaults()
 		inbox := mcast.NewInbox()

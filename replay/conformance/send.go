@@ -206,7 +206,7 @@ func (s *sender) offer(messages moldcast.Range, packet []byte) {
 	passed := false
 	for _, l := range s.lines {
 		if l.link == nil {
-			l.link, _ = impair.New(l.faults) // Run has checked those of the user.
+			l.link = impair.New(l.faults)
 		}
 		l.link.Poll(now, l.emit)
 		fate := l.link.OfferMessages(now, messages, packet, l.emit)

@@ -115,7 +115,7 @@ func each(t *testing.T, feeds []string, test func(*world)) {
 
 func newWorld(t *testing.T, name string) *world {
 	w := &world{T: t, framing: must(feed.ByName(name)), next: 1, sent: map[place]string{}, quotaDir: t.TempDir(), stop: func() {}}
-	w.network = must(mcasttest.NewNetwork(mcasttest.Config{}))
+	w.network = mcasttest.NewNetwork(mcasttest.Config{})
 	w.line = must(w.network.Dial(mcast.SendConfig{Addr: lineGroup}))
 	w.group = must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.9:1")}))
 	w.disk = roomyDisk{vfs.NewMem()}

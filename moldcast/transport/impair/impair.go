@@ -5,8 +5,6 @@ package impair
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"math"
 	"math/bits"
 	"math/rand/v2"
@@ -40,9 +38,6 @@ type Config struct {
 	Script    Script
 }
 
-// ErrConfig is wrapped by the errors of Validate.
-var ErrConfig = errors.New("impairment")
-
 // Harmless reports whether all packets pass unchanged.
 func (c Config) Harmless() bool {
 	disturbs := c.Duplicate != 0 || c.Reorder != 0 || c.Jitter != 0
@@ -53,28 +48,6 @@ func (c Config) Harmless() bool {
 func (c Config) Loses() bool {
 	drops := slices.ContainsFunc(c.Script, func(f Fault) bool { return f.Action == Drop })
 	return drops || c.Loss != 0 || c.DropEvery != 0 || c.BurstLoss != 0
-}
-
-// Validate checks the ranges.
-func (c Config) Validate() error {
-	for _, p := range []float64{c.Loss, c.BurstLoss, c.Duplicate, c.Reorder} {
-		if !(p >= 0 && p <= 1) {
-			return fmt.Errorf("%w: probability %v outside 0..1", ErrConfig, p)
-		}
-	}
-	switch {
-	case !c.Script.valid():
-		return fmt.Errorf("%w: a scripted fault has an N outside 0..%d", ErrConfig, MaxDepth)
-	case c.DropEvery < 0:
-		return fmt.Errorf("%w: drop interval %d below 0", ErrConfig, c.DropEvery)
-	case c.BurstLoss > 0 && (c.BurstLen < 1 || c.BurstLen > MaxBurst):
-		return fmt.Errorf("%w: burst of %d packets outside 1..%d", ErrConfig, c.BurstLen, MaxBurst)
-	case c.Depth < 0 || c.Depth > MaxDepth:
-		return fmt.Errorf("%w: reorder depth %d outside 1..%d", ErrConfig, c.Depth, MaxDepth)
-	case c.Jitter < 0 || c.Jitter > MaxJitter:
-		return fmt.Errorf("%w: delay jitter %v outside 0..%v", ErrConfig, c.Jitter, MaxJitter)
-	}
-	return nil
 }
 
 // Cause is the reason why a packet is lost.
@@ -114,13 +87,10 @@ type Line struct {
 	count              Counters
 }
 
-// New returns a Line, or the error of Validate.
-func New(c Config) (*Line, error) {
-	if err := c.Validate(); err != nil {
-		return nil, err
-	}
+// New returns a Line. The values must be in the ranges that Config.UnmarshalText accepts.
+func New(c Config) *Line {
 	c.Depth = cmp.Or(c.Depth, DefaultDepth)
-	return &Line{cfg: c, random: rand.NewPCG(c.Seed, 0x6d6f6c6474617065), reordered: newQueue(), delayed: newQueue()}, nil
+	return &Line{cfg: c, random: rand.NewPCG(c.Seed, 0x6d6f6c6474617065), reordered: newQueue(), delayed: newQueue()}
 }
 
 // Derive returns the n-th of many independent seeds. It is splitmix64 (Steele,

@@ -2,7 +2,6 @@ package impair
 
 import (
 	"encoding/binary"
-	"errors"
 	"math"
 	"slices"
 	"testing"
@@ -13,14 +12,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	_ "github.com/moldtape/moldtape/moldcast/support/envtest" // fixes the seed
 )
-
-func mustNew(t interface{ Fatal(...any) }, c Config) *Line {
-	l, err := New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
-}
 
 // run records the fates of the offered packets, and the output of a Line.
 type run struct {
@@ -82,7 +73,7 @@ func TestImpairmentsOccurAtTheConfiguredRates(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			tt.cfg.Seed = 7
-			l := mustNew(t, tt.cfg)
+			l := New(tt.cfg)
 			r := offer(l, n, together)
 			var lost, twice, late, slow float64
 			for _, f := range r.fates {
@@ -117,7 +108,7 @@ func TestImpairmentsOccurAtTheConfiguredRates(t *testing.T) {
 }
 
 func TestBurstsHaveTheConfiguredLength(t *testing.T) {
-	r := offer(mustNew(t, Config{BurstLoss: 0.01, BurstLen: 7, Seed: 3}), 50_000, together)
+	r := offer(New(Config{BurstLoss: 0.01, BurstLen: 7, Seed: 3}), 50_000, together)
 	length, bursts := 0, 0
 	for _, f := range r.fates {
 		if f.Lost == InBurst {
@@ -139,8 +130,8 @@ func TestBurstsHaveTheConfiguredLength(t *testing.T) {
 
 // A change of one probability does not change the other impairments.
 func TestImpairmentsAreIndependent(t *testing.T) {
-	all := offer(mustNew(t, Config{Duplicate: 0.3, Reorder: 0.3, Jitter: time.Second, Seed: 5}), 2000, together)
-	some := offer(mustNew(t, Config{Reorder: 0.3, Loss: 0.2, Seed: 5}), 2000, together)
+	all := offer(New(Config{Duplicate: 0.3, Reorder: 0.3, Jitter: time.Second, Seed: 5}), 2000, together)
+	some := offer(New(Config{Reorder: 0.3, Loss: 0.2, Seed: 5}), 2000, together)
 	for i, f := range some.fates {
 		if f.Lost == NotLost && f.Reorder != all.fates[i].Reorder {
 			t.Fatalf("packet %d: %+v beside %+v", i, f, all.fates[i])
@@ -164,8 +155,8 @@ func TestOutputMatchesTheReportedFates(t *testing.T) {
 		}
 		n := rapid.IntRange(1, 150).Draw(rt, "packets")
 		step := moldcast.Instant(rapid.IntRange(0, 2000).Draw(rt, "step"))
-		a := offer(mustNew(rt, c), n, func(i int) moldcast.Instant { return moldcast.Instant(i) * step })
-		b := offer(mustNew(rt, c), n, together)
+		a := offer(New(c), n, func(i int) moldcast.Instant { return moldcast.Instant(i) * step })
+		b := offer(New(c), n, together)
 		if !slices.Equal(a.fates, b.fates) {
 			rt.Fatal("the fates depend on arrival times")
 		}
@@ -220,7 +211,7 @@ func TestOutputMatchesTheReportedFates(t *testing.T) {
 }
 
 func TestDelaysAreBounded(t *testing.T) {
-	l := mustNew(t, Config{Jitter: MaxJitter, Seed: 1})
+	l := New(Config{Jitter: MaxJitter, Seed: 1})
 	r := new(run)
 	b := make([]byte, 8)
 	for i := range MaxDelayed + 100 {
@@ -230,7 +221,7 @@ func TestDelaysAreBounded(t *testing.T) {
 	if c := l.Counters(); l.Waiting() != MaxDelayed || c.Early != 100 || len(r.out) != 100 {
 		t.Errorf("%d packets are waiting, %d were emitted, %+v", l.Waiting(), len(r.out), c)
 	}
-	l = mustNew(t, Config{Jitter: MaxJitter, Seed: 1})
+	l = New(Config{Jitter: MaxJitter, Seed: 1})
 	for range 2 * MaxDelayedBytes / 60000 {
 		l.Offer(1, make([]byte, 60000), func([]byte) {})
 	}
@@ -244,19 +235,8 @@ func TestDelaysAreBounded(t *testing.T) {
 	}
 }
 
-func TestInvalidConfigIsRefused(t *testing.T) {
-	for _, c := range []Config{
-		{Loss: -0.1}, {DropEvery: -1}, {Loss: 1.1}, {Loss: math.NaN()}, {Duplicate: 2}, {Reorder: -1}, {BurstLoss: 2, BurstLen: 1},
-		{BurstLoss: 0.1}, {BurstLoss: 0.1, BurstLen: MaxBurst + 1}, {Depth: -1}, {Depth: MaxDepth + 1}, {Jitter: -1}, {Jitter: MaxJitter + 1},
-	} {
-		if _, err := New(c); !errors.Is(err, ErrConfig) {
-			t.Errorf("%+v: %v, want an ErrConfig", c, err)
-		}
-	}
-}
-
 func TestOfferDoesNotAllocate(t *testing.T) {
-	l := mustNew(t, Config{Loss: 0.1, BurstLoss: 0.01, BurstLen: 3, Duplicate: 0.1, Reorder: 0.3, Jitter: time.Millisecond, Seed: 9})
+	l := New(Config{Loss: 0.1, BurstLoss: 0.01, BurstLen: 3, Duplicate: 0.1, Reorder: 0.3, Jitter: time.Millisecond, Seed: 9})
 	pkt, emit, now := make([]byte, 1400), func([]byte) {}, moldcast.Instant(0)
 	step := func() {
 		now += 1000
@@ -277,10 +257,7 @@ func BenchmarkOffer(b *testing.B) {
 		"none": {Seed: 9}, "loss": {Loss: 0.02, BurstLoss: 0.01, BurstLen: 3, Seed: 9}, "reorder": {Reorder: 0.1, Seed: 9}, "jitter": {Jitter: time.Millisecond, Seed: 9},
 	} {
 		b.Run("harm="+name, func(b *testing.B) {
-			l, err := New(c)
-			if err != nil {
-				b.Fatal(err)
-			}
+			l := New(c)
 			pkt, emit, now := make([]byte, 1400), func([]byte) {}, moldcast.Instant(0)
 			b.ReportAllocs()
 			for b.Loop() {
@@ -293,7 +270,7 @@ func BenchmarkOffer(b *testing.B) {
 }
 
 func TestDropEveryDropsAtFixedIntervals(t *testing.T) {
-	r := offer(mustNew(t, Config{DropEvery: 3}), 10, together)
+	r := offer(New(Config{DropEvery: 3}), 10, together)
 	if want := []int{0, 1, 3, 4, 6, 7, 9}; !slices.Equal(r.out, want) {
 		t.Errorf("got %v, want %v", r.out, want)
 	}

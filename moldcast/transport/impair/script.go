@@ -1,8 +1,6 @@
 package impair
 
 import (
-	"slices"
-
 	"github.com/moldtape/moldtape/moldcast"
 )
 
@@ -40,10 +38,6 @@ func (s Script) NextCut(q moldcast.Seq) moldcast.Seq {
 		}
 	}
 	return next
-}
-
-func (s Script) valid() bool {
-	return !slices.ContainsFunc(s, func(f Fault) bool { return f.N < 0 || f.N > MaxDepth })
 }
 
 // apply adds the faults of some messages to their random fate.

@@ -56,8 +56,14 @@ func (c *Config) UnmarshalText(text []byte) error {
 		return errors.New("want both burst and burst-length, such as burst=0.001,burst-length=20")
 	case seen["depth"] && !seen["reorder"]:
 		return fmt.Errorf("depth needs reorder, such as reorder=0.01,depth=%d", c.Depth)
+	case c.BurstLen > MaxBurst:
+		return fmt.Errorf("burst-length=%d: want 1..%d", c.BurstLen, MaxBurst)
+	case c.Depth > MaxDepth:
+		return fmt.Errorf("depth=%d: want 1..%d", c.Depth, MaxDepth)
+	case c.Jitter < 0 || c.Jitter > MaxJitter:
+		return fmt.Errorf("jitter=%v: want 0..%v", c.Jitter, MaxJitter)
 	}
-	return c.Validate()
+	return nil
 }
 
 // parse sets the field, and returns the accepted form.

@@ -23,7 +23,7 @@ func groupLine(n int) mcast.ListenConfig {
 
 func TestInboxWaitsAndPopsInOrderOfArrival(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := must(mcasttest.NewNetwork(mcasttest.Config{Latency: time.Millisecond}))
+		network := mcasttest.NewNetwork(mcasttest.Config{Latency: time.Millisecond})
 		in := mcast.NewInbox()
 		defer in.Close()
 		for line := range 2 {

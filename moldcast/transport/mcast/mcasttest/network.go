@@ -5,7 +5,6 @@ package mcasttest
 import (
 	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -53,16 +52,13 @@ type inFlight struct {
 	due moldcast.Instant
 }
 
-// NewNetwork returns a network without endpoints, or an error of impair.Config.
-func NewNetwork(c Config) (*Network, error) {
-	if err := errors.Join(c.Multi.Validate(), c.Uni.Validate()); err != nil {
-		return nil, err
-	}
+// NewNetwork returns a network without endpoints.
+func NewNetwork(c Config) *Network {
 	c.Queue = cmp.Or(c.Queue, 65536)
 	if c.Clock == nil {
 		c.Clock = mcast.NewClock()
 	}
-	return &Network{cfg: c}, nil
+	return &Network{cfg: c}
 }
 
 // Listen opens an endpoint. It uses only c.Addr and c.Senders.
@@ -93,8 +89,7 @@ func (n *Network) bind(e *Endpoint, at netip.AddrPort) (*Endpoint, error) {
 	}
 	newLine := func(c impair.Config) *impair.Line {
 		c.Seed += uint64(number)
-		l, _ := impair.New(c) // NewNetwork has validated c.
-		return l
+		return impair.New(c)
 	}
 	e.net = n
 	e.changed = make(chan struct{}, 1)

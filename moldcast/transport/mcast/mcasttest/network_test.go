@@ -25,7 +25,7 @@ func must[T any](t testing.TB) func(T, error) T {
 
 func TestNetworkDeliversBetweenEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := must[*Network](t)(NewNetwork(Config{Latency: 3 * time.Millisecond, Queue: 4}))
+		n := NewNetwork(Config{Latency: 3 * time.Millisecond, Queue: 4})
 		group := netip.MustParseAddrPort("239.255.1.1:26400")
 		a := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{Addr: group}))
 		b := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{Addr: group}))
@@ -85,7 +85,7 @@ func TestNetworkDeliversBetweenEndpoints(t *testing.T) {
 
 func TestQuietNetworkReleasesReorderedDatagrams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := must[*Network](t)(NewNetwork(Config{Uni: impair.Config{Reorder: 1}}))
+		n := NewNetwork(Config{Uni: impair.Config{Reorder: 1}})
 		in := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{}))
 		out := must[*Endpoint](t)(n.Dial(mcast.SendConfig{Addr: in.LocalAddr()}))
 		must[int](t)(out.Send([][]byte{[]byte("x")}))
