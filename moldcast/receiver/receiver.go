@@ -330,6 +330,6 @@ func (r *Receiver) Counters() merge.Counters {
 	}
 	c.QueueDropped += sockets.QueueDropped
 	c.KernelDropped += sockets.KernelDropped
-	c.Malformed += sockets.Truncated + sockets.Invalid
+	c.Malformed += sockets.Invalid
 	return c
 }

@@ -32,8 +32,8 @@ type Conn struct {
 
 	earlierDrops uint32 // the kernel's count before this process adopted the socket
 
-	kernelDropped, truncated, readErrors atomic.Uint64
-	sent, sendRetries, sendErrors        atomic.Uint64
+	kernelDropped, readErrors     atomic.Uint64
+	sent, sendRetries, sendErrors atomic.Uint64
 }
 
 // Listen opens a socket that receives, and that can answer with WriteBatch.
@@ -189,7 +189,7 @@ func (s *Conn) Counters() Counters {
 		s.kernelDropped.CompareAndSwap(known, known+uint64(added))
 	}
 	return Counters{
-		KernelDropped: s.kernelDropped.Load(), Truncated: s.truncated.Load(), ReadErrors: s.readErrors.Load(),
+		KernelDropped: s.kernelDropped.Load(), ReadErrors: s.readErrors.Load(),
 		Sent: s.sent.Load(), SendRetries: s.sendRetries.Load(), SendErrors: s.sendErrors.Load(),
 	}
 }

@@ -63,7 +63,7 @@ func TestConnSendsAndReceivesMulticast(t *testing.T) {
 	ds := read(t, in, 4, 100)
 	for i, want := range [][]byte{[]byte("a"), nil, long, []byte("b")} {
 		d := ds[i]
-		if !bytes.Equal(d.Data, want) || d.Truncated {
+		if !bytes.Equal(d.Data, want) {
 			t.Errorf("datagram %d: %d bytes, want %d", i, len(d.Data), len(want))
 		}
 		if d.Src != out.LocalAddr() || d.Src.Addr() != loopback.Addr() {
@@ -157,13 +157,13 @@ func TestConnSurvivesICMPErrors(t *testing.T) {
 	}
 }
 
-func TestConnMarksTruncatedDatagrams(t *testing.T) {
+func TestConnCutsLongDatagrams(t *testing.T) {
 	in := must[*Conn](t)(Listen(ListenConfig{Addr: loopback, MaxDatagram: 64}))
 	out := dial(t, in.LocalAddr(), SendConfig{})
 	must[int](t)(out.Send([][]byte{make([]byte, 64), make([]byte, 65), []byte("ok")}))
 	ds := read(t, in, 3, 16)
-	if ds[0].Truncated || !ds[1].Truncated || ds[2].Truncated || len(ds[0].Data) != 64 || string(ds[2].Data) != "ok" {
-		t.Errorf("%v %v %v", ds[0].Truncated, ds[1].Truncated, ds[2].Truncated)
+	if len(ds[1].Data) != 64 || len(ds[0].Data) != 64 || string(ds[2].Data) != "ok" {
+		t.Errorf("got %v", ds)
 	}
 	in.Close()
 }

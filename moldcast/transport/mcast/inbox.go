@@ -57,12 +57,11 @@ type origin interface {
 }
 
 // RXCounters count datagrams since the inbox was opened. Received is the sum of
-// the popped datagrams, Queued, QueueDropped and Truncated.
+// the popped datagrams, Queued and QueueDropped.
 type RXCounters struct {
 	Received      uint64 // read from the kernel
 	Queued        uint64 // waiting for Pop now
 	QueueDropped  uint64 // discarded because the queue was full
-	Truncated     uint64 // discarded because they exceeded ListenConfig.MaxDatagram
 	KernelDropped uint64 // discarded because the socket buffer or the receive ring was full
 	Errors        uint64 // reads that failed temporarily
 	Invalid       uint64 // packets in a receive ring with a wrong checksum or length
@@ -268,11 +267,10 @@ func (l *line) first() *line {
 // count adds the line's counters to c and returns its back end.
 func (l *line) count(c *RXCounters) Backend {
 	backend, socket := l.origin.describe(l)
-	dropped, truncated := l.dropped.Load(), l.truncated.Load()
+	dropped := l.dropped.Load()
 	c.Queued += l.len()
-	c.Received += l.published.Load() + dropped + truncated
+	c.Received += l.published.Load() + dropped
 	c.QueueDropped += dropped
-	c.Truncated += truncated
 	c.KernelDropped += socket.KernelDropped
 	c.Errors += socket.ReadErrors
 	c.Invalid += socket.Invalid

@@ -83,7 +83,6 @@ func TestInboxLosesNothingSilently(t *testing.T) {
 			return 4 + n*7919%(1+n/8)
 		}
 		line := groupLine(1)
-		line.MaxDatagram = moldcast.MaxDatagram - 1
 		in, out := open(t, b, line), dial(t, line.Addr, SendConfig{})
 		var done atomic.Bool
 		go func() {
@@ -105,7 +104,7 @@ func TestInboxLosesNothingSilently(t *testing.T) {
 			}
 		}
 		in.Close()
-		if c := in.Counters(); c.Received+c.KernelDropped != total || c.Received != popped+c.QueueDropped+c.Truncated {
+		if c := in.Counters(); c.Received+c.KernelDropped != total || c.Received != popped+c.QueueDropped {
 			t.Errorf("%d popped, %+v", popped, c)
 		}
 	})

@@ -45,10 +45,9 @@ type Datagram struct {
 	// The zero value leaves the choice to the kernel.
 	Local netip.Addr
 
-	Stamp     moldcast.Stamp // the arrival time in the kernel
-	Exact     moldcast.Stamp // the time of ListenConfig.Timestamps, or 0 if the datagram has none
-	Line      int            // set by Inbox.Pop; -1 if no line accepts its sender
-	Truncated bool           // Data holds only the first MaxDatagram bytes
+	Stamp moldcast.Stamp // the arrival time in the kernel
+	Exact moldcast.Stamp // the time of ListenConfig.Timestamps, or 0 if the datagram has none
+	Line  int            // set by Inbox.Pop; -1 if no line accepts its sender
 }
 
 // Socket is a *Conn, or a stand-in of a test. One goroutine may read while any number
@@ -74,7 +73,6 @@ type Socket interface {
 // Counters are the totals of a socket since it was opened.
 type Counters struct {
 	KernelDropped uint64 // datagrams that the kernel discarded, mostly because its buffer was full
-	Truncated     uint64 // datagrams longer than MaxDatagram
 	Invalid       uint64 // damaged packets in a receive ring
 	ReadErrors    uint64 // reads that failed temporarily
 	Sent          uint64 // datagrams that the kernel accepted
@@ -114,7 +112,7 @@ type ListenConfig struct {
 	Delay   time.Duration
 	Urgency Urgency
 
-	MaxDatagram int          // bytes, at most 65535; default moldcast.MaxDatagram
+	MaxDatagram int          // ReadBatch cuts a longer one; default moldcast.MaxDatagram, which an Inbox needs
 	Log         *slog.Logger // may be nil
 
 	// FDStore, if set, passes the sockets of OpenInboxes to the next process. All lines

@@ -299,8 +299,8 @@ func (p *pump) readSocket(b *binding) error {
 func (b *binding) deliver(a arrival, data []byte) {
 	switch l := b.lineFor(a.src.ip.addr()); {
 	case l == nil || l.closed: // A UDP socket would not receive it either.
-	case len(data) > l.config.MaxDatagram:
-		l.truncated.Add(1)
+	case len(data) > moldcast.MaxDatagram:
+		b.ring.invalid.Add(1)
 	default:
 		l.push(a, data, false)
 		b.pump.waker.note(l, data)

@@ -124,7 +124,7 @@ type queue struct {
 	pool   *pool
 	chunks int // guarded by pool.mu
 
-	published, dropped, truncated atomic.Uint64
+	published, dropped atomic.Uint64
 
 	_      [64]byte // The producer's fields have their own cache line.
 	write  cursor
@@ -168,10 +168,6 @@ func (q *queue) push(a arrival, data []byte, foreign bool) {
 
 // pushDatagram is push for a datagram from Socket.ReadBatch.
 func (q *queue) pushDatagram(d *Datagram, foreign bool) {
-	if d.Truncated || len(d.Data) > moldcast.MaxDatagram {
-		q.truncated.Add(1)
-		return
-	}
 	q.push(arrival{stamp: d.Stamp, exact: d.Exact, src: endpointOf(d.Src), local: packAddr(as4(d.Local))}, d.Data, foreign)
 }
 

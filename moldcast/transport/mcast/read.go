@@ -116,12 +116,8 @@ func (s *Conn) finishRead(r *reader, i int, d *Datagram) {
 	h, size := &r.headers[i].hdr, int(r.headers[i].len)
 	direct := min(size, cap(d.Data))
 	*d = Datagram{
-		Data:      append(d.Data[:direct], r.overflow[i*math.MaxUint16:][:size-direct]...),
-		Src:       netip.AddrPortFrom(netip.AddrFrom4(r.senders[i].Addr), networkOrder(r.senders[i].Port)),
-		Truncated: h.Flags&unix.MSG_TRUNC != 0,
-	}
-	if d.Truncated {
-		s.truncated.Add(1)
+		Data: append(d.Data[:direct], r.overflow[i*math.MaxUint16:][:size-direct]...),
+		Src:  netip.AddrPortFrom(netip.AddrFrom4(r.senders[i].Addr), networkOrder(r.senders[i].Port)),
 	}
 	if s.local.Addr().IsMulticast() {
 		d.Dst = s.local
