@@ -409,7 +409,6 @@ func (p *port) Counters() mcast.Counters {
 	c := p.Endpoint.Counters()
 	c.KernelDropped += p.gone.Load()
 	c.ReadErrors += p.readErrors.Load()
-	c.SendErrors += p.refusals.Load()
 	return c
 }
 

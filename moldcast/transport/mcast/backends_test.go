@@ -37,7 +37,7 @@ func agree(t *testing.T, both [2]*Inbox, ends int, want []string) {
 				continue
 			}
 			got = append(got, fmt.Sprintf("%s:%.20s", moldcast.LineName(d.Line), d.Data))
-			details[i] = append(details[i], fmt.Sprintln(d.Line, crc32.ChecksumIEEE(d.Data), d.Src, d.Dst, d.Stamp))
+			details[i] = append(details[i], fmt.Sprintln(d.Line, crc32.ChecksumIEEE(d.Data), d.Src, d.Stamp))
 		}
 		slices.Sort(got)
 		slices.Sort(details[i])

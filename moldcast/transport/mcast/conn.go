@@ -32,8 +32,7 @@ type Conn struct {
 
 	earlierDrops uint32 // the kernel's count before this process adopted the socket
 
-	kernelDropped, readErrors     atomic.Uint64
-	sent, sendRetries, sendErrors atomic.Uint64
+	kernelDropped, readErrors atomic.Uint64
 }
 
 // Listen opens a socket that receives, and that can answer with WriteBatch.
@@ -188,10 +187,7 @@ func (s *Conn) Counters() Counters {
 		added := info[unix.SK_MEMINFO_DROPS] - s.earlierDrops - uint32(known) // The kernel's counter wraps.
 		s.kernelDropped.CompareAndSwap(known, known+uint64(added))
 	}
-	return Counters{
-		KernelDropped: s.kernelDropped.Load(), ReadErrors: s.readErrors.Load(),
-		Sent: s.sent.Load(), SendRetries: s.sendRetries.Load(), SendErrors: s.sendErrors.Load(),
-	}
+	return Counters{KernelDropped: s.kernelDropped.Load(), ReadErrors: s.readErrors.Load()}
 }
 
 // Close ends running calls and frees the port. A second call does nothing.

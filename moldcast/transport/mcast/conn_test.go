@@ -73,9 +73,6 @@ func TestConnSendsAndReceivesMulticast(t *testing.T) {
 			t.Errorf("datagram %d: stamp %v", i, at)
 		}
 	}
-	if c := out.Counters(); c.Sent != 4 || c.SendErrors != 0 {
-		t.Errorf("%+v", c)
-	}
 }
 
 // A datagram that cannot be sent does not stop the rest of its batch.
@@ -100,9 +97,6 @@ func TestConnSendsEachDatagramToItsAddress(t *testing.T) {
 	n, err := server.WriteBatch(ds)
 	if n != 200 || err == nil {
 		t.Errorf("%d of 200 answered, %v", n, err)
-	}
-	if c := server.Counters(); c.SendErrors != 3 || c.Sent != 200 {
-		t.Errorf("%+v", c)
 	}
 	for s, want := range map[*Conn]string{a: "from a", b: "from b"} {
 		for i, d := range read(t, s, 100, 64) {

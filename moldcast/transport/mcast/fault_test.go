@@ -68,20 +68,19 @@ func TestOnlyPermanentErrorsEndReading(t *testing.T) {
 
 // A datagram is retried if the kernel has no room, and skipped if the kernel refuses
 // it.
-func TestWritesAreRetriedOrCountedAndSkipped(t *testing.T) {
+func TestWritesAreRetriedOrSkipped(t *testing.T) {
 	full := slices.Repeat([]unix.Errno{unix.ENOBUFS}, sendTries+1)
 	for _, c := range []struct {
 		name    string
 		errnos  []unix.Errno
-		retries uint64
 		refused unix.Errno // the first datagram
 	}{
 		{name: "interrupted", errnos: []unix.Errno{unix.EINTR, unix.EINTR}},
-		{name: "full for a while", errnos: []unix.Errno{unix.ENOBUFS, unix.EAGAIN, unix.ENOMEM}, retries: 3},
+		{name: "full for a while", errnos: []unix.Errno{unix.ENOBUFS, unix.EAGAIN, unix.ENOMEM}},
 		{name: "an earlier one was refused", errnos: []unix.Errno{unix.ECONNREFUSED}},
 		{name: "no network", errnos: []unix.Errno{unix.ENETDOWN}, refused: unix.ENETDOWN},
 		{name: "not permitted", errnos: []unix.Errno{unix.EPERM}, refused: unix.EPERM},
-		{name: "full for good", errnos: full, retries: sendTries, refused: unix.ENOBUFS},
+		{name: "full for good", errnos: full, refused: unix.ENOBUFS},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			in := must[*Conn](t)(Listen(ListenConfig{Addr: loopback}))
@@ -102,10 +101,6 @@ func TestWritesAreRetriedOrCountedAndSkipped(t *testing.T) {
 				if string(d.Data) != want[i] {
 					t.Errorf("datagram %d is %q, want %q", i, d.Data, want[i])
 				}
-			}
-			k := out.Counters()
-			if refused := uint64(3 - len(want)); k.Sent != uint64(len(want)) || k.SendRetries != c.retries || k.SendErrors != refused {
-				t.Errorf("%+v; want %d sent, %d retries, %d refused", k, len(want), c.retries, refused)
 			}
 		})
 	}

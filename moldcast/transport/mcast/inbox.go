@@ -117,7 +117,7 @@ func (in *Inbox) Pop() *Datagram {
 	}
 	d := &in.current
 	from.pop(d)
-	d.Dst, d.Line = from.config.Addr, from.number
+	d.Line = from.number
 	if oldest.foreign {
 		d.Line = -1
 	}

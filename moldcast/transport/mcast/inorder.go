@@ -19,7 +19,6 @@ import (
 type InOrder interface {
 	Send(batch [][]byte) (n int, err error)
 	LocalAddr() netip.AddrPort
-	Counters() Counters
 	Close() error
 }
 
@@ -144,10 +143,6 @@ func (s *inOrder) Send(batch [][]byte) (sent int, err error) {
 		} else {
 			n, err = s.sendUDP(part)
 		}
-	}
-	s.sent.Add(uint64(sent))
-	if err != nil {
-		s.sendErrors.Add(1)
 	}
 	return sent, err
 }

@@ -152,9 +152,6 @@ func TestDirectFramesEqualThoseOfTheKernel(t *testing.T) {
 			t.Fatalf("datagram %d: %d bytes from %v, want %d from %v", i, len(d.Data), d.Src, len(batch[i]), packet.LocalAddr())
 		}
 	}
-	if k := packet.Counters(); k.Sent != 8+200 || k.SendErrors > 0 {
-		t.Errorf("%+v", k)
-	}
 	if JoinedHere("va", group.Addr()) || !JoinedHere("vb", group.Addr()) {
 		t.Error("who is a member is not known")
 	}
@@ -338,8 +335,8 @@ func TestInOrderReportsExactlyWhatWasSent(t *testing.T) {
 			for _, d := range read(t, in, 3, 16) {
 				got = append(got, string(d.Data))
 			}
-			if k := out.Counters(); !slices.Equal(got, []string{"a", "b", "c"}) || k.Sent != 3 || k.SendRetries > 1 || k.SendErrors > 1 {
-				t.Errorf("came %q; %+v", got, k)
+			if !slices.Equal(got, []string{"a", "b", "c"}) {
+				t.Errorf("came %q", got)
 			}
 		})
 	}

@@ -38,14 +38,14 @@ type Datagram struct {
 	Data []byte
 
 	Src netip.AddrPort // the sender of a received datagram
-	Dst netip.AddrPort // the target for WriteBatch; the group of a received multicast
+	Dst netip.AddrPort // the target for WriteBatch
 
 	// Local is the address of this host that received a unicast datagram. WriteBatch
 	// sends from it, so an answer comes from the address that the request went to.
-	// The zero value leaves the choice to the kernel.
+	// The zero value leaves the choice to the kernel. An Inbox does not set it.
 	Local netip.Addr
 
-	Stamp moldcast.Stamp // the arrival time in the kernel
+	Stamp moldcast.Stamp // the arrival time in the kernel; 0 on a socket of Dial
 	Exact moldcast.Stamp // the time of ListenConfig.Timestamps, or 0 if the datagram has none
 	Line  int            // set by Inbox.Pop; -1 if no line accepts its sender
 }
@@ -57,7 +57,7 @@ type Socket interface {
 	// temporary errors and continues.
 	ReadBatch(ds []Datagram) (int, error)
 
-	// WriteBatch sends each datagram to its Dst. It counts and skips those that the
+	// WriteBatch sends each datagram to its Dst. It skips those that the
 	// kernel refuses. It returns the number sent and the first error.
 	WriteBatch(ds []Datagram) (int, error)
 
@@ -75,9 +75,6 @@ type Counters struct {
 	KernelDropped uint64 // datagrams that the kernel discarded, mostly because its buffer was full
 	Invalid       uint64 // damaged packets in a receive ring
 	ReadErrors    uint64 // reads that failed temporarily
-	Sent          uint64 // datagrams that the kernel accepted
-	SendRetries   uint64 // waits for room in the kernel
-	SendErrors    uint64 // datagrams that the kernel refused
 }
 
 // ListenConfig describes what to receive.

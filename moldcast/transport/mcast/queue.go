@@ -27,18 +27,17 @@ type chunk struct {
 type entry struct {
 	stamp      moldcast.Stamp
 	exact      moldcast.Stamp
-	src, local packedAddr
+	src        packedAddr
 	port, size uint16
 	foreign    bool // no line accepts its sender
 	end        bool // this is no datagram: the queue continues in the next chunk
 }
 
-// arrival says when and between which addresses a datagram arrived. With at most four
+// arrival says when and from where a datagram arrived. With at most four
 // fields and no array, the compiler keeps it in registers.
 type arrival struct {
 	stamp, exact moldcast.Stamp
 	src          endpoint
-	local        packedAddr
 }
 
 // endpoint is an address and a port.
@@ -159,7 +158,7 @@ func (q *queue) push(a arrival, data []byte, foreign bool) {
 		*w = cursor{chunk: next}
 	}
 	w.chunk.entries[w.entry] = entry{
-		stamp: a.stamp, exact: a.exact, src: a.src.ip, port: a.src.port, local: a.local, size: uint16(len(data)), foreign: foreign,
+		stamp: a.stamp, exact: a.exact, src: a.src.ip, port: a.src.port, size: uint16(len(data)), foreign: foreign,
 	}
 	w.entry++
 	w.offset += copy(w.chunk.data[w.offset:], data)
@@ -168,7 +167,7 @@ func (q *queue) push(a arrival, data []byte, foreign bool) {
 
 // pushDatagram is push for a datagram from Socket.ReadBatch.
 func (q *queue) pushDatagram(d *Datagram, foreign bool) {
-	q.push(arrival{stamp: d.Stamp, exact: d.Exact, src: endpointOf(d.Src), local: packAddr(as4(d.Local))}, d.Data, foreign)
+	q.push(arrival{stamp: d.Stamp, exact: d.Exact, src: endpointOf(d.Src)}, d.Data, foreign)
 }
 
 // publish shows the pushed datagrams to the consumer. It reports whether there
@@ -209,10 +208,6 @@ func (q *queue) pop(d *Datagram) {
 	d.Src = netip.AddrPortFrom(e.src.addr(), e.port)
 	d.Stamp = e.stamp
 	d.Exact = e.exact
-	d.Local = netip.Addr{}
-	if e.local != 0 {
-		d.Local = e.local.addr()
-	}
 	r.entry, r.offset = r.entry+1, end
 	q.popped.Add(1)
 }

@@ -77,8 +77,6 @@ func (s *Conn) tryRead(r *reader, ds []Datagram) (int, error) {
 	case unix.EAGAIN, unix.EINTR:
 	case unix.EBADF, unix.EFAULT, unix.EINVAL, unix.ENOTSOCK, unix.ENOSYS:
 		return 0, os.NewSyscallError("recvmmsg", errno)
-	case unix.ECONNREFUSED: // An earlier send was refused.
-		s.readErrors.Add(1)
 	default:
 		s.readErrors.Add(1)
 		time.Sleep(time.Millisecond) // A lasting error must not occupy a core.
@@ -119,9 +117,6 @@ func (s *Conn) finishRead(r *reader, i int, d *Datagram) {
 		Data: append(d.Data[:direct], r.overflow[i*math.MaxUint16:][:size-direct]...),
 		Src:  netip.AddrPortFrom(netip.AddrFrom4(r.senders[i].Addr), networkOrder(r.senders[i].Port)),
 	}
-	if s.local.Addr().IsMulticast() {
-		d.Dst = s.local
-	}
 	for control := r.controls[i][:h.Controllen]; len(control) >= unix.SizeofCmsghdr; {
 		c, data, rest, _ := unix.ParseOneSocketControlMessage(control) // all zero after an error
 		switch {
@@ -131,8 +126,5 @@ func (s *Conn) finishRead(r *reader, i int, d *Datagram) {
 			d.Local = netip.AddrFrom4((*unix.Inet4Pktinfo)(unsafe.Pointer(&data[0])).Spec_dst)
 		}
 		control = rest
-	}
-	if d.Stamp == 0 {
-		d.Stamp = moldcast.StampOf(time.Now())
 	}
 }

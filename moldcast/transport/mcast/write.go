@@ -75,14 +75,12 @@ func (s *Conn) sendAll(count int, set func(w *writer, slot, i int)) (sent int, f
 			set(w, slot, next+slot)
 		}
 		n, err := s.sendUntilError(s.fd, w.headers[:size], true)
-		s.sent.Add(uint64(n))
 		sent += n
 		next += n
 		if err == net.ErrClosed {
 			return sent, err
 		}
 		if err != nil {
-			s.sendErrors.Add(1)
 			if first == nil {
 				first = err
 			}
@@ -110,10 +108,8 @@ func (s *Conn) sendUntilError(fd int, messages []mmsghdr, patient bool) (sent in
 		case errno == unix.EINTR || s.closed.Load():
 		case retry && errno == unix.ECONNREFUSED: // This reports an earlier datagram.
 		case retry && errno == unix.EAGAIN && (patient || tries == 1):
-			s.sendRetries.Add(1)
 			poll(fd, unix.POLLOUT, sendPause)
 		case retry && patient && (errno == unix.ENOBUFS || errno == unix.ENOMEM):
-			s.sendRetries.Add(1)
 			poll(fd, 0, min(tries, sendPause)) // No event reports room in a device queue.
 		default:
 			return sent, os.NewSyscallError("sendmmsg", errno)

@@ -148,7 +148,6 @@ func (e *Endpoint) WriteBatch(ds []mcast.Datagram) (int, error) {
 			}
 		}
 	}
-	e.counters.Sent += uint64(len(ds))
 	return len(ds), nil
 }
 
