@@ -80,6 +80,7 @@ func (c *conductor) run() (err error) {
 		if err := o.lines.advance(moldcast.Never); err != nil {
 			c.rep.SendErrors++
 		}
+		c.scheduleLines(o)
 	}
 	c.ahead.close()
 	if err == ErrInterrupted && c.status.Over() {
@@ -408,6 +409,7 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 func (c *conductor) report() Report {
 	r := c.rep
 	r.Losses = c.player.losses()
+	r.Impaired = c.player.Impaired()
 	if c.status.Waiting {
 		r.Holes++
 	}

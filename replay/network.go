@@ -64,13 +64,12 @@ type NetworkConfig struct {
 
 // Network holds the sockets and the impaired lines of a replay.
 type Network struct {
-	cfg      NetworkConfig
-	sockets  map[netip.AddrPort]mcast.InOrder
-	frames   *mcast.Frames
-	tx       string
-	logged   map[string]bool // see logOnce
-	impaired []Link
-	log      *impairLog
+	cfg     NetworkConfig
+	sockets map[netip.AddrPort]mcast.InOrder
+	frames  *mcast.Frames
+	tx      string
+	logged  map[string]bool // see logOnce
+	log     *impairLog
 }
 
 // Connect opens one socket for each address in Stream.Lines, and sets each Sender and its Cuts.
@@ -143,7 +142,6 @@ func (n *Network) connect(s *Stream, index int, impairments []Impairment) (Sende
 			s.Cuts = append(s.Cuts, c.Script...)
 			c.Seed = impair.Derive(impair.Derive(c.Seed, uint64(i)), uint64(index))
 			link.Line = impair.New(c)
-			n.impaired = append(n.impaired, link)
 		}
 		links = append(links, link)
 	}
@@ -219,13 +217,8 @@ func (n *Network) logOnce(log func(string, ...any), message string, args ...any)
 	}
 }
 
-// AddTo sets TX and Impaired in the report of a finished replay.
-func (n *Network) AddTo(r *Report) {
-	r.TX = n.tx
-	for _, l := range n.impaired {
-		r.Impaired = append(r.Impaired, l.report(l.Line.Counters()))
-	}
-}
+// TX returns the value for Report.TX.
+func (n *Network) TX() string { return n.tx }
 
 // Close closes the sockets. It returns an error if the impairment log is incomplete.
 func (n *Network) Close() error {

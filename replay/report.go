@@ -32,14 +32,14 @@ type Report struct {
 	RequestsServed uint64 `json:"requests_served"` // set by the caller
 	Heartbeats     uint64 `json:"heartbeats"`      // recorded or generated
 	SendErrors     uint64 `json:"send_errors"`     // failed calls of Send
-	TX             string `json:"tx"`              // udp, packet or both; see Network.AddTo
+	TX             string `json:"tx"`              // udp, packet or both; see Network.TX
 	Starved        uint64 `json:"starved"`         // times that the read-ahead ran empty
 
 	ClockSteps   uint64 `json:"clock_steps"`   // corrected steps of the recorded clock, in all loops
 	TimeOutliers uint64 `json:"time_outliers"` // packets whose recorded time was ignored
 
 	Losses
-	Impaired []LineReport `json:"impaired,omitempty"` // see Network.AddTo
+	Impaired []LineReport `json:"impaired,omitempty"`
 
 	Paced bool `json:"-"` // packets were sent on a schedule, so PacingError is valid
 }

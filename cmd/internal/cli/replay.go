@@ -293,7 +293,7 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	report, runErr := player.Run(ctx)
 	stop()
 	serveErr := tasks.Wait()
-	network.AddTo(&report)
+	report.TX = network.TX()
 	report.RequestsServed = services.Servers.Stats().Answered
 	if report.Unconverted > 0 {
 		c.notef("moldtape: MoldUDP64 cannot carry packets without numbers, so the replay omitted %s", term.Count(report.Unconverted, "packet"))
