@@ -25,7 +25,7 @@ type controlCursor interface {
 }
 
 // Sender sends datagrams in order, and stops at the first one that fails. It returns
-// how many it has sent, and must not keep batch.
+// how many it has sent, and an error exactly if that is not all. It must not keep batch.
 type Sender interface {
 	Send(batch [][]byte) (n int, err error)
 }

@@ -1,8 +1,6 @@
 package replay
 
 import (
-	"cmp"
-	"io"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -108,7 +106,7 @@ func (s *Impaired) emitControl(batch [][]byte) error {
 	err := s.advance(s.now)
 	for _, l := range s.links {
 		if err == nil {
-			_, err = sendBatch(l.Next, batch)
+			_, err = l.Next.Send(batch)
 		}
 	}
 	return err
@@ -175,7 +173,7 @@ func (s *Impaired) deadline() moldcast.Instant {
 
 func (l *link) drain() error {
 	for sent := 0; sent < len(l.unsent); {
-		n, err := sendBatch(l.Next, l.unsent[sent:min(sent+batchSize, len(l.unsent))])
+		n, err := l.Next.Send(l.unsent[sent:min(sent+batchSize, len(l.unsent))])
 		sent += n
 		if err != nil {
 			l.unsent = slices.Delete(l.unsent, 0, sent)
@@ -184,12 +182,4 @@ func (l *link) drain() error {
 	}
 	l.arena, l.unsent = l.arena[:0], l.unsent[:0]
 	return nil
-}
-
-// sendBatch is s.Send with an error exactly if a packet was not sent.
-func sendBatch(s Sender, batch [][]byte) (int, error) {
-	if n, err := s.Send(batch); n < len(batch) {
-		return max(n, 0), cmp.Or(err, io.ErrShortWrite)
-	}
-	return len(batch), nil
 }

@@ -56,7 +56,7 @@ func (c *conductor) send(o *outlet, items []item) error {
 	sent := 0
 	return c.retry(o, func() error {
 		began := c.clock.Now()
-		n, err := sendBatch(o.sender, c.batch[sent:])
+		n, err := o.sender.Send(c.batch[sent:])
 		if n > 0 {
 			c.account(o, items[sent:sent+n], c.dues[sent:], began)
 			sent += n
@@ -202,7 +202,7 @@ func (c *conductor) sendControl(o *outlet, control []byte) error {
 		c.settleLines(o)
 		return o.lines.emitControl(c.batch)
 	}
-	_, err := sendBatch(o.sender, c.batch)
+	_, err := o.sender.Send(c.batch)
 	return err
 }
 

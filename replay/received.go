@@ -173,7 +173,7 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 	}
 	if s.Until != 0 && s.Until < p.to {
 		p.to, p.endsAtTo = s.Until, nil
-	} else if s.Until == 0 && r.Next < held.Next && err == nil {
+	} else if s.Until == 0 && r.Next < held.Next {
 		_, end := store.TimeSpan(s.View, r)
 		p.to, p.endsAtTo = moldcast.StampOf(end)+1, nil
 	}

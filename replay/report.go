@@ -210,9 +210,6 @@ func (l *timeline) extendTo(t moldcast.Instant) *interval {
 
 // drift computes Report.Drift.
 func (l *timeline) drift() float64 {
-	if l.used < 2 {
-		return 0
-	}
 	tenth := (l.used + 9) / 10
 	return meanLateness(l.intervals[l.used-tenth:l.used]) - meanLateness(l.intervals[:tenth])
 }

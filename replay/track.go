@@ -200,9 +200,6 @@ func (f *track) fill() error {
 // use sets rest to the messages of p that lie between pos and the end of the range.
 func (f *track) use(p *moldcast.Piece, fault steady.Fault) {
 	end := p.First + moldcast.Seq(p.Msgs.Len())
-	if end <= f.pos {
-		return
-	}
 	if p.First < f.pos {
 		p.Cut(int(f.pos - p.First))
 	}

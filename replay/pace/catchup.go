@@ -20,7 +20,6 @@ const slack = Instant(100 * time.Microsecond)
 //
 // After a stall of length d, the replay is on time again within d·k/(k-1). If the
 // lateness still grows, the slack grows fourfold, which permits larger batches.
-// The zero value limits nothing.
 type Limiter struct {
 	part  float64 // 1/k; 0: no limit
 	slack Instant
@@ -37,9 +36,6 @@ func NewLimiter(k float64) Limiter {
 
 // Release returns the earliest time for the next packet.
 func (l *Limiter) Release(due Instant) Instant {
-	if l.part == 0 {
-		return due
-	}
 	return max(due, l.from+l.after(due))
 }
 
@@ -56,9 +52,6 @@ func (l *Limiter) after(due Instant) Instant {
 
 // Sent records that a packet was sent at or after its release.
 func (l *Limiter) Sent(due, now Instant) {
-	if l.part == 0 {
-		return
-	}
 	at := l.Release(due)
 	switch late := now - due; {
 	case late <= slack:

@@ -70,7 +70,7 @@ func TestCatchUpIsNoBurst(t *testing.T) {
 	const step = Instant(100_000)
 	dues := every(step, 2000)
 	away, back := dues[500], dues[500]+20*Instant(ms)
-	free, limited := Limiter{}, NewLimiter(2)
+	free, limited := NewLimiter(math.Inf(1)), NewLimiter(2)
 	if n := busiest(send(&free, dues, stall(away, 20*Instant(ms))), Instant(ms)); n < 200 {
 		t.Fatalf("only %d packets per ms without a limit, so the limit is not tested", n)
 	}
@@ -160,11 +160,10 @@ func TestCatchUpEndsWithoutABurst(t *testing.T) {
 }
 
 func TestCatchUpWithoutALimitDelaysNothing(t *testing.T) {
-	for _, l := range []Limiter{{}, NewLimiter(math.Inf(1))} {
-		l.Sent(5, 100)
-		if got := l.Release(50); got != 50 {
-			t.Errorf("released at %d, due at 50", got)
-		}
+	l := NewLimiter(math.Inf(1))
+	l.Sent(5, 100)
+	if got := l.Release(50); got != 50 {
+		t.Errorf("released at %d, due at 50", got)
 	}
 }
 

@@ -227,9 +227,6 @@ func (s *Schedule) Sent(t Stamp, msgs int) {
 
 // Step moves a stopped clock to the next packet, whose recorded time is t.
 func (s *Schedule) Step(t Stamp) {
-	if s.running {
-		return
-	}
 	pos, _ := s.place(t)
 	s.base = max(s.base, pos)
 }

@@ -167,7 +167,7 @@ func TestSeekMakesItsTargetDueAtOnce(t *testing.T) {
 	}
 }
 
-func TestStepMovesOnlyAPausedClock(t *testing.T) {
+func TestStepMovesAPausedClock(t *testing.T) {
 	s := New(Config{})
 	s.Start(0)
 	s.Sent(0, 1)
@@ -177,10 +177,6 @@ func TestStepMovesOnlyAPausedClock(t *testing.T) {
 	s.Start(Instant(60 * sec))
 	if got := int64(s.Due(Stamp(12 * sec))); got != 62*sec {
 		t.Errorf("due %d, want 2 s after the step", got)
-	}
-	s.Step(Stamp(12 * sec)) // A running clock ignores a step.
-	if got := int64(s.Due(Stamp(12 * sec))); got != 62*sec {
-		t.Errorf("due %d after a step of a running clock", got)
 	}
 }
 

@@ -71,9 +71,6 @@ func (h *Histogram) Max() int64 { return h.max }
 // Quantile returns the q-quantile, for q from 0 to 1. It rounds up to the top of a
 // bucket, but not above Max. It returns 0 if there are no values.
 func (h *Histogram) Quantile(q float64) int64 {
-	if h.n == 0 {
-		return 0
-	}
 	rank := uint64(math.Ceil(q * float64(h.n)))
 	rank = min(max(rank, 1), h.n)
 	seen := uint64(0)
@@ -93,7 +90,7 @@ func (h *Histogram) Octaves(from, to int, fn func(top int64, count uint64)) {
 	i, seen := 0, uint64(0)
 	for k := from; k < to; k++ {
 		most := int64(1)<<k - 1
-		for ; i < len(h.counts) && top(i) <= most; i++ {
+		for ; top(i) <= most; i++ {
 			seen += h.counts[i]
 		}
 		fn(most, seen)

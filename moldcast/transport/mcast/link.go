@@ -73,8 +73,8 @@ func (l *link) update(p *pump) {
 // down at any time since the last call.
 func (l *link) wentDown() (down bool) {
 	var message struct {
-		header unix.NlMsghdr
-		info   unix.IfInfomsg
+		_    unix.NlMsghdr
+		info unix.IfInfomsg
 	}
 	for {
 		switch _, err := unix.Read(l.fd, unsafe.Slice((*byte)(unsafe.Pointer(&message)), unsafe.Sizeof(message))); {
@@ -83,7 +83,7 @@ func (l *link) wentDown() (down bool) {
 		case err != nil:
 			return down
 		case int(message.info.Index) == l.ifi.Index:
-			down = down || message.header.Type == unix.RTM_DELLINK || message.info.Flags&linkUp != linkUp
+			down = down || message.info.Flags&linkUp != linkUp // A deleted interface is set down first.
 		}
 	}
 }
