@@ -53,6 +53,7 @@ type plant struct {
 	changes       []int // of the session, or resets
 	renames       int   // 1 if each change gives the session another name, and else 0
 	idle          int   // seconds of heartbeats with which each later take begins
+	alike         int   // the first messages, which are the same in all takes
 	endsAt        int
 	failover      int  // the venue is silent for 4 s, and continues from another address
 	isUnconfirmed bool // no heartbeat or end precedes a change
@@ -176,6 +177,9 @@ func (p *plant) send(over int) {
 			}
 			for range count {
 				name := fmt.Sprintf("%d/%05d", take, next)
+				if int(next) <= p.alike {
+					name = fmt.Sprintf("*/%05d", next)
+				}
 				kind := uint16(min(next, 2)) // NYSE's type 1 is a reset.
 				message := append(binary.LittleEndian.AppendUint16([]byte{byte(4 + len(name)), 0}, kind), name...)
 				p.sent = append(p.sent, name)
@@ -482,6 +486,21 @@ func TestSiteWhoseLineStaysCutEndsWithTheWholeDay(t *testing.T) {
 		p.sites[0].cut = [2]int{venueBegins + 5 + p.rng.IntN(70), []int{closes + 5, allRun, math.MaxInt}[p.rng.IntN(3)]}
 		p.story = append(p.story, fmt.Sprint("cut ", p.sites[0].cut))
 		p.run()
+		for _, s := range p.sites {
+			o := s.outcome()
+			o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)
+		}
+	})
+}
+
+func TestStopWithinTheIdenticalBeginningOfTwoTakesHeals(t *testing.T) {
+	eachPlant(t, envtest.Size(18, 3), func(p *plant) {
+		const change = opens + 30
+		p.changes = []int{change}
+		p.alike = 100 // 33 seconds of the first take, and 11 of the second
+		p.sites[0].outages = [][2]int{{venueBegins + 3 + p.rng.IntN(30), change + 1 + p.rng.IntN(20)}}
+		p.run()
+		slices.Sort(p.sent)
 		for _, s := range p.sites {
 			o := s.outcome()
 			o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)

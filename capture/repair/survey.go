@@ -179,11 +179,18 @@ func (s *survey) mixesTakes(r *listing.Recording, others []*listing.Recording) b
 	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
 		return p.agreement > compare.Incomparable && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
 	})
-	if theirs := s.takeOf(r); theirs != nil && r.From < theirs.From && slices.ContainsFunc(r.View.Info().Doubts, isReplaced) {
-		return true // It has begun with the heartbeats of the take before.
+	if theirs := s.takeOf(r); theirs != nil && r.From < theirs.From && s.beginsInEarlierTake(r, theirs) {
+		return true
 	}
 	wasInterrupted := len(r.Doubts)+r.Outages > 0 || r.Missing() > 0
 	return wasInterrupted && !isWithinOneTake && slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, others)
+}
+
+// beginsInEarlierTake reports whether the first packets of ours belong to the take before theirs, although no message differs.
+// They are heartbeats, or both takes begin alike and the capture was down at the change.
+func (s *survey) beginsInEarlierTake(ours, theirs *listing.Recording) bool {
+	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
+	return slices.ContainsFunc(ours.View.Info().Doubts, isReplaced) || wasDown && spansChange(ours, s.theirs)
 }
 
 func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }
