@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -12,9 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -252,5 +255,46 @@ func TestCaptureOfTheLineProvesAFilledDiscontinuity(t *testing.T) {
 	mustImport(t, dir, config{Channel: "c"}, tempFile(t, "line.pcap", content))
 	if discontinuities := openDiscontinuities(t, dir); discontinuities != "" {
 		t.Errorf("the discontinuities are %q", discontinuities)
+	}
+}
+
+func TestAdviceSplitsARecordingThatMixesTwoTakes(t *testing.T) {
+	t.Parallel()
+	var day []dgram
+	for i := range 300 { // The numbers begin again after 100 packets.
+		take := min(i/100, 1)
+		day = append(day, dataOf("S", lineA, moldcast.Stamp(time.Duration(i+10*take)*time.Second), 1+10*(i-100*take), 10, "ab"[take:take+1]))
+	}
+	cfg, vendor := config{Channel: "c"}, captureFile(t, "vendor.pcap", day...)
+	other := archiveDir(t)
+	mustImport(t, other, cfg, vendor)
+	source := openArchive(t, other)
+	defer source.Close()
+	for _, restart := range []int{170, 250} { // below and above the end of the first take
+		dir := archiveDir(t)
+		mustImport(t, dir, cfg, captureFile(t, "mixed.pcap", slices.Concat(day[:50], day[restart:])...))
+		if notes := fmt.Sprint(tryImport(t, dir, cfg, vendor).Notes); !strings.Contains(notes, "c/S may mix two takes") {
+			t.Errorf("restart %d: %s", restart, notes)
+		}
+		a, err := store.OpenWriter(dir, store.Options{Batch: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer a.Close()
+		calendars, _ := store.ReadCalendars(a, time.Now(), store.Indexed)
+		s := repair.NewSync(a, "test", slog.New(slog.DiscardHandler))
+		if err := s.Channel(t.Context(), repair.ArchiveSite(source, other), calendars, "c", store.Times{From: t0, To: day[299].at}); err != nil {
+			t.Fatal(err)
+		}
+		var sizes []uint64
+		for _, v := range a.Views() {
+			if info := v.Info(); !info.IsVoid() && info.Verdict.Sound() {
+				sizes = append(sizes, info.Messages)
+			}
+		}
+		slices.Sort(sizes)
+		if got := fmt.Sprint(s.Redundant, sizes); got != "[c/S] [1000 2000]" {
+			t.Errorf("restart %d: got %s", restart, got)
+		}
 	}
 }

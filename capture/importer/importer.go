@@ -280,6 +280,7 @@ func (im *importer) finish(ctx context.Context) (err error) {
 			t.passOn(ctx)
 		} else if t.used {
 			im.report.add(t.result)
+			t.noteMixed()
 		}
 	}
 	var refs []store.Ref
