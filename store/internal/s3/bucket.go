@@ -32,20 +32,16 @@ type Object struct {
 func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, error) {
 	versioning, err := b.client.GetBucketVersioning(ctx, b.name)
 	if err != nil && !hasCode(err, minio.AccessDenied, minio.NotImplemented) {
-		return nil, b.explain("list", prefix, needing(err, "GetBucketVersioning"))
+		return nil, b.explain("list", prefix, err)
 	}
 	if hasCode(err, minio.AccessDenied) {
 		b.HidesVersions()
 	}
 	objects := map[string][]Object{}
 	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, WithVersions: versioning.Status != ""}
-	feature := "ListObjectsV2"
-	if options.WithVersions {
-		feature = "ListObjectVersions"
-	}
 	for o := range b.client.ListObjectsIter(ctx, b.name, options) {
 		if o.Err != nil {
-			return nil, b.explain("list", prefix, needing(o.Err, feature))
+			return nil, b.explain("list", prefix, o.Err)
 		}
 		if key := strings.TrimPrefix(o.Key, b.prefix); !o.IsDeleteMarker {
 			objects[key] = slices.Insert(objects[key], 0, Object{key, o.Size, o.ETag, o.VersionID, o.LastModified.UnixNano()})
@@ -107,7 +103,7 @@ func (b *Bucket) Put(ctx context.Context, o Object, content io.Reader, tag strin
 		options.UserMetadata = map[string]string{tagKey: tag}
 	}
 	o, err := b.put(ctx, o, content, options)
-	return o, b.explain("write", o.Key, needing(err, b.putFeatures("multipart uploads")...))
+	return o, b.explain("write", o.Key, err)
 }
 
 // Create stores a small object, unless the key exists.
@@ -124,7 +120,7 @@ func (b *Bucket) CreateFrom(ctx context.Context, key string, content *io.Section
 	if minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed {
 		return nil
 	}
-	return b.explain("write", key, needing(err, b.putFeatures("conditional writes (If-None-Match)")...))
+	return b.explain("write", key, err)
 }
 
 // Remove deletes a version for good. Without a version, a versioned bucket would
@@ -140,7 +136,7 @@ func (b *Bucket) SetLegalHold(ctx context.Context, on bool, objects ...Object) e
 	if err == nil && enabled == "" || hasCode(err, "ObjectLockConfigurationNotFoundError", minio.NotImplemented) {
 		return nil
 	} else if err != nil {
-		return b.explain("read the object lock of", "", needing(err, "GetObjectLockConfiguration"))
+		return b.explain("read the object lock of", "", err)
 	}
 	status := minio.LegalHoldDisabled
 	if on {
@@ -151,7 +147,7 @@ func (b *Bucket) SetLegalHold(ctx context.Context, on bool, objects ...Object) e
 			return b.client.PutObjectLegalHold(ctx, b.name, b.prefix+o.Key, minio.PutObjectLegalHoldOptions{VersionID: o.Version, Status: &status})
 		})
 		if err != nil && err != errAbsent {
-			return b.explain("set the legal hold of", o.Key, needing(err, "legal holds"))
+			return b.explain("set the legal hold of", o.Key, err)
 		}
 	}
 	return nil
@@ -165,7 +161,7 @@ func (b *Bucket) AbortUploads(ctx context.Context, prefix string, abandoned func
 			u.Err = minio.Core{Client: b.client}.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID)
 		}
 		if err == nil && !hasCode(u.Err, minio.NoSuchUpload) {
-			err = b.explain("remove the unfinished uploads of", prefix, needing(u.Err, "ListMultipartUploads", "AbortMultipartUpload"))
+			err = b.explain("remove the unfinished uploads of", prefix, u.Err)
 		}
 	}
 	return err

@@ -53,45 +53,20 @@ func (b *Bucket) explain(action, key string, err error) error {
 		err = request.Err // Its URL would repeat the key.
 	}
 	cause := strings.TrimSuffix(err.Error(), ".")
-	text := fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, advice(action, response))
+	text := fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, advice(response))
 	return &Error{response.StatusCode == http.StatusForbidden, errors.Is(err, context.Canceled), text}
 }
 
 // advice returns "", or a text that begins with a semicolon.
-func advice(action string, response minio.ErrorResponse) string {
-	const checkAccess = "; check the credentials and their permissions"
-	isDenied := response.StatusCode == http.StatusForbidden || response.StatusCode == http.StatusUnauthorized
-	isDeniedWrite := action == "write" && response.Code == minio.AccessDenied
-	switch {
-	case response.Code == minio.NoSuchBucket:
+func advice(response minio.ErrorResponse) string {
+	if response.Code == minio.NoSuchBucket {
 		return "; create the bucket, or check its name and AWS_ENDPOINT_URL"
-	case isDeniedWrite:
-		return checkAccess + "; if a policy demands server-side encryption, set the key encryption to its kind and key"
-	case isDenied:
-		return checkAccess
+	}
+	switch response.StatusCode {
+	case http.StatusForbidden, http.StatusUnauthorized:
+		return "; check the credentials and their permissions; if a policy demands encrypted writes, set the key encryption"
+	case http.StatusBadRequest, http.StatusMethodNotAllowed, http.StatusNotImplemented: // Stores rarely name the feature that they lack.
+		return "; the bucket must support ListObjectsV2, conditional writes, multipart uploads, and the configured object lock and encryption"
 	}
 	return ""
-}
-
-// needing adds what a request has used to an error that may mean a missing feature. Stores
-// rarely say which one they lack.
-func needing(err error, features ...string) error {
-	response := minio.ToErrorResponse(err)
-	refusals := []int{http.StatusBadRequest, http.StatusMethodNotAllowed, http.StatusNotImplemented}
-	if !slices.Contains(refusals, response.StatusCode) {
-		return err
-	}
-	response.Message = strings.TrimSuffix(err.Error(), ".") + "; the store must support " + strings.Join(features, ", and ")
-	return response
-}
-
-// putFeatures lists what a write uses.
-func (b *Bucket) putFeatures(own string) (features []string) {
-	if b.encryption != nil {
-		features = append(features, fmt.Sprintf("server-side encryption with SSE-%s (the key encryption)", b.encryption.Type()))
-	}
-	if b.lock > 0 {
-		features = append(features, "object lock (object_lock needs a bucket that was created with object lock)")
-	}
-	return append(features, own)
 }
