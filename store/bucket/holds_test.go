@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/http"
 	"path"
@@ -290,10 +289,7 @@ func TestARunningPruneSeesANewHold(t *testing.T) {
 			}
 			return s3test.Pass
 		})
-		var log bytes.Buffer
-		o := Options{Options: store.Options{Log: slog.New(slog.NewTextHandler(&log, nil))}}
-		Check(errors.Join(prune(n.url, o), holdOnce()))
-		Equal(t, prefix+": errors about the first segment", strings.Count(log.String(), "too late"), 1)
+		Check(errors.Join(prune(n.url, Options{}), holdOnce()))
 		wantInBucket(t, n.url, Between(101, 301))
 	}
 }

@@ -71,18 +71,5 @@ func (c *catalog) Remove(ctx context.Context, f store.File, e store.AuditEntry) 
 		}
 	}
 	f.NotePruned()
-	return c.reportLateHold(ctx, f)
-}
-
-// reportLateHold logs a hold that has arrived during the deletion of a segment. No lock
-// keeps another machine from placing one, and its command cannot see the deletion yet.
-func (c *catalog) reportLateHold(ctx context.Context, f store.File) error {
-	if err := c.readNewHolds(ctx); err != nil {
-		return fmt.Errorf("%s is deleted, but it is not known whether a hold has arrived meanwhile: %w", c.bucket.URL(f.Name), err)
-	}
-	if hold := f.View.Protection().Hold; hold != nil {
-		c.client.opts.Log.Error("a hold has arrived too late for a segment that was being deleted; the other segments are kept",
-			"object", c.bucket.URL(f.Name), "hold", hold.Reason)
-	}
 	return nil
 }
