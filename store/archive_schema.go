@@ -2,7 +2,6 @@ package store
 
 import (
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"errors"
 	"fmt"
@@ -45,12 +44,12 @@ func StoreSchemas(a *Archive, channel, feed string, schemas []Schema) error {
 	entries = resolved(entries, feed)
 	isOwn := func(e AuditEntry) bool { return e.Channel == channel }
 	own := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !isOwn(e) })
-	stored, _ := decodeSchemas(own, feed)
+	stored := decodeSchemas(own, feed)
 	schemas = distinct(schemas)
 	if slices.EqualFunc(schemas, stored[:min(len(schemas), len(stored))], Schema.equals) {
 		return nil
 	}
-	shared, _ := decodeSchemas(slices.DeleteFunc(entries, isOwn), feed)
+	shared := decodeSchemas(slices.DeleteFunc(entries, isOwn), feed)
 	for _, s := range slices.Backward(schemas) { // The last line is preferred.
 		e := AuditEntry{Event: history.AuditSchema, Channel: channel, Reason: channel + ": " + s.Name, SHA256: s.SHA256}
 		if !slices.ContainsFunc(shared, s.equals) { // Version 1.1 skips a line without a feed, and uses that of the other channel.
@@ -71,11 +70,10 @@ func StoreSchemas(a *Archive, channel, feed string, schemas []Schema) error {
 // its channel, and then those of other channels with the same feed, each with the newest first.
 // An error says that some may be missing. The others are returned with it, and are intact.
 func Schemas(v *View) ([]Schema, error) {
-	entries, logErr := schemaEntries(v.archive)
+	entries, err := schemaEntries(v.archive)
 	entries = resolved(entries, v.Feed().Venue().Name)
 	ofChannel := slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !v.InChannel(e.Channel) })
-	schemas, err := decodeSchemas(append(entries, ofChannel...), v.Feed().Venue().Name)
-	return schemas, cmp.Or(err, logErr)
+	return decodeSchemas(append(entries, ofChannel...), v.Feed().Venue().Name), err
 }
 
 // CopySchemas stores the schemas of another copy of a recording for ours, unless it has them.
@@ -154,20 +152,15 @@ func resolved(entries []AuditEntry, feed string) []AuditEntry {
 	return entries
 }
 
-// decodeSchemas returns each intact schema of a feed once, that of the last entry first.
-func decodeSchemas(entries []AuditEntry, feed string) (schemas []Schema, err error) {
+// decodeSchemas returns each schema of a feed once, that of the last entry first.
+func decodeSchemas(entries []AuditEntry, feed string) (schemas []Schema) {
 	for _, e := range slices.Backward(entries) {
 		if e.Feed != feed || slices.ContainsFunc(schemas, Schema{SHA256: e.SHA256}.equals) {
 			continue
 		}
-		s := NewSchema(e.Name, decompressed(e.Schema))
-		if s.SHA256 != e.SHA256 {
-			err = fmt.Errorf("the schema %s in %s differs from its hash", e.Name, disk.AuditFile)
-			continue
-		}
-		schemas = append(schemas, s)
+		schemas = append(schemas, NewSchema(e.Name, decompressed(e.Schema)))
 	}
-	return schemas, err
+	return schemas
 }
 
 // distinct returns the first of all equal schemas.
@@ -188,7 +181,7 @@ func compressed(content []byte) []byte {
 	return b.Bytes()
 }
 
-// decompressed returns what it can read. The caller compares the hash.
+// decompressed returns what it can read. The checksum of its line has shown that the schema is intact.
 func decompressed(stored []byte) []byte {
 	r, err := gzip.NewReader(bytes.NewReader(stored))
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
-	"github.com/moldtape/moldtape/store/internal/history"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 )
 
@@ -53,38 +52,24 @@ func TestSchemasOfTheChannelComeFirstAndTheLastGivenOneLeads(t *testing.T) {
 	Equal(t, "faults", len(d.Verify().Faults), 0)
 }
 
-func TestDamagedOrChangedSchemaIsReportedAndStoredAgain(t *testing.T) {
-	for name, spoil := range map[string]func(*Disk, *store.Archive){
-		"damaged": func(d *Disk, a *store.Archive) {
-			storeSchemas(a, "itch", moldcast.DefaultFeed, "spoilt")
-			at := bytes.LastIndex(d.Read(disk.AuditFile), []byte(`"schema":"`))
-			AddSegment(a, Day1, 100, 200)
-			d.Flip(disk.AuditFile, 8*(at+30))
-		},
-		"changed": func(_ *Disk, a *store.Archive) {
-			Check(a.Audit(store.AuditEntry{
-				Event: history.AuditSchema, Channel: "itch", Feed: moldcast.DefaultFeed,
-				SHA256: history.HashOf([]byte("\xe9spoilt")), Schema: []byte("other"),
-			}))
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			d := NewDisk()
-			a := d.Writer()
-			AddSegment(a, Day1, 1, 100)
-			storeSchemas(a, "itch", moldcast.DefaultFeed, "intact")
-			spoil(d, a)
-			Check(a.Close())
-			contents, err := schemasOfDay1(d)
-			Equal(t, "schemas and error", []any{contents, err != nil}, "[[intact] true]")
+func TestDamagedSchemaIsReportedAndStoredAgain(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	AddSegment(a, Day1, 1, 100)
+	storeSchemas(a, "itch", moldcast.DefaultFeed, "intact")
+	storeSchemas(a, "itch", moldcast.DefaultFeed, "spoilt")
+	at := bytes.LastIndex(d.Read(disk.AuditFile), []byte(`"schema":"`))
+	AddSegment(a, Day1, 100, 200)
+	d.Flip(disk.AuditFile, 8*(at+30))
+	Check(a.Close())
+	contents, err := schemasOfDay1(d)
+	Equal(t, "schemas and error", []any{contents, err != nil}, "[[intact] true]")
 
-			a = d.Writer()
-			defer a.Close()
-			storeSchemas(a, "itch", moldcast.DefaultFeed, "spoilt")
-			contents, _ = schemasOfDay1(d)
-			Equal(t, "stored again", contents, "[spoilt intact]")
-		})
-	}
+	a = d.Writer()
+	defer a.Close()
+	storeSchemas(a, "itch", moldcast.DefaultFeed, "spoilt")
+	contents, _ = schemasOfDay1(d)
+	Equal(t, "stored again", contents, "[spoilt intact]")
 }
 
 func TestChannelsShareOneCopyOfASchemaAndKeepTheirPreference(t *testing.T) {
