@@ -192,7 +192,7 @@ func brokenError(c *statement.Chain) error { return fmt.Errorf("%w: %v", ErrBrok
 // copyLog writes the new lines of the audit log into their file.
 func (s *signer) copyLog(log io.ReaderAt) error {
 	part := &s.next.Log
-	size, err := s.dir.Size(disk.AuditFile)
+	end, err := history.End(s.dir, disk.AuditFile)
 	if err != nil {
 		return err
 	}
@@ -200,31 +200,12 @@ func (s *signer) copyLog(log io.ReaderAt) error {
 	if err := s.dir.Sync(disk.AuditFile); err != nil {
 		return err
 	}
-	part.To, err = endOfLines(log, part.From, size)
-	if err != nil {
-		return err
-	}
+	part.To = max(part.From, end)
 	sum := sha256.New()
 	lines := io.TeeReader(io.NewSectionReader(log, part.From, part.To-part.From), sum)
 	err = s.dir.WriteFile(statement.Path(s.next.Number, statement.AuditSuffix), lines)
 	part.Hash = statement.Hash(sum.Sum(nil))
 	return err
-}
-
-// endOfLines returns the offset after the last newline in [from, to), or else from. The
-// bytes after it are an append that may be repeated.
-func endOfLines(log io.ReaderAt, from, to int64) (int64, error) {
-	for to > from {
-		chunk := make([]byte, min(to-from, 4096))
-		to -= int64(len(chunk))
-		if _, err := log.ReadAt(chunk, to); err != nil {
-			return 0, err
-		}
-		if i := bytes.LastIndexByte(chunk, '\n'); i >= 0 {
-			return to + int64(i) + 1, nil
-		}
-	}
-	return from, nil
 }
 
 // commit signs and writes the statement. The signature comes first, so that no later run
