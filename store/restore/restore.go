@@ -6,7 +6,6 @@ package restore
 import (
 	"context"
 	"errors"
-	"io"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -111,15 +110,8 @@ func (r restorer) fetch(ctx context.Context, from store.File, dir disk.Dir, temp
 		return info, err
 	}
 	defer in.Close()
-	out, err := dir.Create(temp)
-	if err != nil {
-		return info, err
-	}
-	_, err = io.Copy(out, in)
-	if err == nil {
-		err = out.Sync()
-	}
-	if err := errors.Join(err, out.Close()); err != nil {
+	defer dir.Remove(temp + disk.TempSuffix) // A failed write leaves it.
+	if err := dir.WriteFile(temp, in); err != nil {
 		return info, err
 	}
 	info.SHA256, info.Size, err = disk.HashFile(ctx, dir.Opener(temp))

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 
 	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -60,15 +59,10 @@ func Read(d disk.Dir) (id Identity, err error) {
 }
 
 func readLine(d disk.Dir) ([]byte, error) {
-	f, err := d.Open(disk.IdentityFile)
+	data, err := d.ReadFile(disk.IdentityFile, MaxSize)
 	if disk.NotExist(err) {
 		return nil, ErrDamaged
 	}
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, MaxSize))
 	return bytes.TrimSuffix(data, []byte{'\n'}), err
 }
 
