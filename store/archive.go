@@ -96,10 +96,10 @@ func CheckOwner(dir string) error { return disk.Dir{FS: vfs.Default, Root: dir}.
 
 // OpenBackend returns an Archive that lies in another place than a directory. It does
 // not call the backend, which fills the Archive later with Show.
-func OpenBackend(b Backend, o Options) (*Archive, error) {
+func OpenBackend(b Backend, o Options) *Archive {
 	a := newArchive(o)
 	a.backend = b
-	return a, nil
+	return a
 }
 
 func newLocalArchive(dir string, o Options) (*Archive, error) {
@@ -165,12 +165,10 @@ func (a *Archive) Close() error {
 
 // LockChannel reserves a channel for this capture until Close. The error wraps
 // ErrLocked if another capture has reserved it.
+// The name must be valid.
 func (a *Archive) LockChannel(channel string) error {
 	if a.writer == nil {
 		return errNotWriter
-	}
-	if !ValidChannel(channel) {
-		return fmt.Errorf("%q is not a valid channel name", channel)
 	}
 	err := a.local.channels.Claim(a.local.disk, disk.RecordingsDir+"/"+channel)
 	if err == ErrLocked {

@@ -62,9 +62,6 @@ func hoursEntries(a *Archive, scope Scope) ([]AuditEntry, error) {
 	}
 	entries, _, err := a.backend.AuditLog(history.WithoutRecordings)
 	entries = slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !e.Event.ChangesHours() })
-	if a.local == nil { // A bucket has several logs.
-		slices.SortStableFunc(entries, func(a, b AuditEntry) int { return a.Time.Compare(b.Time) })
-	}
 	return entries, err
 }
 

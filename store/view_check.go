@@ -76,19 +76,15 @@ func (s *storedSegment) hashAndDecode(ctx context.Context, m *background.Meter) 
 		c.SHA256, c.Size, c.Lost = disk.HashFile(ctx, s.open)
 		c.Lost = s.explain(c.Lost)
 	}
-	hasFailed := func() bool { return c.Lost != nil && !disk.LostForGood(c.Lost) }
 	// A download must not run twice at once, and a job beside a capture stays on its thread.
 	if s.file().Upload == nil && s.view.archive.Workers() > 1 {
 		hashing.Go(hash)
 	} else {
 		hash()
-		if hasFailed() {
-			return c, decoded, c.Lost
-		}
 	}
 	decoded, err = s.decode(ctx, &c, m)
 	hashing.Wait()
-	if hasFailed() {
+	if c.Lost != nil && !disk.LostForGood(c.Lost) {
 		return c, decoded, c.Lost
 	}
 	return c, decoded, err

@@ -52,9 +52,6 @@ type catalog struct {
 
 // openCatalog opens s3://BUCKET/PREFIX, which may end with the ID of a node.
 func openCatalog(url string, o Options) (_ *catalog, err error) {
-	if err := CheckURL(url); err != nil {
-		return nil, err
-	}
 	o.URL = ""
 	c := &catalog{client: newClient(o), survey: &survey{}, groupings: map[store.Ref]grouping{}, shown: map[*store.View]take{}}
 	defer func() {
@@ -71,10 +68,7 @@ func openCatalog(url string, o Options) (_ *catalog, err error) {
 	if err != nil {
 		return nil, err
 	}
-	c.archive, err = store.OpenBackend(c, c.client.opts.Options)
-	if err != nil {
-		return nil, err
-	}
+	c.archive = store.OpenBackend(c, c.client.opts.Options)
 	c.own.copy = auditCopy{bucket: c.bucket, node: hex.EncodeToString(identity.New().ID)}
 	return c, c.refreshNow()
 }

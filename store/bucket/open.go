@@ -96,13 +96,8 @@ func OpenWriter(dir string, o Options) (*store.Archive, error) {
 
 func openDirectory(dir string, o Options, open func(string, store.Options) (*store.Archive, error)) (*store.Archive, error) {
 	o.URL = strings.TrimSuffix(o.URL, "/")
-	if o.URL != "" {
-		if err := CheckURL(o.URL); err != nil {
-			return nil, err
-		}
-		if nodePattern.MatchString(path.Base(o.URL)) {
-			return nil, fmt.Errorf("%s names one node, which can only be read; remove its ID", o.URL)
-		}
+	if nodePattern.MatchString(path.Base(o.URL)) {
+		return nil, fmt.Errorf("%s names one node, which can only be read; remove its ID", o.URL)
 	}
 	c := newClient(o)
 	a, err := open(dir, c.opts.Options)

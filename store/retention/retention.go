@@ -29,7 +29,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
-	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/inventory"
@@ -300,8 +299,6 @@ func (p *pruner) protected(v *store.View) bool {
 	switch protection := v.Protection(); {
 	case protection.Hold != nil:
 		p.Held = append(p.Held, v.Ref().String())
-	case errors.Is(protection.Damaged, compat.ErrNewer):
-		v.Archive().Options().Log.Error("a recording of a later version is kept", "err", protection.Damaged)
 	case protection.Damaged != nil:
 		p.Unreadable = append(p.Unreadable, v.Ref().String())
 	default:
