@@ -8,7 +8,6 @@ import (
 	"io"
 	"iter"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -216,9 +215,6 @@ func eachFile(ctx context.Context, a *store.Archive, step func(store.File) (stop
 func (u *uploader) uploadAudit(ctx context.Context, a *store.Archive) error {
 	dir, _ := a.Disk()
 	f, err := dir.Open(disk.AuditFile)
-	if disk.NotExist(err) {
-		return u.audit.update(ctx, io.NewSectionReader(strings.NewReader(""), 0, 0))
-	}
 	if err != nil {
 		return err
 	}
