@@ -375,11 +375,7 @@ func (x *exporter) reportAbsent(v *store.View, want statement.Stored, fate state
 	case fate != statement.Pruned:
 		x.problemf("%v %v is left out, because some of its messages have vanished; run `moldtape verify`, and restore them", ref, want.Range)
 	case !x.chain.Recordings[ref].Has(statement.Pruned, want.Range):
-		advice := signFirst
-		if _, err := x.archive.Disk(); err != nil {
-			advice = "export on the node if that still holds them, and else " + signFirst
-		}
-		x.problemf("%v %v was pruned, and no statement records that; %s", ref, want.Range, advice)
+		x.problemf("%v %v was pruned, and no statement records that; unless another copy holds them, %s", ref, want.Range, signFirst)
 	case slices.ContainsFunc(v.Coverage(), want.Range.Overlaps):
 		x.notef("%v %v was pruned except for the messages of a repair; they have no hash of their own, and are left out", ref, want.Range)
 	}

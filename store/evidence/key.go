@@ -20,11 +20,8 @@ func (k Key) Fingerprint() string { return ssh.FingerprintSHA256(k.signer.Public
 func ReadKey(name string) (Key, error) {
 	const create = "create one with `ssh-keygen -t ed25519 -N '' -f FILE`"
 	info, err := os.Stat(name)
-	switch {
-	case errors.Is(err, os.ErrNotExist):
-		return Key{}, fmt.Errorf("the key %s does not exist; %s", name, create)
-	case err != nil:
-		return Key{}, fmt.Errorf("the key cannot be read: %w; run the command as its owner", err)
+	if err != nil {
+		return Key{}, fmt.Errorf("the key does not exist or cannot be read: %w; run the command as its owner, or %s", err, create)
 	}
 	content, err := os.ReadFile(name)
 	if err != nil {
