@@ -6,10 +6,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -20,6 +23,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/formattest"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
@@ -345,15 +349,31 @@ func checkFlipsOfJournal(t *testing.T, base *Disk, name string, want verify.Reco
 	}
 }
 
-func TestARunningReaderUsesARestoredFileAfterTheNextVerification(t *testing.T) {
-	d := NewDisk()
-	running := d.Writer()
-	defer running.Close()
-	AddSegment(running, Day1, 1, 101)
-	for _, want := range []store.Verdict{store.Incomplete, store.Intact} {
-		d.Flip(Day1.File("000001.sst"), 8*100)
-		Equal(t, "verification", d.Verify().Verdict, want)
+// A finding is about one file. A copy of the intact file ends it, also in a process that is running.
+func TestARestoredFileIsReadWithoutAnotherVerification(t *testing.T) {
+	for _, finder := range []string{"reader", "verification"} {
+		dir := t.TempDir()
+		w := Must(store.OpenWriter(dir, store.Options{Batch: true}))
+		AddSegment(w, Day1, 1, 101)
+		Check(w.Close())
+		file := filepath.Join(dir, Day1.File("000001.sst"))
+		intact := Must(os.ReadFile(file))
+		Check(os.WriteFile(file, formattest.Flipped(intact, 8*100), 0o644))
+
+		// The findings are dated back, because the times of files are coarse.
+		o := store.Options{Clock: func() time.Time { return time.Now().Add(-time.Second) }}
+		running := Must(store.Open(dir, o))
 		v := Must(running.View(Day1))
-		Equal(t, "reader", []any{ReadAll(t, v).Count() == 100, v.Info().Verdict}, []any{want.Sound(), want})
+		if finder == "verification" {
+			Must(verify.Run(Ctx, running, nil, nil))
+		}
+		Equal(t, finder+": damaged", []any{ReadAll(t, v).Count(), v.Info().Verdict}, "[0 incomplete]")
+		envtest.Eventually(t, "the running reader uses the restored file", func() bool {
+			Check(errors.Join(os.WriteFile(file+".copy", intact, 0o644), os.Rename(file+".copy", file), v.Refresh()))
+			return ReadAll(t, v).Count() == 100
+		})
+		later := Must(store.Open(dir, o))
+		Equal(t, finder+": verdicts", []any{v.Info().Verdict, Must(later.View(Day1)).Info().Verdict}, "[intact intact]")
+		Check(errors.Join(running.Close(), later.Close()))
 	}
 }

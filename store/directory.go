@@ -143,6 +143,7 @@ func (d *directory) load(views []*View) error {
 // loadScanned completes the update of a View after the journals were scanned.
 func (d *directory) loadScanned(v *View) error {
 	err := v.readManifest()
+	v.recheck()
 	claimed := !v.Activity().Local && d.disk.Claimed(v.ref.Dir())
 	v.locked(func(h *holdings) { h.writtenElsewhere = claimed && h.recording == nil })
 	d.archive.addLoaded(v)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/inventory"
@@ -152,7 +153,7 @@ func (s sources) compare(ref Ref) Sealed {
 	c := inventory.Compare(in)
 	c.AddFolder(in, log.folder)
 	sealed := Sealed{
-		Snapshots: m.Snapshots, Hold: m.Hold, Found: m.Found,
+		Snapshots: m.Snapshots, Hold: m.Hold, Found: m.Found, FoundAt: moldcast.StampOf(m.FoundAt),
 		Settled: log.settled, LostTimes: c.LostTimes, ManifestSize: m.Size(),
 		sources: s, suspects: c.Suspects, isUnsure: c.IsUnsure,
 	}

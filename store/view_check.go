@@ -66,6 +66,7 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 			}
 		}
 	})
+	s.noteRead()
 	return c, nil
 }
 

@@ -1,9 +1,12 @@
 package store
 
 import (
+	"context"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
@@ -13,7 +16,7 @@ import (
 
 // SetFindings replaces the findings of this process.
 func (v *View) SetFindings(faults []Fault) {
-	v.locked(func(h *holdings) { h.setFindings(faults) })
+	v.locked(func(h *holdings) { h.setFindings(faults, moldcast.StampOf(time.Now())) })
 }
 
 // StoreFindings makes the findings of this process those of the archive, if that can be written.
@@ -33,6 +36,12 @@ func (s *storedSegment) addFindings(faults []Fault) {
 	s.view.locked(func(h *holdings) { h.found = asStored(slices.Concat(h.found, faults)) })
 }
 
+// noteRead says that the damage of a segment is that of the file which it has now.
+func (s *storedSegment) noteRead() {
+	placed := s.file().placed()
+	s.view.locked(func(*holdings) { s.knownUpTo = placed })
+}
+
 // asStored returns a list that is not too long, and has only what a line of findings has.
 func asStored(faults []Fault) []Fault {
 	faults = verdict.Union(faults)
@@ -43,8 +52,8 @@ func asStored(faults []Fault) []Fault {
 	return faults
 }
 
-// setFindings makes the damage that was found holes, and ends those of earlier findings.
-func (h *holdings) setFindings(faults []Fault) {
+// setFindings makes the damage that was found at a time holes, and ends those of earlier findings.
+func (h *holdings) setFindings(faults []Fault, at moldcast.Stamp) {
 	faults = asStored(faults)
 	for _, s := range h.segments {
 		for _, r := range s.unreadableIn(h.found) {
@@ -52,6 +61,7 @@ func (h *holdings) setFindings(faults []Fault) {
 		}
 		for _, r := range s.unreadableIn(faults) {
 			h.markDamaged(s, r)
+			s.knownUpTo = at - 1 // A file of the same time may be newer, because times are coarse.
 		}
 	}
 	h.found = faults
@@ -66,4 +76,46 @@ func (s *storedSegment) unreadableIn(faults []Fault) (ranges []moldcast.Range) {
 		}
 	}
 	return ranges
+}
+
+// recheck forgets the damage of each segment whose file was replaced by an intact one.
+func (v *View) recheck() {
+	suspects := map[*storedSegment]moldcast.Stamp{}
+	v.locked(func(h *holdings) {
+		for _, s := range h.segments {
+			if s.damaged.Len() > 0 && !s.IsLost() {
+				suspects[s] = s.knownUpTo
+			}
+		}
+	})
+	for s, knownUpTo := range suspects {
+		if placed := s.file().placed(); placed > knownUpTo {
+			s.recheck(placed)
+		}
+	}
+}
+
+// recheck reads a file that was placed at a time. It reads each such file only once.
+func (s *storedSegment) recheck(placed moldcast.Stamp) {
+	s.forget()
+	s.view.archive.tables.Remove(s)
+	sum, _, err := disk.HashFile(context.Background(), s.open)
+	if err != nil && !disk.LostForGood(err) {
+		return // The next refresh tries again.
+	}
+	s.view.locked(func(h *holdings) {
+		s.knownUpTo = placed
+		if err == nil && sum == h.file(s.id()).Hash {
+			h.markIntact(s, s.Bounds.Seqs())
+			h.found = slices.DeleteFunc(slices.Clone(h.found), func(f Fault) bool { return f.File == s.name })
+		}
+	})
+}
+
+// placed returns when the file of a segment was last written, or 0 if that is not known.
+func (f File) placed() moldcast.Stamp {
+	if f.Rank > 0 {
+		return f.Upload.Stored
+	}
+	return f.View.archive.local.disk.Status(f.Name).Placed
 }

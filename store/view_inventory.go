@@ -22,7 +22,8 @@ type Sealed struct {
 	Hold           *Hold
 	HoldIsBorrowed bool // see Protection
 
-	Found []Fault // what a verification has stored
+	Found   []Fault // what a verification has stored
+	FoundAt moldcast.Stamp
 
 	// These come from the last comparison with the audit log.
 	Differences []Fault
@@ -184,6 +185,7 @@ func (f File) NotePruned() {
 func (a *Archive) Show(ref Ref, s Sealed) *View {
 	v := a.view(ref)
 	v.Replace(func(Sealed) Sealed { return s })
+	v.recheck()
 	a.addLoaded(v)
 	return v
 }

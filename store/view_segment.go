@@ -36,7 +36,8 @@ type storedSegment struct {
 
 	// The mutex of the View guards the rest.
 	damaged         moldcast.Set
-	damagedControls uint64 // the part of Controls.Unsequenced that cannot be read
+	damagedControls uint64         // the part of Controls.Unsequenced that cannot be read
+	knownUpTo       moldcast.Stamp // a file that was placed after this time may have other damage
 }
 
 func (s *storedSegment) id() fileID { return fileID{s.rank, s.Number} }
@@ -161,6 +162,7 @@ func (s *storedSegment) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast
 		faults = append(faults, Unreadable(s.file(), r, "they are damaged"))
 	}
 	s.addFindings(faults)
+	s.noteRead()
 	return nil, nil
 }
 

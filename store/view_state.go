@@ -48,7 +48,7 @@ func (h *holdings) adopt(next *Sealed, changes segmentChanges) {
 		h.markDamaged(s, s.Bounds.Seqs())
 	}
 	if hasNewFindings {
-		h.setFindings(next.Found)
+		h.setFindings(next.Found, next.FoundAt)
 	}
 }
 

@@ -7,7 +7,9 @@ import (
 	"maps"
 	"regexp"
 	"strconv"
+	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/s3"
@@ -72,6 +74,7 @@ func (c *catalog) storeFindings(v *store.View, found *history.Found) error {
 	}
 	v.Replace(func(s store.Sealed) store.Sealed {
 		s.Found = found.Faults
+		s.FoundAt = moldcast.StampOf(time.Now())
 		return s
 	})
 	return nil
@@ -87,6 +90,7 @@ func (c *catalog) addFindings(s *store.Sealed, ref store.Ref, o s3.Object) error
 	var found history.Found
 	if history.Intact(bytes.TrimSpace(content)) && json.Unmarshal(content, &found) == nil {
 		s.Found = named(found.Faults, ref.String())
+		s.FoundAt = moldcast.Stamp(o.Stored)
 	}
 	return err
 }

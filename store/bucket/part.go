@@ -147,6 +147,7 @@ func (c *catalog) sealedOf(parts []*part) store.Sealed {
 		var whole ledger.TimedRange
 		for _, s := range p.segments {
 			upload := withObject(history.Upload{Number: s.Info.Number, URL: c.bucket.URL("")}, s.object())
+			upload.Stored = moldcast.Stamp(s.object().Stored)
 			f := store.FileOf(s.Segment, &upload)
 			f.Rank = i + 1
 			f.Label = p.node[:8] + "/" + path.Base(s.File)

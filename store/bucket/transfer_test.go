@@ -228,8 +228,8 @@ func TestReadersUseAnObjectThatWasUploadedAgainAfterAVerify(t *testing.T) {
 		Check(a.Backend().(*catalog).refreshNow())
 	}
 
+	awaitNextSecond(t, s)
 	Check(deleters["keep_local"](n))
-	Equal(t, "the next verify", verified(t, n.url).Verdict, store.Complete)
 	readers["new"] = openURL(t, n.url, Options{})
 	for name, a := range readers {
 		for range 2 { // The stored findings must not return.

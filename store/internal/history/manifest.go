@@ -47,6 +47,9 @@ type Upload struct {
 	Version string `json:"version,omitempty"`
 	Held    bool   `json:"held,omitempty"`  // the legal hold of the copy is set
 	Moved   bool   `json:"moved,omitempty"` // there is no local file
+
+	// Stored is when the store received this version, by its own clock. Only a listing sets it.
+	Stored moldcast.Stamp `json:"-"`
 }
 
 // SnapshotInfo describes a snapshot: the state of an application after all
@@ -82,6 +85,7 @@ type Manifest struct {
 	Snapshots map[moldcast.Seq]*Snapshot // nil: it was removed
 	Hold      *Hold
 	Found     []verdict.Fault
+	FoundAt   time.Time
 
 	chain Chain
 }
@@ -133,6 +137,7 @@ func (m *Manifest) apply(e Entry) {
 		m.Snapshots[e.SnapshotRemoved] = nil
 	case e.Found != nil:
 		m.Found = e.Found.Faults
+		m.FoundAt = e.Time
 	default:
 		m.chain.Acknowledge(e.Acknowledged)
 	}
