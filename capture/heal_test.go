@@ -210,7 +210,7 @@ func (s *site) start() {
 	listener := &pipes{make(chan net.Conn), make(chan struct{}), new(sync.Once)}
 	catalog := retransmit.NewCatalog(a, nil, log)
 	catalog.Captured = []string{"test"}
-	server := must(retransmit.NewStream(retransmit.StreamConfig{Listener: listener, Recordings: catalog, Log: log}))
+	server := retransmit.NewStream(retransmit.StreamConfig{Listener: listener, Recordings: catalog, Log: log})
 	if err := a.Follow(); err != nil {
 		p.t.Error(err)
 	}

@@ -623,7 +623,7 @@ func TestSimultaneousFirstLoginsStayConnected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, _ := retransmit.NewStream(retransmit.StreamConfig{Listener: l, Recordings: retransmit.NewCatalog(openReader(t, dir), nil, quiet)})
+		s := retransmit.NewStream(retransmit.StreamConfig{Listener: l, Recordings: retransmit.NewCatalog(openReader(t, dir), nil, quiet)})
 		var all sync.WaitGroup
 		all.Go(func() { _ = s.Run(t.Context()) })
 		t.Cleanup(all.Wait)

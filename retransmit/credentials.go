@@ -116,11 +116,8 @@ func (c *StreamClient) Dial(ctx context.Context, addr string) (net.Conn, error) 
 
 // ServerTLS reads the PEM certificate and key of a server. It returns nil if both names are empty.
 func ServerTLS(cert, key string) (*tls.Config, error) {
-	switch {
-	case cert == "" && key == "":
+	if cert == "" && key == "" {
 		return nil, nil
-	case cert == "" || key == "":
-		return nil, errors.New("TLS needs both a certificate and its key")
 	}
 	pair, err := tls.LoadX509KeyPair(cert, key)
 	if err != nil {

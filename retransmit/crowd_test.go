@@ -131,10 +131,7 @@ func tcp(t *testing.T, cfg StreamConfig) *StreamServer {
 		t.Fatal(err)
 	}
 	cfg.Listener = l
-	s, err := NewStream(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := NewStream(cfg)
 	stop := serving(s.Run)
 	t.Cleanup(func() {
 		if err := stop(); err != nil {

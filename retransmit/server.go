@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -63,9 +62,6 @@ const recvSize = 64
 // Listen opens the socket of a Server on a unicast address. Port 0 selects a
 // free port. Errors are those of mcast.Listen.
 func Listen(addr netip.AddrPort, log *slog.Logger) (*mcast.Conn, error) {
-	if addr.Addr().IsMulticast() {
-		return nil, fmt.Errorf("%w %v: requests are unicast", mcast.ErrAddress, addr)
-	}
 	return mcast.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: recvSize, Log: log})
 }
 

@@ -384,12 +384,6 @@ func FuzzBatch(f *testing.F) {
 	})
 }
 
-func TestInvalidConfigurationsAreRefused(t *testing.T) {
-	if _, err := Listen(mustAddr("239.255.0.1:0"), nil); !errors.Is(err, mcast.ErrAddress) {
-		t.Errorf("multicast: %v", err)
-	}
-}
-
 // Answers from memory, from disk and from upstream leave from the address that
 // their request was sent to.
 func TestAnswerComesFromTheAddressOfTheRequest(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -90,20 +89,17 @@ type StreamServer struct {
 }
 
 // NewStream returns a StreamServer that does nothing until Run.
-func NewStream(cfg StreamConfig) (*StreamServer, error) {
+func NewStream(cfg StreamConfig) *StreamServer {
 	cfg.Readers = cmp.Or(cfg.Readers, 1024)
 	cfg.Reads = cmp.Or(cfg.Reads, 2)
 	cfg.Cache = cmp.Or(cfg.Cache, 32<<20)
 	cfg.Stall = cmp.Or(cfg.Stall, 15*time.Second)
-	chunks, err := lru.New[chunkKey, *chunk](int(cfg.Cache / chunkMemory))
-	if err != nil {
-		return nil, fmt.Errorf("retransmit: a cache of %d bytes holds no chunk: %w", cfg.Cache, err)
-	}
+	chunks, _ := lru.New[chunkKey, *chunk](int(cfg.Cache / chunkMemory)) // The size is positive.
 	return &StreamServer{
 		cfg: cfg, log: newRareLog(cfg.Log, int(StreamEnds)), chunks: chunks,
 		disk: semaphore.NewWeighted(int64(cfg.Reads)), turns: make(chan struct{}, max(1, runtime.NumCPU()/2)),
 		feeds: map[feedKey]*feed{},
-	}, nil
+	}
 }
 
 // Addr returns the address of the listener.

@@ -171,10 +171,7 @@ func serveInMemory(t *testing.T, v Recordings, cfg StreamConfig, fn func(t *test
 	t.Helper()
 	p := &pipes{conns: make(chan net.Conn), done: make(chan struct{})}
 	cfg.Listener, cfg.Recordings = p, v
-	s, err := NewStream(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := NewStream(cfg)
 	stop := serving(s.Run)
 	t.Cleanup(func() { _ = stop() }) // where fn ends the test
 	fn(t, s, p)
@@ -577,10 +574,7 @@ func TestRefusalsAndLastFramesArriveOverTCP(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := NewStream(StreamConfig{Listener: l, Allow: allow, Recordings: &tape{first: 1, head: 200000, end: 200000}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := NewStream(StreamConfig{Listener: l, Allow: allow, Recordings: &tape{first: 1, head: 200000, end: 200000}})
 		ctx, cancel := context.WithCancel(context.Background())
 		ended := make(chan error, 1)
 		go func() { ended <- s.Run(ctx) }()

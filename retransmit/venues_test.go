@@ -137,8 +137,7 @@ func serveStreams(t *testing.T, a *store.Archive) *retransmit.StreamServer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	s, err := retransmit.NewStream(retransmit.StreamConfig{Listener: l, Recordings: retransmit.NewCatalog(a, nil, quiet)})
-	must(t, err)
+	s := retransmit.NewStream(retransmit.StreamConfig{Listener: l, Recordings: retransmit.NewCatalog(a, nil, quiet)})
 	var running sync.WaitGroup
 	running.Go(func() { _ = s.Run(t.Context()) })
 	t.Cleanup(running.Wait)

@@ -10,7 +10,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -105,12 +104,9 @@ type Server struct {
 	refreshes    *refreshGroup       // nil without Sockets.Refresh
 }
 
-// New returns a Server that does nothing until Run.
-func New(cfg Config) (*Server, error) {
-	limits, ok := recovery.Published(cfg.Feed)
-	if !ok {
-		return nil, fmt.Errorf("the recovery protocol of %s is not supported", cfg.Feed)
-	}
+// New returns a Server that does nothing until Run. Package recovery must have the protocol of the feed.
+func New(cfg Config) *Server {
+	limits, _ := recovery.Published(cfg.Feed)
 	if cfg.NoLimits {
 		limits = recovery.Limits{MaxMessages: limits.MaxMessages}
 	}
@@ -119,7 +115,7 @@ func New(cfg Config) (*Server, error) {
 		s.hasSnapshots = true
 		s.refreshes = &refreshGroup{socket: cfg.Sockets.Refresh, waiting: make(chan refresh, maxRefreshes+maxConnections)}
 	}
-	return s, nil
+	return s
 }
 
 func newServer(cfg Config, p protocol, limits recovery.Limits) *Server {

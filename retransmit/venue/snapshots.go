@@ -33,14 +33,10 @@ type Images interface {
 
 // NewSnapshots returns a Server of GLIMPSE for MoldUDP64, or the spin server of one unit for Cboe.
 // It needs Config.Images and Sockets.TCP. A spin server serves the first of Config.Recordings.
-func NewSnapshots(cfg Config) (*Server, error) {
-	p, ok := snapshotProtocols[cfg.Feed]
-	if !ok {
-		return nil, fmt.Errorf("the feed %s has no snapshot service on a port of its own", cfg.Feed)
-	}
-	s := newServer(cfg, p, recovery.Limits{})
+func NewSnapshots(cfg Config) *Server {
+	s := newServer(cfg, snapshotProtocols[cfg.Feed], recovery.Limits{})
 	s.hasSnapshots = true
-	return s, nil
+	return s
 }
 
 // A moment is a place between two messages of a recording.

@@ -228,8 +228,7 @@ func run(t *testing.T, cfg venue.Config) world {
 	} else if cfg.Images != nil {
 		newServer = venue.NewSnapshots
 	}
-	w.Server, err = newServer(cfg)
-	must(t, err)
+	w.Server = newServer(cfg)
 	ctx, stop := context.WithCancel(context.Background())
 	result := make(chan error)
 	go func() { result <- w.Run(ctx) }()

@@ -72,7 +72,7 @@ func (s *Services) listenStreams(addr config.Address, catalog *retransmit.Catalo
 	if err != nil {
 		return nil, fmt.Errorf("cannot serve recovery streams on %s: %w", addr, err)
 	}
-	return retransmit.NewStream(cfg)
+	return retransmit.NewStream(cfg), nil
 }
 
 // ListenHTTP opens the port of --http, and enters it in ready.

@@ -173,7 +173,7 @@ func (s *Services) listenRequests(o offer, refresh mcast.Socket) (server, error)
 		}
 		o.venue.Sockets.Groups = append(o.venue.Sockets.Groups, venue.Group{Unit: g.Unit, Socket: s.tap.Socket(socket, g.Addr)})
 	}
-	return venue.New(o.venue)
+	return venue.New(o.venue), nil
 }
 
 func (s *Services) listenMold(addr netip.AddrPort, cfg retransmit.Config) (*retransmit.Server, error) {
@@ -216,7 +216,7 @@ func (s *Services) listenSnapshots(o offer, port config.SnapshotPort) (server, e
 		return nil, fmt.Errorf("cannot serve snapshots on %s: %w", port.Service.Address(), err)
 	}
 	cfg.Sockets.TCP = s.tap.Listener(l)
-	return venue.NewSnapshots(cfg)
+	return venue.NewSnapshots(cfg), nil
 }
 
 // atMostOne is an offer.checkPort.

@@ -63,7 +63,7 @@ func (w *world) useOwnServer(joinAt moldcast.Seq) {
 		w.config.Addr = mcast.At(ownServerAddr)
 		sockets.UDP = must(w.network.Listen(mcast.ListenConfig{Addr: ownServerAddr}))
 	}
-	server := must(venue.New(venue.Config{Feed: w.config.Feed, Sockets: sockets, NoLimits: true, Recordings: venue.Stored(archive.Views)}))
+	server := venue.New(venue.Config{Feed: w.config.Feed, Sockets: sockets, NoLimits: true, Recordings: venue.Stored(archive.Views)})
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() { done <- server.Run(ctx) }()
