@@ -33,8 +33,7 @@ const (
 	maxEvent  = 1 << 10 // changes in one DEEP event
 	maxEvents = 64      // system events of a day
 
-	maxPrice     Price  = 1e9 * Dollar
-	maxWirePrice uint64 = 1e13 // the same with the 4 decimals that all prices of 8 bytes have
+	maxWirePrice uint64 = 1e13 // a billion dollars, with the 4 decimals that all prices of 8 bytes have
 )
 
 // RecentTrades is the number of trades that a Book remembers.

@@ -1,7 +1,6 @@
 package book
 
 import (
-	"fmt"
 	"math"
 	"slices"
 	"sort"
@@ -49,11 +48,8 @@ func (p *Price) UnmarshalJSON(text []byte) error {
 		return nil
 	}
 	dollars, err := strconv.ParseFloat(string(text), 64)
-	if err != nil || math.Abs(dollars) > maxPrice.Dollars() {
-		return fmt.Errorf("price %.20s: want a number within ±%v", text, maxPrice)
-	}
 	*p = Price(math.Round(dollars * float64(Dollar)))
-	return nil
+	return err
 }
 
 // Side is the side of a book.

@@ -186,12 +186,12 @@ func TestARelaySurvivesTimesThatItCannotEncode(t *testing.T) {
 				defer conn.Close()
 				const frame = `{"frame":1,"state":"loading",%q:[{"symbol":"ZAA","time":"2020-01-01T00:00:00+24:00"}]}`
 				conn.WriteMessage(websocket.TextMessage, fmt.Appendf(nil, frame, list))
-				conn.WriteMessage(websocket.TextMessage, []byte(`{"frame":3}`))
+				conn.WriteMessage(websocket.TextMessage, []byte(`no frame`))
 				conn.ReadMessage()
 			}))
 			live.SetDial(t, origin.dial)
 			relay := serve(t, live.Config{Upstream: upstream(t, "ws://origin/live")})
-			relay.connect("symbols=ZAA", 0).wantClosed(websocket.CloseServiceRestart, "frame 3 arrived instead of 2")
+			relay.connect("symbols=ZAA", 0).wantClosed(websocket.CloseServiceRestart, "upstream: invalid character")
 		})
 	}
 }

@@ -107,7 +107,7 @@ func openUpstream(upstream *Upstream) opener {
 // read waits while the hub is busy. The other node then conflates, as for any client.
 func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	conn.SetReadLimit(maxUpstreamFrame)
-	for number := uint64(1); ; number++ {
+	for {
 		_ = conn.SetReadDeadline(time.Now().Add(upstreamTimeout)) // Then the read fails too.
 		f := new(Frame)
 		err := conn.ReadJSON(f)
@@ -116,9 +116,6 @@ func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 			return errors.New(reason)
 		} else if err != nil {
 			return err
-		}
-		if f.Number != number {
-			return fmt.Errorf("frame %d arrived instead of %d", f.Number, number)
 		}
 		select {
 		case r.frames <- f:
@@ -150,9 +147,7 @@ func (r *relay) apply(h *hub, f *Frame) error {
 	for _, u := range f.Books {
 		t := h.touch(u.Symbol)
 		r.levelsSize -= t.levels.Bytes()
-		if err := t.apply(u); err != nil {
-			return err
-		}
+		t.apply(u)
 		r.levelsSize += t.levels.Bytes()
 	}
 	for _, trade := range f.Trades {
@@ -167,20 +162,17 @@ func (r *relay) apply(h *hub, f *Frame) error {
 }
 
 // apply takes an update of another node.
-func (t *topic) apply(u Update) error {
+func (t *topic) apply(u Update) {
 	if u.Snapshot {
 		t.levels = new(book.Levels)
 	}
 	for _, side := range sides {
 		for _, c := range *u.side(side) {
-			if !t.levels.Set(side, c.Level) {
-				return fmt.Errorf("upstream: %.8q has too many levels", u.Symbol)
-			}
-			if !u.Snapshot { // Clients get a snapshot, and need no changes.
+			t.levels.Set(side, c.Level) // The other node has the same limit of levels.
+			if !u.Snapshot {            // Clients get a snapshot, and need no changes.
 				t.addChange(side, c)
 			}
 		}
 	}
 	t.describe(u)
-	return nil
 }
