@@ -137,24 +137,18 @@ func (rec *Recording) Similar(ctx context.Context, symbol string, at moldcast.St
 
 // applyUntil applies the messages up to a time, and degrades the books that are then in doubt.
 func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
-	for {
-		m, err := r.PeekContext(ctx)
-		switch {
-		case err == io.EOF:
-			return nil
-		case err != nil:
-			return err
-		case m.Time > at:
-			return r.stopAt(ctx, at)
-		default:
+	isLater := false
+	err := r.walk(ctx, math.MaxUint64, func(m Message) bool {
+		isLater = m.Time > at
+		if !isLater {
 			r.Queue(false)
 			r.QueueRun(math.MaxUint64, at, false)
 		}
+		return !isLater
+	})
+	if !isLater {
+		return err
 	}
-}
-
-// stopAt completes a look whose next message is after its time.
-func (r *Reader) stopAt(ctx context.Context, at moldcast.Stamp) error {
 	disputes, err := r.rec.Disputes(ctx, r.Seq())
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package books
 
 import (
 	"context"
+	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
@@ -104,6 +105,21 @@ func (r *Reader) PeekContext(ctx context.Context) (Message, error) {
 	r.polls = 0
 	r.rec.reportProgress(r.Seq())
 	return m, ctx.Err()
+}
+
+// walk passes each message or hole that begins below end to take, as far as they are stored.
+// That must apply or skip it, or else return false, which ends the walk.
+func (r *Reader) walk(ctx context.Context, end moldcast.Seq, take func(Message) bool) error {
+	for r.Seq() < end {
+		m, err := r.PeekContext(ctx)
+		if err == io.EOF {
+			break
+		}
+		if err != nil || !take(m) {
+			return err
+		}
+	}
+	return nil
 }
 
 func (r *Reader) message() *book.Message { return r.ahead.at(r.ahead.first) }

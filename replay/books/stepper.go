@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"math"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -34,15 +33,11 @@ func (s *Stepper) Advance(ctx context.Context, next moldcast.Seq) error {
 }
 
 func (r *Reader) advance(ctx context.Context, next moldcast.Seq) error {
-	for ; r.Seq() < next; r.QueueRun(next, math.MaxInt64, false) {
-		if _, err := r.PeekContext(ctx); err == io.EOF {
-			break
-		} else if err != nil {
-			return err
-		}
+	return r.walk(ctx, next, func(Message) bool {
 		r.Queue(false)
-	}
-	return nil
+		r.QueueRun(next, math.MaxInt64, false)
+		return true
+	})
 }
 
 // Step applies the next message, and returns the venue's time in it, or 0. It calls changed
