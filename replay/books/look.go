@@ -156,12 +156,7 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 	if !r.inOrder() {
 		err = r.applyLate(ctx, at)
 	}
-	fault := disputes.Fault(at)
-	for _, b := range r.Books.All() {
-		if b.Fault == "" {
-			b.Fault = fault
-		}
-	}
+	r.degradeExcept(nil, disputes.Fault(at))
 	return err
 }
 
@@ -180,7 +175,8 @@ func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 		case m.Time-MaxDisorder > at:
 			return nil
 		case m.Hole != nil:
-			r.blameHole(*m.Hole, skipped)
+			h := m.Hole // The skipped streams cannot lack a late message.
+			r.degradeExcept(skipped, fmt.Sprintf("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice()))
 			return nil
 		case m.Time > at || skipped[r.stream()]:
 			skipped[r.stream()] = true
@@ -192,15 +188,15 @@ func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 	return fmt.Errorf("%v has more than %d symbols, which no venue has", r.rec.Ref(), maxStreams)
 }
 
-// blameHole degrades the books that may lack a late message. Those of the skipped streams cannot.
-func (r *Reader) blameHole(h moldcast.Hole, skipped map[uint64]bool) {
+// degradeExcept gives a fault to the books that have none, except those of the skipped streams.
+func (r *Reader) degradeExcept(skipped map[uint64]bool, fault string) {
 	isLater := map[*book.Book]bool{}
 	for stream := range skipped {
 		isLater[r.Books.OfStream(stream)] = true
 	}
 	for _, b := range r.Books.All() {
 		if b.Fault == "" && !isLater[b] {
-			b.Fault = fmt.Sprintf("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice())
+			b.Fault = fault
 		}
 	}
 }
