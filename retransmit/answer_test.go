@@ -131,12 +131,6 @@ func TestAnswerEndsAtTheCountTheMTUOrAHole(t *testing.T) {
 			t.Fatal(why)
 		}
 	})
-	t.Run("larger than any datagram", func(t *testing.T) {
-		v := view(1, 2, moldcast.MaxMessage+1)
-		if _, _, why := answer(v, rng(1, 2), payload1500); why != ReadFailed {
-			t.Fatal(why)
-		}
-	})
 }
 
 // errView has messages, but fails to read them.

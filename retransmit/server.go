@@ -249,8 +249,6 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	switch {
 	case !cold && errors.Is(err, store.ErrCold):
 		return outcome{why: onDisk, messages: n}
-	case len(packet) > moldcast.MaxDatagram:
-		return outcome{why: ReadFailed, err: errors.New("the message does not fit a datagram")}
 	case n > 0 && hidesDiscontinuity(v, packet, r.First, cold):
 		return outcome{why: Missing, err: errors.New("the message and the one before it are large, and lie in a possible restart")}
 	case n > 0:

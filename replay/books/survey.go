@@ -199,10 +199,7 @@ func (rec *Recording) storeSurveys(current []stretch, known map[stretch]survey) 
 			file.Seq = s.Last + 1
 		}
 	}
-	content, err := json.Marshal(results)
-	if err != nil {
-		return err
-	}
+	content, _ := json.Marshal(results) // It has only numbers.
 	replaced := slices.DeleteFunc(rec.surveyFiles(), func(old cache.File) bool { return old.Seq == file.Seq })
 	if err := cache.Put(rec.view, file, content); err != nil {
 		return err

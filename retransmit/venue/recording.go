@@ -98,8 +98,6 @@ func (s stored) Await(next moldcast.Seq) {
 	}
 	for waited := time.Duration(0); waited < storedLag && isAwaited(); waited += storedPoll {
 		time.Sleep(storedPoll)
-		if s.Refresh() != nil {
-			return // The follower of the archive reports it.
-		}
+		_ = s.Refresh() // The follower of the archive reports an error.
 	}
 }

@@ -56,9 +56,9 @@ type Config struct {
 	Sockets     Sockets // Run closes those that receive.
 	Admit       admit.Config
 	RequestHook retransmit.RequestHook
-	MTU         int          // default 1500
-	Clock       mcast.Clock  // of the rates and the quotas; may be nil
-	Log         *slog.Logger // may be nil
+	MTU         int         // default 1500
+	Clock       mcast.Clock // of the rates and the quotas; may be nil
+	Log         *slog.Logger
 }
 
 // A protocol is what the servers of the venues differ in.
@@ -120,9 +120,6 @@ func New(cfg Config) *Server {
 
 func newServer(cfg Config, p protocol, limits recovery.Limits) *Server {
 	cfg.MTU = cmp.Or(cfg.MTU, moldcast.DefaultMTU)
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
 	if cfg.Clock == nil {
 		cfg.Clock = mcast.NewClock()
 	}

@@ -222,6 +222,9 @@ func run(t *testing.T, cfg venue.Config) world {
 		must(t, err)
 	}
 	cfg.Sockets.Groups = groups
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
 	newServer := venue.New
 	if cfg.Images != nil && cfg.Feed == nyse {
 		cfg.Sockets.Refresh = w.refreshes

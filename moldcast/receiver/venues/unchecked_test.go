@@ -3,6 +3,7 @@ package venues_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net"
 	"sync"
 	"testing"
@@ -63,7 +64,7 @@ func (w *world) useOwnServer(joinAt moldcast.Seq) {
 		w.config.Addr = mcast.At(ownServerAddr)
 		sockets.UDP = must(w.network.Listen(mcast.ListenConfig{Addr: ownServerAddr}))
 	}
-	server := venue.New(venue.Config{Feed: w.config.Feed, Sockets: sockets, NoLimits: true, Recordings: venue.Stored(archive.Views)})
+	server := venue.New(venue.Config{Feed: w.config.Feed, Sockets: sockets, NoLimits: true, Recordings: venue.Stored(archive.Views), Log: slog.New(slog.DiscardHandler)})
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() { done <- server.Run(ctx) }()
