@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"slices"
 	"strings"
@@ -165,27 +164,26 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 	const maxStreams = 2 * book.MaxBooks
 	skipped := map[uint64]bool{} // by stream
-	for len(skipped) < maxStreams {
-		m, err := r.PeekContext(ctx)
+	err := r.walk(ctx, math.MaxUint64, func(m Message) bool {
 		switch {
-		case err == io.EOF:
-			return nil
-		case err != nil:
-			return err
 		case m.Time-MaxDisorder > at:
-			return nil
+			return false
 		case m.Hole != nil:
 			h := m.Hole // The skipped streams cannot lack a late message.
 			r.degradeExcept(skipped, fmt.Sprintf("the messages %v are missing (%s)%s", h.Range, h.Reason, h.Reason.Advice()))
-			return nil
+			return false
 		case m.Time > at || skipped[r.stream()]:
 			skipped[r.stream()] = true
 			r.Skip()
 		default:
 			r.Queue(false)
 		}
+		return len(skipped) < maxStreams
+	})
+	if len(skipped) == maxStreams {
+		return fmt.Errorf("%v has more than %d symbols, which no venue has", r.rec.Ref(), maxStreams)
 	}
-	return fmt.Errorf("%v has more than %d symbols, which no venue has", r.rec.Ref(), maxStreams)
+	return err
 }
 
 // degradeExcept gives a fault to the books that have none, except those of the skipped streams.
