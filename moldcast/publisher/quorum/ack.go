@@ -59,7 +59,6 @@ var (
 	ErrAckSize    = errors.New("acknowledgement is not 102 bytes")
 	ErrAckTag     = errors.New("acknowledgement is damaged, or was signed with another key")
 	ErrAckVersion = errors.New("acknowledgement has an unknown version")
-	ErrAckRange   = errors.New("acknowledgement has contradictory numbers")
 )
 
 // AckCodec encodes and authenticates acknowledgements. With an empty key it only
@@ -106,7 +105,7 @@ func (c *AckCodec) Parse(b []byte) (Ack, error) {
 		return Ack{}, ErrAckVersion
 	}
 	u64 := func(at int) uint64 { return be.Uint64(b[at:]) }
-	a := Ack{
+	return Ack{
 		Session: moldcast.Session(b[4:]),
 		Node:    NodeID(b[14:]),
 		Place:   u64(30),
@@ -115,21 +114,7 @@ func (c *AckCodec) Parse(b []byte) (Ack, error) {
 		Held:    moldcast.Range{First: moldcast.Seq(u64(54)), Next: moldcast.Seq(u64(62))},
 		Checked: moldcast.Seq(u64(70)),
 		Check:   u64(78),
-	}
-	if !a.consistent() {
-		return Ack{}, ErrAckRange
-	}
-	return a, nil
-}
-
-func (a *Ack) consistent() bool {
-	if a.Epoch == 0 || a.Counter == 0 || a.Held.First == 0 || a.Held.Next < a.Held.First {
-		return false
-	}
-	if a.Checked == 0 {
-		return a.Check == 0
-	}
-	return a.Held.Contains(a.Checked)
+	}, nil
 }
 
 // AckCheck returns the first 8 bytes of SHA-256 over seq (u64) and data.

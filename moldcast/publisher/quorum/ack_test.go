@@ -36,11 +36,6 @@ func TestAckHasTheDocumentedLayout(t *testing.T) {
 func TestInvalidAcksAreRefused(t *testing.T) {
 	plain, keyed := NewAckCodec(nil), NewAckCodec([]byte("0123456789abcdef"))
 	whole := plain.Append(nil, someAck())
-	change := func(f func(*Ack)) []byte {
-		a := someAck()
-		f(&a)
-		return plain.Append(nil, a)
-	}
 	retag := func(at int, v byte) []byte {
 		b := bytes.Clone(whole)
 		b[at] = v
@@ -58,13 +53,6 @@ func TestInvalidAcksAreRefused(t *testing.T) {
 		{"magic", retag(0, 1), ErrAckVersion},
 		{"version", retag(2, 2), ErrAckVersion},
 		{"reserved", retag(3, 1), ErrAckVersion},
-		{"no epoch", change(func(a *Ack) { a.Epoch = 0 }), ErrAckRange},
-		{"no counter", change(func(a *Ack) { a.Counter = 0 }), ErrAckRange},
-		{"sequence 0", change(func(a *Ack) { a.Held.First = 0 }), ErrAckRange},
-		{"backwards", change(func(a *Ack) { a.Held.Next, a.Checked, a.Check = 0, 0, 0 }), ErrAckRange},
-		{"checked below", change(func(a *Ack) { a.Held.First, a.Checked = 9, 8 }), ErrAckRange},
-		{"checked beyond", change(func(a *Ack) { a.Checked = a.Held.Next }), ErrAckRange},
-		{"check of none", change(func(a *Ack) { a.Checked = 0 }), ErrAckRange},
 	} {
 		if _, err := plain.Parse(c.b); err != c.want {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)

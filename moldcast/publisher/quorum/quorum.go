@@ -211,9 +211,7 @@ func (q *Quorum) vote(r *archive) moldcast.Seq {
 func (q *Quorum) Seq(sent moldcast.Seq) moldcast.Seq {
 	q.votes = q.votes[:0]
 	for i := range q.rows {
-		if v := q.vote(&q.rows[i]); v > 0 {
-			q.votes = append(q.votes, v)
-		}
+		q.votes = append(q.votes, q.vote(&q.rows[i]))
 	}
 	if len(q.votes) < q.cfg.K {
 		return 1

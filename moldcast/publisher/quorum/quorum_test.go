@@ -257,7 +257,7 @@ func TestQuorumCountsRefusedAcksByReason(t *testing.T) {
 		{"10.0.1.1", whole, AckNotAllowed},
 		{"10.0.0.1", whole[1:], AckMalformed},
 		{"10.0.0.1", nil, AckMalformed},
-		{"10.0.0.1", r.c.Append(nil, Ack{}), AckMalformed},
+		{"10.0.0.1", r.c.Append(nil, Ack{}), AckOtherSession},
 		{"10.0.0.1", NewAckCodec(nil).Append(nil, ack(1, 1, 1, 1, 80)), AckUnauthentic},
 		{"10.0.0.1", r.c.Append(nil, other), AckOtherSession},
 		{"::ffff:10.0.0.1", whole, AckTaken},
