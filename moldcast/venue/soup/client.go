@@ -125,7 +125,7 @@ func (c *Client) Output(now moldcast.Instant) []byte {
 // Next returns the sequence of the next message, or 0 before Accepted.
 func (c *Client) Next() moldcast.Seq { return c.next }
 
-// Logout makes the server close the connection. Only Output may follow.
+// Logout makes the server close the connection.
 func (c *Client) Logout() {
 	if c.state != closed {
 		c.state = closed
@@ -199,7 +199,7 @@ func (c *Client) control(typ byte, payload []byte) (Event, error) {
 		return Event{}, ErrFrameSize
 	}
 	switch {
-	case c.batch.isWithinPacket():
+	case c.batch.isWithinPacket() && c.state == streaming:
 		return Event{}, fmt.Errorf("%w: frame %q before its end", ErrPacket, typ)
 	case typ == typeDebug && c.login.Times && bytes.HasPrefix(payload, []byte(timePrefix)):
 		return Event{}, c.batch.beginTimed(payload, c.next)
@@ -215,12 +215,12 @@ func (c *Client) control(typ byte, payload []byte) (Event, error) {
 	case typ == typeEnd && c.state == streaming:
 		c.state = closed
 		return Event{Kind: End, First: c.next}, nil
+	case c.state == closed && (typ == typeSequenced || typ == typeUnsequenced):
+		return Event{}, nil // The server sent it before it received the logout.
 	case typ == typeUnsequenced && c.state == streaming && c.login.WantsPackets():
 		return Event{}, c.batch.begin(payload, c.next)
 	case typ == typeUnsequenced && c.login.WantsSnapshot():
 		return c.snapshotPacket(payload)
-	case c.state == beforeSnapshot || c.state == inSnapshot:
-		return Event{}, fmt.Errorf("%w: frame %q before its end", ErrSnapshot, typ)
 	}
 	return Event{}, fmt.Errorf("%w: %q", ErrType, typ)
 }

@@ -135,9 +135,6 @@ func (c *Client) snapshotPacket(payload []byte) (Event, error) {
 		s.hash.Write(p.Data)
 		return Event{Kind: SnapshotBytes, First: c.next, Bytes: p.Data}, nil
 	case c.state == inSnapshot && p.Kind == SnapshotEnd:
-		if s.received != s.size {
-			return Event{}, fmt.Errorf("%w: received %d of %d bytes", ErrSnapshot, s.received, s.size)
-		}
 		if [32]byte(s.hash.Sum(nil)) != s.sum {
 			return Event{}, fmt.Errorf("%w: its SHA-256 differs from the announced one", ErrSnapshot)
 		}

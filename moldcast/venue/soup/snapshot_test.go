@@ -129,7 +129,7 @@ func TestSnapshotThatDiffersFromItsAnnouncementIsAnError(t *testing.T) {
 		for _, before := range [][]byte{nil, AppendSnapshot(nil, begin)} {
 			var out strings.Builder
 			err := drive(&out, NewClient(0, Login{User: SnapshotUser, Session: Blank}), 0, append(append(acceptedFrame(7), before...), frame...))
-			if !errors.Is(err, ErrSnapshot) {
+			if !errors.Is(err, ErrType) {
 				t.Errorf("%s before the snapshot is whole: %v", name, err)
 			}
 		}
