@@ -65,12 +65,13 @@ func (s *Schedule) bestAccess(p *part) Access {
 }
 
 // ExpectsAnswer reports whether a request may still bring the first missing message of r soon.
+// It serves the answers to other customers, which only a source with a quota has.
 func (s *Schedule) ExpectsAnswer(r moldcast.Range) bool {
 	p := s.find(r)
 	if p == nil {
 		return false
 	}
-	return p.state == requested || s.bestAccess(p) <= Paused || !s.hasQuota && !p.lost
+	return p.state == requested || s.bestAccess(p) <= Paused
 }
 
 // isHopeless reports whether p has had all its tries, and no line or other source could deliver it.

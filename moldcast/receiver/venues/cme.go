@@ -31,7 +31,7 @@ func readCME(c *connection) (recovery.CMEServerMessage, error) {
 // cmeRefusal hides the password, because a server may quote the Logon.
 func cmeRefusal(c *connection, logout recovery.CMEServerMessage, about subject) error {
 	reason := cmp.Or(logout.Reason, "Logout")
-	if c.login.Password != "" && strings.Contains(reason, c.login.Password) {
+	if strings.Contains(reason, c.login.Password) {
 		reason = "Logout"
 	}
 	return &refusal{text: fmt.Sprintf("%q", reason), about: about}

@@ -99,7 +99,7 @@ func (t *trouble) succeed() {
 func (t *trouble) pauses() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.final || t.err != nil && time.Now().Before(t.retryAt)
+	return t.final || time.Now().Before(t.retryAt)
 }
 
 // report returns the failure, or nil.

@@ -96,15 +96,10 @@ type Server struct {
 	hasAnswered atomic.Bool // A repair opens one source after the other.
 }
 
-// Server checks cfg and returns its server. It opens nothing.
+// Server returns the server of cfg, and opens nothing. The feed must be one of recovery.Published,
+// and the options must have passed their Check.
 func (p *Pool) Server(cfg Config) (*Server, error) {
-	protocol, ok := protocols[cfg.Feed]
-	if !ok {
-		return nil, fmt.Errorf("moldtape cannot send the requests of %s", cfg.Feed)
-	}
-	if err := cfg.Options.Check(cfg.Feed, recovery.Client); err != nil {
-		return nil, err
-	}
+	protocol := protocols[cfg.Feed]
 	p.ensureDefaults()
 	s := &Server{cfg: cfg, protocol: protocol, listen: p.Listen}
 	s.published, _ = recovery.Published(cfg.Feed)

@@ -35,10 +35,7 @@ type IEXRequest struct {
 
 // SplitIEXRequests cuts a client's stream into requests.
 func SplitIEXRequests(data []byte, atEOF bool) (int, []byte, error) {
-	switch {
-	case len(data) > 0 && data[0] != iexVersion:
-		return 0, nil, errIEXHeader
-	case len(data) < iexRequestHeader:
+	if len(data) < iexRequestHeader {
 		return frame(data, iexRequestHeader, atEOF)
 	}
 	ranges := le.Uint32(data[12:])

@@ -132,8 +132,8 @@ func SplitNYSE(data []byte, atEOF bool) (int, []byte, error) {
 // ParseNYSE returns the messages of a frame or a datagram. It ignores the flag and
 // the count, because some clients send a message with those of a heartbeat.
 func ParseNYSE(b []byte) ([]Message, error) {
-	if len(b) < nyseHeader || int(le.Uint16(b)) != len(b) {
-		return nil, malformed("the size in the header is not that of the frame")
+	if len(b) < nyseHeader {
+		return nil, malformed("a frame is shorter than its header")
 	}
 	seconds, nanos := le.Uint32(b[8:]), le.Uint32(b[12:])
 	header := NYSEHeader{Seq: le.Uint32(b[4:]), Sent: moldcast.Stamp(seconds)*1e9 + moldcast.Stamp(nanos%1e9)}

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -123,7 +122,7 @@ func (b *batch) begin(payload []byte, first moldcast.Seq) error {
 		return ErrFrameSize
 	}
 	count := moldcast.Seq(binary.BigEndian.Uint16(payload[1:]))
-	if payload[0] != packetKind || count == 0 || first > math.MaxUint64-count {
+	if payload[0] != packetKind || count == 0 {
 		return fmt.Errorf("%w: kind %q with %d messages at %d", ErrPacket, payload[0], count, first)
 	}
 	b.open.Next = first + count

@@ -64,7 +64,7 @@ func TestClientRefusesInvalidPackets(t *testing.T) {
 		"nested":            frames(accepted, "UP\x00\x02", "Sa", "UP\x00\x01"),
 		"end within":        frames(accepted, "UP\x00\x02", "Sa", "Z"),
 		"too long":          frames(accepted, "UP\x00\x09", long, long, long),
-		"beyond 64 bits":    frames(acceptedAt(math.MaxUint64-1), "UP\x00\x02"),
+		"beyond 64 bits":    frames(acceptedAt(math.MaxUint64-1), "UP\x00\x02", "Sa", "Sb"),
 	} {
 		var out strings.Builder
 		if err := drive(&out, NewClient(0, packetLogin), 0, stream); !errors.Is(err, ErrProtocol) || strings.Contains(out.String(), "\n7 ") {

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
-	"math"
 	"strconv"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -43,7 +42,7 @@ func (b *batch) beginTimed(text []byte, first moldcast.Seq) error {
 	timeText, countText, _ := bytes.Cut(text[len(timePrefix):], []byte(" "))
 	at, timeErr := strconv.ParseInt(string(timeText), 10, 64)
 	count, countErr := strconv.ParseUint(string(countText), 10, 16)
-	if timeErr != nil || countErr != nil || count == 0 || uint64(first) > math.MaxUint64-count {
+	if timeErr != nil || countErr != nil || count == 0 {
 		return fmt.Errorf("%w: %.64q at %d", ErrPacket, text, first)
 	}
 	b.open = Packet{Next: first + moldcast.Seq(count), Time: moldcast.Stamp(at)}
