@@ -103,12 +103,8 @@ const (
 	closed
 )
 
-// NewClient returns a client whose first output is the login. It panics if the
-// login is not valid.
+// NewClient returns a client whose first output is the login. That must be valid.
 func NewClient(now moldcast.Instant, l Login) *Client {
-	if err := l.Validate(); err != nil {
-		panic(err)
-	}
 	return &Client{login: l, out: appendLogin(nil, l), received: now, sent: now}
 }
 
@@ -125,7 +121,7 @@ func (c *Client) Output(now moldcast.Instant) []byte {
 // Next returns the sequence of the next message, or 0 before Accepted.
 func (c *Client) Next() moldcast.Seq { return c.next }
 
-// Logout makes the server close the connection.
+// Logout makes the server close the connection. Do not call Receive afterwards.
 func (c *Client) Logout() {
 	if c.state != closed {
 		c.state = closed
@@ -199,7 +195,7 @@ func (c *Client) control(typ byte, payload []byte) (Event, error) {
 		return Event{}, ErrFrameSize
 	}
 	switch {
-	case c.batch.isWithinPacket() && c.state == streaming:
+	case c.batch.isWithinPacket():
 		return Event{}, fmt.Errorf("%w: frame %q before its end", ErrPacket, typ)
 	case typ == typeDebug && c.login.Times && bytes.HasPrefix(payload, []byte(timePrefix)):
 		return Event{}, c.batch.beginTimed(payload, c.next)
@@ -215,8 +211,6 @@ func (c *Client) control(typ byte, payload []byte) (Event, error) {
 	case typ == typeEnd && c.state == streaming:
 		c.state = closed
 		return Event{Kind: End, First: c.next}, nil
-	case c.state == closed && (typ == typeSequenced || typ == typeUnsequenced):
-		return Event{}, nil // The server sent it before it received the logout.
 	case typ == typeUnsequenced && c.state == streaming && c.login.WantsPackets():
 		return Event{}, c.batch.begin(payload, c.next)
 	case typ == typeUnsequenced && c.login.WantsSnapshot():

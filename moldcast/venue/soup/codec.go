@@ -97,7 +97,7 @@ type Login struct {
 	Password string           // at most 10 bytes
 	Session  moldcast.Session // or Blank
 	Seq      moldcast.Seq     // the first requested message; 0 means the newest
-	Timeout  int              // heartbeat timeout in ms, 1..99999; 0 makes a 3.0 login
+	Timeout  int              // heartbeat timeout of a 4.1 login in ms, or 0; a Client sends none
 	Take     Take             // unless it is zero, the client requests packets
 	Times    bool             // the client requests the arrival times
 	Channel  string           // the client's name for the feed, at most 64 bytes; it is only sent with Times
@@ -111,8 +111,6 @@ func (l *Login) Validate() error {
 		return fmt.Errorf("SoupBinTCP: user %q: want at most 6 bytes", l.User)
 	case len(l.Password) > 10:
 		return errors.New("SoupBinTCP: password: want at most 10 bytes")
-	case l.Timeout < 0 || l.Timeout > 99999:
-		return fmt.Errorf("SoupBinTCP: heartbeat timeout %d ms: want 0..99999", l.Timeout)
 	}
 	return nil
 }
@@ -131,9 +129,6 @@ func appendLogin(dst []byte, l Login) []byte {
 	copy(payload, l.User)
 	copy(payload[6:], l.Password)
 	payload = fmt.Appendf(payload, "%s%20d", session[:], l.Seq)
-	if l.Timeout > 0 {
-		payload = fmt.Appendf(payload, "%5d", l.Timeout)
-	}
 	return appendFrame(dst, typeLogin, payload)
 }
 

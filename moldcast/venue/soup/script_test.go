@@ -17,7 +17,7 @@ import (
 // TestClientFollowsTheScripts runs testdata/script. Each script has one client and one timeline.
 // Commands:
 //
-//	client [session=S] [seq=N] [user=U] [password=P] [timeout=MS]
+//	client [session=S] [seq=N] [user=U] [password=P]
 //	run     one line each, T VERB ARG…; T is a duration on the timeline. Prints
 //	        the results: events, "-> bytes" to be sent, errors.
 //	          in "BYTES"     bytes arrive (a Go string literal)
@@ -42,8 +42,6 @@ func TestClientFollowsTheScripts(t *testing.T) {
 						l.User = v
 					case "password":
 						l.Password = v
-					case "timeout":
-						l.Timeout, _ = strconv.Atoi(v)
 					}
 				}
 				c = NewClient(0, l)

@@ -61,13 +61,13 @@ func TestClientReceivesWhatTheServerSends(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := Login{
 			User: rapid.StringMatching(`[a-z]{0,6}`).Draw(t, "user"), Password: rapid.StringMatching(`[a-z]{0,10}`).Draw(t, "password"),
-			Seq: moldcast.Seq(rapid.Uint64().Draw(t, "seq")), Timeout: rapid.IntRange(0, 99999).Draw(t, "timeout"),
+			Seq: moldcast.Seq(rapid.Uint64().Draw(t, "seq")),
 		}
 		copy(l.Session[:], rapid.SliceOfN(rapid.Byte(), 10, 10).Draw(t, "session"))
 		l.Session = padRight(l.Session)
 		c := NewClient(0, l)
 		login := c.Output(0)
-		if want := 49 + 5*min(l.Timeout, 1); len(login) != want {
+		if want := 49; len(login) != want {
 			t.Fatalf("a login of %d bytes, want %d", len(login), want)
 		}
 		got, _, err := ReadFrame(bytes.NewReader(login), false)
@@ -176,7 +176,7 @@ func FuzzClient(f *testing.F) {
 func FuzzServer(f *testing.F) {
 	f.Add(appendLogin(nil, packetLogin))
 	f.Add(appendLogin(nil, Login{Session: Blank, Seq: 1}))
-	f.Add(appendLogin(nil, Login{Session: Blank, Seq: 1, Timeout: 5000}))
+	f.Add(frames(fmt.Sprintf("L%46d%5d", 1, 5000)))
 	f.Add(appendFrame(appendFrame(appendLogin(nil, Login{}), typeClientBeat, ""), typeLogout, ""))
 	f.Add(appendFrame(nil, typeUnsequenced, strings.Repeat("x", 300)))
 	f.Fuzz(func(t *testing.T, b []byte) {
