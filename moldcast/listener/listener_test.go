@@ -20,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/impair"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
@@ -324,6 +325,20 @@ func TestADeadServerCostsOnlyWhatOverflowsBeforeItIsSilent(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestADeadPeerCostsOnlyWhatOverflowsWithinOneTimeout(t *testing.T) {
+	sources := receiver.Config{Peers: receivertest.Peers(&receivertest.Peer{Down: true})}
+	listen(t, mcasttest.Config{}, sources, Config{BufferBytes: 2000, GapTimeout: time.Second, OnLoss: carryOn}, func(t *testing.T, r *rig) {
+		r.publish('a', 1, 100)
+		r.publish('a', 111, 60_000)
+		r.publish('a', 60_011, 120_000)
+		r.Close()
+		<-r.result
+		if s := r.Summary(); s.Lost > 30_000 || s.Lost+s.Delivered != 120_000 {
+			t.Errorf("%+v", s)
+		}
+	})
 }
 
 func TestAPauseDoesNotLoseWhatHasArrivedMeanwhile(t *testing.T) {

@@ -1,11 +1,13 @@
 package listener
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 )
 
 // This file decides when a gap is given up, and reports it.
@@ -55,11 +57,15 @@ func (l *Listener) knowsAllLines(now moldcast.Instant, t *merge.Take) bool {
 }
 
 // expectsAnswers reports whether a source may send again what a full buffer drops. With dead
-// servers, each drop would be the next gap. But without OnLoss, a longer wait cannot lose more.
+// sources, each drop would be the next gap. But without OnLoss, a longer wait cannot lose more.
 func (l *Listener) expectsAnswers() bool {
 	since := l.clock.Now().Add(-max(time.Second, l.cfg.GapTimeout/10)) // A server that only lacks the gap answers a probe meanwhile.
+	gaps := &l.sources.Arbiter.Gap
 	for source := range l.sourceCount {
-		if l.cfg.OnLoss == nil || l.receiver.Arbiter.SilentAt(since, source) == 0 {
+		isSilent := l.receiver.Arbiter.SilentAt(since, source) != 0
+		outlastsGap := l.receiver.Outage(source)-gaps.Patience > cmp.Or(gaps.Timeout, gap.DefaultTimeout)
+		isDead := isSilent || outlastsGap
+		if l.cfg.OnLoss == nil || !isDead {
 			return true
 		}
 	}

@@ -110,6 +110,7 @@ type Sources struct {
 
 	list    []Source // the servers, the peers, then the venues
 	streams []*stream
+	outages [gap.MaxSources]outage
 	venues  []VenueSource
 
 	calls   chan func()
