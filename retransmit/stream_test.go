@@ -219,6 +219,7 @@ func speak(conn net.Conn, l soup.Login) *client {
 func (c *client) run(done func() bool) *client {
 	defer c.conn.Close()
 	buf := make([]byte, 4096)
+	received := time.Now()
 	for done == nil || !done() {
 		if out := c.m.Output(c.clock.Now()); len(out) > 0 && !(c.mute && c.first != 0) {
 			if _, c.err = c.conn.Write(out); c.err != nil {
@@ -228,7 +229,7 @@ func (c *client) run(done func() bool) *client {
 		_ = c.conn.SetReadDeadline(time.Now().Add(time.Second))
 		n, err := c.conn.Read(buf)
 		for b := buf[:n]; len(b) > 0; {
-			k, events, err := c.m.Receive(c.clock.Now(), b)
+			k, events, err := c.m.Receive(b)
 			b = b[k:]
 			for _, e := range events {
 				c.event(e)
@@ -241,9 +242,14 @@ func (c *client) run(done func() bool) *client {
 		if err != nil && !strings.Contains(err.Error(), "timeout") {
 			return c
 		}
-		if c.err = c.m.Poll(c.clock.Now()); c.err != nil {
+		if n > 0 {
+			received = time.Now()
+		}
+		if time.Since(received) >= soup.Silence {
+			c.err = errors.New("the server is silent")
 			return c
 		}
+		c.m.Poll(c.clock.Now())
 	}
 	return c
 }
@@ -402,7 +408,7 @@ func TestStalledReaderIsDisconnected(t *testing.T) {
 			n += k
 		}
 		for b := head; len(b) > 0; {
-			k, events, err := lazy.m.Receive(lazy.clock.Now(), b)
+			k, events, err := lazy.m.Receive(b)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -3,7 +3,6 @@ package receiver
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"time"
@@ -167,7 +166,8 @@ func (c *Connection) noteDebug(text string) {
 // parse produces the next events, and reads the socket if necessary.
 func (c *Connection) parse() error {
 	if len(c.unparsed) == 0 {
-		if err := errors.Join(c.client.Poll(c.clock.Now()), c.flush()); err != nil {
+		c.client.Poll(c.clock.Now())
+		if err := c.flush(); err != nil {
 			return err
 		}
 		n, err := c.socket.Read(c.buffer)
@@ -176,7 +176,7 @@ func (c *Connection) parse() error {
 			return err
 		}
 	}
-	n, events, err := c.client.Receive(c.clock.Now(), c.unparsed)
+	n, events, err := c.client.Receive(c.unparsed)
 	c.unparsed = c.unparsed[n:]
 	c.events = events
 	return err

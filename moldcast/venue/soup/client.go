@@ -78,14 +78,14 @@ func (e *Event) NextPacket() (p moldcast.Piece) {
 const batchBytes = 64 << 10
 
 // Client is the receiving end of one connection. Its owner sends the Output,
-// passes received bytes to Receive, and calls Poll at the Deadline. After any
+// passes received bytes to Receive, calls Poll, and limits each wait. After any
 // error, the owner must close the connection.
 type Client struct {
-	login          Login
-	state          clientState
-	next           moldcast.Seq
-	received, sent moldcast.Instant
-	snapshot       snapshotCheck
+	login    Login
+	state    clientState
+	next     moldcast.Seq
+	sent     moldcast.Instant
+	snapshot snapshotCheck
 
 	partial []byte // the start of an incomplete frame
 	out     []byte
@@ -105,7 +105,7 @@ const (
 
 // NewClient returns a client whose first output is the login. That must be valid.
 func NewClient(now moldcast.Instant, l Login) *Client {
-	return &Client{login: l, out: appendLogin(nil, l), received: now, sent: now}
+	return &Client{login: l, out: appendLogin(nil, l), sent: now}
 }
 
 // Output returns the bytes to send now. They are valid until Poll or Logout.
@@ -132,7 +132,7 @@ func (c *Client) Logout() {
 // Receive consumes the first n bytes of b. Call it again with the rest. It
 // returns at most two events, which precede the error. An error is a
 // *RejectedError or wraps ErrProtocol.
-func (c *Client) Receive(now moldcast.Instant, b []byte) (n int, events []Event, err error) {
+func (c *Client) Receive(b []byte) (n int, events []Event, err error) {
 	c.batch.restart()
 	events, packets := c.events[:0], c.login.WantsPackets()
 	first := c.next - moldcast.Seq(c.batch.held)
@@ -140,7 +140,6 @@ func (c *Client) Receive(now moldcast.Instant, b []byte) (n int, events []Event,
 	for n < len(b) && c.batch.size < batchBytes && other.Kind == 0 && err == nil {
 		frame, used := c.cutFrame(b[n:])
 		n += used
-		c.received = max(c.received, now)
 		switch {
 		case frame == nil:
 		case len(frame) < HeaderSize:
@@ -269,23 +268,9 @@ func printable(r rune) rune {
 
 func (c *Client) loggedIn() bool { return c.state != loggingIn && c.state != closed }
 
-// Poll adds a heartbeat to the output if one is due. It returns ErrSilent if
-// the server has sent nothing for too long.
-func (c *Client) Poll(now moldcast.Instant) error {
-	if now >= c.received+moldcast.Instant(Silence) {
-		return ErrSilent
-	}
-	if now >= c.Deadline() {
+// Poll adds a heartbeat to the output if one is due. Call Output next.
+func (c *Client) Poll(now moldcast.Instant) {
+	if c.loggedIn() && now.Sub(c.sent) >= Beat {
 		c.out = appendFrame(c.out, typeClientBeat, "")
 	}
-	return nil
-}
-
-// Deadline returns the time of the next Poll.
-func (c *Client) Deadline() moldcast.Instant {
-	deadline := c.received + moldcast.Instant(Silence)
-	if c.loggedIn() && len(c.out) == 0 {
-		return min(deadline, c.sent+moldcast.Instant(Beat))
-	}
-	return deadline
 }

@@ -50,10 +50,9 @@ const (
 	LoginTimeout = 30 * time.Second // A server waits this long for the login.
 )
 
-// Faults of the peer. All except ErrSilent wrap ErrProtocol.
+// Faults of the peer. All wrap ErrProtocol.
 var (
 	ErrProtocol   = errors.New("SoupBinTCP: protocol error")
-	ErrSilent     = errors.New("SoupBinTCP: the other end is silent")
 	ErrEmptyFrame = fmt.Errorf("%w: frame without a type", ErrProtocol)
 	ErrType       = fmt.Errorf("%w: unexpected frame type", ErrProtocol)
 	ErrFrameSize  = fmt.Errorf("%w: wrong frame size", ErrProtocol)

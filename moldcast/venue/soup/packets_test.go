@@ -46,7 +46,7 @@ func TestClientReportsOnlyWholePackets(t *testing.T) {
 	for cut := range stream {
 		var out strings.Builder
 		c := NewClient(0, packetLogin)
-		if err := errors.Join(drive(&out, c, 0, stream[:cut]), drive(&out, c, 0, stream[cut:])); err != nil || out.String() != want {
+		if err := errors.Join(drive(&out, c, stream[:cut]), drive(&out, c, stream[cut:])); err != nil || out.String() != want {
 			t.Fatalf("cut at %d:\n%s%v", cut, &out, err)
 		}
 	}
@@ -67,7 +67,7 @@ func TestClientRefusesInvalidPackets(t *testing.T) {
 		"beyond 64 bits":    frames(acceptedAt(math.MaxUint64-1), "UP\x00\x02", "Sa", "Sb"),
 	} {
 		var out strings.Builder
-		if err := drive(&out, NewClient(0, packetLogin), 0, stream); !errors.Is(err, ErrProtocol) || strings.Contains(out.String(), "\n7 ") {
+		if err := drive(&out, NewClient(0, packetLogin), stream); !errors.Is(err, ErrProtocol) || strings.Contains(out.String(), "\n7 ") {
 			t.Errorf("%s: %.200s", name, &out)
 		}
 	}

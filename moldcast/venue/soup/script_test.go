@@ -21,7 +21,7 @@ import (
 //	run     one line each, T VERB ARG…; T is a duration on the timeline. Prints
 //	        the results: events, "-> bytes" to be sent, errors.
 //	          in "BYTES"     bytes arrive (a Go string literal)
-//	          poll           Poll, then the next deadline
+//	          poll
 //	          logout
 func TestClientFollowsTheScripts(t *testing.T) {
 	datadriven.Walk(t, filepath.Join("testdata", "script"), func(t *testing.T, path string) {
@@ -80,14 +80,9 @@ func step(t *testing.T, out *strings.Builder, c *Client, line string) {
 		if err != nil {
 			t.Fatalf("%q: %v", line, err)
 		}
-		drive(out, c, now, []byte(b))
+		drive(out, c, []byte(b))
 	case "poll":
-		err, d := c.Poll(now), c.Deadline()
-		if err != nil {
-			fmt.Fprintf(out, "error %v\n", err)
-		} else {
-			fmt.Fprintf(out, "next %v\n", time.Duration(d))
-		}
+		c.Poll(now)
 	case "logout":
 		c.Logout()
 	default:
@@ -100,9 +95,9 @@ func step(t *testing.T, out *strings.Builder, c *Client, line string) {
 
 // drive passes b to c and prints the events. Each message gets its own line, so the
 // output does not depend on how messages are batched.
-func drive(out *strings.Builder, c *Client, now moldcast.Instant, b []byte) error {
+func drive(out *strings.Builder, c *Client, b []byte) error {
 	for len(b) > 0 {
-		n, events, err := c.Receive(now, b)
+		n, events, err := c.Receive(b)
 		b = b[n:]
 		for _, e := range events {
 			switch e.Kind {

@@ -48,7 +48,7 @@ func TestSnapshotArrivesIntactInAnyChunks(t *testing.T) {
 			b := stream[:k]
 			stream = stream[k:]
 			for len(b) > 0 {
-				n, events, err := c.Receive(0, b)
+				n, events, err := c.Receive(b)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -117,7 +117,7 @@ func TestSnapshotThatDiffersFromItsAnnouncementIsAnError(t *testing.T) {
 		}
 		c := NewClient(0, Login{User: SnapshotUser, Session: Blank})
 		var out strings.Builder
-		err := drive(&out, c, 0, stream)
+		err := drive(&out, c, stream)
 		if !errors.Is(err, ErrSnapshot) || !errors.Is(err, ErrProtocol) {
 			t.Errorf("%s: %v\n%s", name, err, out.String())
 		}
@@ -128,7 +128,7 @@ func TestSnapshotThatDiffersFromItsAnnouncementIsAnError(t *testing.T) {
 	for name, frame := range map[string][]byte{"a message": appendFrame(nil, typeSequenced, "x"), "the end": appendFrame(nil, typeEnd, "")} {
 		for _, before := range [][]byte{nil, AppendSnapshot(nil, begin)} {
 			var out strings.Builder
-			err := drive(&out, NewClient(0, Login{User: SnapshotUser, Session: Blank}), 0, append(append(acceptedFrame(7), before...), frame...))
+			err := drive(&out, NewClient(0, Login{User: SnapshotUser, Session: Blank}), append(append(acceptedFrame(7), before...), frame...))
 			if !errors.Is(err, ErrType) {
 				t.Errorf("%s before the snapshot is whole: %v", name, err)
 			}
@@ -136,18 +136,18 @@ func TestSnapshotThatDiffersFromItsAnnouncementIsAnError(t *testing.T) {
 	}
 	// An unsequenced packet is an error if the client did not request a snapshot.
 	var out strings.Builder
-	if err := drive(&out, NewClient(0, Login{Session: Blank}), 0, AppendSnapshot(acceptedFrame(7), begin)); !errors.Is(err, ErrType) {
+	if err := drive(&out, NewClient(0, Login{Session: Blank}), AppendSnapshot(acceptedFrame(7), begin)); !errors.Is(err, ErrType) {
 		t.Errorf("not asked: %v", err)
 	}
 }
 
 func TestSnapshotPacketsDoNotAllocate(t *testing.T) {
 	c := NewClient(0, Login{User: SnapshotUser, Session: Blank})
-	if _, _, err := c.Receive(0, acceptedFrame(7)); err != nil {
+	if _, _, err := c.Receive(acceptedFrame(7)); err != nil {
 		t.Fatal(err)
 	}
 	piece := make([]byte, 8000)
-	if _, _, err := c.Receive(0, AppendSnapshot(nil, SnapshotPacket{Kind: SnapshotBegin, Seq: 7, Size: 1 << 40})); err != nil {
+	if _, _, err := c.Receive(AppendSnapshot(nil, SnapshotPacket{Kind: SnapshotBegin, Seq: 7, Size: 1 << 40})); err != nil {
 		t.Fatal(err)
 	}
 	var wire []byte
@@ -155,7 +155,7 @@ func TestSnapshotPacketsDoNotAllocate(t *testing.T) {
 	if n := testing.AllocsPerRun(100, func() {
 		wire = AppendSnapshot(wire[:0], SnapshotPacket{Kind: SnapshotData, At: at, Data: piece})
 		at += uint64(len(piece))
-		if _, _, err := c.Receive(0, wire); err != nil {
+		if _, _, err := c.Receive(wire); err != nil {
 			t.Fatal(err)
 		}
 	}); n > 0 {
@@ -188,7 +188,7 @@ func FuzzSnapshot(f *testing.F) {
 			t.Fatalf("%q came of %q", frame, b)
 		}
 		var out strings.Builder
-		_ = drive(&out, NewClient(0, Login{User: SnapshotUser, Session: Blank}), 0, append(acceptedFrame(7), frame...))
+		_ = drive(&out, NewClient(0, Login{User: SnapshotUser, Session: Blank}), append(acceptedFrame(7), frame...))
 		if strings.Contains(out.String(), "untyped") {
 			t.Error(out.String())
 		}

@@ -39,13 +39,13 @@ func TestAnyChunkingGivesTheSameEvents(t *testing.T) {
 			stream = appendFrame(stream, typeEnd, "")
 		}
 		var whole strings.Builder
-		wantErr := drive(&whole, NewClient(0, Login{Session: Blank}), 0, stream)
+		wantErr := drive(&whole, NewClient(0, Login{Session: Blank}), stream)
 		var cut strings.Builder
 		var err error
 		c := NewClient(0, Login{Session: Blank})
 		for rest := stream; len(rest) > 0 && err == nil; {
 			k := min(len(rest), rapid.SampledFrom([]int{1, 2, 3, 7, 100, 70000}).Draw(t, "chunk"))
-			err = drive(&cut, c, 0, rest[:k])
+			err = drive(&cut, c, rest[:k])
 			rest = rest[k:]
 			if cap(c.partial) > 2*(HeaderSize+MaxMessage) {
 				t.Fatalf("keeps %d bytes", cap(c.partial))
@@ -97,7 +97,7 @@ func TestClientReceivesWhatTheServerSends(t *testing.T) {
 		}
 		fmt.Fprintf(&out, "end at %d\n", first+moldcast.Seq(len(want)))
 		var have strings.Builder
-		if err := drive(&have, c, 0, stream); err != nil || have.String() != out.String() || c.Next() != first+moldcast.Seq(sent) {
+		if err := drive(&have, c, stream); err != nil || have.String() != out.String() || c.Next() != first+moldcast.Seq(sent) {
 			t.Fatalf("got\n%swant\n%s%v", have.String(), out.String(), err)
 		}
 	})
@@ -118,7 +118,7 @@ func TestDataFramesDoNotAllocate(t *testing.T) {
 	}
 	msgs := moldcast.MessagesOf(framed, 1000)
 	c := NewClient(0, Login{Session: Blank})
-	if _, _, err := c.Receive(0, appendFrame(nil, typeAccepted, "DAY1      "+fmt.Sprintf("%20d", 1))); err != nil {
+	if _, _, err := c.Receive(appendFrame(nil, typeAccepted, "DAY1      "+fmt.Sprintf("%20d", 1))); err != nil {
 		t.Fatal(err)
 	}
 	var wire []byte
@@ -126,7 +126,7 @@ func TestDataFramesDoNotAllocate(t *testing.T) {
 		wire, _ = AppendData(wire[:0], msgs)
 		for b := wire; len(b) > 0; {
 			k := min(len(b), 4099)
-			n, _, err := c.Receive(0, b[:k])
+			n, _, err := c.Receive(b[:k])
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -150,7 +150,7 @@ func FuzzClient(f *testing.F) {
 	f.Add(frames(acceptedAt(7), "UP\x00\x02"+strings.Repeat("h", moldcast.EncodedHeaderSize), "Sa", "Sb", "UP\x00\x01", "Sc"))
 	check := func(t *testing.T, login Login, b []byte) {
 		var whole strings.Builder
-		err := drive(&whole, NewClient(0, login), 0, b)
+		err := drive(&whole, NewClient(0, login), b)
 		if strings.Contains(whole.String(), "untyped") {
 			t.Error(whole.String())
 		}
@@ -158,9 +158,9 @@ func FuzzClient(f *testing.F) {
 			var cut strings.Builder
 			c := NewClient(0, login)
 			k := min(first, len(b))
-			errCut := drive(&cut, c, 0, b[:k])
+			errCut := drive(&cut, c, b[:k])
 			for i := k; i < len(b) && errCut == nil; i += 2 {
-				errCut = drive(&cut, c, 0, b[i:min(len(b), i+2)])
+				errCut = drive(&cut, c, b[i:min(len(b), i+2)])
 			}
 			if whole.String() != cut.String() || (err == nil) != (errCut == nil) {
 				t.Errorf("whole:\n%s\ncut after %d:\n%s", whole.String(), first, cut.String())
@@ -207,14 +207,14 @@ func BenchmarkData(b *testing.B) {
 		})
 		b.Run(fmt.Sprintf("receive/msg=%d", size), func(b *testing.B) {
 			c := NewClient(0, Login{Session: Blank})
-			if _, _, err := c.Receive(0, appendFrame(nil, typeAccepted, "DAY1      "+fmt.Sprintf("%20d", 1))); err != nil {
+			if _, _, err := c.Receive(appendFrame(nil, typeAccepted, "DAY1      "+fmt.Sprintf("%20d", 1))); err != nil {
 				b.Fatal(err)
 			}
 			b.SetBytes(int64(len(framed)))
 			b.ReportAllocs()
 			for b.Loop() {
 				for rest := wire; len(rest) > 0; {
-					n, _, err := c.Receive(0, rest)
+					n, _, err := c.Receive(rest)
 					if err != nil {
 						b.Fatal(err)
 					}
@@ -283,7 +283,7 @@ func TestSessionsMayBePaddedOnEitherSide(t *testing.T) {
 				}
 				copy(accepted[3:], theirs)
 				for requested, want := range map[moldcast.Session]string{session: ours, Blank: right} {
-					_, events, err := NewClient(0, Login{Session: requested}).Receive(0, accepted)
+					_, events, err := NewClient(0, Login{Session: requested}).Receive(accepted)
 					if err != nil || string(events[0].Session[:]) != want {
 						t.Errorf("a client of %v reads %q as %+v: %v", requested, theirs, events, err)
 					}
@@ -307,7 +307,7 @@ func TestEveryFieldMayHaveAnyPadding(t *testing.T) {
 			t.Fatalf("%q gives %+v and %v", login, l, err)
 		}
 		accepted := appendFrame(nil, typeAccepted, pad("DAY", 10)+pad("70", 20))
-		_, events, err := NewClient(0, Login{Session: day}).Receive(0, accepted)
+		_, events, err := NewClient(0, Login{Session: day}).Receive(accepted)
 		if err != nil || events[0].Session != day || events[0].First != 70 {
 			t.Fatalf("%q gives %+v and %v", accepted, events, err)
 		}

@@ -25,7 +25,7 @@ func piecesOf(c *Client, stream []byte) (text string, err error) {
 	for err == nil && len(stream) > 0 {
 		var n int
 		var events []Event
-		n, events, err = c.Receive(0, stream)
+		n, events, err = c.Receive(stream)
 		stream = stream[n:]
 		for _, e := range events {
 			for e.Msgs.Len() > 0 {
