@@ -2,6 +2,8 @@ package cli
 
 import (
 	"encoding/binary"
+	"fmt"
+	"net/netip"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -82,5 +84,19 @@ func TestVersionIsACommandAndAFlag(t *testing.T) {
 	command, _ := mustExit(t, 0, archiveDir(t), "version")
 	if flag, _ := mustExit(t, 0, archiveDir(t), "--version"); command != flag || !strings.Contains(command, release) {
 		t.Errorf("%q differs from %q", command, flag)
+	}
+}
+
+func TestImportOfAPlantListsOnlyItsFaults(t *testing.T) {
+	t.Parallel()
+	var datagrams []dgram
+	for i := range 41 {
+		line := netip.AddrPortFrom(lineA.Addr(), 30000+uint16(i))
+		datagrams = append(datagrams, dataOf(fmt.Sprint("S", i), line, 1, 1, 1, "m"))
+	}
+	datagrams = append(datagrams, dataOf("S7", datagrams[7].to, 2, 3, 1, "m"))
+	out, _ := mustExit(t, 0, archiveDir(t), "import", captureFile(t, "x.pcap", datagrams...))
+	if strings.Count(out, "\n") != 5 || !strings.Contains(out, "/S7  1..3  2 new, 0 duplicates, 1 hole: 2..2") {
+		t.Error(out)
 	}
 }

@@ -233,7 +233,14 @@ func noteFaults(e *env, r *importer.Report) {
 // printImport writes the notes, and one line for each recording.
 func printImport(w io.Writer, r *importer.Report) {
 	printEach(w, "note: %v", r.Notes)
-	for _, s := range r.Sessions {
+	const maxListed = 40
+	listed := r.Sessions
+	if len(listed) > maxListed {
+		isClean := func(s importer.Result) bool { return s.Verdict.Sound() && s.Conflicts+s.NotStored == 0 }
+		listed = slices.DeleteFunc(slices.Clone(listed), isClean)
+		term.Fprintf(w, "%s new in %s; only those with a fault are listed.\n", term.Comma(r.Messages), term.Count(len(r.Sessions), "recording"))
+	}
+	for _, s := range listed {
 		term.Fprintf(w, "%v  %s  %s new, %s", s.Ref, storedSpan(s.FirstSeq, s.HeadSeq), term.Comma(s.Messages), term.Count(s.Duplicates, "duplicate"))
 		if s.Unsequenced > 0 {
 			term.Fprintf(w, ", %s", term.Count(s.Unsequenced, "unsequenced packet"))
