@@ -282,7 +282,7 @@ var excuses = []struct{ name, want, script string }{
 		`printf '# verdict last/E2E@1 1..2000 intact\n# unlisted last/E2E@1 1001..2000\n' >>000004.txt`},
 	{"complete hours that are not all listed", "NOT IN THIS FOLDER",
 		`printf '# verdict last/E2E@1 1..2000 intact\n# hours 2020-01-01 last complete, 0 to 0, last/E2E@1 900..1001\n' >>000004.txt`},
-	{"complete hours within a longer recording", "only the trading hours are whole",
+	{"complete hours within a longer recording", "only the past trading hours are whole",
 		`printf '# verdict last/E2E@1 1..2000 intact\n# hours 2020-01-01 last complete, 0 to 0, last/E2E@1 900..1000, last/IDLE@1 none\n' >>000004.txt`},
 	{"numbers beyond those of the shell", "NOT PROVED", "echo '# verdict last/E2E@1 1..18000000000000000000 complete' >>000004.txt"},
 	{"a message after the end", "ADDED to a complete recording", `date +%s%N | tee last/E2E@1/1001-1001.bin >last/E2E@1/1001-1001.times

@@ -273,22 +273,19 @@ has_range() {
   [ "$next" -gt "${1#*..}" ]
 }
 
-# has_date DATE succeeds if those files have no gap between a message before that date and one after it.
+# has_date DATE succeeds if those files lack only the newest messages, and end after that date.
+# It excuses no hole, because the times of repaired messages around one may be of a later day.
 has_date() {
-  begins=$(date -d "$1" +%s%N) ends=$(date -d "$1 tomorrow" +%s%N) first=$lowest last=$highest has_begun=''
-  while read -r from to; do
-    times=$folder/$from-$to.times
-    if [ -z "$has_begun" ] && [ "$(head -n1 <"$times")" -lt "$begins" ]; then first=$from; else has_begun=yes; fi
-    [ "$(head -n1 <"$times")" -ge "$ends" ] || last=$highest
-    if [ "$last" = "$highest" ] && [ "$(tail -n1 <"$times")" -ge "$ends" ]; then last=$to; fi
-  done <"$tmp/here"
-  has_range "$first..$last"
+  last_file=$(tail -n1 "$tmp/here" | tr ' ' -)
+  [ "$verdict" = intact ] && has_range "$lowest..${last_file#*-}" &&
+    [ "$(tail -n1 <"$folder/$last_file.times")" -ge "$(date -d "$1 tomorrow" +%s%N)" ]
 }
 
 # has_periods RECORDING succeeds if it lacks no message of its periods, and sets their dates. These are the dates that
 # you have named, or else those whose trading hours have its messages, or else that of its last message.
 has_periods() {
   named_dates=$(grep -F " $1 " "$tmp/selected" | cut -d' ' -f1 | sort -u | paste -sd' ')
+  [ -n "$named_dates" ] || [ "$verdict" = intact ] || return 1 # A hole may lie in hours that have no verdict yet.
   dates=${named_dates:-$(grep -F " $1 " "$tmp/newest-hours" | cut -d' ' -f2 | paste -sd' ')}
   dates=${dates:-$(date -d "@$(seconds_of "$last_time")" +%F)}
   for day in $dates; do
@@ -317,11 +314,11 @@ count_messages() {
   sort -n -o "$tmp/here" "$tmp/here"
   say "  $verdict; $checked of $named messages are here and match their hashes"
   [ $checked != $named ] || return 0
-  if [ "$whose" = ' (redundant)' ]; then
+  if [ "$whose" = ' (redundant)' ] && [ "$(cut -d/ -f1 "$tmp/wanted" | grep -cxF -e "${1%%/*}")" -gt 1 ]; then
     say "  other recordings replace it"
   elif has_periods "$1" 2>/dev/null; then # A file of times may be absent. A comparison then fails.
     say "  the others lie outside the period of $dates"
-    [ -n "$named_dates" ] || add_limit "of some recordings, only the trading hours are whole"
+    [ -n "$named_dates" ] || add_limit "of some recordings, only the past trading hours are whole"
   else
     add_limit "some messages are NOT IN THIS FOLDER"
   fi

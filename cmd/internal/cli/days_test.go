@@ -303,8 +303,9 @@ func TestTheAuditorIsWarnedOnlyOfMessagesThatThePeriodLacks(t *testing.T) {
 		ref, _ := store.ParseRef("c/S")
 		w, err := a.Record(ref)
 		noError(t, err)
-		at := t0 + 180*minute
-		_, err = w.Append(moldcast.Piece{First: 181, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: at, Arrival: at})
+		_, next := w.View().Bounds()
+		at := t0 + moldcast.Stamp(next-1)*minute
+		_, err = w.Append(moldcast.Piece{First: next, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: at, Arrival: at})
 		noError(t, err)
 		noError(t, a.Flush(t.Context()))
 	}
@@ -324,10 +325,12 @@ func TestTheAuditorIsWarnedOnlyOfMessagesThatThePeriodLacks(t *testing.T) {
 	}{
 		"live":                     {[][]dgram{week[:180]}, false, stayLive, map[string]bool{tuesday: false, "c/S": false}},
 		"live without hours":       {[][]dgram{week[:180]}, true, stayLive, map[string]bool{tuesday: true, "c/S": true}},
+		"live on the next day":     {[][]dgram{week[:ofNextDay]}, true, stayLive, map[string]bool{tuesday: false, wednesday: true}},
+		"a hole after the close":   {[][]dgram{without(ofNextDay - 200)[:ofNextDay-190]}, false, nil, map[string]bool{tuesday: false, "c/S": true}},
 		"a later hole":             {[][]dgram{without(ofNextDay)}, false, nil, map[string]bool{tuesday: false, wednesday: true, "c/S": true}},
 		"an earlier hole":          {[][]dgram{without(100)}, false, nil, map[string]bool{tuesday: true, wednesday: false}},
-		"a later one, no hours":    {[][]dgram{without(ofNextDay)}, true, nil, map[string]bool{tuesday: false, wednesday: true, "c/S": true}},
-		"an earlier one, no hours": {[][]dgram{without(100)}, true, nil, map[string]bool{tuesday: true, wednesday: false}},
+		"a later one, no hours":    {[][]dgram{without(ofNextDay)}, true, nil, map[string]bool{tuesday: true, wednesday: true, "c/S": true}},
+		"an earlier one, no hours": {[][]dgram{without(100)}, true, nil, map[string]bool{tuesday: true, wednesday: true}},
 		"a healed reset":           {[][]dgram{slices.Delete(minutely("MIXED", 0, 1, 180), 60, 70), week[:180]}, false, heal, map[string]bool{tuesday: false, "c/S": false}},
 	} {
 		archive, folder := archiveDir(t), filepath.Join(t.TempDir(), "folder")
