@@ -14,14 +14,16 @@ import (
 
 func TestOnlyAFileWithAFaultSoundsLikeOne(t *testing.T) {
 	t.Parallel()
-	const calm = `; no gap was found ("complete" also needs proof of the session's `
+	const calm = `; no known fault ("complete" also needs proof of the session's `
+	const later = 15 * 60 * minute
 	end := control(lineA, 3, 21, moldcast.EndCount)
 	for want, datagrams := range map[string][]dgram{
-		"complete: 20 messages, 1..20\n":                         {dataTo(lineA, 1, 1, 20), end},
-		"intact: 20 messages, 1..20" + calm + "end)\n":           {dataTo(lineA, 1, 1, 20)},
-		"intact: 15 messages, 6..20" + calm + "start)\n":         {dataTo(lineA, 1, 6, 15), end},
-		"intact: 15 messages, 6..20" + calm + "start and end)\n": {dataTo(lineA, 1, 6, 15)},
-		"1..20; 3 missing: 8..10 (not_captured)\n":               {dataTo(lineA, 1, 1, 7), dataTo(lineA, 2, 11, 10), end},
+		"complete: 20 messages, 1..20\n":                                          {dataTo(lineA, 1, 1, 20), end},
+		"intact: 20 messages, 1..20" + calm + "end)\n":                            {dataTo(lineA, 1, 1, 20)},
+		"intact: 15 messages, 6..20" + calm + "start)\n":                          {dataTo(lineA, 1, 6, 15), end},
+		"intact: 15 messages, 6..20" + calm + "start and end)\n":                  {dataTo(lineA, 1, 6, 15)},
+		"/S@2 1..40; no End of Session: 239.1.1.1:26400/S, 239.1.1.1:26400/S@2\n": append(minutely("S", 0, 1, 20), minutely("S", later, 41, 60)...),
+		"1..20; 3 missing: 8..10 (not_captured)\n":                                {dataTo(lineA, 1, 1, 7), dataTo(lineA, 2, 11, 10), end},
 	} {
 		file, ar := captureFile(t, "x.pcap", datagrams...), archiveDir(t)
 		_, verified, _ := runCLI(t, ar, "verify", file)

@@ -52,6 +52,13 @@ func Contents(list []verify.Recording) string { return describe(list, FullClause
 // IntactFiles is Summary for intact recordings from files. Nearly every file lacks the start
 // or the end of its session, so that must not sound like a fault.
 func IntactFiles(list []verify.Recording) string {
+	seen := map[string]bool{}
+	for _, r := range list {
+		if seen[r.Channel] && r.NeverRecorded > 0 { // An outage may have split one session.
+			return Summary(list)
+		}
+		seen[r.Channel] = true
+	}
 	var edges []string
 	text := describe(list, func(label string, items []string) string {
 		edge := map[string]string{labelLate: "start", labelNoEnd: "end"}[label]
@@ -64,7 +71,7 @@ func IntactFiles(list []verify.Recording) string {
 	if len(edges) == 0 {
 		return text
 	}
-	return text + `; no gap was found ("complete" also needs proof of the session's ` + strings.Join(edges, " and ") + ")"
+	return text + `; no known fault ("complete" also needs proof of the session's ` + strings.Join(edges, " and ") + ")"
 }
 
 // Findings lists why a recording is not complete. It counts the lost messages, and does not name them.

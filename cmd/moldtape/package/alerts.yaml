@@ -260,7 +260,7 @@ groups:
           action: Set the key keep or max_bytes and reload the node, or enlarge the disk.
 
       - alert: MoldtapeArchiveUnreadable
-        expr: moldtape_problem{kind="archive_unreadable"}
+        expr: moldtape_problem{kind=~"archive_unreadable|file_fault"}
         for: 1m
         labels: {severity: critical}
         annotations:
