@@ -127,10 +127,6 @@ func OpenSources(cfg Config, inbox *mcast.Inbox) (*Sources, error) {
 	if n := len(cfg.Servers) + len(cfg.Peers.Addrs) + len(cfg.Venues); n > gap.MaxSources {
 		return nil, fmt.Errorf("%d request servers and recovery streams: want at most %d", n, gap.MaxSources)
 	}
-	login := cfg.Peers.Login(moldcast.Session{}, 1)
-	if err := login.Validate(); err != nil {
-		return nil, err
-	}
 	if len(cfg.Servers) > 0 && cfg.Requests == nil {
 		conn, err := mcast.Listen(mcast.ListenConfig{Log: cfg.Log})
 		if err != nil {

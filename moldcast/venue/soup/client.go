@@ -103,7 +103,7 @@ const (
 	closed
 )
 
-// NewClient returns a client whose first output is the login. That must be valid.
+// NewClient returns a client whose first output is the login.
 func NewClient(now moldcast.Instant, l Login) *Client {
 	return &Client{login: l, out: appendLogin(nil, l), sent: now}
 }

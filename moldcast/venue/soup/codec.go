@@ -103,17 +103,6 @@ type Login struct {
 	List     string           // unless it is empty, the client requests only a list, with this query
 }
 
-// Validate reports a field that does not fit the frame.
-func (l *Login) Validate() error {
-	switch {
-	case len(l.User) > 6:
-		return fmt.Errorf("SoupBinTCP: user %q: want at most 6 bytes", l.User)
-	case len(l.Password) > 10:
-		return errors.New("SoupBinTCP: password: want at most 10 bytes")
-	}
-	return nil
-}
-
 func appendLogin(dst []byte, l Login) []byte {
 	if l.List != "" {
 		dst = appendFrame(dst, typeDebug, listRequest+l.List)
