@@ -3,7 +3,6 @@ package remote
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/rpc"
@@ -96,17 +95,14 @@ func serveInTurn(ctx context.Context, conn net.Conn, turn *sync.Mutex, newHandle
 		turn.Lock()
 		endTurn = turn.Unlock
 	})
-	_ = ServeConn(ctx, conn, newHandler(awaitTurn)) // It fails only for a handler without methods.
+	ServeConn(ctx, conn, newHandler(awaitTurn))
 	endTurn()
 }
 
 // ServeConn serves one connection of Serve.
-func ServeConn(ctx context.Context, conn net.Conn, handler any) error {
+func ServeConn(ctx context.Context, conn net.Conn, handler any) {
 	server := rpc.NewServer()
-	if err := server.RegisterName(service, handler); err != nil {
-		return errors.Join(err, conn.Close())
-	}
+	_ = server.RegisterName(service, handler) // It fails only for a handler without methods.
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	server.ServeConn(conn)
-	return nil
 }

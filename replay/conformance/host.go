@@ -56,6 +56,7 @@ func (g *groups) release() {
 }
 
 // udpSockets lists those of this network namespace. Java and Go receive IPv4 on IPv6 sockets.
+// Drops is never nil.
 func udpSockets() procfs.NetUDP {
 	fs, err := procfs.NewDefaultFS()
 	if err != nil {
@@ -88,7 +89,7 @@ func unreadAnswers(tap *Tap) (sentences []string) {
 		if s.RxQueue > 0 {
 			sentences = append(sentences, fmt.Sprintf("Answers or heartbeats lay unread in the handler's UDP socket with the port %d.", s.LocalPort))
 		}
-		if s.Drops != nil && *s.Drops > 0 {
+		if *s.Drops > 0 {
 			sentences = append(sentences, fmt.Sprintf("The host dropped %s of the answers, because the handler's UDP socket with the port %d was full.",
 				counted(*s.Drops, "packet"), s.LocalPort))
 		}
@@ -126,7 +127,7 @@ func (s *sockets) refresh() (hasShrunk bool) {
 	s.open = s.open[:0]
 	for _, now := range udpSockets() {
 		sent, isLine := s.sent[uint16(now.LocalPort)]
-		if !isLine || now.Drops == nil {
+		if !isLine {
 			continue
 		}
 		known := s.byInode[now.Inode]

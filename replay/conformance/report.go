@@ -137,12 +137,10 @@ func (r *Report) WriteJUnit(w io.Writer, runErr error) error {
 		suite.Cases = append(suite.Cases, junitCase{Name: "unfinished", Class: name, Time: "0", Error: &junitMessage{Message: runErr.Error()}})
 	}
 	suite.Tests = len(suite.Cases)
-	text, err := xml.MarshalIndent(struct {
+	text, _ := xml.MarshalIndent(struct {
 		XMLName xml.Name   `xml:"testsuites"`
 		Suite   junitSuite `xml:"testsuite"`
-	}{Suite: suite}, "", "  ")
-	if err == nil {
-		_, err = fmt.Fprintf(w, "%s%s\n", xml.Header, text)
-	}
+	}{Suite: suite}, "", "  ") // It has only numbers and texts.
+	_, err := fmt.Fprintf(w, "%s%s\n", xml.Header, text)
 	return err
 }

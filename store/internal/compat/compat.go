@@ -49,23 +49,18 @@ func Check(object []byte) error {
 
 // Rewrite encodes a struct that replaces the JSON object old. It keeps the members of old for
 // which the struct has no field, except the checksum. An invalid old object has none.
-func Rewrite(old []byte, value any) ([]byte, error) {
-	object, err := json.Marshal(value)
-	if err != nil {
-		return nil, err
-	}
+func Rewrite(old []byte, value any) []byte {
+	object, _ := json.Marshal(value) // Its fields are numbers, texts and bytes.
 	var unknown map[string]json.RawMessage
-	if json.Unmarshal(old, &unknown) != nil {
-		return object, nil
-	}
+	_ = json.Unmarshal(old, &unknown) // An invalid object leaves it empty.
 	delete(unknown, "crc")
 	for field := range reflect.TypeOf(value).Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		delete(unknown, name)
 	}
 	if len(unknown) == 0 {
-		return object, nil
+		return object
 	}
 	more, _ := json.Marshal(unknown) // It was read from JSON.
-	return fmt.Appendf(nil, "%s,%s", object[:len(object)-1], more[1:]), nil
+	return fmt.Appendf(nil, "%s,%s", object[:len(object)-1], more[1:])
 }

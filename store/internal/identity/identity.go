@@ -85,9 +85,6 @@ func Write(d disk.Dir, id Identity) error {
 	if !history.Intact(old) { // Damage must not pass for an unknown member.
 		old = nil
 	}
-	object, err := compat.Rewrite(old, id)
-	if err != nil {
-		return err
-	}
+	object := compat.Rewrite(old, id)
 	return d.WriteFile(disk.IdentityFile, bytes.NewReader(append(history.WithChecksum(object), '\n')))
 }

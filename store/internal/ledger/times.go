@@ -13,10 +13,8 @@ type Times struct {
 // Add includes more times. It ignores 0.
 func (t *Times) Add(times ...moldcast.Stamp) {
 	for _, at := range times {
-		if at != 0 {
-			t.From = moldcast.MinNonZero(t.From, at)
-			t.To = max(t.To, at)
-		}
+		t.From = moldcast.MinNonZero(t.From, at)
+		t.To = max(t.To, at)
 	}
 }
 
