@@ -3,7 +3,6 @@ package repair
 import (
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -99,10 +98,7 @@ func areOfTwoDays(a, b moldcast.Stamp) bool {
 
 // pieceAt returns the piece that begins with q, or the zero value if that cannot be read.
 func pieceAt(v *store.View, q moldcast.Seq) moldcast.Piece {
-	p, err := v.Cursor(q).Next()
-	if err != nil {
-		return moldcast.Piece{}
-	}
+	p, _ := v.Cursor(q).Next()
 	return p
 }
 
@@ -120,25 +116,21 @@ func (s *archiveSource) Fetch(ctx context.Context, q query, fn func(answer) erro
 
 func (s *archiveSource) fetch(ctx context.Context, r moldcast.Range, fn func(answer) error) error {
 	answers := collector{deliver: fn}
-	c := s.View.Cursor(r.First)
 	var previous moldcast.Range
-	for ctx.Err() == nil {
-		p, err := c.NextHeld()
-		if err == io.EOF || p.First >= r.Next {
-			return answers.flush()
-		}
+	for block, err := range s.View.Cursor(r.First).HeldBelow(ctx, r.Next) {
 		if err != nil {
 			return err
 		}
-		p = p.Cut(int(p.Range().Intersect(r).Len()))
-		shown := p.Range()
-		if previous.Next == p.First {
-			shown.First--
-		}
-		previous = p.Range()
-		if err := answers.add(p, continuity.Shown{Range: shown, Declared: s.Declared(shown)}); err != nil {
-			return err
+		for _, p := range block {
+			shown := p.Range()
+			if previous.Next == p.First {
+				shown.First--
+			}
+			previous = p.Range()
+			if err := answers.add(p, continuity.Shown{Range: shown, Declared: s.Declared(shown)}); err != nil {
+				return err
+			}
 		}
 	}
-	return ctx.Err()
+	return answers.flush()
 }

@@ -91,7 +91,6 @@ func (s *suite) copyOf(r moldcast.Range) (*tape, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%v: %w", s.View.Ref(), err)
 		}
-		p.Cut(int(max(p.First, r.First) - p.First))
 		p.Msgs = p.Msgs.Clone()
 		pieces = append(pieces, p)
 	}

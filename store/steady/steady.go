@@ -6,7 +6,6 @@
 package steady
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"slices"
@@ -206,12 +205,12 @@ func (r *Reader) read(p *moldcast.Piece) error {
 // follower returns the time of the n-th packet after p, or 0 at the end. It skips repaired
 // packets, whose times were derived from their neighbours. After too many, it returns the time of p.
 func (r *Reader) follower(p *moldcast.Piece, n int) moldcast.Stamp {
-	copyMessages(p)
+	p.Msgs = p.Msgs.Clone() // The cursor may reuse its buffer.
 	for i := range lookAhead {
 		if i == len(r.queue) {
 			var piece moldcast.Piece
 			err := r.read(&piece)
-			copyMessages(&piece)
+			piece.Msgs = piece.Msgs.Clone()
 			r.queue = append(r.queue, readResult{piece, err})
 		}
 		switch next := r.queue[i]; {
@@ -225,9 +224,4 @@ func (r *Reader) follower(p *moldcast.Piece, n int) moldcast.Stamp {
 		}
 	}
 	return p.Time
-}
-
-// copyMessages copies the messages of p out of the buffer of the cursor.
-func copyMessages(p *moldcast.Piece) {
-	p.Msgs = moldcast.MessagesOf(bytes.Clone(p.Msgs.Framed()), p.Msgs.Len())
 }

@@ -84,12 +84,11 @@ func Generate(n int, perPacket float64) *Feed {
 func ReadRecording(v *store.View, limit int) (*Feed, error) {
 	f := &Feed{Name: v.Ref().String()}
 	for cursor := v.Cursor(0); f.Bytes < limit; {
-		p, err := cursor.Next()
-		if err == nil {
-			f.add(p.Msgs.Framed(), p.Msgs.Len(), p.Time)
-		} else if !errors.As(err, new(*moldcast.HoleError)) {
+		p, err := cursor.NextHeld()
+		if err != nil {
 			return f, ignoreEOF(err)
 		}
+		f.add(p.Msgs.Framed(), p.Msgs.Len(), p.Time)
 	}
 	return f, nil
 }
@@ -154,12 +153,7 @@ func eachDatagram(file io.ReadSeeker, limit int, use func(*capfile.Packet)) erro
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
-	plain, _, done, err := capfile.Decompress(file)
-	if err != nil {
-		return err
-	}
-	defer done()
-	r, err := capfile.NewReader(plain, capfile.Options{})
+	r, err := capfile.NewReader(file, capfile.Options{})
 	if err != nil {
 		return err
 	}
