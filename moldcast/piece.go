@@ -13,6 +13,14 @@ type Stamp int64
 // Time converts s to a time in UTC.
 func (s Stamp) Time() time.Time { return time.Unix(0, int64(s)).UTC() }
 
+// TimeOrZero is Time, but returns the zero time if s is unknown.
+func (s Stamp) TimeOrZero() time.Time {
+	if s == 0 {
+		return time.Time{}
+	}
+	return s.Time()
+}
+
 // StampOf converts t, which must lie in the years 1678 to 2262.
 func StampOf(t time.Time) Stamp { return Stamp(t.UnixNano()) }
 

@@ -2,7 +2,6 @@ package replay
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -84,28 +83,16 @@ func (s Status) Line(end time.Time) string {
 
 // timesOf returns the recorded times of the first and the last message of all streams.
 func timesOf(streams []Stream) (first, last time.Time) {
-	type period struct{ first, last time.Time }
-	var periods []period
+	var all store.Times
 	for _, s := range streams {
 		if s.View != nil && s.View.Info().Messages == 0 {
-			if first, last := packetSpan(s.View); first != 0 {
-				periods = append(periods, period{first.Time(), last.Time()})
-			}
+			all.Add(packetSpan(s.View))
 		} else if s.View != nil && s.View.Info().FirstTime != nil {
 			first, last := store.TimeSpan(s.View, s.Range)
-			periods = append(periods, period{first, last})
+			all.Add(moldcast.StampOf(first), moldcast.StampOf(last))
 		}
 	}
-	slices.SortFunc(periods, func(a, b period) int { return a.first.Compare(b.first) })
-	for i, s := range periods {
-		if i == 0 {
-			first, last = s.first, s.last
-		}
-		if s.last.After(last) {
-			last = s.last
-		}
-	}
-	return first, last
+	return all.From.TimeOrZero(), all.To.TimeOrZero()
 }
 
 // leadOf returns how long before the first message the streams send their first packet.

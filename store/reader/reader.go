@@ -231,7 +231,7 @@ func (r *Recording) beforeJoin(from moldcast.Seq) error {
 
 func yieldBlock(block []moldcast.Piece, yield func(Message, error) bool) bool {
 	for _, p := range block {
-		m := Message{Seq: uint64(p.First), Time: timeOf(p.Time), Arrival: timeOf(p.Arrival)}
+		m := Message{Seq: uint64(p.First), Time: p.Time.TimeOrZero(), Arrival: p.Arrival.TimeOrZero()}
 		for ; p.Msgs.Len() > 0; m.Seq++ {
 			m.Data = p.Msgs.Next()
 			if !yield(m, nil) {
@@ -240,11 +240,4 @@ func yieldBlock(block []moldcast.Piece, yield func(Message, error) bool) bool {
 		}
 	}
 	return true
-}
-
-func timeOf(s moldcast.Stamp) time.Time {
-	if s == 0 {
-		return time.Time{}
-	}
-	return s.Time()
 }
