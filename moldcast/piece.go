@@ -80,6 +80,16 @@ func (p *Piece) Cut(n int) Piece {
 	return head
 }
 
+// Clip removes the messages of p that lie outside r. They must overlap.
+func (p *Piece) Clip(r Range) {
+	if p.First < r.First {
+		p.Cut(int(r.First - p.First))
+	}
+	if p.Range().Next > r.Next {
+		p.Msgs, _ = p.Msgs.Split(int(r.Next - p.First))
+	}
+}
+
 // Below returns the messages below next of pieces in sequence order. It does not change them.
 func Below(pieces []Piece, next Seq) []Piece {
 	whole := sort.Search(len(pieces), func(i int) bool { return pieces[i].Range().Next > next })

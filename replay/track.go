@@ -199,14 +199,8 @@ func (f *track) fill() error {
 
 // use sets rest to the messages of p that lie between pos and the end of the range.
 func (f *track) use(p *moldcast.Piece, fault steady.Fault) {
-	end := p.First + moldcast.Seq(p.Msgs.Len())
-	if p.First < f.pos {
-		p.Cut(int(f.pos - p.First))
-	}
+	p.Clip(moldcast.Range{First: f.pos, Next: f.Range.Next})
 	f.rest = p.Msgs
-	if end > f.Range.Next {
-		f.rest, _ = p.Msgs.Split(int(f.Range.Next - p.First))
-	}
 	f.flags = p.Flags
 	f.header = p.Header
 	f.time = max(f.time, p.Time)

@@ -50,12 +50,7 @@ func (r Record) appendPieces(dst []moldcast.Piece, within moldcast.Range) []mold
 
 // Clip returns the part of p that lies in r. They must overlap.
 func Clip(p moldcast.Piece, r moldcast.Range) moldcast.Piece {
-	if p.First < r.First {
-		p.Cut(int(r.First - p.First))
-	}
-	if p.Range().Next > r.Next {
-		p.Msgs, _ = p.Msgs.Split(int(r.Next - p.First))
-	}
+	p.Clip(r)
 	return p
 }
 
