@@ -190,8 +190,13 @@ func (s *Set) Bounds() Range {
 	return Range{rs[0].First, rs[len(rs)-1].Next}
 }
 
-// Missing returns the parts of a range that are not in s, in order and in a new slice.
-func (s *Set) Missing(in Range) []Range { return slices.Collect(s.Parts(in, false)) }
+// Missing returns the parts of some ranges that are not in s, in their order and in a new slice.
+func (s *Set) Missing(in ...Range) (missing []Range) {
+	for _, r := range in {
+		missing = slices.AppendSeq(missing, s.Parts(r, false))
+	}
+	return missing
+}
 
 // Parts yields the parts of r that are in s (held is true) or not in s. The loop may change s.
 func (s *Set) Parts(r Range, held bool) iter.Seq[Range] {

@@ -549,11 +549,7 @@ func (r *Recording) NotifySynced(c chan struct{}) {
 
 // Unsynced lists the appended messages that are not on disk yet.
 func (r *Recording) Unsynced() (ranges []moldcast.Range) {
-	r.view.locked(func(h *holdings) {
-		for _, held := range h.ledger.Held.Ranges() {
-			ranges = append(ranges, h.ledger.Synced.Missing(held)...)
-		}
-	})
+	r.view.locked(func(h *holdings) { ranges = h.ledger.Synced.Missing(h.ledger.Held.Ranges()...) })
 	return ranges
 }
 

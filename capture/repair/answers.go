@@ -51,7 +51,7 @@ func (f *filler) settle(d moldcast.Doubt) {
 // compare fetches the stored messages that the source has not delivered yet, without their neighbours.
 // It returns a *ConflictError if one differs. The source must answer for them, or for the holes.
 func (f *filler) compare(ctx context.Context, stored, holes []moldcast.Range) error {
-	return f.fetchStored(ctx, query{want: subtract(stored, &f.delivered)}, holes)
+	return f.fetchStored(ctx, query{want: f.delivered.Missing(stored...)}, holes)
 }
 
 func (f *filler) fetchStored(ctx context.Context, q query, holes []moldcast.Range) error {

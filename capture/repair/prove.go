@@ -52,7 +52,7 @@ func (f *filler) needsOfFaults() (ranges []moldcast.Range) {
 // prove compares what is in doubt with the source, and ends the discontinuities that it confirms.
 func (f *filler) prove(ctx context.Context) error {
 	stored := f.storedDiscontinuities()
-	links := linker{f.w.View().Extent(), subtract(f.held.Ranges(), messagesOf(stored))}
+	links := linker{f.w.View().Extent(), messagesOf(stored).Missing(f.held.Ranges()...)}
 	wanted := f.needsOfFaults()
 	for _, d := range stored {
 		wanted = append(wanted, links.of(d)...)
@@ -123,7 +123,7 @@ func (f *filler) showBoundaries(ctx context.Context, ranges []moldcast.Range) er
 	for _, r := range intersect(intersect(setOf(ranges).Ranges(), f.held), setOf(f.src.Coverage())) {
 		boundaries.Add(continuity.Boundaries(r))
 	}
-	want := subtract(boundaries.Ranges(), &f.shown)
+	want := f.shown.Missing(boundaries.Ranges()...)
 	return f.fetchStored(ctx, query{want: want, stored: f.held.Bounds(), isForBoundaries: true}, nil)
 }
 
@@ -156,7 +156,7 @@ func (f *filler) combineLines(ctx context.Context, src *archiveSource) error {
 			if pair.First == theirs.First {
 				lower, upper = upper, lower
 			}
-			isEqual := len(subtract(sides, &f.delivered)) == 0
+			isEqual := len(f.delivered.Missing(sides...)) == 0
 			if isEqual && followsOnLine(pieceAt(lower, pair.First), pieceAt(upper, pair.First+1)) {
 				f.shown.Add(continuity.Boundaries(pair))
 			}

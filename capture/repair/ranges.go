@@ -11,17 +11,9 @@ import (
 
 func setOf(ranges []moldcast.Range) *moldcast.Set { return new(moldcast.SetOf(ranges)) }
 
-// subtract returns the parts of some ranges that are not in s.
-func subtract(ranges []moldcast.Range, s *moldcast.Set) (rest []moldcast.Range) {
-	for _, r := range ranges {
-		rest = append(rest, s.Missing(r)...)
-	}
-	return rest
-}
-
 // intersect returns the parts of some ranges that are in s.
 func intersect(ranges []moldcast.Range, s *moldcast.Set) []moldcast.Range {
-	return subtract(ranges, setOf(subtract(ranges, s)))
+	return setOf(s.Missing(ranges...)).Missing(ranges...)
 }
 
 // lastOf returns the highest messages of some ranges, at most so many.

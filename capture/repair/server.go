@@ -111,7 +111,7 @@ func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error
 	for _, r := range holes {
 		near.Add(r.Widen())
 	}
-	return s.await(ctx, slices.Concat(subtract(edges, &near), holes), s.timeout-first)
+	return s.await(ctx, slices.Concat(near.Missing(edges...), holes), s.timeout-first)
 }
 
 // await waits for any message of the ranges.

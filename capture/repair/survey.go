@@ -232,7 +232,7 @@ func (s *survey) partsOf(redundant *listing.Recording) (parts []*listing.Recordi
 			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1})
 		}
 	}
-	for _, r := range subtract(redundant.Held, cuts) {
+	for _, r := range cuts.Missing(redundant.Held...) {
 		part := *redundant
 		part.Extent = setOf(intersect([]moldcast.Range{r.Widen()}, setOf(redundant.Held))).Bounds() // A cut includes one message of each side.
 		part.Held = []moldcast.Range{part.Extent}

@@ -65,12 +65,7 @@ func (r *Recording) Has(k Kind, seqs moldcast.Range) bool {
 }
 
 // Unhashed returns the messages that were held at the time of a statement, but that none lists.
-func (r *Recording) Unhashed() (ranges []moldcast.Range) {
-	for _, named := range r.Named.Ranges() {
-		ranges = append(ranges, r.Listed.Missing(named)...)
-	}
-	return ranges
-}
+func (r *Recording) Unhashed() []moldcast.Range { return r.Listed.Missing(r.Named.Ranges()...) }
 
 // Absent returns the recordings that had messages, and that a sorted list lacks.
 func (c *Chain) Absent(present []disk.Ref) (absent []disk.Ref) {
