@@ -24,3 +24,6 @@ func Plain(text string) string {
 	}
 	return plain.String()
 }
+
+// IsUnprintable reports whether c is anything but printable ASCII, which includes the space.
+func IsUnprintable[C byte | rune](c C) bool { return c < ' ' || c > '~' }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/escape"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -160,7 +161,7 @@ func Plausible(f feed.Framing, s moldcast.Session) bool {
 	if _, mold := f.(feed.MoldUDP64); !mold {
 		return true
 	}
-	return !slices.ContainsFunc(bytes.TrimRight(s[:], "\x00"), func(c byte) bool { return c < ' ' || c > '~' })
+	return !slices.ContainsFunc(bytes.TrimRight(s[:], "\x00"), escape.IsUnprintable)
 }
 
 // explain describes why a datagram does not have a framing.

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+
+	"github.com/moldtape/moldtape/moldcast/support/escape"
 )
 
 // A listing is what a key stands for. A key is the venue's number for a symbol, or else the symbol itself.
@@ -145,7 +147,7 @@ func (bs *Books) define(l *listing, m *Message, r *rule) *Book {
 func printable(symbol []byte) string {
 	symbol = bytes.Clone(bytes.TrimRight(symbol, " \x00"))
 	for i, c := range symbol {
-		if c < ' ' || c > '~' {
+		if escape.IsUnprintable(c) {
 			symbol[i] = '?'
 		}
 	}

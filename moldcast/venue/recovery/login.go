@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/escape"
 )
 
 // Login identifies a client. It is printed and logged without its password.
@@ -63,6 +64,6 @@ func ParseLogin(feed, line string) (Login, error) {
 
 // fits reports whether a field of a width carries the text unchanged.
 func fits(text string, width int) bool {
-	unprintable := strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c > '~' })
+	unprintable := strings.ContainsFunc(text, escape.IsUnprintable)
 	return text != "" && len(text) <= width && !unprintable && text == strings.TrimSpace(text)
 }

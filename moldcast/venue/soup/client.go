@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/escape"
 )
 
 // Kind says what an Event reports, and which of its fields are set.
@@ -260,7 +261,7 @@ func (c *Client) debug(payload []byte) (Event, error) {
 }
 
 func printable(r rune) rune {
-	if r < ' ' || r > '~' {
+	if escape.IsUnprintable(r) {
 		return '.'
 	}
 	return r

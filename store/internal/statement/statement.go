@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/escape"
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
@@ -180,7 +181,7 @@ const maxText = 1000
 func Printable(text string) string {
 	var b strings.Builder
 	for _, r := range text {
-		if ' ' <= r && r <= '~' {
+		if !escape.IsUnprintable(r) {
 			b.WriteRune(r)
 		} else {
 			b.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
