@@ -19,6 +19,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
@@ -194,7 +195,7 @@ func (im *importer) readFiles(ctx context.Context) error {
 		return err
 	}
 	if skipped := im.report.Skipped; len(skipped) > 0 {
-		im.report.notef("skipped, because they are empty or no capture of a feed: %s; import a message file by its name", joinSome(skipped, 5, ", "))
+		im.report.notef("skipped, because they are empty or no capture of a feed: %s; import a message file by its name", brief.List(skipped, 5, ", "))
 	}
 	files := slices.Clone(im.files)
 	// A restart of the sender can be recognized only in the order of time. Message files have no start time.

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
@@ -34,10 +35,10 @@ func (im *importer) findFiles(ctx context.Context, names []string) error {
 	nothingIsLeft := len(im.files) == 0 && len(im.unreadable) > 0
 	mayMisnumber := im.report.Faults > 0 && slices.ContainsFunc(im.files, im.numbersOnward)
 	if nothingIsLeft || mayMisnumber {
-		return errors.New("nothing was imported: " + joinSome(im.unreadable, 5, "; "))
+		return errors.New("nothing was imported: " + brief.List(im.unreadable, 5, "; "))
 	}
 	if len(im.files) == 0 {
-		return UsageError(joinSome(names, 3, ", ") + ": the format is unknown, or there is no data; want --format pcap, pcapng, binaryfile or ndjson")
+		return UsageError(brief.List(names, 3, ", ") + ": the format is unknown, or there is no data; want --format pcap, pcapng, binaryfile or ndjson")
 	}
 	return nil
 }

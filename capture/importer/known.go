@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
@@ -169,7 +170,7 @@ func (im *importer) continuedName(flows capfile.Channel, known []knownRecording,
 	}
 	if len(others) > 0 {
 		im.report.notef("%v is stored in channel %s, but %s may hold another line of it; --channel NAME merges lines",
-			group, name, joinSome(others, 3, ", "))
+			group, name, brief.List(others, 3, ", "))
 	}
 	return name
 }

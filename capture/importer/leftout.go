@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 )
 
@@ -60,10 +61,10 @@ func (im *importer) reportLeftOut(files []sighting, s *streams) {
 	}
 	if len(unknown) > 0 {
 		none, advice := im.explainRefusal(unknown)
-		im.report.notef("not imported: %s (%s)%s", joinSome(unknownNames, 5, ", "), none, advice)
+		im.report.notef("not imported: %s (%s)%s", brief.List(unknownNames, 5, ", "), none, advice)
 	}
 	if len(unicastNames) > 0 {
-		im.report.notef("not imported: %s (cut or damaged unicast, which may be no feed)", joinSome(unicastNames, 5, ", "))
+		im.report.notef("not imported: %s (cut or damaged unicast, which may be no feed)", brief.List(unicastNames, 5, ", "))
 	}
 	for _, seen := range s.sightings {
 		im.reportPortless(seen, s)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
@@ -177,13 +178,5 @@ func (r *Report) sessionNames() string {
 		names = append(names, s.Sessions...)
 	}
 	slices.Sort(names)
-	return joinSome(slices.Compact(names), 20, ", ")
-}
-
-// joinSome joins the first n items, and counts the others.
-func joinSome(items []string, n int, separator string) string {
-	if len(items) <= n {
-		return strings.Join(items, separator)
-	}
-	return fmt.Sprintf("%s%sand %d more", strings.Join(items[:n], separator), separator, len(items)-n)
+	return brief.List(slices.Compact(names), 20, ", ")
 }

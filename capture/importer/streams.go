@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
@@ -223,7 +224,7 @@ func (im *importer) requireStream(seen sighting, s *streams) bool {
 	case len(fitsOf(refused)) > 0 && im.Feed == nil:
 		im.report.faultf(name, "%s%s", none, advice)
 	case len(reasons) > 0:
-		im.report.faultf(name, "%s (%s)%s", none, joinSome(reasons, 3, "; "), advice)
+		im.report.faultf(name, "%s (%s)%s", none, brief.List(reasons, 3, "; "), advice)
 	case seen.file.damage != nil:
 	case len(seen.destinations) > 0 && len(im.Filter) > 0:
 		im.report.faultf(name, "%s matches --filter %v", none, im.Filter)
@@ -293,9 +294,9 @@ func (seen sighting) whyNoFlow() string {
 	case len(seen.destinations) > 0:
 		return "its flows were not examined"
 	case len(reasons) > 0:
-		return joinSome(reasons, 3, "; ")
+		return brief.List(reasons, 3, "; ")
 	case len(others) > 0:
-		return "it holds no UDP over IP, only " + joinSome(others, 5, ", ")
+		return "it holds no UDP over IP, only " + brief.List(others, 5, ", ")
 	}
 	return "it holds no UDP over IP"
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 )
 
 // Comma formats a number from 0 with commas between thousands.
@@ -41,13 +43,7 @@ func Brief(d time.Duration) time.Duration {
 func Seconds(s float64) time.Duration { return Brief(time.Duration(s * float64(time.Second))) }
 
 // Some joins the first five items, and counts the others.
-func Some(items []string) string {
-	const most = 5
-	if len(items) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(items[:most], ", "), len(items)-most)
-	}
-	return strings.Join(items, ", ")
-}
+func Some(items []string) string { return brief.List(items, 5, ", ") }
 
 // A Table aligns rows in columns. Nothing is written before Flush.
 type Table struct{ *tabwriter.Writer }

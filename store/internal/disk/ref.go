@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 )
 
 // Ref names a recording: one take, counted from 1, of a session on a channel.
@@ -161,11 +162,8 @@ func SimilarFirst(refs []Ref, name string) []Ref {
 func SomeOf[T any](items []T) string {
 	const most = 10
 	var names []string
-	for _, item := range items[:min(len(items), most)] {
+	for _, item := range items {
 		names = append(names, fmt.Sprint(item))
 	}
-	if len(items) > most {
-		names = append(names, fmt.Sprintf("and %d more", len(items)-most))
-	}
-	return cmp.Or(strings.Join(names, ", "), "none")
+	return cmp.Or(brief.List(names, most, ", "), "none")
 }
