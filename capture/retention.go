@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
 )
@@ -18,8 +19,6 @@ type Retention struct {
 
 // Run applies the rules at once and then every minute, until ctx is done.
 func (r Retention) Run(ctx context.Context, archive *store.Archive) {
-	tick := time.NewTicker(time.Minute)
-	defer tick.Stop()
 	var last retention.Report
 	for {
 		report, err := retention.Apply(ctx, archive, r.Rules, r.By)
@@ -33,10 +32,8 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 		} else if ctx.Err() == nil {
 			r.Log.Error("retention failed; it is tried again", "err", err)
 		}
-		select {
-		case <-ctx.Done():
+		if mcast.Sleep(ctx, time.Minute) != nil {
 			return
-		case <-tick.C:
 		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -95,7 +96,7 @@ func (c *statusCommand) fetch(ctx context.Context, client *statusClient) (httpd.
 
 // watch continues after errors, so that it shows a node through a restart.
 func (c *statusCommand) watch(ctx context.Context, client *statusClient) error {
-	for tick := time.Tick(time.Second); c.stdout.failure() == nil; {
+	for c.stdout.failure() == nil {
 		_, text, err := c.fetch(ctx, client)
 		if ctx.Err() != nil {
 			break
@@ -114,10 +115,7 @@ func (c *statusCommand) watch(ctx context.Context, client *statusClient) error {
 		default:
 			io.WriteString(c.stdout, heading+text+"\n")
 		}
-		select {
-		case <-tick:
-		case <-ctx.Done():
-		}
+		_ = mcast.Sleep(ctx, time.Second) // The loop checks ctx.
 	}
 	return nil
 }

@@ -54,18 +54,15 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Cont
 		return
 	}
 	every := max(limit/4, time.Millisecond)
-	for tick := time.Tick(every); ctx.Err() == nil; {
+	for ctx.Err() == nil {
 		checking, cancel := context.WithTimeout(ctx, every)
 		if err := check(checking); err == nil {
 			notify(log, daemon.SdNotifyWatchdog)
 		} else if ctx.Err() == nil {
 			log.Error("the capture does not respond; the service manager restarts it if this lasts", "limit", limit, "err", err)
 		}
+		<-checking.Done() // The next check is due then.
 		cancel()
-		select {
-		case <-tick:
-		case <-ctx.Done():
-		}
 	}
 }
 
