@@ -119,10 +119,7 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 
 // sessionOf returns the name by which --session selects p. In a dated feed, that selects a UTC day.
 func (c *channel) sessionOf(p *merge.Packet) moldcast.Session {
-	if c.feed.Dated() {
-		return c.feed.DateName(p.Unit, p.Stamp)
-	}
-	return p.Session
+	return c.feed.TakeName(p.Session, p.Unit, p.Stamp)
 }
 
 func errTooLong(data []byte) error {

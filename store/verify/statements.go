@@ -223,9 +223,8 @@ func (h *Holdings) FateOf(listed statement.Stored) (fate statement.Kind) {
 func (h *Holdings) Forgotten(ranges []moldcast.Range) (forgotten []moldcast.Range) {
 	kept := ledger.Onward(h.pruned.Bounds().Next) // A prune also ends the holes below it.
 	for _, r := range ranges {
-		for _, absent := range h.held.Missing(r.Intersect(kept)) {
-			forgotten = append(forgotten, h.holes.Missing(absent)...)
-		}
+		absent := h.held.Missing(r.Intersect(kept))
+		forgotten = append(forgotten, h.holes.Missing(absent...)...)
 	}
 	return forgotten
 }

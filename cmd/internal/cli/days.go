@@ -44,13 +44,18 @@ func periodText(zone term.Zone, d *verify.Day) string {
 	if d.From.IsZero() && d.To.IsZero() {
 		return cmp.Or(term.Some(d.Names), "-")
 	}
+	return betweenTimes(d.From, d.To, func(t time.Time) string { return strings.TrimPrefix(zone.Time(&t), d.Date+" ") })
+}
+
+// betweenTimes describes a period. A zero time is an open side.
+func betweenTimes(from, to time.Time, format func(time.Time) string) string {
 	describe := func(t time.Time, open string) string {
 		if t.IsZero() {
 			return open
 		}
-		return strings.TrimPrefix(zone.Time(&t), d.Date+" ")
+		return format(t)
 	}
-	return describe(d.From, "the beginning") + " to " + describe(d.To, "the end")
+	return describe(from, "the beginning") + " to " + describe(to, "the end")
 }
 
 func whatHappened(zone term.Zone, d *verify.Day) string {

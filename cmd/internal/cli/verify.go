@@ -283,11 +283,5 @@ func describePeriod(p *verify.Period, zone *time.Location) string {
 	if p == nil {
 		return ""
 	}
-	describe := func(t time.Time, open string) string {
-		if t.IsZero() {
-			return open
-		}
-		return t.In(zone).Format("2006-01-02 15:04:05.999999999 MST")
-	}
-	return fmt.Sprintf("from %s to %s", describe(p.From, "the beginning"), describe(p.To, "the end"))
+	return "from " + betweenTimes(p.From, p.To, func(t time.Time) string { return t.In(zone).Format("2006-01-02 15:04:05.999999999 MST") })
 }

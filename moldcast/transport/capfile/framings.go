@@ -143,10 +143,7 @@ func (t *tried) session(id sequence, at moldcast.Stamp) *sample {
 	}
 	x := &sample{id: id, binary: !Plausible(t.framing, id.session), stride: 1, hashes: map[moldcast.Seq]timedHash{}}
 	x.sightings = map[message]sighting{}
-	name := id.session
-	if p := t.framing.Properties(); p.Dated() {
-		name = p.DateName(id.unit, at)
-	}
+	name := t.framing.Properties().TakeName(id.session, id.unit, at)
 	t.overflow = len(t.order) == maxSessions
 	if !t.overflow {
 		t.sessions[id] = x

@@ -200,6 +200,14 @@ func IsDated(f moldcast.Feed) bool {
 	return err == nil && framing.Properties().Dated()
 }
 
+// TakeName returns the session name of a take whose first packet has these values.
+func (p Properties) TakeName(session moldcast.Session, unit uint32, at moldcast.Stamp) moldcast.Session {
+	if p.Dated() {
+		return p.DateName(unit, at)
+	}
+	return session
+}
+
 // DateName names a session after the UTC date on which it begins: 20261225. With a
 // unit below 1000 it is 261225.17, and with a line 20261225.A. The names of a channel sort by date.
 func (p Properties) DateName(unit uint32, began moldcast.Stamp) moldcast.Session {

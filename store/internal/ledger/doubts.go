@@ -194,7 +194,7 @@ func (l *Ledger) Remaining(writing bool) []moldcast.Doubt {
 	}
 	remaining := []moldcast.Doubt{}
 	for _, d := range doubts {
-		if d.State == moldcast.Open && !d.IsDiscontinuity() {
+		if d.IsOpenLoss() {
 			d.Range = l.AtLimit() // Packets from before the loss may have been stored since.
 		}
 		headIsKnown := d.Reason == moldcast.Dropped && l.Ended() // The dropped messages are holes.

@@ -86,10 +86,7 @@ func (c *Channel) Jumps(q, head moldcast.Seq) bool {
 
 // NameOf returns the session name of a take that begins with p.
 func (c *Channel) NameOf(p *Packet) moldcast.Session {
-	if c.Feed.Dated() {
-		return c.Feed.DateName(p.Unit, p.Stamp)
-	}
-	return p.Session
+	return c.Feed.TakeName(p.Session, p.Unit, p.Stamp)
 }
 
 // AnswersFor reports whether the packet of a source can be about the stream of snd, which may be nil.
