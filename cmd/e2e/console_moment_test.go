@@ -116,6 +116,7 @@ func TestConsoleShowsAMoment(t *testing.T) {
 	// A colleague in another zone opens the address.
 	const content = "document.querySelector('.view .view:not(.loading):has(.chart)')?.textContent"
 	b.do(chromedp.MouseClickXY(1, 1))
+	b.shows(".readout", `Messages in each 10\sms`) // The coarser timeline of the phone stays until this one is loaded.
 	address, seen := evaluate[string](b, "location.href"), evaluate[string](b, content)
 	b.do(chromedp.Navigate("about:blank"))
 	b.liveIn("Europe/London")
