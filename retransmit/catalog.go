@@ -91,12 +91,14 @@ const longestTake = moldcast.Stamp(7 * 24 * time.Hour)
 // which must also have the same name unless that is a date. It first chooses their
 // channel, and then the take that was received at the same time as the client's.
 func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, Recording, bool) {
-	c.Spelled(name) // This and the next call load the candidates. The follower reports an error.
+	for _, spelling := range soup.Spellings(name) {
+		c.Load(spelling)
+	}
 	if t.Number != 0 {
 		ref := store.Ref{Channel: t.Channel, Session: name, Take: t.Number}
 		return c.listed(ref)
 	}
-	_, _ = c.archive.During("", max(t.From, t.To-longestTake), t.To)
+	_, _ = c.archive.During("", max(t.From, t.To-longestTake), t.To) // It loads more candidates. The follower reports an error.
 	dated := framing.IsDated(t.Feed)
 	views := slices.DeleteFunc(c.served(), func(v *store.View) bool {
 		otherSession := !dated && !soup.SameName(v.Ref().Session, name)

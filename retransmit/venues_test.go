@@ -320,8 +320,10 @@ func TestCatalogMatchesTheTakeOfAClient(t *testing.T) {
 	} {
 		channel, session, _ := strings.Cut(c.name, "/")
 		take := soup.Take{Channel: channel, Feed: c.feed, From: c.from * hour, To: c.to * hour}
-		if _, rec, ok := retransmit.NewCatalog(a, nil, quiet).Match(testSession(t, session), take); refOf(rec, ok) != c.want {
-			t.Errorf("%+v gets %q", c, refOf(rec, ok))
+		var log bytes.Buffer // Channels share their dates, so that needs no warning.
+		catalog := retransmit.NewCatalog(a, nil, slog.New(slog.NewTextHandler(&log, nil)))
+		if _, rec, ok := catalog.Match(testSession(t, session), take); refOf(rec, ok) != c.want || log.Len() > 0 {
+			t.Errorf("%+v gets %q, and the log has %q", c, refOf(rec, ok), &log)
 		}
 	}
 }
