@@ -135,6 +135,14 @@ func (s *side) take(r moldcast.Range) (messages moldcast.Messages) {
 	return messages
 }
 
+// awaitedOf counts the lacking messages r if the side may yet receive them.
+func (s *side) awaitedOf(r moldcast.Range) uint64 {
+	if s.lack.Reason == StillLive {
+		return r.Len()
+	}
+	return 0
+}
+
 // doubt returns why the messages that were read may not be the whole recording, or nil.
 func (s *side) doubt(summary *store.Summary) error {
 	isDamaged := func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged }
@@ -151,6 +159,7 @@ func (s *side) doubt(summary *store.Summary) error {
 type walk struct {
 	here, there *side
 	untimed     moldcast.Set
+	awaited     uint64 // messages of one side that the other may yet receive
 	leads       leads
 	meter       *background.Meter
 	result      Result
@@ -189,8 +198,10 @@ func (w *walk) step(r moldcast.Range) {
 		w.result.Neither.add(r, w.here.lack.Reason, w.there.lack.Reason)
 	case y.Len() == 0:
 		w.result.OnlyHere.add(r, "", w.there.lack.Reason)
+		w.awaited += w.there.awaitedOf(r)
 	case x.Len() == 0:
 		w.result.OnlyThere.add(r, w.here.lack.Reason, "")
+		w.awaited += w.here.awaitedOf(r)
 	case bytes.Equal(x.Framed(), y.Framed()):
 		w.addEqual(r)
 	default:
@@ -231,8 +242,8 @@ func (w *walk) judge(err error) Result {
 	r.Here = summaryOf(w.here.view) // Only now does it know the damage.
 	r.There = summaryOf(w.there.view)
 	r.Lead = w.leads.summary()
-	differs := r.Different.Messages+r.OnlyHere.Messages+r.OnlyThere.Messages > 0
-	if err == nil && differs {
+	unequal := r.Different.Messages + r.OnlyHere.Messages + r.OnlyThere.Messages
+	if err == nil && unequal > 0 {
 		err = checkNumbering(r.Here.Info, r.There.Info)
 	}
 	if err != nil { // The ranges and counts would be wrong.
@@ -243,11 +254,14 @@ func (w *walk) judge(err error) Result {
 			r.Doubts = append(r.Doubts, doubt.Error())
 		}
 	}
-	if !differs && r.Equal == 0 {
+	if w.awaited > 0 {
+		r.Doubts = append(r.Doubts, "a side is still live, and may yet receive the newest messages")
+	}
+	if unequal+r.Equal == 0 {
 		r.Doubts = append(r.Doubts, "neither side holds a numbered message")
 	}
 	switch {
-	case differs:
+	case unequal > w.awaited:
 		r.Outcome = Differs
 	case len(r.Doubts) > 0:
 		r.Outcome = Unknown

@@ -191,6 +191,15 @@ func TestDiffExplainsWhatASideLacks(t *testing.T) {
 	Equal(t, "only there", fmt.Sprint(r.OnlyThere.List), "[{5 8 still_live }]")
 }
 
+func TestOnlyTheNewestMessagesOfALiveSideAreNoDifference(t *testing.T) {
+	ahead := viewOf(t, Packet(Day1, 1, 9))
+	behind := viewOf(t, Packet(Day1, 1, 5))
+	wantUnknown(t, diffOf(ahead, behind), "still live")
+	wantUnknown(t, diffOf(behind, ahead), "still live")
+	Equal(t, "a stopped side", diffOf(ahead, open(t, sealed(1, 5))).Outcome, compare.Differs)
+	Equal(t, "a late join", diffOf(ahead, viewOf(t, Packet(Day1, 2, 5))).Outcome, compare.Differs)
+}
+
 func wantUnknown(t *testing.T, r compare.Result, doubt string) {
 	t.Helper()
 	if r.Outcome != compare.Unknown || !strings.Contains(fmt.Sprint(r.Doubts), doubt) {

@@ -13,7 +13,7 @@ type Outcome string
 // The outcomes. Same does not mean complete, because both sides may lack a range.
 const (
 	Same    Outcome = "same"      // Both sides hold the same messages. Both may lack a range.
-	Unknown Outcome = "unknown"   // A side is damaged, has changed, or cannot be compared.
+	Unknown Outcome = "unknown"   // A side is damaged, has changed, still receives, or cannot be compared.
 	Differs Outcome = "different" // A message differs, or only one side has it.
 )
 
