@@ -197,7 +197,7 @@ func printLists(w io.Writer, zone term.Zone, d report.Detail) {
 		t.Row(l.Line, term.Comma(l.Pieces), term.Comma(l.Messages), term.Bytes(l.Bytes), term.Comma(l.Unsequenced))
 	})
 	printLines(w, zone, "lines", d.LineQuality)
-	printList(w, "captures\nBEGAN\tUNTIL\tNODE\tLINE\tPACKETS\tMISSED MESSAGES\tFASTEST\tLAG 99%\tREORDER DEPTH", d.CaptureList, captureRows(zone))
+	printList(w, "captures\nBEGAN\tCOUNTED UNTIL\tNODE\tLINE\tPACKETS\tMISSED MESSAGES\tFASTEST\tLAG 99%\tREORDER DEPTH", d.CaptureList, captureRows(zone))
 	rateRow := func(t term.Table, r report.Rate) {
 		t.Row(zone.Time(&r.Time), term.Comma(r.Messages), term.Bytes(r.Bytes))
 	}
