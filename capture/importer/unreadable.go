@@ -23,9 +23,14 @@ var noCapture = regexp.MustCompile(`(?i)^(` +
 	`\D*\.txt|manifest\.json` + // Nasdaq's days have names such as S013020-v50.txt.
 	`)$`)
 
+// aliasName matches the usual names of a link to the newest of the other files.
+var aliasName = regexp.MustCompile(`(?i)^(latest|current)$`)
+
 // leaveOut reports an input that cannot be read.
 func (im *importer) leaveOut(name string, err error) {
-	if noCapture.MatchString(filepath.Base(name)) {
+	base := filepath.Base(name)
+	isStaleAlias := aliasName.MatchString(base) && errors.Is(err, fs.ErrNotExist)
+	if isStaleAlias || noCapture.MatchString(base) {
 		im.report.Skipped = append(im.report.Skipped, name)
 	} else {
 		im.report.faultf(name, "not imported: %v", causeOf(err))

@@ -62,7 +62,7 @@ func oddEntries() []oddEntry {
 		{"README", lockedFile, "skipped"},
 		{"day1.pcap.sha256", lockedFile, "skipped"},
 		{"notes.txt", linkTo("nowhere"), "skipped"},
-		{"latest", linkTo("nowhere"), "no such file"},
+		{"latest", linkTo("nowhere"), "skipped"},
 		{"day2.pcap", linkTo("nowhere"), "no such file"},
 		{"S013020-v50.txt", linkTo("nowhere"), "no such file"},
 		{"day3.pcap", lockedFile, "not imported"},
