@@ -55,9 +55,9 @@ func TestBinaryReaderStopsAtTheEndOrAFault(t *testing.T) {
 		})
 	}
 	broken := errors.New("broken")
-	_, err := readMessages(NewBinaryReader(io.MultiReader(bytes.NewReader([]byte{0, 1, 'a', 0}), iotest.ErrReader(broken))))
-	if !errors.Is(err, broken) {
-		t.Errorf("broken reader: %v", err)
+	r := NewBinaryReader(io.MultiReader(bytes.NewReader([]byte{0, 1, 'a', 0}), iotest.ErrReader(broken)))
+	if _, err := readMessages(r); !errors.Is(err, broken) || r.Pos() != 3 {
+		t.Errorf("broken reader: %v at byte %d", err, r.Pos())
 	}
 }
 

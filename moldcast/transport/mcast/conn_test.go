@@ -105,7 +105,7 @@ func TestConnSendsEachDatagramToItsAddress(t *testing.T) {
 			}
 		}
 	}
-	if _, err := server.Send([][]byte{nil}); err == nil {
+	if _, err := server.Send([][]byte{nil}); !errors.Is(err, unix.EDESTADDRREQ) {
 		t.Errorf("Send on a socket that was not dialled: %v", err)
 	}
 }
