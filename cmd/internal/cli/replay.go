@@ -209,6 +209,10 @@ func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]repla
 	if err != nil {
 		return nil, err
 	}
+	skipsMessages := func(s span.Span) bool { return s.Seqs.First != s.Numbers.First }
+	if c.FromTime.IsSet() && !slices.ContainsFunc(spans, skipsMessages) {
+		c.notef("moldtape: --from-time %v skips no message; the time zone is %v, and --tz changes it", c.FromTime, c.zone)
+	}
 	if c.AsReceived {
 		return linesAsReceived(a, streams)
 	}
@@ -269,6 +273,9 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	player, err := replay.New(cfg)
 	if err != nil {
 		return err
+	}
+	if first, last := player.Span(); c.hasTimes() || term.InForeground(c.stderr) {
+		c.notef("Replaying %s to %s (%v).", c.zone.Time(&first), c.zone.Time(&last), c.zone)
 	}
 	var ready node.Ready
 	services, err := node.OpenReplay(ctx, c.nodeOptions(), player, &ready)
@@ -364,12 +371,9 @@ func (c *replayCommand) console(ctx context.Context, p *replay.Player) {
 	if !term.IsTerminal(c.stderr) {
 		return
 	}
-	first, last := p.Span()
-	if term.InForeground(c.stderr) {
-		c.notef("Replaying %s to %s (%v).", c.zone.Time(&first), c.zone.Time(&last), c.zone)
-		if c.readsKeys() {
-			c.notef("Keys: " + replayKeys)
-		}
+	_, last := p.Span()
+	if term.InForeground(c.stderr) && c.readsKeys() {
+		c.notef("Keys: " + replayKeys)
 	}
 	defer term.StatusLine(c.stderr, func() string { return p.Status().Line(last.In(c.zone.Location)) })()
 	term.ReadKeys(ctx, c.stdin, func(key rune) {

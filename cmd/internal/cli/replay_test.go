@@ -87,7 +87,7 @@ func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 		{"a length from the start", RangeFlags{ToTime: end("+3s")}, moldcast.Range{First: 0, Next: 3}, ""},
 		{"into the hole", RangeFlags{FromTime: at("10:00:12"), ToTime: end("10:00:22")}, moldcast.Range{First: 10, Next: 22}, ""},
 		{"out of the hole", RangeFlags{ToTime: end("10:00:12")}, moldcast.Range{First: 0, Next: 20}, ""},
-		{"before the start", RangeFlags{FromTime: at("09:00:00")}, moldcast.Range{First: 0, Next: 100}, ""},
+		{"before the start", RangeFlags{FromTime: at("09:00:00")}, moldcast.Range{First: 0, Next: 100}, "skips no message"},
 		{"after the end", RangeFlags{FromTime: at("10:30:00")}, moldcast.Range{}, ""},
 		{"to before the start", RangeFlags{ToTime: end("09:00:00")}, moldcast.Range{}, ""},
 		{"to after the end", RangeFlags{ToTime: end("2027-01-01T00:00:00Z")}, moldcast.Range{First: 0, Next: 100}, ""},
