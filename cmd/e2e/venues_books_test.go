@@ -396,18 +396,20 @@ func TestBarsLeaveOutWhatALaterTakeBreaks(t *testing.T) {
 func TestALaggingLineMisdatesNoTradeAfterALostTimeMessage(t *testing.T) {
 	t.Parallel()
 	events := someEvents(time.Date(2026, 3, 10, 15, 0, 0, 0, time.UTC), flowtest.Hidden, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10)
-	day := flowtest.Encode(flowtest.Venues["PITCH"](), events)
 	const lost = 4 // It begins a second.
-	for i := lost; i < len(day); i++ {
-		day[i].Time = day[i].Time.Add(3 * time.Second)
-	}
-	dir := importDatagrams(t, slices.Delete(day, lost, lost+1))
-	got := csvCells(Run(t, dir, 0, "export", "latest", "--what", "trades", "--allow-holes", "-o", "-"), 1, 2)
 	hasTime := func(cell string, e flowtest.Event) bool {
 		return Decoded[time.Time](t, strconv.Quote(cell)).Equal(e.Time)
 	}
-	if !slices.EqualFunc(got, slices.Delete(events, lost, lost+1), hasTime) {
-		t.Errorf("the trades have the times %v", got)
+	for _, lag := range []time.Duration{3 * time.Second, -time.Second} { // The fast line fails, or returns.
+		day := flowtest.Encode(flowtest.Venues["PITCH"](), events)
+		for i := lost; i < len(day); i++ {
+			day[i].Time = day[i].Time.Add(lag)
+		}
+		dir := importDatagrams(t, slices.Delete(day, lost, lost+1))
+		got := csvCells(Run(t, dir, 0, "export", "latest", "--what", "trades", "--allow-holes", "-o", "-"), 1, 2)
+		if !slices.EqualFunc(got, slices.Concat(events[:lost], events[lost+1:]), hasTime) {
+			t.Errorf("with a lag of %v, the trades have the times %v", lag, got)
+		}
 	}
 }
 

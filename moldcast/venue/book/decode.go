@@ -155,7 +155,9 @@ func (d *Decoder) betweenSeconds(t moldcast.Stamp, seq moldcast.Seq) moldcast.St
 	if d.nextSecond == 0 {
 		d.nextSecond = d.cfg.NextSecond(seq)
 	}
-	return max(d.latest/second, min(t/second, d.nextSecond/second-1))*second + t%second
+	inOrder := (d.latest - t%second + second - 1) / second // the first second in which t does not lie back
+	estimate := min(max(t/second, inOrder), d.nextSecond/second-1)
+	return max(d.latest/second, estimate)*second + t%second
 }
 
 // Second returns the second from which the next messages count, or 0 if it is unknown.
