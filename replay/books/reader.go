@@ -93,6 +93,18 @@ func (r *Reader) Peek() (Message, error) {
 	return r.next, nil
 }
 
+// DeferRefresh reports whether the message from Peek may be part of a refresh of NYSE whose rest is not
+// stored yet. The caller must then Peek again, which looks for that rest.
+func (r *Reader) DeferRefresh() bool {
+	w := &r.ahead
+	hasWitnesses := w.at(w.first+witnesses).Seq == r.Seq()+witnesses
+	if hasWitnesses || !w.decoder.MayPrecedeRefresh(r.message()) {
+		return false
+	}
+	r.readAgain()
+	return true
+}
+
 // PeekContext is Peek for long loops. From time to time it reports the progress,
 // and returns the error of ctx.
 func (r *Reader) PeekContext(ctx context.Context) (Message, error) {

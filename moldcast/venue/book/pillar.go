@@ -56,6 +56,11 @@ func (d *Decoder) IsRefresh(m *Message) bool {
 	return d.venue.hasScales && m.op == opAdd && m.data[d.venue.typeAt] == pillarRefresh
 }
 
+// MayPrecedeRefresh reports whether m begins a refresh of NYSE, or is one of its orders.
+func (d *Decoder) MayPrecedeRefresh(m *Message) bool {
+	return d.venue.hasScales && m.op == opClear || d.IsRefresh(m)
+}
+
 // JoinRefresh takes an order that IsRefresh, and the two messages before it. It marks those that are
 // part of the same refresh, because no message announces its end. Their book stays degraded.
 func (d *Decoder) JoinRefresh(order, previous, beforeThat *Message) {

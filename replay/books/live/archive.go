@@ -18,6 +18,9 @@ const (
 	maxPerTick = 100_000 // messages; the rest waits in the archive
 	checkEvery = time.Second
 	quietAfter = 5 * time.Second // The archive does not show whether heartbeats still arrive.
+
+	// No message announces the end of NYSE's refresh. So its newest order waits this long for another.
+	refreshWait = 2 * time.Second
 )
 
 // A follower builds books from the current recording of a channel.
@@ -78,6 +81,7 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 		return Stopped, err
 	}
 	capture := f.view.Activity()
+	now := moldcast.StampOf(time.Now())
 	apply := func(e *book.Event) { report(e, f.reader.Seq()) }
 	for range maxPerTick {
 		m, err := f.reader.Peek()
@@ -96,6 +100,8 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 			return Stopped, err
 		case m.Hole != nil && m.Hole.Reason == moldcast.NotCaptured && capture.Writing && m.Seq >= f.view.Extent().First:
 			return Delayed, nil // The capture either repairs the gap or records it as lost.
+		case time.Duration(now-m.Arrival).Abs() < refreshWait && f.reader.DeferRefresh():
+			return Delayed, nil
 		}
 		f.reader.Apply(apply)
 	}

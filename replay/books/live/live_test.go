@@ -17,6 +17,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/book"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/feed/flowtest"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/books/live"
 )
@@ -243,5 +245,49 @@ func TestWrongLoginsAreExplained(t *testing.T) {
 				t.Errorf("%.40s: %s %q; want %d %q", c.query, answer.Status, text, c.code, c.text)
 			}
 		}
+	})
+}
+
+func TestNoPartOfANYSERefreshIsShownAsOK(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newVenue(t)
+		var err error
+		v.recording, err = v.archive.RecordNew("nyse", v.recording.Ref().Session)
+		must(t, err)
+		v.recording.SetFeed(moldcast.Feed{Name: feed.NYSEName})
+		symbol := flowtest.Symbols[len(flowtest.Symbols)-1] // It is cleared last.
+		kinds := []flowtest.Kind{flowtest.Add, flowtest.Add, flowtest.Add, flowtest.Clear, flowtest.Resume, flowtest.Refresh, flowtest.Refresh, flowtest.Refresh}
+		var events []flowtest.Event
+		for i, kind := range kinds {
+			events = append(events, flowtest.Event{Kind: kind, Time: time.Now(), Symbol: symbol, ID: uint64(i + 1), Size: 1, Side: 'B', Price: 10_000})
+		}
+		receive := func(d flowtest.Datagram) {
+			var p feed.Packet
+			must(t, feed.NYSE{}.Parse(d.Payload, &p))
+			now := moldcast.StampOf(time.Now())
+			v.store(moldcast.Piece{First: p.First, Msgs: p.Msgs, Header: p.Header, Time: now, Arrival: now})
+			v.next = p.First + moldcast.Seq(p.Msgs.Len())
+			time.Sleep(300 * time.Millisecond)
+		}
+		day := flowtest.Encode(flowtest.Venues["Pillar"](), events)
+		refresh := len(day) - 5
+		for _, d := range day[:refresh] {
+			receive(d)
+		}
+		c := v.serve(live.Config{}).connect("channel=nyse&symbols="+symbol, 0)
+		newest := func() (live.Update, moldcast.Seq) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return c.updates[symbol], c.last.Seq
+		}
+		for _, d := range day[refresh:] {
+			receive(d)
+			if u, seq := newest(); u.Status == book.OK && u.Bid.Size != 3 {
+				t.Errorf("the book is ok at %d with the bid %+v", seq, u.Bid)
+			}
+		}
+		time.Sleep(3 * time.Second)
+		u, seq := newest()
+		c.equal("status, size and sequence", []any{u.Status, u.Bid.Size, seq}, []any{book.OK, uint64(3), v.next - 1})
 	})
 }
