@@ -107,7 +107,7 @@ func (j *judge) judgeRequests() finding {
 // reason returns why the scenario has failed, if it has.
 func (j *judge) reason(f finding) string {
 	h := j.handler
-	showsLife := h.isJoined || h.requests.seen.count > 0 || h.output.hasMessage()
+	showsLife := h.isJoined || h.requests.seen.hasContact || h.output.hasMessage()
 	hasFailed := h.exit != nil && !h.exit.Success() && !h.exit.Terminated() // A script may end its own group.
 	refusesSession := hasFailed && h.reached > j.tape.Next && h.exit.Status.Exited()
 	switch exit := h.process.Exit(); {
@@ -141,7 +141,7 @@ func (j *judge) explain(f finding) {
 	if story := j.storyUpTo(upTo); story != "" && h.isJoined {
 		add("Before that, %s.", story)
 	}
-	if h.requests.seen.count > 0 || !j.sender.hasRecovered() {
+	if h.requests.seen.hasContact || !j.sender.hasRecovered() {
 		add("%s", h.requests.summary())
 	}
 	j.result.Details = append(j.result.Details, h.unread...)
@@ -164,7 +164,7 @@ func (j *judge) explain(f finding) {
 func (j *judge) adviceFor(f finding) string {
 	h := j.handler
 	s := j.suite
-	cannotRequest := !j.sender.hasRecovered() && h.requests.seen.count == 0 && s.command.readsVariables()
+	cannotRequest := !j.sender.hasRecovered() && !h.requests.seen.hasContact && s.command.readsVariables()
 	switch {
 	case !h.isJoined && !j.sender.lastSent.IsZero():
 		return "Sending began before the handler had joined on the interface lo (127.0.0.1). If it starts slowly, raise --wait."

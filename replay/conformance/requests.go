@@ -59,6 +59,7 @@ type Request struct {
 	Wanted, Answered moldcast.Range // For a snapshot, both are the messages that it includes.
 	Refusal          string         // the server's reason; empty if there is an answer
 	IsSnapshot       bool
+	IsSilence        bool // It is no request, but the end of a connection on which a message was due.
 }
 
 // serve starts the servers. The address of one that does not exist is empty.
@@ -122,11 +123,13 @@ type requestLog struct {
 	answered  map[moldcast.Session]*moldcast.Set
 	toLose    moldcast.Seq // The first answer with this message is lost.
 	shown     []string
+	silence   string // a sentence about the last silent connection
 }
 
 type requestTotals struct {
 	count, snapshots, invalid int
 	answered                  uint64 // different messages
+	hasContact                bool   // The handler has sent a request, or has had a silent connection.
 }
 
 func newRequestLog(tapes ...*tape) *requestLog {
@@ -149,13 +152,17 @@ func (l *requestLog) loseAnswerWith(q moldcast.Seq) {
 func (l *requestLog) requestHook(r Request) (send bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.count++
 	isInvalid := r.Wanted.Empty() && r.Refusal != "" && !r.IsSnapshot
 	if _, missing := l.windows[0].Owed(); isInvalid && !missing.Empty() {
 		l.invalid++
 	} else {
 		l.invalid = 0
 	}
+	if r.IsSilence {
+		l.silence = fmt.Sprintf(" A connection has ended (%s).", r.Refusal)
+		return true
+	}
+	l.count++
 	send = !r.Answered.Contains(l.toLose)
 	if r.IsSnapshot {
 		l.snapshots++
@@ -203,7 +210,7 @@ func (l *requestLog) refresh() (count int, hasFetched bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before := l.seen.answered
-	l.seen = requestTotals{count: l.count, snapshots: l.snapshots, invalid: l.invalid}
+	l.seen = requestTotals{count: l.count, snapshots: l.snapshots, invalid: l.invalid, hasContact: l.count > 0 || l.silence != ""}
 	for _, set := range l.answered {
 		l.seen.answered += set.Count()
 	}
@@ -215,9 +222,9 @@ func (l *requestLog) summary() string {
 	list := strings.Join(l.shown, ", ")
 	switch l.count {
 	case 0:
-		return "The handler sent no request."
+		return "The handler sent no request." + l.silence
 	case 1:
-		return "The handler sent 1 request: " + list + "."
+		return "The handler sent 1 request: " + list + "." + l.silence
 	}
-	return fmt.Sprintf("The handler sent %d requests, first: %s.", l.count, list)
+	return fmt.Sprintf("The handler sent %d requests, first: %s.", l.count, list) + l.silence
 }

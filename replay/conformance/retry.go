@@ -51,7 +51,7 @@ func (r *run) hasWrongOutput() bool { return r.handler.output.matched < r.handle
 // Its Logon does not show which schema it expects in the response.
 func (r *run) mayKnowOnlyCoreSchema() bool {
 	isOwnLoss := r.hasWrongOutput() && r.handler.requests.seen.answered > 0
-	return r.failed() && r.suite.Feed == recovery.CME && !r.suite.isSchemaSettled && r.result.Requests > 0 && !isOwnLoss
+	return r.failed() && r.suite.Feed == recovery.CME && !r.suite.isSchemaSettled && r.handler.requests.seen.hasContact && !isOwnLoss
 }
 
 // runWithCoreSchema repeats a failed run with CME's older schema. It keeps that if the handler gets further,

@@ -81,7 +81,7 @@ func (s *script) session() {
 func (s *script) pauseAfter(fault moldcast.Seq) {
 	s.sendUpTo(s.tape.packetEnd(s.tape.fewAnswers(span(fault, afterFault)).Next))
 	hasRecovered := s.awaitRecovery(min(recoveryPause, s.suite.patience))
-	if !hasRecovered && s.handler.requests.seen.count > 0 { // It may wait longer before it repeats a request.
+	if !hasRecovered && s.handler.requests.seen.hasContact { // It may wait longer before it repeats a request.
 		s.awaitRecovery(s.suite.patience - recoveryPause)
 	}
 }

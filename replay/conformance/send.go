@@ -338,7 +338,7 @@ func (s *sender) awaitRecovery(limit time.Duration) bool {
 	hasCaughtUp := func() bool { return h.output.matched >= sent }
 	if h.sockets.dropped() > 0 {
 		s.await(hasCaughtUp, min(limit, recoveryPause))
-	} else if h.requests.seen.count > 0 || s.next < s.current.Next {
+	} else if h.requests.seen.hasContact || s.next < s.current.Next {
 		s.await(hasCaughtUp, settleTime+time.Duration(s.tap.delay.Load()))
 	}
 	return true

@@ -40,6 +40,7 @@ func ListenScenario(service conformance.Service) (conformance.Servers, error) {
 func scenarioRequestHook(s conformance.Service) retransmit.RequestHook {
 	return func(x retransmit.Exchange) bool {
 		r := conformance.Request{Session: x.Session, Wanted: x.Wanted, Answered: x.Answered, IsSnapshot: x.IsSnapshot}
+		r.IsSilence = x.Why == retransmit.Silent
 		if hasBooks := x.Next > 0; hasBooks {
 			r.Wanted = moldcast.Range{First: 1, Next: x.Next}
 			r.Answered = r.Wanted
