@@ -50,6 +50,7 @@ func TestFaultsOfTheRecordedClockAreCorrected(t *testing.T) {
 		"step of two intervals":    {times{0, 600, 1200, 600, 1200, 1800}, times{0, 600, 1200, 1200, 1800, 2400}, 1, 0},
 		"late line in a slow feed": {times{0, 600, 2200, 1800, 2400, 3000}, times{0, 600, 2200, 2200, 2400, 3000}, 0, 1},
 		"outlier in a slow feed":   {times{0, 600, 1200, 0, 2400, 3000}, times{0, 600, 1200, 1200, 2400, 3000}, 0, 1},
+		"small step or late line":  {times{0, 100, 1200, 500, 1700}, times{0, 100, 100, 500, 1700}, 0, 1},
 		"real pause":               {times{0, 10, 18 * hour, 18*hour + 5}, times{0, 10, 18 * hour, 18*hour + 5}, 0, 0},
 		"real pauses at the end":   {times{0, hour, hour + 5, 2 * hour}, times{0, hour, hour + 5, 2 * hour}, 0, 0},
 		"disorder of two lines":    {times{0, 100, 20, 30, 110}, times{0, 100, 100, 100, 110}, 0, 0},
