@@ -55,9 +55,7 @@ func StatusOf(p *Player) RemoteStatus {
 	} else if c.Rate != 0 {
 		out.Pace = "rate"
 	}
-	if now.Position != 0 {
-		out.Position = new(now.Position.Time().UTC())
-	}
+	out.Position = now.Position.TimeOrNil()
 	for i, stream := range p.Config().Streams {
 		name, _ := LoopSession(stream.Session, now.Loop, now.Loops) // The Player has checked its length.
 		session := SessionStatus{

@@ -102,6 +102,6 @@ func readerHasLeft(w io.Writer) bool {
 		return false
 	}
 	polled := []unix.PollFd{{Fd: int32(file.Fd())}}
-	_, err := unix.Poll(polled, 0)
-	return err == nil && polled[0].Revents&unix.POLLERR != 0
+	_, _ = unix.Poll(polled, 0) // After an error, no event is set.
+	return polled[0].Revents&unix.POLLERR != 0
 }
