@@ -48,6 +48,7 @@ type plant struct {
 	net     *mcasttest.Network
 	framing feed.Framing
 	sites   [2]*site
+	apart   [2]int // the sites cannot reach each other
 	story   []string
 
 	changes       []int // of the session, or resets
@@ -253,7 +254,8 @@ func (s *site) end() {
 func (s *site) dial(ctx context.Context, _ string) (net.Conn, error) {
 	time.Sleep(time.Millisecond)
 	l := s.server.Load()
-	if l == nil {
+	now := int(time.Since(s.plant.began).Seconds())
+	if l == nil || now >= s.plant.apart[0] && now < s.plant.apart[1] {
 		return nil, syscall.ECONNREFUSED
 	}
 	ours, theirs := net.Pipe()
@@ -413,6 +415,7 @@ func TestNoTakeIsStoredTwice(t *testing.T) {
 		for _, s := range p.sites {
 			o := s.outcome()
 			o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)
+			o.want(p.sites[1].lag == 0 || len(o.infos) == 2) // A lag makes no recording redundant.
 		}
 	})
 }
@@ -493,12 +496,19 @@ func TestSiteWhoseLineStaysCutEndsWithTheWholeDay(t *testing.T) {
 	})
 }
 
-func TestStopWithinTheIdenticalBeginningOfTwoTakesHeals(t *testing.T) {
-	eachPlant(t, envtest.Size(18, 3), func(p *plant) {
+func TestStopOrCutWithinTheIdenticalBeginningOfTwoTakesHeals(t *testing.T) {
+	eachPlant(t, envtest.Size(40, 4), func(p *plant) {
 		const change = opens + 30
 		p.changes = []int{change}
 		p.alike = 100 // 33 seconds of the first take, and 11 of the second
-		p.sites[0].outages = [][2]int{{venueBegins + 3 + p.rng.IntN(30), change + 1 + p.rng.IntN(20)}}
+		blind := [2]int{venueBegins + 3 + p.rng.IntN(30), change + 1 + p.rng.IntN(20)}
+		if p.rng.IntN(3) == 0 {
+			p.sites[0].outages = [][2]int{blind}
+		} else {
+			p.sites[0].cut = blind
+			p.apart = [2]int{blind[0], blind[1] + []int{-blind[1], 0, 0, 30}[p.rng.IntN(4)]}
+		}
+		p.story = append(p.story, fmt.Sprint("cut ", p.sites[0].cut, ", apart ", p.apart))
 		p.run()
 		slices.Sort(p.sent)
 		for _, s := range p.sites {

@@ -60,8 +60,8 @@ func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query
 	if err := s.addPairs(ctx, site, s.theirs); err != nil {
 		return nil, err
 	}
-	s.refused = only(s.theirs, func(r *listing.Recording) bool { return s.mixesTakes(r, s.ours) })
-	s.redundant = only(s.ours, func(r *listing.Recording) bool { return s.mixesTakes(r, s.theirs) })
+	s.refused = only(s.theirs, func(r *listing.Recording) bool { return s.mixesTakes(ctx, r, s.ours) })
+	s.redundant = only(s.ours, func(r *listing.Recording) bool { return s.mixesTakes(ctx, r, s.theirs) })
 	s.remove(slices.Concat(s.refused, s.redundant))
 	s.redundant = append(s.redundant, only(s.ours, s.isSecondCopy)...)
 	s.remove(s.redundant)
@@ -174,12 +174,12 @@ func (p *pair) compare(ctx context.Context) error {
 
 // mixesTakes reports whether r has continued across a change of take that the other site has seen. The times
 // alone do not show that, because a line may lag.
-func (s *survey) mixesTakes(r *listing.Recording, others []*listing.Recording) bool {
+func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []*listing.Recording) bool {
 	pairs := only(s.pairs, func(p pair) bool { return p.has(r) })
 	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
 		return p.agreement > compare.Incomparable && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
 	})
-	if theirs := s.takeOf(r); theirs != nil && r.From < theirs.From && s.beginsInEarlierTake(r, theirs) {
+	if theirs := s.takeOf(r); theirs != nil && r.From < theirs.From && s.beginsInEarlierTake(ctx, r, theirs) {
 		return true
 	}
 	wasInterrupted := len(r.Doubts)+r.Outages > 0 || r.Missing() > 0
@@ -187,10 +187,11 @@ func (s *survey) mixesTakes(r *listing.Recording, others []*listing.Recording) b
 }
 
 // beginsInEarlierTake reports whether the first packets of ours belong to the take before theirs, although no message differs.
-// They are heartbeats, or both takes begin alike and the capture was down at the change.
-func (s *survey) beginsInEarlierTake(ours, theirs *listing.Recording) bool {
+// They are heartbeats, or both takes begin alike and the capture or its lines were down at the change.
+func (s *survey) beginsInEarlierTake(ctx context.Context, ours, theirs *listing.Recording) bool {
 	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
-	return slices.ContainsFunc(ours.View.Info().Doubts, isReplaced) || wasDown && spansChange(ours, s.theirs)
+	hasMissedChange := spansChange(ours, s.theirs) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
+	return hasMissedChange || slices.ContainsFunc(ours.View.Info().Doubts, isReplaced)
 }
 
 func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }

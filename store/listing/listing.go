@@ -174,6 +174,18 @@ func isFailover(v *store.View, d moldcast.Doubt) bool {
 	return len(store.DowntimeOf(v).Between(before, d.Time-moldcast.Stamp(moldcast.ClockSkew))) == 0
 }
 
+// WasSilentBefore reports whether even the heartbeat of a recording was overdue at some time. It is false after a read error,
+// and within 10 s of the first message, because not all heartbeats of a new take are stored.
+func WasSilentBefore(ctx context.Context, v *store.View, at moldcast.Stamp) bool {
+	if began := cmp.Or(v.Activity().FirstTime, at); time.Duration(at-began) < 10*time.Second {
+		return false
+	}
+	r := Describe(v)
+	err := r.addPackets(ctx, []moldcast.Stamp{at})
+	since := at - moldcast.Stamp(max(r.Quiet, time.Second)+moldcast.ClockSkew)
+	return err == nil && !slices.ContainsFunc(r.Packets, func(s store.Sighting) bool { return since <= s.Time && s.Time < at })
+}
+
 // addPackets finds the packets of the lines next to some instants. Ends are searched apart from
 // the others, because they show less: another session may run beside them.
 func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) error {
