@@ -166,3 +166,23 @@ func TestCorpusLinesOfRealCaptures(t *testing.T) {
 		t.Errorf("the lines of Cboe, which pack differently: %+v and %+v", a, b)
 	}
 }
+
+func TestOrderOfImportsDoesNotChangeTheLossesOfALine(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(envtest.Scaled(40, 4)) {
+		var files []string
+		for part := range slices.Chunk(troubledLines(), 250) {
+			files = append(files, captureFile(t, "x.pcap", part...))
+		}
+		slices.Reverse(files)
+		envtest.Rand(seed, 85).Shuffle(min(int(seed), len(files)), func(i, j int) { files[i], files[j] = files[j], files[i] })
+		dir := archiveDir(t)
+		var got report.Lines
+		for _, name := range files {
+			got = importedLines(t, dir, config{Feed: feedNamed("cme-mdp3"), Channel: "x"}, name)
+		}
+		if a, b := got.Lines[0].Total, got.Lines[1].Total; a.Lost != 1 || b.Lost != 241 || got.Fault != "" {
+			t.Errorf("seed %d: %+v, %+v %s", seed, a, b, got.Fault)
+		}
+	}
+}

@@ -23,7 +23,7 @@ const (
 	// The measurements of a second are written at most this long after it, perhaps into a later file.
 	measuredWithin = moldcast.Stamp(time.Minute)
 
-	measuredApart = "in some seconds not all lines were measured; an import compares two lines only if one file has both"
+	measuredApart = "in some seconds not all lines were measured; an import compares two lines only if one command reads both"
 )
 
 // Lines shows the quality of the lines over time. It has the steps of a Timeline for the same window.

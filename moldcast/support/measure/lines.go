@@ -128,7 +128,7 @@ func (ls *Lines) Add(p *Arrival) {
 	if ls.began == 0 {
 		ls.began = p.Stamp
 	}
-	ls.latest = p.Stamp
+	ls.latest = max(ls.latest, p.Stamp) // The packets of one line may have waited for their take.
 	l.latest = p.Stamp
 	l.takesPart = true
 	l.reached = max(l.reached, r.Next)
