@@ -134,6 +134,21 @@ func TestImportMarksRetransmissions(t *testing.T) {
 	}
 }
 
+func TestAnswersInAFileAreSpreadOverTheirHoles(t *testing.T) {
+	dir := archiveDir(t)
+	r := mustImport(t, dir, config{}, captureFile(t, "x.pcap",
+		dataTo(lineA, 1e7, 1, 1), dataTo(lineA, 4e7, 4, 1), dataTo(lineA, 6e7, 6, 1), dataTo(client, 7e7, 1, 7)))
+	got := exported(t, dir, "S")
+	if len(got) != 7 || r.Duplicates != 3 {
+		t.Errorf("%d duplicates in %q", r.Duplicates, got)
+	}
+	for i, line := range got {
+		if !strings.HasPrefix(line, fmt.Sprintf("%d +%d ", i+1, (i+1)*1e7)) {
+			t.Error(line)
+		}
+	}
+}
+
 func TestImportAssignsSessionsToChannels(t *testing.T) {
 	f := captureFile(t, "x.pcap",
 		dataOf("S", lineA, 1, 1, 1, "m"), dataOf("T", lineA, 2, 1, 1, "m"), dataOf("U", lineB, 3, 1, 1, "m"))

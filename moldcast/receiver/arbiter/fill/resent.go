@@ -233,13 +233,25 @@ func (s *Filler) StoreAnswers(force bool) {
 		default:
 			s.channel.File = p.File
 			s.of(t).noteAnswerOfFile(p)
-			piece := p.Piece()
-			if _, at := t.Gaps.Missing(p.Range()); at != 0 {
-				piece.Time = at
-			} else if p.First < t.First {
-				piece.Time = cmp.Or(t.History.From, p.Stamp)
-			}
-			t.Store(piece, gap.Live)
+			storeAnswer(t, p.Piece())
+		}
+	}
+}
+
+// storeAnswer stores the messages in gaps like any repair. The others are duplicates, or extend the take.
+func storeAnswer(t *merge.Take, rest *moldcast.Piece) {
+	if rest.First < t.First {
+		rest.Time = cmp.Or(t.History.From, rest.Time)
+	}
+	for rest.Msgs.Len() > 0 {
+		missing, _ := t.Gaps.Missing(rest.Range())
+		if missing.First == rest.First {
+			part := rest.Cut(int(missing.Len()))
+			part.Time = 0 // It was only that of the answer.
+			t.StoreRepair(part, gap.Live)
+		} else {
+			next := cmp.Or(missing.First, rest.Range().Next)
+			t.Store(new(rest.Cut(int(next-rest.First))), gap.Live)
 		}
 	}
 }
