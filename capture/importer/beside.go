@@ -38,9 +38,13 @@ func (c *channel) archiveOf(id arbiter.ID) *store.Archive {
 }
 
 // divert sends a session to the temporary archive, because a capture writes one of its takes.
-func (c *channel) divert(id arbiter.ID, live *store.View) (err error) {
-	im := c.im
+func (c *channel) divert(id arbiter.ID, live *store.View) error {
 	c.captured[c.keyOf(id)] = live
+	return c.im.openTemporary()
+}
+
+// openTemporary creates the temporary archive unless it exists.
+func (im *importer) openTemporary() error {
 	if im.temporary != nil {
 		return nil
 	}
@@ -96,7 +100,7 @@ func (t *take) passOn(ctx context.Context) {
 // Its times may be our own estimates.
 func (t *take) distrustExport(theirs *listing.Recording) {
 	c := t.channel
-	if !slices.ContainsFunc(c.im.files, func(f *file) bool { return f.mayBeExport }) {
+	if !c.im.hasExport() {
 		return
 	}
 	live := c.captured[c.keyOf(arbiter.ID{Session: theirs.Session, Unit: theirs.Feed.Unit})]

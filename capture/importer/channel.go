@@ -30,6 +30,8 @@ type channel struct {
 	controls knownControls
 	captured map[arbiter.ID]*store.View // see divert
 
+	isUnwanted bool // see repeatFor
+
 	now, nextPoll moldcast.Instant
 
 	// These describe the current batch.

@@ -1,10 +1,10 @@
 package importer_test
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -13,11 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -258,43 +256,67 @@ func TestCaptureOfTheLineProvesAFilledDiscontinuity(t *testing.T) {
 	}
 }
 
-func TestAdviceSplitsARecordingThatMixesTwoTakes(t *testing.T) {
-	t.Parallel()
-	var day []dgram
-	for i := range 300 { // The numbers begin again after 100 packets.
-		take := min(i/100, 1)
-		day = append(day, dataOf("S", lineA, moldcast.Stamp(time.Duration(i+10*take)*time.Second), 1+10*(i-100*take), 10, "ab"[take:take+1]))
-	}
-	cfg, vendor := config{Channel: "c"}, captureFile(t, "vendor.pcap", day...)
-	other := archiveDir(t)
-	mustImport(t, other, cfg, vendor)
-	source := openArchive(t, other)
-	defer source.Close()
-	for _, restart := range []int{170, 250} { // below and above the end of the first take
-		dir := archiveDir(t)
-		mustImport(t, dir, cfg, captureFile(t, "mixed.pcap", slices.Concat(day[:50], day[restart:])...))
-		if notes := fmt.Sprint(tryImport(t, dir, cfg, vendor).Notes); !strings.Contains(notes, "c/S may mix two takes") {
-			t.Errorf("restart %d: %s", restart, notes)
-		}
-		a, err := store.OpenWriter(dir, store.Options{Batch: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer a.Close()
-		calendars, _ := store.ReadCalendars(a, time.Now(), store.Indexed)
-		s := repair.NewSync(a, "test", slog.New(slog.DiscardHandler))
-		if err := s.Channel(t.Context(), repair.ArchiveSite(source, other), calendars, "c", store.Times{From: t0, To: day[299].at}); err != nil {
-			t.Fatal(err)
-		}
-		var sizes []uint64
-		for _, v := range a.Views() {
-			if info := v.Info(); !info.IsVoid() && info.Verdict.Sound() {
-				sizes = append(sizes, info.Messages)
+func TestImportSplitsARecordingThatMixesTwoTakes(t *testing.T) {
+	for seed := range uint64(envtest.Scaled(100, 4)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			random := envtest.Rand(seed, 85)
+			alike := random.IntN(2) * random.IntN(60) // packets with which both takes begin
+			var day []dgram
+			for i := range 300 { // The numbers begin again after 100 packets.
+				take := min(i/100, 1)
+				at, q, tag := time.Duration(i+10*take)*time.Second, i-100*take, "ab"[take:take+1]
+				if q < alike {
+					tag = "*"
+				}
+				d := dataOf("S", lineA, moldcast.Stamp(at), 1+10*q, 10, tag)
+				if seed%2 == 1 {
+					d = cboeOf(lineA, at, 3, uint32(1+q), fmt.Sprint(tag, q))
+				}
+				day = append(day, d)
 			}
-		}
-		slices.Sort(sizes)
-		if got := fmt.Sprint(s.Redundant, sizes); got != "[c/S] [1000 2000]" {
-			t.Errorf("restart %d: got %s", restart, got)
+			stop := 5 + random.IntN(95)
+			restart := 101 + stop + random.IntN(190-stop) // below or above the end of the first take
+			if restart == 200 {                           // Exactly the next number leaves no doubt once the hole is filled.
+				restart++
+			}
+			cfg, vendor := config{Channel: []string{"", "c"}[random.IntN(2)]}, vendorFile(t, day)
+			clean, dir := archiveDir(t), archiveDir(t)
+			want := mustImport(t, clean, cfg, vendor)
+			mustImport(t, dir, cfg, vendorFile(t, slices.Concat(day[:stop], day[restart:])))
+			for range 2 {
+				got := tryImport(t, dir, cfg, vendor)
+				isSame := slices.Equal(judgedTakes(t, dir), judgedTakes(t, clean))
+				if !isSame || got.Verdict != want.Verdict || got.Faults > 0 || got.Holes > 0 || got.Files[0].Packets != 300 {
+					t.Errorf("alike %d, stop %d, restart %d: same %v, %s, %d faults, %.200s %q %v",
+						alike, stop, restart, isSame, got.Verdict, got.Faults, faultsOf(got), got.Notes, got.Sessions)
+				}
+			}
+		})
+	}
+}
+
+// vendorFile returns a pcap that is no export. It swaps the halves of the sender's address, which keeps the checksums.
+func vendorFile(t *testing.T, all []dgram) string {
+	export := must(os.ReadFile(captureFile(t, "x.pcap", all...)))
+	return tempFile(t, "vendor.pcap", bytes.ReplaceAll(export, []byte{192, 0, 2, 123}, []byte{2, 123, 192, 0}))
+}
+
+// judgedTakes returns the messages of each recording that counts.
+func judgedTakes(t *testing.T, dir string) (takes []string) {
+	a := openArchive(t, dir)
+	defer a.Close()
+	for _, info := range must(a.Sessions()) {
+		if !info.IsVoid() {
+			var text []byte
+			for block, err := range a.Loaded(info.Ref()).Scan(0).HeldBelow(t.Context(), info.HeadSeq) {
+				for _, p := range must(block, err) {
+					text = fmt.Appendln(text, p.First, p.Time, p.Msgs.Framed())
+				}
+			}
+			takes = append(takes, string(text))
 		}
 	}
+	slices.Sort(takes)
+	return takes
 }

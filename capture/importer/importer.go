@@ -85,6 +85,8 @@ type importer struct {
 	unreadable  []string        // the inputs that were left out, with the reasons
 	batch       *batch          // the files that are being read
 	done, total uint64          // bytes
+	isRead      bool            // all files, without an error
+	streams     *streams
 	sorter      sorter
 	wrongClocks map[netip.AddrPort]*capfile.WrongClock // by their lines
 	misplaced   map[netip.AddrPort]bool                // the lines that are read last
@@ -130,6 +132,7 @@ func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 		read = im.readToEnd
 	}
 	readErr := read(ctx)
+	im.isRead = readErr == nil
 	if cfg.DryRun {
 		im.report.addContents(im.contents)
 	}
@@ -189,15 +192,21 @@ func (im *importer) readToEnd(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (im *importer) readFiles(ctx context.Context) error {
-	streams, err := im.survey(ctx)
+func (im *importer) readFiles(ctx context.Context) (err error) {
+	im.streams, err = im.survey(ctx)
 	if err != nil {
 		return err
 	}
 	if skipped := im.report.Skipped; len(skipped) > 0 {
 		im.report.notef("skipped, because they are empty or no capture of a feed: %s; import a message file by its name", brief.List(skipped, 5, ", "))
 	}
-	files := slices.Clone(im.files)
+	return im.importAll(ctx)
+}
+
+// importAll follows the survey.
+func (im *importer) importAll(ctx context.Context) error {
+	files, streams := slices.Clone(im.files), im.streams
+	streams.readsWrongLines = false
 	// A restart of the sender can be recognized only in the order of time. Message files have no start time.
 	if !slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() }) {
 		slices.SortStableFunc(files, func(a, b *file) int { return cmp.Compare(a.began, b.began) })
@@ -281,7 +290,11 @@ func (im *importer) finish(ctx context.Context) (err error) {
 			t.passOn(ctx)
 		} else if t.used {
 			im.report.add(t.result)
-			t.noteMixed()
+		}
+	}
+	if err == nil && im.isRead {
+		if err := im.splitMixed(ctx); err != nil {
+			im.report.notef("a recording may mix two takes, but was not split: %v", err)
 		}
 	}
 	var refs []store.Ref

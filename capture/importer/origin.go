@@ -38,15 +38,24 @@ func (t *take) beginChange() error {
 		}
 		return isOver
 	})
-	path := f.Name
-	if absolute, err := filepath.Abs(path); err == nil && path != "-" {
-		path = absolute
-	}
+	path := f.path()
 	t.origin = &origin{file: f, batch: im.batch, fill: store.Fill{Time: time.Now().UTC(), By: im.By, Source: path}}
 	t.origins = append(t.origins, t.origin)
 	err := t.Archive.Audit(store.AuditEntry{Event: store.AuditImport, Session: t.Ref().String(), By: im.By, Reason: "from " + path})
 	t.check(err)
 	return err
+}
+
+// path names the file as the source of messages.
+func (f *file) path() string {
+	if absolute, err := filepath.Abs(f.Name); err == nil && f.Name != "-" {
+		return absolute
+	}
+	return f.Name
+}
+
+func (im *importer) hasExport() bool {
+	return slices.ContainsFunc(im.files, func(f *file) bool { return f.mayBeExport })
 }
 
 func (t *take) OpenDiscontinuity(d moldcast.Doubt) { t.AddDoubt(d) }

@@ -87,7 +87,7 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 	switch {
 	case err != nil:
 		return c.addMerged(p, err)
-	case c.im.Session != nil && to.channel.sessionOf(out) != *c.im.Session:
+	case to.channel.isUnwanted, c.im.Session != nil && to.channel.sessionOf(out) != *c.im.Session:
 		return nil
 	case out.Session != c.session && len(c.im.Filter) == 0 && !capfile.Plausible(c.flow.Feed, out.Session):
 		return c.reject(p, fmt.Sprintf("implausible session %x", [10]byte(out.Session)))

@@ -74,7 +74,8 @@ type Fault struct {
 	FirstSeq moldcast.Seq `json:"first_seq,omitempty"`
 	LastSeq  moldcast.Seq `json:"last_seq,omitempty"`
 
-	place string // the other fields as text
+	refusedBy *take  // nil unless the packet conflicts with a take
+	place     string // the other fields as text
 }
 
 func (f Fault) String() string { return strings.TrimPrefix(f.place+": "+f.Reason, ": ") }
@@ -119,11 +120,6 @@ func (r *Report) faultAt(in *file, f Fault, reason string) {
 
 func (r *Report) add(s Result) {
 	r.Sessions = append(r.Sessions, s)
-	r.Messages += s.Messages
-	r.Duplicates += s.Duplicates
-	r.Conflicts += s.Conflicts
-	r.NotStored += s.NotStored
-	r.Holes += s.Holes
 	for _, lost := range s.lost {
 		r.addFault(Fault{
 			Session: s.Ref.String(), FirstSeq: lost.First, LastSeq: lost.Next - 1,
@@ -133,10 +129,15 @@ func (r *Report) add(s Result) {
 	}
 }
 
-// addVerdicts completes the results. The archive may be closed.
+// addVerdicts completes the results and their sums. The archive may be closed.
 func (r *Report) addVerdicts(a *store.Archive) {
-	for i := range r.Sessions {
-		summary := a.Loaded(r.Sessions[i].Ref).Summary()
+	for i, s := range r.Sessions {
+		r.Messages += s.Messages
+		r.Duplicates += s.Duplicates
+		r.Conflicts += s.Conflicts
+		r.NotStored += s.NotStored
+		r.Holes += s.Holes
+		summary := a.Loaded(s.Ref).Summary()
 		r.Sessions[i].Verdict = summary.Verdict
 		r.Recordings = append(r.Recordings, summary)
 	}

@@ -87,11 +87,3 @@ func (r *Result) dropUnsynced(held, unsynced []moldcast.Range) {
 	r.HoleList = slices.DeleteFunc(r.HoleList, func(h moldcast.Hole) bool { return h.Range.First >= r.HeadSeq })
 	r.Holes = len(r.HoleList)
 }
-
-// noteMixed says how to split an older recording that keeps a possible restart, if its session has another take.
-func (t *take) noteMixed() {
-	takes, _ := t.Archive.Takes(t.Ref().Channel, t.Ref().Session) // Load has reported a failure already.
-	if t.had.Len() > 0 && len(takes) > 1 && slices.ContainsFunc(t.View().Info().Doubts, moldcast.Doubt.IsDiscontinuity) {
-		t.channel.im.report.notef("%v may mix two takes; to split it, repeat this import with `--archive ./NEW`, and run `moldtape repair DATE --from ./NEW`", t.Ref())
-	}
-}

@@ -220,6 +220,7 @@ type take struct {
 	previous *take // the current take of the name when this one was created, or nil
 
 	had         moldcast.Set // before the import, even if it is damaged
+	refusals    int64        // its part of Report.Faults
 	notedPruned bool
 	isTakenOver atomic.Bool
 
@@ -418,8 +419,9 @@ func (t *take) Refuse(p *merge.Packet) {
 	case c.Same+c.Different < p.Msgs.Len():
 		reason += fmt.Sprintf(", so the rest of its packet (%v) may be missing", p.Range())
 	}
+	t.refusals++
 	im := t.channel.im
-	im.report.faultAt(im.files[p.File], Fault{Position: p.Origin.Pos, Frame: p.Origin.Frame}, reason)
+	im.report.faultAt(im.files[p.File], Fault{Position: p.Origin.Pos, Frame: p.Origin.Frame, refusedBy: t}, reason)
 }
 
 // Room is always true, because Append waits for the disk.

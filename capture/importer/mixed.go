@@ -1,0 +1,113 @@
+package importer
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/capture/repair"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// This file splits an older recording that mixes two takes. The files are imported again into a
+// temporary archive, where only their own packets decide. That is then the source of a repair.
+
+// mayBeMixed reports whether t keeps a possible restart, and the files have another take of its session.
+func (t *take) mayBeMixed() bool {
+	isOtherTake := func(o *take) bool { return o != t && o.used && o.key() == t.key() }
+	hasDoubt := slices.ContainsFunc(t.View().Info().Doubts, moldcast.Doubt.IsDiscontinuity)
+	return t.had.Len() > 0 && hasDoubt && slices.ContainsFunc(t.channel.im.takes, isOtherTake)
+}
+
+// key is equal for the takes between which a capture decides.
+func (t *take) key() store.Ref {
+	return store.Ref{Channel: t.Ref().Channel, Session: t.channel.keyOf(arbiter.ID{Session: t.Ref().Session}).Session}
+}
+
+// splitMixed runs when all takes are closed. An export of ours would only repeat the mix.
+func (im *importer) splitMixed(ctx context.Context) error {
+	mixed := slices.DeleteFunc(slices.Clone(im.takes), func(t *take) bool { return !t.mayBeMixed() })
+	if len(mixed) == 0 || im.hasExport() {
+		return nil
+	}
+	again := im.repeatFor(mixed)
+	if err := again.openTemporary(); err != nil {
+		return err
+	}
+	defer again.removeTemporary()
+	again.archive = again.temporary
+	err := again.importAll(ctx)
+	for _, t := range again.takes {
+		err = errors.Join(err, t.finish())
+	}
+	if err != nil {
+		return err
+	}
+	s := repair.NewSync(im.archive, im.By, im.Log)
+	var paths []string
+	for _, f := range im.files {
+		paths = append(paths, f.path())
+	}
+	site := repair.ArchiveSite(again.archive, brief.List(paths, 3, ", "))
+	calendars, _ := store.ReadCalendars(im.archive, time.Now(), store.Indexed) // Without hours, the evidence is only less exact.
+	for _, t := range mixed {
+		err = errors.Join(err, s.Channel(ctx, site, calendars, t.channel.name, listing.Describe(t.View()).Times))
+	}
+	im.report.addSync(s)
+	if err != nil || again.report.Faults > 0 {
+		return err
+	}
+	for _, t := range mixed {
+		if t.View().Activity().Redundant { // The packets that it has refused are now in their own take.
+			im.report.Faults -= t.refusals
+			im.report.FaultList = slices.DeleteFunc(im.report.FaultList, func(f Fault) bool { return f.refusedBy == t })
+		}
+	}
+	return nil
+}
+
+// repeatFor returns a silent import of the same files into the channels of some takes. It takes the streams over.
+func (im *importer) repeatFor(takes []*take) *importer {
+	again := newImporter(im.Config)
+	again.Log = slog.New(slog.DiscardHandler)
+	again.Progress = func(_, _ uint64) {}
+	again.files = im.files
+	again.wrongClocks = im.wrongClocks
+	again.misplaced = im.misplaced
+	again.streams = im.streams
+	for flow, to := range im.streams.targets {
+		c := again.channel(to.channel.name, flow.Feed)
+		c.groups = to.channel.groups
+		c.isUnwanted = !slices.ContainsFunc(takes, func(t *take) bool { return t.channel == to.channel })
+		to.channel = c
+		again.streams.targets[flow] = to
+	}
+	for i, f := range im.files {
+		im.report.Files[i] = new(f.File) // Its packets must not count twice.
+	}
+	return again
+}
+
+// addSync updates the results after a repair.
+func (r *Report) addSync(s *repair.Sync) {
+	for _, ref := range slices.SortedFunc(maps.Keys(s.Results), store.Ref.Compare) {
+		i := slices.IndexFunc(r.Sessions, func(o Result) bool { return o.Ref == ref })
+		if i < 0 {
+			i = len(r.Sessions)
+			r.add(Result{})
+		}
+		r.Sessions[i].describe(s.Archive.Loaded(ref))
+		r.Sessions[i].Messages += s.Results[ref].Messages
+	}
+	for _, ref := range s.Redundant {
+		r.notef("%v mixes or repeats takes; other recordings now hold all its messages, so it is kept but not judged", ref)
+		r.Sessions = slices.DeleteFunc(r.Sessions, func(o Result) bool { return o.Ref == ref })
+	}
+}
