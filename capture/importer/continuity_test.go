@@ -277,8 +277,8 @@ func TestImportSplitsARecordingThatMixesTwoTakes(t *testing.T) {
 			}
 			stop := 5 + random.IntN(95)
 			restart := 101 + stop + random.IntN(190-stop) // below or above the end of the first take
-			if restart == 200 {                           // Exactly the next number leaves no doubt once the hole is filled.
-				restart++
+			if seed%4 >= 2 {
+				restart = 200 // Exactly the next number leaves no doubt once the hole is filled.
 			}
 			cfg, vendor := config{Channel: []string{"", "c"}[random.IntN(2)]}, vendorFile(t, day)
 			clean, dir := archiveDir(t), archiveDir(t)

@@ -294,7 +294,7 @@ func (im *importer) finish(ctx context.Context) (err error) {
 	}
 	if err == nil && im.isRead {
 		if err := im.splitMixed(ctx); err != nil {
-			im.report.notef("a recording may mix two takes, but was not split: %v", err)
+			im.report.faultf("", "a recording may mix two takes, but was not split: %v; repeat the import", err)
 		}
 	}
 	var refs []store.Ref

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture/repair"
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter"
 	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/store"
@@ -19,11 +18,15 @@ import (
 // This file splits an older recording that mixes two takes. The files are imported again into a
 // temporary archive, where only their own packets decide. That is then the source of a repair.
 
-// mayBeMixed reports whether t keeps a possible restart, and the files have another take of its session.
+// mayBeMixed reports whether t is older than the import, and the files have another take of its session at the same time.
 func (t *take) mayBeMixed() bool {
-	isOtherTake := func(o *take) bool { return o != t && o.used && o.key() == t.key() }
-	hasDoubt := slices.ContainsFunc(t.View().Info().Doubts, moldcast.Doubt.IsDiscontinuity)
-	return t.had.Len() > 0 && hasDoubt && slices.ContainsFunc(t.channel.im.takes, isOtherTake)
+	isRival := func(o *take) bool { return o != t && o.used && o.key() == t.key() && o.overlaps(t) }
+	return t.had.Len() > 0 && slices.ContainsFunc(t.channel.im.takes, isRival)
+}
+
+func (t *take) overlaps(o *take) bool {
+	a, b := t.View().Activity(), o.View().Activity()
+	return max(a.FirstTime, b.FirstTime) < min(a.LastTime, b.LastTime)
 }
 
 // key is equal for the takes between which a capture decides.

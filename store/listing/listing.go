@@ -42,7 +42,7 @@ type Recording struct {
 	Held   []moldcast.Range `json:"held"`          // of very many holes, the smallest count as held
 	End    moldcast.Seq     `json:"end,omitempty"` // of the End of Session
 
-	Outages int `json:"outages,omitempty"` // of its own capture, between its packets
+	Outages int `json:"outages,omitempty"` // of its own capture between its packets, and those that a later import has filled
 
 	// Doubts has the ranges whose boundaries may divide two takes. Accepted doubts and faults count too.
 	Doubts []moldcast.Range `json:"doubts,omitempty"`
@@ -131,8 +131,13 @@ func Describe(v *store.View) *Recording {
 	r.Quiet = store.QuietOf(v)
 	r.End, _ = v.Ended()
 	r.Add(activity.FirstTime, activity.LastTime)
+	var last moldcast.Stamp
 	for f := range v.Files() {
 		r.Add(f.Controls.Announced.Since, f.Controls.Last)
+		if len(f.Imports) > 0 && f.Bounds.From < last-moldcast.Stamp(moldcast.ClockSkew) { // Filling a hole may have ended its doubt.
+			r.Outages++
+		}
+		last = max(last, f.Bounds.To)
 	}
 	for _, s := range store.Witnessed(v).Packets {
 		r.Add(s.Time)
