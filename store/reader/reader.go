@@ -69,16 +69,12 @@ func List(archive string) ([]Info, error) {
 }
 
 func infoOf(s store.Info) Info {
-	i := Info{
+	return Info{
 		Name: s.Ref().String(), Channel: s.Channel, Session: s.Session, Take: s.Take,
 		Feed: s.Feed, State: string(s.State), Verdict: string(s.Verdict),
 		FirstSeq: uint64(s.FirstSeq), HeadSeq: uint64(s.HeadSeq), Messages: s.Messages, Missing: s.Missing - s.Awaited,
+		FirstTime: moldcast.TimeOrZero(s.FirstTime), LastTime: moldcast.TimeOrZero(s.LastTime),
 	}
-	if s.FirstTime != nil {
-		i.FirstTime = *s.FirstTime
-		i.LastTime = *s.LastTime
-	}
-	return i
 }
 
 // A Recording is an open recording, with the messages that it had at Open. Only Follow adds

@@ -178,7 +178,7 @@ func (t *Timeline) addTraffic(files []store.File) {
 		}
 		for _, s := range counted.Seconds {
 			step, total := (s.Unix-start)/t.seconds, totals[s.Unix]+s.Messages
-			if s.Unix < start || s.Unix >= t.end {
+			if !t.touches(s.Unix, s.Unix) {
 				continue
 			}
 			if len(totals) < traffic.MaxSeconds {

@@ -82,12 +82,7 @@ func appendTo(f vfs.File, d disk.Dir, name string, entry any) error {
 
 // CheckFormat fails only if one of the last lines of a log declares a newer format.
 func CheckFormat(d disk.Dir, name string) error {
-	f, err := d.Open(name)
-	if err != nil {
-		return nil // Whoever needs the log reports that.
-	}
-	defer f.Close()
-	if _, err := readLastLine(f); errors.Is(err, compat.ErrNewer) {
+	if _, err := End(d, name); errors.Is(err, compat.ErrNewer) { // Whoever needs the log reports other errors.
 		return fmt.Errorf("%s: %w", d.Path(name), err)
 	}
 	return nil

@@ -95,10 +95,7 @@ func (s *Scanner) hasUnwritten(from, to int64) bool {
 	var buffer, zeros [sector]byte
 	for end := (from/sector + 1) * sector; end <= to; end += sector {
 		part := buffer[:min(sector, end-from)]
-		err := s.journal.Use(func(f vfs.File) error {
-			_, err := f.ReadAt(part, end-int64(len(part)))
-			return err
-		})
+		_, err := s.journal.ReadAt(part, end-int64(len(part)))
 		if err == nil && bytes.Equal(part, zeros[:len(part)]) {
 			return true
 		}
