@@ -83,6 +83,24 @@ func TestImportKeepsTheRestOfAnOddCaptureAndReportsIt(t *testing.T) {
 	}
 }
 
+func TestTheNotesOfAPlantDisplaceNoOtherKind(t *testing.T) {
+	var ds []dgram
+	for i := range 200 {
+		line := netip.AddrPortFrom(lineA.Addr(), uint16(20000+i))
+		merged := dataOf(fmt.Sprint("S", i), line, 0, 1, 1, "a")
+		merged.data = append(merged.data, dataOf(fmt.Sprint("S", i), line, 0, 2, 1, "a").data...)
+		ds = append(ds, merged)
+	}
+	path := captureFile(t, "plant.pcap", ds...)
+	file := must(os.ReadFile(path))
+	clear(file[readPackets(t, path)[199].Pos+atUDP+6:][:2])
+	r := tryImport(t, archiveDir(t), config{DryRun: true}, tempFile(t, "edited.pcap", file))
+	notes := fmt.Sprint(r.Notes)
+	if !strings.Contains(notes, "split (and 190 more of this kind)") || !strings.Contains(notes, "no UDP checksum for 1 of 1") {
+		t.Error(notes)
+	}
+}
+
 func TestImportSplitsMergedDatagramsButRejectsGarbage(t *testing.T) {
 	for session, ds := range map[string][]dgram{
 		"S":        {dataTo(lineA, 0, 1, 2), control(lineA, 0, 3, 0), dataTo(lineA, 0, 3, 3), control(lineA, 0, 6, moldcast.EndCount)},

@@ -12,8 +12,10 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// maxListed bounds the lists of faults, notes and refused flows.
-const maxListed = 100
+const (
+	maxListed = 100 // faults, and refused flows
+	maxOfKind = 10  // notes; in a plant, one kind would otherwise displace all others
+)
 
 // Report is the result of `import --json`.
 type Report struct {
@@ -31,12 +33,20 @@ type Report struct {
 	Holes       int           `json:"holes"`
 	Faults      int64         `json:"faults"`
 	FaultList   []Fault       `json:"fault_list"` // the first 100
-	Notes       []string      `json:"notes"`      // the first 100 assumptions and oddities; they are not faults
+	Notes       []string      `json:"notes"`      // assumptions and oddities, up to 10 of each kind; they are not faults
 	Interrupted bool          `json:"interrupted"`
 	CanRepeat   bool          `json:"-"` // no file is a pipe
 
 	Recordings []store.Summary `json:"-"` // as in Sessions
 	Fits       []feed.Framing  `json:"-"` // those that Config.Feed could name, if the files have no stream
+
+	kinds map[string]noteKind
+}
+
+// A noteKind counts similar notes, and has the last one that is listed.
+type noteKind struct {
+	count, index int
+	text         string
 }
 
 // File is one input.
@@ -82,7 +92,10 @@ func (f Fault) String() string { return strings.TrimPrefix(f.place+": "+f.Reason
 
 // newReport returns a Report whose empty lists are [] in JSON.
 func newReport() Report {
-	return Report{Verdict: store.WorstOf(nil), Streams: []Flow{}, Refused: []Flow{}, Sessions: []Result{}, FaultList: []Fault{}, Notes: []string{}}
+	return Report{
+		Verdict: store.WorstOf(nil), Streams: []Flow{}, Refused: []Flow{}, Sessions: []Result{}, FaultList: []Fault{},
+		Notes: []string{}, kinds: map[string]noteKind{},
+	}
 }
 
 func appendBounded[T any](list []T, item T) []T {
@@ -92,8 +105,20 @@ func appendBounded[T any](list []T, item T) []T {
 	return append(list, item)
 }
 
-func (r *Report) notef(format string, args ...any) {
-	r.Notes = appendBounded(r.Notes, fmt.Sprintf(format, args...))
+// notef adds a note whose kind is its format.
+func (r *Report) notef(format string, args ...any) { r.addNote(format, fmt.Sprintf(format, args...)) }
+
+func (r *Report) addNote(kind, text string) {
+	k := r.kinds[kind]
+	k.count++
+	if k.count <= maxOfKind {
+		k.index = len(r.Notes)
+		k.text = text
+		r.Notes = append(r.Notes, text)
+	} else {
+		r.Notes[k.index] = fmt.Sprintf("%s (and %d more of this kind)", k.text, k.count-maxOfKind)
+	}
+	r.kinds[kind] = k
 }
 
 func (r *Report) addFault(f Fault) {

@@ -122,7 +122,7 @@ func (im *importer) survey(ctx context.Context) (*streams, error) {
 	for _, f := range im.files { // These come last, because many files may fill the list of notes.
 		for _, note := range f.FrameNotes {
 			if note.Kind != capfile.NotUDP {
-				im.report.notef("%s: %v", f.Name, note)
+				im.report.addNote(note.Kind, fmt.Sprintf("%s: %v", f.Name, note))
 			}
 		}
 	}
