@@ -77,13 +77,14 @@ func finishCapture(e *env, n *node.Capture) error {
 	runErr := n.Wait()
 	sealed, sealErr := sealUnlessHurried(e, n.Archive)
 	closeErr := n.Close()
-	stopped := n.Stopped() // Only now is it known what the disk has taken.
-	printErr := e.printEvent(stopped, func(w io.Writer) { printStopped(e, w, stopped, sealed) })
+	// Only now is it known what the disk has taken.
+	stopped := n.Stopped()
+	_ = e.printEvent(stopped, func(w io.Writer) { printStopped(e, w, stopped, sealed) }) // Main reports a failed write.
 	isLacking := !stopped.Verdict.Sound() || stopped.NeverRecorded > 0
 	if isLacking && !e.forPeople(e.stdout) {
 		e.log.Warn("the recordings are not known to be complete", "summary", explain.VerdictLine(stopped.Recordings))
 	}
-	if err := cmp.Or(closeErr, runErr, sealErr, printErr); err != nil {
+	if err := cmp.Or(closeErr, runErr, sealErr); err != nil {
 		return err
 	}
 	switch {

@@ -62,8 +62,8 @@ reorders packets. The archive is deleted afterwards, unless --archive names a ne
 			if ctx.Err() != nil {
 				return errInterrupted
 			}
-			printErr := e.printResult(r, func(w io.Writer) { printDemo(w, r) })
-			return cmp.Or(err, printErr)
+			_ = e.printResult(r, func(w io.Writer) { printDemo(w, r) }) // Main reports a failed write.
+			return err
 		},
 	}
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -132,12 +131,12 @@ func (c *importCommand) storeBooks(ctx context.Context, a *store.Archive, import
 
 // report prints the result of an import that has ended with err, and judges it.
 func (c *importCommand) report(r *importer.Report, err error) error {
-	printErr := c.printResult(r, func(w io.Writer) {
+	_ = c.printResult(r, func(w io.Writer) { // Main reports a failed write.
 		printImport(w, r)
 		c.printOutcome(w, r)
 		printContents(w, c.zone, r.Contents)
 	})
-	switch err := cmp.Or(err, printErr); {
+	switch {
 	case err != nil:
 		return err
 	case r.Faults > 0:

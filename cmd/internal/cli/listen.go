@@ -117,8 +117,8 @@ func (c *listenCommand) run(ctx context.Context, _ []string) error {
 	}
 	closeErr := out.close()
 	s := l.Summary()
-	printErr := c.printEventOn(out.events, s, func(w io.Writer) { printListened(w, s) })
-	if err := cmp.Or(runErr, closeErr, printErr); err != nil {
+	_ = c.printEventOn(out.events, s, func(w io.Writer) { printListened(w, s) }) // Main reports a failed write.
+	if err := cmp.Or(runErr, closeErr); err != nil {
 		return err
 	}
 	if c.cfg.Strict && s.Lost > 0 {

@@ -86,7 +86,7 @@ func (e *env) printEvent(v any, text func(w io.Writer)) error {
 func (e *env) printEventOn(w io.Writer, v any, text func(w io.Writer)) error {
 	e.flushLog()
 	if !e.forPeople(w) {
-		return writeJSON(w, v)
+		return e.stdout.keep(writeJSON(w, v)) // A write to stderr never fails.
 	}
 	e.stderr.Flush(stderrHurry)
 	text(w)

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -132,7 +131,7 @@ func (c *pruneCommand) prune(ctx context.Context, a *store.Archive) error {
 // print writes the report, and returns err.
 func (c *pruneCommand) print(report retention.Report, err error) error {
 	wasRefused := err != nil && len(report.Items)+len(report.Snapshots) == 0 // Only the error says why nothing was deleted.
-	printErr := c.printResult(report, func(w io.Writer) {
+	_ = c.printResult(report, func(w io.Writer) {                            // Main reports a failed write.
 		if !wasRefused {
 			printPrune(c.env, w, report)
 		}
@@ -141,7 +140,7 @@ func (c *pruneCommand) print(report retention.Report, err error) error {
 		c.notef("--keep ignored %s of the clock (backwards, or more than 7 days without a seal); if the clock is right, use --before",
 			term.Count(report.ClockSteps, "step"))
 	}
-	return cmp.Or(err, printErr)
+	return err
 }
 
 func printPrune(e *env, w io.Writer, r retention.Report) {

@@ -129,8 +129,8 @@ func (c *publishCommand) run(ctx context.Context, _ []string) error {
 	if err == nil && s.Quorum != nil && s.Quorum.Lag > 0 {
 		c.log.Warn("the quorum was not reached; --gate waits for it", "quorum", s.Quorum.K, "archives_complete", s.Quorum.Complete)
 	}
-	printErr := c.printEvent(s, func(w io.Writer) { printPublished(w, s) })
-	return cmp.Or(err, printErr)
+	_ = c.printEvent(s, func(w io.Writer) { printPublished(w, s) }) // Main reports a failed write.
+	return err
 }
 
 func publishProgress(s publisher.Summary) string {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,8 +76,8 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 			return err
 		}
 		c.silent = report.Silent
-		printErr := c.printResult(report, func(w io.Writer) { c.print(w, report) })
-		return cmp.Or(err, printErr)
+		_ = c.printResult(report, func(w io.Writer) { c.print(w, report) }) // Main reports a failed write.
+		return err
 	})
 	if err != nil {
 		return err

@@ -308,8 +308,8 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 	if report.NeverResent > report.NeverRequested {
 		c.notef("moldtape: no answer has carried %s, although requested", term.Count(report.NeverResent-report.NeverRequested, "dropped message"))
 	}
-	outputErr := c.printEvent(report, func(w io.Writer) { printReplayed(w, &report) })
-	switch err := cmp.Or(runErr, outputErr, serveErr); {
+	_ = c.printEvent(report, func(w io.Writer) { printReplayed(w, &report) }) // Main reports a failed write.
+	switch err := cmp.Or(runErr, serveErr); {
 	case errors.Is(err, replay.ErrInterrupted):
 		return errInterrupted
 	case err != nil:
