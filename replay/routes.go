@@ -63,7 +63,7 @@ func (r Routes) Apply(streams []Stream) (given []*Stream, err error) {
 			s.recordedLines = len(s.View.Groups())
 			s.Lines, err = recordedGroups(s.View)
 		case place >= 0:
-			s.Lines = ownLines(s.View, r.Channels[listed[place]])
+			s.Lines = OwnLines(s.View, r.Channels[listed[place]])
 		default:
 			err = s.noAddress()
 		}
@@ -112,8 +112,8 @@ func AddLine(streams []*Stream, to []Destination) error {
 	return nil
 }
 
-// ownLines returns the lines of a channel that carry a recording. A raw recording is that of one line.
-func ownLines[T any](v *store.View, lines []T) []T {
+// OwnLines returns the lines of a channel that carry a recording. A raw recording is that of one line.
+func OwnLines[T any](v *store.View, lines []T) []T {
 	if line := lineOf(v); isRaw(v) && line < len(lines) {
 		return lines[line : line+1]
 	}
@@ -132,7 +132,7 @@ func recordedGroups(v *store.View) (groups []netip.AddrPort, err error) {
 		lines = append(lines, l.Group)
 	}
 	if len(lines) == 0 {
-		lines = ownLines(v, v.Groups())
+		lines = OwnLines(v, v.Groups())
 	}
 	for _, line := range lines {
 		group, _ := netip.ParseAddrPort(line)

@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/span"
 )
@@ -125,11 +126,7 @@ func (x *exporter) group() netip.AddrPort {
 	if x.Group.IsValid() {
 		return x.Group
 	}
-	groups := x.view.Groups()
-	if f := x.view.Feed(); f.Name == (feed.Raw{}).Properties().Name && f.Unit > 0 && int(f.Unit) <= len(groups) {
-		groups = groups[f.Unit-1:]
-	}
-	for _, recorded := range groups {
+	for _, recorded := range replay.OwnLines(x.view, x.view.Groups()) {
 		if group, err := netip.ParseAddrPort(recorded); err == nil {
 			return group
 		}
