@@ -207,17 +207,12 @@ func describeResult(r compare.Result) string {
 	} else if r.Here == nil {
 		return fmt.Sprintf("%v is only there%s", r.There.Ref(), advice)
 	}
-	var parts []string
-	add := func(n uint64, noun, suffix string) {
-		if n > 0 {
-			parts = append(parts, term.Count(n, noun)+suffix)
-		}
-	}
-	add(r.Equal, "equal message", "")
-	add(r.Different.Messages, "different message", "")
-	add(r.OnlyHere.Messages, "message", " only here")
-	add(r.OnlyThere.Messages, "message", " only there")
-	add(r.Neither.Messages, "message", " that both lack")
+	counts := explain.Counted(r.Equal, "equal message", "")
+	counts += explain.Counted(r.Different.Messages, "different message", "")
+	counts += explain.Counted(r.OnlyHere.Messages, "message", " only here")
+	counts += explain.Counted(r.OnlyThere.Messages, "message", " only there")
+	counts += explain.Counted(r.Neither.Messages, "message", " that both lack")
+	parts := strings.Split(counts, "; ")[1:]
 	parts = append(parts, r.Doubts...)
 	if r.Here.Unsequenced+r.There.Unsequenced > 0 {
 		parts = append(parts, "unsequenced packets are not compared")

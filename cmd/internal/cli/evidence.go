@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture/remote"
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -110,14 +111,8 @@ func printSigned(w io.Writer, zone term.Zone, s *evidence.Signed) {
 
 func printStated(w io.Writer, recordings []evidence.Stated, noun string) {
 	for _, r := range recordings {
-		parts := []string{term.Count(r.Messages, noun)}
-		if r.Pruned > 0 {
-			parts = append(parts, term.Comma(r.Pruned)+" pruned")
-		}
-		if r.Unlisted > 0 {
-			parts = append(parts, term.Count(r.Unlisted, "message")+" left for a later statement")
-		}
-		term.Fprintf(w, "%s: %s: %s\n", r.Session, r.Verdict, strings.Join(parts, "; "))
+		rest := explain.Pruned(r.Pruned) + explain.Counted(r.Unlisted, "message", " left for a later statement")
+		term.Fprintf(w, "%s: %s: %s\n", r.Session, r.Verdict, term.Count(r.Messages, noun)+rest)
 	}
 }
 

@@ -230,10 +230,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 		}
 		term.Fprintf(w, "next: moldtape repair %v --from SOURCE, with a request server or the archive of another node\n", name)
 	}
-	faults := ""
-	if len(r.Faults) > 0 {
-		faults = "; " + term.Count(len(r.Faults), "fault")
-	}
+	faults := explain.Counted(uint64(len(r.Faults)), "fault", "")
 	if r.NeedsRepair() && r.isOfArchive {
 		faults += " to fix with `moldtape repair`"
 	}

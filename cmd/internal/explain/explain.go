@@ -130,9 +130,7 @@ func Parts(list []verify.Recording, clause func(label string, items []string) st
 	}
 	findings += Counted(sum.Unsequenced, "unsequenced packet", "") + Counted(sum.UnsequencedLost, "unsequenced packet", " lost")
 	findings += clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + Counted(sum.Awaited, "message", " still requested")
-	if sum.PrunedMessages > 0 {
-		findings += "; " + term.Comma(sum.PrunedMessages) + " pruned"
-	}
+	findings += Pruned(sum.PrunedMessages)
 	for _, label := range labels {
 		findings += clause(label, reasons[label])
 	}
@@ -191,6 +189,14 @@ func Counted(n uint64, noun, suffix string) string {
 		return ""
 	}
 	return "; " + term.Count(n, noun) + suffix
+}
+
+// Pruned returns "; N pruned", or nothing if n is 0.
+func Pruned(n uint64) string {
+	if n == 0 {
+		return ""
+	}
+	return "; " + term.Comma(n) + " pruned"
 }
 
 // FullClause returns "; label: items", or nothing if there are no items.
