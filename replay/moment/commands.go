@@ -52,7 +52,7 @@ type Part struct {
 func (p Part) Commands(command Commander) Commands {
 	export := slices.Concat(p.Flags, []string{"-o", p.File, "--allow-holes"})
 	replay := slices.Concat(p.Flags, []string{"--group", replayGroup, "--interface", "lo"})
-	name := nameWithTake(p.Ref)
+	name := p.Ref.Exact() // The session may get another take.
 	return Commands{Pcap: command("export", name, export...), Replay: command("replay", name, replay...)}
 }
 
@@ -63,9 +63,4 @@ func ReplayCommand(command Commander, ref store.Ref, seqs moldcast.Range) string
 
 func rangeFlags(seqs moldcast.Range) []string {
 	return []string{"--from-seq", fmt.Sprint(seqs.First), "--to-seq", fmt.Sprint(seqs.Next - 1)}
-}
-
-// nameWithTake returns a name that still means this recording after the session has got another take.
-func nameWithTake(ref store.Ref) string {
-	return fmt.Sprintf("%s/%v@%d", ref.Channel, ref.Session, ref.Take)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
 	"os/signal"
 	"slices"
 	"strings"
@@ -131,7 +130,7 @@ func (c *catCommand) openEnds(s span.Span, cfg *inspect.CatConfig) error {
 		cfg.Since = since
 	}
 	if s.Seqs.Next >= s.Head {
-		cfg.Range.Next = cmp.Or(c.ToSeq, math.MaxUint64-1) + 1
+		cfg.Range.Next = c.numbers().Next
 		cfg.Until = until
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/support/ordered"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -25,13 +26,12 @@ var absenceTexts = map[verify.Absence]string{
 // printDays writes a table with one row for each channel, for each date.
 func printDays(w io.Writer, zone term.Zone, days []*verify.Day) {
 	defer noteCorrections(w, days)
-	for len(days) > 0 {
-		date := days[0].Date
+	for _, ofDate := range ordered.Runs(days, func(d *verify.Day) string { return d.Date }) {
+		date := ofDate[0].Date
 		midnight, _ := time.Parse(time.DateOnly, date)
 		term.Fprintf(w, "Report for %v %s, with times in %v\n\n", midnight.Weekday(), date, zone)
 		t := term.NewTable(w, "CHANNEL\tPERIOD\tVERDICT\tMESSAGES\tMISSING\tWHAT HAPPENED")
-		for ; len(days) > 0 && days[0].Date == date; days = days[1:] {
-			d := days[0]
+		for _, d := range ofDate {
 			t.Row(d.Channel, periodText(zone, d), cmp.Or(d.Verdict, "-"), term.Comma(d.Messages), term.Comma(d.Missing), whatHappened(zone, d))
 		}
 		t.Flush()

@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -41,6 +43,11 @@ func (f RangeFlags) check() error {
 }
 
 func (f RangeFlags) hasTimes() bool { return span.Limits(f).HasTimes() }
+
+// numbers returns what --from-seq and --to-seq admit, whatever is stored.
+func (f RangeFlags) numbers() moldcast.Range {
+	return moldcast.Range{First: max(f.FromSeq, 1), Next: cmp.Or(f.ToSeq, math.MaxUint64-1) + 1}
+}
 
 // withSpans opens the archive or the capture files, and finds what names and flags select there.
 func (e *env) withSpans(ctx context.Context, names []string, f RangeFlags, use func([]span.Span) error) error {

@@ -238,20 +238,19 @@ func linesAsReceived(a *store.Archive, streams []replay.Stream) ([]replay.Stream
 
 // dropEmpty takes a stream for each span, and returns those that have anything to send.
 func (c *replayCommand) dropEmpty(spans []span.Span, streams []replay.Stream) (kept []replay.Stream, _ error) {
-	var o omissions
-	for i, s := range spans {
-		err := c.checkPackets(s, streams[i].Native())
+	_, err := c.eachSpan(spans, func(s span.Span) error {
+		stream := streams[0]
+		streams = streams[1:]
+		err := c.checkPackets(s, stream.Native())
 		if err == nil {
-			kept = append(kept, streams[i])
-		}
-		if err := o.filter(s, err); err != nil {
-			return nil, err
+			kept = append(kept, stream)
 		}
 		if s.Seqs.First < s.Whole.First {
 			c.remarkf("moldtape: %v begins at %d, so the replay begins there", s, s.Whole.First)
 		}
-	}
-	return kept, o.report(c.env)
+		return err
+	})
+	return kept, err
 }
 
 // needsMoldUDP64 names a given option that works only with MoldUDP64 packets, if any.

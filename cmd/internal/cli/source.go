@@ -107,7 +107,7 @@ func importInto(ctx context.Context, e *env, dir string, files []string, framing
 	noteFaults(e, r)
 	e.files = readFiles{files, r.FaultList}
 	for i, s := range r.Sessions {
-		names = append(names, fmt.Sprintf("%s/%v@%d", s.Channel, s.Ref.Session, s.Take))
+		names = append(names, s.Ref.Exact())
 		if len(r.Sessions) <= fewRecordings {
 			e.notef("Read %v: %s from number %d, as %s.", s.Ref, term.Count(s.Messages, "message"), s.FirstSeq, r.Recordings[i].Properties().Name)
 		}

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
-	"math"
 	"slices"
 	"time"
 
@@ -118,7 +117,6 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 			noteEmpty(c.env, c.ranges(), a.Loaded(recording.Ref()), byArrival)
 		}
 	}
-	within := moldcast.Range{First: max(c.FromSeq, 1), Next: cmp.Or(c.ToSeq, math.MaxUint64-1) + 1}
 	if c.Hash {
 		spans, err := c.spansToHash(a, selection, judged)
 		if err != nil {
@@ -134,7 +132,7 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 	_ = c.printResult(r, func(w io.Writer) { r.print(w, c.zone, c.ranges().hasTimes()) }) // Main reports a failed write.
 	switch {
 	case c.hasSeqs() && len(r.Hashes) == 0:
-		return fmt.Errorf("--from-seq, --to-seq: no message of %v is stored", within)
+		return fmt.Errorf("--from-seq, --to-seq: no message of %v is stored", c.ranges().numbers())
 	case !r.Verdict.Sound(), c.Strict && !r.Complete && !r.IsClosed:
 		return errReported
 	}

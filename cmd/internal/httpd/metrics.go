@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/capture/health"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/support/measure"
@@ -60,7 +61,7 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 func (d collector) Collect(out chan<- prometheus.Metric) {
 	e := emitter{out, prometheus.Labels{}}
 	e.with("version", d.Version).with("goversion", runtime.Version()).gauge("build_info", "Always 1. The labels name the build.", 1)
-	e.timestamp("start_time_seconds", "Unix time at which the node started.", &d.Started)
+	e.timestamp("start_time_seconds", "Unix time at which the node started.", d.Started)
 	e.counter("log_dropped_total", "Log lines dropped because stderr was full or closed.", d.logDropped)
 	e.counter("http_refused_total", "HTTP requests refused for their host name, address or password.", d.node.Port.refused.Load())
 	e.problems(d.Health)
@@ -130,9 +131,9 @@ func (e emitter) evidence(s *evidence.Status, node *Config) {
 		return
 	}
 	e.flag("evidence_chain_broken", "1 if the chain of signed statements is broken or cannot be read.", s.Problem != "")
-	e.timestamp("evidence_signed_timestamp_seconds", "Unix time of the newest signed statement, or 0.", &s.Signed)
+	e.timestamp("evidence_signed_timestamp_seconds", "Unix time of the newest signed statement, or 0.", s.Signed)
 	if node.Stamps || !s.Stamped.IsZero() {
-		e.timestamp("evidence_stamped_timestamp_seconds", "Unix time of the newest timestamp of a statement, or 0.", &s.Stamped)
+		e.timestamp("evidence_stamped_timestamp_seconds", "Unix time of the newest timestamp of a statement, or 0.", s.Stamped)
 	}
 }
 
@@ -171,7 +172,7 @@ func (e emitter) captured(c *capture.Status) {
 	if c.Trading != nil {
 		e.flag("trading", "1 within the trading hours of the channel. Without the key hours, it is absent.", *c.Trading)
 	}
-	e.timestamp("last_loss_timestamp_seconds", "Unix time of the newest loss of this process, or 0.", c.LastLoss)
+	e.timestamp("last_loss_timestamp_seconds", "Unix time of the newest loss of this process, or 0.", moldcast.TimeOrZero(c.LastLoss))
 	for _, d := range c.Degraded {
 		e := e.with("reason", d.Reason)
 		e.flag("degraded", "1 while the channel is degraded for this reason.", d.Now)
@@ -259,10 +260,10 @@ func (e emitter) counter(name, help string, n uint64) {
 
 func (e emitter) gauge(name, help string, v float64) { e.emit(name, help, prometheus.GaugeValue, v) }
 
-// timestamp sends a Unix time, or 0 for nil and for the zero time.
-func (e emitter) timestamp(name, help string, t *time.Time) {
+// timestamp sends a Unix time, or 0 for the zero time.
+func (e emitter) timestamp(name, help string, t time.Time) {
 	var seconds float64
-	if t != nil && !t.IsZero() {
+	if !t.IsZero() {
 		seconds = float64(t.UnixNano()) / nanosPerSecond
 	}
 	e.gauge(name, help, seconds)
