@@ -94,7 +94,7 @@ func (c Requester) exchange(ctx context.Context, window int, next func(i int) (m
 	}
 	var sent, answered, messages int
 	start := time.Now()
-	for more := true; more || answered < sent; watchdog.Reset(time.Minute) {
+	for more := true; ; watchdog.Reset(time.Minute) {
 		// Requests go out in batches. Otherwise the client's system calls would be the limit.
 		n := 0
 		for free := window - (sent - answered); more && n < free && free >= window/4; {
@@ -106,7 +106,7 @@ func (c Requester) exchange(ctx context.Context, window int, next func(i int) (m
 			}
 		}
 		sent += n
-		if sent == answered {
+		if answered >= sent {
 			break
 		}
 		_, err = conn.WriteBatch(out[:n])

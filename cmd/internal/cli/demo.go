@@ -321,7 +321,7 @@ func (d *demo) request(ctx context.Context) error {
 			return err
 		}
 		want, n, err := d.view.Append(nil, r.First, p.Msgs.Len(), len(buf), true)
-		fitsRequest := p.Session == r.Session && n > 0 && n <= int(r.Count)
+		fitsRequest := p.Session == r.Session && n > 0 // awaitAnswer has checked the count.
 		if err != nil || !fitsRequest || !bytes.Equal(p.Msgs.Framed(), want) {
 			return errors.Join(fmt.Errorf("the answer to %v is wrong", r.Range()), err)
 		}

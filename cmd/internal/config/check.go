@@ -156,7 +156,7 @@ func (c checker) checkFeed(channel *Channel, faultf func(key, format string, arg
 		return
 	}
 	// The channel's units and lines are recorded as NAME.SUFFIX.
-	if name != "" && !store.ValidChannel(fmt.Sprint(name, ".", uint32(math.MaxUint32))) {
+	if !store.ValidChannel(fmt.Sprint(name, ".", uint32(math.MaxUint32))) {
 		faultf("name", ": %s leaves no room for the number of a unit; want at most 53 characters", name)
 	}
 	for _, other := range c.Channels {
