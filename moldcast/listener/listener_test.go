@@ -201,6 +201,21 @@ func TestWithoutASourceALossWaitsOnlyForDisorder(t *testing.T) {
 	})
 }
 
+// mayBeTwoTakes reports whether the slow line delivers a packet that the fast one lacks, and dies or is cut before
+// their first common one. A restart of the sender during that cut would give the same packets.
+func mayBeTwoTakes(fast, slow []bool) bool {
+	last := slices.Index(slow, true)
+	for n := last; n >= 0 && n < len(slow) && n-last <= continuity.NearPackets+1; n++ {
+		if slow[n] && fast[n] {
+			return false
+		}
+		if slow[n] {
+			last = n
+		}
+	}
+	return last >= 0 && !fast[0]
+}
+
 // Both lines lose packets, also the first and the last. Line B lags, and may die. The
 // server, if any, lacks the beginning. Only what nobody could supply may be lost.
 func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
@@ -244,12 +259,8 @@ func TestEachMessageIsDeliveredOrReportedAsLost(t *testing.T) {
 					send(moldcast.AppendHeader(nil, day, 10*packets+1, moldcast.EndCount), 0)
 				}
 			}
-			// If a slow line begins the session, a copy of a packet of line A must precede its next new one; see package continuity.
-			firstOfA := slices.Index(delivers[0][:], true)
 			err := <-r.result
-			lostByB := slices.Index(delivers[1][firstOfA:], true)
-			hasCopy := lostByB >= 0 && lostByB <= continuity.NearPackets && delivers[0][firstOfA+lostByB]
-			lacksProof := err == ErrUnverified && lag > continuity.ReorderWindow && firstOfA > 0 && !hasCopy
+			lacksProof := err == ErrUnverified && lag > continuity.ReorderWindow && mayBeTwoTakes(delivers[0][:], delivers[1][:])
 			if err != nil && !lacksProof || !slices.Equal(r.delivered.Ranges(), available.Ranges()) {
 				t.Errorf("delivered %v with the error %v, want %v", r.delivered.Ranges(), err, available.Ranges())
 			}

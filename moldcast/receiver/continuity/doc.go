@@ -31,7 +31,7 @@
 //
 // Otherwise the discontinuity has the reason skipped above the head, and late in an older hole. It ends
 // by the rule above, or when one line has delivered both of its sides with equal bytes.
-// For late messages, an equal packet shortly after the upper side counts too. A skip also ends
+// For late messages, an equal packet later in their stream counts too. A skip also ends
 // when the lines alone have delivered all of it. Only the command repair ends a conflict.
 // A restart stays unseen if it hits the next number almost exactly, or passes the old head within 100 ms.
 //

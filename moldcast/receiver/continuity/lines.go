@@ -234,6 +234,9 @@ func (l *Lines) openIfUnproved(snd *Sender, p *Packet) {
 	}
 	if d := l.lateAround(snd.stretch.from); reason == "" && d != nil && p.First > d.Last() {
 		reason = moldcast.Late // The sender has lost the packet that would have proved d, or shown a conflict.
+		if d.LowerBy == snd && snd.stretch.from == d.Range.First {
+			d.continuedAt = p.First
+		}
 		snd.stretch.from = 0
 	}
 	if reason != "" {
@@ -309,13 +312,16 @@ func (l *Lines) NoteConflict(snd *Sender, r moldcast.Range) {
 // has closed. p is stored already, and isNew says that it had new messages.
 func (l *Lines) ProveByLine(snd *Sender, p *Packet, isNew bool) {
 	r, from := p.Range, snd.stretch.from
+	var proved moldcast.Seq // the lower side of the discontinuity that p has just ended; the newest comes first
 	l.table.End(func(d *Discontinuity) bool {
 		if r.Contains(d.Range.First) && l.isStored(p) {
 			d.LowerBy = snd
 		}
 		// The lower side of a skip was delivered before the discontinuity existed.
 		hasLower := from != 0 && from <= d.Range.First && (d.LowerBy == snd || d.Reason == moldcast.Skipped)
-		if hasLower && l.showsUpperSide(snd, d, r) && l.isStored(p) {
+		leadsToProved := proved != 0 && d.continuedAt == proved && !l.table.Touches(moldcast.Range{First: d.Range.Next, Next: r.Next})
+		if leadsToProved || hasLower && l.showsUpperSide(snd, d, r) && l.isStored(p) {
+			proved = d.Range.First
 			return true
 		}
 		d.Filled = d.Filled || isNew && d.Inner().Overlaps(r)

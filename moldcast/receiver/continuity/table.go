@@ -20,6 +20,9 @@ type Discontinuity struct {
 	By      any // see Fill.By
 	LowerBy any // the line that has delivered the lower side last
 
+	// continuedAt is the next new message of the stretch that has delivered the lower side, and lost the upper one; or 0.
+	continuedAt moldcast.Seq
+
 	Filled   bool // A line has delivered new messages between its two sides.
 	Repaired bool // A source has done so.
 }
