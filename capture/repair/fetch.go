@@ -99,7 +99,7 @@ func (f *fetch) work(inbox *mcast.Inbox, sources *receiver.Sources) (idle time.D
 // Deliver passes on one answer, if it has a requested message.
 func (f *fetch) Deliver(now moldcast.Instant, packets []fill.Answer) fill.Receipt {
 	first := &packets[0]
-	missing, _ := f.schedule.Missing(first.Range().Span(packets[len(packets)-1].Range()).Widen())
+	missing := f.schedule.Missing(first.Range().Span(packets[len(packets)-1].Range()).Widen())
 	isRequested := first.Session == f.request.Session && first.Kind == moldcast.Data && !missing.Empty()
 	if !isRequested || f.err != nil {
 		return fill.Continue

@@ -48,7 +48,7 @@ func (h *Holdings) FirstNew(r moldcast.Range) moldcast.Seq {
 	case r.First >= h.Head || r.First < h.Lowest:
 		return r.First
 	}
-	if missing, _ := h.Gaps.Missing(r); !missing.Empty() {
+	if missing := h.Gaps.Missing(r); !missing.Empty() {
 		return missing.First
 	}
 	if r.Next > h.Head {
@@ -59,7 +59,7 @@ func (h *Holdings) FirstNew(r moldcast.Range) moldcast.Seq {
 
 // FitsHole reports whether all messages of r are missing between stored ones.
 func (h *Holdings) FitsHole(r moldcast.Range) bool {
-	missing, _ := h.Gaps.Missing(r)
+	missing := h.Gaps.Missing(r)
 	return r.First > h.Lowest && missing == r
 }
 

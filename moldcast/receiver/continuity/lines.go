@@ -344,7 +344,7 @@ func (l *Lines) skipIsGone(d *Discontinuity) bool {
 	if d.Reason != moldcast.Skipped || !d.Filled || d.Repaired {
 		return false
 	}
-	missing, _ := l.held.Gaps.Missing(d.Range)
+	missing := l.held.Gaps.Missing(d.Range)
 	doubtsFill := func(o Discontinuity) bool { return o.Reason != moldcast.Skipped && d.Inner().Overlaps(o.Range) }
 	return missing.Empty() && !d.Inner().Overlaps(l.table.Conflicts()) && !slices.ContainsFunc(l.table.Provable(), doubtsFill)
 }

@@ -260,7 +260,8 @@ func (w *world) execute(words []string) {
 	case "forget":
 		w.schedule.Forget(r)
 	case "missing":
-		part, at := w.schedule.Missing(r)
+		part := w.schedule.Missing(r)
+		at := w.schedule.Hole(part.First).TimeAt(part.First)
 		w.logf("%v is missing, with the time %v", part, rounded(time.Duration(at)))
 	case "quota":
 		w.access[false], w.access[true] = accesses[words[1]], accesses[last]

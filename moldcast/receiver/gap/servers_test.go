@@ -33,7 +33,7 @@ func (w *world) lose(n int) moldcast.Range {
 }
 
 func (w *world) lacks(r moldcast.Range) bool {
-	missing, _ := w.schedule.Missing(r)
+	missing := w.schedule.Missing(r)
 	return !missing.Empty()
 }
 

@@ -310,15 +310,13 @@ func (s *Schedule) becomeGap(now moldcast.Instant, p *part) {
 	p.state, p.due = ready, now
 }
 
-// Missing returns the first missing range within r, which is empty if there is
-// none. It also returns a time for it between those of its neighbours, or 0.
-func (s *Schedule) Missing(r moldcast.Range) (moldcast.Range, moldcast.Stamp) {
+// Missing returns the first missing range within r, which is empty if there is none.
+func (s *Schedule) Missing(r moldcast.Range) moldcast.Range {
 	p := s.find(r)
 	if p == nil {
-		return moldcast.Range{}, 0
+		return moldcast.Range{}
 	}
-	r = r.Intersect(p.Range)
-	return r, p.timeAt(r.First)
+	return r.Intersect(p.Range)
 }
 
 // Hole returns the whole missing range around q, with the times of its neighbours.

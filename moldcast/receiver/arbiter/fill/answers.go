@@ -133,7 +133,7 @@ func (f *repairer) receive(answer []Answer) Receipt {
 func (f *repairer) checkSource(source int, refused moldcast.Range) {
 	t := f.take
 	ch := f.channel
-	missing, _ := t.Gaps.Missing(refused)
+	missing := t.Gaps.Missing(refused)
 	if !missing.Empty() && t.HasMessages() && !ch.Gap.Sources[source].IsBatch() && ch.Gap.Pace.Allow(ch.Now) {
 		t.Sources[source].NoteRefused(missing)
 		f.check(source, t.Head-1, t.Sender)
@@ -231,7 +231,7 @@ func (f *repairer) storeAnswer(answer []Answer, match merge.Match) {
 func (f *repairer) show(shown continuity.Shown, first *Answer) {
 	t := f.take
 	shown.Range = shown.Intersect(t.Stored())
-	if missing, _ := t.Gaps.Missing(shown.Range); !missing.Empty() {
+	if missing := t.Gaps.Missing(shown.Range); !missing.Empty() {
 		return
 	}
 	if !f.proofs.Complete() {
@@ -247,7 +247,7 @@ func (f *repairer) show(shown continuity.Shown, first *Answer) {
 // The source is gap.Live if nobody has requested them.
 func (f *repairer) fillGaps(rest moldcast.Piece, source int, admit func(moldcast.Range)) (stored uint64) {
 	for needless := rest.Range().Len(); ; {
-		missing, _ := f.take.Gaps.Missing(rest.Range())
+		missing := f.take.Gaps.Missing(rest.Range())
 		if missing.Empty() {
 			f.channel.Counters.Duplicates += needless
 			return stored

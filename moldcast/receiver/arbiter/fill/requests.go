@@ -150,8 +150,8 @@ func (f *repairer) pollRefused() moldcast.Instant {
 func (f *repairer) scheduleProofs() {
 	t := f.take
 	for _, open := range t.Discontinuities.Provable() {
-		missing, _ := t.Gaps.Missing(open.Range)
-		requested, _ := f.proofs.Missing(continuity.Boundaries(open.Range))
+		missing := t.Gaps.Missing(open.Range)
+		requested := f.proofs.Missing(continuity.Boundaries(open.Range))
 		isDue := missing.Empty() && open.Last() < t.Head && requested.Empty()
 		if !isDue {
 			continue

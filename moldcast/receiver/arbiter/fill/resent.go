@@ -244,7 +244,7 @@ func storeAnswer(t *merge.Take, rest *moldcast.Piece) {
 		rest.Time = cmp.Or(t.History.From, rest.Time)
 	}
 	for rest.Msgs.Len() > 0 {
-		missing, _ := t.Gaps.Missing(rest.Range())
+		missing := t.Gaps.Missing(rest.Range())
 		if missing.First == rest.First {
 			part := rest.Cut(int(missing.Len()))
 			part.Time = 0 // It was only that of the answer.

@@ -275,7 +275,7 @@ func (t *Take) count(p *moldcast.Piece, stored int) {
 	skip := p.Msgs.Len() - stored
 	if p.Range().Next <= t.Head {
 		c.Late += uint64(stored)
-		if missing, _ := t.Gaps.Missing(p.Range()); !missing.Empty() {
+		if missing := t.Gaps.Missing(p.Range()); !missing.Empty() {
 			skip = min(skip, int(missing.First-p.First))
 		}
 	} else if t.Gaps.Open() > 0 || t.Gaps.Settling() {
