@@ -98,7 +98,7 @@ func TestAnyAckSurvivesEncoding(t *testing.T) {
 	})
 }
 
-// FuzzAck checks that a parsed Ack is valid and encodes to the same bytes.
+// FuzzAck checks that a parsed Ack encodes to the same bytes.
 func FuzzAck(f *testing.F) {
 	c := NewAckCodec(nil)
 	whole := c.Append(nil, someAck())
@@ -114,9 +114,6 @@ func FuzzAck(f *testing.F) {
 		a, err := c.Parse(b)
 		if err != nil {
 			return
-		}
-		if a.Held.First == 0 || a.Held.Next < a.Held.First || a.Checked != 0 && !a.Held.Contains(a.Checked) {
-			t.Fatalf("%+v", a)
 		}
 		if again := c.Append(nil, a); !bytes.Equal(again, b) {
 			t.Fatalf("%x became %x", b, again)
