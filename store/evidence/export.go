@@ -326,12 +326,16 @@ func (x *exporter) reportOutdated(v *store.View, shown Stated, now store.Verdict
 	switch {
 	case shown.Unlisted == 0:
 	case len(unlistedParts(v, &x.chain.Recordings[ref].Listed)) > 0:
-		x.problemf("%v has messages that no statement lists, and they are left out; %s", ref, signFirst)
+		x.result.Problems = append(x.result.Problems, unlistedProblem(ref))
 	case v.Info().State == store.Live: // No further run could list all of them.
 		x.notef("%v is live, and its newest messages are left out", ref)
 	default:
 		x.problemf("%v has messages that are not sealed yet, and they are left out; after their seal, %s", ref, signFirst)
 	}
+}
+
+func unlistedProblem(ref store.Ref) string {
+	return fmt.Sprintf("%v has messages that no statement lists, and they are left out; %s", ref, signFirst)
 }
 
 // writeRange writes the two files of a listed range, unless some of its messages are missing.

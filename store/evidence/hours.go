@@ -107,6 +107,7 @@ func (s *signer) lacksHashes(r verify.Recording) bool {
 // CompareHours adds the days as they are judged now, and a note for each that the statements judge otherwise.
 func (x *Exported) CompareHours(days []*verify.Day, now time.Time) {
 	x.Report = days
+	x.excuseOutsideHours(now)
 	for _, day := range days {
 		switch hours, isOver := hoursOf(day, now); {
 		case day.Absence == verify.NotRecorded:
@@ -115,5 +116,25 @@ func (x *Exported) CompareHours(days []*verify.Day, now time.Time) {
 			const format = "no statement has this verdict on the hours of %s on %s; `moldtape evidence sign` judges the last two days, and those of changed recordings"
 			x.Notes = append(x.Notes, fmt.Sprintf(format, day.Channel, day.Date))
 		}
+	}
+}
+
+// excuseOutsideHours accepts the unlisted messages of a recording whose hours are all stated as complete.
+// A session of a week continues after each statement.
+func (x *Exported) excuseOutsideHours(now time.Time) {
+	isStated, isOpen := map[string]bool{}, map[string]bool{} // by the problem of a recording
+	for _, day := range x.Report {
+		marks := isOpen
+		if hours, _ := hoursOf(day, now); day.Verdict == store.Complete && x.hours[hours.Key] == hours.Text {
+			marks = isStated
+		}
+		for _, r := range day.Recordings {
+			marks[unlistedProblem(r.Ref())] = true
+		}
+	}
+	before := len(x.Problems)
+	x.Problems = slices.DeleteFunc(x.Problems, func(p string) bool { return isStated[p] && !isOpen[p] })
+	if len(x.Problems) < before {
+		x.Notes = append(x.Notes, "messages outside the trading hours are left out, because no statement lists them yet")
 	}
 }

@@ -362,6 +362,26 @@ func TestTheAuditorIsWarnedOnlyOfMessagesThatThePeriodLacks(t *testing.T) {
 	}
 }
 
+func TestASignedDayIsExportedAlthoughItsSessionHasGrown(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	key := filepath.Join(t.TempDir(), "key")
+	noError(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).Run())
+	week := minutely("S", 0, 1, 2*24*60)
+	for signed, codes := range map[int]map[string]int{
+		180: {tuesday: 0, "2016-09-14": 1, tuesday + " 2016-09-14": 1, "c/S": 1},
+		100: {tuesday: 1}, // within the hours
+	} {
+		archive := archiveDir(t)
+		mustExit(t, 0, archive, "import", captureFile(t, "a.pcap", week[:signed]...), "--channel", "c", "--set", testHours)
+		mustExit(t, 0, archive, "evidence", "sign", "--key", key)
+		mustExit(t, 0, archive, "import", captureFile(t, "b.pcap", week...), "--channel", "c", "--set", testHours)
+		for names, code := range codes {
+			mustExit(t, code, archive, append([]string{"evidence", "export", "--tz", "UTC", "-o", t.TempDir()}, strings.Fields(names)...)...)
+		}
+	}
+}
+
 func TestTheReportClaimsOnlyWhatIsKnownOfAnOutage(t *testing.T) {
 	known := store.Outage{From: t0.Time(), To: (t0 + minute).Time()}
 	open := known
