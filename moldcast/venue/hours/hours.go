@@ -130,6 +130,7 @@ func (h Holiday) String() string { return strings.TrimSpace(h.date + " " + h.clo
 type Calendar struct {
 	Week     Week      `json:"hours,omitzero"`
 	Holidays []Holiday `json:"holidays,omitempty"`
+	Units    Units     `json:"units,omitempty"`
 }
 
 // IsSet reports whether c has hours.
@@ -148,7 +149,8 @@ func (c Calendar) With(other Calendar) Calendar {
 	if other.IsSet() {
 		return other
 	}
-	return Calendar{c.Week, slices.Concat(other.Holidays, c.Holidays)}
+	c.Holidays = slices.Concat(other.Holidays, c.Holidays)
+	return c
 }
 
 func (c Calendar) holidayOn(date string) int {

@@ -28,6 +28,10 @@ type Witness struct {
 
 	// Repeated has the times in which its lines have delivered the repetitions of the end.
 	Repeated []Times `json:"repeated,omitempty"`
+
+	// Offset is its time of a message minus ours, in nanoseconds. Both must have received that message
+	// from a line. It is nil if there was no such message.
+	Offset *moldcast.Stamp `json:"offset_ns,omitempty"`
 }
 
 // Nearest keeps the packets next to some instants, on both sides. It also keeps the first one and the last one.
