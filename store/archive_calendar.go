@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/index"
@@ -96,4 +97,68 @@ func (cs Calendars) OnlyDateOf(i Info) string {
 		return ""
 	}
 	return day.Date
+}
+
+// ExpectedUnits returns the units that a channel must receive on a date, such as "cboe.3", in the order of their numbers.
+// They are those of its calendar, or else those of the last earlier trading day on which it has recorded anything.
+// The recordings may be of any channels and dates. The result is nil for a feed without units.
+func (cs Calendars) ExpectedUnits(channel, date string, recordings []Info) (names []string) {
+	var own []Info
+	for _, i := range recordings {
+		isJudged := !i.IsVoid() && !i.LineCopy && i.Earliest != nil
+		if isJudged && strings.HasPrefix(i.Channel, channel) && i.BaseChannel() == channel {
+			own = append(own, i)
+		}
+	}
+	h := cs.Of(channel)
+	day := h.Day(date)
+	if received, isRecorded := unitsWithin(own, day.Begin, day.End); isRecorded && received == nil {
+		return nil // The channel has another feed on this date.
+	}
+	units := h.On(date).Units
+	if units == nil {
+		units = unitsBefore(h, day, own)
+	}
+	for _, unit := range units {
+		names = append(names, feed.Properties{Covers: feed.CoversUnit}.Channel(channel, unit))
+	}
+	return names
+}
+
+// unitsBefore returns the units of the last earlier day with a recording in its hours. A day without hours counts as a whole.
+func unitsBefore(h hours.History, day hours.Day, recordings []Info) hours.Units {
+	for {
+		var last moldcast.Stamp
+		for _, i := range recordings {
+			if i.Earliest.Before(day.Begin) {
+				last = max(last, min(moldcast.StampOf(*i.Latest), moldcast.StampOf(day.Begin)-1))
+			}
+		}
+		if last == 0 {
+			return nil
+		}
+		day = h.DayAt(last.Time())
+		from, to := day.Begin, day.End
+		if c := h.On(day.Date); c.IsSet() {
+			from, to, _ = c.Period(day.Date) // It is empty without trading.
+		}
+		if units, isRecorded := unitsWithin(recordings, from, to); isRecorded {
+			return units
+		}
+	}
+}
+
+// unitsWithin returns the units that reach into a period, and whether any recording does.
+func unitsWithin(recordings []Info, from, to time.Time) (units hours.Units, isRecorded bool) {
+	for _, i := range recordings {
+		if !i.Overlaps(from, to) {
+			continue
+		}
+		isRecorded = true
+		if i.Properties().Covers == feed.CoversUnit {
+			units = append(units, i.Unit)
+		}
+	}
+	slices.Sort(units)
+	return slices.Compact(units), isRecorded
 }
