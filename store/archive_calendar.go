@@ -45,7 +45,7 @@ func ReadCalendars(a *Archive, now time.Time, scope Scope) (Calendars, error) {
 	cs := Calendars{Now: now, Given: a.opts.Hours, Stored: map[string][]hours.Change{}}
 	entries, err := hoursEntries(a, scope)
 	for _, e := range entries {
-		c := hours.Change{First: e.FirstDate, Last: e.LastDate, Stored: e.Time, Archive: e.Log, Source: e.Name}
+		c := hours.Change{First: e.FirstDate, Last: e.LastDate, Stored: e.Time, Archive: e.Log, Source: e.Name, IsUndated: e.FirstDate == ""}
 		_ = json.Unmarshal(e.Calendar, &c.Calendar) // A form of a later version counts as no hours.
 		if e.Event == history.AuditHoursCorrected {
 			c.Correction = e.Reason

@@ -31,7 +31,7 @@ type Change struct {
 	Source     string // the configuration that has listed the channel, or ""
 	Correction string // a person's reason, or ""
 
-	isUndated bool // it was added without First, as version 1.1 has stored all
+	IsUndated bool // version 1.1 has stored it, without First
 }
 
 // IsCorrection reports whether a person has named the dates.
@@ -42,7 +42,7 @@ func (c Change) covers(date string) bool { return c.First <= date && (c.Last == 
 // outlasts reports whether c still applies to a date that a later change covers too.
 func (c Change) outlasts(later Change, date string) bool {
 	isPastHoliday := c.isHoliday(date) && date < later.Stored.Format(time.DateOnly)
-	isCorrectedDate := c.IsCorrection() && c.Last == date
+	isCorrectedDate := c.IsCorrection() && (c.Last == date || !later.covers(date))
 	return !later.IsCorrection() && (isPastHoliday || isCorrectedDate)
 }
 
@@ -53,24 +53,33 @@ type History struct {
 	Zone    *time.Location // of the dates without any hours; required
 }
 
-// Add appends a change. Without First, it applies from the day on which it was stored. But a day
-// that has closed keeps the hours that it had then, because its report may have been handed out.
+// Add appends a change. Without First, it applies from the first day that has neither opened by its
+// stored hours, nor closed by the new ones. So it cannot excuse an outage, or demand a day that is over.
 func (h *History) Add(c Change) {
-	c.isUndated = c.First == ""
-	if c.isUndated {
+	if c.First == "" {
 		before := History{Changes: h.Changes, Given: c.Calendar, Zone: time.UTC} // All readers must find the same date.
 		c.First = before.DayAt(c.Stored).Date
-		old := before.Stored(c.First)
-		opened, closed, _ := old.Usual().Period(c.First)
-		keptFrom := closed
-		if !c.IsSet() { // Without its hours, a day that has begun would lose its outages.
-			keptFrom = opened
-		}
-		if old.Stored.Before(closed) && keptFrom.Before(c.Stored) {
+		for c.isTooLateFor(c.First, before.Stored(c.First)) {
 			c.First = AddDays(c.First, 1)
 		}
 	}
 	h.Changes = append(h.Changes, c)
+}
+
+// isTooLateFor reports whether a date keeps its old hours.
+func (c Change) isTooLateFor(date string, old Change) bool {
+	oldOpen, oldClose, hadHours := old.Usual().Period(date)
+	if c.IsUndated { // Its date is not stored, so another rule would change days that are signed.
+		keptFrom := oldClose
+		if !c.IsSet() {
+			keptFrom = oldOpen
+		}
+		return old.Stored.Before(oldClose) && keptFrom.Before(c.Stored)
+	}
+	_, newClose, hasHours := c.Period(date)
+	hasOpened := hadHours && !c.Stored.Before(oldOpen)
+	hasClosed := hasHours && !c.Stored.Before(newClose)
+	return hasOpened || hasClosed
 }
 
 // Stored returns the change that applies to a date, or the zero value. The first
@@ -107,9 +116,9 @@ func (h History) On(date string) Calendar {
 // ones on a holiday. For a day that version 1.1 has imported, the right ones are unknown, so they are those that it has applied last.
 func (h History) Possible(date string) Calendar {
 	stored := h.Stored(date)
-	isUnknown := stored.isUndated && date < stored.First
+	isUnknown := stored.IsUndated && date < stored.First
 	for _, c := range slices.Backward(h.Changes) {
-		if isUnknown && c.isUndated && c.IsSet() {
+		if isUnknown && c.IsUndated && c.IsSet() {
 			return c.Usual()
 		}
 	}
