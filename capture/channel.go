@@ -257,7 +257,8 @@ func (c *Channel) review(now moldcast.Instant) {
 		rec := recordingOf(t)
 		t.Forget(rec.Floor())
 		rec.reportDiscontinuitiesIfDue()
-		if now.Sub(rec.statsAt) >= statsEvery && !isBehind {
+		isDue := now.Sub(rec.statsAt) >= statsEvery || c.linesOf(t) > rec.statsLines // A verdict asks which lines have delivered.
+		if isDue && !isBehind {
 			rec.storeStats(t)
 		}
 	}

@@ -216,6 +216,7 @@ type recording struct {
 	began           moldcast.Stamp
 	statsAt         moldcast.Instant
 	stats           []byte // as stored last
+	statsLines      int    // how many lines had delivered by then
 	lag             lag
 }
 
@@ -334,8 +335,7 @@ func (r *recording) Close(t, next *merge.Take) {
 	s.sessionOf.Delete(r)
 	r.noteTail(t)
 	r.noteUndecided(false)
-	r.stats = nil // The last statistics mark the stop.
-	r.storeStats(t)
+	r.AddCaptureStats(s.channel.started, r.began, s.channel.clock.Wall(), r.encodeStats(t)) // The last statistics mark an orderly stop.
 	r.reportDiscontinuities()
 	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)
 	s.background.Go(func() {
@@ -347,15 +347,29 @@ func (r *recording) Close(t, next *merge.Take) {
 	})
 }
 
+func (r *recording) encodeStats(t *merge.Take) []byte {
+	measured := t.Stats()
+	stats, _ := json.Marshal(CaptureStats{r.sink.channel.lineStatus(measured), secondsOf(&measured.Repair)}) // All fields can be encoded.
+	return stats
+}
+
+// linesOf counts the lines that have delivered a take.
+func (c *Channel) linesOf(t *merge.Take) (n int) {
+	for line := range c.cfg.Lines {
+		n += min(len(t.SendersOn(line)), 1)
+	}
+	return n
+}
+
 // storeStats stores the quality of the lines with the recording.
 func (r *recording) storeStats(t *merge.Take) {
 	c := r.sink.channel
-	measured := t.Stats()
-	stats, _ := json.Marshal(CaptureStats{c.lineStatus(measured), secondsOf(&measured.Repair)}) // All fields can be encoded.
+	stats := r.encodeStats(t)
+	r.statsLines = c.linesOf(t)
 	r.statsAt = c.clock.Now()
 	if !bytes.Equal(stats, r.stats) {
 		r.stats = stats
-		r.AddCaptureStats(c.started, r.began, c.clock.Wall(), stats)
+		r.AddCapture(store.CaptureInfo{Started: c.started.Time(), Began: r.began.Time(), Until: c.clock.Wall().Time(), Stats: stats, IsRunning: true})
 	}
 	if c.receiver.Arbiter.IsTrading {
 		r.stats = nil // The next ones are stored in any case, so that a silence does not look like an outage.

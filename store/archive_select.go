@@ -146,7 +146,13 @@ func Select(a *Archive, now time.Time, scope Scope, names ...string) (Selection,
 // MeansTime reports whether a name selects recordings by their time, as "itch/latest" does.
 func MeansTime(name string) bool {
 	_, word := SplitName(name)
-	return word == "latest" || word == "yesterday" || word == "today" || DateIn(name) != ""
+	return word == "latest" || MeansDate(name)
+}
+
+// MeansDate reports whether a name selects a date, as "itch/yesterday" does.
+func MeansDate(name string) bool {
+	_, word := SplitName(name)
+	return word == "yesterday" || word == "today" || DateIn(name) != ""
 }
 
 // DateIn returns the date in a name such as "itch/2026-12-23", or "".
@@ -324,8 +330,6 @@ func (d dated) reaches(first, last string) bool {
 	return d.hasTimes() && d.first <= last && first <= d.last
 }
 
-func (d dated) isIdle() bool { return d.HeadSeq <= d.FirstSeq && d.Unsequenced+d.PrunedMessages == 0 }
-
 // only returns a new list with the recordings that keep accepts.
 func only(infos []dated, keep func(dated) bool) []dated {
 	return slices.DeleteFunc(slices.Clone(infos), func(d dated) bool { return !keep(d) })
@@ -406,7 +410,7 @@ func (s *selector) dated(all []Info, channel, word string) []dated {
 func mainOf(infos []dated, channel string) []dated {
 	main := only(infos, func(d dated) bool { return d.hasTimes() && !isAside(d.Info, channel) })
 	// The heartbeats of a night must not hide the recording of the day before.
-	if busy := slices.DeleteFunc(slices.Clone(main), dated.isIdle); len(busy) > 0 {
+	if busy := slices.DeleteFunc(slices.Clone(main), dated.IsIdle); len(busy) > 0 {
 		main = busy
 	}
 	slices.SortStableFunc(main, func(a, b dated) int {
@@ -513,7 +517,7 @@ func (s *selector) lastTradingDay(channel string, main []dated) (date string) {
 func addLosses(selected, infos []dated, first, last string) []dated {
 	selected = append(selected, only(infos, func(d dated) bool {
 		hasLoss := !d.Verdict.Sound() || len(d.Doubts) > 0 // An accepted one counts too.
-		return hasLoss && d.isIdle() && d.reaches(first, last)
+		return hasLoss && d.IsIdle() && d.reaches(first, last)
 	})...)
 	if len(selected) == 0 {
 		return nil // A recording without times does not make a day.

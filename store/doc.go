@@ -45,6 +45,7 @@
 //	   │      journal     appends to a journal, and keeps its two slots.
 //	   │      traffic     counts each second, line and gap.
 //	   ▼
+//	   │      judge       has the rules for the verdict of a date.
 //	   │      record      is the unit with a checksum, and its index.
 //	   │      s3          stores objects, and reads them through a cache.
 //	   ▼

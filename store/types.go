@@ -105,6 +105,9 @@ const (
 // Verdicts lists all verdicts from the best to the worst.
 func Verdicts() []Verdict { return slices.Clone(verdict.All) }
 
+// Worst returns the verdict of several parts. Nothing at all is not complete.
+func Worst(verdicts ...Verdict) Verdict { return verdict.Worst(verdicts...) }
+
 // NewFault describes a problem with a file of a recording. The range may be zero.
 func NewFault(ref Ref, file string, r moldcast.Range, problem string) Fault {
 	return Fault{Session: ref.String(), File: file, Problem: problem}.At(r)

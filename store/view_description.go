@@ -114,6 +114,9 @@ func (i Info) Overlaps(from, to time.Time) bool {
 // IsRaw reports whether the feed has no sequence numbers, so that a loss on the network cannot be seen.
 func (i Info) IsRaw() bool { return i.Properties().Counts == feed.CountsArrivals }
 
+// IsIdle reports whether the recording has never had a message, but only heartbeats.
+func (i Info) IsIdle() bool { return i.HeadSeq <= i.FirstSeq && i.Unsequenced+i.PrunedMessages == 0 }
+
 // IsPruned reports whether a user has deleted the recording, or retention all its messages while
 // nothing needs attention. Lists show such a recording only on request.
 func (i Info) IsPruned() bool {

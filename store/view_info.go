@@ -50,7 +50,11 @@ func (v *View) Info() Info {
 	i.CountHoles(v.eachHole)
 	i.Faults = verdict.Union(h.Differences, h.found)
 	i.Fault = h.firstFault(&i)
-	i.Judge(verdict.Evidence{HasStart: l.Origin() == 1, HasEnd: i.HasEnd, Pending: i.Unsynced || h.IsPending})
+	i.Verdict = verdict.Of(verdict.Evidence{
+		HasStart: l.Origin() == 1, HasEnd: i.HasEnd, Numbered: !i.IsRaw(), Pruned: i.PrunedMessages > 0,
+		Pending: i.Unsynced || h.IsPending || i.Awaited > 0,
+		Missing: i.Missing - i.Awaited + i.UnsequencedLost, Damaged: i.Fault != "", Doubts: i.Doubts,
+	})
 	return i
 }
 
@@ -66,18 +70,6 @@ func (i *Info) CountHoles(holes iter.Seq[moldcast.Hole]) {
 			i.Awaited += hole.Range.Len()
 		}
 	}
-}
-
-// Judge sets the verdict from the other fields. They do not show whether the messages are
-// enclosed or more is pending, so the caller sets HasStart, HasEnd and Pending in e.
-func (i *Info) Judge(e verdict.Evidence) {
-	e.Numbered = !i.IsRaw()
-	e.Pruned = i.PrunedMessages > 0
-	e.Pending = e.Pending || i.Awaited > 0
-	e.Missing = i.Missing - i.Awaited + i.UnsequencedLost
-	e.Damaged = i.Fault != ""
-	e.Doubts = i.Doubts
-	i.Verdict = verdict.Of(e)
 }
 
 func (h *holdings) isWritten() bool { return h.recording != nil || h.writtenElsewhere }

@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/judge"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
 // An Outage is a time in which no capture was running. It lasts from the last thing that one
-// process has stored until the start of the next one.
+// process has stored until the start of the next one. With a Cause, it is any time that a verdict cannot prove.
 type Outage struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
@@ -21,14 +22,35 @@ type Outage struct {
 
 	// IsOpen says that no next process is known. One that has received nothing leaves no trace.
 	IsOpen bool `json:"-"`
+
+	// IsOrderly says that the process has closed its recordings, so it was not killed.
+	IsOrderly bool `json:"-"`
+
+	Cause judge.Cause `json:"cause,omitempty"`
 }
+
+// Down is the Cause of a time in which no capture is known to have run. Package judge lists the others.
+const Down = judge.Down
 
 // IsBrief reports whether the outage is too short to hide a session.
 func (o Outage) IsBrief() bool { return o.To.Sub(o.From) < time.Second }
 
+const outageLayout = time.DateTime + " MST"
+
 // Describe returns a sentence with the times in a zone.
 func (o Outage) Describe(zone *time.Location) string {
-	if o.IsOpen {
+	switch {
+	case o.Cause == judge.Silent && o.IsOpen:
+		return "the lines were silent since " + o.From.In(zone).Format(outageLayout)
+	case o.Cause == judge.Silent:
+		return "the lines were silent " + o.When(zone)
+	case o.Cause == judge.DiskFull:
+		return "the disk was full " + o.When(zone)
+	case o.Cause == judge.NoFile:
+		return "no imported file has a packet " + o.When(zone)
+	case o.Cause == judge.ClockOffset:
+		return "only a clock that differs from ours shows packets " + o.When(zone)
+	case o.IsOpen:
 		return "the capture was down or received nothing " + o.When(zone)
 	}
 	return "the capture was down " + o.When(zone)
@@ -36,11 +58,10 @@ func (o Outage) Describe(zone *time.Location) string {
 
 // When returns the end of that sentence.
 func (o Outage) When(zone *time.Location) string {
-	const layout = time.DateTime + " MST"
 	if o.IsBrief() {
-		return "for less than a second at " + o.From.In(zone).Format(layout)
+		return "for less than a second at " + o.From.In(zone).Format(outageLayout)
 	}
-	return fmt.Sprintf("from %s to %s", o.From.In(zone).Format(layout), o.To.In(zone).Format(layout))
+	return fmt.Sprintf("from %s to %s", o.From.In(zone).Format(outageLayout), o.To.In(zone).Format(outageLayout))
 }
 
 // Outages are in the order of time.
@@ -56,7 +77,7 @@ func OutagesOf(views ...*View) Outages {
 func DowntimeOf(views ...*View) (outages Outages) {
 	files := FilesOf(views)
 	slices.SortStableFunc(files, func(a, b File) int { return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(a.Number, b.Number)) })
-	var alive moldcast.Stamp
+	var alive, closed moldcast.Stamp // closed is the time of the last counters that a capture has stored as its final ones
 	var previous *View
 	for _, f := range files {
 		var skew moldcast.Stamp // The dates of a capture are the host's.
@@ -70,9 +91,14 @@ func DowntimeOf(views ...*View) (outages Outages) {
 			}
 			started = started.Add(time.Duration(skew))
 			if started.After(alive.Time()) {
-				outages = append(outages, Outage{From: alive.Time(), To: started, Node: c.Node})
+				// Before version 1.3, all counters look final. Only a later packet shows a kill then.
+				isOrderly := time.Duration(alive-closed) < 100*time.Millisecond
+				outages = append(outages, Outage{From: alive.Time(), To: started, Node: c.Node, IsOrderly: isOrderly})
 			}
 			alive = max(alive, moldcast.StampOf(c.Until)+skew)
+			if !c.IsRunning {
+				closed = max(closed, moldcast.StampOf(c.Until)+skew)
+			}
 			previous = f.View
 		}
 		// A killed process has stored packets after its last counters. Fetched ones may be from the outage itself.
@@ -98,6 +124,9 @@ func Watched(views ...*View) *TimeSet {
 			watched.Add(w.Watched...)
 		}
 		for _, fill := range f.Imports {
+			if fill.Untimed {
+				continue
+			}
 			key := [2]string{fill.Source, fill.Time.Format(time.DateOnly)}
 			times := imported[key]
 			times.Add(f.Bounds.From, f.Bounds.To, f.Controls.Announced.Since, f.Controls.Last)
@@ -128,6 +157,19 @@ func Witnessed(v *View) (all Witness) {
 	return all
 }
 
+// PacketTimes returns the times of the first and the last packet of a recording, at any site. It does no I/O.
+func PacketTimes(v *View) (t Times) {
+	activity := v.Activity()
+	t.Add(activity.FirstTime, activity.LastTime)
+	for f := range v.Files() {
+		t.Add(f.Controls.Announced.Since, f.Controls.Last)
+	}
+	for _, s := range Witnessed(v).Packets {
+		t.Add(s.Time)
+	}
+	return t
+}
+
 // QuietOf returns the longest time between two packets of a recording's idle feed. 0 is unknown.
 func QuietOf(v *View) time.Duration {
 	var stored time.Duration
@@ -136,11 +178,10 @@ func QuietOf(v *View) time.Duration {
 }
 
 // ReadSightings passes on the numbered heartbeats and ends of the lines. It returns the times
-// in which any site has received the repetitions of the end; see Witness.
-func ReadSightings(ctx context.Context, v *View, use func(Sighting)) (repeated TimeSet, _ error) {
+// in which any site has received those with the number end; see Witness.
+func ReadSightings(ctx context.Context, v *View, end moldcast.Seq, use func(Sighting)) (repeated TimeSet, _ error) {
 	const intervals = 5 // The first repetitions wait for the confirmation of the end, and are not stored.
 	pause := moldcast.Stamp(intervals * max(QuietOf(v), time.Second))
-	end, _ := v.Ended()
 	repeated.Add(Witnessed(v).Repeated...)
 	for c := v.Controls(0); ctx.Err() == nil; {
 		m, err := c.Next()

@@ -477,16 +477,19 @@ func (r *Recording) SetProvenance(p moldcast.Provenance) {
 // AddCaptureStats records the counters of a capture as a JSON document of at most
 // 64 KiB. A later call with the same beginning replaces them. The start of the process may be 0.
 func (r *Recording) AddCaptureStats(started, began, until moldcast.Stamp, stats []byte) {
-	if len(stats) > maxStats || !json.Valid(stats) {
+	r.AddCapture(CaptureInfo{Started: moldcast.TimeOrZero(started.TimeOrNil()), Began: began.Time(), Until: until.Time(), Stats: stats})
+}
+
+// AddCapture is AddCaptureStats for a process that may continue. It sets the node.
+func (r *Recording) AddCapture(c CaptureInfo) {
+	if len(c.Stats) > maxStats || !json.Valid(c.Stats) {
 		r.writer.dropped.Add(1)
 		return
 	}
-	c := CaptureInfo{Began: began.Time(), Until: until.Time(), Node: r.writer.opts.Node, Stats: slices.Clone(stats)}
-	if started != 0 {
-		c.Started = started.Time()
-	}
+	c.Node = r.writer.opts.Node
+	c.Stats = slices.Clone(c.Stats)
 	r.update(func(*ledger.Ledger) bool {
-		r.addNote(ledger.Notes{Captures: []CaptureInfo{c}}, len(stats))
+		r.addNote(ledger.Notes{Captures: []CaptureInfo{c}}, len(c.Stats))
 		return false
 	})
 }

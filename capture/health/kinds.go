@@ -37,6 +37,7 @@ const (
 	DiskLow       Kind = "disk_low"           // Less than 5 % of the disk is left above the reserve.
 	NoPackets     Kind = "no_packets"         // All lines are silent, although the feed should send.
 	Lost          Kind = "messages_lost"      // A recording has holes.
+	Unproved      Kind = "hours_unproved"     // On a day of the last week, an outage or a silence may hide messages of the trading hours.
 	Lagging       Kind = "lagging"            // A message is not durable after 30 s.
 	LineConflict  Kind = "line_conflict"      // One line carries other messages than another one.
 	SessionLimit  Kind = "session_limit"      // A session is not recorded, because too many are open.
@@ -82,6 +83,7 @@ var Classes = []Class{
 	{DiskLow, Critical, 0, "the disk is almost full", "free some space now; try `moldtape prune --keep 30d --dry-run`"},
 	{NoPackets, Critical, time.Second, "no packets", "check the interface, the route and the sender; if the venue is closed, set the keys hours and holidays"},
 	{Lost, Critical, 0, "messages lost", "run `moldtape repair RECORDING --from SOURCE` with a request server or another node; a capture may continue meanwhile"},
+	{Unproved, Critical, 0, "trading hours not covered", "run `moldtape repair DATE --from SOURCE` with another node; if the venue was closed, correct the date with `moldtape hours`"},
 	{Lagging, Critical, 0, "storing lags", "if gaps are open, check the request server, and else the disk"},
 	{LineConflict, Critical, time.Second, "line LINE differs", "check that all lines carry the same feed"},
 	{SessionLimit, Critical, 0, "too many sessions", "name the venue with source=, or the right sessions with --session"},

@@ -101,6 +101,7 @@ type Report struct {
 	Silent       []string           `json:"silent,omitempty"`       // the servers that have not answered; see Job.Silent
 	Result
 
+	hasWorked  bool // see HasWorked
 	acceptable bool // --accept would end a fault that remains
 }
 
@@ -232,6 +233,7 @@ func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
 	}
 	if err == nil {
 		err = j.whatRemains(report)
+		report.hasWorked = len(report.Faults)+len(report.failures) == 0
 	}
 	report.OK = err == nil
 	return report, err
@@ -371,6 +373,9 @@ func audit(v *store.View, by string, filled []store.Fill) error {
 	entry.Reason = strings.ToValidUTF8(reason[:min(len(reason), store.MaxReason)], "")
 	return v.Archive().Audit(entry)
 }
+
+// HasWorked reports whether the archive and all sources have worked. Holes and doubts may remain.
+func (r *Report) HasWorked() bool { return r.hasWorked }
 
 // whatRemains returns an error unless the recording is sound.
 func (j *Job) whatRemains(r *Report) error {

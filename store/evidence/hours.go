@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -25,8 +26,10 @@ func hoursOf(day *verify.Day, now time.Time) (statement.Hours, bool) {
 		text += fmt.Sprintf(", %s %v", statement.Folder(r.Ref()), judgedRange(r))
 	}
 	isOver := day.Hours != "" && day.Absence != verify.Closed && !now.Before(day.To)
-	return statement.Hours{Key: "hours " + day.Date + " " + day.Channel, Text: text}, isOver
+	return statement.Hours{Key: hoursKey(day.Date, day.Channel), Text: text}, isOver
 }
+
+func hoursKey(date, channel string) string { return "hours " + date + " " + channel }
 
 func judgedRange(r verify.Recording) moldcast.Range {
 	return moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq}
@@ -43,7 +46,7 @@ func (s *signer) addHours(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	names := slices.Concat(verify.TradingDays(s.archive, calendars, refs), s.addCorrections(calendars))
+	names := slices.Concat(verify.TradingDays(s.archive, calendars, refs), s.addCorrections(calendars), s.witnessedDates(calendars))
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	judged, err := verify.Judge(ctx, s.archive, verify.Request{Names: names, Now: now, NeedsProof: true, OnlyHours: true})
 	if err != nil {
@@ -66,6 +69,28 @@ func (s *signer) addHours(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// witnessedDates returns each CHANNEL/DATE that was not stated as complete, and for which a source has supplied packets since the
+// last statement. Those can prove the hours without changing a message, so no account shows them.
+func (s *signer) witnessedDates(calendars store.Calendars) (dates []string) {
+	for _, v := range s.archive.Views() {
+		hasNews := slices.ContainsFunc(slices.Collect(v.Files()), func(f store.File) bool {
+			isNew := f.State == store.InJournal || !f.Sealed.Before(s.chain.Newest().Signed.Add(-time.Hour)) // Signing takes time.
+			return isNew && (len(f.Witnesses) > 0 || f.Controls.Last != 0)
+		})
+		if !hasNews {
+			continue
+		}
+		packets := store.PacketTimes(v)
+		for _, day := range calendars.Of(v.Info().BaseChannel()).Days(packets.From.Time(), packets.To.Time()) {
+			stated, wasStated := s.chain.Hours[hoursKey(day.Date, v.Ref().Channel)]
+			if wasStated && !strings.HasPrefix(stated, string(store.Complete)) {
+				dates = append(dates, v.Ref().Channel+"/"+day.Date)
+			}
+		}
+	}
+	return dates
 }
 
 // addCorrections states the corrections that no statement has. It returns the dates that must be judged again.

@@ -125,22 +125,18 @@ func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, err
 
 // Describe returns an entry without a Witness.
 func Describe(v *store.View) *Recording {
-	ref, activity := v.Ref(), v.Activity()
+	ref := v.Ref()
 	r := &Recording{Channel: ref.Channel, Session: ref.Session, Take: ref.Take, Feed: v.Feed(), Lines: v.Groups(), Extent: v.Extent(), View: v}
 	r.Outages = len(store.OutagesOf(v))
 	r.Quiet = store.QuietOf(v)
 	r.End, _ = v.Ended()
-	r.Add(activity.FirstTime, activity.LastTime)
+	r.Times = store.PacketTimes(v)
 	var last moldcast.Stamp
 	for f := range v.Files() {
-		r.Add(f.Controls.Announced.Since, f.Controls.Last)
 		if len(f.Imports) > 0 && f.Bounds.From < last-moldcast.Stamp(moldcast.ClockSkew) { // Filling a hole may have ended its doubt.
 			r.Outages++
 		}
 		last = max(last, f.Bounds.To)
-	}
-	for _, s := range store.Witnessed(v).Packets {
-		r.Add(s.Time)
 	}
 	var held moldcast.Set
 	for _, seqs := range v.Coverage() {
@@ -214,7 +210,7 @@ func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) e
 			add(store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time})
 		}
 	}
-	repeated, err := store.ReadSightings(ctx, v, add)
+	repeated, err := store.ReadSightings(ctx, v, r.End, add)
 	if highest < r.Extent.Next { // Its own lines were silent, so they would not have shown another session.
 		r.Watched = nil
 	}

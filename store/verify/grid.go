@@ -2,12 +2,12 @@ package verify
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/judge"
 )
 
 // A State is what is known about a channel on a date: a verdict, an Absence, or one of the constants.
@@ -35,10 +35,10 @@ type Cell struct {
 	Names   []string `json:"recordings,omitempty"`
 
 	// These describe the last verification, even if it is no longer valid.
-	Verified   time.Time   `json:"verified,omitzero"`
-	IsCurrent  bool        `json:"is_current,omitempty"` // it has given the State
-	Fault      string      `json:"fault,omitempty"`      // of the archive as a whole
-	Recordings []Recording `json:"-"`                    // the judged parts, as they are now
+	Verified  time.Time `json:"verified,omitzero"`
+	IsCurrent bool      `json:"is_current,omitempty"` // it has given the State
+	Fault     string    `json:"fault,omitempty"`      // of the archive as a whole
+	Result    Day       `json:"-"`                    // its reasons, and the judged parts as they are now
 }
 
 // InChannel reports whether the cell concerns a channel or one of its units. That of a date concerns all.
@@ -61,12 +61,12 @@ func Grid(a *store.Archive, now time.Time, last string) (cells []Cell, err error
 	if err != nil {
 		return nil, err
 	}
-	p := newPlanner(a, store.Selection{Calendars: calendars, All: all.Infos()})
+	p := newPlant(calendars, all.Infos())
 	for _, whole := range week {
 		date := whole.Date
 		cells = append(cells, Cell{Day: whole})
-		for _, day := range append(p.plan(store.Day{Date: date, HasRecordings: true}), p.withoutHours(date)...) {
-			cells = append(cells, p.cellOf(day, stored.Days[resultKey{date, day.Channel}]))
+		for _, s := range p.subjectsOf(store.Day{Date: date, HasRecordings: true}, nil) {
+			cells = append(cells, p.cellOf(a, s, stored.Days[s.key()]))
 		}
 	}
 	return cells, nil
@@ -74,35 +74,35 @@ func Grid(a *store.Archive, now time.Time, last string) (cells []Cell, err error
 
 func (all *results) hasJudged(ref store.Ref, days []hours.Day) bool {
 	return slices.ContainsFunc(days, func(day hours.Day) bool {
-		return slices.ContainsFunc(all.Days[resultKey{day.Date, ref.Channel}].Parts, func(part judgedPart) bool { return part.Ref == ref })
+		return slices.ContainsFunc(all.Days[resultKey{day.Date, ref.Channel}].Scopes, func(t takeScope) bool { return t.Ref == ref })
 	})
 }
 
-// withoutHours returns a Day for each recorded channel that plan leaves out.
-func (p *planner) withoutHours(date string) (days []*Day) {
-	hasHours := func(channel string) bool { return p.Of(p.bases[channel]).On(date).IsSet() }
-	for _, channel := range p.existing(slices.DeleteFunc(slices.Sorted(maps.Keys(p.channels)), hasHours), date) {
-		days = append(days, &Day{Date: date, Channel: channel, To: p.Of(p.bases[channel]).Day(date).End, Absence: Unknown})
-	}
-	return days
-}
-
-// cellOf takes a day as it is without a recording. The result is zero if it was never verified.
-func (p *planner) cellOf(day *Day, last result) Cell {
-	base := p.bases[day.Channel]
-	recordings, basis := p.review(day, last.Parts)
+// cellOf takes the last result of a subject, which is zero if it was never verified.
+func (p *plant) cellOf(a *store.Archive, s *subject, last result) Cell {
+	s.day.Blind, s.day.UnusedLines = last.Blind, last.UnusedLines
+	recordings, basis := s.review(a, last)
+	s.day.Recordings = recordings
 	c := Cell{
-		Day: p.Of(base).Day(day.Date), Channel: day.Channel, Base: base, Hours: day.Hours, Names: p.namesOn(day),
-		Verified: last.Time, Fault: last.Fault, Recordings: recordings,
+		Day: p.Of(s.day.Base).Day(s.day.Date), Channel: s.day.Channel, Base: s.day.Base, Hours: s.day.Hours,
+		Verified: last.Time, Fault: last.Fault, Result: s.day,
 	}
-	absence := State(day.Absence)
+	for _, ref := range s.onDate {
+		c.Names = append(c.Names, ref.String())
+	}
+	end := s.facts.Hours.To
+	if !s.hasHours() {
+		end = s.facts.Date.To
+	}
+	absence := State(judge.Day(s.facts).Absence) // These facts have no recording.
+	mayHaveLoss := slices.ContainsFunc(p.recordings[s.day.Base], func(i store.Info) bool { return !i.Verdict.Sound() && slices.Contains(s.onDate, i.Ref()) })
 	switch {
-	case p.Now.Before(day.To):
+	case s.facts.Now < end:
 		c.State = Running
 	case basis == last.Basis:
 		c.IsCurrent = true
 		c.State = cmp.Or(State(last.Verdict), absence)
-	case len(c.Names) == 0:
+	case len(s.inHours) == 0 && !mayHaveLoss:
 		c.State = absence
 	default:
 		c.State = NotVerified

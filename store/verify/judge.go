@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/background"
+	"github.com/moldtape/moldtape/store/internal/judge"
 )
 
 // A Request says what a verdict is about.
@@ -38,106 +39,110 @@ type Request struct {
 // A PeriodFunc returns the period of a recording. The day is zero unless a date has selected it.
 type PeriodFunc func(v *store.View, day hours.Day) (Period, error)
 
-// A trial is one period of one channel, with the recordings that may cover it.
-type trial struct {
-	period Period
-	refs   []store.Ref
-
-	neighbours []store.Ref // are reported only if they have a packet in the period, or help to enclose it
-	suspects   []store.Ref // are also reported for a loss or a doubt there
-
-	blind store.Outages // see blindTimes
-	seen  store.Times   // the part of the period for which the outages of our capture are known; zero for imports
-
-	day *Day // gets the result; for the period of a request, nobody reads it
-
-	// This has other hours in which the venue may have traded, such as the usual ones on a holiday. They count if they show a loss.
-	possible   *trial
-	needsProof bool // As such a trial, it also counts if packets do not enclose it.
-}
-
-// A hearing is one call of Judge.
-type hearing struct {
+// A plan lists what a Request must judge.
+type plan struct {
 	Request
 	archive   *store.Archive
 	selection store.Selection
-	planner   *planner    // nil unless whole days are judged
-	whole     []store.Ref // are judged without a period
-	trials    []*trial
-	days      []*Day
-	channels  map[string][]*store.View // all loaded recordings
+	whole     []store.Ref // are reported without a period
+	subjects  []*subject
+	absences  []store.Absence
 }
 
-// Judge selects the recordings that a verdict covers, and verifies them as Run does. It stores the verdicts on days for Grid.
+// Judge selects the recordings that a verdict covers, and verifies them as Run does. Then it reads the facts
+// of each date or period, and passes them to package judge. It stores the verdicts on dates for Grid.
 func Judge(ctx context.Context, a *store.Archive, q Request) (r Report, err error) {
-	h := &hearing{Request: q, archive: a}
-	if err := h.prepare(); err != nil {
-		return r, err
-	}
-	if q.Selected != nil {
-		q.Selected(h.selection)
-	}
-	r, err = h.run(ctx)
+	p, err := newPlan(a, q)
 	if err != nil {
 		return r, err
 	}
-	for _, day := range h.selection.Days {
+	if q.Selected != nil {
+		q.Selected(p.selection)
+	}
+	r, err = p.verify(ctx)
+	if err != nil {
+		return r, err
+	}
+	if err := p.judge(ctx, &r); err != nil {
+		return r, err
+	}
+	for i, day := range p.selection.Days {
 		r.countVanished()
-		r.addAbsence(h.absenceOf(day))
+		r.addAbsence(p.absences[i])
 		r.isPending = r.isPending || slices.ContainsFunc(r.awaited, day.MayLack)
 	}
 	r.shared = append(r.shared, q.Faults...)
-	r.Days = h.sumDays(r.Recordings)
 	r.sum()
 	if len(q.Names) == 0 {
 		r.leaveOutStrangers()
 	}
-	if h.planner != nil && len(r.Days) > 0 {
-		h.planner.storeResults(r)
+	if q.Period == nil && len(r.Days) > 0 {
+		p.storeResults(r)
 	}
 	return r, nil
 }
 
-// prepare selects the recordings, and finds their periods.
-func (h *hearing) prepare() error {
+// Days returns Report.Days for the names that mean a date, and skips the others. It reads only the packets that
+// the verdicts need, and changes no file. So it knows only the damage that was found before.
+func Days(ctx context.Context, a *store.Archive, now time.Time, names []string) ([]*Day, error) {
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !store.MeansDate(name) })
+	p, err := newPlan(a, Request{Names: names, Now: now, NeedsProof: true})
+	if errors.Is(err, store.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	var r Report
+	err = p.judge(ctx, &r)
+	return r.Days, err
+}
+
+// newPlan selects and loads the recordings.
+func newPlan(a *store.Archive, q Request) (*plan, error) {
+	p := &plan{Request: q, archive: a, selection: store.Selection{Dates: map[store.Ref][]string{}}}
+	for _, name := range q.Names {
+		if err := p.addName(name); err != nil {
+			return nil, err
+		}
+	}
+	if q.Period != nil {
+		return p, p.addPeriods()
+	}
+	slices.SortStableFunc(p.subjects, func(a, b *subject) int { return a.day.compare(&b.day) })
+	p.subjects = slices.CompactFunc(p.subjects, func(a, b *subject) bool { return a.day.compare(&b.day) == 0 })
+	return p, load(a, p.subjects...)
+}
+
+func (p *plan) addName(name string) error {
 	scope := store.WithCopies
-	if h.NeedsProof || h.Period != nil {
+	if p.NeedsProof || p.Period != nil {
 		scope = store.WholeDay
 	}
-	h.selection.Dates = map[store.Ref][]string{}
-	for _, name := range h.Names {
-		s, err := store.Select(h.archive, h.Now, scope, name)
-		var p *planner
-		var days []*Day
-		if len(s.Days) > 0 && h.Period == nil {
-			p = newPlanner(h.archive, s)
-			h.planner = p
-			days = p.plan(s.Days[0])
-		}
-		isAbsent := (len(days) > 0 || h.OnlyHours) && errors.Is(err, store.ErrNotFound) // The days report that.
-		if err != nil && !isAbsent {
-			return err
-		}
-		if h.OnlyHours && len(days) == 0 {
-			continue
-		}
-		h.addSelection(s)
-		for _, day := range days {
-			if h.addDay(day) == day {
-				h.trials = append(h.trials, p.trialOf(day))
-			}
-			s.Refs = slices.DeleteFunc(s.Refs, func(ref store.Ref) bool { return p.isOf(day, ref) })
-		}
-		h.addWhole(s)
+	s, err := store.Select(p.archive, p.Now, scope, name)
+	var subjects []*subject
+	if len(s.Days) > 0 && p.Period == nil {
+		subjects = newPlant(s.Calendars, s.All).subjectsOf(s.Days[0], s.Refs)
 	}
-	if h.Period != nil {
-		return h.addPeriods()
+	hasHours := slices.ContainsFunc(subjects, (*subject).hasHours)
+	isAbsent := (hasHours || p.OnlyHours) && errors.Is(err, store.ErrNotFound) // The days report that.
+	if err != nil && !isAbsent {
+		return err
 	}
+	if p.OnlyHours && !hasHours {
+		return nil
+	}
+	p.addSelection(s)
+	if len(s.Days) == 0 {
+		p.whole = append(p.whole, s.Refs...)
+		return nil
+	}
+	p.addDate(s.Days[0].Absence(), subjects)
 	return nil
 }
 
-func (h *hearing) addSelection(s store.Selection) {
-	all := &h.selection
+func (p *plan) addSelection(s store.Selection) {
+	all := &p.selection
 	all.Refs = append(all.Refs, s.Refs...)
 	all.Days = append(all.Days, s.Days...)
 	all.Shadowed = append(all.Shadowed, s.Shadowed...)
@@ -147,111 +152,148 @@ func (h *hearing) addSelection(s store.Selection) {
 	}
 }
 
-// addWhole adds the recordings of one name that have no trading hours.
-func (h *hearing) addWhole(s store.Selection) {
-	h.whole = append(h.whole, s.Refs...)
-	for _, selected := range s.Days {
-		for _, ref := range s.Refs {
-			day := h.addDay(&Day{Date: selected.Date, Channel: ref.Channel})
-			day.refs = append(day.refs, ref)
+// addDate adds the subjects of one name. Of its absent channels, it keeps those that no hours give a verdict.
+func (p *plan) addDate(absent store.Absence, subjects []*subject) {
+	var silent []string
+	for _, s := range subjects {
+		if s.hasHours() {
+			continue
+		}
+		p.whole = append(p.whole, s.onDate...)
+		if slices.Contains(absent.Channels, s.day.Channel) {
+			s.inHours = nil // A recording may have messages only before and after the date.
+			silent = append(silent, s.day.Channel)
 		}
 	}
-}
-
-// addDay returns the Day with the date and the channel of d. That is d if there was none.
-func (h *hearing) addDay(d *Day) *Day {
-	i, exists := slices.BinarySearchFunc(h.days, d, func(a, b *Day) int {
-		return cmp.Or(cmp.Compare(a.Date, b.Date), cmp.Compare(a.Channel, b.Channel))
-	})
-	if !exists {
-		h.days = slices.Insert(h.days, i, d)
+	if p.Period == nil {
+		absent.Channels = silent
 	}
-	return h.days[i]
+	p.absences = append(p.absences, absent)
+	p.subjects = append(p.subjects, subjects...)
 }
 
-// addPeriods adds the trials for the period of the request. A time of day gives each day its own one.
-func (h *hearing) addPeriods() error {
-	a := h.archive
-	h.whole = nil
-	if err := a.TakeInventory(h.selection.Refs...); err != nil {
+// addPeriods adds the subjects for the period of the request. A time of day gives each day its own one.
+func (p *plan) addPeriods() error {
+	a := p.archive
+	p.whole = nil
+	if err := a.TakeInventory(p.selection.Refs...); err != nil {
 		return err
 	}
-	for _, infos := range bySource(viewsOf(a, h.selection.Refs)) {
-		trials := map[Period]*trial{}
+	for _, infos := range bySource(viewsOf(a, p.selection.Refs)) {
+		subjects := map[Period]*subject{}
 		for _, info := range slices.Backward(infos) {
-			p, err := h.Period(a.Loaded(info.Ref()), h.selection.DaysOf(info)[0])
+			period, err := p.Period(a.Loaded(info.Ref()), p.selection.DaysOf(info)[0])
 			if err != nil {
 				return err
 			}
 			// If no recording has a part in a period, the newest one must show that.
-			isCovered := trials[p] != nil || slices.ContainsFunc(infos, p.overlaps)
-			if trials[p] == nil {
-				trials[p] = &trial{period: p, day: &Day{}}
+			isCovered := subjects[period] != nil || slices.ContainsFunc(infos, period.overlaps)
+			if subjects[period] == nil {
+				subjects[period] = p.subjectOf(info.Channel, period)
 			}
-			t := trials[p]
-			if !isCovered || p.overlaps(info) {
-				t.refs = append(t.refs, info.Ref())
-			} else if !info.Verdict.Sound() {
-				t.suspects = append(t.suspects, info.Ref())
+			s := subjects[period]
+			isInside := !isCovered || period.overlaps(info)
+			if isInside {
+				s.inHours = append(s.inHours, info.Ref())
+			}
+			if isInside || !info.Verdict.Sound() {
+				s.onDate = append(s.onDate, info.Ref())
+				s.takes = s.onDate
 			}
 		}
-		h.trials = slices.AppendSeq(h.trials, maps.Values(trials))
+		p.subjects = slices.AppendSeq(p.subjects, maps.Values(subjects))
 	}
 	return nil
 }
 
-// run reads each recording once, and narrows the result to the trials.
-func (h *hearing) run(ctx context.Context) (Report, error) {
-	refs := slices.Concat(h.whole, h.narrowed())
-	c := &verifier{archive: h.archive, storesFindings: true, meter: background.Meter{Report: h.Progress}, report: newReport()}
-	if len(refs) > 0 || len(h.Names) == 0 { // Without a recording, the verifier reads all.
+func (p *plan) subjectOf(channel string, period Period) *subject {
+	times := timesOf(period.From, period.To)
+	times.To = cmp.Or(times.To, store.Forever)
+	return &subject{
+		day:   Day{Channel: channel, From: period.From, To: period.To},
+		facts: judge.Facts{Subject: judge.PeriodAlone, Now: stampOf(p.Now), Date: times, Hours: times, Usual: times, IsExpected: true},
+	}
+}
+
+// verify reads each recording once.
+func (p *plan) verify(ctx context.Context) (Report, error) {
+	refs := slices.Clone(p.whole)
+	for _, s := range p.subjects {
+		refs = append(refs, s.takes...)
+	}
+	c := &verifier{archive: p.archive, storesFindings: true, meter: background.Meter{Report: p.Progress}, report: newReport()}
+	if len(refs) > 0 || len(p.Names) == 0 { // Without a recording, the verifier reads all.
 		if err := c.run(ctx, refs); err != nil {
 			return c.report, err
 		}
 	}
-	r := c.report
-	if len(h.Names) == 0 { // A period may have left out some recordings.
-		r.countVanished()
-		r.countUnassigned()
+	if len(p.Names) == 0 { // A period may have left out some recordings.
+		c.report.countVanished()
+		c.report.countUnassigned()
 	}
-	h.channels = map[string][]*store.View{}
-	for _, v := range h.archive.Views() {
-		h.channels[v.Ref().Channel] = append(h.channels[v.Ref().Channel], v)
-	}
-	err := r.narrow(ctx, h)
-	return r, err
+	return c.report, nil
 }
 
-// narrowed returns the recordings of all trials.
-func (h *hearing) narrowed() (refs []store.Ref) {
-	for _, t := range h.trials {
-		refs = slices.Concat(refs, t.all(), cmp.Or(t.possible, t).all())
+// judge replaces the verified recordings of each subject by their judged parts. Faults of other messages become notes.
+func (p *plan) judge(ctx context.Context, r *Report) error {
+	if len(p.subjects) == 0 {
+		return nil
 	}
-	return refs
-}
-
-func (t *trial) all() []store.Ref { return slices.Concat(t.refs, t.suspects, t.neighbours) }
-
-// absenceOf adds a Day for each absent channel. It leaves out those whose hours give them a verdict.
-func (h *hearing) absenceOf(selected store.Day) store.Absence {
-	absent := selected.Absence()
-	absent.Channels = slices.DeleteFunc(absent.Channels, func(channel string) bool {
-		return h.addDay(&Day{Date: absent.Date, Channel: channel, Absence: Unknown}).Hours != ""
-	})
-	return absent
-}
-
-// sumDays completes the days. Those without hours have no trial, so they take their recordings from all.
-func (h *hearing) sumDays(all []Recording) []*Day {
-	for _, day := range h.days {
-		for _, r := range all {
-			if slices.Contains(day.refs, r.Ref()) {
-				day.add(r)
-			}
+	reader := newFactReader(p.archive, r.Recordings)
+	faults := r.Faults
+	r.Recordings = slices.DeleteFunc(r.Recordings, func(x Recording) bool { return !slices.Contains(p.whole, x.Ref()) })
+	for _, s := range p.subjects {
+		if err := reader.judge(ctx, s); err != nil {
+			return err
 		}
-		day.sum(h)
+		if s.hasHours() {
+			r.Recordings = append(r.Recordings, s.day.Recordings...)
+		}
+		if s.facts.IsExpected || s.day.Verdict != "" {
+			r.Days = append(r.Days, &s.day)
+		}
 	}
-	return h.days
+	slices.SortStableFunc(r.Recordings, func(a, b Recording) int { return a.Ref().Compare(b.Ref()) })
+	if p.Period != nil {
+		r.Days = p.daysOfPeriods(reader)
+	}
+	r.sum()
+	r.Notes = append(r.Notes, slices.DeleteFunc(faults, func(f store.Fault) bool { return slices.Contains(r.Faults, f) })...)
+	return nil
+}
+
+// daysOfPeriods returns the rows for a typed period, if a date has selected its recordings.
+func (p *plan) daysOfPeriods(reader *factReader) (days []*Day) {
+	for _, s := range p.subjects {
+		if len(s.takes) == 0 { // A recording of another day covers this period.
+			continue
+		}
+		v := p.archive.Loaded(s.takes[0])
+		if day := p.selection.DaysOf(v.Info())[0]; day.Date != "" {
+			s.day.Date = day.Date
+			s.day.MissingOutside = missingOn(day, reader.channels[s.day.Channel])
+			s.day.MissingOutside -= min(s.day.Missing, s.day.MissingOutside)
+			days = append(days, &s.day)
+		}
+	}
+	for _, absent := range p.absences {
+		for _, channel := range absent.Channels {
+			days = append(days, &Day{Date: absent.Date, Channel: channel, Absence: Unknown})
+		}
+	}
+	slices.SortStableFunc(days, (*Day).compare)
+	return slices.CompactFunc(days, func(a, b *Day) bool { return a.compare(b) == 0 })
+}
+
+// missingOn counts the lost messages that may lie on a date.
+func missingOn(day hours.Day, views []*store.View) (missing uint64) {
+	for _, v := range views {
+		if s := v.Summary(); s.Overlaps(day.Begin, day.End) && !s.IsVoid() {
+			seqs, _ := store.SeqsOfDay(v, day) // The verdict has read the same messages.
+			missing += countLost(s.HoleList, seqs)
+		}
+	}
+	return missing
 }
 
 func (r *Report) addAbsence(absent store.Absence) {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
+	"github.com/moldtape/moldtape/store/internal/judge"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
@@ -17,7 +17,7 @@ import (
 
 const (
 	// resultLayout must change with result, and with each rule that can make a verdict worse.
-	resultLayout = 2
+	resultLayout = 3
 
 	maxResultDates = 100
 )
@@ -27,19 +27,23 @@ type result struct {
 	Time    time.Time
 	Verdict store.Verdict
 	Fault   string // of the archive as a whole
-	Parts   []judgedPart
-	Basis   [sha256.Size]byte // the result is valid while this is unchanged; see planner.review
+	Scopes  []takeScope
+	Basis   [sha256.Size]byte // the result is valid while this is unchanged; see subject.review
+
+	// These explain the verdict; see Day.
+	Blind       store.Outages
+	UnusedLines []string
 }
 
-// A judgedPart is what a verification has learned about a recording by reading its messages.
-type judgedPart struct {
-	Ref    store.Ref
-	Period *Period // nil if the whole recording was judged
-	Seqs   moldcast.Range
-	Blind  store.Outages
+// A takeScope is what a verification has learned about a recording by reading its packets.
+type takeScope struct {
+	Ref   store.Ref
+	Scope judge.Scope
 }
 
 type resultKey struct{ Date, Channel string }
+
+func (s *subject) key() resultKey { return resultKey{s.day.Date, s.day.Channel} }
 
 // results is the content of the cache.
 type results struct {
@@ -60,62 +64,63 @@ func (all *results) put(key resultKey, r result) {
 }
 
 // storeResults ignores errors, because a bucket has no cache, and not each user may write one.
-func (p *planner) storeResults(r Report) {
+func (p *plan) storeResults(r Report) {
 	_ = cache.UpdateVerdicts(p.archive, func() any {
 		all := readResults(p.archive)
-		for _, day := range r.Days {
-			all.put(resultKey{day.Date, day.Channel}, p.resultOf(day, r.shared))
+		for _, s := range p.subjects {
+			all.put(s.key(), s.result(p.archive, r.shared))
 		}
 		maps.DeleteFunc(all.Days, func(key resultKey, _ result) bool { return !slices.Contains(all.Dates, key.Date) })
 		return all
 	})
 }
 
-// resultOf lets a fault of the whole archive fail each channel, because it fails the report.
-func (p *planner) resultOf(day *Day, shared []store.Fault) result {
-	r := result{Time: p.Now.UTC(), Verdict: day.Verdict, Parts: day.parts}
+// result lets a fault of the whole archive fail each channel, because it fails the report.
+func (s *subject) result(a *store.Archive, shared []store.Fault) result {
+	r := result{Time: s.facts.Now.Time(), Verdict: s.day.Verdict, Scopes: s.scopes, Blind: s.day.Blind, UnusedLines: s.day.UnusedLines}
 	if len(shared) > 0 {
 		r.Verdict = verdict.Of(verdict.Evidence{Damaged: true})
 		r.Fault = shared[0].String()
 	}
-	_, r.Basis = p.review(day, r.Parts)
+	_, r.Basis = s.review(a, r)
 	return r
 }
 
-// review judges the parts of a day again, without reading a message. It also returns a hash of all that their
-// verdict rests on. The other days of a long session do not change that hash.
-func (p *planner) review(day *Day, parts []judgedPart) (recordings []Recording, basis [sha256.Size]byte) {
-	from, to, _ := p.Of(p.bases[day.Channel]).On(day.Date).Period(day.Date)
-	facts := fmt.Appendln(nil, resultLayout, from.Unix(), to.Unix(), p.Now.Before(from), p.Now.Before(to), p.namesOn(day))
-	for _, part := range parts {
-		v := p.archive.Loaded(part.Ref)
-		r := Recording{Summary: v.Summary(), Blind: part.Blind}
-		var messages uint64 // A whole recording may grow, as long as its verdict stays.
-		if part.Period != nil {
-			r.narrow(&enclosure{Period: *part.Period, view: v, seqs: part.Seqs, from: stampOf(part.Period.From), to: stampOf(part.Period.To)})
-			messages = r.Messages
+// review judges the takes of an earlier result again, without reading a message. It also returns a hash of all
+// that their verdict rests on. The other days of a long session do not change that hash.
+func (s *subject) review(a *store.Archive, last result) (recordings []Recording, basis [sha256.Size]byte) {
+	f := s.facts
+	facts := fmt.Appendln(nil, resultLayout, f.Hours, f.Usual, f.Now < f.Hours.From, f.Now < f.Hours.To, f.IsExpected, s.hasUnits, s.onDate)
+	for _, t := range last.Scopes {
+		v := a.Loaded(t.Ref)
+		whole := v.Summary()
+		part := t.Scope.Judge(contentsOf(v, whole))
+		r := s.recordingOf(v, whole, part)
+		if part.Counts {
+			recordings = append(recordings, r)
 		}
-		facts = fmt.Appendln(facts, r.Verdict, r.IsVoid())
+		if !s.hasHours() { // A whole recording may grow, as long as its verdict stays.
+			r.Messages = 0
+		}
+		facts = fmt.Appendln(facts, r.Verdict, r.IsVoid(), sourceOffsets(v))
 		if r.Fault == "" { // A running process counts the messages of a deleted file until it reads them.
-			facts = fmt.Appendln(facts, messages, r.Missing-r.Awaited, r.PrunedMessages)
+			facts = fmt.Appendln(facts, r.Messages, r.Missing-r.Awaited, r.PrunedMessages)
 		}
-		recordings = append(recordings, r)
+		if last.Verdict != store.Complete {
+			facts = fmt.Appendln(facts, len(s.allUnits), s.evidenceOf(v))
+		}
 	}
 	return recordings, sha256.Sum256(facts)
 }
 
-// namesOn returns the recordings that reach into the time in which a channel may have traded on a day.
-func (p *planner) namesOn(day *Day) (names []string) {
-	h := p.Of(p.bases[day.Channel])
-	t := p.trialBy(h.Possible(day.Date), day)
-	if day.Hours == "" {
-		whole := h.Day(day.Date)
-		t = p.withRecordings(&trial{period: Period{From: whole.Begin, To: whole.End}, day: day})
-	}
-	// A fault may hide the times of a recording. Such a one is always loaded.
-	damaged := slices.DeleteFunc(t.suspects, func(ref store.Ref) bool { return p.archive.Loaded(ref).Info().Fault == "" })
-	for _, ref := range append(t.refs, damaged...) {
-		names = append(names, ref.String())
-	}
-	return names
+// evidenceOf describes what can prove the hours without adding a message to them, such as the heartbeats of a peer.
+func (s *subject) evidenceOf(v *store.View) string {
+	witnessed, packets := store.Witnessed(v), store.PacketTimes(v)
+	var watched, repeated store.TimeSet
+	watched.Add(witnessed.Watched...)
+	repeated.Add(witnessed.Repeated...)
+	date, hours := s.facts.Date, s.facts.Hours
+	onDate := slices.DeleteFunc(witnessed.Packets, func(p store.Sighting) bool { return p.Time < date.From || p.Time > date.To })
+	_, hasEnded := v.Ended()
+	return fmt.Sprint(len(onDate), watched.Within(date), repeated.Within(date), max(packets.From, hours.From), min(packets.To, hours.To), hasEnded)
 }

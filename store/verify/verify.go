@@ -1,6 +1,8 @@
 // Package verify gives recordings their verdict. It reads every message, and compares the
 // audit log, the manifests, the signed statements and the files with each other.
 //
+// For a date or a period, [Judge] then reads the facts, and package judge has all the rules.
+//
 // No fault is harmless until that is proved. [Settle] ends those for which a repair has a
 // proof, and those that a person accepts.
 package verify
@@ -59,10 +61,8 @@ type Recording struct {
 
 	Outages store.Outages `json:"outages,omitempty"` // across which a hole or a possible restart lies
 
-	// Blind has the parts of the period in which no capture of the channel was running, and that no packets bridge.
+	// Blind has the parts of the period that may hide messages, each with its cause.
 	Blind store.Outages `json:"blind,omitempty"`
-
-	seqs moldcast.Range // that may have been sent within Period
 }
 
 // PeriodOrZero returns the zero Period if the whole recording was judged.

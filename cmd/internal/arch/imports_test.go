@@ -182,6 +182,7 @@ var pure = []string{
 	"replay/pace",
 	"store/internal/block",
 	"store/internal/inventory",
+	"store/internal/judge",
 	"store/internal/ledger",
 	"store/internal/verdict",
 	"store/steady",

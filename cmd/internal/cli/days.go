@@ -15,14 +15,6 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// absenceTexts say why a channel has no recording on a day.
-var absenceTexts = map[verify.Absence]string{
-	verify.Closed:      "no trading",
-	verify.NotBegun:    "the period has not begun",
-	verify.NotRecorded: "no recording within the trading hours",
-	verify.Unknown:     "no recording, and no key hours that would require one",
-}
-
 // printDays writes a table with one row for each channel, for each date.
 func printDays(w io.Writer, zone term.Zone, days []*verify.Day) {
 	defer noteCorrections(w, days)
@@ -32,11 +24,23 @@ func printDays(w io.Writer, zone term.Zone, days []*verify.Day) {
 		term.Fprintf(w, "Report for %v %s, with times in %v\n\n", midnight.Weekday(), date, zone)
 		t := term.NewTable(w, "CHANNEL\tPERIOD\tVERDICT\tMESSAGES\tMISSING\tWHAT HAPPENED")
 		for _, d := range ofDate {
-			t.Row(d.Channel, periodText(zone, d), cmp.Or(d.Verdict, "-"), term.Comma(d.Messages), term.Comma(d.Missing), whatHappened(zone, d))
+			happened := explain.WhatHappened(d, zone.Location)
+			t.Row(d.Channel, periodText(zone, d), cmp.Or(d.Verdict, "-"), term.Comma(d.Messages), term.Comma(d.Missing+d.LostOutside), cmp.Or(happened, "-"))
 		}
 		t.Flush()
 		term.Fprintln(w)
 	}
+}
+
+// printDayLines writes one line for each day that has a verdict, and returns these verdicts.
+func printDayLines(w io.Writer, zone term.Zone, prefix string, days []*verify.Day) (verdicts []store.Verdict) {
+	for _, d := range days {
+		if d.Verdict != "" {
+			term.Fprintln(w, prefix+explain.DayLine(d, zone.Location))
+			verdicts = append(verdicts, d.Verdict)
+		}
+	}
+	return verdicts
 }
 
 // periodText leaves out the date of the heading. Without a period, it names the recordings that were judged whole.
@@ -58,32 +62,16 @@ func betweenTimes(from, to time.Time, format func(time.Time) string) string {
 	return describe(from, "the beginning") + " to " + describe(to, "the end")
 }
 
-func whatHappened(zone term.Zone, d *verify.Day) string {
-	var outages []string
-	for _, o := range d.Outages {
-		text := o.Describe(zone.Location)
-		if d.Verdict == store.Complete {
-			text = "a lossless interruption " + o.When(zone.Location)
-		}
-		outages = append(outages, strings.ReplaceAll(text, d.Date+" ", ""))
+// adviseOnDays names the setting or the command that lets a day be complete.
+func adviseOnDays(w io.Writer, days []*verify.Day) {
+	if i := slices.IndexFunc(days, func(d *verify.Day) bool { return len(d.UnusedLines) > 0 }); i >= 0 {
+		const advice = "next: check the lines %s, and list the expected units with the key units; `moldtape hours %s/%s --units LIST --reason TEXT` does that for this date\n"
+		term.Fprintf(w, advice, strings.Join(days[i].UnusedLines, ", "), days[i].Base, days[i].Date)
 	}
-	_, findings := explain.Parts(d.Recordings, explain.ShortClause)
-	outside := explain.Counted(d.MissingOutside, "message", " missing outside the period")
-	parts := []string{absenceTexts[d.Absence], term.Some(outages), strings.TrimPrefix(findings+outside, "; ")}
-	parts = slices.DeleteFunc(parts, func(part string) bool { return part == "" })
-	return cmp.Or(strings.Join(parts, "; "), "-")
-}
-
-// describeAbsences returns the clauses of a last line about channels without a recording.
-func describeAbsences(days []*verify.Day) (text string) {
-	channels := map[verify.Absence][]string{}
-	for _, d := range days {
-		channels[d.Absence] = append(channels[d.Absence], d.Channel)
+	if i := slices.IndexFunc(days, func(d *verify.Day) bool { return d.Absence == verify.Unknown && d.Verdict != "" }); i >= 0 {
+		const advice = "next: give %s the key hours; if the channel was removed, run `moldtape hours %[1]s/%s --end --reason TEXT`\n"
+		term.Fprintf(w, advice, days[i].Base, days[i].Date)
 	}
-	for _, reason := range []verify.Absence{verify.NotRecorded, verify.Unknown, verify.NotBegun, verify.Closed} {
-		text += explain.ShortClause(absenceTexts[reason], channels[reason])
-	}
-	return text
 }
 
 // noteCorrections names the hours that a person has corrected, and the configured ones that do not apply.

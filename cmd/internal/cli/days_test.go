@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
@@ -59,7 +59,7 @@ func TestDateJudgesTheStoredHours(t *testing.T) {
 		text    string
 	}{
 		"one recording":                   {[][]dgram{minutely("S", 0, 1, 180)}, store.Complete, `90 +0 +-\n`},
-		"a hole before the hours":         {[][]dgram{minutely("S", 0, 1, 9), controlOf("S", 8*minute, 12, 0), minutely("S", 0, 12, 180)}, store.Complete, "2 messages missing outside"},
+		"a hole before the hours":         {[][]dgram{minutely("S", 0, 1, 9), controlOf("S", 8*minute, 12, 0), minutely("S", 0, 12, 180)}, store.Incomplete, "2 messages missing outside"},
 		"a hole within them":              {[][]dgram{old, minutely("S", 0, 63, 180)}, store.Incomplete, `(?s)missing: c/S 61..62 \S+ from \S+ 21:49:31\S+ to \S+ 21:52:31`},
 		"it stops within them":            {[][]dgram{old}, store.Intact, "no packet after"},
 		"heartbeats enclose a silent day": {[][]dgram{old[:9], controlOf("S", 38*minute, 10, 0), controlOf("S", 39*minute-second, 10, 0), controlOf("S", 130*minute, 10, 0), controlOf("S", 131*minute, 10, 0)}, store.Incomplete, "no recording within"},
@@ -200,11 +200,11 @@ func TestNewHoursNeverChangeAnEarlierReport(t *testing.T) {
 func TestAnImportGivesItsHoursOnlyToItsNewDays(t *testing.T) {
 	t.Parallel()
 	archive := archiveDir(t)
-	for _, day := range []int{12, 14} {
-		importDay(t, archive, day, 1, "--channel", "c", "--set", testHours)
+	for _, day := range []int{12, 14} { // Each file ends at 22:30.
+		importDay(t, archive, day, 80, "--channel", "c", "--set", testHours)
 	}
 	for _, day := range []int{12, 13, 15} {
-		importDay(t, archive, day, 1, "--channel", "c", "--set", "hours=Mon-Thu 21:30-22:00 UTC")
+		importDay(t, archive, day, 80, "--channel", "c", "--set", "hours=Mon-Thu 21:30-22:00 UTC")
 	}
 	for day, code := range map[int]int{12: 1, 13: 0, 14: 1, 15: 0, 16: 0} {
 		mustExit(t, code, archive, "verify", "--strict", fmt.Sprint("2016-09-", day))
@@ -392,7 +392,7 @@ func TestTheReportClaimsOnlyWhatIsKnownOfAnOutage(t *testing.T) {
 		"^the capture was down or received nothing from": {Verdict: store.Unverified, Outages: store.Outages{open}},
 	} {
 		day.Date = tuesday
-		wantMatch(t, whatHappened(term.Zone{Location: time.UTC}, day), want)
+		wantMatch(t, explain.WhatHappened(day, time.UTC), want)
 	}
 }
 

@@ -61,6 +61,13 @@ type site struct {
 	names []string
 }
 
+// diffReport is "diff --json". For a date, it has the verdicts of that date at both sites.
+type diffReport struct {
+	compare.Report
+	DaysHere  []*verify.Day `json:"days_here,omitempty"`
+	DaysThere []*verify.Day `json:"days_there,omitempty"`
+}
+
 func runDiff(ctx context.Context, e *env, here, there site) error {
 	pairs, err := selectPairs(ctx, e, here, there)
 	if errors.Is(err, compare.ErrItself) {
@@ -69,13 +76,23 @@ func runDiff(ctx context.Context, e *env, here, there site) error {
 		return err
 	}
 	update, end := e.progress("diff")
-	report, err := compare.Diff(ctx, pairs, update)
+	var report diffReport
+	report.Report, err = compare.Diff(ctx, pairs, update)
 	end()
 	if err != nil {
 		return err
 	}
+	report.DaysHere, err = verify.Days(ctx, here.Archive, e.zone.Now(), here.names)
+	if err != nil {
+		return err
+	}
+	nameThere := slices.Concat(there.names, here.names)[:1]
+	report.DaysThere, err = verify.Days(ctx, there.Archive, e.zone.Now(), nameThere)
+	if err != nil {
+		return err
+	}
 	files, dir := strings.Join(e.files.names, " "), here.Dir()
-	_ = e.printResult(report, func(w io.Writer) { printDiff(w, report, cmp.Or(files, dir), there.Dir()) }) // Main reports a failed write.
+	_ = e.printResult(report, func(w io.Writer) { report.print(w, e.zone, cmp.Or(files, dir), there.Dir()) }) // Main reports a failed write.
 	if report.Outcome != compare.Same {
 		return errReported
 	}
@@ -117,34 +134,39 @@ func selectSite(e *env, a site, isNamed bool) (compare.Site, error) {
 	return compare.Site{Archive: a.Archive, Selected: selection.Refs, Spans: spans, IsNamed: isNamed}, err
 }
 
-// printDiff writes a paragraph for each pair. The last line begins with the outcome of all.
-func printDiff(w io.Writer, report compare.Report, here, there string) {
+// print writes a paragraph for each pair. The last line begins with the outcome of all.
+func (report diffReport) print(w io.Writer, zone term.Zone, here, there string) {
 	outcomes := map[compare.Outcome]int{}
-	var compared []store.Summary
-	for i, r := range report.Recordings {
-		if i > 0 {
+	verdicts := slices.Concat(printDayLines(w, zone, "here: ", report.DaysHere), printDayLines(w, zone, "there: ", report.DaysThere))
+	for _, r := range report.Recordings {
+		if len(verdicts) > 0 {
 			term.Fprintln(w)
 		}
-		compared = append(compared, printSide(w, "here", here, r.Here)...)
-		compared = append(compared, printSide(w, "there", there, r.There)...)
+		sides := slices.Concat(printSide(w, "here", here, r.Here, report.DaysHere), printSide(w, "there", there, r.There, report.DaysThere))
+		verdicts = append(verdicts, sides...)
 		printFindings(w, r)
-		term.Fprintf(w, "%s: %s\n", r.Outcome, describeResult(r))
+		term.Fprintf(w, "%s: %s\n", r.Outcome, describeResult(r, sides))
 		outcomes[r.Outcome]++
 	}
-	if n := len(report.Recordings); n != 1 {
+	if n := len(report.Recordings); n != 1 || len(report.DaysHere) > 1 {
 		term.Fprintf(w, "\n%s: %s, %d same, %d different, %d unknown; the worst verdict is %s\n", report.Outcome, term.Count(n, "recording"),
-			outcomes[compare.Same], outcomes[compare.Differs], outcomes[compare.Unknown], store.WorstOf(compared))
+			outcomes[compare.Same], outcomes[compare.Differs], outcomes[compare.Unknown], store.Worst(verdicts...))
 	}
 }
 
-// printSide describes the recording of a side, and returns it if there is one.
-func printSide(w io.Writer, side, archive string, s *store.Summary) []store.Summary {
+// printSide describes the recording of a side, and returns its verdict if there is one. For a date, that is the verdict of the date.
+func printSide(w io.Writer, side, archive string, s *store.Summary, days []*verify.Day) []store.Verdict {
 	if s == nil {
 		term.Fprintf(w, "%s: %s has no matching recording\n", side, archive)
 		return nil
 	}
-	term.Fprintf(w, "%s: %v in %s is %s: %s\n", side, s.Ref(), archive, s.Verdict, explain.Contents([]verify.Recording{{Summary: *s}}))
-	return []store.Summary{*s}
+	contents := explain.Contents([]verify.Recording{{Summary: *s}})
+	if i := slices.IndexFunc(days, func(d *verify.Day) bool { return d.Channel == s.Channel && d.Verdict != "" }); i >= 0 {
+		term.Fprintf(w, "%s: %v in %s has, on all its days: %s\n", side, s.Ref(), archive, contents)
+		return []store.Verdict{days[i].Verdict}
+	}
+	term.Fprintf(w, "%s: %v in %s is %s: %s\n", side, s.Ref(), archive, s.Verdict, contents)
+	return []store.Verdict{s.Verdict}
 }
 
 func printFindings(w io.Writer, r compare.Result) {
@@ -200,7 +222,7 @@ func printLead(w io.Writer, l compare.Lead, equal uint64) {
 }
 
 // describeResult also names what both sides lack, so that "same" does not read as "complete".
-func describeResult(r compare.Result) string {
+func describeResult(r compare.Result, verdicts []store.Verdict) string {
 	const advice = "; if it has another name at the other site, add that as OTHER"
 	if r.There == nil {
 		return fmt.Sprintf("%v is only here%s", r.Here.Ref(), advice)
@@ -217,5 +239,5 @@ func describeResult(r compare.Result) string {
 	if r.Here.Unsequenced+r.There.Unsequenced > 0 {
 		parts = append(parts, "unsequenced packets are not compared")
 	}
-	return fmt.Sprintf("%s; the verdict is %s here and %s there", strings.Join(parts, "; "), r.Here.Verdict, r.There.Verdict)
+	return fmt.Sprintf("%s; the verdict is %s here and %s there", strings.Join(parts, "; "), verdicts[0], verdicts[1])
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,6 +43,7 @@ are fetched too, if a source has them. Doubts and faults end if a source has the
 For a date, nodes and archives come first, and also supply missed sessions.
 A failure does not stop the other recordings.
 The exit code is 1 if holes, doubts or faults remain, or a needed source is refused. Ctrl-C keeps what was filled.
+For a date, only what fails its verdict counts.
 A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,login=FILE. See "Record" in the manual.`,
 		example: `moldtape repair yesterday --from 10.1.2.3:26400 --from /mnt/peer/moldtape
 moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`,
@@ -70,8 +72,10 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 		return err
 	}
 	c.isOneOfMany = len(refs) > 1
-	err = forEach(ctx, c.env, refs, func(ref store.Ref) error {
+	hasWorked := true
+	failure := forEach(ctx, c.env, refs, func(ref store.Ref) error {
 		report, err := c.repair(ctx, ref.Exact())
+		hasWorked = hasWorked && (err == nil || report != nil && report.HasWorked())
 		if report == nil {
 			return err
 		}
@@ -79,17 +83,26 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 		_ = c.printResult(report, func(w io.Writer) { c.print(w, report) }) // Main reports a failed write.
 		return err
 	})
+	dates := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !store.MeansDate(name) })
+	if len(dates) == 0 || ctx.Err() != nil {
+		return failure
+	}
+	err = c.withNamed(names, func(a *store.Archive) error { return c.checkDates(ctx, a, dates) })
+	if err == nil && hasWorked && len(dates) == len(names) {
+		return nil // What remains lies on other dates, or in a stop outside the hours.
+	}
+	return cmp.Or(failure, err)
+}
+
+// checkDates gives the verdicts of `verify`. They also fail for what no single recording shows, such as an outage at the close.
+func (c *repairCommand) checkDates(ctx context.Context, a *store.Archive, dates []string) error {
+	r, err := verify.Judge(ctx, a, verify.Request{Names: dates, Now: c.zone.Now()})
 	if err != nil {
 		return err
 	}
-	return c.withNamed(names, func(a *store.Archive) error { return c.checkHours(ctx, a, names) })
-}
-
-// checkHours fails for what no single recording shows: a blind time, or a channel without a recording.
-func (c *repairCommand) checkHours(ctx context.Context, a *store.Archive, names []string) error {
-	r, err := verify.Judge(ctx, a, verify.Request{Names: names, Now: c.zone.Now(), OnlyHours: true})
-	if err != nil || r.Verdict.Sound() {
-		return err
+	printDayLines(c.stderr, c.zone, "", r.Days)
+	if r.Verdict.Sound() {
+		return nil
 	}
 	return fmt.Errorf("the trading hours are still %s; `moldtape verify` says why, and another site may have what is missing", r.Verdict)
 }
@@ -98,7 +111,7 @@ func (c *repairCommand) checkHours(ctx context.Context, a *store.Archive, names 
 func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 	var selected store.Selection
 	err := c.withNamed(names, func(a *store.Archive) error {
-		for _, name := range slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !store.MeansTime(name) }) {
+		for _, name := range slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !store.MeansDate(name) }) {
 			s, _ := store.Select(a, c.zone.Now(), store.WithCopies, name) // A day may have no recording yet.
 			selected.Days = append(selected.Days, s.Days...)
 			selected.Calendars = s.Calendars

@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/span"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 type showCommand struct {
@@ -32,7 +33,8 @@ type showCommand struct {
 	Bursts bool            `name:"bursts" help:"Read the messages, and list the busiest 100 µs, 1 ms and 1 s."`
 	RangeFlags
 
-	isOfSeveral bool // channels
+	isOfSeveral bool          // channels
+	days        []*verify.Day // of the names that mean a date
 }
 
 // showReport is "show --json".
@@ -48,6 +50,9 @@ type showDay struct {
 	FirstSeq moldcast.Seq `json:"first_seq"`
 	NextSeq  moldcast.Seq `json:"next_seq"`
 	Messages uint64       `json:"messages"`
+
+	Verdict store.Verdict `json:"verdict,omitempty"` // of the whole channel on that date, as `verify` gives it
+	judged  *verify.Day
 }
 
 func newShowCommand(e *env) command {
@@ -72,10 +77,22 @@ func (c *showCommand) run(ctx context.Context, names []string) error {
 	case !c.Bursts && c.RangeFlags != RangeFlags{}:
 		return usagef("a range of messages or times: want --bursts; for a moment, use --at TIME and --around")
 	}
-	return c.withSpans(ctx, names, c.RangeFlags, func(spans []span.Span) error {
+	return withSource(ctx, c.env, source{names: names, needed: names}, func(a *store.Archive, names []string) error {
+		spans, err := c.findSpans(a, names, c.RangeFlags, span.Apart)
+		if err == nil && !c.At.IsSet() && !c.Bursts {
+			c.days, err = verify.Days(ctx, a, c.zone.Now(), names)
+		}
+		if err != nil {
+			return err
+		}
 		c.isOfSeveral = span.HasSeveralChannels(spans)
 		var o omissions
 		failure := forEach(ctx, c.env, spans, func(s span.Span) error { return o.filter(s, c.show(ctx, s)) })
+		for _, d := range c.days {
+			if d.Absence == verify.NotRecorded { // It may have no paragraph.
+				c.notef("note: %s", explain.DayLine(d, c.zone.Location))
+			}
+		}
 		return errors.Join(failure, o.report(c.env))
 	})
 }
@@ -94,7 +111,12 @@ func (c *showCommand) showRecording(s span.Span) (err error) {
 	v := s.View
 	var r showReport
 	if s.HasDay() {
-		r.Day = &showDay{s.Day, s.Whole.First, s.Whole.Next, moldcast.CountIn(v.Coverage(), s.Whole)}
+		r.Day = &showDay{Day: s.Day, FirstSeq: s.Whole.First, NextSeq: s.Whole.Next, Messages: moldcast.CountIn(v.Coverage(), s.Whole)}
+	}
+	for _, d := range c.days {
+		if d.Date == s.Day.Date && d.Channel == v.Ref().Channel {
+			r.Day.judged, r.Day.Verdict = d, d.Verdict
+		}
 	}
 	r.Offset, err = inspect.OffsetOf(v) // It comes first, so that the report has any damage that it finds.
 	if err != nil {
@@ -174,10 +196,14 @@ func printRecording(w io.Writer, zone term.Zone, d showReport) {
 }
 
 func printDay(t term.Table, zone term.Zone, d *showDay) {
-	if d != nil {
-		t.Rowf(d.Date, "%s to %s: %s (%s); the rest describes the whole recording",
-			zone.Time(&d.Begin), zone.Time(&d.End), term.Count(d.Messages, "message"), storedSpan(d.FirstSeq, d.NextSeq))
+	if d == nil {
+		return
 	}
+	if d.judged != nil {
+		t.Row("day's verdict", explain.DayVerdict(d.judged, zone.Location))
+	}
+	t.Rowf(d.Date, "%s to %s: %s (%s); the rest describes the whole recording",
+		zone.Time(&d.Begin), zone.Time(&d.End), term.Count(d.Messages, "message"), storedSpan(d.FirstSeq, d.NextSeq))
 }
 
 func printLists(w io.Writer, zone term.Zone, d report.Detail) {

@@ -39,8 +39,10 @@ func newVerifyCommand(e *env) command {
 		short: "Check that recordings or capture files are complete and undamaged.",
 		long: `It reads every message. The last line begins with the verdict, and says what stands in the way.
 "complete" is proved. "intact" has no known fault, but may be only a part. Both give exit code 0.
-"unverified" may mix two takes, and "incomplete" has a loss or a fault. Both give exit code 1.
-A date gives one row for each channel, and judges its trading hours if it has the key hours.`,
+"unverified" may mix two takes or lack a part of the hours, and "incomplete" has a loss or a fault.
+Both give exit code 1.
+A date gives one row for each channel, and fails for a loss at any time of day.
+With the key hours, packets must cover them.`,
 		example: "moldtape verify yesterday --strict\nmoldtape verify nyse/yesterday --strict --from-time 09:30 --to-time 16:00",
 		groups:  []string{"The verdict: strict from-time to-time", "Hashes: hash from-seq to-seq"},
 		flags:   c,
@@ -221,6 +223,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	if r.Statements != nil {
 		term.Fprintln(w, describeStatements(r.Statements, zone.Location))
 	}
+	adviseOnDays(w, r.Days)
 	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 && r.isOfArchive {
 		name := r.Recordings[i].Ref().String()
 		if len(r.Days) > 0 {
@@ -235,7 +238,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	strangers := explain.FullClause("not judged, because their sender is unknown", r.Strangers)
 	strangers += explain.FullClause("not judged, because they mix or repeat takes that other recordings hold", r.Redundant)
 	strangers += explain.FullClause("not judged, because a user has deleted them", r.Deleted)
-	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, describeAbsences(r.Days), faults, strangers)
+	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, explain.OfDays(r.Days), faults, strangers)
 }
 
 // printLosses lists the holes of a recording, its first possible restart, and the outages that explain them.

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/explain"
@@ -45,7 +46,7 @@ var (
 var meanings = map[verify.State]meaning{
 	verify.State(store.Incomplete):   {"incomplete", "bad", "Messages are missing, or a file has a fault.", toRepair},
 	verify.State(verify.NotRecorded): {"not recorded", "bad", "No message is stored for the trading hours.", toRepair},
-	verify.State(store.Unverified):   {"unverified (in doubt)", "warn", "The check has found a possible restart, or an outage that may hide messages.", toRepair},
+	verify.State(store.Unverified):   {"unverified (in doubt)", "warn", "The check has found a possible restart, or an outage or a silence that may hide messages.", toRepair},
 	verify.NotVerified:               {"not verified", "warn", "This day was not verified as it is now.", toVerify},
 	verify.Running:                   {"not over", "idle", "A day gets its verdict when it is over.", nil},
 	verify.State(store.Intact):       {"intact", "idle", "No fault is known, but this may be only a part of the day.", toRepair},
@@ -77,7 +78,9 @@ func (c *console) days(query url.Values) (any, error) {
 	for _, cell := range slices.DeleteFunc(cells, func(cell verify.Cell) bool { return !isIn(c.Channels, cell) }) {
 		name := path.Join(cell.Channel, cell.Date)
 		commands := map[string]string{"verify": command("verify", name), "repair": command("repair", name, "--from", "SOURCE")}
-		a.Cells = append(a.Cells, gridCell{cell, explain.Contents(cell.Recordings), commands})
+		contents, _ := explain.Parts(cell.Result.Recordings, explain.ShortClause)
+		text := strings.TrimSuffix(contents+"; "+explain.WhatHappened(&cell.Result, c.Zone), "; ")
+		a.Cells = append(a.Cells, gridCell{cell, text, commands})
 	}
 	return a, nil
 }

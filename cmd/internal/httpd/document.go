@@ -58,6 +58,7 @@ func (d *Document) Judge() {
 	for _, c := range d.Captured {
 		facts := c.Facts()
 		facts.Stored = d.found.recordings[c.Channel]
+		facts.Problems = append(facts.Problems, d.found.days[c.Channel]...)
 		n.Channels = append(n.Channels, facts)
 		n.Disk = d.Disk // Only a capture needs space.
 	}

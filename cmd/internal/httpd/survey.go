@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture/health"
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // holesMatterFor limits the age of counted recordings, so that an alert about a
@@ -30,6 +32,7 @@ type channelTally struct {
 type findings struct {
 	tallies     map[string]*channelTally      // by channel
 	recordings  map[string][]health.Recording // by the channel without its unit
+	days        map[string][]health.Problem   // likewise
 	statements  *evidence.Status
 	brokenChain string
 }
@@ -40,6 +43,7 @@ type survey struct {
 	busy     atomic.Bool
 	found    atomic.Pointer[findings]
 	evidence evidence.Watcher
+	days     verify.Monitor
 }
 
 // latest starts a survey, and waits briefly for it. Otherwise it returns the previous result, so
@@ -50,7 +54,7 @@ func (s *survey) latest(archive *store.Archive, channels []string) findings {
 		go func() {
 			defer done()
 			began := time.Now()
-			found := tally(archive, channels)
+			found := s.tally(archive, channels)
 			found.statements = new(s.evidence.Status(archive))
 			found.brokenChain = found.statements.Problem
 			s.found.Store(&found)
@@ -65,7 +69,7 @@ func (s *survey) latest(archive *store.Archive, channels []string) findings {
 	return findings{}
 }
 
-func tally(archive *store.Archive, channels []string) findings {
+func (s *survey) tally(archive *store.Archive, channels []string) findings {
 	isRecent := func(i store.Info) bool { return time.Since(moldcast.TimeOrZero(i.LastTime)) < holesMatterFor }
 	// After an error, the recordings keep their last known state.
 	all, _ := store.Survey(archive, func(x *store.Outline) bool { return isRecent(x.Info) })
@@ -86,5 +90,14 @@ func tally(archive *store.Archive, channels []string) findings {
 		base := info.BaseChannel()
 		recordings[base] = append(recordings[base], health.Recording{Name: v.Ref().String(), Verdict: info.Verdict, Fault: info.Fault, Lost: info.Missing - info.Awaited})
 	}
-	return findings{tallies: tallies, recordings: recordings}
+	return findings{tallies: tallies, recordings: recordings, days: s.unprovedDays(archive, all)}
+}
+
+// unprovedDays keeps an outage or a silence in the status after the close, like a hole.
+func (s *survey) unprovedDays(archive *store.Archive, all store.Overview) map[string][]health.Problem {
+	problems := map[string][]health.Problem{}
+	for _, d := range s.days.Unproved(context.Background(), archive, all, time.Now().Add(-holesMatterFor)) {
+		problems[d.Base] = append(problems[d.Base], health.Problem{Kind: health.Unproved, Channel: d.Base, Text: explain.DayLine(d, time.UTC)})
+	}
+	return problems
 }

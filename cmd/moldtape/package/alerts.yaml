@@ -57,6 +57,15 @@ groups:
           summary: 'A recording of {{ $labels.channel }} on {{ $labels.instance }} is in doubt.'
           action: Find it with `moldtape status`. Then run `moldtape verify RECORDING` and `moldtape repair RECORDING`.
 
+      # Dead lines or an outage at the close leave no hole, so no recording shows them.
+      - alert: MoldtapeHoursUnproved
+        expr: last_over_time(moldtape_problem{kind="hours_unproved"}[2m])
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} may lack a part of its trading hours.'
+          action: Find the date with `moldtape status`. Then run `moldtape repair DATE --from SOURCE` with another node.
+
       # The channels of a node share one disk, so they share one alert.
       - alert: MoldtapeNotStoring
         expr: count without (channel, kind, severity) (moldtape_problem{kind=~"not_storing|disk_slow"})

@@ -180,6 +180,7 @@ tests:
       - {series: 'moldtape_problem{instance="archive_unreadable",channel="c",kind="archive_unreadable"}', values: 1x20}
       - {series: 'moldtape_problem{instance="damaged",channel="c",kind="damaged"}', values: 1x20}
       - {series: 'moldtape_problem{instance="in_doubt",channel="c",kind="in_doubt"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="hours_unproved",channel="c",kind="hours_unproved"}', values: 1x20}
       - {series: 'moldtape_problem{instance="messages_lost",channel="c",kind="messages_lost"}', values: 1x20}
       - {series: 'moldtape_problem{instance="line_lossy",channel="c",kind="line_lossy"}', values: 1x20}
       - {series: 'moldtape_problem{instance="reload",channel="c",kind="reload"}', values: 1x20}
@@ -216,6 +217,7 @@ tests:
           - {labels: '{alertname="MoldtapeArchiveUnreadable",instance="archive_unreadable"}', value: 1}
           - {labels: '{alertname="MoldtapeArchiveDamaged",instance="damaged"}', value: 1}
           - {labels: '{alertname="MoldtapeRecordingInDoubt",instance="in_doubt"}', value: 1}
+          - {labels: '{alertname="MoldtapeHoursUnproved",instance="hours_unproved"}', value: 1}
           - {labels: '{alertname="MoldtapeHolesRemain",instance="messages_lost"}', value: 1}
           - {labels: '{alertname="MoldtapeLineLossy",instance="line_lossy"}', value: 1}
           - {labels: '{alertname="MoldtapeConfiguration",instance="reload"}', value: 1}

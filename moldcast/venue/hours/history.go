@@ -173,3 +173,13 @@ func (h History) TradingDayBefore(date string) string {
 	}
 	return ""
 }
+
+// RemovedAt returns the end of the day on which the channel was last removed, up to a date. It is zero if it never was.
+func (h History) RemovedAt(date string) (end time.Time) {
+	for _, c := range h.Changes {
+		if isRemoval := !c.IsSet() && c.Source == ""; isRemoval && c.covers(date) {
+			end = h.Day(c.First).End
+		}
+	}
+	return end
+}

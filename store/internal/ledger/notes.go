@@ -214,6 +214,9 @@ type CaptureInfo struct {
 	Stats json.RawMessage `json:"stats"`
 
 	Started time.Time `json:"started,omitzero"` // of the process; Began is when it opened the recording
+
+	// IsRunning says that the process will store later counters. If there are none, it was killed.
+	IsRunning bool `json:"running,omitempty"`
 }
 
 // Seqs returns the filled range.

@@ -15,7 +15,7 @@ type Verdict string
 const (
 	Complete   Verdict = "complete"   // Every message from the first to the end is stored and unchanged, and all are of one take.
 	Intact     Verdict = "intact"     // Nothing is known to be missing or wrong, but that is no proof.
-	Unverified Verdict = "unverified" // There is a possible restart, or a blind time that may hide one.
+	Unverified Verdict = "unverified" // There is a possible restart, or a time within the trading hours that nothing proves.
 	Incomplete Verdict = "incomplete" // There is a hole, a loss of unknown size, or a damaged, replaced or missing file.
 )
 
@@ -24,6 +24,9 @@ var All = []Verdict{Complete, Intact, Unverified, Incomplete}
 
 // Sound reports whether nothing is known or suspected to be wrong. An unknown value is not sound.
 func (v Verdict) Sound() bool { return v == Complete || v == Intact }
+
+// IsWorseThan compares two verdicts. The empty one is better than all others.
+func (v Verdict) IsWorseThan(o Verdict) bool { return slices.Index(All, v) > slices.Index(All, o) }
 
 // Worst returns the verdict of several recordings. Nothing at all is not complete.
 func Worst(verdicts ...Verdict) Verdict {
@@ -54,7 +57,6 @@ type Evidence struct {
 	Missing uint64 // messages in holes, and lost unsequenced packets
 	Damaged bool   // a file has a fault
 	Doubts  []moldcast.Doubt
-	Blind   bool // no capture was running for a part of the period, and nothing bridges that time
 }
 
 // Of returns the verdict.
@@ -63,7 +65,7 @@ func Of(e Evidence) Verdict {
 	switch {
 	case e.Missing > 0, e.Damaged, slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenLoss):
 		return Incomplete
-	case e.Blind, slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenDiscontinuity):
+	case slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenDiscontinuity):
 		return Unverified
 	case isWhole && len(e.Doubts) == 0:
 		return Complete

@@ -1,0 +1,93 @@
+package explain
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// absenceTexts say why a channel has no recording on a day.
+var absenceTexts = map[verify.Absence]string{
+	verify.Closed:      "no trading",
+	verify.NotBegun:    "the period has not begun",
+	verify.NotRecorded: "no recording within the trading hours",
+	verify.Unknown:     "no recording, and no key hours that would require one",
+}
+
+const labelHiddenSession = "without the key hours, an outage may hide a session"
+
+// DayLine returns a line such as "itch/2026-12-23 is unverified: the lines were silent since 09:41:07 EST".
+func DayLine(d *verify.Day, zone *time.Location) string {
+	return fmt.Sprintf("%s/%s is %s", d.Channel, d.Date, DayVerdict(d, zone))
+}
+
+// DayVerdict returns the verdict of a day, followed by its reasons.
+func DayVerdict(d *verify.Day, zone *time.Location) string {
+	verdict := string(d.Verdict)
+	if verdict == "" {
+		verdict = "not judged"
+	}
+	return strings.TrimSuffix(verdict+": "+WhatHappened(d, zone), ": ")
+}
+
+// WhatHappened returns the reasons for the verdict of a day, and what else a reader should know of it. It may be empty.
+func WhatHappened(d *verify.Day, zone *time.Location) string {
+	_, findings := Parts(d.Recordings, ShortClause)
+	text := "; " + absenceTexts[d.Absence] + "; " + term.Some(outagesOf(d, zone)) + findings
+	if mayHideSession(d) {
+		text += "; " + labelHiddenSession
+	}
+	text += Counted(d.LostOutside, "message", " missing outside the trading hours")
+	text += Counted(d.BeforeJoin, "message", " not recorded before a late join, outside the hours")
+	text += Counted(d.DuringStop, "message", " not recorded during an orderly stop outside the hours")
+	if d.Hours == "" {
+		text += Counted(d.MissingOutside, "message", " missing outside the period")
+	}
+	if ahead := time.Duration(d.ClockAhead * float64(time.Second)); ahead != 0 {
+		side := map[bool]string{true: "ahead of", false: "behind"}[ahead > 0]
+		text += fmt.Sprintf("; that clock is %v %s ours", ahead.Abs().Round(time.Millisecond), side)
+	}
+	text += FullClause("this trusts a clock that could not be compared with ours", d.TrustedClocks)
+	text += FullClause("a unit may be missing, because these lines have never delivered", d.UnusedLines)
+	clauses := slices.DeleteFunc(strings.Split(text, "; "), func(clause string) bool { return clause == "" })
+	return strings.Join(clauses, "; ")
+}
+
+func mayHideSession(d *verify.Day) bool { return len(d.Blind) > 0 && d.From.IsZero() && d.To.IsZero() }
+
+// outagesOf describes when our capture was down, and the other times that are not proved. It leaves out the date of the day.
+func outagesOf(d *verify.Day, zone *time.Location) (texts []string) {
+	isListed := func(o store.Outage) bool { return o.Cause == store.Down && len(d.Outages) > 0 }
+	for _, o := range slices.Concat(slices.DeleteFunc(slices.Clone(d.Blind), isListed), d.Outages) {
+		text := o.Describe(zone)
+		if d.Verdict == store.Complete {
+			text = "a lossless interruption " + o.When(zone)
+		}
+		texts = append(texts, strings.ReplaceAll(text, d.Date+" ", ""))
+	}
+	return texts
+}
+
+// OfDays returns the clauses of a last line for what no recording shows, such as a channel without one.
+func OfDays(days []*verify.Day) (text string) {
+	const labelUnits = "a unit may be missing, so set the key units"
+	channels := map[string][]string{}
+	for _, d := range days {
+		label := absenceTexts[d.Absence]
+		if len(d.UnusedLines) > 0 {
+			label = labelUnits
+		} else if mayHideSession(d) {
+			label = labelHiddenSession
+		}
+		channels[label] = append(channels[label], d.Channel)
+	}
+	for _, reason := range []verify.Absence{verify.NotRecorded, verify.Unknown, verify.NotBegun, verify.Closed} {
+		text += ShortClause(absenceTexts[reason], channels[absenceTexts[reason]])
+	}
+	return text + ShortClause(labelUnits, channels[labelUnits]) + ShortClause(labelHiddenSession, channels[labelHiddenSession])
+}

@@ -1,0 +1,82 @@
+package judge
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// This file turns a period into numbers. The rules 1 and 2 both need that.
+
+// An enclosure says how the packets of a take lie around a period.
+type enclosure struct {
+	seqs moldcast.Range // may have been sent within the period
+
+	hasStart, hasEnd bool // a packet, or the bound of the session, closes that side
+	isOutside        bool // the open side of the period lies beyond all packets
+
+	hasPacket  bool // within the period
+	isActive   bool // one of those is no End of Session
+	hasMessage bool // one of those has messages
+}
+
+// enclose returns the zero value for the zero period.
+func (t *take) enclose(period Times) (e enclosure) {
+	if period == (Times{}) {
+		return e
+	}
+	// The range inside reaches from the lowest message that has arrived within or after the period, to
+	// the highest one within or before it. So a single wrong time never makes the result narrower.
+	inside := moldcast.Range{First: ledger.MaxSeq}
+	for _, p := range only(t.Packets, Packet.hasMessages) {
+		if p.Time >= period.From {
+			inside.First = min(inside.First, p.First)
+		}
+		if p.Time < period.To {
+			inside.Next = max(inside.Next, p.Next)
+		}
+	}
+	e.seqs = ledger.Onward(1)
+	for _, p := range t.Packets {
+		switch {
+		case p.Time <= period.From && p.First <= inside.First:
+			e.hasStart = true
+			e.seqs.First = max(e.seqs.First, min(p.Next, inside.First))
+		case p.Time >= period.To && p.First >= inside.Next:
+			e.hasEnd = true
+			e.seqs.Next = min(e.seqs.Next, p.First)
+		case period.From < p.Time && p.Time < period.To:
+			e.hasPacket = true
+			e.isActive = e.isActive || !p.IsEnd
+			e.hasMessage = e.hasMessage || p.hasMessages()
+		}
+	}
+	t.checkSides(&e, period)
+	return e
+}
+
+// checkSides uses the bounds of the session. Nothing precedes message 1 or follows an end, whatever their times are.
+func (t *take) checkSides(e *enclosure, period Times) {
+	var times []moldcast.Stamp
+	for _, p := range t.Packets {
+		times = append(times, p.Time)
+	}
+	times = slices.Compact(times) // A wrong time must not be confirmed by its own copy.
+
+	// A single packet far from all others closes no side, because its time may be wrong.
+	last := len(times) - 1
+	isFirstSure := last > 0 && (times[1] <= period.From || times[1]-times[0] <= longestSilence)
+	isLastSure := last > 0 && (times[last-1] >= period.To || times[last]-times[last-1] <= longestSilence)
+	e.hasStart = e.hasStart && (isFirstSure || t.Seqs.First == 1)
+	e.hasEnd = e.hasEnd && (isLastSure || t.HasEnded && e.seqs.Next == t.Seqs.Next)
+
+	if period.From == 0 {
+		e.isOutside = !e.hasPacket
+		e.hasStart = t.Seqs.First == 1 && e.hasPacket
+	}
+	if period.To == Forever {
+		e.isOutside = !e.hasPacket
+		e.hasEnd = t.HasEnded && e.hasPacket
+	}
+}

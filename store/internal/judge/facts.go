@@ -1,0 +1,162 @@
+package judge
+
+import (
+	"math"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// Times is a period. It includes From, and excludes To.
+type Times = ledger.Times
+
+// Forever is the end of a period that has none.
+const Forever = moldcast.Stamp(math.MaxInt64)
+
+// A Subject says what a verdict is about.
+type Subject int
+
+// The subjects.
+const (
+	DateWithHours    Subject = iota // The channel has trading hours, although the date may be a holiday.
+	DateWithoutHours                // The recordings of the date are judged whole.
+	PeriodAlone                     // A user has named a period. Date, Hours and Usual are all that period.
+)
+
+// Facts are all that is known about one channel or unit on one date.
+type Facts struct {
+	Subject Subject
+	Now     moldcast.Stamp
+
+	Date  Times // all of the date, also before the open and after the close
+	Hours Times // zero on a day without trading; a PeriodAlone may begin at 0, or end at Forever
+	Usual Times // the hours that the date would have without its holiday, joined with Hours
+
+	// IsExpected says that the configuration of that date names the channel or the unit.
+	IsExpected bool
+
+	// HasUnusedLine says that a line has delivered nothing, and may carry a unit that nobody has named.
+	HasUnusedLine bool
+
+	Takes []Take // each one that has a message, a loss or another packet on the date
+
+	// Watched has the times in which a capture was running, here or at a source, and those within imported files.
+	Watched    []Times
+	IsImported bool   // all takes are from files
+	IsRunning  bool   // a capture records the channel now
+	Stops      []Stop // of our own capture, or between two imported files
+
+	Offsets []Offset // all that were measured
+}
+
+// A Stop is a time in which we did not record. The first one begins at 0.
+type Stop struct {
+	Times
+	IsOrderly bool // a user has asked for it; a kill or a power failure is not orderly
+}
+
+// A Take has the facts of one recording.
+type Take struct {
+	Contents
+
+	// OnDate and InHours say that its messages reach into these periods. Lost and pruned ones count too.
+	// Without hours, the whole date counts as the hours.
+	OnDate, InHours bool
+
+	Seqs     moldcast.Range // from its first message to the last known one; First is above 1 after a late join
+	HasEnded bool           // an End of Session is stored
+	Quiet    time.Duration  // the heartbeat interval of the feed
+
+	// Packets has at least the first and the last packet, and those on both sides of each border of
+	// Date, Hours, Usual and Stops. Estimated and invented times are left out. The order does not matter.
+	Packets []Packet
+
+	// Repeated has the times in which the lines kept delivering the heartbeats or ends that follow its last message.
+	Repeated []Times
+
+	// Refused has messages that arrived while the disk was full.
+	Refused []ledger.Sighting
+}
+
+// Contents say what a recording lacks, and what is wrong with it.
+type Contents struct {
+	Holes  []moldcast.Hole
+	Doubts []moldcast.Doubt
+	Faults []verdict.Fault
+	Pruned []moldcast.Range
+
+	IsUnreadable bool   // it has a fault that Faults cannot describe
+	LostPackets  uint64 // without numbers
+	IsRaw        bool   // the feed has no numbers, so a loss on the network does not show
+	IsUnsynced   bool   // some of it is not durable or not uploaded yet
+}
+
+// A Packet is an observation: these numbers were current at this time.
+type Packet struct {
+	ledger.Sighting
+	Clock     Clock
+	IsFetched bool // it is the answer to a request, so it does not show that any line was working
+}
+
+func (p Packet) hasMessages() bool { return p.First < p.Next }
+
+// A Clock says who has measured a time.
+type Clock int
+
+// The clocks.
+const (
+	OurClock   Clock = iota
+	PeerClock        // that of another site, or of a file that was added to a recording
+	VenueClock       // the time within a fetched message
+)
+
+// An Offset is the time of another clock minus ours, for a message that both have timed.
+// OurClock has offsets only if the copies of several nodes are read as one recording.
+type Offset struct {
+	Clock Clock
+	Ahead time.Duration
+}
+
+// A Result is a verdict with its reasons.
+type Result struct {
+	Verdict verdict.Verdict // empty if nothing was expected, and nothing is wrong
+	Absence Absence
+
+	Parts    []Part     // one for each of Facts.Takes
+	Unproved []Unproved // the times that may hide messages, in order
+
+	NeedsUnits bool    // the verdict is limited by Facts.HasUnusedLine
+	Offset     Offset  // is set if this offset has made the verdict worse
+	Trusted    []Clock // the verdict rests on these clocks, which could not be compared with ours
+}
+
+// An Absence says why a date has no recording to judge.
+type Absence string
+
+// The reasons.
+const (
+	Closed      Absence = "closed"       // It is a weekend or a holiday.
+	NotBegun    Absence = "not_begun"    // The trading hours lie in the future.
+	NotRecorded Absence = "not_recorded" // It is a trading day, so the check fails.
+	Unknown     Absence = "unknown"      // The channel has no hours, so it may have had a holiday.
+)
+
+// Unproved is a time for which no packets show what the venue has sent.
+type Unproved struct {
+	Times
+	Cause Cause
+}
+
+// A Cause says why a time is not proved.
+type Cause string
+
+// The causes.
+const (
+	Down        Cause = "down"         // No capture is known to have run.
+	Silent      Cause = "silent"       // A capture was running, but its lines delivered nothing of the channel.
+	DiskFull    Cause = "disk_full"    // A capture was running, but could not store its packets.
+	NoFile      Cause = "no_file"      // The time lies between two imported files.
+	ClockOffset Cause = "clock_offset" // Only another clock covers the time, and that clock differs from ours.
+)

@@ -1,0 +1,178 @@
+package judge
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// This file has rule 1: a known loss fails its date, at any time of day.
+//
+//	time      midnight      open           close     stop             start
+//	numbers   ...|...........|...............|.........|................|...
+//	DateSeqs     [======================================================]   up to the first packet of a later date
+//	Seqs                     [===============]
+//	Skipped                                            [================]
+
+// A Scope says which numbers of a take concern a verdict, and what the packets prove about them.
+type Scope struct {
+	IsJudged bool // false for a take of another date, whose heartbeats only reach into this one
+	InHours  bool // the take has a part in the hours; any other one counts only if something is wrong with it
+
+	Date     Times
+	DateSeqs moldcast.Range   // may have been sent on the date
+	Seqs     moldcast.Range   // may have been sent within the hours
+	Skipped  []moldcast.Range // the user chose not to record them; a lossless stop has an empty range
+
+	HasStart, HasEnd bool // a packet or a confirmed change of take closes that side of the hours
+	IsOutside        bool // the open side of a period lies beyond all packets
+	IsUnconfirmed    bool // another take follows within the hours, and nothing links the two
+	IsClosed         bool // the date needs no proof
+
+	Limit verdict.Verdict // the best verdict that rule 3 allows, or ""
+}
+
+// A Part is the result for one take. Its Contents have only what counts against the verdict.
+type Part struct {
+	Scope
+	Contents
+	Verdict verdict.Verdict
+	Counts  bool            // for the verdict of the date
+	Excused []moldcast.Hole // lie in Scope.Skipped
+}
+
+// Judge applies rule 1 to the contents of a take.
+func (s Scope) Judge(c Contents) Part {
+	p := Part{Scope: s, Contents: c}
+	p.Holes, p.Excused = s.divide(c.Holes)
+	p.Doubts = only(c.Doubts, s.isDoubtedBy)
+	p.Faults = only(c.Faults, s.isTouchedBy)
+	e := verdict.Evidence{
+		HasStart: s.HasStart, HasEnd: s.HasEnd, Pending: c.IsUnsynced,
+		Numbered: !c.IsRaw || !s.InHours,
+		Pruned:   !s.IsClosed && slices.ContainsFunc(c.Pruned, s.DateSeqs.Overlaps), // Their holes are forgotten too.
+		Missing:  c.LostPackets, Damaged: c.IsUnreadable || len(p.Faults) > 0, Doubts: p.Doubts,
+	}
+	for _, h := range p.Holes {
+		if h.Awaited {
+			e.Pending = true
+		} else {
+			e.Missing += h.Range.Len()
+		}
+	}
+	p.Verdict = verdict.Worst(verdict.Of(e), cmp.Or(s.Limit, verdict.Complete))
+	p.Counts = s.IsJudged && (s.InHours || p.Verdict != verdict.Complete)
+	return p
+}
+
+// divide returns the parts of some holes that may lie on the date.
+func (s Scope) divide(holes []moldcast.Hole) (lost, excused []moldcast.Hole) {
+	skipped := moldcast.SetOf(s.Skipped)
+	for _, h := range holes {
+		for rest := h.Range.Intersect(s.DateSeqs); !rest.Empty(); rest.First = h.Range.Next {
+			var isSkipped bool
+			h.Range, isSkipped = skipped.Cut(rest)
+			if isSkipped && h.Reason != moldcast.Damaged {
+				excused = append(excused, h)
+			} else {
+				lost = append(lost, h)
+			}
+		}
+	}
+	return lost, excused
+}
+
+// isTouchedBy includes the two messages that enclose the date, because the verdict rests on them.
+func (s Scope) isTouchedBy(f verdict.Fault) bool {
+	return f.Touches(s.DateSeqs.Widen()) && f.Since <= s.Date.To && s.Date.From < cmp.Or(f.Until, Forever)
+}
+
+func (s Scope) isDoubtedBy(d moldcast.Doubt) bool {
+	isAcross := func(skipped moldcast.Range) bool { return skipped.Widen().Includes(d.Range) }
+	switch {
+	case d.Reason == moldcast.Unexplained:
+		return true
+	case d.Reason == moldcast.Conflict, d.Reason == moldcast.Several:
+		return true // The wrong sender may also have supplied messages that the other one lost. Merged doubts may include a conflict.
+	case d.Reason == moldcast.Skipped && slices.ContainsFunc(s.Skipped, isAcross):
+		return false // A restart of the sender during a chosen stop changes nothing of what was recorded.
+	case d.IsDiscontinuity():
+		return d.Range.Intersect(s.DateSeqs.Widen()).Len() > 1 || d.Range.Overlaps(s.DateSeqs)
+	}
+	// A loss of unknown size lies after the last packet that had arrived by then.
+	return s.DateSeqs.Next == ledger.MaxSeq || s.DateSeqs.Contains(d.Range.First)
+}
+
+// scopeOf places the numbers of a take by the times of its packets.
+func (d *day) scopeOf(t *take) Scope {
+	s := Scope{
+		InHours: t.isPresent() || t.isLinked, IsClosed: !d.hasHours(),
+		Date: d.Date, DateSeqs: t.enclose(d.Date).seqs, HasStart: true, HasEnd: true,
+	}
+	s.IsJudged = s.InHours || t.OnDate
+	usual := t.enclose(d.Usual)
+	if t.isPresent() || d.Subject == PeriodAlone {
+		s.Seqs = t.hours.seqs
+	}
+	switch {
+	case t.isPresent():
+		s.HasStart, s.HasEnd = t.hours.hasStart, t.hours.hasEnd
+		s.IsOutside, s.IsUnconfirmed = t.hours.isOutside, t.isUnconfirmed
+	case usual.hasMessage && t.Seqs.First > 1:
+		s.HasStart = usual.hasStart // The venue has traded on a holiday, and we have joined late.
+	}
+
+	// A choice excuses nothing that may lie within the hours. A holiday does not shorten them here.
+	reachesHours := t.InHours || t.seen.From < d.Usual.To && d.Usual.From <= t.seen.To
+	for _, stop := range d.Stops {
+		skipped, between, isChosen := t.skippedBy(stop)
+		isOutside := between.To <= d.Usual.From || d.Usual.To <= between.From
+		switch {
+		case !isChosen:
+		case !reachesHours, isOutside && !skipped.Overlaps(usual.seqs):
+			s.Skipped = append(s.Skipped, skipped)
+		default: // Another site may have covered the part within the hours.
+			inHours := moldcast.SetOf([]moldcast.Range{usual.seqs})
+			s.Skipped = append(s.Skipped, inHours.Missing(skipped)...)
+		}
+	}
+	return s
+}
+
+// longestIdle exceeds the time between two heartbeats outside the hours, which may be a minute.
+const longestIdle = moldcast.Stamp(90 * time.Second)
+
+// skippedBy returns the numbers that the venue has sent during a stop, and the times of our packets around them. They
+// are chosen only if our lines were delivering next to that stop. Otherwise a running capture may have lost them.
+func (t *take) skippedBy(stop Stop) (skipped moldcast.Range, between Times, isChosen bool) {
+	var before, after Times
+	skipped = ledger.Onward(1)
+	for _, p := range t.Packets {
+		switch {
+		case p.Clock != OurClock:
+		case p.Time <= stop.From:
+			before.Add(p.Time)
+			skipped.First = max(skipped.First, p.Next)
+		default:
+			after.Add(p.Time)
+			skipped.Next = min(skipped.Next, p.First)
+		}
+	}
+	if isLateJoin := before == (Times{}); isLateJoin {
+		skipped.Next = t.lowest
+		isChosen = after.From-stop.To <= t.silence()
+	} else {
+		isChosen = stop.IsOrderly && max(stop.From-before.To, after.From-stop.To) <= max(longestIdle, t.silence())
+	}
+	hadFullDisk := slices.ContainsFunc(t.Refused, func(r ledger.Sighting) bool { return skipped.Overlaps(r.Seqs()) })
+	return skipped, Times{From: before.To, To: after.From}, isChosen && after != Times{} && !hadFullDisk
+}
+
+// only returns a new list with the elements that keep accepts. It is never nil.
+func only[T any](list []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(append([]T{}, list...), func(e T) bool { return !keep(e) })
+}

@@ -1,0 +1,165 @@
+package judge
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// This file has rule 2: which time is proved. The numbers of two packets of one take show all that
+// was sent between them. A take that is over shows less, because another one may run beside it.
+//
+//	take S    1 2 3 [ outage ] 7 8 end end [ outage ] end end
+//	take T                                                    1 2 3
+//	proved    ============================            =============
+
+// longestSilence exceeds the heartbeat interval of each feed.
+const longestSilence = moldcast.Stamp(time.Minute)
+
+// A day is Facts with what their packets prove.
+type day struct {
+	Facts
+	takes     []*take // in the order of Facts.Takes
+	ordered   []*take // those with packets, by the time of the first one
+	proved    ledger.TimeSet
+	watched   ledger.TimeSet
+	receiving ledger.TimeSet // is watched without the times in which the lines are known to be cut
+}
+
+func (d *day) hasHours() bool { return d.Hours != Times{} }
+
+// A take is a Take with a summary of its packets.
+type take struct {
+	Take
+	hours enclosure
+
+	seen      Times        // the first and the last packet
+	active    Times        // likewise, without the packets that a take repeats when it is over
+	messages  Times        // likewise, of the packets with messages
+	confirmed Times        // likewise, of the heartbeats and ends that follow all messages
+	lowest    moldcast.Seq // that a line has delivered or announced, at any site
+
+	isLinked      bool // a change to or from this take proves a side of the hours
+	isUnconfirmed bool // see Scope
+}
+
+// isPresent reports whether the take has a part in the hours.
+func (t *take) isPresent() bool { return t.InHours || t.hours.hasPacket }
+
+// isRecorded is isPresent, but what an old session may repeat is not enough: ends, or heartbeats only around the hours.
+func (t *take) isRecorded() bool {
+	return t.hours.isActive || t.isPresent() && !t.hours.seqs.Intersect(t.Seqs).Empty()
+}
+
+// silence is the time without a packet after which the lines may have been cut.
+func (t *take) silence() moldcast.Stamp { return moldcast.Stamp(3 * cmp.Or(t.Quiet, time.Second)) }
+
+// prove finds the proved time.
+func prove(f Facts) *day {
+	d := &day{Facts: f}
+	for _, t := range f.Takes {
+		d.takes = append(d.takes, summarize(t, f.Hours))
+	}
+	d.ordered = only(d.takes, func(t *take) bool { return len(t.Packets) > 0 })
+	slices.SortStableFunc(d.ordered, func(a, b *take) int { return cmp.Compare(a.seen.From, b.seen.From) })
+	d.watched.Add(f.Watched...)
+	d.receiving.Add(f.Watched...)
+	for _, t := range d.ordered {
+		d.addTake(t)
+	}
+	for i := 1; i < len(d.ordered); i++ {
+		d.addChange(d.ordered[i-1], d.ordered[i])
+	}
+	return d
+}
+
+func summarize(facts Take, hours Times) *take {
+	t := &take{Take: facts, lowest: ledger.MaxSeq}
+	t.Packets = slices.SortedStableFunc(slices.Values(t.Packets), func(a, b Packet) int { return cmp.Compare(a.Time, b.Time) })
+	var reached [VenueClock + 1]moldcast.Seq
+	t.Packets = slices.DeleteFunc(t.Packets, func(p Packet) bool {
+		if p.hasMessages() {
+			reached[p.Clock] = max(reached[p.Clock], p.Next)
+			return false
+		}
+		return p.Next < reached[p.Clock] // This is the heartbeat of an old site, or of a slow line.
+	})
+	for _, p := range t.Packets {
+		t.seen.Add(p.Time)
+		if !p.IsEnd {
+			t.active.Add(p.Time)
+		}
+		if p.hasMessages() {
+			t.messages.Add(p.Time)
+		}
+		if p.First == t.Seqs.Next {
+			t.confirmed.Add(p.Time)
+		}
+		if !p.IsFetched {
+			t.lowest = min(t.lowest, p.First)
+		}
+	}
+	t.hours = t.enclose(hours)
+	return t
+}
+
+// addTake adds the time between the packets of a take.
+func (d *day) addTake(t *take) {
+	until := t.seen.To + 1
+	for _, next := range d.ordered {
+		isReplaced := next.messages.To > t.messages.To && next.seen.From+t.silence() < t.seen.To
+		if isReplaced { // Its heartbeats go on beside the next take, so they never showed that there was none.
+			t.active.To = t.messages.To
+			until = min(until, next.seen.From)
+		}
+	}
+	d.proved.Add(Times{From: t.active.From, To: t.active.To + 1})
+
+	// A take that is over shows only that the lines were working. So each repetition is needed.
+	over := Times{From: max(t.active.To, t.seen.From), To: until}
+	if d.IsImported { // An import does not store the repetitions of an end.
+		d.proved.Add(over)
+		return
+	}
+	var repeated ledger.TimeSet
+	repeated.Add(t.Repeated...)
+	d.receiving.Remove(repeated.Missing(Times{From: over.From, To: t.seen.To})...)
+	var outages ledger.TimeSet
+	outages.Add(d.outagesIn(over)...)
+	d.proved.Add(outages.Missing(over)...)
+}
+
+// outagesIn returns the parts of a period in which nobody was receiving. An outage of less than a second hides no session.
+func (d *day) outagesIn(period Times) []Times {
+	var outages ledger.TimeSet
+	for _, o := range d.receiving.Missing(Times{To: Forever}) {
+		if o.To-o.From >= moldcast.Stamp(time.Second) {
+			outages.Add(o)
+		}
+	}
+	return outages.Within(period)
+}
+
+// addChange links two takes if no message can lie between them. A heartbeat or an end must have
+// confirmed the last number of the old one, and a line must have delivered message 1 right after that.
+func (d *day) addChange(old, next *take) {
+	// An old site may repeat its heartbeat for hours, so the confirmation nearest to the change counts.
+	change := Times{From: min(max(next.seen.From, old.confirmed.From), old.confirmed.To), To: next.seen.From}
+	limit := min(old.silence(), longestSilence)
+	if old.HasEnded { // Only a whole take could be missing.
+		limit = longestSilence
+	}
+	isConfirmed := max(change.To-change.From, change.From-change.To) <= limit
+	wasReceiving := d.IsImported || !d.receiving.Lacks(change)
+	if !isConfirmed || !wasReceiving || next.lowest != 1 {
+		old.isUnconfirmed = !old.hours.hasEnd && next.hours.hasPacket
+		return
+	}
+	d.proved.Add(change)
+	old.isLinked = old.isLinked || next.isPresent() && !next.hours.hasStart
+	next.isLinked = old.isPresent() && !old.hours.hasEnd
+	old.hours.hasEnd, next.hours.hasStart = true, true
+}

@@ -1,0 +1,120 @@
+package judge
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// This file has rule 3: time within the hours that is not proved.
+
+// limitOf returns the best verdict that a take can have.
+func (d *day) limitOf(t *take, unproved []Unproved) verdict.Verdict {
+	switch {
+	case !t.isPresent():
+		return verdict.Complete
+	case len(unproved) > 0:
+		return verdict.Unverified
+	case d.proved.Lacks(d.judged()), d.Subject == DateWithHours && d.Now < d.Hours.To:
+		return verdict.Intact
+	}
+	return verdict.Complete
+}
+
+// judged returns the hours up to now. An open side of a period ends with the packets.
+func (d *day) judged() Times {
+	var seen Times
+	for _, t := range only(d.ordered, (*take).isPresent) {
+		seen.Include(t.seen)
+	}
+	judged := Times{From: cmp.Or(d.Hours.From, seen.From, Forever), To: min(d.Hours.To, d.Now)}
+	if d.Hours.To == Forever {
+		judged.To = seen.To
+	}
+	return judged
+}
+
+// unprovedHours returns the times that make the date unverified.
+func (d *day) unprovedHours() (all []Unproved) {
+	judged := d.judged()
+	for _, gap := range d.proved.Missing(Times{To: Forever}) {
+		part := Times{From: max(gap.From, judged.From), To: min(gap.To, judged.To)}
+		if part.From < part.To {
+			all = append(all, d.withCauses(d.unexplained(gap, part))...)
+		}
+	}
+	if d.IsImported { // A file may begin and end anywhere, and its units a little apart from each other.
+		return only(all, func(u Unproved) bool { return u.Cause == Silent && u.To-u.From > longestSilence })
+	}
+	return all
+}
+
+// unexplained takes a gap in the proved time, and its part within the hours. It leaves out what keeps the date intact.
+func (d *day) unexplained(gap, part Times) []Times {
+	before, after := d.around(gap)
+	beginsSession := after.Seqs.First == 1 && after.seen.From <= d.judged().To+after.silence()
+	isPruned := slices.ContainsFunc(d.Takes, func(t Take) bool { return t.InHours && len(t.Pruned) > 0 })
+
+	// After a long silence, a fetched message 1 shows that the lines were cut. They may have missed more.
+	isRestart := beginsSession && (after.lowest == 1 || gap.To-gap.From <= after.silence())
+	followsEnd := before.HasEnded && after.Seqs.First <= 1
+	switch {
+	case gap.From <= d.Hours.From && (beginsSession || isPruned):
+		return nil // The venue may have begun after the open, or retention has deleted the proof.
+	case d.IsRunning && gap.To == Forever && d.Now-gap.From <= before.silence():
+		return nil // The next packet is not overdue yet.
+	case isRestart, followsEnd:
+		return d.outagesIn(part) // The venue had a reason to be silent, if somebody was there to see that.
+	}
+	return []Times{part}
+}
+
+// around returns the take with the last message before a gap, and the first take that begins after it. A missing one is empty.
+func (d *day) around(gap Times) (before, after *take) {
+	before = new(take)
+	for _, t := range d.ordered {
+		if t.seen.From >= gap.To {
+			return before, t
+		}
+		if t.messages.To >= before.messages.To {
+			before = t
+		}
+	}
+	return before, new(take)
+}
+
+// withCauses divides periods by their causes. This changes no verdict of a capture.
+func (d *day) withCauses(periods []Times) (all []Unproved) {
+	down := Down
+	if d.IsImported {
+		down = NoFile
+	}
+	for _, period := range periods {
+		outages := d.watched.Missing(period)
+		for _, t := range outages {
+			all = append(all, Unproved{t, down})
+		}
+		before, _ := d.around(period)
+		for _, t := range d.watched.Within(period) {
+			// A stop always comes a little after the last packet, which is not worth a sentence.
+			if len(outages) == 0 || t.To-t.From > before.silence() {
+				all = append(all, Unproved{t, d.causeOfSilence(t.From)})
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b Unproved) int { return cmp.Compare(a.From, b.From) })
+	return all
+}
+
+func (d *day) causeOfSilence(since moldcast.Stamp) Cause {
+	isDuring := func(r ledger.Sighting) bool {
+		return r.Time >= since && len(d.proved.Within(Times{From: since, To: r.Time})) == 0
+	}
+	if slices.ContainsFunc(d.Takes, func(t Take) bool { return slices.ContainsFunc(t.Refused, isDuring) }) {
+		return DiskFull
+	}
+	return Silent
+}

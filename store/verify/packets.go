@@ -1,0 +1,311 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/fields"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/judge"
+)
+
+// A sample has the few packets of a recording that a verdict needs; see judge.Take.Packets.
+//
+// Borders such as the open and the close divide time into zones. The sample keeps the outermost packets
+// of each zone. The index shows where the messages change their zone, so all other blocks stay unread.
+type sample struct {
+	view    *store.View
+	borders []moldcast.Stamp // in order, with the lowest and the highest Stamp
+	next    moldcast.Seq     // one past the last known message
+
+	invented moldcast.Set // the messages from files without times
+	foreign  moldcast.Set // those from files with another clock than the rest of the recording
+	venue    venueTimes
+
+	outermost map[packetClass]*extremes
+	fetched   extremes // the answers to requests, whose times may be estimates
+	repeated  store.TimeSet
+}
+
+// A packetClass has the packets that can stand for each other.
+type packetClass struct {
+	zone                       int
+	clock                      judge.Clock
+	hasMessages, isLast, isEnd bool
+}
+
+// extremes are outermost by time and by number. These differ if a time is wrong.
+type extremes struct{ earliest, latest, lowest, highest judge.Packet }
+
+func (e *extremes) add(p judge.Packet) {
+	if e.earliest.Time == 0 {
+		*e = extremes{p, p, p, p}
+	}
+	if byTime(p, e.earliest) < 0 {
+		e.earliest = p
+	}
+	if byTime(p, e.latest) > 0 {
+		e.latest = p
+	}
+	if p.First < e.lowest.First {
+		e.lowest = p
+	}
+	if p.Next >= e.highest.Next {
+		e.highest = p
+	}
+}
+
+func byTime(a, b judge.Packet) int {
+	return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.First, b.First))
+}
+
+// readPackets takes the borders in any order.
+func readPackets(ctx context.Context, v *store.View, borders []moldcast.Stamp) (*sample, error) {
+	s := &sample{view: v, next: v.Extent().Next, outermost: map[packetClass]*extremes{}}
+	s.borders = append([]moldcast.Stamp{math.MinInt64, store.Forever}, borders...)
+	slices.Sort(s.borders)
+	s.findImports()
+	if err := s.readMessages(ctx); err != nil {
+		return nil, err
+	}
+	return s, s.readControls(ctx)
+}
+
+func (s *sample) findImports() {
+	files := slices.Collect(s.view.Files())
+	hasCapture := slices.ContainsFunc(files, store.File.IsCaptured)
+	isCompared := map[string]bool{}
+	for _, f := range files {
+		for _, w := range f.Witnesses {
+			isCompared[w.Source] = true
+		}
+	}
+	for _, f := range files {
+		for _, fill := range f.Imports {
+			if fill.Untimed {
+				addImported(&s.invented, f, fill)
+			} else if hasCapture || isCompared[fill.Source] {
+				addImported(&s.foreign, f, fill)
+			}
+		}
+	}
+}
+
+// addImported adds the messages of an import. Its range also spans those that the recording had before.
+func addImported(to *moldcast.Set, last store.File, fill store.Fill) {
+	var imported moldcast.Set
+	imported.Add(fill.Seqs())
+	for f := range last.View.Files() {
+		if f.IsCaptured() && len(f.Imports) == 0 {
+			for _, r := range f.Ranges {
+				imported.Remove(r.Seqs())
+			}
+		}
+	}
+	to.AddAll(&imported)
+}
+
+// zoneOf returns the index of the last border at or before a time.
+func (s *sample) zoneOf(at moldcast.Stamp) int {
+	i, _ := slices.BinarySearch(s.borders, min(at, store.Forever-1)+1)
+	return i - 1
+}
+
+func (s *sample) add(p judge.Packet) {
+	class := packetClass{s.zoneOf(p.Time), p.Clock, p.First < p.Next, p.First == s.next, p.IsEnd}
+	if s.outermost[class] == nil {
+		s.outermost[class] = new(extremes)
+	}
+	s.outermost[class].add(p)
+}
+
+// addReceived adds a packet of a line. A heartbeat has the clock of the message before it.
+func (s *sample) addReceived(seen store.Sighting) {
+	switch last := seen.Next - 1; {
+	case s.invented.Contains(last):
+	case s.foreign.Contains(last):
+		s.add(judge.Packet{Sighting: seen, Clock: judge.PeerClock})
+	default:
+		s.add(judge.Packet{Sighting: seen})
+	}
+}
+
+// readMessages reads both ends of each run of messages that lie in one zone.
+func (s *sample) readMessages(ctx context.Context) error {
+	first, head := s.view.Bounds()
+	for rest := (moldcast.Range{First: first, Next: head}); !rest.Empty(); {
+		last, err := s.readBeginning(ctx, rest)
+		if err != nil || last.Next == 0 {
+			return err
+		}
+		run := moldcast.Range{First: last.Next, Next: head}
+		zone := s.zoneOf(last.Time)
+		for _, outside := range []store.Times{{From: s.borders[zone+1], To: store.Forever}, {To: s.borders[zone]}} {
+			end, err := store.FirstWithin(s.view, run, outside.From, outside.To)
+			if err != nil {
+				return err
+			}
+			run.Next = cmp.Or(end, run.Next)
+		}
+		if err := s.readEnd(ctx, run); err != nil {
+			return err
+		}
+		rest.First = run.Next
+	}
+	return nil
+}
+
+// readBeginning reads until a block has a packet of a line. It returns the last packet of that block, or else the zero value.
+func (s *sample) readBeginning(ctx context.Context, r moldcast.Range) (last store.Sighting, _ error) {
+	for block, err := range s.view.Cursor(r.First).HeldBelow(ctx, r.Next) {
+		if err != nil {
+			return last, err
+		}
+		if s.addBlock(block) {
+			return sightingOf(&block[len(block)-1]), nil
+		}
+	}
+	return last, nil
+}
+
+// readEnd reads backwards in growing steps, until a block has a packet of a line.
+func (s *sample) readEnd(ctx context.Context, r moldcast.Range) error {
+	for size, isDone := uint64(256), false; !isDone && !r.Empty(); size = max(size, 4*size) {
+		from := r.Next - moldcast.Seq(min(size, r.Len()))
+		for block, err := range s.view.Scan(from).HeldBelow(ctx, r.Next) {
+			if err != nil {
+				return err
+			}
+			isDone = s.addBlock(block) || isDone
+		}
+		r.Next = from
+	}
+	return nil
+}
+
+func sightingOf(p *moldcast.Piece) store.Sighting {
+	return store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time}
+}
+
+// addBlock reports whether the block has a packet that was not fetched.
+func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
+	s.venue.detect(s.view, block)
+	for i := range block {
+		p := &block[i]
+		seen := sightingOf(p)
+		switch {
+		case p.Flags&moldcast.Repaired != 0:
+			s.addFetched(*p)
+			continue
+		case !s.invented.Contains(p.First):
+			s.venue.compare(p)
+			s.addReceived(seen)
+		case s.venue.timeOf(new(p.Msgs).Next(), p) == p.Time: // The import has not invented this time.
+			s.add(judge.Packet{Sighting: seen})
+		}
+		hasReceived = true
+	}
+	return hasReceived
+}
+
+// addFetched uses the times within the messages. That in the packet's header may be the time of the retransmission.
+func (s *sample) addFetched(p moldcast.Piece) {
+	if p.Time != p.Arrival { // Without a neighbour, it has the time of the repair.
+		s.fetched.add(judge.Packet{Sighting: sightingOf(&p), Clock: judge.PeerClock, IsFetched: true})
+	}
+	for q := p.First; s.venue.isTimed && p.Msgs.Len() > 0; q++ {
+		if at := s.venue.timeOf(p.Msgs.Next(), &p); 0 < at && at <= p.Arrival {
+			s.add(judge.Packet{Sighting: store.Sighting{First: q, Next: q + 1, Time: at}, Clock: judge.VenueClock, IsFetched: true})
+		}
+	}
+}
+
+// readControls adds the heartbeats and ends of our lines, and the packets that other sites have seen.
+func (s *sample) readControls(ctx context.Context) (err error) {
+	end, hasEnded := s.view.Ended()
+	last, _ := s.view.Cursor(s.next - 1).Next() // A missing message ends no session.
+	hasEndMessage := hasEnded && feed.EndsSession(s.view.Feed().Name, last.Msgs)
+	withEnd := func(seen store.Sighting) store.Sighting {
+		seen.IsEnd = seen.IsEnd || hasEndMessage && seen.First == end // Such a feed repeats its end as a heartbeat.
+		return seen
+	}
+	s.repeated, err = store.ReadSightings(ctx, s.view, s.next, func(seen store.Sighting) { s.addReceived(withEnd(seen)) })
+	witnessed := store.Witnessed(s.view)
+	for _, seen := range witnessed.Packets {
+		s.add(judge.Packet{Sighting: withEnd(seen), Clock: judge.PeerClock})
+	}
+	if !hasEnded { // A source lists only the repetitions of an end.
+		s.repeated.Add(witnessed.Watched...)
+	}
+	return err
+}
+
+// list returns the packets in the order of time.
+func (s *sample) list() (packets []judge.Packet) {
+	var measured store.Times
+	for class, e := range s.outermost {
+		if class.clock != judge.VenueClock || !s.venue.isReplay {
+			packets = append(packets, e.earliest, e.latest, e.lowest, e.highest)
+			measured.Add(e.earliest.Time, e.latest.Time)
+		}
+	}
+	// An estimate lies between two measured times. So another node has measured the time of an answer beyond those.
+	for _, p := range []judge.Packet{s.fetched.earliest, s.fetched.latest} {
+		isBeyond := p.Time < measured.From || p.Time > measured.To
+		if p.Time != 0 && isBeyond && s.invented.Len() == 0 {
+			packets = append(packets, p)
+		}
+	}
+	slices.SortFunc(packets, byTime)
+	return slices.Compact(packets)
+}
+
+// venueTimes reads the venue's own times from the messages of a recording.
+type venueTimes struct {
+	protocol *fields.Protocol
+	calendar fields.Calendar
+
+	isDetected, isTimed bool
+
+	// isReplay says that no received packet is within a second of its venue's time. A replay may
+	// have any speed, so no offset could correct these times.
+	isReplay bool
+	offsets  []judge.Offset // at most one
+}
+
+// detect uses only the first block that it gets.
+func (v *venueTimes) detect(view *store.View, block []moldcast.Piece) {
+	if !v.isDetected {
+		v.isDetected = true
+		v.protocol, v.calendar = fields.Detect(view.Feed(), block)
+		v.isTimed = v.protocol != nil && v.protocol.Timed
+	}
+}
+
+// timeOf returns the time within a message of p, or 0.
+func (v *venueTimes) timeOf(message []byte, p *moldcast.Piece) moldcast.Stamp {
+	if !v.isTimed {
+		return 0
+	}
+	if at, ok := v.protocol.Time(message, p.Time, &v.calendar); ok {
+		return at
+	}
+	return 0
+}
+
+// compare measures the offset on a packet of a line.
+func (v *venueTimes) compare(p *moldcast.Piece) {
+	if len(v.offsets) > 0 {
+		return
+	}
+	ahead := time.Duration(v.timeOf(new(p.Msgs).Next(), p) - p.Time)
+	v.isReplay = ahead.Abs() > moldcast.ClockSkew
+	if !v.isReplay {
+		v.offsets = append(v.offsets, judge.Offset{Clock: judge.VenueClock, Ahead: ahead})
+	}
+}

@@ -1,0 +1,251 @@
+package verify
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/judge"
+)
+
+// This file finds the channels, hours and recordings of a date. It needs only their descriptions.
+
+// A subject is what one verdict is about: one channel or unit, on one date or in one period.
+type subject struct {
+	day   Day         // gets the result
+	facts judge.Facts // only those that the calendar gives
+
+	// otherHours may be the right ones instead of facts.Hours; see hours.History.Possible.
+	otherHours store.Times
+	hasUnits   bool // the key units applies
+
+	takes           []store.Ref // may have a packet on the date
+	onDate, inHours []store.Ref // see judge.Take
+	allUnits        []store.Ref // the recordings of all units of the channel on the date
+
+	scopes []takeScope // are set with the result
+}
+
+func (s *subject) hasHours() bool { return s.facts.Subject != judge.DateWithoutHours }
+
+// A plant has all channels that are recorded or configured.
+type plant struct {
+	store.Calendars
+	recordings map[string][]store.Info // by the channel without its unit, in the order of time
+}
+
+func newPlant(cs store.Calendars, all []store.Info) *plant {
+	p := &plant{Calendars: cs, recordings: map[string][]store.Info{}}
+	for _, base := range cs.Channels("") {
+		p.recordings[base] = nil
+	}
+	infos := slices.DeleteFunc(slices.Clone(all), store.Info.IsVoid)
+	slices.SortStableFunc(infos, func(a, b store.Info) int { return earliest(a).Compare(earliest(b)) })
+	for _, info := range infos {
+		base := info.BaseChannel()
+		p.recordings[base] = append(p.recordings[base], info)
+	}
+	return p
+}
+
+// earliest and latest are zero for a recording without times.
+func earliest(i store.Info) time.Time { return moldcast.TimeOrZero(i.Earliest) }
+func latest(i store.Info) time.Time   { return moldcast.TimeOrZero(i.Latest) }
+
+// subjectsOf returns the channels and units that a name means, if they are expected or have a recording.
+// A line copy counts only if it is among the selected recordings, and if no hours apply to it.
+func (p *plant) subjectsOf(day store.Day, selected []store.Ref) []*subject {
+	var all []*subject
+	for _, base := range slices.Sorted(maps.Keys(p.recordings)) {
+		for _, s := range p.subjectsOfChannel(base, day.Date) {
+			if slices.Contains([]string{"", base, s.day.Channel}, day.Channel) {
+				all = append(all, s)
+			}
+		}
+		if day.Channel != "" && day.Channel != base || !p.Of(base).On(day.Date).IsSet() {
+			all = append(all, p.subjectsOfCopies(base, day.Date, selected)...)
+		}
+	}
+	isEmpty := !day.HasRecordings && !slices.ContainsFunc(all, func(s *subject) bool { return s.facts.IsExpected })
+	for _, s := range all {
+		s.facts.IsExpected = s.facts.IsExpected || isEmpty && s.hasHours() // The report says why there is nothing.
+	}
+	return slices.DeleteFunc(all, func(s *subject) bool { return !s.facts.IsExpected && len(s.onDate) == 0 })
+}
+
+func (p *plant) subjectsOfCopies(base, date string, selected []store.Ref) []*subject {
+	subjects := map[string]*subject{}
+	for _, info := range p.recordings[base] {
+		if !info.LineCopy || !slices.Contains(selected, info.Ref()) {
+			continue
+		}
+		if subjects[info.Channel] == nil {
+			subjects[info.Channel] = &subject{day: Day{Date: date, Channel: info.Channel}, facts: judge.Facts{Subject: judge.DateWithoutHours}}
+		}
+		s := subjects[info.Channel]
+		s.takes = append(s.takes, info.Ref())
+		s.onDate, s.inHours = s.takes, s.takes
+	}
+	return slices.Collect(maps.Values(subjects))
+}
+
+// subjectsOfChannel returns one subject for the channel, or for each unit that it ever had.
+func (p *plant) subjectsOfChannel(base, date string) (subjects []*subject) {
+	infos := slices.DeleteFunc(slices.Clone(p.recordings[base]), func(i store.Info) bool { return i.LineCopy })
+	common := p.byCalendar(base, date)
+	expected := p.expected(&common, infos)
+	units := map[string][]store.Info{}
+	for _, name := range expected {
+		units[name] = nil
+	}
+	for _, info := range infos {
+		units[info.Channel] = append(units[info.Channel], info)
+		if reaches(info, common.facts.Date) {
+			common.allUnits = append(common.allUnits, info.Ref())
+		}
+	}
+	if len(units) == 0 {
+		units[base] = nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(units)) {
+		s := common
+		s.day.Channel = name
+		s.facts.IsExpected = slices.Contains(expected, name)
+		s.addRecordings(units[name])
+		subjects = append(subjects, &s)
+	}
+	return subjects
+}
+
+// byCalendar returns what all units of a channel have in common on a date.
+func (p *plant) byCalendar(base, date string) subject {
+	h := p.Of(base)
+	calendar, whole := h.On(date), h.Day(date)
+	s := subject{day: Day{Date: date, Base: base}, hasUnits: len(calendar.Units) > 0}
+	s.facts = judge.Facts{Now: stampOf(p.Now), Date: timesOf(whole.Begin, whole.End)}
+	if !calendar.IsSet() {
+		s.facts.Subject = judge.DateWithoutHours
+		return s
+	}
+	periodOf := func(c hours.Calendar) store.Times {
+		from, to, _ := c.Period(date)
+		return timesOf(from, to)
+	}
+	from, to, trades := calendar.Period(date)
+	s.day = Day{Date: date, Base: base, Hours: calendar.Week.String(), From: from.UTC(), To: to.UTC(), Correction: h.Stored(date).Correction}
+	s.day.IgnoresConfig = calendar.With(h.Given).Describe(date) != calendar.Describe(date)
+	possible := h.Possible(date)
+	if trades && possible.Week.String() != s.day.Hours {
+		s.otherHours = periodOf(possible)
+	}
+	s.facts.Hours = periodOf(calendar)
+	s.facts.Usual = periodOf(possible)
+	s.facts.Usual.Include(s.facts.Hours)
+	s.facts.Date.Include(s.facts.Usual) // New hours may begin before their first date.
+	return s
+}
+
+// expected returns the names that must have a recording on a date: that of the channel, or those of its units.
+func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
+	h, date := p.Of(s.day.Base), s.day.Date
+	untilClose := store.Times{To: cmp.Or(s.facts.Hours.To, s.facts.Date.To)}
+	isConfigured := date >= p.expectedFrom(s.day.Base)
+	if !s.hasHours() { // The archive does not store such a configuration, so the earlier recordings stand for it.
+		untilClose.From = stampOf(h.RemovedAt(date))
+		isConfigured = isConfigured && len(infos)+len(h.Changes) == 0
+	}
+	wasRecorded := slices.ContainsFunc(infos, func(i store.Info) bool { return reaches(i, untilClose) })
+	if !isConfigured && !wasRecorded {
+		return nil
+	}
+	names = p.ExpectedUnits(s.day.Base, date, infos)
+	if s.hasHours() {
+		untilClose.From = s.facts.Date.From // A new unit is expected from its first packet on.
+	}
+	for _, info := range infos {
+		if !s.hasUnits && reaches(info, untilClose) && !slices.Contains(names, info.Channel) {
+			names = append(names, info.Channel)
+		}
+	}
+	if len(names) == 0 {
+		return []string{s.day.Base}
+	}
+	return names
+}
+
+// expectedFrom returns the first date on which a channel without recordings needs one.
+func (p *plant) expectedFrom(base string) string {
+	switch h := p.Of(base); {
+	case len(h.Changes) > 0:
+		return h.Changes[0].First
+	case len(p.Stored) > 0: // Only the configuration knows the channel, so it is new. The daily check must still miss it.
+		yesterday := hours.AddDays(p.Today(), -1)
+		return cmp.Or(h.TradingDayBefore(p.Today()), yesterday)
+	}
+	return ""
+}
+
+// addRecordings takes those of one unit in the order of time. The times of a recording are those
+// of its messages. So its neighbours, and one without messages, may have heartbeats on the date.
+func (s *subject) addRecordings(infos []store.Info) {
+	date, hours := s.facts.Date, s.facts.Hours
+	if !s.hasHours() {
+		hours = date
+	}
+	firstFrom := func(at moldcast.Stamp) int {
+		i, _ := slices.BinarySearchFunc(infos, at.Time(), func(i store.Info, at time.Time) int { return earliest(i).Compare(at) })
+		return i
+	}
+	previous, next := firstFrom(date.From)-1, firstFrom(date.To)
+	for i, info := range infos {
+		isUndated := info.Earliest == nil
+		isOnDate := reaches(info, date) || isUndated && !info.Verdict.Sound() // A fault may hide the times.
+		if !s.hasHours() && info.IsIdle() && info.Verdict.Sound() && len(info.Doubts) == 0 {
+			continue // The heartbeats of a night are no session that could be whole.
+		}
+		if isOnDate {
+			s.onDate = append(s.onDate, info.Ref())
+		}
+		if reaches(info, hours) {
+			s.inHours = append(s.inHours, info.Ref())
+		}
+		if isOnDate || s.hasHours() && (isUndated || i == previous || i == next) {
+			s.takes = append(s.takes, info.Ref())
+		}
+	}
+}
+
+func reaches(i store.Info, t store.Times) bool { return i.Overlaps(t.From.Time(), t.To.Time()) }
+
+// stampOf limits a time to the years that a Stamp can hold. Only the zero time gives 0.
+func stampOf(t time.Time) moldcast.Stamp {
+	if t.IsZero() {
+		return 0
+	}
+	return min(max(moldcast.Stamp(t.Sub(time.Unix(0, 0))), 1), store.Forever-1)
+}
+
+func timesOf(from, to time.Time) store.Times {
+	return store.Times{From: stampOf(from), To: stampOf(to)}
+}
+
+// TradingDays returns the names of the days that a statement about some recordings should judge.
+// Those are today, the last trading day, and the dates with hours in the last week of a recording.
+func TradingDays(a *store.Archive, cs store.Calendars, refs []store.Ref) []string {
+	names := []string{"yesterday", cs.Today()}
+	for _, ref := range refs {
+		info := a.Loaded(ref).Info()
+		h := cs.Of(info.BaseChannel())
+		for offset := -7; offset <= 1; offset++ {
+			day := h.Day(latest(info).AddDate(0, 0, offset).Format(time.DateOnly))
+			if h.On(day.Date).IsSet() && info.Overlaps(day.Begin, day.End) {
+				names = append(names, day.Date)
+			}
+		}
+	}
+	return names
+}
