@@ -57,7 +57,7 @@ func (c *channel) count(p *merge.Packet) {
 	if x == nil {
 		x = &Content{Channel: c.feed.Channel(c.name, p.Unit), Session: c.sessionOf(p).String(), Feed: c.feed.FullName(), from: p.Stamp}
 		x.Groups = append([]string{}, c.groups...)
-		x.isOfSpec = c.feed.Spec != ""
+		x.isOfSpec = c.feed.Spec != "" && !slices.ContainsFunc(c.groups, c.im.isGuessed)
 		x.next = map[int]moldcast.Seq{}
 		c.im.contents[key] = x
 	}

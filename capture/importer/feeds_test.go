@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -100,7 +101,9 @@ func TestCorpusSamplesAreDetectedAndExportedUnchanged(t *testing.T) {
 	feeds := map[string]string{
 		"iextp": "iex-tp", "memx": "memx", "cboe": "cboe-pitch", "nyse": "nyse-pillar", "cme": "cme-mdp3", "cta": "cta",
 		"utp": "moldudp64", "asx": "moldudp64",
+		"b3": "b3-umdf", "eurex": "eurex-eobi", "ice": "ice-impact", "miax": "miax-mach", "opra": "opra",
 	}
+	ofLoop := regexp.MustCompile("RefreshHeader|MdInstrumentDefinition|SnapshotOrder|ProductSummary")
 	files, _ := filepath.Glob(filepath.Join(envtest.Corpus(t), "..", "feeds", "*", "*.pcap"))
 	if len(files) < 60 {
 		t.Fatalf("there are only %d samples", len(files))
@@ -121,7 +124,7 @@ func TestCorpusSamplesAreDetectedAndExportedUnchanged(t *testing.T) {
 				}
 				want, cfg.Feed = "raw", feed.Raw{}
 			}
-			if strings.Contains(file, "RefreshHeader") || strings.Contains(file, "MdInstrumentDefinition") {
+			if ofLoop.MatchString(file) {
 				want += feed.LoopSuffix
 			}
 			if _, r := roundTrip(t, datagramsOf(t, file), cfg, file); r.Streams[0].Feed != want {

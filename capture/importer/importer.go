@@ -88,6 +88,7 @@ type importer struct {
 	isRead      bool            // all files, without an error
 	streams     *streams
 	sorter      sorter
+	guessed     map[netip.AddrPort]feed.Framing        // see guessFeeds
 	wrongClocks map[netip.AddrPort]*capfile.WrongClock // by their lines
 	misplaced   map[netip.AddrPort]bool                // the lines that are read last
 	unusedTimes moldcast.TimeSource                    // a switch whose times the files have, although Timestamps does not name it

@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -11,12 +12,55 @@ import (
 
 // No flow that may be a feed is left out silently. If it could not be examined, that is a
 // fault, because messages may be lost. If it was examined and fits no feed, that is a note.
-// Unicast is rarely a feed, so it gets a note only if it could not be examined.
+// Either way it is in Report.Unread, so the files are not complete.
 
-// mayBeFeed reports whether dst is selected, is a configured line, or is a group that no common network service uses.
-func (im *importer) mayBeFeed(dst netip.AddrPort) bool {
-	_, isLine := im.Named[dst]
-	return isLine || slices.Contains(im.Filter, dst) || dst.Addr().IsMulticast() && !isService(dst)
+// minTraffic is the number of packets from which unicast or an undecoded protocol is more than noise.
+const minTraffic = 10
+
+// isSelected reports whether the user has named f as a line or with a filter.
+func (im *importer) isSelected(f *capfile.Flow) bool {
+	_, isLine := im.Named[f.Dst]
+	return isLine || slices.Contains(im.Filter, f.Dst)
+}
+
+// mayBeFeed reports whether f is selected, or no common network service explains it.
+// Unicast is rarely a feed, so it also needs numbers that count up, or traffic other than requests.
+func (im *importer) mayBeFeed(f *capfile.Flow) bool {
+	switch {
+	case im.isSelected(f), f.CountsUp, f.Ambiguous:
+		return true
+	case isService(f.Dst):
+		return false
+	case f.Dst.Addr().IsMulticast():
+		return true
+	}
+	return !isService(f.Src) && f.Datagrams-f.Requests >= minTraffic
+}
+
+// unreadFeeds returns the flows that may be feeds, but are no streams.
+func (im *importer) unreadFeeds(flows []*capfile.Flow) []*capfile.Flow {
+	return slices.DeleteFunc(slices.Clone(flows), func(f *capfile.Flow) bool { return f.Feed != nil || !im.mayBeFeed(f) })
+}
+
+// listUnread names everything in the files that may be a feed, and is not imported.
+func (im *importer) listUnread(s *streams) (unread []string) {
+	for _, f := range im.unreadFeeds(s.Flows()) {
+		unread = append(unread, f.Dst.String())
+	}
+	if len(im.Filter) > 0 {
+		return unread // The user wants nothing else.
+	}
+	if n := s.Overflow(); n > 0 {
+		unread = append(unread, fmt.Sprintf("%d datagrams of further flows", n))
+	}
+	for _, f := range im.files {
+		for _, note := range f.FrameNotes {
+			if note.Kind == capfile.NotDecoded && note.Frames >= minTraffic {
+				unread = append(unread, note.Header+" in "+f.Name)
+			}
+		}
+	}
+	return unread
 }
 
 var (
@@ -50,10 +94,10 @@ func (im *importer) reportLeftOut(files []sighting, s *streams) {
 		switch examined := f.Unreadable == capfile.Whole; {
 		case examined && im.Named[f.Dst].Feed != nil:
 			im.report.faultf("", "%v was not imported: %s; check the feed of channel %s", f.Dst, f.Why, im.Named[f.Dst].Name)
-		case im.mayBeFeed(f.Dst) && examined:
+		case im.mayBeFeed(f) && examined:
 			unknown = append(unknown, f)
 			unknownNames = append(unknownNames, f.Dst.String())
-		case im.mayBeFeed(f.Dst):
+		case im.isSelected(f), im.mayBeFeed(f) && f.Dst.Addr().IsMulticast():
 			im.report.faultf("", "%v was not imported: %v (datagrams: %d)", f.Dst, f.Unreadable, f.Datagrams)
 		case !examined && !isService(f.Dst):
 			unicastNames = append(unicastNames, f.Dst.String())

@@ -8,7 +8,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/transport/capfile"
-	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -19,12 +18,13 @@ const (
 
 // Report is the result of `import --json`.
 type Report struct {
-	Verdict     store.Verdict `json:"verdict,omitempty"` // of Sessions; a dry run has none
+	Verdict     store.Verdict `json:"verdict,omitempty"` // of Sessions, but at best intact with Unread; a dry run has none
 	Files       []*File       `json:"files"`
 	Skipped     []string      `json:"skipped,omitempty"`  // files that hold nothing to import
 	Contents    []*Content    `json:"contents,omitempty"` // of a dry run
 	Streams     []Flow        `json:"streams"`
-	Refused     []Flow        `json:"refused"` // the first 100 flows that are not streams
+	Refused     []Flow        `json:"refused"`          // the first 100 flows that are not streams
+	Unread      []string      `json:"unread,omitempty"` // what may be a feed, and was not imported
 	Sessions    []Result      `json:"sessions"`
 	Messages    uint64        `json:"messages"` // This and the next four are sums over Sessions.
 	Duplicates  uint64        `json:"duplicates"`
@@ -38,7 +38,6 @@ type Report struct {
 	CanRepeat   bool          `json:"-"` // no file is a pipe
 
 	Recordings []store.Summary `json:"-"` // as in Sessions
-	Fits       []feed.Framing  `json:"-"` // those that Config.Feed could name, if the files have no stream
 
 	kinds map[string]noteKind
 }
@@ -167,10 +166,12 @@ func (r *Report) addVerdicts(a *store.Archive) {
 		r.Recordings = append(r.Recordings, summary)
 	}
 	r.Verdict = store.WorstOf(r.Recordings)
+	if r.Verdict == store.Complete && len(r.Unread) > 0 {
+		r.Verdict = store.Intact
+	}
 }
 
 func (r *Report) addFlows(s *streams) {
-	r.Fits = fitsOf(s.Flows())
 	for _, f := range s.Flows() {
 		flow := Flow{Group: f.Dst.String(), Datagrams: f.Datagrams}
 		if f.Feed == nil {

@@ -50,7 +50,7 @@ type sighting struct {
 
 // findStreams reads every capture file once.
 func (im *importer) findStreams(ctx context.Context) (*streams, error) {
-	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Known: map[netip.AddrPort]feed.Framing{}}
+	options := capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed, Guessed: im.guessed, Known: map[netip.AddrPort]feed.Framing{}}
 	for line, c := range im.Named {
 		options.Known[line] = cmp.Or(im.Feed, c.Feed)
 		if c.Feed == (feed.Loop{Venue: im.Feed}) { // --feed names only the venue.
@@ -69,6 +69,29 @@ func (im *importer) findStreams(ctx context.Context) (*streams, error) {
 	}
 	s.Finish()
 	return s, nil
+}
+
+// guessFeeds returns s, unless a flow that nobody has named fits exactly one further framing.
+// Then it repeats the first pass with that framing.
+func (im *importer) guessFeeds(ctx context.Context, s *streams) (*streams, error) {
+	im.guessed = map[netip.AddrPort]feed.Framing{}
+	for _, f := range im.unreadFeeds(s.Flows()) {
+		isNamed := im.Feed != nil || im.Named[f.Dst].Feed != nil
+		if !isNamed && !f.Ambiguous && len(f.Fits) == 1 {
+			im.guessed[f.Dst] = f.Fits[0]
+			im.report.notef("%v: the feed is assumed to be %s, because no other one fits", f.Dst, f.Fits[0].Properties().Name)
+		}
+	}
+	if len(im.guessed) == 0 {
+		return s, nil
+	}
+	im.total += im.done
+	return im.findStreams(ctx)
+}
+
+func (im *importer) isGuessed(group string) bool {
+	dst, _ := netip.ParseAddrPort(group) // Anything else was not guessed.
+	return im.guessed[dst] != nil
 }
 
 // correctClocks returns s, unless a line has a wrong clock. Then it repeats the first pass with corrected times.
@@ -91,6 +114,10 @@ func (im *importer) correctClocks(ctx context.Context, s *streams) (*streams, er
 // survey finds the streams of the capture files, and their channels.
 func (im *importer) survey(ctx context.Context) (*streams, error) {
 	s, err := im.findStreams(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s, err = im.guessFeeds(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -119,6 +146,7 @@ func (im *importer) survey(ctx context.Context) (*streams, error) {
 		}
 	}
 	im.reportLeftOut(useful, s)
+	im.report.Unread = im.listUnread(s)
 	for _, f := range im.files { // These come last, because many files may fill the list of notes.
 		for _, note := range f.FrameNotes {
 			if note.Kind != capfile.NotUDP {
@@ -221,8 +249,6 @@ func (im *importer) requireStream(seen sighting, s *streams) bool {
 	switch name := seen.file.Name; {
 	case len(s.targets) > 0 && im.isIdle(seen, refused):
 		im.report.Skipped = append(im.report.Skipped, name)
-	case len(fitsOf(refused)) > 0 && im.Feed == nil:
-		im.report.faultf(name, "%s%s", none, advice)
 	case len(reasons) > 0:
 		im.report.faultf(name, "%s (%s)%s", none, brief.List(reasons, 3, "; "), advice)
 	case seen.file.damage != nil:
@@ -236,7 +262,7 @@ func (im *importer) requireStream(seen sighting, s *streams) bool {
 
 // isIdle reports whether all frames of a file were understood, and none may be of a feed.
 func (im *importer) isIdle(seen sighting, refused []*capfile.Flow) bool {
-	mayBeFeed := slices.ContainsFunc(refused, func(f *capfile.Flow) bool { return im.mayBeFeed(f.Dst) })
+	mayBeFeed := slices.ContainsFunc(refused, im.mayBeFeed)
 	undecoded := slices.ContainsFunc(seen.file.FrameNotes, func(n capfile.Note) bool { return n.Kind == capfile.NotDecoded })
 	return !mayBeFeed && !undecoded && seen.file.damage == nil && seen.unassigned == capfile.Whole
 }
@@ -248,31 +274,31 @@ func (im *importer) explainRefusal(refused []*capfile.Flow) (none, advice string
 	case im.Feed != nil:
 		none = "no " + im.Feed.Properties().Name + " stream"
 	case len(fits) > 0:
-		none = "this feed must be named"
+		none = "no stream was recognized"
 	default:
 		none = "no stream of a known feed"
 	}
 	if len(fits) > 0 {
-		return none, "; the packets fit `moldtape import --feed " + strings.Join(feed.Names(fits), "` or `--feed ") + "`, and --feed raw stores any datagrams"
+		return none, "; the packets fit `--feed " + strings.Join(feed.Names(fits), "` or `--feed ") + "`, and --feed raw stores any datagrams"
 	}
 	for _, f := range refused {
 		if f.Selectable || im.Feed == (feed.Raw{}) && len(im.Filter) == 0 {
-			advice = "; --filter G:P imports a flow anyway"
+			advice = "; `moldtape import --filter G:P` imports a flow anyway"
 		}
 	}
 	if im.Feed != (feed.Raw{}) {
 		if im.Feed != nil {
-			advice += "; without --feed, the common feeds are tried"
+			advice += "; without --feed, the feed is detected"
 		}
-		advice += "; `moldtape config feeds` lists more feeds, and --feed raw stores any datagrams"
+		advice += "; name one of `moldtape config feeds` with --feed NAME; --feed raw stores any datagrams"
 	}
 	return none, advice
 }
 
-// fitsOf returns the framings that are never detected, but fit one of the flows that are no streams.
+// fitsOf returns the framings that were not tried, but fit one of the flows that are no streams.
 func fitsOf(flows []*capfile.Flow) []feed.Framing {
-	return slices.DeleteFunc(slices.Clone(feed.FramingSpecs), func(framing feed.Framing) bool {
-		return !slices.ContainsFunc(flows, func(f *capfile.Flow) bool { return slices.Contains(f.Fits(), framing) })
+	return slices.DeleteFunc(slices.Clone(feed.All), func(framing feed.Framing) bool {
+		return !slices.ContainsFunc(flows, func(f *capfile.Flow) bool { return slices.Contains(f.Fits, framing) })
 	})
 }
 

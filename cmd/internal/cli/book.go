@@ -39,7 +39,7 @@ Times are in the zone of --tz. They are those in the messages, unless you add --
 The first run reads from the start, and stores checkpoints that make later runs fast.`,
 		example: "moldtape book yesterday --symbol AAPL --at 09:31:05.123 --tz America/New_York\n" +
 			"moldtape book latest",
-		groups: []string{"What to show: symbol at clock depth", "For CME: schema market-depth"},
+		groups: []string{"What to show: symbol at clock depth", "For CME: schema market-depth", fileGroup},
 		flags:  c,
 		run: func(ctx context.Context, args []string) error {
 			return c.withSpans(ctx, args, RangeFlags{}, func(spans []span.Span) error { return c.book(ctx, spans) })

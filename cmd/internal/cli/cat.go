@@ -43,7 +43,7 @@ Several channels are merged by time, and each line then names its channel.
 With --json, each line is one object. Holes are named on stderr, and give exit code 1.`,
 		example: "moldtape cat yesterday --symbol AAPL --from-time 09:30 --tz America/New_York | less\n" +
 			"moldtape cat latest --follow --type E,C,P,Q --json",
-		groups: []string{rangeGroup + " symbol type schema follow"},
+		groups: []string{rangeGroup + " symbol type schema follow", fileGroup},
 		flags:  c,
 		run:    c.run,
 	}

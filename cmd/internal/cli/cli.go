@@ -82,6 +82,7 @@ type env struct {
 	json       bool
 	configFile string
 	overrides  []config.Override
+	fileFlags  fileFlags
 	afterDash  []string // the COMMAND of a usage line
 
 	// setUp sets these before a command runs.

@@ -77,6 +77,9 @@ func buildCommand(e *env, spec command) *cobra.Command {
 		own = config.Fields(spec.flags)
 		config.SetDefaults(own)
 	}
+	if slices.Contains(spec.groups, fileGroup) {
+		own = append(own, config.Fields(&e.fileFlags)...)
+	}
 	for _, group := range spec.groups {
 		_, names, _ := strings.Cut(group, ":")
 		for name := range strings.FieldsSeq(names) {

@@ -60,7 +60,8 @@ moldtape conformance --feed cboe-pitch --book -- ./book --line '{group}' --spin 
 }
 
 func (c *conformanceCommand) run(ctx context.Context, names []string) error {
-	framing, err := framingOfFiles(c.cfg, c.Feed)
+	c.fileFlags.Feed = c.Feed
+	_, err := framingOfFiles(c.cfg, c.Feed)
 	switch {
 	case c.List:
 		return c.printResult(conformance.Scenarios(), printScenarios)
@@ -75,7 +76,7 @@ func (c *conformanceCommand) run(ctx context.Context, names []string) error {
 	case len(names) == 0:
 		return c.testHandler(ctx, span.Span{})
 	}
-	err = withSource(ctx, c.env, source{names, names, framing}, func(a *store.Archive, found []string) error {
+	err = withSource(ctx, c.env, source{names: names, needed: names}, func(a *store.Archive, found []string) error {
 		if len(found) > 1 {
 			return usagef("%s has %d recordings; want one of them, such as %[1]s/%[3]s", names[0], len(found), found[0])
 		}

@@ -20,7 +20,6 @@ type ConsoleFlags struct {
 type consoleCommand struct {
 	*env
 	ConsoleFlags
-	Feed string `name:"feed" arg:"NAME" help:"The framing of the files. Default: detected."`
 }
 
 func newConsoleCommand(e *env) command {
@@ -30,7 +29,7 @@ func newConsoleCommand(e *env) command {
 		short:   "Show the archive, or capture files, in a browser.",
 		long:    "It prints the address, and runs until Ctrl-C. Files are read into a temporary archive in $TMPDIR.",
 		example: "moldtape console day.pcap.zst --tz America/New_York\nmoldtape console --archive /var/lib/moldtape --http 127.0.0.1:8081",
-		groups:  []string{"Flags: http feed schema"},
+		groups:  []string{"Flags: http schema", fileGroup},
 		flags:   c,
 		run:     c.run,
 	}
@@ -40,11 +39,7 @@ func (c *consoleCommand) run(ctx context.Context, files []string) error {
 	if i := slices.IndexFunc(files, func(name string) bool { return !isFile(name) }); i >= 0 {
 		return usagef("%s is no capture file; want FILE, FOLDER/*.pcap, or --archive DIR", files[i])
 	}
-	framing, err := framingOfFiles(c.cfg, c.Feed)
-	if err != nil {
-		return err
-	}
-	return withSource(ctx, c.env, source{names: files, framing: framing}, func(a *store.Archive, _ []string) error {
+	return withSource(ctx, c.env, source{names: files}, func(a *store.Archive, _ []string) error {
 		if len(files) > 0 { // Of many recordings, the server would judge only the recent ones.
 			if err := a.Refresh(); err != nil {
 				return err
@@ -71,6 +66,9 @@ func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive
 	}
 	for _, fault := range e.files.faults {
 		n.AddFileFault(errors.New(fault.String()))
+	}
+	if len(e.files.unread) > 0 {
+		n.AddFileFault(errUnread(e.files.unread))
 	}
 	n.Ready.Event = "ready"
 	if err := e.printEvent(n.Ready, func(io.Writer) {}); err != nil {

@@ -32,7 +32,7 @@ func newDiffCommand(e *env) command {
 OTHER is the name at the other site, if that differs. A date compares only that day.
 The exit code is 0 only if both sides hold the same messages. They may still lack the same ones.`,
 		example: "moldtape diff yesterday --with /mnt/chicago/moldtape\nmoldtape diff itch/DAY1 nasdaq/DAY1@2 --with s3://tape/chicago",
-		groups:  []string{"Flags: with"},
+		groups:  []string{"Flags: with", fileGroup},
 		flags:   &f,
 		run: func(ctx context.Context, args []string) error {
 			// The partner of a recording may be of another channel.

@@ -60,7 +60,7 @@ A table of several channels has the column channel.
 On stdout and in a folder the default is pcap, or csv with --what. A file appears only when it is complete.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
-		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth clock type schema market-depth partition"},
+		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth clock type schema market-depth partition", fileGroup},
 		flags:  c,
 		run:    c.run,
 	}

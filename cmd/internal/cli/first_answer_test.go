@@ -45,8 +45,8 @@ func TestImportNamesTheFramingOfRealFiles(t *testing.T) {
 			t.Errorf("%s matches no file", pattern)
 		}
 		for _, file := range files {
-			if _, errs := mustExit(t, 1, archiveDir(t), "import", file); !strings.Contains(errs, "--feed "+name+"`") {
-				t.Errorf("want %s: %s", name, errs)
+			if out, _ := mustExit(t, 0, archiveDir(t), "import", file); !strings.Contains(out, "\nfeed: "+name) {
+				t.Errorf("want %s: %s", name, out)
 			}
 		}
 	}
@@ -63,10 +63,10 @@ func TestALaxFramingFitsOnlyIfItsNumbersCountUp(t *testing.T) {
 			datagrams = append(datagrams, dgram{t0 + moldcast.Stamp(i), lineA, payload})
 		}
 		file := captureFile(t, "x.pcap", datagrams...)
-		_, advice := mustExit(t, 1, archiveDir(t), "import", file)
+		imported, _ := mustExit(t, map[bool]int{false: 1}[fits], archiveDir(t), "import", file)
 		_, verdict, _ := runCLI(t, archiveDir(t), "verify", file)
-		if strings.Contains(advice, "--feed euronext-optiq") != fits || strings.HasPrefix(verdict, "intact: 50 messages") != fits {
-			t.Errorf("step %d: %s%s", step, advice, verdict)
+		if strings.Contains(imported, "feed: euronext-optiq") != fits || strings.HasPrefix(verdict, "intact: 50 messages") != fits {
+			t.Errorf("step %d: %s%s", step, imported, verdict)
 		}
 	}
 }

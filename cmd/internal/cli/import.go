@@ -42,7 +42,7 @@ func newImportCommand(e *env) command {
 	return command{
 		use:   "import FILE...",
 		short: "Store the messages of pcap, pcapng, BinaryFILE or ndjson files in the archive.",
-		long: `It detects the most common feeds, and merges A and B lines. Gaps become holes.
+		long: `It detects the feed of each group, and merges A and B lines. Gaps become holes.
 A session name that is used again begins a new take. Importing a file again adds nothing.
 FILE may be a folder, or - for stdin. It may be compressed with gzip, zstd, xz, lz4 or bzip2.
 With a bucket, the command ends when all is uploaded.`,
@@ -144,6 +144,8 @@ func (c *importCommand) report(r *importer.Report, err error) error {
 	case !c.cfg.Strict:
 	case r.Holes > 0:
 		return fmt.Errorf("--strict: %s left", term.Count(r.Holes, "hole"))
+	case len(r.Unread) > 0:
+		return fmt.Errorf("--strict: %w", errUnread(r.Unread))
 	case !r.Verdict.Sound() && !c.DryRun:
 		return fmt.Errorf("--strict: %s", explain.VerdictLine(r.Recordings))
 	}
@@ -279,9 +281,9 @@ func (c *importCommand) printOutcome(w io.Writer, r *importer.Report) {
 	slices.Sort(feeds)
 	term.Fprintln(w, "feed:", strings.Join(slices.Compact(feeds), ", "))
 	term.Fprintln(w, "next: moldtape console --archive", term.ShellWord(c.cfg.ArchiveName()))
+	_, summary, _ := strings.Cut(explain.VerdictLine(r.Recordings), ": ") // The files may have a lower verdict than their recordings.
 	if r.Verdict == store.Intact && r.Faults == 0 {
-		term.Fprintf(w, "%s: %s\n", r.Verdict, explain.IntactFiles(recordings))
-	} else {
-		term.Fprintln(w, explain.VerdictLine(r.Recordings))
+		summary = explain.IntactFiles(recordings)
 	}
+	term.Fprintf(w, "%s: %s%s\n", r.Verdict, summary, unreadClause(r.Unread))
 }

@@ -62,6 +62,7 @@ moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair lo
 			"When to send: speed rate max-idle loop",
 			"If messages are missing: on-hole strict",
 			"What to serve: retransmit-listen snapshot-listen snapshot-group schema market-depth linger http allow",
+			fileGroup,
 		},
 		flags:    c,
 		realTime: true,

@@ -62,7 +62,7 @@ func newShowCommand(e *env) command {
 		short: "Describe a recording, one moment of it, or its bursts.",
 		example: "moldtape show yesterday --at 09:30:00.123 --symbol AAPL --tz America/New_York\n" +
 			"moldtape show yesterday --bursts --from-time 15:50 --to-time +10m",
-		groups: []string{"A moment: at around symbol schema market-depth", "Bursts: bursts from-seq to-seq from-time to-time"},
+		groups: []string{"A moment: at around symbol schema market-depth", "Bursts: bursts from-seq to-seq from-time to-time", fileGroup},
 		flags:  c,
 		run:    c.run,
 	}
@@ -358,6 +358,9 @@ func (e *env) commander() moment.Commander {
 	}
 	if len(e.files.names) == 0 {
 		return term.Commander(append([]string{"--archive", e.cfg.ArchiveName()}, common...)...)
+	}
+	if e.fileFlags.Feed != "" {
+		common = append(common, "--feed", e.fileFlags.Feed)
 	}
 	return func(verb, recording string, flags ...string) string {
 		var names []string

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/capture/importer"
+	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/support/scratch"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
@@ -18,15 +19,33 @@ var errNoFeed = errors.New("no packets of a known feed")
 
 // A source is what the arguments of a reading command name.
 type source struct {
-	names   []string     // recordings, or else FILE and FILE/RECORDING
-	needed  []string     // see withNamed
-	framing feed.Framing // of the files; nil detects it
+	names  []string // recordings, or else FILE and FILE/RECORDING
+	needed []string // see withNamed
 }
+
+// fileFlags are those of each command that reads capture files in place of recordings.
+type fileFlags struct {
+	Feed string `name:"feed" arg:"NAME" help:"The framing of the files. Default: detected."`
+}
+
+// fileGroup is the entry of command.groups that adds the fileFlags.
+const fileGroup = "Capture files: feed"
 
 // readFiles describes the capture files that a command reads instead of an archive.
 type readFiles struct {
 	names  []string
 	faults []importer.Fault
+	unread []string // see importer.Report; nil if the arguments name only single recordings
+}
+
+// unreadClause ends the line with a verdict.
+func unreadClause(unread []string) string {
+	return explain.ShortClause("not read, although it may be a feed", unread)
+}
+
+// errUnread is the error for what may be a feed, and was not read.
+func errUnread(unread []string) error {
+	return fmt.Errorf("%s may be a feed, but was not read; give each group its feed in --config, or select groups with `moldtape import --filter G:P`", term.Some(unread))
 }
 
 // checkFiles follows the output of a command, which lacks what a capture file has not given.
@@ -40,6 +59,10 @@ func (e *env) checkFiles() error {
 // withSource is withNamed, but it imports capture files into a temporary archive. The
 // function use gets the names of recordings.
 func withSource(ctx context.Context, e *env, s source, use func(a *store.Archive, names []string) error) error {
+	framing, err := framingOfFiles(e.cfg, e.fileFlags.Feed)
+	if err != nil {
+		return err
+	}
 	var files, parts []string
 	for _, name := range s.names {
 		if file, part, ok := importer.CutFile(name); ok {
@@ -58,13 +81,18 @@ func withSource(ctx context.Context, e *env, s source, use func(a *store.Archive
 		return err
 	}
 	defer remove()
-	a, all, err := importInto(ctx, e, dir, slices.Compact(files), s.framing)
+	a, all, err := importInto(ctx, e, dir, slices.Compact(files), framing)
 	if err != nil {
 		return err
 	}
 	defer a.Close()
 	if slices.Contains(parts, "") {
 		parts = all
+	} else if !slices.ContainsFunc(parts, store.MeansTime) {
+		e.files.unread = nil
+	}
+	if len(e.files.unread) > 0 && e.cfg.Strict {
+		return fmt.Errorf("--strict: %w", errUnread(e.files.unread))
 	}
 	return use(a, parts)
 }
@@ -98,14 +126,9 @@ func importInto(ctx context.Context, e *env, dir string, files []string, framing
 	if err != nil {
 		return nil, nil, err
 	}
-	hasOnlyOneFit := framing == nil && len(r.Sessions) == 0 && len(r.Fits) == 1
-	if hasOnlyOneFit && r.CanRepeat { // Unlike in an import, a wrong guess leaves nothing behind.
-		e.notef("note: the feed is assumed to be %s, because no other one fits", r.Fits[0].Properties().Name)
-		return importInto(ctx, e, dir, files, r.Fits[0])
-	}
 	printEach(e.stderr, "note: %v", r.Notes)
 	noteFaults(e, r)
-	e.files = readFiles{files, r.FaultList}
+	e.files = readFiles{files, r.FaultList, r.Unread}
 	for i, s := range r.Sessions {
 		names = append(names, s.Ref.Exact())
 		if len(r.Sessions) <= fewRecordings {
@@ -114,7 +137,7 @@ func importInto(ctx context.Context, e *env, dir string, files []string, framing
 	}
 	switch {
 	case len(names) == 0:
-		return nil, nil, fmt.Errorf("%s has %w; `moldtape import` has flags for such a file", files[0], errNoFeed)
+		return nil, nil, fmt.Errorf("%s has %w; name its feed with --feed NAME, or see the flags of `moldtape import`", files[0], errNoFeed)
 	case r.Faults > 0 && e.cfg.Strict:
 		return nil, nil, fmt.Errorf("--strict: %s in the capture files", term.Count(r.Faults, "fault"))
 	}

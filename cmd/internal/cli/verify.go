@@ -44,7 +44,7 @@ Both give exit code 1.
 A date gives one row for each channel, and fails for a loss at any time of day.
 With the key hours, packets must cover them.`,
 		example: "moldtape verify yesterday --strict\nmoldtape verify nyse/yesterday --strict --from-time 09:30 --to-time 16:00",
-		groups:  []string{"The verdict: strict from-time to-time", "Hashes: hash from-seq to-seq"},
+		groups:  []string{"The verdict: strict from-time to-time", "Hashes: hash from-seq to-seq", fileGroup},
 		flags:   c,
 		run:     c.run,
 	}
@@ -55,6 +55,7 @@ type verifyReport struct {
 	verify.Report
 	Hashes []verifyHash   `json:"hashes,omitempty"`
 	Lines  []health.Group `json:"line_problems,omitempty"` // do not change the verdict
+	Unread []string       `json:"unread,omitempty"`        // what may be a feed in the capture files, and was not read
 
 	isOfArchive bool // A capture file cannot be repaired.
 }
@@ -111,6 +112,10 @@ func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request ve
 		return err
 	}
 	r := verifyReport{Report: judged, Lines: capture.LinesOfDays(a, judged.Days), isOfArchive: len(c.files.names) == 0}
+	r.Unread = c.files.unread
+	if len(r.Unread) > 0 {
+		r.MarkPartial()
+	}
 	for _, absent := range r.Absences {
 		noteAbsence(c.env, absent)
 	}
@@ -238,6 +243,7 @@ func (r verifyReport) print(w io.Writer, zone term.Zone, hasTypedPeriod bool) {
 	strangers := explain.FullClause("not judged, because their sender is unknown", r.Strangers)
 	strangers += explain.FullClause("not judged, because they mix or repeat takes that other recordings hold", r.Redundant)
 	strangers += explain.FullClause("not judged, because a user has deleted them", r.Deleted)
+	strangers += unreadClause(r.Unread)
 	term.Fprintf(w, "%s: %s%s%s%s\n", r.Verdict, summary, explain.OfDays(r.Days), faults, strangers)
 }
 

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -43,12 +42,12 @@ type sequence struct {
 	unit    uint32
 }
 
-func (s *Survey) newFlow(dst netip.AddrPort) *Flow {
-	f := &Flow{Dst: dst, appeared: math.MaxInt64, guesses: newGuesses()}
+func (s *Survey) newFlow(first *Packet) *Flow {
 	framings := s.framings
-	if known := s.o.Known[dst]; known != nil {
-		framings = []feed.Framing{known}
+	if own := s.o.framingOf(first.Dst); own != nil {
+		framings = []feed.Framing{own}
 	}
+	f := &Flow{Dst: first.Dst, Src: first.Src, appeared: math.MaxInt64, guesses: newGuesses(framings)}
 	for _, framing := range framings {
 		f.tried = append(f.tried, tried{framing: framing, loop: feed.NewLoopDetector(framing)})
 	}
@@ -68,7 +67,10 @@ func (s *Survey) tryAll(f *Flow, p *Packet) (merged bool) {
 		merged = s.try(&f.tried[i], p.Payload, p) || merged
 	}
 	for i := range f.guesses {
-		f.guesses[i].add(p.Payload, &s.scratch)
+		f.guesses[i].add(p.Payload, p.Stamp, &s.scratch)
+	}
+	if isRequest(p.Payload) {
+		f.Requests++
 	}
 	if n := f.Datagrams; f.best == nil && n >= minLead && n&(n-1) == 0 {
 		if fit := f.fitting(); len(fit) == 1 {

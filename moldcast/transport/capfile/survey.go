@@ -22,18 +22,24 @@ const (
 // Flow describes the datagrams to one address and port.
 type Flow struct {
 	Dst        netip.AddrPort
-	Feed       feed.Framing // nil if the flow is no stream
-	Why        string       // is the reason if Feed is nil
-	Ambiguous  bool         // Feed is nil because several framings fit.
-	Resends    bool         // It is a retransmission group.
-	Loops      bool         // Its packets show a loop, so Feed is a feed.Loop.
-	Selectable bool         // SurveyOptions.Only would make it a stream
-	Unreadable Fault        // why most of its datagrams could not be examined, or Whole
+	Src        netip.AddrPort // of its first datagram
+	Feed       feed.Framing   // nil if the flow is no stream
+	Why        string         // is the reason if Feed is nil
+	Ambiguous  bool           // Feed is nil because several framings fit.
+	Resends    bool           // It is a retransmission group.
+	Loops      bool           // Its packets show a loop, so Feed is a feed.Loop.
+	Selectable bool           // SurveyOptions.Only would make it a stream
+	Unreadable Fault          // why most of its datagrams could not be examined, or Whole
 	Datagrams  int64
 	From, To   moldcast.Stamp     // the lowest and the highest time
 	Merged     int64              // counts the datagrams that Split divides
 	Sessions   []moldcast.Session // in order of appearance, at most 1024; a dated feed has only its first day
 	Checksums  Checksums
+
+	// These describe a flow that is no stream.
+	Fits     []feed.Framing // were not tried, but read it best; see guess.go
+	CountsUp bool           // They find numbers that count up.
+	Requests int64          // datagrams that request a retransmission
 
 	appeared moldcast.Stamp // the earliest in any file, by Survey.clock
 	tallies  []tally
@@ -88,6 +94,14 @@ type SurveyOptions struct {
 
 	// Known has the framings of single flows. They replace Feed, and select like Only.
 	Known map[netip.AddrPort]feed.Framing
+
+	// Guessed is like Known, but comes from Flow.Fits of an earlier survey. So the packets decide whether a flow is a loop.
+	Guessed map[netip.AddrPort]feed.Framing
+}
+
+// framingOf returns the framing of a single flow, or nil.
+func (o SurveyOptions) framingOf(dst netip.AddrPort) feed.Framing {
+	return cmp.Or(o.Known[dst], o.Guessed[dst])
 }
 
 // Survey finds the streams among the datagrams of one or more files. Call Add for
@@ -135,7 +149,7 @@ func (s *Survey) Add(p *Packet) {
 			s.overflow++
 			return
 		}
-		f = s.newFlow(p.Dst)
+		f = s.newFlow(p)
 		s.flows[p.Dst] = f
 		s.order = append(s.order, f)
 	}
@@ -177,7 +191,7 @@ func (s *Survey) headerFault(p *Packet) Fault {
 // examine counts the checksum of p, and parses p unless it is known to be damaged.
 func (s *Survey) examine(f *Flow, p *Packet) {
 	if p.sum == sumWrong {
-		t := f.tally(p.File, s.isMerged(p))
+		t := f.tally(p.File, s.isMerged(f, p))
 		t.count[sumWrong]++
 		if !t.trusted() {
 			s.tryAll(f, p)
@@ -187,8 +201,8 @@ func (s *Survey) examine(f *Flow, p *Packet) {
 	f.tally(p.File, s.tryAll(f, p)).count[p.sum]++
 }
 
-func (s *Survey) isMerged(p *Packet) bool {
-	return slices.ContainsFunc(s.framings, func(f feed.Framing) bool { return Split(f, p.Payload, &s.scratch) != nil })
+func (s *Survey) isMerged(f *Flow, p *Packet) bool {
+	return slices.ContainsFunc(f.tried, func(t tried) bool { return Split(t.framing, p.Payload, &s.scratch) != nil })
 }
 
 // Flow returns the flow to dst, or nil.
@@ -266,7 +280,10 @@ func (f *Flow) classify(s *Survey) {
 	if 2*f.faulty > f.Datagrams {
 		f.Unreadable = f.fault
 	}
-	f.Why = f.choose(len(s.o.Only) > 0 || s.o.Known[f.Dst] != nil)
+	f.weighGuesses()
+	awaitsGuess := s.o.Feed == nil && f.CountsUp // One datagram that passes for another feed must not decide.
+	isSelected := len(s.o.Only) > 0 && !awaitsGuess
+	f.Why = f.choose(isSelected || s.o.framingOf(f.Dst) != nil)
 }
 
 // DataPackets counts the packets with messages that any framing has read so far.
@@ -290,7 +307,7 @@ func (s *Survey) Judge(p *Packet) (*Flow, Fault) {
 	switch {
 	case f == nil || f.Feed == nil:
 		return nil, fault
-	case fault == Whole && p.sum == sumWrong && f.tally(p.File, s.isMerged(p)).trusted():
+	case fault == Whole && p.sum == sumWrong && f.tally(p.File, s.isMerged(f, p)).trusted():
 		return f, BadUDPSum
 	}
 	return f, fault

@@ -236,6 +236,15 @@ func (s *FramingSpec) addChecksums(b []byte, n int, p *Packet) {
 	}
 }
 
+// SpecTime returns the send time of any datagram that f has parsed, if f is a FramingSpec with that field.
+func SpecTime(f Framing, datagram []byte) (sent moldcast.Stamp, hasTime bool) {
+	s, isSpec := f.(*FramingSpec)
+	if !isSpec {
+		return 0, false
+	}
+	return moldcast.Stamp(min(s.time.get(datagram)*uint64(s.timeUnit), math.MaxInt64)), s.time.isSet()
+}
+
 // ClaimedSize returns the size of the first datagram in b, as its count of messages gives it. It is 0 without a count.
 // If the messages have no length or do not fit, Parse refuses a datagram of that size.
 func (s *FramingSpec) ClaimedSize(b []byte) int {

@@ -1,7 +1,7 @@
 package feed
 
-// FramingSpecs lists the venues that need no code. [NewFramingSpec] explains the keys. An import only
-// suggests a spec, because some of them accept nearly any datagram.
+// FramingSpecs lists the venues that need no code. [NewFramingSpec] explains the keys. An import chooses
+// a spec only if its numbers count up, because some of them accept nearly any datagram.
 // The values of quiet for Eurex, LSE and Euronext are assumptions.
 var FramingSpecs = []Framing{
 	// MIAX MACH 1.2e. Each message has its own number. A sender may restart under the same session number.
