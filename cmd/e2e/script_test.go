@@ -73,6 +73,7 @@ func runScripts(t *testing.T, folder string) {
 			"flip":     flipBit,
 			"http":     httpCall,
 			"generate": generate,
+			"mix":      mix,
 		},
 	})
 }
