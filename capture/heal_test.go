@@ -75,6 +75,7 @@ type site struct {
 	cut     [2]int          // its line delivers nothing
 	lag     time.Duration   // of its line
 	loses   map[string]bool // messages
+	change  func(*Config)   // edits the configuration at each start, unless it is nil
 	server  atomic.Pointer[pipes]
 	stop    func()
 }
@@ -204,6 +205,9 @@ func (s *site) start() {
 	if !s.isAlone {
 		cfg.Receiver.Arbiter.From = 1
 		cfg.Receiver.Peers = receiver.Peers{Addrs: []string{"peer:1"}, Dial: p.sites[1-s.line].dial}
+	}
+	if s.change != nil {
+		s.change(&cfg)
 	}
 	inbox := mcast.NewInbox()
 	inbox.Attach(must(p.net.Listen(mcast.ListenConfig{Addr: group(s.line)})), 0)
@@ -444,7 +448,7 @@ func TestLateSitesFetchWhatEitherHolds(t *testing.T) {
 		p.run()
 		for _, s := range p.sites {
 			o := s.outcome()
-			o.want(o.Verdict == store.Complete && len(o.infos) == 1 && o.infos[0].NeverRecorded == 15 && o.infos[0].Missing == 1)
+			o.want(o.Verdict == store.Incomplete && o.Days[0].LostOutside == 1 && len(o.infos) == 1 && o.infos[0].NeverRecorded == 15 && o.infos[0].Missing == 1)
 		}
 	})
 }
