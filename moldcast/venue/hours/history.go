@@ -59,8 +59,10 @@ func (h *History) Add(c Change) {
 	if c.First == "" {
 		before := History{Changes: h.Changes, Given: c.Calendar, Zone: time.UTC} // All readers must find the same date.
 		c.First = before.DayAt(c.Stored).Date
-		for c.isTooLateFor(c.First, before.Stored(c.First)) {
-			c.First = AddDays(c.First, 1)
+		for _, date := range []string{c.First, AddDays(c.First, 1), AddDays(c.First, 2)} { // After a change of the zone, a later date may have opened.
+			if c.isTooLateFor(date, before.Stored(date)) {
+				c.First = AddDays(date, 1)
+			}
 		}
 	}
 	h.Changes = append(h.Changes, c)
