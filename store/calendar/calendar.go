@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/history"
@@ -45,6 +47,27 @@ func (w *writer) write(channel string, c hours.Change) {
 	}
 }
 
+// newest returns at least the last recordings of a channel.
+func (w *writer) newest(channel string) []store.Info {
+	now := moldcast.StampOf(w.Now)
+	infos, err := store.Around(w.archive, channel, now, now)
+	if w.err == nil {
+		w.err = err
+	}
+	return slices.DeleteFunc(infos, func(i store.Info) bool { return i.BaseChannel() != channel })
+}
+
+// given returns the configured calendar of a channel. Unless a file lists that channel, only its recordings show whether it has units.
+func (w *writer) given(channel string) hours.Calendar {
+	c := w.Given.Of(channel)
+	_, isListed := w.Given.Channels[channel]
+	hasUnits := func(i store.Info) bool { return i.Properties().Covers == feed.CoversUnit }
+	if c.Units != nil && !isListed && !slices.ContainsFunc(w.newest(channel), hasUnits) {
+		c.Units = nil
+	}
+	return c
+}
+
 // removed returns the channels that an earlier version of a configuration has listed, and that it no longer lists.
 // Other captures and imports may share the archive, so their channels stay. A source is "COMMAND FILE", or "".
 func (w *writer) removed(listed map[string]hours.Calendar, source string) []string {
@@ -66,7 +89,7 @@ func (w *writer) end(channel, date string) {
 	w.write(channel, hours.Change{First: date})
 }
 
-// StoreForCapture stores the hours of a capture's channels from today on, if they have changed. It ends those of
+// StoreForCapture stores the hours of a capture's channels for the days to come, if they have changed. It ends those of
 // the channels that its file no longer lists. The source is "capture FILE", or "" if no file lists the channels.
 func StoreForCapture(a *store.Archive, channels map[string]hours.Calendar, source string) error {
 	w := newWriter(a)
@@ -87,7 +110,7 @@ func StoreForCapture(a *store.Archive, channels map[string]hours.Calendar, sourc
 type Correction struct {
 	Channel    string // "" means each channel that has hours
 	Date       string
-	Ends       bool // the channel has no hours from that date on
+	Ends       bool // the channel has no hours, and is not expected, from that date on
 	Reason, By string
 }
 
@@ -100,7 +123,7 @@ type Corrected struct {
 }
 
 // Correct gives dates the calendars of Options.Hours, and returns what has changed.
-// Holidays without hours keep the stored hours.
+// What they do not set stays; see hours.Calendar.With.
 func Correct(a *store.Archive, corrections []Correction) (changed []Corrected, err error) {
 	w := newWriter(a)
 	for _, c := range corrections {
@@ -111,14 +134,21 @@ func Correct(a *store.Archive, corrections []Correction) (changed []Corrected, e
 
 func (w *writer) correct(c Correction) (changed []Corrected) {
 	w.by = c.By
-	for _, channel := range w.Channels(c.Channel) {
-		old := w.Of(channel).Stored(c.Date).Calendar
+	channels := w.Channels(c.Channel)
+	if c.Ends && len(channels) == 0 && len(w.newest(c.Channel)) > 0 {
+		channels = []string{c.Channel} // It has never had hours.
+	}
+	for _, channel := range channels {
+		old := w.Of(channel).Stored(c.Date)
 		change := hours.Change{First: c.Date, Correction: c.Reason}
 		if !c.Ends {
-			change.Calendar = old.With(w.Given.Of(channel))
+			change.Calendar = old.With(w.given(channel))
 			change.Last = c.Date
 		}
 		result := Corrected{c.Date, channel, old.Describe(c.Date), change.Describe(c.Date)}
+		if c.Ends && !old.IsSet() && !old.IsCorrection() {
+			result.After = "ended" // Without hours, its silence would still count.
+		}
 		if result.Before != result.After {
 			w.write(channel, change)
 			changed = append(changed, result)

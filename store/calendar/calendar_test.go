@@ -1,10 +1,13 @@
 package calendar_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/calendar"
@@ -49,4 +52,47 @@ func TestACaptureStoresItsHoursForTheDaysToCome(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestCorrectionsOfUnitsAndOfAChannelWithoutHours(t *testing.T) {
+	dir := t.TempDir()
+	open := func(given hours.Calendar) *store.Archive {
+		clock := func() time.Time { return time.Date(2026, 2, 2, 0, 0, 0, 0, time.UTC) }
+		return Must(store.OpenWriter(dir, store.Options{MinFree: 1, Clock: clock, Hours: store.Hours{Default: given}}))
+	}
+	correct := func(given hours.Calendar, c calendar.Correction) (after string) {
+		a := open(given)
+		defer a.Close()
+		c.Date = "2026-01-06"
+		c.Reason = "a test"
+		for _, changed := range Must(calendar.Correct(a, []calendar.Correction{c})) {
+			after += fmt.Sprintf("%s: %s;", changed.Channel, changed.After)
+		}
+		return after
+	}
+	var usual, longer hours.Calendar
+	Check(usual.Week.UnmarshalText([]byte("Tue 9:00-16:00 UTC")))
+	Check(longer.Week.UnmarshalText([]byte("Tue 9:00-17:00 UTC")))
+	a := open(usual)
+	for channel, f := range map[string]moldcast.Feed{"cboe.1": {Name: feed.CboeName, Unit: 1}, "itch": {Name: moldcast.DefaultFeed}, "old": {Name: moldcast.DefaultFeed}} {
+		w := Must(a.RecordNew(channel, Must(moldcast.ParseSession("S"))))
+		w.SetFeed(f)
+		Must(w.Append(moldcast.Piece{First: 1, Time: 1e18, Arrival: 1e18, Msgs: moldcast.MessagesOf([]byte{0, 1, 1}, 1)}))
+		Check(w.Close())
+	}
+	Check(calendar.StoreForCapture(a, map[string]hours.Calendar{"cboe": usual, "itch": usual}, ""))
+	Check(a.Close())
+
+	Equal(t, "units alone", correct(hours.Calendar{Units: hours.Units{1, 2}}, calendar.Correction{}), "cboe: Tue 9:00-16:00 UTC, units 1-2;")
+	Equal(t, "hours alone", correct(longer, calendar.Correction{Channel: "cboe"}), "cboe: Tue 9:00-17:00 UTC, units 1-2;")
+	Equal(t, "an end", correct(hours.Calendar{}, calendar.Correction{Channel: "old", Ends: true}), "old: ended;")
+	Equal(t, "a second end", correct(hours.Calendar{}, calendar.Correction{Channel: "old", Ends: true}), "")
+	Equal(t, "an unknown channel", correct(hours.Calendar{}, calendar.Correction{Channel: "odl", Ends: true}), "")
+
+	a = open(hours.Calendar{})
+	defer a.Close()
+	Check(calendar.StoreForCapture(a, map[string]hours.Calendar{"old": usual}, ""))
+	h := Must(store.ReadCalendars(a, time.Now(), store.WholeDay)).Of("old")
+	Equal(t, "hours before its return", h.On("2026-01-13").IsSet(), false)
+	Equal(t, "hours after its return", h.On("2026-02-03").IsSet(), true)
 }

@@ -87,7 +87,7 @@ func (im *Import) isNewest(w *writer, channel, date string) bool {
 
 // storeChannel returns the days that are new.
 func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (added []hours.Day) {
-	given := w.Given.Of(channel)
+	given := w.given(channel)
 	var kept []string
 	for _, d := range days {
 		h := w.Of(channel)
@@ -119,7 +119,7 @@ func (im *Import) storeChannel(w *writer, channel string, days []hours.Day) (add
 // addHolidaysBefore stores the new holidays just before a date, such as 1 January. No file exists for them,
 // so no import brings their hours. They are corrections, because their verdict changes.
 func (im *Import) addHolidaysBefore(w *writer, channel, date string) {
-	given := w.Given.Of(channel)
+	given := w.given(channel)
 	usual := hours.History{Given: given.Usual()}
 	traded := hours.History{Given: given}.TradingDayBefore(date)
 	for holiday := usual.TradingDayBefore(date); holiday > traded; holiday = usual.TradingDayBefore(holiday) {

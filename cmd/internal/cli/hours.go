@@ -22,11 +22,12 @@ func newHoursCommand(e *env) command {
 		use:    "hours DATE... --reason TEXT",
 		writes: true,
 		short:  "Correct the stored trading hours of a date.",
-		long: `The date gets the hours and holidays of the flags, or of --config. --holidays alone keeps the stored hours.
+		long: `The date gets the hours, holidays and units of the flags, or of --config.
+--holidays or --units alone keeps the stored hours, and --hours keeps the stored units.
 CHANNEL/DATE corrects only that channel.`,
 		example: "moldtape hours itch/2026-11-26 --holidays 2026-11-26 --reason 'Thanksgiving was forgotten'\n" +
 			"moldtape hours 2026-12-21 2026-12-22 --config node.yaml --reason 'wrong zone'",
-		groups: []string{"Flags: hours holidays end reason"},
+		groups: []string{"Flags: hours holidays units end reason"},
 		flags:  c,
 		run:    c.run,
 	}
@@ -47,7 +48,7 @@ func (c *hoursCommand) run(ctx context.Context, names []string) error {
 			return err
 		}
 		if len(changed) == 0 {
-			return errors.New("nothing was changed, because the archive has these hours already, or none at all for such a channel; give others with --hours, --holidays or --config")
+			return errors.New("nothing was changed, because the archive has these hours already, or none at all for such a channel; give others with --hours, --holidays, --units or --config")
 		}
 		if a.Uploads() {
 			c.notef("The bucket gets the correction with the next upload of a capture, an import or `moldtape evidence sign`.")

@@ -15,7 +15,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
-	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
@@ -97,18 +96,6 @@ func (c *Config) ImportTimestamps(name ChannelName) moldcast.Timestamps {
 		return shared[0]
 	}
 	return c.Defaults.Timestamps()
-}
-
-func (c *Channel) calendar() hours.Calendar {
-	return hours.Calendar{Week: c.Hours, Holidays: c.Holidays}
-}
-
-func (c *loader) hours() store.Hours {
-	h := store.Hours{Default: c.Defaults.calendar(), Channels: map[string]hours.Calendar{}}
-	for _, channel := range c.Channels {
-		h.Channels[string(channel.Name)] = channel.calendar()
-	}
-	return h
 }
 
 // Delay returns capture.Config.Delay.

@@ -20,13 +20,16 @@ const maxChannels = 512
 type checker struct{ *Config }
 
 func (c checker) check() Faults {
-	faults := slices.Concat(c.checkNeeds(c.command), c.checkShared(), c.checkBucket(), c.checkEvidence())
+	faults := slices.Concat(c.checkNeeds(c.command), c.checkShared(), c.checkBucket(), c.checkEvidence(), c.checkUnits())
 	switch c.command {
 	case "replay":
 		return append(faults, c.checkReplay()...)
 	case "retransmit":
 		return slices.Concat(faults, c.checkNames(), c.checkListeners())
+	case "import":
+		c.warnOfCalendars()
 	case "capture":
+		c.warnOfCalendars()
 		return slices.Concat(faults, c.checkChannels(), c.checkServices(), c.checkListeners(), c.checkExposure())
 	}
 	return faults

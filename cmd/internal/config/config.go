@@ -220,6 +220,7 @@ type Channel struct {
 
 	Hours    hours.Week      `name:"hours" arg:"HOURS" for:"capture import hours verify sign export show cat book console replay conformance diff repair hold release" help:"The trading hours, such as Mon-Fri 09:30-16:00 America/New_York."`
 	Holidays []hours.Holiday `name:"holidays" arg:"DATE" for:"capture import hours verify sign export show cat book console replay conformance diff repair hold release" help:"A date without trading, or with its early close: 2026-11-27 13:00."`
+	Units    *hours.Units    `name:"units" arg:"UNITS" for:"capture import hours verify sign export show cat book console replay conformance diff repair hold release" help:"The units that must arrive, such as 1-4,7. The default is those of the last trading day."`
 
 	RequestServers    []Server      `name:"request_server" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N] and what the feed needs."`
 	GapTimeout        time.Duration `name:"gap_timeout" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it is lost."`

@@ -35,5 +35,7 @@ channels:
   # Cboe, NYSE, CME and IEX get requests in their own protocols. Other venues' feeds need "request_server: []".
   # - name: pitch
   #   feed: cboe-pitch
+  #   hours: Mon-Fri 09:30-16:00 America/New_York
+  #   units: 1-8                       # Each must arrive. The default is those of the last trading day.
   #   lines: ["239.255.0.1:26400,source=10.1.2.6"]
   #   request_server: ["10.1.2.5:18000,answers=239.255.0.9:26409,login=/etc/moldtape/cboe.login"]

@@ -170,6 +170,8 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 		switch {
 		case f.Name == "lines" && item.Kind == yaml.MappingNode:
 			text = lineText(item)
+		case f.Name == "units" && item.Kind == yaml.SequenceNode:
+			text = joined(item)
 		case item.Kind != yaml.ScalarNode || item.Tag == "!!null":
 			d.faultf(item, path, "%s: want one value; omit the key to use its default", f.Name)
 			continue
@@ -200,6 +202,15 @@ func lineText(n *yaml.Node) string {
 		}
 	}
 	return text
+}
+
+// joined converts [a, b] to a,b.
+func joined(list *yaml.Node) string {
+	var items []string
+	for _, item := range list.Content {
+		items = append(items, resolved(item).Value)
+	}
+	return strings.Join(items, ",")
 }
 
 // resolved returns the node that an alias refers to, or else n.

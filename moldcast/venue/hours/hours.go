@@ -126,7 +126,7 @@ func (h Holiday) MarshalText() ([]byte, error) { return []byte(h.String()), nil 
 
 func (h Holiday) String() string { return strings.TrimSpace(h.date + " " + h.close) }
 
-// A Calendar has the trading hours of a channel. The zero value has no trading day.
+// A Calendar has the trading hours of a channel, and the units that it expects in them. The zero value has no trading day.
 type Calendar struct {
 	Week     Week      `json:"hours,omitzero"`
 	Holidays []Holiday `json:"holidays,omitempty"`
@@ -136,18 +136,23 @@ type Calendar struct {
 // IsSet reports whether c has hours.
 func (c Calendar) IsSet() bool { return c.Week.zone != nil }
 
-// Equal reports whether two calendars have the same texts. Holidays count only together with hours.
+// Equal reports whether two calendars have the same texts. Holidays and units count only together with hours.
 func (c Calendar) Equal(o Calendar) bool {
-	return c.Week.text == o.Week.text && (!c.IsSet() || slices.Equal(c.Holidays, o.Holidays))
+	hasSameLists := slices.Equal(c.Holidays, o.Holidays) && slices.Equal(c.Units, o.Units)
+	return c.Week.text == o.Week.text && (!c.IsSet() || hasSameLists)
 }
 
 // Usual returns c without its holidays.
-func (c Calendar) Usual() Calendar { return Calendar{Week: c.Week} }
+func (c Calendar) Usual() Calendar { return Calendar{Week: c.Week, Units: c.Units} }
 
-// With returns the other calendar. If that has no hours, it returns c with the holidays of both.
+// With returns c with all that the other calendar sets. New hours replace the holidays too. Holidays alone are added.
 func (c Calendar) With(other Calendar) Calendar {
+	if other.Units != nil {
+		c.Units = other.Units
+	}
 	if other.IsSet() {
-		return other
+		c.Week = other.Week
+		c.Holidays = nil
 	}
 	c.Holidays = slices.Concat(other.Holidays, c.Holidays)
 	return c
@@ -162,10 +167,17 @@ func (c Calendar) isHoliday(date string) bool { return c.holidayOn(date) >= 0 }
 
 // Describe returns all of c that concerns a date.
 func (c Calendar) Describe(date string) string {
-	if i := c.holidayOn(date); i >= 0 && c.IsSet() {
-		return fmt.Sprintf("%v, holiday %v", c.Week, c.Holidays[i])
+	if !c.IsSet() {
+		return "none"
 	}
-	return cmp.Or(c.Week.text, "none")
+	text := c.Week.text
+	if i := c.holidayOn(date); i >= 0 {
+		text += fmt.Sprint(", holiday ", c.Holidays[i])
+	}
+	if c.Units != nil {
+		text += fmt.Sprint(", units ", c.Units)
+	}
+	return text
 }
 
 // Period returns the hours of a date, which is YYYY-MM-DD. The result is false if it is no trading day.

@@ -1,0 +1,66 @@
+package config
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store"
+)
+
+func (c *Channel) hasUnits() bool { return c.Framing.Properties().Covers == feed.CoversUnit }
+
+// calendar leaves out the units that a channel of another feed has inherited.
+func (c *Channel) calendar() hours.Calendar {
+	calendar := c.calendarOfAnyFeed()
+	if !c.hasUnits() {
+		calendar.Units = nil
+	}
+	return calendar
+}
+
+func (c *Channel) calendarOfAnyFeed() hours.Calendar {
+	calendar := hours.Calendar{Week: c.Hours, Holidays: c.Holidays}
+	if c.Units != nil {
+		calendar.Units = *c.Units
+	}
+	return calendar
+}
+
+func (c *loader) hours() store.Hours {
+	h := store.Hours{Default: c.Defaults.calendarOfAnyFeed(), Channels: map[string]hours.Calendar{}}
+	for _, channel := range c.Channels {
+		h.Channels[string(channel.Name)] = channel.calendar()
+	}
+	return h
+}
+
+// checkUnits finds the key units on a channel whose feed has none.
+func (c checker) checkUnits() (faults Faults) {
+	for i, channel := range c.Channels {
+		path := channelPath(i, "units")
+		isOwnKey := c.places[path].file != "" || len(c.Listed) == 0
+		if isOwnKey && channel.Units != nil && !channel.hasUnits() {
+			faults = append(faults, c.faultf(path, ": the feed %s has no units; remove it, or set feed", channel.Feed))
+		}
+	}
+	return faults
+}
+
+// warnOfCalendars gives each warning once, however many channels deserve it.
+func (c checker) warnOfCalendars() {
+	warn := func(prefix string, calendar hours.Calendar) {
+		for _, w := range calendar.Warnings() {
+			warning := c.faultf(prefix+w.Key, ": %s", w.Text)
+			if !slices.ContainsFunc(c.Warnings, func(f Fault) bool { return f.Text == warning.Text }) {
+				c.Warnings = append(c.Warnings, warning)
+			}
+		}
+	}
+	if len(c.Channels) == 0 {
+		warn("defaults.", c.Hours.Default)
+	}
+	for i, channel := range c.Channels {
+		warn(channelPath(i, ""), channel.calendar())
+	}
+}
