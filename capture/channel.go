@@ -48,6 +48,7 @@ type Channel struct {
 	congestedAt, flowedAt moldcast.Instant // when the method congested last returned true, and when the disk last had room
 	batchAt, resumed      moldcast.Instant // the last batch, and the first after the last pause
 	health                watcher
+	units                 unitWatcher
 	samples               []sample
 	lineSamples           lineSamples
 	drops                 drops
@@ -75,6 +76,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)
 	c.health = watcher{conditions: newConditions(cfg), log: problems}
+	c.units.received = map[string]receivedUnit{}
 	if c.feed.Name != moldcast.DefaultFeed {
 		cfg.Receiver.Peers.Take = func(req fill.Request) soup.Take {
 			channel, f := c.sink.place(req.Unit)

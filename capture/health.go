@@ -27,7 +27,7 @@ const (
 	ReasonGap        = "gap"         // Messages are missing and not lost yet.
 	ReasonStorage    = "storage"     // Messages are not stored, or a journal cannot be sealed.
 	ReasonLineSilent = "line_silent" // One line is silent for three heartbeat intervals.
-	ReasonNoPackets  = "no_packets"  // All lines are silent.
+	ReasonNoPackets  = "no_packets"  // All lines are silent, or one unit is silent on all.
 
 	ReasonLineConflict  = "line_conflict"  // One line carries other messages than another one.
 	ReasonUnknownSender = "unknown_sender" // The sender of a line without source= has changed within the last 10 s.
@@ -137,6 +137,7 @@ func (c *Channel) watch(now moldcast.Instant) {
 	h := &c.health
 	at := check{Channel: c, now: now, stored: c.sink.storage(), venues: c.receiver.Venues()}
 	at.opened, at.expected = c.expectsPackets(now)
+	at.silentUnits = at.findSilentUnits()
 	var begun, ended []health.Problem
 	for i := range h.conditions {
 		cond := &h.conditions[i]

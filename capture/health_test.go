@@ -305,7 +305,7 @@ func TestADeadUnitIsFoundAmongLiveOnes(t *testing.T) {
 		beat(600, 1, 2)
 		l.wantProblems("")
 		beat(600, 1)
-		l.wantProblems("line_silentA")
+		l.wantProblems("no_packets")
 		beat(2, 1, 2)
 		l.wantProblems("")
 	})

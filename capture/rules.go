@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
 
@@ -68,6 +70,8 @@ type check struct {
 	venues   []receiver.VenueStatus
 	expected bool             // see expectsPackets
 	opened   moldcast.Instant // likewise
+
+	silentUnits []string
 }
 
 // isRecent reports whether something has happened within d. The instant 0 means never.
@@ -82,9 +86,11 @@ func (c check) diagnoseLine() string { return c.diagnosisOf(c.cond.line) }
 func (c check) diagnoseLines() string {
 	var all []string
 	for line := range c.cfg.Lines {
-		all = append(all, c.diagnosisOf(line))
+		if !c.isRecent(c.receiver.LastPacket(line), c.silence()) {
+			all = append(all, c.diagnosisOf(line))
+		}
 	}
-	return strings.Join(all, "; ")
+	return cmp.Or(strings.Join(all, "; "), "all lines deliver other units")
 }
 
 func (c check) diagnosisOf(line int) string {
@@ -118,6 +124,8 @@ func (c check) noPackets() string {
 		return fmt.Sprintf("packets arrive, but none is %s; check --feed (%v)", c.feed.Name, c.receiver.Malformed())
 	case c.lacksPackets():
 		return "no packet on any line"
+	case len(c.silentUnits) > 0:
+		return fmt.Sprintf("no packet of the %s %s on any line", english.PluralWord(len(c.silentUnits), "unit", ""), brief.List(c.silentUnits, 8, ", "))
 	}
 	return ""
 }
@@ -131,7 +139,8 @@ func (c check) silentLine() string {
 	isBehind := c.lastPacket().Sub(max(own, c.readingSince())) > c.silence()
 	sendsWhileClosed := c.cfg.Calendar.IsSet() && c.isRecent(c.lastPacket(), closedQuiet)
 	isDue := (c.expected || sendsWhileClosed) && !c.cfg.Lines[c.cond.line].Standby
-	if !isBehind || !isDue || c.lacksPackets() {
+	isReported := c.lacksPackets() || c.isLineOfSilentUnits(c.cond.line)
+	if !isBehind || !isDue || isReported {
 		return ""
 	}
 	return c.lineName() + " is silent, but another line delivers packets"
@@ -146,8 +155,9 @@ func (c check) silentUnit() string {
 	}
 	for t := range c.receiver.Arbiter.Takes {
 		hasStopped := len(t.SendersOn(line)) > 0 && !t.FollowedOn(line)
-		if hasStopped && t.IsCurrent() && t.End == 0 {
-			return fmt.Sprintf("%s no longer carries the unit %s", c.lineName(), recordingOf(t).Ref().Channel)
+		unit := recordingOf(t).Ref().Channel
+		if hasStopped && t.IsCurrent() && t.End == 0 && !slices.Contains(c.silentUnits, unit) {
+			return fmt.Sprintf("%s no longer carries the unit %s", c.lineName(), unit)
 		}
 	}
 	return ""

@@ -35,7 +35,7 @@ const (
 	NotStoring    Kind = "not_storing"        // Received messages are not stored.
 	DiskSlow      Kind = "disk_slow"          // Received messages have waited 1.5 s for the disk.
 	DiskLow       Kind = "disk_low"           // Less than 5 % of the disk is left above the reserve.
-	NoPackets     Kind = "no_packets"         // All lines are silent, although the feed should send.
+	NoPackets     Kind = "no_packets"         // A channel or a unit is silent on all lines, although it should send.
 	Lost          Kind = "messages_lost"      // A recording has holes.
 	Unproved      Kind = "hours_unproved"     // On a day of the last week, an outage or a silence may hide messages of the trading hours.
 	Lagging       Kind = "lagging"            // A message is not durable after 30 s.

@@ -62,6 +62,15 @@ func (a *Arbiter) session(p *merge.Packet) *session {
 	return s
 }
 
+// LastPackets yields the open sessions, each with the instant of its last packet.
+func (a *Arbiter) LastPackets(yield func(ID, moldcast.Instant) bool) {
+	for _, s := range a.sessions {
+		if !yield(s.id, s.active) {
+			return
+		}
+	}
+}
+
 // Reload closes the takes of a session, so that its next packet loads them again.
 func (a *Arbiter) Reload(id ID) {
 	if a.channel.Feed.Dated() {

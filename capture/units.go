@@ -1,0 +1,117 @@
+package capture
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldtape/moldtape/capture/health"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store"
+)
+
+// A unitWatcher remembers the units of a channel by their names, such as cboe.3, also after their takes are closed.
+type unitWatcher struct {
+	received map[string]receivedUnit // within the last day
+	expected atomic.Pointer[expectedUnits]
+}
+
+type receivedUnit struct {
+	last     moldcast.Instant
+	lines    [MaxLines]bool // that have carried it
+	hasEnded bool
+}
+
+type expectedUnits struct {
+	names []string
+	until moldcast.Stamp // They are read again then.
+}
+
+// findSilentUnits returns the units that should send now, but are silent on all lines.
+func (c check) findSilentUnits() []string {
+	if c.feed.Covers != feed.CoversUnit {
+		return nil
+	}
+	c.noteUnits()
+	hasWaited := c.now.Sub(max(c.readingSince(), c.opened)) > c.silence()
+	if !c.expected || !hasWaited {
+		return nil
+	}
+	due := slices.Clone(c.expectedUnits())
+	for name, u := range c.units.received {
+		if u.last >= c.opened {
+			due = append(due, name)
+		}
+	}
+	slices.SortFunc(due, health.CompareNames)
+	return slices.DeleteFunc(slices.Compact(due), func(name string) bool {
+		u := c.units.received[name]
+		mayBeSilent := u.hasEnded && !c.cfg.Calendar.IsSet() // See expectsPackets.
+		return mayBeSilent || c.isRecent(u.last, c.silence())
+	})
+}
+
+func (c check) noteUnits() {
+	received := c.units.received
+	for id, at := range c.receiver.Arbiter.LastPackets {
+		name := c.feed.Channel(c.Name(), id.Unit)
+		u := received[name]
+		u.last = max(u.last, at)
+		received[name] = u
+	}
+	for t := range c.receiver.Arbiter.Takes {
+		name := recordingOf(t).Ref().Channel
+		u := received[name]
+		for _, sender := range t.Senders() {
+			u.lines[sender.Line] = true
+		}
+		if t.IsCurrent() {
+			u.hasEnded = t.End != 0
+		}
+		received[name] = u
+	}
+	maps.DeleteFunc(received, func(_ string, u receivedUnit) bool { return !c.isRecent(u.last, time.Duration(lastDay)) })
+}
+
+// isLineOfSilentUnits reports whether they explain the silence of a line, because it has carried no other unit.
+func (c check) isLineOfSilentUnits(line int) bool {
+	for name, u := range c.units.received {
+		if u.lines[line] && !slices.Contains(c.silentUnits, name) {
+			return false
+		}
+	}
+	return len(c.silentUnits) > 0
+}
+
+// expectedUnits returns those that were read last. It reads them again in the background on each date.
+func (c *Channel) expectedUnits() []string {
+	known := cmp.Or(c.units.expected.Load(), new(expectedUnits))
+	if now := c.clock.Wall(); now >= known.until {
+		c.units.expected.Store(&expectedUnits{known.names, store.Forever})
+		c.sink.background.Go(func() { c.units.expected.Store(c.readExpectedUnits(now)) })
+	}
+	return known.names
+}
+
+// readExpectedUnits follows the running configuration, as the other rules do.
+func (c *Channel) readExpectedUnits(now moldcast.Stamp) *expectedUnits {
+	cs := store.Calendars{Now: now.Time().Local(), Given: store.Hours{Default: c.cfg.Calendar}}
+	h := cs.Of(c.Name())
+	today := h.DayAt(cs.Now)
+	if c.cfg.Calendar.Units != nil {
+		return &expectedUnits{cs.ExpectedUnits(c.Name(), today.Date, nil), store.Forever}
+	}
+	earlier := h.Day(cmp.Or(h.TradingDayBefore(today.Date), today.Date))
+	recordings, err := store.Around(c.sink.archive, c.Name(), moldcast.StampOf(earlier.Begin), now)
+	if err != nil {
+		c.log.Warn("the units of the last trading day cannot be read, so status may not miss one; set the key units", "err", err)
+		return &expectedUnits{until: now + moldcast.Stamp(remembered)}
+	}
+	names := cs.ExpectedUnits(c.Name(), today.Date, recordings)
+	beforeRestart := cs.ExpectedUnits(c.Name(), hours.AddDays(today.Date, 1), recordings) // These may be new today.
+	return &expectedUnits{append(names, beforeRestart...), moldcast.StampOf(today.End)}
+}
