@@ -74,6 +74,7 @@ type site struct {
 	isAlone bool            // it has no peer
 	cut     [2]int          // its line delivers nothing
 	lag     time.Duration   // of its line
+	ahead   time.Duration   // of its clock
 	loses   map[string]bool // messages
 	change  func(*Config)   // edits the configuration at each start, unless it is nil
 	server  atomic.Pointer[pipes]
@@ -197,7 +198,7 @@ func (p *plant) send(over int) {
 func (s *site) start() {
 	p := s.plant
 	log := slog.New(slog.DiscardHandler)
-	a := must(store.OpenWriter(s.dir, store.Options{HostClock: func() store.Clock { return store.Clock{} }}))
+	a := must(store.OpenWriter(s.dir, store.Options{Clock: func() time.Time { return time.Now().Add(s.ahead) }, HostClock: func() store.Clock { return store.Clock{} }}))
 	cfg := Config{Channel: "test", Lines: []Line{{Addr: group(s.line)}}, JoinsWithPeers: true, Receiver: receiver.Config{Framing: p.framing, Log: log}}
 	if err := cfg.Calendar.Week.UnmarshalText([]byte(plantHours)); err != nil {
 		p.t.Error(err)
@@ -210,7 +211,10 @@ func (s *site) start() {
 		s.change(&cfg)
 	}
 	inbox := mcast.NewInbox()
-	inbox.Attach(must(p.net.Listen(mcast.ListenConfig{Addr: group(s.line)})), 0)
+	clock := &steppedClock{SystemClock: mcast.NewClock()}
+	clock.off.Store(int64(s.ahead))
+	cfg.Receiver.Clock = clock
+	inbox.Attach(skewedLine{must(p.net.Listen(mcast.ListenConfig{Addr: group(s.line)})), s.ahead}, 0)
 	c := must(New(cfg, inbox))
 	listener := &pipes{make(chan net.Conn), make(chan struct{}), new(sync.Once)}
 	catalog := retransmit.NewCatalog(a, nil, log)

@@ -159,6 +159,9 @@ func (r *repairing) Filled(f store.Fill, _ *nothing) error {
 }
 
 func (r *repairing) AddWitness(w store.Witness, _ *nothing) error {
+	if isOnlyOffset := len(w.Packets)+len(w.Watched)+len(w.Repeated) == 0; isOnlyOffset && w.Offset == nil {
+		w.Offset = new(moldcast.Stamp) // Package gob sends a pointer to 0 as nil.
+	}
 	return r.withTake(func(t *merge.Take) { recordingOf(t).AddWitness(w) })
 }
 

@@ -103,7 +103,7 @@ func (f *filler) noteEndMessage() {
 
 // adoptEvidence stores the packets that a listed source has seen within our numbers. Its watch
 // also shows that nothing else was sent, so that counts only if we know of all its messages, and it has our last one.
-func (f *filler) adoptEvidence() error {
+func (f *filler) adoptEvidence(ctx context.Context) error {
 	if !f.isListed() {
 		return nil
 	}
@@ -120,10 +120,11 @@ func (f *filler) adoptEvidence() error {
 	}
 	w := store.Witness{Source: f.src.Name()}
 	within := v.Extent().Intersect(theirs.Extent)
+	known := slices.Concat(f.ours.Packets, store.Witnessed(v).Packets)
 	w.Packets = slices.DeleteFunc(slices.Clone(theirs.Packets), func(s store.Sighting) bool {
 		isInDoubt := s.Time <= f.since || !theirs.Declared(s.Seqs().Widen()).Empty()
-		isKnown := slices.ContainsFunc(f.ours.Packets, func(o store.Sighting) bool { return isSamePacket(s, o) })
-		return !within.Includes(s.Seqs()) || isInDoubt || isKnown
+		isKnown := slices.ContainsFunc(known, func(o store.Sighting) bool { return isSamePacket(s, o) })
+		return !within.Includes(s.Seqs()) || isInDoubt || isKnown || f.hadPacket(s)
 	})
 	if within == theirs.Extent && within.Next == v.Extent().Next {
 		var repeated store.TimeSet
@@ -131,10 +132,21 @@ func (f *filler) adoptEvidence() error {
 		w.Watched = only(theirs.Watched, store.Watched(v).Lacks)
 		w.Repeated = only(theirs.Repeated, repeated.Lacks)
 	}
-	if len(w.Packets)+len(w.Watched)+len(w.Repeated) > 0 {
-		f.w.AddWitness(w)
+	if len(w.Packets)+len(w.Watched)+len(w.Repeated) == 0 {
+		return nil
 	}
+	if err := f.storeOffset(ctx, true); err != nil { // Without it, these times would be trusted as they are.
+		return err
+	}
+	f.w.AddWitness(w)
 	return nil
+}
+
+// hadPacket reports whether we had a packet with exactly this time before. The source may have copied it from us.
+func (f *filler) hadPacket(s store.Sighting) bool {
+	ours := pieceAt(f.w.View(), s.First)
+	isEqual := ours.Range() == s.Seqs() && ours.Time == s.Time
+	return isEqual && ours.Flags&moldcast.Repaired == 0 && !f.stored.Overlaps(s.Seqs())
 }
 
 // isSamePacket reports whether two sites have seen one packet.

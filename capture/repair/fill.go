@@ -107,7 +107,11 @@ func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 		w.AddDoubt(d)
 	}
 	for _, src := range sources {
+		earlier := f.Messages
 		err := f.useSource(ctx, src)
+		if hasAdded := f.Messages > earlier; hasAdded || err == nil { // What a failed source has added stays.
+			err = errors.Join(err, f.storeOffset(ctx, hasAdded))
+		}
 		if f.fatal == nil {
 			f.fatal = ctx.Err()
 		}
@@ -176,7 +180,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	if err := f.prove(ctx); err != nil {
 		return fmt.Errorf("%s proves nothing: %w", src.Name(), err)
 	}
-	return errors.Join(endErr, f.adoptEvidence())
+	return errors.Join(endErr, f.adoptEvidence(ctx))
 }
 
 func (f *filler) fillHoles(ctx context.Context) error {

@@ -560,7 +560,7 @@ func TestSourcesThatOverlapProveAFillTogether(t *testing.T) {
 	w := holed(t)
 	lower, upper := archiveOf(t, 0, moldcast.Range{First: 1, Next: 101}), archiveOf(t, 0, moldcast.Range{First: 100, Next: 201})
 	_, err := fillFrom(t.Context(), w, []source{lower, upper}, slog.New(slog.DiscardHandler))
-	if info := w.View().Info(); err != nil || info.Verdict != store.Intact {
+	if info := w.View().Info(); err != nil || info.Verdict != store.Complete {
 		t.Errorf("%v, %+v", err, info)
 	}
 }

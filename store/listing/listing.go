@@ -25,6 +25,8 @@ type Query struct {
 
 	// IsBrief leaves out all packets, so that no message is read.
 	IsBrief bool `json:"brief,omitempty"`
+
+	Probe Probe `json:"probe,omitzero"` // Version 1.2 ignores it.
 }
 
 // A Recording is one entry of a list. Its Times are those of its first and its last packet.
@@ -51,6 +53,8 @@ type Recording struct {
 	Failovers []moldcast.Doubt `json:"failovers,omitempty"`
 
 	store.Witness
+
+	Probed store.Sighting `json:"probed,omitzero"` // the answer to Query.Probe
 
 	View *store.View `json:"-"` // nil in the list of another node
 }
@@ -114,6 +118,12 @@ func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, err
 		}
 		if !q.IsBrief {
 			if err := r.addPackets(ctx, slices.Concat(q.Borders, []moldcast.Stamp{until})); err != nil {
+				return nil, err
+			}
+		}
+		if q.Probe.Recording == r.Ref().String() {
+			r.Probed, err = LastReceived(ctx, r.View, q.Probe.Below)
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -1,0 +1,65 @@
+package listing
+
+import (
+	"context"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// A Probe requests the result of LastReceived for one recording, so that two sites can compare their clocks.
+type Probe struct {
+	Recording string       `json:"recording"`
+	Below     moldcast.Seq `json:"below"`
+}
+
+// OwnTimes returns the messages whose times are neither invented, nor copied by a repair or by an import into a
+// captured recording. It does no I/O, so the caller must still skip the pieces that are moldcast.Repaired.
+func OwnTimes(v *store.View) (own moldcast.Set) {
+	files := slices.Collect(v.Files())
+	isCaptured := slices.ContainsFunc(files, store.File.IsCaptured)
+	own = moldcast.SetOf(v.Coverage())
+	for _, f := range files {
+		for _, fill := range f.Fills {
+			own.Remove(fill.Seqs())
+		}
+		hasOtherClock := func(fill store.Fill) bool { return isCaptured || fill.Untimed }
+		if !slices.ContainsFunc(f.Imports, hasOtherClock) {
+			continue
+		}
+		added := f.Ranges // The range of an import also covers the messages between those that it has added.
+		if f.State == store.InJournal {
+			added = []ledger.TimedRange{f.Bounds}
+		}
+		for _, r := range added {
+			own.Remove(moldcast.Range{First: r.First, Next: r.Next})
+		}
+	}
+	return own
+}
+
+// LastReceived returns the highest message below a number that a recording has received from its own lines, or the zero value.
+func LastReceived(ctx context.Context, v *store.View, below moldcast.Seq) (last store.Sighting, _ error) {
+	const step = 1 << 16 // messages that are read at a time
+	own := OwnTimes(v)
+	own.Remove(moldcast.Range{First: below, Next: max(below, own.Bounds().Next)})
+	for _, rest := range slices.Backward(own.Ranges()) {
+		for !rest.Empty() && last.Time == 0 {
+			from := rest.Next - moldcast.Seq(min(rest.Len(), step))
+			for block, err := range v.Cursor(from).HeldBelow(ctx, rest.Next) {
+				if err != nil {
+					return last, err
+				}
+				for _, p := range block {
+					if p.Flags&moldcast.Repaired == 0 {
+						last = store.Sighting{First: p.Range().Next - 1, Next: p.Range().Next, Time: p.Time}
+					}
+				}
+			}
+			rest.Next = from
+		}
+	}
+	return last, nil
+}
