@@ -68,6 +68,8 @@ type Config struct {
 type NamedChannel struct {
 	Name string
 	Feed feed.Framing
+
+	IsStandby bool // this line of it may be silent
 }
 
 // A UsageError means that the Config does not fit the files. Nothing was imported.

@@ -1,11 +1,14 @@
 package importer
 
 import (
+	"net/netip"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -39,7 +42,7 @@ func (t *take) beginChange() error {
 		return isOver
 	})
 	path := f.path()
-	t.origin = &origin{file: f, batch: im.batch, fill: store.Fill{Time: time.Now().UTC(), By: im.By, Source: path}}
+	t.origin = &origin{file: f, batch: im.batch, fill: store.Fill{Time: time.Now().UTC(), By: im.By, Source: path, Lines: t.channel.expectedLines()}}
 	t.origins = append(t.origins, t.origin)
 	err := t.Archive.Audit(store.AuditEntry{Event: store.AuditImport, Session: t.Ref().String(), By: im.By, Reason: "from " + path})
 	t.check(err)
@@ -121,7 +124,48 @@ func (t *take) noteAdded(packet moldcast.Range, stored int) {
 
 // storeOrigin stores with the recording what a file has added.
 func (t *take) storeOrigin(o *origin) {
-	if o.fill.Imported > 0 {
-		t.AddFill(o.fill)
+	if o.fill.Imported == 0 {
+		return
 	}
+	t.AddFill(o.fill)
+	if offset := t.clocks[o.file].offset; offset != nil && !o.file.lacksTimes {
+		t.AddWitness(store.Witness{Source: o.fill.Source, Offset: offset})
+	}
+}
+
+// A fileClock compares the times of a file with those that a take had before the import.
+type fileClock struct {
+	offset  *moldcast.Stamp // or nil
+	highest moldcast.Seq    // Up to here, a packet is the late copy of a slower line.
+	due     moldcast.Stamp
+}
+
+// compareClock takes a duplicate. It reads at most one stored packet for each second of the file.
+func (t *take) compareClock(p *moldcast.Piece) {
+	if !t.ownTimes.Contains(p.First) {
+		return
+	}
+	f := t.channel.file()
+	clock := t.clocks[f]
+	if p.First > clock.highest && p.Time >= clock.due {
+		clock.due = p.Time + moldcast.Stamp(time.Second)
+		ours, err := t.View().Cursor(p.First).Next() // The comparison of the messages reports an error.
+		if err == nil && (ours.Flags|p.Flags)&moldcast.Repaired == 0 {
+			clock.offset = new(p.Time - ours.Time)
+		}
+	}
+	clock.highest = max(clock.highest, p.First)
+	t.clocks[f] = clock
+}
+
+// expectedLines returns store.Fill.Lines.
+func (c *channel) expectedLines() string {
+	groups := slices.Clone(c.im.Lines[c.name])
+	if c.feed.Covers != feed.CoversUnit || len(groups) <= 2 {
+		return ""
+	}
+	return strings.Join(slices.DeleteFunc(groups, func(group string) bool {
+		addr, _ := netip.ParseAddrPort(group) // It was printed from an address.
+		return c.im.Named[addr].IsStandby
+	}), " ")
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 // maxEarlier is the number of earlier session names of a dated feed that are searched
@@ -202,6 +203,8 @@ func (s sink) wrap(rec *store.Recording) *take {
 	rec.GiveWay(func() { t.isTakenOver.Store(true) })
 	rec.SetTimestamps(s.im.Timestamps)
 	t.had = everHeld(rec.View())
+	t.ownTimes = listing.OwnTimes(rec.View())
+	t.clocks = map[*file]fileClock{}
 	s.im.takes = append(s.im.takes, t)
 	s.im.byRef[rec.Ref()] = t
 	return t
@@ -223,6 +226,9 @@ type take struct {
 	refusals    int64        // its part of Report.Faults
 	notedPruned bool
 	isTakenOver atomic.Bool
+
+	ownTimes moldcast.Set // before the import; see listing.OwnTimes
+	clocks   map[*file]fileClock
 
 	// The arbiter compares a waiting packet twice, at different times.
 	waiting, accepted reader
@@ -351,6 +357,7 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 	t.result.Duplicates += uint64(p.Msgs.Len() - stored)
 	if stored < p.Msgs.Len() {
 		t.notePruned(p.First)
+		t.compareClock(&p)
 	}
 	return stored, nil
 }

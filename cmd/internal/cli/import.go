@@ -183,7 +183,7 @@ func namedChannels(cfg *config.Config) (map[netip.AddrPort]importer.NamedChannel
 	for _, c := range cfg.Listed {
 		name := string(c.Name)
 		for _, line := range c.Lines {
-			named[line.Addr] = importer.NamedChannel{Name: name, Feed: c.Framing}
+			named[line.Addr] = importer.NamedChannel{Name: name, Feed: c.Framing, IsStandby: line.Standby}
 			lines[name] = append(lines[name], line.Addr.String())
 		}
 	}
