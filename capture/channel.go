@@ -77,6 +77,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	c.sink = newSink(c, c.feed)
 	c.health = watcher{conditions: newConditions(cfg), log: problems}
 	c.units.received = map[string]receivedUnit{}
+	c.units.expected.Store(new(expectedUnits))
 	if c.feed.Name != moldcast.DefaultFeed {
 		cfg.Receiver.Peers.Take = func(req fill.Request) soup.Take {
 			channel, f := c.sink.place(req.Unit)

@@ -89,7 +89,7 @@ func (c check) isLineOfSilentUnits(line int) bool {
 
 // expectedUnits returns those that were read last. It reads them again in the background on each date.
 func (c *Channel) expectedUnits() []string {
-	known := cmp.Or(c.units.expected.Load(), new(expectedUnits))
+	known := c.units.expected.Load()
 	if now := c.clock.Wall(); now >= known.until {
 		c.units.expected.Store(&expectedUnits{known.names, store.Forever})
 		c.sink.background.Go(func() { c.units.expected.Store(c.readExpectedUnits(now)) })
