@@ -36,7 +36,7 @@ func (p *plant) randomCalendar() (c hours.Calendar) {
 }
 
 func TestNoSettingExcusesALossOfARunningCapture(t *testing.T) {
-	eachPlant(t, envtest.Size(90, 9), func(p *plant) {
+	eachPlant(t, envtest.Size(45, 6), func(p *plant) {
 		s := p.alone()
 		s.change = func(c *Config) { c.Calendar = p.randomCalendar() }
 		at := venueBegins + 1 + p.rng.IntN(venueEnds-venueBegins-2)

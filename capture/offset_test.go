@@ -2,12 +2,14 @@ package capture
 
 import (
 	"log/slog"
+	"math"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
 	"github.com/moldtape/moldtape/store"
@@ -82,4 +84,25 @@ func TestSitesThatOverlapOnlyAtNoonMeasureTheirClocksOnce(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAFastClockAtThePeerDoesNotProveTheClose(t *testing.T) {
+	eachPlant(t, envtest.Size(12, 4), func(p *plant) {
+		ours, peer := p.sites[0], p.sites[1]
+		peer.ahead = 37 * time.Second
+		stopsAt := closes + []int{-10, 10}[p.rng.IntN(2)]
+		ours.cut = [2]int{closes - 30, math.MaxInt}
+		peer.cut = [2]int{stopsAt, math.MaxInt}
+		ours.isAlone = p.rng.IntN(2) == 0
+		p.run()
+		if ours.isAlone {
+			ours.repairFromArchiveOf(peer)
+		}
+		o := ours.outcome()
+		if stopsAt < closes {
+			o.want(o.Verdict == store.Unverified && math.Round(o.Days[0].ClockAhead) == 37)
+		} else {
+			o.want(o.Verdict == store.Complete && o.Days[0].TrustedClocks == nil)
+		}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/judge"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 // A sample has the few packets of a recording that a verdict needs; see judge.Take.Packets.
@@ -23,9 +24,12 @@ type sample struct {
 	borders []moldcast.Stamp // in order, with the lowest and the highest Stamp
 	next    moldcast.Seq     // one past the last known message
 
-	invented moldcast.Set // the messages from files without times
-	foreign  moldcast.Set // those from files with another clock than the rest of the recording
-	venue    venueTimes
+	// These messages have no time of our own clock, although they are not marked as repaired. Each set includes the next one.
+	copied   moldcast.Set // from another archive or from a file
+	imported moldcast.Set // from a file, which has brought its heartbeats too
+	invented moldcast.Set // from a file without times
+
+	venue venueTimes
 
 	outermost map[packetClass]*extremes
 	fetched   extremes // the answers to requests, whose times may be estimates
@@ -69,45 +73,37 @@ func readPackets(ctx context.Context, v *store.View, borders []moldcast.Stamp) (
 	s := &sample{view: v, next: v.Extent().Next, outermost: map[packetClass]*extremes{}}
 	s.borders = append([]moldcast.Stamp{math.MinInt64, store.Forever}, borders...)
 	slices.Sort(s.borders)
-	s.findImports()
+	s.findOtherClocks()
 	if err := s.readMessages(ctx); err != nil {
 		return nil, err
 	}
 	return s, s.readControls(ctx)
 }
 
-func (s *sample) findImports() {
-	files := slices.Collect(s.view.Files())
-	hasCapture := slices.ContainsFunc(files, store.File.IsCaptured)
+func (s *sample) findOtherClocks() {
+	own := listing.OwnTimes(s.view)
+	var imports []store.Fill
 	isCompared := map[string]bool{}
-	for _, f := range files {
+	for f := range s.view.Files() {
+		imports = append(imports, f.Imports...)
 		for _, w := range f.Witnesses {
 			isCompared[w.Source] = true
 		}
 	}
-	for _, f := range files {
-		for _, fill := range f.Imports {
+	for _, fill := range imports {
+		if isCompared[fill.Source] && !isCaptured(s.view) { // Of several files, the first one stands for our clock.
+			own.Remove(fill.Seqs())
+		}
+	}
+	s.copied = moldcast.SetOf(own.Missing(s.view.Coverage()...))
+	for _, fill := range imports {
+		for r := range s.copied.Parts(fill.Seqs(), true) {
+			s.imported.Add(r)
 			if fill.Untimed {
-				addImported(&s.invented, f, fill)
-			} else if hasCapture || isCompared[fill.Source] {
-				addImported(&s.foreign, f, fill)
+				s.invented.Add(r)
 			}
 		}
 	}
-}
-
-// addImported adds the messages of an import. Its range also spans those that the recording had before.
-func addImported(to *moldcast.Set, last store.File, fill store.Fill) {
-	var imported moldcast.Set
-	imported.Add(fill.Seqs())
-	for f := range last.View.Files() {
-		if f.IsCaptured() && len(f.Imports) == 0 {
-			for _, r := range f.Ranges {
-				imported.Remove(r.Seqs())
-			}
-		}
-	}
-	to.AddAll(&imported)
 }
 
 // zoneOf returns the index of the last border at or before a time.
@@ -124,11 +120,11 @@ func (s *sample) add(p judge.Packet) {
 	s.outermost[class].add(p)
 }
 
-// addReceived adds a packet of a line. A heartbeat has the clock of the message before it.
+// addReceived adds a packet of a line. A heartbeat that follows an imported message is taken to be from the same file.
 func (s *sample) addReceived(seen store.Sighting) {
 	switch last := seen.Next - 1; {
 	case s.invented.Contains(last):
-	case s.foreign.Contains(last):
+	case s.imported.Contains(last), s.copied.Overlaps(seen.Seqs()):
 		s.add(judge.Packet{Sighting: seen, Clock: judge.PeerClock})
 	default:
 		s.add(judge.Packet{Sighting: seen})
@@ -192,7 +188,7 @@ func sightingOf(p *moldcast.Piece) store.Sighting {
 	return store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time}
 }
 
-// addBlock reports whether the block has a packet that was not fetched.
+// addBlock reports whether the block has a packet that no repair has supplied.
 func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 	s.venue.detect(s.view, block)
 	for i := range block {
@@ -208,7 +204,8 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 		case s.venue.timeOf(new(p.Msgs).Next(), p) == p.Time: // The import has not invented this time.
 			s.add(judge.Packet{Sighting: seen})
 		}
-		hasReceived = true
+		// Our own packets next to a stop are needed, even if another archive has supplied some beyond them.
+		hasReceived = hasReceived || !s.copied.Contains(p.First) || s.imported.Contains(p.First)
 	}
 	return hasReceived
 }

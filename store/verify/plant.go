@@ -179,9 +179,10 @@ func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
 
 // expectedFrom returns the first date on which a channel without recordings needs one.
 func (p *plant) expectedFrom(base string) string {
-	switch h := p.Of(base); {
-	case len(h.Changes) > 0:
-		return h.Changes[0].First
+	h := p.Of(base)
+	switch first := slices.IndexFunc(h.Changes, hours.Change.IsSet); {
+	case first >= 0:
+		return h.Changes[first].First
 	case len(p.Stored) > 0: // Only the configuration knows the channel, so it is new. The daily check must still miss it.
 		yesterday := hours.AddDays(p.Today(), -1)
 		return cmp.Or(h.TradingDayBefore(p.Today()), yesterday)
