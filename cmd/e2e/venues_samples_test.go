@@ -27,31 +27,31 @@ var samples = []struct {
 	want            outcome
 }{
 	{"asx/*", "", outcome{hex: 13, bookless: 5}},
-	{"b3/*", "", outcome{refused: 5}},
+	{"b3/*", "", outcome{unknown: 3, bookless: 3}},
 	{"cboe/Byx*", "", outcome{decoded: 9, books: 3}},
 	{"cboe/Futures*Status*", "", outcome{unknown: 16, bookless: 1}},
 	{"cboe/*", "", outcome{decoded: 3, books: 2}}, // These types are the same as for equities.
 	{"cme/*v1.9*", "cme-mdp3-v1.13.xml", outcome{decoded: 1, books: 1}},
 	{"cme/*", "cme-mdp3-v1.8.xml", outcome{decoded: 17, books: 4, bookless: 1}},
 	{"cta/*", "", outcome{hex: 6, bookless: 4}},
-	{"eurex/*", "", outcome{refused: 6}},
-	{"ice/*", "", outcome{refused: 6}},
+	{"eurex/*", "", outcome{hex: 6, bookless: 6}},
+	{"ice/*", "", outcome{hex: 29, bookless: 5}},
 	{"iex-2026/*", "", outcome{decoded: 203_110 + 212_153, books: 2}},
 	{"iextp/DeepPlus*", "", outcome{decoded: 72, books: 3}},
 	{"iextp/*", "", outcome{decoded: 1102, books: 2}},
 	{"intellicross/*", "", outcome{refused: 1}},
 	{"memx/*StockTradingAction*", "", outcome{decoded: 1, books: 1}}, // It is ITCH.
 	{"memx/*", "memx-depth-v1.3.xml", outcome{decoded: 56, bookless: 4}},
-	{"miax/*", "", outcome{refused: 3}},
+	{"miax/*", "", outcome{hex: 2, bookless: 2}},
 	{"nyse/*", "", outcome{decoded: 8, books: 4, bookless: 1}},
-	{"opra/*", "", outcome{refused: 3}},
+	{"opra/*", "", outcome{hex: 2, bookless: 2}},
 	{"real/01302020.aapl.itch.zst", "", outcome{decoded: 10_000, books: 1}},
 	{"real/cboe-bzx.*", "", outcome{decoded: 42_837, books: 1}},
 	{"real/cboe-edgx-ab.*", "", outcome{unknown: 18_380, bookless: 1}},
 	{"real/cme-ab.*", "cme-mdp3-v1.8.xml", outcome{decoded: 5299, books: 1}},
 	{"real/nasdaq-many-groups.*", "", outcome{decoded: 3970, books: 3}},
 	{"real/nyse-arca-ab.*", "", outcome{unknown: 2260, tooShort: 13_320, bookless: 1}},
-	{"rows/*", "", outcome{refused: 2}},
+	{"rows/*", "", outcome{hex: 82_785, bookless: 2}},
 	{"utp/*", "", outcome{hex: 2, bookless: 2}},
 }
 
