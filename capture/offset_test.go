@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // A skewedLine takes its times from a wrong clock.
@@ -100,7 +101,7 @@ func TestAFastClockAtThePeerDoesNotProveTheClose(t *testing.T) {
 		}
 		o := ours.outcome()
 		if stopsAt < closes {
-			o.want(o.Verdict == store.Unverified && math.Round(o.Days[0].ClockAhead) == 37)
+			o.want(o.Verdict == store.Unverified && math.Round(o.Days[0].ClockAhead) == 37 && len(ours.unproved(new(verify.Monitor))) == 1)
 		} else {
 			o.want(o.Verdict == store.Complete && o.Days[0].TrustedClocks == nil)
 		}

@@ -33,7 +33,7 @@ type Outage struct {
 const Down = judge.Down
 
 // IsBrief reports whether the outage is too short to hide a session.
-func (o Outage) IsBrief() bool { return o.To.Sub(o.From) < time.Second }
+func (o Outage) IsBrief() bool { return o.To.Sub(o.From) < judge.BriefOutage }
 
 const outageLayout = time.DateTime + " MST"
 

@@ -64,8 +64,8 @@ func (im *importer) listUnread(s *streams) (unread []string) {
 }
 
 var (
-	// These are of NTP, PTP (2), SLP, Auto-RP, RIP (2), DHCPv6, LDP, SSDP, HSRP, WS-Discovery, mDNS and LLMNR.
-	servicePorts = []uint16{123, 319, 320, 427, 496, 520, 521, 547, 646, 1900, 1985, 3702, 5353, 5355}
+	// These are of NTP, PTP (2), SLP, Auto-RP, RIP (2), DHCPv6, LDP, SSDP, HSRP, WS-Discovery, BFD (3), mDNS and LLMNR.
+	servicePorts = []uint16{123, 319, 320, 427, 496, 520, 521, 547, 646, 1900, 1985, 3702, 3784, 3785, 4784, 5353, 5355}
 
 	serviceGroups = []netip.Prefix{
 		netip.MustParsePrefix("224.0.0.0/23"), netip.MustParsePrefix("239.255.255.248/29"), netip.MustParsePrefix("ff00::/12"),

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
@@ -96,12 +97,20 @@ func StoreForCapture(a *store.Archive, channels map[string]hours.Calendar, sourc
 	for _, channel := range w.removed(channels, source) {
 		w.end(channel, "")
 	}
+	var kept []string
 	for _, channel := range slices.Sorted(maps.Keys(channels)) {
 		given, old := channels[channel], w.Of(channel).Newest()
 		hasMoved := old.IsSet() && old.Source != source
 		if hasMoved || !given.Equal(old.Calendar) {
 			w.write(channel, hours.Change{Calendar: given, Source: source})
 		}
+		h := w.Of(channel)
+		if today := h.DayAt(w.Now).Date; h.Stored(today).Describe(today) != given.Describe(today) {
+			kept = append(kept, channel+"/"+today)
+		}
+	}
+	if len(kept) > 0 {
+		a.Options().Log.Warn("a day that has opened keeps its stored hours for the verdict; `moldtape hours` corrects them", "days", brief.List(kept, 5, ", "))
 	}
 	return w.err
 }

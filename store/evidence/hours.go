@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -52,11 +51,15 @@ func (s *signer) addHours(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	isRecorded := map[string]bool{} // by date
+	for _, day := range judged.Days {
+		isRecorded[day.Date] = isRecorded[day.Date] || len(day.Recordings) > 0
+	}
 	for _, day := range judged.Days {
 		if slices.ContainsFunc(day.Recordings, s.lacksHashes) { // An auditor can check only listed messages.
 			day.Verdict = verdict.Worst(day.Verdict, store.Intact)
 		}
-		precedesChain := s.next.BeginsChain() && day.Absence == verify.NotRecorded // The archive may not have existed.
+		precedesChain := s.next.BeginsChain() && day.Absence == verify.NotRecorded && !isRecorded[day.Date] // The archive may not have existed.
 		hours, isOver := hoursOf(day, now)
 		stated, wasStated := s.chain.Hours[hours.Key]
 		hasBecomeHoliday := wasStated && day.Absence == verify.Closed
@@ -71,22 +74,22 @@ func (s *signer) addHours(ctx context.Context) error {
 	return nil
 }
 
-// witnessedDates returns each CHANNEL/DATE that was not stated as complete, and for which a source has supplied packets since the
-// last statement. Those can prove the hours without changing a message, so no account shows them.
+// witnessedDates returns the stated dates of the recordings that have got evidence from a source since the last statement.
+// Its packets or its clock can change a verdict without changing a message, so no account shows them.
 func (s *signer) witnessedDates(calendars store.Calendars) (dates []string) {
+	since := s.chain.Newest().Signed.Add(-time.Hour) // The signing may have taken that long.
+	hasNews := func(f store.File) bool {
+		isEvidence := len(f.Witnesses) > 0 || f.Messages == 0 && f.Controls.Last != 0
+		return isEvidence && (f.State == store.InJournal || f.Sealed.After(since))
+	}
 	for _, v := range s.archive.Views() {
-		hasNews := slices.ContainsFunc(slices.Collect(v.Files()), func(f store.File) bool {
-			isNew := f.State == store.InJournal || !f.Sealed.Before(s.chain.Newest().Signed.Add(-time.Hour)) // Signing takes time.
-			return isNew && (len(f.Witnesses) > 0 || f.Controls.Last != 0)
-		})
-		if !hasNews {
+		if !slices.ContainsFunc(slices.Collect(v.Files()), hasNews) {
 			continue
 		}
 		packets := store.PacketTimes(v)
 		for _, day := range calendars.Of(v.Info().BaseChannel()).Days(packets.From.Time(), packets.To.Time()) {
-			stated, wasStated := s.chain.Hours[hoursKey(day.Date, v.Ref().Channel)]
-			if wasStated && !strings.HasPrefix(stated, string(store.Complete)) {
-				dates = append(dates, v.Ref().Channel+"/"+day.Date)
+			if _, wasStated := s.chain.Hours[hoursKey(day.Date, v.Ref().Channel)]; wasStated {
+				dates = append(dates, day.Date)
 			}
 		}
 	}

@@ -105,8 +105,9 @@ func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Resul
 	d := &s.day
 	d.Verdict, d.Absence = result.Verdict, result.Absence
 	d.ClockAhead = result.Offset.Ahead.Seconds()
-	if s.hasHours() && facts.Hours == (store.Times{}) && d.Verdict != "" {
-		d.From, d.To = facts.Date.From.Time(), facts.Date.To.Time()
+	if facts.Kind == judge.DateWithHours && d.Verdict != "" {
+		period := cmp.Or(facts.Hours, facts.Date)
+		d.From, d.To = period.From.Time(), period.To.Time()
 	}
 	for _, u := range result.Unproved {
 		isLast := u.To == min(facts.Hours.To, facts.Now)
@@ -126,12 +127,12 @@ func (r *factReader) addPart(s *subject, v *store.View, part judge.Part) {
 	d, all := &s.day, ledger.Onward(1)
 	s.scopes = append(s.scopes, takeScope{v.Ref(), part.Scope})
 	recording := s.recordingOf(v, r.summaryOf(v), part)
-	inside := countLost(part.Holes, part.Seqs)
+	inside := countLost(part.Holes, part.HoursSeqs)
 	outside := countLost(part.Holes, all) - inside
 	d.Missing += inside
 	d.LostOutside += outside
 	d.MissingOutside += outside + countLost(part.Excused, all)
-	if s.facts.Subject == judge.DateWithHours && part.HasStart && part.DateSeqs.First == 1 {
+	if s.facts.Kind == judge.DateWithHours && part.HasStart && part.DateSeqs.First == 1 {
 		d.BeforeJoin += recording.NeverRecorded
 	}
 	for _, h := range part.Excused {
@@ -167,7 +168,7 @@ func (s *subject) recordingOf(v *store.View, whole store.Summary, part judge.Par
 	r := Recording{Summary: narrow(v, whole, part), Blind: s.day.Blind}
 	r.Period = &Period{
 		From: s.day.From, To: s.day.To, HasStart: part.HasStart, HasEnd: part.HasEnd, IsOutside: part.IsOutside, IsUnconfirmed: part.IsUnconfirmed,
-		IsRunning: s.facts.Subject == judge.DateWithHours && s.facts.Now < s.facts.Hours.To,
+		IsRunning: s.facts.Kind == judge.DateWithHours && s.facts.Now < s.facts.Hours.To,
 	}
 	return r
 }
@@ -179,8 +180,8 @@ func narrow(v *store.View, s store.Summary, part judge.Part) store.Summary {
 	if !part.IsUnreadable && len(part.Faults) == 0 {
 		s.Fault = ""
 	}
-	s.FirstSeq = max(s.FirstSeq, part.Seqs.First)
-	s.HeadSeq = max(s.FirstSeq, min(s.HeadSeq, part.Seqs.Next))
+	s.FirstSeq = max(s.FirstSeq, part.HoursSeqs.First)
+	s.HeadSeq = max(s.FirstSeq, min(s.HeadSeq, part.HoursSeqs.Next))
 	s.Messages = moldcast.CountIn(v.Coverage(), moldcast.Range{First: s.FirstSeq, Next: s.HeadSeq})
 	s.PrunedMessages = moldcast.CountIn(part.Pruned, part.DateSeqs)
 	s.HoleList = append([]moldcast.Hole{}, part.Holes...)
@@ -191,8 +192,8 @@ func narrow(v *store.View, s store.Summary, part judge.Part) store.Summary {
 
 // outagesOf returns when our own capture was down within the period, also if nothing was lost then.
 func (r *factReader) outagesOf(s *subject, facts judge.Facts) store.Outages {
-	outages := store.OutagesOf(viewsOf(r.archive, s.takes)...)
-	if facts.Subject == judge.DateWithHours && facts.Hours != (store.Times{}) {
+	outages := store.OutagesOf(r.views(s.takes)...)
+	if facts.Kind == judge.DateWithHours && facts.Hours != (store.Times{}) {
 		// An outage may also end on a later day, or lie before the first capture or after the last.
 		outages = store.DowntimeOf(r.channels[s.day.Channel]...)
 		outages[0].From = s.day.From

@@ -15,7 +15,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/judge"
 )
 
-// This file reads the facts of a subject from the archive. It decides nothing.
+// This file reads the facts of a subject from the archive.
 
 // load loads the recordings of some subjects, and then drops the neighbours that have no packet on the date.
 func load(a *store.Archive, subjects ...*subject) error {
@@ -29,7 +29,7 @@ func load(a *store.Archive, subjects ...*subject) error {
 			return err
 		}
 	}
-	const margin = moldcast.Stamp(time.Minute) // A change of take may lie across midnight.
+	const margin = judge.LongestPause // A change of take may lie across midnight.
 	for _, s := range subjects {
 		s.takes = slices.DeleteFunc(s.takes, func(ref store.Ref) bool {
 			packets, date := store.PacketTimes(a.Loaded(ref)), s.facts.Date
@@ -81,20 +81,13 @@ func (r *factReader) judge(ctx context.Context, s *subject) error {
 	unused := r.unusedLines(s)
 	facts.HasUnusedLine = len(unused) > 0
 	result := judge.Day(facts)
-	if s.otherHours != (store.Times{}) {
-		other := facts
-		other.Hours = s.otherHours
-		if second := judge.Day(other); second.Verdict.IsWorseThan(result.Verdict) {
-			facts, result = other, second
-			s.day.From, s.day.To = other.Hours.From.Time(), other.Hours.To.Time()
-		}
-	}
 	if result.NeedsUnits {
 		s.day.UnusedLines = unused
 	}
 	for _, clock := range result.Trusted {
 		s.day.TrustedClocks = append(s.day.TrustedClocks, ownersOf(clock, r.views(s.takes))...)
 	}
+	facts.Hours = result.Hours
 	r.setResult(s, facts, result)
 	return nil
 }
@@ -108,7 +101,7 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 	} else {
 		addRunningTimes(&f, r.channels[s.day.Channel])
 	}
-	borders := []moldcast.Stamp{f.Date.From, f.Usual.From, f.Hours.From, s.otherHours.From, s.otherHours.To, f.Hours.To, f.Usual.To, f.Date.To}
+	borders := []moldcast.Stamp{f.Date.From, f.Usual.From, f.Hours.From, f.OtherHours.From, f.OtherHours.To, f.Hours.To, f.Usual.To, f.Date.To}
 	for _, stop := range f.Stops {
 		borders = append(borders, stop.From+1)
 	}
@@ -121,7 +114,7 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 		t := judge.Take{
 			Contents: contentsOf(v, summary), OnDate: slices.Contains(s.onDate, v.Ref()), InHours: slices.Contains(s.inHours, v.Ref()),
 			Seqs:     moldcast.Range{First: moldcast.Seq(summary.NeverRecorded + 1), Next: packets.next},
-			HasEnded: summary.HasEnd, Quiet: store.QuietOf(v), Refused: refusalsOf(v),
+			HasEnded: summary.HasEnd, Heartbeat: store.QuietOf(v), Refused: refusalsOf(v),
 			Packets: packets.list(), Repeated: packets.repeated.Within(store.Times{To: store.Forever}),
 		}
 		t.IsUnsynced = !s.hasHours() && (summary.Unsynced || v.Sealed().IsPending)
@@ -172,7 +165,7 @@ func addRunningTimes(f *judge.Facts, channel []*store.View) {
 
 func addStop(f *judge.Facts, stop judge.Stop) {
 	const margin = moldcast.Stamp(time.Hour) // The packets next to a stop may be of another date.
-	if f.Subject == judge.DateWithHours && stop.From-margin < f.Date.To && f.Date.From-margin < stop.To {
+	if f.Kind == judge.DateWithHours && stop.From-margin < f.Date.To && f.Date.From-margin < stop.To {
 		f.Stops = append(f.Stops, stop)
 	}
 }
@@ -189,7 +182,8 @@ func addFileTimes(f *judge.Facts, takes, allUnits []*store.View) {
 		}
 		for _, between := range imported.Missing(imported.Bounds()) {
 			pause := longestPause(v, between)
-			addStop(f, judge.Stop{Times: pause, IsOrderly: time.Duration(pause.To-pause.From) > 3*store.QuietOf(v)}) // Otherwise the file was only rotated.
+			isRotation := pause.To-pause.From <= judge.Silence(store.QuietOf(v))
+			addStop(f, judge.Stop{Times: pause, IsOrderly: !isRotation})
 		}
 	}
 }
@@ -277,7 +271,7 @@ func (l storedLine) String() string { return fmt.Sprintf("%s (%s)", l.Line, l.Ad
 // delivered no packet of any unit. Two lines are only the copies A and B of the same units.
 func (r *factReader) unusedLines(s *subject) (configured []string) {
 	units := r.views(s.allUnits)
-	if s.hasUnits || len(units) == 0 || units[0].Info().Properties().Covers != feed.CoversUnit {
+	if s.hasUnitsKey || len(units) == 0 || units[0].Info().Properties().Covers != feed.CoversUnit {
 		return nil
 	}
 	isUsed := map[string]bool{}

@@ -80,12 +80,12 @@ func (all *results) hasJudged(ref store.Ref, days []hours.Day) bool {
 
 // cellOf takes the last result of a subject, which is zero if it was never verified.
 func (p *plant) cellOf(a *store.Archive, s *subject, last result) Cell {
-	s.day.Blind, s.day.UnusedLines = last.Blind, last.UnusedLines
+	s.day.Blind = last.Day.Blind
 	recordings, basis := s.review(a, last)
-	s.day.Recordings = recordings
+	last.Day.Recordings = recordings
 	c := Cell{
 		Day: p.Of(s.day.Base).Day(s.day.Date), Channel: s.day.Channel, Base: s.day.Base, Hours: s.day.Hours,
-		Verified: last.Time, Fault: last.Fault, Result: s.day,
+		Verified: last.Time, Fault: last.Fault, Result: last.Day,
 	}
 	for _, ref := range s.onDate {
 		c.Names = append(c.Names, ref.String())

@@ -122,7 +122,9 @@ func (p *plan) addName(name string) error {
 	s, err := store.Select(p.archive, p.Now, scope, name)
 	var subjects []*subject
 	if len(s.Days) > 0 && p.Period == nil {
-		subjects = newPlant(s.Calendars, s.All).subjectsOf(s.Days[0], s.Refs)
+		day := s.Days[0]
+		day.HasRecordings = day.HasRecordings || p.OnlyHours // A statement must not miss a day before the first capture.
+		subjects = newPlant(s.Calendars, s.All).subjectsOf(day, s.Refs)
 	}
 	hasHours := slices.ContainsFunc(subjects, (*subject).hasHours)
 	isAbsent := (hasHours || p.OnlyHours) && errors.Is(err, store.ErrNotFound) // The days report that.
@@ -211,7 +213,7 @@ func (p *plan) subjectOf(channel string, period Period) *subject {
 	times.To = cmp.Or(times.To, store.Forever)
 	return &subject{
 		day:   Day{Channel: channel, From: period.From, To: period.To},
-		facts: judge.Facts{Subject: judge.PeriodAlone, Now: stampOf(p.Now), Date: times, Hours: times, Usual: times, IsExpected: true},
+		facts: judge.Facts{Kind: judge.PeriodAlone, Now: stampOf(p.Now), Date: times, Hours: times, Usual: times, IsExpected: true},
 	}
 }
 

@@ -17,8 +17,8 @@ import (
 
 // A sample has the few packets of a recording that a verdict needs; see judge.Take.Packets.
 //
-// Borders such as the open and the close divide time into zones. The sample keeps the outermost packets
-// of each zone. The index shows where the messages change their zone, so all other blocks stay unread.
+// Borders such as the open and the close divide time into intervals. The sample keeps the outermost packets
+// of each interval. The index shows where the messages change their interval, so all other blocks stay unread.
 type sample struct {
 	view    *store.View
 	borders []moldcast.Stamp // in order, with the lowest and the highest Stamp
@@ -38,7 +38,7 @@ type sample struct {
 
 // A packetClass has the packets that can stand for each other.
 type packetClass struct {
-	zone                       int
+	interval                   int
 	clock                      judge.Clock
 	hasMessages, isLast, isEnd bool
 }
@@ -106,14 +106,14 @@ func (s *sample) findOtherClocks() {
 	}
 }
 
-// zoneOf returns the index of the last border at or before a time.
-func (s *sample) zoneOf(at moldcast.Stamp) int {
+// intervalOf returns the index of the last border at or before a time.
+func (s *sample) intervalOf(at moldcast.Stamp) int {
 	i, _ := slices.BinarySearch(s.borders, min(at, store.Forever-1)+1)
 	return i - 1
 }
 
 func (s *sample) add(p judge.Packet) {
-	class := packetClass{s.zoneOf(p.Time), p.Clock, p.First < p.Next, p.First == s.next, p.IsEnd}
+	class := packetClass{s.intervalOf(p.Time), p.Clock, p.First < p.Next, p.First == s.next, p.IsEnd}
 	if s.outermost[class] == nil {
 		s.outermost[class] = new(extremes)
 	}
@@ -131,7 +131,7 @@ func (s *sample) addReceived(seen store.Sighting) {
 	}
 }
 
-// readMessages reads both ends of each run of messages that lie in one zone.
+// readMessages reads both ends of each run of messages that lie in one interval.
 func (s *sample) readMessages(ctx context.Context) error {
 	first, head := s.view.Bounds()
 	for rest := (moldcast.Range{First: first, Next: head}); !rest.Empty(); {
@@ -140,8 +140,8 @@ func (s *sample) readMessages(ctx context.Context) error {
 			return err
 		}
 		run := moldcast.Range{First: last.Next, Next: head}
-		zone := s.zoneOf(last.Time)
-		for _, outside := range []store.Times{{From: s.borders[zone+1], To: store.Forever}, {To: s.borders[zone]}} {
+		interval := s.intervalOf(last.Time)
+		for _, outside := range []store.Times{{From: s.borders[interval+1], To: store.Forever}, {To: s.borders[interval]}} {
 			end, err := store.FirstWithin(s.view, run, outside.From, outside.To)
 			if err != nil {
 				return err

@@ -1,7 +1,6 @@
 package verify
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -19,9 +18,7 @@ type subject struct {
 	day   Day         // gets the result
 	facts judge.Facts // only those that the calendar gives
 
-	// otherHours may be the right ones instead of facts.Hours; see hours.History.Possible.
-	otherHours store.Times
-	hasUnits   bool // the key units applies
+	hasUnitsKey bool // the key units applies
 
 	takes           []store.Ref // may have a packet on the date
 	onDate, inHours []store.Ref // see judge.Take
@@ -30,7 +27,7 @@ type subject struct {
 	scopes []takeScope // are set with the result
 }
 
-func (s *subject) hasHours() bool { return s.facts.Subject != judge.DateWithoutHours }
+func (s *subject) hasHours() bool { return s.facts.Kind != judge.DateWithoutHours }
 
 // A plant has all channels that are recorded or configured.
 type plant struct {
@@ -84,7 +81,7 @@ func (p *plant) subjectsOfCopies(base, date string, selected []store.Ref) []*sub
 			continue
 		}
 		if subjects[info.Channel] == nil {
-			subjects[info.Channel] = &subject{day: Day{Date: date, Channel: info.Channel}, facts: judge.Facts{Subject: judge.DateWithoutHours}}
+			subjects[info.Channel] = &subject{day: Day{Date: date, Channel: info.Channel}, facts: judge.Facts{Kind: judge.DateWithoutHours}}
 		}
 		s := subjects[info.Channel]
 		s.takes = append(s.takes, info.Ref())
@@ -125,10 +122,10 @@ func (p *plant) subjectsOfChannel(base, date string) (subjects []*subject) {
 func (p *plant) byCalendar(base, date string) subject {
 	h := p.Of(base)
 	calendar, whole := h.On(date), h.Day(date)
-	s := subject{day: Day{Date: date, Base: base}, hasUnits: len(calendar.Units) > 0}
+	s := subject{day: Day{Date: date, Base: base}, hasUnitsKey: len(calendar.Units) > 0}
 	s.facts = judge.Facts{Now: stampOf(p.Now), Date: timesOf(whole.Begin, whole.End)}
 	if !calendar.IsSet() {
-		s.facts.Subject = judge.DateWithoutHours
+		s.facts.Kind = judge.DateWithoutHours
 		return s
 	}
 	periodOf := func(c hours.Calendar) store.Times {
@@ -140,54 +137,13 @@ func (p *plant) byCalendar(base, date string) subject {
 	s.day.IgnoresConfig = calendar.With(h.Given).Describe(date) != calendar.Describe(date)
 	possible := h.Possible(date)
 	if trades && possible.Week.String() != s.day.Hours {
-		s.otherHours = periodOf(possible)
+		s.facts.OtherHours = periodOf(possible)
 	}
 	s.facts.Hours = periodOf(calendar)
 	s.facts.Usual = periodOf(possible)
 	s.facts.Usual.Include(s.facts.Hours)
 	s.facts.Date.Include(s.facts.Usual) // New hours may begin before their first date.
 	return s
-}
-
-// expected returns the names that must have a recording on a date: that of the channel, or those of its units.
-func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
-	h, date := p.Of(s.day.Base), s.day.Date
-	untilClose := store.Times{To: cmp.Or(s.facts.Hours.To, s.facts.Date.To)}
-	isConfigured := date >= p.expectedFrom(s.day.Base)
-	if !s.hasHours() { // The archive does not store such a configuration, so the earlier recordings stand for it.
-		untilClose.From = stampOf(h.RemovedAt(date))
-		isConfigured = isConfigured && len(infos)+len(h.Changes) == 0
-	}
-	wasRecorded := slices.ContainsFunc(infos, func(i store.Info) bool { return reaches(i, untilClose) })
-	if !isConfigured && !wasRecorded {
-		return nil
-	}
-	names = p.ExpectedUnits(s.day.Base, date, infos)
-	if s.hasHours() {
-		untilClose.From = s.facts.Date.From // A new unit is expected from its first packet on.
-	}
-	for _, info := range infos {
-		if !s.hasUnits && reaches(info, untilClose) && !slices.Contains(names, info.Channel) {
-			names = append(names, info.Channel)
-		}
-	}
-	if len(names) == 0 {
-		return []string{s.day.Base}
-	}
-	return names
-}
-
-// expectedFrom returns the first date on which a channel without recordings needs one.
-func (p *plant) expectedFrom(base string) string {
-	h := p.Of(base)
-	switch first := slices.IndexFunc(h.Changes, hours.Change.IsSet); {
-	case first >= 0:
-		return h.Changes[first].First
-	case len(p.Stored) > 0: // Only the configuration knows the channel, so it is new. The daily check must still miss it.
-		yesterday := hours.AddDays(p.Today(), -1)
-		return cmp.Or(h.TradingDayBefore(p.Today()), yesterday)
-	}
-	return ""
 }
 
 // addRecordings takes those of one unit in the order of time. The times of a recording are those

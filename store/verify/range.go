@@ -13,10 +13,10 @@ func OfRange(v *store.View, seqs moldcast.Range) store.Summary {
 	whole := v.Summary()
 	end, hasEnded := v.Ended()
 	isFollowed := seqs.Next < v.Extent().Next
-	scope := judge.Scope{InHours: true, HasStart: seqs.First >= whole.FirstSeq, HasEnd: isFollowed || hasEnded && seqs.Next == end}
+	scope := judge.Scope{AlwaysCounts: true, HasStart: seqs.First >= whole.FirstSeq, HasEnd: isFollowed || hasEnded && seqs.Next == end}
 	if !isFollowed {
 		seqs.Next = ledger.MaxSeq // A loss after the last message concerns a range that reaches it.
 	}
-	scope.Seqs, scope.DateSeqs = seqs, seqs
+	scope.HoursSeqs, scope.DateSeqs = seqs, seqs
 	return narrow(v, whole, scope.Judge(contentsOf(v, whole)))
 }

@@ -29,10 +29,7 @@ type result struct {
 	Fault   string // of the archive as a whole
 	Scopes  []takeScope
 	Basis   [sha256.Size]byte // the result is valid while this is unchanged; see subject.review
-
-	// These explain the verdict; see Day.
-	Blind       store.Outages
-	UnusedLines []string
+	Day     Day               // with its reasons, and without its recordings
 }
 
 // A takeScope is what a verification has learned about a recording by reading its packets.
@@ -77,7 +74,8 @@ func (p *plan) storeResults(r Report) {
 
 // result lets a fault of the whole archive fail each channel, because it fails the report.
 func (s *subject) result(a *store.Archive, shared []store.Fault) result {
-	r := result{Time: s.facts.Now.Time(), Verdict: s.day.Verdict, Scopes: s.scopes, Blind: s.day.Blind, UnusedLines: s.day.UnusedLines}
+	r := result{Time: s.facts.Now.Time(), Verdict: s.day.Verdict, Scopes: s.scopes, Day: s.day}
+	r.Day.Recordings = nil
 	if len(shared) > 0 {
 		r.Verdict = verdict.Of(verdict.Evidence{Damaged: true})
 		r.Fault = shared[0].String()
@@ -90,7 +88,7 @@ func (s *subject) result(a *store.Archive, shared []store.Fault) result {
 // that their verdict rests on. The other days of a long session do not change that hash.
 func (s *subject) review(a *store.Archive, last result) (recordings []Recording, basis [sha256.Size]byte) {
 	f := s.facts
-	facts := fmt.Appendln(nil, resultLayout, f.Hours, f.Usual, f.Now < f.Hours.From, f.Now < f.Hours.To, f.IsExpected, s.hasUnits, s.onDate)
+	facts := fmt.Appendln(nil, resultLayout, f.Hours, f.Usual, f.Now < f.Hours.From, f.Now < f.Hours.To, f.IsExpected, s.hasUnitsKey, s.onDate)
 	for _, t := range last.Scopes {
 		v := a.Loaded(t.Ref)
 		whole := v.Summary()

@@ -83,6 +83,10 @@ func TestEachUnitIsJudgedLikeAChannel(t *testing.T) {
 	check(28, 1, `cboe.3 .* unverified .*silent since 10:50:00`)
 	record(29, 0)
 	check(29, 1, `cboe.3 .* incomplete .*no recording`)
+
+	mustExit(t, 0, archive, "evidence", "sign", "--key", tsatest.NewKey(t))
+	first, _ := os.ReadFile(filepath.Join(archive, "evidence/000001.txt"))
+	wantMatch(t, string(first), "# hours 2026-01-29 cboe.3 incomplete")
 }
 
 func TestHeartbeatsOfAPeerCompleteADayEverywhere(t *testing.T) {

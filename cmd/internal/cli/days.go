@@ -68,6 +68,10 @@ func adviseOnDays(w io.Writer, days []*verify.Day) {
 		const advice = "next: check the lines %s, and list the expected units with the key units; `moldtape hours %s/%s --units LIST --reason TEXT` does that for this date\n"
 		term.Fprintf(w, advice, strings.Join(days[i].UnusedLines, ", "), days[i].Base, days[i].Date)
 	}
+	if i := slices.IndexFunc(days, func(d *verify.Day) bool { return d.Absence == verify.NotRecorded && d.Channel != d.Base }); i >= 0 {
+		const advice = "next: repair %s from another node; if the venue has removed that unit, run `moldtape hours %s/%s --units LIST --reason TEXT`\n"
+		term.Fprintf(w, advice, days[i].Channel, days[i].Base, days[i].Date)
+	}
 	if i := slices.IndexFunc(days, func(d *verify.Day) bool { return d.Absence == verify.Unknown && d.Verdict != "" }); i >= 0 {
 		const advice = "next: give %s the key hours; if the channel was removed, run `moldtape hours %[1]s/%s --end --reason TEXT`\n"
 		term.Fprintf(w, advice, days[i].Base, days[i].Date)

@@ -50,7 +50,7 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 	}
 	if ahead := time.Duration(d.ClockAhead * float64(time.Second)); ahead != 0 {
 		side := map[bool]string{true: "ahead of", false: "behind"}[ahead > 0]
-		text += fmt.Sprintf("; that clock is %v %s ours", ahead.Abs().Round(time.Millisecond), side)
+		text += fmt.Sprintf("; the clock of the other site or file is %v %s ours", ahead.Abs().Round(time.Millisecond), side)
 	}
 	text += FullClause("this trusts a clock that could not be compared with ours", d.TrustedClocks)
 	text += FullClause("a unit may be missing, because these lines have never delivered", d.UnusedLines)

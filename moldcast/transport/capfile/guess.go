@@ -132,10 +132,10 @@ func (f *Flow) weighGuesses() {
 		}
 		if weight > heaviest {
 			heaviest = weight
-			f.Fits = nil
+			f.Fits, f.CountsUp = nil, false
 		}
 		f.Fits = append(f.Fits, g.framing)
-		f.CountsUp = g.countsUp()
+		f.CountsUp = f.CountsUp || g.countsUp()
 	}
 }
 

@@ -14,7 +14,7 @@ type enclosure struct {
 	seqs moldcast.Range // may have been sent within the period
 
 	hasStart, hasEnd bool // a packet, or the bound of the session, closes that side
-	isOutside        bool // the open side of the period lies beyond all packets
+	isOutside        bool // the unbounded side of the period lies beyond all packets
 
 	hasPacket  bool // within the period
 	isActive   bool // one of those is no End of Session
@@ -64,12 +64,13 @@ func (t *take) checkSides(e *enclosure, period Times) {
 	}
 	times = slices.Compact(times) // A wrong time must not be confirmed by its own copy.
 
-	// A single packet far from all others closes no side, because its time may be wrong.
+	// A single packet far from all others closes no side, because its time may be wrong. Corrected
+	// times need no second check, and they would fail it, because Packets is dense only at the given borders.
 	last := len(times) - 1
-	isFirstSure := last > 0 && (times[1] <= period.From || times[1]-times[0] <= longestSilence)
-	isLastSure := last > 0 && (times[last-1] >= period.To || times[last]-times[last-1] <= longestSilence)
-	e.hasStart = e.hasStart && (isFirstSure || t.Seqs.First == 1)
-	e.hasEnd = e.hasEnd && (isLastSure || t.HasEnded && e.seqs.Next == t.Seqs.Next)
+	isFirstSure := last > 0 && (times[1] <= period.From || times[1]-times[0] <= LongestPause)
+	isLastSure := last > 0 && (times[last-1] >= period.To || times[last]-times[last-1] <= LongestPause)
+	e.hasStart = e.hasStart && (isFirstSure || t.isCorrected || t.Seqs.First == 1)
+	e.hasEnd = e.hasEnd && (isLastSure || t.isCorrected || t.HasEnded && e.seqs.Next == t.Seqs.Next)
 
 	if period.From == 0 {
 		e.isOutside = !e.hasPacket

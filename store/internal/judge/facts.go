@@ -15,24 +15,27 @@ type Times = ledger.Times
 // Forever is the end of a period that has none.
 const Forever = moldcast.Stamp(math.MaxInt64)
 
-// A Subject says what a verdict is about.
-type Subject int
+// A Kind says what a verdict is about.
+type Kind int
 
-// The subjects.
+// The kinds.
 const (
-	DateWithHours    Subject = iota // The channel has trading hours, although the date may be a holiday.
-	DateWithoutHours                // The recordings of the date are judged whole.
-	PeriodAlone                     // A user has named a period. Date, Hours and Usual are all that period.
+	DateWithHours    Kind = iota // The channel has trading hours, although the date may be a holiday.
+	DateWithoutHours             // The recordings of the date are judged whole.
+	PeriodAlone                  // A user has named a period. Date, Hours and Usual are all that period.
 )
 
 // Facts are all that is known about one channel or unit on one date.
 type Facts struct {
-	Subject Subject
-	Now     moldcast.Stamp
+	Kind Kind
+	Now  moldcast.Stamp
 
 	Date  Times // all of the date, also before the open and after the close
 	Hours Times // zero on a day without trading; a PeriodAlone may begin at 0, or end at Forever
 	Usual Times // the hours that the date would have without its holiday, joined with Hours
+
+	// OtherHours must be proved too, unless they are zero. Version 1.1 has not stored which hours an imported date had.
+	OtherHours Times
 
 	// IsExpected says that the configuration of that date names the channel or the unit.
 	IsExpected bool
@@ -65,12 +68,13 @@ type Take struct {
 	// Without hours, the whole date counts as the hours.
 	OnDate, InHours bool
 
-	Seqs     moldcast.Range // from its first message to the last known one; First is above 1 after a late join
-	HasEnded bool           // an End of Session is stored
-	Quiet    time.Duration  // the heartbeat interval of the feed
+	Seqs      moldcast.Range // from its first message to the last known one; First is above 1 after a late join
+	HasEnded  bool           // an End of Session is stored
+	Heartbeat time.Duration  // the longest time between two packets of the idle feed
 
 	// Packets has at least the first and the last packet, and those on both sides of each border of
-	// Date, Hours, Usual and Stops. Estimated and invented times are left out. The order does not matter.
+	// Date, Hours, Usual and Stops. The order does not matter. Estimated and invented times are left out,
+	// and so are the venue's times in a replay, which differ from ours by more than a second.
 	Packets []Packet
 
 	// Repeated has the times in which the lines kept delivering the heartbeats or ends that follow its last message.
@@ -78,6 +82,8 @@ type Take struct {
 
 	// Refused has messages that arrived while the disk was full.
 	Refused []ledger.Sighting
+
+	isCorrected bool // its times are converted to another clock
 }
 
 // Contents say what a recording lacks, and what is wrong with it.
@@ -123,6 +129,7 @@ type Offset struct {
 type Result struct {
 	Verdict verdict.Verdict // empty if nothing was expected, and nothing is wrong
 	Absence Absence
+	Hours   Times // that were judged; zero if the date needs no proof
 
 	Parts    []Part     // one for each of Facts.Takes
 	Unproved []Unproved // the times that may hide messages, in order

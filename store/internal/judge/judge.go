@@ -8,47 +8,56 @@
 //  3. Other time within the hours makes the date unverified. It leaves the date intact before
 //     message 1, after an End of Session, and beyond imported files. See unproved.go.
 //  4. Without hours, an outage between two sessions or a silent channel gives at best intact.
-//  5. What the configuration names is expected.
-//  6. Another clock must prove the hours both with and without its offset from ours.
+//  5. What the configuration names is expected. The file expected.go of package verify finds these names.
+//  6. Another clock must prove the hours both with and without its offset from ours. See clocks.go.
 //
-// This file has the rules 4 to 6. The folder testdata has examples of each rule.
+// This file has the rules 4 and 5. The folder testdata has examples of each rule.
 package judge
 
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// These are all tolerances of the rules.
+const (
+	// BriefOutage is too short to hide a session.
+	BriefOutage = time.Second
+
+	// LongestPause exceeds the heartbeat interval of each feed. A packet that is further
+	// from all others may have a wrong time, and confirms no change of take.
+	LongestPause = moldcast.Stamp(time.Minute)
+
+	// longestIdle exceeds the time between two heartbeats outside the hours, which may be a whole minute.
+	longestIdle = moldcast.Stamp(90 * time.Second)
+)
+
+// Silence returns the time without a packet after which the lines may be cut. That is three heartbeat intervals.
+func Silence(heartbeat time.Duration) moldcast.Stamp {
+	return moldcast.Stamp(3 * cmp.Or(heartbeat, time.Second))
+}
+
 // Day returns the verdict. It does not change the facts.
 func Day(f Facts) Result {
-	result := byGivenTimes(f)
-
-	// Rule 6. Nothing shows which of two clocks is right, so the worse result counts.
-	for _, offset := range f.Offsets {
-		if corrected := byGivenTimes(f.correctedBy(offset)); corrected.Verdict.IsWorseThan(result.Verdict) {
-			result = corrected
-			result.Offset = offset
-			for i := range result.Unproved {
-				result.Unproved[i].Cause = ClockOffset
-			}
-		}
+	result := byAllClocks(f)
+	if f.OtherHours == (Times{}) {
+		return result
 	}
-	for _, clock := range []Clock{PeerClock, VenueClock} {
-		isCompared := slices.ContainsFunc(f.Offsets, func(o Offset) bool { return o.Clock == clock })
-		if !isCompared && byGivenTimes(f.without(clock)).Verdict.IsWorseThan(result.Verdict) {
-			result.Trusted = append(result.Trusted, clock)
-		}
+	f.Hours = f.OtherHours
+	if other := byAllClocks(f); other.Verdict.IsWorseThan(result.Verdict) {
+		return other
 	}
 	return result
 }
 
 // byGivenTimes applies the rules 1 to 5. It takes each time as right.
 func byGivenTimes(f Facts) Result {
-	if f.Subject == DateWithoutHours {
+	if f.Kind == DateWithoutHours {
 		return withoutHours(f)
 	}
 
@@ -59,9 +68,9 @@ func byGivenTimes(f Facts) Result {
 	}
 	d := prove(f)
 
-	var r Result
+	r := Result{Hours: f.Hours}
 	switch {
-	case f.Subject == PeriodAlone, slices.ContainsFunc(d.takes, (*take).isRecorded):
+	case f.Kind == PeriodAlone, slices.ContainsFunc(d.takes, (*take).isRecorded):
 		r.Unproved = d.unprovedHours()
 		r.NeedsUnits = f.HasUnusedLine
 	case !d.hasHours():
@@ -92,8 +101,8 @@ func withoutHours(f Facts) (r Result) {
 	for _, t := range d.takes {
 		all := ledger.Onward(1)
 		whole := Scope{
-			IsJudged: true, InHours: true, HasStart: t.Seqs.First == 1, HasEnd: t.HasEnded,
-			Seqs: all, DateSeqs: all, Date: Times{To: Forever},
+			IsJudged: true, AlwaysCounts: true, HasStart: t.Seqs.First == 1, HasEnd: t.HasEnded,
+			HoursSeqs: all, DateSeqs: all, Date: Times{To: Forever},
 		}
 		r.add(whole.Judge(t.Contents))
 		sessions.Add(t.seen.From, t.active.To)
@@ -125,48 +134,4 @@ func (r *Result) add(p Part) {
 
 func (r *Result) limitTo(best verdict.Verdict) {
 	r.Verdict = verdict.Worst(cmp.Or(r.Verdict, best), best)
-}
-
-// correctedBy returns the facts with the times of another clock converted to ours.
-func (f Facts) correctedBy(o Offset) Facts {
-	ahead := moldcast.Stamp(o.Ahead)
-	// These periods do not say whose they are. They may have both times, because the facts are also judged unchanged.
-	withBothTimes := func(periods []Times) (both []Times) {
-		for _, t := range periods {
-			both = append(both, t, Times{From: t.From - ahead, To: min(t.To, Forever+min(ahead, 0)) - ahead})
-		}
-		return both
-	}
-	f.Watched = withBothTimes(f.Watched)
-	if o.Clock == OurClock {
-		f.Stops = slices.Clone(f.Stops)
-		for i, stop := range f.Stops {
-			f.Stops[i].Times = Times{From: stop.From - ahead, To: stop.To - ahead}
-		}
-	}
-	return f.withEachTake(func(t *Take) {
-		t.Repeated = withBothTimes(t.Repeated)
-		for i, p := range t.Packets {
-			if p.Clock == o.Clock {
-				t.Packets[i].Time -= ahead
-			}
-		}
-	})
-}
-
-// without returns the facts without the packets of one clock.
-func (f Facts) without(clock Clock) Facts {
-	return f.withEachTake(func(t *Take) {
-		t.Packets = slices.DeleteFunc(t.Packets, func(p Packet) bool { return p.Clock == clock })
-	})
-}
-
-// withEachTake passes a copy of each take and of its packets to change.
-func (f Facts) withEachTake(change func(*Take)) Facts {
-	f.Takes = slices.Clone(f.Takes)
-	for i := range f.Takes {
-		f.Takes[i].Packets = slices.Clone(f.Takes[i].Packets)
-		change(&f.Takes[i])
-	}
-	return f
 }

@@ -3,7 +3,6 @@ package judge
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -15,23 +14,23 @@ import (
 //	time      midnight      open           close     stop             start
 //	numbers   ...|...........|...............|.........|................|...
 //	DateSeqs     [======================================================]   up to the first packet of a later date
-//	Seqs                     [===============]
+//	HoursSeqs                [===============]
 //	Skipped                                            [================]
 
 // A Scope says which numbers of a take concern a verdict, and what the packets prove about them.
 type Scope struct {
-	IsJudged bool // false for a take of another date, whose heartbeats only reach into this one
-	InHours  bool // the take has a part in the hours; any other one counts only if something is wrong with it
+	IsJudged     bool // false for a take of another date, whose heartbeats only reach into this one
+	AlwaysCounts bool // the take has a part in the hours; any other one counts only if something is wrong with it
 
-	Date     Times
-	DateSeqs moldcast.Range   // may have been sent on the date
-	Seqs     moldcast.Range   // may have been sent within the hours
-	Skipped  []moldcast.Range // the user chose not to record them; a lossless stop has an empty range
+	Date      Times
+	DateSeqs  moldcast.Range   // may have been sent on the date
+	HoursSeqs moldcast.Range   // may have been sent within the hours; without any, they are DateSeqs
+	Skipped   []moldcast.Range // the user chose not to record them; a lossless stop has an empty range
 
 	HasStart, HasEnd bool // a packet or a confirmed change of take closes that side of the hours
-	IsOutside        bool // the open side of a period lies beyond all packets
+	IsOutside        bool // the unbounded side of a period lies beyond all packets
 	IsUnconfirmed    bool // another take follows within the hours, and nothing links the two
-	IsClosed         bool // the date needs no proof
+	NeedsNoProof     bool // the date has no trading, or nobody expects the channel
 
 	Limit verdict.Verdict // the best verdict that rule 3 allows, or ""
 }
@@ -53,8 +52,8 @@ func (s Scope) Judge(c Contents) Part {
 	p.Faults = only(c.Faults, s.isTouchedBy)
 	e := verdict.Evidence{
 		HasStart: s.HasStart, HasEnd: s.HasEnd, Pending: c.IsUnsynced,
-		Numbered: !c.IsRaw || !s.InHours,
-		Pruned:   !s.IsClosed && slices.ContainsFunc(c.Pruned, s.DateSeqs.Overlaps), // Their holes are forgotten too.
+		Numbered: !c.IsRaw || !s.AlwaysCounts,
+		Pruned:   !s.NeedsNoProof && slices.ContainsFunc(c.Pruned, s.DateSeqs.Overlaps), // Their holes are forgotten too.
 		Missing:  c.LostPackets, Damaged: c.IsUnreadable || len(p.Faults) > 0, Doubts: p.Doubts,
 	}
 	for _, h := range p.Holes {
@@ -65,7 +64,7 @@ func (s Scope) Judge(c Contents) Part {
 		}
 	}
 	p.Verdict = verdict.Worst(verdict.Of(e), cmp.Or(s.Limit, verdict.Complete))
-	p.Counts = s.IsJudged && (s.InHours || p.Verdict != verdict.Complete)
+	p.Counts = s.IsJudged && (s.AlwaysCounts || p.Verdict != verdict.Complete)
 	return p
 }
 
@@ -109,24 +108,29 @@ func (s Scope) isDoubtedBy(d moldcast.Doubt) bool {
 
 // scopeOf places the numbers of a take by the times of its packets.
 func (d *day) scopeOf(t *take) Scope {
-	s := Scope{
-		InHours: t.isPresent() || t.isLinked, IsClosed: !d.hasHours(),
-		Date: d.Date, DateSeqs: t.enclose(d.Date).seqs, HasStart: true, HasEnd: true,
-	}
-	s.IsJudged = s.InHours || t.OnDate
 	usual := t.enclose(d.Usual)
-	if t.isPresent() || d.Subject == PeriodAlone {
-		s.Seqs = t.hours.seqs
+	s := Scope{
+		AlwaysCounts: t.isPresent() || t.closesASide(), NeedsNoProof: !d.hasHours(),
+		Date: d.Date, DateSeqs: t.enclose(d.Date).seqs, Skipped: d.chosen(t, usual), HasStart: true, HasEnd: true,
+	}
+	s.IsJudged = s.AlwaysCounts || t.OnDate
+	if s.NeedsNoProof || d.Kind == PeriodAlone {
+		s.HoursSeqs = s.DateSeqs
 	}
 	switch {
 	case t.isPresent():
-		s.HasStart, s.HasEnd = t.hours.hasStart, t.hours.hasEnd
+		s.HoursSeqs = t.hours.seqs
+		s.HasStart = t.hours.hasStart || t.previous != nil
+		s.HasEnd = t.hours.hasEnd || t.next != nil
 		s.IsOutside, s.IsUnconfirmed = t.hours.isOutside, t.isUnconfirmed
 	case usual.hasMessage && t.Seqs.First > 1:
 		s.HasStart = usual.hasStart // The venue has traded on a holiday, and we have joined late.
 	}
+	return s
+}
 
-	// A choice excuses nothing that may lie within the hours. A holiday does not shorten them here.
+// chosen returns the numbers that the user chose not to record. None of them may lie within the usual hours, so a holiday excuses nothing.
+func (d *day) chosen(t *take, usual enclosure) (all []moldcast.Range) {
 	reachesHours := t.InHours || t.seen.From < d.Usual.To && d.Usual.From <= t.seen.To
 	for _, stop := range d.Stops {
 		skipped, between, isChosen := t.skippedBy(stop)
@@ -134,17 +138,14 @@ func (d *day) scopeOf(t *take) Scope {
 		switch {
 		case !isChosen:
 		case !reachesHours, isOutside && !skipped.Overlaps(usual.seqs):
-			s.Skipped = append(s.Skipped, skipped)
+			all = append(all, skipped)
 		default: // Another site may have covered the part within the hours.
 			inHours := moldcast.SetOf([]moldcast.Range{usual.seqs})
-			s.Skipped = append(s.Skipped, inHours.Missing(skipped)...)
+			all = append(all, inHours.Missing(skipped)...)
 		}
 	}
-	return s
+	return all
 }
-
-// longestIdle exceeds the time between two heartbeats outside the hours, which may be a minute.
-const longestIdle = moldcast.Stamp(90 * time.Second)
 
 // skippedBy returns the numbers that the venue has sent during a stop, and the times of our packets around them. They
 // are chosen only if our lines were delivering next to that stop. Otherwise a running capture may have lost them.

@@ -3,7 +3,6 @@ package judge
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -15,9 +14,6 @@ import (
 //	take S    1 2 3 [ outage ] 7 8 end end [ outage ] end end
 //	take T                                                    1 2 3
 //	proved    ============================            =============
-
-// longestSilence exceeds the heartbeat interval of each feed.
-const longestSilence = moldcast.Stamp(time.Minute)
 
 // A day is Facts with what their packets prove.
 type day struct {
@@ -37,13 +33,13 @@ type take struct {
 	hours enclosure
 
 	seen      Times        // the first and the last packet
-	active    Times        // likewise, without the packets that a take repeats when it is over
+	active    Times        // likewise, without the ends
 	messages  Times        // likewise, of the packets with messages
 	confirmed Times        // likewise, of the heartbeats and ends that follow all messages
 	lowest    moldcast.Seq // that a line has delivered or announced, at any site
 
-	isLinked      bool // a change to or from this take proves a side of the hours
-	isUnconfirmed bool // see Scope
+	previous, next *take // to which a confirmed change links it, or nil
+	isUnconfirmed  bool  // see Scope
 }
 
 // isPresent reports whether the take has a part in the hours.
@@ -54,8 +50,7 @@ func (t *take) isRecorded() bool {
 	return t.hours.isActive || t.isPresent() && !t.hours.seqs.Intersect(t.Seqs).Empty()
 }
 
-// silence is the time without a packet after which the lines may have been cut.
-func (t *take) silence() moldcast.Stamp { return moldcast.Stamp(3 * cmp.Or(t.Quiet, time.Second)) }
+func (t *take) silence() moldcast.Stamp { return Silence(t.Heartbeat) }
 
 // prove finds the proved time.
 func prove(f Facts) *day {
@@ -108,18 +103,18 @@ func summarize(facts Take, hours Times) *take {
 
 // addTake adds the time between the packets of a take.
 func (d *day) addTake(t *take) {
-	until := t.seen.To + 1
+	active, until := t.active, t.seen.To+1
 	for _, next := range d.ordered {
 		isReplaced := next.messages.To > t.messages.To && next.seen.From+t.silence() < t.seen.To
 		if isReplaced { // Its heartbeats go on beside the next take, so they never showed that there was none.
-			t.active.To = t.messages.To
+			active.To = t.messages.To
 			until = min(until, next.seen.From)
 		}
 	}
-	d.proved.Add(Times{From: t.active.From, To: t.active.To + 1})
+	d.proved.Add(Times{From: active.From, To: active.To + 1})
 
 	// A take that is over shows only that the lines were working. So each repetition is needed.
-	over := Times{From: max(t.active.To, t.seen.From), To: until}
+	over := Times{From: max(active.To, t.seen.From), To: until}
 	if d.IsImported { // An import does not store the repetitions of an end.
 		d.proved.Add(over)
 		return
@@ -132,11 +127,11 @@ func (d *day) addTake(t *take) {
 	d.proved.Add(outages.Missing(over)...)
 }
 
-// outagesIn returns the parts of a period in which nobody was receiving. An outage of less than a second hides no session.
+// outagesIn returns the parts of a period in which nobody was receiving. It leaves out brief outages.
 func (d *day) outagesIn(period Times) []Times {
 	var outages ledger.TimeSet
 	for _, o := range d.receiving.Missing(Times{To: Forever}) {
-		if o.To-o.From >= moldcast.Stamp(time.Second) {
+		if o.To-o.From >= moldcast.Stamp(BriefOutage) {
 			outages.Add(o)
 		}
 	}
@@ -148,9 +143,9 @@ func (d *day) outagesIn(period Times) []Times {
 func (d *day) addChange(old, next *take) {
 	// An old site may repeat its heartbeat for hours, so the confirmation nearest to the change counts.
 	change := Times{From: min(max(next.seen.From, old.confirmed.From), old.confirmed.To), To: next.seen.From}
-	limit := min(old.silence(), longestSilence)
+	limit := min(old.silence(), LongestPause)
 	if old.HasEnded { // Only a whole take could be missing.
-		limit = longestSilence
+		limit = LongestPause
 	}
 	isConfirmed := max(change.To-change.From, change.From-change.To) <= limit
 	wasReceiving := d.IsImported || !d.receiving.Lacks(change)
@@ -159,7 +154,12 @@ func (d *day) addChange(old, next *take) {
 		return
 	}
 	d.proved.Add(change)
-	old.isLinked = old.isLinked || next.isPresent() && !next.hours.hasStart
-	next.isLinked = old.isPresent() && !old.hours.hasEnd
-	old.hours.hasEnd, next.hours.hasStart = true, true
+	old.next, next.previous = next, old
+}
+
+// closesASide reports whether a take outside the hours proves their beginning or end, by its link to one within them.
+func (t *take) closesASide() bool {
+	provesStart := t.next != nil && t.next.isPresent() && !t.next.hours.hasStart
+	provesEnd := t.previous != nil && t.previous.isPresent() && !t.previous.hours.hasEnd
+	return provesStart || provesEnd
 }

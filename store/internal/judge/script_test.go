@@ -75,13 +75,13 @@ func (s *script) setDay(args []datadriven.CmdArg) {
 	for _, arg := range args {
 		switch arg.Key {
 		case "no-hours":
-			s.Subject, s.Hours, s.Usual = DateWithoutHours, Times{}, Times{}
+			s.Kind, s.Hours, s.Usual = DateWithoutHours, Times{}, Times{}
 		case "holiday":
 			s.Hours = Times{}
 		case "early-close":
 			s.Hours.To = s.at(arg.Vals[0])
 		case "period":
-			s.Subject, s.Date = PeriodAlone, hours
+			s.Kind, s.Date = PeriodAlone, hours
 		case "now":
 			s.Now = s.at(arg.Vals[0])
 		case "not-expected":
@@ -187,7 +187,7 @@ func (s *script) finish(isRaw bool) Facts {
 		}
 		t.IsRaw = isRaw
 		t.OnDate = times.From < s.Date.To && s.Date.From <= times.To
-		t.InHours = times.From < s.Hours.To && s.Hours.From <= times.To || t.OnDate && s.Subject == DateWithoutHours
+		t.InHours = times.From < s.Hours.To && s.Hours.From <= times.To || t.OnDate && s.Kind == DateWithoutHours
 	}
 	return s.Facts
 }
@@ -207,7 +207,7 @@ func (s *script) describe(r Result) string {
 	for i, p := range r.Parts {
 		name := s.names[i]
 		for _, h := range p.Holes {
-			where := map[bool]string{false: ", outside the hours"}[h.Range.Overlaps(p.Seqs)]
+			where := map[bool]string{false: ", outside the hours"}[h.Range.Overlaps(p.HoursSeqs)]
 			addIf(p.Counts, "%s has lost %v%s", name, h.Range, where)
 		}
 		for _, h := range p.Excused {

@@ -18,13 +18,13 @@ func (d *day) limitOf(t *take, unproved []Unproved) verdict.Verdict {
 		return verdict.Complete
 	case len(unproved) > 0:
 		return verdict.Unverified
-	case d.proved.Lacks(d.judged()), d.Subject == DateWithHours && d.Now < d.Hours.To:
+	case d.proved.Lacks(d.judged()), d.Kind == DateWithHours && d.Now < d.Hours.To:
 		return verdict.Intact
 	}
 	return verdict.Complete
 }
 
-// judged returns the hours up to now. An open side of a period ends with the packets.
+// judged returns the hours up to now. An unbounded side of a period ends with the packets.
 func (d *day) judged() Times {
 	var seen Times
 	for _, t := range only(d.ordered, (*take).isPresent) {
@@ -47,7 +47,7 @@ func (d *day) unprovedHours() (all []Unproved) {
 		}
 	}
 	if d.IsImported { // A file may begin and end anywhere, and its units a little apart from each other.
-		return only(all, func(u Unproved) bool { return u.Cause == Silent && u.To-u.From > longestSilence })
+		return only(all, func(u Unproved) bool { return u.Cause == Silent && u.To-u.From > LongestPause })
 	}
 	return all
 }

@@ -1,0 +1,53 @@
+package verify
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/store"
+)
+
+// This file finds what the configuration has named for a date; see judge.Facts.IsExpected.
+// hours.History.Add has decided from which date on a new configuration applies.
+
+// expected returns the names that must have a recording on a date: that of the channel, or those of its units.
+func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
+	h, date := p.Of(s.day.Base), s.day.Date
+	untilClose := store.Times{To: cmp.Or(s.facts.Hours.To, s.facts.Date.To)}
+	isConfigured := date >= p.expectedFrom(s.day.Base)
+	if !s.hasHours() { // The archive does not store such a configuration, so the earlier recordings stand for it.
+		untilClose.From = stampOf(h.RemovedAt(date))
+		isConfigured = isConfigured && len(infos)+len(h.Changes) == 0
+	}
+	wasRecorded := slices.ContainsFunc(infos, func(i store.Info) bool { return reaches(i, untilClose) })
+	if !isConfigured && !wasRecorded {
+		return nil
+	}
+	names = p.ExpectedUnits(s.day.Base, date, infos)
+	if s.hasHours() || len(names) > 0 {
+		untilClose.From = s.facts.Date.From // A new unit is expected from its first packet on.
+	}
+	for _, info := range infos {
+		if !s.hasUnitsKey && reaches(info, untilClose) && !slices.Contains(names, info.Channel) {
+			names = append(names, info.Channel)
+		}
+	}
+	if len(names) == 0 {
+		return []string{s.day.Base}
+	}
+	return names
+}
+
+// expectedFrom returns the first date on which a channel without recordings needs one.
+func (p *plant) expectedFrom(base string) string {
+	h := p.Of(base)
+	switch first := slices.IndexFunc(h.Changes, hours.Change.IsSet); {
+	case first >= 0:
+		return h.Changes[first].First
+	case len(p.Stored) > 0: // Only the configuration knows the channel, so it is new. The daily check must still miss it.
+		yesterday := hours.AddDays(p.Today(), -1)
+		return cmp.Or(h.TradingDayBefore(p.Today()), yesterday)
+	}
+	return ""
+}
