@@ -107,3 +107,15 @@ func TestAFastClockAtThePeerDoesNotProveTheClose(t *testing.T) {
 		}
 	})
 }
+
+func TestASlowPeerDoesNotSpoilOurReset(t *testing.T) {
+	t.Parallel()
+	const nyse = 1 // Only heartbeats confirm its resets.
+	runPlant(t, nyse, func(p *plant) {
+		p.changes = []int{opens + 30}
+		p.sites[1].lag = 5 * time.Second
+		p.run()
+		o := p.sites[0].outcome()
+		o.want(o.Verdict == store.Complete)
+	})
+}

@@ -39,6 +39,9 @@ type Day struct {
 	BeforeJoin uint64 `json:"before_join,omitempty"`
 	DuringStop uint64 `json:"during_stop,omitempty"`
 
+	// MissedBeginning counts the first messages of sessions that a running capture has not received.
+	MissedBeginning uint64 `json:"missed_beginning,omitempty"`
+
 	// LostOutside is the part of MissingOutside that fails the date.
 	LostOutside uint64 `json:"lost_outside,omitempty"`
 
@@ -132,7 +135,9 @@ func (r *factReader) addPart(s *subject, v *store.View, part judge.Part) {
 	d.Missing += inside
 	d.LostOutside += outside
 	d.MissingOutside += outside + countLost(part.Excused, all)
-	if s.facts.Kind == judge.DateWithHours && part.HasStart && part.DateSeqs.First == 1 {
+	if part.MissesBeginning {
+		d.MissedBeginning += recording.NeverRecorded
+	} else if s.facts.Kind == judge.DateWithHours && part.HasStart && part.DateSeqs.First == 1 {
 		d.BeforeJoin += recording.NeverRecorded
 	}
 	for _, h := range part.Excused {

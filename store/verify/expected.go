@@ -28,10 +28,14 @@ func (p *plant) expected(s *subject, infos []store.Info) (names []string) {
 	if s.hasHours() || len(names) > 0 {
 		untilClose.From = s.facts.Date.From // A new unit is expected from its first packet on.
 	}
+	isOld := map[string]bool{}
 	for _, info := range infos {
-		if !s.hasUnitsKey && reaches(info, untilClose) && !slices.Contains(names, info.Channel) {
+		hasReturned := isOld[info.Channel] && reaches(info, s.facts.Date) // So the venue has not retired it.
+		isExpected := !s.hasUnitsKey && (hasReturned || reaches(info, untilClose))
+		if isExpected && !slices.Contains(names, info.Channel) {
 			names = append(names, info.Channel)
 		}
+		isOld[info.Channel] = isOld[info.Channel] || reaches(info, store.Times{To: s.facts.Date.From})
 	}
 	if len(names) == 0 {
 		return []string{s.day.Base}

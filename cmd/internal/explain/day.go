@@ -43,6 +43,7 @@ func WhatHappened(d *verify.Day, zone *time.Location) string {
 		text += "; " + labelHiddenSession
 	}
 	text += Counted(d.LostOutside, "message", " missing outside the trading hours")
+	text += Counted(d.MissedBeginning, "message", " not received at the beginning of a session, although the capture was running")
 	text += Counted(d.BeforeJoin, "message", " not recorded before a late join, outside the hours")
 	text += Counted(d.DuringStop, "message", " not recorded during an orderly stop outside the hours")
 	if d.Hours == "" {

@@ -31,6 +31,7 @@ type Scope struct {
 	IsOutside        bool // the unbounded side of a period lies beyond all packets
 	IsUnconfirmed    bool // another take follows within the hours, and nothing links the two
 	NeedsNoProof     bool // the date has no trading, or nobody expects the channel
+	MissesBeginning  bool // see day.missesBeginning
 
 	Limit verdict.Verdict // the best verdict that rule 3 allows, or ""
 }
@@ -51,7 +52,7 @@ func (s Scope) Judge(c Contents) Part {
 	p.Doubts = only(c.Doubts, s.isDoubtedBy)
 	p.Faults = only(c.Faults, s.isTouchedBy)
 	e := verdict.Evidence{
-		HasStart: s.HasStart, HasEnd: s.HasEnd, Pending: c.IsUnsynced,
+		HasStart: s.HasStart && !s.MissesBeginning, HasEnd: s.HasEnd, Pending: c.IsUnsynced,
 		Numbered: !c.IsRaw || !s.AlwaysCounts,
 		Pruned:   !s.NeedsNoProof && slices.ContainsFunc(c.Pruned, s.DateSeqs.Overlaps), // Their holes are forgotten too.
 		Missing:  c.LostPackets, Damaged: c.IsUnreadable || len(p.Faults) > 0, Doubts: p.Doubts,
@@ -113,6 +114,7 @@ func (d *day) scopeOf(t *take) Scope {
 		AlwaysCounts: t.isPresent() || t.closesASide(), NeedsNoProof: !d.hasHours(),
 		Date: d.Date, DateSeqs: t.enclose(d.Date).seqs, Skipped: d.chosen(t, usual), HasStart: true, HasEnd: true,
 	}
+	s.MissesBeginning = d.missesBeginning(t)
 	s.IsJudged = s.AlwaysCounts || t.OnDate
 	if s.NeedsNoProof || d.Kind == PeriodAlone {
 		s.HoursSeqs = s.DateSeqs
@@ -127,6 +129,23 @@ func (d *day) scopeOf(t *take) Scope {
 		s.HasStart = usual.hasStart // The venue has traded on a holiday, and we have joined late.
 	}
 	return s
+}
+
+// missesBeginning reports whether a take has appeared above message 1 although a capture was already receiving. Nobody has chosen such
+// a late join. It leaves the date intact and no worse, because some venues reset to a number above 1.
+func (d *day) missesBeginning(t *take) bool {
+	joined := t.seen.From
+	isLateJoin := t.Seqs.First > 1 && t.messages != Times{} && len(t.Pruned) == 0
+	if !isLateJoin || d.IsImported || d.Kind == PeriodAlone || joined < d.Date.From {
+		return false
+	}
+	since := joined - max(longestIdle, t.silence())
+	for _, old := range d.ordered {
+		if old.messages.To < joined {
+			since = max(since, old.messages.To)
+		}
+	}
+	return !d.watched.Lacks(Times{From: since, To: joined})
 }
 
 // chosen returns the numbers that the user chose not to record. None of them may lie within the usual hours, so a holiday excuses nothing.
@@ -150,27 +169,30 @@ func (d *day) chosen(t *take, usual enclosure) (all []moldcast.Range) {
 // skippedBy returns the numbers that the venue has sent during a stop, and the times of our packets around them. They
 // are chosen only if our lines were delivering next to that stop. Otherwise a running capture may have lost them.
 func (t *take) skippedBy(stop Stop) (skipped moldcast.Range, between Times, isChosen bool) {
-	var before, after Times
+	var before, after Packet
 	skipped = ledger.Onward(1)
 	for _, p := range t.Packets {
 		switch {
 		case p.Clock != OurClock:
 		case p.Time <= stop.From:
-			before.Add(p.Time)
+			before = p
 			skipped.First = max(skipped.First, p.Next)
 		default:
-			after.Add(p.Time)
+			after = cmp.Or(after, p)
 			skipped.Next = min(skipped.Next, p.First)
 		}
 	}
-	if isLateJoin := before == (Times{}); isLateJoin {
+	isNear := func(p Packet, apart moldcast.Stamp) bool {
+		return apart <= t.silence() || !p.hasMessages() && apart <= longestIdle
+	}
+	if isLateJoin := before.Time == 0; isLateJoin {
 		skipped.Next = t.lowest
-		isChosen = after.From-stop.To <= t.silence()
+		isChosen = after.Time-stop.To <= t.silence()
 	} else {
-		isChosen = stop.IsOrderly && max(stop.From-before.To, after.From-stop.To) <= max(longestIdle, t.silence())
+		isChosen = stop.IsOrderly && isNear(before, stop.From-before.Time) && isNear(after, after.Time-stop.To)
 	}
 	hadFullDisk := slices.ContainsFunc(t.Refused, func(r ledger.Sighting) bool { return skipped.Overlaps(r.Seqs()) })
-	return skipped, Times{From: before.To, To: after.From}, isChosen && after != Times{} && !hadFullDisk
+	return skipped, Times{From: before.Time, To: after.Time}, isChosen && after.Time != 0 && !hadFullDisk
 }
 
 // only returns a new list with the elements that keep accepts. It is never nil.

@@ -105,8 +105,7 @@ func summarize(facts Take, hours Times) *take {
 func (d *day) addTake(t *take) {
 	active, until := t.active, t.seen.To+1
 	for _, next := range d.ordered {
-		isReplaced := next.messages.To > t.messages.To && next.seen.From+t.silence() < t.seen.To
-		if isReplaced { // Its heartbeats go on beside the next take, so they never showed that there was none.
+		if next.succeeds(t) && t.outlasts(next) { // Its heartbeats go on beside the next take, so they never showed that there was none.
 			active.To = t.messages.To
 			until = min(until, next.seen.From)
 		}
@@ -125,6 +124,21 @@ func (d *day) addTake(t *take) {
 	var outages ledger.TimeSet
 	outages.Add(d.outagesIn(over)...)
 	d.proved.Add(outages.Missing(over)...)
+}
+
+// succeeds reports whether t has later messages than another take, or has announced message 1 after those.
+func (t *take) succeeds(old *take) bool {
+	isNewSession := t != old && t.lowest == 1 && old.Seqs.Next > 1 && t.seen.From > old.messages.To
+	return isNewSession || t.messages.To > old.messages.To
+}
+
+// outlasts reports whether t was still received well after another take had begun. It compares
+// within one site if it can, because the lines of another site may lag.
+func (t *take) outlasts(next *take) bool {
+	return slices.ContainsFunc(t.Packets, func(p Packet) bool {
+		first := slices.IndexFunc(next.Packets, func(o Packet) bool { return o.Clock == p.Clock })
+		return next.Packets[max(first, 0)].Time+t.silence() < p.Time
+	})
 }
 
 // outagesIn returns the parts of a period in which nobody was receiving. It leaves out brief outages.

@@ -213,6 +213,7 @@ func (s *script) describe(r Result) string {
 		for _, h := range p.Excused {
 			addIf(true, "%s lacks %v by choice", name, h.Range)
 		}
+		addIf(p.MissesBeginning, "%s has begun unseen beside a running capture", name)
 		addIf(len(p.Doubts) > 0, "%s has the doubts %v", name, p.Doubts)
 		addIf(len(p.Faults) > 0, "%s has the faults %v", name, p.Faults)
 		addIf(p.Verdict == verdict.Intact && !p.HasStart, "%s has no proved start", name)

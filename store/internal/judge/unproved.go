@@ -72,14 +72,14 @@ func (d *day) unexplained(gap, part Times) []Times {
 	return []Times{part}
 }
 
-// around returns the take with the last message before a gap, and the first take that begins after it. A missing one is empty.
+// around returns the take that was current before a gap, and the first take that begins after it. A missing one is empty.
 func (d *day) around(gap Times) (before, after *take) {
 	before = new(take)
 	for _, t := range d.ordered {
 		if t.seen.From >= gap.To {
 			return before, t
 		}
-		if t.messages.To >= before.messages.To {
+		if len(before.Packets) == 0 || t.succeeds(before) {
 			before = t
 		}
 	}
