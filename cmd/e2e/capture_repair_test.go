@@ -183,6 +183,11 @@ func TestTheTimesOfAStreamEncloseAPeriod(t *testing.T) {
 	site := StartRecorder(t, t.TempDir())
 	peer.Store(1, 201)
 	from := time.Now().Format(time.RFC3339Nano)
+	for q := moldcast.Seq(201); q < 401; q += 20 { // If the site got these much later than its peer, its clock would look wrong.
+		if _, err := site.Line.Write(Packet(q, q+20)); err != nil {
+			t.Fatal(err)
+		}
+	}
 	peer.Store(201, 401)
 	site.Store(201, 401)
 	to := time.Now().Format(time.RFC3339Nano)

@@ -100,7 +100,7 @@ func (s *subject) review(a *store.Archive, last result) (recordings []Recording,
 		if !s.hasHours() { // A whole recording may grow, as long as its verdict stays.
 			r.Messages = 0
 		}
-		facts = fmt.Appendln(facts, r.Verdict, r.IsVoid(), sourceOffsets(v))
+		facts = fmt.Appendln(facts, r.Verdict, r.IsVoid(), judge.Significant(sourceOffsets(v)))
 		if r.Fault == "" { // A running process counts the messages of a deleted file until it reads them.
 			facts = fmt.Appendln(facts, r.Messages, r.Missing-r.Awaited, r.PrunedMessages)
 		}

@@ -9,7 +9,7 @@ import (
 // byAllClocks is rule 6. Nothing shows which of two clocks is right, so the worst result counts.
 func byAllClocks(f Facts) Result {
 	result := byGivenTimes(f)
-	for _, offset := range f.Offsets {
+	for _, offset := range Significant(f.Offsets) {
 		if corrected := byGivenTimes(f.correctedBy(offset)); corrected.Verdict.IsWorseThan(result.Verdict) {
 			result = corrected
 			result.Offset = offset
@@ -25,6 +25,11 @@ func byAllClocks(f Facts) Result {
 		}
 	}
 	return result
+}
+
+// Significant returns the offsets of more than a second. A smaller one may be only the delay of a line.
+func Significant(offsets []Offset) []Offset {
+	return only(offsets, func(o Offset) bool { return o.Ahead.Abs() > moldcast.ClockSkew })
 }
 
 // correctedBy returns the facts with the times of another clock converted to ours.

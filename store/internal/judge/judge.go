@@ -24,7 +24,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// These are all tolerances of the rules.
+// These are the tolerances of the rules, together with Silence and Significant.
 const (
 	// BriefOutage is too short to hide a session.
 	BriefOutage = time.Second
