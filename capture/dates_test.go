@@ -31,7 +31,7 @@ func (p *plant) randomCalendar() (c hours.Calendar) {
 		c.Holidays = make([]hours.Holiday, 1)
 		must(0, c.Holidays[0].UnmarshalText([]byte(plantDate+[]string{"", " " + clock(open+1)}[kind])))
 	}
-	p.story = append(p.story, c.Describe(plantDate))
+	p.t.Log(c.Describe(plantDate))
 	return c
 }
 
