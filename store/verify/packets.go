@@ -26,7 +26,7 @@ type sample struct {
 
 	// These messages have no time of our own clock, although they are not marked as repaired. Each set includes the next one.
 	copied   moldcast.Set // from another archive or from a file
-	imported moldcast.Set // from a file, which has brought its heartbeats too
+	imported moldcast.Set // from a file, which has supplied its heartbeats too
 	invented moldcast.Set // from a file without times
 
 	venue venueTimes

@@ -57,7 +57,7 @@ type Facts struct {
 // A Stop is a time in which we did not record. The first one begins at 0.
 type Stop struct {
 	Times
-	IsOrderly bool // a user has asked for it; a kill or a power failure is not orderly
+	IsOrderly bool // a user has requested it; a kill or a power failure is not orderly
 }
 
 // A Take has the facts of one recording.
