@@ -224,7 +224,7 @@ func (h *handler) jumpsTo(p *feed.Packet) bool {
 	case h.has("gap"), h.has("burst") && h.next > 400:
 		return r.First > h.next
 	case h.has("late-join"):
-		return h.arrival.IsZero()
+		return h.head <= 1 // A heartbeat of the answer group may come first. It has the number 1.
 	case h.has("duplicate"):
 		return r.Next == h.next
 	case h.has("overlap"):
