@@ -105,7 +105,9 @@ func summarize(facts Take, hours Times) *take {
 func (d *day) addTake(t *take) {
 	active, until := t.active, t.seen.To+1
 	for _, next := range d.ordered {
-		if next.succeeds(t) && t.outlasts(next) { // Its heartbeats go on beside the next take, so they never showed that there was none.
+		// If its heartbeats go on beside the next take, they never showed that there was none.
+		isReplaced := next.succeeds(t) && t.outlasts(next)
+		if isReplaced && !d.wasAloneAfterClose(t, next) {
 			active.To = t.messages.To
 			until = min(until, next.seen.From)
 		}
@@ -139,6 +141,13 @@ func (t *take) outlasts(next *take) bool {
 		first := slices.IndexFunc(next.Packets, func(o Packet) bool { return o.Clock == p.Clock })
 		return next.Packets[max(first, 0)].Time+t.silence() < p.Time
 	})
+}
+
+// wasAloneAfterClose reports whether t was received after the close, and the next take has begun well after that.
+// The hours were proved by then, and a session of the evening does not take that back.
+func (d *day) wasAloneAfterClose(t, next *take) bool {
+	isBetween := func(p Packet) bool { return d.Hours.To <= p.Time && p.Time+t.silence() < next.seen.From }
+	return d.hasHours() && next.lowest == 1 && slices.ContainsFunc(t.Packets, isBetween)
 }
 
 // outagesIn returns the parts of a period in which nobody was receiving. It leaves out brief outages.
