@@ -213,6 +213,15 @@ type Part struct {
 	URL  string // that shows only this node
 }
 
+// uploader returns the node in whose folder of a bucket the file lies. It is "" for a file of this directory.
+func (f File) uploader() string {
+	if f.Rank == 0 {
+		return ""
+	}
+	node, _, _ := strings.Cut(f.Name, "/")
+	return node
+}
+
 // Parts returns the parts of a recording by rank. One that a directory has recorded has none.
 func (v *View) Parts() (parts []Part) {
 	byRank := map[int][]File{}
@@ -221,9 +230,8 @@ func (v *View) Parts() (parts []Part) {
 	}
 	for rank := 1; byRank[rank] != nil; rank++ {
 		f := byRank[rank][0]
-		node, _, _ := strings.Cut(f.Name, "/")
 		private := v.archive.Private(v.ref, Sealed{Files: byRank[rank]})
-		parts = append(parts, Part{private, path.Dir(f.Name), f.Upload.URL + "/" + node})
+		parts = append(parts, Part{private, path.Dir(f.Name), f.Upload.URL + "/" + f.uploader()})
 	}
 	return parts
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -74,10 +75,49 @@ func OutagesOf(views ...*View) Outages {
 }
 
 // DowntimeOf is OutagesOf with the time from 1970 to the first capture, and that from the last sign of a capture to Forever.
+// In a bucket of several nodes, it is the time in which all of them were down.
 func DowntimeOf(views ...*View) (outages Outages) {
-	files := FilesOf(views)
-	slices.SortStableFunc(files, func(a, b File) int { return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(a.Number, b.Number)) })
-	var alive, closed moldcast.Stamp // closed is the time of the last counters that a capture has stored as its final ones
+	byNode := map[string][]File{}
+	for _, f := range FilesOf(views) {
+		byNode[f.uploader()] = append(byNode[f.uploader()], f)
+	}
+	var all []*uptime
+	for _, node := range slices.Sorted(maps.Keys(byNode)) {
+		all = append(all, uptimesOf(byNode[node])...)
+	}
+	slices.SortStableFunc(all, func(a, b *uptime) int { return cmp.Compare(a.From, b.From) })
+	last := new(uptime)
+	for _, u := range all {
+		if u.From > last.To {
+			outages = append(outages, Outage{From: last.To.Time(), To: u.From.Time(), Node: u.node, IsOrderly: last.hasStoppedOrderly()})
+		}
+		if u.To >= last.To {
+			last = u
+		}
+	}
+	return append(outages, Outage{From: last.To.Time(), To: Forever.Time(), IsOpen: true})
+}
+
+// An uptime lasts from the start of one capture process to the last thing that it has stored.
+type uptime struct {
+	Times
+	node     string
+	closed   moldcast.Stamp // when it has last stored the final counters of a recording
+	hasStart bool           // Version 1.0 has stored only when it opened each recording.
+}
+
+// hasStoppedOrderly reports whether nothing follows the final counters. Before version 1.3,
+// all counters look final, so only a later packet shows a kill.
+func (u *uptime) hasStoppedOrderly() bool {
+	return time.Duration(u.To-u.closed) < 100*time.Millisecond
+}
+
+// uptimesOf takes the files of one node, and sorts them. Their numbers give the order of its processes, whatever its clock has shown.
+func uptimesOf(files []File) []*uptime {
+	slices.SortStableFunc(files, func(a, b File) int { return cmp.Compare(a.Number, b.Number) })
+	current := new(uptime) // It gets the packets that precede all counters.
+	all := []*uptime{current}
+	byStart := map[moldcast.Stamp]*uptime{}
 	var previous *View
 	for _, f := range files {
 		var skew moldcast.Stamp // The dates of a capture are the host's.
@@ -85,29 +125,43 @@ func DowntimeOf(views ...*View) (outages Outages) {
 			skew = f.Facts.Skew
 		}
 		for _, c := range f.Captures {
-			started := c.Started
-			if previous == nil || f.View == previous {
-				started = cmp.Or(started, c.Began) // Version 1.0 has not stored the start of its process.
+			started, until := moldcast.StampOf(cmp.Or(c.Started, c.Began)), moldcast.StampOf(c.Until)+skew
+			isOnlyNewRecording := c.Started.IsZero() && previous != nil && f.View != previous
+			if byStart[started] == nil && !isOnlyNewRecording {
+				byStart[started] = &uptime{Times: Times{From: started + skew, To: started + skew}, node: c.Node, hasStart: !c.Started.IsZero()}
+				all = append(all, byStart[started])
 			}
-			started = started.Add(time.Duration(skew))
-			if started.After(alive.Time()) {
-				// Before version 1.3, all counters look final. Only a later packet shows a kill then.
-				isOrderly := time.Duration(alive-closed) < 100*time.Millisecond
-				outages = append(outages, Outage{From: alive.Time(), To: started, Node: c.Node, IsOrderly: isOrderly})
-			}
-			alive = max(alive, moldcast.StampOf(c.Until)+skew)
+			current = cmp.Or(byStart[started], current)
+			current.To = max(current.To, until)
 			if !c.IsRunning {
-				closed = max(closed, moldcast.StampOf(c.Until)+skew)
+				current.closed = max(current.closed, until)
 			}
 			previous = f.View
 		}
 		// A killed process has stored packets after its last counters. Fetched ones may be from the outage itself.
 		isOfLines := len(f.Captures) > 0 || f.IsCaptured() && len(f.Fills) == 0
 		if isOfLines {
-			alive = max(alive, f.Bounds.To, f.Controls.To, f.Controls.Last)
+			current.To = max(current.To, f.Bounds.To, f.Controls.To, f.Controls.Last)
+			first := moldcast.MinNonZero(f.Bounds.From, f.Controls.Announced.Since)
+			current.From = cmp.Or(current.From, first, current.To)
 		}
 	}
-	return append(outages, Outage{From: alive.Time(), To: Forever.Time(), IsOpen: true})
+	for i := 1; i < len(all); i++ {
+		all[i].follow(all[i-1])
+	}
+	return all
+}
+
+// follow removes an overlap with the previous process. Only one process captures a channel at a time, so the clock
+// was set back. Otherwise a single wrong time, such as one in 2040, would hide the outages of many other days.
+func (u *uptime) follow(previous *uptime) {
+	switch {
+	case !u.hasStart:
+	case previous.From < u.From:
+		previous.To = min(previous.To, u.From)
+	case previous.To < u.To:
+		u.From = previous.To
+	}
 }
 
 // Watched returns when a capture of a channel was running: ours, that of a source of repairs, or the one that

@@ -31,3 +31,29 @@ func TestOnlyAnotherProcessExplainsAHoleByAnOutage(t *testing.T) {
 	holes[1].Reason = moldcast.Damaged
 	Equal(t, "outages of damage", len(v.Explain(holes[1:], nil)), 0)
 }
+
+// Each process has the times of its start and of its stop.
+func TestAWrongClockOfOneProcessHidesNoOutageOfTheOthers(t *testing.T) {
+	for name, wrong := range map[string][2]moldcast.Seq{
+		"it jumps ahead":         {5000, 90_000},
+		"it is ahead":            {80_000, 90_000},
+		"it is behind":           {10, 20},
+		"it is behind at first":  {10, 6000},
+		"it is ahead at first":   {80_000, 6000},
+		"it is only a bit ahead": {6500, 8500},
+	} {
+		a := NewDisk().Writer()
+		for _, p := range [][2]moldcast.Seq{{1000, 2000}, {3000, 4000}, wrong, {7000, 8000}, {9000, 10_000}} {
+			r := Must(a.Record(Day1))
+			r.AddCaptureStats(Stamp(p[0]), Stamp(p[0]), Stamp(p[1]), []byte("{}"))
+			Check(r.Close())
+			Check(a.Seal(Ctx, nil))
+		}
+		watched := store.Watched(Must(a.View(Day1)))
+		for _, from := range []moldcast.Seq{1000, 7000} {
+			got := watched.Missing(store.Times{From: Stamp(from), To: Stamp(from + 3000)})
+			Equal(t, name, got, []store.Times{{From: Stamp(from + 1000), To: Stamp(from + 2000)}})
+		}
+		Check(a.Close())
+	}
+}
