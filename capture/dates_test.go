@@ -68,6 +68,23 @@ func TestOnlyAnOrderlyStopOutsideTheHoursIsNoLoss(t *testing.T) {
 	})
 }
 
+func TestAFullDiskFailsItsDateAtAnyTimeOfDay(t *testing.T) {
+	eachPlant(t, envtest.Size(24, 3), func(p *plant) {
+		s := p.alone()
+		p.addChanges()
+		from := venueBegins + 2 + p.rng.IntN(venueEnds-venueBegins-12)
+		s.full = [2]int{from, from + 10 + p.rng.IntN(60)}
+		if stop := from + 8; p.rng.IntN(2) == 0 { // A stop must not excuse what was refused before it.
+			s.outages = [][2]int{{stop, stop + 5}}
+		}
+		s.change = func(c *Config) { c.Calendar = p.randomCalendar() }
+		p.story = append(p.story, fmt.Sprint("full ", s.full))
+		p.run()
+		o := s.outcome()
+		o.want(len(o.messages) < len(p.sent) && !o.Verdict.Sound())
+	})
+}
+
 // unproved returns what the status of the site keeps after the close.
 func (s *site) unproved(m *verify.Monitor) []*verify.Day {
 	a := must(store.Open(s.dir, store.Options{}))

@@ -19,6 +19,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -73,12 +75,29 @@ type site struct {
 	kills   bool
 	isAlone bool            // it has no peer
 	cut     [2]int          // its line delivers nothing
+	full    [2]int          // its disk has no room
 	lag     time.Duration   // of its line
 	ahead   time.Duration   // of its clock
 	loses   map[string]bool // messages
 	change  func(*Config)   // edits the configuration at each start, unless it is nil
 	server  atomic.Pointer[pipes]
 	stop    func()
+}
+
+// A siteDisk reports no free space during site.full.
+type siteDisk struct {
+	vfs.FS
+	site *site
+}
+
+func (d siteDisk) Unwrap() vfs.FS { return d.FS }
+
+func (d siteDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	now := int(time.Since(d.site.plant.began).Seconds())
+	if d.site.full[0] <= now && now < d.site.full[1] {
+		return vfs.DiskUsage{TotalBytes: 1 << 40}, nil
+	}
+	return vfs.DiskUsage{TotalBytes: 1 << 40, AvailBytes: 1 << 40}, nil
 }
 
 func runPlant(t *testing.T, seed uint64, play func(*plant)) {
@@ -198,7 +217,7 @@ func (p *plant) send(over int) {
 func (s *site) start() {
 	p := s.plant
 	log := slog.New(slog.DiscardHandler)
-	a := must(store.OpenWriter(s.dir, store.Options{Clock: func() time.Time { return time.Now().Add(s.ahead) }, HostClock: func() store.Clock { return store.Clock{} }}))
+	a := must(store.OpenWriter(s.dir, store.Options{FS: siteDisk{vfs.Default, s}, Clock: func() time.Time { return time.Now().Add(s.ahead) }, HostClock: func() store.Clock { return store.Clock{} }}))
 	cfg := Config{Channel: "test", Lines: []Line{{Addr: group(s.line)}}, JoinsWithPeers: true, Receiver: receiver.Config{Framing: p.framing, Log: log}}
 	if err := cfg.Calendar.Week.UnmarshalText([]byte(plantHours)); err != nil {
 		p.t.Error(err)
