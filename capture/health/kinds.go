@@ -92,7 +92,7 @@ var Classes = []Class{
 	{Reload, Warning, 0, "the reload has failed", "the previous configuration still applies; correct the file, and reload again"},
 	{NotServing, Warning, 0, "a server does not work", "remove the cause, and reload or restart the node"},
 	{Unresolved, Warning, time.Second, "a name does not resolve", "check the name and the DNS; the lookup is repeated"},
-	{FileFault, Warning, 0, "capture file not read in full", "the pages lack that part; get another copy of the file"},
+	{FileFault, Warning, 0, "capture file not read in full", "the pages lack that part; name its feed if that is unknown, or else get another copy of the file"},
 	{Damaged, Warning, 0, "recording damaged", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from BACKUP`"},
 	{InDoubt, Warning, 0, "recording in doubt", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from SOURCE`"},
 	{LineSilent, Warning, 5 * time.Second, "line LINE is silent", "check its interface and its multicast route; if it is meant to be silent, add the option standby"},
