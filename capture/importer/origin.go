@@ -160,12 +160,15 @@ func (t *take) compareClock(p *moldcast.Piece) {
 
 // expectedLines returns store.Fill.Lines.
 func (c *channel) expectedLines() string {
-	groups := slices.Clone(c.im.Lines[c.name])
-	if c.feed.Covers != feed.CoversUnit || len(groups) <= 2 {
+	if c.feed.Covers != feed.CoversUnit {
 		return ""
 	}
-	return strings.Join(slices.DeleteFunc(groups, func(group string) bool {
+	lines := slices.Clone(c.im.Lines[c.name])
+	for i, group := range lines {
 		addr, _ := netip.ParseAddrPort(group) // It was printed from an address.
-		return c.im.Named[addr].IsStandby
-	}), " ")
+		if c.im.Named[addr].IsStandby {
+			lines[i] += ",standby"
+		}
+	}
+	return strings.Join(lines, " ")
 }

@@ -42,7 +42,8 @@ func TestTheClockOfAFileThatOverlapsAndAddsIsMeasured(t *testing.T) {
 
 func TestAnImportStoresTheLinesThatMayBeMissingUnits(t *testing.T) {
 	groups := []string{lineA.String(), "239.9.9.1:1", "239.9.9.2:1"}
-	for lines, want := range map[int]string{2: "", 3: groups[0] + " " + groups[2]} {
+	firstTwo := groups[0] + " " + groups[1] + ",standby"
+	for lines, want := range map[int]string{2: firstTwo, 3: firstTwo + " " + groups[2]} {
 		cfg := config{Named: map[netip.AddrPort]importer.NamedChannel{}, Lines: map[string][]string{"cboe": slices.Clone(groups[:lines])}}
 		for i, group := range groups[:lines] {
 			cfg.Named[netip.MustParseAddrPort(group)] = importer.NamedChannel{Name: "cboe", Feed: feedNamed("cboe-pitch"), IsStandby: i == 1}

@@ -107,6 +107,7 @@ func (p Period) overlaps(i store.Info) bool {
 func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Result) {
 	d := &s.day
 	d.Verdict, d.Absence = result.Verdict, result.Absence
+	d.UnusedLines = result.UnusedLines
 	d.ClockAhead = result.Offset.Ahead.Seconds()
 	if facts.Kind == judge.DateWithHours && d.Verdict != "" {
 		period := cmp.Or(facts.Hours, facts.Date)

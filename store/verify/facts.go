@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -78,12 +79,7 @@ func (r *factReader) judge(ctx context.Context, s *subject) error {
 	if err != nil {
 		return err
 	}
-	unused := r.unusedLines(s)
-	facts.HasUnusedLine = len(unused) > 0
 	result := judge.Day(facts)
-	if result.NeedsUnits {
-		s.day.UnusedLines = unused
-	}
 	for _, clock := range result.Trusted {
 		s.day.TrustedClocks = append(s.day.TrustedClocks, ownersOf(clock, r.views(s.takes))...)
 	}
@@ -95,6 +91,8 @@ func (r *factReader) judge(ctx context.Context, s *subject) error {
 func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) {
 	f := s.facts
 	takes := r.views(s.takes)
+	f.Lines = r.linesOf(s)
+	f.HasUncomparedPeer = len(uncomparedPeers(takes)) > 0
 	f.IsImported = !slices.ContainsFunc(takes, isCaptured)
 	if f.IsImported {
 		addFileTimes(&f, takes, r.views(s.allUnits))
@@ -238,15 +236,29 @@ func nodeOffsets(v *store.View) (offsets []judge.Offset) {
 	return offsets
 }
 
+// uncomparedPeers names the sources that have listed packets, and whose clocks were never measured.
+func uncomparedPeers(takes []*store.View) []string {
+	var names []string
+	isCompared := map[string]bool{}
+	for _, f := range store.FilesOf(takes) {
+		for _, w := range f.Witnesses {
+			names = append(names, w.Source)
+			isCompared[w.Source] = isCompared[w.Source] || w.Offset != nil
+		}
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return isCompared[name] })
+}
+
 // ownersOf names whose clock has given times to some recordings.
 func ownersOf(clock judge.Clock, takes []*store.View) (names []string) {
 	if clock == judge.VenueClock {
 		return []string{"the venue"}
 	}
+	if peers := uncomparedPeers(takes); len(peers) > 0 {
+		return peers
+	}
 	for _, f := range store.FilesOf(takes) {
-		for _, w := range f.Witnesses {
-			names = append(names, w.Source)
-		}
 		for _, fill := range slices.Concat(f.Fills, f.Imports) {
 			names = append(names, fill.Source)
 		}
@@ -267,19 +279,22 @@ type storedLine struct {
 
 func (l storedLine) String() string { return fmt.Sprintf("%s (%s)", l.Line, l.Addr) }
 
-// unusedLines names the lines that may carry a unit of which nothing is known. They were configured at the close, and have
-// delivered no packet of any unit. Two lines are only the copies A and B of the same units.
-func (r *factReader) unusedLines(s *subject) (configured []string) {
+// linesOf returns judge.Facts.Lines. For a capture, they are those that were configured at the close.
+func (r *factReader) linesOf(s *subject) (lines []judge.Line) {
 	units := r.views(s.allUnits)
 	if s.hasUnitsKey || len(units) == 0 || units[0].Info().Properties().Covers != feed.CoversUnit {
 		return nil
 	}
 	isUsed := map[string]bool{}
 	var newest time.Time
-	var lines []storedLine
+	var captured []storedLine
+	isStandby := map[string]bool{} // has each line
 	for _, f := range store.FilesOf(units) {
 		for _, fill := range f.Imports {
-			configured = append(configured, strings.Fields(fill.Lines)...)
+			for line := range strings.FieldsSeq(fill.Lines) {
+				group, hasOption := strings.CutSuffix(line, ",standby")
+				isStandby[group] = hasOption
+			}
 			for _, group := range f.View.Groups() { // An import lists only the groups that have delivered.
 				isUsed[group] = true
 			}
@@ -291,15 +306,18 @@ func (r *factReader) unusedLines(s *subject) (configured []string) {
 				isUsed[l.String()] = isUsed[l.String()] || l.Packets > 0
 			}
 			if c.Began.After(newest) && stampOf(c.Began) < cmp.Or(s.facts.Hours.To, s.facts.Date.To) {
-				newest, lines = c.Began, stats.Lines
+				newest, captured = c.Began, stats.Lines
 			}
 		}
 	}
-	for _, l := range lines {
-		if len(lines) > 2 && !l.Standby {
-			configured = append(configured, l.String())
-		}
+	if len(captured) > 0 {
+		clear(isStandby) // An import has only filled the holes of these lines.
 	}
-	slices.Sort(configured)
-	return slices.DeleteFunc(slices.Compact(configured), func(line string) bool { return isUsed[line] })
+	for _, l := range captured {
+		isStandby[l.String()] = l.Standby
+	}
+	for _, name := range slices.Sorted(maps.Keys(isStandby)) {
+		lines = append(lines, judge.Line{Name: name, IsStandby: isStandby[name], HasDelivered: isUsed[name]})
+	}
+	return lines
 }

@@ -105,6 +105,9 @@ func (p *plant) subjectsOfChannel(base, date string) (subjects []*subject) {
 			common.allUnits = append(common.allUnits, info.Ref())
 		}
 	}
+	for _, ofUnit := range units {
+		common.facts.HasVanishedUnit = common.facts.HasVanishedUnit || hasVanished(ofUnit, common.facts.Date)
+	}
 	if len(units) == 0 {
 		units[base] = nil
 	}
@@ -116,6 +119,14 @@ func (p *plant) subjectsOfChannel(base, date string) (subjects []*subject) {
 		subjects = append(subjects, &s)
 	}
 	return subjects
+}
+
+// hasVanished reports whether a unit has recordings before a date, but none on it.
+func hasVanished(infos []store.Info, date store.Times) bool {
+	has := func(t store.Times) bool {
+		return slices.ContainsFunc(infos, func(i store.Info) bool { return reaches(i, t) })
+	}
+	return has(store.Times{To: date.From}) && !has(date)
 }
 
 // byCalendar returns what all units of a channel have in common on a date.

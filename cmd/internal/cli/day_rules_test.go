@@ -51,10 +51,27 @@ func TestACMEWeekMayBeRecordedOnlyAroundItsHours(t *testing.T) {
 	mustExit(t, 0, archive, "verify", "2026-01-28", "--strict", "--tz", "UTC", "--from-time", "02:00", "--to-time", "22:00")
 }
 
+func groupOfUnit(unit int) netip.AddrPort {
+	return netip.MustParseAddrPort(fmt.Sprintf("239.1.2.%d:26400", unit))
+}
+
+// dayOfUnits returns a file of a day in January. Each unit sends from 09:00 through its last hour, but at most until 17:00.
+func dayOfUnits(t *testing.T, day int, lastHours ...int) string {
+	var packets []dgram
+	for step := range 8 * 6 {
+		for i, lastHour := range lastHours {
+			k := tick{time.Date(2026, 1, day, 9, step*10, 0, 0, fields.NewYork()), 1 + step*2, "AAPL", byte(1 + i)}
+			if packet, _ := cboeTick(k); k.at.Hour() <= lastHour {
+				packets = append(packets, dgram{moldcast.StampOf(k.at), groupOfUnit(1 + i), packet})
+			}
+		}
+	}
+	return captureFile(t, "day.pcap", packets...)
+}
+
 func TestEachUnitIsJudgedLikeAChannel(t *testing.T) {
 	t.Parallel()
-	groupOf := func(unit int) netip.AddrPort { return netip.MustParseAddrPort(fmt.Sprintf("239.1.2.%d:26400", unit)) }
-	config := fmt.Sprintf("channels: [{name: cboe, feed: cboe-pitch, hours: '%s', lines: ['%v', '%v', '%v']}]", stockHours, groupOf(1), groupOf(2), groupOf(3))
+	config := fmt.Sprintf("channels: [{name: cboe, feed: cboe-pitch, hours: '%s', lines: ['%v', '%v', '%v']}]", stockHours, groupOfUnit(1), groupOfUnit(2), groupOfUnit(3))
 	archive, file := archiveDir(t), tempFile(t, "node.yaml", []byte(config))
 	check := func(day, code int, want string) {
 		t.Helper()
@@ -62,14 +79,7 @@ func TestEachUnitIsJudgedLikeAChannel(t *testing.T) {
 		wantMatch(t, out, want)
 	}
 	record := func(day, lastHourOfUnit3 int) {
-		var packets []dgram
-		for i := range 8 * 6 * 3 {
-			k := tick{time.Date(2026, 1, day, 9, i/3*10, 0, 0, fields.NewYork()), 1 + i/3*2, "AAPL", byte(1 + i%3)}
-			if packet, _ := cboeTick(k); k.unit != 3 || k.at.Hour() <= lastHourOfUnit3 {
-				packets = append(packets, dgram{moldcast.StampOf(k.at), groupOf(int(k.unit)), packet})
-			}
-		}
-		mustExit(t, 0, archive, "import", captureFile(t, "day.pcap", packets...), "--config", file)
+		mustExit(t, 0, archive, "import", dayOfUnits(t, day, 24, 24, lastHourOfUnit3), "--config", file)
 	}
 	record(26, 0)
 	check(26, 1, `(?s)never delivered: 239.1.2.3:26400\n.*\nintact: .*set the key units`)
@@ -87,6 +97,23 @@ func TestEachUnitIsJudgedLikeAChannel(t *testing.T) {
 	mustExit(t, 0, archive, "evidence", "sign", "--key", tsatest.NewKey(t))
 	first, _ := os.ReadFile(filepath.Join(archive, "evidence/000001.txt"))
 	wantMatch(t, string(first), "# hours 2026-01-29 cboe.3 incomplete")
+}
+
+// Two lines need not be the copies A and B. Here each one has its own unit.
+func TestAUnitThatVanishesWithItsLineIsNotForgotten(t *testing.T) {
+	t.Parallel()
+	config := fmt.Sprintf("channels: [{name: cboe, feed: cboe-pitch, hours: '%s', lines: ['%v', '%v']}]", stockHours, groupOfUnit(1), groupOfUnit(2))
+	archive, file := archiveDir(t), tempFile(t, "node.yaml", []byte(config))
+	for i, want := range []string{"complete", "complete", "incomplete", "intact: .*set the key units", "intact: .*set the key units"} {
+		day := 26 + i
+		lastHours := []int{24, 0}
+		if day == 27 {
+			lastHours[1] = 24
+		}
+		mustExit(t, 0, archive, "import", dayOfUnits(t, day, lastHours...), "--config", file)
+		_, out, _ := runCLI(t, archive, "verify", fmt.Sprint("2026-01-", day), "--tz", "America/New_York")
+		wantMatch(t, out, "\n"+want)
+	}
 }
 
 func TestHeartbeatsOfAPeerCompleteADayEverywhere(t *testing.T) {

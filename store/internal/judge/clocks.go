@@ -20,7 +20,8 @@ func byAllClocks(f Facts) Result {
 	}
 	for _, clock := range []Clock{PeerClock, VenueClock} {
 		isCompared := slices.ContainsFunc(f.Offsets, func(o Offset) bool { return o.Clock == clock })
-		if !isCompared && byGivenTimes(f.without(clock)).Verdict.IsWorseThan(result.Verdict) {
+		isTrusted := !isCompared || clock == PeerClock && f.HasUncomparedPeer
+		if isTrusted && byGivenTimes(f.without(clock)).Verdict.IsWorseThan(result.Verdict) {
 			result.Trusted = append(result.Trusted, clock)
 		}
 	}

@@ -40,8 +40,9 @@ type Facts struct {
 	// IsExpected says that the configuration of that date names the channel or the unit.
 	IsExpected bool
 
-	// HasUnusedLine says that a line has delivered nothing, and may carry a unit that nobody has named.
-	HasUnusedLine bool
+	// Lines are those of the configuration, if the feed has units and no key names them.
+	Lines           []Line
+	HasVanishedUnit bool // a unit of an earlier date has no recording on this one
 
 	Takes []Take // each one that has a message, a loss or another packet on the date
 
@@ -51,7 +52,15 @@ type Facts struct {
 	IsRunning  bool   // a capture records the channel now
 	Stops      []Stop // of our own capture, or between two imported files
 
-	Offsets []Offset // all that were measured
+	Offsets           []Offset // all that were measured
+	HasUncomparedPeer bool     // a source has supplied times, and none of the offsets is its own
+}
+
+// A Line is a multicast group of the channel.
+type Line struct {
+	Name         string
+	IsStandby    bool
+	HasDelivered bool // a packet of any unit
 }
 
 // A Stop is a time in which we did not record. The first one begins at 0.
@@ -134,9 +143,9 @@ type Result struct {
 	Parts    []Part     // one for each of Facts.Takes
 	Unproved []Unproved // the times that may hide messages, in order
 
-	NeedsUnits bool    // the verdict is limited by Facts.HasUnusedLine
-	Offset     Offset  // is set if this offset has made the verdict worse
-	Trusted    []Clock // the verdict rests on these clocks, which could not be compared with ours
+	UnusedLines []string // may carry a missing unit, so the verdict is at best intact
+	Offset      Offset   // is set if this offset has made the verdict worse
+	Trusted     []Clock  // the verdict rests on these clocks, which could not be compared with ours
 }
 
 // An Absence says why a date has no recording to judge.

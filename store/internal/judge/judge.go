@@ -72,7 +72,7 @@ func byGivenTimes(f Facts) Result {
 	switch {
 	case f.Kind == PeriodAlone, slices.ContainsFunc(d.takes, (*take).isRecorded):
 		r.Unproved = d.unprovedHours()
-		r.NeedsUnits = f.HasUnusedLine
+		r.checkLines(f)
 	case !d.hasHours():
 		r.Absence = Closed
 	case f.Now < f.Hours.From:
@@ -84,9 +84,6 @@ func byGivenTimes(f Facts) Result {
 		scope := d.scopeOf(t)
 		scope.Limit = d.limitOf(t, r.Unproved)
 		r.add(scope.Judge(t.Contents))
-	}
-	if r.NeedsUnits {
-		r.limitTo(verdict.Intact)
 	}
 	if r.Absence == Closed && r.Verdict != "" { // No holiday excuses what a recording shows.
 		r.Absence = ""
@@ -114,11 +111,24 @@ func withoutHours(f Facts) (r Result) {
 	if isSilent && len(f.Takes) == 0 {
 		r.Absence = Unknown
 	}
-	r.NeedsUnits = f.HasUnusedLine && r.Verdict != ""
-	if len(r.Unproved) > 0 || isSilent || r.NeedsUnits {
+	if r.Verdict != "" {
+		r.checkLines(f)
+	}
+	if len(r.Unproved) > 0 || isSilent {
 		r.limitTo(verdict.Intact)
 	}
 	return r
+}
+
+// checkLines is rule 5 for the units that nobody has named. A line without a packet may belong to such a unit.
+func (r *Result) checkLines(f Facts) {
+	areCopies := len(f.Lines) <= 2 && !f.HasVanishedUnit // A and B, which have the same units
+	for _, line := range f.Lines {
+		if !areCopies && !line.IsStandby && !line.HasDelivered {
+			r.UnusedLines = append(r.UnusedLines, line.Name)
+			r.limitTo(verdict.Intact)
+		}
+	}
 }
 
 func (f Facts) reachesHours() bool {

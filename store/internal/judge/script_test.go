@@ -17,7 +17,8 @@ import (
 
 // TestScripts judges the timelines in testdata. The hours are 09:30-16:00. These arguments of "judge" change the day:
 //
-//	no-hours, holiday, early-close=13:00, period, now=12:00, not-expected, unused-line, raw, peer-ahead=37s
+//	no-hours, holiday, early-close=13:00, period, now=12:00, not-expected, raw,
+//	lines=(live, dead, standby), vanished-unit, peer-ahead=37s, uncompared-peer
 //
 // Each line of a timeline begins with a time. A time of the day before has a minus, and one of the next day a plus.
 //
@@ -86,8 +87,14 @@ func (s *script) setDay(args []datadriven.CmdArg) {
 			s.Now = s.at(arg.Vals[0])
 		case "not-expected":
 			s.IsExpected = false
-		case "unused-line":
-			s.HasUnusedLine = true
+		case "lines":
+			for i, state := range arg.Vals {
+				s.Lines = append(s.Lines, Line{Name: string(rune('A' + i)), IsStandby: state == "standby", HasDelivered: state == "live"})
+			}
+		case "vanished-unit":
+			s.HasVanishedUnit = true
+		case "uncompared-peer":
+			s.HasUncomparedPeer = true
 		case "peer-ahead":
 			ahead, _ := time.ParseDuration(arg.Vals[0])
 			s.Offsets = append(s.Offsets, Offset{PeerClock, ahead})
@@ -219,7 +226,7 @@ func (s *script) describe(r Result) string {
 		addIf(p.Verdict == verdict.Intact && !p.HasStart, "%s has no proved start", name)
 		addIf(p.Verdict == verdict.Intact && !p.HasEnd, "%s has no proved end", name)
 	}
-	addIf(r.NeedsUnits, "it needs the key units")
+	addIf(len(r.UnusedLines) > 0, "the lines %v may carry a missing unit", r.UnusedLines)
 	for _, clock := range r.Trusted {
 		addIf(true, "it trusts the clock of the %s", []string{"host", "peer", "venue"}[clock])
 	}

@@ -201,8 +201,8 @@ type Fill struct {
 	// Unfinished says that the import still runs or was killed. The numbers then describe only its first packet.
 	Unfinished bool `json:"unfinished,omitempty"`
 
-	// Lines has the groups that the configuration of an import expects to deliver, separated by spaces. It is
-	// set only for a feed with units and more than two lines, where a line without packets may be a missing unit.
+	// Lines has the groups in the configuration of an import, as in "239.1.1.1:26400 239.1.1.2:26400,standby".
+	// It is set only for a feed with units, where a line without packets may be a missing unit.
 	Lines string `json:"lines,omitempty"`
 }
 
