@@ -37,7 +37,7 @@ func check(t testing.TB, err error) {
 }
 
 func realFeed(t testing.TB, path string) *Feed {
-	f, err := ReadFile(filepath.Join(envtest.Corpus(t), path), math.MaxInt)
+	f, err := ReadFile(filepath.Join(envtest.Corpus(t), path), nil, math.MaxInt)
 	check(t, err)
 	return f
 }

@@ -95,8 +95,8 @@ func ReadRecording(v *store.View, limit int) (*Feed, error) {
 
 // ReadFile returns the messages in about the first limit bytes of a file. The
 // names *.itch and *.bin mean a BinaryFILE, which gives one message per packet.
-// Any other file is a capture file, and gives its busiest stream.
-func ReadFile(path string, limit int) (*Feed, error) {
+// Any other file is a capture file, and gives its busiest stream. A nil framing is detected.
+func ReadFile(path string, framing feed.Framing, limit int) (*Feed, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -106,7 +106,7 @@ func ReadFile(path string, limit int) (*Feed, error) {
 	if ext := filepath.Ext(path); ext == ".itch" || ext == ".bin" {
 		return f, f.readMessages(file, limit)
 	}
-	return f, f.readCapture(file, limit)
+	return f, f.readCapture(file, framing, limit)
 }
 
 func (f *Feed) readMessages(file io.Reader, limit int) error {
@@ -120,15 +120,15 @@ func (f *Feed) readMessages(file io.Reader, limit int) error {
 	return nil
 }
 
-func (f *Feed) readCapture(file io.ReadSeeker, limit int) error {
-	survey := capfile.NewSurvey(capfile.SurveyOptions{})
+func (f *Feed) readCapture(file io.ReadSeeker, framing feed.Framing, limit int) error {
+	survey := capfile.NewSurvey(capfile.SurveyOptions{Feed: framing})
 	if err := eachDatagram(file, limit, survey.Add); err != nil {
 		return err
 	}
 	survey.Finish()
 	flows := slices.DeleteFunc(survey.Flows(), func(flow *capfile.Flow) bool { return flow.Feed == nil })
 	if len(flows) == 0 {
-		return errors.New("the file has no stream of a known feed")
+		return errors.New("the file has no stream of a known feed; name its feed with --feed NAME")
 	}
 	busiest := slices.MaxFunc(flows, func(a, b *capfile.Flow) int { return int(a.Datagrams - b.Datagrams) })
 	var p feed.Packet

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 	"github.com/moldtape/moldtape/moldcast/support/scratch"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -28,15 +29,19 @@ func newBenchCommand(e *env) command {
 		long: `The messages are the first 8 MiB of a capture file, a BinaryFILE (.itch, .bin) or a recording.
 Without an argument, they are generated. All traffic stays on lo, and all files are deleted afterwards.`,
 		example: "moldtape bench\nmoldtape bench nasdaq.pcap --only store --only seal --dir /data",
-		groups:  []string{"What to measure: only dir", "How to measure: time rate"},
+		groups:  []string{"What to measure: only dir", "How to measure: time rate", fileGroup},
 		flags:   c,
 		run:     c.run,
 	}
 }
 
 func (c *benchCommand) run(ctx context.Context, args []string) error {
-	feed, err := benchFeed(c.env, args)
-	if err == nil && feed.Messages == 0 {
+	framing, err := framingOfFiles(c.cfg, c.fileFlags.Feed)
+	if err != nil {
+		return err
+	}
+	messages, err := benchFeed(c.env, framing, args)
+	if err == nil && messages.Messages == 0 {
 		err = errors.New("it has no messages")
 	}
 	if err != nil {
@@ -46,7 +51,7 @@ func (c *benchCommand) run(ctx context.Context, args []string) error {
 	if err != nil {
 		return usagef("--dir: %v; want a writable directory", err)
 	}
-	report, err := bench.Run(ctx, bench.Options{Feed: feed, Dir: dir, Only: c.Only, Time: c.Time, Rate: c.Rate, Log: c.log})
+	report, err := bench.Run(ctx, bench.Options{Feed: messages, Dir: dir, Only: c.Only, Time: c.Time, Rate: c.Rate, Log: c.log})
 	remove()
 	if err != nil {
 		return err
@@ -55,23 +60,23 @@ func (c *benchCommand) run(ctx context.Context, args []string) error {
 }
 
 // benchFeed loads the messages that the argument names. A file takes precedence over a recording.
-func benchFeed(e *env, args []string) (feed *bench.Feed, err error) {
+func benchFeed(e *env, framing feed.Framing, args []string) (messages *bench.Feed, err error) {
 	const limit = 8 << 20
 	if len(args) == 0 {
 		return bench.Generate(250_000, 4), nil
 	}
 	if info, err := os.Stat(args[0]); err == nil && !info.IsDir() {
-		return bench.ReadFile(args[0], limit)
+		return bench.ReadFile(args[0], framing, limit)
 	}
 	err = e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
 		view, err := a.View(ref)
 		if err == nil {
-			feed, err = bench.ReadRecording(view, limit)
+			messages, err = bench.ReadRecording(view, limit)
 		}
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("it is neither a file nor a readable recording: %w", err)
 	}
-	return feed, nil
+	return messages, nil
 }

@@ -47,7 +47,7 @@ func (s *session) size() {
 	}
 	for _, pattern := range []string{"*/nasdaq*.pcap", "*/*.itch"} {
 		for _, path := range must(filepath.Glob(filepath.Join(corpus, pattern))) {
-			s.sizeOfITCH(must(bench.ReadFile(path, math.MaxInt)))
+			s.sizeOfITCH(must(bench.ReadFile(path, nil, math.MaxInt)))
 		}
 	}
 }

@@ -73,7 +73,7 @@ func observe(argv []string, feed *bench.Feed) []float64 {
 	defer observer.kill()
 	start(bothCores, argv).wait()
 	observer.wait() // It exits when all packets have arrived.
-	return lateness(feed.Pieces, must(bench.ReadFile(file, math.MaxInt)).Pieces)
+	return lateness(feed.Pieces, must(bench.ReadFile(file, nil, math.MaxInt)).Pieces)
 }
 
 // lateness compares the times of packets with their schedule, which begins at the
