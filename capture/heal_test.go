@@ -78,6 +78,7 @@ type site struct {
 	full    [2]int          // its disk has no room
 	lag     time.Duration   // of its line
 	ahead   time.Duration   // of its clock
+	setBack setBack         // of its clock, during the day
 	loses   map[string]bool // messages
 	change  func(*Config)   // edits the configuration at each start, unless it is nil
 	server  atomic.Pointer[pipes]
@@ -217,7 +218,7 @@ func (p *plant) send(over int) {
 func (s *site) start() {
 	p := s.plant
 	log := slog.New(slog.DiscardHandler)
-	a := must(store.OpenWriter(s.dir, store.Options{FS: siteDisk{vfs.Default, s}, Clock: func() time.Time { return time.Now().Add(s.ahead) }, HostClock: func() store.Clock { return store.Clock{} }}))
+	a := must(store.OpenWriter(s.dir, store.Options{FS: siteDisk{vfs.Default, s}, Clock: func() time.Time { return time.Now().Add(s.clockAhead()) }, HostClock: func() store.Clock { return store.Clock{} }}))
 	cfg := Config{Channel: "test", Lines: []Line{{Addr: group(s.line)}}, JoinsWithPeers: true, Receiver: receiver.Config{Framing: p.framing, Log: log}}
 	if err := cfg.Calendar.Week.UnmarshalText([]byte(plantHours)); err != nil {
 		p.t.Error(err)
@@ -230,10 +231,8 @@ func (s *site) start() {
 		s.change(&cfg)
 	}
 	inbox := mcast.NewInbox()
-	clock := &steppedClock{SystemClock: mcast.NewClock()}
-	clock.off.Store(int64(s.ahead))
-	cfg.Receiver.Clock = clock
-	inbox.Attach(skewedLine{must(p.net.Listen(mcast.ListenConfig{Addr: group(s.line)})), s.ahead}, 0)
+	cfg.Receiver.Clock = siteClock{mcast.NewClock(), s}
+	inbox.Attach(skewedLine{must(p.net.Listen(mcast.ListenConfig{Addr: group(s.line)})), s}, 0)
 	c := must(New(cfg, inbox))
 	listener := &pipes{make(chan net.Conn), make(chan struct{}), new(sync.Once)}
 	catalog := retransmit.NewCatalog(a, nil, log)
@@ -366,7 +365,10 @@ func (o siteDay) want(ok bool) {
 		lines = append(lines, fmt.Sprintf("%v %s %+v, redundant %v, doubts %v %s", i.Ref(), i.Verdict, i.Extent, i.Redundant, i.Doubts, i.Fault))
 	}
 	for _, r := range o.Recordings {
-		lines = append(lines, fmt.Sprintf("%v in the hours: %s, start %v, end %v, blind %v", r.Ref(), r.Verdict, r.Period.HasStart, r.Period.HasEnd, r.Blind))
+		lines = append(lines, fmt.Sprintf("%v in the hours: %s, start %v, end %v", r.Ref(), r.Verdict, r.PeriodOrZero().HasStart, r.PeriodOrZero().HasEnd))
+	}
+	for _, d := range o.Days {
+		lines = append(lines, fmt.Sprintf("not proved: %v", d.Blind))
 	}
 	p.t.Errorf("site %d is %s with %d of %d messages; changes %v, unconfirmed %v, goes on %v\n%s",
 		o.site.line, o.Verdict, len(o.messages), len(p.sent), p.changes, p.isUnconfirmed, p.goesOn, strings.Join(lines, "\n"))

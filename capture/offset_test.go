@@ -1,9 +1,13 @@
 package capture
 
 import (
+	"errors"
+	"fmt"
 	"log/slog"
 	"math"
+	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,20 +16,47 @@ import (
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// A skewedLine takes its times from a wrong clock.
+// A setBack is one step of a clock.
+type setBack struct {
+	second int
+	by     time.Duration
+}
+
+func (s *site) clockAhead() time.Duration {
+	if time.Since(s.plant.began) < time.Duration(s.setBack.second)*time.Second {
+		return s.ahead
+	}
+	return s.ahead - s.setBack.by
+}
+
+// A siteClock may be wrong.
+type siteClock struct {
+	*mcast.SystemClock
+	site *site
+}
+
+func (c siteClock) Wall() moldcast.Stamp {
+	return c.SystemClock.Wall() + moldcast.Stamp(c.site.clockAhead())
+}
+
+// A skewedLine takes its times from that clock.
 type skewedLine struct {
 	*mcasttest.Endpoint
-	ahead time.Duration
+	site *site
 }
 
 func (l skewedLine) ReadBatch(batch []mcast.Datagram) (int, error) {
 	n, err := l.Endpoint.ReadBatch(batch)
 	for i := range batch[:n] {
-		batch[i].Stamp += moldcast.Stamp(l.ahead)
+		batch[i].Stamp += moldcast.Stamp(l.site.clockAhead())
 	}
 	return n, err
 }
@@ -118,4 +149,113 @@ func TestASlowPeerDoesNotSpoilOurReset(t *testing.T) {
 		o := p.sites[0].outcome()
 		o.want(o.Verdict == store.Complete)
 	})
+}
+
+// restartWithSetBack gives a site one outage within the hours, and returns it. Its clock goes back by some seconds more than that:
+// before the stop, during the outage, or after the start. The clock is wrong either before that step or after it.
+func (s *site) restartWithSetBack() (from, to int) {
+	p := s.plant
+	from = opens + 15 + p.rng.IntN(10)
+	to = from + 7
+	s.outages = [][2]int{{from, to}}
+	s.setBack = setBack{from - 3 + p.rng.IntN(14), time.Duration(14+p.rng.IntN(5)) * time.Second}
+	s.ahead = s.setBack.by * time.Duration(p.rng.IntN(2))
+	if p.rng.IntN(2) == 0 {
+		s.change = func(c *Config) { c.Calendar = hours.Calendar{} }
+	}
+	p.story = append(p.story, fmt.Sprintf("ahead %v, set back %+v, has hours %v", s.ahead, s.setBack, s.change == nil))
+	return from, to
+}
+
+func TestAClockThatIsSetBackHidesNoSession(t *testing.T) {
+	eachPlant(t, envtest.Scaled(150, 6), func(p *plant) {
+		ours, peer := p.sites[0], p.sites[1]
+		from, to := ours.restartWithSetBack()
+		peer.outages, peer.change = ours.outages, ours.change
+		ours.isAlone = p.rng.IntN(4) == 0
+		peer.isAlone = ours.isAlone
+		if p.rng.IntN(4) == 0 { // A constant offset must not hide the outage either.
+			ours.setBack.second = 0
+			ours.ahead *= 2
+		}
+		p.changes = []int{from, to + 1} // A whole session lies within the outage.
+		p.isOutOfStep = true
+		p.run()
+		for _, s := range p.sites {
+			o := s.outcome()
+			// Nothing shows an earlier session to a site whose own clock lets its outage cover the open.
+			startsLate := s.setBack.second == 0 && from+int(s.clockAhead().Seconds()) <= opens
+			mayBeIntact := s.change != nil || startsLate
+			o.want(o.lacksHours() && (o.Verdict == store.Unverified || o.Verdict == store.Intact && mayBeIntact))
+		}
+	})
+}
+
+func TestAPeerCompletesADayOnWhichOurClockWasSetBack(t *testing.T) {
+	eachPlant(t, envtest.Scaled(100, 4), func(p *plant) {
+		s := p.sites[0]
+		from, to := s.restartWithSetBack()
+		p.framing, p.renames = feed.MoldUDP64{}, 1 // Without hours, only sessions with an end are whole.
+		p.changes = [][]int{nil, {from + 5}, {from, to + 1}}[p.rng.IntN(3)]
+		p.run()
+		o := s.outcome()
+		// A session that is shorter than the step has no certain place between the two others.
+		isShorterThanStep := len(p.changes) == 2 && s.change == nil
+		o.want(slices.Equal(o.messages, p.sent) && (o.Verdict == store.Complete || isShorterThanStep && o.Verdict == store.Intact))
+	})
+}
+
+// dayInBucket plays a day, and judges it in a bucket to which both sites have uploaded.
+func dayInBucket(t *testing.T, seed uint64, prepare func(*plant)) *verify.Day {
+	var story []string
+	dirs := []string{t.TempDir(), t.TempDir()}
+	runPlant(t, seed, func(p *plant) {
+		prepare(p)
+		p.run()
+		story = append(p.story, fmt.Sprint("changes ", p.changes))
+		for i, dir := range dirs {
+			must(0, os.CopyFS(dir, os.DirFS(p.sites[i].dir)))
+		}
+	})
+	t.Log(story)
+	url := fmt.Sprint("s3://plain/", t.Name())
+	for _, dir := range dirs {
+		a := must(bucket.OpenWriter(dir, bucket.Options{URL: url}))
+		must(0, errors.Join(a.Seal(t.Context(), nil), bucket.Upload(t.Context(), a, nil), a.Close()))
+	}
+	a := must(bucket.Open(url, bucket.Options{}))
+	defer a.Close()
+	return must(verify.Judge(t.Context(), a, verify.Request{Names: []string{plantDate}, Now: time.Now().UTC(), NeedsProof: true})).Days[0]
+}
+
+// Each site may have a wrong clock, may upload first, and may hold copies with the times of the other one.
+func TestABucketIsCompleteIfTheHoursAreProvedByTheClockOfEachSite(t *testing.T) {
+	for _, variable := range s3test.Start(t).Env() {
+		name, value, _ := strings.Cut(variable, "=")
+		t.Setenv(name, value)
+	}
+	for seed := range uint64(envtest.Scaled(80, 3)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			want := store.Complete
+			day := dayInBucket(t, seed, func(p *plant) {
+				first := p.rng.IntN(2)
+				early, late := p.sites[first], p.sites[1-first]
+				early.cut = [2]int{opens + 40, math.MaxInt}
+				late.outages = [][2]int{{0, opens + 15}}
+				wrong := p.sites[p.rng.IntN(2)]
+				wrong.ahead = time.Duration(15-30*p.rng.IntN(2)) * time.Second
+				if p.rng.IntN(2) == 0 { // By the slower clock, the last site loses its line before the close.
+					late.cut = [2]int{closes - 8 - int(min(wrong.ahead, 0).Seconds()), math.MaxInt}
+					want = store.Unverified
+				}
+				early.isAlone = p.rng.IntN(2) == 0
+				late.isAlone = early.isAlone
+				p.changes = [][]int{nil, {opens + 28}}[p.rng.IntN(2)]
+				p.story = append(p.story, fmt.Sprintf("site %d is %v ahead, cut %v, alone %v", wrong.line, wrong.ahead, late.cut, late.isAlone))
+			})
+			if day.Verdict != want {
+				t.Errorf("the day is %s, want %s: %+v", day.Verdict, want, day.Blind)
+			}
+		})
+	}
 }

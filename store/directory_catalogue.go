@@ -3,7 +3,6 @@ package store
 import (
 	"errors"
 	"maps"
-	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -75,7 +74,7 @@ func (a *Archive) During(channel string, from, to moldcast.Stamp) ([]Info, error
 }
 
 // Forever is later than each time of a packet.
-const Forever = moldcast.Stamp(math.MaxInt64)
+const Forever = ledger.Forever
 
 // newest is like During, for the last recordings of each channel that began up to a time.
 func (a *Archive) newest(channel string, upTo moldcast.Stamp) ([]Info, error) {

@@ -49,6 +49,8 @@
 //	   │      record      is the unit with a checksum, and its index.
 //	   │      s3          stores objects, and reads them through a cache.
 //	   ▼
+//	   │      uptime      finds the outages between the processes of a capture.
+//	   ▼
 //	basics    block       compresses the messages of a segment.
 //	          ledger      knows what is held, durable, missing, pruned or in doubt.
 //	          verdict     says whether a recording is complete.

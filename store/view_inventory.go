@@ -209,12 +209,13 @@ func (a *Archive) Private(ref Ref, s Sealed) *View {
 // A Part is what one node has uploaded of a recording.
 type Part struct {
 	View *View  // a private one
+	Node string // its folder in the bucket
 	Dir  string // of its segments
 	URL  string // that shows only this node
 }
 
-// uploader returns the node in whose folder of a bucket the file lies. It is "" for a file of this directory.
-func (f File) uploader() string {
+// Uploader returns the node in whose folder of a bucket the file lies. It is "" for a file of this directory.
+func (f File) Uploader() string {
 	if f.Rank == 0 {
 		return ""
 	}
@@ -225,13 +226,14 @@ func (f File) uploader() string {
 // Parts returns the parts of a recording by rank. One that a directory has recorded has none.
 func (v *View) Parts() (parts []Part) {
 	byRank := map[int][]File{}
-	for _, f := range v.Sealed().Files {
+	sealed := v.Sealed()
+	for _, f := range sealed.Files {
 		byRank[f.Rank] = append(byRank[f.Rank], f)
 	}
 	for rank := 1; byRank[rank] != nil; rank++ {
 		f := byRank[rank][0]
-		private := v.archive.Private(v.ref, Sealed{Files: byRank[rank]})
-		parts = append(parts, Part{private, path.Dir(f.Name), f.Upload.URL + "/" + f.uploader()})
+		private := v.archive.Private(v.ref, Sealed{Files: byRank[rank], Facts: sealed.Facts})
+		parts = append(parts, Part{View: private, Node: f.Uploader(), Dir: path.Dir(f.Name), URL: f.Upload.URL + "/" + f.Uploader()})
 	}
 	return parts
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/judge"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/uptime"
 )
 
 // An Outage is a time in which no capture was running. It lasts from the last thing that one
@@ -24,8 +25,8 @@ type Outage struct {
 	// IsOpen says that no next process is known. One that has received nothing leaves no trace.
 	IsOpen bool `json:"-"`
 
-	// IsOrderly says that the process has closed its recordings, so it was not killed.
-	IsOrderly bool `json:"-"`
+	// IsUntimed says that the clock was set back, so the length of the outage is unknown. From and To are then a second apart.
+	IsUntimed bool `json:"untimed,omitempty"`
 
 	Cause judge.Cause `json:"cause,omitempty"`
 }
@@ -34,7 +35,7 @@ type Outage struct {
 const Down = judge.Down
 
 // IsBrief reports whether the outage is too short to hide a session.
-func (o Outage) IsBrief() bool { return o.To.Sub(o.From) < judge.BriefOutage }
+func (o Outage) IsBrief() bool { return o.To.Sub(o.From) < time.Duration(uptime.Brief) }
 
 const outageLayout = time.DateTime + " MST"
 
@@ -51,6 +52,8 @@ func (o Outage) Describe(zone *time.Location) string {
 		return "no imported file has a packet " + o.When(zone)
 	case o.Cause == judge.ClockOffset:
 		return "only a clock that differs from ours shows packets " + o.When(zone)
+	case o.Cause == judge.ClockSetBack:
+		return fmt.Sprintf("the clock was set back from %s to %s across a restart", o.To.In(zone).Format(outageLayout), o.From.In(zone).Format(outageLayout))
 	case o.IsOpen:
 		return "the capture was down or received nothing " + o.When(zone)
 	}
@@ -59,6 +62,9 @@ func (o Outage) Describe(zone *time.Location) string {
 
 // When returns the end of that sentence.
 func (o Outage) When(zone *time.Location) string {
+	if o.IsUntimed {
+		return "for an unknown time at " + o.To.In(zone).Format(outageLayout)
+	}
 	if o.IsBrief() {
 		return "for less than a second at " + o.From.In(zone).Format(outageLayout)
 	}
@@ -77,47 +83,37 @@ func OutagesOf(views ...*View) Outages {
 // DowntimeOf is OutagesOf with the time from 1970 to the first capture, and that from the last sign of a capture to Forever.
 // In a bucket of several nodes, it is the time in which all of them were down.
 func DowntimeOf(views ...*View) (outages Outages) {
-	byNode := map[string][]File{}
-	for _, f := range FilesOf(views) {
-		byNode[f.uploader()] = append(byNode[f.uploader()], f)
+	for _, o := range uptime.Outages(ProcessesOf(views...)) {
+		outages = append(outages, Outage{From: o.From.Time(), To: o.To.Time(), Node: o.Host, IsOpen: o.To == Forever, IsUntimed: o.IsUntimed})
 	}
-	var all []*uptime
+	return outages
+}
+
+// ProcessesOf returns the capture processes that some recordings of one channel show, by node and in order. It does no I/O.
+func ProcessesOf(views ...*View) (all []uptime.Process) {
+	byNode := FilesByNode(views...)
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
-		all = append(all, uptimesOf(byNode[node])...)
-	}
-	slices.SortStableFunc(all, func(a, b *uptime) int { return cmp.Compare(a.From, b.From) })
-	last := new(uptime)
-	for _, u := range all {
-		if u.From > last.To {
-			outages = append(outages, Outage{From: last.To.Time(), To: u.From.Time(), Node: u.node, IsOrderly: last.hasStoppedOrderly()})
-		}
-		if u.To >= last.To {
-			last = u
+		for _, p := range processesOf(byNode[node]) {
+			p.Node = node
+			// Before version 1.3, all counters look final, so only a later packet shows a kill.
+			p.IsOrderly = time.Duration(p.To-p.closed) < 100*time.Millisecond
+			all = append(all, p.Process)
 		}
 	}
-	return append(outages, Outage{From: last.To.Time(), To: Forever.Time(), IsOpen: true})
+	return all
 }
 
-// An uptime lasts from the start of one capture process to the last thing that it has stored.
-type uptime struct {
-	Times
-	node     string
-	closed   moldcast.Stamp // when it has last stored the final counters of a recording
-	hasStart bool           // Version 1.0 has stored only when it opened each recording.
+type process struct {
+	uptime.Process
+	closed moldcast.Stamp // when it has last stored the final counters of a recording
 }
 
-// hasStoppedOrderly reports whether nothing follows the final counters. Before version 1.3,
-// all counters look final, so only a later packet shows a kill.
-func (u *uptime) hasStoppedOrderly() bool {
-	return time.Duration(u.To-u.closed) < 100*time.Millisecond
-}
-
-// uptimesOf takes the files of one node, and sorts them. Their numbers give the order of its processes, whatever its clock has shown.
-func uptimesOf(files []File) []*uptime {
+// processesOf takes the files of one node, and sorts them. Their numbers give the order of its processes, whatever its clock has shown.
+func processesOf(files []File) []*process {
 	slices.SortStableFunc(files, func(a, b File) int { return cmp.Compare(a.Number, b.Number) })
-	current := new(uptime) // It gets the packets that precede all counters.
-	all := []*uptime{current}
-	byStart := map[moldcast.Stamp]*uptime{}
+	current := new(process) // It gets the packets that precede all counters.
+	all := []*process{current}
+	byStart := map[moldcast.Stamp]*process{}
 	var previous *View
 	for _, f := range files {
 		var skew moldcast.Stamp // The dates of a capture are the host's.
@@ -128,7 +124,8 @@ func uptimesOf(files []File) []*uptime {
 			started, until := moldcast.StampOf(cmp.Or(c.Started, c.Began)), moldcast.StampOf(c.Until)+skew
 			isOnlyNewRecording := c.Started.IsZero() && previous != nil && f.View != previous
 			if byStart[started] == nil && !isOnlyNewRecording {
-				byStart[started] = &uptime{Times: Times{From: started + skew, To: started + skew}, node: c.Node, hasStart: !c.Started.IsZero()}
+				times := Times{From: started + skew, To: started + skew}
+				byStart[started] = &process{Process: uptime.Process{Times: times, Host: c.Node, FirstFile: f.Number, HasStart: !c.Started.IsZero()}}
 				all = append(all, byStart[started])
 			}
 			current = cmp.Or(byStart[started], current)
@@ -139,44 +136,39 @@ func uptimesOf(files []File) []*uptime {
 			previous = f.View
 		}
 		// A killed process has stored packets after its last counters. Fetched ones may be from the outage itself.
-		isOfLines := len(f.Captures) > 0 || f.IsCaptured() && len(f.Fills) == 0
-		if isOfLines {
+		if f.IsOfLines() {
 			current.To = max(current.To, f.Bounds.To, f.Controls.To, f.Controls.Last)
 			first := moldcast.MinNonZero(f.Bounds.From, f.Controls.Announced.Since)
 			current.From = cmp.Or(current.From, first, current.To)
+			if f.Clock.State != "" {
+				current.IsSynchronized = f.Clock.State == Synchronized
+			}
 		}
 	}
-	for i := 1; i < len(all); i++ {
-		all[i].follow(all[i-1])
-	}
 	return all
-}
-
-// follow removes an overlap with the previous process. Only one process captures a channel at a time, so the clock
-// was set back. Otherwise a single wrong time, such as one in 2040, would hide the outages of many other days.
-func (u *uptime) follow(previous *uptime) {
-	switch {
-	case !u.hasStart:
-	case previous.From < u.From:
-		previous.To = min(previous.To, u.From)
-	case previous.To < u.To:
-		u.From = previous.To
-	}
 }
 
 // Watched returns when a capture of a channel was running: ours, that of a source of repairs, or the one that
 // has written an imported file. It does no I/O.
 func Watched(views ...*View) *TimeSet {
-	var down, watched TimeSet
-	for _, o := range DowntimeOf(views...) {
-		down.Add(Times{From: moldcast.StampOf(o.From), To: moldcast.StampOf(o.To)})
+	watched := WatchedHere(views...)
+	for _, v := range views {
+		watched.Add(Witnessed(v).Watched...)
 	}
-	watched.Add(down.Missing(Times{To: Forever})...)
+	return watched
+}
+
+// WatchedHere is Watched without the sources of repairs.
+func WatchedHere(views ...*View) *TimeSet {
+	watched := uptime.Running(ProcessesOf(views...))
+	watched.Add(ImportedTimes(FilesOf(views))...)
+	return &watched
+}
+
+// ImportedTimes returns the times within the capture files that were imported into some of ours. They may overlap. It does no I/O.
+func ImportedTimes(files []File) []Times {
 	imported := map[[2]string]Times{} // A vendor may use one file name on each day.
-	for _, f := range FilesOf(views) {
-		for _, w := range f.Witnesses {
-			watched.Add(w.Watched...)
-		}
+	for _, f := range files {
 		for _, fill := range f.Imports {
 			if fill.Untimed {
 				continue
@@ -185,10 +177,9 @@ func Watched(views ...*View) *TimeSet {
 			times := imported[key]
 			times.Add(f.Bounds.From, f.Bounds.To, f.Controls.Announced.Since, f.Controls.Last)
 			imported[key] = times
-			watched.Add(times)
 		}
 	}
-	return &watched
+	return slices.Collect(maps.Values(imported))
 }
 
 // FilesOf lists the files of some recordings; see View.Files.
@@ -197,6 +188,15 @@ func FilesOf(views []*View) (files []File) {
 		files = slices.AppendSeq(files, v.Files())
 	}
 	return files
+}
+
+// FilesByNode groups the files of some recordings by File.Uploader.
+func FilesByNode(views ...*View) map[string][]File {
+	byNode := map[string][]File{}
+	for _, f := range FilesOf(views) {
+		byNode[f.Uploader()] = append(byNode[f.Uploader()], f)
+	}
+	return byNode
 }
 
 // Witnessed returns all that other sites have seen of a recording.
@@ -231,12 +231,11 @@ func QuietOf(v *View) time.Duration {
 	return cmp.Or(stored, v.Info().Properties().Quiet)
 }
 
-// ReadSightings passes on the numbered heartbeats and ends of the lines. It returns the times
-// in which any site has received those with the number end; see Witness.
-func ReadSightings(ctx context.Context, v *View, end moldcast.Seq, use func(Sighting)) (repeated TimeSet, _ error) {
+// ReadSightings passes on the numbered heartbeats and ends of the lines, each with the number of its file.
+// It returns the times in which the lines have delivered those that announce the number end; see Witness.
+func ReadSightings(ctx context.Context, v *View, end moldcast.Seq, use func(s Sighting, file uint64)) (repeated TimeSet, _ error) {
 	const intervals = 5 // The first repetitions wait for the confirmation of the end, and are not stored.
 	pause := moldcast.Stamp(intervals * max(QuietOf(v), time.Second))
-	repeated.Add(Witnessed(v).Repeated...)
 	for c := v.Controls(0); ctx.Err() == nil; {
 		m, err := c.Next()
 		if err == io.EOF {
@@ -248,7 +247,7 @@ func ReadSightings(ctx context.Context, v *View, end moldcast.Seq, use func(Sigh
 		if m.Unnumbered || m.Kind == moldcast.Unsequenced || m.Line == moldcast.AnswerLine { // The time of a fetched end may be an estimate.
 			continue
 		}
-		use(Sighting{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End})
+		use(Sighting{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End}, c.files[0].Number)
 		if m.Next == end {
 			repeated.Add(Times{From: m.Stamp - pause, To: m.Stamp})
 		}
@@ -258,6 +257,9 @@ func ReadSightings(ctx context.Context, v *View, end moldcast.Seq, use func(Sigh
 
 // IsCaptured reports whether a capture has written the file.
 func (f File) IsCaptured() bool { return len(f.Captures) > 0 || f.Clock != ledger.Clock{} }
+
+// IsOfLines reports whether a capture has stored the file while it received its lines, and not only for a repair.
+func (f File) IsOfLines() bool { return len(f.Captures) > 0 || f.IsCaptured() && len(f.Fills) == 0 }
 
 // Between returns the outages that have a part between two times. A time of 0 is no limit.
 func (all Outages) Between(from, to moldcast.Stamp) Outages {

@@ -2,6 +2,7 @@ package store_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -56,4 +57,18 @@ func TestAWrongClockOfOneProcessHidesNoOutageOfTheOthers(t *testing.T) {
 		}
 		Check(a.Close())
 	}
+}
+
+func TestARestartIsAnOutageAlthoughTheClockWasSetBack(t *testing.T) {
+	a := NewDisk().Writer()
+	defer a.Close()
+	for _, p := range [][2]moldcast.Seq{{1000, 60_000}, {30_000, 90_000}} {
+		r := Must(a.Record(Day1))
+		r.AddCaptureStats(Stamp(p[0]), Stamp(p[0]), Stamp(p[1]), []byte("{}"))
+		Check(r.Close())
+		Check(a.Seal(Ctx, nil))
+	}
+	outages := store.OutagesOf(Must(a.View(Day1)))
+	Equal(t, "outages", len(outages), 1)
+	Equal(t, "text", outages[0].Describe(time.UTC), "the capture was down for an unknown time at 2027-01-15 08:00:30 UTC")
 }

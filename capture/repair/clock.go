@@ -1,10 +1,8 @@
 package repair
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -15,10 +13,7 @@ import (
 
 // This file compares the clock of a source with ours, because its times may prove our trading hours.
 
-const (
-	maxProbes  = 16                    // Each one skips an outage of each site.
-	sameOffset = 10 * time.Millisecond // The delays of two lines differ by so much.
-)
+const sameOffset = 10 * time.Millisecond // The delays of two lines differ by so much.
 
 // A timedSource can tell the times of its own lines from those that it has copied; see listing.LastReceived.
 type timedSource interface {
@@ -55,52 +50,37 @@ func (f *filler) storeOffset(ctx context.Context, adds bool) error {
 			return err
 		}
 	}
-	stored, wasUsed := storedOffset(f.w.View(), f.src.Name())
-	isDue := adds || wasUsed && stored == nil
+	v := f.w.View()
+	stored, wasUsed := storedOffsets(v, f.src.Name())
+	isDue := adds || wasUsed && len(stored) == 0
 	if !isDue {
 		return nil
 	}
-	offset, err := measureOffset(ctx, f.w.View(), src)
-	if err != nil {
-		return fmt.Errorf("the clock of %s cannot be compared with ours: %w; run the repair again", f.src.Name(), err)
-	}
-	isNew := offset != nil && (stored == nil || time.Duration(*offset-*stored).Abs() > sameOffset)
-	if isNew {
-		f.w.AddWitness(store.Witness{Source: f.src.Name(), Offset: offset})
+	own := listing.OwnTimes(v)
+	for _, below := range []moldcast.Seq{own.Bounds().First + 1, own.Bounds().Next} { // A clock may step between our first message and the last.
+		offset, err := listing.MeasureOffset(ctx, v, src.lastReceived, below)
+		if err != nil {
+			return fmt.Errorf("the clock of %s cannot be compared with ours: %w; run the repair again", f.src.Name(), err)
+		}
+		isSame := func(other moldcast.Stamp) bool { return time.Duration(*offset-other).Abs() <= sameOffset }
+		if offset != nil && !slices.ContainsFunc(stored, isSame) {
+			stored = append(stored, *offset)
+			f.w.AddWitness(store.Witness{Source: f.src.Name(), Offset: offset})
+		}
 	}
 	return nil
 }
 
-// storedOffset returns the last offset of a source or nil, and whether a recording has anything from that source.
-func storedOffset(v *store.View, source string) (offset *moldcast.Stamp, wasUsed bool) {
+// storedOffsets returns those of a source, and whether a recording has anything from that source.
+func storedOffsets(v *store.View, source string) (offsets []moldcast.Stamp, wasUsed bool) {
 	for f := range v.Files() {
 		wasUsed = wasUsed || slices.ContainsFunc(f.Fills, func(fill store.Fill) bool { return fill.Source == source })
 		for _, w := range f.Witnesses {
-			if w.Source == source {
-				wasUsed = true
-				offset = cmp.Or(w.Offset, offset)
+			wasUsed = wasUsed || w.Source == source
+			if w.Source == source && w.Offset != nil {
+				offsets = append(offsets, *w.Offset)
 			}
 		}
 	}
-	return offset, wasUsed
-}
-
-// measureOffset uses the highest message that both have received from a line. Each side in turn skips what
-// it has not. The result is nil without such a message.
-func measureOffset(ctx context.Context, v *store.View, src timedSource) (*moldcast.Stamp, error) {
-	theirs := store.Sighting{Next: math.MaxUint64}
-	for range maxProbes {
-		ours, err := listing.LastReceived(ctx, v, theirs.Next)
-		if err != nil || ours.Time == 0 {
-			return nil, err
-		}
-		theirs, err = src.lastReceived(ctx, ours.Next)
-		if err != nil {
-			return nil, err
-		}
-		if theirs.Next == ours.Next {
-			return new(theirs.Time - ours.Time), nil
-		}
-	}
-	return nil, nil
+	return offsets, wasUsed
 }

@@ -129,7 +129,8 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 	if within == theirs.Extent && within.Next == v.Extent().Next {
 		var repeated store.TimeSet
 		repeated.Add(f.ours.Repeated...)
-		w.Watched = only(theirs.Watched, store.Watched(v).Lacks)
+		// A source with other times of packets may have another clock. Its watch may then cover more of our outages than it seems to.
+		w.Watched = only(theirs.Watched, func(t store.Times) bool { return len(w.Packets) > 0 || store.Watched(v).Lacks(t) })
 		w.Repeated = only(theirs.Repeated, repeated.Lacks)
 	}
 	if len(w.Packets)+len(w.Watched)+len(w.Repeated) == 0 {

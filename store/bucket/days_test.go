@@ -15,7 +15,7 @@ import (
 // A shift is one run of a capture, in seconds after 10:00 UTC. The venue sends message q in second q.
 type shift struct{ from, to, clockAhead Seq }
 
-// dayOfNodes judges the hours 10:02-10:04 in a bucket to which each node has uploaded its shifts.
+// dayOfNodes judges the hours 10:01-10:04 in a bucket to which each node has uploaded its shifts.
 func dayOfNodes(t *testing.T, url string, nodes ...[]shift) *verify.Day {
 	ten := time.Date(2026, 1, 28, 10, 0, 0, 0, time.UTC)
 	for _, shifts := range nodes {
@@ -35,11 +35,10 @@ func dayOfNodes(t *testing.T, url string, nodes ...[]shift) *verify.Day {
 		}
 	}
 	var o Options
-	Check(o.Hours.Default.Week.UnmarshalText([]byte("Mon-Fri 10:02-10:04 UTC")))
+	Check(o.Hours.Default.Week.UnmarshalText([]byte("Mon-Fri 10:01-10:04 UTC")))
 	return Must(verify.Judge(Ctx, openURL(t, url, o), verify.Request{Names: []string{"2026-01-28"}, Now: ten.Add(time.Hour)})).Days[0]
 }
 
-// A packet may have the time of either node, so the offset counts in both directions. The nodes start early enough for that.
 func TestAFastClockOfOneNodeDoesNotProveTheClose(t *testing.T) {
 	startBucket(t)
 	for last, want := range map[Seq]store.Verdict{230: store.Unverified, 250: store.Complete} {

@@ -57,6 +57,8 @@ type Recording struct {
 	Probed store.Sighting `json:"probed,omitzero"` // the answer to Query.Probe
 
 	View *store.View `json:"-"` // nil in the list of another node
+
+	isOnlyOurs bool // the Witness has nothing from our sources; see Offered
 }
 
 // Ref names the recording in its archive.
@@ -82,14 +84,21 @@ func (r *Recording) Declared(seqs moldcast.Range) (bounds moldcast.Range) {
 	return bounds
 }
 
-// Offered is All without the void and the pruned recordings.
+// Offered is All for another site. It leaves out the void and the pruned recordings.
+//
+// That site takes each time in the list for one of our clock. So if a source of a channel has another clock, the
+// list lacks what we have learned from sources. Otherwise a site could get its own times back, and use them to cover its outage.
 func Offered(ctx context.Context, a *store.Archive, q Query) ([]*Recording, error) {
-	all, err := All(ctx, a, q)
+	all, err := describeAll(ctx, a, q, true)
 	return slices.DeleteFunc(all, func(r *Recording) bool { return r.View.Activity().IsVoid() || r.View.Info().IsPruned() }), err
 }
 
 // All answers a query, in the order of the first packets.
-func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, err error) {
+func All(ctx context.Context, a *store.Archive, q Query) ([]*Recording, error) {
+	return describeAll(ctx, a, q, false)
+}
+
+func describeAll(ctx context.Context, a *store.Archive, q Query, needsOneClock bool) (list []*Recording, err error) {
 	infos, err := store.Around(a, q.Channel, q.From, q.To)
 	if err != nil {
 		return nil, err
@@ -113,8 +122,13 @@ func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, err
 		if r.From == 0 || r.From > q.To || max(r.To, until) < q.From {
 			continue
 		}
+		watched := store.Watched
+		r.isOnlyOurs = needsOneClock && hasOtherClock(views[r.Channel])
+		if r.isOnlyOurs {
+			watched = store.WatchedHere
+		}
 		if !slices.ContainsFunc(r.View.Info().Doubts, moldcast.Doubt.IsOpenLoss) {
-			r.Watched = store.Watched(views[r.Channel]...).Within(store.Times{From: r.From, To: min(until, q.To)})
+			r.Watched = watched(views[r.Channel]...).Within(store.Times{From: r.From, To: min(until, q.To)})
 		}
 		if !q.IsBrief {
 			if err := r.addPackets(ctx, slices.Concat(q.Borders, []moldcast.Stamp{until})); err != nil {
@@ -131,6 +145,14 @@ func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, err
 	}
 	slices.Reverse(list)
 	return list, nil
+}
+
+// hasOtherClock reports whether the clock of any source differs from ours.
+func hasOtherClock(views []*store.View) bool {
+	differs := func(w store.Witness) bool {
+		return w.Offset != nil && time.Duration(*w.Offset).Abs() > moldcast.ClockSkew
+	}
+	return slices.ContainsFunc(store.FilesOf(views), func(f store.File) bool { return slices.ContainsFunc(f.Witnesses, differs) })
 }
 
 // Describe returns an entry without a Witness.
@@ -205,8 +227,10 @@ func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) e
 	held := moldcast.SetOf(r.Held)
 	var highest moldcast.Seq
 	lowest := cmp.Or(held.Bounds().First, r.Extent.Next)
-	add := func(s store.Sighting) {
-		nearest[s.IsEnd].Add(s)
+	add := func(s store.Sighting, isOurs bool) {
+		if isOurs || !r.isOnlyOurs {
+			nearest[s.IsEnd].Add(s)
+		}
 		lowest = min(lowest, s.First)
 		highest = max(highest, s.Next)
 	}
@@ -215,17 +239,25 @@ func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) e
 		q, _ := store.SeqAt(v, 0, at) // Any other message is true evidence too.
 		seqs = append(seqs, q-1, q)
 	}
+	own := OwnTimes(v)
+	if r.isOnlyOurs { // The first and the last message may be copies.
+		seqs = append(seqs, own.Bounds().First, own.Bounds().Next-1)
+	}
 	for _, q := range seqs {
 		if p, err := v.Cursor(q).Next(); err == nil && p.Flags&moldcast.Repaired == 0 {
-			add(store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time})
+			add(store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time}, own.Contains(q))
 		}
 	}
-	repeated, err := store.ReadSightings(ctx, v, r.End, add)
+	repeated, err := store.ReadSightings(ctx, v, r.End, func(s store.Sighting, _ uint64) { add(s, true) })
 	if highest < r.Extent.Next { // Its own lines were silent, so they would not have shown another session.
 		r.Watched = nil
 	}
-	for _, s := range store.Witnessed(v).Packets {
-		add(s)
+	witnessed := store.Witnessed(v)
+	for _, s := range witnessed.Packets {
+		add(s, false)
+	}
+	if !r.isOnlyOurs {
+		repeated.Add(witnessed.Repeated...)
 	}
 	before := store.Times{From: r.From - moldcast.Stamp(3*max(r.Quiet, time.Second)), To: r.From}
 	if hasStartedLate := store.Watched(v).Lacks(before); hasStartedLate {

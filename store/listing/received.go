@@ -63,3 +63,27 @@ func LastReceived(ctx context.Context, v *store.View, below moldcast.Seq) (last 
 	}
 	return last, nil
 }
+
+// A ReceivedFunc is LastReceived for the copy of a recording at another site.
+type ReceivedFunc func(ctx context.Context, below moldcast.Seq) (store.Sighting, error)
+
+// MeasureOffset returns the time of another site minus ours. It uses the highest message below a number that
+// both have received from a line. The result is nil without such a message.
+func MeasureOffset(ctx context.Context, v *store.View, other ReceivedFunc, below moldcast.Seq) (*moldcast.Stamp, error) {
+	const maxProbes = 16 // Each one skips an outage of each site.
+	theirs := store.Sighting{Next: below}
+	for range maxProbes {
+		ours, err := LastReceived(ctx, v, theirs.Next)
+		if err != nil || ours.Time == 0 {
+			return nil, err
+		}
+		theirs, err = other(ctx, ours.Next)
+		if err != nil {
+			return nil, err
+		}
+		if theirs.Next == ours.Next {
+			return new(theirs.Time - ours.Time), nil
+		}
+	}
+	return nil, nil
+}

@@ -108,7 +108,7 @@ func (r *factReader) setResult(s *subject, facts judge.Facts, result judge.Resul
 	d := &s.day
 	d.Verdict, d.Absence = result.Verdict, result.Absence
 	d.UnusedLines = result.UnusedLines
-	d.ClockAhead = result.Offset.Ahead.Seconds()
+	d.ClockAhead = result.ClockAhead.Seconds()
 	if facts.Kind == judge.DateWithHours && d.Verdict != "" {
 		period := cmp.Or(facts.Hours, facts.Date)
 		d.From, d.To = period.From.Time(), period.To.Time()

@@ -14,6 +14,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/judge"
+	"github.com/moldtape/moldtape/store/internal/uptime"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 // This file reads the facts of a subject from the archive.
@@ -83,6 +85,7 @@ func (r *factReader) judge(ctx context.Context, s *subject) error {
 	for _, clock := range result.Trusted {
 		s.day.TrustedClocks = append(s.day.TrustedClocks, ownersOf(clock, r.views(s.takes))...)
 	}
+	s.day.TrustedClocks = slices.Compact(slices.Sorted(slices.Values(s.day.TrustedClocks)))
 	facts.Hours = result.Hours
 	r.setResult(s, facts, result)
 	return nil
@@ -95,31 +98,63 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 	f.HasUncomparedPeer = len(uncomparedPeers(takes)) > 0
 	f.IsImported = !slices.ContainsFunc(takes, isCaptured)
 	if f.IsImported {
-		addFileTimes(&f, takes, r.views(s.allUnits))
+		f.Watched = watchedElsewhere(slices.Concat(takes, r.views(s.allUnits)), judge.Us, judge.Peer) // The first file stands for our clock.
+		f.BetweenFiles = pausesBetweenFiles(takes)
 	} else {
-		addRunningTimes(&f, r.channels[s.day.Channel])
-	}
-	borders := []moldcast.Stamp{f.Date.From, f.Usual.From, f.Hours.From, f.OtherHours.From, f.OtherHours.To, f.Hours.To, f.Usual.To, f.Date.To}
-	for _, stop := range f.Stops {
-		borders = append(borders, stop.From+1)
+		channel := r.channels[s.day.Channel]
+		f.Watched = watchedElsewhere(channel, judge.Peer)
+		f.Processes = store.ProcessesOf(channel...)
+		f.IsRunning = slices.ContainsFunc(channel, func(v *store.View) bool { return v.Activity().Writing })
 	}
 	for _, v := range takes {
-		packets, err := readPackets(ctx, v, borders)
-		if err != nil {
-			return f, err
-		}
 		summary := r.summaryOf(v)
 		t := judge.Take{
 			Contents: contentsOf(v, summary), OnDate: slices.Contains(s.onDate, v.Ref()), InHours: slices.Contains(s.inHours, v.Ref()),
-			Seqs:     moldcast.Range{First: moldcast.Seq(summary.NeverRecorded + 1), Next: packets.next},
+			Seqs:     moldcast.Range{First: moldcast.Seq(summary.NeverRecorded + 1), Next: v.Extent().Next},
 			HasEnded: summary.HasEnd, Heartbeat: store.QuietOf(v), Refused: refusalsOf(v),
-			Packets: packets.list(), Repeated: packets.repeated.Within(store.Times{To: store.Forever}),
 		}
 		t.IsUnsynced = !s.hasHours() && (summary.Unsynced || v.Sealed().IsPending)
-		f.Takes = append(f.Takes, t)
-		f.Offsets = slices.Concat(f.Offsets, packets.venue.offsets, sourceOffsets(v), nodeOffsets(v))
+		if err := addTake(ctx, &f, t, v); err != nil {
+			return f, err
+		}
 	}
 	return f, nil
+}
+
+// addTake adds a take with its packets and offsets. In a bucket, it reads the copy of each node alone, because each has its own clock.
+func addTake(ctx context.Context, f *judge.Facts, t judge.Take, v *store.View) error {
+	parts := v.Parts()
+	switch len(parts) {
+	case 0:
+		parts = []store.Part{{View: v}}
+	case 1:
+		parts[0].View = v // Its files are open already.
+	}
+	for _, part := range parts {
+		s := &sample{whole: v, view: part.View, node: part.Node, next: t.Seqs.Next}
+		if err := s.read(ctx, bordersOf(*f, part.Node)); err != nil {
+			return err
+		}
+		t.Packets = append(t.Packets, s.list()...)
+		t.Repeated = append(t.Repeated, s.repeated...)
+		for _, ahead := range s.venue.offsets {
+			f.Offsets = append(f.Offsets, judge.Offset{Clock: s.clockOf(judge.Venue), Base: s.node, Ahead: ahead})
+		}
+	}
+	offsets, err := nodeOffsets(ctx, parts)
+	f.Offsets = slices.Concat(f.Offsets, offsets, sourceOffsets(v))
+	f.Takes = append(f.Takes, t)
+	return err
+}
+
+// bordersOf returns the times next to which a verdict needs the packets of a node.
+func bordersOf(f judge.Facts, node string) []moldcast.Stamp {
+	borders := []moldcast.Stamp{f.Date.From, f.Usual.From, f.Hours.From, f.OtherHours.From, f.OtherHours.To, f.Hours.To, f.Usual.To, f.Date.To}
+	f.Processes = slices.DeleteFunc(slices.Clone(f.Processes), func(p uptime.Process) bool { return p.Node != node })
+	for _, stop := range f.Stops() {
+		borders = append(borders, stop.From+1)
+	}
+	return borders
 }
 
 func contentsOf(v *store.View, s store.Summary) judge.Contents {
@@ -146,31 +181,30 @@ func isCaptured(v *store.View) bool {
 	return slices.ContainsFunc(files, store.File.IsCaptured) || !isImported && len(store.Witnessed(v).Packets) > 0
 }
 
-// addRunningTimes adds when the captures of a channel were running, and how ours have stopped.
-func addRunningTimes(f *judge.Facts, channel []*store.View) {
-	f.Watched = store.Watched(channel...).Within(store.Times{To: store.Forever})
-	f.IsRunning = slices.ContainsFunc(channel, func(v *store.View) bool { return v.Activity().Writing })
-	for _, o := range store.DowntimeOf(channel...) {
-		times := store.Times{From: moldcast.StampOf(o.From), To: moldcast.StampOf(o.To)}
-		switch {
-		case !o.IsOpen:
-			addStop(f, judge.Stop{Times: times, IsOrderly: o.IsOrderly})
-		case f.IsRunning && times.From > 0: // A capture stores a sign of life only once a minute.
-			f.Watched = append(f.Watched, times)
+// watchedElsewhere returns judge.Facts.Watched. The times of imported files count once for each owner whose clock they may have.
+func watchedElsewhere(views []*store.View, ownersOfFiles ...judge.Owner) (watched []judge.Period) {
+	for node, files := range store.FilesByNode(views...) {
+		for _, f := range files {
+			for _, w := range f.Witnesses {
+				watched = append(watched, periodsOf(w.Watched, judge.Clock{Node: node, Owner: judge.Peer})...)
+			}
+		}
+		for _, owner := range ownersOfFiles {
+			watched = append(watched, periodsOf(store.ImportedTimes(files), judge.Clock{Node: node, Owner: owner})...)
 		}
 	}
+	return watched
 }
 
-func addStop(f *judge.Facts, stop judge.Stop) {
-	const margin = moldcast.Stamp(time.Hour) // The packets next to a stop may be of another date.
-	if f.Kind == judge.DateWithHours && stop.From-margin < f.Date.To && f.Date.From-margin < stop.To {
-		f.Stops = append(f.Stops, stop)
+func periodsOf(times []store.Times, clock judge.Clock) (periods []judge.Period) {
+	for _, t := range times {
+		periods = append(periods, judge.Period{Times: t, Clock: clock})
 	}
+	return periods
 }
 
-// addFileTimes adds the times within imported files. Whoever has written them has stopped between two files.
-func addFileTimes(f *judge.Facts, takes, allUnits []*store.View) {
-	f.Watched = store.Watched(slices.Concat(takes, allUnits)...).Within(store.Times{To: store.Forever})
+// pausesBetweenFiles returns judge.Facts.BetweenFiles. Whoever has written the files has stopped between two of them.
+func pausesBetweenFiles(takes []*store.View) (stops []uptime.Outage) {
 	for _, v := range takes {
 		var imported moldcast.Set
 		for file := range v.Files() {
@@ -181,9 +215,10 @@ func addFileTimes(f *judge.Facts, takes, allUnits []*store.View) {
 		for _, between := range imported.Missing(imported.Bounds()) {
 			pause := longestPause(v, between)
 			isRotation := pause.To-pause.From <= judge.Silence(store.QuietOf(v))
-			addStop(f, judge.Stop{Times: pause, IsOrderly: !isRotation})
+			stops = append(stops, uptime.Outage{Times: pause, IsOrderly: !isRotation})
 		}
 	}
+	return stops
 }
 
 // longestPause returns the longest time without a packet between the two neighbours of a range. It is zero after an error.
@@ -211,29 +246,37 @@ func sourceOffsets(v *store.View) (offsets []judge.Offset) {
 	for f := range v.Files() {
 		for _, w := range f.Witnesses {
 			if w.Offset != nil {
-				offsets = append(offsets, judge.Offset{Clock: judge.PeerClock, Ahead: time.Duration(*w.Offset)})
+				peer := judge.Clock{Node: f.Uploader(), Owner: judge.Peer}
+				offsets = append(offsets, judge.Offset{Clock: peer, Base: peer.Node, Ahead: time.Duration(*w.Offset)})
 			}
 		}
 	}
 	return offsets
 }
 
-// nodeOffsets compares the clocks of the nodes that have uploaded one recording. Any packet may have the time of either.
-func nodeOffsets(v *store.View) (offsets []judge.Offset) {
-	parts := v.Parts()
-	for i := 1; i < len(parts); i++ {
-		first, other := parts[0].View, parts[i].View
-		common := first.Extent().Intersect(other.Extent())
-		for _, q := range []moldcast.Seq{common.First, common.Next - 1} {
-			x, errFirst := first.Cursor(q).Next()
-			y, errOther := other.Cursor(q).Next()
-			if errFirst == nil && errOther == nil && (x.Flags|y.Flags)&moldcast.Repaired == 0 && common.Contains(q) {
-				ahead := time.Duration(y.Time - x.Time)
-				offsets = append(offsets, judge.Offset{Ahead: ahead}, judge.Offset{Ahead: -ahead})
+// nodeOffsets compares the clocks of the nodes that have uploaded one recording, at both ends of what two of them have received.
+func nodeOffsets(ctx context.Context, parts []store.Part) (offsets []judge.Offset, _ error) {
+	for i, x := range parts {
+		for _, y := range parts[:i] {
+			receivedByY := func(ctx context.Context, below moldcast.Seq) (store.Sighting, error) {
+				return listing.LastReceived(ctx, y.View, below)
+			}
+			ofX, ofY := listing.OwnTimes(x.View), listing.OwnTimes(y.View)
+			common := ofX.Bounds().Intersect(ofY.Bounds())
+			for _, below := range []moldcast.Seq{common.First + 1, common.Next} {
+				offset, err := listing.MeasureOffset(ctx, x.View, receivedByY, below)
+				if err != nil {
+					return nil, err
+				}
+				if offset != nil {
+					ahead := time.Duration(*offset)
+					offsets = append(offsets, judge.Offset{Clock: judge.Clock{Node: y.Node}, Base: x.Node, Ahead: ahead})
+					offsets = append(offsets, judge.Offset{Clock: judge.Clock{Node: x.Node}, Base: y.Node, Ahead: -ahead})
+				}
 			}
 		}
 	}
-	return offsets
+	return offsets, nil
 }
 
 // uncomparedPeers names the sources that have listed packets, and whose clocks were never measured.
@@ -252,7 +295,10 @@ func uncomparedPeers(takes []*store.View) []string {
 
 // ownersOf names whose clock has given times to some recordings.
 func ownersOf(clock judge.Clock, takes []*store.View) (names []string) {
-	if clock == judge.VenueClock {
+	switch clock.Owner {
+	case judge.Us:
+		return []string{"node " + clock.Node}
+	case judge.Venue:
 		return []string{"the venue"}
 	}
 	if peers := uncomparedPeers(takes); len(peers) > 0 {
@@ -266,7 +312,7 @@ func ownersOf(clock judge.Clock, takes []*store.View) (names []string) {
 	if len(names) == 0 {
 		return []string{"a recovery stream"}
 	}
-	return slices.Compact(slices.Sorted(slices.Values(names)))
+	return names
 }
 
 // A storedLine is what a capture stores about one line in store.CaptureInfo.Stats.

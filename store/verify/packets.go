@@ -12,17 +12,21 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/judge"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// A sample has the few packets of a recording that a verdict needs; see judge.Take.Packets.
+// A sample has the few packets of one node's recording that a verdict needs; see judge.Take.Packets.
 //
 // Borders such as the open and the close divide time into intervals. The sample keeps the outermost packets
 // of each interval. The index shows where the messages change their interval, so all other blocks stay unread.
 type sample struct {
-	view    *store.View
+	whole *store.View  // in a bucket, the copies of all nodes together
+	view  *store.View  // the copy of this node
+	node  string       // see judge.Clock
+	next  moldcast.Seq // one past the last message that any node knows
+
 	borders []moldcast.Stamp // in order, with the lowest and the highest Stamp
-	next    moldcast.Seq     // one past the last known message
 
 	// These messages have no time of our own clock, although they are not marked as repaired. Each set includes the next one.
 	copied   moldcast.Set // from another archive or from a file
@@ -33,13 +37,13 @@ type sample struct {
 
 	outermost map[packetClass]*extremes
 	fetched   extremes // the answers to requests, whose times may be estimates
-	repeated  store.TimeSet
+	repeated  []judge.Period
 }
 
 // A packetClass has the packets that can stand for each other.
 type packetClass struct {
 	interval                   int
-	clock                      judge.Clock
+	owner                      judge.Owner
 	hasMessages, isLast, isEnd bool
 }
 
@@ -68,16 +72,20 @@ func byTime(a, b judge.Packet) int {
 	return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.First, b.First))
 }
 
-// readPackets takes the borders in any order.
-func readPackets(ctx context.Context, v *store.View, borders []moldcast.Stamp) (*sample, error) {
-	s := &sample{view: v, next: v.Extent().Next, outermost: map[packetClass]*extremes{}}
+// read takes the borders in any order.
+func (s *sample) read(ctx context.Context, borders []moldcast.Stamp) error {
+	s.outermost = map[packetClass]*extremes{}
 	s.borders = append([]moldcast.Stamp{math.MinInt64, store.Forever}, borders...)
 	slices.Sort(s.borders)
 	s.findOtherClocks()
 	if err := s.readMessages(ctx); err != nil {
-		return nil, err
+		return err
 	}
-	return s, s.readControls(ctx)
+	return s.readControls(ctx)
+}
+
+func (s *sample) clockOf(owner judge.Owner) judge.Clock {
+	return judge.Clock{Node: s.node, Owner: owner}
 }
 
 func (s *sample) findOtherClocks() {
@@ -113,7 +121,7 @@ func (s *sample) intervalOf(at moldcast.Stamp) int {
 }
 
 func (s *sample) add(p judge.Packet) {
-	class := packetClass{s.intervalOf(p.Time), p.Clock, p.First < p.Next, p.First == s.next, p.IsEnd}
+	class := packetClass{s.intervalOf(p.Time), p.Clock.Owner, p.First < p.Next, p.First == s.next, p.IsEnd}
 	if s.outermost[class] == nil {
 		s.outermost[class] = new(extremes)
 	}
@@ -121,13 +129,14 @@ func (s *sample) add(p judge.Packet) {
 }
 
 // addReceived adds a packet of a line. A heartbeat that follows an imported message is taken to be from the same file.
-func (s *sample) addReceived(seen store.Sighting) {
+// The file is 0 for a message, because only those that the sample keeps need theirs.
+func (s *sample) addReceived(seen store.Sighting, file uint64) {
 	switch last := seen.Next - 1; {
 	case s.invented.Contains(last):
 	case s.imported.Contains(last), s.copied.Overlaps(seen.Seqs()):
-		s.add(judge.Packet{Sighting: seen, Clock: judge.PeerClock})
+		s.add(judge.Packet{Sighting: seen, Clock: s.clockOf(judge.Peer)})
 	default:
-		s.add(judge.Packet{Sighting: seen})
+		s.add(judge.Packet{Sighting: seen, Clock: s.clockOf(judge.Us), File: file})
 	}
 }
 
@@ -200,9 +209,9 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 			continue
 		case !s.invented.Contains(p.First):
 			s.venue.compare(p)
-			s.addReceived(seen)
+			s.addReceived(seen, 0)
 		case s.venue.timeOf(new(p.Msgs).Next(), p) == p.Time: // The import has not invented this time.
-			s.add(judge.Packet{Sighting: seen})
+			s.add(judge.Packet{Sighting: seen, Clock: s.clockOf(judge.Us)})
 		}
 		// Our own packets next to a stop are needed, even if another archive has supplied some beyond them.
 		hasReceived = hasReceived || !s.copied.Contains(p.First) || s.imported.Contains(p.First)
@@ -213,32 +222,38 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 // addFetched uses the times within the messages. That in the packet's header may be the time of the retransmission.
 func (s *sample) addFetched(p moldcast.Piece) {
 	if p.Time != p.Arrival { // Without a neighbour, it has the time of the repair.
-		s.fetched.add(judge.Packet{Sighting: sightingOf(&p), Clock: judge.PeerClock, IsFetched: true})
+		s.fetched.add(judge.Packet{Sighting: sightingOf(&p), Clock: s.clockOf(judge.Peer), IsFetched: true})
 	}
 	for q := p.First; s.venue.isTimed && p.Msgs.Len() > 0; q++ {
 		if at := s.venue.timeOf(p.Msgs.Next(), &p); 0 < at && at <= p.Arrival {
-			s.add(judge.Packet{Sighting: store.Sighting{First: q, Next: q + 1, Time: at}, Clock: judge.VenueClock, IsFetched: true})
+			s.add(judge.Packet{Sighting: store.Sighting{First: q, Next: q + 1, Time: at}, Clock: s.clockOf(judge.Venue), IsFetched: true})
 		}
 	}
 }
 
 // readControls adds the heartbeats and ends of our lines, and the packets that other sites have seen.
-func (s *sample) readControls(ctx context.Context) (err error) {
-	end, hasEnded := s.view.Ended()
-	last, _ := s.view.Cursor(s.next - 1).Next() // A missing message ends no session.
+func (s *sample) readControls(ctx context.Context) error {
+	end, hasEnded := s.whole.Ended()
+	last, _ := s.whole.Cursor(s.next - 1).Next() // A missing message ends no session.
 	hasEndMessage := hasEnded && feed.EndsSession(s.view.Feed().Name, last.Msgs)
 	withEnd := func(seen store.Sighting) store.Sighting {
 		seen.IsEnd = seen.IsEnd || hasEndMessage && seen.First == end // Such a feed repeats its end as a heartbeat.
 		return seen
 	}
-	s.repeated, err = store.ReadSightings(ctx, s.view, s.next, func(seen store.Sighting) { s.addReceived(withEnd(seen)) })
+	repeated, err := store.ReadSightings(ctx, s.view, s.next, func(seen store.Sighting, file uint64) { s.addReceived(withEnd(seen), file) })
+	ofLines := repeated.Within(store.Times{To: store.Forever})
+	s.repeated = periodsOf(ofLines, s.clockOf(judge.Us))
+	if s.imported.Len() > 0 { // Some of them may be from a file.
+		s.repeated = append(s.repeated, periodsOf(ofLines, s.clockOf(judge.Peer))...)
+	}
 	witnessed := store.Witnessed(s.view)
 	for _, seen := range witnessed.Packets {
-		s.add(judge.Packet{Sighting: withEnd(seen), Clock: judge.PeerClock})
+		s.add(judge.Packet{Sighting: withEnd(seen), Clock: s.clockOf(judge.Peer)})
 	}
 	if !hasEnded { // A source lists only the repetitions of an end.
-		s.repeated.Add(witnessed.Watched...)
+		witnessed.Repeated = append(witnessed.Repeated, witnessed.Watched...)
 	}
+	s.repeated = append(s.repeated, periodsOf(witnessed.Repeated, s.clockOf(judge.Peer))...)
 	return err
 }
 
@@ -246,7 +261,7 @@ func (s *sample) readControls(ctx context.Context) (err error) {
 func (s *sample) list() (packets []judge.Packet) {
 	var measured store.Times
 	for class, e := range s.outermost {
-		if class.clock != judge.VenueClock || !s.venue.isReplay {
+		if class.owner != judge.Venue || !s.venue.isReplay {
 			packets = append(packets, e.earliest, e.latest, e.lowest, e.highest)
 			measured.Add(e.earliest.Time, e.latest.Time)
 		}
@@ -258,8 +273,27 @@ func (s *sample) list() (packets []judge.Packet) {
 			packets = append(packets, p)
 		}
 	}
+	captured := slices.DeleteFunc(slices.Collect(s.view.Files()), func(f store.File) bool { return !f.IsOfLines() })
+	for i, p := range packets {
+		packets[i].File = fileOf(p, captured)
+	}
 	slices.SortFunc(packets, byTime)
 	return slices.Compact(packets)
+}
+
+// fileOf returns judge.Packet.File. It gets the files that our capture has stored.
+func fileOf(p judge.Packet, captured []store.File) uint64 {
+	for _, f := range captured {
+		ranges := f.Ranges
+		if f.State == store.InJournal {
+			ranges = []ledger.TimedRange{f.Bounds}
+		}
+		hasMessages := slices.ContainsFunc(ranges, func(r ledger.TimedRange) bool { return r.Seqs().Overlaps(p.Seqs()) })
+		if hasMessages || p.File == f.Number {
+			return f.Number
+		}
+	}
+	return 0
 }
 
 // venueTimes reads the venue's own times from the messages of a recording.
@@ -272,7 +306,7 @@ type venueTimes struct {
 	// isReplay says that no received packet is within a second of its venue's time. A replay may
 	// have any speed, so no offset could correct these times.
 	isReplay bool
-	offsets  []judge.Offset // at most one
+	offsets  []time.Duration // the venue's time minus ours; at most one
 }
 
 // detect uses only the first block that it gets.
@@ -303,6 +337,6 @@ func (v *venueTimes) compare(p *moldcast.Piece) {
 	ahead := time.Duration(v.timeOf(new(p.Msgs).Next(), p) - p.Time)
 	v.isReplay = ahead.Abs() > moldcast.ClockSkew
 	if !v.isReplay {
-		v.offsets = append(v.offsets, judge.Offset{Clock: judge.VenueClock, Ahead: ahead})
+		v.offsets = append(v.offsets, ahead)
 	}
 }

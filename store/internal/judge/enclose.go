@@ -64,13 +64,13 @@ func (t *take) checkSides(e *enclosure, period Times) {
 	}
 	times = slices.Compact(times) // A wrong time must not be confirmed by its own copy.
 
-	// A single packet far from all others closes no side, because its time may be wrong. Corrected
+	// A single packet far from all others closes no side, because its time may be wrong. Converted
 	// times need no second check, and they would fail it, because Packets is dense only at the given borders.
 	last := len(times) - 1
 	isFirstSure := last > 0 && (times[1] <= period.From || times[1]-times[0] <= LongestPause)
 	isLastSure := last > 0 && (times[last-1] >= period.To || times[last]-times[last-1] <= LongestPause)
-	e.hasStart = e.hasStart && (isFirstSure || t.isCorrected || t.Seqs.First == 1)
-	e.hasEnd = e.hasEnd && (isLastSure || t.isCorrected || t.HasEnded && e.seqs.Next == t.Seqs.Next)
+	e.hasStart = e.hasStart && (isFirstSure || t.isConverted || t.Seqs.First == 1)
+	e.hasEnd = e.hasEnd && (isLastSure || t.isConverted || t.HasEnded && e.seqs.Next == t.Seqs.Next)
 
 	if period.From == 0 {
 		e.isOutside = !e.hasPacket

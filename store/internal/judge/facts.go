@@ -1,11 +1,11 @@
 package judge
 
 import (
-	"math"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/uptime"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
@@ -13,7 +13,7 @@ import (
 type Times = ledger.Times
 
 // Forever is the end of a period that has none.
-const Forever = moldcast.Stamp(math.MaxInt64)
+const Forever = ledger.Forever
 
 // A Kind says what a verdict is about.
 type Kind int
@@ -46,14 +46,23 @@ type Facts struct {
 
 	Takes []Take // each one that has a message, a loss or another packet on the date
 
-	// Watched has the times in which a capture was running, here or at a source, and those within imported files.
-	Watched    []Times
-	IsImported bool   // all takes are from files
-	IsRunning  bool   // a capture records the channel now
-	Stops      []Stop // of our own capture, or between two imported files
+	Processes []uptime.Process // of our capture; in a bucket, those of all nodes
+	IsRunning bool             // the last one records the channel now
+	Watched   []Period         // the times in which a capture was running at a source, and those within imported files
+
+	IsImported   bool            // all takes are from files
+	BetweenFiles []uptime.Outage // of whoever has written these files
 
 	Offsets           []Offset // all that were measured
 	HasUncomparedPeer bool     // a source has supplied times, and none of the offsets is its own
+
+	hidden []Unproved // see hiddenOutages; they are found once, from the given times
+}
+
+// A Period is a time that one clock has measured.
+type Period struct {
+	Times
+	Clock Clock
 }
 
 // A Line is a multicast group of the channel.
@@ -61,12 +70,6 @@ type Line struct {
 	Name         string
 	IsStandby    bool
 	HasDelivered bool // a packet of any unit
-}
-
-// A Stop is a time in which we did not record. The first one begins at 0.
-type Stop struct {
-	Times
-	IsOrderly bool // a user has requested it; a kill or a power failure is not orderly
 }
 
 // A Take has the facts of one recording.
@@ -82,17 +85,17 @@ type Take struct {
 	Heartbeat time.Duration  // the longest time between two packets of the idle feed
 
 	// Packets has at least the first and the last packet, and those on both sides of each border of
-	// Date, Hours, Usual and Stops. The order does not matter. Estimated and invented times are left out,
+	// Date, Hours, Usual and of its node's Stops. The order does not matter. Estimated and invented times are left out,
 	// and so are the venue's times in a replay, which differ from ours by more than a second.
 	Packets []Packet
 
 	// Repeated has the times in which the lines kept delivering the heartbeats or ends that follow its last message.
-	Repeated []Times
+	Repeated []Period
 
 	// Refused has messages that arrived while the disk was full.
 	Refused []ledger.Sighting
 
-	isCorrected bool // its times are converted to another clock
+	isConverted bool // its times are converted to another clock
 }
 
 // Contents say what a recording lacks, and what is wrong with it.
@@ -113,24 +116,33 @@ type Packet struct {
 	ledger.Sighting
 	Clock     Clock
 	IsFetched bool // it is the answer to a request, so it does not show that any line was working
+
+	// File is the number of the file in which our capture has stored it, or else 0. Unlike Time, it shows the order of two processes.
+	File uint64
 }
 
 func (p Packet) hasMessages() bool { return p.First < p.Next }
 
-// A Clock says who has measured a time.
-type Clock int
+// A Clock says who has measured a time. The zero value is that of the capture in a directory.
+type Clock struct {
+	Node  string // that has stored the time; see uptime.Process
+	Owner Owner
+}
 
-// The clocks.
+// An Owner says whose clock a node has used.
+type Owner int
+
+// The owners.
 const (
-	OurClock   Clock = iota
-	PeerClock        // that of another site, or of a file that was added to a recording
-	VenueClock       // the time within a fetched message
+	Us    Owner = iota // the node's own
+	Peer               // that of another site, or of a file that was added to a recording
+	Venue              // the time within a fetched message
 )
 
-// An Offset is the time of another clock minus ours, for a message that both have timed.
-// OurClock has offsets only if the copies of several nodes are read as one recording.
+// An Offset is the time of a clock minus that of a node, for a message that both have timed.
 type Offset struct {
 	Clock Clock
+	Base  string // that node
 	Ahead time.Duration
 }
 
@@ -141,11 +153,11 @@ type Result struct {
 	Hours   Times // that were judged; zero if the date needs no proof
 
 	Parts    []Part     // one for each of Facts.Takes
-	Unproved []Unproved // the times that may hide messages, in order
+	Unproved []Unproved // the times that may hide messages
 
-	UnusedLines []string // may carry a missing unit, so the verdict is at best intact
-	Offset      Offset   // is set if this offset has made the verdict worse
-	Trusted     []Clock  // the verdict rests on these clocks, which could not be compared with ours
+	UnusedLines []string      // may carry a missing unit, so the verdict is at best intact
+	ClockAhead  time.Duration // is set if the offset of a clock has made the verdict worse
+	Trusted     []Clock       // the verdict rests on these clocks, which could not be compared with ours
 }
 
 // An Absence says why a date has no recording to judge.
@@ -170,9 +182,10 @@ type Cause string
 
 // The causes.
 const (
-	Down        Cause = "down"         // No capture is known to have run.
-	Silent      Cause = "silent"       // A capture was running, but its lines delivered nothing of the channel.
-	DiskFull    Cause = "disk_full"    // A capture was running, but could not store its packets.
-	NoFile      Cause = "no_file"      // The time lies between two imported files.
-	ClockOffset Cause = "clock_offset" // Only another clock covers the time, and that clock differs from ours.
+	Down         Cause = "down"           // No capture is known to have run.
+	Silent       Cause = "silent"         // A capture was running, but its lines delivered nothing of the channel.
+	DiskFull     Cause = "disk_full"      // A capture was running, but could not store its packets.
+	NoFile       Cause = "no_file"        // The time lies between two imported files.
+	ClockOffset  Cause = "clock_offset"   // Only another clock covers the time, and that clock differs from ours.
+	ClockSetBack Cause = "clock_set_back" // The clock was set back across a restart, so the capture was down for an unknown time.
 )

@@ -10,6 +10,7 @@
 //  4. Without hours, an outage between two sessions or a silent channel gives at best intact.
 //  5. What the configuration names is expected. The file expected.go of package verify finds these names.
 //  6. Another clock must prove the hours both with and without its offset from ours. See clocks.go.
+//     Times prove nothing about an outage if a clock has stepped. See steps.go.
 //
 // This file has the rules 4 and 5. The folder testdata has examples of each rule.
 package judge
@@ -24,11 +25,8 @@ import (
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
-// These are the tolerances of the rules, together with Silence and Significant.
+// These are the tolerances of the rules, together with Silence, Significant and uptime.Brief.
 const (
-	// BriefOutage is too short to hide a session.
-	BriefOutage = time.Second
-
 	// LongestPause exceeds the heartbeat interval of each feed. A packet that is further
 	// from all others may have a wrong time, and confirms no change of take.
 	LongestPause = moldcast.Stamp(time.Minute)
@@ -71,7 +69,7 @@ func byGivenTimes(f Facts) Result {
 	r := Result{Hours: f.Hours}
 	switch {
 	case f.Kind == PeriodAlone, slices.ContainsFunc(d.takes, (*take).isRecorded):
-		r.Unproved = d.unprovedHours()
+		r.Unproved = append(d.unprovedHours(), f.hidden...)
 		r.checkLines(f)
 	case !d.hasHours():
 		r.Absence = Closed
@@ -107,6 +105,7 @@ func withoutHours(f Facts) (r Result) {
 	for _, gap := range d.proved.Missing(sessions) {
 		r.Unproved = append(r.Unproved, d.withCauses(d.outagesIn(gap))...)
 	}
+	r.Unproved = append(r.Unproved, f.hidden...)
 	isSilent := f.IsExpected && !f.reachesHours()
 	if isSilent && len(f.Takes) == 0 {
 		r.Absence = Unknown

@@ -3,9 +3,11 @@ package judge
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/uptime"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
@@ -151,7 +153,7 @@ func (d *day) missesBeginning(t *take) bool {
 // chosen returns the numbers that the user chose not to record. None of them may lie within the usual hours, so a holiday excuses nothing.
 func (d *day) chosen(t *take, usual enclosure) (all []moldcast.Range) {
 	reachesHours := t.InHours || t.seen.From < d.Usual.To && d.Usual.From <= t.seen.To
-	for _, stop := range d.Stops {
+	for _, stop := range d.Stops() {
 		skipped, between, isChosen := t.skippedBy(stop)
 		isOutside := between.To <= d.Usual.From || d.Usual.To <= between.From
 		switch {
@@ -166,14 +168,23 @@ func (d *day) chosen(t *take, usual enclosure) (all []moldcast.Range) {
 	return all
 }
 
+// Stops returns the times near a date with hours in which we did not record. That before the first process begins at 0.
+func (f Facts) Stops() []uptime.Outage {
+	const margin = moldcast.Stamp(time.Hour) // The packets next to a stop may be of another date.
+	return only(append(uptime.Outages(f.Processes), f.BetweenFiles...), func(stop uptime.Outage) bool {
+		isNear := stop.From-margin < f.Date.To && f.Date.From-margin < stop.To
+		return f.Kind == DateWithHours && isNear && stop.To != Forever
+	})
+}
+
 // skippedBy returns the numbers that the venue has sent during a stop, and the times of our packets around them. They
 // are chosen only if our lines were delivering next to that stop. Otherwise a running capture may have lost them.
-func (t *take) skippedBy(stop Stop) (skipped moldcast.Range, between Times, isChosen bool) {
+func (t *take) skippedBy(stop uptime.Outage) (skipped moldcast.Range, between Times, isChosen bool) {
 	var before, after Packet
 	skipped = ledger.Onward(1)
 	for _, p := range t.Packets {
 		switch {
-		case p.Clock != OurClock:
+		case p.Clock.Owner != Us:
 		case p.Time <= stop.From:
 			before = p
 			skipped.First = max(skipped.First, p.Next)

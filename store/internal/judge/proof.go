@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/uptime"
 )
 
 // This file has rule 2: which time is proved. The numbers of two packets of one take show all that
@@ -40,6 +41,7 @@ type take struct {
 
 	previous, next *take // to which a confirmed change links it, or nil
 	isUnconfirmed  bool  // see Scope
+	isReplaced     bool  // its heartbeats have continued beside a later take
 }
 
 // isPresent reports whether the take has a part in the hours.
@@ -60,8 +62,8 @@ func prove(f Facts) *day {
 	}
 	d.ordered = only(d.takes, func(t *take) bool { return len(t.Packets) > 0 })
 	slices.SortStableFunc(d.ordered, func(a, b *take) int { return cmp.Compare(a.seen.From, b.seen.From) })
-	d.watched.Add(f.Watched...)
-	d.receiving.Add(f.Watched...)
+	d.watched.Add(f.watchedTimes()...)
+	d.receiving.Add(f.watchedTimes()...)
 	for _, t := range d.ordered {
 		d.addTake(t)
 	}
@@ -71,16 +73,30 @@ func prove(f Facts) *day {
 	return d
 }
 
+// watchedTimes returns when any capture was running.
+func (f Facts) watchedTimes() []Times {
+	running := uptime.Running(f.Processes)
+	times := running.Within(Times{To: Forever})
+	outages := uptime.Outages(f.Processes)
+	if last := outages[len(outages)-1]; f.IsRunning && last.From > 0 { // A capture stores a sign of life only once a minute.
+		times = append(times, last.Times)
+	}
+	for _, w := range f.Watched {
+		times = append(times, w.Times)
+	}
+	return times
+}
+
 func summarize(facts Take, hours Times) *take {
 	t := &take{Take: facts, lowest: ledger.MaxSeq}
 	t.Packets = slices.SortedStableFunc(slices.Values(t.Packets), func(a, b Packet) int { return cmp.Compare(a.Time, b.Time) })
-	var reached [VenueClock + 1]moldcast.Seq
+	var reached [Venue + 1]moldcast.Seq
 	t.Packets = slices.DeleteFunc(t.Packets, func(p Packet) bool {
 		if p.hasMessages() {
-			reached[p.Clock] = max(reached[p.Clock], p.Next)
+			reached[p.Clock.Owner] = max(reached[p.Clock.Owner], p.Next)
 			return false
 		}
-		return p.Next < reached[p.Clock] // This is the heartbeat of an old site, or of a slow line.
+		return p.Next < reached[p.Clock.Owner] // This is the heartbeat of an old site, or of a slow line.
 	})
 	for _, p := range t.Packets {
 		t.seen.Add(p.Time)
@@ -108,6 +124,7 @@ func (d *day) addTake(t *take) {
 		// If its heartbeats go on beside the next take, they never showed that there was none.
 		isReplaced := next.succeeds(t) && t.outlasts(next)
 		if isReplaced && !d.wasAloneAfterClose(t, next) {
+			t.isReplaced = true
 			active.To = t.messages.To
 			until = min(until, next.seen.From)
 		}
@@ -121,7 +138,9 @@ func (d *day) addTake(t *take) {
 		return
 	}
 	var repeated ledger.TimeSet
-	repeated.Add(t.Repeated...)
+	for _, r := range t.Repeated {
+		repeated.Add(r.Times)
+	}
 	d.receiving.Remove(repeated.Missing(Times{From: over.From, To: t.seen.To})...)
 	var outages ledger.TimeSet
 	outages.Add(d.outagesIn(over)...)
@@ -154,30 +173,49 @@ func (d *day) wasAloneAfterClose(t, next *take) bool {
 func (d *day) outagesIn(period Times) []Times {
 	var outages ledger.TimeSet
 	for _, o := range d.receiving.Missing(Times{To: Forever}) {
-		if o.To-o.From >= moldcast.Stamp(BriefOutage) {
+		if o.To-o.From >= uptime.Brief {
 			outages.Add(o)
 		}
 	}
 	return outages.Within(period)
 }
 
-// addChange links two takes if no message can lie between them. A heartbeat or an end must have
-// confirmed the last number of the old one, and a line must have delivered message 1 right after that.
+// addChange links two takes if no message can lie between them. The packets of
+// one clock may show that where all together do not, because the clocks differ.
 func (d *day) addChange(old, next *take) {
+	change, isLinked := d.changeBetween(old, next)
+	for _, clock := range clocksOf(next.Packets) {
+		if !isLinked {
+			change, isLinked = d.changeBetween(old.timedBy(clock), next.timedBy(clock))
+		}
+	}
+	if !isLinked {
+		old.isUnconfirmed = !old.hours.hasEnd && next.hours.hasPacket
+		return
+	}
+	d.proved.Add(change)
+	old.next, next.previous = next, old
+}
+
+// changeBetween reports whether a heartbeat or an end has confirmed the last
+// number of the old take, and a line has delivered message 1 right after that.
+func (d *day) changeBetween(old, next *take) (change Times, isLinked bool) {
 	// An old site may repeat its heartbeat for hours, so the confirmation nearest to the change counts.
-	change := Times{From: min(max(next.seen.From, old.confirmed.From), old.confirmed.To), To: next.seen.From}
+	change = Times{From: min(max(next.seen.From, old.confirmed.From), old.confirmed.To), To: next.seen.From}
 	limit := min(old.silence(), LongestPause)
 	if old.HasEnded { // Only a whole take could be missing.
 		limit = LongestPause
 	}
 	isConfirmed := max(change.To-change.From, change.From-change.To) <= limit
 	wasReceiving := d.IsImported || !d.receiving.Lacks(change)
-	if !isConfirmed || !wasReceiving || next.lowest != 1 {
-		old.isUnconfirmed = !old.hours.hasEnd && next.hours.hasPacket
-		return
-	}
-	d.proved.Add(change)
-	old.next, next.previous = next, old
+	return change, isConfirmed && wasReceiving && next.lowest == 1
+}
+
+// timedBy returns the take as one clock has seen it.
+func (t *take) timedBy(clock Clock) *take {
+	facts := t.Take
+	facts.Packets = only(t.Packets, func(p Packet) bool { return p.Clock == clock })
+	return summarize(facts, Times{})
 }
 
 // closesASide reports whether a take outside the hours proves their beginning or end, by its link to one within them.

@@ -12,17 +12,19 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/uptime"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
 // TestScripts judges the timelines in testdata. The hours are 09:30-16:00. These arguments of "judge" change the day:
 //
 //	no-hours, holiday, early-close=13:00, period, now=12:00, not-expected, raw,
-//	lines=(live, dead, standby), vanished-unit, peer-ahead=37s, uncompared-peer
+//	lines=(live, dead, standby), vanished-unit, peer-ahead=(37s, 40s), uncompared-peer, y-ahead=37s
 //
 // Each line of a timeline begins with a time. A time of the day before has a minus, and one of the next day a plus.
 //
-//	start, stop, kill        of our capture
+//	start, stop, kill        of our capture; "start synchronized" has a time daemon
+//	watched 17:00            a peer was running from this time until that one
 //	file, eof                the edges of an imported file
 //	S 5..9                   a packet of the take S; numbers that it skips are a hole
 //	S ..500                  all messages up to 500 have arrived, the last one now
@@ -31,7 +33,8 @@ import (
 //	S fetched 5..9           these messages are stored without a measured time
 //	S doubt 4..10            a possible restart; "accepted", "damaged", "pruned" and "refused" take a range too
 //
-// A packet that ends with "peer" or "venue" has the time of that clock.
+// A packet that ends with "peer" or "venue" has the time of that clock. In a bucket, the lines of a
+// second node end with "@Y". The lines of each node are in the order in which they happened, whatever their times are.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
@@ -39,6 +42,10 @@ func TestScripts(t *testing.T) {
 			s.setDay(d.CmdArgs)
 			for line := range strings.Lines(d.Input) {
 				words := strings.Fields(line)
+				s.node = ""
+				if node, isOther := strings.CutPrefix(words[len(words)-1], "@"); isOther {
+					s.node, words = node, words[:len(words)-1]
+				}
 				s.add(s.at(words[0]), words[1:])
 			}
 			return s.describe(Day(s.finish(d.HasArg("raw"))))
@@ -57,7 +64,8 @@ type script struct {
 	names []string
 	held  map[string]*moldcast.Set
 	times map[string]*Times // of the messages and losses
-	stop  Stop
+	node  string            // of the current line
+	eof   uptime.Outage
 }
 
 func (s *script) at(text string) moldcast.Stamp {
@@ -96,8 +104,13 @@ func (s *script) setDay(args []datadriven.CmdArg) {
 		case "uncompared-peer":
 			s.HasUncomparedPeer = true
 		case "peer-ahead":
+			for _, value := range arg.Vals {
+				ahead, _ := time.ParseDuration(value)
+				s.Offsets = append(s.Offsets, Offset{Clock: Clock{Owner: Peer}, Ahead: ahead})
+			}
+		case "y-ahead":
 			ahead, _ := time.ParseDuration(arg.Vals[0])
-			s.Offsets = append(s.Offsets, Offset{PeerClock, ahead})
+			s.Offsets = append(s.Offsets, Offset{Clock: Clock{Node: "Y"}, Ahead: ahead}, Offset{Base: "Y", Ahead: -ahead})
 		case "raw":
 		default:
 			s.t.Fatalf("unknown argument %v", arg)
@@ -107,15 +120,26 @@ func (s *script) setDay(args []datadriven.CmdArg) {
 
 func (s *script) add(at moldcast.Stamp, words []string) {
 	switch name := words[0]; name {
-	case "start", "file":
-		s.stop.To = at
-		s.Stops = append(s.Stops, s.stop)
-		s.Watched = append(s.Watched, Times{From: at, To: Forever})
-		s.IsImported, s.IsRunning = name == "file", name == "start"
-	case "stop", "kill", "eof":
-		s.stop = Stop{Times{From: at}, name != "kill"}
-		s.Watched[len(s.Watched)-1].To = at
+	case "start":
+		s.Processes = append(s.Processes, uptime.Process{
+			Times: Times{From: at, To: at}, Node: s.node, FirstFile: uint64(len(s.Processes) + 1),
+			HasStart: true, IsSynchronized: slices.Contains(words, "synchronized"),
+		})
+		s.IsRunning = true
+	case "stop", "kill":
+		p := &s.Processes[len(s.Processes)-1]
+		p.To, p.IsOrderly = at, name == "stop"
 		s.IsRunning = false
+	case "watched":
+		s.Watched = append(s.Watched, Period{Times{From: at, To: s.at(words[1])}, Clock{Node: s.node, Owner: Peer}})
+	case "file":
+		s.eof.To = at
+		s.BetweenFiles = append(s.BetweenFiles, s.eof)
+		s.Watched = append(s.Watched, Period{Times: Times{From: at, To: Forever}})
+		s.IsImported = true
+	case "eof":
+		s.eof = uptime.Outage{Times: Times{From: at}, IsOrderly: true}
+		s.Watched[len(s.Watched)-1].To = at
 	default:
 		if s.held[name] == nil {
 			s.names = append(s.names, name)
@@ -136,8 +160,9 @@ func rangeOf(text string) (r moldcast.Range) {
 
 func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 	t, held := &s.Takes[slices.Index(s.names, name)], s.held[name]
-	p := Packet{Clock: map[string]Clock{"peer": PeerClock, "venue": VenueClock}[words[len(words)-1]]}
-	p.IsFetched = p.Clock == VenueClock
+	p := Packet{Clock: Clock{Node: s.node, Owner: map[string]Owner{"peer": Peer, "venue": Venue}[words[len(words)-1]]}}
+	p.IsFetched = p.Clock.Owner == Venue
+	p.File = uint64(len(s.Processes))
 	p.Time = at
 	argument := rangeOf(append(words, "")[1])
 	switch words[0] {
@@ -152,7 +177,7 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 			t.Packets[len(t.Packets)-1].Time -= 1e9
 			t.Packets = append(t.Packets, p)
 		}
-		t.Repeated = append(t.Repeated, Times{From: at - 5e9, To: p.Time})
+		t.Repeated = append(t.Repeated, Period{Times{From: at - 5e9, To: p.Time}, p.Clock})
 		if p.Next > cmp.Or(t.Seqs.Next, p.Next) {
 			s.times[name].Add(at)
 		}
@@ -177,7 +202,7 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 		r := rangeOf(words[0])
 		p.First, p.Next = cmp.Or(r.First, r.Next-1), r.Next
 		if r.First == 0 { // The message before it has arrived a moment earlier.
-			t.Packets = append(t.Packets, Packet{ledger.Sighting{First: p.First - 1, Next: p.First, Time: at - 1e6}, p.Clock, p.IsFetched})
+			t.Packets = append(t.Packets, Packet{ledger.Sighting{First: p.First - 1, Next: p.First, Time: at - 1e6}, p.Clock, p.IsFetched, p.File})
 		}
 		held.Add(moldcast.Range{First: cmp.Or(r.First, t.Seqs.Next), Next: r.Next})
 		t.Packets = append(t.Packets, p)
@@ -228,7 +253,7 @@ func (s *script) describe(r Result) string {
 	}
 	addIf(len(r.UnusedLines) > 0, "the lines %v may carry a missing unit", r.UnusedLines)
 	for _, clock := range r.Trusted {
-		addIf(true, "it trusts the clock of the %s", []string{"host", "peer", "venue"}[clock])
+		addIf(true, "it trusts the clock of the %s", []string{"node", "peer", "venue"}[clock.Owner]+strings.TrimSuffix(" "+clock.Node, " "))
 	}
 	return strings.Join(lines, "\n")
 }

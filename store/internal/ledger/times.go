@@ -1,8 +1,13 @@
 package ledger
 
 import (
+	"math"
+
 	"github.com/moldtape/moldtape/moldcast"
 )
+
+// Forever is the end of a period that has none.
+const Forever = moldcast.Stamp(math.MaxInt64)
 
 // Times are the earliest and the latest of some times. Both are 0 if there is none.
 type Times struct {
