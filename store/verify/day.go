@@ -76,6 +76,9 @@ const (
 	Unknown     = judge.Unknown
 )
 
+// LongestChange is the longest pause across which a verdict links two takes.
+const LongestChange = judge.LongestPause
+
 // Period is the time that a verdict is about. A zero time means the beginning or the end
 // of the recording.
 type Period struct {

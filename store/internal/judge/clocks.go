@@ -121,11 +121,7 @@ func (c conversion) convert(t Times, clock Clock) Times {
 
 // uncomparedClocks returns those that have timed a packet, and were never measured. The clock of a single node needs no measurement.
 func (f Facts) uncomparedClocks() []Clock {
-	var packets []Packet
-	for _, t := range f.Takes {
-		packets = append(packets, t.Packets...)
-	}
-	clocks := clocksOf(packets)
+	clocks := f.clocks()
 	nodes := len(only(clocks, func(c Clock) bool { return c.Owner == Us }))
 	return only(clocks, func(c Clock) bool {
 		isCompared := slices.ContainsFunc(f.Offsets, func(o Offset) bool { return o.Clock == c })
@@ -134,10 +130,13 @@ func (f Facts) uncomparedClocks() []Clock {
 	})
 }
 
-func clocksOf(packets []Packet) (clocks []Clock) {
-	for _, p := range packets {
-		if !slices.Contains(clocks, p.Clock) {
-			clocks = append(clocks, p.Clock)
+// clocks returns those that have timed a packet.
+func (f Facts) clocks() (clocks []Clock) {
+	for _, t := range f.Takes {
+		for _, p := range t.Packets {
+			if !slices.Contains(clocks, p.Clock) {
+				clocks = append(clocks, p.Clock)
+			}
 		}
 	}
 	return clocks

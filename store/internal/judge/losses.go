@@ -113,7 +113,7 @@ func (s Scope) isDoubtedBy(d moldcast.Doubt) bool {
 func (d *day) scopeOf(t *take) Scope {
 	usual := t.enclose(d.Usual)
 	s := Scope{
-		AlwaysCounts: t.isPresent() || t.closesASide(), NeedsNoProof: !d.hasHours(),
+		AlwaysCounts: t.isPresent() || t.closesASide, NeedsNoProof: !d.hasHours(),
 		Date: d.Date, DateSeqs: t.enclose(d.Date).seqs, Skipped: d.chosen(t, usual), HasStart: true, HasEnd: true,
 	}
 	s.MissesBeginning = d.missesBeginning(t)
@@ -124,9 +124,9 @@ func (d *day) scopeOf(t *take) Scope {
 	switch {
 	case t.isPresent():
 		s.HoursSeqs = t.hours.seqs
-		s.HasStart = t.hours.hasStart || t.previous != nil
-		s.HasEnd = t.hours.hasEnd || t.next != nil
-		s.IsOutside, s.IsUnconfirmed = t.hours.isOutside, t.isUnconfirmed
+		s.HasStart = t.hours.hasStart || t.hasPrevious
+		s.HasEnd = t.hours.hasEnd || t.hasNext
+		s.IsOutside, s.IsUnconfirmed = t.hours.isOutside, d.isUnconfirmed(t)
 	case usual.hasMessage && t.Seqs.First > 1:
 		s.HasStart = usual.hasStart // The venue has traded on a holiday, and we have joined late.
 	}

@@ -33,15 +33,17 @@ type take struct {
 	Take
 	hours enclosure
 
-	seen      Times        // the first and the last packet
-	active    Times        // likewise, without the ends
-	messages  Times        // likewise, of the packets with messages
-	confirmed Times        // likewise, of the heartbeats and ends that follow all messages
-	lowest    moldcast.Seq // that a line has delivered or announced, at any site
+	seen      Times // the first and the last packet
+	active    Times // likewise, without the ends
+	messages  Times // likewise, of the packets with messages
+	confirmed Times // likewise, of the heartbeats and ends that follow all messages
 
-	previous, next *take // to which a confirmed change links it, or nil
-	isUnconfirmed  bool  // see Scope
-	isReplaced     bool  // its heartbeats have continued beside a later take
+	lowest moldcast.Seq   // that a line has delivered or announced, at any site
+	began  moldcast.Stamp // the time of message 1, or 0; after a clock was set back, later packets have lower times
+
+	hasPrevious, hasNext bool // a confirmed change links it to another take
+	closesASide          bool // that link proves the beginning or the end of a take within the hours
+	isReplaced           bool // its heartbeats have continued beside a later take
 }
 
 // isPresent reports whether the take has a part in the hours.
@@ -62,13 +64,17 @@ func prove(f Facts) *day {
 	}
 	d.ordered = only(d.takes, func(t *take) bool { return len(t.Packets) > 0 })
 	slices.SortStableFunc(d.ordered, func(a, b *take) int { return cmp.Compare(a.seen.From, b.seen.From) })
-	d.watched.Add(f.watchedTimes()...)
-	d.receiving.Add(f.watchedTimes()...)
+	watched := f.watchedTimes()
+	d.watched.Add(watched...)
+	d.receiving.Add(watched...)
 	for _, t := range d.ordered {
 		d.addTake(t)
 	}
-	for i := 1; i < len(d.ordered); i++ {
-		d.addChange(d.ordered[i-1], d.ordered[i])
+
+	// The pause between two takes is exact only if one clock has timed both sides. So each clock is also tried alone.
+	d.addChanges(d.ordered)
+	for _, clock := range f.clocks() {
+		d.addChanges(d.timedBy(clock))
 	}
 	return d
 }
@@ -108,6 +114,9 @@ func summarize(facts Take, hours Times) *take {
 		}
 		if p.First == t.Seqs.Next {
 			t.confirmed.Add(p.Time)
+		}
+		if p.First == 1 {
+			t.began = cmp.Or(t.began, p.Time)
 		}
 		if !p.IsFetched {
 			t.lowest = min(t.lowest, p.First)
@@ -180,47 +189,52 @@ func (d *day) outagesIn(period Times) []Times {
 	return outages.Within(period)
 }
 
-// addChange links two takes if no message can lie between them. The packets of
-// one clock may show that where all together do not, because the clocks differ.
-func (d *day) addChange(old, next *take) {
-	change, isLinked := d.changeBetween(old, next)
-	for _, clock := range clocksOf(next.Packets) {
-		if !isLinked {
-			change, isLinked = d.changeBetween(old.timedBy(clock), next.timedBy(clock))
+// addChanges links each two takes between which no message can lie. It gets d.ordered, or the result
+// of timedBy. It tries all pairs, because a wrong clock may have put the takes into a wrong order.
+func (d *day) addChanges(seen []*take) {
+	for i, old := range seen {
+		for j, next := range seen {
+			if change, isConfirmed := d.changeBetween(old, next); isConfirmed && i != j {
+				d.proved.Add(change)
+				link(d.ordered[i], d.ordered[j])
+			}
 		}
 	}
-	if !isLinked {
-		old.isUnconfirmed = !old.hours.hasEnd && next.hours.hasPacket
-		return
-	}
-	d.proved.Add(change)
-	old.next, next.previous = next, old
 }
 
 // changeBetween reports whether a heartbeat or an end has confirmed the last
-// number of the old take, and a line has delivered message 1 right after that.
-func (d *day) changeBetween(old, next *take) (change Times, isLinked bool) {
+// number of the old take, and a line has delivered message 1 of the next one right after that.
+func (d *day) changeBetween(old, next *take) (change Times, isConfirmed bool) {
 	// An old site may repeat its heartbeat for hours, so the confirmation nearest to the change counts.
-	change = Times{From: min(max(next.seen.From, old.confirmed.From), old.confirmed.To), To: next.seen.From}
+	change = Times{From: min(max(next.began, old.confirmed.From), old.confirmed.To), To: next.began}
 	limit := min(old.silence(), LongestPause)
 	if old.HasEnded { // Only a whole take could be missing.
 		limit = LongestPause
 	}
-	isConfirmed := max(change.To-change.From, change.From-change.To) <= limit
-	wasReceiving := d.IsImported || !d.receiving.Lacks(change)
-	return change, isConfirmed && wasReceiving && next.lowest == 1
+	isPrompt := max(change.To-change.From, change.From-change.To) <= limit
+	return change, next.lowest == 1 && isPrompt && (d.IsImported || !d.receiving.Lacks(change))
 }
 
-// timedBy returns the take as one clock has seen it.
-func (t *take) timedBy(clock Clock) *take {
-	facts := t.Take
-	facts.Packets = only(t.Packets, func(p Packet) bool { return p.Clock == clock })
-	return summarize(facts, Times{})
+func link(old, next *take) {
+	old.hasNext = true
+	next.hasPrevious = true
+	old.closesASide = old.closesASide || next.isPresent() && !next.hours.hasStart
+	next.closesASide = next.closesASide || old.isPresent() && !old.hours.hasEnd
 }
 
-// closesASide reports whether a take outside the hours proves their beginning or end, by its link to one within them.
-func (t *take) closesASide() bool {
-	provesStart := t.next != nil && t.next.isPresent() && !t.next.hours.hasStart
-	provesEnd := t.previous != nil && t.previous.isPresent() && !t.previous.hours.hasEnd
-	return provesStart || provesEnd
+// timedBy returns d.ordered with only the packets of one clock.
+func (d *day) timedBy(clock Clock) (takes []*take) {
+	for _, t := range d.ordered {
+		facts := t.Take
+		facts.Packets = only(t.Packets, func(p Packet) bool { return p.Clock == clock })
+		takes = append(takes, summarize(facts, Times{}))
+	}
+	return takes
+}
+
+// isUnconfirmed reports whether another take follows t within the hours, and nothing shows that t was over by then.
+func (d *day) isUnconfirmed(t *take) bool {
+	next := slices.Index(d.ordered, t) + 1
+	isFollowed := 0 < next && next < len(d.ordered) && d.ordered[next].hours.hasPacket
+	return isFollowed && !t.hasNext && !t.hours.hasEnd
 }

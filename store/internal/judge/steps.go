@@ -18,10 +18,11 @@ import (
 func (d *day) hiddenOutages() (all []Unproved) {
 	for previous, next := range uptime.Restarts(d.Processes) {
 		r := d.restartOf(previous, next)
+		highest := max(r.stopped, next.From) // that the clock has shown before the first packet of the next process
 		var outage Unproved
 		switch {
-		case r.stopped > r.started+uptime.Brief:
-			outage = Unproved{Times{From: r.started, To: r.stopped}, ClockSetBack}
+		case highest > r.started+uptime.Brief:
+			outage = Unproved{Times{From: r.started, To: highest}, ClockSetBack}
 		case r.started >= r.stopped+uptime.Brief && d.hasOtherClockStepped(r.clock.Node):
 			outage = Unproved{Times{From: r.stopped, To: r.started}, ClockOffset}
 		default:
