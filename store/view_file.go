@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/inventory"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
@@ -57,6 +58,14 @@ type File struct {
 
 	run     *run
 	segment *storedSegment
+}
+
+// Spans returns the ranges of its messages. A journal has only one, which may include holes.
+func (f File) Spans() []ledger.TimedRange {
+	if f.State == InJournal {
+		return []ledger.TimedRange{f.Bounds}
+	}
+	return f.Ranges
 }
 
 // FileOf describes a segment that a Backend has found. The upload may be nil.

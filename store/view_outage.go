@@ -152,15 +152,22 @@ func processesOf(files []File) []*process {
 // has written an imported file. It does no I/O.
 func Watched(views ...*View) *TimeSet {
 	watched := WatchedHere(views...)
+	watched.Add(WatchedElsewhere(views...)...)
+	return watched
+}
+
+// WatchedElsewhere is Watched with only the sources of repairs. The periods are in order, and do not touch.
+func WatchedElsewhere(views ...*View) []Times {
+	var watched TimeSet
 	for _, v := range views {
 		watched.Add(Witnessed(v).Watched...)
 	}
-	return watched
+	return watched.Within(Times{To: Forever})
 }
 
 // WatchedHere is Watched without the sources of repairs.
 func WatchedHere(views ...*View) *TimeSet {
-	watched := uptime.Running(ProcessesOf(views...))
+	watched := uptime.Reported(ProcessesOf(views...))
 	watched.Add(ImportedTimes(FilesOf(views))...)
 	return &watched
 }
@@ -209,6 +216,19 @@ func Witnessed(v *View) (all Witness) {
 		}
 	}
 	return all
+}
+
+// SourceOffsets returns the offsets of other clocks that repairs and imports have measured for a recording. It does no I/O.
+func SourceOffsets(v *View) (offsets []judge.Offset) {
+	for f := range v.Files() {
+		for _, w := range f.Witnesses {
+			if w.Offset != nil {
+				peer := judge.Clock{Node: f.Uploader(), Owner: judge.Peer}
+				offsets = append(offsets, judge.Offset{Clock: peer, Base: peer.Node, Ahead: time.Duration(*w.Offset)})
+			}
+		}
+	}
+	return offsets
 }
 
 // PacketTimes returns the times of the first and the last packet of a recording, at any site. It does no I/O.

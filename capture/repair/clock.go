@@ -39,8 +39,8 @@ func (s *server) lastReceived(ctx context.Context, below moldcast.Seq) (none sto
 	return none, err
 }
 
-// storeOffset measures the clock of the current source if that adds something now, or has done so without a measurement.
-func (f *filler) storeOffset(ctx context.Context, adds bool) error {
+// storeOffsets measures the clock of the current source if that adds something now, or has done so without a measurement.
+func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
 	src, isTimed := f.src.(timedSource)
 	if !isTimed {
 		return nil
@@ -50,23 +50,49 @@ func (f *filler) storeOffset(ctx context.Context, adds bool) error {
 			return err
 		}
 	}
-	v := f.w.View()
-	stored, wasUsed := storedOffsets(v, f.src.Name())
+	stored, wasUsed := storedOffsets(f.w.View(), f.src.Name())
 	isDue := adds || wasUsed && len(stored) == 0
 	if !isDue {
 		return nil
 	}
-	own := listing.OwnTimes(v)
-	for _, below := range []moldcast.Seq{own.Bounds().First + 1, own.Bounds().Next} { // A clock may step between our first message and the last.
-		offset, err := listing.MeasureOffset(ctx, v, src.lastReceived, below)
-		if err != nil {
-			return fmt.Errorf("the clock of %s cannot be compared with ours: %w; run the repair again", f.src.Name(), err)
+	own := listing.OwnTimes(f.w.View())
+	measured, err := listing.MeasureOffsets(ctx, f.w.View(), src.lastReceived, own.Bounds())
+	if err != nil {
+		return fmt.Errorf("the clock of %s cannot be compared with ours: %w; run the repair again", f.src.Name(), err)
+	}
+	f.addOffsets(f.src.Name(), measured)
+
+	// Relayed times must prove the hours with the same offsets as at the source. Otherwise our copy could be better than the source.
+	if f.relay != nil {
+		if len(measured) == 0 { // The verdict then trusts the clock of the source.
+			measured = []moldcast.Stamp{0}
 		}
-		isSame := func(other moldcast.Stamp) bool { return time.Duration(*offset-other).Abs() <= sameOffset }
-		if offset != nil && !slices.ContainsFunc(stored, isSame) {
-			stored = append(stored, *offset)
-			f.w.AddWitness(store.Witness{Source: f.src.Name(), Offset: offset})
+		f.addOffsets("the sources of "+f.src.Name(), []moldcast.Stamp{slices.Min(measured) + f.relay.Lowest, slices.Max(measured) + f.relay.Highest})
+	}
+	return nil
+}
+
+// addOffsets stores those offsets of a source that the recording does not have yet.
+func (f *filler) addOffsets(source string, offsets []moldcast.Stamp) {
+	stored, _ := storedOffsets(f.w.View(), source)
+	for _, offset := range offsets {
+		isSame := func(other moldcast.Stamp) bool { return time.Duration(offset-other).Abs() <= sameOffset }
+		if !slices.ContainsFunc(stored, isSame) {
+			stored = append(stored, offset)
+			f.w.AddWitness(store.Witness{Source: source, Offset: &offset})
 		}
+	}
+}
+
+// foreignRelay returns what the current source has learned from other clocks, if that is new to us. Otherwise it returns nil.
+// With two sites, the source has learned it all from us, and we have each sample with exactly the same time.
+func (f *filler) foreignRelay() *listing.Relay {
+	if !f.isListed() || f.pair.theirs.Relayed == nil {
+		return nil
+	}
+	relay := f.pair.theirs.Relayed
+	if slices.ContainsFunc(relay.Samples, func(s store.Sighting) bool { return !f.hadPacket(s) }) {
+		return relay
 	}
 	return nil
 }

@@ -101,13 +101,12 @@ func (f *filler) noteEndMessage() {
 	}
 }
 
-// adoptEvidence stores the packets that a listed source has seen within our numbers. Its watch
-// also shows that nothing else was sent, so that counts only if we know of all its messages, and it has our last one.
+// adoptEvidence stores what a listed source has seen of our take, because a verdict may need that to prove the hours.
 func (f *filler) adoptEvidence(ctx context.Context) error {
 	if !f.isListed() {
 		return nil
 	}
-	v, theirs := f.w.View(), f.theirs
+	v, ours, theirs := f.w.View(), f.pair.ours, f.pair.theirs
 	if lacking := (moldcast.Range{First: v.Extent().Next, Next: theirs.Extent.Next}); !lacking.Empty() {
 		return fmt.Errorf("the messages %v of %s were not fetched, because the lines still deliver, or no common message shows their take", lacking, f.src.Name())
 	}
@@ -115,46 +114,69 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 		return nil
 	}
 	isPeer := theirs.View == nil
-	if known := min(f.ours.Extent.First, theirs.Extent.First); f.beginning.IsOptional && isPeer && known > v.Extent().First {
+	if known := min(ours.Extent.First, theirs.Extent.First); f.beginning.IsOptional && isPeer && known > v.Extent().First {
 		f.w.JoinAt(known)
 	}
-	w := store.Witness{Source: f.src.Name()}
-	within := v.Extent().Intersect(theirs.Extent)
-	known := slices.Concat(f.ours.Packets, store.Witnessed(v).Packets)
-	w.Packets = slices.DeleteFunc(slices.Clone(theirs.Packets), func(s store.Sighting) bool {
-		isInDoubt := s.Time <= f.since || !theirs.Declared(s.Seqs().Widen()).Empty()
-		isKnown := slices.ContainsFunc(known, func(o store.Sighting) bool { return isSamePacket(s, o) })
-		return !within.Includes(s.Seqs()) || isInDoubt || isKnown || f.hadPacket(s)
-	})
-	if within == theirs.Extent && within.Next == v.Extent().Next {
+	seen := theirs.Witness
+	if f.relay != nil {
+		seen.Packets = slices.Concat(seen.Packets, f.relay.Packets)
+		seen.Watched = slices.Concat(seen.Watched, f.relay.Watched)
+		seen.Repeated = slices.Concat(seen.Repeated, f.relay.Repeated)
+	}
+	w := store.Witness{Source: f.src.Name(), Packets: f.newPackets(seen.Packets)}
+
+	// The running times of the source show that the venue has sent nothing but the messages that the source knows.
+	// So these times are evidence for us only if we know of all those messages, and the source has our last one.
+	if v.Extent().Includes(theirs.Extent) && theirs.Extent.Next == v.Extent().Next {
 		var repeated store.TimeSet
-		repeated.Add(f.ours.Repeated...)
-		// A source with other times of packets may have another clock. Its watch may then cover more of our outages than it seems to.
-		w.Watched = only(theirs.Watched, func(t store.Times) bool { return len(w.Packets) > 0 || store.Watched(v).Lacks(t) })
-		w.Repeated = only(theirs.Repeated, repeated.Lacks)
+		repeated.Add(ours.Repeated...)
+		w.Repeated = only(seen.Repeated, repeated.Lacks)
+
+		// If its packets have other times than ours, its clock may differ. A time that we seem to have watched too may then be one of our outages.
+		mayHaveOtherClock := len(w.Packets) > 0
+		w.Watched = only(seen.Watched, func(t store.Times) bool { return mayHaveOtherClock || store.Watched(v).Lacks(t) })
 	}
 	if len(w.Packets)+len(w.Watched)+len(w.Repeated) == 0 {
 		return nil
 	}
-	if err := f.storeOffset(ctx, true); err != nil { // Without it, these times would be trusted as they are.
+	if err := f.storeOffsets(ctx, true); err != nil { // Without it, these times would be trusted as they are.
 		return err
 	}
 	f.w.AddWitness(w)
 	return nil
 }
 
+// newPackets returns those packets of the listed source that lie within our numbers, and add something to ours.
+//
+// A packet that we have received at the same time adds nothing, except at a change of take whose other side we have missed.
+// The clock of the source then links both takes alone, so the link holds even if our clock steps on that day.
+func (f *filler) newPackets(listed []store.Sighting) []store.Sighting {
+	v, ours, theirs := f.w.View(), f.pair.ours, f.pair.theirs
+	within := v.Extent().Intersect(theirs.Extent)
+	witnessed := store.Witnessed(v).Packets
+	return slices.DeleteFunc(slices.Clone(listed), func(s store.Sighting) bool {
+		isInDoubt := s.Time <= f.pair.since || !theirs.Declared(s.Seqs().Widen()).Empty()
+		isStored := hasSamePacket(witnessed, s) || f.hadPacket(s)
+		addsNothing := hasSamePacket(ours.Packets, s) && !f.pair.isAtMissedChange
+		return !within.Includes(s.Seqs()) || isInDoubt || isStored || addsNothing
+	})
+}
+
 // hadPacket reports whether we had a packet with exactly this time before. The source may have copied it from us.
 func (f *filler) hadPacket(s store.Sighting) bool {
 	ours := pieceAt(f.w.View(), s.First)
 	isEqual := ours.Range() == s.Seqs() && ours.Time == s.Time
-	return isEqual && ours.Flags&moldcast.Repaired == 0 && !f.stored.Overlaps(s.Seqs())
+	hadMessage := isEqual && ours.Flags&moldcast.Repaired == 0 && !f.stored.Overlaps(s.Seqs())
+	return hadMessage || slices.Contains(f.pair.ours.Packets, s)
 }
 
-// isSamePacket reports whether two sites have seen one packet.
-func isSamePacket(a, b store.Sighting) bool {
-	apart := time.Duration(a.Time - b.Time).Abs()
-	a.Time = b.Time
-	return a == b && apart < continuity.ReorderWindow
+// hasSamePacket reports whether a list has a packet that another site has seen at about the same time.
+func hasSamePacket(list []store.Sighting, other store.Sighting) bool {
+	return slices.ContainsFunc(list, func(s store.Sighting) bool {
+		apart := time.Duration(s.Time - other.Time).Abs()
+		s.Time = other.Time
+		return s == other && apart < continuity.ReorderWindow
+	})
 }
 
 // extendForwards stores the messages of a request server that follow the head. It does not say

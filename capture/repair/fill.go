@@ -59,14 +59,14 @@ type filler struct {
 	shown moldcast.Set  // the boundaries that equal answers of any source have covered
 
 	// These describe the use of the current source.
-	src          source
-	ours, theirs *listing.Recording // nil unless a survey has chosen it
-	since        moldcast.Stamp     // see pair
-	isSameTake   bool
-	table        *continuity.Table
-	delivered    moldcast.Set   // it has these messages as they are stored now
-	lastTime     moldcast.Stamp // its time for the last compared message, or 0
-	stored       moldcast.Set   // the part of them that it has added
+	src        source
+	pair       pair           // zero unless a survey has chosen the source
+	relay      *listing.Relay // see foreignRelay
+	isSameTake bool
+	table      *continuity.Table
+	delivered  moldcast.Set   // it has these messages as they are stored now
+	lastTime   moldcast.Stamp // its time for the last compared message, or 0
+	stored     moldcast.Set   // the part of them that it has added
 }
 
 // after adds an earlier result for the same recording.
@@ -80,7 +80,7 @@ func (r Result) after(earlier Result) Result {
 }
 
 // isListed reports whether a survey has chosen the current source.
-func (f *filler) isListed() bool { return f.theirs != nil }
+func (f *filler) isListed() bool { return f.pair.theirs != nil }
 
 func newFiller(log *slog.Logger, by string, found verify.Report) *filler {
 	f := &filler{by: by, found: found, log: log, progress: rate.Sometimes{Interval: logEvery}}
@@ -110,7 +110,7 @@ func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 		earlier := f.Messages
 		err := f.useSource(ctx, src)
 		if hasAdded := f.Messages > earlier; hasAdded || err == nil { // What a failed source has added stays.
-			err = errors.Join(err, f.storeOffset(ctx, hasAdded))
+			err = errors.Join(err, f.storeOffsets(ctx, hasAdded))
 		}
 		if f.fatal == nil {
 			f.fatal = ctx.Err()
@@ -149,9 +149,8 @@ func (f *filler) remaining(head moldcast.Seq) moldcast.HoleList {
 func (f *filler) useSource(ctx context.Context, src source) error {
 	p, isListed := src.(pair)
 	f.src = cmp.Or(p.source, src)
-	f.ours = p.ours
-	f.theirs = p.theirs
-	f.since = p.since
+	f.pair = p
+	f.relay = f.foreignRelay()
 	// Before our first message, only the times and numbers of heartbeats can show the take.
 	f.isSameTake = isListed && f.w.View().Activity().LastTime == 0 && skipBetween(p.ours, p.theirs) == 0
 	if f.isSameTake && !f.beginning.IsUnwanted {

@@ -172,13 +172,13 @@ func (f *filler) combineSites() {
 		return
 	}
 	for _, hole := range f.delivered.Missing(f.delivered.Bounds()) {
-		if !f.held.Overlaps(hole) && f.theirs.Declared(hole.Widen()).Empty() {
+		if !f.held.Overlaps(hole) && f.pair.theirs.Declared(hole.Widen()).Empty() {
 			f.shown.Add(continuity.Boundaries(hole.Widen()))
 		}
 	}
-	for _, ours := range f.ours.Failovers {
+	for _, ours := range f.pair.ours.Failovers {
 		confirms := func(theirs moldcast.Doubt) bool { return theirs.Range == ours.Range && theirs.Time != ours.Time }
-		if slices.ContainsFunc(f.theirs.Failovers, confirms) && f.delivered.Includes(ours.Range) {
+		if slices.ContainsFunc(f.pair.theirs.Failovers, confirms) && f.delivered.Includes(ours.Range) {
 			f.shown.Add(continuity.Boundaries(ours.Range))
 		}
 	}

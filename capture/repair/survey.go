@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/listing"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // This file finds out which recordings of two sites hold the same take. Take numbers are local to
@@ -40,6 +41,8 @@ type pair struct {
 	source
 	since     moldcast.Stamp // Their earlier packets are of another take that begins alike.
 	agreement compare.Agreement
+
+	isAtMissedChange bool // see survey.isAtMissedChange
 }
 
 func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query) (s *survey, err error) {
@@ -99,6 +102,7 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 				continue
 			}
 			p := pair{ours: ours, theirs: theirs, source: site.open(theirs), since: s.endOfEarlier(ours)}
+			p.isAtMissedChange = s.isAtMissedChange(theirs)
 			if err := p.compare(ctx); err != nil {
 				return err
 			}
@@ -120,6 +124,17 @@ func (s *survey) endOfEarlier(r *listing.Recording) (last moldcast.Stamp) {
 		}
 	}
 	return last
+}
+
+// isAtMissedChange reports whether the other site has seen a change to or from one of its takes, and we lack the far side of that change.
+func (s *survey) isAtMissedChange(theirs *listing.Recording) bool {
+	isMissed := func(seen store.Sighting) bool {
+		isNear := theirs.From-verify.LongestChange <= seen.Time && seen.Time <= theirs.To+verify.LongestChange
+		return isNear && !slices.ContainsFunc(s.ours, func(r *listing.Recording) bool { return hasSamePacket(r.Packets, seen) })
+	}
+	return slices.ContainsFunc(s.theirs, func(o *listing.Recording) bool {
+		return o != theirs && o.Channel == theirs.Channel && slices.ContainsFunc(o.Packets, isMissed)
+	})
 }
 
 // haveOneSession reports whether a capture would have to decide between two recordings.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/judge"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
@@ -54,11 +55,41 @@ type Recording struct {
 
 	store.Witness
 
+	// Relayed is set if a source of the channel has another clock; see Offered. Version 1.2 ignores it.
+	Relayed *Relay `json:"relayed,omitempty"`
+
 	Probed store.Sighting `json:"probed,omitzero"` // the answer to Query.Probe
 
 	View *store.View `json:"-"` // nil in the list of another node
 
-	isOnlyOurs bool // the Witness has nothing from our sources; see Offered
+	wereLinesSilent bool // no stored packet of a line shows the last number; see addPackets
+}
+
+// A Relay has what the sources of a site have seen of a recording. Its times are those of their clocks.
+type Relay struct {
+	store.Witness
+
+	// Samples are messages with these times, also those that the Witness leaves out. A site can tell by them whether the times are its own.
+	Samples []store.Sighting `json:"samples,omitempty"`
+
+	// Lowest and Highest enclose the offsets of these clocks from that of the site, in nanoseconds. They also enclose 0.
+	Lowest  moldcast.Stamp `json:"lowest_offset_ns"`
+	Highest moldcast.Stamp `json:"highest_offset_ns"`
+}
+
+// relayOf returns a Relay without a Witness. It is nil if all sources of some recordings have our clock.
+func relayOf(views []*store.View) *Relay {
+	var r Relay
+	for _, v := range views {
+		for _, o := range judge.Significant(store.SourceOffsets(v)) {
+			r.Lowest = min(r.Lowest, moldcast.Stamp(o.Ahead))
+			r.Highest = max(r.Highest, moldcast.Stamp(o.Ahead))
+		}
+	}
+	if r.Lowest == r.Highest {
+		return nil
+	}
+	return &r
 }
 
 // Ref names the recording in its archive.
@@ -86,8 +117,8 @@ func (r *Recording) Declared(seqs moldcast.Range) (bounds moldcast.Range) {
 
 // Offered is All for another site. It leaves out the void and the pruned recordings.
 //
-// That site takes each time in the list for one of our clock. So if a source of a channel has another clock, the
-// list lacks what we have learned from sources. Otherwise a site could get its own times back, and use them to cover its outage.
+// That site takes each time in a Witness for one of our clock. So if a source of a channel has another clock, all that
+// we have learned from sources is listed apart. Otherwise a site could get its own times back, and use them to cover its outage.
 func Offered(ctx context.Context, a *store.Archive, q Query) ([]*Recording, error) {
 	all, err := describeAll(ctx, a, q, true)
 	return slices.DeleteFunc(all, func(r *Recording) bool { return r.View.Activity().IsVoid() || r.View.Info().IsPruned() }), err
@@ -112,6 +143,10 @@ func describeAll(ctx context.Context, a *store.Archive, q Query, needsOneClock b
 			all = append(all, Describe(v))
 		}
 	}
+	relays := map[string]*Relay{}
+	for channel := range views {
+		relays[channel] = relayOf(views[channel])
+	}
 	slices.SortStableFunc(all, func(a, b *Recording) int { return cmp.Compare(b.From, a.From) })
 	next := map[string]moldcast.Stamp{} // when the following recording of each channel begins
 	for _, r := range all {
@@ -122,18 +157,16 @@ func describeAll(ctx context.Context, a *store.Archive, q Query, needsOneClock b
 		if r.From == 0 || r.From > q.To || max(r.To, until) < q.From {
 			continue
 		}
-		watched := store.Watched
-		r.isOnlyOurs = needsOneClock && hasOtherClock(views[r.Channel])
-		if r.isOnlyOurs {
-			watched = store.WatchedHere
-		}
-		if !slices.ContainsFunc(r.View.Info().Doubts, moldcast.Doubt.IsOpenLoss) {
-			r.Watched = watched(views[r.Channel]...).Within(store.Times{From: r.From, To: min(until, q.To)})
+		if relay := relays[r.Channel]; relay != nil && needsOneClock {
+			r.Relayed = new(*relay)
 		}
 		if !q.IsBrief {
 			if err := r.addPackets(ctx, slices.Concat(q.Borders, []moldcast.Stamp{until})); err != nil {
 				return nil, err
 			}
+		}
+		if !slices.ContainsFunc(r.View.Info().Doubts, moldcast.Doubt.IsOpenLoss) {
+			r.addWatched(views[r.Channel], store.Times{From: r.From, To: min(until, q.To)})
 		}
 		if q.Probe.Recording == r.Ref().String() {
 			r.Probed, err = LastReceived(ctx, r.View, q.Probe.Below)
@@ -147,12 +180,34 @@ func describeAll(ctx context.Context, a *store.Archive, q Query, needsOneClock b
 	return list, nil
 }
 
-// hasOtherClock reports whether the clock of any source differs from ours.
-func hasOtherClock(views []*store.View) bool {
-	differs := func(w store.Witness) bool {
-		return w.Offset != nil && time.Duration(*w.Offset).Abs() > moldcast.ClockSkew
+// addWatched follows addPackets. It takes all recordings of the channel, and the time in which r was the newest one.
+func (r *Recording) addWatched(channel []*store.View, within store.Times) {
+	watched := new(store.TimeSet)
+	if !r.wereLinesSilent { // Otherwise they would not have shown another session.
+		watched = store.WatchedHere(channel...)
 	}
-	return slices.ContainsFunc(store.FilesOf(views), func(f store.File) bool { return slices.ContainsFunc(f.Witnesses, differs) })
+	if r.Relayed == nil {
+		watched.Add(store.WatchedElsewhere(channel...)...)
+	} else {
+		r.Relayed.keepCertain(channel, within)
+	}
+	r.Watched = watched.Within(within)
+}
+
+// keepCertain sets the running times that hold on each clock, and drops each packet that an offset could move across an outage.
+// The other site cannot tell our clock from those of our sources, so the times of one could cover an outage that the other shows.
+func (r *Relay) keepCertain(channel []*store.View, within store.Times) {
+	var certain store.TimeSet
+	for _, t := range store.WatchedElsewhere(channel...) {
+		certain.Add(store.Times{From: t.From - r.Lowest, To: t.To - r.Highest})
+	}
+	r.Watched = certain.Within(within)
+
+	certain.Add(store.WatchedHere(channel...).Within(store.Times{To: store.Forever})...)
+	mayCrossOutage := func(s store.Sighting) bool {
+		return certain.Lacks(store.Times{From: s.Time - r.Highest, To: s.Time - r.Lowest})
+	}
+	r.Packets = slices.DeleteFunc(r.Packets, mayCrossOutage)
 }
 
 // Describe returns an entry without a Witness.
@@ -219,51 +274,84 @@ func WasSilentBefore(ctx context.Context, v *store.View, at moldcast.Stamp) bool
 	return err == nil && !slices.ContainsFunc(r.Packets, func(s store.Sighting) bool { return since <= s.Time && s.Time < at })
 }
 
-// addPackets finds the packets of the lines next to some instants. Ends are searched apart from
-// the others, because they show less: another session may run beside them.
+// addPackets finds the packets of the lines next to some instants.
 func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) error {
 	v := r.View
-	nearest := map[bool]*ledger.Nearest{false: ledger.NewNearest(instants...), true: ledger.NewNearest(instants...)}
-	held := moldcast.SetOf(r.Held)
-	var highest moldcast.Seq
-	lowest := cmp.Or(held.Bounds().First, r.Extent.Next)
-	add := func(s store.Sighting, isOurs bool) {
-		if isOurs || !r.isOnlyOurs {
-			nearest[s.IsEnd].Add(s)
-		}
-		lowest = min(lowest, s.First)
-		highest = max(highest, s.Next)
+	ours := newEvidence(instants)
+	others := ours
+	if r.Relayed != nil {
+		others = newEvidence(instants)
 	}
-	seqs := []moldcast.Seq{held.Bounds().First, held.Bounds().Next - 1}
+	held, own := moldcast.SetOf(r.Held), OwnTimes(v)
+	seqs := []moldcast.Seq{held.Bounds().First, held.Bounds().Next - 1, own.Bounds().First, own.Bounds().Next - 1}
 	for _, at := range instants {
 		q, _ := store.SeqAt(v, 0, at) // Any other message is true evidence too.
 		seqs = append(seqs, q-1, q)
 	}
-	own := OwnTimes(v)
-	if r.isOnlyOurs { // The first and the last message may be copies.
-		seqs = append(seqs, own.Bounds().First, own.Bounds().Next-1)
-	}
 	for _, q := range seqs {
-		if p, err := v.Cursor(q).Next(); err == nil && p.Flags&moldcast.Repaired == 0 {
-			add(store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time}, own.Contains(q))
+		p, err := v.Cursor(q).Next()
+		seen := store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time}
+		switch {
+		case err != nil, p.Flags&moldcast.Repaired != 0:
+		case own.Contains(p.First):
+			ours.add(seen)
+		default:
+			others.add(seen)
 		}
 	}
-	repeated, err := store.ReadSightings(ctx, v, r.End, func(s store.Sighting, _ uint64) { add(s, true) })
-	if highest < r.Extent.Next { // Its own lines were silent, so they would not have shown another session.
-		r.Watched = nil
-	}
+	var err error
+	ours.repeated, err = store.ReadSightings(ctx, v, r.End, func(s store.Sighting, _ uint64) { ours.add(s) })
+	r.wereLinesSilent = max(ours.highest, others.highest) < r.Extent.Next
 	witnessed := store.Witnessed(v)
 	for _, s := range witnessed.Packets {
-		add(s, false)
+		others.add(s)
 	}
-	if !r.isOnlyOurs {
-		repeated.Add(witnessed.Repeated...)
-	}
+	others.repeated.Add(witnessed.Repeated...)
+
 	before := store.Times{From: r.From - moldcast.Stamp(3*max(r.Quiet, time.Second)), To: r.From}
 	if hasStartedLate := store.Watched(v).Lacks(before); hasStartedLate {
+		lowest := min(cmp.Or(held.Bounds().First, r.Extent.Next), ours.lowest, others.lowest)
 		r.Extent.First = max(r.Extent.First, lowest)
 	}
-	r.Packets = append(nearest[false].Packets(), nearest[true].Packets()...)
-	r.Repeated = repeated.Within(r.Times)
+	r.Witness = ours.witness(r.Times)
+	if r.Relayed != nil {
+		r.Relayed.Witness = others.witness(r.Times)
+		r.Relayed.Samples = others.messages.Packets()
+	}
 	return err
+}
+
+// An evidence collects what some lines have delivered of one recording. It keeps heartbeats and ends apart
+// from the messages and from each other, because they show less: another session may run beside them.
+type evidence struct {
+	messages, heartbeats, ends *ledger.Nearest
+
+	lowest, highest moldcast.Seq // of all packets
+	repeated        store.TimeSet
+}
+
+func newEvidence(instants []moldcast.Stamp) *evidence {
+	return &evidence{
+		messages: ledger.NewNearest(instants...), heartbeats: ledger.NewNearest(instants...), ends: ledger.NewNearest(instants...),
+		lowest: ledger.MaxSeq,
+	}
+}
+
+func (e *evidence) add(s store.Sighting) {
+	switch {
+	case s.IsEnd:
+		e.ends.Add(s)
+	case s.Seqs().Empty():
+		e.heartbeats.Add(s)
+	default:
+		e.messages.Add(s)
+	}
+	e.lowest = min(e.lowest, s.First)
+	e.highest = max(e.highest, s.Next)
+}
+
+// witness takes the times of the recording.
+func (e *evidence) witness(within store.Times) store.Witness {
+	packets := slices.Concat(e.messages.Packets(), e.heartbeats.Packets(), e.ends.Packets())
+	return store.Witness{Packets: packets, Repeated: e.repeated.Within(within)}
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
 // A Probe requests the result of LastReceived for one recording, so that two sites can compare their clocks.
@@ -29,12 +28,8 @@ func OwnTimes(v *store.View) (own moldcast.Set) {
 		if !slices.ContainsFunc(f.Imports, hasOtherClock) {
 			continue
 		}
-		added := f.Ranges // The range of an import also covers the messages between those that it has added.
-		if f.State == store.InJournal {
-			added = []ledger.TimedRange{f.Bounds}
-		}
-		for _, r := range added {
-			own.Remove(moldcast.Range{First: r.First, Next: r.Next})
+		for _, added := range f.Spans() { // The range of an import also covers the messages between those that it has added.
+			own.Remove(added.Seqs())
 		}
 	}
 	return own
@@ -67,9 +62,23 @@ func LastReceived(ctx context.Context, v *store.View, below moldcast.Seq) (last 
 // A ReceivedFunc is LastReceived for the copy of a recording at another site.
 type ReceivedFunc func(ctx context.Context, below moldcast.Seq) (store.Sighting, error)
 
-// MeasureOffset returns the time of another site minus ours. It uses the highest message below a number that
-// both have received from a line. The result is nil without such a message.
-func MeasureOffset(ctx context.Context, v *store.View, other ReceivedFunc, below moldcast.Seq) (*moldcast.Stamp, error) {
+// MeasureOffsets returns the time of another site minus ours, on messages that both have received from a line. A clock may step, so
+// it measures at both ends of a range of such messages. The result lacks each end at or below which there is no common message.
+func MeasureOffsets(ctx context.Context, v *store.View, other ReceivedFunc, seqs moldcast.Range) (offsets []moldcast.Stamp, _ error) {
+	for _, below := range []moldcast.Seq{seqs.First + 1, seqs.Next} {
+		offset, err := measureOffset(ctx, v, other, below)
+		if err != nil {
+			return nil, err
+		}
+		if offset != nil {
+			offsets = append(offsets, *offset)
+		}
+	}
+	return offsets, nil
+}
+
+// measureOffset uses the highest common message below a number. The result is nil without such a message.
+func measureOffset(ctx context.Context, v *store.View, other ReceivedFunc, below moldcast.Seq) (*moldcast.Stamp, error) {
 	const maxProbes = 16 // Each one skips an outage of each site.
 	theirs := store.Sighting{Next: below}
 	for range maxProbes {

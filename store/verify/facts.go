@@ -142,7 +142,7 @@ func addTake(ctx context.Context, f *judge.Facts, t judge.Take, v *store.View) e
 		}
 	}
 	offsets, err := nodeOffsets(ctx, parts)
-	f.Offsets = slices.Concat(f.Offsets, offsets, sourceOffsets(v))
+	f.Offsets = slices.Concat(f.Offsets, offsets, store.SourceOffsets(v))
 	f.Takes = append(f.Takes, t)
 	return err
 }
@@ -241,19 +241,6 @@ func longestPause(v *store.View, r moldcast.Range) (longest store.Times) {
 	return longest
 }
 
-// sourceOffsets returns what repairs and imports have measured.
-func sourceOffsets(v *store.View) (offsets []judge.Offset) {
-	for f := range v.Files() {
-		for _, w := range f.Witnesses {
-			if w.Offset != nil {
-				peer := judge.Clock{Node: f.Uploader(), Owner: judge.Peer}
-				offsets = append(offsets, judge.Offset{Clock: peer, Base: peer.Node, Ahead: time.Duration(*w.Offset)})
-			}
-		}
-	}
-	return offsets
-}
-
 // nodeOffsets compares the clocks of the nodes that have uploaded one recording, at both ends of what two of them have received.
 func nodeOffsets(ctx context.Context, parts []store.Part) (offsets []judge.Offset, _ error) {
 	for i, x := range parts {
@@ -262,17 +249,13 @@ func nodeOffsets(ctx context.Context, parts []store.Part) (offsets []judge.Offse
 				return listing.LastReceived(ctx, y.View, below)
 			}
 			ofX, ofY := listing.OwnTimes(x.View), listing.OwnTimes(y.View)
-			common := ofX.Bounds().Intersect(ofY.Bounds())
-			for _, below := range []moldcast.Seq{common.First + 1, common.Next} {
-				offset, err := listing.MeasureOffset(ctx, x.View, receivedByY, below)
-				if err != nil {
-					return nil, err
-				}
-				if offset != nil {
-					ahead := time.Duration(*offset)
-					offsets = append(offsets, judge.Offset{Clock: judge.Clock{Node: y.Node}, Base: x.Node, Ahead: ahead})
-					offsets = append(offsets, judge.Offset{Clock: judge.Clock{Node: x.Node}, Base: y.Node, Ahead: -ahead})
-				}
+			measured, err := listing.MeasureOffsets(ctx, x.View, receivedByY, ofX.Bounds().Intersect(ofY.Bounds()))
+			if err != nil {
+				return nil, err
+			}
+			for _, ahead := range measured {
+				offsets = append(offsets, judge.Offset{Clock: judge.Clock{Node: y.Node}, Base: x.Node, Ahead: time.Duration(ahead)})
+				offsets = append(offsets, judge.Offset{Clock: judge.Clock{Node: x.Node}, Base: y.Node, Ahead: -time.Duration(ahead)})
 			}
 		}
 	}

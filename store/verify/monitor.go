@@ -54,7 +54,7 @@ func (p *plant) mayBeUnproved(a *store.Archive, s *subject, since time.Time) boo
 	return hasClosed && !slices.ContainsFunc(p.recordings[s.day.Base], func(i store.Info) bool {
 		margin := min(d.From.Sub(earliest(i)), latest(i).Sub(d.To))
 		exceedsMargin := func(o judge.Offset) bool { return o.Ahead.Abs() >= margin }
-		return i.Channel == d.Channel && margin > 0 && !slices.ContainsFunc(sourceOffsets(a.Loaded(i.Ref())), exceedsMargin)
+		return i.Channel == d.Channel && margin > 0 && !slices.ContainsFunc(store.SourceOffsets(a.Loaded(i.Ref())), exceedsMargin)
 	})
 }
 

@@ -284,11 +284,7 @@ func (s *sample) list() (packets []judge.Packet) {
 // fileOf returns judge.Packet.File. It gets the files that our capture has stored.
 func fileOf(p judge.Packet, captured []store.File) uint64 {
 	for _, f := range captured {
-		ranges := f.Ranges
-		if f.State == store.InJournal {
-			ranges = []ledger.TimedRange{f.Bounds}
-		}
-		hasMessages := slices.ContainsFunc(ranges, func(r ledger.TimedRange) bool { return r.Seqs().Overlaps(p.Seqs()) })
+		hasMessages := slices.ContainsFunc(f.Spans(), func(r ledger.TimedRange) bool { return r.Seqs().Overlaps(p.Seqs()) })
 		if hasMessages || p.File == f.Number {
 			return f.Number
 		}

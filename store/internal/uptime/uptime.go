@@ -61,7 +61,7 @@ func Outages(processes []Process) (all []Outage) {
 	processes = slices.Clone(processes)
 	var placeholders []ledger.Times
 	for previous, next := range Restarts(processes) {
-		if previous.To > next.From+Brief {
+		if wasSetBack(previous, next) {
 			placeholders = append(placeholders, separate(previous, next))
 		}
 	}
@@ -78,6 +78,8 @@ func Outages(processes []Process) (all []Outage) {
 	}
 	return append(all, Outage{Times: ledger.Times{From: last.To, To: ledger.Forever}})
 }
+
+func wasSetBack(previous, next *Process) bool { return previous.To > next.From+Brief }
 
 // separate shortens one of two overlapping processes, and returns the time that is then between them.
 // Otherwise a single wrong time, such as one in 2040, would hide the outages of many other days.
@@ -98,6 +100,18 @@ func Running(processes []Process) (running ledger.TimeSet) {
 	running.Add(ledger.Times{To: ledger.Forever})
 	for _, o := range Outages(processes) {
 		running.Remove(o.Times)
+	}
+	return running
+}
+
+// Reported is Running for another site, which keeps each answer that it has ever got. Before a restart, that site may have learned
+// of all the time up to the end of the previous process. So an outage of unknown length must also show right after that end.
+func Reported(processes []Process) ledger.TimeSet {
+	running := Running(processes)
+	for previous, next := range Restarts(processes) {
+		if wasSetBack(previous, next) {
+			running.Remove(ledger.Times{From: previous.To, To: previous.To + Brief})
+		}
 	}
 	return running
 }
