@@ -8,7 +8,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/internal/judge"
 )
 
 // A Monitor finds the recent days that fail although no recording shows a fault, such as one on which both
@@ -17,7 +16,9 @@ type Monitor struct{ judged map[resultKey]result }
 
 // Unproved returns the days that have closed since some time, and whose hours are not covered. They
 // are in the order of their dates. Time before a channel got its hours does not count.
-// A day that cannot be read keeps its last result.
+//
+// A day that cannot be read keeps its last result. So do the days that remain when ctx ends, and the next call
+// continues with them. The end of ctx interrupts no day, because a large one would then never be finished.
 func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Overview, since time.Time) (unproved []*Day) {
 	calendars, _ := store.ReadCalendars(a, a.Options().Clock().UTC(), store.Indexed) // A damaged audit log is a fault of the recordings.
 	if len(calendars.Stored) == 0 {
@@ -28,34 +29,32 @@ func (m *Monitor) Unproved(ctx context.Context, a *store.Archive, all store.Over
 	p := newPlant(calendars, all.Infos())
 	reader := newFactReader(a, nil)
 	judged := map[resultKey]result{}
-	for date := since.Format(time.DateOnly); date <= hours.AddDays(p.Today(), 1); date = hours.AddDays(date, 1) {
+	first := since.Format(time.DateOnly)
+	// The newest days come first, because older ones may have to be read from a bucket that does not answer.
+	for date := hours.AddDays(p.Today(), 1); date >= first; date = hours.AddDays(date, -1) {
 		for _, s := range p.subjectsOf(store.Day{Date: date, HasRecordings: true}, nil) {
-			if !p.mayBeUnproved(a, s, since) {
+			changes := p.Stored[s.day.Base]
+			hadHours := len(changes) > 0 && s.day.To.After(changes[0].Stored)
+			hasClosed := s.day.To.After(since) && s.day.To.Before(p.Now)
+			if !hadHours || !hasClosed {
 				continue
 			}
 			last := m.judge(ctx, reader, s)
 			judged[s.key()] = last
-			counts := func(o store.Outage) bool {
-				return o.Cause != store.Down || o.From.After(p.Stored[s.day.Base][0].Stored)
-			}
-			if d := last.Day; d.Absence == NotRecorded || d.Verdict == store.Unverified && slices.ContainsFunc(d.Blind, counts) {
-				unproved = append(unproved, &d)
+			if isUnproved(&last.Day, changes[0].Stored) {
+				unproved = append(unproved, &last.Day)
 			}
 		}
 	}
 	m.judged = judged
+	slices.SortFunc(unproved, (*Day).compare)
 	return unproved
 }
 
-// mayBeUnproved is false for an ordinary day, on which one take has messages before the open and after the close, by all clocks.
-func (p *plant) mayBeUnproved(a *store.Archive, s *subject, since time.Time) bool {
-	d, changes := &s.day, p.Stored[s.day.Base]
-	hasClosed := len(changes) > 0 && d.To.After(changes[0].Stored) && d.To.After(since) && d.To.Before(p.Now)
-	return hasClosed && !slices.ContainsFunc(p.recordings[s.day.Base], func(i store.Info) bool {
-		margin := min(d.From.Sub(earliest(i)), latest(i).Sub(d.To))
-		exceedsMargin := func(o judge.Offset) bool { return o.Ahead.Abs() >= margin }
-		return i.Channel == d.Channel && margin > 0 && !slices.ContainsFunc(store.SourceOffsets(a.Loaded(i.Ref())), exceedsMargin)
-	})
+// isUnproved ignores an outage that has begun before the channel was configured.
+func isUnproved(d *Day, configured time.Time) bool {
+	counts := func(o store.Outage) bool { return o.Cause != store.Down || o.From.After(configured) }
+	return d.Absence == NotRecorded || d.Verdict == store.Unverified && slices.ContainsFunc(d.Blind, counts)
 }
 
 func (m *Monitor) judge(ctx context.Context, reader *factReader, s *subject) result {
@@ -65,7 +64,7 @@ func (m *Monitor) judge(ctx context.Context, reader *factReader, s *subject) res
 	if _, basis := s.review(a, last); isFinal && basis == last.Basis {
 		return last
 	}
-	if load(a, s) != nil || reader.judge(ctx, s) != nil {
+	if ctx.Err() != nil || load(a, s) != nil || reader.judge(context.WithoutCancel(ctx), s) != nil {
 		return last
 	}
 	return s.result(a, nil)

@@ -29,6 +29,7 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 const (
@@ -52,6 +53,7 @@ type Config struct {
 	Archive   *store.Archive   // nil for a relay
 	Channels  []string         // whose recordings are served; empty means all
 	Retention *retention.Rules // nil if the node prunes nothing
+	Captures  bool             // the node records, so its status also names the closed days whose hours are not proved
 
 	// These are as in ConsoleConfig.
 	Zone    *time.Location
@@ -77,6 +79,9 @@ type server struct {
 // Handler returns the handler of a node. It measures the free disk space until ctx is done.
 func Handler(ctx context.Context, cfg Config) http.Handler {
 	s := &server{Config: cfg, turn: semaphore.NewWeighted(1), last: new(Document)}
+	if cfg.Captures {
+		s.survey.days = new(verify.Monitor)
+	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", s.statusPage())
 	mux.HandleFunc("GET /metrics", s.page(metricsType, s.metrics))

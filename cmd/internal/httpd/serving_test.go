@@ -78,7 +78,9 @@ func TestSurveyOfAChannelIncludesItsUnits(t *testing.T) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if got := new(survey).tally(a, []string{"bzx"}).tallies["bzx.1"]; got == nil || got.missing != 7 || got.verdicts[store.Incomplete] != 1 {
+	var s survey
+	s.run(a, []string{"bzx"})
+	if got := s.published().tallies["bzx.1"]; got == nil || got.missing != 7 || got.verdicts[store.Incomplete] != 1 {
 		t.Errorf("%+v", got)
 	}
 }
@@ -163,7 +165,9 @@ func TestDamageThatAServerReadsRaisesItsAlertAtAnyAge(t *testing.T) {
 				t.Fatal("a damaged message was read")
 			}
 			// A node that captures has only these figures.
-			if got := new(survey).tally(a, nil).tallies["c"]; got == nil || got.missing != 1 || got.verdicts[store.Incomplete] != 1 {
+			var s survey
+			s.run(a, nil)
+			if got := s.published().tallies["c"]; got == nil || got.missing != 1 || got.verdicts[store.Incomplete] != 1 {
 				t.Errorf("the survey has found %+v", got)
 			}
 			if err := a.Follow(); err != nil {

@@ -20,6 +20,9 @@ const holesMatterFor = 7 * 24 * time.Hour
 const (
 	surveyWait  = 500 * time.Millisecond
 	surveyEvery = time.Minute // without requests
+
+	// judgingTime limits how long one survey reads closed days, for example from a slow bucket. The next survey continues.
+	judgingTime = time.Minute
 )
 
 // A channelTally describes the recent recordings of one channel.
@@ -43,7 +46,7 @@ type survey struct {
 	busy     atomic.Bool
 	found    atomic.Pointer[findings]
 	evidence evidence.Watcher
-	days     verify.Monitor
+	days     *verify.Monitor // nil unless the node captures, because no other status shows these problems
 }
 
 // latest starts a survey, and waits briefly for it. Otherwise it returns the previous result, so
@@ -54,25 +57,43 @@ func (s *survey) latest(archive *store.Archive, channels []string) findings {
 		go func() {
 			defer done()
 			began := time.Now()
-			found := s.tally(archive, channels)
-			found.statements = new(s.evidence.Status(archive))
-			found.brokenChain = found.statements.Problem
-			s.found.Store(&found)
+			s.run(archive, channels)
 			// The pause limits the work that frequent scrapes of a large archive cause.
 			time.AfterFunc(min(20*time.Since(began), time.Minute), func() { s.busy.Store(false) })
 		}()
 		<-waiting.Done()
 	}
+	return s.published()
+}
+
+func (s *survey) published() findings {
 	if found := s.found.Load(); found != nil {
 		return *found
 	}
 	return findings{}
 }
 
-func (s *survey) tally(archive *store.Archive, channels []string) findings {
-	isRecent := func(i store.Info) bool { return time.Since(moldcast.TimeOrZero(i.LastTime)) < holesMatterFor }
+// run publishes twice, because a week of 200 channels takes many seconds to judge after a start. The other findings do not wait for that.
+func (s *survey) run(archive *store.Archive, channels []string) {
 	// After an error, the recordings keep their last known state.
 	all, _ := store.Survey(archive, func(x *store.Outline) bool { return isRecent(x.Info) })
+	found := tally(all, channels)
+	found.statements = new(s.evidence.Status(archive))
+	found.brokenChain = found.statements.Problem
+	found.days = s.published().days
+	s.found.Store(new(found))
+
+	if s.days != nil {
+		found.days = s.unprovedDays(archive, all)
+		s.found.Store(&found)
+	}
+}
+
+func isRecent(i store.Info) bool {
+	return time.Since(moldcast.TimeOrZero(i.LastTime)) < holesMatterFor
+}
+
+func tally(all store.Overview, channels []string) findings {
 	tallies := map[string]*channelTally{}
 	recordings := map[string][]health.Recording{}
 	for _, v := range all.Views {
@@ -90,13 +111,15 @@ func (s *survey) tally(archive *store.Archive, channels []string) findings {
 		base := info.BaseChannel()
 		recordings[base] = append(recordings[base], health.Recording{Name: v.Ref().String(), Verdict: info.Verdict, Fault: info.Fault, Lost: info.Missing - info.Awaited})
 	}
-	return findings{tallies: tallies, recordings: recordings, days: s.unprovedDays(archive, all)}
+	return findings{tallies: tallies, recordings: recordings}
 }
 
 // unprovedDays keeps an outage or a silence in the status after the close, like a hole.
 func (s *survey) unprovedDays(archive *store.Archive, all store.Overview) map[string][]health.Problem {
+	ctx, cancel := context.WithTimeout(context.Background(), judgingTime)
+	defer cancel()
 	problems := map[string][]health.Problem{}
-	for _, d := range s.days.Unproved(context.Background(), archive, all, time.Now().Add(-holesMatterFor)) {
+	for _, d := range s.days.Unproved(ctx, archive, all, time.Now().Add(-holesMatterFor)) {
 		problems[d.Base] = append(problems[d.Base], health.Problem{Kind: health.Unproved, Channel: d.Base, Text: explain.DayLine(d, time.UTC)})
 	}
 	return problems

@@ -117,7 +117,7 @@ func (n *Capture) serve() error {
 	if c.Serve {
 		n.serveBooks(all)
 	}
-	served := httpd.Config{Pprof: c.Pprof}
+	served := httpd.Config{Pprof: c.Pprof, Captures: true}
 	served.Signs = c.EvidenceKey != ""
 	served.Stamps = c.EvidenceTSA != ""
 	if rules, ok := c.Retention(); ok {
