@@ -89,6 +89,16 @@ func (s *site) repairFromArchiveOf(other *site) {
 	}
 }
 
+// copyByRepair returns a third site that has received nothing, and has then fetched the day from s.
+func (s *site) copyByRepair() *site {
+	third := &site{plant: s.plant, dir: s.plant.t.TempDir(), isAlone: true, cut: [2]int{0, math.MaxInt}, change: s.change}
+	third.start()
+	time.Sleep(time.Second)
+	third.end()
+	third.repairFromArchiveOf(s)
+	return third
+}
+
 func TestSitesThatOverlapOnlyAtNoonMeasureTheirClocksOnce(t *testing.T) {
 	for seed := range uint64(6) {
 		runPlant(t, seed%2, func(p *plant) {
@@ -133,9 +143,35 @@ func TestAFastClockAtThePeerDoesNotProveTheClose(t *testing.T) {
 		o := ours.outcome()
 		if stopsAt < closes {
 			o.want(o.Verdict == store.Unverified && math.Round(o.Days[0].ClockAhead) == 37 && len(ours.unproved(new(verify.Monitor))) == 1)
+			copied := ours.copyByRepair().outcome()
+			copied.want(copied.Verdict == store.Unverified)
 		} else {
 			o.want(o.Verdict == store.Complete && o.Days[0].TrustedClocks == nil)
 		}
+	})
+}
+
+// A site with a new disk, or a central archive, gets what the source has learned from a peer with other times.
+func TestACopyByRepairKeepsWhatAPeerHasProved(t *testing.T) {
+	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
+		ours, peer := p.sites[0], p.sites[1]
+		p.addChanges()
+		from := opens + p.rng.IntN(closes-opens)
+		if p.rng.IntN(2) == 0 {
+			ours.cut = [2]int{from, math.MaxInt}
+		} else {
+			ours.outages = [][2]int{{from, allRun}}
+		}
+		if p.rng.IntN(2) == 0 {
+			peer.lag = 5 * time.Second
+		} else {
+			peer.ahead = time.Duration(8-8*p.rng.IntN(3)) * time.Second
+		}
+		p.story = append(p.story, fmt.Sprintf("cut %v; the peer lags by %v, and is %v ahead", ours.cut, peer.lag, peer.ahead))
+		p.run()
+		source, copied := ours.outcome(), ours.copyByRepair().outcome()
+		source.want(source.Verdict == store.Complete && !source.lacksHours())
+		copied.want(copied.Verdict == store.Complete && slices.Equal(copied.messages, source.messages))
 	})
 }
 
@@ -191,6 +227,37 @@ func TestAClockThatIsSetBackHidesNoSession(t *testing.T) {
 	})
 }
 
+// Both sites miss a whole session. The clock of the peer is wrong by more than the length of that outage, so its times seem to cover ours.
+func TestACopyByRepairDoesNotMixTwoClocks(t *testing.T) {
+	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
+		ours, peer := p.sites[0], p.sites[1]
+		from, to := peer.restartWithSetBack()
+		ours.outages, ours.change = peer.outages, peer.change
+		if p.rng.IntN(2) == 0 { // The offset is constant, and has either sign.
+			peer.setBack.second = 0
+			peer.ahead *= 2
+		}
+		p.changes = []int{from, to + 1}
+		p.isOutOfStep = true
+		p.run()
+		copied := ours.copyByRepair().outcome()
+		copied.want(copied.Verdict != store.Complete)
+	})
+}
+
+// One session seems to span the hours. But if the first clock was ahead, the capture has stopped before the close.
+func TestTheStatusKeepsADayThatAClockStepPutsInDoubt(t *testing.T) {
+	eachPlant(t, 1, func(p *plant) {
+		s := p.alone()
+		p.goesOn = true
+		s.outages = [][2]int{{venueEnds + 5, venueEnds + 10}}
+		s.setBack = setBack{venueEnds + 7, time.Minute}
+		p.run()
+		o := s.outcome()
+		o.want(o.Verdict == store.Unverified && len(s.unproved(new(verify.Monitor))) == 1)
+	})
+}
+
 func TestAPeerCompletesADayOnWhichOurClockWasSetBack(t *testing.T) {
 	eachPlant(t, envtest.Scaled(100, 4), func(p *plant) {
 		s := p.sites[0]
@@ -199,9 +266,31 @@ func TestAPeerCompletesADayOnWhichOurClockWasSetBack(t *testing.T) {
 		p.changes = [][]int{nil, {from + 5}, {from, to + 1}}[p.rng.IntN(3)]
 		p.run()
 		o := s.outcome()
-		// A session that is shorter than the step has no certain place between the two others.
-		isShorterThanStep := len(p.changes) == 2 && s.change == nil
-		o.want(slices.Equal(o.messages, p.sent) && (o.Verdict == store.Complete || isShorterThanStep && o.Verdict == store.Intact))
+		o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)
+	})
+}
+
+// The step is in either direction, at either site, and at any time of the day.
+func TestAClockStepRaisesNoAlarmIfOneSiteHasSeenTheWholeDay(t *testing.T) {
+	const step = 14 // seconds
+	eachPlant(t, envtest.Scaled(100, 4), func(p *plant) {
+		p.addChanges()
+		if p.rng.IntN(4) > 0 {
+			from := opens + p.rng.IntN(closes-opens)
+			p.sites[0].outages = [][2]int{{from, from + 2 + p.rng.IntN(30)}}
+		}
+		s := p.sites[p.rng.IntN(2)]
+		s.setBack = setBack{venueBegins + p.rng.IntN(venueEnds-venueBegins), time.Duration(step-2*step*p.rng.IntN(2)) * time.Second}
+		s.ahead = s.setBack.by * time.Duration(p.rng.IntN(2))
+		p.story = append(p.story, fmt.Sprintf("site %d is %v ahead, set back %+v", s.line, s.ahead, s.setBack))
+		p.run()
+		// If the step comes within seconds of a change, a site may be unable to place that change. It must still not lie.
+		coincides := slices.ContainsFunc(p.changes, func(change int) bool { return change-2 <= s.setBack.second && s.setBack.second <= change+step })
+		for _, s := range p.sites {
+			o := s.outcome()
+			isComplete := slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete
+			o.want(isComplete || coincides && o.Verdict != store.Complete)
+		}
 	})
 }
 
