@@ -183,8 +183,19 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 			last[site] = max(last[site], r.To)
 		}
 	}
-	lead := max(time.Duration(last[1]-last[0]), 0) // It grows while only our lines are silent.
-	return fmt.Sprintln(state, lead.Truncate(moldcast.ClockSkew), c.silences.Load())
+	lead := max(time.Duration(last[1]-last[0]), 0)            // It grows while only our lines are silent.
+	hasPassedStart := last[1] > c.started+highestOffset(ours) // Only then can the peer cover our last outage by each offset of its clock.
+	return fmt.Sprintln(state, lead.Truncate(moldcast.ClockSkew), c.silences.Load(), hasPassedStart)
+}
+
+// highestOffset returns how far the clock of any source has been ahead of ours.
+func highestOffset(ours []*listing.Recording) (highest moldcast.Stamp) {
+	for _, r := range ours {
+		if r.Relayed != nil {
+			highest = max(highest, r.Relayed.Highest)
+		}
+	}
+	return highest
 }
 
 func (h *healer) newSync(c *Channel) *repair.Sync {

@@ -153,6 +153,7 @@ func TestAFastClockAtThePeerDoesNotProveTheClose(t *testing.T) {
 
 // A site with a new disk, or a central archive, gets what the source has learned from a peer with other times.
 func TestACopyByRepairKeepsWhatAPeerHasProved(t *testing.T) {
+	envtest.RepeatFinding(t, 5, "58") // Message 1 is not the earliest packet.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		ours, peer := p.sites[0], p.sites[1]
 		p.addChanges()
@@ -272,7 +273,9 @@ func TestAPeerCompletesADayOnWhichOurClockWasSetBack(t *testing.T) {
 
 // The step is in either direction, at either site, and at any time of the day.
 func TestAClockStepRaisesNoAlarmIfOneSiteHasSeenTheWholeDay(t *testing.T) {
-	const step = 14 // seconds
+	envtest.RepeatFinding(t, 2, "19") // The peer lists our own times, which a split has left in a redundant recording.
+	envtest.RepeatFinding(t, 3, "43") // The peer's running time is needed beyond our start.
+	const step = 14                   // seconds
 	eachPlant(t, envtest.Scaled(100, 4), func(p *plant) {
 		p.addChanges()
 		if p.rng.IntN(4) > 0 {

@@ -63,11 +63,11 @@ func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
 	f.addOffsets(f.src.Name(), measured)
 
 	// Relayed times must prove the hours with the same offsets as at the source. Otherwise our copy could be better than the source.
-	if f.relay != nil {
+	if relay := f.relay(); relay != nil {
 		if len(measured) == 0 { // The verdict then trusts the clock of the source.
 			measured = []moldcast.Stamp{0}
 		}
-		f.addOffsets("the sources of "+f.src.Name(), []moldcast.Stamp{slices.Min(measured) + f.relay.Lowest, slices.Max(measured) + f.relay.Highest})
+		f.addOffsets("the sources of "+f.src.Name(), []moldcast.Stamp{slices.Min(measured) + relay.Lowest, slices.Max(measured) + relay.Highest})
 	}
 	return nil
 }
@@ -84,17 +84,12 @@ func (f *filler) addOffsets(source string, offsets []moldcast.Stamp) {
 	}
 }
 
-// foreignRelay returns what the current source has learned from other clocks, if that is new to us. Otherwise it returns nil.
-// With two sites, the source has learned it all from us, and we have each sample with exactly the same time.
-func (f *filler) foreignRelay() *listing.Relay {
-	if !f.isListed() || f.pair.theirs.Relayed == nil {
+// relay returns what the current source has learned from other clocks than its own and ours, or nil.
+func (f *filler) relay() *listing.Relay {
+	if !f.isListed() {
 		return nil
 	}
-	relay := f.pair.theirs.Relayed
-	if slices.ContainsFunc(relay.Samples, func(s store.Sighting) bool { return !f.hadPacket(s) }) {
-		return relay
-	}
-	return nil
+	return f.pair.theirs.Relayed
 }
 
 // storedOffsets returns those of a source, and whether a recording has anything from that source.

@@ -118,23 +118,28 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 		f.w.JoinAt(known)
 	}
 	seen := theirs.Witness
-	if f.relay != nil {
-		seen.Packets = slices.Concat(seen.Packets, f.relay.Packets)
-		seen.Watched = slices.Concat(seen.Watched, f.relay.Watched)
-		seen.Repeated = slices.Concat(seen.Repeated, f.relay.Repeated)
+	if relay := f.relay(); relay != nil {
+		seen.Packets = slices.Concat(seen.Packets, relay.Packets)
+		seen.Watched = slices.Concat(seen.Watched, relay.Watched)
+		seen.Repeated = slices.Concat(seen.Repeated, relay.Repeated)
 	}
 	w := store.Witness{Source: f.src.Name(), Packets: f.newPackets(seen.Packets)}
 
 	// The running times of the source show that the venue has sent nothing but the messages that the source knows.
-	// So these times are evidence for us only if we know of all those messages, and the source has our last one.
-	if v.Extent().Includes(theirs.Extent) && theirs.Extent.Next == v.Extent().Next {
-		var repeated store.TimeSet
+	// So they are evidence for us only if we know of all those. If we know of later ones, they count only until its last message.
+	if v.Extent().Includes(theirs.Extent) {
+		valid := store.Times{To: store.Forever}
+		if theirs.Extent.Next < v.Extent().Next {
+			valid.To = lastMessageTime(seen.Packets)
+		}
+		var watched, repeated store.TimeSet
+		watched.Add(seen.Watched...)
 		repeated.Add(ours.Repeated...)
 		w.Repeated = only(seen.Repeated, repeated.Lacks)
 
 		// If its packets have other times than ours, its clock may differ. A time that we seem to have watched too may then be one of our outages.
 		mayHaveOtherClock := len(w.Packets) > 0
-		w.Watched = only(seen.Watched, func(t store.Times) bool { return mayHaveOtherClock || store.Watched(v).Lacks(t) })
+		w.Watched = only(watched.Within(valid), func(t store.Times) bool { return mayHaveOtherClock || store.Watched(v).Lacks(t) })
 	}
 	if len(w.Packets)+len(w.Watched)+len(w.Repeated) == 0 {
 		return nil
@@ -144,6 +149,15 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 	}
 	f.w.AddWitness(w)
 	return nil
+}
+
+func lastMessageTime(packets []store.Sighting) (last moldcast.Stamp) {
+	for _, s := range packets {
+		if !s.Seqs().Empty() {
+			last = max(last, s.Time)
+		}
+	}
+	return last
 }
 
 // newPackets returns those packets of the listed source that lie within our numbers, and add something to ours.
@@ -164,10 +178,14 @@ func (f *filler) newPackets(listed []store.Sighting) []store.Sighting {
 
 // hadPacket reports whether we had a packet with exactly this time before. The source may have copied it from us.
 func (f *filler) hadPacket(s store.Sighting) bool {
-	ours := pieceAt(f.w.View(), s.First)
-	isEqual := ours.Range() == s.Seqs() && ours.Time == s.Time
-	hadMessage := isEqual && ours.Flags&moldcast.Repaired == 0 && !f.stored.Overlaps(s.Seqs())
+	hadMessage := hasExactly(f.w.View(), s) && !f.stored.Overlaps(s.Seqs())
 	return hadMessage || slices.Contains(f.pair.ours.Packets, s)
+}
+
+// hasExactly reports whether a recording has a packet of a line with the same messages, and the same time to the nanosecond.
+func hasExactly(v *store.View, s store.Sighting) bool {
+	p := pieceAt(v, s.First)
+	return p.Range() == s.Seqs() && p.Time == s.Time && p.Flags&moldcast.Repaired == 0
 }
 
 // hasSamePacket reports whether a list has a packet that another site has seen at about the same time.

@@ -15,7 +15,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/listing"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -60,8 +59,7 @@ type filler struct {
 
 	// These describe the use of the current source.
 	src        source
-	pair       pair           // zero unless a survey has chosen the source
-	relay      *listing.Relay // see foreignRelay
+	pair       pair // zero unless a survey has chosen the source
 	isSameTake bool
 	table      *continuity.Table
 	delivered  moldcast.Set   // it has these messages as they are stored now
@@ -150,7 +148,6 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	p, isListed := src.(pair)
 	f.src = cmp.Or(p.source, src)
 	f.pair = p
-	f.relay = f.foreignRelay()
 	// Before our first message, only the times and numbers of heartbeats can show the take.
 	f.isSameTake = isListed && f.w.View().Activity().LastTime == 0 && skipBetween(p.ours, p.theirs) == 0
 	if f.isSameTake && !f.beginning.IsUnwanted {

@@ -58,6 +58,11 @@ func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query
 	if err != nil {
 		return nil, err
 	}
+	for _, r := range s.theirs {
+		if s.relaysOnlyOurTimes(r) {
+			r.Relayed = nil
+		}
+	}
 	// A deleted recording stays in the list, so that it is not fetched again.
 	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return r.View.Activity().Redundant || r.View.Activity().Stranger })
 	if err := s.addPairs(ctx, site, s.theirs); err != nil {
@@ -74,6 +79,15 @@ func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query
 		}
 	}
 	return s, nil
+}
+
+// relaysOnlyOurTimes reports whether the other site has learned from no other clock than ours. That is the usual case with two sites.
+// Our times may be in a recording that has turned out to be redundant, so s.ours must still have those.
+func (s *survey) relaysOnlyOurTimes(theirs *listing.Recording) bool {
+	isForeign := func(sample store.Sighting) bool {
+		return !slices.ContainsFunc(s.ours, func(r *listing.Recording) bool { return haveOneSession(r, theirs) && hasExactly(r.View, sample) })
+	}
+	return theirs.Relayed != nil && !slices.ContainsFunc(theirs.Relayed.Samples, isForeign)
 }
 
 // only returns a new list with the elements that keep accepts.

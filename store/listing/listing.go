@@ -310,7 +310,7 @@ func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) e
 
 	before := store.Times{From: r.From - moldcast.Stamp(3*max(r.Quiet, time.Second)), To: r.From}
 	if hasStartedLate := store.Watched(v).Lacks(before); hasStartedLate {
-		lowest := min(cmp.Or(held.Bounds().First, r.Extent.Next), ours.lowest, others.lowest)
+		lowest := min(cmp.Or(held.Bounds().First, r.Extent.Next), ours.lowest.First, others.lowest.First)
 		r.Extent.First = max(r.Extent.First, lowest)
 	}
 	r.Witness = ours.witness(r.Times)
@@ -326,14 +326,15 @@ func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) e
 type evidence struct {
 	messages, heartbeats, ends *ledger.Nearest
 
-	lowest, highest moldcast.Seq // of all packets
-	repeated        store.TimeSet
+	lowest   store.Sighting // A verdict needs message 1, which is not the earliest packet if a clock was wrong.
+	highest  moldcast.Seq
+	repeated store.TimeSet
 }
 
 func newEvidence(instants []moldcast.Stamp) *evidence {
 	return &evidence{
 		messages: ledger.NewNearest(instants...), heartbeats: ledger.NewNearest(instants...), ends: ledger.NewNearest(instants...),
-		lowest: ledger.MaxSeq,
+		lowest: store.Sighting{First: ledger.MaxSeq},
 	}
 }
 
@@ -346,12 +347,17 @@ func (e *evidence) add(s store.Sighting) {
 	default:
 		e.messages.Add(s)
 	}
-	e.lowest = min(e.lowest, s.First)
+	if s.First < e.lowest.First {
+		e.lowest = s
+	}
 	e.highest = max(e.highest, s.Next)
 }
 
 // witness takes the times of the recording.
 func (e *evidence) witness(within store.Times) store.Witness {
 	packets := slices.Concat(e.messages.Packets(), e.heartbeats.Packets(), e.ends.Packets())
+	if e.lowest.Time != 0 && !slices.Contains(packets, e.lowest) {
+		packets = append(packets, e.lowest)
+	}
 	return store.Witness{Packets: packets, Repeated: e.repeated.Within(within)}
 }

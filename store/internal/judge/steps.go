@@ -102,6 +102,9 @@ func (d *day) isCoveredElsewhere(r restart) bool {
 		outage = Times{From: max(outage.From, judged.From), To: min(outage.To, judged.To)}
 	}
 	others := prove(d.without(r.clock))
+	for _, watched := range others.watched.Within(outage) { // A step forwards looks like cut lines, which do no harm within a take.
+		others.receiving.Add(others.proved.Within(watched)...)
+	}
 	spans := func(t *take) bool { return t.active.From <= outage.From && outage.To <= t.active.To && !t.isReplaced }
 	return !others.receiving.Lacks(outage) || slices.ContainsFunc(others.ordered, spans)
 }
