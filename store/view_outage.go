@@ -151,9 +151,10 @@ func processesOf(files []File) []*process {
 // Watched returns when a capture of a channel was running: ours, that of a source of repairs, or the one that
 // has written an imported file. It does no I/O.
 func Watched(views ...*View) *TimeSet {
-	watched := WatchedHere(views...)
+	watched := uptime.Running(ProcessesOf(views...))
+	watched.Add(ImportedTimes(FilesOf(views))...)
 	watched.Add(WatchedElsewhere(views...)...)
-	return watched
+	return &watched
 }
 
 // WatchedElsewhere is Watched with only the sources of repairs. The periods are in order, and do not touch.
@@ -165,7 +166,7 @@ func WatchedElsewhere(views ...*View) []Times {
 	return watched.Within(Times{To: Forever})
 }
 
-// WatchedHere is Watched without the sources of repairs.
+// WatchedHere is Watched without the sources of repairs, as we report it to another site; see uptime.Reported.
 func WatchedHere(views ...*View) *TimeSet {
 	watched := uptime.Reported(ProcessesOf(views...))
 	watched.Add(ImportedTimes(FilesOf(views))...)

@@ -106,7 +106,8 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 	if !f.isListed() {
 		return nil
 	}
-	v, ours, theirs := f.w.View(), f.pair.ours, f.pair.theirs
+	v := f.w.View()
+	ours, theirs := f.pair.ours, f.pair.theirs
 	if lacking := (moldcast.Range{First: v.Extent().Next, Next: theirs.Extent.Next}); !lacking.Empty() {
 		return fmt.Errorf("the messages %v of %s were not fetched, because the lines still deliver, or no common message shows their take", lacking, f.src.Name())
 	}
@@ -165,7 +166,8 @@ func lastMessageTime(packets []store.Sighting) (last moldcast.Stamp) {
 // A packet that we have received at the same time adds nothing, except at a change of take whose other side we have missed.
 // The clock of the source then links both takes alone, so the link holds even if our clock steps on that day.
 func (f *filler) newPackets(listed []store.Sighting) []store.Sighting {
-	v, ours, theirs := f.w.View(), f.pair.ours, f.pair.theirs
+	v := f.w.View()
+	ours, theirs := f.pair.ours, f.pair.theirs
 	within := v.Extent().Intersect(theirs.Extent)
 	witnessed := store.Witnessed(v).Packets
 	return slices.DeleteFunc(slices.Clone(listed), func(s store.Sighting) bool {
