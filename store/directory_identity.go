@@ -1,6 +1,9 @@
 package store
 
 import (
+	"encoding/hex"
+	"fmt"
+
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
@@ -22,6 +25,18 @@ func (a *Archive) Identify() (Identity, error) {
 	result := Identity{Starts: id.Starts}
 	copy(result.ID[:], id.ID)
 	return result, err
+}
+
+// ID returns the ID of a directory in hexadecimal digits. That is also the name of its folder in a bucket.
+func (a *Archive) ID() (string, error) {
+	if a.local == nil {
+		return "", ErrInBucket
+	}
+	id, err := identity.Read(a.local.disk)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", a.local.disk.Path(disk.IdentityFile), err)
+	}
+	return hex.EncodeToString(id.ID), nil
 }
 
 // newIdentity writes an identity with a new ID, whose journal numbers continue

@@ -2,15 +2,12 @@ package bucket
 
 import (
 	"context"
-	"encoding/hex"
 	"encoding/json"
-	"fmt"
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
-	"github.com/moldtape/moldtape/store/internal/identity"
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
@@ -20,7 +17,7 @@ func Probe(ctx context.Context, a *store.Archive) error {
 	if u == nil {
 		return nil
 	}
-	node, err := nodeOf(a)
+	node, err := a.ID()
 	if err != nil {
 		return err
 	}
@@ -33,16 +30,6 @@ func Probe(ctx context.Context, a *store.Archive) error {
 		_, _, err := u.announce(ctx, a, node)
 		return err
 	})
-}
-
-// nodeOf returns the ID of an archive as it appears in keys.
-func nodeOf(a *store.Archive) (string, error) {
-	dir, _ := a.Disk()
-	id, err := identity.Read(dir)
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", dir.Path(disk.IdentityFile), err)
-	}
-	return hex.EncodeToString(id.ID), nil
 }
 
 // announce creates the directory of a node, and lists it.
@@ -61,7 +48,7 @@ func (u *uploader) announce(ctx context.Context, a *store.Archive, node string) 
 
 // connect makes sure that the bucket has the directory of this node.
 func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
-	node, err := nodeOf(a)
+	node, err := a.ID()
 	if err != nil || node == u.node {
 		return err
 	}

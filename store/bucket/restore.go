@@ -15,7 +15,7 @@ func AuditCopies(a, source *store.Archive) (copies []history.Copy, err error) {
 	if !IsURL(url) {
 		return nil, nil
 	}
-	node, err := nodeOf(a)
+	node, err := a.ID()
 	if err != nil {
 		return nil, err
 	}

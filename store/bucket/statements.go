@@ -98,7 +98,7 @@ func ShowPrunes(ctx context.Context, a *store.Archive) error {
 	if u == nil {
 		return nil
 	}
-	node, err := nodeOf(a)
+	node, err := a.ID()
 	if err != nil {
 		return err
 	}
