@@ -120,8 +120,11 @@ func (f *filler) store(batch []answer, to *target) error {
 func (f *filler) admit(r moldcast.Range, to *target, shown continuity.Shown) {
 	fill := continuity.Fill{New: r, Hole: holeOf(to.holes, r.First).Range, Shown: shown}
 	if f.held.Len() == 0 {
-		if !f.isSameTake {
+		switch doubted := shown.Declared.Intersect(r); {
+		case !f.isSameTake:
 			f.table.Open(moldcast.Replaced, fill.Hole)
+		case doubted.Len() > 1: // The first answer needs no link to a stored message, but it keeps the doubts of its source.
+			f.table.Open(moldcast.Source, doubted)
 		}
 		return
 	}
