@@ -42,6 +42,8 @@ type pair struct {
 	since     moldcast.Stamp // Their earlier packets are of another take that begins alike.
 	agreement compare.Agreement
 
+	same, different moldcast.Range // the bounds of the compared packets with each result
+
 	isAtMissedChange bool // see survey.isAtMissedChange
 }
 
@@ -115,7 +117,7 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 			if !haveOneSession(ours, theirs) || overlap(ours, theirs) <= -newDay {
 				continue
 			}
-			p := pair{ours: ours, theirs: theirs, source: site.open(theirs), since: s.endOfEarlier(ours)}
+			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
 			p.isAtMissedChange = s.isAtMissedChange(theirs)
 			if err := p.compare(ctx); err != nil {
 				return err
@@ -127,17 +129,34 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 		closer := cmp.Compare(overlap(o.ours, o.theirs), overlap(p.ours, p.theirs))
 		return cmp.Or(cmp.Compare(o.agreement, p.agreement), closer)
 	})
+	for i, p := range s.pairs {
+		s.pairs[i].since = s.endOfEarlier(p)
+	}
 	return nil
 }
 
-// endOfEarlier returns when we last received an earlier take of the same session, or 0.
-func (s *survey) endOfEarlier(r *listing.Recording) (last moldcast.Stamp) {
+// endOfEarlier returns when we last received an earlier take of the same session, or 0. It skips a take that the
+// other site holds apart too. Their packets cannot be of that one, even if a slow clock gives them its times.
+func (s *survey) endOfEarlier(p pair) (last moldcast.Stamp) {
 	for _, o := range s.ours {
-		if haveOneSession(r, o) && o.To < r.From {
+		if !haveOneSession(p.ours, o) || o.To >= p.ours.From {
+			continue
+		}
+		match := s.matchOf(o)
+		if isHeldApart := match != nil && match != p.theirs && slices.Contains(s.theirs, p.theirs); !isHeldApart {
 			last = max(last, o.To)
 		}
 	}
 	return last
+}
+
+// matchOf returns the recording that has most messages in common with one of ours, or nil.
+func (s *survey) matchOf(ours *listing.Recording) *listing.Recording {
+	pairs := s.pairsOf(ours.Ref())
+	if pairs == nil || pairs[0].agreement == compare.Incomparable {
+		return nil
+	}
+	return pairs[0].theirs
 }
 
 // isAtMissedChange reports whether the other site has seen a change to or from one of its takes, and we lack the far side of that change.
@@ -188,13 +207,19 @@ func (p *pair) compare(ctx context.Context) error {
 	}
 	err := p.source.Fetch(ctx, query{want: samples.Ranges()}, func(a answer) error {
 		for _, piece := range a.pieces {
-			if c, err := compare.Messages(p.ours.View, piece.First, piece.Msgs, true); err != nil || c.Different > 0 {
-				return cmp.Or(err, errOtherTake)
+			c, err := compare.Messages(p.ours.View, piece.First, piece.Msgs, true)
+			switch {
+			case err != nil:
+				return err
+			case c.Different > 0:
+				p.different = p.different.Span(piece.Range())
+			case c.Same > 0:
+				p.same = p.same.Span(piece.Range())
 			}
 		}
 		return nil
 	})
-	if errors.Is(err, errOtherTake) {
+	if !p.different.Empty() || errors.Is(err, errOtherTake) {
 		return nil
 	}
 	p.agreement = compare.Agreement(common.Bounds().Next)
@@ -208,19 +233,49 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []
 	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
 		return p.agreement > compare.Incomparable && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
 	})
-	if theirs := s.takeOf(r); theirs != nil && r.From < theirs.From && s.beginsInEarlierTake(ctx, r, theirs) {
+	if theirs := s.takeOf(r); theirs != nil && s.beginsInEarlierTake(ctx, r, theirs) {
 		return true
 	}
 	wasInterrupted := len(r.Doubts)+r.Outages > 0 || r.Missing() > 0
-	return wasInterrupted && !isWithinOneTake && slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, others)
+	isShownByTimes := slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, others)
+	return wasInterrupted && !isWithinOneTake && (isShownByTimes || switchesTakes(r, pairs))
+}
+
+// switchesTakes reports whether r equals one take of the other site before one of its doubts, and another take after it. That needs no clock.
+func switchesTakes(r *listing.Recording, pairs []pair) bool {
+	for _, later := range pairs {
+		if later.different.Empty() {
+			continue
+		}
+		other := later.theirs
+		if other == r {
+			other = later.ours
+		}
+		equalEnd := moldcast.Range{First: later.different.Next - 1, Next: later.same.Next}
+		isOnlyItsDoubt := !r.Declared(equalEnd).Empty() && other.Declared(equalEnd).Empty()
+		isEarlier := func(p pair) bool {
+			return p.same.Contains(later.different.First) && !p.different.Contains(later.different.First)
+		}
+		if isOnlyItsDoubt && slices.ContainsFunc(pairs, isEarlier) {
+			return true
+		}
+	}
+	return false
 }
 
 // beginsInEarlierTake reports whether the first packets of ours belong to the take before theirs, although no message differs.
 // They are heartbeats, or both takes begin alike and the capture or its lines were down at the change.
 func (s *survey) beginsInEarlierTake(ctx context.Context, ours, theirs *listing.Recording) bool {
+	replaced := only(ours.View.Info().Doubts, isReplaced)
+	if ours.From >= theirs.From { // Our clock may be ahead. But then those heartbeats have announced the end of another take.
+		isAnnounced := func(o *listing.Recording) bool {
+			return o != theirs && haveOneSession(o, theirs) && o.Extent.Next == replaced[0].Range.Next
+		}
+		return len(replaced) > 0 && slices.ContainsFunc(s.theirs, isAnnounced)
+	}
 	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
 	hasMissedChange := spansChange(ours, s.theirs) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
-	return hasMissedChange || slices.ContainsFunc(ours.View.Info().Doubts, isReplaced)
+	return hasMissedChange || len(replaced) > 0
 }
 
 func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }
@@ -231,6 +286,19 @@ func (s *survey) isSecondCopy(r *listing.Recording) bool {
 	return theirs != nil && slices.ContainsFunc(s.ours, func(o *listing.Recording) bool {
 		return o.Ref().Compare(r.Ref()) > 0 && len(o.Held) > 0 && s.takeOf(o) == theirs
 	})
+}
+
+// fillsTwoFromOne reports whether one of their recordings is the best source for two of ours.
+func (s *survey) fillsTwoFromOne() bool {
+	isUsed := map[*listing.Recording]bool{}
+	for _, r := range s.ours {
+		match := s.matchOf(r)
+		if isUsed[match] {
+			return true
+		}
+		isUsed[match] = match != nil
+	}
+	return false
 }
 
 // takeOf returns the best match for one of our recordings, if that is of the same time and has no doubt. Otherwise it returns nil.

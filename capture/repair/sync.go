@@ -102,7 +102,9 @@ func (s *Sync) Channel(ctx context.Context, site Site, cs store.Calendars, chann
 			}
 		}
 		err = s.fillAll(ctx, found)
-		if len(missing)+len(found.redundant) == 0 || round == rounds {
+		// If two of our recordings are filled from one take, only the next survey may show that they repeat each other.
+		isSettled := len(missing)+len(found.redundant) == 0 && !found.fillsTwoFromOne()
+		if isSettled || round == rounds {
 			for _, redundant := range found.redundant {
 				takes := only(found.ours, func(r *listing.Recording) bool { return haveOneSession(r, redundant) })
 				err = errors.Join(err, s.retire(ctx, redundant.View, takes))
