@@ -177,9 +177,12 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 	var last [2]moldcast.Stamp
 	for site, list := range [][]*listing.Recording{ours, theirs} {
 		for _, r := range list {
-			var watched store.TimeSet
-			watched.Add(r.Watched...)
-			state += fmt.Sprintln(r.Ref(), r.Extent.First, r.Missing(), r.End, r.Doubts, watched.Within(store.Times{To: c.started}))
+			state += fmt.Sprintln(r.Ref(), r.Extent.First, r.Missing(), r.End, r.Doubts, len(r.Restarts))
+			for _, w := range r.Witnesses() {
+				if before := store.TimeSetOf(w.Watched).Within(store.Times{To: c.started}); len(before) > 0 {
+					state += fmt.Sprintln(before)
+				}
+			}
 			last[site] = max(last[site], r.To)
 		}
 	}
@@ -191,8 +194,10 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 // highestOffset returns how far the clock of any source has been ahead of ours.
 func highestOffset(ours []*listing.Recording) (highest moldcast.Stamp) {
 	for _, r := range ours {
-		if r.Relayed != nil {
-			highest = max(highest, r.Relayed.Highest)
+		for _, w := range r.Relayed {
+			if w.Offset != nil {
+				highest = max(highest, *w.Offset)
+			}
 		}
 	}
 	return highest

@@ -25,6 +25,9 @@ type (
 	// A Witness is what another site has seen of a take, besides its messages.
 	Witness = ledger.Witness
 
+	// A Restart is the change from one capture process of a site to its next one.
+	Restart = ledger.Restart
+
 	// A Sighting is a packet with a measured time.
 	Sighting = ledger.Sighting
 

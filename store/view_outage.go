@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
 	"slices"
 	"time"
@@ -148,28 +149,17 @@ func processesOf(files []File) []*process {
 	return all
 }
 
+// TimeSetOf returns the union of some periods.
+func TimeSetOf(periods []Times) *TimeSet { return ledger.TimeSetOf(periods) }
+
 // Watched returns when a capture of a channel was running: ours, that of a source of repairs, or the one that
 // has written an imported file. It does no I/O.
 func Watched(views ...*View) *TimeSet {
 	watched := uptime.Running(ProcessesOf(views...))
 	watched.Add(ImportedTimes(FilesOf(views))...)
-	watched.Add(WatchedElsewhere(views...)...)
-	return &watched
-}
-
-// WatchedElsewhere is Watched with only the sources of repairs. The periods are in order, and do not touch.
-func WatchedElsewhere(views ...*View) []Times {
-	var watched TimeSet
-	for _, v := range views {
-		watched.Add(Witnessed(v).Watched...)
+	for _, w := range Witnesses(views...) {
+		watched.Add(w.Watched...)
 	}
-	return watched.Within(Times{To: Forever})
-}
-
-// WatchedHere is Watched without the sources of repairs, as we report it to another site; see uptime.Reported.
-func WatchedHere(views ...*View) *TimeSet {
-	watched := uptime.Reported(ProcessesOf(views...))
-	watched.Add(ImportedTimes(FilesOf(views))...)
 	return &watched
 }
 
@@ -207,29 +197,28 @@ func FilesByNode(views ...*View) map[string][]File {
 	return byNode
 }
 
-// Witnessed returns all that other sites have seen of a recording.
-func Witnessed(v *View) (all Witness) {
-	for f := range v.Files() {
-		for _, w := range f.Witnesses {
-			all.Packets = append(all.Packets, w.Packets...)
-			all.Watched = append(all.Watched, w.Watched...)
-			all.Repeated = append(all.Repeated, w.Repeated...)
-		}
-	}
-	return all
-}
+// ThisSite is the Witness.Site of our own times.
+const ThisSite = ledger.ThisSite
 
-// SourceOffsets returns the offsets of other clocks that repairs and imports have measured for a recording. It does no I/O.
-func SourceOffsets(v *View) (offsets []judge.Offset) {
-	for f := range v.Files() {
-		for _, w := range f.Witnesses {
-			if w.Offset != nil {
-				peer := judge.Clock{Node: f.Uploader(), Owner: judge.Peer}
-				offsets = append(offsets, judge.Offset{Clock: peer, Base: peer.Node, Ahead: time.Duration(*w.Offset)})
+// Witnesses yields those of some recordings, each with the File.Uploader that has stored it. It does no I/O.
+func Witnesses(views ...*View) iter.Seq2[string, Witness] {
+	return func(yield func(string, Witness) bool) {
+		for _, f := range FilesOf(views) {
+			for _, w := range f.Witnesses {
+				if !yield(f.Uploader(), w) {
+					return
+				}
 			}
 		}
 	}
-	return offsets
+}
+
+// Witnessed returns all that other sites have seen of a recording. Its times may be those of several clocks.
+func Witnessed(v *View) (all Witness) {
+	for _, w := range Witnesses(v) {
+		all.Include(w)
+	}
+	return all
 }
 
 // PacketTimes returns the times of the first and the last packet of a recording, at any site. It does no I/O.
@@ -252,9 +241,9 @@ func QuietOf(v *View) time.Duration {
 	return cmp.Or(stored, v.Info().Properties().Quiet)
 }
 
-// ReadSightings passes on the numbered heartbeats and ends of the lines, each with the number of its file.
+// ReadSightings passes on the numbered heartbeats and ends of the lines.
 // It returns the times in which the lines have delivered those that announce the number end; see Witness.
-func ReadSightings(ctx context.Context, v *View, end moldcast.Seq, use func(s Sighting, file uint64)) (repeated TimeSet, _ error) {
+func ReadSightings(ctx context.Context, v *View, end moldcast.Seq, use func(Sighting)) (repeated TimeSet, _ error) {
 	const intervals = 5 // The first repetitions wait for the confirmation of the end, and are not stored.
 	pause := moldcast.Stamp(intervals * max(QuietOf(v), time.Second))
 	for c := v.Controls(0); ctx.Err() == nil; {
@@ -268,7 +257,7 @@ func ReadSightings(ctx context.Context, v *View, end moldcast.Seq, use func(s Si
 		if m.Unnumbered || m.Kind == moldcast.Unsequenced || m.Line == moldcast.AnswerLine { // The time of a fetched end may be an estimate.
 			continue
 		}
-		use(Sighting{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End}, c.files[0].Number)
+		use(Sighting{First: m.Next, Next: m.Next, Time: m.Stamp, IsEnd: m.Kind == moldcast.End, File: c.files[0].Number})
 		if m.Next == end {
 			repeated.Add(Times{From: m.Stamp - pause, To: m.Stamp})
 		}

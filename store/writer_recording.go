@@ -334,7 +334,7 @@ func (r *Recording) JoinAt(first moldcast.Seq) {
 // AddWitness records what another site has seen of the take.
 func (r *Recording) AddWitness(w Witness) {
 	r.update(func(*ledger.Ledger) bool {
-		r.addNote(ledger.Notes{Witnesses: []Witness{w}}, noteCost*len(w.Packets))
+		r.addNote(ledger.Notes{Witnesses: []Witness{w}}, noteCost*(len(w.Packets)+len(w.Restarts)))
 		return false
 	})
 }

@@ -106,6 +106,7 @@ func (t *take) distrustExport(theirs *listing.Recording) {
 	live := c.captured[c.keyOf(arbiter.ID{Session: theirs.Session, Unit: theirs.Feed.Unit})]
 	had := everHeld(live)
 	theirs.Witness = store.Witness{}
+	theirs.Relayed = nil
 	theirs.Doubts = append(theirs.Doubts, slices.DeleteFunc(listing.Describe(live).Doubts, func(d moldcast.Range) bool {
 		return moldcast.CountIn(theirs.Held, d) > moldcast.CountIn(had.Ranges(), d)
 	})...)

@@ -3,6 +3,7 @@ package repair
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,20 +16,26 @@ import (
 
 const sameOffset = 10 * time.Millisecond // The delays of two lines differ by so much.
 
-// A timedSource can tell the times of its own lines from those that it has copied; see listing.LastReceived.
-type timedSource interface {
-	lastReceived(ctx context.Context, below moldcast.Seq) (store.Sighting, error)
-}
-
-func (s *archiveSource) lastReceived(ctx context.Context, below moldcast.Seq) (store.Sighting, error) {
-	return listing.LastReceived(ctx, s.View, below)
+// clocks returns the sites of the current source that can tell the times of their own lines from those that they have copied.
+func (f *filler) clocks() map[string]listing.ReceivedFunc {
+	sites := map[string]listing.ReceivedFunc{}
+	switch src := f.src.(type) {
+	case *archiveSource:
+		parts := listing.PartsOf(src.View)
+		parts[0].Node = src.Site
+		for _, part := range parts {
+			sites[part.Node] = listing.ReceivedBy(part.View)
+		}
+	case *server:
+		if src.listed != nil {
+			sites[src.listed.Site] = src.lastReceived
+		}
+	}
+	return sites
 }
 
 // lastReceived needs a list, because a stream does not mark the messages that its site has fetched.
 func (s *server) lastReceived(ctx context.Context, below moldcast.Seq) (none store.Sighting, _ error) {
-	if s.listed == nil {
-		return none, nil
-	}
 	probe := listing.Probe{Recording: s.listed.Ref().String(), Below: below}
 	list, err := PeerSite(s.config, s.timeout).List(ctx, listing.Query{Channel: s.listed.Channel, Times: s.listed.Times, IsBrief: true, Probe: probe})
 	for _, r := range list {
@@ -41,8 +48,8 @@ func (s *server) lastReceived(ctx context.Context, below moldcast.Seq) (none sto
 
 // storeOffsets measures the clock of the current source if that adds something now, or has done so without a measurement.
 func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
-	src, isTimed := f.src.(timedSource)
-	if !isTimed {
+	clocks := f.clocks()
+	if len(clocks) == 0 {
 		return nil
 	}
 	if _, isLocal := f.w.(local); isLocal { // Its View shows only the fills and witnesses that are written.
@@ -50,58 +57,59 @@ func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
 			return err
 		}
 	}
-	stored, wasUsed := storedOffsets(f.w.View(), f.src.Name())
-	isDue := adds || wasUsed && len(stored) == 0
-	if !isDue {
+	wasUsed, wasMeasured := useOf(f.w.View(), f.src.Name())
+	if !adds && !wasUsed {
+		return nil
+	}
+	if f.isListed() { // Its times must prove the hours with the same offsets as at the source.
+		f.addOffsets(only(f.pair.theirs.Relayed, func(w store.Witness) bool { return w.Offset != nil }))
+	}
+	if wasMeasured && !adds {
 		return nil
 	}
 	own := listing.OwnTimes(f.w.View())
-	measured, err := listing.MeasureOffsets(ctx, f.w.View(), src.lastReceived, own.Bounds())
-	if err != nil {
-		return fmt.Errorf("the clock of %s cannot be compared with ours: %w; run the repair again", f.src.Name(), err)
-	}
-	f.addOffsets(f.src.Name(), measured)
-
-	// Relayed times must prove the hours with the same offsets as at the source. Otherwise our copy could be better than the source.
-	if relay := f.relay(); relay != nil {
-		if len(measured) == 0 { // The verdict then trusts the clock of the source.
-			measured = []moldcast.Stamp{0}
+	for _, site := range slices.Sorted(maps.Keys(clocks)) {
+		measured, err := listing.MeasureOffsets(ctx, f.w.View(), clocks[site], own.Bounds())
+		if err != nil {
+			return fmt.Errorf("the clock of %s cannot be compared with ours: %w; run the repair again", f.src.Name(), err)
 		}
-		f.addOffsets("the sources of "+f.src.Name(), []moldcast.Stamp{slices.Min(measured) + relay.Lowest, slices.Max(measured) + relay.Highest})
+		var offsets []store.Witness
+		for _, offset := range measured {
+			offsets = append(offsets, store.Witness{Site: site, Offset: &offset})
+		}
+		f.addOffsets(offsets)
 	}
 	return nil
 }
 
-// addOffsets stores those offsets of a source that the recording does not have yet.
-func (f *filler) addOffsets(source string, offsets []moldcast.Stamp) {
-	stored, _ := storedOffsets(f.w.View(), source)
-	for _, offset := range offsets {
-		isSame := func(other moldcast.Stamp) bool { return time.Duration(offset-other).Abs() <= sameOffset }
+// addOffsets stores those that the recording does not have yet.
+func (f *filler) addOffsets(offsets []store.Witness) {
+	var stored []store.Witness
+	for _, w := range store.Witnesses(f.w.View()) {
+		isOtherSource := w.Site == "" && w.Source != f.src.Name()
+		if w.Offset != nil && !isOtherSource {
+			stored = append(stored, w)
+		}
+	}
+	for _, w := range offsets {
+		isSame := func(o store.Witness) bool {
+			return o.Site == w.Site && o.Base == w.Base && time.Duration(*o.Offset-*w.Offset).Abs() <= sameOffset
+		}
 		if !slices.ContainsFunc(stored, isSame) {
-			stored = append(stored, offset)
-			f.w.AddWitness(store.Witness{Source: source, Offset: &offset})
+			stored = append(stored, w)
+			f.addWitness(w)
 		}
 	}
 }
 
-// relay returns what the current source has learned from other clocks than its own and ours, or nil.
-func (f *filler) relay() *listing.Relay {
-	if !f.isListed() {
-		return nil
-	}
-	return f.pair.theirs.Relayed
-}
-
-// storedOffsets returns those of a source, and whether a recording has anything from that source.
-func storedOffsets(v *store.View, source string) (offsets []moldcast.Stamp, wasUsed bool) {
+// useOf reports whether a recording has anything from a source, and whether it has an offset that we have measured there.
+func useOf(v *store.View, source string) (wasUsed, wasMeasured bool) {
 	for f := range v.Files() {
 		wasUsed = wasUsed || slices.ContainsFunc(f.Fills, func(fill store.Fill) bool { return fill.Source == source })
 		for _, w := range f.Witnesses {
 			wasUsed = wasUsed || w.Source == source
-			if w.Source == source && w.Offset != nil {
-				offsets = append(offsets, *w.Offset)
-			}
+			wasMeasured = wasMeasured || w.Source == source && w.Offset != nil && w.Base == ""
 		}
 	}
-	return offsets, wasUsed
+	return wasUsed, wasMeasured
 }

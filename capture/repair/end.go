@@ -3,18 +3,15 @@ package repair
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/listing"
 )
 
-// This file learns from a source where a take ends, and what that site has seen of it.
+// This file learns from a source where a take ends.
 
 // findEnd learns what follows the last known message. A server that does not say where it ends gets
 // requests as long as it sends more. Those for a venue's feed cost quota, so they need a known loss.
@@ -99,104 +96,6 @@ func (f *filler) noteEndMessage() {
 	if _, hasEnded := v.Ended(); !hasEnded && feed.EndsSession(v.Feed().Name, last.Msgs) {
 		f.addEnd(v.Extent().Next, 0)
 	}
-}
-
-// adoptEvidence stores what a listed source has seen of our take, because a verdict may need that to prove the hours.
-func (f *filler) adoptEvidence(ctx context.Context) error {
-	if !f.isListed() {
-		return nil
-	}
-	v := f.w.View()
-	ours, theirs := f.pair.ours, f.pair.theirs
-	if lacking := (moldcast.Range{First: v.Extent().Next, Next: theirs.Extent.Next}); !lacking.Empty() {
-		return fmt.Errorf("the messages %v of %s were not fetched, because the lines still deliver, or no common message shows their take", lacking, f.src.Name())
-	}
-	if !f.isSameTake {
-		return nil
-	}
-	isPeer := theirs.View == nil
-	if known := min(ours.Extent.First, theirs.Extent.First); f.beginning.IsOptional && isPeer && known > v.Extent().First {
-		f.w.JoinAt(known)
-	}
-	seen := theirs.Witness
-	if relay := f.relay(); relay != nil {
-		seen.Packets = slices.Concat(seen.Packets, relay.Packets)
-		seen.Watched = slices.Concat(seen.Watched, relay.Watched)
-		seen.Repeated = slices.Concat(seen.Repeated, relay.Repeated)
-	}
-	w := store.Witness{Source: f.src.Name(), Packets: f.newPackets(seen.Packets)}
-
-	// The running times of the source show that the venue has sent nothing but the messages that the source knows.
-	// So they are evidence for us only if we know of all those. If we know of later ones, they count only until its last message.
-	if v.Extent().Includes(theirs.Extent) {
-		valid := store.Times{To: store.Forever}
-		if theirs.Extent.Next < v.Extent().Next {
-			valid.To = lastMessageTime(seen.Packets)
-		}
-		var watched, repeated store.TimeSet
-		watched.Add(seen.Watched...)
-		repeated.Add(ours.Repeated...)
-		w.Repeated = only(seen.Repeated, repeated.Lacks)
-
-		// If its packets have other times than ours, its clock may differ. A time that we seem to have watched too may then be one of our outages.
-		mayHaveOtherClock := len(w.Packets) > 0
-		w.Watched = only(watched.Within(valid), func(t store.Times) bool { return mayHaveOtherClock || store.Watched(v).Lacks(t) })
-	}
-	if len(w.Packets)+len(w.Watched)+len(w.Repeated) == 0 {
-		return nil
-	}
-	if err := f.storeOffsets(ctx, true); err != nil { // Without it, these times would be trusted as they are.
-		return err
-	}
-	f.w.AddWitness(w)
-	return nil
-}
-
-func lastMessageTime(packets []store.Sighting) (last moldcast.Stamp) {
-	for _, s := range packets {
-		if !s.Seqs().Empty() {
-			last = max(last, s.Time)
-		}
-	}
-	return last
-}
-
-// newPackets returns those packets of the listed source that lie within our numbers, and add something to ours.
-//
-// A packet that we have received at the same time adds nothing, except at a change of take whose other side we have missed.
-// The clock of the source then links both takes alone, so the link holds even if our clock steps on that day.
-func (f *filler) newPackets(listed []store.Sighting) []store.Sighting {
-	v := f.w.View()
-	ours, theirs := f.pair.ours, f.pair.theirs
-	within := v.Extent().Intersect(theirs.Extent)
-	witnessed := store.Witnessed(v).Packets
-	return slices.DeleteFunc(slices.Clone(listed), func(s store.Sighting) bool {
-		isInDoubt := s.Time <= f.pair.since || !theirs.Declared(s.Seqs().Widen()).Empty()
-		isStored := hasSamePacket(witnessed, s) || f.hadPacket(s)
-		addsNothing := hasSamePacket(ours.Packets, s) && !f.pair.isAtMissedChange
-		return !within.Includes(s.Seqs()) || isInDoubt || isStored || addsNothing
-	})
-}
-
-// hadPacket reports whether we had a packet with exactly this time before. The source may have copied it from us.
-func (f *filler) hadPacket(s store.Sighting) bool {
-	hadMessage := hasExactly(f.w.View(), s) && !f.stored.Overlaps(s.Seqs())
-	return hadMessage || slices.Contains(f.pair.ours.Packets, s)
-}
-
-// hasExactly reports whether a recording has a packet of a line with the same messages, and the same time to the nanosecond.
-func hasExactly(v *store.View, s store.Sighting) bool {
-	p := pieceAt(v, s.First)
-	return p.Range() == s.Seqs() && p.Time == s.Time && p.Flags&moldcast.Repaired == 0
-}
-
-// hasSamePacket reports whether a list has a packet that another site has seen at about the same time.
-func hasSamePacket(list []store.Sighting, other store.Sighting) bool {
-	return slices.ContainsFunc(list, func(s store.Sighting) bool {
-		apart := time.Duration(s.Time - other.Time).Abs()
-		s.Time = other.Time
-		return s == other && apart < continuity.ReorderWindow
-	})
 }
 
 // extendForwards stores the messages of a request server that follow the head. It does not say

@@ -158,6 +158,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	f.lastTime = 0
 	f.loadDiscontinuities()
 	defer f.reportFills()
+	defer f.storeTimed()
 	if err := f.verifySource(ctx); err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@
 // logged. A source with another take is a failure, unless another source has them.
 //
 // An archive or one of our nodes also lists what it holds (site.go). A survey then finds the same takes (survey.go), and
-// a Sync creates the others (sync.go). Such a source also shows when its site has received the feed (end.go).
+// a Sync creates the others (sync.go). Such a source also shows when its site has received the feed (evidence.go).
 //
 // Beside a capture, the changes go through that process (writer.go).
 //
@@ -165,6 +165,9 @@ func (j *Job) addListed(ctx context.Context, site Site) bool {
 	pairs := found.pairsOf(ours.Ref())
 	for _, p := range pairs {
 		p.theirs.Watched = nil // A bucket may have hidden the other sessions.
+		for i := range p.theirs.Relayed {
+			p.theirs.Relayed[i].Watched = nil
+		}
 		j.sources = append(j.sources, p)
 		if archive, ok := p.source.(*archiveSource); ok {
 			j.archives = append(j.archives, archive)

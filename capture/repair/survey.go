@@ -60,10 +60,9 @@ func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query
 	if err != nil {
 		return nil, err
 	}
-	for _, r := range s.theirs {
-		if s.relaysOnlyOurTimes(r) {
-			r.Relayed = nil
-		}
+	self := listing.SiteOf(a)
+	for _, r := range slices.Concat(s.ours, s.theirs) {
+		nameSites(r, self)
 	}
 	// A deleted recording stays in the list, so that it is not fetched again.
 	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return r.View.Activity().Redundant || r.View.Activity().Stranger })
@@ -81,15 +80,6 @@ func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query
 		}
 	}
 	return s, nil
-}
-
-// relaysOnlyOurTimes reports whether the other site has learned from no other clock than ours. That is the usual case with two sites.
-// Our times may be in a recording that has turned out to be redundant, so s.ours must still have those.
-func (s *survey) relaysOnlyOurTimes(theirs *listing.Recording) bool {
-	isForeign := func(sample store.Sighting) bool {
-		return !slices.ContainsFunc(s.ours, func(r *listing.Recording) bool { return haveOneSession(r, theirs) && hasExactly(r.View, sample) })
-	}
-	return theirs.Relayed != nil && !slices.ContainsFunc(theirs.Relayed.Samples, isForeign)
 }
 
 // only returns a new list with the elements that keep accepts.
@@ -166,7 +156,7 @@ func (s *survey) isAtMissedChange(theirs *listing.Recording) bool {
 		return isNear && !slices.ContainsFunc(s.ours, func(r *listing.Recording) bool { return hasSamePacket(r.Packets, seen) })
 	}
 	return slices.ContainsFunc(s.theirs, func(o *listing.Recording) bool {
-		return o != theirs && o.Channel == theirs.Channel && slices.ContainsFunc(o.Packets, isMissed)
+		return o != theirs && o.Channel == theirs.Channel && slices.ContainsFunc(o.Witnessed().Packets, isMissed)
 	})
 }
 
@@ -334,7 +324,9 @@ func (s *survey) partsOf(redundant *listing.Recording) (parts []*listing.Recordi
 		part := *redundant
 		part.Extent = setOf(intersect([]moldcast.Range{r.Widen()}, setOf(redundant.Held))).Bounds() // A cut includes one message of each side.
 		part.Held = []moldcast.Range{part.Extent}
-		part.Witness = store.Witness{Packets: redundant.Packets}
+		part.Site = store.ThisSite
+		part.Relayed = withoutUptimes(part.Witnesses())
+		part.Witness = store.Witness{Site: store.ThisSite}
 		parts = append(parts, &part)
 	}
 	return parts

@@ -154,13 +154,18 @@ func (s *Sync) create(found *survey, site Site, missing []*listing.Recording) er
 		w.SetCurrent(found.isLatest(theirs))
 		w.Start(theirs.Extent.First)
 		w.Expect(theirs.Extent.Next)
-		w.AddWitness(store.Witness{Source: site.Name, Packets: theirs.Packets})
+		for _, seen := range withoutUptimes(theirs.Witnesses()) {
+			seen.Source = site.Name
+			seen.Timed = nil // Another source may supply the messages.
+			if !seen.IsEmpty() {
+				w.AddWitness(seen)
+			}
+		}
 		if err := w.Close(); err != nil {
 			return err
 		}
 		ours := listing.Describe(w.View())
 		ours.Times = theirs.Times
-		ours.Packets = theirs.Packets
 		found.ours = append(found.ours, ours)
 		found.pairs = append(found.pairs, pair{ours: ours, theirs: theirs, source: site.open(theirs), agreement: compare.Incomparable})
 	}

@@ -10,8 +10,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/internal/judge"
-	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
 const maxRanges = 256 // of Recording.Held
@@ -53,43 +51,28 @@ type Recording struct {
 	// Failovers are the doubts at which a running capture has seen another address continue with the next number.
 	Failovers []moldcast.Doubt `json:"failovers,omitempty"`
 
+	// Witness is what the listing site has seen itself. For a bucket, that is its first node.
 	store.Witness
 
-	// Relayed is set if a source of the channel has another clock; see Offered. Version 1.2 ignores it.
-	Relayed *Relay `json:"relayed,omitempty"`
+	// Relayed has one entry for each other site whose evidence the archive holds, and one for each offset. Version 1.2 ignores it.
+	Relayed []store.Witness `json:"relayed,omitempty"`
 
 	Probed store.Sighting `json:"probed,omitzero"` // the answer to Query.Probe
 
 	View *store.View `json:"-"` // nil in the list of another node
-
-	wereLinesSilent bool // no stored packet of a line shows the last number; see addPackets
 }
 
-// A Relay has what the sources of a site have seen of a recording. Its times are those of their clocks.
-type Relay struct {
-	store.Witness
-
-	// Samples are messages with these times, also those that the Witness leaves out. A site can tell by them whether the times are its own.
-	Samples []store.Sighting `json:"samples,omitempty"`
-
-	// Lowest and Highest enclose the offsets of these clocks from that of the site, in nanoseconds. They also enclose 0.
-	Lowest  moldcast.Stamp `json:"lowest_offset_ns"`
-	Highest moldcast.Stamp `json:"highest_offset_ns"`
+// Witnesses returns Witness and Relayed as one list.
+func (r *Recording) Witnesses() []store.Witness {
+	return append([]store.Witness{r.Witness}, r.Relayed...)
 }
 
-// relayOf returns a Relay without a Witness. It is nil if all sources of some recordings have our clock.
-func relayOf(views []*store.View) *Relay {
-	var r Relay
-	for _, v := range views {
-		for _, o := range judge.Significant(store.SourceOffsets(v)) {
-			r.Lowest = min(r.Lowest, moldcast.Stamp(o.Ahead))
-			r.Highest = max(r.Highest, moldcast.Stamp(o.Ahead))
-		}
+// Witnessed returns what any site has seen. Its times may be those of several clocks.
+func (r *Recording) Witnessed() (all store.Witness) {
+	for _, w := range r.Witnesses() {
+		all.Include(w)
 	}
-	if r.Lowest == r.Highest {
-		return nil
-	}
-	return &r
+	return all
 }
 
 // Ref names the recording in its archive.
@@ -116,20 +99,13 @@ func (r *Recording) Declared(seqs moldcast.Range) (bounds moldcast.Range) {
 }
 
 // Offered is All for another site. It leaves out the void and the pruned recordings.
-//
-// That site takes each time in a Witness for one of our clock. So if a source of a channel has another clock, all that
-// we have learned from sources is listed apart. Otherwise a site could get its own times back, and use them to cover its outage.
 func Offered(ctx context.Context, a *store.Archive, q Query) ([]*Recording, error) {
-	all, err := describeAll(ctx, a, q, true)
+	all, err := All(ctx, a, q)
 	return slices.DeleteFunc(all, func(r *Recording) bool { return r.View.Activity().IsVoid() || r.View.Info().IsPruned() }), err
 }
 
 // All answers a query, in the order of the first packets.
-func All(ctx context.Context, a *store.Archive, q Query) ([]*Recording, error) {
-	return describeAll(ctx, a, q, false)
-}
-
-func describeAll(ctx context.Context, a *store.Archive, q Query, needsOneClock bool) (list []*Recording, err error) {
+func All(ctx context.Context, a *store.Archive, q Query) (list []*Recording, _ error) {
 	infos, err := store.Around(a, q.Channel, q.From, q.To)
 	if err != nil {
 		return nil, err
@@ -143,9 +119,10 @@ func describeAll(ctx context.Context, a *store.Archive, q Query, needsOneClock b
 			all = append(all, Describe(v))
 		}
 	}
-	relays := map[string]*Relay{}
+	site := SiteOf(a)
+	uptimes := map[string]uptimes{}
 	for channel := range views {
-		relays[channel] = relayOf(views[channel])
+		uptimes[channel] = uptimesOf(site, views[channel])
 	}
 	slices.SortStableFunc(all, func(a, b *Recording) int { return cmp.Compare(b.From, a.From) })
 	next := map[string]moldcast.Stamp{} // when the following recording of each channel begins
@@ -157,19 +134,16 @@ func describeAll(ctx context.Context, a *store.Archive, q Query, needsOneClock b
 		if r.From == 0 || r.From > q.To || max(r.To, until) < q.From {
 			continue
 		}
-		if relay := relays[r.Channel]; relay != nil && needsOneClock {
-			r.Relayed = new(*relay)
-		}
+		c := newCollector(r, site, slices.Concat(q.Borders, []moldcast.Stamp{until}))
 		if !q.IsBrief {
-			if err := r.addPackets(ctx, slices.Concat(q.Borders, []moldcast.Stamp{until})); err != nil {
+			if err := c.addPackets(ctx); err != nil {
 				return nil, err
 			}
 		}
-		if !slices.ContainsFunc(r.View.Info().Doubts, moldcast.Doubt.IsOpenLoss) {
-			r.addWatched(views[r.Channel], store.Times{From: r.From, To: min(until, q.To)})
-		}
+		c.addUptimes(uptimes[r.Channel], store.Times{From: r.From, To: min(until, q.To)})
+		c.finish()
 		if q.Probe.Recording == r.Ref().String() {
-			r.Probed, err = LastReceived(ctx, r.View, q.Probe.Below)
+			r.Probed, err = LastReceived(ctx, c.parts[0].View, q.Probe.Below)
 			if err != nil {
 				return nil, err
 			}
@@ -178,36 +152,6 @@ func describeAll(ctx context.Context, a *store.Archive, q Query, needsOneClock b
 	}
 	slices.Reverse(list)
 	return list, nil
-}
-
-// addWatched follows addPackets. It takes all recordings of the channel, and the time in which r was the newest one.
-func (r *Recording) addWatched(channel []*store.View, within store.Times) {
-	watched := new(store.TimeSet)
-	if !r.wereLinesSilent { // Otherwise they would not have shown another session.
-		watched = store.WatchedHere(channel...)
-	}
-	if r.Relayed == nil {
-		watched.Add(store.WatchedElsewhere(channel...)...)
-	} else {
-		r.Relayed.keepCertain(channel, within)
-	}
-	r.Watched = watched.Within(within)
-}
-
-// keepCertain sets the running times that hold on each clock, and drops each packet that an offset could move across an outage.
-// The other site cannot tell our clock from those of our sources, so the times of one could cover an outage that the other shows.
-func (r *Relay) keepCertain(channel []*store.View, within store.Times) {
-	var certain store.TimeSet
-	for _, t := range store.WatchedElsewhere(channel...) {
-		certain.Add(store.Times{From: t.From - r.Lowest, To: t.To - r.Highest})
-	}
-	r.Watched = certain.Within(within)
-
-	certain.Add(store.WatchedHere(channel...).Within(store.Times{To: store.Forever})...)
-	mayCrossOutage := func(s store.Sighting) bool {
-		return certain.Lacks(store.Times{From: s.Time - r.Highest, To: s.Time - r.Lowest})
-	}
-	r.Packets = slices.DeleteFunc(r.Packets, mayCrossOutage)
 }
 
 // Describe returns an entry without a Witness.
@@ -269,95 +213,19 @@ func WasSilentBefore(ctx context.Context, v *store.View, at moldcast.Stamp) bool
 		return false
 	}
 	r := Describe(v)
-	err := r.addPackets(ctx, []moldcast.Stamp{at})
 	since := at - moldcast.Stamp(max(r.Quiet, time.Second)+moldcast.ClockSkew)
-	return err == nil && !slices.ContainsFunc(r.Packets, func(s store.Sighting) bool { return since <= s.Time && s.Time < at })
+	if hasReceivedWithin(v, since, at) {
+		return false
+	}
+	c := newCollector(r, store.ThisSite, []moldcast.Stamp{at})
+	err := c.addPackets(ctx)
+	c.finish()
+	return err == nil && !slices.ContainsFunc(r.Witnessed().Packets, func(s store.Sighting) bool { return since <= s.Time && s.Time < at })
 }
 
-// addPackets finds the packets of the lines next to some instants.
-func (r *Recording) addPackets(ctx context.Context, instants []moldcast.Stamp) error {
-	v := r.View
-	ours := newEvidence(instants)
-	others := ours
-	if r.Relayed != nil {
-		others = newEvidence(instants)
-	}
-	held, own := moldcast.SetOf(r.Held), OwnTimes(v)
-	seqs := []moldcast.Seq{held.Bounds().First, held.Bounds().Next - 1, own.Bounds().First, own.Bounds().Next - 1}
-	for _, at := range instants {
-		q, _ := store.SeqAt(v, 0, at) // Any other message is true evidence too.
-		seqs = append(seqs, q-1, q)
-	}
-	for _, q := range seqs {
-		p, err := v.Cursor(q).Next()
-		seen := store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time}
-		switch {
-		case err != nil, p.Flags&moldcast.Repaired != 0:
-		case own.Contains(p.First):
-			ours.add(seen)
-		default:
-			others.add(seen)
-		}
-	}
-	var err error
-	ours.repeated, err = store.ReadSightings(ctx, v, r.End, func(s store.Sighting, _ uint64) { ours.add(s) })
-	r.wereLinesSilent = max(ours.highest, others.highest) < r.Extent.Next
-	witnessed := store.Witnessed(v)
-	for _, s := range witnessed.Packets {
-		others.add(s)
-	}
-	others.repeated.Add(witnessed.Repeated...)
-
-	before := store.Times{From: r.From - moldcast.Stamp(3*max(r.Quiet, time.Second)), To: r.From}
-	if hasStartedLate := store.Watched(v).Lacks(before); hasStartedLate {
-		lowest := min(cmp.Or(held.Bounds().First, r.Extent.Next), ours.lowest.First, others.lowest.First)
-		r.Extent.First = max(r.Extent.First, lowest)
-	}
-	r.Witness = ours.witness(r.Times)
-	if r.Relayed != nil {
-		r.Relayed.Witness = others.witness(r.Times)
-		r.Relayed.Samples = others.messages.Packets()
-	}
-	return err
-}
-
-// An evidence collects what some lines have delivered of one recording. It keeps heartbeats and ends apart
-// from the messages and from each other, because they show less: another session may run beside them.
-type evidence struct {
-	messages, heartbeats, ends *ledger.Nearest
-
-	lowest   store.Sighting // A verdict needs message 1, which is not the earliest packet if a clock was wrong.
-	highest  moldcast.Seq
-	repeated store.TimeSet
-}
-
-func newEvidence(instants []moldcast.Stamp) *evidence {
-	return &evidence{
-		messages: ledger.NewNearest(instants...), heartbeats: ledger.NewNearest(instants...), ends: ledger.NewNearest(instants...),
-		lowest: store.Sighting{First: ledger.MaxSeq},
-	}
-}
-
-func (e *evidence) add(s store.Sighting) {
-	switch {
-	case s.IsEnd:
-		e.ends.Add(s)
-	case s.Seqs().Empty():
-		e.heartbeats.Add(s)
-	default:
-		e.messages.Add(s)
-	}
-	if s.First < e.lowest.First {
-		e.lowest = s
-	}
-	e.highest = max(e.highest, s.Next)
-}
-
-// witness takes the times of the recording.
-func (e *evidence) witness(within store.Times) store.Witness {
-	packets := slices.Concat(e.messages.Packets(), e.heartbeats.Packets(), e.ends.Packets())
-	if e.lowest.Time != 0 && !slices.Contains(packets, e.lowest) {
-		packets = append(packets, e.lowest)
-	}
-	return store.Witness{Packets: packets, Repeated: e.repeated.Within(within)}
+// hasReceivedWithin also finds a message after the clock was set back, when a seek by time may miss it.
+func hasReceivedWithin(v *store.View, since, before moldcast.Stamp) bool {
+	q, _ := store.FirstWithin(v, v.Extent(), since, before) // It is 0 after an error.
+	p, err := v.Cursor(q).Next()
+	return q != 0 && err == nil && p.Flags&moldcast.Repaired == 0
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
 // A Probe requests the result of LastReceived for one recording, so that two sites can compare their clocks.
@@ -35,6 +36,30 @@ func OwnTimes(v *store.View) (own moldcast.Set) {
 	return own
 }
 
+// FileOf returns Sighting.File for a packet of a recording with these files. It is 0 unless a capture has stored that packet.
+func FileOf(s store.Sighting, files []store.File) uint64 {
+	for _, f := range files {
+		hasMessages := slices.ContainsFunc(f.Spans(), func(r ledger.TimedRange) bool { return r.Seqs().Overlaps(s.Seqs()) })
+		isReceived := f.IsOfLines() || len(f.Fills)+len(f.Imports) == 0 // A new journal has no counters of its capture yet.
+		if isReceived && (hasMessages || s.File == f.Number) {
+			return f.Number
+		}
+	}
+	return 0
+}
+
+// PartsOf returns the copy of each node, because each has its own clock. A directory has one part, whose Node is empty.
+func PartsOf(v *store.View) []store.Part {
+	parts := v.Parts()
+	switch len(parts) {
+	case 0:
+		parts = []store.Part{{View: v}}
+	case 1:
+		parts[0].View = v // Its files are open already.
+	}
+	return parts
+}
+
 // LastReceived returns the highest message below a number that a recording has received from its own lines, or the zero value.
 func LastReceived(ctx context.Context, v *store.View, below moldcast.Seq) (last store.Sighting, _ error) {
 	const step = 1 << 16 // messages that are read at a time
@@ -61,6 +86,31 @@ func LastReceived(ctx context.Context, v *store.View, below moldcast.Seq) (last 
 
 // A ReceivedFunc is LastReceived for the copy of a recording at another site.
 type ReceivedFunc func(ctx context.Context, below moldcast.Seq) (store.Sighting, error)
+
+// ReceivedBy returns the ReceivedFunc of a recording that is open here.
+func ReceivedBy(v *store.View) ReceivedFunc {
+	return func(ctx context.Context, below moldcast.Seq) (store.Sighting, error) {
+		return LastReceived(ctx, v, below)
+	}
+}
+
+// OffsetsBetween compares the clocks of each two nodes that have uploaded one recording. Each result has an Offset.
+func OffsetsBetween(ctx context.Context, parts []store.Part) (offsets []store.Witness, _ error) {
+	for i, x := range parts {
+		for _, y := range parts[:i] {
+			ofX, ofY := OwnTimes(x.View), OwnTimes(y.View)
+			measured, err := MeasureOffsets(ctx, x.View, ReceivedBy(y.View), ofX.Bounds().Intersect(ofY.Bounds()))
+			if err != nil {
+				return nil, err
+			}
+			for _, ahead := range measured {
+				offsets = append(offsets, store.Witness{Site: y.Node, Base: x.Node, Offset: &ahead})
+				offsets = append(offsets, store.Witness{Site: x.Node, Base: y.Node, Offset: new(-ahead)})
+			}
+		}
+	}
+	return offsets, nil
+}
 
 // MeasureOffsets returns the time of another site minus ours, on messages that both have received from a line. A clock may step, so
 // it measures at both ends of a range of such messages. The result lacks each end at or below which there is no common message.

@@ -103,6 +103,7 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 	} else {
 		channel := r.channels[s.day.Channel]
 		f.Watched = watchedElsewhere(channel, judge.Peer)
+		f.Restarts = restartsElsewhere(channel)
 		f.Processes = store.ProcessesOf(channel...)
 		f.IsRunning = slices.ContainsFunc(channel, func(v *store.View) bool { return v.Activity().Writing })
 	}
@@ -123,13 +124,7 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 
 // addTake adds a take with its packets and offsets. In a bucket, it reads the copy of each node alone, because each has its own clock.
 func addTake(ctx context.Context, f *judge.Facts, t judge.Take, v *store.View) error {
-	parts := v.Parts()
-	switch len(parts) {
-	case 0:
-		parts = []store.Part{{View: v}}
-	case 1:
-		parts[0].View = v // Its files are open already.
-	}
+	parts := listing.PartsOf(v)
 	for _, part := range parts {
 		s := &sample{whole: v, view: part.View, node: part.Node, next: t.Seqs.Next}
 		if err := s.read(ctx, bordersOf(*f, part.Node)); err != nil {
@@ -141,8 +136,11 @@ func addTake(ctx context.Context, f *judge.Facts, t judge.Take, v *store.View) e
 			f.Offsets = append(f.Offsets, judge.Offset{Clock: s.clockOf(judge.Venue), Base: s.node, Ahead: ahead})
 		}
 	}
-	offsets, err := nodeOffsets(ctx, parts)
-	f.Offsets = slices.Concat(f.Offsets, offsets, store.SourceOffsets(v))
+	between, err := listing.OffsetsBetween(ctx, parts)
+	for _, w := range between {
+		f.Offsets = append(f.Offsets, offsetOf("", w))
+	}
+	f.Offsets = append(f.Offsets, storedOffsets(v)...)
 	f.Takes = append(f.Takes, t)
 	return err
 }
@@ -183,12 +181,10 @@ func isCaptured(v *store.View) bool {
 
 // watchedElsewhere returns judge.Facts.Watched. The times of imported files count once for each owner whose clock they may have.
 func watchedElsewhere(views []*store.View, ownersOfFiles ...judge.Owner) (watched []judge.Period) {
+	for node, w := range store.Witnesses(views...) {
+		watched = append(watched, periodsOf(w.Watched, clockOf(node, w))...)
+	}
 	for node, files := range store.FilesByNode(views...) {
-		for _, f := range files {
-			for _, w := range f.Witnesses {
-				watched = append(watched, periodsOf(w.Watched, judge.Clock{Node: node, Owner: judge.Peer})...)
-			}
-		}
 		for _, owner := range ownersOfFiles {
 			watched = append(watched, periodsOf(store.ImportedTimes(files), judge.Clock{Node: node, Owner: owner})...)
 		}
@@ -239,63 +235,6 @@ func longestPause(v *store.View, r moldcast.Range) (longest store.Times) {
 		last = max(last, m.Stamp)
 	}
 	return longest
-}
-
-// nodeOffsets compares the clocks of the nodes that have uploaded one recording, at both ends of what two of them have received.
-func nodeOffsets(ctx context.Context, parts []store.Part) (offsets []judge.Offset, _ error) {
-	for i, x := range parts {
-		for _, y := range parts[:i] {
-			receivedByY := func(ctx context.Context, below moldcast.Seq) (store.Sighting, error) {
-				return listing.LastReceived(ctx, y.View, below)
-			}
-			ofX, ofY := listing.OwnTimes(x.View), listing.OwnTimes(y.View)
-			measured, err := listing.MeasureOffsets(ctx, x.View, receivedByY, ofX.Bounds().Intersect(ofY.Bounds()))
-			if err != nil {
-				return nil, err
-			}
-			for _, ahead := range measured {
-				offsets = append(offsets, judge.Offset{Clock: judge.Clock{Node: y.Node}, Base: x.Node, Ahead: time.Duration(ahead)})
-				offsets = append(offsets, judge.Offset{Clock: judge.Clock{Node: x.Node}, Base: y.Node, Ahead: -time.Duration(ahead)})
-			}
-		}
-	}
-	return offsets, nil
-}
-
-// uncomparedPeers names the sources that have listed packets, and whose clocks were never measured.
-func uncomparedPeers(takes []*store.View) []string {
-	var names []string
-	isCompared := map[string]bool{}
-	for _, f := range store.FilesOf(takes) {
-		for _, w := range f.Witnesses {
-			names = append(names, w.Source)
-			isCompared[w.Source] = isCompared[w.Source] || w.Offset != nil
-		}
-	}
-	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return isCompared[name] })
-}
-
-// ownersOf names whose clock has given times to some recordings.
-func ownersOf(clock judge.Clock, takes []*store.View) (names []string) {
-	switch clock.Owner {
-	case judge.Us:
-		return []string{"node " + clock.Node}
-	case judge.Venue:
-		return []string{"the venue"}
-	}
-	if peers := uncomparedPeers(takes); len(peers) > 0 {
-		return peers
-	}
-	for _, f := range store.FilesOf(takes) {
-		for _, fill := range slices.Concat(f.Fills, f.Imports) {
-			names = append(names, fill.Source)
-		}
-	}
-	if len(names) == 0 {
-		return []string{"a recovery stream"}
-	}
-	return names
 }
 
 // A storedLine is what a capture stores about one line in store.CaptureInfo.Stats.

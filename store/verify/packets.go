@@ -12,7 +12,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/fields"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/judge"
-	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/listing"
 )
 
@@ -33,18 +32,26 @@ type sample struct {
 	imported moldcast.Set // from a file, which has supplied its heartbeats too
 	invented moldcast.Set // from a file without times
 
-	venue venueTimes
+	sources []*sourceTimes
+	venue   venueTimes
 
 	outermost map[packetClass]*extremes
 	fetched   extremes // the answers to requests, whose times may be estimates
 	repeated  []judge.Period
 }
 
+// sourceTimes has all witnesses of one clock.
+type sourceTimes struct {
+	store.Witness
+	clock judge.Clock
+	timed moldcast.Set // Witness.Timed
+}
+
 // A packetClass has the packets that can stand for each other.
 type packetClass struct {
-	interval                   int
-	owner                      judge.Owner
-	hasMessages, isLast, isEnd bool
+	interval                             int
+	clock                                judge.Clock
+	isCopied, hasMessages, isLast, isEnd bool
 }
 
 // extremes are outermost by time and by number. These differ if a time is wrong.
@@ -96,6 +103,11 @@ func (s *sample) findOtherClocks() {
 		imports = append(imports, f.Imports...)
 		for _, w := range f.Witnesses {
 			isCompared[w.Source] = true
+			source := s.sourceWith(clockOf(s.node, w))
+			source.Include(w)
+			for _, r := range w.Timed {
+				source.timed.Add(r)
+			}
 		}
 	}
 	for _, fill := range imports {
@@ -114,6 +126,27 @@ func (s *sample) findOtherClocks() {
 	}
 }
 
+// sourceWith adds the entry of a clock if it is new.
+func (s *sample) sourceWith(clock judge.Clock) *sourceTimes {
+	for _, source := range s.sources {
+		if source.clock == clock {
+			return source
+		}
+	}
+	s.sources = append(s.sources, &sourceTimes{clock: clock})
+	return s.sources[len(s.sources)-1]
+}
+
+// clockOfCopy returns the clock that has timed some copied messages.
+func (s *sample) clockOfCopy(seqs moldcast.Range) judge.Clock {
+	for _, source := range s.sources {
+		if source.timed.Overlaps(seqs) {
+			return source.clock
+		}
+	}
+	return s.clockOf(judge.Peer)
+}
+
 // intervalOf returns the index of the last border at or before a time.
 func (s *sample) intervalOf(at moldcast.Stamp) int {
 	i, _ := slices.BinarySearch(s.borders, min(at, store.Forever-1)+1)
@@ -121,7 +154,7 @@ func (s *sample) intervalOf(at moldcast.Stamp) int {
 }
 
 func (s *sample) add(p judge.Packet) {
-	class := packetClass{s.intervalOf(p.Time), p.Clock.Owner, p.First < p.Next, p.First == s.next, p.IsEnd}
+	class := packetClass{s.intervalOf(p.Time), p.Clock, p.IsCopied, p.First < p.Next, p.First == s.next, p.IsEnd}
 	if s.outermost[class] == nil {
 		s.outermost[class] = new(extremes)
 	}
@@ -129,14 +162,14 @@ func (s *sample) add(p judge.Packet) {
 }
 
 // addReceived adds a packet of a line. A heartbeat that follows an imported message is taken to be from the same file.
-// The file is 0 for a message, because only those that the sample keeps need theirs.
-func (s *sample) addReceived(seen store.Sighting, file uint64) {
+func (s *sample) addReceived(seen store.Sighting) {
 	switch last := seen.Next - 1; {
 	case s.invented.Contains(last):
 	case s.imported.Contains(last), s.copied.Overlaps(seen.Seqs()):
-		s.add(judge.Packet{Sighting: seen, Clock: s.clockOf(judge.Peer)})
+		seen.File = 0
+		s.add(judge.Packet{Sighting: seen, Clock: s.clockOfCopy(seen.Seqs()), IsCopied: true})
 	default:
-		s.add(judge.Packet{Sighting: seen, Clock: s.clockOf(judge.Us), File: file})
+		s.add(judge.Packet{Sighting: seen, Clock: s.clockOf(judge.Us)})
 	}
 }
 
@@ -209,7 +242,7 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 			continue
 		case !s.invented.Contains(p.First):
 			s.venue.compare(p)
-			s.addReceived(seen, 0)
+			s.addReceived(seen)
 		case s.venue.timeOf(new(p.Msgs).Next(), p) == p.Time: // The import has not invented this time.
 			s.add(judge.Packet{Sighting: seen, Clock: s.clockOf(judge.Us)})
 		}
@@ -240,20 +273,21 @@ func (s *sample) readControls(ctx context.Context) error {
 		seen.IsEnd = seen.IsEnd || hasEndMessage && seen.First == end // Such a feed repeats its end as a heartbeat.
 		return seen
 	}
-	repeated, err := store.ReadSightings(ctx, s.view, s.next, func(seen store.Sighting, file uint64) { s.addReceived(withEnd(seen), file) })
+	repeated, err := store.ReadSightings(ctx, s.view, s.next, func(seen store.Sighting) { s.addReceived(withEnd(seen)) })
 	ofLines := repeated.Within(store.Times{To: store.Forever})
 	s.repeated = periodsOf(ofLines, s.clockOf(judge.Us))
 	if s.imported.Len() > 0 { // Some of them may be from a file.
 		s.repeated = append(s.repeated, periodsOf(ofLines, s.clockOf(judge.Peer))...)
 	}
-	witnessed := store.Witnessed(s.view)
-	for _, seen := range witnessed.Packets {
-		s.add(judge.Packet{Sighting: withEnd(seen), Clock: s.clockOf(judge.Peer)})
+	for _, source := range s.sources {
+		for _, seen := range source.Packets {
+			s.add(judge.Packet{Sighting: withEnd(seen), Clock: source.clock, IsCopied: true})
+		}
+		s.repeated = append(s.repeated, periodsOf(source.Repeated, source.clock)...)
+		if !hasEnded { // A source lists only the repetitions of an end.
+			s.repeated = append(s.repeated, periodsOf(source.Watched, source.clock)...)
+		}
 	}
-	if !hasEnded { // A source lists only the repetitions of an end.
-		witnessed.Repeated = append(witnessed.Repeated, witnessed.Watched...)
-	}
-	s.repeated = append(s.repeated, periodsOf(witnessed.Repeated, s.clockOf(judge.Peer))...)
 	return err
 }
 
@@ -261,7 +295,7 @@ func (s *sample) readControls(ctx context.Context) error {
 func (s *sample) list() (packets []judge.Packet) {
 	var measured store.Times
 	for class, e := range s.outermost {
-		if class.owner != judge.Venue || !s.venue.isReplay {
+		if class.clock.Owner != judge.Venue || !s.venue.isReplay {
 			packets = append(packets, e.earliest, e.latest, e.lowest, e.highest)
 			measured.Add(e.earliest.Time, e.latest.Time)
 		}
@@ -273,23 +307,27 @@ func (s *sample) list() (packets []judge.Packet) {
 			packets = append(packets, p)
 		}
 	}
-	captured := slices.DeleteFunc(slices.Collect(s.view.Files()), func(f store.File) bool { return !f.IsOfLines() })
+	files := slices.Collect(s.view.Files())
 	for i, p := range packets {
-		packets[i].File = fileOf(p, captured)
+		switch {
+		case !p.IsCopied:
+			packets[i].File = listing.FileOf(p.Sighting, files)
+		case p.File == 0:
+			packets[i].File = s.sourceWith(p.Clock).fileOf(p.First)
+		}
 	}
 	slices.SortFunc(packets, byTime)
 	return slices.Compact(packets)
 }
 
-// fileOf returns judge.Packet.File. It gets the files that our capture has stored.
-func fileOf(p judge.Packet, captured []store.File) uint64 {
-	for _, f := range captured {
-		hasMessages := slices.ContainsFunc(f.Spans(), func(r ledger.TimedRange) bool { return r.Seqs().Overlaps(p.Seqs()) })
-		if hasMessages || p.File == f.Number {
-			return f.Number
+// fileOf returns Sighting.File for a copied message. A source lists few packets, so this is the file of the last one up to that message.
+func (s *sourceTimes) fileOf(q moldcast.Seq) (file uint64) {
+	for _, p := range s.Packets {
+		if p.First <= q {
+			file = max(file, p.File)
 		}
 	}
-	return 0
+	return file
 }
 
 // venueTimes reads the venue's own times from the messages of a recording.

@@ -17,7 +17,7 @@ import (
 
 const (
 	// resultLayout must change with result, and with each rule that can make a verdict worse.
-	resultLayout = 5
+	resultLayout = 6
 
 	maxResultDates = 100
 )
@@ -100,7 +100,8 @@ func (s *subject) review(a *store.Archive, last result) (recordings []Recording,
 		if !s.hasHours() { // A whole recording may grow, as long as its verdict stays.
 			r.Messages = 0
 		}
-		facts = fmt.Appendln(facts, r.Verdict, r.IsVoid(), judge.Significant(store.SourceOffsets(v)))
+		restarts := slices.DeleteFunc(store.Witnessed(v).Restarts, func(r store.Restart) bool { return !r.Touches(f.Date) })
+		facts = fmt.Appendln(facts, r.Verdict, r.IsVoid(), judge.Significant(storedOffsets(v)), restarts)
 		if r.Fault == "" { // A running process counts the messages of a deleted file until it reads them.
 			facts = fmt.Appendln(facts, r.Messages, r.Missing-r.Awaited, r.PrunedMessages)
 		}

@@ -11,7 +11,8 @@ import (
 )
 
 // This file has rule 6: the hours must be proved by the given times, and also after all of them are converted to our clock.
-// Each node of a bucket has its own clock, and each of these is ours in turn.
+// Each node of a bucket has its own clock, and each of these is ours in turn. So is the clock of each source that
+// has measured another one, because a copy must not be better than its source.
 
 // byAllClocks returns the worst result, because nothing shows which of two clocks is right.
 func byAllClocks(f Facts) Result {
@@ -29,10 +30,9 @@ func byAllClocks(f Facts) Result {
 			result.Unproved[i].Cause = ClockOffset
 		}
 	}
-	for _, clock := range f.uncomparedClocks() {
-		if byGivenTimes(f.without(clock)).Verdict.IsWorseThan(result.Verdict) {
-			result.Trusted = append(result.Trusted, clock)
-		}
+	uncompared := f.uncomparedClocks()
+	if len(uncompared) > 0 && byGivenTimes(f.without(uncompared...)).Verdict.IsWorseThan(result.Verdict) {
+		result.Trusted = uncompared
 	}
 	return result
 }
@@ -60,7 +60,7 @@ func (c conversion) largest() (ahead time.Duration) {
 func (f Facts) conversions() (all []conversion) {
 	var nodes []string
 	for _, o := range Significant(f.Offsets) {
-		nodes = append(nodes, o.Base, o.Clock.Node)
+		nodes = append(nodes, o.Base)
 	}
 	for _, node := range slices.Compact(slices.Sorted(slices.Values(nodes))) {
 		all = append(all, f.conversionTo(node, slices.Min), f.conversionTo(node, slices.Max))
@@ -68,28 +68,42 @@ func (f Facts) conversions() (all []conversion) {
 	return all
 }
 
-// conversionTo chooses one of the offsets of each clock. That of a peer was measured by the node that has used the peer.
+// conversionTo is measuredFrom with the significant offsets. A time without a site name may be that of any other clock.
 func (f Facts) conversionTo(node string, choose func([]time.Duration) time.Duration) conversion {
-	ahead := func(clock Clock, base string) time.Duration {
-		var measured []time.Duration
-		for _, o := range f.Offsets {
-			if o.Clock == clock && o.Base == base {
-				measured = append(measured, o.Ahead)
-			}
+	c := f.measuredFrom(node, choose)
+	maps.DeleteFunc(c, func(clock Clock, _ time.Duration) bool { return clock == Clock{Node: node} || clock.Owner == Venue })
+	others := slices.Collect(maps.Values(c))
+	for _, clock := range f.clocks() {
+		if clock.Owner == Peer && len(others) > 0 {
+			c[clock] = choose(others)
 		}
-		if len(measured) == 0 {
-			return 0
-		}
-		return choose(measured)
-	}
-	c := conversion{}
-	for _, o := range f.Offsets {
-		own, peer := Clock{Node: o.Clock.Node}, Clock{Node: o.Clock.Node, Owner: Peer}
-		c[own] = ahead(own, node)
-		c[peer] = c[own] + ahead(peer, peer.Node)
 	}
 	maps.DeleteFunc(c, func(_ Clock, ahead time.Duration) bool { return ahead.Abs() <= moldcast.ClockSkew })
 	return c
+}
+
+// measuredFrom chooses one offset for each clock that a node has measured. It then adds the clocks that those sites have measured, and so on.
+func (f Facts) measuredFrom(node string, choose func([]time.Duration) time.Duration) conversion {
+	c := conversion{Clock{Node: node}: 0}
+	for {
+		next := map[Clock][]time.Duration{}
+		for _, o := range f.Offsets {
+			if base := (Clock{Node: o.Base}); c.has(base) && !c.has(o.Clock) {
+				next[o.Clock] = append(next[o.Clock], c[base]+o.Ahead)
+			}
+		}
+		if len(next) == 0 {
+			return c
+		}
+		for clock, measured := range next {
+			c[clock] = choose(measured)
+		}
+	}
+}
+
+func (c conversion) has(clock Clock) bool {
+	_, has := c[clock]
+	return has
 }
 
 // convertedBy returns the facts with all times on one clock.
@@ -119,22 +133,28 @@ func (c conversion) convert(t Times, clock Clock) Times {
 	return Times{From: t.From - ahead, To: min(t.To, Forever+min(ahead, 0)) - ahead}
 }
 
-// uncomparedClocks returns those that have timed a packet, and were never measured. The clock of a single node needs no measurement.
+// uncomparedClocks returns those that have timed a packet, and were never compared with ours. The clock of a single node needs no comparison.
 func (f Facts) uncomparedClocks() []Clock {
-	clocks := f.clocks()
-	nodes := len(only(clocks, func(c Clock) bool { return c.Owner == Us }))
-	return only(clocks, func(c Clock) bool {
-		isCompared := slices.ContainsFunc(f.Offsets, func(o Offset) bool { return o.Clock == c })
-		isOnlyNode := c.Owner == Us && nodes == 1
-		return !isCompared && !isOnlyNode || c.Owner == Peer && f.HasUncomparedPeer
-	})
+	ours := f.clocksOf(Packet.isOurs)
+	isCompared := map[Clock]bool{}
+	for _, own := range ours {
+		for clock := range f.measuredFrom(own.Node, slices.Min) {
+			isCompared[clock] = isCompared[clock] || clock != own || len(ours) == 1
+			if isSource := clock != own && clock.Owner != Venue; isSource { // A recovery stream supplies its times without a name.
+				isCompared[Clock{Node: own.Node, Owner: Peer}] = true
+			}
+		}
+	}
+	return only(f.clocks(), func(c Clock) bool { return !isCompared[c] || c.Owner == Peer && f.HasUncomparedPeer })
 }
 
 // clocks returns those that have timed a packet.
-func (f Facts) clocks() (clocks []Clock) {
+func (f Facts) clocks() []Clock { return f.clocksOf(func(Packet) bool { return true }) }
+
+func (f Facts) clocksOf(counts func(Packet) bool) (clocks []Clock) {
 	for _, t := range f.Takes {
 		for _, p := range t.Packets {
-			if !slices.Contains(clocks, p.Clock) {
+			if counts(p) && !slices.Contains(clocks, p.Clock) {
 				clocks = append(clocks, p.Clock)
 			}
 		}
@@ -142,13 +162,20 @@ func (f Facts) clocks() (clocks []Clock) {
 	return clocks
 }
 
-// without returns the facts without all that one clock has timed.
-func (f Facts) without(clock Clock) Facts {
-	f = f.clone()
-	f.Processes = only(f.Processes, func(p uptime.Process) bool { return Clock{Node: p.Node} != clock })
-	f.Watched = only(f.Watched, func(w Period) bool { return w.Clock != clock })
+// without returns the facts without all that some clocks have timed.
+func (f Facts) without(clocks ...Clock) Facts {
+	return f.timedBy(func(c Clock) bool { return !slices.Contains(clocks, c) })
+}
+
+// timedBy returns the facts with the times of only those clocks that keep accepts.
+func (f Facts) timedBy(keep func(Clock) bool) Facts {
+	keepPeriod := func(p Period) bool { return keep(p.Clock) }
+	f.Processes = only(f.Processes, func(p uptime.Process) bool { return keep(Clock{Node: p.Node}) })
+	f.Watched = only(f.Watched, keepPeriod)
+	f.Takes = slices.Clone(f.Takes)
 	for i, t := range f.Takes {
-		f.Takes[i].Packets = only(t.Packets, func(p Packet) bool { return p.Clock != clock })
+		f.Takes[i].Packets = only(t.Packets, func(p Packet) bool { return keep(p.Clock) })
+		f.Takes[i].Repeated = only(t.Repeated, keepPeriod)
 	}
 	return f
 }

@@ -49,12 +49,13 @@ type Facts struct {
 	Processes []uptime.Process // of our capture; in a bucket, those of all nodes
 	IsRunning bool             // the last one records the channel now
 	Watched   []Period         // the times in which a capture was running at a source, and those within imported files
+	Restarts  []Restart        // of the captures at the sources
 
 	IsImported   bool            // all takes are from files
 	BetweenFiles []uptime.Outage // of whoever has written these files
 
 	Offsets           []Offset // all that were measured
-	HasUncomparedPeer bool     // a source has supplied times, and none of the offsets is its own
+	HasUncomparedPeer bool     // a source without a site name has supplied times, and none of the offsets is its own
 
 	hidden []Unproved // see hiddenOutages; they are found once, from the given times
 }
@@ -62,6 +63,12 @@ type Facts struct {
 // A Period is a time that one clock has measured.
 type Period struct {
 	Times
+	Clock Clock
+}
+
+// A Restart is a ledger.Restart with its clock.
+type Restart struct {
+	ledger.Restart
 	Clock Clock
 }
 
@@ -116,16 +123,17 @@ type Packet struct {
 	ledger.Sighting
 	Clock     Clock
 	IsFetched bool // it is the answer to a request, so it does not show that any line was working
-
-	// File is the number of the file in which our capture has stored it, or else 0. Unlike Time, it shows the order of two processes.
-	File uint64
+	IsCopied  bool // a repair or an import has supplied it
 }
 
 func (p Packet) hasMessages() bool { return p.First < p.Next }
 
+// isOurs reports whether the packet was stored from our own lines. In a bucket, those are the lines of any node.
+func (p Packet) isOurs() bool { return !p.IsCopied && !p.IsFetched }
+
 // A Clock says who has measured a time. The zero value is that of the capture in a directory.
 type Clock struct {
-	Node  string // that has stored the time; see uptime.Process
+	Node  string // the ID of a node in the bucket, or of a site whose times were copied
 	Owner Owner
 }
 
@@ -135,7 +143,7 @@ type Owner int
 // The owners.
 const (
 	Us    Owner = iota // the node's own
-	Peer               // that of another site, or of a file that was added to a recording
+	Peer               // that of a site which has not named itself, or of a file that was added to a recording
 	Venue              // the time within a fetched message
 )
 

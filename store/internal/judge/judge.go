@@ -4,7 +4,7 @@
 //  1. A known loss, damage or open doubt fails its date, at any time of day. What the user
 //     chose not to record outside the hours is no loss. See losses.go.
 //  2. The hours must be covered by proved time: that between two packets of one take, and
-//     that of a confirmed change of take. See proof.go.
+//     that of a confirmed change of take. See proof.go and changes.go.
 //  3. Other time within the hours makes the date unverified. It leaves the date intact before
 //     message 1, after an End of Session, and beyond imported files. See unproved.go.
 //  4. Without hours, an outage between two sessions or a silent channel gives at best intact.

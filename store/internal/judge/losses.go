@@ -184,7 +184,7 @@ func (t *take) skippedBy(stop uptime.Outage) (skipped moldcast.Range, between Ti
 	skipped = ledger.Onward(1)
 	for _, p := range t.Packets {
 		switch {
-		case p.Clock.Owner != Us:
+		case !p.isOurs():
 		case p.Time <= stop.From:
 			before = p
 			skipped.First = max(skipped.First, p.Next)

@@ -41,6 +41,8 @@ type take struct {
 	lowest moldcast.Seq   // that a line has delivered or announced, at any site
 	began  moldcast.Stamp // the time of message 1, or 0; after a clock was set back, later packets have lower times
 
+	successors []*take // a confirmed change leads to each of them
+
 	hasPrevious, hasNext bool // a confirmed change links it to another take
 	closesASide          bool // that link proves the beginning or the end of a take within the hours
 	isReplaced           bool // its heartbeats have continued beside a later take
@@ -58,6 +60,24 @@ func (t *take) silence() moldcast.Stamp { return Silence(t.Heartbeat) }
 
 // prove finds the proved time.
 func prove(f Facts) *day {
+	d := proveTakes(f)
+
+	// The pause between two takes is exact only if one clock has timed both sides. So each clock is also tried alone.
+	d.addChanges(d)
+	for _, clock := range f.clocks() {
+		d.addChanges(d.seenBy(clock))
+	}
+	d.linkTakes()
+	return d
+}
+
+// seenBy is proveTakes with the times of one clock.
+func (d *day) seenBy(clock Clock) *day {
+	return proveTakes(d.timedBy(func(c Clock) bool { return c == clock }))
+}
+
+// proveTakes finds the time that each take proves by itself.
+func proveTakes(f Facts) *day {
 	d := &day{Facts: f}
 	for _, t := range f.Takes {
 		d.takes = append(d.takes, summarize(t, f.Hours))
@@ -69,12 +89,6 @@ func prove(f Facts) *day {
 	d.receiving.Add(watched...)
 	for _, t := range d.ordered {
 		d.addTake(t)
-	}
-
-	// The pause between two takes is exact only if one clock has timed both sides. So each clock is also tried alone.
-	d.addChanges(d.ordered)
-	for _, clock := range f.clocks() {
-		d.addChanges(d.timedBy(clock))
 	}
 	return d
 }
@@ -96,13 +110,13 @@ func (f Facts) watchedTimes() []Times {
 func summarize(facts Take, hours Times) *take {
 	t := &take{Take: facts, lowest: ledger.MaxSeq}
 	t.Packets = slices.SortedStableFunc(slices.Values(t.Packets), func(a, b Packet) int { return cmp.Compare(a.Time, b.Time) })
-	var reached [Venue + 1]moldcast.Seq
+	reached := map[bool]moldcast.Seq{} // by Packet.isOurs, because the lines of another site may lag
 	t.Packets = slices.DeleteFunc(t.Packets, func(p Packet) bool {
 		if p.hasMessages() {
-			reached[p.Clock.Owner] = max(reached[p.Clock.Owner], p.Next)
+			reached[p.isOurs()] = max(reached[p.isOurs()], p.Next)
 			return false
 		}
-		return p.Next < reached[p.Clock.Owner] // This is the heartbeat of an old site, or of a slow line.
+		return p.Next < reached[p.isOurs()] // This is the heartbeat of an old site, or of a slow line.
 	})
 	for _, p := range t.Packets {
 		t.seen.Add(p.Time)
@@ -150,6 +164,11 @@ func (d *day) addTake(t *take) {
 	for _, r := range t.Repeated {
 		repeated.Add(r.Times)
 	}
+	// The repetitions may pause while another take runs, such as at a step of the clock. That hides nothing,
+	// also if the last one has arrived just before the first message of that take.
+	for _, other := range d.ordered {
+		repeated.Add(Times{From: other.messages.From - uptime.Brief, To: other.messages.To})
+	}
 	d.receiving.Remove(repeated.Missing(Times{From: over.From, To: t.seen.To})...)
 	var outages ledger.TimeSet
 	outages.Add(d.outagesIn(over)...)
@@ -187,54 +206,4 @@ func (d *day) outagesIn(period Times) []Times {
 		}
 	}
 	return outages.Within(period)
-}
-
-// addChanges links each two takes between which no message can lie. It gets d.ordered, or the result
-// of timedBy. It tries all pairs, because a wrong clock may have put the takes into a wrong order.
-func (d *day) addChanges(seen []*take) {
-	for i, old := range seen {
-		for j, next := range seen {
-			if change, isConfirmed := d.changeBetween(old, next); isConfirmed && i != j {
-				d.proved.Add(change)
-				link(d.ordered[i], d.ordered[j])
-			}
-		}
-	}
-}
-
-// changeBetween reports whether a heartbeat or an end has confirmed the last
-// number of the old take, and a line has delivered message 1 of the next one right after that.
-func (d *day) changeBetween(old, next *take) (change Times, isConfirmed bool) {
-	// An old site may repeat its heartbeat for hours, so the confirmation nearest to the change counts.
-	change = Times{From: min(max(next.began, old.confirmed.From), old.confirmed.To), To: next.began}
-	limit := min(old.silence(), LongestPause)
-	if old.HasEnded { // Only a whole take could be missing.
-		limit = LongestPause
-	}
-	isPrompt := max(change.To-change.From, change.From-change.To) <= limit
-	return change, next.lowest == 1 && isPrompt && (d.IsImported || !d.receiving.Lacks(change))
-}
-
-func link(old, next *take) {
-	old.hasNext = true
-	next.hasPrevious = true
-	old.closesASide = old.closesASide || next.isPresent() && !next.hours.hasStart
-	next.closesASide = next.closesASide || old.isPresent() && !old.hours.hasEnd
-}
-
-// timedBy returns d.ordered with only the packets of one clock.
-func (d *day) timedBy(clock Clock) (takes []*take) {
-	for _, t := range d.ordered {
-		facts := t.Take
-		facts.Packets = only(t.Packets, func(p Packet) bool { return p.Clock == clock })
-		takes = append(takes, summarize(facts, Times{}))
-	}
-	return takes
-}
-
-// isUnconfirmed reports whether another take follows t within the hours, and nothing shows that t was over by then.
-func (d *day) isUnconfirmed(t *take) bool {
-	next := slices.Index(d.ordered, t) + 1
-	isFollowed := 0 < next && next < len(d.ordered) && d.ordered[next].hours.hasPacket
-	return isFollowed && !t.hasNext && !t.hours.hasEnd
 }

@@ -21,6 +21,8 @@ import (
 //	no-hours, holiday, early-close=13:00, period, now=12:00, not-expected, raw,
 //	lines=(live, dead, standby), vanished-unit, peer-ahead=(37s, 40s), uncompared-peer, y-ahead=37s
 //
+// With "copy", the timeline is that of a source X, and an empty archive has fetched all of it. With "y-is-source", we have fetched the lines of Y.
+//
 // Each line of a timeline begins with a time. A time of the day before has a minus, and one of the next day a plus.
 //
 //	start, stop, kill        of our capture; "start synchronized" has a time daemon
@@ -48,7 +50,15 @@ func TestScripts(t *testing.T) {
 				}
 				s.add(s.at(words[0]), words[1:])
 			}
-			return s.describe(Day(s.finish(d.HasArg("raw"))))
+			s.finish(d.HasArg("raw"))
+			if d.HasArg("y-is-source") || d.HasArg("copy") {
+				s.Offsets = only(s.Offsets, func(o Offset) bool { return o.Base == "" })
+				s.copyFrom("Y", "Y")
+			}
+			if d.HasArg("copy") {
+				s.copyFrom("", "X")
+			}
+			return s.describe(Day(s.Facts))
 		})
 	})
 }
@@ -111,7 +121,7 @@ func (s *script) setDay(args []datadriven.CmdArg) {
 		case "y-ahead":
 			ahead, _ := time.ParseDuration(arg.Vals[0])
 			s.Offsets = append(s.Offsets, Offset{Clock: Clock{Node: "Y"}, Ahead: ahead}, Offset{Base: "Y", Ahead: -ahead})
-		case "raw":
+		case "raw", "copy", "y-is-source":
 		default:
 			s.t.Fatalf("unknown argument %v", arg)
 		}
@@ -162,6 +172,7 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 	t, held := &s.Takes[slices.Index(s.names, name)], s.held[name]
 	p := Packet{Clock: Clock{Node: s.node, Owner: map[string]Owner{"peer": Peer, "venue": Venue}[words[len(words)-1]]}}
 	p.IsFetched = p.Clock.Owner == Venue
+	p.IsCopied = p.Clock.Owner == Peer
 	p.File = uint64(len(s.Processes))
 	p.Time = at
 	argument := rangeOf(append(words, "")[1])
@@ -202,7 +213,7 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 		r := rangeOf(words[0])
 		p.First, p.Next = cmp.Or(r.First, r.Next-1), r.Next
 		if r.First == 0 { // The message before it has arrived a moment earlier.
-			t.Packets = append(t.Packets, Packet{ledger.Sighting{First: p.First - 1, Next: p.First, Time: at - 1e6}, p.Clock, p.IsFetched, p.File})
+			t.Packets = append(t.Packets, Packet{ledger.Sighting{First: p.First - 1, Next: p.First, Time: at - 1e6, File: p.File}, p.Clock, p.IsFetched, p.IsCopied})
 		}
 		held.Add(moldcast.Range{First: cmp.Or(r.First, t.Seqs.Next), Next: r.Next})
 		t.Packets = append(t.Packets, p)
@@ -211,7 +222,7 @@ func (s *script) addToTake(at moldcast.Stamp, name string, words []string) {
 	}
 }
 
-func (s *script) finish(isRaw bool) Facts {
+func (s *script) finish(isRaw bool) {
 	for i, name := range s.names {
 		t, times := &s.Takes[i], s.times[name]
 		for _, r := range s.held[name].Missing(t.Seqs) {
@@ -221,7 +232,38 @@ func (s *script) finish(isRaw bool) Facts {
 		t.OnDate = times.From < s.Date.To && s.Date.From <= times.To
 		t.InHours = times.From < s.Hours.To && s.Hours.From <= times.To || t.OnDate && s.Kind == DateWithoutHours
 	}
-	return s.Facts
+}
+
+// copyFrom turns the facts of a node into those that a repair stores under the name of a site.
+func (s *script) copyFrom(node, site string) {
+	own, copied := Clock{Node: node}, Clock{Node: site}
+	isOfNode := func(p uptime.Process) bool { return p.Node == node }
+	processes := only(s.Processes, isOfNode)
+	s.Processes = slices.DeleteFunc(s.Processes, isOfNode)
+	for _, r := range uptime.Restarts(processes) {
+		s.Restarts = append(s.Restarts, Restart{r, copied})
+	}
+	running := uptime.Reported(processes)
+	for _, t := range running.Within(Times{To: Forever}) {
+		s.Watched = append(s.Watched, Period{t, copied})
+	}
+	for i, o := range s.Offsets {
+		if o.Base == node {
+			s.Offsets[i].Base = site
+		}
+	}
+	for _, t := range s.Takes {
+		for i, p := range t.Packets {
+			if p.Clock == own {
+				t.Packets[i].Clock, t.Packets[i].IsCopied = copied, true
+			}
+		}
+		for i, r := range t.Repeated {
+			if r.Clock == own {
+				t.Repeated[i].Clock = copied
+			}
+		}
+	}
 }
 
 // describe returns the verdict, and one line for each reason.

@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -8,7 +9,7 @@ import (
 )
 
 // This file has the rest of rule 6. If a clock has stepped, ours or another one, then two takes may seem to cover the outage between them.
-// But the numbers of our files still show which packets came before a restart, and which after it.
+// But the numbers of the files still show which packets came before a restart, and which after it.
 //
 //	true time    S S S end   [ down, while T is sent ]   U U U
 //	the clock    S S S end
@@ -16,9 +17,9 @@ import (
 
 // hiddenOutages returns the outages of the date that may hide a session, although the times may not show that.
 func (d *day) hiddenOutages() (all []Unproved) {
-	for previous, next := range uptime.Restarts(d.Processes) {
-		r := d.restartOf(previous, next)
-		highest := max(r.stopped, next.From) // that the clock has shown before the first packet of the next process
+	for _, stored := range d.allRestarts() {
+		r := d.restartOf(stored)
+		highest := max(r.stopped, stored.Started) // that the clock has shown before the first packet of the next process
 		var outage Unproved
 		switch {
 		case highest > r.started+uptime.Brief:
@@ -35,7 +36,21 @@ func (d *day) hiddenOutages() (all []Unproved) {
 	return all
 }
 
-// A restart is the change from one process of a node to its next one.
+// allRestarts returns ours, and those of each source that has timed a packet of the date.
+func (f Facts) allRestarts() (all []Restart) {
+	for node, r := range uptime.Restarts(f.Processes) {
+		all = append(all, Restart{r, Clock{Node: node}})
+	}
+	clocks := f.clocks()
+	for _, r := range f.Restarts {
+		if slices.Contains(clocks, r.Clock) && !slices.Contains(all, r) {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// A restart is a Restart with what the packets of the date show about it.
 type restart struct {
 	clock   Clock
 	stopped moldcast.Stamp // the highest time before the restart
@@ -46,14 +61,16 @@ type restart struct {
 	isBridged           bool // one take has run on both sides, so its numbers show all that was sent
 }
 
-func (d *day) restartOf(previous, next *uptime.Process) restart {
-	r := restart{clock: Clock{Node: next.Node}, stopped: previous.To, started: next.From, wasSynchronized: previous.IsSynchronized}
+func (d *day) restartOf(stored Restart) restart {
+	r := restart{clock: stored.Clock, stopped: stored.Stopped, started: stored.Started, wasSynchronized: stored.WasSynchronized}
 	for _, t := range d.ordered {
 		var ranBefore, runsAfter bool
 		for _, p := range t.Packets {
 			switch {
 			case p.Clock != r.clock, p.File == 0:
-			case p.File < next.FirstFile:
+			case p.File < stored.FirstFile && p.IsCopied: // Its File may be too low, so its time may lie after the restart.
+				ranBefore = true
+			case p.File < stored.FirstFile:
 				r.stopped = max(r.stopped, p.Time)
 				ranBefore = true
 			default:
@@ -61,17 +78,27 @@ func (d *day) restartOf(previous, next *uptime.Process) restart {
 				runsAfter = runsAfter || p.hasMessages() || !p.IsEnd && !t.isReplaced
 			}
 		}
-		r.hasBefore = r.hasBefore || ranBefore
-		r.hasAfter = r.hasAfter || runsAfter
+		// A repair may store no packets of a take that we have received ourselves. That take may lie on either side of a source's restart.
+		isTimed := slices.ContainsFunc(t.Packets, func(p Packet) bool { return p.Clock == r.clock })
+		isUnplaced := !isTimed && !d.isOurCapture(r.clock) && slices.ContainsFunc(t.Packets, Packet.isOurs)
+		r.hasBefore = r.hasBefore || ranBefore || isUnplaced
+		r.hasAfter = r.hasAfter || runsAfter || isUnplaced
 		r.isBridged = r.isBridged || ranBefore && runsAfter
 	}
 	return r
 }
 
+func (f Facts) isOurCapture(clock Clock) bool {
+	return slices.ContainsFunc(f.Processes, func(p uptime.Process) bool { return clock == Clock{Node: p.Node} })
+}
+
 // hasOtherClockStepped reports whether a node has measured two different offsets of one clock.
 func (f Facts) hasOtherClockStepped(node string) bool {
-	lowest, highest := f.conversionTo(node, slices.Min), f.conversionTo(node, slices.Max)
-	return slices.ContainsFunc(f.Offsets, func(o Offset) bool { return highest[o.Clock]-lowest[o.Clock] > moldcast.ClockSkew })
+	lowest, highest := f.measuredFrom(node, slices.Min), f.measuredFrom(node, slices.Max)
+	hasStepped := func(o Offset) bool {
+		return o.Clock.Owner != Venue && highest[o.Clock]-lowest[o.Clock] > moldcast.ClockSkew
+	}
+	return slices.ContainsFunc(Significant(f.Offsets), hasStepped)
 }
 
 // isConcernedBy reports whether the outage may lie within the hours, or between two sessions of a date without hours.
@@ -89,21 +116,25 @@ func (d *day) isConcernedBy(r restart) bool {
 // isCoveredElsewhere reports whether another capture was receiving during the whole outage, or
 // other clocks show one take on both sides. The ends of the outage get the offsets that make it longest.
 func (d *day) isCoveredElsewhere(r restart) bool {
-	offsets := []moldcast.Stamp{0}
+	offsets := slices.Collect(maps.Values(d.measuredFrom(r.clock.Node, slices.Min)))
+	offsets = slices.AppendSeq(offsets, maps.Values(d.measuredFrom(r.clock.Node, slices.Max)))
 	for _, o := range d.Offsets {
-		if o.Base == r.clock.Node {
-			offsets = append(offsets, moldcast.Stamp(o.Ahead))
+		if o.Clock == r.clock {
+			offsets = append(offsets, -o.Ahead)
 		}
 	}
 	var outage Times
-	outage.Add(r.stopped+slices.Min(offsets), r.started+slices.Max(offsets))
+	outage.Add(r.stopped+moldcast.Stamp(slices.Min(offsets)), r.started+moldcast.Stamp(slices.Max(offsets)))
 	outage.To++
 	if judged := d.judged(); d.Kind != DateWithoutHours && outage.From < judged.To && judged.From < outage.To {
 		outage = Times{From: max(outage.From, judged.From), To: min(outage.To, judged.To)}
 	}
-	others := prove(d.without(r.clock))
-	for _, watched := range others.watched.Within(outage) { // A step forwards looks like cut lines, which do no harm within a take.
-		others.receiving.Add(others.proved.Within(watched)...)
+	others := prove(d.timedBy(func(c Clock) bool {
+		mayBeThatSource := c.Owner == Peer && !d.isOurCapture(r.clock)
+		return c != r.clock && !mayBeThatSource
+	}))
+	for _, t := range others.seenBy(Clock{}).ordered { // The restart of a source does not spoil what we have proved ourselves.
+		others.receiving.Add(t.messages)
 	}
 	spans := func(t *take) bool { return t.active.From <= outage.From && outage.To <= t.active.To && !t.isReplaced }
 	return !others.receiving.Lacks(outage) || slices.ContainsFunc(others.ordered, spans)

@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"cmp"
+	"encoding/json"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -13,15 +14,30 @@ type Sighting struct {
 	Next  moldcast.Seq   `json:"next"`
 	Time  moldcast.Stamp `json:"time"`
 	IsEnd bool           `json:"end,omitempty"`
+
+	// File is the number of the file in which the receiving capture has stored the packet, or 0 if that is unknown.
+	// Unlike Time, it shows on which side of a Restart the packet has arrived.
+	File uint64 `json:"file,omitempty"`
 }
 
 // Seqs returns the messages of the packet.
 func (s Sighting) Seqs() moldcast.Range { return moldcast.Range{First: s.First, Next: s.Next} }
 
-// A Witness is what another site has seen of a take, besides its messages.
+// A Witness is what another site has seen of a take, besides its messages. All its times are those of one clock.
+// It keeps the name of that clock when it is copied, so each copy of a day is judged from the same facts.
 type Witness struct {
-	Source  string     `json:"source,omitempty"`
+	Source string `json:"source,omitempty"` // from which it was copied
+
+	// Site is the ID of the archive whose capture has measured the times, or ThisSite. It is
+	// empty if that is unknown, as for a peer of version 1.2 or an imported file.
+	Site string `json:"site,omitempty"`
+
 	Packets []Sighting `json:"packets,omitempty"`
+
+	// Timed has the stored messages whose times are those of this site.
+	Timed Ranges `json:"timed,omitempty"`
+
+	Restarts []Restart `json:"restarts,omitempty"` // of its capture
 
 	// Watched has the times in which a capture was running there. They end when its next recording of the channel begins.
 	Watched []Times `json:"watched,omitempty"`
@@ -29,9 +45,54 @@ type Witness struct {
 	// Repeated has the times in which its lines have delivered the repetitions of the end.
 	Repeated []Times `json:"repeated,omitempty"`
 
-	// Offset is its time of a message minus ours, in nanoseconds. Both must have received that message
-	// from a line. It is nil if there was no such message.
+	// Offset is its time of a message minus that of the site Base, in nanoseconds. Both must have received that
+	// message from a line. An empty Base is the archive that stores the Witness. A Witness with an Offset has no other evidence.
 	Offset *moldcast.Stamp `json:"offset_ns,omitempty"`
+	Base   string          `json:"base,omitempty"`
+}
+
+// Ranges have the members "first" and "next" in JSON, like a Sighting.
+type Ranges []moldcast.Range
+
+// MarshalJSON needs no counterpart, because decoding ignores the case of names.
+func (all Ranges) MarshalJSON() ([]byte, error) {
+	var objects []map[string]moldcast.Seq
+	for _, r := range all {
+		objects = append(objects, map[string]moldcast.Seq{"first": r.First, "next": r.Next})
+	}
+	return json.Marshal(objects)
+}
+
+// ThisSite is the Witness.Site of our own times. A peer returns them after we have lost them, such as by a restore.
+const ThisSite = "self"
+
+// Include adds the evidence of another Witness, except its offset.
+func (w *Witness) Include(other Witness) {
+	w.Packets = append(w.Packets, other.Packets...)
+	w.Timed = append(w.Timed, other.Timed...)
+	w.Restarts = append(w.Restarts, other.Restarts...)
+	w.Watched = append(w.Watched, other.Watched...)
+	w.Repeated = append(w.Repeated, other.Repeated...)
+}
+
+// IsEmpty reports whether the Witness has only names.
+func (w *Witness) IsEmpty() bool {
+	return len(w.Packets)+len(w.Timed)+len(w.Restarts)+len(w.Watched)+len(w.Repeated) == 0 && w.Offset == nil
+}
+
+// A Restart is the change from one capture process of a site to its next one. If the clock was set back, Started may lie before Stopped.
+type Restart struct {
+	Stopped   moldcast.Stamp `json:"stopped"` // the highest time that the previous process has stored
+	Started   moldcast.Stamp `json:"started"`
+	FirstFile uint64         `json:"first_file"` // of the next process
+
+	// WasSynchronized says that a time daemon kept the clock of the previous process right.
+	WasSynchronized bool `json:"synchronized,omitempty"`
+}
+
+// Touches reports whether any time between the stop and the start lies within a period.
+func (r Restart) Touches(t Times) bool {
+	return min(r.Stopped, r.Started) <= t.To && t.From <= max(r.Stopped, r.Started)
 }
 
 // Nearest keeps the packets next to some instants, on both sides. It also keeps the first one and the last one.
@@ -66,6 +127,13 @@ func (n *Nearest) Packets() []Sighting {
 
 // A TimeSet is a set of instants from 1970 on. Each Times excludes its To. The zero value is empty.
 type TimeSet struct{ set moldcast.Set }
+
+// TimeSetOf returns the union of some periods.
+func TimeSetOf(periods []Times) *TimeSet {
+	s := new(TimeSet)
+	s.Add(periods...)
+	return s
+}
 
 func (t Times) asRange() moldcast.Range {
 	return moldcast.Range{First: moldcast.Seq(max(t.From, 0)), Next: moldcast.Seq(max(t.To, 0))}

@@ -35,8 +35,20 @@ type Process struct {
 	IsSynchronized bool // a time daemon kept the clock right while it stored its last messages
 }
 
-// Restarts yields each process that has replaced another one on its node, together with that previous one.
-func Restarts(processes []Process) iter.Seq2[*Process, *Process] {
+// Restarts yields each restart, together with its node.
+func Restarts(processes []Process) iter.Seq2[string, ledger.Restart] {
+	return func(yield func(string, ledger.Restart) bool) {
+		for previous, next := range successions(processes) {
+			r := ledger.Restart{Stopped: previous.To, Started: next.From, FirstFile: next.FirstFile, WasSynchronized: previous.IsSynchronized}
+			if !yield(next.Node, r) {
+				return
+			}
+		}
+	}
+}
+
+// successions yields each process that has replaced another one on its node, together with that previous one.
+func successions(processes []Process) iter.Seq2[*Process, *Process] {
 	return func(yield func(previous, next *Process) bool) {
 		for i := 1; i < len(processes); i++ {
 			previous, next := &processes[i-1], &processes[i]
@@ -60,7 +72,7 @@ type Outage struct {
 func Outages(processes []Process) (all []Outage) {
 	processes = slices.Clone(processes)
 	var placeholders []ledger.Times
-	for previous, next := range Restarts(processes) {
+	for previous, next := range successions(processes) {
 		if wasSetBack(previous, next) {
 			placeholders = append(placeholders, separate(previous, next))
 		}
@@ -108,7 +120,7 @@ func Running(processes []Process) (running ledger.TimeSet) {
 // of all the time up to the end of the previous process. So an outage of unknown length must also show right after that end.
 func Reported(processes []Process) ledger.TimeSet {
 	running := Running(processes)
-	for previous, next := range Restarts(processes) {
+	for previous, next := range successions(processes) {
 		if wasSetBack(previous, next) {
 			running.Remove(ledger.Times{From: previous.To, To: previous.To + Brief})
 		}

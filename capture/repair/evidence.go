@@ -1,0 +1,175 @@
+package repair
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// This file copies what a listed source and its own sources have seen of a take, because a verdict may need that to prove the hours.
+// The evidence of each site stays apart, and comes with that site's restarts and offsets. So a copy is judged like its source.
+
+// nameSites gives a listed recording the site names that our archive stores.
+func nameSites(r *listing.Recording, self string) {
+	if r.Site == self { // This is our backup, or a clone of our disk on a host with another clock.
+		r.Site = ""
+	}
+	for i, w := range r.Relayed {
+		r.Relayed[i] = listing.StoredAs(self, w)
+	}
+	// With an offset of our own clock, the wrong clock of a peer could spoil what we have proved ourselves.
+	r.Relayed = slices.DeleteFunc(r.Relayed, func(w store.Witness) bool { return w.Offset != nil && w.Site == store.ThisSite })
+}
+
+// withoutUptimes returns the evidence that also holds for a part of the take.
+func withoutUptimes(all []store.Witness) (kept []store.Witness) {
+	for _, w := range all {
+		w.Watched = nil
+		w.Repeated = nil
+		kept = append(kept, w)
+	}
+	return kept
+}
+
+// addWitness stores evidence of the current source.
+func (f *filler) addWitness(w store.Witness) {
+	if !w.IsEmpty() {
+		w.Source = f.src.Name()
+		f.w.AddWitness(w)
+	}
+}
+
+// storeTimed stores whose times the messages have that the current source has added, also if it has failed afterwards.
+// The messages of a stream need none, because they are stored as repaired ones.
+func (f *filler) storeTimed() {
+	if !f.isListed() || f.pair.theirs.View == nil {
+		return
+	}
+	for _, w := range f.pair.theirs.Witnesses() {
+		f.addWitness(store.Witness{Site: w.Site, Timed: intersect(w.Timed, &f.stored)})
+	}
+}
+
+// adoptEvidence stores the evidence of each site that has seen something which we have not.
+func (f *filler) adoptEvidence(ctx context.Context) error {
+	if !f.isListed() {
+		return nil
+	}
+	v := f.w.View()
+	ours, theirs := f.pair.ours, f.pair.theirs
+	if lacking := (moldcast.Range{First: v.Extent().Next, Next: theirs.Extent.Next}); !lacking.Empty() {
+		return fmt.Errorf("the messages %v of %s were not fetched, because the lines still deliver, or no common message shows their take", lacking, f.src.Name())
+	}
+	if !f.isSameTake {
+		return nil
+	}
+	isPeer := theirs.View == nil
+	if known := min(ours.Extent.First, theirs.Extent.First); f.beginning.IsOptional && isPeer && known > v.Extent().First {
+		f.w.JoinAt(known)
+	}
+	var news []store.Witness
+	for _, listed := range theirs.Witnesses() {
+		stored := storedOf(v, listed.Site)
+		w := difference(f.validPart(listed), stored)
+		if !w.IsEmpty() && f.needs(w, stored) {
+			news = append(news, w)
+		}
+	}
+	if len(news) == 0 {
+		return nil
+	}
+	if err := f.storeOffsets(ctx, true); err != nil { // Without it, these times would be trusted as they are.
+		return err
+	}
+	for _, w := range news {
+		f.addWitness(w)
+	}
+	return nil
+}
+
+// validPart returns the evidence of one site that holds for our recording.
+func (f *filler) validPart(listed store.Witness) store.Witness {
+	ours, theirs := f.w.View().Extent(), f.pair.theirs
+	w := store.Witness{Site: listed.Site, Restarts: listed.Restarts}
+	w.Packets = only(listed.Packets, func(s store.Sighting) bool {
+		isInDoubt := s.Time <= f.pair.since || !theirs.Declared(s.Seqs().Widen()).Empty()
+		isOurs := slices.ContainsFunc(f.pair.ours.Packets, isNear(s, 0)) // A source without site names may have copied it from us.
+		return ours.Intersect(theirs.Extent).Includes(s.Seqs()) && !isInDoubt && !(isOurs && listed.Site == "")
+	})
+
+	// The running times of the site show that the venue has sent nothing but the messages that the source knows.
+	// So they are evidence for us only if we know of all those. If we know of later ones, they count only until its last message.
+	if ours.Includes(theirs.Extent) {
+		valid := store.Times{To: store.Forever}
+		if theirs.Extent.Next < ours.Next {
+			valid.To = lastMessageTime(listed.Packets)
+		}
+		w.Watched = store.TimeSetOf(listed.Watched).Within(valid)
+		w.Repeated = listed.Repeated
+	}
+	return w
+}
+
+// needs reports whether the new evidence of a site is worth storing. On a day without a fault, a peer has seen only what we have.
+func (f *filler) needs(w, stored store.Witness) bool {
+	ours := f.pair.ours.Witnessed()
+	if w.Site == store.ThisSite { // We still have our own evidence, unless the disk was restored or the recording was split.
+		var seen store.Times
+		for _, s := range f.pair.ours.Packets {
+			seen.Add(s.Time)
+		}
+		return slices.ContainsFunc(w.Packets, func(s store.Sighting) bool { return s.Time < seen.From || s.Time > seen.To })
+	}
+	isInUse := !stored.IsEmpty() || f.stored.Len() > 0
+	addsPacket := slices.ContainsFunc(w.Packets, func(s store.Sighting) bool { return !hasSamePacket(ours.Packets, s) })
+	addsTime := slices.ContainsFunc(w.Watched, store.Watched(f.w.View()).Lacks) || slices.ContainsFunc(w.Repeated, store.TimeSetOf(ours.Repeated).Lacks)
+
+	// If we have missed one side of a change, the clock of that site must link both takes alone, because ours may differ or step.
+	return isInUse || addsPacket || addsTime || f.pair.isAtMissedChange
+}
+
+// storedOf returns the evidence of one site that a recording has.
+func storedOf(v *store.View, site string) (all store.Witness) {
+	for _, w := range store.Witnesses(v) {
+		if w.Site == site {
+			all.Include(w)
+		}
+	}
+	return all
+}
+
+// difference returns w without the evidence that is stored.
+func difference(w, stored store.Witness) store.Witness {
+	w.Packets = only(w.Packets, func(s store.Sighting) bool { return !slices.Contains(stored.Packets, s) })
+	w.Restarts = only(w.Restarts, func(r store.Restart) bool { return !slices.Contains(stored.Restarts, r) })
+	w.Watched = only(w.Watched, store.TimeSetOf(stored.Watched).Lacks)
+	w.Repeated = only(w.Repeated, store.TimeSetOf(stored.Repeated).Lacks)
+	return w
+}
+
+func lastMessageTime(packets []store.Sighting) (last moldcast.Stamp) {
+	for _, s := range packets {
+		if !s.Seqs().Empty() {
+			last = max(last, s.Time)
+		}
+	}
+	return last
+}
+
+// hasSamePacket reports whether a list has a packet that another site has seen at about the same time.
+func hasSamePacket(list []store.Sighting, other store.Sighting) bool {
+	return slices.ContainsFunc(list, isNear(other, continuity.ReorderWindow))
+}
+
+// isNear returns a test for the same packet, with a time that differs by at most a tolerance.
+func isNear(a store.Sighting, tolerance time.Duration) func(store.Sighting) bool {
+	return func(b store.Sighting) bool {
+		return a.Seqs() == b.Seqs() && a.IsEnd == b.IsEnd && time.Duration(a.Time-b.Time).Abs() <= tolerance
+	}
+}

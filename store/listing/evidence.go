@@ -1,0 +1,237 @@
+package listing
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/judge"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/uptime"
+)
+
+// A collector finds the Witness and the Relayed entries of a Recording. It never mixes the times of two sites.
+type collector struct {
+	recording *Recording
+	parts     []store.Part     // each with the name of its site
+	instants  []moldcast.Stamp // whose neighbouring packets are wanted
+
+	sites   map[string]*evidence
+	offsets []store.Witness
+
+	isSilent map[string]bool // no stored packet of a line shows the last number at this node
+}
+
+func newCollector(r *Recording, site string, instants []moldcast.Stamp) *collector {
+	c := &collector{recording: r, parts: PartsOf(r.View), instants: instants, sites: map[string]*evidence{}, isSilent: map[string]bool{}}
+	c.parts[0].Node = cmp.Or(c.parts[0].Node, site)
+	for node, w := range store.Witnesses(r.View) {
+		if w.Offset != nil {
+			c.offsets = append(c.offsets, listedAs(cmp.Or(node, site), w))
+		}
+	}
+	return c
+}
+
+func (c *collector) of(site string) *evidence {
+	if c.sites[site] == nil {
+		c.sites[site] = newEvidence(c.instants)
+	}
+	return c.sites[site]
+}
+
+// addPackets finds the packets of the lines next to the instants, and which site has timed each message.
+func (c *collector) addPackets(ctx context.Context) error {
+	var preferred moldcast.Set // A reader of a bucket gets these messages from an earlier node.
+	for _, part := range c.parts {
+		own := OwnTimes(part.View)
+		c.of(part.Node).include(store.Witness{Timed: own.Ranges()}, &preferred)
+		for _, w := range store.Witnesses(part.View) {
+			c.of(listedAs(part.Node, w).Site).include(w, &preferred)
+		}
+		if err := c.addReceived(ctx, part, &own); err != nil {
+			return err
+		}
+		for _, r := range part.View.Coverage() {
+			preferred.Add(r)
+		}
+	}
+	c.cutUnseenBeginning()
+	between, err := OffsetsBetween(ctx, c.parts)
+	c.offsets = append(c.offsets, between...)
+	return err
+}
+
+// addReceived adds the packets of one node's own lines. It takes the result of OwnTimes.
+func (c *collector) addReceived(ctx context.Context, part store.Part, own *moldcast.Set) error {
+	v, e := part.View, c.of(part.Node)
+	files := slices.Collect(v.Files())
+	add := func(s store.Sighting) {
+		s.File = FileOf(s, files)
+		e.add(s)
+	}
+	held := moldcast.SetOf(v.Coverage())
+
+	// A message with a lower time than the first one shows that the clock was set back. After an error, these results are 0.
+	began, _ := store.TimeOf(v, own.Bounds().First)
+	setBack, _ := store.FirstWithin(v, own.Bounds(), 0, began-moldcast.Stamp(moldcast.ClockSkew))
+	seqs := []moldcast.Seq{own.Bounds().First, setBack, own.Bounds().Next - 1, held.Bounds().Next - 1}
+	for _, at := range c.instants {
+		q, _ := store.SeqAt(v, 0, at) // Any other message is true evidence too.
+		seqs = append(seqs, q-1, q)
+	}
+	var highest moldcast.Seq
+	for _, q := range seqs {
+		p, err := v.Cursor(q).Next()
+		if err != nil || p.Flags&moldcast.Repaired != 0 {
+			continue
+		}
+		highest = max(highest, p.Range().Next)
+		if own.Contains(p.First) {
+			add(store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time})
+		}
+	}
+	repeated, err := store.ReadSightings(ctx, v, c.recording.End, add)
+	e.repeated.Add(repeated.Within(c.recording.Times)...)
+	c.isSilent[part.Node] = max(highest, e.highest) < c.recording.Extent.Next
+	return err
+}
+
+// cutUnseenBeginning sets the first number of the Extent after a late start.
+func (c *collector) cutUnseenBeginning() {
+	r := c.recording
+	before := store.Times{From: r.From - judge.Silence(max(r.Quiet, time.Second)), To: r.From}
+	if hasStartedLate := store.Watched(r.View).Lacks(before); !hasStartedLate {
+		return
+	}
+	held := moldcast.SetOf(r.Held)
+	lowest := cmp.Or(held.Bounds().First, r.Extent.Next)
+	for _, e := range c.sites {
+		lowest = min(lowest, e.lowest.First)
+	}
+	r.Extent.First = max(r.Extent.First, lowest)
+}
+
+// uptimes has the running times and the restarts that all recordings of a channel show.
+type uptimes struct{ own, copied []store.Witness }
+
+func uptimesOf(site string, channel []*store.View) (u uptimes) {
+	all := store.ProcessesOf(channel...)
+	for node, files := range store.FilesByNode(channel...) {
+		processes := slices.DeleteFunc(slices.Clone(all), func(p uptime.Process) bool { return p.Node != node })
+		watched := uptime.Reported(processes)
+		watched.Add(store.ImportedTimes(files)...)
+		w := store.Witness{Site: cmp.Or(node, site), Watched: watched.Within(store.Times{To: store.Forever})}
+		for _, r := range uptime.Restarts(processes) {
+			w.Restarts = append(w.Restarts, r)
+		}
+		u.own = append(u.own, w)
+	}
+	for node, w := range store.Witnesses(channel...) {
+		u.copied = append(u.copied, listedAs(cmp.Or(node, site), w))
+	}
+	return u
+}
+
+// addUptimes takes the time in which the recording was the newest one of its channel.
+func (c *collector) addUptimes(u uptimes, current store.Times) {
+	hasOpenLoss := slices.ContainsFunc(c.recording.View.Info().Doubts, moldcast.Doubt.IsOpenLoss)
+	for i, w := range slices.Concat(u.own, u.copied) {
+		e := c.of(w.Site)
+		valid := current
+		if isOwn := i < len(u.own); isOwn && c.isSilent[w.Site] { // After their last packet, its lines would not have shown another session.
+			valid.To = min(valid.To, e.newest.Time)
+		}
+		if !hasOpenLoss {
+			e.watched.Add(ledger.TimeSetOf(w.Watched).Within(valid)...)
+		}
+		for _, r := range w.Restarts {
+			isNear := r.Touches(current) || r.Touches(c.recording.Times)
+			if isNear && !slices.Contains(e.restarts, r) {
+				e.restarts = append(e.restarts, r)
+			}
+		}
+	}
+}
+
+// finish stores the result in the Recording.
+func (c *collector) finish() {
+	r, own := c.recording, c.parts[0].Node
+	r.Witness = c.of(own).witness(own)
+	r.Relayed = c.offsets
+	for _, site := range slices.Sorted(maps.Keys(c.sites)) {
+		if w := c.sites[site].witness(site); site != own && !w.IsEmpty() {
+			r.Relayed = append(r.Relayed, w)
+		}
+	}
+}
+
+// An evidence collects what one site has seen of one recording. It keeps heartbeats and ends apart
+// from the messages and from each other, because they show less: another session may run beside them.
+type evidence struct {
+	messages, heartbeats, ends *ledger.Nearest
+
+	// If a clock was wrong, these are not the earliest and the latest packet. A verdict needs
+	// message 1, and a packet after the last restart.
+	lowest, newest store.Sighting
+
+	highest           moldcast.Seq // that any packet has announced
+	timed             moldcast.Set
+	watched, repeated store.TimeSet
+	restarts          []store.Restart
+}
+
+func newEvidence(instants []moldcast.Stamp) *evidence {
+	return &evidence{
+		messages: ledger.NewNearest(instants...), heartbeats: ledger.NewNearest(instants...), ends: ledger.NewNearest(instants...),
+		lowest: store.Sighting{First: ledger.MaxSeq},
+	}
+}
+
+func (e *evidence) add(s store.Sighting) {
+	switch {
+	case s.IsEnd:
+		e.ends.Add(s)
+	case s.Seqs().Empty():
+		e.heartbeats.Add(s)
+	default:
+		e.messages.Add(s)
+	}
+	e.highest = max(e.highest, s.Next)
+	if s.First < e.lowest.First {
+		e.lowest = s
+	}
+	if !s.IsEnd && cmp.Or(cmp.Compare(s.File, e.newest.File), cmp.Compare(s.Next, e.newest.Next)) > 0 {
+		e.newest = s
+	}
+}
+
+// include adds the packets of a witness. Its times of the replaced messages are not those that a reader gets.
+func (e *evidence) include(w store.Witness, replaced *moldcast.Set) {
+	for _, s := range w.Packets {
+		e.add(s)
+	}
+	for _, r := range replaced.Missing(w.Timed...) {
+		e.timed.Add(r)
+	}
+	e.repeated.Add(w.Repeated...)
+}
+
+func (e *evidence) witness(site string) store.Witness {
+	always := store.Times{To: store.Forever}
+	w := store.Witness{Site: site, Timed: e.timed.Ranges(), Restarts: e.restarts, Watched: e.watched.Within(always), Repeated: e.repeated.Within(always)}
+	if len(w.Timed) > maxRanges { // The messages in the middle then have no site name, and must hold with each offset.
+		w.Timed = slices.Concat(w.Timed[:maxRanges/2], w.Timed[len(w.Timed)-maxRanges/2:])
+	}
+	w.Packets = slices.Concat(e.messages.Packets(), e.heartbeats.Packets(), e.ends.Packets())
+	for _, s := range []store.Sighting{e.lowest, e.newest} {
+		if s.Time != 0 && !slices.Contains(w.Packets, s) {
+			w.Packets = append(w.Packets, s)
+		}
+	}
+	return w
+}
