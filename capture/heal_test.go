@@ -65,6 +65,7 @@ type plant struct {
 
 	sent    []string
 	inHours map[string]bool
+	margin  int // inHours leaves out so many seconds after the open and before the close
 }
 
 type site struct {
@@ -206,7 +207,7 @@ func (p *plant) send(over int) {
 				kind := uint16(min(next, 2)) // NYSE's type 1 is a reset.
 				message := append(binary.LittleEndian.AppendUint16([]byte{byte(4 + len(name)), 0}, kind), name...)
 				p.sent = append(p.sent, name)
-				p.inHours[name] = second >= opens && second < closes
+				p.inHours[name] = second >= opens+p.margin && second < closes-p.margin
 				emit(encoder.Append(nil, &moldcast.Piece{First: next, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, message), 1)}), name)
 				next++
 				time.Sleep(30 * time.Millisecond)
@@ -234,13 +235,6 @@ func (s *site) start() {
 	cfg.Receiver.Clock = siteClock{mcast.NewClock(), s}
 	inbox.Attach(skewedLine{must(p.net.Listen(mcast.ListenConfig{Addr: group(s.line)})), s}, 0)
 	c := must(New(cfg, inbox))
-	listener := &pipes{make(chan net.Conn), make(chan struct{}), new(sync.Once)}
-	catalog := retransmit.NewCatalog(a, nil, log)
-	catalog.Captured = []string{"test"}
-	server := retransmit.NewStream(retransmit.StreamConfig{Listener: listener, Recordings: catalog, Log: log})
-	if err := a.Follow(); err != nil {
-		p.t.Error(err)
-	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
 	dial := func(string) (net.Conn, error) {
@@ -248,19 +242,32 @@ func (s *site) start() {
 		go remote.ServeConn(ctx, theirs, &repairing{ctx: ctx, channel: c, archive: a, awaitTurn: func() {}})
 		return ours, nil
 	}
-	go server.Run(ctx)
+	s.serve(ctx, a)
 	tasks.Go(func() { Channels{c}.Heal(ctx, a, dial, "test") })
 	tasks.Go(func() {
 		if err := (Channels{c}).Run(ctx, a, "", log); err != nil {
 			p.t.Error(err)
 		}
 	})
-	s.server.Store(listener)
 	s.stop = func() {
 		cancel()
 		tasks.Wait()
 		a.Close()
 	}
+}
+
+// serve offers a recovery stream until ctx is done.
+func (s *site) serve(ctx context.Context, a *store.Archive) {
+	log := slog.New(slog.DiscardHandler)
+	listener := &pipes{make(chan net.Conn), make(chan struct{}), new(sync.Once)}
+	catalog := retransmit.NewCatalog(a, nil, log)
+	catalog.Captured = []string{"test"}
+	server := retransmit.NewStream(retransmit.StreamConfig{Listener: listener, Recordings: catalog, Log: log})
+	if err := a.Follow(); err != nil {
+		s.plant.t.Error(err)
+	}
+	go server.Run(ctx)
+	s.server.Store(listener)
 }
 
 // end stops or kills the node. After a kill, the site continues with the files of that moment.

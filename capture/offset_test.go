@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
@@ -77,24 +79,45 @@ func (s *site) witnesses() (offsets []time.Duration, all []store.Witness) {
 	return offsets, all
 }
 
+// repairFrom fetches the day of a plant into a directory.
+func repairFrom(ctx context.Context, source repair.Site, dir string) error {
+	a := must(store.OpenWriter(dir, store.Options{}))
+	defer a.Close()
+	calendars := must(store.ReadCalendars(a, time.Now(), store.WholeDay))
+	midnight := moldcast.StampOf(must(time.Parse(time.DateOnly, plantDate)))
+	sync := repair.NewSync(a, "test", slog.New(slog.DiscardHandler))
+	return sync.Channel(ctx, source, calendars, "test", store.Times{From: midnight, To: midnight + lastDay})
+}
+
+// repairFromArchiveOf reads either the directory or a recovery stream of a stopped site. It must succeed, unless the day fails there.
 func (s *site) repairFromArchiveOf(other *site) {
-	ours, theirs := must(store.OpenWriter(s.dir, store.Options{})), must(store.Open(other.dir, store.Options{}))
-	defer ours.Close()
+	theirs := must(store.Open(other.dir, store.Options{}))
 	defer theirs.Close()
-	calendars := must(store.ReadCalendars(ours, time.Now(), store.WholeDay))
-	day := store.Times{From: moldcast.StampOf(s.plant.began), To: moldcast.StampOf(s.plant.began) + lastDay}
-	sync := repair.NewSync(ours, "test", slog.New(slog.DiscardHandler))
-	if err := sync.Channel(s.plant.t.Context(), repair.ArchiveSite(theirs, "other"), calendars, "test", day); err != nil {
+	ctx, cancel := context.WithCancel(s.plant.t.Context())
+	defer cancel()
+	source := repair.ArchiveSite(theirs, "other")
+	if s.plant.rng.IntN(2) == 0 {
+		other.serve(ctx, theirs)
+		source = repair.PeerSite(receiver.Config{Peers: receiver.Peers{Addrs: []string{"peer:1"}, Dial: other.dial}}, healTimeout)
+	}
+	s.plant.story = append(s.plant.story, "repaired from "+source.Name)
+	if err := repairFrom(ctx, source, s.dir); err != nil && other.outcome().Verdict.Sound() {
 		s.plant.t.Error(err)
 	}
 }
 
-// copyByRepair returns a third site that has received nothing, and has then fetched the day from s.
-func (s *site) copyByRepair() *site {
+// emptySite returns a third site with the configuration of s, which has received nothing.
+func (s *site) emptySite() *site {
 	third := &site{plant: s.plant, dir: s.plant.t.TempDir(), isAlone: true, cut: [2]int{0, math.MaxInt}, change: s.change}
 	third.start()
 	time.Sleep(time.Second)
 	third.end()
+	return third
+}
+
+// copyByRepair returns an emptySite that has fetched the day from s.
+func (s *site) copyByRepair() *site {
+	third := s.emptySite()
 	third.repairFromArchiveOf(s)
 	return third
 }
@@ -143,17 +166,18 @@ func TestAFastClockAtThePeerDoesNotProveTheClose(t *testing.T) {
 		o := ours.outcome()
 		if stopsAt < closes {
 			o.want(o.Verdict == store.Unverified && math.Round(o.Days[0].ClockAhead) == 37 && len(ours.unproved(new(verify.Monitor))) == 1)
-			copied := ours.copyByRepair().outcome()
-			copied.want(copied.Verdict == store.Unverified)
 		} else {
 			o.want(o.Verdict == store.Complete && o.Days[0].TrustedClocks == nil)
 		}
+		copied := ours.copyByRepair().outcome()
+		copied.want(copied.Verdict == o.Verdict)
 	})
 }
 
 // A site with a new disk, or a central archive, gets what the source has learned from a peer with other times.
 func TestACopyByRepairKeepsWhatAPeerHasProved(t *testing.T) {
 	envtest.RepeatFinding(t, 5, "58") // Message 1 is not the earliest packet.
+	envtest.RepeatFinding(t, 1, "31") // We have stopped before the slow line of the peer delivered the new take.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		ours, peer := p.sites[0], p.sites[1]
 		p.addChanges()
@@ -170,9 +194,10 @@ func TestACopyByRepairKeepsWhatAPeerHasProved(t *testing.T) {
 		}
 		p.story = append(p.story, fmt.Sprintf("cut %v; the peer lags by %v, and is %v ahead", ours.cut, peer.lag, peer.ahead))
 		p.run()
-		source, copied := ours.outcome(), ours.copyByRepair().outcome()
-		source.want(source.Verdict == store.Complete && !source.lacksHours())
-		copied.want(copied.Verdict == store.Complete && slices.Equal(copied.messages, source.messages))
+		for _, s := range []*site{ours, peer, ours.copyByRepair()} {
+			o := s.outcome()
+			o.want(o.Verdict == store.Complete && slices.Equal(o.messages, p.sent))
+		}
 	})
 }
 
@@ -205,6 +230,7 @@ func (s *site) restartWithSetBack() (from, to int) {
 }
 
 func TestAClockThatIsSetBackHidesNoSession(t *testing.T) {
+	envtest.RepeatFinding(t, 5000, "105") // Only a message in the middle of the take shows the step.
 	eachPlant(t, envtest.Scaled(150, 6), func(p *plant) {
 		ours, peer := p.sites[0], p.sites[1]
 		from, to := ours.restartWithSetBack()
@@ -224,6 +250,8 @@ func TestAClockThatIsSetBackHidesNoSession(t *testing.T) {
 			startsLate := s.setBack.second == 0 && from+int(s.clockAhead().Seconds()) <= opens
 			mayBeIntact := s.change != nil || startsLate
 			o.want(o.lacksHours() && (o.Verdict == store.Unverified || o.Verdict == store.Intact && mayBeIntact))
+			copied := s.copyByRepair().outcome()
+			copied.want(!o.Verdict.IsWorseThan(copied.Verdict))
 		}
 	})
 }
@@ -241,9 +269,66 @@ func TestACopyByRepairDoesNotMixTwoClocks(t *testing.T) {
 		p.changes = []int{from, to + 1}
 		p.isOutOfStep = true
 		p.run()
-		copied := ours.copyByRepair().outcome()
-		copied.want(copied.Verdict != store.Complete)
+		third := ours.emptySite()
+		for _, source := range p.sites {
+			third.repairFromArchiveOf(source)
+			copied := third.outcome()
+			copied.want(copied.Verdict != store.Complete)
+		}
 	})
+}
+
+// Each site may be down or cut at any time, and either clock may be wrong or step.
+func TestACopyByRepairIsCompleteExactlyIfItsSourceIs(t *testing.T) {
+	envtest.RepeatFinding(t, 4000, "7")  // The first answer of a stream has a doubt.
+	envtest.RepeatFinding(t, 6000, "60") // The source has seen the change to a take, but not the end of that take.
+	eachPlant(t, envtest.Scaled(100, 3), func(p *plant) {
+		p.addChanges()
+		p.isOutOfStep = true
+		hasHours := p.rng.IntN(4) > 0
+		from := venueBegins + p.rng.IntN(90)
+		for _, s := range p.sites {
+			if p.rng.IntN(3) > 0 {
+				from = venueBegins + p.rng.IntN(90)
+			}
+			blind := [2]int{from, min(from+3+p.rng.IntN(35), allRun)}
+			if hasHours && p.rng.IntN(3) == 0 {
+				s.cut = blind
+			} else {
+				s.outages = [][2]int{blind}
+			}
+			if !hasHours {
+				s.change = func(c *Config) { c.Calendar = hours.Calendar{} }
+			}
+		}
+		wrong := p.sites[p.rng.IntN(2)]
+		wrong.ahead = time.Duration(15-30*p.rng.IntN(2)) * time.Second
+		if p.rng.IntN(2) == 0 {
+			wrong.setBack = setBack{venueBegins + p.rng.IntN(venueEnds-venueBegins), wrong.ahead}
+		}
+		p.story = append(p.story, fmt.Sprintf("site %d is %v ahead, set back %+v; cut %v and %v; has hours %v",
+			wrong.line, wrong.ahead, wrong.setBack, p.sites[0].cut, p.sites[1].cut, hasHours))
+		s := p.sites[0]
+		if s == wrong { // By rule 6, the clock of a site says when its own hours are.
+			p.margin = 15
+		}
+		p.run()
+		source := s.outcome()
+		source.want(source.Verdict != store.Complete || !source.lacksHours() && !source.hasDuplicates())
+		// A repair does not copy that a hole was a chosen stop.
+		hasHole := slices.ContainsFunc(source.infos, func(i store.Info) bool { return i.Missing > 0 && !i.IsVoid() })
+		for range 2 { // The second one is a copy of the copy.
+			s = s.copyByRepair()
+			copied := s.outcome()
+			isSame := (copied.Verdict == store.Complete) == (source.Verdict == store.Complete && !hasHole)
+			source.want(isSame)
+			copied.want(isSame)
+		}
+	})
+}
+
+func (o siteDay) hasDuplicates() bool {
+	return len(slices.Compact(slices.Clone(o.messages))) < len(o.messages)
 }
 
 // One session seems to span the hours. But if the first clock was ahead, the capture has stopped before the close.
@@ -268,6 +353,8 @@ func TestAPeerCompletesADayOnWhichOurClockWasSetBack(t *testing.T) {
 		p.run()
 		o := s.outcome()
 		o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)
+		copied := s.copyByRepair().outcome()
+		copied.want(copied.Verdict == store.Complete)
 	})
 }
 
@@ -275,36 +362,58 @@ func TestAPeerCompletesADayOnWhichOurClockWasSetBack(t *testing.T) {
 func TestAClockStepRaisesNoAlarmIfOneSiteHasSeenTheWholeDay(t *testing.T) {
 	envtest.RepeatFinding(t, 2, "19") // The peer lists our own times, which a split has left in a redundant recording.
 	envtest.RepeatFinding(t, 3, "43") // The peer's running time is needed beyond our start.
-	const step = 14                   // seconds
+	envtest.RepeatFinding(t, 1, "31") // The times of the peer do not show the reset that we have missed.
 	eachPlant(t, envtest.Scaled(100, 4), func(p *plant) {
 		p.addChanges()
 		if p.rng.IntN(4) > 0 {
 			from := opens + p.rng.IntN(closes-opens)
 			p.sites[0].outages = [][2]int{{from, from + 2 + p.rng.IntN(30)}}
 		}
-		s := p.sites[p.rng.IntN(2)]
-		s.setBack = setBack{venueBegins + p.rng.IntN(venueEnds-venueBegins), time.Duration(step-2*step*p.rng.IntN(2)) * time.Second}
-		s.ahead = s.setBack.by * time.Duration(p.rng.IntN(2))
-		p.story = append(p.story, fmt.Sprintf("site %d is %v ahead, set back %+v", s.line, s.ahead, s.setBack))
-		p.run()
-		// If the step comes within seconds of a change, a site may be unable to place that change. It must still not lie.
-		coincides := slices.ContainsFunc(p.changes, func(change int) bool { return change-2 <= s.setBack.second && s.setBack.second <= change+step })
-		for _, s := range p.sites {
-			o := s.outcome()
-			isComplete := slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete
-			o.want(isComplete || coincides && o.Verdict != store.Complete)
-		}
+		p.runWithStep(venueBegins, venueEnds)
 	})
 }
 
-// dayInBucket plays a day, and judges it in a bucket to which both sites have uploaded.
-func dayInBucket(t *testing.T, seed uint64, prepare func(*plant)) *verify.Day {
+func TestAClockStepNextToAMissedChangeCostsNoMessage(t *testing.T) {
+	envtest.RepeatFinding(t, 2000, "73") // After its step, a site seems to have been silent at the reset.
+	envtest.RepeatFinding(t, 6000, "36") // The repeated ends of the old session seem to pause.
+	envtest.RepeatFinding(t, 5000, "71") // We start with a fast clock, and first receive the end of the old take.
+	eachPlant(t, envtest.Scaled(100, 3), func(p *plant) {
+		p.changes = []int{opens + 8 + p.rng.IntN(15), opens + 35 + p.rng.IntN(15)}
+		change := p.changes[p.rng.IntN(2)]
+		p.sites[0].outages = [][2]int{{change - 10 + p.rng.IntN(14), change + 5 + p.rng.IntN(20)}}
+		p.runWithStep(change-3, change+14)
+	})
+}
+
+// runWithStep lets the clock of one site step between two seconds. The second site runs all day, so both must end with all messages.
+func (p *plant) runWithStep(from, to int) {
+	const step = 14 // seconds
+	s := p.sites[p.rng.IntN(2)]
+	s.setBack = setBack{from + p.rng.IntN(to-from), time.Duration(step-2*step*p.rng.IntN(2)) * time.Second}
+	s.ahead = s.setBack.by * time.Duration(p.rng.IntN(2))
+	p.story = append(p.story, fmt.Sprintf("site %d is %v ahead, set back %+v", s.line, s.ahead, s.setBack))
+	p.run()
+
+	// A step between the last message of one take and the first of the next one stores the same times as a cut line,
+	// which may hide messages. Only the other site can rule that out, if it was running then by both times.
+	at := s.setBack.second
+	isBetweenTakes := p.precedesChange(at) || slices.Contains(p.changes, at)
+	isUnseen := slices.ContainsFunc(p.sites[1-s.line].outages, func(o [2]int) bool { return o[0]-step <= at && at <= o[1]+step })
+	for _, s := range p.sites {
+		o := s.outcome()
+		o.want(slices.Equal(o.messages, p.sent) && (o.Verdict == store.Complete || isBetweenTakes && isUnseen))
+	}
+}
+
+// dayInBucket plays a day, and judges it in a bucket to which both sites have uploaded, and in an archive that has fetched it from there.
+func dayInBucket(t *testing.T, seed uint64, prepare func(*plant)) (inBucket, copied *verify.Day) {
 	var story []string
-	dirs := []string{t.TempDir(), t.TempDir()}
+	dirs, third := []string{t.TempDir(), t.TempDir()}, t.TempDir()
 	runPlant(t, seed, func(p *plant) {
 		prepare(p)
 		p.run()
 		story = append(p.story, fmt.Sprint("changes ", p.changes))
+		must(0, os.CopyFS(third, os.DirFS(p.sites[0].emptySite().dir)))
 		for i, dir := range dirs {
 			must(0, os.CopyFS(dir, os.DirFS(p.sites[i].dir)))
 		}
@@ -317,7 +426,11 @@ func dayInBucket(t *testing.T, seed uint64, prepare func(*plant)) *verify.Day {
 	}
 	a := must(bucket.Open(url, bucket.Options{}))
 	defer a.Close()
-	return must(verify.Judge(t.Context(), a, verify.Request{Names: []string{plantDate}, Now: time.Now().UTC(), NeedsProof: true})).Days[0]
+	must(0, repairFrom(t.Context(), repair.ArchiveSite(a, url), third))
+	b := must(store.Open(third, store.Options{}))
+	defer b.Close()
+	request := verify.Request{Names: []string{plantDate}, Now: time.Now().UTC(), NeedsProof: true}
+	return must(verify.Judge(t.Context(), a, request)).Days[0], must(verify.Judge(t.Context(), b, request)).Days[0]
 }
 
 // Each site may have a wrong clock, may upload first, and may hold copies with the times of the other one.
@@ -329,7 +442,7 @@ func TestABucketIsCompleteIfTheHoursAreProvedByTheClockOfEachSite(t *testing.T) 
 	for seed := range uint64(envtest.Scaled(80, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			want := store.Complete
-			day := dayInBucket(t, seed, func(p *plant) {
+			day, copied := dayInBucket(t, seed, func(p *plant) {
 				first := p.rng.IntN(2)
 				early, late := p.sites[first], p.sites[1-first]
 				early.cut = [2]int{opens + 40, math.MaxInt}
@@ -347,6 +460,9 @@ func TestABucketIsCompleteIfTheHoursAreProvedByTheClockOfEachSite(t *testing.T) 
 			})
 			if day.Verdict != want {
 				t.Errorf("the day is %s, want %s: %+v", day.Verdict, want, day.Blind)
+			}
+			if copied.Verdict != want {
+				t.Errorf("the copy is %s, want %s: %+v", copied.Verdict, want, copied.Blind)
 			}
 		})
 	}
