@@ -1,13 +1,18 @@
 package importer_test
 
 import (
+	"log/slog"
 	"net/netip"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/capture/importer"
+	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 func storedFiles(t *testing.T, dir string) []store.File {
@@ -16,18 +21,46 @@ func storedFiles(t *testing.T, dir string) []store.File {
 	return store.FilesOf(a.Views())
 }
 
-func TestTheClockOfAFileThatOverlapsAndAddsIsMeasured(t *testing.T) {
-	part := func(first, last, ahead int) string {
-		var all []dgram
-		for q := first; q <= last; q++ {
-			all = append(all, dataTo(lineA, 1e18+moldcast.Stamp(q+ahead)*1e9, q, 1))
-		}
-		return captureFile(t, "part.pcap", all...)
+// timedPart returns a file in which message q is sent at second q. Its clock is some seconds ahead.
+func timedPart(t *testing.T, first, last, ahead int) string {
+	var all []dgram
+	for q := first; q <= last; q++ {
+		all = append(all, dataTo(lineA, atSecond(q+ahead)-t0, q, 1))
 	}
+	return captureFile(t, "part.pcap", all...)
+}
+
+func atSecond(second int) moldcast.Stamp { return t0 + moldcast.Stamp(second)*1e9 }
+
+func TestTheFastClockOfAFileProvesNoMoreInACopy(t *testing.T) {
+	dir := archiveDir(t)
+	mustImport(t, dir, config{}, timedPart(t, 1, 100, 0))
+	mustImport(t, dir, config{}, timedPart(t, 80, 200, 37))
+	source, copied := openArchive(t, dir), must(store.OpenWriter(t.TempDir(), store.Options{}))
+	channel := must(source.Sessions())[0].Channel
+	calendars := must(store.ReadCalendars(copied, time.Now(), store.WholeDay))
+	sync := repair.NewSync(copied, "test", slog.New(slog.DiscardHandler))
+	must(0, sync.Channel(t.Context(), repair.ArchiveSite(source, dir), calendars, channel, store.Times{From: atSecond(0), To: atSecond(300)}))
+	must(0, copied.Close())
+
+	for until, isComplete := range map[int]bool{190: true, 220: false} {
+		period := func(*store.View, hours.Day) (verify.Period, error) {
+			return verify.Period{From: atSecond(10).Time(), To: atSecond(until).Time()}, nil
+		}
+		for name, a := range map[string]*store.Archive{"source": source, "copy": openArchive(t, copied.Dir())} {
+			r := must(verify.Judge(t.Context(), a, verify.Request{Names: []string{channel}, Now: time.Now(), Period: period}))
+			if (r.Verdict == store.Complete) != isComplete {
+				t.Errorf("until second %d, the %s is %s: %+v", until, name, r.Verdict, r.Recordings[0].Period)
+			}
+		}
+	}
+}
+
+func TestTheClockOfAFileThatOverlapsAndAddsIsMeasured(t *testing.T) {
 	for _, ahead := range []int{37, -37} {
 		dir := archiveDir(t)
-		adds := part(80, 200, ahead)
-		for _, file := range []string{part(1, 100, 0), part(10, 20, 5), adds, adds, part(201, 210, ahead)} {
+		adds := timedPart(t, 80, 200, ahead)
+		for _, file := range []string{timedPart(t, 1, 100, 0), timedPart(t, 10, 20, 5), adds, adds, timedPart(t, 201, 210, ahead)} {
 			mustImport(t, dir, config{}, file)
 		}
 		var all []store.Witness

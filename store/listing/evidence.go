@@ -48,12 +48,14 @@ func (c *collector) of(site string) *evidence {
 func (c *collector) addPackets(ctx context.Context) error {
 	var preferred moldcast.Set // A reader of a bucket gets these messages from an earlier node.
 	for _, part := range c.parts {
-		own := OwnTimes(part.View)
-		c.of(part.Node).include(store.Witness{Timed: own.Ranges()}, &preferred)
+		other := OtherTimesOf(part.View)
+		own := other.Copied.Missing(part.View.Coverage()...)
+		c.of(part.Node).include(store.Witness{Timed: own}, &preferred)
+		c.of(part.Node+unnamedSuffix).include(store.Witness{Timed: other.Invented.Missing(other.Imported.Ranges()...)}, &preferred)
 		for _, w := range store.Witnesses(part.View) {
 			c.of(listedAs(part.Node, w).Site).include(w, &preferred)
 		}
-		if err := c.addReceived(ctx, part, &own); err != nil {
+		if err := c.addReceived(ctx, part, &other); err != nil {
 			return err
 		}
 		for _, r := range part.View.Coverage() {
@@ -66,37 +68,43 @@ func (c *collector) addPackets(ctx context.Context) error {
 	return err
 }
 
-// addReceived adds the packets of one node's own lines. It takes the result of OwnTimes.
-func (c *collector) addReceived(ctx context.Context, part store.Part, own *moldcast.Set) error {
-	v, e := part.View, c.of(part.Node)
+// addReceived adds the packets of one node's own lines, and those of the files that it has imported.
+func (c *collector) addReceived(ctx context.Context, part store.Part, other *OtherTimes) error {
+	v := part.View
+	e, ofFiles := c.of(part.Node), c.of(part.Node+unnamedSuffix)
 	files := slices.Collect(v.Files())
+	var highest moldcast.Seq
 	add := func(s store.Sighting) {
+		highest = max(highest, s.Next)
 		s.File = FileOf(s, files)
-		e.add(s)
+		switch last := s.Next - 1; {
+		case other.Invented.Contains(last):
+		case other.Imported.Contains(last):
+			ofFiles.add(s)
+		case !other.Copied.Overlaps(s.Seqs()): // A witness has the packets of any other source.
+			e.add(s)
+		}
 	}
-	held := moldcast.SetOf(v.Coverage())
+	held, own := moldcast.SetOf(v.Coverage()), moldcast.SetOf(other.Copied.Missing(v.Coverage()...))
 
 	// A message with a lower time than the first one shows that the clock was set back. After an error, these results are 0.
 	began, _ := store.TimeOf(v, own.Bounds().First)
 	setBack, _ := store.FirstWithin(v, own.Bounds(), 0, began-moldcast.Stamp(moldcast.ClockSkew))
-	seqs := []moldcast.Seq{own.Bounds().First, setBack, own.Bounds().Next - 1, held.Bounds().Next - 1}
+	seqs := []moldcast.Seq{own.Bounds().First, setBack, own.Bounds().Next - 1, held.Bounds().First, held.Bounds().Next - 1}
 	for _, at := range c.instants {
 		q, _ := store.SeqAt(v, 0, at) // Any other message is true evidence too.
 		seqs = append(seqs, q-1, q)
 	}
-	var highest moldcast.Seq
 	for _, q := range seqs {
-		p, err := v.Cursor(q).Next()
-		if err != nil || p.Flags&moldcast.Repaired != 0 {
-			continue
-		}
-		highest = max(highest, p.Range().Next)
-		if own.Contains(p.First) {
+		if p, err := v.Cursor(q).Next(); err == nil && p.Flags&moldcast.Repaired == 0 {
 			add(store.Sighting{First: p.First, Next: p.Range().Next, Time: p.Time})
 		}
 	}
 	repeated, err := store.ReadSightings(ctx, v, c.recording.End, add)
 	e.repeated.Add(repeated.Within(c.recording.Times)...)
+	if other.Imported.Len() > 0 { // Some of them may be from a file.
+		ofFiles.repeated.Add(repeated.Within(c.recording.Times)...)
+	}
 	c.isSilent[part.Node] = max(highest, e.highest) < c.recording.Extent.Next
 	return err
 }
@@ -124,7 +132,11 @@ func uptimesOf(site string, channel []*store.View) (u uptimes) {
 	for node, files := range store.FilesByNode(channel...) {
 		processes := slices.DeleteFunc(slices.Clone(all), func(p uptime.Process) bool { return p.Node != node })
 		watched := uptime.Reported(processes)
-		watched.Add(store.ImportedTimes(files)...)
+		if imported := store.ImportedTimes(files); slices.ContainsFunc(files, store.File.IsCaptured) {
+			u.copied = append(u.copied, listedAs(cmp.Or(node, site), store.Witness{Watched: imported}))
+		} else {
+			watched.Add(imported...)
+		}
 		w := store.Witness{Site: cmp.Or(node, site), Watched: watched.Within(store.Times{To: store.Forever})}
 		for _, r := range uptime.Restarts(processes) {
 			w.Restarts = append(w.Restarts, r)

@@ -36,6 +36,43 @@ func OwnTimes(v *store.View) (own moldcast.Set) {
 	return own
 }
 
+// OtherTimes has the messages without a time of the recording's own clock, besides those that are marked as repaired. Each set includes the next one.
+type OtherTimes struct {
+	Copied   moldcast.Set // from another archive or from a file
+	Imported moldcast.Set // from a file, which has supplied its heartbeats too
+	Invented moldcast.Set // from a file without times
+}
+
+// OtherTimesOf does no I/O. If a recording is imported from several files, the first one stands for its own clock.
+func OtherTimesOf(v *store.View) (other OtherTimes) {
+	var imports []store.Fill
+	var isCaptured bool
+	isCompared := map[string]bool{}
+	for f := range v.Files() {
+		imports = append(imports, f.Imports...)
+		isCaptured = isCaptured || f.IsCaptured()
+		for _, w := range f.Witnesses {
+			isCompared[w.Source] = true
+		}
+	}
+	own := OwnTimes(v)
+	for _, fill := range imports {
+		if isCompared[fill.Source] && !isCaptured {
+			own.Remove(fill.Seqs())
+		}
+	}
+	other.Copied = moldcast.SetOf(own.Missing(v.Coverage()...))
+	for _, fill := range imports {
+		for r := range other.Copied.Parts(fill.Seqs(), true) {
+			other.Imported.Add(r)
+			if fill.Untimed {
+				other.Invented.Add(r)
+			}
+		}
+	}
+	return other
+}
+
 // FileOf returns Sighting.File for a packet of a recording with these files. It is 0 unless a capture has stored that packet.
 func FileOf(s store.Sighting, files []store.File) uint64 {
 	for _, f := range files {

@@ -27,11 +27,7 @@ type sample struct {
 
 	borders []moldcast.Stamp // in order, with the lowest and the highest Stamp
 
-	// These messages have no time of our own clock, although they are not marked as repaired. Each set includes the next one.
-	copied   moldcast.Set // from another archive or from a file
-	imported moldcast.Set // from a file, which has supplied its heartbeats too
-	invented moldcast.Set // from a file without times
-
+	listing.OtherTimes
 	sources []*sourceTimes
 	venue   venueTimes
 
@@ -96,32 +92,12 @@ func (s *sample) clockOf(owner judge.Owner) judge.Clock {
 }
 
 func (s *sample) findOtherClocks() {
-	own := listing.OwnTimes(s.view)
-	var imports []store.Fill
-	isCompared := map[string]bool{}
-	for f := range s.view.Files() {
-		imports = append(imports, f.Imports...)
-		for _, w := range f.Witnesses {
-			isCompared[w.Source] = true
-			source := s.sourceWith(clockOf(s.node, w))
-			source.Include(w)
-			for _, r := range w.Timed {
-				source.timed.Add(r)
-			}
-		}
-	}
-	for _, fill := range imports {
-		if isCompared[fill.Source] && !isCaptured(s.view) { // Of several files, the first one stands for our clock.
-			own.Remove(fill.Seqs())
-		}
-	}
-	s.copied = moldcast.SetOf(own.Missing(s.view.Coverage()...))
-	for _, fill := range imports {
-		for r := range s.copied.Parts(fill.Seqs(), true) {
-			s.imported.Add(r)
-			if fill.Untimed {
-				s.invented.Add(r)
-			}
+	s.OtherTimes = listing.OtherTimesOf(s.view)
+	for _, w := range store.Witnesses(s.view) {
+		source := s.sourceWith(clockOf(s.node, w))
+		source.Include(w)
+		for _, r := range w.Timed {
+			source.timed.Add(r)
 		}
 	}
 }
@@ -164,8 +140,8 @@ func (s *sample) add(p judge.Packet) {
 // addReceived adds a packet of a line. A heartbeat that follows an imported message is taken to be from the same file.
 func (s *sample) addReceived(seen store.Sighting) {
 	switch last := seen.Next - 1; {
-	case s.invented.Contains(last):
-	case s.imported.Contains(last), s.copied.Overlaps(seen.Seqs()):
+	case s.Invented.Contains(last):
+	case s.Imported.Contains(last), s.Copied.Overlaps(seen.Seqs()):
 		seen.File = 0
 		s.add(judge.Packet{Sighting: seen, Clock: s.clockOfCopy(seen.Seqs()), IsCopied: true})
 	default:
@@ -240,14 +216,14 @@ func (s *sample) addBlock(block []moldcast.Piece) (hasReceived bool) {
 		case p.Flags&moldcast.Repaired != 0:
 			s.addFetched(*p)
 			continue
-		case !s.invented.Contains(p.First):
+		case !s.Invented.Contains(p.First):
 			s.venue.compare(p)
 			s.addReceived(seen)
 		case s.venue.timeOf(new(p.Msgs).Next(), p) == p.Time: // The import has not invented this time.
 			s.add(judge.Packet{Sighting: seen, Clock: s.clockOf(judge.Us)})
 		}
 		// Our own packets next to a stop are needed, even if another archive has supplied some beyond them.
-		hasReceived = hasReceived || !s.copied.Contains(p.First) || s.imported.Contains(p.First)
+		hasReceived = hasReceived || !s.Copied.Contains(p.First) || s.Imported.Contains(p.First)
 	}
 	return hasReceived
 }
@@ -276,7 +252,7 @@ func (s *sample) readControls(ctx context.Context) error {
 	repeated, err := store.ReadSightings(ctx, s.view, s.next, func(seen store.Sighting) { s.addReceived(withEnd(seen)) })
 	ofLines := repeated.Within(store.Times{To: store.Forever})
 	s.repeated = periodsOf(ofLines, s.clockOf(judge.Us))
-	if s.imported.Len() > 0 { // Some of them may be from a file.
+	if s.Imported.Len() > 0 { // Some of them may be from a file.
 		s.repeated = append(s.repeated, periodsOf(ofLines, s.clockOf(judge.Peer))...)
 	}
 	for _, source := range s.sources {
@@ -303,7 +279,7 @@ func (s *sample) list() (packets []judge.Packet) {
 	// An estimate lies between two measured times. So another node has measured the time of an answer beyond those.
 	for _, p := range []judge.Packet{s.fetched.earliest, s.fetched.latest} {
 		isBeyond := p.Time < measured.From || p.Time > measured.To
-		if p.Time != 0 && isBeyond && s.invented.Len() == 0 {
+		if p.Time != 0 && isBeyond && s.Invented.Len() == 0 {
 			packets = append(packets, p)
 		}
 	}
