@@ -19,6 +19,7 @@ import (
 
 // Report is the result of Run, and the output of "backup --json".
 type Report struct {
+	New        bool          `json:"new"`        // the folder had no copy before
 	Recordings int           `json:"recordings"` // of the original
 	Files      int           `json:"files"`      // that were written
 	Bytes      uint64        `json:"bytes"`      // of those files
@@ -30,21 +31,27 @@ type Report struct {
 const maxAttempts = 100
 
 // Run updates the copy of a in dir, or creates it if dir is empty or missing. It may run beside any writer of a.
+// It creates no parent of dir, which may be on a disk that is not mounted, and leaves the reserve of the disk free.
 // It reads no segment that the copy has already. Damage of a recording or a statement is in the
 // report, and the rest is copied. After an error or a crash, the copy has its old or its new state.
-func Run(ctx context.Context, a *store.Archive, dir string) (Report, error) {
+func Run(ctx context.Context, a *store.Archive, dir string) (_ Report, err error) {
 	from, err := a.Disk()
 	if err != nil {
 		return Report{}, err
 	}
-	to, err := openTarget(from, dir)
+	to, err := openTarget(from, dir, a.Options().MinFree)
 	if err != nil {
 		return Report{}, err
 	}
-	defer to.close()
+	defer func() { to.close(err) }()
+	isNew := to.dir.Missing(disk.AuditFile)
+	if isNew {
+		a.Options().Log.Info("the folder has no copy yet, so a new one begins", "dir", dir)
+	}
 	j := &job{archive: a, from: from, to: to}
 	for range maxAttempts {
 		if err := j.attempt(ctx); err != errChanged {
+			j.report.New = isNew
 			return j.report, err
 		}
 	}
@@ -67,6 +74,9 @@ func (j *job) attempt(ctx context.Context) error {
 		return err
 	}
 	if err := j.checkContinues(ctx, m); err != nil {
+		return err
+	}
+	if err := j.to.checkNames(m.recordings); err != nil {
 		return err
 	}
 	earlier := j.report.Faults
@@ -121,8 +131,10 @@ func (j *job) commit(ctx context.Context, m *moment) error {
 	if err := j.to.commit(); err != nil {
 		return err
 	}
-	j.report.Files = len(j.to.added)
-	j.report.Bytes = j.to.bytes
+	j.report.Files = len(j.to.written)
+	for _, size := range j.to.written {
+		j.report.Bytes += size
+	}
 	if len(j.report.Faults) > 0 { // An old journal may hold the messages of a damaged segment.
 		return nil
 	}

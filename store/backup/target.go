@@ -4,41 +4,47 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
+	"math"
 	"path"
 
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
 )
 
 // stageDir collects the new files. Readers ignore it, and its lock keeps other backups away.
+// After an interruption, the next backup uses those files again that are still right.
 const stageDir = disk.IncomingDir + disk.TempSuffix
 
 // A target is the directory of the copy.
 type target struct {
 	dir  disk.Dir
 	lock *disk.Lock
+	room *room
 
 	journals []string          // that the copy had before
 	runs     []journal.SlotRun // of those journals
 
-	added map[string]uint64 // the size of each new file
-	bytes uint64            // their sum
+	added   map[string]bool   // the files of the commit
+	written map[string]uint64 // the sizes of those that no earlier backup has left
 }
 
-func openTarget(from disk.Dir, root string) (*target, error) {
-	t := &target{dir: disk.Dir{FS: from.FS, Root: root}, added: map[string]uint64{}}
+func openTarget(from disk.Dir, root string, minFree int64) (*target, error) {
+	t := &target{dir: disk.Dir{FS: from.FS, Root: root}, added: map[string]bool{}, written: map[string]uint64{}}
 	err := t.create(from)
 	if err != nil {
 		return nil, err
 	}
+	t.room = newRoom(from, t.dir, minFree)
 	t.lock, err = t.dir.TryLock(stageDir)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w; only one backup can write there at a time", root, err)
 	}
 	if err := t.prepare(from); err != nil {
-		t.close()
+		t.lock.Release()
 		return nil, err
 	}
 	return t, nil
@@ -46,6 +52,9 @@ func openTarget(from disk.Dir, root string) (*target, error) {
 
 // create gives a new root the permissions of the original, so that no other user can read the copy.
 func (t *target) create(from disk.Dir) error {
+	if t.dir.Missing("..") {
+		return fmt.Errorf("the folder %s does not exist; mount its disk, or create it", t.dir.Path(".."))
+	}
 	isForeign, err := t.dir.IsForeign()
 	if err != nil {
 		return err
@@ -63,15 +72,12 @@ func (t *target) create(from disk.Dir) error {
 	return t.dir.Sync(".") // Without these directories, an interrupted copy would look foreign.
 }
 
-// prepare finishes or discards an interrupted backup, and reads the journals of the copy.
+// prepare finishes an interrupted commit, and reads the journals of the copy.
 func (t *target) prepare(from disk.Dir) error {
 	if from.Claimed(stageDir) {
 		return fmt.Errorf("%s is itself the target of this or another backup; check --archive", from.Root)
 	}
 	if err := t.dir.MergeIncoming(); err != nil {
-		return err
-	}
-	if err := t.discard(); err != nil {
 		return err
 	}
 	numbers, err := t.dir.Numbers(disk.JournalDir, "")
@@ -104,15 +110,34 @@ func (t *target) readJournal(number uint64) error {
 func staged(name string) string { return path.Join(stageDir, name) }
 
 // has reports whether the copy has a file, or gets it with the commit.
-func (t *target) has(name string) bool { return t.added[name] > 0 || !t.dir.Missing(name) }
+func (t *target) has(name string) bool { return t.added[name] || !t.dir.Missing(name) }
 
-// add writes a file for the commit, and reads it back.
+// add puts a file into the commit.
 func (t *target) add(ctx context.Context, name string, c content) error {
+	t.added[name] = true
+	if t.isStaged(ctx, name, c) {
+		return t.dir.SyncParents(staged(name))
+	}
+	return t.write(ctx, name, c)
+}
+
+// isStaged reports whether an interrupted backup has left exactly this file.
+func (t *target) isStaged(ctx context.Context, name string, c content) bool {
+	left, _, err := disk.HashFile(ctx, disk.Uncached(t.dir.Opener(staged(name))))
+	if err != nil {
+		return false
+	}
+	want, _, err := c.hash(ctx, math.MaxInt64)
+	return err == nil && left == want
+}
+
+// write writes a file to the stage, and reads it back.
+func (t *target) write(ctx context.Context, name string, c content) error {
 	if err := t.dir.Mkdir(path.Dir(staged(name))); err != nil {
 		return err
 	}
 	written := sha256.New()
-	err := c(func(r io.Reader) error { return t.dir.WriteFile(staged(name), io.TeeReader(r, written)) })
+	err := c(func(r io.Reader) error { return t.dir.WriteFile(staged(name), io.TeeReader(t.room.limit(r), written)) })
 	if err != nil {
 		return err
 	}
@@ -123,22 +148,50 @@ func (t *target) add(ctx context.Context, name string, c content) error {
 	if sum != hex.EncodeToString(written.Sum(nil)) {
 		return fmt.Errorf("%s differs from what was written; check that disk", t.dir.Path(staged(name)))
 	}
-	t.bytes += uint64(size) - t.added[name]
-	t.added[name] = uint64(size)
+	t.written[name] = uint64(size)
 	return nil
 }
 
 // commit gives the copy all added files. After the rename, whoever opens the copy finishes that.
 func (t *target) commit() error {
+	if _, err := t.dropStale("."); err != nil {
+		return err
+	}
 	if err := t.dir.Publish(stageDir, disk.IncomingDir); err != nil {
 		return err
 	}
 	return t.dir.MergeIncoming()
 }
 
-func (t *target) discard() error { return t.dir.FS.RemoveAll(t.dir.Path(stageDir)) }
+// dropStale deletes all in a folder of the stage that this backup has not added. It reports whether a file is left.
+func (t *target) dropStale(folder string) (hasFiles bool, err error) {
+	names, err := t.dir.List(staged(folder))
+	if err != nil || len(names) == 0 {
+		return false, err
+	}
+	for _, base := range names {
+		name := path.Join(folder, base)
+		isNeeded := t.added[name]
+		if t.dir.IsFolder(staged(name)) {
+			isNeeded, err = t.dropStale(name)
+			if err != nil {
+				return false, err
+			}
+		}
+		if isNeeded {
+			hasFiles = true
+		} else if err := t.dir.Remove(staged(name)); err != nil {
+			return false, err
+		}
+	}
+	return hasFiles, t.dir.Sync(staged(folder))
+}
 
-func (t *target) close() {
-	_ = t.discard() // The next backup tries again.
+// close keeps the stage of a failed backup for the next one, unless its space is needed.
+func (t *target) close(failure error) {
+	if disk.IsFull(failure) || errors.Is(failure, store.ErrDiskFull) {
+		_ = t.dir.FS.RemoveAll(t.dir.Path(stageDir)) // The next backup tries again.
+	}
+	_ = t.dir.Remove(stageDir) // This succeeds only if it is empty.
 	t.lock.Release()
 }

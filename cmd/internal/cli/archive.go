@@ -33,7 +33,7 @@ func (e *env) withArchive(use func(*store.Archive) error) error { return e.withN
 
 // readOptions are for a command that needs only the named recordings, or all if there is no name.
 func (e *env) readOptions(names []string) bucket.Options {
-	o := e.storeOptions(store.Options{})
+	o := e.storeOptions(store.Options{MinFree: e.cfg.StoreOptions().MinFree})
 	o.Interrupt = e.interrupt
 	o.ChecksLogs = e.checksLogs
 	o.Names = names

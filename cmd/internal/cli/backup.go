@@ -49,6 +49,9 @@ func runBackup(ctx context.Context, e *env, a *store.Archive, dir string) error 
 
 func printBackup(w io.Writer, dir string, r backup.Report) {
 	term.Fprintf(w, "%s: %s; copied %s with %s\n", dir, term.Count(r.Recordings, "recording"), term.Count(r.Files, "file"), term.Bytes(r.Bytes))
+	if r.New {
+		term.Fprintf(w, "This is a new copy. If you expected an earlier one there, check that its disk is mounted.\n")
+	}
 	if r.InBucket > 0 {
 		term.Fprintf(w, "The copy relies on the bucket for %s.\n", term.Count(r.InBucket, "segment"))
 	}

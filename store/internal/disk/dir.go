@@ -99,6 +99,12 @@ func (d Dir) Missing(name string) bool {
 	return isAbsent(err)
 }
 
+// IsFolder reports whether it is certain that a name is that of a directory.
+func (d Dir) IsFolder(name string) bool {
+	info, err := d.FS.Stat(d.Path(name))
+	return err == nil && info.IsDir()
+}
+
 // Replaced reports whether name no longer refers to the open file f.
 func (d Dir) Replaced(name string, f vfs.File) bool {
 	var opened, named unix.Stat_t

@@ -3,6 +3,7 @@ package disk
 import (
 	"errors"
 	"io/fs"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -33,3 +34,9 @@ func LostForGood(err error) bool {
 
 // IsFull reports whether err says that the disk or the quota is full.
 func IsFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
+
+// IsBadName reports whether a folder could not be created because of its name. The drivers of FAT and SMB differ in their errors.
+func IsBadName(err error) bool {
+	var code unix.Errno
+	return errors.As(err, &code) && slices.Contains([]unix.Errno{unix.EINVAL, unix.ENOENT, unix.EILSEQ, unix.EPERM, unix.ENAMETOOLONG}, code)
+}

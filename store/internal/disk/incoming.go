@@ -46,7 +46,7 @@ func (d Dir) mergeFolder(folder string) error {
 }
 
 func (d Dir) mergeEntry(name string) error {
-	if info, err := d.FS.Stat(d.Path(name)); err == nil && info.IsDir() {
+	if d.IsFolder(name) {
 		return d.mergeFolder(name)
 	}
 	return d.Rename(path.Join(IncomingDir, name), name)

@@ -17,7 +17,7 @@ func (d Dir) IsForeign() (bool, error) {
 	if err != nil || slices.Contains(names, JournalDir) && slices.Contains(names, RecordingsDir) {
 		return false, err
 	}
-	harmless := []string{JournalDir, RecordingsDir, LocksDir, IdentityFile + TempSuffix, "lost+found"}
+	harmless := []string{JournalDir, RecordingsDir, LocksDir, IdentityFile + TempSuffix, ownerProbe, "lost+found"}
 	return slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(harmless, name) }), nil
 }
 
@@ -51,7 +51,7 @@ func (d Dir) CheckOwner() error {
 	}
 	for _, name := range []string{IdentityFile, RecordingsDir, "."} {
 		var st unix.Stat_t
-		if unix.Stat(d.Path(name), &st) != nil || st.Uid == 0 {
+		if unix.Stat(d.Path(name), &st) != nil || st.Uid == 0 || d.createsFilesOf(st.Uid) {
 			continue
 		}
 		owner := fmt.Sprintf("'#%d'", st.Uid)
@@ -61,6 +61,20 @@ func (d Dir) CheckOwner() error {
 		return fmt.Errorf("%s belongs to %s, who could not write the files that root creates; run `sudo -u %[2]s moldtape …`", d.Root, owner)
 	}
 	return nil
+}
+
+const ownerProbe = "owner" + TempSuffix
+
+// createsFilesOf reports whether our new files belong to a user. NFS with root_squash gives those of root to another one.
+func (d Dir) createsFilesOf(uid uint32) bool {
+	fd, err := unix.Open(d.Path(ownerProbe), unix.O_CREAT|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return false
+	}
+	defer d.Remove(ownerProbe)
+	defer unix.Close(fd)
+	var st unix.Stat_t
+	return unix.Fstat(fd, &st) == nil && st.Uid == uid
 }
 
 // CheckPresent returns an error if the whole archive is missing. A missing file

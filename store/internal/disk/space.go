@@ -2,9 +2,11 @@ package disk
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 
 	"github.com/dustin/go-humanize"
+	"golang.org/x/sys/unix"
 )
 
 // DefaultReserve is the default of Space.ReserveBytes, unless 5 % of the disk is less.
@@ -25,6 +27,18 @@ func (d Dir) Space(reserve uint64) *Space {
 	}
 	usual := defaultReserve(usage.TotalBytes)
 	return &Space{usage.AvailBytes, usage.TotalBytes, cmp.Or(reserve, usual)}
+}
+
+// SharesDisk reports whether a file below one root takes free space from the other.
+func (d Dir) SharesDisk(other Dir) bool {
+	var ours, theirs unix.Stat_t
+	err := errors.Join(unix.Stat(d.Root, &ours), unix.Stat(other.Root, &theirs))
+	if err == nil && ours.Dev == theirs.Dev {
+		return true
+	}
+	// The volumes of one pool of Btrfs or ZFS are different devices with the same free space.
+	a, b := d.Space(0), other.Space(0)
+	return a != nil && b != nil && a.FreeBytes == b.FreeBytes
 }
 
 // Lack says why nothing may be stored, or returns "". With margin it requires a quarter more than the reserve.

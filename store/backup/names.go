@@ -1,0 +1,71 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+)
+
+// checkNames fails if the file system refuses or changes the name of a new recording, or takes two names for one.
+func (t *target) checkNames(recordings []recording) error {
+	folders := map[string][]string{} // by their parent
+	for _, r := range recordings {
+		ref := r.view.Ref()
+		channel := path.Dir(ref.Dir())
+		if folders[channel] == nil {
+			folders[disk.RecordingsDir] = append(folders[disk.RecordingsDir], ref.Channel)
+		}
+		folders[channel] = append(folders[channel], path.Base(ref.Dir()))
+	}
+	for parent, names := range folders {
+		if err := t.tryFolders(parent, names); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tryFolders creates, in the stage, those folders of one parent that the copy lacks.
+func (t *target) tryFolders(parent string, names []string) error {
+	names, err := t.unlisted(parent, names)
+	if err != nil {
+		return err
+	}
+	for _, base := range names {
+		name := path.Join(parent, base)
+		err := t.dir.Mkdir(staged(name))
+		if disk.IsBadName(err) {
+			return t.nameError(name, err)
+		}
+		if err != nil {
+			return err
+		}
+		if !t.dir.Missing(name) {
+			return t.nameError(name, errOtherName)
+		}
+	}
+	names, err = t.unlisted(staged(parent), names)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	return t.nameError(path.Join(parent, names[0]), errOtherName)
+}
+
+// unlisted returns the names that a folder does not have with exactly that spelling.
+func (t *target) unlisted(folder string, names []string) ([]string, error) {
+	listed, err := t.dir.List(folder)
+	return slices.DeleteFunc(names, func(name string) bool {
+		_, isListed := slices.BinarySearch(listed, name)
+		return isListed
+	}), err
+}
+
+var errOtherName = errors.New("it takes that for another name")
+
+func (t *target) nameError(name string, cause error) error {
+	return fmt.Errorf("the file system of %s cannot hold the name %s, so nothing is copied (%w); use one such as ext4 or XFS, and not FAT, exFAT or a Windows share",
+		t.dir.Root, name, cause)
+}
