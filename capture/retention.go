@@ -15,13 +15,18 @@ type Retention struct {
 	Rules retention.Rules
 	By    string // the user, for the audit log
 	Log   *slog.Logger
+
+	// OnWait is called after each round with the reason why the limits wait, or with nil.
+	OnWait func(error)
 }
 
 // Run applies the rules at once and then every minute, until ctx is done.
 func (r Retention) Run(ctx context.Context, archive *store.Archive) {
+	guard := &retention.Guard{Rules: r.Rules, By: r.By}
 	var last retention.Report
 	for {
-		report, err := retention.Apply(ctx, archive, r.Rules, r.By)
+		report, err := guard.Apply(ctx, archive)
+		r.OnWait(guard.Waiting)
 		if report.ClockSteps > last.ClockSteps { // A failed run has found them too.
 			r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use prune --before", "steps", report.ClockSteps)
 			last.ClockSteps = report.ClockSteps
@@ -32,10 +37,29 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 		} else if ctx.Err() == nil {
 			r.Log.Error("retention failed; it is tried again", "err", err)
 		}
-		if mcast.Sleep(ctx, time.Minute) != nil {
+		if r.pause(ctx, archive, guard) != nil {
 			return
 		}
 	}
+}
+
+// pause waits for a minute. While the limits wait, it watches the disk, which could fill in that time.
+func (r Retention) pause(ctx context.Context, archive *store.Archive, guard *retention.Guard) error {
+	end := time.Now().Add(time.Minute)
+	for guard.Waiting != nil && time.Now().Before(end) {
+		report, err := guard.MakeRoom(ctx, archive)
+		if report.Removed > 0 {
+			r.Log.Warn("the disk is almost full, so the waiting limits have deleted the oldest segments", "removed", report.Removed)
+		}
+		if err != nil {
+			r.Log.Error("retention cannot make room; it is tried again", "err", err)
+			break
+		}
+		if err := mcast.Sleep(ctx, 2*time.Second); err != nil {
+			return err
+		}
+	}
+	return mcast.Sleep(ctx, time.Until(end))
 }
 
 // log reports removals, and what has changed since the last run.

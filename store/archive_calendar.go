@@ -42,9 +42,16 @@ type Calendars struct {
 // ReadCalendars reads the stored hours, and adds those of Options.Hours. For the scope
 // Indexed, its cost does not grow with the audit log.
 func ReadCalendars(a *Archive, now time.Time, scope Scope) (Calendars, error) {
-	cs := Calendars{Now: now, Given: a.opts.Hours, Stored: map[string][]hours.Change{}}
 	entries, err := hoursEntries(a, scope)
+	return calendarsOf(a, now, entries), err
+}
+
+func calendarsOf(a *Archive, now time.Time, entries []AuditEntry) Calendars {
+	cs := Calendars{Now: now, Given: a.opts.Hours, Stored: map[string][]hours.Change{}}
 	for _, e := range entries {
+		if !e.Event.ChangesHours() {
+			continue
+		}
 		c := hours.Change{First: e.FirstDate, Last: e.LastDate, Stored: e.Time, Archive: e.Log, Source: e.Name, IsUndated: e.FirstDate == ""}
 		_ = json.Unmarshal(e.Calendar, &c.Calendar) // A form of a later version counts as no hours.
 		if e.Event == history.AuditHoursCorrected {
@@ -52,7 +59,7 @@ func ReadCalendars(a *Archive, now time.Time, scope Scope) (Calendars, error) {
 		}
 		cs.Add(e.Channel, c)
 	}
-	return cs, err
+	return cs
 }
 
 func hoursEntries(a *Archive, scope Scope) ([]AuditEntry, error) {
@@ -62,7 +69,6 @@ func hoursEntries(a *Archive, scope Scope) ([]AuditEntry, error) {
 		}
 	}
 	entries, _, err := a.backend.AuditLog(history.WithoutRecordings)
-	entries = slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !e.Event.ChangesHours() })
 	return entries, err
 }
 

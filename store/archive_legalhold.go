@@ -53,17 +53,37 @@ func (v *View) Protection() Protection {
 // the user. A hold that is unlogged or borrowed may be placed again. Errors wrap
 // ErrNotFound, ErrOnHold or ErrReason.
 func (a *Archive) Hold(r Ref, reason, by string) error {
-	return a.changeHold(r, AuditEntry{Event: history.AuditHold, Session: r.String(), Reason: reason, By: by})
+	if err := a.changeHold(r, AuditEntry{Event: history.AuditHold, Session: r.String(), Reason: reason, By: by}); err != nil {
+		return err
+	}
+	if !a.view(r).Activity().Redundant {
+		return nil
+	}
+	if _, err := a.During(r.Channel, 0, Forever); err != nil { // This loads the recordings that have replaced it.
+		return err
+	}
+	return PlaceDueHolds(a, a.Views())
 }
 
-// Release ends a hold. Errors wrap ErrNotFound, ErrNotOnHold or ErrReason.
+// Release ends a hold. If a hold with another reason covers the recording, such as that of its date,
+// that one takes its place. Errors wrap ErrNotFound, ErrNotOnHold or ErrReason.
 func (a *Archive) Release(r Ref, reason, by string) error {
-	return a.changeHold(r, AuditEntry{Event: history.AuditRelease, Session: r.String(), Reason: reason, By: by})
+	if err := a.changeHold(r, AuditEntry{Event: history.AuditRelease, Session: r.String(), Reason: reason, By: by}); err != nil {
+		return err
+	}
+	return PlaceDueHolds(a, []*View{a.view(r)})
+}
+
+func checkReason(reason string) error {
+	if strings.TrimSpace(reason) == "" || len(reason) > MaxReason {
+		return ErrReason
+	}
+	return nil
 }
 
 func (a *Archive) changeHold(r Ref, e AuditEntry) error {
-	if strings.TrimSpace(e.Reason) == "" || len(e.Reason) > MaxReason {
-		return ErrReason
+	if err := checkReason(e.Reason); err != nil {
+		return err
 	}
 	v, err := a.View(r)
 	if err != nil {

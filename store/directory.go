@@ -30,6 +30,7 @@ type directory struct {
 	appendMu sync.Mutex // orders the goroutines that append to manifests and the audit log
 
 	audit     auditLog
+	decisions decisions
 	deleted   sync.Map    // its keys are the Refs of which only the audit log knows
 	refreshed lastRefresh // of all recordings
 }

@@ -63,3 +63,14 @@ func (d *directory) beforeCaches(write func() error) error {
 	d.disk.RemoveCaches(func() bool { return false })
 	return write()
 }
+
+// RoomNeeded deletes cache files if space is short, and returns how many bytes must still be freed
+// so that a capture can go on storing and sealing.
+func RoomNeeded(a *Archive) uint64 {
+	a.local.makeRoom()
+	space := a.Space()
+	if space == nil {
+		return 0
+	}
+	return space.Shortfall()
+}

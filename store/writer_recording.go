@@ -136,7 +136,8 @@ func (r *Recording) Close() error {
 	if wasClosed {
 		return nil
 	}
-	if _, isRepair := r.writer.givingWay.Load(r); !isRepair { // A repair within a capture must not seal the journal of all channels.
+	_, isRepair := r.writer.givingWay.Load(r)
+	if !isRepair { // A repair within a capture must not seal the journal of all channels.
 		r.writer.noteEnd()
 	}
 	if err := r.view.archive.Flush(context.Background()); err != nil {
@@ -145,6 +146,9 @@ func (r *Recording) Close() error {
 		return err
 	}
 	r.release()
+	if isRepair || r.view.Activity().Redundant { // Within a capture, the next seal may be an hour away.
+		holdWritten(r.view.archive, nil)
+	}
 	return nil
 }
 
@@ -465,6 +469,7 @@ func (r *Recording) MarkDeleted() {
 }
 
 // MarkRedundant records that the recording mixes or repeats takes, and that other recordings hold all its messages.
+// From Close on, its hold covers those too; see DueHolds.
 func (r *Recording) MarkRedundant() {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance.Redundant, true) })
 }

@@ -312,6 +312,9 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 			}
 		}
 	}
+	if len(ready) > 0 {
+		holdWritten(s.archive, ready)
+	}
 	for _, j := range ready {
 		err := s.seal(j, m)
 		if failure == nil {

@@ -472,3 +472,24 @@ func TestAGapInALogProtectsEachRecordingUntilItIsAcceptedForThatOne(t *testing.T
 		wantAfterPrune(0, 3)
 	}
 }
+
+func TestAHeldDateCoversWhatOtherNodesUpload(t *testing.T) {
+	startBucket(t)
+	holder, other := uploadingNode(t, plainURL), uploadingNode(t, plainURL)
+	AddSegment(holder, Day1, 1, 101)
+	day := Must(store.Select(holder, Stamp(1).Time(), store.Everything, "today"))
+	Check(errors.Join(store.HoldDates(holder, day, "case 17", "me"), Upload(Ctx, holder, nil)))
+	AddSegment(other, Day2, 1, 101)
+	Check(errors.Join(store.ReleaseDate(other, Must(store.DateHolds(holder))[0], "not ours", "me"), Upload(Ctx, other, nil)))
+	prune := func() int {
+		return Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, false, "me")).Removed
+	}
+	Equal(t, "removed while held", prune(), 0)
+
+	all := openURL(t, plainURL, Options{})
+	day = Must(store.Select(all, Stamp(1).Time(), store.Everything, "today"))
+	Must(retention.ReleaseDates(all, day, "closed", "me"))
+	retention.ReleaseDay(all, day, "closed", "me")
+	Equal(t, "removed after the release", prune(), 2)
+	Equal(t, "held dates", len(Must(store.DateHolds(all))), 0)
+}

@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -25,7 +26,11 @@ func (d Deletion) Check(ctx context.Context, a *store.Archive) (Report, error) {
 		return r, err
 	}
 	v := a.Loaded(d.Ref)
-	switch hold := v.Protection().Hold; {
+	due, err := store.DueHolds(a, []*store.View{v})
+	if err != nil {
+		return r, err
+	}
+	switch hold := cmp.Or(v.Protection().Hold, due[v]); {
 	case hold != nil:
 		return r, fmt.Errorf("%v is on hold for %q, so nothing is deleted; `moldtape release` ends a hold", d.Ref, hold.Reason)
 	case v.Activity().Writing:

@@ -43,6 +43,29 @@ func HoldDay(a *store.Archive, refs []store.Ref, reason, by string) (changes []H
 	return changes
 }
 
+// ReleaseDates ends the holds of the selected dates themselves, so that they cover no further recordings.
+// A date without a channel also ends those of single channels, unless the holds have different reasons.
+// It returns the holds of these dates that stay.
+func ReleaseDates(a *store.Archive, s store.Selection, reason, by string) (kept []store.DateHold, err error) {
+	all, err := store.DateHolds(a)
+	if err != nil {
+		return nil, err
+	}
+	for _, day := range s.Days {
+		holds := slices.DeleteFunc(slices.Clone(all), func(h store.DateHold) bool { return h.Date != day.Date })
+		isOneCase := !slices.ContainsFunc(holds, func(h store.DateHold) bool { return h.Reason != holds[0].Reason })
+		for _, h := range holds {
+			isMeant := h.Channel == day.Channel || day.Channel == "" && isOneCase
+			if !isMeant {
+				kept = append(kept, h)
+			} else if err := store.ReleaseDate(a, h, reason, by); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return kept, nil
+}
+
 // ReleaseDay releases the recordings of a day. A recording has only one hold, even
 // if two cases need it. So it ends no hold that may serve another day or another case.
 func ReleaseDay(a *store.Archive, day store.Selection, reason, by string) []HoldChange {
@@ -73,7 +96,7 @@ func ReleaseDay(a *store.Archive, day store.Selection, reason, by string) []Hold
 	}
 	for i, c := range changes {
 		if c.Err == nil && a.Loaded(c.Ref).Protection().Hold != nil {
-			changes[i].Err = errors.New("the hold belongs to another take, which may have the same messages")
+			changes[i].Err = errors.New("the hold belongs to another take, which may have the same messages, or to another case")
 		}
 	}
 	return changes

@@ -2,7 +2,7 @@
 // only if all of this is true:
 //
 //   - A rule selects it. Whole segments are deleted, the oldest first, and never a journal.
-//   - Its recording is not on hold.
+//   - Its recording is not on hold, or covered by the hold of a date or of a recording that it replaces.
 //   - The manifest of its recording is intact, because a damaged line may have been a hold.
 //   - The audit log has lost no entry that may concern its recording, for the same reason.
 //   - The backend of the archive does not keep it; see [store.Backend]. It does so if the
@@ -10,6 +10,8 @@
 //
 // Snapshots and cached results are deleted together with the messages that follow them.
 // Cached results count in the size of the archive, but no segment is deleted for their sake.
+//
+// A [Guard] delays limits that may be a mistake.
 //
 // A [Deletion] removes one whole recording under the same conditions.
 //
@@ -42,11 +44,15 @@ type Rules struct {
 	MaxBytes int64         // the oldest segments until the archive fits; negative: no limit
 	Before   time.Time     // segments sealed before this date; zero: no limit
 
+	needed *uint64 // if a Guard sets it, the bytes that are still to be freed
+
 	// Only a Deletion sets these.
 	only           *store.View  // the other recordings are kept
 	snapshotsBelow moldcast.Seq // these are removed in any case
 	reason         string       // for the audit log
 }
+
+func (r Rules) hasFreedEnough() bool { return r.needed != nil && *r.needed == 0 }
 
 // Item is a segment or a snapshot that Prune removes.
 type Item struct {
@@ -81,30 +87,41 @@ type Report struct {
 // Prune removes whole segments, oldest first, and the snapshots that cannot be
 // continued afterwards. It works beside writers and readers. The argument by names the
 // user for the audit log. After an error, the report says what was removed until then.
+// If a Guard lets the same limits wait, that wait ends.
 func Prune(ctx context.Context, a *store.Archive, r Rules, dryRun bool, by string) (Report, error) {
-	return newPruner(a, r, dryRun, by).prune(ctx, func(*store.Outline) bool { return true })
+	report, err := newPruner(a, r, dryRun, by).prune(ctx, func(*store.Outline) bool { return true })
+	if err != nil || dryRun {
+		return report, err
+	}
+	return report, confirm(a, r, by)
 }
 
 // Apply is Prune for a node, which calls it often. It loads only the recordings that a rule may select.
 // For Rules.MaxBytes, it adds the oldest ones step by step. The lists of the report describe the last step.
 func Apply(ctx context.Context, a *store.Archive, r Rules, by string) (Report, error) {
-	latest := r.Before.Sub(time.Unix(0, 0)) // of the seals that a rule may select
-	if r.Keep >= 0 {
-		latest = max(latest, a.Options().Clock().Add(-r.Keep).Sub(time.Unix(0, 0)))
-	}
+	isOld := mayBeTooOld(a, r)
 	last := new(pruner)
 	for {
 		p := newPruner(a, r, false, by)
 		p.Removed = last.Removed
 		_, err := p.prune(ctx, func(x *store.Outline) bool {
-			return x.Oldest <= moldcast.Stamp(latest) || x.OnDisk.First <= last.horizon
+			return isOld(x) || x.OnDisk.First <= last.horizon
 		})
 		p.BytesBefore = max(p.BytesBefore, last.BytesBefore)
-		if err != nil || p.Over == 0 || p.horizon == math.MaxUint64 {
+		if err != nil || p.Over == 0 || p.horizon == math.MaxUint64 || r.hasFreedEnough() {
 			return p.Report, err
 		}
 		last = p
 	}
+}
+
+// mayBeTooOld selects the recordings of which Keep or Before may select a segment.
+func mayBeTooOld(a *store.Archive, r Rules) func(*store.Outline) bool {
+	latest := r.Before.Sub(time.Unix(0, 0))
+	if r.Keep >= 0 {
+		latest = max(latest, a.Options().Clock().Add(-r.Keep).Sub(time.Unix(0, 0)))
+	}
+	return func(x *store.Outline) bool { return x.Oldest <= moldcast.Stamp(latest) }
 }
 
 func newPruner(a *store.Archive, r Rules, dryRun bool, by string) *pruner {
@@ -122,13 +139,21 @@ func (p *pruner) prune(ctx context.Context, isWanted func(*store.Outline) bool) 
 	if err != nil {
 		return p.Report, err
 	}
+	var holdErr error // It must not keep a full disk from getting room.
+	if !p.DryRun {
+		holdErr = store.PlaceDueHolds(p.archive, all.Views)
+	}
+	p.due, err = store.DueHolds(p.archive, all.Views)
+	if err != nil {
+		return p.Report, err
+	}
 	err = p.run(ctx, all)
 	cacheErr := p.pruneCaches()
 	p.Over = p.BytesAfter - min(p.BytesAfter, uint64(p.rules.MaxBytes))
 	if p.rules.Keep <= 0 {
 		p.ClockSteps = 0
 	}
-	return p.Report, cmp.Or(err, cacheErr)
+	return p.Report, cmp.Or(err, holdErr, cacheErr)
 }
 
 // pruner is one call of Prune.
@@ -137,8 +162,9 @@ type pruner struct {
 	archive  *store.Archive
 	rules    Rules
 	by       string
-	lostEnd  *store.Fault // see findLostEnd
-	horizon  uint64       // the lowest number of a local segment that is not loaded
+	lostEnd  *store.Fault                // see findLostEnd
+	horizon  uint64                      // the lowest number of a local segment that is not loaded
+	due      map[*store.View]*store.Hold // the holds that are not placed yet
 	surveyed []*store.View
 	prunable map[*store.View]*remainder // the recordings that are not protected
 }
@@ -185,9 +211,7 @@ func (p *pruner) run(ctx context.Context, all store.Overview) (failure error) {
 			failure = err
 		}
 	}
-	slices.SortFunc(segments, compareAge)
-	var age []time.Duration
-	age, p.ClockSteps = ages(segments, p.archive.Options().Clock())
+	age := p.sortByAge(segments)
 	for i, f := range segments {
 		if p.prunable[f.View] == nil {
 			continue
@@ -210,6 +234,13 @@ func (p *pruner) run(ctx context.Context, all store.Overview) (failure error) {
 		}
 	}
 	return failure
+}
+
+// sortByAge puts the oldest segments first, and returns their ages.
+func (p *pruner) sortByAge(segments []store.File) (age []time.Duration) {
+	slices.SortFunc(segments, compareAge)
+	age, p.ClockSteps = ages(segments, p.archive.Options().Clock())
+	return age
 }
 
 // findLostEnd looks for a segment that the audit log lacks although its chain is unbroken. The log
@@ -236,7 +267,9 @@ func (p *pruner) reasonToRemove(f store.File, age time.Duration) string {
 	r := p.rules
 	isTooLarge := p.BytesAfter > uint64(r.MaxBytes) && f.Number <= p.horizon
 	switch {
-	case f.State == store.Pruned:
+	case f.State == store.Pruned, r.hasFreedEnough():
+		return ""
+	case r.needed != nil && f.State == store.Moved: // It takes no room.
 		return ""
 	case r.Keep >= 0 && age >= r.Keep:
 		return cmp.Or(r.reason, "age")
@@ -297,7 +330,7 @@ func (p *pruner) tidy(ctx context.Context, v *store.View) error {
 // protected reports whether a recording must be kept, and notes why.
 func (p *pruner) protected(v *store.View) bool {
 	switch protection := v.Protection(); {
-	case protection.Hold != nil:
+	case protection.Hold != nil, p.due[v] != nil:
 		p.Held = append(p.Held, v.Ref().String())
 	case protection.Damaged != nil:
 		p.Unreadable = append(p.Unreadable, v.Ref().String())
@@ -318,7 +351,12 @@ func (p *pruner) change(v *store.View, fn func(*store.Change) error) error {
 	})
 }
 
-func (p *pruner) freed(size uint64) { p.BytesAfter -= min(p.BytesAfter, size) }
+func (p *pruner) freed(size uint64) {
+	p.BytesAfter -= min(p.BytesAfter, size)
+	if needed := p.rules.needed; needed != nil {
+		*needed -= min(*needed, size)
+	}
+}
 
 func (p *pruner) removeSegment(ctx context.Context, f store.File, reason string) error {
 	switch kept, err := p.archive.Backend().Keeps(ctx, f, p.DryRun); {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
@@ -65,7 +66,7 @@ func printAudit(e *env, w io.Writer, r auditResult) {
 				names = append(names, r.Session)
 			}
 			if x.FirstDate != "" {
-				names = []string{x.Channel + "/" + x.FirstDate}
+				names = []string{path.Join(x.Channel, x.FirstDate)}
 			}
 			if x.Session == "" {
 				x.Session = term.Some(names)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"strings"
 
@@ -27,7 +28,7 @@ func newHoldCommand(e *env) command {
 		use:     "hold RECORDING... --reason TEXT",
 		writes:  true,
 		short:   "Protect a recording or a day from prune and from the retention of a capture.",
-		long:    "A date selects every recording that has a part of that day. An existing hold keeps its reason.",
+		long:    "A date selects every recording that has a part of that day, also those that are added later.\nAn existing hold keeps its reason.",
 		example: "moldtape hold itch/000007525B --reason 'case 2026-17'\nmoldtape hold itch/2026-12-23 --reason 'case 2026-18'",
 	})
 }
@@ -96,6 +97,9 @@ func (c *holdCommand) changeOne(ctx context.Context, a *store.Archive, ref store
 	if info.Hold != nil {
 		state = "on hold"
 	}
+	if info.Hold != nil && c.isRelease {
+		state = fmt.Sprintf("still on hold for %q", info.Hold.Reason)
+	}
 	if err := c.uploadHold(ctx, a.Loaded(ref)); err != nil {
 		return fmt.Errorf("%v is %s in this archive, but not in its bucket: %w; %s", ref, state, err, holdAdvice)
 	}
@@ -140,22 +144,34 @@ func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []s
 	if err != nil {
 		return err
 	}
-	var changes []retention.HoldChange
-	if c.isRelease {
-		changes = retention.ReleaseDay(a, selection, string(c.Reason), who())
-	} else {
-		changes = retention.HoldDay(a, selection.Refs, string(c.Reason), who())
-		for _, day := range selection.Days {
-			if !day.IsOver {
-				c.notef("moldtape: %s is not over; repeat the command afterwards, for the recordings that begin later", day.Date)
-			}
-		}
+	changes, err := c.changeSelected(a, selection)
+	if err != nil {
+		return err
 	}
 	// The uploads come last, so that a slow bucket delays no hold.
 	defer c.collectResults(true)()
 	return forEach(ctx, c.env, selection.Refs, func(ref store.Ref) error {
 		return c.finishChange(ctx, a.Loaded(ref), changes[slices.Index(selection.Refs, ref)])
 	})
+}
+
+// changeSelected changes the dates first, because they cover the recordings that a writer adds meanwhile.
+func (c *holdCommand) changeSelected(a *store.Archive, s store.Selection) ([]retention.HoldChange, error) {
+	reason := string(c.Reason)
+	if !c.isRelease {
+		if err := store.HoldDates(a, s, reason, who()); err != nil {
+			return nil, err
+		}
+		return retention.HoldDay(a, s.Refs, reason, who()), nil
+	}
+	kept, err := retention.ReleaseDates(a, s, reason, who())
+	if err != nil {
+		return nil, err
+	}
+	for _, h := range kept {
+		c.notef("moldtape: %s stays on hold for %q", path.Join(h.Channel, h.Date), h.Reason)
+	}
+	return retention.ReleaseDay(a, s, reason, who()), nil
 }
 
 // finishChange uploads and prints the change of one recording of a day.

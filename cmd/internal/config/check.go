@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
@@ -30,6 +31,7 @@ func (c checker) check() Faults {
 		c.warnOfCalendars()
 	case "capture":
 		c.warnOfCalendars()
+		c.warnOfLimits()
 		return slices.Concat(faults, c.checkChannels(), c.checkServices(), c.checkListeners(), c.checkExposure())
 	}
 	return faults
@@ -116,6 +118,18 @@ func (c checker) checkChannels() (faults Faults) {
 	}
 	c.warnOfManyRecordings()
 	return faults
+}
+
+// warnOfLimits warns of limits that probably have a wrong unit, or none.
+func (c checker) warnOfLimits() {
+	if c.Keep > 0 && c.Keep < 24*time.Hour {
+		const text = ": %v keeps less than one day; m means minutes, so write months as days, such as 180d"
+		c.Warnings = append(c.Warnings, c.faultf("keep", text, c.Keep))
+	}
+	if c.MaxBytes > 0 && c.MaxBytes < 1e9 {
+		const text = ": %d bytes are less than 1GB, and keep very little; check the unit, as in 500GB"
+		c.Warnings = append(c.Warnings, c.faultf("max_bytes", text, int64(c.MaxBytes)))
+	}
 }
 
 // warnOfManyRecordings warns if one journal may not hold all recordings. Only the

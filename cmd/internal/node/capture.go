@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
@@ -120,11 +121,12 @@ func (n *Capture) serve() error {
 	served := httpd.Config{Pprof: c.Pprof, Captures: true}
 	served.Signs = c.EvidenceKey != ""
 	served.Stamps = c.EvidenceTSA != ""
-	if rules, ok := c.Retention(); ok {
+	rules, hasLimits := c.Retention()
+	if hasLimits {
 		served.Retention = &rules
-		r := capture.Retention{Rules: rules, By: n.User, Log: n.Log}
-		n.addTask(func(ctx context.Context) { r.Run(ctx, n.Archive) })
 	}
+	r := capture.Retention{Rules: rules, By: n.User, Log: n.Log, OnWait: func(why error) { n.problems.set("retention", health.LimitsWait, why) }}
+	n.addTask(func(ctx context.Context) { r.Run(ctx, n.Archive) }) // Without limits, it notes that earlier ones have ended.
 	if slices.ContainsFunc(c.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {
 		n.addTask(func(ctx context.Context) { n.channels.Acknowledge(ctx, n.Archive, n.Log) })
 	}

@@ -248,6 +248,13 @@ groups:
           summary: 'The chain of statements on {{ $labels.instance }} is broken or cannot be read.'
           action: Run `moldtape verify`; it names the statement. Restore its files from the bucket or a backup.
 
+      - alert: MoldtapeLimitsWait
+        expr: moldtape_problem{kind="limits_wait"}
+        labels: {severity: critical}
+        annotations:
+          summary: 'New limits will delete most of the archive on {{ $labels.instance }} within a day.'
+          action: Correct keep or max_bytes, and reload the node. If they are right, run `moldtape prune` with them.
+
       - alert: MoldtapeDiskLow
         expr: moldtape_problem{kind="disk_low"}
         for: 2m

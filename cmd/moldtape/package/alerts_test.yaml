@@ -177,6 +177,7 @@ tests:
       - {series: 'moldtape_problem{instance="clock",channel="c",kind="clock"}', values: 1x20}
       - {series: 'moldtape_problem{instance="statements",channel="c",kind="statements"}', values: 1x20}
       - {series: 'moldtape_problem{instance="disk_low",channel="c",kind="disk_low"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="limits_wait",channel="c",kind="limits_wait"}', values: 1x20}
       - {series: 'moldtape_problem{instance="archive_unreadable",channel="c",kind="archive_unreadable"}', values: 1x20}
       - {series: 'moldtape_problem{instance="damaged",channel="c",kind="damaged"}', values: 1x20}
       - {series: 'moldtape_problem{instance="in_doubt",channel="c",kind="in_doubt"}', values: 1x20}
@@ -214,6 +215,7 @@ tests:
           - {labels: '{alertname="MoldtapeClockUnsynchronized",instance="clock"}', value: 1}
           - {labels: '{alertname="MoldtapeStatementsBroken",instance="statements"}', value: 1}
           - {labels: '{alertname="MoldtapeDiskLow",instance="disk_low"}', value: 1}
+          - {labels: '{alertname="MoldtapeLimitsWait",instance="limits_wait"}', value: 1}
           - {labels: '{alertname="MoldtapeArchiveUnreadable",instance="archive_unreadable"}', value: 1}
           - {labels: '{alertname="MoldtapeArchiveDamaged",instance="damaged"}', value: 1}
           - {labels: '{alertname="MoldtapeRecordingInDoubt",instance="in_doubt"}', value: 1}

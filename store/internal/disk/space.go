@@ -59,6 +59,12 @@ func (s Space) Headroom(taken int) float64 {
 	return spare / float64(defaultReserve(s.SizeBytes))
 }
 
+// Shortfall returns the bytes that must be freed for a Headroom of 1.
+func (s Space) Shortfall() uint64 {
+	want := s.withMargin() + defaultReserve(s.SizeBytes)
+	return want - min(want, s.FreeBytes)
+}
+
 func (s Space) withMargin() uint64 { return s.ReserveBytes + s.ReserveBytes/4 }
 
 func defaultReserve(size uint64) uint64 { return min(DefaultReserve, size/20) }

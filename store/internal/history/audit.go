@@ -2,11 +2,15 @@ package history
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/dustin/go-humanize"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -38,6 +42,32 @@ const (
 	AuditNewChain        AuditEvent = "new_chain"       // a person has given up the earlier statements
 )
 
+// These events say what retention must keep.
+const (
+	AuditHoldDate    AuditEvent = "hold_date" // FirstDate of Channel is on hold, with the recordings that it gains later
+	AuditReleaseDate AuditEvent = "release_date"
+	AuditLimits      AuditEvent = "limits"      // a node applies these Limits from now on
+	AuditLimitsWait  AuditEvent = "limits_wait" // it lets them wait, because they would delete much
+)
+
+// Limits are those of a node's retention. Zero means no limit.
+type Limits struct {
+	Keep     time.Duration `json:"keep_ns,omitempty"`
+	MaxBytes int64         `json:"max_bytes,omitempty"`
+}
+
+// String names the limits by their keys.
+func (l Limits) String() string {
+	var keys []string
+	if l.Keep > 0 {
+		keys = append(keys, fmt.Sprint("keep ", l.Keep))
+	}
+	if l.MaxBytes > 0 {
+		keys = append(keys, "max_bytes "+humanize.Bytes(uint64(l.MaxBytes)))
+	}
+	return cmp.Or(strings.Join(keys, " and "), "no limits")
+}
+
 // These events say which files should exist. Their File is a journal.
 const (
 	AuditCreated AuditEvent = "created" // the first line of a log; it has no file
@@ -59,6 +89,11 @@ func (e AuditEvent) IsRoutine() bool {
 
 // ChangesHours reports whether an event has a calendar.
 func (e AuditEvent) ChangesHours() bool { return e == AuditHours || e == AuditHoursCorrected }
+
+// IsDecision reports whether an event has an effect on what must be kept.
+func (e AuditEvent) IsDecision() bool {
+	return e.ChangesHours() || slices.Contains([]AuditEvent{AuditHold, AuditRelease, AuditHoldDate, AuditReleaseDate, AuditLimits, AuditLimitsWait}, e)
+}
 
 // AuditEntry is one line of the audit log.
 type AuditEntry struct {
@@ -83,6 +118,10 @@ type AuditEntry struct {
 	Feed      string          `json:"feed,omitempty"`   // the name of the channel's framing
 	Name      string          `json:"name,omitempty"`   // of the file with a schema, or hours.Change.Source
 	Schema    []byte          `json:"schema,omitempty"` // that file in gzip
+
+	From   moldcast.Stamp `json:"from,omitempty"`  // the beginning of a held date, for channels without hours
+	Until  moldcast.Stamp `json:"until,omitempty"` // that of the next date
+	Limits Limits         `json:"limits,omitzero"`
 
 	Log string `json:"-"` // in a bucket, the ID of the archive whose log has the entry
 
@@ -148,11 +187,14 @@ func ReadLines(d disk.Dir, offsets []int64, visit func(e AuditEntry, offset int6
 }
 
 // A Follower reads the new lines of the audit log. The zero value has read none.
-type Follower struct{ chain Chain }
+type Follower struct {
+	Shorten func(line []byte) []byte // see Chain
+	chain   Chain
+}
 
 // NewFollower returns a Follower that continues after a line. It knows no earlier breaks.
 func NewFollower(p Position) *Follower {
-	return &Follower{Chain{Start: p.Start, Offset: p.Offset, lines: p.Line, prev: p.Hash, isDamaged: p.IsDamaged}}
+	return &Follower{chain: Chain{Start: p.Start, Offset: p.Offset, lines: p.Line, prev: p.Hash, isDamaged: p.IsDamaged}}
 }
 
 // Read visits the new entries with their offsets. It calls restart before it begins with the
@@ -163,6 +205,7 @@ func (f *Follower) Read(d disk.Dir, restart func(), visit func(e AuditEntry, off
 		f.chain = Chain{}
 		restart()
 	}
+	f.chain.Shorten = f.Shorten
 	wasRestored := false
 	err := Follow(d, disk.AuditFile, &f.chain, func(e AuditEntry) {
 		visit(e, f.chain.Start)

@@ -1,0 +1,34 @@
+package store
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// decisions follows the few entries of a directory's audit log that Decisions returns.
+type decisions struct {
+	mu       sync.Mutex // held during I/O; guards the rest
+	follower history.Follower
+	entries  []AuditEntry
+}
+
+// Decisions returns the entries of the audit log that decide what must be kept: holds, releases,
+// trading hours and limits. Only the first call reads the whole log. The caller must not change them.
+func Decisions(a *Archive) ([]AuditEntry, error) {
+	if a.local == nil {
+		entries, _, err := a.backend.AuditLog(history.WithoutRecordings)
+		return slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !e.Event.IsDecision() }), err
+	}
+	d := &a.local.decisions
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.follower.Shorten = history.WithoutRecordings
+	err := d.follower.Read(a.local.disk, func() { d.entries = nil }, func(e AuditEntry, _ int64) {
+		if e.Event.IsDecision() {
+			d.entries = append(d.entries, e)
+		}
+	})
+	return slices.Clip(d.entries), err
+}

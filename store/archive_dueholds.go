@@ -1,0 +1,207 @@
+package store
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// This file lets a hold cover recordings that did not exist when it was placed:
+//
+//   - The hold of a date covers each recording with a part of that date.
+//   - The hold of a redundant recording covers the recordings that replace it.
+//
+// A covered recording is due for an ordinary hold, which is all that other code and version 1.2 know.
+// It gets that before its first segment, and retention looks again before it deletes. A later release
+// by its name ends the cover only for the same reason, so one case cannot release what another needs.
+
+// A DateHold is the hold of a date.
+type DateHold struct {
+	Channel string // empty for all channels
+	Date    string
+	Reason  string
+
+	entry    AuditEntry
+	position int // among the Decisions
+}
+
+// holdLog is what the audit log says about holds.
+type holdLog struct {
+	dates     []DateHold
+	placed    map[string]int  // the position of the last hold of each recording
+	released  map[heldFor]int // the position of the last release
+	calendars Calendars
+}
+
+type heldFor struct{ recording, reason string }
+
+func readHoldLog(a *Archive) (holdLog, error) {
+	entries, err := Decisions(a)
+	l := holdLog{placed: map[string]int{}, released: map[heldFor]int{}}
+	for position, e := range entries {
+		switch e.Event {
+		case history.AuditHold:
+			l.placed[e.Session] = position
+		case history.AuditRelease:
+			l.released[heldFor{e.Session, entries[l.placed[e.Session]].Reason}] = position
+		case history.AuditHoldDate:
+			l.dates = append(l.dates, DateHold{e.Channel, e.FirstDate, e.Reason, e, position})
+		case history.AuditReleaseDate:
+			l.dates = slices.DeleteFunc(l.dates, func(h DateHold) bool { return h.endsWith(e) })
+		}
+	}
+	if len(l.dates) > 0 {
+		l.calendars = calendarsOf(a, a.opts.Clock(), entries)
+	}
+	return l, err
+}
+
+// endsWith lets a node end only its own hold. A release on the bucket has a File, and ends those of all nodes.
+func (h DateHold) endsWith(release AuditEntry) bool {
+	mayEnd := release.Log == h.entry.Log || release.File != ""
+	return mayEnd && release.Channel == h.Channel && release.FirstDate == h.Date
+}
+
+// covers selects what Select does for the date. Without hours, the zone is that of the user who has placed the hold.
+func (h DateHold) covers(i Info, channel string, cs Calendars) bool {
+	if !slices.Contains([]string{"", channel, i.Channel}, h.Channel) {
+		return false
+	}
+	hours := cs.Of(channel)
+	if !hours.On(h.Date).IsSet() {
+		return i.Overlaps(h.entry.From.Time(), h.entry.Until.Time())
+	}
+	day := hours.Day(h.Date)
+	opens, closes, _ := hours.On(h.Date).Period(h.Date) // It is empty without trading.
+	return i.Overlaps(day.Begin, day.End) || i.Overlaps(opens, closes)
+}
+
+// mayReplace reports whether a recording may have messages of a redundant one.
+func mayReplace(i, redundant Info) bool {
+	if i.Channel != redundant.Channel || redundant.Earliest == nil {
+		return false
+	}
+	margin := time.Nanosecond
+	if i.Session == redundant.Session {
+		margin = time.Hour // Its times may come from the clock of another site.
+	}
+	return i.Overlaps(redundant.Earliest.Add(-margin), redundant.Latest.Add(margin))
+}
+
+// dueHold returns the hold that covers a recording, or nil.
+func (l holdLog) dueHold(v *View, redundant []Info) *Hold {
+	i := v.Info()
+	channel := i.BaseChannel()
+	for _, h := range l.dates {
+		isReleased := l.released[heldFor{v.name, h.Reason}] > h.position
+		if !isReleased && h.covers(i, channel, l.calendars) {
+			return &Hold{Reason: h.Reason, By: h.entry.By, Time: h.entry.Time}
+		}
+	}
+	for _, r := range redundant {
+		isReleased := l.released[heldFor{v.name, r.Hold.Reason}] > l.placed[r.Ref().String()]
+		if !isReleased && mayReplace(i, r) {
+			return r.Hold
+		}
+	}
+	return nil
+}
+
+// heldRedundant describes the loaded recordings that are redundant and on hold.
+func heldRedundant(a *Archive) ([]Info, error) {
+	views := slices.DeleteFunc(a.Views(), func(v *View) bool { return !v.Activity().Redundant })
+	if len(views) == 0 {
+		return nil, nil
+	}
+	for _, v := range views {
+		_ = v.Refresh() // The audit log also has the hold of a recording whose manifest is damaged.
+	}
+	var err error
+	if d := a.local; d != nil {
+		err = d.audit.read(d.disk)
+	}
+	return slices.DeleteFunc(infosOf(views), func(i Info) bool { return i.Hold == nil }), err
+}
+
+// DueHolds returns the hold that covers each of some loaded recordings, if it has none of its own yet.
+func DueHolds(a *Archive, views []*View) (map[*View]*Hold, error) {
+	l, err := readHoldLog(a)
+	if err != nil {
+		return nil, err
+	}
+	redundant, err := heldRedundant(a)
+	if err != nil || len(l.dates)+len(redundant) == 0 {
+		return nil, err
+	}
+	due := map[*View]*Hold{}
+	for _, v := range views {
+		if v.Protection().Hold != nil {
+			continue
+		}
+		if hold := l.dueHold(v, redundant); hold != nil {
+			due[v] = hold
+		}
+	}
+	return due, nil
+}
+
+// PlaceDueHolds places the holds of DueHolds. A failure does not stop the others.
+func PlaceDueHolds(a *Archive, views []*View) error {
+	due, failure := DueHolds(a, views)
+	for v, hold := range due {
+		e := AuditEntry{Event: history.AuditHold, Session: v.name, Reason: hold.Reason, By: hold.By}
+		if err := a.changeHold(v.ref, e); !errors.Is(err, ErrOnHold) {
+			failure = errors.Join(failure, err)
+		}
+	}
+	return failure
+}
+
+// holdWritten is PlaceDueHolds for a writer, which must go on after a failure.
+func holdWritten(a *Archive, journals []*openJournal) {
+	for _, r := range refsIn(journals) {
+		_ = a.local.loadScanned(a.view(r)) // The seal reports the error.
+	}
+	if err := PlaceDueHolds(a, a.Views()); err != nil {
+		a.opts.Log.Error("a hold cannot be extended to a new recording; retention keeps that recording, and tries again", "err", err)
+	}
+}
+
+// DateHolds lists the dates on hold.
+func DateHolds(a *Archive) ([]DateHold, error) {
+	l, err := readHoldLog(a)
+	return l.dates, err
+}
+
+// HoldDates makes the dates of a selection cover the recordings that they gain later.
+func HoldDates(a *Archive, s Selection, reason, by string) error {
+	for _, d := range s.Days {
+		day := Calendars{Now: s.Calendars.Now}.Of("").Day(d.Date)
+		err := logDateHold(a, AuditEntry{
+			Event: history.AuditHoldDate, Channel: d.Channel, FirstDate: d.Date, Reason: reason, By: by,
+			From: moldcast.StampOf(day.Begin), Until: moldcast.StampOf(day.End),
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ReleaseDate ends the hold of a date. Its recordings keep their own holds.
+func ReleaseDate(a *Archive, h DateHold, reason, by string) error {
+	return logDateHold(a, AuditEntry{Event: history.AuditReleaseDate, Channel: h.Channel, FirstDate: h.Date, Reason: reason, By: by})
+}
+
+func logDateHold(a *Archive, e AuditEntry) error {
+	if err := checkReason(e.Reason); err != nil {
+		return err
+	}
+	if a.local == nil {
+		e.File = a.Dir()
+	}
+	return a.Audit(e)
+}

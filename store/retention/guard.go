@@ -1,0 +1,178 @@
+package retention
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// Patience is how long a Guard lets drastic limits wait.
+const Patience = 24 * time.Hour
+
+// A Guard applies the limits of a node, and gives its user a day to notice a mistake in them.
+//
+// New or stricter limits wait if they would delete more than half of the archive. Meanwhile the earlier
+// limits apply, and the new ones delete only what a full disk needs. The audit log has the limits in
+// force and the beginning of a wait, so a restart changes neither. A Guard belongs to one goroutine.
+type Guard struct {
+	Rules Rules // only Keep and MaxBytes
+	By    string
+
+	// Waiting is set by Apply, and says why the limits wait. It is nil if they apply.
+	Waiting error
+
+	deadline time.Time // by the monotonic clock, so that a step of the clock does not end the wait
+}
+
+func limitsOf(r Rules) history.Limits {
+	return history.Limits{Keep: max(r.Keep, 0), MaxBytes: max(r.MaxBytes, 0)}
+}
+
+// loosest returns the rules that delete only what both limits of each kind select.
+func loosest(a, b history.Limits) Rules {
+	return Rules{Keep: looser(a.Keep, b.Keep), MaxBytes: looser(a.MaxBytes, b.MaxBytes)}
+}
+
+func looser[T ~int64](a, b T) T {
+	if min(a, b) == 0 {
+		return -1
+	}
+	return max(a, b)
+}
+
+// Apply is the function Apply with the guard. Without limits, it only notes that earlier ones have ended.
+func (g *Guard) Apply(ctx context.Context, a *store.Archive) (Report, error) {
+	inForce, last, err := readLimits(a)
+	if err != nil {
+		return Report{}, err
+	}
+	wanted := limitsOf(g.Rules)
+	rules := loosest(inForce, wanted)
+	g.Waiting = nil
+	if isStricter := limitsOf(rules) != wanted; isStricter {
+		if err := g.judge(a, last); err != nil {
+			return Report{}, err
+		}
+	}
+	e := store.AuditEntry{Event: history.AuditLimitsWait, Limits: wanted, By: g.By, Reason: wanted.String()}
+	if g.Waiting == nil {
+		e.Event = history.AuditLimits
+		rules = g.Rules
+	}
+	var logErr error // A full disk refuses the entry, and needs the deletions all the more.
+	if e.Event != last.Event || e.Limits != last.Limits {
+		logErr = a.Audit(e)
+	}
+	var report Report
+	if limitsOf(rules) != (history.Limits{}) {
+		report, err = Apply(ctx, a, rules, g.By)
+	}
+	return report, cmp.Or(err, logErr)
+}
+
+// readLimits returns the limits in force, and the last entry about limits.
+func readLimits(a *store.Archive) (inForce history.Limits, last store.AuditEntry, err error) {
+	entries, err := store.Decisions(a)
+	last.Event = history.AuditLimits
+	for _, e := range entries {
+		switch e.Event {
+		case history.AuditLimits:
+			inForce = e.Limits
+			last = e
+		case history.AuditLimitsWait:
+			last = e
+		}
+	}
+	return inForce, last, err
+}
+
+// confirm ends the wait of the limits that a user has applied by hand.
+func confirm(a *store.Archive, r Rules, by string) error {
+	_, last, err := readLimits(a)
+	if err != nil || last.Event != history.AuditLimitsWait || last.Limits != limitsOf(r) {
+		return err
+	}
+	return a.Audit(store.AuditEntry{Event: history.AuditLimits, Limits: last.Limits, By: by, Reason: last.Reason})
+}
+
+// judge sets Waiting if stricter limits must still wait.
+func (g *Guard) judge(a *store.Archive, last store.AuditEntry) error {
+	now, wanted := a.Options().Clock(), limitsOf(g.Rules)
+	if g.deadline.IsZero() {
+		var waited time.Duration
+		if last.Limits == wanted {
+			waited = max(now.Sub(last.Time), 0)
+		}
+		g.deadline = time.Now().Add(Patience - waited)
+	}
+	left := time.Until(g.deadline)
+	if left <= 0 {
+		return nil
+	}
+	doomed, total, err := estimate(a, g.Rules)
+	if doomed <= total/2 {
+		return err
+	}
+	g.Waiting = fmt.Errorf("%v would delete %s of %s, so that waits until %s",
+		wanted, humanize.IBytes(doomed), humanize.IBytes(total), now.Add(left).UTC().Format("2006-01-02 15:04 MST"))
+	return nil
+}
+
+// estimate returns how many bytes the rules would delete, and of how many. It also counts what
+// they would delete only after its seal, its upload or an hour, because the limits are not judged again then.
+func estimate(a *store.Archive, r Rules) (doomed, total uint64, err error) {
+	if r.Keep > 0 {
+		r.Keep = max(r.Keep-time.Hour, 0)
+	}
+	all, err := store.Survey(a, mayBeTooOld(a, r))
+	if err != nil {
+		return 0, 0, err
+	}
+	p := newPruner(a, r, true, "")
+	files := p.addOutlines(all.Outlines)
+	var held, unsealed uint64
+	for _, v := range all.Views {
+		files = append(files, v.Segments()...)
+		for f := range v.Files() {
+			p.BytesBefore += f.Occupied()
+			if v.Protection().Hold != nil {
+				held += f.Occupied()
+			} else if f.State == store.InJournal {
+				unsealed += f.Occupied()
+			}
+		}
+	}
+	total = p.BytesBefore
+	if excess := total - min(total, max(held, uint64(p.rules.MaxBytes))); excess > total/2 {
+		return excess, total, nil
+	}
+	// A journal is not compressed, so its size must not hide that most segments would be deleted.
+	for i, age := range p.sortByAge(files) {
+		f := files[i]
+		p.BytesAfter = total - doomed
+		if p.reasonToRemove(f, age) != "" && f.View.Protection().Hold == nil {
+			doomed += f.Occupied()
+		}
+	}
+	return doomed, total - unsealed, nil
+}
+
+// MakeRoom lets waiting limits delete as much as the disk needs to go on storing. It is cheap while the disk has room.
+func (g *Guard) MakeRoom(ctx context.Context, a *store.Archive) (Report, error) {
+	if g.Waiting == nil {
+		return Report{}, nil
+	}
+	needed := store.RoomNeeded(a)
+	if needed == 0 {
+		return Report{}, nil
+	}
+	rules := g.Rules
+	rules.needed = &needed
+	return Apply(ctx, a, rules, g.By)
+}
