@@ -39,6 +39,18 @@ func (a *Archive) ID() (string, error) {
 	return hex.EncodeToString(id.ID), nil
 }
 
+// RenewID gives a directory another ID, and logs the reason.
+func (a *Archive) RenewID(reason string) error {
+	if a.local == nil {
+		return ErrInBucket
+	}
+	if err := a.Audit(AuditEntry{Event: history.AuditNewID, Reason: reason}); err != nil {
+		return err
+	}
+	_, err := a.local.identity.Update(func(id *identity.Identity) { id.ID = identity.New().ID })
+	return err
+}
+
 // newIdentity writes an identity with a new ID, whose journal numbers continue
 // after all that the archive has used.
 func (d *directory) newIdentity() (identity.Identity, error) {

@@ -131,8 +131,8 @@ func (c *auditCopy) newLines(log *io.SectionReader) ([]byte, error) {
 	}
 	data, continues := bytes.CutPrefix(data, c.lastLine)
 	if !continues {
-		return nil, fmt.Errorf("%s does not continue its copy in %s, so its new lines and holds cannot be uploaded; "+
-			"put the earlier file back, or stop the node and delete its %s to upload under a new ID", disk.AuditFile, c.bucket.URL(c.node), disk.IdentityFile)
+		return nil, fmt.Errorf("%s %w in %s, so its new lines and holds cannot be uploaded; "+
+			"with that bucket as --from, `moldtape repair` mends damaged lines, and `moldtape restore` a lost log", disk.AuditFile, errOtherLog, c.bucket.URL(c.node))
 	}
 	return data[:bytes.LastIndexByte(data, '\n')+1], nil
 }

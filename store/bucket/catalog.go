@@ -273,20 +273,20 @@ func (c *catalog) readSeal(o s3.Object, l listing) (*sealObject, error) {
 	if seal := parseSeal(content); seal != nil {
 		return seal, nil
 	}
-	for _, table := range slices.Backward(l[sibling(o.Key, disk.SegmentSuffix)]) {
-		second, err := c.readTableSeal(table)
+	return c.client.sealWithin(c.bucket, l[sibling(o.Key, disk.SegmentSuffix)])
+}
+
+// sealWithin reads the seal inside a segment. It returns nil if each version of that object is damaged.
+func (c *client) sealWithin(b *s3.Bucket, versions []s3.Object) (*sealObject, error) {
+	for _, table := range slices.Backward(versions) {
+		upload := withObject(history.Upload{URL: b.URL("")}, table)
+		seal, err := segment.ReadSeal(func() (vfs.File, error) { return c.Open(upload) })
 		if errors.Is(err, store.ErrUnavailable) {
 			return nil, err
 		}
 		if err == nil {
-			return &sealObject{Info: segment.Info{Summary: second.Summary, Size: table.Size}}, nil
+			return &sealObject{Info: segment.Info{Summary: seal.Summary, Size: table.Size}}, nil
 		}
 	}
 	return nil, nil
-}
-
-// readTableSeal reads the seal within a segment.
-func (c *catalog) readTableSeal(table s3.Object) (segment.Seal, error) {
-	upload := withObject(history.Upload{URL: c.bucket.URL("")}, table)
-	return segment.ReadSeal(func() (vfs.File, error) { return c.client.Open(upload) })
 }

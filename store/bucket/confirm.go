@@ -42,7 +42,7 @@ func (u *uploader) uploadSegments(ctx context.Context, a *store.Archive, due map
 		}
 		t, err := u.send(ctx, f)
 		if err != nil {
-			return errors.Is(err, store.ErrUnavailable), err
+			return errors.Is(err, store.ErrUnavailable) || errors.Is(err, errOtherSegment), err
 		}
 		m.Add(uint64(f.Size))
 		sent = append(sent, t)

@@ -6,7 +6,7 @@
 //   - For a directory it is the [store.Remote] (client.go). An uploader copies the audit log
 //     and then the segments (uploader.go, auditcopy.go). It confirms them in that log and in
 //     the manifests (confirm.go). A local file is deleted only after its object was read back
-//     and compared (transfer.go).
+//     and compared (transfer.go). A disk that has gone back in time gets a new ID (diverged.go).
 //   - For s3://BUCKET/PREFIX it is the [store.Backend]. A catalog lists the bucket, and reads
 //     the seals (catalog.go) and the audit log of each node (auditlogs.go, nodelog.go). A
 //     survey passes them to inventory.Compare, for one part of a recording at a time (survey.go).

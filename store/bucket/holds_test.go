@@ -65,7 +65,7 @@ func TestAHoldReachesTheBucketOrFails(t *testing.T) {
 		"the last line is cut off": {func(n *node) {
 			log := n.Read(disk.AuditFile)
 			n.Write(disk.AuditFile, log[:bytes.LastIndexByte(log[:len(log)-1], '\n')+1])
-		}, false},
+		}, true},
 		"the new log is longer than the old one": {func(n *node) {
 			n.remove(disk.AuditFile)
 			n.Options.Node = "another"

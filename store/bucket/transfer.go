@@ -99,23 +99,36 @@ func ofOneObject(ctx context.Context, err error) error {
 	return fmt.Errorf("the local copy is kept: %v", err)
 }
 
-// checkSeals fails if a listing has the seal of another segment. A damaged seal is none,
-// because readers then use its copy in the table.
+// checkSeals fails if a listing has another segment with our number.
 func (t *transfer) checkSeals(ctx context.Context, l listing) error {
-	for key, versions := range l {
-		if path.Ext(key) != sealSuffix {
-			continue
-		}
-		content, err := t.bucket.ReadNow(ctx, versions[0])
+	tables := map[string]bool{}
+	for key := range l {
+		tables[sibling(key, disk.SegmentSuffix)] = true
+	}
+	for key := range tables {
+		seal, err := t.sealOf(ctx, l, key)
 		if err != nil {
 			return ofOneObject(ctx, err)
 		}
-		if seal := parseSeal(content); seal != nil && (seal.Magic != t.file.Magic || seal.Totals != t.file.Totals) {
-			return fmt.Errorf("%s has another segment %d, so this archive is a copy or was restored; stop it, and delete its %s",
-				t.bucket.URL(path.Dir(key)), t.file.Number, disk.IdentityFile)
+		if seal != nil && (seal.Magic != t.file.Magic || seal.Totals != t.file.Totals) {
+			return fmt.Errorf("%s %w %d, so both are kept; run `moldtape verify` here and on the bucket", t.bucket.URL(path.Dir(key)), errOtherSegment, t.file.Number)
 		}
 	}
 	return nil
+}
+
+// sealOf returns the seal object of a table. If that is missing or damaged, it returns the copy in the table, or nil.
+func (t *transfer) sealOf(ctx context.Context, l listing, key string) (*sealObject, error) {
+	if versions := l[sibling(key, sealSuffix)]; versions != nil {
+		content, err := t.bucket.ReadNow(ctx, versions[0])
+		if err != nil {
+			return nil, err
+		}
+		if seal := parseSeal(content); seal != nil {
+			return seal, nil
+		}
+	}
+	return t.client.sealWithin(t.bucket, l[key])
 }
 
 // sendFile also uploads a damaged file, because most of its blocks are intact. But that

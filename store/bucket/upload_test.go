@@ -69,17 +69,14 @@ func TestANodeUploadsAgainWhatTheBucketHasLost(t *testing.T) {
 }
 
 // Its segment has the number of another one, and would hide that.
-func TestARestoredArchiveNeedsANewID(t *testing.T) {
+func TestARestoredArchiveTakesANewID(t *testing.T) {
 	startBucket(t)
 	d := newNode(plainURL)
 	Check(d.upload(1, 101))
 	backup := newNode(plainURL)
 	Must(vfs.Clone(d.Options.FS, backup.Options.FS, "/a", "/a"))
 	Check(d.upload(101, 301))
-	if err := backup.upload(101, 201); err == nil || !strings.Contains(err.Error(), disk.IdentityFile) {
-		t.Fatalf("got %v, want the advice to delete %s", err, disk.IdentityFile)
-	}
-	Check(errors.Join(backup.Options.FS.Remove("/a/"+disk.IdentityFile), backup.upload(0, 0)))
+	Check(backup.upload(101, 201))
 	wantInBucket(t, plainURL, Between(1, 301))
 	wantInBucket(t, fmt.Sprintf("%s/%x", plainURL, Must(identity.Read(disk.Dir{FS: backup.MemFS, Root: "/a"})).ID), Between(1, 201))
 }

@@ -162,6 +162,9 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 	if isOutage(auditErr) {
 		return nil, auditErr
 	}
+	if u.hasOtherHistory(a, auditErr) {
+		return u.uploadUnderNewID(ctx, a, progress)
+	}
 	for _, v := range a.Views() {
 		holdErr := checkHoldIsLogged(v)
 		if auditErr == nil {
@@ -169,6 +172,9 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 		}
 	}
 	fileErr, err = u.uploadSegments(ctx, a, due, progress)
+	if errors.Is(err, errOtherSegment) {
+		return u.uploadUnderNewID(ctx, a, progress)
+	}
 	if err != nil {
 		return cmp.Or(auditErr, fileErr), err
 	}

@@ -5,6 +5,7 @@ package restore
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"slices"
 
@@ -24,8 +25,8 @@ type Restored struct {
 	Bounds moldcast.Range `json:"-"`
 }
 
-// errNoCopy means that a file is not the wanted one.
-var errNoCopy = errors.New("the file has another hash")
+// errNoCopy means that a file is not the wanted one, or lacks what it would replace.
+var errNoCopy = errors.New("the file is another segment")
 
 // Segments restores each segment of a recording that has one of the faults. The copy may
 // be its own uploaded one, or belong to a source. The argument by names the user for the
@@ -86,6 +87,9 @@ func (r restorer) restore(ctx context.Context, from store.File, source string) e
 		if err != nil {
 			return err
 		}
+		if err := r.protect(dir, info); err != nil {
+			return err
+		}
 		entry := store.AuditEntry{
 			Event: history.AuditRepair, Session: v.Ref().String(), By: r.by, File: r.file.Name, SHA256: r.hash,
 			FirstSeq: info.Bounds.First, LastSeq: ledger.LastOf(info.Bounds.Seqs()), Reason: "the file is restored from " + source,
@@ -101,6 +105,29 @@ func (r restorer) restore(ctx context.Context, from store.File, source string) e
 		}
 		return r.list(c, info)
 	})
+}
+
+// protect makes sure that the copy replaces only a damaged form of itself. A disk that has gone back
+// in time gives two segments one number, and then only their random magics tell them apart.
+func (r restorer) protect(dir disk.Dir, replacement segment.Info) error {
+	name := r.file.Name
+	seal, err := segment.ReadSeal(dir.Opener(name))
+	present := seal.Magic
+	if err != nil {
+		present = r.file.Magic
+	}
+	switch {
+	case present == replacement.Magic:
+		return nil
+	case present == r.file.Magic && !r.file.IsLost(): // Readers use this segment.
+		return errNoCopy
+	case dir.Missing(name):
+		return nil
+	}
+	// Nothing describes this file, so nobody knows whether it has another copy.
+	aside := name + "." + rand.Text()[:8] + ".old"
+	r.file.View.Archive().Options().Log.Warn("an unknown file had the name of a segment, and is kept under another name", "file", dir.Path(aside))
+	return dir.Publish(name, aside)
 }
 
 // fetch copies a file to temp, and checks what is then on the disk.

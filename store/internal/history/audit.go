@@ -40,6 +40,8 @@ const (
 	AuditSchema          AuditEvent = "schema"          // a venue's description of its messages is stored
 	AuditStatement       AuditEvent = "statement"       // a statement was signed
 	AuditNewChain        AuditEvent = "new_chain"       // a person has given up the earlier statements
+	AuditNewID           AuditEvent = "new_id"          // the bucket has another history under the earlier ID
+	AuditRestore         AuditEvent = "restore"         // the archive was rebuilt; with a file, that segment is no longer pruned
 )
 
 // These events say what retention must keep.

@@ -131,6 +131,8 @@ func (l *Log) Apply(e history.AuditEntry, position int64) {
 		l.IsPatch = true
 	case history.AuditPrune:
 		r.Pruned[number] = true
+	case history.AuditRestore:
+		delete(r.Pruned, number)
 	case history.AuditHold, history.AuditRelease, history.AuditSnapshot:
 		r.HasActions = true
 	case history.AuditAcknowledged, history.AuditAccepted:

@@ -1,0 +1,140 @@
+package bucket
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/s3"
+	"github.com/moldtape/moldtape/store/internal/segment"
+)
+
+// A Node is what one archive has uploaded, with its own numbers of takes. A restore reads it.
+type Node struct {
+	ID, URL     string
+	IsNamed     bool             // the bucket was opened with this URL
+	First, Last store.AuditEntry // of its audit log, or zero
+
+	catalog *catalog
+	listing listing
+	pruned  map[string]bool
+}
+
+// Nodes lists the archives that have uploaded to a bucket, without the commands that have changed it.
+// A directory has none.
+func Nodes(a *store.Archive) (nodes []Node) {
+	c, isBucket := a.Backend().(*catalog)
+	if !isBucket {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.survey.listing
+	for _, id := range nodesIn(l) {
+		log := c.logs.of(id)
+		hasRecorded := log.LastJournal() > 0 || l[id+"/"+disk.IdentityFile] != nil
+		if log.IsPatch || !hasRecorded {
+			continue
+		}
+		n := Node{ID: id, URL: c.bucket.URL(id), IsNamed: id == c.only, catalog: c, listing: l, pruned: c.logs.pruned}
+		if len(log.entries) > 0 {
+			n.First = log.entries[0]
+			n.Last = log.entries[len(log.entries)-1]
+		}
+		nodes = append(nodes, n)
+	}
+	return nodes
+}
+
+// AuditLog returns the bytes of the log at their offsets. A lost piece becomes one damaged line.
+// The copy of a piece with a hold counts too, because it is uploaded first.
+func (n Node) AuditLog() (log []byte, err error) {
+	spans := slices.DeleteFunc(spansOf(n.listing), func(s span) bool { return s.node != n.ID })
+	slices.SortStableFunc(spans, func(a, b span) int { return cmp.Compare(a.offset, b.offset) })
+	contents, err := n.catalog.readSpans(spans, nil)
+	if err != nil {
+		return nil, err
+	}
+	for i, s := range spans {
+		lost := s.offset - int64(len(log))
+		if lost >= history.MaxLine {
+			return nil, fmt.Errorf("%s lacks %d bytes of its audit log; restore from a backup", n.URL, lost)
+		}
+		if lost > 0 {
+			log = append(log, make([]byte, lost-1)...)
+			log = append(log, '\n')
+		}
+		known := min(len(log)-int(s.offset), len(contents[i]))
+		log = append(log, contents[i][known:]...)
+	}
+	return log, nil
+}
+
+// Statements returns the folder of the node's statements.
+func (n Node) Statements() disk.Reader {
+	files := nodeFiles{catalog: n.catalog, objects: map[string]s3.Object{}}
+	for key, versions := range n.listing {
+		if name, found := strings.CutPrefix(key, path.Join(n.ID, disk.EvidenceDir)+"/"); found {
+			files.objects[name] = versions[0]
+		}
+	}
+	return files
+}
+
+// A Segment is one that a Node has uploaded, at least in part.
+type Segment struct {
+	Ref      store.Ref
+	Info     *segment.Info // without a hash if it has no intact seal object; nil if its table has no seal either
+	Upload   history.Upload
+	Open     disk.Opener // nil if the bucket lacks the table
+	IsPruned bool        // by a prune of the bucket
+}
+
+// Segments lists the segments of the node.
+func (n Node) Segments() ([]Segment, error) {
+	var keys []string
+	for key := range n.listing {
+		if k, _ := parseKey(key); k.node == n.ID {
+			keys = append(keys, sibling(key, disk.SegmentSuffix))
+		}
+	}
+	slices.Sort(keys)
+	keys = slices.Compact(keys)
+	segments := make([]Segment, len(keys))
+	return segments, inParallel(len(keys), func(i int) (err error) {
+		segments[i], err = n.segment(keys[i])
+		return err
+	})
+}
+
+func (n Node) segment(key string) (Segment, error) {
+	c := n.catalog
+	k, _ := parseKey(key)
+	s := Segment{Ref: k.ref, IsPruned: n.pruned[key]}
+	seal, err := n.sealOf(key)
+	if seal == nil {
+		return s, err
+	}
+	s.Info = &seal.Info
+	s.Upload = history.Upload{Number: k.number, URL: c.bucket.URL(""), Key: key, Size: seal.Size}
+	if versions := n.listing[key]; versions != nil {
+		s.Upload = withObject(s.Upload, readersVersion(versions, seal.Size))
+		s.Open = func() (vfs.File, error) { return c.client.Open(s.Upload) }
+	}
+	return s, nil
+}
+
+// sealOf also describes a segment whose node was lost before it had uploaded the seal.
+func (n Node) sealOf(key string) (*sealObject, error) {
+	if versions := n.listing[sibling(key, sealSuffix)]; versions != nil {
+		return n.catalog.readSeal(versions[0], n.listing)
+	}
+	return n.catalog.client.sealWithin(n.catalog.bucket, n.listing[key])
+}
