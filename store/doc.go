@@ -14,7 +14,7 @@
 //
 //	jobs      reader      lists, reads and follows recordings in another program.
 //	   │      restore     replaces a damaged file with its exact copy.
-//	   │      backup      keeps a copy of the archive in another directory.
+//	   │      backup      keeps a copy of the archive in another directory, and rebuilds a lost archive.
 //	   │      evidence    signs statements, and exports them for an auditor.
 //	   │      report      describes recordings and the disk for people.
 //	   ▼

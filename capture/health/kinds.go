@@ -105,7 +105,7 @@ var Classes = []Class{
 	{QuotaLow, Warning, 0, "quota low", "find why the lines lose packets, or add a second node with the key recovery"},
 	{NotSealing, Warning, 0, "a journal cannot be sealed", "the disk fills faster until you remove the cause"},
 	{UploadBehind, Warning, 0, "the upload is behind", "check the bucket and the network"},
-	{Statements, Warning, 0, "the chain of statements is broken", "run `moldtape verify`, and restore the files that it names"},
+	{Statements, Warning, 0, "the chain of statements is broken", "run `moldtape verify`; `moldtape restore` takes the files that it names from a backup or the bucket"},
 	{HostDrops, Notice, 0, "this host drops packets", "check the load of the CPU and the disk, and raise net.core.rmem_max or the key rx_ring"},
 	{UploadFailing, Notice, 0, "the upload fails", "it is tried again; check the bucket and the network"},
 	{Clock, Notice, 0, "the stored times may be wrong", "run `timedatectl`, and check the time daemon"},

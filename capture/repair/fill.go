@@ -15,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/restore"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -309,7 +310,7 @@ func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) er
 		edge.Add(moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), f.src.Edge()-edge.Count()))})
 	}
 	if edge.Count() == 0 {
-		return fmt.Errorf("%s has none of the stored messages, so it cannot be compared", f.src.Name())
+		return f.checkOwnPast(joined)
 	}
 	if err := f.compare(ctx, edge.Ranges(), nil); err != nil {
 		return err
@@ -323,6 +324,17 @@ func (f *filler) compareBeginning(ctx context.Context, joined moldcast.Stamp) er
 		return fmt.Errorf("%s has only %d of the first %d stored messages, so it cannot be compared", f.src.Name(), same, edge.Count())
 	}
 	return nil
+}
+
+// checkOwnPast refuses a beginning that cannot be compared, unless this archive has recorded it before its disk went
+// back in time. The capture would have continued those messages, with the doubt that the join gets now.
+func (f *filler) checkOwnPast(joined moldcast.Stamp) error {
+	archive, isArchive := f.src.(*archiveSource)
+	theirs := setOf(f.src.Coverage()).Bounds()
+	if !isArchive || theirs.Next > f.held.Bounds().First || !restore.IsOwnPast(f.w.View(), archive.View) {
+		return fmt.Errorf("%s has none of the stored messages, so it cannot be compared", f.src.Name())
+	}
+	return archive.checkDay(theirs.Next-1, joined)
 }
 
 // fetchEnd returns the answers for a step, and the longest end of it that they have without a gap.

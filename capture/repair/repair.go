@@ -384,7 +384,7 @@ func (r *Report) HasWorked() bool { return r.hasWorked }
 func (j *Job) whatRemains(r *Report) error {
 	advice := "name a source with --from that has the same messages without the same doubt, or use --accept --reason TEXT"
 	if len(r.Faults) > 0 && verify.NeedsItsFile(r.Faults[0]) {
-		advice = "no comparison can prove that; name a backup or the bucket with --from to restore damaged lines of the audit log, copy another file back, or use --accept --reason TEXT"
+		advice = "no comparison can prove that; name a backup or the bucket with --from to restore damaged lines of the audit log, run `moldtape restore` for another file, or use --accept --reason TEXT"
 		if bucket.IsURL(j.oursDir) {
 			advice = "no comparison can prove that; restore that object, or use --accept --reason TEXT; if you delete a damaged piece of an audit log, its node uploads it again at its start"
 		}

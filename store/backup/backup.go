@@ -5,6 +5,8 @@
 //  2. New files are collected in a folder, and one rename adds them all (target.go).
 //  3. The original must continue the audit log and the journals of the copy. Any other file is
 //     copied only if it is intact (files.go).
+//
+// [Restore] uses the same target to rebuild an archive from its copies and its bucket (restore.go).
 package backup
 
 import (
@@ -76,7 +78,7 @@ func (j *job) attempt(ctx context.Context) error {
 	if err := j.checkContinues(ctx, m); err != nil {
 		return err
 	}
-	if err := j.to.checkNames(m.recordings); err != nil {
+	if err := j.to.checkNames(store.RefsOf(j.archive.Views())); err != nil {
 		return err
 	}
 	earlier := j.report.Faults
@@ -103,7 +105,7 @@ func (j *job) checkContinues(ctx context.Context, m *moment) error {
 		return err
 	}
 	if !continues {
-		return fmt.Errorf("%s does not continue %s: that is another archive, or one of them was changed or damaged; verify both, or back up into an empty folder",
+		return fmt.Errorf("%s does not continue %s: that is another archive, or one of them was changed, is damaged or has gone back in time; keep that copy, verify both, and back up into an empty folder",
 			j.from.Path(disk.AuditFile), j.to.dir.Path(disk.AuditFile))
 	}
 	for _, run := range j.to.runs {

@@ -45,7 +45,7 @@ func (j *job) copyRecording(ctx context.Context, r recording) error {
 // copySegment never replaces a file. It copies a changed one only if a repair has dealt with that change.
 func (j *job) copySegment(ctx context.Context, r recording, f store.File) error {
 	switch {
-	case f.State == store.Moved:
+	case f.State == store.Moved && j.from.Missing(f.Name): // The original may be a backup, which keeps such a file.
 		j.report.InBucket++
 		return nil
 	case f.State == store.Pruned, j.to.has(f.Name):
@@ -106,12 +106,22 @@ func (j *job) copyManifest(ctx context.Context, r recording, name string) error 
 	if err := j.to.add(ctx, name, lines); err != nil {
 		return err
 	}
-	if len(r.sealed.Found) == 0 {
-		return nil
+	return j.to.appendTo(name, j.corrections(r), j.archive.Options().Clock().UTC())
+}
+
+// corrections returns the lines for what the manifest of the original says, and what is not true of the copy.
+func (j *job) corrections(r recording) (lines []history.Entry) {
+	if len(r.sealed.Found) > 0 { // These findings would turn good files of the copy into holes.
+		lines = append(lines, history.Entry{Found: &history.Found{}})
 	}
-	// The findings of the original would turn good files of the copy into holes.
-	noFindings := history.Entry{Time: j.archive.Options().Clock().UTC(), Found: &history.Found{}}
-	return history.Append(j.to.dir, staged(name), noFindings)
+	for _, f := range r.sealed.Files {
+		if f.State == store.Moved && j.to.added[f.Name] {
+			local := *f.Upload
+			local.Moved = false
+			lines = append(lines, history.Entry{Uploaded: &local})
+		}
+	}
+	return lines
 }
 
 // keepOtherLines saves a manifest that the new one does not continue, such as after the repair of a deleted folder.
@@ -130,16 +140,13 @@ func (j *job) keepOtherLines(ctx context.Context, name string, lines content) er
 
 // copyStatements leaves out all files of a statement with a fault, because a changed text shows as a wrong signature.
 func (j *job) copyStatements(ctx context.Context, numbers []uint64) error {
-	chain, err := statement.Read(ctx, j.from, func(store.Ref) bool { return false })
+	chain, err := readChain(ctx, j.from)
 	if err != nil {
-		return err
-	}
-	if _, err := chain.CompareWithLog(j.from); err != nil {
 		return err
 	}
 	j.report.Faults = append(j.report.Faults, chain.Faults...)
 	for _, number := range numbers {
-		isDamaged := slices.ContainsFunc(chain.Faults, func(f store.Fault) bool { return strings.HasPrefix(f.File, statement.Path(number, ".")) })
+		isDamaged := hasFault(chain, number)
 		for _, suffix := range statement.Suffixes {
 			name := statement.Path(number, suffix)
 			if isDamaged || j.to.has(name) || j.from.Missing(name) {
@@ -151,4 +158,18 @@ func (j *job) copyStatements(ctx context.Context, numbers []uint64) error {
 		}
 	}
 	return nil
+}
+
+// readChain checks the statements, and finds those that only the audit log has.
+func readChain(ctx context.Context, files disk.Reader) (*statement.Chain, error) {
+	chain, err := statement.Read(ctx, files, func(store.Ref) bool { return false })
+	if err != nil {
+		return nil, err
+	}
+	_, err = chain.CompareWithLog(files)
+	return chain, err
+}
+
+func hasFault(chain *statement.Chain, number uint64) bool {
+	return slices.ContainsFunc(chain.Faults, func(f store.Fault) bool { return strings.HasPrefix(f.File, statement.Path(number, ".")) })
 }

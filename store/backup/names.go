@@ -6,14 +6,14 @@ import (
 	"path"
 	"slices"
 
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 // checkNames fails if the file system refuses or changes the name of a new recording, or takes two names for one.
-func (t *target) checkNames(recordings []recording) error {
+func (t *target) checkNames(refs []store.Ref) error {
 	folders := map[string][]string{} // by their parent
-	for _, r := range recordings {
-		ref := r.view.Ref()
+	for _, ref := range refs {
 		channel := path.Dir(ref.Dir())
 		if folders[channel] == nil {
 			folders[disk.RecordingsDir] = append(folders[disk.RecordingsDir], ref.Channel)

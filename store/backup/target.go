@@ -9,9 +9,11 @@ import (
 	"io"
 	"math"
 	"path"
+	"time"
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/journal"
 )
 
@@ -93,17 +95,39 @@ func (t *target) prepare(from disk.Dir) error {
 }
 
 func (t *target) readJournal(number uint64) error {
-	j, err := journal.Open(t.dir, number)
+	header, err := readHeader(t.dir, number)
 	if err != nil {
 		return err
 	}
-	defer j.Close()
-	_ = j.ReadHeader() // Without a header, it has no messages to lose.
-	if j.Header().Growing {
+	if header.Growing {
 		return fmt.Errorf("another process records into %s; name an empty folder, or an earlier backup", t.dir.Root)
 	}
-	t.journals = append(t.journals, j.Name())
-	t.runs = append(t.runs, j.Header().Runs...)
+	t.journals = append(t.journals, disk.JournalName(number))
+	t.runs = append(t.runs, header.Runs...)
+	return nil
+}
+
+func readHeader(dir disk.Dir, number uint64) (journal.Header, error) {
+	j, err := journal.Open(dir, number)
+	if err != nil {
+		return journal.Header{}, err
+	}
+	defer j.Close()
+	_ = j.ReadHeader() // Without a header, it has no messages to lose.
+	return j.Header(), nil
+}
+
+// stage has the added files under their final names.
+func (t *target) stage() disk.Dir { return disk.Dir{FS: t.dir.FS, Root: t.dir.Path(stageDir)} }
+
+// appendTo continues a manifest that was added.
+func (t *target) appendTo(name string, lines []history.Entry, now time.Time) error {
+	for _, line := range lines {
+		line.Time = now
+		if err := history.Append(t.dir, staged(name), line); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -91,13 +91,13 @@ func (n Node) Statements() disk.Reader {
 // A Segment is one that a Node has uploaded, at least in part.
 type Segment struct {
 	Ref      store.Ref
-	Info     *segment.Info // without a hash if it has no intact seal object; nil if its table has no seal either
+	Info     *segment.Info // without a hash if it has no intact seal object
 	Upload   history.Upload
 	Open     disk.Opener // nil if the bucket lacks the table
 	IsPruned bool        // by a prune of the bucket
 }
 
-// Segments lists the segments of the node.
+// Segments lists the segments of the node that have a readable seal, as an object or in their table.
 func (n Node) Segments() ([]Segment, error) {
 	var keys []string
 	for key := range n.listing {
@@ -108,10 +108,11 @@ func (n Node) Segments() ([]Segment, error) {
 	slices.Sort(keys)
 	keys = slices.Compact(keys)
 	segments := make([]Segment, len(keys))
-	return segments, inParallel(len(keys), func(i int) (err error) {
+	err := inParallel(len(keys), func(i int) (err error) {
 		segments[i], err = n.segment(keys[i])
 		return err
 	})
+	return slices.DeleteFunc(segments, func(s Segment) bool { return s.Info == nil }), err
 }
 
 func (n Node) segment(key string) (Segment, error) {

@@ -130,6 +130,8 @@ func (c *catalog) evidenceOfAbsent(p *part, present []inventory.Evidence, hashes
 		case e.IsRemoved || !e.IsUnderway:
 		case hashes[logged.SHA256] || log.IsPatch: // An earlier ID has it, or a repair was killed.
 			continue
+		case log.Settled.Has(inventory.ChangeID(logged.SHA256, "")): // The node has lost it before its upload, and a repair has dealt with that.
+			continue
 		case p.recorded.Pruned[number] && len(present) == 0:
 			continue
 		default:

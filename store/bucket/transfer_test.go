@@ -170,14 +170,33 @@ func TestAnObjectThatDiffersIsNotReadAtEachRetry(t *testing.T) {
 }
 
 // The note of a prune concerns the segment of the original, which has the same key.
-func TestAPrunedSegmentOfAnotherArchiveDeletesNoLocalCopy(t *testing.T) {
+func TestAPrunedSegmentOfAnotherArchiveCostsNoMessage(t *testing.T) {
 	startBucket(t)
 	original, clone := newNode(plainURL), newNode(plainURL)
 	Check(original.upload(0, 0))
 	Must(vfs.Clone(original.MemFS, clone.MemFS, "/a", "/a"))
 	Check(errors.Join(original.upload(1, 101), prune(plainURL, Options{})))
 	clone.keepLocal = time.Nanosecond
-	Equal(t, "error, local copy", []bool{clone.upload(1, 101) != nil, clone.hasLocalCopy()}, "[true true]")
+	Check(clone.upload(1, 101))
+	wantInBucket(t, plainURL, Between(1, 101))
+	Equal(t, "on the node", ReadAll(t, Must(openURL(t, "/a", clone.options()).View(Day1))).Ranges(), "[1..100]")
+}
+
+// Without the audit logs, only the objects show that the disk has gone back in time.
+func TestAnotherSegmentUnderOurKeyIsKept(t *testing.T) {
+	s := startBucket(t)
+	original, clone := newNode(plainURL), newNode(plainURL)
+	Check(original.upload(0, 0))
+	Must(vfs.Clone(original.MemFS, clone.MemFS, "/a", "/a"))
+	Check(original.upload(1, 101))
+	for _, o := range slices.Concat(s.Objects(s3test.Plain, ".seal"), s.Objects(s3test.Plain, ".log")) {
+		s.Remove(s3test.Plain, o.Key)
+	}
+	key := s.Objects(s3test.Plain, ".sst")[0].Key
+	before := s.Read(s3test.Plain, key)
+	clone.keepLocal = time.Nanosecond
+	Check(clone.upload(1, 101))
+	Equal(t, "unchanged, objects", []any{slices.Equal(s.Read(s3test.Plain, key), before), len(s.Objects(s3test.Plain, ".sst"))}, "[true 2]")
 }
 
 func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {

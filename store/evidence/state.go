@@ -61,14 +61,15 @@ func (s *state) add(k statement.Kind, r moldcast.Range, text string) {
 	s.lines = append(s.lines, statement.Line{Kind: k, Range: r, Text: statement.Printable(text)})
 }
 
-// addFates adds what has become of the messages that statements name. A prune is final. The
-// View may not know that of a bucket, while the bucket cannot be reached.
+// addFates adds what has become of the messages that statements name. A prune lasts until a
+// restore gives the archive that file again. The View may not know that of a bucket, while the bucket cannot be reached.
 func (s *state) addFates(v *store.View, stated statement.Recording) {
 	holdings := verify.HoldingsOf(v)
 	pruned := (&state{lines: stated.State}).rangesOf(statement.Pruned)
+	isLocal := localSegments(v)
 	for _, r := range stated.Stored {
 		fate := holdings.FateOf(r)
-		if fate != statement.Vanished && pruned.Contains(r.Range.First) {
+		if fate != statement.Vanished && pruned.Contains(r.Range.First) && !isLocal[r.Segment] {
 			fate = statement.Pruned
 		}
 		if fate != "" {
@@ -78,6 +79,18 @@ func (s *state) addFates(v *store.View, stated statement.Recording) {
 	for _, lost := range holdings.Forgotten(stated.Unhashed()) {
 		s.add(statement.Vanished, lost, "before they were listed")
 	}
+}
+
+// localSegments returns the numbers of the segments that need no bucket. The View may be nil.
+func localSegments(v *store.View) map[uint64]bool {
+	if v == nil {
+		return nil
+	}
+	isLocal := map[uint64]bool{}
+	for f := range v.Files() {
+		isLocal[f.Number] = f.State != store.Moved
+	}
+	return isLocal
 }
 
 func (s *state) addDoubts(holes []moldcast.Hole, info store.Info) {

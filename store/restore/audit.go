@@ -2,8 +2,8 @@ package restore
 
 import (
 	"errors"
-	"fmt"
 	"math"
+	"slices"
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -28,19 +28,12 @@ func AuditLog(a, source *store.Archive, by string) (all []Restored, err error) {
 	})
 	for _, s := range stretches {
 		all = append(all, Restored{File: disk.AuditFile, Source: s.Source})
-		err = errors.Join(err, logRestored(a, s, by))
+		for _, e := range s.Entries() {
+			e.By = by
+			err = errors.Join(err, a.Audit(e))
+		}
 	}
 	return all, errors.Join(err, listErr)
-}
-
-func logRestored(a *store.Archive, s history.Restored, by string) error {
-	reason := fmt.Sprintf("%d bytes at offset %d are restored from %s", s.Size, s.At, s.Source)
-	err := a.Audit(store.AuditEntry{Event: history.AuditDamage, By: by, File: disk.AuditFile, Reason: reason})
-	if err != nil || s.BreakID == "" {
-		return err
-	}
-	reason = "the line after the restored ones was appended while they were damaged"
-	return a.Audit(store.AuditEntry{Event: history.AuditAcknowledged, By: by, File: disk.AuditFile, Reason: reason, SHA256: s.BreakID})
 }
 
 // localCopies returns the files of a directory that hold lines of an audit log.
@@ -69,4 +62,27 @@ func readStatement(dir disk.Dir, number uint64) (*statement.Statement, error) {
 	}
 	defer f.Close()
 	return statement.Parse(f)
+}
+
+// IsOwnPast reports whether the archive of ours has itself recorded theirs, before ours and under the same name, and has lost that since.
+func IsOwnPast(ours, theirs *store.View) bool {
+	isEarlier := store.PacketTimes(theirs).To <= store.PacketTimes(ours).From
+	if !isEarlier || ours.Ref() != theirs.Ref() || ours.Archive().Dir() == theirs.Archive().Dir() {
+		return false
+	}
+	created := firstEntry(ours.Archive(), "")
+	return slices.ContainsFunc(theirs.Segments(), func(f store.File) bool { return created.BeginsSameLog(firstEntry(theirs.Archive(), f.Uploader())) })
+}
+
+// firstEntry returns the beginning of the audit log of a directory, or of one node of a bucket. It is zero if that cannot be read.
+func firstEntry(a *store.Archive, node string) (first store.AuditEntry) {
+	if dir, err := a.Disk(); err == nil {
+		_ = history.ReadLines(dir, []int64{0}, func(e store.AuditEntry, _ int64) { first = e })
+	}
+	for _, n := range bucket.Nodes(a) {
+		if n.ID == node {
+			first = n.First
+		}
+	}
+	return first
 }

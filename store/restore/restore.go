@@ -35,7 +35,7 @@ func Segments(ctx context.Context, v *store.View, faults []store.Fault, sources 
 	for f := range v.Files() {
 		r := restorer{file: f, hash: f.Hash, by: by}
 		hasFault := slices.ContainsFunc(faults, func(fault store.Fault) bool { return fault.File == f.Name })
-		if !hasFault || f.Rank > 0 || r.hash == "" {
+		if !hasFault || f.Rank > 0 || r.hash == "" || isSound(ctx, f) {
 			continue
 		}
 		for _, from := range r.candidates(sources) {
@@ -51,6 +51,12 @@ func Segments(ctx context.Context, v *store.View, faults []store.Fault, sources 
 		}
 	}
 	return all, nil
+}
+
+// isSound reports whether a file is what its manifest says. Its fault is then one of the audit log.
+func isSound(ctx context.Context, f store.File) bool {
+	sum, _, err := disk.HashFile(ctx, f.Open)
+	return err == nil && !f.Unlisted && sum == f.SHA256
 }
 
 // A restorer restores one segment.

@@ -18,8 +18,8 @@ func newBackupCommand(e *env) command {
 		short: "Copy what is new in the archive to another folder, also beside a capture.",
 		long: `The copy is an archive, even if a later backup is interrupted. Each new file is read back.
 Damage of the original is not copied, and gives exit code 1. Only verify reads the old files again.
-To restore, back up the copy into an empty folder.`,
-		example: "moldtape backup /backup/moldtape\nmoldtape backup /var/lib/moldtape --archive /backup/moldtape",
+The command restore rebuilds a lost archive from the copy.`,
+		example: "moldtape backup /backup/moldtape\nmoldtape backup /backup/moldtape --archive /var/lib/moldtape",
 		run: func(ctx context.Context, args []string) error {
 			if bucket.IsURL(args[0]) {
 				return usagef("%s is no folder; to copy the archive to a bucket, give the capture --bucket", args[0])

@@ -67,7 +67,7 @@ func checkBackupOfDamage(t *testing.T, good, bad, file string) {
 	mustExit(t, exitFault, bad, "backup", backup)
 	checkBackup()
 
-	// The manual says that these files must be copied back.
+	// No repair replaces these files.
 	if _, err := os.Stat(filepath.Join(bad, "audit.log")); err != nil || strings.HasPrefix(file, "evidence/") {
 		content, err := os.ReadFile(filepath.Join(backup, file))
 		noError(t, err)
@@ -99,5 +99,26 @@ func TestABackupRefusesAWrongTarget(t *testing.T) {
 		if _, stderr := mustExit(t, exitFault, good, "backup", target); !strings.Contains(stderr, want) {
 			t.Errorf("want %q: %s", want, stderr)
 		}
+	}
+}
+
+func TestTheNextStatementCountsPrunedMessagesThatAreRestored(t *testing.T) {
+	t.Parallel()
+	dir, backup, restored := flippable(t), archiveDir(t), archiveDir(t)
+	sign := []string{"evidence", "sign", "--key", tsatest.NewKey(t), "--json"}
+	all, _ := exportLines(t, dir)
+	runCLI(t, dir, "release", "FLIP", "--reason", "closed")
+	for _, args := range [][]string{{"repair", "FLIP"}, sign, {"backup", backup}, {"prune", "--keep", "0s"}, sign, {"backup", backup}} {
+		mustExit(t, 0, dir, args...)
+	}
+	mustExit(t, 0, dir, "restore", restored, "--from", backup, "--pruned")
+	if got, _ := exportLines(t, restored); !slices.Equal(got, all) {
+		t.Error("the restored archive has other messages")
+	}
+	if out, _ := mustExit(t, 0, restored, sign...); !strings.Contains(out, `"complete"`) {
+		t.Errorf("the statement says: %s", out)
+	}
+	if out, _ := mustExit(t, 0, restored, "audit"); !strings.Contains(out, "the pruned segment is restored") {
+		t.Errorf("the audit log says: %s", out)
 	}
 }

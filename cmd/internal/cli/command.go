@@ -188,8 +188,9 @@ func checkArgs(c *cobra.Command, args []string) error {
 		if flag == nil {
 			flag = c.Flags().ShorthandLookup(words[0][1:])
 		}
-		given := flag.Value.(*singleValue).given // No list is required.
-		if strings.TrimSpace(strings.Join(given, "")) == "" {
+		single, isSingle := flag.Value.(*singleValue)
+		isBlank := isSingle && strings.TrimSpace(strings.Join(single.given, "")) == ""
+		if !flag.Changed || isBlank {
 			return usagef("%s is required; want `%s`", words[0], usage)
 		}
 	}

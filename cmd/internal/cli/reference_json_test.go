@@ -67,6 +67,7 @@ var jsonOutputs = []struct {
 	{"hours", calendar.Corrected{}},
 	{"audit", auditResult{}},
 	{"backup", backup.Report{}},
+	{"restore", backup.Restored{}},
 	{"hold, release", holdResult{}},
 	{"prune", retention.Report{}},
 	{"snapshot", snapshotResult{}},

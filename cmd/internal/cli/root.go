@@ -33,7 +33,7 @@ func jobs(e *env) []job {
 		{"Read", []command{newConsoleCommand(e), newSessionsCommand(e), newShowCommand(e), newCatCommand(e), newBookCommand(e), newExportCommand(e)}},
 		{"Prove and retain", []command{
 			newVerifyCommand(e), newHoursCommand(e), newDiffCommand(e), newEvidenceCommand(e), newAuditCommand(e),
-			newBackupCommand(e), newHoldCommand(e), newReleaseCommand(e), newPruneCommand(e),
+			newBackupCommand(e), newRestoreCommand(e), newHoldCommand(e), newReleaseCommand(e), newPruneCommand(e),
 		}},
 		{otherJobs, []command{newDemoCommand(e), newPublishCommand(e), newListenCommand(e), newBenchCommand(e), newConfigCommand(e), newVersionCommand(e)}},
 	}

@@ -108,8 +108,8 @@ type Storage struct {
 
 // Bucket are the keys of an object store.
 type Bucket struct {
-	URL        string        `name:"bucket" arg:"URL" for:"capture import repair prune hold release sign" help:"Upload sealed segments to this s3://BUCKET/PREFIX."`
-	KeepLocal  time.Duration `name:"keep_local" range:"1ms.." for:"capture import repair prune hold release sign" help:"Delete local copies of this age that the bucket holds, such as 7d."`
+	URL        string        `name:"bucket" arg:"URL" for:"capture import repair prune hold release sign restore" help:"Upload sealed segments to this s3://BUCKET/PREFIX."`
+	KeepLocal  time.Duration `name:"keep_local" range:"1ms.." for:"capture import repair prune hold release sign restore" help:"Delete local copies of this age that the bucket holds, such as 7d."`
 	ObjectLock time.Duration `name:"object_lock" range:"1s.." for:"capture import repair prune hold release sign" help:"Lock each new object for this time, such as 7y. Nobody can undo it."`
 	Encryption string        `name:"encryption" arg:"KIND" help:"Make the store encrypt each new object: sse-s3, sse-kms, or sse-kms:KEY."`
 	CacheSize  Size          `name:"cache_size" default:"1GiB" help:"Cache this much of a bucket on disk. With 0, only memory is used."`

@@ -246,7 +246,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The chain of statements on {{ $labels.instance }} is broken or cannot be read.'
-          action: Run `moldtape verify`; it names the statement. Restore its files from the bucket or a backup.
+          action: Run `moldtape verify`; it names the statement. `moldtape restore` takes its files from the bucket or a backup.
 
       - alert: MoldtapeLimitsWait
         expr: moldtape_problem{kind="limits_wait"}

@@ -134,6 +134,11 @@ type AuditEntry struct {
 // BeginsLog reports whether e is the first entry of an archive.
 func (e AuditEntry) BeginsLog() bool { return e.Event == AuditCreated }
 
+// BeginsSameLog recognizes an archive that has changed its ID, by its host and the nanosecond of its creation.
+func (e AuditEntry) BeginsSameLog(o AuditEntry) bool {
+	return e.BeginsLog() && e.Time.Equal(o.Time) && e.Node == o.Node
+}
+
 // RestoresLog reports whether lines before e were replaced by their copies.
 func (e AuditEntry) RestoresLog() bool { return e.Event == AuditDamage && e.File == disk.AuditFile }
 

@@ -15,8 +15,8 @@ const MaxLine = 256 << 20
 const maxBreaks = 10_000
 
 var (
-	errLongLine   = errors.New("a line is too long for a log; restore the file, or remove that line")
-	errManyBreaks = errors.New("too many lines are damaged; restore the file, or remove those lines")
+	errLongLine   = errors.New("a line is too long for a log; rebuild the archive from a backup with `moldtape restore`")
+	errManyBreaks = errors.New("too many lines are damaged; rebuild the archive from a backup with `moldtape restore`")
 )
 
 // padded returns the members of a line as version 1.0 can read them. That version refuses any

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -185,4 +186,38 @@ func (m *Manifest) IsMended() bool { return len(m.chain.Breaks) > 0 && !m.IsBrok
 // MayHaveLostLines reports whether the file has got a break, or has become shorter, since an earlier state.
 func (m *Manifest) MayHaveLostLines(earlier *Manifest) bool {
 	return len(m.chain.Breaks) != len(earlier.chain.Breaks) || m.chain.Offset < earlier.chain.Offset
+}
+
+// ChangesTo returns the lines that give m the state of another manifest, without findings. They cannot end a removal.
+func (m *Manifest) ChangesTo(wanted *Manifest) (lines []Entry) {
+	for _, number := range slices.Sorted(maps.Keys(wanted.Segments)) {
+		s, upload := wanted.Segments[number], wanted.Uploads[number]
+		if old := m.Segments[number]; old == nil || old.Magic != s.Magic {
+			lines = append(lines, Entry{Sealed: s})
+		}
+		if upload != nil && !reflect.DeepEqual(upload, m.Uploads[number]) {
+			lines = append(lines, Entry{Uploaded: upload})
+		}
+		if wanted.Removed[number] && !m.Removed[number] {
+			lines = append(lines, Entry{Removed: s})
+		}
+	}
+	snapshots := copyOf(m.Snapshots)
+	maps.Copy(snapshots, wanted.Snapshots)
+	for _, seq := range slices.Sorted(maps.Keys(snapshots)) {
+		switch s := wanted.Snapshots[seq]; {
+		case reflect.DeepEqual(s, m.Snapshots[seq]):
+		case s == nil:
+			lines = append(lines, Entry{SnapshotRemoved: seq})
+		default:
+			lines = append(lines, Entry{Snapshot: s})
+		}
+	}
+	if !reflect.DeepEqual(m.Hold, wanted.Hold) {
+		lines = append(lines, Entry{Hold: wanted.Hold, Released: wanted.Hold == nil})
+	}
+	if len(m.Found) > 0 {
+		lines = append(lines, Entry{Found: &Found{}})
+	}
+	return lines
 }

@@ -3,6 +3,7 @@ package history
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 
@@ -26,6 +27,17 @@ type Restored struct {
 	// BreakID is set if the next line was appended after the damage. That line has the hash
 	// of the damaged one, so it is now a break, which hides nothing.
 	BreakID string
+}
+
+// Entries returns what the audit log must say about its restored lines.
+func (r Restored) Entries() []AuditEntry {
+	reason := fmt.Sprintf("%d bytes at offset %d are restored from %s", r.Size, r.At, r.Source)
+	entries := []AuditEntry{{Event: AuditDamage, File: disk.AuditFile, Reason: reason}}
+	if r.BreakID == "" {
+		return entries
+	}
+	reason = "the line after the restored ones was appended while they were damaged"
+	return append(entries, AuditEntry{Event: AuditAcknowledged, File: disk.AuditFile, Reason: reason, SHA256: r.BreakID})
 }
 
 // A stretch is a run of damaged lines.

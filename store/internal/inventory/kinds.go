@@ -70,7 +70,7 @@ var Files = Terms{
 	OtherHash:    {problem: "the manifest and the audit log have different hashes of this segment", remedy: verdict.AcceptOnly},
 	NotDescribed: {problem: "the file is not in the manifest", remedy: verdict.Harmless},
 	OnlyLogged:   {problem: "the file is not in the manifest", remedy: verdict.Harmless},
-	UnknownFile:  {problem: "the file is not in the manifest and has no valid seal of this recording; move it away"},
+	UnknownFile:  {problem: "the file is not in the manifest and has no valid seal of this recording; `moldtape restore` rebuilds the archive without it"},
 	PruneNotLogged: {
 		problem: "the manifest says that it was pruned, but the audit log has no such prune", remedy: verdict.AcceptOnly,
 		label: "the manifest says that it was pruned, but the audit log has no such prune",
@@ -90,7 +90,7 @@ var Files = Terms{
 		label: "lines are missing: the manifest of %s shows a hold or a snapshot",
 	},
 	LostBeginning: {
-		problem: "the file is missing, or it has lost its beginning; repair from a backup, and copy its file back first only if ours is missing", remedy: verdict.AcceptOnly,
+		problem: "the file is missing, or it has lost its beginning; repair from a backup, or run `moldtape restore` if the file is missing", remedy: verdict.AcceptOnly,
 		label: "the file is missing, or it has lost its beginning; if a backup has it, copy it back before a repair",
 	},
 	UnknownJournal: {

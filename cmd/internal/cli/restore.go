@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/backup"
+	"github.com/moldtape/moldtape/store/bucket"
+)
+
+type restoreCommand struct {
+	*env
+	From   []string `name:"from" arg:"SOURCE" help:"A backup, a bucket, or what is left of the archive."`
+	Pruned bool     `name:"pruned" help:"Also restore what was pruned, if a source still has its files."`
+}
+
+func newRestoreCommand(e *env) command {
+	c := &restoreCommand{env: e}
+	return command{
+		use:   "restore DIR --from SOURCE",
+		short: "Rebuild a lost archive in an empty folder, from its backup, its bucket, or both.",
+		long: `The archive gets the newest state that the sources have together, with its ID, audit log, holds and statements.
+What no source has is listed, and gives exit code 1. A capture can continue the archive in both cases.
+With the node's --config, segments that are older than keep_local stay in the bucket.`,
+		example: "moldtape restore /var/lib/moldtape --from /backup/moldtape --from s3://tape/ny\nmoldtape restore recovered --from /backup/moldtape --pruned",
+		groups:  []string{"Sources: from pruned"},
+		flags:   c,
+		run:     func(ctx context.Context, args []string) error { return c.run(ctx, args[0]) },
+	}
+}
+
+func (c *restoreCommand) run(ctx context.Context, dir string) error {
+	if len(c.From) == 0 {
+		return usagef("name a backup or a bucket with --from")
+	}
+	if bucket.IsURL(dir) {
+		return usagef("%s is no folder; name a bucket with --from", dir)
+	}
+	r, err := c.restore(ctx, dir)
+	if err != nil {
+		return fmt.Errorf("the restore has failed: %w", err)
+	}
+	_ = c.printResult(r, func(w io.Writer) { c.print(w, dir, r) }) // Main reports a failed write.
+	printEach(c.stderr, "note: %s", r.Notes)
+	printEach(c.stderr, "not restored: %v", r.Faults)
+	if len(r.Faults) > 0 {
+		return fmt.Errorf("%s is restored with %s; start the capture, and then run `moldtape repair DATE --from SOURCE` with another node or a request server",
+			dir, term.Count(len(r.Faults), "fault"))
+	}
+	return nil
+}
+
+func (c *restoreCommand) restore(ctx context.Context, dir string) (backup.Restored, error) {
+	o := c.readOptions(nil)
+	o.KeepLocal = c.cfg.KeepLocal
+	var sources []*store.Archive
+	for _, name := range c.From {
+		a, err := bucket.Open(name, o)
+		if err != nil {
+			return backup.Restored{}, fmt.Errorf("--from %s: %s; if that source is lost, leave it out", name, strings.TrimSuffix(err.Error(), "; check --archive"))
+		}
+		defer a.Close()
+		sources = append(sources, a)
+	}
+	update, end := c.progress("restore")
+	defer end()
+	return backup.Restore(ctx, sources, dir, backup.RestoreOptions{Options: o, Pruned: c.Pruned, By: who(), Progress: update})
+}
+
+func (c *restoreCommand) print(w io.Writer, dir string, r backup.Restored) {
+	term.Fprintf(w, "%s: %s with %s, %s, %s\n", dir, term.Count(r.Recordings, "recording"), term.Count(r.Messages, "message"),
+		term.Count(r.Holds, "hold"), term.Count(r.Statements, "statement"))
+	term.Fprintf(w, "It continues the audit log of %s, which ends at %s (%v).\n", r.Newest, c.zone.Time(&r.Time), c.zone)
+	if r.InBucket > 0 {
+		term.Fprintf(w, "It relies on the bucket for %s.\n", term.Count(r.InBucket, "segment"))
+	}
+	if c.Pruned {
+		term.Fprintf(w, "It has %s again. Correct keep and max_bytes before a capture uses it.\n", term.Count(r.Unpruned, "pruned segment"))
+	}
+}

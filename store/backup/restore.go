@@ -1,0 +1,270 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/internal/background"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/identity"
+	"github.com/moldtape/moldtape/store/internal/statement"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// RestoreOptions configure Restore.
+type RestoreOptions struct {
+	// Options are those of the new archive. Segments that are older than KeepLocal stay in the bucket.
+	bucket.Options
+
+	Pruned   bool                 // also restore the pruned segments of which a source has the file
+	By       string               // the user, for the audit log
+	Progress func(store.Progress) // in recordings; it may be nil
+}
+
+// Restored is the result of Restore, and the output of "restore --json".
+type Restored struct {
+	Newest     string        `json:"newest"` // the source whose audit log is continued
+	Time       time.Time     `json:"time"`   // of the last line of that log
+	Recordings int           `json:"recordings"`
+	Messages   uint64        `json:"messages"`
+	Holds      int           `json:"holds"`
+	Statements int           `json:"statements"`
+	InBucket   int           `json:"in_bucket"` // segments that have no local file
+	Unpruned   int           `json:"unpruned"`  // pruned segments that are restored
+	Faults     []store.Fault `json:"faults"`    // what is not restored
+	Notes      []string      `json:"notes"`
+}
+
+// Restore rebuilds one archive in the empty folder dir, from at least one backup or bucket. It only reads them.
+// The newest audit log says what the archive has had, and each file comes from any source that has it intact.
+// After an error or a crash, dir has all or nothing, and the next call uses the files that were copied.
+func Restore(ctx context.Context, from []*store.Archive, dir string, o RestoreOptions) (_ Restored, err error) {
+	r := &restoration{RestoreOptions: o, recordings: map[store.Ref]*rebuilt{}}
+	r.FS = from[0].Options().FS
+	r.now = from[0].Options().Clock().UTC()
+	r.sources, err = readSources(from)
+	if err != nil {
+		return Restored{}, err
+	}
+	if err := r.openTarget(dir); err != nil {
+		return Restored{}, err
+	}
+	defer func() { r.to.close(err) }()
+	newest := r.sources[0]
+	r.report = Restored{Newest: newest.name, Time: newest.last.Time, Notes: []string{}}
+	steps := []func(context.Context) error{r.addLog, r.addRecordings, r.addJournals, r.addManifests, r.addStatements, r.commit, r.check}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return Restored{}, err
+		}
+	}
+	return r.report, nil
+}
+
+// A restoration is one call of Restore.
+type restoration struct {
+	RestoreOptions
+	now     time.Time
+	sources []*source // the newest one first
+	to      *target
+	report  Restored
+
+	log         logged
+	lastJournal uint64
+	recordings  map[store.Ref]*rebuilt
+	damaged     []store.Ref // the recordings that have got a damaged file
+}
+
+func (r *restoration) openTarget(root string) (err error) {
+	dir := disk.Dir{FS: r.FS, Root: root}
+	recordings, _ := dir.List(disk.RecordingsDir) // The target reports an error.
+	if len(recordings) > 0 || !dir.Missing(disk.AuditFile) || !dir.Missing(disk.IncomingDir) {
+		return fmt.Errorf("%s has an archive already, which is never overwritten; name an empty folder", root)
+	}
+	model := disk.Dir{FS: r.FS, Root: dir.Path("..")} // It gives a new root its permissions.
+	if directories := r.directories(); len(directories) > 0 {
+		model = directories[0].dir
+	}
+	r.to, err = openTarget(model, root, r.MinFree)
+	if err != nil {
+		return err
+	}
+	r.to.room = &room{dir: dir, reserve: uint64(r.MinFree), advice: "name a larger disk, or set keep_local to leave old segments in the bucket"}
+	return nil
+}
+
+func (r *restoration) addFault(ref store.Ref, file string, seqs moldcast.Range, problem string) {
+	r.report.Faults = append(r.report.Faults, store.NewFault(ref, file, seqs, problem))
+}
+
+func (r *restoration) notef(format string, args ...any) {
+	r.report.Notes = append(r.report.Notes, fmt.Sprintf(format, args...))
+}
+
+// audit appends to the log of the new archive.
+func (r *restoration) audit(e store.AuditEntry) error {
+	e.Time = r.now
+	e.By = r.By
+	e.Node = r.Node
+	e.Reason = strings.ToValidUTF8(e.Reason[:min(len(e.Reason), history.MaxReason)], "")
+	return history.Append(r.to.dir, staged(disk.AuditFile), e)
+}
+
+// ancestors returns the sources that hold an earlier state of the restored archive, the newest one first.
+func (r *restoration) ancestors() []*source {
+	return slices.DeleteFunc(slices.Clone(r.sources), func(s *source) bool { return s.hasDiverged })
+}
+
+func (r *restoration) addRecordings(ctx context.Context) error {
+	for ref := range r.log.Refs {
+		r.recording(ref)
+	}
+	for _, s := range r.ancestors() {
+		for ref := range s.held {
+			r.recording(ref)
+		}
+	}
+	refs := slices.SortedFunc(maps.Keys(r.recordings), store.Ref.Compare)
+	if err := r.to.checkNames(refs); err != nil {
+		return err
+	}
+	meter := background.Meter{Progress: store.Progress{Total: uint64(len(r.recordings))}, Report: r.Progress}
+	for _, ref := range refs {
+		if err := r.recordings[ref].addFiles(ctx); err != nil {
+			return err
+		}
+		meter.Add(1)
+	}
+	return nil
+}
+
+// addStatements takes each file from a source in which its statement is sound, if there is one.
+func (r *restoration) addStatements(ctx context.Context) error {
+	sound, damaged := map[string]disk.Reader{}, map[string]disk.Reader{}
+	for _, s := range slices.Backward(r.ancestors()) {
+		chain, err := statement.Read(ctx, s.statements, func(store.Ref) bool { return false })
+		if err != nil {
+			return err
+		}
+		names, err := s.statements.List(disk.EvidenceDir)
+		if err != nil {
+			return err
+		}
+		for _, number := range disk.NumbersIn(names, statement.TextSuffix) {
+			files := sound
+			if hasFault(chain, number) {
+				files = damaged
+			}
+			for _, suffix := range statement.Suffixes {
+				if _, exists := slices.BinarySearch(names, statement.Name(number, suffix)); exists {
+					files[statement.Path(number, suffix)] = s.statements
+				}
+			}
+		}
+	}
+	best := damaged
+	maps.Copy(best, sound)
+	for name, files := range best {
+		if err := r.to.add(ctx, name, contentOf(disk.OpenerOf(files, name))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// commit adds the identity, and makes the folder an archive.
+func (r *restoration) commit(ctx context.Context) error {
+	id := identity.New()
+	var names []string
+	var earlier []byte // Its unknown members are kept.
+	for _, s := range slices.Backward(r.ancestors()) {
+		names = append(names, s.name)
+		if s.id != "" {
+			id.ID, _ = hex.DecodeString(s.id) // An ID has only such digits.
+		}
+		if s.identity != nil {
+			earlier = s.identity
+		}
+	}
+	id.LastJournal = r.lastJournal
+	// No source knows the last count, and a publisher ignores the acknowledgements of a lower one.
+	id.Starts = uint64(r.now.Unix())
+	if err := r.to.add(ctx, disk.IdentityFile, contentAt(bytes.NewReader(earlier))); err != nil {
+		return err
+	}
+	if err := identity.Write(r.to.stage(), id); err != nil {
+		return err
+	}
+	if err := r.audit(store.AuditEntry{Event: history.AuditRestore, Reason: "the archive is restored from " + strings.Join(names, " and ")}); err != nil {
+		return err
+	}
+	return r.to.commit()
+}
+
+// check reads the result as any other command does, and compares it with its audit log and with all sources.
+func (r *restoration) check(ctx context.Context) error {
+	a, err := bucket.Open(r.to.dir.Root, r.Options)
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	if len(r.damaged) > 0 { // This stores the damage, so that no list calls these recordings complete.
+		if _, err := verify.Run(ctx, a, slices.Compact(r.damaged), nil); err != nil {
+			r.notef("the damaged files are not checked: %v; run `moldtape verify`", err)
+		}
+	}
+	shared, err := a.Load(store.Audited)
+	if err != nil {
+		return err
+	}
+	chain, err := readChain(ctx, r.to.dir)
+	if err != nil {
+		return err
+	}
+	r.report.Statements = len(chain.Links)
+	found := slices.Concat(shared.Faults, shared.Unassigned, chain.Faults)
+	for _, v := range a.Views() {
+		found = append(found, slices.Concat(v.Sealed().Differences, v.JournalFaults())...)
+		r.report.Recordings++
+		r.report.Messages += v.Info().Messages
+		if v.Protection().Hold != nil {
+			r.report.Holds++
+		}
+	}
+	isReported := map[string]bool{}
+	for _, f := range r.report.Faults {
+		isReported[f.File] = true
+	}
+	found = slices.DeleteFunc(found, func(f store.Fault) bool { return isReported[f.File] })
+	for _, s := range r.sources {
+		r.compare(a, s)
+	}
+	r.report.Faults = verdict.Union(r.report.Faults, found)
+	return nil
+}
+
+// compare reports the messages that a source has, and that the result lacks.
+func (r *restoration) compare(a *store.Archive, s *source) {
+	if s.hasDiverged {
+		r.notef("%s has another history of this archive, up to %s; its later recordings, holds and statements are not restored", s.name, s.last.Time.Format(time.RFC3339))
+	}
+	for _, ref := range slices.SortedFunc(maps.Keys(s.held), store.Ref.Compare) {
+		v := a.Loaded(ref)
+		known := moldcast.SetOf(slices.Concat(v.Coverage(), v.Pruned()))
+		lacking := moldcast.SetOf(known.Missing(s.held[ref]...))
+		if lacking.Len() > 0 && !slices.Contains(r.damaged, ref) {
+			r.addFault(ref, ref.Dir(), lacking.Bounds(), "a source has them in a file that does not fit the restored audit log; run `moldtape repair DATE --from "+s.name+"`, or restore from that source alone")
+		}
+	}
+}

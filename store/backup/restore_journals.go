@@ -1,0 +1,119 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/identity"
+	"github.com/moldtape/moldtape/store/internal/journal"
+)
+
+// A journalCopy is a journal of a backup.
+type journalCopy struct {
+	header journal.Header
+	file   content
+}
+
+// addJournals copies the longest form of each journal that was not sealed.
+func (r *restoration) addJournals(ctx context.Context) error {
+	longest := map[uint64]journalCopy{}
+	for _, s := range r.directories() {
+		id, _ := identity.Read(s.dir) // Its count shows a lost journal that the log does not name yet.
+		r.lastJournal = max(r.lastJournal, id.LastJournal)
+		if err := s.findJournals(longest); err != nil {
+			return err
+		}
+	}
+	numbers := slices.Sorted(maps.Keys(longest))
+	r.lastJournal = slices.Max(append(numbers, r.lastJournal))
+	for _, number := range numbers {
+		var err error
+		if name := disk.JournalName(number); r.log.isSealed[name] {
+			err = r.salvage(ctx, longest[number])
+		} else {
+			err = r.to.add(ctx, name, longest[number].file)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findJournals adds those that are longer than the known ones, or as long and intact.
+func (s *source) findJournals(longest map[uint64]journalCopy) error {
+	isDamaged := map[string]bool{}
+	for _, v := range s.archive.Views() {
+		for _, f := range v.JournalFaults() {
+			isDamaged[f.File] = true
+		}
+	}
+	dir := s.dir
+	numbers, err := dir.Numbers(disk.JournalDir, "")
+	for _, number := range numbers {
+		header, err := readHeader(dir, number)
+		if err != nil {
+			return err
+		}
+		if header.Growing {
+			return fmt.Errorf("another process records into %s; stop it first", dir.Root)
+		}
+		name, known := disk.JournalName(number), longest[number].header.Length
+		if header.Length > known || header.Length == known && !isDamaged[name] {
+			longest[number] = journalCopy{header, fileOf(dir, name)}
+		}
+	}
+	return err
+}
+
+// salvage keeps the messages of a journal whose segments were lost before their upload. They get a new
+// number, so that the audit log still shows what else those segments had.
+func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
+	runs := slices.DeleteFunc(slices.Clone(j.header.Runs), func(run journal.SlotRun) bool {
+		secured := moldcast.SetOf(r.recording(run.Ref).secured)
+		return moldcast.CountIn(secured.Ranges(), run.Stored) >= run.Messages
+	})
+	if len(runs) == 0 {
+		return nil
+	}
+	r.lastJournal++
+	sealed := store.AuditEntry{Event: history.AuditSealed, File: disk.JournalName(r.lastJournal), Reason: "a backup had this journal under an earlier number"}
+	a, err := r.openAlone(ctx, sealed.File, j.file)
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	if err := a.Seal(ctx, nil); err != nil {
+		return err
+	}
+	for _, run := range runs {
+		for _, f := range a.Loaded(run.Ref).Segments() {
+			if err := r.to.add(ctx, f.Name, contentOf(f.Open)); err != nil {
+				return err
+			}
+			r.recording(run.Ref).list(sought{info: f.Info})
+			sealed.Recordings = append(sealed.Recordings, history.ListedOf(f.Info))
+		}
+	}
+	return r.audit(sealed)
+}
+
+// openAlone returns an archive with only one journal. The commit deletes it.
+func (r *restoration) openAlone(ctx context.Context, name string, file content) (*store.Archive, error) {
+	const folder = "salvage"
+	root := r.to.stage().Path(folder)
+	if err := r.FS.RemoveAll(root); err != nil {
+		return nil, err
+	}
+	if err := r.to.write(ctx, path.Join(folder, name), file); err != nil {
+		return nil, err
+	}
+	return store.OpenWriter(root, store.Options{FS: r.FS, Clock: r.Clock, Node: r.Node, Batch: true})
+}

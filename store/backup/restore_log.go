@@ -1,0 +1,81 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/inventory"
+)
+
+// logged is what the restored audit log says.
+type logged struct {
+	*inventory.Log
+	isSealed map[string]bool               // by the name of a journal
+	actions  map[string][]store.AuditEntry // the holds and snapshots of each recording
+	target   string                        // the folder of the last upload
+}
+
+func (l *logged) apply(e store.AuditEntry, offset int64) {
+	l.Apply(e, offset)
+	switch e.Event {
+	case history.AuditSealed:
+		l.isSealed[e.File] = true
+	case history.AuditUploaded:
+		l.target = e.File
+	case history.AuditHold, history.AuditSnapshot, history.AuditSnapshotRemoved:
+		l.actions[e.Session] = append(l.actions[e.Session], e)
+	}
+}
+
+// addLog copies the newest audit log, and finds the sources that it does not continue.
+func (r *restoration) addLog(ctx context.Context) error {
+	if err := r.to.add(ctx, disk.AuditFile, contentAt(bytes.NewReader(r.sources[0].log))); err != nil {
+		return err
+	}
+	if err := r.mendLog(); err != nil {
+		return err
+	}
+	log, err := r.to.stage().ReadFile(disk.AuditFile, math.MaxInt64)
+	if err != nil {
+		return err
+	}
+	for _, s := range r.sources {
+		s.hasDiverged = !s.precedes(log)
+	}
+	r.log = logged{Log: inventory.NewLog(), isSealed: map[string]bool{}, actions: map[string][]store.AuditEntry{}}
+	if err := new(history.Follower).Read(r.to.stage(), func() {}, r.log.apply); err != nil {
+		return err
+	}
+	r.lastJournal = r.log.LastJournal()
+	hasTarget := slices.ContainsFunc(r.sources, func(s *source) bool { return s.name == r.log.target })
+	if r.log.target != "" && !hasTarget {
+		r.notef("the archive has uploaded to %s, which may be newer; unless that is lost, restore with it as a further --from", r.log.target)
+	}
+	return nil
+}
+
+// mendLog takes its damaged lines from the other sources.
+func (r *restoration) mendLog() error {
+	mended, err := history.Restore(r.to.dir, staged(disk.AuditFile), func() (copies []history.Copy) {
+		for _, s := range r.sources {
+			open := func() (vfs.File, error) { return vfs.NewMemFile(s.log), nil }
+			copies = append(copies, history.Copy{Name: s.name, End: int64(len(s.log)), Open: open})
+		}
+		return copies
+	})
+	for _, lines := range mended {
+		for _, e := range lines.Entries() {
+			if err := r.audit(e); err != nil {
+				return err
+			}
+		}
+	}
+	return err
+}

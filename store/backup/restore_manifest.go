@@ -1,0 +1,101 @@
+package backup
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/snapshot"
+)
+
+// directories returns the ancestors that have manifests, snapshots and journals.
+func (r *restoration) directories() []*source {
+	return slices.DeleteFunc(r.ancestors(), (*source).isBucket)
+}
+
+// hold returns the hold in the audit log, or else one of a manifest that this log has lost.
+func (r *rebuilt) hold() *store.Hold {
+	name := r.ref.String()
+	if hold := r.log.Holds[name]; hold != nil {
+		return hold
+	}
+	for _, s := range r.directories() {
+		hold := s.archive.Loaded(r.ref).Sealed().Hold
+		isItsLine := func(e store.AuditEntry) bool { return e.Event == history.AuditHold && e.Reason == hold.Reason }
+		if hold != nil && !slices.ContainsFunc(r.log.actions[name], isItsLine) {
+			return hold
+		}
+	}
+	return nil
+}
+
+// addSnapshots copies the snapshots that the log has not removed or replaced.
+func (r *rebuilt) addSnapshots(ctx context.Context) error {
+	last := map[string]store.AuditEntry{}
+	for _, e := range r.log.actions[r.ref.String()] {
+		last[e.File] = e
+	}
+	for _, from := range r.directories() {
+		v := from.archive.Loaded(r.ref)
+		for seq, s := range v.Sealed().Snapshots {
+			name := r.ref.File(disk.SnapshotName(seq))
+			if s == nil || r.to.has(name) {
+				continue
+			}
+			e, isLogged := last[name]
+			isCurrent := !isLogged || e.Event == history.AuditSnapshot && e.SHA256 == s.Sum
+			if !isCurrent || snapshot.Check(v, seq) != nil {
+				continue
+			}
+			if err := r.to.add(ctx, name, fileOf(from.dir, name)); err != nil {
+				return err
+			}
+			r.wanted.Snapshots[seq] = s
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(last)) {
+		if last[name].Event == history.AuditSnapshot && !r.to.has(name) {
+			r.addFault(r.ref, name, moldcast.Range{}, "no backup has an intact copy of this snapshot, and a bucket has no snapshots")
+		}
+	}
+	return nil
+}
+
+func (r *restoration) addManifests(ctx context.Context) error {
+	for _, recording := range r.recordings {
+		if err := recording.addManifest(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *rebuilt) addManifest(ctx context.Context) error {
+	name := r.ref.File(disk.ManifestFile)
+	base, lines := r.baseManifest(name)
+	changes := base.ChangesTo(&r.wanted)
+	if base.Size() == 0 && len(changes) == 0 {
+		return nil
+	}
+	if err := r.to.add(ctx, name, lines); err != nil {
+		return err
+	}
+	return r.to.appendTo(name, changes, r.now)
+}
+
+// baseManifest returns the newest manifest that can be continued, or an empty one. No later line ends a removal.
+func (r *rebuilt) baseManifest(name string) (*history.Manifest, content) {
+	for _, s := range r.directories() {
+		m, err := new(history.Manifest).Continue(s.dir, name)
+		endsRemoval := slices.ContainsFunc(slices.Collect(maps.Keys(m.Removed)), func(n uint64) bool { return !r.wanted.Removed[n] })
+		if err == nil && !m.IsBroken() && !endsRemoval {
+			return m, linesOf(s.dir, name, m.Size())
+		}
+	}
+	return new(history.Manifest), contentAt(strings.NewReader(""))
+}

@@ -1,0 +1,272 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/bucket/s3test"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/retention"
+)
+
+const bucketURL = "s3://" + s3test.Plain
+
+func startBucket(t *testing.T) *s3test.Server {
+	server := s3test.Start(t)
+	for _, variable := range server.Env() {
+		name, value, _ := strings.Cut(variable, "=")
+		t.Setenv(name, value)
+	}
+	return server
+}
+
+func restoreWith(d *Disk, o RestoreOptions, to string, from ...string) (Restored, error) {
+	o.Options.Options = d.Options
+	var sources []*store.Archive
+	for _, name := range from {
+		a := Must(bucket.Open(name, o.Options))
+		defer a.Close()
+		sources = append(sources, a)
+	}
+	return Restore(Ctx, sources, to, o)
+}
+
+func restore(d *Disk, to string, from ...string) Restored {
+	return Must(restoreWith(d, RestoreOptions{}, to, from...))
+}
+
+// upload seals and uploads the archive /a.
+func upload(d *Disk, url string, keepLocal time.Duration) error {
+	Check(record(d, func(a *store.Archive) { Check(a.Seal(Ctx, nil)) }))
+	a := Must(bucket.Open("/a", bucket.Options{Options: d.Options, URL: url, KeepLocal: keepLocal}))
+	defer a.Close()
+	return bucket.Upload(Ctx, a, nil)
+}
+
+func record(d *Disk, change func(*store.Archive)) error {
+	a := d.Writer()
+	change(a)
+	return a.Close()
+}
+
+func addSegment(d *Disk, first, next Seq) {
+	Check(record(d, func(a *store.Archive) { AddSegment(a, Day1, first, next) }))
+}
+
+func messagesIn(t *testing.T, d *Disk, dir string, ref store.Ref) string {
+	a := Must(bucket.Open(dir, bucket.Options{Options: d.Options}))
+	defer a.Close()
+	return fmt.Sprint(ReadAll(t, Must(a.View(ref))).Ranges())
+}
+
+func TestARestoreTakesTheNewestStateInAnyOrder(t *testing.T) {
+	for _, from := range [][]string{{"/a"}, {"/a", "/b"}, {"/b", "/a"}} {
+		d := changedSinceBackup(t)
+		Equal(t, "faults", restore(d, "/r", from...).Faults, "[]")
+		Equal(t, "state", stateOf(t, d, "/r"), stateOf(t, d, "/a"))
+		mirror(t, d, "/r", "/b")
+	}
+}
+
+func TestARestoreTakesEachFileFromASourceThatHasItIntact(t *testing.T) {
+	for _, name := range []string{disk.AuditFile, disk.IdentityFile, Day1.File("000001.sst"), Day1.File(disk.ManifestFile), Day1.File("snapshots/5"), "journal/000003"} {
+		for harm, do := range map[string]func(*Disk){
+			"deleted": func(d *Disk) { Check(d.Remove("/a/" + name)) },
+			"flipped": func(d *Disk) { d.Flip(name, 8*max(len(d.Read(name))/2, len(d.Read(name))-2000)) },
+		} {
+			d := Sample()
+			mirror(t, d, "/a", "/b")
+			do(d)
+			Equal(t, name+" "+harm, restore(d, "/r", "/a", "/b").Faults, "[]")
+			Equal(t, name+" "+harm, stateOf(t, d, "/r"), stateOf(t, d, "/b"))
+			if len(restore(d, "/alone", "/a").Faults) == 0 {
+				Equal(t, name+" "+harm+", without a fault", stateOf(t, d, "/alone"), stateOf(t, d, "/b"))
+			}
+		}
+	}
+}
+
+func TestAnInterruptedRestoreLeavesAllOrNothing(t *testing.T) {
+	d := Sample()
+	var crashes []*Disk
+	d.Before(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpRename {
+			crashes = append(crashes, d.Crash(50))
+		}
+		return nil
+	})
+	restore(d, "/r", "/a")
+	for _, crashed := range crashes {
+		if _, err := restoreWith(crashed, RestoreOptions{}, "/r", "/a"); err != nil && !strings.Contains(err.Error(), "has an archive already") {
+			t.Fatal(err)
+		}
+		Equal(t, "state", stateOf(t, crashed, "/r"), stateOf(t, crashed, "/a"))
+	}
+}
+
+func TestARestoreNeitherOverwritesNorMixesArchives(t *testing.T) {
+	d := Sample()
+	Must(vfs.Clone(Sample().MemFS, d.MemFS, "/a", "/other"))
+	_, err := restoreWith(d, RestoreOptions{}, "/other", "/a")
+	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "has an archive already"), true)
+	_, err = restoreWith(d, RestoreOptions{}, "/r", "/a", "/other")
+	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "different archives"), true)
+}
+
+func TestPrunedSegmentsReturnOnlyOnRequest(t *testing.T) {
+	d := NewDisk()
+	addSegment(d, 1, 101)
+	addSegment(d, 101, 201)
+	mirror(t, d, "/a", "/b")
+	before := stateOf(t, d, "/a")
+	Check(record(d, func(a *store.Archive) { Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")) }))
+	mirror(t, d, "/a", "/b")
+	Equal(t, "faults", restore(d, "/without", "/b").Faults, "[]")
+	Equal(t, "without the option", stateOf(t, d, "/without"), stateOf(t, d, "/a"))
+
+	r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/with", "/b"))
+	Equal(t, "unpruned, faults", []int{r.Unpruned, len(r.Faults)}, "[2 0]")
+	Equal(t, "with the option", stateOf(t, d, "/with"), before)
+	mirror(t, d, "/with", "/b")
+	restore(d, "/again", "/b", "/a")
+	Equal(t, "after the next loss", stateOf(t, d, "/again"), before)
+}
+
+func TestMovedSegmentsReturnFromTheBackupOrTheBucket(t *testing.T) {
+	server, d := startBucket(t), NewDisk()
+	addSegment(d, 1, 101)
+	mirror(t, d, "/a", "/b")
+	want := stateOf(t, d, "/a")
+	Check(upload(d, bucketURL, time.Nanosecond))
+	Must(run(d, "/a", "/b"))
+	Equal(t, "faults without any file", len(restore(d, "/none", "/a").Faults), 1)
+	Equal(t, "faults with the bucket", restore(d, "/fetched", bucketURL).Faults, "[]")
+	r := Must(restoreWith(d, RestoreOptions{Options: bucket.Options{KeepLocal: time.Nanosecond}}, "/small", "/b", bucketURL))
+	Equal(t, "left in the bucket", []any{r.InBucket, r.Faults, messagesIn(t, d, "/small", Day1)}, "[1 [] [1..100]]")
+
+	for _, o := range server.Objects(s3test.Plain, "") {
+		server.Remove(s3test.Plain, o.Key)
+	}
+	Equal(t, "faults with the backup", restore(d, "/restored", "/b").Faults, "[]")
+	Check(d.RemoveAll("/a"))
+	Must(run(d, "/b", "/a"))
+	for _, dir := range []string{"/fetched", "/restored", "/a"} {
+		Equal(t, dir, stateOf(t, d, dir), want)
+	}
+	Check(upload(d, bucketURL, 0))
+	Equal(t, "in the new bucket", messagesIn(t, d, bucketURL, Day1), "[1..100]")
+}
+
+func TestARestoreKeepsThePrunesOfTheNodeAndOfTheBucket(t *testing.T) {
+	startBucket(t)
+	for i, pruned := range []string{"/a", bucketURL + "/1"} {
+		d, url := NewDisk(), fmt.Sprint(bucketURL, "/", i)
+		addSegment(d, 1, 101)
+		Must(run(d, "/a", "/b"))
+		Check(upload(d, url, time.Nanosecond))
+		Must(run(d, "/a", "/b"))
+		a := Must(bucket.Open(pruned, bucket.Options{Options: d.Options}))
+		Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test"))
+		Check(a.Close())
+		addSegment(d, 101, 201)
+		Check(upload(d, url, 0))
+		Equal(t, "faults", restore(d, "/r", url, "/b").Faults, "[]")
+		Equal(t, "messages", messagesIn(t, d, "/r", Day1), "[101..200]")
+		Must(restoreWith(d, RestoreOptions{Pruned: true}, "/all", url, "/b"))
+		Equal(t, "with the pruned ones", messagesIn(t, d, "/all", Day1), "[1..200]")
+	}
+}
+
+// The backup has the first half of a journal with two recordings. The disk dies after each write of the next upload.
+func TestARestoreHasAllThatHasReachedASource(t *testing.T) {
+	server := startBucket(t)
+	for writes, isDone := int64(0), false; !isDone; writes++ {
+		d, url := NewDisk(), fmt.Sprint(bucketURL, "/", writes)
+		addSegment(d, 1, 101)
+		Check(upload(d, url, 0))
+		Check(record(d, func(a *store.Archive) {
+			first, second := Must(a.Record(Day1)), Must(a.Record(Day2))
+			Fill(first, 101, 151)
+			Fill(second, 1, 51)
+			Check(a.Flush(Ctx))
+			Must(vfs.Clone(d.Crash(100).MemFS, d.MemFS, "/a", "/b"))
+			Fill(first, 151, 201)
+			Fill(second, 51, 91)
+			Check(errors.Join(first.Close(), second.Close(), a.Seal(Ctx, nil), a.Hold(Day1, "case 7", "test")))
+		}))
+		var count atomic.Int64
+		server.Intercept(func(r s3test.Request) s3test.Fate {
+			if r.Method == "PUT" && count.Add(1) > writes {
+				return s3test.Forbid
+			}
+			return s3test.Pass
+		})
+		isDone = upload(d, url, 0) == nil
+		server.Intercept(nil)
+		has := func(suffix string) bool {
+			return slices.ContainsFunc(server.Objects(s3test.Plain, suffix), func(o s3test.Object) bool { return strings.HasPrefix(o.Key, fmt.Sprint(writes, "/")) })
+		}
+		id := Must(d.Reader().ID())
+		Check(d.RemoveAll("/a"))
+
+		r := restore(d, "/a", "/b", url)
+		what := fmt.Sprint("after ", writes, " writes, with ", r.Faults)
+		Equal(t, what, messagesIn(t, d, "/a", Day1), map[bool]string{false: "[1..150]", true: "[1..200]"}[has("-201.sst")])
+		Equal(t, what, messagesIn(t, d, "/a", Day2), map[bool]string{false: "[1..50]", true: "[1..90]"}[has("-91.sst")])
+		knowsOfLoss := has(".copy") && !has("-91.sst")
+		Equal(t, what+": hold, faults, sound", []bool{r.Holds == 1, len(r.Faults) > 0, d.Verify().Verdict.Sound()}, []bool{has(".copy"), knowsOfLoss, !knowsOfLoss})
+
+		before := server.Objects(s3test.Plain, ".sst")
+		server.Requests()
+		addSegment(d, 201, 301)
+		Check(record(d, func(a *store.Archive) {
+			Repair(a, Day1)
+			Repair(a, Day2)
+		}))
+		Check(upload(d, url, 0))
+		for _, request := range server.Requests() {
+			if slices.ContainsFunc(before, func(o s3test.Object) bool { return request.Is("PUT", o.Key) }) {
+				t.Errorf("%s: %s is uploaded twice", what, request.Path)
+			}
+		}
+		Equal(t, what+": ID", Must(d.Reader().ID()), id)
+		Equal(t, what+": in the bucket", messagesIn(t, d, url, Day1), "[1..300]")
+		stateOf(t, d, "/a")
+		reader := Must(bucket.Open(url, bucket.Options{}))
+		Equal(t, what+": the bucket awaits more", Must(reader.Load(store.Audited)).IsPending, false)
+		Check(reader.Close())
+		Equal(t, what+": faults of the next backup", Must(run(d, "/a", "/b")).Faults, "[]")
+		Equal(t, what+": faults of the next restore", restore(d, "/again", url).Faults, "[]")
+	}
+}
+
+func TestARestoreNamesAnotherHistory(t *testing.T) {
+	startBucket(t)
+	d := NewDisk()
+	addSegment(d, 1, 101)
+	Must(run(d, "/a", "/old"))
+	addSegment(d, 101, 201)
+	Check(errors.Join(upload(d, bucketURL, 0), d.RemoveAll("/a")))
+	Must(run(d, "/old", "/a"))
+	addSegment(d, 201, 301)
+	Check(upload(d, bucketURL, time.Nanosecond))
+	Equal(t, "in the bucket", messagesIn(t, d, bucketURL, Day1), "[1..300]")
+
+	_, err := restoreWith(d, RestoreOptions{}, "/r", bucketURL)
+	newest := bucketURL + "/" + Must(d.Reader().ID())
+	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), newest), true)
+	r := restore(d, "/r", "/old", newest)
+	Equal(t, "restored", messagesIn(t, d, "/r", Day1), "[1..100 201..300]")
+	Equal(t, "not restored", []any{len(r.Faults), r.Faults[0].Seqs()}, "[1 101..200]")
+}
