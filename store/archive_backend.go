@@ -39,8 +39,8 @@ type Backend interface {
 	// so it runs before View.Change. For a dry run it reads no content.
 	Keeps(ctx context.Context, f File, dryRun bool) (reason string, err error)
 
-	// Remove logs the entry and deletes a segment. It runs within View.Change.
-	Remove(context.Context, File, AuditEntry) error
+	// Remove logs the entry and deletes a segment. Only Change.Remove calls it, with a reason that holds.
+	Remove(context.Context, File, AuditEntry, disk.Reason) error
 }
 
 // NotUploaded is the reason of Backend.Keeps for a segment whose upload is not proved.

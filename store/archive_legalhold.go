@@ -30,6 +30,14 @@ type Protection struct {
 	LostEntries *Fault
 }
 
+// Err is nil unless the recording is on hold, or its damaged manifest may hide a hold.
+func (p Protection) Err() error {
+	if p.Hold == nil {
+		return p.Damaged
+	}
+	return cmp.Or(p.Damaged, ErrOnHold)
+}
+
 // Protection returns what the last refresh has found. Only within Change is it certain.
 func (v *View) Protection() Protection {
 	s := v.Sealed()

@@ -377,3 +377,23 @@ func TestARestoredFileIsReadWithoutAnotherVerification(t *testing.T) {
 		Check(errors.Join(running.Close(), later.Close()))
 	}
 }
+
+func TestASealKeepsAnEarlierAttemptThatHasMoreThanItsJournal(t *testing.T) {
+	for _, isDamaged := range []bool{false, true} {
+		d := Sample()
+		sealed := d.Crash(100)
+		a := sealed.Writer()
+		Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
+		attempt := sealed.Read(Day1.File("000003.sst"))
+		d.Write(Day1.File("000003.sst"), attempt)
+		if isDamaged {
+			d.Flip("journal/000003", 8*(len(d.Read("journal/000003"))-10_000))
+		}
+		a = d.Writer()
+		Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
+		isKept := slices.ContainsFunc(Must(d.List("/a/"+Day1.Dir())), func(name string) bool {
+			return strings.HasPrefix(name, "000003") && bytes.Equal(d.Read(Day1.File(name)), attempt)
+		})
+		Equal(t, "kept", isKept, isDamaged)
+	}
+}

@@ -38,29 +38,29 @@ func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason stri
 
 // Remove writes the audit log first, because only that explains a missing file. The removal
 // takes effect in the manifest. For a pruned segment, it finishes an interrupted removal.
-func (d *directory) Remove(_ context.Context, f File, e AuditEntry) error {
+func (d *directory) Remove(_ context.Context, f File, e AuditEntry, why disk.Reason) error {
 	s := f.segment
-	if err := d.logRemoval(s, func() error { return d.Write(&e, nil, nil) }); err != nil {
+	if err := d.logRemoval(s, why, func() error { return d.Write(&e, nil, nil) }); err != nil {
 		return err
 	}
 	if f.Current().State != Pruned {
 		line := history.Entry{Removed: s.Info}
-		if err := d.logRemoval(s, func() error { return s.view.appendLine(line) }); err != nil {
+		if err := d.logRemoval(s, why, func() error { return s.view.appendLine(line) }); err != nil {
 			return err
 		}
 	}
-	return d.disk.RemoveDurably(s.name)
+	return d.disk.RemoveDurably(s.name, why)
 }
 
 // logRemoval writes a line about the removal of s. If the disk has no room even
 // for that line, the file is deleted first. After a crash in between, a
 // verification reports the file as missing.
-func (d *directory) logRemoval(s *storedSegment, write func() error) error {
+func (d *directory) logRemoval(s *storedSegment, why disk.Reason, write func() error) error {
 	if err := write(); !disk.IsFull(err) {
 		return err
 	}
 	d.archive.tables.Remove(s)
-	if err := d.disk.Remove(s.name); err != nil {
+	if err := d.disk.Drop(s.name, "", why); err != nil {
 		return err
 	}
 	return write()

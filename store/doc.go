@@ -61,6 +61,9 @@
 //
 // # From the files to a verdict
 //
+// Only disk.Dir.Drop removes or replaces a journal, a segment or a snapshot. It needs one of two reasons: the
+// file is deleted on purpose and has no hold, or all that is readable in it has a verified copy.
+//
 // A [Backend] lists, reads, writes and deletes. It collects what the audit log, the descriptions
 // and the files say about each segment, and passes that to inventory.Compare. The result is a
 // [Sealed] value, which replaces the one of the View. A job sees it as a list of [File] values,

@@ -40,11 +40,18 @@ func (c *Change) Append(e history.Entry) error { return c.view.appendLine(e) }
 // Audit appends an entry to the audit log, as Archive.Audit does.
 func (c *Change) Audit(e AuditEntry) error { return c.view.archive.Audit(e) }
 
-// Remove deletes a segment and logs the entry. The caller has checked Protection, and
+// Deletion is the reason for deleting a file of the recording on purpose. It holds unless the recording is protected.
+func (c *Change) Deletion() disk.Reason { return disk.Deleted(c.Protection().Err()) }
+
+// Remove deletes a segment and logs the entry, unless the recording is protected. The caller
 // has called Backend.Keeps before the Change.
 func (c *Change) Remove(ctx context.Context, f File, e AuditEntry) error {
 	a := c.view.archive
-	return a.backend.Remove(ctx, f, a.stamped(e))
+	why := c.Deletion()
+	if err := why.Allows(f.Name); err != nil {
+		return err
+	}
+	return a.backend.Remove(ctx, f, a.stamped(e), why)
 }
 
 // Leftovers lists the pruned segments that still have a file, because their removal

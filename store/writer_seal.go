@@ -73,7 +73,17 @@ func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure er
 		return err
 	}
 	besideCapture := !j.dir.archive.opts.Batch
-	return j.Remove(ctx, besideCapture, func() { j.dir.journals.close(j) })
+	return j.Remove(ctx, disk.Copied(j.checkReplaced()), besideCapture, func() { j.dir.journals.close(j) })
+}
+
+// checkReplaced fails unless the manifests list a segment of this very journal for each run.
+func (j *openJournal) checkReplaced() error {
+	for _, r := range j.runs {
+		if r.view.Sealed().file(r.id()).Journal != j.Magic {
+			return fmt.Errorf("%v has no segment with its messages", r.view.ref)
+		}
+	}
+	return nil
 }
 
 // seal makes sure that a durable segment has replaced the run.
@@ -101,7 +111,7 @@ func (r *run) seal(ctx context.Context, m *background.Meter) error {
 	if err != nil {
 		return err
 	}
-	if err := dir.Publish(temp, name); err != nil {
+	if err := dir.Replace(temp, name, disk.Copied(r.protectUnlisted(name, s.Summary))); err != nil {
 		return err
 	}
 	if err := v.appendLine(history.Entry{Sealed: &s}); err != nil {
@@ -112,6 +122,25 @@ func (r *run) seal(ctx context.Context, m *background.Meter) error {
 		level = slog.LevelDebug
 	}
 	v.archive.opts.Log.Log(ctx, level, "segment sealed", "recording", v.ref, "segment", disk.SegmentName(s.Number), "messages", s.Messages, "bytes", s.Size)
+	return nil
+}
+
+// protectUnlisted makes sure that a new segment replaces only an earlier attempt that has nothing more.
+// The journal may have been damaged since then, and after a restore a number may be used twice.
+func (r *run) protectUnlisted(name string, s segment.Summary) error {
+	dir := r.journal.dir.disk
+	if dir.Missing(name) {
+		return nil
+	}
+	old, err := segment.ReadSeal(dir.Opener(name))
+	if err == nil && old.Journal == s.Journal && old.Totals == s.Totals {
+		return nil
+	}
+	aside, err := dir.SetAside(name)
+	if err != nil {
+		return err
+	}
+	r.view.archive.opts.Log.Warn("another file had the name of a new segment, and is kept under another name", "file", dir.Path(aside))
 	return nil
 }
 

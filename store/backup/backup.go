@@ -108,6 +108,11 @@ func (j *job) checkContinues(ctx context.Context, m *moment) error {
 		return fmt.Errorf("%s does not continue %s: that is another archive, or one of them was changed, is damaged or has gone back in time; keep that copy, verify both, and back up into an empty folder",
 			j.from.Path(disk.AuditFile), j.to.dir.Path(disk.AuditFile))
 	}
+	return j.checkHasJournals()
+}
+
+// checkHasJournals fails unless the original has stored or pruned each message in the journals of the copy.
+func (j *job) checkHasJournals() error {
 	for _, run := range j.to.runs {
 		if countKnown(j.archive.Loaded(run.Ref), run.Stored) < run.Messages {
 			return fmt.Errorf("%s has lost messages that the copy has; run `moldtape repair %v --from %s`", j.from.Root, run.Ref, j.to.dir.Root)
@@ -149,7 +154,7 @@ func (j *job) removeSealedJournals(m *moment) error {
 		if m.shared[name] != nil {
 			continue
 		}
-		if err := j.to.dir.RemoveDurably(name); err != nil {
+		if err := j.to.dir.RemoveDurably(name, disk.Copied(j.checkHasJournals())); err != nil {
 			return err
 		}
 	}

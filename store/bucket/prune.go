@@ -47,7 +47,7 @@ func (c *catalog) Keeps(ctx context.Context, f store.File, dryRun bool) (reason 
 
 // Remove deletes every version of a segment. The seal stays, so that readers can
 // distinguish pruned messages from lost ones.
-func (c *catalog) Remove(ctx context.Context, f store.File, e store.AuditEntry) error {
+func (c *catalog) Remove(ctx context.Context, f store.File, e store.AuditEntry, _ disk.Reason) error {
 	versions, locked, err := c.versionsOf(ctx, f)
 	if err != nil {
 		return err

@@ -278,8 +278,7 @@ func (u *uploader) isDueForRemoval(f store.File) bool {
 	if f.State != store.Uploaded || !u.isInTarget(f) {
 		return false
 	}
-	p := f.View.Protection()
-	return u.isOld(f.View.Archive(), f.Sealed) && p.Hold == nil && p.Damaged == nil
+	return u.isOld(f.View.Archive(), f.Sealed) && f.View.Protection().Err() == nil
 }
 
 func (u *uploader) isOld(a *store.Archive, sealed time.Time) bool {
@@ -294,11 +293,11 @@ func (u *uploader) removeLocalCopy(ctx context.Context, f store.File) error {
 	}
 	dir, _ := f.View.Archive().Disk()
 	return f.View.Change(func(c *store.Change) error {
-		if c.Protection().Hold != nil {
+		if c.Protection().Err() != nil {
 			return nil
 		}
 		// The file goes first, which works on a full disk. Readers then use the bucket.
-		if err := dir.RemoveDurably(f.Name); err != nil {
+		if err := dir.RemoveDurably(f.Name, disk.Copied(nil)); err != nil { // secure has read the copy back.
 			return err
 		}
 		upload.Moved = true

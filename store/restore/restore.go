@@ -106,7 +106,7 @@ func (r restorer) restore(ctx context.Context, from store.File, source string) e
 		if err := dir.Mkdir(v.Ref().Dir()); err != nil {
 			return err
 		}
-		if err := dir.Publish(temp, r.file.Name); err != nil {
+		if err := dir.Replace(temp, r.file.Name, disk.Copied(nil)); err != nil { // Only a damaged form of the copy can be there.
 			return err
 		}
 		return r.list(c, info)

@@ -128,3 +128,13 @@ func TestAHoldCoversWhatReplacesItsRecording(t *testing.T) {
 		Check(errors.Join(a.Close(), user.Close()))
 	}
 }
+
+func TestNoCallerCanRemoveAHeldSegment(t *testing.T) {
+	d := Sample()
+	a := d.Reader()
+	defer a.Close()
+	v := Must(a.View(Day1))
+	err := v.Change(func(c *store.Change) error { return c.Remove(Ctx, v.Segments()[0], store.AuditEntry{}) })
+	Equal(t, "refused", errors.Is(err, store.ErrOnHold), true)
+	Equal(t, "messages", ReadAll(t, v).Count(), SampleEnd-1)
+}

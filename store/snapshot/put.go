@@ -152,7 +152,8 @@ func (d *draft) publish(c *store.Change, e store.AuditEntry) error {
 		*s = *old
 		return nil
 	}
-	if err := d.dir.Publish(d.temp, fileName(v, s.Seq)); err != nil {
+	// A listed file of that name is a damaged form of the draft. Any other was removed, or never stored.
+	if err := d.dir.Replace(d.temp, fileName(v, s.Seq), disk.Copied(nil)); err != nil {
 		return err
 	}
 	if err := audit(c, e, s); err != nil {

@@ -64,17 +64,18 @@ func audit(c *store.Change, e store.AuditEntry, s *history.Snapshot) error {
 
 // Remove removes the snapshot at seq. Errors wrap ErrNone or store.ErrOnHold.
 func Remove(v *store.View, seq moldcast.Seq, by string) error {
-	return v.Change(func(c *store.Change) error {
-		if p := c.Protection(); p.Hold != nil || p.Damaged != nil {
-			return fmt.Errorf("%v: %w", v.Ref(), cmp.Or(p.Damaged, store.ErrOnHold))
-		}
-		return RemoveWithin(c, seq, by, "")
-	})
+	if err := store.PlaceDueHolds(v.Archive(), []*store.View{v}); err != nil {
+		return err
+	}
+	return v.Change(func(c *store.Change) error { return RemoveWithin(c, seq, by, "") })
 }
 
-// RemoveWithin is Remove for a caller that has checked the protection of the recording.
+// RemoveWithin is Remove within a Change.
 func RemoveWithin(c *store.Change, seq moldcast.Seq, by, reason string) error {
 	v := c.View()
+	if err := c.Protection().Err(); err != nil {
+		return fmt.Errorf("%v: %w", v.Ref(), err)
+	}
 	s := v.Sealed().Snapshots[seq]
 	if s == nil {
 		return fmt.Errorf("%v: %w at %d", v.Ref(), ErrNone, seq)
@@ -89,7 +90,7 @@ func RemoveWithin(c *store.Change, seq moldcast.Seq, by, reason string) error {
 	if err := c.Append(history.Entry{SnapshotRemoved: seq}); err != nil {
 		return err
 	}
-	return dir.Remove(fileName(v, seq))
+	return dir.Drop(fileName(v, seq), "", c.Deletion())
 }
 
 // Leftovers lists the files of interrupted calls of Put and Remove. Only within a
@@ -120,7 +121,7 @@ func RemoveLeftovers(c *store.Change) error {
 	dir, _ := c.View().Archive().Disk() // Without a disk, there are no leftovers.
 	names, err := Leftovers(c.View())
 	for _, name := range names {
-		err = errors.Join(err, dir.Remove(name))
+		err = errors.Join(err, dir.Drop(name, "", c.Deletion()))
 	}
 	return err
 }

@@ -96,3 +96,42 @@ func TestOnlyMethodsOfViewTouchItsState(t *testing.T) {
 }
 
 var viewState = regexp.MustCompile(`\.holdings$|\b(v|view|View)\.mu$`)
+
+// destroys matches the calls that pass by the guard of disk.Dir, and those that give it a reason.
+var destroys = regexp.MustCompile(`\b(os|FS|unix|syscall)\.(Remove|RemoveAll|Rename|Create|Truncate|Unlink)$|\b(bucket|backend)\.Remove$|^disk\.(Copied|Deleted)$`)
+
+func TestOnlyKnownPlacesCanDestroyAStoredFile(t *testing.T) {
+	known := map[string]string{
+		"store/view_change.go":     "disk.Deleted backend.Remove", // retention and prune, without a hold
+		"store/bucket/prune.go":    "bucket.Remove",               // is such a backend
+		"store/writer_seal.go":     "disk.Copied disk.Copied",     // a sealed journal, and an earlier attempt
+		"store/bucket/uploader.go": "disk.Copied",                 // keep_local
+		"store/restore/restore.go": "disk.Copied",                 // a damaged segment
+		"store/snapshot/put.go":    "disk.Copied",                 // a damaged snapshot
+		"store/backup/backup.go":   "disk.Copied",                 // a sealed journal of the copy
+
+		// These touch no file of an archive.
+		"store/backup/target.go":           "FS.RemoveAll",
+		"store/backup/restore_journals.go": "FS.RemoveAll",
+		"store/evidence/export.go":         "os.Create os.Remove os.Remove os.Remove",
+		"store/internal/s3/cache.go":       "os.Remove os.Remove",
+		"capture/remote/socket.go":         "os.Remove",
+		"capture/importer/file.go":         "os.Remove",
+	}
+	for _, f := range programFiles(t) {
+		writesArchives := matches("store/...", f.pkg()) || matches("capture/...", f.pkg())
+		if !writesArchives || f.pkg() == "store/internal/disk" || strings.HasSuffix(f.pkg(), "test") {
+			continue
+		}
+		var calls []string
+		ast.Inspect(f.syntax, func(n ast.Node) bool {
+			if name, ok := n.(*ast.SelectorExpr); ok {
+				calls = append(calls, destroys.FindAllString(types.ExprString(name), 1)...)
+			}
+			return true
+		})
+		if got := strings.Join(calls, " "); got != known[f.path] {
+			t.Errorf("%s calls %q, want %q; see disk.Dir.Drop for what a new place must prove", f.path, got, known[f.path])
+		}
+	}
+}

@@ -47,8 +47,11 @@ func OpenerOf(r Reader, name string) Opener {
 	return func() (vfs.File, error) { return r.Open(name) }
 }
 
-// Create creates an empty file. It replaces an existing one.
+// Create creates an empty file. It replaces an existing one, unless that is stored; see Drop.
 func (d Dir) Create(name string) (vfs.File, error) {
+	if err := d.checkNotStored(name); err != nil {
+		return nil, err
+	}
 	return d.FS.Create(d.Path(name), vfs.WriteCategoryUnspecified)
 }
 
@@ -114,8 +117,15 @@ func (d Dir) Replaced(name string, f vfs.File) bool {
 	return opened.Dev != named.Dev || opened.Ino != named.Ino
 }
 
-// Remove deletes a file if it exists.
+// Remove deletes a file if it exists, unless it is stored; see Drop.
 func (d Dir) Remove(name string) error {
+	if err := d.checkNotStored(name); err != nil {
+		return err
+	}
+	return d.unlink(name)
+}
+
+func (d Dir) unlink(name string) error {
 	if err := d.FS.Remove(d.Path(name)); !NotExist(err) {
 		return err
 	}
@@ -188,14 +198,11 @@ func (d Dir) OpenReadWrite(name string) (vfs.File, error) {
 }
 
 // Rename gives a file another name. Unlike Publish, it does not sync.
-func (d Dir) Rename(from, to string) error { return d.FS.Rename(d.Path(from), d.Path(to)) }
-
-// RemoveDurably deletes a file if it exists, and syncs its directory.
-func (d Dir) RemoveDurably(name string) error {
-	if err := d.Remove(name); err != nil {
+func (d Dir) Rename(from, to string) error {
+	if err := d.checkNotStored(to); err != nil {
 		return err
 	}
-	return d.Sync(path.Dir(name))
+	return d.FS.Rename(d.Path(from), d.Path(to))
 }
 
 // A Status says how large a file is, and when it was last altered. It is zero for a missing file.

@@ -2,16 +2,21 @@ package disk_test
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"math"
 	"os"
+	"path"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
@@ -76,7 +81,7 @@ func TestPublishAndRemoveSurviveACrash(t *testing.T) {
 	sum, size, err := disk.HashFile(t.Context(), Crash(d, 0).Opener(name))
 	Check(err)
 	Equal(t, "hash and size", []any{sum, size}, "[ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad 3]")
-	Check(d.RemoveDurably(name))
+	Check(d.RemoveDurably(name, disk.Deleted(nil)))
 	Equal(t, "missing", Crash(d, 0).Missing(name), true)
 }
 
@@ -153,4 +158,41 @@ func TestSectorReaderLosesOnlyTheBadSectors(t *testing.T) {
 		Equal(t, "same bytes", bytes.Equal(got[:n], want[at:end]), true)
 		Equal(t, "bad sectors", r.Bad, bad)
 	})
+}
+
+func TestAStoredFileIsLostOnlyForAReason(t *testing.T) {
+	ref := disk.Ref{Channel: "itch", Take: 1}
+	objection := errors.New("no")
+	for _, name := range []string{disk.JournalName(1), ref.File(disk.SegmentName(1)), ref.File(disk.SnapshotName(1))} {
+		d := disk.Dir{FS: vfs.NewMem(), Root: "/a"}
+		Check(errors.Join(d.CreateRoot(0o755), d.Mkdir(path.Dir(name))))
+		Check(errors.Join(d.WriteFile(name, strings.NewReader("old")), d.WriteFile("new", strings.NewReader("new"))))
+		_, createErr := d.Create(name)
+		attempts := []error{createErr, d.Remove(name), d.Remove("./" + name), d.Publish("new", name), d.WriteFile(name, strings.NewReader(""))}
+		for _, why := range []disk.Reason{{}, disk.Deleted(objection), disk.Copied(objection)} {
+			attempts = append(attempts, d.RemoveDurably(name, why), d.Replace("new", name, why))
+		}
+		Equal(t, "the attempt that succeeds", slices.Index(attempts, nil), -1)
+		Equal(t, name, string(Must(d.ReadFile(name, 9))), "old")
+		Check(d.Replace("new", name, disk.Copied(nil)))
+		Equal(t, name, string(Must(d.ReadFile(name, 9))), "new")
+	}
+}
+
+// With another file system user, the files of root get another owner, as on NFS with root_squash.
+func TestRootMayWriteWhereItsFilesGetTheRightOwner(t *testing.T) {
+	const nobody = 65534
+	d := disk.Dir{FS: vfs.Default, Root: t.TempDir()}
+	if os.Geteuid() != 0 || os.Chown(d.Root, nobody, nobody) != nil {
+		t.Skip("it needs root")
+	}
+	Equal(t, "refused without squashing", d.CheckOwner() != nil, true)
+	root := Must(os.Open(d.Root))
+	defer root.Close()
+	d.Root = fmt.Sprint("/proc/self/fd/", root.Fd()) // That user may not pass the parents.
+	runtime.LockOSThread()                           // The thread ends with the test.
+	Check(unix.Setfsuid(nobody))
+	defer unix.Setfsuid(0)
+	Check(d.CreateRoot(0o700))
+	Must(d.TryLock("name")).Release()
 }

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"context"
 	"fmt"
 	"path"
 )
@@ -49,5 +50,22 @@ func (d Dir) mergeEntry(name string) error {
 	if d.IsFolder(name) {
 		return d.mergeFolder(name)
 	}
-	return d.Rename(path.Join(IncomingDir, name), name)
+	incoming := path.Join(IncomingDir, name)
+	return d.Drop(name, incoming, Copied(d.checkSupersedes(incoming, name)))
+}
+
+// checkSupersedes refuses another content for a segment. A backup has compared the other files before its commit.
+func (d Dir) checkSupersedes(incoming, name string) error {
+	if path.Ext(name) != SegmentSuffix || d.Missing(name) {
+		return nil
+	}
+	old, _, err := HashFile(context.Background(), d.Opener(name))
+	if err != nil {
+		return err
+	}
+	sum, _, err := HashFile(context.Background(), d.Opener(incoming))
+	if err != nil || sum == old {
+		return err
+	}
+	return fmt.Errorf("it differs from %s, so move one of them away", incoming)
 }

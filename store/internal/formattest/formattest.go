@@ -127,7 +127,7 @@ func ReadFile(d disk.Dir, name string) []byte {
 
 // WriteFile replaces a file. It does not sync.
 func WriteFile(d disk.Dir, name string, data []byte) {
-	f := Must(d.Create(name))
+	f := Must(d.FS.Create(d.Path(name), vfs.WriteCategoryUnspecified))
 	Must(f.WriteAt(data, 0))
 	Check(f.Close())
 }

@@ -134,7 +134,7 @@ func (j *Journal) Close() {
 
 // Remove deletes a sealed journal durably. It calls removed as soon as the name is gone,
 // which must close the Journal. With gently, the space is freed as by disk.Shrink.
-func (j *Journal) Remove(ctx context.Context, gently bool, removed func()) error {
+func (j *Journal) Remove(ctx context.Context, why disk.Reason, gently bool, removed func()) error {
 	var large vfs.File // keeps the space of the file after its name is removed
 	if gently {
 		if f, err := j.dir.OpenReadWrite(j.Name()); err == nil {
@@ -142,7 +142,7 @@ func (j *Journal) Remove(ctx context.Context, gently bool, removed func()) error
 			defer f.Close()
 		}
 	}
-	if err := j.dir.Remove(j.Name()); err != nil {
+	if err := j.dir.Drop(j.Name(), "", why); err != nil {
 		return err
 	}
 	removed()
