@@ -193,9 +193,9 @@ func (c *catalog) agree(x, y *candidate) (compare.Agreement, error) {
 		return compare.Agreement(ledger.MaxSeq), nil // The repair has compared its source.
 	case !a.hasSeal() || !b.hasSeal():
 		return compare.Incomparable, nil // Even the feed is unknown.
-	case x.view.Feed() != y.view.Feed():
-		return compare.Different, nil
-	case tail != "" && tail == b.sealedTail(headOfB):
+	}
+	hasEqualWindow := tail != "" && tail == b.sealedTail(headOfB)
+	if hasEqualWindow && compare.WindowDecides(x.view, y.view) {
 		return compare.Agreement(headOfA), nil
 	}
 	return compare.Agree(c.client.ctx, x.view, y.view)

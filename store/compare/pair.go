@@ -80,22 +80,23 @@ func pairBySession(ctx context.Context, here, there Site) (pairs []Pair) {
 type rule func(x, y *store.View) bool
 
 // rules lists the rules from the strongest to the weakest. Each site has its own take
-// numbers and channel names, so equal messages count for more than an equal take number.
+// numbers and channel names, so equal messages count for more than an equal take number. The other
+// rules decide nothing about takes. They find a partner whose differences are worth showing.
 func rules(ctx context.Context, isWanted rule) []rule {
 	sameName := func(x, y *store.View) bool { return x.Ref() == y.Ref() }
 	sameChannel := func(x, y *store.View) bool { return x.Ref().Channel == y.Ref().Channel }
 	sameFeed := func(x, y *store.View) bool { return x.Feed() == y.Feed() }
-	sameMessages := func(x, y *store.View) bool {
+	sameTake := func(x, y *store.View) bool {
 		if !isWanted(x, y) {
 			return false
 		}
 		agreement, err := Agree(ctx, x, y)
-		return err == nil && agreement > Incomparable // Diff reports what cannot be read.
+		return err == nil && agreement.IsSameTake() // Diff reports what cannot be read.
 	}
 	both := func(a, b rule) rule {
 		return func(x, y *store.View) bool { return a(x, y) && b(x, y) }
 	}
-	return []rule{both(sameChannel, sameMessages), sameName, both(sameFeed, sameMessages), sameChannel, sameFeed}
+	return []rule{both(sameChannel, sameTake), sameName, sameTake, sameChannel, sameFeed}
 }
 
 // match pairs two recordings if a rule leaves neither of them another choice. It changes both lists.
