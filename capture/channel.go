@@ -55,6 +55,7 @@ type Channel struct {
 	silences              atomic.Uint64 // of all lines, that have ended
 	splitAt               atomic.Int64  // see arbiter.Arbiter.SplitAt
 	isRecovering          atomic.Bool   // a recovery stream was delivering at the last review
+	otherFeed             atomic.Value  // a string that says why the healer refuses a peer, or is empty
 	creating              atomic.Bool   // Run waits until the disk has created a recording
 
 	handover    arbiter.Handover // at the end of Run

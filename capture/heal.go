@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,6 +52,9 @@ type healTask struct {
 	peer   *peerList      // has no list for a request server
 	since  moldcast.Stamp // where the search begins until it has succeeded, or 0
 
+	feed      repair.FeedCheck
+	otherFeed string // why nothing is copied from the peer, or ""
+
 	state string // of both sites; the task is repeated if that changes
 	looks uint   // since the state has changed, or 0 after a success
 }
@@ -79,6 +83,10 @@ func (cs Channels) Heal(ctx context.Context, archive *store.Archive, dial remote
 }
 
 func (h *healer) addTasks(c *Channel) {
+	var groups []string
+	for _, line := range c.cfg.Lines {
+		groups = append(groups, line.Addr.String())
+	}
 	all := c.cfg.Receiver
 	for _, addr := range all.Peers.Addrs {
 		source := receiver.Config{Peers: all.Peers}
@@ -86,7 +94,7 @@ func (h *healer) addTasks(c *Channel) {
 		if h.peers[addr] == nil {
 			h.peers[addr] = &peerList{site: repair.PeerSite(source, healTimeout)}
 		}
-		h.tasks[c] = append(h.tasks[c], &healTask{source: source, peer: h.peers[addr]})
+		h.tasks[c] = append(h.tasks[c], &healTask{source: source, peer: h.peers[addr], feed: repair.FeedCheck{Groups: slices.Clone(groups)}})
 	}
 	for _, server := range all.Servers {
 		if !server.IsAtSender() { // Only a live stream shows its sender.
@@ -110,9 +118,12 @@ func (h *healer) look(ctx context.Context, now moldcast.Stamp) {
 	workers.SetLimit(healWorkers)
 	for c, tasks := range h.tasks {
 		workers.Go(func() error {
+			var problem string
 			for _, t := range tasks {
 				h.runIfDue(ctx, c, t, ofChannel(ours, c))
+				problem = cmp.Or(problem, t.otherFeed)
 			}
+			c.otherFeed.Store(problem)
 			return nil
 		})
 	}
@@ -140,7 +151,8 @@ func ofChannel(list []*listing.Recording, c *Channel) []*listing.Recording {
 }
 
 func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*listing.Recording) {
-	if t.peer.isDown || c.isRecovering.Load() { // The receiver's own requests go first.
+	isFull := h.archive.Health().Err != nil
+	if isFull || t.peer.isDown || c.isRecovering.Load() { // The receiver's own requests go first.
 		return
 	}
 	theirs := ofChannel(t.peer.recordings, c)
@@ -158,7 +170,12 @@ func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*
 		return
 	}
 	s := h.newSync(c)
+	s.Feed = &t.feed
 	err := t.run(ctx, s, c, ours)
+	t.otherFeed = ""
+	if refused, ok := errors.AsType[*repair.OtherFeedError](err); ok {
+		t.otherFeed = refused.Error()
+	}
 	for ref, result := range s.Results {
 		if result.Messages > 0 {
 			c.log.Info("missed messages are fetched", "recording", ref, "messages", result.Messages, "source", result.Filled[0].Source)
@@ -177,7 +194,7 @@ func stateOf(c *Channel, ours, theirs []*listing.Recording) (state string) {
 	var last [2]moldcast.Stamp
 	for site, list := range [][]*listing.Recording{ours, theirs} {
 		for _, r := range list {
-			state += fmt.Sprintln(r.Ref(), r.Extent.First, r.Missing(), r.End, r.Doubts, len(r.Restarts))
+			state += fmt.Sprintln(r.Ref(), r.Extent.First, len(r.Held) > 0, r.Missing(), r.End, r.Doubts, len(r.Restarts))
 			for _, w := range r.Witnesses() {
 				if before := store.TimeSetOf(w.Watched).Within(store.Times{To: c.started}); len(before) > 0 {
 					state += fmt.Sprintln(before)
@@ -210,6 +227,7 @@ func (h *healer) newSync(c *Channel) *repair.Sync {
 	s.Sessions = cfg.Arbiter.Sessions
 	s.Beginning.IsUnwanted = cfg.Arbiter.From == 0
 	s.Beginning.IsOptional = c.cfg.JoinsWithPeers
+	s.HasOnlyPeers = len(cfg.Servers)+len(cfg.Venues) == 0
 	return s
 }
 

@@ -63,6 +63,10 @@ type plant struct {
 	isOutOfStep   bool // no take can continue another one with exactly the next number, which no packet would show
 	goesOn        bool // the venue repeats its last heartbeat or end, and the end of its first session
 
+	resumes [2]int // the venue sends its end, and then continues the same session
+	standby int    // in this second, site 1 receives the last three numbers once more, with other bytes
+
+	tap     []capturedPacket // all that the venue has sent
 	sent    []string
 	inHours map[string]bool
 	margin  int // inHours leaves out so many seconds after the open and before the close
@@ -84,6 +88,9 @@ type site struct {
 	change  func(*Config)   // edits the configuration at each start, unless it is nil
 	server  atomic.Pointer[pipes]
 	stop    func()
+	channel atomic.Pointer[Channel]
+
+	hasOwnGroup bool // Otherwise the lines of both sites report the same address.
 }
 
 // A siteDisk reports no free space during site.full.
@@ -156,6 +163,7 @@ func (p *plant) send(over int) {
 	defer hosts[1].Close()
 	host := hosts[0]
 	emit := func(datagram []byte, name string) {
+		p.tap = append(p.tap, capturedPacket{moldcast.StampOf(time.Now()), datagram})
 		for _, s := range p.sites {
 			now, from := int(time.Since(p.began).Seconds()), host
 			if !s.loses[name] && (now < s.cut[0] || now >= s.cut[1]) {
@@ -190,11 +198,12 @@ func (p *plant) send(over int) {
 		case second > p.endsAt+2 && (!p.goesOn || p.endsAt < venueEnds):
 		case second >= p.failover && second < p.failover+4:
 			host = hosts[1]
-		case second >= p.endsAt, p.precedesChange(second) && !p.isUnconfirmed:
+		case second >= p.endsAt, second >= p.resumes[0] && second < p.resumes[1], p.precedesChange(second) && !p.isUnconfirmed:
 			emit(last(), "")
 		case take > 0 && second < p.changes[take-1]+p.idle:
 			emit(encoder.AppendHeartbeat(nil, next, moldcast.Header{}), "")
 		default:
+			p.sendExtras(next, encoder, host, emit)
 			count := 3 + 6*take
 			if next == 1 && p.isOutOfStep {
 				count += take
@@ -216,11 +225,19 @@ func (p *plant) send(over int) {
 	}
 }
 
+// group is the address that the site knows. The network uses one for each site, so that each line has its own faults.
+func (s *site) group() netip.AddrPort {
+	if s.hasOwnGroup {
+		return group(s.line)
+	}
+	return group(0)
+}
+
 func (s *site) start() {
 	p := s.plant
 	log := slog.New(slog.DiscardHandler)
 	a := must(store.OpenWriter(s.dir, store.Options{FS: siteDisk{vfs.Default, s}, Clock: func() time.Time { return time.Now().Add(s.clockAhead()) }, HostClock: func() store.Clock { return store.Clock{} }}))
-	cfg := Config{Channel: "test", Lines: []Line{{Addr: group(s.line)}}, JoinsWithPeers: true, Receiver: receiver.Config{Framing: p.framing, Log: log}}
+	cfg := Config{Channel: "test", Lines: []Line{{Addr: s.group()}}, JoinsWithPeers: true, Receiver: receiver.Config{Framing: p.framing, Log: log}}
 	if err := cfg.Calendar.Week.UnmarshalText([]byte(plantHours)); err != nil {
 		p.t.Error(err)
 	}
@@ -235,6 +252,7 @@ func (s *site) start() {
 	cfg.Receiver.Clock = siteClock{mcast.NewClock(), s}
 	inbox.Attach(skewedLine{must(p.net.Listen(mcast.ListenConfig{Addr: group(s.line)})), s}, 0)
 	c := must(New(cfg, inbox))
+	s.channel.Store(c)
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
 	dial := func(string) (net.Conn, error) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -55,6 +56,8 @@ type skewedLine struct {
 	site *site
 }
 
+func (l skewedLine) LocalAddr() netip.AddrPort { return l.site.group() }
+
 func (l skewedLine) ReadBatch(batch []mcast.Datagram) (int, error) {
 	n, err := l.Endpoint.ReadBatch(batch)
 	for i := range batch[:n] {
@@ -89,8 +92,15 @@ func repairFrom(ctx context.Context, source repair.Site, dir string) error {
 	return sync.Channel(ctx, source, calendars, "test", store.Times{From: midnight, To: midnight + lastDay})
 }
 
-// repairFromArchiveOf reads either the directory or a recovery stream of a stopped site. It must succeed, unless the day fails there.
+// repairFromArchiveOf must succeed, unless the day fails at the other site.
 func (s *site) repairFromArchiveOf(other *site) {
+	if err := s.tryRepairFrom(other); err != nil && other.outcome().Verdict.Sound() {
+		s.plant.t.Error(err)
+	}
+}
+
+// tryRepairFrom reads either the directory or a recovery stream of a stopped site.
+func (s *site) tryRepairFrom(other *site) error {
 	theirs := must(store.Open(other.dir, store.Options{}))
 	defer theirs.Close()
 	ctx, cancel := context.WithCancel(s.plant.t.Context())
@@ -100,10 +110,9 @@ func (s *site) repairFromArchiveOf(other *site) {
 		other.serve(ctx, theirs)
 		source = repair.PeerSite(receiver.Config{Peers: receiver.Peers{Addrs: []string{"peer:1"}, Dial: other.dial}}, healTimeout)
 	}
-	s.plant.story = append(s.plant.story, "repaired from "+source.Name)
-	if err := repairFrom(ctx, source, s.dir); err != nil && other.outcome().Verdict.Sound() {
-		s.plant.t.Error(err)
-	}
+	err := repairFrom(ctx, source, s.dir)
+	s.plant.story = append(s.plant.story, fmt.Sprintf("repaired from %s: %v", source.Name, err))
+	return err
 }
 
 // emptySite returns a third site with the configuration of s, which has received nothing.

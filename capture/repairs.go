@@ -91,7 +91,15 @@ func (r *repairing) Expect(next moldcast.Seq, _ *nothing) error {
 	})
 }
 
-// Mark stores an End of Session. The arbiter does not learn of it, because it would close the take during the repair.
+func (r *repairing) Withdraw(bool, *nothing) error {
+	return r.withTake(func(t *merge.Take) { recordingOf(t).Withdraw() })
+}
+
+func (r *repairing) AddLostUnsequenced(packets uint64, _ *nothing) error {
+	return r.withTake(func(t *merge.Take) { recordingOf(t).AddLostUnsequenced(packets) })
+}
+
+// Mark stores a control packet. The arbiter does not learn of it, because after an end it would close the take during the repair.
 func (r *repairing) Mark(m moldcast.ControlPacket, _ *nothing) error {
 	return r.withTake(func(t *merge.Take) { recordingOf(t).AddControl(m) })
 }
@@ -159,7 +167,7 @@ func (r *repairing) Filled(f store.Fill, _ *nothing) error {
 }
 
 func (r *repairing) AddWitness(w store.Witness, _ *nothing) error {
-	if isOnlyOffset := len(w.Packets)+len(w.Watched)+len(w.Repeated) == 0; isOnlyOffset && w.Offset == nil {
+	if w.IsEmpty() {
 		w.Offset = new(moldcast.Stamp) // Package gob sends a pointer to 0 as nil.
 	}
 	return r.withTake(func(t *merge.Take) { recordingOf(t).AddWitness(w) })

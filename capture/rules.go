@@ -54,6 +54,7 @@ var rules = []rule{
 	{kind: health.RequestServer, find: check.silentServer, quiet: warnEvery},
 	{kind: health.LineSilent, ofLine: true, find: check.silentUnit, quiet: warnEvery},
 	{kind: health.Unresolved, find: check.unresolved},
+	{kind: health.OtherFeed, find: check.refusedPeer},
 	{kind: health.QuotaLow, find: check.lowQuota},
 	{kind: health.LineLossy, ofLine: true, find: check.lossyLine, quiet: time.Minute},
 	{kind: health.HostDrops, find: check.hostDrops},
@@ -214,6 +215,11 @@ func (c check) unresolved() string {
 		}
 	}
 	return ""
+}
+
+func (c check) refusedPeer() string {
+	text, _ := c.otherFeed.Load().(string)
+	return text
 }
 
 func (c check) lowQuota() string {

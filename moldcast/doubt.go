@@ -57,6 +57,9 @@ func (d Doubt) HasTwoSides() bool {
 	return d.Reason == Skipped || d.Reason == Late || d.Reason == Source
 }
 
+// MayBeConflict reports whether two senders may have been mixed. Merged doubts may include a conflict.
+func (d Doubt) MayBeConflict() bool { return d.Reason == Conflict || d.Reason == Several }
+
 // IsOpenDiscontinuity reports whether d is a possible restart that nobody has ruled out or accepted.
 func (d Doubt) IsOpenDiscontinuity() bool { return d.State == Open && d.IsDiscontinuity() }
 

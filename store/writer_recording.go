@@ -407,6 +407,14 @@ func (r *Recording) refuseControl(l *ledger.Ledger, m moldcast.ControlPacket) {
 	}
 }
 
+// AddLostUnsequenced adds packets to Info.UnsequencedLost. A recording that replaces another one takes over its loss.
+func (r *Recording) AddLostUnsequenced(packets uint64) {
+	r.update(func(*ledger.Ledger) bool {
+		r.addNote(ledger.Notes{LostControls: packets}, 0)
+		return false
+	})
+}
+
 // Withdraw cancels the End of Session, because the sender did not send it.
 func (r *Recording) Withdraw() {
 	r.update(func(l *ledger.Ledger) bool {

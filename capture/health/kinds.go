@@ -47,6 +47,7 @@ const (
 	Reload        Kind = "reload"             // The last reload of the configuration has failed.
 	NotServing    Kind = "not_serving"        // A server of this node could not be opened, or cannot build its snapshots.
 	Unresolved    Kind = "unresolved"         // The name of a request server or of a publisher does not resolve.
+	OtherFeed     Kind = "peer_feed"          // Nothing is copied from a peer, because no common group or message shows that it receives our feed.
 	Damaged       Kind = "damaged"            // A file of a recording is damaged or missing.
 	FileFault     Kind = "file_fault"         // A part of a capture file cannot be read.
 	InDoubt       Kind = "in_doubt"           // A recording has a possible restart, or a loss of unknown size.
@@ -94,6 +95,7 @@ var Classes = []Class{
 	{Reload, Warning, 0, "the reload has failed", "the previous configuration still applies; correct the file, and reload again"},
 	{NotServing, Warning, 0, "a server does not work", "remove the cause, and reload or restart the node"},
 	{Unresolved, Warning, time.Second, "a name does not resolve", "check the name and the DNS; the lookup is repeated"},
+	{OtherFeed, Warning, time.Second, "a peer may record another feed", "compare the channel in both configurations; if the feed is the same, run `moldtape repair DATE --from tcp://PEER` once"},
 	{FileFault, Warning, 0, "capture file not read in full", "the pages lack that part; name its feed if that is unknown, or else get another copy of the file"},
 	{Damaged, Warning, 0, "recording damaged", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from BACKUP`"},
 	{InDoubt, Warning, 0, "recording in doubt", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from SOURCE`"},

@@ -143,7 +143,13 @@ func (r *Recording) Start(first moldcast.Seq) { r.change("Start", first) }
 // Expect records that the messages below next exist.
 func (r *Recording) Expect(next moldcast.Seq) { r.change("Expect", next) }
 
-// AddControl records an End of Session.
+// Withdraw cancels the End of Session.
+func (r *Recording) Withdraw() { r.change("Withdraw", true) }
+
+// AddLostUnsequenced records that so many unsequenced packets are lost.
+func (r *Recording) AddLostUnsequenced(packets uint64) { r.change("AddLostUnsequenced", packets) }
+
+// AddControl records an End of Session or an unsequenced packet.
 func (r *Recording) AddControl(m moldcast.ControlPacket) { r.change("Mark", m) }
 
 // AddDoubt records a doubt.

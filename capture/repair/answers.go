@@ -148,7 +148,7 @@ func (f *filler) put(p moldcast.Piece, to *target) error {
 		if !isWanted {
 			continue
 		}
-		if err := f.append(part, holeOf(to.holes, r.First)); err != nil {
+		if err := f.appendPreferringOurs(part, holeOf(to.holes, r.First)); err != nil {
 			f.fatal = fmt.Errorf("cannot store %v: %w", r, err)
 			return f.fatal
 		}

@@ -21,9 +21,8 @@ type archiveSource struct {
 	*listing.Recording
 }
 
-// matchingTake selects the recording of a that can repair ours. Take numbers are
-// local to an archive, so it prefers the take whose messages are equal furthest.
-// Dates as session names are local too. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
+// matchingTake searches all channels of a for the recording that can repair ours. Unlike a survey, it needs
+// no times, so it also serves a damaged recording. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
 func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*store.View, error) {
 	ref := ours.Ref()
 	all, err := a.Refs("")
@@ -36,34 +35,18 @@ func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*sto
 	if err := a.TakeInventory(all...); err != nil {
 		return nil, err
 	}
-	var best []*store.View // equally good ones
-	var bestScore compare.Agreement
+	var candidates []*store.View
 	for _, theirs := range all {
-		v := a.Loaded(theirs)
-		if len(compare.SharedSegments(v, ours)) > 0 { // That also works if nothing of ours can be read.
-			return v, nil
-		}
-		if v.Feed() != ours.Feed() {
-			continue
-		}
-		score, err := compare.Agree(ctx, ours, v)
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-		if err != nil { // Another take or source may do. If this one is selected, the repair reports the error.
-			score = compare.Incomparable
-		}
-		if best == nil || score > bestScore {
-			best, bestScore = []*store.View{v}, score
-		} else if score == bestScore {
-			best = append(best, v)
-		}
+		candidates = append(candidates, a.Loaded(theirs))
 	}
+	best, agreement := compare.Best(ctx, ours, candidates)
 	i := slices.IndexFunc(best, func(v *store.View) bool { return v.Ref() == ref })
 	switch {
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
 	case best == nil:
 		return nil, fmt.Errorf("%w: %v in %s", store.ErrNotFound, ref, a.Dir())
-	case i < 0 && len(best) > 1 && bestScore == compare.Incomparable:
+	case i < 0 && len(best) > 1 && agreement == compare.Incomparable:
 		return nil, fmt.Errorf("%w: %s has %v and %v, not %v", store.ErrAmbiguous, a.Dir(), best[0].Ref(), best[1].Ref(), ref)
 	}
 	return best[max(i, 0)], nil // The repair refuses a different take, and names the message that differs.
@@ -72,8 +55,11 @@ func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*sto
 func (s *archiveSource) Name() string { return s.site + ":" + s.Ref().String() }
 
 func (s *archiveSource) Coverage() []moldcast.Range {
-	return intersect(s.View.Coverage(), setOf([]moldcast.Range{s.Extent}))
+	return intersect(s.View.Coverage(), setOf([]moldcast.Range{s.offered()}))
 }
+
+// offered may be only a part of the View; see partsOf.
+func (s *archiveSource) offered() moldcast.Range { return setOf(s.Held).Bounds().Intersect(s.Extent) }
 
 func (s *archiveSource) Describe(context.Context) *listing.Recording { return s.Recording }
 
@@ -106,8 +92,9 @@ func (s *archiveSource) Reach(_ context.Context, _, _ []moldcast.Range) error { 
 
 // Fetch skips missing and damaged messages. It always includes the neighbours.
 func (s *archiveSource) Fetch(ctx context.Context, q query, fn func(answer) error) error {
-	for _, r := range intersect(q.want, setOf([]moldcast.Range{s.Extent})) {
-		if err := s.fetch(ctx, r.Widen().Intersect(s.Extent), fn); err != nil {
+	offered := s.offered()
+	for _, r := range intersect(q.want, setOf([]moldcast.Range{offered})) {
+		if err := s.fetch(ctx, r.Widen().Intersect(offered), fn); err != nil {
 			return err
 		}
 	}

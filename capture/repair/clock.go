@@ -67,9 +67,14 @@ func (f *filler) storeOffsets(ctx context.Context, adds bool) error {
 	if wasMeasured && !adds {
 		return nil
 	}
-	own := listing.OwnTimes(f.w.View())
+	own := listing.Received(f.w.View())
+	compared := own.Bounds()
+	if f.isListed() && f.pair.theirs.From <= f.pair.since { // Its first messages may be of an earlier take that begins alike.
+		compared = lastOf(own.Ranges(), 1)
+	}
+	delete(clocks, store.ThisSite)
 	for _, site := range slices.Sorted(maps.Keys(clocks)) {
-		measured, err := listing.MeasureOffsets(ctx, f.w.View(), clocks[site], own.Bounds())
+		measured, err := listing.MeasureOffsets(ctx, f.w.View(), clocks[site], compared)
 		if err != nil {
 			return fmt.Errorf("the clock of %s cannot be compared with ours: %w; run the repair again", f.src.Name(), err)
 		}

@@ -19,7 +19,10 @@ func (f *filler) findEnd(ctx context.Context) error {
 	v := f.w.View()
 	_, isFileLost := f.found.Needs()
 	hasLoss := isFileLost || slices.ContainsFunc(v.Info().Doubts, isLoss)
-	_, hasEnded := v.Ended()
+	if err := f.withdrawEarlyEnd(ctx); err != nil {
+		return err
+	}
+	_, hasEnded := f.w.View().Ended()
 	isDefault := v.Feed().Name == moldcast.DefaultFeed
 	isFinal := !f.w.MayExtend() || hasEnded && !hasLoss
 	if isFinal && !f.isListed() {
@@ -43,6 +46,44 @@ func (f *filler) findEnd(ctx context.Context) error {
 		f.adoptEnd(theirs)
 	}
 	return err
+}
+
+// withdrawEarlyEnd cancels our End of Session if the source shows that the same take has continued after it.
+func (f *filler) withdrawEarlyEnd(ctx context.Context) error {
+	end, hasEnded := f.w.View().Ended()
+	if !hasEnded || !f.w.MayExtend() || !f.continuesAfter(ctx, end) {
+		return nil
+	}
+	hasLast, err := f.compareLast(ctx)
+	if hasLast {
+		f.w.Withdraw()
+		f.w.Expect(end)
+	}
+	if errors.Is(err, errOtherTake) { // That is expected after an end.
+		return nil
+	}
+	return err
+}
+
+// continuesAfter reports whether the source has numbers beyond our end, and these may be of our take.
+// If we have received a later take, they are of that one, unless a list rules out a restart.
+func (f *filler) continuesAfter(ctx context.Context, end moldcast.Seq) bool {
+	ref := f.w.Ref()
+	takes, _ := f.w.View().Archive().Takes(ref.Channel, ref.Session) // After an error, only a list counts.
+	isNewest := len(takes) > 0 && takes[len(takes)-1] == ref
+	if f.isListed() {
+		theirs := f.pair.theirs
+		mayHaveRestarted := !theirs.Declared(moldcast.Only(end).Widen()).Empty()
+		return theirs.Extent.Next > end && overlap(f.pair.ours, theirs) >= -skew && (isNewest || !mayHaveRestarted)
+	}
+	if !isNewest {
+		return false
+	}
+	if s, isServer := f.src.(*server); isServer && !s.stream() {
+		return s.checksEnd && s.continuesAfter(ctx, end)
+	}
+	theirs := f.src.Describe(ctx)
+	return theirs != nil && theirs.Extent.Next > end
 }
 
 // compareLast reports whether the source has the highest message that both may hold, from the same day.

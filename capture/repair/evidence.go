@@ -48,11 +48,12 @@ func (f *filler) addWitness(w store.Witness) {
 // storeTimed stores whose times the messages have that the current source has added, also if it has failed afterwards.
 // The messages of a stream need none, because they are stored as repaired ones.
 func (f *filler) storeTimed() {
+	f.addWitness(store.Witness{Site: store.ThisSite, Timed: slices.Clone(f.ownTimes.Ranges())})
 	if !f.isListed() || f.pair.theirs.View == nil {
 		return
 	}
 	for _, w := range f.pair.theirs.Witnesses() {
-		f.addWitness(store.Witness{Site: w.Site, Timed: intersect(w.Timed, &f.stored)})
+		f.addWitness(store.Witness{Site: w.Site, Timed: f.ownTimes.Missing(intersect(w.Timed, &f.stored)...)})
 	}
 }
 

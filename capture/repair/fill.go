@@ -55,6 +55,8 @@ type filler struct {
 	refused   error    // of a source that has another take before a late join
 	silent    []string // the sources that could not be reached
 
+	hasOnlyPeers bool // see Sync.HasOnlyPeers
+
 	held  *moldcast.Set // the stored messages
 	shown moldcast.Set  // the boundaries that equal answers of any source have covered
 
@@ -66,6 +68,7 @@ type filler struct {
 	delivered  moldcast.Set   // it has these messages as they are stored now
 	lastTime   moldcast.Stamp // its time for the last compared message, or 0
 	stored     moldcast.Set   // the part of them that it has added
+	ownTimes   moldcast.Set   // the part of those for which we have stored our own packets; see original
 }
 
 // after adds an earlier result for the same recording.
@@ -156,6 +159,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	}
 	f.held = setOf(f.w.View().Coverage())
 	f.delivered.Clear()
+	f.ownTimes.Clear()
 	f.lastTime = 0
 	f.loadDiscontinuities()
 	defer f.reportFills()
@@ -163,6 +167,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	if err := f.verifySource(ctx); err != nil {
 		return err
 	}
+	defer f.inheritDoubts() // What a failed source has added stays.
 	endErr := f.findEnd(ctx)
 	if errors.Is(endErr, errOtherTake) {
 		f.refused = endErr

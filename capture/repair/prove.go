@@ -75,7 +75,7 @@ func (f *filler) prove(ctx context.Context) error {
 	isProved := func(d moldcast.Doubt) bool { return slices.ContainsFunc(links.of(d), f.isShown) }
 	f.table.End(func(open *continuity.Discontinuity) bool { return isProved(open.Doubt) })
 	for _, d := range f.storedDiscontinuities() {
-		if isProved(d) {
+		if isProved(d) && f.isIndependentOf(ctx, d) {
 			f.settle(d)
 		}
 	}

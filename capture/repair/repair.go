@@ -16,6 +16,7 @@
 //
 // An archive or one of our nodes also lists what it holds (site.go). A survey then finds the same takes (survey.go), and
 // a Sync creates the others (sync.go). Such a source also shows when its site has received the feed (evidence.go).
+// A copy keeps the doubts of its source (doubts.go), and a split keeps our own packets (split.go).
 //
 // Beside a capture, the changes go through that process (writer.go).
 //
@@ -84,6 +85,8 @@ type Job struct {
 	archives []*archiveSource // a subset of sources
 	opened   []*store.Archive
 	lines    []restore.Restored // of the audit log
+
+	hasReached bool // see HasReached
 }
 
 // Report is the result of a Job, and the output of "repair --json".
@@ -143,6 +146,7 @@ func (j *Job) restoreLog(a, source *store.Archive) {
 func (j *Job) AddServer(ctx context.Context, cfg receiver.Config, timeout time.Duration) {
 	cfg.Log = j.Log
 	s := newServer(j.ours, cfg, timeout)
+	s.checksEnd = true
 	if slices.Contains(j.Silent, s.Name()) {
 		s.timeout /= 10
 	} else if s.stream() && j.addListed(ctx, PeerSite(cfg, timeout)) {
@@ -162,8 +166,13 @@ func (j *Job) addListed(ctx context.Context, site Site) bool {
 	if err != nil {
 		return false
 	}
+	j.hasReached = true
+	if err := found.setAsideMixed(ctx, a); err != nil {
+		return false
+	}
 	pairs := found.pairsOf(ours.Ref())
 	for _, p := range pairs {
+		p.originals = found.originalsOf(p.theirs)
 		p.theirs.Watched = nil // A bucket may have hidden the other sessions.
 		for i := range p.theirs.Relayed {
 			p.theirs.Relayed[i].Watched = nil
@@ -190,6 +199,7 @@ func (j *Job) AddArchive(ctx context.Context, dir string) error {
 	}
 	j.restoreLog(j.ours.Archive(), a)
 	j.opened = append(j.opened, a)
+	j.hasReached = true
 	if j.ours.Info().Fault == "" && j.addListed(ctx, ArchiveSite(a, a.Dir())) {
 		return nil
 	}
@@ -265,6 +275,7 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	if f.w == nil {
 		return nil, err
 	}
+	j.hasReached = j.hasReached || slices.ContainsFunc(j.sources, func(src source) bool { return f.reaches(ctx, src) })
 	report.Result = f.Result.after(report.Result).after(j.Synced)
 	report.Silent = slices.Compact(slices.Sorted(slices.Values(append(f.silent, j.Silent...))))
 	sealErr := j.seal(j.Hurry, a) // What was filled before an error is kept.
@@ -375,6 +386,26 @@ func audit(v *store.View, by string, filled []store.Fill) error {
 	reason := count(len(filled), "range") + " filled: " + report.DescribeFills(filled)
 	entry.Reason = strings.ToValidUTF8(reason[:min(len(reason), store.MaxReason)], "")
 	return v.Archive().Audit(entry)
+}
+
+// HasReached reports after Run whether any source has answered. Otherwise nothing shows that no source holds more.
+func (j *Job) HasReached() bool { return j.hasReached }
+
+// reaches requests one message from a server that the repair has not needed. At a venue's server, that would cost quota.
+func (f *filler) reaches(ctx context.Context, src source) bool {
+	if v, isVenue := src.(*venue); isVenue {
+		return v.hasAnswered || !v.wasRequested
+	}
+	if slices.Contains(f.silent, src.Name()) {
+		return false
+	}
+	last := lastOf(f.w.View().Coverage(), 1)
+	err := src.Reach(ctx, []moldcast.Range{last}, nil)
+	if err != nil {
+		f.silent = append(f.silent, src.Name())
+		f.log.Warn("a source has failed", "recording", f.w.Ref(), "err", err)
+	}
+	return err == nil
 }
 
 // HasWorked reports whether the archive and all sources have worked. Holes and doubts may remain.

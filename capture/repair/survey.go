@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -16,13 +15,12 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// This file finds out which recordings of two sites hold the same take. Take numbers are local to
-// an archive, and so are dates as session names. So the messages decide, and else the times.
+// This file pairs the recordings of two sites. compare.Takes says which are the same take. The times then
+// choose among equally good partners, and show a recording that has continued across a change of take.
 
 const (
-	sampleMessages = 256
-	skew           = moldcast.Stamp(moldcast.ClockSkew)
-	newDay         = moldcast.Stamp(continuity.NewDay)
+	skew   = moldcast.Stamp(moldcast.ClockSkew)
+	newDay = moldcast.Stamp(continuity.NewDay)
 )
 
 // A survey compares the recordings of one channel at both sites.
@@ -33,20 +31,24 @@ type survey struct {
 	// Neither of these is in the lists above.
 	redundant []*listing.Recording // ours that mix takes, or repeat the take of a better one
 	refused   []*listing.Recording // theirs that mix takes
+
+	parts    []*listing.Recording // of the redundant ones
+	compared []pair               // also those of the removed recordings
 }
 
 // A pair is a source that may hold the take of one of our recordings.
 type pair struct {
 	ours, theirs *listing.Recording
 	source
-	since     moldcast.Stamp // Their earlier packets are of another take that begins alike.
-	agreement compare.Agreement
-
-	same, different moldcast.Range // the bounds of the compared packets with each result
+	since moldcast.Stamp // Their earlier packets are of another take that begins alike.
+	compare.Match
 
 	isAtMissedChange bool // see survey.isAtMissedChange
+
+	originals []*original // set by sourcesOf
 }
 
+// newSurvey lists and pairs the recordings of both sites. Call setAsideMixed before anything is copied.
 func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query) (s *survey, err error) {
 	s = new(survey)
 	s.theirs, err = site.List(ctx, q)
@@ -66,20 +68,26 @@ func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query
 	}
 	// A deleted recording stays in the list, so that it is not fetched again.
 	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return r.View.Activity().Redundant || r.View.Activity().Stranger })
-	if err := s.addPairs(ctx, site, s.theirs); err != nil {
-		return nil, err
-	}
+	return s, s.addPairs(ctx, site, s.theirs)
+}
+
+// setAsideMixed sets redundant and refused. The parts of our redundant recordings become further sources.
+func (s *survey) setAsideMixed(ctx context.Context, a *store.Archive) error {
+	s.compared = slices.Clone(s.pairs)
 	s.refused = only(s.theirs, func(r *listing.Recording) bool { return s.mixesTakes(ctx, r, s.ours) })
 	s.redundant = only(s.ours, func(r *listing.Recording) bool { return s.mixesTakes(ctx, r, s.theirs) })
 	s.remove(slices.Concat(s.refused, s.redundant))
 	s.redundant = append(s.redundant, only(s.ours, s.isSecondCopy)...)
 	s.remove(s.redundant)
+	s.redundant = append(s.redundant, only(s.ours, func(r *listing.Recording) bool { return s.hidesOurTimes(ctx, r) })...)
+	s.remove(s.redundant)
 	for _, r := range s.redundant {
-		if err := s.addPairs(ctx, ArchiveSite(a, a.Dir()), s.partsOf(r)); err != nil {
-			return nil, err
-		}
+		s.parts = append(s.parts, s.partsOf(r)...)
 	}
-	return s, nil
+	err := s.addPairs(ctx, ArchiveSite(a, a.Dir()), s.parts)
+	// A part may be of any take, so only its messages can place it.
+	s.pairs = slices.DeleteFunc(s.pairs, func(p pair) bool { return slices.Contains(s.parts, p.theirs) && !p.IsSameTake() })
+	return err
 }
 
 // only returns a new list with the elements that keep accepts.
@@ -98,7 +106,7 @@ func (p pair) has(r *listing.Recording) bool { return p.ours == r || p.theirs ==
 
 // clashes reports whether the two have different messages at the same time.
 func (p pair) clashes() bool {
-	return p.agreement == compare.Different && overlap(p.ours, p.theirs) > skew
+	return p.Agreement == compare.Different && overlap(p.ours, p.theirs) > skew
 }
 
 func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
@@ -117,7 +125,7 @@ func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Record
 	}
 	slices.SortStableFunc(s.pairs, func(p, o pair) int {
 		closer := cmp.Compare(overlap(o.ours, o.theirs), overlap(p.ours, p.theirs))
-		return cmp.Or(cmp.Compare(o.agreement, p.agreement), closer)
+		return cmp.Or(cmp.Compare(o.Agreement, p.Agreement), closer)
 	})
 	for i, p := range s.pairs {
 		s.pairs[i].since = s.endOfEarlier(p)
@@ -132,18 +140,28 @@ func (s *survey) endOfEarlier(p pair) (last moldcast.Stamp) {
 		if !haveOneSession(p.ours, o) || o.To >= p.ours.From {
 			continue
 		}
-		match := s.matchOf(o)
-		if isHeldApart := match != nil && match != p.theirs && slices.Contains(s.theirs, p.theirs); !isHeldApart {
+		if !s.holdsApart(o, p.theirs) {
 			last = max(last, o.To)
 		}
 	}
 	return last
 }
 
+// holdsApart reports whether the other site has one of our takes in another recording than theirs, and only there.
+// While that site splits a mixed recording, it lists both that one and its takes.
+func (s *survey) holdsApart(ours, theirs *listing.Recording) bool {
+	match := s.matchOf(ours)
+	if match == nil || match == theirs || !slices.Contains(s.theirs, theirs) {
+		return false
+	}
+	hasItsMessages := slices.ContainsFunc(s.pairs, func(p pair) bool { return p.ours == ours && p.theirs == theirs && !p.Equal.Empty() })
+	return !hasItsMessages || overlap(match, theirs) <= skew
+}
+
 // matchOf returns the recording that has most messages in common with one of ours, or nil.
 func (s *survey) matchOf(ours *listing.Recording) *listing.Recording {
 	pairs := s.pairsOf(ours.Ref())
-	if pairs == nil || pairs[0].agreement == compare.Incomparable {
+	if pairs == nil || pairs[0].Agreement == compare.Incomparable {
 		return nil
 	}
 	return pairs[0].theirs
@@ -179,41 +197,31 @@ func skipBetween(a, b *listing.Recording) int64 {
 	return int64(b.Extent.First - a.Extent.Next)
 }
 
-// compare sets the agreement. Takes may begin alike, so it reads the highest common messages and those before each doubt, besides the lowest.
-func (p *pair) compare(ctx context.Context) error {
-	var samples moldcast.Set
-	common := setOf(intersect(p.ours.Held, setOf(p.theirs.Held)))
-	for _, d := range slices.Concat(p.ours.Doubts, p.theirs.Doubts, []moldcast.Range{{First: common.Bounds().First + sampleMessages}, {First: math.MaxUint64}}) {
-		samples.Add(lastOf(intersect([]moldcast.Range{{First: 1, Next: d.First}}, common), sampleMessages))
-	}
-	if samples.Len() == 0 {
-		if skipBetween(p.ours, p.theirs) >= 0 {
-			p.agreement = compare.Incomparable
-		}
+// compare sets the Match.
+func (p *pair) compare(ctx context.Context) (err error) {
+	p.Match, err = compare.Takes(ctx, p.ours, p.theirs, p.read)
+	if errors.Is(err, errOtherTake) {
 		return nil
 	}
-	if err := p.source.Reach(ctx, samples.Ranges(), nil); err != nil {
+	if hasGoneBack := skipBetween(p.ours, p.theirs) < 0; hasGoneBack && !p.IsSameTake() {
+		p.Agreement = compare.Different
+	}
+	return err
+}
+
+// read is the compare.Reader of the source.
+func (p *pair) read(ctx context.Context, want []moldcast.Range, use func(moldcast.Piece) error) error {
+	if err := p.Reach(ctx, want, nil); err != nil {
 		return err
 	}
-	err := p.source.Fetch(ctx, query{want: samples.Ranges()}, func(a answer) error {
+	return p.Fetch(ctx, query{want: want}, func(a answer) error {
 		for _, piece := range a.pieces {
-			c, err := compare.Messages(p.ours.View, piece.First, piece.Msgs, true)
-			switch {
-			case err != nil:
+			if err := use(piece); err != nil {
 				return err
-			case c.Different > 0:
-				p.different = p.different.Span(piece.Range())
-			case c.Same > 0:
-				p.same = p.same.Span(piece.Range())
 			}
 		}
 		return nil
 	})
-	if !p.different.Empty() || errors.Is(err, errOtherTake) {
-		return nil
-	}
-	p.agreement = compare.Agreement(common.Bounds().Next)
-	return err
 }
 
 // mixesTakes reports whether r has continued across a change of take that the other site has seen. The times
@@ -221,7 +229,7 @@ func (p *pair) compare(ctx context.Context) error {
 func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []*listing.Recording) bool {
 	pairs := only(s.pairs, func(p pair) bool { return p.has(r) })
 	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
-		return p.agreement > compare.Incomparable && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
+		return p.IsSameTake() && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
 	})
 	if theirs := s.takeOf(r); theirs != nil && s.beginsInEarlierTake(ctx, r, theirs) {
 		return true
@@ -234,17 +242,17 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []
 // switchesTakes reports whether r equals one take of the other site before one of its doubts, and another take after it. That needs no clock.
 func switchesTakes(r *listing.Recording, pairs []pair) bool {
 	for _, later := range pairs {
-		if later.different.Empty() {
+		if later.Unequal.Empty() {
 			continue
 		}
 		other := later.theirs
 		if other == r {
 			other = later.ours
 		}
-		equalEnd := moldcast.Range{First: later.different.Next - 1, Next: later.same.Next}
+		equalEnd := moldcast.Range{First: later.Unequal.Next - 1, Next: later.Equal.Next}
 		isOnlyItsDoubt := !r.Declared(equalEnd).Empty() && other.Declared(equalEnd).Empty()
 		isEarlier := func(p pair) bool {
-			return p.same.Contains(later.different.First) && !p.different.Contains(later.different.First)
+			return p.Equal.Contains(later.Unequal.First) && !p.Unequal.Contains(later.Unequal.First)
 		}
 		if isOnlyItsDoubt && slices.ContainsFunc(pairs, isEarlier) {
 			return true
@@ -316,7 +324,10 @@ func (s *survey) partsOf(redundant *listing.Recording) (parts []*listing.Recordi
 	cuts := setOf(redundant.Doubts)
 	for _, r := range s.theirs {
 		q, _ := store.SeqAt(redundant.View, 0, r.From) // The comparison reports an error.
-		if haveOneSession(r, redundant) && r.From > redundant.From+skew && r.From < redundant.To {
+		beginsWithin := haveOneSession(r, redundant) && r.From > redundant.From+skew && r.From < redundant.To
+		pause := pieceAt(redundant.View, q).Time - pieceAt(redundant.View, q-1).Time
+		hasOnlyJoined := setOf(r.Held).Bounds().First > 1 && 0 <= pause && pause <= skew // Our lines were delivering that take already.
+		if beginsWithin && !hasOnlyJoined {
 			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1})
 		}
 	}
@@ -336,7 +347,11 @@ func (s *survey) partsOf(redundant *listing.Recording) (parts []*listing.Recordi
 func (s *survey) pairsOf(ref store.Ref) (pairs []pair) {
 	above := compare.Different
 	for _, p := range s.pairs {
-		if p.ours.Ref() == ref && p.agreement > above {
+		if p.ours.Ref() != ref || p.Agreement <= above {
+			continue
+		}
+		onlyBeginsAlike := pairs != nil && overlap(p.ours, p.theirs) < 0 && skipBetween(pairs[0].theirs, p.theirs) < 0
+		if !onlyBeginsAlike {
 			pairs = append(pairs, p)
 			above = compare.Incomparable
 		}
@@ -347,6 +362,7 @@ func (s *survey) pairsOf(ref store.Ref) (pairs []pair) {
 // sourcesOf returns the sources of pairsOf.
 func (s *survey) sourcesOf(ref store.Ref) (sources []source) {
 	for _, p := range s.pairsOf(ref) {
+		p.originals = s.originalsOf(p.theirs)
 		sources = append(sources, p)
 	}
 	return sources
@@ -358,7 +374,8 @@ func (s *survey) lacks(theirs *listing.Recording) bool {
 	return !slices.ContainsFunc(s.pairs, func(p pair) bool {
 		chosen := s.pairsOf(p.ours.Ref())
 		isOtherFeed := chosen == nil && p.clashes()
-		return p.theirs == theirs && (slices.Contains(chosen, p) || isOtherFeed)
+		isChosen := slices.ContainsFunc(chosen, func(o pair) bool { return o.theirs == theirs })
+		return p.theirs == theirs && (isChosen || isOtherFeed)
 	})
 }
 

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -34,9 +36,16 @@ type Sync struct {
 	Sessions  []moldcast.Session // if there are any, no others are created
 	Beginning Beginning
 
+	// Feed is set for a capture, which copies only from a site that receives its feed. With nil, the user has vouched for the site.
+	Feed *FeedCheck
+
+	// HasOnlyPeers says that the capture has no request server. So each message that it has requested is a peer's copy.
+	HasOnlyPeers bool
+
 	// These collect the results.
-	Results   map[store.Ref]Result // of each recording that a source holds too
-	Redundant []store.Ref          // have left the verdict
+	Results    map[store.Ref]Result // of each recording that a source holds too
+	Redundant  []store.Ref          // have left the verdict
+	HasReached bool                 // Days has received the list of a site
 }
 
 // NewSync returns a Sync for an archive that is opened for writing.
@@ -63,6 +72,7 @@ func (s *Sync) day(ctx context.Context, site Site, day store.Day, cs store.Calen
 	all := cs.Of("").Day(day.Date) // Other zones are within a day of it.
 	around := store.Times{From: moldcast.StampOf(all.Begin) - 2*newDay, To: moldcast.StampOf(all.End) + 2*newDay}
 	theirs, err := site.List(ctx, listing.Query{Channel: day.Channel, Times: around, IsBrief: true})
+	s.HasReached = s.HasReached || err == nil
 	ours := cs.Channels("")
 	for _, v := range s.Archive.Views() {
 		ours = append(ours, v.Info().BaseChannel())
@@ -81,38 +91,126 @@ func (s *Sync) day(ctx context.Context, site Site, day store.Day, cs store.Calen
 }
 
 // Channel fetches what a site holds of the recordings that reach into some time. The channel has no unit.
+// The error wraps an *OtherFeedError if Feed has refused a recording.
 func (s *Sync) Channel(ctx context.Context, site Site, cs store.Calendars, channel string, within store.Times) error {
-	const rounds = 3 // The first one lets the capture decide, the second creates, and the third uses what was created.
 	if err := s.checkUndamaged(channel, within); err != nil {
 		return err
 	}
-	q := queryFor(cs, channel, within)
-	for round := 1; ; round++ {
-		found, err := newSurvey(ctx, s.Archive, site, q)
-		if err != nil {
-			return err
-		}
-		missing := slices.DeleteFunc(slices.Clone(found.theirs), func(r *listing.Recording) bool {
-			isWanted := len(s.Sessions) == 0 || slices.Contains(s.Sessions, r.Session)
-			return r.To < q.From || !isWanted || !found.lacks(r)
-		})
-		if round == 2 {
-			if err := s.create(found, site, missing); err != nil {
-				return err
-			}
-		}
-		err = s.fillAll(ctx, found)
-		// If two of our recordings are filled from one take, only the next survey may show that they repeat each other.
-		isSettled := len(missing)+len(found.redundant) == 0 && !found.fillsTwoFromOne()
-		if isSettled || round == rounds {
-			for _, redundant := range found.redundant {
-				takes := only(found.ours, func(r *listing.Recording) bool { return haveOneSession(r, redundant) })
-				err = errors.Join(err, s.retire(ctx, redundant.View, takes))
-			}
-			return err
-		}
-		s.reload(ctx, found, missing)
+	c := &channelSync{Sync: s, site: site, query: queryFor(cs, channel, within)}
+	err := c.run(ctx)
+	return errors.Join(err, c.failure)
+}
+
+// A channelSync is one call of Sync.Channel.
+type channelSync struct {
+	*Sync
+	site    Site
+	query   listing.Query
+	created []*listing.Recording // theirs, for which we have created one
+	latest  []*listing.Recording // those of them that a capture must continue
+
+	// These describe the latest round.
+	found   *survey
+	missing []*listing.Recording // theirs, for which we need a new recording
+	planned uint64               // the bytes of those that it has created
+	failure error                // of single recordings, which the next round may not have
+}
+
+// run needs one round on an ordinary day. Each round compares the sites anew, and fills our recordings.
+func (c *channelSync) run(ctx context.Context) error {
+	if err := c.round(ctx, false); err != nil || c.isSettled() {
+		return err
 	}
+	c.reload(ctx, only(c.missing, c.found.isLatest)) // The capture may begin a missing take itself.
+	err := c.createAll(ctx)
+	c.reload(ctx, c.latest)
+	if err != nil || c.isSettled() {
+		return err
+	}
+	if err := c.round(ctx, false); err != nil { // The redundant recordings have grown until the reload.
+		return err
+	}
+	for _, redundant := range c.found.redundant {
+		c.failure = errors.Join(c.failure, c.retire(ctx, redundant))
+	}
+	return nil
+}
+
+// createAll ends with a round that creates nothing. That one is short, so it leaves little between its last message and the reload.
+func (c *channelSync) createAll(ctx context.Context) error {
+	for {
+		before := len(c.created)
+		if err := c.round(ctx, true); err != nil || len(c.created) == before {
+			return err
+		}
+	}
+}
+
+// isSettled is false if two of our recordings are filled from one take, because only the next survey may show that they repeat each other.
+func (c *channelSync) isSettled() bool {
+	return len(c.missing)+len(c.found.redundant) == 0 && !c.found.fillsTwoFromOne()
+}
+
+func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
+	if err := c.Archive.Health().Err; err != nil {
+		return fmt.Errorf("nothing more is fetched from %s: %w", c.site.Name, err)
+	}
+	found, err := newSurvey(ctx, c.Archive, c.site, c.query)
+	if err != nil {
+		return err
+	}
+	c.found = found
+	c.planned = 0
+	c.failure = c.refuseOtherFeeds(ctx)
+	if err := c.found.setAsideMixed(ctx, c.Archive); err != nil {
+		return err
+	}
+	c.missing = only(c.found.theirs, c.isMissing)
+	if mayCreate {
+		c.failure = errors.Join(c.failure, c.createMissing())
+	}
+	for _, ours := range c.found.ours {
+		c.failure = errors.Join(c.failure, c.fill(ctx, ours.View, c.found.sourcesOf(ours.Ref())))
+	}
+	if mayCreate { // Readers get these packets in the order of storing, so they precede those that a capture adds after the reload.
+		for _, redundant := range c.found.redundant {
+			c.failure = errors.Join(c.failure, c.copyUnsequenced(ctx, redundant))
+		}
+	}
+	return nil
+}
+
+// isMissing reports whether one of their recordings needs a new one of ours. One that has lost all its messages
+// does not, because nothing could show which take it is. One of an idle feed does, because its heartbeats prove the hours.
+func (c *channelSync) isMissing(theirs *listing.Recording) bool {
+	isWanted := len(c.Sessions) == 0 || slices.Contains(c.Sessions, theirs.Session)
+	hasLostAll := len(theirs.Held) == 0 && theirs.Missing() > 0
+	return theirs.To >= c.query.From && isWanted && !hasLostAll && c.found.lacks(theirs)
+}
+
+// createMissing leaves a recording to the next round if it may repeat the take of a new one. That round can compare the two.
+// At last, each part of a redundant recording that fits no take gets its own, so that the redundant one can be retired.
+func (c *channelSync) createMissing() error {
+	site, missing := c.site, c.missing
+	if len(missing) == 0 {
+		site = ArchiveSite(c.Archive, c.Archive.Dir())
+		missing = c.found.strayParts()
+	}
+	before := len(c.created)
+	for _, theirs := range missing {
+		isSame := func(o *listing.Recording) bool {
+			return o.Ref() == theirs.Ref() && o.Site == theirs.Site && overlap(o, theirs) >= 0
+		}
+		mayRepeat := func(o *listing.Recording) bool { return haveOneSession(o, theirs) && overlap(o, theirs) >= 0 }
+		if slices.ContainsFunc(c.created, isSame) || slices.ContainsFunc(c.created[before:], mayRepeat) {
+			continue
+		}
+		if err := c.create(site, theirs); err != nil {
+			return err
+		}
+		c.created = append(c.created, theirs)
+	}
+	return nil
 }
 
 // checkUndamaged leaves a channel with lost messages to a Job, which restores their files. A survey would not recognize that recording.
@@ -131,52 +229,65 @@ func (s *Sync) checkUndamaged(channel string, within store.Times) error {
 
 // reload lets a capture choose again which take its lines continue, if a new one is the latest or if it writes a redundant one.
 // Otherwise it would store the same messages a second time.
-func (s *Sync) reload(ctx context.Context, found *survey, missing []*listing.Recording) {
-	for _, r := range slices.Concat(missing, found.redundant) {
-		isToBeClosed := slices.Contains(found.redundant, r) && r.View.Activity().Writing
-		if isToBeClosed || found.isLatest(r) {
-			_ = mcast.Sleep(ctx, decisionTime-max(time.Since(r.From.Time()), 0)) // The next step notices an interruption.
-			remote.Reload(ctx, s.Dial, r.BaseChannel(), remote.Session{Name: r.Session, Unit: r.Feed.Unit})
-		}
+func (c *channelSync) reload(ctx context.Context, latest []*listing.Recording) {
+	needsReload := func(r *listing.Recording) bool { return r.View.Activity().Writing || c.found.isLatest(r) }
+	for _, r := range slices.Concat(latest, only(c.found.redundant, needsReload)) {
+		_ = mcast.Sleep(ctx, decisionTime-max(time.Since(r.From.Time()), 0)) // The next step notices an interruption.
+		remote.Reload(ctx, c.Dial, r.BaseChannel(), remote.Session{Name: r.Session, Unit: r.Feed.Unit})
 	}
 }
 
-// create adds recordings that consist of a hole, so that even an interrupted Sync shows what is missing.
-func (s *Sync) create(found *survey, site Site, missing []*listing.Recording) error {
-	for _, theirs := range missing {
-		w, err := s.Archive.RecordNew(theirs.Channel, theirs.Session)
-		if err != nil {
-			return err
-		}
-		w.SetFeed(theirs.Feed)
-		w.SetQuiet(theirs.Quiet)
-		w.SetLines(theirs.Lines)
-		w.SetCurrent(found.isLatest(theirs))
-		w.Start(theirs.Extent.First)
-		w.Expect(theirs.Extent.Next)
-		for _, seen := range withoutUptimes(theirs.Witnesses()) {
-			seen.Source = site.Name
-			seen.Timed = nil // Another source may supply the messages.
-			if !seen.IsEmpty() {
-				w.AddWitness(seen)
-			}
-		}
-		if err := w.Close(); err != nil {
-			return err
-		}
-		ours := listing.Describe(w.View())
-		ours.Times = theirs.Times
-		found.ours = append(found.ours, ours)
-		found.pairs = append(found.pairs, pair{ours: ours, theirs: theirs, source: site.open(theirs), agreement: compare.Incomparable})
+// create adds a recording that consists of a hole, so that even an interrupted Sync shows what is missing.
+func (c *channelSync) create(site Site, theirs *listing.Recording) error {
+	if err := c.checkRoomFor(theirs); err != nil {
+		return fmt.Errorf("%v is not fetched from %s: %w", theirs.Ref(), site.Name, err)
 	}
+	w, err := c.Archive.RecordNew(theirs.Channel, theirs.Session)
+	if err != nil {
+		return err
+	}
+	w.SetFeed(theirs.Feed)
+	w.SetQuiet(theirs.Quiet)
+	w.SetLines(theirs.Lines)
+	for _, o := range c.found.originalsOf(theirs) { // Our own packets keep their groups.
+		w.SetLines(o.recording.Lines)
+	}
+	isLatest := c.found.isLatest(theirs)
+	if isLatest {
+		c.latest = append(c.latest, theirs)
+	}
+	w.SetCurrent(isLatest)
+	w.Start(theirs.Extent.First)
+	w.Expect(theirs.Extent.Next)
+	for _, seen := range withoutUptimes(theirs.Witnesses()) {
+		seen.Source = site.Name
+		seen.Timed = nil // Another source may supply the messages.
+		if !seen.IsEmpty() {
+			w.AddWitness(seen)
+		}
+	}
+	if err := w.Close(); err != nil {
+		return err
+	}
+	ours := listing.Describe(w.View())
+	ours.Times = theirs.Times
+	p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
+	p.Agreement = compare.Incomparable
+	c.found.ours = append(c.found.ours, ours)
+	c.found.pairs = append(c.found.pairs, p)
 	return nil
 }
 
-func (s *Sync) fillAll(ctx context.Context, found *survey) (err error) {
-	for _, ours := range found.ours {
-		err = errors.Join(err, s.fill(ctx, ours.View, found.sourcesOf(ours.Ref())))
+// checkRoomFor keeps a copy from taking the space that a capture needs. The recordings of this round are still empty, so they count too.
+func (c *channelSync) checkRoomFor(theirs *listing.Recording) error {
+	if err := c.Archive.CheckRoom(); err != nil {
+		return err
 	}
-	return err
+	c.planned += theirs.Bytes
+	if space := c.Archive.Space(); space != nil && space.Headroom(int(c.planned)) < 0 {
+		return fmt.Errorf("%w: it needs about %s beyond the reserve; free some space", store.ErrDiskFull, humanize.IBytes(c.planned))
+	}
+	return nil
 }
 
 // Unlisted fills one recording from the one request server or recovery stream that cfg names.
@@ -190,22 +301,21 @@ func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error 
 	}
 	f := newFiller(s.Log, s.By, verify.Report{})
 	f.beginning = s.Beginning
+	f.hasOnlyPeers = s.HasOnlyPeers
 	err := f.runOn(ctx, s.Dial, v, sources)
 	s.Results[v.Ref()] = f.Result.after(s.Results[v.Ref()])
 	return errors.Join(append(f.failures, err)...)
 }
 
 // retire takes a redundant recording out of the verdict, if all its messages are in our other ones.
-func (s *Sync) retire(ctx context.Context, redundant *store.View, takes []*listing.Recording) error {
+func (c *channelSync) retire(ctx context.Context, listed *listing.Recording) error {
+	redundant, takes := listed.View, c.found.takesBeside(listed)
 	messages := redundant.Info().Messages
-	if messages == 0 && redundant.Info().Unsequenced > 0 { // No other recording has these packets.
-		return nil
-	}
 	contained, err := countContained(ctx, redundant, takes)
 	if err != nil {
 		return err
 	}
-	w, err := s.Archive.Record(redundant.Ref()) // It cannot grow from here on.
+	w, err := c.Archive.Record(redundant.Ref()) // It cannot grow from here on.
 	if err != nil {
 		return err
 	}
@@ -213,13 +323,20 @@ func (s *Sync) retire(ctx context.Context, redundant *store.View, takes []*listi
 	if info := redundant.Info(); contained < max(messages, info.Messages) || info.Fault != "" {
 		return fmt.Errorf("%v mixes or repeats takes, but the other recordings hold only %d of its messages; repair from another source", w.Ref(), contained)
 	}
+	knowsItsEnd := func(take *listing.Recording) bool { return take.View.Extent().Next >= redundant.Extent().Next }
+	if !slices.ContainsFunc(takes, knowsItsEnd) {
+		return fmt.Errorf("%v mixes or repeats takes, but no other recording knows of its last messages; repair from another source", w.Ref())
+	}
+	if err := c.copyUnsequenced(ctx, listed); err != nil {
+		return err
+	}
 	const reason = "it mixes or repeats takes; other recordings now hold all its messages, so it is not judged any more"
-	if err := s.Archive.Audit(store.AuditEntry{Event: store.AuditRepair, Session: w.Ref().String(), By: s.By, Reason: reason}); err != nil {
+	if err := c.Archive.Audit(store.AuditEntry{Event: store.AuditRepair, Session: w.Ref().String(), By: c.By, Reason: reason}); err != nil {
 		return err
 	}
 	w.MarkRedundant()
 	w.SetCurrent(false) // Version 1.1 must not continue it either.
-	s.Redundant = append(s.Redundant, w.Ref())
+	c.Redundant = append(c.Redundant, w.Ref())
 	return w.Close()
 }
 

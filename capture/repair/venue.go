@@ -24,7 +24,7 @@ type venue struct {
 	timeout time.Duration
 	first   moldcast.Seq // of the recording
 
-	hasAnswered bool
+	wasRequested, hasAnswered bool
 }
 
 // sample is a stored packet as a fill.Sampler.
@@ -70,6 +70,7 @@ func (v *venue) Fetch(ctx context.Context, q query, fn func(answer) error) error
 		v.hasAnswered = true
 		return fn(a)
 	}
+	v.wasRequested = true
 	cfg := v.config
 	cfg.Arbiter.Gap.OldestFirst = f.wanted.Bounds().Next > v.first // Only a late join is spare.
 	var status receiver.VenueStatus

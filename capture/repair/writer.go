@@ -24,6 +24,8 @@ type writer interface {
 	Start(first moldcast.Seq)
 	Expect(next moldcast.Seq)
 	AddControl(moldcast.ControlPacket)
+	AddLostUnsequenced(packets uint64)
+	Withdraw()
 	AddDoubt(moldcast.Doubt)
 	EndDoubt(moldcast.Doubt)
 	SettleDoubt(moldcast.Doubt)

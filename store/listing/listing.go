@@ -43,10 +43,16 @@ type Recording struct {
 	Held   []moldcast.Range `json:"held"`          // of very many holes, the smallest count as held
 	End    moldcast.Seq     `json:"end,omitempty"` // of the End of Session
 
+	Bytes uint64 `json:"bytes,omitempty"` // of its files; version 1.2 does not list them
+
 	Outages int `json:"outages,omitempty"` // of its own capture between its packets, and those that a later import has filled
 
 	// Doubts has the ranges whose boundaries may divide two takes. Accepted doubts and faults count too.
 	Doubts []moldcast.Range `json:"doubts,omitempty"`
+
+	// Inherited are the conflicts and the losses of unknown size. They concern more than
+	// the boundaries of their ranges, so a copy stores them as they are. Version 1.2 does not list them.
+	Inherited []moldcast.Doubt `json:"inherited,omitempty"`
 
 	// Failovers are the doubts at which a running capture has seen another address continue with the next number.
 	Failovers []moldcast.Doubt `json:"failovers,omitempty"`
@@ -161,7 +167,7 @@ func Describe(v *store.View) *Recording {
 	r.Outages = len(store.OutagesOf(v))
 	r.Quiet = store.QuietOf(v)
 	r.End, _ = v.Ended()
-	r.Times = store.PacketTimes(v)
+	r.Times = timesOf(v)
 	var last moldcast.Stamp
 	for f := range v.Files() {
 		if len(f.Imports) > 0 && f.Bounds.From < last-moldcast.Stamp(moldcast.ClockSkew) { // Filling a hole may have ended its doubt.
@@ -174,12 +180,38 @@ func Describe(v *store.View) *Recording {
 		held.AddBounded(seqs, maxRanges)
 	}
 	r.Held = held.Ranges()
-	r.addDoubts(v.Info())
+	info := v.Info()
+	r.Bytes = info.BytesDisk
+	r.addDoubts(info)
 	return r
+}
+
+// timesOf includes the packets that a full disk has refused. Otherwise no source could be matched with their take.
+func timesOf(v *store.View) store.Times {
+	times := store.PacketTimes(v)
+	var began, refused moldcast.Stamp
+	for f := range v.Files() {
+		if f.Facts != nil {
+			refused = max(refused, f.Facts.RefusedTime)
+		}
+		if began == 0 && len(f.Captures) > 0 {
+			began = moldcast.StampOf(f.Captures[0].Began)
+		}
+	}
+	if refused != 0 || times.From == 0 {
+		times.Add(began, refused)
+	}
+	return times
 }
 
 func (r *Recording) addDoubts(info store.Info) {
 	for _, d := range info.Doubts {
+		switch {
+		case d.Reason == moldcast.Unexplained: // Any message may have been changed.
+			d.Range = r.Extent
+		case d.MayBeConflict(), !d.IsDiscontinuity():
+			r.Inherited = append(r.Inherited, d)
+		}
 		if d.Reason != moldcast.Skipped {
 			r.Doubts = append(r.Doubts, d.Range.Widen())
 			continue

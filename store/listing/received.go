@@ -36,6 +36,17 @@ func OwnTimes(v *store.View) (own moldcast.Set) {
 	return own
 }
 
+// Received is OwnTimes with our own packets that a repair has stored again, after a split or a restore.
+func Received(v *store.View) moldcast.Set {
+	own := OwnTimes(v)
+	for _, w := range store.Witnesses(v) {
+		if w.Site == store.ThisSite {
+			own.AddAll(new(moldcast.SetOf(w.Timed)))
+		}
+	}
+	return own
+}
+
 // OtherTimes has the messages without a time of the recording's own clock, besides those that are marked as repaired. Each set includes the next one.
 type OtherTimes struct {
 	Copied   moldcast.Set // from another archive or from a file
@@ -100,7 +111,7 @@ func PartsOf(v *store.View) []store.Part {
 // LastReceived returns the highest message below a number that a recording has received from its own lines, or the zero value.
 func LastReceived(ctx context.Context, v *store.View, below moldcast.Seq) (last store.Sighting, _ error) {
 	const step = 1 << 16 // messages that are read at a time
-	own := OwnTimes(v)
+	own := Received(v)
 	own.Remove(moldcast.Range{First: below, Next: max(below, own.Bounds().Next)})
 	for _, rest := range slices.Backward(own.Ranges()) {
 		for !rest.Empty() && last.Time == 0 {
@@ -135,7 +146,7 @@ func ReceivedBy(v *store.View) ReceivedFunc {
 func OffsetsBetween(ctx context.Context, parts []store.Part) (offsets []store.Witness, _ error) {
 	for i, x := range parts {
 		for _, y := range parts[:i] {
-			ofX, ofY := OwnTimes(x.View), OwnTimes(y.View)
+			ofX, ofY := Received(x.View), Received(y.View)
 			measured, err := MeasureOffsets(ctx, x.View, ReceivedBy(y.View), ofX.Bounds().Intersect(ofY.Bounds()))
 			if err != nil {
 				return nil, err

@@ -30,6 +30,7 @@ type repairCommand struct {
 	isOneOfMany bool     // A source then need not suit each recording.
 	silent      []string // see repair.Job.Silent
 	synced      map[store.Ref]repair.Result
+	hasReached  bool // any source, for any recording
 }
 
 func newRepairCommand(e *env) command {
@@ -42,7 +43,7 @@ func newRepairCommand(e *env) command {
 are fetched too, if a source has them. Doubts and faults end if a source has the same messages.
 For a date, nodes and archives come first, and also supply missed sessions.
 A failure does not stop the other recordings.
-The exit code is 1 if holes, doubts or faults remain, or a needed source is refused. Ctrl-C keeps what was filled.
+The exit code is 1 if holes, doubts or faults remain, a needed source is refused, or no source answers. Ctrl-C keeps what was filled.
 For a date, only what fails its verdict counts.
 A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,login=FILE. See "Record" in the manual.`,
 		example: `moldtape repair yesterday --from 10.1.2.3:26400 --from /mnt/peer/moldtape
@@ -53,7 +54,13 @@ moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`
 			if c.Accept != c.Reason.isSet() {
 				return usagef("--accept and --reason: want both")
 			}
-			return c.run(ctx, args)
+			if err := c.run(ctx, args); err != nil {
+				return err
+			}
+			if len(c.From) > 0 && !c.hasReached {
+				return errors.New("no source has answered, so one may hold messages that the archive does not know of; check each --from, and repair again")
+			}
+			return nil
 		},
 	}
 }
@@ -132,6 +139,7 @@ func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 			c.log.Warn("a source may hold more of the day", "err", err)
 		}
 	}
+	c.hasReached = s.HasReached
 	for _, ref := range s.Redundant {
 		c.remarkf("moldtape: %v mixes or repeats takes; other recordings now hold all its messages, so it is kept but not judged", ref)
 	}
@@ -202,7 +210,9 @@ func (c *repairCommand) repair(ctx context.Context, name string) (*repair.Report
 	if c.cfg.InBucket() { // Nothing is kept, so a failure needs no advice.
 		job.Upload = func(ctx context.Context, a *store.Archive) error { return bucket.Upload(ctx, a, nil) }
 	}
-	return job.Run(ctx, a)
+	report, err := job.Run(ctx, a)
+	c.hasReached = c.hasReached || job.HasReached()
+	return report, err
 }
 
 // addSources leaves out a source that cannot serve a recording, if there are other sources or recordings.

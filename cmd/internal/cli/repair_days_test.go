@@ -50,3 +50,27 @@ func TestRepairFetchesASecondSessionButNothingPruned(t *testing.T) {
 	_, out, _ := runCLI(t, ours, "verify")
 	wantMatch(t, out, "0 messages in 2 recordings")
 }
+
+func TestRepairFailsIfNoSourceAnswers(t *testing.T) {
+	t.Parallel()
+	day := slices.Concat(minutely("S", 0, 1, 180), controlOf("S", 180*minute, 181, moldcast.EndCount))
+	ours, peer := importWithHours(t, day...), importWithHours(t, day...)
+	for _, name := range []string{"2016-09-13", "c/S"} {
+		for _, dead := range []string{"127.0.0.1:9", "tcp://127.0.0.1:9"} {
+			command := "repair " + name + " --gap-timeout 100ms --from " + dead
+			_, stderr := mustExit(t, 1, ours, inUTC(command)...)
+			wantMatch(t, stderr, "no source has answered")
+			mustExit(t, 0, ours, inUTC(command+" --from "+peer)...)
+		}
+	}
+}
+
+func TestRepairFetchesWhatFollowsAnEarlyEnd(t *testing.T) {
+	t.Parallel()
+	peer := importWithHours(t, minutely("S", 0, 1, 180)...)
+	for _, name := range []string{"2016-09-13", "c/S"} {
+		ours := importWithHours(t, slices.Concat(minutely("S", 0, 1, 60), controlOf("S", 59*minute+second, 61, moldcast.EndCount))...)
+		out, _ := mustExit(t, 0, ours, inUTC("repair "+name+" --from "+peer)...)
+		wantMatch(t, out, "c/S 61..180 filled")
+	}
+}

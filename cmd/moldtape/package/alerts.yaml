@@ -142,7 +142,7 @@ groups:
           action: Check its network path, and whether this host drops packets; `moldtape status` has the share.
 
       - alert: MoldtapeConfiguration
-        expr: moldtape_problem{kind=~"reload|not_serving|unresolved"}
+        expr: moldtape_problem{kind=~"reload|not_serving|unresolved|peer_feed"}
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -186,6 +186,7 @@ tests:
       - {series: 'moldtape_problem{instance="line_lossy",channel="c",kind="line_lossy"}', values: 1x20}
       - {series: 'moldtape_problem{instance="reload",channel="c",kind="reload"}', values: 1x20}
       - {series: 'moldtape_problem{instance="unresolved",channel="c",kind="unresolved"}', values: 1x20}
+      - {series: 'moldtape_problem{instance="peer_feed",channel="c",kind="peer_feed"}', values: 1x20}
       - {series: 'moldtape_problem{instance="not_storing",channel="d",kind="not_storing"}', values: 1x20}
       - {series: 'moldtape_problem{instance="restart",channel="c",kind="messages_lost"}', values: 1x15 stale 1x3}
       - {series: 'moldtape_problem{instance="repaired",channel="c",kind="messages_lost"}', values: 1x16 stale}
@@ -224,4 +225,5 @@ tests:
           - {labels: '{alertname="MoldtapeLineLossy",instance="line_lossy"}', value: 1}
           - {labels: '{alertname="MoldtapeConfiguration",instance="reload"}', value: 1}
           - {labels: '{alertname="MoldtapeConfiguration",instance="unresolved"}', value: 1}
+          - {labels: '{alertname="MoldtapeConfiguration",instance="peer_feed"}', value: 1}
           - {labels: '{alertname="MoldtapeHolesRemain",instance="restart"}', value: 1}

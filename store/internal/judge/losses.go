@@ -98,8 +98,8 @@ func (s Scope) isDoubtedBy(d moldcast.Doubt) bool {
 	switch {
 	case d.Reason == moldcast.Unexplained:
 		return true
-	case d.Reason == moldcast.Conflict, d.Reason == moldcast.Several:
-		return true // The wrong sender may also have supplied messages that the other one lost. Merged doubts may include a conflict.
+	case d.MayBeConflict():
+		return true // The wrong sender may also have supplied messages that the other one lost.
 	case d.Reason == moldcast.Skipped && slices.ContainsFunc(s.Skipped, isAcross):
 		return false // A restart of the sender during a chosen stop changes nothing of what was recorded.
 	case d.IsDiscontinuity():

@@ -1,0 +1,326 @@
+package capture
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/capture/health"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast/mcasttest"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/backup"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// These tests show that copying between sites spoils nothing.
+
+// ImportFile imports a capture file into the channel of a plant.
+var ImportFile func(ctx context.Context, dir, file string, framing feed.Framing) error
+
+type capturedPacket struct {
+	at       moldcast.Stamp
+	datagram []byte
+}
+
+// sendExtras sends the packets of the standby, and one unsequenced packet if the feed has such.
+func (p *plant) sendExtras(next moldcast.Seq, encoder *feed.Encoder, host *mcasttest.Endpoint, emit func([]byte, string)) {
+	second := int(time.Since(p.began).Seconds())
+	message := moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte{5, 0, 2, 0, byte(second)}), 1)
+	if _, isCboe := p.framing.(feed.Cboe); isCboe {
+		emit([]byte{11, 0, 1, 0, 0, 0, 0, 0, 3, 0x2E, byte(second)}, "") // a Symbol Mapping with the sequence 0
+	}
+	for q := next - 3; q < next && second == p.standby; q++ {
+		_, _ = host.WriteBatch([]mcast.Datagram{{Data: encoder.Append(nil, &moldcast.Piece{First: q, Msgs: message}), Dst: group(1)}})
+	}
+}
+
+// writeTap returns a capture file with all packets between two seconds.
+func (p *plant) writeTap(from, to int) string {
+	var file bytes.Buffer
+	w := must(capfile.NewWriter(&file, capfile.Pcap))
+	for _, packet := range p.tap {
+		if second := int(packet.at.Time().Sub(p.began).Seconds()); from <= second && second < to {
+			must(0, w.Write(packet.at, group(0), packet.datagram))
+		}
+	}
+	must(0, w.Flush())
+	// With the sender of an export, the file would prove nothing.
+	const fileHeader, recordHeader, sourceAddress = 24, 16, 26
+	for rest := file.Bytes()[fileHeader:]; len(rest) > 0; rest = rest[recordHeader+binary.LittleEndian.Uint32(rest[8:]):] {
+		copy(rest[recordHeader+sourceAddress:], hostAddr(1).AsSlice())
+	}
+	name := filepath.Join(p.t.TempDir(), "tap.pcap")
+	must(0, os.WriteFile(name, file.Bytes(), 0o600))
+	return name
+}
+
+// healAgain runs both sites after the day.
+func (p *plant) healAgain() {
+	for _, s := range p.sites {
+		s.isAlone = false
+		s.kills = false
+		s.start()
+	}
+	time.Sleep(time.Minute)
+	for _, s := range p.sites {
+		s.end()
+	}
+}
+
+func (s *site) backUpTo(target *site) {
+	a := must(store.OpenWriter(s.dir, store.Options{}))
+	defer a.Close()
+	must(0, a.Seal(s.plant.t.Context(), nil))
+	must(backup.Run(s.plant.t.Context(), a, target.dir))
+}
+
+// contents describes all that a repetition must not change.
+func (o siteDay) contents() string {
+	text := fmt.Sprintln(o.Verdict)
+	for _, i := range o.infos {
+		text += fmt.Sprintln(i.Ref(), i.Verdict, i.Messages, i.Missing, i.Unsequenced, i.Redundant, i.Doubts)
+	}
+	return text
+}
+
+// packets returns the time of each packet of a line, by its content. It reads either the redundant recordings or the others.
+func (s *site) packets(redundant bool) map[string][]moldcast.Stamp {
+	a := must(store.Open(s.dir, store.Options{}))
+	defer a.Close()
+	times := map[string][]moldcast.Stamp{}
+	for _, info := range must(a.Sessions()) {
+		if info.Redundant != redundant {
+			continue
+		}
+		v := a.Loaded(info.Ref())
+		own := listing.OwnTimes(v)
+		for block, err := range v.Scan(0).HeldBelow(s.plant.t.Context(), math.MaxUint64) {
+			for _, p := range must(block, err) {
+				if p.Flags&moldcast.Repaired == 0 && (own.Contains(p.First) || !redundant) {
+					times[string(p.Msgs.Framed())] = append(times[string(p.Msgs.Framed())], p.Time)
+				}
+			}
+		}
+		controls := v.Controls(0)
+		for m, err := controls.Next(); err != io.EOF; m, err = controls.Next() {
+			if must(m, err).Kind == moldcast.Unsequenced {
+				times[string(m.Datagram)] = append(times[string(m.Datagram)], m.Stamp)
+			}
+		}
+	}
+	return times
+}
+
+// addFault makes a site miss some time, in one of three ways.
+func (s *site) addFault() {
+	p := s.plant
+	from := venueBegins - 10 + p.rng.IntN(100)
+	during := [2]int{from, min(from+12+p.rng.IntN(40), allRun)}
+	switch p.rng.IntN(3) {
+	case 0:
+		s.outages = [][2]int{during}
+	case 1:
+		s.cut = during
+	default:
+		s.full = during
+	}
+	p.story = append(p.story, fmt.Sprintf("site %d: cut %v, full %v", s.line, s.cut, s.full))
+}
+
+func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
+	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
+		p.addChanges()
+		p.isOutOfStep = true
+		isAlone, isHealthy := p.rng.IntN(2) == 0, p.rng.IntN(3) == 0
+		p.story = append(p.story, fmt.Sprint("alone ", isAlone))
+		for _, s := range p.sites {
+			s.isAlone = isAlone
+			if s.line == 0 || !isHealthy {
+				s.addFault()
+			}
+		}
+		p.run()
+		steps := p.drawCopies()
+		play := func() {
+			for _, name := range slices.Sorted(maps.Keys(steps)) {
+				steps[name]()
+			}
+			p.healAgain() // It passes on what the last step has added to one site.
+		}
+		play()
+		before := []siteDay{p.sites[0].outcome(), p.sites[1].outcome()}
+		play()
+		for i, s := range p.sites {
+			o := s.outcome()
+			before[i].want(o.contents() == before[i].contents())
+			isTrue := o.Verdict != store.Complete || !o.lacksHours()
+			isHealed := o.Verdict == store.Complete && slices.Equal(o.messages, p.sent)
+			o.want(o.contents() == before[i].contents() && !o.hasDuplicates() && isTrue && (isHealed || !isHealthy))
+		}
+	})
+}
+
+// drawCopies returns some steps of an operator, by names that begin with their order.
+func (p *plant) drawCopies() map[string]func() {
+	steps := map[string]func(){}
+	for i := range 4 {
+		s := p.sites[p.rng.IntN(2)]
+		add := func(name string, step func()) {
+			name = fmt.Sprintf("%d: site %d %s", i, s.line, name)
+			p.story = append(p.story, name)
+			steps[name] = step
+		}
+		switch p.rng.IntN(5) {
+		case 0:
+			add("heals", p.healAgain)
+		case 1:
+			add("is repaired", func() { _ = s.tryRepairFrom(p.sites[1-s.line]) })
+		case 2:
+			from := venueBegins - 20 + p.rng.IntN(100)
+			to := from + 25 + p.rng.IntN(100)
+			file := p.writeTap(from, to)
+			add(fmt.Sprint("imports ", from, to), func() { _ = ImportFile(p.t.Context(), s.dir, file, p.framing) })
+		default:
+			copied, repaired := &site{plant: p, dir: p.t.TempDir()}, p.sites[p.rng.IntN(2)]
+			s.backUpTo(copied)
+			add(fmt.Sprint("has an old backup that repairs site ", repaired.line), func() {
+				_ = repaired.tryRepairFrom(copied)
+				s.backUpTo(copied)
+			})
+		}
+	}
+	return steps
+}
+
+func TestAFullDiskAtTheBeginningOfATakeSpoilsNeitherSite(t *testing.T) {
+	eachPlant(t, envtest.Scaled(18, 3), func(p *plant) {
+		const change = opens + 30
+		p.changes = []int{change}
+		s := p.sites[0]
+		s.full = [2]int{[]int{0, change - 15}[p.rng.IntN(2)], []int{change + 20, allRun, allRun + 81}[p.rng.IntN(3)]}
+		p.story = append(p.story, fmt.Sprint("full ", s.full))
+		p.run()
+		if s.full[1] > allRun {
+			s.repairFromArchiveOf(p.sites[1])
+		}
+		for _, s := range p.sites {
+			o := s.outcome()
+			o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete && (s.line == 0 || len(o.infos) == 2))
+		}
+	})
+}
+
+// Our lines are dead, so all that we hold is a copy. We make it before or after the peer sees the conflict.
+func TestACopyInheritsAConflictAndCannotSettleIt(t *testing.T) {
+	eachPlant(t, envtest.Scaled(12, 4), func(p *plant) {
+		ours, peer := p.sites[0], p.sites[1]
+		p.standby = venueBegins + []int{2, 40}[p.rng.IntN(2)]
+		switch p.rng.IntN(3) {
+		case 0:
+			ours.cut = [2]int{0, math.MaxInt}
+		case 1:
+			ours.outages = [][2]int{{0, allRun}}
+		default:
+			ours.outages = [][2]int{{0, p.standby + p.rng.IntN(2)*20}}
+		}
+		p.run()
+		peer.repairFromArchiveOf(ours)
+		for _, s := range []*site{ours, peer, ours.copyByRepair()} {
+			o := s.outcome()
+			o.want(o.Verdict == store.Unverified && slices.Equal(o.messages, p.sent))
+		}
+	})
+}
+
+func TestASiteThatHasReceivedTheMessagesSettlesAConflict(t *testing.T) {
+	eachPlant(t, 2, func(p *plant) {
+		p.standby = opens + 20
+		p.run()
+		for _, s := range p.sites {
+			o := s.outcome()
+			o.want(o.Verdict == store.Complete)
+		}
+	})
+}
+
+func TestAPeerWithOtherGroupsNeedsACommonMessage(t *testing.T) {
+	eachPlant(t, 2, func(p *plant) {
+		ours, peer := p.sites[0], p.sites[1]
+		peer.hasOwnGroup = true
+		ours.cut = [2]int{0, math.MaxInt}
+		playDay := func() (hasProblem bool) {
+			status := make(chan Status, 1)
+			time.AfterFunc(time.Until(p.began)+allRun*time.Second, func() { status <- must(ours.channel.Load().Status(p.t.Context())) })
+			p.run()
+			return slices.ContainsFunc((<-status).Problems, func(x health.Problem) bool { return x.Kind == health.OtherFeed })
+		}
+		hasProblem := playDay()
+		o := ours.outcome()
+		o.want(hasProblem && len(o.infos) == 0 && !o.Verdict.Sound())
+
+		ours.repairFromArchiveOf(peer) // The user vouches for the peer, and the sites now have common messages.
+		p.began = p.began.AddDate(0, 0, 5)
+		p.alike = 1000 // The messages differ from those of the first day.
+		hasProblem = playDay()
+		o = ours.outcome()
+		o.want(!hasProblem && len(o.messages) == len(p.sent))
+	})
+}
+
+func TestASessionThatContinuesAfterItsEndIsFetched(t *testing.T) {
+	eachPlant(t, envtest.Scaled(12, 4), func(p *plant) {
+		p.framing = feed.MoldUDP64{}
+		p.resumes = [2]int{opens + 20, opens + 26}
+		s := p.sites[0]
+		s.isAlone = p.rng.IntN(2) == 0
+		s.outages = [][2]int{{p.resumes[1] - 1, []int{closes - 10, allRun}[p.rng.IntN(2)]}}
+		p.run()
+		if s.isAlone {
+			s.repairFromArchiveOf(p.sites[1])
+		}
+		o := s.outcome()
+		o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)
+	})
+}
+
+func TestASplitKeepsOurTimesAndUnsequencedPackets(t *testing.T) {
+	eachPlant(t, envtest.Scaled(18, 4), func(p *plant) {
+		const change = opens + 10
+		p.framing = []feed.Framing{feed.Cboe{}, feed.MoldUDP64{}}[p.rng.IntN(2)]
+		p.renames = 0
+		p.changes = []int{change}
+		p.alike = 30 * p.rng.IntN(2)
+		s := p.sites[0]
+		s.outages = [][2]int{{change - 5, change + 15 + p.rng.IntN(10)}}
+		s.isAlone = p.rng.IntN(2) == 0
+		p.apart = [2]int{0, closes - 15}
+		p.run()
+		for range 2 {
+			s.repairFromArchiveOf(p.sites[1])
+		}
+		slices.Sort(p.sent)
+		o := s.outcome()
+		received, kept := s.packets(true), s.packets(false)
+		o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete && len(received) > 0)
+		for content, times := range received {
+			same := slices.DeleteFunc(slices.Clone(kept[content]), func(at moldcast.Stamp) bool { return at != times[0] })
+			if len(same) != 1 {
+				p.t.Fatalf("the packet %q has the times %v, want once %v", content, kept[content], times[0])
+			}
+		}
+	})
+}

@@ -1,0 +1,114 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// This file keeps a copy from being better than its source.
+//
+// Most doubts precede their messages, so each answer declares them (answers.go). Two kinds do not fit that rule. A loss
+// of unknown size lies after the last message. And a conflict concerns messages that another site may have copied already:
+//
+//	site 1    stores 1..100          a standby repeats 3..5 with other bytes
+//	site 2                 copies 1..100                                      inherits the conflict, and cannot settle it
+
+// inheritDoubts stores the doubts of the current source that concern what we have copied from it, now or earlier.
+func (f *filler) inheritDoubts() {
+	theirs := f.pair.theirs
+	if archive, isArchive := f.src.(*archiveSource); isArchive {
+		theirs = archive.Recording
+	}
+	if theirs == nil || f.delivered.Len() == 0 {
+		return
+	}
+	for _, d := range theirs.Inherited {
+		if f.concernsOurCopy(d) && !hasSettled(f.w.View(), d) {
+			d.State = moldcast.Open // Each archive needs its own acceptance, in its own audit log.
+			f.w.AddDoubt(d)
+		}
+	}
+}
+
+func (f *filler) concernsOurCopy(d moldcast.Doubt) bool {
+	v := f.w.View()
+	if d.IsDiscontinuity() {
+		return slices.ContainsFunc(conflictingMessages(d), f.isCopied)
+	}
+	_, hasEnded := v.Ended()
+	knowsMore := hasEnded || v.Extent().Next > d.Range.First || store.PacketTimes(v).To > d.Time
+	return !knowsMore && f.stored.Contains(f.held.Bounds().Next-1)
+}
+
+// conflictingMessages returns the first and the last one. The range of a conflict begins with their lower neighbour.
+func conflictingMessages(d moldcast.Doubt) []moldcast.Seq {
+	last := d.Range.Next - 1
+	return []moldcast.Seq{min(d.Range.First+1, last), last}
+}
+
+// isCopied reports whether the current source has supplied our message q.
+func (f *filler) isCopied(q moldcast.Seq) bool {
+	v := f.w.View()
+	if f.stored.Contains(q) {
+		return !f.ownTimes.Contains(q)
+	}
+	if own := listing.Received(v); own.Contains(q) { // The receiver does not record who has answered its requests.
+		return f.hasOnlyPeers && pieceAt(v, q).Flags&moldcast.Repaired != 0
+	}
+	return sourceOf(v, q) == f.src.Name()
+}
+
+// sourceOf returns from where a repair has fetched the message q, or "".
+func sourceOf(v *store.View, q moldcast.Seq) (source string) {
+	for file := range v.Files() {
+		for _, fill := range file.Fills {
+			if fill.Seqs().Contains(q) {
+				source = fill.Source
+			}
+		}
+	}
+	return source
+}
+
+// hasSettled reports whether we have inherited d before, and another source or a person has ended it.
+func hasSettled(v *store.View, d moldcast.Doubt) bool {
+	settles := func(o moldcast.Doubt) bool {
+		return o.State != moldcast.Open && o.Reason == d.Reason && o.Range.Includes(d.Range)
+	}
+	for file := range v.Files() {
+		if file.Facts != nil && slices.ContainsFunc(file.Facts.Doubts, settles) {
+			return true
+		}
+	}
+	return false
+}
+
+// isIndependentOf reports whether the equal messages of the current source can settle one of our doubts. For a conflict,
+// another site must have received them on its own lines. A server without a list counts as the venue's.
+func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
+	sites := f.clocks()
+	if d.Reason != moldcast.Conflict || len(sites) == 0 {
+		return true
+	}
+	v := f.w.View()
+	self := listing.SiteOf(v.Archive())
+	for site, lastReceived := range sites {
+		if archive, isArchive := f.src.(*archiveSource); isArchive && site == "" {
+			site = cmp.Or(listing.PartsOf(archive.View)[0].Node, listing.SiteOf(archive.View.Archive()))
+		}
+		isOnlyACopy := func(q moldcast.Seq) bool {
+			seen, _ := lastReceived(ctx, q+1) // An error leaves the doubt.
+			isOurBackup := cmp.Or(site, self) == self && seen.Time == pieceAt(v, q).Time
+			return seen.First != q || isOurBackup
+		}
+		if !slices.ContainsFunc(conflictingMessages(d), isOnlyACopy) {
+			return true
+		}
+	}
+	return false
+}

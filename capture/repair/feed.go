@@ -1,0 +1,88 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/support/brief"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// A FeedCheck keeps a capture from copying another feed that a peer records under the name of our channel.
+// A name and a framing do not show the feed. A common group does, or a common message on some day.
+type FeedCheck struct {
+	// Groups begins with our lines, such as "239.1.1.1:26400". The check adds those
+	// of the peer that have delivered one of our messages, because a venue may use other groups for each site.
+	Groups []string
+}
+
+// An OtherFeedError means that a FeedCheck has refused a recording.
+type OtherFeedError struct {
+	Site      string
+	Recording *listing.Recording
+}
+
+func (e *OtherFeedError) Error() string {
+	return fmt.Sprintf("%v is not copied from %s, because it may be another feed: it was received on %s, and no common group or message shows that this is our channel",
+		e.Recording.Ref(), e.Site, cmp.Or(brief.List(e.Recording.Lines, 4, ", "), "unknown groups"))
+}
+
+// groupsOf returns one empty name for a recording without lines, such as an imported file of messages.
+func groupsOf(r *listing.Recording) []string {
+	if len(r.Lines) == 0 {
+		return []string{""}
+	}
+	return r.Lines
+}
+
+func (f *FeedCheck) refuses(r *listing.Recording) bool {
+	return !slices.ContainsFunc(groupsOf(r), func(group string) bool { return slices.Contains(f.Groups, group) })
+}
+
+func (f *FeedCheck) learnFrom(found *survey) {
+	for _, p := range found.pairs {
+		if p.IsSameTake() && f.refuses(p.theirs) {
+			f.Groups = append(f.Groups, groupsOf(p.theirs)...)
+		}
+	}
+}
+
+// refuseOtherFeeds removes from the survey what the FeedCheck refuses. It fails if something would have been copied.
+func (c *channelSync) refuseOtherFeeds(ctx context.Context) error {
+	if c.Feed == nil {
+		return nil
+	}
+	err := c.searchCommonMessage(ctx)
+	refused := only(c.found.theirs, c.Feed.refuses)
+	for _, r := range refused {
+		hasRecentMessages := len(r.Held) > 0 && r.To >= c.query.From
+		if err == nil && (hasRecentMessages || c.isMissing(r)) {
+			err = &OtherFeedError{c.site.Name, r}
+		}
+	}
+	c.found.remove(refused)
+	return err
+}
+
+// searchCommonMessage compares earlier days too, until the FeedCheck knows the groups of all listed recordings.
+func (c *channelSync) searchCommonMessage(ctx context.Context) (err error) {
+	const maxDays = 10 // with recordings; the days between them cost nothing
+	found := c.found
+	for range maxDays {
+		c.Feed.learnFrom(found)
+		hasNothingEarlier := len(found.ours) == 0 || len(found.theirs) == 0
+		if hasNothingEarlier || !slices.ContainsFunc(c.found.theirs, c.Feed.refuses) {
+			return nil
+		}
+		until := min(found.theirs[0].From-1, found.ours[len(found.ours)-1].To+newDay)
+		earlier := listing.Query{Channel: c.query.Channel, Times: store.Times{From: until - 2*newDay, To: until}, IsBrief: true}
+		found, err = newSurvey(ctx, c.Archive, c.site, earlier)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

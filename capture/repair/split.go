@@ -1,0 +1,238 @@
+package repair
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"hash/maphash"
+	"io"
+	"math"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// This file keeps what our own lines have delivered when a redundant recording is replaced.
+// The other site decides which message belongs to which take. But where we have received the same
+// message, our packet is stored instead of theirs, with its time and its line.
+
+// An original is a redundant recording that may have our own packets of one of their takes.
+type original struct {
+	recording *listing.Recording
+	received  moldcast.Set
+	take      *listing.Recording
+	rivals    []pair // compare it with their other takes
+
+	cursor *store.Cursor
+	unread moldcast.Piece // the rest of the piece that the cursor has returned last
+}
+
+func (s *survey) originalsOf(theirs *listing.Recording) (all []*original) {
+	for _, p := range s.compared {
+		if p.theirs == theirs && slices.Contains(s.redundant, p.ours) {
+			rivals := only(s.compared, func(o pair) bool {
+				return o.ours == p.ours && o.theirs != theirs && slices.Contains(s.theirs, o.theirs)
+			})
+			all = append(all, &original{recording: p.ours, received: listing.Received(p.ours.View), take: theirs, rivals: rivals})
+		}
+	}
+	return all
+}
+
+// read returns our piece at the beginning of r. It has no messages if we cannot read them.
+func (o *original) read(r moldcast.Range) moldcast.Piece {
+	if o.cursor == nil || o.unread.First != r.First {
+		o.cursor = o.recording.View.Cursor(r.First)
+		o.unread = moldcast.Piece{}
+	}
+	if o.unread.Msgs.Len() == 0 {
+		o.unread, _ = o.cursor.Next() // A recording with damage is not retired.
+	}
+	return o.unread.Cut(min(o.unread.Msgs.Len(), int(r.Len())))
+}
+
+// find returns our packet for the first messages of theirs. If we have none, the result is the part of theirs that needs no further search.
+func (o *original) find(theirs moldcast.Piece) (_ moldcast.Piece, isOurs bool) {
+	r, isReceived := o.received.Cut(theirs.Range())
+	if !isReceived {
+		return theirs.Cut(int(r.Len())), false
+	}
+	ours := o.read(r)
+	theirs = theirs.Cut(max(ours.Msgs.Len(), 1))
+	isEqual := bytes.Equal(ours.Msgs.Framed(), theirs.Msgs.Framed())
+	if !isEqual || ours.Flags&moldcast.Repaired != 0 || o.isOfRival(ours) {
+		return theirs, false
+	}
+	return ours, true
+}
+
+// isOfRival decides by the time between takes that begin alike.
+func (o *original) isOfRival(ours moldcast.Piece) bool {
+	return slices.ContainsFunc(o.rivals, func(rival pair) bool {
+		mayBeEqual := rival.Equal.Contains(ours.First) && !rival.Unequal.Contains(ours.First)
+		return mayBeEqual && distance(rival.theirs, ours.Time) < distance(o.take, ours.Time)
+	})
+}
+
+// distance returns how long before or after a recording an instant is, or 0.
+func distance(r *listing.Recording, at moldcast.Stamp) moldcast.Stamp {
+	return max(r.From-at, at-r.To, 0)
+}
+
+// appendPreferringOurs stores the messages of a piece that lies in a hole.
+func (f *filler) appendPreferringOurs(theirs moldcast.Piece, hole moldcast.Hole) error {
+	for theirs.Msgs.Len() > 0 {
+		p, isOurs := theirs, false
+		for i := 0; i < len(f.pair.originals) && !isOurs; i++ {
+			p, isOurs = f.pair.originals[i].find(p)
+		}
+		if err := f.append(p, hole); err != nil {
+			return err
+		}
+		if isOurs {
+			f.ownTimes.Add(p.Range())
+		}
+		theirs.Cut(p.Msgs.Len())
+	}
+	return nil
+}
+
+// hidesOurTimes reports whether a capture has begun r as a second copy, and has requested messages for which a
+// redundant recording has our own packets. A stored message never changes, so only a new recording can keep their times.
+func (s *survey) hidesOurTimes(ctx context.Context, r *listing.Recording) bool {
+	if isFilledByRepair := sourceOf(r.View, setOf(r.Held).Bounds().First) != ""; isFilledByRepair {
+		return false
+	}
+	return slices.ContainsFunc(s.originalsOf(s.takeOf(r)), func(o *original) bool {
+		last, _ := listing.LastReceived(ctx, o.recording.View, math.MaxUint64) // A recording with damage is not retired.
+		stored := pieceAt(r.View, last.First)
+		if stored.Flags&moldcast.Repaired == 0 {
+			return false
+		}
+		_, isOurs := o.find(stored)
+		return isOurs
+	})
+}
+
+// strayParts returns the parts that have no message in common with any take of either site. Both sites have then lost
+// the messages that would link them. Each keeps the hole before it, so its day cannot pass until another source fills that.
+func (s *survey) strayParts() (strays []*listing.Recording) {
+	for _, part := range only(s.parts, s.lacks) {
+		isAtTheirSite := func(p pair) bool {
+			return p.ours.View == part.View && slices.Contains(s.theirs, p.theirs) && p.Equal.Overlaps(part.Extent) && !p.Unequal.Overlaps(part.Extent)
+		}
+		if slices.ContainsFunc(s.compared, isAtTheirSite) {
+			continue
+		}
+		stray := *part
+		stray.Times = store.Times{}
+		stray.Add(pieceAt(part.View, part.Extent.First).Time, pieceAt(part.View, part.Extent.Next-1).Time)
+		stray.Extent.First = part.View.Extent().First
+		stray.Relayed = withoutUptimes(part.Relayed)
+		for i, w := range stray.Relayed {
+			stray.Relayed[i].Packets = only(w.Packets, func(p store.Sighting) bool { return part.Extent.Overlaps(p.Seqs()) })
+		}
+		strays = append(strays, &stray)
+	}
+	return strays
+}
+
+// takesBeside returns our recordings that may replace a redundant one.
+func (s *survey) takesBeside(redundant *listing.Recording) []*listing.Recording {
+	return only(s.ours, func(r *listing.Recording) bool {
+		return haveOneSession(r, redundant) && overlap(r, redundant) > -newDay
+	})
+}
+
+// copyUnsequenced stores each unsequenced packet of a redundant recording in the take of its time, unless that has
+// it already. No source sends such packets. The count of the lost ones moves too, because they fail the date.
+func (c *channelSync) copyUnsequenced(ctx context.Context, redundant *listing.Recording) error {
+	takes, info := c.found.takesBeside(redundant), redundant.View.Info()
+	if info.Unsequenced+info.UnsequencedLost == 0 {
+		return nil
+	}
+	nearest := func(at moldcast.Stamp) *listing.Recording {
+		return slices.MinFunc(takes, func(a, b *listing.Recording) int { return cmp.Compare(distance(a, at), distance(b, at)) })
+	}
+	var received store.Times
+	for file := range redundant.View.Files() {
+		received.Include(file.Controls.UnsequencedTimes)
+	}
+	stored, err := countUnsequenced(takes, received)
+	if err != nil {
+		return err
+	}
+	for _, take := range takes {
+		err := withWriter(ctx, c.Dial, take.View, func(ctx context.Context, w writer) error {
+			lost, highest := w.View().Info().UnsequencedLost, w.View().Extent().Next
+			if lost < info.UnsequencedLost && overlap(take, redundant) >= 0 {
+				w.AddLostUnsequenced(info.UnsequencedLost - lost)
+			}
+			return eachUnsequenced(redundant.View, func(m moldcast.ControlPacket, key uint64) error {
+				if nearest(m.Stamp) != take {
+					return nil
+				}
+				if stored[key] > 0 {
+					stored[key]--
+					return nil
+				}
+				m.Next = min(m.Next, highest)
+				return addUnsequenced(ctx, w, c.Archive, m)
+			})
+		})
+		if err != nil {
+			return fmt.Errorf("the unsequenced packets of %v are not copied to %v: %w", redundant.Ref(), take.Ref(), err)
+		}
+	}
+	return nil
+}
+
+// addUnsequenced waits for room, because a recording counts a refused packet as lost.
+func addUnsequenced(ctx context.Context, w writer, a *store.Archive, m moldcast.ControlPacket) error {
+	if err := store.AwaitRoom(ctx, a); err != nil {
+		return err
+	}
+	if err := a.Health().Err; err != nil {
+		return err
+	}
+	w.AddControl(m)
+	return nil
+}
+
+// countUnsequenced counts the packets with each key that some takes have stored within some time.
+func countUnsequenced(takes []*listing.Recording, within store.Times) (map[uint64]int, error) {
+	counts := map[uint64]int{}
+	for _, take := range takes {
+		err := eachUnsequenced(take.View, func(m moldcast.ControlPacket, key uint64) error {
+			if within.From <= m.Stamp && m.Stamp <= within.To {
+				counts[key]++
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return counts, nil
+}
+
+var datagramSeed = maphash.MakeSeed()
+
+// eachUnsequenced passes each unsequenced packet to use, with a key that is equal for equal datagrams.
+func eachUnsequenced(v *store.View, use func(m moldcast.ControlPacket, key uint64) error) error {
+	for cursor := v.Controls(0); ; {
+		m, err := cursor.Next()
+		if err == io.EOF {
+			return nil
+		}
+		if err == nil && m.Kind == moldcast.Unsequenced {
+			err = use(m, maphash.Bytes(datagramSeed, m.Datagram))
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
