@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -142,6 +143,7 @@ func (s *site) addFault() {
 }
 
 func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
+	envtest.RepeatFinding(t, 1000, "16") // Only our mixed recording has the beginning of a take that the peer has joined late.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		p.addChanges()
 		p.isOutOfStep = true
@@ -321,6 +323,42 @@ func TestASplitKeepsOurTimesAndUnsequencedPackets(t *testing.T) {
 			if len(same) != 1 {
 				p.t.Fatalf("the packet %q has the times %v, want once %v", content, kept[content], times[0])
 			}
+		}
+	})
+}
+
+func TestOurBackupFromBeforeAConflictDoesNotSettleIt(t *testing.T) {
+	eachPlant(t, 2, func(p *plant) {
+		s, copied := p.sites[1], &site{plant: p, dir: p.t.TempDir()}
+		s.isAlone = true
+		p.run()
+		s.backUpTo(copied)
+		a := must(store.OpenWriter(s.dir, store.Options{}))
+		w := must(a.Record(must(a.Refs(""))[0]))
+		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Conflict, Range: moldcast.Range{First: 297, Next: 301}})
+		must(0, errors.Join(w.Close(), a.Close()))
+		for i, source := range []*site{copied, p.sites[0]} {
+			s.repairFromArchiveOf(source)
+			o := s.outcome()
+			o.want(o.Verdict == []store.Verdict{store.Unverified, store.Complete}[i])
+		}
+	})
+}
+
+// The source has dropped packets after its last one, which has arrived after the close.
+func TestACopyInheritsALossOfUnknownSize(t *testing.T) {
+	eachPlant(t, 2, func(p *plant) {
+		s := p.alone()
+		s.cut = [2]int{closes + 10, math.MaxInt}
+		p.run()
+		a := must(store.OpenWriter(s.dir, store.Options{}))
+		w := must(a.Record(must(a.Refs(""))[0]))
+		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Dropped})
+		must(0, errors.Join(w.Close(), a.Close()))
+		copied := s.copyByRepair()
+		s.repairFromArchiveOf(copied)
+		for _, o := range []siteDay{s.outcome(), copied.outcome()} {
+			o.want(!o.Verdict.Sound())
 		}
 	})
 }

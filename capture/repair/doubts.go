@@ -1,7 +1,6 @@
 package repair
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -95,20 +94,25 @@ func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
 	if d.Reason != moldcast.Conflict || len(sites) == 0 {
 		return true
 	}
-	v := f.w.View()
-	self := listing.SiteOf(v.Archive())
-	for site, lastReceived := range sites {
-		if archive, isArchive := f.src.(*archiveSource); isArchive && site == "" {
-			site = cmp.Or(listing.PartsOf(archive.View)[0].Node, listing.SiteOf(archive.View.Archive()))
-		}
+	for _, lastReceived := range sites {
 		isOnlyACopy := func(q moldcast.Seq) bool {
 			seen, _ := lastReceived(ctx, q+1) // An error leaves the doubt.
-			isOurBackup := cmp.Or(site, self) == self && seen.Time == pieceAt(v, q).Time
-			return seen.First != q || isOurBackup
+			return seen.First != q || f.isOurPacket(seen)
 		}
 		if !slices.ContainsFunc(conflictingMessages(d), isOnlyACopy) {
 			return true
 		}
 	}
 	return false
+}
+
+// isOurPacket recognizes our backup, also after a restore has changed our ID: two captures never measure the same nanosecond.
+// Two imported files may have equal times, so there the ID decides.
+func (f *filler) isOurPacket(seen store.Sighting) bool {
+	v := f.w.View()
+	received, ours := listing.Received(v), pieceAt(v, seen.First)
+	hasOurTime := received.Contains(seen.First) && ours.Flags&moldcast.Repaired == 0 && ours.Time == seen.Time
+	archive, isArchive := f.src.(*archiveSource)
+	hasOurID := isArchive && listing.SiteOf(archive.View.Archive()) == listing.SiteOf(v.Archive())
+	return hasOurTime && (hasOurID || slices.ContainsFunc(slices.Collect(v.Files()), store.File.IsCaptured))
 }
