@@ -5,7 +5,6 @@ package restore
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"slices"
 
@@ -131,9 +130,12 @@ func (r restorer) protect(dir disk.Dir, replacement segment.Info) error {
 		return nil
 	}
 	// Nothing describes this file, so nobody knows whether it has another copy.
-	aside := name + "." + rand.Text()[:8] + ".old"
+	aside, err := dir.SetAside(name)
+	if err != nil {
+		return err
+	}
 	r.file.View.Archive().Options().Log.Warn("an unknown file had the name of a segment, and is kept under another name", "file", dir.Path(aside))
-	return dir.Publish(name, aside)
+	return nil
 }
 
 // fetch copies a file to temp, and checks what is then on the disk.
