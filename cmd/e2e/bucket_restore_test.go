@@ -139,14 +139,19 @@ func TestADiskThatWentBackInTimeOverwritesNothing(t *testing.T) {
 		capture(201, 401)
 		Run(t, node, 0, "repair", "default/E2E")
 		Run(t, node, 1, "backup", "new")
+		name, from := "default/E2E", plainURL
 		if hasLogOfBucket {
 			var log []byte
 			for _, o := range s.Objects(s3test.Plain, ".log") {
 				log = append(log, s.Read(s3test.Plain, o.Key)...)
 			}
 			writeFile(t, filepath.Join(node, "archive", "audit.log"), log)
+		} else { // This is what the node advises when it takes its new ID.
+			from += "/" + path.Dir(strings.TrimPrefix(s.Objects(s3test.Plain, "archive.json")[0].Key, "feeds/us/"))
+			Run(t, node, 0, "repair", name, "--set", key)
+			name = "default/" + Recordings(t, node, "default", 1)[0].FirstTime.UTC().Format(time.DateOnly)
 		}
-		Run(t, node, 1, "repair", "default/E2E", "--from", plainURL, "--set", key) // Nothing rules out a restart before message 201.
+		Run(t, node, 1, "repair", name, "--from", from, "--set", key) // Nothing rules out a restart before message 201.
 		if !bytes.Equal(Exported(t, node, "default/E2E"), BinaryFile(1, 401)) {
 			t.Error("the messages differ")
 		}
