@@ -144,6 +144,7 @@ func (s *site) addFault() {
 
 func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
 	envtest.RepeatFinding(t, 1000, "16") // Only our mixed recording has the beginning of a take that the peer has joined late.
+	envtest.RepeatFinding(t, 3000, "23") // Both sites miss a reset, and only one of them begins a new take.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		p.addChanges()
 		p.isOutOfStep = true
@@ -154,6 +155,10 @@ func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
 			if s.line == 0 || !isHealthy {
 				s.addFault()
 			}
+		}
+		if p.sites[0].kills && p.sites[1].kills { // on a quarter of the days
+			p.sites[0].ahead = time.Duration(8-16*(len(p.changes)%2)) * time.Second
+			p.margin = 8
 		}
 		p.run()
 		steps := p.drawCopies()

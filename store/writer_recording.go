@@ -446,6 +446,11 @@ func (r *Recording) SetFeed(f moldcast.Feed) {
 	r.update(func(l *ledger.Ledger) bool { return l.Feed.Name == "" && set(&l.Feed, f) })
 }
 
+// SetCopyOf records of which recording a repair has created this copy.
+func (r *Recording) SetCopyOf(origin string) {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.CopyOf, origin) })
+}
+
 // SetQuiet records the heartbeat interval of a framing without code. Call it after SetFeed.
 func (r *Recording) SetQuiet(quiet time.Duration) {
 	r.update(func(l *ledger.Ledger) bool { return l.Feed.Spec != "" && set(&l.Quiet, quiet) })

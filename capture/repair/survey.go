@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -34,6 +35,7 @@ type survey struct {
 
 	parts    []*listing.Recording // of the redundant ones
 	compared []pair               // also those of the removed recordings
+	copies   map[string]int       // counts our recordings by their CopyOf, also the retired ones
 }
 
 // A pair is a source that may hold the take of one of our recordings.
@@ -65,6 +67,10 @@ func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query
 	self := listing.SiteOf(a)
 	for _, r := range slices.Concat(s.ours, s.theirs) {
 		nameSites(r, self)
+	}
+	s.copies = map[string]int{}
+	for _, r := range s.ours {
+		s.copies[r.CopyOf]++
 	}
 	// A deleted recording stays in the list, so that it is not fetched again.
 	s.ours = slices.DeleteFunc(s.ours, func(r *listing.Recording) bool { return r.View.Activity().Redundant || r.View.Activity().Stranger })
@@ -107,6 +113,15 @@ func (p pair) has(r *listing.Recording) bool { return p.ours == r || p.theirs ==
 // clashes reports whether the two have different messages at the same time.
 func (p pair) clashes() bool {
 	return p.Agreement == compare.Different && overlap(p.ours, p.theirs) > skew
+}
+
+// endsAlike reports whether the two differ only before their last common messages. One of them then mixes takes, and a copy would repeat those messages.
+func (p pair) endsAlike() bool { return p.clashes() && p.Equal.Next > p.Unequal.Next }
+
+// wasPruned reports whether retention has deleted what we have received at the same time. Ours may have mixed several of their takes.
+func (p pair) wasPruned() bool {
+	info := p.ours.View.Info()
+	return info.PrunedMessages > 0 && info.Messages == 0 && !info.Deleted && overlap(p.ours, p.theirs) > skew
 }
 
 func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
@@ -231,12 +246,44 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []
 	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
 		return p.IsSameTake() && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
 	})
+	if slices.ContainsFunc(pairs, func(p pair) bool { return p.ours == r && p.hasOurDoubts() }) {
+		return false
+	}
+	if joinsTwoTakes(r, pairs) {
+		return true
+	}
 	if theirs := s.takeOf(r); theirs != nil && s.beginsInEarlierTake(ctx, r, theirs) {
 		return true
 	}
 	wasInterrupted := len(r.Doubts)+r.Outages > 0 || r.Missing() > 0
 	isShownByTimes := slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, others)
 	return wasInterrupted && !isWithinOneTake && (isShownByTimes || switchesTakes(r, pairs))
+}
+
+// hasOurDoubts reports whether theirs equals ours on both sides of all our doubts, and has those too. A split would only copy the same mix again.
+func (p pair) hasOurDoubts() bool {
+	doubted := p.ours.Declared(p.ours.Extent).Intersect(setOf(p.ours.Held).Bounds())
+	return p.IsSameTake() && p.Equal.Includes(doubted) && !p.theirs.Declared(doubted).Empty()
+}
+
+// joinsTwoTakes reports whether r equals one recording of the other site before one of its doubts, and another one after it.
+// No message differs if that site has lost the same ones.
+func joinsTwoTakes(r *listing.Recording, pairs []pair) bool {
+	pairs = only(pairs, func(p pair) bool { return p.IsSameTake() && overlap(p.ours, p.theirs) >= 0 })
+	for _, later := range pairs {
+		hasCopiedTheMix := later.theirs == r && slices.ContainsFunc(later.ours.View.Info().Doubts, isOfSource)
+		isEarlier := func(p pair) bool {
+			between := moldcast.Range{First: p.Equal.Next - 1, Next: later.Equal.First + 1}
+			if hasCopiedTheMix {
+				between.Next = later.Equal.Next
+			}
+			return !between.Empty() && !r.Declared(between).Empty()
+		}
+		if slices.ContainsFunc(pairs, isEarlier) {
+			return true
+		}
+	}
+	return false
 }
 
 // switchesTakes reports whether r equals one take of the other site before one of its doubts, and another take after it. That needs no clock.
@@ -276,6 +323,7 @@ func (s *survey) beginsInEarlierTake(ctx context.Context, ours, theirs *listing.
 	return hasMissedChange || len(replaced) > 0
 }
 
+func isOfSource(d moldcast.Doubt) bool { return d.Reason == moldcast.Source }
 func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }
 
 // isSecondCopy reports whether we have begun a later recording within the same take of the other site. A capture continues that one.
@@ -321,7 +369,7 @@ func spansChange(r *listing.Recording, others []*listing.Recording) bool {
 
 // partsOf cuts a redundant recording wherever its take may change. The parts may have what the other site lacks.
 func (s *survey) partsOf(redundant *listing.Recording) (parts []*listing.Recording) {
-	cuts := setOf(redundant.Doubts)
+	cuts := messagesOf(redundant.View.Info().Doubts)
 	for _, r := range s.theirs {
 		q, _ := store.SeqAt(redundant.View, 0, r.From) // The comparison reports an error.
 		beginsWithin := haveOneSession(r, redundant) && r.From > redundant.From+skew && r.From < redundant.To
@@ -335,6 +383,7 @@ func (s *survey) partsOf(redundant *listing.Recording) (parts []*listing.Recordi
 		part := *redundant
 		part.Extent = setOf(intersect([]moldcast.Range{r.Widen()}, setOf(redundant.Held))).Bounds() // A cut includes one message of each side.
 		part.Held = []moldcast.Range{part.Extent}
+		part.CopyOf = fmt.Sprint(originOf(redundant), " from ", part.Extent.First)
 		part.Site = store.ThisSite
 		part.Relayed = withoutUptimes(part.Witnesses())
 		part.Witness = store.Witness{Site: store.ThisSite}
@@ -375,7 +424,7 @@ func (s *survey) lacks(theirs *listing.Recording) bool {
 		chosen := s.pairsOf(p.ours.Ref())
 		isOtherFeed := chosen == nil && p.clashes()
 		isChosen := slices.ContainsFunc(chosen, func(o pair) bool { return o.theirs == theirs })
-		return p.theirs == theirs && (isChosen || isOtherFeed)
+		return p.theirs == theirs && (isChosen || isOtherFeed || p.endsAlike() || p.wasPruned())
 	})
 }
 

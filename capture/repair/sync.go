@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -167,7 +168,7 @@ func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 	}
 	c.missing = only(c.found.theirs, c.isMissing)
 	if mayCreate {
-		c.failure = errors.Join(c.failure, c.createMissing())
+		c.createMissing()
 	}
 	for _, ours := range c.found.ours {
 		c.failure = errors.Join(c.failure, c.fill(ctx, ours.View, c.found.sourcesOf(ours.Ref())))
@@ -190,7 +191,7 @@ func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 
 // createMissing leaves a recording to the next round if it may repeat the take of a new one. That round can compare the two.
 // At last, each part of a redundant recording that fits no take gets its own, so that the redundant one can be retired.
-func (c *channelSync) createMissing() error {
+func (c *channelSync) createMissing() {
 	site, missing := c.site, c.missing
 	if len(missing) == 0 {
 		site = ArchiveSite(c.Archive, c.Archive.Dir())
@@ -198,20 +199,25 @@ func (c *channelSync) createMissing() error {
 	}
 	before := len(c.created)
 	for _, theirs := range missing {
-		isSame := func(o *listing.Recording) bool {
-			return o.Ref() == theirs.Ref() && o.Site == theirs.Site && overlap(o, theirs) >= 0
-		}
+		isSame := func(o *listing.Recording) bool { return originOf(o) == originOf(theirs) }
 		mayRepeat := func(o *listing.Recording) bool { return haveOneSession(o, theirs) && overlap(o, theirs) >= 0 }
 		if slices.ContainsFunc(c.created, isSame) || slices.ContainsFunc(c.created[before:], mayRepeat) {
 			continue
 		}
 		if err := c.create(site, theirs); err != nil {
-			return err
+			c.failure = errors.Join(c.failure, fmt.Errorf("%v is not fetched from %s: %w", theirs.Ref(), site.Name, err))
+			continue
 		}
 		c.created = append(c.created, theirs)
 	}
-	return nil
 }
+
+// maxCopies bounds our copies of one recording, so that two sites cannot fill their disks with takes that they cannot tell
+// apart. A second copy is needed if our capture has continued the first one across a reset.
+const maxCopies = 2
+
+// originOf names the recording from which r was copied first, or else r itself.
+func originOf(r *listing.Recording) string { return cmp.Or(r.CopyOf, r.Site+":"+r.Ref().String()) }
 
 // checkUndamaged leaves a channel with lost messages to a Job, which restores their files. A survey would not recognize that recording.
 func (s *Sync) checkUndamaged(channel string, within store.Times) error {
@@ -239,13 +245,17 @@ func (c *channelSync) reload(ctx context.Context, latest []*listing.Recording) {
 
 // create adds a recording that consists of a hole, so that even an interrupted Sync shows what is missing.
 func (c *channelSync) create(site Site, theirs *listing.Recording) error {
+	if c.found.copies[originOf(theirs)] >= maxCopies {
+		return errors.New("its earlier copies mix takes; repair from another source")
+	}
 	if err := c.checkRoomFor(theirs); err != nil {
-		return fmt.Errorf("%v is not fetched from %s: %w", theirs.Ref(), site.Name, err)
+		return err
 	}
 	w, err := c.Archive.RecordNew(theirs.Channel, theirs.Session)
 	if err != nil {
 		return err
 	}
+	w.SetCopyOf(originOf(theirs))
 	w.SetFeed(theirs.Feed)
 	w.SetQuiet(theirs.Quiet)
 	w.SetLines(theirs.Lines)

@@ -43,7 +43,8 @@ type Recording struct {
 	Held   []moldcast.Range `json:"held"`          // of very many holes, the smallest count as held
 	End    moldcast.Seq     `json:"end,omitempty"` // of the End of Session
 
-	Bytes uint64 `json:"bytes,omitempty"` // of its files; version 1.2 does not list them
+	CopyOf string `json:"copy_of,omitempty"` // see store.Recording.SetCopyOf
+	Bytes  uint64 `json:"bytes,omitempty"`   // of its files; version 1.2 does not list them
 
 	Outages int `json:"outages,omitempty"` // of its own capture between its packets, and those that a later import has filled
 
@@ -174,6 +175,9 @@ func Describe(v *store.View) *Recording {
 			r.Outages++
 		}
 		last = max(last, f.Bounds.To)
+		if f.Facts != nil {
+			r.CopyOf = cmp.Or(r.CopyOf, f.Facts.CopyOf)
+		}
 	}
 	var held moldcast.Set
 	for _, seqs := range v.Coverage() {

@@ -74,3 +74,16 @@ func TestRepairFetchesWhatFollowsAnEarlyEnd(t *testing.T) {
 		wantMatch(t, out, "c/S 61..180 filled")
 	}
 }
+
+func TestRepairFetchesNoTakeOfAPrunedMixedRecording(t *testing.T) {
+	t.Parallel()
+	first, second := minutely("S", 0, 1, 30), minutely("S", 31*minute, 1, 150)
+	for i := range second {
+		second[i].data[len(second[i].data)-1]++
+	}
+	ours, peer := importWithHours(t, slices.Concat(first[:20], second[60:])...), importWithHours(t, slices.Concat(first, second)...)
+	mustExit(t, 0, ours, "prune", "--before", time.Now().Format(time.RFC3339Nano))
+	runCLI(t, ours, inUTC("repair 2016-09-13 --from "+peer)...)
+	_, out, _ := runCLI(t, ours, "verify")
+	wantMatch(t, out, `\b0 messages in 1 recording`)
+}

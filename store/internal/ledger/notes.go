@@ -89,6 +89,9 @@ type Facts struct {
 
 	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"` // of the last message that the disk could not take
 
+	// CopyOf is set if a repair has created the recording. It names the original, also in a copy of a copy.
+	CopyOf string `json:"copy_of,omitempty"`
+
 	// Skew is the time of the highest captured message minus the host's time of its arrival.
 	Skew moldcast.Stamp `json:"skew_ns,omitempty"`
 
@@ -148,6 +151,7 @@ func (f *Facts) Merge(o Facts) {
 	f.RefusedTime = max(f.RefusedTime, o.RefusedTime)
 	f.Doubts = f.Doubts.Merge(o.Doubts)
 	f.SupersededBy = cmp.Or(f.SupersededBy, o.SupersededBy)
+	f.CopyOf = cmp.Or(f.CopyOf, o.CopyOf)
 	f.Feed = cmp.Or(f.Feed, o.Feed)
 	f.Quiet = max(f.Quiet, o.Quiet)
 	f.Skew = cmp.Or(f.Skew, o.Skew)
