@@ -144,6 +144,7 @@ func (s *site) addFault() {
 
 func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
 	envtest.RepeatFinding(t, 1000, "16") // Only our mixed recording has the beginning of a take that the peer has joined late.
+	envtest.RepeatFinding(t, 4000, "40") // With the times of the peer, a healed take overlaps the next one in our old backup.
 	envtest.RepeatFinding(t, 3000, "23") // Both sites miss a reset, and only one of them begins a new take.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		p.addChanges()

@@ -256,8 +256,14 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []
 		return true
 	}
 	wasInterrupted := len(r.Doubts)+r.Outages > 0 || r.Missing() > 0
-	isShownByTimes := slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, others)
+	isShownByTimes := slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, others) && mayEndInLaterTake(r, pairs)
 	return wasInterrupted && !isWithinOneTake && (isShownByTimes || switchesTakes(r, pairs))
+}
+
+// mayEndInLaterTake is false if r has no doubt, and its last message differs from each take that clashes with it. Then only a lag or a clock makes them overlap.
+func mayEndInLaterTake(r *listing.Recording, pairs []pair) bool {
+	last := setOf(r.Held).Bounds().Next - 1
+	return len(r.Doubts) > 0 || slices.ContainsFunc(pairs, func(p pair) bool { return p.clashes() && !p.Unequal.Contains(last) })
 }
 
 // hasOurDoubts reports whether theirs equals ours on both sides of all our doubts, and has those too. A split would only copy the same mix again.
@@ -330,7 +336,8 @@ func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }
 func (s *survey) isSecondCopy(r *listing.Recording) bool {
 	theirs := s.takeOf(r)
 	return theirs != nil && slices.ContainsFunc(s.ours, func(o *listing.Recording) bool {
-		return o.Ref().Compare(r.Ref()) > 0 && len(o.Held) > 0 && s.takeOf(o) == theirs
+		staysInDoubt := o.Declared(o.Extent).Next > theirs.Extent.Next+1 // Such a recording must not replace a sound one.
+		return o.Ref().Compare(r.Ref()) > 0 && len(o.Held) > 0 && s.takeOf(o) == theirs && !staysInDoubt
 	})
 }
 
