@@ -55,7 +55,11 @@ func (r Retention) pause(ctx context.Context, archive *store.Archive, guard *ret
 			r.Log.Error("retention cannot make room; it is tried again", "err", err)
 			break
 		}
-		if err := mcast.Sleep(ctx, 2*time.Second); err != nil {
+		wait := 2 * time.Second
+		if hasSearchedInVain := report.Removed == 0 && report.BytesBefore > 0; hasSearchedInVain { // A search loads many recordings.
+			wait = 15 * time.Second
+		}
+		if err := mcast.Sleep(ctx, wait); err != nil {
 			return err
 		}
 	}

@@ -160,12 +160,15 @@ func PlaceDueHolds(a *Archive, views []*View) error {
 	return failure
 }
 
-// holdWritten is PlaceDueHolds for a writer, which must go on after a failure.
-func holdWritten(a *Archive, journals []*openJournal) {
-	for _, r := range refsIn(journals) {
-		_ = a.local.loadScanned(a.view(r)) // The seal reports the error.
+// holdWritten is PlaceDueHolds for a writer, which must go on after a failure. It includes the
+// other recordings of the same channels, because they may replace a written one.
+func holdWritten(a *Archive, written ...Ref) {
+	isWritten := map[string]bool{}
+	for _, r := range written {
+		isWritten[r.Channel] = true
 	}
-	if err := PlaceDueHolds(a, a.Views()); err != nil {
+	views := slices.DeleteFunc(a.Views(), func(v *View) bool { return !isWritten[v.ref.Channel] })
+	if err := PlaceDueHolds(a, views); err != nil {
 		a.opts.Log.Error("a hold cannot be extended to a new recording; retention keeps that recording, and tries again", "err", err)
 	}
 }

@@ -79,7 +79,7 @@ func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure er
 // checkReplaced fails unless the manifests list a segment of this very journal for each run.
 func (j *openJournal) checkReplaced() error {
 	for _, r := range j.runs {
-		if r.view.Sealed().file(r.id()).Journal != j.Magic {
+		if s := r.view.segment(r.id()); s == nil || !s.replaces(r) {
 			return fmt.Errorf("%v has no segment with its messages", r.view.ref)
 		}
 	}
@@ -342,7 +342,11 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 		}
 	}
 	if len(ready) > 0 {
-		holdWritten(s.archive, ready)
+		written := refsIn(ready)
+		for _, r := range written {
+			_ = s.archive.local.loadScanned(s.archive.view(r)) // The seal reports the error.
+		}
+		holdWritten(s.archive, written...)
 	}
 	for _, j := range ready {
 		err := s.seal(j, m)

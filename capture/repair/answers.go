@@ -98,6 +98,14 @@ func (f *filler) match(pieces []moldcast.Piece, stored *moldcast.Set) error {
 
 // store stores answers in their order. They have matched what was stored when they arrived.
 func (f *filler) store(batch []answer, to *target) error {
+	var bytes int
+	for _, a := range batch {
+		bytes += a.bytes
+	}
+	if err := checkRoom(f.archive, bytes); err != nil {
+		f.fatal = err
+		return err
+	}
 	defer f.recordSource(to)
 	for _, a := range batch {
 		if err := f.match(a.pieces, &f.stored); err != nil {

@@ -45,6 +45,7 @@ type Result struct {
 type filler struct {
 	Result
 	w         writer
+	archive   *store.Archive // of w
 	by        string
 	found     verify.Report // before the repair
 	beginning Beginning
@@ -102,6 +103,7 @@ func (f *filler) runOn(ctx context.Context, dial remote.Dialer, v *store.View, s
 // take. The result is always valid, and it is durable once the recording is closed.
 func (f *filler) run(ctx context.Context, w writer, sources []source) error {
 	f.w = w
+	f.archive = w.View().Archive()
 	f.fatal = nil
 	before := w.View().Held()
 	f.Holes = max(f.Holes, len(before.Holes))

@@ -161,18 +161,19 @@ func (c *channelSync) copyUnsequenced(ctx context.Context, redundant *listing.Re
 	for file := range redundant.View.Files() {
 		received.Include(file.Controls.UnsequencedTimes)
 	}
-	stored, err := countUnsequenced(takes, received)
-	if err != nil {
-		return err
-	}
 	for _, take := range takes {
 		err := withWriter(ctx, c.Dial, take.View, func(ctx context.Context, w writer) error {
 			lost, highest := w.View().Info().UnsequencedLost, w.View().Extent().Next
 			if lost < info.UnsequencedLost && overlap(take, redundant) >= 0 {
 				w.AddLostUnsequenced(info.UnsequencedLost - lost)
 			}
+			isWanted := func(at moldcast.Stamp) bool { return received.From <= at && at <= received.To && nearest(at) == take }
+			stored, err := countUnsequenced(takes, isWanted) // An earlier attempt may have stored some.
+			if err != nil {
+				return err
+			}
 			return eachUnsequenced(redundant.View, func(m moldcast.ControlPacket, key uint64) error {
-				if nearest(m.Stamp) != take {
+				if !isWanted(m.Stamp) {
 					return nil
 				}
 				if stored[key] > 0 {
@@ -202,12 +203,12 @@ func addUnsequenced(ctx context.Context, w writer, a *store.Archive, m moldcast.
 	return nil
 }
 
-// countUnsequenced counts the packets with each key that some takes have stored within some time.
-func countUnsequenced(takes []*listing.Recording, within store.Times) (map[uint64]int, error) {
+// countUnsequenced counts the packets with each key that some takes have stored with a wanted time.
+func countUnsequenced(takes []*listing.Recording, isWanted func(moldcast.Stamp) bool) (map[uint64]int, error) {
 	counts := map[uint64]int{}
 	for _, take := range takes {
 		err := eachUnsequenced(take.View, func(m moldcast.ControlPacket, key uint64) error {
-			if within.From <= m.Stamp && m.Stamp <= within.To {
+			if isWanted(m.Stamp) {
 				counts[key]++
 			}
 			return nil

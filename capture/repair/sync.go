@@ -11,8 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -113,7 +111,6 @@ type channelSync struct {
 	// These describe the latest round.
 	found   *survey
 	missing []*listing.Recording // theirs, for which we need a new recording
-	planned uint64               // the bytes of those that it has created
 	failure error                // of single recordings, which the next round may not have
 }
 
@@ -161,7 +158,6 @@ func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 		return err
 	}
 	c.found = found
-	c.planned = 0
 	c.failure = c.refuseOtherFeeds(ctx)
 	if err := c.found.setAsideMixed(ctx, c.Archive); err != nil {
 		return err
@@ -248,7 +244,7 @@ func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	if c.found.copies[originOf(theirs)] >= maxCopies {
 		return errors.New("its earlier copies mix takes; repair from another source")
 	}
-	if err := c.checkRoomFor(theirs); err != nil {
+	if err := checkRoom(c.Archive, int(theirs.Bytes)); err != nil {
 		return err
 	}
 	w, err := c.Archive.RecordNew(theirs.Channel, theirs.Session)
@@ -285,18 +281,6 @@ func (c *channelSync) create(site Site, theirs *listing.Recording) error {
 	p.Agreement = compare.Incomparable
 	c.found.ours = append(c.found.ours, ours)
 	c.found.pairs = append(c.found.pairs, p)
-	return nil
-}
-
-// checkRoomFor keeps a copy from taking the space that a capture needs. The recordings of this round are still empty, so they count too.
-func (c *channelSync) checkRoomFor(theirs *listing.Recording) error {
-	if err := c.Archive.CheckRoom(); err != nil {
-		return err
-	}
-	c.planned += theirs.Bytes
-	if space := c.Archive.Space(); space != nil && space.Headroom(int(c.planned)) < 0 {
-		return fmt.Errorf("%w: it needs about %s beyond the reserve; free some space", store.ErrDiskFull, humanize.IBytes(c.planned))
-	}
 	return nil
 }
 

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
@@ -52,6 +54,17 @@ func (local) MayExtend() bool { return true }
 
 func (l local) Compare(p moldcast.Piece) (compare.Comparison, error) {
 	return compare.Messages(l.View(), p.First, p.Msgs, true)
+}
+
+// checkRoom fails unless so many more bytes leave a capture more than its reserve. The error wraps store.ErrDiskFull.
+func checkRoom(a *store.Archive, bytes int) error {
+	if err := a.CheckRoom(); err != nil {
+		return err
+	}
+	if space := a.Space(); space != nil && space.Headroom(bytes) < 0 {
+		return fmt.Errorf("%w: %s has no room for %s more; free some space", store.ErrDiskFull, a.Dir(), humanize.IBytes(uint64(bytes)))
+	}
+	return nil
 }
 
 // withWriter opens a recording for use, and closes it. If a capture opens or closes it meanwhile, use is called again.

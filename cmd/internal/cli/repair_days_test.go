@@ -75,13 +75,33 @@ func TestRepairFetchesWhatFollowsAnEarlyEnd(t *testing.T) {
 	}
 }
 
-func TestRepairFetchesNoTakeOfAPrunedMixedRecording(t *testing.T) {
-	t.Parallel()
+// importMixed returns an archive that has missed a restart of the sender, and one with both takes. They have 180 messages.
+func importMixed(t *testing.T) (ours, peer string) {
 	first, second := minutely("S", 0, 1, 30), minutely("S", 31*minute, 1, 150)
 	for i := range second {
 		second[i].data[len(second[i].data)-1]++
 	}
-	ours, peer := importWithHours(t, slices.Concat(first[:20], second[60:])...), importWithHours(t, slices.Concat(first, second)...)
+	return importWithHours(t, slices.Concat(first[:20], second[60:])...), importWithHours(t, slices.Concat(first, second)...)
+}
+
+func TestAHeldDaySurvivesASplitAndAPrune(t *testing.T) {
+	t.Parallel()
+	for _, held := range []string{"2016-09-13", "c/S"} {
+		ours, peer := importMixed(t)
+		mustExit(t, 0, ours, inUTC("hold "+held+" --reason case")...)
+		_, stderr := mustExit(t, 0, ours, inUTC("repair 2016-09-13 --from "+peer)...)
+		wantMatch(t, stderr, "mixes or repeats takes")
+		before, _ := mustExit(t, 0, ours, inUTC("cat 2016-09-13")...)
+		runCLI(t, ours, "prune", "--before", time.Now().Format(time.RFC3339Nano))
+		if after, _ := mustExit(t, 0, ours, inUTC("cat 2016-09-13")...); after != before {
+			t.Errorf("with a hold on %s, the day has %d bytes; want %d", held, len(after), len(before))
+		}
+	}
+}
+
+func TestRepairFetchesNoTakeOfAPrunedMixedRecording(t *testing.T) {
+	t.Parallel()
+	ours, peer := importMixed(t)
 	mustExit(t, 0, ours, "prune", "--before", time.Now().Format(time.RFC3339Nano))
 	runCLI(t, ours, inUTC("repair 2016-09-13 --from "+peer)...)
 	_, out, _ := runCLI(t, ours, "verify")
