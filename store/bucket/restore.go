@@ -6,7 +6,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/inventory"
 )
 
 // AuditCopies lists the pieces of the audit log of the directory a that source has, if that is a bucket.
@@ -33,4 +35,46 @@ func AuditCopies(a, source *store.Archive) (copies []history.Copy, err error) {
 		copies = append(copies, history.Copy{Name: b.URL(s.object.Key), Offset: s.offset, End: s.end(), Open: open})
 	}
 	return copies, err
+}
+
+// restoredFiles are the segments that a restore has put into a directory. It may have done so to undo a
+// prune of the bucket, so such a prune does not allow keep_local to delete them.
+type restoredFiles struct {
+	last   uint64          // the highest number at the last restore
+	isKept map[string]bool // by name; nil until the audit log is read
+}
+
+// keep decides about a segment that the bucket has pruned. It reads the audit log once, because no restore changes an open archive.
+func (r *restoredFiles) keep(dir disk.Dir, f store.File) (bool, error) {
+	if r.isKept == nil {
+		log := inventory.NewLog()
+		err := new(history.Follower).Read(dir, func() {}, func(e store.AuditEntry, offset int64) {
+			log.Apply(e, offset)
+			if e.Event == history.AuditRestore {
+				r.last = log.LastJournal()
+			}
+		})
+		if err != nil {
+			return false, err
+		}
+		r.isKept = map[string]bool{}
+	}
+	if f.Number > r.last {
+		return false, nil
+	}
+	r.isKept[f.Name] = true
+	f.View.Archive().Options().Log.Info("a restored segment stays in spite of keep_local, because the bucket has pruned it", "file", f.Name)
+	return true, nil
+}
+
+// IsPatch reports whether a repair of a bucket has added a file to it.
+func IsPatch(f store.File) bool {
+	c, isBucket := f.View.Archive().Backend().(*catalog)
+	if !isBucket {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k, _ := parseKey(f.Name)
+	return c.logs.of(k.node).IsPatch
 }

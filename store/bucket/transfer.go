@@ -47,17 +47,17 @@ func (c *client) newTransfer(ctx context.Context, f store.File, u history.Upload
 }
 
 // secure makes sure that nothing is lost when the local file of an uploaded segment is
-// deleted. It returns the version that it has compared.
-func (c *client) secure(ctx context.Context, f store.File) (history.Upload, error) {
+// deleted. The result has the version that it has compared.
+func (c *client) secure(ctx context.Context, f store.File) (*transfer, error) {
 	t, err := c.newTransfer(ctx, f, *f.Upload)
 	if err != nil {
-		return history.Upload{}, err
+		return nil, err
 	}
 	err = t.send(ctx) // The upload may be days old, and the bucket may have lost it.
 	if err == nil && !t.pruned {
 		err = t.readBack(ctx)
 	}
-	return t.upload, err
+	return t, err
 }
 
 // send makes sure that the bucket holds the segment and then its seal, unless it was

@@ -48,6 +48,7 @@ type uploader struct {
 	node       string // the ID under which the bucket is known to be writable
 	audit      auditCopy
 	statements statementCopy
+	restored   restoredFiles
 }
 
 // hasWork reports whether a recording may have a segment to upload, or a local copy to remove.
@@ -275,7 +276,7 @@ func (u *uploader) updateLegalHold(ctx context.Context, f store.File) error {
 
 // isDueForRemoval reports whether Options.KeepLocal selects the local copy of a segment.
 func (u *uploader) isDueForRemoval(f store.File) bool {
-	if f.State != store.Uploaded || !u.isInTarget(f) {
+	if f.State != store.Uploaded || !u.isInTarget(f) || u.restored.isKept[f.Name] {
 		return false
 	}
 	return u.isOld(f.View.Archive(), f.Sealed) && f.View.Protection().Err() == nil
@@ -287,11 +288,17 @@ func (u *uploader) isOld(a *store.Archive, sealed time.Time) bool {
 }
 
 func (u *uploader) removeLocalCopy(ctx context.Context, f store.File) error {
-	upload, err := u.client.secure(ctx, f)
+	t, err := u.client.secure(ctx, f)
 	if err != nil {
 		return err
 	}
 	dir, _ := f.View.Archive().Disk()
+	if t.pruned {
+		if isKept, err := u.restored.keep(dir, f); isKept || err != nil {
+			return err
+		}
+	}
+	upload := t.upload
 	return f.View.Change(func(c *store.Change) error {
 		if c.Protection().Err() != nil {
 			return nil
