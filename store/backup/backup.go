@@ -12,10 +12,13 @@ package backup
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
@@ -113,7 +116,7 @@ func (j *job) checkContinues(ctx context.Context, m *moment) error {
 
 // checkHasJournals fails unless the original has stored or pruned each message in the journals of the copy.
 func (j *job) checkHasJournals() error {
-	for _, run := range j.to.runs {
+	for _, run := range slices.Concat(slices.Collect(maps.Values(j.to.journals))...) {
 		if countKnown(j.archive.Loaded(run.Ref), run.Stored) < run.Messages {
 			return fmt.Errorf("%s has lost messages that the copy has; run `moldtape repair %v --from %s`", j.from.Root, run.Ref, j.to.dir.Root)
 		}
@@ -149,12 +152,19 @@ func (j *job) commit(ctx context.Context, m *moment) error {
 }
 
 // removeSealedJournals deletes the journals of the copy whose segments it has now.
+// It keeps one whose segment was pruned before any backup had it, for a restore of what was pruned.
 func (j *job) removeSealedJournals(m *moment) error {
-	for _, name := range j.to.journals {
-		if m.shared[name] != nil {
+	objection := j.checkHasJournals()
+	for _, number := range slices.Sorted(maps.Keys(j.to.journals)) {
+		isLastCopy := func(run journal.SlotRun) bool {
+			isInOriginal := moldcast.CountIn(j.archive.Loaded(run.Ref).Coverage(), run.Stored) >= run.Messages
+			return !isInOriginal && !j.to.has(run.Ref.File(disk.SegmentName(number)))
+		}
+		name := disk.JournalName(number)
+		if m.shared[name] != nil || slices.ContainsFunc(j.to.journals[number], isLastCopy) {
 			continue
 		}
-		if err := j.to.dir.RemoveDurably(name, disk.Copied(j.checkHasJournals())); err != nil {
+		if err := j.to.dir.RemoveDurably(name, disk.Copied(objection)); err != nil {
 			return err
 		}
 	}

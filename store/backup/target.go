@@ -27,8 +27,7 @@ type target struct {
 	lock *disk.Lock
 	room *room
 
-	journals []string          // that the copy had before
-	runs     []journal.SlotRun // of those journals
+	journals map[uint64][]journal.SlotRun // that the copy had before, by number
 
 	added   map[string]bool   // the files of the commit
 	written map[string]uint64 // the sizes of those that no earlier backup has left
@@ -86,6 +85,7 @@ func (t *target) prepare(from disk.Dir) error {
 	if err != nil {
 		return err
 	}
+	t.journals = map[uint64][]journal.SlotRun{}
 	for _, number := range numbers {
 		if err := t.readJournal(number); err != nil {
 			return err
@@ -102,8 +102,7 @@ func (t *target) readJournal(number uint64) error {
 	if header.Growing {
 		return fmt.Errorf("another process records into %s; name an empty folder, or an earlier backup", t.dir.Root)
 	}
-	t.journals = append(t.journals, disk.JournalName(number))
-	t.runs = append(t.runs, header.Runs...)
+	t.journals[number] = header.Runs
 	return nil
 }
 
