@@ -29,28 +29,30 @@ type RestoreOptions struct {
 
 	Pruned   bool                 // also restore the pruned segments of which a source has the file
 	By       string               // the user, for the audit log
+	Zone     *time.Location       // of the dates in advice; nil is the local one
 	Progress func(store.Progress) // in recordings; it may be nil
 }
 
 // Restored is the result of Restore, and the output of "restore --json".
 type Restored struct {
-	Newest     string        `json:"newest"` // the source whose audit log is continued
-	Time       time.Time     `json:"time"`   // of the last line of that log
-	Recordings int           `json:"recordings"`
-	Messages   uint64        `json:"messages"`
-	Holds      int           `json:"holds"`
-	Statements int           `json:"statements"`
-	InBucket   int           `json:"in_bucket"` // segments that have no local file
-	Unpruned   int           `json:"unpruned"`  // pruned segments that are restored
-	Faults     []store.Fault `json:"faults"`    // what is not restored
-	Notes      []string      `json:"notes"`
+	Newest      string        `json:"newest"` // the source whose audit log is continued
+	Time        time.Time     `json:"time"`   // of the last line of that log
+	Recordings  int           `json:"recordings"`
+	Messages    uint64        `json:"messages"`
+	Holds       int           `json:"holds"`
+	Statements  int           `json:"statements"`
+	InBucket    int           `json:"in_bucket"`    // segments that have no local file
+	Unpruned    int           `json:"unpruned"`     // pruned segments that are restored
+	StillPruned uint64        `json:"still_pruned"` // pruned messages that are not restored
+	Faults      []store.Fault `json:"faults"`       // what is not restored
+	Notes       []string      `json:"notes"`
 }
 
 // Restore rebuilds one archive in the empty folder dir, from at least one backup or bucket. It only reads them.
 // The newest audit log says what the archive has had, and each file comes from any source that has it intact.
 // After an error or a crash, dir has all or nothing, and the next call uses the files that were copied.
 func Restore(ctx context.Context, from []*store.Archive, dir string, o RestoreOptions) (_ Restored, err error) {
-	r := &restoration{RestoreOptions: o, recordings: map[store.Ref]*rebuilt{}}
+	r := &restoration{RestoreOptions: o, from: from, recordings: map[store.Ref]*rebuilt{}}
 	r.FS = from[0].Options().FS
 	r.now = from[0].Options().Clock().UTC()
 	r.sources, err = readSources(from)
@@ -76,6 +78,7 @@ func Restore(ctx context.Context, from []*store.Archive, dir string, o RestoreOp
 type restoration struct {
 	RestoreOptions
 	now     time.Time
+	from    []*store.Archive
 	sources []*source // the newest one first
 	to      *target
 	report  Restored
@@ -91,6 +94,9 @@ func (r *restoration) openTarget(root string) (err error) {
 	recordings, _ := dir.List(disk.RecordingsDir) // The target reports an error.
 	if len(recordings) > 0 || !dir.Missing(disk.AuditFile) || !dir.Missing(disk.IncomingDir) {
 		return fmt.Errorf("%s has an archive already, which is never overwritten; name an empty folder", root)
+	}
+	if isForeign, _ := dir.IsForeign(); isForeign { // The target reports an error.
+		return fmt.Errorf("%s has other files; name an empty folder", root)
 	}
 	model := disk.Dir{FS: r.FS, Root: dir.Path("..")} // It gives a new root its permissions.
 	if directories := r.directories(); len(directories) > 0 {
@@ -228,6 +234,9 @@ func (r *restoration) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := r.compareSources(ctx, a); err != nil {
+		return err
+	}
 	chain, err := readChain(ctx, r.to.dir)
 	if err != nil {
 		return err
@@ -237,7 +246,7 @@ func (r *restoration) check(ctx context.Context) error {
 	for _, v := range a.Views() {
 		found = append(found, slices.Concat(v.Sealed().Differences, v.JournalFaults())...)
 		r.report.Recordings++
-		r.report.Messages += v.Info().Messages
+		r.report.Messages += count(without(v.Coverage(), r.recording(v.Ref()).stillDeleted())) // A view learns late of a prune of the bucket.
 		if v.Protection().Hold != nil {
 			r.report.Holds++
 		}
@@ -247,24 +256,9 @@ func (r *restoration) check(ctx context.Context) error {
 		isReported[f.File] = true
 	}
 	found = slices.DeleteFunc(found, func(f store.Fault) bool { return isReported[f.File] })
-	for _, s := range r.sources {
-		r.compare(a, s)
+	for _, recording := range r.recordings {
+		r.report.StillPruned += count(recording.stillDeleted())
 	}
 	r.report.Faults = verdict.Union(r.report.Faults, found)
 	return nil
-}
-
-// compare reports the messages that a source has, and that the result lacks.
-func (r *restoration) compare(a *store.Archive, s *source) {
-	if s.hasDiverged {
-		r.notef("%s has another history of this archive, up to %s; its later recordings, holds and statements are not restored", s.name, s.last.Time.Format(time.RFC3339))
-	}
-	for _, ref := range slices.SortedFunc(maps.Keys(s.held), store.Ref.Compare) {
-		v := a.Loaded(ref)
-		known := moldcast.SetOf(slices.Concat(v.Coverage(), v.Pruned()))
-		lacking := moldcast.SetOf(known.Missing(s.held[ref]...))
-		if lacking.Len() > 0 && !slices.Contains(r.damaged, ref) {
-			r.addFault(ref, ref.Dir(), lacking.Bounds(), "a source has them in a file that does not fit the restored audit log; run `moldtape repair DATE --from "+s.name+"`, or restore from that source alone")
-		}
-	}
 }

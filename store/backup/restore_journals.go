@@ -73,12 +73,11 @@ func (s *source) findJournals(longest map[uint64]journalCopy) error {
 	return err
 }
 
-// salvage keeps the messages of a journal whose segments were lost before their upload. They get a new
+// salvage keeps the messages of a journal whose segments were lost, or pruned by mistake. They get a new
 // number, so that the audit log still shows what else those segments had.
 func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 	runs := slices.DeleteFunc(slices.Clone(j.header.Runs), func(run journal.SlotRun) bool {
-		secured := moldcast.SetOf(r.recording(run.Ref).secured)
-		return moldcast.CountIn(secured.Ranges(), run.Stored) >= run.Messages
+		return moldcast.CountIn(r.recording(run.Ref).unwanted(), run.Stored) >= run.Messages
 	})
 	if len(runs) == 0 {
 		return nil
@@ -94,18 +93,26 @@ func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 		return err
 	}
 	for _, run := range runs {
-		for _, f := range a.Loaded(run.Ref).Segments() {
+		v, recording := a.Loaded(run.Ref), r.recording(run.Ref)
+		if r.Pruned && len(recording.deleted) > 0 {
+			if recording.isHeldAgain(ctx, v) {
+				continue
+			}
+			r.report.Unpruned++
+		}
+		recording.secured = append(recording.secured, v.Coverage()...)
+		for _, f := range v.Segments() {
 			if err := r.to.add(ctx, f.Name, contentOf(f.Open)); err != nil {
 				return err
 			}
-			r.recording(run.Ref).list(sought{info: f.Info})
+			recording.list(sought{info: f.Info})
 			sealed.Recordings = append(sealed.Recordings, history.ListedOf(f.Info))
 		}
 	}
 	return r.audit(sealed)
 }
 
-// openAlone returns an archive with only one journal. The commit deletes it.
+// openAlone returns an archive with only one file. The commit deletes it.
 func (r *restoration) openAlone(ctx context.Context, name string, file content) (*store.Archive, error) {
 	const folder = "salvage"
 	root := r.to.stage().Path(folder)

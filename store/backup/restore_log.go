@@ -18,7 +18,7 @@ import (
 type logged struct {
 	*inventory.Log
 	isSealed map[string]bool               // by the name of a journal
-	actions  map[string][]store.AuditEntry // the holds and snapshots of each recording
+	actions  map[string][]store.AuditEntry // the holds, restored segments and snapshots of each recording
 	target   string                        // the folder of the last upload
 }
 
@@ -29,7 +29,7 @@ func (l *logged) apply(e store.AuditEntry, offset int64) {
 		l.isSealed[e.File] = true
 	case history.AuditUploaded:
 		l.target = e.File
-	case history.AuditHold, history.AuditSnapshot, history.AuditSnapshotRemoved:
+	case history.AuditHold, history.AuditRestore, history.AuditSnapshot, history.AuditSnapshotRemoved:
 		l.actions[e.Session] = append(l.actions[e.Session], e)
 	}
 }

@@ -19,7 +19,8 @@ type rebuilt struct {
 	ref      store.Ref
 	recorded inventory.Recorded
 	wanted   history.Manifest // what its manifest must say
-	secured  []moldcast.Range // the messages of its intact and of its pruned segments
+	secured  []moldcast.Range // the messages that need no further copy
+	deleted  []moldcast.Range // the messages of its segments that stay pruned
 }
 
 func (r *restoration) recording(ref store.Ref) *rebuilt {
@@ -119,14 +120,13 @@ func (r *rebuilt) isOnlyForBucket(x sought) bool {
 func (r *rebuilt) addSegment(ctx context.Context, x sought) error {
 	isPruned := r.recorded.Pruned[x.info.Number]
 	isRemote := x.wasMoved || r.isOnlyForBucket(x) || len(x.files) == 0
-	isDeleted := isPruned || x.isPrunedInBucket && isRemote
+	isDeleted := isPruned || x.isPrunedInBucket && (isRemote || r.Pruned) && !r.wasUnpruned(x)
 	switch {
-	case isDeleted && r.Pruned && len(x.files) > 0:
+	case isDeleted && r.Pruned:
 		return r.unprune(ctx, x)
-	case isPruned:
-		r.wanted.Removed[x.info.Number] = true
-	case isDeleted: // Readers learn of this prune from the bucket, as on the lost disk.
-		x.upload.Moved = true
+	case isDeleted:
+		r.leavePruned(x)
+		return nil
 	case x.isInBucket && r.isOnlyForBucket(x):
 		x.upload.Moved = true
 		r.report.InBucket++
@@ -139,17 +139,6 @@ func (r *rebuilt) addSegment(ctx context.Context, x sought) error {
 	r.secured = append(r.secured, rangesOf(x.info)...)
 	r.list(x)
 	return nil
-}
-
-func (r *rebuilt) unprune(ctx context.Context, x sought) error {
-	if err := r.copySegment(ctx, x); err != nil {
-		return err
-	}
-	r.report.Unpruned++
-	return r.audit(store.AuditEntry{
-		Event: history.AuditRestore, Session: r.ref.String(), File: x.name, SHA256: x.info.SHA256,
-		Messages: x.info.Messages, Reason: "the pruned segment is restored",
-	})
 }
 
 func (r *rebuilt) list(x sought) {

@@ -204,6 +204,9 @@ func readDirectory(a *store.Archive) (*source, error) {
 	if _, err := a.Load(store.Audited); err != nil {
 		return nil, err
 	}
+	if len(log) == 0 && len(a.Views()) == 0 {
+		return nil, fmt.Errorf("%s has no audit log and no recording, as after a first backup that has failed; leave that source out", a.Dir())
+	}
 	id, _ := a.ID() // Without one, another source gives the ID, or the archive gets a new one.
 	s := newSource(a.Dir(), id, log)
 	s.archive = a

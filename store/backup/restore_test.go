@@ -270,3 +270,111 @@ func TestARestoreNamesAnotherHistory(t *testing.T) {
 	Equal(t, "restored", messagesIn(t, d, "/r", Day1), "[1..100 201..300]")
 	Equal(t, "not restored", []any{len(r.Faults), r.Faults[0].Seqs()}, "[1 101..200]")
 }
+
+func pruneAll(d *Disk, name string) {
+	a := Must(bucket.Open(name, bucket.Options{Options: d.Options}))
+	Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test"))
+	Check(a.Close())
+}
+
+func TestKeepLocalLeavesWhatARestoreHasBroughtBack(t *testing.T) {
+	startBucket(t)
+	d := NewDisk()
+	addSegment(d, 1, 101)
+	Check(upload(d, bucketURL, 0))
+	Must(run(d, "/a", "/b"))
+	pruneAll(d, bucketURL)
+	for _, from := range [][]string{{"/b"}, {"/b", bucketURL}} {
+		Check(d.RemoveAll("/a"))
+		Must(restoreWith(d, RestoreOptions{Pruned: true}, "/a", from...))
+		Check(upload(d, bucketURL, time.Nanosecond))
+		Equal(t, "after an upload", messagesIn(t, d, "/a", Day1), "[1..100]")
+	}
+	Must(restoreWith(d, RestoreOptions{Options: bucket.Options{KeepLocal: time.Nanosecond}}, "/again", "/a", bucketURL))
+	Equal(t, "after the next loss", messagesIn(t, d, "/again", Day1), "[1..100]")
+}
+
+func TestPrunedMessagesReturnFromTheJournalOfABackup(t *testing.T) {
+	d := NewDisk()
+	Check(record(d, func(a *store.Archive) {
+		r := Must(a.Record(Day1))
+		Fill(r, 1, 151)
+		Check(a.Flush(Ctx))
+		Must(vfs.Clone(d.Crash(100).MemFS, d.MemFS, "/a", "/b"))
+		Fill(r, 151, 201)
+		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
+	}))
+	pruneAll(d, "/a")
+	mirror(t, d, "/a", "/b")
+	Equal(t, "without the option", restore(d, "/without", "/b").Messages, 0)
+	r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/r", "/b"))
+	Equal(t, "faults, still pruned, messages", []any{r.Faults, r.StillPruned, messagesIn(t, d, "/r", Day1)}, "[[] 50 [1..150]]")
+}
+
+// addAs stores the messages of one recording under the name of another.
+func addAs(d *Disk, name, content store.Ref, first Seq) {
+	Check(record(d, func(a *store.Archive) {
+		r := Must(a.Record(name))
+		for q := first; q < first+100; q += 5 {
+			Must(r.Append(Packet(content, q, q+5)))
+		}
+		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
+	}))
+}
+
+func TestAPrunedTakeThatIsHeldAgainStaysPruned(t *testing.T) {
+	for content, want := range map[store.Ref]int{Day1: 100, Day2: 200} {
+		d, second := NewDisk(), Day1
+		second.Take++
+		addSegment(d, 1, 101)
+		Must(run(d, "/a", "/b"))
+		pruneAll(d, "/a")
+		addAs(d, second, content, 1)
+		Must(run(d, "/a", "/b"))
+		r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/r", "/b"))
+		Equal(t, "messages, still pruned, faults", []any{r.Messages, r.StillPruned, len(r.Faults)}, []int{want, 0, 0})
+	}
+}
+
+func TestARestoreComparesAnotherHistoryByContentAndKeepsItsHolds(t *testing.T) {
+	for content, faults := range map[store.Ref]int{Day1: 0, Day2: 2} {
+		d := NewDisk()
+		addSegment(d, 1, 101)
+		Must(run(d, "/a", "/old"))
+		addSegment(d, 101, 201)
+		addAs(d, Day2, Day1, 1)
+		Check(record(d, func(a *store.Archive) {
+			date := store.Selection{Days: []store.Day{{Date: "2001-02-03"}}}
+			Check(errors.Join(a.Hold(Day1, "case 7", "test"), store.HoldDates(a, date, "case 8", "test")))
+		}))
+		Must(run(d, "/a", "/b"))
+		Check(d.RemoveAll("/a"))
+		Must(run(d, "/old", "/a"))
+		addAs(d, Day1, content, 101)
+		addAs(d, Day2, content, 1)
+		r := restore(d, "/r", "/a", "/b")
+		a := Must(store.Open("/r", d.Options))
+		Equal(t, "newest, holds, dates, faults", []any{r.Newest, r.Holds, len(Must(store.DateHolds(a))), len(r.Faults)}, []any{"/a", 1, 1, faults})
+		Check(a.Close())
+	}
+}
+
+func TestARestoreNamesTheRepairsOfTheBucketAndKeepsItsHolds(t *testing.T) {
+	startBucket(t)
+	d := NewDisk()
+	addSegment(d, 1, 101)
+	addSegment(d, 201, 301)
+	Check(upload(d, bucketURL, 0))
+	b := Must(bucket.Open(bucketURL, bucket.Options{}))
+	Check(b.Hold(Day1, "case 7", "test"))
+	patch := Must(bucket.OpenPatch(Must(b.View(Day1)), "/a", bucket.Options{Options: NewDisk().Options}))
+	Repair(patch, Day1)
+	Check(errors.Join(bucket.Upload(Ctx, patch, nil), patch.Close(), b.Close()))
+	for i, url := range []string{bucketURL, bucketURL + "/" + Must(d.Reader().ID())} {
+		r := restore(d, fmt.Sprint("/r", i), url)
+		Equal(t, "holds, faults", []int{r.Holds, len(r.Faults)}, "[1 1]")
+		Equal(t, "not restored", r.Faults[0].Seqs(), "101..200")
+	}
+	addSegment(d, 101, 201)
+	Equal(t, "after a repair of the node", restore(d, "/repaired", "/a", bucketURL).Faults, "[]")
+}

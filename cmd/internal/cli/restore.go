@@ -34,9 +34,6 @@ With the node's --config, segments that are older than keep_local stay in the bu
 }
 
 func (c *restoreCommand) run(ctx context.Context, dir string) error {
-	if len(c.From) == 0 {
-		return usagef("name a backup or a bucket with --from")
-	}
 	if bucket.IsURL(dir) {
 		return usagef("%s is no folder; name a bucket with --from", dir)
 	}
@@ -48,8 +45,11 @@ func (c *restoreCommand) run(ctx context.Context, dir string) error {
 	printEach(c.stderr, "note: %s", r.Notes)
 	printEach(c.stderr, "not restored: %v", r.Faults)
 	if len(r.Faults) > 0 {
-		return fmt.Errorf("%s is restored with %s; start the capture, and then run `moldtape repair DATE --from SOURCE` with another node or a request server",
+		return fmt.Errorf("%s is restored with %s; start the capture, and then run the commands above, or `moldtape repair DATE --from SOURCE` with another node or a request server",
 			dir, term.Count(len(r.Faults), "fault"))
+	}
+	if c.Pruned && r.Unpruned == 0 && r.StillPruned > 0 {
+		return fmt.Errorf("%s is restored, but no source has the pruned files; restore into another folder, with a backup from before the prune as a further --from", dir)
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func (c *restoreCommand) restore(ctx context.Context, dir string) (backup.Restor
 	}
 	update, end := c.progress("restore")
 	defer end()
-	return backup.Restore(ctx, sources, dir, backup.RestoreOptions{Options: o, Pruned: c.Pruned, By: who(), Progress: update})
+	return backup.Restore(ctx, sources, dir, backup.RestoreOptions{Options: o, Pruned: c.Pruned, By: who(), Zone: c.zone.Now().Location(), Progress: update})
 }
 
 func (c *restoreCommand) print(w io.Writer, dir string, r backup.Restored) {
@@ -78,7 +78,10 @@ func (c *restoreCommand) print(w io.Writer, dir string, r backup.Restored) {
 	if r.InBucket > 0 {
 		term.Fprintf(w, "It relies on the bucket for %s.\n", term.Count(r.InBucket, "segment"))
 	}
-	if c.Pruned {
+	if c.Pruned && r.StillPruned > 0 {
+		term.Fprintf(w, "It still lacks %s, which no source has.\n", term.Count(r.StillPruned, "pruned message"))
+	}
+	if r.Unpruned > 0 {
 		term.Fprintf(w, "It has %s again. Correct keep and max_bytes before a capture uses it.\n", term.Count(r.Unpruned, "pruned segment"))
 	}
 }
