@@ -116,7 +116,9 @@ func (g *Guard) judge(a *store.Archive, last store.AuditEntry) error {
 		return nil
 	}
 	doomed, total, err := estimate(a, g.Rules)
-	if doomed <= total/2 {
+	// A user who sees the problem may first place holds. That must not end the wait for all other recordings.
+	isWaiting := last.Event == history.AuditLimitsWait && last.Limits == wanted
+	if doomed <= total/2 && !isWaiting {
 		return err
 	}
 	g.Waiting = fmt.Errorf("%v would delete %s of %s, so that waits until %s",

@@ -64,6 +64,18 @@ func TestOnlyDrasticNewLimitsWait(t *testing.T) {
 	}
 }
 
+func TestAHoldDoesNotEndTheWait(t *testing.T) {
+	Virtual(t, NewDisk(), func(t *testing.T, a *store.Archive, r *store.Recording) {
+		Fill(r, 1, 11)
+		AddSegment(a, Day2, 1, 5001)
+		g := retention.Guard{Rules: fewBytes}
+		Must(g.Apply(Ctx, a))
+		Check(retention.HoldDay(a, []store.Ref{Day2}, "case", "test")[0].Err)
+		Equal(t, "removed", Must(g.Apply(Ctx, a)).Removed, 0)
+		Equal(t, "waiting", g.Waiting != nil, true)
+	})
+}
+
 func TestLimitsWaitForWhatIsNotSealedYet(t *testing.T) {
 	Virtual(t, NewDisk(), func(t *testing.T, a *store.Archive, r *store.Recording) {
 		Fill(r, 1, 1001)

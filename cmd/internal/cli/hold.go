@@ -169,7 +169,7 @@ func (c *holdCommand) changeSelected(a *store.Archive, s store.Selection) ([]ret
 		return nil, err
 	}
 	for _, h := range kept {
-		c.notef("moldtape: %s stays on hold for %q", path.Join(h.Channel, h.Date), h.Reason)
+		c.notef("moldtape: %s stays on hold for %q, apart from the recordings that are released now", path.Join(h.Channel, h.Date), h.Reason)
 	}
 	return retention.ReleaseDay(a, s, reason, who()), nil
 }
