@@ -160,14 +160,9 @@ func PlaceDueHolds(a *Archive, views []*View) error {
 	return failure
 }
 
-// holdWritten is PlaceDueHolds for a writer, which must go on after a failure. It includes the
-// other recordings of the same channels, because they may replace a written one.
-func holdWritten(a *Archive, written ...Ref) {
-	isWritten := map[string]bool{}
-	for _, r := range written {
-		isWritten[r.Channel] = true
-	}
-	views := slices.DeleteFunc(a.Views(), func(v *View) bool { return !isWritten[v.ref.Channel] })
+// holdWritten is PlaceDueHolds for a writer, which must go on after a failure. The channel includes its unit, and "" means all.
+func holdWritten(a *Archive, channel string) {
+	views := slices.DeleteFunc(a.Views(), func(v *View) bool { return channel != "" && v.ref.Channel != channel })
 	if err := PlaceDueHolds(a, views); err != nil {
 		a.opts.Log.Error("a hold cannot be extended to a new recording; retention keeps that recording, and tries again", "err", err)
 	}

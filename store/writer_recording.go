@@ -147,7 +147,7 @@ func (r *Recording) Close() error {
 	}
 	r.release()
 	if isRepair || r.view.Activity().Redundant { // Within a capture, the next seal may be an hour away.
-		holdWritten(r.view.archive, r.Ref())
+		holdWritten(r.view.archive, r.Ref().Channel)
 	}
 	return nil
 }

@@ -342,11 +342,10 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 		}
 	}
 	if len(ready) > 0 {
-		written := refsIn(ready)
-		for _, r := range written {
+		for _, r := range refsIn(ready) {
 			_ = s.archive.local.loadScanned(s.archive.view(r)) // The seal reports the error.
 		}
-		holdWritten(s.archive, written...)
+		holdWritten(s.archive, "")
 	}
 	for _, j := range ready {
 		err := s.seal(j, m)

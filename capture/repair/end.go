@@ -67,6 +67,7 @@ func (f *filler) withdrawEarlyEnd(ctx context.Context) error {
 
 // continuesAfter reports whether the source has numbers beyond our end, and these may be of our take.
 // If we have received a later take, they are of that one, unless a list rules out a restart.
+// A request server does not say where it ends, and gets no request beyond the end that its sender has announced.
 func (f *filler) continuesAfter(ctx context.Context, end moldcast.Seq) bool {
 	ref := f.w.Ref()
 	takes, _ := f.w.View().Archive().Takes(ref.Channel, ref.Session) // After an error, only a list counts.
@@ -78,9 +79,6 @@ func (f *filler) continuesAfter(ctx context.Context, end moldcast.Seq) bool {
 	}
 	if !isNewest {
 		return false
-	}
-	if s, isServer := f.src.(*server); isServer && !s.stream() {
-		return s.checksEnd && s.continuesAfter(ctx, end)
 	}
 	theirs := f.src.Describe(ctx)
 	return theirs != nil && theirs.Extent.Next > end

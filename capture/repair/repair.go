@@ -146,7 +146,6 @@ func (j *Job) restoreLog(a, source *store.Archive) {
 func (j *Job) AddServer(ctx context.Context, cfg receiver.Config, timeout time.Duration) {
 	cfg.Log = j.Log
 	s := newServer(j.ours, cfg, timeout)
-	s.checksEnd = true
 	if slices.Contains(j.Silent, s.Name()) {
 		s.timeout /= 10
 	} else if s.stream() && j.addListed(ctx, PeerSite(cfg, timeout)) {

@@ -649,22 +649,3 @@ func TestRepairCatchesUpWithARunningSessionAndEnds(t *testing.T) {
 		})
 	}
 }
-
-func TestAServerSuppliesWhatFollowsAnEarlyEnd(t *testing.T) {
-	for _, head := range []moldcast.Seq{51, 201} {
-		synctest.Test(t, func(t *testing.T) {
-			w := ended(recording(t, moldcast.Range{First: 1, Next: 51}))
-			s := answerInBubble(t, func(r moldcast.Request) [][]byte {
-				if r.First >= head {
-					return nil
-				}
-				return [][]byte{packet(r.Session, r.First, min(int(r.Range().Len()), int(head-r.First), 20), message)}
-			})
-			s.checksEnd = true
-			_, err := fillFrom(t.Context(), w, []source{s}, slog.New(slog.DiscardHandler))
-			if held := w.Held(); err != nil || held.Next != head || held.Ended != (head == 51) {
-				t.Errorf("the server ends before %d, and we hold %+v: %v", head, held, err)
-			}
-		})
-	}
-}

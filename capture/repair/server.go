@@ -35,10 +35,6 @@ type server struct {
 	timeout time.Duration      // how long it may be silent
 	listed  *listing.Recording // nil without a list
 
-	// checksEnd allows a request beyond an End of Session. Only the command sets it, because
-	// a capture would send the venue such a request for each session of each ordinary day.
-	checksEnd bool
-
 	// listen opens a socket for requests. The default is a UDP socket.
 	listen func() (mcast.Socket, error)
 
@@ -126,15 +122,6 @@ func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.D
 		return err
 	}
 	return s.failure()
-}
-
-// continuesAfter requests the message end together with the one before it. So a server without further messages answers at once too.
-func (s *server) continuesAfter(ctx context.Context, end moldcast.Seq) bool {
-	both := moldcast.Range{First: max(end, 2) - 1, Next: end + 1}
-	f := s.newFetch(query{want: []moldcast.Range{both}}, func(answer) error { return receiver.ErrDone })
-	f.timeout = min(s.timeout, checksPerRange*checkAfter)
-	_ = s.run(ctx, f, f.timeout, func() error { return receiver.ErrDone }) // A server may forget a session that has ended.
-	return !f.wanted.Contains(end)
 }
 
 // Fetch fails if the server goes down.

@@ -30,6 +30,7 @@ type original struct {
 	unread moldcast.Piece // the rest of the piece that the cursor has returned last
 }
 
+// originalsOf returns the oldest one first, because a later one may be from an imported file.
 func (s *survey) originalsOf(theirs *listing.Recording) (all []*original) {
 	for _, p := range s.compared {
 		if p.theirs == theirs && slices.Contains(s.redundant, p.ours) {
@@ -39,6 +40,7 @@ func (s *survey) originalsOf(theirs *listing.Recording) (all []*original) {
 			all = append(all, &original{recording: p.ours, received: listing.Received(p.ours.View), take: theirs, rivals: rivals})
 		}
 	}
+	slices.SortFunc(all, func(a, b *original) int { return a.recording.Ref().Compare(b.recording.Ref()) })
 	return all
 }
 
@@ -100,7 +102,7 @@ func (f *filler) appendPreferringOurs(theirs moldcast.Piece, hole moldcast.Hole)
 	return nil
 }
 
-// hidesOurTimes reports whether a capture has begun r as a second copy, and has requested messages for which a
+// hidesOurTimes reports whether a capture or an import has begun r as a second copy, and has other times for messages for which a
 // redundant recording has our own packets. A stored message never changes, so only a new recording can keep their times.
 func (s *survey) hidesOurTimes(ctx context.Context, r *listing.Recording) bool {
 	if isFilledByRepair := sourceOf(r.View, setOf(r.Held).Bounds().First) != ""; isFilledByRepair {
@@ -109,7 +111,7 @@ func (s *survey) hidesOurTimes(ctx context.Context, r *listing.Recording) bool {
 	return slices.ContainsFunc(s.originalsOf(s.takeOf(r)), func(o *original) bool {
 		last, _ := listing.LastReceived(ctx, o.recording.View, math.MaxUint64) // A recording with damage is not retired.
 		stored := pieceAt(r.View, last.First)
-		if stored.Flags&moldcast.Repaired == 0 {
+		if stored.Msgs.Len() == 0 || stored.Time == last.Time {
 			return false
 		}
 		_, isOurs := o.find(stored)
@@ -157,23 +159,18 @@ func (c *channelSync) copyUnsequenced(ctx context.Context, redundant *listing.Re
 	nearest := func(at moldcast.Stamp) *listing.Recording {
 		return slices.MinFunc(takes, func(a, b *listing.Recording) int { return cmp.Compare(distance(a, at), distance(b, at)) })
 	}
-	var received store.Times
-	for file := range redundant.View.Files() {
-		received.Include(file.Controls.UnsequencedTimes)
-	}
 	for _, take := range takes {
 		err := withWriter(ctx, c.Dial, take.View, func(ctx context.Context, w writer) error {
 			lost, highest := w.View().Info().UnsequencedLost, w.View().Extent().Next
 			if lost < info.UnsequencedLost && overlap(take, redundant) >= 0 {
 				w.AddLostUnsequenced(info.UnsequencedLost - lost)
 			}
-			isWanted := func(at moldcast.Stamp) bool { return received.From <= at && at <= received.To && nearest(at) == take }
-			stored, err := countUnsequenced(takes, isWanted) // An earlier attempt may have stored some.
+			stored, err := countUnsequenced(takes) // An earlier attempt may have stored some.
 			if err != nil {
 				return err
 			}
 			return eachUnsequenced(redundant.View, func(m moldcast.ControlPacket, key uint64) error {
-				if !isWanted(m.Stamp) {
+				if nearest(m.Stamp) != take {
 					return nil
 				}
 				if stored[key] > 0 {
@@ -203,14 +200,12 @@ func addUnsequenced(ctx context.Context, w writer, a *store.Archive, m moldcast.
 	return nil
 }
 
-// countUnsequenced counts the packets with each key that some takes have stored with a wanted time.
-func countUnsequenced(takes []*listing.Recording, isWanted func(moldcast.Stamp) bool) (map[uint64]int, error) {
+// countUnsequenced counts the packets with each key that some takes have stored.
+func countUnsequenced(takes []*listing.Recording) (map[uint64]int, error) {
 	counts := map[uint64]int{}
 	for _, take := range takes {
-		err := eachUnsequenced(take.View, func(m moldcast.ControlPacket, key uint64) error {
-			if isWanted(m.Stamp) {
-				counts[key]++
-			}
+		err := eachUnsequenced(take.View, func(_ moldcast.ControlPacket, key uint64) error {
+			counts[key]++
 			return nil
 		})
 		if err != nil {
@@ -222,7 +217,8 @@ func countUnsequenced(takes []*listing.Recording, isWanted func(moldcast.Stamp) 
 
 var datagramSeed = maphash.MakeSeed()
 
-// eachUnsequenced passes each unsequenced packet to use, with a key that is equal for equal datagrams.
+// eachUnsequenced passes each unsequenced packet to use, with a key that is equal for equal datagrams with equal times.
+// As in an import, each line and each site counts as its own packet, because a venue repeats such datagrams.
 func eachUnsequenced(v *store.View, use func(m moldcast.ControlPacket, key uint64) error) error {
 	for cursor := v.Controls(0); ; {
 		m, err := cursor.Next()
@@ -230,7 +226,7 @@ func eachUnsequenced(v *store.View, use func(m moldcast.ControlPacket, key uint6
 			return nil
 		}
 		if err == nil && m.Kind == moldcast.Unsequenced {
-			err = use(m, maphash.Bytes(datagramSeed, m.Datagram))
+			err = use(m, maphash.Bytes(datagramSeed, m.Datagram)^uint64(m.Stamp))
 		}
 		if err != nil {
 			return err

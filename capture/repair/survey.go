@@ -246,7 +246,7 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []
 	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
 		return p.IsSameTake() && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
 	})
-	if slices.ContainsFunc(pairs, func(p pair) bool { return p.ours == r && p.hasOurDoubts() }) {
+	if slices.ContainsFunc(pairs, func(p pair) bool { return p.ours == r && (p.hasOurDoubts() || p.wasPruned()) }) {
 		return false
 	}
 	if joinsTwoTakes(r, pairs) {

@@ -24,6 +24,9 @@ import (
 // decisionTime is how long a capture may need to begin a take that its lines deliver.
 const decisionTime = 5 * time.Second
 
+// ErrLeftOut is wrapped by each error that keeps a Sync from creating recordings. Our archive then does not show what it lacks.
+var ErrLeftOut = errors.New("missed sessions are left out")
+
 // A Sync fetches the difference between a Site and our archive. Unlike a Job, it also creates
 // recordings, and it neither verifies nor seals. One goroutine owns it.
 type Sync struct {
@@ -151,7 +154,7 @@ func (c *channelSync) isSettled() bool {
 
 func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
 	if err := c.Archive.Health().Err; err != nil {
-		return fmt.Errorf("nothing more is fetched from %s: %w", c.site.Name, err)
+		return fmt.Errorf("%w: nothing more is fetched from %s: %w", ErrLeftOut, c.site.Name, err)
 	}
 	found, err := newSurvey(ctx, c.Archive, c.site, c.query)
 	if err != nil {
@@ -201,7 +204,7 @@ func (c *channelSync) createMissing() {
 			continue
 		}
 		if err := c.create(site, theirs); err != nil {
-			c.failure = errors.Join(c.failure, fmt.Errorf("%v is not fetched from %s: %w", theirs.Ref(), site.Name, err))
+			c.failure = errors.Join(c.failure, fmt.Errorf("%w: %v is not fetched from %s: %w", ErrLeftOut, theirs.Ref(), site.Name, err))
 			continue
 		}
 		c.created = append(c.created, theirs)
@@ -223,7 +226,7 @@ func (s *Sync) checkUndamaged(channel string, within store.Times) error {
 		isOfChannel := strings.HasPrefix(info.Channel+".", channel+".") // The unit of a deleted recording is unknown.
 		isNear := info.Earliest == nil || info.Overlaps((within.From-newDay).Time(), within.To.Time())
 		if isOfChannel && isNear && slices.ContainsFunc(s.Archive.Loaded(info.Ref()).Holes(), isDamaged) {
-			return fmt.Errorf("%v is damaged, so no missed session of its channel is fetched until it is repaired", info.Ref())
+			return fmt.Errorf("%w: %v is damaged, and must be repaired first", ErrLeftOut, info.Ref())
 		}
 	}
 	return err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -30,7 +31,8 @@ type repairCommand struct {
 	isOneOfMany bool     // A source then need not suit each recording.
 	silent      []string // see repair.Job.Silent
 	synced      map[store.Ref]repair.Result
-	hasReached  bool // any source, for any recording
+	hasReached  bool  // any source, for any recording
+	leftOut     error // of the last syncDays; see repair.ErrLeftOut
 }
 
 func newRepairCommand(e *env) command {
@@ -94,11 +96,35 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 	if len(dates) == 0 || ctx.Err() != nil {
 		return failure
 	}
+	leftOutErr := c.fetchLeftOut(ctx, names)
 	err = c.withNamed(names, func(a *store.Archive) error { return c.checkDates(ctx, a, dates) })
+	err = cmp.Or(err, leftOutErr)
 	if err == nil && hasWorked && len(dates) == len(names) {
 		return nil // What remains lies on other dates, or in a stop outside the hours.
 	}
 	return cmp.Or(failure, err)
+}
+
+// fetchLeftOut tries the missed sessions again, because the damage that has kept them out may now be repaired.
+func (c *repairCommand) fetchLeftOut(ctx context.Context, names []string) error {
+	if c.leftOut == nil {
+		return nil
+	}
+	c.leftOut = nil
+	if err := c.syncDays(ctx, names); err != nil {
+		return err
+	}
+	for _, ref := range slices.SortedFunc(maps.Keys(c.synced), store.Ref.Compare) {
+		if c.synced[ref].Messages == 0 {
+			continue
+		}
+		report, err := c.repair(ctx, ref.Exact())
+		if report == nil {
+			return err
+		}
+		c.print(c.stderr, report) // The list of results is closed. The verdict of the date shows what remains.
+	}
+	return c.leftOut
 }
 
 // checkDates gives the verdicts of `verify`. They also fail for what no single recording shows, such as an outage at the close.
@@ -125,8 +151,12 @@ func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 		}
 		return nil
 	})
-	if err != nil || len(selected.Days) == 0 || c.cfg.InBucket() {
+	if err != nil || len(selected.Days) == 0 {
 		return err
+	}
+	if c.cfg.InBucket() {
+		c.remarkf("moldtape: a repair of a bucket adds no missed session; for those, repair the archive of a node")
+		return nil
 	}
 	a, err := c.openBatch()
 	if err != nil {
@@ -135,11 +165,15 @@ func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 	s := repair.NewSync(a, who(), c.log)
 	c.synced = s.Results
 	for _, from := range c.From {
-		if err := c.syncFrom(ctx, s, from, selected); err != nil && ctx.Err() == nil {
+		err := c.syncFrom(ctx, s, from, selected)
+		if err != nil && ctx.Err() == nil {
 			c.log.Warn("a source may hold more of the day", "err", err)
 		}
+		if errors.Is(err, repair.ErrLeftOut) {
+			c.leftOut = err
+		}
 	}
-	c.hasReached = s.HasReached
+	c.hasReached = c.hasReached || s.HasReached
 	for _, ref := range s.Redundant {
 		c.remarkf("moldtape: %v mixes or repeats takes; other recordings now hold all its messages, so it is kept but not judged", ref)
 	}

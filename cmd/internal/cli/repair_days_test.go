@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -75,13 +77,58 @@ func TestRepairFetchesWhatFollowsAnEarlyEnd(t *testing.T) {
 	}
 }
 
-// importMixed returns an archive that has missed a restart of the sender, and one with both takes. They have 180 messages.
-func importMixed(t *testing.T) (ours, peer string) {
+// restartedDay returns the packets of a site that has missed a restart of the sender, and those of one with a slower line and both takes.
+func restartedDay() (mixed, whole []dgram) {
 	first, second := minutely("S", 0, 1, 30), minutely("S", 31*minute, 1, 150)
 	for i := range second {
 		second[i].data[len(second[i].data)-1]++
 	}
-	return importWithHours(t, slices.Concat(first[:20], second[60:])...), importWithHours(t, slices.Concat(first, second)...)
+	whole = slices.Concat(first, second)
+	for i := range whole {
+		whole[i].at += moldcast.Stamp(77 * time.Microsecond)
+	}
+	return slices.Concat(first[:20], second[60:]), whole
+}
+
+func importMixed(t *testing.T) (ours, peer string) {
+	mixed, whole := restartedDay()
+	return importWithHours(t, mixed...), importWithHours(t, whole...)
+}
+
+func TestASplitByAnImportKeepsOurTimes(t *testing.T) {
+	t.Parallel()
+	mixed, whole := restartedDay()
+	ours := importWithHours(t, mixed...)
+	exported, err := os.ReadFile(captureFile(t, "export.pcap", whole...))
+	noError(t, err)
+	const firstSender = 24 + 16 + 26 // after the headers of the file and of its first record
+	// With the sender of an export, the file would split nothing.
+	file := tempFile(t, "vendor.pcap", bytes.ReplaceAll(exported, exported[firstSender:firstSender+4], []byte{10, 0, 0, 1}))
+	_, before, _ := runCLI(t, ours, "cat", "c/S")
+	for range 2 {
+		mustExit(t, 0, ours, "import", file, "--channel", "c")
+	}
+	_, listed, _ := runCLI(t, ours, "verify")
+	wantMatch(t, listed, "180 messages in 2 recordings")
+	after, _ := mustExit(t, 0, ours, inUTC("cat 2016-09-13")...)
+	for line := range strings.Lines(before) {
+		if !strings.Contains(after, line) {
+			t.Fatalf("the takes lack the line %s%s", line, listed)
+		}
+	}
+}
+
+func TestOneRepairRestoresADamagedSessionAndFetchesAMissedOne(t *testing.T) {
+	t.Parallel()
+	first := slices.Concat(minutely("S", 0, 1, 60), controlOf("S", 59*minute+second, 61, moldcast.EndCount))
+	ours, copied := importWithHours(t, first...), archiveDir(t)
+	peer := importWithHours(t, slices.Concat(first, minutely("T", 59*minute+3*second, 1, 120))...)
+	mustExit(t, 0, ours, "backup", copied)
+	segments, _ := filepath.Glob(filepath.Join(ours, "recordings/c/*/*.sst"))
+	os.Remove(segments[0])
+	mustExit(t, 0, ours, inUTC("repair 2016-09-13 --from "+copied+" --from "+peer)...)
+	out, _ := mustExit(t, 0, ours, "verify")
+	wantMatch(t, out, "180 messages in 2 recordings")
 }
 
 func TestAHeldDaySurvivesASplitAndAPrune(t *testing.T) {
@@ -105,5 +152,5 @@ func TestRepairFetchesNoTakeOfAPrunedMixedRecording(t *testing.T) {
 	mustExit(t, 0, ours, "prune", "--before", time.Now().Format(time.RFC3339Nano))
 	runCLI(t, ours, inUTC("repair 2016-09-13 --from "+peer)...)
 	_, out, _ := runCLI(t, ours, "verify")
-	wantMatch(t, out, `\b0 messages in 1 recording`)
+	wantMatch(t, out, `\b0 messages; 110 pruned`)
 }
