@@ -45,8 +45,8 @@ func newRepairCommand(e *env) command {
 are fetched too, if a source has them. Doubts and faults end if a source has the same messages.
 For a date, nodes and archives come first, and also supply missed sessions.
 A failure does not stop the other recordings.
-The exit code is 1 if holes, doubts or faults remain, a needed source is refused, or no source answers. Ctrl-C keeps what was filled.
-For a date, only what fails its verdict counts.
+The exit code is 1 if holes, doubts or faults remain, a needed source is refused, or no source answers.
+For a date, only what fails its verdict counts. Ctrl-C keeps what was filled.
 A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,login=FILE. See "Record" in the manual.`,
 		example: `moldtape repair yesterday --from 10.1.2.3:26400 --from /mnt/peer/moldtape
 moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`,
