@@ -262,7 +262,7 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []
 
 // mayEndInLaterTake is false if r has no doubt, and its last message differs from each take that clashes with it. Then only a lag or a clock makes them overlap.
 func mayEndInLaterTake(r *listing.Recording, pairs []pair) bool {
-	last := setOf(r.Held).Bounds().Next - 1
+	last := r.Extent.Next - 1 // It is a hole if only a heartbeat of the later take has arrived.
 	return len(r.Doubts) > 0 || slices.ContainsFunc(pairs, func(p pair) bool { return p.clashes() && !p.Unequal.Contains(last) })
 }
 
