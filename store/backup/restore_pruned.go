@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// wasUnpruned reports whether an earlier restore has brought a segment back, and a source still has it.
+// wasUnpruned reports whether an earlier restore has undone the pruning of a segment, and a source still has it.
 func (r *rebuilt) wasUnpruned(x sought) bool {
 	isItsLine := func(e store.AuditEntry) bool { return e.File == x.name }
 	return len(x.files) > 0 && slices.ContainsFunc(r.log.actions[r.ref.String()], isItsLine)
