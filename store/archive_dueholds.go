@@ -2,6 +2,8 @@ package store
 
 import (
 	"errors"
+	"fmt"
+	"path"
 	"slices"
 	"time"
 
@@ -27,6 +29,9 @@ type DateHold struct {
 	entry    AuditEntry
 	position int // among the Decisions
 }
+
+// Name returns DATE or CHANNEL/DATE, which selects the hold for a release.
+func (h DateHold) Name() string { return path.Join(h.Channel, h.Date) }
 
 // holdLog is what the audit log says about holds.
 type holdLog struct {
@@ -175,7 +180,14 @@ func DateHolds(a *Archive) ([]DateHold, error) {
 }
 
 // HoldDates makes the dates of a selection cover the recordings that they gain later.
+// It refuses an unknown channel, because a mistyped one would protect nothing.
 func HoldDates(a *Archive, s Selection, reason, by string) error {
+	for _, d := range s.Days {
+		isKnown := d.Channel == "" || len(d.infos) > 0 || len(s.Calendars.Channels(d.Channel)) > 0
+		if !isKnown {
+			return fmt.Errorf("%w; to cover a new channel, hold the date without a channel", a.notFound(d.Channel+"/"+d.Date))
+		}
+	}
 	for _, d := range s.Days {
 		day := Calendars{Now: s.Calendars.Now}.Of("").Day(d.Date)
 		err := logDateHold(a, AuditEntry{

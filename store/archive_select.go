@@ -32,6 +32,9 @@ const (
 
 	// Everything adds the recordings with only heartbeats, the deleted ones, and those of strangers.
 	Everything
+
+	// WithEmptyDays also accepts a date that has no recording yet.
+	WithEmptyDays
 )
 
 // A Selection is what some names mean in an archive.
@@ -297,13 +300,18 @@ func (s *selector) byTime(name string) error {
 		return nil
 	case len(shadowed) > 0:
 		return fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", ErrNotFound, name)
+	case s.scope == WithEmptyDays && word != "latest" && s.lastDate() != "":
+		return nil
 	case word == "yesterday" && len(s.calendars.Stored) == 0:
 		return fmt.Errorf("%w, and none began before today", s.archive.notFound(name))
 	case word == "yesterday":
-		name += ", which is " + s.result.Days[len(s.result.Days)-1].Date
+		name += ", which is " + s.lastDate()
 	}
 	return s.archive.notFound(name)
 }
+
+// lastDate returns the date that addDay has just selected. It is empty if no day is known for "yesterday".
+func (s *selector) lastDate() string { return s.result.Days[len(s.result.Days)-1].Date }
 
 // loadNeeded loads the recordings that were selected by their outlines, and those near their day.
 func (s *selector) loadNeeded() error {
@@ -463,7 +471,7 @@ func (s *selector) addDay(day Day) []dated {
 	}
 	infos := s.inScope(day.infos)
 	var selected []dated
-	if s.scope == Everything {
+	if s.scope >= Everything {
 		selected = reaching(infos, day.Date)
 	} else {
 		selected = s.addCopies(reaching(main, day.Date), infos)
@@ -482,7 +490,7 @@ func (s *selector) addDay(day Day) []dated {
 
 // inScope leaves out the void recordings, unless the scope has them.
 func (s *selector) inScope(infos []dated) []dated {
-	return only(infos, func(d dated) bool { return s.scope == Everything || !d.IsVoid() })
+	return only(infos, func(d dated) bool { return s.scope >= Everything || !d.IsVoid() })
 }
 
 // reaching returns the recordings that have a part of a day, or of its trading hours. New hours may begin before their first day.

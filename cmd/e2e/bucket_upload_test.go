@@ -199,3 +199,25 @@ func TestBucketKeepsEachPieceOfTheAuditLog(t *testing.T) {
 		t.Errorf("the audit log of the bucket:\n%swant\n%s", got, want)
 	}
 }
+
+func TestBucketGetsTheHoldOfADateWithoutRecordings(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	const date, key = "2020-12-22", "bucket=" + plainURL
+	s := s3test.Start(t)
+	node, reader := machine(t, s), onBucket(t, s, plainURL)
+	importRanges(t, node, 1, 101)
+	wantHeld := func(want bool) {
+		t.Helper()
+		if log := Run(t, reader, 0, "audit"); strings.Count(log, "hold_date") > strings.Count(log, "release_date") != want {
+			t.Fatalf("want a held date in the bucket: %v, got\n%s", want, log)
+		}
+	}
+	Run(t, node, 0, "hold", date, "--reason", "case 17", "--set", key)
+	wantHeld(true)
+	Run(t, node, 0, "release", date, "--reason", "closed", "--set", key)
+	wantHeld(false)
+	wantFailure(t, node, "its bucket is not", "hold", date, "--reason", "no key")
+	Run(t, reader, 0, "hold", date, "--reason", "case 18")
+	wantHeld(true)
+}

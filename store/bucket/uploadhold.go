@@ -16,19 +16,15 @@ import (
 // reads the buckets as a prune does.
 func UploadHold(ctx context.Context, v *store.View) error {
 	a := v.Archive()
-	c := clientOf(a)
-	if c == nil || a.Uploads() && c.opts.URL == "" {
-		return errors.New("this command has no --config that names the bucket")
-	}
 	// With a mistyped URL, the upload makes the manifest forget the right bucket.
 	dirs := map[string][]string{}
 	addUploadedDirs(dirs, v)
-	if err := Upload(ctx, a, nil); err != nil {
+	if err := UploadLog(ctx, a); err != nil {
 		return err
 	}
 	addUploadedDirs(dirs, v)
 	isHeld := v.Protection().Hold != nil
-	o := c.opts
+	o := clientOf(a).opts
 	o.Names = []string{v.Ref().String()}
 	for _, url := range slices.Sorted(maps.Keys(dirs)) {
 		if err := checkHeld(url, o, dirs[url], isHeld); err != nil {
@@ -36,6 +32,15 @@ func UploadHold(ctx context.Context, v *store.View) error {
 		}
 	}
 	return nil
+}
+
+// UploadLog is Upload for a new line of the audit log that the bucket must get, such as the hold of a date.
+// So it fails if the archive has a bucket, but was opened without Options.URL.
+func UploadLog(ctx context.Context, a *store.Archive) error {
+	if c := clientOf(a); c == nil || a.Uploads() && c.opts.URL == "" {
+		return errors.New("this command has no --config that names the bucket")
+	}
+	return Upload(ctx, a, nil)
 }
 
 // addUploadedDirs adds the directories of the copies on which a recording relies, by the

@@ -3,6 +3,8 @@ package retention
 import (
 	"cmp"
 	"errors"
+	"fmt"
+	"path"
 	"slices"
 
 	"github.com/moldtape/moldtape/store"
@@ -45,22 +47,32 @@ func HoldDay(a *store.Archive, refs []store.Ref, reason, by string) (changes []H
 
 // ReleaseDates ends the holds of the selected dates themselves, so that they cover no further recordings.
 // A date without a channel also ends those of single channels, unless the holds have different reasons.
-// It returns the holds of these dates that stay.
+// It returns the holds of these dates that stay. It changes nothing if a date has neither a recording nor a hold to end.
 func ReleaseDates(a *store.Archive, s store.Selection, reason, by string) (kept []store.DateHold, err error) {
 	all, err := store.DateHolds(a)
 	if err != nil {
 		return nil, err
 	}
+	var ending []store.DateHold
 	for _, day := range s.Days {
+		before := len(ending)
 		holds := slices.DeleteFunc(slices.Clone(all), func(h store.DateHold) bool { return h.Date != day.Date })
 		isOneCase := !slices.ContainsFunc(holds, func(h store.DateHold) bool { return h.Reason != holds[0].Reason })
 		for _, h := range holds {
 			isMeant := h.Channel == day.Channel || day.Channel == "" && isOneCase
-			if !isMeant {
+			if isMeant {
+				ending = append(ending, h)
+			} else {
 				kept = append(kept, h)
-			} else if err := store.ReleaseDate(a, h, reason, by); err != nil {
-				return nil, err
 			}
+		}
+		if !day.HasRecordings && len(ending) == before {
+			return nil, fmt.Errorf("%s has no recording, and no hold under that name; `moldtape sessions` lists the dates on hold", path.Join(day.Channel, day.Date))
+		}
+	}
+	for _, h := range ending {
+		if err := store.ReleaseDate(a, h, reason, by); err != nil {
+			return nil, err
 		}
 	}
 	return kept, nil

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -140,7 +141,7 @@ type holdResult struct {
 
 // changeDay holds or releases each recording of a day. A failure does not stop the others.
 func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []string) error {
-	selection, err := c.findRecordings(a, store.Everything, names...)
+	selection, err := c.findRecordings(a, store.WithEmptyDays, names...)
 	if err != nil {
 		return err
 	}
@@ -150,9 +151,30 @@ func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, names []s
 	}
 	// The uploads come last, so that a slow bucket delays no hold.
 	defer c.collectResults(true)()
-	return forEach(ctx, c.env, selection.Refs, func(ref store.Ref) error {
+	emptyErr := c.finishEmptyDays(ctx, a, selection.Days)
+	err = forEach(ctx, c.env, selection.Refs, func(ref store.Ref) error {
 		return c.finishChange(ctx, a.Loaded(ref), changes[slices.Index(selection.Refs, ref)])
 	})
+	return cmp.Or(err, emptyErr)
+}
+
+// finishEmptyDays reports and uploads the change of the dates without a recording. In the bucket, another node may have one.
+func (c *holdCommand) finishEmptyDays(ctx context.Context, a *store.Archive, days []store.Day) error {
+	empty := slices.DeleteFunc(slices.Clone(days), func(d store.Day) bool { return d.HasRecordings })
+	if len(empty) == 0 {
+		return nil
+	}
+	state := "is on hold. It has no recording yet; the hold covers what is recorded, fetched or imported later."
+	if c.isRelease {
+		state = "is released. It has no recording."
+	}
+	for _, d := range empty {
+		c.notef("%s %s", path.Join(d.Channel, d.Date), state)
+	}
+	if err := bucket.UploadLog(ctx, a); err != nil {
+		return fmt.Errorf("this archive is changed, but its bucket is not: %w; %s", err, holdAdvice)
+	}
+	return nil
 }
 
 // changeSelected changes the dates first, because they cover the recordings that a writer adds meanwhile.
@@ -169,7 +191,7 @@ func (c *holdCommand) changeSelected(a *store.Archive, s store.Selection) ([]ret
 		return nil, err
 	}
 	for _, h := range kept {
-		c.notef("moldtape: %s stays on hold for %q, apart from the recordings that are released now", path.Join(h.Channel, h.Date), h.Reason)
+		c.notef("moldtape: %s stays on hold for %q, apart from the recordings that are released now", h.Name(), h.Reason)
 	}
 	return retention.ReleaseDay(a, s, reason, who()), nil
 }

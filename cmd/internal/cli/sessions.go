@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -70,6 +71,7 @@ func (c *sessionsCommand) sessions(a *store.Archive) error {
 		defer c.notef("--all also lists %s.", term.Count(pruned, "pruned recording"))
 	}
 	return c.printResult(infos, func(w io.Writer) {
+		defer c.noteHeldDates(a)
 		if len(infos) == 0 {
 			refs, _ := a.Refs("") // It is only a hint.
 			c.notef("No recording matches. The archive has %d.", len(refs))
@@ -79,9 +81,30 @@ func (c *sessionsCommand) sessions(a *store.Archive) error {
 	})
 }
 
+// noteHeldDates lists the holds that may have no recording to show them. A filtered list does not read the whole audit log.
+func (c *sessionsCommand) noteHeldDates(a *store.Archive) {
+	if !c.listsAll() {
+		return
+	}
+	holds, err := store.DateHolds(a)
+	if err != nil {
+		c.notef("moldtape: the dates on hold cannot be listed: %v; run `moldtape verify`", err)
+	}
+	var lines []string
+	for _, h := range holds {
+		lines = append(lines, fmt.Sprintf("%s is on hold for %q.", h.Name(), h.Reason))
+	}
+	slices.Sort(lines)
+	printEach(c.stderr, "%s", slices.Compact(lines))
+}
+
+func (c *sessionsCommand) listsAll() bool {
+	return c.Since.At(c.zone.Now()).IsZero() && c.Channel == ""
+}
+
 // candidates describes at least the recordings that match.
 func (c *sessionsCommand) candidates(a *store.Archive, since time.Time) ([]store.Info, error) {
-	if since.IsZero() && c.Channel == "" {
+	if c.listsAll() {
 		all, err := store.Survey(a, func(x *store.Outline) bool { return x.Holes > 0 }) // The last line describes the holes.
 		return all.Infos(), err
 	}
