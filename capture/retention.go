@@ -69,7 +69,7 @@ func (r Retention) pause(ctx context.Context, archive *store.Archive, guard *ret
 // log reports removals, and what has changed since the last run.
 func (r Retention) log(report, last retention.Report) {
 	if report.NotUploaded > last.NotUploaded {
-		r.Log.Warn("retention keeps segments without an intact uploaded copy; if the archive has no bucket any more, delete its directory upload", "segments", report.NotUploaded)
+		r.Log.Warn("retention keeps segments without an intact uploaded copy; if the archive has no bucket any more, `moldtape restore` rebuilds it as one that needs none", "segments", report.NotUploaded)
 	}
 	if report.Removed > 0 {
 		r.Log.Info("retention has deleted segments", "removed", report.Removed, "bytes_before", report.BytesBefore, "bytes_after", report.BytesAfter)

@@ -21,6 +21,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/backup"
+	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/formattest"
@@ -191,7 +193,7 @@ type badSectorFile struct {
 
 func (b badSector) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := b.FS.Open(name, opts...)
-	if err == nil && strings.HasSuffix(name, b.name) {
+	if err == nil && name == "/a/"+b.name {
 		f = badSectorFile{f, b.at &^ 4095}
 	}
 	return f, err
@@ -221,6 +223,9 @@ func TestBadSectorCostsOnlyItsRecords(t *testing.T) {
 		Check(a.Close())
 		Equal(t, "messages after the repair", d.Verify().Messages, SampleEnd-1)
 		Equal(t, "the journal is kept", len(d.Journals()) == 1, bad.at > journal.FirstRecord)
+		if len(d.Journals()) == 1 {
+			Equal(t, "messages after a restore", restoreAndSeal(t, d).Messages, SampleEnd-1)
+		}
 	}
 }
 
@@ -236,6 +241,53 @@ func TestJournalWithTheLastGoodCopyIsKept(t *testing.T) {
 	a = d.Writer()
 	defer a.Close()
 	Equal(t, "error, journals", []any{a.Seal(Ctx, nil) != nil, d.Journals()}, "[true [3]]")
+	Check(a.Close())
+	Equal(t, "messages after a restore", restoreAndSeal(t, d).Messages, SampleEnd-1)
+}
+
+// restoreAndSeal follows the advice for a journal that cannot be sealed, and verifies the result.
+func restoreAndSeal(t *testing.T, d *Disk) verify.Report {
+	t.Helper()
+	old := d.Reader()
+	defer old.Close()
+	Must(backup.Restore(Ctx, []*store.Archive{old}, "/r", backup.RestoreOptions{Options: bucket.Options{Options: d.Options}}))
+	a := Must(store.OpenWriter("/r", d.Options))
+	defer a.Close()
+	Check(a.Seal(Ctx, nil))
+	Equal(t, "journals after a restore", Must(d.Options.FS.List("/r/"+disk.JournalDir)), "[]")
+	return Must(verify.Run(Ctx, a, nil, nil))
+}
+
+func TestARestoreFreesAJournalFromAnUnusableSegment(t *testing.T) {
+	table, manifest := Day1.File("000003.sst"), Day1.File(disk.ManifestFile)
+	for _, isForeign := range []bool{false, true} {
+		d := Sample()
+		sealed := d.Crash(100)
+		if isForeign {
+			Check(sealed.Remove("/a/" + disk.JournalName(3)))
+			sealed.Write(disk.JournalName(3), Sample().Read(disk.JournalName(3)))
+		}
+		a := sealed.Writer()
+		Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
+		d.Write(table, sealed.Read(table))
+		d.Write(manifest, sealed.Read(manifest))
+		if !isForeign {
+			d.Flip(table, 8*500)
+		}
+		a = d.Writer()
+		Equal(t, "advice", strings.Contains(fmt.Sprint(a.Seal(Ctx, nil)), "moldtape restore"), true)
+		Check(a.Close())
+		r := restoreAndSeal(t, d)
+		Equal(t, "messages, faults", []any{r.Messages, len(r.Faults)}, []any{SampleEnd - 1, 0})
+	}
+}
+
+func TestARestoreReportsAJournalWithoutHeadersAsLost(t *testing.T) {
+	d := Sample()
+	content := d.Read(disk.JournalName(3))
+	clear(content[:journal.FirstRecord])
+	d.Write(disk.JournalName(3), content)
+	Equal(t, "has a fault", len(restoreAndSeal(t, d).Faults) > 0, true)
 }
 
 func TestUnmountedArchiveIsNoDamage(t *testing.T) {

@@ -149,14 +149,14 @@ func (r *run) protectUnlisted(name string, s segment.Summary) error {
 func (r *run) checkSealed(ctx context.Context, s *storedSegment) error {
 	dir := r.journal.dir.disk
 	if !s.replaces(r) {
-		return fmt.Errorf("%s comes from another archive; move that recording away", s.name)
+		return fmt.Errorf("%s comes from another archive; %s", s.name, disk.RestoreAdvice)
 	}
 	sum, _, err := disk.HashFile(ctx, s.open)
 	if err != nil && !disk.LostForGood(err) {
 		return err
 	}
 	if sum != s.SHA256 && !s.isPruned() {
-		return fmt.Errorf("%s is damaged, and the journal still has its messages; move the journal into an empty archive and repair from there", s.name)
+		return fmt.Errorf("%s is damaged, and the journal still has its messages; %s", s.name, disk.RestoreAdvice)
 	}
 	// An earlier process may have written this line of the manifest and stopped before it synced.
 	return dir.Sync(r.view.ref.File(disk.ManifestFile))

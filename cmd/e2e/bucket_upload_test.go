@@ -221,3 +221,18 @@ func TestBucketGetsTheHoldOfADateWithoutRecordings(t *testing.T) {
 	Run(t, reader, 0, "hold", date, "--reason", "case 18")
 	wantHeld(true)
 }
+
+func TestBucketIsNotNeededAfterARestore(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	node := machine(t, s3test.Start(t))
+	importRanges(t, node, 1, 101)
+	Run(t, node, 0, "import", "in.bin", "--session", "E2E", "--set", "bucket="+plainURL, "--set", "keep_local=1ms")
+	Run(t, node, 0, "import", "in.bin", "--session", "LATER")
+	Run(t, node, 0, "restore", "alone", "--from", "archive", "--from", plainURL)
+	for archive, want := range map[string]bool{"archive": false, "alone": true} {
+		if out := Run(t, node, 0, "prune", "--keep", "0s", "--archive", archive); strings.Contains(out, "LATER") != want {
+			t.Errorf("%s: want a prune of what is not uploaded: %v, got\n%s", archive, want, out)
+		}
+	}
+}

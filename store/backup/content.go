@@ -35,6 +35,18 @@ func fileOf(d disk.Dir, name string) content {
 	return contentOf(d.Opener(name))
 }
 
+// readableOf has zeros in the place of unreadable sectors. The checksums of the file must show that damage.
+func readableOf(d disk.Dir, name string) content {
+	return func(read func(io.Reader) error) error {
+		f, err := d.Open(name)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return contentAt(&disk.SectorReader{File: f})(read)
+	}
+}
+
 // linesOf returns a log up to the end of a line. It mends a damaged last newline, as the next append does.
 func linesOf(d disk.Dir, name string, end int64) content {
 	return func(read func(io.Reader) error) error {

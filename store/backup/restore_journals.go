@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"path"
 	"slices"
 
@@ -47,7 +48,26 @@ func (r *restoration) addJournals(ctx context.Context) error {
 	return nil
 }
 
+// blocksItsJournal reports whether a segment is damaged or of another archive, while its source still has the
+// journal with that number. The segment is left out, so that the journal can be sealed.
+func (r *rebuilt) blocksItsJournal(ctx context.Context, c segmentCopy) bool {
+	number := c.Info.Number
+	if c.source.isBucket() || r.log.isSealed[disk.JournalName(number)] || r.recorded.Pruned[number] {
+		return false
+	}
+	header, _ := readHeader(c.source.dir, number) // A missing journal has no runs.
+	if !slices.ContainsFunc(header.Runs, func(run journal.SlotRun) bool { return run.Ref == r.ref }) {
+		return false
+	}
+	if c.Info.Journal != header.Magic {
+		return true
+	}
+	sum, _, _ := fileOf(c.source.dir, r.ref.File(disk.SegmentName(number))).hash(ctx, math.MaxInt64)
+	return sum != c.Info.SHA256 && c.Upload.URL == "" // The number of an uploaded segment must not be used again.
+}
+
 // findJournals adds those that are longer than the known ones, or as long and intact.
+// One without a header is left out. It is then reported as missing, which a repair can settle.
 func (s *source) findJournals(longest map[uint64]journalCopy) error {
 	isDamaged := map[string]bool{}
 	for _, v := range s.archive.Views() {
@@ -65,9 +85,12 @@ func (s *source) findJournals(longest map[uint64]journalCopy) error {
 		if header.Growing {
 			return fmt.Errorf("another process records into %s; stop it first", dir.Root)
 		}
+		if header.IntactSlots == 0 {
+			continue
+		}
 		name, known := disk.JournalName(number), longest[number].header.Length
 		if header.Length > known || header.Length == known && !isDamaged[name] {
-			longest[number] = journalCopy{header, fileOf(dir, name)}
+			longest[number] = journalCopy{header, readableOf(dir, name)}
 		}
 	}
 	return err

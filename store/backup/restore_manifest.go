@@ -93,7 +93,8 @@ func (r *rebuilt) baseManifest(name string) (*history.Manifest, content) {
 	for _, s := range r.directories() {
 		m, err := new(history.Manifest).Continue(s.dir, name)
 		endsRemoval := slices.ContainsFunc(slices.Collect(maps.Keys(m.Removed)), func(n uint64) bool { return !r.wanted.Removed[n] })
-		if err == nil && !m.IsBroken() && !endsRemoval {
+		listsLeftOut := slices.ContainsFunc(slices.Collect(maps.Keys(m.Segments)), func(n uint64) bool { return r.wanted.Segments[n] == nil && !r.wanted.Removed[n] })
+		if err == nil && !m.IsBroken() && !endsRemoval && !listsLeftOut {
 			return m, linesOf(s.dir, name, m.Size())
 		}
 	}

@@ -47,7 +47,9 @@ func (r *rebuilt) addFiles(ctx context.Context) error {
 	known := map[uint64]*segment.Info{}
 	for _, s := range slices.Backward(r.ancestors()) {
 		for number, copies := range s.copies[r.ref] {
-			known[number] = copies[0].Info
+			if !r.blocksItsJournal(ctx, copies[0]) {
+				known[number] = copies[0].Info
+			}
 		}
 	}
 	for number, sealed := range r.recorded.Segments {

@@ -148,7 +148,7 @@ func (s *signer) reportLosses(x *subject, now state) {
 		}
 	}
 	if vanished.Len() > 0 {
-		s.problemf("%v: messages within %v have vanished without a prune; run `moldtape verify`, and restore them", x.ref, vanished.Bounds())
+		s.problemf("%v: messages within %v have vanished without a prune; run `moldtape verify`, and `moldtape repair` with a backup", x.ref, vanished.Bounds())
 	}
 	if pruned.Len() > 0 {
 		s.notef("%v: messages within %v were pruned before a statement listed them", x.ref, pruned.Bounds())

@@ -377,7 +377,7 @@ func (x *exporter) reportAbsent(v *store.View, want statement.Stored, fate state
 	ref := v.Ref()
 	switch {
 	case fate != statement.Pruned:
-		x.problemf("%v %v is left out, because some of its messages have vanished; run `moldtape verify`, and restore them", ref, want.Range)
+		x.problemf("%v %v is left out, because some of its messages have vanished; run `moldtape verify`, and `moldtape repair` with a backup", ref, want.Range)
 	case !x.chain.Recordings[ref].Has(statement.Pruned, want.Range):
 		x.problemf("%v %v was pruned, and no statement records that; unless another copy holds them, %s", ref, want.Range, signFirst)
 	case slices.ContainsFunc(v.Coverage(), want.Range.Overlaps):

@@ -259,7 +259,7 @@ func (p *pruner) lostEntries(v *store.View) *store.Fault {
 }
 
 func errLostEntries(r store.Ref, f store.Fault) error {
-	return fmt.Errorf("%v and perhaps others are kept, because a hold may be lost: %v; restore the audit log, or repair each recording that verify names", r, f)
+	return fmt.Errorf("%v and perhaps others are kept, because a hold may be lost: %v; run `moldtape repair` for each recording that verify names, or `moldtape restore` if the audit log is missing", r, f)
 }
 
 // reasonToRemove names the rule that selects a segment, or returns "".

@@ -147,7 +147,7 @@ func (d *draft) publish(c *store.Change, e store.AuditEntry) error {
 	old := v.Sealed().Snapshots[s.Seq]
 	switch {
 	case old != nil && old.Sum != s.Sum:
-		return fmt.Errorf("%v, %d: %w; remove it first", v.Ref(), s.Seq, ErrExists)
+		return fmt.Errorf("%v, %d: %w; run `moldtape snapshot rm` first", v.Ref(), s.Seq, ErrExists)
 	case old != nil && readAll(v, old) == nil:
 		*s = *old
 		return nil

@@ -57,7 +57,7 @@ func Open(v *store.View, q moldcast.Seq) (*Reader, error) {
 func open(v *store.View, s *history.Snapshot) (*Reader, error) {
 	r := &Reader{ref: v.Ref(), stored: s, hash: sha256.New()}
 	if end, ended := v.Ended(); ended && s.Seq > end {
-		return nil, r.damaged(fmt.Errorf("it is beyond the end of the session at %d; remove it", end))
+		return nil, r.damaged(fmt.Errorf("it is beyond the end of the session at %d; remove it with `moldtape snapshot rm`", end))
 	}
 	dir, err := v.Archive().Disk()
 	if err != nil {

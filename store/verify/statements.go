@@ -97,7 +97,7 @@ func (c *verifier) findVanished(hidden map[store.Ref]bool) error {
 	isHidden := func(r store.Ref) bool { return hidden[store.Ref{Channel: r.Channel, Session: r.Session}] }
 	for _, ref := range slices.DeleteFunc(c.chain.Absent(present), isHidden) {
 		recording := c.chain.Recordings[ref]
-		problem := fmt.Sprintf("it lists %v, which has vanished without a prune; restore that recording", ref)
+		problem := fmt.Sprintf("it lists %v, which has vanished without a prune; `moldtape restore` takes it from a backup or the bucket", ref)
 		file := statement.Path(recording.Mentioned, statement.TextSuffix)
 		c.report.vanished = append(c.report.vanished, store.NewFault(ref, file, recording.Named.Bounds(), problem))
 	}

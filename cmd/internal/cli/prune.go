@@ -157,7 +157,7 @@ func printPrune(e *env, w io.Writer, r retention.Report) {
 		e.notef("%s %d..%d is kept: %s", i.Session, i.FirstSeq, i.LastSeq, i.Reason)
 	}
 	if r.NotUploaded > 0 {
-		e.notef("%s kept because the bucket lacks an intact copy; if the archive has no bucket any more, delete its directory upload", term.Count(r.NotUploaded, "segment"))
+		e.notef("%s kept because the bucket lacks an intact copy; if the archive has no bucket any more, `moldtape restore` rebuilds it as one that needs none", term.Count(r.NotUploaded, "segment"))
 	}
 	what, verb := term.Count(r.Removed, "segment"), "deleted"
 	if r.DryRun {

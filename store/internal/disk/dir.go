@@ -143,7 +143,7 @@ func (d Dir) Mkdir(name string) error {
 
 // RemovedError says that a file has vanished while it was written.
 func (d Dir) RemovedError(name string) error {
-	return fmt.Errorf("%s was removed, moved or unmounted while it was written (%w); restore it and start again", d.Path(name), fs.ErrNotExist)
+	return fmt.Errorf("%s was removed, moved or unmounted while it was written (%w); mount its disk or run `moldtape restore`, and start again", d.Path(name), fs.ErrNotExist)
 }
 
 // Sync makes a file or the entries of a directory durable.

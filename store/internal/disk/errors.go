@@ -40,3 +40,6 @@ func IsBadName(err error) bool {
 	var code unix.Errno
 	return errors.As(err, &code) && slices.Contains([]unix.Errno{unix.EINVAL, unix.ENOENT, unix.EILSEQ, unix.EPERM, unix.ENAMETOOLONG}, code)
 }
+
+// RestoreAdvice ends the errors about a file that no command can mend in its place.
+const RestoreAdvice = "rebuild the archive with `moldtape restore NEW-FOLDER --from THIS-ARCHIVE`, and name its backup and bucket too"

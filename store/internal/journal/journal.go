@@ -22,7 +22,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-var errNoSlot = errors.New("both headers of the journal are damaged, so its messages cannot be read; move the file out of the archive and repair the recordings of that time")
+var errNoSlot = errors.New("both headers of the journal are damaged, so its messages cannot be read; " + disk.RestoreAdvice)
 
 // Journal is an open journal file, of this process or of another one. It is safe for
 // concurrent use.

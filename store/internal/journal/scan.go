@@ -51,7 +51,7 @@ func NewScanner(j *Journal) *Scanner {
 // so the journal must not be sealed.
 func (s *Scanner) CheckSectors() error {
 	if bad := s.sectors.Bad; bad > 0 {
-		return fmt.Errorf("%s has %d unreadable sectors and is not sealed; to give them up, stop moldtape and replace the file with a copy from `dd conv=noerror,sync`", s.journal.Name(), bad)
+		return fmt.Errorf("%s has %d unreadable sectors and is not sealed; to give them up, %s", s.journal.Name(), bad, disk.RestoreAdvice)
 	}
 	return nil
 }
