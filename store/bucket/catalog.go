@@ -249,7 +249,7 @@ func (c *catalog) readSeals(keys []string, l listing) error {
 	err := inParallel(len(objects), func(i int) (err error) {
 		seal, known := c.seals[objects[i]]
 		if !known {
-			seal, err = c.readSeal(objects[i], l)
+			seal, err = c.client.sealOf(c.bucket, l, objects[i].Key, c.readLine)
 		}
 		seals[i] = seal
 		return err
@@ -264,16 +264,18 @@ func (c *catalog) readSeals(keys []string, l listing) error {
 	return nil
 }
 
-// readSeal returns nil if the object is damaged, and the second copy in the table is too.
-func (c *catalog) readSeal(o s3.Object, l listing) (*sealObject, error) {
-	content, err := c.readLine(o)
-	if err != nil {
-		return nil, err
+// sealOf returns the seal object of the segment to which a key belongs. If that is missing or damaged, it returns the copy in the table, or nil.
+func (c *client) sealOf(b *s3.Bucket, l listing, key string, read func(s3.Object) ([]byte, error)) (*sealObject, error) {
+	if versions := l[sibling(key, sealSuffix)]; versions != nil {
+		content, err := read(versions[0])
+		if err != nil {
+			return nil, err
+		}
+		if seal := parseSeal(content); seal != nil {
+			return seal, nil
+		}
 	}
-	if seal := parseSeal(content); seal != nil {
-		return seal, nil
-	}
-	return c.client.sealWithin(c.bucket, l[sibling(o.Key, disk.SegmentSuffix)])
+	return c.sealWithin(b, l[sibling(key, disk.SegmentSuffix)])
 }
 
 // sealWithin reads the seal inside a segment. It returns nil if each version of that object is damaged.

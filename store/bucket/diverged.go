@@ -30,13 +30,30 @@ func (u *uploader) hasOtherHistory(a *store.Archive, failure error) bool {
 	return err == nil && !isBroken && len(entries) > 0 && entries[0].BeginsLog()
 }
 
-// uploadUnderNewID is uploadNew for an archive whose folder in the bucket has another history.
-func (u *uploader) uploadUnderNewID(ctx context.Context, a *store.Archive, progress func(store.Progress)) (fileErr, err error) {
+// uploadNew is uploadUnderID, and changes the ID if its folder has another history. A process does that only once until
+// an upload succeeds. A new folder has no history, so further IDs would only fill the bucket.
+func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress func(store.Progress)) (fileErr, err error) {
+	fileErr, err = u.uploadUnderID(ctx, a, progress)
+	hasDiverged := errors.Is(err, errOtherLog) || errors.Is(err, errOtherSegment)
+	if hasDiverged && !u.hasUntriedID {
+		if err := u.renewID(a); err != nil {
+			return nil, err
+		}
+		fileErr, err = u.uploadUnderID(ctx, a, progress)
+	}
+	if err == nil {
+		u.hasUntriedID = false
+	}
+	return fileErr, err
+}
+
+func (u *uploader) renewID(a *store.Archive) error {
 	earlier := u.bucket.URL(u.node)
 	reason := fmt.Sprintf("this archive is a copy or has gone back in time, because %s has another history", earlier)
 	if err := a.RenewID(reason); err != nil {
-		return nil, err
+		return err
 	}
+	u.hasUntriedID = true
 	u.client.opts.Log.Error(reason + "; it uploads under a new ID; to fetch what it lacks, run `moldtape repair DATE --from " + earlier + "`, and place the newer holds again")
-	return u.uploadNew(ctx, a, progress)
+	return nil
 }

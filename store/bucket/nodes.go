@@ -119,7 +119,7 @@ func (n Node) segment(key string) (Segment, error) {
 	c := n.catalog
 	k, _ := parseKey(key)
 	s := Segment{Ref: k.ref, IsPruned: n.pruned[key]}
-	seal, err := n.sealOf(key)
+	seal, err := c.client.sealOf(c.bucket, n.listing, key, c.readLine)
 	if seal == nil {
 		return s, err
 	}
@@ -130,12 +130,4 @@ func (n Node) segment(key string) (Segment, error) {
 		s.Open = func() (vfs.File, error) { return c.client.Open(s.Upload) }
 	}
 	return s, nil
-}
-
-// sealOf also describes a segment whose node was lost before it had uploaded the seal.
-func (n Node) sealOf(key string) (*sealObject, error) {
-	if versions := n.listing[sibling(key, sealSuffix)]; versions != nil {
-		return n.catalog.readSeal(versions[0], n.listing)
-	}
-	return n.catalog.client.sealWithin(n.catalog.bucket, n.listing[key])
 }

@@ -105,8 +105,9 @@ func (t *transfer) checkSeals(ctx context.Context, l listing) error {
 	for key := range l {
 		tables[sibling(key, disk.SegmentSuffix)] = true
 	}
+	readNow := func(o s3.Object) ([]byte, error) { return t.bucket.ReadNow(ctx, o) }
 	for key := range tables {
-		seal, err := t.sealOf(ctx, l, key)
+		seal, err := t.client.sealOf(t.bucket, l, key, readNow)
 		if err != nil {
 			return ofOneObject(ctx, err)
 		}
@@ -115,20 +116,6 @@ func (t *transfer) checkSeals(ctx context.Context, l listing) error {
 		}
 	}
 	return nil
-}
-
-// sealOf returns the seal object of a table. If that is missing or damaged, it returns the copy in the table, or nil.
-func (t *transfer) sealOf(ctx context.Context, l listing, key string) (*sealObject, error) {
-	if versions := l[sibling(key, sealSuffix)]; versions != nil {
-		content, err := t.bucket.ReadNow(ctx, versions[0])
-		if err != nil {
-			return nil, err
-		}
-		if seal := parseSeal(content); seal != nil {
-			return seal, nil
-		}
-	}
-	return t.client.sealWithin(t.bucket, l[key])
 }
 
 // sendFile also uploads a damaged file, because most of its blocks are intact. But that

@@ -49,6 +49,8 @@ type uploader struct {
 	audit      auditCopy
 	statements statementCopy
 	restored   restoredFiles
+
+	hasUntriedID bool // see uploadNew
 }
 
 // hasWork reports whether a recording may have a segment to upload, or a local copy to remove.
@@ -146,8 +148,8 @@ func (u *uploader) uploadAll(ctx context.Context, a *store.Archive, progress fun
 	return cmp.Or(err, fileErr, removalErr)
 }
 
-// uploadNew uploads the audit log, the segments that wait, changed legal holds, and statements.
-func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress func(store.Progress)) (fileErr, err error) {
+// uploadUnderID uploads the audit log, the segments that wait, changed legal holds, and statements.
+func (u *uploader) uploadUnderID(ctx context.Context, a *store.Archive, progress func(store.Progress)) (fileErr, err error) {
 	// The statements are listed first and uploaded last, so that none arrives before its segments.
 	dir, _ := a.Disk()
 	statements, statementErr := statementFiles(dir)
@@ -160,11 +162,8 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 	// The audit log comes first, because it has the holds, and the hashes of these segments.
 	due := u.dueSegments(a)
 	auditErr := u.uploadAudit(ctx, a)
-	if isOutage(auditErr) {
+	if isOutage(auditErr) || u.hasOtherHistory(a, auditErr) {
 		return nil, auditErr
-	}
-	if u.hasOtherHistory(a, auditErr) {
-		return u.uploadUnderNewID(ctx, a, progress)
 	}
 	for _, v := range a.Views() {
 		holdErr := checkHoldIsLogged(v)
@@ -173,9 +172,6 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 		}
 	}
 	fileErr, err = u.uploadSegments(ctx, a, due, progress)
-	if errors.Is(err, errOtherSegment) {
-		return u.uploadUnderNewID(ctx, a, progress)
-	}
 	if err != nil {
 		return cmp.Or(auditErr, fileErr), err
 	}
