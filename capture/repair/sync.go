@@ -31,8 +31,8 @@ var ErrLeftOut = errors.New("missed sessions are left out")
 // recordings, and it neither verifies nor seals. One goroutine owns it.
 type Sync struct {
 	Archive *store.Archive
-	Dial    remote.Dialer
-	By      string // the user, for the audit log
+	Dial    remote.Dialer // nil if no capture can use the archive
+	By      string        // the user, for the audit log
 	Log     *slog.Logger
 
 	Sessions  []moldcast.Session // if there are any, no others are created
@@ -235,6 +235,9 @@ func (s *Sync) checkUndamaged(channel string, within store.Times) error {
 // reload lets a capture choose again which take its lines continue, if a new one is the latest or if it writes a redundant one.
 // Otherwise it would store the same messages a second time.
 func (c *channelSync) reload(ctx context.Context, latest []*listing.Recording) {
+	if c.Dial == nil {
+		return
+	}
 	needsReload := func(r *listing.Recording) bool { return r.View.Activity().Writing || c.found.isLatest(r) }
 	for _, r := range slices.Concat(latest, only(c.found.redundant, needsReload)) {
 		_ = mcast.Sleep(ctx, decisionTime-max(time.Since(r.From.Time()), 0)) // The next step notices an interruption.

@@ -157,3 +157,30 @@ func TestADiskThatWentBackInTimeOverwritesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestARestoreHasWhatWasRepairedOnTheBucket(t *testing.T) {
+	envtest.LongOnly(t)
+	t.Parallel()
+	restoreRepairedBucket(t, func(s *s3test.Server, key string) { s.Remove(s3test.Plain, key) })
+	restoreRepairedBucket(t, func(s *s3test.Server, key string) {
+		s.Corrupt(s3test.Plain, key, func(b []byte) []byte { return make([]byte, len(b)) })
+	})
+}
+
+func restoreRepairedBucket(t *testing.T, harm func(s *s3test.Server, key string)) {
+	s := s3test.Start(t)
+	node, peer, key := machine(t, s), t.TempDir(), "bucket="+plainURL
+	importRanges(t, peer, 1, 601)
+	importRanges(t, node, 1, 101, 101, 201, 201, 301, 401, 501)
+	Run(t, node, 1, "repair", "E2E", "--set", key)
+	harm(s, s.Objects(s3test.Plain, "-201.sst")[0].Key)
+	Run(t, onBucket(t, s, plainURL), 0, "repair", "E2E", "--from", filepath.Join(peer, "archive"))
+	for _, keepLocal := range []string{"keep_local=1ms", "keep_local=1h"} {
+		loseDisk(t, node)
+		Run(t, node, 0, "restore", "archive", "--from", plainURL, "--set", key, "--set", keepLocal)
+		WantComplete(t, node, 601)
+	}
+	Run(t, node, 0, "repair", "E2E", "--set", key)
+	WantComplete(t, onBucket(t, s, plainURL), 601)
+	Run(t, node, 0, "backup", "copy")
+}

@@ -19,7 +19,6 @@ import (
 	"github.com/moldtape/moldtape/store/internal/identity"
 	"github.com/moldtape/moldtape/store/internal/statement"
 	"github.com/moldtape/moldtape/store/internal/verdict"
-	"github.com/moldtape/moldtape/store/verify"
 )
 
 // RestoreOptions configure Restore.
@@ -27,9 +26,10 @@ type RestoreOptions struct {
 	// Options are those of the new archive. Segments that are older than KeepLocal stay in the bucket.
 	bucket.Options
 
-	Pruned   bool                 // also restore the pruned segments of which a source has the file
-	By       string               // the user, for the audit log
-	Zone     *time.Location       // of the dates in advice; nil is the local one
+	Pruned   bool   // also restore the pruned segments of which a source has the file
+	By       string // the user, for the audit log
+	Beside   string // the directory of another archive that a capture may use, or ""
+	Repairer Repairer
 	Progress func(store.Progress) // in recordings; it may be nil
 }
 
@@ -52,7 +52,7 @@ type Restored struct {
 // The newest audit log says what the archive has had, and each file comes from any source that has it intact.
 // After an error or a crash, dir has all or nothing, and the next call uses the files that were copied.
 func Restore(ctx context.Context, from []*store.Archive, dir string, o RestoreOptions) (_ Restored, err error) {
-	r := &restoration{RestoreOptions: o, from: from, recordings: map[store.Ref]*rebuilt{}}
+	r := &restoration{RestoreOptions: o, from: from, recordings: map[store.Ref]*rebuilt{}, damaged: map[string]store.Ref{}, lost: map[store.Ref][]store.Fault{}}
 	r.FS = from[0].Options().FS
 	r.now = from[0].Options().Clock().UTC()
 	r.sources, err = readSources(from)
@@ -65,7 +65,10 @@ func Restore(ctx context.Context, from []*store.Archive, dir string, o RestoreOp
 	defer func() { r.to.close(err) }()
 	newest := r.sources[0]
 	r.report = Restored{Newest: newest.name, Time: newest.last.Time, Notes: []string{}}
-	steps := []func(context.Context) error{r.addLog, r.addRecordings, r.addJournals, r.addManifests, r.addStatements, r.commit, r.check}
+	steps := []func(context.Context) error{
+		r.addLog, r.addRecordings, r.addJournals, r.addManifests, r.addStatements, r.addIdentity,
+		r.mergeOverlaps, r.mergeSources, r.commit,
+	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return Restored{}, err
@@ -86,7 +89,9 @@ type restoration struct {
 	log         logged
 	lastJournal uint64
 	recordings  map[store.Ref]*rebuilt
-	damaged     []store.Ref // the recordings that have got a damaged file
+	damaged     map[string]store.Ref        // by the name of a file without an intact copy
+	lost        map[store.Ref][]store.Fault // see noteLost
+	overlaps    []looseFile                 // see mergeOverlaps
 }
 
 func (r *restoration) openTarget(root string) (err error) {
@@ -107,6 +112,15 @@ func (r *restoration) openTarget(root string) (err error) {
 		return err
 	}
 	r.to.room = &room{dir: dir, reserve: uint64(r.MinFree), advice: "name a larger disk, or set keep_local to leave old segments in the bucket"}
+	others := []string{r.Beside}
+	for _, s := range r.directories() {
+		others = append(others, s.name)
+	}
+	for _, name := range others {
+		if other := (disk.Dir{FS: r.FS, Root: name}); !other.Missing(disk.AuditFile) {
+			r.to.room.reserve = max(r.to.room.reserve, newRoom(other, dir, r.MinFree).reserve)
+		}
+	}
 	return nil
 }
 
@@ -123,8 +137,12 @@ func (r *restoration) audit(e store.AuditEntry) error {
 	e.Time = r.now
 	e.By = r.By
 	e.Node = r.Node
-	e.Reason = strings.ToValidUTF8(e.Reason[:min(len(e.Reason), history.MaxReason)], "")
+	e.Reason = shortened(e.Reason)
 	return history.Append(r.to.dir, staged(disk.AuditFile), e)
+}
+
+func shortened(reason string) string {
+	return strings.ToValidUTF8(reason[:min(len(reason), history.MaxReason)], "")
 }
 
 // ancestors returns the sources that hold an earlier state of the restored archive, the newest one first.
@@ -189,8 +207,8 @@ func (r *restoration) addStatements(ctx context.Context) error {
 	return nil
 }
 
-// commit adds the identity, and makes the folder an archive.
-func (r *restoration) commit(ctx context.Context) error {
+// addIdentity makes the stage an archive.
+func (r *restoration) addIdentity(ctx context.Context) error {
 	id := identity.New()
 	var names []string
 	var earlier []byte // Its unknown members are kept.
@@ -215,26 +233,29 @@ func (r *restoration) commit(ctx context.Context) error {
 	if err := r.audit(store.AuditEntry{Event: history.AuditRestore, Reason: "the archive is restored from " + strings.Join(names, " and ")}); err != nil {
 		return err
 	}
-	return r.to.commit()
+	if _, err := r.to.dropStale("."); err != nil {
+		return err
+	}
+	return r.to.stage().CreateRoot(0o700) // The commit keeps the two folders of the target.
 }
 
-// check reads the result as any other command does, and compares it with its audit log and with all sources.
-func (r *restoration) check(ctx context.Context) error {
+func (r *restoration) commit(ctx context.Context) error {
+	if err := r.to.publish(); err != nil {
+		return err
+	}
 	a, err := bucket.Open(r.to.dir.Root, r.Options)
 	if err != nil {
 		return err
 	}
 	defer a.Close()
-	if len(r.damaged) > 0 { // This stores the damage, so that no list calls these recordings complete.
-		if _, err := verify.Run(ctx, a, slices.Compact(r.damaged), nil); err != nil {
-			r.notef("the damaged files are not checked: %v; run `moldtape verify`", err)
-		}
-	}
+	merge{r, a}.verifyDamaged(ctx)
+	return r.check(ctx, a)
+}
+
+// check reads the result as any other command does, and compares it with its audit log.
+func (r *restoration) check(ctx context.Context, a *store.Archive) error {
 	shared, err := a.Load(store.Audited)
 	if err != nil {
-		return err
-	}
-	if err := r.compareSources(ctx, a); err != nil {
 		return err
 	}
 	chain, err := readChain(ctx, r.to.dir)
@@ -245,6 +266,11 @@ func (r *restoration) check(ctx context.Context) error {
 	found := slices.Concat(shared.Faults, shared.Unassigned, chain.Faults)
 	for _, v := range a.Views() {
 		found = append(found, slices.Concat(v.Sealed().Differences, v.JournalFaults())...)
+		for _, f := range r.lost[v.Ref()] {
+			if slices.ContainsFunc(v.Holes(), func(h moldcast.Hole) bool { return h.Range.Overlaps(f.Seqs()) }) {
+				found = append(found, f)
+			}
+		}
 		r.report.Recordings++
 		r.report.Messages += count(without(v.Coverage(), r.recording(v.Ref()).stillDeleted())) // A view learns late of a prune of the bucket.
 		if v.Protection().Hold != nil {

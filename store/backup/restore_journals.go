@@ -118,10 +118,14 @@ func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 	for _, run := range runs {
 		v, recording := a.Loaded(run.Ref), r.recording(run.Ref)
 		if r.Pruned && len(recording.deleted) > 0 {
-			if recording.isHeldAgain(ctx, v) {
+			isHeld, err := recording.isHeldAgain(ctx, v, looseFile{run.Ref, sealed.File, j.file})
+			if err != nil {
+				return err
+			}
+			if isHeld {
 				continue
 			}
-			r.report.Unpruned++
+			recording.noteReturned(v.Coverage())
 		}
 		recording.secured = append(recording.secured, v.Coverage()...)
 		for _, f := range v.Segments() {
@@ -135,15 +139,18 @@ func (r *restoration) salvage(ctx context.Context, j journalCopy) error {
 	return r.audit(sealed)
 }
 
-// openAlone returns an archive with only one file. The commit deletes it.
+// aloneDir is the folder of openAlone in the stage.
+const aloneDir = "salvage"
+
+func (r *restoration) removeAlone() error { return r.FS.RemoveAll(r.to.stage().Path(aloneDir)) }
+
+// openAlone returns an archive with only one file.
 func (r *restoration) openAlone(ctx context.Context, name string, file content) (*store.Archive, error) {
-	const folder = "salvage"
-	root := r.to.stage().Path(folder)
-	if err := r.FS.RemoveAll(root); err != nil {
+	if err := r.removeAlone(); err != nil {
 		return nil, err
 	}
-	if err := r.to.write(ctx, path.Join(folder, name), file); err != nil {
+	if err := r.to.write(ctx, path.Join(aloneDir, name), file); err != nil {
 		return nil, err
 	}
-	return store.OpenWriter(root, store.Options{FS: r.FS, Clock: r.Clock, Node: r.Node, Batch: true})
+	return store.OpenWriter(r.to.stage().Path(aloneDir), store.Options{FS: r.FS, Clock: r.Clock, Node: r.Node, Batch: true})
 }

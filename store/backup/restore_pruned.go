@@ -6,6 +6,8 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
@@ -54,7 +56,7 @@ func (r *rebuilt) unprune(ctx context.Context, x sought) error {
 	if err := r.copySegment(ctx, x); err != nil {
 		return err
 	}
-	r.report.Unpruned++
+	r.noteReturned(rangesOf(x.info))
 	return r.audit(store.AuditEntry{
 		Event: history.AuditRestore, Session: r.ref.String(), File: x.name, SHA256: x.info.SHA256,
 		Messages: x.info.Messages, Reason: "the pruned segment is restored",
@@ -63,23 +65,20 @@ func (r *rebuilt) unprune(ctx context.Context, x sought) error {
 
 // canReturn reports whether a source has a pruned segment, and the archive lacks its messages.
 func (r *rebuilt) canReturn(ctx context.Context, x sought) (bool, error) {
-	if len(r.otherTakes()) == 0 {
+	if len(r.otherTakes())+len(r.returnedTakes()) == 0 {
 		return len(x.files) > 0, nil
 	}
-	best, sum, err := x.bestFile(ctx)
-	if err != nil || sum != x.info.SHA256 { // A damaged file would hide some of its messages from the comparison.
-		return best != nil, err
-	}
-	a, err := r.openAlone(ctx, x.name, contentOf(best))
-	if err != nil {
+	best, _, err := x.bestFile(ctx)
+	if best == nil {
 		return false, err
 	}
-	defer a.Close()
-	v, err := a.View(r.ref)
-	if err != nil {
-		return false, err
-	}
-	return !r.isHeldAgain(ctx, v), nil
+	var isHeld bool
+	file := looseFile{r.ref, x.name, contentOf(best)}
+	err = r.withAlone(ctx, file, func(v *store.View) (err error) {
+		isHeld, err = r.isHeldAgain(ctx, v, file)
+		return err
+	})
+	return !isHeld, err
 }
 
 // otherTakes returns the recordings of the sources that may have the same messages.
@@ -105,22 +104,90 @@ func (r *rebuilt) keptElsewhere(v *store.View) (kept []moldcast.Range) {
 	return without(kept, v.Pruned())
 }
 
-// isHeldAgain reports whether another recording has all messages of a pruned file, as after a second import.
-func (r *rebuilt) isHeldAgain(ctx context.Context, pruned *store.View) bool {
-	same := sameTakes(ctx, pruned, r.otherTakes())
-	if len(same) == 0 {
-		return false
+func (r *rebuilt) noteReturned(messages []moldcast.Range) {
+	r.returned = append(r.returned, messages...)
+	r.isListed = false
+	r.report.Unpruned++
+}
+
+// returnedTakes returns the other takes of the session that have got pruned files back.
+func (r *rebuilt) returnedTakes() (takes []*rebuilt) {
+	for ref, other := range r.recordings {
+		if ref.Session == r.ref.Session && ref.Channel == r.ref.Channel && other != r && len(other.returned) > 0 {
+			takes = append(takes, other)
+		}
 	}
-	lacking := pruned.Coverage()
-	for _, v := range same {
-		lacking = without(lacking, r.keptElsewhere(v))
+	return takes
+}
+
+// viewIn reads the files that the recording has got so far.
+func (r *rebuilt) viewIn(ctx context.Context, stage *store.Archive) (*store.View, error) {
+	if !r.isListed {
+		if err := r.addManifest(ctx); err != nil {
+			return nil, err
+		}
+		r.isListed = true
+	}
+	return stage.View(r.ref)
+}
+
+// isHeldAgain reports whether another recording has messages of a pruned file, as after a second import. It leaves such a file to mergeOverlaps.
+func (r *rebuilt) isHeldAgain(ctx context.Context, pruned *store.View, file looseFile) (bool, error) {
+	others := r.otherTakes()
+	if takes := r.returnedTakes(); len(takes) > 0 {
+		stage, err := bucket.Open(r.to.stage().Root, r.Options)
+		if err != nil {
+			return false, err
+		}
+		defer stage.Close()
+		for _, take := range takes {
+			v, err := take.viewIn(ctx, stage)
+			if err != nil {
+				return false, err
+			}
+			others = append(others, v)
+		}
+	}
+	same, err := sharingMessages(ctx, pruned, others)
+	if len(same) > 0 {
+		r.overlaps = append(r.overlaps, file)
+		r.secured = append(r.secured, pruned.Coverage()...)
+	}
+	return len(same) > 0, err
+}
+
+// sharingMessages returns each candidate that is judged, and has some messages of the take of v.
+func sharingMessages(ctx context.Context, v *store.View, candidates []*store.View) (same []*store.View, _ error) {
+	for _, other := range candidates {
+		agreement, err := compare.Agree(ctx, v, other)
+		if err != nil {
+			return nil, err
+		}
+		if agreement.IsSameTake() && !other.Activity().IsVoid() {
+			same = append(same, other)
+		}
+	}
+	return same, nil
+}
+
+// mergeOverlaps handles the files that stay pruned, because they would repeat messages. The recording with those gets the others too.
+func (r *restoration) mergeOverlaps(ctx context.Context) error {
+	return r.mergeFiles(ctx, r.overlaps, func(m merge, pruned *store.View) error { return m.addOverlap(ctx, pruned) })
+}
+
+func (m merge) addOverlap(ctx context.Context, pruned *store.View) error {
+	same, err := sharingMessages(ctx, pruned, takesOf(m.result, pruned.Ref()))
+	if err != nil {
+		return err
 	}
 	held := moldcast.SetOf(pruned.Coverage())
-	if len(lacking) > 0 {
-		r.notef("%v has the messages %v again, and %v repeats a part of them; compare both with `moldtape sessions`, and prune one", r.ref, held.Bounds(), same[0].Ref())
-		return false
+	m.notef("the messages %v of %v stay pruned there, because another take of that session has them now", held.Bounds(), pruned.Ref())
+	// With two such recordings, a repair of one would repeat the messages of the other.
+	if len(same) == 1 && len(without(held.Ranges(), same[0].Coverage())) > 0 {
+		m.report.Unpruned++
+		if err := m.unlessRefused(m.Repairer.Fill(ctx, same[0], pruned)); err != nil {
+			return err
+		}
 	}
-	r.notef("the messages %v of %v stay pruned, because %v has them", held.Bounds(), r.ref, same[0].Ref())
-	r.secured = append(r.secured, held.Ranges()...)
-	return true
+	return m.keepRest(ctx, addition{theirs: pruned, wanted: held.Ranges()}, same)
 }

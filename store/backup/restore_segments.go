@@ -21,6 +21,8 @@ type rebuilt struct {
 	wanted   history.Manifest // what its manifest must say
 	secured  []moldcast.Range // the messages that need no further copy
 	deleted  []moldcast.Range // the messages of its segments that stay pruned
+	returned []moldcast.Range // the messages of its pruned files that are restored
+	isListed bool             // the stage has a manifest with all those files
 }
 
 func (r *restoration) recording(ref store.Ref) *rebuilt {
@@ -171,7 +173,7 @@ func (r *rebuilt) copySegment(ctx context.Context, x sought) error {
 	case r.log.Settled.Has(inventory.ChangeID(x.info.SHA256, sum)): // A repair has stored its messages again.
 	default:
 		r.addFault(r.ref, x.name, x.info.Bounds.Seqs(), "no source has an intact copy of this segment")
-		r.damaged = append(r.damaged, r.ref)
+		r.damaged[x.name] = r.ref
 	}
 	x.upload.Moved = false
 	r.list(x)

@@ -27,6 +27,7 @@ type source struct {
 	lastLine    history.Position // of last
 
 	statements disk.Reader
+	segments   []bucket.Segment
 	copies     map[store.Ref]map[uint64][]segmentCopy
 	held       map[store.Ref][]moldcast.Range // for each of its recordings
 
@@ -61,6 +62,7 @@ func newSource(name, id string, log []byte) *source {
 }
 
 func (s *source) add(c bucket.Segment) {
+	s.segments = append(s.segments, c)
 	if s.copies[c.Ref] == nil {
 		s.copies[c.Ref] = map[uint64][]segmentCopy{}
 	}

@@ -3,6 +3,7 @@ package backup
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
@@ -33,6 +35,9 @@ func startBucket(t *testing.T) *s3test.Server {
 
 func restoreWith(d *Disk, o RestoreOptions, to string, from ...string) (Restored, error) {
 	o.Options.Options = d.Options
+	if o.Repairer == nil {
+		o.Repairer = repair.ForRestore{Log: slog.New(slog.DiscardHandler)}
+	}
 	var sources []*store.Archive
 	for _, name := range from {
 		a := Must(bucket.Open(name, o.Options))
@@ -251,7 +256,7 @@ func TestARestoreHasAllThatHasReachedASource(t *testing.T) {
 	}
 }
 
-func TestARestoreNamesAnotherHistory(t *testing.T) {
+func TestARestoreAddsAnotherHistory(t *testing.T) {
 	startBucket(t)
 	d := NewDisk()
 	addSegment(d, 1, 101)
@@ -267,8 +272,7 @@ func TestARestoreNamesAnotherHistory(t *testing.T) {
 	newest := bucketURL + "/" + Must(d.Reader().ID())
 	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), newest), true)
 	r := restore(d, "/r", "/old", newest)
-	Equal(t, "restored", messagesIn(t, d, "/r", Day1), "[1..100 201..300]")
-	Equal(t, "not restored", []any{len(r.Faults), r.Faults[0].Seqs()}, "[1 101..200]")
+	Equal(t, "restored, faults", []any{messagesIn(t, d, "/r", Day1), r.Faults}, "[[1..300] []]")
 }
 
 func pruneAll(d *Disk, name string) {
@@ -337,7 +341,7 @@ func TestAPrunedTakeThatIsHeldAgainStaysPruned(t *testing.T) {
 }
 
 func TestARestoreComparesAnotherHistoryByContentAndKeepsItsHolds(t *testing.T) {
-	for content, faults := range map[store.Ref]int{Day1: 0, Day2: 2} {
+	for content, takes := range map[store.Ref]int{Day1: 1, Day2: 2} {
 		d := NewDisk()
 		addSegment(d, 1, 101)
 		Must(run(d, "/a", "/old"))
@@ -354,26 +358,25 @@ func TestARestoreComparesAnotherHistoryByContentAndKeepsItsHolds(t *testing.T) {
 		addAs(d, Day2, content, 1)
 		r := restore(d, "/r", "/a", "/b")
 		a := Must(store.Open("/r", d.Options))
-		Equal(t, "newest, holds, dates, faults", []any{r.Newest, r.Holds, len(Must(store.DateHolds(a))), len(r.Faults)}, []any{"/a", 1, 1, faults})
+		Equal(t, "newest, holds, dates, recordings", []any{r.Newest, r.Holds, len(Must(store.DateHolds(a))), r.Recordings}, []any{"/a", takes, 1, 2 * takes})
 		Check(a.Close())
 	}
 }
 
-func TestARestoreNamesTheRepairsOfTheBucketAndKeepsItsHolds(t *testing.T) {
+func TestARestoreHasTheRepairsAndHoldsOfTheBucket(t *testing.T) {
 	startBucket(t)
 	d := NewDisk()
 	addSegment(d, 1, 101)
 	addSegment(d, 201, 301)
 	Check(upload(d, bucketURL, 0))
 	b := Must(bucket.Open(bucketURL, bucket.Options{}))
-	Check(b.Hold(Day1, "case 7", "test"))
-	patch := Must(bucket.OpenPatch(Must(b.View(Day1)), "/a", bucket.Options{Options: NewDisk().Options}))
-	Repair(patch, Day1)
-	Check(errors.Join(bucket.Upload(Ctx, patch, nil), patch.Close(), b.Close()))
+	Check(errors.Join(b.Hold(Day1, "case 7", "test"), b.Close()))
+	repairBucket()
 	for i, url := range []string{bucketURL, bucketURL + "/" + Must(d.Reader().ID())} {
 		r := restore(d, fmt.Sprint("/r", i), url)
-		Equal(t, "holds, faults", []int{r.Holds, len(r.Faults)}, "[1 1]")
-		Equal(t, "not restored", r.Faults[0].Seqs(), "101..200")
+		Equal(t, "holds, faults", []int{r.Holds, len(r.Faults)}, "[1 0]")
+		Equal(t, "restored", messagesIn(t, d, fmt.Sprint("/r", i), Day1), "[1..300]")
+		stateOf(t, d, fmt.Sprint("/r", i))
 	}
 	addSegment(d, 101, 201)
 	Equal(t, "after a repair of the node", restore(d, "/repaired", "/a", bucketURL).Faults, "[]")

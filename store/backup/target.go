@@ -180,6 +180,11 @@ func (t *target) commit() error {
 	if _, err := t.dropStale("."); err != nil {
 		return err
 	}
+	return t.publish()
+}
+
+// publish gives the copy all that is in the stage.
+func (t *target) publish() error {
 	if err := t.dir.Publish(stageDir, disk.IncomingDir); err != nil {
 		return err
 	}

@@ -42,6 +42,9 @@ type Options struct {
 	// ChecksLogs reads the audit logs, seals and statements from the bucket, because a cache or a bundle would hide their damage.
 	ChecksLogs bool
 
+	// UploadsHaveEnded makes a segment that an audit log names a hole, if its upload is not finished.
+	UploadsHaveEnded bool
+
 	// Interrupt ends all reads from a bucket, as Archive.Close does. It may be nil.
 	Interrupt context.Context
 }

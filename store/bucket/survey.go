@@ -95,6 +95,7 @@ func (c *catalog) evidenceOfObjects(p *part, l listing) (list []inventory.Eviden
 			e.IsUnderway = false
 			e.Description = c.seals[seals[0]].describing(p, key)
 		}
+		e.IsUnderway = e.IsUnderway && !c.client.opts.UploadsHaveEnded
 		if hasNumber(list, e.Number) { // Only one of two segments with a number can be the recorded one.
 			e = inventory.Evidence{File: key, Tag: e.Tag}
 		}
@@ -136,6 +137,7 @@ func (c *catalog) evidenceOfAbsent(p *part, present []inventory.Evidence, hashes
 			continue
 		default:
 			e.IsRemoved = p.recorded.Pruned[number] || isInEarlierBucket
+			e.IsUnderway = !c.client.opts.UploadsHaveEnded
 		}
 		list = append(list, e)
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/backup"
@@ -45,7 +46,7 @@ func (c *restoreCommand) run(ctx context.Context, dir string) error {
 	printEach(c.stderr, "note: %s", r.Notes)
 	printEach(c.stderr, "not restored: %v", r.Faults)
 	if len(r.Faults) > 0 {
-		return fmt.Errorf("%s is restored with %s; start the capture, and then run the commands above, or `moldtape repair DATE --from SOURCE` with another node or a request server",
+		return fmt.Errorf("%s is restored with %s; start the capture, and then run `moldtape repair DATE --from SOURCE` with another node or a request server",
 			dir, term.Count(len(r.Faults), "fault"))
 	}
 	if c.Pruned && r.Unpruned == 0 && r.StillPruned > 0 {
@@ -68,7 +69,10 @@ func (c *restoreCommand) restore(ctx context.Context, dir string) (backup.Restor
 	}
 	update, end := c.progress("restore")
 	defer end()
-	return backup.Restore(ctx, sources, dir, backup.RestoreOptions{Options: o, Pruned: c.Pruned, By: who(), Zone: c.zone.Now().Location(), Progress: update})
+	return backup.Restore(ctx, sources, dir, backup.RestoreOptions{
+		Options: o, Pruned: c.Pruned, By: who(), Progress: update,
+		Beside: c.cfg.ArchiveName(), Repairer: repair.ForRestore{By: who(), Log: c.log},
+	})
 }
 
 func (c *restoreCommand) print(w io.Writer, dir string, r backup.Restored) {

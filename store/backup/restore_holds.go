@@ -1,0 +1,83 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// placeHolds gives the hold of a source's recording to each one that may have its messages.
+func (m merge) placeHolds(ctx context.Context, theirs *store.View) error {
+	hold := theirs.Protection().Hold
+	if hold == nil {
+		return nil
+	}
+	others := m.around(theirs, 0)
+	if m.hasLogged(hold, theirs.Ref()) { // The restored log knows which of its recordings that hold covers.
+		others = slices.DeleteFunc(others, func(v *store.View) bool { return m.log.Recordings[v.Ref().String()] != nil })
+	}
+	views := slices.Concat(sameTakes(ctx, theirs, takesOf(m.result, theirs.Ref())), others)
+	if len(views) == 0 && !m.hasLogged(hold, theirs.Ref()) {
+		m.addFault(theirs.Ref(), theirs.Ref().Dir(), moldcast.Range{}, fmt.Sprintf("%s has the hold %q on this recording, which is not restored; keep that source", theirs.Archive().Dir(), hold.Reason))
+	}
+	return m.placeHold(hold, distinct(views))
+}
+
+func (m merge) hasLogged(hold *store.Hold, ref store.Ref) bool {
+	isItsLine := func(e store.AuditEntry) bool {
+		return e.Event == history.AuditHold && e.Reason == hold.Reason && !e.Time.Before(hold.Time)
+	}
+	return slices.ContainsFunc(m.log.actions[ref.String()], isItsLine)
+}
+
+// placeHold leaves out a hold that the restored audit log has, because that log may also have its release.
+func (m merge) placeHold(hold *store.Hold, views []*store.View) error {
+	for _, v := range views {
+		if m.hasLogged(hold, v.Ref()) {
+			continue
+		}
+		if other := v.Protection().Hold; other == nil {
+			if err := m.result.Hold(v.Ref(), hold.Reason, hold.By); err != nil {
+				return err
+			}
+		} else if other.Reason != hold.Reason {
+			m.notef("%v has the hold %q, and a source also has the hold %q; release it only when both have ended", v.Ref(), other.Reason, hold.Reason)
+		}
+	}
+	return nil
+}
+
+// placeDateHolds does the same for dates, whose holds also cover what a repair adds later.
+func (m merge) placeDateHolds(from *store.Archive) error {
+	holds, holdsErr := store.DateHolds(from)
+	theirs, theirErr := store.Decisions(from)
+	ours, ourErr := store.Decisions(m.result)
+	if err := cmp.Or(holdsErr, theirErr, ourErr); err != nil {
+		return err
+	}
+	for _, h := range holds {
+		e := lastLineOf(h, theirs)
+		if !lastLineOf(h, ours).Time.Before(e.Time) {
+			continue
+		}
+		own := store.AuditEntry{Event: e.Event, Channel: h.Channel, FirstDate: h.Date, Reason: h.Reason, By: e.By, From: e.From, Until: e.Until}
+		if err := m.result.Audit(own); err != nil {
+			return err
+		}
+	}
+	return store.PlaceDueHolds(m.result, m.result.Views())
+}
+
+func lastLineOf(h store.DateHold, entries []store.AuditEntry) (last store.AuditEntry) {
+	for _, e := range entries {
+		if e.Event == history.AuditHoldDate && e.Channel == h.Channel && e.FirstDate == h.Date && e.Reason == h.Reason {
+			last = e
+		}
+	}
+	return last
+}

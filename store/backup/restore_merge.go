@@ -1,0 +1,391 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// This file adds what the sources have beyond the files of the restored audit log: another history of the
+// archive, and the repairs and holds that were made on the bucket. Names may stand for other takes there, so a
+// repair places these messages. Those that it leaves out get a take of their own (restore_rest.go).
+// All that happens in the stage, so nobody sees an archive without them.
+
+// A Repairer copies from a recording of another archive by the rules of a repair. Package repair has one.
+type Repairer interface {
+	// Sync fills, creates or splits the recordings of the same session.
+	Sync(ctx context.Context, a *store.Archive, theirs *store.View) error
+
+	// Fill changes only one recording, which may be damaged.
+	Fill(ctx context.Context, ours, theirs *store.View) error
+
+	// CopyUnsequenced adds the unsequenced packets that none of some takes has.
+	CopyUnsequenced(ctx context.Context, takes []*store.View, theirs *store.View) error
+}
+
+func without(ranges, others []moldcast.Range) []moldcast.Range {
+	all, known := moldcast.SetOf(ranges), moldcast.SetOf(others)
+	return known.Missing(all.Ranges()...)
+}
+
+// takesOf returns the recordings with the channel and the session of ref.
+func takesOf(a *store.Archive, ref store.Ref) []*store.View {
+	return slices.DeleteFunc(slices.Clone(a.Named(ref.Session)), func(v *store.View) bool { return v.Ref().Channel != ref.Channel })
+}
+
+// sameTakes returns the candidates whose content shows the take of v.
+func sameTakes(ctx context.Context, v *store.View, candidates []*store.View) []*store.View {
+	best, agreement := compare.Best(ctx, v, candidates)
+	if !agreement.IsSameTake() {
+		return nil
+	}
+	return best
+}
+
+func distinct(views []*store.View) []*store.View {
+	slices.SortFunc(views, func(a, b *store.View) int { return a.Ref().Compare(b.Ref()) })
+	return slices.Compact(views)
+}
+
+// A merge changes the stage as an archive.
+type merge struct {
+	*restoration
+	result *store.Archive
+}
+
+// An addition is a recording of a source that may have something new, if only a hold.
+type addition struct {
+	theirs      *store.View
+	wanted      []moldcast.Range // the numbers that no restored file accounts for
+	needsRepair bool
+	isJoined    bool // it may also have the packets of other nodes
+}
+
+// inStage opens a writer only on request, because that seals the restored journals.
+func (r *restoration) inStage(ctx context.Context, needsWriter bool, change func(merge) error) error {
+	o, open := r.Options, bucket.Open
+	o.Batch = true
+	o.MinFree = int64(r.to.room.reserve)
+	if needsWriter {
+		open = bucket.OpenWriter
+	}
+	a, err := open(r.to.stage().Root, o)
+	if err != nil {
+		return err
+	}
+	seal := func() error {
+		if !needsWriter {
+			return nil
+		}
+		return a.Seal(ctx, nil)
+	}
+	takeInventory := func() error { return a.TakeInventory() }
+	for _, step := range []func() error{seal, takeInventory, func() error { return change(merge{r, a}) }, seal, ctx.Err} {
+		if err := step(); err != nil {
+			return errors.Join(err, a.Close())
+		}
+	}
+	return a.Close()
+}
+
+func (r *restoration) mergeSources(ctx context.Context) error {
+	var histories []*source
+	err := r.inStage(ctx, false, func(m merge) error {
+		m.verifyDamaged(ctx)
+		histories = slices.DeleteFunc(slices.Clone(r.sources), m.includes)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for _, s := range histories {
+		if err := r.mergeHistory(ctx, s); err != nil {
+			return fmt.Errorf("what only %s has cannot be added: %w; restore again, or leave that source out", s.name, err)
+		}
+	}
+	isDone := map[string]bool{}
+	for _, s := range r.sources {
+		url := strings.TrimSuffix(s.name, "/"+s.id)
+		if !s.isBucket() || isDone[url] {
+			continue
+		}
+		isDone[url] = true
+		if err := r.mergeFrom(ctx, url, r.Options, r.ofBucket); err != nil {
+			return fmt.Errorf("the repairs and holds of %s cannot be added: %w; restore again", url, err)
+		}
+	}
+	return nil
+}
+
+func (r *restoration) mergeHistory(ctx context.Context, s *source) error {
+	if s.hasDiverged {
+		r.notef("%s has another history of this archive, up to %s; its messages and holds are added, but not its later audit log, statements and snapshots", s.name, s.last.Time.Format(time.RFC3339))
+	}
+	o := r.Options
+	o.UploadsHaveEnded = true
+	if err := r.mergeFrom(ctx, s.name, o, func(a *store.Archive) []addition { return r.ofHistory(s, a) }); err != nil {
+		return err
+	}
+	var unsealed []looseFile // The readers of a bucket do not get a table without its seal.
+	for _, c := range s.segments {
+		if s.isBucket() && c.Open != nil && c.Info.SHA256 == "" && r.isOtherSegment(c) {
+			unsealed = append(unsealed, looseFile{c.Ref, c.Ref.File(disk.SegmentName(c.Info.Number)), contentOf(c.Open)})
+		}
+	}
+	return r.mergeFiles(ctx, unsealed, func(m merge, theirs *store.View) error { return m.addUnsealed(ctx, theirs) })
+}
+
+// addUnsealed fills the hole that the rest of its history has left for a segment.
+func (m merge) addUnsealed(ctx context.Context, theirs *store.View) error {
+	takes, held := m.around(theirs, moldcast.NewDay), moldcast.SetOf(theirs.Coverage())
+	awaitsIt := func(v *store.View) bool {
+		return slices.ContainsFunc(m.lost[v.Ref()], func(f store.Fault) bool { return held.Overlaps(f.Seqs()) })
+	}
+	if i := slices.IndexFunc(takes, awaitsIt); i >= 0 {
+		if err := m.unlessRefused(m.Repairer.Fill(ctx, takes[i], theirs)); err != nil {
+			return err
+		}
+	}
+	return m.keepRest(ctx, addition{theirs: theirs, wanted: held.Ranges()}, takes)
+}
+
+// A looseFile is a segment or a journal that no view of its source reads.
+type looseFile struct {
+	ref     store.Ref
+	name    string
+	content content
+}
+
+// mergeFiles passes each file to add, as a recording.
+func (r *restoration) mergeFiles(ctx context.Context, files []looseFile, add func(merge, *store.View) error) error {
+	if len(files) == 0 {
+		return nil
+	}
+	return r.inStage(ctx, true, func(m merge) error {
+		for _, file := range files {
+			if err := r.withAlone(ctx, file, func(v *store.View) error { return add(m, v) }); err != nil {
+				return err
+			}
+		}
+		return r.removeAlone()
+	})
+}
+
+func (r *restoration) withAlone(ctx context.Context, file looseFile, use func(*store.View) error) error {
+	a, err := r.openAlone(ctx, file.name, file.content)
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	if err := a.Seal(ctx, nil); err != nil {
+		return err
+	}
+	v, err := a.View(file.ref)
+	if err != nil {
+		return err
+	}
+	return use(v)
+}
+
+// verifyDamaged stores the damage, so that no list calls these recordings complete. It withdraws the faults that a repair has ended.
+func (m merge) verifyDamaged(ctx context.Context) {
+	if len(m.damaged) == 0 {
+		return
+	}
+	found, err := verify.Run(ctx, m.result, slices.Compact(slices.SortedFunc(maps.Values(m.damaged), store.Ref.Compare)), nil)
+	if err != nil {
+		m.notef("the damaged files are not checked: %v; run `moldtape verify`", err)
+		return
+	}
+	m.report.Faults = slices.DeleteFunc(m.report.Faults, func(f store.Fault) bool {
+		ref, wasDamaged := m.damaged[f.File]
+		remains := slices.ContainsFunc(found.Faults, func(o store.Fault) bool { return o.File == f.File })
+		return wasDamaged && !remains && moldcast.CountIn(m.result.Loaded(ref).Coverage(), f.Seqs()) == f.Seqs().Len()
+	})
+}
+
+// includes reports whether a source is only an earlier state of the stage.
+func (m merge) includes(s *source) bool {
+	if s.hasDiverged {
+		return false
+	}
+	for ref, held := range s.held {
+		v := m.result.Loaded(ref)
+		if len(without(held, slices.Concat(v.Coverage(), v.Pruned()))) > 0 {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(s.segments, m.isOtherSegment)
+}
+
+// isOtherSegment reports whether the restored archive has another segment with that number, or none.
+func (r *restoration) isOtherSegment(c bucket.Segment) bool {
+	ours := r.recording(c.Ref).wanted.Segments[c.Info.Number]
+	return ours == nil || ours.SHA256 != c.Info.SHA256 && ours.Magic != c.Info.Magic
+}
+
+// ofHistory returns the recordings of one source, which is open as a.
+func (r *restoration) ofHistory(s *source, a *store.Archive) (all []addition) {
+	for _, theirs := range a.Views() {
+		x := addition{theirs: theirs}
+		known := theirs.Pruned()
+		for f := range theirs.Files() {
+			ours := r.recording(theirs.Ref()).wanted.Segments[f.Number]
+			if ours != nil && (ours.SHA256 == f.SHA256 || f.SHA256 == "" && !s.hasDiverged) {
+				known = append(known, rangesOf(f.Info)...)
+			} else {
+				x.needsRepair = true
+			}
+		}
+		x.wanted = without(append(theirs.Coverage(), theirs.Extent()), known)
+		all = append(all, x)
+	}
+	return all
+}
+
+// ofBucket finds the repairs and holds that were made on the bucket. What other nodes have recorded is theirs.
+func (r *restoration) ofBucket(a *store.Archive) (all []addition) {
+	for _, theirs := range a.Views() {
+		x := addition{theirs: theirs, isJoined: true}
+		var isOurs, isOfOthers bool
+		for _, f := range theirs.Segments() {
+			switch {
+			case bucket.IsPatch(f):
+				x.needsRepair = true
+				x.wanted = without(append(x.wanted, rangesOf(f.Info)...), theirs.Pruned())
+			case slices.ContainsFunc(r.sources, func(s *source) bool { return s.id == f.Uploader() }):
+				isOurs = true
+			default:
+				isOfOthers = true
+			}
+		}
+		if isOurs || !isOfOthers {
+			all = append(all, x)
+		}
+	}
+	return all
+}
+
+func (r *restoration) mergeFrom(ctx context.Context, name string, o bucket.Options, pick func(*store.Archive) []addition) error {
+	from, err := bucket.Open(name, o)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	if err := from.TakeInventory(); err != nil {
+		return err
+	}
+	all := pick(from)
+	changed := slices.DeleteFunc(slices.Clone(all), func(x addition) bool {
+		return !x.needsRepair || x.theirs.Activity().IsVoid() || x.theirs.Info().IsPruned()
+	})
+	return r.inStage(ctx, len(changed) > 0, func(m merge) error {
+		if err := m.addMessages(ctx, changed); err != nil {
+			return err
+		}
+		for _, x := range all {
+			if err := m.placeHolds(ctx, x.theirs); err != nil {
+				return err
+			}
+		}
+		return m.placeDateHolds(from)
+	})
+}
+
+// beyondSync returns the recordings of the same take that Repairer.Sync cannot repair.
+func (m merge) beyondSync(ctx context.Context, x addition) []*store.View {
+	damaged := slices.Collect(maps.Values(m.damaged))
+	takes := slices.DeleteFunc(m.around(x.theirs, moldcast.NewDay), func(v *store.View) bool {
+		held := moldcast.SetOf(v.Coverage())
+		mayBeDamaged := x.isJoined && slices.ContainsFunc(x.wanted, held.Overlaps) // The segments that stay in the bucket were not read.
+		return !mayBeDamaged && !slices.Contains(damaged, v.Ref()) && !v.Info().IsRaw()
+	})
+	return sameTakes(ctx, x.theirs, takes)
+}
+
+// addMessages begins with the damage, because that may keep other recordings out.
+func (m merge) addMessages(ctx context.Context, all []addition) error {
+	for _, x := range all {
+		for _, ours := range m.beyondSync(ctx, x) {
+			if err := m.unlessRefused(m.Repairer.Fill(ctx, ours, x.theirs)); err != nil {
+				return err
+			}
+		}
+	}
+	for _, x := range all {
+		if err := m.unlessRefused(m.Repairer.Sync(ctx, m.result, x.theirs)); err != nil {
+			return err
+		}
+	}
+	for _, x := range all {
+		if err := m.keepRest(ctx, x, m.around(x.theirs, moldcast.NewDay)); err != nil {
+			return err
+		}
+		m.noteLost(x)
+		if err := m.addUnsequenced(ctx, x); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// noteLost remembers what another history has stored and lost. Another source may still fill that hole.
+func (m merge) noteLost(x addition) {
+	for _, h := range x.theirs.Holes() {
+		if h.Reason != moldcast.Damaged || !slices.ContainsFunc(x.wanted, h.Range.Overlaps) {
+			continue
+		}
+		for _, ours := range m.around(x.theirs, 0) {
+			fault := store.NewFault(ours.Ref(), ours.Ref().Dir(), h.Range, x.theirs.Archive().Dir()+" knows of these messages, but no source has them intact")
+			m.lost[ours.Ref()] = append(m.lost[ours.Ref()], fault)
+		}
+	}
+}
+
+// unlessRefused returns only an error of a repair that another attempt may not have. After the others, keepRest saves the messages.
+func (m merge) unlessRefused(err error) error {
+	mayPass := errors.Is(err, store.ErrDiskFull) || errors.Is(err, store.ErrUnavailable) || errors.Is(err, context.Canceled)
+	if err == nil || mayPass {
+		return err
+	}
+	m.notef("a repair is not finished: %v", err)
+	return nil
+}
+
+func (m merge) addUnsequenced(ctx context.Context, x addition) error {
+	takes := m.around(x.theirs, 0)
+	isPruned := slices.ContainsFunc(takes, func(v *store.View) bool { return len(v.Pruned()) > 0 })
+	if x.isJoined || isPruned || len(takes) == 0 {
+		return nil
+	}
+	return m.Repairer.CopyUnsequenced(ctx, takes, x.theirs)
+}
+
+// around returns our recordings that may be of the same session as theirs, and were received within a margin of it.
+func (m merge) around(theirs *store.View, margin time.Duration) []*store.View {
+	return slices.DeleteFunc(m.result.Views(), func(v *store.View) bool {
+		hasItsName := v.Ref().Session == theirs.Ref().Session || feed.IsDated(theirs.Feed())
+		return v.Ref().Channel != theirs.Ref().Channel || !hasItsName || v.Activity().IsVoid() || !areNear(v, theirs, margin)
+	})
+}
+
+// areNear uses the names if a recording has no times.
+func areNear(ours, theirs *store.View, margin time.Duration) bool {
+	a, b := ours.Info(), theirs.Info()
+	if a.Earliest == nil || b.Earliest == nil {
+		return ours.Ref() == theirs.Ref()
+	}
+	return a.Overlaps(b.Earliest.Add(-margin), b.Latest.Add(margin+1))
+}

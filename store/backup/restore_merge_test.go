@@ -1,0 +1,176 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/moldtape/moldtape/capture/repair"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/bucket/s3test"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+func repairBucket() {
+	b := Must(bucket.Open(bucketURL, bucket.Options{}))
+	Must(verify.Run(Ctx, b, nil, nil))
+	patch := Must(bucket.OpenPatch(Must(b.View(Day1)), "/a", bucket.Options{Options: NewDisk().Options}))
+	Repair(patch, Day1)
+	Check(errors.Join(bucket.Upload(Ctx, patch, nil), patch.Close(), b.Close()))
+	b = Must(bucket.Open(bucketURL, bucket.Options{}))
+	Acknowledge(b, Day1, verify.Proof{Messages: moldcast.SetOf(Must(b.View(Day1)).Coverage())})
+	Check(b.Close())
+}
+
+func TestARepairOfTheBucketReplacesALostSegmentButNoPrunedOne(t *testing.T) {
+	server, d := startBucket(t), NewDisk()
+	for first := Seq(1); first < 301; first += 100 {
+		addSegment(d, first, first+100)
+	}
+	Check(upload(d, bucketURL, 0))
+	server.Remove(s3test.Plain, server.Objects(s3test.Plain, "-201.sst")[0].Key)
+	repairBucket()
+	Equal(t, "faults", restore(d, "/r", bucketURL).Faults, "[]")
+	Equal(t, "messages", messagesIn(t, d, "/r", Day1), "[1..300]")
+	pruneAll(d, "/a")
+	r := restore(d, "/pruned", "/a", bucketURL)
+	Equal(t, "messages, faults", []any{r.Messages, r.Faults}, "[0 []]")
+}
+
+// goBack replaces /a by /old, and gives it the newest audit log.
+func goBack(d *Disk) {
+	Check(d.RemoveAll("/a"))
+	Must(run(d, "/old", "/a"))
+	addAs(d, Day2, Day2, 1)
+}
+
+// twoHistories returns a disk on which only /b has the messages 101..200, and a hold.
+func twoHistories() *Disk {
+	d := NewDisk()
+	addSegment(d, 1, 101)
+	Must(run(d, "/a", "/old"))
+	addSegment(d, 101, 201)
+	Check(record(d, func(a *store.Archive) { Check(a.Hold(Day1, "case 7", "test")) }))
+	Must(run(d, "/a", "/b"))
+	goBack(d)
+	return d
+}
+
+func TestNoCrashLeavesOutTheMessagesOrHoldsOfAnotherHistory(t *testing.T) {
+	d := twoHistories()
+	crashes := make(chan *Disk, 1000)
+	d.Before(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpRename {
+			crashes <- d.Crash(50)
+		}
+		return nil
+	})
+	restore(d, "/r", "/a", "/b")
+	want := stateOf(t, d, "/r")
+	Equal(t, want, strings.Contains(want, "[1..200] true"), true)
+	for len(crashes) > 0 {
+		crashed := <-crashes
+		if _, err := restoreWith(crashed, RestoreOptions{}, "/r", "/a", "/b"); err != nil && !strings.Contains(err.Error(), "has an archive already") {
+			t.Fatal(err)
+		}
+		Equal(t, "state", stateOf(t, crashed, "/r"), want)
+	}
+}
+
+type failingRepairer struct {
+	repair.ForRestore
+	err error
+}
+
+func (f failingRepairer) Sync(context.Context, *store.Archive, *store.View) error { return f.err }
+func (f failingRepairer) Fill(context.Context, *store.View, *store.View) error    { return f.err }
+
+func TestWhatNoRepairPlacesIsKeptWithADoubt(t *testing.T) {
+	d := twoHistories()
+	Check(d.Rename("/a", "/new"))
+	_, err := restoreWith(d, RestoreOptions{Repairer: failingRepairer{err: store.ErrUnavailable}}, "/a", "/new", "/b")
+	Equal(t, "an outage fails the restore", errors.Is(err, store.ErrUnavailable), true)
+	r := Must(restoreWith(d, RestoreOptions{Repairer: failingRepairer{err: errors.New("refused")}}, "/a", "/new", "/b"))
+	Equal(t, "messages, holds, faults, verdict", []any{r.Messages, r.Holds, len(r.Faults), d.Verify().Verdict}, "[300 2 1 unverified]")
+}
+
+func TestAnUnreadableRestIsAHoleOfItsDate(t *testing.T) {
+	d := twoHistories()
+	Check(errors.Join(d.Rename("/a", "/new"), d.Remove("/b/"+Day1.File("000002.sst"))))
+	Must(restoreWith(d, RestoreOptions{Repairer: failingRepairer{}}, "/a", "/new", "/b"))
+	a := d.Reader()
+	defer a.Close()
+	day := *Must(a.View(Day1)).Info().LastTime
+	found := Must(verify.Judge(Ctx, a, verify.Request{Names: []string{day.Format(time.DateOnly)}, Now: day.AddDate(0, 0, 2)}))
+	Equal(t, "verdict", found.Verdict, store.Incomplete)
+}
+
+// The disk goes back in time after each write of an upload.
+func TestAnUnfinishedUploadOfAnotherHistoryIsRestoredOrMissed(t *testing.T) {
+	server := startBucket(t)
+	for writes := range int64(6) {
+		d, url := NewDisk(), fmt.Sprint(bucketURL, "/", writes)
+		addSegment(d, 1, 101)
+		Check(upload(d, url, 0))
+		Must(run(d, "/a", "/old"))
+		addSegment(d, 101, 201)
+		logs, tables := len(server.Objects(s3test.Plain, ".log")), len(server.Objects(s3test.Plain, ".sst"))
+		var count atomic.Int64
+		server.Intercept(func(r s3test.Request) s3test.Fate {
+			if r.Method == "PUT" && count.Add(1) > writes {
+				return s3test.Forbid
+			}
+			return s3test.Pass
+		})
+		_ = upload(d, url, 0)
+		server.Intercept(nil)
+		isLogged, isUploaded := len(server.Objects(s3test.Plain, ".log")) > logs, len(server.Objects(s3test.Plain, ".sst")) > tables
+		goBack(d)
+		Check(d.Rename("/a", "/new"))
+		r := restore(d, "/a", "/new", url)
+		isMissed := d.Verify().Verdict == store.Incomplete
+		Equal(t, fmt.Sprint(writes, " writes: restored, missed, reported"), []bool{r.Messages == 300, isMissed, len(r.Faults) > 0}, []bool{isUploaded, isLogged && !isUploaded, isMissed})
+	}
+}
+
+func TestEachPrunedMessageReturnsOnce(t *testing.T) {
+	for _, firsts := range [][]Seq{{1, 1}, {1, 51}, {51, 1}, {1, 51, 101}, {51, 1, 121}} {
+		for _, isLastPruned := range []bool{false, true} {
+			d, ref := NewDisk(), Day1
+			for i, first := range firsts {
+				addAs(d, ref, Day1, first)
+				Must(run(d, "/a", "/b"))
+				if isLastPruned || i < len(firsts)-1 {
+					pruneAll(d, "/a")
+				}
+				ref.Take++
+			}
+			r := Must(restoreWith(d, RestoreOptions{Pruned: true}, "/r", "/a", "/b"))
+			what := fmt.Sprint(firsts, isLastPruned)
+			Equal(t, what+": messages, still pruned", []uint64{r.Messages, r.StillPruned}, []Seq{slices.Max(firsts) + 99, 0})
+			if len(firsts) == 2 {
+				Equal(t, what+": faults", r.Faults, "[]")
+				stateOf(t, d, "/r")
+			}
+		}
+	}
+}
+
+func TestARestoreLeavesACaptureOnItsDiskTwiceTheReserve(t *testing.T) {
+	const reserve = 4 << 20
+	d := Sample()
+	d.Options.MinFree = reserve
+	d.Options.FS = sizedFS{d.Options.FS, bytesBelow(d, "/") + 2*reserve}
+	_, err := restoreWith(d, RestoreOptions{}, "/r", "/a")
+	Equal(t, fmt.Sprint(err), errors.Is(err, store.ErrDiskFull), true)
+}

@@ -1,0 +1,118 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// keepRest stores the wanted messages that none of our takes has in a new one. It relies on no repair.
+// That take has a doubt, and a hole for what cannot be read, so its date cannot be complete.
+func (m merge) keepRest(ctx context.Context, x addition, takes []*store.View) error {
+	rest := x.wanted
+	for _, ours := range takes {
+		known, err := m.known(ctx, ours, x.theirs, rest)
+		if err != nil {
+			return err
+		}
+		rest = without(rest, known)
+	}
+	if len(rest) == 0 {
+		return nil
+	}
+	w, err := m.result.RecordNew(x.theirs.Ref().Channel, x.theirs.Ref().Session)
+	if err != nil {
+		return err
+	}
+	copyErr := copyRest(ctx, w, x.theirs, rest)
+	if err := errors.Join(copyErr, w.Close()); err != nil {
+		return err
+	}
+	if err := store.CopySchemas(w.View(), x.theirs); err != nil {
+		return err
+	}
+	reason := fmt.Sprintf("these messages of %v in %s fit no restored take, so they are kept in this one", x.theirs.Ref(), x.theirs.Archive().Dir())
+	if !isWholeRaw(x.theirs, rest) {
+		m.addFault(w.Ref(), w.Ref().Dir(), w.View().Extent(), reason+", with a doubt")
+	}
+	return m.result.Audit(store.AuditEntry{Event: store.AuditRepair, Session: w.Ref().String(), By: m.By, Messages: w.View().Info().Messages, Reason: shortened(reason)})
+}
+
+// known returns the numbers of theirs for which ours accounts: by equal messages, by the same holes, or by a prune.
+func (m merge) known(ctx context.Context, ours, theirs *store.View, wanted []moldcast.Range) ([]moldcast.Range, error) {
+	var differing moldcast.Range // Equal messages between two different ones are a coincidence.
+	err := eachPacket(ctx, theirs, wanted, func(p moldcast.Piece) error {
+		c, err := compare.Messages(ours, p.First, p.Msgs, true)
+		if c.Different > 0 {
+			differing = differing.Span(p.Range())
+		}
+		return err
+	})
+	known := without(ours.Coverage(), []moldcast.Range{differing}) // The comparison has taken damage out of both.
+	if !areNear(ours, theirs, 0) {
+		return known, err
+	}
+	known = append(known, without([]moldcast.Range{ours.Extent()}, theirs.Coverage())...)
+	switch {
+	case m.Pruned:
+		return known, err
+	case ours.Info().IsPruned():
+		return wanted, err
+	}
+	return slices.Concat(known, ours.Pruned(), []moldcast.Range{{Next: ours.Held().Floor}}), err
+}
+
+// eachPacket skips what is missing or damaged.
+func eachPacket(ctx context.Context, v *store.View, ranges []moldcast.Range, use func(moldcast.Piece) error) error {
+	for _, r := range ranges {
+		for block, err := range v.Cursor(r.First).HeldBelow(ctx, r.Next) {
+			if err != nil {
+				return err
+			}
+			for _, p := range block {
+				if err := use(p); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// isWholeRaw reports whether a copy needs no doubt. No repair creates a raw recording, and it is never complete.
+func isWholeRaw(theirs *store.View, rest []moldcast.Range) bool {
+	i := theirs.Info()
+	return i.IsRaw() && len(i.Faults) == 0 && rest[0] == theirs.Extent()
+}
+
+func copyRest(ctx context.Context, w *store.Recording, theirs *store.View, rest []moldcast.Range) error {
+	bounds, source := rest[0].Span(rest[len(rest)-1]), theirs.Archive().Dir()+":"+theirs.Ref().String()
+	w.SetFeed(theirs.Feed())
+	w.SetQuiet(store.QuietOf(theirs))
+	w.SetLines(theirs.Groups())
+	w.SetCurrent(false) // No capture must continue it.
+	w.Start(bounds.First)
+	w.Expect(bounds.Next)
+	if !isWholeRaw(theirs, rest) {
+		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: bounds})
+	}
+	err := eachPacket(ctx, theirs, rest, func(p moldcast.Piece) error {
+		_, err := w.Append(p)
+		return err
+	})
+	if len(w.View().Coverage()) == 0 { // A hole needs a time to belong to a date.
+		w.AddControl(moldcast.ControlPacket{Kind: moldcast.Heartbeat, Next: bounds.Next, Stamp: store.PacketTimes(theirs).To, Line: moldcast.AnswerLine})
+	}
+	for _, d := range listing.Describe(theirs).Inherited {
+		d.State = moldcast.Open // Each archive needs its own acceptance.
+		w.AddDoubt(d)
+	}
+	w.AddFill(store.Fill{FirstSeq: bounds.First, LastSeq: bounds.Next - 1, Source: source})
+	return err
+}
