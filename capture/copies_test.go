@@ -143,9 +143,19 @@ func (s *site) addFault() {
 }
 
 func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
-	envtest.RepeatFinding(t, 1000, "16") // Only our mixed recording has the beginning of a take that the peer has joined late.
-	envtest.RepeatFinding(t, 4000, "40") // With the times of the peer, a healed take overlaps the next one in our old backup.
-	envtest.RepeatFinding(t, 3000, "23") // Both sites miss a reset, and only one of them begins a new take.
+	envtest.RepeatFinding(t, 1000, "16")  // Only our mixed recording has the beginning of a take that the peer has joined late.
+	envtest.RepeatFinding(t, 4000, "40")  // With the times of the peer, a healed take overlaps the next one in our old backup.
+	envtest.RepeatFinding(t, 3000, "23")  // Both sites miss a reset, and only one of them begins a new take.
+	envtest.RepeatFinding(t, 7000, "11")  // Some messages exist only within a doubt of the mixed recording.
+	envtest.RepeatFinding(t, 2000, "7")   // We have two copies of a take that the peer doubts.
+	envtest.RepeatFinding(t, 4000, "47")  // The receiver fills a new take from the peer's mixed recording.
+	envtest.RepeatFinding(t, 40000, "56") // It would do so again after each split.
+	envtest.RepeatFinding(t, 18000, "4")  // It fills a hole with the messages of a later take.
+	envtest.RepeatFinding(t, 18000, "26") // An earlier take of the peer fits into the hole before our late join.
+	envtest.RepeatFinding(t, 17000, "43") // The peer's mixed recording has runs of two of our takes.
+	envtest.RepeatFinding(t, 65000, "7")  // Only the heartbeats of the mixed recording show the last loss.
+	envtest.RepeatFinding(t, 20000, "1")  // Our old backup has one take in two pieces.
+	envtest.RepeatFinding(t, 20000, "14") // A full disk refuses a whole take, and the beginning of the next one.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		p.addChanges()
 		p.isOutOfStep = true
@@ -365,6 +375,31 @@ func TestACopyInheritsALossOfUnknownSize(t *testing.T) {
 		s.repairFromArchiveOf(copied)
 		for _, o := range []siteDay{s.outcome(), copied.outcome()} {
 			o.want(!o.Verdict.Sound())
+		}
+	})
+}
+
+// We miss a reset, and the peer stops soon after it. So no source knows the take of the messages or heartbeats after our outage.
+func TestASplitKeepsAKnownLossUntilASourceFillsIt(t *testing.T) {
+	eachPlant(t, envtest.Scaled(12, 4), func(p *plant) {
+		const change = opens + 10
+		p.framing = feed.NYSE{}
+		p.renames = 0
+		p.goesOn = false
+		p.changes = []int{change}
+		ours, peer := p.sites[0], p.sites[1]
+		ours.outages = [][2]int{{change - 5, []int{change + 30, venueEnds}[p.rng.IntN(2)]}}
+		peer.outages = [][2]int{{change + 8, allRun}}
+		p.run()
+		p.healAgain()
+		o := ours.outcome()
+		o.want(o.Verdict == store.Incomplete && !o.hasDuplicates() && o.infos[0].Redundant)
+
+		must(0, ImportFile(p.t.Context(), peer.dir, p.writeTap(0, allRun), p.framing))
+		p.healAgain()
+		for _, s := range p.sites {
+			o := s.outcome()
+			o.want(o.Verdict == store.Complete && slices.Equal(o.messages, p.sent))
 		}
 	})
 }

@@ -227,8 +227,13 @@ func (h *healer) newSync(c *Channel) *repair.Sync {
 	s.Sessions = cfg.Arbiter.Sessions
 	s.Beginning.IsUnwanted = cfg.Arbiter.From == 0
 	s.Beginning.IsOptional = c.cfg.JoinsWithPeers
-	s.HasOnlyPeers = len(cfg.Servers)+len(cfg.Venues) == 0
+	s.HasOnlyPeers = c.hasOnlyPeers()
 	return s
+}
+
+// hasOnlyPeers reports whether the channel has no request server.
+func (c *Channel) hasOnlyPeers() bool {
+	return len(c.cfg.Receiver.Servers)+len(c.cfg.Receiver.Venues) == 0
 }
 
 func (t *healTask) run(ctx context.Context, s *repair.Sync, c *Channel, ours []*listing.Recording) (err error) {

@@ -383,6 +383,7 @@ func TestAClockStepRaisesNoAlarmIfOneSiteHasSeenTheWholeDay(t *testing.T) {
 }
 
 func TestAClockStepNextToAMissedChangeCostsNoMessage(t *testing.T) {
+	envtest.RepeatFinding(t, 5000, "28") // With our own times, each new copy seems to begin in the earlier take.
 	envtest.RepeatFinding(t, 2000, "73") // After its step, a site seems to have been silent at the reset.
 	envtest.RepeatFinding(t, 6000, "36") // The repeated ends of the old session seem to pause.
 	envtest.RepeatFinding(t, 5000, "71") // We start with a fast clock, and first receive the end of the old take.

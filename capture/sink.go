@@ -20,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/listing"
 )
 
 const (
@@ -139,7 +140,23 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	if err != nil {
 		return loaded{err: err}
 	}
-	return loaded{rec: rec, held: rec.Held()}
+	return loaded{rec: rec, held: s.heldForReceiver(rec)}
+}
+
+// heldForReceiver leaves the hole before a part of a mixed recording to the healer, which compares all takes first.
+// The receiver would fill that hole from the peer's copy of the same mix.
+func (s *sink) heldForReceiver(rec *store.Recording) moldcast.Held {
+	held := rec.Held()
+	beginsWithHole := len(held.Holes) > 0 && held.Holes[0].Range.First == held.First
+	if !beginsWithHole || !s.channel.hasOnlyPeers() {
+		return held
+	}
+	if r := listing.Describe(rec.View()); r.IsPart() && len(r.Held) > 0 {
+		held.First = r.Held[0].First
+		held.Next = r.Held[0].Next
+		held.Holes = slices.DeleteFunc(held.Holes, func(h moldcast.Hole) bool { return h.Range.First < held.First })
+	}
+	return held
 }
 
 func (s *sink) Create(id arbiter.ID, cause string) (merge.TakeWriter, error) {

@@ -119,29 +119,6 @@ func (s *survey) hidesOurTimes(ctx context.Context, r *listing.Recording) bool {
 	})
 }
 
-// strayParts returns the parts that have no message in common with any take of either site. Both sites have then lost
-// the messages that would link them. Each keeps the hole before it, so its day cannot pass until another source fills that.
-func (s *survey) strayParts() (strays []*listing.Recording) {
-	for _, part := range only(s.parts, s.lacks) {
-		isAtTheirSite := func(p pair) bool {
-			return p.ours.View == part.View && slices.Contains(s.theirs, p.theirs) && p.Equal.Overlaps(part.Extent) && !p.Unequal.Overlaps(part.Extent)
-		}
-		if slices.ContainsFunc(s.compared, isAtTheirSite) {
-			continue
-		}
-		stray := *part
-		stray.Times = store.Times{}
-		stray.Add(pieceAt(part.View, part.Extent.First).Time, pieceAt(part.View, part.Extent.Next-1).Time)
-		stray.Extent.First = part.View.Extent().First
-		stray.Relayed = withoutUptimes(part.Relayed)
-		for i, w := range stray.Relayed {
-			stray.Relayed[i].Packets = only(w.Packets, func(p store.Sighting) bool { return part.Extent.Overlaps(p.Seqs()) })
-		}
-		strays = append(strays, &stray)
-	}
-	return strays
-}
-
 // takesBeside returns our recordings that may replace a redundant one.
 func (s *survey) takesBeside(redundant *listing.Recording) []*listing.Recording {
 	return only(s.ours, func(r *listing.Recording) bool {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -83,10 +82,12 @@ func (s *survey) setAsideMixed(ctx context.Context, a *store.Archive) error {
 	s.refused = only(s.theirs, func(r *listing.Recording) bool { return s.mixesTakes(ctx, r, s.ours) })
 	s.redundant = only(s.ours, func(r *listing.Recording) bool { return s.mixesTakes(ctx, r, s.theirs) })
 	s.remove(slices.Concat(s.refused, s.redundant))
-	s.redundant = append(s.redundant, only(s.ours, s.isSecondCopy)...)
-	s.remove(s.redundant)
-	s.redundant = append(s.redundant, only(s.ours, func(r *listing.Recording) bool { return s.hidesOurTimes(ctx, r) })...)
-	s.remove(s.redundant)
+	if err := s.setAsideRepeated(ctx, ArchiveSite(a, a.Dir())); err != nil {
+		return err
+	}
+	s.setAside(s.isNeedlessEnd)
+	s.setAside(s.isSecondCopy)
+	s.setAside(func(r *listing.Recording) bool { return s.hidesOurTimes(ctx, r) })
 	for _, r := range s.redundant {
 		s.parts = append(s.parts, s.partsOf(r)...)
 	}
@@ -94,6 +95,11 @@ func (s *survey) setAsideMixed(ctx context.Context, a *store.Archive) error {
 	// A part may be of any take, so only its messages can place it.
 	s.pairs = slices.DeleteFunc(s.pairs, func(p pair) bool { return slices.Contains(s.parts, p.theirs) && !p.IsSameTake() })
 	return err
+}
+
+func (s *survey) setAside(isRedundant func(*listing.Recording) bool) {
+	s.redundant = append(s.redundant, only(s.ours, isRedundant)...)
+	s.remove(s.redundant)
 }
 
 // only returns a new list with the elements that keep accepts.
@@ -249,7 +255,10 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []
 	if slices.ContainsFunc(pairs, func(p pair) bool { return p.ours == r && (p.hasOurDoubts() || p.wasPruned()) }) {
 		return false
 	}
-	if joinsTwoTakes(r, pairs) {
+	hasSwitched := func(p pair) bool {
+		return p.mayHaveSwitched(r) && p.mayHaveSwitched(p.ours) != p.mayHaveSwitched(p.theirs)
+	}
+	if slices.ContainsFunc(pairs, hasSwitched) || joinsTwoTakes(r, pairs) {
 		return true
 	}
 	if theirs := s.takeOf(r); theirs != nil && s.beginsInEarlierTake(ctx, r, theirs) {
@@ -257,7 +266,7 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []
 	}
 	wasInterrupted := len(r.Doubts)+r.Outages > 0 || r.Missing() > 0
 	isShownByTimes := slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, others) && mayEndInLaterTake(r, pairs)
-	return wasInterrupted && !isWithinOneTake && (isShownByTimes || switchesTakes(r, pairs))
+	return wasInterrupted && !isWithinOneTake && isShownByTimes
 }
 
 // mayEndInLaterTake is false if r has no doubt, and its last message differs from each take that clashes with it. Then only a lag or a clock makes them overlap.
@@ -272,64 +281,57 @@ func (p pair) hasOurDoubts() bool {
 	return p.IsSameTake() && p.Equal.Includes(doubted) && !p.theirs.Declared(doubted).Empty()
 }
 
-// joinsTwoTakes reports whether r equals one recording of the other site before one of its doubts, and another one after it.
-// No message differs if that site has lost the same ones.
+// joinsTwoTakes reports whether the other site holds two runs of r in two takes.
 func joinsTwoTakes(r *listing.Recording, pairs []pair) bool {
-	pairs = only(pairs, func(p pair) bool { return p.IsSameTake() && overlap(p.ours, p.theirs) >= 0 })
-	for _, later := range pairs {
-		hasCopiedTheMix := later.theirs == r && slices.ContainsFunc(later.ours.View.Info().Doubts, isOfSource)
-		isEarlier := func(p pair) bool {
-			between := moldcast.Range{First: p.Equal.Next - 1, Next: later.Equal.First + 1}
-			if hasCopiedTheMix {
-				between.Next = later.Equal.Next
+	runs := r.Runs()
+	for i, first := range runs {
+		for _, second := range runs[i+1:] {
+			for _, later := range pairs {
+				isEarlier := func(p pair) bool {
+					isShown := later.Unequal.Overlaps(first) || areTwoTakes(p, later) && !r.IsPart() // see mustSplit
+					return p.sharesOnly(first, second) && isShown
+				}
+				if later.sharesOnly(second, first) && slices.ContainsFunc(pairs, isEarlier) {
+					return true
+				}
 			}
-			return !between.Empty() && !r.Declared(between).Empty()
-		}
-		if slices.ContainsFunc(pairs, isEarlier) {
-			return true
 		}
 	}
 	return false
 }
 
-// switchesTakes reports whether r equals one take of the other site before one of its doubts, and another take after it. That needs no clock.
-func switchesTakes(r *listing.Recording, pairs []pair) bool {
-	for _, later := range pairs {
-		if later.Unequal.Empty() {
-			continue
-		}
-		other := later.theirs
-		if other == r {
-			other = later.ours
-		}
-		equalEnd := moldcast.Range{First: later.Unequal.Next - 1, Next: later.Equal.Next}
-		isOnlyItsDoubt := !r.Declared(equalEnd).Empty() && other.Declared(equalEnd).Empty()
-		isEarlier := func(p pair) bool {
-			return p.Equal.Contains(later.Unequal.First) && !p.Unequal.Contains(later.Unequal.First)
-		}
-		if isOnlyItsDoubt && slices.ContainsFunc(pairs, isEarlier) {
-			return true
-		}
-	}
-	return false
+// areTwoTakes judges two partners of one recording, if no message shows a difference.
+func areTwoTakes(earlier, later pair) bool {
+	mayBeginAlike := min(overlap(earlier.ours, earlier.theirs), overlap(later.ours, later.theirs)) < 0
+	wouldHideOurHole := later.theirs.Extent.First > earlier.theirs.Extent.Next // Neither of theirs knows of the messages between them.
+	return !mayBeginAlike && !wouldHideOurHole
+}
+
+// sharesOnly reports whether the two have the messages of one run in common, and not those of another.
+func (p pair) sharesOnly(run, other moldcast.Range) bool {
+	return p.IsEqualIn(run) && !p.IsEqualIn(other)
 }
 
 // beginsInEarlierTake reports whether the first packets of ours belong to the take before theirs, although no message differs.
 // They are heartbeats, or both takes begin alike and the capture or its lines were down at the change.
 func (s *survey) beginsInEarlierTake(ctx context.Context, ours, theirs *listing.Recording) bool {
+	if ours.CopyOf == originOf(theirs) && len(ours.Doubts) == 0 { // It was created for that take, so only our clock says otherwise.
+		return false
+	}
 	replaced := only(ours.View.Info().Doubts, isReplaced)
-	if ours.From >= theirs.From { // Our clock may be ahead. But then those heartbeats have announced the end of another take.
-		isAnnounced := func(o *listing.Recording) bool {
-			return o != theirs && haveOneSession(o, theirs) && o.Extent.Next == replaced[0].Range.Next
+	if ours.From >= theirs.From {
+		// Our clock may be ahead, and those heartbeats have announced the end of another take. Or a full disk has refused the packets of both.
+		isOtherTake := func(o *listing.Recording) bool {
+			hasCausedIt := o.Extent.Next == replaced[0].Range.Next || distance(o, replaced[0].Time) <= skew
+			return o != theirs && haveOneSession(o, theirs) && hasCausedIt
 		}
-		return len(replaced) > 0 && slices.ContainsFunc(s.theirs, isAnnounced)
+		return len(replaced) > 0 && slices.ContainsFunc(s.theirs, isOtherTake)
 	}
 	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
 	hasMissedChange := spansChange(ours, s.theirs) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
-	return hasMissedChange || len(replaced) > 0
+	return hasMissedChange && !hasOnlyJoined(ours, theirs, setOf(theirs.Held).Bounds().First) || len(replaced) > 0
 }
 
-func isOfSource(d moldcast.Doubt) bool { return d.Reason == moldcast.Source }
 func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }
 
 // isSecondCopy reports whether we have begun a later recording within the same take of the other site. A capture continues that one.
@@ -341,15 +343,16 @@ func (s *survey) isSecondCopy(r *listing.Recording) bool {
 	})
 }
 
-// fillsTwoFromOne reports whether one of their recordings is the best source for two of ours.
+// fillsTwoFromOne reports whether one of their recordings is a source for two of ours.
 func (s *survey) fillsTwoFromOne() bool {
 	isUsed := map[*listing.Recording]bool{}
 	for _, r := range s.ours {
-		match := s.matchOf(r)
-		if isUsed[match] {
-			return true
+		for _, p := range s.pairsOf(r.Ref()) {
+			if isUsed[p.theirs] {
+				return true
+			}
+			isUsed[p.theirs] = true
 		}
-		isUsed[match] = match != nil
 	}
 	return false
 }
@@ -374,31 +377,6 @@ func spansChange(r *listing.Recording, others []*listing.Recording) bool {
 	return common.To-common.From <= skew
 }
 
-// partsOf cuts a redundant recording wherever its take may change. The parts may have what the other site lacks.
-func (s *survey) partsOf(redundant *listing.Recording) (parts []*listing.Recording) {
-	cuts := messagesOf(redundant.View.Info().Doubts)
-	for _, r := range s.theirs {
-		q, _ := store.SeqAt(redundant.View, 0, r.From) // The comparison reports an error.
-		beginsWithin := haveOneSession(r, redundant) && r.From > redundant.From+skew && r.From < redundant.To
-		pause := pieceAt(redundant.View, q).Time - pieceAt(redundant.View, q-1).Time
-		hasOnlyJoined := setOf(r.Held).Bounds().First > 1 && 0 <= pause && pause <= skew // Our lines were delivering that take already.
-		if beginsWithin && !hasOnlyJoined {
-			cuts.Add(moldcast.Range{First: q - 1, Next: q + 1})
-		}
-	}
-	for _, r := range cuts.Missing(redundant.Held...) {
-		part := *redundant
-		part.Extent = setOf(intersect([]moldcast.Range{r.Widen()}, setOf(redundant.Held))).Bounds() // A cut includes one message of each side.
-		part.Held = []moldcast.Range{part.Extent}
-		part.CopyOf = fmt.Sprint(originOf(redundant), " from ", part.Extent.First)
-		part.Site = store.ThisSite
-		part.Relayed = withoutUptimes(part.Witnesses())
-		part.Witness = store.Witness{Site: store.ThisSite}
-		parts = append(parts, &part)
-	}
-	return parts
-}
-
 // pairsOf returns the recordings with the same messages as one of ours, or else the nearest one that may have.
 func (s *survey) pairsOf(ref store.Ref) (pairs []pair) {
 	above := compare.Different
@@ -407,12 +385,24 @@ func (s *survey) pairsOf(ref store.Ref) (pairs []pair) {
 			continue
 		}
 		onlyBeginsAlike := pairs != nil && overlap(p.ours, p.theirs) < 0 && skipBetween(pairs[0].theirs, p.theirs) < 0
-		if !onlyBeginsAlike {
+		if !onlyBeginsAlike && !s.isPlacedElsewhere(p) {
 			pairs = append(pairs, p)
 			above = compare.Incomparable
 		}
 	}
 	return pairs
+}
+
+// isPlacedElsewhere reports whether theirs cannot be compared with ours, and has the messages of another of our recordings.
+// An empty recording of the same time keeps that source, which shows that it is a second copy.
+func (s *survey) isPlacedElsewhere(p pair) bool {
+	isEmptyTwin := len(p.ours.Held) == 0 && overlap(p.ours, p.theirs) >= 0
+	if p.IsSameTake() || isEmptyTwin {
+		return false
+	}
+	return slices.ContainsFunc(s.pairs, func(o pair) bool {
+		return o.theirs == p.theirs && o.IsSameTake() && overlap(o.ours, o.theirs) >= 0
+	})
 }
 
 // sourcesOf returns the sources of pairsOf.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -149,7 +148,8 @@ func (c *channelSync) createAll(ctx context.Context) error {
 
 // isSettled is false if two of our recordings are filled from one take, because only the next survey may show that they repeat each other.
 func (c *channelSync) isSettled() bool {
-	return len(c.missing)+len(c.found.redundant) == 0 && !c.found.fillsTwoFromOne()
+	needsSurvey := c.found.fillsTwoFromOne() || slices.ContainsFunc(c.found.ours, c.found.isNeedlessEnd)
+	return len(c.missing)+len(c.found.redundant) == 0 && !needsSurvey
 }
 
 func (c *channelSync) round(ctx context.Context, mayCreate bool) error {
@@ -193,7 +193,7 @@ func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 func (c *channelSync) createMissing() {
 	site, missing := c.site, c.missing
 	if len(missing) == 0 {
-		site = ArchiveSite(c.Archive, c.Archive.Dir())
+		site = c.self()
 		missing = c.found.strayParts()
 	}
 	before := len(c.created)
@@ -305,56 +305,4 @@ func (s *Sync) fill(ctx context.Context, v *store.View, sources []source) error 
 	err := f.runOn(ctx, s.Dial, v, sources)
 	s.Results[v.Ref()] = f.Result.after(s.Results[v.Ref()])
 	return errors.Join(append(f.failures, err)...)
-}
-
-// retire takes a redundant recording out of the verdict, if all its messages are in our other ones.
-func (c *channelSync) retire(ctx context.Context, listed *listing.Recording) error {
-	redundant, takes := listed.View, c.found.takesBeside(listed)
-	messages := redundant.Info().Messages
-	contained, err := countContained(ctx, redundant, takes)
-	if err != nil {
-		return err
-	}
-	w, err := c.Archive.Record(redundant.Ref()) // It cannot grow from here on.
-	if err != nil {
-		return err
-	}
-	defer w.Close()
-	if info := redundant.Info(); contained < max(messages, info.Messages) || info.Fault != "" {
-		return fmt.Errorf("%v mixes or repeats takes, but the other recordings hold only %d of its messages; repair from another source", w.Ref(), contained)
-	}
-	knowsItsEnd := func(take *listing.Recording) bool { return take.View.Extent().Next >= redundant.Extent().Next }
-	if !slices.ContainsFunc(takes, knowsItsEnd) {
-		return fmt.Errorf("%v mixes or repeats takes, but no other recording knows of its last messages; repair from another source", w.Ref())
-	}
-	if err := c.copyUnsequenced(ctx, listed); err != nil {
-		return err
-	}
-	const reason = "it mixes or repeats takes; other recordings now hold all its messages, so it is not judged any more"
-	if err := c.Archive.Audit(store.AuditEntry{Event: store.AuditRepair, Session: w.Ref().String(), By: c.By, Reason: reason}); err != nil {
-		return err
-	}
-	w.MarkRedundant()
-	w.SetCurrent(false) // Version 1.1 must not continue it either.
-	c.Redundant = append(c.Redundant, w.Ref())
-	return w.Close()
-}
-
-// countContained counts the messages of the packets that one of some takes holds too.
-func countContained(ctx context.Context, redundant *store.View, takes []*listing.Recording) (contained uint64, _ error) {
-	for block, err := range redundant.Scan(0).HeldBelow(ctx, math.MaxUint64) {
-		if err != nil {
-			return 0, err
-		}
-		for _, p := range block {
-			holds := func(take *listing.Recording) bool {
-				c, _ := compare.Messages(take.View, p.First, p.Msgs, true) // What cannot be read is not the same.
-				return c.Same == p.Msgs.Len()
-			}
-			if slices.ContainsFunc(takes, holds) {
-				contained += p.Range().Len()
-			}
-		}
-	}
-	return contained, nil
 }

@@ -14,7 +14,7 @@ import (
 // Take numbers are local to an archive, and so are channel names and dates as session names. So only the messages decide.
 //
 // Two takes may begin alike, and a recording may have continued in another take at each of its doubts.
-// So the highest common messages are compared, and also those before each doubt and the lowest ones:
+// So the highest common messages of each run between the doubts are compared, and also the lowest ones:
 //
 //	ours      [==========?=====      =========]      ? is a doubt
 //	theirs        [==============================]
@@ -39,6 +39,13 @@ func (a Agreement) IsSameTake() bool { return a > Incomparable }
 type Match struct {
 	Agreement
 	Equal, Unequal moldcast.Range // the bounds of the compared packets with each result
+
+	equal, unequal moldcast.Set
+}
+
+// IsEqualIn reports whether the two have a common message in a run of either, and none that differs. See listing.Recording.Runs.
+func (m Match) IsEqualIn(run moldcast.Range) bool {
+	return m.equal.Overlaps(run) && !m.unequal.Overlaps(run)
 }
 
 // A Reader passes the packets of some sorted ranges to use. It may leave out those that it lacks, and may add their neighbours.
@@ -57,12 +64,14 @@ func Takes(ctx context.Context, ours, theirs *listing.Recording, read Reader) (m
 	err = read(ctx, samples.Ranges(), func(p moldcast.Piece) error {
 		c, err := Messages(ours.View, p.First, p.Msgs, true)
 		if c.Different > 0 {
-			m.Unequal = m.Unequal.Span(p.Range())
+			m.unequal.Add(p.Range())
 		} else if c.Same > 0 {
-			m.Equal = m.Equal.Span(p.Range())
+			m.equal.Add(p.Range())
 		}
 		return err
 	})
+	m.Equal = m.equal.Bounds()
+	m.Unequal = m.unequal.Bounds()
 	if err == nil && m.Unequal.Empty() {
 		m.Agreement = max(Incomparable, Agreement(min(m.Equal.Next, samples.Bounds().Next)))
 	}
@@ -74,9 +83,9 @@ func samplesOf(x, y *listing.Recording) (samples moldcast.Set) {
 	for _, r := range inY.Missing(x.Held...) {
 		common.Remove(r)
 	}
-	ends := []moldcast.Seq{common.Bounds().First + sampleMessages, ledger.MaxSeq}
-	for _, d := range slices.Concat(x.Doubts, y.Doubts) {
-		ends = append(ends, d.First)
+	ends := []moldcast.Seq{common.Bounds().First + sampleMessages}
+	for _, run := range slices.Concat(x.Runs(), y.Runs()) {
+		ends = append(ends, run.Next)
 	}
 	for _, end := range ends {
 		var last moldcast.Range

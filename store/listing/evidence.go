@@ -113,7 +113,8 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 func (c *collector) cutUnseenBeginning() {
 	r := c.recording
 	before := store.Times{From: r.From - judge.Silence(max(r.Quiet, time.Second)), To: r.From}
-	if hasStartedLate := store.Watched(r.View).Lacks(before); !hasStartedLate {
+	hasStartedLate := store.Watched(r.View).Lacks(before) && !r.IsPart() // The hole before a part is a known loss.
+	if !hasStartedLate {
 		return
 	}
 	held := moldcast.SetOf(r.Held)

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -92,6 +93,12 @@ func (r *Recording) BaseChannel() string {
 	return store.Info{Channel: r.Channel, Feed: r.Feed.Name, Spec: r.Feed.Spec, Unit: r.Feed.Unit}.BaseChannel()
 }
 
+// PartMark follows the origin in the CopyOf of a part, and precedes its first sequence number.
+const PartMark = " from "
+
+// IsPart reports whether a site has split these messages off a mixed recording, and has found no take for them.
+func (r *Recording) IsPart() bool { return strings.Contains(r.CopyOf, PartMark) }
+
 // Missing counts the messages of the extent that are not held.
 func (r *Recording) Missing() uint64 { return r.Extent.Len() - moldcast.CountIn(r.Held, r.Extent) }
 
@@ -103,6 +110,33 @@ func (r *Recording) Declared(seqs moldcast.Range) (bounds moldcast.Range) {
 		}
 	}
 	return bounds
+}
+
+// Runs divides the stored messages wherever the take may change: at both ends of each doubt, and at each hole within one.
+// For example, the messages 1..30 and 50..90 with the doubt 20..60 have the runs 1..20, 21..30, 50..59 and 60..90.
+// A run outside the doubts is of one take, and may have holes.
+func (r *Recording) Runs() (runs []moldcast.Range) {
+	var cuts moldcast.Set // the first message after each
+	for _, d := range r.Doubts {
+		cuts.Add(moldcast.Only(d.First + 1))
+		cuts.Add(moldcast.Only(d.Next - 1))
+	}
+	for _, held := range r.Held {
+		for !held.Empty() {
+			run := moldcast.Only(held.First)
+			if rest, isCut := cuts.Cut(moldcast.Range{First: run.Next, Next: held.Next}); !isCut {
+				run.Next = rest.Next
+			}
+			held.First = run.Next
+			last := len(runs) - 1
+			if last >= 0 && r.Declared(moldcast.Range{First: runs[last].Next - 1, Next: run.First + 1}).Empty() {
+				runs[last].Next = run.Next
+			} else {
+				runs = append(runs, run)
+			}
+		}
+	}
+	return runs
 }
 
 // Offered is All for another site. It leaves out the void and the pruned recordings.

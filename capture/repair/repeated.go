@@ -1,0 +1,81 @@
+package repair
+
+import (
+	"context"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// This file compares our own recordings with each other. A receiver, an import and a repair each see only one
+// source at a time, so any of them may store a message that another recording of the date has already.
+
+// setAsideRepeated leaves each message in one of our recordings, whoever has stored it twice.
+// A recording that may mix takes gives way to one that cannot. Otherwise the older one does, because a capture continues the newer one.
+func (s *survey) setAsideRepeated(ctx context.Context, self Site) error {
+	all := slices.SortedFunc(slices.Values(s.ours), func(a, b *listing.Recording) int { return a.Ref().Compare(b.Ref()) })
+	for i, older := range all {
+		for _, newer := range all[i+1:] {
+			mayMix := len(older.Doubts)+len(newer.Doubts) > 0 && overlap(older, newer) > -newDay
+			mayShare := overlap(older, newer) >= 0 || mayMix
+			isDecided := slices.Contains(s.redundant, older) || slices.Contains(s.redundant, newer)
+			if !haveOneSession(older, newer) || !mayShare || isDecided {
+				continue
+			}
+			p := pair{ours: older, theirs: newer, source: self.open(newer)}
+			if err := p.compare(ctx); err != nil {
+				return err
+			}
+			switch {
+			case p.mustSplit(older):
+				s.setAsideWithCopies(older)
+			case p.mustSplit(newer):
+				s.setAsideWithCopies(newer)
+			case p.IsSameTake() && p.isStoredTwice():
+				s.redundant = append(s.redundant, older)
+			}
+		}
+	}
+	s.remove(slices.Concat(s.refused, s.redundant))
+	return nil
+}
+
+// isStoredTwice reports whether two of our recordings have a common message with one time. Takes that only begin alike have not.
+func (p pair) isStoredTwice() bool {
+	hasOneTime := func(q moldcast.Seq) bool {
+		apart := pieceAt(p.ours.View, q).Time - pieceAt(p.theirs.View, q).Time
+		return -skew <= apart && apart <= skew
+	}
+	return !p.Equal.Empty() && overlap(p.ours, p.theirs) >= 0 && (hasOneTime(p.Equal.First) || hasOneTime(p.Equal.Next-1))
+}
+
+// mayHaveSwitched reports whether the two have an equal message after a different one, and r has a doubt between those.
+// One of the two has then continued in the take of the other. That needs no clock.
+func (p pair) mayHaveSwitched(r *listing.Recording) bool {
+	between := moldcast.Range{First: p.Unequal.First, Next: p.Equal.Next}
+	return !p.Unequal.Empty() && !r.Declared(between).Empty()
+}
+
+// mustSplit reports whether r has messages of the other one of two of our recordings, and further ones beyond a doubt.
+func (p pair) mustSplit(r *listing.Recording) bool {
+	if r.IsPart() && p.IsSameTake() { // A source has joined them again after a split, and would do so after the next one.
+		return false
+	}
+	held := setOf(r.Held).Bounds()
+	below := r.Declared(moldcast.Range{First: held.First, Next: p.Equal.First + 1})
+	above := r.Declared(moldcast.Range{First: p.Equal.Next - 1, Next: held.Next})
+	isUnprovedCopy := !p.Equal.Empty() && r.Declared(p.Equal).Includes(p.Equal) && overlap(p.ours, p.theirs) > skew // It has the times of another clock.
+	isShared := p.isStoredTwice() || isUnprovedCopy
+	return p.mayHaveSwitched(r) || isShared && !below.Span(above).Empty()
+}
+
+// setAsideWithCopies makes one of our recordings redundant. It refuses the same mix at the other site, which would join the parts again.
+func (s *survey) setAsideWithCopies(ours *listing.Recording) {
+	s.redundant = append(s.redundant, ours)
+	for _, p := range s.pairs {
+		if p.ours == ours && p.hasOurDoubts() {
+			s.refused = append(s.refused, p.theirs)
+		}
+	}
+}
