@@ -143,19 +143,20 @@ func (s *site) addFault() {
 }
 
 func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
-	envtest.RepeatFinding(t, 1000, "16")  // Only our mixed recording has the beginning of a take that the peer has joined late.
-	envtest.RepeatFinding(t, 4000, "40")  // With the times of the peer, a healed take overlaps the next one in our old backup.
-	envtest.RepeatFinding(t, 3000, "23")  // Both sites miss a reset, and only one of them begins a new take.
-	envtest.RepeatFinding(t, 7000, "11")  // Some messages exist only within a doubt of the mixed recording.
-	envtest.RepeatFinding(t, 2000, "7")   // We have two copies of a take that the peer doubts.
-	envtest.RepeatFinding(t, 4000, "47")  // The receiver fills a new take from the peer's mixed recording.
-	envtest.RepeatFinding(t, 40000, "56") // It would do so again after each split.
-	envtest.RepeatFinding(t, 18000, "4")  // It fills a hole with the messages of a later take.
-	envtest.RepeatFinding(t, 18000, "26") // An earlier take of the peer fits into the hole before our late join.
-	envtest.RepeatFinding(t, 17000, "43") // The peer's mixed recording has runs of two of our takes.
-	envtest.RepeatFinding(t, 65000, "7")  // Only the heartbeats of the mixed recording show the last loss.
-	envtest.RepeatFinding(t, 20000, "1")  // Our old backup has one take in two pieces.
-	envtest.RepeatFinding(t, 20000, "14") // A full disk refuses a whole take, and the beginning of the next one.
+	envtest.RepeatFinding(t, 1000, "16")   // Only our mixed recording has the beginning of a take that the peer has joined late.
+	envtest.RepeatFinding(t, 4000, "40")   // With the times of the peer, a healed take overlaps the next one in our old backup.
+	envtest.RepeatFinding(t, 3000, "23")   // Both sites miss a reset, and only one of them begins a new take.
+	envtest.RepeatFinding(t, 7000, "11")   // Some messages exist only within a doubt of the mixed recording.
+	envtest.RepeatFinding(t, 2000, "7")    // We have two copies of a take that the peer doubts.
+	envtest.RepeatFinding(t, 4000, "47")   // The receiver fills a new take from the peer's mixed recording.
+	envtest.RepeatFinding(t, 40000, "56")  // It would do so again after each split.
+	envtest.RepeatFinding(t, 18000, "4")   // It fills a hole with the messages of a later take.
+	envtest.RepeatFinding(t, 18000, "26")  // An earlier take of the peer fits into the hole before our late join.
+	envtest.RepeatFinding(t, 17000, "43")  // The peer's mixed recording has runs of two of our takes.
+	envtest.RepeatFinding(t, 65000, "7")   // Only the heartbeats of the mixed recording show the last loss.
+	envtest.RepeatFinding(t, 20000, "1")   // Our old backup has one take in two pieces.
+	envtest.RepeatFinding(t, 20000, "14")  // A full disk refuses a whole take, and the beginning of the next one.
+	envtest.RepeatFinding(t, 132000, "32") // A restart after a reset leaves a conflict at the end of the earlier take.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		p.addChanges()
 		p.isOutOfStep = true

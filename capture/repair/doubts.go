@@ -94,6 +94,7 @@ func (f *filler) isIndependentOf(ctx context.Context, d moldcast.Doubt) bool {
 	if d.Reason != moldcast.Conflict || len(sites) == 0 {
 		return true
 	}
+	d.Range = d.Range.Intersect(f.w.View().Extent()) // A conflict at the end of a take includes a number that no site can have.
 	for _, lastReceived := range sites {
 		isOnlyACopy := func(q moldcast.Seq) bool {
 			seen, _ := lastReceived(ctx, q+1) // An error leaves the doubt.
