@@ -258,7 +258,7 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []
 	hasSwitched := func(p pair) bool {
 		return p.mayHaveSwitched(r) && p.mayHaveSwitched(p.ours) != p.mayHaveSwitched(p.theirs)
 	}
-	if slices.ContainsFunc(pairs, hasSwitched) || joinsTwoTakes(r, pairs) {
+	if slices.ContainsFunc(pairs, hasSwitched) || joinsTwoTakes(r, pairs) || switchesUnseen(pairs) {
 		return true
 	}
 	if theirs := s.takeOf(r); theirs != nil && s.beginsInEarlierTake(ctx, r, theirs) {
@@ -279,6 +279,17 @@ func mayEndInLaterTake(r *listing.Recording, pairs []pair) bool {
 func (p pair) hasOurDoubts() bool {
 	doubted := p.ours.Declared(p.ours.Extent).Intersect(setOf(p.ours.Held).Bounds())
 	return p.IsSameTake() && p.Equal.Includes(doubted) && !p.theirs.Declared(doubted).Empty()
+}
+
+// switchesUnseen reports whether the recording of some pairs leaves one take of the other site, and ends in another.
+// It has no doubt there if that take has continued with exactly the next number, so only these messages show the mix.
+func switchesUnseen(pairs []pair) bool {
+	return slices.ContainsFunc(pairs, func(later pair) bool {
+		q := later.Unequal.First
+		isLeft := func(p pair) bool { return p.IsEqualIn(moldcast.Only(q)) && p.Unequal.First > q }
+		isExplained := later.mayHaveSwitched(later.ours) || later.mayHaveSwitched(later.theirs)
+		return later.Equal.Next > later.Unequal.Next && !isExplained && slices.ContainsFunc(pairs, isLeft)
+	})
 }
 
 // joinsTwoTakes reports whether the other site holds two runs of r in two takes.
