@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/store"
@@ -250,7 +252,8 @@ func restoreAndSeal(t *testing.T, d *Disk) verify.Report {
 	t.Helper()
 	old := d.Reader()
 	defer old.Close()
-	Must(backup.Restore(Ctx, []*store.Archive{old}, "/r", backup.RestoreOptions{Options: bucket.Options{Options: d.Options}}))
+	o := backup.RestoreOptions{Options: bucket.Options{Options: d.Options}, Repairer: repair.ForRestore{Log: slog.New(slog.DiscardHandler)}}
+	Must(backup.Restore(Ctx, []*store.Archive{old}, "/r", o))
 	a := Must(store.OpenWriter("/r", d.Options))
 	defer a.Close()
 	Check(a.Seal(Ctx, nil))
