@@ -19,7 +19,13 @@ type decisions struct {
 func Decisions(a *Archive) ([]AuditEntry, error) {
 	if a.local == nil {
 		entries, _, err := a.backend.AuditLog(history.WithoutRecordings)
-		return slices.DeleteFunc(slices.Clone(entries), func(e AuditEntry) bool { return !e.Event.IsDecision() }), err
+		var found []AuditEntry // A prune calls this for each segment, so the whole log is not copied.
+		for i := range entries {
+			if entries[i].Event.IsDecision() {
+				found = append(found, entries[i])
+			}
+		}
+		return found, err
 	}
 	d := &a.local.decisions
 	d.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path"
 	"slices"
 	"sync"
 
@@ -59,10 +60,10 @@ func (c *catalog) readAudit(l listing) error {
 			logs.pruned[e.File] = true // The prune of a directory names a file, which is no key.
 		}
 	}
-	slices.SortStableFunc(logs.entries, func(a, b store.AuditEntry) int { return a.Time.Compare(b.Time) })
 	if err := c.addCopiedHolds(&logs, entries); err != nil {
 		return err
 	}
+	slices.SortStableFunc(logs.entries, func(a, b store.AuditEntry) int { return a.Time.Compare(b.Time) })
 	applyHolds(logs.holds, entries)
 	logs.held = heldByName(logs.holds)
 	c.logs = logs
@@ -112,7 +113,7 @@ func (c *catalog) readSpans(spans []span, bundled map[string][]byte) ([][]byte, 
 }
 
 // addCopiedHolds adds the holds that only a copy has to the entries of their node. They come
-// last, so only a release on the bucket ends them.
+// last, so only a release on the bucket ends them. The hold of a date joins the entries of all nodes, in which store.DateHolds finds it.
 func (c *catalog) addCopiedHolds(logs *auditLogs, entries map[string][]store.AuditEntry) error {
 	contents, err := c.readSpans(logs.copies, nil)
 	logged := map[string]bool{} // A line has the hash of the one before, so that identifies it.
@@ -121,11 +122,18 @@ func (c *catalog) addCopiedHolds(logs *auditLogs, entries map[string][]store.Aud
 	}
 	for i, s := range logs.copies {
 		for _, e := range holdsIn(contents[i]) {
-			if !logged[e.Prev+string(e.Event)] {
-				entries[s.node] = append(entries[s.node], e)
-				problem := fmt.Sprintf("only this copy has the hold of %s; a piece of the audit log is lost, or its upload is not finished", e.Session)
-				logs.notes = append(logs.notes, store.Fault{File: s.object.Key, Problem: problem})
+			if logged[e.Prev+string(e.Event)] {
+				continue
 			}
+			entries[s.node] = append(entries[s.node], e)
+			name := e.Session
+			if e.Event == history.AuditHoldDate {
+				name = path.Join(e.Channel, e.FirstDate)
+				e.Log = s.node
+				logs.entries = append(logs.entries, e)
+			}
+			problem := fmt.Sprintf("only this copy has the hold of %s; a piece of the audit log is lost, or its upload is not finished", name)
+			logs.notes = append(logs.notes, store.Fault{File: s.object.Key, Problem: problem})
 		}
 	}
 	return err

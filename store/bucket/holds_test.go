@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
@@ -31,6 +32,16 @@ func (n *node) hold(ref store.Ref) error {
 		return err
 	}
 	return UploadHold(Ctx, a.Loaded(ref))
+}
+
+// holdDate holds the date of Day1 on another node, which has not recorded it.
+func holdDate(url string) error {
+	other := newNode(url)
+	Check(other.upload(0, 0))
+	a := Must(Open("/a", other.options()))
+	defer a.Close()
+	date := store.Selection{Days: []store.Day{{Date: Stamp(1).Time().UTC().Format(time.DateOnly)}}}
+	return errors.Join(store.HoldDates(a, date, "case 17", "me"), UploadLog(Ctx, a))
 }
 
 // log adds lines to the audit log, and does not upload them.
@@ -270,6 +281,7 @@ func TestARunningPruneSeesANewHold(t *testing.T) {
 	for prefix, hold := range map[string]func(*node) error{
 		"node":   func(n *node) error { return n.hold(Day1) },
 		"bucket": func(n *node) error { return openURL(t, n.url, Options{}).Hold(Day1, "case 17", "me") },
+		"date":   func(n *node) error { return holdDate(n.url) },
 		"copy": func(n *node) error {
 			err := n.hold(Day1)
 			for _, o := range s.Objects(s3test.Plain, ".log") {

@@ -73,8 +73,8 @@ func (l *nodeLog) gaps() (gaps []gap) {
 
 func (l *nodeLog) idInBucket(id string) string { return history.HashOf([]byte(l.node + id)) }
 
-// holdsIn returns the holds among some lines of a log.
+// holdsIn returns the holds of recordings and of dates among some lines of a log.
 func holdsIn(lines []byte) []store.AuditEntry {
 	entries := history.Parse[store.AuditEntry](lines, new(history.Chain))
-	return slices.DeleteFunc(entries, func(e store.AuditEntry) bool { return e.Event != history.AuditHold })
+	return slices.DeleteFunc(entries, func(e store.AuditEntry) bool { return e.Event != history.AuditHold && e.Event != history.AuditHoldDate })
 }

@@ -130,7 +130,7 @@ func newPruner(a *store.Archive, r Rules, dryRun bool, by string) *pruner {
 	}
 	return &pruner{
 		Report:  Report{DryRun: dryRun, Items: []Item{}, Snapshots: []Item{}, Locked: []Item{}, Held: []string{}, Unreadable: []string{}},
-		archive: a, rules: r, by: by, prunable: map[*store.View]*remainder{}, horizon: math.MaxUint64,
+		archive: a, rules: r, by: by, prunable: map[*store.View]*remainder{}, horizon: math.MaxUint64, decided: -1,
 	}
 }
 
@@ -143,8 +143,7 @@ func (p *pruner) prune(ctx context.Context, isWanted func(*store.Outline) bool) 
 	if !p.DryRun {
 		holdErr = store.PlaceDueHolds(p.archive, all.Views)
 	}
-	p.due, err = store.DueHolds(p.archive, all.Views)
-	if err != nil {
+	if err := p.readDueHolds(); err != nil {
 		return p.Report, err
 	}
 	err = p.run(ctx, all)
@@ -165,6 +164,7 @@ type pruner struct {
 	lostEnd  *store.Fault                // see findLostEnd
 	horizon  uint64                      // the lowest number of a local segment that is not loaded
 	due      map[*store.View]*store.Hold // the holds that are not placed yet
+	decided  int                         // the number of store.Decisions that due is based on, or -1
 	surveyed []*store.View
 	prunable map[*store.View]*remainder // the recordings that are not protected
 }
@@ -341,9 +341,27 @@ func (p *pruner) protected(v *store.View) bool {
 	return true
 }
 
+// readDueHolds also finds the hold of a date that is placed during the prune. Its node may not have the recordings that it covers.
+func (p *pruner) readDueHolds() error {
+	decisions, err := store.Decisions(p.archive)
+	if err != nil || len(decisions) == p.decided {
+		return err
+	}
+	due, err := store.DueHolds(p.archive, p.archive.Views())
+	if err != nil {
+		return err
+	}
+	p.due = due
+	p.decided = len(decisions)
+	return nil
+}
+
 // change runs fn, unless another process has placed a hold meanwhile.
 func (p *pruner) change(v *store.View, fn func(*store.Change) error) error {
 	return v.Change(func(c *store.Change) error {
+		if err := p.readDueHolds(); err != nil {
+			return err
+		}
 		if p.protected(v) {
 			return nil
 		}
