@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -173,4 +174,91 @@ func TestARestoreLeavesACaptureOnItsDiskTwiceTheReserve(t *testing.T) {
 	d.Options.FS = sizedFS{d.Options.FS, bytesBelow(d, "/") + 2*reserve}
 	_, err := restoreWith(d, RestoreOptions{}, "/r", "/a")
 	Equal(t, fmt.Sprint(err), errors.Is(err, store.ErrDiskFull), true)
+}
+
+func TestTheHoldOfAnEmptyDateSurvivesTheLossOfItsPiece(t *testing.T) {
+	server := startBucket(t)
+	for i, held := range []string{"/a", bucketURL + "/1"} {
+		d, url := NewDisk(), fmt.Sprint(bucketURL, "/", i)
+		addSegment(d, 1, 101)
+		Check(upload(d, url, 0))
+		datesIn := func(name string) []store.DateHold {
+			a := Must(bucket.Open(name, bucket.Options{Options: d.Options}))
+			defer a.Close()
+			return Must(store.DateHolds(a))
+		}
+		a := Must(bucket.Open(held, bucket.Options{Options: d.Options}))
+		Check(store.HoldDates(a, store.Selection{Days: []store.Day{{Date: "2001-02-03"}}}, "case 8", "test"))
+		Check(errors.Join(a.Close(), upload(d, url, 0)))
+		restore(d, "/before", url)
+		for _, o := range server.Objects(s3test.Plain, ".log") {
+			if strings.Contains(string(server.Read(s3test.Plain, o.Key)), "case 8") {
+				server.Remove(s3test.Plain, o.Key)
+			}
+		}
+		restore(d, "/after", url)
+		Equal(t, held+": before, after, in the bucket", []int{len(datesIn("/before")), len(datesIn("/after")), len(datesIn(url))}, "[1 1 1]")
+
+		a = Must(bucket.Open(url, bucket.Options{Options: d.Options}))
+		Check(errors.Join(store.ReleaseDate(a, store.DateHold{Date: "2001-02-03"}, "closed", "test"), a.Close()))
+		Equal(t, held+": after a release", len(datesIn(url)), 0)
+	}
+}
+
+// The clone releases and prunes what both have had. Then it records the same take, or another one.
+func TestARunningCloneTakesNothingFromARestore(t *testing.T) {
+	startBucket(t)
+	for content, want := range map[store.Ref]int{Day1: 200, Day2: 300} {
+		d, url := NewDisk(), fmt.Sprint(bucketURL, "/", want)
+		addSegment(d, 1, 101)
+		Check(record(d, func(a *store.Archive) { Check(a.Hold(Day1, "case 7", "test")) }))
+		Must(run(d, "/a", "/b"))
+		clone := d.Crash(100)
+		addSegment(d, 101, 201)
+		Check(errors.Join(upload(d, url, 0), d.RemoveAll("/a")))
+		Check(record(clone, func(a *store.Archive) { Check(a.Release(Day1, "a clone", "test")) }))
+		pruneAll(clone, "/a")
+		addAs(clone, Day1, content, 101)
+		Check(upload(clone, url, 0))
+
+		r := restore(d, "/a", "/b", url)
+		Equal(t, "all messages, ours", []any{r.Messages, messagesIn(t, d, "/a", Day1)}, []any{want, "[1..200]"})
+		Equal(t, "on hold", Must(d.Reader().View(Day1)).Info().Hold != nil, true)
+		for _, node := range []*Disk{clone, d} {
+			id := Must(node.Reader().ID())
+			addAs(node, Day2, Day2, 1)
+			Check(upload(node, url, 0))
+			Equal(t, "ID after the next upload", Must(node.Reader().ID()), id)
+		}
+	}
+}
+
+// Only a read shows that the bucket has lost a moved segment, so a Sync does not know of that damage at first.
+func TestASegmentThatTheBucketHasLostIsFetchedIntoItsRecording(t *testing.T) {
+	server, d := startBucket(t), NewDisk()
+	addSegment(d, 1, 101)
+	Check(d.Rename("/a", "/peer"))
+	addSegment(d, 1, 101)
+	Check(upload(d, bucketURL, time.Nanosecond))
+	server.Remove(s3test.Plain, server.Objects(s3test.Plain, ".sst")[0].Key)
+	a, peer := Must(bucket.OpenWriter("/a", bucket.Options{Options: d.Options})), Must(store.Open("/peer", d.Options))
+	Check(repair.ForRestore{Log: slog.New(slog.DiscardHandler)}.Sync(Ctx, a, Must(peer.View(Day1))))
+	Equal(t, "recordings", len(a.Views()), 1)
+	Check(errors.Join(a.Close(), peer.Close()))
+	Equal(t, "messages", messagesIn(t, d, "/a", Day1), "[1..100]")
+}
+
+// The files of the first history fit, and the rest of the other one does not.
+func TestTheRestOfAnotherHistoryLeavesTheReserve(t *testing.T) {
+	const reserve = 4 << 20
+	d := NewDisk()
+	addSegment(d, 1, 101)
+	Must(run(d, "/a", "/old"))
+	addSegment(d, 101, 20_001)
+	Must(run(d, "/a", "/b"))
+	goBack(d)
+	d.Options.MinFree = reserve
+	d.Options.FS = sizedFS{d.Options.FS, bytesBelow(d, "/") + 2*reserve + bytesBelow(d, "/b")*3/4}
+	_, err := restoreWith(d, RestoreOptions{Repairer: failingRepairer{}}, "/r", "/a", "/b")
+	Equal(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "cannot be added: the disk is full: the copy in /r would leave"), true)
 }

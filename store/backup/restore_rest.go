@@ -26,6 +26,9 @@ func (m merge) keepRest(ctx context.Context, x addition, takes []*store.View) er
 	if len(rest) == 0 {
 		return nil
 	}
+	if err := m.to.room.check(bytesOf(x.theirs, rest)); err != nil {
+		return err
+	}
 	w, err := m.result.RecordNew(x.theirs.Ref().Channel, x.theirs.Ref().Session)
 	if err != nil {
 		return err
@@ -42,6 +45,17 @@ func (m merge) keepRest(ctx context.Context, x addition, takes []*store.View) er
 		m.addFault(w.Ref(), w.Ref().Dir(), w.View().Extent(), reason+", with a doubt")
 	}
 	return m.result.Audit(store.AuditEntry{Event: store.AuditRepair, Session: w.Ref().String(), By: m.By, Messages: w.View().Info().Messages, Reason: shortened(reason)})
+}
+
+// bytesOf estimates the size of some messages by the files that have them.
+func bytesOf(v *store.View, ranges []moldcast.Range) (bytes int) {
+	wanted := moldcast.SetOf(ranges)
+	for f := range v.Files() {
+		if wanted.Overlaps(f.Bounds.Seqs()) {
+			bytes += int(f.Size)
+		}
+	}
+	return bytes
 }
 
 // known returns the numbers of theirs for which ours accounts: by equal messages, by the same holes, or by a prune.

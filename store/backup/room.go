@@ -50,6 +50,12 @@ func (r *room) take(bytes int) error {
 	return nil
 }
 
+// check is take for the writer of an archive, whose earlier bytes the room has not counted.
+func (r *room) check(bytes int) error {
+	r.allowed = 0
+	return r.take(bytes)
+}
+
 // Write takes room for bytes that are about to be written.
 func (r *room) Write(p []byte) (int, error) {
 	if err := r.take(len(p)); err != nil {

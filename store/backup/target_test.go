@@ -25,7 +25,11 @@ func TestOnlyTheLastFolderIsCreated(t *testing.T) {
 }
 
 func bytesBelow(fs vfs.FS, name string) (bytes uint64) {
-	if info := Must(fs.Stat(name)); !info.IsDir() {
+	info, err := fs.Stat(name)
+	if err != nil {
+		return 0 // A writer has just renamed it.
+	}
+	if !info.IsDir() {
 		return uint64(info.Size())
 	}
 	for _, base := range Must(fs.List(name)) {
