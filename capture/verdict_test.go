@@ -57,6 +57,8 @@ func (d *day) recover() {
 func TestCompleteMeansAllThatOneSenderSent(t *testing.T) {
 	t.Parallel()
 	envtest.RepeatFinding(t, 83000000, "622")
+	envtest.RepeatFinding(t, 5000, "624") // Only the empty folder of the recording shows that a journal has existed.
+	envtest.RepeatFinding(t, 5000, "778") // The audit log is lost too.
 	seen := map[store.Verdict]int{}
 	for seed := range uint64(envtest.Scaled(1000, 10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -3,6 +3,7 @@ package store
 import (
 	"encoding/hex"
 	"fmt"
+	"slices"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
@@ -69,14 +70,20 @@ func (d *directory) newIdentity() (identity.Identity, error) {
 	if err != nil {
 		return id, err
 	}
-	entry := AuditEntry{Event: history.AuditCreated}
-	if id.LastJournal > 0 { // After a full disk, a new archive may have recordings, but no journal.
+	if id.LastJournal == 0 {
+		if err := d.appendLine(disk.AuditFile, a.stamped(AuditEntry{Event: history.AuditCreated})); err != nil {
+			return id, err
+		}
+	}
+	// After a full disk, a new archive may have open recordings, but no journal. Any other recording may have lost its journal.
+	hasEarlierRecording := slices.ContainsFunc(a.Views(), func(v *View) bool { return !v.Activity().Writing })
+	if id.LastJournal > 0 || hasEarlierRecording {
 		const reason = "the file was damaged or missing; it was replaced, and the archive has a new ID"
 		a.opts.Log.Warn(reason, "file", d.disk.Path(disk.IdentityFile))
-		entry = AuditEntry{Event: history.AuditDamage, File: disk.IdentityFile, Reason: reason}
-	}
-	if err := d.appendLine(disk.AuditFile, a.stamped(entry)); err != nil {
-		return id, err
+		entry := AuditEntry{Event: history.AuditDamage, File: disk.IdentityFile, Reason: reason}
+		if err := d.appendLine(disk.AuditFile, a.stamped(entry)); err != nil {
+			return id, err
+		}
 	}
 	return id, identity.Write(d.disk, id)
 }

@@ -2,6 +2,7 @@ package store_test
 
 import (
 	"errors"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -25,6 +26,7 @@ func TestAnArchiveThatBeginsOnAFullDiskHasItsFirstLine(t *testing.T) {
 		entries, _, err := a.AuditLog()
 		Check(errors.Join(err, a.Close()))
 		Equal(t, "first line", entries[0].Event, history.AuditCreated)
+		Equal(t, "has damage", slices.ContainsFunc(entries, func(e store.AuditEntry) bool { return e.Event == history.AuditDamage }), false)
 		Equal(t, "verdict", d.Verify().Verdict, store.Intact)
 	}
 }
