@@ -239,7 +239,10 @@ func (s *site) restartWithSetBack() (from, to int) {
 }
 
 func TestAClockThatIsSetBackHidesNoSession(t *testing.T) {
-	envtest.RepeatFinding(t, 5000, "105") // Only a message in the middle of the take shows the step.
+	envtest.RepeatFinding(t, 5000, "105")   // Only a message in the middle of the take shows the step.
+	envtest.RepeatFinding(t, 5000, "9")     // By our slow clock, the last stored end lies just before the open.
+	envtest.RepeatFinding(t, 132000, "90")  // The same happens with an orderly stop.
+	envtest.RepeatFinding(t, 131000, "105") // The same happens without a peer.
 	eachPlant(t, envtest.Scaled(150, 6), func(p *plant) {
 		ours, peer := p.sites[0], p.sites[1]
 		from, to := ours.restartWithSetBack()
@@ -249,6 +252,7 @@ func TestAClockThatIsSetBackHidesNoSession(t *testing.T) {
 		if p.rng.IntN(4) == 0 { // A constant offset must not hide the outage either.
 			ours.setBack.second = 0
 			ours.ahead *= 2
+			p.story = append(p.story, fmt.Sprint("instead of that step, the clock is always ahead by ", ours.clockAhead()))
 		}
 		p.changes = []int{from, to + 1} // A whole session lies within the outage.
 		p.isOutOfStep = true

@@ -58,11 +58,14 @@ func (d *day) unexplained(gap, part Times) []Times {
 	beginsSession := after.Seqs.First == 1 && after.seen.From <= d.judged().To+after.silence()
 	isPruned := slices.ContainsFunc(d.Takes, func(t Take) bool { return t.InHours && len(t.Pruned) > 0 })
 
+	// The last packets before a stop may not be stored. So an earlier take may have reached the hours, unless it was overdue at the open.
+	beginsDay := beginsSession && gap.From <= max(d.Hours.From-before.silence(), 0)
+
 	// After a long silence, a fetched message 1 shows that the lines were cut. They may have missed more.
 	isRestart := beginsSession && (after.lowest == 1 || gap.To-gap.From <= after.silence())
 	followsEnd := before.HasEnded && after.Seqs.First <= 1
 	switch {
-	case gap.From <= d.Hours.From && (beginsSession || isPruned):
+	case beginsDay, isPruned && gap.From <= d.Hours.From:
 		return nil // The venue may have begun after the open, or retention has deleted the proof.
 	case d.IsRunning && gap.To == Forever && d.Now-gap.From <= before.silence():
 		return nil // The next packet is not overdue yet.
