@@ -52,7 +52,7 @@ import (
 var ErrSameArchive = errors.New("this is the archive to repair; want another one")
 
 // A Job repairs one recording. Call Select, add the sources in the order of their
-// use, and call Run and Close. Only Accept, Silent and Synced are optional.
+// use, and call Run and Close. Only Accept, Silent, Synced and KeepsOpen are optional.
 type Job struct {
 	By  string // the user, for the audit log
 	Log *slog.Logger
@@ -78,6 +78,9 @@ type Job struct {
 
 	// Open opens a source that is an archive.
 	Open func(name string) (*store.Archive, error)
+
+	// KeepsOpen leaves it to the caller to close the archive and the sources of Open. The next job then need not read their audit logs again.
+	KeepsOpen bool
 
 	ours     *store.View
 	oursDir  string
@@ -221,11 +224,18 @@ func (j *Job) Close() {
 		src.Close()
 	}
 	for _, a := range j.opened {
-		a.Close() // It was only read.
+		_ = j.release(a) // It was only read.
 	}
 }
 
-// Run repairs the recording in a, which is opened for writing, and closes a. It
+func (j *Job) release(a *store.Archive) error {
+	if j.KeepsOpen {
+		return a.Err()
+	}
+	return a.Close()
+}
+
+// Run repairs the recording in a, which is opened for writing, and closes a unless KeepsOpen is set. It
 // fails if holes, faults or open doubts remain. The report is nil if the repair could not begin.
 // What was filled before an error or an interruption is kept.
 func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
@@ -236,7 +246,7 @@ func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
 			err = uploadErr
 		}
 	}
-	closeErr := a.Close()
+	closeErr := j.release(a)
 	if err == nil {
 		err = closeErr
 	}

@@ -31,8 +31,9 @@ type repairCommand struct {
 	isOneOfMany bool     // A source then need not suit each recording.
 	silent      []string // see repair.Job.Silent
 	synced      map[store.Ref]repair.Result
-	hasReached  bool  // any source, for any recording
-	leftOut     error // of the last syncDays; see repair.ErrLeftOut
+	hasReached  bool         // any source, for any recording
+	leftOut     error        // of the last syncDays; see repair.ErrLeftOut
+	day         *dayArchives // nil unless a date of a directory is repaired
 }
 
 func newRepairCommand(e *env) command {
@@ -68,6 +69,10 @@ moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`
 }
 
 func (c *repairCommand) run(ctx context.Context, names []string) error {
+	if slices.ContainsFunc(names, store.MeansDate) && !c.cfg.InBucket() {
+		c.day = &dayArchives{env: c.env, readers: map[string]*store.Archive{}}
+		defer c.day.close()
+	}
 	if err := c.syncDays(ctx, names); err != nil {
 		return err
 	}
@@ -83,7 +88,7 @@ func (c *repairCommand) run(ctx context.Context, names []string) error {
 	c.isOneOfMany = len(refs) > 1
 	hasWorked := true
 	failure := forEach(ctx, c.env, refs, func(ref store.Ref) error {
-		report, err := c.repair(ctx, ref.Exact())
+		report, err := c.repair(ctx, ref)
 		hasWorked = hasWorked && (err == nil || report != nil && report.HasWorked())
 		if report == nil {
 			return err
@@ -118,7 +123,7 @@ func (c *repairCommand) fetchLeftOut(ctx context.Context, names []string) error 
 		if c.synced[ref].Messages == 0 {
 			continue
 		}
-		report, err := c.repair(ctx, ref.Exact())
+		report, err := c.repair(ctx, ref)
 		if report == nil {
 			return err
 		}
@@ -158,10 +163,11 @@ func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 		c.remarkf("moldtape: a repair of a bucket adds no missed session; for those, repair the archive of a node")
 		return nil
 	}
-	a, err := c.openBatch()
+	a, err := c.day.write()
 	if err != nil {
 		return err
 	}
+	defer c.day.close() // A repair may mend the audit log, which an open archive would not notice.
 	s := repair.NewSync(a, who(), c.log)
 	c.synced = s.Results
 	for _, from := range c.From {
@@ -183,11 +189,10 @@ func (c *repairCommand) syncDays(ctx context.Context, names []string) error {
 // syncFrom does nothing for a request server, which has no list.
 func (c *repairCommand) syncFrom(ctx context.Context, s *repair.Sync, from string, selected store.Selection) error {
 	if isArchive(from) {
-		theirs, err := bucket.Open(from, c.readOptions(nil))
+		theirs, err := c.day.read(from)
 		if err != nil {
 			return err
 		}
-		defer theirs.Close()
 		return s.Days(ctx, repair.ArchiveSite(theirs, theirs.Dir()), selected)
 	}
 	peer, isStream, err := c.peerOf(from)
@@ -212,26 +217,54 @@ func (c *repairCommand) peerOf(from string) (_ receiver.Config, isStream bool, e
 }
 
 // repair repairs one recording, and prints nothing. The report is nil if the repair could not begin.
-func (c *repairCommand) repair(ctx context.Context, name string) (*repair.Report, error) {
+func (c *repairCommand) repair(ctx context.Context, ref store.Ref) (*repair.Report, error) {
 	job := &repair.Job{By: who(), Log: c.log, Hurry: c.hurry, Progress: c.progress, Upload: c.upload, Silent: c.silent}
 	job.Accept = strings.TrimSpace(string(c.Reason)) // Only --accept has one.
+	defer job.Close()
+	run := c.repairAlone
+	if c.day != nil {
+		run = c.repairInDay
+	}
+	report, err := run(ctx, job, ref)
+	c.hasReached = c.hasReached || job.HasReached()
+	return report, err
+}
+
+// repairInDay shares the open archives with the next recording, unless a file has failed or was replaced.
+func (c *repairCommand) repairInDay(ctx context.Context, job *repair.Job, ref store.Ref) (*repair.Report, error) {
+	job.KeepsOpen = true
+	job.Open = c.day.read
+	reader, err := c.day.read(c.cfg.ArchiveName())
+	if err != nil {
+		return nil, err
+	}
+	if err := c.prepare(ctx, job, reader, ref); err != nil {
+		return nil, err
+	}
+	writer, err := c.day.write()
+	if err != nil {
+		return nil, err
+	}
+	report, err := job.Run(ctx, writer)
+	if report == nil || writer.Err() != nil || len(report.AuditLog)+len(report.Segments) > 0 {
+		c.day.close()
+	}
+	return report, err
+}
+
+func (c *repairCommand) repairAlone(ctx context.Context, job *repair.Job, ref store.Ref) (*repair.Report, error) {
 	reading := c.storeOptions(store.Options{})
 	reading.Interrupt = ctx
 	job.Open = func(name string) (*store.Archive, error) { return bucket.Open(name, reading) }
-	defer job.Close()
 	// The archive is only read at first, so that a wrong --archive creates nothing.
 	var ours *store.View
-	err := c.withRecording(name, func(a *store.Archive, ref store.Ref) error {
+	err := c.withRecording(ref.Exact(), func(a *store.Archive, ref store.Ref) error {
 		ours = a.Loaded(ref)
-		job.Synced = c.synced[ref]
 		// A source may have another date as its name. And only without names does a bucket show each damaged piece of its logs.
 		if !feed.IsDated(ours.Feed()) && !c.Accept {
 			reading.Names = []string{ref.Session.String()}
 		}
-		if err := job.Select(a, ref); err != nil {
-			return err
-		}
-		return c.addSources(ctx, job, ours)
+		return c.prepare(ctx, job, a, ref)
 	})
 	if err != nil {
 		return nil, err
@@ -244,13 +277,16 @@ func (c *repairCommand) repair(ctx context.Context, name string) (*repair.Report
 	if c.cfg.InBucket() { // Nothing is kept, so a failure needs no advice.
 		job.Upload = func(ctx context.Context, a *store.Archive) error { return bucket.Upload(ctx, a, nil) }
 	}
-	report, err := job.Run(ctx, a)
-	c.hasReached = c.hasReached || job.HasReached()
-	return report, err
+	return job.Run(ctx, a)
 }
 
-// addSources leaves out a source that cannot serve a recording, if there are other sources or recordings.
-func (c *repairCommand) addSources(ctx context.Context, job *repair.Job, ours *store.View) error {
+// prepare selects the recording and its sources. It leaves out a source that cannot serve a recording, if there are other sources or recordings.
+func (c *repairCommand) prepare(ctx context.Context, job *repair.Job, a *store.Archive, ref store.Ref) error {
+	job.Synced = c.synced[ref]
+	if err := job.Select(a, ref); err != nil {
+		return err
+	}
+	ours := a.Loaded(ref)
 	hasOthers := c.isOneOfMany || len(c.From) > 1
 	for _, from := range c.From {
 		err := c.addSource(ctx, job, from, ours.Feed().Name)
