@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/moldcast"
@@ -13,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 )
@@ -180,22 +182,37 @@ func (r *repairing) JoinAt(first moldcast.Seq, _ *nothing) error {
 	})
 }
 
-// Reload returns when the recordings of the session are closed.
+// Reload returns when the recordings of the session are closed. It waits for a moment at which no packet
+// is undecided. If it finds none, the lines may begin a needless take, which a later repair joins.
 func (r *repairing) Reload(s remote.Session, _ *nothing) error {
+	const attempts, pause = 50, 100 * time.Millisecond
 	r.awaitTurn()
+	for range attempts {
+		if r.tryReload(arbiter.ID{Session: s.Name, Unit: s.Unit}) {
+			return nil
+		}
+		if mcast.Sleep(r.ctx, pause) != nil {
+			break
+		}
+	}
+	return remote.ErrNotOpen
+}
+
+func (r *repairing) tryReload(id arbiter.ID) bool {
 	c := r.channel
 	var closing []*recording
+	var isClosed bool
 	hasRun := c.receiver.Do(r.ctx, func() {
-		c.receiver.Arbiter.Reload(arbiter.ID{Session: s.Name, Unit: s.Unit})
+		isClosed = c.receiver.Arbiter.Reload(id)
 		closing = slices.Clone(c.sink.closed)
 	})
 	if !hasRun {
-		return remote.ErrNotOpen
+		return false
 	}
 	for _, closed := range closing {
 		<-closed.released
 	}
-	return nil
+	return isClosed
 }
 
 func (r *repairing) Flush(bool, *nothing) error { return r.archive.Flush(r.ctx) }

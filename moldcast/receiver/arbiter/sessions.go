@@ -71,14 +71,19 @@ func (a *Arbiter) LastPackets(yield func(ID, moldcast.Instant) bool) {
 	}
 }
 
-// Reload closes the takes of a session, so that its next packet loads them again.
-func (a *Arbiter) Reload(id ID) {
+// Reload closes the takes of a session, so that its next packet loads them again. It does nothing and returns
+// false while packets wait for a decision, because a forced one would reject the first packets after a reset as stray ones.
+func (a *Arbiter) Reload(id ID) bool {
 	if a.channel.Feed.Dated() {
 		id.Session = moldcast.Session{}
 	}
 	if s := a.find(id); s != nil {
+		if s.isUndecided() {
+			return false
+		}
 		s.close()
 	}
+	return true
 }
 
 // Wants reports whether Config.Sessions accepts a name.
