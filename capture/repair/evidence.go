@@ -70,8 +70,7 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 	if !f.isSameTake {
 		return nil
 	}
-	isPeer := theirs.View == nil
-	if known := min(ours.Extent.First, theirs.Extent.First); f.beginning.IsOptional && isPeer && known > v.Extent().First {
+	if known := min(ours.Extent.First, theirs.Extent.First); f.mayHaveJoinedLate() && known > v.Extent().First {
 		f.w.JoinAt(known)
 	}
 	var news []store.Witness
@@ -92,6 +91,15 @@ func (f *filler) adoptEvidence(ctx context.Context) error {
 		f.addWitness(w)
 	}
 	return nil
+}
+
+// mayHaveJoinedLate reports whether the hole before the first packet of both sites may exist only because our receiver has hoped for the peer.
+// In a copy, that hole is a loss of its source, or of the recording that it replaces.
+func (f *filler) mayHaveJoinedLate() bool {
+	ours, theirs := f.pair.ours, f.pair.theirs
+	isPeer := theirs.View == nil
+	mayHaveRefusedIt := listing.RefusedTime(f.w.View()) != 0 && ours.From < theirs.From
+	return f.beginning.IsOptional && isPeer && ours.CopyOf == "" && !mayHaveRefusedIt
 }
 
 // validPart returns the evidence of one site that holds for our recording.

@@ -26,7 +26,10 @@ func (f *filler) verifySource(ctx context.Context) error {
 			return err
 		}
 	}
-	archive.Doubts = slices.Concat(archive.Doubts, listing.Describe(archive.View).Doubts)
+	isSoundPart := archive.Site == store.ThisSite && archive.View.Info().Fault == "" // partsOf has narrowed its doubts.
+	if !isSoundPart {
+		archive.Doubts = slices.Concat(archive.Doubts, listing.Describe(archive.View).Doubts)
+	}
 	return nil
 }
 

@@ -1,11 +1,14 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/listing"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // This file compares our own recordings with each other. A receiver, an import and a repair each see only one
@@ -18,7 +21,7 @@ func (s *survey) setAsideRepeated(ctx context.Context, self Site) error {
 	for i, older := range all {
 		for _, newer := range all[i+1:] {
 			mayMix := len(older.Doubts)+len(newer.Doubts) > 0 && overlap(older, newer) > -newDay
-			mayShare := overlap(older, newer) >= 0 || mayMix
+			mayShare := overlap(older, newer) >= -verify.LongestChange || mayMix
 			isDecided := slices.Contains(s.redundant, older) || slices.Contains(s.redundant, newer)
 			if !haveOneSession(older, newer) || !mayShare || isDecided {
 				continue
@@ -32,7 +35,7 @@ func (s *survey) setAsideRepeated(ctx context.Context, self Site) error {
 				s.setAsideWithCopies(older)
 			case p.mustSplit(newer):
 				s.setAsideWithCopies(newer)
-			case p.IsSameTake() && p.isStoredTwice():
+			case p.IsSameTake() && (p.isStoredTwice() || s.differOnlyInClock(p)):
 				s.redundant = append(s.redundant, older)
 			}
 		}
@@ -44,10 +47,58 @@ func (s *survey) setAsideRepeated(ctx context.Context, self Site) error {
 // isStoredTwice reports whether two of our recordings have a common message with one time. Takes that only begin alike have not.
 func (p pair) isStoredTwice() bool {
 	hasOneTime := func(q moldcast.Seq) bool {
-		apart := pieceAt(p.ours.View, q).Time - pieceAt(p.theirs.View, q).Time
-		return -skew <= apart && apart <= skew
+		return haveOneTime(pieceAt(p.ours.View, q).Time, pieceAt(p.theirs.View, q).Time)
 	}
 	return !p.Equal.Empty() && overlap(p.ours, p.theirs) >= 0 && (hasOneTime(p.Equal.First) || hasOneTime(p.Equal.Next-1))
+}
+
+// differOnlyInClock reports whether two recordings with equal messages are one take, for which two sites have different
+// times. A lagging line or a wrong clock causes that. Takes that only begin alike look the same, but then
+// the first one has an end, or a site has seen the numbers go back. Each site is judged by its own clock alone.
+func (s *survey) differOnlyInClock(p pair) bool {
+	endsBefore := func(a, b *listing.Recording) bool { return a.End != 0 && a.End < b.Extent.Next }
+	if endsBefore(p.ours, p.theirs) || endsBefore(p.theirs, p.ours) || overlap(p.ours, p.theirs) < -verify.LongestChange {
+		return false
+	}
+	hasCommonPacket := func(r *listing.Recording) bool {
+		return slices.ContainsFunc(s.packetsOf(r), func(seen sitePacket) bool { return p.Equal.Overlaps(seen.Seqs()) })
+	}
+	return hasCommonPacket(p.ours) && hasCommonPacket(p.theirs) && !s.showsReset(p)
+}
+
+// showsReset reports whether any site has seen the numbers go back between the two recordings.
+func (s *survey) showsReset(p pair) bool {
+	theirs := s.packetsOf(p.theirs)
+	return slices.ContainsFunc(s.packetsOf(p.ours), func(seen sitePacket) bool { return slices.ContainsFunc(theirs, seen.isOfOtherTake) })
+}
+
+// A sitePacket is a packet with the site whose clock has timed it.
+type sitePacket struct {
+	store.Sighting
+	site string
+}
+
+// isOfOtherTake reports whether one site has received both packets, and the numbers go back between them.
+func (a sitePacket) isOfOtherTake(b sitePacket) bool {
+	if b.Time < a.Time {
+		a, b = b, a
+	}
+	return a.site == b.site && a.Time != b.Time && b.First < a.Next
+}
+
+// packetsOf returns the listed packets of a recording, and those of its best match at the other site.
+func (s *survey) packetsOf(r *listing.Recording) (packets []sitePacket) {
+	witnesses := r.Witnesses()
+	isMatch := func(p pair) bool { return p.has(r) && p.IsSameTake() && overlap(p.ours, p.theirs) >= 0 }
+	if i := slices.IndexFunc(s.pairs, isMatch); i >= 0 {
+		witnesses = slices.Concat(s.pairs[i].ours.Witnesses(), s.pairs[i].theirs.Witnesses())
+	}
+	for _, w := range witnesses {
+		for _, seen := range w.Packets {
+			packets = append(packets, sitePacket{seen, cmp.Or(w.Site, store.ThisSite)}) // An unknown clock may be ours.
+		}
+	}
+	return packets
 }
 
 // mayHaveSwitched reports whether the two have an equal message after a different one, and r has a doubt between those.

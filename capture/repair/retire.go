@@ -2,12 +2,13 @@ package repair
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/listing"
@@ -22,8 +23,12 @@ import (
 //	4. within a doubt: the take of its neighbour, or else a new recording
 
 // partsOf cuts a redundant recording wherever its take may change. The parts may have what the other site lacks.
-func (s *survey) partsOf(redundant *listing.Recording) (parts []*listing.Recording) {
-	cuts := messagesOf(redundant.View.Info().Doubts)
+func (s *survey) partsOf(ctx context.Context, listed *listing.Recording) (parts []*listing.Recording) {
+	redundant := withNarrowDoubts(ctx, listed, listed.Doubts...)
+	var cuts moldcast.Set
+	for _, d := range redundant.View.Info().Doubts {
+		cuts.Add(narrow(ctx, redundant.View, d.Range))
+	}
 	for _, r := range s.theirs {
 		q, _ := store.SeqAt(redundant.View, 0, r.From) // The comparison reports an error.
 		beginsWithin := haveOneSession(r, redundant) && r.From > redundant.From+skew && r.From < redundant.To
@@ -38,6 +43,66 @@ func (s *survey) partsOf(redundant *listing.Recording) (parts []*listing.Recordi
 	}
 	return parts
 }
+
+// withNarrowDoubts returns a copy of r with other doubts. It leaves out the heartbeats within them, which may still be of any take.
+func withNarrowDoubts(ctx context.Context, r *listing.Recording, doubts ...moldcast.Range) *listing.Recording {
+	narrowed := *r
+	narrowed.Doubts = nil
+	for _, d := range doubts {
+		if rest := narrow(ctx, r.View, d); !rest.Empty() {
+			narrowed.Doubts = append(narrowed.Doubts, rest)
+		}
+	}
+	isPlaced := func(p store.Sighting) bool { return !p.Seqs().Empty() || r.Declared(p.Seqs().Widen()).Empty() }
+	witnesses := r.Witnesses()
+	for i, w := range witnesses {
+		witnesses[i].Packets = only(w.Packets, isPlaced)
+	}
+	narrowed.Witness = witnesses[0]
+	narrowed.Relayed = witnesses[1:]
+	return &narrowed
+}
+
+// narrow returns the part of a doubted range in which the take may really change. A sender cannot restart between
+// two packets that a line has delivered without a gap or a pause. For example, the doubt 20..90 becomes 20..60 if an imported
+// file has since supplied 60..89. Without that, each split would pass on doubts that only a further repair can settle.
+func narrow(ctx context.Context, v *store.View, doubted moldcast.Range) moldcast.Range {
+	if v.Info().Fault != "" || slices.ContainsFunc(v.Info().Doubts, needsSource) {
+		return doubted
+	}
+	ofLines, other := listing.Received(v), listing.OtherTimesOf(v)
+	ofLines.AddAll(setOf(other.Invented.Missing(other.Imported.Ranges()...)))
+	open := setOf([]moldcast.Range{continuity.Boundaries(doubted.Intersect(v.Extent()))})
+	var previous moldcast.Piece
+	for block, err := range v.Scan(doubted.First).HeldBelow(ctx, doubted.Next) {
+		if err != nil { // The comparison reports it.
+			return doubted
+		}
+		for _, p := range block {
+			if p.Flags&moldcast.Repaired != 0 || !ofLines.Includes(p.Range()) {
+				continue
+			}
+			linked := p.Range()
+			if previous.Range().Next == p.First && haveOneTime(previous.Time, p.Time) {
+				linked.First--
+			}
+			open.Remove(continuity.Boundaries(linked))
+			previous = p
+		}
+	}
+	if open.Len() == 0 {
+		return moldcast.Range{}
+	}
+	return moldcast.Range{First: open.Bounds().First - 1, Next: open.Bounds().Next}
+}
+
+// needsSource reports whether a doubt concerns even packets that follow each other, as after a conflict or a failover.
+func needsSource(d moldcast.Doubt) bool {
+	isAcrossGap := d.Reason == moldcast.Skipped && d.Range.Len() > 2
+	return !isAcrossGap && d.Reason != moldcast.Source && d.Reason != moldcast.Replaced
+}
+
+func haveOneTime(a, b moldcast.Stamp) bool { return max(a-b, b-a) <= skew }
 
 // hasOnlyJoined reports whether theirs begins late, in a take that ours continues without a pause at its message q.
 func hasOnlyJoined(ours, theirs *listing.Recording, q moldcast.Seq) bool {
@@ -75,8 +140,8 @@ func (c *channelSync) retire(ctx context.Context, listed *listing.Recording) err
 	if info := redundant.Info(); contained < max(messages, info.Messages) || info.Fault != "" {
 		return fmt.Errorf("%v mixes or repeats takes, but the other recordings hold only %d of its messages; repair from another source", w.Ref(), contained)
 	}
-	if err := c.keepEnd(listed); err != nil {
-		return fmt.Errorf("%v mixes or repeats takes, but no other recording knows of its last messages: %w", w.Ref(), err)
+	if err := c.keepLosses(ctx, listed); err != nil {
+		return fmt.Errorf("%v mixes or repeats takes, but no other recording knows of the messages that it has lost: %w", w.Ref(), err)
 	}
 	if err := c.copyUnsequenced(ctx, listed); err != nil {
 		return err
@@ -97,9 +162,8 @@ func (c *channelSync) containAll(ctx context.Context, redundant *listing.Recordi
 	if err := c.addContained(ctx, &contained, redundant, redundant.View.Extent()); err != nil {
 		return 0, err
 	}
-	isGrowing := redundant.View.Activity().Writing // The sources will have its newest messages in the next round.
-	isStoredOnce := contained.Count() == 0         // A guess would only copy the whole recording.
-	if isGrowing || isStoredOnce {
+	isStoredOnce := contained.Count() == 0 // A guess would only copy the whole recording.
+	if redundant.View.Activity().Writing || c.awaitsPeer(redundant) || isStoredOnce {
 		return contained.Count(), nil
 	}
 	for _, rest := range contained.Missing(setOf(redundant.Held).Bounds()) {
@@ -111,6 +175,13 @@ func (c *channelSync) containAll(ctx context.Context, redundant *listing.Recordi
 		}
 	}
 	return contained.Count(), nil
+}
+
+// awaitsPeer reports whether the lines of the peer may not have delivered the last messages of r yet. A capture then
+// looks again instead of guessing their take, because the peer would copy that guess.
+func (c *channelSync) awaitsPeer(r *listing.Recording) bool {
+	isCapture := c.Feed != nil
+	return isCapture && time.Since(r.View.Activity().LastTime.Time()).Abs() < time.Duration(longestLag)
 }
 
 // addContained adds the packets within a range of a redundant recording that another of our recordings holds too.
@@ -174,7 +245,7 @@ func (c *channelSync) placeRest(ctx context.Context, redundant *listing.Recordin
 	if unplaced.Empty() {
 		return nil
 	}
-	stray := asStray(partOf(&doubted, unplaced))
+	stray := asStray(partOf(withNarrowDoubts(ctx, redundant, unplaced), unplaced))
 	if err := c.create(c.self(), stray); err != nil {
 		return err
 	}
@@ -190,39 +261,6 @@ func hasPlaceFor(v *store.View, r moldcast.Range) bool {
 
 // self returns our archive, as the source of the parts.
 func (c *channelSync) self() Site { return ArchiveSite(c.Archive, c.Archive.Dir()) }
-
-// keepEnd keeps a loss that only the last heartbeats of a redundant recording show. Their take is unknown, so they get a recording without messages.
-func (c *channelSync) keepEnd(redundant *listing.Recording) error {
-	if c.found.knowsEndOf(redundant) {
-		return nil
-	}
-	end := partOf(redundant, moldcast.Range{})
-	end.Extent = redundant.View.Extent()
-	end.From = redundant.To
-	end.Bytes = 0
-	for i, w := range end.Relayed {
-		end.Relayed[i].Packets = only(w.Packets, func(p store.Sighting) bool { return p.Next == end.Extent.Next })
-	}
-	if len(end.Witnessed().Packets) == 0 { // Without a time, the loss would fail no date.
-		return errors.New("their time is unknown; repair from another source")
-	}
-	return c.create(c.self(), end)
-}
-
-// knowsEndOf reports whether another of our recordings reaches as far as r.
-func (s *survey) knowsEndOf(r *listing.Recording) bool {
-	return slices.ContainsFunc(s.takesBeside(r), func(take *listing.Recording) bool {
-		return take != r && !isKeptEnd(take) && take.View.Extent().Next >= r.View.Extent().Next
-	})
-}
-
-// isKeptEnd reports whether r is a recording of keepEnd that still has no message.
-func isKeptEnd(r *listing.Recording) bool {
-	return r.IsPart() && r.View.Info().Messages+r.View.Info().PrunedMessages == 0
-}
-
-// isNeedlessEnd reports whether a source has since shown the loss that r has kept.
-func (s *survey) isNeedlessEnd(r *listing.Recording) bool { return isKeptEnd(r) && s.knowsEndOf(r) }
 
 func (c *channelSync) fillFromPart(ctx context.Context, take, part *listing.Recording) error {
 	return c.fill(ctx, take.View, []source{pair{ours: take, theirs: part, source: c.self().open(part)}})

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -207,4 +208,46 @@ func (d *quietDay) meet(sites []*store.Recording) bool {
 		}
 	}
 	return false
+}
+
+// The venue restarts after five messages, and begins with the same ones. The second site has missed that short take.
+func TestAShortTakeIsNoCopyOfTheNextOneIfASiteHasReceivedBoth(t *testing.T) {
+	t.Parallel()
+	const noon = 12 * 3600 * second
+	session, _ := moldcast.ParseSession("S")
+	record := func(a *store.Archive, count int, at moldcast.Stamp) {
+		w, err := a.RecordNew("test", session)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = w.Append(moldcast.Piece{First: 1, Msgs: framed(1, count, textOf(1)), Time: at, Arrival: at})
+		if err := errors.Join(err, w.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var sites []*store.Archive
+	for i := range 2 {
+		a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer a.Close()
+		if i == 0 {
+			record(a, 5, noon)
+		}
+		record(a, dayLength, noon+10*second)
+		sites = append(sites, a)
+	}
+	for i := range 4 {
+		ours, theirs := sites[i%2], sites[1-i%2]
+		s := NewSync(ours, "test", slog.New(slog.DiscardHandler))
+		err := s.Channel(t.Context(), ArchiveSite(theirs, "other"), store.Calendars{}, "test", store.Times{From: second, To: 2 * noon})
+		var messages uint64
+		for _, v := range ours.Views() {
+			messages += v.Info().Messages
+		}
+		if err != nil || messages != 5+dayLength || len(s.Redundant) > 0 {
+			t.Fatalf("repair %d leaves %d messages, retires %v, and returns %v", i, messages, s.Redundant, err)
+		}
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/continuity"
@@ -21,6 +22,8 @@ import (
 const (
 	skew   = moldcast.Stamp(moldcast.ClockSkew)
 	newDay = moldcast.Stamp(continuity.NewDay)
+
+	longestLag = moldcast.Stamp(15 * time.Second) // of the lines of one site behind those of the other
 )
 
 // A survey compares the recordings of one channel at both sites.
@@ -79,8 +82,9 @@ func newSurvey(ctx context.Context, a *store.Archive, site Site, q listing.Query
 // setAsideMixed sets redundant and refused. The parts of our redundant recordings become further sources.
 func (s *survey) setAsideMixed(ctx context.Context, a *store.Archive) error {
 	s.compared = slices.Clone(s.pairs)
-	s.refused = only(s.theirs, func(r *listing.Recording) bool { return s.mixesTakes(ctx, r, s.ours) })
-	s.redundant = only(s.ours, func(r *listing.Recording) bool { return s.mixesTakes(ctx, r, s.theirs) })
+	isMixed := func(r *listing.Recording) bool { return s.mixesTakes(ctx, r) }
+	s.refused = only(s.theirs, isMixed)
+	s.redundant = only(s.ours, isMixed)
 	s.remove(slices.Concat(s.refused, s.redundant))
 	if err := s.setAsideRepeated(ctx, ArchiveSite(a, a.Dir())); err != nil {
 		return err
@@ -89,7 +93,7 @@ func (s *survey) setAsideMixed(ctx context.Context, a *store.Archive) error {
 	s.setAside(s.isSecondCopy)
 	s.setAside(func(r *listing.Recording) bool { return s.hidesOurTimes(ctx, r) })
 	for _, r := range s.redundant {
-		s.parts = append(s.parts, s.partsOf(r)...)
+		s.parts = append(s.parts, s.partsOf(ctx, r)...)
 	}
 	err := s.addPairs(ctx, ArchiveSite(a, a.Dir()), s.parts)
 	// A part may be of any take, so only its messages can place it.
@@ -133,7 +137,7 @@ func (p pair) wasPruned() bool {
 func (s *survey) addPairs(ctx context.Context, site Site, list []*listing.Recording) error {
 	for _, theirs := range list {
 		for _, ours := range s.ours {
-			if !haveOneSession(ours, theirs) || overlap(ours, theirs) <= -newDay {
+			if !haveOneSession(ours, theirs) || overlap(ours, theirs) <= -newDay || isKeptEnd(ours) {
 				continue
 			}
 			p := pair{ours: ours, theirs: theirs, source: site.open(theirs)}
@@ -247,7 +251,7 @@ func (p *pair) read(ctx context.Context, want []moldcast.Range, use func(moldcas
 
 // mixesTakes reports whether r has continued across a change of take that the other site has seen. The times
 // alone do not show that, because a line may lag.
-func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []*listing.Recording) bool {
+func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording) bool {
 	pairs := only(s.pairs, func(p pair) bool { return p.has(r) })
 	isWithinOneTake := slices.ContainsFunc(pairs, func(p pair) bool {
 		return p.IsSameTake() && r.Extent.Next == min(p.ours.Extent.Next, p.theirs.Extent.Next)
@@ -265,14 +269,35 @@ func (s *survey) mixesTakes(ctx context.Context, r *listing.Recording, others []
 		return true
 	}
 	wasInterrupted := len(r.Doubts)+r.Outages > 0 || r.Missing() > 0
-	isShownByTimes := slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, others) && mayEndInLaterTake(r, pairs)
+	isShownByTimes := slices.ContainsFunc(pairs, pair.clashes) && spansChange(r, mayBeWithin(r, pairs))
 	return wasInterrupted && !isWithinOneTake && isShownByTimes
 }
 
-// mayEndInLaterTake is false if r has no doubt, and its last message differs from each take that clashes with it. Then only a lag or a clock makes them overlap.
-func mayEndInLaterTake(r *listing.Recording, pairs []pair) bool {
-	last := r.Extent.Next - 1 // It is a hole if only a heartbeat of the later take has arrived.
-	return len(r.Doubts) > 0 || slices.ContainsFunc(pairs, func(p pair) bool { return p.clashes() && !p.Unequal.Contains(last) })
+// mayBeWithin returns the partners of r, except those that only a lag or a clock lets overlap with it:
+// a take that begins before r must fit its first messages. Any other one must have those, or fit its last message.
+func mayBeWithin(r *listing.Recording, pairs []pair) (partners []*listing.Recording) {
+	var first moldcast.Range
+	if runs := r.Runs(); len(runs) > 0 {
+		first = runs[0]
+	}
+	for _, p := range pairs {
+		o := p.partnerOf(r)
+		edge := moldcast.Only(r.Extent.Next - 1) // It is a hole if only a heartbeat of the later take has arrived.
+		if o.From < r.From || p.IsEqualIn(first) {
+			edge = first
+		}
+		if !p.Unequal.Overlaps(edge) {
+			partners = append(partners, o)
+		}
+	}
+	return partners
+}
+
+func (p pair) partnerOf(r *listing.Recording) *listing.Recording {
+	if r == p.ours {
+		return p.theirs
+	}
+	return p.ours
 }
 
 // hasOurDoubts reports whether theirs equals ours on both sides of all our doubts, and has those too. A split would only copy the same mix again.
@@ -286,7 +311,10 @@ func (p pair) hasOurDoubts() bool {
 func switchesUnseen(pairs []pair) bool {
 	return slices.ContainsFunc(pairs, func(later pair) bool {
 		q := later.Unequal.First
-		isLeft := func(p pair) bool { return p.IsEqualIn(moldcast.Only(q)) && p.Unequal.First > q }
+		isLeft := func(p pair) bool {
+			endsAtSwitch := p.Equal.Next == later.Unequal.Next
+			return p.IsEqualIn(moldcast.Only(q)) && (p.Unequal.First > q || endsAtSwitch)
+		}
 		isExplained := later.mayHaveSwitched(later.ours) || later.mayHaveSwitched(later.theirs)
 		return later.Equal.Next > later.Unequal.Next && !isExplained && slices.ContainsFunc(pairs, isLeft)
 	})
@@ -331,16 +359,22 @@ func (s *survey) beginsInEarlierTake(ctx context.Context, ours, theirs *listing.
 	}
 	replaced := only(ours.View.Info().Doubts, isReplaced)
 	if ours.From >= theirs.From {
-		// Our clock may be ahead, and those heartbeats have announced the end of another take. Or a full disk has refused the packets of both.
-		isOtherTake := func(o *listing.Recording) bool {
-			hasCausedIt := o.Extent.Next == replaced[0].Range.Next || distance(o, replaced[0].Time) <= skew
-			return o != theirs && haveOneSession(o, theirs) && hasCausedIt
-		}
-		return len(replaced) > 0 && slices.ContainsFunc(s.theirs, isOtherTake)
+		// Our clock may be ahead, or our line may lag. But a source of another time must not clear the doubt that it has caused.
+		refused := cmp.Or(listing.RefusedTime(ours.View), store.Forever)
+		return len(replaced) > 0 && distance(theirs, min(replaced[0].Time, refused)) <= longestLag
 	}
 	wasDown := len(store.OutagesOf(ours.View).Between(theirs.From-skew, theirs.From)) > 0
-	hasMissedChange := spansChange(ours, s.theirs) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
+	hasMissedChange := spansChange(ours, s.mayHoldBeginning(ours)) && (wasDown || listing.WasSilentBefore(ctx, ours.View, theirs.From))
 	return hasMissedChange && !hasOnlyJoined(ours, theirs, setOf(theirs.Held).Bounds().First) || len(replaced) > 0
+}
+
+// mayHoldBeginning returns their recordings. If ours begins with a message, it leaves out those that have another one in its place.
+func (s *survey) mayHoldBeginning(ours *listing.Recording) []*listing.Recording {
+	first := pieceAt(ours.View, setOf(ours.Held).Bounds().First)
+	return only(s.theirs, func(theirs *listing.Recording) bool {
+		differs := func(p pair) bool { return p.ours == ours && p.theirs == theirs && p.Unequal.Contains(first.First) }
+		return first.Time != ours.From || !slices.ContainsFunc(s.pairs, differs)
+	})
 }
 
 func isReplaced(d moldcast.Doubt) bool { return d.Reason == moldcast.Replaced }
@@ -395,7 +429,8 @@ func (s *survey) pairsOf(ref store.Ref) (pairs []pair) {
 		if p.ours.Ref() != ref || p.Agreement <= above {
 			continue
 		}
-		onlyBeginsAlike := pairs != nil && overlap(p.ours, p.theirs) < 0 && skipBetween(pairs[0].theirs, p.theirs) < 0
+		seemsAnotherTake := pairs != nil && overlap(p.ours, p.theirs) < 0 && skipBetween(pairs[0].theirs, p.theirs) < 0
+		onlyBeginsAlike := seemsAnotherTake && !s.differOnlyInClock(p)
 		if !onlyBeginsAlike && !s.isPlacedElsewhere(p) {
 			pairs = append(pairs, p)
 			above = compare.Incomparable
@@ -404,11 +439,12 @@ func (s *survey) pairsOf(ref store.Ref) (pairs []pair) {
 	return pairs
 }
 
-// isPlacedElsewhere reports whether theirs cannot be compared with ours, and has the messages of another of our recordings.
+// isPlacedElsewhere reports whether theirs has the messages of another of our recordings, and cannot be compared with ours or only begins alike.
 // An empty recording of the same time keeps that source, which shows that it is a second copy.
 func (s *survey) isPlacedElsewhere(p pair) bool {
 	isEmptyTwin := len(p.ours.Held) == 0 && overlap(p.ours, p.theirs) >= 0
-	if p.IsSameTake() || isEmptyTwin {
+	isOneTake := p.IsSameTake() && (overlap(p.ours, p.theirs) >= 0 || !s.showsReset(p))
+	if isOneTake || isEmptyTwin {
 		return false
 	}
 	return slices.ContainsFunc(s.pairs, func(o pair) bool {

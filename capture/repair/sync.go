@@ -192,7 +192,7 @@ func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 // At last, each part of a redundant recording that fits no take gets its own, so that the redundant one can be retired.
 func (c *channelSync) createMissing() {
 	site, missing := c.site, c.missing
-	if len(missing) == 0 {
+	if len(missing) == 0 && !slices.ContainsFunc(c.found.redundant, c.awaitsPeer) {
 		site = c.self()
 		missing = c.found.strayParts()
 	}

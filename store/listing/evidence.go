@@ -109,12 +109,16 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 	return err
 }
 
+// HasStartedLate reports whether the capture was down just before the first packet, so that earlier messages are no loss. It needs a View.
+func (r *Recording) HasStartedLate() bool {
+	before := store.Times{From: r.From - judge.Silence(max(r.Quiet, time.Second)), To: r.From}
+	return store.Watched(r.View).Lacks(before) && !r.IsPart() // The hole before a part is a known loss.
+}
+
 // cutUnseenBeginning sets the first number of the Extent after a late start.
 func (c *collector) cutUnseenBeginning() {
 	r := c.recording
-	before := store.Times{From: r.From - judge.Silence(max(r.Quiet, time.Second)), To: r.From}
-	hasStartedLate := store.Watched(r.View).Lacks(before) && !r.IsPart() // The hole before a part is a known loss.
-	if !hasStartedLate {
+	if !r.HasStartedLate() {
 		return
 	}
 	held := moldcast.SetOf(r.Held)

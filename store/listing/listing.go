@@ -227,19 +227,26 @@ func Describe(v *store.View) *Recording {
 // timesOf includes the packets that a full disk has refused. Otherwise no source could be matched with their take.
 func timesOf(v *store.View) store.Times {
 	times := store.PacketTimes(v)
-	var began, refused moldcast.Stamp
+	var began moldcast.Stamp
 	for f := range v.Files() {
-		if f.Facts != nil {
-			refused = max(refused, f.Facts.RefusedTime)
-		}
 		if began == 0 && len(f.Captures) > 0 {
 			began = moldcast.StampOf(f.Captures[0].Began)
 		}
 	}
-	if refused != 0 || times.From == 0 {
+	if refused := RefusedTime(v); refused != 0 || times.From == 0 {
 		times.Add(began, refused)
 	}
 	return times
+}
+
+// RefusedTime returns when a full disk has last refused a packet of a recording, or 0.
+func RefusedTime(v *store.View) (last moldcast.Stamp) {
+	for f := range v.Files() {
+		if f.Facts != nil {
+			last = max(last, f.Facts.RefusedTime)
+		}
+	}
+	return last
 }
 
 func (r *Recording) addDoubts(info store.Info) {

@@ -1,0 +1,120 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/listing"
+)
+
+// This file keeps the losses that only a redundant recording shows. Otherwise a split could let a lossy day pass.
+// The takes that replace it have their own holes between their messages, so only their beginnings and ends need care.
+
+// A lostEnd says that some take has reached a number, although its last messages were not stored.
+type lostEnd struct {
+	next        moldcast.Seq
+	store.Times // The take was running at From, and had reached the number by To.
+}
+
+// lostEndsOf returns the hole after the last message, and each hole that the messages of a later take may have filled.
+func lostEndsOf(r *listing.Recording) (ends []lostEnd) {
+	if isKeptEnd(r) {
+		return []lostEnd{{r.Extent.Next, r.Times}}
+	}
+	since := r.From
+	for i, d := range only(r.View.Info().Doubts, isReplaced) {
+		until := min(d.Time, r.To) // A repair may have caused the doubt on a later day.
+		isLateJoin := i == 0 && r.HasStartedLate() && listing.RefusedTime(r.View) == 0
+		if !isLateJoin {
+			ends = append(ends, lostEnd{d.Range.Next, store.Times{From: since, To: until}})
+		}
+		since = until
+	}
+	if next := r.View.Extent().Next; next > max(setOf(r.View.Coverage()).Bounds().Next, r.View.Extent().First) {
+		ends = append(ends, lostEnd{next, store.Times{From: r.To, To: r.To}})
+	}
+	return ends
+}
+
+// isOf reports whether a take ends with that number, or has passed it at that time.
+func (e lostEnd) isOf(take *listing.Recording, tolerance moldcast.Stamp) bool {
+	if next := take.View.Extent().Next; next <= e.next {
+		return next == e.next
+	}
+	hadBegun := take.From <= e.From+tolerance
+	hadReached := pieceAt(take.View, e.next-1).Time <= e.To+tolerance
+	hadPassed := cmp.Or(pieceAt(take.View, e.next).Time, take.To) < e.From-tolerance
+	return hadBegun && hadReached && !hadPassed
+}
+
+// unknownEndsOf returns the lost ends that belong to none of our other recordings.
+func (s *survey) unknownEndsOf(r *listing.Recording) []lostEnd {
+	takes := slices.DeleteFunc(s.takesBeside(r), isKeptEnd)
+	tolerance := toleranceOf(s.ours)
+	return slices.DeleteFunc(lostEndsOf(r), func(end lostEnd) bool {
+		return slices.ContainsFunc(takes, func(take *listing.Recording) bool { return end.isOf(take, tolerance) })
+	})
+}
+
+// toleranceOf returns how far the copied times of some recordings may differ from our own ones.
+// It allows only for a measured lag, because a loss that is kept by mistake ends with the next measurement.
+func toleranceOf(takes []*listing.Recording) moldcast.Stamp {
+	tolerance := skew
+	for _, take := range takes {
+		for _, w := range store.Witnesses(take.View) {
+			if w.Offset != nil {
+				tolerance = max(tolerance, skew+max(*w.Offset, -*w.Offset))
+			}
+		}
+	}
+	return tolerance
+}
+
+// keepLosses lets each take begin where the redundant recording does, because its source may have joined later than we.
+// An end of an unknown take gets a recording without messages.
+func (c *channelSync) keepLosses(ctx context.Context, redundant *listing.Recording) error {
+	for _, take := range c.found.takesBeside(redundant) {
+		if overlap(take, redundant) < 0 || take.View.Extent().First <= redundant.Extent.First {
+			continue
+		}
+		err := withWriter(ctx, c.Dial, take.View, func(_ context.Context, w writer) error {
+			w.Start(redundant.Extent.First)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	for _, end := range c.found.unknownEndsOf(redundant) {
+		if err := c.create(c.self(), end.asRecording(redundant)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// asRecording describes a recording that consists of the hole. Two heartbeats stand for its times, because a loss without a time
+// would fail no date. No Sync fills it: a source with its take adds another recording, and this one is then retired.
+func (e lostEnd) asRecording(redundant *listing.Recording) *listing.Recording {
+	r := partOf(redundant, moldcast.Range{})
+	r.Extent = moldcast.Range{First: redundant.View.Extent().First, Next: e.next}
+	r.Times = e.Times
+	r.Bytes = 0
+	heartbeats := []store.Sighting{{First: e.next, Next: e.next, Time: e.From}, {First: e.next, Next: e.next, Time: e.To}}
+	r.Relayed = []store.Witness{{Site: store.ThisSite, Packets: slices.Compact(heartbeats)}}
+	return r
+}
+
+// isKeptEnd reports whether r is a recording of keepLosses that still has no message.
+func isKeptEnd(r *listing.Recording) bool {
+	return strings.HasSuffix(r.CopyOf, listing.PartMark+"0") && r.View.Info().Messages+r.View.Info().PrunedMessages == 0
+}
+
+// isNeedlessEnd reports whether a source has since shown the loss that r has kept.
+func (s *survey) isNeedlessEnd(r *listing.Recording) bool {
+	return isKeptEnd(r) && len(s.unknownEndsOf(r)) == 0
+}
