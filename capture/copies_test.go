@@ -126,11 +126,16 @@ func (s *site) packets(redundant bool) map[string][]moldcast.Stamp {
 	return times
 }
 
-// addFault makes a site miss some time, in one of three ways.
+// addFault makes a site miss some time.
 func (s *site) addFault() {
 	p := s.plant
 	from := venueBegins - 10 + p.rng.IntN(100)
-	during := [2]int{from, min(from+12+p.rng.IntN(40), allRun)}
+	s.miss([2]int{from, min(from+12+p.rng.IntN(40), allRun)})
+}
+
+// miss stops a site, cuts its line, or fills its disk.
+func (s *site) miss(during [2]int) {
+	p := s.plant
 	switch p.rng.IntN(3) {
 	case 0:
 		s.outages = [][2]int{during}
@@ -143,6 +148,10 @@ func (s *site) addFault() {
 }
 
 func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
+	envtest.RepeatFinding(t, 18000, "40")  // An import has linked a part to its take, within a doubt.
+	envtest.RepeatFinding(t, 132000, "22") // Our own line has delivered all messages of a doubt.
+	envtest.RepeatFinding(t, 83000, "5")   // A wrong clock lets a take overlap the previous one.
+	envtest.RepeatFinding(t, 205000, "29") // It does so with a take that has a doubt.
 	envtest.RepeatFinding(t, 1000, "16")   // Only our mixed recording has the beginning of a take that the peer has joined late.
 	envtest.RepeatFinding(t, 4000, "40")   // With the times of the peer, a healed take overlaps the next one in our old backup.
 	envtest.RepeatFinding(t, 3000, "23")   // Both sites miss a reset, and only one of them begins a new take.
@@ -173,25 +182,77 @@ func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
 			p.sites[0].ahead = time.Duration(8-16*(len(p.changes)%2)) * time.Second
 			p.margin = 8
 		}
-		p.run()
-		steps := p.drawCopies()
-		play := func() {
-			for _, name := range slices.Sorted(maps.Keys(steps)) {
-				steps[name]()
-			}
-			p.healAgain() // It passes on what the last step has added to one site.
-		}
-		play()
-		before := []siteDay{p.sites[0].outcome(), p.sites[1].outcome()}
-		play()
-		for i, s := range p.sites {
-			o := s.outcome()
-			before[i].want(o.contents() == before[i].contents())
-			isTrue := o.Verdict != store.Complete || !o.lacksHours()
-			isHealed := o.Verdict == store.Complete && slices.Equal(o.messages, p.sent)
-			o.want(o.contents() == before[i].contents() && !o.hasDuplicates() && isTrue && (isHealed || !isHealthy))
-		}
+		p.runAndCopyTwice(isHealthy)
 	})
+}
+
+// One site has only a few messages of a take, so the times of the two sites for that take may not overlap at all.
+func TestALaggingLineStoresNoMessageTwice(t *testing.T) {
+	envtest.RepeatFinding(t, 15000, "17") // The healer reloads the session while the first packets after a reset are undecided.
+	envtest.RepeatFinding(t, 17000, "4")  // We stop just before the peer receives the reset that we have seen.
+	envtest.RepeatFinding(t, 2000, "28")  // We split a recording before the peer has received its last messages.
+	envtest.RepeatFinding(t, 6000, "9")   // Our disk refuses a whole session, which the peer has received earlier.
+	eachPlant(t, envtest.Scaled(40, 2), func(p *plant) {
+		p.changes = []int{opens + 8 + p.rng.IntN(15), opens + 35 + p.rng.IntN(15)}
+		p.isOutOfStep = true
+		s, slow := p.sites[0], p.sites[p.rng.IntN(2)]
+		slow.lag = time.Duration(2+p.rng.IntN(6)) * time.Second
+		near := p.changes[p.rng.IntN(2)] - 4 + p.rng.IntN(12)
+		length := 3 + p.rng.IntN(40)
+		s.miss([][2]int{{near, near + length}, {near - length, near}}[p.rng.IntN(2)])
+		s.isAlone = p.rng.IntN(4) == 0
+		p.sites[1].isAlone = s.isAlone
+		p.story = append(p.story, fmt.Sprintf("site %d lags by %v, alone %v", slow.line, slow.lag, s.isAlone))
+		p.runAndCopyTwice(true)
+	})
+}
+
+// The takes change outside the hours, so only a known loss can fail the day. Our site knows of all that its full disk has refused.
+func TestASplitKeepsAKnownLoss(t *testing.T) {
+	envtest.RepeatFinding(t, 2000, "23")  // The next take has filled the hole that a refused take has left.
+	envtest.RepeatFinding(t, 5000, "21")  // The peer has joined the take later than we.
+	envtest.RepeatFinding(t, 11000, "26") // No offset of the clocks is measured yet.
+	envtest.RepeatFinding(t, 12000, "8")  // A longer take begins just after the lost one.
+	eachPlant(t, envtest.Scaled(30, 2), func(p *plant) {
+		ours, peer := p.sites[0], p.sites[1]
+		change := []int{venueBegins, closes}[p.rng.IntN(2)] + 5
+		p.changes = []int{change, change + 5 + p.rng.IntN(5)}[p.rng.IntN(2):]
+		p.isOutOfStep = true
+		ours.full = [2]int{change - 12 + p.rng.IntN(14), change + 3 + p.rng.IntN(14)}
+		peer.miss([2]int{change - 12 + p.rng.IntN(14), change + 3 + p.rng.IntN(14)})
+		p.story = append(p.story, fmt.Sprint("full ", ours.full))
+		p.run()
+		o := ours.outcome()
+		o.want(!o.hasDuplicates() && (slices.Equal(o.messages, p.sent) || !o.Verdict.Sound()))
+
+		vendor := &site{plant: p, dir: p.t.TempDir()}
+		must(0, ImportFile(p.t.Context(), vendor.dir, p.writeTap(0, allRun), p.framing))
+		_ = ours.tryRepairFrom(vendor) // The outcome shows what has failed.
+		o = ours.outcome()
+		o.want(slices.Equal(o.messages, p.sent) && o.Verdict.Sound())
+	})
+}
+
+// runAndCopyTwice plays the day, and then some steps of an operator twice. If one site is healthy, both must end with the whole day.
+func (p *plant) runAndCopyTwice(isHealthy bool) {
+	p.run()
+	steps := p.drawCopies()
+	play := func() {
+		for _, name := range slices.Sorted(maps.Keys(steps)) {
+			steps[name]()
+		}
+		p.healAgain() // It passes on what the last step has added to one site.
+	}
+	play()
+	before := []siteDay{p.sites[0].outcome(), p.sites[1].outcome()}
+	play()
+	for i, s := range p.sites {
+		o := s.outcome()
+		before[i].want(o.contents() == before[i].contents())
+		isTrue := o.Verdict != store.Complete || !o.lacksHours()
+		isHealed := o.Verdict == store.Complete && slices.Equal(o.messages, p.sent)
+		o.want(o.contents() == before[i].contents() && !o.hasDuplicates() && isTrue && (isHealed || !isHealthy))
+	}
 }
 
 // drawCopies returns some steps of an operator, by names that begin with their order.

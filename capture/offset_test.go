@@ -185,8 +185,9 @@ func TestAFastClockAtThePeerDoesNotProveTheClose(t *testing.T) {
 
 // A site with a new disk, or a central archive, gets what the source has learned from a peer with other times.
 func TestACopyByRepairKeepsWhatAPeerHasProved(t *testing.T) {
-	envtest.RepeatFinding(t, 5, "58") // Message 1 is not the earliest packet.
-	envtest.RepeatFinding(t, 1, "31") // We have stopped before the slow line of the peer delivered the new take.
+	envtest.RepeatFinding(t, 132000, "32") // We have received the new take for a shorter time than the peer lags.
+	envtest.RepeatFinding(t, 5, "58")      // Message 1 is not the earliest packet.
+	envtest.RepeatFinding(t, 1, "31")      // We have stopped before the slow line of the peer delivered the new take.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		ours, peer := p.sites[0], p.sites[1]
 		p.addChanges()
@@ -293,6 +294,7 @@ func TestACopyByRepairDoesNotMixTwoClocks(t *testing.T) {
 
 // Each site may be down or cut at any time, and either clock may be wrong or step.
 func TestACopyByRepairIsCompleteExactlyIfItsSourceIs(t *testing.T) {
+	envtest.RepeatFinding(t, 5000, "25") // After a restart, a slow clock makes the capture begin the same take again.
 	envtest.RepeatFinding(t, 4000, "7")  // The first answer of a stream has a doubt.
 	envtest.RepeatFinding(t, 6000, "60") // The source has seen the change to a take, but not the end of that take.
 	eachPlant(t, envtest.Scaled(100, 3), func(p *plant) {
@@ -327,7 +329,7 @@ func TestACopyByRepairIsCompleteExactlyIfItsSourceIs(t *testing.T) {
 		}
 		p.run()
 		source := s.outcome()
-		source.want(source.Verdict != store.Complete || !source.lacksHours() && !source.hasDuplicates())
+		source.want((source.Verdict != store.Complete || !source.lacksHours()) && !source.hasDuplicates())
 		// A repair does not copy that a hole was a chosen stop.
 		hasHole := slices.ContainsFunc(source.infos, func(i store.Info) bool { return i.Missing > 0 && !i.IsVoid() })
 		for range 2 { // The second one is a copy of the copy.
@@ -373,9 +375,10 @@ func TestAPeerCompletesADayOnWhichOurClockWasSetBack(t *testing.T) {
 
 // The step is in either direction, at either site, and at any time of the day.
 func TestAClockStepRaisesNoAlarmIfOneSiteHasSeenTheWholeDay(t *testing.T) {
-	envtest.RepeatFinding(t, 2, "19") // The peer lists our own times, which a split has left in a redundant recording.
-	envtest.RepeatFinding(t, 3, "43") // The peer's running time is needed beyond our start.
-	envtest.RepeatFinding(t, 1, "31") // The times of the peer do not show the reset that we have missed.
+	envtest.RepeatFinding(t, 131000, "28") // We return in the next take, with exactly the number after the last one of the old take.
+	envtest.RepeatFinding(t, 2, "19")      // The peer lists our own times, which a split has left in a redundant recording.
+	envtest.RepeatFinding(t, 3, "43")      // The peer's running time is needed beyond our start.
+	envtest.RepeatFinding(t, 1, "31")      // The times of the peer do not show the reset that we have missed.
 	eachPlant(t, envtest.Scaled(100, 4), func(p *plant) {
 		p.addChanges()
 		if p.rng.IntN(4) > 0 {
