@@ -28,6 +28,7 @@ import (
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/formattest"
+	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
@@ -226,7 +227,8 @@ func TestBadSectorCostsOnlyItsRecords(t *testing.T) {
 		Equal(t, "messages after the repair", d.Verify().Messages, SampleEnd-1)
 		Equal(t, "the journal is kept", len(d.Journals()) == 1, bad.at > journal.FirstRecord)
 		if len(d.Journals()) == 1 {
-			Equal(t, "messages after a restore", restoreAndSeal(t, d).Messages, SampleEnd-1)
+			_, r := restoreAndSeal(t, d)
+			Equal(t, "messages after a restore", r.Messages, SampleEnd-1)
 		}
 	}
 }
@@ -244,21 +246,22 @@ func TestJournalWithTheLastGoodCopyIsKept(t *testing.T) {
 	defer a.Close()
 	Equal(t, "error, journals", []any{a.Seal(Ctx, nil) != nil, d.Journals()}, "[true [3]]")
 	Check(a.Close())
-	Equal(t, "messages after a restore", restoreAndSeal(t, d).Messages, SampleEnd-1)
+	_, r := restoreAndSeal(t, d)
+	Equal(t, "messages after a restore", r.Messages, SampleEnd-1)
 }
 
 // restoreAndSeal follows the advice for a journal that cannot be sealed, and verifies the result.
-func restoreAndSeal(t *testing.T, d *Disk) verify.Report {
+func restoreAndSeal(t *testing.T, d *Disk) (backup.Restored, verify.Report) {
 	t.Helper()
 	old := d.Reader()
 	defer old.Close()
 	o := backup.RestoreOptions{Options: bucket.Options{Options: d.Options}, Repairer: repair.ForRestore{Log: slog.New(slog.DiscardHandler)}}
-	Must(backup.Restore(Ctx, []*store.Archive{old}, "/r", o))
+	restored := Must(backup.Restore(Ctx, []*store.Archive{old}, "/r", o))
 	a := Must(store.OpenWriter("/r", d.Options))
 	defer a.Close()
 	Check(a.Seal(Ctx, nil))
 	Equal(t, "journals after a restore", Must(d.Options.FS.List("/r/"+disk.JournalDir)), "[]")
-	return Must(verify.Run(Ctx, a, nil, nil))
+	return restored, Must(verify.Run(Ctx, a, nil, nil))
 }
 
 func TestARestoreFreesAJournalFromAnUnusableSegment(t *testing.T) {
@@ -280,17 +283,32 @@ func TestARestoreFreesAJournalFromAnUnusableSegment(t *testing.T) {
 		a = d.Writer()
 		Equal(t, "advice", strings.Contains(fmt.Sprint(a.Seal(Ctx, nil)), "moldtape restore"), true)
 		Check(a.Close())
-		r := restoreAndSeal(t, d)
+		_, r := restoreAndSeal(t, d)
 		Equal(t, "messages, faults", []any{r.Messages, len(r.Faults)}, []any{SampleEnd - 1, 0})
 	}
 }
 
+// The audit log follows a journal with a short delay, so a crash may leave it in any of these states.
 func TestARestoreReportsAJournalWithoutHeadersAsLost(t *testing.T) {
-	d := Sample()
-	content := d.Read(disk.JournalName(3))
-	clear(content[:journal.FirstRecord])
-	d.Write(disk.JournalName(3), content)
-	Equal(t, "has a fault", len(restoreAndSeal(t, d).Faults) > 0, true)
+	name := disk.JournalName(3)
+	for state, lines := range map[string][]store.AuditEntry{
+		"not logged":         nil,
+		"without recordings": {{Event: history.AuditOpened, File: name}},
+		"with its recording": {{Event: history.AuditOpened, File: name, Recordings: []history.Listed{{Session: Day1.String()}}}},
+	} {
+		d := Sample()
+		before, _, _ := bytes.Cut(d.Read(disk.AuditFile), []byte(name))
+		d.Write(disk.AuditFile, before[:bytes.LastIndexByte(before, '\n')+1])
+		for _, e := range lines {
+			e.Time = time.Now()
+			Check(history.Append(disk.Dir{FS: d.Options.FS, Root: "/a"}, disk.AuditFile, e))
+		}
+		content := d.Read(name)
+		clear(content[:journal.FirstRecord])
+		d.Write(name, content)
+		restored, verified := restoreAndSeal(t, d)
+		Equal(t, state+": restore and verify have a fault", []bool{len(restored.Faults) > 0, len(verified.Faults) > 0}, "[true true]")
+	}
 }
 
 func TestUnmountedArchiveIsNoDamage(t *testing.T) {

@@ -22,7 +22,8 @@ type journalCopy struct {
 	file   content
 }
 
-// addJournals copies the longest form of each journal that was not sealed.
+// addJournals copies the longest form of each journal that was not sealed. It leaves out one without
+// a header, which could never be sealed. That journal is then missing, which a repair can settle.
 func (r *restoration) addJournals(ctx context.Context) error {
 	longest := map[uint64]journalCopy{}
 	for _, s := range r.directories() {
@@ -36,10 +37,13 @@ func (r *restoration) addJournals(ctx context.Context) error {
 	r.lastJournal = slices.Max(append(numbers, r.lastJournal))
 	for _, number := range numbers {
 		var err error
-		if name := disk.JournalName(number); r.log.isSealed[name] {
-			err = r.salvage(ctx, longest[number])
-		} else {
-			err = r.to.add(ctx, name, longest[number].file)
+		switch name, j := disk.JournalName(number), longest[number]; {
+		case r.log.isSealed[name]:
+			err = r.salvage(ctx, j)
+		case j.header.IntactSlots == 0:
+			err = r.audit(store.AuditEntry{Event: history.AuditDamage, File: name, Reason: "no source has an intact header of this journal, so it is not restored"})
+		default:
+			err = r.to.add(ctx, name, j.file)
 		}
 		if err != nil {
 			return err
@@ -67,7 +71,7 @@ func (r *rebuilt) blocksItsJournal(ctx context.Context, c segmentCopy) bool {
 }
 
 // findJournals adds those that are longer than the known ones, or as long and intact.
-// One without a header is left out. It is then reported as missing, which a repair can settle.
+// A journal without any intact header gets the zero value.
 func (s *source) findJournals(longest map[uint64]journalCopy) error {
 	isDamaged := map[string]bool{}
 	for _, v := range s.archive.Views() {
@@ -85,13 +89,12 @@ func (s *source) findJournals(longest map[uint64]journalCopy) error {
 		if header.Growing {
 			return fmt.Errorf("another process records into %s; stop it first", dir.Root)
 		}
-		if header.IntactSlots == 0 {
-			continue
+		name, best := disk.JournalName(number), longest[number]
+		isBetter := header.Length > best.header.Length || header.Length == best.header.Length && !isDamaged[name]
+		if isBetter && header.IntactSlots > 0 {
+			best = journalCopy{header, readableOf(dir, name)}
 		}
-		name, known := disk.JournalName(number), longest[number].header.Length
-		if header.Length > known || header.Length == known && !isDamaged[name] {
-			longest[number] = journalCopy{header, readableOf(dir, name)}
-		}
+		longest[number] = best
 	}
 	return err
 }

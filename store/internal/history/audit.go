@@ -30,7 +30,7 @@ const (
 	AuditRepair          AuditEvent = "repair"
 	AuditSnapshot        AuditEvent = "snapshot"
 	AuditSnapshotRemoved AuditEvent = "snapshot_removed"
-	AuditDamage          AuditEvent = "damage"          // a damaged file was replaced
+	AuditDamage          AuditEvent = "damage"          // a damaged file was replaced, or a restore has left it out
 	AuditAcknowledged    AuditEvent = "acknowledged"    // a repair has proved that a fault costs no message
 	AuditAccepted        AuditEvent = "accepted"        // a person has accepted a fault or a doubt without a proof
 	AuditImport          AuditEvent = "import"          // a file begins to add messages

@@ -44,6 +44,7 @@ type Log struct {
 	lastSeal     int64               // the position of the last seal, or of the creation
 	named        moldcast.Set        // the numbers of journals
 	open         map[uint64][]opened // the recordings of each journal that is not sealed
+	isDamaged    map[string]bool     // the files of the AuditDamage entries
 }
 
 // opened says since when a journal has a part of a recording.
@@ -100,6 +101,7 @@ func NewLog() *Log {
 	return &Log{
 		Recordings: map[string]*Recorded{}, Holds: history.Holds{}, Settled: Settled{}, Targets: map[string]bool{},
 		began: math.MaxInt64, open: map[uint64][]opened{}, lastNamed: map[string]string{}, mentioned: map[disk.Ref]bool{},
+		isDamaged: map[string]bool{},
 	}
 }
 
@@ -117,6 +119,7 @@ func (l *Log) Apply(e history.AuditEntry, position int64) {
 	switch e.Event {
 	case history.AuditDamage:
 		l.MayLackJournals = l.MayLackJournals || e.File == disk.IdentityFile // That file counts the journals.
+		l.isDamaged[e.File] = true
 	case history.AuditOpened:
 		l.name(number, number)
 		l.open[number] = slices.Clip(l.open[number]) // An entry without recordings counts, too.
@@ -259,6 +262,11 @@ func (g Gap) Concerns(r *Recorded, segments []Segment) bool {
 // that are not among the existing ones. Nobody knows whose messages they held. Settled ones are left out.
 func (l *Log) UnknownJournals(last uint64, existing []uint64) (faults []verdict.Fault) {
 	known := l.named.Clone()
+	for number, recordings := range l.open {
+		if len(recordings) == 0 && l.isDamaged[disk.JournalName(number)] { // A crash may have come before the entry with its recordings.
+			known.Remove(moldcast.Only(moldcast.Seq(number)))
+		}
+	}
 	for _, number := range existing {
 		known.Add(moldcast.Range{First: moldcast.Seq(number), Next: moldcast.Seq(number) + 1})
 	}
