@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -146,6 +147,9 @@ func (c *channelSync) retire(ctx context.Context, listed *listing.Recording) err
 	if err := c.copyUnsequenced(ctx, listed); err != nil {
 		return err
 	}
+	if err := c.keepOneCurrent(listed); err != nil {
+		return err
+	}
 	const reason = "it mixes or repeats takes; other recordings now hold all its messages, so it is not judged any more"
 	if err := c.Archive.Audit(store.AuditEntry{Event: store.AuditRepair, Session: w.Ref().String(), By: c.By, Reason: reason}); err != nil {
 		return err
@@ -153,6 +157,23 @@ func (c *channelSync) retire(ctx context.Context, listed *listing.Recording) err
 	w.MarkRedundant()
 	w.SetCurrent(false) // Version 1.1 must not continue it either.
 	c.Redundant = append(c.Redundant, w.Ref())
+	return w.Close()
+}
+
+// keepOneCurrent lets the take with the latest packet answer for the session, if no remaining one does.
+// A capture would otherwise continue the take that was copied last, which may be an earlier one.
+func (c *channelSync) keepOneCurrent(redundant *listing.Recording) error {
+	takes := only(c.found.takesBeside(redundant), func(r *listing.Recording) bool { return r.Session == redundant.Session })
+	isCurrent := func(r *listing.Recording) bool { return !r.View.Activity().Superseded || r.View.Activity().Writing }
+	if !isCurrent(redundant) || len(takes) == 0 || slices.ContainsFunc(takes, isCurrent) {
+		return nil
+	}
+	latest := slices.MaxFunc(takes, func(a, b *listing.Recording) int { return cmp.Compare(a.To, b.To) })
+	w, err := c.Archive.Record(latest.Ref())
+	if err != nil {
+		return err
+	}
+	w.SetCurrent(true)
 	return w.Close()
 }
 

@@ -413,13 +413,17 @@ func (s *survey) takeOf(r *listing.Recording) *listing.Recording {
 
 // spansChange reports whether one take of another site has ended during r, and another one has then begun.
 func spansChange(r *listing.Recording, others []*listing.Recording) bool {
-	common := r.Times
-	for _, o := range others {
-		if haveOneSession(r, o) && overlap(r, o) > skew {
-			common = store.Times{From: max(common.From, o.From), To: min(common.To, o.To)}
-		}
-	}
-	return common.To-common.From <= skew
+	during := only(others, func(o *listing.Recording) bool { return haveOneSession(r, o) && overlap(r, o) > skew })
+	isTooShortToTell := r.To-r.From <= skew
+	return isTooShortToTell || slices.ContainsFunc(during, func(earlier *listing.Recording) bool {
+		return slices.ContainsFunc(during, func(later *listing.Recording) bool { return follows(later, earlier) })
+	})
+}
+
+// follows reports whether one take comes after another one of the same archive.
+// They may overlap by a lag, because a repaired take has the times of both sites.
+func follows(later, earlier *listing.Recording) bool {
+	return earlier.From < later.From && earlier.To < later.To && overlap(earlier, later) <= longestLag
 }
 
 // pairsOf returns the recordings with the same messages as one of ours, or else the nearest one that may have.
