@@ -167,6 +167,7 @@ func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
 	envtest.RepeatFinding(t, 20000, "14")  // A full disk refuses a whole take, and the beginning of the next one.
 	envtest.RepeatFinding(t, 132000, "32") // A restart after a reset leaves a conflict at the end of the earlier take.
 	envtest.RepeatFinding(t, 206000, "37") // Our lines return in the next take, with exactly the number after the last copied message.
+	envtest.RepeatFinding(t, 322000, "38") // An import adds only the end of a take.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		p.addChanges()
 		p.isOutOfStep = true
@@ -188,10 +189,12 @@ func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
 
 // One site has only a few messages of a take, so the times of the two sites for that take may not overlap at all.
 func TestALaggingLineStoresNoMessageTwice(t *testing.T) {
-	envtest.RepeatFinding(t, 15000, "17") // The healer reloads the session while the first packets after a reset are undecided.
-	envtest.RepeatFinding(t, 17000, "4")  // We stop just before the peer receives the reset that we have seen.
-	envtest.RepeatFinding(t, 2000, "28")  // We split a recording before the peer has received its last messages.
-	envtest.RepeatFinding(t, 6000, "9")   // Our disk refuses a whole session, which the peer has received earlier.
+	envtest.RepeatFinding(t, 15000, "17")  // The healer reloads the session while the first packets after a reset are undecided.
+	envtest.RepeatFinding(t, 17000, "4")   // We stop just before the peer receives the reset that we have seen.
+	envtest.RepeatFinding(t, 2000, "28")   // We split a recording before the peer has received its last messages.
+	envtest.RepeatFinding(t, 6000, "9")    // Our disk refuses a whole session, which the peer has received earlier.
+	envtest.RepeatFinding(t, 401000, "28") // Our old backup still has a take with the heartbeats of the next one.
+	envtest.RepeatFinding(t, 401000, "22") // A split copies the earlier take last.
 	eachPlant(t, envtest.Scaled(40, 2), func(p *plant) {
 		p.changes = []int{opens + 8 + p.rng.IntN(15), opens + 35 + p.rng.IntN(15)}
 		p.isOutOfStep = true
@@ -285,6 +288,60 @@ func (p *plant) drawCopies() map[string]func() {
 		}
 	}
 	return steps
+}
+
+// We stop after the last message of a take, so the file adds only heartbeats or an end to that take.
+func TestImportedHeartbeatsDoNotLookLikeAClockStep(t *testing.T) {
+	eachPlant(t, envtest.Scaled(12, 3), func(p *plant) {
+		const change = opens + 20
+		p.changes = []int{change}
+		p.isOutOfStep = true
+		s := p.aloneWith([2]int{change - 2 + p.rng.IntN(2), change + 3 + p.rng.IntN(20)})
+		p.run()
+		must(0, ImportFile(p.t.Context(), s.dir, p.writeTap(0, allRun), p.framing))
+		o := s.outcome()
+		o.want(slices.Equal(o.messages, p.sent) && o.Verdict == store.Complete)
+	})
+}
+
+// The capture and the file both end in a pause before the close. Only the clock of the file says otherwise.
+func TestImportedHeartbeatsWithAWrongClockDoNotProveTheClose(t *testing.T) {
+	eachPlant(t, 3, func(p *plant) {
+		p.resumes = [2]int{closes - 20, closes - 5}
+		s := p.aloneWith([2]int{closes - 18, math.MaxInt})
+		p.run()
+		for i := range p.tap {
+			p.tap[i].at += moldcast.Stamp(10 * time.Second)
+		}
+		must(0, ImportFile(p.t.Context(), s.dir, p.writeTap(0, closes+5), p.framing))
+		o := s.outcome()
+		o.want(o.lacksHours() && o.Verdict != store.Complete)
+	})
+}
+
+// The venue repeats the end of its first session all day. A whole session lies between two files with those repetitions.
+func TestImportedEndsDoNotCoverTheTimeBetweenTwoFiles(t *testing.T) {
+	eachPlant(t, 1, func(p *plant) {
+		p.changes = []int{opens + 20}
+		p.endsAt = opens + 35
+		p.goesOn = true
+		s := p.aloneWith([2]int{opens + 18, math.MaxInt})
+		p.run()
+		folder := filepath.Dir(p.writeTap(0, opens+20))
+		must(0, os.Rename(p.writeTap(opens+45, allRun), filepath.Join(folder, "later.pcap")))
+		must(0, ImportFile(p.t.Context(), s.dir, folder, p.framing))
+		o := s.outcome()
+		o.want(o.lacksHours() && o.Verdict == store.Unverified)
+	})
+}
+
+// aloneWith returns the only site that runs.
+func (p *plant) aloneWith(outage [2]int) *site {
+	p.sites[1].outages = [][2]int{{0, math.MaxInt}}
+	s := p.sites[0]
+	s.isAlone = true
+	s.outages = [][2]int{outage}
+	return s
 }
 
 func TestAFullDiskAtTheBeginningOfATakeSpoilsNeitherSite(t *testing.T) {

@@ -166,15 +166,22 @@ func Watched(views ...*View) *TimeSet {
 // ImportedTimes returns the times within the capture files that were imported into some of ours. They may overlap. It does no I/O.
 func ImportedTimes(files []File) []Times {
 	imported := map[[2]string]Times{} // A vendor may use one file name on each day.
+	add := func(source string, at time.Time, stamps ...moldcast.Stamp) {
+		key := [2]string{source, at.Format(time.DateOnly)}
+		times := imported[key]
+		times.Add(stamps...)
+		imported[key] = times
+	}
 	for _, f := range files {
 		for _, fill := range f.Imports {
-			if fill.Untimed {
-				continue
+			if !fill.Untimed {
+				add(fill.Source, fill.Time, f.Bounds.From, f.Bounds.To, f.Controls.Announced.Since, f.Controls.Last)
 			}
-			key := [2]string{fill.Source, fill.Time.Format(time.DateOnly)}
-			times := imported[key]
-			times.Add(f.Bounds.From, f.Bounds.To, f.Controls.Announced.Since, f.Controls.Last)
-			imported[key] = times
+		}
+		for _, c := range f.ControlImports {
+			if c.Packets.From != 0 {
+				add(c.Source, c.Time, c.Packets.From, c.Packets.To)
+			}
 		}
 	}
 	return slices.Collect(maps.Values(imported))

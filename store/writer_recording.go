@@ -335,6 +335,15 @@ func (r *Recording) JoinAt(first moldcast.Seq) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.Start, first) })
 }
 
+// AddControlImport records that the file of an import has supplied control packets; see ledger.ControlImport.
+func (r *Recording) AddControlImport(of Fill, packets Times) {
+	note := ledger.ControlImport{Source: of.Source, Time: of.Time, Packets: packets}
+	r.update(func(*ledger.Ledger) bool {
+		r.addNote(ledger.Notes{ControlImports: []ledger.ControlImport{note}}, len(of.Source))
+		return false
+	})
+}
+
 // AddWitness records what another site has seen of the take.
 func (r *Recording) AddWitness(w Witness) {
 	r.update(func(*ledger.Ledger) bool {

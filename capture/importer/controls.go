@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
 )
 
 // maxControls bounds the control packets of a channel that a repeated import recognizes.
@@ -53,10 +54,13 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 	m.Line = t.line(m.Line)
 	switch m.Kind {
 	case moldcast.End:
-		if end, _ := t.View().Ended(); end != m.Next && t.beginChange() == nil {
-			t.Recording.AddControl(m)
+		end, _ := t.View().Ended()
+		if end != m.Next && t.beginChange() == nil {
+			t.storeControl(m)
 		}
-		return
+		if end != m.Next || !t.hasMissed(m) {
+			return
+		}
 	case moldcast.Unsequenced:
 		t.result.Unsequenced++
 	default:
@@ -78,9 +82,26 @@ func (t *take) AddControl(m moldcast.ControlPacket) {
 	n.seen++
 	if n.seen > n.stored && t.beginChange() == nil {
 		n.stored++
-		t.Recording.AddControl(m)
+		t.storeControl(m)
 	}
 	c.setCount(hash, n)
+}
+
+// hasMissed reports whether the capture was down at a repetition of the end. That packet then helps to link the next session.
+func (t *take) hasMissed(end moldcast.ControlPacket) bool {
+	return t.isOfCapture && !t.channel.file().lacksTimes && t.watched.Lacks(store.Times{From: end.Stamp, To: end.Stamp + 1})
+}
+
+// storeControl marks the control packets that join those of a capture. They would otherwise pass for
+// packets of its lines, and an earlier time in a later file would look like a clock that was set back.
+func (t *take) storeControl(m moldcast.ControlPacket) {
+	if t.isOfCapture {
+		if !t.origin.hasControls() {
+			t.AddControlImport(t.origin.fill, store.Times{})
+		}
+		t.origin.controls.Add(m.Stamp)
+	}
+	t.Recording.AddControl(m)
 }
 
 func (t *take) countControls() error {

@@ -17,7 +17,11 @@ type origin struct {
 	file  *file // nil before the first change
 	batch *batch
 	fill  store.Fill
+
+	controls store.Times // see take.storeControl
 }
+
+func (o *origin) hasControls() bool { return o.controls.From != 0 }
 
 // news is the latest packet with a message that a take never had.
 type news struct {
@@ -124,11 +128,17 @@ func (t *take) noteAdded(packet moldcast.Range, stored int) {
 
 // storeOrigin stores with the recording what a file has added.
 func (t *take) storeOrigin(o *origin) {
-	if o.fill.Imported == 0 {
+	hasMessages := o.fill.Imported > 0
+	if hasMessages {
+		t.AddFill(o.fill)
+	}
+	if o.file.lacksTimes {
 		return
 	}
-	t.AddFill(o.fill)
-	if offset := t.clocks[o.file].offset; offset != nil && !o.file.lacksTimes {
+	if o.hasControls() {
+		t.AddControlImport(o.fill, o.controls)
+	}
+	if offset := t.clocks[o.file].offset; offset != nil && (hasMessages || o.hasControls()) {
 		t.AddWitness(store.Witness{Source: o.fill.Source, Offset: offset})
 	}
 }

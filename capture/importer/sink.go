@@ -204,6 +204,8 @@ func (s sink) wrap(rec *store.Recording) *take {
 	rec.SetTimestamps(s.im.Timestamps)
 	t.had = everHeld(rec.View())
 	t.ownTimes = listing.OwnTimes(rec.View())
+	t.isOfCapture = listing.IsCaptured(rec.View())
+	t.watched = store.Watched(rec.View())
 	t.clocks = map[*file]fileClock{}
 	s.im.takes = append(s.im.takes, t)
 	s.im.byRef[rec.Ref()] = t
@@ -227,8 +229,10 @@ type take struct {
 	notedPruned bool
 	isTakenOver atomic.Bool
 
-	ownTimes moldcast.Set // before the import; see listing.OwnTimes
-	clocks   map[*file]fileClock
+	ownTimes    moldcast.Set   // before the import; see listing.OwnTimes
+	isOfCapture bool           // likewise; see listing.IsCaptured
+	watched     *store.TimeSet // likewise; see store.Watched
+	clocks      map[*file]fileClock
 
 	// The arbiter compares a waiting packet twice, at different times.
 	waiting, accepted reader

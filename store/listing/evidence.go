@@ -76,12 +76,13 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 	var highest moldcast.Seq
 	add := func(s store.Sighting) {
 		highest = max(highest, s.Next)
-		s.File = FileOf(s, files)
-		switch last := s.Next - 1; {
-		case other.Invented.Contains(last):
-		case other.Imported.Contains(last):
+		switch {
+		case other.Invented.Contains(s.Next - 1):
+		case other.IsImported(s):
+			s.File = 0
 			ofFiles.add(s)
 		case !other.Copied.Overlaps(s.Seqs()): // A witness has the packets of any other source.
+			s.File = FileOf(s, files)
 			e.add(s)
 		}
 	}
@@ -102,7 +103,7 @@ func (c *collector) addReceived(ctx context.Context, part store.Part, other *Oth
 	}
 	repeated, err := store.ReadSightings(ctx, v, c.recording.End, add)
 	e.repeated.Add(repeated.Within(c.recording.Times)...)
-	if other.Imported.Len() > 0 { // Some of them may be from a file.
+	if other.HasImported() { // Some of them may be from a file.
 		ofFiles.repeated.Add(repeated.Within(c.recording.Times)...)
 	}
 	c.isSilent[part.Node] = max(highest, e.highest) < c.recording.Extent.Next

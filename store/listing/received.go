@@ -47,12 +47,30 @@ func Received(v *store.View) moldcast.Set {
 	return own
 }
 
+// IsCaptured reports whether a recording is from a capture, ours or that of a source.
+func IsCaptured(v *store.View) bool {
+	files := slices.Collect(v.Files())
+	isImported := slices.ContainsFunc(files, func(f store.File) bool { return len(f.Imports) > 0 })
+	return slices.ContainsFunc(files, store.File.IsCaptured) || !isImported && len(store.Witnessed(v).Packets) > 0
+}
+
 // OtherTimes has the messages without a time of the recording's own clock, besides those that are marked as repaired. Each set includes the next one.
 type OtherTimes struct {
 	Copied   moldcast.Set // from another archive or from a file
-	Imported moldcast.Set // from a file, which has supplied its heartbeats too
+	Imported moldcast.Set // from a file
 	Invented moldcast.Set // from a file without times
+
+	importedControls []uint64 // the numbers of the files with ControlImports
 }
+
+// IsImported reports whether an import has added a packet to a recording with another clock.
+// Version 1.2 has not marked the heartbeats, so one that follows an imported message is taken to be from the same file.
+func (o *OtherTimes) IsImported(s store.Sighting) bool {
+	return o.Imported.Contains(s.Next-1) || slices.Contains(o.importedControls, s.File)
+}
+
+// HasImported reports whether IsImported holds for any packet.
+func (o *OtherTimes) HasImported() bool { return o.Imported.Len() > 0 || len(o.importedControls) > 0 }
 
 // OtherTimesOf does no I/O. If a recording is imported from several files, the first one stands for its own clock.
 func OtherTimesOf(v *store.View) (other OtherTimes) {
@@ -64,6 +82,9 @@ func OtherTimesOf(v *store.View) (other OtherTimes) {
 		isCaptured = isCaptured || f.IsCaptured()
 		for _, w := range f.Witnesses {
 			isCompared[w.Source] = true
+		}
+		if len(f.ControlImports) > 0 {
+			other.importedControls = append(other.importedControls, f.Number)
 		}
 	}
 	own := OwnTimes(v)

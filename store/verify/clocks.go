@@ -86,6 +86,9 @@ func unnamedSources(takes []*store.View) (names []string) {
 		for _, fill := range slices.Concat(f.Fills, f.Imports) {
 			names = append(names, fill.Source)
 		}
+		for _, c := range f.ControlImports {
+			names = append(names, c.Source)
+		}
 	}
 	if len(names) == 0 {
 		return []string{"a recovery stream"}

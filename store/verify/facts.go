@@ -96,7 +96,7 @@ func (r *factReader) read(ctx context.Context, s *subject) (judge.Facts, error) 
 	takes := r.views(s.takes)
 	f.Lines = r.linesOf(s)
 	f.HasUncomparedPeer = len(uncomparedPeers(takes)) > 0
-	f.IsImported = !slices.ContainsFunc(takes, isCaptured)
+	f.IsImported = !slices.ContainsFunc(takes, listing.IsCaptured)
 	if f.IsImported {
 		f.Watched = watchedElsewhere(slices.Concat(takes, r.views(s.allUnits)), judge.Us, judge.Peer) // The first file stands for our clock.
 		f.BetweenFiles = pausesBetweenFiles(takes)
@@ -170,13 +170,6 @@ func refusalsOf(v *store.View) (refused []store.Sighting) {
 		}
 	}
 	return refused
-}
-
-// isCaptured reports whether a recording is from a capture, ours or that of a source.
-func isCaptured(v *store.View) bool {
-	files := slices.Collect(v.Files())
-	isImported := slices.ContainsFunc(files, func(f store.File) bool { return len(f.Imports) > 0 })
-	return slices.ContainsFunc(files, store.File.IsCaptured) || !isImported && len(store.Witnessed(v).Packets) > 0
 }
 
 // watchedElsewhere returns judge.Facts.Watched. The times of imported files count once for each owner whose clock they may have.

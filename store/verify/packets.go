@@ -137,11 +137,11 @@ func (s *sample) add(p judge.Packet) {
 	s.outermost[class].add(p)
 }
 
-// addReceived adds a packet of a line. A heartbeat that follows an imported message is taken to be from the same file.
+// addReceived adds a packet of a line.
 func (s *sample) addReceived(seen store.Sighting) {
-	switch last := seen.Next - 1; {
-	case s.Invented.Contains(last):
-	case s.Imported.Contains(last), s.Copied.Overlaps(seen.Seqs()):
+	switch {
+	case s.Invented.Contains(seen.Next - 1):
+	case s.IsImported(seen), s.Copied.Overlaps(seen.Seqs()):
 		seen.File = 0
 		s.add(judge.Packet{Sighting: seen, Clock: s.clockOfCopy(seen.Seqs()), IsCopied: true})
 	default:
@@ -252,7 +252,7 @@ func (s *sample) readControls(ctx context.Context) error {
 	repeated, err := store.ReadSightings(ctx, s.view, s.next, func(seen store.Sighting) { s.addReceived(withEnd(seen)) })
 	ofLines := repeated.Within(store.Times{To: store.Forever})
 	s.repeated = periodsOf(ofLines, s.clockOf(judge.Us))
-	if s.Imported.Len() > 0 { // Some of them may be from a file.
+	if s.HasImported() { // Some of them may be from a file.
 		s.repeated = append(s.repeated, periodsOf(ofLines, s.clockOf(judge.Peer))...)
 	}
 	for _, source := range s.sources {

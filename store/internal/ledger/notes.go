@@ -18,7 +18,8 @@ type Notes struct {
 	Imports  []Fill        `json:"imports,omitempty"` // a later one with the same source and time replaces one
 	Captures []CaptureInfo `json:"captures,omitempty"`
 
-	Witnesses []Witness `json:"witnesses,omitempty"`
+	ControlImports []ControlImport `json:"control_imports,omitempty"`
+	Witnesses      []Witness       `json:"witnesses,omitempty"`
 
 	// LostControls counts the unsequenced packets that were refused, or damaged in the journal.
 	LostControls uint64 `json:"lost_marks,omitempty"`
@@ -44,6 +45,7 @@ func (n *Notes) Merge(newer Notes) {
 	n.Clock.Include(newer.Clock)
 	n.Timestamps = n.Timestamps.With(newer.Timestamps...)
 	n.Holes = append(n.Holes, newer.Holes...)
+	n.ControlImports = append(n.ControlImports, newer.ControlImports...)
 	n.Witnesses = append(n.Witnesses, newer.Witnesses...)
 	for _, f := range newer.Fills {
 		n.addFill(f)
@@ -208,6 +210,16 @@ type Fill struct {
 	// Lines has the groups in the configuration of an import, as in "239.1.1.1:26400 239.1.1.2:26400,standby".
 	// It is set only for a feed with units, where a line without packets may be a missing unit.
 	Lines string `json:"lines,omitempty"`
+}
+
+// A ControlImport says that a file has added control packets, such as heartbeats, to the recording of a capture.
+// One without Packets precedes them, so that not even a killed import lets them pass for packets of the lines.
+type ControlImport struct {
+	Source string    `json:"source"`
+	Time   time.Time `json:"time"` // of the import
+
+	// Packets are the times of the first and the last one. They are zero if the file lacks times.
+	Packets Times `json:"packets,omitzero"`
 }
 
 // CaptureInfo holds the counters of one capture process for a recording.
