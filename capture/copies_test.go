@@ -167,6 +167,7 @@ func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
 	envtest.RepeatFinding(t, 20000, "14")  // A full disk refuses a whole take, and the beginning of the next one.
 	envtest.RepeatFinding(t, 132000, "32") // A restart after a reset leaves a conflict at the end of the earlier take.
 	envtest.RepeatFinding(t, 206000, "37") // Our lines return in the next take, with exactly the number after the last copied message.
+	envtest.RepeatFinding(t, 606000, "10") // After an import has split our mix, the peer's copy of it would fill the hole of the later part.
 	envtest.RepeatFinding(t, 322000, "38") // An import adds only the end of a take.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		p.addChanges()

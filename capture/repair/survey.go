@@ -327,7 +327,8 @@ func joinsTwoTakes(r *listing.Recording, pairs []pair) bool {
 		for _, second := range runs[i+1:] {
 			for _, later := range pairs {
 				isEarlier := func(p pair) bool {
-					isShown := later.Unequal.Overlaps(first) || areTwoTakes(p, later) && !r.IsPart() // see mustSplit
+					continuesOtherwise := p.Unequal.Overlaps(second) && p.partnerOf(r).Declared(first.Span(second)).Empty()
+					isShown := continuesOtherwise || later.Unequal.Overlaps(first) || areTwoTakes(p, later) && !r.IsPart() // see mustSplit
 					return p.sharesOnly(first, second) && isShown
 				}
 				if later.sharesOnly(second, first) && slices.ContainsFunc(pairs, isEarlier) {
