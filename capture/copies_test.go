@@ -168,6 +168,9 @@ func TestCopyingAgainChangesNothingAndStoresNoMessageTwice(t *testing.T) {
 	envtest.RepeatFinding(t, 132000, "32") // A restart after a reset leaves a conflict at the end of the earlier take.
 	envtest.RepeatFinding(t, 206000, "37") // Our lines return in the next take, with exactly the number after the last copied message.
 	envtest.RepeatFinding(t, 606000, "10") // After an import has split our mix, the peer's copy of it would fill the hole of the later part.
+	envtest.RepeatFinding(t, 706000, "38") // Our old backup has only the end of a take in a recording of its own.
+	envtest.RepeatFinding(t, 817000, "22") // A file begins with the last heartbeats of a take that it splits off.
+	envtest.RepeatFinding(t, 707000, "52") // The peer links those heartbeats to their take, and our old backup has them apart.
 	envtest.RepeatFinding(t, 322000, "38") // An import adds only the end of a take.
 	eachPlant(t, envtest.Scaled(60, 3), func(p *plant) {
 		p.addChanges()

@@ -169,6 +169,10 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	if err := f.verifySource(ctx); err != nil {
 		return err
 	}
+	if isListed && p.isTail() {
+		f.isSameTake = true
+		return f.adoptEvidence(ctx)
+	}
 	defer f.inheritDoubts() // What a failed source has added stays.
 	endErr := f.findEnd(ctx)
 	if errors.Is(endErr, errOtherTake) {

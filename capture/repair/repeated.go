@@ -15,7 +15,7 @@ import (
 // source at a time, so any of them may store a message that another recording of the date has already.
 
 // setAsideRepeated leaves each message in one of our recordings, whoever has stored it twice.
-// A recording that may mix takes gives way to one that cannot. Otherwise the older one does, because a capture continues the newer one.
+// A recording that may mix takes gives way to one that cannot.
 func (s *survey) setAsideRepeated(ctx context.Context, self Site) error {
 	all := slices.SortedFunc(slices.Values(s.ours), func(a, b *listing.Recording) int { return a.Ref().Compare(b.Ref()) })
 	for i, older := range all {
@@ -36,12 +36,22 @@ func (s *survey) setAsideRepeated(ctx context.Context, self Site) error {
 			case p.mustSplit(newer):
 				s.setAsideWithCopies(newer)
 			case p.IsSameTake() && (p.isStoredTwice() || s.differOnlyInClock(p)):
-				s.redundant = append(s.redundant, older)
+				s.redundant = append(s.redundant, worseCopy(older, newer))
 			}
 		}
 	}
 	s.remove(slices.Concat(s.refused, s.redundant))
 	return nil
+}
+
+// worseCopy chooses the older of two copies of a take, because a capture continues the newer one.
+// But one that only repairs have filled, and that no capture continues, must not replace our own packets.
+func worseCopy(older, newer *listing.Recording) *listing.Recording {
+	hasOurPackets := func(r *listing.Recording) bool { return new(listing.Received(r.View)).Len() > 0 }
+	if newer.View.Activity().Superseded && !hasOurPackets(newer) && hasOurPackets(older) {
+		return newer
+	}
+	return older
 }
 
 // isStoredTwice reports whether two of our recordings have a common message with one time. Takes that only begin alike have not.

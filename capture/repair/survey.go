@@ -128,6 +128,29 @@ func (p pair) clashes() bool {
 // endsAlike reports whether the two differ only before their last common messages. One of them then mixes takes, and a copy would repeat those messages.
 func (p pair) endsAlike() bool { return p.clashes() && p.Equal.Next > p.Unequal.Next }
 
+// isTail reports whether theirs consists of the heartbeats or ends after our last message, as after a late start.
+// A receiver would add those to our take, so they need no recording of their own.
+func (p pair) isTail() bool {
+	next := p.ours.Extent.Next
+	followsOurLast := announcedBy(p.theirs) == next && setOf(p.ours.Held).Contains(next-1)
+	followsSoon := p.ours.From < p.theirs.From && overlap(p.ours, p.theirs) >= -longestLag
+	return mayBeTail(p.theirs) && followsOurLast && followsSoon
+}
+
+// mayBeTail reports whether r has joined a take after its last message, and knows of no loss.
+func mayBeTail(r *listing.Recording) bool {
+	return r.Extent.Empty() && announcedBy(r) > 1 && len(r.Doubts)+len(r.Inherited) == 0
+}
+
+// announcedBy returns the number of the next message. In a copy without messages, only the witnessed packets show it.
+func announcedBy(r *listing.Recording) moldcast.Seq {
+	next := r.Extent.Next
+	for _, seen := range r.Witnessed().Packets {
+		next = max(next, seen.Next)
+	}
+	return next
+}
+
 // wasPruned reports whether retention has deleted what we have received at the same time. Ours may have mixed several of their takes.
 func (p pair) wasPruned() bool {
 	info := p.ours.View.Info()
@@ -457,9 +480,11 @@ func (s *survey) isPlacedElsewhere(p pair) bool {
 	})
 }
 
-// sourcesOf returns the sources of pairsOf.
+// sourcesOf returns the sources of pairsOf, and the tails of that take.
 func (s *survey) sourcesOf(ref store.Ref) (sources []source) {
-	for _, p := range s.pairsOf(ref) {
+	takes := slices.DeleteFunc(s.pairsOf(ref), pair.isTail)
+	tails := only(s.pairs, func(p pair) bool { return p.ours.Ref() == ref && p.isTail() })
+	for _, p := range slices.Concat(takes, tails) {
 		p.originals = s.originalsOf(p.theirs)
 		sources = append(sources, p)
 	}
@@ -473,7 +498,7 @@ func (s *survey) lacks(theirs *listing.Recording) bool {
 		chosen := s.pairsOf(p.ours.Ref())
 		isOtherFeed := chosen == nil && p.clashes()
 		isChosen := slices.ContainsFunc(chosen, func(o pair) bool { return o.theirs == theirs })
-		return p.theirs == theirs && (isChosen || isOtherFeed || p.endsAlike() || p.wasPruned())
+		return p.theirs == theirs && (isChosen || isOtherFeed || p.isTail() || p.endsAlike() || p.wasPruned())
 	})
 }
 

@@ -188,14 +188,22 @@ func (c *channelSync) isMissing(theirs *listing.Recording) bool {
 	return theirs.To >= c.query.From && isWanted && !hasLostAll && c.found.lacks(theirs)
 }
 
-// createMissing leaves a recording to the next round if it may repeat the take of a new one. That round can compare the two.
-// At last, each part of a redundant recording that fits no take gets its own, so that the redundant one can be retired.
+// createMissing begins with their takes. In a later round, each part of a redundant recording that fits no take gets its own, so
+// that the redundant one can be retired. Their recordings without messages come last, because each may be the tail of another one.
 func (c *channelSync) createMissing() {
-	site, missing := c.site, c.missing
-	if len(missing) == 0 && !slices.ContainsFunc(c.found.redundant, c.awaitsPeer) {
-		site = c.self()
-		missing = c.found.strayParts()
+	before := len(c.created)
+	takes := only(c.missing, func(r *listing.Recording) bool { return !mayBeTail(r) })
+	c.createEach(c.site, takes)
+	if len(takes) == 0 && !slices.ContainsFunc(c.found.redundant, c.awaitsPeer) {
+		c.createEach(c.self(), c.found.strayParts())
 	}
+	if len(c.created) == before {
+		c.createEach(c.site, only(c.missing, mayBeTail))
+	}
+}
+
+// createEach leaves a recording to the next round if it may repeat the take of a new one. That round can compare the two.
+func (c *channelSync) createEach(site Site, missing []*listing.Recording) {
 	before := len(c.created)
 	for _, theirs := range missing {
 		isSame := func(o *listing.Recording) bool { return originOf(o) == originOf(theirs) }
