@@ -28,7 +28,6 @@ import (
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/formattest"
-	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
@@ -288,26 +287,15 @@ func TestARestoreFreesAJournalFromAnUnusableSegment(t *testing.T) {
 	}
 }
 
-// The audit log follows a journal with a short delay, so a crash may leave it in any of these states.
 func TestARestoreReportsAJournalWithoutHeadersAsLost(t *testing.T) {
 	name := disk.JournalName(3)
-	for state, lines := range map[string][]store.AuditEntry{
-		"not logged":         nil,
-		"without recordings": {{Event: history.AuditOpened, File: name}},
-		"with its recording": {{Event: history.AuditOpened, File: name, Recordings: []history.Listed{{Session: Day1.String()}}}},
-	} {
-		d := Sample()
-		before, _, _ := bytes.Cut(d.Read(disk.AuditFile), []byte(name))
-		d.Write(disk.AuditFile, before[:bytes.LastIndexByte(before, '\n')+1])
-		for _, e := range lines {
-			e.Time = time.Now()
-			Check(history.Append(disk.Dir{FS: d.Options.FS, Root: "/a"}, disk.AuditFile, e))
-		}
+	for _, state := range LogStates {
+		d := SampleWith(state)
 		content := d.Read(name)
 		clear(content[:journal.FirstRecord])
 		d.Write(name, content)
 		restored, verified := restoreAndSeal(t, d)
-		Equal(t, state+": restore and verify have a fault", []bool{len(restored.Faults) > 0, len(verified.Faults) > 0}, "[true true]")
+		Equal(t, string(state)+": restore and verify have a fault", []bool{len(restored.Faults) > 0, len(verified.Faults) > 0}, "[true true]")
 	}
 }
 

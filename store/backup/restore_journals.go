@@ -49,7 +49,19 @@ func (r *restoration) addJournals(ctx context.Context) error {
 			return err
 		}
 	}
+	r.reportIdleJournals()
 	return nil
+}
+
+// reportIdleJournals reports the missing journals that are no fault of the archive, because its audit log names none of
+// their recordings. They may still have had messages: the log lags behind a journal, and its copy in a bucket lags more.
+func (r *restoration) reportIdleJournals() {
+	const problem = "no source has a usable copy of this open journal; it may have had messages, so repair the days since the last backup or upload"
+	for _, name := range slices.Sorted(maps.Keys(r.log.isIdle)) {
+		if r.log.isIdle[name] && !r.to.has(name) {
+			r.report.Faults = append(r.report.Faults, store.Fault{File: name, Problem: problem})
+		}
+	}
 }
 
 // blocksItsJournal reports whether a segment is damaged or of another archive, while its source still has the

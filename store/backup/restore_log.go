@@ -18,14 +18,21 @@ import (
 type logged struct {
 	*inventory.Log
 	isSealed map[string]bool               // by the name of a journal
+	isIdle   map[string]bool               // likewise: the journal is open, and the log names none of its recordings
 	actions  map[string][]store.AuditEntry // the holds, restored segments and snapshots of each recording
 	target   string                        // the folder of the last upload
 }
 
 func (l *logged) apply(e store.AuditEntry, offset int64) {
 	l.Apply(e, offset)
+	if isOfWholeArchive := e.Session == ""; e.Event == history.AuditRestore && isOfWholeArchive {
+		clear(l.isIdle) // That restore has reported them.
+	}
 	switch e.Event {
+	case history.AuditOpened:
+		l.isIdle[e.File] = len(e.Recordings) == 0
 	case history.AuditSealed:
+		delete(l.isIdle, e.File)
 		l.isSealed[e.File] = true
 	case history.AuditUploaded:
 		l.target = e.File
@@ -49,7 +56,7 @@ func (r *restoration) addLog(ctx context.Context) error {
 	for _, s := range r.sources {
 		s.hasDiverged = !s.precedes(log)
 	}
-	r.log = logged{Log: inventory.NewLog(), isSealed: map[string]bool{}, actions: map[string][]store.AuditEntry{}}
+	r.log = logged{Log: inventory.NewLog(), isSealed: map[string]bool{}, isIdle: map[string]bool{}, actions: map[string][]store.AuditEntry{}}
 	if err := new(history.Follower).Read(r.to.stage(), func() {}, r.log.apply); err != nil {
 		return err
 	}

@@ -102,6 +102,31 @@ func TestARestoreTakesEachFileFromASourceThatHasItIntact(t *testing.T) {
 	}
 }
 
+func TestARestoreNamesALostJournalWhateverTheLogSaysOfIt(t *testing.T) {
+	name := disk.JournalName(3)
+	for _, state := range LogStates {
+		d := SampleWith(state)
+		mirror(t, d, "/a", "/b")
+		Check(d.Remove("/a/" + name))
+		Equal(t, string(state)+", with a backup", restore(d, "/r", "/a", "/b").Faults, "[]")
+		if faults := restore(d, "/alone", "/a").Faults; len(faults) != 1 || faults[0].File != name {
+			t.Errorf("%s: the faults are %v", state, faults)
+		}
+	}
+}
+
+// The bucket does not learn that an idle journal has got messages. Its loss is ordinary, so nobody has to accept it.
+func TestAnIdleJournalThatTheBucketLacksIsReportedOnce(t *testing.T) {
+	startBucket(t)
+	d := SampleWith(WithoutRecordings)
+	a := Must(bucket.Open("/a", bucket.Options{Options: d.Options, URL: bucketURL}))
+	Check(errors.Join(bucket.Upload(Ctx, a, nil), a.Close()))
+	isJournal := func(f store.Fault) bool { return f.File == disk.JournalName(3) }
+	Equal(t, "reported", slices.ContainsFunc(restore(d, "/r", bucketURL).Faults, isJournal), true)
+	mirror(t, d, "/r", "/b")
+	Equal(t, "reported again", slices.ContainsFunc(restore(d, "/again", "/b").Faults, isJournal), false)
+}
+
 func TestAnInterruptedRestoreLeavesAllOrNothing(t *testing.T) {
 	d := Sample()
 	var crashes []*Disk

@@ -26,6 +26,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/formattest"
+	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/retention"
 	"github.com/moldtape/moldtape/store/snapshot"
 	"github.com/moldtape/moldtape/store/verify"
@@ -235,8 +236,37 @@ func PruneOldest(a *store.Archive) retention.Report {
 
 const SampleEnd = 4001
 
-// Sample returns an archive with every kind of file, after kill -9.
-func Sample() *Disk {
+// Sample returns an archive with every kind of file, after kill -9. Its audit log is in the state that can best hide a loss.
+func Sample() *Disk { return SampleWith(WithoutRecordings) }
+
+// A LogState is what the audit log says about the open journal of a sample.
+type LogState string
+
+const (
+	NotLogged         LogState = "not logged"
+	WithoutRecordings LogState = "logged without recordings"
+	WithItsRecording  LogState = "logged with its recording"
+)
+
+// LogStates lists what a kill can leave, because the audit log follows a journal with a short delay.
+var LogStates = []LogState{NotLogged, WithoutRecordings, WithItsRecording}
+
+// SampleWith is like Sample. It writes the last line of the audit log itself, so that no test depends on that delay.
+func SampleWith(state LogState) *Disk {
+	d := killedSample()
+	opened := store.AuditEntry{Event: history.AuditOpened, Time: time.Now().UTC(), File: disk.JournalName(3)}
+	before, _, _ := bytes.Cut(d.Read(disk.AuditFile), []byte(opened.File))
+	d.Write(disk.AuditFile, before[:bytes.LastIndexByte(before, '\n')+1])
+	if state == WithItsRecording {
+		opened.Recordings = []history.Listed{{Session: Day1.String()}}
+	}
+	if state != NotLogged {
+		Check(history.Append(disk.Dir{FS: d.MemFS, Root: "/a"}, disk.AuditFile, opened))
+	}
+	return d.Crash(100)
+}
+
+func killedSample() *Disk {
 	d := NewDisk()
 	d.Options.Batch = true
 	a := d.Writer()
