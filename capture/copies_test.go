@@ -339,6 +339,29 @@ func TestImportedEndsDoNotCoverTheTimeBetweenTwoFiles(t *testing.T) {
 	})
 }
 
+// A whole session lies between two files. A script that pipes or unpacks them gives both one name.
+func TestImportedFilesDoNotCoverTheTimeBetweenThem(t *testing.T) {
+	eachPlant(t, envtest.Scaled(36, 3), func(p *plant) {
+		const first, second = opens + 20, opens + 35
+		p.changes = []int{first, second}
+		s := p.aloneWith([2]int{first - 2 - p.rng.IntN(5), second + p.rng.IntN(6)})
+		hasOneName := p.rng.IntN(3) > 0
+		p.story = append(p.story, fmt.Sprint("one name ", hasOneName))
+		p.run()
+		name := p.writeTap(0, first)
+		folder := filepath.Dir(name)
+		if hasOneName {
+			must(0, ImportFile(p.t.Context(), s.dir, folder, p.framing))
+		} else {
+			name = filepath.Join(folder, "later.pcap")
+		}
+		must(0, os.Rename(p.writeTap(second, allRun), name))
+		must(0, ImportFile(p.t.Context(), s.dir, folder, p.framing))
+		o := s.outcome()
+		o.want(o.lacksHours() && !o.Verdict.Sound())
+	})
+}
+
 // aloneWith returns the only site that runs.
 func (p *plant) aloneWith(outage [2]int) *site {
 	p.sites[1].outages = [][2]int{{0, math.MaxInt}}

@@ -163,11 +163,23 @@ func Watched(views ...*View) *TimeSet {
 	return &watched
 }
 
+// An importedFile identifies a capture file in the notes of several recordings. Its name is not enough, because a script may reuse that.
+type importedFile struct {
+	name string
+	time moldcast.Stamp
+}
+
+func importedFileOf(name string, began, imported time.Time) importedFile {
+	if began.IsZero() { // For version 1.2, the day of the import is the best guess.
+		began = imported.Truncate(24 * time.Hour)
+	}
+	return importedFile{name, moldcast.StampOf(began)}
+}
+
 // ImportedTimes returns the times within the capture files that were imported into some of ours. They may overlap. It does no I/O.
 func ImportedTimes(files []File) []Times {
-	imported := map[[2]string]Times{} // A vendor may use one file name on each day.
-	add := func(source string, at time.Time, stamps ...moldcast.Stamp) {
-		key := [2]string{source, at.Format(time.DateOnly)}
+	imported := map[importedFile]Times{}
+	add := func(key importedFile, stamps ...moldcast.Stamp) {
 		times := imported[key]
 		times.Add(stamps...)
 		imported[key] = times
@@ -175,12 +187,12 @@ func ImportedTimes(files []File) []Times {
 	for _, f := range files {
 		for _, fill := range f.Imports {
 			if !fill.Untimed {
-				add(fill.Source, fill.Time, f.Bounds.From, f.Bounds.To, f.Controls.Announced.Since, f.Controls.Last)
+				add(importedFileOf(fill.Source, fill.FileBegan, fill.Time), f.Bounds.From, f.Bounds.To, f.Controls.Announced.Since, f.Controls.Last)
 			}
 		}
 		for _, c := range f.ControlImports {
 			if c.Packets.From != 0 {
-				add(c.Source, c.Time, c.Packets.From, c.Packets.To)
+				add(importedFileOf(c.Source, c.FileBegan, c.Time), c.Packets.From, c.Packets.To)
 			}
 		}
 	}

@@ -337,7 +337,7 @@ func (r *Recording) JoinAt(first moldcast.Seq) {
 
 // AddControlImport records that the file of an import has supplied control packets; see ledger.ControlImport.
 func (r *Recording) AddControlImport(of Fill, packets Times) {
-	note := ledger.ControlImport{Source: of.Source, Time: of.Time, Packets: packets}
+	note := ledger.ControlImport{Source: of.Source, Time: of.Time, FileBegan: of.FileBegan, Packets: packets}
 	r.update(func(*ledger.Ledger) bool {
 		r.addNote(ledger.Notes{ControlImports: []ledger.ControlImport{note}}, len(of.Source))
 		return false

@@ -47,6 +47,9 @@ func (t *take) beginChange() error {
 	})
 	path := f.path()
 	t.origin = &origin{file: f, batch: im.batch, fill: store.Fill{Time: time.Now().UTC(), By: im.By, Source: path, Lines: t.channel.expectedLines()}}
+	if len(f.flows) > 0 { // Only a capture file has a period.
+		t.origin.fill.FileBegan = f.period.from.Time().UTC()
+	}
 	t.origins = append(t.origins, t.origin)
 	err := t.Archive.Audit(store.AuditEntry{Event: store.AuditImport, Session: t.Ref().String(), By: im.By, Reason: "from " + path})
 	t.check(err)

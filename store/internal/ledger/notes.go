@@ -210,13 +210,18 @@ type Fill struct {
 	// Lines has the groups in the configuration of an import, as in "239.1.1.1:26400 239.1.1.2:26400,standby".
 	// It is set only for a feed with units, where a line without packets may be a missing unit.
 	Lines string `json:"lines,omitempty"`
+
+	// FileBegan is the time of the first datagram in an imported capture file. It distinguishes
+	// files with one name, such as those from standard input. Version 1.2 has not stored it.
+	FileBegan time.Time `json:"file_began,omitzero"`
 }
 
 // A ControlImport says that a file has added control packets, such as heartbeats, to the recording of a capture.
 // One without Packets precedes them, so that not even a killed import lets them pass for packets of the lines.
 type ControlImport struct {
-	Source string    `json:"source"`
-	Time   time.Time `json:"time"` // of the import
+	Source    string    `json:"source"`
+	Time      time.Time `json:"time"`                // of the import
+	FileBegan time.Time `json:"file_began,omitzero"` // as in Fill
 
 	// Packets are the times of the first and the last one. They are zero if the file lacks times.
 	Packets Times `json:"packets,omitzero"`
