@@ -65,6 +65,14 @@ func record(d *Disk, change func(*store.Archive)) error {
 	return a.Close()
 }
 
+// backUpWhileRecording makes the first backup of /a in /b. It reads a snapshot of the disk, so that the writer changes nothing meanwhile.
+// That snapshot is no backup itself, because it may end within a line of the audit log.
+func backUpWhileRecording(d *Disk) {
+	snapshot := d.Crash(100)
+	Must(run(snapshot, "/a", "/b"))
+	Must(vfs.Clone(snapshot.MemFS, d.MemFS, "/b", "/b"))
+}
+
 func addSegment(d *Disk, first, next Seq) {
 	Check(record(d, func(a *store.Archive) { AddSegment(a, Day1, first, next) }))
 }
@@ -230,7 +238,7 @@ func TestARestoreHasAllThatHasReachedASource(t *testing.T) {
 			Fill(first, 101, 151)
 			Fill(second, 1, 51)
 			Check(a.Flush(Ctx))
-			Must(vfs.Clone(d.Crash(100).MemFS, d.MemFS, "/a", "/b"))
+			backUpWhileRecording(d)
 			Fill(first, 151, 201)
 			Fill(second, 51, 91)
 			Check(errors.Join(first.Close(), second.Close(), a.Seal(Ctx, nil), a.Hold(Day1, "case 7", "test")))
@@ -329,7 +337,7 @@ func TestPrunedMessagesReturnFromTheJournalOfABackup(t *testing.T) {
 		r := Must(a.Record(Day1))
 		Fill(r, 1, 151)
 		Check(a.Flush(Ctx))
-		Must(vfs.Clone(d.Crash(100).MemFS, d.MemFS, "/a", "/b"))
+		backUpWhileRecording(d)
 		Fill(r, 151, 201)
 		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
 	}))
