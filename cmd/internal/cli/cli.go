@@ -123,7 +123,7 @@ func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	exit := exitOf(ctx, err)
 	text := ""
 	if exit.err != nil {
-		text = "moldtape: " + term.Plain(strings.ReplaceAll(err.Error(), "\n", " ")) + "\n"
+		text = "moldtape: " + term.Plain(strings.ReplaceAll(config.WithoutLogins(err.Error()), "\n", " ")) + "\n"
 	}
 	limit := stderrWait
 	if ctx.Err() != nil {

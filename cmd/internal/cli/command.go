@@ -179,7 +179,7 @@ func checkArgs(c *cobra.Command, args []string) error {
 	case len(args) > 0 && c.HasSubCommands():
 		return usagef("there is no command %q; `%s --help` lists the commands", args[0], c.CommandPath())
 	case len(args) > most:
-		return usagef("the argument %q is not expected; want `%s`", args[most], usage)
+		return usagef("the argument %q is not expected; want `%s`", config.Shown(args[most]), usage)
 	case len(args) < least:
 		return usagef("an argument is missing; want `%s`", usage)
 	}

@@ -65,7 +65,7 @@ func (c *publishCommand) check() error {
 		return usagef("--rate %v: want at least %v, or 0 for no limit", c.Rate, publisher.MinRate)
 	case c.Impair.Jitter != 0:
 		return usagef("--impair: publish cannot delay packets; use `moldtape replay` for jitter")
-	case len(c.cfg.Allow) > 0 && c.cfg.RetransmitListen == "":
+	case len(c.cfg.Allow) > 0 && c.cfg.RetransmitListen == "" && len(c.cfg.Listed) == 0:
 		return usagef("--allow has no effect without --retransmit-listen; set both or neither")
 	}
 	return nil
@@ -75,10 +75,12 @@ func (c *publishCommand) check() error {
 func (c *publishCommand) publisher() (_ publisher.Config, err error) {
 	keys := c.cfg
 	acks := quorum.Config{K: keys.Quorum, Allow: keys.AckAllow}
-	if len(acks.Allow) == 0 {
+	if acks.Allow == nil {
 		acks.Allow = admit.DefaultAllow()
 	}
-	acks.Key, err = keys.ReadAckKey()
+	if keys.Quorum > 0 {
+		acks.Key, err = keys.ReadAckKey()
+	}
 	return publisher.Config{
 		Group: c.Group.String(), Interface: keys.Defaults.Interface, TTL: keys.TTL, Session: c.Session.String(),
 		RequestListen: string(keys.RetransmitListen.Address()), Allow: keys.Allow, Ring: c.Ring,

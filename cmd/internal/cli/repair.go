@@ -210,9 +210,8 @@ func isArchive(from string) bool {
 // peerOf returns the recovery stream that a source may name.
 func (c *repairCommand) peerOf(from string) (_ receiver.Config, isStream bool, err error) {
 	addr, hasPrefix := strings.CutPrefix(from, "tcp://")
-	_, isValid := config.ParsePeer(addr)
-	keys, err := c.cfg.Receiver()
-	keys.Peers.Addrs = []string{addr}
+	peer, isValid := config.ParsePeer(addr)
+	keys, err := c.cfg.Receiver(peer)
 	return receiver.Config{Peers: keys.Peers}, hasPrefix && isValid, err
 }
 
@@ -306,7 +305,7 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 		if err := job.AddArchive(ctx, from); errors.Is(err, repair.ErrSameArchive) {
 			return usagef("--from %s: %v", from, err)
 		} else if err != nil {
-			return fmt.Errorf("--from %s: %w", from, err)
+			return fmt.Errorf("--from %s: %w", config.WithoutLogins(from), err)
 		}
 		return nil
 	}

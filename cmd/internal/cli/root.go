@@ -81,7 +81,13 @@ func addCommonFlags(e *env, root *cobra.Command) {
 		addFlag(e, root, flags, name, nil)
 	}
 	flags.BoolVar(&e.json, "json", false, "Print the result as JSON.")
-	flags.StringVar(&e.configFile, "config", "", "Read keys from this YAML `FILE`.")
+	flags.Func("config", "Read keys from this YAML `FILE`.", func(name string) error {
+		if name == "" { // An unset variable of the shell would drop the passwords of the file.
+			return errors.New("want the name of a file")
+		}
+		e.configFile = name
+		return nil
+	})
 	allowOnce(flags.Lookup("json"))
 	allowOnce(flags.Lookup("config"))
 	flags.Func("set", "Set a `KEY=VALUE`; \"moldtape config keys\" lists the keys. (repeat)", func(s string) error {
@@ -98,7 +104,7 @@ func flagError(c *cobra.Command, err error) error {
 	var invalid *pflag.InvalidValueError
 	var unknown *pflag.NotExistError
 	if errors.As(err, &invalid) {
-		return usagef("--%s %q: %v", invalid.GetFlag().Name, invalid.GetValue(), invalid.Unwrap())
+		return usagef("--%s %q: %v", invalid.GetFlag().Name, config.Shown(invalid.GetValue()), invalid.Unwrap())
 	}
 	if errors.As(err, &unknown) {
 		if key, ok := config.New().Key(strings.ReplaceAll(unknown.GetSpecifiedName(), "-", "_")); ok && key.UsedBy(c.Name()) {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
@@ -67,6 +68,9 @@ func (c *Config) ReadAckKey() ([]byte, error) {
 		return nil, nil
 	}
 	key, err := readFile(c.AckKey, longest+2)
+	if unread, ok := errors.AsType[*fs.PathError](err); ok { // The name may be the key itself.
+		err = fmt.Errorf("%w; want the name of a file with the key", unread.Err)
+	}
 	key = bytes.TrimSuffix(bytes.TrimSuffix(key, []byte("\n")), []byte("\r"))
 	if err == nil && (len(key) < shortest || len(key) > longest) {
 		err = fmt.Errorf("%s has a key of %d bytes; want %d..%d", c.AckKey, len(key), shortest, longest)
@@ -152,8 +156,10 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 	return configs, nil
 }
 
-// Receiver returns the receiver that Defaults describes. The error is of type Faults.
-func (c *Config) Receiver() (receiver.Config, error) { return c.receiver(&c.Defaults, "defaults.") }
+// Receiver returns the receiver that Defaults describes, with any further recovery streams. The error is of type Faults.
+func (c *Config) Receiver(peers ...Peer) (receiver.Config, error) {
+	return c.receiver(c.withPeers(slices.Concat(c.Defaults.Recovery, peers)), "defaults.")
+}
 
 func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config, err error) {
 	cfg.Arbiter = arbiter.Config{

@@ -51,7 +51,7 @@ func changed(keys, defaults []Field) map[string]bool {
 func (c checker) checkNeeds(command string) (faults Faults) {
 	all := c.AllKeys()
 	check := func(prefix string, keys []Field, isSet map[string]bool) {
-		for _, f := range keys {
+		for _, f := range slices.DeleteFunc(keys, c.isBorrowed) {
 			for _, name := range strings.Fields(f.tag.Get("needs")) {
 				if needed, _ := Find(all, name); isSet[f.Name] && !isSet[name] && needed.UsedBy(command) {
 					faults = append(faults, c.faultf(prefix+f.Name, " has no effect without %s; set both or neither", name))

@@ -12,11 +12,14 @@
 //	defaults:   settings for every channel
 //	channels:   a list; each entry has a name, lines, and its own settings
 //
+// Anchors and the merge key << work. A key x-NAME at the top level only holds anchors.
+//
 // Values are written as on the command line. A key that can be repeated is a
 // list, and the list of a channel replaces the list in defaults. The command
 // line overrides the file, for all channels. From a file with channels, commands
 // other than capture and status take only the Common, Bucket and Evidence keys,
-// and the trading hours. The exception is the file of a replay. None of its channels
+// the trading hours, and the keys that protect something (guards.go).
+// The exception is the file of a replay. None of its channels
 // has lines, and some have a destination or a server. The command retransmit serves
 // either kind of file, unless its command line names the servers.
 package config
@@ -85,6 +88,9 @@ type Config struct {
 	owner   string           // the command that the channels of the file are for: capture or replay
 	places  map[string]place // where each key was set, by its path, such as channels[2].lines
 	venues  venues.Pool      // The channels share their logins.
+
+	ofOtherNode bool // The file has channels, but the command does not run them.
+	logins      []fileLogin
 }
 
 // Common are the keys of all commands.
@@ -117,7 +123,7 @@ type Bucket struct {
 
 // Evidence are the keys of "evidence sign". A capture only monitors that it runs.
 type Evidence struct {
-	EvidenceKey string `name:"evidence_key" arg:"FILE" help:"Sign statements with this private Ed25519 key of ssh-keygen."`
+	EvidenceKey string `name:"evidence_key" guards:"client" arg:"FILE" help:"Sign statements with this private Ed25519 key of ssh-keygen."`
 	EvidenceTSA TSAURL `name:"evidence_tsa" arg:"URL" help:"Stamp statements at this timestamp authority (RFC 3161)."`
 }
 
@@ -131,25 +137,25 @@ type Node struct {
 	Pprof      bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
 	RX         string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW. On arm64, auto selects udp."`
 	RXRing     Size          `name:"rx_ring" range:"4MiB..1GiB" for:"capture listen" help:"The receive ring for each 64 groups of an interface. The default is 32MiB, or 256MiB in a systemd service."`
-	AckKey     string        `name:"ack_key" arg:"FILE" needs:"ack quorum" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
+	AckKey     string        `name:"ack_key" guards:"server" arg:"FILE" needs:"ack quorum" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
 }
 
 // Web are the keys that protect the HTTP port, and those of its clients.
 type Web struct {
-	HTTPConfig   string     `name:"http_config" arg:"FILE" needs:"http" help:"Take TLS and passwords from this web configuration file of Prometheus."`
-	HTTPHosts    []HostName `name:"http_hosts" needs:"http" for:"capture retransmit replay" help:"Also answer requests for this DNS name."`
+	HTTPConfig   string     `name:"http_config" guards:"server" arg:"FILE" needs:"http" help:"Take TLS and passwords from this web configuration file of Prometheus."`
+	HTTPHosts    []HostName `name:"http_hosts" guards:"server" needs:"http" for:"capture retransmit replay" help:"Also answer requests for this DNS name."`
 	HTTPMessages bool       `name:"http_messages" needs:"http" for:"capture retransmit" help:"Serve messages and pcaps to every HTTP client, also without a password."`
-	HTTPLogin    string     `name:"http_login" arg:"FILE" for:"retransmit status" help:"Log in to the node with the line USER:PASSWORD in this file."`
-	HTTPCA       string     `name:"http_ca" arg:"FILE" for:"retransmit status" help:"Connect to the node with TLS, and trust only these PEM certificates."`
+	HTTPLogin    string     `name:"http_login" guards:"client" arg:"FILE" for:"retransmit status" help:"Log in to the node with the line USER:PASSWORD in this file."`
+	HTTPCA       string     `name:"http_ca" guards:"client" arg:"FILE" for:"retransmit status" help:"Connect to the node with TLS, and trust only these PEM certificates."`
 }
 
 // Requests are the keys of a request server.
 type Requests struct {
 	RetransmitListen Service        `name:"retransmit_listen" arg:"ADDR" help:"Answer retransmission requests on this address."`
-	Allow            []netip.Prefix `name:"allow" help:"Serve only this network. The default is all private networks."`
+	Allow            []netip.Prefix `name:"allow" guards:"server" help:"Serve only this network. The default is all private networks."`
 	MTU              int            `name:"mtu" default:"1500" range:"128..65535" help:"The largest IP packet in bytes, unless one message needs more."`
-	RatePerClient    *float64       `name:"rate_per_client" range:"0..1e9" help:"The most answers per second to one client; 0 is no limit. The default is 2,000, or 20,000 for a local client."`
-	RateTotal        float64        `name:"rate_total" default:"200000" range:"0..1e9" help:"The most answers per second to all clients; 0 is no limit."`
+	RatePerClient    *float64       `name:"rate_per_client" guards:"server" range:"0..1e9" help:"The most answers per second to one client; 0 is no limit. The default is 2,000, or 20,000 for a local client."`
+	RateTotal        float64        `name:"rate_total" guards:"server" default:"200000" range:"0..1e9" help:"The most answers per second to all clients; 0 is no limit."`
 	VenueLimits      bool           `name:"venue_limits" default:"true" needs:"retransmit_listen" for:"capture retransmit replay" help:"Apply the window and the quotas of a venue's protocol."`
 }
 
@@ -163,9 +169,9 @@ type Snapshots struct {
 type Streams struct {
 	RecoveryListen  Address `name:"recovery_listen" help:"Serve recovery streams (SoupBinTCP) on this TCP address."`
 	RecoveryReaders int     `name:"recovery_readers" default:"1024" range:"1..65536" needs:"recovery_listen" help:"The most connections at one time."`
-	RecoveryUsers   string  `name:"recovery_users" arg:"FILE" needs:"recovery_listen" help:"Accept only these logins, one USER:SALT:HASH per line."`
-	RecoveryTLSCert string  `name:"recovery_tls_cert" arg:"FILE" needs:"recovery_listen recovery_tls_key" help:"Serve TLS with this PEM certificate."`
-	RecoveryTLSKey  string  `name:"recovery_tls_key" arg:"FILE" needs:"recovery_tls_cert" help:"The PEM key of that certificate."`
+	RecoveryUsers   string  `name:"recovery_users" guards:"server" arg:"FILE" needs:"recovery_listen" help:"Accept only these logins, one USER:SALT:HASH per line."`
+	RecoveryTLSCert string  `name:"recovery_tls_cert" guards:"server" arg:"FILE" needs:"recovery_listen recovery_tls_key" help:"Serve TLS with this PEM certificate."`
+	RecoveryTLSKey  string  `name:"recovery_tls_key" guards:"server" arg:"FILE" needs:"recovery_tls_cert" help:"The PEM key of that certificate."`
 }
 
 // Live are the keys of the live order books at /live.
@@ -192,7 +198,7 @@ type Replay struct {
 // Publish are the keys of the publish command.
 type Publish struct {
 	AckListen   Address        `name:"ack_listen" needs:"quorum" help:"Receive the acknowledgements of archives on this UDP address."`
-	AckAllow    []netip.Prefix `name:"ack_allow" needs:"quorum" help:"Accept acknowledgements only from this network. The default is all private networks."`
+	AckAllow    []netip.Prefix `name:"ack_allow" guards:"server" needs:"quorum" help:"Accept acknowledgements only from this network. The default is all private networks."`
 	Quorum      int            `name:"quorum" range:"1..64" needs:"ack_listen" help:"Report which messages this many archives hold durably."`
 	Gate        bool           `name:"gate" needs:"quorum" help:"Send End of Session only when the quorum holds every message."`
 	GateTimeout time.Duration  `name:"gate_timeout" default:"10m" needs:"gate" help:"Exit with 1 if the quorum needs messages that left the ring, and no archive advances for this time; 0 is never."`
@@ -228,9 +234,9 @@ type Channel struct {
 	OnLoss            string        `name:"on_loss" default:"record" oneof:"record|stall" help:"After gap_timeout, record a hole, or continue to request the gap."`
 	Recovery          []Peer        `name:"recovery" for:"capture listen" help:"Fetch long gaps from this recovery stream."`
 	RecoveryThreshold uint64        `name:"recovery_threshold" default:"10000" range:"1.." for:"capture listen" help:"A gap is long if it has more messages than this."`
-	RecoveryLogin     string        `name:"recovery_login" arg:"FILE" needs:"recovery" for:"capture listen repair" help:"Log in to recovery streams with the line USER:PASSWORD in this file."`
-	RecoveryTLS       bool          `name:"recovery_tls" needs:"recovery" for:"capture listen repair" help:"Connect to recovery streams with TLS."`
-	RecoveryTLSCA     string        `name:"recovery_tls_ca" arg:"FILE" needs:"recovery" for:"capture listen repair" help:"Connect with TLS, and trust only these PEM certificates."`
+	RecoveryLogin     string        `name:"recovery_login" guards:"client" arg:"FILE" needs:"recovery" for:"capture listen repair" help:"Log in to recovery streams with the line USER:PASSWORD in this file."`
+	RecoveryTLS       bool          `name:"recovery_tls" guards:"client" needs:"recovery" for:"capture listen repair" help:"Connect to recovery streams with TLS."`
+	RecoveryTLSCA     string        `name:"recovery_tls_ca" guards:"client" arg:"FILE" needs:"recovery" for:"capture listen repair" help:"Connect with TLS, and trust only these PEM certificates."`
 	Ack               []Unicast     `name:"ack" help:"Acknowledge durable messages to this publisher."`
 
 	RetransmitListen Service `name:"retransmit_listen" arg:"ADDR" for:"capture retransmit replay" help:"Answer requests for only this channel on this address."`

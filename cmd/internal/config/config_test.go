@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -234,4 +235,74 @@ func FuzzLoad(f *testing.F) {
 		}
 		_, _ = c.Capture()
 	})
+}
+
+// A secret is tried in place of each key and of each value.
+func TestNoFaultRepeatsASecret(t *testing.T) {
+	secrets := []string{
+		"ops:HUSH", "*HUSH", "{ops:HUSH}", "!!int ops:HUSH", "wss://ops:HUSH@host/live", "'-----BEGIN KEY----- HUSH'",
+		"'10.0.0.1:5,login=0001:FIRM:HUSH'", "'10.0.0.1:5,password=HUSH'", "{group: '239.1.1.1:5', password: HUSH}",
+	}
+	const channel = "\nchannels: [{name: a, lines: ['239.1.1.1:5']}]"
+	for _, secret := range secrets {
+		files := []string{secret, "{" + secret + ": 1, " + secret + ": 2}"}
+		for _, f := range DefaultKeys() {
+			setting := f.Name + ": " + secret
+			if f.IsList() {
+				setting = f.Name + ": [" + secret + "]"
+			}
+			files = append(files, setting+channel, "channels: [{"+setting+"}]")
+		}
+		for _, file := range files {
+			_, err := load(t, "capture", file)
+			if shown, _ := json.Marshal(err); strings.Contains(string(shown), "HUSH") {
+				t.Errorf("%q: %s", file, shown)
+			}
+		}
+	}
+}
+
+func TestEachCommandTakesTheGuardsOfANodesFile(t *testing.T) {
+	const file = `{allow: [10.0.0.1], ack_allow: [], ack_key: f, http_config: f, http_hosts: [h], http_login: f, http_ca: f, evidence_key: f,
+recovery_users: f, recovery_tls_cert: f, recovery_tls_key: f, rate_per_client: 5, rate_total: 5,
+defaults: {recovery_login: f, recovery_tls: true, recovery_tls_ca: f}, channels: [{name: a, lines: ['239.1.1.1:5']}]}`
+	for command, sets := range map[string][]string{"retransmit": {"retransmit_listen=:1"}, "replay": nil, "publish": nil, "listen": nil, "repair": nil} {
+		c, err := load(t, command, file, sets...)
+		if err != nil {
+			t.Fatal(command, err)
+		}
+		isSet := changed(c.AllKeys(), DefaultKeys())
+		for _, f := range c.AllKeys() {
+			isInFile := regexp.MustCompile(`\b` + f.Name + ":").MatchString(file)
+			if isInFile && f.UsedBy(command) && !isSet[f.Name] {
+				t.Errorf("%s drops %s", command, f.Name)
+			}
+		}
+	}
+}
+
+func TestARepairLogsInAsTheChannelOfItsPeerDoes(t *testing.T) {
+	login := filepath.Join(t.TempDir(), "login")
+	if err := os.WriteFile(login, []byte("ops:secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c, err := load(t, "repair", "channels: [{name: a, lines: ['239.1.1.1:5'], recovery: ['peer:1'], recovery_login: "+login+"}]")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for peer, want := range map[Peer]string{"peer:1": "secret", "stranger:1": ""} {
+		if cfg, err := c.Receiver(peer); err != nil || cfg.Peers.Password != want {
+			t.Errorf("%s gets the password %q: %v", peer, cfg.Peers.Password, err)
+		}
+	}
+}
+
+func TestNestedMergesDoNotGrowExponentially(t *testing.T) {
+	text := "x-0: &a0 {mtu: 999}\n"
+	for i := range 100 {
+		text += fmt.Sprintf("x-%d: &a%[1]d {<<: [*a%d, *a%[2]d]}\n", i+1, i)
+	}
+	if c, err := load(t, "retransmit", text+"<<: *a100"); err != nil || c.MTU != 999 {
+		t.Error(err)
+	}
 }

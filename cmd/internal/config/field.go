@@ -20,6 +20,7 @@ import (
 //	oneof    the accepted words, separated by |
 //	arg      the placeholder in the help, if that of the type does not fit
 //	needs    other keys that must be set with it
+//	guards   server or client, if the key protects one; see guards.go
 //	for      the commands that use a key; an embedded struct passes it to its fields
 //
 // The type of the field is listed in kinds or implements encoding.TextUnmarshaler.
@@ -135,13 +136,19 @@ func (f Field) shown(text string) string {
 	case Server, Service, SnapshotPort, Address, Peer, Unicast:
 		return ShownAddress(text)
 	}
-	return text
+	if f.Type() == "FILE" && text != "" { // Only checkSecretFile refuses such a value.
+		return "..."
+	}
+	return Shown(text)
 }
 
 // Set parses and checks one value. The error names the accepted form.
 func (f Field) Set(text string) error {
 	v, err := f.parse(text)
 	if err != nil {
+		return err
+	}
+	if err := f.checkGuard(text); err != nil {
 		return err
 	}
 	if words := f.Choices(); len(words) > 0 && !slices.Contains(words, text) {

@@ -5,7 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"net/netip"
 	"os"
+	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -13,6 +17,9 @@ import (
 )
 
 const maxFileSize = 4 << 20 // bytes
+
+// quotedWord matches what an error of YAML repeats of the file. A password that begins with * passes for an alias.
+var quotedWord = regexp.MustCompile(` '[^' ]{2,}'`)
 
 // ownKeys differ for each channel, so defaults cannot have them.
 var ownKeys = []string{"name", "lines", "to", "retransmit_listen", "recovery_listen", "snapshot_listen", "snapshot_group"}
@@ -37,6 +44,7 @@ type decoder struct {
 	config *loader
 	file   string
 	faults Faults
+	merged map[*yaml.Node][]*yaml.Node // the results of pairs; nil while a mapping is being merged
 }
 
 func (c *loader) readFile(name string) Faults {
@@ -44,7 +52,7 @@ func (c *loader) readFile(name string) Faults {
 	if err != nil {
 		return Faults{{Text: "the configuration file cannot be read: " + err.Error()}}
 	}
-	d := &decoder{config: c, file: name}
+	d := &decoder{config: c, file: name, merged: map[*yaml.Node][]*yaml.Node{}}
 	start := &yaml.Node{Line: 1, Column: 1}
 	var first, second yaml.Node
 	documents := yaml.NewDecoder(bytes.NewReader(data))
@@ -56,7 +64,7 @@ func (c *loader) readFile(name string) Faults {
 	case err == nil:
 		d.faultf(&second, "", "the file has a second document; want one")
 	case errors.As(err, &syntax):
-		d.faultf(&yaml.Node{Line: syntax.Mark.Line, Column: syntax.Mark.Column}, "", "this is not YAML: %s", syntax.Message)
+		d.faultf(&yaml.Node{Line: syntax.Mark.Line, Column: syntax.Mark.Column}, "", "this is not YAML: %s", quotedWord.ReplaceAllString(syntax.Message, ""))
 	case !errors.Is(err, io.EOF):
 		d.faultf(start, "", "this is not YAML: %v", err)
 	case len(first.Content) == 0:
@@ -102,26 +110,32 @@ func (d *decoder) mapping(n *yaml.Node, prefix string, keys []Field, sections ..
 	for pair := range slices.Chunk(d.pairs(n, strings.TrimSuffix(prefix, ".")), 2) {
 		key, value := pair[0], resolved(pair[1])
 		key.Value = CurrentName(key.Value)
+		holdsAnchors := prefix == "" && strings.HasPrefix(key.Value, "x-")
 		switch f, known := Find(keys, key.Value); {
 		case values[key.Value] != nil:
-			d.faultf(key, prefix+key.Value, "%s is set twice", key.Value)
+			d.faultf(key, prefix+Shown(key.Value), "%s is set twice", Shown(key.Value))
 		case known:
 			d.setting(value, prefix+key.Value, f)
 		case retired[key.Value] != "":
 			d.config.warnRetired(d.place(key, ""), key.Value)
-		case !slices.Contains(sections, key.Value):
-			d.faultf(key, prefix+key.Value, "%s", d.misplaced(key.Value, prefix))
+		case holdsAnchors, slices.Contains(sections, key.Value):
+		case prefix == "" && hasAnchor(pair[1]):
+			d.faultf(key, Shown(key.Value), "%s; a key that only holds anchors must begin with x-", d.misplaced(key.Value, prefix))
+		default:
+			d.faultf(key, prefix+Shown(key.Value), "%s", d.misplaced(key.Value, prefix))
 		}
 		values[key.Value] = value
 	}
 	return values
 }
 
+func hasAnchor(n *yaml.Node) bool { return n.Anchor != "" || slices.ContainsFunc(n.Content, hasAnchor) }
+
 // misplaced explains a key that is not accepted below prefix.
 func (d *decoder) misplaced(name, prefix string) string {
 	switch key, known := d.config.Key(name); {
 	case !known:
-		return fmt.Sprintf("there is no key %.64q; `moldtape config keys` lists the keys", name)
+		return fmt.Sprintf("there is no key %.64q; `moldtape config keys` lists the keys", Shown(name))
 	case key.Section != "Channel":
 		return name + " is a key of the node; move it to the top level"
 	case prefix == "" && !slices.Contains(ownKeys, name):
@@ -130,18 +144,59 @@ func (d *decoder) misplaced(name, prefix string) string {
 	return name + " differs for each channel; move it below channels"
 }
 
-// pairs returns the keys and values of a mapping in turn.
+// pairs returns the keys and values of a mapping in turn, with those that << merges into it.
 func (d *decoder) pairs(n *yaml.Node, path string) []*yaml.Node {
 	n = resolved(n)
 	if n.Kind != yaml.MappingNode {
 		d.faultf(n, path, "want lines of the form KEY: VALUE")
 		return nil
 	}
-	return n.Content
+	pairs, isKnown := d.merged[n]
+	if !isKnown {
+		d.merged[n] = nil
+		pairs = d.merge(n, path)
+		d.merged[n] = pairs
+	}
+	if pairs == nil {
+		d.faultf(n, path, "<< merges this mapping into itself; name another anchor")
+	}
+	return pairs
+}
+
+// merge follows yaml.org/type/merge.html: the mapping's own keys win, and then those of the earlier source.
+func (d *decoder) merge(n *yaml.Node, path string) []*yaml.Node {
+	pairs := []*yaml.Node{}
+	isSet := map[string]bool{}
+	var sources []*yaml.Node
+	for pair := range slices.Chunk(n.Content, 2) {
+		key, value := resolved(pair[0]), resolved(pair[1])
+		switch {
+		case key.Value != "<<":
+			pairs = append(pairs, key, pair[1])
+		case isSet["<<"]:
+			d.faultf(key, path, "<< is set twice; want one list, such as <<: [*a, *b]")
+		case value.Kind == yaml.SequenceNode:
+			sources = value.Content
+		default:
+			sources = pair[1:]
+		}
+		isSet[CurrentName(key.Value)] = true
+	}
+	for _, source := range sources {
+		earlier := maps.Clone(isSet) // A key that one source has twice must remain a fault.
+		for pair := range slices.Chunk(d.pairs(source, path), 2) {
+			if name := CurrentName(pair[0].Value); !earlier[name] {
+				pairs = append(pairs, pair...)
+				isSet[name] = true
+			}
+		}
+	}
+	return pairs
 }
 
 // list returns the items of a list. n is nil if the list is absent.
-func (d *decoder) list(n *yaml.Node, path string) []*yaml.Node {
+// The alias of another list stands for its items, because YAML cannot merge lists.
+func (d *decoder) list(n *yaml.Node, path string) (items []*yaml.Node) {
 	if n == nil {
 		return nil
 	}
@@ -149,11 +204,23 @@ func (d *decoder) list(n *yaml.Node, path string) []*yaml.Node {
 		d.faultf(n, path, "%s: want a list, such as [a, b]", path)
 		return nil
 	}
-	return n.Content
+	for _, item := range n.Content {
+		if item.Alias != nil && item.Alias.Kind == yaml.SequenceNode {
+			items = append(items, item.Alias.Content...)
+		} else {
+			items = append(items, item)
+		}
+	}
+	return items
 }
 
 func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 	d.config.places[path] = d.place(n, f.Name)
+	isEmpty := n.Tag == "!!null" || n.Kind == yaml.SequenceNode && len(d.list(n, path)) == 0
+	if isEmpty && f.listsNetworks() {
+		f.value.Set(reflect.ValueOf([]netip.Prefix{}))
+		return
+	}
 	items := []*yaml.Node{n}
 	if f.IsList() {
 		f.value.SetZero()
@@ -169,7 +236,7 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 		text := item.Value
 		switch {
 		case f.Name == "lines" && item.Kind == yaml.MappingNode:
-			text = lineText(item)
+			text = lineText(d.pairs(item, path))
 		case f.Name == "units" && item.Kind == yaml.SequenceNode:
 			text = joined(item)
 		case item.Kind != yaml.ScalarNode || item.Tag == "!!null":
@@ -186,9 +253,9 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 func isLoneOption(n *yaml.Node) bool { return n.Style == 0 && strings.Contains(n.Value, "=") }
 
 // lineText converts {group: G:P, interface: NAME} to G:P,interface=NAME. A list repeats its option.
-func lineText(n *yaml.Node) string {
+func lineText(pairs []*yaml.Node) string {
 	var text string
-	for pair := range slices.Chunk(n.Content, 2) {
+	for pair := range slices.Chunk(pairs, 2) {
 		key, value := pair[0].Value, resolved(pair[1])
 		switch {
 		case key == "group":

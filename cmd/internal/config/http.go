@@ -28,7 +28,7 @@ func (c checker) checkExposure() Faults {
 	host, _, isSet := splitAddress(string(c.HTTP))
 	ip, err := netip.ParseAddr(host)
 	isExposed := host == "" || err == nil && !ip.IsLoopback()
-	if isSet && isExposed && len(c.Allow) == 0 && c.HTTPConfig == "" {
+	if isSet && isExposed && c.Allow == nil && c.HTTPConfig == "" {
 		return Faults{c.faultf("http", ": %v", ErrExposed)}
 	}
 	return nil

@@ -56,7 +56,7 @@ type place struct {
 }
 
 func (p place) fault(path, text string) Fault {
-	return Fault{File: p.file, Line: p.line, Column: p.column, Path: path, Text: text}
+	return Fault{File: p.file, Line: p.line, Column: p.column, Path: path, Text: withoutSecrets(text)}
 }
 
 // An Override sets a key from the command line.
@@ -135,10 +135,11 @@ func read(file string) (*loader, error) {
 func (c *loader) complete(command string, overrides []Override) (*Config, error) {
 	c.command = command
 	runsFile := command == c.owner || c.isServedBy(command, overrides)
+	c.findLogins()
 	c.keepKeysOf(command, runsFile)
 	for _, o := range overrides {
 		if err := c.override(command, o); err != nil {
-			return nil, Faults{{Path: o.Key, Text: o.Flag + err.Error()}}
+			return nil, Faults{place{}.fault(o.Key, o.Flag+err.Error())}
 		}
 	}
 	if faults := c.findFramings(); len(faults) > 0 { // The command line may have changed them.
@@ -150,6 +151,7 @@ func (c *loader) complete(command string, overrides []Override) (*Config, error)
 		c.Channels = nil
 	}
 	c.applyServe()
+	c.warnOfGuards(overrides)
 	if command == "capture" && len(c.Channels) == 0 {
 		if len(c.Defaults.Lines) == 0 {
 			return nil, Faults{{Path: "channels", Text: "--line is required, or a configuration file with channels: want GROUP:PORT, such as 239.255.0.1:26400"}}

@@ -71,7 +71,10 @@ func ParseServer(text string) (s Server, err error) {
 	if err == recovery.ErrUnknownOption {
 		err = fmt.Errorf("%w; want answers=G:P, login=FILE, product=N, channel=N, interface=NAME, quota=N or window=N", err)
 	}
-	return s, err
+	if err != nil {
+		return s, err
+	}
+	return s, checkSecretFile(s.Options.LoginFile)
 }
 
 func (s Server) String() string { return s.text }

@@ -26,7 +26,10 @@ func (s *Service) UnmarshalText(text []byte) error {
 	if err == recovery.ErrUnknownOption {
 		return fmt.Errorf("%w; want answers=G:P, login=FILE, product=N, channel=N or schema=NAME", err)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return checkSecretFile(s.Options().LoginFile)
 }
 
 // Address returns HOST:PORT.

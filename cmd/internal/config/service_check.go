@@ -79,7 +79,7 @@ func (c *Config) CheckServices(s Services, roles Roles) error {
 		}
 		roles[g.addr] = role
 	}
-	return nil
+	return c.checkLogins(s)
 }
 
 // A usedGroup is a group to which a server sends.

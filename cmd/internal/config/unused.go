@@ -46,14 +46,11 @@ func (f Field) isCommon() bool {
 // keepKeysOf resets the keys of the file that are not meant for the command. A file
 // with channels describes a capture node or a replay, and no other command may take its ports.
 func (c *loader) keepKeysOf(command string, runsFile bool) {
-	ofOtherNode := len(c.Channels) > 0 && !runsFile && command != "status"
+	c.ofOtherNode = len(c.Channels) > 0 && !runsFile && command != "status"
 	for _, f := range c.AllKeys() {
-		if !f.UsedBy(command) || ofOtherNode && !f.isCommon() {
+		if !f.UsedBy(command) || c.ofOtherNode && !f.isCommon() && !f.isGuard() {
 			f.reset()
 		}
-	}
-	if ofOtherNode && slices.Contains([]string{"replay", "retransmit"}, command) {
-		c.warnIgnored("allow", "the command line names the servers of this "+command+"; use --allow")
 	}
 	if runsFile {
 		c.eachKey(c.warnIfUnused)

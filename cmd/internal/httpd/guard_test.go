@@ -81,6 +81,9 @@ func TestWrongSecurityFilesAreRefusedWithoutTheirSecrets(t *testing.T) {
 	for _, text := range []string{
 		"basic_auth_users: {ops: SECRET}", "basic_auth_users: SECRET", "basic_auth_user: {ops: SECRET}", "ops:SECRET",
 		"tls_server_config: {key: SECRET}", "tls_server_config: {cert: x, key: SECRET}",
+		"basic_auth_users: {ops: *SECRET}", "{ops:SECRET}", "basic_auth_users: a`SECRET", "basic_auth_users: {ops: !!int SECRET}",
+		"basic_auth_users: {ops:SECRET, ops:SECRET}", "basic_auth_users: {ops: {SECRET}}", "basic_auth_users: {[SECRET]: x}",
+		"tls_server_config: {cert: x, key_file: -----BEGIN KEY----- SECRET}", "tls_server_config: {min_version: SECRET}",
 	} {
 		if _, err := readSecurity(t, text); err == nil || strings.Contains(err.Error(), "SECRET") {
 			t.Errorf("%s: %v", text, err)

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"strings"
 
@@ -17,6 +18,9 @@ import (
 // The zero value has neither TLS nor passwords.
 type Security struct {
 	HasTLS, HasPasswords bool
+
+	// admitsNobody is set if the file, or a list of clients in it, is empty. The toolkit would admit everybody.
+	admitsNobody bool
 
 	// The toolkit reads its file for each request, and a file that is being edited would
 	// admit everybody. So it gets this copy in memory, which never changes.
@@ -61,7 +65,30 @@ func peekSecurity(name string) (_ Security, text []byte, err error) {
 	if err := yaml.Unmarshal(text, &file); err != nil {
 		return Security{}, nil, faultIn(name, err)
 	}
-	return Security{HasTLS: file.TLSConfig.IsEnabled(), HasPasswords: len(file.Users) > 0}, text, nil
+	var keys map[string]any
+	if err := yaml.Unmarshal(text, &keys); err != nil {
+		return Security{}, nil, faultIn(name, err)
+	}
+	s := Security{HasTLS: file.TLSConfig.IsEnabled(), admitsNobody: listsNobody(file, keys)}
+	s.HasPasswords = len(file.Users) > 0 || s.admitsNobody
+	return s, text, nil
+}
+
+// listsNobody tells an empty key from an absent one, which only the plain keys of the file show.
+func listsNobody(file toolkit.Config, keys map[string]any) bool {
+	ofTLS, _ := keys["tls_server_config"].(map[string]any)
+	_, listsUsers := keys["basic_auth_users"]
+	_, listsNames := ofTLS["client_allowed_sans"]
+	setsNothing := reflect.ValueOf(file).IsZero() && keys["http_server_config"] == nil // That may set only http2: false.
+	return setsNothing || listsUsers && len(file.Users) == 0 || listsNames && len(file.TLSConfig.ClientAllowedSans) == 0
+}
+
+// Warning returns what the operator must know about a valid file, or "".
+func (s Security) Warning() string {
+	if s.admitsNobody {
+		return "the file http_config, or a list of clients in it, is empty, so the HTTP port admits nobody; add a user, or remove the empty key"
+	}
+	return ""
 }
 
 // freeze copies the text of a file into memory. Its paths are relative to the folder of the
@@ -103,8 +130,25 @@ func (s Security) path() string {
 	return fmt.Sprint("/proc/self/fd/", s.frozen.Fd())
 }
 
+var (
+	lineOfFault = regexp.MustCompile(`\b(?:line |L)(\d+)`)
+
+	// harmlessFault matches the parts of the toolkit's errors that hold no secret. A path has no space, unlike a PEM key.
+	harmlessFault = regexp.MustCompile(`^(missing one of .*|failed to load X509KeyPair.*|client CA's .*|open \S+: .*|` +
+		`failed to read \w+( \(\S+\).*)?|unknown (cipher|curve|TLS version)|[iI]nvalid ClientAuth|HTTP header .*|invalid value for [\w-]+)`)
+)
+
+// faultIn repeats only what is known to be harmless. The libraries quote values, keys and
+// aliases, and a typing error can make a password any of them.
 func faultIn(name string, err error) error {
-	return fmt.Errorf("%s: %s", name, withoutValues(err.Error()))
+	text := err.Error()
+	if harmless := harmlessFault.FindString(text); harmless != "" {
+		return fmt.Errorf("%s: %s", name, harmless)
+	}
+	if line := lineOfFault.FindStringSubmatch(text); line != nil {
+		name += ":" + line[1]
+	}
+	return fmt.Errorf("%s: a key, a value or the YAML is wrong; want a web configuration of Prometheus, with each user as `NAME: HASH` from `htpasswd -nB`", name)
 }
 
 var quotedValue = regexp.MustCompile(" `[^`]*`")

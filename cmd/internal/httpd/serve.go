@@ -54,6 +54,9 @@ type Port struct {
 // Serve serves h with bounded connections, headers, times and rates. When ctx is
 // done, it waits up to half a second for running requests and returns nil.
 func (p *Port) Serve(ctx context.Context, h http.Handler) error {
+	if warning := p.Security.Warning(); warning != "" {
+		p.Log.Warn(warning)
+	}
 	// The pages of other sites must change nothing. Package live checks the Origin of its clients.
 	g := newGuard(p, http.NewCrossOriginProtection().Handler(h))
 	s := &http.Server{

@@ -92,7 +92,7 @@ func (s *Services) ListenHTTP(ready *Ready) (*httpd.Port, error) {
 		if !admit.Allowed(c.Allow, bound) {
 			log.Warn("the HTTP port answers only /healthz; add its address to --allow", "http", l.Addr().String())
 		}
-	case !security.HasPasswords && len(c.Allow) == 0:
+	case !security.HasPasswords && c.Allow == nil:
 		l.Close()
 		return nil, c.Wrong("http", config.ErrExposed)
 	case security.HasPasswords && !security.HasTLS:

@@ -165,6 +165,12 @@ var applicable = map[string]map[Role]map[string]bool{
 	},
 }
 
+// HasLogin reports whether the request server of a feed can demand a login.
+func HasLogin(feed string) bool {
+	_, applies := applicable[feed][Server]["login"]
+	return applies
+}
+
 // Check reports an option that does not apply, or all that are missing. A feed whose
 // protocol is not in this package takes no options.
 func (o Options) Check(feed string, role Role) error {

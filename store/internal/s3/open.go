@@ -107,7 +107,7 @@ func (b *Bucket) URL(key string) string { return scheme + path.Join(b.name, b.pr
 func newClient() (*minio.Client, error) {
 	endpoint, err := url.Parse(Endpoint())
 	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || strings.Trim(endpoint.Path, "/") != "" {
-		return nil, fmt.Errorf("AWS_ENDPOINT_URL is %q; want http://HOST:PORT or https://HOST:PORT", Endpoint())
+		return nil, errors.New("AWS_ENDPOINT_URL is invalid; want http://HOST:PORT or https://HOST:PORT") // It may hold a secret.
 	}
 	styles := map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}
 	style, ok := styles[os.Getenv("AWS_S3_ADDRESSING_STYLE")]

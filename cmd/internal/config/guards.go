@@ -1,0 +1,173 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+)
+
+// This file keeps protection from vanishing by accident. A guard is a key with the tag guards:
+//
+//  1. Each command that has the key takes it from each file, whichever addresses its flags name.
+//  2. An empty value never opens a server.
+//  3. No error repeats a text that may be a secret.
+
+func (f Field) isGuard() bool { return f.tag.Get("guards") != "" }
+
+// listsNetworks reports whether f is an allow list. Nil means the default there, and empty means nobody.
+func (f Field) listsNetworks() bool {
+	_, isList := f.value.Interface().([]netip.Prefix)
+	return isList
+}
+
+// isBorrowed reports whether a key comes from the file of another node. The command need not have the server that it guards.
+func (c *Config) isBorrowed(f Field) bool {
+	path := f.Name
+	if f.Section == "Channel" {
+		path = "defaults." + path
+	}
+	return c.ofOtherNode && c.places[path].file != ""
+}
+
+// checkGuard refuses a value that would remove a protection, or would later be shown although it is secret.
+func (f Field) checkGuard(text string) error {
+	switch {
+	case !f.isGuard() || f.Type() != "FILE":
+		return nil
+	case text == "" && f.tag.Get("guards") == "server": // A variable of the shell or of a template may be unset.
+		return errors.New("want the name of a file; to serve without this protection, remove the key")
+	}
+	return checkSecretFile(text)
+}
+
+// checkSecretFile finds a login or a PEM key that stands in place of the name of its file.
+func checkSecretFile(name string) error {
+	if !strings.ContainsAny(name, ":\n") && !strings.Contains(name, "-----") {
+		return nil
+	}
+	if _, err := os.Stat(name); err != nil {
+		return fmt.Errorf("%w; want the name of a file, and not the login or key itself", errors.Unwrap(err))
+	}
+	return nil
+}
+
+// mayBeSecret matches USER:PASSWORD, a URL with a login, an option with a password, and PEM. It spares HOST:PORT.
+var mayBeSecret = regexp.MustCompile(`(?i)\b[a-z]\w*:(\d*[^\d\s/,"]|\d{6})|:.*@|(login|pass\w*|secret|token)[= ]|-----`)
+
+// Shown returns a wrong value, key or argument for an error, or "..." if it may hold a secret.
+func Shown(text string) string {
+	if mayBeSecret.MatchString(text) {
+		return "..."
+	}
+	return text
+}
+
+var (
+	quotedValue = regexp.MustCompile(` "(\\.|[^"\\])*"`)
+	loginOfURL  = regexp.MustCompile(`://[^/\s:]*:\S*@`)
+)
+
+// withoutSecrets applies Shown to each value that a fault quotes, whichever package has written it.
+func withoutSecrets(fault string) string {
+	return quotedValue.ReplaceAllStringFunc(fault, func(quoted string) string {
+		return ` "` + Shown(quoted[2:len(quoted)-1]) + `"`
+	})
+}
+
+// WithoutLogins removes USER:PASSWORD from each URL in a text.
+func WithoutLogins(text string) string { return loginOfURL.ReplaceAllString(text, "://...@") }
+
+// warnOfGuards names the guards that admit nobody, and those that the command line has removed.
+func (c *loader) warnOfGuards(overrides []Override) {
+	for _, f := range c.Keys() {
+		if f.listsNetworks() && !f.value.IsNil() && f.value.Len() == 0 {
+			c.Warnings = append(c.Warnings, c.faultf(f.Name, " is empty, so it admits nobody; list a network, or remove the key to admit all private networks"))
+		}
+	}
+	for _, o := range overrides {
+		if f, _ := c.Key(o.Key); f.isGuard() && o.Value == "" {
+			c.Warnings = append(c.Warnings, c.faultf(o.Key, " is empty, so no such file is used"))
+		}
+	}
+	if c.lacksLogin("retransmit_listen", c.RetransmitListen, "") {
+		c.Warnings = append(c.Warnings, c.faultf("retransmit_listen", " has no login=, unlike a request server of the configuration file; only allow protects it"))
+	}
+	if c.command == "console" {
+		c.warnIgnored("http_config", "the console serves only this host, without a password; `moldtape retransmit --http` applies it")
+	}
+}
+
+// A fileLogin says that the file demands a login at a server. That guard is a part of the address, which a flag replaces.
+type fileLogin struct {
+	key  string
+	feed string // empty if only the archive or a flag shows it
+}
+
+// findLogins must precede the overrides.
+func (c *loader) findLogins() {
+	add := func(feed string, requests Service, snapshots []SnapshotPort) {
+		if requests.hasLogin() {
+			c.logins = append(c.logins, fileLogin{"retransmit_listen", feed})
+		}
+		if requests.hasLogin() || slices.ContainsFunc(snapshots, func(p SnapshotPort) bool { return p.Service.hasLogin() }) {
+			c.logins = append(c.logins, fileLogin{"snapshot_listen", feed})
+		}
+	}
+	add("", c.RetransmitListen, c.SnapshotListen)
+	for _, channel := range c.Channels {
+		if len(channel.Lines) == 0 {
+			channel.Feed = ""
+		}
+		add(channel.Feed, channel.RetransmitListen, channel.SnapshotListen)
+	}
+}
+
+func (s Service) hasLogin() bool { return s.Options().LoginFile != "" }
+
+// lacksLogin reports whether a flag names a server without a login, although the file has one for that key and feed.
+// The empty feed stands for any.
+func (c *Config) lacksLogin(path string, server Service, feed string) bool {
+	isOpenByFlag := server != "" && !server.hasLogin() && c.places[path].file == ""
+	return isOpenByFlag && slices.ContainsFunc(c.logins, func(l fileLogin) bool {
+		return l.key == path && (l.feed == feed || l.feed == "" || feed == "")
+	})
+}
+
+// checkLogins refuses such a server if its protocol has a login. The channels may have different ones, so none is guessed.
+func (c *Config) checkLogins(s Services) error {
+	dropped := errors.New("the configuration file demands a login for such a server; add ,login=FILE to this address")
+	if recovery.HasLogin(s.Feed) && c.lacksLogin(s.Path+"retransmit_listen", s.Requests, s.Feed) {
+		return c.Wrong("retransmit_listen", dropped)
+	}
+	for _, port := range s.SnapshotListen {
+		if !s.Requests.hasLogin() && c.lacksLogin(s.Path+"snapshot_listen", port.Service, s.Feed) {
+			return c.Wrong("snapshot_listen", dropped)
+		}
+	}
+	return nil
+}
+
+// withPeers returns Defaults with these recovery streams. If a channel of the file names one of them, its login and TLS apply.
+func (c *Config) withPeers(peers []Peer) *Channel {
+	var guards Channel
+	if len(peers) > 0 {
+		guards = c.Defaults
+	}
+	for _, listed := range slices.Backward(c.Listed) {
+		if slices.ContainsFunc(peers, func(p Peer) bool { return slices.Contains(listed.Recovery, p) }) {
+			guards = listed
+		}
+	}
+	channel := c.Defaults
+	channel.Recovery = peers
+	channel.RecoveryLogin = guards.RecoveryLogin
+	channel.RecoveryTLS = guards.RecoveryTLS
+	channel.RecoveryTLSCA = guards.RecoveryTLSCA
+	return &channel
+}
