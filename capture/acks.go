@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/publisher/quorum"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
@@ -49,13 +47,18 @@ type acker struct {
 	to     []mcast.Remote
 	codec  *quorum.AckCodec
 	socket mcast.Socket
-	log    *slog.Logger
-	warn   rate.Sometimes
 	wake   chan struct{}
 
 	takes         sync.Map // from moldcast.Session to *acked
 	node          atomic.Pointer[AckNode]
 	sent, notSent atomic.Uint64
+	failure       atomic.Pointer[ackFailure] // the latest one, or nil
+}
+
+type ackFailure struct {
+	at  time.Time
+	to  netip.AddrPort
+	err error
 }
 
 // acked is the last acknowledgement of a take.
@@ -70,7 +73,7 @@ func newAcker(cfg AckConfig, log *slog.Logger) (*acker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("socket for acknowledgements: %w", err)
 	}
-	return &acker{to: cfg.To, codec: quorum.NewAckCodec(cfg.Key), socket: socket, log: log, warn: rate.Sometimes{Interval: warnEvery}, wake: make(chan struct{}, 1)}, nil
+	return &acker{to: cfg.To, codec: quorum.NewAckCodec(cfg.Key), socket: socket, wake: make(chan struct{}, 1)}, nil
 }
 
 // Acknowledge starts the acknowledgements. Any goroutine may call it.
@@ -169,7 +172,7 @@ func (a *acker) send(ack quorum.Ack) {
 		a.sent.Add(uint64(n))
 		if n == 0 {
 			a.notSent.Add(1)
-			a.warn.Do(func() { a.log.Warn("an acknowledgement could not be sent", "to", to, "err", err) })
+			a.failure.Store(&ackFailure{time.Now(), to, err})
 		}
 	}
 }

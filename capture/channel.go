@@ -55,7 +55,6 @@ type Channel struct {
 	silences              atomic.Uint64 // of all lines, that have ended
 	splitAt               atomic.Int64  // see arbiter.Arbiter.SplitAt
 	isRecovering          atomic.Bool   // a recovery stream was delivering at the last review
-	otherFeed             atomic.Value  // a string that says why the healer refuses a peer, or is empty
 	creating              atomic.Bool   // Run waits until the disk has created a recording
 
 	handover    arbiter.Handover // at the end of Run
@@ -74,6 +73,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	c.started = c.clock.Wall()
 	cfg.Receiver.Lines = len(cfg.Lines)
 	cfg.Receiver.Peers.Channel = cfg.Channel
+	cfg.Receiver.Peers.AreWatched = true
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)
 	c.health = watcher{conditions: newConditions(cfg), log: problems}

@@ -1,18 +1,20 @@
 package capture
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"math/bits"
+	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/capture/remote"
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
@@ -26,8 +28,11 @@ import (
 
 const (
 	// The pause between two looks at the sources doubles from firstLook to lookEvery.
-	firstLook = 3 * time.Second
-	lookEvery = 30 * time.Second
+	firstLook  = 3 * time.Second
+	lookEvery  = 30 * time.Second
+	retryEvery = 10 * time.Second // replaces lookEvery while a peer has a fault
+
+	longestSkip = 4 // looks from one attempt of a failing task to the next
 
 	healTimeout = 3 * time.Second // of a silent source
 	healWorkers = 4               // channels at a time
@@ -43,17 +48,17 @@ type healer struct {
 	by      string
 
 	tasks map[*Channel][]*healTask
-	peers map[string]*peerList // by their addresses
+	peers map[string]*peerList // by their addresses and logins
 }
 
 // A healTask uses one source for one channel.
 type healTask struct {
+	addr   string
 	source receiver.Config
 	peer   *peerList      // has no list for a request server
 	since  moldcast.Stamp // where the search begins until it has succeeded, or 0
 
-	feed      repair.FeedCheck
-	otherFeed string // why nothing is copied from the peer, or ""
+	feed repair.FeedCheck
 
 	state string // of both sites; the task is repeated if that changes
 	looks uint   // since the state has changed, or 0 after a success
@@ -63,12 +68,35 @@ type healTask struct {
 type peerList struct {
 	site       repair.Site
 	recordings []*listing.Recording
-	rejections uint // looks since it has rejected the request
-	isDown     bool
+	rejections uint  // looks since it has rejected the request
+	fault      error // of the last look
+	failures   int   // looks in a row with a fault
 }
 
-// isDue doubles the pause after each failure.
-func isDue(looks uint) bool { return bits.OnesCount(looks) <= 1 }
+// A sourceFault is a problem that the healer has with a peer or a request server.
+// The channel keeps it, so that it outlasts the healer.
+type sourceFault struct {
+	kind health.Kind
+	addr string
+}
+
+// setFault ends the fault if err is nil.
+func (c *Channel) setFault(f sourceFault, err error) {
+	if err == nil {
+		c.health.sources.Delete(f)
+	} else {
+		c.health.sources.Store(f, strings.ReplaceAll(err.Error(), "\n", "; "))
+	}
+}
+
+func (c *Channel) faultOf(f sourceFault) string {
+	value, _ := c.health.sources.Load(f)
+	text, _ := value.(string)
+	return text
+}
+
+// isDue doubles the pause after each failure, up to longestSkip.
+func isDue(looks uint) bool { return bits.OnesCount(looks) <= 1 || looks%longestSkip == 0 }
 
 // Heal fetches the difference from the peers and the MoldUDP64 servers, until ctx is done. It covers the last
 // day, and the time in which the capture was down. The servers of other venues allow only the receiver's login.
@@ -77,9 +105,18 @@ func (cs Channels) Heal(ctx context.Context, archive *store.Archive, dial remote
 	for _, c := range cs {
 		h.addTasks(c)
 	}
-	for looks := 0; len(h.tasks) > 0 && mcast.Sleep(ctx, gap.Backoff(firstLook, lookEvery, looks-1)) == nil; looks++ {
+	for looks := 0; len(h.tasks) > 0 && mcast.Sleep(ctx, gap.Backoff(firstLook, h.longestPause(), looks-1)) == nil; looks++ {
 		h.look(ctx, cs[0].clock.Wall())
 	}
+}
+
+func (h *healer) longestPause() time.Duration {
+	for _, p := range h.peers {
+		if p.fault != nil {
+			return retryEvery
+		}
+	}
+	return lookEvery
 }
 
 func (h *healer) addTasks(c *Channel) {
@@ -91,16 +128,17 @@ func (h *healer) addTasks(c *Channel) {
 	for _, addr := range all.Peers.Addrs {
 		source := receiver.Config{Peers: all.Peers}
 		source.Peers.Addrs = []string{addr}
-		if h.peers[addr] == nil {
-			h.peers[addr] = &peerList{site: repair.PeerSite(source, healTimeout)}
+		key := fmt.Sprintln(addr, all.Peers.User, all.Peers.Password)
+		if h.peers[key] == nil {
+			h.peers[key] = &peerList{site: repair.PeerSite(source, healTimeout)}
 		}
-		h.tasks[c] = append(h.tasks[c], &healTask{source: source, peer: h.peers[addr], feed: repair.FeedCheck{Groups: slices.Clone(groups)}})
+		h.tasks[c] = append(h.tasks[c], &healTask{addr: addr, source: source, peer: h.peers[key], feed: repair.FeedCheck{Groups: slices.Clone(groups)}})
 	}
 	for _, server := range all.Servers {
 		if !server.IsAtSender() { // Only a live stream shows its sender.
 			source := receiver.Config{Servers: []receiver.Server{server}, Clock: all.Clock}
 			source.Arbiter.Gap.Pace = all.Arbiter.Gap.Pace.Share()
-			h.tasks[c] = append(h.tasks[c], &healTask{source: source, peer: new(peerList)})
+			h.tasks[c] = append(h.tasks[c], &healTask{addr: server.String(), source: source, peer: new(peerList)})
 		}
 	}
 }
@@ -113,17 +151,22 @@ func (h *healer) look(ctx context.Context, now moldcast.Stamp) {
 		updating.Go(func() { p.update(ctx, q) })
 	}
 	updating.Wait()
+	if ctx.Err() != nil {
+		return // The end of the healer is no fault of a peer.
+	}
+	for c, tasks := range h.tasks {
+		for _, t := range tasks {
+			t.reportPeer(c)
+		}
+	}
 	ours, _ := listing.Offered(ctx, h.archive, q) // A task reports the error.
 	var workers errgroup.Group
 	workers.SetLimit(healWorkers)
 	for c, tasks := range h.tasks {
 		workers.Go(func() error {
-			var problem string
 			for _, t := range tasks {
 				h.runIfDue(ctx, c, t, ofChannel(ours, c))
-				problem = cmp.Or(problem, t.otherFeed)
 			}
-			c.otherFeed.Store(problem)
 			return nil
 		})
 	}
@@ -137,12 +180,43 @@ func (p *peerList) update(ctx context.Context, q listing.Query) {
 	}
 	var err error
 	p.recordings, err = p.site.List(ctx, q)
-	p.isDown = false
-	if errors.As(err, new(*soup.RejectedError)) { // It is an older node, or the venue's own server.
-		p.rejections++
-	} else {
+	if receiver.IsPeerFault(err) {
+		p.fault = fmt.Errorf("%w; %s", err, peerAdvice(err))
+		p.failures++
 		p.rejections = 0
-		p.isDown = err != nil
+		return
+	}
+	p.fault = nil
+	p.failures = 0
+	p.rejections++ // An older node gives no list, and neither does the venue's own server.
+	if err == nil {
+		p.rejections = 0
+	}
+}
+
+func isRefusal(err error) bool { return errors.As(err, new(*soup.RejectedError)) }
+
+// peerAdvice says what an operator can do. A peer does not tell a stranger why it refuses.
+func peerAdvice(err error) string {
+	failed, _ := errors.AsType[*net.OpError](err)
+	switch {
+	case isRefusal(err):
+		return "it refuses our password or our address, so compare recovery_login with its keys recovery_users and allow"
+	case failed != nil && failed.Op == "dial":
+		return "check its address, the route, and that it runs"
+	}
+	return "check the TLS settings of both nodes, and the key allow and the log of the peer"
+}
+
+// reportPeer passes the state of the peer to the channel. One failed connection may be only a restart of the peer.
+func (t *healTask) reportPeer(c *Channel) {
+	p := t.peer
+	if p.failures != 1 || isRefusal(p.fault) {
+		c.setFault(sourceFault{health.Peer, t.addr}, p.fault)
+	}
+	if p.fault != nil {
+		t.looks = min(t.looks, 1) // A task that has failed runs as soon as the peer is back.
+		c.setFault(sourceFault{health.NotFetched, t.addr}, nil)
 	}
 }
 
@@ -152,7 +226,7 @@ func ofChannel(list []*listing.Recording, c *Channel) []*listing.Recording {
 
 func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*listing.Recording) {
 	isFull := h.archive.Health().Err != nil
-	if isFull || t.peer.isDown || c.isRecovering.Load() { // The receiver's own requests go first.
+	if isFull || t.peer.fault != nil || c.isRecovering.Load() { // The receiver's own requests go first.
 		return
 	}
 	theirs := ofChannel(t.peer.recordings, c)
@@ -172,20 +246,29 @@ func (h *healer) runIfDue(ctx context.Context, c *Channel, t *healTask, ours []*
 	s := h.newSync(c)
 	s.Feed = &t.feed
 	err := t.run(ctx, s, c, ours)
-	t.otherFeed = ""
-	if refused, ok := errors.AsType[*repair.OtherFeedError](err); ok {
-		t.otherFeed = refused.Error()
-	}
 	for ref, result := range s.Results {
 		if result.Messages > 0 {
 			c.log.Info("missed messages are fetched", "recording", ref, "messages", result.Messages, "source", result.Filled[0].Source)
 		}
 	}
-	const warnAt = 4 // Most failures end by themselves.
+	if ctx.Err() == nil {
+		t.report(c, err)
+	}
+}
+
+// report passes the result of a run to the channel.
+func (t *healTask) report(c *Channel, err error) {
 	if err == nil {
 		t.looks = 0
-	} else if t.looks == warnAt {
-		c.log.Warn("a source may hold messages that this capture has missed; it is tried again", "err", err)
+	}
+	var otherFeed error
+	if refused, ok := errors.AsType[*repair.OtherFeedError](err); ok {
+		otherFeed = refused
+		err = nil
+	}
+	c.setFault(sourceFault{health.OtherFeed, t.addr}, otherFeed)
+	if err == nil || t.looks >= longestSkip { // Most failures end by themselves.
+		c.setFault(sourceFault{health.NotFetched, t.addr}, err)
 	}
 }
 

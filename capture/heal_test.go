@@ -90,6 +90,8 @@ type site struct {
 	stop    func()
 	channel atomic.Pointer[Channel]
 
+	protect func(*retransmit.StreamConfig) // edits the configuration of its server, unless it is nil
+
 	hasOwnGroup bool // Otherwise the lines of both sites report the same address.
 }
 
@@ -280,7 +282,11 @@ func (s *site) serve(ctx context.Context, a *store.Archive) {
 	listener := &pipes{make(chan net.Conn), make(chan struct{}), new(sync.Once)}
 	catalog := retransmit.NewCatalog(a, nil, log)
 	catalog.Captured = []string{"test"}
-	server := retransmit.NewStream(retransmit.StreamConfig{Listener: listener, Recordings: catalog, Log: log})
+	cfg := retransmit.StreamConfig{Listener: listener, Recordings: catalog, Log: log}
+	if s.protect != nil {
+		s.protect(&cfg)
+	}
+	server := retransmit.NewStream(cfg)
 	if err := a.Follow(); err != nil {
 		s.plant.t.Error(err)
 	}

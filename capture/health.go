@@ -1,7 +1,9 @@
 package capture
 
 import (
+	"cmp"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -10,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -26,7 +29,7 @@ const (
 const (
 	ReasonGap        = "gap"         // Messages are missing and not lost yet.
 	ReasonStorage    = "storage"     // Messages are not stored, or a journal cannot be sealed.
-	ReasonLineSilent = "line_silent" // One line is silent for three heartbeat intervals.
+	ReasonLineSilent = "line_silent" // One line is silent for three heartbeat intervals, or its interface is down.
 	ReasonNoPackets  = "no_packets"  // All lines are silent, or one unit is silent on all.
 
 	ReasonLineConflict  = "line_conflict"  // One line carries other messages than another one.
@@ -54,11 +57,12 @@ type Degraded struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// A condition is the state of one rule, for the channel or for one line.
+// A condition is the state of one rule, for the channel, one line or one peer.
 type condition struct {
 	health.Problem
 	rule *rule
 	line int
+	peer string // its address
 
 	on, logged bool
 	since      moldcast.Instant
@@ -70,17 +74,38 @@ type condition struct {
 func newConditions(cfg Config) (all []condition) {
 	for i, r := range rules {
 		cond := condition{Problem: health.Problem{Kind: r.kind, Channel: cfg.Channel}, rule: &rules[i]}
-		if !r.ofLine {
-			all = append(all, cond)
-			continue
-		}
-		for line := range cfg.Lines {
-			cond.line = line
-			cond.Line = moldcast.LineName(line)
+		switch {
+		case r.ofLine:
+			for line := range cfg.Lines {
+				cond.line = line
+				cond.Line = moldcast.LineName(line)
+				all = append(all, cond)
+			}
+		case r.ofPeer:
+			for _, addr := range cfg.Receiver.Peers.Addrs {
+				cond.peer = addr
+				cond.Cause = "peer " + shortName(addr, cfg.Receiver.Peers.Addrs)
+				all = append(all, cond)
+			}
+		default:
 			all = append(all, cond)
 		}
 	}
 	return all
+}
+
+// hostOf names a server as a cause. It leaves out the port, because a server may have one for each channel.
+func hostOf(addr string) string {
+	host, _, _ := net.SplitHostPort(addr) // The configuration has checked it.
+	return host
+}
+
+// shortName is hostOf, unless that would also name another one of all.
+func shortName(addr string, all []string) string {
+	if slices.ContainsFunc(all, func(other string) bool { return other != addr && hostOf(other) == hostOf(addr) }) {
+		return addr
+	}
+	return hostOf(addr)
 }
 
 func (c *condition) set(now moldcast.Instant, on bool) {
@@ -110,11 +135,24 @@ type watcher struct {
 	log        *health.Log
 	senders    [MaxLines]senderHealth
 	clocks     [MaxLines]sync.Once // of the advice about their offset
+	interfaces [MaxLines]lineInterface
+	sources    sync.Map // from sourceFault to its text; the healer writes it
 	wasSilent  bool
 	overflowed moldcast.Stamp // when the write buffer last dropped messages
 
 	warned   merge.Counters // at the last warning about counters
 	warnedAt moldcast.Instant
+}
+
+// A lineInterface is the interface of a line. A unicast line has none.
+type lineInterface struct {
+	name  string
+	fault error
+}
+
+func (c *Channel) interfaceOf(line int) lineInterface {
+	opened := c.inbox.Line(line).Interface
+	return lineInterface{cmp.Or(opened, c.cfg.Lines[line].On(c.cfg.Interface).Interface), mcast.InterfaceFault(opened)}
 }
 
 // watchGaps runs after every batch, so that it also counts short gaps.
@@ -137,19 +175,32 @@ func (c *Channel) watch(now moldcast.Instant) {
 	h := &c.health
 	at := check{Channel: c, now: now, stored: c.sink.storage(), venues: c.receiver.Venues()}
 	at.opened, at.expected = c.expectsPackets(now)
+	for line := range c.cfg.Lines {
+		h.interfaces[line] = c.interfaceOf(line)
+	}
 	at.silentUnits = at.findSilentUnits()
 	var begun, ended []health.Problem
+	var lasting []health.Kind
 	for i := range h.conditions {
 		cond := &h.conditions[i]
 		at.cond = cond
 		cond.Text = cond.rule.find(at)
 		cond.set(now, cond.Text != "")
+		if cond.on {
+			lasting = append(lasting, cond.Kind)
+		}
+	}
+	for i := range h.conditions {
+		cond := &h.conditions[i]
+		at.cond = cond
+		explains := func(k health.Kind) bool { return k.Explains(cond.Kind) }
 		switch {
 		case cond.on == cond.logged:
 		case cond.logged:
 			cond.logged = false
 			cond.quietUntil = now.Add(cond.rule.quiet)
 			ended = append(ended, c.problemOf(cond))
+		case slices.ContainsFunc(lasting, explains):
 		case now >= cond.quietUntil && c.problemOf(cond).HasLasted(c.wall(now)):
 			cond.logged = true
 			begun = append(begun, at.diagnosed())
@@ -212,8 +263,7 @@ func (c *Channel) watchCounters(now moldcast.Instant, stored Storage) {
 		h.warnedAt = now
 	}
 	if n.QueueDropped > h.warned.QueueDropped && stored.kind != health.NotStoring {
-		c.log.Error("messages were dropped; they are requested when the disk has caught up", "queue_dropped", n.QueueDropped)
-		h.overflowed = c.clock.Wall()
+		h.overflowed = c.clock.Wall() // The rule hostDrops reports it once for all channels.
 		h.warnedAt = now
 	}
 	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 {

@@ -18,6 +18,9 @@ type Retention struct {
 
 	// OnWait is called after each round with the reason why the limits wait, or with nil.
 	OnWait func(error)
+
+	// OnResult gets the error of each run, or nil.
+	OnResult func(error)
 }
 
 // Run applies the rules at once and then every minute, until ctx is done.
@@ -30,6 +33,9 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 		if report.ClockSteps > last.ClockSteps { // A failed run has found them too.
 			r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use prune --before", "steps", report.ClockSteps)
 			last.ClockSteps = report.ClockSteps
+		}
+		if ctx.Err() == nil {
+			r.OnResult(err)
 		}
 		if err == nil {
 			r.log(report, last)

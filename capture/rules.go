@@ -26,12 +26,13 @@ const (
 	remembered  = 15 * time.Minute // for a problem whose end cannot be seen
 )
 
-// A rule finds one problem of a channel, or of each of its lines.
+// A rule finds one problem of a channel, or of each of its lines or peers.
 type rule struct {
 	kind   health.Kind
 	reason string // if the problem makes the channel StateDegraded
 	ofLine bool
-	find   func(check) string // returns a description, or "" without the problem
+	ofPeer bool
+	find   func(check) string // returns a description, or "" without the problem; it may set the Cause of the condition
 
 	quiet    time.Duration      // the pause before the problem is logged again
 	diagnose func(check) string // is too slow for anything but the log
@@ -43,20 +44,25 @@ var rules = []rule{
 	{kind: health.NotStoring, reason: ReasonStorage, find: check.storage},
 	{kind: health.DiskSlow, reason: ReasonStorage, find: check.storage, quiet: warnEvery},
 	{kind: health.NotSealing, reason: ReasonStorage, find: check.storage},
-	{kind: health.LineSilent, reason: ReasonLineSilent, ofLine: true, find: check.silentLine, quiet: warnEvery, diagnose: check.diagnoseLine},
+	{kind: health.InterfaceDown, reason: ReasonLineSilent, ofLine: true, find: atInterface(check.deadInterface), quiet: warnEvery},
+	{kind: health.LineSilent, reason: ReasonLineSilent, ofLine: true, find: atInterface(check.silentLine), quiet: warnEvery, diagnose: check.diagnoseLine},
 	{kind: health.NoPackets, reason: ReasonNoPackets, find: check.noPackets, quiet: warnEvery, diagnose: check.diagnoseLines},
 	{kind: health.LineConflict, reason: ReasonLineConflict, ofLine: true, find: check.conflict, quiet: warnEvery},
 	{kind: health.UnknownSender, reason: ReasonUnknownSender, ofLine: true, find: check.unknownSender, quiet: senderWarnEvery},
-	{kind: health.Timestamps, reason: ReasonTimestamps, ofLine: true, find: check.inexactTimes, quiet: warnEvery},
+	{kind: health.Timestamps, reason: ReasonTimestamps, ofLine: true, find: atInterface(check.inexactTimes), quiet: warnEvery},
 	{kind: health.SessionLimit, reason: ReasonSessionLimit, find: check.sessionLimit},
 	{kind: health.Quota, reason: ReasonQuota, find: venueIn(receiver.VenueSpent)},
 	{kind: health.RequestServer, reason: ReasonRequestServer, find: venueIn(receiver.VenueRefused, receiver.VenueFailing), quiet: warnEvery},
 	{kind: health.RequestServer, find: check.silentServer, quiet: warnEvery},
-	{kind: health.LineSilent, ofLine: true, find: check.silentUnit, quiet: warnEvery},
+	{kind: health.LineSilent, ofLine: true, find: atInterface(check.silentUnit), quiet: warnEvery},
 	{kind: health.Unresolved, find: check.unresolved},
-	{kind: health.OtherFeed, find: check.refusedPeer},
+	{kind: health.Peer, ofPeer: true, find: check.peerFault},
+	{kind: health.OtherFeed, ofPeer: true, find: check.peerFault},
+	{kind: health.NotFetched, ofPeer: true, find: check.peerFault},
+	{kind: health.NotFetched, find: check.serverFault},
+	{kind: health.Acks, find: check.unsentAcks, quiet: warnEvery},
 	{kind: health.QuotaLow, find: check.lowQuota},
-	{kind: health.LineLossy, ofLine: true, find: check.lossyLine, quiet: time.Minute},
+	{kind: health.LineLossy, ofLine: true, find: atInterface(check.lossyLine), quiet: time.Minute},
 	{kind: health.HostDrops, find: check.hostDrops},
 }
 
@@ -80,6 +86,52 @@ func (c check) isRecent(at moldcast.Instant, d time.Duration) bool { return at >
 
 func (c check) lineName() string {
 	return fmt.Sprintf("line %s (%v)", c.cond.Line, c.inbox.Line(c.cond.line).Addr)
+}
+
+// atInterface names the interface as the cause of a line's problem.
+func atInterface(find func(check) string) func(check) string {
+	return func(c check) string {
+		text := find(c)
+		name := c.health.interfaces[c.cond.line].name
+		if text == "" || name == "" {
+			return text
+		}
+		c.cond.Cause = "interface " + name
+		if strings.Contains(text, c.cond.Cause) {
+			return text
+		}
+		return text + "; it uses " + c.cond.Cause
+	}
+}
+
+func (c check) deadInterface() string {
+	if err := c.health.interfaces[c.cond.line].fault; err != nil {
+		return fmt.Sprintf("%v, so %s receives nothing", err, c.lineName())
+	}
+	return ""
+}
+
+// blameInterfaces sets the cause of the silence of all lines, and returns the words about it.
+// An interface that is down is the cause only if no other one could deliver.
+func (c check) blameInterfaces() string {
+	all := slices.Clone(c.health.interfaces[:len(c.cfg.Lines)])
+	slices.SortFunc(all, func(a, b lineInterface) int { return cmp.Compare(a.name, b.name) })
+	var up []string
+	for _, i := range all {
+		if i.fault == nil {
+			up = append(up, i.name)
+		}
+	}
+	up = slices.Compact(up)
+	switch {
+	case len(up) == 0:
+		c.cond.Cause = "interface " + all[0].name
+		return fmt.Sprint(": ", all[0].fault)
+	case up[0] == "":
+		return ""
+	}
+	c.cond.Cause = english.PluralWord(len(up), "interface", "") + " " + english.WordSeries(up, "and")
+	return " of " + c.cond.Cause
 }
 
 func (c check) diagnoseLine() string { return c.diagnosisOf(c.cond.line) }
@@ -122,10 +174,12 @@ func (c check) lacksPackets() bool {
 func (c check) noPackets() string {
 	switch {
 	case c.wrongFeed():
+		c.cond.Cause = ""
 		return fmt.Sprintf("packets arrive, but none is %s; check --feed (%v)", c.feed.Name, c.receiver.Malformed())
 	case c.lacksPackets():
-		return "no packet on any line"
+		return "no packet on any line" + c.blameInterfaces()
 	case len(c.silentUnits) > 0:
+		c.cond.Cause = ""
 		return fmt.Sprintf("no packet of the %s %s on any line", english.PluralWord(len(c.silentUnits), "unit", ""), brief.List(c.silentUnits, 8, ", "))
 	}
 	return ""
@@ -140,7 +194,7 @@ func (c check) silentLine() string {
 	isBehind := c.lastPacket().Sub(max(own, c.readingSince())) > c.silence()
 	sendsWhileClosed := c.cfg.Calendar.IsSet() && c.isRecent(c.lastPacket(), closedQuiet)
 	isDue := (c.expected || sendsWhileClosed) && !c.cfg.Lines[c.cond.line].Standby
-	isReported := c.lacksPackets() || c.isLineOfSilentUnits(c.cond.line)
+	isReported := c.lacksPackets() || c.isLineOfSilentUnits(c.cond.line) || c.health.interfaces[c.cond.line].fault != nil
 	if !isBehind || !isDue || isReported {
 		return ""
 	}
@@ -194,6 +248,7 @@ func venueIn(states ...receiver.VenueState) func(check) string {
 		if i < 0 {
 			return ""
 		}
+		c.blameServer(c.venues[i].Addr)
 		return "the server " + c.venues[i].Addr + " repairs no gaps: " + c.venues[i].Problem
 	}
 }
@@ -202,6 +257,7 @@ func venueIn(states ...receiver.VenueState) func(check) string {
 func (c check) silentServer() string {
 	for i, server := range c.cfg.Receiver.Servers {
 		if c.isRecent(c.receiver.Arbiter.SilentAt(c.now, i), remembered) {
+			c.blameServer(server.String())
 			return fmt.Sprintf("the request server %v has not answered its last requests", server)
 		}
 	}
@@ -217,9 +273,28 @@ func (c check) unresolved() string {
 	return ""
 }
 
-func (c check) refusedPeer() string {
-	text, _ := c.otherFeed.Load().(string)
-	return text
+func (c check) blameServer(addr string) { c.cond.Cause = "request server " + hostOf(addr) }
+
+func (c check) peerFault() string { return c.faultOf(sourceFault{c.cond.Kind, c.cond.peer}) }
+
+func (c check) serverFault() string {
+	for _, server := range c.cfg.Receiver.Servers {
+		if text := c.faultOf(sourceFault{c.cond.Kind, server.String()}); text != "" {
+			c.blameServer(server.String())
+			return text
+		}
+	}
+	return ""
+}
+
+func (c check) unsentAcks() string {
+	if c.acks == nil {
+		return ""
+	}
+	if f := c.acks.failure.Load(); f != nil && time.Since(f.at) < warnEvery {
+		return fmt.Sprintf("an acknowledgement could not be sent to %v: %v", f.to, f.err)
+	}
+	return ""
 }
 
 func (c check) lowQuota() string {

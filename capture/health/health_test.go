@@ -54,3 +54,44 @@ func TestOneCauseIsOneLineOfTheLog(t *testing.T) {
 		t.Errorf("the log is %s", text)
 	}
 }
+
+func TestOneCauseIsOneProblem(t *testing.T) {
+	const eth2 = "interface eth2"
+	for want, symptoms := range map[string][]Problem{
+		"lines of interface eth2 are silent": {{Kind: LineSilent, Line: "B", Cause: eth2}, {Kind: LineSilent, Line: "D", Cause: eth2}},
+		"no packets from interface eth2":     {{Kind: InterfaceDown, Line: "A", Cause: eth2}, {Kind: NoPackets, Cause: eth2}},
+		"request server x is unusable":       {{Kind: Lagging}, {Kind: RequestServer, Cause: "request server x"}},
+		"the archive cannot be written":      {{Kind: Gap}, {Kind: Lagging}, {Kind: NotStoring}},
+	} {
+		n := Node{Now: time.Now()}
+		for i := range 200 {
+			c := Channel{Name: fmt.Sprint("c", i), Problems: slices.Clone(symptoms)}
+			for j := range c.Problems {
+				c.Problems[j].Channel = c.Name
+			}
+			n.Channels = append(n.Channels, c)
+		}
+		if r := Judge(n); len(r.Problems) != 1 || r.Headline != want+" on 200 channels" {
+			t.Errorf("%d problems with the headline %q, want %q", len(r.Problems), r.Headline, want)
+		}
+		others := []Problem{{Kind: Gap, Channel: "x"}, {Kind: LineSilent, Channel: "x", Line: "B", Cause: "interface eth3"}}
+		n.Channels = append(n.Channels, Channel{Name: "x", Problems: others})
+		if r := Judge(n); len(r.Problems) != 3 {
+			t.Errorf("%q hides another cause", want)
+		}
+	}
+}
+
+func TestACauseThatSpreadsSlowlyIsLoggedOnceAMinute(t *testing.T) {
+	var out strings.Builder
+	log := Log{To: slog.New(slog.NewTextHandler(&out, nil)), Gather: 2 * time.Second}
+	var now moldcast.Instant
+	for i := range 200 {
+		now = now.Add(time.Second / 2)
+		log.Note(now, []Problem{{Kind: RequestServer, Cause: "request server x", Channel: fmt.Sprint("tape", i)}}, nil)
+	}
+	log.Flush()
+	if text := out.String(); strings.Count(text, "\n") != 3 || strings.Count(text, "tape") != 200 {
+		t.Errorf("the log is %s", text)
+	}
+}

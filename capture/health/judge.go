@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/big"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -97,7 +98,8 @@ func Judge(n Node) *Report {
 		tiles[c.Name] = &r.Channels[i]
 		doing[c.Activity] = append(doing[c.Activity], &r.Channels[i])
 	}
-	r.Problems = Grouped(slices.DeleteFunc(problems, func(p Problem) bool { return !p.HasLasted(n.Now) }))
+	problems = slices.DeleteFunc(problems, func(p Problem) bool { return !p.HasLasted(n.Now) })
+	r.Problems = Grouped(withoutEffects(problems))
 
 	// The most urgent word is written last.
 	for _, a := range slices.Backward(activities) {
@@ -108,12 +110,15 @@ func Judge(n Node) *Report {
 		}
 	}
 	tiles[""] = new(Tile) // The problems of the node have no tile.
+	var cases []Problem
 	for _, g := range slices.Backward(r.Urgent()) {
 		r.Severity, r.Headline = g.Severity, g.Headline
-		for _, p := range g.Cases {
-			tiles[p.Channel].Severity = g.Severity
-			tiles[p.Channel].Word = g.Title
-		}
+		cases = slices.Concat(g.Cases, cases)
+	}
+	slices.SortStableFunc(cases, func(a, b Problem) int { return a.Kind.rank() - b.Kind.rank() })
+	for _, p := range slices.Backward(cases) {
+		tiles[p.Channel].Severity = p.Severity()
+		tiles[p.Channel].Word = p.fill(p.Kind.class().Title)
 	}
 	return r
 }
@@ -134,7 +139,7 @@ func (n Node) ownProblems() []Problem {
 	if u := n.Upload; u != nil {
 		add(UploadFailing, "%s", u.Error)
 		if u.Oldest != nil && n.Now.Sub(*u.Oldest) > time.Hour {
-			add(UploadBehind, "%s lacks %s, so only this disk has them", u.Bucket, count(uint64(u.Segments), "segment"))
+			add(UploadBehind, "%s lacks %s, so only this disk has them%s", u.Bucket, count(uint64(u.Segments), "segment"), strings.TrimSuffix(": "+u.Error, ": "))
 		}
 	}
 	if state := n.Clock.State; state == store.Unsynchronized || state == store.ClockUnknown {

@@ -47,6 +47,10 @@ const (
 	Reload        Kind = "reload"             // The last reload of the configuration has failed.
 	NotServing    Kind = "not_serving"        // A server of this node could not be opened, or cannot build its snapshots.
 	Unresolved    Kind = "unresolved"         // The name of a request server or of a publisher does not resolve.
+	InterfaceDown Kind = "interface_down"     // The interface of a line is down or does not exist. That counts outside the trading hours too.
+	Peer          Kind = "peer"               // A peer refuses the login, or two attempts to connect to it have failed.
+	Acks          Kind = "acks"               // An acknowledgement could not be sent within the last 10 s.
+	Retention     Kind = "retention"          // The last run of retention has failed.
 	OtherFeed     Kind = "peer_feed"          // Nothing is copied from a peer, because no common group or message shows that it receives our feed.
 	Damaged       Kind = "damaged"            // A file of a recording is damaged or missing.
 	FileFault     Kind = "file_fault"         // A part of a capture file cannot be read.
@@ -61,6 +65,7 @@ const (
 	UploadBehind  Kind = "upload_behind"      // The bucket lacks a segment that was sealed an hour ago.
 	Statements    Kind = "statements"         // The chain of statements is broken or cannot be read.
 	HostDrops     Kind = "host_drops"         // This host has dropped packets within the last 15 minutes.
+	NotFetched    Kind = "not_fetched"        // Three attempts to fetch what the capture may have missed have failed.
 	UploadFailing Kind = "upload_failing"     // The last upload has failed.
 	Clock         Kind = "clock"              // The host's clock is not known to be synchronized.
 	DayDead       Kind = "line_was_dead"      // In `verify DATE`: only other lines have delivered messages.
@@ -72,7 +77,7 @@ type Class struct {
 	Kind     Kind
 	Severity Severity
 	Patience time.Duration // A shorter problem is normal.
-	Title    string        // LINE stands for the name of the line.
+	Title    string        // LINE stands for the name of the line, and CAUSE for Problem.Cause.
 	Advice   string
 }
 
@@ -92,9 +97,13 @@ var Classes = []Class{
 	{SessionLimit, Critical, 0, "too many sessions", "name the venue with source=, or the right sessions with --session"},
 	{RequestServer, Critical, time.Second, "request server unusable", "check its address, the route and the login, because gaps may become holes"},
 	{Quota, Critical, 0, "quota spent", "find why the lines lose packets, and fill the holes with `moldtape repair` from another node"},
+	{InterfaceDown, Warning, time.Second, "CAUSE is down or missing", "check the cable, the card and `ip link`; its lines are joined as soon as it is up"},
 	{Reload, Warning, 0, "the reload has failed", "the previous configuration still applies; correct the file, and reload again"},
 	{NotServing, Warning, 0, "a server does not work", "remove the cause, and reload or restart the node"},
 	{Unresolved, Warning, time.Second, "a name does not resolve", "check the name and the DNS; the lookup is repeated"},
+	{Peer, Warning, 0, "CAUSE is unusable", "it repairs nothing until you remove the cause; it is tried again every 10 s"},
+	{Acks, Warning, 0, "acknowledgements are not sent", "check the route to the publisher, and the firewall of this host"},
+	{Retention, Warning, 0, "retention fails", "the disk fills until you remove the cause; it is tried again every minute"},
 	{OtherFeed, Warning, time.Second, "a peer may record another feed", "compare the channel in both configurations; if the feed is the same, run `moldtape repair DATE --from tcp://PEER` once"},
 	{FileFault, Warning, 0, "capture file not read in full", "the pages lack that part; name its feed if that is unknown, or else get another copy of the file"},
 	{Damaged, Warning, 0, "recording damaged", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from BACKUP`"},
@@ -109,11 +118,33 @@ var Classes = []Class{
 	{UploadBehind, Warning, 0, "the upload is behind", "check the bucket and the network"},
 	{Statements, Warning, 0, "the chain of statements is broken", "run `moldtape verify`; `moldtape restore` takes the files that it names from a backup or the bucket"},
 	{HostDrops, Notice, 0, "this host drops packets", "check the load of the CPU and the disk, and raise net.core.rmem_max or the key rx_ring"},
+	{NotFetched, Notice, 0, "CAUSE may hold missed messages", "it is tried again; `moldtape verify DATE` shows whether anything is missing"},
 	{UploadFailing, Notice, 0, "the upload fails", "it is tried again; check the bucket and the network"},
 	{Clock, Notice, 0, "the stored times may be wrong", "run `timedatectl`, and check the time daemon"},
 	{DayDead, Notice, 0, "line LINE was dead all day", "check its interface and its multicast route"},
 	{DayLossy, Notice, 0, "line LINE was lossy", "`moldtape show` has its figures"},
 }
+
+// sharedTitles replace the title if several problems have one cause. A single one may be a fault of its line alone.
+var sharedTitles = map[Kind]string{
+	NoPackets:     "no packets from CAUSE",
+	RequestServer: "CAUSE is unusable",
+	LineSilent:    "lines of CAUSE are silent",
+	LineLossy:     "lines of CAUSE are lossy",
+	Timestamps:    "inexact times from CAUSE",
+}
+
+// effects has the problems that follow from another one. They are not reported while that lasts.
+var effects = map[Kind][]Kind{
+	NotStoring:    {DiskLow, Lagging, Gap},
+	DiskSlow:      {Lagging, Gap},
+	RequestServer: {Lagging, NotFetched},
+	Quota:         {Lagging, QuotaLow},
+	UploadBehind:  {UploadFailing},
+}
+
+// Explains reports whether a problem of the kind effect is only a result of one of the kind k.
+func (k Kind) Explains(effect Kind) bool { return slices.Contains(effects[k], effect) }
 
 // rank is the place in Classes, or -1 for a kind of another version.
 func (k Kind) rank() int {

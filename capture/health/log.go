@@ -22,6 +22,16 @@ type Log struct {
 	mu           sync.Mutex
 	begun, ended []Problem
 	due          moldcast.Instant
+	recent       map[Problem]*spread // by Kind and Cause
+}
+
+// spreadTime is the pause between two lines about one cause. Each channel notices a dead server only at its next gap.
+const spreadTime = time.Minute
+
+// A spread has the problems that have begun since the last line about their cause.
+type spread struct {
+	until moldcast.Instant
+	later []Problem
 }
 
 // Note adds changes, which may be none, and writes the lines that are due.
@@ -31,10 +41,46 @@ func (l *Log) Note(now moldcast.Instant, begun, ended []Problem) {
 	if len(l.begun)+len(l.ended) == 0 {
 		l.due = now.Add(l.Gather)
 	}
-	l.begun = append(l.begun, begun...)
+	for _, p := range begun {
+		if s := l.recent[p.origin()]; s != nil {
+			s.later = append(s.later, p)
+		} else {
+			l.begun = append(l.begun, p)
+		}
+	}
+	for origin, s := range l.recent {
+		if now >= s.until {
+			l.release(origin)
+		}
+	}
 	l.ended = append(l.ended, ended...)
 	if now >= l.due {
 		l.write()
+	}
+}
+
+func (p Problem) origin() Problem { return Problem{Kind: p.Kind, Cause: p.Cause} }
+
+// release ends the pause of a cause.
+func (l *Log) release(origin Problem) {
+	if s := l.recent[origin]; s != nil {
+		l.begun = append(l.begun, s.later...)
+		delete(l.recent, origin)
+	}
+}
+
+// pause begins the pause of each cause that has begun and not ended.
+func (l *Log) pause() {
+	if l.recent == nil {
+		l.recent = map[Problem]*spread{}
+	}
+	for _, p := range l.begun {
+		if p.Cause != "" {
+			l.recent[p.origin()] = &spread{until: l.due.Add(spreadTime)}
+		}
+	}
+	for _, p := range l.ended {
+		l.release(p.origin())
 	}
 }
 
@@ -42,10 +88,14 @@ func (l *Log) Note(now moldcast.Instant, begun, ended []Problem) {
 func (l *Log) Flush() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	for origin := range l.recent {
+		l.release(origin)
+	}
 	l.write()
 }
 
 func (l *Log) write() {
+	l.pause()
 	for _, g := range Grouped(l.begun) {
 		l.about(g).Log(context.Background(), levels[g.Severity], "degraded: "+g.Headline, "what", g.Cases[0].Text, "do", g.Advice)
 	}

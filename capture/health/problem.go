@@ -18,6 +18,7 @@ type Problem struct {
 	Kind      Kind      `json:"kind"`
 	Channel   string    `json:"channel,omitempty"` // empty for the node
 	Line      string    `json:"line,omitempty"`
+	Cause     string    `json:"cause,omitempty"` // what channels may share, such as "interface eth2"
 	Recording string    `json:"recording,omitempty"`
 	Since     time.Time `json:"since,omitzero"`
 	Text      string    `json:"text"`
@@ -33,41 +34,98 @@ func (p Problem) IsOutage() bool {
 	return slices.Contains([]Kind{Unreadable, Failed, NotStoring, DiskSlow}, p.Kind)
 }
 
-// Group has the problems of one kind and line, which probably have one cause.
+// Group has the problems that probably have one cause. It has the kind of the most urgent one.
 type Group struct {
 	Kind     Kind      `json:"kind"`
 	Severity Severity  `json:"severity"`
 	Title    string    `json:"title"`
 	Headline string    `json:"headline"` // the title, and where
 	Advice   string    `json:"advice"`
-	Cases    []Problem `json:"cases"` // one for each channel, or one for the node
+	Cases    []Problem `json:"cases"` // one for each channel and line, or one for the node
 }
 
-// Channels names the channels of the cases.
+// Channels names each channel of the cases once.
 func (g Group) Channels() (names []string) {
 	for _, p := range g.Cases {
-		names = append(names, p.Channel)
+		if !slices.Contains(names, p.Channel) {
+			names = append(names, p.Channel)
+		}
 	}
 	return names
 }
 
+// Suspect returns the Cause of p, or else its line. It is empty without both.
+func (p Problem) Suspect() string {
+	if p.Cause == "" && p.Line != "" {
+		return "line " + p.Line
+	}
+	return p.Cause
+}
+
+// groupKey is equal for the problems of one Group. A dead interface has three symptoms,
+// depending on its carrier and on the other lines of each channel.
+func (p Problem) groupKey() string {
+	if slices.Contains([]Kind{NoPackets, InterfaceDown, LineSilent}, p.Kind) {
+		return "silence " + p.Suspect()
+	}
+	return string(p.Kind) + " " + p.Suspect()
+}
+
 // Grouped returns the most urgent group first. The problems of a channel must be neighbours, and keep their order.
 func Grouped(problems []Problem) []Group {
-	byCause := func(a, b Problem) int {
-		return cmp.Or(cmp.Compare(a.Kind.rank(), b.Kind.rank()), cmp.Compare(a.Line, b.Line))
+	byUrgency := func(a, b Problem) int {
+		return cmp.Or(cmp.Compare(a.Kind.rank(), b.Kind.rank()), cmp.Compare(a.Suspect(), b.Suspect()))
+	}
+	var keys []string
+	byKey := map[string][]Problem{}
+	for _, p := range slices.SortedStableFunc(slices.Values(problems), byUrgency) {
+		key := p.groupKey()
+		if byKey[key] == nil {
+			keys = append(keys, key)
+		}
+		byKey[key] = append(byKey[key], p)
 	}
 	groups := []Group{}
-	sorted := slices.SortedStableFunc(slices.Values(problems), byCause)
-	for _, same := range ordered.Runs(sorted, func(p Problem) string { return string(p.Kind) + p.Line }) {
-		class := same[0].Kind.class()
-		g := Group{Kind: class.Kind, Severity: class.Severity, Title: strings.ReplaceAll(class.Title, "LINE", same[0].Line), Advice: class.Advice}
-		for _, ofChannel := range ordered.Runs(same, func(p Problem) string { return p.Channel }) {
-			g.Cases = append(g.Cases, merged(ofChannel))
-		}
-		g.Headline = g.Title + where(g.Cases)
-		groups = append(groups, g)
+	for _, key := range keys {
+		groups = append(groups, groupOf(byKey[key]))
 	}
 	return groups
+}
+
+func groupOf(problems []Problem) Group {
+	first := problems[0]
+	class := first.Kind.class()
+	g := Group{Kind: class.Kind, Severity: class.Severity, Advice: class.Advice}
+	for _, same := range ordered.Runs(problems, func(p Problem) string { return p.Channel + " " + p.Line }) {
+		g.Cases = append(g.Cases, merged(same))
+	}
+	title := class.Title
+	if first.Cause != "" && len(g.Cases) > 1 {
+		title = cmp.Or(sharedTitles[g.Kind], title)
+	}
+	g.Title = first.fill(title)
+	worst := Group{Cases: slices.DeleteFunc(slices.Clone(g.Cases), func(p Problem) bool { return p.Kind != g.Kind })}
+	g.Headline = g.Title + where(worst.Channels())
+	return g
+}
+
+func (p Problem) fill(title string) string {
+	return strings.ReplaceAll(strings.ReplaceAll(title, "LINE", p.Line), "CAUSE", p.Cause)
+}
+
+// Severity may be milder than that of the problem's Group.
+func (p Problem) Severity() Severity { return p.Kind.class().Severity }
+
+// withoutEffects removes the problems that another one of their channel explains. Any channel may explain one of the node.
+func withoutEffects(problems []Problem) []Problem {
+	explained := map[Problem]bool{}
+	for _, p := range problems {
+		for _, effect := range effects[p.Kind] {
+			explained[Problem{Kind: effect, Channel: p.Channel}] = true
+			explained[Problem{Kind: effect}] = true
+		}
+	}
+	return slices.DeleteFunc(problems, func(p Problem) bool { return explained[Problem{Kind: p.Kind, Channel: p.Channel}] })
 }
 
 // merged keeps the last problem, so that the size of a report does not depend on the number of recordings.
@@ -80,12 +138,12 @@ func merged(problems []Problem) Problem {
 	return p
 }
 
-func where(cases []Problem) string {
+func where(channels []string) string {
 	switch {
-	case len(cases) > 1:
-		return " on " + english.Plural(len(cases), "channel", "")
-	case cases[0].Channel != "":
-		return " on channel " + cases[0].Channel
+	case len(channels) > 1:
+		return " on " + english.Plural(len(channels), "channel", "")
+	case channels[0] != "":
+		return " on channel " + channels[0]
 	}
 	return ""
 }

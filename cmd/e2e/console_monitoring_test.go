@@ -212,8 +212,8 @@ func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
 	}
 	var kinds string // A node has only the series of its present problems.
 	for _, class := range health.Classes {
-		series := regexp.MustCompile(`moldtape_problem\{.*"messages_lost".*\n`).FindString(nodes[0])
-		kinds += strings.Replace(series, "messages_lost", string(class.Kind), 1)
+		series := regexp.MustCompile(`moldtape_(problem|cause)\{.*"messages_lost".*\n`).FindAllString(nodes[0], -1)
+		kinds += strings.ReplaceAll(strings.Join(series, ""), "messages_lost", string(class.Kind))
 	}
 	rules := "groups:\n- name: all\n  rules:\n"
 	for i, q := range monitoringQueries(t) {

@@ -60,6 +60,9 @@ type Peers struct {
 	Addrs          []string // HOST:PORT
 	User, Password string   // at most 6 and 10 bytes
 
+	// AreWatched says that the caller reports the errors for which IsPeerFault is true, so they are not logged.
+	AreWatched bool
+
 	// Take describes the take of a request, so that peers send their packets. It is
 	// nil for MoldUDP64. Any goroutine may call it.
 	Take func(fill.Request) soup.Take

@@ -146,6 +146,14 @@ func (s *stream) disconnect() {
 	}
 }
 
+// IsPeerFault reports whether an error of a connection concerns the whole peer, and not only the requested session.
+func IsPeerFault(err error) bool {
+	if rejected, ok := errors.AsType[*soup.RejectedError](err); ok {
+		return rejected.Code != soup.SessionNotAvailable
+	}
+	return err != nil
+}
+
 // noteResult pauses the stream after a failure.
 func (s *stream) noteResult(ctx context.Context, req fill.Request, err error) {
 	cfg := &s.sources.cfg
@@ -155,7 +163,8 @@ func (s *stream) noteResult(ctx context.Context, req fill.Request, err error) {
 	}
 	s.outage.noteFailure(cfg.Clock.Now())
 	s.disconnect()
-	if s.failures == 0 {
+	isReported := cfg.Peers.AreWatched && IsPeerFault(err)
+	if s.failures == 0 && !isReported {
 		cfg.Log.Warn("recovery stream failed; it is tried again", "peer", s.addr, "session", req.Session, "range", req.Range, "err", err)
 	}
 	s.retryAt = cfg.Clock.Now().Add(gap.Backoff(MinReconnect, MaxReconnect, s.failures))

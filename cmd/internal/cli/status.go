@@ -380,7 +380,7 @@ func (o statusTables) printProblems(w io.Writer, groups []health.Group) {
 		for _, p := range g.Cases[:shown] {
 			term.Fprintf(w, "  %s\n", strings.TrimPrefix(p.Channel+": "+p.Text, ": "))
 		}
-		if others := g.Channels()[shown:]; len(others) > 0 {
+		if others := g.Channels()[1:]; len(others) > 0 && !o.All {
 			term.Fprintf(w, "  also %s\n", term.Some(others))
 		}
 		term.Fprintf(w, "  next: %s\n\n", g.Advice)

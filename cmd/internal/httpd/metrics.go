@@ -109,11 +109,20 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 }
 
 func (e emitter) problems(r *health.Report) {
+	places := map[health.Problem]bool{} // Two peers of a channel share one series.
+	causes := map[health.Problem]float64{}
 	for _, g := range r.Problems {
-		e := e.with("kind", string(g.Kind)).with("severity", string(g.Severity))
 		for _, p := range g.Cases {
-			e.with("channel", p.Channel).with("line", p.Line).gauge("problem", "1 for each problem that `status` lists now.", 1)
+			places[health.Problem{Kind: p.Kind, Channel: p.Channel, Line: p.Line}] = true
+			causes[health.Problem{Kind: p.Kind, Cause: p.Suspect()}]++
 		}
+	}
+	for p := range places {
+		e := e.with("kind", string(p.Kind)).with("severity", string(p.Severity()))
+		e.with("channel", p.Channel).with("line", p.Line).gauge("problem", "1 for each problem that `status` lists now.", 1)
+	}
+	for p, cases := range causes {
+		e.with("kind", string(p.Kind)).with("cause", p.Cause).gauge("cause", "The number of lines or channels that have a problem with this cause, such as an interface or a peer.", cases)
 	}
 }
 

@@ -126,6 +126,7 @@ func (n *Capture) serve() error {
 		served.Retention = &rules
 	}
 	r := capture.Retention{Rules: rules, By: n.User, Log: n.Log, OnWait: func(why error) { n.problems.set("retention", health.LimitsWait, why) }}
+	r.OnResult = func(err error) { n.problems.set("retention run", health.Retention, err) }
 	n.addTask(func(ctx context.Context) { r.Run(ctx, n.Archive) }) // Without limits, it notes that earlier ones have ended.
 	if slices.ContainsFunc(c.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {
 		n.addTask(func(ctx context.Context) { n.channels.Acknowledge(ctx, n.Archive, n.Log) })

@@ -3,6 +3,7 @@
 # In the commands, add --config FILE or --archive DIR, and run them as the user of the service.
 # The chapter Troubleshoot of the manual has an entry for each alert.
 # The node judges itself: moldtape_problem has what `moldtape status` lists, and a rule only says how long that may last.
+# Problems that channels share use moldtape_cause, so that one interface, server or peer gives one alert.
 # The other rules need a history that a process lacks, or count events that may end between two scrapes.
 groups:
   - name: moldtape
@@ -91,63 +92,79 @@ groups:
           action: Run `moldtape status`; it shows the backlog and the error. Check the bucket and the network.
 
       - alert: MoldtapeLagging
-        expr: moldtape_problem{kind="lagging"}
+        expr: moldtape_cause{kind="lagging"}
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} is more than 30 s behind.'
+          summary: '{{ $labels.instance }} is more than 30 s behind on {{ $value }} of its channels.'
           action: Run `moldtape status`. If it lists gaps, check the request server, and else the disk.
 
       # Without the key hours, the alert ends after an hour, because some feeds stop for the night without an End of Session.
       # A node that starts after an End of Session does not know of it, so "unless" excepts that case.
       - alert: MoldtapeFeedSilent
         expr: >-
+          count without (channel, reason) (
           moldtape_degraded{reason="no_packets"} == 1
           and ignoring (reason) increase(moldtape_packets_total[1h]) > 0
           unless ignoring (reason) (
             moldtape_packets_total == 0
             and ignoring (state) max_over_time(moldtape_channel_state{state="ended"}[1h]) == 1)
-          or moldtape_degraded{reason="no_packets"} == 1 and ignoring (reason) moldtape_trading == 1
+          or moldtape_degraded{reason="no_packets"} == 1 and ignoring (reason) moldtape_trading == 1)
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} is silent, although it should send.'
+          summary: >-
+            {{ $labels.instance }} receives nothing on {{ $value }} of its channels, although they should send.
+            {{- range printf "moldtape_cause{kind='no_packets',cause!='',instance='%s'}" $labels.instance | query }} Check {{ .Labels.cause }}.{{ end }}
           action: Check the interface, the route and the sender; `journalctl -u moldtape` has a diagnosis.
 
       # This finds a feed that does not begin in the morning, or that stays silent. Without the key hours, it also fires on holidays.
       - alert: MoldtapeFeedAbsent
         expr: >-
+          count without (channel) (
           increase(moldtape_messages_total[10m]) == 0 and increase(moldtape_messages_total[10m] offset 1w) > 0
-          unless moldtape_trading == 0
+          unless moldtape_trading == 0)
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} has no messages, unlike a week ago at this time.'
+          summary: '{{ $labels.instance }} has no messages on {{ $value }} of its channels, unlike a week ago at this time.'
           action: If the venue is open, check the interface, the route and the sender.
 
+      # It does not repeat a cause that MoldtapeFeedSilent reports.
       - alert: MoldtapeLineSilent
-        expr: moldtape_problem{kind="line_silent"}
+        expr: >-
+          sum without (kind) (moldtape_cause{kind=~"line_silent|interface_down"})
+          unless ignoring (kind) (moldtape_cause{kind="no_packets"} and on (instance) ALERTS{alertname="MoldtapeFeedSilent"})
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: 'Line {{ $labels.line }} of {{ $labels.channel }} on {{ $labels.instance }} is silent.'
-          action: Check that line, because the feed has no redundancy; `journalctl -u moldtape` has a diagnosis.
+          summary: '{{ $labels.instance }} receives nothing from {{ $labels.cause }} on {{ $value }} of its lines.'
+          action: Check the cable and the route, because the feed has no redundancy; `moldtape status` names the channels, and `journalctl -u moldtape` has a diagnosis.
 
       - alert: MoldtapeLineLossy
-        expr: moldtape_problem{kind="line_lossy"}
+        expr: moldtape_cause{kind="line_lossy"}
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: 'Line {{ $labels.line }} of {{ $labels.channel }} on {{ $labels.instance }} misses at least 1 % of the messages.'
+          summary: '{{ $labels.instance }} misses at least 1 % of the messages from {{ $labels.cause }} on {{ $value }} of its lines.'
           action: Check its network path, and whether this host drops packets; `moldtape status` has the share.
 
       - alert: MoldtapeConfiguration
-        expr: moldtape_problem{kind=~"reload|not_serving|unresolved|peer_feed"}
+        expr: moldtape_cause{kind=~"reload|acks|retention|not_serving|unresolved|peer_feed"}
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} does not apply all of its configuration.'
           action: Run `moldtape status`, remove the cause that it names, and reload the node.
+
+      # A peer may be down for an upgrade.
+      - alert: MoldtapePeerUnusable
+        expr: moldtape_cause{kind=~"peer|not_fetched",cause=~"peer .*"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot fetch missed messages from {{ $labels.cause }}.'
+          action: Run `moldtape status`; it names the cause and the remedy.
 
       - alert: MoldtapeLinesDiffer
         expr: moldtape_problem{kind="line_conflict"}
@@ -165,11 +182,11 @@ groups:
           action: Find the address with `journalctl -u moldtape`, and name each address of the venue with source= in its line.
 
       - alert: MoldtapeTimesInexact
-        expr: increase(moldtape_line_inexact_packets_total[5m]) > 0
+        expr: count without (channel, line) (increase(moldtape_line_inexact_packets_total[5m]) > 0)
         labels: {severity: warning}
         annotations:
-          summary: 'Packets on line {{ $labels.line }} of {{ $labels.channel }} on {{ $labels.instance }} lack a usable time of the card or switch.'
-          action: Check that the device stamps this port, and its clock; `journalctl -u moldtape` says by how much it differs.
+          summary: 'Packets on {{ $value }} of the lines of {{ $labels.instance }} lack a usable time of the card or switch.'
+          action: Check that the device stamps each port, and its clock; `journalctl -u moldtape` says by how much it differs.
 
       - alert: MoldtapeTooManySessions
         expr: moldtape_problem{kind="session_limit"}
@@ -179,25 +196,25 @@ groups:
           action: Name the right sessions with the key sessions, and let the network drop spoofed addresses.
 
       - alert: MoldtapeRequestServerUnusable
-        expr: moldtape_problem{kind="request_server"}
+        expr: moldtape_cause{kind="request_server"}
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'A request server repairs no gaps of {{ $labels.channel }} on {{ $labels.instance }}.'
+          summary: 'The {{ $labels.cause }} repairs no gaps of {{ $labels.instance }}.'
           action: Read the cause in `moldtape status`. After a refused login, correct the login file.
 
       - alert: MoldtapeQuotaSpent
-        expr: moldtape_problem{kind="quota"}
+        expr: moldtape_cause{kind="quota"}
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} has spent its quota at the venue, so gaps become holes.'
+          summary: '{{ $labels.instance }} has spent its quota at the {{ $labels.cause }}, so gaps become holes.'
           action: Find why the lines lose packets. Fill the holes with `moldtape repair` from another archive or login.
 
       - alert: MoldtapeQuotaLow
-        expr: moldtape_problem{kind="quota_low"}
+        expr: moldtape_cause{kind="quota_low"}
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} has less than a quarter of its quota at the venue.'
+          summary: '{{ $labels.instance }} has less than a quarter of its quota at the venue.'
           action: Find why the lines lose packets, or why the connection ends. Add a second node with the key recovery.
 
       - alert: MoldtapeHostDrops

@@ -166,13 +166,13 @@ tests:
       - {series: 'moldtape_problem{instance="not_sealing",channel="c",kind="not_sealing"}', values: 1x20}
       - {series: 'moldtape_problem{instance="upload_failing",channel="c",kind="upload_failing"}', values: 1x20}
       - {series: 'moldtape_problem{instance="upload_behind",channel="c",kind="upload_behind"}', values: 1x20}
-      - {series: 'moldtape_problem{instance="lagging",channel="c",kind="lagging"}', values: 1x20}
-      - {series: 'moldtape_problem{instance="line_silent",channel="c",kind="line_silent"}', values: 1x20}
+      - {series: 'moldtape_cause{instance="lagging",kind="lagging"}', values: 1x20}
+      - {series: 'moldtape_cause{instance="line_silent",kind="line_silent"}', values: 1x20}
       - {series: 'moldtape_problem{instance="line_conflict",channel="c",kind="line_conflict"}', values: 1x20}
       - {series: 'moldtape_problem{instance="session_limit",channel="c",kind="session_limit"}', values: 1x20}
-      - {series: 'moldtape_problem{instance="request_server",channel="c",kind="request_server"}', values: 1x20}
-      - {series: 'moldtape_problem{instance="quota",channel="c",kind="quota"}', values: 1x20}
-      - {series: 'moldtape_problem{instance="quota_low",channel="c",kind="quota_low"}', values: 1x20}
+      - {series: 'moldtape_cause{instance="request_server",kind="request_server"}', values: 1x20}
+      - {series: 'moldtape_cause{instance="quota",kind="quota"}', values: 1x20}
+      - {series: 'moldtape_cause{instance="quota_low",kind="quota_low"}', values: 1x20}
       - {series: 'moldtape_problem{instance="host_drops",channel="c",kind="host_drops"}', values: 1x20}
       - {series: 'moldtape_problem{instance="clock",channel="c",kind="clock"}', values: 1x20}
       - {series: 'moldtape_problem{instance="statements",channel="c",kind="statements"}', values: 1x20}
@@ -183,17 +183,17 @@ tests:
       - {series: 'moldtape_problem{instance="in_doubt",channel="c",kind="in_doubt"}', values: 1x20}
       - {series: 'moldtape_problem{instance="hours_unproved",channel="c",kind="hours_unproved"}', values: 1x20}
       - {series: 'moldtape_problem{instance="messages_lost",channel="c",kind="messages_lost"}', values: 1x20}
-      - {series: 'moldtape_problem{instance="line_lossy",channel="c",kind="line_lossy"}', values: 1x20}
-      - {series: 'moldtape_problem{instance="reload",channel="c",kind="reload"}', values: 1x20}
-      - {series: 'moldtape_problem{instance="unresolved",channel="c",kind="unresolved"}', values: 1x20}
-      - {series: 'moldtape_problem{instance="peer_feed",channel="c",kind="peer_feed"}', values: 1x20}
+      - {series: 'moldtape_cause{instance="line_lossy",kind="line_lossy"}', values: 1x20}
+      - {series: 'moldtape_cause{instance="reload",kind="reload"}', values: 1x20}
+      - {series: 'moldtape_cause{instance="unresolved",kind="unresolved"}', values: 1x20}
+      - {series: 'moldtape_cause{instance="peer_feed",kind="peer_feed"}', values: 1x20}
       - {series: 'moldtape_problem{instance="not_storing",channel="d",kind="not_storing"}', values: 1x20}
       - {series: 'moldtape_problem{instance="restart",channel="c",kind="messages_lost"}', values: 1x15 stale 1x3}
       - {series: 'moldtape_problem{instance="repaired",channel="c",kind="messages_lost"}', values: 1x16 stale}
       - {series: 'moldtape_problem{instance="booted",channel="c",kind="clock"}', values: _x15 1x5}
       - {series: 'moldtape_problem{instance="outage",channel="c",kind="upload_failing"}', values: _x10 1x10}
       - {series: 'moldtape_problem{instance="brief",channel="c",kind="line_conflict"}', values: _x20 1}
-      - {series: 'moldtape_problem{instance="burst",channel="c",kind="line_lossy"}', values: _x18 1x2}
+      - {series: 'moldtape_cause{instance="burst",kind="line_lossy"}', values: _x18 1x2}
       - {series: 'moldtape_problem{instance="gaps",channel="c",kind="gap"}', values: 1x20}
     promql_expr_test:
       - eval_time: 20m
@@ -227,3 +227,30 @@ tests:
           - {labels: '{alertname="MoldtapeConfiguration",instance="unresolved"}', value: 1}
           - {labels: '{alertname="MoldtapeConfiguration",instance="peer_feed"}', value: 1}
           - {labels: '{alertname="MoldtapeHolesRemain",instance="restart"}', value: 1}
+
+  - name: One interface or peer fires once, and is named
+    interval: 1m
+    input_series:
+      - {series: 'moldtape_cause{instance="cable",kind="interface_down",cause="interface eth2"}', values: 200x10}
+      - {series: 'moldtape_cause{instance="peer",kind="peer",cause="peer tape2"}', values: 200x10}
+      - {series: 'moldtape_cause{instance="only",kind="interface_down",cause="interface eth2"}', values: 2x10}
+      - {series: 'moldtape_cause{instance="only",kind="no_packets",cause="interface eth2"}', values: 2x10}
+      - {series: 'moldtape_degraded{instance="only",channel="c",reason="no_packets"}', values: 1x10}
+      - {series: 'moldtape_degraded{instance="only",channel="d",reason="no_packets"}', values: 1x10}
+      - {series: 'moldtape_trading{instance="only",channel="c"}', values: 1x10}
+      - {series: 'moldtape_trading{instance="only",channel="d"}', values: 1x10}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeLineSilent",instance="cable"}', value: 1}
+          - {labels: '{alertname="MoldtapePeerUnusable",instance="peer"}', value: 1}
+          - {labels: '{alertname="MoldtapeFeedSilent",instance="only"}', value: 1}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MoldtapeFeedSilent
+        exp_alerts:
+          - exp_labels: {instance: only, severity: critical}
+            exp_annotations:
+              summary: only receives nothing on 2 of its channels, although they should send. Check interface eth2.
+              action: Check the interface, the route and the sender; `journalctl -u moldtape` has a diagnosis.

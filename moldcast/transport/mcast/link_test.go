@@ -2,6 +2,7 @@ package mcast
 
 import (
 	"bytes"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -49,13 +50,20 @@ func TestGroupsAreJoinedAgainAfterAnOutage(t *testing.T) {
 	reports := igmp(t, "va")
 	ip(t, "link set va down")
 	eventually(t, "the warning", func() bool { return log.count("interface is down") == 2 })
+	wantFault := func(text string) {
+		t.Helper()
+		eventually(t, text, func() bool { return fmt.Sprint(InterfaceFault("vb")) == text })
+	}
+	wantFault("interface vb is down")
 	ip(t, "link set va up")
+	wantFault("<nil>")
 	recovered("no carrier")
 	reports.want(t, lines[0].Addr.Addr(), lines[1].Addr.Addr())
 	ip(t, "link set vb down")
 	ip(t, "link set vb up")
 	recovered("down and up")
 	ip(t, "link del va")
+	wantFault("interface vb does not exist")
 	cable(t)
 	recovered("deleted and created")
 	for _, dev := range []string{"va", "vb"} {

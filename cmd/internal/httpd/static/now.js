@@ -59,15 +59,17 @@ function clientRow(c) {
 }
 
 function problemList(groups, isOpen) {
-  const entry = g => h('details', {key: g.title, class: toneOf(g.severity), open: isOpen && g.severity !== 'notice' ? '' : null},
+  const entry = g => h('details', {key: `${g.title} ${g.cases[0].cause}`, class: toneOf(g.severity), open: isOpen && g.severity !== 'notice' ? '' : null},
     h('summary', null, pill(toneOf(g.severity), g.severity), h('strong', null, heading(g.headline)),
-      sub(g.cases.length > 1 ? g.cases.map(p => p.channel).join(', ') : g.cases[0].text)),
+      sub(channelsOf(g).length > 1 ? channelsOf(g).join(', ') : g.cases[0].text)),
     paged(`cases ${g.title}`, g.cases, page => page.map(caseRow), maxCases),
     h('p.advice', null, adviceOf(g)));
   return groups.length > 0 && h('section.card.problems', {key: isOpen, 'aria-label': 'Problems'}, groups.map(entry));
 }
 
-const caseRow = p => h('p', {key: p.channel}, p.channel && [channelLink(p.channel, null, p.channel), ': '], p.text,
+const channelsOf = g => [...new Set(g.cases.map(p => p.channel))];
+
+const caseRow = p => h('p', {key: `${p.channel} ${p.line}`}, p.channel && [channelLink(p.channel, null, p.channel), ': '], p.text,
   p.since && h('span.zero', null, ` · since ${dateTime(p.since)}`),
   p.recording && [' · ', dayLink(p.recording, 'Show the timeline'), sub(command('repair', p.recording, '--from', 'SOURCE'))]);
 
