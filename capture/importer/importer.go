@@ -117,12 +117,7 @@ type importer struct {
 // The Report is nil only if the import could not begin.
 func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
 	im := newImporter(cfg)
-	defer func() {
-		for _, f := range im.files {
-			f.close()
-		}
-		im.removeTemporary()
-	}()
+	defer im.close()
 	if err := im.openFiles(ctx, names); err != nil {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
@@ -157,6 +152,13 @@ func newImporter(cfg Config) *importer {
 		Config: cfg, report: newReport(), takeNotices: rate.Sometimes{First: 10}, nextSeq: max(cfg.FirstSeq, 1),
 		contents: map[contentKey]*Content{}, byRef: map[store.Ref]*take{}, folders: map[string]bool{}, removeTemporary: func() {},
 	}
+}
+
+func (im *importer) close() {
+	for _, f := range im.files {
+		f.close()
+	}
+	im.removeTemporary()
 }
 
 func (im *importer) openFiles(ctx context.Context, names []string) error {

@@ -71,6 +71,7 @@ func (im *importer) assignChannels(s *streams) error {
 		isOrphan := flows[0].Resends && !channels[0][0].Resends
 		for _, f := range flows {
 			t := target{channel: im.channelOf(f, names[i]), line: moldcast.AnswerLine, isOrphan: isOrphan}
+			t.seen = traffic{senders: map[netip.Addr]bool{}, units: map[uint32]bool{}}
 			if isOrphan || !flows.IsAnswer(f) {
 				t.line = lineIn(&t.channel.groups, f.Dst.String())
 			}

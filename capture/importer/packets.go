@@ -99,6 +99,9 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 		}
 	}
 	file.Packets++
+	if c.im.DryRun {
+		to.seen.add(out)
+	}
 	if capfile.IsWriter(p.Src.Addr()) {
 		file.mayBeExport = true
 	}

@@ -38,6 +38,8 @@ type target struct {
 
 	resender int  // tells the retransmission groups apart, which may have one sender
 	isOrphan bool // it is a retransmission group that is stored like a line
+
+	seen traffic // only in a dry run
 }
 
 // A sighting is what the first pass found in one file.

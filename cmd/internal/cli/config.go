@@ -18,9 +18,9 @@ import (
 func newConfigCommand(e *env) command {
 	return command{
 		use:     "config",
-		short:   "List the configuration keys and the feeds, check a file, or print an example.",
-		example: "moldtape config example >node.yaml\nmoldtape config check node.yaml",
-		sub: []command{{
+		short:   "Generate or check a configuration file, or list the keys and the feeds.",
+		example: "moldtape config generate feeds.pcap >node.yaml\nmoldtape config check node.yaml",
+		sub: []command{newGenerateCommand(e), {
 			use:     "keys",
 			short:   "List every key with its type, default and meaning.",
 			long:    "Set a key in the file of --config, or with --set KEY=VALUE.",

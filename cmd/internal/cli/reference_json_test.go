@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/cmd/internal/bench"
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/manualtest"
 	"github.com/moldtape/moldtape/cmd/internal/node"
@@ -71,6 +72,7 @@ var jsonOutputs = []struct {
 	{"hold, release", holdResult{}},
 	{"prune", retention.Report{}},
 	{"snapshot", snapshotResult{}},
+	{"config generate", config.Generated{}},
 	{"publish", publisher.Summary{}},
 	{"listen", listener.Summary{}},
 	{"demo", demoReport{}},

@@ -171,19 +171,29 @@ func HasLogin(feed string) bool {
 	return applies
 }
 
-// Check reports an option that does not apply, or all that are missing. A feed whose
-// protocol is not in this package takes no options.
-func (o Options) Check(feed string, role Role) error {
-	var missing string
-	for _, form := range []string{"answers=GROUP:PORT", "login=FILE", "product=N", "channel=N", "schema=NAME"} {
+var optionForms = []string{"answers=GROUP:PORT", "login=FILE", "product=N", "channel=N", "schema=NAME"}
+
+// Missing returns the form of each required option that is not set, after a comma.
+func (o Options) Missing(feed string, role Role) (missing string) {
+	for _, form := range optionForms {
 		key, _, _ := strings.Cut(form, "=")
-		switch needed, applies := applicable[feed][role][key]; {
-		case o.has(key) && !applies:
-			return fmt.Errorf("the option %s= does not apply to a %s of %s: remove it", key, role, feed)
-		case needed && !o.has(key):
+		if applicable[feed][role][key] == required && !o.has(key) {
 			missing += "," + form
 		}
 	}
+	return missing
+}
+
+// Check reports an option that does not apply, or all that are missing. A feed whose
+// protocol is not in this package takes no options.
+func (o Options) Check(feed string, role Role) error {
+	for _, form := range optionForms {
+		key, _, _ := strings.Cut(form, "=")
+		if _, applies := applicable[feed][role][key]; o.has(key) && !applies {
+			return fmt.Errorf("the option %s= does not apply to a %s of %s: remove it", key, role, feed)
+		}
+	}
+	missing := o.Missing(feed, role)
 	hasUnit := slices.ContainsFunc(o.Answers, func(g AnswerGroup) bool { return g.Unit != 0 })
 	switch {
 	case missing != "":

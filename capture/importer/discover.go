@@ -1,0 +1,141 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/receiver/arbiter/merge"
+	"github.com/moldtape/moldtape/moldcast/support/brief"
+	"github.com/moldtape/moldtape/moldcast/transport/capfile"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+)
+
+// maxNoted bounds the senders and the units that are remembered of one stream.
+const maxNoted = 256
+
+// A Plant is what capture files show of the feeds on a network.
+type Plant struct {
+	Channels []FoundChannel // by feed and group
+	Unknown  []string       // what may be a feed and was not read, with the reasons
+	Report   *Report        // has the faults of the files
+}
+
+// A FoundChannel has the streams that an import would merge.
+type FoundChannel struct {
+	Feed    feed.Framing
+	Lines   []FoundLine // by address; there is at least one
+	Answers []FoundLine // retransmission groups, and unicast answers of a request server
+	Units   []uint32    // ascending; nil unless the feed has units
+
+	IsGuessed bool           // The feed is assumed, because no other one fits.
+	MayPair   netip.AddrPort // if valid, a group of another channel that may be a line of this one
+}
+
+// A FoundLine is the destination of a stream.
+type FoundLine struct {
+	Addr    netip.AddrPort
+	Senders []netip.Addr // of its valid packets, ascending; an export shows none
+}
+
+// traffic is what a dry run has seen in the valid packets of a stream.
+type traffic struct {
+	senders map[netip.Addr]bool
+	units   map[uint32]bool
+}
+
+func (t traffic) add(p *merge.Packet) {
+	sender := p.Sender.Addr()
+	isHost := sender.IsGlobalUnicast() || sender.IsLoopback() || sender.IsLinkLocalUnicast()
+	if isHost && !capfile.IsWriter(sender) && len(t.senders) < maxNoted {
+		t.senders[sender] = true
+	}
+	if p.First != 0 && len(t.units) < maxNoted { // An unsequenced packet may belong to no unit.
+		t.units[p.Unit] = true
+	}
+}
+
+// Discover is a dry run of capture files that returns their channels. It needs neither Config.Open nor Config.Seal.
+func Discover(ctx context.Context, cfg Config, names []string) (*Plant, error) {
+	cfg.DryRun = true
+	im := newImporter(cfg)
+	defer im.close()
+	err := im.openFiles(ctx, names)
+	hasMessageFile := slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() })
+	switch {
+	case len(im.unreadable) > 0:
+		return nil, errors.New("cannot read " + brief.List(im.unreadable, 5, "; "))
+	case hasMessageFile, errors.As(err, new(UsageError)):
+		return nil, UsageError(brief.List(names, 3, ", ") + ": want only pcap or pcapng files, because no other format has addresses")
+	case err != nil:
+		return nil, err
+	}
+	if err := im.readFiles(ctx); err != nil {
+		return nil, err
+	}
+	return im.plant(), nil
+}
+
+func (im *importer) plant() *Plant {
+	p := &Plant{Report: &im.report}
+	for _, name := range slices.Sorted(slices.Values(im.report.Unread)) {
+		dst, _ := netip.ParseAddrPort(name) // Anything else is no flow.
+		if f := im.streams.Flow(dst); f != nil {
+			name = fmt.Sprintf("%v,source=%v (datagrams: %d): %s", dst, f.Src.Addr(), f.Datagrams, f.Why)
+		}
+		p.Unknown = append(p.Unknown, name)
+	}
+	channels := im.streams.Channels()
+	for _, flows := range channels {
+		if flows[0].Resends {
+			p.Unknown = append(p.Unknown, fmt.Sprintf("%v: a retransmission group whose lines are unclear; name it in answers= of a request server", flows[0].Dst))
+			continue
+		}
+		found := im.foundChannel(flows)
+		found.MayPair = mayPair(flows, channels)
+		p.Channels = append(p.Channels, found)
+	}
+	slices.SortFunc(p.Channels, func(a, b FoundChannel) int {
+		byFeed := cmp.Compare(a.Feed.Properties().FullName(), b.Feed.Properties().FullName())
+		byGroup := compareGroups(a.Lines[0].Addr, b.Lines[0].Addr)
+		return cmp.Or(byFeed, byGroup)
+	})
+	return p
+}
+
+func (im *importer) foundChannel(flows capfile.Channel) FoundChannel {
+	c := FoundChannel{Feed: flows[0].Feed, IsGuessed: im.guessed[flows[0].Dst] != nil}
+	units := map[uint32]bool{}
+	for _, f := range flows {
+		seen := im.streams.targets[f].seen
+		line := FoundLine{f.Dst, slices.SortedFunc(maps.Keys(seen.senders), netip.Addr.Compare)}
+		if flows.IsAnswer(f) {
+			c.Answers = append(c.Answers, line)
+			continue
+		}
+		c.Lines = append(c.Lines, line)
+		maps.Copy(units, seen.units)
+	}
+	slices.SortFunc(c.Lines, func(a, b FoundLine) int { return compareGroups(a.Addr, b.Addr) })
+	if c.Feed.Properties().Covers == feed.CoversUnit {
+		c.Units = slices.Sorted(maps.Keys(units))
+	}
+	return c
+}
+
+// mayPair returns the group of another single line that the packets neither join with a single line nor tell apart from it.
+func mayPair(flows capfile.Channel, all []capfile.Channel) (group netip.AddrPort) {
+	if len(flows) > 1 || flows[0].Feed.Properties().Counts == feed.CountsArrivals {
+		return group
+	}
+	others := slices.DeleteFunc(slices.Clone(all), func(c capfile.Channel) bool {
+		areLive := rankOf(c)+rankOf(flows) == 0
+		return len(c) > 1 || c[0] == flows[0] || c.Relation(flows...) == capfile.Differing || areLive && runApart(flows, c)
+	})
+	_, group = closest(flows, others)
+	return group
+}

@@ -1,0 +1,232 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/importer"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/venue/feed"
+	"github.com/moldtape/moldtape/moldcast/venue/hours"
+	"github.com/moldtape/moldtape/moldcast/venue/recovery"
+)
+
+// maxSources is the number of senders that Linux lets one socket join by default (igmp_max_msf).
+const maxSources = 10
+
+// Generated is a configuration for the feeds of capture files. It is the result of `config generate --json`.
+type Generated struct {
+	YAML     string   `json:"yaml"`
+	Channels int      `json:"channels"`
+	LeftOut  []string `json:"left_out"` // what may be a feed and is not configured, with the reasons
+}
+
+// Check returns an error if one node cannot run g.
+func (g Generated) Check() error {
+	switch {
+	case g.Channels == 0:
+		return errors.New("the files have no known feed that a capture can receive; name one of `moldtape config feeds` with --feed NAME; --feed raw records any datagrams")
+	case g.Channels > maxChannels:
+		return fmt.Errorf("the files have %d channels, but a node records at most %d; divide the list among several files", g.Channels, maxChannels)
+	}
+	return nil
+}
+
+// Generate describes a capture of a plant. Of c, it keeps the archive, the interface and the described feeds.
+func (c *Config) Generate(plant *importer.Plant) Generated {
+	d := draft{leftOut: append([]string{}, plant.Unknown...)}
+	channels := d.receivable(plant.Channels)
+	d.writeNode(c)
+	for _, channel := range channels {
+		d.writeVenue(venueOf(channel))
+	}
+	d.linef("\nchannels:")
+	for i, name := range shortNames(channels) {
+		d.writeChannel(name, channels[i])
+	}
+	if len(d.leftOut) > 0 {
+		d.linef("\n# These may be feeds, but are not recorded. Add each one that you need as a channel, with its feed or with feed: raw.")
+	}
+	for _, text := range d.leftOut {
+		d.linef("#   %s", term.Plain(text))
+	}
+	return Generated{YAML: d.text.String(), Channels: len(channels), LeftOut: d.leftOut}
+}
+
+// A draft is a file that is being generated.
+type draft struct {
+	text    strings.Builder
+	anchors []string
+	leftOut []string
+}
+
+func (d *draft) linef(format string, args ...any) { fmt.Fprintf(&d.text, format+"\n", args...) }
+
+// receivable fits the channels to the limits of a capture.
+func (d *draft) receivable(found []importer.FoundChannel) (channels []importer.FoundChannel) {
+	for _, c := range found {
+		var lines []importer.FoundLine
+		for _, line := range c.Lines {
+			if line.Addr.Addr().Is4() && line.Addr.Port() != 0 {
+				lines = append(lines, line)
+			} else {
+				d.leftOut = append(d.leftOut, fmt.Sprintf("%v: a capture needs an IPv4 address and a port", line.Addr))
+			}
+		}
+		together := capture.MaxLines
+		if len(lines) > together { // So many groups are rather channels that begin their day alike, and merging those loses messages.
+			together = 1
+		}
+		for part := range slices.Chunk(lines, together) {
+			c.Lines = part
+			channels = append(channels, c)
+		}
+	}
+	return channels
+}
+
+// writeNode writes all that precedes the venues.
+func (d *draft) writeNode(c *Config) {
+	d.linef("# Start the node with:  moldtape capture --config node.yaml")
+	d.linef("# The keys in comments are examples of what a capture file cannot show. Fill them in.")
+	d.linef("# A line receives only its source= hosts. Add the venue's standby hosts, or a failover to them is not recorded.")
+	if c.Archive != "" {
+		d.linef("archive: %q", c.Archive)
+	} else {
+		d.linef("# archive: /var/lib/moldtape")
+	}
+	d.linef("# keep: 90d\n# http: 127.0.0.1:8080\n")
+	d.linef("# Without an interface, the routing table selects one. A line may name its own with ,interface=NAME.")
+	if c.Defaults.Interface != "" {
+		d.linef("defaults: {interface: %q}", c.Defaults.Interface)
+	} else {
+		d.linef("# defaults: {interface: eth1}")
+	}
+	if len(c.Feeds) > 0 {
+		d.linef("\nfeeds:")
+	}
+	for _, f := range c.Feeds {
+		d.linef("  - name: %q", f.Properties().Name)
+		for setting := range strings.FieldsSeq(f.(*feed.FramingSpec).Keys()) {
+			key, value, _ := strings.Cut(setting, "=")
+			d.linef("    %s: %q", key, value)
+		}
+	}
+}
+
+// venueOf returns the feed of a channel, or that of the venue if it is a loop.
+func venueOf(c importer.FoundChannel) feed.Properties {
+	if loop, isLoop := c.Feed.(feed.Loop); isLoop {
+		return loop.Venue.Properties()
+	}
+	return c.Feed.Properties()
+}
+
+func anchorOf(venue feed.Properties) string { return strings.ReplaceAll(venue.Name, ".", "-") }
+
+// writeVenue writes the keys that the channels of a feed share, unless it has done so.
+func (d *draft) writeVenue(venue feed.Properties) {
+	anchor := anchorOf(venue)
+	if slices.Contains(d.anchors, anchor) {
+		return
+	}
+	d.anchors = append(d.anchors, anchor)
+	d.linef("\nx-%s: &%[1]s\n  feed: %s", anchor, venue.Name)
+	d.linef("  # hours: Mon-Fri 09:30-16:00 America/New_York\n  # holidays: [2026-12-25, 2026-12-24 13:00]")
+	if venue.MayBeSBE {
+		d.linef("  # schema: [/etc/moldtape/%s.xml]", anchor)
+	}
+}
+
+func (d *draft) writeChannel(name string, c importer.FoundChannel) {
+	venue := venueOf(c)
+	d.linef("  - name: %s\n    <<: *%s", name, anchorOf(venue))
+	if own := c.Feed.Properties().FullName(); own != venue.Name {
+		d.linef("    feed: %s", own)
+	}
+	if c.IsGuessed {
+		d.linef("    # This feed is assumed, because no other one fits.")
+	}
+	if len(c.Units) > 0 {
+		d.linef("    units: %v", hours.Units(c.Units))
+	}
+	d.linef("    lines:")
+	for _, line := range c.Lines {
+		d.writeLine(line)
+	}
+	if len(c.Lines) > 2 {
+		d.linef("    # These groups had the same messages. Check in the venue's list that all are lines of one channel.")
+	}
+	if c.MayPair.IsValid() {
+		d.linef("    # The files do not prove whether %v is another line of this channel. If it is, list both in one.", c.MayPair)
+	}
+	if server := exampleServer(c); server != "" {
+		d.linef("    # request_server: [%q]", server)
+	}
+}
+
+func (d *draft) writeLine(found importer.FoundLine) {
+	line := capture.Line{Addr: found.Addr, Senders: found.Senders}
+	if len(line.Senders) > maxSources {
+		d.linef("      # This line has too many senders for source=, so it receives every host.")
+		line.Senders = nil
+	}
+	if line.IsUnicast() {
+		d.linef("      # This address must be one of the host. On a mirror port, add ,tap.")
+	}
+	d.linef("      - %v", line)
+}
+
+// exampleServer returns the form of a channel's request server with what the files show of it, or "" if it can have none.
+func exampleServer(c importer.FoundChannel) string {
+	props := c.Feed.Properties()
+	if _, isVenue := recovery.Published(props.Name); !isVenue && !props.Requests {
+		return ""
+	}
+	host := "HOST"
+	var options recovery.Options
+	for _, answers := range c.Answers {
+		if answers.Addr.Addr().IsMulticast() {
+			options.Answers = append(options.Answers, recovery.AnswerGroup{Addr: answers.Addr})
+		} else if len(answers.Senders) > 0 {
+			host = answers.Senders[0].String()
+		}
+	}
+	return host + ":PORT" + options.String() + options.Missing(props.Name, recovery.Client)
+}
+
+var shortFeed = regexp.MustCompile(`^mold|[a-z0-9]+`)
+
+// shortNames names each channel after its feed and the end of its first group, such as cme-31-11. Only names that
+// would be equal get more of the address. A counter would give a name to another feed when the files change.
+func shortNames(channels []importer.FoundChannel) (names []string) {
+	uses := map[string]int{}
+	for _, c := range channels {
+		for _, name := range possibleNames(c) {
+			uses[name]++
+		}
+	}
+	for _, c := range channels {
+		names = append(names, slices.MinFunc(possibleNames(c), func(a, b string) int { return uses[a] - uses[b] }))
+	}
+	return names
+}
+
+// possibleNames returns the shortest name first. The last one is unique.
+func possibleNames(c importer.FoundChannel) []string {
+	prefix := fmt.Sprintf("%.10s", shortFeed.FindString(venueOf(c).Name))
+	if c.Feed.Properties().LoopOf != "" {
+		prefix += "-loop"
+	}
+	group := c.Lines[0].Addr
+	ip := group.Addr().As4()
+	return []string{
+		fmt.Sprintf("%s-%d-%d", prefix, ip[2], ip[3]),
+		fmt.Sprintf("%s-%d-%d-%d", prefix, ip[2], ip[3], group.Port()),
+		fmt.Sprintf("%s-%d-%d-%d-%d-%d", prefix, ip[0], ip[1], ip[2], ip[3], group.Port()),
+	}
+}
