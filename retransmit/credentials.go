@@ -137,7 +137,7 @@ func checkClientLogin(user, password string) error {
 func checkLogin(user, password string) error {
 	switch {
 	case user == "" || len(user) > maxUser:
-		return fmt.Errorf("user %q: want 1 to %d characters", user, maxUser)
+		return fmt.Errorf("the user has %d characters; want 1 to %d", len(user), maxUser) // It may be a misplaced password.
 	case len(password) > maxPassword:
 		return fmt.Errorf("the password has %d characters; want at most %d", len(password), maxPassword)
 	case strings.HasSuffix(user, soup.SnapshotMark):
