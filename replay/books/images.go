@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -36,6 +37,8 @@ type Images struct {
 type channelBooks struct {
 	opener *Opener
 
+	shared atomic.Pointer[sharedBooks] // replaces reader, or is nil
+
 	reading  sync.Mutex
 	reader   *Reader        // may be nil
 	origin   string         // of the messages that reader has applied
@@ -53,6 +56,7 @@ type channelBooks struct {
 func NewImages(o *Opener, log *slog.Logger) *Images { return &Images{opener: o, log: log} }
 
 // At returns the books of a recording after all messages below next, or at CME after the last whole event.
+// The books of Follow may have later messages too; see Image.Next.
 // Errors wrap ErrNoBooks unless the messages are ITCH, PITCH, Pillar or MDP 3.0.
 func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*book.Image, error) {
 	if v.Extent().Empty() {
@@ -61,6 +65,26 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 	c := s.channelOf(v)
 	c.reading.Lock()
 	defer c.reading.Unlock()
+	image, err := s.imageOf(ctx, c, v, next)
+	if err != nil {
+		return nil, err
+	}
+	if image.Fault != "" {
+		s.log.Warn("a snapshot has degraded books, which may differ from the venue's", "recording", v.Ref().String(), "next", image.Next, "reason", image.Fault)
+	}
+	if held := (moldcast.Range{First: 1, Next: image.Next}); v.UpToDiscontinuity(held) != held {
+		c.warning.Do(func() {
+			s.log.Warn("a snapshot may mix two takes, because the sender may have restarted", "recording", v.Ref().String(),
+				"messages", v.DiscontinuitiesIn(held).String(), "help", "`moldtape repair` can rule that out")
+		})
+	}
+	return image, nil
+}
+
+func (s *Images) imageOf(ctx context.Context, c *channelBooks, v *store.View, next moldcast.Seq) (*book.Image, error) {
+	if image, err := c.sharedImage(ctx, v, next); image != nil || err != nil {
+		return image, err
+	}
 	if err := c.move(ctx, v, next); err != nil {
 		return nil, err
 	}
@@ -72,15 +96,6 @@ func (s *Images) At(ctx context.Context, v *store.View, next moldcast.Seq) (*boo
 	image.Instruments = mdp.WithLater(image.Instruments, c.later)
 	if r.rec.cfg.Depth == 0 && len(r.rec.directory.lacking) > 0 {
 		c.noting.Do(func() { s.log.Warn(fmt.Sprintf(DepthNote, mdp.UsualDepth), "recording", v.Ref().String()) })
-	}
-	if image.Fault != "" {
-		s.log.Warn("a snapshot has degraded books, which may differ from the venue's", "recording", v.Ref().String(), "next", image.Next, "reason", image.Fault)
-	}
-	if held := (moldcast.Range{First: 1, Next: image.Next}); v.UpToDiscontinuity(held) != held {
-		c.warning.Do(func() {
-			s.log.Warn("a snapshot may mix two takes, because the sender may have restarted", "recording", v.Ref().String(),
-				"messages", v.DiscontinuitiesIn(held).String(), "help", "`moldtape repair` can rule that out")
-		})
 	}
 	return image, nil
 }
@@ -105,6 +120,10 @@ func (s *Images) Advance(ctx context.Context, v *store.View, next moldcast.Seq) 
 	c := s.channelOf(v)
 	c.reading.Lock()
 	defer c.reading.Unlock()
+	if c.sharedOf(v) != nil {
+		c.drop()
+		return nil
+	}
 	if c.isOf(v) && c.reader.Seq() > next {
 		return nil // A snapshot has moved the books further.
 	}
@@ -167,7 +186,7 @@ func (c *channelBooks) move(ctx context.Context, v *store.View, next moldcast.Se
 			return c.advance(ctx, goal)
 		}
 	}
-	c.reader = nil // Two sets of books would need twice the memory.
+	c.drop()
 	rec, err := c.opener.Open(v)
 	if err != nil {
 		return err
@@ -179,6 +198,15 @@ func (c *channelBooks) move(ctx context.Context, v *store.View, next moldcast.Se
 	c.reader = rec.Reader(Start{Seq: goal})
 	c.nextLook = 0
 	return c.advance(ctx, goal)
+}
+
+// drop frees the books of c, because two sets would need twice the memory.
+func (c *channelBooks) drop() {
+	if c.reader != nil {
+		orders := c.reader.Books.Orders()
+		c.reader = nil
+		book.Reclaim(orders)
+	}
 }
 
 func (rec *Recording) betweenEvents(next moldcast.Seq) moldcast.Seq {

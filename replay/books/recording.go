@@ -140,6 +140,10 @@ func (rec *Recording) Reader(start Start, symbols ...string) *Reader {
 		if !start.allows(c) {
 			continue
 		}
+		if len(symbols) == 0 { // The books of Index or of the previous look may still take memory.
+			const bytesPerOrder = 8
+			book.Reclaim(int(c.Bytes / bytesPerOrder))
+		}
 		if state, err := cache.Read(rec.view, c.File()); err == nil {
 			if books, err := book.Load(cfg, state); err == nil {
 				return rec.reader(books, c)

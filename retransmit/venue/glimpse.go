@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/venue/soup"
 )
 
-// serveGlimpse sends the snapshot of the login's moment, and then heartbeats until the client leaves.
+// serveGlimpse sends the snapshot of the login's moment or a later one, and then heartbeats until the client leaves.
 func (c *conn) serveGlimpse() error {
 	var login *soup.Login
 	for deadline := time.Now().Add(stepTime); login == nil; {

@@ -111,7 +111,7 @@ func (n *nyseSession) requestRefresh(r recovery.NYSERefreshRequest) {
 // checkRefresh returns why a request cannot be answered. It builds an image only if the previous one has no answer.
 func (s *Server) checkRefresh(ctx context.Context, r recovery.NYSERefreshRequest, m moment) error {
 	if !s.refreshes.symbols.Load().answers(r, m) {
-		_, symbols, err := s.refreshImage(ctx, m)
+		symbols, err := s.withRefreshImage(ctx, m, func(*book.Image) {})
 		if err != nil {
 			return err
 		}
@@ -122,16 +122,18 @@ func (s *Server) checkRefresh(ctx context.Context, r recovery.NYSERefreshRequest
 	return s.refreshes.lastError()
 }
 
-// refreshImage is imageAt, but it also keeps the directory for later requests.
-func (s *Server) refreshImage(ctx context.Context, m moment) (*book.Image, *directory, error) {
-	image, err := s.imageAt(ctx, m)
+// withRefreshImage is withImage, but it also keeps the directory for later requests.
+func (s *Server) withRefreshImage(ctx context.Context, m moment, use func(*book.Image)) (symbols *directory, err error) {
+	err = s.withImage(ctx, m, nil, func(image *book.Image) error {
+		symbols = &directory{m, recovery.NewNYSERefresher(&book.Image{Next: image.Next, Symbols: image.Symbols}, s.nysePacketSize())}
+		s.refreshes.symbols.Store(symbols)
+		use(image)
+		return nil
+	})
 	if err != nil {
 		s.refreshes.symbols.Store(nil)
-		return nil, nil, err
 	}
-	symbols := &directory{m, recovery.NewNYSERefresher(&book.Image{Next: image.Next, Symbols: image.Symbols}, s.nysePacketSize())}
-	s.refreshes.symbols.Store(symbols)
-	return image, symbols, nil
+	return symbols, err
 }
 
 // finish counts the outcome. A failure ends the connection, because NYSE has no message that withdraws an acceptance.
@@ -168,20 +170,18 @@ func (s *Server) sendRefreshes(ctx context.Context, batch []refresh) error {
 	if !exists {
 		return errChannel
 	}
-	image, _, err := s.refreshImage(ctx, present)
-	if err != nil {
-		return err
-	}
-	refresher := recovery.NewNYSERefresher(image, s.nysePacketSize())
-	for _, r := range batch {
-		next := image.Next
-		if r.request.Type == recovery.NYSEMapping {
-			next = 0
+	_, err := s.withRefreshImage(ctx, present, func(image *book.Image) {
+		refresher := recovery.NewNYSERefresher(image, s.nysePacketSize())
+		for _, r := range batch {
+			next := image.Next
+			if r.request.Type == recovery.NYSEMapping {
+				next = 0
+			}
+			s.showSnapshot(present.view, next)
+			r.finish(s.sendRefresh(refresher, r))
 		}
-		s.showSnapshot(present.view, next)
-		r.finish(s.sendRefresh(refresher, r))
-	}
-	return nil
+	})
+	return err
 }
 
 func (s *Server) sendRefresh(refresher *recovery.NYSERefresher, r refresh) (err error) {

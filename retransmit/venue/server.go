@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
@@ -100,8 +99,7 @@ type Server struct {
 	reading  chan struct{} // Only its holder may read the UDP socket.
 
 	hasSnapshots bool
-	images       *semaphore.Weighted // counts those that are being built
-	refreshes    *refreshGroup       // nil without Sockets.Refresh
+	refreshes    *refreshGroup // nil without Sockets.Refresh
 }
 
 // New returns a Server that does nothing until Run. Package recovery must have the protocol of the feed.
@@ -128,7 +126,6 @@ func newServer(cfg Config, p protocol, limits recovery.Limits) *Server {
 		cfg:   cfg, protocol: p, limits: limits,
 		accounts: newAccounts(limits, cfg.Clock), offsets: newOffsets(),
 		disk: make(chan struct{}, diskReads), reading: make(chan struct{}, 1),
-		images: semaphore.NewWeighted(imageBuilds),
 	}
 }
 

@@ -15,16 +15,15 @@ import (
 )
 
 const (
-	imageBuilds = 3                // at the same time; one of 2 million orders has about 100 MB
-	spinLag     = 15 * time.Second // exceeds the age of the oldest image that a spin server offers
-	chunkSize   = 64 << 10         // of one write
+	spinLag   = 15 * time.Second // exceeds the age of the oldest image that a spin server offers
+	chunkSize = 64 << 10         // of one write
 )
 
 var errAbandoned = refuse(retransmit.Stopped, "the connection or the server has ended before the snapshot was ready")
 
 // Images is the source of snapshots, such as books.Images. It must be safe for concurrent use.
 type Images interface {
-	// At returns the books of a recording after all messages below next.
+	// At returns the books of a recording after all messages below next. Those of Nasdaq and NYSE may have later ones too.
 	At(ctx context.Context, v *store.View, next moldcast.Seq) (*book.Image, error)
 
 	// Prepare makes At fast from next on. A snapshot at an earlier message costs more.
@@ -78,16 +77,9 @@ func (s *Server) prepare(ctx context.Context) error {
 	return nil
 }
 
-// imageAt returns the books of a moment. It may wait for other builds, but never for a client.
+// imageAt builds an image. Only a transfer may call it, because that counts the memory.
 func (s *Server) imageAt(ctx context.Context, m moment) (*book.Image, error) {
-	if err := s.images.Acquire(ctx, 1); err != nil {
-		return nil, errAbandoned
-	}
-	defer s.images.Release(1)
 	image, err := s.cfg.Images.At(ctx, m.view, m.next)
-	if ctx.Err() != nil {
-		return nil, errAbandoned
-	}
 	if err != nil {
 		return nil, fmt.Errorf("no snapshot of %v before message %d: %w", m.view.Ref(), m.next, err)
 	}
@@ -126,28 +118,20 @@ func (c *conn) sendSnapshot(m moment, encode encoder) error {
 	if err := c.pace(); err != nil {
 		return err
 	}
-	image, err := c.server.imageAt(c.life, m)
-	if err != nil {
-		return err
-	}
-	t := transfers.begin(image, c.socket)
-	c.server.showSnapshot(m.view, image.Next)
-	streamErr := c.stream(image, encode, t)
-	if err := transfers.end(t); err != nil {
-		return err
-	}
-	return streamErr
+	return c.server.withImage(c.life, m, c.socket, func(image *book.Image) error {
+		c.server.showSnapshot(m.view, image.Next)
+		return c.stream(image, encode)
+	})
 }
 
 // stream writes whole frames, so that a heartbeat may come between two writes.
-func (c *conn) stream(image *book.Image, encode encoder, t *transfer) (err error) {
+func (c *conn) stream(image *book.Image, encode encoder) (err error) {
 	var chunk []byte
 	size := 0
 	encode(image, func(frame []byte) {
 		if len(chunk) >= chunkSize {
 			if err == nil {
 				err = c.write(chunk)
-				transfers.noteWrite(t)
 			}
 			chunk = chunk[:0]
 		}

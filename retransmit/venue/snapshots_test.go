@@ -203,7 +203,7 @@ func TestASlowSnapshotHasHeartbeatsAndTheMomentOfItsLogin(t *testing.T) {
 	})
 }
 
-func TestOnlyAFewImagesAreBuiltAtOnceAndAClientThatLeavesFreesItsOwn(t *testing.T) {
+func TestClientsShareOneBuildWhichEndsWithTheLastOfThem(t *testing.T) {
 	source := &images{takes: time.Hour}
 	onStage(t, venue.Config{Feed: nasdaq, Images: source}, func(t *testing.T, s stage) {
 		var clients []client
@@ -217,7 +217,7 @@ func TestOnlyAFewImagesAreBuiltAtOnceAndAClientThatLeavesFreesItsOwn(t *testing.
 			c.Close()
 		}
 		s.wantRefused(retransmit.Stopped, 10)
-		if source.most != 3 || source.running != 0 {
+		if source.most != 1 || source.running != 0 {
 			t.Errorf("%d images at most, and %d now", source.most, source.running)
 		}
 	})
@@ -235,35 +235,89 @@ func TestAClientThatStopsReadingLosesItsSnapshot(t *testing.T) {
 	})
 }
 
+// keepAlive sends a heartbeat and reads up to 20 kB each second, until the connection ends.
+func (c client) keepAlive(beat []byte) {
+	_ = c.SetDeadline(time.Time{})
+	go func() {
+		buffer := make([]byte, 5000)
+		for err := error(nil); err == nil; time.Sleep(time.Second / 4) {
+			_, err = c.Read(buffer)
+		}
+	}()
+	go func() {
+		for err := error(nil); err == nil; time.Sleep(time.Second) {
+			_, err = c.Write(beat)
+		}
+	}()
+}
+
 // A pipe has no buffer, so each client holds its image until it has read that.
-func TestSlowClientsDelayNoOtherAndHaveBoundedMemory(t *testing.T) {
-	const clients, fitting = 30, 22
-	source := imagesOf(10_000).withoutNotices()
-	source.books.Orders = append(make([]book.Order, 0, 1_000_000), source.books.Orders...)
-	for name, request := range map[string]func(client){
-		nasdaq: func(c client) { c.soupLogIn("", "") },
-		cboe:   func(c client) { c.cboeLogIn(cboeLogin, 'A').frame(); c.spinRequest(0) },
-	} {
-		onStage(t, venue.Config{Feed: name, Images: source, NoLimits: true}, func(t *testing.T, s stage) {
-			began := time.Now()
-			var all []client
-			for i := range clients {
-				all = append(all, s.connect())
-				request(all[i])
-				all[i].read(1000)
-				all[0].read(5000) // The oldest one keeps reading.
-				synctest.Wait()
-			}
-			if took := time.Since(began); took > 0 {
-				t.Errorf("%s: the clients have waited for %v", name, took)
-			}
-			s.wantRefused(retransmit.SendFailed, clients-fitting)
-			s.await(t, "another one needs the memory")
-			for _, c := range all[1+clients-fitting:] {
-				c.read(200_000)
-			}
-		})
+func TestASlowClientDelaysOthersOnlyWithALargeImageAndOnlyForAMinute(t *testing.T) {
+	for _, orders := range []int{100_000, 1_000_000} {
+		source := imagesOf(100_000).withoutNotices()
+		source.books.Orders = append(make([]book.Order, 0, orders), source.books.Orders...)
+		for _, name := range []string{nasdaq, cboe} {
+			onStage(t, venue.Config{Feed: name, Images: source, NoLimits: true}, func(t *testing.T, s stage) {
+				for i := range 4 {
+					s.at.next.Store(uint64(1 + i))
+					c := s.requestSlowly(name)
+					defer c.Close()
+				}
+				want := [][]moldcast.Seq{{1, 2, 3, 4}, {1, 2, 3, 4}}
+				if orders == 1_000_000 { // Only a spin must be of its own moment.
+					want = map[string][][]moldcast.Seq{nasdaq: {{1}, {1, 4, 4, 4}}, cboe: {{1}, {1, 2}}}[name]
+				}
+				for _, begun := range want {
+					time.Sleep(50 * time.Second)
+					if got := s.begun(); !slices.Equal(got, begun) {
+						t.Errorf("%s with %d orders: the snapshots %v have begun, want %v", name, orders, got, begun)
+					}
+				}
+				if orders == 1_000_000 {
+					s.await(t, "another one needs the memory")
+				}
+				t.Cleanup(func() { time.Sleep(2 * time.Second) }) // The clients notice the end.
+			})
+		}
 	}
+}
+
+func TestClientsOfOneMomentDoNotWaitForEachOther(t *testing.T) {
+	onStage(t, venue.Config{Feed: nasdaq, Images: imagesOf(1_000_000).withoutNotices(), NoLimits: true}, func(t *testing.T, s stage) {
+		began := time.Now()
+		for range 3 {
+			s.connect().soupLogIn("", "").read(1000)
+		}
+		if took := time.Since(began); took > 0 {
+			t.Errorf("the clients have waited for %v", took)
+		}
+	})
+}
+
+func (s stage) requestSlowly(feed string) client {
+	c, beat := s.connect(), []byte{0, 1, 'R'}
+	if feed == cboe {
+		beat = cboeBeat
+		c.cboeLogIn(cboeLogin, 'A').frame()
+		c.spinRequest(0)
+	} else {
+		c.soupLogIn("", "")
+	}
+	c.keepAlive(beat)
+	synctest.Wait()
+	return c
+}
+
+// begun returns the position of each snapshot that the server has begun to send.
+func (w *requestHook) begun() (all []moldcast.Seq) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, x := range w.seen {
+		if x.Next != 0 {
+			all = append(all, x.Next)
+		}
+	}
+	return all
 }
 
 func TestARefreshThatFailsAfterItsAcceptanceEndsTheConnectionAndTheNextIsRefused(t *testing.T) {

@@ -1,19 +1,29 @@
 package venue
 
 import (
-	"container/list"
+	"context"
 	"io"
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast/venue/book"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 )
 
-// Sizes in bytes.
+// No image is built while those in use exceed one of the first two sizes. All are in bytes.
 const (
-	transferMemory = 1 << 30 // eleven images of 2 million orders
-	orderMemory    = 48
-	symbolMemory   = 300 // with its notices
+	recordingMemory = 32 << 20
+	processMemory   = 256 << 20
+
+	orderMemory  = 48
+	symbolMemory = 300 // with its notices
+)
+
+const (
+	imageBuilds = 3           // at the same time, of different recordings
+	holdTime    = time.Minute // for which the clients of an image may let others wait
 )
 
 var errEvicted = refuse(retransmit.SendFailed, "the client reads its snapshot too slowly, and another one needs the memory")
@@ -21,54 +31,184 @@ var errEvicted = refuse(retransmit.SendFailed, "the client reads its snapshot to
 // transfers is shared by all servers, because a process may have hundreds.
 var transfers transferList
 
-// A transferList bounds the memory of the images that clients are reading. It is safe for concurrent use.
+// A transferList bounds the memory of the images that clients are reading. Clients share an image
+// if they can, and otherwise wait in their order. It is safe for concurrent use.
 type transferList struct {
-	mu      sync.Mutex
-	byWrite list.List // of *transfer; the last one has the newest write
-	size    int
+	mu  sync.Mutex
+	all []*transfer // the oldest first
 }
 
+// A transfer is one image with its clients. The mutex of the list guards it.
 type transfer struct {
-	socket    io.Closer
-	size      int
-	place     *list.Element
-	isEvicted bool
+	server  *Server
+	at      moment
+	clients []io.Closer
+	state   transferState
+
+	ready  chan struct{} // is closed when image or err is set
+	cancel func()        // ends the build
+	timer  *time.Timer   // of holdTime
+	image  *book.Image
+	err    error
+	size   int
 }
 
-// begin never waits. To make room, it disconnects the clients that have read nothing for the longest time.
-func (l *transferList) begin(image *book.Image, socket io.Closer) *transfer {
-	t := &transfer{socket: socket, size: min(transferMemory, cap(image.Orders)*orderMemory+len(image.Symbols)*symbolMemory)}
+type transferState int
+
+const (
+	waiting transferState = iota
+	building
+	sending
+	overdue // It has been sent for holdTime.
+	evicted // Its clients are disconnected.
+)
+
+// withImage passes the books of a moment to use, which must not keep their orders. The books may be of a later
+// moment, except for a spin. A client that is not nil is closed if it lets others wait for too long.
+func (s *Server) withImage(ctx context.Context, m moment, client io.Closer, use func(*book.Image) error) error {
+	t := transfers.join(s, m, client)
+	var err error
+	select {
+	case <-ctx.Done():
+		err = errAbandoned
+	case <-t.ready:
+		err = t.err
+	}
+	if err == nil {
+		err = use(t.image)
+	}
+	if wasEvicted := transfers.leave(t, client); wasEvicted && err != nil {
+		return errEvicted
+	}
+	return err
+}
+
+// suits reports whether a new client can use the image of t.
+func (t *transfer) suits(s *Server, m moment, othersWait bool) bool {
+	if t.server != s || t.at.view != m.view || len(t.clients) == 0 {
+		return false
+	}
+	if isSpin := s.protocol.lag > 0; t.state == waiting && !isSpin {
+		return t.at.next <= m.next
+	}
+	// A late client prolongs holdTime. A degraded image may lack a repair that it could get.
+	admitsLate := t.state == sending && !othersWait && t.err == nil && t.image.Fault == ""
+	return t.at.next == m.next && (t.state <= building || admitsLate)
+}
+
+func (l *transferList) join(s *Server, m moment, client io.Closer) *transfer {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.size += t.size
-	for l.size > transferMemory {
-		slowest := l.byWrite.Front().Value.(*transfer)
-		l.remove(slowest)
-		slowest.isEvicted = true
-		slowest.socket.Close()
+	othersWait := slices.ContainsFunc(l.all, func(t *transfer) bool { return t.state == waiting })
+	i := slices.IndexFunc(l.all, func(t *transfer) bool { return t.suits(s, m, othersWait) })
+	if i < 0 {
+		i = len(l.all)
+		l.all = append(l.all, &transfer{server: s, ready: make(chan struct{})})
 	}
-	t.place = l.byWrite.PushBack(t)
+	t := l.all[i]
+	t.at = m
+	if t.state == sending {
+		t.timer.Reset(holdTime)
+	}
+	t.clients = append(t.clients, client)
+	l.dispatch()
 	return t
 }
 
-func (l *transferList) noteWrite(t *transfer) {
+// leave frees the image after its last client.
+func (l *transferList) leave(t *transfer, client io.Closer) (wasEvicted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.byWrite.MoveToBack(t.place)
-}
-
-// end returns errEvicted if begin has disconnected the client.
-func (l *transferList) end(t *transfer) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if t.isEvicted {
-		return errEvicted
+	i := slices.Index(t.clients, client)
+	t.clients = slices.Delete(t.clients, i, i+1)
+	if len(t.clients) == 0 {
+		if t.state != waiting {
+			l.mu.Unlock()
+			t.free()
+			l.mu.Lock()
+		}
+		l.all = slices.DeleteFunc(l.all, func(other *transfer) bool { return other == t })
+		l.dispatch()
 	}
-	l.remove(t)
-	return nil
+	return t.state == evicted
 }
 
-func (l *transferList) remove(t *transfer) {
-	l.byWrite.Remove(t.place)
-	l.size -= t.size
+// free ends the build, and returns the memory. Nobody else uses the image by then.
+func (t *transfer) free() {
+	t.cancel()
+	<-t.ready
+	t.timer.Stop()
+	t.image = nil
+	book.Reclaim(t.size / orderMemory)
+}
+
+// dispatch begins each build that has room, and makes room for the others.
+func (l *transferList) dispatch() {
+	total := 0
+	sizes := map[*store.View]int{}
+	builds := map[*store.View]bool{}
+	for _, t := range l.all {
+		total += t.size
+		sizes[t.at.view] += t.size
+		if t.state == building {
+			builds[t.at.view] = true
+		}
+	}
+	for _, t := range l.all {
+		switch v := t.at.view; {
+		case t.state != waiting:
+		case sizes[v] > recordingMemory:
+			l.evictOldest(func(other *transfer) bool { return other.at.view == v })
+		case total > processMemory:
+			l.evictOldest(func(*transfer) bool { return true })
+		case !builds[v] && len(builds) < imageBuilds:
+			builds[v] = true
+			l.beginBuild(t)
+		}
+	}
+}
+
+func (l *transferList) evictOldest(isInTheWay func(*transfer) bool) {
+	i := slices.IndexFunc(l.all, func(t *transfer) bool { return t.state >= overdue && isInTheWay(t) })
+	if i < 0 {
+		return
+	}
+	for _, client := range l.all[i].clients {
+		if client != nil {
+			l.all[i].state = evicted
+			client.Close()
+		}
+	}
+}
+
+func (l *transferList) beginBuild(t *transfer) {
+	ctx, cancel := context.WithCancel(context.Background()) // It may outlast the first client.
+	t.cancel = cancel
+	t.state = building
+	at := t.at
+	go func() {
+		image, err := t.server.imageAt(ctx, at)
+		l.endBuild(t, image, err)
+	}()
+}
+
+func (l *transferList) endBuild(t *transfer, image *book.Image, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t.image = image
+	t.err = err
+	if err == nil {
+		t.size = cap(image.Orders)*orderMemory + len(image.Symbols)*symbolMemory
+	}
+	t.state = sending
+	t.timer = time.AfterFunc(holdTime, func() { l.becomeOverdue(t) })
+	close(t.ready)
+	l.dispatch()
+}
+
+func (l *transferList) becomeOverdue(t *transfer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t.state = max(t.state, overdue)
+	l.dispatch()
 }

@@ -112,7 +112,7 @@ func (n *node) serveBooks(catalog *retransmit.Catalog) {
 	if n.Config.HTTP == "" {
 		return
 	}
-	n.live = live.New(live.Config{Current: catalog.Current, Opener: n.Config.Opener, Clients: n.Config.LiveClients, Log: n.Log})
+	n.live = live.New(live.Config{Current: catalog.Current, Opener: n.Config.Opener, Images: booksOf(n.services.images), Clients: n.Config.LiveClients, Log: n.Log})
 	n.addServer(func(ctx context.Context) error {
 		n.live.Run(ctx)
 		return nil

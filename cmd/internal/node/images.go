@@ -25,6 +25,15 @@ func newBackgroundImages(source *books.Images, p *problems) backgroundImages {
 	return backgroundImages{source, p, books.NewBuilders(2), books.NewBuilders(2), books.NewBuilders(1)}
 }
 
+// booksOf returns the owner of the books of some images.
+func booksOf(images venue.Images) *books.Images {
+	if b, isBackground := images.(backgroundImages); isBackground {
+		return b.source
+	}
+	source, _ := images.(*books.Images)
+	return source
+}
+
 func forLoops(images venue.Images) venue.Images {
 	if b, isBackground := images.(backgroundImages); isBackground {
 		b.forClients = b.forLoops

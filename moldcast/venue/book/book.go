@@ -10,7 +10,7 @@
 // A message is applied in two steps. Books finds its book, and does all that concerns
 // other books. Then the lane of that book changes it. Lanes can run on several cores.
 //
-// The package is pure. A Books value has one owner. It may keep only a shard of the symbols.
+// The package is pure, except for Reclaim. A Books value has one owner. It may keep only a shard of the symbols.
 package book
 
 import (

@@ -3,6 +3,7 @@ package book
 import (
 	"bytes"
 	"cmp"
+	"runtime/debug"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -99,30 +100,56 @@ func (b *Book) copyNotices() (notices [][]byte) {
 	return notices
 }
 
-// byPriority returns the orders of some books. It sorts numbers, which is much faster than sorting orders.
+// byPriority returns the orders of some books. It writes each one straight to its place, so that no second copy is needed.
 func (image *Image) byPriority(books []*Book) []Order {
+	places := image.placesOf(books)
+	orders := make([]Order, len(places))
+	for i, b := range books {
+		for slot, e := range b.orders.slots {
+			if e.size > 0 {
+				o := b.orders.at(slot)
+				orders[places[0]] = Order{
+					ID: o.ref, Price: o.price, Time: cmp.Or(e.origin.time, image.Time), Size: o.shares,
+					Number: e.origin.number, Symbol: uint32(i), Side: o.side, Firm: b.orders.firms[o.ref],
+				}
+				places = places[1:]
+			}
+		}
+	}
+	return orders
+}
+
+// placesOf returns for each used slot how many orders are older. It sorts numbers, which is much faster than sorting orders.
+func (image *Image) placesOf(books []*Book) []uint32 {
 	count := 0
 	for _, b := range books {
 		count += b.orders.count
 	}
-	orders := make([]Order, 0, count)
-	ranks := make([]uint64, 0, count) // Each has the priority in its high half, and an index of orders in the other.
-	for i, b := range books {
-		for slot, e := range b.orders.slots {
-			if o := b.orders.at(slot); o.shares > 0 {
+	ranks := make([]uint64, 0, count) // Each has the priority in its high half, and an index of the result in the other.
+	for _, b := range books {
+		for _, e := range b.orders.slots {
+			if e.size > 0 {
 				priority := e.origin.seq - uint32(image.Next) // It wraps around, so the newest order has the highest value.
-				ranks = append(ranks, uint64(priority)<<32|uint64(len(orders)))
-				orders = append(orders, Order{
-					ID: o.ref, Price: o.price, Time: cmp.Or(e.origin.time, image.Time), Size: o.shares,
-					Number: e.origin.number, Symbol: uint32(i), Side: o.side, Firm: b.orders.firms[o.ref],
-				})
+				ranks = append(ranks, uint64(priority)<<32|uint64(len(ranks)))
 			}
 		}
 	}
 	slices.Sort(ranks)
-	sorted := make([]Order, len(ranks))
-	for i, rank := range ranks {
-		sorted[i] = orders[uint32(rank)]
+	places := make([]uint32, len(ranks))
+	for place, rank := range ranks {
+		places[uint32(rank)] = uint32(place)
 	}
-	return sorted
+	return places
+}
+
+// Orders returns the number of open orders in all books.
+func (bs *Books) Orders() int { return bs.orders }
+
+// Reclaim returns the memory of books or of an image with so many orders, after their last use. The
+// collector alone would begin only after the next ones are built. Small ones are not worth its time.
+func Reclaim(orders int) {
+	const many = 500_000
+	if orders >= many {
+		debug.FreeOSMemory()
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -27,6 +28,7 @@ const (
 type follower struct {
 	view    *store.View
 	reader  *books.Reader
+	inUse   sync.Mutex // guards reader, because snapshots copy its books
 	current func() *store.View
 	backlog bool // The last read has stopped at maxPerTick.
 
@@ -41,16 +43,14 @@ func (s *Server) openArchive(channel string) opener {
 		if err != nil {
 			return nil, err
 		}
-		return f.poll, s.builders.Run(ctx, func() error { return f.catchUp(ctx, rec) })
+		catchUp := func(r *books.Reader) error { return f.catchUp(ctx, r) }
+		return f.poll, s.builders.Run(ctx, func() error { return s.Images.Follow(ctx, rec, &f.inUse, catchUp) })
 	}
 }
 
 // catchUp builds the books up to the newest message.
-func (f *follower) catchUp(ctx context.Context, rec *books.Recording) error {
-	if err := rec.Index(ctx, books.Start{}); err != nil {
-		return err
-	}
-	f.reader = rec.Reader(books.Start{})
+func (f *follower) catchUp(ctx context.Context, r *books.Reader) error {
+	f.reader = r
 	for f.backlog && ctx.Err() == nil {
 		if _, err := f.read(func(*book.Event, moldcast.Seq) {}); err != nil {
 			return err
@@ -110,6 +110,13 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 }
 
 func (f *follower) poll(h *hub) error {
+	if !f.inUse.TryLock() { // The hub must go on with its clients while a snapshot is copied.
+		if h.header.State == Live {
+			h.header.State = Delayed
+		}
+		return nil
+	}
+	defer f.inUse.Unlock()
 	if h.header.State == Loading {
 		f.reportAll(h)
 	}

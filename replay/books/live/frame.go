@@ -23,7 +23,7 @@ const (
 	Loading = "loading" // The books are being built. The frame has none.
 	Live    = "live"    // The books have all that the capture has stored.
 	Quiet   = "quiet"   // No message has arrived for 5 s. The feed or the capture may have failed.
-	Delayed = "delayed" // The node waits for the repair of a gap, or works through a backlog.
+	Delayed = "delayed" // The node waits for the repair of a gap or the copy for a snapshot, or works through a backlog.
 	Stopped = "stopped" // No capture writes the recording.
 	Ended   = "ended"   // The venue has ended the session.
 )

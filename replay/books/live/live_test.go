@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"reflect"
 	"regexp"
 	"strconv"
 	"strings"
@@ -117,6 +118,41 @@ func TestBooksAreDegradedFromAHoleUntilItsRepair(t *testing.T) {
 		c.wantClosed(websocket.CloseServiceRestart, `repaired.*; retry in 1000 ms$`)
 		v.forget()
 		n.connect("symbols=ZAA", 0).wantNewest(v, "ZAA")
+	})
+}
+
+func TestSnapshotsAndClientsShareTheBooksAndBothStayExact(t *testing.T) {
+	images := books.NewImages(nil, quiet)
+	withOpenMarket(t, live.Config{Images: images}, func(t *testing.T, v *venue, n *node) {
+		wantImage := func(requested, want moldcast.Seq) {
+			t.Helper()
+			got, err := images.At(t.Context(), v.recording.View(), requested)
+			must(t, err)
+			alone, err := books.NewImages(nil, quiet).At(t.Context(), v.recording.View(), want)
+			must(t, err)
+			if !reflect.DeepEqual(got, alone) {
+				t.Errorf("the image before %d (%s) is not that before %d", got.Next, got.Fault, want)
+			}
+		}
+		wantImage(400, 400)
+		c := n.connect("symbols=ZAA", 0)
+		for range 5 {
+			v.store(v.generate(50))
+			wantImage(v.next, v.next) // The live books are still behind.
+			wantImage(400, v.next)
+		}
+		late := v.generate(10)
+		v.trade(10, 0)
+		wantImage(v.next, v.next) // The live books wait at the gap.
+		v.store(late)
+		v.trade(10, 0)
+		c.wantEveryUpdate(v, "ZAA")
+
+		lost := v.generate(10)
+		v.recording.AddHole(moldcast.Hole{Range: lost.Range(), Reason: moldcast.Unrecoverable})
+		v.trade(10, 0)
+		v.store(lost)
+		wantImage(v.next, v.next) // The live books lack the repair.
 	})
 }
 

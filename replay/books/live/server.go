@@ -42,9 +42,10 @@ var errStopping = errors.New("the node stops")
 type Config struct {
 	Current  func(channel string) *store.View // see retransmit.Catalog.Current
 	Opener   *books.Opener
-	Upstream *Upstream // of a relay
-	Clients  int       // at a time; 0 means DefaultClients
-	Logins   int       // a second; 0 means DefaultLogins
+	Images   *books.Images // of the snapshots, which then share the books; may be nil
+	Upstream *Upstream     // of a relay
+	Clients  int           // at a time; 0 means DefaultClients
+	Logins   int           // a second; 0 means DefaultLogins
 	Log      *slog.Logger
 }
 
@@ -89,6 +90,9 @@ type Server struct {
 func New(cfg Config) *Server {
 	cfg.Clients = cmp.Or(cfg.Clients, DefaultClients)
 	cfg.Logins = cmp.Or(cfg.Logins, DefaultLogins)
+	if cfg.Images == nil {
+		cfg.Images = books.NewImages(cfg.Opener, cfg.Log)
+	}
 	s := &Server{Config: cfg, started: time.Now(), builders: books.NewBuilders(2), hubs: map[string]*hub{}}
 	s.admission = rate.NewLimiter(rate.Limit(cfg.Logins), cfg.Logins)
 	s.upgrader = websocket.Upgrader{ReadBufferSize: 256, WriteBufferSize: 32 << 10, WriteBufferPool: new(sync.Pool)}
