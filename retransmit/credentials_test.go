@@ -54,7 +54,7 @@ func TestErrorsNameTheLine(t *testing.T) {
 		"ann:" + hash:                   ":1: want USER:SALT:HASH",
 		"ann::" + hash:                  ":1: SALT is empty",
 		"# x\nann:s:00":                 ":2: want USER:SALT:HASH",
-		"annabel:s:" + hash:             ":1: user \"annabel\": want 1 to 6",
+		"annabel:s:" + hash:             ":1: the user has 7 characters; want 1 to 6",
 		"a b:s:" + hash:                 ":1: user and password: want ASCII",
 		"bob+:s:" + hash:                ":1: user \"bob+\": a + at the end",
 		"a:s:" + hash + "\na:s:" + hash: ":2: user \"a\" is listed twice",

@@ -177,7 +177,7 @@ var optionForms = []string{"answers=GROUP:PORT", "login=FILE", "product=N", "cha
 func (o Options) Missing(feed string, role Role) (missing string) {
 	for _, form := range optionForms {
 		key, _, _ := strings.Cut(form, "=")
-		if applicable[feed][role][key] == required && !o.has(key) {
+		if isRequired := applicable[feed][role][key]; isRequired && !o.has(key) {
 			missing += "," + form
 		}
 	}
