@@ -30,7 +30,7 @@ const (
 	// The pause between two looks at the sources doubles from firstLook to lookEvery.
 	firstLook  = 3 * time.Second
 	lookEvery  = 30 * time.Second
-	retryEvery = 10 * time.Second // replaces lookEvery while a peer has a fault
+	retryEvery = 10 * time.Second // between two looks, for a peer that has a fault
 
 	longestSkip = 4 // looks from one attempt of a failing task to the next
 
@@ -47,6 +47,7 @@ type healer struct {
 	dial    remote.Dialer
 	by      string
 
+	query listing.Query // of the latest look
 	tasks map[*Channel][]*healTask
 	peers map[string]*peerList // by their addresses and logins
 }
@@ -105,18 +106,18 @@ func (cs Channels) Heal(ctx context.Context, archive *store.Archive, dial remote
 	for _, c := range cs {
 		h.addTasks(c)
 	}
-	for looks := 0; len(h.tasks) > 0 && mcast.Sleep(ctx, gap.Backoff(firstLook, h.longestPause(), looks-1)) == nil; looks++ {
+	for looks := 0; len(h.tasks) > 0 && h.pause(ctx, gap.Backoff(firstLook, lookEvery, looks-1)) == nil; looks++ {
 		h.look(ctx, cs[0].clock.Wall())
 	}
 }
 
-func (h *healer) longestPause() time.Duration {
-	for _, p := range h.peers {
-		if p.fault != nil {
-			return retryEvery
-		}
+// pause waits for the next look. It tries the peers that have a fault, so that their problem ends soon after it.
+func (h *healer) pause(ctx context.Context, d time.Duration) error {
+	end := time.Now().Add(d)
+	for time.Until(end) > retryEvery && mcast.Sleep(ctx, retryEvery) == nil {
+		h.updatePeers(ctx, func(p *peerList) bool { return p.fault != nil })
 	}
-	return lookEvery
+	return mcast.Sleep(ctx, time.Until(end))
 }
 
 func (h *healer) addTasks(c *Channel) {
@@ -145,21 +146,9 @@ func (h *healer) addTasks(c *Channel) {
 
 // look compares brief lists, so that a plant without a change costs one request to each peer.
 func (h *healer) look(ctx context.Context, now moldcast.Stamp) {
-	q := listing.Query{Times: store.Times{From: now - lastDay, To: now + lastDay}, IsBrief: true}
-	var updating sync.WaitGroup
-	for _, p := range h.peers {
-		updating.Go(func() { p.update(ctx, q) })
-	}
-	updating.Wait()
-	if ctx.Err() != nil {
-		return // The end of the healer is no fault of a peer.
-	}
-	for c, tasks := range h.tasks {
-		for _, t := range tasks {
-			t.reportPeer(c)
-		}
-	}
-	ours, _ := listing.Offered(ctx, h.archive, q) // A task reports the error.
+	h.query = listing.Query{Times: store.Times{From: now - lastDay, To: now + lastDay}, IsBrief: true}
+	h.updatePeers(ctx, func(*peerList) bool { return true })
+	ours, _ := listing.Offered(ctx, h.archive, h.query) // A task reports the error.
 	var workers errgroup.Group
 	workers.SetLimit(healWorkers)
 	for c, tasks := range h.tasks {
@@ -171,6 +160,25 @@ func (h *healer) look(ctx context.Context, now moldcast.Stamp) {
 		})
 	}
 	_ = workers.Wait()
+}
+
+// updatePeers requests the lists of some peers, and reports their faults.
+func (h *healer) updatePeers(ctx context.Context, selects func(*peerList) bool) {
+	var updating sync.WaitGroup
+	for _, p := range h.peers {
+		if selects(p) {
+			updating.Go(func() { p.update(ctx, h.query) })
+		}
+	}
+	updating.Wait()
+	if ctx.Err() != nil {
+		return // The end of the healer is no fault of a peer.
+	}
+	for c, tasks := range h.tasks {
+		for _, t := range tasks {
+			t.reportPeer(c)
+		}
+	}
 }
 
 func (p *peerList) update(ctx context.Context, q listing.Query) {
