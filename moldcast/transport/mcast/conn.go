@@ -123,7 +123,7 @@ func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
 		return err
 	}
 	if c.ring {
-		return nil // See pump.openRingsAndJoin.
+		return nil // See pump.openBindings.
 	}
 	err := s.join(ifi)
 	if ifi == nil && errors.Is(err, unix.ENODEV) {
@@ -187,6 +187,10 @@ func (s *Conn) Counters() Counters {
 		added := info[unix.SK_MEMINFO_DROPS] - s.earlierDrops - uint32(known) // The kernel's counter wraps.
 		s.kernelDropped.CompareAndSwap(known, known+uint64(added))
 	}
+	return s.reported()
+}
+
+func (s *Conn) reported() Counters {
 	return Counters{KernelDropped: s.kernelDropped.Load(), ReadErrors: s.readErrors.Load()}
 }
 

@@ -24,7 +24,6 @@ const KeptRingSize = 256 << 20
 type FDStore interface {
 	// Claim returns the descriptors that it holds under the given names, and drops
 	// all others, perhaps a moment later. It still owns those that it returns.
-	// The inboxes of an earlier call must be closed.
 	Claim(names []string) map[string]int
 
 	// Keep becomes the owner of fd, and drops an earlier one of that name. The name
@@ -47,26 +46,30 @@ func (h inheritance) has(name string) bool {
 	return ok
 }
 
-// claim names the sockets and rings, and claims those of the previous process.
-func (o *opener) claim(k FDStore) {
+// claim leaves in the FDStore only what the lines may need, and returns that.
+func (h *Hub) claim() inheritance {
+	if h.store == nil {
+		return nil
+	}
 	var names []string
-	for _, set := range o.sets {
-		for _, b := range socketsOf(set) {
-			b.name = b.socketName()
-			names = append(names, b.name)
+	for _, p := range h.pumps {
+		for _, b := range p.bindings {
+			if !b.config.Tap {
+				names = append(names, b.name, b.socketName()) // They differ after updateSenders.
+			}
 		}
-		if c := set[0].config(); o.triesRing(c) {
+		if h.triesRing(&p.config) {
 			for number := range maxKeptRings {
-				names = append(names, c.ringName(number))
+				names = append(names, p.config.ringName(number))
 			}
 		}
 	}
-	o.inherited = k.Claim(names)
+	return h.store.Claim(names)
 }
 
 // socketName covers the settings that an open socket cannot change.
 func (b *binding) socketName() string {
-	c := b.config()
+	c := &b.config
 	fixed := []any{c.Interface, b.senders()}
 	if c.Addr.Port() == 0 {
 		fixed = append(fixed, c.Name) // Several lines may let the kernel choose a port.
@@ -83,34 +86,32 @@ func (c *ListenConfig) ringName(number int) string {
 	return fmt.Sprintf("ring-%d-%s", number, digest(fixed...))
 }
 
-// ringSets divides the bindings among the rings. An adopted group stays in its ring, which holds its backlog.
-// An inherited ring that has lost all its groups stays open for later ones.
-func (p *pump) ringSets(inherited inheritance) (sets [][]*binding) {
-	c := p.bindings[0].config()
-	if c.Tap {
-		return [][]*binding{p.bindings} // A second ring would decode each frame again.
-	}
-	for inherited.has(c.ringName(len(sets))) {
-		sets = append(sets, nil)
+// assignRings divides new bindings among the rings. An adopted group stays in its ring, which holds its backlog.
+// A ring that has lost all its groups stays open for later ones.
+func (p *pump) assignRings(bindings []*binding, inherited inheritance) {
+	c := &p.config
+	for len(p.rings) == 0 || inherited.has(c.ringName(len(p.rings))) {
+		p.rings = append(p.rings, newReceiveRing(c))
 	}
 	var added []*binding
-	for _, b := range p.bindings {
-		if number := b.conn.ringNumber(); number < uint(len(sets)) {
-			sets[number] = append(sets[number], b)
+	for _, b := range bindings {
+		if c.Tap { // A second ring would decode each frame again.
+			p.rings[0].add(b)
+		} else if number := b.conn.ringNumber(); number < uint(len(p.rings)) {
+			p.rings[number].add(b)
 		} else {
 			added = append(added, b)
 		}
 	}
 	for _, b := range added {
-		number := slices.IndexFunc(sets, func(set []*binding) bool { return len(set) < maxRingGroups })
+		number := slices.IndexFunc(p.rings, func(r *receiveRing) bool { return len(r.bindings) < maxRingGroups })
 		if number < 0 {
-			number = len(sets)
-			sets = append(sets, nil)
+			number = len(p.rings)
+			p.rings = append(p.rings, newReceiveRing(c))
 		}
-		sets[number] = append(sets[number], b)
+		p.rings[number].add(b)
 		b.conn.setRingNumber(number)
 	}
-	return sets
 }
 
 // firstRingTTL stands for ring 0. The socket of a group never sends, so its TTL can carry the number
@@ -166,6 +167,7 @@ func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
 	// The interface may have been down or created again. Otherwise these calls fail and change nothing.
 	if c.Addr.Addr().IsMulticast() {
 		_ = s.join(ifi)
+		_ = s.setSenders(ifi, c.Senders) // See binding.updateSenders.
 	} else if ifi != nil {
 		_ = unix.BindToDevice(fd, ifi.Name)
 	}
@@ -222,10 +224,13 @@ func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
 // process. Inboxes share sockets and rings, so this takes effect only when all of
 // them have called it or are closed. It reports whether that has happened, and
 // everything that was read before has been popped. Without an FDStore it returns true.
+// After Hub.Remove, it only reports whether everything has been popped.
 func (in *Inbox) HandOver() (done bool) {
 	done = true
 	for _, l := range in.lines {
-		if b, ok := l.origin.(*binding); ok && l.config.FDStore != nil {
+		if l.isCut.Load() {
+			done = l.len() == 0 && done
+		} else if b, ok := l.origin.(*binding); ok && l.config.FDStore != nil {
 			done = b.pump.handOver(l) && l.len() == 0 && done
 		}
 	}
@@ -237,7 +242,7 @@ func (p *pump) handOver(l *line) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l.leaving = true
-	p.stopped = !slices.ContainsFunc(p.bindings, func(b *binding) bool {
+	p.stopped = p.stopped || !slices.ContainsFunc(p.bindings, func(b *binding) bool {
 		return slices.ContainsFunc(b.lines, func(l *line) bool { return !l.leaving && !l.closed })
 	})
 	return p.stopped

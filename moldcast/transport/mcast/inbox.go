@@ -40,8 +40,10 @@ type line struct {
 	aliveAt                        time.Time
 
 	number int
-	config ListenConfig // with the port and the interface that were chosen
+	config ListenConfig // with the interface that was chosen
 	origin origin
+	state  atomic.Pointer[lineState]
+	isCut  atomic.Bool // see Hub.Remove
 }
 
 // origin fills the queue of a line.
@@ -49,9 +51,6 @@ type origin interface {
 	// collect moves datagrams from the kernel to the queue. If it returns true and the queue is
 	// still empty, the kernel held none at the time of the call.
 	collect() (isComplete bool)
-	// describe returns the back end and the socket's counters. Only the first line
-	// of a shared socket or ring reports its counters, so sums are correct.
-	describe(*line) (Backend, Counters)
 	// detach ends the delivery to the line.
 	detach(*line) error
 }
@@ -77,6 +76,9 @@ type LineInfo struct {
 
 	// SharedDropped is KernelDropped of that first line. This line has lost at most as many.
 	SharedDropped uint64
+
+	// Err says why the line is not open yet. It wraps ErrNoRing, or is an error of Listen.
+	Err error
 }
 
 // NewInbox returns an inbox without sockets. With those of mcasttest it works in a
@@ -89,6 +91,7 @@ func newInbox(p *pool) *Inbox {
 
 func (in *Inbox) addLine(number int, c ListenConfig) *line {
 	l := &line{queue: newQueue(in.pool), inbox: in, number: number, config: c}
+	l.state.Store(&lineState{addr: c.Addr, backend: UDPBackend})
 	in.lines = append(in.lines, l)
 	return l
 }
@@ -99,6 +102,9 @@ func (in *Inbox) addLine(number int, c ListenConfig) *line {
 func (in *Inbox) Attach(s Socket, line int) {
 	a := &attached{socket: s, line: in.addLine(line, ListenConfig{Addr: s.LocalAddr()}), batch: newBatch(BatchSize / 4)}
 	a.line.origin = a
+	if conn, ok := s.(interface{ Counters() Counters }); ok {
+		a.line.state.Store(&lineState{addr: s.LocalAddr(), backend: UDPBackend, own: tally{source: conn}, shared: tally{source: conn}})
+	}
 	a.running.Go(a.run)
 }
 
@@ -177,7 +183,7 @@ func (l *line) watchReceiver(now time.Time) {
 func (in *Inbox) IsBehind() bool {
 	return slices.ContainsFunc(in.lines, func(l *line) bool {
 		b, ok := l.origin.(*binding)
-		return l.len() >= 4*BatchSize || ok && b.pump.isBehind.Load()
+		return l.len() >= 4*BatchSize || ok && !l.isCut.Load() && b.pump.isBehind.Load()
 	})
 }
 
@@ -199,7 +205,8 @@ func signal(c chan<- struct{}) {
 // popped. It does not see unread datagrams of an attached socket other than a *Conn.
 func (in *Inbox) Idle() bool {
 	for _, l := range in.lines {
-		if !in.closed && in.empty() && !l.origin.collect() {
+		receives := !in.closed && !l.isCut.Load()
+		if receives && in.empty() && !l.origin.collect() {
 			return false
 		}
 	}
@@ -227,12 +234,15 @@ func (in *Inbox) Counters() (c RXCounters) {
 func (in *Inbox) Line(number int) (info LineInfo) {
 	for _, l := range in.lines {
 		if l.number == number {
-			info.Addr, info.Interface = l.config.Addr, l.config.Interface
-			info.Backend = l.count(&info.RXCounters)
+			state := l.state.Load()
+			info.Addr = state.addr
+			info.Interface = l.config.Interface
+			info.Backend = state.backend
+			info.Err = state.err
+			l.count(&info.RXCounters)
 			info.SharedDropped = info.KernelDropped
-			if l.first() != l {
-				_, shared := l.first().origin.describe(l.first())
-				info.SharedDropped = shared.KernelDropped
+			if state.shared != state.own { // Otherwise one system call is enough.
+				info.SharedDropped = state.shared.value().KernelDropped
 			}
 		}
 	}
@@ -253,20 +263,9 @@ func (in *Inbox) Close() (err error) {
 	return err
 }
 
-// first returns the first line of the socket or ring of l.
-func (l *line) first() *line {
-	b, ok := l.origin.(*binding)
-	if !ok {
-		return l
-	} else if b.ring != nil {
-		b = b.ring.bindings[0]
-	}
-	return b.lines[0]
-}
-
-// count adds the line's counters to c and returns its back end.
-func (l *line) count(c *RXCounters) Backend {
-	backend, socket := l.origin.describe(l)
+// count adds the line's counters to c.
+func (l *line) count(c *RXCounters) {
+	socket := l.state.Load().own.value()
 	dropped := l.dropped.Load()
 	c.Queued += l.len()
 	c.Received += l.published.Load() + dropped
@@ -274,7 +273,6 @@ func (l *line) count(c *RXCounters) Backend {
 	c.KernelDropped += socket.KernelDropped
 	c.Errors += socket.ReadErrors
 	c.Invalid += socket.Invalid
-	return backend
 }
 
 // flush hands the pushed datagrams to the receiver.
@@ -287,7 +285,7 @@ func (l *line) flush() {
 // fail reports a permanent failure. It ignores the error of a closed socket.
 func (l *line) fail(err error) {
 	if !errors.Is(err, net.ErrClosed) {
-		failure := fmt.Errorf("receiving on %v: %w", l.config.Addr, err)
+		failure := fmt.Errorf("receiving on %v: %w", l.state.Load().addr, err)
 		l.inbox.err.CompareAndSwap(nil, &failure)
 		l.inbox.Kick()
 	}
@@ -336,13 +334,6 @@ func (a *attached) collect() (isComplete bool) {
 		a.move(conn.TryReadBatch)
 	}
 	return true
-}
-
-func (a *attached) describe(*line) (Backend, Counters) {
-	if s, ok := a.socket.(interface{ Counters() Counters }); ok {
-		return UDPBackend, s.Counters()
-	}
-	return UDPBackend, Counters{}
 }
 
 func (a *attached) detach(*line) error {

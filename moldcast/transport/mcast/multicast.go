@@ -1,6 +1,7 @@
 package mcast
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -54,6 +55,37 @@ func (s *Conn) join(ifi *net.Interface) error {
 		return fmt.Errorf("joining %v: %w", group, err)
 	}
 	return nil
+}
+
+// setSenders replaces the senders of a joined group in one step, without leaving it (RFC 3678, section 5.2).
+func (s *Conn) setSenders(ifi *net.Interface, senders []netip.Addr) error {
+	s.senders = senders
+	if !s.local.Addr().IsMulticast() {
+		return nil
+	}
+	mode := uint32(unix.MCAST_INCLUDE)
+	if len(senders) == 0 {
+		mode = unix.MCAST_EXCLUDE
+	}
+	filter := make([]byte, unix.SizeofPtr) // struct group_filter begins with the interface and padding.
+	if ifi != nil {
+		binary.NativeEndian.PutUint32(filter, uint32(ifi.Index))
+	}
+	filter = appendSockaddr(filter, s.local.Addr())
+	filter = binary.NativeEndian.AppendUint32(filter, mode)
+	filter = binary.NativeEndian.AppendUint32(filter, uint32(len(senders)))
+	for _, sender := range senders {
+		filter = appendSockaddr(filter, sender)
+	}
+	return os.NewSyscallError("setsockopt MCAST_MSFILTER", unix.SetsockoptString(s.fd, unix.IPPROTO_IP, unix.MCAST_MSFILTER, string(filter)))
+}
+
+// appendSockaddr appends a struct sockaddr_storage.
+func appendSockaddr(to []byte, addr netip.Addr) []byte {
+	var storage [128]byte
+	binary.NativeEndian.PutUint16(storage[:], unix.AF_INET)
+	copy(storage[4:], addr.Unmap().AsSlice())
+	return append(to, storage[:]...)
 }
 
 // leave leaves the group for all senders, if it was joined.

@@ -20,33 +20,37 @@ import (
 // pump is a goroutine that moves datagrams from the sockets and rings of one interface to
 // the queues of their lines. Its work follows the datagrams, and not the number of lines.
 type pump struct {
-	backend  Backend
-	bindings []*binding
-	sockets  []*binding     // those with a UDP socket: all, or none for a tap
-	rings    []*receiveRing // none with UDPBackend
-	epoll    int
-	running  sync.WaitGroup
-	isBehind atomic.Bool // the last turn has left datagrams in the kernel
+	hub       *Hub
+	config    ListenConfig // of its first line
+	backend   Backend
+	epoll     int
+	isRunning bool // guarded by the mutex of the Hub
+	running   sync.WaitGroup
+	isBehind  atomic.Bool // the last turn has left datagrams in the kernel
 
-	mu      sync.Mutex // held while datagrams are between the kernel and the queues
-	link    *link      // nil for unicast, or if the interface cannot be watched
-	reader  reader     // of all sockets
-	batch   []Datagram
-	turn    turn
-	waker   waker
-	stopped bool
+	mu       sync.Mutex // held while datagrams are between the kernel and the queues
+	bindings []*binding
+	sockets  map[int32]*binding // those with a UDP socket, by its descriptor
+	rings    []*receiveRing     // none with UDPBackend
+	link     *link              // nil for unicast, or if the interface cannot be watched
+	reader   reader             // of all sockets
+	batch    []Datagram
+	turn     turn
+	waker    waker
+	stopped  bool
 }
 
 // A turn is one look at the sockets and rings.
 type turn struct {
 	now     time.Time
 	wakeIn  time.Duration // until delayed receivers are due, or 0
+	sockets int           // that are open
 	hasRead bool
 	hasMore bool // the next turn can read at once
 	isHeld  bool // datagrams wait in the kernel for room in a queue
 }
 
-// Tags of epoll events. Other values are indexes of pump.sockets.
+// Tags of epoll events. Other values are keys of pump.sockets.
 const (
 	linkEvent = -1
 	ringEvent = -2 // of the first ring; the others count down
@@ -67,79 +71,9 @@ const (
 	pausePerSocket = 500 * time.Nanosecond
 )
 
-func (p *pump) open(inherited inheritance) error {
-	c := p.bindings[0].config()
-	ifi, err := lookupInterface(c.Interface)
-	if err != nil {
-		return err
-	}
-	if p.backend == RingBackend {
-		// Check this first, so that a fallback does not join each group twice.
-		if err := checkPacketAccess(ifi); err != nil {
-			return err
-		}
-	}
-	if c.Timestamps == moldcast.FromNIC {
-		if err := checkCard(ifi.Name); err != nil {
-			return err
-		}
-	}
-	p.waker.delay = c.Delay
-	p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
-	if err != nil {
-		return os.NewSyscallError("epoll_create1", err)
-	}
-	for i, b := range p.sockets {
-		if err := b.listen(p.backend, ifi, inherited); err != nil {
-			return err
-		}
-		if err := p.watch(b.conn.fd, i, unix.EPOLLIN); err != nil {
-			return err
-		}
-	}
-	for _, b := range p.bindings {
-		b.pump = p
-		b.ring = nil // It may remain from a failed attempt.
-	}
-	if p.backend == RingBackend {
-		if err := p.openRingsAndJoin(ifi, inherited); err != nil {
-			return err
-		}
-	}
-	if ifi == nil || !c.suitsRing() {
-		return nil
-	}
-	p.link, err = newLink(ifi, c.Log)
-	if err != nil {
-		c.Log.Warn("cannot watch the interface: its lines may stay silent after an outage", "interface", ifi.Name, "err", err)
-		return nil
-	}
-	return p.watch(p.link.fd, linkEvent, unix.EPOLLIN)
-}
-
-// openRingsAndJoin joins last, because a ring takes many milliseconds to open. Packets that
-// follow the join would be lost meanwhile.
-func (p *pump) openRingsAndJoin(ifi *net.Interface, inherited inheritance) error {
-	for i, set := range p.ringSets(inherited) {
-		p.rings = append(p.rings, newReceiveRing(p.bindings[0].config(), set))
-		if err := p.openRing(i, ifi, inherited); err != nil {
-			return err
-		}
-	}
-	for _, b := range p.sockets {
-		if b.adopted {
-			continue
-		}
-		if err := b.conn.join(ifi); err != nil {
-			return fmt.Errorf("line %s: %w", b.config().Name, err)
-		}
-	}
-	return nil
-}
-
 // openRing adopts the ring of the previous process, or else opens one.
 func (p *pump) openRing(number int, ifi *net.Interface, inherited inheritance) (err error) {
-	c := p.bindings[0].config()
+	c := &p.config
 	ring, name := p.rings[number], c.ringName(number)
 	fd, adopted := inherited.take(name)
 	if adopted {
@@ -174,7 +108,7 @@ func (p *pump) unwatch(fd int) { _ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, 
 
 func (p *pump) run() {
 	defer p.isBehind.Store(false)
-	events := make([]unix.EpollEvent, len(p.sockets)+len(p.rings)+1)
+	events := make([]unix.EpollEvent, 1024) // If more sockets are ready, the kernel reports them in turn.
 	for last := (turn{hasMore: true}); ; {
 		timeout := (p.pause(last) + time.Millisecond - 1).Milliseconds()
 		n, err := unix.EpollWait(p.epoll, events, int(timeout))
@@ -185,7 +119,7 @@ func (p *pump) run() {
 			last, err = p.handle(events[:n])
 		}
 		if err != nil {
-			p.fail(err)
+			p.locked(func() { p.fail(err) })
 			return
 		}
 	}
@@ -202,7 +136,7 @@ func (p *pump) pause(last turn) time.Duration {
 	case p.backend == UDPBackend:
 		// The woken receivers wait for this processor. Hand it over before blocking.
 		runtime.Gosched()
-		pause := unix.NsecToTimespec(int64(udpPause + time.Duration(len(p.sockets))*pausePerSocket))
+		pause := unix.NsecToTimespec(int64(udpPause + time.Duration(last.sockets)*pausePerSocket))
 		_ = unix.Nanosleep(&pause, nil)
 		return cmp.Or(last.wakeIn, linkRetry)
 	case last.hasRead:
@@ -227,7 +161,7 @@ func (p *pump) handle(events []unix.EpollEvent) (_ turn, err error) {
 	if p.stopped {
 		return turn{}, net.ErrClosed
 	}
-	p.turn = turn{now: time.Now()}
+	p.turn = turn{now: time.Now(), sockets: len(p.sockets)}
 	checkLink := p.link != nil && p.link.retryIsDue()
 	for _, e := range events {
 		switch {
@@ -235,7 +169,7 @@ func (p *pump) handle(events []unix.EpollEvent) (_ turn, err error) {
 			checkLink = true
 		case e.Fd <= ringEvent:
 			p.rings[ringEvent-e.Fd].clearError()
-		default:
+		case p.sockets[e.Fd] != nil: // It may have been closed since the event.
 			err = errors.Join(err, p.readSocket(p.sockets[e.Fd])) // The other sockets are read even after a failure.
 		}
 	}
@@ -325,7 +259,7 @@ func (p *pump) collect(b *binding) (isComplete bool) {
 func (p *pump) readNow(b *binding) (_ turn, withheld int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.stopped {
+	if p.stopped || !b.isOpen {
 		return turn{}, 0
 	}
 	defer p.waker.publish()
@@ -341,48 +275,6 @@ func (p *pump) readNow(b *binding) (_ turn, withheld int) {
 		p.readRing(b.ring)
 	}
 	return p.turn, b.ring.withheldBlock()
-}
-
-// detach closes a line. A socket closes with its last line, and the pump with
-// its last socket.
-func (p *pump) detach(b *binding, l *line) {
-	inUse := func(b *binding) bool {
-		return slices.ContainsFunc(b.lines, func(l *line) bool { return !l.closed })
-	}
-	p.mu.Lock()
-	l.closed = true
-	last := !slices.ContainsFunc(p.bindings, inUse)
-	p.stopped = p.stopped || last
-	switch {
-	case b.conn == nil: // The pump of a tap wakes by itself, to read its ring.
-	case last:
-		// This wakes the pump, because the socket is always writable.
-		_ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_MOD, b.conn.fd, &unix.EpollEvent{Events: unix.EPOLLOUT})
-	case !inUse(b):
-		p.unwatch(b.conn.fd)
-		b.conn.Close()
-	}
-	p.mu.Unlock()
-	if last {
-		p.running.Wait()
-		p.close()
-	}
-}
-
-func (p *pump) close() {
-	for _, b := range p.bindings {
-		if b.conn != nil {
-			b.conn.Close()
-		}
-	}
-	for _, ring := range p.rings {
-		ring.close()
-	}
-	p.reader.close()
-	if p.link != nil {
-		unix.Close(p.link.fd)
-	}
-	unix.Close(p.epoll)
 }
 
 // leave leaves all groups on an interface.

@@ -42,11 +42,13 @@ func blockTimeout() uint32 {
 
 // receiveRing receives multicast groups of one interface through a packet socket
 // with a TPACKET_V3 ring (Linux, Documentation/networking/packet_mmap.rst). The
-// mutex of its pump guards every method except counters.
+// mutex of its pump guards every method except Counters and reported.
 type receiveRing struct {
 	bindings []*binding
 	groups   map[destination]*binding
 	size     int // requested bytes
+
+	hasNewGroups bool // the filter is out of date
 
 	tap       *tap // nil unless the ring is passive
 	cardTimes bool // the card's times are requested
@@ -104,16 +106,26 @@ func destinationOf(a netip.AddrPort) destination {
 	return destination{uint32(packAddr(as4(a.Addr()))), uint32(a.Port())}
 }
 
-func newReceiveRing(c *ListenConfig, bindings []*binding) *receiveRing {
-	r := &receiveRing{bindings: bindings, groups: map[destination]*binding{}, size: c.RingSize, cardTimes: c.Timestamps == moldcast.FromNIC, fd: -1}
-	for _, b := range bindings {
-		b.ring = r
-		r.groups[destinationOf(b.config().Addr)] = b
-	}
+func newReceiveRing(c *ListenConfig) *receiveRing {
+	r := &receiveRing{groups: map[destination]*binding{}, size: c.RingSize, cardTimes: c.Timestamps == moldcast.FromNIC, fd: -1, hasNewGroups: true}
 	if c.Tap {
 		r.tap = &tap{decoder: capfile.NewDecoder(capfile.Options{Checksums: true, Timestamps: c.Timestamps})}
 	}
 	return r
+}
+
+func (r *receiveRing) add(b *binding) {
+	b.ring = r
+	r.bindings = append(r.bindings, b)
+	r.groups[destinationOf(b.addr)] = b
+	r.hasNewGroups = true
+}
+
+func (r *receiveRing) remove(b *binding) {
+	b.ring = nil
+	r.bindings = slices.DeleteFunc(r.bindings, func(other *binding) bool { return other == b })
+	delete(r.groups, destinationOf(b.addr))
+	r.hasNewGroups = true
 }
 
 // open starts to receive on ifi. The caller closes r after an error, too.
@@ -185,7 +197,7 @@ func (r *receiveRing) mapBlocks() (err error) {
 }
 
 func (r *receiveRing) close() {
-	r.counters() // Keep the last drops.
+	r.Counters() // Keep the last drops.
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	_ = unix.Munmap(r.mem) // fails only if nothing is mapped
@@ -203,13 +215,19 @@ func (r *receiveRing) boundTo(index int) bool {
 	return ok && addr.Ifindex == index
 }
 
-func (r *receiveRing) counters() Counters {
+func (r *receiveRing) Counters() Counters {
 	r.mu.Lock()
-	defer r.mu.Unlock()
 	var stats [3]uint32 // struct tpacket_stats_v3; the kernel resets it with each call
 	if getWords(r.fd, unix.SOL_PACKET, unix.PACKET_STATISTICS, stats[:]) {
 		r.dropped += uint64(stats[1])
 	}
+	r.mu.Unlock()
+	return r.reported()
+}
+
+func (r *receiveRing) reported() Counters {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	return Counters{KernelDropped: r.dropped, Invalid: r.invalid.Load(), ReadErrors: r.readErrors.Load()}
 }
 

@@ -22,7 +22,7 @@ type Remote struct {
 
 type remoteName struct {
 	hostPort string
-	isBusy   atomic.Bool // during a lookup and its pause, and for ever after a success
+	isBusy   atomic.Bool // during a lookup and its pause, and after a success until Refresh
 	last     atomic.Pointer[lookup]
 }
 
@@ -47,7 +47,7 @@ func Named(hostPort string) Remote {
 }
 
 // AddrPort returns the address, or the error of the last lookup. It does not wait.
-// The calls repeat that lookup until it succeeds. The address then stays the same.
+// The calls repeat that lookup until it succeeds. The address then stays the same until Refresh.
 func (r Remote) AddrPort() (netip.AddrPort, error) {
 	if r.name == nil {
 		return r.fixed, nil
@@ -55,6 +55,13 @@ func (r Remote) AddrPort() (netip.AddrPort, error) {
 	r.name.lookUpIfDue()
 	last := r.name.last.Load()
 	return last.addr, last.err
+}
+
+// Refresh lets AddrPort resolve the name again. The known address stays in use until that succeeds.
+func (r Remote) Refresh() {
+	if r.name != nil {
+		r.name.isBusy.Store(false)
+	}
 }
 
 func (n *remoteName) lookUpIfDue() {
@@ -65,7 +72,9 @@ func (n *remoteName) lookUpIfDue() {
 
 func (n *remoteName) lookUp() {
 	addr, err := ResolveRemote(n.hostPort)
-	n.last.Store(&lookup{addr, err})
+	if err == nil || n.last.Load().err != nil {
+		n.last.Store(&lookup{addr, err})
+	}
 	if err != nil {
 		time.AfterFunc(lookupPause, func() { n.isBusy.Store(false) })
 	}

@@ -1,0 +1,185 @@
+package mcast
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+// binding is one address on one interface: a UDP socket and the lines that share
+// it. It implements origin.
+type binding struct {
+	pump    *pump
+	config  ListenConfig // of its first line
+	lines   []*line
+	waiting []*line // see Hub.Open
+
+	addr netip.AddrPort // with the port that was chosen
+	conn *Conn          // nil for a tap, and while the binding is closed
+	ring *receiveRing   // nil with UDPBackend
+	name string         // under which an FDStore holds conn
+	err  error          // why the binding could not be opened
+
+	wasTried, isOpen bool
+	adopted          bool // conn is that of the previous process
+}
+
+// ShareSenders reports whether two lines on one socket would claim the same datagram.
+// A line without senders gets only those that no other line names.
+func ShareSenders(a, b []netip.Addr) bool {
+	isInB := func(sender netip.Addr) bool { return slices.Contains(b, sender) }
+	return len(a)+len(b) == 0 || slices.ContainsFunc(a, isInB)
+}
+
+func (b *binding) add(l *line, replaced []*Inbox) error {
+	for _, other := range slices.Concat(b.lines, b.waiting) {
+		if c := other.config; ShareSenders(c.Senders, l.config.Senders) && !slices.Contains(replaced, other.inbox) {
+			return fmt.Errorf("%w: %s and %s are both %v on one interface, with the same source= or none", ErrSameLine, c.Name, l.config.Name, c.Addr)
+		}
+	}
+	if b.wasTried {
+		b.waiting = append(b.waiting, l)
+	} else {
+		b.lines = append(b.lines, l)
+	}
+	l.origin = b
+	return nil
+}
+
+func (b *binding) isInUse() bool {
+	return slices.ContainsFunc(b.lines, func(l *line) bool { return !l.closed })
+}
+
+// isDue reports whether b must still be opened.
+func (b *binding) isDue() bool { return b.isInUse() && !b.isOpen }
+
+// senders returns the senders to join, in order, or nil if a line accepts every sender.
+func (b *binding) senders() (senders []netip.Addr) {
+	for _, l := range b.lines {
+		if len(l.config.Senders) == 0 {
+			return nil
+		}
+		senders = append(senders, l.config.Senders...)
+	}
+	slices.SortFunc(senders, netip.Addr.Compare)
+	return slices.Compact(senders)
+}
+
+// listen adopts the socket of the previous process, or else opens one. A tap needs none.
+func (b *binding) listen(ifi *net.Interface, inherited inheritance) (err error) {
+	c, p := b.config, b.pump
+	if c.Tap {
+		return nil
+	}
+	c.Senders = b.senders()
+	c.ring = p.backend == RingBackend
+	b.name = b.socketName()
+	fd, adopted := inherited.take(b.name)
+	if adopted {
+		b.conn, err = adopt(fd, c, ifi)
+		if err != nil {
+			c.Log.Warn("a socket of the previous process cannot be used and is replaced", "line", c.Name, "err", err)
+		}
+	}
+	b.adopted = adopted && err == nil
+	if !b.adopted {
+		listen := listenWhenFree
+		if p.isRunning { // Its other lines must not wait.
+			listen = Listen
+		}
+		b.conn, err = listen(c)
+		if err != nil {
+			return err
+		}
+	}
+	b.addr = b.conn.local
+	p.sockets[int32(b.conn.fd)] = b
+	return p.watch(b.conn.fd, b.conn.fd, unix.EPOLLIN)
+}
+
+// becomeOpen completes listen when the ring is ready. An FDStore gets only a socket that works.
+func (b *binding) becomeOpen(ifi *net.Interface) {
+	isNewSocket := b.conn != nil && !b.adopted
+	if isNewSocket && b.ring != nil {
+		if err := b.conn.join(ifi); err != nil {
+			b.disconnect(err)
+			return
+		}
+	}
+	if store := b.config.FDStore; isNewSocket && store != nil {
+		b.conn.kept = true
+		store.Keep(b.name, b.conn.fd)
+	}
+	b.isOpen = true
+	b.err = nil
+}
+
+// updateSenders adapts an open socket to lines that were added or removed. The other lines lose nothing.
+func (b *binding) updateSenders(ifi *net.Interface) {
+	senders := b.senders()
+	if b.conn == nil || slices.Equal(senders, b.conn.senders) {
+		return
+	}
+	if err := b.conn.setSenders(ifi, senders); err != nil {
+		b.disconnect(err) // A new socket is tried.
+		return
+	}
+	if name := b.socketName(); b.conn.kept && name != b.name { // The next process will ask for this name.
+		if fd, err := unix.FcntlInt(uintptr(b.conn.fd), unix.F_DUPFD_CLOEXEC, 0); err == nil {
+			b.config.FDStore.Keep(name, fd)
+		}
+	}
+}
+
+// disconnect closes the socket, unless an FDStore holds it. The cause may be nil.
+func (b *binding) disconnect(cause error) {
+	if b.conn != nil {
+		delete(b.pump.sockets, int32(b.conn.fd))
+		b.pump.unwatch(b.conn.fd)
+		b.conn.Close()
+		b.conn = nil
+	}
+	if b.ring != nil {
+		b.ring.remove(b)
+	}
+	b.name = ""
+	b.isOpen = false
+	b.err = cause
+}
+
+// counted returns the ring or the socket that may drop the datagrams of b, or nil.
+func (b *binding) counted() counted {
+	switch {
+	case b.ring != nil:
+		return b.ring
+	case b.conn != nil:
+		return b.conn
+	}
+	return nil
+}
+
+// lineFor returns the line that names src, else the line that accepts every
+// sender, else nil.
+func (b *binding) lineFor(src netip.Addr) (fallback *line) {
+	for _, l := range b.lines {
+		switch {
+		case slices.Contains(l.config.Senders, src):
+			return l
+		case len(l.config.Senders) == 0:
+			fallback = l
+		}
+	}
+	return fallback
+}
+
+func (b *binding) collect() (isComplete bool) { return b.pump.collect(b) }
+
+func (b *binding) detach(l *line) error {
+	b.pump.hub.mu.Lock()
+	defer b.pump.hub.mu.Unlock()
+	b.pump.detach(b, l)
+	return nil
+}

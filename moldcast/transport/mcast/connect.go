@@ -1,0 +1,272 @@
+package mcast
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// This file opens and closes the sockets of a pump, which may be running. The callers hold the mutex of the Hub.
+
+func newPump(h *Hub, c ListenConfig) *pump {
+	return &pump{hub: h, config: c, backend: UDPBackend, epoll: -1, sockets: map[int32]*binding{}, batch: newBatch(BatchSize), waker: waker{delay: c.Delay}}
+}
+
+func (p *pump) locked(change func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	change()
+}
+
+func (p *pump) isInUse() bool { return slices.ContainsFunc(p.bindings, (*binding).isInUse) }
+
+// add gives a line the binding of its address.
+func (p *pump) add(l *line, replaced []*Inbox) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := &l.config
+	for _, b := range p.bindings {
+		// With port 0, only the successor of a line gets the port that the kernel has chosen.
+		isSuccessor := b.config.Name == c.Name && slices.Contains(replaced, b.lines[0].inbox)
+		if b.config.Addr == c.Addr && (c.Addr.Port() != 0 || isSuccessor) {
+			return b.add(l, replaced)
+		}
+	}
+	b := &binding{pump: p, config: *c, addr: c.Addr}
+	p.bindings = append(p.bindings, b)
+	return b.add(l, replaced)
+}
+
+// cut removes the lines of some inboxes. The waiting lines take their places between two datagrams.
+func (p *pump) cut(inboxes []*Inbox) {
+	isCut := func(l *line) bool {
+		l.isCut.Store(slices.Contains(inboxes, l.inbox))
+		return l.isCut.Load()
+	}
+	p.locked(func() {
+		for _, b := range p.bindings {
+			b.lines = slices.DeleteFunc(append(b.lines, b.waiting...), isCut)
+			b.waiting = nil
+			if len(b.lines) == 0 {
+				b.disconnect(nil)
+			}
+		}
+		p.bindings = slices.DeleteFunc(p.bindings, func(b *binding) bool { return len(b.lines) == 0 })
+	})
+	p.closeIfUnused()
+}
+
+// connect opens the bindings that are in use, and reports whether all of them are open.
+func (p *pump) connect(inherited inheritance) (isComplete bool) {
+	var err error
+	switch {
+	case !p.isInUse():
+	case p.isRunning:
+		err = p.openBindings(inherited)
+	default:
+		err = p.start(inherited)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	isComplete = true
+	for _, b := range p.bindings {
+		b.wasTried = true
+		if b.isDue() && err != nil {
+			b.disconnect(err)
+		}
+		isComplete = isComplete && !b.isDue()
+	}
+	p.describeLines()
+	return isComplete
+}
+
+// start opens and runs the pump, with receive rings if possible.
+func (p *pump) start(inherited inheritance) error {
+	h, c := p.hub, &p.config
+	ifi, err := lookupInterface(c.Interface)
+	if err != nil {
+		return err
+	}
+	if h.triesRing(c) {
+		switch err := p.startWith(RingBackend, ifi, inherited); {
+		case err == nil:
+			return nil
+		case h.Backend == RingBackend, c.needsRing():
+			return fmt.Errorf("%w: %w", ErrNoRing, err)
+		case !h.explained:
+			h.explained = true
+			c.Log.Info("lines are received by UDP sockets, which need more CPU time than a receive ring", "why", err)
+		}
+	}
+	return p.startWith(UDPBackend, ifi, inherited)
+}
+
+func (p *pump) startWith(backend Backend, ifi *net.Interface, inherited inheritance) error {
+	p.backend = backend
+	if err := p.open(ifi, inherited); err != nil {
+		p.close()
+		return err
+	}
+	p.locked(func() { p.stopped = false })
+	p.isRunning = true
+	p.running.Go(p.run)
+	return nil
+}
+
+func (p *pump) open(ifi *net.Interface, inherited inheritance) (err error) {
+	c := &p.config
+	if p.backend == RingBackend {
+		// Check this first, so that a fallback does not join each group twice.
+		if err := checkPacketAccess(ifi); err != nil {
+			return err
+		}
+	}
+	if c.Timestamps == moldcast.FromNIC {
+		if err := checkCard(ifi.Name); err != nil {
+			return err
+		}
+	}
+	p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
+		return os.NewSyscallError("epoll_create1", err)
+	}
+	if err := p.openBindings(inherited); err != nil {
+		return err
+	}
+	if ifi == nil || !c.suitsRing() {
+		return nil
+	}
+	p.link, err = newLink(ifi, c.Log)
+	if err != nil {
+		c.Log.Warn("cannot watch the interface: its lines may stay silent after an outage", "interface", ifi.Name, "err", err)
+		return nil
+	}
+	return p.watch(p.link.fd, linkEvent, unix.EPOLLIN)
+}
+
+// openBindings returns a fault of the interface or of a ring. That of a socket stays in its binding.
+// The pump can read between two sockets.
+func (p *pump) openBindings(inherited inheritance) error {
+	ifi, err := lookupInterface(p.config.Interface)
+	var opened []*binding
+	for _, b := range p.bindings {
+		p.locked(func() {
+			b.updateSenders(ifi)
+			if !b.isDue() || err != nil {
+				return
+			}
+			if err := b.listen(ifi, inherited); err != nil {
+				b.disconnect(err)
+			} else {
+				opened = append(opened, b)
+			}
+		})
+	}
+	if err != nil {
+		return err
+	}
+	// The joins come last, because a ring takes many milliseconds to open. Packets that
+	// follow the join would be lost meanwhile.
+	if p.backend == RingBackend {
+		if err := p.openRings(opened, ifi, inherited); err != nil {
+			return err
+		}
+	}
+	for _, b := range opened {
+		p.locked(func() { b.becomeOpen(ifi) })
+	}
+	return nil
+}
+
+// openRings adds bindings to the rings, and opens or updates each ring whose groups have changed.
+func (p *pump) openRings(added []*binding, ifi *net.Interface, inherited inheritance) (err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isRunning && p.stopped { // The next process needs the filters as they are.
+		return net.ErrClosed
+	}
+	p.assignRings(added, inherited)
+	for number, ring := range p.rings {
+		switch {
+		case !ring.hasNewGroups:
+		case ring.blocks() == 0:
+			err = errors.Join(err, p.openRing(number, ifi, inherited))
+		default:
+			err = errors.Join(err, attachFilter(ring.fd, ring.filter(ifi)))
+		}
+		ring.hasNewGroups = false
+	}
+	return err
+}
+
+// describeLines updates what the receivers know of their sockets. The caller holds the mutex of the pump.
+func (p *pump) describeLines() {
+	isCounted := map[counted]bool{}
+	for _, b := range p.bindings {
+		source := b.counted()
+		for _, l := range slices.Concat(b.lines, b.waiting) {
+			old := l.state.Load()
+			state := lineState{addr: b.addr, backend: p.backend, err: b.err, shared: old.shared.of(source)}
+			if l.closed || isCounted[source] {
+				state.own = old.own.of(nil)
+			} else {
+				state.own = old.own.of(source)
+				isCounted[source] = true
+			}
+			l.state.Store(&state)
+		}
+	}
+}
+
+// detach closes a line. A socket closes with its last line, and the pump with its last socket.
+func (p *pump) detach(b *binding, l *line) {
+	p.locked(func() {
+		l.closed = true
+		if !b.isInUse() {
+			b.disconnect(b.err)
+		}
+		p.describeLines()
+	})
+	p.closeIfUnused()
+}
+
+func (p *pump) closeIfUnused() {
+	if !p.isRunning || p.isInUse() {
+		return
+	}
+	p.locked(func() { p.stopped = true })
+	if wake, err := unix.Eventfd(1, unix.EFD_CLOEXEC); err == nil { // Otherwise the pump wakes within linkRetry.
+		defer unix.Close(wake)
+		_ = p.watch(wake, linkEvent, unix.EPOLLIN)
+	}
+	p.running.Wait()
+	p.isRunning = false
+	p.close()
+}
+
+// close leaves a pump that can start again.
+func (p *pump) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, b := range p.bindings {
+		b.disconnect(b.err)
+	}
+	for _, ring := range p.rings {
+		ring.close()
+	}
+	p.rings = nil
+	p.reader.close()
+	p.reader = reader{}
+	if p.link != nil {
+		unix.Close(p.link.fd)
+		p.link = nil
+	}
+	unix.Close(p.epoll)
+	p.epoll = -1
+}

@@ -1,0 +1,177 @@
+package mcast
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// A Hub owns the sockets and receive rings of one process. Inboxes can be added and removed
+// while the others receive. A line that cannot be opened is tried again every second.
+// A Hub needs no Close, because each socket closes with its last inbox.
+type Hub struct {
+	Backend Backend
+
+	// Replaces says that receivers may be replaced. Their successors must first load what
+	// has been stored, so the queues may grow as with an FDStore.
+	Replaces bool
+
+	// mu is held while anything is opened or closed. It is taken before the mutex of a pump. The
+	// lists of bindings and lines change only under both, so either one suffices to read them.
+	mu        sync.Mutex
+	pumps     []*pump
+	memory    *pool
+	store     FDStore // may be nil
+	retry     *time.Timer
+	explained bool // the fallback to UDP was logged
+}
+
+// OpenInboxes is Hub.Open for a caller that needs every line. Its errors also
+// include those of LineInfo.Err. Nothing stays open after an error.
+func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
+	inboxes, err := (&Hub{Backend: backend}).Open(channels, nil)
+	for _, l := range linesOf(inboxes) {
+		if fault := l.state.Load().err; fault != nil {
+			for _, in := range inboxes {
+				in.Close()
+			}
+			return nil, fmt.Errorf("line %s: %w", l.config.Name, fault)
+		}
+	}
+	return inboxes, err
+}
+
+// Open opens one Inbox for each channel. The number of a line is its
+// index in its channel. Lines with the same address and interface share a socket
+// and must differ in Senders. Channels share receive rings, if they agree in Tap and
+// Timestamps. Their queues share twice the largest RingSize of memory, which is
+// allocated on demand. With an FDStore, that is at least twice KeptRingSize.
+//
+// The new inboxes may repeat the lines of the replaced ones. A new line on an earlier
+// socket receives nothing until the next Remove. So the caller can either complete the
+// change by removing the replaced inboxes, or undo it by removing the new ones.
+// In both cases, each datagram reaches exactly one inbox.
+//
+// Only wrong settings are an error, which wraps ErrSameLine, ErrNoRing or ErrAddress,
+// or is that of ListenConfig.Check. For the faults of the host, see LineInfo.Err.
+func (h *Hub) Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.memory == nil {
+		h.setUp(slices.Concat(channels...))
+	}
+	inboxes := make([]*Inbox, len(channels))
+	for i, lines := range channels {
+		inboxes[i] = newInbox(h.memory)
+		for number, c := range lines {
+			c.Name = cmp.Or(c.Name, moldcast.LineName(number))
+			if err := h.plan(inboxes[i].addLine(number, c), replaced); err != nil {
+				h.cut(inboxes)
+				return nil, fmt.Errorf("line %s: %w", c.Name, err)
+			}
+		}
+	}
+	h.connect()
+	return inboxes, nil
+}
+
+func (h *Hub) setUp(lines []ListenConfig) {
+	size := MinRingSize
+	for _, c := range lines {
+		size = max(size, cmp.Or(c.RingSize, DefaultRingSize))
+		h.store = c.FDStore
+	}
+	if h.store != nil || h.Replaces {
+		size = max(size, KeptRingSize)
+	}
+	h.memory = newPool(2 * size)
+}
+
+// Remove ends the delivery to some inboxes, and frees the sockets that no other line needs, also in
+// the FDStore. The receivers can still pop all that has arrived before, and then close their inboxes.
+func (h *Hub) Remove(inboxes []*Inbox) {
+	for _, l := range linesOf(inboxes) {
+		l.origin.collect()
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.cut(inboxes)
+	h.connect()
+}
+
+// SetDelay changes ListenConfig.Delay of all lines.
+func (h *Hub) SetDelay(delay time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, p := range h.pumps {
+		p.locked(func() { p.waker.delay = delay })
+	}
+}
+
+func linesOf(inboxes []*Inbox) (lines []*line) {
+	for _, in := range inboxes {
+		lines = append(lines, in.lines...)
+	}
+	return lines
+}
+
+// plan assigns a line to a pump and to a binding. It opens nothing.
+func (h *Hub) plan(l *line, replaced []*Inbox) error {
+	c := &l.config
+	if err := c.prepare(); err != nil {
+		return err
+	}
+	if err := c.Check(h.Backend); err != nil {
+		return err
+	}
+	if h.Backend == RingBackend && !c.suitsRing() {
+		return fmt.Errorf("%w: %w %v is unicast", ErrNoRing, ErrAddress, c.Addr)
+	}
+	if c.Addr.Addr().IsMulticast() && c.Interface == "" {
+		c.Interface, _ = routeInterface(c.Addr.Addr()) // The join reports a missing route, and is tried again.
+	}
+	i := slices.IndexFunc(h.pumps, func(p *pump) bool { return p.config.path() == c.path() })
+	if i < 0 {
+		i = len(h.pumps)
+		h.pumps = append(h.pumps, newPump(h, *c))
+	}
+	return h.pumps[i].add(l, replaced)
+}
+
+// cut takes the lines of some inboxes from their pumps.
+func (h *Hub) cut(inboxes []*Inbox) {
+	for _, p := range h.pumps {
+		p.cut(inboxes)
+	}
+	h.pumps = slices.DeleteFunc(h.pumps, func(p *pump) bool { return len(p.bindings) == 0 })
+}
+
+// connect opens all that the lines need and lack.
+func (h *Hub) connect() {
+	inherited, isComplete := h.claim(), true
+	for _, p := range h.pumps {
+		isComplete = p.connect(inherited) && isComplete
+	}
+	if !isComplete && h.retry == nil {
+		h.retry = time.AfterFunc(linkRetry, h.connectAgain)
+	}
+}
+
+func (h *Hub) connectAgain() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.retry = nil
+	if slices.ContainsFunc(h.pumps, (*pump).isInUse) {
+		h.connect()
+	}
+}
+
+// triesRing reports whether a line gets a receive ring if the host allows one.
+func (h *Hub) triesRing(c *ListenConfig) bool {
+	isPreferred := h.Backend == Auto && readsOpenBlocks && c.suitsRing()
+	return isPreferred || h.Backend == RingBackend || c.needsRing()
+}
