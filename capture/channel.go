@@ -57,10 +57,11 @@ type Channel struct {
 	isRecovering          atomic.Bool   // a recovery stream was delivering at the last review
 	creating              atomic.Bool   // Run waits until the disk has created a recording
 
-	handover    arbiter.Handover // at the end of Run
-	linesClosed chan struct{}
-	stopped     chan struct{} // is closed when final is set
-	final       Status
+	handover arbiter.Handover   // at the end of Run
+	stop     context.CancelFunc // is set by a Node
+	err      error              // of Run
+	stopped  chan struct{}      // is closed when err and final are set
+	final    Status
 }
 
 // New returns a channel for lines that are open already. It owns the inbox.
@@ -69,7 +70,6 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	problems := &health.Log{To: cfg.Receiver.Log}
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
-	c.linesClosed = make(chan struct{})
 	c.started = c.clock.Wall()
 	cfg.Receiver.Lines = len(cfg.Lines)
 	cfg.Receiver.Peers.Channel = cfg.Channel
@@ -154,7 +154,6 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	}
 	c.handover = c.receiver.Arbiter.Handover()
 	c.inbox.Close()
-	close(c.linesClosed)
 	err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies))
 	if err != nil {
 		err = fmt.Errorf("channel %s: %w", c.Name(), err)
@@ -167,6 +166,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	}
 	c.final = c.status(c.receiver.Arbiter.Stats())
 	c.final.becomeStopped(err)
+	c.err = err
 	close(c.stopped)
 	return c.final.withCounts(), err
 }

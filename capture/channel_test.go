@@ -63,7 +63,7 @@ func start(t *testing.T, lines int, archive *testArchive, tune func(*Config)) *r
 	if tune != nil {
 		tune(&cfg)
 	}
-	channels, err := Open(cfg)
+	channels, err := open(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

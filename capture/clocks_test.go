@@ -99,7 +99,7 @@ func (n *stampedNode) start() {
 	n.t.Cleanup(n.stop)
 	go func() {
 		defer close(done)
-		if err := (Channels{n.c}).Run(ctx, n.archive.Archive, "", n.c.log); err != nil {
+		if err := runAlone(ctx, n.c, n.archive.Archive); err != nil {
 			n.t.Error(err)
 		}
 	}()

@@ -3,7 +3,6 @@ package capture
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net/netip"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
-	"github.com/moldtape/moldtape/store"
 )
 
 // MaxLines is the largest number of lines in one channel.
@@ -77,11 +75,13 @@ type Config struct {
 	// Remotes are the servers of Receiver and Acks. The channel reports one whose name does not resolve.
 	Remotes []mcast.Remote
 
-	// Calendar, if it is set, says when packets are expected. Channels.Run stores it in the archive.
+	// Calendar, if it is set, says when packets are expected. A Node stores it in the archive.
 	Calendar hours.Calendar
 
-	// Schemas describe the messages. Channels.StoreSchemas stores them in the archive.
-	Schemas []store.Schema
+	// A Node compares these two to find out whether a channel has changed. Settings describes what the user has
+	// written. Inputs has a comparable value for each thing that the host has provided, such as a password.
+	Settings string
+	Inputs   map[string]any
 
 	// JoinsWithPeers says that the messages before a late join are no hole if a peer has joined after them too.
 	JoinsWithPeers bool
@@ -92,14 +92,14 @@ type Config struct {
 	UntilEnd   bool          // stop when all sessions have ended and are repaired
 	EndTimeout time.Duration // stop with ErrEndTimeout after this time without a packet; 0 is no limit
 
-	RX       mcast.Backend // Open uses the value of the first channel for all channels
+	RX       mcast.Backend // a Node uses the value of the first channel for all channels
 	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize
 
-	// Delay is how long packets that reveal no gap may wait for further ones; see DelayFor. All channels of Open must have the same one.
+	// Delay is how long packets that reveal no gap may wait for further ones; see DelayFor. All channels of a Node must have the same one.
 	Delay time.Duration
 
-	// FDStore, if set, passes the sockets to the next Open, so that a restart or a reload loses no
-	// packet. All channels of Open must have the same one, and must be stopped together.
+	// FDStore, if set, passes the sockets to the next process, so that a restart loses no
+	// packet. All channels of a Node must have the same one.
 	FDStore mcast.FDStore
 }
 
@@ -138,33 +138,4 @@ func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 		lines = append(lines, line)
 	}
 	return lines
-}
-
-// Open opens the sockets of one or more channels. Lines with the same group and
-// port must differ in sender or interface. Nothing is open after an error.
-func Open(cfgs ...Config) (channels []*Channel, err error) {
-	var lines [][]mcast.ListenConfig
-	for _, cfg := range cfgs {
-		lines = append(lines, cfg.listen(len(cfgs) > 1))
-	}
-	inboxes, err := mcast.OpenInboxes(lines, cfgs[0].RX)
-	if err != nil {
-		return nil, err
-	}
-	var clock mcast.Clock = mcast.NewClock() // With one clock, the idle channels share their wake-ups.
-	for i, cfg := range cfgs {
-		cfg.Receiver.Clock = cmp.Or(cfg.Receiver.Clock, clock)
-		c, err := New(cfg, inboxes[i])
-		if err != nil {
-			for _, c := range channels {
-				c.Close()
-			}
-			for _, inbox := range inboxes {
-				inbox.Close()
-			}
-			return nil, fmt.Errorf("channel %s: %w", cfg.Channel, err)
-		}
-		channels = append(channels, c)
-	}
-	return channels, nil
 }

@@ -265,7 +265,7 @@ func (s *site) start() {
 	s.serve(ctx, a)
 	tasks.Go(func() { Channels{c}.Heal(ctx, a, dial, "test") })
 	tasks.Go(func() {
-		if err := (Channels{c}).Run(ctx, a, "", log); err != nil {
+		if err := runAlone(ctx, c, a); err != nil {
 			p.t.Error(err)
 		}
 	})
@@ -281,7 +281,7 @@ func (s *site) serve(ctx context.Context, a *store.Archive) {
 	log := slog.New(slog.DiscardHandler)
 	listener := &pipes{make(chan net.Conn), make(chan struct{}), new(sync.Once)}
 	catalog := retransmit.NewCatalog(a, nil, log)
-	catalog.Captured = []string{"test"}
+	catalog.Captured = func() []string { return []string{"test"} }
 	cfg := retransmit.StreamConfig{Listener: listener, Recordings: catalog, Log: log}
 	if s.protect != nil {
 		s.protect(&cfg)

@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/capture/health"
@@ -22,52 +24,218 @@ import (
 	"github.com/moldtape/moldtape/store/calendar"
 )
 
-// Channels are the channels of one node. They write to one archive.
-type Channels []*Channel
+// A Node records channels into one archive. A channel or a line that fails does not stop the others,
+// and neither does one that is added, changed or removed. After Lock and Start,
+// it is safe for concurrent use, but only one goroutine may call Wait.
+type Node struct {
+	log      *slog.Logger
+	hub      mcast.Hub
+	clock    mcast.Clock // With one clock, the idle channels share their wake-ups.
+	archive  *store.Archive
+	problems health.Log
+	channels atomic.Pointer[Channels]
+	names    atomic.Pointer[[]string]
+	lastSeal atomic.Int64            // see repairing
+	ackNode  atomic.Pointer[AckNode] // nil until the archive has recorded this start
 
-// Run runs all channels until each has ended; see Channel.Run. A channel that
-// fails does not stop the others. For source, see calendar.StoreForCapture.
-func (cs Channels) Run(ctx context.Context, archive *store.Archive, source string, log *slog.Logger) error {
-	receiving, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
-	defer context.AfterFunc(ctx, func() {
-		cs.awaitSlowLines(receiving)
-		stop()
-	})()
-	errs := make([]error, len(cs))
-	var running sync.WaitGroup
-	calendars := map[string]hours.Calendar{}
-	// The heartbeats of the channels are up to a second apart, so they notice one cause at different times.
-	problems := &health.Log{To: log, Gather: time.Duration(min(len(cs)-1, 4)) * reviewEvery}
-	for i, c := range cs {
-		c.health.log = problems
-		calendars[c.Name()] = c.cfg.Calendar
-		running.Go(func() {
-			_, errs[i] = c.Run(receiving, archive)
-			if errs[i] != nil && len(cs) > 1 && archive.Err() == nil {
-				log.Error("a channel has stopped; the others continue", "channel", c.Name(), "err", errs[i])
+	// All channels stop together, because they share their receive rings. So the stop waits for a change.
+	changing  sync.Mutex
+	receiving context.Context
+	stop      context.CancelFunc
+	ends      chan struct{} // gets a value when a channel has ended
+}
+
+// Open opens the lines of one or more channels, and keeps trying those that the host cannot open yet.
+// Lines with the same group and port must differ in sender or interface. It fails if no line opens.
+// Nothing is open after an error. If mayReload is set, the queues can hold the packets of a reload.
+func Open(cfgs []Config, mayReload bool, log *slog.Logger) (*Node, error) {
+	n := newNode(log)
+	n.hub.Backend = cfgs[0].RX
+	n.hub.Replaces = mayReload
+	channels, err := n.open(cfgs, len(cfgs) > 1, nil)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(channels, func(c *Channel) bool { return c.deafness() == nil }) {
+		defer channels.Close()
+		return nil, channels[0].deafness()
+	}
+	n.use(channels)
+	return n, nil
+}
+
+func newNode(log *slog.Logger) *Node {
+	return &Node{log: log, clock: mcast.NewClock(), problems: health.Log{To: log}, ends: make(chan struct{}, 1)}
+}
+
+// open returns channels that do not run yet; see mcast.Hub.Open. For several, see Config.listen.
+func (n *Node) open(cfgs []Config, several bool, replaced Channels) (channels Channels, err error) {
+	var lines [][]mcast.ListenConfig
+	for _, cfg := range cfgs {
+		lines = append(lines, cfg.listen(several))
+	}
+	inboxes, err := n.hub.Open(lines, replaced.inboxes())
+	if err != nil {
+		return nil, err
+	}
+	for i, cfg := range cfgs {
+		cfg.Receiver.Clock = cmp.Or(cfg.Receiver.Clock, n.clock)
+		c, err := New(cfg, inboxes[i])
+		if err != nil {
+			n.hub.Remove(inboxes)
+			channels.Close()
+			for _, inbox := range inboxes {
+				inbox.Close()
 			}
-		})
+			return nil, fmt.Errorf("channel %s: %w", cfg.Channel, err)
+		}
+		channels = append(channels, c)
 	}
-	if err := calendar.StoreForCapture(archive, calendars, source); err != nil {
-		log.Warn("the trading hours may not be stored, so verify needs --config until the next start", "err", err)
+	return channels, nil
+}
+
+// deafness returns the fault of the first line if no line of c is open, and else nil.
+func (c *Channel) deafness() error {
+	for i := range c.cfg.Lines {
+		if c.inbox.LineErr(i) == nil {
+			return nil
+		}
 	}
-	running.Wait()
-	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	return fmt.Errorf("line %s/%s: %w", c.Name(), moldcast.LineName(0), c.inbox.LineErr(0))
+}
+
+func (n *Node) use(channels Channels) {
+	n.channels.Store(&channels)
+	n.names.Store(new(channels.names()))
+	// The heartbeats of the channels are up to a second apart, so they notice one cause at different times.
+	n.problems.SetGather(time.Duration(min(len(channels)-1, 4)) * reviewEvery)
+}
+
+// Channels returns the current channels, in the order of their configurations. The caller must not change the list.
+func (n *Node) Channels() Channels { return *n.channels.Load() }
+
+// Names is like Channels, but returns their names.
+func (n *Node) Names() []string { return *n.names.Load() }
+
+// Lock reserves the channels in the archive into which they will record. The error may wrap store.ErrLocked.
+func (n *Node) Lock(archive *store.Archive) error {
+	n.archive = archive
+	for _, name := range n.Names() {
+		if err := archive.LockChannel(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Start runs the channels until ctx is done or each has ended; see Channel.Run.
+func (n *Node) Start(ctx context.Context) {
+	n.receiving, n.stop = context.WithCancel(context.WithoutCancel(ctx))
+	context.AfterFunc(ctx, func() {
+		n.changing.Lock()
+		defer n.changing.Unlock()
+		n.Channels().awaitSlowLines()
+		n.stop()
+	})
+	for _, c := range n.Channels() {
+		n.start(c)
+	}
+}
+
+func (n *Node) start(c *Channel) {
+	var ctx context.Context
+	ctx, c.stop = context.WithCancel(n.receiving)
+	c.health.log = &n.problems
+	go func() {
+		_, err := c.Run(ctx, n.archive)
+		if err != nil && len(n.Channels()) > 1 && n.archive.Err() == nil {
+			n.log.Error("a channel has stopped; the others continue", "channel", c.Name(), "err", err)
+		}
+		select {
+		case n.ends <- struct{}{}:
+		default:
+		}
+	}()
+}
+
+// StoreHours follows Start and each Reload. For source, see calendar.StoreForCapture.
+func (n *Node) StoreHours(source string) {
+	calendars := map[string]hours.Calendar{}
+	for _, c := range n.Channels() {
+		calendars[c.Name()] = c.cfg.Calendar
+	}
+	if err := calendar.StoreForCapture(n.archive, calendars, source); err != nil {
+		n.log.Warn("the trading hours may not be stored, so verify needs --config until the next start or reload", "err", err)
+	}
+}
+
+func (c *Channel) isRunning() bool {
+	select {
+	case <-c.stopped:
+		return false
+	default:
+		return true
+	}
+}
+
+// stopIfEnded reports whether all channels have ended. No reload can start one afterwards.
+func (n *Node) stopIfEnded() bool {
+	n.changing.Lock()
+	defer n.changing.Unlock()
+	if slices.ContainsFunc(n.Channels(), (*Channel).isRunning) {
+		return false
+	}
+	n.stop()
+	return true
+}
+
+// Wait waits until all channels have ended, and returns their failures.
+func (n *Node) Wait() error {
+	for !n.stopIfEnded() {
+		<-n.ends
+	}
+	var errs []error
+	for _, c := range n.Channels() {
+		if c.err != nil {
+			errs = append(errs, c.err)
+		}
+	}
 	if len(errs) > 1 {
-		return fmt.Errorf("%d of %d channels failed: %w", len(errs), len(cs), errors.Join(errs...))
+		return fmt.Errorf("%d of %d channels failed: %w", len(errs), len(n.Channels()), errors.Join(errs...))
 	}
 	return errors.Join(errs...)
 }
 
-// StoreSchemas stores the schemas of all channels. A failure is only logged, because the
-// messages matter more, and a full disk must not prevent a start.
-func (cs Channels) StoreSchemas(archive *store.Archive, log *slog.Logger) {
+// Channels are channels of one node.
+type Channels []*Channel
+
+// Named returns a channel, or nil.
+func (cs Channels) Named(name string) *Channel {
 	for _, c := range cs {
-		if err := store.StoreSchemas(archive, c.Name(), c.feed.Feed(0).Venue().Name, c.cfg.Schemas); err != nil {
-			log.Warn("a schema is not stored, so readers need --schema until the next start", "channel", c.Name(), "err", err)
+		if c.Name() == name {
+			return c
 		}
 	}
+	return nil
+}
+
+// WithSources returns the channels for which Heal has work.
+func (cs Channels) WithSources() Channels {
+	return slices.DeleteFunc(slices.Clone(cs), func(c *Channel) bool { return len(c.cfg.Receiver.Servers)+len(c.cfg.Receiver.Peers.Addrs) == 0 })
+}
+
+func (cs Channels) names() (names []string) {
+	for _, c := range cs {
+		names = append(names, c.Name())
+	}
+	return names
+}
+
+func (cs Channels) inboxes() (inboxes []*mcast.Inbox) {
+	for _, c := range cs {
+		inboxes = append(inboxes, c.inbox)
+	}
+	return inboxes
 }
 
 // Close closes the sockets. It must not be called during Run.
@@ -101,29 +269,40 @@ func (cs Channels) Alive(ctx context.Context) error {
 	return nil
 }
 
+// An Upstream passes the requests of clients to the channel of a Node that has a name, or to all for "".
+type Upstream struct {
+	Node    *Node
+	Channel string
+}
+
 // Want calls Channel.Want. Only the channels that record the session react.
-func (cs Channels) Want(s moldcast.Session, r moldcast.Range) {
-	for _, c := range cs {
-		c.Want(s, r)
+func (u Upstream) Want(s moldcast.Session, r moldcast.Range) {
+	for _, c := range u.Node.Channels() {
+		if u.Channel == "" || u.Channel == c.Name() {
+			c.Want(s, r)
+		}
 	}
 }
 
-// Acknowledge starts the acknowledgements in the name of the archive. The archive
-// must first record this start. On a full disk, that is retried until ctx is done.
-func (cs Channels) Acknowledge(ctx context.Context, archive *store.Archive, log *slog.Logger) {
+// Acknowledge starts the acknowledgements of some channels in the name of the archive. The
+// archive must first record this start. On a full disk, that is retried until ctx is done.
+func (n *Node) Acknowledge(ctx context.Context, channels Channels) {
 	const retry = 10 * time.Second
-	id, err := archive.Identify()
-	for ; err != nil; id, err = archive.Identify() {
-		log.Error("nothing is acknowledged until the archive can record this start", "err", err)
+	for n.ackNode.Load() == nil {
+		id, err := n.archive.Identify()
+		if err == nil {
+			n.ackNode.Store(&AckNode{ID: quorum.NodeID(id.ID), Place: placeOf(n.archive.Dir()), Epoch: id.Starts})
+			n.log.Info("acknowledgements to the publisher begin", "node", quorum.NodeID(id.ID), "start", id.Starts)
+			break
+		}
+		n.log.Error("nothing is acknowledged until the archive can record this start", "err", err)
 		if mcast.Sleep(ctx, retry) != nil {
 			return
 		}
 	}
-	node := &AckNode{ID: quorum.NodeID(id.ID), Place: placeOf(archive.Dir()), Epoch: id.Starts}
-	for _, c := range cs {
-		c.Acknowledge(node)
+	for _, c := range channels {
+		c.Acknowledge(n.ackNode.Load())
 	}
-	log.Info("acknowledgements to the publisher begin", "node", node.ID, "start", node.Epoch)
 }
 
 // placeOf identifies a directory on this machine. It is never 0. With it, a

@@ -3,6 +3,7 @@ package capture
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"net/netip"
 	"strings"
@@ -10,8 +11,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
 	"github.com/moldtape/moldtape/moldcast/support/envtest"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/store"
 )
 
 // node runs channels that were opened together.
@@ -93,7 +96,7 @@ func TestChannelsShareASocketBySource(t *testing.T) {
 	for i, src := range []string{"127.0.0.2", "127.0.0.3"} {
 		cfgs = append(cfgs, Config{Channel: string(rune('a' + i)), Lines: []Line{{Addr: own}, {Addr: addr, Senders: []netip.Addr{netip.MustParseAddr(src)}}}})
 	}
-	channels, err := Open(cfgs...)
+	channels, err := open(cfgs...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +130,7 @@ func TestChannelsShareASocketBySource(t *testing.T) {
 
 func TestTwoChannelsCannotHaveTheSameLine(t *testing.T) {
 	l := []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:" + envtest.ReservePort(t))}}
-	_, err := Open([]Config{{Channel: "a", Lines: l}, {Channel: "b", Lines: l}}...)
+	_, err := open([]Config{{Channel: "a", Lines: l}, {Channel: "b", Lines: l}}...)
 	if !errors.Is(err, mcast.ErrSameLine) {
 		t.Fatalf("%v, want ErrSameLine", err)
 	}
@@ -149,7 +152,7 @@ func (r brokenRX) ReadBatch([]mcast.Datagram) (int, error) { return 0, r.err }
 // A permanent failure of a line ends only its own channel.
 func TestChannelFailsAlone(t *testing.T) {
 	lines := []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:0")}}
-	channels, err := Open([]Config{
+	channels, err := open([]Config{
 		{Channel: "bad", Lines: lines},
 		{Channel: "good", Lines: lines},
 	}...)
@@ -180,22 +183,39 @@ func TestChannelFailsAlone(t *testing.T) {
 }
 
 func TestFailedOpenLeavesNothingOpen(t *testing.T) {
-	taken, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer taken.Close()
 	free := netip.MustParseAddrPort("127.0.0.1:" + envtest.ReservePort(t))
 	cfgs := []Config{
 		{Channel: "a", Lines: []Line{{Addr: free}}},
-		{Channel: "b", Lines: []Line{{Addr: netip.MustParseAddrPort(taken.LocalAddr().String())}}},
+		{Channel: "b", Lines: []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:0")}}},
 	}
-	if _, err := Open(cfgs...); err == nil || !strings.Contains(err.Error(), "b/A") {
-		t.Fatalf("%v, want the line that is taken", err)
+	cfgs[1].Receiver.Peers.Addrs = make([]string, gap.MaxSources+1)
+	if _, err := open(cfgs...); err == nil || !strings.Contains(err.Error(), "channel b") {
+		t.Fatalf("%v, want the channel that is wrong", err)
 	}
-	again, err := Open(cfgs[:1]...)
+	again, err := open(cfgs[0])
 	if err != nil {
 		t.Fatalf("something was left open: %v", err)
 	}
-	again[0].Close()
+	defer again.Close()
+	if _, err := open(cfgs[0]); err == nil || !strings.Contains(err.Error(), "a/A") {
+		t.Fatalf("%v, want the line that is taken", err)
+	}
+}
+
+func open(cfgs ...Config) (Channels, error) {
+	n, err := Open(cfgs, false, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return nil, err
+	}
+	return n.Channels(), nil
+}
+
+// runAlone runs the Node of one channel.
+func runAlone(ctx context.Context, c *Channel, archive *store.Archive) error {
+	n := newNode(c.health.log.To)
+	n.archive = archive
+	n.use(Channels{c})
+	n.Start(ctx)
+	n.StoreHours("")
+	return n.Wait()
 }

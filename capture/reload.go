@@ -2,9 +2,10 @@ package capture
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -12,52 +13,139 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Names returns the name of each channel.
-func (cs Channels) Names() (names []string) {
-	for _, c := range cs {
-		names = append(names, c.Name())
+// Reload gives the node these channels. It replaces only those that have changed or failed, and their unchanged
+// lines lose no packet. It returns the last status of each channel that it has stopped.
+//
+// An error leaves all as it was. That happens if another capture has one of the channels, or
+// if a channel that receives would be left without an open line.
+func (n *Node) Reload(cfgs []Config) (stopped []Status, err error) {
+	stopped, err = n.change(cfgs, (*Channel).differsFrom)
+	if err != nil {
+		return nil, err
 	}
-	return names
-}
-
-// Try finds out whether other channels could replace cs, which go on recording into archive.
-// It opens them with sockets of their own, and returns them closed.
-func (cs Channels) Try(archive *store.Archive, cfgs []Config) (Channels, error) {
-	cfgs = slices.Clone(cfgs)
-	for i := range cfgs {
-		cfg := &cfgs[i]
-		if !slices.Contains(cs.Names(), cfg.Channel) && store.IsCaptured(archive, cfg.Channel) {
-			return nil, fmt.Errorf("%w: channel %s of %s is being captured already", store.ErrLocked, cfg.Channel, archive.Dir())
-		}
-		cfg.RingSize = mcast.MinRingSize
-		cfg.Lines = slices.Clone(cfg.Lines)
-		for j, l := range cfg.Lines {
-			if cs.holdsAddrOf(l) {
-				cfg.Lines[j].Addr = netip.AddrPortFrom(l.Addr.Addr(), 0)
-			}
+	n.hub.SetDelay(cfgs[0].Delay)
+	for _, c := range n.Channels() {
+		for _, remote := range c.cfg.Remotes {
+			remote.Refresh()
 		}
 	}
-	trial, err := Open(cfgs...)
-	Channels(trial).Close()
-	return trial, err
+	return stopped, nil
 }
 
-// holdsAddrOf reports whether a line of cs has the address that l would bind for itself alone.
-func (cs Channels) holdsAddrOf(l Line) bool {
-	hasAddr := func(running Line) bool { return running.Addr == l.Addr }
-	return l.IsUnicast() && slices.ContainsFunc(cs, func(c *Channel) bool { return slices.ContainsFunc(c.cfg.Lines, hasAddr) })
+// Retry is Reload for the running settings. It replaces only the channels that gain one of Config.Inputs.
+func (n *Node) Retry(cfgs []Config) (stopped []Status, err error) {
+	return n.change(cfgs, (*Channel).gainsFrom)
+}
+
+// differsFrom ignores an input that cfg lacks. A file that has become unreadable is no reason to stop using it.
+func (c *Channel) differsFrom(cfg Config) bool {
+	for name, input := range cfg.Inputs {
+		if c.cfg.Inputs[name] != input {
+			return true
+		}
+	}
+	hasFailed := !c.isRunning() && c.err != nil
+	return hasFailed || c.cfg.Settings != cfg.Settings
+}
+
+func (c *Channel) gainsFrom(cfg Config) bool {
+	return c.isRunning() && len(cfg.Inputs) > len(c.cfg.Inputs)
+}
+
+func (n *Node) change(cfgs []Config, needsSuccessor func(*Channel, Config) bool) ([]Status, error) {
+	n.changing.Lock()
+	defer n.changing.Unlock()
+	if n.receiving.Err() != nil {
+		return nil, errors.New("the node is stopping")
+	}
+	var kept Channels
+	var wanted []Config
+	for _, cfg := range cfgs {
+		if c := n.Channels().Named(cfg.Channel); c != nil && !needsSuccessor(c, cfg) {
+			kept = append(kept, c)
+		} else {
+			wanted = append(wanted, cfg)
+		}
+	}
+	replaced := slices.DeleteFunc(slices.Clone(n.Channels()), func(c *Channel) bool { return slices.Contains(kept, c) })
+	added, err := n.open(wanted, len(cfgs) > 1, replaced)
+	if err != nil {
+		return nil, err
+	}
+	defer n.unlockUnused(slices.Concat(added, replaced))
+	if err := n.admit(added); err != nil {
+		n.hub.Remove(added.inboxes())
+		added.Close()
+		return nil, err
+	}
+	n.replace(replaced, added)
+	all := make(Channels, len(cfgs))
+	for i, cfg := range cfgs {
+		all[i] = added.Named(cfg.Channel)
+		if all[i] == nil {
+			all[i] = kept.Named(cfg.Channel)
+		}
+	}
+	n.use(all)
+	return replaced.Status(context.Background())
+}
+
+// admit locks the new names, and refuses a successor that would end a recording, as after a typing error in its interface.
+func (n *Node) admit(added Channels) (err error) {
+	for _, c := range added {
+		switch old := n.Channels().Named(c.Name()); {
+		case old == nil:
+			err = n.archive.LockChannel(c.Name())
+		case old.deafness() == nil && !c.waitsForPortOf(old):
+			err = c.deafness()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// waitsForPortOf reports whether the first line of c needs a unicast port that its predecessor is about to free.
+func (c *Channel) waitsForPortOf(old *Channel) bool {
+	hasPort := func(l Line) bool { return l.Addr.Port() == c.cfg.Lines[0].Addr.Port() }
+	return errors.Is(c.deafness(), syscall.EADDRINUSE) && slices.ContainsFunc(old.cfg.Lines, hasPort)
+}
+
+func (n *Node) unlockUnused(candidates Channels) {
+	for _, name := range candidates.names() {
+		if !slices.Contains(n.Names(), name) {
+			store.UnlockChannel(n.archive, name)
+		}
+	}
+}
+
+// replace stops some channels and then starts others. The inboxes of those buffer the packets meanwhile.
+func (n *Node) replace(replaced, added Channels) {
+	replaced.awaitSlowLines()
+	n.hub.Remove(replaced.inboxes())
+	for _, c := range replaced {
+		c.stop()
+	}
+	for _, c := range replaced {
+		<-c.stopped
+	}
+	for _, c := range added {
+		c.continueWatch(replaced.Named(c.Name()))
+		n.start(c)
+	}
 }
 
 // slowLineWait is how long after a reset a stop waits for a slower line.
 const slowLineWait = 4 * time.Second
 
 // awaitSlowLines delays a stop while the lines of a channel are on both sides of a reset. All channels record meanwhile.
-func (cs Channels) awaitSlowLines(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, slowLineWait)
+func (cs Channels) awaitSlowLines() {
+	ctx, cancel := context.WithTimeout(context.Background(), slowLineWait)
 	defer cancel()
 	isSplit := func(c *Channel) bool {
 		at := moldcast.Instant(c.splitAt.Load())
-		return at != 0 && c.clock.Now().Sub(at) < slowLineWait
+		return at != 0 && c.isRunning() && c.clock.Now().Sub(at) < slowLineWait
 	}
 	for slices.ContainsFunc(cs, isSplit) {
 		if err := mcast.Sleep(ctx, 10*time.Millisecond); err != nil {
@@ -66,25 +154,12 @@ func (cs Channels) awaitSlowLines(ctx context.Context) {
 	}
 }
 
-// AwaitHandOver returns when a Run that ends has closed all lines. It does not wait for the disk.
-func (cs Channels) AwaitHandOver() {
-	for _, c := range cs {
-		<-c.linesClosed
-	}
-}
-
-// Continue lets each channel with unchanged lines continue the watch of its predecessor, so that a silence around
-// the handover counts as no outage. The earlier channels must have stopped, and cs must not run yet.
-func (cs Channels) Continue(earlier Channels) {
-	byWatch := map[string]*Channel{}
-	for _, c := range earlier {
-		byWatch[c.watched()] = c
-	}
-	for _, c := range cs {
-		if old := byWatch[c.watched()]; old != nil && old.final.State != StateFailed {
-			c.started = old.started
-			c.receiver.Arbiter.Continue(c.clock.Now(), old.handover)
-		}
+// continueWatch lets a channel with unchanged lines continue the watch of its predecessor, which may be nil.
+// A silence around the handover then counts as no outage. The predecessor must have stopped, and c must not run yet.
+func (c *Channel) continueWatch(old *Channel) {
+	if old != nil && old.watched() == c.watched() && old.final.State != StateFailed {
+		c.started = old.started
+		c.receiver.Arbiter.Continue(c.clock.Now(), old.handover)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,22 +18,15 @@ import (
 	"github.com/moldtape/moldtape/store/compare"
 )
 
-// ServeRepairs lets other processes of the archive's owner repair what the channels record, until
-// ctx is done; see package remote. The caller holds the locks of the channels.
-func (cs Channels) ServeRepairs(ctx context.Context, archive *store.Archive) {
-	var lastSeal atomic.Int64
-	var serving sync.WaitGroup
-	for _, c := range cs {
-		serving.Go(func() {
-			newHandler := func(awaitTurn func()) any {
-				return &repairing{ctx: ctx, channel: c, archive: archive, lastSeal: &lastSeal, awaitTurn: awaitTurn}
-			}
-			if err := remote.Serve(ctx, archive, c.Name(), newHandler); ctx.Err() == nil {
-				c.log.Warn("the command repair cannot reach this capture until its next start", "err", err)
-			}
-		})
+// ServeRepairs lets other processes of the archive's owner repair what a channel records, until
+// ctx is done or its socket fails; see package remote.
+func (n *Node) ServeRepairs(ctx context.Context, c *Channel) {
+	newHandler := func(awaitTurn func()) any {
+		return &repairing{ctx: ctx, channel: c, archive: n.archive, lastSeal: &n.lastSeal, awaitTurn: awaitTurn}
 	}
-	serving.Wait()
+	if err := remote.Serve(ctx, n.archive, c.Name(), newHandler); ctx.Err() == nil {
+		c.log.Warn("the command repair cannot reach this capture until its next start", "err", err)
+	}
 }
 
 // A repairing is one connection of package remote. Its methods have the form that net/rpc demands.

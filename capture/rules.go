@@ -45,6 +45,7 @@ var rules = []rule{
 	{kind: health.DiskSlow, reason: ReasonStorage, find: check.storage, quiet: warnEvery},
 	{kind: health.NotSealing, reason: ReasonStorage, find: check.storage},
 	{kind: health.InterfaceDown, reason: ReasonLineSilent, ofLine: true, find: atInterface(check.deadInterface), quiet: warnEvery},
+	{kind: health.LineClosed, reason: ReasonLineSilent, ofLine: true, find: atInterface(check.closedLine), quiet: warnEvery},
 	{kind: health.LineSilent, reason: ReasonLineSilent, ofLine: true, find: atInterface(check.silentLine), quiet: warnEvery, diagnose: check.diagnoseLine},
 	{kind: health.NoPackets, reason: ReasonNoPackets, find: check.noPackets, quiet: warnEvery, diagnose: check.diagnoseLines},
 	{kind: health.LineConflict, reason: ReasonLineConflict, ofLine: true, find: check.conflict, quiet: warnEvery},
@@ -107,6 +108,13 @@ func atInterface(find func(check) string) func(check) string {
 func (c check) deadInterface() string {
 	if err := c.health.interfaces[c.cond.line].fault; err != nil {
 		return fmt.Sprintf("%v, so %s receives nothing", err, c.lineName())
+	}
+	return ""
+}
+
+func (c check) closedLine() string {
+	if err := c.inbox.LineErr(c.cond.line); err != nil && c.deadInterface() == "" {
+		return fmt.Sprintf("%s cannot be opened: %v", c.lineName(), err)
 	}
 	return ""
 }
@@ -194,7 +202,8 @@ func (c check) silentLine() string {
 	isBehind := c.lastPacket().Sub(max(own, c.readingSince())) > c.silence()
 	sendsWhileClosed := c.cfg.Calendar.IsSet() && c.isRecent(c.lastPacket(), closedQuiet)
 	isDue := (c.expected || sendsWhileClosed) && !c.cfg.Lines[c.cond.line].Standby
-	isReported := c.lacksPackets() || c.isLineOfSilentUnits(c.cond.line) || c.health.interfaces[c.cond.line].fault != nil
+	cannotReceive := c.health.interfaces[c.cond.line].fault != nil || c.inbox.LineErr(c.cond.line) != nil
+	isReported := c.lacksPackets() || c.isLineOfSilentUnits(c.cond.line) || cannotReceive
 	if !isBehind || !isDue || isReported {
 		return ""
 	}

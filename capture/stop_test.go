@@ -43,7 +43,7 @@ func TestStopStoresWhatTheKernelHasReceived(t *testing.T) {
 	stopped, stop := context.WithCancel(t.Context())
 	stop()
 	for _, ctx := range []context.Context{stopped, t.Context()} {
-		c := must(Open(Config{Channel: "test", Lines: []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:0")}}, EndTimeout: 1}))[0]
+		c := must(open(Config{Channel: "test", Lines: []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:0")}}, EndTimeout: 1}))[0]
 		line := from(t, "127.0.0.1", c.Lines()[0])
 		for q := moldcast.Seq(1); q <= 100; q++ {
 			send(t, line, packet(q, q+1))

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
-	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 )
 
@@ -19,11 +18,10 @@ import (
 const acceptPause = 100 * time.Millisecond
 
 // An Acceptor accepts the TCP connections of a server, whatever its protocol is.
-// Only Allow is optional.
 type Acceptor struct {
 	Listener net.Listener
-	Allow    []netip.Prefix // default admit.DefaultAllow
-	Limit    int            // of connections that are served at one time
+	Access   *Access
+	Limit    int // of connections that are served at one time
 	Log      *slog.Logger
 
 	// Serve gets a goroutine for each connection, and a number that rises with each.
@@ -63,14 +61,16 @@ func (a Acceptor) Run(ctx context.Context) error {
 func (a Acceptor) admit(ctx context.Context, served *errgroup.Group, conn net.Conn, number int) {
 	serve := func() error {
 		a.Serve(ctx, conn, number)
+		a.Access.Leave(conn)
 		conn.Close()
 		return nil
 	}
 	why := NotAllowed
-	if admit.Allowed(a.Allow, AddrOf(conn.RemoteAddr()).Addr()) {
+	if a.Access.Enter(conn) {
 		if served.TryGo(serve) {
 			return
 		}
+		a.Access.Leave(conn)
 		why = Full
 	}
 	a.Refuse(conn, why)

@@ -24,12 +24,12 @@ import (
 // A name means its current take. If several channels hold the name, none answers,
 // because unrelated feeds use the same names.
 type Catalog struct {
-	// Captured lists the channels that this process captures. Set it before use.
-	Captured []string
+	// Channels returns those that are served, or none for all. Captured returns those that this
+	// process captures. A node whose channels change replaces them before use. They must not wait.
+	Channels, Captured func() []string
 
-	archive  *store.Archive
-	channels []string
-	log      *slog.Logger
+	archive *store.Archive
+	log     *slog.Logger
 
 	mu     sync.Mutex
 	warned map[moldcast.Session]bool // the names that several channels hold
@@ -38,7 +38,8 @@ type Catalog struct {
 // NewCatalog returns the catalog of some channels, or of all if none is given.
 func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Catalog {
 	return &Catalog{
-		archive: archive, channels: channels, log: log,
+		Channels: func() []string { return channels }, Captured: func() []string { return nil },
+		archive: archive, log: log,
 		warned: map[moldcast.Session]bool{},
 	}
 }
@@ -189,7 +190,8 @@ func hasName(r store.Ref, name string) bool {
 
 // serves leaves out deleted recordings and those of strangers, so the catalog needs no other rule for them.
 func (c *Catalog) serves(v *store.View) bool {
-	isSelected := len(c.channels) == 0 || slices.ContainsFunc(c.channels, v.InChannel)
+	channels := c.Channels()
+	isSelected := len(channels) == 0 || slices.ContainsFunc(channels, v.InChannel)
 	return isSelected && !v.Activity().IsVoid()
 }
 
@@ -332,5 +334,5 @@ func (r recording) Growing() bool {
 	// A restarted capture opens its session only when a packet arrives. It will
 	// then request what is missing.
 	_, ended := r.Ended()
-	return !ended && slices.ContainsFunc(r.catalog.Captured, r.InChannel) && r.catalog.Current(r.Ref().Channel) == r.View
+	return !ended && slices.ContainsFunc(r.catalog.Captured(), r.InChannel) && r.catalog.Current(r.Ref().Channel) == r.View
 }

@@ -112,11 +112,12 @@ func (m *Meter) describe(c *Client) ClientStatus {
 	m.mu.Lock()
 	now := m.clock.Now()
 	wait := m.admitter.Wait(now, c.Addr)
+	isAllowed := admit.Allowed(m.limits.Allow, c.Addr)
 	m.mu.Unlock()
 	status := ClientStatus{
 		Addr: c.Addr, Server: m.addr, Requests: c.Requests, Answered: c.Answered, Bytes: c.Bytes,
 		Refused: byName[Reason](c.Refused[:]), Last: time.Now().Add(-now.Sub(c.Last)).UTC(),
-		AgainSeconds: wait.Seconds(), Allowed: admit.Allowed(m.allow, c.Addr),
+		AgainSeconds: wait.Seconds(), Allowed: isAllowed,
 	}
 	maps.DeleteFunc(status.Refused, func(_ string, n uint64) bool { return n == 0 })
 	if c.Lowest > 0 {

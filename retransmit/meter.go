@@ -3,6 +3,7 @@ package retransmit
 import (
 	"log/slog"
 	"net/netip"
+	"reflect"
 	"sync"
 	"time"
 
@@ -15,11 +16,11 @@ import (
 // protocol is. It is safe for concurrent use.
 type Meter struct {
 	addr  netip.AddrPort
-	allow []netip.Prefix
 	clock mcast.Clock
 	log   rareLog
 
 	mu       sync.Mutex // never held during I/O or a call of Config.Sessions
+	limits   admit.Config
 	admitter *admit.Admitter
 	census   census
 	stats    Stats
@@ -28,8 +29,18 @@ type Meter struct {
 // NewMeter returns the Meter of the server at addr. The log may be nil.
 func NewMeter(addr netip.AddrPort, limits admit.Config, clock mcast.Clock, log *slog.Logger) *Meter {
 	return &Meter{
-		addr: addr, allow: limits.Allow, clock: clock, log: newRareLog(log, int(Reasons)),
+		addr: addr, limits: limits, clock: clock, log: newRareLog(log, int(Reasons)),
 		admitter: admit.New(limits), census: newCensus(),
+	}
+}
+
+// SetLimits replaces the allowed networks and the rates. Unchanged limits keep their tokens.
+func (m *Meter) SetLimits(limits admit.Config) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !reflect.DeepEqual(limits, m.limits) {
+		m.limits = limits
+		m.admitter = admit.New(limits)
 	}
 }
 

@@ -98,8 +98,7 @@ func (r *reader) run() {
 func (r *reader) serve(l *soup.Login) {
 	s := r.server
 	s.locked(func() { r.info.User = l.Name() })
-	host := AddrOf(r.socket.RemoteAddr()).Addr()
-	if s.cfg.Users.Check(host, recovery.Login{User: l.Name(), Password: l.Password}) != nil {
+	if s.Access.LogIn(r.socket.Conn, recovery.Login{User: l.Name(), Password: l.Password}) != nil {
 		_ = mcast.Sleep(r.ctx, denyAfter)
 		r.end(endUnauthorised)
 		return

@@ -96,6 +96,12 @@ func New(cfg Config) *Server {
 	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores)}
 }
 
+// Review replaces Config.Admit. It never fails, because MoldUDP64 has no logins.
+func (s *Server) Review(limits admit.Config) error {
+	s.SetLimits(limits)
+	return nil
+}
+
 // ShareWork is like StreamServer.ShareWork.
 func (s *Server) ShareWork(other *Server) { s.deferred.disk = other.deferred.disk }
 

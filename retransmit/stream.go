@@ -75,6 +75,8 @@ const stopTime = time.Second
 
 // StreamServer serves recovery streams.
 type StreamServer struct {
+	Access *Access
+
 	cfg    StreamConfig
 	log    rareLog
 	chunks *lru.Cache[chunkKey, *chunk]
@@ -96,7 +98,8 @@ func NewStream(cfg StreamConfig) *StreamServer {
 	cfg.Stall = cmp.Or(cfg.Stall, 15*time.Second)
 	chunks, _ := lru.New[chunkKey, *chunk](int(cfg.Cache / chunkMemory)) // The size is positive.
 	return &StreamServer{
-		cfg: cfg, log: newRareLog(cfg.Log, int(StreamEnds)), chunks: chunks,
+		Access: NewAccess(cfg.Allow, cfg.Users),
+		cfg:    cfg, log: newRareLog(cfg.Log, int(StreamEnds)), chunks: chunks,
 		disk: semaphore.NewWeighted(int64(cfg.Reads)), turns: make(chan struct{}, max(1, runtime.NumCPU()/2)),
 		feeds: map[feedKey]*feed{},
 	}
@@ -134,7 +137,7 @@ func (s *StreamServer) Readers() (list []ReaderInfo) {
 // error. It returns when all connections are closed. Call it once.
 func (s *StreamServer) Run(ctx context.Context) error {
 	return Acceptor{
-		Listener: s.cfg.Listener, Allow: s.cfg.Allow, Limit: s.cfg.Readers, Log: s.log.Logger,
+		Listener: s.cfg.Listener, Access: s.Access, Limit: s.cfg.Readers, Log: s.log.Logger,
 		Serve: s.serve, Refuse: s.refuse,
 	}.Run(ctx)
 }

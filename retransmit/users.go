@@ -33,7 +33,8 @@ var (
 // Users lists who may log in to a server, whatever its protocol is. A nil *Users
 // accepts every login. It is safe for concurrent use.
 type Users struct {
-	list  func() ([]user, error) // is called at each login
+	read  func() ([]user, error) // is called at each login
+	log   *slog.Logger           // for the errors of read
 	clock mcast.Clock
 
 	mu    sync.Mutex
@@ -49,8 +50,8 @@ type user struct {
 
 // NewUsers returns the Users that have these logins.
 func NewUsers(logins ...recovery.Login) *Users {
-	list := func() ([]user, error) { return hashed(logins), nil }
-	return &Users{list: list, clock: mcast.NewClock(), tries: admit.NewBuckets(1/denyAfter.Seconds(), denyBurst)}
+	read := func() ([]user, error) { return hashed(logins), nil }
+	return &Users{read: read, clock: mcast.NewClock(), tries: admit.NewBuckets(1/denyAfter.Seconds(), denyBurst)}
 }
 
 func hashed(logins []recovery.Login) (list []user) {
@@ -76,13 +77,8 @@ func ReadVenueUsers(feed, file string, log *slog.Logger) (*Users, error) {
 // usersInFile checks a file now, and reads it again at each login. While it is wrong, nobody may log in.
 func usersInFile(log *slog.Logger, read func() ([]user, error)) (*Users, error) {
 	u := NewUsers()
-	u.list = func() ([]user, error) {
-		list, err := read()
-		if err != nil {
-			log.Error("a login is refused, because the file of logins is wrong", "err", err)
-		}
-		return list, err
-	}
+	u.read = read
+	u.log = log
 	_, err := read()
 	return u, err
 }
@@ -120,7 +116,12 @@ func (u *Users) Check(host netip.Addr, l recovery.Login) error {
 	if tries.Wait(now) > 0 {
 		return ErrLogin
 	}
-	err := u.match(l)
+	list, err := u.read()
+	if err != nil {
+		u.log.Error("a login is refused, because the file of logins is wrong", "err", err)
+		list = nil
+	}
+	err = match(list, l)
 	if err != nil {
 		tries.Take(now)
 	}
@@ -128,12 +129,8 @@ func (u *Users) Check(host netip.Addr, l recovery.Login) error {
 }
 
 // match compares every password, so the duration of a refusal does not reveal whether the user exists.
-func (u *Users) match(l recovery.Login) error {
-	list, err := u.list()
-	if err != nil {
-		return ErrLogin
-	}
-	err = ErrLogin
+func match(list []user, l recovery.Login) error {
+	err := ErrLogin
 	for _, listed := range list {
 		hash := sha256.Sum256([]byte(listed.salt + l.Password))
 		samePassword := subtle.ConstantTimeCompare(hash[:], listed.hash[:]) == 1

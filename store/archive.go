@@ -26,10 +26,11 @@ const (
 // Archive is an open archive. It is safe for concurrent use.
 type Archive struct {
 	backend Backend
-	local   *directory // the backend, or nil if that is no directory
-	opts    Options
-	writer  *writer // nil unless it was opened with OpenWriter
-	sealer  *sealer // nil like writer
+	local   *directory              // the backend, or nil if that is no directory
+	opts    Options                 // as at the start
+	tuned   atomic.Pointer[Options] // with the changes of Tune
+	writer  *writer                 // nil unless it was opened with OpenWriter
+	sealer  *sealer                 // nil like writer
 
 	tables *lru.Cache[*storedSegment, *segment.Table]
 	blocks *lru.Cache[Block, []moldcast.Piece]
@@ -121,6 +122,7 @@ func newArchive(o Options) *Archive {
 		followed: map[moldcast.Session]Ref{},
 		named:    map[moldcast.Session][]*View{},
 	}
+	a.tuned.Store(&o)
 	// The constructors fail only for sizes below 1.
 	a.tables, _ = lru.NewWithEvict(openTables, func(_ *storedSegment, t *segment.Table) { t.Close() })
 	a.blocks, _ = lru.New[Block, []moldcast.Piece](cachedBlocks)
@@ -131,7 +133,7 @@ func newArchive(o Options) *Archive {
 func (a *Archive) Dir() string { return a.backend.Name() }
 
 // Options returns the options with their defaults.
-func (a *Archive) Options() Options { return a.opts }
+func (a *Archive) Options() Options { return *a.tuned.Load() }
 
 // Backend returns the place of the archive, for the jobs.
 func (a *Archive) Backend() Backend { return a.backend }
@@ -163,7 +165,7 @@ func (a *Archive) Close() error {
 	return a.Err()
 }
 
-// LockChannel reserves a channel for this capture until Close. The error wraps
+// LockChannel reserves a channel for this capture until Close or UnlockChannel. The error wraps
 // ErrLocked if another capture has reserved it.
 // The name must be valid.
 func (a *Archive) LockChannel(channel string) error {
@@ -175,6 +177,11 @@ func (a *Archive) LockChannel(channel string) error {
 		return fmt.Errorf("%w: channel %s of %s is being captured already", err, channel, a.Dir())
 	}
 	return err
+}
+
+// UnlockChannel undoes Archive.LockChannel, if that has succeeded. The archive must be a directory.
+func UnlockChannel(a *Archive, channel string) {
+	a.local.channels.ReleaseOne(disk.RecordingsDir + "/" + channel)
 }
 
 // View returns a recording as it is now. Errors wrap ErrNotFound if the archive

@@ -47,7 +47,7 @@ func ReadCalendars(a *Archive, now time.Time, scope Scope) (Calendars, error) {
 }
 
 func calendarsOf(a *Archive, now time.Time, entries []AuditEntry) Calendars {
-	cs := Calendars{Now: now, Given: a.opts.Hours, Stored: map[string][]hours.Change{}}
+	cs := Calendars{Now: now, Given: a.tuned.Load().Hours, Stored: map[string][]hours.Change{}}
 	for _, e := range entries {
 		if !e.Event.ChangesHours() {
 			continue

@@ -88,3 +88,18 @@ func (o Options) withDefaults() Options {
 	o.BlockSize = cmp.Or(o.BlockSize, DefaultBlockSize)
 	return o
 }
+
+// Tune gives an archive that is open for writing the Hours, Sync, SegmentSize, SegmentTime,
+// MinFree and QueueBytes of o. Only one goroutine may call it.
+func Tune(a *Archive, o Options) {
+	o = o.withDefaults()
+	tuned := a.opts
+	tuned.Hours = o.Hours
+	tuned.Sync = o.Sync
+	tuned.SegmentSize = o.SegmentSize
+	tuned.SegmentTime = o.SegmentTime
+	tuned.MinFree = o.MinFree
+	tuned.QueueBytes = o.QueueBytes
+	a.tuned.Store(&tuned)
+	a.writer.gate.SetLimit(o.QueueBytes)
+}

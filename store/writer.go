@@ -140,7 +140,7 @@ func (w *writer) enqueue(r *Recording) {
 }
 
 func (w *writer) addWaiting(size int64) {
-	if w.gate.Add(size) >= min(writeSize, w.opts.QueueBytes/2) {
+	if w.gate.Add(size) >= min(writeSize, w.archive.tuned.Load().QueueBytes/2) {
 		background.Signal(w.urgent)
 	}
 }

@@ -79,7 +79,7 @@ func (p *writeProgress) describe(h *Health) {
 // disk has room, and a quarter of the write buffer is free.
 func (a *Archive) Room() bool {
 	w := a.writer
-	return w.gate.Refusal() == nil && w.gate.Waiting() <= w.opts.QueueBytes/4*3
+	return w.gate.Refusal() == nil && w.gate.Waiting() <= w.archive.tuned.Load().QueueBytes/4*3
 }
 
 // Err is set when a write or sync of the journal has failed, or when the archive was
@@ -98,7 +98,7 @@ func (a *Archive) Space() *Space {
 	if a.local == nil {
 		return nil
 	}
-	return a.local.disk.Space(uint64(a.opts.MinFree))
+	return a.local.disk.Space(uint64(a.tuned.Load().MinFree))
 }
 
 // CheckRoom returns an error that wraps ErrDiskFull unless the disk has room for files

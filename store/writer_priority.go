@@ -66,5 +66,5 @@ func AwaitRoom(ctx context.Context, a *Archive) error {
 // It is false for a full or failed disk, which makes no room.
 func IsCongested(a *Archive) bool {
 	w := a.writer
-	return w.gate.Waiting() > w.opts.QueueBytes/8*7 && w.gate.Refusal() == nil
+	return w.gate.Waiting() > w.archive.tuned.Load().QueueBytes/8*7 && w.gate.Refusal() == nil
 }

@@ -296,7 +296,7 @@ func (r *Recording) reviseFacts(l *ledger.Ledger) {
 // addNote stores a note. Notes may exceed the write buffer, because holes are
 // recorded exactly when it is full. The caller holds the mutex.
 func (r *Recording) addNote(n ledger.Notes, size int) {
-	if r.writer.gate.Waiting() > r.writer.opts.QueueBytes+DefaultQueueBytes {
+	if r.writer.gate.Waiting() > r.writer.archive.tuned.Load().QueueBytes+DefaultQueueBytes {
 		r.writer.dropped.Add(1)
 		return
 	}

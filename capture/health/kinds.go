@@ -52,6 +52,9 @@ const (
 	Acks          Kind = "acks"               // An acknowledgement could not be sent within the last 10 s.
 	Retention     Kind = "retention"          // The last run of retention has failed.
 	OtherFeed     Kind = "peer_feed"          // Nothing is copied from a peer, because no common group or message shows that it receives our feed.
+	NotInUse      Kind = "not_in_use"         // A request server, a peer or a publisher is not used, because its login, key or interface is missing.
+	NoSchema      Kind = "no_schema"          // The file of the key schema cannot be read or stored.
+	LineClosed    Kind = "line_closed"        // A line cannot be opened, for example because its port is in use.
 	Damaged       Kind = "damaged"            // A file of a recording is damaged or missing.
 	FileFault     Kind = "file_fault"         // A part of a capture file cannot be read.
 	InDoubt       Kind = "in_doubt"           // A recording has a possible restart, or a loss of unknown size.
@@ -106,6 +109,9 @@ var Classes = []Class{
 	{Retention, Warning, 0, "retention fails", "the disk fills until you remove the cause; it is tried again every minute"},
 	{OtherFeed, Warning, time.Second, "a peer may record another feed", "compare the channel in both configurations; if the feed is the same, run `moldtape repair DATE --from tcp://PEER` once"},
 	{FileFault, Warning, 0, "capture file not read in full", "the pages lack that part; name its feed if that is unknown, or else get another copy of the file"},
+	{NotInUse, Warning, 0, "a setting cannot be used", "remove the cause; the node tries again every 2 s"},
+	{NoSchema, Warning, 0, "a schema is not stored", "the messages are recorded, but readers need --schema until you remove the cause"},
+	{LineClosed, Warning, 2 * time.Second, "line LINE cannot be opened", "remove the cause; the node tries again every second"},
 	{Damaged, Warning, 0, "recording damaged", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from BACKUP`"},
 	{InDoubt, Warning, 0, "recording in doubt", "run `moldtape verify RECORDING`, and then `moldtape repair RECORDING --from SOURCE`"},
 	{LineSilent, Warning, 5 * time.Second, "line LINE is silent", "check its interface and its multicast route; if it is meant to be silent, add the option standby"},

@@ -34,6 +34,13 @@ type spread struct {
 	later []Problem
 }
 
+// SetGather changes Gather while l is in use.
+func (l *Log) SetGather(d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.Gather = d
+}
+
 // Note adds changes, which may be none, and writes the lines that are due.
 func (l *Log) Note(now moldcast.Instant, begun, ended []Problem) {
 	l.mu.Lock()

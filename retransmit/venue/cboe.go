@@ -90,7 +90,7 @@ func (c *conn) logInCboe() (recovery.Login, []recovery.Message, error) {
 	if !ok {
 		return recovery.Login{}, nil, errNoLogin
 	}
-	err = c.server.cfg.Users.Check(c.host, m.Login)
+	err = c.server.access.LogIn(c.socket, m.Login)
 	if err == nil && !c.server.cfg.NoLimits {
 		err = c.server.accounts.claim(m.Login, c)
 	}

@@ -52,7 +52,7 @@ func (c *conn) fetchCME() (answer, error) {
 	if err != nil {
 		return answer{}, err
 	}
-	if err := s.cfg.Users.Check(c.host, logon.Login); err != nil {
+	if err := s.access.LogIn(c.socket, logon.Login); err != nil {
 		return answer{}, err
 	}
 	c.respond(recovery.CMEServerMessage{Kind: recovery.CMELogon, Seq: 1, Sent: now(), Schema: s.cfg.Options.Schema})

@@ -25,7 +25,7 @@ func (c *conn) serveGlimpse() error {
 			return err
 		}
 	}
-	if err := c.server.cfg.Users.Check(c.host, recovery.Login{User: login.User, Password: login.Password}); err != nil {
+	if err := c.server.access.LogIn(c.socket, recovery.Login{User: login.User, Password: login.Password}); err != nil {
 		c.send(soup.AppendRejected(nil, soup.NotAuthorised))
 		return err
 	}

@@ -108,7 +108,7 @@ func (n *nyseSession) identify(id string) error {
 	if wellFormed && id == n.sourceID {
 		return nil
 	}
-	if !wellFormed || s.cfg.Users.Check(n.conn.host, login) != nil {
+	if !wellFormed || s.access.LogIn(n.conn.socket, login) != nil {
 		n.rejects++
 		return retransmit.ErrLogin
 	}

@@ -91,6 +91,7 @@ type Server struct {
 	*retransmit.Meter
 
 	cfg      Config
+	access   *retransmit.Access
 	protocol protocol
 	limits   recovery.Limits
 	accounts *accounts
@@ -122,11 +123,18 @@ func newServer(cfg Config, p protocol, limits recovery.Limits) *Server {
 		cfg.Clock = mcast.NewClock()
 	}
 	return &Server{
-		Meter: retransmit.NewMeter(retransmit.AddrOf(cfg.Sockets.TCP.Addr()), cfg.Admit, cfg.Clock, cfg.Log),
-		cfg:   cfg, protocol: p, limits: limits,
+		Meter:  retransmit.NewMeter(retransmit.AddrOf(cfg.Sockets.TCP.Addr()), cfg.Admit, cfg.Clock, cfg.Log),
+		access: retransmit.NewAccess(cfg.Admit.Allow, cfg.Users),
+		cfg:    cfg, protocol: p, limits: limits,
 		accounts: newAccounts(limits, cfg.Clock), offsets: newOffsets(),
 		disk: make(chan struct{}, diskReads), reading: make(chan struct{}, 1),
 	}
+}
+
+// Review replaces Config.Admit; see retransmit.Access.Review.
+func (s *Server) Review(limits admit.Config) error {
+	s.SetLimits(limits)
+	return s.access.Review(limits.Allow)
 }
 
 // KernelDropped counts the UDP requests for which the socket had no room.
@@ -142,7 +150,7 @@ func (s *Server) Run(ctx context.Context) error {
 	s.warnOfRecordings()
 	tasks, running := errgroup.WithContext(ctx)
 	acceptor := retransmit.Acceptor{
-		Listener: s.cfg.Sockets.TCP, Allow: s.cfg.Admit.Allow, Limit: maxConnections, Log: s.cfg.Log,
+		Listener: s.cfg.Sockets.TCP, Access: s.access, Limit: maxConnections, Log: s.cfg.Log,
 		Serve: s.serveConn, Refuse: s.refuseConn,
 	}
 	tasks.Go(func() error { return acceptor.Run(running) })

@@ -27,7 +27,7 @@ func BacklogOf(a *store.Archive) *Backlog {
 // KeepLocal returns Options.KeepLocal while the uploads in the background work, and else 0.
 func KeepLocal(a *store.Archive) time.Duration {
 	if u := uploaderOf(a); u != nil && u.started && u.trouble.Load() == nil {
-		return u.client.opts.KeepLocal
+		return u.client.tuned.Load().KeepLocal
 	}
 	return 0
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -18,8 +19,9 @@ import (
 // A client is the store.Remote of one archive. It reaches each bucket that the archive
 // uses, because its manifests may name earlier ones.
 type client struct {
-	opts     Options
-	uploader *uploader // nil unless opts.URL is set
+	opts     Options                 // as at the start
+	tuned    atomic.Pointer[Options] // for the fields that Tune changes
+	uploader *uploader               // nil unless opts.URL is set
 
 	ctx    context.Context // ends when the archive is closed or interrupted
 	cancel context.CancelFunc
@@ -38,6 +40,7 @@ func newClient(o Options) *client {
 	}
 	c := &client{opts: o, cache: s3.NewCache(o.CacheDir, o.CacheSize, o.Log)}
 	c.opts.Remote = c
+	c.tuned.Store(&o)
 	c.ctx, c.cancel = context.WithCancel(o.Interrupt)
 	if o.URL != "" {
 		c.uploader = &uploader{client: c, announcing: make(chan struct{}, 1)}
@@ -54,7 +57,7 @@ func clientOf(a *store.Archive) *client {
 func (c *client) bucket(url string) (*s3.Bucket, error) {
 	known, ok := c.buckets.Load(url)
 	if !ok {
-		b, err := s3.Open(url, c.cache, s3.Protection{Lock: c.opts.ObjectLock, Encryption: c.opts.Encryption})
+		b, err := s3.Open(url, c.cache, c.protection())
 		if err != nil {
 			return nil, err
 		}
@@ -64,6 +67,32 @@ func (c *client) bucket(url string) (*s3.Bucket, error) {
 		known, _ = c.buckets.LoadOrStore(url, b)
 	}
 	return known.(*s3.Bucket), nil
+}
+
+func (c *client) protection() s3.Protection {
+	o := c.tuned.Load()
+	return s3.Protection{Lock: o.ObjectLock, Encryption: o.Encryption}
+}
+
+// Tune is store.Tune for an archive of OpenWriter. It also applies KeepLocal, ObjectLock,
+// CacheSize and Encryption, which must have passed CheckEncryption.
+func Tune(a *store.Archive, o Options) {
+	store.Tune(a, o.Options)
+	c := clientOf(a)
+	c.tuned.Store(&o)
+	c.cache.Resize(o.CacheSize)
+	for _, b := range c.buckets.Range {
+		_ = b.(*s3.Bucket).Protect(c.protection())
+	}
+}
+
+// Reach returns an error unless this process can list a bucket. It writes nothing.
+func Reach(ctx context.Context, url string) error {
+	b, err := s3.Open(url, nil, s3.Protection{})
+	if err == nil {
+		_, err = b.List(ctx, disk.IdentityFile+"/") // No archive has this folder, so the answer is short.
+	}
+	return err
 }
 
 func (c *client) Target() string { return c.opts.URL }

@@ -279,7 +279,7 @@ func (u *uploader) isDueForRemoval(f store.File) bool {
 }
 
 func (u *uploader) isOld(a *store.Archive, sealed time.Time) bool {
-	keep := u.client.opts.KeepLocal
+	keep := u.client.tuned.Load().KeepLocal
 	return keep != 0 && a.Options().Clock().Sub(sealed) >= keep
 }
 

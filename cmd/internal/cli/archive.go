@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -19,11 +20,15 @@ import (
 
 // storeOptions adds the log, the hours, the cache, the protection of objects and the name of this host to local.
 func (e *env) storeOptions(local store.Options) bucket.Options {
-	o := e.cfg.WithCache(local)
+	return e.storeOptionsOf(e.cfg, local)
+}
+
+func (e *env) storeOptionsOf(c *config.Config, local store.Options) bucket.Options {
+	o := c.WithCache(local)
 	o.Log = e.log
-	o.Hours = e.cfg.Hours
-	o.ObjectLock = e.cfg.ObjectLock
-	o.Encryption = e.cfg.Encryption
+	o.Hours = c.Hours
+	o.ObjectLock = c.ObjectLock
+	o.Encryption = c.Encryption
 	o.Node, _ = os.Hostname() // Without a name, the seals name no node.
 	return o
 }

@@ -12,10 +12,12 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/explain"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 func newCaptureCommand(e *env) command {
@@ -45,30 +47,22 @@ moldtape capture --config node.yaml`,
 func runCapture(ctx context.Context, e *env) error {
 	var archive atomic.Pointer[store.Archive]
 	defer exitIfStalled(e, &archive)()
-	n, err := node.OpenCapture(e.nodeOptions(), func() (*store.Archive, error) {
-		o := e.cfg.StoreOptions()
-		o.Sync -= e.cfg.Delay()
+	n, err := node.OpenCapture(e.nodeOptions(), func(c *config.Config) bucket.Options {
+		o := c.StoreOptions()
+		o.Sync -= c.Delay()
 		o.HostClock = capture.HostClock(e.log)
-		return e.cfg.OpenWriter(e.storeOptions(o))
+		return e.storeOptionsOf(c, o)
 	})
 	if err != nil {
 		return err
 	}
 	archive.Store(n.Archive)
-	if err := e.printReady(n.Ready); err != nil {
+	if err := e.printReady(n.Ready()); err != nil {
 		n.Close()
 		return err
 	}
 	n.Start(ctx, e.hurry)
-	for e.awaitReload("capture", n) {
-		n, err = n.Reload(e.nodeOptions())
-		if err != nil {
-			return err
-		}
-		archive.Store(n.Archive)
-		n.Start(ctx, e.hurry)
-		e.printReloaded(n.Ready)
-	}
+	e.reloadUntilEnd("capture", n)
 	return finishCapture(e, n)
 }
 

@@ -170,7 +170,11 @@ func (e *env) use(cfg *config.Config) {
 	e.cfg = cfg
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(e.cfg.LogLevel)) // The key admits only valid names.
-	e.log, e.flushLog = e.stderr.Logger(e.cfg.LogFormat == "json", level)
+	if isJSON := e.cfg.LogFormat == "json"; e.log == nil {
+		e.log, e.flushLog = e.stderr.Logger(isJSON, level)
+	} else {
+		e.stderr.SetLog(isJSON, level)
+	}
 	e.zone = term.Zone{Location: e.cfg.Zone.Location()}
 	for _, warning := range e.cfg.Warnings {
 		e.log.Warn(warning.String())

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 )
@@ -35,9 +36,9 @@ func newConfigCommand(e *env) command {
 		}, {
 			use:         "check FILE",
 			short:       "Check the configuration file of a capture or a replay.",
-			long:        "It lists the faults with line and column. It does not look for interfaces, hosts or other files.\nWith --json, it prints all settings, including the defaults.",
+			long:        "It lists the faults with line and column. It warns of what this host lacks, such as an interface, a file\nor a free port. Run it as the user of the node. A warning leaves the exit code 0.\nWith --json, it prints all settings, including the defaults.",
 			example:     "moldtape config check node.yaml\nmoldtape config check node.yaml --json",
-			run:         func(_ context.Context, args []string) error { return configCheck(e, args[0]) },
+			run:         func(ctx context.Context, args []string) error { return configCheck(ctx, e, args[0]) },
 			loadsItself: true,
 		}, {
 			use:     "example",
@@ -105,22 +106,28 @@ func configFeeds(e *env) error {
 
 // checkResult is "config check --json".
 type checkResult struct {
-	OK     bool           `json:"ok"`
-	Faults config.Faults  `json:"faults,omitempty"`
-	Config *config.Config `json:"config,omitempty"`
+	OK       bool           `json:"ok"`
+	Faults   config.Faults  `json:"faults,omitempty"`
+	Warnings config.Faults  `json:"warnings,omitempty"`
+	Config   *config.Config `json:"config,omitempty"`
 }
 
-func configCheck(e *env, file string) error {
+func configCheck(ctx context.Context, e *env, file string) error {
 	cfg, err := config.Check(file, e.overrides)
 	var faults config.Faults
 	if errors.As(err, &faults) {
 		printEach(e.stderr, "%v", faults)
 		return cmp.Or[error](e.printResult(checkResult{Faults: faults}, func(io.Writer) {}), &exitError{code: exitUsage})
 	}
-	defer printEach(e.stderr, "%v", cfg.Warnings) // Above a long table, they would scroll away.
-	return e.printResult(checkResult{OK: true, Config: cfg}, func(w io.Writer) {
+	warnings := slices.Concat(cfg.Warnings, node.CheckHost(ctx, cfg))
+	result := "no fault"
+	if len(warnings) > 0 {
+		result = "valid, but " + term.Count(len(warnings), "warning")
+	}
+	defer printEach(e.stderr, "%v", warnings) // Above a long table, they would scroll away.
+	return e.printResult(checkResult{OK: true, Warnings: warnings, Config: cfg}, func(w io.Writer) {
 		printChannels(w, cfg)
-		term.Fprintf(w, "%s: %s, no fault\n", file, term.Count(len(cfg.Channels), "channel"))
+		term.Fprintf(w, "%s: %s, %s\n", file, term.Count(len(cfg.Channels), "channel"), result)
 	})
 }
 

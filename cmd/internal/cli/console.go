@@ -70,11 +70,12 @@ func (f ConsoleFlags) serveConsole(ctx context.Context, e *env, a *store.Archive
 	if len(e.files.unread) > 0 {
 		n.AddFileFault(errUnread(e.files.unread))
 	}
-	n.Ready.Event = "ready"
-	if err := e.printEvent(n.Ready, func(io.Writer) {}); err != nil {
+	ready := n.Ready()
+	ready.Event = "ready"
+	if err := e.printEvent(ready, func(io.Writer) {}); err != nil {
 		return err
 	}
-	e.notef("Open %s in a browser. Ctrl-C stops the console.", consoleURL(n.Ready))
+	e.notef("Open %s in a browser. Ctrl-C stops the console.", consoleURL(ready))
 	n.Start(ctx)
 	return n.Wait()
 }

@@ -19,33 +19,31 @@ func (e *env) reloadOnHangup() {
 // A runningNode is a node of capture or retransmit.
 type runningNode interface {
 	Ended() <-chan struct{}
-	Try(*config.Config) error
+	Ready() node.Ready
+	Reload(*config.Config) error
 	Reject(error)
 }
 
-// awaitReload returns false when the node has ended. It returns true when a SIGHUP has made
-// e.cfg a configuration with which the node can be reloaded.
-func (e *env) awaitReload(command string, n runningNode) bool {
+// reloadUntilEnd reloads a node at each SIGHUP, until it has ended.
+func (e *env) reloadUntilEnd(command string, n runningNode) {
 	for {
 		select {
 		case <-n.Ended():
-			return false
+			return
 		case <-e.hangups:
 		}
 		e.log.Info("SIGHUP: reloading the configuration", "file", e.configFile)
 		cfg, err := e.load(command)
 		if err == nil {
-			err = cfg.CheckReload(e.cfg)
+			err = n.Reload(cfg)
 		}
-		if err == nil {
-			err = n.Try(cfg)
+		if err != nil {
+			n.Reject(err)
+			continue
 		}
-		if err == nil {
-			e.flushLog()
-			e.use(cfg)
-			return true
-		}
-		n.Reject(err)
+		e.flushLog()
+		e.use(cfg)
+		e.printReloaded(n.Ready())
 	}
 }
 

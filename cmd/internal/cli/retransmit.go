@@ -64,18 +64,11 @@ func runServer(ctx context.Context, e *env, a *store.Archive, selection node.Sel
 	if err != nil {
 		return err
 	}
-	if err := e.printReady(n.Ready); err != nil {
+	if err := e.printReady(n.Ready()); err != nil {
 		return err
 	}
 	n.Start(ctx)
-	for e.awaitReload("retransmit", n) {
-		n, err = n.Reload(e.nodeOptions())
-		if err != nil {
-			return err
-		}
-		n.Start(ctx)
-		e.printReloaded(n.Ready)
-	}
+	e.reloadUntilEnd("retransmit", n)
 	if err := n.Wait(); err != nil {
 		return err
 	}
@@ -86,10 +79,10 @@ func runServer(ctx context.Context, e *env, a *store.Archive, selection node.Sel
 		if len(e.cfg.Services()) > 0 {
 			term.Fprintf(w, "Answered %s of %s with %s.\n", term.Comma(totals["answered"]), term.Count(totals["requests"], "request"), term.Count(totals["messages"], "message"))
 		}
-		if n.Ready.Recovery != "" {
+		if n.Ready().Recovery != "" {
 			term.Fprintf(w, "Sent %s in %s.\n", term.Count(totals["recovery_messages"], "message"), term.Count(totals["recovery_connections"], "recovery stream"))
 		}
-		if n.Ready.HTTP != "" {
+		if n.Ready().HTTP != "" {
 			term.Fprintf(w, "Sent %s to %s.\n", term.Count(totals["live_frames"], "frame"), term.Count(totals["live_logins"], "book client"))
 		}
 	})

@@ -10,9 +10,11 @@ import (
 // KeptBooks selects the recordings whose channel has the key books. It also reports whether any channel has it.
 func (c *Config) KeptBooks() (wants func(store.Info) bool, isUsed bool) {
 	channels := slices.Concat(c.Listed, []Channel{c.Defaults})
-	wants = func(i store.Info) bool { return keysOfRecording(c, i).Books }
-	return wants, slices.ContainsFunc(channels, func(channel Channel) bool { return channel.Books })
+	return c.KeepsBooksOf, slices.ContainsFunc(channels, func(channel Channel) bool { return channel.Books })
 }
+
+// KeepsBooksOf reports whether the channel of a recording has the key books.
+func (c *Config) KeepsBooksOf(i store.Info) bool { return keysOfRecording(c, i).Books }
 
 func keysOfRecording(c *Config, i store.Info) *Channel {
 	name := ChannelName(i.BaseChannel())
@@ -22,9 +24,8 @@ func keysOfRecording(c *Config, i store.Info) *Channel {
 	return &c.Defaults
 }
 
-func newOpener(c *Config) *books.Opener {
-	return books.NewOpener(func(v *store.View) (books.Settings, error) {
-		schemas, err := c.SchemasFor(v, func(string) {}) // The books name the schema that they lack.
-		return books.Settings{Schemas: schemas, Depth: keysOfRecording(c, v.Info()).MarketDepth}, err
-	})
+// BookSettings returns the keys schema and market_depth for a recording.
+func (c *Config) BookSettings(v *store.View) (books.Settings, error) {
+	schemas, err := c.SchemasFor(v, func(string) {}) // The books name the schema that they lack.
+	return books.Settings{Schemas: schemas, Depth: keysOfRecording(c, v.Info()).MarketDepth}, err
 }

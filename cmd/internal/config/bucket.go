@@ -57,14 +57,24 @@ func (c *Config) WithCache(local store.Options) bucket.Options {
 	return o
 }
 
-// OpenWriter opens the archive for writing, with its uploads. If the archive is a
-// bucket, the journal needs a local directory. That is the same at each start, so
-// that the next process uploads what this one leaves.
-func (c *Config) OpenWriter(o bucket.Options) (*store.Archive, error) {
+// WriterOptions adds the keys of uploads to o.
+func (c *Config) WriterOptions(o bucket.Options) bucket.Options {
 	o.URL = c.URL
 	o.KeepLocal = c.KeepLocal
 	o.ObjectLock = c.ObjectLock
 	o.Encryption = c.Encryption
+	if c.InBucket() {
+		o.URL = c.bucketAsArchive()
+		o.KeepLocal = cmp.Or(c.KeepLocal, time.Nanosecond)
+	}
+	return o
+}
+
+// OpenWriter opens the archive for writing, with its uploads. If the archive is a
+// bucket, the journal needs a local directory. That is the same at each start, so
+// that the next process uploads what this one leaves.
+func (c *Config) OpenWriter(o bucket.Options) (*store.Archive, error) {
+	o = c.WriterOptions(o)
 	if !c.InBucket() {
 		return bucket.OpenWriter(c.ArchiveName(), o)
 	}
@@ -72,8 +82,6 @@ func (c *Config) OpenWriter(o bucket.Options) (*store.Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.URL = c.bucketAsArchive()
-	o.KeepLocal = cmp.Or(c.KeepLocal, time.Nanosecond)
 	if _, err := os.Stat(dir); err != nil {
 		warnStranded(filepath.Dir(dir), o)
 	}

@@ -105,55 +105,76 @@ func (c *Config) ImportTimestamps(name ChannelName) moldcast.Timestamps {
 // Delay returns capture.Config.Delay.
 func (c *Config) Delay() time.Duration { return capture.DelayFor(len(c.Channels), c.Sync) }
 
-// Capture returns the configuration of each channel. It reads files, and
-// begins to resolve host names. The error is of type Faults.
-func (c *Config) Capture() (configs []capture.Config, err error) {
-	key, err := c.ReadAckKey()
-	if err != nil {
-		return nil, err
-	}
+// Capture returns the configuration of each channel. It reads files, and begins to resolve host names. It leaves
+// out the servers, peers and publishers for which this host lacks a file or an interface. The error is of type Faults.
+func (c *Config) Capture() (configs []capture.Config, omitted Faults, err error) {
 	highestRate := 0
 	for _, channel := range c.Channels {
 		highestRate = max(highestRate, channel.RequestRate)
 	}
-	clock := mcast.NewClock()
-	totalRate := gap.NewLimit(highestRate)
+	c.lasting.renew(highestRate)
+	host := &hostFaults{checker: checker{c}}
 	for i, channel := range c.Channels {
-		cfg := capture.Config{
-			Channel: string(channel.Name), RecordLines: channel.RecordLines, Calendar: channel.calendar(),
-			Lines: channel.Lines, Interface: channel.Interface, RX: c.Backend(), RingSize: int(c.RXRing),
-			UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout, Acks: capture.AckConfig{Key: key}, Delay: c.Delay(),
-		}
-		cfg.Receiver, err = c.receiver(&channel, channelPath(i, ""))
+		cfg, err := c.captureChannel(i, host.usable(i))
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		cfg.Schemas, err = c.ChannelSchemas(i)
-		if err != nil {
-			return nil, err
-		}
-		for _, publisher := range channel.Ack {
-			addr, err := c.remote(publisher)
-			if err != nil {
-				return nil, c.Wrong(channelPath(i, "ack"), err)
-			}
-			cfg.Acks.To = append(cfg.Acks.To, addr)
-		}
-		cfg.Remotes = slices.Clone(cfg.Acks.To)
-		for _, server := range channel.RequestServers {
-			cfg.Remotes = append(cfg.Remotes, c.remotes[server.Addr])
-		}
-		cfg.Receiver.Framing = channel.Framing
-		cfg.Receiver.Timestamps = channel.Timestamps()
-		if t := cfg.Receiver.Timestamps; t.IsHost() && t.Offset != 0 {
-			return nil, c.Wrong(channelPath(i, "timestamp_offset"), errors.New("a capture corrects only the times of a card or a switch; set timestamps, or remove it"))
-		}
+		// A source that is left out counts like one that is down.
+		cfg.Receiver.Arbiter.From = channel.firstWanted()
 		cfg.JoinsWithPeers = channel.Start == "" && len(channel.RequestServers) == 0
-		cfg.Receiver.Clock = clock
-		cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.RequestRate, totalRate)
+		cfg.Settings = c.receivingSettings(&channel)
 		configs = append(configs, cfg)
 	}
-	return configs, nil
+	return configs, host.found, nil
+}
+
+func (c *Config) captureChannel(i int, channel Channel) (_ capture.Config, err error) {
+	cfg := capture.Config{
+		Channel: string(channel.Name), RecordLines: channel.RecordLines, Calendar: channel.calendar(),
+		Lines: channel.Lines, Interface: channel.Interface, RX: c.Backend(), RingSize: int(c.RXRing),
+		UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout, Delay: c.Delay(),
+	}
+	cfg.Receiver, err = c.receiver(&channel, channelPath(i, ""))
+	if err != nil {
+		return cfg, err
+	}
+	for _, publisher := range channel.Ack {
+		addr, err := c.remote(publisher)
+		if err != nil {
+			return cfg, c.Wrong(channelPath(i, "ack"), err)
+		}
+		cfg.Acks.To = append(cfg.Acks.To, addr)
+		cfg.Acks.Key, err = c.ReadAckKey()
+		if err != nil {
+			return cfg, err
+		}
+	}
+	cfg.Remotes = slices.Clone(cfg.Acks.To)
+	for _, server := range channel.RequestServers {
+		cfg.Remotes = append(cfg.Remotes, c.remotes[server.Addr])
+	}
+	cfg.Receiver.Framing = channel.Framing
+	cfg.Receiver.Timestamps = channel.Timestamps()
+	if t := cfg.Receiver.Timestamps; t.IsHost() && t.Offset != 0 {
+		return cfg, c.Wrong(channelPath(i, "timestamp_offset"), errors.New("a capture corrects only the times of a card or a switch; set timestamps, or remove it"))
+	}
+	cfg.Receiver.Clock = c.lasting.clock
+	cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.RequestRate, c.lasting.totalRate)
+	cfg.Inputs = inputsOf(&channel, &cfg)
+	return cfg, nil
+}
+
+// firstWanted returns arbiter.Config.From.
+func (c *Channel) firstWanted() moldcast.Seq {
+	canRecover := len(c.RequestServers)+len(c.Recovery) > 0
+	if c.Start == "beginning" || c.Start == "" && canRecover {
+		return 1
+	}
+	return 0
+}
+
+func (c *Channel) clientFiles() retransmit.ClientFiles {
+	return retransmit.ClientFiles{Login: c.RecoveryLogin, TLS: c.RecoveryTLS, CA: c.RecoveryTLSCA}
 }
 
 // Receiver returns the receiver that Defaults describes, with any further recovery streams. The error is of type Faults.
@@ -163,15 +184,11 @@ func (c *Config) Receiver(peers ...Peer) (receiver.Config, error) {
 
 func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config, err error) {
 	cfg.Arbiter = arbiter.Config{
-		Sessions: channel.Sessions, Heartbeat: channel.HeartbeatInterval,
+		Sessions: channel.Sessions, Heartbeat: channel.HeartbeatInterval, From: channel.firstWanted(),
 		Gap: gap.Config{Timeout: channel.GapTimeout, Threshold: channel.RecoveryThreshold},
 	}
 	if channel.OnLoss == "stall" {
 		cfg.Arbiter.Gap.Timeout = gap.Forever
-	}
-	canRecover := len(channel.RequestServers)+len(channel.Recovery) > 0
-	if channel.Start == "beginning" || channel.Start == "" && canRecover {
-		cfg.Arbiter.From = 1
 	}
 	ofAnswers := channel.answerInterface()
 	for _, s := range channel.RequestServers {
@@ -180,7 +197,7 @@ func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config,
 			return cfg, c.Wrong(prefix+"request_server", err)
 		}
 	}
-	client, err := retransmit.ClientFiles{Login: channel.RecoveryLogin, TLS: channel.RecoveryTLS, CA: channel.RecoveryTLSCA}.Open()
+	client, err := channel.clientFiles().Open()
 	if err != nil {
 		return cfg, c.Wrong(prefix+"recovery", err)
 	}

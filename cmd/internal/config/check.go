@@ -188,38 +188,46 @@ var requestNetworks = map[string][]string{
 	moldcast.DefaultFeed: {"udp"}, recovery.IEX: {"udp", "tcp"}, recovery.Cboe: {"tcp"}, recovery.NYSE: {"tcp"}, recovery.CME: {"tcp"},
 }
 
-// checkListeners finds ports that are used twice, which would stop the node at its start.
-func (c checker) checkListeners() (faults Faults) {
-	type listener struct {
-		network, path string
-		addr          Address
-	}
-	var taken []listener
-	check := func(network, path string, addr Address) listener {
-		_, port, _ := splitAddress(string(addr))
-		for _, other := range taken {
-			if other.network == network && addr.Overlaps(other.addr) {
-				faults = append(faults, c.faultf(path, ": %s already uses port %d", other.path, port))
-			}
-		}
-		return listener{network, path, addr}
-	}
-	add := func(network, path string, addr Address) { taken = append(taken, check(network, path, addr)) }
-	add("tcp", "http", c.HTTP)
+// A listener is an address that a node binds. The address is empty if its key is not set.
+type listener struct {
+	network, path string
+	addr          Address
+}
+
+// listeners returns those of the servers.
+func (c checker) listeners() []listener {
+	all := []listener{{"tcp", "http", c.HTTP}}
 	for _, s := range append([]Services{c.Shared()}, c.ChannelServices()...) {
 		for _, network := range requestNetworks[s.Protocol()] {
-			add(network, s.Path+"retransmit_listen", s.Requests.Address())
+			all = append(all, listener{network, s.Path + "retransmit_listen", s.Requests.Address()})
 		}
-		add("tcp", s.Path+"recovery_listen", s.Streams)
+		all = append(all, listener{"tcp", s.Path + "recovery_listen", s.Streams})
 		for _, port := range s.SnapshotListen {
-			add("tcp", s.Path+"snapshot_listen", port.Service.Address())
+			all = append(all, listener{"tcp", s.Path + "snapshot_listen", port.Service.Address()})
 		}
 	}
-	// Unicast lines may share a port with each other, but not with a server.
+	return all
+}
+
+func (c checker) unicastLines() (all []listener) {
 	for i, channel := range c.Channels {
 		for _, line := range channel.Lines {
 			if line.IsUnicast() {
-				check("udp", channelPath(i, "lines"), Address(line.Addr.String()))
+				all = append(all, listener{"udp", channelPath(i, "lines"), Address(line.Addr.String())})
+			}
+		}
+	}
+	return all
+}
+
+// checkListeners finds ports that are used twice. Unicast lines may share a port with each other, but not with a server.
+func (c checker) checkListeners() (faults Faults) {
+	servers := c.listeners()
+	for i, l := range slices.Concat(servers, c.unicastLines()) {
+		_, port, _ := splitAddress(string(l.addr))
+		for _, other := range servers[:min(i, len(servers))] {
+			if other.network == l.network && l.addr.Overlaps(other.addr) {
+				faults = append(faults, c.faultf(l.path, ": %s already uses port %d", other.path, port))
 			}
 		}
 	}

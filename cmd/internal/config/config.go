@@ -31,7 +31,6 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/receiver/venues"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/feed"
 	"github.com/moldtape/moldtape/moldcast/venue/hours"
@@ -80,6 +79,9 @@ type Config struct {
 	// Opener opens books with the keys schema and market_depth.
 	Opener *books.Opener
 
+	// BookChanges counts the reloads that have changed those keys; see Follow.
+	BookChanges int
+
 	// Warnings name ignored keys, and settings that are valid but may work badly.
 	Warnings []Fault
 
@@ -87,7 +89,7 @@ type Config struct {
 	command string
 	owner   string           // the command that the channels of the file are for: capture or replay
 	places  map[string]place // where each key was set, by its path, such as channels[2].lines
-	venues  venues.Pool      // The channels share their logins.
+	lasting lasting
 
 	ofOtherNode bool // The file has channels, but the command does not run them.
 	logins      []fileLogin

@@ -114,7 +114,7 @@ func TestTheExampleIsValid(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if channels, err := c.Capture(); err != nil || len(channels) != 2 {
+	if channels, _, err := c.Capture(); err != nil || len(channels) != 2 {
 		t.Errorf("%d channels, %v", len(channels), err)
 	}
 }
@@ -233,7 +233,7 @@ func FuzzLoad(f *testing.F) {
 				}
 			}
 		}
-		_, _ = c.Capture()
+		_, _, _ = c.Capture()
 	})
 }
 

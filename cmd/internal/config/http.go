@@ -63,3 +63,10 @@ func (c *Config) HTTPClient(u *url.URL) (header http.Header, trust *tls.Config, 
 	}
 	return request.Header, trust, nil
 }
+
+// IsLoopback reports whether only this host can reach a, as far as that needs no DNS.
+func (a Address) IsLoopback() bool {
+	host, _, _ := splitAddress(string(a))
+	ip, _ := netip.ParseAddr(host)
+	return ip.IsLoopback() || host == "localhost"
+}

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+	"github.com/moldtape/moldtape/replay/books"
 )
 
 // A Fault is one wrong setting.
@@ -69,7 +70,7 @@ type Override struct {
 func New() *Config {
 	c := &Config{owner: "capture", places: map[string]place{}, remotes: map[Unicast]mcast.Remote{}}
 	SetDefaults(c.AllKeys())
-	c.Opener = newOpener(c)
+	c.Opener = books.NewOpener(c.BookSettings)
 	return c
 }
 

@@ -165,11 +165,11 @@ func (c *Config) remote(u Unicast) (mcast.Remote, error) {
 }
 
 func (c *Config) venue(cfg venues.Config) (_ *venues.Server, err error) {
-	c.venues.Dir, err = c.quotaDir()
+	c.lasting.venues.Dir, err = c.quotaDir()
 	if err != nil {
 		return nil, err
 	}
-	return c.venues.Server(cfg)
+	return c.lasting.venues.Server(cfg)
 }
 
 func readLogin(feedName, file string) (recovery.Login, error) {

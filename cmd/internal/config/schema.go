@@ -19,7 +19,7 @@ func (c *Config) Schemas() ([]store.Schema, error) {
 // of the archive. A stored one that is unusable gives only a note, so the messages stay readable.
 func (c *Config) SchemasFor(v *store.View, note func(string)) (schemas []*fields.Schema, err error) {
 	given, err := c.Schemas()
-	if err != nil {
+	if err != nil && c.command != "capture" { // A capture reports the file as a problem, and may have stored it earlier.
 		return nil, err
 	}
 	stored, err := store.Schemas(v)

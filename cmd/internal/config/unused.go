@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"slices"
 	"strings"
 )
@@ -120,18 +119,4 @@ func (c *loader) dropLoneKeys() {
 			f.reset()
 		}
 	})
-}
-
-// fixedKeys cannot change in a reload. The node would lose its sockets, or could not try its archive.
-var fixedKeys = []string{"archive", "bucket", "relay", "rx", "rx_ring"}
-
-// CheckReload returns an error if only a restart can replace the running settings by c.
-func (c *Config) CheckReload(running *Config) error {
-	isChanged := changed(c.Keys(), running.Keys())
-	for _, key := range fixedKeys {
-		if isChanged[key] {
-			return c.Wrong(key, errors.New("a reload cannot change it; restart the node"))
-		}
-	}
-	return nil
 }

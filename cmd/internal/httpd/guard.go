@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -12,8 +13,6 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/time/rate"
-
-	"github.com/moldtape/moldtape/moldcast/transport/admit"
 )
 
 const maxKnownLogins = 64
@@ -56,10 +55,13 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
+	if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok && g.Access().Enter(conn) { // A request for events or books may last all day.
+		defer g.Access().Leave(conn)
+	}
 	remote, _ := netip.ParseAddrPort(r.RemoteAddr) // An invalid address is in no network.
 	client := remote.Addr()
 	host := hostOf(r.Host)
-	isAllowed := admit.Allowed(g.Allow, client)
+	isAllowed := g.Access().Allows(client)
 	needsNoLogin := isAllowed && !g.Security.HasPasswords
 	switch {
 	case !g.isOwnName(host):

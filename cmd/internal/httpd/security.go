@@ -1,12 +1,14 @@
 package httpd
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 
 	toolkit "github.com/prometheus/exporter-toolkit/web"
@@ -25,6 +27,9 @@ type Security struct {
 	// The toolkit reads its file for each request, and a file that is being edited would
 	// admit everybody. So it gets this copy in memory, which never changes.
 	frozen *os.File
+
+	// Digest changes with the file, and with the authorities of client certificates.
+	Digest [sha256.Size]byte
 }
 
 // webConfig has what moldtape needs to know of the file, and keeps the rest as it is.
@@ -46,8 +51,18 @@ func ReadSecurity(name string) (s Security, err error) {
 	if err != nil {
 		return Security{}, faultIn(name, err)
 	}
+	s.Digest = digestOf(name, text)
 	s.frozen, err = freeze(name, text)
 	return s, err
+}
+
+// digestOf returns Security.Digest for the text of a valid file.
+func digestOf(name string, text []byte) [sha256.Size]byte {
+	var file toolkit.Config
+	_ = yaml.Unmarshal(text, &file)
+	file.TLSConfig.SetDirectory(filepath.Dir(name))
+	authorities, _ := os.ReadFile(file.TLSConfig.ClientCAs) // Most files name none.
+	return sha256.Sum256(slices.Concat([]byte(name), text, authorities))
 }
 
 // DemandsTLS reports whether the file can be read and enables TLS. It does not need the private key.

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,8 @@ import (
 	"golang.org/x/net/netutil"
 	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
+
+	"github.com/moldtape/moldtape/retransmit"
 )
 
 // A flood may slow HTTP, but not the recording. So each kind of work has a rate, per second.
@@ -49,7 +52,18 @@ type Port struct {
 	IsLocal        bool // The port is on loopback, and no proxy is known. It shares them with the users of this host.
 
 	refused atomic.Uint64
+	access  *retransmit.Access
+	once    sync.Once
 }
+
+// Access replaces Allow once the port serves. It knows the connections that have a running request.
+func (p *Port) Access() *retransmit.Access {
+	p.once.Do(func() { p.access = retransmit.NewAccess(p.Allow, nil) })
+	return p.access
+}
+
+// connKey is a key of the context of a request. Its value is the net.Conn.
+type connKey struct{}
 
 // Serve serves h with bounded connections, headers, times and rates. When ctx is
 // done, it waits up to half a second for running requests and returns nil.
@@ -63,7 +77,8 @@ func (p *Port) Serve(ctx context.Context, h http.Handler) error {
 		Handler:     http.HandlerFunc(g.serveLoggedIn),
 		ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		ErrorLog: log.New(logWriter(p.Log.Debug), "", 0), DisableGeneralOptionsHandler: true,
-		Protocols: new(http.Protocols),
+		Protocols:   new(http.Protocols),
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 	}
 	s.Protocols.SetHTTP1(true) // With HTTP/2, the limit of connections would not limit the requests.
 

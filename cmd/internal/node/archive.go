@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/replay/books"
-	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
 	"github.com/moldtape/moldtape/store"
@@ -14,53 +14,64 @@ import (
 
 // This file serves the archive of a capture or of retransmit.
 
-// serveArchive binds the servers of the top level, which answer as offered, and then those of each channel.
-func (n *node) serveArchive(shared offer, streamed *retransmit.Catalog) error {
-	if wants, isUsed := n.Config.KeptBooks(); isUsed {
-		n.addTask(func(ctx context.Context) { books.Keep(ctx, n.Config.Opener, n.Archive, wants) })
+// archiveParts returns the servers of the top level, which answer as offered, then those of each channel, and the keeper of books.
+func (n *node) archiveParts(c *config.Config, shared offer, streamed *retransmit.Catalog) ([]part, error) {
+	roles := c.ReceivedGroups()
+	parts, err := n.offerParts(c, roles, shared, streamed)
+	if err != nil {
+		return nil, err
 	}
-	if len(n.Config.Channels) > 0 {
-		n.services.images = newBackgroundImages(books.NewImages(n.Config.Opener, n.Log), &n.problems)
-	}
-	ready, err := n.serveOffer(shared, streamed)
-	if err := n.omit(err); err != nil {
-		return err
-	}
-	n.Ready.Retransmit = ready.Retransmit
-	n.Ready.Snapshot = ready.Snapshot
-	n.Ready.Recovery = ready.Recovery
-	for i, keys := range n.Config.ChannelServices() {
-		ready, err := n.serveChannel(i, keys)
-		if err := n.omit(err); err != nil {
-			return err
+	for i, keys := range c.ChannelServices() {
+		catalog := n.catalogOf(keys.Channel)
+		if len(c.Channels[i].Lines) == 0 { // The file of a replay need not name the feed.
+			keys.Feed = feedOf(catalog, keys.Feed)
 		}
-		n.Ready.Channels = append(n.Ready.Channels, ready)
+		own, err := n.offerParts(c, roles, n.offerOf(keys, catalog, ""), catalog)
+		if err != nil {
+			return nil, fmt.Errorf("channel %s: %w", keys.Channel, err)
+		}
+		parts = append(parts, own...)
 	}
-	for _, task := range n.services.Tasks {
-		n.addServer(task)
+	if _, isUsed := c.KeptBooks(); isUsed {
+		parts = append(parts, part{name: "books", settings: settingsOf(c.BookChanges), open: n.keepBooks})
 	}
+	return append(parts, newJob("follow", "", n.followIfNeeded)), nil
+}
+
+func (n *node) keepBooks(s *Services) error {
+	opener := s.opener
+	wants := func(i store.Info) bool { return n.current.Load().KeepsBooksOf(i) }
+	s.addJob(func(ctx context.Context) { books.Keep(ctx, opener, n.Archive, wants) })
 	return nil
 }
 
-func (n *node) serveChannel(i int, keys config.Services) (ReadyChannel, error) {
-	catalog := n.catalogOf(keys.Channel)
-	if len(n.Config.Channels[i].Lines) == 0 { // The file of a replay need not name the feed.
-		keys.Feed = feedOf(catalog, keys.Feed)
+func (n *node) offerParts(c *config.Config, roles config.Roles, o offer, streamed *retransmit.Catalog) ([]part, error) {
+	if err := c.CheckServices(o.keys, roles); err != nil {
+		return nil, err
 	}
-	o := n.offerOf(keys, catalog, "")
-	var lines []string
-	if isCapture := len(n.channels) > 0; isCapture {
-		lines = n.channels[i].Lines()
-		o.mold.Upstream = n.channels[i : i+1]
-		o.venue.MayBeEmpty = true
-		o.checkPort = anyNumber // A unit that the venue has added must not prevent the next start.
+	parts := o.parts(c)
+	if o.keys.Streams != "" {
+		parts = append(parts, streamPart(c, o.keys, streamed))
 	}
-	ready, err := n.serveOffer(o, catalog)
-	ready.Lines = lines
-	if err != nil {
-		err = fmt.Errorf("channel %s: %w", keys.Channel, err)
+	for i, p := range parts {
+		parts[i].open = func(s *Services) error {
+			defer n.awaitArchive(s)
+			return p.open(s)
+		}
 	}
-	return ready, err
+	return parts, nil
+}
+
+// awaitArchive lets the tasks that s has so far wait until the archive is loaded. Until
+// then, requests and logins wait in their socket, and the channels already receive.
+func (n *node) awaitArchive(s *Services) {
+	for i, run := range s.Tasks {
+		s.Tasks[i] = func(ctx context.Context) error {
+			n.follow()
+			n.follower.WaitLoaded(ctx)
+			return run(ctx)
+		}
+	}
 }
 
 // feedOf returns the feed of a channel's recordings, or the configured one if it has none.
@@ -76,7 +87,9 @@ func feedOf(catalog *retransmit.Catalog, configured string) string {
 // catalogOf returns the catalog of some channels, or of all.
 func (n *node) catalogOf(channels ...string) *retransmit.Catalog {
 	catalog := retransmit.NewCatalog(n.Archive, channels, n.Log)
-	catalog.Captured = n.channels.Names()
+	if n.recorder != nil {
+		catalog.Captured = n.recorder.Names
+	}
 	return catalog
 }
 
@@ -88,33 +101,10 @@ func (n *node) offerOf(keys config.Services, catalog *retransmit.Catalog, sessio
 	if session == "" {
 		o.venue.Older = catalog.Spelled
 	}
+	if n.recorder != nil {
+		o.mold.Upstream = capture.Upstream{Node: n.recorder, Channel: keys.Channel}
+		o.venue.MayBeEmpty = true
+		o.checkPort = anyNumber // A unit that the venue has added must not close the port at the next start.
+	}
 	return o
-}
-
-func (n *node) serveOffer(o offer, streamed *retransmit.Catalog) (ReadyChannel, error) {
-	ready, err := n.services.serve(o)
-	if err != nil || o.keys.Streams == "" {
-		return ready, err
-	}
-	server, err := n.services.listenStreams(o.keys.Streams, streamed)
-	if err != nil {
-		return ready, err
-	}
-	n.streams = append(n.streams, server)
-	server.ShareWork(n.streams[0])
-	n.addServer(server.Run)
-	ready.Recovery = server.Addr().String()
-	return ready, nil
-}
-
-// serveBooks serves the live books of a catalog, if the node has an HTTP port.
-func (n *node) serveBooks(catalog *retransmit.Catalog) {
-	if n.Config.HTTP == "" {
-		return
-	}
-	n.live = live.New(live.Config{Current: catalog.Current, Opener: n.Config.Opener, Images: booksOf(n.services.images), Clients: n.Config.LiveClients, Log: n.Log})
-	n.addServer(func(ctx context.Context) error {
-		n.live.Run(ctx)
-		return nil
-	})
 }

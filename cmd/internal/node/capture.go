@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"os"
 	"runtime/debug"
 	"slices"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,106 +36,172 @@ const (
 // Capture is a node that records.
 type Capture struct {
 	*node
-	openArchive func() (*store.Archive, error)
-	kept        mcast.FDStore // may be nil
-	stopping    atomic.Bool
+	storeOptions func(*config.Config) bucket.Options
+	kept         mcast.FDStore // may be nil
+	stopping     atomic.Bool
 
-	stopWatchdog, abandonServers context.CancelFunc
-
-	tried   []capture.Config // see Try
-	earlier Stopped          // of the nodes that this one has replaced
+	omitted config.Faults // see Config.Capture
+	earlier Stopped       // of the channels that were replaced or removed
 }
 
-// OpenCapture joins the lines, opens the archive and binds the servers. The lines
-// come first, so that packets are buffered while the archive opens.
-func OpenCapture(o Options, openArchive func() (*store.Archive, error)) (*Capture, error) {
-	configs, err := o.Config.Capture()
-	if err != nil {
-		return nil, err
-	}
+// OpenCapture joins the lines, opens the archive and binds the servers. The lines come first, so that packets
+// are buffered while the archive opens. It fails only for wrong settings, for an unusable or locked archive,
+// or if no line opens. Any other fault is a problem in the status, and the node keeps trying.
+func OpenCapture(o Options, storeOptions func(*config.Config) bucket.Options) (*Capture, error) {
 	RaiseProcs(5) // Two interfaces, answers, requests and sealing have threads.
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
-	n := &Capture{node: newNode(o, nil, ifUnresolved), openArchive: openArchive}
-	if o.Reloads || isManaged() {
+	n := &Capture{storeOptions: storeOptions}
+	if isManaged() {
 		n.kept = newFDStore(o.Log)
 	}
-	if err := n.openLines(configs); err != nil {
+	configs, omitted, err := n.channelsOf(o.Config, o.Log)
+	if err != nil {
 		return nil, err
 	}
-	return n, n.open()
+	recorder, err := capture.Open(configs, o.Reloads, o.Log)
+	if err != nil {
+		return nil, err
+	}
+	archive, err := o.Config.OpenWriter(storeOptions(o.Config))
+	if err != nil {
+		recorder.Channels().Close()
+		return nil, err
+	}
+	n.node = newNode(o, archive, n)
+	n.recorder = recorder
+	if err = recorder.Lock(archive); err == nil {
+		n.planned, err = n.plan(o.Config)
+	}
+	if err != nil {
+		n.Close()
+		return nil, err
+	}
+	n.reportOmitted(omitted)
+	n.report(n.openParts(context.Background(), true))
+	return n, nil
 }
 
-func (n *Capture) openLines(configs []capture.Config) (err error) {
+// channelsOf is Config.Capture with the settings of this process.
+func (n *Capture) channelsOf(c *config.Config, log *slog.Logger) ([]capture.Config, config.Faults, error) {
+	configs, omitted, err := c.Capture()
 	for i := range configs {
-		configs[i].Receiver.Log = n.Log
+		configs[i].Receiver.Log = log
 		configs[i].FDStore = n.kept
-		if isManaged() { // The kernel must buffer the packets of a whole restart. A reload is much shorter.
+		if isManaged() { // The kernel must buffer the packets of a whole restart.
 			configs[i].RingSize = cmp.Or(configs[i].RingSize, mcast.KeptRingSize)
 		}
 	}
-	n.channels, err = capture.Open(configs...)
-	return err
+	return configs, omitted, err
 }
 
-// open opens all but the lines. It closes those too after an error.
-func (n *Capture) open() (err error) {
-	n.Archive, err = n.openArchive()
+func (n *Capture) reloadChannels(c *config.Config) error {
+	configs, omitted, err := n.channelsOf(c, n.Log)
 	if err != nil {
-		n.channels.Close()
 		return err
 	}
-	if err := n.prepare(); err != nil {
-		n.Close()
+	stopped, err := n.recorder.Reload(configs)
+	if err != nil {
 		return err
 	}
+	bucket.Tune(n.Archive, c.WriterOptions(n.storeOptions(c)))
+	n.recorder.StoreHours(c.Source)
+	n.earlier = n.earlier.with(stopped)
+	n.reportOmitted(omitted)
 	return nil
 }
 
-// prepare locks the channels, stores their schemas, and adds the tasks.
-func (n *Capture) prepare() error {
-	for _, channel := range n.channels {
-		if err := n.Archive.LockChannel(channel.Name()); err != nil {
-			return err
-		}
+func (n *Capture) retryChannels() {
+	if len(n.omitted) == 0 {
+		return
 	}
-	n.channels.StoreSchemas(n.Archive, n.Log)
-	n.addTask(func(ctx context.Context) { n.channels.ServeRepairs(ctx, n.Archive) })
-	n.addTask(func(ctx context.Context) { n.channels.Heal(ctx, n.Archive, remote.DialerOf(n.Archive), n.User) })
-	n.addTask(n.unloadIdle)
-	return n.serve()
+	configs, omitted, err := n.channelsOf(n.Config, n.Log)
+	var stopped []capture.Status
+	if err == nil {
+		stopped, err = n.recorder.Retry(configs)
+	}
+	if err != nil {
+		omitted = config.Faults{{Text: err.Error()}}
+	}
+	n.earlier = n.earlier.with(stopped)
+	n.reportOmitted(omitted)
 }
 
-// serve binds the servers and adds their tasks. It changes nothing in the archive.
-func (n *Capture) serve() error {
-	c := n.Config
-	all := n.catalogOf()
-	shared, streamed := n.offerOf(c.Shared(), all, ""), all
-	shared.mold.Upstream = n.channels
-	if len(n.channels) == 1 { // A login then needs no session name.
-		streamed = n.catalogOf(n.channels.Names()...)
+func (n *Capture) reportOmitted(omitted config.Faults) {
+	var problems []health.Problem
+	for _, fault := range omitted {
+		if !slices.Contains(n.omitted, fault) {
+			n.Log.Error("a setting cannot be used, but the node records; it is tried again", "err", fault.String())
+		}
+		key := fault.Path[strings.LastIndex(fault.Path, ".")+1:]
+		problems = append(problems, health.Problem{Kind: health.NotInUse, Cause: key, Text: fault.String()})
 	}
-	if err := n.serveArchive(shared, streamed); err != nil {
-		return err
+	if len(omitted) == 0 && len(n.omitted) > 0 {
+		n.Log.Info("all settings of the channels are in use now")
 	}
+	n.omitted = omitted
+	n.problems.setAll("omitted", problems)
+}
+
+// channelJobs uses the addresses of the channels as settings, so a job is replaced together with its channel.
+func (n *Capture) channelJobs() (jobs []part) {
+	channels := n.recorder.Channels()
+	for _, c := range channels {
+		serve := func(ctx context.Context) { n.recorder.ServeRepairs(ctx, c) }
+		jobs = append(jobs, newJob("repairs of "+c.Name(), fmt.Sprintf("%p", c), serve))
+	}
+	heal := func(ctx context.Context) { channels.Heal(ctx, n.Archive, remote.DialerOf(n.Archive), n.User) }
+	jobs = append(jobs, newJob("heal", settingsOf(channels.WithSources()), heal))
+	if slices.ContainsFunc(n.Config.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {
+		acknowledge := func(ctx context.Context) { n.recorder.Acknowledge(ctx, channels) }
+		jobs = append(jobs, newJob("ack", settingsOf(channels), acknowledge))
+	}
+	return jobs
+}
+
+func (n *Capture) plan(c *config.Config) ([]part, error) {
+	all, streamed := n.catalogOf(), n.catalogOf()
+	streamed.Channels = func() []string {
+		if names := n.recorder.Names(); len(names) == 1 { // A login then needs no session name.
+			return names
+		}
+		return nil
+	}
+	servers, err := n.archiveParts(c, n.offerOf(c.Shared(), all, ""), streamed)
+	if err != nil {
+		return nil, err
+	}
+	web := site{pages: httpd.Config{Describe: n.describe, Captures: true}, settings: settingsOf(c.Serve)}
 	if c.Serve {
-		n.serveBooks(all)
+		web.books = n.liveBooksOf(all)
 	}
-	served := httpd.Config{Pprof: c.Pprof, Captures: true}
-	served.Signs = c.EvidenceKey != ""
-	served.Stamps = c.EvidenceTSA != ""
-	rules, hasLimits := c.Retention()
-	if hasLimits {
-		served.Retention = &rules
-	}
+	jobs := []part{n.retentionJob(c), newJob("unload", "", n.unloadIdle)}
+	return slices.Concat(n.schemaParts(c), jobs, servers, n.webParts(c, web)), nil
+}
+
+// retentionJob also runs without limits, to note that earlier ones have ended.
+func (n *Capture) retentionJob(c *config.Config) part {
+	rules, _ := c.Retention()
 	r := capture.Retention{Rules: rules, By: n.User, Log: n.Log, OnWait: func(why error) { n.problems.set("retention", health.LimitsWait, why) }}
 	r.OnResult = func(err error) { n.problems.set("retention run", health.Retention, err) }
-	n.addTask(func(ctx context.Context) { r.Run(ctx, n.Archive) }) // Without limits, it notes that earlier ones have ended.
-	if slices.ContainsFunc(c.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {
-		n.addTask(func(ctx context.Context) { n.channels.Acknowledge(ctx, n.Archive, n.Log) })
+	return newJob("retention", settingsOf(rules), func(ctx context.Context) { r.Run(ctx, n.Archive) })
+}
+
+// schemaParts store the schemas. Each reload replaces these parts, because the files may have changed.
+func (n *Capture) schemaParts(c *config.Config) (parts []part) {
+	for i, channel := range c.Channels {
+		name, venue := string(channel.Name), channel.Framing.Properties().Feed(0).Venue().Name
+		storeSchemas := func(*Services) error {
+			schemas, err := c.ChannelSchemas(i)
+			if err != nil {
+				return err
+			}
+			return store.StoreSchemas(n.Archive, name, venue, schemas)
+		}
+		parts = append(parts, part{channel: name, name: "schema", kind: health.NoSchema, settings: fmt.Sprintf("%p", c), open: storeSchemas})
 	}
-	return n.serveHTTP(n.describe, served)
+	return parts
 }
 
 // unloadIdle frees the recordings of past days, until ctx is done.
@@ -148,7 +218,7 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 	d.Role = httpd.RoleCapture
 	d.Upload = bucket.BacklogOf(n.Archive)
 	d.Clock = n.Archive.Health().Clock
-	d.Captured, err = n.channels.Status(ctx)
+	d.Captured, err = n.recorder.Channels().Status(ctx)
 	return d, err
 }
 
@@ -158,11 +228,12 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 // It feeds the watchdog of systemd until hurry is done. Each channel must
 // first answer from its own loop, so a channel that hangs causes a restart.
 func (n *Capture) Start(ctx, hurry context.Context) {
-	watched, stopWatchdog := context.WithCancel(hurry)
-	n.stopWatchdog = stopWatchdog
-	go feedWatchdog(watched, n.Log, n.channels.Alive)
-	hurry, n.abandonServers = context.WithCancel(watched)
-	n.begin(ctx, func(ctx context.Context) error { return n.run(ctx, hurry) })
+	go feedWatchdog(hurry, n.Log, func(ctx context.Context) error { return n.recorder.Channels().Alive(ctx) })
+	go func() {
+		defer close(n.ended)
+		defer n.closeParts()
+		n.err = n.run(ctx, hurry)
+	}()
 }
 
 func (n *Capture) run(ctx, hurry context.Context) error {
@@ -170,10 +241,24 @@ func (n *Capture) run(ctx, hurry context.Context) error {
 	abandon := make(chan struct{})
 	defer context.AfterFunc(hurry, func() { time.AfterFunc(serverGrace, func() { close(abandon) }) })()
 	serving, stopServing := context.WithCancel(context.Background())
-	ended := n.start(serving, func(err error) { n.Log.Error("a server has stopped; the capture continues", "err", err) })
-	err := n.channels.Run(ctx, n.Archive, n.Config.Source, n.Log)
+	recording, stopRecording := context.WithCancel(ctx)
+	n.recorder.Start(recording)
+	var supervising sync.WaitGroup
+	supervising.Go(func() {
+		n.startParts(serving) // The status does not wait for the disk.
+		n.recorder.StoreHours(n.Config.Source)
+		n.supervise(recording, serving)
+	})
+	err := n.recorder.Wait()
 	n.stopping.Store(true)
+	stopRecording()
 	stopServing()
+	supervising.Wait()
+	ended := make(chan struct{})
+	go func() {
+		n.running.Wait()
+		close(ended)
+	}()
 	select {
 	case <-ended:
 	case <-abandon:
@@ -183,8 +268,8 @@ func (n *Capture) run(ctx, hurry context.Context) error {
 
 // Close closes the lines and the archive. It returns the first failure of the archive.
 func (n *Capture) Close() error {
-	n.services.Close()
-	n.channels.Close()
+	n.closeParts()
+	n.recorder.Channels().Close()
 	failure, err := n.Archive.Err(), n.Archive.Close()
 	if failure != nil {
 		return failure
@@ -213,8 +298,15 @@ type Stopped struct {
 
 // Stopped returns the summary after Wait. It does not use the disk.
 func (n *Capture) Stopped() Stopped {
-	s := Stopped{Event: "stopped", Counters: n.earlier.Counters, Upload: bucket.BacklogOf(n.Archive)}
-	s.Channels, _ = n.channels.Status(context.Background()) // It fails only if the context ends.
+	channels, _ := n.recorder.Channels().Status(context.Background()) // It fails only if the context ends.
+	s := n.earlier.with(channels)
+	s.Upload = bucket.BacklogOf(n.Archive)
+	return s
+}
+
+// with returns the summary after further channels have stopped.
+func (earlier Stopped) with(channels []capture.Status) Stopped {
+	s := Stopped{Event: "stopped", Counters: earlier.Counters, Channels: channels}
 	var sessions []capture.SessionStatus
 	for _, c := range s.Channels {
 		s.Counters.Add(c.Counters)
@@ -229,7 +321,7 @@ func (n *Capture) Stopped() Stopped {
 		s.Recordings = append(s.Recordings, summary)
 		s.NeverRecorded += summary.NeverRecorded
 	}
-	for _, r := range n.earlier.Recordings {
+	for _, r := range earlier.Recordings {
 		if !slices.ContainsFunc(s.Recordings, func(later store.Summary) bool { return later.Ref() == r.Ref() }) {
 			s.Recordings = append(s.Recordings, r)
 			s.NeverRecorded += r.NeverRecorded

@@ -1,13 +1,19 @@
 package node
 
 import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
 	"os"
 	"runtime"
+	"sync/atomic"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast/transport/admit"
@@ -36,6 +42,19 @@ type ReadyChannel struct {
 	Recovery   string   `json:"recovery,omitempty"`
 }
 
+// add enters the addresses of another server.
+func (r *Ready) add(other Ready) {
+	r.Retransmit += other.Retransmit // Only one server has each kind of address.
+	r.Recovery += other.Recovery
+	r.HTTP += other.HTTP
+	r.HTTPS = r.HTTPS || other.HTTPS
+	r.Snapshot = append(r.Snapshot, other.Snapshot...)
+}
+
+func (r *Ready) asChannel(name string) ReadyChannel {
+	return ReadyChannel{Channel: name, Retransmit: r.Retransmit, Snapshot: r.Snapshot, Recovery: r.Recovery}
+}
+
 // RaiseProcs adds processors for threads that wait in system calls. Each of them
 // holds a processor for a while after it blocks, and on few cores a receiver would
 // have to wait for it. A GOMAXPROCS in the environment takes precedence.
@@ -51,37 +70,75 @@ func ListenRequests(keys config.Requests, archive *store.Archive, log *slog.Logg
 	return s.listenMold(netip.MustParseAddrPort("127.0.0.1:0"), retransmit.Config{Sessions: retransmit.NewCatalog(archive, nil, log)})
 }
 
-// listenStreams opens a server of recovery streams on addr.
-func (s *Services) listenStreams(addr config.Address, catalog *retransmit.Catalog) (_ *retransmit.StreamServer, err error) {
+// streamPart returns the server of recovery streams. Its key must be set.
+func streamPart(c *config.Config, keys config.Services, catalog *retransmit.Catalog) part {
+	return part{
+		channel: keys.Channel, name: "recovery_listen", kind: health.NotServing,
+		settings: settingsOf(keys.Streams, c.RecoveryReaders, c.RecoveryUsers, c.RecoveryTLSCert, c.RecoveryTLSKey),
+		open:     func(s *Services) error { return s.openStreams(keys.Streams, catalog) },
+	}
+}
+
+func (s *Services) openStreams(addr config.Address, catalog *retransmit.Catalog) (err error) {
 	c, log := s.config, s.log
 	cfg := retransmit.StreamConfig{Recordings: catalog, Allow: c.Allow, Readers: c.RecoveryReaders, Log: log}
-	cfg.TLS, err = retransmit.ServerTLS(c.RecoveryTLSCert, c.RecoveryTLSKey)
+	cfg.TLS, err = s.renewableTLS()
 	if err != nil {
-		return nil, c.Wrong("recovery_tls_cert", err)
+		return err
 	}
 	if c.RecoveryUsers != "" {
 		cfg.Users, err = retransmit.ReadUsers(c.RecoveryUsers, log)
 		if err != nil {
-			return nil, c.Wrong("recovery_users", err)
-		}
-		if cfg.TLS == nil {
-			log.Warn("passwords of recovery streams are sent in clear text; set recovery_tls_cert to encrypt them")
+			return c.Wrong("recovery_users", err)
 		}
 	}
 	cfg.Listener, err = s.listenTCP(addr)
 	if err != nil {
-		return nil, fmt.Errorf("cannot serve recovery streams on %s: %w", addr, err)
+		return fmt.Errorf("cannot serve recovery streams on %s: %w", addr, err)
 	}
-	return retransmit.NewStream(cfg), nil
+	if cfg.Users != nil && cfg.TLS == nil {
+		log.Warn("passwords of recovery streams are sent in clear text; set recovery_tls_cert to encrypt them")
+	}
+	server := retransmit.NewStream(cfg)
+	s.firstStream = cmp.Or(s.firstStream, server)
+	server.ShareWork(s.firstStream)
+	s.streams = append(s.streams, server)
+	s.Tasks = append(s.Tasks, server.Run)
+	s.updates = append(s.updates, func(c *config.Config) error { return server.Access.Review(c.Allow) })
+	s.ready.Recovery = server.Addr().String()
+	return nil
+}
+
+// renewableTLS returns the TLS settings of recovery streams, or nil. Each update reads the
+// certificate again. If that fails, the earlier one stays in use.
+func (s *Services) renewableTLS() (*tls.Config, error) {
+	var current atomic.Pointer[tls.Config]
+	read := func(c *config.Config) error {
+		renewed, err := retransmit.ServerTLS(c.RecoveryTLSCert, c.RecoveryTLSKey)
+		if err != nil {
+			return c.Wrong("recovery_tls_cert", err)
+		}
+		current.Store(renewed)
+		return nil
+	}
+	if err := read(s.config); current.Load() == nil {
+		return nil, err
+	}
+	s.updates = append(s.updates, read)
+	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return current.Load(), nil }}, nil
 }
 
 // ListenHTTP opens the port of --http, and enters it in ready.
 func (s *Services) ListenHTTP(ready *Ready) (*httpd.Port, error) {
-	c, log := s.config, s.log
-	security, err := httpd.ReadSecurity(c.HTTPConfig)
+	security, err := httpd.ReadSecurity(s.config.HTTPConfig)
 	if err != nil {
-		return nil, c.Wrong("http_config", err)
+		return nil, s.config.Wrong("http_config", err)
 	}
+	return s.listenHTTP(security, ready)
+}
+
+func (s *Services) listenHTTP(security httpd.Security, ready *Ready) (*httpd.Port, error) {
+	c, log := s.config, s.log
 	l, err := s.listenTCP(c.HTTP)
 	if err != nil {
 		return nil, fmt.Errorf("cannot serve HTTP on %s: %w", c.HTTP, err)
@@ -107,4 +164,24 @@ func (s *Services) ListenHTTP(ready *Ready) (*httpd.Port, error) {
 	ready.HTTP = l.Addr().String()
 	ready.HTTPS = security.HasTLS
 	return port, nil
+}
+
+// CheckHost is Config.CheckHost with the protection of the HTTP port.
+func CheckHost(ctx context.Context, c *config.Config) config.Faults {
+	var ofHTTP error
+	switch security, err := httpd.ReadSecurity(c.HTTPConfig); {
+	case err != nil:
+		ofHTTP = c.Wrong("http_config", err)
+	case security.Warning() != "":
+		ofHTTP = c.Wrong("http_config", errors.New(security.Warning()))
+	case mayBeExposed(c, security):
+		ofHTTP = c.Wrong("http", config.ErrExposed)
+	}
+	faults, _ := ofHTTP.(config.Faults)
+	return append(c.CheckHost(ctx), faults...)
+}
+
+// mayBeExposed reports whether listenHTTP may fail with config.ErrExposed.
+func mayBeExposed(c *config.Config, security httpd.Security) bool {
+	return c.HTTP != "" && !c.HTTP.IsLoopback() && c.Allow == nil && !security.HasPasswords
 }

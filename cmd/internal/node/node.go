@@ -6,17 +6,21 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 )
+
+// retryEvery is the pause before a node tries again what it could not open.
+const retryEvery = 2 * time.Second
 
 // Options are what a node needs from its command.
 type Options struct {
@@ -28,40 +32,149 @@ type Options struct {
 	LogDropped func() uint64 // counts the log lines that were lost
 }
 
+// A role is what the two kinds of node differ in.
+type role interface {
+	// plan returns the parts of a configuration. It changes nothing. An error means that the configuration is wrong.
+	plan(c *config.Config) ([]part, error)
+
+	// reloadChannels applies a configuration to all but the parts. An error leaves all as it was.
+	reloadChannels(c *config.Config) error
+
+	// retryChannels gives the channels what the host has lacked so far.
+	retryChannels()
+
+	// channelJobs returns the parts that depend on the running channels.
+	channelJobs() []part
+}
+
 // node is what both kinds of node have. Its sockets open first, and its tasks start later.
-// It has one configuration; a reload replaces it by another node.
+// From then on, only the goroutine of supervise changes it. Tasks must use current instead of Config.
 type node struct {
 	Options
 	Archive *store.Archive
-	Ready   Ready
 
-	services *Services
-	channels capture.Channels // empty if the node only serves
+	role     role
+	recorder *capture.Node // nil if the node only serves
 	follower *retransmit.Follower
-	streams  retransmit.StreamServers
-	live     *live.Server // may be nil
-	tasks    []func(context.Context) error
-
-	mayOmit  func(error) bool // reports whether the node runs without a server that cannot be opened
+	isNeeded chan struct{} // is closed when a server needs the follower
+	follow   func()        // closes it once
+	shared   *shared
 	problems problems
+	current  atomic.Pointer[config.Config]
 
-	stop  context.CancelFunc
-	ended chan struct{} // is closed when err is set
-	err   error
+	planned, wanted []part // The latter include the jobs of the channels.
+	open            atomic.Pointer[[]*openPart]
+	faults          map[string]error // of the last adjust
+	running         sync.WaitGroup   // the parts
+
+	reloads chan reload
+	ended   chan struct{} // is closed when err is set
+	err     error
 }
 
-func newNode(o Options, archive *store.Archive, mayOmit func(error) bool) *node {
-	return &node{Options: o, Archive: archive, services: newServices(o.Config, o.Log), mayOmit: mayOmit, ended: make(chan struct{})}
+type reload struct {
+	config *config.Config
+	result chan error
 }
 
-// begin calls run in the background.
-func (n *node) begin(ctx context.Context, run func(context.Context) error) {
-	ctx, n.stop = context.WithCancel(ctx)
-	go func() {
-		defer close(n.ended)
-		defer n.services.Close()
-		n.err = run(ctx)
-	}()
+func newNode(o Options, archive *store.Archive, r role) *node {
+	n := &node{Options: o, Archive: archive, role: r, reloads: make(chan reload), ended: make(chan struct{})}
+	n.follower = retransmit.NewFollower(archive, o.Log)
+	n.isNeeded = make(chan struct{})
+	n.follow = sync.OnceFunc(func() { close(n.isNeeded) })
+	n.current.Store(o.Config)
+	n.open.Store(new([]*openPart))
+	n.shared = newShared(nil)
+	n.renewBooks()
+	return n
+}
+
+// renewBooks forgets all order books. The parts that use them have Config.BookChanges among their settings.
+func (n *node) renewBooks() {
+	n.shared.opener = books.NewOpener(func(v *store.View) (books.Settings, error) { return n.current.Load().BookSettings(v) })
+	images := books.NewImages(n.shared.opener, n.Log)
+	n.shared.images = images
+	if len(n.Config.Channels) > 0 {
+		n.shared.images = newBackgroundImages(images, &n.problems)
+	}
+}
+
+// openParts makes the open parts match the planned ones; see adjust.
+func (n *node) openParts(ctx context.Context, isReload bool) map[string]error {
+	n.wanted = append(n.role.channelJobs(), n.planned...)
+	return n.adjust(ctx, isReload)
+}
+
+// followIfNeeded spares a node without servers the loading of its archive.
+func (n *node) followIfNeeded(ctx context.Context) {
+	select {
+	case <-n.isNeeded:
+		n.follower.Run(ctx)
+	case <-ctx.Done():
+	}
+}
+
+// supervise runs the parts, applies reloads and repeats what has failed, until ctx is done.
+// The parts continue until serving is done.
+func (n *node) supervise(ctx, serving context.Context) {
+	for {
+		n.startParts(serving)
+		select {
+		case <-ctx.Done():
+			return
+		case r := <-n.reloads:
+			r.result <- n.reload(ctx, r.config)
+		case <-time.After(retryEvery):
+			n.role.retryChannels()
+			n.report(n.openParts(ctx, false))
+		}
+	}
+}
+
+// Reload applies another configuration to a node that has started. Channels and servers that have not changed keep
+// running, but close the clients that have lost their access. What is new and cannot open is a problem, as at a start.
+//
+// An error leaves all as it was. It means that c is wrong, or would replace a channel
+// or a server that works by one that cannot open.
+func (n *node) Reload(c *config.Config) error {
+	r := reload{c, make(chan error, 1)}
+	select {
+	case n.reloads <- r:
+		return <-r.result
+	case <-n.ended:
+		return errors.New("the node has stopped")
+	}
+}
+
+func (n *node) reload(ctx context.Context, c *config.Config) error {
+	if err := c.Follow(n.Config); err != nil {
+		return err
+	}
+	planned, err := n.role.plan(c)
+	if err != nil {
+		return err
+	}
+	if err := n.try(ctx, c, planned); err != nil {
+		return err
+	}
+	if err := n.role.reloadChannels(c); err != nil {
+		return err
+	}
+	if c.BookChanges != n.Config.BookChanges {
+		n.renewBooks()
+	}
+	n.Config = c
+	n.current.Store(c)
+	n.planned = planned
+	n.report(n.openParts(ctx, true))
+	n.problems.set("reload", health.Reload, nil)
+	return nil
+}
+
+// Reject reports that a reload has failed. The status shows it until one succeeds.
+func (n *node) Reject(err error) {
+	n.problems.set("reload", health.Reload, err)
+	n.Log.Error("the reload has failed, so the earlier configuration stays in use", "err", err)
 }
 
 // Ended is closed when the node has stopped.
@@ -73,95 +186,34 @@ func (n *node) Wait() error {
 	return n.err
 }
 
-// omit returns nil if the node can run without the server that has this error.
-func (n *node) omit(err error) error {
-	if err == nil || !n.mayOmit(err) {
-		return err
+// Ready returns the addresses that are open now. It must not be called during Reload.
+func (n *node) Ready() (ready Ready) {
+	ofChannel := map[string]*Ready{"": &ready}
+	channels := n.current.Load().Channels
+	for _, c := range channels {
+		ofChannel[string(c.Name)] = new(Ready)
 	}
-	n.Log.Error("a server does not start, but the node does; correct the cause, and reload", "err", err)
-	n.problems.set(err.Error(), health.NotServing, err)
-	return nil
-}
-
-// These are the values of node.mayOmit.
-func never(error) bool            { return false }
-func always(error) bool           { return true }
-func ifUnresolved(err error) bool { return errors.As(err, new(*net.DNSError)) }
-
-// start runs the tasks until ctx is done. It reports their errors to failed, and
-// closes the returned channel when all have ended.
-func (n *node) start(ctx context.Context, failed func(error)) <-chan struct{} {
-	var running sync.WaitGroup
-	for _, task := range n.tasks {
-		running.Go(func() {
-			if err := task(ctx); err != nil {
-				failed(err)
-			}
-		})
+	for _, p := range n.parts() {
+		ofChannel[p.channel].add(p.ready)
 	}
-	ended := make(chan struct{})
-	go func() {
-		running.Wait()
-		close(ended)
-	}()
-	return ended
-}
-
-// addTask adds a task that cannot fail.
-func (n *node) addTask(run func(context.Context)) {
-	n.tasks = append(n.tasks, func(ctx context.Context) error {
-		run(ctx)
-		return nil
-	})
-}
-
-// addServer adds a task that waits until the archive is loaded. Until then,
-// requests and logins wait in their socket, and the channels already receive.
-func (n *node) addServer(run func(context.Context) error) {
-	if n.follower == nil {
-		n.follower = retransmit.NewFollower(n.Archive, n.Log)
-		n.addTask(n.follower.Run)
-	}
-	n.tasks = append(n.tasks, func(ctx context.Context) error {
-		n.follower.WaitLoaded(ctx)
-		return run(ctx)
-	})
-}
-
-// serveHTTP serves the node, if --http is set. The function describe returns
-// the role and the channels.
-func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error), cfg httpd.Config) error {
-	if n.Config.HTTP == "" {
-		return nil
-	}
-	port, err := n.services.ListenHTTP(&n.Ready)
-	if err != nil {
-		return n.omit(err)
-	}
-	cfg.Port = port
-	cfg.Archive = n.Archive
-	cfg.Zone = n.Config.Zone.Location()
-	cfg.Schemas = n.Config.SchemasFor
-	cfg.Opener = n.Config.Opener
-	cfg.Version = n.Version
-	cfg.LogDropped = n.LogDropped
-	cfg.Describe = func(ctx context.Context) (httpd.Document, error) {
-		d, err := describe(ctx)
-		d.Problems = n.problems.list()
-		d.Requests, d.Streams = n.services.Servers.Report(), n.streams.Report()
-		if n.live != nil {
-			d.Live = new(n.live.Stats())
+	for _, c := range channels {
+		channel := ofChannel[string(c.Name)].asChannel(string(c.Name))
+		if n.recorder != nil {
+			channel.Lines = n.recorder.Channels().Named(channel.Channel).Lines()
 		}
-		return d, err
+		ready.Channels = append(ready.Channels, channel)
 	}
-	if n.live != nil {
-		cfg.Live = n.live
-		port.Clients = n.Config.LiveClients
-	}
-	n.addTask(func(ctx context.Context) {
-		if err := port.Serve(ctx, httpd.Handler(ctx, cfg)); err != nil {
-			n.Log.Error("the HTTP server has stopped; the node continues", "err", err)
+	return ready
+}
+
+// servers returns those of all open parts. The last one may be nil.
+func (n *node) servers() (requests retransmit.Servers, streams retransmit.StreamServers, ofBooks *live.Server) {
+	for _, p := range n.parts() {
+		requests = append(requests, p.Servers...)
+		streams = append(streams, p.streams...)
+		if p.live != nil {
+			ofBooks = p.live
 		}
-	})
-	return nil
+	}
+	return requests, streams, ofBooks
 }

@@ -16,13 +16,16 @@ func (p *problems) set(subject string, kind health.Kind, err error) {
 	if err == nil {
 		p.bySubject.Delete(subject)
 	} else {
-		p.bySubject.Store(subject, health.Problem{Kind: kind, Text: err.Error()})
+		p.setAll(subject, []health.Problem{{Kind: kind, Text: err.Error()}})
 	}
 }
 
+// setAll replaces the problems of a subject.
+func (p *problems) setAll(subject string, all []health.Problem) { p.bySubject.Store(subject, all) }
+
 func (p *problems) list() (all []health.Problem) {
-	for _, problem := range p.bySubject.Range {
-		all = append(all, problem.(health.Problem))
+	for _, some := range p.bySubject.Range {
+		all = append(all, some.([]health.Problem)...)
 	}
 	slices.SortFunc(all, func(a, b health.Problem) int { return cmp.Compare(a.Text, b.Text) })
 	return all

@@ -3,8 +3,8 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"os"
 	"slices"
 
 	"github.com/moldtape/moldtape/capture/health"
@@ -35,20 +35,51 @@ func usagef(format string, args ...any) error {
 }
 
 // OpenServer loads the archive and binds the servers. With the key relay, it needs no archive.
-func OpenServer(o Options, archive *store.Archive, selection Selection) (*Server, error) {
-	n := &Server{newNode(o, archive, never), selection}
-	return n, n.serve()
+// With a configuration file, it needs only one server that opens, and keeps trying the others.
+func OpenServer(o Options, archive *store.Archive, selection Selection) (_ *Server, err error) {
+	n := &Server{selection: selection}
+	n.node = newNode(o, archive, n)
+	n.planned, err = n.plan(o.Config)
+	if err != nil {
+		return nil, err
+	}
+	faults := n.openParts(context.Background(), true)
+	mayOmit := o.Reloads && slices.ContainsFunc(n.parts(), (*openPart).isServer)
+	for _, p := range n.wanted {
+		if err := faults[p.id()]; err != nil && !mayOmit {
+			n.closeParts()
+			return nil, err
+		}
+	}
+	n.report(faults)
+	if archive != nil {
+		n.logServing()
+	}
+	return n, nil
 }
 
-func (n *Server) serve() error {
-	if n.Config.Relay != "" {
-		return n.serveRelay()
+func (n *Server) logServing() {
+	log := n.Log
+	if addr := n.Ready().Retransmit; addr != "" {
+		log = log.With("protocol", cmp.Or(n.selection.Feed, moldcast.DefaultFeed), "listen", addr)
+	}
+	log.Info("serving", "archive", n.Archive.Dir(), "recordings", len(n.catalogOf(n.selection.Channels...).Views()))
+}
+
+// A Server records no channels.
+func (n *Server) reloadChannels(*config.Config) error { return nil }
+func (n *Server) retryChannels()                      {}
+func (n *Server) channelJobs() []part                 { return nil }
+
+func (n *Server) plan(c *config.Config) ([]part, error) {
+	if c.Relay != "" {
+		return n.planRelay(c)
 	}
 	if err := n.Archive.Follow(); err != nil {
-		return err
+		return nil, err
 	}
 	s := n.selection
-	keys, catalog := n.Config.Shared(), n.catalogOf(s.Channels...)
+	keys, catalog := c.Shared(), n.catalogOf(s.Channels...)
 	keys.Feed = cmp.Or(s.Feed, keys.Feed)
 	shared := n.offerOf(keys, catalog, s.Session)
 	for _, name := range s.Channels {
@@ -58,24 +89,20 @@ func (n *Server) serve() error {
 		}
 	}
 	if err := n.checkSelection(keys, catalog); err != nil {
-		return err
+		return nil, err
 	}
-	if err := n.serveArchive(shared, catalog); err != nil {
-		return err
+	parts, err := n.archiveParts(c, shared, catalog)
+	if err != nil {
+		return nil, err
 	}
 	if keys.HasAny() {
 		catalog.WarnOfSharedNames()
 	}
-	n.serveBooks(catalog)
 	describe := func(context.Context) (httpd.Document, error) {
 		return httpd.Document{Role: httpd.RoleRetransmit, Served: catalog.Report(), Error: n.follower.Problem()}, nil
 	}
-	log := n.Log
-	if n.Ready.Retransmit != "" {
-		log = log.With("protocol", keys.Feed, "listen", n.Ready.Retransmit)
-	}
-	log.Info("serving", "archive", n.Archive.Dir(), "recordings", len(catalog.Views()))
-	return n.serveHTTP(describe, httpd.Config{Channels: s.Channels})
+	web := site{pages: httpd.Config{Describe: describe, Channels: s.Channels}, books: n.liveBooksOf(catalog)}
+	return append(parts, n.webParts(c, web)...), nil
 }
 
 // checkSelection compares the flags with each other and with the archive.
@@ -107,59 +134,58 @@ func (n *Server) checkSelection(keys config.Services, catalog *retransmit.Catalo
 	return nil
 }
 
-// serveRelay passes on the live books of another node.
-func (n *Server) serveRelay() error {
-	address, err := live.ParseUpstream(n.Config.Relay)
+// planRelay passes on the live books of another node.
+func (n *Server) planRelay(c *config.Config) ([]part, error) {
+	address, err := live.ParseUpstream(c.Relay)
 	if err != nil {
-		return n.Config.Wrong("relay", err)
+		return nil, c.Wrong("relay", err)
 	}
 	upstream := &live.Upstream{URL: address}
-	upstream.Header, upstream.TLS, err = n.Config.HTTPClient(address)
+	upstream.Header, upstream.TLS, err = c.HTTPClient(address)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	n.live = live.New(live.Config{Upstream: upstream, Clients: n.Config.LiveClients, Log: n.Log})
-	n.addTask(func(ctx context.Context) {
-		go n.live.TryUpstream(ctx) // A silent upstream must not delay a stop.
-		n.live.Run(ctx)
-	})
-	describe := func(context.Context) (httpd.Document, error) {
+	trusted, _ := os.ReadFile(c.HTTPCA) // HTTPClient has checked the file, if there is one.
+	web := site{settings: settingsOf(upstream.Header, string(trusted))}
+	web.books = func(s *Services) {
+		s.live = live.New(live.Config{Upstream: upstream, Clients: c.LiveClients, Log: s.log})
+		s.addJob(func(ctx context.Context) {
+			go s.live.TryUpstream(ctx) // A silent upstream must not delay a stop.
+			s.live.Run(ctx)
+		})
+	}
+	web.pages.Describe = func(context.Context) (httpd.Document, error) {
 		return httpd.Document{Role: httpd.RoleRetransmit, Relay: upstream.String()}, nil
 	}
-	return n.serveHTTP(describe, httpd.Config{})
+	return n.webParts(c, web), nil
 }
 
 // AddFileFault shows a fault of the files from which the archive was imported. The recordings alone may look sound.
 func (n *Server) AddFileFault(fault error) { n.problems.set(fault.Error(), health.FileFault, fault) }
 
-// Start serves until ctx is done or a server fails.
-func (n *Server) Start(ctx context.Context) { n.begin(ctx, n.run) }
-
-func (n *Server) run(ctx context.Context) error {
-	serving, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	ended := n.start(serving, fail)
-	<-serving.Done() // A reload may have left no server.
-	<-ended
-	if err := context.Cause(serving); !errors.Is(err, context.Cause(ctx)) {
-		return err
-	}
-	return nil
+// Start serves until ctx is done.
+func (n *Server) Start(ctx context.Context) {
+	go func() {
+		defer close(n.ended)
+		n.supervise(ctx, ctx)
+		n.running.Wait()
+	}()
 }
 
 // Counters returns the totals of the servers by their names in JSON.
 func (n *Server) Counters() map[string]uint64 {
-	totals := n.services.Servers.Stats().Totals()
-	for _, s := range n.services.Servers {
+	requests, streams, ofBooks := n.servers()
+	totals := requests.Stats().Totals()
+	for _, s := range requests {
 		totals["kernel_dropped"] += s.KernelDropped()
 	}
-	for _, s := range n.streams {
+	for _, s := range streams {
 		for name, total := range s.Stats().Totals() {
 			totals["recovery_"+name] += total
 		}
 	}
-	if n.live != nil {
-		for name, total := range measure.Totals(n.live.Stats()) {
+	if ofBooks != nil {
+		for name, total := range measure.Totals(ofBooks.Stats()) {
 			totals["live_"+name] = total
 		}
 	}

@@ -1,7 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -10,46 +12,72 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/moldtape/moldtape/capture/health"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/transport/admit"
 	"github.com/moldtape/moldtape/moldcast/transport/mcast"
 	"github.com/moldtape/moldtape/moldcast/venue/recovery"
 	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/venue"
 )
 
-// Services are the servers of one process, for any number of channels. The commands capture, retransmit,
-// replay and conformance differ only in what they offer. The sockets are open until Close.
+// Services are servers that start and stop together: all of a replay, or one part of a node. The commands capture,
+// retransmit, replay and conformance differ only in what they offer. The sockets are open until Close.
 type Services struct {
 	sockets
+	*shared
 	Servers retransmit.Servers
 	Tasks   []func(context.Context) error
 
+	// updates apply the settings that can change while a server runs, such as who may use it.
+	updates []func(*config.Config) error
+
 	config *config.Config
 	log    *slog.Logger
-	images venue.Images
-	rounds *venue.Rounds
+	ready  Ready
 	tap    tap
-	send   mcast.SendConfig // lacks the group and the interface
-	roles  config.Roles
-	molds  []*retransmit.Server
+	send   mcast.SendConfig  // lacks the group and the interface
+	roles  config.Roles      // only for the method serve
 	imaged []venue.Recording // those whose books were served at the start
+
+	streams retransmit.StreamServers
+	live    *live.Server // may be nil
 }
 
+// shared is what all servers of a process share, so that their limits do not grow with the channels.
+type shared struct {
+	opener *books.Opener // only of a node
+	images venue.Images
+	rounds *venue.Rounds
+
+	// These are for ShareWork. They may have stopped.
+	firstMold   *retransmit.Server
+	firstStream *retransmit.StreamServer
+}
+
+func newShared(images venue.Images) *shared {
+	return &shared{images: images, rounds: venue.NewRounds()}
+}
+
+func (sh *shared) newServices(c *config.Config, log *slog.Logger, names *resolver) *Services {
+	return &Services{sockets: sockets{resolver: names}, shared: sh, config: c, log: log, tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}}
+}
+
+// newServices returns the only Services of a process.
 func newServices(c *config.Config, log *slog.Logger) *Services {
-	return &Services{
-		sockets: sockets{hosts: map[string]error{"": nil}},
-		config:  c, log: log, images: books.NewImages(c.Opener, log), rounds: venue.NewRounds(),
-		tap: noTap{}, send: mcast.SendConfig{TTL: c.TTL, Log: log}, roles: c.ReceivedGroups(),
-	}
+	s := newShared(books.NewImages(c.Opener, log)).newServices(c, log, newResolver(context.Background()))
+	s.roles = c.ReceivedGroups()
+	return s
 }
 
 // An offer is what the servers of one channel serve.
 type offer struct {
 	keys config.Services
 
-	// These name the source of the messages. The method serve adds the sockets and the settings.
+	// These name the source of the messages. The method complete adds the settings.
 	mold  retransmit.Config
 	venue venue.Config
 
@@ -58,11 +86,55 @@ type offer struct {
 }
 
 // serve binds the servers of one channel, and returns their addresses.
-func (s *Services) serve(o offer) (ready ReadyChannel, err error) {
-	ready.Channel = o.keys.Channel
+func (s *Services) serve(o offer) (ReadyChannel, error) {
 	if err := s.config.CheckServices(o.keys, s.roles); err != nil {
-		return ready, err
+		return ReadyChannel{}, err
 	}
+	s.ready = Ready{}
+	for _, p := range o.parts(s.config) {
+		if err := p.open(s); err != nil {
+			return ReadyChannel{}, err
+		}
+	}
+	return s.ready.asChannel(o.keys.Channel), nil
+}
+
+// parts returns the servers of requests and snapshots. The keys must have passed Config.CheckServices.
+func (o offer) parts(c *config.Config) (parts []part) {
+	keys, options := o.keys, o.keys.Requests.Options()
+	add := func(name string, open func(*Services, offer) error, settings ...any) {
+		p := part{channel: keys.Channel, name: name, kind: health.NotServing, settings: settingsOf(keys.Feed, settings)}
+		p.open = func(s *Services) error { return open(s, s.complete(o)) }
+		parts = append(parts, p)
+	}
+	var sending, refreshing string
+	if len(options.Answers) > 0 || keys.SnapshotGroup.Snapshots.IsValid() {
+		sending = settingsOf(keys.Interface, *cmp.Or(c.TTL, new(-1)))
+	}
+	if o.sendsRefreshes() {
+		refreshing = settingsOf(keys.SnapshotGroup, c.BookChanges)
+	} else if keys.SnapshotGroup.Snapshots.IsValid() {
+		add("snapshot_group", (*Services).openLoop, keys.SnapshotGroup, options.String(), sending, c.BookChanges)
+	}
+	if keys.Requests != "" {
+		add("retransmit_listen", (*Services).openRequests, keys.Requests, sending, refreshing, c.MTU, c.VenueLimits)
+	}
+	ofUnit := map[uint8]int{} // A port keeps its name if that of another unit is removed.
+	for _, port := range keys.SnapshotListen {
+		ofUnit[port.Unit]++
+		name := fmt.Sprintf("snapshot_listen %d of unit %d", ofUnit[port.Unit], port.Unit)
+		open := func(s *Services, o offer) error { return s.openSnapshots(o, port) }
+		add(name, open, port, options.LoginFile, c.MTU, c.VenueLimits, c.BookChanges)
+	}
+	return parts
+}
+
+// sendsRefreshes reports whether the request server sends the snapshots.
+func (o offer) sendsRefreshes() bool {
+	return o.keys.SnapshotGroup.Snapshots.IsValid() && recovery.SnapshotServiceOf(o.keys.Feed) == recovery.SnapshotRefresh
+}
+
+func (s *Services) complete(o offer) offer {
 	o.venue.Feed = o.keys.Feed
 	o.venue.Options = o.keys.Requests.Options()
 	o.venue.Images = s.images
@@ -70,34 +142,29 @@ func (s *Services) serve(o offer) (ready ReadyChannel, err error) {
 	o.venue.Admit = s.config.Admission()
 	o.venue.MTU = s.config.MTU
 	o.venue.Log = s.log
-	if err := readUsers(&o.venue, o.keys.Requests); err != nil {
-		return ready, s.config.Wrong(o.keys.Path+"retransmit_listen", err)
-	}
-	refresh, err := s.openGroups(o)
-	if err != nil {
-		return ready, err
-	}
-	if o.keys.Requests != "" {
-		server, err := s.listenRequests(o, refresh)
-		if err != nil {
-			return ready, fmt.Errorf("cannot answer requests on %s: %w", o.keys.Requests.Address(), err)
-		}
-		ready.Retransmit = s.add(server)
-	}
-	for _, port := range o.keys.SnapshotListen {
-		server, err := s.listenSnapshots(o, port)
-		if err != nil {
-			return ready, err
-		}
-		ready.Snapshot = append(ready.Snapshot, s.add(server))
-	}
-	return ready, nil
+	return o
 }
 
-// Run runs the tasks until ctx is done, closes the sockets, and returns the first error.
+// addJob adds a task that cannot fail.
+func (s *Services) addJob(run func(context.Context)) {
+	s.Tasks = append(s.Tasks, func(ctx context.Context) error {
+		run(ctx)
+		return nil
+	})
+}
+
+// update runs all updates, even if one fails.
+func (s *Services) update(c *config.Config) (err error) {
+	for _, update := range s.updates {
+		err = errors.Join(err, update(c))
+	}
+	return err
+}
+
+// Run runs the tasks until ctx is done or one fails. It closes the sockets, and returns the first error.
 func (s *Services) Run(ctx context.Context) error {
 	defer s.Close()
-	var tasks errgroup.Group
+	tasks, ctx := errgroup.WithContext(ctx)
 	for _, task := range s.Tasks {
 		tasks.Go(func() error { return task(ctx) })
 	}
@@ -115,12 +182,14 @@ type server interface {
 	Stats() retransmit.Stats
 	Clients(n int) (list []retransmit.ClientStatus, forgotten uint64)
 	KernelDropped() uint64
+	Review(admit.Config) error
 	Run(context.Context) error
 }
 
 func (s *Services) add(x server) (addr string) {
 	s.Servers = append(s.Servers, x)
 	s.Tasks = append(s.Tasks, x.Run)
+	s.updates = append(s.updates, func(c *config.Config) error { return x.Review(c.Admission()) })
 	return x.Addr().String()
 }
 
@@ -146,6 +215,27 @@ func (s *Services) dial(o offer, group netip.AddrPort) (mcast.Socket, error) {
 	}
 	s.open = append(s.open, socket)
 	return socket, nil
+}
+
+func (s *Services) openRequests(o offer) error {
+	if err := readUsers(&o.venue, o.keys.Requests); err != nil {
+		return s.config.Wrong(o.keys.Path+"retransmit_listen", err)
+	}
+	var refresh mcast.Socket
+	if group := o.keys.SnapshotGroup.Snapshots; o.sendsRefreshes() {
+		socket, err := s.dial(o, group)
+		if err != nil {
+			return err
+		}
+		s.imaged = append(s.imaged, o.venue.Recordings()...)
+		refresh = s.tap.Socket(socket, group)
+	}
+	server, err := s.listenRequests(o, refresh)
+	if err != nil {
+		return fmt.Errorf("cannot answer requests on %s: %w", o.keys.Requests.Address(), err)
+	}
+	s.ready.Retransmit = s.add(server)
+	return nil
 }
 
 func (s *Services) listenRequests(o offer, refresh mcast.Socket) (server, error) {
@@ -187,12 +277,12 @@ func (s *Services) listenMold(addr netip.AddrPort, cfg retransmit.Config) (*retr
 	cfg.MTU = s.config.MTU
 	cfg.Log = s.log
 	server := retransmit.New(cfg)
-	s.molds = append(s.molds, server)
-	server.ShareWork(s.molds[0])
+	s.firstMold = cmp.Or(s.firstMold, server)
+	server.ShareWork(s.firstMold)
 	return server, nil
 }
 
-func (s *Services) listenSnapshots(o offer, port config.SnapshotPort) (server, error) {
+func (s *Services) openSnapshots(o offer, port config.SnapshotPort) error {
 	cfg := o.venue
 	cfg.Recordings = func() []venue.Recording {
 		return slices.DeleteFunc(slices.Clone(o.venue.Recordings()), func(r venue.Recording) bool {
@@ -202,21 +292,26 @@ func (s *Services) listenSnapshots(o offer, port config.SnapshotPort) (server, e
 			return isConverted || isOtherUnit
 		})
 	}
+	logins := port.Service
+	if logins.Options().LoginFile == "" {
+		logins = o.keys.Requests
+	}
 	served := cfg.Recordings()
 	err := o.checkPort(port, served)
 	if err == nil {
-		err = readUsers(&cfg, port.Service)
+		err = readUsers(&cfg, logins)
 	}
 	if err != nil {
-		return nil, s.config.Wrong(o.keys.Path+"snapshot_listen", err)
+		return s.config.Wrong(o.keys.Path+"snapshot_listen", err)
 	}
 	s.imaged = append(s.imaged, served...)
 	l, err := s.listenTCP(port.Service.Address())
 	if err != nil {
-		return nil, fmt.Errorf("cannot serve snapshots on %s: %w", port.Service.Address(), err)
+		return fmt.Errorf("cannot serve snapshots on %s: %w", port.Service.Address(), err)
 	}
 	cfg.Sockets.TCP = s.tap.Listener(l)
-	return venue.NewSnapshots(cfg), nil
+	s.ready.Snapshot = append(s.ready.Snapshot, s.add(venue.NewSnapshots(cfg)))
+	return nil
 }
 
 // atMostOne is an offer.checkPort.
@@ -230,27 +325,22 @@ func atMostOne(_ config.SnapshotPort, served []venue.Recording) error {
 // anyNumber is an offer.checkPort. The port then serves the first recording, unless a login names another.
 func anyNumber(config.SnapshotPort, []venue.Recording) error { return nil }
 
-// openGroups opens the snapshot groups. It adds a loop itself, but returns the socket on which
-// a request server sends its refreshes. That is nil if there is none.
-func (s *Services) openGroups(o offer) (refresh mcast.Socket, err error) {
+func (s *Services) openLoop(o offer) error {
 	groups := o.keys.SnapshotGroup
 	socket, err := s.dial(o, groups.Snapshots)
-	if socket == nil {
-		return nil, err
+	if err != nil {
+		return err
 	}
 	s.imaged = append(s.imaged, o.venue.Recordings()...)
-	if recovery.SnapshotServiceOf(o.keys.Feed) == recovery.SnapshotRefresh {
-		return s.tap.Socket(socket, groups.Snapshots), nil
-	}
 	loop := &venue.Loop{Recordings: o.venue.Recordings, Images: forLoops(s.images), Rounds: s.rounds, Snapshots: socket, Log: s.log}
 	if number := o.venue.Options.Channel; number != nil {
 		loop.Channel = *number
 	}
 	loop.Orders, err = s.dial(o, groups.Orders)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	loop.Definitions, err = s.dial(o, groups.Definitions)
 	s.Tasks = append(s.Tasks, loop.Run)
-	return nil, err
+	return err
 }

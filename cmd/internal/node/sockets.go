@@ -15,11 +15,28 @@ import (
 // lookupLimit is how long the name of a local address may delay a start.
 const lookupLimit = 2 * time.Second
 
+// A resolver looks up each name only once, so that a failure of the DNS delays many servers no longer than one.
+type resolver struct {
+	ctx     context.Context
+	results map[string]error
+}
+
+func newResolver(ctx context.Context) *resolver { return &resolver{ctx, map[string]error{"": nil}} }
+
+func (r *resolver) lookUp(host string) error {
+	if _, isKnown := r.results[host]; !isKnown {
+		ctx, cancel := context.WithTimeout(r.ctx, lookupLimit)
+		defer cancel()
+		_, r.results[host] = net.DefaultResolver.LookupIPAddr(ctx, host)
+	}
+	return r.results[host]
+}
+
 // sockets opens and owns those of the servers.
 type sockets struct {
-	open  []io.Closer
-	named []config.Address
-	hosts map[string]error // the result of each lookup
+	open     []io.Closer
+	named    []config.Address
+	resolver *resolver
 
 	// held is set in the trial of a reload. The running node has these addresses, and will free them.
 	held []config.Address
@@ -35,16 +52,11 @@ func (s *sockets) Close() {
 // bindable returns the address to bind. The error wraps a *net.DNSError.
 func (s *sockets) bindable(addr config.Address) (config.Address, error) {
 	host, port, _ := net.SplitHostPort(string(addr)) // The configuration has checked it.
-	if _, isKnown := s.hosts[host]; !isKnown {
-		ctx, cancel := context.WithTimeout(context.Background(), lookupLimit)
-		defer cancel()
-		_, s.hosts[host] = net.DefaultResolver.LookupIPAddr(ctx, host)
-	}
 	s.named = append(s.named, addr)
 	if slices.ContainsFunc(s.held, addr.Overlaps) {
 		port = "0"
 	}
-	return config.Address(net.JoinHostPort(host, port)), s.hosts[host]
+	return config.Address(net.JoinHostPort(host, port)), s.resolver.lookUp(host)
 }
 
 // bindableIPv4 is bindable for a request server.

@@ -66,8 +66,8 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Cont
 	}
 }
 
-// fdStore implements mcast.FDStore. It holds the sockets for a reload, and passes each change
-// to the file descriptor store of the unit, which holds them for a restart.
+// fdStore implements mcast.FDStore. It passes each change to the file descriptor
+// store of the unit, which holds the sockets for a restart.
 type fdStore struct {
 	log *slog.Logger
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lmittmann/tint"
@@ -17,12 +18,45 @@ import (
 // than three times in a minute, the rest becomes one line with a count at the end
 // of that minute. The function flush writes the pending counts at once.
 func (q *Stderr) Logger(json bool, level slog.Level) (log *slog.Logger, flush func()) {
-	q.notice.Store(slog.New(newHandler(q.out, json, level)))
+	q.SetLog(json, level)
 	all := &repeats{minutes: map[string]*minute{}}
-	return slog.New(repeatFilter{Handler: newHandler(q, json, level), repeats: all}), all.flush
+	either := eitherFormat{&q.isJSON, newHandler(q, false, &q.level), newHandler(q, true, &q.level)}
+	return slog.New(repeatFilter{Handler: either, repeats: all}), all.flush
 }
 
-func newHandler(w io.Writer, json bool, level slog.Level) slog.Handler {
+// SetLog changes the format and the level of all loggers of q, also of those that are in use.
+func (q *Stderr) SetLog(json bool, level slog.Level) {
+	q.notice.Store(slog.New(newHandler(q.out, json, level)))
+	q.isJSON.Store(json)
+	q.level.Set(level)
+}
+
+// eitherFormat is a slog.Handler whose format can change.
+type eitherFormat struct {
+	isJSON     *atomic.Bool
+	text, json slog.Handler
+}
+
+func (h eitherFormat) Enabled(ctx context.Context, level slog.Level) bool {
+	return h.text.Enabled(ctx, level)
+}
+
+func (h eitherFormat) Handle(ctx context.Context, r slog.Record) error {
+	if h.isJSON.Load() {
+		return h.json.Handle(ctx, r)
+	}
+	return h.text.Handle(ctx, r)
+}
+
+func (h eitherFormat) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return eitherFormat{h.isJSON, h.text.WithAttrs(slices.Clone(attrs)), h.json.WithAttrs(attrs)}
+}
+
+func (h eitherFormat) WithGroup(name string) slog.Handler {
+	return eitherFormat{h.isJSON, h.text.WithGroup(name), h.json.WithGroup(name)}
+}
+
+func newHandler(w io.Writer, json bool, level slog.Leveler) slog.Handler {
 	switch {
 	case json:
 		return slog.NewJSONHandler(PlainJSON(w), &slog.HandlerOptions{Level: level, ReplaceAttr: inSeconds})

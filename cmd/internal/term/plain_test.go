@@ -39,7 +39,7 @@ func TestAnyTextStaysInItsLine(t *testing.T) {
 		if row := takeLine(); strings.Count(row, "  ") != 1 {
 			t.Fatalf("the row seems to have more columns: %q", row)
 		}
-		for _, h := range []slog.Handler{newHandler(w, true, 0), tint.NewTextHandler(w, &tint.Options{ReplaceAttr: forTerminal})} {
+		for _, h := range []slog.Handler{newHandler(w, true, slog.LevelInfo), tint.NewTextHandler(w, &tint.Options{ReplaceAttr: forTerminal})} {
 			slog.New(h).With("file", text).Info(text, "err", errors.New(text), "list", []string{text})
 			takeLine()
 		}

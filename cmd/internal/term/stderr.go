@@ -26,6 +26,8 @@ type Stderr struct {
 	writes  chan queuedWrite
 	dropped atomic.Uint64
 	notice  atomic.Pointer[slog.Logger] // writes directly to out
+	level   slog.LevelVar
+	isJSON  atomic.Bool
 }
 
 type queuedWrite struct {

@@ -23,6 +23,7 @@ var errUnsent = errors.New("the request was not sent")
 // A link sends the requests of one login to one server. All channels and units share it.
 // It connects only when it has a request, because a venue may count logins.
 type link struct {
+	settings  string // is equal for a link that can take the place of this one
 	addr      mcast.Remote
 	readLogin func() (recovery.Login, error)
 	gate      *gate

@@ -14,8 +14,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"net"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -80,7 +82,21 @@ type Pool struct {
 	Dial   func(context.Context, mcast.Remote) (net.Conn, error)
 	Listen func(mcast.ListenConfig) (mcast.Socket, error)
 
-	links []*link
+	logins  map[*link]recovery.Login // the links of this pool, with the login that was read for it
+	earlier []*link                  // see Next
+}
+
+// Next returns the pool of a new configuration. Its servers share the unchanged links of p that are in use,
+// because a venue may allow only one connection for a login. A refused login gets a new link, and so one more try.
+func (p *Pool) Next() Pool {
+	next := Pool{Dir: p.Dir, Dial: p.Dial, Listen: p.Listen}
+	for _, l := range append(slices.Collect(maps.Keys(p.logins)), p.earlier...) {
+		isRefused, _ := l.trouble.report()
+		if l.sources.Load() > 0 && !isRefused && !slices.Contains(next.earlier, l) {
+			next.earlier = append(next.earlier, l)
+		}
+	}
+	return next
 }
 
 // Server is a receiver.Venue.
@@ -111,13 +127,19 @@ func (p *Pool) Server(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s.link = p.linkOf(s, login)
-	if s.link.login != login || s.link.gate.current().Limits != s.limits() {
+	if p.logins[s.link] != login || s.link.gate.current().Limits != s.limits() {
 		return nil, fmt.Errorf("%v: this login is also named with another password or quota=; use the same everywhere", cfg.Addr)
 	}
 	return s, nil
 }
 
+// Link returns a comparable value that is equal for servers that share their connection.
+func (s *Server) Link() any { return s.link }
+
 func (p *Pool) ensureDefaults() {
+	if p.logins == nil {
+		p.logins = map[*link]recovery.Login{}
+	}
 	if p.Dial == nil {
 		p.Dial = func(ctx context.Context, addr mcast.Remote) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp4", addr.String())
@@ -133,7 +155,7 @@ func (p *Pool) linkOf(s *Server, login recovery.Login) *link {
 	// NYSE's source ID works like a password, so the name of the file does not show it.
 	sum := sha256.Sum256([]byte(login.SubID + ":" + login.User))
 	g := &gate{path: filepath.Join(p.Dir, fmt.Sprintf("%s-%x", s.cfg.Feed, sum[:8])), account: quota.Account{Limits: s.limits()}}
-	for _, l := range p.links {
+	for l := range p.logins {
 		if l.gate.path != g.path {
 			continue
 		}
@@ -143,7 +165,11 @@ func (p *Pool) linkOf(s *Server, login recovery.Login) *link {
 		g = l.gate
 	}
 	l := &link{addr: s.cfg.Addr, login: login, readLogin: s.cfg.Login, gate: g, dial: p.Dial, logIn: s.protocol.logIn, turn: make(chan struct{}, 1)}
-	p.links = append(p.links, l)
+	l.settings = fmt.Sprintln(g.path, s.cfg.Addr, s.cfg.Options.LoginFile, g.current().Limits)
+	if i := slices.IndexFunc(p.earlier, func(old *link) bool { return old.settings == l.settings }); i >= 0 {
+		l = p.earlier[i]
+	}
+	p.logins[l] = login
 	return l
 }
 

@@ -31,7 +31,7 @@ type Hub struct {
 }
 
 // OpenInboxes is Hub.Open for a caller that needs every line. Its errors also
-// include those of LineInfo.Err. Nothing stays open after an error.
+// include those of Inbox.LineErr. Nothing stays open after an error.
 func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 	inboxes, err := (&Hub{Backend: backend}).Open(channels, nil)
 	for _, l := range linesOf(inboxes) {
@@ -57,7 +57,7 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 // In both cases, each datagram reaches exactly one inbox.
 //
 // Only wrong settings are an error, which wraps ErrSameLine, ErrNoRing or ErrAddress,
-// or is that of ListenConfig.Check. For the faults of the host, see LineInfo.Err.
+// or is that of ListenConfig.Check. For the faults of the host, see Inbox.LineErr.
 func (h *Hub) Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

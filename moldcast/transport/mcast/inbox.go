@@ -76,9 +76,6 @@ type LineInfo struct {
 
 	// SharedDropped is KernelDropped of that first line. This line has lost at most as many.
 	SharedDropped uint64
-
-	// Err says why the line is not open yet. It wraps ErrNoRing, or is an error of Listen.
-	Err error
 }
 
 // NewInbox returns an inbox without sockets. With those of mcasttest it works in a
@@ -238,7 +235,6 @@ func (in *Inbox) Line(number int) (info LineInfo) {
 			info.Addr = state.addr
 			info.Interface = l.config.Interface
 			info.Backend = state.backend
-			info.Err = state.err
 			l.count(&info.RXCounters)
 			info.SharedDropped = info.KernelDropped
 			if state.shared != state.own { // Otherwise one system call is enough.
@@ -247,6 +243,16 @@ func (in *Inbox) Line(number int) (info LineInfo) {
 		}
 	}
 	return info
+}
+
+// LineErr says why a line is not open yet. It is nil, wraps ErrNoRing, or is an error of Listen.
+func (in *Inbox) LineErr(number int) error {
+	for _, l := range in.lines {
+		if l.number == number {
+			return l.state.Load().err
+		}
+	}
+	return nil
 }
 
 // Close closes the sockets. A shared socket or ring closes with its last inbox.

@@ -129,7 +129,7 @@ func (l *Lock) close() {
 // Locks are released together. They are safe for concurrent use.
 type Locks struct {
 	mu   sync.Mutex
-	held []*Lock
+	held map[string]*Lock
 }
 
 // Claim is Dir.Claim for a lock that lasts until Release.
@@ -140,8 +140,19 @@ func (s *Locks) Claim(d Dir, name string) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held = append(s.held, l)
+	if s.held == nil {
+		s.held = map[string]*Lock{}
+	}
+	s.held[name] = l
 	return nil
+}
+
+// ReleaseOne ends the lock of a name, if it is held.
+func (s *Locks) ReleaseOne(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.held[name].Release()
+	delete(s.held, name)
 }
 
 // Release ends all locks.

@@ -19,7 +19,7 @@ var (
 // A Gate bounds the bytes that wait in memory for the journal, and knows why nothing is
 // accepted. It is safe for concurrent use.
 type Gate struct {
-	limit int64
+	limit atomic.Int64
 	waits bool // Admit waits for room
 	clock func() time.Time
 
@@ -34,10 +34,14 @@ type Gate struct {
 
 // NewGate admits up to limit bytes. With waits set, Admit waits instead of returning ErrBusy.
 func NewGate(limit int64, waits bool, clock func() time.Time) *Gate {
-	g := &Gate{limit: limit, waits: waits, clock: clock, failed: make(chan struct{})}
+	g := &Gate{waits: waits, clock: clock, failed: make(chan struct{})}
 	g.room.L = &g.mu
+	g.SetLimit(limit)
 	return g
 }
+
+// SetLimit replaces the limit. A call of Admit that waits notices it after the next write.
+func (g *Gate) SetLimit(limit int64) { g.limit.Store(limit) }
 
 // Admit returns nil if more may be appended, and else ErrBusy or the refusal.
 func (g *Gate) Admit() error {
@@ -57,7 +61,7 @@ func (g *Gate) Admit() error {
 	return nil
 }
 
-func (g *Gate) mustWait() bool { return g.waiting.Load() >= g.limit && g.refusal.Load() == nil }
+func (g *Gate) mustWait() bool { return g.waiting.Load() >= g.limit.Load() && g.refusal.Load() == nil }
 
 // Add counts bytes that were appended, and returns how many wait now.
 func (g *Gate) Add(size int64) int64 { return g.waiting.Add(size) }

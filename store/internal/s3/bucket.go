@@ -79,9 +79,10 @@ func (b *Bucket) stat(ctx context.Context, o Object) (Status, error) {
 }
 
 func (b *Bucket) putOptions() minio.PutObjectOptions {
-	o := minio.PutObjectOptions{SendContentMd5: true, ServerSideEncryption: b.encryption}
-	if b.lock > 0 {
-		o.Mode, o.RetainUntilDate = minio.Compliance, time.Now().Add(b.lock).UTC()
+	p := b.protection.Load()
+	o := minio.PutObjectOptions{SendContentMd5: true, ServerSideEncryption: p.encryption}
+	if p.lock > 0 {
+		o.Mode, o.RetainUntilDate = minio.Compliance, time.Now().Add(p.lock).UTC()
 	}
 	return o
 }

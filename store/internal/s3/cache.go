@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -25,7 +26,7 @@ const (
 // fetched again. It is safe for concurrent use.
 type Cache struct {
 	dir    string
-	size   int64
+	size   atomic.Int64 // is 0 if only memory is used
 	log    *slog.Logger
 	memory *lru.Cache[string, func() ([]byte, error)] // each waits for its chunk
 	warn   sync.Once
@@ -38,11 +39,19 @@ type Cache struct {
 // that shares it can add an eighth. Without a dir or a size, it uses only memory.
 func NewCache(dir string, size int64, log *slog.Logger) *Cache {
 	c := &Cache{log: log}
-	if dir != "" && size > 0 {
-		c.dir, c.size = filepath.Join(dir, "chunks"), size
+	if dir != "" {
+		c.dir = filepath.Join(dir, "chunks")
 	}
+	c.Resize(size)
 	c.memory, _ = lru.New[string, func() ([]byte, error)](chunksInMemory) // It fails only for sizes below 1.
 	return c
+}
+
+// Resize replaces the size on disk. A smaller one applies at the next trim.
+func (c *Cache) Resize(size int64) {
+	if c.dir != "" {
+		c.size.Store(size)
+	}
 }
 
 func (c *Cache) recent(name string) bool { return c.memory.Contains(name) }
@@ -90,7 +99,7 @@ func (c *Cache) remove(name string) {
 }
 
 func (c *Cache) read(name string) (data []byte, ok bool) {
-	if c.dir == "" {
+	if c.size.Load() == 0 {
 		return nil, false
 	}
 	file := filepath.Join(c.dir, name)
@@ -110,7 +119,8 @@ func (c *Cache) read(name string) (data []byte, ok bool) {
 
 func (c *Cache) write(name string, data []byte) error {
 	size := int64(len(data)) + diskBlock
-	if size > c.size {
+	limit := c.size.Load()
+	if size > limit {
 		return nil
 	}
 	c.mu.Lock()
@@ -119,8 +129,8 @@ func (c *Cache) write(name string, data []byte) error {
 		if err := os.MkdirAll(c.dir, 0o700); err != nil {
 			return err
 		}
-		c.room = max(size, c.size/8)
-		c.trim(c.size - c.room)
+		c.room = max(size, limit/8)
+		c.trim(limit - c.room)
 	}
 	c.room -= size
 	return os.WriteFile(filepath.Join(c.dir, name), binary.BigEndian.AppendUint32(slices.Clip(data), crc32.ChecksumIEEE(data)), 0o600)

@@ -33,8 +33,7 @@ type Bucket struct {
 
 	client       *minio.Client
 	name, prefix string // the prefix is empty or ends with a slash
-	lock         time.Duration
-	encryption   encrypt.ServerSide // or nil
+	protection   atomic.Pointer[protection]
 	cache        *Cache
 	failed       atomic.Pointer[failure]
 }
@@ -88,17 +87,32 @@ func Open(address string, cache *Cache, p Protection) (*Bucket, error) {
 	if err := CheckURL(address); err != nil {
 		return nil, err
 	}
-	encryption, err := ParseEncryption(p.Encryption)
+	b := &Bucket{HidesVersions: func() {}, cache: cache}
+	err := b.Protect(p)
 	if err != nil {
 		return nil, err
 	}
-	b := &Bucket{HidesVersions: func() {}, cache: cache, lock: p.Lock, encryption: encryption}
 	b.name, b.prefix, _ = strings.Cut(strings.TrimSuffix(address[len(scheme):], "/")+"/", "/")
 	b.client, err = newClient()
 	if err != nil {
 		return nil, &Error{text: fmt.Sprintf("%s: %v", address, err)}
 	}
 	return b, nil
+}
+
+// protection is a Protection that has been parsed.
+type protection struct {
+	lock       time.Duration
+	encryption encrypt.ServerSide // or nil
+}
+
+// Protect applies p to the objects that are created from now on. The error is that of ParseEncryption.
+func (b *Bucket) Protect(p Protection) error {
+	encryption, err := ParseEncryption(p.Encryption)
+	if err == nil {
+		b.protection.Store(&protection{p.Lock, encryption})
+	}
+	return err
 }
 
 // URL returns the address of a key. For an empty key it is that of the prefix.

@@ -1,0 +1,99 @@
+package config
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"golang.org/x/time/rate"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/moldcast/receiver/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver/venues"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+)
+
+// lasting is what the channels of a process share, also if a reload has added some of them.
+type lasting struct {
+	venues    venues.Pool
+	clock     mcast.Clock
+	totalRate *rate.Limiter // of requests
+}
+
+// renew precedes each set of channels.
+func (l *lasting) renew(highestRate int) {
+	l.venues = l.venues.Next()
+	if l.clock == nil {
+		l.clock = mcast.NewClock()
+	}
+	if l.totalRate == nil || l.totalRate.Limit() != rate.Limit(highestRate) {
+		l.totalRate = gap.NewLimit(highestRate)
+	}
+}
+
+// fixedKeys cannot change in a reload. The node would lose its sockets, or could not try its archive.
+var fixedKeys = []string{"archive", "bucket", "relay", "rx", "rx_ring"}
+
+// Follow prepares c to replace the running settings. It returns an error if only a restart can do that.
+func (c *Config) Follow(running *Config) error {
+	isChanged := changed(c.Keys(), running.Keys())
+	for _, key := range fixedKeys {
+		if isChanged[key] {
+			return c.Wrong(key, errors.New("a reload cannot change it; restart the node"))
+		}
+	}
+	c.lasting = running.lasting
+	c.BookChanges = running.BookChanges
+	if c.changesBooksOf(running) {
+		c.BookChanges++
+	}
+	return nil
+}
+
+// servingKeys are the keys of a channel that do not affect how it is received.
+var servingKeys = []string{"retransmit_listen", "recovery_listen", "snapshot_listen", "snapshot_group", "to", "schema", "books", "market_depth"}
+
+// receivingSettings returns capture.Config.Settings. Every key counts unless it is listed as an exception.
+func (c *Config) receivingSettings(channel *Channel) string {
+	var values []any
+	for _, f := range channel.Keys() {
+		if !slices.Contains(servingKeys, f.Name) {
+			values = append(values, f.effective())
+		}
+	}
+	text, _ := json.Marshal(values) // "config check --json" prints the same values.
+	signsAcks := len(channel.Ack) > 0 && c.AckKey != ""
+	return fmt.Sprintln(string(text), channel.Framing.Properties().Spec, c.UntilEnd, c.EndTimeout, signsAcks)
+}
+
+// inputsOf returns capture.Config.Inputs.
+func inputsOf(channel *Channel, cfg *capture.Config) map[string]any {
+	inputs := map[string]any{}
+	for i, server := range cfg.Receiver.Venues { // Either all servers of a channel are a venue's, or none.
+		inputs[channel.RequestServers[i].String()] = server.(*venues.Server).Link()
+	}
+	if peers := cfg.Receiver.Peers; len(peers.Addrs) > 0 {
+		trusted, _ := os.ReadFile(channel.RecoveryTLSCA) // The file has just been checked, if there is one.
+		inputs["recovery"] = [3]any{peers.User, peers.Password, sha256.Sum256(trusted)}
+	}
+	if len(cfg.Acks.To) > 0 {
+		inputs["ack"] = string(cfg.Acks.Key)
+	}
+	return inputs
+}
+
+// changesBooksOf reports whether c builds other order books for a channel of the running settings.
+func (c *Config) changesBooksOf(running *Config) bool {
+	for _, old := range running.Listed {
+		differs := func(channel Channel) bool {
+			return channel.Name == old.Name && (channel.MarketDepth != old.MarketDepth || !slices.Equal(channel.Schemas, old.Schemas))
+		}
+		if slices.ContainsFunc(c.Listed, differs) {
+			return true
+		}
+	}
+	return c.Defaults.MarketDepth != running.Defaults.MarketDepth || !slices.Equal(c.Defaults.Schemas, running.Defaults.Schemas)
+}

@@ -1,0 +1,121 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync"
+	"sync/atomic"
+
+	"github.com/moldtape/moldtape/capture/health"
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/replay/books/live"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+// A site is what the HTTP port of a node shows.
+type site struct {
+	pages    httpd.Config    // Its Describe returns only the role and the channels.
+	books    func(*Services) // sets Services.live; may be nil
+	settings string          // of the books
+}
+
+// liveBooksOf returns a site.books for the recordings of a catalog.
+func (n *node) liveBooksOf(catalog *retransmit.Catalog) func(*Services) {
+	return func(s *Services) {
+		s.live = live.New(live.Config{Current: catalog.Current, Opener: s.opener, Images: booksOf(s.images), Clients: s.config.LiveClients, Log: s.log})
+		s.addJob(s.live.Run)
+		n.awaitArchive(s)
+	}
+}
+
+// webParts returns the HTTP port, if it is configured. Only a start or a reload reads http_config,
+// because a file that is being written may still lack its passwords.
+func (n *node) webParts(c *config.Config, w site) []part {
+	if c.HTTP == "" {
+		return nil
+	}
+	security, securityErr := httpd.ReadSecurity(c.HTTPConfig)
+	open := func(s *Services) error {
+		if securityErr != nil {
+			return fmt.Errorf("%w; this file is read again only at a reload", c.Wrong("http_config", securityErr))
+		}
+		port, err := s.listenHTTP(security, &s.ready)
+		if err != nil {
+			return err
+		}
+		n.serveSite(s, port, w)
+		return nil
+	}
+	settings := settingsOf(c.HTTP, c.HTTPHosts, c.HTTPMessages, security.Digest, securityErr, mayBeExposed(c, security), c.LiveClients, c.BookChanges, w.settings)
+	return []part{{name: "http", kind: health.NotServing, settings: settings, open: open}}
+}
+
+func (n *node) serveSite(s *Services, port *httpd.Port, w site) {
+	p := &pages{config: w.pages, current: &n.current}
+	p.config.Port = port
+	p.config.Archive = n.Archive
+	p.config.Opener = s.opener
+	p.config.Version = n.Version
+	p.config.LogDropped = n.LogDropped
+	p.config.Describe = func(ctx context.Context) (httpd.Document, error) {
+		d, err := w.pages.Describe(ctx)
+		requests, streams, _ := n.servers()
+		d.Problems = n.problems.list()
+		d.Requests = requests.Report()
+		d.Streams = streams.Report()
+		if s.live != nil {
+			d.Live = new(s.live.Stats())
+		}
+		return d, err
+	}
+	if w.books != nil {
+		w.books(s)
+		p.config.Live = s.live
+		port.Clients = s.config.LiveClients
+	}
+	s.Tasks = append(s.Tasks, func(ctx context.Context) error { return p.serve(ctx, port) })
+	s.updates = append(s.updates, func(c *config.Config) error { return port.Access().Review(c.Allow) })
+}
+
+// pages is the handler of a node. It follows the configuration, while the port and its book clients stay.
+type pages struct {
+	config  httpd.Config
+	current *atomic.Pointer[config.Config]
+
+	mu       sync.Mutex
+	settings string
+	handler  http.Handler
+	stop     context.CancelFunc // of the handler
+}
+
+func (p *pages) serve(ctx context.Context, port *httpd.Port) error {
+	p.stop = func() {}
+	p.latest(ctx) // The handler begins to measure the disk.
+	return port.Serve(ctx, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.latest(ctx).ServeHTTP(w, r) }))
+}
+
+// latest returns the handler for the current configuration.
+func (p *pages) latest(ctx context.Context) http.Handler {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c, cfg := p.current.Load(), p.config
+	cfg.Zone = c.Zone.Location()
+	cfg.Schemas = c.SchemasFor
+	if cfg.Captures {
+		cfg.Pprof = c.Pprof
+		cfg.Signs = c.EvidenceKey != ""
+		cfg.Stamps = c.EvidenceTSA != ""
+		if rules, hasLimits := c.Retention(); hasLimits {
+			cfg.Retention = &rules
+		}
+	}
+	if settings := settingsOf(cfg.Zone, cfg.Pprof, cfg.Signs, cfg.Stamps, cfg.Retention); settings != p.settings {
+		p.stop()
+		ctx, p.stop = context.WithCancel(ctx)
+		p.handler = httpd.Handler(ctx, cfg)
+		p.settings = settings
+	}
+	return p.handler
+}
