@@ -1,0 +1,360 @@
+package e2e
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/support/envtest"
+	"github.com/moldtape/moldtape/moldcast/transport/mcast"
+)
+
+// Reload returns the next ready event.
+func (p *Process) Reload() map[string]any {
+	p.T.Helper()
+	p.Signal(syscall.SIGHUP)
+	return p.Event("ready")
+}
+
+// A plainClient reads a recovery stream, and never connects again.
+type plainClient struct {
+	t    *testing.T
+	conn net.Conn
+	next moldcast.Seq
+}
+
+// connectFrom connects from 127.0.0.HOST.
+func connectFrom(t *testing.T, host byte, addr any) net.Conn {
+	t.Helper()
+	conn, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, host)}}).Dial("tcp", addr.(string))
+	mustSucceed(t, err)
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+func newPlainClient(t *testing.T, conn net.Conn, user string) *plainClient {
+	fmt.Fprintf(conn, "\x00\x2fL%-6s%-10s%-10s%20s", user, "secret", Session, "1")
+	go func() {
+		for mcast.Sleep(t.Context(), time.Second) == nil {
+			_, _ = conn.Write([]byte("\x00\x01R")) // A failure shows in readUntil.
+		}
+	}()
+	return &plainClient{t, conn, 1}
+}
+
+func (c *plainClient) readUntil(next moldcast.Seq) error {
+	_ = c.conn.SetReadDeadline(time.Now().Add(Hang))
+	for c.next < next {
+		var size uint16
+		if err := binary.Read(c.conn, binary.BigEndian, &size); err != nil {
+			return err
+		}
+		frame := make([]byte, size)
+		if _, err := io.ReadFull(c.conn, frame); err != nil {
+			return err
+		}
+		if frame[0] == 'S' {
+			if !bytes.Equal(frame[1:], Message(nil, c.next)) {
+				c.t.Fatalf("message %d differs", c.next)
+			}
+			c.next++
+		}
+	}
+	return nil
+}
+
+func usersFile(names ...string) (text string) {
+	for _, name := range names {
+		text += fmt.Sprintf("%s:salt:%x\n", name, sha256.Sum256([]byte("saltsecret")))
+	}
+	return text
+}
+
+// plantOfRound returns a node whose other channels, and whose keys for the whole node, differ in each round.
+func plantOfRound(round int) string {
+	text := fmt.Sprintf(`http: 127.0.0.1:0
+retransmit_listen: 127.0.0.1:0
+recovery_listen: 127.0.0.1:0
+allow: [127.0.0.0/8, 10.%[1]d.0.0/16]
+keep: 1%[1]dd
+sync: %[2]dms
+defaults: {interface: lo, heartbeat_interval: 1m}
+channels:
+  - {name: default, lines: [239.255.58.1:0, 239.255.58.2:0]}
+`, round, 20+round)
+	for i := range round * 5 % 12 {
+		text += fmt.Sprintf("  - {name: c%d, lines: [239.255.59.%d:0], gap_timeout: %ds, recovery_listen: 127.0.0.1:0}\n", i, i+round/2, 1+round%3)
+	}
+	return text
+}
+
+func TestAStreamClientAndALossyReceiverDoNotNoticeFiftyReloads(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	p.file("node.yaml", "%s", plantOfRound(0))
+	node := Start(t, p.dir, "capture", "--config", "node.yaml", "--strict")
+	ready := node.Event("ready")
+	http, f := ready["http"].(string), newSteadyFeed(t, ready, true)
+	f.send(10, 1e4)
+	envtest.Eventually(t, "the first messages", func() bool { return DurableAt(t, http) == 11 })
+	client := newPlainClient(t, connectFrom(t, 1, ready["recovery"]), "")
+	receiverDir := t.TempDir()
+	receiver := Start(t, receiverDir, "capture", "--line", "127.0.0.1:0", "--request-server", ready["retransmit"].(string), "--gap-timeout", "1h", "--until-end")
+	lossy := DialLines(t, receiver.Event("ready"))[0]
+	for round := range 50 {
+		first := f.next
+		var sending sync.WaitGroup
+		sending.Go(func() { f.send(100, 1e4) })
+		p.file("node.yaml", "%s", plantOfRound(round+1))
+		after := node.Reload()
+		sending.Wait()
+		for _, server := range []string{"http", "retransmit", "recovery"} {
+			if after[server] != ready[server] { // A new socket would have another port.
+				t.Fatalf("reload %d has replaced the server %s", round, server)
+			}
+		}
+		mustSucceed(t, client.readUntil(f.next))
+		SendAll(lossy, Packet, first+20, f.next-1)
+	}
+	receiver.Ended(f.next, lossy)
+	WantComplete(t, receiverDir, f.next)
+	WaitStatus(t, http, func(c map[string]any) bool { return Number(t, c, "messages") == int(f.next-1) })
+	_, _ = f.lines[0].Send([][]byte{Control(f.next, 0xffff)})
+	node.Signal(syscall.SIGTERM)
+	node.Exit(0)
+	WantComplete(t, p.dir, f.next)
+}
+
+// No server could repair a loss, and each line lacks one packet in five.
+func TestAChangedChannelLosesNoPacket(t *testing.T) {
+	t.Parallel()
+	for _, rx := range []string{"udp", "auto"} {
+		p := newPlant(t)
+		describe := func(round int) {
+			p.file("node.yaml", "rx: %s\nchannels: [{name: default, interface: lo, lines: [239.255.58.3:0, 239.255.58.4:0], gap_timeout: %dm}]", rx, 1+round)
+		}
+		describe(0)
+		node := Start(t, p.dir, "capture", "--config", "node.yaml", "--strict")
+		f := newSteadyFeed(t, node.Event("ready"), true)
+		for round := range 5 {
+			var sending sync.WaitGroup
+			sending.Go(func() { f.send(100, 5000) })
+			describe(round + 1)
+			node.Reload()
+			sending.Wait()
+		}
+		_, _ = f.lines[0].Send([][]byte{Control(f.next, 0xffff)})
+		node.Signal(syscall.SIGTERM)
+		if stopped := node.Event("stopped"); Number(t, stopped, "messages") != int(f.next-1) {
+			t.Errorf("%d messages were sent, but the summary is %v", f.next-1, stopped)
+		}
+		node.Exit(0)
+		WantComplete(t, p.dir, f.next)
+	}
+}
+
+func TestAReloadClosesExactlyTheClientsThatHaveLostTheirAccess(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	const file = "http: 127.0.0.1:0\nrecovery_listen: 127.0.0.1:0\nrecovery_users: users\nallow: [%s]\nchannels: [{name: default, lines: [127.0.0.1:0]}]"
+	p.file("node.yaml", file, "127.0.0.0/8")
+	p.file("users", "%s", usersFile("ann", "bob"))
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	ready := node.Event("ready")
+	line := DialLines(t, ready)[0]
+	SendAll(line, Packet, 1, 10)
+	envtest.Eventually(t, "the messages", func() bool { return DurableAt(t, ready["http"].(string)) == 11 })
+	logIn := func(host byte, user string) *plainClient {
+		c := newPlainClient(t, connectFrom(t, host, ready["recovery"]), user)
+		mustSucceed(t, c.readUntil(11))
+		return c
+	}
+	stays, lostUser, lostNetwork := logIn(1, "ann"), logIn(1, "bob"), logIn(2, "ann")
+	viewer := connectFrom(t, 2, ready["http"])
+	fmt.Fprint(viewer, "GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n")
+	var version, code string
+	if fmt.Fscan(viewer, &version, &code); code != "200" {
+		t.Fatalf("the events have the code %s", code)
+	}
+
+	p.file("node.yaml", file, "127.0.0.1/32")
+	p.file("users", "%s", usersFile("ann", "eve"))
+	node.Reload()
+	SendAll(line, Packet, 11, 20)
+	mustSucceed(t, stays.readUntil(21))
+	for _, c := range []*plainClient{lostUser, lostNetwork} {
+		if err := c.readUntil(12); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("the client at %v is still connected: %v", c.conn.LocalAddr(), err)
+		}
+	}
+	_ = viewer.SetReadDeadline(time.Now().Add(Hang))
+	if _, err := io.Copy(io.Discard, viewer); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error("the viewer is still connected")
+	}
+}
+
+// awaitProblems waits until the problems of a node name all texts, or none of them.
+func awaitProblems(t *testing.T, http string, isNamed bool, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		envtest.Eventually(t, fmt.Sprint("status names ", text, ": ", isNamed), func() bool {
+			return strings.Contains(fmt.Sprint(Status(t, http)["health"]), text) == isNamed
+		})
+	}
+}
+
+func TestAReloadThatWouldBreakWhatWorksChangesNothing(t *testing.T) {
+	t.Parallel()
+	p := newPlant(t)
+	const right = "http: 127.0.0.1:0\nrecovery_listen: localhost:0\nchannels:\n  - {name: default, lines: [127.0.0.2:0]}\n"
+	p.file("node.yaml", right)
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	ready := node.Event("ready")
+	http, line := ready["http"].(string), DialLines(t, ready)[0]
+	SendAll(line, Packet, 1, 10)
+	envtest.Eventually(t, "the messages", func() bool { return DurableAt(t, http) == 11 })
+	client := newPlainClient(t, connectFrom(t, 1, ready["recovery"]), "")
+	mustSucceed(t, client.readUntil(11))
+	for want, change := range map[string][2]string{
+		"192.0.2.1": {"localhost", "192.0.2.1"},
+		"192.0.2.2": {"127.0.0.2", "192.0.2.2"},
+		"no.users":  {"http:", "recovery_users: no.users\nhttp:"},
+	} {
+		wrong := strings.Replace(right, change[0], change[1], 1)
+		p.file("node.yaml", "%s", strings.Replace(wrong, "channels:", "allow: []\nchannels:\n  - {name: new, lines: [127.0.0.1:0]}", 1))
+		node.Signal(syscall.SIGHUP)
+		awaitProblems(t, http, true, want, "the reload has failed")
+		SendAll(line, Packet, client.next, client.next)
+		mustSucceed(t, client.readUntil(client.next+1))
+	}
+	Start(t, p.dir, "capture", "--channel", "new", "--line", "127.0.0.1:0").Event("ready") // The name has not stayed locked.
+}
+
+const plantWithFaults = `http: 127.0.0.1:7000
+retransmit_listen: 127.0.0.1:7001
+recovery_listen: 127.0.0.1:7002
+recovery_users: late.users
+ack_key: late.key
+defaults: {heartbeat_interval: 1m}
+channels:
+  - name: default
+    lines: [127.0.0.1:7003, 127.0.0.1:7004, "239.255.0.1:7005,interface=late0"]
+    ack: [127.0.0.1:7006]
+  - {name: es, feed: cme-mdp3, lines: [127.0.0.1:0], schema: [late.xml], recovery: [127.0.0.1:7002], recovery_login: late.login}
+  - name: bzx
+    feed: cboe-pitch
+    lines: ["239.255.0.2:7007,interface=late0", 127.0.0.1:0]
+    request_server: ["127.0.0.1:7008,login=cboe.login,answers=239.255.0.3:7009"]
+`
+
+// The node gets no signal between its start and its recovery.
+func TestANodeStartsWithWhatWorksAndAddsTheRest(t *testing.T) {
+	t.Parallel()
+	if !envtest.InNamespace(t) {
+		return
+	}
+	envtest.IP(t, "link set lo up")
+	p := newPlant(t)
+	p.file("node.yaml", plantWithFaults)
+	p.file("cboe.login", "0001:FIRM:secret\n")
+	hold := func(port uint16) *mcast.Conn {
+		conn, err := mcast.Listen(mcast.ListenConfig{Addr: netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), port)})
+		mustSucceed(t, err)
+		return conn
+	}
+	ofServer, ofLine := hold(7001), hold(7004)
+	causes := []string{"late.users", "late.key", "late.xml", "late.login", "late0", "answers cannot be received", ":7001", ":7004"}
+	checked := Decoded[map[string]any](t, Run(t, p.dir, 0, "config", "check", "node.yaml", "--json"))
+	for _, cause := range causes {
+		if !strings.Contains(fmt.Sprint(checked["warnings"]), cause) {
+			t.Errorf("config check does not warn of %s: %v", cause, checked["warnings"])
+		}
+	}
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	http := node.Event("ready")["http"].(string)
+	SendAll(Dial(t, "127.0.0.1:7003"), Packet, 1, 10)
+	envtest.Eventually(t, "the messages of line A", func() bool { return DurableAt(t, http) == 11 })
+	awaitProblems(t, http, true, causes...)
+	if _, err := net.Dial("tcp", "127.0.0.1:7002"); err == nil {
+		t.Error("the server without its passwords is open")
+	}
+
+	ofServer.Close()
+	ofLine.Close()
+	p.file("late.users", "%s", usersFile("ann"))
+	p.file("late.login", "ann:secret\n")
+	p.file("late.key", "0123456789abcdef")
+	p.file("late.xml", "%s", schemaWith("Yield"))
+	envtest.IP(t, "link add late0 type veth peer name venue")
+	envtest.IP(t, "link set late0 up")
+	envtest.IP(t, "link set venue up")
+	awaitProblems(t, http, false, causes...)
+	for _, group := range []string{"239.255.0.1", "239.255.0.2", "239.255.0.3"} {
+		envtest.Eventually(t, group, func() bool { return mcast.JoinedHere("late0", netip.MustParseAddr(group)) })
+	}
+	SendAll(Dial(t, "127.0.0.1:7004"), Packet, 11, 20)
+	mustSucceed(t, newPlainClient(t, connectFrom(t, 1, "127.0.0.1:7002"), "ann").readUntil(21))
+	CheckAnswers(t, "127.0.0.1:7001", 5, 21)
+	WaitStatus(t, http, func(c map[string]any) bool { return Number(t, c["acks"].(map[string]any), "sent") > 0 })
+	if out := Run(t, p.dir, 0, "config", "check", "node.yaml"); !strings.Contains(out, "no fault") {
+		t.Errorf("config check warns beside a healthy node: %s", out)
+	}
+}
+
+// The recording of the predecessor cannot be closed until the disk has room again.
+func TestAChannelThatIsReplacedOnAFullDiskRecovers(t *testing.T) {
+	t.Parallel()
+	disk, ok := tmpfs(t, 64<<20)
+	if !ok {
+		return
+	}
+	p, source := newPlant(t), NewSource(t, 1000, 0)
+	const file = "archive: %s/archive\nhttp: 127.0.0.1:0\n%s\nchannels: [{name: default, lines: [127.0.0.1:0], request_server: [%s], gap_timeout: %s}]"
+	p.file("node.yaml", file, disk, "", source.Addr(), "1h")
+	node := Start(t, p.dir, "capture", "--config", "node.yaml")
+	ready := node.Event("ready")
+	http, line, next := ready["http"].(string), DialLines(t, ready)[0], moldcast.Seq(1)
+	send := func() {
+		source.Published(next + 10)
+		SendAll(line, Packet, next, next+9)
+		next += 10
+	}
+	awaitStored := func() {
+		envtest.Eventually(t, "the messages", func() bool {
+			_, _ = line.Write(Control(next, 0))
+			return DurableAt(t, http) == int(next)
+		})
+	}
+	send()
+	awaitStored()
+	filler := filepath.Join(disk, "filler")
+	_ = os.WriteFile(filler, make([]byte, 64<<20), 0o644) // It takes all that is free.
+	send()
+	awaitProblems(t, http, true, "not_storing")
+	p.file("node.yaml", file, disk, "min_free: 1GiB", source.Addr(), "2h")
+	node.Reload()
+	send()
+	mustSucceed(t, os.Remove(filler))
+	envtest.Eventually(t, "the new reserve", func() bool { return strings.Contains(fmt.Sprint(Status(t, http)["disk"]), fmt.Sprint(float64(1<<30))) })
+	p.file("node.yaml", file, disk, "", source.Addr(), "2h")
+	node.Reload()
+	send()
+	awaitStored()
+	_, _ = line.Write(Control(next, 0xffff))
+	node.Signal(syscall.SIGTERM)
+	node.Exit(0)
+	WantComplete(t, disk, next)
+}
