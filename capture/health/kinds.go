@@ -102,7 +102,7 @@ var Classes = []Class{
 	{Quota, Critical, 0, "quota spent", "find why the lines lose packets, and fill the holes with `moldtape repair` from another node"},
 	{InterfaceDown, Warning, time.Second, "CAUSE is down or missing", "check the cable, the card and `ip link`; its lines are joined as soon as it is up"},
 	{Reload, Warning, 0, "the reload has failed", "the previous configuration still applies; correct the file, and reload again"},
-	{NotServing, Warning, 0, "a server does not work", "remove the cause, and reload or restart the node"},
+	{NotServing, Warning, 0, "a server does not work", "remove the cause; the node tries again by itself"},
 	{Unresolved, Warning, time.Second, "a name does not resolve", "check the name and the DNS; the lookup is repeated"},
 	{Peer, Warning, 0, "CAUSE is unusable", "it repairs nothing until you remove the cause; it is tried again every 10 s"},
 	{Acks, Warning, 0, "acknowledgements are not sent", "check the route to the publisher, and the firewall of this host"},

@@ -237,7 +237,7 @@ func socketsOf(t *testing.T, p *Process) (count int) {
 	return count
 }
 
-func TestAWrongFileChangesNothingAndShowsInTheStatus(t *testing.T) {
+func TestAFaultInAReloadStopsNothingAndShowsInTheStatus(t *testing.T) {
 	t.Parallel()
 	p := newPlant(t)
 	other := Start(t, p.dir, "capture", "--channel", "taken", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0").Event("ready")
@@ -254,7 +254,7 @@ func TestAWrongFileChangesNothingAndShowsInTheStatus(t *testing.T) {
 		"nothing.yaml":           "http_config: nothing.yaml",
 		"none0":                  `  - {name: new, lines: ["239.255.0.1:0,interface=none0"]}`,
 		"captured already":       "  - {name: taken, lines: [127.0.0.1:0]}",
-		"line new/A":             fmt.Sprintf("  - {name: new, lines: %q}", channelOf(other, 0)["lines"]),
+		"address already in use": fmt.Sprintf("  - {name: new, lines: %q}", channelOf(other, 0)["lines"]),
 		"cannot serve recovery":  added + fmt.Sprintf("recovery_listen: %q}", other["http"]),
 		"cannot answer requests": added + "retransmit_listen: 192.0.2.1:0}",
 		"nothing.login":          added + `snapshot_listen: ["127.0.0.1:0,login=nothing.login"]}`,
@@ -263,18 +263,27 @@ func TestAWrongFileChangesNothingAndShowsInTheStatus(t *testing.T) {
 		capture.Signal(syscall.SIGHUP)
 		SendAll(line, Packet, next, next+9)
 		next += 10
-		envtest.Eventually(t, want, func() bool { return strings.Contains(fmt.Sprint(Status(t, http)), want) })
+		envtest.Eventually(t, want, func() bool { return strings.Contains(fmt.Sprint(Status(t, http)["health"]), want) })
 		if out := Run(t, p.dir, 1, "status", http); !strings.Contains(out, want) {
 			t.Errorf("status does not show %q: %s", want, out)
 		}
+		if isApplied := strings.Contains(wrong, "name: new"); isApplied { // What is new and cannot open stops nothing else.
+			capture.Event("ready")
+		}
+		p.file("node.yaml", "%s", right)
+		capture.Reload()
+		awaitProblems(t, http, false, want)
 	}
 	p.file("node.yaml", "%skep: 90d\n", right)
+	capture.Signal(syscall.SIGHUP)
+	awaitProblems(t, http, true, "there is no key")
 	Run(t, p.dir, 1, "status", "--config", "node.yaml")
-	// A reload would have reset the counter.
+	// A restart of the channel would have reset the counter.
 	WaitStatus(t, http, func(c map[string]any) bool { return Number(t, c, "messages") == int(next-1) })
 	p.file("node.yaml", "%s", right)
 	capture.Signal(syscall.SIGHUP)
 	capture.Event("ready")
+	awaitProblems(t, http, false, "there is no key")
 	wantHealthy(t, p.dir, http)
 	capture.Signal(syscall.SIGTERM)
 	capture.Exit(0)

@@ -276,7 +276,7 @@ func TestANodeStartsWithWhatWorksAndAddsTheRest(t *testing.T) {
 		return conn
 	}
 	ofServer, ofLine := hold(7001), hold(7004)
-	causes := []string{"late.users", "late.key", "late.xml", "late.login", "late0", "answers cannot be received", ":7001", ":7004"}
+	causes := []string{"late.users", "ack_key", "late.xml", "late.login", "late0", "answers cannot be received", ":7001", ":7004"}
 	checked := Decoded[map[string]any](t, Run(t, p.dir, 0, "config", "check", "node.yaml", "--json"))
 	for _, cause := range causes {
 		if !strings.Contains(fmt.Sprint(checked["warnings"]), cause) {

@@ -95,9 +95,11 @@ func TestSchemaIsStoredByImportAndOnlyUsedByReaders(t *testing.T) {
 	dir := t.TempDir()
 	writeHarvest(t, dir)
 	for _, wrong := range []string{"day.pcap", "missing.xml"} {
-		for _, command := range [][]string{{"import", "day.pcap"}, {"capture", "--line", "127.0.0.1:0"}} {
+		// A capture runs without the schema, until its end_timeout.
+		capture := []string{"capture", "--line", "127.0.0.1:0", "--archive", t.TempDir(), "--set", "end_timeout=50ms"}
+		for want, command := range map[int][]string{2: {"import", "day.pcap"}, 1: capture} {
 			_, stderr, code := outputs(t, dir, append(command, "--schema", "apples.xml", "--schema", wrong)...)
-			if code != 2 || !strings.Contains(stderr, "--schema") || !strings.Contains(stderr, wrong) {
+			if code != want || !strings.Contains(stderr, "--schema") || !strings.Contains(stderr, wrong) {
 				t.Errorf("%v with the schema %s exits with %d: %s", command, wrong, code, stderr)
 			}
 		}

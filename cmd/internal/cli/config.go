@@ -108,8 +108,8 @@ func configFeeds(e *env) error {
 type checkResult struct {
 	OK       bool           `json:"ok"`
 	Faults   config.Faults  `json:"faults,omitempty"`
-	Warnings config.Faults  `json:"warnings,omitempty"`
 	Config   *config.Config `json:"config,omitempty"`
+	Warnings config.Faults  `json:"warnings,omitempty"`
 }
 
 func configCheck(ctx context.Context, e *env, file string) error {

@@ -63,8 +63,9 @@ func (h *hostFaults) usable(i int) Channel {
 }
 
 func (h *hostFaults) checkServer(channel *Channel, s Server) error {
+	ofChannel := channel.answerInterface()
 	for _, g := range s.Options.Answers {
-		group := mcast.ListenConfig{Addr: g.Addr, Interface: cmp.Or(s.Interface, channel.answerInterface(), h.Defaults.Interface)}
+		group := mcast.ListenConfig{Addr: g.Addr, Interface: cmp.Or(s.Interface, ofChannel, h.Defaults.Interface)}
 		if err := group.CheckHost(); err != nil {
 			return fmt.Errorf("the answers cannot be received: %w", err)
 		}

@@ -180,7 +180,8 @@ func (n *node) startParts(ctx context.Context) {
 		running, p.stop = context.WithCancel(ctx)
 		n.running.Go(func() {
 			defer close(p.ended)
-			if p.err = p.Run(running); p.err != nil {
+			p.err = p.Run(running)
+			if p.err != nil {
 				n.Log.Error("a server has stopped, and is opened again", "part", p.name, "err", p.explain(p.err))
 			}
 		})

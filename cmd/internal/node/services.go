@@ -109,7 +109,8 @@ func (o offer) parts(c *config.Config) (parts []part) {
 	}
 	var sending, refreshing string
 	if len(options.Answers) > 0 || keys.SnapshotGroup.Snapshots.IsValid() {
-		sending = settingsOf(keys.Interface, *cmp.Or(c.TTL, new(-1)))
+		unset := -1
+		sending = settingsOf(keys.Interface, *cmp.Or(c.TTL, &unset))
 	}
 	if o.sendsRefreshes() {
 		refreshing = settingsOf(keys.SnapshotGroup, c.BookChanges)

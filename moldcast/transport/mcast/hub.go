@@ -68,7 +68,9 @@ func (h *Hub) Open(channels [][]ListenConfig, replaced []*Inbox) ([]*Inbox, erro
 	for i, lines := range channels {
 		inboxes[i] = newInbox(h.memory)
 		for number, c := range lines {
-			c.Name = cmp.Or(c.Name, moldcast.LineName(number))
+			if c.Name == "" {
+				c.Name = moldcast.LineName(number)
+			}
 			if err := h.plan(inboxes[i].addLine(number, c), replaced); err != nil {
 				h.cut(inboxes)
 				return nil, fmt.Errorf("line %s: %w", c.Name, err)

@@ -88,7 +88,8 @@ func (c *ListenConfig) CheckHost() error {
 	case err != nil:
 	case !c.suitsRing():
 		var s *Conn
-		if s, err = Listen(ListenConfig{Addr: netip.AddrPortFrom(c.Addr.Addr(), 0)}); err == nil {
+		s, err = Listen(ListenConfig{Addr: netip.AddrPortFrom(c.Addr.Addr(), 0)})
+		if err == nil {
 			s.Close()
 		}
 	case c.Interface == "":

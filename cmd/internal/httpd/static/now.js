@@ -96,7 +96,7 @@ function captureTiles(all, {disk, upload}) {
 }
 
 const capturedCard = shown =>
-  card('Channels', sub('Requests, repairs and lines are counted since the last start or reload.'),
+  card('Channels', sub('Requests, repairs and lines are counted since the start, or since a reload changed the channel.'),
     captured.of(shown.map(channelRows), {class: 'channels'}));
 
 function channelRows(c) {
