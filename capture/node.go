@@ -56,9 +56,9 @@ func Open(cfgs []Config, mayReload bool, log *slog.Logger) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(channels, func(c *Channel) bool { return c.deafness() == nil }) {
+	if !slices.ContainsFunc(channels, func(c *Channel) bool { return c.openErr() == nil }) {
 		defer channels.Close()
-		return nil, channels[0].deafness()
+		return nil, channels[0].openErr()
 	}
 	n.use(channels)
 	return n, nil
@@ -94,8 +94,8 @@ func (n *Node) open(cfgs []Config, several bool, replaced Channels) (channels Ch
 	return channels, nil
 }
 
-// deafness returns the fault of the first line if no line of c is open, and else nil.
-func (c *Channel) deafness() error {
+// openErr returns the fault of the first line if no line of c is open, and else nil.
+func (c *Channel) openErr() error {
 	for i := range c.cfg.Lines {
 		if c.inbox.LineErr(i) == nil {
 			return nil

@@ -96,8 +96,8 @@ func (n *Node) admit(added Channels) (err error) {
 		switch old := n.Channels().Named(c.Name()); {
 		case old == nil:
 			err = n.archive.LockChannel(c.Name())
-		case old.deafness() == nil && !c.waitsForPortOf(old):
-			err = c.deafness()
+		case old.openErr() == nil && !c.waitsForPortOf(old):
+			err = c.openErr()
 		}
 		if err != nil {
 			return err
@@ -109,7 +109,7 @@ func (n *Node) admit(added Channels) (err error) {
 // waitsForPortOf reports whether the first line of c needs a unicast port that its predecessor is about to free.
 func (c *Channel) waitsForPortOf(old *Channel) bool {
 	hasPort := func(l Line) bool { return l.Addr.Port() == c.cfg.Lines[0].Addr.Port() }
-	return errors.Is(c.deafness(), syscall.EADDRINUSE) && slices.ContainsFunc(old.cfg.Lines, hasPort)
+	return errors.Is(c.openErr(), syscall.EADDRINUSE) && slices.ContainsFunc(old.cfg.Lines, hasPort)
 }
 
 func (n *Node) unlockUnused(candidates Channels) {

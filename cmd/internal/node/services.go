@@ -109,8 +109,10 @@ func (o offer) parts(c *config.Config) (parts []part) {
 	}
 	var sending, refreshing string
 	if len(options.Answers) > 0 || keys.SnapshotGroup.Snapshots.IsValid() {
-		unset := -1
-		sending = settingsOf(keys.Interface, *cmp.Or(c.TTL, &unset))
+		sending = settingsOf(keys.Interface)
+		if c.TTL != nil {
+			sending += settingsOf(*c.TTL)
+		}
 	}
 	if o.sendsRefreshes() {
 		refreshing = settingsOf(keys.SnapshotGroup, c.BookChanges)

@@ -43,7 +43,7 @@ func TestAnyTextStaysInItsLine(t *testing.T) {
 			slog.New(h).With("file", text).Info(text, "err", errors.New(text), "list", []string{text})
 			takeLine()
 		}
-		slog.New(newHandler(w, false, 0)).Info("", "err", errors.New(strings.ReplaceAll(text, "\x7f", ""))) // It passes DEL, which terminals ignore.
+		slog.New(newHandler(w, false, slog.LevelInfo)).Info("", "err", errors.New(strings.ReplaceAll(text, "\x7f", ""))) // It passes DEL, which terminals ignore.
 		takeLine()
 		var decoded string
 		json.NewEncoder(PlainJSON(w)).Encode(text)
